@@ -24,7 +24,7 @@ func TestAWebhookThatIsPutAgainBeginsAnew(t *testing.T) {
 			t.Parallel()
 			r := newRig(t, etcdtest.Start(t).Endpoints())
 			var well atomic.Bool
-			rec := receive(t, func(w http.ResponseWriter, _ *http.Request) {
+			rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) {
 				if !well.Load() {
 					w.WriteHeader(http.StatusServiceUnavailable)
 				}
@@ -32,9 +32,9 @@ func TestAWebhookThatIsPutAgainBeginsAnew(t *testing.T) {
 			spec := fmt.Sprintf(`, "start": %q, "breaker": {"failures": 0}, "retry": {"schedule": ["1h"]}`, c.start)
 			first := r.hold("w", rec.URL, spec)
 			r.publish(0, 3)
-			r.recorded("w", "three that wait", func(found map[string]string, _ cursor) bool { return len(below(found, waitingDir)) == 3 })
-			first.let()
-			_ = first.end()
+			r.awaitLedger("w", "three that wait", func(found map[string]string, _ cursor) bool { return len(idsIn(found, waitingDir)) == 3 })
+			first.stop()
+			_ = first.wait()
 			if c.removed {
 				if _, err := r.client.Delete(r.ctx, "/drm/"+cluster.ResourcePath(first.claim.Key)); err != nil {
 					t.Fatal(err)
@@ -45,9 +45,9 @@ func TestAWebhookThatIsPutAgainBeginsAnew(t *testing.T) {
 			before := len(rec.counts())
 			r.hold("w", rec.URL, spec)
 			r.publish(5, 1)
-			r.settled("w", 5)
+			r.awaitSettled("w", 5)
 			found, _ := r.ledger("w")
-			taken, dead := len(rec.counts())-before, len(below(found, deadDir))
+			taken, dead := len(rec.counts())-before, len(idsIn(found, deadDir))
 			if c.anew && (taken != 1 || dead != 3) || !c.anew && (taken != 3 || dead != 0) {
 				t.Errorf("%d more events came and %d are dead", taken, dead)
 			}
@@ -59,19 +59,19 @@ func TestAWebhookThatIsPutAgainBeginsAnew(t *testing.T) {
 func TestAPartOfTheLogIsReplayed(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
-	rec := receive(t, status(http.StatusOK))
+	rec := newReceiver(t, respondStatus(http.StatusOK))
 	h := r.hold("w", rec.URL, "")
 	r.publish(0, 10)
-	r.settled("w", 9)
+	r.awaitSettled("w", 9)
 	_, c := r.ledger("w")
 	place := func(i int) string { return fmt.Sprintf(`{"rev": "%d", "name": "t/%s"}`, c.At.Rev, eventID(i)) }
 	r.put(cluster.AskPath(h.claim.Key, "1"), `{"do": "replay", "after": `+place(2)+`, "until": `+place(5)+`}`)
-	r.recorded("w", "an answer", func(_ map[string]string, c cursor) bool { return len(c.Answers) == 1 })
-	h.let()
-	_ = h.end()
+	r.awaitLedger("w", "an answer", func(_ map[string]string, c cursor) bool { return len(c.Answers) == 1 })
+	h.stop()
+	_ = h.wait()
 	r.hold("w", rec.URL, "")
 	r.publish(10, 1)
-	r.settled("w", 10)
+	r.awaitSettled("w", 10)
 	var again []string
 	for id, n := range rec.counts() {
 		if n > 1 {
@@ -88,10 +88,10 @@ func TestAPartOfTheLogIsReplayed(t *testing.T) {
 func TestWhatIsPutAsideIsOnRecord(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
-	rec := receive(t, status(http.StatusOK))
+	rec := newReceiver(t, respondStatus(http.StatusOK))
 	r.hold("w", rec.URL, `, "event_types": ["order.*"]`)
 	r.put("topics/t/"+eventID(0), `{"type":"order.paid","time":"2026-11-24T10:00:00","data":1}`)
-	r.settled("w", 0)
+	r.awaitSettled("w", 0)
 	if _, c := r.ledger("w"); len(c.Aside) != 1 || c.Aside[0].Name() != "t/"+eventID(0) || c.Aside[0].Reason == "" || rec.counts()[eventID(0)] != 1 {
 		t.Errorf("on record is %+v; came %v", c, rec.counts())
 	}

@@ -5,50 +5,50 @@ import (
 	"testing"
 )
 
-// bench is a lane with events e0, e1, … that a test leads by hand; whatever it wants written down is.
-type bench struct {
-	*world
+// laneFixture is a lane with events e0, e1, … that a test leads by hand; whatever it wants written down is.
+type laneFixture struct {
+	*simulation
 	fates map[string]string
 }
 
-func newBench(t *testing.T, change func(*spec)) *bench {
-	b := &bench{world: newWorld(t, 1, change), fates: map[string]string{}}
-	b.calm = true
-	b.lane.tell = b.note
+func newLaneFixture(t *testing.T, change func(*spec)) *laneFixture {
+	b := &laneFixture{simulation: newSimulation(t, 1, change), fates: map[string]string{}}
+	b.faultFree = true
+	b.lane.onFate = b.recordFate
 	for _, e := range b.log[:10] {
-		b.lane.take(e, b.keyOf(e.Ref()), b.now)
+		b.lane.enqueue(e, b.keyOf(e.Ref()), b.now)
 	}
 	return b
 }
 
-func (b *bench) note(fate string, d *delivery) {
+func (b *laneFixture) recordFate(fate string, d *delivery) {
 	b.fates[d.ref] = fate
-	b.told(fate, d)
+	b.onFate(fate, d)
 }
 
-// begins returns the refs of what begins now, its intents on record.
-func (b *bench) begins() (refs []string) {
+// startReady returns the refs of what begins now, its intents on record.
+func (b *laneFixture) startReady() (refs []string) {
 	begun, _ := b.lane.begin(b.now)
-	b.record()
+	b.commit()
 	for _, d := range begun {
 		refs = append(refs, d.ref)
 	}
 	return refs
 }
 
-// ends ends the attempt under way at an event.
-func (b *bench) ends(ref string, o outcome) {
+// finish ends the attempt under way at an event.
+func (b *laneFixture) finish(ref string, o outcome) {
 	b.t.Helper()
 	d := b.lane.active[ref]
 	if d == nil {
 		b.t.Fatalf("%s is not being sent", ref)
 	}
-	b.lane.ended(d, o, b.now)
-	b.record()
+	b.lane.finishAttempt(d, o, b.now)
+	b.commit()
 }
 
 // entry returns what is on record of an event, and where.
-func (b *bench) entry(ref string) (dir string, e entry) {
+func (b *laneFixture) entry(ref string) (dir string, e entry) {
 	for _, dir := range []string{waitingDir, doubtDir, deadDir} {
 		if value, ok := b.ledger[dir+ref]; ok {
 			if err := json.Unmarshal(value, &e); err != nil {
@@ -60,6 +60,6 @@ func (b *bench) entry(ref string) (dir string, e entry) {
 	return "", e
 }
 
-func (b *bench) ref(i int) string { return b.log[i].Ref() }
+func (b *laneFixture) ref(i int) string { return b.log[i].Ref() }
 
-func alone(s *spec) { s.Concurrency = 1 }
+func sequential(s *spec) { s.Concurrency = 1 }

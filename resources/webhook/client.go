@@ -31,7 +31,7 @@ func NewOperator(store *lease.Store) *Operator { return &Operator{store} }
 // Look returns the state of a webhook's deliveries; cluster.ErrNoResource if there is neither such a webhook nor any
 // state.
 func (o *Operator) Look(ctx context.Context, id string) (Deliveries, error) {
-	d, err := o.load(ctx, id)
+	d, err := o.loadDeliveries(ctx, id)
 	if err != nil {
 		return d, err
 	}
@@ -39,7 +39,7 @@ func (o *Operator) Look(ctx context.Context, id string) (Deliveries, error) {
 		d.Backlog = new(int)
 	}
 	err = events.List(ctx, o.store, d.Topics, func(l events.Listed) error {
-		if l.At.Compare(d.at) > 0 {
+		if l.At.Compare(d.position) > 0 {
 			*d.Backlog++
 		}
 		return nil
@@ -47,10 +47,10 @@ func (o *Operator) Look(ctx context.Context, id string) (Deliveries, error) {
 	return d, err
 }
 
-// load is Look without the backlog.
-func (o *Operator) load(ctx context.Context, id string) (Deliveries, error) {
+// loadDeliveries is Look without the backlog.
+func (o *Operator) loadDeliveries(ctx context.Context, id string) (Deliveries, error) {
 	l, err := o.loadLedger(ctx, id)
-	return deliveries(l), err
+	return newDeliveries(l), err
 }
 
 // loadLedger reads a webhook's ledger; the error is cluster.ErrNoResource if there is neither that nor a spec.
@@ -60,7 +60,7 @@ func (o *Operator) loadLedger(ctx context.Context, id string) (ledger, error) {
 	if err != nil {
 		return ledger{}, err
 	}
-	l, err := readLedger(records)
+	l, err := parseLedger(records)
 	if err == nil && len(records) == 0 {
 		var spec []cluster.Record
 		if spec, err = o.store.Read(ctx, cluster.ResourcePath(k)); err == nil && spec[0].Deleted {
@@ -90,23 +90,23 @@ func (o *Operator) Carry(ctx context.Context, p *Plan) (done int, err error) {
 		if err != nil {
 			return done, err
 		}
-		said, err := o.answer(ctx, k, rev)
+		result, err := o.readAskResult(ctx, k, rev)
 		switch {
 		case err != nil:
 			return done, err
-		case said.Error != "":
-			return done, fmt.Errorf("%w: %s", ErrRefused, said.Error)
+		case result.Error != "":
+			return done, fmt.Errorf("%w: %s", ErrRefused, result.Error)
 		}
-		done += said.Events
+		done += result.Events
 	}
 	return done, nil
 }
 
-// answer reads the holder's result for an ask.
-func (o *Operator) answer(ctx context.Context, k cluster.Key, rev int64) (answer, error) {
+// readAskResult reads the holder's result for an ask.
+func (o *Operator) readAskResult(ctx context.Context, k cluster.Key, rev int64) (askResult, error) {
 	found, err := o.store.Read(ctx, cluster.StatePath(k, cursorName))
 	if err != nil {
-		return answer{}, fmt.Errorf("read what was done with %s: %w", k, err)
+		return askResult{}, fmt.Errorf("read what was done with %s: %w", k, err)
 	}
 	var c cursor
 	if err := json.Unmarshal(found[0].Value, &c); !found[0].Deleted && err == nil {
@@ -116,5 +116,5 @@ func (o *Operator) answer(ctx context.Context, k cluster.Key, rev int64) (answer
 			}
 		}
 	}
-	return answer{}, fmt.Errorf("read what was done with %s: its holder has deleted what was asked and tells nothing of it; look at it again", k)
+	return askResult{}, fmt.Errorf("read what was done with %s: its holder has deleted what was asked and tells nothing of it; look at it again", k)
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// office is an operator on a real etcd, and what lies there.
-type office struct {
+// operatorFixture is an operator on a real etcd, and what lies there.
+type operatorFixture struct {
 	*Operator
 	t    *testing.T
 	etcd []string
@@ -24,7 +24,7 @@ type office struct {
 	last int64
 }
 
-func newOffice(t *testing.T) *office {
+func newOperatorFixture(t *testing.T) *operatorFixture {
 	t.Helper()
 	etcd := etcdtest.Start(t).Endpoints()
 	store, err := lease.Open(lease.Config{Endpoints: etcd})
@@ -32,11 +32,11 @@ func newOffice(t *testing.T) *office {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { store.Close() })
-	return &office{Operator: NewOperator(store), t: t, etcd: etcd, refs: map[string]string{}}
+	return &operatorFixture{Operator: NewOperator(store), t: t, etcd: etcd, refs: map[string]string{}}
 }
 
 // put puts a key, and if it is an event notes its ref.
-func (o *office) put(path string, value []byte) int64 {
+func (o *operatorFixture) put(path string, value []byte) int64 {
 	o.t.Helper()
 	answer, err := o.store.Commit(o.t.Context(), []cluster.Op{{Path: path, Value: value}})
 	if err != nil {
@@ -50,14 +50,14 @@ func (o *office) put(path string, value []byte) int64 {
 	return answer.Rev
 }
 
-// keep puts what a holder would have on record of the webhook shop.
-func (o *office) keep(name string, value any) {
-	o.put(cluster.StatePath(cluster.Key{Kind: Kind, ID: "shop"}, name), encode(value))
+// putState puts what a holder would have on record of the webhook shop.
+func (o *operatorFixture) putState(name string, value any) {
+	o.put(cluster.StatePath(cluster.Key{Kind: Kind, ID: "shop"}, name), mustMarshal(value))
 }
 
-// furnish fills etcd: one event in each state, one delivered, one not taken up yet, and two that share an id.
-func furnish(t *testing.T) *office {
-	o := newOffice(t)
+// newPopulatedFixture fills etcd: one event in each state, one delivered, one not taken up yet, and two that share an id.
+func newPopulatedFixture(t *testing.T) *operatorFixture {
+	o := newOperatorFixture(t)
 	for _, name := range []string{"taken", "waiting", "doubt", "dead", "sending", "twin"} {
 		o.put("topics/orders/"+name, []byte(`{"time":"2026-01-01T00:00:00Z","data":1}`))
 	}
@@ -66,21 +66,21 @@ func furnish(t *testing.T) *office {
 	o.put("topics/orders/later", []byte("1"))
 	o.put("topics/others/foreign", []byte("1"))
 	now := time.Now()
-	o.keep(cursorName, cursor{
-		Topics: []string{"orders", "billing.*"}, At: at, Flight: []flight{{Event: o.refs["orders/sending"], Attempt: 2, First: now}},
+	o.putState(cursorName, cursor{
+		Topics: []string{"orders", "billing.*"}, At: at, Flight: []intent{{Event: o.refs["orders/sending"], Attempt: 2, First: now}},
 		Taken: []Attempt{{Event: o.refs["orders/taken"], Attempt: 1, Time: now, Status: 200}},
 	})
-	o.keep(attemptsDir+"0", Attempt{Event: o.refs["orders/sending"], Attempt: 1, Time: now.Add(-2 * time.Hour), Error: "no", Response: "later"})
-	o.keep(waitingDir+o.refs["orders/waiting"], entry{Attempt: 1, Since: now.Add(-2 * time.Hour), Next: now.Add(time.Hour), Status: 503, Reason: "busy"})
-	o.keep(waitingDir+o.refs["orders/sending"], entry{Attempt: 1, Since: now, Next: now})
-	o.keep(doubtDir+o.refs["orders/doubt"], entry{Attempt: 1, Since: now, Reason: "no answer"})
-	o.keep(deadDir+o.refs["orders/dead"], entry{Attempt: 3, Since: now, Status: 404})
+	o.putState(attemptsDir+"0", Attempt{Event: o.refs["orders/sending"], Attempt: 1, Time: now.Add(-2 * time.Hour), Error: "no", Response: "later"})
+	o.putState(waitingDir+o.refs["orders/waiting"], entry{Attempt: 1, Since: now.Add(-2 * time.Hour), Next: now.Add(time.Hour), Status: 503, Reason: "busy"})
+	o.putState(waitingDir+o.refs["orders/sending"], entry{Attempt: 1, Since: now, Next: now})
+	o.putState(doubtDir+o.refs["orders/doubt"], entry{Attempt: 1, Since: now, Reason: "no answer"})
+	o.putState(deadDir+o.refs["orders/dead"], entry{Attempt: 3, Since: now, Status: 404})
 	return o
 }
 
 // What is on record is shown: each event once, in its state, and what has not been taken up is counted.
 func TestDeliveriesAreShown(t *testing.T) {
-	o := furnish(t)
+	o := newPopulatedFixture(t)
 	d, err := o.Look(t.Context(), "shop")
 	if err != nil {
 		t.Fatal(err)
@@ -112,7 +112,7 @@ func TestDeliveriesAreShown(t *testing.T) {
 
 // Whatever name an event is given by, it is found, or told what was wrong with the name.
 func TestEventsAreFoundByName(t *testing.T) {
-	o := furnish(t)
+	o := newPopulatedFixture(t)
 	dead := o.refs["orders/dead"]
 	for _, c := range []struct {
 		do    Action
@@ -154,10 +154,10 @@ func TestEventsAreFoundByName(t *testing.T) {
 
 // Of a webhook whose events lie elsewhere what is on record is found, and a ref is taken as it is.
 func TestEventsThatLieElsewhere(t *testing.T) {
-	o := newOffice(t)
+	o := newOperatorFixture(t)
 	const ref, settled = "0000000000000007~orders~o-1", "0000000000000006~orders~o-0"
-	o.keep(cursorName, cursor{At: events.Position{Rev: 9}})
-	o.keep(deadDir+ref, entry{Attempt: 1, Since: time.Now()})
+	o.putState(cursorName, cursor{At: events.Position{Rev: 9}})
+	o.putState(deadDir+ref, entry{Attempt: 1, Since: time.Now()})
 	if d, err := o.Look(t.Context(), "shop"); err != nil || d.Backlog != nil || d.Counts[Dead] != 1 || d.Cursor != "9" {
 		t.Errorf("%+v, %v", d, err)
 	}
@@ -174,7 +174,7 @@ func TestEventsThatLieElsewhere(t *testing.T) {
 
 func TestManyEventsAreChosen(t *testing.T) {
 	t.Parallel()
-	o := furnish(t)
+	o := newPopulatedFixture(t)
 	plan := func(do Action, c Choice) *Plan {
 		t.Helper()
 		p, err := o.Plan(t.Context(), "shop", do, c)

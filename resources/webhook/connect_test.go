@@ -19,24 +19,24 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// resolver is a DNS server that all of the test process asks. It answers a question with what it was told, the n-th
+// dnsServer is a DNS server that all of the test process asks. It answers a question with what it was told, the n-th
 // time with the n-th; with nothing for names that it was not told of; and not at all for those told as mute.
-type resolver struct {
+type dnsServer struct {
 	mu      sync.Mutex
 	answers map[string][]string
 	asked   map[string]int
 }
 
-const mute = "mute"
+const noResponse = "mute"
 
-// resolve makes answers hold for the time of the test.
-func resolve(t *testing.T, answers map[string][]string) {
+// stubDNS makes answers hold for the time of the test.
+func stubDNS(t *testing.T, answers map[string][]string) {
 	t.Helper()
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &resolver{answers: answers, asked: map[string]int{}}
+	r := &dnsServer{answers: answers, asked: map[string]int{}}
 	var joined sync.WaitGroup
 	joined.Go(func() {
 		question := make([]byte, 1<<10)
@@ -62,7 +62,7 @@ func resolve(t *testing.T, answers map[string][]string) {
 	})
 }
 
-func (r *resolver) answer(question []byte) []byte {
+func (r *dnsServer) answer(question []byte) []byte {
 	var m dnsmessage.Message
 	if err := m.Unpack(question); err != nil {
 		return nil
@@ -77,7 +77,7 @@ func (r *resolver) answer(question []byte) []byte {
 		if q.Type == dnsmessage.TypeA {
 			is := all[min(r.asked[name], len(all)-1)]
 			r.asked[name]++
-			if is == mute {
+			if is == noResponse {
 				return nil
 			}
 			m.Answers = []dnsmessage.Resource{{
@@ -96,13 +96,13 @@ func (r *resolver) answer(question []byte) []byte {
 // A connection that could not be made leaves no doubt: nothing was sent, and the event may be sent again in every mode.
 func TestNoConnection(t *testing.T) {
 	long.Only(t)
-	resolve(t, map[string][]string{"mute.example": {mute}})
-	silent := roughly(t, func(_ *rough, conn net.Conn) { untilClosed(conn) })
-	plain := roughly(t, func(_ *rough, conn net.Conn) {
+	stubDNS(t, map[string][]string{"mute.example": {noResponse}})
+	silent := newRawServer(t, func(_ *rawServer, conn net.Conn) { readUntilClosed(conn) })
+	plain := newRawServer(t, func(_ *rawServer, conn net.Conn) {
 		_, _ = io.WriteString(conn, "HTTP/1.1 400 Bad Request\r\n\r\n")
-		untilClosed(conn)
+		readUntilClosed(conn)
 	})
-	tlsURL := func(r *rough) string { return strings.Replace(r.url, "http:", "https:", 1) }
+	tlsURL := func(r *rawServer) string { return strings.Replace(r.url, "http:", "https:", 1) }
 	for _, test := range []struct{ url, within, says string }{
 		{"http://127.0.0.1:1", "1m", "connection refused"},
 		{"http://nowhere.example:8080", "1m", "no such host"},
@@ -129,8 +129,8 @@ func TestCertificates(t *testing.T) {
 		if !strict {
 			config.ClientAuth = tls.NoClientCert
 		}
-		r := roughly(t, func(r *rough, conn net.Conn) {
-			answering("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", "")(r, tls.Server(conn, config))
+		r := newRawServer(t, func(r *rawServer, conn net.Conn) {
+			respondRaw("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", "")(r, tls.Server(conn, config))
 		})
 		return strings.Replace(r.url, "http:", "https:", 1)
 	}
@@ -153,9 +153,9 @@ func TestCertificates(t *testing.T) {
 // A name is judged by what it resolves to at each dial, so one that changes its answer gains nothing. All of its
 // answers are this machine: what else the guard refuses is judged in package resources, where nothing is dialled.
 func TestGuard(t *testing.T) {
-	resolve(t, map[string][]string{"turns.example": {"127.0.0.1", "127.0.0.2"}})
-	r := roughly(t, func(r *rough, conn net.Conn) {
-		answering("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n", "")(r, conn)
+	stubDNS(t, map[string][]string{"turns.example": {"127.0.0.1", "127.0.0.2"}})
+	r := newRawServer(t, func(r *rawServer, conn net.Conn) {
+		respondRaw("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n", "")(r, conn)
 	})
 	_, port, _ := net.SplitHostPort(strings.TrimPrefix(r.url, "http://"))
 	s := senderTo(t, "http://turns.example:"+port, "")
@@ -168,9 +168,9 @@ func TestGuard(t *testing.T) {
 
 // With the strictest guard no way of writing an address of this machine passes.
 func TestAddressesInDisguise(t *testing.T) {
-	resolve(t, nil)
+	stubDNS(t, nil)
 	for _, host := range []string{"127.0.0.1", "2130706433", "0x7f.1", "0177.0.0.1", "[::ffff:127.0.0.1]", "[::1]", "localhost", "0.0.0.0", "127.1"} {
-		spec, err := readSpec([]byte(`{"url": "http://` + host + `:1/", ` + topics + `, "network": {"allow_http": true}}`))
+		spec, err := parseSpec([]byte(`{"url": "http://` + host + `:1/", ` + topics + `, "network": {"allow_http": true}}`))
 		if err != nil {
 			t.Errorf("%s: %v", host, err)
 			continue

@@ -17,43 +17,43 @@ import (
 
 // send makes one attempt. Its intent is stored.
 func (h *heldHook) send(d *delivery) {
-	h.hands.do(func() {
+	h.hands.run(func() {
 		e, err := h.event(d)
 		happened := e.Time
 		switch {
 		case errors.Is(err, events.ErrGone):
-			h.ended <- attempt{delivery: d, outcome: outcome{verdict: refused, word: wordAbort, err: err}}
+			h.ended <- attemptResult{delivery: d, outcome: outcome{verdict: refused, directive: directiveAbort, err: err}}
 			return
 		case err != nil:
-			h.ended <- attempt{delivery: d, unread: err}
+			h.ended <- attemptResult{delivery: d, unsentErr: err}
 			return
 		case h.spec.Payload == payloadStandard && e.Time.IsZero():
-			e.Time = d.first // its receivers expect a time
+			e.Time = d.firstAttemptAt // its receivers expect a time
 		}
 		o := h.sender.attempt(h.claim.Held, e, d.attempt, h.claim.Epoch)
-		h.meter.Attempt(o.result(), o.took)
+		h.meter.Attempt(o.metricLabel(), o.duration)
 		if o.verdict != delivered {
 			h.meter.Rates.Count(h.claim.Key, rates.Errors, 1)
 		} else {
 			h.meter.Rates.Record(h.claim.Key, h.claim.Epoch, time.Now(), e.ID, e.Data)
 		}
-		h.ended <- attempt{delivery: d, outcome: o, happened: happened}
+		h.ended <- attemptResult{delivery: d, outcome: o, eventTime: happened}
 	})
 }
 
 // probe asks the receiver whether it has an event.
 func (h *heldHook) probe(d *delivery) {
-	h.hands.do(func() {
+	h.hands.run(func() {
 		e, err := h.event(d)
-		known := unknown
+		known := probeUnknown
 		switch {
 		case err == nil:
 			known, err = h.sender.probe(h.claim.Held, e, h.claim.Epoch)
 		case !errors.Is(err, events.ErrGone):
-			h.ended <- attempt{delivery: d, probe: true, unread: err}
+			h.ended <- attemptResult{delivery: d, isProbe: true, unsentErr: err}
 			return
 		}
-		h.ended <- attempt{delivery: d, probe: true, known: known, outcome: outcome{err: err}}
+		h.ended <- attemptResult{delivery: d, isProbe: true, probeResult: known, outcome: outcome{err: err}}
 	})
 }
 
@@ -70,30 +70,30 @@ func (h *heldHook) event(d *delivery) (events.Event, error) {
 }
 
 // end takes in how an attempt or a probe has ended.
-func (h *heldHook) end(e attempt) {
+func (h *heldHook) end(e attemptResult) {
 	now := time.Now()
 	h.over()
-	h.hands.done()
+	h.hands.markIdle()
 	h.stirred = true
-	if !e.probe {
+	if !e.isProbe {
 		h.unrecorded = append(h.unrecorded, e)
 	}
 	switch {
 	case resources.Ended(h.claim.Held):
 		// The outcome can't be written to the ledger; reportUnrecorded passes it on.
-	case e.unread != nil:
-		h.lane.postpone(e.delivery, e.unread, now)
-	case e.probe:
-		h.lane.probed(e.delivery, e.known, e.outcome.err, now)
+	case e.unsentErr != nil:
+		h.lane.postpone(e.delivery, e.unsentErr, now)
+	case e.isProbe:
+		h.lane.finishProbe(e.delivery, e.probeResult, e.outcome.err, now)
 	default:
 		if e.outcome.verdict == delivered {
 			h.missed = nil
-			if !e.happened.IsZero() {
-				h.meter.Lag(now.Sub(e.happened))
+			if !e.eventTime.IsZero() {
+				h.meter.Lag(now.Sub(e.eventTime))
 			}
 		}
-		failing, since := h.lane.pace.failures > 0, h.lane.pace.since
-		h.lane.ended(e.delivery, e.outcome, now)
+		failing, since := h.lane.pacer.failures > 0, h.lane.pacer.failingSince
+		h.lane.finishAttempt(e.delivery, e.outcome, now)
 		h.turned(failing, since, e.outcome, now)
 	}
 	h.places.Share(len(h.lane.active))
@@ -106,7 +106,7 @@ func (h *heldHook) tell(fate string, d *delivery) {
 		h.meter.Rates.Count(h.claim.Key, rates.Deliveries, 1)
 	}
 	if fate == resources.FateDead {
-		h.logged().Warn("an event was given up", "event", d.ref, "attempts", d.attempt, "err", d.why)
+		h.logged().Warn("an event was given up", "event", d.ref, "attempts", d.attempt, "err", d.deadReason)
 		h.copyDead(d)
 	}
 }
@@ -121,8 +121,8 @@ func (h *heldHook) count(doubt int, off bool, breaker string) {
 	h.doubt, h.off, h.breaker = doubt, off, breaker
 }
 
-// result is what an attempt came to, as metrics name it.
-func (o outcome) result() string {
+// metricLabel is what an attempt came to, as metrics name it.
+func (o outcome) metricLabel() string {
 	switch {
 	case o.verdict == inDoubt:
 		return resources.AttemptInDoubt
@@ -152,7 +152,7 @@ func (h *heldHook) ask() {
 			h.startTest(a, t)
 			continue
 		}
-		if err := h.lane.answer(a, now); err != nil {
+		if err := h.lane.handleAsk(a, now); err != nil {
 			h.logged().Warn("an operator asked for what can't be done", "ask", string(a.Value), "err", err)
 		}
 		h.asked = append(h.asked, a)
@@ -170,7 +170,7 @@ const (
 
 // show reports how the webhook fares.
 func (h *heldHook) show() {
-	h.count(h.lane.doubt, h.lane.off != nil, h.lane.pace.state(time.Now()))
+	h.count(h.lane.numInDoubt, h.lane.disabled != nil, h.lane.pacer.breakerState(time.Now()))
 	c := cluster.Condition{State: stateReady}
 	switch l := h.lane; {
 	case h.unwritten != nil:
@@ -179,22 +179,22 @@ func (h *heldHook) show() {
 		c = cluster.Condition{State: stateFailing, Err: h.refusal}
 	case h.unread != nil:
 		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("read events: %w", h.unread)}
-	case l.off != nil:
+	case l.disabled != nil:
 		c = cluster.Condition{State: stateDisabled, Err: fmt.Errorf("deliver: disabled since %s: %s; once that is mended, have it tried again: drm retry %s",
-			l.off.Since.UTC().Format(time.RFC3339), l.off.Reason, h.claim.Key)}
-	case l.pace.open():
-		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("deliver: the breaker is open: %w", l.trouble)}
-	case l.pace.failures > 0:
-		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("deliver: nothing was taken since %s: %w", l.pace.since.UTC().Format(time.RFC3339), l.trouble)}
+			l.disabled.Since.UTC().Format(time.RFC3339), l.disabled.Reason, h.claim.Key)}
+	case l.pacer.isOpen():
+		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("deliver: the breaker is open: %w", l.lastErr)}
+	case l.pacer.failures > 0:
+		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("deliver: nothing was taken since %s: %w", l.pacer.failingSince.UTC().Format(time.RFC3339), l.lastErr)}
 	case h.turns.long:
-		c = cluster.Condition{State: stateReady, Err: errTurns}
+		c = cluster.Condition{State: stateReady, Err: errHostLimit}
 	case h.fallen > 0:
 		c = cluster.Condition{State: stateMissed}
 	case h.missed != nil:
 		c = cluster.Condition{State: stateMissed, Err: h.missed}
-	case l.doubt > 0:
+	case l.numInDoubt > 0:
 		c = cluster.Condition{State: stateInDoubt, Err: fmt.Errorf("deliver: %d in doubt: the receiver may have them; drm deliveries %s shows why, drm replay or drm drop decides",
-			l.doubt, h.claim.Key)}
+			l.numInDoubt, h.claim.Key)}
 	}
 	if c.State == stateFailing && strings.Contains(c.Err.Error(), tokens.ErrRefused.Error()) { // the ledger stores errors as text
 		c.State = resources.StateAuthFailed
@@ -219,7 +219,7 @@ func (h *heldHook) addWarnings(err error) error {
 			err = fmt.Errorf("deliver: %s; %s", warning, strings.TrimPrefix(err.Error(), "deliver: "))
 		}
 	}
-	if h.lane.full() {
+	if h.lane.isFull() {
 		add("no new event is taken up, because too many wait or are in doubt")
 	}
 	if h.fallen > 0 {

@@ -44,7 +44,7 @@ type Deliveries struct {
 	Attempts []Attempt  `json:"attempts"`        // the last ones, newest first
 	Aside    []Aside    `json:"aside,omitempty"` // the last ones, newest last
 
-	at events.Position
+	position events.Position
 }
 
 // Delivery is an event that is not settled.
@@ -58,11 +58,11 @@ type Delivery struct {
 	Reason   string    `json:"reason,omitempty"`
 }
 
-// deliveries makes of a ledger what is shown of it. Backlog is left to the caller.
-func deliveries(l ledger) Deliveries {
+// newDeliveries makes of a ledger what is shown of it. Backlog is left to the caller.
+func newDeliveries(l ledger) Deliveries {
 	d := Deliveries{Topics: []string{}, Counts: map[State]int{}, Events: []Delivery{}, Attempts: []Attempt{}}
 	sending := map[string]bool{}
-	for _, f := range l.leftovers() {
+	for _, f := range l.orphanedIntents() {
 		sending[f.Event] = true
 		d.Events = append(d.Events, Delivery{Event: f.Event, State: Sending, Attempts: f.Attempt, Since: f.First})
 	}
@@ -83,23 +83,23 @@ func deliveries(l ledger) Deliveries {
 		d.Attempts = append(d.Attempts, a)
 	}
 	if c := l.cursor; c != nil {
-		d.Topics, d.at, d.FailingSince, d.Disabled = append(d.Topics, c.Topics...), c.At, c.FailingSince, c.Disabled
+		d.Topics, d.position, d.FailingSince, d.Disabled = append(d.Topics, c.Topics...), c.At, c.FailingSince, c.Disabled
 		d.Attempts, d.Aside = append(d.Attempts, c.Taken...), c.Aside
 	}
-	d.Cursor = d.at.String()
+	d.Cursor = d.position.String()
 	slices.SortFunc(d.Events, func(a, b Delivery) int { return cmp.Compare(a.Event, b.Event) })
 	slices.SortStableFunc(d.Attempts, func(a, b Attempt) int { return b.Time.Compare(a.Time) })
 	return d
 }
 
 // Name is how people call the event: topic/id.
-func (d Delivery) Name() string { return nameOf(d.Event) }
+func (d Delivery) Name() string { return eventName(d.Event) }
 
 // Name is how people call the event: topic/id.
-func (a Attempt) Name() string { return nameOf(a.Event) }
+func (a Attempt) Name() string { return eventName(a.Event) }
 
 // Name is how people call the event: topic/id.
-func (a Aside) Name() string { return nameOf(a.Event) }
+func (a Aside) Name() string { return eventName(a.Event) }
 
 // Narrow leaves out the events that are in none of the states, if any are given, those whose state is older than since,
 // the attempts before it, and all events but the first so many, if limit is above 0. It returns how many events were
@@ -117,8 +117,8 @@ func (d *Deliveries) Narrow(states []State, since time.Time, limit int) (left in
 	return left
 }
 
-// nameOf is how people call the event with a ref: topic/id.
-func nameOf(ref string) string {
+// eventName is how people call the event with a ref: topic/id.
+func eventName(ref string) string {
 	topic, id, _, err := events.ParseRef(ref)
 	if err != nil {
 		return ref

@@ -13,9 +13,9 @@ import (
 	"github.com/drm-cluster/drm/test/servertest"
 )
 
-// burst sends many events while a receiver is deployed anew again and again, each until it is taken, and checks that
+// sendDuringDeploys sends many events while a receiver is deployed anew again and again, each until it is taken, and checks that
 // none is in doubt and each has come once. came returns how often which has.
-func burst(t *testing.T, s *sender, deploy func(), came func() map[string]int) {
+func sendDuringDeploys(t *testing.T, s *sender, deploy func(), came func() map[string]int) {
 	t.Helper()
 	const many, every = 600, 100
 	var next atomic.Int64
@@ -26,7 +26,7 @@ func burst(t *testing.T, s *sender, deploy func(), came func() map[string]int) {
 				if n%every == 0 {
 					deploy()
 				}
-				e := order()
+				e := orderEvent()
 				e.ID = eventID(int(n))
 				o := outcome{verdict: notSent}
 				for tries := 1; o.verdict != delivered; tries++ {
@@ -47,25 +47,25 @@ func burst(t *testing.T, s *sender, deploy func(), came func() map[string]int) {
 	}
 }
 
-// desk is a listener whose connections are handed to it.
-type desk struct {
+// chanListener is a listener whose connections are handed to it.
+type chanListener struct {
 	net.Listener
-	conns chan net.Conn
-	over  chan struct{}
-	once  sync.Once
+	conns  chan net.Conn
+	closed chan struct{}
+	once   sync.Once
 }
 
-func (d *desk) Accept() (net.Conn, error) {
+func (d *chanListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-d.conns:
 		return c, nil
-	case <-d.over:
+	case <-d.closed:
 		return nil, net.ErrClosed
 	}
 }
 
-func (d *desk) Close() error {
-	d.once.Do(func() { close(d.over) })
+func (d *chanListener) Close() error {
+	d.once.Do(func() { close(d.closed) })
 	return nil
 }
 
@@ -73,20 +73,20 @@ func (d *desk) Close() error {
 // it has just read.
 func TestARollingDeploy(t *testing.T) {
 	t.Parallel()
-	rec := receive(t, status(http.StatusNoContent))
+	rec := newReceiver(t, respondStatus(http.StatusNoContent))
 	front, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var mu sync.Mutex
-	var now *desk
+	var now *chanListener
 	var running sync.WaitGroup
 	var server *http.Server
 	deploy := func() {
 		mu.Lock()
 		defer mu.Unlock()
 		old := server
-		d := &desk{Listener: front, conns: make(chan net.Conn), over: make(chan struct{})}
+		d := &chanListener{Listener: front, conns: make(chan net.Conn), closed: make(chan struct{})}
 		instance := &http.Server{Handler: rec.Config.Handler}
 		now, server = d, instance
 		running.Go(func() { _ = instance.Serve(d) })
@@ -108,7 +108,7 @@ func TestARollingDeploy(t *testing.T) {
 				select {
 				case d.conns <- c:
 					taken = true
-				case <-d.over:
+				case <-d.closed:
 				}
 			}
 		}
@@ -118,7 +118,7 @@ func TestARollingDeploy(t *testing.T) {
 		_ = server.Close()
 		running.Wait()
 	})
-	burst(t, senderTo(t, "http://"+front.Addr().String(), `, "connection": "expect_continue"`), deploy, rec.counts)
+	sendDuringDeploys(t, senderTo(t, "http://"+front.Addr().String(), `, "connection": "expect_continue"`), deploy, rec.counts)
 }
 
 // nginx closes a connection after so many requests, and all of them, in its own time, when it is told to read its
@@ -127,7 +127,7 @@ func TestNginxBeforeAReceiver(t *testing.T) {
 	t.Parallel()
 	for _, protocol := range []string{"", "http2"} {
 		t.Run("with "+protocol, func(t *testing.T) {
-			rec := receive(t, status(http.StatusNoContent))
+			rec := newReceiver(t, respondStatus(http.StatusNoContent))
 			a := certtest.New(t, t.TempDir())
 			a.Leaf("hooks.example")
 			nginx := servertest.StartNginx(t, servertest.NginxConfig{
@@ -140,7 +140,7 @@ func TestNginxBeforeAReceiver(t *testing.T) {
 					t.Fatal("nginx does not start")
 				}
 			}
-			burst(t, s, nginx.Reload, rec.counts)
+			sendDuringDeploys(t, s, nginx.Reload, rec.counts)
 			if last, _ := rec.last(t); !strings.HasPrefix(last.Proto, "HTTP/1") {
 				t.Errorf("nginx passes on %s", last.Proto)
 			}

@@ -7,10 +7,10 @@ type dueHeap []*delivery
 func (h dueHeap) Len() int { return len(h) }
 
 func (h dueHeap) Less(i, j int) bool {
-	if h[i].due.Equal(h[j].due) {
+	if h[i].dueAt.Equal(h[j].dueAt) {
 		return h[i].ref < h[j].ref
 	}
-	return h[i].due.Before(h[j].due)
+	return h[i].dueAt.Before(h[j].dueAt)
 }
 
 func (h dueHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }

@@ -5,25 +5,26 @@ import (
 	"sync"
 )
 
-// hands are goroutines that call the receiver. They are used again while there is more to do: a new one begins with a
+// workerPool are goroutines that call the receiver. They are used again while there is more to do: a new one begins with a
 // small stack, which is copied several times until a request fits. They belong to one goroutine.
-type hands struct {
-	work      chan func() // nil: there is no more
-	all, busy int
-	group     sync.WaitGroup
+type workerPool struct {
+	work       chan func() // nil: there is no more
+	size, busy int
+	group      sync.WaitGroup
 }
 
-func newHands() *hands { return &hands{work: make(chan func())} }
+func newWorkerPool() *workerPool { return &workerPool{work: make(chan func())} }
 
-// do runs f on one of them. Whoever learns that f has ended calls done.
-func (h *hands) do(f func()) {
-	if h.busy++; h.busy <= h.all {
+// run runs f on one of them. Whoever learns that f has ended calls done.
+func (h *workerPool) run(f func()) {
+	h.busy++
+	if h.busy <= h.size {
 		h.work <- f
 		return
 	}
-	h.all++
+	h.size++
 	h.group.Go(func() {
-		stretch()
+		growStack()
 		for f != nil {
 			f()
 			f = <-h.work
@@ -31,26 +32,26 @@ func (h *hands) do(f func()) {
 	})
 }
 
-func (h *hands) done() { h.busy-- }
+func (h *workerPool) markIdle() { h.busy-- }
 
-// rest ends those that have nothing to do.
-func (h *hands) rest() {
-	for ; h.all > h.busy; h.all-- {
+// stopIdle ends those that have nothing to do.
+func (h *workerPool) stopIdle() {
+	for ; h.size > h.busy; h.size-- {
 		h.work <- nil
 	}
 }
 
 // close ends all of them, and returns when they have ended.
-func (h *hands) close() {
+func (h *workerPool) close() {
 	close(h.work)
 	h.group.Wait()
 }
 
-// stretch has the stack of a goroutine grow to what a request needs. It begins with 2 KiB, and would be copied three
+// growStack has the stack of a goroutine grow to what a request needs. It begins with 2 KiB, and would be copied three
 // times while the request is made.
 //
 //go:noinline
-func stretch() {
+func growStack() {
 	var room [12 << 10]byte
 	runtime.KeepAlive(&room)
 }

@@ -4,23 +4,23 @@ import "testing"
 
 // Who has made a request makes the next one, and goes when there is none.
 func TestHandsAreKept(t *testing.T) {
-	h, over := newHands(), make(chan struct{}, 3)
+	h, over := newWorkerPool(), make(chan struct{}, 3)
 	work := func(times int) {
 		for range times {
-			h.do(func() { over <- struct{}{} })
+			h.run(func() { over <- struct{}{} })
 		}
 		for range times {
 			<-over
-			h.done()
+			h.markIdle()
 		}
 	}
 	for _, times := range []int{3, 1, 2} {
-		if work(times); h.all != 3 {
-			t.Errorf("%d goroutines for %d requests at a time; want 3", h.all, times)
+		if work(times); h.size != 3 {
+			t.Errorf("%d goroutines for %d requests at a time; want 3", h.size, times)
 		}
 	}
-	if h.rest(); h.all != 0 {
-		t.Errorf("%d are left", h.all)
+	if h.stopIdle(); h.size != 0 {
+		t.Errorf("%d are left", h.size)
 	}
 	work(1)
 	h.close()

@@ -37,17 +37,17 @@ type heldHook struct {
 	// Results of those other goroutines come back here. There is room for all that can be under way, so that none waits
 	// for a run that has ended.
 	group   sync.WaitGroup
-	fetched chan fetched
+	fetched chan readResult
 	written chan error
 	refused chan error // why etcd does not take what is being written
-	ended   chan attempt
-	tested  chan tested
+	ended   chan attemptResult
+	tested  chan finishedTest
 	done    chan struct{} // closed when nothing reads those any more
 
-	unrecorded []attempt // ended since the last cursor was begun
-	recording  []attempt // ended before it, while it is being written
-	tests      int       // test events answered
-	testing    int       // test events under way
+	unrecorded []attemptResult // ended since the last cursor was begun
+	recording  []attemptResult // ended before it, while it is being written
+	tests      int             // test events answered
+	testing    int             // test events under way
 
 	fetching   bool
 	fetchedAny bool        // this run has begun to read the log
@@ -71,7 +71,7 @@ type heldHook struct {
 	places *post.Places // for what is under way
 	turns  turns        // by host_limit
 
-	hands   *hands
+	hands   *workerPool
 	fresh   bool // nothing was read yet, nor written
 	started bool // a delivery was begun
 
@@ -92,14 +92,14 @@ type heldHook struct {
 	refusal error
 }
 
-// attempt is how an attempt, or a probe, ended.
-type attempt struct {
-	delivery *delivery
-	probe    bool
-	known    knowledge // by a probe
-	outcome  outcome
-	unread   error     // why the attempt never began, usually because the event can't be read
-	happened time.Time // the event, as its publisher says; zero if nobody did
+// attemptResult is how an attempt, or a probe, ended.
+type attemptResult struct {
+	delivery    *delivery
+	isProbe     bool
+	probeResult probeResult // by a probe
+	outcome     outcome
+	unsentErr   error     // why the attempt never began, usually because the event can't be read
+	eventTime   time.Time // the event, as its publisher says; zero if nobody did
 }
 
 // run delivers until ctx ends. Then it waits for the answers to what was sent, as long as the webhook is held.
@@ -112,7 +112,7 @@ func (h *heldHook) run() error {
 	defer h.hands.close()
 	defer close(h.done)
 	h.begin()
-	first := time.Now().Add(firstWithin)
+	first := time.Now().Add(firstWriteDelay)
 	h.fresh = true
 	defer func() { h.stopReading() }()
 	timer := time.NewTimer(0)
@@ -138,17 +138,17 @@ func (h *heldHook) run() error {
 		} else {
 			h.write(now)
 		}
-		if stopping != nil && h.lane.idle() && !h.writing {
+		if stopping != nil && h.lane.isIdle() && !h.writing {
 			return stopping
 		}
 		if h.hands.busy == 0 && !h.writing {
-			h.hands.rest()
+			h.hands.stopIdle()
 		}
 		h.show()
 		if !wake.IsZero() {
 			timer.Reset(wake.Sub(now))
 		}
-		if err := h.awaitInput(only(!wake.IsZero(), timer.C), stopping != nil); err != nil {
+		if err := h.awaitInput(enableIf(!wake.IsZero(), timer.C), stopping != nil); err != nil {
 			return err
 		}
 	}
@@ -163,21 +163,21 @@ func (h *heldHook) awaitInput(timeout <-chan time.Time, stopping bool) error {
 	select {
 	case f := <-h.fetched:
 		return h.take(f)
-	case err := <-only(h.writing, h.written):
+	case err := <-enableIf(h.writing, h.written):
 		return h.wrote(err)
-	case h.unwritten = <-only(h.writing, h.refused):
-	case e := <-only(h.hands.busy > 0, h.ended):
+	case h.unwritten = <-enableIf(h.writing, h.refused):
+	case e := <-enableIf(h.hands.busy > 0, h.ended):
 		h.end(e)
 		for len(h.ended) > 0 {
 			h.end(<-h.ended)
 		}
 	case <-h.places.Come():
 		h.places.Came()
-	case t := <-only(h.turns.asking, h.turns.come):
+	case t := <-enableIf(h.turns.asking, h.turns.come):
 		h.granted(t)
-	case l := <-only(h.asking, h.leaves):
+	case l := <-enableIf(h.asking, h.leaves):
 		h.answered(l)
-	case t := <-only(h.testing > 0, h.tested):
+	case t := <-enableIf(h.testing > 0, h.tested):
 		h.finishTest(t)
 	case <-h.page.Asked():
 		h.ask()
@@ -213,7 +213,7 @@ func (h *heldHook) advance(now time.Time) (wake time.Time) {
 		}
 		h.begun = append(h.begun, d)
 	}
-	for _, at := range []time.Time{h.lane.lazily(), h.lane.expire(now), h.unreadAgain, h.tellFailing(now)} {
+	for _, at := range []time.Time{h.lane.cursorFlushAt(), h.lane.expireDeadLetters(now), h.unreadAgain, h.tellFailing(now)} {
 		wake = earlier(wake, at)
 	}
 	h.tellFallen()
@@ -231,17 +231,17 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// firstWithin is how long deliveries that an earlier holder left in doubt wait for the first new events: one
+// firstWriteDelay is how long deliveries that an earlier holder left in doubt wait for the first new events: one
 // transaction then does for both.
-const firstWithin = 100 * time.Millisecond
+const firstWriteDelay = 100 * time.Millisecond
 
 // retreat takes back deliveries that were not sent yet, so that the next holder sends them at once instead of finding
 // them in doubt. It also makes the cursor due if filtered events have moved it: no timer runs while the run stops.
 func (h *heldHook) retreat(now time.Time) {
-	h.lane.stale = h.lane.stale || h.lane.skips > 0
+	h.lane.cursorDirty = h.lane.cursorDirty || h.lane.numSkipped > 0
 	for _, d := range h.begun {
 		h.lane.withdraw(d, now)
-		h.unrecorded = append(h.unrecorded, attempt{delivery: d, unread: context.Canceled})
+		h.unrecorded = append(h.unrecorded, attemptResult{delivery: d, unsentErr: context.Canceled})
 	}
 	h.begun = nil
 }
@@ -251,14 +251,14 @@ func (h *heldHook) write(now time.Time) {
 	if h.writing {
 		return
 	}
-	r := h.lane.record(now)
+	r := h.lane.nextTransaction(now)
 	if len(r.changes) == 0 && len(h.asked) == 0 {
 		h.settled(r.settled)
 		return
 	}
 	h.writing, h.settling, h.fresh, h.stirred, h.wroteAt = true, r.settled, false, false, now
 	var asked []state.Ask
-	if r.cursor {
+	if r.hasCursor {
 		h.awaiting, h.begun = h.begun, nil
 		h.recording, h.unrecorded = h.unrecorded, nil
 	}
@@ -276,8 +276,8 @@ func (h *heldHook) write(now time.Time) {
 	})
 }
 
-// refusedPause is how long to wait before a refused write is repeated.
-const refusedPause = time.Second
+// writeRetryDelay is how long to wait before a refused write is repeated.
+const writeRetryDelay = time.Second
 
 // insist repeats a write that etcd refuses, as it does while it is full. Nothing is sent meanwhile, but only this run
 // knows the outcomes of what was sent. If it ended, these would be in doubt, so it ends only when the webhook is to go.
@@ -291,7 +291,7 @@ func (h *heldHook) insist(write func() error) error {
 		case h.refused <- err:
 		default: // the one before is not taken in yet
 		}
-		if resources.Wait(h.ctx, refusedPause) != nil {
+		if resources.Wait(h.ctx, writeRetryDelay) != nil {
 			return err
 		}
 	}
@@ -320,9 +320,9 @@ func (h *heldHook) wrote(err error) error {
 	return nil
 }
 
-// only returns c if a value is expected on it, and otherwise nil. A select pays for each channel that is not nil, and
+// enableIf returns c if a value is expected on it, and otherwise nil. A select pays for each channel that is not nil, and
 // with all of them it cost more than the rest of the loop.
-func only[T any](expected bool, c <-chan T) <-chan T {
+func enableIf[T any](expected bool, c <-chan T) <-chan T {
 	if !expected {
 		return nil
 	}

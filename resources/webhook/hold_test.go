@@ -22,7 +22,7 @@ func TestARecordIsAheadOfEachRequest(t *testing.T) {
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	var mu sync.Mutex
 	taken, tried := map[string]bool{}, map[string]bool{}
-	rec := receive(t, func(w http.ResponseWriter, q *http.Request) {
+	rec := newReceiver(t, func(w http.ResponseWriter, q *http.Request) {
 		id := q.Header.Get("Webhook-Id")
 		mu.Lock()
 		defer mu.Unlock()
@@ -35,7 +35,7 @@ func TestARecordIsAheadOfEachRequest(t *testing.T) {
 			t.Errorf("%s came, and on record are %v", id, c.Flight)
 		}
 		for _, dir := range []string{waitingDir, doubtDir, deadDir} {
-			for _, other := range below(found, dir) {
+			for _, other := range idsIn(found, dir) {
 				known[other] = true
 			}
 		}
@@ -53,7 +53,7 @@ func TestARecordIsAheadOfEachRequest(t *testing.T) {
 	})
 	r.hold("w", rec.URL, `, "retry": {"schedule": ["0s", "0s"]}, "breaker": {"failures": 0}`)
 	r.publish(0, n)
-	r.settled("w", n-1)
+	r.awaitSettled("w", n-1)
 	for i := range n {
 		want := 1
 		if i%3 == 0 {
@@ -65,11 +65,11 @@ func TestARecordIsAheadOfEachRequest(t *testing.T) {
 	}
 }
 
-// hanging is a receiver that lets the first POST wait until the test says so, or until it is called off.
-func hanging(t *testing.T) (rec *receiver, arrived, answer chan struct{}) {
+// newHangingReceiver is a receiver that lets the first POST wait until the test says so, or until it is called off.
+func newHangingReceiver(t *testing.T) (rec *receiver, arrived, answer chan struct{}) {
 	arrived, answer = make(chan struct{}), make(chan struct{})
 	var begun atomic.Bool
-	return receive(t, func(_ http.ResponseWriter, q *http.Request) {
+	return newReceiver(t, func(_ http.ResponseWriter, q *http.Request) {
 		if begun.Swap(true) {
 			return
 		}
@@ -86,26 +86,26 @@ func hanging(t *testing.T) (rec *receiver, arrived, answer chan struct{}) {
 func TestAnEditWaitsForTheAnswer(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
-	rec, arrived, answer := hanging(t)
+	rec, arrived, answer := newHangingReceiver(t)
 	h := r.hold("w", rec.URL, `, "concurrency": 1`)
 	r.publish(0, 3)
 	<-arrived
-	h.let()
-	r.known() // which takes its time: by then a run that waits for nothing would have called the request off
+	h.stop()
+	r.awaitLogSync() // which takes its time: by then a run that waits for nothing would have called the request off
 	select {
 	case err := <-h.ended:
 		t.Fatalf("the run ended, %v, while a request was under way", err)
 	default:
 	}
 	close(answer)
-	if err := h.end(); !errors.Is(err, context.Canceled) {
+	if err := h.wait(); !errors.Is(err, context.Canceled) {
 		t.Errorf("ended with %v", err)
 	}
-	if found, c := r.ledger("w"); len(c.Flight)+len(below(found, doubtDir)) > 0 {
+	if found, c := r.ledger("w"); len(c.Flight)+len(idsIn(found, doubtDir)) > 0 {
 		t.Errorf("on record is %v", found)
 	}
 	r.hold("w", rec.URL, `, "filter": "data.n != 1"`)
-	r.settled("w", 2)
+	r.awaitSettled("w", 2)
 	if n := rec.counts(); n[eventID(0)] != 1 || n[eventID(1)] != 0 || n[eventID(2)] != 1 {
 		t.Errorf("came %v; want the first once, the second filtered out, the third once", n)
 	}
@@ -118,22 +118,22 @@ func TestAClaimLostInTheMiddleOfARequest(t *testing.T) {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
 			r := newRig(t, etcdtest.Start(t).Endpoints())
-			rec, arrived, _ := hanging(t)
+			rec, arrived, _ := newHangingReceiver(t)
 			more := `, "retry": {"schedule": ["0s", "0s"]}, "delivery": "` + mode + `"`
 			before := r.hold("w", rec.URL, more)
 			r.publish(0, 1)
 			<-arrived
 			before.lose(cluster.ErrClaimLost)
-			if err := before.end(); !errors.Is(err, cluster.ErrClaimLost) {
+			if err := before.wait(); !errors.Is(err, cluster.ErrClaimLost) {
 				t.Errorf("ended with %v", err)
 			}
 			if _, c := r.ledger("w"); len(c.Flight) != 1 {
 				t.Errorf("on record is %+v; want the intent", c)
 			}
 			after := r.hold("w", rec.URL, more)
-			r.settled("w", 0)
+			r.awaitSettled("w", 0)
 			found, _ := r.ledger("w")
-			if n := rec.counts()[eventID(0)]; n != want || len(below(found, doubtDir)) != 2-want {
+			if n := rec.counts()[eventID(0)]; n != want || len(idsIn(found, doubtDir)) != 2-want {
 				t.Errorf("came %d times, on record is %v; want %d", n, found, want)
 			}
 			last, _ := rec.last(t)
@@ -148,11 +148,11 @@ func TestAClaimLostInTheMiddleOfARequest(t *testing.T) {
 func TestTwoWebhooksOfOneURL(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
-	rec := receive(t, status(http.StatusOK))
+	rec := newReceiver(t, respondStatus(http.StatusOK))
 	a, b := r.hold("a", rec.URL, ""), r.hold("b", rec.URL, "")
 	r.publish(0, 10)
-	r.settled("a", 9)
-	r.settled("b", 9)
+	r.awaitSettled("a", 9)
+	r.awaitSettled("b", 9)
 	fences := map[string]int{}
 	for _, q := range rec.requests {
 		fences[q.Header.Get("Drm-Fence")]++

@@ -17,27 +17,27 @@ import (
 func BenchmarkSources(b *testing.B) {
 	data := append(append([]byte{'"'}, bytes.Repeat([]byte{'x'}, 1022)...), '"')
 	b.Run("topics", func(b *testing.B) {
-		s := newStand(b)
+		s := newNodeFixture(b)
 		s.runner.meter.Lags = nil // nobody reads them here
 		p := events.NewPublisher(s.store)
-		publish(b, func() error {
+		benchPublish(b, func() error {
 			return p.Publish(s.ctx, []events.Event{{Topic: "t", Data: data}})[0].Err
 		})
-		deliver(b, func(r *receiver) { s.hold(r, `, "concurrency": 100`, nil) })
+		benchDeliver(b, func(r *receiver) { s.hold(r, `, "concurrency": 100`, nil) })
 	})
 	b.Run("stream", func(b *testing.B) {
-		s := newStreamed(b)
+		s := newStreamFixture(b)
 		s.runner.meter.Lags = nil
-		publish(b, func() error {
+		benchPublish(b, func() error {
 			_, err := s.js.Publish(s.ctx, "orders.eu", data)
 			return err
 		})
-		deliver(b, func(r *receiver) { s.run(r.URL, `, "concurrency": 100, "start": "oldest"`) })
+		benchDeliver(b, func(r *receiver) { s.run(r.URL, `, "concurrency": 100, "start": "oldest"`) })
 	})
 }
 
-// publish publishes b.N events.
-func publish(b *testing.B, one func() error) {
+// benchPublish publishes b.N events.
+func benchPublish(b *testing.B, one func() error) {
 	var turn atomic.Int64
 	var running sync.WaitGroup
 	begin := time.Now()
@@ -55,11 +55,11 @@ func publish(b *testing.B, one func() error) {
 	b.ReportMetric(float64(b.N)/time.Since(begin).Seconds(), "published/s")
 }
 
-// deliver waits until b.N events have been delivered.
-func deliver(b *testing.B, hold func(*receiver)) {
+// benchDeliver waits until b.N events have been delivered.
+func benchDeliver(b *testing.B, hold func(*receiver)) {
 	var came atomic.Int64
 	all := make(chan struct{})
-	r := receive(b, func(http.ResponseWriter, *http.Request) {
+	r := newReceiver(b, func(http.ResponseWriter, *http.Request) {
 		if came.Add(1) == int64(b.N) {
 			close(all)
 		}

@@ -19,22 +19,22 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// streamed is a stand whose webhook delivers a stream.
-type streamed struct {
-	*stand
+// streamFixture is a stand whose webhook delivers a stream.
+type streamFixture struct {
+	*nodeFixture
 	nats *natstest.Server
 	js   jetstream.JetStream
 	key  cluster.Key
 
-	mu    sync.Mutex
-	posts map[string]int
-	moved chan struct{}
+	mu     sync.Mutex
+	posts  map[string]int
+	posted chan struct{}
 }
 
-func newStreamed(t testing.TB) *streamed {
+func newStreamFixture(t testing.TB) *streamFixture {
 	srv := natstest.Start(t)
-	s := &streamed{
-		stand: newStand(t), nats: srv, js: srv.JetStream(t), key: cluster.Key{Kind: Kind, ID: "w"}, posts: map[string]int{}, moved: make(chan struct{}, 1000),
+	s := &streamFixture{
+		nodeFixture: newNodeFixture(t), nats: srv, js: srv.JetStream(t), key: cluster.Key{Kind: Kind, ID: "w"}, posts: map[string]int{}, posted: make(chan struct{}, 1000),
 	}
 	natstest.Stream(t, s.js, "ORDERS", "orders.>")
 	s.runner.ackWait = time.Second
@@ -42,7 +42,7 @@ func newStreamed(t testing.TB) *streamed {
 }
 
 // publish publishes messages with ids.
-func (s *streamed) publish(ids ...string) {
+func (s *streamFixture) publish(ids ...string) {
 	s.t.Helper()
 	for _, id := range ids {
 		if _, err := s.js.Publish(s.ctx, "orders.eu", []byte(`{"n":1}`), jetstream.WithMsgID(id)); err != nil {
@@ -51,20 +51,20 @@ func (s *streamed) publish(ids ...string) {
 	}
 }
 
-// came notes a POST.
-func (s *streamed) came(req *http.Request) {
+// recordPost notes a POST.
+func (s *streamFixture) recordPost(req *http.Request) {
 	s.mu.Lock()
 	s.posts[req.Header.Get("Webhook-Id")]++
 	s.mu.Unlock()
-	s.moved <- struct{}{}
+	s.posted <- struct{}{}
 }
 
-// count waits until so many POSTs have come in all, and returns how often each event did.
-func (s *streamed) count(n int) map[string]int {
+// awaitPosts waits until so many POSTs have come in all, and returns how often each event did.
+func (s *streamFixture) awaitPosts(n int) map[string]int {
 	s.t.Helper()
 	for ; n > 0; n-- {
 		select {
-		case <-s.moved:
+		case <-s.posted:
 		case <-s.ctx.Done():
 			s.t.Fatalf("%d more POSTs were to come; there are %v", n, s.posts)
 		}
@@ -75,7 +75,7 @@ func (s *streamed) count(n int) map[string]int {
 }
 
 // run holds the webhook under a new epoch until end is called. Held ends with lose, as when the node is cut off.
-func (s *streamed) run(to, more string) (end, lose func()) {
+func (s *streamFixture) run(to, more string) (end, lose func()) {
 	s.t.Helper()
 	_, port, _ := strings.Cut(strings.TrimPrefix(to, "http://"), ":")
 	spec := fmt.Sprintf(`{"url": %q, "source": {"type": "jetstream", "url": %q, "stream": "ORDERS"}, "network": {"allow_http": true, "ports": [%s]}%s}`,
@@ -86,7 +86,7 @@ func (s *streamed) run(to, more string) (end, lose func()) {
 	var running sync.WaitGroup
 	running.Go(func() {
 		err := s.runner.Run(ctx, cluster.Claim{
-			Key: s.key, Spec: []byte(spec), Epoch: epoch, Held: held, Report: func(c cluster.Condition) { s.told <- c },
+			Key: s.key, Spec: []byte(spec), Epoch: epoch, Held: held, Report: func(c cluster.Condition) { s.conditions <- c },
 		})
 		if !errors.Is(err, context.Canceled) {
 			s.t.Errorf("run: %v", err)
@@ -97,8 +97,8 @@ func (s *streamed) run(to, more string) (end, lose func()) {
 	return end, lose
 }
 
-// rest waits until the ledger of the webhook is as it should be, and the consumer waits for so many acks.
-func (s *streamed) rest(what string, unacked int, ok func(ledger) bool) ledger {
+// awaitLedger waits until the ledger of the webhook is as it should be, and the consumer waits for so many acks.
+func (s *streamFixture) awaitLedger(what string, unacked int, ok func(ledger) bool) ledger {
 	s.t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -107,7 +107,7 @@ func (s *streamed) rest(what string, unacked int, ok func(ledger) bool) ledger {
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		l, err := readLedger(records)
+		l, err := parseLedger(records)
 		if err != nil {
 			s.t.Fatal(err)
 		}
@@ -129,18 +129,18 @@ func (s *streamed) rest(what string, unacked int, ok func(ledger) bool) ledger {
 // Events of a stream are delivered once each, from now on, and acknowledged when that is on record.
 func TestDeliversAStream(t *testing.T) {
 	t.Parallel()
-	s := newStreamed(t)
+	s := newStreamFixture(t)
 	s.publish("e0")
-	r := receive(t, func(_ http.ResponseWriter, req *http.Request) { s.came(req) })
+	r := newReceiver(t, func(_ http.ResponseWriter, req *http.Request) { s.recordPost(req) })
 	s.run(r.URL, "")
-	s.rest("begins", 0, func(l ledger) bool { return l.cursor.At.Rev == 1 && l.cursor.Source == s.nats.URL+"/ORDERS" })
+	s.awaitLedger("begins", 0, func(l ledger) bool { return l.cursor.At.Rev == 1 && l.cursor.Source == s.nats.URL+"/ORDERS" })
 	var ids []string
 	for i := range 30 {
 		ids = append(ids, fmt.Sprint("e", i+1))
 	}
 	s.publish(ids...)
-	posts := s.count(len(ids))
-	s.rest("delivered", 0, func(l ledger) bool { return l.cursor.At.Rev == 31 && len(l.cursor.Flight) == 0 })
+	posts := s.awaitPosts(len(ids))
+	s.awaitLedger("delivered", 0, func(l ledger) bool { return l.cursor.At.Rev == 31 && len(l.cursor.Flight) == 0 })
 	for _, id := range ids {
 		if posts[id] != 1 {
 			t.Errorf("%d POSTs of %s", posts[id], id)
@@ -159,13 +159,13 @@ func TestAStreamChangesHands(t *testing.T) {
 	t.Parallel()
 	for mode, again := range map[string]int{modeEffectively: 1, modeOnce: 1, modeAtLeast: 2} {
 		t.Run(mode, func(t *testing.T) {
-			s := newStreamed(t)
+			s := newStreamFixture(t)
 			hanging := true
-			r := receive(t, func(_ http.ResponseWriter, req *http.Request) {
+			r := newReceiver(t, func(_ http.ResponseWriter, req *http.Request) {
 				s.mu.Lock()
 				hang := hanging && req.Header.Get("Webhook-Id") == "e1"
 				s.mu.Unlock()
-				s.came(req)
+				s.recordPost(req)
 				if hang {
 					<-req.Context().Done()
 				}
@@ -173,24 +173,24 @@ func TestAStreamChangesHands(t *testing.T) {
 			spec := fmt.Sprintf(`, "start": "oldest", "delivery": %q, "retry": {"schedule": ["10ms"]}`, mode)
 			s.publish("e0", "e1")
 			_, lose := s.run(r.URL, spec)
-			s.count(2)
-			s.rest("e1 is on its way", 1, func(l ledger) bool { return len(l.cursor.Flight) == 1 })
+			s.awaitPosts(2)
+			s.awaitLedger("e1 is on its way", 1, func(l ledger) bool { return len(l.cursor.Flight) == 1 })
 			lose()
 			s.mu.Lock()
 			hanging = false
 			s.mu.Unlock()
 			s.publish("e2")
 			end, _ := s.run(r.URL, spec)
-			posts := s.count(again)
+			posts := s.awaitPosts(again)
 			if again == 1 {
-				l := s.rest("e1 is in doubt", 1, func(l ledger) bool {
+				l := s.awaitLedger("e1 is in doubt", 1, func(l ledger) bool {
 					return len(l.entries[doubtDir]) == 1 && l.cursor.At.Rev == 3 && len(l.cursor.Flight) == 0
 				})
 				for ref := range l.entries[doubtDir] {
 					s.commit(cluster.Op{Path: cluster.AskPath(s.key, "1"), Value: fmt.Appendf(nil, `{"do": "drop", "event": %q}`, ref)})
 				}
 			}
-			s.rest("all is settled", 0, func(l ledger) bool { return len(l.entries[doubtDir])+len(l.cursor.Flight) == 0 && l.cursor.At.Rev == 3 })
+			s.awaitLedger("all is settled", 0, func(l ledger) bool { return len(l.entries[doubtDir])+len(l.cursor.Flight) == 0 && l.cursor.At.Rev == 3 })
 			end()
 			if posts["e0"] != 1 || posts["e1"] != again || posts["e2"] != 1 {
 				t.Errorf("POSTs of %v; want %d of e1", posts, again)
@@ -203,25 +203,25 @@ func TestAStreamChangesHands(t *testing.T) {
 func TestAStreamThatIsAway(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	s := newStreamed(t)
+	s := newStreamFixture(t)
 	answers := make(chan int, 2)
 	answers <- http.StatusServiceUnavailable
 	answers <- http.StatusOK
-	r := receive(t, func(w http.ResponseWriter, req *http.Request) { s.came(req); w.WriteHeader(<-answers) })
+	r := newReceiver(t, func(w http.ResponseWriter, req *http.Request) { s.recordPost(req); w.WriteHeader(<-answers) })
 	end, _ := s.run(r.URL, `, "start": "oldest", "retry": {"schedule": ["1s"]}`)
 	s.publish("e0")
-	s.count(1)
-	s.rest("e0 waits", 1, func(l ledger) bool { return len(l.entries[waitingDir]) == 1 })
+	s.awaitPosts(1)
+	s.awaitLedger("e0 waits", 1, func(l ledger) bool { return len(l.entries[waitingDir]) == 1 })
 	s.nats.Stop()
-	for !strings.Contains(s.tells(stateFailing).Err.Error(), "read events: ") {
+	for !strings.Contains(s.awaitState(stateFailing).Err.Error(), "read events: ") {
 		// That e0 was refused is told before.
 	}
 	end() // the one who waits for NATS lets go at once
 	s.run(r.URL, `, "start": "oldest", "retry": {"schedule": ["1s"]}`)
-	s.tells(stateFailing)
+	s.awaitState(stateFailing)
 	s.nats.Start(t)
-	s.count(1)
-	l := s.rest("delivered", 0, func(l ledger) bool { return len(l.cursor.Flight)+len(l.entries[waitingDir]) == 0 })
+	s.awaitPosts(1)
+	l := s.awaitLedger("delivered", 0, func(l ledger) bool { return len(l.cursor.Flight)+len(l.entries[waitingDir]) == 0 })
 	if len(l.entries[deadDir]) > 0 || resources.Cause(s.ctx) != nil {
 		t.Errorf("dead letters: %v", l.entries[deadDir])
 	}

@@ -16,12 +16,12 @@ func TestLaneKeepsItsPromises(t *testing.T) {
 			for _, order := range []string{orderNone, orderKey, orderStrict} {
 				t.Run(fmt.Sprintf("%s/%s/%s", mode, policy, order), func(t *testing.T) {
 					for seed := range uint64(long.Count(4, long.ForRace(12, 60))) {
-						w := newWorld(t, seed, func(s *spec) { s.Delivery, s.InDoubt, s.Ordering = mode, policy, order })
+						w := newSimulation(t, seed, func(s *spec) { s.Delivery, s.InDoubt, s.Ordering = mode, policy, order })
 						for range 500 {
 							w.step()
 						}
-						w.settle()
-						w.judge(seed)
+						w.runUntilIdle()
+						w.checkNoEventLost(seed)
 						if t.Failed() {
 							return
 						}
@@ -36,31 +36,31 @@ func TestLaneKeepsItsPromises(t *testing.T) {
 // write for filtered events then.
 func TestStopRecordsFilteredEvents(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 0, func(*spec) {})
-	w.lane.record(w.now)
+	w := newSimulation(t, 0, func(*spec) {})
+	w.lane.nextTransaction(w.now)
 	w.lane.skip(w.log[0], w.now)
-	if r := w.lane.record(w.now); r.cursor {
+	if r := w.lane.nextTransaction(w.now); r.hasCursor {
 		t.Fatal("a running webhook writes its cursor for a single filtered event")
 	}
 	(&heldHook{lane: w.lane}).retreat(w.now)
-	if r := w.lane.record(w.now); !r.cursor || !w.lane.idle() {
-		t.Errorf("cursor written: %t, idle: %t; the run would never end", r.cursor, w.lane.idle())
+	if r := w.lane.nextTransaction(w.now); !r.hasCursor || !w.lane.isIdle() {
+		t.Errorf("cursor written: %t, idle: %t; the run would never end", r.hasCursor, w.lane.isIdle())
 	}
 }
 
-// judge checks that no event has vanished.
-func (w *world) judge(seed uint64) {
+// checkNoEventLost checks that no event has vanished.
+func (w *simulation) checkNoEventLost(seed uint64) {
 	for _, e := range w.log {
 		ref := e.Ref()
 		h := w.sent[ref]
 		_, doubt := w.ledger[doubtDir+ref]
 		_, dead := w.ledger[deadDir+ref]
 		switch {
-		case !wanted(e):
+		case !passesFilter(e):
 			if h.last != notSent || doubt || dead {
 				w.t.Errorf("seed %d: %s was not wanted and came as far as %+v", seed, ref, *h)
 			}
-		case w.spec.Ordering != orderNone && w.blocked(e.Ref()):
+		case w.spec.Ordering != orderNone && w.isBlocked(e.Ref()):
 			// It waits in the log or behind one that is in doubt.
 		case h.taken == 0 && !doubt && !dead && !h.dropped:
 			w.t.Errorf("seed %d: %s was neither taken nor is it on record: %+v", seed, ref, *h)
@@ -70,8 +70,8 @@ func (w *world) judge(seed uint64) {
 	}
 }
 
-// blocked tells whether an event waits for one that is in doubt.
-func (w *world) blocked(ref string) bool {
+// isBlocked tells whether an event waits for one that is in doubt.
+func (w *simulation) isBlocked(ref string) bool {
 	for _, e := range w.log {
 		_, doubt := w.ledger[doubtDir+e.Ref()]
 		if doubt && e.Ref() < ref && w.keyOf(e.Ref()) == w.keyOf(ref) {

@@ -57,20 +57,20 @@ func (h *heldHook) answered(l leave) {
 	h.allowed = l.err == nil
 	h.askNext = time.Now().Add(time.Duration(h.spec.Breaker.OpenFor))
 	if l.every > 0 {
-		h.lane.pace.slow(l.every)
+		h.lane.pacer.limitInterval(l.every)
 	}
 }
 
-// slow leaves at least so much between two attempts from now on.
-func (p *pace) slow(every time.Duration) {
-	if p.limit == nil || rate.Every(every) < p.limit.Limit() {
-		p.limit = rate.NewLimiter(rate.Every(every), 1)
+// limitInterval leaves at least so much between two attempts from now on.
+func (p *pacer) limitInterval(interval time.Duration) {
+	if p.limiter == nil || rate.Every(interval) < p.limiter.Limit() {
+		p.limiter = rate.NewLimiter(rate.Every(interval), 1)
 	}
 }
 
-// introduce says for whom an event is sent to a receiver that was asked for leave. The headers of the spec may have
+// setOriginHeader says for whom an event is sent to a receiver that was asked for leave. The headers of the spec may have
 // another name for that.
-func (s *sender) introduce(h http.Header) {
+func (s *sender) setOriginHeader(h http.Header) {
 	if s.spec.Validate != validateNone && !s.spec.Target.Headers.Has(headerOrigin) {
 		h.Set(headerOrigin, s.origin)
 	}
@@ -79,28 +79,28 @@ func (s *sender) introduce(h http.Header) {
 // validate asks the receiver for leave to send it events. It returns how long to leave between two at the least: 0 if
 // the receiver doesn't say.
 func (s *sender) validate(ctx context.Context, epoch int64) (time.Duration, error) {
-	ctx, cancel := s.limit(ctx)
+	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
 	h := http.Header{}
-	s.about(h, "", epoch)
+	s.setCommonHeaders(h, "", epoch)
 	own, err := s.spec.Target.Headers.Read()
 	if err != nil {
 		return 0, fmt.Errorf("ask for leave to send: %w", err)
 	}
 	origin := cmp.Or(own.Get(headerOrigin), s.origin)
-	answer, err := s.poster.Ask(ctx, http.MethodOptions, s.spec.URL, h)
+	response, err := s.poster.Ask(ctx, http.MethodOptions, s.spec.URL, h)
 	if err != nil {
 		return 0, fmt.Errorf("ask for leave to send: %w", err)
 	}
-	allowed := answer.Header.Get(headerAllowedOrigin)
+	allowed := response.Header.Get(headerAllowedOrigin)
 	switch {
-	case answer.Status/100 != 2:
+	case response.Status/100 != 2:
 		return 0, fmt.Errorf("ask for leave to send: OPTIONS was answered with %d %s; a receiver that knows nothing of it needs validate to be \"none\"",
-			answer.Status, http.StatusText(answer.Status))
+			response.Status, http.StatusText(response.Status))
 	case allowed != "*" && !strings.EqualFold(allowed, origin):
 		return 0, fmt.Errorf("ask for leave to send: the receiver does not allow it to %s (header %s)", origin, headerAllowedOrigin)
 	}
-	rate, err := strconv.Atoi(answer.Header.Get(headerAllowedRate))
+	rate, err := strconv.Atoi(response.Header.Get(headerAllowedRate))
 	if err != nil || rate < 1 {
 		return 0, nil
 	}

@@ -51,13 +51,13 @@ type cursor struct {
 	Epoch int64 `json:"epoch,string,omitempty"`
 	// Behind is where the log is read while the webhook catches up on an added topic. Older releases go on from At.
 	Behind *events.Position `json:"behind,omitempty"`
-	Rerun  *rerun           `json:"rerun,omitempty"`
-	Flight []flight         `json:"flight,omitempty"`
+	Rerun  *replayRange     `json:"rerun,omitempty"`
+	Flight []intent         `json:"flight,omitempty"`
 	// Taken are the last successful attempts, newest last. Answers are the results of what operators asked. Both are
 	// for people.
-	Taken   []Attempt `json:"taken,omitempty"`
-	Answers []answer  `json:"answers,omitempty"`
-	Aside   []Aside   `json:"aside,omitempty"`
+	Taken   []Attempt   `json:"taken,omitempty"`
+	Answers []askResult `json:"answers,omitempty"`
+	Aside   []Aside     `json:"aside,omitempty"`
 	// FailingSince is when the first attempt since the last delivery failed.
 	FailingSince time.Time `json:"failing_since,omitzero"`
 	Disabled     *Disabled `json:"disabled,omitempty"`
@@ -71,15 +71,15 @@ func (c *cursor) readingAt() events.Position {
 	return c.At
 }
 
-// rerun describes a replay that ends before the end of the log. It repeats a mask, in the form that older releases read.
-type rerun struct {
+// replayRange describes a replay that ends before the end of the log. It repeats a mask, in the form that older releases read.
+type replayRange struct {
 	Until events.Position `json:"until"` // its last event
 	Taken events.Position `json:"taken"` // how far the log had been taken up before the replay
 }
 
-// flight is an intent to send an event. From when it is stored until the outcome is, the event may have reached the
+// intent is an intent to send an event. From when it is stored until the outcome is, the event may have reached the
 // receiver.
-type flight struct {
+type intent struct {
 	Event   string    `json:"event"` // its ref
 	Attempt int       `json:"attempt"`
 	Key     string    `json:"key,omitempty"` // events with the same key are delivered in order
@@ -110,8 +110,8 @@ type Disabled struct {
 	Spec   int64     `json:"spec,string"` // the revision of the spec at that time
 }
 
-// answer is the result of what an operator asked.
-type answer struct {
+// askResult is the result of what an operator asked.
+type askResult struct {
 	Rev    int64  `json:"rev,string"` // of the ask
 	Events int    `json:"events"`
 	Error  string `json:"error,omitempty"`
@@ -129,9 +129,9 @@ type entry struct {
 	Epoch   int64     `json:"epoch,string,omitempty"` // of the run that left its last attempt without an outcome (report.go)
 }
 
-// due is when an entry is to be tried, or asked about. It is no further away than its whole pause, since the clock that
+// dueAt is when an entry is to be tried, or asked about. It is no further away than its whole pause, since the clock that
 // wrote it may be ahead.
-func (e entry) due(now time.Time) time.Time {
+func (e entry) dueAt(now time.Time) time.Time {
 	if latest := now.Add(e.Next.Sub(e.Since)); e.Next.After(latest) {
 		return latest
 	}
@@ -141,10 +141,10 @@ func (e entry) due(now time.Time) time.Time {
 // How much is kept for people to look at. Successful attempts are short, and stored in the cursor, which is written
 // anyway. Failed ones have entries of their own.
 const (
-	takenKept    = 5
-	attemptsKept = 10
-	answersKept  = 16
-	asideKept    = 5
+	maxRecentDeliveries = 5
+	maxRecentFailures   = 10
+	maxAskResults       = 16
+	maxAsides           = 5
 )
 
 // ledger is what Load found.
@@ -156,8 +156,8 @@ type ledger struct {
 	attempts map[string]Attempt // in vain, by the name of their place
 }
 
-// readLedger reads the ledger. Anything unreadable is an error: a guess would send events twice, or not at all.
-func readLedger(records []state.Record) (ledger, error) {
+// parseLedger reads the ledger. Anything unreadable is an error: a guess would send events twice, or not at all.
+func parseLedger(records []state.Record) (ledger, error) {
 	l := ledger{
 		entries: map[string]map[string]entry{waitingDir: {}, doubtDir: {}, deadDir: {}}, attempts: map[string]Attempt{}, notes: map[string]note{},
 	}
@@ -196,8 +196,8 @@ func readLedger(records []state.Record) (ledger, error) {
 	return l, nil
 }
 
-// leftovers are intents of earlier holders without an outcome.
-func (l ledger) leftovers() (left []flight) {
+// orphanedIntents are intents of earlier holders without an outcome.
+func (l ledger) orphanedIntents() (left []intent) {
 	if l.cursor == nil {
 		return nil
 	}
@@ -214,8 +214,8 @@ func (l ledger) leftovers() (left []flight) {
 	return left
 }
 
-// encode is the JSON of what is written down, which can always be made.
-func encode(v any) []byte {
+// mustMarshal is the JSON of what is written down, which can always be made.
+func mustMarshal(v any) []byte {
 	b, err := json.Marshal(v)
 	if err != nil {
 		panic(fmt.Sprintf("webhook: encode %T: %v", v, err))
@@ -228,7 +228,7 @@ func encode(v any) []byte {
 func encodeCursor(c cursor) []byte {
 	flight, taken := c.Flight, c.Taken
 	c.Flight, c.Taken = nil, nil
-	b := encode(&c)
+	b := mustMarshal(&c)
 	b = append(make([]byte, 0, len(b)+120*len(flight)+150*len(taken)), b[:len(b)-1]...)
 	b = appendList(b, `,"flight":[`, flight)
 	b = appendList(b, `,"taken":[`, taken)
@@ -247,7 +247,7 @@ func appendList[T interface{ append(b []byte) []byte }](b []byte, begin string, 
 	return append(b, ']')
 }
 
-func (f flight) append(b []byte) []byte {
+func (f intent) append(b []byte) []byte {
 	b = scan.AppendText(append(b, `{"event":`...), f.Event)
 	b = strconv.AppendInt(append(b, `,"attempt":`...), int64(f.Attempt), 10)
 	if f.Key != "" {
@@ -261,7 +261,7 @@ func (f flight) append(b []byte) []byte {
 
 func (a Attempt) append(b []byte) []byte {
 	if a.Error+a.Response != "" {
-		return append(b, encode(a)...)
+		return append(b, mustMarshal(a)...)
 	}
 	b = scan.AppendText(append(b, `{"event":`...), a.Event)
 	b = strconv.AppendInt(append(b, `,"attempt":`...), int64(a.Attempt), 10)

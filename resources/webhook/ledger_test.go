@@ -16,12 +16,12 @@ func TestEncodeCursor(t *testing.T) {
 	at := events.Position{Rev: 1041, Name: "orders/e1"}
 	for _, c := range []cursor{
 		{},
-		{Topics: []string{"orders"}, At: at, Flight: []flight{{Event: "1~a~b", Attempt: 1}}},
+		{Topics: []string{"orders"}, At: at, Flight: []intent{{Event: "1~a~b", Attempt: 1}}},
 		{
-			Topics: []string{"a", "b*"}, Source: "jetstream x", At: at, Spec: 7, Rerun: &rerun{at, at}, FailingSince: now,
-			Flight:   []flight{{"1~a~b", 1, "", now}, {"2~a~\"ü\\\n", 12, "<key>", now.UTC()}},
+			Topics: []string{"a", "b*"}, Source: "jetstream x", At: at, Spec: 7, Rerun: &replayRange{at, at}, FailingSince: now,
+			Flight:   []intent{{"1~a~b", 1, "", now}, {"2~a~\"ü\\\n", 12, "<key>", now.UTC()}},
 			Taken:    []Attempt{{"1~a~b", 1, now, "12ms", 204, "", ""}, {"2", 2, now.UTC(), "0s", 0, `no "answer"`, "<html>"}},
-			Answers:  []answer{{Rev: 3, Events: 2}},
+			Answers:  []askResult{{Rev: 3, Events: 2}},
 			Aside:    []Aside{{"1", "why"}},
 			Disabled: &Disabled{"why", now, 7},
 		},
@@ -30,7 +30,7 @@ func TestEncodeCursor(t *testing.T) {
 		if err := json.Unmarshal(encodeCursor(c), &got); err != nil {
 			t.Fatalf("%v: %s", err, encodeCursor(c))
 		}
-		if err := json.Unmarshal(encode(c), &want); err != nil {
+		if err := json.Unmarshal(mustMarshal(c), &want); err != nil {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(want, got); diff != "" {

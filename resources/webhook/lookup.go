@@ -33,8 +33,8 @@ func (o *Operator) Find(ctx context.Context, id, name string) (Fate, error) {
 	if err != nil {
 		return Fate{}, err
 	}
-	d := deliveries(l)
-	found, err := oneOf(name, d.Events, func(e Delivery) string { return e.Event })
+	d := newDeliveries(l)
+	found, err := findByName(name, d.Events, func(e Delivery) string { return e.Event })
 	if err == nil && found == nil {
 		found, err = o.findSettledFate(ctx, l, d.Topics, name)
 	}
@@ -56,7 +56,7 @@ func (o *Operator) findSettledFate(ctx context.Context, l ledger, topics []strin
 	}
 	var logged []events.Listed
 	err := events.List(ctx, o.store, topics, func(e events.Listed) error {
-		if means(name, e.Ref()) {
+		if nameMatches(name, e.Ref()) {
 			logged = append(logged, e)
 		}
 		return nil
@@ -64,26 +64,26 @@ func (o *Operator) findSettledFate(ctx context.Context, l ledger, topics []strin
 	if err != nil {
 		return nil, err
 	}
-	e, err := oneOf(name, logged, events.Listed.Ref)
+	e, err := findByName(name, logged, events.Listed.Ref)
 	switch {
 	case err != nil:
 		return nil, err
 	case e != nil:
 		return l.deriveFate(*e, func() (events.Event, error) { return events.Read(ctx, o.store, *e) })
 	}
-	ref, err := oneOf(name, slices.Sorted(maps.Keys(l.notes)), func(ref string) string { return ref })
+	ref, err := findByName(name, slices.Sorted(maps.Keys(l.notes)), func(ref string) string { return ref })
 	switch {
 	case err != nil:
 		return nil, err
 	case ref != nil && l.history != nil:
-		return l.notes[*ref].describe(*ref), nil
+		return l.notes[*ref].toDelivery(*ref), nil
 	case len(topics) == 0:
-		return nil, noSuch(name, nil, "it is not on record; of events outside etcd, only those that were not delivered are")
+		return nil, noEventError(name, nil, "it is not on record; of events outside etcd, only those that were not delivered are")
 	}
-	return nil, noSuch(name, nil, "it is neither on record nor in the log of "+strings.Join(topics, ", "))
+	return nil, noEventError(name, nil, "it is neither on record nor in the log of "+strings.Join(topics, ", "))
 }
 
-func (n note) describe(ref string) *Delivery {
+func (n note) toDelivery(ref string) *Delivery {
 	return &Delivery{Event: ref, State: n.State, Since: n.Since, Reason: n.Reason}
 }
 
@@ -92,7 +92,7 @@ func (n note) describe(ref string) *Delivery {
 func (l ledger) deriveFate(e events.Listed, read func() (events.Event, error)) (*Delivery, error) {
 	ref, ahead := e.Ref(), l.cursor == nil || e.At.Compare(l.cursor.At) > 0
 	if n, ok := l.notes[ref]; ok && l.history != nil {
-		return n.describe(ref), nil
+		return n.toDelivery(ref), nil
 	}
 	if !ahead && (l.history == nil || e.At.Compare(l.history.Forgotten) <= 0) {
 		return &Delivery{Event: ref, State: Unknown, Reason: "it is settled, but the record of delivered and dropped events doesn't reach back to it"}, nil
@@ -104,7 +104,7 @@ func (l ledger) deriveFate(e events.Listed, read func() (events.Event, error)) (
 			if e.At.Compare(s.After) <= 0 || e.At.Compare(s.Until) > 0 {
 				continue
 			}
-			state, reason, err := s.judgeEvent(e, read)
+			state, reason, err := s.classifyEvent(e, read)
 			if err != nil || state != Skipped {
 				return &Delivery{Event: ref, State: state, Reason: reason}, err
 			}
@@ -121,8 +121,8 @@ func (l ledger) deriveFate(e events.Listed, read func() (events.Event, error)) (
 	return fate, nil
 }
 
-// judgeEvent applies a selection to an event in its stretch of the log, as the holder did.
-func (s *selection) judgeEvent(listed events.Listed, read func() (events.Event, error)) (_ State, reason string, _ error) {
+// classifyEvent applies a selection to an event in its stretch of the log, as the holder did.
+func (s *selection) classifyEvent(listed events.Listed, read func() (events.Event, error)) (_ State, reason string, _ error) {
 	switch m := s.findMask(listed.Topic, listed.At); {
 	case !matchAny(s.Topics, listed.Topic) || m != nil && m.Others:
 		return Skipped, "it was published before its topic was added", nil
@@ -137,9 +137,9 @@ func (s *selection) judgeEvent(listed events.Listed, read func() (events.Event, 
 		err = rule.Filter.UnmarshalText([]byte(s.Filter))
 	}
 	if err != nil {
-		return "", "", fmt.Errorf("find event %s: %w", nameOf(listed.Ref()), err)
+		return "", "", fmt.Errorf("find event %s: %w", eventName(listed.Ref()), err)
 	}
-	if wanted, _ := rule.wants(&e); !wanted { // if the filter fails, the event is a dead letter or has a note
+	if wanted, _ := rule.selects(&e); !wanted { // if the filter fails, the event is a dead letter or has a note
 		return Skipped, "event_types or filter left it out", nil
 	}
 	return Delivered, "", nil

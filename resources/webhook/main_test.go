@@ -25,8 +25,8 @@ func TestMain(m *testing.M) {
 	os.Exit(leaktest.Run(m, "resources/webhook", "resources/post"))
 }
 
-// order is an event as the log gives it.
-func order() events.Event {
+// orderEvent is an event as the log gives it.
+func orderEvent() events.Event {
 	return events.Event{
 		Topic: "orders", ID: "evt_1", At: events.Position{Rev: 7, Name: "orders/evt_1"}, Type: "order.paid",
 		Time: time.Date(2026, 1, 2, 3, 4, 5, 600, time.UTC), ContentType: "application/json", Data: []byte(`{"amount": 12, "customer": "ada"}`),
@@ -41,7 +41,7 @@ func senderTo(t *testing.T, to, fields string) *sender {
 		t.Fatal(err)
 	}
 	network := `"network": {"allow_http": true, "deny_cidrs": ["127.0.0.2/32"], "ports": [` + u.Port() + `]}`
-	spec, err := readSpec([]byte(`{"url": "` + to + `", "topics": ["orders"], ` + network + fields + `}`))
+	spec, err := parseSpec([]byte(`{"url": "` + to + `", "topics": ["orders"], ` + network + fields + `}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +58,7 @@ type receiver struct {
 	bodies   []string
 }
 
-func receive(t testing.TB, answer func(w http.ResponseWriter, r *http.Request)) *receiver {
+func newReceiver(t testing.TB, answer func(w http.ResponseWriter, r *http.Request)) *receiver {
 	t.Helper()
 	rec := &receiver{}
 	rec.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -86,7 +86,7 @@ func (r *receiver) last(t *testing.T) (*http.Request, string) {
 	return r.requests[len(r.requests)-1], r.bodies[len(r.bodies)-1]
 }
 
-func status(code int) func(http.ResponseWriter, *http.Request) {
+func respondStatus(code int) func(http.ResponseWriter, *http.Request) {
 	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }
 }
 
@@ -99,4 +99,4 @@ func (o outcome) expect(t *testing.T, want verdict, says string) {
 }
 
 // try makes the first attempt to deliver order.
-func (s *sender) try(ctx context.Context) outcome { return s.attempt(ctx, order(), 1, 41) }
+func (s *sender) try(ctx context.Context) outcome { return s.attempt(ctx, orderEvent(), 1, 41) }

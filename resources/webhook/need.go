@@ -16,34 +16,34 @@ type Need struct {
 	Idle   bool // it takes none for now: it is paused or disabled, or its receiver fails
 }
 
-// everything is the need of a webhook whose topics aren't known.
-func everything(after events.Position) Need { return Need{Topics: []string{"*"}, After: after} }
+// needEverything is the need of a webhook whose topics aren't known.
+func needEverything(after events.Position) Need { return Need{Topics: []string{"*"}, After: after} }
 
 // NeedsOf returns what a webhook needs, by its spec and its cursor. created is the revision at which it was first put;
 // cursor is nil if it was never held. While the spec has an error, the last good one runs on, and the cursor has its
 // topics. A webhook with another source than the log needs nothing.
 func NeedsOf(spec []byte, created int64, cursor *Need) []Need {
-	n := everything(events.Position{Rev: created})
-	var says struct {
+	n := needEverything(events.Position{Rev: created})
+	var fields struct {
 		Topics []string        `json:"topics"`
 		Start  string          `json:"start"`
 		Source json.RawMessage `json:"source"`
 		Paused bool            `json:"paused"`
 	}
-	err := json.Unmarshal(spec, &says)
+	err := json.Unmarshal(spec, &fields)
 	switch {
-	case err == nil && says.Source != nil:
+	case err == nil && fields.Source != nil:
 		return nil
 	case cursor != nil:
 		n.After, n.Idle = cursor.After, cursor.Idle
-	case says.Start == startOldest:
+	case fields.Start == startOldest:
 		n.After = events.Position{}
 	}
-	n.Idle = n.Idle || says.Paused
-	if err == nil && len(says.Topics) > 0 {
-		n.Topics = says.Topics
+	n.Idle = n.Idle || fields.Paused
+	if err == nil && len(fields.Topics) > 0 {
+		n.Topics = fields.Topics
 	}
-	if _, err := readSpec(spec); err != nil && !cluster.IsOverlooked(err) && cursor != nil {
+	if _, err := parseSpec(spec); err != nil && !cluster.IsOverlooked(err) && cursor != nil {
 		return []Need{n, *cursor}
 	}
 	return []Need{n}
@@ -61,7 +61,7 @@ func ReadEntry(name string, value []byte) Entry {
 	if name == cursorName {
 		var c cursor
 		if json.Unmarshal(value, &c) != nil {
-			n := everything(events.Position{})
+			n := needEverything(events.Position{})
 			return Entry{Cursor: &n}
 		}
 		e := Entry{Cursor: &Need{Topics: c.Topics, After: c.readingAt(), Idle: c.Disabled != nil || !c.FailingSince.IsZero()}}

@@ -28,7 +28,7 @@ type notes struct {
 
 // writeNote stores a note for an event.
 func (l *lane) writeNote(ref string, n note) {
-	l.changes[ref] = append(l.changes[ref], state.Change{Name: notesDir + ref, Value: encode(n)})
+	l.changes[ref] = append(l.changes[ref], state.Change{Name: notesDir + ref, Value: mustMarshal(n)})
 	if i, found := slices.BinarySearch(l.notes.refs, ref); !found {
 		l.notes.refs = slices.Insert(l.notes.refs, i, ref)
 	}
@@ -36,24 +36,24 @@ func (l *lane) writeNote(ref string, n note) {
 	l.notes.byRef[ref] = n
 	if len(l.notes.refs) > maxNotes {
 		_, _, at, _ := events.ParseRef(l.notes.refs[0])
-		l.eraseNote(l.notes.refs[0])
+		l.deleteNote(l.notes.refs[0])
 		l.history.forget(at)
-		l.historyChanged, l.stale = true, true
+		l.historyChanged, l.cursorDirty = true, true
 	}
 }
 
-// eraseNote deletes the note of an event, if it has one.
-func (l *lane) eraseNote(ref string) {
+// deleteNote deletes the note of an event, if it has one.
+func (l *lane) deleteNote(ref string) {
 	if i, found := slices.BinarySearch(l.notes.refs, ref); found {
 		l.notes.refs = slices.Delete(l.notes.refs, i, i+1)
 		delete(l.notes.byRef, ref)
-		l.erase(ref, notesDir)
+		l.queueDelete(ref, notesDir)
 	}
 }
 
 // expireNotes deletes the oldest notes while their events have left the log.
 func (l *lane) expireNotes(gone func(ref string) bool) {
 	for len(l.notes.refs) > 0 && len(l.changes) < maxChanges && gone(l.notes.refs[0]) {
-		l.eraseNote(l.notes.refs[0])
+		l.deleteNote(l.notes.refs[0])
 	}
 }

@@ -18,20 +18,20 @@ import (
 // checkNotices says what is wrong with where notices go. A webhook must not deliver its own notices: failing to would
 // make more of them.
 func (s *spec) checkNotices() error {
-	var wrong []error
+	var errs []error
 	for field, topic := range map[string]string{"notify.topic": s.Notify.Topic, "dead_letter.topic": s.DeadLetter.Topic} {
 		if topic == "" {
 			continue
 		}
 		own := matchAny(s.Topics, topic)
-		wrong = append(wrong,
+		errs = append(errs,
 			notice.CheckTopic(field, topic),
 			resources.WrongIf(own, field, "is one of this webhook's own topics; name another one"))
 	}
 	if s.DeadLetter.URL != "" {
-		wrong = append(wrong, s.CheckURL(&s.Network, "dead_letter.url", s.DeadLetter.URL))
+		errs = append(errs, s.CheckURL(&s.Network, "dead_letter.url", s.DeadLetter.URL))
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
 // turned logs that a webhook has begun to fail. It publishes that it is disabled, or delivers again after it had failed
@@ -39,13 +39,13 @@ func (s *spec) checkNotices() error {
 func (h *heldHook) turned(failing bool, since time.Time, o outcome, now time.Time) {
 	h.unauthorized = o.status == http.StatusUnauthorized || o.status == http.StatusForbidden || errors.Is(o.err, tokens.ErrRefused)
 	switch {
-	case h.lane.off != nil:
+	case h.lane.disabled != nil:
 		if !h.toldOff {
 			h.toldOff = true
-			h.logged().Error("the webhook is disabled", "err", h.lane.off.Reason)
+			h.logged().Error("the webhook is disabled", "err", h.lane.disabled.Reason)
 			h.notifyDisabled()
 		}
-	case h.lane.pace.failures > 0:
+	case h.lane.pacer.failures > 0:
 		if !failing {
 			h.logged().Warn("the webhook delivers nothing for now", "err", o.err)
 		}
@@ -61,22 +61,22 @@ func (h *heldHook) turned(failing bool, since time.Time, o outcome, now time.Tim
 
 // notifyDisabled queues a notice if the webhook is disabled.
 func (h *heldHook) notifyDisabled() {
-	if off := h.lane.off; off != nil {
+	if off := h.lane.disabled; off != nil {
 		h.notices.Add(notice.Disabled, notice.Data{State: stateDisabled, Since: off.Since, Reason: off.Reason})
 	}
 }
 
 // tellFailing publishes that the webhook has failed for a while, and returns when to call it next; zero: never.
 func (h *heldHook) tellFailing(now time.Time) (at time.Time) {
-	p := &h.lane.pace
-	if p.failures == 0 || h.lane.off != nil {
+	p := &h.lane.pacer
+	if p.failures == 0 || h.lane.disabled != nil {
 		return time.Time{}
 	}
-	if at = p.since.Add(time.Duration(h.spec.Breaker.OpenFor)); !p.open() && now.Before(at) {
+	if at = p.failingSince.Add(time.Duration(h.spec.Breaker.OpenFor)); !p.isOpen() && now.Before(at) {
 		return at
 	}
 	h.toldFailing = true
-	d := notice.Data{State: stateFailing, Since: p.since, Reason: h.lane.trouble.Error()}
+	d := notice.Data{State: stateFailing, Since: p.failingSince, Reason: h.lane.lastErr.Error()}
 	h.notices.Add(notice.Failing, d)
 	if h.unauthorized {
 		h.notices.Add(notice.AuthFailed, d)
@@ -87,14 +87,14 @@ func (h *heldHook) tellFailing(now time.Time) (at time.Time) {
 // tellFallen logs that dead letters were deleted because there were too many. The status shows it until there is room
 // again.
 func (h *heldHook) tellFallen() {
-	n, most := h.lane.fallen, h.spec.DeadLetter.Max
-	if len(h.lane.dead) < most {
+	n, most := h.lane.numEvicted, h.spec.DeadLetter.Max
+	if len(h.lane.deadLetters) < most {
 		h.fallen = 0
 	}
 	if n == 0 {
 		return
 	}
-	h.lane.fallen = 0
+	h.lane.numEvicted = 0
 	h.fallen += n
 	h.logged().Error("dead letters were deleted, since dead_letter.max allows no more", "deleted", n, "max", most)
 	h.meter.Gap()
@@ -106,7 +106,7 @@ func (h *heldHook) copyDead(d *delivery) {
 	if s.Topic == "" && s.URL == "" {
 		return
 	}
-	n := notice.Data{State: string(Dead), Since: time.Now().UTC(), Reason: d.why, Event: nameOf(d.ref)}
+	n := notice.Data{State: string(Dead), Since: time.Now().UTC(), Reason: d.deadReason, Event: eventName(d.ref)}
 	ref := d.ref
 	h.group.Go(func() {
 		if e, err := h.source.Get(h.ctx, ref); err == nil {
@@ -128,8 +128,8 @@ func (h *heldHook) copyDead(d *delivery) {
 func (s *spec) copyTarget() post.Target {
 	target := post.DefaultTarget()
 	own, err := url.Parse(s.URL)
-	to, wrong := url.Parse(s.DeadLetter.URL)
-	if err == nil && wrong == nil && post.SameOrigin(own, to) {
+	to, copyErr := url.Parse(s.DeadLetter.URL)
+	if err == nil && copyErr == nil && post.SameOrigin(own, to) {
 		target.Endpoint = s.Endpoint
 	}
 	target.URL, target.Signing = s.DeadLetter.URL, s.Signing

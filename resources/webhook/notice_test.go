@@ -31,7 +31,7 @@ func TestNotices(t *testing.T) {
 	}
 	answers := make(chan int, 9)
 	copies := make(chan struct{}, 9)
-	rec := receive(t, func(w http.ResponseWriter, q *http.Request) {
+	rec := newReceiver(t, func(w http.ResponseWriter, q *http.Request) {
 		if q.URL.Path == "/hook" {
 			w.WriteHeader(<-answers)
 		} else {
@@ -78,19 +78,19 @@ func TestNotices(t *testing.T) {
 	}
 }
 
-// journal keeps what is logged.
-type journal struct {
+// logBuffer keeps what is logged.
+type logBuffer struct {
 	mu    sync.Mutex
 	lines strings.Builder
 }
 
-func (j *journal) Write(line []byte) (int, error) {
+func (j *logBuffer) Write(line []byte) (int, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.lines.Write(line)
 }
 
-func (j *journal) has(text string) bool {
+func (j *logBuffer) has(text string) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return strings.Contains(j.lines.String(), text)
@@ -101,16 +101,16 @@ func (j *journal) has(text string) bool {
 func TestNothingGoesWithoutAWord(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
-	told := &journal{}
+	told := &logBuffer{}
 	r.runner.logger = slog.New(slog.NewTextHandler(told, nil))
 	attempts := make(chan string, 9)
 	r.runner.meter.Attempts = func(result string, _ time.Duration) { attempts <- result }
 	answers := make(chan int, 9)
-	rec := receive(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(<-answers) })
+	rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(<-answers) })
 	r.publish(0, 4)
 	h := r.hold("w", rec.URL, `, "concurrency": 1, "dead_letter": {"max": 1}, "retry": {"on_status": ["503"]}`)
 	answers <- http.StatusBadRequest
-	if err := h.shown(stateFailing); !strings.Contains(err.Error(), "it answered 400") || !told.has("the webhook delivers nothing for now") {
+	if err := h.awaitState(stateFailing); !strings.Contains(err.Error(), "it answered 400") || !told.has("the webhook delivers nothing for now") {
 		t.Errorf("after one attempt in vain it shows %v", err)
 	}
 	if result := <-attempts; result != resources.Attempt4xx {
@@ -119,11 +119,11 @@ func TestNothingGoesWithoutAWord(t *testing.T) {
 	answers <- http.StatusBadRequest
 	answers <- http.StatusBadRequest
 	answers <- http.StatusOK
-	if err := h.shown(stateMissed); !strings.Contains(err.Error(), "2 dead letters were deleted") || !told.has("dead letters were deleted") {
+	if err := h.awaitState(stateMissed); !strings.Contains(err.Error(), "2 dead letters were deleted") || !told.has("dead letters were deleted") {
 		t.Errorf("after three dead letters, of which one is kept, it shows %v", err)
 	}
 	r.put(cluster.AskPath(h.claim.Key, "1"), `{"do": "drop", "all": "dead"}`)
-	_ = h.shown(stateReady)
+	_ = h.awaitState(stateReady)
 }
 
 // What a flag of this node keeps it from reaching another node may reach: the claim is told so.
@@ -132,9 +132,9 @@ func TestAnotherNodeMayReachTheReceiver(t *testing.T) {
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	r.runner.clients = post.NewClients(nil) // the strictest
 	t.Cleanup(r.runner.clients.Close)
-	rec := receive(t, status(http.StatusOK))
+	rec := newReceiver(t, respondStatus(http.StatusOK))
 	r.publish(0, 1)
-	if err := r.hold("w", rec.URL, "").shown(stateFailing); !cluster.IsNotHere(err) || !strings.Contains(err.Error(), "--egress-allow-loopback") {
+	if err := r.hold("w", rec.URL, "").awaitState(stateFailing); !cluster.IsNotHere(err) || !strings.Contains(err.Error(), "--egress-allow-loopback") {
 		t.Errorf("it shows %v", err)
 	}
 	if n := len(rec.counts()); n != 0 {
@@ -151,7 +151,7 @@ func TestOthersAreToldOfAQuietFailure(t *testing.T) {
 		told <- es[0].Type
 		return make([]events.Receipt, len(es))
 	}
-	rec := receive(t, status(http.StatusServiceUnavailable))
+	rec := newReceiver(t, respondStatus(http.StatusServiceUnavailable))
 	r.publish(0, 1)
 	r.hold("w", rec.URL, `, "notify": {"topic": "ops"}, "breaker": {"failures": 0, "open_for": "100ms"}, "retry": {"schedule": ["1h"]}`)
 	select {
@@ -178,7 +178,7 @@ func TestCopiesShowNoCredentials(t *testing.T) {
 			w.WriteHeader(http.StatusBadRequest)
 		}
 	}
-	rec := receive(t, take)
+	rec := newReceiver(t, take)
 	r.publish(0, 1)
 	for id, to := range map[string]string{"own": rec.URL, "other": strings.Replace(rec.URL, "127.0.0.1", "localhost", 1)} {
 		r.hold(id, rec.URL, `, "auth": {"type": "bearer", "token": "hush"}, "headers": {"X-Key": "hush"}, "dead_letter": {"url": "`+to+`/lost"},
@@ -218,11 +218,11 @@ func TestNoticesOfRefusedCredentials(t *testing.T) {
 		}
 	}
 	r.publish(0, 1)
-	h := r.hold("w", receive(t, status(http.StatusUnauthorized)).URL, `, "notify": {"topic": "ops"}`)
+	h := r.hold("w", newReceiver(t, respondStatus(http.StatusUnauthorized)).URL, `, "notify": {"topic": "ops"}`)
 	expect("drm.webhook.failing")
 	expect("drm.webhook.auth_failed")
-	h.let()
-	_ = h.end()
-	r.hold("w", receive(t, status(http.StatusOK)).URL, `, "notify": {"topic": "ops"}`)
+	h.stop()
+	_ = h.wait()
+	r.hold("w", newReceiver(t, respondStatus(http.StatusOK)).URL, `, "notify": {"topic": "ops"}`)
 	expect("drm.webhook.recovered")
 }

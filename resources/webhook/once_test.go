@@ -25,8 +25,8 @@ import (
 // bodies are those that a request may have: an empty one is one.
 var bodies = map[string]string{"with a body": `{"a":1}`, "empty": ""}
 
-// keys are headers that make net/http think that a request may be sent again.
-var keys = map[string]string{
+// idempotencyHeaders are headers that make net/http think that a request may be sent again.
+var idempotencyHeaders = map[string]string{
 	"no key": "", "Idempotency-Key": `, "headers": {"Idempotency-Key": "k"}`, "X-Idempotency-Key": `, "headers": {"x-idempotency-key": "k"}`,
 }
 
@@ -34,15 +34,15 @@ var keys = map[string]string{
 // headers. With expect_continue, a receiver that hangs up before it asks for the body gets the event on a new one.
 func TestKeptConnectionDies(t *testing.T) {
 	const taken, asked = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", "HTTP/1.1 100 Continue\r\n\r\n"
-	readHead := func(_ *rough, from *bufio.Reader, _ net.Conn) { _, _ = http.ReadRequest(from) }
-	readAll := func(r *rough, from *bufio.Reader, conn net.Conn) {
+	readHead := func(_ *rawServer, from *bufio.Reader, _ net.Conn) { _, _ = http.ReadRequest(from) }
+	readAll := func(r *rawServer, from *bufio.Reader, conn net.Conn) {
 		_, _ = from.Peek(1)
 		_, _ = io.WriteString(conn, asked)
 		_ = r.readPost(from)
 	}
 	for name, test := range map[string]struct {
 		fields       string
-		second       func(r *rough, from *bufio.Reader, conn net.Conn)
+		second       func(r *rawServer, from *bufio.Reader, conn net.Conn)
 		want         verdict
 		posts, conns int64
 	}{
@@ -51,9 +51,9 @@ func TestKeptConnectionDies(t *testing.T) {
 		"reuse":                            {`"reuse"`, readHead, inDoubt, 1, 1},
 		"reuse, without a body":            {`"reuse", "method": "GET"`, readHead, inDoubt, 1, 1},
 	} {
-		for key, fields := range keys {
+		for key, fields := range idempotencyHeaders {
 			long.Once(t, func() error { // a busy machine may let the connection expire
-				r := roughly(t, func(r *rough, conn net.Conn) {
+				r := newRawServer(t, func(r *rawServer, conn net.Conn) {
 					from, first := bufio.NewReader(conn), r.conns.Load() == 1
 					readAll(r, from, conn)
 					_, _ = io.WriteString(conn, taken)
@@ -62,8 +62,8 @@ func TestKeptConnectionDies(t *testing.T) {
 					}
 				})
 				s := senderTo(t, r.url, fields+`, "connection": `+test.fields)
-				s.attempt(t.Context(), order(), 1, 41).expect(t, delivered, "")
-				if o := s.attempt(t.Context(), order(), 2, 41); o.verdict != test.want || r.posts.Load() != test.posts || r.conns.Load() != test.conns {
+				s.attempt(t.Context(), orderEvent(), 1, 41).expect(t, delivered, "")
+				if o := s.attempt(t.Context(), orderEvent(), 2, 41); o.verdict != test.want || r.posts.Load() != test.posts || r.conns.Load() != test.conns {
 					return fmt.Errorf("%s, %s: verdict %d, %d requests on %d connections; want %d", name, key, o.verdict, r.posts.Load(), r.conns.Load(), test.want)
 				}
 				return nil
@@ -77,11 +77,11 @@ func TestConnectionsAreNotKeptLong(t *testing.T) {
 	t.Parallel()
 	long.AtBest(t, 5*time.Second, func() time.Duration {
 		closed := make(chan time.Duration, 1)
-		r := roughly(t, func(r *rough, conn net.Conn) {
+		r := newRawServer(t, func(r *rawServer, conn net.Conn) {
 			if r.readPost(bufio.NewReader(conn)) == nil {
 				_, _ = io.WriteString(conn, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
 				begin := time.Now()
-				untilClosed(conn)
+				readUntilClosed(conn)
 				closed <- time.Since(begin)
 			}
 		})
@@ -89,22 +89,22 @@ func TestConnectionsAreNotKeptLong(t *testing.T) {
 		select {
 		case kept := <-closed:
 			return kept
-		case <-time.After(within):
+		case <-time.After(testTimeout):
 			t.Fatal("it is kept for ever")
 			return 0
 		}
 	})
 }
 
-// frames is an HTTP/2 server that answers each request as respond does, and counts them.
-func frames(t *testing.T, respond func(f *http2.Framer, stream uint32, n int64)) (url, ca string, requests *atomic.Int64) {
+// newHTTP2Server is an HTTP/2 server that answers each request as respond does, and counts them.
+func newHTTP2Server(t *testing.T, respond func(f *http2.Framer, stream uint32, n int64)) (url, ca string, requests *atomic.Int64) {
 	t.Helper()
 	a := certtest.New(t, t.TempDir())
 	a.Leaf("hooks.example")
 	config := a.Server("hooks.example")
 	config.ClientAuth, config.NextProtos = tls.NoClientCert, []string{"h2"}
 	requests = new(atomic.Int64)
-	r := roughly(t, func(_ *rough, plain net.Conn) {
+	r := newRawServer(t, func(_ *rawServer, plain net.Conn) {
 		conn := tls.Server(plain, config)
 		if _, err := io.ReadFull(conn, make([]byte, len(http2.ClientPreface))); err != nil {
 			return
@@ -144,7 +144,7 @@ func TestHTTP2Once(t *testing.T) {
 		"GOAWAY": {goAway, delivered, 2},
 		"GOAWAY after it": {func(f *http2.Framer, stream uint32) {
 			_ = f.WriteGoAway(stream, http2.ErrCodeNo, nil)
-			taken204(f, stream)
+			write204(f, stream)
 		}, delivered, 1},
 		"REFUSED_STREAM": {resets(http2.ErrCodeRefusedStream), delivered, 2},
 		"PROTOCOL_ERROR": {resets(http2.ErrCodeProtocol), inDoubt, 1},
@@ -152,15 +152,15 @@ func TestHTTP2Once(t *testing.T) {
 		"CANCEL":         {resets(http2.ErrCodeCancel), inDoubt, 1},
 	} {
 		for kind, data := range bodies {
-			url, ca, requests := frames(t, func(f *http2.Framer, stream uint32, n int64) {
+			url, ca, requests := newHTTP2Server(t, func(f *http2.Framer, stream uint32, n int64) {
 				if n == 1 {
 					test.first(f, stream)
 				} else {
-					taken204(f, stream)
+					write204(f, stream)
 				}
 			})
 			s := senderTo(t, url, `, "payload": "raw", "tls": {"ca_file": "`+ca+`", "server_name": "hooks.example"}, "headers": {"Idempotency-Key": "k"}`)
-			e := order()
+			e := orderEvent()
 			e.Data = []byte(data)
 			s.attempt(t.Context(), e, 1, 41).expect(t, test.want, "")
 			if n := requests.Load(); n != test.heads {
@@ -170,14 +170,14 @@ func TestHTTP2Once(t *testing.T) {
 	}
 }
 
-// taken204 answers a request with 204.
-func taken204(f *http2.Framer, stream uint32) {
+// write204 answers a request with 204.
+func write204(f *http2.Framer, stream uint32) {
 	_ = f.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: []byte{0x89}, EndHeaders: true, EndStream: true})
 }
 
 // A server that refuses whatever it is sent is left alone after a few times; nothing is in doubt.
 func TestHTTP2RefusesAll(t *testing.T) {
-	url, ca, requests := frames(t, func(f *http2.Framer, stream uint32, _ int64) {
+	url, ca, requests := newHTTP2Server(t, func(f *http2.Framer, stream uint32, _ int64) {
 		_ = f.WriteRSTStream(stream, http2.ErrCodeRefusedStream)
 	})
 	s := senderTo(t, url, `, "tls": {"ca_file": "`+ca+`", "server_name": "hooks.example"}`)
@@ -199,7 +199,7 @@ func TestTrustEndsByTheClock(t *testing.T) {
 		ctx.Over.Store(true) // while the sender waits for the handshake
 		return config, nil
 	}
-	r := roughly(t, func(_ *rough, plain net.Conn) {
+	r := newRawServer(t, func(_ *rawServer, plain net.Conn) {
 		req, err := http.ReadRequest(bufio.NewReader(tls.Server(plain, config)))
 		if err != nil {
 			return
@@ -216,7 +216,7 @@ func TestTrustEndsByTheClock(t *testing.T) {
 	}
 
 	later := &clocked.Context{Context: t.Context()}
-	r = roughly(t, func(_ *rough, conn net.Conn) {
+	r = newRawServer(t, func(_ *rawServer, conn net.Conn) {
 		req, err := http.ReadRequest(bufio.NewReader(conn))
 		if err != nil {
 			return
@@ -234,9 +234,9 @@ func TestTrustEndsByTheClock(t *testing.T) {
 func TestTrustEndsWhileWaiting(t *testing.T) {
 	t.Parallel()
 	ctx, end := context.WithCancelCause(t.Context())
-	r := roughly(t, reads(func(conn net.Conn) {
+	r := newRawServer(t, readThen(func(conn net.Conn) {
 		end(cluster.ErrClaimLost)
-		untilClosed(conn)
+		readUntilClosed(conn)
 	}))
 	o := senderTo(t, r.url, `, "timeout": "5m"`).try(ctx)
 	if o.expect(t, inDoubt, ""); !errors.Is(o.err, cluster.ErrClaimLost) {
@@ -246,7 +246,7 @@ func TestTrustEndsWhileWaiting(t *testing.T) {
 
 // With expect_continue, a connection that ends before the receiver has asked for the body leaves nothing in doubt.
 func TestEveryConnectionIsDropped(t *testing.T) {
-	r := roughly(t, func(_ *rough, c net.Conn) { _ = c.Close() })
+	r := newRawServer(t, func(_ *rawServer, c net.Conn) { _ = c.Close() })
 	senderTo(t, r.url, `, "connection": "expect_continue"`).try(t.Context()).expect(t, notSent, "")
 }
 
@@ -264,10 +264,10 @@ func TestConnectionDefaults(t *testing.T) {
 
 // The reason for a doubt after a hang-up names the two remedies; that after a timeout doesn't.
 func TestHangUpNamesRemedies(t *testing.T) {
-	for timeout, then := range map[string]func(net.Conn){"1m": reset, "1s": untilClosed} {
-		b := newBench(t, alone)
-		ref := b.begins()[0]
-		b.ends(ref, senderTo(t, roughly(t, reads(then)).url, `, "timeout": "`+timeout+`"`).try(t.Context()))
+	for timeout, then := range map[string]func(net.Conn){"1m": resetConn, "1s": readUntilClosed} {
+		b := newLaneFixture(t, sequential)
+		ref := b.startReady()[0]
+		b.finish(ref, senderTo(t, newRawServer(t, readThen(then)).url, `, "timeout": "`+timeout+`"`).try(t.Context()))
 		_, e := b.entry(ref)
 		if named := strings.Contains(e.Reason, "expect_continue") && strings.Contains(e.Reason, "in_doubt: probe"); named != (timeout == "1m") {
 			t.Errorf("with timeout %s the reason is %q", timeout, e.Reason)

@@ -10,20 +10,20 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// cause is what a failed attempt is blamed on.
-type cause int
+// failureCause is what a failed attempt is blamed on.
+type failureCause int
 
 const (
-	causeEndpoint cause = iota // other events would fail too
-	causeEvent                 // the receiver works, and has rejected this event
+	causeEndpoint failureCause = iota // other events would fail too
+	causeEvent                        // the receiver works, and has rejected this event
 	causeEither
 	causeThrottle // the receiver asks for fewer requests
 )
 
 // classifyFailure returns the cause of a failed attempt.
-func (s *spec) classifyFailure(o outcome) cause {
+func (s *spec) classifyFailure(o outcome) failureCause {
 	switch {
-	case o.verdict == unfit || o.word == wordAbort:
+	case o.verdict == unsendable || o.directive == directiveAbort:
 		return causeEvent
 	case o.verdict != refused && o.status/100 != 2:
 		return causeEndpoint
@@ -32,7 +32,7 @@ func (s *spec) classifyFailure(o outcome) cause {
 }
 
 // classifyStatus returns the cause of a failed attempt by its status, which is 0 if there was no answer.
-func (s *spec) classifyStatus(status int) cause {
+func (s *spec) classifyStatus(status int) failureCause {
 	switch status {
 	case http.StatusTooManyRequests:
 		return causeThrottle
@@ -52,39 +52,41 @@ func (s *spec) classifyStatus(status int) cause {
 	return causeEndpoint
 }
 
-// pace decides when the next request may start. It combines the rate limit, the receiver's 429 and Retry-After, and the
+// pacer decides when the next request may start. It combines the rate limit, the receiver's 429 and Retry-After, and the
 // circuit breaker. An open breaker lets one attempt through at a time, with a pause after each.
-type pace struct {
-	limit   *rate.Limiter // nil: none
+type pacer struct {
+	limiter *rate.Limiter // nil: none
 	breaker breakerSpec
 
-	rest      time.Time // the receiver has asked for no request before this
-	throttled time.Time // the first 429 since the last delivery
+	pausedUntil time.Time // the receiver has asked for no request before this
+	throttledAt time.Time // the first 429 since the last delivery
 
-	failures int       // since the last delivery, whatever their cause
-	since    time.Time // the first of those, under any holder
+	failures     int       // failingSince the last delivery, whatever their cause
+	failingSince time.Time // the first of those, under any holder
 
-	outage    bool // the endpoint may be down: it has failed, and has neither taken nor rejected an event since
-	down      int  // failures of the endpoint in that outage; they open the breaker
-	openUntil time.Time
-	trial     time.Time // when the endpoint is tried in an outage, although no event is due
+	inOutage         bool // the endpoint may be down: it has failed, and has neither taken nor rejected an event since
+	endpointFailures int  // failures of the endpoint in that outage; they open the breaker
+	openUntil        time.Time
+	trialAt          time.Time // when the endpoint is tried in an outage, although no event is due
 }
 
-func newPace(s *spec) pace {
-	p := pace{breaker: s.Breaker}
-	if most := s.RateLimit.Rate.PerSecond(); most > 0 {
-		p.limit = rate.NewLimiter(rate.Limit(most), s.RateLimit.Burst)
+func newPacer(s *spec) pacer {
+	p := pacer{breaker: s.Breaker}
+	if perSecond := s.RateLimit.Rate.PerSecond(); perSecond > 0 {
+		p.limiter = rate.NewLimiter(rate.Limit(perSecond), s.RateLimit.Burst)
 	}
 	return p
 }
 
-// open reports whether the breaker is open.
-func (p *pace) open() bool { return p.breaker.Failures > 0 && p.down >= p.breaker.Failures }
+// isOpen reports whether the breaker is open.
+func (p *pacer) isOpen() bool {
+	return p.breaker.Failures > 0 && p.endpointFailures >= p.breaker.Failures
+}
 
-// state returns the breaker's state as metrics name it.
-func (p *pace) state(now time.Time) string {
+// breakerState returns the breaker's state as metrics name it.
+func (p *pacer) breakerState(now time.Time) string {
 	switch {
-	case !p.open():
+	case !p.isOpen():
 		return resources.BreakerClosed
 	case now.Before(p.openUntil):
 		return resources.BreakerOpen
@@ -92,80 +94,80 @@ func (p *pace) state(now time.Time) string {
 	return resources.BreakerTrying
 }
 
-// next returns when another attempt may begin while active are under way; never is true if one of those has to end
+// nextAllowedAt returns when another attempt may begin while active are under way; never is true if one of those has to end
 // first.
-func (p *pace) next(now time.Time, active int) (at time.Time, never bool) {
-	at = p.rest
-	if p.open() {
+func (p *pacer) nextAllowedAt(now time.Time, active int) (at time.Time, blocked bool) {
+	at = p.pausedUntil
+	if p.isOpen() {
 		if active > 0 {
 			return at, true
 		}
 		at = times.Later(at, p.openUntil)
 	}
-	if p.limit != nil {
-		if missing := 1 - p.limit.TokensAt(now); missing > 0 {
-			at = times.Later(at, now.Add(time.Duration(missing/float64(p.limit.Limit())*float64(time.Second))+time.Microsecond))
+	if p.limiter != nil {
+		if missing := 1 - p.limiter.TokensAt(now); missing > 0 {
+			at = times.Later(at, now.Add(time.Duration(missing/float64(p.limiter.Limit())*float64(time.Second))+time.Microsecond))
 		}
 	}
 	return at, false
 }
 
-// begun counts an attempt.
-func (p *pace) begun(now time.Time) {
-	if p.limit != nil {
-		p.limit.AllowN(now, 1)
+// recordStart counts an attempt.
+func (p *pacer) recordStart(now time.Time) {
+	if p.limiter != nil {
+		p.limiter.AllowN(now, 1)
 	}
 }
 
 // recordDelivery ends every failure and outage.
-func (p *pace) recordDelivery() {
-	p.failures, p.since, p.throttled = 0, time.Time{}, time.Time{}
-	p.outage, p.down = false, 0
+func (p *pacer) recordDelivery() {
+	p.failures, p.failingSince, p.throttledAt = 0, time.Time{}, time.Time{}
+	p.inOutage, p.endpointFailures = false, 0
 }
 
 // recordFailure takes in an attempt that was not delivered.
-func (p *pace) recordFailure(o outcome, why cause, now time.Time) {
-	p.rest = times.Later(p.rest, now.Add(o.retryAfter))
-	switch why {
+func (p *pacer) recordFailure(o outcome, cause failureCause, now time.Time) {
+	p.pausedUntil = times.Later(p.pausedUntil, now.Add(o.retryAfter))
+	switch cause {
 	case causeThrottle:
-		if p.throttle(o, now); p.rest.Sub(p.throttled) < time.Duration(p.breaker.OpenFor) {
+		if p.throttle(o, now); p.pausedUntil.Sub(p.throttledAt) < time.Duration(p.breaker.OpenFor) {
 			return // pacing counts as failing only when it lasts
 		}
 	case causeEvent:
 		if o.status != 0 {
-			p.outage, p.down = false, 0
+			p.inOutage, p.endpointFailures = false, 0
 		}
 	case causeEndpoint:
-		p.down++
+		p.endpointFailures++
 		if o.status == http.StatusUnauthorized {
-			p.down = max(p.down, p.breaker.Failures) // there were no other credentials, so no event will fare better
+			p.endpointFailures = max(p.endpointFailures, p.breaker.Failures) // there were no other credentials, so no event will fare better
 		}
 		p.openUntil = now.Add(time.Duration(p.breaker.OpenFor))
-		p.outage = true
+		p.inOutage = true
 	case causeEither:
-		p.outage = true
+		p.inOutage = true
 	}
 	p.failures++
-	if p.since.IsZero() {
-		p.since = now
+	if p.failingSince.IsZero() {
+		p.failingSince = now
 	}
-	p.plan(now)
+	p.scheduleTrial(now)
 }
 
 // The shortest pauses after a 429 with and without Retry-After.
 const (
 	minRetryAfter    = 50 * time.Millisecond
-	minThrottlePause = 500 * time.Millisecond
+	minThrottleDelay = 500 * time.Millisecond
 )
 
 // throttle pauses all requests after a 429. Without Retry-After, the pause is half the time since the first 429.
-func (p *pace) throttle(o outcome, now time.Time) {
-	if p.throttled.IsZero() {
-		p.throttled = now
+func (p *pacer) throttle(o outcome, now time.Time) {
+	if p.throttledAt.IsZero() {
+		p.throttledAt = now
 	}
 	pause := minRetryAfter
 	if o.retryAfter == 0 {
-		pause = min(max(now.Sub(p.throttled)/2, minThrottlePause), trialRarest)
+		pause = min(max(now.Sub(p.throttledAt)/2, minThrottleDelay), maxTrialInterval)
 	}
-	p.rest = times.Later(p.rest, now.Add(pause))
+	p.pausedUntil = times.Later(p.pausedUntil, now.Add(pause))
 }

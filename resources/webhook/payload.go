@@ -28,13 +28,14 @@ const (
 	payloadBinary   = "cloudevents-binary" // CloudEvents 1.0, binary mode: the data as it is, all else in headers
 )
 
-// compose returns the request for an event, which is the same in every attempt. An error concerns this event only: it
+// buildRequest returns the request for an event, which is the same in every attempt. An error concerns this event only: it
 // can't be sent until the spec changes.
-func (s *spec) compose(e events.Event) (m post.Message, err error) {
+func (s *spec) buildRequest(e events.Event) (m post.Message, err error) {
 	m = post.Message{ID: e.ID, Header: http.Header{}, Once: s.Delivery == modeOnce}
-	values := cacheTerms(e)
+	values := lazyExprEnv(e)
 	if s.urlTemplate != nil {
-		if m.URL, err = s.urlTemplate.FillURL(values()); err != nil {
+		m.URL, err = s.urlTemplate.FillURL(values())
+		if err != nil {
 			return m, fmt.Errorf("compose url: %w", err)
 		}
 	}
@@ -44,7 +45,7 @@ func (s *spec) compose(e events.Event) (m post.Message, err error) {
 		}
 	}
 	if s.Method != http.MethodGet {
-		m.Body, err = s.form(&e, m.Header)
+		m.Body, err = s.encodeBody(&e, m.Header)
 	}
 	switch {
 	case err != nil:
@@ -57,15 +58,15 @@ func (s *spec) compose(e events.Event) (m post.Message, err error) {
 	return m, s.fillHeaders(m.Header, values)
 }
 
-// form makes the body, and sets the headers that belong to it.
-func (s *spec) form(e *events.Event, h http.Header) ([]byte, error) {
+// encodeBody makes the body, and sets the headers that belong to it.
+func (s *spec) encodeBody(e *events.Event, h http.Header) ([]byte, error) {
 	switch s.Payload {
 	case payloadEvent:
 		h.Set("Content-Type", "application/cloudevents+json; charset=utf-8")
-		return structured(e)
+		return encodeStructured(e)
 	case payloadStandard:
 		h.Set("Content-Type", "application/json")
-		return standard(e)
+		return encodeStandard(e)
 	case payloadForm:
 		h.Set("Content-Type", "application/x-www-form-urlencoded")
 		return encodeForm(e.Data)
@@ -81,7 +82,7 @@ func (s *spec) form(e *events.Event, h http.Header) ([]byte, error) {
 		h.Set("Content-Type", contentType)
 	}
 	if s.Payload == payloadBinary {
-		return e.Data, binary(e, h)
+		return e.Data, setBinaryHeaders(e, h)
 	}
 	return e.Data, nil
 }
@@ -110,10 +111,10 @@ func encodeForm(data []byte) ([]byte, error) {
 	return []byte(form.Encode()), nil
 }
 
-// structured writes the event as a whole in JSON. Extensions have the types that they came in.
-func structured(e *events.Event) ([]byte, error) {
+// encodeStructured writes the event as a whole in JSON. Extensions have the types that they came in.
+func encodeStructured(e *events.Event) ([]byte, error) {
 	whole := resources.CloudEvent{ContentType: e.ContentType, Data: e.Data}
-	attributes(e, func(name, value string) {
+	forEachAttribute(e, func(name, value string) {
 		if e.Bare[name] {
 			whole.SetBare(name, value)
 		} else {
@@ -123,8 +124,8 @@ func structured(e *events.Event) ([]byte, error) {
 	return resources.EncodeJSON(whole)
 }
 
-// standard is put together by hand: the data, which may be large, is gone through once.
-func standard(e *events.Event) ([]byte, error) {
+// encodeStandard is put together by hand: the data, which may be large, is gone through once.
+func encodeStandard(e *events.Event) ([]byte, error) {
 	_, member, data, err := resources.JSONData(e.ContentType, e.Data)
 	if err != nil {
 		return nil, err
@@ -149,36 +150,36 @@ func standard(e *events.Event) ([]byte, error) {
 	return append(body.Bytes(), '}'), nil
 }
 
-// binary sets a header for each attribute, its value percent-encoded as CloudEvents' HTTP binding has it.
-func binary(e *events.Event, h http.Header) error {
-	var wrong error
+// setBinaryHeaders sets a header for each attribute, its value percent-encoded as CloudEvents' HTTP binding has it.
+func setBinaryHeaders(e *events.Event, h http.Header) error {
+	var err error
 	set := func(name, value string) {
 		switch {
 		case !resources.IsToken(name):
-			wrong = fmt.Errorf("its extension %q can't be the name of a header", name)
+			err = fmt.Errorf("its extension %q can't be the name of a header", name)
 		case value != "":
 			h.Set("Ce-"+name, resources.PercentEncode(value, ` "%`))
 		}
 	}
 	set("specversion", "1.0")
-	attributes(e, set)
-	return wrong
+	forEachAttribute(e, set)
+	return err
 }
 
-// attributes gives the attributes of CloudEvents that an event has, and its extensions in the order of their names.
-func attributes(e *events.Event, set func(name, value string)) {
+// forEachAttribute gives the attributes of CloudEvents that an event has, and its extensions in the order of their names.
+func forEachAttribute(e *events.Event, set func(name, value string)) {
 	set("id", cmp.Or(e.OwnID, e.ID)) // beside its source it is the event's own, whatever a receiver needs as webhook-id
 	set("source", cmp.Or(e.Source, "drm/topics/"+e.Topic))
 	set("type", cmp.Or(e.Type, e.Topic))
 	set("subject", e.Subject)
 	set("dataschema", e.Schema)
-	set("time", timestamp(e.Time))
+	set("time", formatTimestamp(e.Time))
 	for _, name := range slices.Sorted(maps.Keys(e.Extensions)) {
 		set(name, e.Extensions[name])
 	}
 }
 
-func timestamp(t time.Time) string {
+func formatTimestamp(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}

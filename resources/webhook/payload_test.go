@@ -9,10 +9,10 @@ import (
 	"github.com/drm-cluster/drm/events"
 )
 
-// composed returns what a request of an event would be, as text: its headers but the content type's name, and its body.
-func composed(t *testing.T, fields string, e events.Event) string {
+// renderRequest returns what a request of an event would be, as text: its headers but the content type's name, and its body.
+func renderRequest(t *testing.T, fields string, e events.Event) string {
 	t.Helper()
-	m, err := specWith(t, fields).compose(e)
+	m, err := specWith(t, fields).buildRequest(e)
 	if err != nil {
 		return err.Error()
 	}
@@ -23,7 +23,7 @@ func composed(t *testing.T, fields string, e events.Event) string {
 
 // Each form has all that an event says, JSON as it came, and what is no text in base64.
 func TestPayloads(t *testing.T) {
-	full := order()
+	full := orderEvent()
 	full.Subject, full.Source, full.Schema = "50% \"ü\"", "shop", "https://x.example/s"
 	full.Extensions = map[string]string{"traceparent": "00-x", "alpha": "1"}
 	full.Data = []byte(`{"n": 12345678901234567890.50, "html": "<b>"}`)
@@ -65,7 +65,7 @@ func TestPayloads(t *testing.T) {
 		"binary": {"cloudevents-binary", full, "Ce-Alpha: 1\nCe-Dataschema: https://x.example/s\nCe-Id: evt_1\nCe-Source: shop\nCe-Specversion: 1.0\n" +
 			"Ce-Subject: 50%25%20%22%C3%BC%22\nCe-Time: 2026-01-02T03:04:05.0000006Z\nCe-Traceparent: 00-x\nCe-Type: order.paid\nContent-Type: application/json\n" + string(full.Data)},
 	} {
-		if got := composed(t, `, "payload": "`+test.payload+`"`, test.event); got != test.want {
+		if got := renderRequest(t, `, "payload": "`+test.payload+`"`, test.event); got != test.want {
 			t.Errorf("%s:\n%s\nwant\n%s", name, got, test.want)
 		}
 	}
@@ -82,7 +82,7 @@ func TestTransform(t *testing.T) {
 		{`string(data.amount)`, "raw", "text/plain; charset=utf-8\n12"},
 		{`string(data.amount)`, "standard", standard + `"12"}`},
 	} {
-		if got := composed(t, `, "transform": "`+test[0]+`", "payload": "`+test[1]+`"`, order()); got != test[2] {
+		if got := renderRequest(t, `, "transform": "`+test[0]+`", "payload": "`+test[1]+`"`, orderEvent()); got != test[2] {
 			t.Errorf("%s:\n%s\nwant\n%s", test[1], got, test[2])
 		}
 	}
@@ -92,21 +92,21 @@ func TestTransform(t *testing.T) {
 // again is of no use.
 func TestUnfit(t *testing.T) {
 	odd := func(change func(*events.Event)) events.Event {
-		e := order()
+		e := orderEvent()
 		change(&e)
 		return e
 	}
-	rec := receive(t, status(http.StatusOK))
+	rec := newReceiver(t, respondStatus(http.StatusOK))
 	for name, test := range map[string]struct {
 		fields string
 		event  events.Event
 		says   string
 	}{
-		"too big":                 {`, "max_payload": "50B"`, order(), "compose payload: it has 102 bytes; max_payload allows 50"},
-		"too big after transform": {`, "payload": "raw", "max_payload": "1KiB", "transform": "repeat('x', 5000)"`, order(), "max_payload allows 1024"},
-		"a missing field":         {`, "transform": "data.a.b"`, order(), "evaluate transform: cannot fetch b from <nil>"},
-		"no JSON":                 {`, "transform": "1 / 0 - 1 / 0"`, order(), "evaluate transform: encode JSON: json: unsupported value"},
-		"too much":                {`, "transform": "map(1..1000000, #)"`, order(), "it takes more than 1000000 steps"},
+		"too big":                 {`, "max_payload": "50B"`, orderEvent(), "compose payload: it has 102 bytes; max_payload allows 50"},
+		"too big after transform": {`, "payload": "raw", "max_payload": "1KiB", "transform": "repeat('x', 5000)"`, orderEvent(), "max_payload allows 1024"},
+		"a missing field":         {`, "transform": "data.a.b"`, orderEvent(), "evaluate transform: cannot fetch b from <nil>"},
+		"no JSON":                 {`, "transform": "1 / 0 - 1 / 0"`, orderEvent(), "evaluate transform: encode JSON: json: unsupported value"},
+		"too much":                {`, "transform": "map(1..1000000, #)"`, orderEvent(), "it takes more than 1000000 steps"},
 		"an odd extension": {
 			`, "payload": "cloudevents-binary"`, odd(func(e *events.Event) { e.Extensions = map[string]string{"a b": "c"} }),
 			`its extension "a b" can't be the name of a header`,
@@ -114,7 +114,7 @@ func TestUnfit(t *testing.T) {
 		"an odd content type": {`, "payload": "raw"`, odd(func(e *events.Event) { e.ContentType = "text/plain\r\nX-Admin: yes" }), "is none"},
 	} {
 		o := senderTo(t, rec.URL, test.fields).attempt(t.Context(), test.event, 1, 41)
-		if o.verdict != unfit || o.err == nil || !strings.Contains(o.err.Error(), test.says) {
+		if o.verdict != unsendable || o.err == nil || !strings.Contains(o.err.Error(), test.says) {
 			t.Errorf("%s: %d, %v", name, o.verdict, o.err)
 		}
 	}
@@ -135,15 +135,15 @@ func TestSpan(t *testing.T) {
 		"00-" + trace + "\r\n-b7ad6b7169203331-01":                false,
 		"": false,
 	} {
-		got := span(parent)
+		got := newTraceparent(parent)
 		if parts := strings.Split(got, "-"); len(parts) != 4 || len(got) != 55 || parts[0] != "00" || (parts[1] == trace) != goesOn || parts[2] == "b7ad6b7169203331" {
 			t.Errorf("%q becomes %q", parent, got)
 		}
 	}
-	if first, second := span(""), span(""); first == second {
+	if first, second := newTraceparent(""), newTraceparent(""); first == second {
 		t.Errorf("two requests have the same span %s", first)
 	}
-	if got := timestamp(time.Time{}); got != "" {
+	if got := formatTimestamp(time.Time{}); got != "" {
 		t.Errorf("no time is %q", got)
 	}
 }

@@ -42,10 +42,10 @@ type Plan struct {
 
 // Plan finds the events that are chosen. It asks for nothing. Errors are ErrWrong and ErrNoEvent, beside those of Look.
 func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*Plan, error) {
-	if err := c.check(do); err != nil {
+	if err := c.validate(do); err != nil {
 		return nil, err
 	}
-	d, err := o.load(ctx, id)
+	d, err := o.loadDeliveries(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -60,15 +60,15 @@ func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*P
 		}
 		return p, nil
 	case len(c.Events) > 0:
-		return p, o.find(ctx, p, d, c.Events)
+		return p, o.planNamed(ctx, p, d, c.Events)
 	case (c.After == nil || !c.Before.IsZero()) && len(d.Topics) == 0:
 		return nil, fmt.Errorf("%w: its events do not lie in etcd, so that a time can't be found among them; name a position", ErrWrong)
 	}
-	return p, o.span(ctx, p, d, c)
+	return p, o.planRange(ctx, p, d, c)
 }
 
-// span finds the part of the log that is to be read again.
-func (o *Operator) span(ctx context.Context, p *Plan, d Deliveries, c Choice) error {
+// planRange finds the part of the log that is to be read again.
+func (o *Operator) planRange(ctx context.Context, p *Plan, d Deliveries, c Choice) error {
 	for _, end := range []struct {
 		time time.Time
 		at   **events.Position
@@ -85,12 +85,13 @@ func (o *Operator) span(ctx context.Context, p *Plan, d Deliveries, c Choice) er
 	if c.After == nil {
 		c.After = &events.Position{}
 	}
-	last := d.at
+	last := d.position
 	if c.Until != nil {
 		if !events.AllRead(ctx, o.store) {
 			return fmt.Errorf("%w: a node of an older release is there, which would go on to the end of the log; upgrade it first, or name events", ErrWrong)
 		}
-		if p.Until = c.Until.String(); c.Until.Compare(last) < 0 {
+		p.Until = c.Until.String()
+		if c.Until.Compare(last) < 0 {
 			last = *c.Until
 		}
 	}
@@ -107,18 +108,18 @@ func (o *Operator) span(ctx context.Context, p *Plan, d Deliveries, c Choice) er
 	return err
 }
 
-// check says what is wrong with a choice.
-func (c Choice) check(do Action) error {
-	said := 0
-	for _, is := range []bool{len(c.Events) > 0, c.All != "", c.After != nil || !c.Since.IsZero() || c.Until != nil || !c.Before.IsZero()} {
-		if is {
-			said++
+// validate says what is wrong with a choice.
+func (c Choice) validate(do Action) error {
+	modes := 0
+	for _, isSet := range []bool{len(c.Events) > 0, c.All != "", c.After != nil || !c.Since.IsZero() || c.Until != nil || !c.Before.IsZero()} {
+		if isSet {
+			modes++
 		}
 	}
 	switch {
 	case do != Replay && do != Drop:
 		return fmt.Errorf("%w: %q is neither replay nor drop", ErrWrong, do)
-	case said != 1:
+	case modes != 1:
 		return fmt.Errorf("%w: name events, or say all in a state, or from where in the log on: one of these", ErrWrong)
 	case c.All != "" && c.All.dir() == "":
 		return fmt.Errorf("%w: all that is %q; it must be %s, %s or %s", ErrWrong, c.All, Waiting, InDoubt, Dead)
@@ -130,16 +131,16 @@ func (c Choice) check(do Action) error {
 	return nil
 }
 
-// find finds events by name: among those that are not settled and then, to replay, in the log.
-func (o *Operator) find(ctx context.Context, p *Plan, d Deliveries, names []string) error {
+// planNamed finds events by name: among those that are not settled and then, to replay, in the log.
+func (o *Operator) planNamed(ctx context.Context, p *Plan, d Deliveries, names []string) error {
 	var missing []string
 	for _, name := range names {
-		found, err := oneOf(name, d.Events, func(e Delivery) string { return e.Event })
+		found, err := findByName(name, d.Events, func(e Delivery) string { return e.Event })
 		switch {
 		case err != nil:
 			return err
 		case found != nil:
-			p.add(*found)
+			p.addEvent(*found)
 		default:
 			missing = append(missing, name)
 		}
@@ -147,37 +148,37 @@ func (o *Operator) find(ctx context.Context, p *Plan, d Deliveries, names []stri
 	if len(missing) == 0 {
 		return nil
 	}
-	known := make([]string, 0, len(d.Events))
+	candidates := make([]string, 0, len(d.Events))
 	for _, e := range d.Events {
-		known = append(known, nameOf(e.Event))
+		candidates = append(candidates, eventName(e.Event))
 	}
 	if p.Do == Drop {
-		return noSuch(missing[0], known, "what can be dropped waits, is in doubt or dead: see drm deliveries")
+		return noEventError(missing[0], candidates, "what can be dropped waits, is in doubt or dead: see drm deliveries")
 	}
-	return o.findSettled(ctx, p, d, missing, known)
+	return o.planSettled(ctx, p, d, missing, candidates)
 }
 
-// findSettled finds events in the log that are settled. One that does not lie in etcd is the holder's to find, by its
+// planSettled finds events in the log that are settled. One that does not lie in etcd is the holder's to find, by its
 // ref.
-func (o *Operator) findSettled(ctx context.Context, p *Plan, d Deliveries, names, known []string) error {
+func (o *Operator) planSettled(ctx context.Context, p *Plan, d Deliveries, names, candidates []string) error {
 	if len(d.Topics) == 0 {
 		for _, name := range names {
 			if _, _, _, err := events.ParseRef(name); err != nil {
-				return noSuch(name, known, "it is not on record, and its events do not lie in etcd; name one that was delivered by its ref, as drm deliveries -o json shows it")
+				return noEventError(name, candidates, "it is not on record, and its events do not lie in etcd; name one that was delivered by its ref, as drm deliveries -o json shows it")
 			}
-			p.add(Delivery{Event: name})
+			p.addEvent(Delivery{Event: name})
 		}
 		return nil
 	}
 	logged := map[string][]events.Listed{}
 	err := events.List(ctx, o.store, d.Topics, func(l events.Listed) error {
 		for _, name := range names {
-			if means(name, l.Ref()) {
+			if nameMatches(name, l.Ref()) {
 				logged[name] = append(logged[name], l)
 			}
 		}
-		if len(known) < mostKnown {
-			known = append(known, nameOf(l.Ref()))
+		if len(candidates) < maxSuggestionCandidates {
+			candidates = append(candidates, eventName(l.Ref()))
 		}
 		return nil
 	})
@@ -186,39 +187,39 @@ func (o *Operator) findSettled(ctx context.Context, p *Plan, d Deliveries, names
 			return err
 		}
 		var found *events.Listed
-		if found, err = oneOf(name, logged[name], events.Listed.Ref); err == nil && found == nil {
-			err = noSuch(name, known, "it is neither in the log nor on record")
+		if found, err = findByName(name, logged[name], events.Listed.Ref); err == nil && found == nil {
+			err = noEventError(name, candidates, "it is neither in the log nor on record")
 		}
 		switch {
 		case err != nil:
 			return err
-		case found.At.Compare(d.at) > 0:
+		case found.At.Compare(d.position) > 0:
 			return fmt.Errorf("replay event %s: %w yet: the webhook has not come to it, its log is taken up to %s", name, ErrNoEvent, d.Cursor)
 		}
-		p.add(Delivery{Event: found.Ref()})
+		p.addEvent(Delivery{Event: found.Ref()})
 	}
 	return nil
 }
 
-// mostKnown is how many names are looked through for the one that was meant.
-const mostKnown = 10_000
+// maxSuggestionCandidates is how many names are looked through for the one that was meant.
+const maxSuggestionCandidates = 10_000
 
-// noSuch says that there is no such event, and which may have been meant of those known, by topic/id.
-func noSuch(name string, known []string, why string) error {
+// noEventError says that there is no such event, and which may have been meant of those known, by topic/id.
+func noEventError(name string, candidates []string, reason string) error {
 	hint := ""
 	if !strings.Contains(name, "/") {
-		for i := range known {
-			_, known[i], _ = strings.Cut(known[i], "/")
+		for i := range candidates {
+			_, candidates[i], _ = strings.Cut(candidates[i], "/")
 		}
 	}
-	if meant := nearest.Name(name, known); meant != "" {
-		hint = "; did you mean " + meant + "?"
+	if suggestion := nearest.Name(name, candidates); suggestion != "" {
+		hint = "; did you mean " + suggestion + "?"
 	}
-	return fmt.Errorf("find event %s: %w: %s%s", name, ErrNoEvent, why, hint)
+	return fmt.Errorf("find event %s: %w: %s%s", name, ErrNoEvent, reason, hint)
 }
 
-// add has the plan ask for an event, once.
-func (p *Plan) add(e Delivery) {
+// addEvent has the plan ask for an event, once.
+func (p *Plan) addEvent(e Delivery) {
 	if slices.ContainsFunc(p.asks, func(a Ask) bool { return a.Event == e.Event }) {
 		return
 	}
@@ -226,13 +227,13 @@ func (p *Plan) add(e Delivery) {
 	p.asks = append(p.asks, Ask{Do: p.Do, Event: e.Event})
 }
 
-// oneOf returns the one that a name means; nil if there is none, and an error if there are several.
-func oneOf[T any](name string, among []T, ref func(T) string) (found *T, err error) {
+// findByName returns the one that a name means; nil if there is none, and an error if there are several.
+func findByName[T any](name string, among []T, ref func(T) string) (found *T, err error) {
 	for i := range among {
 		switch r := ref(among[i]); {
-		case !means(name, r):
+		case !nameMatches(name, r):
 		case found != nil:
-			return nil, fmt.Errorf("%w: %s is the name of %s and of %s; name the one that you mean", ErrWrong, name, nameOf(ref(*found)), nameOf(r))
+			return nil, fmt.Errorf("%w: %s is the name of %s and of %s; name the one that you mean", ErrWrong, name, eventName(ref(*found)), eventName(r))
 		default:
 			found = &among[i]
 		}
@@ -240,8 +241,8 @@ func oneOf[T any](name string, among []T, ref func(T) string) (found *T, err err
 	return found, nil
 }
 
-// means tells whether a name, which may be an id, topic/id or a ref, is that of the event with a ref.
-func means(name, ref string) bool {
+// nameMatches tells whether a name, which may be an id, topic/id or a ref, is that of the event with a ref.
+func nameMatches(name, ref string) bool {
 	topic, id, _, err := events.ParseRef(ref)
 	return name == ref || err == nil && (name == id || name == topic+"/"+id)
 }

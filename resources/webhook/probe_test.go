@@ -9,11 +9,11 @@ import (
 
 // The receiver is asked about one event, with the credentials of the webhook, and its answer read as the spec says.
 func TestProbe(t *testing.T) {
-	for code, want := range map[int]knowledge{200: seen, 204: seen, 404: unseen, 500: unknown, 302: unknown} {
-		rec := receive(t, status(code))
+	for code, want := range map[int]probeResult{200: probeSeen, 204: probeSeen, 404: probeUnseen, 500: probeUnknown, 302: probeUnknown} {
+		rec := newReceiver(t, respondStatus(code))
 		s := senderTo(t, rec.URL+"/in", `, "in_doubt": "probe", "probe": {"url": "`+rec.URL+`/events/{id}?key=hush"}, "auth": {"type": "bearer", "token": "t"}`)
-		got, err := s.probe(t.Context(), order(), 41)
-		if got != want || (err == nil) == (want == unknown) || err != nil && strings.Contains(err.Error(), "hush") {
+		got, err := s.probe(t.Context(), orderEvent(), 41)
+		if got != want || (err == nil) == (want == probeUnknown) || err != nil && strings.Contains(err.Error(), "hush") {
 			t.Errorf("%d means %d, %v", code, got, err)
 		}
 		r, body := rec.last(t)
@@ -39,7 +39,7 @@ func TestValidate(t *testing.T) {
 		{200, "", "", 0, "does not allow it"},
 		{405, "*", "", 0, `needs validate to be "none"`},
 	} {
-		rec := receive(t, func(w http.ResponseWriter, _ *http.Request) {
+		rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("WebHook-Allowed-Origin", test.origin)
 			w.Header().Set("WebHook-Allowed-Rate", test.rate)
 			w.WriteHeader(test.code)
@@ -53,7 +53,7 @@ func TestValidate(t *testing.T) {
 			t.Errorf("%s %v", r.Method, r.Header)
 		}
 	}
-	rec := receive(t, status(200))
+	rec := newReceiver(t, respondStatus(200))
 	s := senderTo(t, rec.URL, "")
 	s.try(t.Context())
 	if r, _ := rec.last(t); r.Header.Get("WebHook-Request-Origin") != "" {
@@ -69,7 +69,7 @@ func TestValidate(t *testing.T) {
 // for it, if there is one.
 func TestDeliveriesNameTheirOrigin(t *testing.T) {
 	for headers, want := range map[string]string{``: "drm.example", `, "headers": {"webhook-request-origin": "events.example"}`: "events.example"} {
-		rec := receive(t, func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("WebHook-Allowed-Origin", want) })
+		rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("WebHook-Allowed-Origin", want) })
 		s := senderTo(t, rec.URL, `, "validate": "options"`+headers)
 		if _, err := s.validate(t.Context(), 41); err != nil {
 			t.Error(err)

@@ -10,15 +10,15 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// fetched is what reading the log came to.
-type fetched struct {
+// readResult is what reading the log came to.
+type readResult struct {
 	events []events.Event
 	err    error
 }
 
 // begin starts reading the log from where it was taken up to.
 func (h *heldHook) begin() {
-	h.source.Seek(h.lane.at)
+	h.source.Seek(h.lane.position)
 	h.reading, h.stopReading = context.WithCancel(h.ctx)
 }
 
@@ -27,17 +27,17 @@ func (h *heldHook) read(now time.Time) {
 	if !now.Before(h.unreadAgain) {
 		h.unreadAgain = time.Time{}
 	}
-	if h.lane.rewound {
+	if h.lane.needsSeek {
 		h.stopReading()
 	}
 	if h.fetching {
 		return
 	}
-	if h.lane.rewound {
+	if h.lane.needsSeek {
 		h.begin()
-		h.lane.rewound = false
+		h.lane.needsSeek = false
 	}
-	if !h.lane.hungry() || !h.unreadAgain.IsZero() || h.gateOpens != nil {
+	if !h.lane.wantsEvents() || !h.unreadAgain.IsZero() || h.gateOpens != nil {
 		return
 	}
 	most := 4 * h.spec.Concurrency
@@ -47,15 +47,15 @@ func (h *heldHook) read(now time.Time) {
 	h.fetching, h.fetchedAny = true, true
 	h.group.Go(func() {
 		es, err := h.source.Next(h.reading, most)
-		h.fetched <- fetched{es, err}
+		h.fetched <- readResult{es, err}
 	})
 }
 
 // take takes in what was read from the log.
-func (h *heldHook) take(f fetched) error {
+func (h *heldHook) take(f readResult) error {
 	h.fetching, h.fresh = false, false
 	switch {
-	case h.lane.rewound || f.err != nil && resources.Cause(h.ctx) != nil:
+	case h.lane.needsSeek || f.err != nil && resources.Cause(h.ctx) != nil:
 		return nil // it will be read again
 	case errors.Is(f.err, events.ErrClosed):
 		return fmt.Errorf("read events: %w", f.err)
@@ -64,7 +64,7 @@ func (h *heldHook) take(f fetched) error {
 		h.meter.Gap()
 		h.missed = fmt.Errorf("deliver: %w", f.err)
 		if errors.Is(f.err, events.ErrAnother) {
-			h.lane.restart()
+			h.lane.restartLog()
 		}
 		return nil
 	case f.err != nil:
@@ -83,27 +83,27 @@ func (h *heldHook) take(f fetched) error {
 
 // sort decides whether an event is to be delivered, and with which key it is kept in order.
 func (h *heldHook) sort(e events.Event, now time.Time) {
-	if h.lane.known(e) {
+	if h.lane.isRedelivery(e) {
 		return
 	}
 	if h.lane.history.current().findMask(e.Topic, e.At) != nil {
-		h.lane.pass(e, now)
+		h.lane.advancePast(e, now)
 		return
 	}
 	if e.Aside != "" {
 		h.logged().Warn("a part of an event is put aside", "event", e.Ref(), "reason", e.Aside)
-		h.lane.noteAside(e)
+		h.lane.recordAside(e)
 	}
-	wanted, err := h.spec.wants(&e)
+	wanted, err := h.spec.selects(&e)
 	var key string
 	if err == nil && wanted && h.spec.Ordering == orderKey {
-		key, err = h.spec.orderOf(&e)
+		key, err = h.spec.orderingKeyOf(&e)
 	}
 	switch {
 	case err != nil:
-		h.lane.reject(e, err, now)
+		h.lane.deadLetterUnfiltered(e, err, now)
 	case wanted:
-		h.lane.take(e, key, now)
+		h.lane.enqueue(e, key, now)
 	default:
 		h.lane.skip(e, now)
 	}
@@ -111,7 +111,7 @@ func (h *heldHook) sort(e events.Event, now time.Time) {
 
 // settled tells the log which events it need not keep for this webhook any more.
 func (h *heldHook) settled(refs []string) {
-	if k, ok := h.source.(keeper); ok && len(refs) > 0 {
+	if k, ok := h.source.(acker); ok && len(refs) > 0 {
 		h.group.Go(func() { k.Settled(refs) })
 	}
 }

@@ -15,24 +15,24 @@ import (
 
 // fault is a receiver that misbehaves, and what is to come of an attempt.
 type fault struct {
-	serve  func(*rough, net.Conn)
-	data   string // of the event; the usual one if empty
-	want   verdict
-	status int
-	says   string // the error
-	posts  int64  // whole requests that arrive
+	serve   func(*rawServer, net.Conn)
+	data    string // of the event; the usual one if empty
+	want    verdict
+	status  int
+	wantErr string // the error
+	posts   int64  // whole requests that arrive
 }
 
 func (f fault) test(t *testing.T, timeout string) outcome {
 	t.Helper()
-	r := roughly(t, f.serve)
+	r := newRawServer(t, f.serve)
 	s := senderTo(t, r.url+"/in?key=hush", `, "timeout": "`+timeout+`", "payload": "raw", "max_payload": "16MiB"`)
-	e := order()
+	e := orderEvent()
 	if f.data != "" {
 		e.Data = []byte(f.data)
 	}
 	o := s.attempt(t.Context(), e, 1, 41)
-	o.expect(t, f.want, f.says)
+	o.expect(t, f.want, f.wantErr)
 	if o.status != f.status || r.posts.Load() != f.posts || r.conns.Load() != 1 || o.err != nil && strings.Contains(o.err.Error(), "hush") {
 		t.Errorf("status %d (want %d), %d requests (want %d) on %d connections, %v", o.status, f.status, r.posts.Load(), f.posts, r.conns.Load(), o.err)
 	}
@@ -45,23 +45,23 @@ func TestNoAnswer(t *testing.T) {
 	big := strings.Repeat("x", 8<<20)
 	const late = "no answer within 3s (timeout)"
 	for name, f := range map[string]fault{
-		"reads nothing":            {serve: hangs, data: big, want: notSent, says: late},
-		"reads a byte at a time":   {serve: sips, data: big, want: notSent, says: late},
-		"drops what it read":       {serve: reads(func(c net.Conn) { _ = c.Close() }), want: inDoubt, says: "EOF", posts: 1},
-		"resets what it read":      {serve: reads(reset), want: inDoubt, says: "reset by peer", posts: 1},
-		"never answers":            {serve: reads(untilClosed), want: inDoubt, says: late, posts: 1},
-		"answers with something":   {serve: answering("hello there, what is it?\r\n\r\n", ""), want: inDoubt, says: "malformed HTTP", posts: 1},
-		"answers half":             {serve: reads(func(c net.Conn) { _, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nX-A: ") }), want: inDoubt, says: "EOF", posts: 1},
-		"sends a header of 1 MB":   {serve: answering("HTTP/1.1 200 OK\r\nX-A: "+strings.Repeat("a", 1<<20)+"\r\n\r\n", ""), want: inDoubt, says: "response headers exceeded", posts: 1},
-		"sends headers for ever":   {serve: answering("HTTP/1.1 200 OK\r\n", "X-A: b\r\n"), want: inDoubt, says: "response headers exceeded", posts: 1},
-		"sends 1xx for ever":       {serve: answering("", "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n"), want: inDoubt, says: "", posts: 1},
-		"sends an endless line":    {serve: answering("HTTP/1.1 200 ", strings.Repeat("O", 1000)), want: inDoubt, says: "", posts: 1},
-		"sends 100 and falls mute": {serve: answering("HTTP/1.1 100 Continue\r\n\r\n", ""), want: inDoubt, says: late, posts: 1},
+		"reads nothing":            {serve: hangs, data: big, want: notSent, wantErr: late},
+		"reads a byte at a time":   {serve: readsSlowly, data: big, want: notSent, wantErr: late},
+		"drops what it read":       {serve: readThen(func(c net.Conn) { _ = c.Close() }), want: inDoubt, wantErr: "EOF", posts: 1},
+		"resets what it read":      {serve: readThen(resetConn), want: inDoubt, wantErr: "reset by peer", posts: 1},
+		"never answers":            {serve: readThen(readUntilClosed), want: inDoubt, wantErr: late, posts: 1},
+		"answers with something":   {serve: respondRaw("hello there, what is it?\r\n\r\n", ""), want: inDoubt, wantErr: "malformed HTTP", posts: 1},
+		"answers half":             {serve: readThen(func(c net.Conn) { _, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nX-A: ") }), want: inDoubt, wantErr: "EOF", posts: 1},
+		"sends a header of 1 MB":   {serve: respondRaw("HTTP/1.1 200 OK\r\nX-A: "+strings.Repeat("a", 1<<20)+"\r\n\r\n", ""), want: inDoubt, wantErr: "response headers exceeded", posts: 1},
+		"sends headers for ever":   {serve: respondRaw("HTTP/1.1 200 OK\r\n", "X-A: b\r\n"), want: inDoubt, wantErr: "response headers exceeded", posts: 1},
+		"sends 1xx for ever":       {serve: respondRaw("", "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n"), want: inDoubt, wantErr: "", posts: 1},
+		"sends an endless line":    {serve: respondRaw("HTTP/1.1 200 ", strings.Repeat("O", 1000)), want: inDoubt, wantErr: "", posts: 1},
+		"sends 100 and falls mute": {serve: respondRaw("HTTP/1.1 100 Continue\r\n\r\n", ""), want: inDoubt, wantErr: late, posts: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			timeout := "5m"
-			if f.says == late || f.says == "" {
+			if f.wantErr == late || f.wantErr == "" {
 				timeout = "3s"
 			}
 			f.test(t, timeout)
@@ -69,10 +69,10 @@ func TestNoAnswer(t *testing.T) {
 	}
 }
 
-func hangs(r *rough, conn net.Conn) { <-r.closing }
+func hangs(r *rawServer, conn net.Conn) { <-r.closing }
 
-// sips reads a byte now and then.
-func sips(r *rough, conn net.Conn) {
+// readsSlowly reads a byte now and then.
+func readsSlowly(r *rawServer, conn net.Conn) {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -87,9 +87,9 @@ func sips(r *rough, conn net.Conn) {
 	}
 }
 
-// reads reads a request and does something else than to answer.
-func reads(then func(net.Conn)) func(*rough, net.Conn) {
-	return func(r *rough, conn net.Conn) {
+// readThen reads a request and does something else than to answer.
+func readThen(then func(net.Conn)) func(*rawServer, net.Conn) {
+	return func(r *rawServer, conn net.Conn) {
 		if r.readPost(bufio.NewReader(conn)) == nil {
 			then(conn)
 		}
@@ -100,17 +100,17 @@ func reads(then func(net.Conn)) func(*rough, net.Conn) {
 func TestAnswersWithoutMeasure(t *testing.T) {
 	chunk := fmt.Sprintf("%x\r\n%s\r\n", 64<<10, strings.Repeat("z", 64<<10))
 	for name, f := range map[string]fault{
-		"chunks without end":      {serve: answering("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", chunk), want: delivered, status: 200, posts: 1},
-		"10 GiB":                  {serve: answering("HTTP/1.1 200 OK\r\nContent-Length: 10737418240\r\n\r\n", chunk), want: delivered, status: 200, posts: 1},
-		"a body that never comes": {serve: answering("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n", ""), want: delivered, status: 200, posts: 1},
-		"a body that trickles":    {serve: trickles, want: refused, status: 500, says: "500", posts: 1},
-		"a body cut short":        {serve: reads(func(c net.Conn) { _, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab") }), want: delivered, status: 200, posts: 1},
-		"a broken chunk":          {serve: answering("HTTP/1.1 202 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", ""), want: delivered, status: 202, posts: 1},
-		"204 with a body":         {serve: answering("HTTP/1.1 204 No Content\r\nContent-Length: 5\r\n\r\nhello", ""), want: delivered, status: 204, posts: 1},
-		"HTTP/1.0":                {serve: reads(func(c net.Conn) { _, _ = io.WriteString(c, "HTTP/1.0 200 OK\r\n\r\nfine") }), want: delivered, status: 200, posts: 1},
-		"100, 103 and 200":        {serve: answering("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", ""), want: delivered, status: 200, posts: 1},
-		"another protocol":        {serve: answering("HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\nConnection: upgrade\r\n\r\n", ""), want: refused, status: 101, says: "101", posts: 1},
-		"an early refusal":        {serve: early, data: strings.Repeat("x", 8<<20), want: refused, status: 413, says: "413 Request Entity Too Large"},
+		"chunks without end":      {serve: respondRaw("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", chunk), want: delivered, status: 200, posts: 1},
+		"10 GiB":                  {serve: respondRaw("HTTP/1.1 200 OK\r\nContent-Length: 10737418240\r\n\r\n", chunk), want: delivered, status: 200, posts: 1},
+		"a body that never comes": {serve: respondRaw("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n", ""), want: delivered, status: 200, posts: 1},
+		"a body that trickles":    {serve: trickles, want: refused, status: 500, wantErr: "500", posts: 1},
+		"a body cut short":        {serve: readThen(func(c net.Conn) { _, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab") }), want: delivered, status: 200, posts: 1},
+		"a broken chunk":          {serve: respondRaw("HTTP/1.1 202 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", ""), want: delivered, status: 202, posts: 1},
+		"204 with a body":         {serve: respondRaw("HTTP/1.1 204 No Content\r\nContent-Length: 5\r\n\r\nhello", ""), want: delivered, status: 204, posts: 1},
+		"HTTP/1.0":                {serve: readThen(func(c net.Conn) { _, _ = io.WriteString(c, "HTTP/1.0 200 OK\r\n\r\nfine") }), want: delivered, status: 200, posts: 1},
+		"100, 103 and 200":        {serve: respondRaw("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", ""), want: delivered, status: 200, posts: 1},
+		"another protocol":        {serve: respondRaw("HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\nConnection: upgrade\r\n\r\n", ""), want: refused, status: 101, wantErr: "101", posts: 1},
+		"an early refusal":        {serve: respondsEarly, data: strings.Repeat("x", 8<<20), want: refused, status: 413, wantErr: "413 Request Entity Too Large"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -121,7 +121,7 @@ func TestAnswersWithoutMeasure(t *testing.T) {
 	}
 }
 
-func trickles(r *rough, conn net.Conn) {
+func trickles(r *rawServer, conn net.Conn) {
 	if r.readPost(bufio.NewReader(conn)) != nil {
 		return
 	}
@@ -138,11 +138,11 @@ func trickles(r *rough, conn net.Conn) {
 	}
 }
 
-// early answers when it has seen no more than the head of a request.
-func early(_ *rough, conn net.Conn) {
+// respondsEarly answers when it has seen no more than the head of a request.
+func respondsEarly(_ *rawServer, conn net.Conn) {
 	if _, err := http.ReadRequest(bufio.NewReader(conn)); err == nil {
 		_, _ = io.WriteString(conn, "HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
-		untilClosed(conn)
+		readUntilClosed(conn)
 	}
 }
 
@@ -153,7 +153,7 @@ func TestKeptAnswer(t *testing.T) {
 	packer := gzip.NewWriter(&bomb)
 	_, _ = packer.Write(make([]byte, 64<<20))
 	_ = packer.Close()
-	rec := receive(t, func(w http.ResponseWriter, _ *http.Request) {
+	rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Encoding", "gzip")
 		_, _ = w.Write(bomb.Bytes())
 	})
@@ -161,7 +161,7 @@ func TestKeptAnswer(t *testing.T) {
 	if o.expect(t, delivered, ""); len(o.body) > 3*2048 || !strings.HasPrefix(o.body, "\x1f\uFFFD") {
 		t.Errorf("%d bytes: %.20q", len(o.body), o.body)
 	}
-	rec = receive(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "no such customer") })
+	rec = newReceiver(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "no such customer") })
 	if o := senderTo(t, rec.URL, `, "log_response_bytes": 7`).try(t.Context()); o.body != "no such" {
 		t.Errorf("kept %q", o.body)
 	}
@@ -172,10 +172,10 @@ func TestKeptAnswer(t *testing.T) {
 
 // A redirect is a refusal: nothing goes to where it points, least of all credentials.
 func TestRedirects(t *testing.T) {
-	other := receive(t, status(http.StatusOK))
+	other := newReceiver(t, respondStatus(http.StatusOK))
 	for _, code := range []int{301, 302, 303, 307, 308} {
 		for _, location := range []string{other.URL + "/login?key=hush", "", "/again", "//%zz"} {
-			rec := receive(t, func(w http.ResponseWriter, _ *http.Request) {
+			rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) {
 				w.Header()["Location"] = []string{location}
 				w.WriteHeader(code)
 			})

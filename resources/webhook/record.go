@@ -11,18 +11,18 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// record is one transaction, and what may be done once it is committed.
-type record struct {
-	changes []state.Change
-	cursor  bool     // it has the cursor, and with that all intents so far
-	settled []string // refs of events that are done with then
+// transaction is one transaction, and what may be done once it is committed.
+type transaction struct {
+	changes   []state.Change
+	hasCursor bool     // it has the cursor, and with that all intents so far
+	settled   []string // refs of events that are done with then
 }
 
-// record returns the next transaction, without changes if there is nothing to write. The cursor comes with the last of
+// nextTransaction returns the next transaction, without changes if there is nothing to write. The cursor comes with the last of
 // the entries, never before: it says that everything up to its position is stored.
-func (l *lane) record(now time.Time) (r record) {
-	lazy := l.skips >= skipsKept || l.skips > 0 && now.Sub(l.skipped) >= skipPause
-	if len(l.changes) == 0 && !l.stale && !lazy {
+func (l *lane) nextTransaction(now time.Time) (r transaction) {
+	lazy := l.numSkipped >= maxUnwrittenSkips || l.numSkipped > 0 && now.Sub(l.firstSkipAt) >= skipFlushDelay
+	if len(l.changes) == 0 && !l.cursorDirty && !lazy {
 		r.settled, l.settled = l.settled, nil
 		return r
 	}
@@ -30,21 +30,21 @@ func (l *lane) record(now time.Time) (r record) {
 		if len(r.changes)+len(changes) > maxChanges {
 			return r
 		}
-		r.changes = append(r.changes, lastOfEach(changes)...)
+		r.changes = append(r.changes, lastChangePerName(changes)...)
 		delete(l.changes, ref)
 	}
 	if l.historyChanged {
-		r.changes = append(r.changes, state.Change{Name: selectionsName, Value: encode(l.history)})
+		r.changes = append(r.changes, state.Change{Name: selectionsName, Value: mustMarshal(l.history)})
 	}
-	r.cursor, l.historyChanged = true, false
-	r.changes = append(r.changes, state.Change{Name: cursorName, Value: encodeCursor(l.cursor())})
-	l.stale, l.skips = false, 0
+	r.hasCursor, l.historyChanged = true, false
+	r.changes = append(r.changes, state.Change{Name: cursorName, Value: encodeCursor(l.buildCursor())})
+	l.cursorDirty, l.numSkipped = false, 0
 	r.settled, l.settled = l.settled, nil
 	return r
 }
 
-// lastOfEach keeps only the last change of each name.
-func lastOfEach(changes []state.Change) (last []state.Change) {
+// lastChangePerName keeps only the last change of each name.
+func lastChangePerName(changes []state.Change) (last []state.Change) {
 	seen := map[string]bool{}
 	for i := len(changes) - 1; i >= 0; i-- {
 		if c := changes[i]; !seen[c.Name] {
@@ -55,114 +55,115 @@ func lastOfEach(changes []state.Change) (last []state.Change) {
 	return last
 }
 
-func (l *lane) cursor() cursor {
+func (l *lane) buildCursor() cursor {
 	c := cursor{
-		Topics: l.spec.Topics, Source: l.spec.Source.identity(), At: l.at, Spec: l.specRev, Epoch: l.epoch,
-		Taken: l.taken, Answers: l.answers, Aside: l.aside, FailingSince: l.pace.since, Disabled: l.off,
+		Topics: l.spec.Topics, Source: l.spec.Source.identity(), At: l.position, Spec: l.specRev, Epoch: l.epoch,
+		Taken: l.recentDeliveries, Answers: l.askResults, Aside: l.asides, FailingSince: l.pacer.failingSince, Disabled: l.disabled,
 	}
-	switch furthest := l.takenUpTo(); {
-	case l.rerun != nil && l.at.Compare(l.rerun.Taken) < 0:
-		c.Rerun = l.rerun
-	case furthest != l.at:
-		c.At, c.Behind = furthest, new(l.at)
+	switch furthest := l.furthestPosition(); {
+	case l.replay != nil && l.position.Compare(l.replay.Taken) < 0:
+		c.Rerun = l.replay
+	case furthest != l.position:
+		c.At, c.Behind = furthest, new(l.position)
 	}
 	for _, d := range l.active {
 		if d.dir != doubtDir { // of those the receiver is only asked
-			c.Flight = append(c.Flight, flight{Event: d.ref, Attempt: d.attempt, Key: d.key, First: d.first})
+			c.Flight = append(c.Flight, intent{Event: d.ref, Attempt: d.attempt, Key: d.key, First: d.firstAttemptAt})
 		}
 	}
 	return c
 }
 
-// lazily is when the cursor is to be written because events were filtered out; zero: never.
-func (l *lane) lazily() time.Time {
-	if l.skips == 0 {
+// cursorFlushAt is when the cursor is to be written because events were filtered out; zero: never.
+func (l *lane) cursorFlushAt() time.Time {
+	if l.numSkipped == 0 {
 		return time.Time{}
 	}
-	return l.skipped.Add(skipPause)
+	return l.firstSkipAt.Add(skipFlushDelay)
 }
 
-// takeover fills the lane with what earlier holders have left. Intents without an outcome are in doubt.
-func (l *lane) takeover(found ledger, now time.Time) {
-	again := l.resume(found)
-	l.resumeHistory(found)
+// restore fills the lane with what earlier holders have left. Intents without an outcome are in doubt.
+func (l *lane) restore(found ledger, now time.Time) {
+	specChanged := l.restoreCursor(found)
+	l.restoreHistory(found)
 	for _, ref := range slices.Sorted(maps.Keys(found.entries[deadDir])) {
 		e := found.entries[deadDir][ref]
-		l.dead = append(l.dead, buried{ref, e.Since})
-		l.graves[ref] = e.First
+		l.deadLetters = append(l.deadLetters, deadLetter{ref, e.Since})
+		l.firstAttempt[ref] = e.First
 	}
-	slices.SortStableFunc(l.dead, func(a, b buried) int { return a.since.Compare(b.since) })
+	slices.SortStableFunc(l.deadLetters, func(a, b deadLetter) int { return a.since.Compare(b.since) })
 	all := map[string]*delivery{}
 	for _, dir := range []string{waitingDir, doubtDir} {
 		for ref, e := range found.entries[dir] {
-			d := &delivery{ref: ref, attempt: e.Attempt, first: e.First, key: e.Key, due: e.due(now), failed: e.Since, leftBy: e.Epoch}
-			if again && !d.due.IsZero() {
-				d.due = now
+			d := &delivery{ref: ref, attempt: e.Attempt, firstAttemptAt: e.First, key: e.Key, dueAt: e.dueAt(now), failedAt: e.Since, orphanEpoch: e.Epoch}
+			if specChanged && !d.dueAt.IsZero() {
+				d.dueAt = now
 			}
 			all[ref] = d
-			l.track(d, dir, e.Status)
+			l.trackUnsettled(d, dir, e.Status)
 		}
 	}
-	left := map[string]bool{}
-	for _, f := range found.leftovers() {
-		if left[f.Event] = true; all[f.Event] == nil {
+	orphaned := map[string]bool{}
+	for _, f := range found.orphanedIntents() {
+		orphaned[f.Event] = true
+		if all[f.Event] == nil {
 			all[f.Event] = &delivery{ref: f.Event}
 		}
 		d := all[f.Event]
-		d.attempt, d.key, d.first, d.leftBy = f.Attempt, f.Key, f.First, found.cursor.Epoch
+		d.attempt, d.key, d.firstAttemptAt, d.orphanEpoch = f.Attempt, f.Key, f.First, found.cursor.Epoch
 	}
 	for _, ref := range slices.Sorted(maps.Keys(all)) {
 		d := all[ref]
-		l.line(d)
+		l.addToKeyQueue(d)
 		switch {
-		case left[ref]:
-			l.doubted(d, outcome{verdict: inDoubt, err: errLeftover}, now)
-		case l.first(d):
-			l.rouse(d, now)
+		case orphaned[ref]:
+			l.handleInDoubt(d, outcome{verdict: inDoubt, err: errOrphaned}, now)
+		case l.isFirstOfKey(d):
+			l.schedule(d, now)
 		}
 	}
 }
 
-// resume goes on from the cursor, and tells whether the spec was put again since. That is a wish to try again: a
+// restoreCursor goes on from the cursor, and tells whether the spec was put again since. That is a wish to try again: a
 // disabled webhook is enabled, and what waits is tried at once.
-func (l *lane) resume(found ledger) (again bool) {
+func (l *lane) restoreCursor(found ledger) (specChanged bool) {
 	var newest time.Time
-	for i := range attemptsKept {
+	for i := range maxRecentFailures {
 		if a, ok := found.attempts[strconv.Itoa(i)]; ok && !a.Time.Before(newest) {
-			newest, l.trouble, l.place = a.Time, errors.New(a.Error), (i+1)%attemptsKept
+			newest, l.lastErr, l.nextFailureSlot = a.Time, errors.New(a.Error), (i+1)%maxRecentFailures
 		}
 	}
 	c := found.cursor
 	if c == nil {
 		return false
 	}
-	l.at, l.rerun, l.taken, l.answers, l.aside, l.pace.since = c.readingAt(), c.Rerun, c.Taken, c.Answers, c.Aside, c.FailingSince
+	l.position, l.replay, l.recentDeliveries, l.askResults, l.asides, l.pacer.failingSince = c.readingAt(), c.Rerun, c.Taken, c.Answers, c.Aside, c.FailingSince
 	if c.Disabled != nil && c.Disabled.Spec >= l.specRev {
-		l.off = c.Disabled
+		l.disabled = c.Disabled
 	}
-	again = c.Spec < l.specRev
-	if again {
-		l.pace.since = time.Time{}
+	specChanged = c.Spec < l.specRev
+	if specChanged {
+		l.pacer.failingSince = time.Time{}
 	}
-	l.stale = len(c.Flight) > 0 || again
-	return again
+	l.cursorDirty = len(c.Flight) > 0 || specChanged
+	return specChanged
 }
 
-// resumeHistory loads the selections and notes. If an older release has held the webhook since they were written, they
+// restoreHistory loads the selections and notes. If an older release has held the webhook since they were written, they
 // are out of date, and the history begins at the cursor.
-func (l *lane) resumeHistory(found ledger) {
+func (l *lane) restoreHistory(found ledger) {
 	l.notes = notes{byRef: found.notes, refs: slices.Sorted(maps.Keys(found.notes))}
 	if found.history != nil {
 		l.history = *found.history
 		return
 	}
-	first := l.spec.newSelection(l.at)
+	first := l.spec.newSelection(l.position)
 	if found.cursor != nil {
 		first.Topics = found.cursor.Topics
 	}
-	forgotten := l.at
-	if l.rerun != nil {
-		forgotten, first.Masks = l.rerun.Taken, []mask{{After: l.rerun.Until, Until: l.rerun.Taken, Topics: []string{"*"}}}
+	forgotten := l.position
+	if l.replay != nil {
+		forgotten, first.Masks = l.replay.Taken, []mask{{After: l.replay.Until, Until: l.replay.Taken, Topics: []string{"*"}}}
 	}
 	l.resetHistory(forgotten, first)
 }
@@ -171,16 +172,16 @@ func (l *lane) resumeHistory(found ledger) {
 func (l *lane) resetHistory(forgotten events.Position, first selection) {
 	l.history, l.historyChanged = history{forgotten, []selection{first}}, true
 	for _, ref := range l.notes.refs {
-		l.erase(ref, notesDir)
+		l.queueDelete(ref, notesDir)
 	}
 	l.notes = notes{byRef: map[string]note{}}
 }
 
 // startLog begins another log after a position: the webhook is new, or its source has changed.
 func (l *lane) startLog(after events.Position) {
-	l.at, l.rerun, l.stale = after, nil, true
+	l.position, l.replay, l.cursorDirty = after, nil, true
 	l.resetHistory(events.Position{}, l.spec.newSelection(after))
 }
 
-// errLeftover is why an attempt of an earlier holder is in doubt.
-var errLeftover = errors.New("the node that sent it ended, or lost the resource, before it wrote down what came of it")
+// errOrphaned is why an attempt of an earlier holder is in doubt.
+var errOrphaned = errors.New("the node that sent it ended, or lost the resource, before it wrote down what came of it")

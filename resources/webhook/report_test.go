@@ -19,19 +19,19 @@ func TestASurvivorReportsWhatItKnows(t *testing.T) {
 			t.Parallel()
 			endpoints := etcdtest.Start(t).Endpoints()
 			r := newRig(t, endpoints)
-			rec, arrived, answer := hanging(t)
+			rec, arrived, answer := newHangingReceiver(t)
 			more := `, "concurrency": 1, "in_doubt": "` + policy + `"`
 			before := r.hold("w", rec.URL, more)
 			r.publish(0, 3)
 			<-arrived
 			newRig(t, endpoints).hold("w", rec.URL, more)
-			r.settled("w", 2)
+			r.awaitSettled("w", 2)
 			close(answer)
-			if err := before.end(); !errors.Is(err, state.ErrFenced) {
+			if err := before.wait(); !errors.Is(err, state.ErrFenced) {
 				t.Errorf("ended with %v", err)
 			}
-			r.recorded("w", "nothing is in doubt or dropped", func(found map[string]string, _ cursor) bool {
-				return len(below(found, doubtDir))+len(below(found, notesDir)) == 0
+			r.awaitLedger("w", "nothing is in doubt or dropped", func(found map[string]string, _ cursor) bool {
+				return len(idsIn(found, doubtDir))+len(idsIn(found, notesDir)) == 0
 			})
 			if n := rec.counts(); n[eventID(0)] != 1 || n[eventID(1)] != 1 || n[eventID(2)] != 1 {
 				t.Errorf("came %v; want each once", n)
@@ -44,42 +44,42 @@ func TestASurvivorReportsWhatItKnows(t *testing.T) {
 func TestApplyReport(t *testing.T) {
 	for _, test := range []struct {
 		name    string
-		outcome reported
+		outcome reportedOutcome
 		older   bool // the report is from an earlier run
 		decided bool // an operator has replayed the event
 		dir     string
 		sends   int
 	}{
-		{name: "delivered", outcome: reported{Result: "delivered", Status: 200}},
-		{name: "unsent", outcome: reported{Result: resultUnsent}, dir: waitingDir, sends: 1},
-		{name: "refused", outcome: reported{Result: "refused", Status: http.StatusGone, Reason: "gone"}, dir: deadDir},
-		{name: "cut off", outcome: reported{Result: "in_doubt", Reason: "cut off"}, dir: doubtDir},
-		{name: "unknown word", outcome: reported{Result: "newer"}, dir: doubtDir},
-		{name: "earlier run", outcome: reported{Result: resultUnsent}, older: true, dir: doubtDir},
-		{name: "decided", outcome: reported{Result: "delivered"}, decided: true, dir: waitingDir, sends: 1},
+		{name: "delivered", outcome: reportedOutcome{Result: "delivered", Status: 200}},
+		{name: "unsent", outcome: reportedOutcome{Result: resultUnsent}, dir: waitingDir, sends: 1},
+		{name: "refused", outcome: reportedOutcome{Result: "refused", Status: http.StatusGone, Reason: "gone"}, dir: deadDir},
+		{name: "cut off", outcome: reportedOutcome{Result: "in_doubt", Reason: "cut off"}, dir: doubtDir},
+		{name: "unknown word", outcome: reportedOutcome{Result: "newer"}, dir: doubtDir},
+		{name: "earlier run", outcome: reportedOutcome{Result: resultUnsent}, older: true, dir: doubtDir},
+		{name: "decided", outcome: reportedOutcome{Result: "delivered"}, decided: true, dir: waitingDir, sends: 1},
 	} {
-		b := newBench(t, alone)
-		b.holdAgain()
-		b.lane.take(b.log[0], "", b.now)
-		ref := b.begins()[0]
+		b := newLaneFixture(t, sequential)
+		b.failOver()
+		b.lane.enqueue(b.log[0], "", b.now)
+		ref := b.startReady()[0]
 		test.outcome.Event = ref
-		r := report{actionReport, b.epoch, []reported{test.outcome}}
+		r := outcomeReport{actionReport, b.epoch, []reportedOutcome{test.outcome}}
 		if test.older {
 			r.Epoch--
 		}
 		for range 2 { // the doubt outlives another takeover
-			b.holdAgain()
-			b.record()
+			b.failOver()
+			b.commit()
 		}
 		if test.decided {
-			_ = b.lane.decide(ref, Replay, b.now)
+			_ = b.lane.applyToEvent(ref, Replay, b.now)
 		}
 		for rev := range int64(2) {
-			if err := b.lane.answer(state.Ask{Value: encode(r), Rev: rev}, b.now); err != nil {
+			if err := b.lane.handleAsk(state.Ask{Value: mustMarshal(r), Rev: rev}, b.now); err != nil {
 				t.Fatal(err)
 			}
 		}
-		b.record()
+		b.commit()
 		dir, e := b.entry(ref)
 		if begun, _ := b.lane.begin(b.now); dir != test.dir || len(begun) != test.sends || !strings.Contains(e.Reason, test.outcome.Reason) {
 			t.Errorf("%s: it is in %q (%s), and %d are sent; want %q and %d", test.name, dir, e.Reason, len(begun), test.dir, test.sends)
@@ -91,7 +91,7 @@ func TestApplyReport(t *testing.T) {
 func TestUnsentIntentIsReported(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
-	rec := receive(t, status(http.StatusOK))
+	rec := newReceiver(t, respondStatus(http.StatusOK))
 	k := cluster.Key{Kind: Kind, ID: "w"}
 	r.publish(0, 1)
 	e, err := r.runner.log.Subscribe([]string{"t"}, cursor{}.At).Next(r.ctx, 1)
@@ -99,12 +99,12 @@ func TestUnsentIntentIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	ref := e[0].Ref()
-	r.put(cluster.StatePath(k, cursorName), string(encode(cursor{Topics: []string{"t"}, At: e[0].At, Epoch: 7, Flight: []flight{{Event: ref, Attempt: 1}}})))
+	r.put(cluster.StatePath(k, cursorName), string(mustMarshal(cursor{Topics: []string{"t"}, At: e[0].At, Epoch: 7, Flight: []intent{{Event: ref, Attempt: 1}}})))
 	h := r.hold("w", rec.URL, "")
-	_ = h.shown(stateInDoubt)
+	_ = h.awaitState(stateInDoubt)
 	claim := cluster.Claim{Key: k, Epoch: 7}
 	(&heldHook{claim: claim, page: r.runner.book.Page(claim), awaiting: []*delivery{{ref: ref}}}).reportUnrecorded()
-	r.recorded("w", "the event is delivered", func(_ map[string]string, c cursor) bool { return len(c.Taken) > 0 })
+	r.awaitLedger("w", "the event is delivered", func(_ map[string]string, c cursor) bool { return len(c.Taken) > 0 })
 	if last, _ := rec.last(t); rec.counts()[eventID(0)] != 1 || last.Header.Get(headerAttempt) != "1" {
 		t.Errorf("came %v, as attempt %s", rec.counts(), last.Header.Get(headerAttempt))
 	}

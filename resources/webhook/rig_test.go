@@ -22,8 +22,8 @@ import (
 	"github.com/drm-cluster/drm/test/statetest"
 )
 
-// within is how long a test waits for what should happen at once.
-var within = long.Patience()
+// testTimeout is how long a test waits for what should happen at once.
+var testTimeout = long.Patience()
 
 // rig runs webhooks on a real etcd as a node runs them, but for their claims, which the test puts.
 type rig struct {
@@ -36,7 +36,7 @@ type rig struct {
 
 func newRig(t *testing.T, endpoints []string) *rig {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), within)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	t.Cleanup(cancel)
 	store, book := statetest.Open(t, lease.Config{Endpoints: endpoints, RequestTimeout: 2 * time.Second, FreshEvery: 100 * time.Millisecond})
 	r := &rig{t: t, ctx: ctx, client: etcdtest.Client(t, endpoints), gaps: make(chan struct{}, 9)}
@@ -57,13 +57,13 @@ func newRig(t *testing.T, endpoints []string) *rig {
 type holder struct {
 	r     *rig
 	claim cluster.Claim
-	let   context.CancelFunc      // the webhook is to move, to change or to go
+	stop  context.CancelFunc      // the webhook is to move, to change or to go
 	lose  context.CancelCauseFunc // it is another's, or may be
 	ended chan error
 
-	mu      sync.Mutex
-	shows   cluster.Condition
-	changed chan struct{}
+	mu        sync.Mutex
+	condition cluster.Condition
+	changed   chan struct{}
 }
 
 // hold puts a webhook and has it run under a new epoch, until the test ends.
@@ -84,7 +84,7 @@ func (r *rig) hold(id, to, more string) *holder {
 	h := &holder{r: r, ended: make(chan error, 1), changed: make(chan struct{})}
 	held, lose := context.WithCancelCause(context.Background())
 	ctx, let := context.WithCancel(held)
-	h.lose, h.let = lose, let
+	h.lose, h.stop = lose, let
 	h.claim = cluster.Claim{Key: k, Spec: json.RawMessage(spec), SpecRev: r.put(cluster.ResourcePath(k), spec), Held: held, Report: h.report}
 	h.claim.Epoch = r.put(cluster.ClaimPath(k), `{"node":"n"}`)
 	var running sync.WaitGroup
@@ -96,13 +96,13 @@ func (r *rig) hold(id, to, more string) *holder {
 func (h *holder) report(c cluster.Condition) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.shows = c
+	h.condition = c
 	close(h.changed)
 	h.changed = make(chan struct{})
 }
 
-// end returns once the run has ended.
-func (h *holder) end() error {
+// wait returns once the run has ended.
+func (h *holder) wait() error {
 	h.r.t.Helper()
 	select {
 	case err := <-h.ended:
@@ -113,12 +113,12 @@ func (h *holder) end() error {
 	}
 }
 
-// shown returns once the webhook is in a state, with why.
-func (h *holder) shown(state string) error {
+// awaitState returns once the webhook is in a state, with why.
+func (h *holder) awaitState(state string) error {
 	h.r.t.Helper()
 	for {
 		h.mu.Lock()
-		is, changed := h.shows, h.changed
+		is, changed := h.condition, h.changed
 		h.mu.Unlock()
 		if is.State == state {
 			return is.Err
@@ -154,8 +154,8 @@ func (r *rig) publish(from, n int) {
 	}
 }
 
-// known returns once the node knows of all that was published or deleted before.
-func (r *rig) known() {
+// awaitLogSync returns once the node knows of all that was published or deleted before.
+func (r *rig) awaitLogSync() {
 	r.t.Helper()
 	last := events.Event{Topic: "other", ID: "e", At: events.Position{Rev: r.put("topics/other/e", "1")}}
 	if _, err := r.runner.log.Get(r.ctx, last.Ref()); err != nil {
@@ -186,8 +186,8 @@ func (r *rig) ledger(id string) (map[string]string, cursor) {
 	return found, c
 }
 
-// recorded returns once what is on record of a webhook is as it should be.
-func (r *rig) recorded(id, what string, ok func(found map[string]string, c cursor) bool) {
+// awaitLedger returns once what is on record of a webhook is as it should be.
+func (r *rig) awaitLedger(id, what string, ok func(found map[string]string, c cursor) bool) {
 	r.t.Helper()
 	below := "/drm/" + cluster.StatePath(cluster.Key{Kind: Kind, ID: id}, "")
 	watching := r.client.Watch(clientv3.WithRequireLeader(r.ctx), below, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
@@ -204,10 +204,10 @@ func (r *rig) recorded(id, what string, ok func(found map[string]string, c curso
 	}
 }
 
-// settled returns once a webhook has taken up the log to an event, and nothing is on its way or waits.
-func (r *rig) settled(id string, last int) {
+// awaitSettled returns once a webhook has taken up the log to an event, and nothing is on its way or waits.
+func (r *rig) awaitSettled(id string, last int) {
 	r.t.Helper()
-	r.recorded(id, "all settled up to "+eventID(last), func(found map[string]string, c cursor) bool {
+	r.awaitLedger(id, "all settled up to "+eventID(last), func(found map[string]string, c cursor) bool {
 		for name := range found {
 			if strings.HasPrefix(name, waitingDir) {
 				return false
@@ -217,8 +217,8 @@ func (r *rig) settled(id string, last int) {
 	})
 }
 
-// below returns the ids of the events that are on record in a directory.
-func below(found map[string]string, dir string) (ids []string) {
+// idsIn returns the ids of the events that are on record in a directory.
+func idsIn(found map[string]string, dir string) (ids []string) {
 	for name := range found {
 		if ref, ok := strings.CutPrefix(name, dir); ok {
 			ids = append(ids, ref[strings.LastIndexByte(ref, '~')+1:])

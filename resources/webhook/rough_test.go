@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// rough is a receiver that does on each connection what a test says, and counts what it was sent.
-type rough struct {
+// rawServer is a receiver that does on each connection what a test says, and counts what it was sent.
+type rawServer struct {
 	url   string
 	conns atomic.Int64
 	posts atomic.Int64 // whole requests, counted by readPost
@@ -20,14 +20,14 @@ type rough struct {
 	closing <-chan struct{} // closed when the test is over
 }
 
-func roughly(t *testing.T, serve func(r *rough, conn net.Conn)) *rough {
+func newRawServer(t *testing.T, serve func(r *rawServer, conn net.Conn)) *rawServer {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	r := &rough{url: "http://" + listener.Addr().String(), closing: ctx.Done()}
+	r := &rawServer{url: "http://" + listener.Addr().String(), closing: ctx.Done()}
 	var joined sync.WaitGroup
 	joined.Go(func() {
 		for {
@@ -52,7 +52,7 @@ func roughly(t *testing.T, serve func(r *rough, conn net.Conn)) *rough {
 }
 
 // readPost reads one whole request.
-func (r *rough) readPost(from *bufio.Reader) error {
+func (r *rawServer) readPost(from *bufio.Reader) error {
 	req, err := http.ReadRequest(from)
 	if err != nil {
 		return err
@@ -63,10 +63,10 @@ func (r *rough) readPost(from *bufio.Reader) error {
 	return err
 }
 
-// answering reads one request on each connection and writes the head of an answer, and then more again and again for as
+// respondRaw reads one request on each connection and writes the head of an answer, and then more again and again for as
 // long as anybody reads it.
-func answering(head, more string) func(*rough, net.Conn) {
-	return func(r *rough, conn net.Conn) {
+func respondRaw(head, more string) func(*rawServer, net.Conn) {
+	return func(r *rawServer, conn net.Conn) {
 		if err := r.readPost(bufio.NewReader(conn)); err != nil {
 			return
 		}
@@ -74,15 +74,15 @@ func answering(head, more string) func(*rough, net.Conn) {
 		for err == nil && more != "" {
 			_, err = io.WriteString(conn, more)
 		}
-		untilClosed(conn)
+		readUntilClosed(conn)
 	}
 }
 
-// untilClosed reads until the other side closes the connection.
-func untilClosed(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }
+// readUntilClosed reads until the other side closes the connection.
+func readUntilClosed(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }
 
-// reset closes a connection without leave.
-func reset(conn net.Conn) {
+// resetConn closes a connection without leave.
+func resetConn(conn net.Conn) {
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0)
 	}

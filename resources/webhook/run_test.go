@@ -21,21 +21,21 @@ import (
 	"github.com/drm-cluster/drm/test/statetest"
 )
 
-// stand is a node's share in holding webhooks: a real etcd, the log and the book, and what the webhook told.
-type stand struct {
-	t      testing.TB
-	ctx    context.Context
-	store  *lease.Store
-	runner *Runner
-	told   chan cluster.Condition
-	lags   chan time.Duration
+// nodeFixture is a node's share in holding webhooks: a real etcd, the log and the book, and what the webhook told.
+type nodeFixture struct {
+	t          testing.TB
+	ctx        context.Context
+	store      *lease.Store
+	runner     *Runner
+	conditions chan cluster.Condition
+	lags       chan time.Duration
 }
 
-func newStand(t testing.TB) *stand {
+func newNodeFixture(t testing.TB) *nodeFixture {
 	t.Helper()
 	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints()})
-	ctx, cancel := context.WithTimeout(context.Background(), within)
-	s := &stand{t: t, ctx: ctx, store: store, told: make(chan cluster.Condition, 1000), lags: make(chan time.Duration, 1000)}
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
+	s := &nodeFixture{t: t, ctx: ctx, store: store, conditions: make(chan cluster.Condition, 1000), lags: make(chan time.Duration, 1000)}
 	log, clients := events.Open(store, events.Options{}), post.NewClients(&resources.Guard{AllowLoopback: true})
 	t.Cleanup(clients.Close)
 	var running sync.WaitGroup
@@ -53,7 +53,7 @@ func newStand(t testing.TB) *stand {
 	return s
 }
 
-func (s *stand) commit(ops ...cluster.Op) int64 {
+func (s *nodeFixture) commit(ops ...cluster.Op) int64 {
 	s.t.Helper()
 	answer, err := s.store.Commit(s.ctx, ops)
 	if err != nil {
@@ -63,7 +63,7 @@ func (s *stand) commit(ops ...cluster.Op) int64 {
 }
 
 // hold runs a webhook to a receiver until the test ends.
-func (s *stand) hold(r *receiver, more string, past *cluster.Condition) {
+func (s *nodeFixture) hold(r *receiver, more string, past *cluster.Condition) {
 	s.t.Helper()
 	_, port, _ := strings.Cut(strings.TrimPrefix(r.URL, "http://"), ":")
 	spec := fmt.Sprintf(`{"url": %q, "topics": ["t"], "start": "oldest", "network": {"allow_http": true, "ports": [%s]}%s}`, r.URL, port, more)
@@ -73,7 +73,7 @@ func (s *stand) hold(r *receiver, more string, past *cluster.Condition) {
 	var running sync.WaitGroup
 	running.Go(func() {
 		err := s.runner.Run(ctx, cluster.Claim{
-			Key: k, Spec: []byte(spec), Epoch: epoch, Held: s.ctx, Past: past, Report: func(c cluster.Condition) { s.told <- c },
+			Key: k, Spec: []byte(spec), Epoch: epoch, Held: s.ctx, Past: past, Report: func(c cluster.Condition) { s.conditions <- c },
 		})
 		if !errors.Is(err, context.Canceled) {
 			s.t.Errorf("run: %v", err)
@@ -82,12 +82,12 @@ func (s *stand) hold(r *receiver, more string, past *cluster.Condition) {
 	s.t.Cleanup(func() { cancel(); running.Wait() })
 }
 
-// tells returns what the webhook tells of a state, once it does.
-func (s *stand) tells(state string) cluster.Condition {
+// awaitState returns what the webhook tells of a state, once it does.
+func (s *nodeFixture) awaitState(state string) cluster.Condition {
 	s.t.Helper()
 	for {
 		select {
-		case c := <-s.told:
+		case c := <-s.conditions:
 			if c.State == state {
 				return c
 			}
@@ -98,7 +98,7 @@ func (s *stand) tells(state string) cluster.Condition {
 }
 
 // publish puts events, one to a revision, and returns the last one's.
-func (s *stand) publish(from, to int) (last int64) {
+func (s *nodeFixture) publish(from, to int) (last int64) {
 	for i := from; i < to; i++ {
 		last = s.commit(cluster.Op{Path: fmt.Sprintf("topics/t/e%d", i), Value: []byte(`{"time":"2020-01-01T00:00:00Z","data":1}`)})
 	}
@@ -108,11 +108,11 @@ func (s *stand) publish(from, to int) (last int64) {
 // A webhook says that events went before it came to them, until it has delivered the next, also when another holds it
 // meanwhile.
 func TestMissedEventsAreToldUntilTheNextIsDelivered(t *testing.T) {
-	s := newStand(t)
+	s := newNodeFixture(t)
 	came, free := make(chan struct{}, 21), make(chan struct{})
-	r := receive(t, func(http.ResponseWriter, *http.Request) { came <- struct{}{}; <-free })
+	r := newReceiver(t, func(http.ResponseWriter, *http.Request) { came <- struct{}{}; <-free })
 	s.hold(r, `, "concurrency": 1`, &cluster.Condition{State: stateMissed, Err: errTest})
-	if c := s.tells(stateMissed); !errors.Is(c.Err, errTest) {
+	if c := s.awaitState(stateMissed); !errors.Is(c.Err, errTest) {
 		t.Errorf("told %v; want what the holder before told", c.Err)
 	}
 	s.publish(0, 20)
@@ -129,18 +129,18 @@ func TestMissedEventsAreToldUntilTheNextIsDelivered(t *testing.T) {
 		t.Fatal(err) // from here on the log knows what was deleted
 	}
 	free <- struct{}{}
-	s.tells(stateReady)
+	s.awaitState(stateReady)
 	close(free)
-	if c := s.tells(stateMissed); !strings.Contains(c.Err.Error(), "/t/e10 to ") {
+	if c := s.awaitState(stateMissed); !strings.Contains(c.Err.Error(), "/t/e10 to ") {
 		t.Errorf("told %v; want what was missed", c.Err)
 	}
-	s.tells(stateReady)
+	s.awaitState(stateReady)
 }
 
 func TestTheLagOfWhatIsSentAgainCounts(t *testing.T) {
-	s := newStand(t)
+	s := newNodeFixture(t)
 	var again atomic.Bool
-	r := receive(t, func(w http.ResponseWriter, _ *http.Request) {
+	r := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) {
 		if !again.Swap(true) {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}

@@ -66,10 +66,10 @@ func (s *selection) findMask(topic string, at events.Position) *mask {
 // current returns the selection in use.
 func (h *history) current() *selection { return &h.Selections[len(h.Selections)-1] }
 
-// takenUpTo returns the furthest position that the lane has reached for any of its topics. It lies after l.at while the
+// furthestPosition returns the furthest position that the lane has reached for any of its topics. It lies after l.at while the
 // lane catches up on an added topic.
-func (l *lane) takenUpTo() events.Position {
-	furthest := l.at
+func (l *lane) furthestPosition() events.Position {
+	furthest := l.position
 	for _, m := range l.history.current().Masks {
 		if !m.Others && m.Until.Compare(furthest) > 0 {
 			furthest = m.Until
@@ -81,14 +81,14 @@ func (l *lane) takenUpTo() events.Position {
 // startSelection ends the current selection, and continues after a position with the spec's rule.
 func (l *lane) startSelection(after events.Position, masks []mask) {
 	h := &l.history
-	h.current().Until = l.at
+	h.current().Until = l.position
 	if len(h.Selections) == maxSelections {
 		h.forget(h.Selections[0].Until)
 		h.Selections = h.Selections[1:]
 	}
 	h.Selections = append(h.Selections, l.spec.newSelection(after))
 	h.current().Masks = masks[max(0, len(masks)-maxMasks):]
-	l.at, l.stale, l.historyChanged = after, true, true
+	l.position, l.cursorDirty, l.historyChanged = after, true, true
 }
 
 func (h *history) forget(until events.Position) {
@@ -106,15 +106,15 @@ func (l *lane) adoptSpec(added events.Position) {
 	}
 	// A mask that the lane has passed still matters if it names a removed topic, which may be added again.
 	masks := slices.DeleteFunc(slices.Clone(old.Masks), func(m mask) bool {
-		return m.Until.Compare(l.at) <= 0 && (m.Others || len(subtract(m.Topics, old.Topics)) == 0)
+		return m.Until.Compare(l.position) <= 0 && (m.Others || len(subtract(m.Topics, old.Topics)) == 0)
 	})
-	after, grown := l.at, len(subtract(l.spec.Topics, old.Topics)) > 0
+	after, grown := l.position, len(subtract(l.spec.Topics, old.Topics)) > 0
 	switch {
 	case slices.Equal(old.Topics, l.spec.Topics):
 	case l.spec.Start == startOldest:
-		masks = append(masks, mask{Until: l.at, Topics: old.Topics})
+		masks = append(masks, mask{Until: l.position, Topics: old.Topics})
 		if grown {
-			after, l.rerun = events.Position{}, nil
+			after, l.replay = events.Position{}, nil
 		}
 	case grown:
 		masks = append(masks, mask{Until: added, Topics: old.Topics, Others: true})
@@ -127,28 +127,28 @@ func subtract(topics, others []string) []string {
 	return slices.DeleteFunc(slices.Clone(topics), func(t string) bool { return slices.Contains(others, t) })
 }
 
-// unmask returns the masks for reading the log again: everything taken up so far stays excluded, except the events after
+// replayMasks returns the masks for reading the log again: everything taken up so far stays excluded, except the events after
 // after and up to until; nil is the end of the log.
-func (l *lane) unmask(after events.Position, until *events.Position) (masks []mask) {
-	taken := mask{Until: l.at, Topics: l.spec.Topics}
+func (l *lane) replayMasks(after events.Position, until *events.Position) (masks []mask) {
+	taken := mask{Until: l.position, Topics: l.spec.Topics}
 	if len(taken.Topics) == 0 {
 		taken.Topics = []string{"*"}
 	}
 	for _, m := range append(slices.Clone(l.history.current().Masks), taken) {
-		before, behind := m, m
+		before, later := m, m
 		if after.Compare(m.Until) < 0 {
 			before.Until = after
 		}
-		if before.Until.Compare(l.at) > 0 {
+		if before.Until.Compare(l.position) > 0 {
 			masks = append(masks, before)
 		}
 		if until == nil || until.Compare(m.Until) >= 0 {
 			continue
 		}
 		if until.Compare(m.After) > 0 {
-			behind.After = *until
+			later.After = *until
 		}
-		masks = append(masks, behind)
+		masks = append(masks, later)
 	}
 	return masks
 }

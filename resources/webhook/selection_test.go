@@ -17,19 +17,19 @@ import (
 	"github.com/drm-cluster/drm/test/statetest"
 )
 
-// story is a webhook whose spec is edited while events are published.
-type story struct {
+// editFixture is a webhook whose spec is edited while events are published.
+type editFixture struct {
 	*rig
 	rec      *receiver
 	operator *Operator
 	holder   *holder
 }
 
-// newStory returns a story whose receiver rejects events with "bad" in their id.
-func newStory(t *testing.T) *story {
+// newEditFixture returns a story whose receiver rejects events with "bad" in their id.
+func newEditFixture(t *testing.T) *editFixture {
 	endpoints := etcdtest.Start(t).Endpoints()
 	store, _ := statetest.Open(t, lease.Config{Endpoints: endpoints})
-	return &story{rig: newRig(t, endpoints), operator: NewOperator(store), rec: receive(t, func(w http.ResponseWriter, r *http.Request) {
+	return &editFixture{rig: newRig(t, endpoints), operator: NewOperator(store), rec: newReceiver(t, func(w http.ResponseWriter, r *http.Request) {
 		if strings.Contains(r.Header.Get("Webhook-Id"), "bad") {
 			w.WriteHeader(http.StatusBadRequest)
 		}
@@ -37,21 +37,21 @@ func newStory(t *testing.T) *story {
 	})}
 }
 
-func (s *story) stop() {
+func (s *editFixture) stop() {
 	if s.holder != nil {
-		s.holder.let()
-		_ = s.holder.end()
+		s.holder.stop()
+		_ = s.holder.wait()
 		s.holder = nil
 	}
 }
 
-func (s *story) edit(fields string) {
+func (s *editFixture) edit(fields string) {
 	s.stop()
 	s.holder = s.hold("w", s.rec.URL, fields)
 }
 
 // emit publishes events named topic/id, and returns the position of the last.
-func (s *story) emit(names ...string) (at events.Position) {
+func (s *editFixture) emit(names ...string) (at events.Position) {
 	for _, name := range names {
 		at = events.Position{Rev: s.put("topics/"+name, `{"data": {}}`), Name: name}
 	}
@@ -59,14 +59,14 @@ func (s *story) emit(names ...string) (at events.Position) {
 }
 
 // sync publishes an event and returns when the webhook has settled it, and so everything before it.
-func (s *story) sync(name string) {
+func (s *editFixture) sync(name string) {
 	s.t.Helper()
 	at := s.emit(name)
-	s.recorded("w", "settled up to "+name, func(_ map[string]string, c cursor) bool { return c.readingAt() == at && len(c.Flight) == 0 })
+	s.awaitLedger("w", "settled up to "+name, func(_ map[string]string, c cursor) bool { return c.readingAt() == at && len(c.Flight) == 0 })
 }
 
 // expectRequests checks the ids of all requests so far, in alphabetical order.
-func (s *story) expectRequests(want string) {
+func (s *editFixture) expectRequests(want string) {
 	s.t.Helper()
 	var got []string
 	counts := s.rec.counts()
@@ -78,7 +78,7 @@ func (s *story) expectRequests(want string) {
 	}
 }
 
-func (s *story) expectFates(want map[string]State) {
+func (s *editFixture) expectFates(want map[string]State) {
 	s.t.Helper()
 	for name, state := range want {
 		if fate, err := s.operator.Find(s.ctx, "w", name); err != nil || fate.State != state {
@@ -87,7 +87,7 @@ func (s *story) expectFates(want map[string]State) {
 	}
 }
 
-func (s *story) decide(do Action, c Choice) {
+func (s *editFixture) decide(do Action, c Choice) {
 	s.t.Helper()
 	plan, err := s.operator.Plan(s.ctx, "w", do, c)
 	if err == nil {
@@ -101,7 +101,7 @@ func (s *story) decide(do Action, c Choice) {
 // With "start": "now", an added topic begins with the edit that added it: not at an old cursor, and not at a later edit.
 func TestAddedTopicStartsNow(t *testing.T) {
 	t.Parallel()
-	s := newStory(t)
+	s := newEditFixture(t)
 	s.edit(`, "start": "now", "topics": ["a"]`)
 	s.sync("a/a1")
 	s.stop()
@@ -118,12 +118,12 @@ func TestAddedTopicStartsNow(t *testing.T) {
 // topic that is added for the second time.
 func TestAddedTopicStartsAtItsOldest(t *testing.T) {
 	t.Parallel()
-	s := newStory(t)
+	s := newEditFixture(t)
 	s.emit("b/b1", "a/a1", "b/b2", "b/b3")
 	s.edit(`, "topics": ["a"]`)
 	s.sync("a/a2")
 	s.edit(`, "topics": ["a", "b"], "concurrency": 1, "rate_limit": {"rate": "1/h"}`)
-	s.recorded("w", "b1 is delivered", func(_ map[string]string, c cursor) bool {
+	s.awaitLedger("w", "b1 is delivered", func(_ map[string]string, c cursor) bool {
 		return c.readingAt().Rev > 0 && c.Behind != nil && len(c.Flight) == 0 && c.At.Name == "a/a2" // where older releases go on
 	})
 	s.expectFates(map[string]State{"b1": Delivered, "b3": Pending, "a2": Delivered})
@@ -140,7 +140,7 @@ func TestAddedTopicStartsAtItsOldest(t *testing.T) {
 // A replay of a part of the log doesn't disturb a webhook that is catching up on an added topic.
 func TestReplayWhileCatchingUp(t *testing.T) {
 	t.Parallel()
-	s := newStory(t)
+	s := newEditFixture(t)
 	after := s.emit("b/b1", "a/a1", "b/b2")
 	until := s.emit("a/a2")
 	s.emit("b/b3")
@@ -159,7 +159,7 @@ func TestReplayWhileCatchingUp(t *testing.T) {
 // Find calls an event delivered only if it was, whatever has become of the spec since.
 func TestFindEvent(t *testing.T) {
 	t.Parallel()
-	s := newStory(t)
+	s := newEditFixture(t)
 	const final = `, "start": "now", "retry": {"on_status": []}, "dead_letter": {"max": 2}`
 	s.emit("t/early")
 	s.edit(final + `, "filter": "not (id startsWith 'x')", "concurrency": 1`)
@@ -184,7 +184,7 @@ func TestFindEvent(t *testing.T) {
 	// An older release rewrites the cursor without its epoch, and may have dropped events without a note.
 	_, c := s.ledger("w")
 	c.Epoch = 0
-	s.put(cluster.StatePath(cluster.Key{Kind: Kind, ID: "w"}, cursorName), string(encode(c)))
+	s.put(cluster.StatePath(cluster.Key{Kind: Kind, ID: "w"}, cursorName), string(mustMarshal(c)))
 	s.expectFates(map[string]State{"y1": Unknown})
 	s.edit(final)
 	s.sync("t/ok3")
@@ -194,7 +194,7 @@ func TestFindEvent(t *testing.T) {
 // The note of a dropped event is deleted when the event has left the log.
 func TestNotesExpireWithTheirEvents(t *testing.T) {
 	t.Parallel()
-	s := newStory(t)
+	s := newEditFixture(t)
 	s.edit(`, "retry": {"on_status": []}`)
 	s.sync("t/bad1")
 	s.decide(Drop, Choice{All: Dead})
@@ -203,13 +203,13 @@ func TestNotesExpireWithTheirEvents(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.sync("t/ok")
-	s.recorded("w", "no note is left", func(found map[string]string, _ cursor) bool { return len(below(found, notesDir)) == 0 })
+	s.awaitLedger("w", "no note is left", func(found map[string]string, _ cursor) bool { return len(idsIn(found, notesDir)) == 0 })
 }
 
 // A test event bypasses the filter, returns the receiver's answer, and leaves the deliveries alone.
 func TestTestEvent(t *testing.T) {
 	t.Parallel()
-	s := newStory(t)
+	s := newEditFixture(t)
 	s.edit(`, "filter": "false", "transform": "{text: data.say}", "payload": "raw", "success": "body contains 'never'"`)
 	result, err := s.operator.Test(s.ctx, "w", TestEvent{Data: json.RawMessage(`{"say": "hi"}`)})
 	if err != nil || result.Delivered || result.Status != 200 || result.Response != "got "+result.ID || !strings.Contains(result.Error, "success is false") {
@@ -226,13 +226,13 @@ func TestTestEvent(t *testing.T) {
 // Dead letters that dead_letter.max has displaced are reported while the webhook is failing, too.
 func TestDisplacedDeadLettersAreReported(t *testing.T) {
 	t.Parallel()
-	s := newStory(t)
+	s := newEditFixture(t)
 	s.edit(`, "retry": {"on_status": []}, "dead_letter": {"max": 1}, "concurrency": 1`)
 	s.emit("t/bad1", "t/bad2")
 	s.sync("t/bad3")
 	h := s.holder
 	s.stop()
-	if err := h.shown(stateFailing); !strings.Contains(err.Error(), "2 dead letters were deleted") || !strings.Contains(err.Error(), "400") {
+	if err := h.awaitState(stateFailing); !strings.Contains(err.Error(), "2 dead letters were deleted") || !strings.Contains(err.Error(), "400") {
 		t.Errorf("it shows %v", err)
 	}
 }

@@ -25,27 +25,27 @@ const (
 // headerFence is resources.FenceHeader in the form that http.Header needn't convert.
 const headerFence = "Drm-Fence"
 
-// headerWord is the header by which a receiver may say what is to become of its webhook.
-const headerWord = "Webhook-Delivery"
+// headerDirective is the header by which a receiver may say what is to become of its webhook.
+const headerDirective = "Webhook-Delivery"
 
 // verdict is what can be known of an attempt.
 type verdict int
 
 const (
-	notSent   verdict = iota // the receiver certainly has no complete request
-	delivered                // the answer accepted it
-	refused                  // answered otherwise
-	inDoubt                  // it may have arrived, and may have been acted upon
-	unfit                    // no request can be made of this event until the spec changes; nothing was sent
+	notSent    verdict = iota // the receiver certainly has no complete request
+	delivered                 // the answer accepted it
+	refused                   // answered otherwise
+	inDoubt                   // it may have arrived, and may have been acted upon
+	unsendable                // no request can be made of this event until the spec changes; nothing was sent
 )
 
-// word is what a receiver says about its webhook, besides taking an event or not.
-type word int
+// directive is what a receiver says about its webhook, besides taking an event or not.
+type directive int
 
 const (
-	wordNone    word = iota
-	wordDisable      // send no more until the spec is put again
-	wordAbort        // send this event no more
+	directiveNone    directive = iota
+	directiveDisable           // send no more until the spec is put again
+	directiveAbort             // send this event no more
 )
 
 // outcome is what came of one attempt.
@@ -53,26 +53,26 @@ type outcome struct {
 	verdict    verdict
 	status     int           // 0 when there was no answer
 	retryAfter time.Duration // what the receiver asked for, 0 for nothing; never above retry.retry_after_max
-	word       word
+	directive  directive
 	err        error  // why it was not delivered; without secrets and query
 	body       string // the beginning of the answer, at most log_response_bytes
-	took       time.Duration
+	duration   time.Duration
 	hungUp     bool // the receiver ended the connection without an answer
 }
 
 // sender makes the attempts of one webhook. It may be used concurrently.
 type sender struct {
-	spec   *spec
-	poster *post.Poster
-	agent  string // what it calls itself: drm/VERSION
-	origin string // for whom it asks for leave: a host name
-	late   error  // why an attempt ends that takes too long
+	spec       *spec
+	poster     *post.Poster
+	agent      string // what it calls itself: drm/VERSION
+	origin     string // for whom it asks for leave: a host name
+	timeoutErr error  // why an attempt ends that takes too long
 }
 
 func newSender(s *spec, clients *post.Clients, agent, origin string) *sender {
 	poster := clients.Open(&s.Target, s.Network, time.Duration(s.ConnectTimeout))
-	late := fmt.Errorf("no answer within %s (timeout)", time.Duration(s.Timeout))
-	return &sender{spec: s, poster: poster, agent: agent, origin: origin, late: late}
+	timeoutErr := fmt.Errorf("no answer within %s (timeout)", time.Duration(s.Timeout))
+	return &sender{spec: s, poster: poster, agent: agent, origin: origin, timeoutErr: timeoutErr}
 }
 
 // attempt makes the n-th request for an event, counted from 1, and classifies the result; n is 0 for a test event. It
@@ -80,37 +80,37 @@ func newSender(s *spec, clients *post.Clients, agent, origin string) *sender {
 func (s *sender) attempt(ctx context.Context, e events.Event, n int, epoch int64) outcome {
 	begin := time.Now()
 	o := s.send(ctx, e, n, epoch)
-	o.took = time.Since(begin)
-	o.err = brief(o.err)
+	o.duration = time.Since(begin)
+	o.err = truncateError(o.err)
 	return o
 }
 
-// reasonMost is how many bytes of an error are kept: it lies on record for as long as its event, and a receiver may
+// maxReasonBytes is how many bytes of an error are kept: it lies on record for as long as its event, and a receiver may
 // have a say in it.
-const reasonMost = 1 << 10
+const maxReasonBytes = 1 << 10
 
-// brief returns an error that is no longer than that.
-func brief(err error) error {
-	if err == nil || len(err.Error()) <= reasonMost {
+// truncateError returns an error that is no longer than that.
+func truncateError(err error) error {
+	if err == nil || len(err.Error()) <= maxReasonBytes {
 		return err
 	}
-	return errors.New(strings.ToValidUTF8(err.Error()[:reasonMost], "") + "…")
+	return errors.New(strings.ToValidUTF8(err.Error()[:maxReasonBytes], "") + "…")
 }
 
 func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64) outcome {
-	m, err := s.spec.compose(e)
+	m, err := s.spec.buildRequest(e)
 	if err != nil {
-		return outcome{verdict: unfit, err: err}
+		return outcome{verdict: unsendable, err: err}
 	}
-	s.about(m.Header, e.Extensions["traceparent"], epoch)
+	s.setCommonHeaders(m.Header, e.Extensions["traceparent"], epoch)
 	m.Header.Set(headerAttempt, strconv.Itoa(max(n, 1)))
 	m.Placed = n > 0
 	if n == 0 {
 		m.Header.Set(headerTest, "true")
 	}
-	ctx, cancel := s.limit(ctx)
+	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
-	answer, err := s.poster.Post(ctx, m)
+	response, err := s.poster.Post(ctx, m)
 	var failed *post.Error
 	switch {
 	case errors.As(err, &failed) && failed.Sent:
@@ -118,35 +118,36 @@ func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64) o
 	case err != nil:
 		return outcome{verdict: notSent, err: err}
 	}
-	return s.judge(answer)
+	return s.classifyResponse(response)
 }
 
-// limit bounds one request.
-func (s *sender) limit(ctx context.Context) (context.Context, context.CancelFunc) {
-	return resources.WithTimeout(ctx, time.Duration(s.spec.Timeout), s.late)
+// withTimeout bounds one request.
+func (s *sender) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return resources.WithTimeout(ctx, time.Duration(s.spec.Timeout), s.timeoutErr)
 }
 
-// about sets the headers that say who asks, and as part of what.
-func (s *sender) about(h http.Header, trace string, epoch int64) {
+// setCommonHeaders sets the headers that say who asks, and as part of what.
+func (s *sender) setCommonHeaders(h http.Header, trace string, epoch int64) {
 	h.Set("User-Agent", s.agent)
 	h.Set(headerFence, strconv.FormatInt(epoch, 10))
-	h.Set(headerTrace, span(trace))
-	s.introduce(h)
+	h.Set(headerTrace, newTraceparent(trace))
+	s.setOriginHeader(h)
 }
 
-// judge says what an answer means.
-func (s *sender) judge(a *post.Answer) outcome {
-	o := outcome{status: a.Status, verdict: delivered, body: text(a.Body, s.spec.LogResponseBytes)}
-	switch strings.ToLower(strings.TrimSpace(a.Header.Get(headerWord))) {
+// classifyResponse says what an answer means.
+func (s *sender) classifyResponse(a *post.Answer) outcome {
+	o := outcome{status: a.Status, verdict: delivered, body: bodyExcerpt(a.Body, s.spec.LogResponseBytes)}
+	switch strings.ToLower(strings.TrimSpace(a.Header.Get(headerDirective))) {
 	case "disable":
-		o.word = wordDisable
+		o.directive = directiveDisable
 	case "abort-message":
-		o.word = wordAbort
+		o.directive = directiveAbort
 	}
 	if a.Accepted {
 		return o
 	}
-	if o.verdict = refused; timedOut(a.Status) || a.Unclear != nil {
+	o.verdict = refused
+	if isGatewayTimeout(a.Status) || a.Unclear != nil {
 		o.verdict = inDoubt
 	}
 	o.retryAfter = resources.RetryAfter(a.Header, time.Now(), time.Duration(s.spec.Retry.RetryAfterMax))
@@ -161,23 +162,23 @@ func (s *sender) judge(a *post.Answer) outcome {
 			o.err, resources.RedactURL(location))
 	}
 	if a.Status == http.StatusGone && s.spec.Disable.On410 && s.spec.urlTemplate == nil {
-		o.word = wordDisable
+		o.directive = directiveDisable
 	}
 	return o
 }
 
-// timedOut tells whether a gateway says that the receiver was given the event and did not answer in time: 504, or 524
+// isGatewayTimeout tells whether a gateway says that the receiver was given the event and did not answer in time: 504, or 524
 // of a well-known one.
-func timedOut(status int) bool { return status == http.StatusGatewayTimeout || status == 524 }
+func isGatewayTimeout(status int) bool { return status == http.StatusGatewayTimeout || status == 524 }
 
-// text returns the beginning of an answer as text.
-func text(b []byte, most int) string {
-	return strings.ToValidUTF8(string(b[:min(len(b), most)]), "\uFFFD")
+// bodyExcerpt returns the beginning of an answer as text.
+func bodyExcerpt(b []byte, limit int) string {
+	return strings.ToValidUTF8(string(b[:min(len(b), limit)]), "\uFFFD")
 }
 
-// span returns a traceparent of W3C Trace Context for one request: the next span of the trace that an event is part of,
+// newTraceparent returns a traceparent of W3C Trace Context for one request: the next span of the trace that an event is part of,
 // or the first of a new one.
-func span(parent string) string {
+func newTraceparent(parent string) string {
 	var id [24]byte
 	rand.Read(id[:])
 	trace, flags := hex.EncodeToString(id[:16]), "01"

@@ -10,13 +10,13 @@ import (
 
 // A request says what it is about, in headers that receivers know, and its body is the event.
 func TestRequest(t *testing.T) {
-	rec := receive(t, status(http.StatusNoContent))
+	rec := newReceiver(t, respondStatus(http.StatusNoContent))
 	s := senderTo(t, rec.URL+"/in?x=1", `, "headers": {"X-Env": "prod"}`)
-	e := order()
+	e := orderEvent()
 	e.Extensions = map[string]string{"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00"}
 	o := s.attempt(t.Context(), e, 3, 42)
 	o.expect(t, delivered, "")
-	if o.status != http.StatusNoContent || o.took <= 0 {
+	if o.status != http.StatusNoContent || o.duration <= 0 {
 		t.Errorf("%+v", o)
 	}
 	r, body := rec.last(t)
@@ -46,43 +46,43 @@ func TestVerdicts(t *testing.T) {
 		fields string
 		want   outcome
 	}{
-		{"200", status(200), "", outcome{verdict: delivered, status: 200}},
-		{"299", status(299), "", outcome{verdict: delivered, status: 299}},
-		{"504", status(504), "", outcome{verdict: inDoubt, status: 504}},
-		{"524", status(524), "", outcome{verdict: inDoubt, status: 524}},
-		{"502", status(502), "", outcome{verdict: refused, status: 502}},
-		{"304", status(304), "", outcome{verdict: refused, status: 304}},
-		{"404", status(404), "", outcome{verdict: refused, status: 404}},
-		{"410", status(410), "", outcome{verdict: refused, status: 410, word: wordDisable}},
-		{"410, which the spec does not take so", status(410), `, "disable": {"on_410": false}`, outcome{verdict: refused, status: 410}},
-		{"429 without a header", status(429), "", outcome{verdict: refused, status: 429}},
-		{"503 and an hour", later(503, "3600"), "", outcome{verdict: refused, status: 503, retryAfter: time.Hour}},
-		{"503 and too long", later(503, "9999999999"), "", outcome{verdict: refused, status: 503, retryAfter: 24 * time.Hour}},
-		{"503 and too long for the spec", later(503, "9999999999"), `, "retry": {"retry_after_max": "1m"}`, outcome{verdict: refused, status: 503, retryAfter: time.Minute}},
-		{"200 and an hour", later(200, "3600"), "", outcome{verdict: delivered, status: 200}},
-		{"the word disable", says(202, " Disable"), "", outcome{verdict: delivered, status: 202, word: wordDisable}},
-		{"the word abort-message", says(500, "abort-message"), "", outcome{verdict: refused, status: 500, word: wordAbort}},
-		{"another word", says(500, "hello"), "", outcome{verdict: refused, status: 500}},
+		{"200", respondStatus(200), "", outcome{verdict: delivered, status: 200}},
+		{"299", respondStatus(299), "", outcome{verdict: delivered, status: 299}},
+		{"504", respondStatus(504), "", outcome{verdict: inDoubt, status: 504}},
+		{"524", respondStatus(524), "", outcome{verdict: inDoubt, status: 524}},
+		{"502", respondStatus(502), "", outcome{verdict: refused, status: 502}},
+		{"304", respondStatus(304), "", outcome{verdict: refused, status: 304}},
+		{"404", respondStatus(404), "", outcome{verdict: refused, status: 404}},
+		{"410", respondStatus(410), "", outcome{verdict: refused, status: 410, directive: directiveDisable}},
+		{"410, which the spec does not take so", respondStatus(410), `, "disable": {"on_410": false}`, outcome{verdict: refused, status: 410}},
+		{"429 without a header", respondStatus(429), "", outcome{verdict: refused, status: 429}},
+		{"503 and an hour", respondRetryAfter(503, "3600"), "", outcome{verdict: refused, status: 503, retryAfter: time.Hour}},
+		{"503 and too long", respondRetryAfter(503, "9999999999"), "", outcome{verdict: refused, status: 503, retryAfter: 24 * time.Hour}},
+		{"503 and too long for the spec", respondRetryAfter(503, "9999999999"), `, "retry": {"retry_after_max": "1m"}`, outcome{verdict: refused, status: 503, retryAfter: time.Minute}},
+		{"200 and an hour", respondRetryAfter(200, "3600"), "", outcome{verdict: delivered, status: 200}},
+		{"the word disable", respondDirective(202, " Disable"), "", outcome{verdict: delivered, status: 202, directive: directiveDisable}},
+		{"the word abort-message", respondDirective(500, "abort-message"), "", outcome{verdict: refused, status: 500, directive: directiveAbort}},
+		{"another word", respondDirective(500, "hello"), "", outcome{verdict: refused, status: 500}},
 	} {
-		o := senderTo(t, receive(t, test.answer).URL, test.fields).try(t.Context())
+		o := senderTo(t, newReceiver(t, test.answer).URL, test.fields).try(t.Context())
 		if (o.err == nil) != (o.verdict == delivered) {
 			t.Errorf("%s: %v", test.name, o.err)
 		}
-		o.err, o.took = nil, 0
+		o.err, o.duration = nil, 0
 		if o != test.want {
 			t.Errorf("%s: %+v, want %+v", test.name, o, test.want)
 		}
 	}
 }
 
-func later(code int, after string) func(http.ResponseWriter, *http.Request) {
+func respondRetryAfter(code int, after string) func(http.ResponseWriter, *http.Request) {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Retry-After", after)
 		w.WriteHeader(code)
 	}
 }
 
-func says(code int, word string) func(http.ResponseWriter, *http.Request) {
+func respondDirective(code int, word string) func(http.ResponseWriter, *http.Request) {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("webhook-delivery", word)
 		w.WriteHeader(code)
@@ -91,13 +91,13 @@ func says(code int, word string) func(http.ResponseWriter, *http.Request) {
 
 // What a receiver may have a say in is kept short.
 func TestReasonsAreShort(t *testing.T) {
-	rec := receive(t, func(w http.ResponseWriter, _ *http.Request) {
+	rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Location", "https://elsewhere.example/"+strings.Repeat("é", 4000))
 		w.WriteHeader(http.StatusFound)
 	})
 	o := senderTo(t, rec.URL, "").try(t.Context())
 	o.expect(t, refused, "302")
-	if n := len(o.err.Error()); n > reasonMost+len("…") || !strings.HasPrefix(o.err.Error(), "call "+rec.URL) {
+	if n := len(o.err.Error()); n > maxReasonBytes+len("…") || !strings.HasPrefix(o.err.Error(), "call "+rec.URL) {
 		t.Errorf("the reason has %d bytes: %.100s", n, o.err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 func TestWhatBecomesOfAnAttempt(t *testing.T) {
 	status := func(n int) outcome { return outcome{verdict: refused, status: n, err: fmt.Errorf("it answered %d", n)} }
 	abort := status(500)
-	abort.word = wordAbort
+	abort.directive = directiveAbort
 	lost := outcome{verdict: inDoubt, err: errTest}
 	for _, c := range []struct {
 		mode, policy string
@@ -38,13 +38,13 @@ func TestWhatBecomesOfAnAttempt(t *testing.T) {
 		{modeEffectively, doubtHold, lost, doubtDir, resources.FateInDoubt},
 		{modeEffectively, doubtRetry, lost, waitingDir, resources.FateWaiting},
 		{modeEffectively, doubtProbe, lost, doubtDir, resources.FateInDoubt},
-		{modeEffectively, doubtHold, outcome{verdict: unfit, err: errTest}, deadDir, resources.FateDead},
+		{modeEffectively, doubtHold, outcome{verdict: unsendable, err: errTest}, deadDir, resources.FateDead},
 		{modeAtLeast, doubtHold, lost, waitingDir, resources.FateWaiting},
 		{modeAtLeast, doubtHold, status(503), waitingDir, resources.FateWaiting},
 	} {
-		b := newBench(t, func(s *spec) { alone(s); s.Delivery, s.InDoubt = c.mode, c.policy })
-		ref := b.begins()[0]
-		b.ends(ref, c.outcome)
+		b := newLaneFixture(t, func(s *spec) { sequential(s); s.Delivery, s.InDoubt = c.mode, c.policy })
+		ref := b.startReady()[0]
+		b.finish(ref, c.outcome)
 		dir, e := b.entry(ref)
 		if dir != c.dir || b.fates[ref] != c.fate {
 			t.Errorf("%s, %s, %+v: is in %q, %s; want %q, %s", c.mode, c.policy, c.outcome, dir, b.fates[ref], c.dir, c.fate)
@@ -57,28 +57,28 @@ func TestWhatBecomesOfAnAttempt(t *testing.T) {
 
 // Attempts follow the schedule, then the event is dead.
 func TestScheduleIsFollowed(t *testing.T) {
-	b := newBench(t, func(s *spec) {
-		alone(s)
+	b := newLaneFixture(t, func(s *spec) {
+		sequential(s)
 		s.Retry.Schedule = []cluster.Duration{cluster.Duration(time.Minute), cluster.Duration(time.Hour)}
 		s.Breaker.Failures = 0
 	})
 	b.lane.queue = b.lane.queue[:1]
 	failure := outcome{verdict: refused, status: 500, err: errTest}
 	for _, pause := range []time.Duration{time.Minute, time.Hour} {
-		ref := b.begins()[0]
-		b.ends(ref, failure)
+		ref := b.startReady()[0]
+		b.finish(ref, failure)
 		_, e := b.entry(ref)
 		if got := e.Next.Sub(b.now); got < pause*8/10 || got > pause*12/10 {
 			t.Errorf("tried again after %v; want %v, give or take a fifth", got, pause)
 		}
 		b.now = e.Next.Add(-time.Millisecond)
-		if early := b.begins(); len(early) > 0 {
+		if early := b.startReady(); len(early) > 0 {
 			t.Error("tried again before its time")
 		}
 		b.now = e.Next
 	}
-	ref := b.begins()[0]
-	b.ends(ref, failure)
+	ref := b.startReady()[0]
+	b.finish(ref, failure)
 	if dir, e := b.entry(ref); dir != deadDir || e.Attempt != 3 {
 		t.Errorf("after three attempts it is in %q with %d", dir, e.Attempt)
 	}
@@ -86,15 +86,15 @@ func TestScheduleIsFollowed(t *testing.T) {
 
 // What the receiver asked for slows all that goes to it, not the one event alone.
 func TestRetryAfterSlowsTheLane(t *testing.T) {
-	b := newBench(t, alone)
-	ref := b.begins()[0]
-	b.ends(ref, outcome{verdict: refused, status: 429, retryAfter: time.Hour, err: errTest})
+	b := newLaneFixture(t, sequential)
+	ref := b.startReady()[0]
+	b.finish(ref, outcome{verdict: refused, status: 429, retryAfter: time.Hour, err: errTest})
 	b.now = b.now.Add(time.Hour - time.Second)
-	if refs := b.begins(); len(refs) > 0 {
+	if refs := b.startReady(); len(refs) > 0 {
 		t.Errorf("%v was sent before the hour was over", refs)
 	}
 	b.now = b.now.Add(time.Second)
-	if refs := b.begins(); len(refs) != 1 || refs[0] != ref {
+	if refs := b.startReady(); len(refs) != 1 || refs[0] != ref {
 		t.Errorf("after the hour %v was sent; want %s, which is due", refs, ref)
 	}
 }
@@ -102,40 +102,40 @@ func TestRetryAfterSlowsTheLane(t *testing.T) {
 // After failures in a row nothing is sent for a while, then one attempt at a time, and everything once one was
 // delivered. A 404 counts, even if it makes a dead letter: a proxy answers so during a deploy.
 func TestBreaker(t *testing.T) {
-	b := newBench(t, func(s *spec) {
+	b := newLaneFixture(t, func(s *spec) {
 		s.Breaker.Failures, s.Retry.Schedule[0], s.Retry.OnStatus = 3, cluster.Duration(24*time.Hour), resources.StatusesOf("5xx")
 	})
-	for i, ref := range b.begins() {
-		b.ends(ref, []outcome{
+	for i, ref := range b.startReady() {
+		b.finish(ref, []outcome{
 			{verdict: notSent, err: errTest}, {verdict: refused, status: 404, err: errTest}, {verdict: refused, status: 503, err: errTest},
 		}[i])
 	}
-	if refs := b.begins(); len(refs) > 0 || b.lane.pace.state(b.now) != resources.BreakerOpen {
-		t.Errorf("%v was sent while the breaker was open; it is %s", refs, b.lane.pace.state(b.now))
+	if refs := b.startReady(); len(refs) > 0 || b.lane.pacer.breakerState(b.now) != resources.BreakerOpen {
+		t.Errorf("%v was sent while the breaker was open; it is %s", refs, b.lane.pacer.breakerState(b.now))
 	}
 	b.now = b.now.Add(30 * time.Second)
-	refs := b.begins()
-	if len(refs) != 1 || len(b.begins()) > 0 {
+	refs := b.startReady()
+	if len(refs) != 1 || len(b.startReady()) > 0 {
 		t.Fatalf("%v and more were sent to try it; want one", refs)
 	}
-	before := b.lane.pace.state(b.now)
-	b.ends(refs[0], outcome{verdict: delivered, status: 200})
-	if after := b.lane.pace.state(b.now); before != resources.BreakerTrying || after != resources.BreakerClosed {
+	before := b.lane.pacer.breakerState(b.now)
+	b.finish(refs[0], outcome{verdict: delivered, status: 200})
+	if after := b.lane.pacer.breakerState(b.now); before != resources.BreakerTrying || after != resources.BreakerClosed {
 		t.Errorf("the breaker is %s while it lets one through, and %s after that", before, after)
 	}
-	if refs := b.begins(); len(refs) != 3 {
+	if refs := b.startReady(); len(refs) != 3 {
 		t.Errorf("%v was sent after the breaker had closed; want three at a time", refs)
 	}
 }
 
 // Attempts begin no faster than the rate limit.
 func TestRateLimit(t *testing.T) {
-	b := newBench(t, func(s *spec) { s.Concurrency, s.RateLimit = 100, rateSpec{resources.Rate{N: 2, Per: time.Second}, 3} })
-	if refs := b.begins(); len(refs) != 3 {
+	b := newLaneFixture(t, func(s *spec) { s.Concurrency, s.RateLimit = 100, rateSpec{resources.Rate{N: 2, Per: time.Second}, 3} })
+	if refs := b.startReady(); len(refs) != 3 {
 		t.Errorf("%d began at once; want the burst of 3", len(refs))
 	}
 	b.now = b.now.Add(time.Second)
-	if refs := b.begins(); len(refs) != 2 {
+	if refs := b.startReady(); len(refs) != 2 {
 		t.Errorf("%d began in the next second; want 2", len(refs))
 	}
 	_, wake := b.lane.begin(b.now)
@@ -147,70 +147,74 @@ func TestRateLimit(t *testing.T) {
 // A disabled webhook sends nothing and forgets nothing, whoever holds it, until its spec is put again: then what waits
 // is sent at once.
 func TestDisabledWebhookKeepsEverything(t *testing.T) {
-	b := newBench(t, alone)
-	ref := b.begins()[0]
-	b.ends(ref, outcome{verdict: refused, status: 410, word: wordDisable, err: errTest})
-	b.holdAgain()
-	b.calm = true
-	if b.lane.off == nil || b.lane.hungry() || len(b.begins()) > 0 {
+	b := newLaneFixture(t, sequential)
+	ref := b.startReady()[0]
+	b.finish(ref, outcome{verdict: refused, status: 410, directive: directiveDisable, err: errTest})
+	b.failOver()
+	b.faultFree = true
+	if b.lane.disabled == nil || b.lane.wantsEvents() || len(b.startReady()) > 0 {
 		t.Fatal("the next holder goes on")
 	}
 	if dir, _ := b.entry(ref); dir != waitingDir {
 		t.Errorf("the event is in %q; want waiting", dir)
 	}
-	b.put++
-	b.holdAgain()
-	b.record()
-	if refs := b.begins(); len(refs) != 1 || refs[0] != ref {
+	b.specRev++
+	b.failOver()
+	b.commit()
+	if refs := b.startReady(); len(refs) != 1 || refs[0] != ref {
 		t.Errorf("%v was sent after the spec was put again; want %s", refs, ref)
 	}
-	b.holdAgain()
-	if b.lane.off != nil || b.lane.stale && b.lane.pace.since != (time.Time{}) {
+	b.failOver()
+	if b.lane.disabled != nil || b.lane.cursorDirty && b.lane.pacer.failingSince != (time.Time{}) {
 		t.Error("the holder after that knows nothing of it")
 	}
 }
 
 // A webhook is disabled when it has failed for long enough, whoever held it meanwhile.
 func TestFailingForLongDisables(t *testing.T) {
-	b := newBench(t, func(s *spec) { alone(s); s.Disable.FailingFor = cluster.Duration(time.Hour); s.Breaker.Failures = 0 })
-	b.ends(b.begins()[0], outcome{verdict: notSent, err: errTest})
-	b.holdAgain()
+	b := newLaneFixture(t, func(s *spec) {
+		sequential(s)
+		s.Disable.FailingFor = cluster.Duration(time.Hour)
+		s.Breaker.Failures = 0
+	})
+	b.finish(b.startReady()[0], outcome{verdict: notSent, err: errTest})
+	b.failOver()
 	b.now = b.now.Add(2 * time.Hour)
-	b.ends(b.begins()[0], outcome{verdict: notSent, err: errTest})
-	if b.lane.off == nil {
+	b.finish(b.startReady()[0], outcome{verdict: notSent, err: errTest})
+	if b.lane.disabled == nil {
 		t.Error("not disabled after two hours without a delivery; disable.failing_for is one")
 	}
 }
 
 // Dead letters are forgotten when they are too old or too many.
 func TestDeadLettersAreForgotten(t *testing.T) {
-	b := newBench(t, func(s *spec) {
-		alone(s)
+	b := newLaneFixture(t, func(s *spec) {
+		sequential(s)
 		s.DeadLetter, s.Retry.OnStatus = deadLetterSpec{Retention: cluster.Duration(time.Hour), Max: 3}, nil
 	})
 	for range 5 {
-		b.ends(b.begins()[0], outcome{verdict: refused, status: 400, err: errTest})
+		b.finish(b.startReady()[0], outcome{verdict: refused, status: 400, err: errTest})
 		b.now = b.now.Add(time.Minute)
 	}
-	next := b.lane.expire(b.now)
-	b.record()
-	if dir, _ := b.entry(b.ref(2)); len(b.lane.dead) != 3 || dir != deadDir || b.lane.fallen != 2 {
-		t.Errorf("%d dead letters are left, and %d to be told of; want the last 3, and 2", len(b.lane.dead), b.lane.fallen)
+	next := b.lane.expireDeadLetters(b.now)
+	b.commit()
+	if dir, _ := b.entry(b.ref(2)); len(b.lane.deadLetters) != 3 || dir != deadDir || b.lane.numEvicted != 2 {
+		t.Errorf("%d dead letters are left, and %d to be told of; want the last 3, and 2", len(b.lane.deadLetters), b.lane.numEvicted)
 	}
 	b.now = next
-	b.lane.expire(b.now)
-	b.record()
-	if dir, _ := b.entry(b.ref(2)); len(b.lane.dead) != 2 || dir != "" || b.lane.fallen != 2 {
-		t.Errorf("%d dead letters are left after an hour; want 2", len(b.lane.dead))
+	b.lane.expireDeadLetters(b.now)
+	b.commit()
+	if dir, _ := b.entry(b.ref(2)); len(b.lane.deadLetters) != 2 || dir != "" || b.lane.numEvicted != 2 {
+		t.Errorf("%d dead letters are left after an hour; want 2", len(b.lane.deadLetters))
 	}
 }
 
 // A 403 is about one event, a 401 about all.
 func TestOneEventIsForbidden(t *testing.T) {
 	for status, want := range map[int]string{403: resources.BreakerClosed, 401: resources.BreakerOpen} {
-		b := newBench(t, func(*spec) {})
-		b.ends(b.begins()[0], outcome{verdict: refused, status: status, err: errTest})
-		if got := b.lane.pace.state(b.now); got != want {
+		b := newLaneFixture(t, func(*spec) {})
+		b.finish(b.startReady()[0], outcome{verdict: refused, status: status, err: errTest})
+		if got := b.lane.pacer.breakerState(b.now); got != want {
 			t.Errorf("after one %d the breaker is %s; want %s", status, got, want)
 		}
 	}

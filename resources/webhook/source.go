@@ -28,15 +28,15 @@ type source interface {
 	Close()
 }
 
-// keeper is a source that keeps events for this webhook until it hears of them. The topics are none: an event lies
+// acker is a source that keeps events for this webhook until it hears of them. The topics are none: an event lies
 // under its key until it is trimmed, and the trimmer reads the ledger.
-type keeper interface {
+type acker interface {
 	// Settled says of which events all is on record that there will ever be: nobody needs them any more.
 	Settled(refs []string)
 }
 
-// topicLog is the topics of the cluster, as a source.
-type topicLog struct {
+// topicSource is the topics of the cluster, as a source.
+type topicSource struct {
 	*events.Log
 	names []string
 	key   cluster.Key // of the webhook
@@ -44,24 +44,24 @@ type topicLog struct {
 }
 
 // Origin implements source. It is when the webhook was created, so that nothing is missed that was published since.
-func (t *topicLog) Origin(ctx context.Context) (events.Position, error) {
+func (t *topicSource) Origin(ctx context.Context) (events.Position, error) {
 	return t.Log.Origin(ctx, t.key)
 }
 
 // Seek implements source.
-func (t *topicLog) Seek(after events.Position) {
+func (t *topicSource) Seek(after events.Position) {
 	t.Close()
 	t.feed = t.Subscribe(t.names, after)
 	t.feed.Own(t.key.String())
 }
 
 // Next implements source.
-func (t *topicLog) Next(ctx context.Context, most int) ([]events.Event, error) {
-	return t.feed.Next(ctx, most)
+func (t *topicSource) Next(ctx context.Context, limit int) ([]events.Event, error) {
+	return t.feed.Next(ctx, limit)
 }
 
 // Close implements source.
-func (t *topicLog) Close() {
+func (t *topicSource) Close() {
 	if t.feed != nil {
 		t.feed.Close()
 	}
@@ -102,13 +102,13 @@ func (s sourceSpec) identity() string {
 	return s.jetstream.Name()
 }
 
-// source opens the source of a webhook.
-func (r *Runner) source(s *spec, c cluster.Claim) source {
+// openSource opens the source of a webhook.
+func (r *Runner) openSource(s *spec, c cluster.Claim) source {
 	if s.Source.jetstream == nil {
-		return &topicLog{Log: r.log, names: s.Topics, key: c.Key}
+		return &topicSource{Log: r.log, names: s.Topics, key: c.Key}
 	}
 	return natslog.Open(s.Source.jetstream, natslog.Options{
-		Conns: r.nats, Consumer: natslog.ConsumerFor(c.Key.Kind, c.Key.ID), Room: 4*maxKept + 16*s.Concurrency, AckWait: r.ackWait,
+		Conns: r.nats, Consumer: natslog.ConsumerFor(c.Key.Kind, c.Key.ID), Room: 4*maxUnsettled + 16*s.Concurrency, AckWait: r.ackWait,
 		Newest: func() bool { return c.MayWrite(events.Form) },
 	})
 }

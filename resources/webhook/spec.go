@@ -46,23 +46,23 @@ const (
 type spec struct {
 	cluster.Shared
 	post.Target
-	resources.Shape[terms]
+	resources.Shape[exprEnv]
 
 	// Headers replaces the field of post.Target, because its values may be templates.
-	Headers     map[string]headerValue    `json:"headers"`
-	urlTemplate resources.Template[terms] // nil: the url is the same for every event
+	Headers     map[string]headerValue      `json:"headers"`
+	urlTemplate resources.Template[exprEnv] // nil: the url is the same for every event
 
-	Topics      []string                         `json:"topics"`      // names, or globs
-	Source      sourceSpec                       `json:"source"`      // in their place
-	EventTypes  []string                         `json:"event_types"` // globs; empty: any
-	Payload     string                           `json:"payload" oneof:"standard raw form cloudevents cloudevents-binary"`
-	Delivery    string                           `json:"delivery" oneof:"once effectively_once at_least_once"`
-	InDoubt     string                           `json:"in_doubt" oneof:"hold retry drop probe"`
-	Probe       probeSpec                        `json:"probe"`
-	Ordering    string                           `json:"ordering" oneof:"none key strict"`
-	OrderingKey resources.Expression[terms, any] `json:"ordering_key"`
-	Start       string                           `json:"start" oneof:"now oldest"`
-	Validate    string                           `json:"validate" oneof:"none options"` // ask for leave before the first event
+	Topics      []string                           `json:"topics"`      // names, or globs
+	Source      sourceSpec                         `json:"source"`      // in their place
+	EventTypes  []string                           `json:"event_types"` // globs; empty: any
+	Payload     string                             `json:"payload" oneof:"standard raw form cloudevents cloudevents-binary"`
+	Delivery    string                             `json:"delivery" oneof:"once effectively_once at_least_once"`
+	InDoubt     string                             `json:"in_doubt" oneof:"hold retry drop probe"`
+	Probe       probeSpec                          `json:"probe"`
+	Ordering    string                             `json:"ordering" oneof:"none key strict"`
+	OrderingKey resources.Expression[exprEnv, any] `json:"ordering_key"`
+	Start       string                             `json:"start" oneof:"now oldest"`
+	Validate    string                             `json:"validate" oneof:"none options"` // ask for leave before the first event
 
 	Timeout        cluster.Duration `json:"timeout" min:"100ms" max:"10m"` // of an attempt, connecting included
 	ConnectTimeout cluster.Duration `json:"connect_timeout" min:"100ms" max:"5m"`
@@ -122,7 +122,7 @@ type deadLetterSpec struct {
 	URL       string           `json:"url" holes:"filled"` // where a copy of each is posted
 }
 
-func defaults() spec {
+func defaultSpec() spec {
 	retry := retrySpec{
 		Jitter: 0.2, RetryAfterMax: cluster.Duration(24 * time.Hour),
 		OnStatus: resources.StatusesOf("2xx", "3xx", "4xx", "5xx"),
@@ -157,9 +157,9 @@ func defaults() spec {
 	}
 }
 
-// readSpec reads a spec strictly.
-func readSpec(raw []byte) (*spec, error) {
-	s := defaults()
+// parseSpec reads a spec strictly.
+func parseSpec(raw []byte) (*spec, error) {
+	s := defaultSpec()
 	err := resources.Decode(raw, &s, s.checkTarget, s.check, s.checkProbe)
 	switch {
 	case s.Connection != "":
@@ -171,8 +171,8 @@ func readSpec(raw []byte) (*spec, error) {
 	return &s, err
 }
 
-// ownHeaders are those that a spec can't set, for they come from the event or are about the attempt.
-func (s *spec) ownHeaders() []string {
+// reservedHeaders are those that a spec can't set, for they come from the event or are about the attempt.
+func (s *spec) reservedHeaders() []string {
 	own := []string{"User-Agent", headerAttempt, headerTrace}
 	for name := range s.Headers {
 		if strings.HasPrefix(strings.ToLower(name), "ce-") {
@@ -185,7 +185,7 @@ func (s *spec) ownHeaders() []string {
 // check says which fields are wrong in themselves or don't fit together.
 func (s *spec) check() error {
 	const maxPauses, maxPause = 100, 30 * 24 * time.Hour
-	wrong := []error{
+	errs := []error{
 		s.Network.Check(),
 		s.Source.check(),
 		s.checkNotices(),
@@ -205,17 +205,17 @@ func (s *spec) check() error {
 		field, none := fmt.Sprintf("topics[%d]", i), `is not the name of a topic, or a glob such as "billing.*"`
 		switch fixed := strings.ReplaceAll(topic, "*", ""); {
 		case topic == "" || strings.Contains(topic, "/"):
-			wrong = append(wrong, resources.Wrong(field, none))
+			errs = append(errs, resources.Wrong(field, none))
 		case fixed != "" && events.CheckTopic(fixed) != nil:
-			wrong = append(wrong, resources.Overlooked(field, none+": topics have letters, digits and . _ - alone"))
+			errs = append(errs, resources.Overlooked(field, none+": topics have letters, digits and . _ - alone"))
 		}
 	}
 	for i, pause := range s.Retry.Schedule {
 		if pause < 0 || time.Duration(pause) > maxPause {
-			wrong = append(wrong, resources.Wrong(fmt.Sprintf("retry.schedule[%d]", i), "is out of range; it must be from 0s to 720h"))
+			errs = append(errs, resources.Wrong(fmt.Sprintf("retry.schedule[%d]", i), "is out of range; it must be from 0s to 720h"))
 		}
 	}
-	return errors.Join(wrong...)
+	return errors.Join(errs...)
 }
 
 func (s *spec) checkProbe() error {

@@ -15,7 +15,7 @@ const address = `"url": "https://x.example/in", ` + topics
 // Each mistake is refused with an error that says what to write instead.
 func TestSpec(t *testing.T) {
 	const url = address
-	refuses(t, map[string]string{
+	expectSpecErrors(t, map[string]string{
 		``:                               "is empty",
 		`{}`:                             "url is missing",
 		`{"url": "https://x.example"}`:   "topics is missing",
@@ -52,7 +52,7 @@ func TestSpec(t *testing.T) {
 // The same of what is about the request itself, and the pauses between its attempts.
 func TestSpecOfRequest(t *testing.T) {
 	const url = address
-	refuses(t, map[string]string{
+	expectSpecErrors(t, map[string]string{
 		`{` + url + `, "concurrency": 0}`:                                                                "concurrency is out of range; it must be from 1 to 100",
 		`{` + url + `, "retry": {"schedule": [` + strings.Repeat(`"1s",`, 999) + `"1s"]}}`:               "retry.schedule has 1000 pauses; it may have 100",
 		`{` + url + `, "retry": {"schedule": ["1s", "-1s"]}}`:                                            "retry.schedule[1] is out of range",
@@ -81,10 +81,10 @@ func TestSpecOfRequest(t *testing.T) {
 	})
 }
 
-func refuses(t *testing.T, wrong map[string]string) {
+func expectSpecErrors(t *testing.T, wrong map[string]string) {
 	t.Helper()
 	for spec, want := range wrong {
-		_, err := readSpec([]byte(spec))
+		_, err := parseSpec([]byte(spec))
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hush") {
 			t.Errorf("%s\n  error %v\n  want  %s", spec, err, want)
 		}
@@ -103,7 +103,7 @@ func TestSpecTakes(t *testing.T) {
 		`{` + url + `, "ordering": "strict", "start": "oldest", "delivery": "once", "in_doubt": "drop"}`,
 		`{` + url + `, "delivery": "at_least_once", "in_doubt": "retry", "event_types": ["order.*"]}`,
 	} {
-		if _, err := readSpec([]byte(spec)); err != nil {
+		if _, err := parseSpec([]byte(spec)); err != nil {
 			t.Errorf("%s: %v", spec, err)
 		}
 	}
@@ -111,7 +111,7 @@ func TestSpecTakes(t *testing.T) {
 
 // What is left out has the value that the documentation tells.
 func TestSpecDefaults(t *testing.T) {
-	s, err := readSpec([]byte(`{"url": "https://x.example/in", ` + topics + `}`))
+	s, err := parseSpec([]byte(`{"url": "https://x.example/in", ` + topics + `}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -121,18 +121,18 @@ func TestSpecDefaults(t *testing.T) {
 		t.Error(got)
 	}
 	for _, status := range []int{101, 302, 400, 404, 405, 421, 425, 429, 503, 599, 999} {
-		if !s.Retry.retries(status) {
+		if !s.Retry.isRetryable(status) {
 			t.Errorf("by default %d is not retried", status)
 		}
 	}
 	for value, known := range map[string]bool{modeOnce: true, modeAtLeast: true, doubtRetry: false} {
-		_, err := readSpec([]byte(`{"url": "https://x.example/in", ` + topics + `, "delivery": "` + value + `"}`))
+		_, err := parseSpec([]byte(`{"url": "https://x.example/in", ` + topics + `, "delivery": "` + value + `"}`))
 		if (err == nil) != known {
 			t.Errorf("delivery %s: %v", value, err)
 		}
 	}
 	for _, field := range []string{`"in_doubt": "` + doubtDrop + `"`, `"ordering": "` + orderStrict + `"`, `"start": "` + startOldest + `"`} {
-		if _, err := readSpec([]byte(`{"url": "https://x.example/in", ` + topics + `, ` + field + `}`)); err != nil {
+		if _, err := parseSpec([]byte(`{"url": "https://x.example/in", ` + topics + `, ` + field + `}`)); err != nil {
 			t.Error(err)
 		}
 	}

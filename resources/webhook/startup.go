@@ -29,7 +29,7 @@ func (g *startGate) enter() {
 	}
 }
 
-func (g *startGate) leave() {
+func (g *startGate) exit() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.starting--
@@ -39,8 +39,8 @@ func (g *startGate) leave() {
 	}
 }
 
-// opens returns a channel that is closed when no webhook is starting any more, or nil if none is.
-func (g *startGate) opens() <-chan struct{} {
+// opened returns a channel that is closed when no webhook is starting any more, or nil if none is.
+func (g *startGate) opened() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.open
@@ -50,16 +50,16 @@ func (g *startGate) opens() <-chan struct{} {
 func (h *heldHook) finishStart() {
 	if h.starting {
 		h.starting = false
-		h.gate.leave()
+		h.gate.exit()
 	}
 }
 
 // checkStart finishes the start of a run that has nothing to send now, and otherwise returns when to check again.
 func (h *heldHook) checkStart(now time.Time) (wake time.Time) {
-	topics, ok := h.source.(*topicLog)
+	topics, ok := h.source.(*topicSource)
 	busy := len(h.lane.active) > 0 || h.lane.cramped || ok && h.fetching && !topics.feed.IsDrained()
 	if busy && now.Before(h.yieldUntil) {
-		return now.Add(firstWithin)
+		return now.Add(firstWriteDelay)
 	}
 	h.finishStart()
 	return time.Time{}
@@ -69,7 +69,7 @@ func (h *heldHook) checkStart(now time.Time) (wake time.Time) {
 func (h *heldHook) yieldToStarting(now time.Time) bool {
 	h.gateOpens = nil
 	if h.started && now.Before(h.yieldUntil) {
-		h.gateOpens = h.gate.opens()
+		h.gateOpens = h.gate.opened()
 	}
 	return h.gateOpens != nil
 }

@@ -9,7 +9,7 @@ import (
 // when the other has started, or after maxYield.
 func TestStartingWebhooksGoFirst(t *testing.T) {
 	for name, release := range map[string]func(h *heldHook, now *time.Time){
-		"the other has started": func(h *heldHook, _ *time.Time) { h.gate.leave(); <-h.gateOpens },
+		"the other has started": func(h *heldHook, _ *time.Time) { h.gate.exit(); <-h.gateOpens },
 		"maxYield has passed":   func(_ *heldHook, now *time.Time) { *now = now.Add(maxYield) },
 	} {
 		s, now := senderTo(t, "http://127.0.0.1:1", ""), time.Now()

@@ -12,7 +12,7 @@ import (
 // headerValue is a value in a webhook's headers: a secret, or a template that is filled from each event.
 type headerValue struct {
 	secret   resources.Secret
-	template resources.Template[terms]
+	template resources.Template[exprEnv]
 }
 
 // UnmarshalJSON reads a template if the value has a ${…}, and otherwise a secret.
@@ -40,7 +40,7 @@ func (s *spec) checkTarget() error {
 	for name, v := range s.Headers {
 		s.Target.Headers[name] = v.secret
 	}
-	err := s.Target.Check(&s.Network, s.ownHeaders()...)
+	err := s.Target.Check(&s.Network, s.reservedHeaders()...)
 	for name, v := range s.Headers {
 		if v.template != nil {
 			delete(s.Target.Headers, name)
@@ -50,7 +50,7 @@ func (s *spec) checkTarget() error {
 }
 
 func (s *spec) compileURL() error {
-	var t resources.Template[terms]
+	var t resources.Template[exprEnv]
 	if err := t.UnmarshalText([]byte(s.URL)); err != nil {
 		return resources.Wrong("url", fmt.Sprintf("has a ${…} that nothing fills in: %v; for a secret write ${secret:name}", err))
 	}
@@ -66,7 +66,7 @@ func (s *spec) compileURL() error {
 }
 
 // fillHeaders sets the headers that depend on the event.
-func (s *spec) fillHeaders(h http.Header, values func() terms) error {
+func (s *spec) fillHeaders(h http.Header, values func() exprEnv) error {
 	for name, v := range s.Headers {
 		if v.template == nil {
 			continue

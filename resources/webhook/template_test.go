@@ -11,11 +11,11 @@ import (
 
 // The receiver gets the method, the content type and the values of the event, each escaped for its place.
 func TestRequestFromTheEvent(t *testing.T) {
-	rec := receive(t, status(http.StatusOK))
+	rec := newReceiver(t, respondStatus(http.StatusOK))
 	s := senderTo(t, rec.URL+"/c/${data.name}/${data.n}?q=${data.name}&at=${time}&key=${secret:k}", `, "method": "PUT",
 		"secrets": {"k": "a&b"}, "payload": "form",
 		"headers": {"X-Name": "for ${data.name}", "X-Arg": "{\"id\": \"${data.quote}\"}", "content-type": "application/x-own"}`)
-	e := order()
+	e := orderEvent()
 	e.Data = []byte(`{"name": "a/b?c#d &ü\r\nX: 1", "n": 9007199254740993, "quote": "\"", "tags": ["x", 1], "none": null, "o": {"a":1}}`)
 	s.attempt(t.Context(), e, 1, 41).expect(t, delivered, "")
 	r, body := rec.last(t)
@@ -45,9 +45,9 @@ func TestEventThatDoesNotFitTheRequest(t *testing.T) {
 	for data, says := range map[string]string{
 		`{"id": ".."}`: "can't be empty", `{"id": ""}`: "can't be empty", `{}`: "it has no value", `[1]`: "fill in ${data.id}",
 	} {
-		e := order()
+		e := orderEvent()
 		e.Data = []byte(data)
-		s.attempt(t.Context(), e, 1, 41).expect(t, unfit, says)
+		s.attempt(t.Context(), e, 1, 41).expect(t, unsendable, says)
 	}
 }
 
@@ -63,7 +63,7 @@ func TestTemplatesAreChecked(t *testing.T) {
 		`"url": "https://x.example/", "headers": {"X-Key": "${TOKEN}"}`:  `{"from_env": "NAME"}`,
 		`"url": "https://x.example/", "method": "GET", "payload": "raw"`: "sends no body",
 	} {
-		_, err := readSpec([]byte(`{"topics": ["t"], ` + fields + `}`))
+		_, err := parseSpec([]byte(`{"topics": ["t"], ` + fields + `}`))
 		if err == nil || !strings.Contains(err.Error(), says) || cluster.IsOverlooked(err) != strings.Contains(fields, "TOKEN") {
 			t.Errorf("%s: %v; want %s", fields, err, says)
 		}
@@ -72,7 +72,7 @@ func TestTemplatesAreChecked(t *testing.T) {
 
 // Whatever an event contains, it fills exactly one segment of the path, one parameter and one header.
 func FuzzEventStaysInItsPlace(f *testing.F) {
-	s, err := readSpec([]byte(`{"url": "https://x.example/a/${subject}/b?q=${subject}", "topics": ["t"], "headers": {"X": "${subject}"}}`))
+	s, err := parseSpec([]byte(`{"url": "https://x.example/a/${subject}/b?q=${subject}", "topics": ["t"], "headers": {"X": "${subject}"}}`))
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -80,9 +80,9 @@ func FuzzEventStaysInItsPlace(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, subject string) {
-		e := order()
+		e := orderEvent()
 		e.Subject = strings.ToValidUTF8(subject, "?")
-		m, err := s.compose(e)
+		m, err := s.buildRequest(e)
 		if err != nil {
 			return
 		}

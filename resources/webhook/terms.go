@@ -8,8 +8,8 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// terms are what the expressions of a spec may name.
-type terms struct {
+// exprEnv are what the expressions of a spec may name.
+type exprEnv struct {
 	ID         string            `expr:"id"`
 	Topic      string            `expr:"topic"`
 	Type       string            `expr:"type"`
@@ -21,46 +21,46 @@ type terms struct {
 	Data       any               `expr:"data"` // as JSON has it; text when it is none
 }
 
-func termsOf(e *events.Event) terms {
-	return terms{
+func newExprEnv(e *events.Event) exprEnv {
+	return exprEnv{
 		ID: e.ID, Topic: e.Topic, Type: e.Type, Source: e.Source, Subject: e.Subject, Schema: e.Schema,
 		Time: e.Time, Extensions: e.Extensions, Data: resources.ParseData(e.Data),
 	}
 }
 
-// cacheTerms returns a function that parses the event's data when it is first called.
-func cacheTerms(e events.Event) func() terms {
-	var cached *terms
-	return func() terms {
+// lazyExprEnv returns a function that parses the event's data when it is first called.
+func lazyExprEnv(e events.Event) func() exprEnv {
+	var cached *exprEnv
+	return func() exprEnv {
 		if cached == nil {
-			cached = new(termsOf(&e))
+			cached = new(newExprEnv(&e))
 		}
 		return *cached
 	}
 }
 
-// wants tells whether an event is to be delivered. An error is about the filter and this very event.
-func (s *spec) wants(e *events.Event) (bool, error) {
+// selects tells whether an event is to be delivered. An error is about the filter and this very event.
+func (s *spec) selects(e *events.Event) (bool, error) {
 	if len(s.EventTypes) > 0 && !matchAny(s.EventTypes, e.Type) {
 		return false, nil
 	}
 	if s.Filter.Empty() {
 		return true, nil
 	}
-	return s.Wants(termsOf(e))
+	return s.Wants(newExprEnv(e))
 }
 
-// orderOf returns what an event has in common with those that it must not overtake, for an ordering by key.
-func (s *spec) orderOf(e *events.Event) (string, error) {
-	key, err := s.OrderingKey.Eval(termsOf(e))
+// orderingKeyOf returns what an event has in common with those that it must not overtake, for an ordering by key.
+func (s *spec) orderingKeyOf(e *events.Event) (string, error) {
+	key, err := s.OrderingKey.Eval(newExprEnv(e))
 	if err != nil {
 		return "", fmt.Errorf("evaluate ordering_key: %w", err)
 	}
 	return fmt.Sprint(key), nil
 }
 
-// retries tells whether an event that was answered so is sent again. Wrong credentials, and what HTTP doesn't foresee,
+// isRetryable tells whether an event that was answered so is sent again. Wrong credentials, and what HTTP doesn't foresee,
 // say nothing about the event.
-func (r *retrySpec) retries(status int) bool {
+func (r *retrySpec) isRetryable(status int) bool {
 	return status == 401 || status == 403 || status < 200 || status > 599 || resources.HasStatus(r.OnStatus, status)
 }

@@ -8,7 +8,7 @@ import (
 
 func specWith(t *testing.T, fields string) *spec {
 	t.Helper()
-	s, err := readSpec([]byte(`{"url": "https://x.example/in", ` + topics + fields + `}`))
+	s, err := parseSpec([]byte(`{"url": "https://x.example/in", ` + topics + fields + `}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,8 +32,8 @@ func TestWants(t *testing.T) {
 		`, "filter": "data.customer"`:                                   "evaluate filter: invalid operation: bool(string)",
 		`, "event_types": ["invoice.*"], "filter": "data.missing > 10"`: "no",
 	} {
-		e := order()
-		ok, err := specWith(t, fields).wants(&e)
+		e := orderEvent()
+		ok, err := specWith(t, fields).selects(&e)
 		got := map[bool]string{true: "yes", false: "no"}[ok]
 		if err != nil {
 			got = err.Error()
@@ -49,8 +49,8 @@ func TestOrderOf(t *testing.T) {
 	for expression, want := range map[string]string{
 		"data.customer": "ada", "data.amount": "12", "data.missing": "<nil>", "data.a.b": "evaluate ordering_key: cannot fetch b",
 	} {
-		e := order()
-		got, err := specWith(t, `, "ordering": "key", "ordering_key": "`+expression+`"`).orderOf(&e)
+		e := orderEvent()
+		got, err := specWith(t, `, "ordering": "key", "ordering_key": "`+expression+`"`).orderingKeyOf(&e)
 		if err != nil {
 			got = err.Error()
 		}
@@ -71,9 +71,9 @@ func TestTermsOfData(t *testing.T) {
 		`{"n": 18446744073709551615}`: json.Number("18446744073709551615"),
 		`{"n": [1]}`:                  nil,
 	} {
-		e := order()
+		e := orderEvent()
 		e.Data = []byte(data)
-		got := termsOf(&e).Data.(map[string]any)["n"]
+		got := newExprEnv(&e).Data.(map[string]any)["n"]
 		if list, ok := got.([]any); ok && list[0] == 1 {
 			continue
 		}
@@ -82,9 +82,9 @@ func TestTermsOfData(t *testing.T) {
 		}
 	}
 	for _, data := range []string{"", "{", `{} {}`, "plain", `{"a":1}x`} {
-		e := order()
+		e := orderEvent()
 		e.Data = []byte(data)
-		if got := termsOf(&e).Data; got != data {
+		if got := newExprEnv(&e).Data; got != data {
 			t.Errorf("%q is %v (%T)", data, got, got)
 		}
 	}

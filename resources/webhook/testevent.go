@@ -20,8 +20,8 @@ const (
 	actionTest Action = "test"
 	// headerTest marks the request of a test event.
 	headerTest = "Drm-Test"
-	// testsKept is how many results of test events the ledger keeps.
-	testsKept = 8
+	// maxTestResults is how many results of test events the ledger keeps.
+	maxTestResults = 8
 	// answerMargin is the time that a holder needs to store the result of a test event.
 	answerMargin = time.Second
 )
@@ -66,7 +66,7 @@ func (o *Operator) Test(ctx context.Context, id string, e TestEvent) (TestResult
 	if _, err := state.Request(ctx, o.store, k, ask); err != nil {
 		return TestResult{}, err
 	}
-	paths := make([]string, testsKept)
+	paths := make([]string, maxTestResults)
 	for i := range paths {
 		paths[i] = cluster.StatePath(k, testsDir+strconv.Itoa(i))
 	}
@@ -83,8 +83,8 @@ func (o *Operator) Test(ctx context.Context, id string, e TestEvent) (TestResult
 	return TestResult{}, fmt.Errorf("%w: it has stored no result; if it runs an older release, upgrade it", ErrRefused)
 }
 
-// tested is the result for one ask.
-type tested struct {
+// finishedTest is the result for one ask.
+type finishedTest struct {
 	ask    state.Ask
 	result TestResult
 }
@@ -107,22 +107,22 @@ func (h *heldHook) startTest(ask state.Ask, t testAsk) {
 		if allowed {
 			o = h.sender.attempt(ctx, e, 0, h.claim.Epoch)
 		}
-		result := TestResult{ID: e.ID, Delivered: o.verdict == delivered, Took: o.took.Round(time.Millisecond).String(), Status: o.status, Response: o.body}
+		result := TestResult{ID: e.ID, Delivered: o.verdict == delivered, Took: o.duration.Round(time.Millisecond).String(), Status: o.status, Response: o.body}
 		if o.err != nil {
 			result.Error = o.err.Error()
 		}
 		select {
-		case h.tested <- tested{ask, result}:
+		case h.tested <- finishedTest{ask, result}:
 		case <-h.done:
 		}
 	})
 }
 
 // finishTest stores the result of a test event, and answers its ask afterwards.
-func (h *heldHook) finishTest(t tested) {
-	name := testsDir + strconv.Itoa(h.tests%testsKept)
+func (h *heldHook) finishTest(t finishedTest) {
+	name := testsDir + strconv.Itoa(h.tests%maxTestResults)
 	h.tests++
 	h.testing--
-	h.lane.changes[name] = append(h.lane.changes[name], state.Change{Name: name, Value: encode(t.result)})
+	h.lane.changes[name] = append(h.lane.changes[name], state.Change{Name: name, Value: mustMarshal(t.result)})
 	h.asked = append(h.asked, t.ask)
 }

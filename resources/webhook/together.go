@@ -30,8 +30,8 @@ func (h *heldHook) placesWanted() int {
 	return min(h.spec.Concurrency-len(h.lane.active), len(h.lane.queue)+len(h.lane.due))
 }
 
-// gatherMost is how long an outcome waits for others at the most.
-const gatherMost = 250 * time.Millisecond
+// maxBatchDelay is how long an outcome waits for others at the most.
+const maxBatchDelay = 250 * time.Millisecond
 
 // gather takes in the outcomes of attempts that end soon after another. An outcome waits no longer than it takes to
 // write it down.
@@ -39,7 +39,7 @@ func (h *heldHook) gather() {
 	if !h.stirred || h.writing || h.hands.busy == 0 {
 		return
 	}
-	late := time.NewTimer(min(h.wroteIn, gatherMost))
+	late := time.NewTimer(min(h.wroteIn, maxBatchDelay))
 	defer late.Stop()
 	for h.hands.busy > 0 {
 		select {

@@ -19,7 +19,7 @@ func TestAnIntentWaitsForAConnection(t *testing.T) {
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	var came atomic.Int64
 	full, answer := make(chan struct{}), make(chan struct{})
-	rec := receive(t, func(http.ResponseWriter, *http.Request) {
+	rec := newReceiver(t, func(http.ResponseWriter, *http.Request) {
 		if came.Add(1) == connections-together+1 {
 			close(full)
 		}
@@ -45,7 +45,7 @@ func TestAnIntentWaitsForAConnection(t *testing.T) {
 	}
 	close(answer)
 	for _, id := range ids {
-		r.settled(id, 99)
+		r.awaitSettled(id, 99)
 	}
 	for id, n := range rec.counts() {
 		if n != len(ids) {
@@ -86,11 +86,11 @@ func TestEachWebhookBeginsBeforeAnyCatchesUp(t *testing.T) {
 // An outcome waits for those of other attempts, but no longer than it takes to write it down.
 func TestOutcomesAreGathered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := defaults()
-		h := &heldHook{Runner: New(Options{}), spec: &s, hands: newHands(), ended: make(chan attempt, 3), claim: cluster.Claim{Held: t.Context()}}
+		s := defaultSpec()
+		h := &heldHook{Runner: New(Options{}), spec: &s, hands: newWorkerPool(), ended: make(chan attemptResult, 3), claim: cluster.Claim{Held: t.Context()}}
 		h.lane, h.places = newLane(&s, 1, 1, h.tell), &post.Places{}
 		h.stirred, h.wroteIn, h.hands.busy = true, 10*time.Millisecond, 3
-		end := func(ref string) { h.ended <- attempt{delivery: &delivery{ref: ref}, unread: errTest} }
+		end := func(ref string) { h.ended <- attemptResult{delivery: &delivery{ref: ref}, unsentErr: errTest} }
 		time.AfterFunc(4*time.Millisecond, func() { end("a") })
 		began := time.Now()
 		if h.gather(); h.hands.busy != 2 || time.Since(began) != h.wroteIn {

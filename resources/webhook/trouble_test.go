@@ -21,7 +21,7 @@ import (
 func TestAFullStoreSendsNothing(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
-	rec, arrived, answer := hanging(t)
+	rec, arrived, answer := newHangingReceiver(t)
 	h := r.hold("w", rec.URL, `, "concurrency": 1`)
 	r.publish(0, 3)
 	<-arrived
@@ -33,19 +33,19 @@ func TestAFullStoreSendsNothing(t *testing.T) {
 	}
 	alarm(pb.AlarmRequest_ACTIVATE)
 	close(answer)
-	if err := h.shown(stateFailing); !strings.Contains(err.Error(), "database space exceeded") || !strings.Contains(err.Error(), "alarm disarm") {
+	if err := h.awaitState(stateFailing); !strings.Contains(err.Error(), "database space exceeded") || !strings.Contains(err.Error(), "alarm disarm") {
 		t.Errorf("shows %v; want what to do about it", err)
 	}
 	if n := rec.counts(); len(n) != 1 {
 		t.Errorf("%v was sent while etcd took nothing", n)
 	}
 	alarm(pb.AlarmRequest_DEACTIVATE)
-	_ = h.shown(stateReady)
-	r.settled("w", 2)
+	_ = h.awaitState(stateReady)
+	r.awaitSettled("w", 2)
 	if n := rec.counts(); n[eventID(0)] != 1 || n[eventID(1)] != 1 || n[eventID(2)] != 1 {
 		t.Errorf("came %v; want each once", n)
 	}
-	if found, _ := r.ledger("w"); len(below(found, doubtDir)) > 0 {
+	if found, _ := r.ledger("w"); len(idsIn(found, doubtDir)) > 0 {
 		t.Errorf("on record is %v", found)
 	}
 }
@@ -57,7 +57,7 @@ func TestADeletedLog(t *testing.T) {
 	const many = 200
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	arrived, answer := make(chan struct{}), make(chan struct{})
-	rec := receive(t, func(w http.ResponseWriter, q *http.Request) {
+	rec := newReceiver(t, func(w http.ResponseWriter, q *http.Request) {
 		switch q.Header.Get("Webhook-Id") {
 		case eventID(0):
 			w.WriteHeader(http.StatusServiceUnavailable)
@@ -73,7 +73,7 @@ func TestADeletedLog(t *testing.T) {
 	if _, err := r.client.Delete(r.ctx, "/drm/topics/", clientv3.WithPrefix()); err != nil {
 		t.Fatal(err)
 	}
-	r.known()
+	r.awaitLogSync()
 	close(answer)
 	select {
 	case <-r.gaps:
@@ -81,8 +81,8 @@ func TestADeletedLog(t *testing.T) {
 		t.Fatal("the gap was not told")
 	}
 	r.publish(many, 1)
-	r.recorded("w", "the first is dead", func(found map[string]string, c cursor) bool {
-		return strings.HasSuffix(c.At.Name, eventID(many)) && len(c.Flight) == 0 && fmt.Sprint(below(found, deadDir)) == fmt.Sprint([]string{eventID(0)})
+	r.awaitLedger("w", "the first is dead", func(found map[string]string, c cursor) bool {
+		return strings.HasSuffix(c.At.Name, eventID(many)) && len(c.Flight) == 0 && fmt.Sprint(idsIn(found, deadDir)) == fmt.Sprint([]string{eventID(0)})
 	})
 	if n := rec.counts(); n[eventID(0)] != before || n[eventID(1)] != 1 || n[eventID(many)] != 1 {
 		t.Errorf("came %v", n)
@@ -106,7 +106,7 @@ func TestACompactionFarBehind(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	rec := receive(t, func(_ http.ResponseWriter, q *http.Request) {
+	rec := newReceiver(t, func(_ http.ResponseWriter, q *http.Request) {
 		if q.Header.Get("Webhook-Id") == eventID(many/2) {
 			compact()
 		}
@@ -114,13 +114,13 @@ func TestACompactionFarBehind(t *testing.T) {
 	spec := `, "filter": "data.n % 100 == 0"`
 	before := r.hold("w", rec.URL, spec)
 	r.publish(0, 1)
-	r.settled("w", 0)
-	before.let()
-	_ = before.end()
+	r.awaitSettled("w", 0)
+	before.stop()
+	_ = before.wait()
 	r.publish(1, many)
 	compact()
 	newRig(t, e.Endpoints()).hold("w", rec.URL, spec) // another node, which has read nothing of the log
-	r.settled("w", many)
+	r.awaitSettled("w", many)
 	n := rec.counts()
 	if len(n) != many/100+1 {
 		t.Errorf("%d events came; want %d", len(n), many/100+1)
@@ -141,7 +141,7 @@ func TestAnotherLeader(t *testing.T) {
 	r := newRig(t, e.Endpoints())
 	half := make(chan struct{})
 	var once sync.Once
-	rec := receive(t, func(_ http.ResponseWriter, q *http.Request) {
+	rec := newReceiver(t, func(_ http.ResponseWriter, q *http.Request) {
 		if q.Header.Get("Webhook-Id") == eventID(many/2) {
 			once.Do(func() { close(half) })
 		}
@@ -150,14 +150,14 @@ func TestAnotherLeader(t *testing.T) {
 	r.publish(0, many)
 	<-half
 	e.Members[e.Leader()].Kill()
-	r.settled("w", many-1)
+	r.awaitSettled("w", many-1)
 	for i := range many {
 		if n := rec.counts()[eventID(i)]; n != 1 {
 			t.Errorf("%s came %d times", eventID(i), n)
 		}
 	}
-	if found, _ := r.ledger("w"); len(below(found, doubtDir)) > 0 {
-		t.Errorf("in doubt are %v", below(found, doubtDir))
+	if found, _ := r.ledger("w"); len(idsIn(found, doubtDir)) > 0 {
+		t.Errorf("in doubt are %v", idsIn(found, doubtDir))
 	}
 }
 
@@ -170,7 +170,7 @@ func TestLeaveIsAskedFor(t *testing.T) {
 	var came []string
 	refusal, seen := context.WithCancel(t.Context()) // lasts until the test has seen it, however late that is
 	defer seen()
-	rec := receive(t, func(w http.ResponseWriter, q *http.Request) {
+	rec := newReceiver(t, func(w http.ResponseWriter, q *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
 		came = append(came, q.Method)
@@ -183,12 +183,12 @@ func TestLeaveIsAskedFor(t *testing.T) {
 	r.publish(0, 4)
 	began := time.Now()
 	h := r.hold("w", rec.URL, `, "validate": "options", "breaker": {"open_for": "100ms"}`)
-	if err := h.shown(stateFailing); !strings.Contains(err.Error(), "does not allow it to drm.example") {
+	if err := h.awaitState(stateFailing); !strings.Contains(err.Error(), "does not allow it to drm.example") {
 		t.Errorf("shows %v", err)
 	}
 	seen()
-	_ = h.shown(stateReady)
-	r.settled("w", 3)
+	_ = h.awaitState(stateReady)
+	r.awaitSettled("w", 3)
 	mu.Lock()
 	defer mu.Unlock()
 	if got := strings.Join(came, " "); got != "OPTIONS OPTIONS OPTIONS POST POST POST POST" {
@@ -203,10 +203,10 @@ func TestLeaveIsAskedFor(t *testing.T) {
 func TestUnauthorized(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
-	rec := receive(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
+	rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
 	r.publish(0, 1)
 	h := r.hold("w", rec.URL, "")
-	if err := h.shown(stateFailing); !strings.HasPrefix(err.Error(), "deliver: the breaker is open: call ") || !strings.Contains(err.Error(), "401") {
+	if err := h.awaitState(stateFailing); !strings.HasPrefix(err.Error(), "deliver: the breaker is open: call ") || !strings.Contains(err.Error(), "401") {
 		t.Errorf("shows %v", err)
 	}
 }

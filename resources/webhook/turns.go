@@ -14,7 +14,7 @@ type hostSpec struct {
 	Concurrency int            `json:"concurrency" min:"0" max:"10000"` // of a node, at a time; 0: any number
 }
 
-func (h hostSpec) none() bool { return h.Rate == resources.Rate{} && h.Concurrency == 0 }
+func (h hostSpec) isUnlimited() bool { return h.Rate == resources.Rate{} && h.Concurrency == 0 }
 
 // turns are permissions under host_limit, each for one attempt.
 type turns struct {
@@ -27,7 +27,7 @@ type turns struct {
 // turn is a permission; without leave it only tells that waiting takes long.
 type turn struct{ leave func() }
 
-var errTurns = errors.New("deliver: it waits for its turn, for host_limit lets the webhooks of this receiver send no more at present; raise it if that takes too long")
+var errHostLimit = errors.New("deliver: it waits for its turn, for host_limit lets the webhooks of this receiver send no more at present; raise it if that takes too long")
 
 // lineUp asks for a turn if something is to be sent and no turn is left.
 func (h *heldHook) lineUp() {
@@ -43,11 +43,11 @@ func (h *heldHook) lineUp() {
 		}
 	}
 	h.group.Go(func() {
-		here, err := h.crowds.Enter(h.ctx, group, resources.ConnectLimit{MaxConnections: limit.Concurrency, Burst: 1}, late)
+		here, err := h.nodeLimits.Enter(h.ctx, group, resources.ConnectLimit{MaxConnections: limit.Concurrency, Burst: 1}, late)
 		if err != nil {
 			return
 		}
-		everywhere, err := h.budgets.Enter(h.ctx, group, resources.ConnectLimit{Rate: limit.Rate, Burst: 1}, late)
+		everywhere, err := h.clusterLimits.Enter(h.ctx, group, resources.ConnectLimit{Rate: limit.Rate, Burst: 1}, late)
 		if err != nil {
 			here()
 			return
@@ -58,7 +58,8 @@ func (h *heldHook) lineUp() {
 
 // granted takes a turn in.
 func (h *heldHook) granted(t turn) {
-	if h.turns.long = t.leave == nil; h.turns.long {
+	h.turns.long = t.leave == nil
+	if h.turns.long {
 		return
 	}
 	h.turns.asking = false

@@ -16,7 +16,7 @@ func TestWebhooksOfOneReceiverShareALimit(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	var at, most atomic.Int64
-	rec := receive(t, func(_ http.ResponseWriter, q *http.Request) {
+	rec := newReceiver(t, func(_ http.ResponseWriter, q *http.Request) {
 		if n := at.Add(1); n > most.Load() {
 			most.Store(n)
 		}
@@ -28,7 +28,7 @@ func TestWebhooksOfOneReceiverShareALimit(t *testing.T) {
 		r.hold(fmt.Sprint("w", i), fmt.Sprintf("%s/%d", rec.URL, i), `, "host_limit": {"concurrency": 2}`)
 	}
 	for i := range 3 {
-		r.settled(fmt.Sprint("w", i), 19)
+		r.awaitSettled(fmt.Sprint("w", i), 19)
 	}
 	for id, n := range rec.counts() {
 		if n != 3 {

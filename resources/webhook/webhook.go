@@ -74,10 +74,10 @@ type Runner struct {
 	meter   resources.Meter
 	logger  *slog.Logger
 
-	budgets  *resources.Budgets // of the cluster
-	crowds   *resources.Budgets // of this node
-	gate     startGate
-	notifier notice.Notifier
+	clusterLimits *resources.Budgets // of the cluster
+	nodeLimits    *resources.Budgets // of this node
+	gate          startGate
+	notifier      notice.Notifier
 }
 
 // New returns a Runner.
@@ -90,33 +90,33 @@ func New(o Options) *Runner {
 		o.Budgets = resources.NewBudgets(alone, o.Meter)
 	}
 	return &Runner{
-		budgets: o.Budgets, crowds: resources.NewBudgets(alone, o.Meter), log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS,
+		clusterLimits: o.Budgets, nodeLimits: resources.NewBudgets(alone, o.Meter), log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS,
 		agent: o.Agent, host: o.Host, meter: o.Meter, logger: o.Logger, notifier: notice.Notifier{Book: o.Book, Publish: o.Publish, Log: o.Logger},
 	}
 }
 
 // Check implements cluster.Runner: it says what is wrong with a spec, without looking at files or the network.
 func (r *Runner) Check(raw json.RawMessage) error {
-	_, err := readSpec(raw)
+	_, err := parseSpec(raw)
 	return err
 }
 
 // Run implements cluster.Runner: it delivers until ctx ends, and then waits for the answers to what it has sent, as
 // long as the webhook is held. It returns a permanent error when the spec is wrong.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
-	s, err := readSpec(c.Spec)
+	s, err := parseSpec(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
 		return cluster.Permanent(err)
 	}
 	page := r.book.Page(c)
 	defer page.Close()
-	from := r.source(s, c)
+	from := r.openSource(s, c)
 	defer from.Close()
 	h := &heldHook{
 		Runner: r, ctx: ctx, claim: c, spec: s, page: page, sender: newSender(s, r.clients, r.agent, r.host),
-		fetched: make(chan fetched, 1), written: make(chan error, 1), refused: make(chan error, 1), ended: make(chan attempt, s.Concurrency),
-		tested: make(chan tested), done: make(chan struct{}),
-		turns: turns{come: make(chan turn, 3)}, hands: newHands(),
+		fetched: make(chan readResult, 1), written: make(chan error, 1), refused: make(chan error, 1), ended: make(chan attemptResult, s.Concurrency),
+		tested: make(chan finishedTest), done: make(chan struct{}),
+		turns: turns{come: make(chan turn, 3)}, hands: newWorkerPool(),
 		leaves: make(chan leave, 1), allowed: s.Validate == validateNone,
 		source:   from,
 		patience: resources.Backoff{Initial: 100 * time.Millisecond, Max: 30 * time.Second},
@@ -147,17 +147,17 @@ func (h *heldHook) resume() error {
 	if err != nil {
 		return err
 	}
-	found, err := readLedger(records)
+	found, err := parseLedger(records)
 	if err != nil {
 		return err
 	}
-	h.lane.takeover(found, time.Now())
-	if anew, err := h.putAnew(h.claim, found.cursor); err != nil {
+	h.lane.restore(found, time.Now())
+	if anew, err := h.wasRecreated(h.claim, found.cursor); err != nil {
 		return err
 	} else if anew && s.Start == startNow {
 		h.logged().Warn("the webhook was removed and put again, and begins with what is new: of what was published before, nothing is sent",
-			"after", found.cursor.At.String(), "waited", len(h.lane.kept))
-		h.lane.forsake(time.Now())
+			"after", found.cursor.At.String(), "waited", len(h.lane.unsettled))
+		h.lane.deadLetterAll(time.Now())
 		found.cursor = nil
 	}
 	var at events.Position
@@ -177,8 +177,8 @@ func (h *heldHook) resume() error {
 	return err
 }
 
-// putAnew tells whether a webhook was removed since its cursor was written, and put again.
-func (r *Runner) putAnew(c cluster.Claim, last *cursor) (bool, error) {
+// wasRecreated tells whether a webhook was removed since its cursor was written, and put again.
+func (r *Runner) wasRecreated(c cluster.Claim, last *cursor) (bool, error) {
 	if last == nil || last.Spec == 0 || last.Spec >= c.SpecRev {
 		return false, nil
 	}

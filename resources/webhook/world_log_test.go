@@ -7,11 +7,11 @@ import (
 	"github.com/drm-cluster/drm/events"
 )
 
-// wanted leaves out every fifth event, as a filter would.
-func wanted(e events.Event) bool { return e.At.Rev%5 != 0 }
+// passesFilter leaves out every fifth event, as a filter would.
+func passesFilter(e events.Event) bool { return e.At.Rev%5 != 0 }
 
 // keyOf gives events three keys.
-func (w *world) keyOf(ref string) string {
+func (w *simulation) keyOf(ref string) string {
 	if w.spec.Ordering == orderKey {
 		return fmt.Sprint(int(ref[len(ref)-1]) % 3)
 	}
@@ -20,38 +20,38 @@ func (w *world) keyOf(ref string) string {
 
 // feed gives the lane what comes next in the log, and now and then something that it was not told to be settled for the
 // second time.
-func (w *world) feed() {
+func (w *simulation) feed() {
 	if w.read > 0 && w.rand.IntN(4) == 0 {
 		e := w.log[w.rand.IntN(w.read)]
-		if !w.forgotten[e.Ref()] && !w.lane.known(e) {
+		if !w.acked[e.Ref()] && !w.lane.isRedelivery(e) {
 			w.t.Fatalf("%s was read before, and is taken for new", e.Ref())
 		}
 	}
-	for n := 1 + w.rand.IntN(4); n > 0 && w.read < len(w.log) && w.lane.hungry(); n-- {
+	for n := 1 + w.rand.IntN(4); n > 0 && w.read < len(w.log) && w.lane.wantsEvents(); n-- {
 		e := w.log[w.read]
 		w.read++
 		switch {
-		case w.lane.known(e):
+		case w.lane.isRedelivery(e):
 			w.t.Fatalf("%s is new, and is taken for one that was read before", e.Ref())
-		case wanted(e):
-			w.lane.take(e, w.keyOf(e.Ref()), w.now)
+		case passesFilter(e):
+			w.lane.enqueue(e, w.keyOf(e.Ref()), w.now)
 		default:
 			w.lane.skip(e, w.now)
 		}
 	}
 }
 
-// mayForget is what the log is told to be settled: from now on it need not have it.
-func (w *world) mayForget(refs []string) {
-	c := w.found()
+// ackSettled is what the log is told to be settled: from now on it need not have it.
+func (w *simulation) ackSettled(refs []string) {
+	c := w.readLedger()
 	for _, ref := range refs {
-		w.forgotten[ref] = true
+		w.acked[ref] = true
 		i := slices.IndexFunc(w.log, func(e events.Event) bool { return e.Ref() == ref })
 		_, waits := c.entries[waitingDir][ref]
 		_, doubted := c.entries[doubtDir][ref]
-		flies := slices.ContainsFunc(c.cursor.Flight, func(f flight) bool { return f.Event == ref })
+		flies := slices.ContainsFunc(c.cursor.Flight, func(f intent) bool { return f.Event == ref })
 		ahead := w.log[i].At.Compare(c.cursor.At) > 0
-		if wanted(w.log[i]) && (waits || doubted || flies || ahead || !w.sent[ref].settled) {
+		if passesFilter(w.log[i]) && (waits || doubted || flies || ahead || !w.sent[ref].settled) {
 			w.t.Fatalf("the log may forget %s, which on record is waiting (%t), in doubt (%t), on its way (%t) or not taken up (%t)", ref, waits, doubted, flies, ahead)
 		}
 	}

@@ -14,12 +14,12 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "What a holder left without outcome is in doubt.", broken: "it is sent again",
-		edits: []edit{{"resources/webhook/record.go", "l.doubted(d, outcome{verdict: inDoubt, err: errLeftover}, now)", "l.rouse(d, now)"}},
+		edits: []edit{{"resources/webhook/record.go", "l.handleInDoubt(d, outcome{verdict: inDoubt, err: errOrphaned}, now)", "l.schedule(d, now)"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", says: `is sent again in mode`,
 	},
 	{
 		rule: "What is in doubt was not certainly not sent.", broken: "it is sent again",
-		edits: []edit{{"resources/webhook/settle.go", "	case inDoubt:\n		l.doubted(d, o, now)", "	case inDoubt:\n		l.again(d, o, now)"}},
+		edits: []edit{{"resources/webhook/settle.go", "	case inDoubt:\n		l.handleInDoubt(d, o, now)", "	case inDoubt:\n		l.retryOrDeadLetter(d, o, now)"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", says: `is sent again in mode`,
 	},
 	{
@@ -37,7 +37,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A run that stops writes its cursor at once.", broken: "the cursor waits after filtered events",
-		edits: []edit{{"resources/webhook/hold.go", "\th.lane.stale = h.lane.stale || h.lane.skips > 0\n", ""}},
+		edits: []edit{{"resources/webhook/hold.go", "	h.lane.cursorDirty = h.lane.cursorDirty || h.lane.numSkipped > 0\n", ""}},
 		in:    "resources/webhook", test: "TestStopRecordsFilteredEvents", says: `would never end`,
 	},
 	{
@@ -47,7 +47,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An event waits for those before it with the same key.", broken: "nobody looks at them",
-		edits: []edit{{"resources/webhook/lane.go", "busy := len(l.lines[d.key]) > 0 && ", "busy := len(l.lines[d.key]) < 0 && "}},
+		edits: []edit{{"resources/webhook/lane.go", "busy := len(l.byKey[d.key]) > 0 && ", "busy := len(l.byKey[d.key]) < 0 && "}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", says: `with the same key, is not settled`,
 	},
 	{
@@ -67,12 +67,12 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Rejected events hold up no others.", broken: "they count towards the limit of waiting events",
-		edits: []edit{{"resources/webhook/lane.go", "len(l.kept)-l.rejected >=", "len(l.kept) >="}},
+		edits: []edit{{"resources/webhook/lane.go", "len(l.unsettled)-l.numRejected >=", "len(l.unsettled) >="}},
 		in:    "resources/webhook", test: "TestManyRejectedEventsHoldUpNoOthers", says: `full is true`,
 	},
 	{
 		rule: "A new event probes the breaker.", broken: "one that has failed does",
-		edits: []edit{{"resources/webhook/lane.go", "if !due || l.pace.open() {", "if !due {"}},
+		edits: []edit{{"resources/webhook/lane.go", "if !due || l.pacer.isOpen() {", "if !due {"}},
 		in:    "resources/webhook", test: "TestANewEventProbesTheBreaker", says: `probes the breaker`,
 	},
 	{
@@ -82,7 +82,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Every resend waits its turn.", broken: "another delivery ends the wait",
-		edits: []edit{{"resources/webhook/recover.go", "d.failed.Add(least))", "d.failed.Add(-least))"}},
+		edits: []edit{{"resources/webhook/recover.go", "d.failedAt.Add(minDelay))", "d.failedAt.Add(-minDelay))"}},
 		in:    "resources/webhook", test: "TestEveryResendWaits", says: `503: it is sent again after`,
 	},
 	{
@@ -102,7 +102,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A report settles only what its own run left in doubt.", broken: "any run's report counts",
-		edits: []edit{{"resources/webhook/report.go", "d.leftBy != epoch ||", "d.leftBy == 0 ||"}},
+		edits: []edit{{"resources/webhook/report.go", "d.orphanEpoch != epoch ||", "d.orphanEpoch == 0 ||"}},
 		in:    "resources/webhook", test: "TestApplyReport", says: `earlier run`,
 	},
 	{
@@ -137,17 +137,17 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A receiver that fails is tried now and then, at no event's cost.", broken: "a trial is an attempt",
-		edits: []edit{{"resources/webhook/settle.go", "	d.attempt--\n	l.keep(", "	l.keep("}},
+		edits: []edit{{"resources/webhook/settle.go", "	d.attempt--\n	l.waitUntil(", "	l.waitUntil("}},
 		in:    "resources/webhook", test: "TestAReceiverComesBack", says: `after \d attempts`,
 	},
 	{
 		rule: "When a receiver is back, what waited is tried soon.", broken: "it waits for its time",
-		edits: []edit{{"resources/webhook/settle.go", "l.revive(&before, now)", "_ = now"}},
+		edits: []edit{{"resources/webhook/settle.go", "l.expediteRetries(&before, now)", "_ = now"}},
 		in:    "resources/webhook", test: "TestAReceiverComesBack", says: `is tried after`,
 	},
 	{
 		rule: "A receiver that asks for a pause is left alone.", broken: "its word is about the one event",
-		edits: []edit{{"resources/webhook/pace.go", "	at = p.rest\n", "	at = time.Time{}\n"}},
+		edits: []edit{{"resources/webhook/pace.go", "	at = p.pausedUntil\n", "	at = time.Time{}\n"}},
 		in:    "resources/webhook", test: "TestRetryAfterSlowsTheLane", says: `was sent before the hour was over`,
 	},
 	{
@@ -192,7 +192,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "What an attempt says of an event's time, all others say.", broken: "a holder that follows gives it another time",
-		edits: []edit{{"resources/webhook/record.go", "Key: d.key, First: d.first}", "Key: d.key}"}},
+		edits: []edit{{"resources/webhook/record.go", "Key: d.key, First: d.firstAttemptAt}", "Key: d.key}"}},
 		in:    "resources/webhook", test: "TestTimeOfAnEventStaysTheSame", says: `after a crash`,
 	},
 	{
@@ -202,7 +202,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "What must not overtake another is not replayed before it.", broken: "all that waits is sent at once",
-		edits: []edit{{"resources/webhook/commands.go", "l.active[d.ref] == nil && l.first(d)", "l.active[d.ref] == nil"}},
+		edits: []edit{{"resources/webhook/commands.go", "l.active[d.ref] == nil && l.isFirstOfKey(d)", "l.active[d.ref] == nil"}},
 		in:    "resources/webhook", test: "TestOperatorsDecideAboutAllThatWaits", says: `want the first of each`,
 	},
 	{
@@ -212,12 +212,12 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A gateway's time-out is in doubt.", broken: "it is a refusal like others",
-		edits: []edit{{"resources/webhook/sender.go", "timedOut(a.Status) ||", "timedOut(-a.Status) ||"}},
+		edits: []edit{{"resources/webhook/sender.go", "isGatewayTimeout(a.Status) ||", "isGatewayTimeout(-a.Status) ||"}},
 		in:    "resources/webhook", test: "TestVerdicts", says: `504`,
 	},
 	{
 		rule: "What a webhook has not passed stays: also when it was never held.", broken: "it begins at the end of the log",
-		edits: []edit{{"resources/webhook/need.go", "case says.Start == startOldest:\n		n.After = events.Position{}", "case says.Start == startOldest:"}},
+		edits: []edit{{"resources/webhook/need.go", "case fields.Start == startOldest:\n		n.After = events.Position{}", "case fields.Start == startOldest:"}},
 		in:    "resources/trim", test: "TestWhatAWebhookMayStillWantStays", says: `there are the events`,
 	},
 	{
