@@ -28,7 +28,7 @@ func (b *laneFixture) recordFate(fate string, d *delivery) {
 
 // startReady returns the refs of what begins now, its intents on record.
 func (b *laneFixture) startReady() (refs []string) {
-	begun, _ := b.lane.begin(b.now)
+	begun, _ := b.admit()
 	b.commit()
 	for _, d := range begun {
 		refs = append(refs, d.ref)

@@ -43,6 +43,9 @@ type delivery struct {
 	deadReason     string          // it was given up
 }
 
+// needsProbe reports whether the request for d is a probe instead of an attempt, because d is in doubt.
+func (d *delivery) needsProbe() bool { return d.dir == doubtDir }
+
 // lane holds what is to be sent to one receiver. It decides what to send next, what becomes of each event, and what to
 // write down. It does none of this itself, and knows no clock. It belongs to one goroutine.
 //
@@ -53,7 +56,7 @@ type delivery struct {
 //	                  doubt ──ask──▶
 type lane struct {
 	spec         *spec
-	pacer        pacer
+	pacer        *pacer          // belongs to the admission; the lane records outcomes in it and schedules retries by it
 	position     events.Position // the log is taken up to here
 	queue        []*delivery     // read from the log, not taken up yet
 	active       map[string]*delivery
@@ -80,10 +83,6 @@ type lane struct {
 	firstSkipAt time.Time                 // when the first of them was
 	needsSeek   bool                      // the log is to be read again from at
 	replay      *replayRange              // the part of the log that a replay wants again; nil: none
-	room        int                       // how many may be under way by the connections that there are for them
-	cramped     bool                      // something waits for one
-	turns       int                       // that host_limit leaves, if there is one
-	short       bool                      // something waits for a turn under host_limit
 
 	history        history
 	historyChanged bool // since it was written
@@ -99,9 +98,9 @@ type deadLetter struct {
 	since time.Time
 }
 
-func newLane(s *spec, specRev, epoch int64, onFate func(string, *delivery)) *lane {
+func newLane(s *spec, p *pacer, specRev, epoch int64, onFate func(string, *delivery)) *lane {
 	return &lane{
-		spec: s, pacer: newPacer(s), specRev: specRev, epoch: epoch, onFate: onFate, room: s.Concurrency,
+		spec: s, pacer: p, specRev: specRev, epoch: epoch, onFate: onFate,
 		active: map[string]*delivery{}, unsettled: map[string]*delivery{}, firstAttempt: map[string]time.Time{}, byKey: map[string][]*delivery{},
 		changes: map[string][]state.Change{}, notes: notes{byRef: map[string]note{}},
 	}
@@ -171,56 +170,40 @@ func (l *lane) advancePast(e events.Event, now time.Time) {
 	}
 }
 
-// begin returns the deliveries to begin now, and when to call it again if nothing happens before; zero: never. Nothing
-// may be sent before the intent is on record.
-func (l *lane) begin(now time.Time) (begun []*delivery, wake time.Time) {
-	l.cramped, l.short = false, false
-	for l.disabled == nil && len(l.active) < l.spec.Concurrency && len(l.changes) < maxChanges {
-		at, never := l.pacer.nextAllowedAt(now, len(l.active))
-		if never {
-			break
-		}
-		if at.After(now) {
-			if len(l.due)+len(l.queue) == 0 {
-				at = time.Time{}
-			}
-			return begun, at
-		}
-		l.short = !l.spec.HostLimit.isUnlimited() && l.turns == 0 && l.hasReady(now)
-		if l.short {
-			return begun, time.Time{}
-		}
-		l.cramped = len(l.active) >= l.room && l.hasReady(now)
-		if l.cramped {
-			return begun, time.Time{}
-		}
-		d := l.popNext(now)
-		if d == nil {
-			d = l.popTrial(now)
-		}
-		if d == nil {
-			if len(l.due) > 0 {
-				wake = l.due[0].dueAt
-			}
-			if at := l.trialAt(); !at.IsZero() && at.Before(wake) {
-				wake = at
-			}
-			break
-		}
-		l.active[d.ref] = d
-		l.turns--
-		if d.dir != doubtDir {
-			d.attempt++
-			d.orphanEpoch = 0
-			if d.firstAttemptAt.IsZero() {
-				d.firstAttemptAt = now.UTC().Truncate(time.Millisecond)
-			}
-			l.cursorDirty = true
-			l.pacer.recordStart(now)
-		}
-		begun = append(begun, d)
+// canActivate reports whether the lane can hand out a delivery: the webhook is enabled, and the next transaction has room.
+func (l *lane) canActivate() bool { return l.disabled == nil && len(l.changes) < maxChanges }
+
+// numQueued returns the number of deliveries that are new or scheduled, whether or not they are due.
+func (l *lane) numQueued() int { return len(l.queue) + len(l.due) }
+
+// activateNext makes the next delivery active and returns it, or returns nil if none is ready. Unless the delivery
+// needs a probe, it counts the attempt and adds the intent to the next cursor.
+func (l *lane) activateNext(now time.Time) *delivery {
+	d := l.popNext(now)
+	if d == nil {
+		d = l.popTrial(now)
 	}
-	return begun, wake
+	if d == nil {
+		return nil
+	}
+	l.active[d.ref] = d
+	if !d.needsProbe() {
+		d.attempt++
+		d.orphanEpoch = 0
+		if d.firstAttemptAt.IsZero() {
+			d.firstAttemptAt = now.UTC().Truncate(time.Millisecond)
+		}
+		l.cursorDirty = true
+	}
+	return d
+}
+
+// nextDueAt returns when the next scheduled delivery or trial is due, or zero if none is scheduled.
+func (l *lane) nextDueAt() time.Time {
+	if len(l.due) == 0 {
+		return time.Time{}
+	}
+	return earlier(l.due[0].dueAt, l.trialAt())
 }
 
 // hasReady tells whether there is something to send or to ask about now.

@@ -42,7 +42,7 @@ func TestStopRecordsFilteredEvents(t *testing.T) {
 	if r := w.lane.nextTransaction(w.now); r.hasCursor {
 		t.Fatal("a running webhook writes its cursor for a single filtered event")
 	}
-	(&heldHook{lane: w.lane}).retreat(w.now)
+	(&writer{lane: w.lane}).prepareStop(w.now)
 	if r := w.lane.nextTransaction(w.now); !r.hasCursor || !w.lane.isIdle() {
 		t.Errorf("cursor written: %t, idle: %t; the run would never end", r.hasCursor, w.lane.isIdle())
 	}

@@ -3,14 +3,11 @@ package webhook
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
 	"strings"
 	"time"
-
-	"golang.org/x/time/rate"
 )
 
 // Whether to ask a receiver for leave.
@@ -25,48 +22,6 @@ const (
 	headerAllowedOrigin = "Webhook-Allowed-Origin"
 	headerAllowedRate   = "Webhook-Allowed-Rate" // requests a minute, or *
 )
-
-var errNotValidated = errors.New("the receiver has not passed validate yet")
-
-// leave is what a receiver said when it was asked whether it may be sent events.
-type leave struct {
-	every time.Duration // to leave between two requests, 0 if it doesn't say
-	err   error
-}
-
-// mayBegin tells whether the receiver has allowed to be sent events, or need not be asked. It has it asked, now and
-// then again if it refuses, and returns when that is next.
-func (h *heldHook) mayBegin(now time.Time) (ok bool, wake time.Time) {
-	if h.allowed || h.asking {
-		return h.allowed, time.Time{}
-	}
-	if now.Before(h.askNext) {
-		return false, h.askNext
-	}
-	h.asking = true
-	h.group.Go(func() {
-		every, err := h.sender.validate(h.claim.Held, h.claim.Epoch)
-		h.leaves <- leave{every, err}
-	})
-	return false, time.Time{}
-}
-
-// answered takes in what the receiver said.
-func (h *heldHook) answered(l leave) {
-	h.asking, h.refusal = false, l.err
-	h.allowed = l.err == nil
-	h.askNext = time.Now().Add(time.Duration(h.spec.Breaker.OpenFor))
-	if l.every > 0 {
-		h.lane.pacer.limitInterval(l.every)
-	}
-}
-
-// limitInterval leaves at least so much between two attempts from now on.
-func (p *pacer) limitInterval(interval time.Duration) {
-	if p.limiter == nil || rate.Every(interval) < p.limiter.Limit() {
-		p.limiter = rate.NewLimiter(rate.Every(interval), 1)
-	}
-}
 
 // setOriginHeader says for whom an event is sent to a receiver that was asked for leave. The headers of the spec may have
 // another name for that.

@@ -34,92 +34,92 @@ func (s *spec) checkNotices() error {
 	return errors.Join(errs...)
 }
 
-// turned logs that a webhook has begun to fail. It publishes that it is disabled, or delivers again after it had failed
+// notifyTransition logs that a webhook has begun to fail. It publishes that it is disabled, or delivers again after it had failed
 // for a while.
-func (h *heldHook) turned(failing bool, since time.Time, o outcome, now time.Time) {
-	h.unauthorized = o.status == http.StatusUnauthorized || o.status == http.StatusForbidden || errors.Is(o.err, tokens.ErrRefused)
+func (s *statusReporter) notifyTransition(wasFailing bool, since time.Time, o outcome, now time.Time) {
+	s.unauthorized = o.status == http.StatusUnauthorized || o.status == http.StatusForbidden || errors.Is(o.err, tokens.ErrRefused)
 	switch {
-	case h.lane.disabled != nil:
-		if !h.toldOff {
-			h.toldOff = true
-			h.logged().Error("the webhook is disabled", "err", h.lane.disabled.Reason)
-			h.notifyDisabled()
+	case s.lane.disabled != nil:
+		if !s.notifiedDisabled {
+			s.notifiedDisabled = true
+			s.runLogger().Error("the webhook is disabled", "err", s.lane.disabled.Reason)
+			s.notifyDisabled()
 		}
-	case h.lane.pacer.failures > 0:
-		if !failing {
-			h.logged().Warn("the webhook delivers nothing for now", "err", o.err)
+	case s.lane.pacer.failures > 0:
+		if !wasFailing {
+			s.runLogger().Warn("the webhook delivers nothing for now", "err", o.err)
 		}
 	case o.verdict != delivered: // throttled, which is neither a failure nor a recovery
-	case h.toldFailing || !since.IsZero() && now.Sub(since) >= time.Duration(h.spec.Breaker.OpenFor): // by a holder before
-		h.toldFailing = false
-		h.logged().Info("the webhook delivers again", "since", since)
-		h.notices.Add(notice.Recovered, notice.Data{State: stateReady, Since: since})
+	case s.notifiedFailing || !since.IsZero() && now.Sub(since) >= time.Duration(s.spec.Breaker.OpenFor): // by a holder before
+		s.notifiedFailing = false
+		s.runLogger().Info("the webhook delivers again", "since", since)
+		s.notices.Add(notice.Recovered, notice.Data{State: stateReady, Since: since})
 	default: // an earlier run may have published a failure
-		h.notices.Add(notice.Recovered, notice.Data{State: stateReady})
+		s.notices.Add(notice.Recovered, notice.Data{State: stateReady})
 	}
 }
 
 // notifyDisabled queues a notice if the webhook is disabled.
-func (h *heldHook) notifyDisabled() {
-	if off := h.lane.disabled; off != nil {
-		h.notices.Add(notice.Disabled, notice.Data{State: stateDisabled, Since: off.Since, Reason: off.Reason})
+func (s *statusReporter) notifyDisabled() {
+	if off := s.lane.disabled; off != nil {
+		s.notices.Add(notice.Disabled, notice.Data{State: stateDisabled, Since: off.Since, Reason: off.Reason})
 	}
 }
 
-// tellFailing publishes that the webhook has failed for a while, and returns when to call it next; zero: never.
-func (h *heldHook) tellFailing(now time.Time) (at time.Time) {
-	p := &h.lane.pacer
-	if p.failures == 0 || h.lane.disabled != nil {
+// notifyFailing publishes that the webhook has failed for a while, and returns when to call it next; zero: never.
+func (s *statusReporter) notifyFailing(now time.Time) (at time.Time) {
+	p := s.lane.pacer
+	if p.failures == 0 || s.lane.disabled != nil {
 		return time.Time{}
 	}
-	if at = p.failingSince.Add(time.Duration(h.spec.Breaker.OpenFor)); !p.isOpen() && now.Before(at) {
+	if at = p.failingSince.Add(time.Duration(s.spec.Breaker.OpenFor)); !p.isOpen() && now.Before(at) {
 		return at
 	}
-	h.toldFailing = true
-	d := notice.Data{State: stateFailing, Since: p.failingSince, Reason: h.lane.lastErr.Error()}
-	h.notices.Add(notice.Failing, d)
-	if h.unauthorized {
-		h.notices.Add(notice.AuthFailed, d)
+	s.notifiedFailing = true
+	d := notice.Data{State: stateFailing, Since: p.failingSince, Reason: s.lane.lastErr.Error()}
+	s.notices.Add(notice.Failing, d)
+	if s.unauthorized {
+		s.notices.Add(notice.AuthFailed, d)
 	}
 	return time.Time{}
 }
 
-// tellFallen logs that dead letters were deleted because there were too many. The status shows it until there is room
+// recordEvictions logs that dead letters were deleted because there were too many. The status shows it until there is room
 // again.
-func (h *heldHook) tellFallen() {
-	n, most := h.lane.numEvicted, h.spec.DeadLetter.Max
-	if len(h.lane.deadLetters) < most {
-		h.fallen = 0
+func (s *statusReporter) recordEvictions() {
+	n, limit := s.lane.numEvicted, s.spec.DeadLetter.Max
+	if len(s.lane.deadLetters) < limit {
+		s.numEvicted = 0
 	}
 	if n == 0 {
 		return
 	}
-	h.lane.numEvicted = 0
-	h.fallen += n
-	h.logged().Error("dead letters were deleted, since dead_letter.max allows no more", "deleted", n, "max", most)
-	h.meter.Gap()
+	s.lane.numEvicted = 0
+	s.numEvicted += n
+	s.runLogger().Error("dead letters were deleted, since dead_letter.max allows no more", "deleted", n, "max", limit)
+	s.meter.Gap()
 }
 
-// copyDead has a copy of a dead letter sent where the spec says. The letter itself stays on record.
-func (h *heldHook) copyDead(d *delivery) {
-	s := h.spec.DeadLetter
+// copyDeadLetter has a copy of a dead letter sent where the spec says. The letter itself stays on record.
+func (sc *scope) copyDeadLetter(d *delivery) {
+	s := sc.spec.DeadLetter
 	if s.Topic == "" && s.URL == "" {
 		return
 	}
 	n := notice.Data{State: string(Dead), Since: time.Now().UTC(), Reason: d.deadReason, Event: eventName(d.ref)}
 	ref := d.ref
-	h.group.Go(func() {
-		if e, err := h.source.Get(h.ctx, ref); err == nil {
+	sc.group.Go(func() {
+		if e, err := sc.source.Get(sc.ctx, ref); err == nil {
 			n.Type, n.Data = e.Type, resources.ParseData(e.Data)
 		}
-		e := notice.NewEvent(h.claim.Key, s.Topic, notice.DeadLetter, h.claim.Key.ID+"_"+ref, n)
+		e := notice.NewEvent(sc.claim.Key, s.Topic, notice.DeadLetter, sc.claim.Key.ID+"_"+ref, n)
 		if s.Topic != "" {
-			if err := h.notifier.PublishEvent(h.ctx, e); err != nil && resources.Cause(h.ctx) == nil {
-				h.logged().Warn("a notice was not published", "topic", e.Topic, "type", e.Type, "err", err)
+			if err := sc.notifier.PublishEvent(sc.ctx, e); err != nil && resources.Cause(sc.ctx) == nil {
+				sc.runLogger().Warn("a notice was not published", "topic", e.Topic, "type", e.Type, "err", err)
 			}
 		}
 		if s.URL != "" {
-			h.postCopy(e)
+			sc.postCopy(e)
 		}
 	})
 }
@@ -137,29 +137,29 @@ func (s *spec) copyTarget() post.Target {
 }
 
 // postCopy posts a copy of a dead letter, a few times if need be.
-func (h *heldHook) postCopy(e events.Event) {
-	patience := resources.Backoff{Initial: time.Second, Max: time.Minute}
-	target := h.spec.copyTarget()
-	poster := h.clients.Open(&target, h.spec.Network, time.Duration(h.spec.ConnectTimeout)).UseTokens(h.tokens)
-	header := http.Header{"Content-Type": {"application/json"}, "User-Agent": {h.agent}}
+func (sc *scope) postCopy(e events.Event) {
+	backoff := resources.Backoff{Initial: time.Second, Max: time.Minute}
+	target := sc.spec.copyTarget()
+	poster := sc.clients.Open(&target, sc.spec.Network, time.Duration(sc.spec.ConnectTimeout)).UseTokens(sc.tokens)
+	header := http.Header{"Content-Type": {"application/json"}, "User-Agent": {sc.agent}}
 	for range 10 {
-		err := h.postOnce(poster, post.Message{ID: e.ID, Header: header.Clone(), Body: e.Data})
+		err := sc.postOnce(poster, post.Message{ID: e.ID, Header: header.Clone(), Body: e.Data})
 		if err == nil {
 			return
 		}
-		h.logged().Warn("a copy of a dead letter was not taken", "to", resources.RedactURL(target.URL), "err", err)
-		if resources.Wait(h.ctx, patience.Next(0)) != nil {
+		sc.runLogger().Warn("a copy of a dead letter was not taken", "to", resources.RedactURL(target.URL), "err", err)
+		if resources.Wait(sc.ctx, backoff.Next(0)) != nil {
 			return
 		}
 	}
 }
 
-func (h *heldHook) postOnce(poster *post.Poster, m post.Message) error {
-	ctx, cancel := context.WithTimeout(h.ctx, time.Duration(h.spec.Timeout))
+func (sc *scope) postOnce(poster *post.Poster, m post.Message) error {
+	ctx, cancel := context.WithTimeout(sc.ctx, time.Duration(sc.spec.Timeout))
 	defer cancel()
-	answer, err := poster.Post(ctx, m)
-	if err == nil && !answer.Accepted {
-		err = fmt.Errorf("it answered %d", answer.Status)
+	response, err := poster.Post(ctx, m)
+	if err == nil && !response.Accepted {
+		err = fmt.Errorf("it answered %d", response.Status)
 	}
 	return err
 }

@@ -171,3 +171,10 @@ func (p *pacer) throttle(o outcome, now time.Time) {
 	}
 	p.pausedUntil = times.Later(p.pausedUntil, now.Add(pause))
 }
+
+// limitInterval leaves at least so much between two attempts from now on.
+func (p *pacer) limitInterval(interval time.Duration) {
+	if p.limiter == nil || rate.Every(interval) < p.limiter.Limit() {
+		p.limiter = rate.NewLimiter(rate.Every(interval), 1)
+	}
+}

@@ -109,7 +109,7 @@ func TestNoTrialWithoutAnEvent(t *testing.T) {
 	b.lane.finishProbe(b.lane.unsettled[ref], probeUnknown, errTest, b.now)
 	b.now = b.lane.pacer.trialAt
 	b.lane.due[0].dueAt = b.now.Add(time.Hour)
-	if _, wake := b.lane.begin(b.now); !wake.After(b.now) {
+	if _, wake := b.admit(); !wake.After(b.now) {
 		t.Errorf("it is to look again %v from now", wake.Sub(b.now))
 	}
 }

@@ -3,7 +3,6 @@ package webhook
 import (
 	"container/heap"
 	"errors"
-	"maps"
 	"slices"
 	"time"
 )
@@ -49,25 +48,6 @@ func newReportedOutcome(a attemptResult) reportedOutcome {
 		r.Result = resultUnsent
 	}
 	return r
-}
-
-// reportUnrecorded passes the outcomes that are not in the ledger on to the next holder. All attempts have ended.
-func (h *heldHook) reportUnrecorded() {
-	for len(h.ended) > 0 {
-		if a := <-h.ended; !a.isProbe {
-			h.unrecorded = append(h.unrecorded, a)
-		}
-	}
-	latest := map[string]reportedOutcome{}
-	for _, a := range slices.Concat(h.recording, h.unrecorded) {
-		latest[a.delivery.ref] = newReportedOutcome(a)
-	}
-	for _, d := range slices.Concat(h.awaiting, h.begun) {
-		latest[d.ref] = reportedOutcome{Event: d.ref, Result: resultUnsent}
-	}
-	if len(latest) > 0 {
-		h.page.AskNextHolder(mustMarshal(outcomeReport{actionReport, h.claim.Epoch, slices.Collect(maps.Values(latest))}))
-	}
 }
 
 // applyReport settles the events that a run had left without an outcome.

@@ -81,7 +81,7 @@ func TestApplyReport(t *testing.T) {
 		}
 		b.commit()
 		dir, e := b.entry(ref)
-		if begun, _ := b.lane.begin(b.now); dir != test.dir || len(begun) != test.sends || !strings.Contains(e.Reason, test.outcome.Reason) {
+		if begun, _ := b.admit(); dir != test.dir || len(begun) != test.sends || !strings.Contains(e.Reason, test.outcome.Reason) {
 			t.Errorf("%s: it is in %q (%s), and %d are sent; want %q and %d", test.name, dir, e.Reason, len(begun), test.dir, test.sends)
 		}
 	}
@@ -103,7 +103,8 @@ func TestUnsentIntentIsReported(t *testing.T) {
 	h := r.hold("w", rec.URL, "")
 	_ = h.awaitState(stateInDoubt)
 	claim := cluster.Claim{Key: k, Epoch: 7}
-	(&heldHook{claim: claim, page: r.runner.book.Page(claim), awaiting: []*delivery{{ref: ref}}}).reportUnrecorded()
+	w := &writer{scope: &scope{claim: claim, page: r.runner.book.Page(claim)}, writing: batch{intents: []*delivery{{ref: ref}}}}
+	w.reportToNextHolder()
 	r.awaitLedger("w", "the event is delivered", func(_ map[string]string, c cursor) bool { return len(c.Taken) > 0 })
 	if last, _ := rec.last(t); rec.counts()[eventID(0)] != 1 || last.Header.Get(headerAttempt) != "1" {
 		t.Errorf("came %v, as attempt %s", rec.counts(), last.Header.Get(headerAttempt))

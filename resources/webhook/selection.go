@@ -156,10 +156,10 @@ func (l *lane) replayMasks(after events.Position, until *events.Position) (masks
 // findTopicsAdded returns the position at which the spec got topics that old lacks. The spec may have been put several
 // times since the revision last, for example while the webhook was paused. If etcd has compacted those versions, the
 // result is the earliest possible position, which loses no event.
-func (h *heldHook) findTopicsAdded(ctx context.Context, old []string, last int64) (events.Position, error) {
-	added, rev := subtract(h.spec.Topics, old), h.claim.SpecRev
-	for len(added) > 0 && h.spec.Start == startNow {
-		before, err := h.page.ReadSpecAt(ctx, rev-1)
+func (sc *scope) findTopicsAdded(ctx context.Context, old []string, last int64) (events.Position, error) {
+	added, rev := subtract(sc.spec.Topics, old), sc.claim.SpecRev
+	for len(added) > 0 && sc.spec.Start == startNow {
+		before, err := sc.page.ReadSpecAt(ctx, rev-1)
 		switch {
 		case errors.Is(err, lease.ErrForgotten):
 			return events.Position{Rev: last}, nil

@@ -195,3 +195,22 @@ func isHex(s string, bytes int) bool {
 	b, err := hex.DecodeString(s)
 	return err == nil && len(b) == bytes && s == strings.ToLower(s) && (bytes == 1 || strings.Trim(s, "0") != "")
 }
+
+// metricLabel is what an attempt came to, as metrics name it.
+func (o outcome) metricLabel() string {
+	switch {
+	case o.verdict == inDoubt:
+		return resources.AttemptInDoubt
+	case o.status == 0:
+		return resources.AttemptNotSent
+	case o.status == 429:
+		return resources.Attempt429
+	case o.status/100 == 2:
+		return resources.Attempt2xx
+	case o.status/100 == 4:
+		return resources.Attempt4xx
+	case o.status/100 == 5:
+		return resources.Attempt5xx
+	}
+	return resources.Attempt3xx
+}

@@ -20,7 +20,7 @@ import (
 func (l *lane) finishAttempt(d *delivery, o outcome, now time.Time) {
 	delete(l.active, d.ref)
 	l.cursorDirty = true
-	before := l.pacer
+	before := *l.pacer
 	if o.verdict == delivered {
 		l.pacer.recordDelivery()
 	} else {

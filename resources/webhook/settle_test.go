@@ -138,7 +138,7 @@ func TestRateLimit(t *testing.T) {
 	if refs := b.startReady(); len(refs) != 2 {
 		t.Errorf("%d began in the next second; want 2", len(refs))
 	}
-	_, wake := b.lane.begin(b.now)
+	_, wake := b.admit()
 	if pause := wake.Sub(b.now); pause < 400*time.Millisecond || pause > 600*time.Millisecond {
 		t.Errorf("the next one may begin in %v; want half a second", pause)
 	}

@@ -229,3 +229,12 @@ func (s *spec) checkProbe() error {
 	}
 	return s.CheckURL(&s.Network, "probe.url", strings.ReplaceAll(s.Probe.URL, "{id}", "id"))
 }
+
+// hostSpec bounds the attempts to reach one receiver, whichever webhooks make them.
+type hostSpec struct {
+	Group       string         `json:"group"`                           // what counts as one receiver; empty: host and port of the url
+	Rate        resources.Rate `json:"rate"`                            // of the whole cluster; empty: no bound
+	Concurrency int            `json:"concurrency" min:"0" max:"10000"` // of a node, at a time; 0: any number
+}
+
+func (h hostSpec) isUnlimited() bool { return h.Rate == resources.Rate{} && h.Concurrency == 0 }

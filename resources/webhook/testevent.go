@@ -83,6 +83,14 @@ func (o *Operator) Test(ctx context.Context, id string, e TestEvent) (TestResult
 	return TestResult{}, fmt.Errorf("%w: it has stored no result; if it runs an older release, upgrade it", ErrRefused)
 }
 
+// testEvents tracks the test events of a run.
+type testEvents struct {
+	results   chan finishedTest
+	abandoned chan struct{} // closed when the loop no longer receives results
+	inFlight  int
+	finished  int // selects the ledger entry for the next result
+}
+
 // finishedTest is the result for one ask.
 type finishedTest struct {
 	ask    state.Ask
@@ -90,39 +98,39 @@ type finishedTest struct {
 }
 
 // startTest sends a test event on another goroutine.
-func (h *heldHook) startTest(ask state.Ask, t testAsk) {
+func (lp *loop) startTest(ask state.Ask, t testAsk) {
 	e := events.Event{
-		Topic: "drm.test", ID: t.ID, Type: cmp.Or(t.Type, "drm.test"), Source: "drm/" + h.claim.Key.String(), Time: time.Now().UTC(),
+		Topic: "drm.test", ID: t.ID, Type: cmp.Or(t.Type, "drm.test"), Source: "drm/" + lp.claim.Key.String(), Time: time.Now().UTC(),
 		ContentType: resources.ContentJSON, Data: t.Data,
 	}
 	if e.Data == nil {
 		e.Data = []byte(`{"test":true}`)
 	}
-	timeout, allowed, refusal := time.Duration(cmp.Or(t.Timeout, h.spec.Timeout)), h.allowed, h.refusal
-	h.testing++
-	h.group.Go(func() {
-		ctx, cancel := resources.WithTimeout(h.ctx, timeout, fmt.Errorf("no answer within %s", timeout))
+	timeout, denied := time.Duration(cmp.Or(t.Timeout, lp.spec.Timeout)), lp.admission.admitTest()
+	lp.tests.inFlight++
+	lp.group.Go(func() {
+		ctx, cancel := resources.WithTimeout(lp.ctx, timeout, fmt.Errorf("no answer within %s", timeout))
 		defer cancel()
-		o := outcome{err: cmp.Or(refusal, errNotValidated)}
-		if allowed {
-			o = h.sender.attempt(ctx, e, 0, h.claim.Epoch)
+		o := outcome{err: denied}
+		if denied == nil {
+			o = lp.sender.attempt(ctx, e, 0, lp.claim.Epoch)
 		}
 		result := TestResult{ID: e.ID, Delivered: o.verdict == delivered, Took: o.duration.Round(time.Millisecond).String(), Status: o.status, Response: o.body}
 		if o.err != nil {
 			result.Error = o.err.Error()
 		}
 		select {
-		case h.tested <- finishedTest{ask, result}:
-		case <-h.done:
+		case lp.tests.results <- finishedTest{ask, result}:
+		case <-lp.tests.abandoned:
 		}
 	})
 }
 
 // finishTest stores the result of a test event, and answers its ask afterwards.
-func (h *heldHook) finishTest(t finishedTest) {
-	name := testsDir + strconv.Itoa(h.tests%maxTestResults)
-	h.tests++
-	h.testing--
-	h.lane.changes[name] = append(h.lane.changes[name], state.Change{Name: name, Value: mustMarshal(t.result)})
-	h.asked = append(h.asked, t.ask)
+func (lp *loop) finishTest(t finishedTest) {
+	name := testsDir + strconv.Itoa(lp.tests.finished%maxTestResults)
+	lp.tests.finished++
+	lp.tests.inFlight--
+	lp.lane.changes[name] = append(lp.lane.changes[name], state.Change{Name: name, Value: mustMarshal(t.result)})
+	lp.writer.addAnswer(t.ask)
 }

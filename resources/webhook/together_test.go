@@ -61,23 +61,23 @@ func TestEachWebhookBeginsBeforeAnyCatchesUp(t *testing.T) {
 	for others.Count() < 256 {
 		others.Ask(1)
 	}
-	var holds []*heldHook
+	var loops []*loop
 	for range 3 {
-		h := &heldHook{spec: s.spec, places: s.poster.Places(), lane: newLane(s.spec, 1, 1, nil)}
+		lp := newLoop(&scope{spec: s.spec}, s.poster.Places())
 		for _, ref := range []string{"a", "b", "c", "d"} {
-			h.lane.queue = append(h.lane.queue, &delivery{ref: ref})
+			lp.lane.queue = append(lp.lane.queue, &delivery{ref: ref})
 		}
-		h.start(time.Now())
-		holds = append(holds, h)
+		lp.admission.admitWithConns(lp.lane, time.Now())
+		loops = append(loops, lp)
 	}
-	for i, h := range holds {
+	for i, lp := range loops {
 		others.Keep(others.Count() - 1)
 		select {
-		case <-h.places.Come():
-			h.places.Came()
+		case <-lp.admission.connsGranted():
+			lp.admission.acceptConns()
 		default:
 		}
-		if begun, _ := h.start(time.Now()); len(begun) != 1 {
+		if begun, _ := lp.admission.admitWithConns(lp.lane, time.Now()); len(begun) != 1 {
 			t.Errorf("webhook %d begins %d deliveries with the connection that came free", i, len(begun))
 		}
 	}
@@ -87,20 +87,19 @@ func TestEachWebhookBeginsBeforeAnyCatchesUp(t *testing.T) {
 func TestOutcomesAreGathered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := defaultSpec()
-		h := &heldHook{Runner: New(Options{}), spec: &s, hands: newWorkerPool(), ended: make(chan attemptResult, 3), claim: cluster.Claim{Held: t.Context()}}
-		h.lane, h.places = newLane(&s, 1, 1, h.tell), &post.Places{}
-		h.stirred, h.wroteIn, h.hands.busy = true, 10*time.Millisecond, 3
-		end := func(ref string) { h.ended <- attemptResult{delivery: &delivery{ref: ref}, unsentErr: errTest} }
+		lp := newLoop(&scope{Runner: New(Options{}), spec: &s, claim: cluster.Claim{Held: t.Context()}}, &post.Places{})
+		lp.writer.hasNewResult, lp.writer.lastDuration, lp.workers.busy = true, 10*time.Millisecond, 3
+		end := func(ref string) { lp.results <- attemptResult{delivery: &delivery{ref: ref}, unsentErr: errTest} }
 		time.AfterFunc(4*time.Millisecond, func() { end("a") })
 		began := time.Now()
-		if h.gather(); h.hands.busy != 2 || time.Since(began) != h.wroteIn {
-			t.Errorf("%d are under way after %v; want that it has waited %v for them, and taken in one", h.hands.busy, time.Since(began), h.wroteIn)
+		if lp.batchResults(); lp.workers.busy != 2 || time.Since(began) != lp.writer.lastDuration {
+			t.Errorf("%d are under way after %v; want that it has waited %v for them, and taken in one", lp.workers.busy, time.Since(began), lp.writer.lastDuration)
 		}
 		end("b")
 		end("c")
 		began = time.Now()
-		if h.gather(); h.hands.busy != 0 || time.Since(began) != 0 {
-			t.Errorf("%d are under way after %v; want none, at once", h.hands.busy, time.Since(began))
+		if lp.batchResults(); lp.workers.busy != 0 || time.Since(began) != 0 {
+			t.Errorf("%d are under way after %v; want none, at once", lp.workers.busy, time.Since(began))
 		}
 	})
 }

@@ -112,38 +112,30 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	defer page.Close()
 	from := r.openSource(s, c)
 	defer from.Close()
-	h := &heldHook{
-		Runner: r, ctx: ctx, claim: c, spec: s, page: page, sender: newSender(s, r.clients, r.agent, r.host),
-		fetched: make(chan readResult, 1), written: make(chan error, 1), refused: make(chan error, 1), ended: make(chan attemptResult, s.Concurrency),
-		tested: make(chan finishedTest), done: make(chan struct{}),
-		turns: turns{come: make(chan turn, 3)}, hands: newWorkerPool(),
-		leaves: make(chan leave, 1), allowed: s.Validate == validateNone,
-		source:   from,
-		patience: resources.Backoff{Initial: 100 * time.Millisecond, Max: 30 * time.Second},
+	sc := &scope{
+		Runner: r, ctx: ctx, claim: c, spec: s, source: from, page: page,
+		sender: newSender(s, r.clients, r.agent, r.host), tokens: tokens.NewCache(ctx, r.book, c),
 	}
-	r.gate.enter()
-	h.starting, h.yieldUntil = true, time.Now().Add(maxYield)
-	defer h.finishStart()
-	h.tokens = tokens.NewCache(ctx, r.book, c)
-	h.places = h.sender.poster.UseTokens(h.tokens).Places()
-	h.lane = newLane(s, c.SpecRev, c.Epoch, h.tell)
+	sc.claim.Spec = nil
+	lp := newLoop(sc, sc.sender.poster.UseTokens(sc.tokens).Places())
+	lp.admission.beginStartup(time.Now())
+	defer lp.admission.finishStartup()
 	if c.Past != nil && c.Past.State == stateMissed {
-		h.missed = c.Past.Err
+		lp.status.gapErr = c.Past.Err
 	}
-	h.claim.Spec = nil
-	if err := h.resume(); err != nil {
+	if err := lp.resume(); err != nil {
 		return err
 	}
-	h.notices = r.notifier.Open(&c, s.Notify)
-	defer h.notices.Close(ctx)
-	h.notifyDisabled() // the last holder may have died before its notice
-	return h.run()
+	lp.status.notices = r.notifier.Open(&c, s.Notify)
+	defer lp.status.notices.Close(ctx)
+	lp.status.notifyDisabled() // the last holder may have died before its notice
+	return lp.run()
 }
 
 // resume fills the lane from the ledger, and finds where in the log the webhook continues.
-func (h *heldHook) resume() error {
-	ctx, s := h.claim.Held, h.spec
-	records, err := h.page.Load(ctx)
+func (lp *loop) resume() error {
+	ctx, s := lp.claim.Held, lp.spec
+	records, err := lp.page.Load(ctx)
 	if err != nil {
 		return err
 	}
@@ -151,28 +143,28 @@ func (h *heldHook) resume() error {
 	if err != nil {
 		return err
 	}
-	h.lane.restore(found, time.Now())
-	if anew, err := h.wasRecreated(h.claim, found.cursor); err != nil {
+	lp.lane.restore(found, time.Now())
+	if recreated, err := lp.wasRecreated(lp.claim, found.cursor); err != nil {
 		return err
-	} else if anew && s.Start == startNow {
-		h.logged().Warn("the webhook was removed and put again, and begins with what is new: of what was published before, nothing is sent",
-			"after", found.cursor.At.String(), "waited", len(h.lane.unsettled))
-		h.lane.deadLetterAll(time.Now())
+	} else if recreated && s.Start == startNow {
+		lp.runLogger().Warn("the webhook was removed and put again, and begins with what is new: of what was published before, nothing is sent",
+			"after", found.cursor.At.String(), "waited", len(lp.lane.unsettled))
+		lp.lane.deadLetterAll(time.Now())
 		found.cursor = nil
 	}
 	var at events.Position
 	if c := found.cursor; c != nil && c.Source == s.Source.identity() {
-		if at, err = h.findTopicsAdded(ctx, c.Topics, c.Spec); err == nil {
-			h.lane.adoptSpec(at)
+		if at, err = lp.findTopicsAdded(ctx, c.Topics, c.Spec); err == nil {
+			lp.lane.adoptSpec(at)
 		}
 		return err
 	}
 	if s.Start == startNow {
-		at, err = h.source.Origin(ctx)
+		at, err = lp.source.Origin(ctx)
 	}
-	h.lane.startLog(at)
+	lp.lane.startLog(at)
 	if found.cursor == nil && len(records) > 0 {
-		h.lane.history.forget(at) // the earlier webhook of this name may have delivered those
+		lp.lane.history.forget(at) // the earlier webhook of this name may have delivered those
 	}
 	return err
 }
@@ -182,6 +174,6 @@ func (r *Runner) wasRecreated(c cluster.Claim, last *cursor) (bool, error) {
 	if last == nil || last.Spec == 0 || last.Spec >= c.SpecRev {
 		return false, nil
 	}
-	born, err := r.log.Origin(c.Held, c.Key)
-	return born.Rev > last.Spec, err
+	created, err := r.log.Origin(c.Held, c.Key)
+	return created.Rev > last.Spec, err
 }

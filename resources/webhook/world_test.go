@@ -30,10 +30,11 @@ type simulation struct {
 	epoch     int64
 	faultFree bool // from now on everything is delivered at the first attempt, and nobody ends
 
-	lane     *lane
-	read     int         // how much of the log this holder has read
-	begun    []*delivery // not on record
-	inFlight []*delivery
+	admission *admission
+	lane      *lane
+	read      int         // how much of the log this holder has read
+	begun     []*delivery // not on record
+	inFlight  []*delivery
 }
 
 // eventTruth is what has happened to one event.
@@ -76,7 +77,8 @@ func (w *simulation) failOver() {
 		}
 	}
 	w.epoch++
-	w.lane = newLane(w.spec, w.specRev, w.epoch, w.onFate)
+	w.admission = newAdmission(&scope{spec: w.spec}, nil)
+	w.lane = newLane(w.spec, &w.admission.pacer, w.specRev, w.epoch, w.onFate)
 	w.lane.restore(w.readLedger(), w.now)
 	w.begun, w.inFlight = nil, nil
 	w.read, _ = slices.BinarySearchFunc(w.log, w.lane.position, func(e events.Event, at events.Position) int {
@@ -113,7 +115,7 @@ func (w *simulation) step() {
 	case 0, 1:
 		w.feed()
 	case 2:
-		begun, _ := w.lane.begin(w.now)
+		begun, _ := w.admit()
 		for _, d := range begun {
 			if d.dir == doubtDir {
 				w.inFlight = append(w.inFlight, d) // the receiver is only asked, for which nothing needs to be on record
@@ -270,4 +272,9 @@ func (w *simulation) runUntilIdle() {
 		}
 	}
 	w.t.Fatalf("never at rest: %d of %d read, %d queued, %d due, %d active", w.read, len(w.log), len(w.lane.queue), len(w.lane.due), len(w.lane.active))
+}
+
+// admit returns the deliveries that may start now, given a connection for each.
+func (w *simulation) admit() (admitted []*delivery, wake time.Time) {
+	return w.admission.admitUpTo(w.lane, w.spec.Concurrency, w.now)
 }

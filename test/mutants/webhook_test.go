@@ -4,7 +4,7 @@ package mutants
 var webhookMutants = []mutant{
 	{
 		rule: "Before a byte of an event is sent, the intent is on record.", broken: "what is begun is sent before it is written down",
-		edits: []edit{{"resources/webhook/hold.go", "		h.begun = append(h.begun, d)\n", "		h.send(d)\n"}},
+		edits: []edit{{"resources/webhook/run.go", "lp.writer.addIntent(d)", "lp.send(d)"}},
 		in:    "resources/webhook", test: "TestARecordIsAheadOfEachRequest", says: `came, and on record are`, short: true,
 	},
 	{
@@ -32,17 +32,17 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "What was sent is waited for when a webhook is to go.", broken: "it is called off",
-		edits: []edit{{"resources/webhook/deliver.go", "o := h.sender.attempt(h.claim.Held, e,", "o := h.sender.attempt(h.ctx, e,"}},
+		edits: []edit{{"resources/webhook/run.go", "o := lp.sender.attempt(lp.claim.Held, e,", "o := lp.sender.attempt(lp.ctx, e,"}},
 		in:    "resources/webhook", test: "TestAnEditWaitsForTheAnswer", says: `the run ended|on record is`,
 	},
 	{
 		rule: "A run that stops writes its cursor at once.", broken: "the cursor waits after filtered events",
-		edits: []edit{{"resources/webhook/hold.go", "	h.lane.cursorDirty = h.lane.cursorDirty || h.lane.numSkipped > 0\n", ""}},
+		edits: []edit{{"resources/webhook/writer.go", "\tw.lane.cursorDirty = w.lane.cursorDirty || w.lane.numSkipped > 0\n", ""}},
 		in:    "resources/webhook", test: "TestStopRecordsFilteredEvents", says: `would never end`,
 	},
 	{
 		rule: "What etcd refuses is written again.", broken: "the run ends, and forgets the outcomes",
-		edits: []edit{{"resources/webhook/hold.go", "if !errors.Is(err, cluster.ErrRefused) {", "if h != nil || !errors.Is(err, cluster.ErrRefused) {"}},
+		edits: []edit{{"resources/webhook/writer.go", "if !errors.Is(err, cluster.ErrRefused) {", "if w != nil || !errors.Is(err, cluster.ErrRefused) {"}},
 		in:    "resources/webhook", test: "TestAFullStoreSendsNothing", says: `the run has not ended|it shows|on record is`,
 	},
 	{
@@ -92,12 +92,12 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A process that survives reports what it knows.", broken: "it keeps its outcomes to itself",
-		edits: []edit{{"resources/webhook/hold.go", "\tdefer h.reportUnrecorded()\n", ""}},
+		edits: []edit{{"resources/webhook/run.go", "\tdefer lp.reportUnrecorded()\n", ""}},
 		in:    "resources/webhook", test: "TestASurvivorReportsWhatItKnows", says: `not within the time|timed out`,
 	},
 	{
 		rule: "A process that survives reports what it knows.", broken: "it leaves out intents that were never sent",
-		edits: []edit{{"resources/webhook/report.go", "slices.Concat(h.awaiting, h.begun)", "h.begun"}},
+		edits: []edit{{"resources/webhook/writer.go", "slices.Concat(w.writing.intents, w.pending.intents)", "w.pending.intents"}},
 		in:    "resources/webhook", test: "TestUnsentIntentIsReported", says: `the event is delivered`,
 	},
 	{
@@ -117,7 +117,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An added topic repeats nothing of the others.", broken: "masks are ignored",
-		edits: []edit{{"resources/webhook/read.go", "findMask(e.Topic, e.At) != nil {", "findMask(e.Topic, events.Position{}) != nil {"}},
+		edits: []edit{{"resources/webhook/reader.go", "findMask(e.Topic, e.At) != nil {", "findMask(e.Topic, events.Position{}) != nil {"}},
 		in:    "resources/webhook", test: "TestReplayWhileCatchingUp", says: `want a2 twice`,
 	},
 	{
@@ -132,7 +132,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Displaced dead letters are reported in every state.", broken: "only while nothing else is wrong",
-		edits: []edit{{"resources/webhook/deliver.go", "\tif h.fallen > 0 {\n\t\tadd(", "\tif h.fallen > 0 && err == nil {\n\t\tadd("}},
+		edits: []edit{{"resources/webhook/status.go", "\tif s.numEvicted > 0 {\n\t\tadd(", "\tif s.numEvicted > 0 && err == nil {\n\t\tadd("}},
 		in:    "resources/webhook", test: "TestDisplacedDeadLettersAreReported", says: `it shows`,
 	},
 	{
@@ -152,17 +152,17 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A receiver that wants to be asked is sent nothing before its leave.", broken: "it is sent what there is when it has refused",
-		edits: []edit{{"resources/webhook/leave.go", "return false, h.askNext", "return true, h.askNext"}},
+		edits: []edit{{"resources/webhook/admission.go", "return false, v.retryAt", "return true, v.retryAt"}},
 		in:    "resources/webhook", test: "TestLeaveIsAskedFor", says: `came OPTIONS POST|it shows`,
 	},
 	{
 		rule: "Each webhook begins before any catches up.", broken: "places are shared before they were used",
-		edits: []edit{{"resources/webhook/together.go", "l := h.lane\n", "l := h.lane\nh.places.Share(0)\n"}},
+		edits: []edit{{"resources/webhook/admission.go", "\tfor {\n\t\tmore, next :=", "\ta.conns.Share(0)\n\tfor {\n\t\tmore, next :="}},
 		in:    "resources/webhook", test: "TestEachWebhookBeginsBeforeAnyCatchesUp", says: `begins 0 deliveries`,
 	},
 	{
 		rule: "Each webhook begins before any catches up.", broken: "a webhook doesn't wait for those that are starting",
-		edits: []edit{{"resources/webhook/startup.go", "if h.started && now", "if false && now"}},
+		edits: []edit{{"resources/webhook/admission.go", "if a.startup.hasAdmitted && now", "if false && now"}},
 		in:    "resources/webhook", test: "TestStartingWebhooksGoFirst", says: `while another webhook starts`,
 	},
 	{

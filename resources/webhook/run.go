@@ -1,0 +1,330 @@
+package webhook
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/rates"
+	"github.com/drm-cluster/drm/internal/tokens"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/state"
+)
+
+// scope holds what all components of one run share. Its fields don't change after the run has started, so any goroutine
+// may use them.
+type scope struct {
+	*Runner
+	ctx    context.Context // new work may start until it ends
+	claim  cluster.Claim   // started work may continue until claim.Held ends
+	spec   *spec
+	source source
+	page   *state.Page
+	sender *sender
+	tokens *tokens.Cache
+	group  sync.WaitGroup // the run's goroutines, except the loop and its workers
+}
+
+// runLogger returns a logger with the attributes that identify the run.
+func (sc *scope) runLogger() *slog.Logger {
+	return sc.logger.With("kind", Kind, "resource", sc.claim.Key.ID, "epoch", sc.claim.Epoch, "url", resources.RedactURL(sc.spec.URL))
+}
+
+// loop is the event loop of one run of a webhook. Its goroutine owns the lane and the other components. They do their
+// I/O on other goroutines, and return the results on channels. Each channel can buffer all outstanding results, so that
+// no goroutine blocks on a loop that has exited.
+type loop struct {
+	*scope
+	lane      *lane
+	reader    *reader
+	writer    *writer
+	admission *admission
+	status    *statusReporter
+
+	workers    *workerPool        // make attempts and probes
+	results    chan attemptResult // from the workers
+	tests      testEvents
+	lastAskRev int64 // the revision of the last operator request that was handled
+}
+
+// newLoop returns a loop with an empty lane. The run uses the connection slots conns.
+func newLoop(sc *scope, conns *post.Places) *loop {
+	lp := &loop{
+		scope: sc, admission: newAdmission(sc, conns), status: &statusReporter{scope: sc},
+		workers: newWorkerPool(), results: make(chan attemptResult, sc.spec.Concurrency),
+		tests: testEvents{results: make(chan finishedTest), abandoned: make(chan struct{})},
+	}
+	lp.lane = newLane(sc.spec, &lp.admission.pacer, sc.claim.SpecRev, sc.claim.Epoch, lp.status.recordFate)
+	lp.status.lane = lp.lane
+	lp.reader = newReader(sc, lp.lane, lp.status.recordGap)
+	lp.writer = newWriter(sc, lp.lane)
+	return lp
+}
+
+// attemptResult is the result of an attempt or a probe.
+type attemptResult struct {
+	delivery    *delivery
+	isProbe     bool
+	probeResult probeResult
+	outcome     outcome
+	unsentErr   error     // why no request was made, usually because the event can't be read
+	eventTime   time.Time // the time that the publisher gave the event, or zero
+}
+
+// firstWriteDelay is how long a new run delays its first write until events have been read. One transaction then stores
+// both the deliveries that an earlier holder left in doubt and the first new intents.
+const firstWriteDelay = 100 * time.Millisecond
+
+// run delivers events until ctx ends. It then waits for the requests in flight and stores their outcomes, for as long
+// as the claim is held.
+func (lp *loop) run() error {
+	defer lp.reportUnrecorded()
+	defer lp.status.setGauges(gauges{})
+	defer lp.admission.close()
+	defer lp.group.Wait()
+	defer lp.workers.close()
+	defer close(lp.tests.abandoned)
+	lp.reader.seek()
+	defer lp.reader.stop()
+	firstWriteAt := time.Now().Add(firstWriteDelay)
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		lp.batchResults()
+		now := time.Now()
+		if resources.Ended(lp.claim.Held) { // no clock is needed here: etcd fences writes, and package post fences requests
+			return resources.Cause(lp.claim.Held)
+		}
+		var stopping error
+		if resources.Ended(lp.ctx) {
+			stopping = context.Cause(lp.ctx)
+		}
+		var wake time.Time
+		if stopping == nil {
+			wake = lp.advance(now)
+		} else {
+			lp.writer.prepareStop(now)
+		}
+		if !lp.reader.hasRead && stopping == nil && now.Before(firstWriteAt) {
+			wake = earlier(wake, firstWriteAt)
+		} else {
+			lp.writer.flush(now)
+		}
+		if stopping != nil && lp.lane.isIdle() && !lp.writer.busy {
+			return stopping
+		}
+		if lp.workers.busy == 0 && !lp.writer.busy {
+			lp.workers.stopIdle()
+		}
+		lp.status.report(cmp.Or(lp.writer.err(), lp.admission.validationErr(), lp.reader.err()), lp.admission.isHostDelayed())
+		if !wake.IsZero() {
+			timer.Reset(wake.Sub(now))
+		}
+		if err := lp.awaitInput(enableIf(!wake.IsZero(), timer.C), stopping != nil); err != nil {
+			return err
+		}
+	}
+}
+
+// awaitInput blocks until a result, a grant, an operator request or the timeout arrives, and handles it.
+func (lp *loop) awaitInput(timeout <-chan time.Time, stopping bool) error {
+	done := lp.ctx.Done() // ends with claim.Held at the latest
+	if stopping {
+		done = lp.claim.Held.Done()
+	}
+	select {
+	case r := <-lp.reader.results:
+		return lp.reader.handleResult(r)
+	case err := <-enableIf(lp.writer.busy, lp.writer.results):
+		return lp.handleCommit(err)
+	case lp.writer.refusal = <-enableIf(lp.writer.busy, lp.writer.refusals):
+	case r := <-enableIf(lp.workers.busy > 0, lp.results):
+		lp.handleResult(r)
+		for len(lp.results) > 0 {
+			lp.handleResult(<-lp.results)
+		}
+	case g := <-lp.admission.granted():
+		lp.admission.accept(g)
+	case <-lp.admission.connsGranted():
+		lp.admission.acceptConns()
+	case <-lp.admission.gateOpened():
+		lp.admission.stopYielding()
+	case t := <-enableIf(lp.tests.inFlight > 0, lp.tests.results):
+		lp.finishTest(t)
+	case <-lp.page.Asked():
+		lp.handleAsks()
+	case <-timeout:
+	case <-done:
+	}
+	return nil
+}
+
+// advance admits deliveries, reads ahead in the log, and does the work that is due by now. It returns when to call it
+// again if nothing else happens, or zero for never.
+func (lp *loop) advance(now time.Time) (wake time.Time) {
+	admitted, wake := lp.admission.admit(lp.lane, now)
+	lp.reader.readAhead(lp.admission.isYielding(), now)
+	wake = earlier(wake, lp.admission.checkStartup(lp.lane, lp.reader.hasBacklog, now))
+	for _, d := range admitted {
+		if d.needsProbe() {
+			lp.probe(d)
+			continue
+		}
+		lp.writer.addIntent(d)
+	}
+	for _, at := range []time.Time{lp.lane.cursorFlushAt(), lp.lane.expireDeadLetters(now), lp.reader.retryAt, lp.status.notifyFailing(now)} {
+		wake = earlier(wake, at)
+	}
+	lp.status.recordEvictions()
+	if lp.spec.Source.jetstream == nil {
+		lp.lane.expireNotes(lp.log.IsGone)
+	}
+	return wake
+}
+
+// handleCommit handles the result of a transaction, and sends the events whose intents it has stored.
+func (lp *loop) handleCommit(err error) error {
+	stored, err := lp.writer.finish(err)
+	for _, d := range stored {
+		lp.send(d)
+		lp.admission.finishStartup()
+	}
+	return err
+}
+
+// send makes one attempt on a worker. The intent of d must be stored.
+func (lp *loop) send(d *delivery) {
+	lp.workers.run(func() {
+		e, err := lp.loadEvent(d)
+		eventTime := e.Time
+		switch {
+		case errors.Is(err, events.ErrGone):
+			lp.results <- attemptResult{delivery: d, outcome: outcome{verdict: refused, directive: directiveAbort, err: err}}
+			return
+		case err != nil:
+			lp.results <- attemptResult{delivery: d, unsentErr: err}
+			return
+		case lp.spec.Payload == payloadStandard && e.Time.IsZero():
+			e.Time = d.firstAttemptAt // receivers of this format expect a time
+		}
+		o := lp.sender.attempt(lp.claim.Held, e, d.attempt, lp.claim.Epoch)
+		lp.meter.Attempt(o.metricLabel(), o.duration)
+		if o.verdict != delivered {
+			lp.meter.Rates.Count(lp.claim.Key, rates.Errors, 1)
+		} else {
+			lp.meter.Rates.Record(lp.claim.Key, lp.claim.Epoch, time.Now(), e.ID, e.Data)
+		}
+		lp.results <- attemptResult{delivery: d, outcome: o, eventTime: eventTime}
+	})
+}
+
+// probe queries the receiver, on a worker, whether it has the event of d.
+func (lp *loop) probe(d *delivery) {
+	lp.workers.run(func() {
+		e, err := lp.loadEvent(d)
+		result := probeUnknown
+		switch {
+		case err == nil:
+			result, err = lp.sender.probe(lp.claim.Held, e, lp.claim.Epoch)
+		case !errors.Is(err, events.ErrGone):
+			lp.results <- attemptResult{delivery: d, isProbe: true, unsentErr: err}
+			return
+		}
+		lp.results <- attemptResult{delivery: d, isProbe: true, probeResult: result, outcome: outcome{err: err}}
+	})
+}
+
+// handleResult passes the result of an attempt or a probe to the lane, and releases the request's permits.
+func (lp *loop) handleResult(r attemptResult) {
+	now := time.Now()
+	lp.workers.markIdle()
+	lp.writer.addResult(r)
+	switch {
+	case resources.Ended(lp.claim.Held):
+		// The outcome can't be written to the ledger; reportUnrecorded passes it on.
+	case r.unsentErr != nil:
+		lp.lane.postpone(r.delivery, r.unsentErr, now)
+	case r.isProbe:
+		lp.lane.finishProbe(r.delivery, r.probeResult, r.outcome.err, now)
+	default:
+		if r.outcome.verdict == delivered {
+			lp.status.recordDelivery(r.eventTime, now)
+		}
+		wasFailing, failingSince := lp.lane.pacer.failures > 0, lp.lane.pacer.failingSince
+		lp.lane.finishAttempt(r.delivery, r.outcome, now)
+		lp.status.notifyTransition(wasFailing, failingSince, r.outcome, now)
+	}
+	lp.admission.release(lp.lane)
+}
+
+// batchResults waits briefly for the requests in flight after one has ended, so that one transaction stores their
+// outcomes together with the next intents. A transaction costs as much as a request.
+func (lp *loop) batchResults() {
+	delay, ok := lp.writer.batchDelay()
+	if !ok || lp.workers.busy == 0 {
+		return
+	}
+	timer := time.NewTimer(delay)
+	defer timer.Stop()
+	for lp.workers.busy > 0 {
+		select {
+		case r := <-lp.results:
+			lp.handleResult(r)
+		case <-timer.C:
+			return
+		case <-lp.claim.Held.Done():
+			return
+		}
+	}
+}
+
+// handleAsks carries out new operator requests, and logs those that fail. Each is answered once its result is stored.
+func (lp *loop) handleAsks() {
+	now := time.Now()
+	for _, a := range lp.page.Pending() {
+		if a.Rev <= lp.lastAskRev {
+			continue // already handled; the answer is pending or was just written
+		}
+		lp.lastAskRev = a.Rev
+		if t := (testAsk{}); json.Unmarshal(a.Value, &t) == nil && t.Do == actionTest {
+			lp.startTest(a, t)
+			continue
+		}
+		if err := lp.lane.handleAsk(a, now); err != nil {
+			lp.runLogger().Warn("an operator asked for what can't be done", "ask", string(a.Value), "err", err)
+		}
+		lp.writer.addAnswer(a)
+	}
+}
+
+// reportUnrecorded passes the outcomes that are not in the ledger on to the next holder. All workers must have exited.
+func (lp *loop) reportUnrecorded() {
+	for len(lp.results) > 0 {
+		lp.writer.addResult(<-lp.results)
+	}
+	lp.writer.reportToNextHolder()
+}
+
+// earlier returns the earlier of two times. A zero time means never.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// enableIf returns c if a value is expected on it, and otherwise nil. A select pays for each channel that is not nil;
+// with all channels enabled, it cost more than the rest of the loop.
+func enableIf[T any](expected bool, c <-chan T) <-chan T {
+	if !expected {
+		return nil
+	}
+	return c
+}

@@ -1,0 +1,184 @@
+package webhook
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/state"
+)
+
+const (
+	// writeRetryDelay is the delay before a write that etcd has refused is repeated.
+	writeRetryDelay = time.Second
+	// maxBatchDelay is the longest time that an outcome waits for others before it is written.
+	maxBatchDelay = 250 * time.Millisecond
+)
+
+// writer stores the lane's changes in the ledger, one transaction at a time on another goroutine. Changes made
+// meanwhile go into the next transaction. The writer holds back each admitted delivery until its intent is stored. Only
+// the loop's goroutine may call its methods.
+type writer struct {
+	*scope
+	lane     *lane
+	results  chan error // the result of each transaction
+	refusals chan error // why etcd refuses the transaction, while it is retried
+
+	pending      batch       // to be stored with the next cursor
+	answers      []state.Ask // handled operator requests, answered once the lane's changes are stored
+	hasNewResult bool        // a request has ended since the last transaction started
+
+	busy         bool     // a transaction is in progress
+	writing      batch    // stored by that transaction
+	settled      []string // refs of the events to acknowledge after it
+	refusal      error    // the last value from refusals
+	startedAt    time.Time
+	lastDuration time.Duration // of the previous transaction
+}
+
+// batch holds the intents and outcomes that one write of the cursor stores.
+type batch struct {
+	intents  []*delivery
+	outcomes []attemptResult
+}
+
+func newWriter(sc *scope, l *lane) *writer {
+	return &writer{scope: sc, lane: l, results: make(chan error, 1), refusals: make(chan error, 1)}
+}
+
+// addIntent holds back an admitted delivery. finish returns it once its intent is stored.
+func (w *writer) addIntent(d *delivery) { w.pending.intents = append(w.pending.intents, d) }
+
+// addResult records that a request has ended. The outcome of an attempt is retained for reportToNextHolder until it is
+// stored.
+func (w *writer) addResult(r attemptResult) {
+	w.hasNewResult = true
+	if !r.isProbe {
+		w.pending.outcomes = append(w.pending.outcomes, r)
+	}
+}
+
+// addAnswer queues a handled operator request, to be answered once all of the lane's changes are stored.
+func (w *writer) addAnswer(a state.Ask) { w.answers = append(w.answers, a) }
+
+// batchDelay returns how long a new result may wait for others: no longer than it takes to write it. ok is false if
+// there is no new result, or if a transaction is in progress anyway.
+func (w *writer) batchDelay() (delay time.Duration, ok bool) {
+	return min(w.lastDuration, maxBatchDelay), w.hasNewResult && !w.busy
+}
+
+// prepareStop withdraws the deliveries that were not sent yet, so that the next holder sends them immediately instead
+// of finding them in doubt. It also makes the cursor due if filtered events have moved it, because no timer runs while
+// the run stops.
+func (w *writer) prepareStop(now time.Time) {
+	w.lane.cursorDirty = w.lane.cursorDirty || w.lane.numSkipped > 0
+	for _, d := range w.pending.intents {
+		w.lane.withdraw(d, now)
+		w.pending.outcomes = append(w.pending.outcomes, attemptResult{delivery: d, unsentErr: context.Canceled})
+	}
+	w.pending.intents = nil
+}
+
+// flush starts the next transaction, unless one is in progress or there is nothing to write. The caller passes the value
+// from w.results to finish.
+func (w *writer) flush(now time.Time) {
+	if w.busy {
+		return
+	}
+	txn := w.lane.nextTransaction(now)
+	if len(txn.changes) == 0 && len(w.answers) == 0 {
+		w.acknowledge(txn.settled)
+		return
+	}
+	w.busy, w.settled, w.hasNewResult, w.startedAt = true, txn.settled, false, now
+	if txn.hasCursor {
+		w.writing, w.pending = w.pending, batch{}
+	}
+	var answers []state.Ask
+	if len(w.lane.changes) == 0 {
+		answers, w.answers = w.answers, nil
+	}
+	w.group.Go(func() {
+		err := w.retryWhileRefused(func() error { return w.page.Write(w.claim.Held, txn.changes...) })
+		for _, a := range answers {
+			if err == nil {
+				err = w.retryWhileRefused(func() error { return w.page.Answer(w.claim.Held, a) })
+			}
+		}
+		w.results <- err
+	})
+}
+
+// retryWhileRefused repeats a write that etcd refuses, as it does while it is full. Nothing is sent meanwhile. Only this
+// run knows the outcomes of the requests already sent, and they would be in doubt if it ended. It therefore gives up
+// only when the run has to stop. It runs on the transaction's goroutine.
+func (w *writer) retryWhileRefused(write func() error) error {
+	for {
+		err := write()
+		if !errors.Is(err, cluster.ErrRefused) {
+			return err
+		}
+		select {
+		case w.refusals <- err:
+		default: // the loop has not received the previous refusal yet
+		}
+		if resources.Wait(w.ctx, writeRetryDelay) != nil {
+			return err
+		}
+	}
+}
+
+// finish handles the result of a transaction, and returns the deliveries that may now be sent because their intents are
+// stored. It returns none if the run is stopping.
+func (w *writer) finish(err error) (stored []*delivery, _ error) {
+	if err != nil {
+		return nil, fmt.Errorf("write down what is delivered: %w", err)
+	}
+	stored = w.writing.intents
+	w.acknowledge(w.settled)
+	w.busy, w.writing, w.settled, w.refusal = false, batch{}, nil, nil
+	if len(w.refusals) > 0 {
+		<-w.refusals // from an earlier try of this transaction
+	}
+	w.lastDuration = time.Since(w.startedAt)
+	if resources.Ended(w.ctx) {
+		w.pending.intents = append(w.pending.intents, stored...) // prepareStop withdraws them
+		return nil, nil
+	}
+	return stored, nil
+}
+
+// acknowledge notifies the source, if it needs that, of the events that it need not retain for this webhook any more.
+func (w *writer) acknowledge(refs []string) {
+	if source, ok := w.source.(acker); ok && len(refs) > 0 {
+		w.group.Go(func() { source.Settled(refs) })
+	}
+}
+
+// err returns why etcd refuses the transaction in progress, or nil.
+func (w *writer) err() error {
+	if w.refusal == nil {
+		return nil
+	}
+	return fmt.Errorf("deliver: nothing is sent that can't be written down: %w", w.refusal)
+}
+
+// reportToNextHolder sends an outcomeReport with the outcomes that may not be stored and the intents that were never
+// sent, if there are any.
+func (w *writer) reportToNextHolder() {
+	latest := map[string]reportedOutcome{}
+	for _, r := range slices.Concat(w.writing.outcomes, w.pending.outcomes) {
+		latest[r.delivery.ref] = newReportedOutcome(r)
+	}
+	for _, d := range slices.Concat(w.writing.intents, w.pending.intents) {
+		latest[d.ref] = reportedOutcome{Event: d.ref, Result: resultUnsent}
+	}
+	if len(latest) > 0 {
+		w.page.AskNextHolder(mustMarshal(outcomeReport{actionReport, w.claim.Epoch, slices.Collect(maps.Values(latest))}))
+	}
+}
