@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"testing"
 
@@ -142,5 +143,67 @@ func TestValuesInMemoryAreBounded(t *testing.T) {
 	}
 	if !slices.ContainsFunc(got, func(e Event) bool { return string(e.Data) == value }) || string(got[0].Data) != value {
 		t.Error("an event came without its data")
+	}
+}
+
+func TestTheBacklogIsCounted(t *testing.T) {
+	r := newRig(t, Options{}).run()
+	if r.Exceeds("a", Position{}, 0) {
+		t.Error("an empty log has events")
+	}
+	first := r.publish("a/1", "1", "b/1", "1")
+	r.publish("a/2", "1", "a/3", "1")
+	f, g := r.Subscribe([]string{"*"}, Position{}), r.Subscribe([]string{"a"}, Position{})
+	defer g.Close()
+	r.next(f, 3)
+	r.next(g, 1)
+	if n := r.Unread(); n != 1+2 {
+		t.Errorf("%d are unread; want 3", n)
+	}
+	f.Own("webhook/f")
+	if all := r.Backlogs(); len(all) != 1 || all["webhook/f"] != 1 {
+		t.Errorf("the backlogs are %v; want 1 of webhook/f, and none of who has no name", all)
+	}
+	if after := (Position{Rev: first, Name: "a/1"}); !r.Exceeds("a", after, 1) || r.Exceeds("a", after, 2) {
+		t.Errorf("after %v there are not 2", after)
+	}
+	r.del("a/2")
+	rev := r.publish("a/4", "1")
+	f.Close()
+	if err := r.reach(r.ctx, rev); err != nil {
+		t.Fatal(err)
+	}
+	if !r.Exceeds("a", Position{}, 2) || r.Exceeds("a", Position{}, 3) {
+		t.Error("after one was deleted there are not 3")
+	}
+}
+
+// BenchmarkLog takes in b.N events that were there before, such as 100,000 with -benchtime 100000x: how long an event
+// takes until it is known and until it is read, and how much memory it takes.
+func BenchmarkLog(b *testing.B) {
+	r := newRig(b, Options{})
+	r.publishMany("orders", b.N, `{"data":1}`)
+	used := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	before := used()
+	b.ResetTimer()
+	r.run()
+	f := r.Subscribe([]string{"orders"}, Position{})
+	defer f.Close()
+	r.next(f, 1)
+	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N), "ns-listed/op")
+	b.StopTimer()
+	b.ReportMetric(float64(used()-before)/float64(b.N), "B-kept/op")
+	b.StartTimer()
+	for read := 1; read < b.N; {
+		es, err := f.Next(r.ctx, 100)
+		if err != nil {
+			b.Fatal(err)
+		}
+		read += len(es)
 	}
 }

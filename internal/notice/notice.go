@@ -11,9 +11,13 @@
 package notice
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -85,4 +89,207 @@ func (n *Notifier) PublishEvent(ctx context.Context, e events.Event) error {
 		return err
 	}
 	return nil
+}
+
+const (
+	// maxQueued limits the notices of a resource that wait for an unavailable topic. The oldest are dropped.
+	maxQueued = 16
+	// stopTimeout is how long queued notices may delay a run that was told to stop.
+	stopTimeout = 500 * time.Millisecond
+	// flushTimeout is how long they may delay a run that ends by itself, after which there may be no other run.
+	flushTimeout = time.Minute
+)
+
+// record is a notice, queued or stored.
+type record struct {
+	Type    string `json:"type"`
+	Topic   string `json:"topic"`
+	Data    Data   `json:"data"`
+	Pending bool   `json:"pending,omitempty"` // it may not have been published
+}
+
+// isNews reports whether r is worth publishing after last, which may be nil. Within one outage, only a change for the
+// worse is.
+func (r *record) isNews(last *record) bool {
+	switch {
+	case last == nil:
+		return true
+	case r.Type == Disabled:
+		return last.Type != Disabled || !last.Data.Since.Equal(r.Data.Since)
+	case r.Type == Recovered || last.Type == Recovered || last.Type == Disabled:
+		return r.Type != last.Type
+	}
+	return r.needsOperator() && !last.needsOperator()
+}
+
+// needsOperator reports whether the failure will not end by itself.
+func (r *record) needsOperator() bool {
+	return r.Type == AuthFailed || r.Data.State == stateQuarantined
+}
+
+// Outbox publishes the notices of one run in order, and drops repetitions. It is safe for concurrent use. A nil Outbox
+// does nothing.
+type Outbox struct {
+	notifier *Notifier
+	key      cluster.Key
+	topic    string
+	ctx      context.Context // ends with the claim, or in Close
+	cancel   context.CancelFunc
+
+	mu     sync.Mutex
+	queue  []record
+	newest *record       // the last that was queued
+	done   chan struct{} // closed when the worker returns; nil: there is no worker
+
+	// Owned by the worker.
+	page   *state.Page
+	loaded bool
+	stored *record
+	rev    int64 // of stored
+}
+
+// Open returns the Outbox of a run, or nil if the spec has no topic or n is nil. The caller must close it.
+func (n *Notifier) Open(c *cluster.Claim, s Spec) *Outbox {
+	if n == nil || s.Topic == "" {
+		return nil
+	}
+	if n.Publish == nil {
+		n.Log.Warn("notify has no effect", "kind", c.Key.Kind, "resource", c.Key.ID, "err", errNoTopics)
+		return nil
+	}
+	o := &Outbox{notifier: n, key: c.Key, topic: s.Topic, page: n.Book.Page(*c), done: make(chan struct{})}
+	o.ctx, o.cancel = context.WithCancel(c.Held)
+	go o.drainQueue()
+	return o
+}
+
+// Add queues a notice, and doesn't block. A Recovered notice without Since is published only after a failure notice,
+// whose Since it takes.
+func (o *Outbox) Add(typ string, d Data) {
+	if o == nil {
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	r := record{Type: typ, Topic: o.topic, Data: d, Pending: true}
+	if !r.isNews(o.newest) {
+		return
+	}
+	if len(o.queue) == maxQueued {
+		o.queue = o.queue[1:]
+	}
+	o.queue, o.newest = append(o.queue, r), new(r)
+	if o.done == nil {
+		o.done = make(chan struct{})
+		go o.drainQueue()
+	}
+}
+
+// Close waits a limited time for queued notices, and stops the worker. ctx is the context of the run.
+func (o *Outbox) Close(ctx context.Context) {
+	if o == nil {
+		return
+	}
+	defer o.cancel()
+	o.mu.Lock()
+	done := o.done
+	o.mu.Unlock()
+	if done == nil {
+		return
+	}
+	select {
+	case <-done:
+	case <-ctx.Done():
+	case <-time.After(flushTimeout):
+	}
+	defer time.AfterFunc(stopTimeout, o.cancel).Stop()
+	<-done
+}
+
+// drainQueue is the worker. It returns when the queue is empty.
+func (o *Outbox) drainQueue() {
+	if !o.loaded {
+		o.retryStep(o.loadRecord)
+	}
+	for {
+		o.retryStep(o.publishPending)
+		r, ok := o.dequeue()
+		if !ok {
+			return
+		}
+		if o.stored != nil {
+			r.Data.Since = cmp.Or(r.Data.Since, o.stored.Data.Since)
+		}
+		if r.isNews(o.stored) && !r.Data.Since.IsZero() {
+			o.retryStep(func() error { return o.storeRecord(&r) })
+		}
+	}
+}
+
+// dequeue returns the oldest notice. If there is none, it records that the worker has ended.
+func (o *Outbox) dequeue() (r record, ok bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if len(o.queue) == 0 {
+		close(o.done)
+		o.queue, o.done = nil, nil
+		return r, false
+	}
+	r, o.queue = o.queue[0], o.queue[1:]
+	return r, true
+}
+
+// retryStep repeats step until it succeeds or the Outbox has ended.
+func (o *Outbox) retryStep(step func() error) {
+	backoff := resources.Backoff{Initial: 200 * time.Millisecond, Max: 10 * time.Second}
+	for resources.Cause(o.ctx) == nil {
+		switch err := step(); {
+		case err == nil:
+			return
+		case errors.Is(err, state.ErrFenced), o.ctx.Err() != nil:
+			o.cancel()
+		default:
+			o.notifier.Log.Warn("notices are delayed", "kind", o.key.Kind, "resource", o.key.ID, "topic", o.topic, "err", err)
+			_ = resources.Wait(o.ctx, backoff.Next(0))
+		}
+	}
+}
+
+// loadRecord reads the last notice. It ignores one that is malformed or for another topic.
+func (o *Outbox) loadRecord() error {
+	found, err := o.page.LoadNotice(o.ctx)
+	if r := new(record); json.Unmarshal(found.Value, r) == nil && r.Topic == o.topic {
+		o.stored = r
+	}
+	o.rev, o.loaded = found.Rev, err == nil
+	return err
+}
+
+func (o *Outbox) storeRecord(r *record) error {
+	value, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	rev, err := o.page.SaveNotice(o.ctx, o.rev, value)
+	if err == nil {
+		o.stored, o.rev = r, rev
+	}
+	return err
+}
+
+// publishPending publishes the stored notice if it is pending.
+func (o *Outbox) publishPending() error {
+	if o.stored == nil || !o.stored.Pending {
+		return nil
+	}
+	r := *o.stored
+	id := fmt.Sprintf("%s_%s_%d", o.key.ID, r.Type, r.Data.Since.UnixMilli())
+	if o.key.Kind != "webhook" { // whose IDs must match those of older nodes
+		id = o.key.Kind + "_" + id + "_" + r.Data.State
+	}
+	if err := o.notifier.PublishEvent(o.ctx, NewEvent(o.key, r.Topic, r.Type, id, r.Data)); err != nil {
+		return err
+	}
+	r.Pending = false
+	return o.storeRecord(&r)
 }

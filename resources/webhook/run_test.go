@@ -4,12 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
@@ -18,6 +24,7 @@ import (
 	"github.com/drm-cluster/drm/resources/natsconn"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/statetest"
 )
 
@@ -155,4 +162,463 @@ func TestTheLagOfWhatIsSentAgainCounts(t *testing.T) {
 	case <-s.ctx.Done():
 		t.Error("no lag is told")
 	}
+}
+
+// Whenever a POST comes, its intent is in etcd; and there each event up to the cursor that the receiver has not
+// answered well is on its way, waiting, in doubt or dead.
+func TestARecordIsAheadOfEachRequest(t *testing.T) {
+	t.Parallel()
+	const n = 60
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	var mu sync.Mutex
+	taken, tried := map[string]bool{}, map[string]bool{}
+	rec := newReceiver(t, func(w http.ResponseWriter, q *http.Request) {
+		id := q.Header.Get("Webhook-Id")
+		mu.Lock()
+		defer mu.Unlock()
+		found, c := r.ledger("w")
+		known := map[string]bool{}
+		for _, f := range c.Flight {
+			known[f.Event[strings.LastIndexByte(f.Event, '~')+1:]] = true
+		}
+		if !known[id] {
+			t.Errorf("%s came, and on record are %v", id, c.Flight)
+		}
+		for _, dir := range []string{waitingDir, doubtDir, deadDir} {
+			for _, other := range idsIn(found, dir) {
+				known[other] = true
+			}
+		}
+		for i := 0; i < n && "t/"+eventID(i) <= c.At.Name; i++ {
+			if id := eventID(i); !taken[id] && !known[id] {
+				t.Errorf("%s was not taken, and nothing is on record of it: at %s, %v", id, c.At, found)
+			}
+		}
+		if nth, _ := strconv.Atoi(id[1:]); nth%3 == 0 && !tried[id] {
+			tried[id] = true
+			w.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		taken[id] = true
+	})
+	r.hold("w", rec.URL, `, "retry": {"schedule": ["0s", "0s"]}, "breaker": {"failures": 0}`)
+	r.publish(0, n)
+	r.awaitSettled("w", n-1)
+	for i := range n {
+		want := 1
+		if i%3 == 0 {
+			want = 2
+		}
+		if got := rec.counts()[eventID(i)]; got != want {
+			t.Errorf("%s came %d times; want %d", eventID(i), got, want)
+		}
+	}
+}
+
+// newHangingReceiver is a receiver that lets the first POST wait until the test says so, or until it is called off.
+func newHangingReceiver(t *testing.T) (rec *receiver, arrived, answer chan struct{}) {
+	arrived, answer = make(chan struct{}), make(chan struct{})
+	var begun atomic.Bool
+	return newReceiver(t, func(_ http.ResponseWriter, q *http.Request) {
+		if begun.Swap(true) {
+			return
+		}
+		close(arrived)
+		select {
+		case <-answer:
+		case <-q.Context().Done():
+		}
+	}), arrived, answer
+}
+
+// When a webhook is edited, paused, moved or deleted while a POST is under way, its answer is waited for and written
+// down: nothing is in doubt, nothing comes twice, and the next spec holds for what comes after.
+func TestAnEditWaitsForTheAnswer(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	rec, arrived, answer := newHangingReceiver(t)
+	h := r.hold("w", rec.URL, `, "concurrency": 1`)
+	r.publish(0, 3)
+	<-arrived
+	h.stop()
+	r.awaitLogSync() // which takes its time: by then a run that waits for nothing would have called the request off
+	select {
+	case err := <-h.ended:
+		t.Fatalf("the run ended, %v, while a request was under way", err)
+	default:
+	}
+	close(answer)
+	if err := h.wait(); !errors.Is(err, context.Canceled) {
+		t.Errorf("ended with %v", err)
+	}
+	if found, c := r.ledger("w"); len(c.Flight)+len(idsIn(found, doubtDir)) > 0 {
+		t.Errorf("on record is %v", found)
+	}
+	r.hold("w", rec.URL, `, "filter": "data.n != 1"`)
+	r.awaitSettled("w", 2)
+	if n := rec.counts(); n[eventID(0)] != 1 || n[eventID(1)] != 0 || n[eventID(2)] != 1 {
+		t.Errorf("came %v; want the first once, the second filtered out, the third once", n)
+	}
+}
+
+// A request that is cut off because the claim is lost leaves its event in doubt for the next holder, which sends it again
+// only in mode at_least_once, under its own fence.
+func TestAClaimLostInTheMiddleOfARequest(t *testing.T) {
+	for mode, want := range map[string]int{modeOnce: 1, modeEffectively: 1, modeAtLeast: 2} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t, etcdtest.Start(t).Endpoints())
+			rec, arrived, _ := newHangingReceiver(t)
+			more := `, "retry": {"schedule": ["0s", "0s"]}, "delivery": "` + mode + `"`
+			before := r.hold("w", rec.URL, more)
+			r.publish(0, 1)
+			<-arrived
+			before.lose(cluster.ErrClaimLost)
+			if err := before.wait(); !errors.Is(err, cluster.ErrClaimLost) {
+				t.Errorf("ended with %v", err)
+			}
+			if _, c := r.ledger("w"); len(c.Flight) != 1 {
+				t.Errorf("on record is %+v; want the intent", c)
+			}
+			after := r.hold("w", rec.URL, more)
+			r.awaitSettled("w", 0)
+			found, _ := r.ledger("w")
+			if n := rec.counts()[eventID(0)]; n != want || len(idsIn(found, doubtDir)) != 2-want {
+				t.Errorf("came %d times, on record is %v; want %d", n, found, want)
+			}
+			last, _ := rec.last(t)
+			if fence, _ := strconv.ParseInt(last.Header.Get("Drm-Fence"), 10, 64); want == 2 && fence != after.claim.Epoch {
+				t.Errorf("the last fence is %d; want %d", fence, after.claim.Epoch)
+			}
+		})
+	}
+}
+
+// Two webhooks may have one url: each delivers each event once, and the fence says which.
+func TestTwoWebhooksOfOneURL(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	rec := newReceiver(t, respondStatus(http.StatusOK))
+	a, b := r.hold("a", rec.URL, ""), r.hold("b", rec.URL, "")
+	r.publish(0, 10)
+	r.awaitSettled("a", 9)
+	r.awaitSettled("b", 9)
+	fences := map[string]int{}
+	for _, q := range rec.requests {
+		fences[q.Header.Get("Drm-Fence")]++
+	}
+	for _, h := range []*holder{a, b} {
+		if n := fences[strconv.FormatInt(h.claim.Epoch, 10)]; n != 10 {
+			t.Errorf("%d came from %s; want 10", n, h.claim.Key)
+		}
+	}
+	for id, n := range rec.counts() {
+		if n != 2 {
+			t.Errorf("%s came %d times; want 2", id, n)
+		}
+	}
+}
+
+// While etcd is full nothing is sent, for nothing can be written down; what was sent before keeps its outcome until it
+// can.
+func TestAFullStoreSendsNothing(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	rec, arrived, answer := newHangingReceiver(t)
+	h := r.hold("w", rec.URL, `, "concurrency": 1`)
+	r.publish(0, 3)
+	<-arrived
+	alarm := func(do pb.AlarmRequest_AlarmAction) {
+		request := &pb.AlarmRequest{Action: do, Alarm: pb.AlarmType_NOSPACE}
+		if _, err := pb.NewMaintenanceClient(r.client.ActiveConnection()).Alarm(r.ctx, request); err != nil {
+			t.Fatal(err)
+		}
+	}
+	alarm(pb.AlarmRequest_ACTIVATE)
+	close(answer)
+	if err := h.awaitState(stateFailing); !strings.Contains(err.Error(), "database space exceeded") || !strings.Contains(err.Error(), "alarm disarm") {
+		t.Errorf("shows %v; want what to do about it", err)
+	}
+	if n := rec.counts(); len(n) != 1 {
+		t.Errorf("%v was sent while etcd took nothing", n)
+	}
+	alarm(pb.AlarmRequest_DEACTIVATE)
+	_ = h.awaitState(stateReady)
+	r.awaitSettled("w", 2)
+	if n := rec.counts(); n[eventID(0)] != 1 || n[eventID(1)] != 1 || n[eventID(2)] != 1 {
+		t.Errorf("came %v; want each once", n)
+	}
+	if found, _ := r.ledger("w"); len(idsIn(found, doubtDir)) > 0 {
+		t.Errorf("on record is %v", found)
+	}
+}
+
+// What is deleted from the log is lost to those that have not read it, which is told; what they have read and must read
+// again is a dead letter; and what comes after is delivered.
+func TestADeletedLog(t *testing.T) {
+	t.Parallel()
+	const many = 200
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	arrived, answer := make(chan struct{}), make(chan struct{})
+	rec := newReceiver(t, func(w http.ResponseWriter, q *http.Request) {
+		switch q.Header.Get("Webhook-Id") {
+		case eventID(0):
+			w.WriteHeader(http.StatusServiceUnavailable)
+		case eventID(1):
+			close(arrived)
+			<-answer
+		}
+	})
+	r.hold("w", rec.URL, `, "concurrency": 1, "retry": {"schedule": ["100ms", "1h"], "jitter": 0}`)
+	r.publish(0, many)
+	<-arrived
+	before := rec.counts()[eventID(0)] // 2 if its retry was due before the second event was read
+	if _, err := r.client.Delete(r.ctx, "/drm/topics/", clientv3.WithPrefix()); err != nil {
+		t.Fatal(err)
+	}
+	r.awaitLogSync()
+	close(answer)
+	select {
+	case <-r.gaps:
+	case <-r.ctx.Done():
+		t.Fatal("the gap was not told")
+	}
+	r.publish(many, 1)
+	r.awaitLedger("w", "the first is dead", func(found map[string]string, c cursor) bool {
+		return strings.HasSuffix(c.At.Name, eventID(many)) && len(c.Flight) == 0 && fmt.Sprint(idsIn(found, deadDir)) == fmt.Sprint([]string{eventID(0)})
+	})
+	if n := rec.counts(); n[eventID(0)] != before || n[eventID(1)] != 1 || n[eventID(many)] != 1 {
+		t.Errorf("came %v", n)
+	}
+}
+
+// A webhook that is thousands of events behind when etcd is compacted, before it is taken over and in the middle of
+// catching up, misses none of them and sends none twice.
+func TestACompactionFarBehind(t *testing.T) {
+	long.Only(t)
+	t.Parallel()
+	const many = 10_000
+	e := etcdtest.Start(t)
+	r := newRig(t, e.Endpoints())
+	compact := func() {
+		answer, err := r.client.Get(r.ctx, "/drm/")
+		if err == nil {
+			_, err = r.client.Compact(r.ctx, answer.Header.Revision, clientv3.WithCompactPhysical())
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	}
+	rec := newReceiver(t, func(_ http.ResponseWriter, q *http.Request) {
+		if q.Header.Get("Webhook-Id") == eventID(many/2) {
+			compact()
+		}
+	})
+	spec := `, "filter": "data.n % 100 == 0"`
+	before := r.hold("w", rec.URL, spec)
+	r.publish(0, 1)
+	r.awaitSettled("w", 0)
+	before.stop()
+	_ = before.wait()
+	r.publish(1, many)
+	compact()
+	newRig(t, e.Endpoints()).hold("w", rec.URL, spec) // another node, which has read nothing of the log
+	r.awaitSettled("w", many)
+	n := rec.counts()
+	if len(n) != many/100+1 {
+		t.Errorf("%d events came; want %d", len(n), many/100+1)
+	}
+	for id, times := range n {
+		if times != 1 {
+			t.Errorf("%s came %d times", id, times)
+		}
+	}
+}
+
+// Another member of etcd leads from now on, in the middle of it: nothing is sent twice, nothing is in doubt.
+func TestAnotherLeader(t *testing.T) {
+	long.Only(t)
+	t.Parallel()
+	const many = 200
+	e := etcdtest.Processes(t, 3)
+	r := newRig(t, e.Endpoints())
+	half := make(chan struct{})
+	var once sync.Once
+	rec := newReceiver(t, func(_ http.ResponseWriter, q *http.Request) {
+		if q.Header.Get("Webhook-Id") == eventID(many/2) {
+			once.Do(func() { close(half) })
+		}
+	})
+	r.hold("w", rec.URL, "")
+	r.publish(0, many)
+	<-half
+	e.Members[e.Leader()].Kill()
+	r.awaitSettled("w", many-1)
+	for i := range many {
+		if n := rec.counts()[eventID(i)]; n != 1 {
+			t.Errorf("%s came %d times", eventID(i), n)
+		}
+	}
+	if found, _ := r.ledger("w"); len(idsIn(found, doubtDir)) > 0 {
+		t.Errorf("in doubt are %v", idsIn(found, doubtDir))
+	}
+}
+
+// A receiver that wants to be asked for leave is sent nothing before it has given it, is asked again when it refuses,
+// and is sent no more than it allows.
+func TestLeaveIsAskedFor(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	var mu sync.Mutex
+	var came []string
+	refusal, seen := context.WithCancel(t.Context()) // lasts until the test has seen it, however late that is
+	defer seen()
+	rec := newReceiver(t, func(w http.ResponseWriter, q *http.Request) {
+		mu.Lock()
+		defer mu.Unlock()
+		came = append(came, q.Method)
+		if q.Method == http.MethodOptions && len(came) > 2 {
+			<-refusal.Done()
+			w.Header().Set("WebHook-Allowed-Origin", q.Header.Get("WebHook-Request-Origin"))
+			w.Header().Set("WebHook-Allowed-Rate", "300") // a minute: one each 200 ms
+		}
+	})
+	r.publish(0, 4)
+	began := time.Now()
+	h := r.hold("w", rec.URL, `, "validate": "options", "breaker": {"open_for": "100ms"}`)
+	if err := h.awaitState(stateFailing); !strings.Contains(err.Error(), "does not allow it to drm.example") {
+		t.Errorf("shows %v", err)
+	}
+	seen()
+	_ = h.awaitState(stateReady)
+	r.awaitSettled("w", 3)
+	mu.Lock()
+	defer mu.Unlock()
+	if got := strings.Join(came, " "); got != "OPTIONS OPTIONS OPTIONS POST POST POST POST" {
+		t.Errorf("came %s", got)
+	}
+	if took := time.Since(began); took < 2*100*time.Millisecond+3*200*time.Millisecond {
+		t.Errorf("all came within %v", took)
+	}
+}
+
+// A receiver that doesn't know us is left alone after the first answer, and that is what is said.
+func TestUnauthorized(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
+	r.publish(0, 1)
+	h := r.hold("w", rec.URL, "")
+	if err := h.awaitState(stateFailing); !strings.HasPrefix(err.Error(), "deliver: the breaker is open: call ") || !strings.Contains(err.Error(), "401") {
+		t.Errorf("shows %v", err)
+	}
+}
+
+// A webhook that was removed and is put again begins with what is new, if it says so: what waited is among the dead
+// letters. One that is only changed, or begins with the oldest, goes on where it was.
+func TestAWebhookThatIsPutAgainBeginsAnew(t *testing.T) {
+	for name, c := range map[string]struct {
+		removed bool
+		start   string
+		anew    bool
+	}{"removed": {true, "now", true}, "changed": {false, "now", false}, "removed, from the oldest": {true, "oldest", false}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t, etcdtest.Start(t).Endpoints())
+			var well atomic.Bool
+			rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) {
+				if !well.Load() {
+					w.WriteHeader(http.StatusServiceUnavailable)
+				}
+			})
+			spec := fmt.Sprintf(`, "start": %q, "breaker": {"failures": 0}, "retry": {"schedule": ["1h"]}`, c.start)
+			first := r.hold("w", rec.URL, spec)
+			r.publish(0, 3)
+			r.awaitLedger("w", "three that wait", func(found map[string]string, _ cursor) bool { return len(idsIn(found, waitingDir)) == 3 })
+			first.stop()
+			_ = first.wait()
+			if c.removed {
+				if _, err := r.client.Delete(r.ctx, "/drm/"+cluster.ResourcePath(first.claim.Key)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			r.publish(3, 2) // while nobody holds it
+			well.Store(true)
+			before := len(rec.counts())
+			r.hold("w", rec.URL, spec)
+			r.publish(5, 1)
+			r.awaitSettled("w", 5)
+			found, _ := r.ledger("w")
+			taken, dead := len(rec.counts())-before, len(idsIn(found, deadDir))
+			if c.anew && (taken != 1 || dead != 3) || !c.anew && (taken != 3 || dead != 0) {
+				t.Errorf("%d more events came and %d are dead", taken, dead)
+			}
+		})
+	}
+}
+
+// A part of the log is sent again, and nothing after it, also when another holder takes over in the middle.
+func TestAPartOfTheLogIsReplayed(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	rec := newReceiver(t, respondStatus(http.StatusOK))
+	h := r.hold("w", rec.URL, "")
+	r.publish(0, 10)
+	r.awaitSettled("w", 9)
+	_, c := r.ledger("w")
+	place := func(i int) string { return fmt.Sprintf(`{"rev": "%d", "name": "t/%s"}`, c.At.Rev, eventID(i)) }
+	r.put(cluster.AskPath(h.claim.Key, "1"), `{"do": "replay", "after": `+place(2)+`, "until": `+place(5)+`}`)
+	r.awaitLedger("w", "an answer", func(_ map[string]string, c cursor) bool { return len(c.Answers) == 1 })
+	h.stop()
+	_ = h.wait()
+	r.hold("w", rec.URL, "")
+	r.publish(10, 1)
+	r.awaitSettled("w", 10)
+	var again []string
+	for id, n := range rec.counts() {
+		if n > 1 {
+			again = append(again, id)
+		}
+	}
+	slices.Sort(again)
+	if want := []string{eventID(3), eventID(4), eventID(5)}; !slices.Equal(again, want) || len(slices.Collect(maps.Keys(rec.counts()))) != 11 {
+		t.Errorf("sent again were %v; want %v", again, want)
+	}
+}
+
+// What is put aside of an event is on record, with the reason; the rest is delivered.
+func TestWhatIsPutAsideIsOnRecord(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	rec := newReceiver(t, respondStatus(http.StatusOK))
+	r.hold("w", rec.URL, `, "event_types": ["order.*"]`)
+	r.put("topics/t/"+eventID(0), `{"type":"order.paid","time":"2026-11-24T10:00:00","data":1}`)
+	r.awaitSettled("w", 0)
+	if _, c := r.ledger("w"); len(c.Aside) != 1 || c.Aside[0].Name() != "t/"+eventID(0) || c.Aside[0].Reason == "" || rec.counts()[eventID(0)] != 1 {
+		t.Errorf("on record is %+v; came %v", c, rec.counts())
+	}
+}
+
+// Who has made a request makes the next one, and goes when there is none.
+func TestHandsAreKept(t *testing.T) {
+	h, over := newWorkerPool(), make(chan struct{}, 3)
+	work := func(times int) {
+		for range times {
+			h.run(func() { over <- struct{}{} })
+		}
+		for range times {
+			<-over
+			h.markIdle()
+		}
+	}
+	for _, times := range []int{3, 1, 2} {
+		if work(times); h.size != 3 {
+			t.Errorf("%d goroutines for %d requests at a time; want 3", h.size, times)
+		}
+	}
+	if h.stopIdle(); h.size != 0 {
+		t.Errorf("%d are left", h.size)
+	}
+	work(1)
+	h.close()
 }

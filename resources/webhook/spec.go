@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -238,3 +239,150 @@ type hostSpec struct {
 }
 
 func (h hostSpec) isUnlimited() bool { return h.Rate == resources.Rate{} && h.Concurrency == 0 }
+
+// headerValue is a value in a webhook's headers: a secret, or a template that is filled from each event.
+type headerValue struct {
+	secret   resources.Secret
+	template resources.Template[exprEnv]
+}
+
+// UnmarshalJSON reads a template if the value has a ${…}, and otherwise a secret.
+func (v *headerValue) UnmarshalJSON(b []byte) error {
+	*v = headerValue{}
+	var text string
+	err := v.secret.UnmarshalJSON(b)
+	if err == nil || json.Unmarshal(b, &text) != nil || strings.Contains(text, "${secret:") {
+		return err
+	}
+	if err := v.template.UnmarshalText([]byte(text)); err != nil {
+		v.template = nil // a running webhook goes on sending the text as it is
+		return resources.Overlooked("", fmt.Sprintf(`has a ${…} that nothing fills in: %v; for a secret write {"from_env": "NAME"}`, err))
+	}
+	return nil
+}
+
+// checkTarget compiles the templates in url and headers, and checks the target. It leaves in s.Target the parts that
+// are the same for every event: the url has an asterisk for each expression, and the headers have no templates.
+func (s *spec) checkTarget() error {
+	if err := s.compileURL(); err != nil {
+		return err
+	}
+	s.Target.Headers = resources.Headers{}
+	for name, v := range s.Headers {
+		s.Target.Headers[name] = v.secret
+	}
+	err := s.Target.Check(&s.Network, s.reservedHeaders()...)
+	for name, v := range s.Headers {
+		if v.template != nil {
+			delete(s.Target.Headers, name)
+		}
+	}
+	return err
+}
+
+func (s *spec) compileURL() error {
+	var t resources.Template[exprEnv]
+	if err := t.UnmarshalText([]byte(s.URL)); err != nil {
+		return resources.Wrong("url", fmt.Sprintf("has a ${…} that nothing fills in: %v; for a secret write ${secret:name}", err))
+	}
+	whole, fixed := t.Outline()
+	if whole == fixed {
+		return nil
+	}
+	if _, rest, _ := strings.Cut(fixed, "://"); !strings.ContainsAny(rest, "/?") {
+		return resources.Wrong("url", "has a ${…} before its path: an event can't choose the host")
+	}
+	s.URL, s.urlTemplate = whole, t
+	return nil
+}
+
+// fillHeaders sets the headers that depend on the event.
+func (s *spec) fillHeaders(h http.Header, values func() exprEnv) error {
+	for name, v := range s.Headers {
+		if v.template == nil {
+			continue
+		}
+		value, err := v.template.FillHeader(values())
+		if err != nil {
+			return fmt.Errorf("set header %s: %w", name, err)
+		}
+		h.Set(name, value)
+	}
+	return nil
+}
+
+// exprEnv are what the expressions of a spec may name.
+type exprEnv struct {
+	ID         string            `expr:"id"`
+	Topic      string            `expr:"topic"`
+	Type       string            `expr:"type"`
+	Source     string            `expr:"source"`
+	Subject    string            `expr:"subject"`
+	Schema     string            `expr:"schema"`
+	Time       time.Time         `expr:"time"`
+	Extensions map[string]string `expr:"extensions"`
+	Data       any               `expr:"data"` // as JSON has it; text when it is none
+}
+
+func newExprEnv(e *events.Event) exprEnv {
+	return exprEnv{
+		ID: e.ID, Topic: e.Topic, Type: e.Type, Source: e.Source, Subject: e.Subject, Schema: e.Schema,
+		Time: e.Time, Extensions: e.Extensions, Data: resources.ParseData(e.Data),
+	}
+}
+
+// lazyExprEnv returns a function that parses the event's data when it is first called.
+func lazyExprEnv(e events.Event) func() exprEnv {
+	var cached *exprEnv
+	return func() exprEnv {
+		if cached == nil {
+			cached = new(newExprEnv(&e))
+		}
+		return *cached
+	}
+}
+
+// selects tells whether an event is to be delivered. An error is about the filter and this very event.
+func (s *spec) selects(e *events.Event) (bool, error) {
+	if len(s.EventTypes) > 0 && !matchAny(s.EventTypes, e.Type) {
+		return false, nil
+	}
+	if s.Filter.Empty() {
+		return true, nil
+	}
+	return s.Wants(newExprEnv(e))
+}
+
+// orderingKeyOf returns what an event has in common with those that it must not overtake, for an ordering by key.
+func (s *spec) orderingKeyOf(e *events.Event) (string, error) {
+	key, err := s.OrderingKey.Eval(newExprEnv(e))
+	if err != nil {
+		return "", fmt.Errorf("evaluate ordering_key: %w", err)
+	}
+	return fmt.Sprint(key), nil
+}
+
+// isRetryable tells whether an event that was answered so is sent again. Wrong credentials, and what HTTP doesn't foresee,
+// say nothing about the event.
+func (r *retrySpec) isRetryable(status int) bool {
+	return status == 401 || status == 403 || status < 200 || status > 599 || resources.HasStatus(r.OnStatus, status)
+}
+
+// checkNotices says what is wrong with where notices go. A webhook must not deliver its own notices: failing to would
+// make more of them.
+func (s *spec) checkNotices() error {
+	var errs []error
+	for field, topic := range map[string]string{"notify.topic": s.Notify.Topic, "dead_letter.topic": s.DeadLetter.Topic} {
+		if topic == "" {
+			continue
+		}
+		own := matchAny(s.Topics, topic)
+		errs = append(errs,
+			notice.CheckTopic(field, topic),
+			resources.WrongIf(own, field, "is one of this webhook's own topics; name another one"))
+	}
+	if s.DeadLetter.URL != "" {
+		errs = append(errs, s.CheckURL(&s.Network, "dead_letter.url", s.DeadLetter.URL))
+	}
+	return errors.Join(errs...)
+}

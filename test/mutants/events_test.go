@@ -9,12 +9,12 @@ var eventsMutants = []mutant{
 	},
 	{
 		rule: "A compaction loses nothing: the keys are listed again.", broken: "what was deleted meanwhile stays in the index",
-		edits: []edit{{"events/index.go", "			if !there[path] {", "			if path == \"\" {"}},
+		edits: []edit{{"events/log.go", "			if !there[path] {", "			if path == \"\" {"}},
 		in:    "events", test: "TestACompactionLosesNothing", says: `want a gap at`,
 	},
 	{
 		rule: "A compaction loses nothing: the keys are listed again.", broken: "what was published meanwhile is left out",
-		edits: []edit{{"events/index.go", "	for _, r := range listed {\n		l.put(r)\n", "	for _, r := range listed {\n		if l.rev == 0 {\n			l.put(r)\n		}\n"}},
+		edits: []edit{{"events/log.go", "	for _, r := range listed {\n		l.put(r)\n", "	for _, r := range listed {\n		if l.rev == 0 {\n			l.put(r)\n		}\n"}},
 		in:    "events", test: "TestACompactionLosesNothing", says: `after \d+ events|timed out`,
 	},
 	{
@@ -24,17 +24,17 @@ var eventsMutants = []mutant{
 	},
 	{
 		rule: "An event is published once under its id.", broken: "it overwrites the one before",
-		edits: []edit{{"events/draft.go", "If: d.guards(), Path: d.path, Value: d.value", "Path: d.path, Value: d.value"}},
+		edits: []edit{{"events/publish.go", "If: d.guards(), Path: d.path, Value: d.value", "Path: d.path, Value: d.value"}},
 		in:    "events", test: "TestAnEventIsPublishedOnce", says: `another event|want`,
 	},
 	{
 		rule: "No two events have one ID.", broken: "another topic's event has it too",
-		edits: []edit{{"events/draft.go", "	case string(found[2].Value) == d.topic:", "	case true:"}},
+		edits: []edit{{"events/publish.go", "	case string(found[2].Value) == d.topic:", "	case true:"}},
 		in:    "events", test: "TestNoTwoEventsHaveOneID", says: `event 2`,
 	},
 	{
 		rule: "All of an event arrives.", broken: "a row with a member called data is opened",
-		edits: []edit{{"events/decode.go", "		if !slices.Contains(loose, name) ||", "		if slices.Contains([]string(nil), name) ||"}},
+		edits: []edit{{"events/encoding.go", "		if !slices.Contains(loose, name) ||", "		if slices.Contains([]string(nil), name) ||"}},
 		in:    "events", test: "TestAnyValueIsAnEvent", says: `customer`,
 	},
 }

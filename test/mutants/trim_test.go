@@ -4,25 +4,25 @@ package mutants
 var trimMutants = []mutant{
 	{
 		rule: "A webhook that falls behind waits on its own.", broken: "publishers wait for the slowest",
-		edits: []edit{{"resources/trim/readers.go", "return all.quickest, all.taken", "return all.slowest, true"}},
+		edits: []edit{{"resources/trim/pass.go", "return all.quickest, all.taken", "return all.slowest, true"}},
 		in:    "resources/trim", test: "TestATopicIsFullWhileNoWebhookKeepsUp", says: `no webhook keeps up|what it should be`,
 	},
 	{
 		rule: "What a webhook has not passed stays.", broken: "topics named by globs count for nothing",
-		edits: []edit{{"resources/trim/readers.go", "for glob, other := range r.globs {", "for glob, other := range map[string]span(nil) {"}},
+		edits: []edit{{"resources/trim/pass.go", "for glob, other := range r.globs {", "for glob, other := range map[string]span(nil) {"}},
 		in:    "resources/trim", test: "TestWhatEverybodyHasPassedGoesAfterItsRetention", says: `there are the events`,
 	},
 	{
 		rule: "No wall clock makes an event older.", broken: "marks have the time of the wall clock",
 		edits: []edit{
-			{"resources/trim/ages.go", "mark{a.Counted, rev}", "mark{cluster.Duration(time.Now().UnixNano()), rev}"},
-			{"resources/trim/ages.go", "time.Duration(a.Counted-a.Marks[i].At) < age", "time.Since(time.Unix(0, int64(a.Marks[i].At))) < age"},
+			{"resources/trim/trim.go", "mark{a.Counted, rev}", "mark{cluster.Duration(time.Now().UnixNano()), rev}"},
+			{"resources/trim/trim.go", "time.Duration(a.Counted-a.Marks[i].At) < age", "time.Since(time.Unix(0, int64(a.Marks[i].At))) < age"},
 		},
 		in: "resources/trim", test: "TestAWallClockMakesNothingOlder", says: `there are the events`,
 	},
 	{
 		rule: "No event is taken for older than it is.", broken: "the mark after is taken",
-		edits: []edit{{"resources/trim/ages.go", "return a.Marks[n-1].Rev", "return a.Marks[min(n, len(a.Marks)-1)].Rev"}},
+		edits: []edit{{"resources/trim/trim.go", "return a.Marks[n-1].Rev", "return a.Marks[min(n, len(a.Marks)-1)].Rev"}},
 		in:    "resources/trim", test: "TestNothingIsTakenForOlderThanItIs", says: `is taken for`,
 	},
 	{

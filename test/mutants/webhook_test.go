@@ -9,12 +9,12 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Before a byte of an event is sent, the intent is on record.", broken: "the cursor is written without what is on its way",
-		edits: []edit{{"resources/webhook/record.go", "if d.dir != doubtDir { // of those", "if d.dir == doubtDir { // of those"}},
+		edits: []edit{{"resources/webhook/persist.go", "if d.dir != doubtDir { // of those", "if d.dir == doubtDir { // of those"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", says: `is sent again in mode|was neither taken nor is it on record`,
 	},
 	{
 		rule: "What a holder left without outcome is in doubt.", broken: "it is sent again",
-		edits: []edit{{"resources/webhook/record.go", "l.handleInDoubt(d, outcome{verdict: inDoubt, err: errOrphaned}, now)", "l.schedule(d, now)"}},
+		edits: []edit{{"resources/webhook/persist.go", "l.handleInDoubt(d, outcome{verdict: inDoubt, err: errOrphaned}, now)", "l.schedule(d, now)"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", says: `is sent again in mode`,
 	},
 	{
@@ -25,7 +25,7 @@ var webhookMutants = []mutant{
 	{
 		rule: "An event that was taken up is on its way, on record or settled.", broken: "the cursor is written before the entries that it is past",
 		edits: []edit{{
-			"resources/webhook/record.go", "	for ref, changes := range l.changes {\n		if len(r.changes)+len(changes) > maxChanges {",
+			"resources/webhook/persist.go", "	for ref, changes := range l.changes {\n		if len(r.changes)+len(changes) > maxChanges {",
 			"	for ref, changes := range l.changes {\n		if len(r.changes)+len(changes) > 0 {\n			break\n		}\n		if len(r.changes)+len(changes) > maxChanges {",
 		}},
 		in: "resources/webhook", test: "TestLaneKeepsItsPromises", says: `was neither taken nor is it on record|never idle|never at rest|is sent again|the log may forget`,
@@ -57,12 +57,12 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Only failures of the endpoint open the breaker.", broken: "a 404 of a fixed url doesn't count",
-		edits: []edit{{"resources/webhook/pace.go", "\t\tif s.urlTemplate == nil {", "\t\tif s.urlTemplate != nil {"}},
+		edits: []edit{{"resources/webhook/admission.go", "\t\tif s.urlTemplate == nil {", "\t\tif s.urlTemplate != nil {"}},
 		in:    "resources/webhook", test: "TestBreaker", says: `was sent while the breaker was open`,
 	},
 	{
 		rule: "Only failures of the endpoint open the breaker.", broken: "rejected events count",
-		edits: []edit{{"resources/webhook/pace.go", "if status/100 == 4 || status/100 == 2 {", "if status/100 == 2 {"}},
+		edits: []edit{{"resources/webhook/admission.go", "if status/100 == 4 || status/100 == 2 {", "if status/100 == 2 {"}},
 		in:    "resources/webhook", test: "TestRejectedEventsLeaveTheBreakerClosed", says: `the breaker is open`,
 	},
 	{
@@ -82,12 +82,12 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Every resend waits its turn.", broken: "another delivery ends the wait",
-		edits: []edit{{"resources/webhook/recover.go", "d.failedAt.Add(minDelay))", "d.failedAt.Add(-minDelay))"}},
+		edits: []edit{{"resources/webhook/settle.go", "d.failedAt.Add(minDelay))", "d.failedAt.Add(-minDelay))"}},
 		in:    "resources/webhook", test: "TestEveryResendWaits", says: `503: it is sent again after`,
 	},
 	{
 		rule: "Every resend waits its turn.", broken: "a rejected event is used as a trial",
-		edits: []edit{{"resources/webhook/recover.go", "!d.rejected && (first", "(first"}},
+		edits: []edit{{"resources/webhook/settle.go", "!d.rejected && (first", "(first"}},
 		in:    "resources/webhook", test: "TestRejectedEventKeepsItsSchedule", says: `was tried`,
 	},
 	{
@@ -102,7 +102,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A report settles only what its own run left in doubt.", broken: "any run's report counts",
-		edits: []edit{{"resources/webhook/report.go", "d.orphanEpoch != epoch ||", "d.orphanEpoch == 0 ||"}},
+		edits: []edit{{"resources/webhook/persist.go", "d.orphanEpoch != epoch ||", "d.orphanEpoch == 0 ||"}},
 		in:    "resources/webhook", test: "TestApplyReport", says: `earlier run`,
 	},
 	{
@@ -147,7 +147,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A receiver that asks for a pause is left alone.", broken: "its word is about the one event",
-		edits: []edit{{"resources/webhook/pace.go", "	at = p.pausedUntil\n", "	at = time.Time{}\n"}},
+		edits: []edit{{"resources/webhook/admission.go", "	at = p.pausedUntil\n", "	at = time.Time{}\n"}},
 		in:    "resources/webhook", test: "TestRetryAfterSlowsTheLane", says: `was sent before the hour was over`,
 	},
 	{
@@ -167,12 +167,12 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An outage has one notice, whichever node holds the resource.", broken: "the stored notice is ignored",
-		edits: []edit{{"internal/notice/outbox.go", "r.isNews(o.stored)", "r.isNews(nil)"}},
+		edits: []edit{{"internal/notice/notice.go", "r.isNews(o.stored)", "r.isNews(nil)"}},
 		in:    "internal/notice", test: "TestNotices", says: `published "auth_failed auth_failed`,
 	},
 	{
 		rule: "A notice survives the crash of its node.", broken: "the next holder takes it as published",
-		edits: []edit{{"internal/notice/outbox.go", "o.stored = r\n", "o.stored, r.Pending = r, false\n"}},
+		edits: []edit{{"internal/notice/notice.go", "o.stored = r\n", "o.stored, r.Pending = r, false\n"}},
 		in:    "internal/notice", test: "TestNotices", says: `published "", want`,
 	},
 	{
@@ -187,12 +187,12 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A spec that is put again enables a webhook that was disabled.", broken: "it stays disabled",
-		edits: []edit{{"resources/webhook/record.go", "c.Disabled.Spec >= l.specRev", "c.Disabled.Spec <= l.specRev"}},
+		edits: []edit{{"resources/webhook/persist.go", "c.Disabled.Spec >= l.specRev", "c.Disabled.Spec <= l.specRev"}},
 		in:    "resources/webhook", test: "TestDisabledWebhookKeepsEverything", says: `after the spec was put again`,
 	},
 	{
 		rule: "What an attempt says of an event's time, all others say.", broken: "a holder that follows gives it another time",
-		edits: []edit{{"resources/webhook/record.go", "Key: d.key, First: d.firstAttemptAt}", "Key: d.key}"}},
+		edits: []edit{{"resources/webhook/persist.go", "Key: d.key, First: d.firstAttemptAt}", "Key: d.key}"}},
 		in:    "resources/webhook", test: "TestTimeOfAnEventStaysTheSame", says: `after a crash`,
 	},
 	{
@@ -207,7 +207,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An event can't choose the host.", broken: "the spec is not checked for that",
-		edits: []edit{{"resources/webhook/template.go", "!strings.ContainsAny(rest, \"/?\") {", "rest == \"-\" {"}},
+		edits: []edit{{"resources/webhook/spec.go", "!strings.ContainsAny(rest, \"/?\") {", "rest == \"-\" {"}},
 		in:    "resources/webhook", test: "TestTemplatesAreChecked", says: `choose the host`,
 	},
 	{
@@ -217,17 +217,17 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "What a webhook has not passed stays: also when it was never held.", broken: "it begins at the end of the log",
-		edits: []edit{{"resources/webhook/need.go", "case fields.Start == startOldest:\n		n.After = events.Position{}", "case fields.Start == startOldest:"}},
+		edits: []edit{{"resources/webhook/ledger.go", "case fields.Start == startOldest:\n		n.After = events.Position{}", "case fields.Start == startOldest:"}},
 		in:    "resources/trim", test: "TestWhatAWebhookMayStillWantStays", says: `there are the events`,
 	},
 	{
 		rule: "What a webhook has not passed stays: also while its spec has an error.", broken: "the topics of the last good spec are forgotten",
-		edits: []edit{{"resources/webhook/need.go", "return []Need{n, *cursor}", "return []Need{n}"}},
+		edits: []edit{{"resources/webhook/ledger.go", "return []Need{n, *cursor}", "return []Need{n}"}},
 		in:    "resources/trim", test: "TestWhatAWebhookMayStillWantStays", says: `there are the events`,
 	},
 	{
 		rule: "What a ledger names stays.", broken: "what is on its way is forgotten",
-		edits: []edit{{"resources/webhook/need.go", "e.Refs = append(e.Refs, f.Event)", "_ = f"}},
+		edits: []edit{{"resources/webhook/ledger.go", "e.Refs = append(e.Refs, f.Event)", "_ = f"}},
 		in:    "resources/trim", test: "TestWhatALedgerNamesStaysUntilMaxRetention", says: `there are the events`,
 	},
 }

@@ -1,12 +1,19 @@
 package webhook
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"net/url"
+	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,9 +25,92 @@ import (
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/leaktest"
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/statetest"
 )
+
+// TestMain runs the tests and then expects every goroutine of this package and of post to end.
+func TestMain(m *testing.M) {
+	long.Together(8)
+	os.Exit(leaktest.Run(m, "resources/webhook", "resources/post"))
+}
+
+// orderEvent is an event as the log gives it.
+func orderEvent() events.Event {
+	return events.Event{
+		Topic: "orders", ID: "evt_1", At: events.Position{Rev: 7, Name: "orders/evt_1"}, Type: "order.paid",
+		Time: time.Date(2026, 1, 2, 3, 4, 5, 600, time.UTC), ContentType: "application/json", Data: []byte(`{"amount": 12, "customer": "ada"}`),
+	}
+}
+
+// senderTo returns a sender to a server of the test, with more fields of its spec.
+func senderTo(t *testing.T, to, fields string) *sender {
+	t.Helper()
+	u, err := url.Parse(to)
+	if err != nil {
+		t.Fatal(err)
+	}
+	network := `"network": {"allow_http": true, "deny_cidrs": ["127.0.0.2/32"], "ports": [` + u.Port() + `]}`
+	spec, err := parseSpec([]byte(`{"url": "` + to + `", "topics": ["orders"], ` + network + fields + `}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	clients := post.NewClients(&resources.Guard{AllowLoopback: true})
+	t.Cleanup(clients.Close)
+	return newSender(spec, clients, "drm/test", "drm.example")
+}
+
+// receiver notes the requests that it gets and answers them as answer says.
+type receiver struct {
+	*httptest.Server
+	mu       sync.Mutex
+	requests []*http.Request
+	bodies   []string
+}
+
+func newReceiver(t testing.TB, answer func(w http.ResponseWriter, r *http.Request)) *receiver {
+	t.Helper()
+	rec := &receiver{}
+	rec.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(r.Body)
+		if err == nil {
+			rec.mu.Lock()
+			rec.requests = append(rec.requests, r)
+			rec.bodies = append(rec.bodies, string(body))
+			rec.mu.Unlock()
+		}
+		answer(w, r)
+	}))
+	t.Cleanup(rec.Close)
+	return rec
+}
+
+// last returns the request that came last, and its body.
+func (r *receiver) last(t *testing.T) (*http.Request, string) {
+	t.Helper()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.requests) == 0 {
+		t.Fatal("no request came")
+	}
+	return r.requests[len(r.requests)-1], r.bodies[len(r.bodies)-1]
+}
+
+func respondStatus(code int) func(http.ResponseWriter, *http.Request) {
+	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }
+}
+
+// expect checks what came of an attempt.
+func (o outcome) expect(t *testing.T, want verdict, says string) {
+	t.Helper()
+	if o.verdict != want || (o.err == nil) != (want == delivered) || o.err != nil && !strings.Contains(o.err.Error(), says) {
+		t.Errorf("verdict %d, %v; want %d, %s", o.verdict, o.err, want, says)
+	}
+}
+
+// try makes the first attempt to deliver order.
+func (s *sender) try(ctx context.Context) outcome { return s.attempt(ctx, orderEvent(), 1, 41) }
 
 // testTimeout is how long a test waits for what should happen at once.
 var testTimeout = long.Patience()
@@ -237,3 +327,140 @@ func (r *receiver) counts() map[string]int {
 	}
 	return n
 }
+
+// rawServer is a receiver that does on each connection what a test says, and counts what it was sent.
+type rawServer struct {
+	url   string
+	conns atomic.Int64
+	posts atomic.Int64 // whole requests, counted by readPost
+
+	closing <-chan struct{} // closed when the test is over
+}
+
+func newRawServer(t *testing.T, serve func(r *rawServer, conn net.Conn)) *rawServer {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	r := &rawServer{url: "http://" + listener.Addr().String(), closing: ctx.Done()}
+	var joined sync.WaitGroup
+	joined.Go(func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			r.conns.Add(1)
+			joined.Go(func() {
+				defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+				defer conn.Close()
+				serve(r, conn)
+			})
+		}
+	})
+	t.Cleanup(func() {
+		stop()
+		_ = listener.Close()
+		joined.Wait()
+	})
+	return r
+}
+
+// readPost reads one whole request.
+func (r *rawServer) readPost(from *bufio.Reader) error {
+	req, err := http.ReadRequest(from)
+	if err != nil {
+		return err
+	}
+	if _, err = io.Copy(io.Discard, req.Body); err == nil {
+		r.posts.Add(1)
+	}
+	return err
+}
+
+// respondRaw reads one request on each connection and writes the head of an answer, and then more again and again for as
+// long as anybody reads it.
+func respondRaw(head, more string) func(*rawServer, net.Conn) {
+	return func(r *rawServer, conn net.Conn) {
+		if err := r.readPost(bufio.NewReader(conn)); err != nil {
+			return
+		}
+		_, err := io.WriteString(conn, head)
+		for err == nil && more != "" {
+			_, err = io.WriteString(conn, more)
+		}
+		readUntilClosed(conn)
+	}
+}
+
+// readUntilClosed reads until the other side closes the connection.
+func readUntilClosed(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }
+
+// resetConn closes a connection without leave.
+func resetConn(conn net.Conn) {
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		_ = tcp.SetLinger(0)
+	}
+	_ = conn.Close()
+}
+
+// laneFixture is a lane with events e0, e1, … that a test leads by hand; whatever it wants written down is.
+type laneFixture struct {
+	*simulation
+	fates map[string]string
+}
+
+func newLaneFixture(t *testing.T, change func(*spec)) *laneFixture {
+	b := &laneFixture{simulation: newSimulation(t, 1, change), fates: map[string]string{}}
+	b.faultFree = true
+	b.lane.onFate = b.recordFate
+	for _, e := range b.log[:10] {
+		b.lane.enqueue(e, b.keyOf(e.Ref()), b.now)
+	}
+	return b
+}
+
+func (b *laneFixture) recordFate(fate string, d *delivery) {
+	b.fates[d.ref] = fate
+	b.onFate(fate, d)
+}
+
+// startReady returns the refs of what begins now, its intents on record.
+func (b *laneFixture) startReady() (refs []string) {
+	begun, _ := b.admit()
+	b.commit()
+	for _, d := range begun {
+		refs = append(refs, d.ref)
+	}
+	return refs
+}
+
+// finish ends the attempt under way at an event.
+func (b *laneFixture) finish(ref string, o outcome) {
+	b.t.Helper()
+	d := b.lane.active[ref]
+	if d == nil {
+		b.t.Fatalf("%s is not being sent", ref)
+	}
+	b.lane.finishAttempt(d, o, b.now)
+	b.commit()
+}
+
+// entry returns what is on record of an event, and where.
+func (b *laneFixture) entry(ref string) (dir string, e entry) {
+	for _, dir := range []string{waitingDir, doubtDir, deadDir} {
+		if value, ok := b.ledger[dir+ref]; ok {
+			if err := json.Unmarshal(value, &e); err != nil {
+				b.t.Fatal(err)
+			}
+			return dir, e
+		}
+	}
+	return "", e
+}
+
+func (b *laneFixture) ref(i int) string { return b.log[i].Ref() }
+
+func sequential(s *spec) { s.Concurrency = 1 }

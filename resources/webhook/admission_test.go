@@ -1,13 +1,164 @@
 package webhook
 
 import (
+	"fmt"
+	"net/http"
 	"slices"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/test/etcdtest"
 )
+
+// An intent waits for a connection: what is on record when the node dies is in doubt.
+func TestAnIntentWaitsForAConnection(t *testing.T) {
+	t.Parallel()
+	const connections, together = 256, 16 // to one host, and what one webhook gets of them at a time
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	var came atomic.Int64
+	full, answer := make(chan struct{}), make(chan struct{})
+	rec := newReceiver(t, func(http.ResponseWriter, *http.Request) {
+		if came.Add(1) == connections-together+1 {
+			close(full)
+		}
+		<-answer
+	})
+	r.publish(0, 100)
+	ids := []string{"a", "b", "c"}
+	for _, id := range ids {
+		r.hold(id, rec.URL, `, "concurrency": 100`)
+	}
+	select {
+	case <-full:
+	case <-r.ctx.Done():
+		t.Errorf("only %d requests are under way", came.Load())
+	}
+	intents := 0
+	for _, id := range ids {
+		_, c := r.ledger(id)
+		intents += len(c.Flight)
+	}
+	if intents > connections {
+		t.Errorf("%d intents are on record for %d connections", intents, connections)
+	}
+	close(answer)
+	for _, id := range ids {
+		r.awaitSettled(id, 99)
+	}
+	for id, n := range rec.counts() {
+		if n != len(ids) {
+			t.Errorf("%s came %d times; want once to each", id, n)
+		}
+	}
+}
+
+// Webhooks that wait for their first connection get one each, and use it though others still wait.
+func TestEachWebhookBeginsBeforeAnyCatchesUp(t *testing.T) {
+	s := senderTo(t, "http://127.0.0.1:1", "")
+	others := s.poster.Places()
+	for others.Count() < 256 {
+		others.Ask(1)
+	}
+	var loops []*loop
+	for range 3 {
+		lp := newLoop(&scope{spec: s.spec}, s.poster.Places())
+		for _, ref := range []string{"a", "b", "c", "d"} {
+			lp.lane.queue = append(lp.lane.queue, &delivery{ref: ref})
+		}
+		lp.admission.admitWithConns(lp.lane, time.Now())
+		loops = append(loops, lp)
+	}
+	for i, lp := range loops {
+		others.Keep(others.Count() - 1)
+		select {
+		case <-lp.admission.connsGranted():
+			lp.admission.acceptConns()
+		default:
+		}
+		if begun, _ := lp.admission.admitWithConns(lp.lane, time.Now()); len(begun) != 1 {
+			t.Errorf("webhook %d begins %d deliveries with the connection that came free", i, len(begun))
+		}
+	}
+}
+
+// An outcome waits for those of other attempts, but no longer than it takes to write it down.
+func TestOutcomesAreGathered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := defaultSpec()
+		lp := newLoop(&scope{Runner: New(Options{}), spec: &s, claim: cluster.Claim{Held: t.Context()}}, &post.Places{})
+		lp.writer.hasNewResult, lp.writer.lastDuration, lp.workers.busy = true, 10*time.Millisecond, 3
+		end := func(ref string) { lp.results <- attemptResult{delivery: &delivery{ref: ref}, unsentErr: errTest} }
+		time.AfterFunc(4*time.Millisecond, func() { end("a") })
+		began := time.Now()
+		if lp.batchResults(); lp.workers.busy != 2 || time.Since(began) != lp.writer.lastDuration {
+			t.Errorf("%d are under way after %v; want that it has waited %v for them, and taken in one", lp.workers.busy, time.Since(began), lp.writer.lastDuration)
+		}
+		end("b")
+		end("c")
+		began = time.Now()
+		if lp.batchResults(); lp.workers.busy != 0 || time.Since(began) != 0 {
+			t.Errorf("%d are under way after %v; want none, at once", lp.workers.busy, time.Since(began))
+		}
+	})
+}
+
+// The webhooks of one receiver share one limit, whatever their urls are; others have nothing to do with it.
+func TestWebhooksOfOneReceiverShareALimit(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	var at, most atomic.Int64
+	rec := newReceiver(t, func(_ http.ResponseWriter, q *http.Request) {
+		if n := at.Add(1); n > most.Load() {
+			most.Store(n)
+		}
+		_ = resources.Wait(q.Context(), 5*time.Millisecond) // a receiver takes a while
+		at.Add(-1)
+	})
+	r.publish(0, 20)
+	for i := range 3 {
+		r.hold(fmt.Sprint("w", i), fmt.Sprintf("%s/%d", rec.URL, i), `, "host_limit": {"concurrency": 2}`)
+	}
+	for i := range 3 {
+		r.awaitSettled(fmt.Sprint("w", i), 19)
+	}
+	for id, n := range rec.counts() {
+		if n != 3 {
+			t.Errorf("%s came %d times; want once to each", id, n)
+		}
+	}
+	if n := most.Load(); n > 2 {
+		t.Errorf("%d requests at a time", n)
+	}
+}
+
+// While another webhook of the node is starting, a webhook sends only one event. It goes on
+// when the other has started, or after maxYield.
+func TestStartingWebhooksGoFirst(t *testing.T) {
+	for name, release := range map[string]func(lp *loop, now *time.Time){
+		"the other has started": func(lp *loop, _ *time.Time) { lp.gate.exit(); <-lp.admission.gateOpened() },
+		"maxYield has passed":   func(_ *loop, now *time.Time) { *now = now.Add(maxYield) },
+	} {
+		s, now := senderTo(t, "http://127.0.0.1:1", ""), time.Now()
+		lp := newLoop(&scope{Runner: New(Options{}), spec: s.spec}, s.poster.Places())
+		lp.reader.busy, lp.admission.startup.yieldDeadline = true, now.Add(maxYield)
+		lp.gate.enter()
+		for i, ref := range []string{"a", "b"} {
+			lp.lane.queue = append(lp.lane.queue, &delivery{ref: ref})
+			if wake := lp.advance(now); len(lp.writer.pending.intents) != 1 || !wake.Equal(now.Add(maxYield)) {
+				t.Fatalf("%s: %d of %d deliveries are begun while another webhook starts; it wakes in %v", name, len(lp.writer.pending.intents), i+1, wake.Sub(now))
+			}
+		}
+		release(lp, &now)
+		if lp.advance(now); len(lp.writer.pending.intents) != 2 {
+			t.Errorf("%s: %d deliveries are begun; want 2", name, len(lp.writer.pending.intents))
+		}
+	}
+}
 
 func refusal(status int) outcome { return outcome{verdict: refused, status: status, err: errTest} }
 

@@ -1,0 +1,582 @@
+package webhook
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/net/dns/dnsmessage"
+	"golang.org/x/net/http2"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/test/certtest"
+	"github.com/drm-cluster/drm/test/clocked"
+	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/servertest"
+)
+
+// dnsServer is a DNS server that all of the test process asks. It answers a question with what it was told, the n-th
+// time with the n-th; with nothing for names that it was not told of; and not at all for those told as mute.
+type dnsServer struct {
+	mu      sync.Mutex
+	answers map[string][]string
+	asked   map[string]int
+}
+
+const noResponse = "mute"
+
+// stubDNS makes answers hold for the time of the test.
+func stubDNS(t *testing.T, answers map[string][]string) {
+	t.Helper()
+	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := &dnsServer{answers: answers, asked: map[string]int{}}
+	var joined sync.WaitGroup
+	joined.Go(func() {
+		question := make([]byte, 1<<10)
+		for {
+			n, from, err := conn.ReadFrom(question)
+			if err != nil {
+				return
+			}
+			if answer := r.answer(question[:n]); answer != nil {
+				_, _ = conn.WriteTo(answer, from)
+			}
+		}
+	})
+	system := net.DefaultResolver
+	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		// A look-up that nobody waits for may be under way when the test is over, and is not to read DefaultResolver.
+		return (&net.Dialer{Resolver: system}).DialContext(ctx, "udp", conn.LocalAddr().String())
+	}}
+	t.Cleanup(func() {
+		net.DefaultResolver = system
+		_ = conn.Close()
+		joined.Wait()
+	})
+}
+
+func (r *dnsServer) answer(question []byte) []byte {
+	var m dnsmessage.Message
+	if err := m.Unpack(question); err != nil {
+		return nil
+	}
+	q := m.Questions[0]
+	name := strings.TrimSuffix(q.Name.String(), ".")
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	m.Response, m.Additionals, m.RCode = true, nil, dnsmessage.RCodeNameError
+	if all := r.answers[name]; len(all) > 0 {
+		m.RCode = dnsmessage.RCodeSuccess
+		if q.Type == dnsmessage.TypeA {
+			is := all[min(r.asked[name], len(all)-1)]
+			r.asked[name]++
+			if is == noResponse {
+				return nil
+			}
+			m.Answers = []dnsmessage.Resource{{
+				Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class},
+				Body:   &dnsmessage.AResource{A: [4]byte(net.ParseIP(is).To4())},
+			}}
+		}
+	}
+	answer, err := m.Pack()
+	if err != nil {
+		return nil
+	}
+	return answer
+}
+
+// A connection that could not be made leaves no doubt: nothing was sent, and the event may be sent again in every mode.
+func TestNoConnection(t *testing.T) {
+	long.Only(t)
+	stubDNS(t, map[string][]string{"mute.example": {noResponse}})
+	silent := newRawServer(t, func(_ *rawServer, conn net.Conn) { readUntilClosed(conn) })
+	plain := newRawServer(t, func(_ *rawServer, conn net.Conn) {
+		_, _ = io.WriteString(conn, "HTTP/1.1 400 Bad Request\r\n\r\n")
+		readUntilClosed(conn)
+	})
+	tlsURL := func(r *rawServer) string { return strings.Replace(r.url, "http:", "https:", 1) }
+	for _, test := range []struct{ url, within, says string }{
+		{"http://127.0.0.1:1", "1m", "connection refused"},
+		{"http://nowhere.example:8080", "1m", "no such host"},
+		{"http://mute.example:8080", "1s", "no connection within 1s (connect_timeout)"},
+		{tlsURL(silent), "1s", "no connection within 1s (connect_timeout)"},
+		{tlsURL(plain), "1m", "does the server speak TLS on that port?"},
+	} {
+		o := senderTo(t, test.url, `, "connect_timeout": "`+test.within+`", "timeout": "5m"`).try(t.Context())
+		o.expect(t, notSent, test.says)
+	}
+	o := senderTo(t, tlsURL(silent), `, "connect_timeout": "1m", "timeout": "200ms"`).try(t.Context())
+	o.expect(t, notSent, "no answer within 200ms (timeout)")
+}
+
+// What is wrong with certificates is found before anything is sent, and said with the field that would mend it.
+func TestCertificates(t *testing.T) {
+	t.Parallel()
+	a := certtest.New(t, t.TempDir())
+	a.Leaf("hooks.example")
+	a.LeafUntil("late.example", time.Now().Add(-time.Minute))
+	a.Leaf("client")
+	serve := func(name string, strict bool) string {
+		config := a.Server(name)
+		if !strict {
+			config.ClientAuth = tls.NoClientCert
+		}
+		r := newRawServer(t, func(r *rawServer, conn net.Conn) {
+			respondRaw("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", "")(r, tls.Server(conn, config))
+		})
+		return strings.Replace(r.url, "http:", "https:", 1)
+	}
+	ca := `, "tls": {"ca_file": "` + a.Cert("ca") + `", "server_name": `
+	for _, test := range []struct{ url, fields, says string }{
+		{serve("hooks.example", false), "", "certificate signed by unknown authority; see tls.ca_file"},
+		{serve("hooks.example", false), ca + `"other.example"}`, "not other.example; see url and tls.server_name"},
+		{serve("late.example", false), ca + `"late.example"}`, "certificate has expired"},
+		{serve("hooks.example", false), `, "tls": {"ca_file": "/nowhere"}`, "read tls.ca_file: open /nowhere"},
+	} {
+		senderTo(t, test.url, test.fields).try(t.Context()).expect(t, notSent, test.says)
+	}
+	senderTo(t, serve("hooks.example", false), ca+`"hooks.example"}`).try(t.Context()).expect(t, delivered, "")
+	client := ca + `"hooks.example", "cert_file": "` + a.Cert("client") + `", "key_file": "` + a.Key("client") + `"}`
+	senderTo(t, serve("hooks.example", true), client).try(t.Context()).expect(t, delivered, "")
+	// TLS 1.3 tells a client only after the handshake that its certificate is missed, but before a body is sent.
+	senderTo(t, serve("hooks.example", true), ca+`"hooks.example"}`).try(t.Context()).expect(t, notSent, "certificate required; see tls.cert_file")
+}
+
+// A name is judged by what it resolves to at each dial, so one that changes its answer gains nothing. All of its
+// answers are this machine: what else the guard refuses is judged in package resources, where nothing is dialled.
+func TestGuard(t *testing.T) {
+	stubDNS(t, map[string][]string{"turns.example": {"127.0.0.1", "127.0.0.2"}})
+	r := newRawServer(t, func(r *rawServer, conn net.Conn) {
+		respondRaw("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n", "")(r, conn)
+	})
+	_, port, _ := net.SplitHostPort(strings.TrimPrefix(r.url, "http://"))
+	s := senderTo(t, "http://turns.example:"+port, "")
+	s.try(t.Context()).expect(t, delivered, "")
+	o := s.try(t.Context())
+	if o.expect(t, notSent, "excluded by the resource's own spec"); !resources.IsBlocked(o.err) {
+		t.Errorf("%v", o.err)
+	}
+}
+
+// With the strictest guard no way of writing an address of this machine passes.
+func TestAddressesInDisguise(t *testing.T) {
+	stubDNS(t, nil)
+	for _, host := range []string{"127.0.0.1", "2130706433", "0x7f.1", "0177.0.0.1", "[::ffff:127.0.0.1]", "[::1]", "localhost", "0.0.0.0", "127.1"} {
+		spec, err := parseSpec([]byte(`{"url": "http://` + host + `:1/", ` + topics + `, "network": {"allow_http": true}}`))
+		if err != nil {
+			t.Errorf("%s: %v", host, err)
+			continue
+		}
+		clients := post.NewClients(nil)
+		o := newSender(spec, clients, "drm/test", "drm.example").try(t.Context())
+		var unknown *net.DNSError
+		if o.verdict != notSent || !resources.IsBlocked(o.err) && !errors.As(o.err, &unknown) {
+			t.Errorf("%s: %d, %v", host, o.verdict, o.err)
+		}
+		clients.Close()
+	}
+}
+
+// bodies are those that a request may have: an empty one is one.
+var bodies = map[string]string{"with a body": `{"a":1}`, "empty": ""}
+
+// idempotencyHeaders are headers that make net/http think that a request may be sent again.
+var idempotencyHeaders = map[string]string{
+	"no key": "", "Idempotency-Key": `, "headers": {"Idempotency-Key": "k"}`, "X-Idempotency-Key": `, "headers": {"x-idempotency-key": "k"}`,
+}
+
+// A kept connection that ends is no reason to send a request again that the receiver may have, whatever its method and
+// headers. With expect_continue, a receiver that hangs up before it asks for the body gets the event on a new one.
+func TestKeptConnectionDies(t *testing.T) {
+	const taken, asked = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", "HTTP/1.1 100 Continue\r\n\r\n"
+	readHead := func(_ *rawServer, from *bufio.Reader, _ net.Conn) { _, _ = http.ReadRequest(from) }
+	readAll := func(r *rawServer, from *bufio.Reader, conn net.Conn) {
+		_, _ = from.Peek(1)
+		_, _ = io.WriteString(conn, asked)
+		_ = r.readPost(from)
+	}
+	for name, test := range map[string]struct {
+		fields       string
+		second       func(r *rawServer, from *bufio.Reader, conn net.Conn)
+		want         verdict
+		posts, conns int64
+	}{
+		"expect_continue, before the body": {`"expect_continue"`, readHead, delivered, 2, 2},
+		"expect_continue, after the body":  {`"expect_continue"`, readAll, inDoubt, 2, 1},
+		"reuse":                            {`"reuse"`, readHead, inDoubt, 1, 1},
+		"reuse, without a body":            {`"reuse", "method": "GET"`, readHead, inDoubt, 1, 1},
+	} {
+		for key, fields := range idempotencyHeaders {
+			long.Once(t, func() error { // a busy machine may let the connection expire
+				r := newRawServer(t, func(r *rawServer, conn net.Conn) {
+					from, first := bufio.NewReader(conn), r.conns.Load() == 1
+					readAll(r, from, conn)
+					_, _ = io.WriteString(conn, taken)
+					if first {
+						test.second(r, from, conn)
+					}
+				})
+				s := senderTo(t, r.url, fields+`, "connection": `+test.fields)
+				s.attempt(t.Context(), orderEvent(), 1, 41).expect(t, delivered, "")
+				if o := s.attempt(t.Context(), orderEvent(), 2, 41); o.verdict != test.want || r.posts.Load() != test.posts || r.conns.Load() != test.conns {
+					return fmt.Errorf("%s, %s: verdict %d, %d requests on %d connections; want %d", name, key, o.verdict, r.posts.Load(), r.conns.Load(), test.want)
+				}
+				return nil
+			})
+		}
+	}
+}
+
+// A connection is kept for no longer than any receiver keeps it, so that this is rare.
+func TestConnectionsAreNotKeptLong(t *testing.T) {
+	t.Parallel()
+	long.AtBest(t, 5*time.Second, func() time.Duration {
+		closed := make(chan time.Duration, 1)
+		r := newRawServer(t, func(r *rawServer, conn net.Conn) {
+			if r.readPost(bufio.NewReader(conn)) == nil {
+				_, _ = io.WriteString(conn, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+				begin := time.Now()
+				readUntilClosed(conn)
+				closed <- time.Since(begin)
+			}
+		})
+		senderTo(t, r.url, `, "connection": "reuse"`).try(t.Context()).expect(t, delivered, "")
+		select {
+		case kept := <-closed:
+			return kept
+		case <-time.After(testTimeout):
+			t.Fatal("it is kept for ever")
+			return 0
+		}
+	})
+}
+
+// newHTTP2Server is an HTTP/2 server that answers each request as respond does, and counts them.
+func newHTTP2Server(t *testing.T, respond func(f *http2.Framer, stream uint32, n int64)) (url, ca string, requests *atomic.Int64) {
+	t.Helper()
+	a := certtest.New(t, t.TempDir())
+	a.Leaf("hooks.example")
+	config := a.Server("hooks.example")
+	config.ClientAuth, config.NextProtos = tls.NoClientCert, []string{"h2"}
+	requests = new(atomic.Int64)
+	r := newRawServer(t, func(_ *rawServer, plain net.Conn) {
+		conn := tls.Server(plain, config)
+		if _, err := io.ReadFull(conn, make([]byte, len(http2.ClientPreface))); err != nil {
+			return
+		}
+		f := http2.NewFramer(conn, conn)
+		err := f.WriteSettings()
+		for err == nil {
+			var frame http2.Frame
+			frame, err = f.ReadFrame()
+			switch frame := frame.(type) {
+			case *http2.SettingsFrame:
+				if !frame.IsAck() {
+					err = f.WriteSettingsAck()
+				}
+			case interface{ StreamEnded() bool }: // HEADERS or DATA
+				if frame.StreamEnded() {
+					respond(f, frame.(http2.Frame).Header().StreamID, requests.Add(1))
+				}
+			}
+		}
+	})
+	return strings.Replace(r.url, "http:", "https:", 1), a.Cert("ca"), requests
+}
+
+// With HTTP/2 a server may say that it has not looked at a request: then it is sent again. No other error says so.
+func TestHTTP2Once(t *testing.T) {
+	t.Parallel()
+	goAway := func(f *http2.Framer, _ uint32) { _ = f.WriteGoAway(0, http2.ErrCodeNo, nil) }
+	resets := func(code http2.ErrCode) func(*http2.Framer, uint32) {
+		return func(f *http2.Framer, stream uint32) { _ = f.WriteRSTStream(stream, code) }
+	}
+	for name, test := range map[string]struct {
+		first func(f *http2.Framer, stream uint32)
+		want  verdict
+		heads int64 // complete requests
+	}{
+		"GOAWAY": {goAway, delivered, 2},
+		"GOAWAY after it": {func(f *http2.Framer, stream uint32) {
+			_ = f.WriteGoAway(stream, http2.ErrCodeNo, nil)
+			write204(f, stream)
+		}, delivered, 1},
+		"REFUSED_STREAM": {resets(http2.ErrCodeRefusedStream), delivered, 2},
+		"PROTOCOL_ERROR": {resets(http2.ErrCodeProtocol), inDoubt, 1},
+		"INTERNAL_ERROR": {resets(http2.ErrCodeInternal), inDoubt, 1},
+		"CANCEL":         {resets(http2.ErrCodeCancel), inDoubt, 1},
+	} {
+		for kind, data := range bodies {
+			url, ca, requests := newHTTP2Server(t, func(f *http2.Framer, stream uint32, n int64) {
+				if n == 1 {
+					test.first(f, stream)
+				} else {
+					write204(f, stream)
+				}
+			})
+			s := senderTo(t, url, `, "payload": "raw", "tls": {"ca_file": "`+ca+`", "server_name": "hooks.example"}, "headers": {"Idempotency-Key": "k"}`)
+			e := orderEvent()
+			e.Data = []byte(data)
+			s.attempt(t.Context(), e, 1, 41).expect(t, test.want, "")
+			if n := requests.Load(); n != test.heads {
+				t.Errorf("%s, %s: %d requests", name, kind, n)
+			}
+		}
+	}
+}
+
+// write204 answers a request with 204.
+func write204(f *http2.Framer, stream uint32) {
+	_ = f.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: []byte{0x89}, EndHeaders: true, EndStream: true})
+}
+
+// A server that refuses whatever it is sent is left alone after a few times; nothing is in doubt.
+func TestHTTP2RefusesAll(t *testing.T) {
+	url, ca, requests := newHTTP2Server(t, func(f *http2.Framer, stream uint32, _ int64) {
+		_ = f.WriteRSTStream(stream, http2.ErrCodeRefusedStream)
+	})
+	s := senderTo(t, url, `, "tls": {"ca_file": "`+ca+`", "server_name": "hooks.example"}`)
+	s.try(t.Context()).expect(t, notSent, "before it looked at the request")
+	if n := requests.Load(); n > 10 {
+		t.Errorf("%d requests", n)
+	}
+}
+
+// Once trust is over by the clock no request is completed, also when that was noticed nowhere; and before it was begun,
+// none is.
+func TestTrustEndsByTheClock(t *testing.T) {
+	ctx := &clocked.Context{Context: t.Context()}
+	a := certtest.New(t, t.TempDir())
+	a.Leaf("hooks.example")
+	config := a.Server("hooks.example")
+	config.ClientAuth = tls.NoClientCert
+	config.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		ctx.Over.Store(true) // while the sender waits for the handshake
+		return config, nil
+	}
+	r := newRawServer(t, func(_ *rawServer, plain net.Conn) {
+		req, err := http.ReadRequest(bufio.NewReader(tls.Server(plain, config)))
+		if err != nil {
+			return
+		}
+		if body, err := io.ReadAll(req.Body); len(body) > 0 || err == nil {
+			t.Errorf("the body %q arrived, %v", body, err)
+		}
+	})
+	s := senderTo(t, strings.Replace(r.url, "http:", "https:", 1), `, "tls": {"ca_file": "`+a.Cert("ca")+`", "server_name": "hooks.example"}`)
+	s.try(ctx).expect(t, notSent, cluster.ErrTrustEnded.Error())
+	s.try(ctx).expect(t, notSent, cluster.ErrTrustEnded.Error())
+	if r.conns.Load() != 1 {
+		t.Errorf("%d connections", r.conns.Load())
+	}
+
+	later := &clocked.Context{Context: t.Context()}
+	r = newRawServer(t, func(_ *rawServer, conn net.Conn) {
+		req, err := http.ReadRequest(bufio.NewReader(conn))
+		if err != nil {
+			return
+		}
+		later.Over.Store(true) // before the sender has leave to send the body
+		_, _ = io.WriteString(conn, "HTTP/1.1 100 Continue\r\n\r\n")
+		if body, err := io.ReadAll(req.Body); len(body) > 0 || err == nil {
+			t.Errorf("the body %q arrived after leave was given, %v", body, err)
+		}
+	})
+	senderTo(t, r.url, `, "connection": "expect_continue"`).try(later).expect(t, notSent, cluster.ErrTrustEnded.Error())
+}
+
+// When the right to hold ends while the receiver takes its time, the attempt returns at once, and says why.
+func TestTrustEndsWhileWaiting(t *testing.T) {
+	t.Parallel()
+	ctx, end := context.WithCancelCause(t.Context())
+	r := newRawServer(t, readThen(func(conn net.Conn) {
+		end(cluster.ErrClaimLost)
+		readUntilClosed(conn)
+	}))
+	o := senderTo(t, r.url, `, "timeout": "5m"`).try(ctx)
+	if o.expect(t, inDoubt, ""); !errors.Is(o.err, cluster.ErrClaimLost) {
+		t.Error(o.err)
+	}
+}
+
+// With expect_continue, a connection that ends before the receiver has asked for the body leaves nothing in doubt.
+func TestEveryConnectionIsDropped(t *testing.T) {
+	r := newRawServer(t, func(_ *rawServer, c net.Conn) { _ = c.Close() })
+	senderTo(t, r.url, `, "connection": "expect_continue"`).try(t.Context()).expect(t, notSent, "")
+}
+
+// The default of connection depends on whether a doubt would wait for an operator.
+func TestConnectionDefaults(t *testing.T) {
+	for fields, want := range map[string]string{
+		``: "fresh", `, "delivery": "once"`: "fresh", `, "delivery": "at_least_once"`: "reuse",
+		`, "delivery": "at_least_once", "connection": "fresh"`: "fresh",
+	} {
+		if got := specWith(t, fields).Connection; got != want {
+			t.Errorf("%s: connection is %q; want %q", fields, got, want)
+		}
+	}
+}
+
+// The reason for a doubt after a hang-up names the two remedies; that after a timeout doesn't.
+func TestHangUpNamesRemedies(t *testing.T) {
+	for timeout, then := range map[string]func(net.Conn){"1m": resetConn, "1s": readUntilClosed} {
+		b := newLaneFixture(t, sequential)
+		ref := b.startReady()[0]
+		b.finish(ref, senderTo(t, newRawServer(t, readThen(then)).url, `, "timeout": "`+timeout+`"`).try(t.Context()))
+		_, e := b.entry(ref)
+		if named := strings.Contains(e.Reason, "expect_continue") && strings.Contains(e.Reason, "in_doubt: probe"); named != (timeout == "1m") {
+			t.Errorf("with timeout %s the reason is %q", timeout, e.Reason)
+		}
+	}
+}
+
+// sendDuringDeploys sends many events while a receiver is deployed anew again and again, each until it is taken, and checks that
+// none is in doubt and each has come once. came returns how often which has.
+func sendDuringDeploys(t *testing.T, s *sender, deploy func(), came func() map[string]int) {
+	t.Helper()
+	const many, every = 600, 100
+	var next atomic.Int64
+	var sending sync.WaitGroup
+	for range 8 {
+		sending.Go(func() {
+			for n := next.Add(1); n <= many && !t.Failed(); n = next.Add(1) {
+				if n%every == 0 {
+					deploy()
+				}
+				e := orderEvent()
+				e.ID = eventID(int(n))
+				o := outcome{verdict: notSent}
+				for tries := 1; o.verdict != delivered; tries++ {
+					if o = s.attempt(t.Context(), e, tries, 41); o.verdict == inDoubt || o.verdict == refused || tries > 20 {
+						t.Errorf("%s: verdict %d after %d attempts: %v", e.ID, o.verdict, tries, o.err)
+						return
+					}
+				}
+			}
+		})
+	}
+	sending.Wait()
+	got := came()
+	for n := range many {
+		if id := eventID(n + 1); got[id] != 1 && !t.Failed() {
+			t.Errorf("%s came %d times", id, got[id])
+		}
+	}
+}
+
+// chanListener is a listener whose connections are handed to it.
+type chanListener struct {
+	net.Listener
+	conns  chan net.Conn
+	closed chan struct{}
+	once   sync.Once
+}
+
+func (d *chanListener) Accept() (net.Conn, error) {
+	select {
+	case c := <-d.conns:
+		return c, nil
+	case <-d.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (d *chanListener) Close() error {
+	d.once.Do(func() { close(d.closed) })
+	return nil
+}
+
+// With expect_continue, a rolling deploy of a Go server leaves nothing in doubt, although Shutdown may drop a request that
+// it has just read.
+func TestARollingDeploy(t *testing.T) {
+	t.Parallel()
+	rec := newReceiver(t, respondStatus(http.StatusNoContent))
+	front, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var mu sync.Mutex
+	var now *chanListener
+	var running sync.WaitGroup
+	var server *http.Server
+	deploy := func() {
+		mu.Lock()
+		defer mu.Unlock()
+		old := server
+		d := &chanListener{Listener: front, conns: make(chan net.Conn), closed: make(chan struct{})}
+		instance := &http.Server{Handler: rec.Config.Handler}
+		now, server = d, instance
+		running.Go(func() { _ = instance.Serve(d) })
+		if old != nil {
+			running.Go(func() { _ = old.Shutdown(context.WithoutCancel(t.Context())) })
+		}
+	}
+	deploy()
+	running.Go(func() {
+		for {
+			c, err := front.Accept()
+			if err != nil {
+				return
+			}
+			for taken := false; !taken; {
+				mu.Lock()
+				d := now
+				mu.Unlock()
+				select {
+				case d.conns <- c:
+					taken = true
+				case <-d.closed:
+				}
+			}
+		}
+	})
+	t.Cleanup(func() {
+		_ = front.Close()
+		_ = server.Close()
+		running.Wait()
+	})
+	sendDuringDeploys(t, senderTo(t, "http://"+front.Addr().String(), `, "connection": "expect_continue"`), deploy, rec.counts)
+}
+
+// nginx closes a connection after so many requests, and all of them, in its own time, when it is told to read its
+// configuration again. Nothing of that is left in doubt.
+func TestNginxBeforeAReceiver(t *testing.T) {
+	t.Parallel()
+	for _, protocol := range []string{"", "http2"} {
+		t.Run("with "+protocol, func(t *testing.T) {
+			rec := newReceiver(t, respondStatus(http.StatusNoContent))
+			a := certtest.New(t, t.TempDir())
+			a.Leaf("hooks.example")
+			nginx := servertest.StartNginx(t, servertest.NginxConfig{
+				Backend: rec.URL, Cert: a.Cert("hooks.example"), Key: a.Key("hooks.example"),
+				HTTP2: protocol == "http2", Directives: "keepalive_requests 7;",
+			})
+			s := senderTo(t, "https://"+nginx.Address, `, "tls": {"ca_file": "`+a.Cert("ca")+`", "server_name": "hooks.example"}`)
+			for s.try(t.Context()).verdict != delivered { // it is starting
+				if t.Context().Err() != nil {
+					t.Fatal("nginx does not start")
+				}
+			}
+			sendDuringDeploys(t, s, nginx.Reload, rec.counts)
+			if last, _ := rec.last(t); !strings.HasPrefix(last.Proto, "HTTP/1") {
+				t.Errorf("nginx passes on %s", last.Proto)
+			}
+		})
+	}
+}
