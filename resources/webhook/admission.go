@@ -382,7 +382,7 @@ func (g *startGate) opened() <-chan struct{} {
 	return g.open
 }
 
-// failureCause is what a failed attempt is blamed on.
+// failureCause classifies a failed attempt by whether the endpoint or the event is at fault.
 type failureCause int
 
 const (
@@ -403,7 +403,7 @@ func (s *spec) classifyFailure(o outcome) failureCause {
 	return s.classifyStatus(o.status)
 }
 
-// classifyStatus returns the cause of a failed attempt by its status, which is 0 if there was no answer.
+// classifyStatus returns the cause of a failed attempt by its HTTP status, which is 0 if there was no response.
 func (s *spec) classifyStatus(status int) failureCause {
 	switch status {
 	case http.StatusTooManyRequests:
@@ -424,22 +424,23 @@ func (s *spec) classifyStatus(status int) failureCause {
 	return causeEndpoint
 }
 
-// pacer decides when the next request may start. It combines the rate limit, the receiver's 429 and Retry-After, and the
-// circuit breaker. An open breaker lets one attempt through at a time, with a pause after each.
+// pacer tracks the receiver's health and computes the earliest time for the next request. It combines the rate limit,
+// the receiver's 429 and Retry-After, and the circuit breaker. An open breaker allows one attempt at a time, with a
+// delay after each.
 type pacer struct {
-	limiter *rate.Limiter // nil: none
+	limiter *rate.Limiter // optional
 	breaker breakerSpec
 
-	pausedUntil time.Time // the receiver has asked for no request before this
+	pausedUntil time.Time // the receiver has asked for no request before this time
 	throttledAt time.Time // the first 429 since the last delivery
 
-	failures     int       // failingSince the last delivery, whatever their cause
-	failingSince time.Time // the first of those, under any holder
+	failures     int       // failed attempts since the last delivery, whatever their cause
+	failingSince time.Time // the first of those, possibly under an earlier holder
 
-	inOutage         bool // the endpoint may be down: it has failed, and has neither taken nor rejected an event since
+	inOutage         bool // the endpoint has failed, and has neither accepted nor rejected an event since
 	endpointFailures int  // failures of the endpoint in that outage; they open the breaker
 	openUntil        time.Time
-	trialAt          time.Time // when the endpoint is tried in an outage, although no event is due
+	trialAt          time.Time // when to test the endpoint in an outage, even if no event is due
 }
 
 func newPacer(s *spec) pacer {
@@ -466,8 +467,8 @@ func (p *pacer) breakerState(now time.Time) string {
 	return resources.BreakerTrying
 }
 
-// nextAllowedAt returns when another attempt may begin while active are under way; never is true if one of those has to end
-// first.
+// nextAllowedAt returns the earliest time for another attempt while active requests are in flight. blocked is true if
+// one of those has to end first.
 func (p *pacer) nextAllowedAt(now time.Time, active int) (at time.Time, blocked bool) {
 	at = p.pausedUntil
 	if p.isOpen() {
@@ -484,26 +485,26 @@ func (p *pacer) nextAllowedAt(now time.Time, active int) (at time.Time, blocked 
 	return at, false
 }
 
-// recordStart counts an attempt.
+// recordStart takes a token from the rate limiter for an attempt that starts at now.
 func (p *pacer) recordStart(now time.Time) {
 	if p.limiter != nil {
 		p.limiter.AllowN(now, 1)
 	}
 }
 
-// recordDelivery ends every failure and outage.
+// recordDelivery resets the failure count and closes the breaker.
 func (p *pacer) recordDelivery() {
 	p.failures, p.failingSince, p.throttledAt = 0, time.Time{}, time.Time{}
 	p.inOutage, p.endpointFailures = false, 0
 }
 
-// recordFailure takes in an attempt that was not delivered.
+// recordFailure updates the pause, the breaker and the failure count after a failed attempt.
 func (p *pacer) recordFailure(o outcome, cause failureCause, now time.Time) {
 	p.pausedUntil = times.Later(p.pausedUntil, now.Add(o.retryAfter))
 	switch cause {
 	case causeThrottle:
 		if p.throttle(o, now); p.pausedUntil.Sub(p.throttledAt) < time.Duration(p.breaker.OpenFor) {
-			return // pacing counts as failing only when it lasts
+			return // throttling counts as a failure only if it lasts
 		}
 	case causeEvent:
 		if o.status != 0 {
@@ -512,7 +513,8 @@ func (p *pacer) recordFailure(o outcome, cause failureCause, now time.Time) {
 	case causeEndpoint:
 		p.endpointFailures++
 		if o.status == http.StatusUnauthorized {
-			p.endpointFailures = max(p.endpointFailures, p.breaker.Failures) // there were no other credentials, so no event will fare better
+			// there are no other credentials, so every event would fail
+			p.endpointFailures = max(p.endpointFailures, p.breaker.Failures)
 		}
 		p.openUntil = now.Add(time.Duration(p.breaker.OpenFor))
 		p.inOutage = true
@@ -544,14 +546,14 @@ func (p *pacer) throttle(o outcome, now time.Time) {
 	p.pausedUntil = times.Later(p.pausedUntil, now.Add(pause))
 }
 
-// limitInterval leaves at least so much between two attempts from now on.
+// limitInterval lowers the rate limit to one attempt per interval, unless it is already that strict.
 func (p *pacer) limitInterval(interval time.Duration) {
 	if p.limiter == nil || rate.Every(interval) < p.limiter.Limit() {
 		p.limiter = rate.NewLimiter(rate.Every(interval), 1)
 	}
 }
 
-// scheduleTrial sets when the next trial is made.
+// scheduleTrial sets the time of the next trial, at least breaker.open_for after now.
 func (p *pacer) scheduleTrial(now time.Time) {
 	p.trialAt = now.Add(max(time.Duration(p.breaker.OpenFor), min(now.Sub(p.failingSince)/10, maxTrialInterval)))
 }

@@ -15,10 +15,10 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// An intent waits for a connection: what is on record when the node dies is in doubt.
+// An intent is stored only once it has a connection slot, because every stored intent is in doubt if the node dies.
 func TestAnIntentWaitsForAConnection(t *testing.T) {
 	t.Parallel()
-	const connections, together = 256, 16 // to one host, and what one webhook gets of them at a time
+	const connections, together = 256, 16 // the slots for one host, and the most that a webhook gets at a time
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	var came atomic.Int64
 	full, answer := make(chan struct{}), make(chan struct{})
@@ -57,7 +57,7 @@ func TestAnIntentWaitsForAConnection(t *testing.T) {
 	}
 }
 
-// Webhooks that wait for their first connection get one each, and use it though others still wait.
+// Webhooks that wait for their first connection slot get one each, and use it although others are still waiting.
 func TestEachWebhookBeginsBeforeAnyCatchesUp(t *testing.T) {
 	s := senderTo(t, "http://127.0.0.1:1", "")
 	others := s.poster.Places()
@@ -86,7 +86,7 @@ func TestEachWebhookBeginsBeforeAnyCatchesUp(t *testing.T) {
 	}
 }
 
-// An outcome waits for those of other attempts, but no longer than it takes to write it down.
+// An outcome waits for those of other attempts, but no longer than a write takes.
 func TestOutcomesAreGathered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := defaultSpec()
@@ -107,7 +107,7 @@ func TestOutcomesAreGathered(t *testing.T) {
 	})
 }
 
-// The webhooks of one receiver share one limit, whatever their urls are; others have nothing to do with it.
+// The webhooks of one receiver share one limit, even with different urls.
 func TestWebhooksOfOneReceiverShareALimit(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
@@ -116,7 +116,7 @@ func TestWebhooksOfOneReceiverShareALimit(t *testing.T) {
 		if n := at.Add(1); n > most.Load() {
 			most.Store(n)
 		}
-		_ = resources.Wait(q.Context(), 5*time.Millisecond) // a receiver takes a while
+		_ = resources.Wait(q.Context(), 5*time.Millisecond) // simulates a slow receiver
 		at.Add(-1)
 	})
 	r.publish(0, 20)
@@ -136,8 +136,8 @@ func TestWebhooksOfOneReceiverShareALimit(t *testing.T) {
 	}
 }
 
-// While another webhook of the node is starting, a webhook sends only one event. It goes on
-// when the other has started, or after maxYield.
+// While another webhook of the node is starting, a webhook sends only one event. It continues when the other has
+// started, or after maxYield.
 func TestStartingWebhooksGoFirst(t *testing.T) {
 	for name, release := range map[string]func(lp *loop, now *time.Time){
 		"the other has started": func(lp *loop, _ *time.Time) { lp.gate.exit(); <-lp.admission.gateOpened() },

@@ -19,36 +19,38 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// Ask is what an operator asks the holder of a webhook to do: the JSON of a key below asks/webhook/<id>/.
+// Ask is an operator's request to the holder of a webhook. It is stored as JSON below asks/webhook/<id>/.
 type Ask struct {
 	Do Action `json:"do"`
-	// Event is the ref of the one event to replay or drop: in doubt, dead, waiting, or, to replay, delivered before.
+	// Event is the ref of a single event to replay or drop. It must be in doubt, dead or waiting; for a replay it may
+	// also have been delivered.
 	Event string `json:"event,omitempty"`
-	// All is one of the States that events are kept in, to replay or drop all that are there.
+	// All selects every event in one state: Waiting, InDoubt or Dead.
 	All State `json:"all,omitempty"`
-	// After, to replay, is a position in the log: everything after it that isn't being delivered already is delivered
-	// once more.
+	// After is a position in the log, for a replay. Every later event is delivered again, unless its delivery is
+	// already in progress.
 	After *events.Position `json:"after,omitempty"`
-	// Until is the last event to replay; nil: all up to the new ones.
+	// Until is the position of the last event to replay. If nil, the replay continues to the end of the log.
 	Until *events.Position `json:"until,omitempty"`
 }
 
-// Action is what is to be done.
+// Action is the operation that an Ask requests.
 type Action string
 
-// The actions that an Ask may have.
+// The actions of an Ask.
 const (
-	Replay Action = "replay" // send it, now and whatever has happened to it
-	Drop   Action = "drop"   // forget it
+	Replay Action = "replay" // send the event now, whatever its state
+	Drop   Action = "drop"   // discard the event
 )
 
 // reasonDroppedByOperator is the reason in the note of an event that an operator has dropped.
 const reasonDroppedByOperator = "dropped by an operator"
 
-// handleAsk does what an operator asks, unless that was done before, and records the result for the operator.
+// handleAsk carries out an operator request or an outcomeReport, and records the result for the operator in the cursor.
+// It ignores a request whose result is already recorded.
 func (l *lane) handleAsk(ask state.Ask, now time.Time) error {
 	if slices.ContainsFunc(l.askResults, func(a askResult) bool { return a.Rev == ask.Rev }) {
-		return nil // done before; its key is about to be deleted
+		return nil // already handled; its key is about to be deleted
 	}
 	var a Ask
 	var r outcomeReport
@@ -61,7 +63,7 @@ func (l *lane) handleAsk(ask state.Ask, now time.Time) error {
 	case json.Unmarshal(ask.Value, &r) == nil:
 		l.applyReport(r, now)
 		l.cursorDirty = true
-		return nil // nobody waits for an answer, and a second copy changes nothing
+		return nil // a report needs no result, and applying it twice changes nothing
 	}
 	if err != nil {
 		done.Error = err.Error()
@@ -73,7 +75,7 @@ func (l *lane) handleAsk(ask state.Ask, now time.Time) error {
 	return err
 }
 
-// applyAsk does what an operator asks. n is how many events that was about, 0 if it isn't known.
+// applyAsk replays or drops the events that a selects. n is their number, or 0 if it is unknown.
 func (l *lane) applyAsk(a Ask, now time.Time) (n int, err error) {
 	switch {
 	case a.Do != Replay && a.Do != Drop:
@@ -93,7 +95,8 @@ func (l *lane) applyAsk(a Ask, now time.Time) (n int, err error) {
 	return 0, errors.New(`read ask: want {"do": "replay" or "drop"} with "event": its ref, or with "all": "waiting", "in_doubt" or "dead"; or {"do": "replay", "after": {"rev": …}}`)
 }
 
-// applyToEvent replays or drops one event.
+// applyToEvent replays or drops the event ref. It fails if the event is being sent or is behind another with the same
+// ordering key.
 func (l *lane) applyToEvent(ref string, do Action, now time.Time) error {
 	if _, _, _, err := events.ParseRef(ref); err != nil {
 		return err
@@ -114,9 +117,9 @@ func (l *lane) applyToEvent(ref string, do Action, now time.Time) error {
 	return nil
 }
 
-// applyToAll replays or drops everything that waits or is in doubt, in the order of the log, and returns how many
-// events that were. It leaves out events that are being sent or asked about, and those behind them with the same key:
-// these go on by themselves.
+// applyToAll replays or drops all events in state s, which is Waiting or InDoubt, in log order, and returns their
+// number. It skips events that are being sent or probed, and those behind them with the same ordering key, which
+// proceed by themselves.
 func (l *lane) applyToAll(s State, do Action, now time.Time) (n int) {
 	var all []*delivery
 	for _, d := range l.unsettled {
@@ -134,7 +137,7 @@ func (l *lane) applyToAll(s State, do Action, now time.Time) (n int) {
 	return n
 }
 
-// applyToUnsettled replays or drops an event that waits or is in doubt.
+// applyToUnsettled replays or drops an event that is waiting or in doubt.
 func (l *lane) applyToUnsettled(d *delivery, do Action, now time.Time) {
 	if i := slices.Index(l.due, d); i >= 0 {
 		heap.Remove(&l.due, i)
@@ -149,21 +152,23 @@ func (l *lane) applyToUnsettled(d *delivery, do Action, now time.Time) {
 	l.schedule(d, now)
 }
 
-// applyToSettled replays or drops a dead letter, or replays an event that was settled.
+// applyToSettled replays or drops a dead letter, or replays any other settled event.
 func (l *lane) applyToSettled(ref string, do Action, now time.Time) {
-	d := &delivery{ref: ref, key: ref, firstAttemptAt: l.deleteDeadLetter(ref)} // a key of its own: it is late for any order
+	// its own ordering key: it is too late to keep its order
+	d := &delivery{ref: ref, key: ref, firstAttemptAt: l.deleteDeadLetter(ref)}
 	if do == Drop {
 		l.writeNote(ref, note{State: Dropped, Since: now, Reason: reasonDroppedByOperator})
 		l.onFate(resources.FateDropped, d)
 		return
 	}
-	l.writeNote(ref, note{State: Delivered, Since: now, Reason: "replayed by an operator"}) // no selection may have chosen it
+	// it may be outside every selection
+	l.writeNote(ref, note{State: Delivered, Since: now, Reason: "replayed by an operator"})
 	l.addToKeyQueue(d)
 	l.putEntry(d, waitingDir, entry{Since: now, Next: now, Reason: "replayed"})
 	l.schedule(d, now)
 }
 
-// rewind reads the log again from a position.
+// rewind makes the lane deliver the events in the range (after, until] again. A nil until is the end of the log.
 func (l *lane) rewind(after events.Position, until *events.Position) error {
 	taken := l.furthestPosition()
 	if after.Compare(taken) > 0 {
@@ -182,7 +187,7 @@ func (l *lane) rewind(after events.Position, until *events.Position) error {
 	return nil
 }
 
-// restartLog begins a log from its first event, after the webhook's source has changed.
+// restartLog continues with the first event of the source, after the source was replaced by another log.
 func (l *lane) restartLog() {
 	l.startLog(events.Position{})
 	l.queue, l.needsSeek = nil, true
@@ -192,39 +197,39 @@ const (
 	actionTest Action = "test"
 	// headerTest marks the request of a test event.
 	headerTest = "Drm-Test"
-	// maxTestResults is how many results of test events the ledger keeps.
+	// maxTestResults is the number of test event results that the ledger retains.
 	maxTestResults = 8
 	// answerMargin is the time that a holder needs to store the result of a test event.
 	answerMargin = time.Second
 )
 
-// TestEvent is an event for one webhook that is not published. Empty fields have defaults.
+// TestEvent is an event that is sent to one webhook without being published. Empty fields have defaults.
 type TestEvent struct {
 	Type string          `json:"type,omitempty"` // default: drm.test
 	Data json.RawMessage `json:"data,omitempty"` // default: {"test": true}
 }
 
-// TestResult is the receiver's answer to a test event.
+// TestResult is the receiver's response to a test event.
 type TestResult struct {
 	ID        string `json:"id"` // sent as webhook-id
 	Delivered bool   `json:"delivered"`
 	Took      string `json:"took"`
-	Status    int    `json:"status,omitempty"` // 0: there was no answer
+	Status    int    `json:"status,omitempty"` // 0 if there was no response
 	Error     string `json:"error,omitempty"`
 	Response  string `json:"response,omitempty"` // at most log_response_bytes of the body
 }
 
-// testAsk is the ask for a test event.
+// testAsk is the operator request to send a test event.
 type testAsk struct {
 	Do Action `json:"do"`
 	TestEvent
 	ID      string           `json:"id"`
-	Timeout cluster.Duration `json:"timeout,omitempty"` // shortens the spec's
+	Timeout cluster.Duration `json:"timeout,omitempty"` // shortens the spec's timeout
 }
 
-// Test has the holder send one test event, with the webhook's credentials, signature, transform and network rules. The
-// event bypasses filter, queue, limits and breaker, is sent even by a disabled webhook, and is never retried. Errors are
-// those of Carry; a failed request is a result.
+// Test makes the holder send one test event, with the webhook's credentials, signature, transform and network rules.
+// The event bypasses filter, queue, limits and breaker, is sent even by a disabled webhook, and is never retried.
+// Errors are those of Carry; a failed request is returned as a result.
 func (o *Operator) Test(ctx context.Context, id string, e TestEvent) (TestResult, error) {
 	ask := testAsk{Do: actionTest, TestEvent: e, ID: "test_" + strings.ToLower(rand.Text())}
 	if _, err := o.loadLedger(ctx, id); err != nil {
@@ -263,7 +268,7 @@ type testEvents struct {
 	finished  int // selects the ledger entry for the next result
 }
 
-// finishedTest is the result for one ask.
+// finishedTest is the result of a test event, with the operator request that caused it.
 type finishedTest struct {
 	ask    state.Ask
 	result TestResult
@@ -298,7 +303,7 @@ func (lp *loop) startTest(ask state.Ask, t testAsk) {
 	})
 }
 
-// finishTest stores the result of a test event, and answers its ask afterwards.
+// finishTest queues the write of a test event's result, and then the answer to its operator request.
 func (lp *loop) finishTest(t finishedTest) {
 	name := testsDir + strconv.Itoa(lp.tests.finished%maxTestResults)
 	lp.tests.finished++

@@ -11,7 +11,7 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// mustApply has an operator's ask done, and returns to how many events.
+// mustApply applies and commits an operator request, and returns the number of events affected.
 func (b *laneFixture) mustApply(a Ask) int {
 	b.t.Helper()
 	n, err := b.lane.applyAsk(a, b.now)
@@ -24,8 +24,8 @@ func (b *laneFixture) mustApply(a Ask) int {
 	return n
 }
 
-// Operators replay what is in doubt, dead, waiting, or was delivered, drop what is not to be sent, and have the log
-// sent again from a position, without what is on its way.
+// Operators can replay events that are in doubt, dead, waiting or delivered, and drop events. A replay from a position
+// skips events whose delivery is in progress.
 func TestOperatorsDecide(t *testing.T) {
 	b := newLaneFixture(t, sequential)
 	doubted, dead, taken := b.ref(0), b.ref(1), b.ref(2)
@@ -73,13 +73,13 @@ func TestOperatorsDecide(t *testing.T) {
 	}
 }
 
-// All that waits is sent now, or forgotten, but for what must not overtake another.
+// Replaying or dropping all waiting events respects the order within each key.
 func TestOperatorsDecideAboutAllThatWaits(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) { s.Ordering = orderKey; s.Breaker.Failures = 0 })
 	for _, ref := range b.startReady() {
 		b.finish(ref, outcome{verdict: refused, status: 503, err: errTest})
 	}
-	b.startReady() // those behind them are taken up, and wait
+	b.startReady() // the events behind them are dequeued, and wait
 	lines := len(b.lane.byKey)
 	if n := b.mustApply(Ask{Do: Replay, All: Waiting}); n != lines {
 		t.Errorf("%d are replayed; want the first of each of %d keys", n, lines)
@@ -99,7 +99,7 @@ func TestOperatorsDecideAboutAllThatWaits(t *testing.T) {
 	}
 }
 
-// What an operator asked is done once, whoever does it, and the operator can read what was done.
+// An operator request is applied once, even across a failover, and its result is stored.
 func TestAsksAreAnsweredOnce(t *testing.T) {
 	b := newLaneFixture(t, sequential)
 	ref := b.startReady()[0]
@@ -134,8 +134,8 @@ func TestAsksAreAnsweredOnce(t *testing.T) {
 	}
 }
 
-// The last attempts are on record: those that were in vain in places of their own, with what was answered, and nothing
-// beside the cursor is written when one is taken.
+// Recent failed attempts are stored in entries of their own, with the response. A successful attempt writes only the
+// cursor.
 func TestLastAttemptsAreOnRecord(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) { sequential(s); s.Breaker.Failures, s.Retry.OnStatus = 0, nil })
 	for i := range maxRecentFailures + 3 {
@@ -170,8 +170,7 @@ func TestLastAttemptsAreOnRecord(t *testing.T) {
 	}
 }
 
-// What stands for the time of an event without one is the same in every attempt, whoever makes it, and when it is
-// replayed.
+// The substitute time of an event without one is the same in every attempt, under every holder, and after a replay.
 func TestTimeOfAnEventStaysTheSame(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) { sequential(s); s.Delivery = modeAtLeast; s.Breaker.Failures = 0 })
 	b.lane.queue = b.lane.queue[:1]

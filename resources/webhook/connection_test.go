@@ -27,8 +27,8 @@ import (
 	"github.com/drm-cluster/drm/test/servertest"
 )
 
-// dnsServer is a DNS server that all of the test process asks. It answers a question with what it was told, the n-th
-// time with the n-th; with nothing for names that it was not told of; and not at all for those told as mute.
+// dnsServer serves the whole test process. It answers the n-th query for a name with the n-th configured address.
+// Unknown names get NXDOMAIN, and the address noResponse gets no response.
 type dnsServer struct {
 	mu      sync.Mutex
 	answers map[string][]string
@@ -37,7 +37,7 @@ type dnsServer struct {
 
 const noResponse = "mute"
 
-// stubDNS makes answers hold for the time of the test.
+// stubDNS replaces the default resolver with a dnsServer until the test ends.
 func stubDNS(t *testing.T, answers map[string][]string) {
 	t.Helper()
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
@@ -60,7 +60,7 @@ func stubDNS(t *testing.T, answers map[string][]string) {
 	})
 	system := net.DefaultResolver
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		// A look-up that nobody waits for may be under way when the test is over, and is not to read DefaultResolver.
+		// An abandoned lookup may still run when the test has ended, and must not read DefaultResolver.
 		return (&net.Dialer{Resolver: system}).DialContext(ctx, "udp", conn.LocalAddr().String())
 	}}
 	t.Cleanup(func() {
@@ -101,7 +101,7 @@ func (r *dnsServer) answer(question []byte) []byte {
 	return answer
 }
 
-// A connection that could not be made leaves no doubt: nothing was sent, and the event may be sent again in every mode.
+// A failure to connect leaves no doubt: nothing was sent, and the event may be retried in every mode.
 func TestNoConnection(t *testing.T) {
 	long.Only(t)
 	stubDNS(t, map[string][]string{"mute.example": {noResponse}})
@@ -125,7 +125,7 @@ func TestNoConnection(t *testing.T) {
 	o.expect(t, notSent, "no answer within 200ms (timeout)")
 }
 
-// What is wrong with certificates is found before anything is sent, and said with the field that would mend it.
+// Certificate problems are detected before anything is sent, and the error names the field to fix.
 func TestCertificates(t *testing.T) {
 	t.Parallel()
 	a := certtest.New(t, t.TempDir())
@@ -154,12 +154,12 @@ func TestCertificates(t *testing.T) {
 	senderTo(t, serve("hooks.example", false), ca+`"hooks.example"}`).try(t.Context()).expect(t, delivered, "")
 	client := ca + `"hooks.example", "cert_file": "` + a.Cert("client") + `", "key_file": "` + a.Key("client") + `"}`
 	senderTo(t, serve("hooks.example", true), client).try(t.Context()).expect(t, delivered, "")
-	// TLS 1.3 tells a client only after the handshake that its certificate is missed, but before a body is sent.
+	// With TLS 1.3, a client learns that it needs a certificate only after the handshake, but before it sends a body.
 	senderTo(t, serve("hooks.example", true), ca+`"hooks.example"}`).try(t.Context()).expect(t, notSent, "certificate required; see tls.cert_file")
 }
 
-// A name is judged by what it resolves to at each dial, so one that changes its answer gains nothing. All of its
-// answers are this machine: what else the guard refuses is judged in package resources, where nothing is dialled.
+// The guard checks the resolved address at each dial, so DNS rebinding gains nothing. All addresses here are loopback.
+// Package resources tests the other blocked addresses without dialing.
 func TestGuard(t *testing.T) {
 	stubDNS(t, map[string][]string{"turns.example": {"127.0.0.1", "127.0.0.2"}})
 	r := newRawServer(t, func(r *rawServer, conn net.Conn) {
@@ -174,7 +174,7 @@ func TestGuard(t *testing.T) {
 	}
 }
 
-// With the strictest guard no way of writing an address of this machine passes.
+// The strictest guard blocks every spelling of a local address.
 func TestAddressesInDisguise(t *testing.T) {
 	stubDNS(t, nil)
 	for _, host := range []string{"127.0.0.1", "2130706433", "0x7f.1", "0177.0.0.1", "[::ffff:127.0.0.1]", "[::1]", "localhost", "0.0.0.0", "127.1"} {
@@ -193,16 +193,16 @@ func TestAddressesInDisguise(t *testing.T) {
 	}
 }
 
-// bodies are those that a request may have: an empty one is one.
+// bodies are the request bodies to test with, including an empty one.
 var bodies = map[string]string{"with a body": `{"a":1}`, "empty": ""}
 
-// idempotencyHeaders are headers that make net/http think that a request may be sent again.
+// idempotencyHeaders are spec fields with headers that make net/http consider a request safe to resend.
 var idempotencyHeaders = map[string]string{
 	"no key": "", "Idempotency-Key": `, "headers": {"Idempotency-Key": "k"}`, "X-Idempotency-Key": `, "headers": {"x-idempotency-key": "k"}`,
 }
 
-// A kept connection that ends is no reason to send a request again that the receiver may have, whatever its method and
-// headers. With expect_continue, a receiver that hangs up before it asks for the body gets the event on a new one.
+// A request that the receiver may have is not resent when a reused connection closes, whatever its method and headers.
+// With expect_continue, a receiver that closes before it asks for the body gets the event on a new connection.
 func TestKeptConnectionDies(t *testing.T) {
 	const taken, asked = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", "HTTP/1.1 100 Continue\r\n\r\n"
 	readHead := func(_ *rawServer, from *bufio.Reader, _ net.Conn) { _, _ = http.ReadRequest(from) }
@@ -243,7 +243,7 @@ func TestKeptConnectionDies(t *testing.T) {
 	}
 }
 
-// A connection is kept for no longer than any receiver keeps it, so that this is rare.
+// Idle connections are closed sooner than any receiver closes them, so that a reused connection rarely dies.
 func TestConnectionsAreNotKeptLong(t *testing.T) {
 	t.Parallel()
 	long.AtBest(t, 5*time.Second, func() time.Duration {
@@ -267,7 +267,7 @@ func TestConnectionsAreNotKeptLong(t *testing.T) {
 	})
 }
 
-// newHTTP2Server is an HTTP/2 server that answers each request as respond does, and counts them.
+// newHTTP2Server starts an HTTP/2 server that calls respond for each complete request, and counts the requests.
 func newHTTP2Server(t *testing.T, respond func(f *http2.Framer, stream uint32, n int64)) (url, ca string, requests *atomic.Int64) {
 	t.Helper()
 	a := certtest.New(t, t.TempDir())
@@ -300,7 +300,7 @@ func newHTTP2Server(t *testing.T, respond func(f *http2.Framer, stream uint32, n
 	return strings.Replace(r.url, "http:", "https:", 1), a.Cert("ca"), requests
 }
 
-// With HTTP/2 a server may say that it has not looked at a request: then it is sent again. No other error says so.
+// A request is resent if an HTTP/2 server declares that it has not processed it. No other error allows that.
 func TestHTTP2Once(t *testing.T) {
 	t.Parallel()
 	goAway := func(f *http2.Framer, _ uint32) { _ = f.WriteGoAway(0, http2.ErrCodeNo, nil) }
@@ -341,12 +341,12 @@ func TestHTTP2Once(t *testing.T) {
 	}
 }
 
-// write204 answers a request with 204.
+// write204 responds with status 204.
 func write204(f *http2.Framer, stream uint32) {
 	_ = f.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: []byte{0x89}, EndHeaders: true, EndStream: true})
 }
 
-// A server that refuses whatever it is sent is left alone after a few times; nothing is in doubt.
+// A server that refuses every stream gets only a few requests, and nothing is in doubt.
 func TestHTTP2RefusesAll(t *testing.T) {
 	url, ca, requests := newHTTP2Server(t, func(f *http2.Framer, stream uint32, _ int64) {
 		_ = f.WriteRSTStream(stream, http2.ErrCodeRefusedStream)
@@ -358,8 +358,7 @@ func TestHTTP2RefusesAll(t *testing.T) {
 	}
 }
 
-// Once trust is over by the clock no request is completed, also when that was noticed nowhere; and before it was begun,
-// none is.
+// After the trust deadline no request is started or completed, even if no timer has fired yet.
 func TestTrustEndsByTheClock(t *testing.T) {
 	ctx := &clocked.Context{Context: t.Context()}
 	a := certtest.New(t, t.TempDir())
@@ -392,7 +391,7 @@ func TestTrustEndsByTheClock(t *testing.T) {
 		if err != nil {
 			return
 		}
-		later.Over.Store(true) // before the sender has leave to send the body
+		later.Over.Store(true) // before the sender gets 100 Continue
 		_, _ = io.WriteString(conn, "HTTP/1.1 100 Continue\r\n\r\n")
 		if body, err := io.ReadAll(req.Body); len(body) > 0 || err == nil {
 			t.Errorf("the body %q arrived after leave was given, %v", body, err)
@@ -401,7 +400,7 @@ func TestTrustEndsByTheClock(t *testing.T) {
 	senderTo(t, r.url, `, "connection": "expect_continue"`).try(later).expect(t, notSent, cluster.ErrTrustEnded.Error())
 }
 
-// When the right to hold ends while the receiver takes its time, the attempt returns at once, and says why.
+// If the claim is lost while the receiver is slow, the attempt returns immediately with that cause.
 func TestTrustEndsWhileWaiting(t *testing.T) {
 	t.Parallel()
 	ctx, end := context.WithCancelCause(t.Context())
@@ -446,8 +445,8 @@ func TestHangUpNamesRemedies(t *testing.T) {
 	}
 }
 
-// sendDuringDeploys sends many events while a receiver is deployed anew again and again, each until it is taken, and checks that
-// none is in doubt and each has come once. came returns how often which has.
+// sendDuringDeploys sends many events, each until it is accepted, and calls deploy repeatedly meanwhile. It checks that
+// no event is in doubt and each arrives once. came returns the number of requests for each event.
 func sendDuringDeploys(t *testing.T, s *sender, deploy func(), came func() map[string]int) {
 	t.Helper()
 	const many, every = 600, 100
@@ -480,7 +479,7 @@ func sendDuringDeploys(t *testing.T, s *sender, deploy func(), came func() map[s
 	}
 }
 
-// chanListener is a listener whose connections are handed to it.
+// chanListener is a listener that accepts connections from a channel.
 type chanListener struct {
 	net.Listener
 	conns  chan net.Conn
@@ -554,8 +553,8 @@ func TestARollingDeploy(t *testing.T) {
 	sendDuringDeploys(t, senderTo(t, "http://"+front.Addr().String(), `, "connection": "expect_continue"`), deploy, rec.counts)
 }
 
-// nginx closes a connection after so many requests, and all of them, in its own time, when it is told to read its
-// configuration again. Nothing of that is left in doubt.
+// nginx closes a connection after a number of requests, and closes all connections at some point after a reload.
+// Neither leaves an event in doubt.
 func TestNginxBeforeAReceiver(t *testing.T) {
 	t.Parallel()
 	for _, protocol := range []string{"", "http2"} {
@@ -568,7 +567,7 @@ func TestNginxBeforeAReceiver(t *testing.T) {
 				HTTP2: protocol == "http2", Directives: "keepalive_requests 7;",
 			})
 			s := senderTo(t, "https://"+nginx.Address, `, "tls": {"ca_file": "`+a.Cert("ca")+`", "server_name": "hooks.example"}`)
-			for s.try(t.Context()).verdict != delivered { // it is starting
+			for s.try(t.Context()).verdict != delivered { // nginx is starting
 				if t.Context().Err() != nil {
 					t.Fatal("nginx does not start")
 				}

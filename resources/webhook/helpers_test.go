@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 	os.Exit(leaktest.Run(m, "resources/webhook", "resources/post"))
 }
 
-// orderEvent is an event as the log gives it.
+// orderEvent returns a sample event, as the log would.
 func orderEvent() events.Event {
 	return events.Event{
 		Topic: "orders", ID: "evt_1", At: events.Position{Rev: 7, Name: "orders/evt_1"}, Type: "order.paid",
@@ -44,7 +44,7 @@ func orderEvent() events.Event {
 	}
 }
 
-// senderTo returns a sender to a server of the test, with more fields of its spec.
+// senderTo returns a sender for a test server. fields is appended to its spec.
 func senderTo(t *testing.T, to, fields string) *sender {
 	t.Helper()
 	u, err := url.Parse(to)
@@ -61,7 +61,7 @@ func senderTo(t *testing.T, to, fields string) *sender {
 	return newSender(spec, clients, "drm/test", "drm.example")
 }
 
-// receiver notes the requests that it gets and answers them as answer says.
+// receiver is an HTTP server that records its requests.
 type receiver struct {
 	*httptest.Server
 	mu       sync.Mutex
@@ -86,7 +86,7 @@ func newReceiver(t testing.TB, answer func(w http.ResponseWriter, r *http.Reques
 	return rec
 }
 
-// last returns the request that came last, and its body.
+// last returns the latest request and its body.
 func (r *receiver) last(t *testing.T) (*http.Request, string) {
 	t.Helper()
 	r.mu.Lock()
@@ -101,7 +101,7 @@ func respondStatus(code int) func(http.ResponseWriter, *http.Request) {
 	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }
 }
 
-// expect checks what came of an attempt.
+// expect checks the verdict of an attempt, and that its error contains says.
 func (o outcome) expect(t *testing.T, want verdict, says string) {
 	t.Helper()
 	if o.verdict != want || (o.err == nil) != (want == delivered) || o.err != nil && !strings.Contains(o.err.Error(), says) {
@@ -109,19 +109,19 @@ func (o outcome) expect(t *testing.T, want verdict, says string) {
 	}
 }
 
-// try makes the first attempt to deliver order.
+// try makes the first attempt to deliver orderEvent.
 func (s *sender) try(ctx context.Context) outcome { return s.attempt(ctx, orderEvent(), 1, 41) }
 
-// testTimeout is how long a test waits for what should happen at once.
+// testTimeout is how long a test waits for something that should happen immediately.
 var testTimeout = long.Patience()
 
-// rig runs webhooks on a real etcd as a node runs them, but for their claims, which the test puts.
+// rig runs webhooks on a real etcd as a node does, except that the test writes their claims.
 type rig struct {
 	t      *testing.T
 	ctx    context.Context
 	client *clientv3.Client
 	runner *Runner
-	gaps   chan struct{} // one for each gap that was told
+	gaps   chan struct{} // receives once for each gap counted
 }
 
 func newRig(t *testing.T, endpoints []string) *rig {
@@ -147,8 +147,8 @@ func newRig(t *testing.T, endpoints []string) *rig {
 type holder struct {
 	r     *rig
 	claim cluster.Claim
-	stop  context.CancelFunc      // the webhook is to move, to change or to go
-	lose  context.CancelCauseFunc // it is another's, or may be
+	stop  context.CancelFunc      // stops the run, as for a move, an edit or a removal
+	lose  context.CancelCauseFunc // ends the claim
 	ended chan error
 
 	mu        sync.Mutex
@@ -156,7 +156,7 @@ type holder struct {
 	changed   chan struct{}
 }
 
-// hold puts a webhook and has it run under a new epoch, until the test ends.
+// hold puts a webhook and runs it under a new epoch until the test ends.
 func (r *rig) hold(id, to, more string) *holder {
 	r.t.Helper()
 	u, err := url.Parse(to)
@@ -191,7 +191,7 @@ func (h *holder) report(c cluster.Condition) {
 	h.changed = make(chan struct{})
 }
 
-// wait returns once the run has ended.
+// wait waits for the run to end, and returns its error.
 func (h *holder) wait() error {
 	h.r.t.Helper()
 	select {
@@ -203,7 +203,7 @@ func (h *holder) wait() error {
 	}
 }
 
-// awaitState returns once the webhook is in a state, with why.
+// awaitState waits until the webhook reports a state, and returns the reported error.
 func (h *holder) awaitState(state string) error {
 	h.r.t.Helper()
 	for {
@@ -230,7 +230,7 @@ func (r *rig) put(path, value string) int64 {
 	return answer.Header.Revision
 }
 
-// publish puts so many events, from a number on, a hundred in a transaction.
+// publish puts n events, numbered from from, a hundred in each transaction.
 func (r *rig) publish(from, n int) {
 	r.t.Helper()
 	for i := 0; i < n; i += 100 {
@@ -244,7 +244,7 @@ func (r *rig) publish(from, n int) {
 	}
 }
 
-// awaitLogSync returns once the node knows of all that was published or deleted before.
+// awaitLogSync waits until the node's log has seen all earlier writes and deletions.
 func (r *rig) awaitLogSync() {
 	r.t.Helper()
 	last := events.Event{Topic: "other", ID: "e", At: events.Position{Rev: r.put("topics/other/e", "1")}}
@@ -255,7 +255,7 @@ func (r *rig) awaitLogSync() {
 
 func eventID(i int) string { return fmt.Sprintf("e%05d", i) }
 
-// ledger returns what is on record of a webhook as of one revision, by name, and the cursor.
+// ledger returns a consistent snapshot of a webhook's ledger by entry name, and the decoded cursor.
 func (r *rig) ledger(id string) (map[string]string, cursor) {
 	r.t.Helper()
 	below := "/drm/" + cluster.StatePath(cluster.Key{Kind: Kind, ID: id}, "")
@@ -276,7 +276,7 @@ func (r *rig) ledger(id string) (map[string]string, cursor) {
 	return found, c
 }
 
-// awaitLedger returns once what is on record of a webhook is as it should be.
+// awaitLedger waits until a webhook's ledger satisfies ok.
 func (r *rig) awaitLedger(id, what string, ok func(found map[string]string, c cursor) bool) {
 	r.t.Helper()
 	below := "/drm/" + cluster.StatePath(cluster.Key{Kind: Kind, ID: id}, "")
@@ -294,7 +294,8 @@ func (r *rig) awaitLedger(id, what string, ok func(found map[string]string, c cu
 	}
 }
 
-// awaitSettled returns once a webhook has taken up the log to an event, and nothing is on its way or waits.
+// awaitSettled waits until a webhook has consumed the log up to the event numbered last, and nothing is in flight or
+// waiting.
 func (r *rig) awaitSettled(id string, last int) {
 	r.t.Helper()
 	r.awaitLedger(id, "all settled up to "+eventID(last), func(found map[string]string, c cursor) bool {
@@ -307,7 +308,7 @@ func (r *rig) awaitSettled(id string, last int) {
 	})
 }
 
-// idsIn returns the ids of the events that are on record in a directory.
+// idsIn returns the ids of the events that have an entry in a ledger directory.
 func idsIn(found map[string]string, dir string) (ids []string) {
 	for name := range found {
 		if ref, ok := strings.CutPrefix(name, dir); ok {
@@ -317,7 +318,7 @@ func idsIn(found map[string]string, dir string) (ids []string) {
 	return ids
 }
 
-// counts returns how many POSTs of each event have come.
+// counts returns the number of requests for each event.
 func (r *receiver) counts() map[string]int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -328,13 +329,13 @@ func (r *receiver) counts() map[string]int {
 	return n
 }
 
-// rawServer is a receiver that does on each connection what a test says, and counts what it was sent.
+// rawServer is a TCP server that handles each connection with a test's function, and counts connections and requests.
 type rawServer struct {
 	url   string
 	conns atomic.Int64
-	posts atomic.Int64 // whole requests, counted by readPost
+	posts atomic.Int64 // complete requests, counted by readPost
 
-	closing <-chan struct{} // closed when the test is over
+	closing <-chan struct{} // closed when the test ends
 }
 
 func newRawServer(t *testing.T, serve func(r *rawServer, conn net.Conn)) *rawServer {
@@ -380,8 +381,8 @@ func (r *rawServer) readPost(from *bufio.Reader) error {
 	return err
 }
 
-// respondRaw reads one request on each connection and writes the head of an answer, and then more again and again for as
-// long as anybody reads it.
+// respondRaw returns a handler that reads one request, writes head, and then writes more repeatedly until the write
+// fails.
 func respondRaw(head, more string) func(*rawServer, net.Conn) {
 	return func(r *rawServer, conn net.Conn) {
 		if err := r.readPost(bufio.NewReader(conn)); err != nil {
@@ -398,7 +399,7 @@ func respondRaw(head, more string) func(*rawServer, net.Conn) {
 // readUntilClosed reads until the other side closes the connection.
 func readUntilClosed(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }
 
-// resetConn closes a connection without leave.
+// resetConn closes a connection with a TCP reset.
 func resetConn(conn net.Conn) {
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0)
@@ -406,7 +407,8 @@ func resetConn(conn net.Conn) {
 	_ = conn.Close()
 }
 
-// laneFixture is a lane with events e0, e1, … that a test leads by hand; whatever it wants written down is.
+// laneFixture is a lane with the events e0, e1, … that a test drives step by step. Every transaction commits
+// immediately.
 type laneFixture struct {
 	*simulation
 	fates map[string]string
@@ -427,7 +429,7 @@ func (b *laneFixture) recordFate(fate string, d *delivery) {
 	b.onFate(fate, d)
 }
 
-// startReady returns the refs of what begins now, its intents on record.
+// startReady admits the ready deliveries, stores their intents, and returns their refs.
 func (b *laneFixture) startReady() (refs []string) {
 	begun, _ := b.admit()
 	b.commit()
@@ -437,7 +439,7 @@ func (b *laneFixture) startReady() (refs []string) {
 	return refs
 }
 
-// finish ends the attempt under way at an event.
+// finish ends the active attempt for ref with the outcome o, and commits the result.
 func (b *laneFixture) finish(ref string, o outcome) {
 	b.t.Helper()
 	d := b.lane.active[ref]
@@ -448,7 +450,7 @@ func (b *laneFixture) finish(ref string, o outcome) {
 	b.commit()
 }
 
-// entry returns what is on record of an event, and where.
+// entry returns the ledger entry of an event and its directory.
 func (b *laneFixture) entry(ref string) (dir string, e entry) {
 	for _, dir := range []string{waitingDir, doubtDir, deadDir} {
 		if value, ok := b.ledger[dir+ref]; ok {

@@ -22,7 +22,7 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// streamFixture is a stand whose webhook delivers a stream.
+// streamFixture is a nodeFixture whose webhook delivers a JetStream stream.
 type streamFixture struct {
 	*nodeFixture
 	nats *natstest.Server
@@ -54,7 +54,7 @@ func (s *streamFixture) publish(ids ...string) {
 	}
 }
 
-// recordPost notes a POST.
+// recordPost counts a request.
 func (s *streamFixture) recordPost(req *http.Request) {
 	s.mu.Lock()
 	s.posts[req.Header.Get("Webhook-Id")]++
@@ -62,7 +62,7 @@ func (s *streamFixture) recordPost(req *http.Request) {
 	s.posted <- struct{}{}
 }
 
-// awaitPosts waits until so many POSTs have come in all, and returns how often each event did.
+// awaitPosts waits for n more requests, and returns the total for each event.
 func (s *streamFixture) awaitPosts(n int) map[string]int {
 	s.t.Helper()
 	for ; n > 0; n-- {
@@ -77,7 +77,7 @@ func (s *streamFixture) awaitPosts(n int) map[string]int {
 	return s.posts
 }
 
-// run holds the webhook under a new epoch until end is called. Held ends with lose, as when the node is cut off.
+// run runs the webhook under a new epoch until end is called. lose ends the claim, as when the node is partitioned.
 func (s *streamFixture) run(to, more string) (end, lose func()) {
 	s.t.Helper()
 	_, port, _ := strings.Cut(strings.TrimPrefix(to, "http://"), ":")
@@ -100,7 +100,7 @@ func (s *streamFixture) run(to, more string) (end, lose func()) {
 	return end, lose
 }
 
-// awaitLedger waits until the ledger of the webhook is as it should be, and the consumer waits for so many acks.
+// awaitLedger waits until the ledger satisfies ok and the consumer has unacked pending acknowledgements.
 func (s *streamFixture) awaitLedger(what string, unacked int, ok func(ledger) bool) ledger {
 	s.t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
@@ -122,14 +122,14 @@ func (s *streamFixture) awaitLedger(what string, unacked int, ok func(ledger) bo
 			return l
 		}
 		select {
-		case <-tick.C: // the server tells nobody of acks
+		case <-tick.C: // the server has no notification for acks
 		case <-s.ctx.Done():
 			s.t.Fatalf("%s: %d acks are missing; the ledger is %+v", what, n, l)
 		}
 	}
 }
 
-// Events of a stream are delivered once each, from now on, and acknowledged when that is on record.
+// New events of a stream are delivered once each, and acknowledged when the outcome is stored.
 func TestDeliversAStream(t *testing.T) {
 	t.Parallel()
 	s := newStreamFixture(t)
@@ -154,9 +154,9 @@ func TestDeliversAStream(t *testing.T) {
 	}
 }
 
-// A holder that is lost in the middle leaves an event in doubt and another delivered, neither acknowledged: the next
-// sends neither again, and waits with the ack of the one until somebody decides, though the server delivers both again.
-// In mode at_least_once the one is sent again.
+// A holder that loses its claim leaves one event in doubt and another delivered, neither acknowledged. The next holder
+// resends neither, although the server redelivers both, and acknowledges the first only after an operator decides. In
+// mode at_least_once it resends the first.
 func TestAStreamChangesHands(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -202,7 +202,8 @@ func TestAStreamChangesHands(t *testing.T) {
 	}
 }
 
-// While NATS is away what waits uses up no attempts, the webhook says what is wrong, and goes on when it is back.
+// While NATS is down, waiting events use up no attempts and the status shows the cause. Delivery resumes when NATS is
+// back.
 func TestAStreamThatIsAway(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -217,9 +218,9 @@ func TestAStreamThatIsAway(t *testing.T) {
 	s.awaitLedger("e0 waits", 1, func(l ledger) bool { return len(l.entries[waitingDir]) == 1 })
 	s.nats.Stop()
 	for !strings.Contains(s.awaitState(stateFailing).Err.Error(), "read events: ") {
-		// That e0 was refused is told before.
+		// The refusal of e0 is reported first.
 	}
-	end() // the one who waits for NATS lets go at once
+	end() // a run that waits for NATS stops immediately
 	s.run(r.URL, `, "start": "oldest", "retry": {"schedule": ["1s"]}`)
 	s.awaitState(stateFailing)
 	s.nats.Start(t)
@@ -230,14 +231,14 @@ func TestAStreamThatIsAway(t *testing.T) {
 	}
 }
 
-// BenchmarkSources compares topics with a stream of JetStream: how many events of 1 KiB are published, 64 at a time,
-// and how many one webhook then delivers, 100 at a time in mode effectively_once. Neither etcd nor NATS syncs its disk.
-// To be run with -benchtime 3000x.
+// BenchmarkSources compares topics with a JetStream stream. It measures the rate of publishing events of 1 KiB, 64 at a
+// time, and of delivering them with one webhook, 100 at a time in mode effectively_once. Neither etcd nor NATS syncs
+// its disk. Run it with -benchtime 3000x.
 func BenchmarkSources(b *testing.B) {
 	data := append(append([]byte{'"'}, bytes.Repeat([]byte{'x'}, 1022)...), '"')
 	b.Run("topics", func(b *testing.B) {
 		s := newNodeFixture(b)
-		s.runner.meter.Lags = nil // nobody reads them here
+		s.runner.meter.Lags = nil // nothing receives them here
 		p := events.NewPublisher(s.store)
 		benchPublish(b, func() error {
 			return p.Publish(s.ctx, []events.Event{{Topic: "t", Data: data}})[0].Err
@@ -255,7 +256,7 @@ func BenchmarkSources(b *testing.B) {
 	})
 }
 
-// benchPublish publishes b.N events.
+// benchPublish publishes b.N events, and reports the rate.
 func benchPublish(b *testing.B, one func() error) {
 	var turn atomic.Int64
 	var running sync.WaitGroup
@@ -274,7 +275,7 @@ func benchPublish(b *testing.B, one func() error) {
 	b.ReportMetric(float64(b.N)/time.Since(begin).Seconds(), "published/s")
 }
 
-// benchDeliver waits until b.N events have been delivered.
+// benchDeliver waits until b.N events have been delivered, and reports the rate.
 func benchDeliver(b *testing.B, hold func(*receiver)) {
 	var came atomic.Int64
 	all := make(chan struct{})

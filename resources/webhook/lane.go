@@ -11,43 +11,45 @@ import (
 )
 
 const (
-	// maxUnsettled limits the events that wait or are in doubt. At the limit no more are taken from the log, which keeps the
-	// rest. Rejected events don't hold up others until there are maxKeptWithRejected in all.
+	// maxUnsettled limits the events that are waiting or in doubt. At the limit, further events stay in the log. Events
+	// that the receiver has rejected don't count, until the total reaches maxUnsettledWithRejected.
 	maxUnsettled             = 1000
 	maxUnsettledWithRejected = 10_000
-	// maxChanges is how many entries one transaction writes, beside the cursor.
+	// maxChanges is the most ledger entries that one transaction writes, not counting the cursor.
 	maxChanges = 90
-	// rereadDelay is how long an event waits if the log can't be read at present.
+	// rereadDelay is how long an attempt is postponed if its event can't be read from the source.
 	rereadDelay = time.Second
-	// maxUnwrittenSkips and skipPause bound how often the cursor is written only because events were filtered out.
+	// If only filtered events have moved the cursor, it is written after maxUnwrittenSkips of them or after
+	// skipFlushDelay.
 	maxUnwrittenSkips = 1000
 	skipFlushDelay    = time.Second
 )
 
-// delivery is an event on its way to the receiver.
+// delivery is the in-memory state of one event that is to be sent to the receiver.
 type delivery struct {
 	ref            string
-	event          *events.Event   // nil: to be read again
-	through        events.Position // the position in the log once this one is taken up
-	key            string          // events with the same key are delivered in order
-	attempt        int             // attempts begun
-	firstAttemptAt time.Time       // when the first attempt began: the time of an event that has none
-	dir            string          // where its entry lies; "" for nowhere
-	dueAt          time.Time       // when it is tried, or asked about, again
-	probes         int             // how often the receiver was asked whether it has this one
-	failedAt       time.Time       // when the last attempt was in vain
-	scheduledAt    time.Time       // when it would be due, if it is tried before that
-	expedited      bool            // it was tried early since the receiver was back
+	event          *events.Event   // nil if it must be read from the source again
+	through        events.Position // the lane's position once this event is dequeued
+	key            string          // the ordering key: events with the same key are delivered in order
+	attempt        int             // the number of attempts started
+	firstAttemptAt time.Time       // also serves as the time of an event that has none
+	dir            string          // the ledger directory of its entry, or "" if it has none
+	dueAt          time.Time       // the time of the next attempt or probe
+	probes         int             // the number of inconclusive probes
+	failedAt       time.Time       // when the last attempt failed
+	scheduledAt    time.Time       // the regular due time, during an attempt that doesn't count
+	expedited      bool            // its retry was moved forward once, after an outage
 	rejected       bool            // its entry records that the receiver rejected it
 	orphanEpoch    int64           // the epoch of the run that left its last attempt without an outcome, or 0
-	deadReason     string          // it was given up
+	deadReason     string          // why it became a dead letter
 }
 
 // needsProbe reports whether the request for d is a probe instead of an attempt, because d is in doubt.
 func (d *delivery) needsProbe() bool { return d.dir == doubtDir }
 
-// lane holds what is to be sent to one receiver. It decides what to send next, what becomes of each event, and what to
-// write down. It does none of this itself, and knows no clock. It belongs to one goroutine.
+// lane is the state machine for the deliveries of one webhook. It decides which event is next, what follows from each
+// outcome, and what to write to the ledger. It does no I/O and reads no clock, and leaves it to admission whether a
+// request may start. Only one goroutine may use it.
 //
 //	feed ─▶ queue ─▶ active ─▶ settled
 //	          │       │  ▲
@@ -57,47 +59,50 @@ func (d *delivery) needsProbe() bool { return d.dir == doubtDir }
 type lane struct {
 	spec         *spec
 	pacer        *pacer          // belongs to the admission; the lane records outcomes in it and schedules retries by it
-	position     events.Position // the log is taken up to here
-	queue        []*delivery     // read from the log, not taken up yet
+	position     events.Position // the log is consumed up to here
+	queue        []*delivery     // read from the log, but not consumed yet
 	active       map[string]*delivery
 	due          dueHeap
-	unsettled    map[string]*delivery   // those with an entry in waiting or doubt, active ones too
-	byKey        map[string][]*delivery // with an ordering: by key, the first is active, waiting or in doubt and the others wait for it
+	unsettled    map[string]*delivery   // by ref: those with an entry in waitingDir or doubtDir, even if active
+	byKey        map[string][]*delivery // by ordering key: the first is active, waiting or in doubt, and blocks the others
 	numInDoubt   int
-	numRejected  int                  // among kept
+	numRejected  int                  // how many of unsettled the receiver has rejected
 	deadLetters  []deadLetter         // oldest first
-	firstAttempt map[string]time.Time // when the dead, by ref, were first to be sent
-	numEvicted   int                  // dead letters deleted because there were too many, of which nobody was told yet
+	firstAttempt map[string]time.Time // by ref: the time of each dead letter's first attempt
+	numEvicted   int                  // dead letters deleted under dead_letter.max and not logged yet
 	disabled     *Disabled
 
-	recentDeliveries []Attempt   // the last ones, newest last
-	askResults       []askResult // to the last asks, newest last
-	asides           []Aside     // the last ones, newest last
-	nextFailureSlot  int         // where in the ledger the next failed attempt is written
-	lastErr          error       // why the last one was
+	recentDeliveries []Attempt   // the most recent, newest last
+	askResults       []askResult // of the most recent operator requests, newest last
+	asides           []Aside     // the most recent, newest last
+	nextFailureSlot  int         // the entry in attemptsDir for the next failed attempt
+	lastErr          error       // the error of the last failed attempt
 
-	changes     map[string][]state.Change // by ref; not yet written
-	settled     []string                  // refs of events that are done with once the changes are written
-	cursorDirty bool                      // the stored cursor is behind
+	changes     map[string][]state.Change // by ref; not written yet
+	settled     []string                  // refs of the events to acknowledge once the changes are written
+	cursorDirty bool                      // the stored cursor is out of date
 	numSkipped  int                       // filtered events since the cursor was last written
-	firstSkipAt time.Time                 // when the first of them was
-	needsSeek   bool                      // the log is to be read again from at
-	replay      *replayRange              // the part of the log that a replay wants again; nil: none
+	firstSkipAt time.Time                 // when the first of them was skipped
+	needsSeek   bool                      // the reader must continue from position
+	replay      *replayRange              // the range of a bounded replay, or nil
 
 	history        history
-	historyChanged bool // since it was written
+	historyChanged bool // since it was last written
 	notes          notes
 
-	specRev int64 // when the spec was put
+	specRev int64 // the revision of the spec
 	epoch   int64
 	onFate  func(fate string, d *delivery)
 }
 
+// deadLetter identifies a dead letter and the time at which it became one.
 type deadLetter struct {
 	ref   string
 	since time.Time
 }
 
+// newLane returns an empty lane. It calls onFate with one of the resources.Fate constants whenever an event is
+// delivered, dropped, or stored as waiting, in doubt or dead.
 func newLane(s *spec, p *pacer, specRev, epoch int64, onFate func(string, *delivery)) *lane {
 	return &lane{
 		spec: s, pacer: p, specRev: specRev, epoch: epoch, onFate: onFate,
@@ -106,17 +111,19 @@ func newLane(s *spec, p *pacer, specRev, epoch int64, onFate func(string, *deliv
 	}
 }
 
-// wantsEvents tells whether more of the log is to be read: early enough for it to come before it is needed.
+// wantsEvents reports whether more events should be read. It becomes true early enough for them to arrive before the
+// queue is empty.
 func (l *lane) wantsEvents() bool {
 	return l.disabled == nil && len(l.queue) < 2*l.spec.Concurrency && !l.isFull()
 }
 
-// isFull reports whether too many events are unsettled to take up another.
+// isFull reports whether too many events are unsettled to dequeue another.
 func (l *lane) isFull() bool {
 	return len(l.unsettled)-l.numRejected >= maxUnsettled || len(l.unsettled) >= maxUnsettledWithRejected
 }
 
-// isRedelivery tells whether an event was read before. A log delivers an event again if it doesn't know that it is settled.
+// isRedelivery reports whether e was read before. A source may return an event again until it is acknowledged. If e is
+// settled, isRedelivery queues another acknowledgement.
 func (l *lane) isRedelivery(e events.Event) bool {
 	through := l.position
 	if n := len(l.queue); n > 0 {
@@ -133,7 +140,8 @@ func (l *lane) isRedelivery(e events.Event) bool {
 	return true
 }
 
-// enqueue puts an event into the queue, unless it is on its way already, as may be when the log is read again.
+// enqueue appends e to the queue. It skips an event that is already active or unsettled, which happens when the log is
+// read again.
 func (l *lane) enqueue(e events.Event, key string, now time.Time) {
 	ref := e.Ref()
 	if l.unsettled[ref] != nil || l.active[ref] != nil {
@@ -143,7 +151,7 @@ func (l *lane) enqueue(e events.Event, key string, now time.Time) {
 	l.queue = append(l.queue, &delivery{ref: ref, event: &e, through: e.At, key: key})
 }
 
-// recordAside notes what was put aside of an event.
+// recordAside records in the cursor that a part of e was ignored.
 func (l *lane) recordAside(e events.Event) {
 	if len(l.asides) == maxAsides {
 		l.asides = slices.Delete(l.asides, 0, 1)
@@ -151,13 +159,14 @@ func (l *lane) recordAside(e events.Event) {
 	l.asides = append(l.asides, Aside{e.Ref(), e.Aside})
 }
 
-// skip passes over an event that is not to be delivered.
+// skip settles an event that is not to be delivered.
 func (l *lane) skip(e events.Event, now time.Time) {
 	l.settled = append(l.settled, e.Ref())
 	l.advancePast(e, now)
 }
 
-// advancePast moves the position in the log past an event: at once, or together with the last event in the queue.
+// advancePast moves the lane's position past e: immediately if the queue is empty, and otherwise when the last queued
+// event is dequeued.
 func (l *lane) advancePast(e events.Event, now time.Time) {
 	if n := len(l.queue); n > 0 {
 		l.queue[n-1].through = e.At
@@ -206,14 +215,14 @@ func (l *lane) nextDueAt() time.Time {
 	return earlier(l.due[0].dueAt, l.trialAt())
 }
 
-// hasReady tells whether there is something to send or to ask about now.
+// hasReady reports whether a new event, a retry, a probe or a trial is ready at now.
 func (l *lane) hasReady(now time.Time) bool {
 	at := l.trialAt()
 	return l.canDequeue() || len(l.due) > 0 && !l.due[0].dueAt.After(now) || !at.IsZero() && !at.After(now)
 }
 
-// popNext takes the next delivery: first one that is due again, then a new one. An open breaker is probed with a new
-// event, because one that has failed may fail for its own reasons.
+// popNext removes and returns the next delivery, or nil. A due retry goes before a new event, except while the breaker
+// is open: an event that has failed may fail again for reasons of its own, so a new one tests the receiver better.
 func (l *lane) popNext(now time.Time) *delivery {
 	due := len(l.due) > 0 && !l.due[0].dueAt.After(now)
 	if !due || l.pacer.isOpen() {
@@ -224,7 +233,8 @@ func (l *lane) popNext(now time.Time) *delivery {
 	return heap.Pop(&l.due).(*delivery)
 }
 
-// popNew takes up events from the queue, and returns the first that may be sent.
+// popNew dequeues events until it finds one that may be sent, and returns it, or nil. It stores as waiting those that
+// are behind another event with the same ordering key.
 func (l *lane) popNew(now time.Time) *delivery {
 	for l.canDequeue() {
 		d := l.queue[0]
@@ -234,7 +244,8 @@ func (l *lane) popNew(now time.Time) *delivery {
 		if l.unsettled[d.ref] != nil || l.active[d.ref] != nil {
 			continue // an operator has replayed it by name meanwhile
 		}
-		d.firstAttemptAt = l.deleteDeadLetter(d.ref) // only now: until here, a dead letter or a note is the event's only record
+		// not earlier: until here, a dead letter or a note is the event's only record
+		d.firstAttemptAt = l.deleteDeadLetter(d.ref)
 		l.deleteNote(d.ref)
 		l.addToKeyQueue(d)
 		if !busy {
@@ -245,7 +256,7 @@ func (l *lane) popNew(now time.Time) *delivery {
 	return nil
 }
 
-// canDequeue tells whether the first of the queue is to be taken up.
+// canDequeue reports whether the first event of the queue may be dequeued now.
 func (l *lane) canDequeue() bool {
 	if len(l.queue) == 0 || l.isFull() || len(l.changes) >= maxChanges {
 		return false
@@ -253,14 +264,14 @@ func (l *lane) canDequeue() bool {
 	return l.spec.Ordering != orderStrict || len(l.byKey[l.queue[0].key]) == 0
 }
 
-// addToKeyQueue puts a delivery behind those that it must be in order with.
+// addToKeyQueue puts d behind the unsettled events with the same ordering key, if the spec has an ordering.
 func (l *lane) addToKeyQueue(d *delivery) {
 	if l.spec.Ordering != orderNone {
 		l.byKey[d.key] = append(l.byKey[d.key], d)
 	}
 }
 
-// removeFromKeyQueue takes the first of a line out: it is settled, and the next one may go.
+// removeFromKeyQueue removes the settled delivery d from the head of its key's queue, and schedules the next one.
 func (l *lane) removeFromKeyQueue(d *delivery, now time.Time) {
 	line := l.byKey[d.key]
 	if l.spec.Ordering == orderNone || len(line) == 0 || line[0] != d {
@@ -274,13 +285,13 @@ func (l *lane) removeFromKeyQueue(d *delivery, now time.Time) {
 	l.schedule(line[0], now)
 }
 
-// isFirstOfKey tells whether no other delivery must be settled before this one.
+// isFirstOfKey reports whether no other delivery must be settled before d.
 func (l *lane) isFirstOfKey(d *delivery) bool {
 	return l.spec.Ordering == orderNone || l.byKey[d.key][0] == d
 }
 
-// schedule makes a delivery due: to be sent, or asked about. One in doubt that is not to be asked about waits for a
-// person.
+// schedule adds d to the due heap for an attempt or a probe, at d.dueAt or now, whichever is later. A delivery in doubt
+// without a due time is left for an operator.
 func (l *lane) schedule(d *delivery, now time.Time) {
 	if d.dir == doubtDir && d.dueAt.IsZero() {
 		return
@@ -289,10 +300,10 @@ func (l *lane) schedule(d *delivery, now time.Time) {
 	heap.Push(&l.due, d)
 }
 
-// putEntry moves the entry of a delivery into a directory.
+// putEntry queues the write of d's ledger entry in dir, and the deletion of its previous entry.
 func (l *lane) putEntry(d *delivery, dir string, e entry) {
 	l.deleteEntry(d)
-	d.event = nil // whatever becomes of it is on record
+	d.event = nil // frees memory; the event is read again if needed
 	e.Attempt, e.Key, e.First, e.Epoch = d.attempt, d.key, d.firstAttemptAt, d.orphanEpoch
 	l.changes[d.ref] = append(l.changes[d.ref], state.Change{Name: dir + d.ref, Value: mustMarshal(e)})
 	if dir == deadDir {
@@ -303,7 +314,7 @@ func (l *lane) putEntry(d *delivery, dir string, e entry) {
 	l.trackUnsettled(d, dir, e.Status)
 }
 
-// trackUnsettled counts a delivery whose entry lies in waitingDir or doubtDir.
+// trackUnsettled counts a delivery whose entry is in waitingDir or doubtDir.
 func (l *lane) trackUnsettled(d *delivery, dir string, status int) {
 	d.dir, d.rejected = dir, dir == waitingDir && l.spec.classifyStatus(status) == causeEvent
 	l.unsettled[d.ref] = d
@@ -315,7 +326,7 @@ func (l *lane) trackUnsettled(d *delivery, dir string, status int) {
 	}
 }
 
-// deleteEntry deletes the entry of a delivery.
+// deleteEntry queues the deletion of d's entry in waitingDir or doubtDir, if it has one.
 func (l *lane) deleteEntry(d *delivery) {
 	if d.dir == "" {
 		return
@@ -331,7 +342,7 @@ func (l *lane) deleteEntry(d *delivery) {
 	d.dir, d.rejected = "", false
 }
 
-// deleteDeadLetter deletes a dead letter, if there is one, and returns when it was first to be sent.
+// deleteDeadLetter deletes the dead letter ref, if there is one, and returns the time of its first attempt.
 func (l *lane) deleteDeadLetter(ref string) (first time.Time) {
 	first, dead := l.firstAttempt[ref]
 	if dead {
@@ -342,18 +353,19 @@ func (l *lane) deleteDeadLetter(ref string) (first time.Time) {
 	return first
 }
 
-// queueDelete deletes an entry. If a transaction has several changes of one name, the last one counts.
+// queueDelete queues the deletion of the ledger entry of ref in dir. Of several queued changes to one entry, the last
+// one applies.
 func (l *lane) queueDelete(ref, dir string) {
 	l.changes[ref] = append(l.changes[ref], state.Change{Name: dir + ref, Delete: true})
 }
 
-// isIdle tells whether nothing is under way and all that is known is on record.
+// isIdle reports whether no delivery is active and no change is waiting to be written.
 func (l *lane) isIdle() bool {
 	return len(l.active) == 0 && len(l.changes) == 0 && !l.cursorDirty && l.numSkipped == 0
 }
 
-// dueHeap holds what is to be tried or asked about again, the earliest first, and of those due at once in the order of
-// the log.
+// dueHeap is a min-heap of the deliveries scheduled for an attempt or a probe, ordered by due time and then by log
+// position.
 type dueHeap []*delivery
 
 func (h dueHeap) Len() int { return len(h) }
@@ -367,10 +379,10 @@ func (h dueHeap) Less(i, j int) bool {
 
 func (h dueHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
 
-// Push is for package heap.
+// Push implements heap.Interface.
 func (h *dueHeap) Push(x any) { *h = append(*h, x.(*delivery)) }
 
-// Pop is for package heap.
+// Pop implements heap.Interface.
 func (h *dueHeap) Pop() any {
 	last := len(*h) - 1
 	d := (*h)[last]

@@ -7,8 +7,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// Whatever fails and whoever ends in between: no event is sent again that may have been taken, unless the mode allows
-// it; each is delivered, or on record; and the order is kept.
+// Under random failures and failovers, an event that may have been accepted is not sent again unless the mode allows
+// it, every event is delivered or in the ledger, and the order is kept.
 func TestLaneKeepsItsPromises(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{modeOnce, modeEffectively, modeAtLeast} {
@@ -48,7 +48,8 @@ func TestStopRecordsFilteredEvents(t *testing.T) {
 	}
 }
 
-// checkNoEventLost checks that no event has vanished.
+// checkNoEventLost checks that every selected event was accepted or is in the ledger, and was not accepted twice unless
+// the mode allows it.
 func (w *simulation) checkNoEventLost(seed uint64) {
 	for _, e := range w.log {
 		ref := e.Ref()
@@ -61,7 +62,7 @@ func (w *simulation) checkNoEventLost(seed uint64) {
 				w.t.Errorf("seed %d: %s was not wanted and came as far as %+v", seed, ref, *h)
 			}
 		case w.spec.Ordering != orderNone && w.isBlocked(e.Ref()):
-			// It waits in the log or behind one that is in doubt.
+			// It is still in the log, or behind an event in doubt.
 		case h.taken == 0 && !doubt && !dead && !h.dropped:
 			w.t.Errorf("seed %d: %s was neither taken nor is it on record: %+v", seed, ref, *h)
 		case w.spec.Delivery != modeAtLeast && h.taken > 1:
@@ -70,7 +71,7 @@ func (w *simulation) checkNoEventLost(seed uint64) {
 	}
 }
 
-// isBlocked tells whether an event waits for one that is in doubt.
+// isBlocked reports whether an event is behind one that is in doubt.
 func (w *simulation) isBlocked(ref string) bool {
 	for _, e := range w.log {
 		_, doubt := w.ledger[doubtDir+e.Ref()]

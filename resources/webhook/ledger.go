@@ -13,23 +13,24 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// The ledger is what the holders of a webhook write below state/webhook/<id>/, each under its epoch, so that the next
-// one knows what became of every event. An event is in exactly one of these places, or settled:
+// The ledger is the state that the holders of a webhook write below state/webhook/<id>/, each fenced by its epoch, so
+// that the next holder knows the fate of every event. An event is settled or in exactly one of these places:
 //
-//	after cursor.at       nobody has touched it
+//	after cursor.at       not consumed yet
 //	cursor.flight         an attempt may have been sent
-//	waiting/<ref>         it will be tried again, or waits for one before it
-//	doubt/<ref>           an attempt may have reached the receiver, and somebody must say what to do
-//	dead/<ref>            it was given up
+//	waiting/<ref>         it will be retried, or is behind an event with the same ordering key
+//	doubt/<ref>           an attempt may have reached the receiver; a probe or an operator must decide
+//	dead/<ref>            it is a dead letter
 //
 // The other entries are:
 //
-//	selections            which events were chosen from which part of the log (selection.go)
-//	notes/<ref>           a settled event was dropped, or replayed by name (notes.go)
-//	attempts/0 … 9        the last failed attempts, in turn
-//	tests/0 … 7           the results of the last test events, in turn
+//	selections            which events were selected from which range of the log (selection.go)
+//	notes/<ref>           a settled event was dropped, or replayed by name (selection.go)
+//	attempts/0 … 9        a ring of the last failed attempts
+//	tests/0 … 7           a ring of the results of the last test events
 //
-// If both an entry and the flight name the same attempt, the entry counts: the two are written in one transaction.
+// If an entry and cursor.flight name the same attempt, the entry takes precedence: the two are written in one
+// transaction.
 const (
 	cursorName = "cursor"
 	waitingDir = "waiting/"
@@ -42,24 +43,24 @@ const (
 	testsDir       = "tests/"
 )
 
-// cursor is how far the log has been taken up, and what is on its way.
+// cursor is the ledger entry that records how far the log has been consumed and which attempts are in flight.
 type cursor struct {
 	Topics []string        `json:"topics"`
-	Source string          `json:"source,omitempty"` // which log it is a position of; "": the topics of the cluster
+	Source string          `json:"source,omitempty"` // the log that At refers to; "" for the cluster's topics
 	At     events.Position `json:"at"`
 	Spec   int64           `json:"spec,string,omitempty"` // the revision of the spec that was in use
-	// Epoch is that of the run that wrote the cursor. Older releases leave it out, and don't maintain selections and notes.
+	// Epoch is that of the run that wrote the cursor. Older releases omit it, and don't maintain selections and notes.
 	Epoch int64 `json:"epoch,string,omitempty"`
-	// Behind is where the log is read while the webhook catches up on an added topic. Older releases go on from At.
+	// Behind is the read position while the webhook catches up on an added topic. Older releases continue from At.
 	Behind *events.Position `json:"behind,omitempty"`
 	Rerun  *replayRange     `json:"rerun,omitempty"`
 	Flight []intent         `json:"flight,omitempty"`
-	// Taken are the last successful attempts, newest last. Answers are the results of what operators asked. Both are
-	// for people.
+	// Taken lists the last successful attempts, newest last. Answers lists the results of operator requests. Both are
+	// shown to operators.
 	Taken   []Attempt   `json:"taken,omitempty"`
 	Answers []askResult `json:"answers,omitempty"`
 	Aside   []Aside     `json:"aside,omitempty"`
-	// FailingSince is when the first attempt since the last delivery failed.
+	// FailingSince is the time of the first failed attempt since the last delivery.
 	FailingSince time.Time `json:"failing_since,omitzero"`
 	Disabled     *Disabled `json:"disabled,omitempty"`
 }
@@ -72,66 +73,68 @@ func (c *cursor) readingAt() events.Position {
 	return c.At
 }
 
-// replayRange describes a replay that ends before the end of the log. It repeats a mask, in the form that older releases read.
+// replayRange describes a replay that ends before the end of the log. It duplicates a mask, in the format that older
+// releases read.
 type replayRange struct {
-	Until events.Position `json:"until"` // its last event
-	Taken events.Position `json:"taken"` // how far the log had been taken up before the replay
+	Until events.Position `json:"until"` // the last event to replay
+	Taken events.Position `json:"taken"` // how far the log had been consumed before the replay
 }
 
-// intent is an intent to send an event. From when it is stored until the outcome is, the event may have reached the
-// receiver.
+// intent records that an event is about to be sent. From the time it is stored until the outcome is stored, the event
+// may have reached the receiver.
 type intent struct {
-	Event   string    `json:"event"` // its ref
+	Event   string    `json:"event"` // the event's ref
 	Attempt int       `json:"attempt"`
-	Key     string    `json:"key,omitempty"` // events with the same key are delivered in order
+	Key     string    `json:"key,omitempty"` // the ordering key: events with the same key are delivered in order
 	First   time.Time `json:"first,omitzero"`
 }
 
-// Attempt is one attempt to deliver an event, as it is shown.
+// Attempt describes one attempt to deliver an event.
 type Attempt struct {
-	Event    string    `json:"event"` // its ref
+	Event    string    `json:"event"` // the event's ref
 	Attempt  int       `json:"attempt"`
-	Time     time.Time `json:"time"` // when it began
+	Time     time.Time `json:"time"` // when the attempt started
 	Took     string    `json:"took"`
-	Status   int       `json:"status,omitempty"` // 0: there was no answer
-	Error    string    `json:"error,omitempty"`  // empty: the receiver took it
+	Status   int       `json:"status,omitempty"` // 0 if there was no response
+	Error    string    `json:"error,omitempty"`  // empty if the receiver accepted the event
 	Response string    `json:"response,omitempty"`
 }
 
-// Aside is a part of an event that the receiver isn't told, since no CloudEvent can carry it.
+// Aside records that a part of an event was not passed to the receiver, because a CloudEvent can't carry it.
 type Aside struct {
-	Event  string `json:"event"` // its ref
+	Event  string `json:"event"` // the event's ref
 	Reason string `json:"reason"`
 }
 
-// Disabled says why nothing is sent until the spec is put again, as it is or changed.
+// Disabled records why a webhook sends nothing until its spec is put again, changed or not.
 type Disabled struct {
 	Reason string    `json:"reason"`
 	Since  time.Time `json:"since"`
-	Spec   int64     `json:"spec,string"` // the revision of the spec at that time
+	Spec   int64     `json:"spec,string"` // the revision of the spec when the webhook was disabled
 }
 
-// askResult is the result of what an operator asked.
+// askResult is the result of an operator request.
 type askResult struct {
-	Rev    int64  `json:"rev,string"` // of the ask
+	Rev    int64  `json:"rev,string"` // the revision of the request
 	Events int    `json:"events"`
 	Error  string `json:"error,omitempty"`
 }
 
-// entry is the value of what lies in one of the three directories.
+// entry is the value of a ledger entry in waitingDir, doubtDir or deadDir.
 type entry struct {
-	Attempt int       `json:"attempt"` // attempts made
+	Attempt int       `json:"attempt"` // the number of attempts made
 	Key     string    `json:"key,omitempty"`
 	First   time.Time `json:"first,omitzero"`
-	Since   time.Time `json:"since"`         // when it came there
-	Next    time.Time `json:"next,omitzero"` // when it is tried or asked about again; zero: when the event before it is settled
+	Since   time.Time `json:"since"`         // when the entry was written
+	Next    time.Time `json:"next,omitzero"` // of the next attempt or probe; zero: when the event before it is settled
 	Status  int       `json:"status,omitempty"`
 	Reason  string    `json:"reason,omitempty"`
-	Epoch   int64     `json:"epoch,string,omitempty"` // of the run that left its last attempt without an outcome (report.go)
+	// of the run that left the last attempt without an outcome; see outcomeReport
+	Epoch int64 `json:"epoch,string,omitempty"`
 }
 
-// dueAt is when an entry is to be tried, or asked about. It is no further away than its whole pause, since the clock that
-// wrote it may be ahead.
+// dueAt returns the time of the entry's next attempt or probe. It is at most the entry's full delay after now, because
+// the clock of the node that wrote the entry may be ahead.
 func (e entry) dueAt(now time.Time) time.Time {
 	if latest := now.Add(e.Next.Sub(e.Since)); e.Next.After(latest) {
 		return latest
@@ -139,8 +142,8 @@ func (e entry) dueAt(now time.Time) time.Time {
 	return e.Next
 }
 
-// How much is kept for people to look at. Successful attempts are short, and stored in the cursor, which is written
-// anyway. Failed ones have entries of their own.
+// The number of recent records that are retained for operators. Successful attempts are short, and are stored in the
+// cursor, which is written anyway. Failed attempts have entries of their own.
 const (
 	maxRecentDeliveries = 5
 	maxRecentFailures   = 10
@@ -148,16 +151,17 @@ const (
 	maxAsides           = 5
 )
 
-// ledger is what Load found.
+// ledger is the parsed state of a webhook.
 type ledger struct {
-	cursor   *cursor  // nil: this webhook was never held
-	history  *history // nil: an older release has written the cursor
+	cursor   *cursor  // nil if the webhook has never run
+	history  *history // nil if an older release wrote the cursor
 	notes    map[string]note
 	entries  map[string]map[string]entry
-	attempts map[string]Attempt // in vain, by the name of their place
+	attempts map[string]Attempt // the failed attempts, by their name in attemptsDir
 }
 
-// parseLedger reads the ledger. Anything unreadable is an error: a guess would send events twice, or not at all.
+// parseLedger decodes a webhook's state. Any malformed record is an error, because a guess could send events twice or
+// not at all.
 func parseLedger(records []state.Record) (ledger, error) {
 	l := ledger{
 		entries: map[string]map[string]entry{waitingDir: {}, doubtDir: {}, deadDir: {}}, attempts: map[string]Attempt{}, notes: map[string]note{},
@@ -197,7 +201,7 @@ func parseLedger(records []state.Record) (ledger, error) {
 	return l, nil
 }
 
-// orphanedIntents are intents of earlier holders without an outcome.
+// orphanedIntents returns the intents in the cursor for which no outcome is stored.
 func (l ledger) orphanedIntents() (left []intent) {
 	if l.cursor == nil {
 		return nil
@@ -215,7 +219,7 @@ func (l ledger) orphanedIntents() (left []intent) {
 	return left
 }
 
-// mustMarshal is the JSON of what is written down, which can always be made.
+// mustMarshal returns the JSON encoding of v. It panics on an error, which the ledger's types can't cause.
 func mustMarshal(v any) []byte {
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -224,8 +228,8 @@ func mustMarshal(v any) []byte {
 	return b
 }
 
-// encodeCursor does as encode in a third of the time: a cursor is written for every few events, and is most of what is
-// written about them.
+// encodeCursor is equivalent to mustMarshal, but takes a third of the time. A cursor is written every few events, and
+// makes up most of the bytes written.
 func encodeCursor(c cursor) []byte {
 	flight, taken := c.Flight, c.Taken
 	c.Flight, c.Taken = nil, nil
@@ -236,7 +240,7 @@ func encodeCursor(c cursor) []byte {
 	return append(b, '}')
 }
 
-// appendList appends a member that is a list, which is left out when it is empty.
+// appendList appends a JSON array member that starts with begin. It appends nothing if list is empty.
 func appendList[T interface{ append(b []byte) []byte }](b []byte, begin string, list []T) []byte {
 	if len(list) == 0 {
 		return b
@@ -248,6 +252,7 @@ func appendList[T interface{ append(b []byte) []byte }](b []byte, begin string, 
 	return append(b, ']')
 }
 
+// append appends the JSON encoding of the intent to b.
 func (f intent) append(b []byte) []byte {
 	b = scan.AppendText(append(b, `{"event":`...), f.Event)
 	b = strconv.AppendInt(append(b, `,"attempt":`...), int64(f.Attempt), 10)
@@ -260,6 +265,7 @@ func (f intent) append(b []byte) []byte {
 	return append(b, '}')
 }
 
+// append appends the JSON encoding of the attempt to b.
 func (a Attempt) append(b []byte) []byte {
 	if a.Error+a.Response != "" {
 		return append(b, mustMarshal(a)...)
@@ -274,24 +280,25 @@ func (a Attempt) append(b []byte) []byte {
 	return append(b, '}')
 }
 
+// appendTime appends t to b as a JSON string in RFC 3339 format.
 func appendTime(b []byte, t time.Time) []byte {
 	return append(t.AppendFormat(append(b, '"'), time.RFC3339Nano), '"')
 }
 
-// Need is what a webhook still needs of the log: events of these topics (names or globs) after a position. Those that
-// its ledger names come on top.
+// Need describes the events that a webhook still needs from the log: those of Topics (names or globs) after the
+// position After. It also needs the events that its ledger refers to.
 type Need struct {
 	Topics []string
 	After  events.Position
-	Idle   bool // it takes none for now: it is paused or disabled, or its receiver fails
+	Idle   bool // it consumes no events at present: it is paused, disabled or failing
 }
 
-// needEverything is the need of a webhook whose topics aren't known.
+// needEverything returns the Need of a webhook whose topics are unknown.
 func needEverything(after events.Position) Need { return Need{Topics: []string{"*"}, After: after} }
 
-// NeedsOf returns what a webhook needs, by its spec and its cursor. created is the revision at which it was first put;
-// cursor is nil if it was never held. While the spec has an error, the last good one runs on, and the cursor has its
-// topics. A webhook with another source than the log needs nothing.
+// NeedsOf derives a webhook's needs from its spec and its cursor. created is the revision at which the webhook was
+// created, and cursor is nil if it has never run. While the spec is invalid, the last valid one keeps running, so the
+// cursor's topics are needed too. A webhook with an external source needs nothing.
 func NeedsOf(spec []byte, created int64, cursor *Need) []Need {
 	n := needEverything(events.Position{Rev: created})
 	var fields struct {
@@ -319,14 +326,13 @@ func NeedsOf(spec []byte, created int64, cursor *Need) []Need {
 	return []Need{n}
 }
 
-// Entry is what one name in the state of a webhook says.
+// Entry is the part of one ledger entry that matters for trimming the log.
 type Entry struct {
-	Cursor *Need    // the name is the cursor's
-	Refs   []string // events that are not settled
+	Cursor *Need    // set if the entry is the cursor
+	Refs   []string // the refs of the events that the entry refers to
 }
 
-// ReadEntry reads one entry of a webhook's state. An unreadable cursor counts as needing everything, until somebody
-// mends it.
+// ReadEntry decodes one entry of a webhook's state. A malformed cursor needs all events until an operator fixes it.
 func ReadEntry(name string, value []byte) Entry {
 	if name == cursorName {
 		var c cursor

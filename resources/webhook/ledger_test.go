@@ -10,7 +10,7 @@ import (
 	"github.com/drm-cluster/drm/events"
 )
 
-// What encodeCursor writes by hand is read as if encoding/json had written it.
+// The output of encodeCursor is equivalent to that of encoding/json.
 func TestEncodeCursor(t *testing.T) {
 	now := time.Date(2026, 11, 24, 8, 30, 0, 120_000_000, time.FixedZone("", 3600))
 	at := events.Position{Rev: 1041, Name: "orders/e1"}

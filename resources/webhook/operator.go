@@ -18,24 +18,24 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// Errors that whoever operates branches on.
+// Errors that callers of Operator can test for.
 var (
 	ErrNoEvent = errors.New("no such event")
-	// ErrWrong: the request makes no sense.
+	// ErrWrong means that the request is invalid.
 	ErrWrong = errors.New("this can't be asked of a webhook")
-	// ErrRefused: the holder says why it can't be done.
+	// ErrRefused means that the holder rejected the request. The wrapping error has its reason.
 	ErrRefused = errors.New("its holder did not do it")
 )
 
-// Operator shows what became of the events of webhooks, and asks holders to send or forget some. It needs nothing but
-// the store, so it works from anywhere. All methods may be called concurrently.
+// Operator inspects the deliveries of webhooks, and requests that holders replay or drop events. It needs only the
+// store, so it works outside a node. It is safe for concurrent use.
 type Operator struct{ store *lease.Store }
 
-// NewOperator returns an Operator.
+// NewOperator returns an Operator that uses store.
 func NewOperator(store *lease.Store) *Operator { return &Operator{store} }
 
-// Look returns the state of a webhook's deliveries; cluster.ErrNoResource if there is neither such a webhook nor any
-// state.
+// Look returns the state of a webhook's deliveries. The error is cluster.ErrNoResource if the webhook has neither a
+// spec nor a ledger.
 func (o *Operator) Look(ctx context.Context, id string) (Deliveries, error) {
 	d, err := o.loadDeliveries(ctx, id)
 	if err != nil {
@@ -53,13 +53,13 @@ func (o *Operator) Look(ctx context.Context, id string) (Deliveries, error) {
 	return d, err
 }
 
-// loadDeliveries is Look without the backlog.
+// loadDeliveries is like Look, but does not count the backlog.
 func (o *Operator) loadDeliveries(ctx context.Context, id string) (Deliveries, error) {
 	l, err := o.loadLedger(ctx, id)
 	return newDeliveries(l), err
 }
 
-// loadLedger reads a webhook's ledger; the error is cluster.ErrNoResource if there is neither that nor a spec.
+// loadLedger reads a webhook's ledger. The error is cluster.ErrNoResource if there is neither a ledger nor a spec.
 func (o *Operator) loadLedger(ctx context.Context, id string) (ledger, error) {
 	k := cluster.Key{Kind: Kind, ID: id}
 	records, err := state.Load(ctx, o.store, k)
@@ -76,8 +76,8 @@ func (o *Operator) loadLedger(ctx context.Context, id string) (ledger, error) {
 	return l, err
 }
 
-// Retry asks for another attempt at everything that waits, and returns how many events that are. It blocks as Carry
-// does, unless nothing waits.
+// Retry requests an immediate attempt for every waiting event, and returns the number of those events. Unless no event
+// is waiting, it blocks as Carry does.
 func (o *Operator) Retry(ctx context.Context, id string) (n int, err error) {
 	p, err := o.Plan(ctx, id, Replay, Choice{All: Waiting})
 	if err != nil || len(p.Events) == 0 {
@@ -86,9 +86,11 @@ func (o *Operator) Retry(ctx context.Context, id string) (n int, err error) {
 	return o.Carry(ctx, p)
 }
 
-// Carry asks the holder to do what is planned, and returns for how many events it was done; when a part of the log is
-// read again, that isn't known. It blocks until all is on record or ctx ends. Then the error is state.ErrUnanswered and
-// says who holds the webhook. ErrRefused comes with the holder's reason. What was done before an error stays done.
+// Carry submits a plan to the webhook's holder, and returns the number of events affected. That number is 0 for the
+// replay of a range of the log, where it is unknown.
+//
+// Carry blocks until the holder has stored the result. If ctx ends first, the error is state.ErrUnanswered and names
+// the holder. ErrRefused is wrapped with the holder's reason. Requests that completed before an error are not undone.
 func (o *Operator) Carry(ctx context.Context, p *Plan) (done int, err error) {
 	k := cluster.Key{Kind: Kind, ID: p.id}
 	for _, a := range p.asks {
@@ -108,7 +110,7 @@ func (o *Operator) Carry(ctx context.Context, p *Plan) (done int, err error) {
 	return done, nil
 }
 
-// readAskResult reads the holder's result for an ask.
+// readAskResult reads from the cursor the holder's result for the operator request with revision rev.
 func (o *Operator) readAskResult(ctx context.Context, k cluster.Key, rev int64) (askResult, error) {
 	found, err := o.store.Read(ctx, cluster.StatePath(k, cursorName))
 	if err != nil {
@@ -125,55 +127,55 @@ func (o *Operator) readAskResult(ctx context.Context, k cluster.Key, rev int64) 
 	return askResult{}, fmt.Errorf("read what was done with %s: its holder has deleted what was asked and tells nothing of it; look at it again", k)
 }
 
-// State is where an event is that a webhook has taken up and not settled.
+// State is the state of an event's delivery.
 type State string
 
-// The states of an event.
+// The states of an event that the ledger records individually.
 const (
-	Sending State = "sending" // an attempt is on its way, or its holder has ended and nobody has taken over yet
-	Waiting State = "waiting" // for another attempt, or for an event before it
+	Sending State = "sending" // an attempt is in flight, or its holder has died and no other has taken over yet
+	Waiting State = "waiting" // for a retry, or for an earlier event with the same ordering key
 	InDoubt State = "in_doubt"
 	Dead    State = "dead"
 )
 
-// States returns them, in the order that an event goes through.
+// States returns Sending, Waiting, InDoubt and Dead, in the order in which an event goes through them.
 func States() []State { return []State{Sending, Waiting, InDoubt, Dead} }
 
-// dir is where in the ledger the entries of a state lie; "" if it has none.
+// dir returns the ledger directory of the entries in state s, or "" if there is none.
 func (s State) dir() string {
 	return map[State]string{Waiting: waitingDir, InDoubt: doubtDir, Dead: deadDir}[s]
 }
 
-// Deliveries is what is on record of a webhook's deliveries.
+// Deliveries is a snapshot of a webhook's ledger, for operators.
 type Deliveries struct {
-	Topics []string `json:"topics"` // none if its events lie elsewhere than in etcd
-	Cursor string   `json:"cursor"` // the position up to which the log is taken up
-	// Backlog is how many events of the topics lie after that, wanted or not; nil without topics.
+	Topics []string `json:"topics"` // empty if the events are stored outside etcd
+	Cursor string   `json:"cursor"` // the position up to which the log has been consumed
+	// Backlog is the number of events in Topics after Cursor, before filtering. It is nil without topics.
 	Backlog *int `json:"backlog,omitempty"`
 
 	Counts       map[State]int `json:"counts"`
-	FailingSince time.Time     `json:"failing_since,omitzero"` // nothing was taken since
+	FailingSince time.Time     `json:"failing_since,omitzero"` // the first failure since the last delivery
 	Disabled     *Disabled     `json:"disabled,omitempty"`
 
-	Events   []Delivery `json:"events"`          // not settled, in the order of the log
-	Attempts []Attempt  `json:"attempts"`        // the last ones, newest first
-	Aside    []Aside    `json:"aside,omitempty"` // the last ones, newest last
+	Events   []Delivery `json:"events"`          // sending, waiting, in doubt or dead, in log order
+	Attempts []Attempt  `json:"attempts"`        // the most recent, newest first
+	Aside    []Aside    `json:"aside,omitempty"` // the most recent, newest last
 
 	position events.Position
 }
 
-// Delivery is an event that is not settled.
+// Delivery describes the delivery of one event.
 type Delivery struct {
-	Event    string    `json:"event"` // its ref
+	Event    string    `json:"event"` // the event's ref
 	State    State     `json:"state"`
-	Attempts int       `json:"attempts"` // the one on its way included
+	Attempts int       `json:"attempts"` // including the one in flight
 	Since    time.Time `json:"since,omitzero"`
-	Next     time.Time `json:"next,omitzero"`    // when it is tried again, or the receiver asked about it
-	Status   int       `json:"status,omitempty"` // of the last answer, 0 if there was none
+	Next     time.Time `json:"next,omitzero"`    // the time of the next attempt or probe
+	Status   int       `json:"status,omitempty"` // of the last response, or 0 if there was none
 	Reason   string    `json:"reason,omitempty"`
 }
 
-// newDeliveries makes of a ledger what is shown of it. Backlog is left to the caller.
+// newDeliveries converts a ledger to Deliveries. It does not set Backlog.
 func newDeliveries(l ledger) Deliveries {
 	d := Deliveries{Topics: []string{}, Counts: map[State]int{}, Events: []Delivery{}, Attempts: []Attempt{}}
 	sending := map[string]bool{}
@@ -184,7 +186,7 @@ func newDeliveries(l ledger) Deliveries {
 	for _, s := range []State{Waiting, InDoubt, Dead} {
 		for ref, e := range l.entries[s.dir()] {
 			if sending[ref] {
-				continue // its entry stands until it is known what came of the attempt
+				continue // its entry is out of date until the outcome of the attempt is stored
 			}
 			d.Events = append(d.Events, Delivery{
 				Event: ref, State: s, Attempts: e.Attempt, Since: e.Since, Next: e.Next, Status: e.Status, Reason: e.Reason,
@@ -207,21 +209,21 @@ func newDeliveries(l ledger) Deliveries {
 	return d
 }
 
-// Name is how people call the event: topic/id.
+// Name returns the event's name as shown to users: topic/id.
 func (d Delivery) Name() string { return eventName(d.Event) }
 
-// Name is how people call the event: topic/id.
+// Name returns the event's name as shown to users: topic/id.
 func (a Attempt) Name() string { return eventName(a.Event) }
 
-// Name is how people call the event: topic/id.
+// Name returns the event's name as shown to users: topic/id.
 func (a Aside) Name() string { return eventName(a.Event) }
 
-// Narrow leaves out the events that are in none of the states, if any are given, those whose state is older than since,
-// the attempts before it, and all events but the first so many, if limit is above 0. It returns how many events were
-// left out by that limit.
+// Narrow filters d in place. It keeps the events that are in one of states (in any, if states is empty) and entered
+// that state at since or later, and the attempts made at since or later. If limit is positive, it then keeps only the
+// first limit events, and returns how many that removed.
 func (d *Deliveries) Narrow(states []State, since time.Time, limit int) (left int) {
 	d.Events = slices.DeleteFunc(d.Events, func(e Delivery) bool {
-		old := e.State != Sending && e.Since.Before(since) // what is being sent is of now
+		old := e.State != Sending && e.Since.Before(since) // an attempt in flight is always current
 		return old || len(states) > 0 && !slices.Contains(states, e.State)
 	})
 	d.Attempts = slices.DeleteFunc(d.Attempts, func(a Attempt) bool { return a.Time.Before(since) })
@@ -232,7 +234,7 @@ func (d *Deliveries) Narrow(states []State, since time.Time, limit int) (left in
 	return left
 }
 
-// eventName is how people call the event with a ref: topic/id.
+// eventName converts a ref to topic/id. It returns a malformed ref unchanged.
 func eventName(ref string) string {
 	topic, id, _, err := events.ParseRef(ref)
 	if err != nil {
@@ -241,7 +243,7 @@ func eventName(ref string) string {
 	return topic + "/" + id
 }
 
-// ParseStates reads names of states with commas between them.
+// ParseStates parses a comma-separated list of the states that States returns.
 func ParseStates(text string) (states []State, err error) {
 	for name := range strings.SplitSeq(text, ",") {
 		s := State(strings.ToLower(strings.TrimSpace(name)))
@@ -255,22 +257,22 @@ func ParseStates(text string) (states []State, err error) {
 
 // The states that only Operator.Find reports. The others are those of States.
 const (
-	Pending   State = "pending" // the webhook has not come to it yet
+	Pending   State = "pending" // the webhook has not reached it yet
 	Delivered State = "delivered"
 	Dropped   State = "dropped" // by an operator, by in_doubt, or as an old dead letter
-	Skipped   State = "skipped" // not chosen by start, topics, event_types or filter
-	Unknown   State = "unknown" // settled, but the record doesn't reach back to it
+	Skipped   State = "skipped" // excluded by start, topics, event_types or filter
+	Unknown   State = "unknown" // settled, but older than the recorded history
 )
 
-// Fate is what became of one event.
+// Fate is the delivery state of one event, as Find returns it.
 type Fate struct {
 	Delivery
-	Attempts int       `json:"attempts,omitempty"` // as in Delivery; the number is not on record for settled events
-	Recent   []Attempt `json:"recent_attempts"`    // those of the event among the webhook's last attempts, newest first
+	Attempts int       `json:"attempts,omitempty"` // as in Delivery; not recorded for settled events
+	Recent   []Attempt `json:"recent_attempts"`    // this event's share of the webhook's recent attempts, newest first
 }
 
-// Find returns what became of an event, named by its id, topic/id or ref. It works for as long as the event is in the
-// log or on record. Errors are ErrNoEvent and ErrWrong, beside those of Look.
+// Find returns the fate of the event whose id, topic/id or ref is name. The event must still be in the log or in the
+// ledger. Errors are ErrNoEvent, ErrWrong and those of Look.
 func (o *Operator) Find(ctx context.Context, id, name string) (Fate, error) {
 	l, err := o.loadLedger(ctx, id)
 	if err != nil {
@@ -326,12 +328,13 @@ func (o *Operator) findSettledFate(ctx context.Context, l ledger, topics []strin
 	return nil, noEventError(name, nil, "it is neither on record nor in the log of "+strings.Join(topics, ", "))
 }
 
+// toDelivery returns the fate that n records for the event ref.
 func (n note) toDelivery(ref string) *Delivery {
 	return &Delivery{Event: ref, State: n.State, Since: n.Since, Reason: n.Reason}
 }
 
-// deriveFate returns the fate of an event in the log that has no entry in the ledger. Such an event was delivered if a
-// selection chose it and no note says otherwise. read returns the event.
+// deriveFate returns the fate of an event that is in the log and has no entry in the ledger. Such an event was
+// delivered if a selection includes it and no note overrides that. read loads the event.
 func (l ledger) deriveFate(e events.Listed, read func() (events.Event, error)) (*Delivery, error) {
 	ref, ahead := e.Ref(), l.cursor == nil || e.At.Compare(l.cursor.At) > 0
 	if n, ok := l.notes[ref]; ok && l.history != nil {
@@ -364,7 +367,7 @@ func (l ledger) deriveFate(e events.Listed, read func() (events.Event, error)) (
 	return fate, nil
 }
 
-// classifyEvent applies a selection to an event in its stretch of the log, as the holder did.
+// classifyEvent applies s to an event in its range of the log, as the holder did, and returns the resulting state.
 func (s *selection) classifyEvent(listed events.Listed, read func() (events.Event, error)) (_ State, reason string, _ error) {
 	switch m := s.findMask(listed.Topic, listed.At); {
 	case !matchAny(s.Topics, listed.Topic) || m != nil && m.Others:
@@ -388,25 +391,25 @@ func (s *selection) classifyEvent(listed events.Listed, read func() (events.Even
 	return Delivered, "", nil
 }
 
-// Choice says which events are meant: some by name, all in a state, or, to replay, all that was published after a
-// position or since a time. One of these is set.
+// Choice selects the events to replay or drop, in exactly one of three ways: by name, by state, or, for a replay, by a
+// range of the log that starts after a position or at a time.
 type Choice struct {
 	Events []string // ids, topic/id, or refs
 	All    State
 	After  *events.Position
 	Since  time.Time
-	// Where that ends, if not before what is new: with the event at a position, or before a time. Without After or
-	// Since it begins with the oldest.
+	// Until or Before ends the range: with the event at a position, or before a time. Without them it extends to the
+	// end of the log. Without After and Since it starts with the oldest event.
 	Until  *events.Position
 	Before time.Time
 }
 
-// Plan is what is to be asked of a webhook's holder.
+// Plan describes a replay or a drop before Carry submits it to the webhook's holder.
 type Plan struct {
 	Do     Action     `json:"do"`
-	Events []Delivery `json:"events"` // that are to be replayed or dropped; those delivered before have no State
-	// After is the position from which the log is read again, instead; Again is how many events of the topics lie
-	// between there and the cursor.
+	Events []Delivery `json:"events"` // the events to replay or drop; those already delivered have no State
+	// After and Until are set instead of Events for the replay of a range. Again is the number of events of the
+	// webhook's topics in that range, up to the cursor.
 	After string `json:"after,omitempty"`
 	Until string `json:"until,omitempty"`
 	Again int    `json:"again,omitempty"`
@@ -417,7 +420,8 @@ type Plan struct {
 	asks []Ask
 }
 
-// Plan finds the events that are chosen. It asks for nothing. Errors are ErrWrong and ErrNoEvent, beside those of Look.
+// Plan resolves c to the events that the action would affect. It changes nothing. Errors are ErrWrong, ErrNoEvent and
+// those of Look.
 func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*Plan, error) {
 	if err := c.validate(do); err != nil {
 		return nil, err
@@ -444,7 +448,7 @@ func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*P
 	return p, o.planRange(ctx, p, d, c)
 }
 
-// planRange finds the part of the log that is to be read again.
+// planRange resolves the times in c to positions, and fills p with the replay of that range of the log.
 func (o *Operator) planRange(ctx context.Context, p *Plan, d Deliveries, c Choice) error {
 	for _, end := range []struct {
 		time time.Time
@@ -485,7 +489,7 @@ func (o *Operator) planRange(ctx context.Context, p *Plan, d Deliveries, c Choic
 	return err
 }
 
-// validate says what is wrong with a choice.
+// validate returns an ErrWrong error unless c selects events in exactly one way that the action supports.
 func (c Choice) validate(do Action) error {
 	modes := 0
 	for _, isSet := range []bool{len(c.Events) > 0, c.All != "", c.After != nil || !c.Since.IsZero() || c.Until != nil || !c.Before.IsZero()} {
@@ -508,7 +512,7 @@ func (c Choice) validate(do Action) error {
 	return nil
 }
 
-// planNamed finds events by name: among those that are not settled and then, to replay, in the log.
+// planNamed adds the named events to p. It searches the ledger's entries first and then, for a replay, the log.
 func (o *Operator) planNamed(ctx context.Context, p *Plan, d Deliveries, names []string) error {
 	var missing []string
 	for _, name := range names {
@@ -535,8 +539,8 @@ func (o *Operator) planNamed(ctx context.Context, p *Plan, d Deliveries, names [
 	return o.planSettled(ctx, p, d, missing, candidates)
 }
 
-// planSettled finds events in the log that are settled. One that does not lie in etcd is the holder's to find, by its
-// ref.
+// planSettled adds named events that have no ledger entry to p, looking them up in the log. Events stored outside etcd
+// must be named by ref, and are looked up by the holder. known lists names to suggest.
 func (o *Operator) planSettled(ctx context.Context, p *Plan, d Deliveries, names, candidates []string) error {
 	if len(d.Topics) == 0 {
 		for _, name := range names {
@@ -578,10 +582,11 @@ func (o *Operator) planSettled(ctx context.Context, p *Plan, d Deliveries, names
 	return nil
 }
 
-// maxSuggestionCandidates is how many names are looked through for the one that was meant.
+// maxSuggestionCandidates limits the names that are searched for a "did you mean" suggestion.
 const maxSuggestionCandidates = 10_000
 
-// noEventError says that there is no such event, and which may have been meant of those known, by topic/id.
+// noEventError returns an ErrNoEvent error for name, with a suggestion from candidates, which have the form topic/id.
+// It may modify candidates.
 func noEventError(name string, candidates []string, reason string) error {
 	hint := ""
 	if !strings.Contains(name, "/") {
@@ -595,7 +600,7 @@ func noEventError(name string, candidates []string, reason string) error {
 	return fmt.Errorf("find event %s: %w: %s%s", name, ErrNoEvent, reason, hint)
 }
 
-// addEvent has the plan ask for an event, once.
+// addEvent adds a request for e to the plan, unless it has one.
 func (p *Plan) addEvent(e Delivery) {
 	if slices.ContainsFunc(p.asks, func(a Ask) bool { return a.Event == e.Event }) {
 		return
@@ -604,7 +609,8 @@ func (p *Plan) addEvent(e Delivery) {
 	p.asks = append(p.asks, Ask{Do: p.Do, Event: e.Event})
 }
 
-// findByName returns the one that a name means; nil if there is none, and an error if there are several.
+// findByName returns the element of among whose ref matches name, or nil if there is none. It returns an error if
+// several match.
 func findByName[T any](name string, among []T, ref func(T) string) (found *T, err error) {
 	for i := range among {
 		switch r := ref(among[i]); {
@@ -618,7 +624,7 @@ func findByName[T any](name string, among []T, ref func(T) string) (found *T, er
 	return found, nil
 }
 
-// nameMatches tells whether a name, which may be an id, topic/id or a ref, is that of the event with a ref.
+// nameMatches reports whether name is the id, the topic/id or the ref of the event ref.
 func nameMatches(name, ref string) bool {
 	topic, id, _, err := events.ParseRef(ref)
 	return name == ref || err == nil && (name == id || name == topic+"/"+id)

@@ -15,7 +15,7 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// operatorFixture is an operator on a real etcd, and what lies there.
+// operatorFixture is an Operator on a real etcd.
 type operatorFixture struct {
 	*Operator
 	t    *testing.T
@@ -35,7 +35,7 @@ func newOperatorFixture(t *testing.T) *operatorFixture {
 	return &operatorFixture{Operator: NewOperator(store), t: t, etcd: etcd, refs: map[string]string{}}
 }
 
-// put puts a key, and if it is an event notes its ref.
+// put writes a key, and records its ref if it is an event.
 func (o *operatorFixture) put(path string, value []byte) int64 {
 	o.t.Helper()
 	answer, err := o.store.Commit(o.t.Context(), []cluster.Op{{Path: path, Value: value}})
@@ -50,12 +50,13 @@ func (o *operatorFixture) put(path string, value []byte) int64 {
 	return answer.Rev
 }
 
-// putState puts what a holder would have on record of the webhook shop.
+// putState writes a ledger entry of the webhook "shop", as a holder would.
 func (o *operatorFixture) putState(name string, value any) {
 	o.put(cluster.StatePath(cluster.Key{Kind: Kind, ID: "shop"}, name), mustMarshal(value))
 }
 
-// newPopulatedFixture fills etcd: one event in each state, one delivered, one not taken up yet, and two that share an id.
+// newPopulatedFixture stores one event in each state, one that is delivered, one that is not consumed yet, and two that
+// share an id.
 func newPopulatedFixture(t *testing.T) *operatorFixture {
 	o := newOperatorFixture(t)
 	for _, name := range []string{"taken", "waiting", "doubt", "dead", "sending", "twin"} {
@@ -78,7 +79,7 @@ func newPopulatedFixture(t *testing.T) *operatorFixture {
 	return o
 }
 
-// What is on record is shown: each event once, in its state, and what has not been taken up is counted.
+// Look lists each event once, in its state, and counts the backlog.
 func TestDeliveriesAreShown(t *testing.T) {
 	o := newPopulatedFixture(t)
 	d, err := o.Look(t.Context(), "shop")
@@ -110,7 +111,7 @@ func TestDeliveriesAreShown(t *testing.T) {
 	}
 }
 
-// Whatever name an event is given by, it is found, or told what was wrong with the name.
+// An event is found by any of its names. Otherwise the error explains what is wrong with the name.
 func TestEventsAreFoundByName(t *testing.T) {
 	o := newPopulatedFixture(t)
 	dead := o.refs["orders/dead"]
@@ -152,7 +153,7 @@ func TestEventsAreFoundByName(t *testing.T) {
 	}
 }
 
-// Of a webhook whose events lie elsewhere what is on record is found, and a ref is taken as it is.
+// With an external source, events in the ledger are found by name, and any other ref is accepted unchecked.
 func TestEventsThatLieElsewhere(t *testing.T) {
 	o := newOperatorFixture(t)
 	const ref, settled = "0000000000000007~orders~o-1", "0000000000000006~orders~o-0"

@@ -12,15 +12,16 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// transaction is one transaction, and what may be done once it is committed.
+// transaction is one atomic write to the ledger.
 type transaction struct {
 	changes   []state.Change
-	hasCursor bool     // it has the cursor, and with that all intents so far
-	settled   []string // refs of events that are done with then
+	hasCursor bool     // changes includes the cursor, and thus all intents so far
+	settled   []string // refs of the events to acknowledge after the commit
 }
 
-// nextTransaction returns the next transaction, without changes if there is nothing to write. The cursor comes with the last of
-// the entries, never before: it says that everything up to its position is stored.
+// nextTransaction removes queued changes from the lane and returns them; there are none if nothing is due. The cursor
+// is written with the last of the entries and never before them, because it asserts that everything up to its position
+// is stored.
 func (l *lane) nextTransaction(now time.Time) (r transaction) {
 	lazy := l.numSkipped >= maxUnwrittenSkips || l.numSkipped > 0 && now.Sub(l.firstSkipAt) >= skipFlushDelay
 	if len(l.changes) == 0 && !l.cursorDirty && !lazy {
@@ -44,7 +45,7 @@ func (l *lane) nextTransaction(now time.Time) (r transaction) {
 	return r
 }
 
-// lastChangePerName keeps only the last change of each name.
+// lastChangePerName returns only the last change of each ledger entry.
 func lastChangePerName(changes []state.Change) (last []state.Change) {
 	seen := map[string]bool{}
 	for i := len(changes) - 1; i >= 0; i-- {
@@ -56,6 +57,7 @@ func lastChangePerName(changes []state.Change) (last []state.Change) {
 	return last
 }
 
+// buildCursor returns the cursor for the lane's present state, with an intent for each active attempt.
 func (l *lane) buildCursor() cursor {
 	c := cursor{
 		Topics: l.spec.Topics, Source: l.spec.Source.identity(), At: l.position, Spec: l.specRev, Epoch: l.epoch,
@@ -68,14 +70,14 @@ func (l *lane) buildCursor() cursor {
 		c.At, c.Behind = furthest, new(l.position)
 	}
 	for _, d := range l.active {
-		if d.dir != doubtDir { // of those the receiver is only asked
+		if !d.needsProbe() { // a probe sends no event, and needs no intent
 			c.Flight = append(c.Flight, intent{Event: d.ref, Attempt: d.attempt, Key: d.key, First: d.firstAttemptAt})
 		}
 	}
 	return c
 }
 
-// cursorFlushAt is when the cursor is to be written because events were filtered out; zero: never.
+// cursorFlushAt returns when the cursor is due because filtered events have moved it, or zero for never.
 func (l *lane) cursorFlushAt() time.Time {
 	if l.numSkipped == 0 {
 		return time.Time{}
@@ -83,7 +85,8 @@ func (l *lane) cursorFlushAt() time.Time {
 	return l.firstSkipAt.Add(skipFlushDelay)
 }
 
-// restore fills the lane with what earlier holders have left. Intents without an outcome are in doubt.
+// restore fills the lane from the ledger that earlier holders have written. An intent without an outcome is treated as
+// an attempt in doubt.
 func (l *lane) restore(found ledger, now time.Time) {
 	specChanged := l.restoreCursor(found)
 	l.restoreHistory(found)
@@ -125,8 +128,9 @@ func (l *lane) restore(found ledger, now time.Time) {
 	}
 }
 
-// restoreCursor goes on from the cursor, and tells whether the spec was put again since. That is a wish to try again: a
-// disabled webhook is enabled, and what waits is tried at once.
+// restoreCursor loads the cursor and the last failure, and reports whether the spec was put again since the cursor was
+// written. Putting the spec again requests a retry: it enables a disabled webhook, and makes waiting events due
+// immediately.
 func (l *lane) restoreCursor(found ledger) (specChanged bool) {
 	var newest time.Time
 	for i := range maxRecentFailures {
@@ -151,7 +155,7 @@ func (l *lane) restoreCursor(found ledger) (specChanged bool) {
 }
 
 // restoreHistory loads the selections and notes. If an older release has held the webhook since they were written, they
-// are out of date, and the history begins at the cursor.
+// are out of date, and the history starts at the cursor.
 func (l *lane) restoreHistory(found ledger) {
 	l.notes = notes{byRef: found.notes, refs: slices.Sorted(maps.Keys(found.notes))}
 	if found.history != nil {
@@ -169,7 +173,8 @@ func (l *lane) restoreHistory(found ledger) {
 	l.resetHistory(forgotten, first)
 }
 
-// resetHistory discards all selections and notes. They are written with the next cursor.
+// resetHistory discards all selections and notes, and starts again with first. The change is written with the next
+// cursor.
 func (l *lane) resetHistory(forgotten events.Position, first selection) {
 	l.history, l.historyChanged = history{forgotten, []selection{first}}, true
 	for _, ref := range l.notes.refs {
@@ -178,44 +183,45 @@ func (l *lane) resetHistory(forgotten events.Position, first selection) {
 	l.notes = notes{byRef: map[string]note{}}
 }
 
-// startLog begins another log after a position: the webhook is new, or its source has changed.
+// startLog starts to consume a log after a position, with an empty history. It is called if the webhook is new or its
+// source has changed.
 func (l *lane) startLog(after events.Position) {
 	l.position, l.replay, l.cursorDirty = after, nil, true
 	l.resetHistory(events.Position{}, l.spec.newSelection(after))
 }
 
-// errOrphaned is why an attempt of an earlier holder is in doubt.
+// errOrphaned is the reason why an attempt of an earlier holder is in doubt.
 var errOrphaned = errors.New("the node that sent it ended, or lost the resource, before it wrote down what came of it")
 
-// A run that loses its claim can't write to the ledger any more, so the next holder finds its intents without outcomes
-// and holds those events in doubt. If the process survives, it knows better: it reports the outcomes in an ask, which
-// needs no claim. The holder applies each outcome only if the event is still in doubt because of that very run.
-
-// actionReport is the action of such an ask.
+// actionReport is the action of an outcomeReport.
 const actionReport Action = "report"
 
-// outcomeReport is the value of such an ask.
+// outcomeReport passes outcomes from a run that has lost its claim to the next holder. Such a run can't write to the
+// ledger any more, so the next holder finds its intents without outcomes and holds those events in doubt. If the
+// process survives, it sends the outcomes as an operator request, which needs no claim. The holder applies an outcome
+// only if the event is still in doubt because of that same run.
 type outcomeReport struct {
 	Do       Action            `json:"do"`
-	Epoch    int64             `json:"epoch,string"` // of the run
+	Epoch    int64             `json:"epoch,string"` // of the reporting run
 	Outcomes []reportedOutcome `json:"outcomes"`
 }
 
-// reportedOutcome is the latest outcome of one event.
+// reportedOutcome is the latest outcome of one event in an outcomeReport.
 type reportedOutcome struct {
-	Event  string `json:"event"`  // its ref
-	Result string `json:"result"` // a key of reportedVerdicts, or resultUnsent
+	Event  string `json:"event"`  // the event's ref
+	Result string `json:"result"` // an element of reportedVerdicts, or resultUnsent
 	Status int    `json:"status,omitempty"`
 	Reason string `json:"reason,omitempty"`
-	Abort  bool   `json:"abort,omitempty"` // the receiver wants no other attempt
+	Abort  bool   `json:"abort,omitempty"` // the receiver wants no further attempt
 	Wait   int64  `json:"retry_after_ms,omitempty"`
 }
 
-// resultUnsent means that the attempt never began.
+// resultUnsent means that the attempt never started.
 const resultUnsent = "unsent"
 
 var reportedVerdicts = []string{notSent: "failed", delivered: "delivered", refused: "refused", inDoubt: "in_doubt", unsendable: "unfit"}
 
+// newReportedOutcome converts the result of an attempt for an outcomeReport.
 func newReportedOutcome(a attemptResult) reportedOutcome {
 	o := a.outcome
 	r := reportedOutcome{
@@ -230,7 +236,7 @@ func newReportedOutcome(a attemptResult) reportedOutcome {
 	return r
 }
 
-// applyReport settles the events that a run had left without an outcome.
+// applyReport applies the reported outcomes to the events that the reporting run left without one.
 func (l *lane) applyReport(r outcomeReport, now time.Time) {
 	for _, one := range r.Outcomes {
 		v := slices.Index(reportedVerdicts, one.Result)
@@ -258,13 +264,13 @@ func (l *lane) applyReport(r outcomeReport, now time.Time) {
 	}
 }
 
-// takeOrphan returns the delivery that the run with the epoch left without an outcome, and takes it off the schedule.
-// It returns nil if the event was sent again, or an operator has decided about it.
+// takeOrphan returns the delivery of ref if the run with the given epoch left it without an outcome, and removes it
+// from the due heap. It returns nil if the event has been sent again or an operator has decided about it.
 func (l *lane) takeOrphan(ref string, epoch int64) *delivery {
 	d := l.unsettled[ref]
 	switch {
 	case d == nil && l.notes.byRef[ref].Epoch == epoch: // in_doubt is "drop"
-		d = &delivery{ref: ref, key: ref, attempt: 1} // a key of its own: it is late for any order
+		d = &delivery{ref: ref, key: ref, attempt: 1} // its own ordering key: it is too late to keep its order
 		l.deleteNote(ref)
 		l.addToKeyQueue(d)
 	case d == nil || d.orphanEpoch != epoch || l.active[ref] != nil:

@@ -11,8 +11,8 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// A holder whose claim is lost during a request can't write the outcome. It reports it, and also the intent that it
-// never acted on, so that under the next holder each event arrives once and none stays in doubt.
+// A holder that loses its claim during a request can't write the outcome. It reports the outcome and any unsent intent,
+// so that under the next holder each event arrives once and none stays in doubt.
 func TestASurvivorReportsWhatItKnows(t *testing.T) {
 	for _, policy := range []string{doubtHold, doubtDrop} {
 		t.Run(policy, func(t *testing.T) {

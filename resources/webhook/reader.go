@@ -167,31 +167,31 @@ func (sc *scope) loadEvent(d *delivery) (events.Event, error) {
 	return e, nil
 }
 
-// source is the log that a webhook delivers: the topics of the cluster, or a stream of NATS (natslog.Stream). Of
-// Origin, Seek and Next one is called at a time, the others at any time before Close.
+// source is the log from which a webhook delivers: the cluster's topics, or a NATS stream (natslog.Stream). Origin,
+// Seek and Next must not be called concurrently. The other methods may be called at any time before Close.
 type source interface {
-	// Origin is where a webhook begins that was never held and is not to deliver what is old.
+	// Origin returns the position after which a new webhook with "start": "now" starts.
 	Origin(ctx context.Context) (events.Position, error)
-	// Seek has the log read on after a position.
+	// Seek makes Next continue after a position.
 	Seek(after events.Position)
-	// Next returns what comes next in the order of the log, at least one event and at most so many, and blocks until
-	// there is one. It may give again what it was not told to be settled. An error that is events.ErrGap or
-	// events.ErrAnother is told once, and events.ErrClosed is for good; after any other it may be called again.
+	// Next blocks until there is an event, and returns up to most events in log order. It may return an event again
+	// until that is acknowledged. events.ErrGap and events.ErrAnother are returned once, and events.ErrClosed is final.
+	// After any other error, Next may be called again.
 	Next(ctx context.Context, most int) ([]events.Event, error)
-	// Get returns an event again by its ref, or events.ErrGone.
+	// Get returns the event with the given ref, or events.ErrGone.
 	Get(ctx context.Context, ref string) (events.Event, error)
-	// Close ends all that Seek has begun.
+	// Close releases everything that Seek has started.
 	Close()
 }
 
-// acker is a source that keeps events for this webhook until it hears of them. The topics are none: an event lies
-// under its key until it is trimmed, and the trimmer reads the ledger.
+// acker is a source that retains events for a webhook until they are acknowledged. The cluster's topics need no
+// acknowledgement: an event stays until it is trimmed, and package trim reads the ledger.
 type acker interface {
-	// Settled says of which events all is on record that there will ever be: nobody needs them any more.
+	// Settled acknowledges events whose final state is stored in the ledger.
 	Settled(refs []string)
 }
 
-// topicSource is the topics of the cluster, as a source.
+// topicSource implements source with the cluster's topics.
 type topicSource struct {
 	*events.Log
 	names []string
@@ -199,7 +199,8 @@ type topicSource struct {
 	feed  *events.Feed
 }
 
-// Origin implements source. It is when the webhook was created, so that nothing is missed that was published since.
+// Origin implements source. It returns the position at which the webhook was created, so that no event published since
+// is missed.
 func (t *topicSource) Origin(ctx context.Context) (events.Position, error) {
 	return t.Log.Origin(ctx, t.key)
 }
@@ -223,13 +224,13 @@ func (t *topicSource) Close() {
 	}
 }
 
-// sourceSpec is the "source" field of a spec: where events come from if not from topics of the cluster.
+// sourceSpec is the "source" field of a spec, which names a log to deliver instead of the cluster's topics.
 type sourceSpec struct{ jetstream *natslog.Spec }
 
-// SpecTypes names the types, for the schema.
+// SpecTypes returns the values of "type", for the schema.
 func (*sourceSpec) SpecTypes() []string { return []string{sourceJetStream} }
 
-// UnmarshalJSON reads the field strictly: which fields there are depends on "type".
+// UnmarshalJSON decodes the field strictly. The allowed members depend on "type".
 func (s *sourceSpec) UnmarshalJSON(b []byte) error {
 	var head struct {
 		Type any `json:"type"`
@@ -250,7 +251,8 @@ func (s sourceSpec) check() error {
 
 const sourceJetStream = "jetstream"
 
-// identity tells sources apart, since a position in one means nothing in another: "" is the topics of the cluster.
+// identity returns a name for the source, or "" for the cluster's topics. A position is valid only in the source that
+// it came from.
 func (s sourceSpec) identity() string {
 	if s.jetstream == nil {
 		return ""
@@ -258,7 +260,7 @@ func (s sourceSpec) identity() string {
 	return s.jetstream.Name()
 }
 
-// openSource opens the source of a webhook.
+// openSource opens the source that the spec names.
 func (r *Runner) openSource(s *spec, c cluster.Claim) source {
 	if s.Source.jetstream == nil {
 		return &topicSource{Log: r.log, names: s.Topics, key: c.Key}

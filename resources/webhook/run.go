@@ -330,17 +330,19 @@ func enableIf[T any](expected bool, c <-chan T) <-chan T {
 	return c
 }
 
-// workerPool are goroutines that call the receiver. They are used again while there is more to do: a new one begins with a
-// small stack, which is copied several times until a request fits. They belong to one goroutine.
+// workerPool is the set of goroutines that call the receiver. It reuses them while there is work, because a new
+// goroutine starts with a small stack, which is copied several times during a request. Only one goroutine may call its
+// methods.
 type workerPool struct {
-	work       chan func() // nil: there is no more
+	work       chan func() // a nil function makes a worker exit
 	size, busy int
 	group      sync.WaitGroup
 }
 
 func newWorkerPool() *workerPool { return &workerPool{work: make(chan func())} }
 
-// run runs f on one of them. Whoever learns that f has ended calls done.
+// run calls f on an idle worker, or on a new one if all are busy. The owner must call markIdle when it learns that f
+// has finished.
 func (h *workerPool) run(f func()) {
 	h.busy++
 	if h.busy <= h.size {
@@ -357,23 +359,24 @@ func (h *workerPool) run(f func()) {
 	})
 }
 
+// markIdle records that a function passed to run has finished.
 func (h *workerPool) markIdle() { h.busy-- }
 
-// stopIdle ends those that have nothing to do.
+// stopIdle makes the idle workers exit.
 func (h *workerPool) stopIdle() {
 	for ; h.size > h.busy; h.size-- {
 		h.work <- nil
 	}
 }
 
-// close ends all of them, and returns when they have ended.
+// close makes all workers exit, and waits for them.
 func (h *workerPool) close() {
 	close(h.work)
 	h.group.Wait()
 }
 
-// growStack has the stack of a goroutine grow to what a request needs. It begins with 2 KiB, and would be copied three
-// times while the request is made.
+// growStack grows the calling goroutine's stack to the size that a request needs. The stack starts at 2 KiB, and would
+// otherwise be copied three times during the request.
 //
 //go:noinline
 func growStack() {

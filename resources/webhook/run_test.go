@@ -28,7 +28,7 @@ import (
 	"github.com/drm-cluster/drm/test/statetest"
 )
 
-// nodeFixture is a node's share in holding webhooks: a real etcd, the log and the book, and what the webhook told.
+// nodeFixture has the parts of a node that webhooks need, on a real etcd, and collects the reported conditions.
 type nodeFixture struct {
 	t          testing.TB
 	ctx        context.Context
@@ -89,7 +89,7 @@ func (s *nodeFixture) hold(r *receiver, more string, past *cluster.Condition) {
 	s.t.Cleanup(func() { cancel(); running.Wait() })
 }
 
-// awaitState returns what the webhook tells of a state, once it does.
+// awaitState waits until the webhook reports a state, and returns that condition.
 func (s *nodeFixture) awaitState(state string) cluster.Condition {
 	s.t.Helper()
 	for {
@@ -104,7 +104,7 @@ func (s *nodeFixture) awaitState(state string) cluster.Condition {
 	}
 }
 
-// publish puts events, one to a revision, and returns the last one's.
+// publish puts events, one in each revision, and returns the last revision.
 func (s *nodeFixture) publish(from, to int) (last int64) {
 	for i := from; i < to; i++ {
 		last = s.commit(cluster.Op{Path: fmt.Sprintf("topics/t/e%d", i), Value: []byte(`{"time":"2020-01-01T00:00:00Z","data":1}`)})
@@ -112,8 +112,7 @@ func (s *nodeFixture) publish(from, to int) (last int64) {
 	return last
 }
 
-// A webhook says that events went before it came to them, until it has delivered the next, also when another holds it
-// meanwhile.
+// A webhook reports missed events until its next delivery, even across a change of holder.
 func TestMissedEventsAreToldUntilTheNextIsDelivered(t *testing.T) {
 	s := newNodeFixture(t)
 	came, free := make(chan struct{}, 21), make(chan struct{})
@@ -124,7 +123,7 @@ func TestMissedEventsAreToldUntilTheNextIsDelivered(t *testing.T) {
 	}
 	s.publish(0, 20)
 	select {
-	case <-came: // what is deleted before a webhook begins to read was never its to miss
+	case <-came: // events deleted before a webhook starts to read are not a gap
 	case <-s.ctx.Done():
 		t.Fatal("it does not begin")
 	}
@@ -133,7 +132,7 @@ func TestMissedEventsAreToldUntilTheNextIsDelivered(t *testing.T) {
 	}
 	last := s.publish(20, 21)
 	if _, err := s.runner.log.Get(s.ctx, events.Event{Topic: "t", ID: "e20", At: events.Position{Rev: last}}.Ref()); err != nil {
-		t.Fatal(err) // from here on the log knows what was deleted
+		t.Fatal(err) // from here on, the log has seen the deletions
 	}
 	free <- struct{}{}
 	s.awaitState(stateReady)
@@ -164,8 +163,8 @@ func TestTheLagOfWhatIsSentAgainCounts(t *testing.T) {
 	}
 }
 
-// Whenever a POST comes, its intent is in etcd; and there each event up to the cursor that the receiver has not
-// answered well is on its way, waiting, in doubt or dead.
+// Whenever a POST arrives, its intent is in etcd. Every event up to the cursor that the receiver has not accepted is
+// then in flight, waiting, in doubt or dead.
 func TestARecordIsAheadOfEachRequest(t *testing.T) {
 	t.Parallel()
 	const n = 60
@@ -215,7 +214,7 @@ func TestARecordIsAheadOfEachRequest(t *testing.T) {
 	}
 }
 
-// newHangingReceiver is a receiver that lets the first POST wait until the test says so, or until it is called off.
+// newHangingReceiver returns a receiver that blocks the first POST until answer is closed or the request is canceled.
 func newHangingReceiver(t *testing.T) (rec *receiver, arrived, answer chan struct{}) {
 	arrived, answer = make(chan struct{}), make(chan struct{})
 	var begun atomic.Bool
@@ -231,8 +230,8 @@ func newHangingReceiver(t *testing.T) (rec *receiver, arrived, answer chan struc
 	}), arrived, answer
 }
 
-// When a webhook is edited, paused, moved or deleted while a POST is under way, its answer is waited for and written
-// down: nothing is in doubt, nothing comes twice, and the next spec holds for what comes after.
+// If a webhook is edited, paused, moved or deleted during a POST, the run waits for the response and stores it. Nothing
+// is in doubt, nothing arrives twice, and the new spec applies to later events.
 func TestAnEditWaitsForTheAnswer(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
@@ -241,7 +240,7 @@ func TestAnEditWaitsForTheAnswer(t *testing.T) {
 	r.publish(0, 3)
 	<-arrived
 	h.stop()
-	r.awaitLogSync() // which takes its time: by then a run that waits for nothing would have called the request off
+	r.awaitLogSync() // takes long enough for a run that doesn't wait to cancel the request
 	select {
 	case err := <-h.ended:
 		t.Fatalf("the run ended, %v, while a request was under way", err)
@@ -261,8 +260,8 @@ func TestAnEditWaitsForTheAnswer(t *testing.T) {
 	}
 }
 
-// A request that is cut off because the claim is lost leaves its event in doubt for the next holder, which sends it again
-// only in mode at_least_once, under its own fence.
+// A request that is canceled because the claim is lost leaves its event in doubt. The next holder resends it only in
+// mode at_least_once, with its own fencing token.
 func TestAClaimLostInTheMiddleOfARequest(t *testing.T) {
 	for mode, want := range map[string]int{modeOnce: 1, modeEffectively: 1, modeAtLeast: 2} {
 		t.Run(mode, func(t *testing.T) {
@@ -294,7 +293,7 @@ func TestAClaimLostInTheMiddleOfARequest(t *testing.T) {
 	}
 }
 
-// Two webhooks may have one url: each delivers each event once, and the fence says which.
+// Two webhooks may share a url. Each delivers each event once, with its own fencing token.
 func TestTwoWebhooksOfOneURL(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
@@ -319,8 +318,8 @@ func TestTwoWebhooksOfOneURL(t *testing.T) {
 	}
 }
 
-// While etcd is full nothing is sent, for nothing can be written down; what was sent before keeps its outcome until it
-// can.
+// While etcd is full nothing is sent, because no intent can be stored. Earlier outcomes are retained until they can be
+// written.
 func TestAFullStoreSendsNothing(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
@@ -353,8 +352,8 @@ func TestAFullStoreSendsNothing(t *testing.T) {
 	}
 }
 
-// What is deleted from the log is lost to those that have not read it, which is told; what they have read and must read
-// again is a dead letter; and what comes after is delivered.
+// Events deleted before they were read are reported as a gap. A deleted event that must be read again for a retry
+// becomes a dead letter. Later events are delivered.
 func TestADeletedLog(t *testing.T) {
 	t.Parallel()
 	const many = 200
@@ -435,7 +434,7 @@ func TestACompactionFarBehind(t *testing.T) {
 	}
 }
 
-// Another member of etcd leads from now on, in the middle of it: nothing is sent twice, nothing is in doubt.
+// If etcd's leader dies during the deliveries, nothing is sent twice and nothing is in doubt.
 func TestAnotherLeader(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -464,8 +463,8 @@ func TestAnotherLeader(t *testing.T) {
 	}
 }
 
-// A receiver that wants to be asked for leave is sent nothing before it has given it, is asked again when it refuses,
-// and is sent no more than it allows.
+// With validation, nothing is sent before the handshake succeeds. A failed handshake is repeated, and the allowed rate
+// is respected.
 func TestLeaveIsAskedFor(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
@@ -480,7 +479,7 @@ func TestLeaveIsAskedFor(t *testing.T) {
 		if q.Method == http.MethodOptions && len(came) > 2 {
 			<-refusal.Done()
 			w.Header().Set("WebHook-Allowed-Origin", q.Header.Get("WebHook-Request-Origin"))
-			w.Header().Set("WebHook-Allowed-Rate", "300") // a minute: one each 200 ms
+			w.Header().Set("WebHook-Allowed-Rate", "300") // per minute: one every 200 ms
 		}
 	})
 	r.publish(0, 4)
@@ -502,7 +501,7 @@ func TestLeaveIsAskedFor(t *testing.T) {
 	}
 }
 
-// A receiver that doesn't know us is left alone after the first answer, and that is what is said.
+// A single 401 opens the breaker, and the status shows it.
 func TestUnauthorized(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
@@ -514,8 +513,8 @@ func TestUnauthorized(t *testing.T) {
 	}
 }
 
-// A webhook that was removed and is put again begins with what is new, if it says so: what waited is among the dead
-// letters. One that is only changed, or begins with the oldest, goes on where it was.
+// A webhook that is removed and created again with "start": "now" skips its backlog, and its waiting events become dead
+// letters. A webhook that is only edited, or has "start": "oldest", continues where it was.
 func TestAWebhookThatIsPutAgainBeginsAnew(t *testing.T) {
 	for name, c := range map[string]struct {
 		removed bool
@@ -542,7 +541,7 @@ func TestAWebhookThatIsPutAgainBeginsAnew(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			r.publish(3, 2) // while nobody holds it
+			r.publish(3, 2) // while the webhook has no holder
 			well.Store(true)
 			before := len(rec.counts())
 			r.hold("w", rec.URL, spec)
@@ -557,7 +556,7 @@ func TestAWebhookThatIsPutAgainBeginsAnew(t *testing.T) {
 	}
 }
 
-// A part of the log is sent again, and nothing after it, also when another holder takes over in the middle.
+// A replay of a range resends only that range, even if another holder takes over in the middle.
 func TestAPartOfTheLogIsReplayed(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
@@ -586,7 +585,7 @@ func TestAPartOfTheLogIsReplayed(t *testing.T) {
 	}
 }
 
-// What is put aside of an event is on record, with the reason; the rest is delivered.
+// An ignored part of an event is recorded with the reason, and the rest is delivered.
 func TestWhatIsPutAsideIsOnRecord(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
@@ -599,7 +598,7 @@ func TestWhatIsPutAsideIsOnRecord(t *testing.T) {
 	}
 }
 
-// Who has made a request makes the next one, and goes when there is none.
+// Workers are reused for later requests, and exit when there are none.
 func TestHandsAreKept(t *testing.T) {
 	h, over := newWorkerPool(), make(chan struct{}, 3)
 	work := func(times int) {

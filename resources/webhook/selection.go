@@ -12,20 +12,21 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// selection is the rule by which a webhook chose events from one stretch of the log. A new selection begins when the
-// spec's topics, event_types or filter change, and when a replay rewinds the log. The ledger keeps the latest ones, so
-// that the fate of a settled event can be derived without a record for each event (lookup.go).
+// selection is the rule by which a webhook selected events from one range of the log. A new selection starts when the
+// spec's topics, event_types or filter change, and when a replay rewinds the log. The ledger retains the latest ones,
+// so that Operator.Find can derive the fate of a settled event without a record for each event.
 type selection struct {
 	After  events.Position `json:"after"`
-	Until  events.Position `json:"until,omitzero"` // of the current selection: the cursor
+	Until  events.Position `json:"until,omitzero"` // for the current selection, the cursor applies instead
 	Topics []string        `json:"topics,omitempty"`
 	Types  []string        `json:"event_types,omitempty"`
 	Filter string          `json:"filter,omitempty"`
 	Masks  []mask          `json:"masks,omitempty"`
 }
 
-// mask excludes events from a selection: those after After and up to Until whose topic matches, because they were taken
-// up before. With Others it excludes those whose topic doesn't match, because it was added later.
+// mask excludes events in the range (After, Until] from a selection. Normally it excludes those whose topic matches
+// Topics, because they were consumed before. With Others it excludes those whose topic doesn't match, because that
+// topic was added later.
 type mask struct {
 	After  events.Position `json:"after,omitzero"`
 	Until  events.Position `json:"until"`
@@ -46,6 +47,7 @@ const (
 	maxMasks      = 16
 )
 
+// matchAny reports whether name matches one of globs.
 func matchAny(globs []string, name string) bool {
 	return slices.ContainsFunc(globs, func(g string) bool { return events.Match(g, name) })
 }
@@ -68,8 +70,8 @@ func (s *selection) findMask(topic string, at events.Position) *mask {
 // current returns the selection in use.
 func (h *history) current() *selection { return &h.Selections[len(h.Selections)-1] }
 
-// furthestPosition returns the furthest position that the lane has reached for any of its topics. It lies after l.at while the
-// lane catches up on an added topic.
+// furthestPosition returns the furthest position that the lane has reached for any of its topics. It is after
+// l.position while the lane catches up on an added topic.
 func (l *lane) furthestPosition() events.Position {
 	furthest := l.position
 	for _, m := range l.history.current().Masks {
@@ -93,14 +95,15 @@ func (l *lane) startSelection(after events.Position, masks []mask) {
 	l.position, l.cursorDirty, l.historyChanged = after, true, true
 }
 
+// forget marks the history as incomplete up to a position.
 func (h *history) forget(until events.Position) {
 	if until.Compare(h.Forgotten) > 0 {
 		h.Forgotten = until
 	}
 }
 
-// adoptSpec starts a new selection if the spec chooses other events than the current one. A topic that the spec has
-// added follows start: it begins with its oldest event, or after added.
+// adoptSpec starts a new selection if the spec selects other events than the current selection. A topic that the spec
+// has added follows the start field: it starts with its oldest event, or after the position added.
 func (l *lane) adoptSpec(added events.Position) {
 	old := l.history.current()
 	if slices.Equal(old.Topics, l.spec.Topics) && slices.Equal(old.Types, l.spec.EventTypes) && old.Filter == l.spec.Filter.String() {
@@ -129,8 +132,8 @@ func subtract(topics, others []string) []string {
 	return slices.DeleteFunc(slices.Clone(topics), func(t string) bool { return slices.Contains(others, t) })
 }
 
-// replayMasks returns the masks for reading the log again: everything taken up so far stays excluded, except the events after
-// after and up to until; nil is the end of the log.
+// replayMasks returns the masks for a replay of the range (after, until]. All other events consumed so far stay
+// excluded. A nil until is the end of the log.
 func (l *lane) replayMasks(after events.Position, until *events.Position) (masks []mask) {
 	taken := mask{Until: l.position, Topics: l.spec.Topics}
 	if len(taken.Topics) == 0 {
@@ -155,9 +158,9 @@ func (l *lane) replayMasks(after events.Position, until *events.Position) (masks
 	return masks
 }
 
-// findTopicsAdded returns the position at which the spec got topics that old lacks. The spec may have been put several
-// times since the revision last, for example while the webhook was paused. If etcd has compacted those versions, the
-// result is the earliest possible position, which loses no event.
+// findTopicsAdded returns the position at which the spec gained the topics that old lacks. The spec may have been put
+// several times since the revision last, for example while the webhook was paused. If etcd has compacted those
+// versions, the result is the earliest possible position, which loses no event.
 func (sc *scope) findTopicsAdded(ctx context.Context, old []string, last int64) (events.Position, error) {
 	added, rev := subtract(sc.spec.Topics, old), sc.claim.SpecRev
 	for len(added) > 0 && sc.spec.Start == startNow {
@@ -186,19 +189,20 @@ type note struct {
 	State  State     `json:"state"` // Dropped or Delivered; an entry of the event takes precedence
 	Since  time.Time `json:"since"`
 	Reason string    `json:"reason,omitempty"`
-	Epoch  int64     `json:"epoch,string,omitempty"` // as entry.Epoch
+	Epoch  int64     `json:"epoch,string,omitempty"` // like entry.Epoch
 }
 
 // maxNotes limits the notes of a webhook. Beyond it, the oldest part of the history is forgotten.
 const maxNotes = 10_000
 
-// notes are the notes in the ledger.
+// notes is the in-memory index of the ledger's notes.
 type notes struct {
 	byRef map[string]note // without Reason, to save memory
-	refs  []string        // in the order of the log
+	refs  []string        // in log order
 }
 
-// writeNote stores a note for an event.
+// writeNote queues the write of a note for the event ref. Beyond maxNotes it deletes the oldest note, and marks the
+// history up to that event as incomplete.
 func (l *lane) writeNote(ref string, n note) {
 	l.changes[ref] = append(l.changes[ref], state.Change{Name: notesDir + ref, Value: mustMarshal(n)})
 	if i, found := slices.BinarySearch(l.notes.refs, ref); !found {

@@ -25,7 +25,7 @@ type editFixture struct {
 	holder   *holder
 }
 
-// newEditFixture returns a story whose receiver rejects events with "bad" in their id.
+// newEditFixture returns an editFixture whose receiver rejects events with "bad" in their id.
 func newEditFixture(t *testing.T) *editFixture {
 	endpoints := etcdtest.Start(t).Endpoints()
 	store, _ := statetest.Open(t, lease.Config{Endpoints: endpoints})
@@ -124,7 +124,8 @@ func TestAddedTopicStartsAtItsOldest(t *testing.T) {
 	s.sync("a/a2")
 	s.edit(`, "topics": ["a", "b"], "concurrency": 1, "rate_limit": {"rate": "1/h"}`)
 	s.awaitLedger("w", "b1 is delivered", func(_ map[string]string, c cursor) bool {
-		return c.readingAt().Rev > 0 && c.Behind != nil && len(c.Flight) == 0 && c.At.Name == "a/a2" // where older releases go on
+		// where older releases continue
+		return c.readingAt().Rev > 0 && c.Behind != nil && len(c.Flight) == 0 && c.At.Name == "a/a2"
 	})
 	s.expectFates(map[string]State{"b1": Delivered, "b3": Pending, "a2": Delivered})
 	s.edit(`, "topics": ["a", "b"]`)
@@ -156,7 +157,7 @@ func TestReplayWhileCatchingUp(t *testing.T) {
 	}
 }
 
-// Find calls an event delivered only if it was, whatever has become of the spec since.
+// Find reports an event as delivered only if it was, however the spec has changed since.
 func TestFindEvent(t *testing.T) {
 	t.Parallel()
 	s := newEditFixture(t)

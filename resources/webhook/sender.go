@@ -23,57 +23,57 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// Headers of a request beside those of Standard Webhooks.
+// Request headers in addition to those of Standard Webhooks.
 const (
-	headerAttempt = "Drm-Attempt" // which attempt of this event it is, from 1
+	headerAttempt = "Drm-Attempt" // the number of the attempt for this event, from 1
 	headerTrace   = "Traceparent" // W3C Trace Context
 )
 
-// headerFence is resources.FenceHeader in the form that http.Header needn't convert.
+// headerFence is resources.FenceHeader in canonical form, so that http.Header need not convert it.
 const headerFence = "Drm-Fence"
 
-// headerDirective is the header by which a receiver may say what is to become of its webhook.
+// headerDirective is the response header that carries a directive.
 const headerDirective = "Webhook-Delivery"
 
-// verdict is what can be known of an attempt.
+// verdict is what the sender knows about the effect of an attempt.
 type verdict int
 
 const (
 	notSent    verdict = iota // the receiver certainly has no complete request
-	delivered                 // the answer accepted it
-	refused                   // answered otherwise
-	inDoubt                   // it may have arrived, and may have been acted upon
-	unsendable                // no request can be made of this event until the spec changes; nothing was sent
+	delivered                 // the response accepted the event
+	refused                   // the response did not accept the event
+	inDoubt                   // the receiver may have received and processed the event
+	unsendable                // no request can be built for this event until the spec changes
 )
 
-// directive is what a receiver says about its webhook, besides taking an event or not.
+// directive is an instruction from the receiver, in addition to accepting or refusing an event.
 type directive int
 
 const (
 	directiveNone    directive = iota
-	directiveDisable           // send no more until the spec is put again
-	directiveAbort             // send this event no more
+	directiveDisable           // send nothing until the spec is put again
+	directiveAbort             // don't retry this event
 )
 
-// outcome is what came of one attempt.
+// outcome is the result of one attempt.
 type outcome struct {
 	verdict    verdict
-	status     int           // 0 when there was no answer
-	retryAfter time.Duration // what the receiver asked for, 0 for nothing; never above retry.retry_after_max
+	status     int           // 0 if there was no response
+	retryAfter time.Duration // from Retry-After, or 0; at most retry.retry_after_max
 	directive  directive
-	err        error  // why it was not delivered; without secrets and query
-	body       string // the beginning of the answer, at most log_response_bytes
+	err        error  // why the event was not delivered; contains no secrets and no query
+	body       string // the start of the response, at most log_response_bytes
 	duration   time.Duration
-	hungUp     bool // the receiver ended the connection without an answer
+	hungUp     bool // the receiver closed the connection without a response
 }
 
-// sender makes the attempts of one webhook. It may be used concurrently.
+// sender makes the HTTP requests of one webhook. It is safe for concurrent use.
 type sender struct {
 	spec       *spec
 	poster     *post.Poster
-	agent      string // what it calls itself: drm/VERSION
-	origin     string // for whom it asks for leave: a host name
-	timeoutErr error  // why an attempt ends that takes too long
+	agent      string // the User-Agent: drm/VERSION
+	origin     string // the host name sent as WebHook-Request-Origin
+	timeoutErr error  // the error of a request that exceeds the spec's timeout
 }
 
 func newSender(s *spec, clients *post.Clients, agent, origin string) *sender {
@@ -92,11 +92,11 @@ func (s *sender) attempt(ctx context.Context, e events.Event, n int, epoch int64
 	return o
 }
 
-// maxReasonBytes is how many bytes of an error are kept: it lies on record for as long as its event, and a receiver may
-// have a say in it.
+// maxReasonBytes limits the length of an attempt's error. The error stays in the ledger as long as its event, and the
+// receiver controls part of its text.
 const maxReasonBytes = 1 << 10
 
-// truncateError returns an error that is no longer than that.
+// truncateError shortens the text of err to maxReasonBytes.
 func truncateError(err error) error {
 	if err == nil || len(err.Error()) <= maxReasonBytes {
 		return err
@@ -104,6 +104,8 @@ func truncateError(err error) error {
 	return errors.New(strings.ToValidUTF8(err.Error()[:maxReasonBytes], "") + "…")
 }
 
+// send builds and posts the request of an attempt. A transport error is in doubt only if the receiver may have the
+// complete request.
 func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64) outcome {
 	m, err := s.spec.buildRequest(e)
 	if err != nil {
@@ -128,12 +130,12 @@ func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64) o
 	return s.classifyResponse(response)
 }
 
-// withTimeout bounds one request.
+// withTimeout returns a context that ends after the spec's timeout for one request.
 func (s *sender) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return resources.WithTimeout(ctx, time.Duration(s.spec.Timeout), s.timeoutErr)
 }
 
-// setCommonHeaders sets the headers that say who asks, and as part of what.
+// setCommonHeaders sets the headers of every request: user agent, fencing token, trace context and origin.
 func (s *sender) setCommonHeaders(h http.Header, trace string, epoch int64) {
 	h.Set("User-Agent", s.agent)
 	h.Set(headerFence, strconv.FormatInt(epoch, 10))
@@ -141,7 +143,7 @@ func (s *sender) setCommonHeaders(h http.Header, trace string, epoch int64) {
 	s.setOriginHeader(h)
 }
 
-// classifyResponse says what an answer means.
+// classifyResponse converts the receiver's response to an outcome.
 func (s *sender) classifyResponse(a *post.Answer) outcome {
 	o := outcome{status: a.Status, verdict: delivered, body: bodyExcerpt(a.Body, s.spec.LogResponseBytes)}
 	switch strings.ToLower(strings.TrimSpace(a.Header.Get(headerDirective))) {
@@ -174,17 +176,17 @@ func (s *sender) classifyResponse(a *post.Answer) outcome {
 	return o
 }
 
-// isGatewayTimeout tells whether a gateway says that the receiver was given the event and did not answer in time: 504, or 524
-// of a well-known one.
+// isGatewayTimeout reports whether status means that a gateway forwarded the event and got no response in time: 504, or
+// the widely used 524.
 func isGatewayTimeout(status int) bool { return status == http.StatusGatewayTimeout || status == 524 }
 
-// bodyExcerpt returns the beginning of an answer as text.
+// bodyExcerpt returns the first limit bytes of b as valid UTF-8.
 func bodyExcerpt(b []byte, limit int) string {
 	return strings.ToValidUTF8(string(b[:min(len(b), limit)]), "\uFFFD")
 }
 
-// newTraceparent returns a traceparent of W3C Trace Context for one request: the next span of the trace that an event is part of,
-// or the first of a new one.
+// newTraceparent returns a W3C Trace Context traceparent for one request. It is a new span in the trace of parent, or
+// in a new trace if parent is not valid.
 func newTraceparent(parent string) string {
 	var id [24]byte
 	rand.Read(id[:])
@@ -197,13 +199,14 @@ func newTraceparent(parent string) string {
 	return "00-" + trace + "-" + hex.EncodeToString(id[16:]) + "-" + flags
 }
 
-// isHex tells whether a text is so many bytes in lower-case hexadecimal, not all of them zero (but for a single one).
+// isHex reports whether s encodes the given number of bytes in lower-case hexadecimal. Unless that number is 1, they
+// must not all be zero.
 func isHex(s string, bytes int) bool {
 	b, err := hex.DecodeString(s)
 	return err == nil && len(b) == bytes && s == strings.ToLower(s) && (bytes == 1 || strings.Trim(s, "0") != "")
 }
 
-// metricLabel is what an attempt came to, as metrics name it.
+// metricLabel returns the result label of the attempt in metrics.
 func (o outcome) metricLabel() string {
 	switch {
 	case o.verdict == inDoubt:
@@ -222,16 +225,17 @@ func (o outcome) metricLabel() string {
 	return resources.Attempt3xx
 }
 
-// probeResult is what a receiver says of an event.
+// probeResult is the receiver's answer to whether it has an event.
 type probeResult int
 
 const (
-	probeUnknown probeResult = iota // it gave no answer, or none of those that the spec explains
+	probeUnknown probeResult = iota // no response, or a status in neither probe.seen nor probe.unseen
 	probeSeen
 	probeUnseen
 )
 
-// probe asks the receiver whether it has seen an event. With unknown comes why.
+// probe requests probe.url to find out whether the receiver has e. It returns an error exactly if the result is
+// probeUnknown.
 func (s *sender) probe(ctx context.Context, e events.Event, epoch int64) (probeResult, error) {
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
@@ -254,29 +258,28 @@ func (s *sender) probe(ctx context.Context, e events.Event, epoch int64) (probeR
 		e.ID, resources.RedactURL(url), response.Status, http.StatusText(response.Status))
 }
 
-// Whether to ask a receiver for leave.
+// The values of the spec's validate field.
 const (
 	validateNone    = "none"
-	validateOptions = "options" // as the CloudEvents specification for webhooks has it, section 4
+	validateOptions = "options" // the handshake in section 4 of the CloudEvents webhook specification
 )
 
-// Headers of the question and its answer.
+// The headers of the validation handshake.
 const (
 	headerOrigin        = "Webhook-Request-Origin"
 	headerAllowedOrigin = "Webhook-Allowed-Origin"
-	headerAllowedRate   = "Webhook-Allowed-Rate" // requests a minute, or *
+	headerAllowedRate   = "Webhook-Allowed-Rate" // requests per minute, or *
 )
 
-// setOriginHeader says for whom an event is sent to a receiver that was asked for leave. The headers of the spec may have
-// another name for that.
+// setOriginHeader sets WebHook-Request-Origin if the spec uses validation and does not set that header itself.
 func (s *sender) setOriginHeader(h http.Header) {
 	if s.spec.Validate != validateNone && !s.spec.Target.Headers.Has(headerOrigin) {
 		h.Set(headerOrigin, s.origin)
 	}
 }
 
-// validate asks the receiver for leave to send it events. It returns how long to leave between two at the least: 0 if
-// the receiver doesn't say.
+// validate performs the validation handshake with an OPTIONS request. It returns the minimum interval between requests
+// that the receiver allows, or 0 if it sets none.
 func (s *sender) validate(ctx context.Context, epoch int64) (time.Duration, error) {
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
@@ -306,17 +309,17 @@ func (s *sender) validate(ctx context.Context, epoch int64) (time.Duration, erro
 	return time.Minute / time.Duration(rate), nil
 }
 
-// The forms of a request's body.
+// The formats of a request's body.
 const (
 	payloadStandard = "standard"           // {"type", "timestamp", "data"}, as Standard Webhooks recommends
-	payloadRaw      = "raw"                // the data as it is
+	payloadRaw      = "raw"                // the data, unchanged
 	payloadForm     = "form"               // the members of the data as application/x-www-form-urlencoded
 	payloadEvent    = "cloudevents"        // CloudEvents 1.0, structured mode
-	payloadBinary   = "cloudevents-binary" // CloudEvents 1.0, binary mode: the data as it is, all else in headers
+	payloadBinary   = "cloudevents-binary" // CloudEvents 1.0, binary mode: the data unchanged, the attributes in headers
 )
 
-// buildRequest returns the request for an event, which is the same in every attempt. An error concerns this event only: it
-// can't be sent until the spec changes.
+// buildRequest returns the request for an event, which is the same in every attempt. An error concerns only this event,
+// which can't be sent until the spec changes.
 func (s *spec) buildRequest(e events.Event) (m post.Message, err error) {
 	m = post.Message{ID: e.ID, Header: http.Header{}, Once: s.Delivery == modeOnce}
 	values := lazyExprEnv(e)
@@ -345,7 +348,7 @@ func (s *spec) buildRequest(e events.Event) (m post.Message, err error) {
 	return m, s.fillHeaders(m.Header, values)
 }
 
-// encodeBody makes the body, and sets the headers that belong to it.
+// encodeBody encodes e in the spec's payload format, and sets the headers of that format in h.
 func (s *spec) encodeBody(e *events.Event, h http.Header) ([]byte, error) {
 	switch s.Payload {
 	case payloadEvent:
@@ -398,7 +401,7 @@ func encodeForm(data []byte) ([]byte, error) {
 	return []byte(form.Encode()), nil
 }
 
-// encodeStructured writes the event as a whole in JSON. Extensions have the types that they came in.
+// encodeStructured encodes e in the structured mode of CloudEvents. Extensions keep their JSON types.
 func encodeStructured(e *events.Event) ([]byte, error) {
 	whole := resources.CloudEvent{ContentType: e.ContentType, Data: e.Data}
 	forEachAttribute(e, func(name, value string) {
@@ -411,7 +414,8 @@ func encodeStructured(e *events.Event) ([]byte, error) {
 	return resources.EncodeJSON(whole)
 }
 
-// encodeStandard is put together by hand: the data, which may be large, is gone through once.
+// encodeStandard encodes e in the Standard Webhooks format. It builds the JSON by hand, so that the data, which may be
+// large, is scanned only once.
 func encodeStandard(e *events.Event) ([]byte, error) {
 	_, member, data, err := resources.JSONData(e.ContentType, e.Data)
 	if err != nil {
@@ -437,7 +441,7 @@ func encodeStandard(e *events.Event) ([]byte, error) {
 	return append(body.Bytes(), '}'), nil
 }
 
-// setBinaryHeaders sets a header for each attribute, its value percent-encoded as CloudEvents' HTTP binding has it.
+// setBinaryHeaders sets a ce- header for each attribute of e, percent-encoded as the CloudEvents HTTP binding requires.
 func setBinaryHeaders(e *events.Event, h http.Header) error {
 	var err error
 	set := func(name, value string) {
@@ -453,9 +457,10 @@ func setBinaryHeaders(e *events.Event, h http.Header) error {
 	return err
 }
 
-// forEachAttribute gives the attributes of CloudEvents that an event has, and its extensions in the order of their names.
+// forEachAttribute calls set with each CloudEvents attribute of e, and then with each extension in order of name.
 func forEachAttribute(e *events.Event, set func(name, value string)) {
-	set("id", cmp.Or(e.OwnID, e.ID)) // beside its source it is the event's own, whatever a receiver needs as webhook-id
+	// CloudEvents identifies an event by source and the publisher's id; webhook-id may differ
+	set("id", cmp.Or(e.OwnID, e.ID))
 	set("source", cmp.Or(e.Source, "drm/topics/"+e.Topic))
 	set("type", cmp.Or(e.Type, e.Topic))
 	set("subject", e.Subject)
@@ -466,6 +471,7 @@ func forEachAttribute(e *events.Event, set func(name, value string)) {
 	}
 }
 
+// formatTimestamp formats t as RFC 3339 in UTC. It returns "" for the zero time.
 func formatTimestamp(t time.Time) string {
 	if t.IsZero() {
 		return ""

@@ -16,7 +16,7 @@ import (
 	"github.com/drm-cluster/drm/events"
 )
 
-// A request says what it is about, in headers that receivers know, and its body is the event.
+// A request has the standard headers, and the event as its body.
 func TestRequest(t *testing.T) {
 	rec := newReceiver(t, respondStatus(http.StatusNoContent))
 	s := senderTo(t, rec.URL+"/in?x=1", `, "headers": {"X-Env": "prod"}`)
@@ -46,7 +46,7 @@ func TestRequest(t *testing.T) {
 	}
 }
 
-// Only 2xx is a delivery. What else the receiver says is told to the lane.
+// Only 2xx is a delivery. The outcome also carries Retry-After and directives.
 func TestVerdicts(t *testing.T) {
 	for _, test := range []struct {
 		name   string
@@ -97,7 +97,7 @@ func respondDirective(code int, word string) func(http.ResponseWriter, *http.Req
 	}
 }
 
-// What a receiver may have a say in is kept short.
+// An error whose text the receiver controls is truncated.
 func TestReasonsAreShort(t *testing.T) {
 	rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Location", "https://elsewhere.example/"+strings.Repeat("é", 4000))
@@ -110,7 +110,7 @@ func TestReasonsAreShort(t *testing.T) {
 	}
 }
 
-// The receiver is asked about one event, with the credentials of the webhook, and its answer read as the spec says.
+// A probe queries one event with the webhook's credentials, and classifies the response by the spec.
 func TestProbe(t *testing.T) {
 	for code, want := range map[int]probeResult{200: probeSeen, 204: probeSeen, 404: probeUnseen, 500: probeUnknown, 302: probeUnknown} {
 		rec := newReceiver(t, respondStatus(code))
@@ -126,7 +126,7 @@ func TestProbe(t *testing.T) {
 	}
 }
 
-// A receiver is asked for leave, and says how often it wants to be called.
+// The validation handshake checks the allowed origin and returns the allowed rate.
 func TestValidate(t *testing.T) {
 	for _, test := range []struct {
 		code         int
@@ -168,8 +168,7 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-// Each delivery says for whom it is made, once the receiver has been asked about that; by the name that the spec has
-// for it, if there is one.
+// With validation, each delivery carries the origin header. The spec's headers may override its value.
 func TestDeliveriesNameTheirOrigin(t *testing.T) {
 	for headers, want := range map[string]string{``: "drm.example", `, "headers": {"webhook-request-origin": "events.example"}`: "events.example"} {
 		rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("WebHook-Allowed-Origin", want) })
@@ -184,7 +183,7 @@ func TestDeliveriesNameTheirOrigin(t *testing.T) {
 	}
 }
 
-// renderRequest returns what a request of an event would be, as text: its headers but the content type's name, and its body.
+// renderRequest returns the headers and the body of the request for e as text. A leading "Content-Type: " is omitted.
 func renderRequest(t *testing.T, fields string, e events.Event) string {
 	t.Helper()
 	m, err := specWith(t, fields).buildRequest(e)
@@ -196,7 +195,7 @@ func renderRequest(t *testing.T, fields string, e events.Event) string {
 	return strings.ReplaceAll(strings.TrimPrefix(head.String(), "Content-Type: "), "\r\n", "\n") + string(m.Body)
 }
 
-// Each form has all that an event says, JSON as it came, and what is no text in base64.
+// Each payload format carries the whole event, with JSON unchanged and binary data in base64.
 func TestPayloads(t *testing.T) {
 	full := orderEvent()
 	full.Subject, full.Source, full.Schema = "50% \"ü\"", "shop", "https://x.example/s"
@@ -246,7 +245,7 @@ func TestPayloads(t *testing.T) {
 	}
 }
 
-// What transform gives is what is sent, in every form.
+// The result of transform is sent as the data, in every payload format.
 func TestTransform(t *testing.T) {
 	const object = `{'id': id, 'who': upper(data.customer), 'total': data.amount * 2}`
 	const data = `{"id":"evt_1","total":24,"who":"ADA"}`
@@ -263,8 +262,7 @@ func TestTransform(t *testing.T) {
 	}
 }
 
-// An event of which no request can be made is told apart from one that was refused: nothing is sent, and sending it
-// again is of no use.
+// An event for which no request can be built is unsendable, not refused: nothing is sent, and a retry would not help.
 func TestUnfit(t *testing.T) {
 	odd := func(change func(*events.Event)) events.Event {
 		e := orderEvent()
@@ -298,7 +296,7 @@ func TestUnfit(t *testing.T) {
 	}
 }
 
-// The trace that an event is part of goes on; what is no such begins a new one.
+// A valid traceparent of an event is continued. Anything else starts a new trace.
 func TestSpan(t *testing.T) {
 	const trace = "0af7651916cd43dd8448eb211c80319c"
 	for parent, goesOn := range map[string]bool{
@@ -323,14 +321,14 @@ func TestSpan(t *testing.T) {
 	}
 }
 
-// fault is a receiver that misbehaves, and what is to come of an attempt.
+// fault is a misbehaving receiver, with the expected outcome of an attempt.
 type fault struct {
 	serve   func(*rawServer, net.Conn)
-	data    string // of the event; the usual one if empty
+	data    string // of the event; a default if empty
 	want    verdict
 	status  int
-	wantErr string // the error
-	posts   int64  // whole requests that arrive
+	wantErr string // a substring of the error
+	posts   int64  // complete requests that arrive
 }
 
 func (f fault) test(t *testing.T, timeout string) outcome {
@@ -349,8 +347,8 @@ func (f fault) test(t *testing.T, timeout string) outcome {
 	return o
 }
 
-// A receiver that was sent a whole event and gives no proper answer leaves it in doubt, after the timeout at the latest.
-// One that can have only a part of the event does not.
+// If the receiver got the whole event and sends no valid response, the event is in doubt, after the timeout at the
+// latest. If it can have only a part of the event, it is not.
 func TestNoAnswer(t *testing.T) {
 	big := strings.Repeat("x", 8<<20)
 	const late = "no answer within 3s (timeout)"
@@ -381,7 +379,7 @@ func TestNoAnswer(t *testing.T) {
 
 func hangs(r *rawServer, conn net.Conn) { <-r.closing }
 
-// readsSlowly reads a byte now and then.
+// readsSlowly reads one byte every 20 ms.
 func readsSlowly(r *rawServer, conn net.Conn) {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -397,7 +395,7 @@ func readsSlowly(r *rawServer, conn net.Conn) {
 	}
 }
 
-// readThen reads a request and does something else than to answer.
+// readThen returns a handler that reads one request and then calls then instead of responding.
 func readThen(then func(net.Conn)) func(*rawServer, net.Conn) {
 	return func(r *rawServer, conn net.Conn) {
 		if r.readPost(bufio.NewReader(conn)) == nil {
@@ -406,7 +404,7 @@ func readThen(then func(net.Conn)) func(*rawServer, net.Conn) {
 	}
 }
 
-// What follows the status does not change what it said, and holds an attempt for a second, not for its timeout.
+// A bad response body does not change the meaning of the status, and delays an attempt by a second, not by its timeout.
 func TestAnswersWithoutMeasure(t *testing.T) {
 	chunk := fmt.Sprintf("%x\r\n%s\r\n", 64<<10, strings.Repeat("z", 64<<10))
 	for name, f := range map[string]fault{
@@ -448,7 +446,7 @@ func trickles(r *rawServer, conn net.Conn) {
 	}
 }
 
-// respondsEarly answers when it has seen no more than the head of a request.
+// respondsEarly responds after it has read only the headers of a request.
 func respondsEarly(_ *rawServer, conn net.Conn) {
 	if _, err := http.ReadRequest(bufio.NewReader(conn)); err == nil {
 		_, _ = io.WriteString(conn, "HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
@@ -456,7 +454,7 @@ func respondsEarly(_ *rawServer, conn net.Conn) {
 	}
 }
 
-// An answer is kept for the log as it came: not unpacked, cut to log_response_bytes, and as text.
+// A response is stored as text, not decompressed, and cut to log_response_bytes.
 func TestKeptAnswer(t *testing.T) {
 	t.Parallel()
 	var bomb bytes.Buffer
@@ -480,7 +478,7 @@ func TestKeptAnswer(t *testing.T) {
 	}
 }
 
-// A redirect is a refusal: nothing goes to where it points, least of all credentials.
+// A redirect is a refusal. Nothing is sent to its target, in particular no credentials.
 func TestRedirects(t *testing.T) {
 	other := newReceiver(t, respondStatus(http.StatusOK))
 	for _, code := range []int{301, 302, 303, 307, 308} {

@@ -18,7 +18,8 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// finishAttempt takes the outcome of an attempt and decides what becomes of the event.
+// finishAttempt records the outcome of an attempt in the pacer and the ledger, and applies it to the event. It disables
+// the webhook if that has been failing for disable.failing_for.
 func (l *lane) finishAttempt(d *delivery, o outcome, now time.Time) {
 	delete(l.active, d.ref)
 	l.cursorDirty = true
@@ -39,7 +40,7 @@ func (l *lane) finishAttempt(d *delivery, o outcome, now time.Time) {
 	}
 }
 
-// applyOutcome decides by the outcome of an attempt what becomes of the event.
+// applyOutcome moves an event to its next state according to the outcome of its attempt.
 func (l *lane) applyOutcome(d *delivery, o outcome, now time.Time) {
 	switch o.verdict {
 	case delivered:
@@ -58,7 +59,7 @@ func (l *lane) applyOutcome(d *delivery, o outcome, now time.Time) {
 	}
 }
 
-// handleRefused decides about an event that the receiver answered and didn't take.
+// handleRefused schedules a retry for an event that the receiver has refused, or makes it a dead letter.
 func (l *lane) handleRefused(d *delivery, o outcome, now time.Time) {
 	switch {
 	case o.directive == directiveDisable:
@@ -80,7 +81,7 @@ func (l *lane) handleRefused(d *delivery, o outcome, now time.Time) {
 	}
 }
 
-// handleInDoubt decides about an event that may have reached the receiver.
+// handleInDoubt applies the spec's delivery mode and in_doubt policy to an event that may have reached the receiver.
 func (l *lane) handleInDoubt(d *delivery, o outcome, now time.Time) {
 	policy := l.spec.InDoubt
 	switch {
@@ -106,7 +107,8 @@ func (l *lane) handleInDoubt(d *delivery, o outcome, now time.Time) {
 	}
 }
 
-// explainDoubt returns the reason for an event that waits for an operator. After a hang-up it names the remedies.
+// explainDoubt returns the reason to store for an event that waits for an operator. If the receiver closed the
+// connection, the reason names the remedies.
 func (l *lane) explainDoubt(o outcome) string {
 	switch {
 	case !o.hungUp:
@@ -117,12 +119,13 @@ func (l *lane) explainDoubt(o outcome) string {
 	return o.err.Error() + "; the receiver hung up: connection: expect_continue avoids such doubt, and in_doubt: probe resolves it"
 }
 
-// maxProbes is how often a receiver is asked about an event before that is left to a person.
+// maxProbes is the number of inconclusive probes after which an event is left to an operator.
 const maxProbes = 20
 
 var errUnseen = errors.New("the receiver says that it does not have it")
 
-// finishProbe takes what the receiver said when it was asked whether it has an event.
+// finishProbe applies the result of a probe. An event that the receiver has is delivered, and one that it lacks is
+// retried. An inconclusive probe is repeated with backoff.
 func (l *lane) finishProbe(d *delivery, result probeResult, err error, now time.Time) {
 	delete(l.active, d.ref)
 	switch result {
@@ -143,7 +146,8 @@ func (l *lane) finishProbe(d *delivery, result probeResult, err error, now time.
 	}
 }
 
-// retryOrDeadLetter has an event tried once more, by the schedule and no sooner than the receiver asked for.
+// retryOrDeadLetter schedules the next attempt for d, or makes d a dead letter if retry.schedule is exhausted. A failed
+// trial does not count.
 func (l *lane) retryOrDeadLetter(d *delivery, o outcome, now time.Time) {
 	if !d.scheduledAt.IsZero() {
 		l.retryUncounted(d, o, now)
@@ -156,17 +160,18 @@ func (l *lane) retryOrDeadLetter(d *delivery, o outcome, now time.Time) {
 	l.scheduleRetry(d, o, now)
 }
 
-// scheduleRetry keeps an event for another attempt.
+// scheduleRetry stores d as waiting, for the delay of retry.schedule or of Retry-After, whichever is longer.
 func (l *lane) scheduleRetry(d *delivery, o outcome, now time.Time) {
 	l.waitUntil(d, o, now.Add(max(l.spec.Retry.delayAfter(d.attempt), o.retryAfter)), now)
 }
 
-// retryUncounted keeps an event until d.early without counting its attempt, which was a trial or was answered with 429.
+// retryUncounted stores d as waiting until d.scheduledAt without counting its attempt, which was a trial or got a 429.
 func (l *lane) retryUncounted(d *delivery, o outcome, now time.Time) {
 	d.attempt--
 	l.waitUntil(d, o, times.Later(d.scheduledAt, now.Add(o.retryAfter)), now)
 }
 
+// waitUntil stores d as waiting after a failed attempt, and schedules it for due unless an earlier event blocks it.
 func (l *lane) waitUntil(d *delivery, o outcome, due, now time.Time) {
 	d.dueAt, d.scheduledAt, d.failedAt = due, time.Time{}, now
 	l.putEntry(d, waitingDir, entry{Since: now, Next: due, Status: o.status, Reason: o.err.Error()})
@@ -176,7 +181,7 @@ func (l *lane) waitUntil(d *delivery, o outcome, due, now time.Time) {
 	l.onFate(resources.FateWaiting, d)
 }
 
-// deadLetterUnfiltered gives up an event that the spec can't be applied to.
+// deadLetterUnfiltered makes a dead letter of an event on which the filter or the ordering key can't be evaluated.
 func (l *lane) deadLetterUnfiltered(e events.Event, cause error, now time.Time) {
 	d := &delivery{ref: e.Ref(), event: &e, through: e.At}
 	l.skip(e, now)
@@ -185,33 +190,35 @@ func (l *lane) deadLetterUnfiltered(e events.Event, cause error, now time.Time) 
 	l.onFate(resources.FateDead, d)
 }
 
-// deadLetter gives an event up, where a person finds it.
+// deadLetter settles d as a dead letter, which an operator can inspect and replay.
 func (l *lane) deadLetter(d *delivery, o outcome, reason string, now time.Time) {
 	d.deadReason = fmt.Sprintf("%v; %s", o.err, reason)
 	l.putEntry(d, deadDir, entry{Since: now, Status: o.status, Reason: d.deadReason})
 	l.markSettled(d, resources.FateDead, now)
 }
 
-// settleWithoutEntry settles an event without keeping anything of it.
+// settleWithoutEntry settles d and deletes its ledger entry.
 func (l *lane) settleWithoutEntry(d *delivery, fate string, now time.Time) {
 	l.deleteEntry(d)
 	l.markSettled(d, fate, now)
 }
 
-// drop settles an event that was not delivered.
+// drop settles an event that was not delivered, and stores a note with the reason.
 func (l *lane) drop(d *delivery, reason string, now time.Time) {
 	l.writeNote(d.ref, note{State: Dropped, Since: now, Reason: reason, Epoch: d.orphanEpoch})
 	l.settleWithoutEntry(d, resources.FateDropped, now)
 }
 
+// markSettled queues the acknowledgement of d, unblocks the next event with its ordering key, and reports its fate.
 func (l *lane) markSettled(d *delivery, fate string, now time.Time) {
 	l.settled = append(l.settled, d.ref)
-	d.event = nil // whatever becomes of it is on record
+	d.event = nil // frees memory; the event is read again if needed
 	l.removeFromKeyQueue(d, now)
 	l.onFate(fate, d)
 }
 
-// withdraw takes back an attempt before anything was sent, so that the next holder makes it at once.
+// withdraw cancels an attempt of which nothing was sent, and stores the event as due, so that the next holder sends it
+// immediately.
 func (l *lane) withdraw(d *delivery, now time.Time) {
 	delete(l.active, d.ref)
 	d.attempt--
@@ -220,8 +227,8 @@ func (l *lane) withdraw(d *delivery, now time.Time) {
 	l.putEntry(d, waitingDir, entry{Since: now, Next: now, Reason: "the resource was let go before it was sent"})
 }
 
-// postpone takes back an attempt because the log can't be read at present. It doesn't count as one: a missing log is no
-// reason to give up on a receiver.
+// postpone cancels an attempt or a probe because the event can't be read at present, and repeats it after rereadDelay.
+// The attempt does not count, because the receiver is not at fault.
 func (l *lane) postpone(d *delivery, cause error, now time.Time) {
 	delete(l.active, d.ref)
 	d.dueAt = now.Add(rereadDelay)
@@ -233,13 +240,14 @@ func (l *lane) postpone(d *delivery, cause error, now time.Time) {
 	l.schedule(d, now)
 }
 
-// disable stops all sending. Unsettled events stay where they are.
+// disable stops all sending. Unsettled events stay in the ledger.
 func (l *lane) disable(reason string, now time.Time) {
 	l.disabled = &Disabled{Reason: reason, Since: now, Spec: l.specRev}
 	l.cursorDirty = true
 }
 
-// expireDeadLetters forgets dead letters that are too old or too many, the oldest first, and returns when to look again.
+// expireDeadLetters deletes the oldest dead letters while they exceed dead_letter.retention or dead_letter.max. It
+// returns when the next one expires, or zero.
 func (l *lane) expireDeadLetters(now time.Time) (next time.Time) {
 	limit := l.spec.DeadLetter
 	for len(l.deadLetters) > 0 && len(l.changes) < maxChanges {
@@ -260,8 +268,8 @@ func (l *lane) expireDeadLetters(now time.Time) (next time.Time) {
 	return time.Time{}
 }
 
-// recordAttempt keeps an attempt for people to look at: successful ones in the cursor, failed ones in entries of their own,
-// the newest in place of the oldest.
+// recordAttempt retains an attempt for operators: a successful one in the cursor, a failed one in attemptsDir. The
+// newest replaces the oldest.
 func (l *lane) recordAttempt(d *delivery, o outcome, now time.Time) {
 	a := Attempt{Event: d.ref, Attempt: d.attempt, Time: now.Add(-o.duration), Took: o.duration.Round(time.Millisecond).String(), Status: o.status}
 	if o.err == nil {
@@ -278,7 +286,7 @@ func (l *lane) recordAttempt(d *delivery, o outcome, now time.Time) {
 	l.changes[name] = append(l.changes[name], state.Change{Name: name, Value: mustMarshal(a)})
 }
 
-// delayAfter returns how long to wait after an attempt, counted from 1: its step of the schedule, with jitter.
+// delayAfter returns the delay after the given attempt, counted from 1: its step of the schedule, with jitter.
 func (r *retrySpec) delayAfter(attempt int) time.Duration {
 	if len(r.Schedule) == 0 {
 		return 0
@@ -288,8 +296,8 @@ func (r *retrySpec) delayAfter(attempt int) time.Duration {
 	return resources.Jitter(step-spread, step+spread)
 }
 
-// deadLetterAll makes dead letters of all that waits or is in doubt: the webhook was removed and put again, and is to begin
-// with what is new.
+// deadLetterAll makes dead letters of all events that are waiting or in doubt. It is called if the webhook was removed
+// and created again with "start": "now".
 func (l *lane) deadLetterAll(now time.Time) {
 	for _, ref := range slices.Sorted(maps.Keys(l.unsettled)) {
 		l.deadLetter(l.unsettled[ref], outcome{err: errRecreated}, `"start" is "now"`, now)
@@ -299,13 +307,13 @@ func (l *lane) deadLetterAll(now time.Time) {
 
 var errRecreated = errors.New("the webhook was removed and put again")
 
-// popTrial returns the delivery that is due next, if it is time for a trial. A trial doesn't use up an attempt of
-// retry.schedule.
+// popTrial removes and returns the waiting delivery that is due first, if a trial is due, and otherwise returns nil. A
+// trial does not use up an attempt of retry.schedule.
 func (l *lane) popTrial(now time.Time) *delivery {
 	if l.trialAt().IsZero() || l.trialAt().After(now) {
 		return nil
 	}
-	l.pacer.scheduleTrial(now) // also when there is nothing to try it with
+	l.pacer.scheduleTrial(now) // even if there is no event for this trial
 	first := -1
 	for i, d := range l.due {
 		if d.dir == waitingDir && !d.rejected && (first < 0 || l.due.Less(i, first)) {
@@ -320,7 +328,7 @@ func (l *lane) popTrial(now time.Time) *delivery {
 	return d
 }
 
-// trialAt is when the receiver is to be tried; zero for never.
+// trialAt returns the time of the next trial, or zero if none is needed.
 func (l *lane) trialAt() time.Time {
 	if l.pacer.breaker.Failures == 0 || !l.pacer.inOutage || len(l.due) == 0 {
 		return time.Time{}
@@ -328,8 +336,9 @@ func (l *lane) trialAt() time.Time {
 	return l.pacer.trialAt
 }
 
-// expediteRetries makes the events that failed in an outage due soon, spread out. Each is revived only once, and not before the
-// first step of the schedule has passed; after a long outage, breaker.open_for is enough.
+// expediteRetries moves the retries of the events that failed in an outage forward to a random time soon after now.
+// outage is the pacer's state before the recovery. Each event is expedited only once, and still waits for the first
+// step of retry.schedule; after a long outage, breaker.open_for is enough.
 func (l *lane) expediteRetries(outage *pacer, now time.Time) {
 	minDelay, openFor := l.spec.Retry.delayAfter(1), time.Duration(outage.breaker.OpenFor)
 	if outage.isOpen() || now.Sub(outage.failingSince) >= openFor {
@@ -345,12 +354,13 @@ func (l *lane) expediteRetries(outage *pacer, now time.Time) {
 	heap.Init(&l.due)
 }
 
-// During an outage of the endpoint, one event is tried early now and then, so that the end of the outage is noticed. Then
-// all events that wait because of it are tried soon. Rejected events keep to their schedule.
+// During an outage of the endpoint, one event is periodically sent ahead of its schedule, as a trial, to detect the end
+// of the outage. After that, all events that failed because of the outage are retried soon. Rejected events keep to
+// their schedule.
 const (
-	// maxTrialInterval is the longest time between such trials. They are a tenth of the present outage apart.
+	// maxTrialInterval caps the interval between trials, which is otherwise a tenth of the outage so far.
 	maxTrialInterval = 5 * time.Minute
-	// A receiver that is back gets what has waited over this time: so much for each event, so much at most.
+	// After an outage, the retries are spread over recoverySpreadPerEvent for each event, up to maxRecoverySpread.
 	recoverySpreadPerEvent = 20 * time.Millisecond
 	maxRecoverySpread      = 30 * time.Second
 )

@@ -14,7 +14,7 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// What becomes of an event, for each outcome in each mode.
+// The next state of an event follows from the outcome, the delivery mode and the in_doubt policy.
 func TestWhatBecomesOfAnAttempt(t *testing.T) {
 	status := func(n int) outcome { return outcome{verdict: refused, status: n, err: fmt.Errorf("it answered %d", n)} }
 	abort := status(500)
@@ -88,7 +88,7 @@ func TestScheduleIsFollowed(t *testing.T) {
 	}
 }
 
-// What the receiver asked for slows all that goes to it, not the one event alone.
+// Retry-After pauses all requests of the webhook, not only the one event.
 func TestRetryAfterSlowsTheLane(t *testing.T) {
 	b := newLaneFixture(t, sequential)
 	ref := b.startReady()[0]
@@ -103,8 +103,8 @@ func TestRetryAfterSlowsTheLane(t *testing.T) {
 	}
 }
 
-// After failures in a row nothing is sent for a while, then one attempt at a time, and everything once one was
-// delivered. A 404 counts, even if it makes a dead letter: a proxy answers so during a deploy.
+// After consecutive failures the breaker opens, then allows one attempt at a time, and closes after a delivery. A 404
+// counts even if it makes a dead letter, because proxies return it during a deploy.
 func TestBreaker(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) {
 		s.Breaker.Failures, s.Retry.Schedule[0], s.Retry.OnStatus = 3, cluster.Duration(24*time.Hour), resources.StatusesOf("5xx")
@@ -132,7 +132,7 @@ func TestBreaker(t *testing.T) {
 	}
 }
 
-// Attempts begin no faster than the rate limit.
+// Attempts start no faster than the rate limit.
 func TestRateLimit(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) { s.Concurrency, s.RateLimit = 100, rateSpec{resources.Rate{N: 2, Per: time.Second}, 3} })
 	if refs := b.startReady(); len(refs) != 3 {
@@ -148,8 +148,8 @@ func TestRateLimit(t *testing.T) {
 	}
 }
 
-// A disabled webhook sends nothing and forgets nothing, whoever holds it, until its spec is put again: then what waits
-// is sent at once.
+// A disabled webhook sends nothing and loses nothing, under any holder. When its spec is put again, waiting events are
+// sent immediately.
 func TestDisabledWebhookKeepsEverything(t *testing.T) {
 	b := newLaneFixture(t, sequential)
 	ref := b.startReady()[0]
@@ -174,7 +174,7 @@ func TestDisabledWebhookKeepsEverything(t *testing.T) {
 	}
 }
 
-// A webhook is disabled when it has failed for long enough, whoever held it meanwhile.
+// A webhook is disabled when it has failed for long enough, even across a change of holder.
 func TestFailingForLongDisables(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) {
 		sequential(s)
@@ -190,7 +190,7 @@ func TestFailingForLongDisables(t *testing.T) {
 	}
 }
 
-// Dead letters are forgotten when they are too old or too many.
+// Dead letters are deleted when they are too old or too many.
 func TestDeadLettersAreForgotten(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) {
 		sequential(s)
@@ -224,8 +224,8 @@ func TestOneEventIsForbidden(t *testing.T) {
 	}
 }
 
-// While a receiver takes nothing, one event is tried now and then, which uses up none of its attempts; once it is back,
-// all that waited because of it are tried soon, not at once, and what fails again goes by its schedule.
+// During an outage, one event is tried periodically without using up its attempts. After the outage, all events that
+// waited because of it are retried soon, spread out. One that fails again follows its schedule.
 func TestAReceiverComesBack(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) {
 		s.Concurrency, s.Breaker.Failures = 10, 100
@@ -275,7 +275,7 @@ func TestAReceiverComesBack(t *testing.T) {
 	}
 }
 
-// What waits for hours is tried at once when somebody says so, though the webhook does well otherwise.
+// Operator.Retry sends a waiting event immediately, even if the webhook is otherwise healthy.
 func TestRetryAtOnce(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t)
@@ -308,7 +308,7 @@ func TestRetryAtOnce(t *testing.T) {
 	}
 }
 
-// While there is nothing to try a receiver with, nobody looks for it again and again.
+// If there is no event for a trial, the loop does not spin.
 func TestNoTrialWithoutAnEvent(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) { s.InDoubt = doubtProbe })
 	ref := b.startReady()[0]
@@ -327,8 +327,8 @@ func TestNoTrialWithoutAnEvent(t *testing.T) {
 	}
 }
 
-// The next holder's clock may be an hour ahead, or behind: what waits is then tried early, or a whole pause later at
-// the latest, and what is in doubt stays so.
+// The next holder's clock may be an hour ahead or behind. A waiting event is then retried early, or at most one full
+// delay later, and an event in doubt stays in doubt.
 func TestAnotherClock(t *testing.T) {
 	for name, step := range map[string]time.Duration{"ahead": time.Hour, "behind": -time.Hour, "nearly right": time.Second} {
 		b := newLaneFixture(t, func(s *spec) {
@@ -358,8 +358,8 @@ func TestAnotherClock(t *testing.T) {
 	}
 }
 
-// An event that can't be read again for now is tried a moment later, as often as it takes: that uses up no attempts,
-// and opens no breaker.
+// An event that can't be read at present is postponed as often as needed. That uses up no attempts and does not open
+// the breaker.
 func TestALogThatIsAwayCountsForNothing(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) { sequential(s); s.Retry.Schedule = s.Retry.Schedule[:1]; s.Breaker.Failures = 2 })
 	for i := range 10 {

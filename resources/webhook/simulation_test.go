@@ -14,8 +14,8 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// simulation is a log, a ledger and a receiver in memory, and one lane after another between them: holders that end at any
-// point, some without a word. It knows what has really happened, and fails the test when that breaks a promise.
+// simulation is a log, a ledger and a receiver in memory, with one lane after another as holders stop or crash at
+// random points. It tracks what really happened, and fails the test if a guarantee is broken.
 type simulation struct {
 	t      testing.TB
 	rand   *rand.Rand
@@ -24,23 +24,23 @@ type simulation struct {
 	log    []events.Event
 	ledger map[string][]byte
 	sent   map[string]*eventTruth
-	// acked are the refs that the log was told to be settled.
+	// acked holds the refs that were acknowledged to the log.
 	acked     map[string]bool
-	specRev   int64 // when the spec was
+	specRev   int64 // the revision of the spec
 	epoch     int64
-	faultFree bool // from now on everything is delivered at the first attempt, and nobody ends
+	faultFree bool // every attempt succeeds, and no holder stops
 
 	admission *admission
 	lane      *lane
-	read      int         // how much of the log this holder has read
-	begun     []*delivery // not on record
+	read      int         // the number of events that this holder has read
+	begun     []*delivery // admitted, but their intents are not stored yet
 	inFlight  []*delivery
 }
 
-// eventTruth is what has happened to one event.
+// eventTruth records what really happened to one event.
 type eventTruth struct {
 	last    verdict // of the last attempt that was sent; notSent if none was
-	taken   int     // how often the receiver took it
+	taken   int     // how often the receiver accepted it
 	settled bool
 	dropped bool
 }
@@ -68,10 +68,10 @@ func newSimulation(t testing.TB, seed uint64, change func(*spec)) *simulation {
 	return w
 }
 
-// failOver begins a new holder, which knows the ledger alone.
+// failOver starts a new holder, which knows only the ledger.
 func (w *simulation) failOver() {
 	for _, d := range w.inFlight {
-		if d.dir != doubtDir { // it was sent, and no holder will ever know what came of it
+		if d.dir != doubtDir { // it was sent, and no holder will learn the outcome
 			w.sent[d.ref].last = inDoubt
 			w.sent[d.ref].taken += w.rand.IntN(2)
 		}
@@ -89,7 +89,7 @@ func (w *simulation) failOver() {
 	})
 }
 
-// readLedger is what a new holder finds.
+// readLedger returns the ledger as a new holder would read it.
 func (w *simulation) readLedger() ledger {
 	var records []state.Record
 	for _, name := range slices.Sorted(maps.Keys(w.ledger)) {
@@ -109,7 +109,7 @@ func (w *simulation) onFate(fate string, d *delivery) {
 	w.sent[d.ref].dropped = w.sent[d.ref].dropped || fate == resources.FateDropped
 }
 
-// step lets one thing happen.
+// step performs one random action.
 func (w *simulation) step() {
 	switch w.rand.IntN(8) {
 	case 0, 1:
@@ -118,7 +118,7 @@ func (w *simulation) step() {
 		begun, _ := w.admit()
 		for _, d := range begun {
 			if d.dir == doubtDir {
-				w.inFlight = append(w.inFlight, d) // the receiver is only asked, for which nothing needs to be on record
+				w.inFlight = append(w.inFlight, d) // a probe needs no stored intent
 			} else {
 				w.begun = append(w.begun, d)
 			}
@@ -138,7 +138,8 @@ func (w *simulation) step() {
 	}
 }
 
-// commit writes down what is to be, unless the holder ends before it is done, or after it and before it knows.
+// commit writes the lane's next transaction. The holder may crash before the write, or after it and before it learns
+// the result.
 func (w *simulation) commit() {
 	r := w.lane.nextTransaction(w.now)
 	if len(r.changes) == 0 {
@@ -173,7 +174,7 @@ func (w *simulation) commit() {
 	}
 }
 
-// send is an attempt whose intent is on record: from here on it may have been taken.
+// send starts an attempt whose intent is stored, and checks that the order and the mode allow it.
 func (w *simulation) send(d *delivery) {
 	w.inFlight = append(w.inFlight, d)
 	h := w.sent[d.ref]
@@ -190,7 +191,7 @@ func (w *simulation) send(d *delivery) {
 	}
 }
 
-// finishOne ends one attempt.
+// finishOne ends a random attempt or probe that is in flight.
 func (w *simulation) finishOne() {
 	if len(w.inFlight) == 0 {
 		return
@@ -208,7 +209,7 @@ func (w *simulation) finishOne() {
 			}
 		}
 		if known == probeUnseen {
-			h.last = notSent // so it is known now
+			h.last = notSent // the probe has resolved the doubt
 		}
 		w.lane.finishProbe(d, known, errTest, w.now)
 		return
@@ -229,14 +230,14 @@ func (w *simulation) finishOne() {
 	if o.verdict == delivered || o.verdict == inDoubt && w.rand.IntN(2) == 0 {
 		h.taken++
 	}
-	if !w.faultFree && w.rand.IntN(20) == 0 { // the holder ends before it takes the outcome in
+	if !w.faultFree && w.rand.IntN(20) == 0 { // the holder crashes before it handles the outcome
 		w.failOver()
 		return
 	}
 	w.lane.finishAttempt(d, o, w.now)
 }
 
-// maybeStop ends the holder now and then, half of the times in good order.
+// maybeStop sometimes replaces the holder, after a graceful stop in half of the cases.
 func (w *simulation) maybeStop() {
 	if w.rand.IntN(10) > 0 {
 		return
@@ -260,7 +261,7 @@ func (w *simulation) maybeStop() {
 	w.failOver()
 }
 
-// runUntilIdle lets everything come to rest.
+// runUntilIdle runs without faults until no work is left.
 func (w *simulation) runUntilIdle() {
 	w.faultFree = true
 	for range 20_000 {
@@ -279,10 +280,10 @@ func (w *simulation) admit() (admitted []*delivery, wake time.Time) {
 	return w.admission.admitUpTo(w.lane, w.spec.Concurrency, w.now)
 }
 
-// passesFilter leaves out every fifth event, as a filter would.
+// passesFilter excludes every fifth event, as a filter would.
 func passesFilter(e events.Event) bool { return e.At.Rev%5 != 0 }
 
-// keyOf gives events three keys.
+// keyOf returns one of three ordering keys for an event.
 func (w *simulation) keyOf(ref string) string {
 	if w.spec.Ordering == orderKey {
 		return fmt.Sprint(int(ref[len(ref)-1]) % 3)
@@ -290,8 +291,7 @@ func (w *simulation) keyOf(ref string) string {
 	return ""
 }
 
-// feed gives the lane what comes next in the log, and now and then something that it was not told to be settled for the
-// second time.
+// feed passes the next events of the log to the lane, and sometimes redelivers an unacknowledged one.
 func (w *simulation) feed() {
 	if w.read > 0 && w.rand.IntN(4) == 0 {
 		e := w.log[w.rand.IntN(w.read)]
@@ -313,7 +313,7 @@ func (w *simulation) feed() {
 	}
 }
 
-// ackSettled is what the log is told to be settled: from now on it need not have it.
+// ackSettled acknowledges events to the log, and checks that the ledger no longer needs them.
 func (w *simulation) ackSettled(refs []string) {
 	c := w.readLedger()
 	for _, ref := range refs {

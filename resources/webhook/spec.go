@@ -15,35 +15,35 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// What is promised of an event's delivery.
+// The delivery modes.
 const (
-	modeOnce        = "once"             // never sent again once it may have been sent, whatever the answer
-	modeEffectively = "effectively_once" // sent again only after an answer that refused it
-	modeAtLeast     = "at_least_once"    // sent again until an answer took it
+	modeOnce        = "once"             // never sent again once it may have been sent, whatever the response
+	modeEffectively = "effectively_once" // sent again only after a response that refused it
+	modeAtLeast     = "at_least_once"    // sent again until a response accepts it
 )
 
-// What to do with an event of which it can't be known whether it arrived.
+// The policies for an event that may or may not have arrived.
 const (
-	doubtHold  = "hold" // until somebody decides
+	doubtHold  = "hold" // wait for an operator
 	doubtRetry = "retry"
 	doubtDrop  = "drop"
-	doubtProbe = "probe" // ask the receiver
+	doubtProbe = "probe" // query the receiver
 )
 
-// What of the order of events is kept.
+// The ordering guarantees.
 const (
 	orderNone   = "none"
-	orderKey    = "key"    // among those with the same ordering_key
-	orderStrict = "strict" // among all
+	orderKey    = "key"    // among events with the same ordering_key
+	orderStrict = "strict" // among all events
 )
 
-// Where a webhook begins that has delivered nothing yet.
+// The positions at which a new webhook can start.
 const (
 	startNow    = "now"
 	startOldest = "oldest"
 )
 
-// spec is what a webhook resource says. Fields left out have the values of defaults.
+// spec is the configuration of a webhook. Omitted fields have the values of defaultSpec.
 type spec struct {
 	cluster.Shared
 	post.Target
@@ -51,11 +51,11 @@ type spec struct {
 
 	// Headers replaces the field of post.Target, because its values may be templates.
 	Headers     map[string]headerValue      `json:"headers"`
-	urlTemplate resources.Template[exprEnv] // nil: the url is the same for every event
+	urlTemplate resources.Template[exprEnv] // nil if the url is the same for every event
 
-	Topics      []string                           `json:"topics"`      // names, or globs
-	Source      sourceSpec                         `json:"source"`      // in their place
-	EventTypes  []string                           `json:"event_types"` // globs; empty: any
+	Topics      []string                           `json:"topics"`      // names or globs
+	Source      sourceSpec                         `json:"source"`      // instead of Topics
+	EventTypes  []string                           `json:"event_types"` // globs; empty matches any type
 	Payload     string                             `json:"payload" oneof:"standard raw form cloudevents cloudevents-binary"`
 	Delivery    string                             `json:"delivery" oneof:"once effectively_once at_least_once"`
 	InDoubt     string                             `json:"in_doubt" oneof:"hold retry drop probe"`
@@ -63,11 +63,12 @@ type spec struct {
 	Ordering    string                             `json:"ordering" oneof:"none key strict"`
 	OrderingKey resources.Expression[exprEnv, any] `json:"ordering_key"`
 	Start       string                             `json:"start" oneof:"now oldest"`
-	Validate    string                             `json:"validate" oneof:"none options"` // ask for leave before the first event
+	// the handshake before the first event
+	Validate string `json:"validate" oneof:"none options"`
 
-	Timeout        cluster.Duration `json:"timeout" min:"100ms" max:"10m"` // of an attempt, connecting included
+	Timeout        cluster.Duration `json:"timeout" min:"100ms" max:"10m"` // of one attempt, including the connect
 	ConnectTimeout cluster.Duration `json:"connect_timeout" min:"100ms" max:"5m"`
-	Concurrency    int              `json:"concurrency" min:"1" max:"100"` // attempts at a time
+	Concurrency    int              `json:"concurrency" min:"1" max:"100"` // the most requests in flight
 
 	Retry      retrySpec      `json:"retry"`
 	RateLimit  rateSpec       `json:"rate_limit"`
@@ -79,50 +80,53 @@ type spec struct {
 
 	Network          resources.Network `json:"network"`
 	MaxPayload       resources.Size    `json:"max_payload" min:"1B" max:"16MiB"`
-	LogResponseBytes int               `json:"log_response_bytes" min:"0" max:"2048"` // of the answers on record
+	LogResponseBytes int               `json:"log_response_bytes" min:"0" max:"2048"` // stored of each response
 }
 
-// probeSpec says how to ask the receiver whether it has an event: GET, with the headers and credentials of the webhook.
+// probeSpec configures the request that queries the receiver for an event: a GET with the webhook's headers and
+// credentials.
 type probeSpec struct {
-	URL    string `json:"url" holes:"filled"` // {id} in it stands for the event's id
+	URL    string `json:"url" holes:"filled"` // {id} is replaced by the event's id
 	Seen   []int  `json:"seen"`
 	Unseen []int  `json:"unseen"`
 }
 
-// retrySpec says when an event is sent again.
+// retrySpec configures when an event is sent again.
 type retrySpec struct {
-	Schedule      []cluster.Duration   `json:"schedule"` // the pause after each attempt; after one more the event is a dead letter
-	Jitter        float64              `json:"jitter"`   // what part of a pause is left to chance, up or down
+	// the delay after each attempt; one more failure makes a dead letter
+	Schedule      []cluster.Duration   `json:"schedule"`
+	Jitter        float64              `json:"jitter"` // the fraction by which a delay varies randomly, up or down
 	RetryAfterMax cluster.Duration     `json:"retry_after_max" min:"0s" max:"168h"`
-	OnStatus      []resources.Statuses `json:"on_status"` // an answer that is not among them makes a dead letter at once
+	OnStatus      []resources.Statuses `json:"on_status"` // any other status makes a dead letter immediately
 }
 
-// rateSpec bounds how many attempts begin.
+// rateSpec limits the rate at which attempts start.
 type rateSpec struct {
-	Rate  resources.Rate `json:"rate"` // empty: no bound
+	Rate  resources.Rate `json:"rate"` // zero for no limit
 	Burst int            `json:"burst" min:"1" max:"1000000"`
 }
 
-// breakerSpec says when a receiver that fails is left alone for a while.
+// breakerSpec configures the circuit breaker.
 type breakerSpec struct {
-	Failures int              `json:"failures" min:"0" max:"1000000"` // in a row; 0: never
+	Failures int              `json:"failures" min:"0" max:"1000000"` // consecutive failures that open it; 0 for never
 	OpenFor  cluster.Duration `json:"open_for" min:"100ms" max:"24h"`
 }
 
-// disableSpec says when nothing more is delivered until the spec is put again.
+// disableSpec configures when the webhook stops delivering until its spec is put again.
 type disableSpec struct {
-	FailingFor cluster.Duration `json:"failing_for" min:"0s" max:"8760h"` // 0: never
+	FailingFor cluster.Duration `json:"failing_for" min:"0s" max:"8760h"` // 0 for never
 	On410      bool             `json:"on_410"`
 }
 
-// deadLetterSpec says how much is kept of what could not be delivered.
+// deadLetterSpec configures how many dead letters are retained, for how long, and where copies are sent.
 type deadLetterSpec struct {
 	Retention cluster.Duration `json:"retention" min:"0s" max:"8760h"`
 	Max       int              `json:"max" min:"0" max:"1000000"`
-	Topic     string           `json:"topic"`              // where a copy of each is published; empty: nowhere
-	URL       string           `json:"url" holes:"filled"` // where a copy of each is posted
+	Topic     string           `json:"topic"`              // receives a copy of each; optional
+	URL       string           `json:"url" holes:"filled"` // receives a copy of each by POST; optional
 }
 
+// defaultSpec returns a spec with the default of every field.
 func defaultSpec() spec {
 	retry := retrySpec{
 		Jitter: 0.2, RetryAfterMax: cluster.Duration(24 * time.Hour),
@@ -135,7 +139,7 @@ func defaultSpec() spec {
 		retry.Schedule = append(retry.Schedule, cluster.Duration(d))
 	}
 	target := post.DefaultTarget()
-	target.Connection = "" // depends on delivery
+	target.Connection = "" // the default depends on delivery; see parseSpec
 	return spec{
 		Target:           target,
 		Payload:          payloadStandard,
@@ -158,7 +162,7 @@ func defaultSpec() spec {
 	}
 }
 
-// parseSpec reads a spec strictly.
+// parseSpec decodes a spec strictly, applies the defaults and validates it. It returns the spec even with an error.
 func parseSpec(raw []byte) (*spec, error) {
 	s := defaultSpec()
 	err := resources.Decode(raw, &s, s.checkTarget, s.check, s.checkProbe)
@@ -167,12 +171,12 @@ func parseSpec(raw []byte) (*spec, error) {
 	case s.Delivery == modeAtLeast:
 		s.Connection = post.Reuse
 	default:
-		s.Connection = post.Fresh // a kept connection that ends leaves its event in doubt
+		s.Connection = post.Fresh // a reused connection that closes leaves its event in doubt
 	}
 	return &s, err
 }
 
-// reservedHeaders are those that a spec can't set, for they come from the event or are about the attempt.
+// reservedHeaders returns the headers that a spec can't set, because their values come from the event or the attempt.
 func (s *spec) reservedHeaders() []string {
 	own := []string{"User-Agent", headerAttempt, headerTrace}
 	for name := range s.Headers {
@@ -183,7 +187,7 @@ func (s *spec) reservedHeaders() []string {
 	return own
 }
 
-// check says which fields are wrong in themselves or don't fit together.
+// check validates the fields and their combinations, except those of checkTarget and checkProbe.
 func (s *spec) check() error {
 	const maxPauses, maxPause = 100, 30 * 24 * time.Hour
 	errs := []error{
@@ -219,6 +223,7 @@ func (s *spec) check() error {
 	return errors.Join(errs...)
 }
 
+// checkProbe validates probe.url, which is required if in_doubt is "probe" and not allowed otherwise.
 func (s *spec) checkProbe() error {
 	switch {
 	case s.InDoubt != doubtProbe && s.Probe.URL != "":
@@ -231,11 +236,12 @@ func (s *spec) checkProbe() error {
 	return s.CheckURL(&s.Network, "probe.url", strings.ReplaceAll(s.Probe.URL, "{id}", "id"))
 }
 
-// hostSpec bounds the attempts to reach one receiver, whichever webhooks make them.
+// hostSpec is the host_limit field, which limits the requests of all webhooks to one receiver.
 type hostSpec struct {
-	Group       string         `json:"group"`                           // what counts as one receiver; empty: host and port of the url
-	Rate        resources.Rate `json:"rate"`                            // of the whole cluster; empty: no bound
-	Concurrency int            `json:"concurrency" min:"0" max:"10000"` // of a node, at a time; 0: any number
+	// identifies the receiver; default: host and port of the url
+	Group       string         `json:"group"`
+	Rate        resources.Rate `json:"rate"`                            // for the whole cluster; zero for no limit
+	Concurrency int            `json:"concurrency" min:"0" max:"10000"` // for each node; 0 for no limit
 }
 
 func (h hostSpec) isUnlimited() bool { return h.Rate == resources.Rate{} && h.Concurrency == 0 }
@@ -246,7 +252,7 @@ type headerValue struct {
 	template resources.Template[exprEnv]
 }
 
-// UnmarshalJSON reads a template if the value has a ${…}, and otherwise a secret.
+// UnmarshalJSON decodes a template if the value has a ${…} placeholder, and otherwise a secret.
 func (v *headerValue) UnmarshalJSON(b []byte) error {
 	*v = headerValue{}
 	var text string
@@ -255,7 +261,7 @@ func (v *headerValue) UnmarshalJSON(b []byte) error {
 		return err
 	}
 	if err := v.template.UnmarshalText([]byte(text)); err != nil {
-		v.template = nil // a running webhook goes on sending the text as it is
+		v.template = nil // a running webhook keeps sending the text literally
 		return resources.Overlooked("", fmt.Sprintf(`has a ${…} that nothing fills in: %v; for a secret write {"from_env": "NAME"}`, err))
 	}
 	return nil
@@ -280,6 +286,7 @@ func (s *spec) checkTarget() error {
 	return err
 }
 
+// compileURL compiles the url as a template if it has placeholders. They must not be in the scheme, host or port.
 func (s *spec) compileURL() error {
 	var t resources.Template[exprEnv]
 	if err := t.UnmarshalText([]byte(s.URL)); err != nil {
@@ -311,7 +318,7 @@ func (s *spec) fillHeaders(h http.Header, values func() exprEnv) error {
 	return nil
 }
 
-// exprEnv are what the expressions of a spec may name.
+// exprEnv holds the variables that the expressions of a spec can use.
 type exprEnv struct {
 	ID         string            `expr:"id"`
 	Topic      string            `expr:"topic"`
@@ -321,9 +328,10 @@ type exprEnv struct {
 	Schema     string            `expr:"schema"`
 	Time       time.Time         `expr:"time"`
 	Extensions map[string]string `expr:"extensions"`
-	Data       any               `expr:"data"` // as JSON has it; text when it is none
+	Data       any               `expr:"data"` // parsed JSON, or a string if the data is not JSON
 }
 
+// newExprEnv returns the variables for e. It parses the event's data.
 func newExprEnv(e *events.Event) exprEnv {
 	return exprEnv{
 		ID: e.ID, Topic: e.Topic, Type: e.Type, Source: e.Source, Subject: e.Subject, Schema: e.Schema,
@@ -331,7 +339,7 @@ func newExprEnv(e *events.Event) exprEnv {
 	}
 }
 
-// lazyExprEnv returns a function that parses the event's data when it is first called.
+// lazyExprEnv returns a function that calls newExprEnv on first use and caches the result.
 func lazyExprEnv(e events.Event) func() exprEnv {
 	var cached *exprEnv
 	return func() exprEnv {
@@ -342,7 +350,8 @@ func lazyExprEnv(e events.Event) func() exprEnv {
 	}
 }
 
-// selects tells whether an event is to be delivered. An error is about the filter and this very event.
+// selects reports whether e passes event_types and filter. An error means that the filter can't be evaluated on this
+// event.
 func (s *spec) selects(e *events.Event) (bool, error) {
 	if len(s.EventTypes) > 0 && !matchAny(s.EventTypes, e.Type) {
 		return false, nil
@@ -353,7 +362,7 @@ func (s *spec) selects(e *events.Event) (bool, error) {
 	return s.Wants(newExprEnv(e))
 }
 
-// orderingKeyOf returns what an event has in common with those that it must not overtake, for an ordering by key.
+// orderingKeyOf evaluates ordering_key on e. Events with the same key are delivered in order.
 func (s *spec) orderingKeyOf(e *events.Event) (string, error) {
 	key, err := s.OrderingKey.Eval(newExprEnv(e))
 	if err != nil {
@@ -362,14 +371,14 @@ func (s *spec) orderingKeyOf(e *events.Event) (string, error) {
 	return fmt.Sprint(key), nil
 }
 
-// isRetryable tells whether an event that was answered so is sent again. Wrong credentials, and what HTTP doesn't foresee,
-// say nothing about the event.
+// isRetryable reports whether an event is sent again after a response with the given status. Authentication failures
+// and statuses outside 200 to 599 are always retried, because they are not about the event.
 func (r *retrySpec) isRetryable(status int) bool {
 	return status == 401 || status == 403 || status < 200 || status > 599 || resources.HasStatus(r.OnStatus, status)
 }
 
-// checkNotices says what is wrong with where notices go. A webhook must not deliver its own notices: failing to would
-// make more of them.
+// checkNotices validates the destinations of notices and dead-letter copies. A webhook must not deliver its own
+// notices, because each failure to do so would produce more.
 func (s *spec) checkNotices() error {
 	var errs []error
 	for field, topic := range map[string]string{"notify.topic": s.Notify.Topic, "dead_letter.topic": s.DeadLetter.Topic} {

@@ -18,7 +18,7 @@ const topics = `"topics": ["orders"]`
 
 const address = `"url": "https://x.example/in", ` + topics
 
-// Each mistake is refused with an error that says what to write instead.
+// Each mistake is refused with an error that explains how to fix it.
 func TestSpec(t *testing.T) {
 	const url = address
 	expectSpecErrors(t, map[string]string{
@@ -55,7 +55,7 @@ func TestSpec(t *testing.T) {
 	})
 }
 
-// The same of what is about the request itself, and the pauses between its attempts.
+// Mistakes in the request and retry fields are refused in the same way.
 func TestSpecOfRequest(t *testing.T) {
 	const url = address
 	expectSpecErrors(t, map[string]string{
@@ -97,7 +97,7 @@ func expectSpecErrors(t *testing.T, wrong map[string]string) {
 	}
 }
 
-// What is unusual and right is taken.
+// Unusual but valid specs are accepted.
 func TestSpecTakes(t *testing.T) {
 	const url = address
 	for _, spec := range []string{
@@ -115,7 +115,7 @@ func TestSpecTakes(t *testing.T) {
 	}
 }
 
-// What is left out has the value that the documentation tells.
+// Omitted fields have the documented defaults.
 func TestSpecDefaults(t *testing.T) {
 	s, err := parseSpec([]byte(`{"url": "https://x.example/in", ` + topics + `}`))
 	if err != nil {
@@ -238,7 +238,7 @@ func specWith(t *testing.T, fields string) *spec {
 	return s
 }
 
-// Which events are wanted. One that the filter can't be evaluated on is neither wanted nor left out: it is an error.
+// event_types and filter select events. If the filter can't be evaluated on an event, the result is an error.
 func TestWants(t *testing.T) {
 	for fields, want := range map[string]string{
 		``:                                      "yes",
@@ -267,7 +267,7 @@ func TestWants(t *testing.T) {
 	}
 }
 
-// Events are told apart by what the expression gives, of whatever type.
+// The ordering key is the result of the expression, of any type, as a string.
 func TestOrderOf(t *testing.T) {
 	for expression, want := range map[string]string{
 		"data.customer": "ada", "data.amount": "12", "data.missing": "<nil>", "data.a.b": "evaluate ordering_key: cannot fetch b",
@@ -283,7 +283,7 @@ func TestOrderOf(t *testing.T) {
 	}
 }
 
-// Data is what JSON says, numbers to their last digit; what is no JSON is text.
+// Expressions see the data as parsed JSON with exact numbers, or as a string if it is not JSON.
 func TestTermsOfData(t *testing.T) {
 	for data, want := range map[string]any{
 		`{"n": 9007199254740993}`:     9007199254740993,
@@ -313,7 +313,7 @@ func TestTermsOfData(t *testing.T) {
 	}
 }
 
-// The page on this kind shows every field with its default, and every header by its name.
+// The manual page shows every field with its default, and names every header.
 func TestDocsShowTheDefaults(t *testing.T) {
 	page := spectest.Read(t, Kind)
 	spectest.ShowsDefaults(t, page, parseSpec,

@@ -148,8 +148,8 @@ func (s *statusReporter) addWarnings(err error) error {
 	return err
 }
 
-// notifyTransition logs that a webhook has begun to fail. It publishes that it is disabled, or delivers again after it had failed
-// for a while.
+// notifyTransition logs and publishes the change of state that the outcome o has caused: the webhook is disabled, has
+// started to fail, or has recovered. wasFailing and since describe the state before o.
 func (s *statusReporter) notifyTransition(wasFailing bool, since time.Time, o outcome, now time.Time) {
 	s.unauthorized = o.status == http.StatusUnauthorized || o.status == http.StatusForbidden || errors.Is(o.err, tokens.ErrRefused)
 	switch {
@@ -164,7 +164,8 @@ func (s *statusReporter) notifyTransition(wasFailing bool, since time.Time, o ou
 			s.runLogger().Warn("the webhook delivers nothing for now", "err", o.err)
 		}
 	case o.verdict != delivered: // throttled, which is neither a failure nor a recovery
-	case s.notifiedFailing || !since.IsZero() && now.Sub(since) >= time.Duration(s.spec.Breaker.OpenFor): // by a holder before
+	// an earlier holder has published the failure
+	case s.notifiedFailing || !since.IsZero() && now.Sub(since) >= time.Duration(s.spec.Breaker.OpenFor):
 		s.notifiedFailing = false
 		s.runLogger().Info("the webhook delivers again", "since", since)
 		s.notices.Add(notice.Recovered, notice.Data{State: stateReady, Since: since})
@@ -180,7 +181,8 @@ func (s *statusReporter) notifyDisabled() {
 	}
 }
 
-// notifyFailing publishes that the webhook has failed for a while, and returns when to call it next; zero: never.
+// notifyFailing queues a failure notice if the breaker is open or the webhook has been failing for breaker.open_for. It
+// returns when to call it again, or zero for never.
 func (s *statusReporter) notifyFailing(now time.Time) (at time.Time) {
 	p := s.lane.pacer
 	if p.failures == 0 || s.lane.disabled != nil {
@@ -198,8 +200,8 @@ func (s *statusReporter) notifyFailing(now time.Time) (at time.Time) {
 	return time.Time{}
 }
 
-// recordEvictions logs that dead letters were deleted because there were too many. The status shows it until there is room
-// again.
+// recordEvictions logs and counts the dead letters that were deleted under dead_letter.max. The status shows their
+// number until there is room again.
 func (s *statusReporter) recordEvictions() {
 	n, limit := s.lane.numEvicted, s.spec.DeadLetter.Max
 	if len(s.lane.deadLetters) < limit {
@@ -214,7 +216,8 @@ func (s *statusReporter) recordEvictions() {
 	s.meter.Gap()
 }
 
-// copyDeadLetter has a copy of a dead letter sent where the spec says. The letter itself stays on record.
+// copyDeadLetter sends a copy of a dead letter to dead_letter.topic and dead_letter.url, if they are set, on another
+// goroutine. The dead letter stays in the ledger.
 func (sc *scope) copyDeadLetter(d *delivery) {
 	s := sc.spec.DeadLetter
 	if s.Topic == "" && s.URL == "" {
@@ -238,7 +241,8 @@ func (sc *scope) copyDeadLetter(d *delivery) {
 	})
 }
 
-// copyTarget is where copies of dead letters are posted. Headers and credentials are for the webhook's own receiver.
+// copyTarget returns the target for copies of dead letters. It has the webhook's headers and credentials only if it has
+// the same origin as the webhook's receiver.
 func (s *spec) copyTarget() post.Target {
 	target := post.DefaultTarget()
 	own, err := url.Parse(s.URL)
@@ -250,7 +254,7 @@ func (s *spec) copyTarget() post.Target {
 	return target
 }
 
-// postCopy posts a copy of a dead letter, a few times if need be.
+// postCopy posts a copy of a dead letter to dead_letter.url, with up to ten attempts.
 func (sc *scope) postCopy(e events.Event) {
 	backoff := resources.Backoff{Initial: time.Second, Max: time.Minute}
 	target := sc.spec.copyTarget()
@@ -268,6 +272,7 @@ func (sc *scope) postCopy(e events.Event) {
 	}
 }
 
+// postOnce posts m within the spec's timeout, and returns an error unless the response accepts it.
 func (sc *scope) postOnce(poster *post.Poster, m post.Message) error {
 	ctx, cancel := context.WithTimeout(sc.ctx, time.Duration(sc.spec.Timeout))
 	defer cancel()

@@ -18,7 +18,7 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// Others are told when a webhook fails, recovers, gives an event up and is disabled, each once.
+// A webhook publishes one notice each when it fails, recovers, makes a dead letter and is disabled.
 func TestNotices(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
@@ -78,7 +78,7 @@ func TestNotices(t *testing.T) {
 	}
 }
 
-// logBuffer keeps what is logged.
+// logBuffer collects log output. It is safe for concurrent use.
 type logBuffer struct {
 	mu    sync.Mutex
 	lines strings.Builder
@@ -96,8 +96,8 @@ func (j *logBuffer) has(text string) bool {
 	return strings.Contains(j.lines.String(), text)
 }
 
-// The first attempt in vain is told at once, by the state, the log and the meter; and that dead letters were deleted
-// until somebody has seen to them, whatever is delivered meanwhile.
+// The first failed attempt shows immediately in the status, the log and the metrics. Deleted dead letters show until an
+// operator makes room, even if other events are delivered meanwhile.
 func TestNothingGoesWithoutAWord(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
@@ -126,7 +126,7 @@ func TestNothingGoesWithoutAWord(t *testing.T) {
 	_ = h.awaitState(stateReady)
 }
 
-// What a flag of this node keeps it from reaching another node may reach: the claim is told so.
+// If a flag of this node blocks the receiver, the reported error indicates that another node may reach it.
 func TestAnotherNodeMayReachTheReceiver(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
@@ -142,7 +142,7 @@ func TestAnotherNodeMayReachTheReceiver(t *testing.T) {
 	}
 }
 
-// Others are told that a webhook fails when it has for a while, though nothing else happens meanwhile.
+// The failure notice is published after a while, even if nothing else happens.
 func TestOthersAreToldOfAQuietFailure(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
@@ -164,8 +164,7 @@ func TestOthersAreToldOfAQuietFailure(t *testing.T) {
 	}
 }
 
-// A copy of a dead letter is signed wherever it goes, and shows the credentials to nobody but the webhook's own
-// receiver.
+// A copy of a dead letter is always signed, but carries credentials only to the webhook's own receiver.
 func TestCopiesShowNoCredentials(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())

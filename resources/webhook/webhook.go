@@ -1,31 +1,33 @@
-// Package webhook is the kind of resource that calls a url once for each event of some topics.
+// Package webhook implements the kind of resource that calls a URL once for each event of some topics.
 //
 //	topics ─▶ source ▶ lane ──intent──▶ ledger ──▶ POST ──outcome──▶ lane ──▶ ledger
 //	                   ▲                                             │ waiting, in doubt, dead
 //	                   └──────────────── due, replayed ──────────────┘
 //
-// What is promised:
+// The package guarantees:
 //
-//   - Before a byte of an event is sent, the intent to send it is on record under the epoch of the claim, and after the
-//     attempt, its outcome. What a holder that ended left without outcome is in doubt for the next one: it was sent, or
-//     it was not.
-//   - An intent waits for a connection, so that no more than can be sent is in doubt when the node dies.
-//   - An attempt is in doubt only if the receiver may have the complete request. Otherwise it is made again in every
-//     mode.
-//   - A process that survives the loss of its claim reports what it knows of its attempts to the next holder
-//     (report.go).
-//   - Every event is delivered, or on record with its reason: waiting, in doubt or dead. Disabling a webhook loses
-//     nothing but what the log itself forgets.
-//   - Nothing is sent once the webhook is not held any more, and the epoch goes along as header drm-fence, so that a
-//     receiver can refuse whatever a paused process had in its buffers.
+//   - Before a byte of an event is sent, the intent to send it is stored in the ledger, fenced by the claim's epoch.
+//     The outcome is stored after the attempt. If a holder dies in between, the event is in doubt for the next holder:
+//     it may or may not have been sent.
+//   - An intent is stored only once it has a connection slot, so a node that dies leaves no more events in doubt than
+//     it could send.
+//   - An attempt is in doubt only if the receiver may have the complete request. Otherwise it is retried in every
+//     delivery mode.
+//   - A process that survives the loss of its claim reports the outcomes of its attempts to the next holder.
+//   - Every event is delivered, or is in the ledger with a reason: waiting, in doubt or dead. A disabled webhook loses
+//     only the events that are trimmed from the log.
+//   - Nothing is sent once the claim is lost. The epoch is sent as a fencing token in the header drm-fence, so that a
+//     receiver can refuse requests that a paused process still had in its buffers.
 //   - A webhook without events writes nothing.
 //
-// No sender can promise more. A request that got no answer may have been taken or not, and only the receiver knows: it
-// can tell by the webhook-id, which stays the same in every attempt.
+// No sender can guarantee more. A request without a response may or may not have been processed, and only the receiver
+// knows which. It can deduplicate by the header webhook-id, which is the same in every attempt.
 //
-// The ledger (ledger.go) is what lies in the store. The lane (lane.go, settle.go, record.go, pace.go, selection.go,
-// commands.go) decides and does nothing else, so that all of it can be tested without network or clock. The hold (hold.go,
-// together.go, deliver.go) does what it says, and the sender (sender.go, probe.go, payload.go) makes the requests.
+// The ledger (ledger.go) is the state in the store. The lane (lane.go, settle.go, persist.go, selection.go,
+// commands.go) is a state machine without I/O, so it can be tested without a network or a clock. The loop (run.go)
+// drives it: the reader fills it from the source, the admission decides whether a request may start, the writer stores
+// intents and outcomes, the sender makes the requests, and the statusReporter makes the state visible. Operator
+// (operator.go) inspects and controls a webhook from outside its run.
 package webhook
 
 import (
@@ -44,38 +46,38 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// Kind is what resources of this package are called in keys.
+// Kind is the kind of this package's resources.
 const Kind = "webhook"
 
-// Options say what the webhooks of a node share. Log, Book, Clients and NATS are required.
+// Options holds the dependencies that the webhooks of a node share. Log, Book, Clients and NATS are required.
 type Options struct {
 	Log     *events.Log
 	Book    *state.Book
 	Clients *post.Clients
 	NATS    *natsconn.Conns
-	Agent   string // what the requests call themselves, such as drm/1.2.0
-	Host    string // for whom a receiver is asked for leave: the same on all nodes
+	Agent   string // the User-Agent, such as drm/1.2.0
+	Host    string // sent as WebHook-Request-Origin; the same on all nodes
 	Meter   resources.Meter
-	Logger  *slog.Logger       // nil: none
-	Budgets *resources.Budgets // nil: those of a node that is alone
-	// Publish publishes notices of how webhooks fare; nil: there are none.
+	Logger  *slog.Logger       // optional
+	Budgets *resources.Budgets // for host_limit; if nil, the node assumes that it is alone
+	// Publish publishes notices and copies of dead letters. If it is nil, none are published.
 	Publish func(context.Context, []events.Event) []events.Receipt
 }
 
-// Runner holds webhooks. It implements cluster.Runner.
+// Runner runs webhooks. It implements cluster.Runner.
 type Runner struct {
 	log     *events.Log
 	book    *state.Book
 	clients *post.Clients
 	nats    *natsconn.Conns
-	ackWait time.Duration // of streams; 0: the default
+	ackWait time.Duration // of JetStream consumers; 0 for the default
 	agent   string
 	host    string
 	meter   resources.Meter
 	logger  *slog.Logger
 
-	clusterLimits *resources.Budgets // of the cluster
-	nodeLimits    *resources.Budgets // of this node
+	clusterLimits *resources.Budgets // for host_limit.rate
+	nodeLimits    *resources.Budgets // for host_limit.concurrency
 	gate          startGate
 	notifier      notice.Notifier
 }
@@ -95,14 +97,14 @@ func New(o Options) *Runner {
 	}
 }
 
-// Check implements cluster.Runner: it says what is wrong with a spec, without looking at files or the network.
+// Check implements cluster.Runner. It validates a spec without accessing files or the network.
 func (r *Runner) Check(raw json.RawMessage) error {
 	_, err := parseSpec(raw)
 	return err
 }
 
-// Run implements cluster.Runner: it delivers until ctx ends, and then waits for the answers to what it has sent, as
-// long as the webhook is held. It returns a permanent error when the spec is wrong.
+// Run implements cluster.Runner. It delivers events until ctx ends, and then waits for the requests in flight for as
+// long as the claim is held. It returns a permanent error if the spec is invalid.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	s, err := parseSpec(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
@@ -132,7 +134,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	return lp.run()
 }
 
-// resume fills the lane from the ledger, and finds where in the log the webhook continues.
+// resume restores the lane from the ledger, and sets the position in the log at which the webhook continues.
 func (lp *loop) resume() error {
 	ctx, s := lp.claim.Held, lp.spec
 	records, err := lp.page.Load(ctx)
@@ -164,12 +166,12 @@ func (lp *loop) resume() error {
 	}
 	lp.lane.startLog(at)
 	if found.cursor == nil && len(records) > 0 {
-		lp.lane.history.forget(at) // the earlier webhook of this name may have delivered those
+		lp.lane.history.forget(at) // the earlier webhook of this name may have delivered the events before
 	}
 	return err
 }
 
-// wasRecreated tells whether a webhook was removed since its cursor was written, and put again.
+// wasRecreated reports whether the webhook was removed and created again since the cursor last was written.
 func (r *Runner) wasRecreated(c cluster.Claim, last *cursor) (bool, error) {
 	if last == nil || last.Spec == 0 || last.Spec >= c.SpecRev {
 		return false, nil

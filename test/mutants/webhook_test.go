@@ -9,7 +9,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Before a byte of an event is sent, the intent is on record.", broken: "the cursor is written without what is on its way",
-		edits: []edit{{"resources/webhook/persist.go", "if d.dir != doubtDir { // of those", "if d.dir == doubtDir { // of those"}},
+		edits: []edit{{"resources/webhook/persist.go", "if !d.needsProbe() {", "if d.needsProbe() {"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", says: `is sent again in mode|was neither taken nor is it on record`,
 	},
 	{
