@@ -15,8 +15,8 @@ import (
 	"github.com/drm-cluster/drm/internal/scan"
 )
 
-// attributes are the names that CloudEvents itself uses: no extension can have them.
-var attributes = []string{"specversion", "id", "type", "source", "subject", "time", "dataschema", "datacontenttype"}
+// coreAttributes are the names that CloudEvents itself uses: no extension can have them.
+var coreAttributes = []string{"specversion", "id", "type", "source", "subject", "time", "dataschema", "datacontenttype"}
 
 // Members of the JSON format beside the attributes. An event has at most one of them.
 const (
@@ -39,7 +39,7 @@ func ReadJSON(body []byte) (Event, error) {
 	if version := members["specversion"]; version == nil || string(version) == "null" { // which is the same
 		return e, errors.New(`specversion is missing; write "specversion": "1.0"`)
 	}
-	return e, e.read(members)
+	return e, e.setMembers(members)
 }
 
 // ReadHeaders reads an event whose data is as it is and whose attributes are in headers that begin with ce- (binary
@@ -49,27 +49,27 @@ func ReadHeaders(header map[string][]string, data []byte) (Event, error) {
 	if len(data) > 0 {
 		e.Data = data
 	}
-	var wrong []error
+	var errs []error
 	for name, values := range header {
 		name = strings.ToLower(name)
 		if name == "content-type" && len(values) > 0 {
 			e.ContentType = values[0]
 		}
 		if name, ok := strings.CutPrefix(name, "ce-"); ok && len(values) > 0 {
-			value := unescape(values[0])
+			value := unescapeHeader(values[0])
 			if !utf8.ValidString(value) {
-				wrong = append(wrong, fmt.Errorf("ce-%s is not valid UTF-8; send UTF-8, percent-encoded", name))
+				errs = append(errs, fmt.Errorf("ce-%s is not valid UTF-8; send UTF-8, percent-encoded", name))
 				continue
 			}
-			wrong = append(wrong, e.Set(name, value))
+			errs = append(errs, e.Set(name, value))
 		}
 	}
-	return e, all(wrong)
+	return e, joinSorted(errs)
 }
 
-// unescape returns the value of an attribute in a header: it takes off the quotes and backslashes of a quoted string,
+// unescapeHeader returns the value of an attribute in a header: it takes off the quotes and backslashes of a quoted string,
 // then decodes percent signs. Some clients encode nothing, so a lone percent sign stands for itself.
-func unescape(value string) string {
+func unescapeHeader(value string) string {
 	if n := len(value); n > 1 && value[0] == '"' && value[n-1] == '"' {
 		var b strings.Builder
 		for i := 1; i < n-1; i++ {
@@ -86,19 +86,19 @@ func unescape(value string) string {
 	return value
 }
 
-// read takes the members of an event in the JSON format.
-func (e *Event) read(members map[string]json.RawMessage) error {
-	var wrong []error
+// setMembers takes the members of an event in the JSON format.
+func (e *Event) setMembers(members map[string]json.RawMessage) error {
+	var errs []error
 	for name, raw := range members {
 		if name != memberData && name != memberBase64 {
-			wrong = append(wrong, e.attribute(name, raw))
+			errs = append(errs, e.setJSONAttribute(name, raw))
 		}
 	}
-	return all(append(wrong, e.content(members[memberData], members[memberBase64])))
+	return joinSorted(append(errs, e.setData(members[memberData], members[memberBase64])))
 }
 
-// attribute sets an attribute from its value in JSON. One that is null is not set.
-func (e *Event) attribute(name string, raw json.RawMessage) error {
+// setJSONAttribute sets an attribute from its value in JSON. One that is null is not set.
+func (e *Event) setJSONAttribute(name string, raw json.RawMessage) error {
 	switch raw[0] {
 	case 'n':
 		return nil
@@ -113,7 +113,7 @@ func (e *Event) attribute(name string, raw json.RawMessage) error {
 		}
 		return e.Set(name, text)
 	}
-	if !slices.Contains(attributes, name) {
+	if !slices.Contains(coreAttributes, name) {
 		if e.Bare == nil {
 			e.Bare = map[string]bool{}
 		}
@@ -122,8 +122,8 @@ func (e *Event) attribute(name string, raw json.RawMessage) error {
 	return e.Set(name, string(raw))
 }
 
-// content takes the data, of which there is one form or none.
-func (e *Event) content(data, encoded json.RawMessage) error {
+// setData takes the data, of which there is one form or none.
+func (e *Event) setData(data, encoded json.RawMessage) error {
 	var text string
 	switch {
 	case data != nil && encoded != nil:
@@ -137,7 +137,8 @@ func (e *Event) content(data, encoded json.RawMessage) error {
 		if err != nil {
 			return fmt.Errorf("data_base64 is no base64: %w", err)
 		}
-		if e.Data = decoded; e.ContentType == "" {
+		e.Data = decoded
+		if e.ContentType == "" {
 			e.ContentType = typeBytes
 		}
 	case data == nil:
@@ -149,18 +150,18 @@ func (e *Event) content(data, encoded json.RawMessage) error {
 	return nil
 }
 
-// all puts errors together, in an order that doesn't change.
-func all(wrong []error) error {
-	wrong = slices.DeleteFunc(wrong, func(err error) bool { return err == nil })
-	if len(wrong) == 0 {
+// joinSorted puts errors together, in an order that doesn't change.
+func joinSorted(errs []error) error {
+	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+	if len(errs) == 0 {
 		return nil
 	}
-	says := make([]string, len(wrong))
-	for i, err := range wrong {
-		says[i] = err.Error()
+	texts := make([]string, len(errs))
+	for i, err := range errs {
+		texts[i] = err.Error()
 	}
-	slices.Sort(says)
-	return errors.New(strings.Join(says, "; "))
+	slices.Sort(texts)
+	return errors.New(strings.Join(texts, "; "))
 }
 
 // Set sets an attribute by its name in CloudEvents, as it stands in a header: any that CloudEvents itself doesn't have
@@ -226,7 +227,7 @@ func Of(topic, id string, at int64, value []byte) Event {
 // OfMessage makes an event of a message that lies in another log: by its headers, if they have a ce-specversion (the
 // binary mode of CloudEvents), else as Of does. Call gives it its ID, for which OwnID has what the message says.
 func OfMessage(topic string, at int64, header map[string][]string, value []byte) Event {
-	said, err := ReadHeaders(header, value)
+	fromHeaders, err := ReadHeaders(header, value)
 	binary := false
 	for name := range header {
 		binary = binary || strings.EqualFold(name, "ce-specversion")
@@ -234,15 +235,15 @@ func OfMessage(topic string, at int64, header map[string][]string, value []byte)
 	e := Event{Topic: topic, At: Position{Rev: at}}
 	if !binary {
 		e.decode(value)
-		e.OwnID = cmp.Or(said.OwnID, e.OwnID)
+		e.OwnID = cmp.Or(fromHeaders.OwnID, e.OwnID)
 		return e
 	}
-	said.Topic, said.At = e.Topic, e.At
-	said.Type, said.Source = cmp.Or(said.Type, topic), cmp.Or(said.Source, sourceOf(topic))
+	fromHeaders.Topic, fromHeaders.At = e.Topic, e.At
+	fromHeaders.Type, fromHeaders.Source = cmp.Or(fromHeaders.Type, topic), cmp.Or(fromHeaders.Source, defaultSource(topic))
 	if err != nil {
-		said.Aside = err.Error()
+		fromHeaders.Aside = err.Error()
 	}
-	return said
+	return fromHeaders
 }
 
 // Call gives an event of another log its ID, which must be of IDOf.
@@ -260,5 +261,5 @@ func TopicOf(name string) string {
 	if topic == "" {
 		return "_"
 	}
-	return topic[:min(len(topic), maxTopic)]
+	return topic[:min(len(topic), maxTopicLen)]
 }

@@ -81,7 +81,7 @@ func TestSameEvents(t *testing.T) {
 		`"type":"x","n":5,"time":"2026-01-01T00:00:01Z","data":{"a":[1,"é"],"b":-2000}`:                                                              false,
 		`"type":"x","n":5,"time":"2026-01-01T00:00:00Z"`:                                                                                             false,
 	} {
-		if got := same(read(event), read(members), false); got != want {
+		if got := sameEvent(read(event), read(members), false); got != want {
 			t.Errorf("%s is the same: %v", members, got)
 		}
 	}
@@ -112,7 +112,7 @@ func TestAStoredCloudEventIsWhole(t *testing.T) {
 		t.Fatal(err)
 	}
 	e.Topic, e.Published = "t", time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	stored, err := encode(e)
+	stored, err := encodeEvent(e)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// same tells whether two events say the same, however each is written: in which mode of CloudEvents, in which order of
+// sameEvent tells whether two events say the same, however each is written: in which mode of CloudEvents, in which order of
 // members, with numbers as text or not. Times count unless anyTime is set.
-func same(a, b *Event, anyTime bool) bool {
+func sameEvent(a, b *Event, anyTime bool) bool {
 	return a.Type == b.Type && a.Source == b.Source && a.Subject == b.Subject && a.Schema == b.Schema &&
 		maps.Equal(a.Extensions, b.Extensions) && (anyTime || a.Time.Equal(b.Time)) &&
 		mediaType(a.ContentType) == mediaType(b.ContentType) && sameData(a.Data, b.Data)
@@ -29,13 +29,13 @@ func sameData(a, b []byte) bool {
 	if bytes.Equal(a, b) {
 		return true
 	}
-	x, okA := parse(a)
-	y, okB := parse(b)
+	x, okA := parseExact(a)
+	y, okB := parseExact(b)
 	return okA && okB && sameValue(x, y)
 }
 
-// parse reads JSON without rounding numbers.
-func parse(data []byte) (v any, ok bool) {
+// parseExact reads JSON without rounding numbers.
+func parseExact(data []byte) (v any, ok bool) {
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.UseNumber()
 	return v, d.Decode(&v) == nil && !d.More()
@@ -59,13 +59,13 @@ func sameValue(a, b any) bool {
 		return true
 	case json.Number:
 		b, ok := b.(json.Number)
-		return ok && (a == b || plain(a) == plain(b))
+		return ok && (a == b || canonicalNumber(a) == canonicalNumber(b))
 	}
 	return a == b
 }
 
-// plain writes a number in one way, whichever it came in: its digits and a power of ten. Some languages write 1.0 as 1.
-func plain(n json.Number) string {
+// canonicalNumber writes a number in one way, whichever it came in: its digits and a power of ten. Some languages write 1.0 as 1.
+func canonicalNumber(n json.Number) string {
 	text, power, _ := strings.Cut(strings.ToLower(string(n)), "e")
 	exponent, err := strconv.ParseInt("0"+strings.TrimPrefix(power, "+"), 10, 32)
 	if strings.HasPrefix(power, "-") {
@@ -75,12 +75,12 @@ func plain(n json.Number) string {
 		return string(n)
 	}
 	text, negative := strings.CutPrefix(text, "-")
-	whole, part, _ := strings.Cut(text, ".")
-	digits := strings.TrimLeft(whole+part, "0")
+	whole, fraction, _ := strings.Cut(text, ".")
+	digits := strings.TrimLeft(whole+fraction, "0")
 	short := strings.TrimRight(digits, "0")
 	if short == "" {
 		return "0"
 	}
-	exponent += int64(len(digits) - len(short) - len(part))
+	exponent += int64(len(digits) - len(short) - len(fraction))
 	return strconv.FormatBool(negative) + short + "e" + strconv.FormatInt(exponent, 10)
 }

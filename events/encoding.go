@@ -18,11 +18,11 @@ import (
 // MaxBytes is how large an event may be as it lies in etcd, which takes requests of 1.5 MiB.
 const MaxBytes = 1400 << 10
 
-// encode returns an event as it lies in etcd: the JSON format of CloudEvents, and what drm has to say of it. JSON data
+// encodeEvent returns an event as it lies in etcd: the JSON format of CloudEvents, and what drm has to say of it. JSON data
 // is kept byte for byte.
-func encode(e Event) ([]byte, error) {
+func encodeEvent(e Event) ([]byte, error) {
 	if len(e.Data) > MaxBytes { // in JSON or base64 it would be several times as much
-		return nil, tooLarge(len(e.Data))
+		return nil, tooLargeError(len(e.Data))
 	}
 	b := []byte(`{"specversion":"1.0"`)
 	for _, a := range []struct{ name, value string }{
@@ -33,46 +33,46 @@ func encode(e Event) ([]byte, error) {
 		{"dataschema", e.Schema},
 		{"datacontenttype", e.ContentType},
 	} {
-		b = member(b, a.name, a.value)
+		b = appendMember(b, a.name, a.value)
 	}
 	for _, name := range slices.Sorted(maps.Keys(e.Extensions)) {
-		if !isExtension(name) {
+		if !isExtensionName(name) {
 			return nil, fmt.Errorf("%w: %q is no name of an extension; use lower-case letters and digits", ErrInvalid, name)
 		}
 		if text := e.Extensions[name]; e.Bare[name] && json.Valid([]byte(text)) {
 			b = append(append(append(append(b, `,"`...), name...), `":`...), text...)
 		} else {
-			b = member(b, name, text)
+			b = appendMember(b, name, text)
 		}
 	}
-	b = payload(b, e)
+	b = appendData(b, e)
 	if !e.Time.IsZero() {
 		if y := e.Time.Year(); y < 0 || y > 9999 {
 			return nil, fmt.Errorf("%w: the year %d does not fit into a time", ErrInvalid, y)
 		}
-		b = member(b, "time", e.Time.UTC().Format(time.RFC3339Nano))
+		b = appendMember(b, "time", e.Time.UTC().Format(time.RFC3339Nano))
 	}
 	if !e.Published.IsZero() {
-		own, _ := json.Marshal(ours{e.Published.UTC()}) // a time of today always encodes
-		b = append(append(b, `,"`+memberOurs+`":`...), own...)
+		own, _ := json.Marshal(drmMetadata{e.Published.UTC()}) // a time of today always encodes
+		b = append(append(b, `,"`+memberDRM+`":`...), own...)
 	}
 	b = append(b, '}')
 	if !utf8.Valid(b) {
 		return nil, fmt.Errorf("%w: an attribute is not valid UTF-8", ErrInvalid)
 	}
 	if len(b) > MaxBytes {
-		return nil, tooLarge(len(b))
+		return nil, tooLargeError(len(b))
 	}
 	return b, nil
 }
 
-func tooLarge(size int) error {
+func tooLargeError(size int) error {
 	return fmt.Errorf("%w: it has %d bytes or more as it would be stored, and %d is the most; publish a reference to what is large",
 		ErrTooLarge, size, MaxBytes)
 }
 
-// member adds an attribute that is not empty.
-func member(b []byte, name, value string) []byte {
+// appendMember adds an attribute that is not empty.
+func appendMember(b []byte, name, value string) []byte {
 	if value == "" {
 		return b
 	}
@@ -80,8 +80,8 @@ func member(b []byte, name, value string) []byte {
 	return append(append(append(append(b, `,"`...), name...), `":`...), text...)
 }
 
-// payload adds the data: JSON as it is, other text as a string, anything else in base64.
-func payload(b []byte, e Event) []byte {
+// appendData adds the data: JSON as it is, other text as a string, anything else in base64.
+func appendData(b []byte, e Event) []byte {
 	switch {
 	case e.Data == nil, len(e.Data) == 0 && isJSON(e.ContentType):
 		return b
@@ -91,7 +91,7 @@ func payload(b []byte, e Event) []byte {
 		text, _ := json.Marshal(string(e.Data)) // a string always encodes
 		return append(append(b, `,"data":`...), text...)
 	}
-	return member(b, "data_base64", base64.StdEncoding.EncodeToString(e.Data))
+	return appendMember(b, "data_base64", base64.StdEncoding.EncodeToString(e.Data))
 }
 
 // isJSON tells whether a type of content is JSON; none given is.
@@ -101,9 +101,9 @@ func isJSON(contentType string) bool {
 	return base == "" || base == "application/json" || strings.HasSuffix(base, "+json") || strings.HasSuffix(base, "/json")
 }
 
-// isExtension tells whether CloudEvents lets an extension be called so.
-func isExtension(name string) bool {
-	return name != "" && name != memberData && !slices.Contains(attributes, name) &&
+// isExtensionName tells whether CloudEvents lets an extension be called so.
+func isExtensionName(name string) bool {
+	return name != "" && name != memberData && !slices.Contains(coreAttributes, name) &&
 		strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789") == ""
 }
 
@@ -118,17 +118,17 @@ const (
 func (e *Event) decode(value []byte) {
 	value = text.OrBytes(value)
 	var err error
-	var broken *json.SyntaxError
+	var syntaxErr *json.SyntaxError
 	members, ok := scan.Members(value)
 	if !ok {
 		members = nil // what was found until there
 		err = json.Unmarshal(value, &members)
 	}
 	if err == nil && isEnvelope(members) {
-		e.open(members)
+		e.decodeEnvelope(members)
 	} else {
 		e.Data, e.ContentType = value, typeJSON
-		if errors.As(err, &broken) {
+		if errors.As(err, &syntaxErr) {
 			e.ContentType = typeBytes
 		}
 	}
@@ -136,16 +136,16 @@ func (e *Event) decode(value []byte) {
 		e.Type = e.Topic
 	}
 	if e.Source == "" {
-		e.Source = sourceOf(e.Topic)
+		e.Source = defaultSource(e.Topic)
 	}
 }
 
-// sourceOf is the source of an event whose publisher gave none.
-func sourceOf(topic string) string { return "drm/topics/" + topic }
+// defaultSource is the source of an event whose publisher gave none.
+func defaultSource(topic string) string { return "drm/topics/" + topic }
 
-// loose are the members that an envelope without a specversion may have: attributes, and the trace that the event is
+// envelopeMembers are the members that an envelope without a specversion may have: attributes, and the trace that the event is
 // part of.
-var loose = append([]string{memberData, memberBase64, "traceparent", "tracestate"}, attributes...)
+var envelopeMembers = append([]string{memberData, memberBase64, "traceparent", "tracestate"}, coreAttributes...)
 
 // isEnvelope tells whether an object is an event in the JSON format of CloudEvents, or the publisher's own data. It is
 // an event if it has a specversion. Without one it must have data, nothing but attributes beside that, and a type if it
@@ -158,31 +158,31 @@ func isEnvelope(members map[string]json.RawMessage) bool {
 		return false
 	}
 	for name, raw := range members {
-		if !slices.Contains(loose, name) || name != memberData && raw[0] != '"' && raw[0] != 'n' {
+		if !slices.Contains(envelopeMembers, name) || name != memberData && raw[0] != '"' && raw[0] != 'n' {
 			return false
 		}
 	}
 	return true
 }
 
-// memberOurs is the member in which drm stores what it knows of an event. No extension can have this name, and older
+// memberDRM is the member in which drm stores what it knows of an event. No extension can have this name, and older
 // nodes ignore it, since it is an object.
-const memberOurs = "_drm"
+const memberDRM = "_drm"
 
-// ours is its value.
-type ours struct {
+// drmMetadata is its value.
+type drmMetadata struct {
 	Published time.Time `json:"published"`
 }
 
-// open reads an envelope. What can't be used of it is put aside, and shown to people.
-func (e *Event) open(members map[string]json.RawMessage) {
-	if raw := members[memberOurs]; raw != nil {
+// decodeEnvelope reads an envelope. What can't be used of it is put aside, and shown to people.
+func (e *Event) decodeEnvelope(members map[string]json.RawMessage) {
+	if raw := members[memberDRM]; raw != nil {
 		own, _ := scan.Members(raw)
 		_ = e.Published.UnmarshalJSON(own["published"])
-		delete(members, memberOurs)
+		delete(members, memberDRM)
 	}
 	id := e.ID // it is that of the key
-	if err := e.read(members); err != nil {
+	if err := e.setMembers(members); err != nil {
 		e.Aside = err.Error()
 	}
 	e.ID = id

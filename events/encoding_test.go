@@ -14,7 +14,7 @@ import (
 func TestWhatIsStoredIsACloudEvent(t *testing.T) {
 	data := `{"z":1, "a":"<é>"}`
 	at := time.Date(2026, 11, 24, 2, 0, 0, 5000, time.FixedZone("", 3600))
-	b, err := encode(Event{
+	b, err := encodeEvent(Event{
 		Type: "order.paid", Source: "/shop", Subject: "o\"1", Schema: "s", Time: at,
 		Extensions: map[string]string{"partitionkey": "7"}, Data: []byte(data),
 	})
@@ -29,7 +29,7 @@ func TestWhatIsStoredIsACloudEvent(t *testing.T) {
 		"application/octet-stream":     {"\xff", "data_base64", `"/w=="`},
 		"Application/x+JSON; charset=": {"[1]", "data", "[1]"},
 	} {
-		b, err := encode(Event{ContentType: contentType, Data: []byte(c.data)})
+		b, err := encodeEvent(Event{ContentType: contentType, Data: []byte(c.data)})
 		var fields map[string]json.RawMessage
 		if err != nil || json.Unmarshal(b, &fields) != nil || string(fields[c.member]) != c.value {
 			t.Errorf("%q of type %q is encoded as %s, %v", c.data, contentType, b, err)
@@ -46,7 +46,7 @@ func TestWhatIsStoredIsReadAsItWasPublished(t *testing.T) {
 		{Topic: "t", Type: "x", Source: "s", Time: at, ContentType: "text/plain", Data: []byte("\xff")},
 		{Topic: "t", Type: "x", Source: "s", Time: at, ContentType: "application/json", Data: []byte("no JSON")},
 	} {
-		b, err := encode(e)
+		b, err := encodeEvent(e)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -63,7 +63,7 @@ func TestTooLargeTakesNoMemory(t *testing.T) {
 	e := Event{Data: make([]byte, 8*MaxBytes)}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	_, err := encode(e)
+	_, err := encodeEvent(e)
 	runtime.ReadMemStats(&after)
 	if took := after.TotalAlloc - before.TotalAlloc; !errors.Is(err, ErrTooLarge) || took > MaxBytes {
 		t.Errorf("%v, after %d bytes", err, took)
@@ -125,7 +125,7 @@ func TestWhatIsPutAsideIsTold(t *testing.T) {
 
 // BenchmarkDecode is what it costs to make an event of 1 KiB of the value of its key.
 func BenchmarkDecode(b *testing.B) {
-	value, err := encode(Event{
+	value, err := encodeEvent(Event{
 		Topic: "orders", Type: "order.paid", Source: "shop", Time: time.Unix(1e9, 0), Data: []byte(`"` + strings.Repeat("x", 1<<10) + `"`),
 	})
 	if err != nil {

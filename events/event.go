@@ -67,12 +67,12 @@ func ParsePosition(s string) (Position, error) {
 	return Position{Rev: rev, Name: name}, nil
 }
 
-// maxID is how long an ID may be: it travels as webhook-id, and as part of what is signed.
-const maxID = 64
+// maxIDLen is how long an ID may be: it travels as webhook-id, and as part of what is signed.
+const maxIDLen = 64
 
 // validID tells whether an ID is one that every receiver can take.
 func validID(id string) bool {
-	if id == "" || len(id) > maxID {
+	if id == "" || len(id) > maxIDLen {
 		return false
 	}
 	for i := range len(id) {
@@ -96,9 +96,9 @@ func IDOf(id string) string {
 	return derivedID(id, 0)
 }
 
-// idOf returns the ID of the event that lies under a name (what follows the topic in its key), which was created at one
+// idOfKey returns the ID of the event that lies under a name (what follows the topic in its key), which was created at one
 // revision and last written at another.
-func idOf(name string, created, rev int64) string {
+func idOfKey(name string, created, rev int64) string {
 	id := name
 	if !validID(id) {
 		id = derivedID(name, created)
@@ -106,7 +106,7 @@ func idOf(name string, created, rev int64) string {
 	if created == rev {
 		return id
 	}
-	if again := id + "-r" + strconv.FormatInt(rev, 10); len(again) <= maxID {
+	if again := id + "-r" + strconv.FormatInt(rev, 10); len(again) <= maxIDLen {
 		return again
 	}
 	return derivedID(name, rev)
@@ -115,7 +115,7 @@ func idOf(name string, created, rev int64) string {
 // derivedID names what can't be named as its key is.
 func derivedID(name string, rev int64) string {
 	sum := sha256.Sum256([]byte(name + "\x00" + strconv.FormatInt(rev, 10)))
-	return newPrefix + strings.ToLower(base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(sum[:20]))
+	return generatedIDPrefix + strings.ToLower(base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(sum[:20]))
 }
 
 // Ref names an event in keys: its revision, its topic and its ID. Refs sort as the log does.
@@ -137,12 +137,12 @@ func ParseRef(ref string) (topic, id string, at Position, err error) {
 	return parts[1], parts[2], Position{Rev: rev, Name: parts[1] + "/" + parts[2]}, nil
 }
 
-// maxTopic is how long the name of a topic may be.
-const maxTopic = 128
+// maxTopicLen is how long the name of a topic may be.
+const maxTopicLen = 128
 
 // validTopic tells whether a topic may be called so: letters, digits, dots, underscores and hyphens.
 func validTopic(name string) bool {
-	if name == "" || len(name) > maxTopic {
+	if name == "" || len(name) > maxTopicLen {
 		return false
 	}
 	for i := range len(name) {

@@ -40,12 +40,12 @@ func TestIDsAreWhatEveryReceiverCanTake(t *testing.T) {
 		{"ümläut", 5, 5, ""},
 		{strings.Repeat("ü", 2500), 5, 5, ""},
 	} {
-		id := idOf(c.name, c.created, c.rev)
+		id := idOfKey(c.name, c.created, c.rev)
 		if !validID(id) || (c.want != "" && id != c.want) || (c.want == "" && !strings.HasPrefix(id, "evt_")) {
 			t.Errorf("the ID of %.20q (created %d, written %d) is %q; want %q", c.name, c.created, c.rev, id, c.want)
 		}
 	}
-	if idOf("a.b", 5, 5) == idOf("a.b", 6, 6) || idOf("a.b", 5, 5) == idOf("a/b", 5, 5) || idOf(long, 5, 7) == idOf(long, 5, 8) {
+	if idOfKey("a.b", 5, 5) == idOfKey("a.b", 6, 6) || idOfKey("a.b", 5, 5) == idOfKey("a/b", 5, 5) || idOfKey(long, 5, 7) == idOfKey(long, 5, 8) {
 		t.Error("two events have the same ID")
 	}
 }

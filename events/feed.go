@@ -23,14 +23,14 @@ func (e *GapError) Is(target error) bool { return target == ErrGap }
 // Feed gives the events of some topics. Of Next and Close one may be called at a time. Its fields are guarded by the
 // Log's mutex.
 type Feed struct {
-	log    *Log
-	names  []string
-	after  Position
-	born   int64 // deletions up to this revision are no gap
-	topics []*topic
-	gap    *GapError
-	wake   chan struct{}
-	owner  string // for whom events wait; "": nobody is told
+	log              *Log
+	names            []string
+	after            Position
+	ignoreDeletedRev int64 // deletions up to this revision are no gap
+	topics           []*topic
+	gap              *GapError
+	wake             chan struct{}
+	owner            string // for whom events wait; "": nobody is told
 }
 
 // Subscribe returns a feed of what comes after a position in topics: names, or globs in which * stands for any text.
@@ -40,27 +40,27 @@ func (l *Log) Subscribe(topics []string, after Position) *Feed {
 	defer l.mu.Unlock()
 	f := &Feed{log: l, names: topics, after: after, wake: make(chan struct{}, 1)}
 	if after == (Position{}) {
-		f.born = l.rev
+		f.ignoreDeletedRev = l.rev
 	}
 	for _, name := range topics {
 		if _, all := l.globs[f]; all {
 			continue
 		}
 		if !strings.Contains(name, "*") { // there may be thousands of topics, and as many webhooks of one each
-			f.join(l.topic(name))
+			f.joinIfMatches(l.ensureTopic(name))
 			continue
 		}
 		l.globs[f] = struct{}{}
 		for _, t := range l.topics {
-			f.join(t)
+			f.joinIfMatches(t)
 		}
 	}
-	l.first.Do(func() { close(l.begun) })
+	l.startOnce.Do(func() { close(l.started) })
 	return f
 }
 
-// join adds a topic to the feed, if the feed asks for it.
-func (f *Feed) join(t *topic) {
+// joinIfMatches adds a topic to the feed, if the feed asks for it.
+func (f *Feed) joinIfMatches(t *topic) {
 	if _, joined := t.feeds[f]; joined {
 		return
 	}
@@ -81,7 +81,7 @@ func (f *Feed) Close() {
 	delete(l.globs, f)
 	for _, t := range f.topics {
 		delete(t.feeds, f)
-		l.discard(t)
+		l.dropTopicIfUnused(t)
 	}
 	f.topics = nil
 }
@@ -89,32 +89,32 @@ func (f *Feed) Close() {
 // Next returns the next events in the order of the log, at least one and at most so many, and blocks until there is
 // one. Where some were deleted before they were read it returns a *GapError, once, and goes on. Any other error is that
 // of ctx, or ErrClosed.
-func (f *Feed) Next(ctx context.Context, most int) ([]Event, error) {
+func (f *Feed) Next(ctx context.Context, limit int) ([]Event, error) {
 	for {
-		picked, gap := f.pick(most)
+		picked, gap := f.pickEntries(limit)
 		if gap != nil {
 			return nil, gap
 		}
 		if len(picked) == 0 {
 			select {
 			case <-f.wake:
-			case <-f.log.ended:
+			case <-f.log.stopped:
 				return nil, ErrClosed
 			case <-ctx.Done():
 				return nil, context.Cause(ctx)
 			}
 			continue
 		}
-		found, err := f.log.read(ctx, picked)
+		found, err := f.log.readEntries(ctx, picked)
 		if err != nil {
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}
 			f.log.log.Warn("events could not be read; trying again", "topics", f.names, "err", err)
-			_ = times.Pause(ctx, retryPause)
+			_ = times.Pause(ctx, retryDelay)
 			continue
 		}
-		f.passed(picked, found)
+		f.advancePast(picked, found)
 		if len(found) > 0 {
 			return found, nil
 		}
@@ -125,11 +125,11 @@ func (f *Feed) Next(ctx context.Context, most int) ([]Event, error) {
 func (f *Feed) IsDrained() bool {
 	f.log.mu.Lock()
 	defer f.log.mu.Unlock()
-	return f.log.rev > 0 && !slices.ContainsFunc(f.topics, func(t *topic) bool { return t.after(f.after) < len(t.entries) })
+	return f.log.rev > 0 && !slices.ContainsFunc(f.topics, func(t *topic) bool { return t.indexAfter(f.after) < len(t.entries) })
 }
 
-// pick returns the next entries; if events are missing before them, it returns that gap first.
-func (f *Feed) pick(most int) (picked []*entry, gap error) {
+// pickEntries returns the next entries; if events are missing before them, it returns that gap first.
+func (f *Feed) pickEntries(limit int) (picked []*entry, gap error) {
 	l := f.log
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -138,11 +138,11 @@ func (f *Feed) pick(most int) (picked []*entry, gap error) {
 	}
 	heads := make([][]*entry, 0, len(f.topics))
 	for _, t := range f.topics {
-		if rest := t.entries[t.after(f.after):]; len(rest) > 0 {
+		if rest := t.entries[t.indexAfter(f.after):]; len(rest) > 0 {
 			heads = append(heads, rest)
 		}
 	}
-	for len(picked) < most {
+	for len(picked) < limit {
 		first := -1
 		for i, h := range heads {
 			if len(h) > 0 && (first < 0 || h[0].at.Compare(heads[first][0].at) < 0) {
@@ -155,11 +155,11 @@ func (f *Feed) pick(most int) (picked []*entry, gap error) {
 		e := heads[first][0]
 		heads[first] = heads[first][1:]
 		switch {
-		case e.gone == 0:
+		case e.deletedRev == 0:
 			picked = append(picked, e)
 			continue
 		case len(picked) == 0:
-			f.missed(e)
+			f.recordGap(e)
 			f.after = e.at
 			continue
 		}
@@ -172,9 +172,9 @@ func (f *Feed) pick(most int) (picked []*entry, gap error) {
 	return picked, nil
 }
 
-// missed notes a gap if an entry was deleted before the feed gave it.
-func (f *Feed) missed(e *entry) {
-	if e.gone <= f.born || e.gone == 0 {
+// recordGap notes a gap if an entry was deleted before the feed gave it.
+func (f *Feed) recordGap(e *entry) {
+	if e.deletedRev <= f.ignoreDeletedRev || e.deletedRev == 0 {
 		return
 	}
 	if f.gap == nil {
@@ -188,8 +188,8 @@ func (f *Feed) missed(e *entry) {
 	}
 }
 
-// passed moves the feed past what was picked. Events that could not be read were deleted meanwhile, and become a gap.
-func (f *Feed) passed(picked []*entry, found []Event) {
+// advancePast moves the feed past what was picked. Events that could not be read were deleted meanwhile, and become a gap.
+func (f *Feed) advancePast(picked []*entry, found []Event) {
 	f.log.mu.Lock()
 	defer f.log.mu.Unlock()
 	for _, e := range picked {
@@ -205,8 +205,8 @@ func (f *Feed) passed(picked []*entry, found []Event) {
 	f.after = picked[len(picked)-1].at
 }
 
-// rouse wakes who waits in Next.
-func (f *Feed) rouse() {
+// notify wakes who waits in Next.
+func (f *Feed) notify() {
 	select {
 	case f.wake <- struct{}{}:
 	default:
@@ -220,7 +220,7 @@ func (l *Log) Unread() (n int) {
 	defer l.mu.Unlock()
 	for _, t := range l.topics {
 		for f := range t.feeds {
-			n += len(t.entries) - t.after(f.after)
+			n += len(t.entries) - t.indexAfter(f.after)
 		}
 	}
 	return n
@@ -240,7 +240,7 @@ func (l *Log) Backlogs() map[string]int {
 	all := map[string]int{}
 	for _, t := range l.topics {
 		for f := range t.feeds {
-			if n := len(t.entries) - t.after(f.after); n > 0 && f.owner != "" {
+			if n := len(t.entries) - t.indexAfter(f.after); n > 0 && f.owner != "" {
 				all[f.owner] += n
 			}
 		}
@@ -250,23 +250,23 @@ func (l *Log) Backlogs() map[string]int {
 
 // Exceeds tells whether more than so many events of a topic lie after a position. The first call starts following the
 // log; until that has come to the topic, the answer is no.
-func (l *Log) Exceeds(topic string, after Position, most int) bool {
-	l.first.Do(func() { close(l.begun) })
+func (l *Log) Exceeds(topic string, after Position, limit int) bool {
+	l.startOnce.Do(func() { close(l.started) })
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := l.topics[topic]
 	if t == nil {
 		return false
 	}
-	rest := t.entries[t.after(after):]
-	if len(rest) <= most {
+	rest := t.entries[t.indexAfter(after):]
+	if len(rest) <= limit {
 		return false // and for nearly all who ask, that is all
 	}
 	n := 0
 	for _, e := range rest {
-		if e.gone == 0 {
+		if e.deletedRev == 0 {
 			n++
 		}
 	}
-	return n > most
+	return n > limit
 }

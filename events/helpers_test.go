@@ -43,8 +43,8 @@ func newRig(t testing.TB, o Options) *rig {
 	t.Cleanup(cancel)
 	r := &rig{Log: Open(store, o), t: t, ctx: ctx, client: etcdtest.Client(t, endpoints)}
 	batches, begun := make(chan cluster.Batch), make(chan struct{})
-	r.beside(func(ctx context.Context) { _ = store.Follow(ctx, batches) })
-	r.beside(func(ctx context.Context) {
+	r.runInBackground(func(ctx context.Context) { _ = store.Follow(ctx, batches) })
+	r.runInBackground(func(ctx context.Context) {
 		var once sync.Once
 		for {
 			select {
@@ -59,8 +59,8 @@ func newRig(t testing.TB, o Options) *rig {
 	return r
 }
 
-// beside does something until the test ends, or until what it returns is called.
-func (r *rig) beside(do func(context.Context)) (end func()) {
+// runInBackground does something until the test ends, or until what it returns is called.
+func (r *rig) runInBackground(do func(context.Context)) (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { do(ctx) })
@@ -70,7 +70,7 @@ func (r *rig) beside(do func(context.Context)) (end func()) {
 }
 
 func (r *rig) run() *rig {
-	r.beside(func(ctx context.Context) { _ = r.Run(ctx) })
+	r.runInBackground(func(ctx context.Context) { _ = r.Run(ctx) })
 	return r
 }
 
@@ -127,7 +127,7 @@ func names(es []Event) (all []string) {
 	return all
 }
 
-func (r *rig) want(got []Event, want ...string) {
+func (r *rig) expectNames(got []Event, want ...string) {
 	r.t.Helper()
 	if !slices.Equal(names(got), want) {
 		r.t.Errorf("got %q; want %q", names(got), want)

@@ -20,10 +20,10 @@ import (
 const (
 	// defaultMemory is how many bytes of values a Log keeps in memory.
 	defaultMemory = 64 << 20
-	// retryPause is how long to wait before asking etcd again for what it did not give.
-	retryPause = time.Second
-	// catchUp is how long the watch may be behind what another node has seen before that counts as trouble.
-	catchUp = 5 * time.Second
+	// retryDelay is how long to wait before asking etcd again for what it did not give.
+	retryDelay = time.Second
+	// catchUpTimeout is how long the watch may be behind what another node has seen before that counts as trouble.
+	catchUpTimeout = 5 * time.Second
 )
 
 // Errors that a caller branches on.
@@ -47,21 +47,21 @@ type Options struct {
 
 // Log reads the topics of a cluster. All methods may be called concurrently.
 type Log struct {
-	store *lease.Store
-	log   *slog.Logger
-	most  int64
-	first sync.Once
-	begun chan struct{} // closed by the first Subscribe
-	ended chan struct{} // closed when Run has returned
+	store     *lease.Store
+	log       *slog.Logger
+	maxBytes  int64
+	startOnce sync.Once
+	started   chan struct{} // closed by the first Subscribe
+	stopped   chan struct{} // closed when Run has returned
 
-	mu     sync.Mutex
-	topics map[string]*topic
-	globs  map[*Feed]struct{} // feeds that may join topics which are yet to come
-	rev    int64              // everything up to here is in the index; 0: nothing is known yet
-	moved  chan struct{}      // closed when rev has grown
-	values []*entry           // that were kept in memory, oldest first
-	kept   int                // values in memory
-	bytes  int64              // of them
+	mu          sync.Mutex
+	topics      map[string]*topic
+	globs       map[*Feed]struct{} // feeds that may join topics which are yet to come
+	rev         int64              // everything up to here is in the index; 0: nothing is known yet
+	revChanged  chan struct{}      // closed when rev has grown
+	cached      []*entry           // that were kept in memory, oldest first
+	numCached   int                // values in memory
+	cachedBytes int64              // of them
 
 	listed     []cluster.Record // pages of a listing that is not complete
 	listingRev int64
@@ -76,17 +76,17 @@ func Open(store *lease.Store, o Options) *Log {
 		o.Memory = defaultMemory
 	}
 	return &Log{
-		store: store, log: o.Log, most: o.Memory,
-		begun: make(chan struct{}), ended: make(chan struct{}), moved: make(chan struct{}),
+		store: store, log: o.Log, maxBytes: o.Memory,
+		started: make(chan struct{}), stopped: make(chan struct{}), revChanged: make(chan struct{}),
 		topics: map[string]*topic{}, globs: map[*Feed]struct{}{},
 	}
 }
 
 // Run follows the topics from the first Subscribe on, until ctx ends; then it returns nil. Call it once.
 func (l *Log) Run(ctx context.Context) error {
-	defer close(l.ended)
+	defer close(l.stopped)
 	select {
-	case <-l.begun:
+	case <-l.started:
 	case <-ctx.Done():
 		return nil
 	}
@@ -99,18 +99,18 @@ func (l *Log) Run(ctx context.Context) error {
 			err := l.store.FollowRange(ctx, lease.Range{Below: Root, KeysOnly: true}, batches)
 			if ctx.Err() == nil {
 				l.log.Warn("following the topics starts over", "err", err)
-				_ = times.Pause(ctx, retryPause)
+				_ = times.Pause(ctx, retryDelay)
 			}
 		}
 	})
 	for b := range batches {
-		l.fold(b)
+		l.applyBatch(b)
 	}
 	return nil
 }
 
-// fold takes a batch into the index.
-func (l *Log) fold(b cluster.Batch) {
+// applyBatch takes a batch into the index.
+func (l *Log) applyBatch(b cluster.Batch) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -122,20 +122,20 @@ func (l *Log) fold(b cluster.Batch) {
 		if !b.Complete {
 			return
 		}
-		l.adopt(l.listed, b.Rev)
+		l.applyListing(l.listed, b.Rev)
 		l.listed, l.listingRev = nil, 0
 	default:
 		for _, r := range b.Records {
 			if r.Deleted {
-				l.drop(r.Path, r.Rev)
+				l.applyDelete(r.Path, r.Rev)
 			} else {
-				l.put(r)
+				l.applyPut(r)
 			}
 		}
 	}
 	l.rev = b.Rev
-	close(l.moved)
-	l.moved = make(chan struct{})
+	close(l.revChanged)
+	l.revChanged = make(chan struct{})
 }
 
 // Origin returns the position at which a resource was created: before everything published since, after everything
@@ -158,7 +158,7 @@ func (l *Log) Get(ctx context.Context, ref string) (Event, error) {
 	if err != nil {
 		return Event{}, err
 	}
-	if err := l.reach(ctx, at.Rev); err != nil {
+	if err := l.awaitRevision(ctx, at.Rev); err != nil {
 		return Event{}, fmt.Errorf("read event %s: %w", ref, err)
 	}
 	l.mu.Lock()
@@ -170,7 +170,7 @@ func (l *Log) Get(ctx context.Context, ref string) (Event, error) {
 	if e == nil {
 		return Event{}, fmt.Errorf("read event %s: %w", ref, ErrGone)
 	}
-	found, err := l.read(ctx, []*entry{e})
+	found, err := l.readEntries(ctx, []*entry{e})
 	switch {
 	case err != nil:
 		return Event{}, fmt.Errorf("read event %s: %w", ref, err)
@@ -180,37 +180,38 @@ func (l *Log) Get(ctx context.Context, ref string) (Event, error) {
 	return found[0], nil
 }
 
-// reach waits until everything up to a revision is in the index: another node may have seen it before.
-func (l *Log) reach(ctx context.Context, rev int64) error {
-	late := time.NewTimer(catchUp)
-	defer late.Stop()
+// awaitRevision waits until everything up to a revision is in the index: another node may have seen it before.
+func (l *Log) awaitRevision(ctx context.Context, rev int64) error {
+	timeout := time.NewTimer(catchUpTimeout)
+	defer timeout.Stop()
 	for {
 		l.mu.Lock()
-		there, moved := l.rev >= rev, l.moved
+		reached, changed := l.rev >= rev, l.revChanged
 		l.mu.Unlock()
-		if there {
+		if reached {
 			return nil
 		}
 		select {
-		case <-moved:
-		case <-l.ended:
+		case <-changed:
+		case <-l.stopped:
 			return ErrClosed
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-late.C:
+		case <-timeout.C:
 			return fmt.Errorf("the log is not read up to revision %d yet", rev)
 		}
 	}
 }
 
-// read returns the events of entries, from memory or from the store. It leaves out those that are gone.
-func (l *Log) read(ctx context.Context, entries []*entry) ([]Event, error) {
+// readEntries returns the events of entries, from memory or from the store. It leaves out those that are gone.
+func (l *Log) readEntries(ctx context.Context, entries []*entry) ([]Event, error) {
 	values := make([][]byte, len(entries))
 	var paths []string
 	var missing []int
 	l.mu.Lock()
 	for i, e := range entries {
-		if values[i] = e.value; !e.kept {
+		values[i] = e.value
+		if !e.isCached {
 			paths, missing = append(paths, e.path), append(missing, i)
 		}
 	}
@@ -224,9 +225,10 @@ func (l *Log) read(ctx context.Context, entries []*entry) ([]Event, error) {
 		l.mu.Lock()
 		for j, r := range records {
 			i := missing[j]
-			if lost[i] = r.Deleted || r.Rev != entries[i].at.Rev; !lost[i] {
+			lost[i] = r.Deleted || r.Rev != entries[i].at.Rev
+			if !lost[i] {
 				values[i] = r.Value
-				l.keep(entries[i], r.Value)
+				l.cacheValue(entries[i], r.Value)
 			}
 		}
 		l.mu.Unlock()
@@ -234,15 +236,15 @@ func (l *Log) read(ctx context.Context, entries []*entry) ([]Event, error) {
 	found := make([]Event, 0, len(entries))
 	for i, e := range entries {
 		if !lost[i] {
-			found = append(found, e.event(values[i]))
+			found = append(found, e.toEvent(values[i]))
 		}
 	}
 	return found, nil
 }
 
-// event makes the event of an entry.
-func (e *entry) event(value []byte) Event {
-	name, _, _ := split(e.path)
+// toEvent makes the event of an entry.
+func (e *entry) toEvent(value []byte) Event {
+	name, _, _ := splitPath(e.path)
 	v := Event{Topic: name, ID: e.at.Name[len(name)+1:], At: e.at}
 	v.decode(value)
 	return v
@@ -265,31 +267,31 @@ const Root = "topics/"
 
 // entry is an event as the index knows it.
 type entry struct {
-	at    Position
-	path  string // of its key
-	value []byte // nil: to be read again
-	kept  bool   // there is a value
-	gone  int64  // revision at which it was deleted or overwritten, or was seen to be; 0 while it lies in the store
+	at         Position
+	path       string // of its key
+	value      []byte // nil: to be read again
+	isCached   bool   // there is a value
+	deletedRev int64  // revision at which it was deleted or overwritten, or was seen to be; 0 while it lies in the store
 }
 
 // topic is one topic: its events in the order of the log.
 type topic struct {
-	name    string
-	entries []*entry
-	byPath  map[string]*entry // those that lie in the store
-	gone    int               // how many of entries don't
-	feeds   map[*Feed]struct{}
+	name       string
+	entries    []*entry
+	byPath     map[string]*entry // those that lie in the store
+	numDeleted int               // how many of entries don't
+	feeds      map[*Feed]struct{}
 }
 
-// after returns the index of the first entry after a position.
-func (t *topic) after(p Position) int {
+// indexAfter returns the index of the first entry after a position.
+func (t *topic) indexAfter(p Position) int {
 	return sort.Search(len(t.entries), func(i int) bool { return t.entries[i].at.Compare(p) > 0 })
 }
 
 // find returns the entry at a position, nil if there is none.
 func (t *topic) find(p Position) *entry {
 	i := sort.Search(len(t.entries), func(i int) bool { return t.entries[i].at.Compare(p) >= 0 })
-	if i < len(t.entries) && t.entries[i].at == p && t.entries[i].gone == 0 {
+	if i < len(t.entries) && t.entries[i].at == p && t.entries[i].deletedRev == 0 {
 		return t.entries[i]
 	}
 	return nil
@@ -304,147 +306,147 @@ func (t *topic) insert(e *entry) {
 	t.byPath[e.path] = e
 }
 
-// sweep forgets deleted entries once they are half of all, and tells the feeds that have not come to them.
-func (t *topic) sweep() {
-	if t.gone < 64 || 2*t.gone < len(t.entries) {
+// compact forgets deleted entries once they are half of all, and tells the feeds that have not come to them.
+func (t *topic) compact() {
+	if t.numDeleted < 64 || 2*t.numDeleted < len(t.entries) {
 		return
 	}
 	for f := range t.feeds {
-		for _, e := range t.entries[t.after(f.after):] {
-			f.missed(e)
+		for _, e := range t.entries[t.indexAfter(f.after):] {
+			f.recordGap(e)
 		}
 	}
-	t.entries = slices.DeleteFunc(t.entries, func(e *entry) bool { return e.gone != 0 })
-	t.gone = 0
+	t.entries = slices.DeleteFunc(t.entries, func(e *entry) bool { return e.deletedRev != 0 })
+	t.numDeleted = 0
 }
 
-// topic returns the topic of that name, which it makes if need be.
-func (l *Log) topic(name string) *topic {
+// ensureTopic returns the topic of that name, which it makes if need be.
+func (l *Log) ensureTopic(name string) *topic {
 	t := l.topics[name]
 	if t == nil {
 		t = &topic{name: name, byPath: map[string]*entry{}, feeds: map[*Feed]struct{}{}}
 		l.topics[name] = t
 		for f := range l.globs {
-			f.join(t)
+			f.joinIfMatches(t)
 		}
 	}
 	return t
 }
 
-// split returns the topic that a path is of, and the name of the event in it; ok is false when it is of none.
-func split(path string) (topic, name string, ok bool) {
+// splitPath returns the topic that a path is of, and the name of the event in it; ok is false when it is of none.
+func splitPath(path string) (topic, name string, ok bool) {
 	topic, name, ok = strings.Cut(strings.TrimPrefix(path, Root), "/")
 	return topic, name, ok && name != "" && validTopic(topic)
 }
 
-// identify returns what lies under a key; ok is false when that is no event, as the key is of no topic.
-func identify(r cluster.Record) (l Listed, ok bool) {
-	topic, name, ok := split(r.Path)
+// listedOf returns what lies under a key; ok is false when that is no event, as the key is of no topic.
+func listedOf(r cluster.Record) (l Listed, ok bool) {
+	topic, name, ok := splitPath(r.Path)
 	if !ok {
 		return Listed{}, false
 	}
-	id := idOf(name, r.Created, r.Rev)
+	id := idOfKey(name, r.Created, r.Rev)
 	return Listed{Topic: topic, ID: id, At: Position{Rev: r.Rev, Name: topic + "/" + id}, Path: r.Path}, true
 }
 
 // readEvent returns the event that lies under a key of a topic.
 func readEvent(r cluster.Record) Event {
-	l, _ := identify(r)
+	l, _ := listedOf(r)
 	e := Event{Topic: l.Topic, ID: l.ID, At: l.At}
 	e.decode(r.Value)
 	return e
 }
 
-// put takes in an event, or one in place of another.
-func (l *Log) put(r cluster.Record) {
-	is, ok := identify(r)
+// applyPut takes in an event, or one in place of another.
+func (l *Log) applyPut(r cluster.Record) {
+	listed, ok := listedOf(r)
 	if !ok {
 		l.log.Warn("a key is not of a topic; write it as topics/<topic>/<id>, the topic of letters, digits, dots, - and _", "key", r.Path)
 		return
 	}
-	t := l.topic(is.Topic)
+	t := l.ensureTopic(listed.Topic)
 	if before := t.byPath[r.Path]; before != nil {
 		if before.at.Rev == r.Rev {
 			return
 		}
-		l.remove(t, before, r.Rev)
+		l.markDeleted(t, before, r.Rev)
 	}
-	e := &entry{at: is.At, path: r.Path}
+	e := &entry{at: listed.At, path: r.Path}
 	t.insert(e)
 	if r.Value != nil {
-		l.keep(e, r.Value)
+		l.cacheValue(e, r.Value)
 	}
 	for f := range t.feeds {
-		f.rouse()
+		f.notify()
 	}
 }
 
-// drop takes in that a key was deleted.
-func (l *Log) drop(path string, rev int64) {
-	name, _, _ := split(path)
+// applyDelete takes in that a key was deleted.
+func (l *Log) applyDelete(path string, rev int64) {
+	name, _, _ := splitPath(path)
 	if t := l.topics[name]; t != nil && t.byPath[path] != nil {
-		l.remove(t, t.byPath[path], rev)
-		t.sweep()
-		l.discard(t)
+		l.markDeleted(t, t.byPath[path], rev)
+		t.compact()
+		l.dropTopicIfUnused(t)
 	}
 }
 
-// discard forgets a topic that nobody wants and that has no events.
-func (l *Log) discard(t *topic) {
+// dropTopicIfUnused forgets a topic that nobody wants and that has no events.
+func (l *Log) dropTopicIfUnused(t *topic) {
 	if len(t.feeds)+len(t.byPath) == 0 {
 		delete(l.topics, t.name)
 	}
 }
 
-func (l *Log) remove(t *topic, e *entry, rev int64) {
+func (l *Log) markDeleted(t *topic, e *entry, rev int64) {
 	delete(t.byPath, e.path)
-	e.gone = rev
-	t.gone++
-	l.forget(e)
+	e.deletedRev = rev
+	t.numDeleted++
+	l.evictValue(e)
 }
 
-// keep keeps a value in memory, and drops the oldest ones for it.
-func (l *Log) keep(e *entry, value []byte) {
-	if e.kept || e.gone != 0 {
+// cacheValue keeps a value in memory, and drops the oldest ones for it.
+func (l *Log) cacheValue(e *entry, value []byte) {
+	if e.isCached || e.deletedRev != 0 {
 		return
 	}
-	e.value, e.kept = value, true
-	l.bytes += int64(len(value))
-	l.kept++
-	l.values = append(l.values, e)
-	for l.bytes > l.most {
-		l.forget(l.values[0])
-		l.values = l.values[1:]
+	e.value, e.isCached = value, true
+	l.cachedBytes += int64(len(value))
+	l.numCached++
+	l.cached = append(l.cached, e)
+	for l.cachedBytes > l.maxBytes {
+		l.evictValue(l.cached[0])
+		l.cached = l.cached[1:]
 	}
-	if len(l.values) > 2*l.kept+1024 {
-		l.values = slices.DeleteFunc(l.values, func(e *entry) bool { return !e.kept })
-	}
-}
-
-func (l *Log) forget(e *entry) {
-	if e.kept {
-		l.bytes -= int64(len(e.value))
-		l.kept--
-		e.value, e.kept = nil, false
+	if len(l.cached) > 2*l.numCached+1024 {
+		l.cached = slices.DeleteFunc(l.cached, func(e *entry) bool { return !e.isCached })
 	}
 }
 
-// adopt makes the index what a listing says.
-func (l *Log) adopt(listed []cluster.Record, rev int64) {
-	there := make(map[string]bool, len(listed))
+func (l *Log) evictValue(e *entry) {
+	if e.isCached {
+		l.cachedBytes -= int64(len(e.value))
+		l.numCached--
+		e.value, e.isCached = nil, false
+	}
+}
+
+// applyListing makes the index what a listing says.
+func (l *Log) applyListing(listed []cluster.Record, rev int64) {
+	exists := make(map[string]bool, len(listed))
 	for _, r := range listed {
-		there[r.Path] = true
+		exists[r.Path] = true
 	}
 	for _, t := range l.topics {
 		for path, e := range t.byPath {
-			if !there[path] {
-				l.remove(t, e, rev)
+			if !exists[path] {
+				l.markDeleted(t, e, rev)
 			}
 		}
-		t.sweep()
+		t.compact()
 	}
 	slices.SortFunc(listed, func(a, b cluster.Record) int { return cmp.Compare(a.Rev, b.Rev) })
 	for _, r := range listed {
-		l.put(r)
+		l.applyPut(r)
 	}
 }

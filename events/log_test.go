@@ -20,17 +20,17 @@ func TestAFeedGivesItsTopicsInOrder(t *testing.T) {
 	r.publish("orders/2", "1", "other/1", "0", "orders/1", "1", "billing.eu/x", "1")
 	f := r.Subscribe([]string{"orders", "billing.*", "billing.eu", "ord*"}, Position{})
 	defer f.Close()
-	r.want(r.next(f, 3), "billing.eu/x", "orders/1", "orders/2")
+	r.expectNames(r.next(f, 3), "billing.eu/x", "orders/1", "orders/2")
 	r.publish("orders/9", "1", "orders/3", "1", "billing.us/a.b", "1")
 	r.publish("orders/0", "1")
 	got := r.next(f, 4)
 	if got[0].Topic != "billing.us" || got[0].ID[:4] != "evt_" {
 		t.Errorf("the event under an odd key is %+v", got[0])
 	}
-	r.want(got[1:], "orders/3", "orders/9", "orders/0")
+	r.expectNames(got[1:], "orders/3", "orders/9", "orders/0")
 	g := r.Subscribe([]string{"orders"}, got[1].At)
 	defer g.Close()
-	r.want(r.next(g, 2), "orders/9", "orders/0")
+	r.expectNames(r.next(g, 2), "orders/9", "orders/0")
 }
 
 func TestAnOverwrittenKeyIsAnotherEvent(t *testing.T) {
@@ -80,7 +80,7 @@ func TestWhatWasDeletedBeforeItWasReadIsAGap(t *testing.T) {
 	if es, err := f.Next(r.ctx, 9); !errors.As(err, &gap) || gap.From.Rev != first || gap.To.Rev != last {
 		t.Fatalf("got %v, %v; want a gap from %d to %d", names(es), err, first, last)
 	}
-	r.want(r.next(f, 1), "orders/4")
+	r.expectNames(r.next(f, 1), "orders/4")
 }
 
 // After a compaction the keys are listed again: what was published meanwhile comes in order, what was deleted is a gap.
@@ -94,10 +94,10 @@ func TestACompactionLosesNothing(t *testing.T) {
 			_ = r.store.FollowRange(ctx, lease.Range{Below: Root, KeysOnly: true}, batches)
 		}()
 		for b := range batches {
-			r.fold(b)
+			r.applyBatch(b)
 		}
 	}
-	end := r.beside(follow)
+	end := r.runInBackground(follow)
 	f := r.Subscribe([]string{"orders"}, Position{})
 	defer f.Close()
 	r.publish("orders/z", "1")
@@ -113,8 +113,8 @@ func TestACompactionLosesNothing(t *testing.T) {
 	if _, err := r.client.Compact(r.ctx, now); err != nil {
 		t.Fatal(err)
 	}
-	r.beside(follow)
-	if err := r.reach(r.ctx, now); err != nil {
+	r.runInBackground(follow)
+	if err := r.awaitRevision(r.ctx, now); err != nil {
 		t.Fatal(err)
 	}
 	var gap *GapError
@@ -136,7 +136,7 @@ func TestValuesInMemoryAreBounded(t *testing.T) {
 	r.publishMany("orders", n, value)
 	got := r.next(f, n)
 	r.mu.Lock()
-	held, kept := r.bytes, r.kept
+	held, kept := r.cachedBytes, r.numCached
 	r.mu.Unlock()
 	if held > most || kept != int(held/size) {
 		t.Errorf("%d bytes in %d values are in memory; %d is the most", held, kept, most)
@@ -170,7 +170,7 @@ func TestTheBacklogIsCounted(t *testing.T) {
 	r.del("a/2")
 	rev := r.publish("a/4", "1")
 	f.Close()
-	if err := r.reach(r.ctx, rev); err != nil {
+	if err := r.awaitRevision(r.ctx, rev); err != nil {
 		t.Fatal(err)
 	}
 	if !r.Exceeds("a", Position{}, 2) || r.Exceeds("a", Position{}, 3) {

@@ -45,27 +45,27 @@ type Receipt struct {
 
 // Publisher writes events. All methods may be called concurrently.
 type Publisher struct {
-	store     *lease.Store
-	retention *retention
-	forms     *forms
+	store   *lease.Store
+	leases  *leasePool
+	formats *formatCache
 }
 
 // NewPublisher returns a publisher. It needs neither Run nor Close.
 func NewPublisher(store *lease.Store) *Publisher {
-	return &Publisher{store: store, retention: newRetention(store), forms: &forms{store: store}}
+	return &Publisher{store: store, leases: newLeasePool(store), formats: &formatCache{store: store}}
 }
 
 // CheckTopic says what is wrong with the name of a topic.
 func CheckTopic(name string) error {
 	if !validTopic(name) {
-		return fmt.Errorf("%w: its topic is %q; it must have 1 to %d letters, digits and . _ -", ErrInvalid, name, maxTopic)
+		return fmt.Errorf("%w: its topic is %q; it must have 1 to %d letters, digits and . _ -", ErrInvalid, name, maxTopicLen)
 	}
 	return nil
 }
 
 const (
-	maxRequest         = 1 << 20 // bytes of a request, unless a single event is larger
-	minPause, maxPause = 50 * time.Millisecond, time.Second
+	maxRequestBytes              = 1 << 20 // bytes of a request, unless a single event is larger
+	minRetryDelay, maxRetryDelay = 50 * time.Millisecond, time.Second
 )
 
 // Publish writes events, and returns a receipt for each, in their order, when etcd has committed them. Those that are
@@ -78,9 +78,9 @@ const (
 func (p *Publisher) Publish(ctx context.Context, es []Event) []Receipt {
 	receipts := make([]Receipt, len(es))
 	drafts := make([]*draft, 0, len(es))
-	newest := p.forms.read(ctx)
+	useNewFormat := p.formats.allSupport(ctx)
 	for i, e := range es {
-		d, err := newDraft(e, &receipts[i], newest)
+		d, err := newDraft(e, &receipts[i], useNewFormat)
 		if err != nil {
 			receipts[i].Err = err
 			continue
@@ -88,87 +88,87 @@ func (p *Publisher) Publish(ctx context.Context, es []Event) []Receipt {
 		drafts = append(drafts, d)
 	}
 	if len(drafts) > 1 {
-		drafts = p.look(ctx, drafts)
+		drafts = p.precheck(ctx, drafts)
 	}
 	var group []*draft
 	size, writes, last := 0, 0, map[string]string{}
-	send := func() {
-		p.commit(ctx, group)
+	flush := func() {
+		p.commitDrafts(ctx, group)
 		group, size, writes = nil, 0, 0
 		clear(last)
 	}
 	for _, d := range drafts {
 		// Those of one request share a revision, so that there their IDs decide what comes first.
-		if writes+d.writes() > cluster.MaxCommit || size+len(d.value) > maxRequest || d.path <= last[d.topic] || last[d.claim] != "" {
-			send()
+		if writes+d.numOps() > cluster.MaxCommit || size+len(d.value) > maxRequestBytes || d.path <= last[d.topic] || last[d.claimPath] != "" {
+			flush()
 		}
-		group, size, writes, last[d.topic] = append(group, d), size+len(d.value), writes+d.writes(), d.path
-		if d.claim != "" {
-			last[d.claim] = d.path
+		group, size, writes, last[d.topic] = append(group, d), size+len(d.value), writes+d.numOps(), d.path
+		if d.claimPath != "" {
+			last[d.claimPath] = d.path
 		}
 	}
-	send()
+	flush()
 	return receipts
 }
 
-// newest is the time in the last ID that was made here.
-var newest atomic.Int64
+// lastIDTime is the time in the last ID that was made here.
+var lastIDTime atomic.Int64
 
-// newPrefix is how IDs begin that are made here.
-const newPrefix = "evt_"
+// generatedIDPrefix is how IDs begin that are made here.
+const generatedIDPrefix = "evt_"
 
 // newID returns an ID that comes after all that were made here before, so that events published together stay in order.
 func newID() string {
 	for {
-		before := newest.Load()
+		before := lastIDTime.Load()
 		now := max(time.Now().UnixNano(), before+1)
-		if newest.CompareAndSwap(before, now) {
-			return fmt.Sprintf(newPrefix+"%013s%s", strconv.FormatInt(now, 36), strings.ToLower(rand.Text()[:12]))
+		if lastIDTime.CompareAndSwap(before, now) {
+			return fmt.Sprintf(generatedIDPrefix+"%013s%s", strconv.FormatInt(now, 36), strings.ToLower(rand.Text()[:12]))
 		}
 	}
 }
 
-// commit writes drafts, no two of them of one key, until it is known of each what became of it, or ctx ends.
-func (p *Publisher) commit(ctx context.Context, group []*draft) {
-	for wait := minPause; len(group) > 0; wait = min(2*wait, maxPause) {
-		on, err := p.retention.take(ctx, len(group))
+// commitDrafts writes drafts, no two of them of one key, until it is known of each what became of it, or ctx ends.
+func (p *Publisher) commitDrafts(ctx context.Context, group []*draft) {
+	for wait := minRetryDelay; len(group) > 0; wait = min(2*wait, maxRetryDelay) {
+		leaseID, err := p.leases.acquire(ctx, len(group))
 		var answer cluster.Answer
 		if err == nil {
-			answer, err = p.store.Commit(ctx, ops(group, on))
+			answer, err = p.store.Commit(ctx, draftOps(group, leaseID))
 		}
 		switch {
 		case err == nil:
-			var again []*draft
+			var retry []*draft
 			for i, d := range group {
-				if !d.judge(answer.Results[i], answer.Rev) {
-					again = append(again, d)
+				if !d.handleResult(answer.Results[i], answer.Rev) {
+					retry = append(retry, d)
 				}
 			}
-			if group = again; len(group) > 0 {
+			if group = retry; len(group) > 0 {
 				continue // under another name
 			}
 			return
 		case errors.Is(err, cluster.ErrLeaseNotFound):
-			p.retention.lost(on)
-		case isLeaseDenied(err) && p.retention.avoid(on, group[0].topic):
+			p.leases.invalidate(leaseID)
+		case isLeaseDenied(err) && p.leases.avoid(leaseID, group[0].topic):
 			continue
 		case errors.Is(err, cluster.ErrRefused) && len(group) > 1:
 			// etcd refuses a request as a whole. One bad event must not spoil the others.
 			for _, d := range group {
-				p.commit(ctx, []*draft{d})
+				p.commitDrafts(ctx, []*draft{d})
 			}
 			return
-		case errors.Is(err, fs.ErrPermission) && group[0].writes() > 1:
+		case errors.Is(err, fs.ErrPermission) && group[0].numOps() > 1:
 			group[0].skipClaim = true // the permission for the topic is enough to publish
 			continue
-		case errors.Is(err, cluster.ErrRefused) && !group[0].unknown, ctx.Err() != nil:
+		case errors.Is(err, cluster.ErrRefused) && !group[0].maybeWritten, ctx.Err() != nil:
 			for _, d := range group {
 				d.receipt.Err = fmt.Errorf("publish event %s: %w", d.receipt.ID, err)
 			}
 			return
 		default:
 			for _, d := range group {
-				d.unknown = true
+				d.maybeWritten = true
 			}
 		}
 		_ = times.Pause(ctx, wait)
@@ -182,16 +182,16 @@ func (p *Publisher) commit(ctx context.Context, group []*draft) {
 // its ID, which is recorded under claim and deleted with the event. Any other gets the id with a mark of its topic and
 // source behind it.
 type draft struct {
-	receipt *Receipt
-	topic   string
-	path    string
-	value   []byte
-	anyTime bool // we chose its time, so the publisher's next attempt will have another
-	unknown bool // it was sent, and nobody knows what became of it
+	receipt          *Receipt
+	topic            string
+	path             string
+	value            []byte
+	hasGeneratedTime bool // we chose its time, so the publisher's next attempt will have another
+	maybeWritten     bool // it was sent, and nobody knows what became of it
 
-	marked string // its path if another event has the id; "" if none can
-	claim  string // the key that records that the id is taken; "" if none is needed
-	rev    int64  // of that record, if there is one for this topic
+	suffixedPath string // its path if another event has the id; "" if none can
+	claimPath    string // the key that records that the id is taken; "" if none is needed
+	claimRev     int64  // of that record, if there is one for this topic
 
 	skipClaim bool // the user may not write claim
 }
@@ -203,14 +203,14 @@ const takenRoot = "taken/"
 // publisher chose the id.
 func ClaimOn(path string) string {
 	id := path[strings.LastIndexByte(path, '/')+1:]
-	if strings.HasPrefix(id, newPrefix) {
+	if strings.HasPrefix(id, generatedIDPrefix) {
 		return ""
 	}
 	return takenRoot + id
 }
 
-func newDraft(e Event, r *Receipt, newest bool) (*draft, error) {
-	chosen := newest && e.OwnID != ""
+func newDraft(e Event, r *Receipt, useNewFormat bool) (*draft, error) {
+	hasOwnID := useNewFormat && e.OwnID != ""
 	if e.ID == "" {
 		e.ID = newID()
 	}
@@ -218,50 +218,51 @@ func newDraft(e Event, r *Receipt, newest bool) (*draft, error) {
 		return nil, err
 	}
 	if !validID(e.ID) {
-		return nil, fmt.Errorf("%w: its id is %q; it must be 1 to %d letters, digits, - and _", ErrInvalid, e.ID, maxID)
+		return nil, fmt.Errorf("%w: its id is %q; it must be 1 to %d letters, digits, - and _", ErrInvalid, e.ID, maxIDLen)
 	}
 	r.ID = e.ID
-	d := &draft{receipt: r, topic: e.Topic, path: Root + e.Topic + "/" + e.ID, anyTime: e.Time.IsZero()}
+	d := &draft{receipt: r, topic: e.Topic, path: Root + e.Topic + "/" + e.ID, hasGeneratedTime: e.Time.IsZero()}
 	now := time.Now()
-	if d.anyTime {
+	if d.hasGeneratedTime {
 		e.Time = now
 	}
-	if e.Published = now; !newest {
+	e.Published = now
+	if !useNewFormat {
 		e.Published, e.OwnID, e.Bare = time.Time{}, "", nil
 	}
-	if chosen {
-		d.marked, d.claim = Root+e.Topic+"/"+markedID(e), takenRoot+e.ID
+	if hasOwnID {
+		d.suffixedPath, d.claimPath = Root+e.Topic+"/"+suffixedID(e), takenRoot+e.ID
 	}
 	var err error
-	d.value, err = encode(e)
+	d.value, err = encodeEvent(e)
 	return d, err
 }
 
-// markedID is the ID of an event whose id is taken by one of another topic or source.
-func markedID(e Event) string {
-	sum := sha256.Sum256([]byte(e.Topic + "\x00" + cmp.Or(e.Source, sourceOf(e.Topic))))
-	mark := strings.ToLower(base32.StdEncoding.EncodeToString(sum[:])[:12])
-	if id := e.ID + "-" + mark; len(id) <= maxID {
+// suffixedID is the ID of an event whose id is taken by one of another topic or source.
+func suffixedID(e Event) string {
+	sum := sha256.Sum256([]byte(e.Topic + "\x00" + cmp.Or(e.Source, defaultSource(e.Topic))))
+	suffix := strings.ToLower(base32.StdEncoding.EncodeToString(sum[:])[:12])
+	if id := e.ID + "-" + suffix; len(id) <= maxIDLen {
 		return id
 	}
-	return derivedID(e.ID+"-"+mark, 0)
+	return derivedID(e.ID+"-"+suffix, 0)
 }
 
-// writes is how many ops it takes.
-func (d *draft) writes() int {
-	if d.claim != "" && d.rev == 0 && !d.skipClaim {
+// numOps is how many ops it takes.
+func (d *draft) numOps() int {
+	if d.claimPath != "" && d.claimRev == 0 && !d.skipClaim {
 		return 2
 	}
 	return 1
 }
 
-// ops are the writes of drafts: first one for each, in their order, and then the claims on ids.
-func ops(group []*draft, on cluster.LeaseID) []cluster.Op {
+// draftOps are the writes of drafts: first one for each, in their order, and then the claims on ids.
+func draftOps(group []*draft, leaseID cluster.LeaseID) []cluster.Op {
 	all := make([]cluster.Op, len(group), 2*len(group))
 	for i, d := range group {
-		all[i] = cluster.Op{If: d.guards(), Path: d.path, Value: d.value, Lease: on}
-		if d.writes() > 1 {
-			all = append(all, cluster.Op{If: d.guards(), Path: d.claim, Value: []byte(d.topic), Lease: on})
+		all[i] = cluster.Op{If: d.guards(), Path: d.path, Value: d.value, Lease: leaseID}
+		if d.numOps() > 1 {
+			all = append(all, cluster.Op{If: d.guards(), Path: d.claimPath, Value: []byte(d.topic), Lease: leaseID})
 		}
 	}
 	return all
@@ -270,63 +271,63 @@ func ops(group []*draft, on cluster.LeaseID) []cluster.Op {
 // guards hold while the event is not there, under neither name, and its id is not taken.
 func (d *draft) guards() []cluster.Guard {
 	all := []cluster.Guard{{Path: d.path}}
-	if d.claim != "" {
-		all = append(all, cluster.Guard{Path: d.marked}, cluster.Guard{Path: d.claim, Rev: d.rev})
+	if d.claimPath != "" {
+		all = append(all, cluster.Guard{Path: d.suffixedPath}, cluster.Guard{Path: d.claimPath, Rev: d.claimRev})
 	}
 	return all
 }
 
-// judge takes in the outcome of a write, and tells whether the draft is done with. Else it is written once more, under
+// handleResult takes in the outcome of a write, and tells whether the draft is done with. Else it is written once more, under
 // another name.
-func (d *draft) judge(result cluster.Result, rev int64) bool {
+func (d *draft) handleResult(result cluster.Result, rev int64) bool {
 	if !result.Done {
-		return d.see(result.Read)
+		return d.checkExisting(result.Read)
 	}
 	d.receipt.At = Position{Rev: rev, Name: strings.TrimPrefix(d.path, Root)}
 	return true
 }
 
-// see takes in the keys that the guards are about, and tells whether the event is published, or never will be.
-func (d *draft) see(found []cluster.Record) bool {
-	said := Event{Topic: d.topic}
-	said.decode(d.value)
+// checkExisting takes in the keys that the guards are about, and tells whether the event is published, or never will be.
+func (d *draft) checkExisting(found []cluster.Record) bool {
+	own := Event{Topic: d.topic}
+	own.decode(d.value)
 	for _, r := range found[:min(len(found), 2)] {
 		if r.Deleted {
 			continue
 		}
-		there := readEvent(r)
-		if d.claim != "" && there.Source != said.Source {
-			d.rename()
+		existing := readEvent(r)
+		if d.claimPath != "" && existing.Source != own.Source {
+			d.useSuffixedID()
 			return false
 		}
-		d.compare(&there, &said)
+		d.recordExisting(&existing, &own)
 		return true
 	}
 	switch {
-	case d.claim == "" || len(found) < 3: // it was there a moment ago
+	case d.claimPath == "" || len(found) < 3: // it was there a moment ago
 	case found[2].Deleted:
-		d.rev = 0
+		d.claimRev = 0
 	case string(found[2].Value) == d.topic:
-		d.rev = found[2].Rev // of an event that was deleted by hand
+		d.claimRev = found[2].Rev // of an event that was deleted by hand
 	default:
-		d.rename()
+		d.useSuffixedID()
 	}
 	return false
 }
 
-// rename gives the event the name that no other can have.
-func (d *draft) rename() {
-	d.path, d.marked, d.claim, d.rev = d.marked, "", "", 0
+// useSuffixedID gives the event the name that no other can have.
+func (d *draft) useSuffixedID() {
+	d.path, d.suffixedPath, d.claimPath, d.claimRev = d.suffixedPath, "", "", 0
 	d.receipt.ID = strings.TrimPrefix(d.path, Root+d.topic+"/")
 }
 
-// look finds out which of many events exist already, and which ids are taken, and returns those to write. Events
+// precheck finds out which of many events exist already, and which ids are taken, and returns those to write. Events
 // published together must stay in order, so their names must be known before the first write.
-func (p *Publisher) look(ctx context.Context, drafts []*draft) []*draft {
+func (p *Publisher) precheck(ctx context.Context, drafts []*draft) []*draft {
 	var paths []string
 	for _, d := range drafts {
-		if d.claim != "" {
-			paths = append(paths, d.path, d.marked, d.claim)
+		if d.claimPath != "" {
+			paths = append(paths, d.path, d.suffixedPath, d.claimPath)
 		}
 	}
 	if len(paths) == 0 {
@@ -337,23 +338,23 @@ func (p *Publisher) look(ctx context.Context, drafts []*draft) []*draft {
 		return drafts // the writes will tell
 	}
 	return slices.DeleteFunc(drafts, func(d *draft) bool {
-		if d.claim == "" {
+		if d.claimPath == "" {
 			return false
 		}
-		its := found[:3]
+		own := found[:3]
 		found = found[3:]
-		return d.see(its)
+		return d.checkExisting(own)
 	})
 }
 
-// compare fills in the receipt of an event whose ID is there.
-func (d *draft) compare(there, said *Event) {
-	d.receipt.ID, d.receipt.At = there.ID, there.At
+// recordExisting fills in the receipt of an event whose ID is there.
+func (d *draft) recordExisting(existing, own *Event) {
+	d.receipt.ID, d.receipt.At = existing.ID, existing.At
 	switch {
-	case !same(there, said, d.anyTime):
+	case !sameEvent(existing, own, d.hasGeneratedTime):
 		d.receipt.Err = fmt.Errorf("publish event %s: %w; give it another, or none", d.receipt.ID, ErrConflict)
-		d.receipt.Found = *there
-	case !d.unknown:
+		d.receipt.Found = *existing
+	case !d.maybeWritten:
 		d.receipt.Duplicate = true
 	}
 }
@@ -362,29 +363,31 @@ func (d *draft) compare(there, said *Event) {
 // which no two are alike. Nodes that read it say so in cluster.Config.Reads.
 const Form = "event/2"
 
-// forms knows whether every node that is there reads Form: only then is it written. It asks the nodes' own keys, so
+// formatCache knows whether every node that is there reads Form: only then is it written. It asks the nodes' own keys, so
 // that whoever publishes needs nothing but the store.
-type forms struct {
+type formatCache struct {
 	store *lease.Store
 
-	mu    sync.Mutex
-	asked time.Time
-	all   bool
+	mu        sync.Mutex
+	checkedAt time.Time
+	supported bool
 }
 
-// formsFor is how long an answer holds. An old node that joins meanwhile can read what is stored, except for the ids
+// formatCacheTTL is how long an answer holds. An old node that joins meanwhile can read what is stored, except for the ids
 // that publishers gave.
-const formsFor = time.Second
+const formatCacheTTL = time.Second
 
 // AllRead tells whether every node that is there reads Form.
-func AllRead(ctx context.Context, store *lease.Store) bool { return (&forms{store: store}).read(ctx) }
+func AllRead(ctx context.Context, store *lease.Store) bool {
+	return (&formatCache{store: store}).allSupport(ctx)
+}
 
-// read tells whether all do. What can't be found out is no.
-func (f *forms) read(ctx context.Context) bool {
+// allSupport tells whether all do. What can't be found out is no.
+func (f *formatCache) allSupport(ctx context.Context) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if time.Since(f.asked) < formsFor {
-		return f.all
+	if time.Since(f.checkedAt) < formatCacheTTL {
+		return f.supported
 	}
 	nodes, old := 0, false
 	err := f.store.List(ctx, lease.Range{Below: cluster.NodePath("")}, func(b cluster.Batch) error {
@@ -395,6 +398,6 @@ func (f *forms) read(ctx context.Context) bool {
 		}
 		return nil
 	})
-	f.asked, f.all = time.Now(), err == nil && nodes > 0 && !old
-	return f.all
+	f.checkedAt, f.supported = time.Now(), err == nil && nodes > 0 && !old
+	return f.supported
 }

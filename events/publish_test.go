@@ -18,13 +18,13 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-func timeout(t testing.TB) context.Context {
+func testContext(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
 	t.Cleanup(cancel)
 	return ctx
 }
 
-func open(t testing.TB, endpoints []string, configure ...func(*lease.Config)) *lease.Store {
+func openStore(t testing.TB, endpoints []string, configure ...func(*lease.Config)) *lease.Store {
 	t.Helper()
 	cfg := lease.Config{Endpoints: endpoints, RequestTimeout: 30 * time.Second}
 	for _, c := range configure {
@@ -38,11 +38,11 @@ func open(t testing.TB, endpoints []string, configure ...func(*lease.Config)) *l
 	return s
 }
 
-// stored returns what lies in a topic, by key.
-func stored(t testing.TB, s *lease.Store, topic string) []cluster.Record {
+// storedEvents returns what lies in a topic, by key.
+func storedEvents(t testing.TB, s *lease.Store, topic string) []cluster.Record {
 	t.Helper()
 	var all []cluster.Record
-	err := s.List(timeout(t), lease.Range{Below: Root + topic + "/"}, func(b cluster.Batch) error {
+	err := s.List(testContext(t), lease.Range{Below: Root + topic + "/"}, func(b cluster.Batch) error {
 		all = append(all, b.Records...)
 		return nil
 	})
@@ -54,7 +54,7 @@ func stored(t testing.TB, s *lease.Store, topic string) []cluster.Record {
 
 func TestWhatIsPublishedTogetherStaysInOrder(t *testing.T) {
 	t.Parallel()
-	s := open(t, etcdtest.Start(t).Endpoints())
+	s := openStore(t, etcdtest.Start(t).Endpoints())
 	p := NewPublisher(s)
 	var es []Event
 	for i := range 300 {
@@ -65,13 +65,13 @@ func TestWhatIsPublishedTogetherStaysInOrder(t *testing.T) {
 		es = append(es, e)
 	}
 	last := Position{}
-	for i, r := range p.Publish(timeout(t), es) {
+	for i, r := range p.Publish(testContext(t), es) {
 		if r.Err != nil || r.Duplicate || r.At.Compare(last) <= 0 {
 			t.Fatalf("event %d: %+v after %v", i, r, last)
 		}
 		last = r.At
 	}
-	if n := len(stored(t, s, "orders")); n != len(es) {
+	if n := len(storedEvents(t, s, "orders")); n != len(es) {
 		t.Errorf("%d events in etcd; want %d", n, len(es))
 	}
 }
@@ -79,9 +79,9 @@ func TestWhatIsPublishedTogetherStaysInOrder(t *testing.T) {
 // IDs that we make grow, so that many events go in one request.
 func TestEventsWithoutIDsGoTogether(t *testing.T) {
 	t.Parallel()
-	s := open(t, etcdtest.Start(t).Endpoints())
+	s := openStore(t, etcdtest.Start(t).Endpoints())
 	revs := map[int64]bool{}
-	for _, r := range NewPublisher(s).Publish(timeout(t), slices.Repeat([]Event{{Topic: "orders"}}, 2*cluster.MaxCommit)) {
+	for _, r := range NewPublisher(s).Publish(testContext(t), slices.Repeat([]Event{{Topic: "orders"}}, 2*cluster.MaxCommit)) {
 		revs[r.At.Rev] = true
 	}
 	if len(revs) != 2 {
@@ -91,10 +91,10 @@ func TestEventsWithoutIDsGoTogether(t *testing.T) {
 
 func TestAnEventIsPublishedOnce(t *testing.T) {
 	t.Parallel()
-	s := open(t, etcdtest.Start(t).Endpoints())
+	s := openStore(t, etcdtest.Start(t).Endpoints())
 	at := time.Date(2026, 11, 24, 2, 0, 0, 0, time.UTC)
 	e := Event{Topic: "orders", ID: "a", Type: "order.paid", Data: []byte(`{"n": 1,"time":"x"}`)}
-	first := NewPublisher(s).Publish(timeout(t), []Event{e})[0]
+	first := NewPublisher(s).Publish(testContext(t), []Event{e})[0]
 	if first.Err != nil || first.Duplicate {
 		t.Fatalf("published: %+v", first)
 	}
@@ -104,12 +104,12 @@ func TestAnEventIsPublishedOnce(t *testing.T) {
 		e         Event
 		duplicate bool
 	}{{e, true}, {other, false}, {timed, false}} {
-		r := NewPublisher(s).Publish(timeout(t), []Event{c.e})[0]
+		r := NewPublisher(s).Publish(testContext(t), []Event{c.e})[0]
 		if r.Duplicate != c.duplicate || c.duplicate == errors.Is(r.Err, ErrConflict) || r.At != first.At {
 			t.Errorf("%s at %v again: %+v; want a duplicate: %v", c.e.Data, c.e.Time, r, c.duplicate)
 		}
 	}
-	twice := NewPublisher(s).Publish(timeout(t), []Event{{Topic: "t", ID: "x"}, {Topic: "t", ID: "x"}})
+	twice := NewPublisher(s).Publish(testContext(t), []Event{{Topic: "t", ID: "x"}, {Topic: "t", ID: "x"}})
 	if twice[0].Duplicate || !twice[1].Duplicate || twice[1].Err != nil {
 		t.Errorf("one event twice at once: %+v", twice)
 	}
@@ -118,18 +118,18 @@ func TestAnEventIsPublishedOnce(t *testing.T) {
 // What was published without our hearing of it is no duplicate.
 func TestAnEventThatWasPublishedUnheardIsNoDuplicate(t *testing.T) {
 	t.Parallel()
-	s := open(t, etcdtest.Start(t).Endpoints())
+	s := openStore(t, etcdtest.Start(t).Endpoints())
 	p, r := NewPublisher(s), Receipt{}
 	d, err := newDraft(Event{Topic: "orders", ID: "a"}, &r, true)
 	if err != nil {
 		t.Fatal(err)
 	}
-	unheard, err := s.Commit(timeout(t), ops([]*draft{d}, 0))
+	unheard, err := s.Commit(testContext(t), draftOps([]*draft{d}, 0))
 	if err != nil {
 		t.Fatal(err)
 	}
-	d.unknown = true
-	p.commit(timeout(t), []*draft{d})
+	d.maybeWritten = true
+	p.commitDrafts(testContext(t), []*draft{d})
 	if r.Err != nil || r.Duplicate || r.At != (Position{Rev: unheard.Rev, Name: "orders/a"}) {
 		t.Errorf("published: %+v; want revision %d and no duplicate", r, unheard.Rev)
 	}
@@ -139,9 +139,9 @@ func TestPublishingOutlivesAFrozenStore(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
 	e := etcdtest.Processes(t, 1)
-	s := open(t, e.Endpoints(), func(c *lease.Config) { c.RequestTimeout = time.Second })
+	s := openStore(t, e.Endpoints(), func(c *lease.Config) { c.RequestTimeout = time.Second })
 	p := NewPublisher(s)
-	if r := p.Publish(timeout(t), []Event{{Topic: "orders", ID: "before"}})[0]; r.Err != nil {
+	if r := p.Publish(testContext(t), []Event{{Topic: "orders", ID: "before"}})[0]; r.Err != nil {
 		t.Fatal(r.Err)
 	}
 	e.Members[0].Stop()
@@ -151,7 +151,7 @@ func TestPublishingOutlivesAFrozenStore(t *testing.T) {
 		t.Error("published to a frozen store")
 	}
 	published := make(chan Receipt, 1)
-	go func() { published <- p.Publish(timeout(t), []Event{{Topic: "orders", ID: "a"}})[0] }()
+	go func() { published <- p.Publish(testContext(t), []Event{{Topic: "orders", ID: "a"}})[0] }()
 	select {
 	case r := <-published:
 		t.Errorf("published to a frozen store: %+v", r)
@@ -161,19 +161,19 @@ func TestPublishingOutlivesAFrozenStore(t *testing.T) {
 	if r := <-published; r.Err != nil || r.Duplicate || r.At.Rev == 0 {
 		t.Errorf("published: %+v", r)
 	}
-	if r := p.Publish(timeout(t), []Event{{Topic: "orders", ID: "b"}})[0]; r.Err != nil {
+	if r := p.Publish(testContext(t), []Event{{Topic: "orders", ID: "b"}})[0]; r.Err != nil {
 		t.Errorf("said again after an unknown outcome: %+v", r)
 	}
-	if n := len(stored(t, s, "orders")); n != 3 {
+	if n := len(storedEvents(t, s, "orders")); n != 3 {
 		t.Errorf("%d events in etcd; want 3", n)
 	}
 }
 
 func TestWhatEtcdRefusesHarmsNothingElse(t *testing.T) {
 	t.Parallel()
-	s := open(t, etcdtest.Start(t, fmt.Sprint("--max-request-bytes=", 100<<10)).Endpoints())
+	s := openStore(t, etcdtest.Start(t, fmt.Sprint("--max-request-bytes=", 100<<10)).Endpoints())
 	big := Event{Topic: "orders", Data: []byte(`"` + strings.Repeat("x", 200<<10) + `"`)}
-	for i, r := range NewPublisher(s).Publish(timeout(t), []Event{{Topic: "orders"}, big, {Topic: "orders"}}) {
+	for i, r := range NewPublisher(s).Publish(testContext(t), []Event{{Topic: "orders"}, big, {Topic: "orders"}}) {
 		if refused := errors.Is(r.Err, cluster.ErrRefused); refused != (i == 1) || !refused && r.Err != nil {
 			t.Errorf("event %d: %v", i, r.Err)
 		}
@@ -182,8 +182,8 @@ func TestWhatEtcdRefusesHarmsNothingElse(t *testing.T) {
 
 func TestWhatCantBePublishedHarmsNothingElse(t *testing.T) {
 	t.Parallel()
-	s := open(t, etcdtest.Start(t).Endpoints(), func(c *lease.Config) { c.RequestTimeout = 30 * time.Second })
-	for i, r := range NewPublisher(s).Publish(timeout(t), []Event{
+	s := openStore(t, etcdtest.Start(t).Endpoints(), func(c *lease.Config) { c.RequestTimeout = 30 * time.Second })
+	for i, r := range NewPublisher(s).Publish(testContext(t), []Event{
 		{Topic: "orders"},
 		{Topic: "a/b"},
 		{Topic: ""},
@@ -207,7 +207,7 @@ func TestWhatCantBePublishedHarmsNothingElse(t *testing.T) {
 			t.Errorf("event %d: %v; want %v", i, r.Err, want)
 		}
 	}
-	if n := len(stored(t, s, "orders")); n != 4 {
+	if n := len(storedEvents(t, s, "orders")); n != 4 {
 		t.Errorf("%d events in etcd; want 4", n)
 	}
 }
@@ -215,9 +215,9 @@ func TestWhatCantBePublishedHarmsNothingElse(t *testing.T) {
 func TestAFullStoreSaysSo(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t, fmt.Sprint("--quota-backend-bytes=", 2<<20))
-	p := NewPublisher(open(t, e.Endpoints()))
+	p := NewPublisher(openStore(t, e.Endpoints()))
 	for range 100 { // etcd looks at its size now and then
-		r := p.Publish(timeout(t), []Event{{Topic: "orders", Data: []byte(`"` + strings.Repeat("x", 500_000) + `"`)}})[0]
+		r := p.Publish(testContext(t), []Event{{Topic: "orders", Data: []byte(`"` + strings.Repeat("x", 500_000) + `"`)}})[0]
 		if r.Err == nil {
 			continue
 		}
@@ -229,15 +229,15 @@ func TestAFullStoreSaysSo(t *testing.T) {
 	t.Error("50 MB were published to a store of 2 MiB")
 }
 
-// modern returns a publisher in a cluster all of whose nodes read the newest form.
-func modern(s *lease.Store) *Publisher {
+// newFormatPublisher returns a publisher in a cluster all of whose nodes read the newest form.
+func newFormatPublisher(s *lease.Store) *Publisher {
 	p := NewPublisher(s)
-	p.forms.all, p.forms.asked = true, time.Now().Add(time.Hour)
+	p.formats.supported, p.formats.checkedAt = true, time.Now().Add(time.Hour)
 	return p
 }
 
-// called returns an event that its publisher calls so.
-func called(topic, source, id string, data int) Event {
+// eventWithID returns an event that its publisher calls so.
+func eventWithID(topic, source, id string, data int) Event {
 	e := Event{Topic: topic, Source: source, Data: fmt.Append(nil, data)}
 	e.SetID(id)
 	return e
@@ -247,15 +247,15 @@ func called(topic, source, id string, data int) Event {
 // published, under an ID that no other event has, and is a duplicate when it is published again.
 func TestNoTwoEventsHaveOneID(t *testing.T) {
 	t.Parallel()
-	s := open(t, etcdtest.Start(t).Endpoints())
+	s := openStore(t, etcdtest.Start(t).Endpoints())
 	all := []Event{
-		called("orders", "", "1", 1), called("billing", "", "1", 2), called("orders", "/eu", "1", 3), called("orders", "/us", "1", 4),
-		called("billing", "/eu", "1", 5), called("orders", "", "a/b", 6), called("billing", "", "a/b", 7),
+		eventWithID("orders", "", "1", 1), eventWithID("billing", "", "1", 2), eventWithID("orders", "/eu", "1", 3), eventWithID("orders", "/us", "1", 4),
+		eventWithID("billing", "/eu", "1", 5), eventWithID("orders", "", "a/b", 6), eventWithID("billing", "", "a/b", 7),
 	}
 	ids := map[string]bool{}
 	var first []Receipt
 	for _, e := range all {
-		r := modern(s).Publish(timeout(t), []Event{e})[0]
+		r := newFormatPublisher(s).Publish(testContext(t), []Event{e})[0]
 		if r.Err != nil || r.Duplicate || ids[r.ID] || !validID(r.ID) {
 			t.Fatalf("event %s: %+v", e.Data, r)
 		}
@@ -265,19 +265,19 @@ func TestNoTwoEventsHaveOneID(t *testing.T) {
 	if first[0].ID != "1" || !strings.HasPrefix(first[1].ID, "1-") {
 		t.Errorf("the first is called %s and the second %s", first[0].ID, first[1].ID)
 	}
-	for i, r := range modern(s).Publish(timeout(t), all) {
+	for i, r := range newFormatPublisher(s).Publish(testContext(t), all) {
 		if !r.Duplicate || r.ID != first[i].ID || r.At != first[i].At {
 			t.Errorf("event %s again: %+v; want a duplicate of %+v", all[i].Data, r, first[i])
 		}
 	}
 	for _, topic := range []string{"orders", "billing"} {
-		for _, r := range stored(t, s, topic) {
+		for _, r := range storedEvents(t, s, topic) {
 			if e := readEvent(r); e.OwnID != "1" && e.OwnID != "a/b" || e.Published.IsZero() {
 				t.Errorf("%s has lost what its publisher calls it: %+v", r.Path, e)
 			}
 		}
 	}
-	if r := modern(s).Publish(timeout(t), []Event{called("billing", "", "1", 9)})[0]; !errors.Is(r.Err, ErrConflict) || r.Found.ID != first[1].ID {
+	if r := newFormatPublisher(s).Publish(testContext(t), []Event{eventWithID("billing", "", "1", 9)})[0]; !errors.Is(r.Err, ErrConflict) || r.Found.ID != first[1].ID {
 		t.Errorf("another event of the same id, topic and source: %+v", r)
 	}
 }
@@ -285,13 +285,13 @@ func TestNoTwoEventsHaveOneID(t *testing.T) {
 // What is published together stays in order, also when an id is another event's.
 func TestOrderOutlivesATakenID(t *testing.T) {
 	t.Parallel()
-	s := open(t, etcdtest.Start(t).Endpoints())
-	modern(s).Publish(timeout(t), []Event{called("billing", "", "1", 0), called("billing", "", "3", 0)})
+	s := openStore(t, etcdtest.Start(t).Endpoints())
+	newFormatPublisher(s).Publish(testContext(t), []Event{eventWithID("billing", "", "1", 0), eventWithID("billing", "", "3", 0)})
 	var es []Event
 	for i := range 200 {
-		es = append(es, called("orders", "", fmt.Sprint(i), i))
+		es = append(es, eventWithID("orders", "", fmt.Sprint(i), i))
 	}
-	receipts := modern(s).Publish(timeout(t), es)
+	receipts := newFormatPublisher(s).Publish(testContext(t), es)
 	if !slices.IsSortedFunc(receipts, func(a, b Receipt) int { return a.At.Compare(b.At) }) {
 		t.Errorf("%+v is not in order", receipts)
 	}
@@ -300,16 +300,16 @@ func TestOrderOutlivesATakenID(t *testing.T) {
 // An event that was deleted by hand may be published again under its id, and to no other topic.
 func TestADeletedEventKeepsItsID(t *testing.T) {
 	t.Parallel()
-	s := open(t, etcdtest.Start(t).Endpoints())
-	p := modern(s)
-	p.Publish(timeout(t), []Event{called("orders", "", "1", 1)})
-	if _, err := s.Commit(timeout(t), []cluster.Op{{Path: Root + "orders/1", Delete: true}}); err != nil {
+	s := openStore(t, etcdtest.Start(t).Endpoints())
+	p := newFormatPublisher(s)
+	p.Publish(testContext(t), []Event{eventWithID("orders", "", "1", 1)})
+	if _, err := s.Commit(testContext(t), []cluster.Op{{Path: Root + "orders/1", Delete: true}}); err != nil {
 		t.Fatal(err)
 	}
-	if r := p.Publish(timeout(t), []Event{called("billing", "", "1", 1)})[0]; r.Err != nil || r.ID == "1" {
+	if r := p.Publish(testContext(t), []Event{eventWithID("billing", "", "1", 1)})[0]; r.Err != nil || r.ID == "1" {
 		t.Errorf("to another topic: %+v", r)
 	}
-	if r := p.Publish(timeout(t), []Event{called("orders", "", "1", 1)})[0]; r.Err != nil || r.Duplicate || r.ID != "1" {
+	if r := p.Publish(testContext(t), []Event{eventWithID("orders", "", "1", 1)})[0]; r.Err != nil || r.Duplicate || r.ID != "1" {
 		t.Errorf("to its own topic: %+v", r)
 	}
 }
@@ -324,22 +324,22 @@ func TestTheNewestFormWaitsForAllNodes(t *testing.T) {
 		}
 	}
 	publish := func() string {
-		e := called("orders", "", "a b", 1)
+		e := eventWithID("orders", "", "a b", 1)
 		e.Extensions, e.Bare = map[string]string{"n": "7"}, map[string]bool{"n": true}
 		got := NewPublisher(r.store).Publish(r.ctx, []Event{e})[0]
 		if got.Err != nil {
 			t.Fatal(got.Err)
 		}
-		value := string(stored(t, r.store, "orders")[0].Value)
+		value := string(storedEvents(t, r.store, "orders")[0].Value)
 		r.del("orders/" + got.ID)
 		return value
 	}
 	node("a", `{"reads":["event/2"]}`)
-	if got := publish(); !strings.Contains(got, `"id":"a b"`) || !strings.Contains(got, `"n":7`) || !strings.Contains(got, memberOurs) {
+	if got := publish(); !strings.Contains(got, `"id":"a b"`) || !strings.Contains(got, `"n":7`) || !strings.Contains(got, memberDRM) {
 		t.Errorf("among new nodes an event is stored as %s", got)
 	}
 	node("b", `{}`)
-	if got := publish(); !strings.HasPrefix(got, `{"specversion":"1.0","n":"7","data":1,"time":"`) || strings.Contains(got, memberOurs) {
+	if got := publish(); !strings.HasPrefix(got, `{"specversion":"1.0","n":"7","data":1,"time":"`) || strings.Contains(got, memberDRM) {
 		t.Errorf("beside an old node an event is stored as %s", got)
 	}
 }
@@ -353,16 +353,16 @@ func BenchmarkPublish(b *testing.B) {
 	}
 	e := etcdtest.Processes(b, 1)
 	client := etcdtest.Client(b, e.Endpoints())
-	p := NewPublisher(open(b, e.Endpoints()))
+	p := NewPublisher(openStore(b, e.Endpoints()))
 	b.Run("puts", func(b *testing.B) {
-		compete(b, 1, func() error {
+		runConcurrently(b, 1, func() error {
 			_, err := client.Put(b.Context(), "/raw/"+newID(), string(data))
 			return err
 		})
 	})
 	for name, n := range map[string]int{"single": 1, "hundreds": 100} {
 		b.Run(name, func(b *testing.B) {
-			compete(b, n, func() error {
+			runConcurrently(b, n, func() error {
 				es := make([]Event, n)
 				for i := range es {
 					es[i] = Event{Topic: "orders", Data: data}
@@ -373,8 +373,8 @@ func BenchmarkPublish(b *testing.B) {
 	}
 }
 
-// compete does something b.N/n times, 64 at a time.
-func compete(b *testing.B, n int, do func() error) {
+// runConcurrently does something b.N/n times, 64 at a time.
+func runConcurrently(b *testing.B, n int, do func() error) {
 	var turn atomic.Int64
 	var running sync.WaitGroup
 	for range 64 {

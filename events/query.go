@@ -28,15 +28,15 @@ func (l Listed) Ref() string { return Event{Topic: l.Topic, ID: l.ID, At: l.At}.
 // keys only; an error of each ends it.
 func List(ctx context.Context, store *lease.Store, topics []string, each func(Listed) error) error {
 	for i, glob := range topics {
-		first, _, several := strings.Cut(glob, "*")
-		if !several {
-			first += "/"
+		prefix, _, isGlob := strings.Cut(glob, "*")
+		if !isGlob {
+			prefix += "/"
 		}
-		err := store.List(ctx, lease.Range{Below: Root + first, KeysOnly: true}, func(b cluster.Batch) error {
+		err := store.List(ctx, lease.Range{Below: Root + prefix, KeysOnly: true}, func(b cluster.Batch) error {
 			for _, r := range b.Records {
-				l, ok := identify(r)
-				met := slices.ContainsFunc(topics[:i], func(before string) bool { return Match(before, l.Topic) })
-				if !ok || met || !Match(glob, l.Topic) {
+				l, ok := listedOf(r)
+				duplicate := slices.ContainsFunc(topics[:i], func(before string) bool { return Match(before, l.Topic) })
+				if !ok || duplicate || !Match(glob, l.Topic) {
 					continue
 				}
 				if err := each(l); err != nil {
@@ -71,18 +71,18 @@ type Excerpt struct {
 	More   bool
 }
 
-// maxExcerpt is how many bytes of values an excerpt has, unless a single event has more.
-const maxExcerpt = 4 << 20
+// maxExcerptBytes is how many bytes of values an excerpt has, unless a single event has more.
+const maxExcerptBytes = 4 << 20
 
 // Look returns the first events of a topic after a position or, without one, the last that there are: at most so many,
 // at least one, and fewer where they are large. It lists the keys of the topic, which takes a second for some hundred
 // thousand, in memory that does not grow with them.
-func Look(ctx context.Context, store *lease.Store, topic string, after *Position, most int) (Excerpt, error) {
+func Look(ctx context.Context, store *lease.Store, topic string, after *Position, limit int) (Excerpt, error) {
 	order := func(a, b Listed) int { return a.At.Compare(b.At) }
 	if after == nil {
 		order = func(a, b Listed) int { return b.At.Compare(a.At) }
 	}
-	w := NewWindow(most, order)
+	w := NewWindow(limit, order)
 	err := List(ctx, store, []string{topic}, func(l Listed) error {
 		if after == nil || l.At.Compare(*after) > 0 {
 			w.Add(l)
@@ -93,7 +93,7 @@ func Look(ctx context.Context, store *lease.Store, topic string, after *Position
 		return Excerpt{}, err
 	}
 	first, more := w.First()
-	found, cut, err := fetch(ctx, store, first)
+	found, cut, err := readExcerpt(ctx, store, first)
 	if err != nil {
 		return Excerpt{}, fmt.Errorf("read events of topic %s: %w", topic, err)
 	}
@@ -104,13 +104,13 @@ func Look(ctx context.Context, store *lease.Store, topic string, after *Position
 	return Excerpt{Events: found, More: more || cut}, nil
 }
 
-// fetch reads events until they are too large together, which cut tells. It leaves out what was deleted or overwritten
+// readExcerpt reads events until they are too large together, which cut tells. It leaves out what was deleted or overwritten
 // meanwhile.
-func fetch(ctx context.Context, store *lease.Store, listed []Listed) (found []Event, cut bool, err error) {
+func readExcerpt(ctx context.Context, store *lease.Store, listed []Listed) (found []Event, truncated bool, err error) {
 	size := 0
-	for together := range slices.Chunk(listed, 16) {
+	for chunk := range slices.Chunk(listed, 16) {
 		var paths []string
-		for _, l := range together {
+		for _, l := range chunk {
 			paths = append(paths, l.Path)
 		}
 		records, err := store.Read(ctx, paths...)
@@ -118,10 +118,10 @@ func fetch(ctx context.Context, store *lease.Store, listed []Listed) (found []Ev
 			return nil, false, err
 		}
 		for i, r := range records {
-			if r.Deleted || r.Rev != together[i].At.Rev {
+			if r.Deleted || r.Rev != chunk[i].At.Rev {
 				continue
 			}
-			if size += len(r.Value); size > maxExcerpt && len(found) > 0 {
+			if size += len(r.Value); size > maxExcerptBytes && len(found) > 0 {
 				return found, true, nil
 			}
 			e := readEvent(r)
@@ -134,7 +134,7 @@ func fetch(ctx context.Context, store *lease.Store, listed []Listed) (found []Ev
 // MarshalJSON tells of an event by the names that CloudEvents has, with its position and topic, and with its extensions
 // in an object.
 func (e Event) MarshalJSON() ([]byte, error) {
-	told := struct {
+	out := struct {
 		ID          string            `json:"id"`
 		OwnID       string            `json:"own_id,omitempty"`
 		Topic       string            `json:"topic"`
@@ -154,18 +154,18 @@ func (e Event) MarshalJSON() ([]byte, error) {
 		e.ID, e.OwnID, e.Topic, e.At.String(), e.Type, e.Source, e.Subject, e.Schema, e.Time, e.Extensions, e.Published, e.Aside, e.ContentType, nil, nil,
 	}
 	if e.OwnID == e.ID {
-		told.OwnID = ""
+		out.OwnID = ""
 	}
 	switch {
 	case len(e.Data) == 0:
 	case isJSON(e.ContentType) && json.Valid(e.Data):
-		told.Data = json.RawMessage(e.Data)
+		out.Data = json.RawMessage(e.Data)
 	case utf8.Valid(e.Data):
-		told.Data = string(e.Data)
+		out.Data = string(e.Data)
 	default:
-		told.Bytes = e.Data
+		out.Bytes = e.Data
 	}
-	return json.Marshal(told)
+	return json.Marshal(out)
 }
 
 // ErrNoTimes says that the log can't be searched by time, since its events have none.
@@ -182,14 +182,14 @@ func Since(ctx context.Context, store *lease.Store, topics []string, t time.Time
 		return Position{}, err
 	}
 	slices.SortFunc(all, func(a, b Listed) int { return a.At.Compare(b.At) })
-	s := search{ctx: ctx, store: store, since: t, timed: len(all) == 0}
-	first, end := s.narrow(all, func(e *Event) time.Time { return e.Published })
-	begin, _ := s.narrow(all[first:end], plausible(s.floor))
+	s := timeSearch{ctx: ctx, store: store, since: t, foundTime: len(all) == 0}
+	first, end := s.bisect(all, func(e *Event) time.Time { return e.Published })
+	begin, _ := s.bisect(all[first:end], eventTimeSince(s.floor))
 	first += begin
 	switch {
 	case s.err != nil:
 		return Position{}, fmt.Errorf("find what was published since %s: %w", t.Format(time.RFC3339), s.err)
-	case !s.timed:
+	case !s.foundTime:
 		return Position{}, fmt.Errorf("find what was published since %s: %w; name a position instead", t.Format(time.RFC3339), ErrNoTimes)
 	case first == 0:
 		return Position{}, nil
@@ -197,19 +197,19 @@ func Since(ctx context.Context, store *lease.Store, topics []string, t time.Time
 	return all[first-1].At, nil
 }
 
-// search looks for a time among events.
-type search struct {
-	ctx   context.Context
-	store *lease.Store
-	since time.Time
-	timed bool      // some event had a time
-	floor time.Time // of the last event that was found to be earlier
-	err   error
+// timeSearch looks for a time among events.
+type timeSearch struct {
+	ctx       context.Context
+	store     *lease.Store
+	since     time.Time
+	foundTime bool      // some event had a time
+	floor     time.Time // of the last event that was found to be earlier
+	err       error
 }
 
-// plausible returns when an event happened; the zero time if that is before the time of an event that is known to be
+// eventTimeSince returns when an event happened; the zero time if that is before the time of an event that is known to be
 // older.
-func plausible(floor time.Time) func(*Event) time.Time {
+func eventTimeSince(floor time.Time) func(*Event) time.Time {
 	return func(e *Event) time.Time {
 		if e.Time.Before(floor) {
 			return time.Time{}
@@ -218,14 +218,14 @@ func plausible(floor time.Time) func(*Event) time.Time {
 	}
 }
 
-// narrow searches by one of the events' times, which it takes to be in order. The event that is looked for lies from
+// bisect searches by one of the events' times, which it takes to be in order. The event that is looked for lies from
 // first to end: everything before first is earlier, and end is of the time or later. Events in between have no such
 // time.
-func (s *search) narrow(among []Listed, when func(*Event) time.Time) (first, end int) {
+func (s *timeSearch) bisect(among []Listed, when func(*Event) time.Time) (first, end int) {
 	last := len(among) // where the half that was looked at ended
 	for end = last; first < last && s.err == nil; {
 		middle := first + (last-first)/2
-		at, t := s.timeOf(among[middle:last], when)
+		at, t := s.firstTime(among[middle:last], when)
 		switch {
 		case t.IsZero():
 			last = middle
@@ -238,12 +238,12 @@ func (s *search) narrow(among []Listed, when func(*Event) time.Time) (first, end
 	return first, end
 }
 
-// timeOf returns the time of the first event that has one, and which that is; the zero time if none does.
-func (s *search) timeOf(among []Listed, when func(*Event) time.Time) (i int, t time.Time) {
-	const together = 64
+// firstTime returns the time of the first event that has one, and which that is; the zero time if none does.
+func (s *timeSearch) firstTime(among []Listed, when func(*Event) time.Time) (i int, t time.Time) {
+	const chunkSize = 64
 	for i < len(among) && s.err == nil {
 		var paths []string
-		for _, l := range among[i:min(i+together, len(among))] {
+		for _, l := range among[i:min(i+chunkSize, len(among))] {
 			paths = append(paths, l.Path)
 		}
 		records, err := s.store.Read(s.ctx, paths...)
@@ -251,7 +251,7 @@ func (s *search) timeOf(among []Listed, when func(*Event) time.Time) (i int, t t
 		for _, r := range records {
 			e := readEvent(r)
 			if t := when(&e); !r.Deleted && !t.IsZero() {
-				s.timed = true
+				s.foundTime = true
 				return i, t
 			}
 			i++
@@ -262,40 +262,41 @@ func (s *search) timeOf(among []Listed, when func(*Event) time.Time) (i int, t t
 
 // Window keeps the first few of many items, by an order, whatever order they come in. It holds twice as many at most.
 type Window[T any] struct {
-	most    int
-	compare func(a, b T) int
-	all     []T
-	cut     bool // all has the first ones, sorted, up to most
-	left    bool
+	limit      int
+	compare    func(a, b T) int
+	items      []T
+	isFull     bool // all has the first ones, sorted, up to most
+	overflowed bool
 }
 
 // NewWindow returns a window of so many, at least one.
-func NewWindow[T any](most int, compare func(a, b T) int) *Window[T] {
-	return &Window[T]{most: most, compare: compare}
+func NewWindow[T any](limit int, compare func(a, b T) int) *Window[T] {
+	return &Window[T]{limit: limit, compare: compare}
 }
 
 // Add offers one.
 func (w *Window[T]) Add(v T) {
-	if w.cut && w.compare(v, w.all[w.most-1]) >= 0 {
-		w.left = true
+	if w.isFull && w.compare(v, w.items[w.limit-1]) >= 0 {
+		w.overflowed = true
 		return
 	}
-	if w.all = append(w.all, v); len(w.all) >= 2*w.most {
+	w.items = append(w.items, v)
+	if len(w.items) >= 2*w.limit {
 		w.trim()
 	}
 }
 
 func (w *Window[T]) trim() {
-	slices.SortFunc(w.all, w.compare)
-	if len(w.all) >= w.most {
-		w.cut, w.left = true, w.left || len(w.all) > w.most
-		clear(w.all[w.most:])
-		w.all = w.all[:w.most]
+	slices.SortFunc(w.items, w.compare)
+	if len(w.items) >= w.limit {
+		w.isFull, w.overflowed = true, w.overflowed || len(w.items) > w.limit
+		clear(w.items[w.limit:])
+		w.items = w.items[:w.limit]
 	}
 }
 
 // First returns what was kept, sorted, and whether something was left out.
 func (w *Window[T]) First() (first []T, more bool) {
 	w.trim()
-	return w.all, w.left
+	return w.items, w.overflowed
 }

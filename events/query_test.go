@@ -161,8 +161,8 @@ func TestAWindowKeepsTheFirst(t *testing.T) {
 		values := rand.New(rand.NewPCG(1, uint64(n))).Perm(n)
 		w := NewWindow(10, cmp.Compare[int])
 		for _, v := range values {
-			if w.Add(v); cap(w.all) > 64 {
-				t.Fatalf("of %d it holds %d", n, cap(w.all))
+			if w.Add(v); cap(w.items) > 64 {
+				t.Fatalf("of %d it holds %d", n, cap(w.items))
 			}
 		}
 		first, more := w.First()

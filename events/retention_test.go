@@ -20,10 +20,10 @@ func TestRetentionLeasesAreShared(t *testing.T) {
 	e := etcdtest.Start(t)
 	var running sync.WaitGroup
 	for range 10 { // publishers that know nothing of each other
-		p := NewPublisher(open(t, e.Endpoints()))
+		p := NewPublisher(openStore(t, e.Endpoints()))
 		running.Go(func() {
 			for range 10 {
-				if r := p.Publish(timeout(t), []Event{{Topic: "few"}})[0]; r.Err != nil {
+				if r := p.Publish(testContext(t), []Event{{Topic: "few"}})[0]; r.Err != nil {
 					t.Error(r.Err)
 				}
 			}
@@ -31,37 +31,37 @@ func TestRetentionLeasesAreShared(t *testing.T) {
 	}
 	running.Wait()
 	client := etcdtest.Client(t, e.Endpoints())
-	if n := count(t, client); n == 0 || n > shared {
-		t.Errorf("100 events of 10 publishers are on %d leases; want at most %d", n, shared)
+	if n := countLeases(t, client); n == 0 || n > numSharedLeases {
+		t.Errorf("100 events of 10 publishers are on %d leases; want at most %d", n, numSharedLeases)
 	}
 	var many []Event
 	for range 3500 {
 		many = append(many, Event{Topic: "many"})
 	}
-	s := open(t, e.Endpoints())
-	for _, r := range NewPublisher(s).Publish(timeout(t), many) {
+	s := openStore(t, e.Endpoints())
+	for _, r := range NewPublisher(s).Publish(testContext(t), many) {
 		if r.Err != nil {
 			t.Fatal(r.Err)
 		}
 	}
 	on := map[cluster.LeaseID]int{}
-	for _, r := range stored(t, s, "many") {
+	for _, r := range storedEvents(t, s, "many") {
 		on[r.Lease]++
 	}
-	if n := slices.Max(slices.Collect(maps.Values(on))); n > maxOnLease || len(on) > 6 || on[0] != 0 {
-		t.Errorf("3,500 events are on %d leases, %d on one; want at most %d", len(on), n, maxOnLease)
+	if n := slices.Max(slices.Collect(maps.Values(on))); n > maxEventsPerLease || len(on) > 6 || on[0] != 0 {
+		t.Errorf("3,500 events are on %d leases, %d on one; want at most %d", len(on), n, maxEventsPerLease)
 	}
 	for id := range on {
-		answer, err := client.TimeToLive(timeout(t), clientv3.LeaseID(id))
-		if err != nil || answer.GrantedTTL != int64((MaxRetention+bucket)/time.Second) {
+		answer, err := client.TimeToLive(testContext(t), clientv3.LeaseID(id))
+		if err != nil || answer.GrantedTTL != int64((MaxRetention+bucketDuration)/time.Second) {
 			t.Errorf("lease %v: %+v, %v", id, answer, err)
 		}
 	}
 }
 
-func count(t *testing.T, client *clientv3.Client) int {
+func countLeases(t *testing.T, client *clientv3.Client) int {
 	t.Helper()
-	leases, err := client.Leases(timeout(t))
+	leases, err := client.Leases(testContext(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,19 +71,19 @@ func count(t *testing.T, client *clientv3.Client) int {
 func TestALeaseThatEndedIsReplaced(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t)
-	s := open(t, e.Endpoints())
+	s := openStore(t, e.Endpoints())
 	p := NewPublisher(s)
-	p.Publish(timeout(t), []Event{{Topic: "orders"}})
-	if err := s.Revoke(timeout(t), p.retention.lease); err != nil {
+	p.Publish(testContext(t), []Event{{Topic: "orders"}})
+	if err := s.Revoke(testContext(t), p.leases.lease); err != nil {
 		t.Fatal(err)
 	}
-	if r := p.Publish(timeout(t), []Event{{Topic: "orders"}})[0]; r.Err != nil {
+	if r := p.Publish(testContext(t), []Event{{Topic: "orders"}})[0]; r.Err != nil {
 		t.Error(r.Err)
 	}
-	hour := p.retention.lease
-	p.retention.now = func() time.Time { return time.Now().Add(bucket) }
-	if r := p.Publish(timeout(t), []Event{{Topic: "orders"}})[0]; r.Err != nil || p.retention.lease>>16 == hour>>16 {
-		t.Errorf("an hour later: %+v on lease %v after %v", r, p.retention.lease, hour)
+	hour := p.leases.lease
+	p.leases.now = func() time.Time { return time.Now().Add(bucketDuration) }
+	if r := p.Publish(testContext(t), []Event{{Topic: "orders"}})[0]; r.Err != nil || p.leases.lease>>16 == hour>>16 {
+		t.Errorf("an hour later: %+v on lease %v after %v", r, p.leases.lease, hour)
 	}
 }
 
@@ -91,9 +91,9 @@ func TestALeaseThatEndedIsReplaced(t *testing.T) {
 func TestPublishingLeavesNoWarningInEtcdsLog(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t, "--log-level=warn")
-	for i := range 3 * shared { // so that leases are met again
-		p := NewPublisher(open(t, e.Endpoints()))
-		if r := p.Publish(timeout(t), []Event{{Topic: "orders", Data: fmt.Append(nil, i)}})[0]; r.Err != nil {
+	for i := range 3 * numSharedLeases { // so that leases are met again
+		p := NewPublisher(openStore(t, e.Endpoints()))
+		if r := p.Publish(testContext(t), []Event{{Topic: "orders", Data: fmt.Append(nil, i)}})[0]; r.Err != nil {
 			t.Fatal(r.Err)
 		}
 	}

@@ -18,8 +18,8 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// gate returns a gate on a log that is up to date with a revision, and what counts the listings that it asks for.
-func (r *rig) gate(most int, rev int64) (g *Gate, asked *atomic.Int32) {
+// newGate returns a gate on a log that is up to date with a revision, and what counts the listings that it asks for.
+func (r *rig) newGate(most int, rev int64) (g *Gate, asked *atomic.Int32) {
 	r.t.Helper()
 	asked = new(atomic.Int32)
 	store, err := lease.Open(lease.Config{Endpoints: r.e.Endpoints(), Observe: func(op string, _ time.Duration, _ error) {
@@ -44,13 +44,13 @@ func (r *rig) gate(most int, rev int64) (g *Gate, asked *atomic.Int32) {
 	})
 	running.Go(func() { _ = log.Run(ctx) })
 	g = NewGate(log, store, most, slog.New(slog.DiscardHandler))
-	r.until(g, "topic-0", false) // has the log followed
-	r.knows(g, rev)
+	r.awaitFull(g, "topic-0", false) // has the log followed
+	r.awaitRevision(g, rev)
 	return g, asked
 }
 
-// knows returns once a gate's log is up to date with a revision.
-func (r *rig) knows(g *Gate, rev int64) {
+// awaitRevision returns once a gate's log is up to date with a revision.
+func (r *rig) awaitRevision(g *Gate, rev int64) {
 	r.t.Helper()
 	_, err := g.log.Get(r.ctx, events.Event{Topic: "none", ID: "none", At: events.Position{Rev: rev}}.Ref())
 	if !strings.Contains(err.Error(), events.ErrGone.Error()) {
@@ -58,8 +58,8 @@ func (r *rig) knows(g *Gate, rev int64) {
 	}
 }
 
-// until waits until the gate takes a topic for full, or for not full.
-func (r *rig) until(g *Gate, topic string, full bool) {
+// awaitFull waits until the gate takes a topic for full, or for not full.
+func (r *rig) awaitFull(g *Gate, topic string, full bool) {
 	r.t.Helper()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -79,13 +79,13 @@ func TestATopicIsFullWhileNoWebhookKeepsUp(t *testing.T) {
 	r.publish("paused", 0, 11)
 	r.put("resources/webhook/slow", `{"url":"https://a.example","topics":["slow"],"start":"oldest"}`)
 	r.publish("slow", 0, 11)
-	r.passed("removed", 1, "", "unread")
+	r.putCursor("removed", 1, "", "unread")
 	r.put("resources/webhook/down", `{"url":"https://a.example","topics":["unread"]}`)
-	r.passed("down", 1, `,"failing_since":"2026-01-01T00:00:00Z"`, "unread")
+	r.putCursor("down", 1, `,"failing_since":"2026-01-01T00:00:00Z"`, "unread")
 	r.publish("few", 0, 10)
 	passed := r.publish("a", 0, 5)
-	r.passed("w", passed, "", "a")
-	g, asked := r.gate(10, r.publish("a", 5, 10))
+	r.putCursor("w", passed, "", "a")
+	g, asked := r.newGate(10, r.publish("a", 5, 10))
 	for range 100 {
 		if err := g.Full(r.ctx, "few"); err != nil || asked.Load() != 0 {
 			t.Fatalf("of a topic with few events: %v, after %d listings", err, asked.Load())
@@ -105,20 +105,20 @@ func TestATopicIsFullWhileNoWebhookKeepsUp(t *testing.T) {
 		t.Errorf("etcd was asked for %d listings in a moment", n)
 	}
 	last := r.publish("a", 15, 1)
-	r.knows(g, last)
-	r.until(g, "a", true)
+	r.awaitRevision(g, last)
+	r.awaitFull(g, "a", true)
 	r.put("resources/webhook/quick", `{"url":"https://a.example","topics":["a*"]}`)
-	r.passed("quick", last, "", "a*")
-	r.until(g, "a", false)
+	r.putCursor("quick", last, "", "a*")
+	r.awaitFull(g, "a", false)
 }
 
 // Whoever publishes waits before etcd is full, for then it would take no claims either; and goes on when there is room.
 func TestNothingIsPublishedWhileEtcdIsNearlyFull(t *testing.T) {
 	const quota = 64 << 20
 	r := newRig(t, fmt.Sprint("--quota-backend-bytes=", quota))
-	g, _ := r.gate(1000, r.publish("a", 0, 1))
+	g, _ := r.newGate(1000, r.publish("a", 0, 1))
 	fresh := func() error {
-		g.room.Store(&room{})
+		g.space.Store(&spaceCheck{})
 		return g.Full(r.ctx, "a")
 	}
 	if err := fresh(); err != nil {
@@ -148,7 +148,7 @@ func TestNothingIsPublishedWhileEtcdIsNearlyFull(t *testing.T) {
 		select {
 		case <-tick.C:
 		case <-r.ctx.Done():
-			t.Fatalf("there is room, and nobody is let in: %v", g.room.Load().err)
+			t.Fatalf("there is room, and nobody is let in: %v", g.space.Load().err)
 		}
 	}
 }
@@ -156,19 +156,19 @@ func TestNothingIsPublishedWhileEtcdIsNearlyFull(t *testing.T) {
 // A webhook that was put since counts soon, though nothing seemed to be behind.
 func TestANewWebhookIsHeardOf(t *testing.T) {
 	r := newRig(t)
-	g, _ := r.gate(10, r.publish("a", 0, 11))
-	r.until(g, "a", false)
-	s := g.seen.Load()
+	g, _ := r.newGate(10, r.publish("a", 0, 11))
+	r.awaitFull(g, "a", false)
+	s := g.positions.Load()
 	r.put("resources/webhook/w", `{"url":"https://a.example","topics":["a"],"start":"oldest"}`)
-	g.seen.Store(&sight{readers: s.readers, at: s.at.Add(-known)})
-	r.until(g, "a", true)
+	g.positions.Store(&positionSnapshot{consumers: s.consumers, takenAt: s.takenAt.Add(-positionsTTL)})
+	r.awaitFull(g, "a", true)
 }
 
 // Who can't find out keeps nobody from publishing.
 func TestATopicTakesMoreWhileNothingIsKnown(t *testing.T) {
 	r := newRig(t)
 	r.put("resources/webhook/w", `{"url":"https://a.example","topics":["a"],"start":"oldest"}`)
-	g, _ := r.gate(10, r.publish("a", 0, 11))
+	g, _ := r.newGate(10, r.publish("a", 0, 11))
 	ctx, cancel := context.WithCancel(r.ctx)
 	cancel()
 	if err := g.Full(ctx, "a"); err != nil {

@@ -65,8 +65,8 @@ func (r *rig) publish(topic string, from, n int) int64 {
 	return r.put(pairs...)
 }
 
-// passed writes down that a webhook has passed a revision, as its holder would.
-func (r *rig) passed(id string, rev int64, more string, topics ...string) {
+// putCursor writes down that a webhook has passed a revision, as its holder would.
+func (r *rig) putCursor(id string, rev int64, more string, topics ...string) {
 	r.t.Helper()
 	names, err := json.Marshal(topics)
 	if err != nil {
@@ -75,10 +75,10 @@ func (r *rig) passed(id string, rev int64, more string, topics ...string) {
 	r.put("state/webhook/"+id+"/cursor", fmt.Sprintf(`{"topics":%s,"at":{"rev":"%d","name":"~"}%s}`, names, rev, more))
 }
 
-// there lists what lies below a path, each without it.
-func (r *rig) there(below string) (names []string) {
+// listKeys lists what lies below a path, each without it.
+func (r *rig) listKeys(below string) (names []string) {
 	r.t.Helper()
-	err := each(r.ctx, r.store, lease.Range{Below: below, KeysOnly: true}, func(rec cluster.Record) { names = append(names, rec.Path[len(below):]) })
+	err := forEachRecord(r.ctx, r.store, lease.Range{Below: below, KeysOnly: true}, func(rec cluster.Record) { names = append(names, rec.Path[len(below):]) })
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -86,23 +86,23 @@ func (r *rig) there(below string) (names []string) {
 }
 
 // events lists the events there are, and fails the test if they are not those that it wants.
-func (r *rig) want(want ...string) {
+func (r *rig) expectEvents(want ...string) {
 	r.t.Helper()
-	if got := r.there("topics/"); !slices.Equal(got, want) {
+	if got := r.listKeys("topics/"); !slices.Equal(got, want) {
 		r.t.Errorf("there are the events %q; want %q", got, want)
 	}
 }
 
 // hold begins a run under a new epoch.
-func (r *rig) hold(spec string) *heldTrim {
+func (r *rig) hold(spec string) *trimmer {
 	r.t.Helper()
-	s, err := readSpec([]byte(spec))
+	s, err := parseSpec([]byte(spec))
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	r.put(cluster.ResourcePath(Key), spec)
 	epoch := r.put(cluster.ClaimPath(Key), "{}")
-	h, err := r.runner.open(s, cluster.Claim{Key: Key, Epoch: epoch, Held: r.ctx, Report: func(cluster.Condition) {}})
+	h, err := r.runner.newTrimmer(s, cluster.Claim{Key: Key, Epoch: epoch, Held: r.ctx, Report: func(cluster.Condition) {}})
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -110,17 +110,17 @@ func (r *rig) hold(spec string) *heldTrim {
 	return h
 }
 
-// after lets time go by and then has all done that is to be done.
-func (r *rig) after(d time.Duration, h *heldTrim) {
+// advance lets time go by and then has all done that is to be done.
+func (r *rig) advance(d time.Duration, h *trimmer) {
 	r.t.Helper()
 	r.now = r.now.Add(d)
 	for more := true; more; {
 		var err error
-		if more, err = h.round(r.ctx); err != nil {
+		if more, err = h.runRound(r.ctx); err != nil {
 			r.t.Fatal(err)
 		}
 	}
 }
 
-// short is a spec with which an hour is long.
-const short = `{"retention":"1h","max_retention":"10h","max_events":1000}`
+// shortSpec is a spec with which an hour is long.
+const shortSpec = `{"retention":"1h","max_retention":"10h","max_events":1000}`

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// kept fails the test if something else is kept of resources than what it wants.
-func (r *rig) kept(want ...string) {
+// expectState fails the test if something else is kept of resources than what it wants.
+func (r *rig) expectState(want ...string) {
 	r.t.Helper()
 	var got []string
 	for _, below := range []string{"applied/", "asks/", "state/", "status-reports/", "status/", "tokens/"} {
-		for _, name := range r.there(below) {
+		for _, name := range r.listKeys(below) {
 			got = append(got, below+name)
 		}
 	}
@@ -21,8 +21,8 @@ func (r *rig) kept(want ...string) {
 	}
 }
 
-// graceful is a spec with a grace of ten minutes, and an age for the log that none comes to.
-const graceful = `{"grace":"10m"}`
+// graceSpec is a spec with a grace of ten minutes, and an age for the log that none comes to.
+const graceSpec = `{"grace":"10m"}`
 
 func TestWhatIsKeptOfARemovedResourceGoesAfterItsGrace(t *testing.T) {
 	r := newRig(t)
@@ -30,20 +30,20 @@ func TestWhatIsKeptOfARemovedResourceGoesAfterItsGrace(t *testing.T) {
 	r.put("state/webhook/gone/cursor", "{}", "status/webhook/gone", "{}", "asks/webhook/gone/1", "{}", "state/webhook/gone2/cursor", "{}")
 	r.put("applied/webhook/gone", "{}", "status-reports/webhook/gone", "{}", "tokens/webhook/gone", "[]", "tokens/webhook/here", "[]")
 	r.put("status/webhook/held", "{}", "claims/webhook/held", "{}")
-	h := r.hold(graceful)
-	h.tidied = r.now.Add(-time.Hour)
+	h := r.hold(graceSpec)
+	h.sweptAt = r.now.Add(-time.Hour)
 	before := []string{
 		"applied/webhook/gone", "asks/webhook/gone/1", "asks/webhook/here/1",
 		"state/webhook/gone/cursor", "state/webhook/gone2/cursor", "state/webhook/here/cursor",
 		"status-reports/webhook/gone", "status/webhook/gone", "status/webhook/held", "status/webhook/here",
 		"tokens/webhook/gone", "tokens/webhook/here",
 	}
-	r.after(0, h)
-	r.after(9*time.Minute, h)
-	r.kept(before...)
+	r.advance(0, h)
+	r.advance(9*time.Minute, h)
+	r.expectState(before...)
 	r.put("resources/webhook/gone2", "{}")
-	r.after(5*time.Minute, h)
-	r.kept("asks/webhook/here/1", "state/webhook/gone2/cursor", "state/webhook/here/cursor", "status/webhook/held", "status/webhook/here",
+	r.advance(5*time.Minute, h)
+	r.expectState("asks/webhook/here/1", "state/webhook/gone2/cursor", "state/webhook/here/cursor", "status/webhook/held", "status/webhook/here",
 		"tokens/webhook/here")
 }
 
@@ -51,15 +51,15 @@ func TestWhatIsKeptOfARemovedResourceGoesAfterItsGrace(t *testing.T) {
 func TestGraceBeginsWithTheLastWrite(t *testing.T) {
 	r := newRig(t)
 	r.put("state/webhook/w/cursor", "1")
-	h := r.hold(graceful)
-	h.tidied = r.now.Add(-time.Hour)
-	r.after(0, h)
+	h := r.hold(graceSpec)
+	h.sweptAt = r.now.Add(-time.Hour)
+	r.advance(0, h)
 	r.put("state/webhook/w/cursor", "2")
-	r.after(9*time.Minute, h)
-	r.after(6*time.Minute, h)
-	r.kept("state/webhook/w/cursor")
-	r.after(5*time.Minute, h)
-	r.kept()
+	r.advance(9*time.Minute, h)
+	r.advance(6*time.Minute, h)
+	r.expectState("state/webhook/w/cursor")
+	r.advance(5*time.Minute, h)
+	r.expectState()
 }
 
 // A resource that is put again just before what is kept of it would go keeps all of it.
@@ -68,18 +68,18 @@ func TestAResourceThatIsPutAgainKeepsWhatItHad(t *testing.T) {
 		t.Run(again, func(t *testing.T) {
 			r := newRig(t)
 			r.put("state/webhook/w/cursor", "1", "status/webhook/w", "1")
-			h := r.hold(graceful)
-			found, err := h.leftovers(r.ctx)
+			h := r.hold(graceSpec)
+			found, err := h.findOrphans(r.ctx)
 			if err != nil || len(found) != 1 {
 				t.Fatalf("found %v, %v", found, err)
 			}
 			r.put(again, "{}")
 			for k, l := range found {
-				if err := h.remove(r.ctx, k, l); err != nil {
+				if err := h.deleteOrphan(r.ctx, k, l); err != nil {
 					t.Fatal(err)
 				}
 			}
-			r.kept("state/webhook/w/cursor", "status/webhook/w")
+			r.expectState("state/webhook/w/cursor", "status/webhook/w")
 		})
 	}
 }
@@ -92,6 +92,6 @@ func TestManyKeysOfARemovedResourceGo(t *testing.T) {
 	}
 	r.put(pairs...)
 	h := r.hold(`{"grace":"0s"}`)
-	r.after(0, h)
-	r.kept()
+	r.advance(0, h)
+	r.expectState()
 }

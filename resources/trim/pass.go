@@ -15,42 +15,42 @@ import (
 	"github.com/drm-cluster/drm/resources/webhook"
 )
 
-// maxPass is how many events of each sort one pass remembers, and so deletes, at most. That bounds its memory, and the
+// maxEventsPerPass is how many events of each sort one pass remembers, and so deletes, at most. That bounds its memory, and the
 // age of what it knows of webhooks.
-const maxPass = 20_000
+const maxEventsPerPass = 20_000
 
-// event is one that may be deleted.
-type event struct {
-	path   string
-	at     events.Position
-	passed bool // every webhook that wants its topic has, and none names it
-	idle   bool // the same, counting only webhooks that take events at present
+// candidate is one that may be deleted.
+type candidate struct {
+	path             string
+	at               events.Position
+	consumed         bool // every webhook that wants its topic has, and none names it
+	consumedByActive bool // the same, counting only webhooks that take events at present
 }
 
 // pass goes through the log once and decides what is to be deleted.
 type pass struct {
-	readers   *readers
-	refs      *names
-	most      int   // of each sort
-	ripe, old int64 // up to these revisions events are older than retention and max_retention
+	consumers                     *consumers
+	refs                          *bloomFilter
+	limit                         int   // of each sort
+	retentionRev, maxRetentionRev int64 // up to these revisions events are older than retention and max_retention
 
-	topic   string // of the event before: they come topic by topic
-	webhook span   // its readers
-	read    bool   // it has one
+	topic       string   // of the event before: they come topic by topic
+	progress    progress // its readers
+	hasConsumer bool     // it has one
 
-	stay   int                   // how many are not due
-	needed bool                  // one of them is older than retention
-	over   *events.Window[event] // of those that are due
-	spare  *events.Window[event] // that stay, and which every webhook has passed
-	wanted *events.Window[event] // that stay, the others
+	numRetained int                       // how many are not due
+	hasOverdue  bool                      // one of them is older than retention
+	expired     *events.Window[candidate] // of those that are due
+	consumed    *events.Window[candidate] // that stay, and which every webhook has passed
+	unconsumed  *events.Window[candidate] // that stay, the others
 }
 
-func newPass(most int, r *readers, refs *names, ripe, old int64) *pass {
-	oldest := func(a, b event) int { return a.at.Compare(b.at) }
+func newPass(limit int, r *consumers, refs *bloomFilter, retentionRev, maxRetentionRev int64) *pass {
+	oldest := func(a, b candidate) int { return a.at.Compare(b.at) }
 	// Events that pile up for a webhook that takes nothing must not push out what others are about to send.
-	idle := func(a, b event) int {
-		if a.idle != b.idle {
-			if a.idle {
+	idleFirst := func(a, b candidate) int {
+		if a.consumedByActive != b.consumedByActive {
+			if a.consumedByActive {
 				return -1
 			}
 			return 1
@@ -58,119 +58,119 @@ func newPass(most int, r *readers, refs *names, ripe, old int64) *pass {
 		return oldest(a, b)
 	}
 	return &pass{
-		readers: r, refs: refs, most: most, ripe: ripe, old: old,
-		over: events.NewWindow(most, oldest), spare: events.NewWindow(most, oldest), wanted: events.NewWindow(most, idle),
+		consumers: r, refs: refs, limit: limit, retentionRev: retentionRev, maxRetentionRev: maxRetentionRev,
+		expired: events.NewWindow(limit, oldest), consumed: events.NewWindow(limit, oldest), unconsumed: events.NewWindow(limit, idleFirst),
 	}
 }
 
-// look takes one event of the log in.
-func (p *pass) look(e events.Listed) {
+// addEvent takes one event of the log in.
+func (p *pass) addEvent(e events.Listed) {
 	if e.Topic != p.topic {
 		p.topic = e.Topic
-		p.webhook, p.read = p.readers.of(e.Topic)
+		p.progress, p.hasConsumer = p.consumers.progressOf(e.Topic)
 	}
-	v := event{path: e.Path, at: e.At}
-	if !p.refs.has(e.Ref()) {
-		v.passed = !p.read || e.At.Compare(p.webhook.slowest) <= 0
-		v.idle = !p.webhook.taken || e.At.Compare(p.webhook.last) <= 0
+	v := candidate{path: e.Path, at: e.At}
+	if !p.refs.mayContain(e.Ref()) {
+		v.consumed = !p.hasConsumer || e.At.Compare(p.progress.slowest) <= 0
+		v.consumedByActive = !p.progress.hasActive || e.At.Compare(p.progress.slowestActive) <= 0
 	}
 	switch {
-	case e.At.Rev <= p.old, v.passed && e.At.Rev <= p.ripe:
-		p.over.Add(v)
+	case e.At.Rev <= p.maxRetentionRev, v.consumed && e.At.Rev <= p.retentionRev:
+		p.expired.Add(v)
 		return
-	case v.passed:
-		p.spare.Add(v)
+	case v.consumed:
+		p.consumed.Add(v)
 	default:
-		p.needed = p.needed || e.At.Rev <= p.ripe
-		p.wanted.Add(v)
+		p.hasOverdue = p.hasOverdue || e.At.Rev <= p.retentionRev
+		p.unconsumed.Add(v)
 	}
-	p.stay++
+	p.numRetained++
 }
 
-// doom is a list of events to delete for one reason, oldest first.
-type doom struct {
+// deletionList is a list of events to delete for one reason, oldest first.
+type deletionList struct {
 	reason string
-	events []event
+	events []candidate
 }
 
-// choose decides what to delete so that at most so many events stay: first what is too old, then what every webhook has
+// chooseDeletions decides what to delete so that at most so many events stay: first what is too old, then what every webhook has
 // passed, then what only webhooks need that take nothing at present, and last the others. more says that one pass could
 // not hold all.
-func (p *pass) choose(most int) (all []doom, more bool) {
-	over, more := p.over.First()
-	byAge := map[bool][]event{}
-	for _, e := range over {
-		byAge[e.passed] = append(byAge[e.passed], e)
+func (p *pass) chooseDeletions(maxEvents int) (all []deletionList, more bool) {
+	expired, more := p.expired.First()
+	byAge := map[bool][]candidate{}
+	for _, e := range expired {
+		byAge[e.consumed] = append(byAge[e.consumed], e)
 	}
-	excess := max(p.stay-most, 0)
-	spare, _ := p.spare.First()
-	spare = spare[:min(len(spare), excess)]
-	excess -= len(spare)
-	wanted, _ := p.wanted.First()
-	if len(spare) == p.most {
-		wanted = nil // there may be more that all have passed
+	excess := max(p.numRetained-maxEvents, 0)
+	consumed, _ := p.consumed.First()
+	consumed = consumed[:min(len(consumed), excess)]
+	excess -= len(consumed)
+	unconsumed, _ := p.unconsumed.First()
+	if len(consumed) == p.limit {
+		unconsumed = nil // there may be more that all have passed
 	}
-	wanted = wanted[:min(len(wanted), excess)]
-	slices.SortFunc(wanted, func(a, b event) int { return a.at.Compare(b.at) })
-	return []doom{
-		{resources.TrimPassed, append(byAge[true], spare...)},
+	unconsumed = unconsumed[:min(len(unconsumed), excess)]
+	slices.SortFunc(unconsumed, func(a, b candidate) int { return a.at.Compare(b.at) })
+	return []deletionList{
+		{resources.TrimPassed, append(byAge[true], consumed...)},
 		{resources.TrimMaxRetention, byAge[false]},
-		{resources.TrimMaxEvents, wanted},
-	}, more || excess > len(wanted)
+		{resources.TrimMaxEvents, unconsumed},
+	}, more || excess > len(unconsumed)
 }
 
-// pass deletes what may be deleted, as far as it fits into one pass.
-func (h *heldTrim) pass(ctx context.Context) (more bool, err error) {
-	refs := newNames()
-	r, err := survey(ctx, h.store, refs)
+// runPass deletes what may be deleted, as far as it fits into one pass.
+func (h *trimmer) runPass(ctx context.Context) (more bool, err error) {
+	refs := newBloomFilter()
+	r, err := loadConsumers(ctx, h.store, refs)
 	if err != nil {
 		return false, err
 	}
-	p := newPass(h.perPass, r, refs, h.ages.before(time.Duration(h.spec.Retention)), h.ages.before(time.Duration(h.spec.MaxRetention)))
+	p := newPass(h.perPass, r, refs, h.ages.revOlderThan(time.Duration(h.spec.Retention)), h.ages.revOlderThan(time.Duration(h.spec.MaxRetention)))
 	err = events.List(ctx, h.store, []string{"*"}, func(e events.Listed) error {
-		p.look(e)
+		p.addEvent(e)
 		return ctx.Err()
 	})
 	if err != nil {
 		return false, err
 	}
-	all, more := p.choose(h.spec.MaxEvents)
-	h.lost = nil
+	all, more := p.chooseDeletions(h.spec.MaxEvents)
+	h.lossErr = nil
 	for _, d := range all {
-		if err := h.delete(ctx, d); err != nil {
+		if err := h.deleteEvents(ctx, d); err != nil {
 			return false, err
 		}
 	}
 	if !more {
-		h.passed, h.needed = p.ripe, p.needed
+		h.trimmedRev, h.hasOverdue = p.retentionRev, p.hasOverdue
 	}
 	return more, nil
 }
 
-// delete deletes events, and says so aloud when somebody needed them.
-func (h *heldTrim) delete(ctx context.Context, d doom) error {
-	gone := 0
+// deleteEvents deletes events, and says so aloud when somebody needed them.
+func (h *trimmer) deleteEvents(ctx context.Context, d deletionList) error {
+	deleted := 0
 	defer func() {
-		h.meter.Trim(d.reason, gone)
-		if d.reason == resources.TrimPassed || gone == 0 {
+		h.meter.Trim(d.reason, deleted)
+		if d.reason == resources.TrimPassed || deleted == 0 {
 			return
 		}
-		h.lost = fmt.Errorf("delete events: %d that not every webhook has delivered, from %s to %s: there is more than %s",
-			gone, d.events[0].at, d.events[len(d.events)-1].at, d.reason)
-		h.logger.Error("events were deleted that not every webhook has delivered", "events", gone, "reason", d.reason,
+		h.lossErr = fmt.Errorf("delete events: %d that not every webhook has delivered, from %s to %s: there is more than %s",
+			deleted, d.events[0].at, d.events[len(d.events)-1].at, d.reason)
+		h.logger.Error("events were deleted that not every webhook has delivered", "events", deleted, "reason", d.reason,
 			"from", d.events[0].at.String(), "to", d.events[len(d.events)-1].at.String())
 	}()
 	for left := d.events; len(left) > 0; {
 		n := min(len(left), cluster.MaxCommit/2)
 		ops, claims := make([]cluster.Op, n), map[string]cluster.Op{}
 		for i, e := range left[:n] {
-			ops[i] = h.deletion(e.path, e.at.Rev)
+			ops[i] = h.deleteOp(e.path, e.at.Rev)
 			if claim := events.ClaimOn(e.path); claim != "" { // it was written with the event, if there is one
-				claims[claim] = h.deletion(claim, e.at.Rev)
+				claims[claim] = h.deleteOp(claim, e.at.Rev)
 			}
 		}
-		done, err := h.commit(ctx, ops, slices.Collect(maps.Values(claims))...)
-		if gone += done; err != nil {
+		done, err := h.commitDeletions(ctx, ops, slices.Collect(maps.Values(claims))...)
+		if deleted += done; err != nil {
 			return fmt.Errorf("delete events: %w", err)
 		}
 		left = left[n:]
@@ -178,68 +178,68 @@ func (h *heldTrim) delete(ctx context.Context, d doom) error {
 	return nil
 }
 
-// deletion deletes a key as it was at a revision.
-func (h *heldTrim) deletion(path string, rev int64) cluster.Op {
+// deleteOp deletes a key as it was at a revision.
+func (h *trimmer) deleteOp(path string, rev int64) cluster.Op {
 	return cluster.Op{If: []cluster.Guard{h.fence(), {Path: path, Rev: rev}}, Path: path, Delete: true}
 }
 
-// readers tells how far the webhooks of each topic have got.
-type readers struct {
-	names map[string]span // by topic
-	globs map[string]span
+// consumers tells how far the webhooks of each topic have got.
+type consumers struct {
+	names map[string]progress // by topic
+	globs map[string]progress
 }
 
-// span is how far the readers of a topic are: what comes after the slowest is needed.
-type span struct {
+// progress is how far the readers of a topic are: what comes after the slowest is needed.
+type progress struct {
 	slowest events.Position
 	// These are about webhooks that take events at present, if there are any; the others are paused, disabled or
 	// failing.
-	taken          bool
-	last, quickest events.Position
+	hasActive                    bool
+	slowestActive, fastestActive events.Position
 }
 
-// join returns the span of the readers of both.
-func (s span) join(other span) span {
+// merge returns the span of the readers of both.
+func (s progress) merge(other progress) progress {
 	if other.slowest.Compare(s.slowest) < 0 {
 		s.slowest = other.slowest
 	}
 	switch {
-	case !other.taken:
-	case !s.taken:
-		s.taken, s.last, s.quickest = true, other.last, other.quickest
+	case !other.hasActive:
+	case !s.hasActive:
+		s.hasActive, s.slowestActive, s.fastestActive = true, other.slowestActive, other.fastestActive
 	default:
-		if other.last.Compare(s.last) < 0 {
-			s.last = other.last
+		if other.slowestActive.Compare(s.slowestActive) < 0 {
+			s.slowestActive = other.slowestActive
 		}
-		if other.quickest.Compare(s.quickest) > 0 {
-			s.quickest = other.quickest
+		if other.fastestActive.Compare(s.fastestActive) > 0 {
+			s.fastestActive = other.fastestActive
 		}
 	}
 	return s
 }
 
-func (r *readers) add(n webhook.Need) {
+func (r *consumers) add(n webhook.Need) {
 	for _, topic := range n.Topics {
 		into := r.names
 		if strings.Contains(topic, "*") {
 			into = r.globs
 		}
-		now := span{slowest: n.After, taken: !n.Idle, last: n.After, quickest: n.After}
+		p := progress{slowest: n.After, hasActive: !n.Idle, slowestActive: n.After, fastestActive: n.After}
 		if before, ok := into[topic]; ok {
-			now = now.join(before)
+			p = p.merge(before)
 		}
-		into[topic] = now
+		into[topic] = p
 	}
 }
 
-// of returns how far the readers of a topic are; ok is false when it has none.
-func (r *readers) of(topic string) (all span, ok bool) {
+// progressOf returns how far the readers of a topic are; ok is false when it has none.
+func (r *consumers) progressOf(topic string) (all progress, ok bool) {
 	all, ok = r.names[topic]
 	for glob, other := range r.globs {
 		switch {
 		case !events.Match(glob, topic):
 		case ok:
-			all = all.join(other)
+			all = all.merge(other)
 		default:
 			all, ok = other, true
 		}
@@ -247,25 +247,25 @@ func (r *readers) of(topic string) (all span, ok bool) {
 	return all, ok
 }
 
-// quickest returns the position of the webhook that is furthest along in a topic; ok is false when none reads it.
-func (r *readers) quickest(topic string) (at events.Position, ok bool) {
-	all, _ := r.of(topic)
-	return all.quickest, all.taken
+// fastestActive returns the position of the webhook that is furthest along in a topic; ok is false when none reads it.
+func (r *consumers) fastestActive(topic string) (at events.Position, ok bool) {
+	all, _ := r.progressOf(topic)
+	return all.fastestActive, all.hasActive
 }
 
 // Where webhooks, and what they keep, lie.
 var (
-	webhooks    = cluster.ResourcePath(cluster.Key{Kind: webhook.Kind})
-	webhookKept = "state/" + webhook.Kind + "/"
+	webhookSpecRoot  = cluster.ResourcePath(cluster.Key{Kind: webhook.Kind})
+	webhookStateRoot = "state/" + webhook.Kind + "/"
 )
 
-// survey finds out what all webhooks need, and adds the events that they name to refs, unless that is nil. It reads
+// loadConsumers finds out what all webhooks need, and adds the events that they name to refs, unless that is nil. It reads
 // their state before their specs: a webhook put in between is then taken to have passed nothing. One with a cursor and
 // without a spec was removed, and may be put again.
-func survey(ctx context.Context, store *lease.Store, refs *names) (*readers, error) {
+func loadConsumers(ctx context.Context, store *lease.Store, refs *bloomFilter) (*consumers, error) {
 	cursors := map[string]*webhook.Need{}
-	err := each(ctx, store, lease.Range{Below: webhookKept}, func(rec cluster.Record) {
-		id, name, _ := strings.Cut(rec.Path[len(webhookKept):], "/")
+	err := forEachRecord(ctx, store, lease.Range{Below: webhookStateRoot}, func(rec cluster.Record) {
+		id, name, _ := strings.Cut(rec.Path[len(webhookStateRoot):], "/")
 		e := webhook.ReadEntry(name, rec.Value)
 		if e.Cursor != nil {
 			cursors[id] = e.Cursor
@@ -279,9 +279,9 @@ func survey(ctx context.Context, store *lease.Store, refs *names) (*readers, err
 	if err != nil {
 		return nil, fmt.Errorf("read what webhooks have passed: %w", err)
 	}
-	r := &readers{map[string]span{}, map[string]span{}}
-	err = each(ctx, store, lease.Range{Below: webhooks}, func(rec cluster.Record) {
-		id := rec.Path[len(webhooks):]
+	r := &consumers{map[string]progress{}, map[string]progress{}}
+	err = forEachRecord(ctx, store, lease.Range{Below: webhookSpecRoot}, func(rec cluster.Record) {
+		id := rec.Path[len(webhookSpecRoot):]
 		for _, n := range webhook.NeedsOf(rec.Value, rec.Created, cursors[id]) {
 			r.add(n)
 		}
@@ -297,8 +297,8 @@ func survey(ctx context.Context, store *lease.Store, refs *names) (*readers, err
 	return r, nil
 }
 
-// each calls do with every record of a range.
-func each(ctx context.Context, store *lease.Store, r lease.Range, do func(cluster.Record)) error {
+// forEachRecord calls do with every record of a range.
+func forEachRecord(ctx context.Context, store *lease.Store, r lease.Range, do func(cluster.Record)) error {
 	return store.List(ctx, r, func(b cluster.Batch) error {
 		for _, rec := range b.Records {
 			do(rec)

@@ -19,8 +19,8 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// counted fails the test if other numbers of events were deleted for these reasons.
-func (r *rig) counted(want map[string]int) {
+// expectTrimmed fails the test if other numbers of events were deleted for these reasons.
+func (r *rig) expectTrimmed(want map[string]int) {
 	r.t.Helper()
 	if !maps.Equal(r.trimmed, want) {
 		r.t.Errorf("deleted %v; want %v\n%s", r.trimmed, want, r.log)
@@ -33,24 +33,24 @@ func TestWhatEverybodyHasPassedGoesAfterItsRetention(t *testing.T) {
 	first := r.publish("orders", 1, 1)
 	last := r.publish("orders", 2, 1)
 	r.publish("unread", 1, 1)
-	r.passed("fast", last, "", "orders")
-	r.passed("slow", first, "", "o*")
-	h := r.hold(short)
-	r.after(0, h)
-	r.after(59*time.Minute, h)
+	r.putCursor("fast", last, "", "orders")
+	r.putCursor("slow", first, "", "o*")
+	h := r.hold(shortSpec)
+	r.advance(0, h)
+	r.advance(59*time.Minute, h)
 	r.publish("orders", 3, 1)
-	if _, err := h.pass(r.ctx); err != nil {
+	if _, err := h.runPass(r.ctx); err != nil {
 		t.Fatal(err)
 	}
-	r.want("orders/e000001", "orders/e000002", "orders/e000003", "unread/e000001")
-	r.after(time.Minute, h)
-	r.want("orders/e000002", "orders/e000003")
-	r.passed("slow", last, "", "o*")
-	r.after(time.Minute, h)
-	r.want("orders/e000003")
-	r.counted(map[string]int{resources.TrimPassed: 3})
-	if h.lost != nil {
-		t.Errorf("told of a loss: %v", h.lost)
+	r.expectEvents("orders/e000001", "orders/e000002", "orders/e000003", "unread/e000001")
+	r.advance(time.Minute, h)
+	r.expectEvents("orders/e000002", "orders/e000003")
+	r.putCursor("slow", last, "", "o*")
+	r.advance(time.Minute, h)
+	r.expectEvents("orders/e000003")
+	r.expectTrimmed(map[string]int{resources.TrimPassed: 3})
+	if h.lossErr != nil {
+		t.Errorf("told of a loss: %v", h.lossErr)
 	}
 }
 
@@ -83,10 +83,10 @@ func TestWhatAWebhookMayStillWantStays(t *testing.T) {
 				r.put("state/webhook/w/cursor", strings.ReplaceAll(c.cursor, "REV", fmt.Sprint(rev)))
 			}
 			r.put("topics/a/e2", "1", "topics/b/e2", "1")
-			h := r.hold(short)
-			r.after(0, h)
-			r.after(2*time.Hour, h)
-			r.want(c.want...)
+			h := r.hold(shortSpec)
+			r.advance(0, h)
+			r.advance(2*time.Hour, h)
+			r.expectEvents(c.want...)
 		})
 	}
 }
@@ -96,19 +96,19 @@ func TestWhatALedgerNamesStaysUntilMaxRetention(t *testing.T) {
 	r.put("resources/webhook/w", `{"url":"https://a.example","topics":["a"]}`)
 	rev := r.put("topics/a/flies", "1", "topics/a/waits", "1", "topics/a/doubted", "1", "topics/a/dead", "1", "topics/a/done", "1")
 	ref := func(id string) string { return fmt.Sprintf("%016x~a~%s", rev, id) }
-	r.passed("w", rev, `,"flight":[{"event":"`+ref("flies")+`","attempt":1}]`, "a")
+	r.putCursor("w", rev, `,"flight":[{"event":"`+ref("flies")+`","attempt":1}]`, "a")
 	for dir, id := range map[string]string{"waiting": "waits", "doubt": "doubted", "dead": "dead"} {
 		r.put("state/webhook/w/"+dir+"/"+ref(id), `{"attempt":1}`)
 	}
-	h := r.hold(short)
-	r.after(0, h)
-	r.after(9*time.Hour, h)
-	r.want("a/dead", "a/doubted", "a/flies", "a/waits")
-	r.counted(map[string]int{resources.TrimPassed: 1})
-	r.after(time.Hour, h)
-	r.want()
-	r.counted(map[string]int{resources.TrimPassed: 1, resources.TrimMaxRetention: 4})
-	if h.lost == nil {
+	h := r.hold(shortSpec)
+	r.advance(0, h)
+	r.advance(9*time.Hour, h)
+	r.expectEvents("a/dead", "a/doubted", "a/flies", "a/waits")
+	r.expectTrimmed(map[string]int{resources.TrimPassed: 1})
+	r.advance(time.Hour, h)
+	r.expectEvents()
+	r.expectTrimmed(map[string]int{resources.TrimPassed: 1, resources.TrimMaxRetention: 4})
+	if h.lossErr == nil {
 		t.Error("nobody is told of the loss")
 	}
 }
@@ -120,44 +120,44 @@ func TestTooManyGoOldestFirstAndPassedOnesBeforeThose(t *testing.T) {
 	r.publish("spare", 1, 3)
 	r.publish("wanted", 4, 1)
 	h := r.hold(`{"retention":"1h","max_retention":"10h","max_events":5}`)
-	r.after(0, h)
-	r.want("spare/e000003", "wanted/e000001", "wanted/e000002", "wanted/e000003", "wanted/e000004")
-	r.counted(map[string]int{resources.TrimPassed: 2})
+	r.advance(0, h)
+	r.expectEvents("spare/e000003", "wanted/e000001", "wanted/e000002", "wanted/e000003", "wanted/e000004")
+	r.expectTrimmed(map[string]int{resources.TrimPassed: 2})
 	h = r.hold(`{"retention":"1h","max_retention":"10h","max_events":2}`)
-	r.after(0, h)
-	r.want("wanted/e000003", "wanted/e000004")
-	r.counted(map[string]int{resources.TrimPassed: 3, resources.TrimMaxEvents: 2})
+	r.advance(0, h)
+	r.expectEvents("wanted/e000003", "wanted/e000004")
+	r.expectTrimmed(map[string]int{resources.TrimPassed: 3, resources.TrimMaxEvents: 2})
 }
 
 // The event that a key had is another than the one that it has now.
 func TestOnlyWhatWasLookedAtGoes(t *testing.T) {
 	r := newRig(t)
-	h := r.hold(short)
+	h := r.hold(shortSpec)
 	rev := r.publish("a", 1, 2)
 	r.put("topics/a/e000001", "again")
-	doomed := doom{resources.TrimPassed, []event{{path: "topics/a/e000001"}, {path: "topics/a/e000002"}}}
+	doomed := deletionList{resources.TrimPassed, []candidate{{path: "topics/a/e000001"}, {path: "topics/a/e000002"}}}
 	for i := range doomed.events {
 		doomed.events[i].at.Rev = rev
 	}
-	if err := h.delete(r.ctx, doomed); err != nil {
+	if err := h.deleteEvents(r.ctx, doomed); err != nil {
 		t.Fatal(err)
 	}
-	r.want("a/e000001")
-	r.counted(map[string]int{resources.TrimPassed: 1})
+	r.expectEvents("a/e000001")
+	r.expectTrimmed(map[string]int{resources.TrimPassed: 1})
 }
 
 func TestAHolderThatWasReplacedDeletesNothing(t *testing.T) {
 	r := newRig(t)
-	h := r.hold(short)
+	h := r.hold(shortSpec)
 	r.publish("a", 1, 1)
-	r.after(0, h)
+	r.advance(0, h)
 	r.put(cluster.ClaimPath(Key), "{}")
 	r.now = r.now.Add(2 * time.Hour)
-	h.count()
-	if _, err := h.pass(r.ctx); !errors.Is(err, state.ErrFenced) {
+	h.advanceAge()
+	if _, err := h.runPass(r.ctx); !errors.Is(err, state.ErrFenced) {
 		t.Errorf("a holder that was replaced: %v; want %v", err, state.ErrFenced)
 	}
-	r.want("a/e000001")
+	r.expectEvents("a/e000001")
 }
 
 // With an event goes the record of whose its id is; that of another event stays.
@@ -166,11 +166,11 @@ func TestIDsAreFreeWhenTheirEventsAreGone(t *testing.T) {
 	r.put("topics/a/o-1", "1", "taken/o-1", "a")
 	r.put("topics/a/o-2", "1")
 	r.put("taken/o-2", "b")
-	h := r.hold(short)
-	r.after(0, h)
-	r.after(2*time.Hour, h)
-	r.want()
-	if got := r.there("taken/"); !slices.Equal(got, []string{"o-2"}) {
+	h := r.hold(shortSpec)
+	r.advance(0, h)
+	r.advance(2*time.Hour, h)
+	r.expectEvents()
+	if got := r.listKeys("taken/"); !slices.Equal(got, []string{"o-2"}) {
 		t.Errorf("the ids %q are taken", got)
 	}
 }
@@ -186,12 +186,12 @@ func TestAWebhookThatIsDownPushesNobodyOut(t *testing.T) {
 	r.put("resources/webhook/down", `{"url":"https://a.example","topics":["down","shared"],"start":"oldest"}`,
 		"resources/webhook/slow", `{"url":"https://a.example","topics":["own"],"start":"oldest"}`,
 		"resources/webhook/well", `{"url":"https://a.example","topics":["shared"],"start":"oldest"}`)
-	r.passed("down", 1, `,"failing_since":"2026-01-01T00:00:00Z"`, "down", "shared")
-	r.passed("well", last, "", "shared")
+	r.putCursor("down", 1, `,"failing_since":"2026-01-01T00:00:00Z"`, "down", "shared")
+	r.putCursor("well", last, "", "shared")
 	h := r.hold(`{"max_events":3}`)
-	r.after(0, h)
-	r.want("own/e000000", "own/e000001", "shared/e000012")
-	r.counted(map[string]int{resources.TrimMaxEvents: 32})
+	r.advance(0, h)
+	r.expectEvents("own/e000000", "own/e000001", "shared/e000012")
+	r.expectTrimmed(map[string]int{resources.TrimMaxEvents: 32})
 }
 
 // BenchmarkPass goes through a million events and deletes as many as one pass does, and tells how much memory that
@@ -204,27 +204,27 @@ func BenchmarkPass(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer store.Close()
-	fill(b, store, n)
+	putEvents(b, store, n)
 	claim, err := store.Commit(ctx, []cluster.Op{{Path: cluster.ClaimPath(Key)}})
 	if err != nil {
 		b.Fatal(err)
 	}
-	s := defaults()
-	h := &heldTrim{Runner: New(Options{Store: store}), spec: &s, claim: cluster.Claim{Key: Key, Epoch: claim.Rev}, perPass: maxPass}
+	s := defaultSpec()
+	h := &trimmer{Runner: New(Options{Store: store}), spec: &s, claim: cluster.Claim{Key: Key, Epoch: claim.Rev}, perPass: maxEventsPerPass}
 	runtime.GC()
-	before, peak := heap(), uint64(0)
+	before, peak := heapAlloc(), uint64(0)
 	watching, stop := context.WithCancel(ctx)
 	var watch sync.WaitGroup
 	watch.Go(func() {
 		tick := time.NewTicker(5 * time.Millisecond)
 		defer tick.Stop()
 		for watching.Err() == nil {
-			peak = max(peak, heap())
+			peak = max(peak, heapAlloc())
 			<-tick.C
 		}
 	})
 	for b.Loop() {
-		if _, err := h.pass(ctx); err != nil {
+		if _, err := h.runPass(ctx); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -233,8 +233,8 @@ func BenchmarkPass(b *testing.B) {
 	b.ReportMetric(float64(peak-before)/(1<<20), "MiB-peak")
 }
 
-// fill puts n events of one topic.
-func fill(b *testing.B, store *lease.Store, n int) {
+// putEvents puts n events of one topic.
+func putEvents(b *testing.B, store *lease.Store, n int) {
 	b.Helper()
 	ops := make([]cluster.Op, cluster.MaxCommit)
 	for from := 0; from < n; from += len(ops) {
@@ -247,7 +247,7 @@ func fill(b *testing.B, store *lease.Store, n int) {
 	}
 }
 
-func heap() uint64 {
+func heapAlloc() uint64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.HeapAlloc

@@ -82,39 +82,39 @@ func Provide(ctx context.Context, store *lease.Store) error {
 
 // Check implements cluster.Runner: it says what is wrong with a spec.
 func (r *Runner) Check(raw json.RawMessage) error {
-	_, err := readSpec(raw)
+	_, err := parseSpec(raw)
 	return err
 }
 
-// heldTrim is the resource for the time of one run. It belongs to the goroutine of Run.
-type heldTrim struct {
+// trimmer is the resource for the time of one run. It belongs to the goroutine of Run.
+type trimmer struct {
 	*Runner
 	claim   cluster.Claim
 	spec    *spec
 	page    *state.Page
 	perPass int // maxPass
 
-	ages    ages
-	counted cluster.Instant  // ages has counted the time up to here
-	kept    cluster.Duration // what it had counted when it was last written down
+	ages      ageIndex
+	countedAt cluster.Instant  // ages has counted the time up to here
+	savedAge  cluster.Duration // what it had counted when it was last written down
 
-	passed int64 // all that was due up to this revision is gone
-	needed bool  // some events stay only since somebody needs them
-	lost   error // what was deleted though somebody needed it, in the last pass
-	left   map[cluster.Key]*leftover
-	tidied cluster.Instant // when left was looked for
+	trimmedRev int64 // all that was due up to this revision is gone
+	hasOverdue bool  // some events stay only since somebody needs them
+	lossErr    error // what was deleted though somebody needed it, in the last pass
+	orphans    map[cluster.Key]*orphan
+	sweptAt    cluster.Instant // when left was looked for
 }
 
 // Run implements cluster.Runner: it trims until ctx ends. It returns a permanent error when the spec is wrong.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
-	s, err := readSpec(c.Spec)
+	s, err := parseSpec(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
 		return cluster.Permanent(err)
 	}
 	if c.Key != Key {
 		return cluster.Permanent(fmt.Errorf("hold %s: the only resource of this kind is %s; delete this one", c.Key, Key))
 	}
-	h, err := r.open(s, c)
+	h, err := r.newTrimmer(s, c)
 	if err != nil {
 		return err
 	}
@@ -122,14 +122,14 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	every := time.NewTicker(time.Duration(s.Every))
 	defer every.Stop()
 	for {
-		more, err := h.round(ctx)
+		more, err := h.runRound(ctx)
 		if stopping := resources.Cause(ctx); stopping != nil {
-			return errors.Join(stopping, h.keep())
+			return errors.Join(stopping, h.saveAges())
 		}
 		if err != nil {
-			return errors.Join(err, h.keep())
+			return errors.Join(err, h.saveAges())
 		}
-		h.show()
+		h.reportStatus()
 		if more {
 			continue
 		}
@@ -140,10 +140,10 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	}
 }
 
-// open begins a run where the one before has ended.
-func (r *Runner) open(s *spec, c cluster.Claim) (*heldTrim, error) {
-	h := &heldTrim{
-		Runner: r, claim: c, spec: s, page: r.book.Page(c), perPass: maxPass, counted: r.clock(), left: map[cluster.Key]*leftover{},
+// newTrimmer begins a run where the one before has ended.
+func (r *Runner) newTrimmer(s *spec, c cluster.Claim) (*trimmer, error) {
+	h := &trimmer{
+		Runner: r, claim: c, spec: s, page: r.book.Page(c), perPass: maxEventsPerPass, countedAt: r.clock(), orphans: map[cluster.Key]*orphan{},
 	}
 	records, err := h.page.Load(c.Held)
 	if err != nil {
@@ -156,52 +156,52 @@ func (r *Runner) open(s *spec, c cluster.Claim) (*heldTrim, error) {
 		if err := json.Unmarshal(rec.Value, &h.ages); err != nil {
 			return nil, fmt.Errorf("read how old events are: state %q is not as drm writes it; delete it: %w", rec.Name, err)
 		}
-		h.ages.forget(rec.Rev)
+		h.ages.dropMarkersAbove(rec.Rev)
 	}
-	h.kept = h.ages.Counted
+	h.savedAge = h.ages.Counted
 	return h, nil
 }
 
 // agesName is where the ages lie in the state of the resource.
 const agesName = "ages"
 
-// round looks once, and does what is to be done.
-func (h *heldTrim) round(ctx context.Context) (more bool, err error) {
+// runRound looks once, and does what is to be done.
+func (h *trimmer) runRound(ctx context.Context) (more bool, err error) {
 	n, rev, err := h.store.Count(ctx, lease.Range{Below: events.Root})
 	if err != nil {
 		return false, fmt.Errorf("count events: %w", err)
 	}
-	now := h.count()
-	if n > 0 && h.ages.mark(rev, h.spec) {
+	now := h.advanceAge()
+	if n > 0 && h.ages.addMarker(rev, h.spec) {
 		// A store that is full refuses this, and takes deletions, which are what it needs then.
-		if err := h.keep(); err != nil && !errors.Is(err, cluster.ErrRefused) {
+		if err := h.saveAges(); err != nil && !errors.Is(err, cluster.ErrRefused) {
 			return false, err
 		}
 	}
-	if ripe := h.ages.before(time.Duration(h.spec.Retention)); n > int64(h.spec.MaxEvents) || n > 0 && (h.needed || ripe > h.passed) {
-		if more, err = h.pass(ctx); err != nil {
+	if retentionRev := h.ages.revOlderThan(time.Duration(h.spec.Retention)); n > int64(h.spec.MaxEvents) || n > 0 && (h.hasOverdue || retentionRev > h.trimmedRev) {
+		if more, err = h.runPass(ctx); err != nil {
 			return false, err
 		}
 	}
-	if !more && now.Sub(h.tidied) >= time.Duration(h.spec.Grace)/2 {
-		h.tidied = now
-		err = h.tidy(ctx, now)
+	if !more && now.Sub(h.sweptAt) >= time.Duration(h.spec.Grace)/2 {
+		h.sweptAt = now
+		err = h.sweepOrphans(ctx, now)
 	}
 	return more, err
 }
 
-// count counts the time since it was last called.
-func (h *heldTrim) count() cluster.Instant {
+// advanceAge counts the time since it was last called.
+func (h *trimmer) advanceAge() cluster.Instant {
 	now := h.clock()
-	h.ages.Counted += cluster.Duration(now.Sub(h.counted))
-	h.counted = now
+	h.ages.Counted += cluster.Duration(now.Sub(h.countedAt))
+	h.countedAt = now
 	return now
 }
 
-// keep stores the ages of events for the next holder, if time has been counted since they were stored.
-func (h *heldTrim) keep() error {
-	h.count()
-	if len(h.ages.Marks) == 0 || h.kept == h.ages.Counted || h.claim.Held.Err() != nil {
+// saveAges stores the ages of events for the next holder, if time has been counted since they were stored.
+func (h *trimmer) saveAges() error {
+	h.advanceAge()
+	if len(h.ages.Marks) == 0 || h.savedAge == h.ages.Counted || h.claim.Held.Err() != nil {
 		return nil
 	}
 	value, err := json.Marshal(h.ages)
@@ -211,19 +211,19 @@ func (h *heldTrim) keep() error {
 	if err := h.page.Write(h.claim.Held, state.Change{Name: agesName, Value: value}); err != nil {
 		return err
 	}
-	h.kept = h.ages.Counted
+	h.savedAge = h.ages.Counted
 	return nil
 }
 
 // fence is the guard by which only the holder deletes.
-func (h *heldTrim) fence() cluster.Guard {
+func (h *trimmer) fence() cluster.Guard {
 	return cluster.Guard{Path: cluster.ClaimPath(h.claim.Key), Rev: h.claim.Epoch}
 }
 
-// commit makes deletions whose first guard is the fence, and returns how many were made: what has changed since it was
+// commitDeletions makes deletions whose first guard is the fence, and returns how many were made: what has changed since it was
 // looked at stays. Those beside are made with them and not counted.
-func (h *heldTrim) commit(ctx context.Context, ops []cluster.Op, beside ...cluster.Op) (done int, err error) {
-	answer, err := h.store.Commit(ctx, append(ops[:len(ops):len(ops)], beside...))
+func (h *trimmer) commitDeletions(ctx context.Context, ops []cluster.Op, extra ...cluster.Op) (done int, err error) {
+	answer, err := h.store.Commit(ctx, append(ops[:len(ops):len(ops)], extra...))
 	if err != nil {
 		return 0, err
 	}
@@ -243,11 +243,11 @@ const (
 	stateLosing   = "losing" // events were deleted that not every webhook has delivered
 )
 
-// show reports how the log fares.
-func (h *heldTrim) show() {
+// reportStatus reports how the log fares.
+func (h *trimmer) reportStatus() {
 	c := cluster.Condition{State: stateTrimming}
-	if h.lost != nil {
-		c = cluster.Condition{State: stateLosing, Err: h.lost}
+	if h.lossErr != nil {
+		c = cluster.Condition{State: stateLosing, Err: h.lossErr}
 	}
 	h.claim.Report(c)
 }
@@ -263,7 +263,7 @@ type spec struct {
 	Every        cluster.Duration `json:"every" min:"1s" max:"1h"`           // how often to look
 }
 
-func defaults() spec {
+func defaultSpec() spec {
 	return spec{
 		Retention:    cluster.Duration(24 * time.Hour),
 		MaxRetention: cluster.Duration(events.MaxRetention),
@@ -275,55 +275,55 @@ func defaults() spec {
 
 // Default returns the spec that the resource is created with. It has the fields that somebody may want to change.
 func Default() []byte {
-	d := defaults()
+	d := defaultSpec()
 	return fmt.Appendf(nil, `{"retention":"%gh","max_retention":"%gh","max_events":%d}`,
 		time.Duration(d.Retention).Hours(), time.Duration(d.MaxRetention).Hours(), d.MaxEvents)
 }
 
-// readSpec reads a spec strictly.
-func readSpec(raw []byte) (*spec, error) {
-	s := defaults()
+// parseSpec reads a spec strictly.
+func parseSpec(raw []byte) (*spec, error) {
+	s := defaultSpec()
 	return &s, resources.Decode(raw, &s, func() error {
 		return resources.WrongIf(s.Retention > s.MaxRetention, "retention",
 			fmt.Sprintf("is more than max_retention, which is %v", time.Duration(s.MaxRetention)))
 	})
 }
 
-// ages tells how old events are at least, without any wall clock. It counts the time for which this resource was held,
+// ageIndex tells how old events are at least, without any wall clock. It counts the time for which this resource was held,
 // by whatever holder, and marks which revision the store had reached at which count: everything up to that revision
 // existed by then. Time between two holders isn't counted, so it makes nothing older.
-type ages struct {
+type ageIndex struct {
 	Counted cluster.Duration `json:"counted"`
-	Marks   []mark           `json:"marks"` // oldest first
+	Marks   []ageMarker      `json:"marks"` // oldest first
 }
 
-// mark says that the store was at a revision when so much time had been counted.
-type mark struct {
+// ageMarker says that the store was at a revision when so much time had been counted.
+type ageMarker struct {
 	At  cluster.Duration `json:"at"`
 	Rev int64            `json:"rev,string"`
 }
 
-// marksPer is how many marks there are in the time of a retention. An event may stay longer by one of these parts.
-const marksPer = 100
+// markersPerRetention is how many marks there are in the time of a retention. An event may stay longer by one of these parts.
+const markersPerRetention = 100
 
-// mark notes that the store is at a revision now, if the last mark is old enough, and tells whether it was noted.
-func (a *ages) mark(rev int64, s *spec) bool {
-	if n := len(a.Marks); n > 0 && a.Counted-a.Marks[n-1].At < max(s.Retention/marksPer, s.Every) {
+// addMarker notes that the store is at a revision now, if the last mark is old enough, and tells whether it was noted.
+func (a *ageIndex) addMarker(rev int64, s *spec) bool {
+	if n := len(a.Marks); n > 0 && a.Counted-a.Marks[n-1].At < max(s.Retention/markersPerRetention, s.Every) {
 		return false
 	}
-	a.Marks = append(a.Marks, mark{a.Counted, rev})
-	a.thin(s)
+	a.Marks = append(a.Marks, ageMarker{a.Counted, rev})
+	a.pruneMarkers(s)
 	return true
 }
 
-// thin forgets marks that nothing needs: all but the last of those older than any retention, and most of those past the
+// pruneMarkers forgets marks that nothing needs: all but the last of those older than any retention, and most of those past the
 // shorter one.
-func (a *ages) thin(s *spec) {
+func (a *ageIndex) pruneMarkers(s *spec) {
 	last := len(a.Marks) - 1
-	var kept []mark
+	var kept []ageMarker
 	for i, m := range a.Marks[:last] {
 		next := a.Counted - a.Marks[i+1].At // the age that is told without this mark
-		near := len(kept) > 0 && m.At-kept[len(kept)-1].At < s.MaxRetention/marksPer
+		near := len(kept) > 0 && m.At-kept[len(kept)-1].At < s.MaxRetention/markersPerRetention
 		if next < s.Retention || next < s.MaxRetention && !near {
 			kept = append(kept, m)
 		}
@@ -331,8 +331,8 @@ func (a *ages) thin(s *spec) {
 	a.Marks = append(kept, a.Marks[last])
 }
 
-// before returns the newest revision that is at least so old; 0 if none is known to be.
-func (a *ages) before(age time.Duration) int64 {
+// revOlderThan returns the newest revision that is at least so old; 0 if none is known to be.
+func (a *ageIndex) revOlderThan(age time.Duration) int64 {
 	n := sort.Search(len(a.Marks), func(i int) bool { return time.Duration(a.Counted-a.Marks[i].At) < age })
 	if n == 0 {
 		return 0
@@ -340,8 +340,8 @@ func (a *ages) before(age time.Duration) int64 {
 	return a.Marks[n-1].Rev
 }
 
-// forget drops marks above a revision: they are from another store, out of which these keys were restored.
-func (a *ages) forget(above int64) {
+// dropMarkersAbove drops marks above a revision: they are from another store, out of which these keys were restored.
+func (a *ageIndex) dropMarkersAbove(above int64) {
 	n := sort.Search(len(a.Marks), func(i int) bool { return a.Marks[i].Rev > above })
 	a.Marks = a.Marks[:n]
 }

@@ -50,8 +50,8 @@ func TestItTrimsUntilItIsToEnd(t *testing.T) {
 	if c := <-told; c.State != stateLosing || !strings.Contains(fmt.Sprint(c.Err), "1 that not every webhook has delivered") {
 		t.Errorf("told %+v", c)
 	}
-	r.want("b/e000002")
-	r.counted(map[string]int{resources.TrimPassed: 3, resources.TrimMaxEvents: 1})
+	r.expectEvents("b/e000002")
+	r.expectTrimmed(map[string]int{resources.TrimPassed: 3, resources.TrimMaxEvents: 1})
 	<-told // a round later
 	if err := end(cluster.ErrMoving); !errors.Is(err, cluster.ErrMoving) {
 		t.Errorf("ended with %v; want %v", err, cluster.ErrMoving)
@@ -97,8 +97,8 @@ func TestAFullStoreIsTrimmed(t *testing.T) {
 		_, err := r.store.Commit(r.ctx, []cluster.Op{{Path: fmt.Sprintf("topics/a/%d", i), Value: make([]byte, 500_000)}})
 		full = errors.Is(err, cluster.ErrRefused)
 	}
-	r.after(time.Second, h)
-	if n := len(r.there("topics/")); n != 2 {
+	r.advance(time.Second, h)
+	if n := len(r.listKeys("topics/")); n != 2 {
 		t.Errorf("%d events are left; want 2", n)
 	}
 }
@@ -110,11 +110,11 @@ func TestAnyNumberOfEventsIsTrimmed(t *testing.T) {
 	r.publish("a", 1, n)
 	h := r.hold(`{"retention":"1h","max_events":10}`)
 	h.perPass = 100
-	r.after(0, h)
-	if left := r.there("topics/"); len(left) != 10 || left[0] != fmt.Sprintf("a/e%06d", n-9) {
+	r.advance(0, h)
+	if left := r.listKeys("topics/"); len(left) != 10 || left[0] != fmt.Sprintf("a/e%06d", n-9) {
 		t.Errorf("left are %d events, the first %v", len(left), left[:min(len(left), 1)])
 	}
-	r.counted(map[string]int{resources.TrimPassed: n - 10})
+	r.expectTrimmed(map[string]int{resources.TrimPassed: n - 10})
 }
 
 func TestBadSpecs(t *testing.T) {
@@ -136,39 +136,39 @@ func TestBadSpecs(t *testing.T) {
 
 // The page on this kind shows every field with its default.
 func TestDocsShowTheDefaults(t *testing.T) {
-	spectest.ShowsDefaults(t, spectest.Read(t, Kind), readSpec, `{"weight": 1}`)
+	spectest.ShowsDefaults(t, spectest.Read(t, Kind), parseSpec, `{"weight": 1}`)
 }
 
 // Whatever is said of the age of a revision, it is at least so old, and not said to be much younger.
 func TestNothingIsTakenForOlderThanItIs(t *testing.T) {
 	for _, retention := range []time.Duration{0, time.Hour, 10 * time.Hour} {
-		s := defaults()
+		s := defaultSpec()
 		s.Retention, s.MaxRetention, s.Every = cluster.Duration(retention), cluster.Duration(10*time.Hour), cluster.Duration(time.Minute)
 		random := rand.New(rand.NewPCG(1, 2))
-		var a ages
+		var a ageIndex
 		var written []time.Duration // of each revision, by the time passed
 		for range 5000 {
 			for range random.IntN(3) {
 				written = append(written, time.Duration(a.Counted))
 			}
-			a.mark(int64(len(written)), &s)
-			if len(a.Marks) > 3*marksPer {
+			a.addMarker(int64(len(written)), &s)
+			if len(a.Marks) > 3*markersPerRetention {
 				t.Fatalf("there are %d marks", len(a.Marks))
 			}
-			slack := max(s.Retention/marksPer, s.Every) + 4*s.Every // there is a look every two minutes at the most
-			a.judge(t, written, s.Retention, slack)
-			a.judge(t, written, s.MaxRetention, slack+s.MaxRetention/marksPer)
+			slack := max(s.Retention/markersPerRetention, s.Every) + 4*s.Every // there is a look every two minutes at the most
+			a.checkAge(t, written, s.Retention, slack)
+			a.checkAge(t, written, s.MaxRetention, slack+s.MaxRetention/markersPerRetention)
 			a.Counted += cluster.Duration(random.Int64N(int64(2 * time.Minute)))
 		}
 	}
 }
 
-// judge expects that nothing younger counts as of an age, and that everything does which is older by more than the
+// checkAge expects that nothing younger counts as of an age, and that everything does which is older by more than the
 // slack.
-func (a *ages) judge(t *testing.T, written []time.Duration, age, slack cluster.Duration) {
+func (a *ageIndex) checkAge(t *testing.T, written []time.Duration, age, slack cluster.Duration) {
 	t.Helper()
 	old := func(rev int) time.Duration { return time.Duration(a.Counted) - written[rev] }
-	rev := int(a.before(time.Duration(age)))
+	rev := int(a.revOlderThan(time.Duration(age)))
 	if rev > 0 && old(rev-1) < time.Duration(age) {
 		t.Fatalf("revision %d is taken for %v old; it is %v", rev, time.Duration(age), old(rev-1))
 	}
@@ -182,47 +182,47 @@ func (a *ages) judge(t *testing.T, written []time.Duration, age, slack cluster.D
 func TestAWallClockMakesNothingOlder(t *testing.T) {
 	r := newRig(t)
 	rev := r.publish("a", 1, 1)
-	h := r.hold(short)
-	synctest.Test(t, func(*testing.T) { h.ages.mark(rev, h.spec) })
+	h := r.hold(shortSpec)
+	synctest.Test(t, func(*testing.T) { h.ages.addMarker(rev, h.spec) })
 	r.now = r.now.Add(time.Second)
-	if err := h.keep(); err != nil {
+	if err := h.saveAges(); err != nil {
 		t.Fatal(err)
 	}
-	h = r.hold(short)
-	r.after(59*time.Minute, h)
-	r.want("a/e000001")
-	r.after(time.Minute, h)
-	r.want()
+	h = r.hold(shortSpec)
+	r.advance(59*time.Minute, h)
+	r.expectEvents("a/e000001")
+	r.advance(time.Minute, h)
+	r.expectEvents()
 }
 
 // What a holder has counted counts for the next one, and what nobody has counted doesn't.
 func TestTheNextHolderGoesOnCounting(t *testing.T) {
 	r := newRig(t)
 	r.publish("a", 1, 1)
-	h := r.hold(short)
-	r.after(0, h)
+	h := r.hold(shortSpec)
+	r.advance(0, h)
 	r.now = r.now.Add(40 * time.Minute)
-	if err := h.keep(); err != nil {
+	if err := h.saveAges(); err != nil {
 		t.Fatal(err)
 	}
 	r.now = r.now.Add(240 * time.Hour) // nobody holds it
-	h = r.hold(short)
-	r.after(19*time.Minute, h)
-	r.want("a/e000001")
-	r.after(time.Minute, h)
-	r.want()
+	h = r.hold(shortSpec)
+	r.advance(19*time.Minute, h)
+	r.expectEvents("a/e000001")
+	r.advance(time.Minute, h)
+	r.expectEvents()
 }
 
 // Keys may be copied to another store, whose revisions begin anew.
 func TestMarksOfAnotherStoreCountForNothing(t *testing.T) {
 	r := newRig(t)
-	value, err := json.Marshal(ages{Counted: cluster.Duration(100 * time.Hour), Marks: []mark{{At: 0, Rev: 1_000_000}}})
+	value, err := json.Marshal(ageIndex{Counted: cluster.Duration(100 * time.Hour), Marks: []ageMarker{{At: 0, Rev: 1_000_000}}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.put(cluster.StatePath(Key, agesName), string(value))
 	r.publish("a", 1, 1)
-	h := r.hold(short)
-	r.after(time.Minute, h)
-	r.want("a/e000001")
+	h := r.hold(shortSpec)
+	r.advance(time.Minute, h)
+	r.expectEvents("a/e000001")
 }

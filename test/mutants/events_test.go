@@ -4,17 +4,17 @@ package mutants
 var eventsMutants = []mutant{
 	{
 		rule: "What was deleted before it was read is told as a gap.", broken: "it is passed over",
-		edits: []edit{{"events/feed.go", "if e.gone <= f.born || e.gone == 0 {", "if e.gone >= f.born || e.gone == 0 {"}},
+		edits: []edit{{"events/feed.go", "if e.deletedRev <= f.ignoreDeletedRev || e.deletedRev == 0 {", "if e.deletedRev >= f.ignoreDeletedRev || e.deletedRev == 0 {"}},
 		in:    "events", test: "TestWhatWasDeletedBeforeItWasReadIsAGap", says: `want a gap from`,
 	},
 	{
 		rule: "A compaction loses nothing: the keys are listed again.", broken: "what was deleted meanwhile stays in the index",
-		edits: []edit{{"events/log.go", "			if !there[path] {", "			if path == \"\" {"}},
+		edits: []edit{{"events/log.go", "			if !exists[path] {", "			if path == \"\" {"}},
 		in:    "events", test: "TestACompactionLosesNothing", says: `want a gap at`,
 	},
 	{
 		rule: "A compaction loses nothing: the keys are listed again.", broken: "what was published meanwhile is left out",
-		edits: []edit{{"events/log.go", "	for _, r := range listed {\n		l.put(r)\n", "	for _, r := range listed {\n		if l.rev == 0 {\n			l.put(r)\n		}\n"}},
+		edits: []edit{{"events/log.go", "	for _, r := range listed {\n		l.applyPut(r)\n", "	for _, r := range listed {\n		if l.rev == 0 {\n			l.applyPut(r)\n		}\n"}},
 		in:    "events", test: "TestACompactionLosesNothing", says: `after \d+ events|timed out`,
 	},
 	{
@@ -34,7 +34,7 @@ var eventsMutants = []mutant{
 	},
 	{
 		rule: "All of an event arrives.", broken: "a row with a member called data is opened",
-		edits: []edit{{"events/encoding.go", "		if !slices.Contains(loose, name) ||", "		if slices.Contains([]string(nil), name) ||"}},
+		edits: []edit{{"events/encoding.go", "		if !slices.Contains(envelopeMembers, name) ||", "		if slices.Contains([]string(nil), name) ||"}},
 		in:    "events", test: "TestAnyValueIsAnEvent", says: `customer`,
 	},
 }

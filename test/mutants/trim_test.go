@@ -4,18 +4,18 @@ package mutants
 var trimMutants = []mutant{
 	{
 		rule: "A webhook that falls behind waits on its own.", broken: "publishers wait for the slowest",
-		edits: []edit{{"resources/trim/pass.go", "return all.quickest, all.taken", "return all.slowest, true"}},
+		edits: []edit{{"resources/trim/pass.go", "return all.fastestActive, all.hasActive", "return all.slowest, true"}},
 		in:    "resources/trim", test: "TestATopicIsFullWhileNoWebhookKeepsUp", says: `no webhook keeps up|what it should be`,
 	},
 	{
 		rule: "What a webhook has not passed stays.", broken: "topics named by globs count for nothing",
-		edits: []edit{{"resources/trim/pass.go", "for glob, other := range r.globs {", "for glob, other := range map[string]span(nil) {"}},
+		edits: []edit{{"resources/trim/pass.go", "for glob, other := range r.globs {", "for glob, other := range map[string]progress(nil) {"}},
 		in:    "resources/trim", test: "TestWhatEverybodyHasPassedGoesAfterItsRetention", says: `there are the events`,
 	},
 	{
 		rule: "No wall clock makes an event older.", broken: "marks have the time of the wall clock",
 		edits: []edit{
-			{"resources/trim/trim.go", "mark{a.Counted, rev}", "mark{cluster.Duration(time.Now().UnixNano()), rev}"},
+			{"resources/trim/trim.go", "ageMarker{a.Counted, rev}", "ageMarker{cluster.Duration(time.Now().UnixNano()), rev}"},
 			{"resources/trim/trim.go", "time.Duration(a.Counted-a.Marks[i].At) < age", "time.Since(time.Unix(0, int64(a.Marks[i].At))) < age"},
 		},
 		in: "resources/trim", test: "TestAWallClockMakesNothingOlder", says: `there are the events`,
@@ -42,7 +42,7 @@ var trimMutants = []mutant{
 	},
 	{
 		rule: "Of too many, those go first that nobody needs.", broken: "what is needed and what is not go by age alone",
-		edits: []edit{{"resources/trim/pass.go", "	case v.passed:\n		p.spare.Add(v)\n", ""}},
+		edits: []edit{{"resources/trim/pass.go", "	case v.consumed:\n		p.consumed.Add(v)\n", ""}},
 		in:    "resources/trim", test: "TestTooManyGoOldestFirstAndPassedOnesBeforeThose", says: `want map\[passed`,
 	},
 }
