@@ -15,17 +15,17 @@ import (
 	"github.com/drm-cluster/drm/internal/scan"
 )
 
-// coreAttributes are the names that CloudEvents itself uses: no extension can have them.
+// coreAttributes are the attribute names that CloudEvents defines. No extension can use them.
 var coreAttributes = []string{"specversion", "id", "type", "source", "subject", "time", "dataschema", "datacontenttype"}
 
-// Members of the JSON format beside the attributes. An event has at most one of them.
+// The members of the JSON format that hold the data. An event has at most one of them.
 const (
 	memberData   = "data"
 	memberBase64 = "data_base64"
 )
 
-// ReadJSON reads an event in the JSON format of CloudEvents 1.0 (structured mode). An error names everything that is
-// wrong; the event has all the rest.
+// ReadJSON parses an event in the JSON format of CloudEvents 1.0 (structured mode). An error lists every problem, and
+// the returned event has all the valid parts.
 func ReadJSON(body []byte) (Event, error) {
 	var e Event
 	var members map[string]json.RawMessage
@@ -33,17 +33,17 @@ func ReadJSON(body []byte) (Event, error) {
 	switch err := json.Unmarshal(body, &members); {
 	case errors.As(err, &syntax):
 		return e, fmt.Errorf("it is no JSON: %w", err)
-	case err != nil: // which names types of Go
+	case err != nil: // not wrapped, because it names Go types
 		return e, errors.New("it is no JSON object")
 	}
-	if version := members["specversion"]; version == nil || string(version) == "null" { // which is the same
+	if version := members["specversion"]; version == nil || string(version) == "null" { // null counts as missing
 		return e, errors.New(`specversion is missing; write "specversion": "1.0"`)
 	}
 	return e, e.setMembers(members)
 }
 
-// ReadHeaders reads an event whose data is as it is and whose attributes are in headers that begin with ce- (binary
-// mode). Errors are as those of ReadJSON.
+// ReadHeaders parses an event in the binary mode of CloudEvents: the data is unchanged, and the attributes are in
+// headers that start with ce-. Errors are like those of ReadJSON.
 func ReadHeaders(header map[string][]string, data []byte) (Event, error) {
 	var e Event
 	if len(data) > 0 {
@@ -67,8 +67,9 @@ func ReadHeaders(header map[string][]string, data []byte) (Event, error) {
 	return e, joinSorted(errs)
 }
 
-// unescapeHeader returns the value of an attribute in a header: it takes off the quotes and backslashes of a quoted string,
-// then decodes percent signs. Some clients encode nothing, so a lone percent sign stands for itself.
+// unescapeHeader decodes the value of an attribute in a header. It removes the quotes and backslashes of a quoted
+// string, and then decodes percent-encoding. Some clients encode nothing, so an invalid percent sequence is left as it
+// is.
 func unescapeHeader(value string) string {
 	if n := len(value); n > 1 && value[0] == '"' && value[n-1] == '"' {
 		var b strings.Builder
@@ -86,7 +87,7 @@ func unescapeHeader(value string) string {
 	return value
 }
 
-// setMembers takes the members of an event in the JSON format.
+// setMembers sets the attributes and data of e from the members of an event in the JSON format.
 func (e *Event) setMembers(members map[string]json.RawMessage) error {
 	var errs []error
 	for name, raw := range members {
@@ -97,7 +98,7 @@ func (e *Event) setMembers(members map[string]json.RawMessage) error {
 	return joinSorted(append(errs, e.setData(members[memberData], members[memberBase64])))
 }
 
-// setJSONAttribute sets an attribute from its value in JSON. One that is null is not set.
+// setJSONAttribute sets an attribute from its JSON value. It ignores null.
 func (e *Event) setJSONAttribute(name string, raw json.RawMessage) error {
 	switch raw[0] {
 	case 'n':
@@ -122,7 +123,7 @@ func (e *Event) setJSONAttribute(name string, raw json.RawMessage) error {
 	return e.Set(name, string(raw))
 }
 
-// setData takes the data, of which there is one form or none.
+// setData sets the data from the member data or data_base64. Either or both may be nil.
 func (e *Event) setData(data, encoded json.RawMessage) error {
 	var text string
 	switch {
@@ -143,14 +144,14 @@ func (e *Event) setData(data, encoded json.RawMessage) error {
 		}
 	case data == nil:
 	case e.ContentType != "" && !isJSON(e.ContentType) && json.Unmarshal(data, &text) == nil:
-		e.Data = []byte(text) // data of another type is a string there
+		e.Data = []byte(text) // data of a non-JSON type is carried as a string
 	default:
 		e.Data = data
 	}
 	return nil
 }
 
-// joinSorted puts errors together, in an order that doesn't change.
+// joinSorted combines the non-nil errors into one, sorted by text so that the message is deterministic.
 func joinSorted(errs []error) error {
 	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
 	if len(errs) == 0 {
@@ -164,8 +165,8 @@ func joinSorted(errs []error) error {
 	return errors.New(strings.Join(texts, "; "))
 }
 
-// Set sets an attribute by its name in CloudEvents, as it stands in a header: any that CloudEvents itself doesn't have
-// is an extension.
+// Set sets an attribute by its CloudEvents name, from its value as text. A name that CloudEvents does not define sets
+// an extension.
 func (e *Event) Set(name, text string) (err error) {
 	switch name {
 	case "specversion":
@@ -195,8 +196,8 @@ func (e *Event) Set(name, text string) (err error) {
 	return err
 }
 
-// parseTime reads a time of RFC 3339, which has small letters and leap seconds as well. The second after 23:59:59 is
-// the first of the next day to all clocks that don't count it.
+// parseTime parses an RFC 3339 time, including lower-case letters and leap seconds. A leap second becomes the first
+// second of the next day.
 func parseTime(text string) (time.Time, error) {
 	upper := strings.ToUpper(text)
 	t, err := time.Parse(time.RFC3339, upper)
@@ -213,9 +214,8 @@ func parseTime(text string) (time.Time, error) {
 	return t, nil
 }
 
-// Of makes an event of a value that lies in another log than the cluster's own, by the rules that hold there: an
-// envelope is opened, other JSON is itself the data, and so is what is none. The topic and the ID must be of TopicOf
-// and IDOf.
+// Of converts a value from an external log to an event, by the same rules as for the cluster's topics: an envelope is
+// unpacked, and any other value becomes the data. topic and id must be results of TopicOf and IDOf.
 //
 // Deprecated: Use OfMessage, then Event.Call.
 func Of(topic, id string, at int64, value []byte) Event {
@@ -224,8 +224,9 @@ func Of(topic, id string, at int64, value []byte) Event {
 	return e
 }
 
-// OfMessage makes an event of a message that lies in another log: by its headers, if they have a ce-specversion (the
-// binary mode of CloudEvents), else as Of does. Call gives it its ID, for which OwnID has what the message says.
+// OfMessage converts a message from an external log to an event. If the headers include ce-specversion, it uses the
+// binary mode of CloudEvents; otherwise it decodes value as Of does. The event has no ID until Call sets it. OwnID
+// holds the message's own id.
 func OfMessage(topic string, at int64, header map[string][]string, value []byte) Event {
 	fromHeaders, err := ReadHeaders(header, value)
 	binary := false
@@ -246,11 +247,11 @@ func OfMessage(topic string, at int64, header map[string][]string, value []byte)
 	return fromHeaders
 }
 
-// Call gives an event of another log its ID, which must be of IDOf.
+// Call sets the ID of an event from an external log, and the name in its position. id must be a result of IDOf.
 func (e *Event) Call(id string) { e.ID, e.At.Name = id, e.Topic+"/"+id }
 
-// TopicOf returns what a topic is called that another log calls so: the same, with an underscore for each byte that
-// names of topics don't have, and cut off where they end.
+// TopicOf converts a name from an external log to a valid topic name. It replaces each invalid character by an
+// underscore, and truncates the result to the maximum length.
 func TopicOf(name string) string {
 	topic := strings.Map(func(r rune) rune {
 		if r >= 0x80 || !validTopic(string(r)) {

@@ -30,7 +30,7 @@ func TestTimesAreThoseOfRFC3339(t *testing.T) {
 	}
 }
 
-// Headers hold attributes in quotes, percent-encoded, or as they are, depending on who sends them.
+// Attributes in headers may be quoted, percent-encoded or plain, depending on the client.
 func TestAttributesAreReadFromHeaders(t *testing.T) {
 	for value, want := range map[string]string{
 		`plain`:               `plain`,
@@ -51,7 +51,7 @@ func TestAttributesAreReadFromHeaders(t *testing.T) {
 	}
 }
 
-// A ce- header that is not UTF-8, as it is or once decoded, is refused.
+// A ce- header that is not valid UTF-8, before or after decoding, is refused.
 func TestHeaderMustBeUTF8(t *testing.T) {
 	for _, name := range []string{"ce-id", "ce-subject", "ce-tenant"} {
 		for _, value := range []string{"caf\xe9", "caf%E9", "%C0%A0"} {
@@ -62,7 +62,7 @@ func TestHeaderMustBeUTF8(t *testing.T) {
 	}
 }
 
-// The same event is known however it is written, and another one as well.
+// Events are compared by content, regardless of their encoding.
 func TestSameEvents(t *testing.T) {
 	read := func(members string) *Event {
 		e, err := ReadJSON([]byte(`{"specversion":"1.0",` + members + `}`))
@@ -105,7 +105,7 @@ func TestSameEvents(t *testing.T) {
 	}
 }
 
-// An event is stored with all that its publisher said, in the types that it had.
+// An event is stored with all its attributes and their JSON types.
 func TestAStoredCloudEventIsWhole(t *testing.T) {
 	e, err := ReadJSON([]byte(`{"specversion":"1.0","id":"urn:uuid:6e8bc430","source":"/s","type":"x","sequence":5,"sampled":true,"correlationidofthecustomer":"5","data":null}`))
 	if err != nil {

@@ -8,15 +8,15 @@ import (
 	"strings"
 )
 
-// sameEvent tells whether two events say the same, however each is written: in which mode of CloudEvents, in which order of
-// members, with numbers as text or not. Times count unless anyTime is set.
+// sameEvent reports whether two events have the same content, regardless of CloudEvents mode, order of members, and
+// whether numeric extensions are strings. It ignores their times if anyTime is set.
 func sameEvent(a, b *Event, anyTime bool) bool {
 	return a.Type == b.Type && a.Source == b.Source && a.Subject == b.Subject && a.Schema == b.Schema &&
 		maps.Equal(a.Extensions, b.Extensions) && (anyTime || a.Time.Equal(b.Time)) &&
 		mediaType(a.ContentType) == mediaType(b.ContentType) && sameData(a.Data, b.Data)
 }
 
-// mediaType is a type of content without its parameters; none given is JSON.
+// mediaType returns a content type without its parameters. The empty type is JSON.
 func mediaType(contentType string) string {
 	base, _, _ := strings.Cut(contentType, ";")
 	if base = strings.ToLower(strings.TrimSpace(base)); base == "" {
@@ -25,6 +25,7 @@ func mediaType(contentType string) string {
 	return base
 }
 
+// sameData reports whether a and b are equal as bytes or as JSON values.
 func sameData(a, b []byte) bool {
 	if bytes.Equal(a, b) {
 		return true
@@ -34,13 +35,14 @@ func sameData(a, b []byte) bool {
 	return okA && okB && sameValue(x, y)
 }
 
-// parseExact reads JSON without rounding numbers.
+// parseExact decodes JSON without rounding numbers.
 func parseExact(data []byte) (v any, ok bool) {
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.UseNumber()
 	return v, d.Decode(&v) == nil && !d.More()
 }
 
+// sameValue reports whether two results of parseExact are equal. Numbers are compared by value.
 func sameValue(a, b any) bool {
 	switch a := a.(type) {
 	case map[string]any:
@@ -64,7 +66,8 @@ func sameValue(a, b any) bool {
 	return a == b
 }
 
-// canonicalNumber writes a number in one way, whichever it came in: its digits and a power of ten. Some languages write 1.0 as 1.
+// canonicalNumber returns one spelling for all equal numbers: the sign, the significant digits and a power of ten. Some
+// languages write 1.0 as 1.
 func canonicalNumber(n json.Number) string {
 	text, power, _ := strings.Cut(strings.ToLower(string(n)), "e")
 	exponent, err := strconv.ParseInt("0"+strings.TrimPrefix(power, "+"), 10, 32)

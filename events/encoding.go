@@ -15,13 +15,13 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-// MaxBytes is how large an event may be as it lies in etcd, which takes requests of 1.5 MiB.
+// MaxBytes is the largest size of an event as stored in etcd, which accepts requests of 1.5 MiB.
 const MaxBytes = 1400 << 10
 
-// encodeEvent returns an event as it lies in etcd: the JSON format of CloudEvents, and what drm has to say of it. JSON data
-// is kept byte for byte.
+// encodeEvent returns the stored value of an event: the CloudEvents JSON format, plus drm's metadata. JSON data is
+// preserved byte for byte.
 func encodeEvent(e Event) ([]byte, error) {
-	if len(e.Data) > MaxBytes { // in JSON or base64 it would be several times as much
+	if len(e.Data) > MaxBytes { // checked first: the encoding could be several times as large
 		return nil, tooLargeError(len(e.Data))
 	}
 	b := []byte(`{"specversion":"1.0"`)
@@ -53,7 +53,7 @@ func encodeEvent(e Event) ([]byte, error) {
 		b = appendMember(b, "time", e.Time.UTC().Format(time.RFC3339Nano))
 	}
 	if !e.Published.IsZero() {
-		own, _ := json.Marshal(drmMetadata{e.Published.UTC()}) // a time of today always encodes
+		own, _ := json.Marshal(drmMetadata{e.Published.UTC()}) // the current time always encodes
 		b = append(append(b, `,"`+memberDRM+`":`...), own...)
 	}
 	b = append(b, '}')
@@ -71,7 +71,7 @@ func tooLargeError(size int) error {
 		ErrTooLarge, size, MaxBytes)
 }
 
-// appendMember adds an attribute that is not empty.
+// appendMember appends a JSON string member, unless value is empty.
 func appendMember(b []byte, name, value string) []byte {
 	if value == "" {
 		return b
@@ -80,7 +80,7 @@ func appendMember(b []byte, name, value string) []byte {
 	return append(append(append(append(b, `,"`...), name...), `":`...), text...)
 }
 
-// appendData adds the data: JSON as it is, other text as a string, anything else in base64.
+// appendData appends the data of e: JSON unchanged, other text as a string, anything else in base64.
 func appendData(b []byte, e Event) []byte {
 	switch {
 	case e.Data == nil, len(e.Data) == 0 && isJSON(e.ContentType):
@@ -94,34 +94,34 @@ func appendData(b []byte, e Event) []byte {
 	return appendMember(b, "data_base64", base64.StdEncoding.EncodeToString(e.Data))
 }
 
-// isJSON tells whether a type of content is JSON; none given is.
+// isJSON reports whether a content type is JSON. The empty type counts as JSON.
 func isJSON(contentType string) bool {
 	base, _, _ := strings.Cut(contentType, ";")
 	base = strings.ToLower(strings.TrimSpace(base))
 	return base == "" || base == "application/json" || strings.HasSuffix(base, "+json") || strings.HasSuffix(base, "/json")
 }
 
-// isExtensionName tells whether CloudEvents lets an extension be called so.
+// isExtensionName reports whether name is valid for a CloudEvents extension.
 func isExtensionName(name string) bool {
 	return name != "" && name != memberData && !slices.Contains(coreAttributes, name) &&
 		strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789") == ""
 }
 
-// Types of content that a publisher need not name.
+// The content types that are inferred if the publisher gives none.
 const (
 	typeJSON  = "application/json"
 	typeBytes = "application/octet-stream"
 )
 
-// decode fills an event from the value of its key. An envelope is opened. Any other JSON is the data, and so is text or
-// bytes. So every value is an event, and nothing of it is lost.
+// decode fills e from the value of its key. A CloudEvents envelope is unpacked. Any other value, whether JSON, text or
+// bytes, becomes the data. Every value is therefore a valid event, and no part of it is lost.
 func (e *Event) decode(value []byte) {
 	value = text.OrBytes(value)
 	var err error
 	var syntaxErr *json.SyntaxError
 	members, ok := scan.Members(value)
 	if !ok {
-		members = nil // what was found until there
+		members = nil // discard the partial result
 		err = json.Unmarshal(value, &members)
 	}
 	if err == nil && isEnvelope(members) {
@@ -140,16 +140,16 @@ func (e *Event) decode(value []byte) {
 	}
 }
 
-// defaultSource is the source of an event whose publisher gave none.
+// defaultSource returns the source of an event whose publisher gave none.
 func defaultSource(topic string) string { return "drm/topics/" + topic }
 
-// envelopeMembers are the members that an envelope without a specversion may have: attributes, and the trace that the event is
-// part of.
+// envelopeMembers are the members that an envelope without specversion may have: the data, the core attributes and the
+// trace context.
 var envelopeMembers = append([]string{memberData, memberBase64, "traceparent", "tracestate"}, coreAttributes...)
 
-// isEnvelope tells whether an object is an event in the JSON format of CloudEvents, or the publisher's own data. It is
-// an event if it has a specversion. Without one it must have data, nothing but attributes beside that, and a type if it
-// has an id. Anything else may be a row that happens to have a member called data.
+// isEnvelope reports whether a JSON object is an event in the CloudEvents format rather than the publisher's own data.
+// An object with a specversion is an envelope. Without one, it must have data, only attributes besides, and a type if
+// it has an id. Anything else may be a record that happens to have a member called data.
 func isEnvelope(members map[string]json.RawMessage) bool {
 	if version := members["specversion"]; version != nil && version[0] == '"' {
 		return true
@@ -165,23 +165,23 @@ func isEnvelope(members map[string]json.RawMessage) bool {
 	return true
 }
 
-// memberDRM is the member in which drm stores what it knows of an event. No extension can have this name, and older
-// nodes ignore it, since it is an object.
+// memberDRM is the member in which drm stores its own metadata. It is not a valid extension name, and older nodes
+// ignore it because it is an object.
 const memberDRM = "_drm"
 
-// drmMetadata is its value.
+// drmMetadata is the value of memberDRM.
 type drmMetadata struct {
 	Published time.Time `json:"published"`
 }
 
-// decodeEnvelope reads an envelope. What can't be used of it is put aside, and shown to people.
+// decodeEnvelope fills e from the members of an envelope. It ignores invalid members, and describes them in e.Aside.
 func (e *Event) decodeEnvelope(members map[string]json.RawMessage) {
 	if raw := members[memberDRM]; raw != nil {
 		own, _ := scan.Members(raw)
 		_ = e.Published.UnmarshalJSON(own["published"])
 		delete(members, memberDRM)
 	}
-	id := e.ID // it is that of the key
+	id := e.ID // the ID comes from the key, not from the envelope
 	if err := e.setMembers(members); err != nil {
 		e.Aside = err.Error()
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// What is stored is JSON in the format of CloudEvents, and JSON data is in it as it was published.
+// The stored value is in the CloudEvents JSON format, with JSON data exactly as published.
 func TestWhatIsStoredIsACloudEvent(t *testing.T) {
 	data := `{"z":1, "a":"<é>"}`
 	at := time.Date(2026, 11, 24, 2, 0, 0, 5000, time.FixedZone("", 3600))
@@ -37,7 +37,7 @@ func TestWhatIsStoredIsACloudEvent(t *testing.T) {
 	}
 }
 
-// Whatever is published is read as it was.
+// Encoding and decoding an event preserves it.
 func TestWhatIsStoredIsReadAsItWasPublished(t *testing.T) {
 	at := time.Date(2026, 11, 24, 2, 0, 0, 5000, time.UTC)
 	for i, e := range []Event{
@@ -58,7 +58,7 @@ func TestWhatIsStoredIsReadAsItWasPublished(t *testing.T) {
 	}
 }
 
-// What is too large is refused before it takes any memory: a zero in JSON is six bytes.
+// An oversized event is refused before it is encoded: a zero byte takes six bytes in JSON.
 func TestTooLargeTakesNoMemory(t *testing.T) {
 	e := Event{Data: make([]byte, 8*MaxBytes)}
 	var before, after runtime.MemStats
@@ -70,7 +70,7 @@ func TestTooLargeTakesNoMemory(t *testing.T) {
 	}
 }
 
-// Whatever lies under a key is an event, and all of it arrives: only what is an envelope is opened.
+// Any value is an event, and none of it is lost. Only envelopes are unpacked.
 func TestAnyValueIsAnEvent(t *testing.T) {
 	whole := "" // stands for the value itself
 	for _, c := range []struct{ value, kind, content, data string }{
@@ -85,7 +85,7 @@ func TestAnyValueIsAnEvent(t *testing.T) {
 		{`{"datacontenttype":"text/plain","data":"hi"}`, "orders", "text/plain", "hi"},
 		{`{"specversion":"1.0","type":"x","datacontenttype":"text/plain","data":"hello","tenant":"t1"}`, "x", "text/plain", "hello"},
 		{`{"specversion":"1.0","type":"x"}`, "x", "", ""},
-		// Rows of a publisher's own that happen to have such members.
+		// A publisher's own records that happen to have such members.
 		{`{"customer":"c7","amount":12,"data":{"source":"web"}}`, "orders", typeJSON, whole},
 		{`{"customer":"c7","data":{"source":"web"}}`, "orders", typeJSON, whole},
 		{`{"type":5,"data":1}`, "orders", typeJSON, whole},
@@ -106,7 +106,7 @@ func TestAnyValueIsAnEvent(t *testing.T) {
 	}
 }
 
-// What an envelope says and no CloudEvent can say is put aside and told; the rest of the event stands.
+// Invalid parts of an envelope are ignored and described in Aside. The rest of the event is kept.
 func TestWhatIsPutAsideIsTold(t *testing.T) {
 	for value, aside := range map[string]string{
 		`{"type":"x","time":"2026-11-24T10:00:00","data":1}`:                `time is "2026-11-24T10:00:00"; write it like 2026-11-24T08:30:00Z`,
@@ -123,7 +123,7 @@ func TestWhatIsPutAsideIsTold(t *testing.T) {
 	}
 }
 
-// BenchmarkDecode is what it costs to make an event of 1 KiB of the value of its key.
+// BenchmarkDecode measures decoding an event of 1 KiB from the value of its key.
 func BenchmarkDecode(b *testing.B) {
 	value, err := encodeEvent(Event{
 		Topic: "orders", Type: "order.paid", Source: "shop", Time: time.Unix(1e9, 0), Data: []byte(`"` + strings.Repeat("x", 1<<10) + `"`),

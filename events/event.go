@@ -10,15 +10,14 @@ import (
 	"time"
 )
 
-// Event is one event as it lies in the log. Data and Extensions are shared by all who read it: they are not to be
-// changed.
+// Event is one event of the log. Data and Extensions are shared by all readers, and must not be modified.
 type Event struct {
 	Topic string
-	// ID is unique in its topic: what the publisher chose, as far as a receiver can take it (1 to 64 letters, digits, -
-	// and _), else derived from it. A key that is overwritten is another event and has another ID.
+	// ID is unique within the topic. It is the publisher's id if every receiver can accept that (1 to 64 letters,
+	// digits, - and _), and is otherwise derived from it. An overwritten key is a new event with a different ID.
 	ID string
-	// OwnID is what its publisher calls it, if that was said: unique beside Source, as CloudEvents has it, and any
-	// text.
+	// OwnID is the id that the publisher gave, if any. As in CloudEvents, it may be any text and is unique together
+	// with Source.
 	OwnID string
 	At    Position
 
@@ -26,30 +25,30 @@ type Event struct {
 	Source  string // drm/topics/<topic>, if the publisher gave none
 	Subject string
 	Schema  string
-	Time    time.Time // when it happened, by the publisher's clock or that of the node that took it; zero if nobody said
-	// Extensions are what the publisher said beyond these, by CloudEvents name; nil for nothing.
+	Time    time.Time // when it happened, by the clock of the publisher or the accepting node; zero if unknown
+	// Extensions holds the other attributes by their CloudEvents names. It is nil if there are none.
 	Extensions  map[string]string
-	Bare        map[string]bool // which of them are numbers, true or false in JSON, not text
-	ContentType string          // of Data; application/json if the publisher gave none and it is
-	Data        []byte          // nil: there is none
+	Bare        map[string]bool // the extensions that are JSON numbers or booleans, not strings
+	ContentType string          // of Data; application/json if the publisher gave none and Data is JSON
+	Data        []byte          // nil if there is none
 
-	Published time.Time // by the clock of who took it; zero if that is not known, as of what was put with etcdctl
-	Aside     string    // what its publisher said and nobody gets, and why; empty for nothing
+	Published time.Time // by the Publisher's clock; zero if unknown, as for an event put with etcdctl
+	Aside     string    // describes the invalid parts of the envelope that were ignored, if any
 }
 
-// Position is a place in the log. The log is in the order of positions, and an event that is published later has a
-// later one. The zero Position is before everything.
+// Position is a place in the log. Events are ordered by position, and an event that is published later has a greater
+// one. The zero Position is before all events.
 type Position struct {
-	Rev  int64  `json:"rev,string"`     // revision of the store, or the sequence of a stream
-	Name string `json:"name,omitempty"` // topic/id: the keys of one transaction share their revision
+	Rev  int64  `json:"rev,string"`     // the store's revision, or a stream's sequence number
+	Name string `json:"name,omitempty"` // topic/id; orders the events of one transaction, which share a revision
 }
 
-// Compare orders positions as the log does.
+// Compare returns -1, 0 or +1 if p is before, equal to or after other in the log.
 func (p Position) Compare(other Position) int {
 	return cmp.Or(cmp.Compare(p.Rev, other.Rev), cmp.Compare(p.Name, other.Name))
 }
 
-// String is the form in which ParsePosition reads it: the revision, and after a slash the name.
+// String returns the revision, followed by a slash and the name if there is one.
 func (p Position) String() string {
 	if p.Name == "" {
 		return strconv.FormatInt(p.Rev, 10)
@@ -57,7 +56,7 @@ func (p Position) String() string {
 	return strconv.FormatInt(p.Rev, 10) + "/" + p.Name
 }
 
-// ParsePosition reads what String wrote.
+// ParsePosition parses the result of Position.String.
 func ParsePosition(s string) (Position, error) {
 	digits, name, _ := strings.Cut(s, "/")
 	rev, err := strconv.ParseInt(digits, 10, 64)
@@ -67,10 +66,10 @@ func ParsePosition(s string) (Position, error) {
 	return Position{Rev: rev, Name: name}, nil
 }
 
-// maxIDLen is how long an ID may be: it travels as webhook-id, and as part of what is signed.
+// maxIDLen limits the length of an ID, which is sent as webhook-id and is part of the signed content.
 const maxIDLen = 64
 
-// validID tells whether an ID is one that every receiver can take.
+// validID reports whether every receiver can accept id.
 func validID(id string) bool {
 	if id == "" || len(id) > maxIDLen {
 		return false
@@ -84,11 +83,11 @@ func validID(id string) bool {
 	return true
 }
 
-// SetID has an event called by an id of its publisher's, which may be any text.
+// SetID sets OwnID to the publisher's id, which may be any text, and ID to IDOf(id).
 func (e *Event) SetID(id string) { e.ID, e.OwnID = IDOf(id), id }
 
-// IDOf returns the ID of an event that its publisher calls so: that, if every receiver can take it, else one derived
-// from it. None stays none.
+// IDOf returns the ID for a publisher's id: id itself if it is empty or every receiver can accept it, and otherwise an
+// ID derived from it.
 func IDOf(id string) string {
 	if id == "" || validID(id) {
 		return id
@@ -96,8 +95,8 @@ func IDOf(id string) string {
 	return derivedID(id, 0)
 }
 
-// idOfKey returns the ID of the event that lies under a name (what follows the topic in its key), which was created at one
-// revision and last written at another.
+// idOfKey returns the ID of the event whose key has name after the topic. The key was created at revision created, and
+// last written at rev.
 func idOfKey(name string, created, rev int64) string {
 	id := name
 	if !validID(id) {
@@ -112,19 +111,19 @@ func idOfKey(name string, created, rev int64) string {
 	return derivedID(name, rev)
 }
 
-// derivedID names what can't be named as its key is.
+// derivedID returns a valid ID that is a hash of name and rev.
 func derivedID(name string, rev int64) string {
 	sum := sha256.Sum256([]byte(name + "\x00" + strconv.FormatInt(rev, 10)))
 	return generatedIDPrefix + strings.ToLower(base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(sum[:20]))
 }
 
-// Ref names an event in keys: its revision, its topic and its ID. Refs sort as the log does.
+// Ref returns the event's identifier for use in keys: its revision, topic and ID. Refs sort in log order.
 func (e Event) Ref() string {
 	rev := strconv.FormatUint(uint64(e.At.Rev), 16)
 	return "0000000000000000"[len(rev):] + rev + "~" + e.Topic + "~" + e.ID
 }
 
-// ParseRef reads what Ref wrote.
+// ParseRef parses the result of Event.Ref.
 func ParseRef(ref string) (topic, id string, at Position, err error) {
 	parts := strings.Split(ref, "~")
 	if len(parts) != 3 || !validTopic(parts[1]) || !validID(parts[2]) {
@@ -137,10 +136,10 @@ func ParseRef(ref string) (topic, id string, at Position, err error) {
 	return parts[1], parts[2], Position{Rev: rev, Name: parts[1] + "/" + parts[2]}, nil
 }
 
-// maxTopicLen is how long the name of a topic may be.
+// maxTopicLen limits the length of a topic name.
 const maxTopicLen = 128
 
-// validTopic tells whether a topic may be called so: letters, digits, dots, underscores and hyphens.
+// validTopic reports whether name is a valid topic name: letters, digits, dots, underscores and hyphens.
 func validTopic(name string) bool {
 	if name == "" || len(name) > maxTopicLen {
 		return false
@@ -154,7 +153,7 @@ func validTopic(name string) bool {
 	return true
 }
 
-// Match tells whether a text is what a glob describes, in which * stands for any text.
+// Match reports whether s matches glob, in which * matches any text.
 func Match(glob, s string) bool {
 	parts := strings.Split(glob, "*")
 	s, ok := strings.CutPrefix(s, parts[0])

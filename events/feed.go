@@ -9,32 +9,32 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// GapError says that events between two positions, these included, were deleted or overwritten before they were read.
-// How many they were is not known.
+// GapError reports that events between two positions, inclusive, were deleted or overwritten before they were read.
+// Their number is unknown.
 type GapError struct{ From, To Position }
 
 func (e *GapError) Error() string {
 	return fmt.Sprintf("events from %s to %s were deleted or overwritten before they were read", e.From, e.To)
 }
 
-// Is makes it an ErrGap.
+// Is reports whether target is ErrGap.
 func (e *GapError) Is(target error) bool { return target == ErrGap }
 
-// Feed gives the events of some topics. Of Next and Close one may be called at a time. Its fields are guarded by the
+// Feed returns the events of some topics. Next and Close must not be called concurrently. Its fields are guarded by the
 // Log's mutex.
 type Feed struct {
 	log              *Log
 	names            []string
 	after            Position
-	ignoreDeletedRev int64 // deletions up to this revision are no gap
+	ignoreDeletedRev int64 // deletions up to this revision are not a gap
 	topics           []*topic
 	gap              *GapError
 	wake             chan struct{}
-	owner            string // for whom events wait; "": nobody is told
+	owner            string // the name in Backlogs; "" to be omitted there
 }
 
-// Subscribe returns a feed of what comes after a position in topics: names, or globs in which * stands for any text.
-// After the zero Position comes all that is there. Close it when it is needed no more.
+// Subscribe returns a feed of the events after a position. topics are names, or globs in which * matches any text. The
+// zero Position selects all stored events. The caller must close the feed.
 func (l *Log) Subscribe(topics []string, after Position) *Feed {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -46,7 +46,7 @@ func (l *Log) Subscribe(topics []string, after Position) *Feed {
 		if _, all := l.globs[f]; all {
 			continue
 		}
-		if !strings.Contains(name, "*") { // there may be thousands of topics, and as many webhooks of one each
+		if !strings.Contains(name, "*") { // avoids a scan: there may be thousands of topics, each with a webhook
 			f.joinIfMatches(l.ensureTopic(name))
 			continue
 		}
@@ -59,7 +59,7 @@ func (l *Log) Subscribe(topics []string, after Position) *Feed {
 	return f
 }
 
-// joinIfMatches adds a topic to the feed, if the feed asks for it.
+// joinIfMatches adds t to the feed's topics if one of the feed's names matches it.
 func (f *Feed) joinIfMatches(t *topic) {
 	if _, joined := t.feeds[f]; joined {
 		return
@@ -73,7 +73,7 @@ func (f *Feed) joinIfMatches(t *topic) {
 	}
 }
 
-// Close ends the feed.
+// Close unsubscribes the feed.
 func (f *Feed) Close() {
 	l := f.log
 	l.mu.Lock()
@@ -86,9 +86,9 @@ func (f *Feed) Close() {
 	f.topics = nil
 }
 
-// Next returns the next events in the order of the log, at least one and at most so many, and blocks until there is
-// one. Where some were deleted before they were read it returns a *GapError, once, and goes on. Any other error is that
-// of ctx, or ErrClosed.
+// Next blocks until there is an event, and returns up to limit events in log order. If events were deleted before they
+// were read, it returns a *GapError once, and the next call continues after the gap. Any other error is that of ctx, or
+// ErrClosed.
 func (f *Feed) Next(ctx context.Context, limit int) ([]Event, error) {
 	for {
 		picked, gap := f.pickEntries(limit)
@@ -128,7 +128,8 @@ func (f *Feed) IsDrained() bool {
 	return f.log.rev > 0 && !slices.ContainsFunc(f.topics, func(t *topic) bool { return t.indexAfter(f.after) < len(t.entries) })
 }
 
-// pickEntries returns the next entries; if events are missing before them, it returns that gap first.
+// pickEntries returns up to limit next entries, merged from the feed's topics. If events are missing before them, it
+// returns that gap instead.
 func (f *Feed) pickEntries(limit int) (picked []*entry, gap error) {
 	l := f.log
 	l.mu.Lock()
@@ -163,7 +164,7 @@ func (f *Feed) pickEntries(limit int) (picked []*entry, gap error) {
 			f.after = e.at
 			continue
 		}
-		break // the next call begins with what is missing here
+		break // the next call starts with this gap
 	}
 	if g := f.gap; g != nil {
 		f.gap = nil
@@ -172,7 +173,7 @@ func (f *Feed) pickEntries(limit int) (picked []*entry, gap error) {
 	return picked, nil
 }
 
-// recordGap notes a gap if an entry was deleted before the feed gave it.
+// recordGap extends the feed's pending gap to e, if e was deleted before the feed returned it.
 func (f *Feed) recordGap(e *entry) {
 	if e.deletedRev <= f.ignoreDeletedRev || e.deletedRev == 0 {
 		return
@@ -188,7 +189,8 @@ func (f *Feed) recordGap(e *entry) {
 	}
 }
 
-// advancePast moves the feed past what was picked. Events that could not be read were deleted meanwhile, and become a gap.
+// advancePast moves the feed past the picked entries. Those that are not in found were deleted meanwhile, and become a
+// gap.
 func (f *Feed) advancePast(picked []*entry, found []Event) {
 	f.log.mu.Lock()
 	defer f.log.mu.Unlock()
@@ -205,7 +207,7 @@ func (f *Feed) advancePast(picked []*entry, found []Event) {
 	f.after = picked[len(picked)-1].at
 }
 
-// notify wakes who waits in Next.
+// notify wakes a goroutine that is blocked in Next.
 func (f *Feed) notify() {
 	select {
 	case f.wake <- struct{}{}:
@@ -213,8 +215,8 @@ func (f *Feed) notify() {
 	}
 }
 
-// Unread returns how many events the open feeds have not given yet; an event counts once for each feed. It goes by what
-// is known of the log here, so deleted events may be among them.
+// Unread returns the number of events that the open feeds have not returned yet. An event counts once for each feed.
+// The count comes from the local index, and may include deleted events.
 func (l *Log) Unread() (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -226,14 +228,15 @@ func (l *Log) Unread() (n int) {
 	return n
 }
 
-// Own says whose feed it is.
+// Own sets the name under which Backlogs reports the feed.
 func (f *Feed) Own(name string) {
 	f.log.mu.Lock()
 	defer f.log.mu.Unlock()
 	f.owner = name
 }
 
-// Backlogs returns how many events each owner's feeds have not given yet, as Unread counts them.
+// Backlogs returns, by the names set with Feed.Own, the number of events that feeds have not returned yet. It counts as
+// Unread does.
 func (l *Log) Backlogs() map[string]int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -248,8 +251,8 @@ func (l *Log) Backlogs() map[string]int {
 	return all
 }
 
-// Exceeds tells whether more than so many events of a topic lie after a position. The first call starts following the
-// log; until that has come to the topic, the answer is no.
+// Exceeds reports whether a topic has more than limit events after a position. The first call starts following the log;
+// until the topic is indexed, the result is false.
 func (l *Log) Exceeds(topic string, after Position, limit int) bool {
 	l.startOnce.Do(func() { close(l.started) })
 	l.mu.Lock()
@@ -260,7 +263,7 @@ func (l *Log) Exceeds(topic string, after Position, limit int) bool {
 	}
 	rest := t.entries[t.indexAfter(after):]
 	if len(rest) <= limit {
-		return false // and for nearly all who ask, that is all
+		return false // the common case needs no scan
 	}
 	n := 0
 	for _, e := range rest {

@@ -8,7 +8,7 @@ import (
 	"github.com/drm-cluster/drm/events"
 )
 
-// Every value is an event, which can be told.
+// Every value is an event that can be encoded as JSON.
 func FuzzEvent(f *testing.F) {
 	f.Fuzz(func(t *testing.T, value []byte) {
 		e := events.Of("orders", "a", 1, value)
@@ -21,7 +21,7 @@ func FuzzEvent(f *testing.F) {
 	})
 }
 
-// A CloudEvent that is taken can be stored, and is the same when it is read there.
+// A valid CloudEvent has the same type and data when it is read as a stored value.
 func FuzzCloudEvent(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		e, err := events.ReadJSON(body)
@@ -35,7 +35,7 @@ func FuzzCloudEvent(f *testing.F) {
 	})
 }
 
-// What headers say of an event is taken or refused, whatever it is.
+// No header can corrupt the data or its content type.
 func FuzzCloudEventHeaders(f *testing.F) {
 	f.Fuzz(func(t *testing.T, name, value string) {
 		e, err := events.ReadHeaders(map[string][]string{"ce-" + name: {value}, "Content-Type": {"text/plain"}}, []byte("x"))

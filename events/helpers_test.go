@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// rig is a log on a real etcd, and a publisher.
+// rig is a Log on a real etcd, with a client to publish events.
 type rig struct {
 	*Log
 	t      testing.TB
@@ -30,7 +30,7 @@ type rig struct {
 	client *clientv3.Client
 }
 
-// newRig returns a log that follows once run is called.
+// newRig returns a rig whose Log starts to follow etcd when run is called.
 func newRig(t testing.TB, o Options) *rig {
 	t.Helper()
 	endpoints := etcdtest.Start(t).Endpoints()
@@ -59,7 +59,7 @@ func newRig(t testing.TB, o Options) *rig {
 	return r
 }
 
-// runInBackground does something until the test ends, or until what it returns is called.
+// runInBackground runs do on a goroutine until the test ends or end is called.
 func (r *rig) runInBackground(do func(context.Context)) (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup

@@ -18,34 +18,34 @@ import (
 )
 
 const (
-	// defaultMemory is how many bytes of values a Log keeps in memory.
+	// defaultMemory is the default size of a Log's value cache, in bytes.
 	defaultMemory = 64 << 20
-	// retryDelay is how long to wait before asking etcd again for what it did not give.
+	// retryDelay is the delay before a failed read from etcd is repeated.
 	retryDelay = time.Second
-	// catchUpTimeout is how long the watch may be behind what another node has seen before that counts as trouble.
+	// catchUpTimeout is how long Get waits for the watch to reach a revision that another node has seen.
 	catchUpTimeout = 5 * time.Second
 )
 
-// Errors that a caller branches on.
+// Errors that readers of the log can test for.
 var (
-	// ErrGone: the event was deleted or overwritten.
+	// ErrGone means that the event was deleted or overwritten.
 	ErrGone = errors.New("the event is not in the log any more")
-	// ErrGap: events were lost before they were read. What comes after them can be read.
+	// ErrGap means that events were lost before they were read. Later events can still be read.
 	ErrGap = errors.New("events were lost before they were read")
-	// ErrAnother: the log was deleted and made anew. Its positions mean something else now, and what was not read of
-	// the old one is lost.
+	// ErrAnother means that the log was deleted and created again. Earlier positions are no longer valid, and the
+	// unread events of the old log are lost.
 	ErrAnother = errors.New("the log is another one than it was")
-	// ErrClosed: the Log's Run has ended, or the Feed was closed.
+	// ErrClosed means that the Log's Run has returned, or that the Feed was closed.
 	ErrClosed = errors.New("the log of events is closed")
 )
 
-// Options say how a Log works. Nothing is required.
+// Options configures a Log. All fields are optional.
 type Options struct {
-	Memory int64        // bytes of values kept in memory; default: 64 MiB
+	Memory int64        // the size of the value cache in bytes; default: 64 MiB
 	Log    *slog.Logger // default: none
 }
 
-// Log reads the topics of a cluster. All methods may be called concurrently.
+// Log is a node's index of the cluster's topics. It is safe for concurrent use.
 type Log struct {
 	store     *lease.Store
 	log       *slog.Logger
@@ -56,18 +56,18 @@ type Log struct {
 
 	mu          sync.Mutex
 	topics      map[string]*topic
-	globs       map[*Feed]struct{} // feeds that may join topics which are yet to come
-	rev         int64              // everything up to here is in the index; 0: nothing is known yet
-	revChanged  chan struct{}      // closed when rev has grown
-	cached      []*entry           // that were kept in memory, oldest first
-	numCached   int                // values in memory
-	cachedBytes int64              // of them
+	globs       map[*Feed]struct{} // feeds with globs, which may match topics created later
+	rev         int64              // the index is complete up to here; 0 before the first listing
+	revChanged  chan struct{}      // closed and replaced when rev advances
+	cached      []*entry           // entries whose values were cached, oldest first
+	numCached   int                // how many values are cached now
+	cachedBytes int64              // their total size
 
-	listed     []cluster.Record // pages of a listing that is not complete
+	listed     []cluster.Record // the pages of an incomplete listing
 	listingRev int64
 }
 
-// Open returns a log that is read as soon as Run does and somebody subscribes.
+// Open returns a Log. It reads nothing until Run is running and Subscribe or Exceeds has been called.
 func Open(store *lease.Store, o Options) *Log {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
@@ -82,7 +82,7 @@ func Open(store *lease.Store, o Options) *Log {
 	}
 }
 
-// Run follows the topics from the first Subscribe on, until ctx ends; then it returns nil. Call it once.
+// Run follows the topics from the first Subscribe until ctx ends, and then returns nil. It must be called only once.
 func (l *Log) Run(ctx context.Context) error {
 	defer close(l.stopped)
 	select {
@@ -109,7 +109,7 @@ func (l *Log) Run(ctx context.Context) error {
 	return nil
 }
 
-// applyBatch takes a batch into the index.
+// applyBatch applies a page of a listing or a batch of changes to the index.
 func (l *Log) applyBatch(b cluster.Batch) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -138,8 +138,8 @@ func (l *Log) applyBatch(b cluster.Batch) {
 	l.revChanged = make(chan struct{})
 }
 
-// Origin returns the position at which a resource was created: before everything published since, after everything
-// published before.
+// Origin returns the position at which the resource k was created. Events published since are after it, and earlier
+// events are before it.
 func (l *Log) Origin(ctx context.Context, k cluster.Key) (Position, error) {
 	found, err := l.store.Read(ctx, cluster.ResourcePath(k))
 	switch {
@@ -151,8 +151,8 @@ func (l *Log) Origin(ctx context.Context, k cluster.Key) (Position, error) {
 	return Position{Rev: found[0].Created}, nil
 }
 
-// Get returns the event of a reference again; ErrGone when it is not in the log any more. It may be called while a Feed
-// is open.
+// Get returns the event with the given ref, or ErrGone if it is no longer in the log. It may be called while a Feed is
+// open.
 func (l *Log) Get(ctx context.Context, ref string) (Event, error) {
 	name, _, at, err := ParseRef(ref)
 	if err != nil {
@@ -180,7 +180,8 @@ func (l *Log) Get(ctx context.Context, ref string) (Event, error) {
 	return found[0], nil
 }
 
-// awaitRevision waits until everything up to a revision is in the index: another node may have seen it before.
+// awaitRevision waits until the index is complete up to rev, which another node may have seen first. It fails after
+// catchUpTimeout.
 func (l *Log) awaitRevision(ctx context.Context, rev int64) error {
 	timeout := time.NewTimer(catchUpTimeout)
 	defer timeout.Stop()
@@ -203,7 +204,8 @@ func (l *Log) awaitRevision(ctx context.Context, rev int64) error {
 	}
 }
 
-// readEntries returns the events of entries, from memory or from the store. It leaves out those that are gone.
+// readEntries returns the events of entries, from the cache or the store. It omits those that were deleted or
+// overwritten.
 func (l *Log) readEntries(ctx context.Context, entries []*entry) ([]Event, error) {
 	values := make([][]byte, len(entries))
 	var paths []string
@@ -242,7 +244,7 @@ func (l *Log) readEntries(ctx context.Context, entries []*entry) ([]Event, error
 	return found, nil
 }
 
-// toEvent makes the event of an entry.
+// toEvent decodes value as the event of e.
 func (e *entry) toEvent(value []byte) Event {
 	name, _, _ := splitPath(e.path)
 	v := Event{Topic: name, ID: e.at.Name[len(name)+1:], At: e.at}
@@ -262,24 +264,24 @@ func (l *Log) IsGone(ref string) bool {
 	return t == nil || t.find(at) == nil
 }
 
-// Root is the path below which the topics lie.
+// Root is the prefix of the keys of all topics.
 const Root = "topics/"
 
-// entry is an event as the index knows it.
+// entry is the index entry of one event.
 type entry struct {
 	at         Position
-	path       string // of its key
-	value      []byte // nil: to be read again
-	isCached   bool   // there is a value
-	deletedRev int64  // revision at which it was deleted or overwritten, or was seen to be; 0 while it lies in the store
+	path       string // of the event's key
+	value      []byte // nil if it must be read from the store
+	isCached   bool   // value is set
+	deletedRev int64  // when the key was, or was seen to be, deleted or overwritten; 0 while it exists
 }
 
-// topic is one topic: its events in the order of the log.
+// topic is the index of one topic, with its entries in log order.
 type topic struct {
 	name       string
 	entries    []*entry
-	byPath     map[string]*entry // those that lie in the store
-	numDeleted int               // how many of entries don't
+	byPath     map[string]*entry // the entries that are not deleted
+	numDeleted int               // how many of entries are deleted
 	feeds      map[*Feed]struct{}
 }
 
@@ -288,7 +290,7 @@ func (t *topic) indexAfter(p Position) int {
 	return sort.Search(len(t.entries), func(i int) bool { return t.entries[i].at.Compare(p) > 0 })
 }
 
-// find returns the entry at a position, nil if there is none.
+// find returns the entry at a position, or nil if there is none or it is deleted.
 func (t *topic) find(p Position) *entry {
 	i := sort.Search(len(t.entries), func(i int) bool { return t.entries[i].at.Compare(p) >= 0 })
 	if i < len(t.entries) && t.entries[i].at == p && t.entries[i].deletedRev == 0 {
@@ -297,7 +299,7 @@ func (t *topic) find(p Position) *entry {
 	return nil
 }
 
-// insert puts an entry where it belongs: at the end, or among those of the same revision.
+// insert adds e in log order, which is at the end or among the entries of the same revision.
 func (t *topic) insert(e *entry) {
 	t.entries = append(t.entries, e)
 	for i := len(t.entries) - 1; i > 0 && t.entries[i].at.Compare(t.entries[i-1].at) < 0; i-- {
@@ -306,7 +308,8 @@ func (t *topic) insert(e *entry) {
 	t.byPath[e.path] = e
 }
 
-// compact forgets deleted entries once they are half of all, and tells the feeds that have not come to them.
+// compact removes the deleted entries once they are at least half of all, and records a gap in each feed that has not
+// reached them.
 func (t *topic) compact() {
 	if t.numDeleted < 64 || 2*t.numDeleted < len(t.entries) {
 		return
@@ -320,7 +323,7 @@ func (t *topic) compact() {
 	t.numDeleted = 0
 }
 
-// ensureTopic returns the topic of that name, which it makes if need be.
+// ensureTopic returns the topic with the given name, and creates it if necessary.
 func (l *Log) ensureTopic(name string) *topic {
 	t := l.topics[name]
 	if t == nil {
@@ -333,13 +336,13 @@ func (l *Log) ensureTopic(name string) *topic {
 	return t
 }
 
-// splitPath returns the topic that a path is of, and the name of the event in it; ok is false when it is of none.
+// splitPath returns the topic and the event name in a key. ok is false if the key is not in a valid topic.
 func splitPath(path string) (topic, name string, ok bool) {
 	topic, name, ok = strings.Cut(strings.TrimPrefix(path, Root), "/")
 	return topic, name, ok && name != "" && validTopic(topic)
 }
 
-// listedOf returns what lies under a key; ok is false when that is no event, as the key is of no topic.
+// listedOf returns the identity of the event in a record. ok is false if the key is not in a valid topic.
 func listedOf(r cluster.Record) (l Listed, ok bool) {
 	topic, name, ok := splitPath(r.Path)
 	if !ok {
@@ -349,7 +352,7 @@ func listedOf(r cluster.Record) (l Listed, ok bool) {
 	return Listed{Topic: topic, ID: id, At: Position{Rev: r.Rev, Name: topic + "/" + id}, Path: r.Path}, true
 }
 
-// readEvent returns the event that lies under a key of a topic.
+// readEvent decodes the event in a record of a topic.
 func readEvent(r cluster.Record) Event {
 	l, _ := listedOf(r)
 	e := Event{Topic: l.Topic, ID: l.ID, At: l.At}
@@ -357,7 +360,7 @@ func readEvent(r cluster.Record) Event {
 	return e
 }
 
-// applyPut takes in an event, or one in place of another.
+// applyPut adds the event in r to the index, replacing an earlier one under the same key, and wakes the topic's feeds.
 func (l *Log) applyPut(r cluster.Record) {
 	listed, ok := listedOf(r)
 	if !ok {
@@ -381,7 +384,7 @@ func (l *Log) applyPut(r cluster.Record) {
 	}
 }
 
-// applyDelete takes in that a key was deleted.
+// applyDelete marks the event at path as deleted at revision rev.
 func (l *Log) applyDelete(path string, rev int64) {
 	name, _, _ := splitPath(path)
 	if t := l.topics[name]; t != nil && t.byPath[path] != nil {
@@ -391,7 +394,7 @@ func (l *Log) applyDelete(path string, rev int64) {
 	}
 }
 
-// dropTopicIfUnused forgets a topic that nobody wants and that has no events.
+// dropTopicIfUnused removes a topic that has neither feeds nor events.
 func (l *Log) dropTopicIfUnused(t *topic) {
 	if len(t.feeds)+len(t.byPath) == 0 {
 		delete(l.topics, t.name)
@@ -405,7 +408,7 @@ func (l *Log) markDeleted(t *topic, e *entry, rev int64) {
 	l.evictValue(e)
 }
 
-// cacheValue keeps a value in memory, and drops the oldest ones for it.
+// cacheValue caches the value of e, and evicts the oldest values beyond the memory limit.
 func (l *Log) cacheValue(e *entry, value []byte) {
 	if e.isCached || e.deletedRev != 0 {
 		return
@@ -431,7 +434,7 @@ func (l *Log) evictValue(e *entry) {
 	}
 }
 
-// applyListing makes the index what a listing says.
+// applyListing makes the index match a complete listing at revision rev.
 func (l *Log) applyListing(listed []cluster.Record, rev int64) {
 	exists := make(map[string]bool, len(listed))
 	for _, r := range listed {

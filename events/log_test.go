@@ -83,7 +83,7 @@ func TestWhatWasDeletedBeforeItWasReadIsAGap(t *testing.T) {
 	r.expectNames(r.next(f, 1), "orders/4")
 }
 
-// After a compaction the keys are listed again: what was published meanwhile comes in order, what was deleted is a gap.
+// After a compaction the keys are listed again. Events published meanwhile arrive in order, and deleted ones are a gap.
 func TestACompactionLosesNothing(t *testing.T) {
 	const n = 10_000
 	r := newRig(t, Options{Memory: 1000})
@@ -178,8 +178,8 @@ func TestTheBacklogIsCounted(t *testing.T) {
 	}
 }
 
-// BenchmarkLog takes in b.N events that were there before, such as 100,000 with -benchtime 100000x: how long an event
-// takes until it is known and until it is read, and how much memory it takes.
+// BenchmarkLog loads b.N existing events, for example with -benchtime 100000x. It measures the time to index and to
+// read an event, and the memory for each.
 func BenchmarkLog(b *testing.B) {
 	r := newRig(b, Options{})
 	r.publishMany("orders", b.N, `{"data":1}`)

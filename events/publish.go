@@ -22,40 +22,41 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Errors of publishing that a caller branches on, beside cluster.ErrRefused.
+// Errors that publishers can test for, in addition to cluster.ErrRefused.
 var (
-	// ErrInvalid: no event can be like this.
+	// ErrInvalid means that the event's topic, id or attributes are invalid.
 	ErrInvalid = errors.New("the event is invalid")
-	// ErrTooLarge: it is larger than MaxBytes.
+	// ErrTooLarge means that the event is larger than MaxBytes.
 	ErrTooLarge = errors.New("the event is too large")
-	// ErrFull: the topic takes no events for now, because its webhooks are too far behind or etcd is nearly full.
+	// ErrFull is backpressure: the topic accepts no events at present, because its webhooks are too far behind or etcd
+	// is nearly full.
 	ErrFull = errors.New("the topic is full")
-	// ErrConflict: another event has its ID.
+	// ErrConflict means that a different event has the same ID.
 	ErrConflict = errors.New("another event of this topic has this id")
 )
 
-// Receipt is what became of one event that was to be published.
+// Receipt is the result of publishing one event.
 type Receipt struct {
-	ID        string // made by us if the publisher gave none, or one that is taken
+	ID        string // generated if the publisher gave none, and changed if the id was taken
 	At        Position
-	Duplicate bool  // it was published before, with the same content: nothing was written
-	Err       error // why it was not published
-	Found     Event // with ErrConflict: the event that has the ID; the caller may know whether it is the same
+	Duplicate bool  // the same event was already published, so nothing was written
+	Err       error // why the event was not published
+	Found     Event // with ErrConflict: the existing event, which the caller may recognize as the same
 }
 
-// Publisher writes events. All methods may be called concurrently.
+// Publisher writes events to the store. It is safe for concurrent use.
 type Publisher struct {
 	store   *lease.Store
 	leases  *leasePool
 	formats *formatCache
 }
 
-// NewPublisher returns a publisher. It needs neither Run nor Close.
+// NewPublisher returns a Publisher. It needs neither Run nor Close.
 func NewPublisher(store *lease.Store) *Publisher {
 	return &Publisher{store: store, leases: newLeasePool(store), formats: &formatCache{store: store}}
 }
 
-// CheckTopic says what is wrong with the name of a topic.
+// CheckTopic returns an ErrInvalid error if name is not a valid topic name.
 func CheckTopic(name string) error {
 	if !validTopic(name) {
 		return fmt.Errorf("%w: its topic is %q; it must have 1 to %d letters, digits and . _ -", ErrInvalid, name, maxTopicLen)
@@ -64,17 +65,17 @@ func CheckTopic(name string) error {
 }
 
 const (
-	maxRequestBytes              = 1 << 20 // bytes of a request, unless a single event is larger
+	maxRequestBytes              = 1 << 20 // unless a single event is larger
 	minRetryDelay, maxRetryDelay = 50 * time.Millisecond, time.Second
 )
 
-// Publish writes events, and returns a receipt for each, in their order, when etcd has committed them. Those that are
-// published together keep their order within a topic. An event whose ID is taken by the same one is a Duplicate, so
-// whoever does not know whether it was published says it again with the same ID. While etcd does not answer it goes on
-// trying until ctx ends.
+// Publish writes events, and returns a receipt for each, in order, once etcd has committed them. The events of one call
+// keep their order within a topic. An event that already exists under its ID is a Duplicate, so a caller that doesn't
+// know whether an event was published can publish it again with the same ID. While etcd does not respond, Publish
+// retries until ctx ends.
 //
-// An id that was given by SetID may be taken by an event of another topic or source. Then the receipt has another ID,
-// the same each time.
+// An id set with SetID may already belong to an event of another topic or source. The receipt then has a different ID,
+// which is the same each time.
 func (p *Publisher) Publish(ctx context.Context, es []Event) []Receipt {
 	receipts := make([]Receipt, len(es))
 	drafts := make([]*draft, 0, len(es))
@@ -98,7 +99,7 @@ func (p *Publisher) Publish(ctx context.Context, es []Event) []Receipt {
 		clear(last)
 	}
 	for _, d := range drafts {
-		// Those of one request share a revision, so that there their IDs decide what comes first.
+		// The events of one request share a revision and are ordered by ID, so an ID out of order starts a new request.
 		if writes+d.numOps() > cluster.MaxCommit || size+len(d.value) > maxRequestBytes || d.path <= last[d.topic] || last[d.claimPath] != "" {
 			flush()
 		}
@@ -111,13 +112,14 @@ func (p *Publisher) Publish(ctx context.Context, es []Event) []Receipt {
 	return receipts
 }
 
-// lastIDTime is the time in the last ID that was made here.
+// lastIDTime is the timestamp in the last ID that this process generated.
 var lastIDTime atomic.Int64
 
-// generatedIDPrefix is how IDs begin that are made here.
+// generatedIDPrefix is the prefix of generated and derived IDs.
 const generatedIDPrefix = "evt_"
 
-// newID returns an ID that comes after all that were made here before, so that events published together stay in order.
+// newID returns an ID that sorts after all that this process has generated, so that events published together stay in
+// order.
 func newID() string {
 	for {
 		before := lastIDTime.Load()
@@ -128,7 +130,7 @@ func newID() string {
 	}
 }
 
-// commitDrafts writes drafts, no two of them of one key, until it is known of each what became of it, or ctx ends.
+// commitDrafts writes group, whose keys must be distinct, and retries until every draft has its receipt or ctx ends.
 func (p *Publisher) commitDrafts(ctx context.Context, group []*draft) {
 	for wait := minRetryDelay; len(group) > 0; wait = min(2*wait, maxRetryDelay) {
 		leaseID, err := p.leases.acquire(ctx, len(group))
@@ -145,7 +147,7 @@ func (p *Publisher) commitDrafts(ctx context.Context, group []*draft) {
 				}
 			}
 			if group = retry; len(group) > 0 {
-				continue // under another name
+				continue // write them again, possibly under other IDs
 			}
 			return
 		case errors.Is(err, cluster.ErrLeaseNotFound):
@@ -153,7 +155,7 @@ func (p *Publisher) commitDrafts(ctx context.Context, group []*draft) {
 		case isLeaseDenied(err) && p.leases.avoid(leaseID, group[0].topic):
 			continue
 		case errors.Is(err, cluster.ErrRefused) && len(group) > 1:
-			// etcd refuses a request as a whole. One bad event must not spoil the others.
+			// etcd refuses a request as a whole. One bad event must not fail the others.
 			for _, d := range group {
 				p.commitDrafts(ctx, []*draft{d})
 			}
@@ -175,32 +177,32 @@ func (p *Publisher) commitDrafts(ctx context.Context, group []*draft) {
 	}
 }
 
-// draft is an event on its way into etcd.
+// draft is an event that is being published.
 //
-// An id that a publisher chose is unique only within its topic and source: two shops may both have an order 1, and so
-// may an invoice. But a receiver sees the ID alone, and ignores one that it has seen. So the first event gets the id as
-// its ID, which is recorded under claim and deleted with the event. Any other gets the id with a mark of its topic and
-// source behind it.
+// An id chosen by a publisher is unique only within its topic and source: two shops may both have an order 1, and so
+// may an invoice. But a receiver sees only the ID, and ignores one that it has seen before. The first event therefore
+// gets the id as its ID, and reserves it with a key at claimPath, which is deleted with the event. Any other event gets
+// the id with a suffix derived from its topic and source.
 type draft struct {
 	receipt          *Receipt
 	topic            string
 	path             string
 	value            []byte
-	hasGeneratedTime bool // we chose its time, so the publisher's next attempt will have another
-	maybeWritten     bool // it was sent, and nobody knows what became of it
+	hasGeneratedTime bool // the time was filled in here, so a retry by the publisher has another
+	maybeWritten     bool // a write was sent, and its outcome is unknown
 
-	suffixedPath string // its path if another event has the id; "" if none can
-	claimPath    string // the key that records that the id is taken; "" if none is needed
-	claimRev     int64  // of that record, if there is one for this topic
+	suffixedPath string // the path to use if another event has the id; "" if none can
+	claimPath    string // the key that reserves the id; "" if none is needed
+	claimRev     int64  // the revision of that key, if this topic already has it
 
-	skipClaim bool // the user may not write claim
+	skipClaim bool // the etcd user has no permission to write claimPath
 }
 
-// takenRoot is the path below which it is on record who has an id: the name of a topic.
+// takenRoot is the prefix of the keys that reserve ids. Each value is the name of the topic that has the id.
 const takenRoot = "taken/"
 
-// ClaimOn returns the key that may record that an event has its id, and that is to be deleted with the event; "" if no
-// publisher chose the id.
+// ClaimOn returns the key that may reserve the id of the event at path, and that must be deleted with the event. It
+// returns "" if the id was generated.
 func ClaimOn(path string) string {
 	id := path[strings.LastIndexByte(path, '/')+1:]
 	if strings.HasPrefix(id, generatedIDPrefix) {
@@ -209,6 +211,8 @@ func ClaimOn(path string) string {
 	return takenRoot + id
 }
 
+// newDraft validates and encodes e, and generates its ID and time if it has none. The result of publishing goes to r.
+// Without useNewFormat, it omits what older nodes can't read; see Form.
 func newDraft(e Event, r *Receipt, useNewFormat bool) (*draft, error) {
 	hasOwnID := useNewFormat && e.OwnID != ""
 	if e.ID == "" {
@@ -238,7 +242,7 @@ func newDraft(e Event, r *Receipt, useNewFormat bool) (*draft, error) {
 	return d, err
 }
 
-// suffixedID is the ID of an event whose id is taken by one of another topic or source.
+// suffixedID returns the ID for an event whose id belongs to an event of another topic or source.
 func suffixedID(e Event) string {
 	sum := sha256.Sum256([]byte(e.Topic + "\x00" + cmp.Or(e.Source, defaultSource(e.Topic))))
 	suffix := strings.ToLower(base32.StdEncoding.EncodeToString(sum[:])[:12])
@@ -248,7 +252,7 @@ func suffixedID(e Event) string {
 	return derivedID(e.ID+"-"+suffix, 0)
 }
 
-// numOps is how many ops it takes.
+// numOps returns the number of operations that publishing d takes.
 func (d *draft) numOps() int {
 	if d.claimPath != "" && d.claimRev == 0 && !d.skipClaim {
 		return 2
@@ -256,7 +260,8 @@ func (d *draft) numOps() int {
 	return 1
 }
 
-// draftOps are the writes of drafts: first one for each, in their order, and then the claims on ids.
+// draftOps returns the operations that publish group on a lease: first the write of each event, in order, and then the
+// reservations of their ids.
 func draftOps(group []*draft, leaseID cluster.LeaseID) []cluster.Op {
 	all := make([]cluster.Op, len(group), 2*len(group))
 	for i, d := range group {
@@ -268,7 +273,8 @@ func draftOps(group []*draft, leaseID cluster.LeaseID) []cluster.Op {
 	return all
 }
 
-// guards hold while the event is not there, under neither name, and its id is not taken.
+// guards returns the conditions for writing d: the event exists under neither of its paths, and its id is not reserved
+// by another.
 func (d *draft) guards() []cluster.Guard {
 	all := []cluster.Guard{{Path: d.path}}
 	if d.claimPath != "" {
@@ -277,8 +283,8 @@ func (d *draft) guards() []cluster.Guard {
 	return all
 }
 
-// handleResult takes in the outcome of a write, and tells whether the draft is done with. Else it is written once more, under
-// another name.
+// handleResult processes the result of d's write, and reports whether d is finished. If not, d must be written again,
+// possibly under another ID.
 func (d *draft) handleResult(result cluster.Result, rev int64) bool {
 	if !result.Done {
 		return d.checkExisting(result.Read)
@@ -287,7 +293,8 @@ func (d *draft) handleResult(result cluster.Result, rev int64) bool {
 	return true
 }
 
-// checkExisting takes in the keys that the guards are about, and tells whether the event is published, or never will be.
+// checkExisting examines the current values of the keys in d's guards. It reports whether d is finished, as a duplicate
+// or a conflict. Otherwise it adjusts d for the next write.
 func (d *draft) checkExisting(found []cluster.Record) bool {
 	own := Event{Topic: d.topic}
 	own.decode(d.value)
@@ -304,25 +311,25 @@ func (d *draft) checkExisting(found []cluster.Record) bool {
 		return true
 	}
 	switch {
-	case d.claimPath == "" || len(found) < 3: // it was there a moment ago
+	case d.claimPath == "" || len(found) < 3: // the key existed a moment ago
 	case found[2].Deleted:
 		d.claimRev = 0
 	case string(found[2].Value) == d.topic:
-		d.claimRev = found[2].Rev // of an event that was deleted by hand
+		d.claimRev = found[2].Rev // left by an event that was deleted by hand
 	default:
 		d.useSuffixedID()
 	}
 	return false
 }
 
-// useSuffixedID gives the event the name that no other can have.
+// useSuffixedID switches d to its suffixed ID, which no other topic or source can have.
 func (d *draft) useSuffixedID() {
 	d.path, d.suffixedPath, d.claimPath, d.claimRev = d.suffixedPath, "", "", 0
 	d.receipt.ID = strings.TrimPrefix(d.path, Root+d.topic+"/")
 }
 
-// precheck finds out which of many events exist already, and which ids are taken, and returns those to write. Events
-// published together must stay in order, so their names must be known before the first write.
+// precheck reads which of the events already exist and which ids are reserved, and returns the drafts that remain to be
+// written. Events published together must stay in order, so their IDs must be known before the first write.
 func (p *Publisher) precheck(ctx context.Context, drafts []*draft) []*draft {
 	var paths []string
 	for _, d := range drafts {
@@ -335,7 +342,7 @@ func (p *Publisher) precheck(ctx context.Context, drafts []*draft) []*draft {
 	}
 	found, err := p.store.Read(ctx, paths...)
 	if err != nil {
-		return drafts // the writes will tell
+		return drafts // the guards of the writes check the same
 	}
 	return slices.DeleteFunc(drafts, func(d *draft) bool {
 		if d.claimPath == "" {
@@ -347,7 +354,8 @@ func (p *Publisher) precheck(ctx context.Context, drafts []*draft) []*draft {
 	})
 }
 
-// recordExisting fills in the receipt of an event whose ID is there.
+// recordExisting fills in the receipt for an event whose ID already exists: a conflict if the content differs, and
+// otherwise a duplicate, unless an earlier write of d may have stored it.
 func (d *draft) recordExisting(existing, own *Event) {
 	d.receipt.ID, d.receipt.At = existing.ID, existing.At
 	switch {
@@ -359,12 +367,12 @@ func (d *draft) recordExisting(existing, own *Event) {
 	}
 }
 
-// Form names the form of stored events that have the time of their publishing, their publisher's own id, and IDs of
-// which no two are alike. Nodes that read it say so in cluster.Config.Reads.
+// Form is the name of the storage format in which events have their publishing time, the publisher's own id, and IDs
+// that are unique across topics. Nodes that can read it list it in cluster.Config.Reads.
 const Form = "event/2"
 
-// formatCache knows whether every node that is there reads Form: only then is it written. It asks the nodes' own keys, so
-// that whoever publishes needs nothing but the store.
+// formatCache caches whether every live node can read Form, which is written only then. It reads the nodes' keys, so
+// that a publisher needs only the store.
 type formatCache struct {
 	store *lease.Store
 
@@ -373,16 +381,17 @@ type formatCache struct {
 	supported bool
 }
 
-// formatCacheTTL is how long an answer holds. An old node that joins meanwhile can read what is stored, except for the ids
-// that publishers gave.
+// formatCacheTTL is how long the result is cached. An old node that joins meanwhile can still read the stored events,
+// except for the publishers' ids.
 const formatCacheTTL = time.Second
 
-// AllRead tells whether every node that is there reads Form.
+// AllRead reports whether every live node can read Form.
 func AllRead(ctx context.Context, store *lease.Store) bool {
 	return (&formatCache{store: store}).allSupport(ctx)
 }
 
-// allSupport tells whether all do. What can't be found out is no.
+// allSupport reports whether every live node can read Form. It returns false if there is no node or the nodes can't be
+// listed.
 func (f *formatCache) allSupport(ctx context.Context) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

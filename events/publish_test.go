@@ -38,7 +38,7 @@ func openStore(t testing.TB, endpoints []string, configure ...func(*lease.Config
 	return s
 }
 
-// storedEvents returns what lies in a topic, by key.
+// storedEvents returns the records of a topic, ordered by key.
 func storedEvents(t testing.TB, s *lease.Store, topic string) []cluster.Record {
 	t.Helper()
 	var all []cluster.Record
@@ -60,7 +60,7 @@ func TestWhatIsPublishedTogetherStaysInOrder(t *testing.T) {
 	for i := range 300 {
 		e := Event{Topic: "orders", Data: fmt.Append(nil, i)}
 		if i%3 == 0 {
-			e.ID = fmt.Sprintf("%03d-%d", 999-i, rand.IntN(10)) // against the order
+			e.ID = fmt.Sprintf("%03d-%d", 999-i, rand.IntN(10)) // in descending order
 		}
 		es = append(es, e)
 	}
@@ -76,7 +76,7 @@ func TestWhatIsPublishedTogetherStaysInOrder(t *testing.T) {
 	}
 }
 
-// IDs that we make grow, so that many events go in one request.
+// Generated IDs increase, so that many events fit in one request.
 func TestEventsWithoutIDsGoTogether(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t).Endpoints())
@@ -115,7 +115,7 @@ func TestAnEventIsPublishedOnce(t *testing.T) {
 	}
 }
 
-// What was published without our hearing of it is no duplicate.
+// An event whose write succeeded without a response is not reported as a duplicate.
 func TestAnEventThatWasPublishedUnheardIsNoDuplicate(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t).Endpoints())
@@ -216,7 +216,7 @@ func TestAFullStoreSaysSo(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t, fmt.Sprint("--quota-backend-bytes=", 2<<20))
 	p := NewPublisher(openStore(t, e.Endpoints()))
-	for range 100 { // etcd looks at its size now and then
+	for range 100 { // etcd checks its size only periodically
 		r := p.Publish(testContext(t), []Event{{Topic: "orders", Data: []byte(`"` + strings.Repeat("x", 500_000) + `"`)}})[0]
 		if r.Err == nil {
 			continue
@@ -229,22 +229,22 @@ func TestAFullStoreSaysSo(t *testing.T) {
 	t.Error("50 MB were published to a store of 2 MiB")
 }
 
-// newFormatPublisher returns a publisher in a cluster all of whose nodes read the newest form.
+// newFormatPublisher returns a publisher that assumes that all nodes can read Form.
 func newFormatPublisher(s *lease.Store) *Publisher {
 	p := NewPublisher(s)
 	p.formats.supported, p.formats.checkedAt = true, time.Now().Add(time.Hour)
 	return p
 }
 
-// eventWithID returns an event that its publisher calls so.
+// eventWithID returns an event with a publisher's id.
 func eventWithID(topic, source, id string, data int) Event {
 	e := Event{Topic: topic, Source: source, Data: fmt.Append(nil, data)}
 	e.SetID(id)
 	return e
 }
 
-// An order and its invoice, and the orders of two shops, have an id in common and are different events: each is
-// published, under an ID that no other event has, and is a duplicate when it is published again.
+// An order and its invoice, or the orders of two shops, are different events with the same id. Each is published under
+// a unique ID, and is a duplicate when it is published again.
 func TestNoTwoEventsHaveOneID(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t).Endpoints())
@@ -282,7 +282,7 @@ func TestNoTwoEventsHaveOneID(t *testing.T) {
 	}
 }
 
-// What is published together stays in order, also when an id is another event's.
+// Events published together stay in order, even if one's id belongs to another event.
 func TestOrderOutlivesATakenID(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t).Endpoints())
@@ -297,7 +297,7 @@ func TestOrderOutlivesATakenID(t *testing.T) {
 	}
 }
 
-// An event that was deleted by hand may be published again under its id, and to no other topic.
+// The id of an event that was deleted by hand can be used again in its topic, but not in another.
 func TestADeletedEventKeepsItsID(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t).Endpoints())
@@ -314,7 +314,7 @@ func TestADeletedEventKeepsItsID(t *testing.T) {
 	}
 }
 
-// While a node is there that does not read the newest form, events are stored as it knows them.
+// While a live node can't read Form, events are stored in the old format.
 func TestTheNewestFormWaitsForAllNodes(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, Options{})
@@ -344,8 +344,8 @@ func TestTheNewestFormWaitsForAllNodes(t *testing.T) {
 	}
 }
 
-// BenchmarkPublish compares what 64 publishers get done, one event of 1 KiB at a time and a hundred at a time, with as
-// many clients that put. Each is to be read beside the puts of the same run.
+// BenchmarkPublish compares 64 publishers, with one event of 1 KiB or a hundred in each call, with 64 clients that do
+// plain puts. Compare results only within one run.
 func BenchmarkPublish(b *testing.B) {
 	data := append(append([]byte{'"'}, make([]byte, 1<<10)...), '"')
 	for i := range data[1 : len(data)-1] {
@@ -373,7 +373,7 @@ func BenchmarkPublish(b *testing.B) {
 	}
 }
 
-// runConcurrently does something b.N/n times, 64 at a time.
+// runConcurrently calls do b.N/n times on 64 goroutines, and reports the rate of events.
 func runConcurrently(b *testing.B, n int, do func() error) {
 	var turn atomic.Int64
 	var running sync.WaitGroup

@@ -14,18 +14,18 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Listed is an event that lies in the log, without what it says.
+// Listed identifies a stored event, without its content.
 type Listed struct {
 	Topic, ID string
 	At        Position
-	Path      string // of its key
+	Path      string // of the event's key
 }
 
-// Ref is that of the event.
+// Ref returns the event's ref; see Event.Ref.
 func (l Listed) Ref() string { return Event{Topic: l.Topic, ID: l.ID, At: l.At}.Ref() }
 
-// List passes on what lies in some topics, names or globs, whoever publishes and reads meanwhile, in no order. It reads
-// keys only; an error of each ends it.
+// List calls each for every stored event of topics, which are names or globs, in no particular order. Events may be
+// published and read meanwhile. List reads only keys, and stops at the first error from each.
 func List(ctx context.Context, store *lease.Store, topics []string, each func(Listed) error) error {
 	for i, glob := range topics {
 		prefix, _, isGlob := strings.Cut(glob, "*")
@@ -64,19 +64,18 @@ func Read(ctx context.Context, store *lease.Store, l Listed) (Event, error) {
 	return readEvent(found[0]), nil
 }
 
-// Excerpt is a part of a topic, for people to look at: events in the order of the log. More says that others come after
-// them.
+// Excerpt is a range of a topic's events, in log order, for display. More is set if further events follow.
 type Excerpt struct {
 	Events []Event
 	More   bool
 }
 
-// maxExcerptBytes is how many bytes of values an excerpt has, unless a single event has more.
+// maxExcerptBytes limits the total size of the values in an Excerpt, unless a single event is larger.
 const maxExcerptBytes = 4 << 20
 
-// Look returns the first events of a topic after a position or, without one, the last that there are: at most so many,
-// at least one, and fewer where they are large. It lists the keys of the topic, which takes a second for some hundred
-// thousand, in memory that does not grow with them.
+// Look returns the first events of a topic after a position, or the last events if after is nil. It returns up to limit
+// events, which must be at least 1, and fewer if they are large. It lists all keys of the topic in constant memory,
+// which takes a second for a few hundred thousand.
 func Look(ctx context.Context, store *lease.Store, topic string, after *Position, limit int) (Excerpt, error) {
 	order := func(a, b Listed) int { return a.At.Compare(b.At) }
 	if after == nil {
@@ -104,8 +103,8 @@ func Look(ctx context.Context, store *lease.Store, topic string, after *Position
 	return Excerpt{Events: found, More: more || cut}, nil
 }
 
-// readExcerpt reads events until they are too large together, which cut tells. It leaves out what was deleted or overwritten
-// meanwhile.
+// readExcerpt reads the listed events up to maxExcerptBytes, and reports whether it stopped there. It omits events that
+// were deleted or overwritten since the listing.
 func readExcerpt(ctx context.Context, store *lease.Store, listed []Listed) (found []Event, truncated bool, err error) {
 	size := 0
 	for chunk := range slices.Chunk(listed, 16) {
@@ -131,8 +130,8 @@ func readExcerpt(ctx context.Context, store *lease.Store, listed []Listed) (foun
 	return found, false, nil
 }
 
-// MarshalJSON tells of an event by the names that CloudEvents has, with its position and topic, and with its extensions
-// in an object.
+// MarshalJSON encodes the event for display, with the CloudEvents attribute names, its position and topic, and its
+// extensions in a nested object.
 func (e Event) MarshalJSON() ([]byte, error) {
 	out := struct {
 		ID          string            `json:"id"`
@@ -168,13 +167,13 @@ func (e Event) MarshalJSON() ([]byte, error) {
 	return json.Marshal(out)
 }
 
-// ErrNoTimes says that the log can't be searched by time, since its events have none.
+// ErrNoTimes means that the log can't be searched by time, because its events have none.
 var ErrNoTimes = errors.New("no event there says when it was published or happened")
 
-// Since returns the position before the first event of some topics that was published at a time or later; the zero
-// Position if that is the very first. For events without a time of publishing, such as those put with etcdctl, it uses
-// the time at which they happened, and assumes that these are in order. An event without a usable time counts with
-// those after it.
+// Since returns the position before the first event of topics that was published at t or later, or the zero Position if
+// that is the very first event. For events without a publishing time, such as those put with etcdctl, it uses
+// Event.Time, and assumes that those times are in order. An event without a usable time is grouped with the events
+// after it.
 func Since(ctx context.Context, store *lease.Store, topics []string, t time.Time) (Position, error) {
 	var all []Listed
 	err := List(ctx, store, topics, func(l Listed) error { all = append(all, l); return nil })
@@ -197,18 +196,18 @@ func Since(ctx context.Context, store *lease.Store, topics []string, t time.Time
 	return all[first-1].At, nil
 }
 
-// timeSearch looks for a time among events.
+// timeSearch is a binary search for a time among listed events.
 type timeSearch struct {
 	ctx       context.Context
 	store     *lease.Store
 	since     time.Time
 	foundTime bool      // some event had a time
-	floor     time.Time // of the last event that was found to be earlier
+	floor     time.Time // the time of the last event found to be before since
 	err       error
 }
 
-// eventTimeSince returns when an event happened; the zero time if that is before the time of an event that is known to be
-// older.
+// eventTimeSince returns a function that returns Event.Time, or the zero time if that is before floor. floor is the
+// time of an event that is known to be older, so an earlier time is implausible.
 func eventTimeSince(floor time.Time) func(*Event) time.Time {
 	return func(e *Event) time.Time {
 		if e.Time.Before(floor) {
@@ -218,11 +217,10 @@ func eventTimeSince(floor time.Time) func(*Event) time.Time {
 	}
 }
 
-// bisect searches by one of the events' times, which it takes to be in order. The event that is looked for lies from
-// first to end: everything before first is earlier, and end is of the time or later. Events in between have no such
-// time.
+// bisect searches among by the time that when returns, which it assumes to be in order. All events before index first
+// are earlier than s.since, and the event at end is not. The events in between have no such time.
 func (s *timeSearch) bisect(among []Listed, when func(*Event) time.Time) (first, end int) {
-	last := len(among) // where the half that was looked at ended
+	last := len(among) // the end of the range that remains to be searched
 	for end = last; first < last && s.err == nil; {
 		middle := first + (last-first)/2
 		at, t := s.firstTime(among[middle:last], when)
@@ -238,7 +236,7 @@ func (s *timeSearch) bisect(among []Listed, when func(*Event) time.Time) (first,
 	return first, end
 }
 
-// firstTime returns the time of the first event that has one, and which that is; the zero time if none does.
+// firstTime returns the index and time of the first event that has a time, or the zero time if none has.
 func (s *timeSearch) firstTime(among []Listed, when func(*Event) time.Time) (i int, t time.Time) {
 	const chunkSize = 64
 	for i < len(among) && s.err == nil {
@@ -260,21 +258,22 @@ func (s *timeSearch) firstTime(among []Listed, when func(*Event) time.Time) (i i
 	return 0, time.Time{}
 }
 
-// Window keeps the first few of many items, by an order, whatever order they come in. It holds twice as many at most.
+// Window retains the smallest items of a sequence, up to a limit, in whatever order they are added. It holds at most
+// twice the limit in memory.
 type Window[T any] struct {
 	limit      int
 	compare    func(a, b T) int
 	items      []T
-	isFull     bool // all has the first ones, sorted, up to most
+	isFull     bool // items starts with limit sorted items
 	overflowed bool
 }
 
-// NewWindow returns a window of so many, at least one.
+// NewWindow returns a Window for the limit smallest items by compare. limit must be at least 1.
 func NewWindow[T any](limit int, compare func(a, b T) int) *Window[T] {
 	return &Window[T]{limit: limit, compare: compare}
 }
 
-// Add offers one.
+// Add offers an item to the window.
 func (w *Window[T]) Add(v T) {
 	if w.isFull && w.compare(v, w.items[w.limit-1]) >= 0 {
 		w.overflowed = true
@@ -286,6 +285,7 @@ func (w *Window[T]) Add(v T) {
 	}
 }
 
+// trim sorts the items and discards those beyond the limit.
 func (w *Window[T]) trim() {
 	slices.SortFunc(w.items, w.compare)
 	if len(w.items) >= w.limit {
@@ -295,7 +295,7 @@ func (w *Window[T]) trim() {
 	}
 }
 
-// First returns what was kept, sorted, and whether something was left out.
+// First returns the retained items, sorted, and reports whether any were discarded.
 func (w *Window[T]) First() (first []T, more bool) {
 	w.trim()
 	return w.items, w.overflowed

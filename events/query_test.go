@@ -54,7 +54,7 @@ func TestPositionsAreFoundByTime(t *testing.T) {
 	for i := range 60 {
 		value := fmt.Sprintf(`{"time":%q,"data":%d}`, begin.Add(time.Duration(i)*time.Hour).Format(time.RFC3339), i)
 		if i%3 == 1 || i >= 20 && i < 50 {
-			value = fmt.Sprint(i) // says nothing of its time
+			value = fmt.Sprint(i) // has no time
 		}
 		name := fmt.Sprintf("orders/e%02d", i)
 		at = append(at, Position{r.publish(name, value), name})
@@ -74,7 +74,7 @@ func TestPositionsAreFoundByTime(t *testing.T) {
 	}
 }
 
-// An import that says when things happened long ago was published when it was.
+// Imported events with old times are found by their publishing time.
 func TestTimesOfPublishersMoveNothing(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, Options{})

@@ -13,28 +13,30 @@ import (
 )
 
 const (
-	// MaxRetention is how long an event stays at most: etcd deletes it then, whether or not anybody trims.
+	// MaxRetention is the longest that an event is retained. etcd deletes it then, even if nothing trims the log.
 	MaxRetention = 7 * 24 * time.Hour
-	// bucketDuration is the time in which events share leases.
+	// bucketDuration is the period whose events share leases.
 	bucketDuration = time.Hour
-	// maxEventsPerLease is how many events a publisher puts on a lease: when it ends, etcd deletes them all in one go.
+	// maxEventsPerLease limits the events that a publisher attaches to one lease, because etcd deletes them all
+	// together when it expires.
 	maxEventsPerLease = 1000
-	// numSharedLeases is how many leases of a bucket all publishers use first, so that many who publish little don't need one
-	// each.
+	// numSharedLeases is the number of leases in a bucket that all publishers use first, so that many small publishers
+	// don't need one each.
 	numSharedLeases = 16
 )
 
-// leasePool hands out the leases that events are put on. Their ids are computed from the prefix, the bucket and a
-// number. So publishers that know nothing of each other, such as commands that publish one event, use the same ones.
+// leasePool provides the leases that events are attached to. Lease IDs are computed from the key prefix, the time
+// bucket and a number. Independent publishers, such as commands that publish one event each, therefore use the same
+// leases.
 type leasePool struct {
 	store    *lease.Store
-	idPrefix uint64 // the first 31 bits: other clusters on the same etcd have other leases
+	idPrefix uint64 // the first 31 bits of the IDs; differs between clusters on one etcd
 	now      func() time.Time
 
-	sem       chan struct{} // holds a token while somebody looks at what is below
+	sem       chan struct{} // a lock for the fields below
 	bucket    int64
-	lease     cluster.LeaseID // of the bucket; 0 for none
-	remaining int             // how many more it takes from this publisher
+	lease     cluster.LeaseID // the current lease in the bucket, or 0
+	remaining int             // how many more events this publisher may attach to it
 	private   bool            // no other publisher chooses lease
 	topic     string          // if set, the first lease of a bucket is this topic's; see avoid
 }
@@ -64,7 +66,7 @@ func (r *leasePool) acquire(ctx context.Context, n int) (cluster.LeaseID, error)
 	return r.lease, nil
 }
 
-// nextLease finds the next lease: first one of those that are shared, then such as nobody has.
+// nextLease switches to another lease: the first in a bucket is a shared one, and later ones are newly created.
 func (r *leasePool) nextLease(ctx context.Context) error {
 	for first := r.lease == 0; ; first = false {
 		n := rand.Uint64N(numSharedLeases)
@@ -85,7 +87,7 @@ func (r *leasePool) nextLease(ctx context.Context) error {
 	}
 }
 
-// invalidate forgets a lease that etcd does not know any more.
+// invalidate stops using a lease that no longer exists in etcd.
 func (r *leasePool) invalidate(id cluster.LeaseID) {
 	r.sem <- struct{}{}
 	defer func() { <-r.sem }()

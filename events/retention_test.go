@@ -19,7 +19,7 @@ func TestRetentionLeasesAreShared(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t)
 	var running sync.WaitGroup
-	for range 10 { // publishers that know nothing of each other
+	for range 10 { // independent publishers
 		p := NewPublisher(openStore(t, e.Endpoints()))
 		running.Go(func() {
 			for range 10 {
@@ -87,11 +87,11 @@ func TestALeaseThatEndedIsReplaced(t *testing.T) {
 	}
 }
 
-// Commands that publish an event each share leases without a word in etcd's log, where people look for trouble.
+// Commands that publish one event each share leases without causing warnings in etcd's log.
 func TestPublishingLeavesNoWarningInEtcdsLog(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t, "--log-level=warn")
-	for i := range 3 * numSharedLeases { // so that leases are met again
+	for i := range 3 * numSharedLeases { // so that leases are reused
 		p := NewPublisher(openStore(t, e.Endpoints()))
 		if r := p.Publish(testContext(t), []Event{{Topic: "orders", Data: fmt.Append(nil, i)}})[0]; r.Err != nil {
 			t.Fatal(r.Err)

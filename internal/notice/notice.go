@@ -94,7 +94,7 @@ func (n *Notifier) PublishEvent(ctx context.Context, e events.Event) error {
 const (
 	// maxQueued limits the notices of a resource that wait for an unavailable topic. The oldest are dropped.
 	maxQueued = 16
-	// stopTimeout is how long queued notices may delay a run that was told to stop.
+	// stopTimeout is how long queued notices may delay a run that has to stop.
 	stopTimeout = 500 * time.Millisecond
 	// flushTimeout is how long they may delay a run that ends by itself, after which there may be no other run.
 	flushTimeout = time.Minute
@@ -108,8 +108,8 @@ type record struct {
 	Pending bool   `json:"pending,omitempty"` // it may not have been published
 }
 
-// isNews reports whether r is worth publishing after last, which may be nil. Within one outage, only a change for the
-// worse is.
+// isNews reports whether r should be published after last, which may be nil. Within one outage, only an escalation is
+// published.
 func (r *record) isNews(last *record) bool {
 	switch {
 	case last == nil:
@@ -265,6 +265,7 @@ func (o *Outbox) loadRecord() error {
 	return err
 }
 
+// storeRecord stores r as the resource's last notice, fenced by the claim's epoch.
 func (o *Outbox) storeRecord(r *record) error {
 	value, err := json.Marshal(r)
 	if err != nil {
@@ -284,7 +285,7 @@ func (o *Outbox) publishPending() error {
 	}
 	r := *o.stored
 	id := fmt.Sprintf("%s_%s_%d", o.key.ID, r.Type, r.Data.Since.UnixMilli())
-	if o.key.Kind != "webhook" { // whose IDs must match those of older nodes
+	if o.key.Kind != "webhook" { // the IDs of webhook notices must match those of older nodes
 		id = o.key.Kind + "_" + id + "_" + r.Data.State
 	}
 	if err := o.notifier.PublishEvent(o.ctx, NewEvent(o.key, r.Topic, r.Type, id, r.Data)); err != nil {

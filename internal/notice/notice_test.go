@@ -22,7 +22,7 @@ const token = "a81Kq0Zt7Lm29XwP4r"
 
 var key = cluster.Key{Kind: "feed", ID: "a"}
 
-// memoryStore adapts the in-memory store to a Book that gets no asks.
+// memoryStore adapts the in-memory store to a Book that gets no operator requests.
 type memoryStore struct{ *clustertest.Client }
 
 func (s memoryStore) Read(ctx context.Context, paths ...string) ([]cluster.Record, error) {

@@ -14,7 +14,7 @@ import (
 
 const (
 	// How long a failure lasts before its notice.
-	authDelay     = 2 * time.Second  // refused credentials, which a renewal may fix at once
+	authDelay     = 2 * time.Second  // refused credentials, which a renewal may fix immediately
 	repeatedDelay = 10 * time.Second // a retry has failed too
 	singleDelay   = 2 * time.Minute  // no retry has ended yet
 
@@ -60,6 +60,7 @@ func (n *Notifier) Watch(ctx context.Context, c *cluster.Claim, s Spec) *Watcher
 	return w
 }
 
+// observeCondition records a reported condition as a success or a failure, and schedules the next notice.
 func (w *Watcher) observeCondition(c cluster.Condition) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -80,17 +81,20 @@ func (w *Watcher) observeCondition(c cluster.Condition) {
 	w.scheduleNotice()
 }
 
+// recordSuccess ends the current failure, and queues a Recovered notice.
 func (w *Watcher) recordSuccess(state string) {
 	w.failure, w.failures, w.connected = Data{}, 0, time.Time{}
 	w.outbox.Add(Recovered, Data{State: state})
 }
 
+// recordFailure counts a failure. A connection that has lasted minLifetime first counts as a success, unless its
+// credentials were rejected.
 func (w *Watcher) recordFailure(state string, err error) {
 	rejected := state == resources.StateAuthFailed || state == stateQuarantined
 	if !rejected && !w.connected.IsZero() && time.Since(w.connected) >= minLifetime {
 		w.recordSuccess(resources.StateConnected)
 	}
-	reason := mask.Text(err.Error()) // a server's words may quote the token
+	reason := mask.Text(err.Error()) // a server's error message may quote the token
 	reason = strings.ToValidUTF8(reason[:min(len(reason), maxReason)], "")
 	w.failure = Data{State: state, Since: cmp.Or(w.failure.Since, time.Now().UTC()), Reason: reason}
 	w.failures++

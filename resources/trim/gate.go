@@ -13,51 +13,52 @@ import (
 )
 
 const (
-	// positionsTTL is how long the last look at the webhooks' positions counts while a topic is long.
+	// positionsTTL is how long a snapshot of the webhooks' positions is used while a topic is long.
 	positionsTTL = 10 * time.Second
-	// minRefreshInterval is the shortest time between two such looks; askPart keeps looking to one part in so many of the time.
+	// minRefreshInterval is the shortest time between two snapshots. The interval is also at least refreshCostFactor
+	// times as long as the last refresh took.
 	minRefreshInterval = time.Second
 	refreshCostFactor  = 20
 
-	// spaceTTL is how long the last answer to how full etcd is counts.
+	// spaceTTL is how long the result of a check of etcd's free space is used.
 	spaceTTL = 5 * time.Second
-	// A full etcd takes no claims either, and everything stands still. So publishers wait while less than a tenth is
-	// free, or less than etcd's file may grow at once.
+	// A full etcd refuses claims too, which stops the cluster. Publishers are therefore refused while less than a tenth
+	// of the quota is free, or less than etcd's file may grow in one step.
 	minFreeDivisor = 10
 	minFreeBytes   = 24 << 20
 )
 
-// Gate says when publishers have to wait: while etcd is nearly full, and while no webhook that delivers a topic keeps
-// up. A webhook that is paused, disabled, failing or slower than another holds up nobody. The gate uses this node's own
-// index of the log, and asks the store for the webhooks' positions only when a topic is longer than allowed. All
-// methods may be called concurrently.
+// Gate applies backpressure to publishers: while etcd is nearly full, and while no webhook of a topic keeps up. A
+// webhook that is paused, disabled, failing or slower than another blocks no publisher. The Gate uses this node's index
+// of the log, and reads the webhooks' positions from the store only if a topic is longer than allowed. It is safe for
+// concurrent use.
 type Gate struct {
 	log        *events.Log
 	store      *lease.Store
 	maxBacklog int
 	logger     *slog.Logger
-	refreshSem chan struct{} // holds a token while somebody asks the store
+	refreshSem chan struct{} // held while positions is refreshed
 	positions  atomic.Pointer[positionSnapshot]
 
-	spaceMu sync.Mutex // held while somebody asks how full etcd is
+	spaceMu sync.Mutex // held while space is refreshed
 	space   atomic.Pointer[spaceCheck]
 }
 
-// positionSnapshot is what was found out last about how far webhooks are.
+// positionSnapshot is the result of reading the positions of all webhooks.
 type positionSnapshot struct {
-	consumers     *consumers // nil: it could not be read
+	consumers     *consumers // nil if the read failed
 	takenAt       time.Time
-	nextRefreshAt time.Time // not to be asked again before
+	nextRefreshAt time.Time // no refresh before this time
 }
 
-// spaceCheck is how full etcd was.
+// spaceCheck is the result of checking etcd's free space.
 type spaceCheck struct {
 	checkedAt time.Time
-	err       error // it was too full
+	err       error // set if etcd was nearly full
 }
 
-// NewGate returns a gate that stops a topic when even its quickest webhook has more than most events to deliver; 0:
-// never.
+// NewGate returns a Gate that closes a topic when even its fastest webhook has more than maxBacklog events to deliver.
+// A maxBacklog of 0 means no limit.
 func NewGate(log *events.Log, store *lease.Store, maxBacklog int, logger *slog.Logger) *Gate {
 	g := &Gate{log: log, store: store, maxBacklog: maxBacklog, logger: logger, refreshSem: make(chan struct{}, 1)}
 	g.positions.Store(&positionSnapshot{})
@@ -65,8 +66,8 @@ func NewGate(log *events.Log, store *lease.Store, maxBacklog int, logger *slog.L
 	return g
 }
 
-// Full returns an error that says what to do when a topic takes no more events for now, else nil. It may ask the store,
-// at most once a second; what it can't find out in time keeps nobody from publishing.
+// Full returns an error with advice if a topic accepts no events at present, and otherwise nil. It may read from the
+// store, at most once a second. If that read fails or ctx ends, publishing is not blocked.
 func (g *Gate) Full(ctx context.Context, topic string) error {
 	if err := g.checkSpace(ctx); err != nil {
 		return err
@@ -85,7 +86,8 @@ func (g *Gate) Full(ctx context.Context, topic string) error {
 		topic, g.maxBacklog)
 }
 
-// checkSpace returns an error while etcd is nearly full. One caller at a time asks; the others go by the last answer.
+// checkSpace returns an error while etcd is nearly full. One caller at a time queries etcd, and the others use the
+// cached result.
 func (g *Gate) checkSpace(ctx context.Context) error {
 	last := g.space.Load()
 	if time.Since(last.checkedAt) < spaceTTL || !g.spaceMu.TryLock() {
@@ -105,7 +107,8 @@ func (g *Gate) checkSpace(ctx context.Context) error {
 	return now.err
 }
 
-// isBacklogged tells whether all webhooks that deliver a topic are too far behind.
+// isBacklogged reports whether, according to s, every active webhook of a topic is more than maxBacklog events behind.
+// It is false if the topic has no active webhook.
 func (g *Gate) isBacklogged(s *positionSnapshot, topic string) bool {
 	if s.consumers == nil {
 		return false
@@ -114,7 +117,8 @@ func (g *Gate) isBacklogged(s *positionSnapshot, topic string) bool {
 	return ok && g.log.Exceeds(topic, at, g.maxBacklog)
 }
 
-// refreshPositions finds out what webhooks have passed, unless that was done just now.
+// refreshPositions reads the webhooks' positions, unless the last snapshot is too recent, and returns the current
+// snapshot.
 func (g *Gate) refreshPositions(ctx context.Context) *positionSnapshot {
 	select {
 	case g.refreshSem <- struct{}{}:

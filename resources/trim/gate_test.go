@@ -18,7 +18,7 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// newGate returns a gate on a log that is up to date with a revision, and what counts the listings that it asks for.
+// newGate returns a Gate on a log that has reached a revision, and a counter of its listings.
 func (r *rig) newGate(most int, rev int64) (g *Gate, asked *atomic.Int32) {
 	r.t.Helper()
 	asked = new(atomic.Int32)
@@ -44,12 +44,12 @@ func (r *rig) newGate(most int, rev int64) (g *Gate, asked *atomic.Int32) {
 	})
 	running.Go(func() { _ = log.Run(ctx) })
 	g = NewGate(log, store, most, slog.New(slog.DiscardHandler))
-	r.awaitFull(g, "topic-0", false) // has the log followed
+	r.awaitFull(g, "topic-0", false) // makes the log start following etcd
 	r.awaitRevision(g, rev)
 	return g, asked
 }
 
-// awaitRevision returns once a gate's log is up to date with a revision.
+// awaitRevision waits until a Gate's log has reached a revision.
 func (r *rig) awaitRevision(g *Gate, rev int64) {
 	r.t.Helper()
 	_, err := g.log.Get(r.ctx, events.Event{Topic: "none", ID: "none", At: events.Position{Rev: rev}}.Ref())
@@ -58,7 +58,7 @@ func (r *rig) awaitRevision(g *Gate, rev int64) {
 	}
 }
 
-// awaitFull waits until the gate takes a topic for full, or for not full.
+// awaitFull waits until the Gate reports a topic as full, or as not full.
 func (r *rig) awaitFull(g *Gate, topic string, full bool) {
 	r.t.Helper()
 	tick := time.NewTicker(10 * time.Millisecond)
@@ -101,7 +101,7 @@ func TestATopicIsFullWhileNoWebhookKeepsUp(t *testing.T) {
 			t.Fatalf("a topic whose only webhook is behind: %v", err)
 		}
 	}
-	if n := asked.Load(); n > 2*3 { // two ranges at a time
+	if n := asked.Load(); n > 2*3 { // each refresh lists two ranges
 		t.Errorf("etcd was asked for %d listings in a moment", n)
 	}
 	last := r.publish("a", 15, 1)
@@ -112,7 +112,8 @@ func TestATopicIsFullWhileNoWebhookKeepsUp(t *testing.T) {
 	r.awaitFull(g, "a", false)
 }
 
-// Whoever publishes waits before etcd is full, for then it would take no claims either; and goes on when there is room.
+// Publishers are refused before etcd is full, because it would then refuse claims too. They are accepted again when
+// there is room.
 func TestNothingIsPublishedWhileEtcdIsNearlyFull(t *testing.T) {
 	const quota = 64 << 20
 	r := newRig(t, fmt.Sprint("--quota-backend-bytes=", quota))
@@ -144,7 +145,7 @@ func TestNothingIsPublishedWhileEtcdIsNearlyFull(t *testing.T) {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for fresh() != nil {
-		r.put("other", "1") // etcd counts pages that a reader still had as free only with a later write
+		r.put("other", "1") // etcd counts pages that a reader held as free only after a later write
 		select {
 		case <-tick.C:
 		case <-r.ctx.Done():
@@ -153,7 +154,7 @@ func TestNothingIsPublishedWhileEtcdIsNearlyFull(t *testing.T) {
 	}
 }
 
-// A webhook that was put since counts soon, though nothing seemed to be behind.
+// A new webhook is noticed soon, even if no webhook seemed to be behind.
 func TestANewWebhookIsHeardOf(t *testing.T) {
 	r := newRig(t)
 	g, _ := r.newGate(10, r.publish("a", 0, 11))
@@ -164,7 +165,7 @@ func TestANewWebhookIsHeardOf(t *testing.T) {
 	r.awaitFull(g, "a", true)
 }
 
-// Who can't find out keeps nobody from publishing.
+// A Gate that can't read the store blocks no publisher.
 func TestATopicTakesMoreWhileNothingIsKnown(t *testing.T) {
 	r := newRig(t)
 	r.put("resources/webhook/w", `{"url":"https://a.example","topics":["a"],"start":"oldest"}`)

@@ -18,7 +18,7 @@ import (
 	"github.com/drm-cluster/drm/test/statetest"
 )
 
-// rig is a real etcd and what a node has on it, with a clock that the test sets.
+// rig is a Runner on a real etcd, with a clock that the test sets.
 type rig struct {
 	t       *testing.T
 	ctx     context.Context
@@ -46,7 +46,7 @@ func newRig(t *testing.T, flags ...string) *rig {
 	return r
 }
 
-// put writes keys, a hundred at a time, and returns the revision of the last; a value of "" deletes.
+// put writes keys, a hundred at a time, and returns the last revision. An empty value deletes the key.
 func (r *rig) put(pairs ...string) (rev int64) {
 	r.t.Helper()
 	for pairs := range slices.Chunk(pairs, 200) {
@@ -55,7 +55,7 @@ func (r *rig) put(pairs ...string) (rev int64) {
 	return rev
 }
 
-// publish puts n events of a topic, from a number on, and returns the revision of the last.
+// publish puts n events of a topic, numbered from from, and returns the last revision.
 func (r *rig) publish(topic string, from, n int) int64 {
 	r.t.Helper()
 	var pairs []string
@@ -65,7 +65,7 @@ func (r *rig) publish(topic string, from, n int) int64 {
 	return r.put(pairs...)
 }
 
-// putCursor writes down that a webhook has passed a revision, as its holder would.
+// putCursor stores a webhook's cursor at a revision, as its holder would.
 func (r *rig) putCursor(id string, rev int64, more string, topics ...string) {
 	r.t.Helper()
 	names, err := json.Marshal(topics)
@@ -75,7 +75,7 @@ func (r *rig) putCursor(id string, rev int64, more string, topics ...string) {
 	r.put("state/webhook/"+id+"/cursor", fmt.Sprintf(`{"topics":%s,"at":{"rev":"%d","name":"~"}%s}`, names, rev, more))
 }
 
-// listKeys lists what lies below a path, each without it.
+// listKeys returns the keys below a prefix, without the prefix.
 func (r *rig) listKeys(below string) (names []string) {
 	r.t.Helper()
 	err := forEachRecord(r.ctx, r.store, lease.Range{Below: below, KeysOnly: true}, func(rec cluster.Record) { names = append(names, rec.Path[len(below):]) })
@@ -85,7 +85,7 @@ func (r *rig) listKeys(below string) (names []string) {
 	return names
 }
 
-// events lists the events there are, and fails the test if they are not those that it wants.
+// expectEvents checks the names of the stored events.
 func (r *rig) expectEvents(want ...string) {
 	r.t.Helper()
 	if got := r.listKeys("topics/"); !slices.Equal(got, want) {
@@ -93,7 +93,7 @@ func (r *rig) expectEvents(want ...string) {
 	}
 }
 
-// hold begins a run under a new epoch.
+// hold starts a run under a new epoch.
 func (r *rig) hold(spec string) *trimmer {
 	r.t.Helper()
 	s, err := parseSpec([]byte(spec))
@@ -110,7 +110,7 @@ func (r *rig) hold(spec string) *trimmer {
 	return h
 }
 
-// advance lets time go by and then has all done that is to be done.
+// advance moves the clock forward, and runs rounds until no work is left.
 func (r *rig) advance(d time.Duration, h *trimmer) {
 	r.t.Helper()
 	r.now = r.now.Add(d)
@@ -122,5 +122,5 @@ func (r *rig) advance(d time.Duration, h *trimmer) {
 	}
 }
 
-// shortSpec is a spec with which an hour is long.
+// shortSpec has a retention of one hour.
 const shortSpec = `{"retention":"1h","max_retention":"10h","max_events":1000}`

@@ -15,20 +15,20 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// orphan is what is kept of a resource that is not there.
+// orphan describes the keys that remain of a removed resource.
 type orphan struct {
-	firstSeenAt cluster.Instant // it was first seen so
-	newestRev   int64           // revision of what was written last
-	singleKeys  []cluster.Guard // its keys below singleRoots, with their revisions
+	firstSeenAt cluster.Instant // when they were first found in this state
+	newestRev   int64           // the revision of the last write
+	singleKeys  []cluster.Guard // the keys below singleRoots, with their revisions
 }
 
-// singleRoots are where a resource has at most one key.
+// singleRoots are the prefixes below which a resource has at most one key.
 var singleRoots = []string{cluster.StatusRoot, control.ReportRoot, control.AppliedRoot, state.TokensRoot, state.NoticesRoot}
 
-// maxOrphans is how many resources that are not there are remembered at a time.
+// maxOrphans limits the orphans that are tracked at a time.
 const maxOrphans = 10_000
 
-// sweepOrphans deletes what is kept of resources that have not been there for the time of grace.
+// sweepOrphans deletes the keys of removed resources that have been unchanged for the grace period.
 func (h *trimmer) sweepOrphans(ctx context.Context, now cluster.Instant) error {
 	found, err := h.findOrphans(ctx)
 	if err != nil {
@@ -50,7 +50,7 @@ func (h *trimmer) sweepOrphans(ctx context.Context, now cluster.Instant) error {
 	return nil
 }
 
-// findOrphans finds what is kept of resources that are not there.
+// findOrphans lists the keys that belong to resources without a spec.
 func (h *trimmer) findOrphans(ctx context.Context) (map[cluster.Key]*orphan, error) {
 	const specs = "resources/"
 	existing := newBloomFilter()
@@ -84,8 +84,9 @@ func (h *trimmer) findOrphans(ctx context.Context) (map[cluster.Key]*orphan, err
 	return found, nil
 }
 
-// deleteOrphan deletes what is kept of a resource, unless that is put again or somebody holds it still. The cursor of a
-// webhook goes with the first: one that is put again meanwhile begins anew, and delivers what is left beside.
+// deleteOrphan deletes the keys of the removed resource k, unless it has been put again or is still claimed. A
+// webhook's cursor is deleted in the first transaction: a webhook that is put again meanwhile starts afresh, and also
+// delivers the entries that remain.
 func (h *trimmer) deleteOrphan(ctx context.Context, k cluster.Key, l *orphan) error {
 	var ops []cluster.Op
 	deleted := 0
@@ -129,16 +130,16 @@ func (h *trimmer) deleteOrphan(ctx context.Context, k cluster.Key, l *orphan) er
 	return err
 }
 
-// bloomFilter is a set of texts that takes the same memory however many there are. It may take one for a member that is none,
-// the more often the more there are, and each set errs about others: so it is good for where that only puts something
-// off. It is a Bloom filter (Burton H. Bloom, Space/Time Trade-offs in Hash Coding with Allowable Errors, 1970).
+// bloomFilter is a set of strings in constant memory (Burton H. Bloom, Space/Time Trade-offs in Hash Coding with
+// Allowable Errors, 1970). It has false positives, more as it fills. Each filter has its own seed and thus different
+// ones, so it suits cases where a false positive only postpones work.
 type bloomFilter struct {
 	seed maphash.Seed
 	bits []uint64
 }
 
 const (
-	// bloomBits is the size of a set: with a million members it errs about one in 400 that are none.
+	// bloomBits is the size of a filter. With a million members, about one lookup in 400 is a false positive.
 	bloomBits   = 1 << 24
 	bloomHashes = 4
 )
@@ -162,7 +163,7 @@ func (n *bloomFilter) mayContain(text string) bool {
 	return true
 }
 
-// bitPositions are the bits of a text.
+// bitPositions returns the indexes of the bits for text.
 func (n *bloomFilter) bitPositions(text string) (all [bloomHashes]uint64) {
 	hash := maphash.String(n.seed, text)
 	step := hash>>32 | 1

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// expectState fails the test if something else is kept of resources than what it wants.
+// expectState checks the keys that are stored for resources.
 func (r *rig) expectState(want ...string) {
 	r.t.Helper()
 	var got []string
@@ -21,7 +21,7 @@ func (r *rig) expectState(want ...string) {
 	}
 }
 
-// graceSpec is a spec with a grace of ten minutes, and an age for the log that none comes to.
+// graceSpec has a grace period of ten minutes, and a retention that no test reaches.
 const graceSpec = `{"grace":"10m"}`
 
 func TestWhatIsKeptOfARemovedResourceGoesAfterItsGrace(t *testing.T) {
@@ -47,7 +47,7 @@ func TestWhatIsKeptOfARemovedResourceGoesAfterItsGrace(t *testing.T) {
 		"tokens/webhook/here")
 }
 
-// What was written after a resource was removed was written by somebody who held it again.
+// A write after a resource was removed comes from a new holder, and restarts the grace period.
 func TestGraceBeginsWithTheLastWrite(t *testing.T) {
 	r := newRig(t)
 	r.put("state/webhook/w/cursor", "1")
@@ -62,7 +62,7 @@ func TestGraceBeginsWithTheLastWrite(t *testing.T) {
 	r.expectState()
 }
 
-// A resource that is put again just before what is kept of it would go keeps all of it.
+// A resource that is put again just before its keys would be deleted keeps all of them.
 func TestAResourceThatIsPutAgainKeepsWhatItHad(t *testing.T) {
 	for _, again := range []string{"resources/webhook/w", "claims/webhook/w"} {
 		t.Run(again, func(t *testing.T) {

@@ -15,39 +15,41 @@ import (
 	"github.com/drm-cluster/drm/resources/webhook"
 )
 
-// maxEventsPerPass is how many events of each sort one pass remembers, and so deletes, at most. That bounds its memory, and the
-// age of what it knows of webhooks.
+// maxEventsPerPass limits the events of each category that one pass collects, and thus deletes. It bounds the memory of
+// a pass and the age of its snapshot of the webhooks' positions.
 const maxEventsPerPass = 20_000
 
-// candidate is one that may be deleted.
+// candidate is an event that may be deleted.
 type candidate struct {
 	path             string
 	at               events.Position
-	consumed         bool // every webhook that wants its topic has, and none names it
-	consumedByActive bool // the same, counting only webhooks that take events at present
+	consumed         bool // every webhook of its topic is past it, and no ledger refers to it
+	consumedByActive bool // the same, counting only active webhooks
 }
 
-// pass goes through the log once and decides what is to be deleted.
+// pass is one scan of the log, which collects the candidates for deletion.
 type pass struct {
 	consumers                     *consumers
 	refs                          *bloomFilter
-	limit                         int   // of each sort
-	retentionRev, maxRetentionRev int64 // up to these revisions events are older than retention and max_retention
+	limit                         int   // for each category
+	retentionRev, maxRetentionRev int64 // events up to these are older than retention and max_retention
 
-	topic       string   // of the event before: they come topic by topic
-	progress    progress // its readers
-	hasConsumer bool     // it has one
+	topic       string   // of the previous event; events are listed topic by topic
+	progress    progress // of that topic's webhooks
+	hasConsumer bool     // that topic has a webhook
 
-	numRetained int                       // how many are not due
+	numRetained int                       // the events that are not expired
 	hasOverdue  bool                      // one of them is older than retention
-	expired     *events.Window[candidate] // of those that are due
-	consumed    *events.Window[candidate] // that stay, and which every webhook has passed
-	unconsumed  *events.Window[candidate] // that stay, the others
+	expired     *events.Window[candidate] // due for deletion by age
+	consumed    *events.Window[candidate] // not expired, and consumed by every webhook
+	unconsumed  *events.Window[candidate] // not expired, and still needed
 }
 
+// newPass returns a pass that collects up to limit events of each category. refs holds the events that ledgers refer
+// to.
 func newPass(limit int, r *consumers, refs *bloomFilter, retentionRev, maxRetentionRev int64) *pass {
 	oldest := func(a, b candidate) int { return a.at.Compare(b.at) }
-	// Events that pile up for a webhook that takes nothing must not push out what others are about to send.
+	// The backlog of an inactive webhook must not displace events that others are about to send.
 	idleFirst := func(a, b candidate) int {
 		if a.consumedByActive != b.consumedByActive {
 			if a.consumedByActive {
@@ -63,7 +65,7 @@ func newPass(limit int, r *consumers, refs *bloomFilter, retentionRev, maxRetent
 	}
 }
 
-// addEvent takes one event of the log in.
+// addEvent sorts one event of the log into its category.
 func (p *pass) addEvent(e events.Listed) {
 	if e.Topic != p.topic {
 		p.topic = e.Topic
@@ -93,9 +95,9 @@ type deletionList struct {
 	events []candidate
 }
 
-// chooseDeletions decides what to delete so that at most so many events stay: first what is too old, then what every webhook has
-// passed, then what only webhooks need that take nothing at present, and last the others. more says that one pass could
-// not hold all.
+// chooseDeletions selects the events to delete so that at most maxEvents remain: first the expired ones, then those
+// that every webhook has consumed, then those that only inactive webhooks need, and last the others. more reports that
+// one pass could not hold them all.
 func (p *pass) chooseDeletions(maxEvents int) (all []deletionList, more bool) {
 	expired, more := p.expired.First()
 	byAge := map[bool][]candidate{}
@@ -108,7 +110,7 @@ func (p *pass) chooseDeletions(maxEvents int) (all []deletionList, more bool) {
 	excess -= len(consumed)
 	unconsumed, _ := p.unconsumed.First()
 	if len(consumed) == p.limit {
-		unconsumed = nil // there may be more that all have passed
+		unconsumed = nil // there may be more consumed events, which go first
 	}
 	unconsumed = unconsumed[:min(len(unconsumed), excess)]
 	slices.SortFunc(unconsumed, func(a, b candidate) int { return a.at.Compare(b.at) })
@@ -119,7 +121,7 @@ func (p *pass) chooseDeletions(maxEvents int) (all []deletionList, more bool) {
 	}, more || excess > len(unconsumed)
 }
 
-// runPass deletes what may be deleted, as far as it fits into one pass.
+// runPass scans the log once and deletes the events that are due. more reports that another pass is needed.
 func (h *trimmer) runPass(ctx context.Context) (more bool, err error) {
 	refs := newBloomFilter()
 	r, err := loadConsumers(ctx, h.store, refs)
@@ -147,7 +149,8 @@ func (h *trimmer) runPass(ctx context.Context) (more bool, err error) {
 	return more, nil
 }
 
-// deleteEvents deletes events, and says so aloud when somebody needed them.
+// deleteEvents deletes the events of d and the reservations of their ids. If a webhook still needed them, it logs an
+// error and sets h.lossErr.
 func (h *trimmer) deleteEvents(ctx context.Context, d deletionList) error {
 	deleted := 0
 	defer func() {
@@ -165,7 +168,7 @@ func (h *trimmer) deleteEvents(ctx context.Context, d deletionList) error {
 		ops, claims := make([]cluster.Op, n), map[string]cluster.Op{}
 		for i, e := range left[:n] {
 			ops[i] = h.deleteOp(e.path, e.at.Rev)
-			if claim := events.ClaimOn(e.path); claim != "" { // it was written with the event, if there is one
+			if claim := events.ClaimOn(e.path); claim != "" { // if it exists, it was written at the event's revision
 				claims[claim] = h.deleteOp(claim, e.at.Rev)
 			}
 		}
@@ -178,27 +181,27 @@ func (h *trimmer) deleteEvents(ctx context.Context, d deletionList) error {
 	return nil
 }
 
-// deleteOp deletes a key as it was at a revision.
+// deleteOp returns a fenced operation that deletes path if it is still at revision rev.
 func (h *trimmer) deleteOp(path string, rev int64) cluster.Op {
 	return cluster.Op{If: []cluster.Guard{h.fence(), {Path: path, Rev: rev}}, Path: path, Delete: true}
 }
 
-// consumers tells how far the webhooks of each topic have got.
+// consumers holds the progress of the webhooks of each topic and glob.
 type consumers struct {
 	names map[string]progress // by topic
 	globs map[string]progress
 }
 
-// progress is how far the readers of a topic are: what comes after the slowest is needed.
+// progress summarizes the positions of a topic's webhooks. Events after slowest are still needed.
 type progress struct {
 	slowest events.Position
-	// These are about webhooks that take events at present, if there are any; the others are paused, disabled or
-	// failing.
+	// These fields cover only active webhooks, which are not paused, disabled or failing. The positions are valid if
+	// hasActive is set.
 	hasActive                    bool
 	slowestActive, fastestActive events.Position
 }
 
-// merge returns the span of the readers of both.
+// merge returns the progress of the webhooks of both s and other.
 func (s progress) merge(other progress) progress {
 	if other.slowest.Compare(s.slowest) < 0 {
 		s.slowest = other.slowest
@@ -218,6 +221,7 @@ func (s progress) merge(other progress) progress {
 	return s
 }
 
+// add records the position of one webhook for each of its topics and globs.
 func (r *consumers) add(n webhook.Need) {
 	for _, topic := range n.Topics {
 		into := r.names
@@ -232,7 +236,7 @@ func (r *consumers) add(n webhook.Need) {
 	}
 }
 
-// progressOf returns how far the readers of a topic are; ok is false when it has none.
+// progressOf returns the progress of all webhooks whose topics or globs match topic. ok is false if there is none.
 func (r *consumers) progressOf(topic string) (all progress, ok bool) {
 	all, ok = r.names[topic]
 	for glob, other := range r.globs {
@@ -247,21 +251,22 @@ func (r *consumers) progressOf(topic string) (all progress, ok bool) {
 	return all, ok
 }
 
-// fastestActive returns the position of the webhook that is furthest along in a topic; ok is false when none reads it.
+// fastestActive returns the position of the active webhook that is furthest along in a topic. ok is false if there is
+// none.
 func (r *consumers) fastestActive(topic string) (at events.Position, ok bool) {
 	all, _ := r.progressOf(topic)
 	return all.fastestActive, all.hasActive
 }
 
-// Where webhooks, and what they keep, lie.
+// The key prefixes of the specs and the state of webhooks.
 var (
 	webhookSpecRoot  = cluster.ResourcePath(cluster.Key{Kind: webhook.Kind})
 	webhookStateRoot = "state/" + webhook.Kind + "/"
 )
 
-// loadConsumers finds out what all webhooks need, and adds the events that they name to refs, unless that is nil. It reads
-// their state before their specs: a webhook put in between is then taken to have passed nothing. One with a cursor and
-// without a spec was removed, and may be put again.
+// loadConsumers reads the needs of all webhooks, and adds the events that their ledgers refer to to refs, unless that
+// is nil. It reads the state before the specs, so a webhook that is put in between counts as having consumed nothing. A
+// cursor without a spec counts as an inactive webhook, because the webhook may be put again.
 func loadConsumers(ctx context.Context, store *lease.Store, refs *bloomFilter) (*consumers, error) {
 	cursors := map[string]*webhook.Need{}
 	err := forEachRecord(ctx, store, lease.Range{Below: webhookStateRoot}, func(rec cluster.Record) {

@@ -19,7 +19,7 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// expectTrimmed fails the test if other numbers of events were deleted for these reasons.
+// expectTrimmed checks the number of deleted events for each reason.
 func (r *rig) expectTrimmed(want map[string]int) {
 	r.t.Helper()
 	if !maps.Equal(r.trimmed, want) {
@@ -129,7 +129,7 @@ func TestTooManyGoOldestFirstAndPassedOnesBeforeThose(t *testing.T) {
 	r.expectTrimmed(map[string]int{resources.TrimPassed: 3, resources.TrimMaxEvents: 2})
 }
 
-// The event that a key had is another than the one that it has now.
+// An event that was overwritten after the scan is a different event, and is not deleted.
 func TestOnlyWhatWasLookedAtGoes(t *testing.T) {
 	r := newRig(t)
 	h := r.hold(shortSpec)
@@ -160,7 +160,7 @@ func TestAHolderThatWasReplacedDeletesNothing(t *testing.T) {
 	r.expectEvents("a/e000001")
 }
 
-// With an event goes the record of whose its id is; that of another event stays.
+// The reservation of an id is deleted with its event. That of another event stays.
 func TestIDsAreFreeWhenTheirEventsAreGone(t *testing.T) {
 	r := newRig(t)
 	r.put("topics/a/o-1", "1", "taken/o-1", "a")
@@ -175,8 +175,8 @@ func TestIDsAreFreeWhenTheirEventsAreGone(t *testing.T) {
 	}
 }
 
-// Of too many events those go first that pile up for a webhook which takes nothing; what others are to send stays,
-// however old it is.
+// Beyond max_events, the backlog of an inactive webhook is deleted first. Events that others still have to send stay,
+// however old they are.
 func TestAWebhookThatIsDownPushesNobodyOut(t *testing.T) {
 	r := newRig(t)
 	r.publish("shared", 0, 3)
@@ -194,8 +194,7 @@ func TestAWebhookThatIsDownPushesNobodyOut(t *testing.T) {
 	r.expectTrimmed(map[string]int{resources.TrimMaxEvents: 32})
 }
 
-// BenchmarkPass goes through a million events and deletes as many as one pass does, and tells how much memory that
-// takes at the most.
+// BenchmarkPass scans a million events, deletes as many as one pass does, and reports the peak memory.
 func BenchmarkPass(b *testing.B) {
 	const n = 1_000_000
 	ctx := b.Context()

@@ -1,22 +1,21 @@
-// Package trim is the kind of resource that keeps the store tidy: there is one, trim/topics, which one node holds like
-// any other.
+// Package trim implements the kind of resource that deletes old events and the state of removed resources. There is one
+// such resource, trim/topics, which one node holds like any other.
 //
-//	webhooks: specs, cursors ─▶ readers ─┐
-//	ages: what is how old ───────────────┼─▶ pass over the log ─▶ delete
-//	topics/… , keys alone ───────────────┘
+//	webhooks: specs, cursors ─▶ consumers ─┐
+//	ageIndex: the age of revisions ────────┼─▶ pass over the log ─▶ delete
+//	topics/…, keys only ───────────────────┘
 //
-// What is promised:
+// The package guarantees:
 //
-//   - An event that some webhook has not passed, or that its ledger names, stays until it is older than max_retention
-//     or there are more than max_events. Then it goes, the oldest first and after all that everybody has passed, and
-//     log, metric and status say so.
-//   - No wall clock is asked. An event is as old as the time that holders of this resource have counted since it was
-//     there, on clocks that nobody can set; so it may stay longer than it must, and never goes sooner.
-//   - Everything is deleted under the holder's epoch, and only as it was when that was decided.
-//   - What is kept of a resource that was removed goes after a while, unless it is put again.
-//   - A log of any length is gone through in the same memory, and an empty one costs a look now and then and no write.
-//     A pass over 1,000,000 events that deletes 20,000 took 3.6 s and 30 MiB on two busy cores
-//     (go test -run - -bench Pass).
+//   - An event that a webhook has not consumed, or that its ledger refers to, is retained until it is older than
+//     max_retention or there are more than max_events. Such events are deleted oldest first, after all consumed events,
+//     and the log, a metric and the status report the loss.
+//   - No wall clock is used. An event's age is the time that holders of this resource have measured on monotonic clocks
+//     since it was stored. It may therefore be retained longer than necessary, but is never deleted early.
+//   - Every deletion is fenced by the holder's epoch, and applies only if the key is unchanged since the decision.
+//   - The keys of a removed resource are deleted after a grace period, unless it is put again.
+//   - A log of any length is scanned in constant memory, and an empty log costs a periodic read and no write.
+//     BenchmarkPass measures the time and memory of a pass over 1,000,000 events.
 package trim
 
 import (
@@ -35,22 +34,22 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// Kind is what resources of this package are called in keys.
+// Kind is the kind of this package's resource.
 const Kind = "trim"
 
-// Key is the one resource there is of this kind.
+// Key identifies the only resource of this kind.
 var Key = cluster.Key{Kind: Kind, ID: "topics"}
 
-// Options say what the resource works on. Store and Book are required.
+// Options holds the dependencies of a Runner. Store and Book are required.
 type Options struct {
 	Store  *lease.Store
 	Book   *state.Book
 	Clock  func() cluster.Instant // default: lease.Boottime
 	Meter  resources.Meter
-	Logger *slog.Logger // nil: none
+	Logger *slog.Logger // optional
 }
 
-// Runner holds the resource. It implements cluster.Runner.
+// Runner runs the trim resource. It implements cluster.Runner.
 type Runner struct {
 	store  *lease.Store
 	book   *state.Book
@@ -70,7 +69,7 @@ func New(o Options) *Runner {
 	return &Runner{store: o.Store, book: o.Book, clock: o.Clock, meter: o.Meter, logger: o.Logger}
 }
 
-// Provide puts the resource if there is none, with the default spec; what somebody has put stays as it is.
+// Provide creates the trim resource with the default spec, unless it exists.
 func Provide(ctx context.Context, store *lease.Store) error {
 	path := cluster.ResourcePath(Key)
 	_, err := store.Commit(ctx, []cluster.Op{{If: []cluster.Guard{{Path: path}}, Path: path, Value: Default()}})
@@ -80,32 +79,32 @@ func Provide(ctx context.Context, store *lease.Store) error {
 	return nil
 }
 
-// Check implements cluster.Runner: it says what is wrong with a spec.
+// Check implements cluster.Runner. It validates a spec.
 func (r *Runner) Check(raw json.RawMessage) error {
 	_, err := parseSpec(raw)
 	return err
 }
 
-// trimmer is the resource for the time of one run. It belongs to the goroutine of Run.
+// trimmer is the state of one run. Only the goroutine of Run uses it.
 type trimmer struct {
 	*Runner
 	claim   cluster.Claim
 	spec    *spec
 	page    *state.Page
-	perPass int // maxPass
+	perPass int // maxEventsPerPass, except in tests
 
 	ages      ageIndex
-	countedAt cluster.Instant  // ages has counted the time up to here
-	savedAge  cluster.Duration // what it had counted when it was last written down
+	countedAt cluster.Instant  // ages includes the time up to here
+	savedAge  cluster.Duration // ages.Counted when it was last stored
 
-	trimmedRev int64 // all that was due up to this revision is gone
-	hasOverdue bool  // some events stay only since somebody needs them
-	lossErr    error // what was deleted though somebody needed it, in the last pass
+	trimmedRev int64 // all expired events up to this revision are deleted
+	hasOverdue bool  // some events are past retention, and retained only because a webhook needs them
+	lossErr    error // describes the needed events that the last pass deleted, if any
 	orphans    map[cluster.Key]*orphan
-	sweptAt    cluster.Instant // when left was looked for
+	sweptAt    cluster.Instant // when orphans was last updated
 }
 
-// Run implements cluster.Runner: it trims until ctx ends. It returns a permanent error when the spec is wrong.
+// Run implements cluster.Runner. It trims until ctx ends. It returns a permanent error if the spec is invalid.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	s, err := parseSpec(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
@@ -140,7 +139,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	}
 }
 
-// newTrimmer begins a run where the one before has ended.
+// newTrimmer returns the state for a new run, with the ageIndex that the previous holder stored.
 func (r *Runner) newTrimmer(s *spec, c cluster.Claim) (*trimmer, error) {
 	h := &trimmer{
 		Runner: r, claim: c, spec: s, page: r.book.Page(c), perPass: maxEventsPerPass, countedAt: r.clock(), orphans: map[cluster.Key]*orphan{},
@@ -162,10 +161,11 @@ func (r *Runner) newTrimmer(s *spec, c cluster.Claim) (*trimmer, error) {
 	return h, nil
 }
 
-// agesName is where the ages lie in the state of the resource.
+// agesName is the name of the ageIndex in the resource's state.
 const agesName = "ages"
 
-// runRound looks once, and does what is to be done.
+// runRound updates the ageIndex, runs a pass if events may be due, and sweeps orphans every half grace period. more
+// reports that the next round should follow immediately.
 func (h *trimmer) runRound(ctx context.Context) (more bool, err error) {
 	n, rev, err := h.store.Count(ctx, lease.Range{Below: events.Root})
 	if err != nil {
@@ -173,7 +173,7 @@ func (h *trimmer) runRound(ctx context.Context) (more bool, err error) {
 	}
 	now := h.advanceAge()
 	if n > 0 && h.ages.addMarker(rev, h.spec) {
-		// A store that is full refuses this, and takes deletions, which are what it needs then.
+		// A full store refuses this write but accepts deletions, which are what it needs.
 		if err := h.saveAges(); err != nil && !errors.Is(err, cluster.ErrRefused) {
 			return false, err
 		}
@@ -190,7 +190,7 @@ func (h *trimmer) runRound(ctx context.Context) (more bool, err error) {
 	return more, err
 }
 
-// advanceAge counts the time since it was last called.
+// advanceAge adds the time since its last call to the ageIndex, and returns the current instant.
 func (h *trimmer) advanceAge() cluster.Instant {
 	now := h.clock()
 	h.ages.Counted += cluster.Duration(now.Sub(h.countedAt))
@@ -198,7 +198,7 @@ func (h *trimmer) advanceAge() cluster.Instant {
 	return now
 }
 
-// saveAges stores the ages of events for the next holder, if time has been counted since they were stored.
+// saveAges stores the ageIndex for the next holder, if it has markers and has advanced since it was last stored.
 func (h *trimmer) saveAges() error {
 	h.advanceAge()
 	if len(h.ages.Marks) == 0 || h.savedAge == h.ages.Counted || h.claim.Held.Err() != nil {
@@ -215,13 +215,13 @@ func (h *trimmer) saveAges() error {
 	return nil
 }
 
-// fence is the guard by which only the holder deletes.
+// fence returns a guard that holds only while this run has the claim.
 func (h *trimmer) fence() cluster.Guard {
 	return cluster.Guard{Path: cluster.ClaimPath(h.claim.Key), Rev: h.claim.Epoch}
 }
 
-// commitDeletions makes deletions whose first guard is the fence, and returns how many were made: what has changed since it was
-// looked at stays. Those beside are made with them and not counted.
+// commitDeletions commits ops, whose first guard must be the fence, and returns how many were applied. A key that has
+// changed since it was read is not deleted. extra is committed in the same request and not counted.
 func (h *trimmer) commitDeletions(ctx context.Context, ops []cluster.Op, extra ...cluster.Op) (done int, err error) {
 	answer, err := h.store.Commit(ctx, append(ops[:len(ops):len(ops)], extra...))
 	if err != nil {
@@ -240,10 +240,10 @@ func (h *trimmer) commitDeletions(ctx context.Context, ops []cluster.Op, extra .
 // The states of the resource.
 const (
 	stateTrimming = "trimming"
-	stateLosing   = "losing" // events were deleted that not every webhook has delivered
+	stateLosing   = "losing" // events were deleted before every webhook had delivered them
 )
 
-// reportStatus reports how the log fares.
+// reportStatus reports the resource's condition to the cluster.
 func (h *trimmer) reportStatus() {
 	c := cluster.Condition{State: stateTrimming}
 	if h.lossErr != nil {
@@ -252,15 +252,16 @@ func (h *trimmer) reportStatus() {
 	h.claim.Report(c)
 }
 
-// spec is what the resource says. Fields left out have the values of defaults.
+// spec is the configuration of the trim resource. Omitted fields have the values of defaultSpec.
 type spec struct {
 	cluster.Shared
 
-	Retention    cluster.Duration `json:"retention" min:"0s" max:"168h"`     // how long an event stays that every webhook has passed
-	MaxRetention cluster.Duration `json:"max_retention" min:"1s" max:"168h"` // how long any stays
-	MaxEvents    int              `json:"max_events" min:"1" max:"10000000"` // how many stay
-	Grace        cluster.Duration `json:"grace" min:"0s" max:"168h"`         // how long what was kept of a resource outlives it
-	Every        cluster.Duration `json:"every" min:"1s" max:"1h"`           // how often to look
+	Retention    cluster.Duration `json:"retention" min:"0s" max:"168h"`     // of an event that every webhook has consumed
+	MaxRetention cluster.Duration `json:"max_retention" min:"1s" max:"168h"` // of any event
+	MaxEvents    int              `json:"max_events" min:"1" max:"10000000"` // in all topics together
+	// how long the keys of a removed resource are retained
+	Grace cluster.Duration `json:"grace" min:"0s" max:"168h"`
+	Every cluster.Duration `json:"every" min:"1s" max:"1h"` // the interval between rounds
 }
 
 func defaultSpec() spec {
@@ -273,14 +274,14 @@ func defaultSpec() spec {
 	}
 }
 
-// Default returns the spec that the resource is created with. It has the fields that somebody may want to change.
+// Default returns the spec with which the resource is created. It lists the fields that operators are likely to change.
 func Default() []byte {
 	d := defaultSpec()
 	return fmt.Appendf(nil, `{"retention":"%gh","max_retention":"%gh","max_events":%d}`,
 		time.Duration(d.Retention).Hours(), time.Duration(d.MaxRetention).Hours(), d.MaxEvents)
 }
 
-// parseSpec reads a spec strictly.
+// parseSpec decodes a spec strictly, applies the defaults and validates it.
 func parseSpec(raw []byte) (*spec, error) {
 	s := defaultSpec()
 	return &s, resources.Decode(raw, &s, func() error {
@@ -289,24 +290,26 @@ func parseSpec(raw []byte) (*spec, error) {
 	})
 }
 
-// ageIndex tells how old events are at least, without any wall clock. It counts the time for which this resource was held,
-// by whatever holder, and marks which revision the store had reached at which count: everything up to that revision
-// existed by then. Time between two holders isn't counted, so it makes nothing older.
+// ageIndex gives a lower bound for the age of events, without a wall clock. It accumulates the time for which this
+// resource has been held, across holders, and records markers of the store's revision at points of that time. Every
+// event up to a marker's revision existed by then. Time between two holders is not counted, so it makes nothing older.
 type ageIndex struct {
 	Counted cluster.Duration `json:"counted"`
 	Marks   []ageMarker      `json:"marks"` // oldest first
 }
 
-// ageMarker says that the store was at a revision when so much time had been counted.
+// ageMarker records that the store was at revision Rev when the accumulated time was At.
 type ageMarker struct {
 	At  cluster.Duration `json:"at"`
 	Rev int64            `json:"rev,string"`
 }
 
-// markersPerRetention is how many marks there are in the time of a retention. An event may stay longer by one of these parts.
+// markersPerRetention is the number of markers in one retention period. An event may outlive its retention by the
+// interval between two markers.
 const markersPerRetention = 100
 
-// addMarker notes that the store is at a revision now, if the last mark is old enough, and tells whether it was noted.
+// addMarker records that the store is at revision rev now, unless the last marker is too recent. It reports whether it
+// added a marker.
 func (a *ageIndex) addMarker(rev int64, s *spec) bool {
 	if n := len(a.Marks); n > 0 && a.Counted-a.Marks[n-1].At < max(s.Retention/markersPerRetention, s.Every) {
 		return false
@@ -316,13 +319,13 @@ func (a *ageIndex) addMarker(rev int64, s *spec) bool {
 	return true
 }
 
-// pruneMarkers forgets marks that nothing needs: all but the last of those older than any retention, and most of those past the
-// shorter one.
+// pruneMarkers removes the markers that are not needed: all but the newest of those older than max_retention, and most
+// of those older than retention.
 func (a *ageIndex) pruneMarkers(s *spec) {
 	last := len(a.Marks) - 1
 	var kept []ageMarker
 	for i, m := range a.Marks[:last] {
-		next := a.Counted - a.Marks[i+1].At // the age that is told without this mark
+		next := a.Counted - a.Marks[i+1].At // the age that the index gives without this marker
 		near := len(kept) > 0 && m.At-kept[len(kept)-1].At < s.MaxRetention/markersPerRetention
 		if next < s.Retention || next < s.MaxRetention && !near {
 			kept = append(kept, m)
@@ -331,7 +334,7 @@ func (a *ageIndex) pruneMarkers(s *spec) {
 	a.Marks = append(kept, a.Marks[last])
 }
 
-// revOlderThan returns the newest revision that is at least so old; 0 if none is known to be.
+// revOlderThan returns the newest revision that is known to be at least age old, or 0 if there is none.
 func (a *ageIndex) revOlderThan(age time.Duration) int64 {
 	n := sort.Search(len(a.Marks), func(i int) bool { return time.Duration(a.Counted-a.Marks[i].At) < age })
 	if n == 0 {
@@ -340,7 +343,8 @@ func (a *ageIndex) revOlderThan(age time.Duration) int64 {
 	return a.Marks[n-1].Rev
 }
 
-// dropMarkersAbove drops marks above a revision: they are from another store, out of which these keys were restored.
+// dropMarkersAbove removes the markers above a revision. They come from another store, from which these keys were
+// restored.
 func (a *ageIndex) dropMarkersAbove(above int64) {
 	n := sort.Search(len(a.Marks), func(i int) bool { return a.Marks[i].Rev > above })
 	a.Marks = a.Marks[:n]

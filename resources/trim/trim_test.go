@@ -17,7 +17,7 @@ import (
 	"github.com/drm-cluster/drm/test/spectest"
 )
 
-// run runs the resource until end is called, which returns how it ended.
+// run runs the resource until end is called, which returns the run's error.
 func (r *rig) run(key cluster.Key, spec string) (told <-chan cluster.Condition, end func(error) error) {
 	r.t.Helper()
 	epoch := r.put(cluster.ClaimPath(key), "{}", cluster.ResourcePath(key), spec)
@@ -46,7 +46,8 @@ func TestItTrimsUntilItIsToEnd(t *testing.T) {
 	r.publish("a", 1, 3)
 	r.put("resources/webhook/w", `{"url":"https://a.example","topics":["b"],"start":"oldest"}`)
 	r.publish("b", 1, 2)
-	told, end := r.run(Key, `{"retention":"1h","max_events":1,"every":"1s","prefers":{"zone":"${ZONE}"}}`) // which ran before it was refused
+	// earlier releases accepted this spec, so it still runs
+	told, end := r.run(Key, `{"retention":"1h","max_events":1,"every":"1s","prefers":{"zone":"${ZONE}"}}`)
 	if c := <-told; c.State != stateLosing || !strings.Contains(fmt.Sprint(c.Err), "1 that not every webhook has delivered") {
 		t.Errorf("told %+v", c)
 	}
@@ -70,7 +71,7 @@ func TestThereIsOneOfThisKind(t *testing.T) {
 	}
 }
 
-// What somebody has put stays.
+// Provide does not overwrite an existing spec.
 func TestItIsProvidedOnce(t *testing.T) {
 	r := newRig(t)
 	for before, want := range map[string]string{`{"paused":true}`: `{"paused":true}`, "": string(Default())} {
@@ -88,7 +89,7 @@ func TestItIsProvidedOnce(t *testing.T) {
 	}
 }
 
-// A store that is full takes nothing but deletions, which it needs.
+// A full store accepts only deletions, which are what it needs.
 func TestAFullStoreIsTrimmed(t *testing.T) {
 	r := newRig(t, fmt.Sprint("--quota-backend-bytes=", 2<<20))
 	h := r.hold(`{"retention":"1h","max_events":2}`)
@@ -103,7 +104,7 @@ func TestAFullStoreIsTrimmed(t *testing.T) {
 	}
 }
 
-// More than one pass can take in mind goes in several.
+// Events beyond the limit of one pass are deleted in further passes.
 func TestAnyNumberOfEventsIsTrimmed(t *testing.T) {
 	const n = 250
 	r := newRig(t)
@@ -134,19 +135,19 @@ func TestBadSpecs(t *testing.T) {
 	}
 }
 
-// The page on this kind shows every field with its default.
+// The manual page shows every field with its default.
 func TestDocsShowTheDefaults(t *testing.T) {
 	spectest.ShowsDefaults(t, spectest.Read(t, Kind), parseSpec, `{"weight": 1}`)
 }
 
-// Whatever is said of the age of a revision, it is at least so old, and not said to be much younger.
+// The age that the index gives for a revision is never too high, and not much too low.
 func TestNothingIsTakenForOlderThanItIs(t *testing.T) {
 	for _, retention := range []time.Duration{0, time.Hour, 10 * time.Hour} {
 		s := defaultSpec()
 		s.Retention, s.MaxRetention, s.Every = cluster.Duration(retention), cluster.Duration(10*time.Hour), cluster.Duration(time.Minute)
 		random := rand.New(rand.NewPCG(1, 2))
 		var a ageIndex
-		var written []time.Duration // of each revision, by the time passed
+		var written []time.Duration // the accumulated time at which each revision was written
 		for range 5000 {
 			for range random.IntN(3) {
 				written = append(written, time.Duration(a.Counted))
@@ -155,7 +156,7 @@ func TestNothingIsTakenForOlderThanItIs(t *testing.T) {
 			if len(a.Marks) > 3*markersPerRetention {
 				t.Fatalf("there are %d marks", len(a.Marks))
 			}
-			slack := max(s.Retention/markersPerRetention, s.Every) + 4*s.Every // there is a look every two minutes at the most
+			slack := max(s.Retention/markersPerRetention, s.Every) + 4*s.Every // rounds are at most two minutes apart
 			a.checkAge(t, written, s.Retention, slack)
 			a.checkAge(t, written, s.MaxRetention, slack+s.MaxRetention/markersPerRetention)
 			a.Counted += cluster.Duration(random.Int64N(int64(2 * time.Minute)))
@@ -163,8 +164,8 @@ func TestNothingIsTakenForOlderThanItIs(t *testing.T) {
 	}
 }
 
-// checkAge expects that nothing younger counts as of an age, and that everything does which is older by more than the
-// slack.
+// checkAge checks that no revision younger than age counts as that old, and that every revision older than age plus
+// slack does.
 func (a *ageIndex) checkAge(t *testing.T, written []time.Duration, age, slack cluster.Duration) {
 	t.Helper()
 	old := func(rev int) time.Duration { return time.Duration(a.Counted) - written[rev] }
@@ -177,8 +178,8 @@ func (a *ageIndex) checkAge(t *testing.T, written []time.Duration, age, slack cl
 	}
 }
 
-// A wall clock that is stepped makes nothing older: here by a quarter of a century, for in the bubble it is the year
-// 2000, as it may be on the node that held the resource before.
+// A step of the wall clock makes nothing older. Here it steps by a quarter of a century: in the synctest bubble it is
+// the year 2000, as it might be on the previous holder.
 func TestAWallClockMakesNothingOlder(t *testing.T) {
 	r := newRig(t)
 	rev := r.publish("a", 1, 1)
@@ -195,7 +196,7 @@ func TestAWallClockMakesNothingOlder(t *testing.T) {
 	r.expectEvents()
 }
 
-// What a holder has counted counts for the next one, and what nobody has counted doesn't.
+// Time measured by one holder counts for the next. Time without a holder does not count.
 func TestTheNextHolderGoesOnCounting(t *testing.T) {
 	r := newRig(t)
 	r.publish("a", 1, 1)
@@ -205,7 +206,7 @@ func TestTheNextHolderGoesOnCounting(t *testing.T) {
 	if err := h.saveAges(); err != nil {
 		t.Fatal(err)
 	}
-	r.now = r.now.Add(240 * time.Hour) // nobody holds it
+	r.now = r.now.Add(240 * time.Hour) // no node holds the resource
 	h = r.hold(shortSpec)
 	r.advance(19*time.Minute, h)
 	r.expectEvents("a/e000001")
@@ -213,7 +214,7 @@ func TestTheNextHolderGoesOnCounting(t *testing.T) {
 	r.expectEvents()
 }
 
-// Keys may be copied to another store, whose revisions begin anew.
+// Keys may be restored into another store, whose revisions start again.
 func TestMarksOfAnotherStoreCountForNothing(t *testing.T) {
 	r := newRig(t)
 	value, err := json.Marshal(ageIndex{Counted: cluster.Duration(100 * time.Hour), Marks: []ageMarker{{At: 0, Rev: 1_000_000}}})
