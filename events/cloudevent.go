@@ -32,9 +32,9 @@ func ReadJSON(body []byte) (Event, error) {
 	var syntax *json.SyntaxError
 	switch err := json.Unmarshal(body, &members); {
 	case errors.As(err, &syntax):
-		return e, fmt.Errorf("it is no JSON: %w", err)
+		return e, fmt.Errorf("the event is not valid JSON: %w", err)
 	case err != nil: // not wrapped, because it names Go types
-		return e, errors.New("it is no JSON object")
+		return e, errors.New("the event is not a JSON object")
 	}
 	if version := members["specversion"]; version == nil || string(version) == "null" { // null counts as missing
 		return e, errors.New(`specversion is missing; write "specversion": "1.0"`)
@@ -104,7 +104,7 @@ func (e *Event) setJSONAttribute(name string, raw json.RawMessage) error {
 	case 'n':
 		return nil
 	case '{', '[':
-		return fmt.Errorf("%s is neither a string, a number, true nor false", name)
+		return fmt.Errorf("%s is neither a string, a number nor a boolean", name)
 	case '"':
 		text, ok := scan.Text(raw)
 		if !ok {
@@ -129,14 +129,14 @@ func (e *Event) setData(data, encoded json.RawMessage) error {
 	switch {
 	case data != nil && encoded != nil:
 		e.Data = data
-		return errors.New("it has both data and data_base64; keep one")
+		return errors.New("the event has both data and data_base64; keep one")
 	case encoded != nil:
 		if json.Unmarshal(encoded, &text) != nil {
-			return errors.New("data_base64 is no string")
+			return errors.New("data_base64 is not a string")
 		}
 		decoded, err := base64.StdEncoding.DecodeString(text)
 		if err != nil {
-			return fmt.Errorf("data_base64 is no base64: %w", err)
+			return fmt.Errorf("data_base64 is not valid base64: %w", err)
 		}
 		e.Data = decoded
 		if e.ContentType == "" {
@@ -171,7 +171,7 @@ func (e *Event) Set(name, text string) (err error) {
 	switch name {
 	case "specversion":
 		if text != "1.0" {
-			return fmt.Errorf("specversion is %q; only 1.0 is understood", text)
+			return fmt.Errorf("specversion is %q; only 1.0 is supported", text)
 		}
 	case "id":
 		e.SetID(text)

@@ -37,7 +37,7 @@ func encodeEvent(e Event) ([]byte, error) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(e.Extensions)) {
 		if !isExtensionName(name) {
-			return nil, fmt.Errorf("%w: %q is no name of an extension; use lower-case letters and digits", ErrInvalid, name)
+			return nil, fmt.Errorf("%w: %q is not a valid extension name; use lower-case letters and digits", ErrInvalid, name)
 		}
 		if text := e.Extensions[name]; e.Bare[name] && json.Valid([]byte(text)) {
 			b = append(append(append(append(b, `,"`...), name...), `":`...), text...)
@@ -48,7 +48,7 @@ func encodeEvent(e Event) ([]byte, error) {
 	b = appendData(b, e)
 	if !e.Time.IsZero() {
 		if y := e.Time.Year(); y < 0 || y > 9999 {
-			return nil, fmt.Errorf("%w: the year %d does not fit into a time", ErrInvalid, y)
+			return nil, fmt.Errorf("%w: the year %d is outside 0 to 9999", ErrInvalid, y)
 		}
 		b = appendMember(b, "time", e.Time.UTC().Format(time.RFC3339Nano))
 	}
@@ -67,7 +67,7 @@ func encodeEvent(e Event) ([]byte, error) {
 }
 
 func tooLargeError(size int) error {
-	return fmt.Errorf("%w: it has %d bytes or more as it would be stored, and %d is the most; publish a reference to what is large",
+	return fmt.Errorf("%w: its stored size is at least %d bytes, and the limit is %d; publish a reference to the data instead",
 		ErrTooLarge, size, MaxBytes)
 }
 

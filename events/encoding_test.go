@@ -110,9 +110,9 @@ func TestAnyValueIsAnEvent(t *testing.T) {
 func TestWhatIsPutAsideIsTold(t *testing.T) {
 	for value, aside := range map[string]string{
 		`{"type":"x","time":"2026-11-24T10:00:00","data":1}`:                `time is "2026-11-24T10:00:00"; write it like 2026-11-24T08:30:00Z`,
-		`{"specversion":"1.0","type":"x","lines":[1],"of":{},"data":1}`:     `lines is neither a string, a number, true nor false; of is neither a string, a number, true nor false`,
-		`{"specversion":"0.3","type":"x","data":1}`:                         `specversion is "0.3"; only 1.0 is understood`,
-		`{"specversion":"1.0","type":"x","data":1,"data_base64":"aGk="}`:    `it has both data and data_base64; keep one`,
+		`{"specversion":"1.0","type":"x","lines":[1],"of":{},"data":1}`:     `lines is neither a string, a number nor a boolean; of is neither a string, a number nor a boolean`,
+		`{"specversion":"0.3","type":"x","data":1}`:                         `specversion is "0.3"; only 1.0 is supported`,
+		`{"specversion":"1.0","type":"x","data":1,"data_base64":"aGk="}`:    `the event has both data and data_base64; keep one`,
 		`{"specversion":"1.0","type":"x","n":7,"really":true,"data":1}`:     ``,
 		`{"specversion":"1.0","type":"x","n":null,"subject":null,"data":1}`: ``,
 	} {

@@ -61,7 +61,7 @@ func ParsePosition(s string) (Position, error) {
 	digits, name, _ := strings.Cut(s, "/")
 	rev, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil || rev < 0 {
-		return Position{}, fmt.Errorf("read position %q: write it as a position was told, such as 1041 or 1041/orders/evt_1", s)
+		return Position{}, fmt.Errorf("read position %q: write it as a position that drm printed, such as 1041 or 1041/orders/evt_1", s)
 	}
 	return Position{Rev: rev, Name: name}, nil
 }
@@ -127,7 +127,7 @@ func (e Event) Ref() string {
 func ParseRef(ref string) (topic, id string, at Position, err error) {
 	parts := strings.Split(ref, "~")
 	if len(parts) != 3 || !validTopic(parts[1]) || !validID(parts[2]) {
-		return "", "", Position{}, fmt.Errorf("read reference %q: write it as it was told, such as 0000000000000411~orders~evt_1", ref)
+		return "", "", Position{}, fmt.Errorf("read reference %q: write it as drm printed it, such as 0000000000000411~orders~evt_1", ref)
 	}
 	rev, err := strconv.ParseInt(parts[0], 16, 64)
 	if err != nil || len(parts[0]) != 16 {

@@ -110,7 +110,7 @@ func (f *Feed) Next(ctx context.Context, limit int) ([]Event, error) {
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}
-			f.log.log.Warn("events could not be read; trying again", "topics", f.names, "err", err)
+			f.log.log.Warn("events could not be read; retrying", "topics", f.names, "err", err)
 			_ = times.Pause(ctx, retryDelay)
 			continue
 		}

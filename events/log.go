@@ -34,7 +34,7 @@ var (
 	ErrGap = errors.New("events were lost before they were read")
 	// ErrAnother means that the log was deleted and created again. Earlier positions are no longer valid, and the
 	// unread events of the old log are lost.
-	ErrAnother = errors.New("the log is another one than it was")
+	ErrAnother = errors.New("the log was deleted and created again")
 	// ErrClosed means that the Log's Run has returned, or that the Feed was closed.
 	ErrClosed = errors.New("the log of events is closed")
 )
@@ -98,7 +98,7 @@ func (l *Log) Run(ctx context.Context) error {
 		for ctx.Err() == nil {
 			err := l.store.FollowRange(ctx, lease.Range{Below: Root, KeysOnly: true}, batches)
 			if ctx.Err() == nil {
-				l.log.Warn("following the topics starts over", "err", err)
+				l.log.Warn("restarting the watch on topics", "err", err)
 				_ = times.Pause(ctx, retryDelay)
 			}
 		}
@@ -144,7 +144,7 @@ func (l *Log) Origin(ctx context.Context, k cluster.Key) (Position, error) {
 	found, err := l.store.Read(ctx, cluster.ResourcePath(k))
 	switch {
 	case err != nil:
-		return Position{}, fmt.Errorf("find where in the log %s begins: %w", k, err)
+		return Position{}, fmt.Errorf("find the start position of %s: %w", k, err)
 	case found[0].Deleted:
 		return Position{Rev: found[0].Rev}, nil
 	}
@@ -199,7 +199,7 @@ func (l *Log) awaitRevision(ctx context.Context, rev int64) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-timeout.C:
-			return fmt.Errorf("the log is not read up to revision %d yet", rev)
+			return fmt.Errorf("this node has not read the log up to revision %d yet", rev)
 		}
 	}
 }
@@ -364,7 +364,7 @@ func readEvent(r cluster.Record) Event {
 func (l *Log) applyPut(r cluster.Record) {
 	listed, ok := listedOf(r)
 	if !ok {
-		l.log.Warn("a key is not of a topic; write it as topics/<topic>/<id>, the topic of letters, digits, dots, - and _", "key", r.Path)
+		l.log.Warn("ignoring a key that is not in a valid topic; use topics/<topic>/<id>, with only letters, digits, dots, - and _ in the topic", "key", r.Path)
 		return
 	}
 	t := l.ensureTopic(listed.Topic)

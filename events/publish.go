@@ -360,7 +360,7 @@ func (d *draft) recordExisting(existing, own *Event) {
 	d.receipt.ID, d.receipt.At = existing.ID, existing.At
 	switch {
 	case !sameEvent(existing, own, d.hasGeneratedTime):
-		d.receipt.Err = fmt.Errorf("publish event %s: %w; give it another, or none", d.receipt.ID, ErrConflict)
+		d.receipt.Err = fmt.Errorf("publish event %s: %w; use a different id, or none", d.receipt.ID, ErrConflict)
 		d.receipt.Found = *existing
 	case !d.maybeWritten:
 		d.receipt.Duplicate = true

@@ -168,7 +168,7 @@ func (e Event) MarshalJSON() ([]byte, error) {
 }
 
 // ErrNoTimes means that the log can't be searched by time, because its events have none.
-var ErrNoTimes = errors.New("no event there says when it was published or happened")
+var ErrNoTimes = errors.New("no event in these topics has a time")
 
 // Since returns the position before the first event of topics that was published at t or later, or the zero Position if
 // that is the very first event. For events without a publishing time, such as those put with etcdctl, it uses
@@ -187,9 +187,9 @@ func Since(ctx context.Context, store *lease.Store, topics []string, t time.Time
 	first += begin
 	switch {
 	case s.err != nil:
-		return Position{}, fmt.Errorf("find what was published since %s: %w", t.Format(time.RFC3339), s.err)
+		return Position{}, fmt.Errorf("find events published since %s: %w", t.Format(time.RFC3339), s.err)
 	case !s.foundTime:
-		return Position{}, fmt.Errorf("find what was published since %s: %w; name a position instead", t.Format(time.RFC3339), ErrNoTimes)
+		return Position{}, fmt.Errorf("find events published since %s: %w; give a position instead", t.Format(time.RFC3339), ErrNoTimes)
 	case first == 0:
 		return Position{}, nil
 	}

@@ -36,7 +36,7 @@ func (s *Spec) Check() error { return CheckTopic("notify.topic", s.Topic) }
 
 // CheckTopic validates a field that optionally names a topic.
 func CheckTopic(field, topic string) error {
-	return resources.WrongIf(topic != "" && events.CheckTopic(topic) != nil, field, "is not the name of a topic; it has letters, digits and . _ -")
+	return resources.WrongIf(topic != "" && events.CheckTopic(topic) != nil, field, "is not the name of a topic; use only letters, digits and . _ -")
 }
 
 // The types of notices. The type of the event is drm.<kind>.<type>.

@@ -82,7 +82,7 @@ func (g *Gate) Full(ctx context.Context, topic string) error {
 	if !g.isBacklogged(s, topic) {
 		return nil
 	}
-	return fmt.Errorf("no webhook keeps up with topic %s: each has more than %d of its events to deliver; try again when that is less, and see drm get webhook for what is behind",
+	return fmt.Errorf("no webhook keeps up with topic %s: each has a backlog of more than %d events; retry later, and see drm get webhook for the backlogs",
 		topic, g.maxBacklog)
 }
 
@@ -98,10 +98,10 @@ func (g *Gate) checkSpace(ctx context.Context) error {
 	space, err := g.store.Space(ctx)
 	switch {
 	case err != nil:
-		g.logger.Warn("how full etcd is can't be told", "err", err)
+		g.logger.Warn("etcd's free space can't be checked", "err", err)
 	case space.Quota > 0 && space.Quota-space.Used < min(max(space.Quota/minFreeDivisor, minFreeBytes), space.Quota/2):
-		now.err = fmt.Errorf("etcd is nearly full: %d of %d MiB are in use, and the rest is for who holds what; try again when there is room: "+
-			"have it compact its history, let trim/topics keep less, or raise --quota-backend-bytes", space.Used>>20, space.Quota>>20)
+		now.err = fmt.Errorf("etcd is nearly full: %d of %d MiB are in use, and the rest is reserved for claims; retry after freeing space: "+
+			"compact etcd's history, lower the retention of trim/topics, or raise --quota-backend-bytes", space.Used>>20, space.Quota>>20)
 	}
 	g.space.Store(now)
 	return now.err
@@ -133,7 +133,7 @@ func (g *Gate) refreshPositions(ctx context.Context) *positionSnapshot {
 	}
 	r, err := loadConsumers(ctx, g.store, nil)
 	if err != nil {
-		g.logger.Warn("whether webhooks are behind is not known", "err", err)
+		g.logger.Warn("the backlogs of webhooks can't be read", "err", err)
 	}
 	s = &positionSnapshot{consumers: r, takenAt: began, nextRefreshAt: began.Add(max(minRefreshInterval, refreshCostFactor*time.Since(began)))}
 	g.positions.Store(s)

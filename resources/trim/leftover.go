@@ -32,7 +32,7 @@ const maxOrphans = 10_000
 func (h *trimmer) sweepOrphans(ctx context.Context, now cluster.Instant) error {
 	found, err := h.findOrphans(ctx)
 	if err != nil {
-		return fmt.Errorf("look for what is kept of removed resources: %w", err)
+		return fmt.Errorf("list the keys of removed resources: %w", err)
 	}
 	for k, l := range found {
 		l.firstSeenAt = now
@@ -41,7 +41,7 @@ func (h *trimmer) sweepOrphans(ctx context.Context, now cluster.Instant) error {
 		}
 		if now.Sub(l.firstSeenAt) >= time.Duration(h.spec.Grace) {
 			if err := h.deleteOrphan(ctx, k, l); err != nil {
-				return fmt.Errorf("delete what is kept of %s, which was removed: %w", k, err)
+				return fmt.Errorf("delete the keys of the removed resource %s: %w", k, err)
 			}
 			delete(found, k)
 		}
@@ -125,7 +125,7 @@ func (h *trimmer) deleteOrphan(ctx context.Context, k cluster.Key, l *orphan) er
 		err = commit()
 	}
 	if deleted > 0 {
-		h.logger.Info("deleted what was kept of a resource that was removed", "kind", k.Kind, "resource", k.ID, "keys", deleted)
+		h.logger.Info("deleted the keys of a removed resource", "kind", k.Kind, "resource", k.ID, "keys", deleted)
 	}
 	return err
 }

@@ -158,7 +158,7 @@ func (h *trimmer) deleteEvents(ctx context.Context, d deletionList) error {
 		if d.reason == resources.TrimPassed || deleted == 0 {
 			return
 		}
-		h.lossErr = fmt.Errorf("delete events: %d that not every webhook has delivered, from %s to %s: there is more than %s",
+		h.lossErr = fmt.Errorf("delete events: %d that not every webhook has delivered, from %s to %s: %s is exceeded",
 			deleted, d.events[0].at, d.events[len(d.events)-1].at, d.reason)
 		h.logger.Error("events were deleted that not every webhook has delivered", "events", deleted, "reason", d.reason,
 			"from", d.events[0].at.String(), "to", d.events[len(d.events)-1].at.String())
@@ -282,7 +282,7 @@ func loadConsumers(ctx context.Context, store *lease.Store, refs *bloomFilter) (
 		}
 	})
 	if err != nil {
-		return nil, fmt.Errorf("read what webhooks have passed: %w", err)
+		return nil, fmt.Errorf("read the cursors of webhooks: %w", err)
 	}
 	r := &consumers{map[string]progress{}, map[string]progress{}}
 	err = forEachRecord(ctx, store, lease.Range{Below: webhookSpecRoot}, func(rec cluster.Record) {
@@ -293,7 +293,7 @@ func loadConsumers(ctx context.Context, store *lease.Store, refs *bloomFilter) (
 		delete(cursors, id)
 	})
 	if err != nil {
-		return nil, fmt.Errorf("read which webhooks there are: %w", err)
+		return nil, fmt.Errorf("list webhooks: %w", err)
 	}
 	for _, n := range cursors {
 		n.Idle = true

@@ -153,7 +153,7 @@ func (r *Runner) newTrimmer(s *spec, c cluster.Claim) (*trimmer, error) {
 			continue
 		}
 		if err := json.Unmarshal(rec.Value, &h.ages); err != nil {
-			return nil, fmt.Errorf("read how old events are: state %q is not as drm writes it; delete it: %w", rec.Name, err)
+			return nil, fmt.Errorf("read the ages of events: entry %q is malformed; delete it: %w", rec.Name, err)
 		}
 		h.ages.dropMarkersAbove(rec.Rev)
 	}
@@ -206,7 +206,7 @@ func (h *trimmer) saveAges() error {
 	}
 	value, err := json.Marshal(h.ages)
 	if err != nil {
-		return fmt.Errorf("encode how old events are: %w", err)
+		return fmt.Errorf("encode the ages of events: %w", err)
 	}
 	if err := h.page.Write(h.claim.Held, state.Change{Name: agesName, Value: value}); err != nil {
 		return err

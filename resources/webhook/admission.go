@@ -208,7 +208,7 @@ type validation struct {
 	retryAt time.Time // when a failed handshake is repeated
 }
 
-var errNotValidated = errors.New("the receiver has not passed validate yet")
+var errNotValidated = errors.New("the receiver has not passed the validation handshake yet")
 
 // checkValidation reports whether the receiver has passed validation. If not, it starts the handshake, or returns when
 // the next one is due.

@@ -92,7 +92,7 @@ func (l *lane) applyAsk(a Ask, now time.Time) (n int, err error) {
 	case a.Do == Replay && a.After != nil:
 		return 0, l.rewind(*a.After, a.Until)
 	}
-	return 0, errors.New(`read ask: want {"do": "replay" or "drop"} with "event": its ref, or with "all": "waiting", "in_doubt" or "dead"; or {"do": "replay", "after": {"rev": …}}`)
+	return 0, errors.New(`parse operator request: want {"do": "replay" or "drop"} with "event": <ref>, or with "all": "waiting", "in_doubt" or "dead"; or {"do": "replay", "after": {"rev": …}}`)
 }
 
 // applyToEvent replays or drops the event ref. It fails if the event is being sent or is behind another with the same
@@ -104,15 +104,15 @@ func (l *lane) applyToEvent(ref string, do Action, now time.Time) error {
 	_, dead := l.firstAttempt[ref]
 	switch d := l.unsettled[ref]; {
 	case l.active[ref] != nil:
-		return fmt.Errorf("%s event %s: it is being sent; look again when that has ended", do, ref)
+		return fmt.Errorf("%s event %s: the event is being sent; try again when the attempt has ended", do, ref)
 	case d != nil && !l.isFirstOfKey(d):
-		return fmt.Errorf("%s event %s: an event before it with the same key is not settled", do, ref)
+		return fmt.Errorf("%s event %s: an earlier event with the same ordering key is not settled", do, ref)
 	case d != nil:
 		l.applyToUnsettled(d, do, now)
 	case dead || do == Replay:
 		l.applyToSettled(ref, do, now)
 	default:
-		return fmt.Errorf("drop event %s: it is neither in doubt, nor waiting, nor dead", ref)
+		return fmt.Errorf("drop event %s: the event is neither in doubt, waiting nor dead", ref)
 	}
 	return nil
 }
@@ -172,7 +172,7 @@ func (l *lane) applyToSettled(ref string, do Action, now time.Time) {
 func (l *lane) rewind(after events.Position, until *events.Position) error {
 	taken := l.furthestPosition()
 	if after.Compare(taken) > 0 {
-		return fmt.Errorf("replay what is after %s: the log is taken up to %s only, and nothing in between was delivered yet", after, taken)
+		return fmt.Errorf("replay events after %s: the webhook has consumed the log only up to %s, and has delivered nothing later", after, taken)
 	}
 	masks, catchingUp := l.replayMasks(after, until), taken != l.position && l.replay == nil
 	l.replay = nil
@@ -257,7 +257,7 @@ func (o *Operator) Test(ctx context.Context, id string, e TestEvent) (TestResult
 			return result, nil
 		}
 	}
-	return TestResult{}, fmt.Errorf("%w: it has stored no result; if it runs an older release, upgrade it", ErrRefused)
+	return TestResult{}, fmt.Errorf("%w: it stored no test result; if it runs an older release, upgrade it", ErrRefused)
 }
 
 // testEvents tracks the test events of a run.

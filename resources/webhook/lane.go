@@ -251,7 +251,7 @@ func (l *lane) popNew(now time.Time) *delivery {
 		if !busy {
 			return d
 		}
-		l.putEntry(d, waitingDir, entry{Since: now, Reason: "an event before it with the same key is not settled"})
+		l.putEntry(d, waitingDir, entry{Since: now, Reason: "an earlier event with the same ordering key is not settled"})
 	}
 	return nil
 }

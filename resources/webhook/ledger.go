@@ -192,7 +192,7 @@ func parseLedger(records []state.Record) (ledger, error) {
 			l.entries[dir][ref] = e
 		}
 		if err != nil {
-			return ledger{}, fmt.Errorf("read what was delivered: state %q is not as drm writes it; mend or delete it: %w", r.Name, err)
+			return ledger{}, fmt.Errorf("read the delivery state: entry %q is malformed; fix or delete it: %w", r.Name, err)
 		}
 	}
 	if l.cursor == nil || l.cursor.Epoch == 0 || l.history != nil && len(l.history.Selections) == 0 {

@@ -22,9 +22,9 @@ import (
 var (
 	ErrNoEvent = errors.New("no such event")
 	// ErrWrong means that the request is invalid.
-	ErrWrong = errors.New("this can't be asked of a webhook")
+	ErrWrong = errors.New("invalid request for a webhook")
 	// ErrRefused means that the holder rejected the request. The wrapping error has its reason.
-	ErrRefused = errors.New("its holder did not do it")
+	ErrRefused = errors.New("the holder refused the request")
 )
 
 // Operator inspects the deliveries of webhooks, and requests that holders replay or drop events. It needs only the
@@ -70,7 +70,7 @@ func (o *Operator) loadLedger(ctx context.Context, id string) (ledger, error) {
 	if err == nil && len(records) == 0 {
 		var spec []cluster.Record
 		if spec, err = o.store.Read(ctx, cluster.ResourcePath(k)); err == nil && spec[0].Deleted {
-			err = fmt.Errorf("look at %s: %w", k, cluster.ErrNoResource)
+			err = fmt.Errorf("inspect %s: %w", k, cluster.ErrNoResource)
 		}
 	}
 	return l, err
@@ -114,7 +114,7 @@ func (o *Operator) Carry(ctx context.Context, p *Plan) (done int, err error) {
 func (o *Operator) readAskResult(ctx context.Context, k cluster.Key, rev int64) (askResult, error) {
 	found, err := o.store.Read(ctx, cluster.StatePath(k, cursorName))
 	if err != nil {
-		return askResult{}, fmt.Errorf("read what was done with %s: %w", k, err)
+		return askResult{}, fmt.Errorf("read the result for %s: %w", k, err)
 	}
 	var c cursor
 	if err := json.Unmarshal(found[0].Value, &c); !found[0].Deleted && err == nil {
@@ -124,7 +124,7 @@ func (o *Operator) readAskResult(ctx context.Context, k cluster.Key, rev int64) 
 			}
 		}
 	}
-	return askResult{}, fmt.Errorf("read what was done with %s: its holder has deleted what was asked and tells nothing of it; look at it again", k)
+	return askResult{}, fmt.Errorf("read the result for %s: the holder deleted the request without storing a result; check the deliveries again", k)
 }
 
 // State is the state of an event's delivery.
@@ -323,9 +323,9 @@ func (o *Operator) findSettledFate(ctx context.Context, l ledger, topics []strin
 	case ref != nil && l.history != nil:
 		return l.notes[*ref].toDelivery(*ref), nil
 	case len(topics) == 0:
-		return nil, noEventError(name, nil, "it is not on record; of events outside etcd, only those that were not delivered are")
+		return nil, noEventError(name, nil, "the webhook has no record of it; for a source outside etcd, only undelivered events are recorded")
 	}
-	return nil, noEventError(name, nil, "it is neither on record nor in the log of "+strings.Join(topics, ", "))
+	return nil, noEventError(name, nil, "it is neither in the webhook's records nor in the log of "+strings.Join(topics, ", "))
 }
 
 // toDelivery returns the fate that n records for the event ref.
@@ -341,9 +341,9 @@ func (l ledger) deriveFate(e events.Listed, read func() (events.Event, error)) (
 		return n.toDelivery(ref), nil
 	}
 	if !ahead && (l.history == nil || e.At.Compare(l.history.Forgotten) <= 0) {
-		return &Delivery{Event: ref, State: Unknown, Reason: "it is settled, but the record of delivered and dropped events doesn't reach back to it"}, nil
+		return &Delivery{Event: ref, State: Unknown, Reason: "the event is settled, but older than the record of delivered and dropped events"}, nil
 	}
-	fate := &Delivery{Event: ref, State: Skipped, Reason: `it was published before the webhook began ("start" is "now")`}
+	fate := &Delivery{Event: ref, State: Skipped, Reason: `the event was published before the webhook started ("start" is "now")`}
 	if l.history != nil {
 		l.history.current().Until = l.cursor.readingAt()
 		for _, s := range l.history.Selections {
@@ -360,9 +360,9 @@ func (l ledger) deriveFate(e events.Listed, read func() (events.Event, error)) (
 		}
 	}
 	if l.cursor == nil || e.At.Compare(l.cursor.readingAt()) > 0 && matchAny(l.cursor.Topics, e.Topic) {
-		fate.State, fate.Reason = Pending, "the webhook has not come to it yet"
+		fate.State, fate.Reason = Pending, "the webhook has not reached the event yet"
 	} else if !matchAny(l.cursor.Topics, e.Topic) {
-		fate.Reason = "its topic is not among topics"
+		fate.Reason = "the event's topic is not in the webhook's topics"
 	}
 	return fate, nil
 }
@@ -371,11 +371,11 @@ func (l ledger) deriveFate(e events.Listed, read func() (events.Event, error)) (
 func (s *selection) classifyEvent(listed events.Listed, read func() (events.Event, error)) (_ State, reason string, _ error) {
 	switch m := s.findMask(listed.Topic, listed.At); {
 	case !matchAny(s.Topics, listed.Topic) || m != nil && m.Others:
-		return Skipped, "it was published before its topic was added", nil
+		return Skipped, "the event was published before its topic was added", nil
 	case m != nil:
 		return Skipped, "", nil // an earlier selection has decided
 	case strings.Contains(s.Filter, "now("):
-		return Unknown, "it was delivered or filtered out; the filter depends on the time", nil
+		return Unknown, "the event was delivered or filtered out; the filter depends on the time", nil
 	}
 	rule := spec{EventTypes: s.Types}
 	e, err := read()
@@ -386,7 +386,7 @@ func (s *selection) classifyEvent(listed events.Listed, read func() (events.Even
 		return "", "", fmt.Errorf("find event %s: %w", eventName(listed.Ref()), err)
 	}
 	if wanted, _ := rule.selects(&e); !wanted { // if the filter fails, the event is a dead letter or has a note
-		return Skipped, "event_types or filter left it out", nil
+		return Skipped, "excluded by event_types or filter", nil
 	}
 	return Delivered, "", nil
 }
@@ -443,7 +443,7 @@ func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*P
 	case len(c.Events) > 0:
 		return p, o.planNamed(ctx, p, d, c.Events)
 	case (c.After == nil || !c.Before.IsZero()) && len(d.Topics) == 0:
-		return nil, fmt.Errorf("%w: its events do not lie in etcd, so that a time can't be found among them; name a position", ErrWrong)
+		return nil, fmt.Errorf("%w: its events are not stored in etcd and can't be searched by time; give a position", ErrWrong)
 	}
 	return p, o.planRange(ctx, p, d, c)
 }
@@ -469,7 +469,7 @@ func (o *Operator) planRange(ctx context.Context, p *Plan, d Deliveries, c Choic
 	last := d.position
 	if c.Until != nil {
 		if !events.AllRead(ctx, o.store) {
-			return fmt.Errorf("%w: a node of an older release is there, which would go on to the end of the log; upgrade it first, or name events", ErrWrong)
+			return fmt.Errorf("%w: a node runs an older release, which would replay to the end of the log; upgrade it first, or name events", ErrWrong)
 		}
 		p.Until = c.Until.String()
 		if c.Until.Compare(last) < 0 {
@@ -501,13 +501,13 @@ func (c Choice) validate(do Action) error {
 	case do != Replay && do != Drop:
 		return fmt.Errorf("%w: %q is neither replay nor drop", ErrWrong, do)
 	case modes != 1:
-		return fmt.Errorf("%w: name events, or say all in a state, or from where in the log on: one of these", ErrWrong)
+		return fmt.Errorf("%w: give exactly one of: event names, a state, or a range of the log", ErrWrong)
 	case c.All != "" && c.All.dir() == "":
-		return fmt.Errorf("%w: all that is %q; it must be %s, %s or %s", ErrWrong, c.All, Waiting, InDoubt, Dead)
+		return fmt.Errorf("%w: the state is %q; it must be %s, %s or %s", ErrWrong, c.All, Waiting, InDoubt, Dead)
 	case c.After != nil && !c.Since.IsZero() || c.Until != nil && !c.Before.IsZero():
-		return fmt.Errorf("%w: a part of the log has one beginning and one end", ErrWrong)
+		return fmt.Errorf("%w: a range of the log can have only one start and one end", ErrWrong)
 	case do == Drop && c.Events == nil && c.All == "":
-		return fmt.Errorf("%w: what is in the log can't be dropped, only what waits, is in doubt or dead", ErrWrong)
+		return fmt.Errorf("%w: a range of the log can't be dropped, only events that are waiting, in doubt or dead", ErrWrong)
 	}
 	return nil
 }
@@ -534,7 +534,7 @@ func (o *Operator) planNamed(ctx context.Context, p *Plan, d Deliveries, names [
 		candidates = append(candidates, eventName(e.Event))
 	}
 	if p.Do == Drop {
-		return noEventError(missing[0], candidates, "what can be dropped waits, is in doubt or dead: see drm deliveries")
+		return noEventError(missing[0], candidates, "only events that are waiting, in doubt or dead can be dropped; see drm deliveries")
 	}
 	return o.planSettled(ctx, p, d, missing, candidates)
 }
@@ -545,7 +545,7 @@ func (o *Operator) planSettled(ctx context.Context, p *Plan, d Deliveries, names
 	if len(d.Topics) == 0 {
 		for _, name := range names {
 			if _, _, _, err := events.ParseRef(name); err != nil {
-				return noEventError(name, candidates, "it is not on record, and its events do not lie in etcd; name one that was delivered by its ref, as drm deliveries -o json shows it")
+				return noEventError(name, candidates, "the webhook has no record of it, and its source is outside etcd; name a delivered event by its ref, as drm deliveries -o json shows it")
 			}
 			p.addEvent(Delivery{Event: name})
 		}
@@ -569,13 +569,13 @@ func (o *Operator) planSettled(ctx context.Context, p *Plan, d Deliveries, names
 		}
 		var found *events.Listed
 		if found, err = findByName(name, logged[name], events.Listed.Ref); err == nil && found == nil {
-			err = noEventError(name, candidates, "it is neither in the log nor on record")
+			err = noEventError(name, candidates, "it is neither in the log nor in the webhook's records")
 		}
 		switch {
 		case err != nil:
 			return err
 		case found.At.Compare(d.position) > 0:
-			return fmt.Errorf("replay event %s: %w yet: the webhook has not come to it, its log is taken up to %s", name, ErrNoEvent, d.Cursor)
+			return fmt.Errorf("replay event %s: %w yet: the webhook has not reached it, and has consumed the log only up to %s", name, ErrNoEvent, d.Cursor)
 		}
 		p.addEvent(Delivery{Event: found.Ref()})
 	}
@@ -616,7 +616,7 @@ func findByName[T any](name string, among []T, ref func(T) string) (found *T, er
 		switch r := ref(among[i]); {
 		case !nameMatches(name, r):
 		case found != nil:
-			return nil, fmt.Errorf("%w: %s is the name of %s and of %s; name the one that you mean", ErrWrong, name, eventName(ref(*found)), eventName(r))
+			return nil, fmt.Errorf("%w: %s is the name of %s and of %s; give topic/id or the ref", ErrWrong, name, eventName(ref(*found)), eventName(r))
 		default:
 			found = &among[i]
 		}

@@ -127,10 +127,10 @@ func TestEventsAreFoundByName(t *testing.T) {
 		{Replay, []string{"taken", "dead", o.refs["orders/taken"]}, []string{"orders/dead", "orders/taken"}, nil, ""},
 		{Replay, []string{"billing.eu/twin"}, []string{"billing.eu/twin"}, nil, ""},
 		{Replay, []string{"twin"}, nil, ErrWrong, "twin is the name of "},
-		{Drop, []string{"taken"}, nil, ErrNoEvent, "what can be dropped waits"},
+		{Drop, []string{"taken"}, nil, ErrNoEvent, "only events that are waiting"},
 		{Replay, []string{"orders/dad"}, nil, ErrNoEvent, "did you mean orders/dead?"},
-		{Replay, []string{"later"}, nil, ErrNoEvent, "has not come to it"},
-		{Replay, []string{"foreign"}, nil, ErrNoEvent, "neither in the log nor on record"},
+		{Replay, []string{"later"}, nil, ErrNoEvent, "has not reached it"},
+		{Replay, []string{"foreign"}, nil, ErrNoEvent, "neither in the log nor in the webhook's records"},
 	} {
 		p, err := o.Plan(t.Context(), "shop", c.do, Choice{Events: c.names})
 		if c.err != nil {

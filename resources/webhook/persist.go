@@ -191,7 +191,7 @@ func (l *lane) startLog(after events.Position) {
 }
 
 // errOrphaned is the reason why an attempt of an earlier holder is in doubt.
-var errOrphaned = errors.New("the node that sent it ended, or lost the resource, before it wrote down what came of it")
+var errOrphaned = errors.New("the node that sent the event stopped or lost the claim before it stored the outcome")
 
 // actionReport is the action of an outcomeReport.
 const actionReport Action = "report"

@@ -107,7 +107,7 @@ func (r *reader) handleResult(res readResult) error {
 	case res.err != nil:
 		r.lastErr = res.err
 		r.retryAt = time.Now().Add(r.backoff.Next(0))
-		r.runLogger().Warn("events can't be read; trying again", "in", time.Until(r.retryAt).Round(time.Millisecond), "err", res.err)
+		r.runLogger().Warn("events can't be read; retrying", "in", time.Until(r.retryAt).Round(time.Millisecond), "err", res.err)
 		return nil
 	}
 	r.lastErr = nil
@@ -129,7 +129,7 @@ func (r *reader) routeEvent(e events.Event, now time.Time) {
 		return
 	}
 	if e.Aside != "" {
-		r.runLogger().Warn("a part of an event is put aside", "event", e.Ref(), "reason", e.Aside)
+		r.runLogger().Warn("a part of an event is ignored", "event", e.Ref(), "reason", e.Aside)
 		r.lane.recordAside(e)
 	}
 	selected, err := r.spec.selects(&e)
@@ -236,7 +236,7 @@ func (s *sourceSpec) UnmarshalJSON(b []byte) error {
 		Type any `json:"type"`
 	}
 	if err := json.Unmarshal(b, &head); err != nil || head.Type != sourceJetStream {
-		return resources.Wrong("type", fmt.Sprintf("must be %q, the only one there is; for events of the cluster itself give topics instead of source", sourceJetStream))
+		return resources.Wrong("type", fmt.Sprintf("must be %q, the only supported type; for the cluster's own events, use topics instead of source", sourceJetStream))
 	}
 	s.jetstream = &natslog.Spec{}
 	return resources.Decode(b, s.jetstream)

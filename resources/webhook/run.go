@@ -299,7 +299,7 @@ func (lp *loop) handleAsks() {
 			continue
 		}
 		if err := lp.lane.handleAsk(a, now); err != nil {
-			lp.runLogger().Warn("an operator asked for what can't be done", "ask", string(a.Value), "err", err)
+			lp.runLogger().Warn("an operator request failed", "ask", string(a.Value), "err", err)
 		}
 		lp.writer.addAnswer(a)
 	}

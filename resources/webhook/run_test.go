@@ -485,7 +485,7 @@ func TestLeaveIsAskedFor(t *testing.T) {
 	r.publish(0, 4)
 	began := time.Now()
 	h := r.hold("w", rec.URL, `, "validate": "options", "breaker": {"open_for": "100ms"}`)
-	if err := h.awaitState(stateFailing); !strings.Contains(err.Error(), "does not allow it to drm.example") {
+	if err := h.awaitState(stateFailing); !strings.Contains(err.Error(), "does not allow the origin drm.example") {
 		t.Errorf("shows %v", err)
 	}
 	seen()

@@ -160,7 +160,7 @@ func (s *sender) classifyResponse(a *post.Answer) outcome {
 		o.verdict = inDoubt
 	}
 	o.retryAfter = resources.RetryAfter(a.Header, time.Now(), time.Duration(s.spec.Retry.RetryAfterMax))
-	o.err = fmt.Errorf("call %s: it answered %d %s", resources.RedactURL(s.spec.URL), a.Status, http.StatusText(a.Status))
+	o.err = fmt.Errorf("call %s: the receiver answered %d %s", resources.RedactURL(s.spec.URL), a.Status, http.StatusText(a.Status))
 	switch location := a.Header.Get("Location"); {
 	case a.Unclear != nil:
 		o.err = fmt.Errorf("%w: %w", o.err, a.Unclear)
@@ -287,20 +287,20 @@ func (s *sender) validate(ctx context.Context, epoch int64) (time.Duration, erro
 	s.setCommonHeaders(h, "", epoch)
 	own, err := s.spec.Target.Headers.Read()
 	if err != nil {
-		return 0, fmt.Errorf("ask for leave to send: %w", err)
+		return 0, fmt.Errorf("validate receiver: %w", err)
 	}
 	origin := cmp.Or(own.Get(headerOrigin), s.origin)
 	response, err := s.poster.Ask(ctx, http.MethodOptions, s.spec.URL, h)
 	if err != nil {
-		return 0, fmt.Errorf("ask for leave to send: %w", err)
+		return 0, fmt.Errorf("validate receiver: %w", err)
 	}
 	allowed := response.Header.Get(headerAllowedOrigin)
 	switch {
 	case response.Status/100 != 2:
-		return 0, fmt.Errorf("ask for leave to send: OPTIONS was answered with %d %s; a receiver that knows nothing of it needs validate to be \"none\"",
+		return 0, fmt.Errorf("validate receiver: OPTIONS returned %d %s; a receiver without the validation handshake needs validate to be \"none\"",
 			response.Status, http.StatusText(response.Status))
 	case allowed != "*" && !strings.EqualFold(allowed, origin):
-		return 0, fmt.Errorf("ask for leave to send: the receiver does not allow it to %s (header %s)", origin, headerAllowedOrigin)
+		return 0, fmt.Errorf("validate receiver: the receiver does not allow the origin %s (header %s)", origin, headerAllowedOrigin)
 	}
 	rate, err := strconv.Atoi(response.Header.Get(headerAllowedRate))
 	if err != nil || rate < 1 {
@@ -326,7 +326,7 @@ func (s *spec) buildRequest(e events.Event) (m post.Message, err error) {
 	if s.urlTemplate != nil {
 		m.URL, err = s.urlTemplate.FillURL(values())
 		if err != nil {
-			return m, fmt.Errorf("compose url: %w", err)
+			return m, fmt.Errorf("build url: %w", err)
 		}
 	}
 	if !s.Transform.Empty() {
@@ -339,9 +339,9 @@ func (s *spec) buildRequest(e events.Event) (m post.Message, err error) {
 	}
 	switch {
 	case err != nil:
-		return m, fmt.Errorf("compose payload: %w", err)
+		return m, fmt.Errorf("build payload: %w", err)
 	case len(m.Body) > int(s.MaxPayload):
-		return m, fmt.Errorf("compose payload: it has %d bytes; max_payload allows %d", len(m.Body), s.MaxPayload)
+		return m, fmt.Errorf("build payload: the body has %d bytes; max_payload allows %d", len(m.Body), s.MaxPayload)
 	case s.Target.Headers.Has("Content-Type"):
 		m.Header.Del("Content-Type")
 	}
@@ -366,7 +366,7 @@ func (s *spec) encodeBody(e *events.Event, h http.Header) ([]byte, error) {
 		contentType = resources.ContentOf(contentType, e.Data)
 	}
 	if !resources.IsHeaderValue(contentType) {
-		return nil, fmt.Errorf("its content type %q is none", contentType)
+		return nil, fmt.Errorf("the event's content type %q is not a valid header value", contentType)
 	}
 	if contentType != "" {
 		h.Set("Content-Type", contentType)
@@ -447,7 +447,7 @@ func setBinaryHeaders(e *events.Event, h http.Header) error {
 	set := func(name, value string) {
 		switch {
 		case !resources.IsToken(name):
-			err = fmt.Errorf("its extension %q can't be the name of a header", name)
+			err = fmt.Errorf("the event's extension %q is not a valid header name", name)
 		case value != "":
 			h.Set("Ce-"+name, resources.PercentEncode(value, ` "%`))
 		}

@@ -138,8 +138,8 @@ func TestValidate(t *testing.T) {
 		{204, "DRM.example", "120", 500 * time.Millisecond, ""},
 		{200, "*", "*", 0, ""},
 		{200, "*", "-1", 0, ""},
-		{200, "other.example", "120", 0, "does not allow it to drm.example"},
-		{200, "", "", 0, "does not allow it"},
+		{200, "other.example", "120", 0, "does not allow the origin drm.example"},
+		{200, "", "", 0, "does not allow the origin"},
 		{405, "*", "", 0, `needs validate to be "none"`},
 	} {
 		rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -275,16 +275,16 @@ func TestUnfit(t *testing.T) {
 		event  events.Event
 		says   string
 	}{
-		"too big":                 {`, "max_payload": "50B"`, orderEvent(), "compose payload: it has 102 bytes; max_payload allows 50"},
+		"too big":                 {`, "max_payload": "50B"`, orderEvent(), "build payload: the body has 102 bytes; max_payload allows 50"},
 		"too big after transform": {`, "payload": "raw", "max_payload": "1KiB", "transform": "repeat('x', 5000)"`, orderEvent(), "max_payload allows 1024"},
 		"a missing field":         {`, "transform": "data.a.b"`, orderEvent(), "evaluate transform: cannot fetch b from <nil>"},
 		"no JSON":                 {`, "transform": "1 / 0 - 1 / 0"`, orderEvent(), "evaluate transform: encode JSON: json: unsupported value"},
 		"too much":                {`, "transform": "map(1..1000000, #)"`, orderEvent(), "it takes more than 1000000 steps"},
 		"an odd extension": {
 			`, "payload": "cloudevents-binary"`, odd(func(e *events.Event) { e.Extensions = map[string]string{"a b": "c"} }),
-			`its extension "a b" can't be the name of a header`,
+			`the event's extension "a b" is not a valid header name`,
 		},
-		"an odd content type": {`, "payload": "raw"`, odd(func(e *events.Event) { e.ContentType = "text/plain\r\nX-Admin: yes" }), "is none"},
+		"an odd content type": {`, "payload": "raw"`, odd(func(e *events.Event) { e.ContentType = "text/plain\r\nX-Admin: yes" }), "is not a valid header value"},
 	} {
 		o := senderTo(t, rec.URL, test.fields).attempt(t.Context(), test.event, 1, 41)
 		if o.verdict != unsendable || o.err == nil || !strings.Contains(o.err.Error(), test.says) {

@@ -46,7 +46,7 @@ func (l *lane) applyOutcome(d *delivery, o outcome, now time.Time) {
 	case delivered:
 		l.settleWithoutEntry(d, resources.FateDelivered, now)
 		if o.directive == directiveDisable {
-			l.disable("the receiver took an event and answered with "+headerDirective+": disable", now)
+			l.disable("the receiver accepted an event and answered with "+headerDirective+": disable", now)
 		}
 	case notSent:
 		l.retryOrDeadLetter(d, o, now)
@@ -55,7 +55,7 @@ func (l *lane) applyOutcome(d *delivery, o outcome, now time.Time) {
 	case refused:
 		l.handleRefused(d, o, now)
 	case unsendable:
-		l.deadLetter(d, o, "it can't be sent before the spec changes", now)
+		l.deadLetter(d, o, "the event can't be sent until the spec changes", now)
 	}
 }
 
@@ -66,13 +66,13 @@ func (l *lane) handleRefused(d *delivery, o outcome, now time.Time) {
 		l.disable(o.err.Error(), now)
 		l.scheduleRetry(d, o, now)
 	case o.directive == directiveAbort:
-		l.deadLetter(d, o, "the receiver wants no other attempt", now)
+		l.deadLetter(d, o, "the receiver requested no further attempt", now)
 	case l.spec.Delivery == modeOnce:
-		l.deadLetter(d, o, "in mode once an answer is final", now)
+		l.deadLetter(d, o, "delivery mode once allows no retry after a response", now)
 	case o.status == 410:
-		l.deadLetter(d, o, "what is gone does not come back", now)
+		l.deadLetter(d, o, "status 410 is never retried", now)
 	case !l.spec.Retry.isRetryable(o.status):
-		l.deadLetter(d, o, fmt.Sprintf("retry.on_status does not have %d", o.status), now)
+		l.deadLetter(d, o, fmt.Sprintf("retry.on_status does not include %d", o.status), now)
 	case o.status == http.StatusTooManyRequests:
 		d.scheduledAt = times.Later(d.scheduledAt, l.pacer.pausedUntil)
 		l.retryUncounted(d, o, now)
@@ -122,7 +122,7 @@ func (l *lane) explainDoubt(o outcome) string {
 // maxProbes is the number of inconclusive probes after which an event is left to an operator.
 const maxProbes = 20
 
-var errUnseen = errors.New("the receiver says that it does not have it")
+var errUnseen = errors.New("the probe found that the receiver does not have the event")
 
 // finishProbe applies the result of a probe. An event that the receiver has is delivered, and one that it lacks is
 // retried. An inconclusive probe is repeated with backoff.
@@ -134,7 +134,7 @@ func (l *lane) finishProbe(d *delivery, result probeResult, err error, now time.
 	case probeUnseen:
 		l.retryOrDeadLetter(d, outcome{err: errUnseen}, now)
 	default:
-		e := entry{Since: now, Reason: fmt.Sprintf("ask the receiver whether it has the event: %v", err)}
+		e := entry{Since: now, Reason: fmt.Sprintf("query the receiver for the event: %v", err)}
 		d.dueAt = time.Time{}
 		d.probes++
 		if d.probes < maxProbes {
@@ -154,7 +154,7 @@ func (l *lane) retryOrDeadLetter(d *delivery, o outcome, now time.Time) {
 		return
 	}
 	if d.attempt > len(l.spec.Retry.Schedule) {
-		l.deadLetter(d, o, fmt.Sprintf("%d attempts are what retry.schedule allows", d.attempt), now)
+		l.deadLetter(d, o, fmt.Sprintf("retry.schedule is exhausted after %d attempts", d.attempt), now)
 		return
 	}
 	l.scheduleRetry(d, o, now)
@@ -224,7 +224,7 @@ func (l *lane) withdraw(d *delivery, now time.Time) {
 	d.attempt--
 	l.cursorDirty = true
 	d.dueAt = now
-	l.putEntry(d, waitingDir, entry{Since: now, Next: now, Reason: "the resource was let go before it was sent"})
+	l.putEntry(d, waitingDir, entry{Since: now, Next: now, Reason: "the webhook stopped before the event was sent"})
 }
 
 // postpone cancels an attempt or a probe because the event can't be read at present, and repeats it after rereadDelay.

@@ -16,7 +16,9 @@ import (
 
 // The next state of an event follows from the outcome, the delivery mode and the in_doubt policy.
 func TestWhatBecomesOfAnAttempt(t *testing.T) {
-	status := func(n int) outcome { return outcome{verdict: refused, status: n, err: fmt.Errorf("it answered %d", n)} }
+	status := func(n int) outcome {
+		return outcome{verdict: refused, status: n, err: fmt.Errorf("the receiver answered %d", n)}
+	}
 	abort := status(500)
 	abort.directive = directiveAbort
 	lost := outcome{verdict: inDoubt, err: errTest}

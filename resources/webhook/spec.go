@@ -194,8 +194,8 @@ func (s *spec) check() error {
 		s.Network.Check(),
 		s.Source.check(),
 		s.checkNotices(),
-		resources.WrongIf(len(s.Topics) > 0 && s.Source.jetstream != nil, "source", "is given beside topics; a webhook has one of them"),
-		resources.WrongIf(len(s.Topics) == 0 && s.Source.jetstream == nil, "topics", `is missing; name those to deliver, such as ["orders", "billing.*"]`),
+		resources.WrongIf(len(s.Topics) > 0 && s.Source.jetstream != nil, "source", "is set together with topics; use only one of them"),
+		resources.WrongIf(len(s.Topics) == 0 && s.Source.jetstream == nil, "topics", `is missing; list the topics to deliver, such as ["orders", "billing.*"]`),
 		resources.WrongIf(s.Ordering == orderKey && s.OrderingKey.Empty(), "ordering_key",
 			`is missing; an ordering by "key" needs one, such as "data.customer"`),
 		resources.WrongIf(s.Ordering != orderKey && !s.OrderingKey.Empty(), "ordering_key", `is given, but ordering is not "key"`),
@@ -203,7 +203,7 @@ func (s *spec) check() error {
 			"is GET, which sends no body; leave out payload and transform, and put ${…} into url or headers"),
 		resources.WrongIf(s.Validate != validateNone && s.urlTemplate != nil, "validate", "needs a url without ${…} from the event"),
 		resources.WrongIf(len(s.Retry.Schedule) > maxPauses, "retry.schedule",
-			fmt.Sprintf("has %d pauses; it may have %d", len(s.Retry.Schedule), maxPauses)),
+			fmt.Sprintf("has %d delays; the maximum is %d", len(s.Retry.Schedule), maxPauses)),
 		resources.WrongIf(s.Retry.Jitter < 0 || s.Retry.Jitter > 1, "retry.jitter", "is out of range; it must be from 0 to 1"),
 	}
 	for i, topic := range s.Topics {
@@ -212,7 +212,7 @@ func (s *spec) check() error {
 		case topic == "" || strings.Contains(topic, "/"):
 			errs = append(errs, resources.Wrong(field, none))
 		case fixed != "" && events.CheckTopic(fixed) != nil:
-			errs = append(errs, resources.Overlooked(field, none+": topics have letters, digits and . _ - alone"))
+			errs = append(errs, resources.Overlooked(field, none+": topic names may contain only letters, digits and . _ -"))
 		}
 	}
 	for i, pause := range s.Retry.Schedule {
@@ -388,7 +388,7 @@ func (s *spec) checkNotices() error {
 		own := matchAny(s.Topics, topic)
 		errs = append(errs,
 			notice.CheckTopic(field, topic),
-			resources.WrongIf(own, field, "is one of this webhook's own topics; name another one"))
+			resources.WrongIf(own, field, "is one of this webhook's own topics; use a different topic"))
 	}
 	if s.DeadLetter.URL != "" {
 		errs = append(errs, s.CheckURL(&s.Network, "dead_letter.url", s.DeadLetter.URL))

@@ -60,7 +60,7 @@ func TestSpecOfRequest(t *testing.T) {
 	const url = address
 	expectSpecErrors(t, map[string]string{
 		`{` + url + `, "concurrency": 0}`:                                                                "concurrency is out of range; it must be from 1 to 100",
-		`{` + url + `, "retry": {"schedule": [` + strings.Repeat(`"1s",`, 999) + `"1s"]}}`:               "retry.schedule has 1000 pauses; it may have 100",
+		`{` + url + `, "retry": {"schedule": [` + strings.Repeat(`"1s",`, 999) + `"1s"]}}`:               "retry.schedule has 1000 delays; the maximum is 100",
 		`{` + url + `, "retry": {"schedule": ["1s", "-1s"]}}`:                                            "retry.schedule[1] is out of range",
 		`{` + url + `, "retry": {"jitter": 2}}`:                                                          "retry.jitter is out of range; it must be from 0 to 1",
 		`{` + url + `, "retry": {"jitter": "x"}}`:                                                        "retry.jitter is a string; give it a number",

@@ -68,14 +68,14 @@ func (s *statusReporter) recordFate(fate string, d *delivery) {
 		s.meter.Rates.Count(s.claim.Key, rates.Deliveries, 1)
 	}
 	if fate == resources.FateDead {
-		s.runLogger().Warn("an event was given up", "event", d.ref, "attempts", d.attempt, "err", d.deadReason)
+		s.runLogger().Warn("an event became a dead letter", "event", d.ref, "attempts", d.attempt, "err", d.deadReason)
 		s.copyDeadLetter(d)
 	}
 }
 
 // recordGap logs and counts a gap in the log. The status shows it until the next delivery.
 func (s *statusReporter) recordGap(err error) {
-	s.runLogger().Error("events are lost to this webhook", "err", err)
+	s.runLogger().Error("the webhook has missed events", "err", err)
 	s.meter.Gap()
 	s.gapErr = fmt.Errorf("deliver: %w", err)
 }
@@ -88,7 +88,7 @@ func (s *statusReporter) recordDelivery(eventTime, now time.Time) {
 	}
 }
 
-var errHostLimit = errors.New("deliver: it waits for its turn, for host_limit lets the webhooks of this receiver send no more at present; raise it if that takes too long")
+var errHostLimit = errors.New("deliver: waiting for host_limit, which the webhooks of this receiver have reached; raise it if the wait is too long")
 
 // report updates the gauges, and reports the webhook's condition to the cluster if it has changed. stalled is the error
 // that keeps the run from writing, validating or reading, if any. hostDelayed means that host_limit holds the run up.
@@ -99,12 +99,12 @@ func (s *statusReporter) report(stalled error, hostDelayed bool) {
 	case stalled != nil:
 		c = cluster.Condition{State: stateFailing, Err: stalled}
 	case l.disabled != nil:
-		c = cluster.Condition{State: stateDisabled, Err: fmt.Errorf("deliver: disabled since %s: %s; once that is mended, have it tried again: drm retry %s",
+		c = cluster.Condition{State: stateDisabled, Err: fmt.Errorf("deliver: disabled since %s: %s; after fixing the cause, run: drm retry %s",
 			l.disabled.Since.UTC().Format(time.RFC3339), l.disabled.Reason, s.claim.Key)}
 	case l.pacer.isOpen():
 		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("deliver: the breaker is open: %w", l.lastErr)}
 	case l.pacer.failures > 0:
-		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("deliver: nothing was taken since %s: %w", l.pacer.failingSince.UTC().Format(time.RFC3339), l.lastErr)}
+		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("deliver: no event was accepted since %s: %w", l.pacer.failingSince.UTC().Format(time.RFC3339), l.lastErr)}
 	case hostDelayed:
 		c = cluster.Condition{State: stateReady, Err: errHostLimit}
 	case s.numEvicted > 0:
@@ -112,7 +112,7 @@ func (s *statusReporter) report(stalled error, hostDelayed bool) {
 	case s.gapErr != nil:
 		c = cluster.Condition{State: stateMissed, Err: s.gapErr}
 	case l.numInDoubt > 0:
-		c = cluster.Condition{State: stateInDoubt, Err: fmt.Errorf("deliver: %d in doubt: the receiver may have them; drm deliveries %s shows why, drm replay or drm drop decides",
+		c = cluster.Condition{State: stateInDoubt, Err: fmt.Errorf("deliver: %d in doubt: the receiver may have them; see drm deliveries %s, then run drm replay or drm drop",
 			l.numInDoubt, s.claim.Key)}
 	}
 	if c.State == stateFailing && strings.Contains(c.Err.Error(), tokens.ErrRefused.Error()) { // the ledger stores errors as text
@@ -139,10 +139,10 @@ func (s *statusReporter) addWarnings(err error) error {
 		}
 	}
 	if s.lane.isFull() {
-		add("no new event is taken up, because too many wait or are in doubt")
+		add("new events stay in the log, because too many are waiting or in doubt")
 	}
 	if s.numEvicted > 0 {
-		add(fmt.Sprintf("%d dead letters were deleted, since dead_letter.max is %d (raise it, or see drm deliveries %s)",
+		add(fmt.Sprintf("%d dead letters were deleted because dead_letter.max is %d (raise it, or see drm deliveries %s)",
 			s.numEvicted, s.spec.DeadLetter.Max, s.claim.Key))
 	}
 	return err
@@ -161,13 +161,13 @@ func (s *statusReporter) notifyTransition(wasFailing bool, since time.Time, o ou
 		}
 	case s.lane.pacer.failures > 0:
 		if !wasFailing {
-			s.runLogger().Warn("the webhook delivers nothing for now", "err", o.err)
+			s.runLogger().Warn("the webhook is failing", "err", o.err)
 		}
 	case o.verdict != delivered: // throttled, which is neither a failure nor a recovery
 	// an earlier holder has published the failure
 	case s.notifiedFailing || !since.IsZero() && now.Sub(since) >= time.Duration(s.spec.Breaker.OpenFor):
 		s.notifiedFailing = false
-		s.runLogger().Info("the webhook delivers again", "since", since)
+		s.runLogger().Info("the webhook has recovered", "since", since)
 		s.notices.Add(notice.Recovered, notice.Data{State: stateReady, Since: since})
 	default: // an earlier run may have published a failure
 		s.notices.Add(notice.Recovered, notice.Data{State: stateReady})
@@ -212,7 +212,7 @@ func (s *statusReporter) recordEvictions() {
 	}
 	s.lane.numEvicted = 0
 	s.numEvicted += n
-	s.runLogger().Error("dead letters were deleted, since dead_letter.max allows no more", "deleted", n, "max", limit)
+	s.runLogger().Error("dead letters were deleted because dead_letter.max is exceeded", "deleted", n, "max", limit)
 	s.meter.Gap()
 }
 
@@ -265,7 +265,7 @@ func (sc *scope) postCopy(e events.Event) {
 		if err == nil {
 			return
 		}
-		sc.runLogger().Warn("a copy of a dead letter was not taken", "to", resources.RedactURL(target.URL), "err", err)
+		sc.runLogger().Warn("a copy of a dead letter was not accepted", "to", resources.RedactURL(target.URL), "err", err)
 		if resources.Wait(sc.ctx, backoff.Next(0)) != nil {
 			return
 		}
@@ -278,7 +278,7 @@ func (sc *scope) postOnce(poster *post.Poster, m post.Message) error {
 	defer cancel()
 	response, err := poster.Post(ctx, m)
 	if err == nil && !response.Accepted {
-		err = fmt.Errorf("it answered %d", response.Status)
+		err = fmt.Errorf("the receiver answered %d", response.Status)
 	}
 	return err
 }

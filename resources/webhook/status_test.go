@@ -110,7 +110,7 @@ func TestNothingGoesWithoutAWord(t *testing.T) {
 	r.publish(0, 4)
 	h := r.hold("w", rec.URL, `, "concurrency": 1, "dead_letter": {"max": 1}, "retry": {"on_status": ["503"]}`)
 	answers <- http.StatusBadRequest
-	if err := h.awaitState(stateFailing); !strings.Contains(err.Error(), "it answered 400") || !told.has("the webhook delivers nothing for now") {
+	if err := h.awaitState(stateFailing); !strings.Contains(err.Error(), "the receiver answered 400") || !told.has("the webhook is failing") {
 		t.Errorf("after one attempt in vain it shows %v", err)
 	}
 	if result := <-attempts; result != resources.Attempt4xx {

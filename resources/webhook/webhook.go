@@ -149,7 +149,7 @@ func (lp *loop) resume() error {
 	if recreated, err := lp.wasRecreated(lp.claim, found.cursor); err != nil {
 		return err
 	} else if recreated && s.Start == startNow {
-		lp.runLogger().Warn("the webhook was removed and put again, and begins with what is new: of what was published before, nothing is sent",
+		lp.runLogger().Warn("the webhook was removed and put again, and starts with new events; earlier events are not sent",
 			"after", found.cursor.At.String(), "waited", len(lp.lane.unsettled))
 		lp.lane.deadLetterAll(time.Now())
 		found.cursor = nil

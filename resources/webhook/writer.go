@@ -137,7 +137,7 @@ func (w *writer) retryWhileRefused(write func() error) error {
 // stored. It returns none if the run is stopping.
 func (w *writer) finish(err error) (stored []*delivery, _ error) {
 	if err != nil {
-		return nil, fmt.Errorf("write down what is delivered: %w", err)
+		return nil, fmt.Errorf("store the delivery state: %w", err)
 	}
 	stored = w.writing.intents
 	w.acknowledge(w.settled)
@@ -165,7 +165,7 @@ func (w *writer) err() error {
 	if w.refusal == nil {
 		return nil
 	}
-	return fmt.Errorf("deliver: nothing is sent that can't be written down: %w", w.refusal)
+	return fmt.Errorf("deliver: nothing is sent while etcd refuses writes: %w", w.refusal)
 }
 
 // reportToNextHolder sends an outcomeReport with the outcomes that may not be stored and the intents that were never

@@ -3,7 +3,7 @@ package mutants
 // eventsMutants break the rules of events.
 var eventsMutants = []mutant{
 	{
-		rule: "What was deleted before it was read is told as a gap.", broken: "it is passed over",
+		rule: "Events deleted before they were read are reported as a gap.", broken: "it is passed over",
 		edits: []edit{{"events/feed.go", "if e.deletedRev <= f.ignoreDeletedRev || e.deletedRev == 0 {", "if e.deletedRev >= f.ignoreDeletedRev || e.deletedRev == 0 {"}},
 		in:    "events", test: "TestWhatWasDeletedBeforeItWasReadIsAGap", says: `want a gap from`,
 	},
@@ -33,7 +33,7 @@ var eventsMutants = []mutant{
 		in:    "events", test: "TestNoTwoEventsHaveOneID", says: `event 2`,
 	},
 	{
-		rule: "All of an event arrives.", broken: "a row with a member called data is opened",
+		rule: "No part of an event is lost in decoding.", broken: "a row with a member called data is opened",
 		edits: []edit{{"events/encoding.go", "		if !slices.Contains(envelopeMembers, name) ||", "		if slices.Contains([]string(nil), name) ||"}},
 		in:    "events", test: "TestAnyValueIsAnEvent", says: `customer`,
 	},

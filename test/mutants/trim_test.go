@@ -3,12 +3,12 @@ package mutants
 // trimMutants break the rules of resources/trim.
 var trimMutants = []mutant{
 	{
-		rule: "A webhook that falls behind waits on its own.", broken: "publishers wait for the slowest",
+		rule: "One slow webhook blocks no publisher.", broken: "publishers wait for the slowest",
 		edits: []edit{{"resources/trim/pass.go", "return all.fastestActive, all.hasActive", "return all.slowest, true"}},
 		in:    "resources/trim", test: "TestATopicIsFullWhileNoWebhookKeepsUp", says: `no webhook keeps up|what it should be`,
 	},
 	{
-		rule: "What a webhook has not passed stays.", broken: "topics named by globs count for nothing",
+		rule: "Events that a webhook has not consumed are retained.", broken: "topics named by globs count for nothing",
 		edits: []edit{{"resources/trim/pass.go", "for glob, other := range r.globs {", "for glob, other := range map[string]progress(nil) {"}},
 		in:    "resources/trim", test: "TestWhatEverybodyHasPassedGoesAfterItsRetention", says: `there are the events`,
 	},
@@ -21,7 +21,7 @@ var trimMutants = []mutant{
 		in: "resources/trim", test: "TestAWallClockMakesNothingOlder", says: `there are the events`,
 	},
 	{
-		rule: "No event is taken for older than it is.", broken: "the mark after is taken",
+		rule: "An event's age is never overestimated.", broken: "the mark after is taken",
 		edits: []edit{{"resources/trim/trim.go", "return a.Marks[n-1].Rev", "return a.Marks[min(n, len(a.Marks)-1)].Rev"}},
 		in:    "resources/trim", test: "TestNothingIsTakenForOlderThanItIs", says: `is taken for`,
 	},
@@ -31,17 +31,17 @@ var trimMutants = []mutant{
 		in:    "resources/trim", test: "TestAHolderThatWasReplacedDeletesNothing", says: `a holder that was replaced`,
 	},
 	{
-		rule: "Only what was looked at is deleted.", broken: "deletions go by the key alone",
+		rule: "A key that has changed since the scan is not deleted.", broken: "deletions go by the key alone",
 		edits: []edit{{"resources/trim/pass.go", "{h.fence(), {Path: path, Rev: rev}}", "{h.fence()}"}},
 		in:    "resources/trim", test: "TestOnlyWhatWasLookedAtGoes", says: `there are the events`,
 	},
 	{
-		rule: "A resource that is put again keeps what it had.", broken: "deletions are not guarded by its absence",
+		rule: "A resource that is put again keeps its state.", broken: "deletions are not guarded by its absence",
 		edits: []edit{{"resources/trim/leftover.go", ", {Path: cluster.ResourcePath(k)}", ""}},
 		in:    "resources/trim", test: "TestAResourceThatIsPutAgainKeepsWhatItHad", says: `kept`,
 	},
 	{
-		rule: "Of too many, those go first that nobody needs.", broken: "what is needed and what is not go by age alone",
+		rule: "Beyond max_events, consumed events are deleted first.", broken: "what is needed and what is not go by age alone",
 		edits: []edit{{"resources/trim/pass.go", "	case v.consumed:\n		p.consumed.Add(v)\n", ""}},
 		in:    "resources/trim", test: "TestTooManyGoOldestFirstAndPassedOnesBeforeThose", says: `want map\[passed`,
 	},

@@ -3,27 +3,27 @@ package mutants
 // webhookMutants break the rules of internal/notice and resources/webhook.
 var webhookMutants = []mutant{
 	{
-		rule: "Before a byte of an event is sent, the intent is on record.", broken: "what is begun is sent before it is written down",
+		rule: "Before a byte of an event is sent, the intent is stored.", broken: "what is begun is sent before it is written down",
 		edits: []edit{{"resources/webhook/run.go", "lp.writer.addIntent(d)", "lp.send(d)"}},
 		in:    "resources/webhook", test: "TestARecordIsAheadOfEachRequest", says: `came, and on record are`, short: true,
 	},
 	{
-		rule: "Before a byte of an event is sent, the intent is on record.", broken: "the cursor is written without what is on its way",
+		rule: "Before a byte of an event is sent, the intent is stored.", broken: "the cursor is written without what is on its way",
 		edits: []edit{{"resources/webhook/persist.go", "if !d.needsProbe() {", "if d.needsProbe() {"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", says: `is sent again in mode|was neither taken nor is it on record`,
 	},
 	{
-		rule: "What a holder left without outcome is in doubt.", broken: "it is sent again",
+		rule: "An intent that a holder left without an outcome is in doubt.", broken: "it is sent again",
 		edits: []edit{{"resources/webhook/persist.go", "l.handleInDoubt(d, outcome{verdict: inDoubt, err: errOrphaned}, now)", "l.schedule(d, now)"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", says: `is sent again in mode`,
 	},
 	{
-		rule: "What is in doubt was not certainly not sent.", broken: "it is sent again",
+		rule: "An event in doubt may have been sent, and is not simply retried.", broken: "it is sent again",
 		edits: []edit{{"resources/webhook/settle.go", "	case inDoubt:\n		l.handleInDoubt(d, o, now)", "	case inDoubt:\n		l.retryOrDeadLetter(d, o, now)"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", says: `is sent again in mode`,
 	},
 	{
-		rule: "An event that was taken up is on its way, on record or settled.", broken: "the cursor is written before the entries that it is past",
+		rule: "A consumed event is in flight, in the ledger or settled.", broken: "the cursor is written before the entries that it is past",
 		edits: []edit{{
 			"resources/webhook/persist.go", "	for ref, changes := range l.changes {\n		if len(r.changes)+len(changes) > maxChanges {",
 			"	for ref, changes := range l.changes {\n		if len(r.changes)+len(changes) > 0 {\n			break\n		}\n		if len(r.changes)+len(changes) > maxChanges {",
@@ -31,17 +31,17 @@ var webhookMutants = []mutant{
 		in: "resources/webhook", test: "TestLaneKeepsItsPromises", says: `was neither taken nor is it on record|never idle|never at rest|is sent again|the log may forget`,
 	},
 	{
-		rule: "What was sent is waited for when a webhook is to go.", broken: "it is called off",
+		rule: "A webhook that stops waits for its requests in flight.", broken: "it is called off",
 		edits: []edit{{"resources/webhook/run.go", "o := lp.sender.attempt(lp.claim.Held, e,", "o := lp.sender.attempt(lp.ctx, e,"}},
 		in:    "resources/webhook", test: "TestAnEditWaitsForTheAnswer", says: `the run ended|on record is`,
 	},
 	{
-		rule: "A run that stops writes its cursor at once.", broken: "the cursor waits after filtered events",
+		rule: "A run that stops writes its cursor immediately.", broken: "the cursor waits after filtered events",
 		edits: []edit{{"resources/webhook/writer.go", "\tw.lane.cursorDirty = w.lane.cursorDirty || w.lane.numSkipped > 0\n", ""}},
 		in:    "resources/webhook", test: "TestStopRecordsFilteredEvents", says: `would never end`,
 	},
 	{
-		rule: "What etcd refuses is written again.", broken: "the run ends, and forgets the outcomes",
+		rule: "A write that etcd refuses is retried.", broken: "the run ends, and forgets the outcomes",
 		edits: []edit{{"resources/webhook/writer.go", "if !errors.Is(err, cluster.ErrRefused) {", "if w != nil || !errors.Is(err, cluster.ErrRefused) {"}},
 		in:    "resources/webhook", test: "TestAFullStoreSendsNothing", says: `the run has not ended|it shows|on record is`,
 	},
@@ -51,7 +51,7 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", says: `with the same key, is not settled`,
 	},
 	{
-		rule: "An answer about the way is no verdict on the event.", broken: "only some answers are tried again by default",
+		rule: "By default every status is retried, because it may come from a proxy.", broken: "only some answers are tried again by default",
 		edits: []edit{{"resources/webhook/spec.go", `resources.StatusesOf("2xx", "3xx", "4xx", "5xx")`, `resources.StatusesOf("429", "5xx")`}},
 		in:    "resources/webhook", test: "TestSpecDefaults|TestWhatBecomesOfAnAttempt", says: `404`,
 	},
@@ -81,22 +81,22 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestTooManyRequestsIsPacing", says: `after 1 attempts`,
 	},
 	{
-		rule: "Every resend waits its turn.", broken: "another delivery ends the wait",
+		rule: "Every retry waits for its delay.", broken: "another delivery ends the wait",
 		edits: []edit{{"resources/webhook/settle.go", "d.failedAt.Add(minDelay))", "d.failedAt.Add(-minDelay))"}},
 		in:    "resources/webhook", test: "TestEveryResendWaits", says: `503: it is sent again after`,
 	},
 	{
-		rule: "Every resend waits its turn.", broken: "a rejected event is used as a trial",
+		rule: "Every retry waits for its delay.", broken: "a rejected event is used as a trial",
 		edits: []edit{{"resources/webhook/settle.go", "!d.rejected && (first", "(first"}},
 		in:    "resources/webhook", test: "TestRejectedEventKeepsItsSchedule", says: `was tried`,
 	},
 	{
-		rule: "A process that survives reports what it knows.", broken: "it keeps its outcomes to itself",
+		rule: "A process that survives the loss of its claim reports its outcomes.", broken: "it keeps its outcomes to itself",
 		edits: []edit{{"resources/webhook/run.go", "\tdefer lp.reportUnrecorded()\n", ""}},
 		in:    "resources/webhook", test: "TestASurvivorReportsWhatItKnows", says: `not within the time|timed out`,
 	},
 	{
-		rule: "A process that survives reports what it knows.", broken: "it leaves out intents that were never sent",
+		rule: "A process that survives the loss of its claim reports its outcomes.", broken: "it leaves out intents that were never sent",
 		edits: []edit{{"resources/webhook/writer.go", "slices.Concat(w.writing.intents, w.pending.intents)", "w.pending.intents"}},
 		in:    "resources/webhook", test: "TestUnsentIntentIsReported", says: `the event is delivered`,
 	},
@@ -136,22 +136,22 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestDisplacedDeadLettersAreReported", says: `it shows`,
 	},
 	{
-		rule: "A receiver that fails is tried now and then, at no event's cost.", broken: "a trial is an attempt",
+		rule: "A failing receiver is tested periodically, without using up attempts.", broken: "a trial is an attempt",
 		edits: []edit{{"resources/webhook/settle.go", "	d.attempt--\n	l.waitUntil(", "	l.waitUntil("}},
 		in:    "resources/webhook", test: "TestAReceiverComesBack", says: `after \d attempts`,
 	},
 	{
-		rule: "When a receiver is back, what waited is tried soon.", broken: "it waits for its time",
+		rule: "When a receiver recovers, waiting events are retried soon.", broken: "it waits for its time",
 		edits: []edit{{"resources/webhook/settle.go", "l.expediteRetries(&before, now)", "_ = now"}},
 		in:    "resources/webhook", test: "TestAReceiverComesBack", says: `is tried after`,
 	},
 	{
-		rule: "A receiver that asks for a pause is left alone.", broken: "its word is about the one event",
+		rule: "Retry-After pauses all requests to the receiver.", broken: "its word is about the one event",
 		edits: []edit{{"resources/webhook/admission.go", "	at = p.pausedUntil\n", "	at = time.Time{}\n"}},
 		in:    "resources/webhook", test: "TestRetryAfterSlowsTheLane", says: `was sent before the hour was over`,
 	},
 	{
-		rule: "A receiver that wants to be asked is sent nothing before its leave.", broken: "it is sent what there is when it has refused",
+		rule: "With validation, nothing is sent before the handshake succeeds.", broken: "it is sent what there is when it has refused",
 		edits: []edit{{"resources/webhook/admission.go", "return false, v.retryAt", "return true, v.retryAt"}},
 		in:    "resources/webhook", test: "TestLeaveIsAskedFor", says: `came OPTIONS POST|it shows`,
 	},
@@ -181,7 +181,7 @@ var webhookMutants = []mutant{
 		in:    "internal/notice", test: "TestNotices", says: `published "auth_failed recovered`,
 	},
 	{
-		rule: "What an operator asks is done once.", broken: "the holder that follows does it again",
+		rule: "An operator request is applied once.", broken: "the holder that follows does it again",
 		edits: []edit{{"resources/webhook/commands.go", "return a.Rev == ask.Rev })", "return a.Rev < 0 })"}},
 		in:    "resources/webhook", test: "TestAsksAreAnsweredOnce", says: `the next holder did it again`, short: true,
 	},
@@ -191,17 +191,17 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestDisabledWebhookKeepsEverything", says: `after the spec was put again`,
 	},
 	{
-		rule: "What an attempt says of an event's time, all others say.", broken: "a holder that follows gives it another time",
+		rule: "An event has the same time in every attempt.", broken: "a holder that follows gives it another time",
 		edits: []edit{{"resources/webhook/persist.go", "Key: d.key, First: d.firstAttemptAt}", "Key: d.key}"}},
 		in:    "resources/webhook", test: "TestTimeOfAnEventStaysTheSame", says: `after a crash`,
 	},
 	{
-		rule: "A replay sends what was delivered, and skips nothing that was not.", broken: "the log is taken up further on",
+		rule: "A replay resends delivered events, and skips no undelivered one.", broken: "the log is taken up further on",
 		edits: []edit{{"resources/webhook/commands.go", "if after.Compare(taken) > 0 {", "if after.Rev < 0 {"}},
 		in:    "resources/webhook", test: "TestOperatorsDecide$", says: `was done`,
 	},
 	{
-		rule: "What must not overtake another is not replayed before it.", broken: "all that waits is sent at once",
+		rule: "A replay keeps the order within each key.", broken: "all that waits is sent at once",
 		edits: []edit{{"resources/webhook/commands.go", "l.active[d.ref] == nil && l.isFirstOfKey(d)", "l.active[d.ref] == nil"}},
 		in:    "resources/webhook", test: "TestOperatorsDecideAboutAllThatWaits", says: `want the first of each`,
 	},
@@ -216,17 +216,17 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestVerdicts", says: `504`,
 	},
 	{
-		rule: "What a webhook has not passed stays: also when it was never held.", broken: "it begins at the end of the log",
+		rule: "Events that a webhook has not consumed are retained, even if it has never run.", broken: "it begins at the end of the log",
 		edits: []edit{{"resources/webhook/ledger.go", "case fields.Start == startOldest:\n		n.After = events.Position{}", "case fields.Start == startOldest:"}},
 		in:    "resources/trim", test: "TestWhatAWebhookMayStillWantStays", says: `there are the events`,
 	},
 	{
-		rule: "What a webhook has not passed stays: also while its spec has an error.", broken: "the topics of the last good spec are forgotten",
+		rule: "Events that a webhook has not consumed are retained, even while its spec is invalid.", broken: "the topics of the last good spec are forgotten",
 		edits: []edit{{"resources/webhook/ledger.go", "return []Need{n, *cursor}", "return []Need{n}"}},
 		in:    "resources/trim", test: "TestWhatAWebhookMayStillWantStays", says: `there are the events`,
 	},
 	{
-		rule: "What a ledger names stays.", broken: "what is on its way is forgotten",
+		rule: "Events that a ledger refers to are retained.", broken: "what is on its way is forgotten",
 		edits: []edit{{"resources/webhook/ledger.go", "e.Refs = append(e.Refs, f.Event)", "_ = f"}},
 		in:    "resources/trim", test: "TestWhatALedgerNamesStaysUntilMaxRetention", says: `there are the events`,
 	},
