@@ -153,7 +153,7 @@ var webhookMutants = []mutant{
 	{
 		rule: "With validation, nothing is sent before the handshake succeeds.", broken: "it is sent what there is when it has refused",
 		edits: []edit{{"resources/webhook/admission.go", "return false, v.retryAt", "return true, v.retryAt"}},
-		in:    "resources/webhook", test: "TestLeaveIsAskedFor", says: `came OPTIONS POST|it shows`,
+		in:    "resources/webhook", test: "TestLeaveIsAskedFor", says: `came (OPTIONS ){1,2}POST|it shows`,
 	},
 	{
 		rule: "Each webhook begins before any catches up.", broken: "places are shared before they were used",
