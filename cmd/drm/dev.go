@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -36,5 +37,46 @@ func newDev(p process) *cobra.Command {
 	f.DurationVar(&o.Restart, "restart", 5*time.Second, "start a node that ended again after this long; 0 for never")
 	f.DurationVar(&o.TTL, "ttl", node.DefaultTTL, "the nodes' --ttl")
 	f.Var(oneOf(&o.LogLevel, "debug", "info", "warn", "error"), logLevelFlag, "the least that is shown of the nodes' logs")
+	return cmd
+}
+
+// newFeed is for docker-compose.yml, whose nodes need something to connect to.
+func newFeed(p process) *cobra.Command {
+	var listen string
+	cmd := &cobra.Command{
+		Use:    "feed",
+		Short:  "Serve what \"drm dev --demo\" connects to: websockets that send the time each second",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			return exits(exitError, p.interruptible(func(ctx context.Context) error { return dev.ServeFeed(ctx, p.stdout, listen) }))
+		},
+	}
+	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:8080", "where to serve")
+	return cmd
+}
+
+func newReceive(p process) *cobra.Command {
+	o := dev.ReceiveOptions{}
+	cmd := &cobra.Command{
+		Use:   "receive",
+		Short: "Receive webhooks on this machine, to try things on: verify, show and count them",
+		Long: "Receive webhooks on this machine: each POST is verified, by the reference library of Standard Webhooks, shown and counted by its\n" +
+			"webhook-id. When nothing has come for a second, and in the end, it says how many events came how often. It tells what to put into etcd\n" +
+			"for a webhook to call it; GET /seen/ID answers 200 if that event has come and 404 if not, for \"in_doubt\": \"probe\".\n" +
+			"Only nodes with --egress-allow-loopback can call it, such as those of drm dev. Not for production.",
+		Example: "  drm receive\n  drm receive --answer 503     # to see what is tried again",
+		Args:    cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			if o.Answer < 200 || o.Answer > 599 {
+				return exits(exitUsage, fmt.Errorf("--answer is %d; it must be from 200 to 599", o.Answer))
+			}
+			return exits(exitError, p.interruptible(func(ctx context.Context) error { return dev.Receive(ctx, o, p.stdout) }))
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.Listen, "listen", "127.0.0.1:9000", "where to listen; port 0 for any that is free")
+	f.StringVar(&o.Secret, "secret", "", "whsec_ and 24 to 64 bytes in base64 that requests are signed with (default: a new one)")
+	f.IntVar(&o.Answer, "answer", 204, "the status to answer with, if the signature is good")
 	return cmd
 }

@@ -2,6 +2,8 @@ package main
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -9,8 +11,10 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/dev"
 	"github.com/drm-cluster/drm/internal/envfile"
+	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -101,4 +105,32 @@ func (s *etcdSettings) credentials(cfg *lease.Config) {
 	if s.flags.Changed("password") {
 		cfg.Password = s.password
 	}
+}
+
+// newWaitPolicy implements --wait-for-etcd: the node waits for an unreachable etcd for as long as patience lasts. With
+// endless patience it also waits for an operator to fix any other error.
+func newWaitPolicy(cfg lease.Config, patience waitLimit) node.WaitPolicy {
+	began := time.Now()
+	return func(err error) (bool, error) {
+		err = reached(context.Background(), err, cfg)
+		exit := new(codedError)
+		unreachable := errors.As(err, &exit) && exit.code == exitUnreachable && !errors.Is(err, lease.ErrAlarm)
+		return patience == forever || unreachable && time.Since(began) < time.Duration(patience), err
+	}
+}
+
+// reached gives an error of the first request to etcd its exit code, and says what to do about it.
+func reached(ctx context.Context, err error, cfg lease.Config) error {
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return exits(exitError, errors.New("asked to end before etcd answered"))
+	case errors.Is(err, lease.ErrAlarm):
+		return exits(exitUnreachable, err)
+	case errors.Is(err, lease.ErrUnfit), errors.Is(err, cluster.ErrRefused):
+		return exits(exitConfig, err)
+	}
+	return exits(exitUnreachable, fmt.Errorf("etcd can't be reached at %s; name its members with --endpoints, DRM_ENDPOINTS or ETCDCTL_ENDPOINTS: %w",
+		strings.Join(cfg.Endpoints, ","), err))
 }

@@ -2,15 +2,195 @@ package main
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"time"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/specfile"
 	"github.com/drm-cluster/drm/internal/term"
+	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/resources"
 )
+
+// published is one event as drm publish tells of it.
+type published struct {
+	ID        string `json:"id"`
+	Position  string `json:"position"`
+	Duplicate bool   `json:"duplicate"`
+}
+
+func newPublish(p process) *cobra.Command {
+	var (
+		o          = newOperator(p)
+		e          events.Event
+		id         string
+		data, file string
+	)
+	cmd := &cobra.Command{
+		Use:   "publish TOPIC",
+		Short: "Publish an event to a topic, or one for each line of the standard input",
+		Long: "Publish an event, whose data is --data or the contents of --file, or one event for each line of the standard input.\n" +
+			"A JSON object or array that spans several lines, as jq prints it, is one event.\n" +
+			"It returns when etcd has them. Data that is JSON is published as such, other data as text or bytes.\n" +
+			"An event with an --id is published once, however often it is asked for.\n" +
+			"Of many lines, one that can't be published stops no other; the exit code is then 1.",
+		Example: "  drm publish orders --data '{\"n\":1}' --id order-1 --type order.paid\n  tail -f events.jsonl | drm publish orders",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			e.Topic = args[0]
+			e.SetID(id)
+			lines := !cmd.Flags().Changed("data") && file == ""
+			switch {
+			case cmd.Flags().Changed("data") && file != "":
+				return exits(exitUsage, errors.New("give --data or --file, not both"))
+			case lines && e.ID != "":
+				return exits(exitUsage, errors.New("--id goes with --data or --file: each line of the standard input is another event"))
+			case events.CheckTopic(e.Topic) != nil:
+				return exits(exitUsage, events.CheckTopic(e.Topic))
+			}
+			e.Data = []byte(data)
+			if file != "" {
+				var err error
+				if e.Data, err = specfile.Read(file, p.stdin); err != nil {
+					return exits(exitUsage, fmt.Errorf("read event: %w", err))
+				}
+				e.Data = text.OrBytes(e.Data)
+			}
+			return o.do(func(ctx context.Context) error {
+				if !lines {
+					return errors.Join(o.publish(ctx, []events.Event{e})...)
+				}
+				p.await("an event a line")
+				return o.publishLines(ctx, e, p.stdin)
+			})
+		},
+	}
+	o.define(cmd.Flags())
+	o.defineOutput(cmd.Flags())
+	cmd.Flags().StringVar(&data, "data", "", "the data")
+	cmd.Flags().StringVarP(&file, "file", "f", "", "file of the data")
+	cmd.Flags().StringVar(&id, "id", "", "the event's id (default: a new one)")
+	cmd.Flags().StringVar(&e.Type, "type", "", "the event's type (default: the topic)")
+	cmd.Flags().StringVar(&e.Source, "source", "", "where the event comes from")
+	cmd.Flags().StringVar(&e.Subject, "subject", "", "what the event is about")
+	return cmd
+}
+
+// maxLines is how many lines are published at a time, if so many are there.
+const maxLines = 100
+
+// publishLines publishes the lines of an input as they come, until it ends. One that can't be published stops only
+// itself.
+func (o *operator) publishLines(ctx context.Context, like events.Event, input io.Reader) error {
+	lines := make(chan text.Line, maxLines)
+	go readLines(ctx, input, lines) // nothing interrupts a read from a terminal, so it may outlive this
+	failed := 0
+	for {
+		select {
+		case line, more := <-lines:
+			if !more {
+				if failed > 0 {
+					return fmt.Errorf("%s not published; each is named above", term.Count(failed, "event"))
+				}
+				return nil
+			}
+			n, err := o.publishTogether(ctx, like, together(line, lines))
+			if failed += n; err != nil {
+				return err
+			}
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// readLines sends the data of each event, and closes the channel at the end.
+func readLines(ctx context.Context, input io.Reader, lines chan<- text.Line) {
+	defer close(lines)
+	for line := range text.Records(input, events.MaxBytes) {
+		select {
+		case lines <- line:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// together adds to a line those that have come after it.
+func together(line text.Line, lines <-chan text.Line) []text.Line {
+	all := []text.Line{line}
+	for len(all) < maxLines {
+		select {
+		case line, more := <-lines:
+			if !more {
+				return all
+			}
+			all = append(all, line)
+		default:
+			return all
+		}
+	}
+	return all
+}
+
+// publishTogether publishes lines, and tells of each that it could not, and how many. An error is one of etcd: nothing
+// more will be published.
+func (o *operator) publishTogether(ctx context.Context, like events.Event, lines []text.Line) (failed int, err error) {
+	var es []events.Event
+	var numbers []int
+	for _, line := range lines {
+		if line.Err != nil {
+			failed++
+			fmt.Fprintf(o.stderr, "drm: %s\n", text.Visible(line.Err.Error()))
+			continue
+		}
+		like.Data = line.Text
+		es, numbers = append(es, like), append(numbers, line.Number)
+	}
+	for i, err := range o.publish(ctx, es) {
+		switch {
+		case err == nil:
+		case errors.Is(err, events.ErrInvalid), errors.Is(err, events.ErrTooLarge), errors.Is(err, events.ErrConflict):
+			failed++
+			fmt.Fprintf(o.stderr, "drm: line %d: %s\n", numbers[i], text.Visible(err.Error()))
+		default:
+			return failed, fmt.Errorf("line %d: %w", numbers[i], err)
+		}
+	}
+	return failed, nil
+}
+
+// publish publishes events, tells of each, and returns what went wrong with which.
+func (o *operator) publish(ctx context.Context, es []events.Event) []error {
+	for i := range es {
+		es[i].ContentType = resources.ContentOf("", es[i].Data)
+	}
+	failed := make([]error, len(es))
+	for i, r := range o.control.Publish(ctx, es) {
+		if failed[i] = r.Err; r.Err != nil {
+			continue
+		}
+		if o.output == "json" {
+			line, err := json.Marshal(published{r.ID, r.At.String(), r.Duplicate})
+			if failed[i] = err; err == nil {
+				fmt.Fprintf(o.stdout, "%s\n", line)
+			}
+			continue
+		}
+		said := r.ID + "  " + r.At.String()
+		if r.Duplicate {
+			said += "  published before"
+		}
+		fmt.Fprintln(o.stdout, said)
+	}
+	return failed
+}
 
 // mostEvents is how many events drm events shows at the most.
 const mostEvents = 10_000

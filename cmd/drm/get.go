@@ -3,17 +3,21 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/internal/specfile"
+	"github.com/drm-cluster/drm/internal/term"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/resources/trim"
 )
@@ -247,4 +251,261 @@ func (h *held) row() []string {
 		since = ago(h.Since)
 	}
 	return []string{h.name(), h.State, h.Holder, since, string(h.Phase), h.Reason()}
+}
+
+// export prints the selected specs as drm apply takes them. After an error it prints nothing, because applying a partial
+// export would prune the rest.
+func (o *getting) export(ctx context.Context, key cluster.Key) error {
+	keys, specs, err := o.selectSpecs(ctx, key)
+	if err != nil {
+		return err
+	}
+	var out []byte
+	var sensitive []cluster.Key
+	for _, key := range keys {
+		document, hasSecret, err := specfile.Export(key, specs[key])
+		if err != nil {
+			return err
+		}
+		if out = append(append(out, "---\n"...), document...); hasSecret {
+			sensitive = append(sensitive, key)
+		}
+	}
+	if sensitive != nil {
+		o.warn(fmt.Sprintf("%s may contain unmasked secrets, first %s; check before you commit", term.Count(len(sensitive), "spec"), sensitive[0]))
+	}
+	_, err = o.stdout.Write(out)
+	return err
+}
+
+func (o *getting) selectSpecs(ctx context.Context, key cluster.Key) (keys []cluster.Key, specs map[cluster.Key][]byte, err error) {
+	if key.ID != "" {
+		record, err := o.spec(ctx, key)
+		return []cluster.Key{key}, map[cluster.Key][]byte{key: record.Value}, err
+	}
+	s, err := o.control.Snapshot(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := o.checkKind(s); err != nil {
+		return nil, nil, err
+	}
+	rows, err := o.see(ctx, s)
+	if err != nil {
+		return nil, nil, err
+	}
+	o.warn(o.filter.Warnings()...)
+	sources, err := o.control.SourceOwners(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	specs, err = o.control.Specs(ctx, o.kind)
+	omitted := 0
+	for _, row := range rows {
+		if _, exists := specs[row.Key]; sources[row.Key] != "" {
+			omitted++
+		} else if exists && row.Path == "" && (row.Key != trim.Key || o.kind != "") {
+			keys = append(keys, row.Key)
+		}
+	}
+	if omitted > 0 {
+		o.warn("left out " + term.Count(omitted, "resource") + " managed by a source")
+	}
+	return keys, specs, err
+}
+
+// stateRemoved is that of a resource which was shown and is no more, or is none of those asked for any more.
+const stateRemoved = "removed"
+
+// lookEvery is the least time between two comparisons of all rows.
+const lookEvery = 500 * time.Millisecond
+
+// follow shows resources, then each that changes, until the process is asked to end.
+func (o *getting) follow(ctx context.Context, key cluster.Key) error {
+	s, err := o.control.Snapshot(ctx)
+	if err == nil && key.ID == "" {
+		err = o.checkKind(s)
+	} else if _, known := s.Resource(key); err == nil && !known {
+		err = o.unknownResource(s, key)
+	}
+	if err != nil {
+		return err
+	}
+	w := &follower{getting: o, key: key, shown: map[string]held{}}
+	stale := false
+	followed := o.control.Follow(ctx, cmp.Or(key.Kind, o.kind), func(m *control.Mirror) bool {
+		if m.Stale && !stale {
+			fmt.Fprintf(o.stderr, "drm: etcd has not answered for %v; the rows above may be out of date\n", control.StaleAfter)
+		} else if stale && !m.Stale {
+			fmt.Fprintln(o.stderr, "drm: etcd answers again")
+		}
+		stale = m.Stale
+		if !stale && time.Since(w.looked) >= lookEvery {
+			err = w.show(o.selectRows(m.Snapshot, m.Resources()))
+			w.looked = time.Now()
+		}
+		return err == nil
+	})
+	if ctx.Err() != nil {
+		return nil // it was asked to end
+	}
+	if err != nil {
+		return err
+	}
+	return followed
+}
+
+// follower shows what has changed.
+type follower struct {
+	*getting
+	key    cluster.Key // without an ID: all
+	looked time.Time
+	shown  map[string]held
+	grid   term.Grid
+}
+
+func (w *follower) show(all []held) error {
+	if w.looked.IsZero() {
+		w.warn(w.filter.Warnings()...)
+	}
+	var changed []held
+	there := map[string]bool{}
+	for _, h := range all {
+		if w.key.ID != "" && h.Key != w.key {
+			continue
+		}
+		there[h.name()] = true
+		if before, known := w.shown[h.name()]; !known || before.Differs(&h.Resource) {
+			changed = append(changed, h)
+		}
+		w.shown[h.name()] = h
+	}
+	for name, h := range w.shown {
+		if !there[name] {
+			delete(w.shown, name)
+			changed = append(changed, held{Resource: control.Resource{ResourceInfo: cluster.ResourceInfo{Key: h.Key, State: stateRemoved}, SpecRev: h.SpecRev}, Path: h.Path})
+		}
+	}
+	return w.print(changed)
+}
+
+// print prints rows, or with JSON an object a line.
+func (w *follower) print(changed []held) error {
+	if w.output == "json" {
+		for _, h := range changed {
+			line, err := json.Marshal(h)
+			if err != nil {
+				return err
+			}
+			fmt.Fprintf(w.stdout, "%s\n", line)
+		}
+		return nil
+	}
+	var rows [][]string
+	if w.looked.IsZero() {
+		rows = append(rows, heldHeader)
+	}
+	for _, h := range changed {
+		rows = append(rows, h.row())
+	}
+	_, err := w.stdout.Write(w.grid.Lay(rows, term.Width(w.stdout)))
+	return err
+}
+
+// asksForLocks reports whether the argument of drm get means locks. A kind of resource with that name takes precedence.
+func (o *getting) asksForLocks(ctx context.Context) (bool, error) {
+	if o.kind != "lock" && o.kind != "locks" {
+		return false, nil
+	}
+	exists, err := o.control.HasKind(ctx, o.kind)
+	return !exists && err == nil, err
+}
+
+// getLocks prints the lock name, or all locks if name is empty.
+func (o *getting) getLocks(ctx context.Context, name string, watch bool) error {
+	if watch || o.states != nil || o.labels != nil {
+		return exits(exitUsage, errors.New("--watch, --state and --label are for resources, not for locks"))
+	}
+	locks, err := o.control.LockReports(ctx, o.prefix)
+	if err != nil {
+		return err
+	}
+	locks = slices.DeleteFunc(locks, func(l control.LockReport) bool { return name != "" && l.Name != name })
+	if len(locks) == 0 && name != "" {
+		return fmt.Errorf("nobody holds the lock %s", name)
+	}
+	if o.output == "json" {
+		return printJSON(o.stdout, locks)
+	}
+	_, err = o.stdout.Write(o.formatLocks(locks))
+	return err
+}
+
+// appendLocks prints the locks and schedules, if there are any, below the table of all resources.
+func (o *getting) appendLocks(ctx context.Context) error {
+	if o.kind != "" || o.output == "json" || o.states != nil || o.labels != nil {
+		return nil
+	}
+	locks, err := o.control.LockReports(ctx, o.prefix)
+	switch {
+	case errors.Is(err, cluster.ErrRefused): // a role that may read resources only
+		return nil
+	case len(locks) == 0:
+		return err
+	}
+	_, err = fmt.Fprintf(o.stdout, "\n%s", o.formatLocks(locks))
+	return err
+}
+
+// formatLocks returns a table of the held locks and a table of the schedules.
+func (o *getting) formatLocks(locks []control.LockReport) []byte {
+	held, schedules := lockRows(locks), scheduleRows(locks)
+	switch {
+	case len(schedules) == 1:
+		return o.table(held)
+	case len(held) == 1:
+		return o.prose(schedules)
+	}
+	return fmt.Appendf(nil, "%s\n%s", o.table(held), o.prose(schedules))
+}
+
+func scheduleRows(locks []control.LockReport) [][]string {
+	rows := [][]string{{"SCHEDULE", "EXPRESSION", "LAST-RUN", "NODE", "RESULT"}}
+	for _, l := range locks {
+		s := l.Schedule
+		if s == nil {
+			continue
+		}
+		due, result := "", "no run yet"
+		if s.Result != "" {
+			due, result = s.Due.Format(time.RFC3339), strings.TrimSuffix(string(s.Result)+": "+s.Error, ": ")
+		}
+		rows = append(rows, []string{l.Name, s.Expression, due, s.Node, cmp.Or(l.Warning, result)})
+	}
+	return rows
+}
+
+// shownWaiters is how many waiters a row names.
+const shownWaiters = 5
+
+func lockRows(locks []control.LockReport) [][]string {
+	rows := [][]string{{"LOCK", "HOLDER", "ASKED", "WAITERS"}}
+	for _, l := range locks {
+		if l.Holder == nil {
+			continue
+		}
+		var waiters []string
+		for _, w := range l.Waiters[:min(len(l.Waiters), shownWaiters)] {
+			waiters = append(waiters, w.Node)
+		}
+		if more := len(l.Waiters) - shownWaiters; more > 0 {
+			waiters = append(waiters, fmt.Sprintf("and %d more", more))
+		}
+		asked := ""
+		if !l.Holder.Asked.IsZero() {
+			asked = ago(l.Holder.Asked)
+		}
+		rows = append(rows, []string{l.Name, l.Holder.Node, asked, strings.Join(waiters, ", ")})
+	}
+	return rows
 }

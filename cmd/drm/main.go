@@ -7,6 +7,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -18,7 +19,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/cobra/doc"
 
+	"github.com/drm-cluster/drm/internal/build"
 	"github.com/drm-cluster/drm/internal/callback"
 	"github.com/drm-cluster/drm/internal/footprint"
 	"github.com/drm-cluster/drm/internal/term"
@@ -178,4 +181,38 @@ func (p process) table(rows [][]string) []byte { return new(term.Grid).Lay(rows,
 // prose is table for rows whose last cells are sentences, which are wrapped.
 func (p process) prose(rows [][]string) []byte {
 	return (&term.Grid{Prose: true}).Lay(rows, term.Width(p.stdout))
+}
+
+func newVersion(p process) *cobra.Command {
+	output := "text"
+	cmd := &cobra.Command{
+		Use:   "version",
+		Short: "Print which drm this is",
+		Args:  cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			b := build.This()
+			if output == "json" {
+				return exits(exitError, json.NewEncoder(p.stdout).Encode(b))
+			}
+			_, err := fmt.Fprintf(p.stdout, "drm %s\nrevision %s\n%s %s\n", b.Version, b.Source(), b.Go, b.Platform)
+			return exits(exitError, err)
+		},
+	}
+	cmd.Flags().VarP(oneOf(&output, "text", "json"), "output", "o", "how to print it: text or json")
+	return cmd
+}
+
+// newMan is for deploy/package/build.
+func newMan(process) *cobra.Command {
+	return &cobra.Command{
+		Use:    "man DIRECTORY",
+		Short:  "Write a manual page for each command",
+		Hidden: true,
+		Args:   cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			root := cmd.Root()
+			root.DisableAutoGenTag = true
+			return exits(exitError, doc.GenManTree(root, &doc.GenManHeader{Section: "1", Source: "drm", Manual: "drm"}, args[0]))
+		},
+	}
 }

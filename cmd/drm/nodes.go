@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -128,4 +129,295 @@ func describeFate(f *control.Fate) string {
 		text = ago(f.Since) + "; " + text
 	}
 	return text
+}
+
+func newCordon(p process) *cobra.Command {
+	var (
+		o      = newOperator(p)
+		reason string
+		force  bool
+	)
+	cmd := &cobra.Command{
+		Use:   "cordon NODE",
+		Short: "Give a node nothing more; what it holds stays with it",
+		Long: "Give a node nothing more, until drm uncordon; what it holds stays with it. A node that is being drained keeps\n" +
+			"what is still there. The cordon outlives restarts of the node.",
+		Example: "  drm cordon a --reason 'disk to be replaced'",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			return o.do(func(ctx context.Context) error { return o.cordon(ctx, args[0], reason, force) })
+		},
+	}
+	o.define(cmd.Flags())
+	cmd.Flags().StringVar(&reason, "reason", "", "why, for people to see")
+	cmd.Flags().BoolVar(&force, "force", false, "also a node that is not there, for when it comes")
+	return cmd
+}
+
+func (o *operator) cordon(ctx context.Context, node, reason string, force bool) error {
+	if err := checkNodeID(node); err != nil {
+		return err
+	}
+	c, err := o.control.Cordon(ctx, node, reason, force)
+	if err != nil {
+		return suggestForce(err)
+	}
+	said := fmt.Sprintf("%s is cordoned", node)
+	if c.Before != nil && c.Before.Drain {
+		said += ", and its drain ended"
+	}
+	if c.Held > 0 {
+		said += fmt.Sprintf(": it keeps the %s that it holds", term.Count(c.Held, "resource"))
+	}
+	_, err = fmt.Fprintln(o.stdout, said)
+	return err
+}
+
+func checkNodeID(node string) error {
+	if err := cluster.CheckID(node); err != nil {
+		return exits(exitUsage, fmt.Errorf("node: %w", err))
+	}
+	return nil
+}
+
+// suggestForce adds to the error about an unknown node how to mark that node all the same.
+func suggestForce(err error) error {
+	if _, unknown := errors.AsType[*control.UnknownNodeError](err); unknown {
+		return fmt.Errorf("%w; --force marks it all the same, for when it comes", err)
+	}
+	return err
+}
+
+func newUncordon(p process) *cobra.Command {
+	o := newOperator(p)
+	cmd := &cobra.Command{
+		Use:   "uncordon NODE",
+		Short: "Let a node take its part again; ends a drain too",
+		Long: "Let a node take its part again. It is given what waits for a node like it at once, and its part of the rest by\n" +
+			"balancing, within some seconds. A drain that is under way ends: what the node still holds stays.",
+		Args: cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			return o.do(func(ctx context.Context) error { return o.uncordon(ctx, args[0]) })
+		},
+	}
+	o.define(cmd.Flags())
+	return cmd
+}
+
+func (o *operator) uncordon(ctx context.Context, node string) error {
+	c, err := o.control.Uncordon(ctx, node)
+	if err != nil {
+		return err
+	}
+	said := "is uncordoned"
+	if c.Before == nil {
+		said = "was not cordoned"
+	}
+	_, err = fmt.Fprintln(o.stdout, node, said)
+	return err
+}
+
+func newDrain(p process) *cobra.Command {
+	d := &drain{operator: newOperator(p)}
+	cmd := &cobra.Command{
+		Use:   "drain NODE",
+		Short: "Move everything from a node to others, and give it nothing more",
+		Long: "Move everything from a node to others, and give it nothing more until drm uncordon. The node lives on; what nobody else\n" +
+			"can take runs on there until somebody can.\n\n" +
+			"The command returns once all is done: the node has said that it asks for nothing more and holds no claim, each\n" +
+			"resource that it held is claimed by another live node (or was removed), and for 2 s their new holders have renewed their\n" +
+			"leases and noted no trouble with them. What was in trouble before need not be well. Interrupting it, or its deadline, doesn't\n" +
+			"end the drain; to see how it goes on, give the same command again.",
+		Example: "  drm drain a --reason 'new kernel' --deadline 5m && ssh a reboot",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			if d.deadline < 0 {
+				return exits(exitUsage, fmt.Errorf("--deadline is %v; it must not be negative", d.deadline))
+			}
+			d.node = args[0]
+			return d.do(d.run)
+		},
+	}
+	f := cmd.Flags()
+	d.define(f)
+	f.StringVar(&d.reason, "reason", "", "why, for people to see")
+	f.BoolVar(&d.wait, "wait", true, "return when all is done; else at once")
+	f.DurationVar(&d.deadline, "deadline", 0, "how long to wait at most; what is left then is printed, and the code is 1 (default: no limit)")
+	f.BoolVar(&d.force, "force", false, "also when some of what it holds can go nowhere else, or the node is not there")
+	return cmd
+}
+
+// drain is one node's drain, as it is asked for and watched.
+type drain struct {
+	*operator
+	node, reason string
+	wait, force  bool
+	deadline     time.Duration
+}
+
+var errDeadline = errors.New("the deadline has passed")
+
+func (d *drain) run(ctx context.Context) error {
+	if d.deadline > 0 {
+		// Not a context's own deadline: that is passed on to etcd, which would end the watch a little earlier.
+		within, cancel := context.WithCancelCause(ctx)
+		timer := time.AfterFunc(d.deadline, func() { cancel(errDeadline) })
+		defer timer.Stop()
+		defer cancel(nil)
+		ctx = within
+	}
+	if err := checkNodeID(d.node); err != nil {
+		return err
+	}
+	begun, err := d.control.Drain(ctx, d.node, control.DrainOptions{Reason: d.reason, Force: d.force})
+	switch {
+	case errors.Is(err, control.ErrBound):
+		return fmt.Errorf("%s can't be drained: of the %s that it holds, %d can go nowhere else:%s\n"+
+			"--force drains it all the same: these run on there until another node can take them",
+			d.node, term.Count(begun.Held, "resource"), len(begun.Bound), byReason(begun.Bound))
+	case err != nil:
+		return suggestForce(err)
+	case !d.wait:
+		_, err := fmt.Fprintf(d.stdout, "%s is being drained of %s; the same command without --wait=false waits for it\n",
+			d.node, term.Count(begun.Held, "resource"))
+		return err
+	}
+	return d.await(ctx, begun)
+}
+
+// await shows the progress of a drain until it is done.
+func (d *drain) await(ctx context.Context, begun *control.Drain) error {
+	screen, said := term.NewScreen(d.stderr), ""
+	screen.Footer = func() []string { return []string{said} }
+	progress, err := d.control.AwaitDrain(ctx, begun, func(p *control.DrainProgress) {
+		text := term.Plain(p.String())
+		if text != said && !screen.IsTerminal() {
+			screen.Print("%s", text)
+		}
+		said = text
+		screen.Refresh()
+	})
+	screen.Leave()
+	switch {
+	case err == nil:
+		return d.conclude(progress)
+	case ctx.Err() != nil:
+		return d.giveUp(ctx, progress.Left, said)
+	}
+	return err
+}
+
+// byReason says why resources can go nowhere, a line for each reason with an example.
+func byReason(bound []cluster.PendingInfo) string {
+	count, example := map[string]int{}, map[string]cluster.PendingInfo{}
+	for _, p := range slices.Backward(bound) {
+		count[p.Reason]++
+		example[p.Reason] = p
+	}
+	var lines strings.Builder
+	for _, reason := range slices.Sorted(maps.Keys(count)) {
+		fmt.Fprintf(&lines, "\n  %d %s, such as %s: %s", count[reason], reason, example[reason].Key, term.Plain(example[reason].Detail))
+	}
+	return lines.String()
+}
+
+// conclude says what was done.
+func (d *drain) conclude(p *control.DrainProgress) error {
+	said := d.node + " is drained: it held nothing"
+	if p.Total() > 0 {
+		said = fmt.Sprintf("%s is drained of %s: %s", d.node, term.Count(p.Total(), "resource"), p.Elsewhere())
+	}
+	if p.Ill > 0 {
+		said += fmt.Sprintf("; in trouble as before: %d", p.Ill)
+	}
+	_, err := fmt.Fprintln(d.stdout, said)
+	return err
+}
+
+// giveUp says what is left when nobody waits any longer. The drain goes on.
+func (d *drain) giveUp(ctx context.Context, left map[cluster.Key]string, said string) error {
+	why := "interrupted"
+	if errors.Is(context.Cause(ctx), errDeadline) {
+		why = fmt.Sprintf("not done within %v", d.deadline)
+	}
+	rows := [][]string{{"LEFT", "WHY"}}
+	for _, key := range slices.SortedFunc(maps.Keys(left), cluster.Key.Compare) {
+		rows = append(rows, []string{key.String(), left[key]})
+	}
+	if len(rows) > 1 {
+		if _, err := d.stdout.Write(d.table(rows)); err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("%s: %s\nThe drain goes on: give the same command to see how, or drm uncordon %s to end it", why, said, d.node)
+}
+
+func newRebalance(p process) *cobra.Command {
+	var (
+		o      = newOperator(p)
+		dryRun bool
+	)
+	cmd := &cobra.Command{
+		Use:   "rebalance --dry-run",
+		Short: "Show what nodes would move for each to bear its part, and why",
+		Long: "Show what nodes would move for each to bear its part, and why. They do so by themselves, a limited number at a\n" +
+			"time, once no node has come or gone for some seconds; a resource that has just moved stays for 30 s.\n" +
+			"An imbalance of up to 10 % or two resources is tolerated, except just after a node has joined.",
+		Args: cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			if !dryRun {
+				return exits(exitUsage, errors.New("nodes balance by themselves; give --dry-run to see what they would move"))
+			}
+			return o.do(o.rebalance)
+		},
+	}
+	o.define(cmd.Flags())
+	o.defineOutput(cmd.Flags())
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only show it; required, as there is nothing else to do")
+	return cmd
+}
+
+func (o *operator) rebalance(ctx context.Context) error {
+	s, err := o.control.Snapshot(ctx)
+	if err != nil {
+		return err
+	}
+	b := s.Balance()
+	if o.output == "json" {
+		return o.print(b, nil)
+	}
+	rows := [][]string{{"NODE", "WEIGHT", "LOAD", "AFTER"}}
+	var off []string
+	for _, share := range b.Shares {
+		if share.NoBalance {
+			off = append(off, share.Node)
+		}
+		rows = append(rows, []string{share.Node, number(share.Weight), number(share.Load), number(share.After)})
+	}
+	if _, err := o.stdout.Write(o.table(rows)); err != nil {
+		return err
+	}
+	if b.Waits != "" {
+		fmt.Fprintf(o.stdout, "\nNothing moves now: %s.\n", b.Waits)
+	}
+	if len(off) > 0 {
+		fmt.Fprintf(o.stdout, "\nBalancing is off (--balance off) on %s.\n", few(off))
+	}
+	if len(b.Moves) == 0 && len(off) > 0 {
+		return nil
+	}
+	if len(b.Moves) == 0 {
+		_, err := fmt.Fprintln(o.stdout, "\nNothing is to move: each node bears its part, or nearly.")
+		return err
+	}
+	_, err = fmt.Fprintf(o.stdout, "\nTo move, %s:\n%s", term.Count(len(b.Moves), "resource"), o.table(moveRows(b.Moves)))
+	return err
+}
+
+func moveRows(moves []cluster.Move) [][]string {
+	rows := [][]string{{"RESOURCE", "WEIGHT", "FROM", "TO", "WHY"}}
+	for _, m := range moves {
+		rows = append(rows, []string{m.Key.String(), number(m.Weight), m.From, m.To, m.Why})
+	}
+	return rows
 }

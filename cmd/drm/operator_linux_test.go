@@ -3,101 +3,22 @@ package main
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-	"time"
-
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/rates"
 	"github.com/drm-cluster/drm/resources/trim"
-	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
 	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/recorder"
 )
-
-// site is a cluster of real nodes on a real etcd, with a server that sees every connection, and an operator at a shell.
-type site struct {
-	*fleet.Fleet
-	t   *testing.T
-	ctx context.Context
-	rec *recorder.Server
-	env []string
-
-	etcd *clientv3.Client
-	shop *shop // nil: there is none
-}
-
-func newSite(t *testing.T) *site {
-	t.Helper()
-	program, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // for all that a test does, however busy the machine is
-	t.Cleanup(cancel)
-	etcd := etcdtest.Start(t)
-	s := &site{t: t, ctx: ctx, env: reaching(etcd.Endpoint)}
-	if s.rec, err = recorder.Start("127.0.0.1"); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(s.rec.Close)
-	s.etcd = etcdtest.Client(t, etcd.Endpoints())
-	s.Fleet, err = fleet.New(fleet.Config{
-		Program: program, Dir: t.TempDir(), Client: s.etcd, Prefix: "/drm/",
-		Flags:   []string{"--ttl=1m", fleet.Patient}, // no lease runs out because the machine is busy
-		Prepare: func(_ string, cmd *exec.Cmd) { cmd.Env = append(cmd.Env, beDRM+"=1") },
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		s.Close()
-		if r := s.rec.Record(); len(r.Overlaps) > 0 {
-			t.Errorf("a resource had two connections: %+v", r.Overlaps[0])
-		}
-	})
-	return s
-}
-
-// put puts a resource; more are fields of its spec.
-func (s *site) put(kind, id, more string) {
-	s.t.Helper()
-	spec := fmt.Sprintf(`{"url": %q, "reconnect": {"initial": "100ms"}%s}`, s.rec.URL(id), more)
-	if err := s.Put(s.ctx, cluster.ResourcePath(cluster.Key{Kind: kind, ID: id}), spec); err != nil {
-		s.t.Fatal(err)
-	}
-}
-
-// open waits until so many resources have a connection.
-func (s *site) open(n int) {
-	s.t.Helper()
-	if err := s.rec.Wait(s.ctx, func(r recorder.Record) bool { return r.Held == n && r.Open == n }); err != nil {
-		s.t.Fatalf("%d connections: %v", n, err)
-	}
-}
-
-// start runs nodes, one after the other.
-func (s *site) start(flags ...string) {
-	s.t.Helper()
-	for _, line := range flags {
-		words := strings.Fields(line)
-		if _, err := s.Start(s.ctx, words[0], words[1:]...); err != nil {
-			s.t.Fatal(err)
-		}
-	}
-}
 
 // A drain that is done is done: nothing is connected from that node any more, everything is from elsewhere, and the
 // node lives.
@@ -142,17 +63,6 @@ func TestDrainIsHonest(t *testing.T) {
 	if n := s.Nodes()[1]; !n.Worker.Running() {
 		t.Error("the node has ended")
 	}
-}
-
-// held waits until somebody holds a resource.
-func (s *site) held(key cluster.Key) {
-	s.t.Helper()
-	for answer := range s.etcd.Watch(s.ctx, "/drm/"+cluster.ClaimPath(key), clientv3.WithRev(1)) {
-		if slices.ContainsFunc(answer.Events, func(e *clientv3.Event) bool { return e.Type == clientv3.EventTypePut }) {
-			return
-		}
-	}
-	s.t.Fatalf("nobody holds %s", key)
 }
 
 // What nodes put for themselves is nobody's resource, until it is asked for.

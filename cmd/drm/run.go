@@ -1,22 +1,19 @@
 package main
 
 import (
-	"context"
-	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"os/exec"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/footprint"
-	"github.com/drm-cluster/drm/internal/node"
+	"github.com/drm-cluster/drm/internal/logs"
 	"github.com/drm-cluster/drm/internal/supervise"
 	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/resources"
 )
 
 func newRun(p process) *cobra.Command {
@@ -95,30 +92,40 @@ func (s *settings) newWorkerCmd() (*exec.Cmd, error) {
 	return cmd, nil
 }
 
-// newWaitPolicy implements --wait-for-etcd: the node waits for an unreachable etcd for as long as patience lasts. With
-// endless patience it also waits for an operator to fix any other error.
-func newWaitPolicy(cfg lease.Config, patience waitLimit) node.WaitPolicy {
-	began := time.Now()
-	return func(err error) (bool, error) {
-		err = reached(context.Background(), err, cfg)
-		exit := new(codedError)
-		unreachable := errors.As(err, &exit) && exit.code == exitUnreachable && !errors.Is(err, lease.ErrAlarm)
-		return patience == forever || unreachable && time.Since(began) < time.Duration(patience), err
-	}
+// nodeProcess is what supervisor and worker of a node have in common: its settings, checked, and its log.
+type nodeProcess struct {
+	*settings
+	log     *slog.Logger
+	handler logs.Queue
+	leveler slog.LevelVar
 }
 
-// reached gives an error of the first request to etcd its exit code, and says what to do about it.
-func reached(ctx context.Context, err error, cfg lease.Config) error {
-	switch {
-	case err == nil:
-		return nil
-	case ctx.Err() != nil:
-		return exits(exitError, errors.New("asked to end before etcd answered"))
-	case errors.Is(err, lease.ErrAlarm):
-		return exits(exitUnreachable, err)
-	case errors.Is(err, lease.ErrUnfit), errors.Is(err, cluster.ErrRefused):
-		return exits(exitConfig, err)
+func openNode(p process, s *settings) (*nodeProcess, error) {
+	if err := s.complete(); err != nil {
+		return nil, exits(exitConfig, err)
 	}
-	return exits(exitUnreachable, fmt.Errorf("etcd can't be reached at %s; name its members with --endpoints, DRM_ENDPOINTS or ETCDCTL_ENDPOINTS: %w",
-		strings.Join(cfg.Endpoints, ","), err))
+	n := &nodeProcess{settings: s}
+	n.leveler.Set(logs.Level(s.logLevel))
+	n.handler = logs.NewQueue(logs.New(p.stderr, s.logFormat, &n.leveler))
+	n.log = slog.New(n.handler).With("node", n.node)
+	return n, nil
+}
+
+// reload is what SIGHUP does. What can't be read leaves everything as it was.
+func (n *nodeProcess) reload(store *lease.Store) {
+	err := n.settings.reload()
+	var cfg lease.Config
+	if err == nil {
+		n.leveler.Set(logs.Level(n.logLevel))
+		cfg, err = n.etcd(n.log)
+	}
+	if err == nil {
+		resources.KeepFiles(cfg.Cert, cfg.Key) // they may have other names now
+		err = store.Reload(cfg)
+	}
+	if err != nil {
+		n.log.Error("reload settings; those before stay in use", "err", err)
+		return
+	}
+	n.log.Info("settings reloaded", "log_level", n.leveler.Level().String())
 }

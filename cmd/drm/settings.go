@@ -15,6 +15,7 @@ import (
 	"github.com/drm-cluster/drm/internal/metrics"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/page"
+	"github.com/drm-cluster/drm/internal/server"
 )
 
 const (
@@ -256,4 +257,21 @@ func (s *settings) sharedFlags() map[string]string {
 		}
 	})
 	return values
+}
+
+// portSettings say who may do what over HTTP.
+type portSettings struct {
+	server.AccessOptions
+	probeListen string
+	advertise   string
+}
+
+func (s *portSettings) define(f *pflag.FlagSet) {
+	f.StringVar(&s.RightsFile, "access-file", "", "file of who may do what over HTTP: lines of NAME RIGHTS TOKEN, with the permissions read, publish, operate and put (default: everybody has all but put)")
+	f.StringVar(&s.CertFile, "listen-cert", "", "file of the HTTP listener's certificate; it then speaks TLS")
+	f.StringVar(&s.KeyFile, "listen-key", "", "file of that certificate's key")
+	f.StringVar(&s.ClientCAFile, "listen-client-ca", "", "file of the authorities whose client certificates are let in, and by which nodes know each other")
+	f.StringVar(&s.probeListen, "metrics-listen", "", "where to serve health and metrics alone, and to everybody (default: nowhere but on --listen)")
+	f.StringVar(&s.advertise, "advertise", "", "where other nodes reach --listen: a name or address, with a port if that is another (default: what --listen names, or the host name)")
+	f.BoolVar(&s.ReadOnly, "read-only", false, "take no writes over HTTP: no specs, events, messages, retries and replays")
 }

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"os"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -185,4 +187,58 @@ func (w *worker) serve(signals <-chan os.Signal, gone <-chan struct{}, drain fun
 			drain()
 		}
 	}
+}
+
+// port is where a node is reached over HTTP.
+type port struct {
+	listener      net.Listener // nil: there is none
+	probeListener net.Listener // nil: there is none
+}
+
+// openPort begins to listen.
+func (w *worker) openPort() (err error) {
+	if w.listens() {
+		if w.listener, err = net.Listen("tcp", w.listen); err != nil {
+			return exits(exitError, fmt.Errorf("serve HTTP: %w; choose another address with --listen", err))
+		}
+	}
+	if w.probeListen != "" {
+		if w.probeListener, err = net.Listen("tcp", w.probeListen); err != nil {
+			return exits(exitError, fmt.Errorf("serve metrics: %w; choose another address with --metrics-listen", err))
+		}
+		w.log.Info("health and metrics are everybody's", "at", w.probeListener.Addr().String())
+	}
+	return nil
+}
+
+func (w *worker) closePort() {
+	if w.listener != nil {
+		w.listener.Close()
+	}
+	if w.probeListener != nil {
+		w.probeListener.Close()
+	}
+}
+
+// address is where others reach this node's HTTP server: where the operator says, else as far as can be told from here.
+func (w *worker) address() string {
+	if w.listener == nil {
+		return ""
+	}
+	host, port, err := net.SplitHostPort(w.listener.Addr().String())
+	if err != nil {
+		return w.listen
+	}
+	if w.advertise != "" {
+		if _, _, err := net.SplitHostPort(w.advertise); err == nil {
+			return w.advertise
+		}
+		return net.JoinHostPort(strings.Trim(w.advertise, "[]"), port)
+	}
+	if ip := net.ParseIP(host); ip.IsUnspecified() {
+		if name, err := os.Hostname(); err == nil {
+			host = name
+		}
+	}
+	return net.JoinHostPort(host, port)
 }

@@ -3,18 +3,30 @@
 package dev
 
 import (
+	"bufio"
+	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"os"
+	"os/exec"
+	"slices"
 	"strconv"
+	"strings"
+	"sync"
 	"syscall"
+	"text/tabwriter"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/logs"
+	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/internal/supervise"
 	"github.com/drm-cluster/drm/internal/term"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -289,3 +301,279 @@ const clockLayout = "15:04:05.000"
 
 // clock is the time as it stands before each line.
 func clock() string { return time.Now().Format(clockLayout) }
+
+// heard takes a line from a node: what it printed is printed, and from its log what matters.
+func (d *dev) heard(l nodeLine) {
+	if l.record == nil {
+		d.screen.Print("%s", l.text)
+		return
+	}
+	switch message := l.field("msg"); message {
+	case supervise.WorkerStarted:
+		l.node.worker = l.number("worker")
+		d.board.back(l.node.name)
+		if d.welcomed {
+			d.screen.Print("%s  %s runs again: supervisor %d, worker %d", clock(), l.node.name, l.node.supervisor.PID, l.node.worker)
+		}
+		d.welcome(false)
+	case supervise.WorkerEnded:
+		if d.leavingSince.IsZero() {
+			d.screen.Print("%s  %s: %s", clock(), l.node.name, supervise.HowEnded(l.number("code")))
+		}
+		return
+	case server.KillAsked:
+		for _, n := range d.nodes {
+			if n.name == l.field("of") && n.worker != 0 && !n.gone {
+				d.screen.Print("%s  the page has %s's worker killed", clock(), n.name)
+				_ = syscall.Kill(n.worker, syscall.SIGKILL) // it may have ended by itself
+			}
+		}
+		return
+	case string(cluster.Started):
+		d.board.started(l)
+	case string(cluster.Stopped):
+		d.board.stopped(l)
+	}
+	if level := logs.Level(l.field("level")); level >= logs.Level(d.LogLevel) {
+		d.screen.Print("%s  %s  %s", clock(), l.node.name, l.sentence())
+	}
+}
+
+// welcome shows the banner, once all workers are known or it has taken too long.
+func (d *dev) welcome(late bool) {
+	if d.welcomed || !late && slices.ContainsFunc(d.nodes, func(n *devNode) bool { return n.worker == 0 }) {
+		return
+	}
+	d.welcomed = true
+	text := new(strings.Builder)
+	fmt.Fprintf(text, "Who holds what, and what happens: http://%s\n\n", d.nodes[0].listen)
+	fmt.Fprintf(text, "drm dev: a cluster of %d on this machine, to try things on. Not for production.\n\n", len(d.nodes))
+	table := tabwriter.NewWriter(text, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(table, "  etcd\thttp://%s\tpid %d\t%s\n", d.etcdAddress, os.Getpid(), d.etcd.where())
+	for _, n := range d.nodes {
+		fmt.Fprintf(table, "  %s\thttp://%s\tworker %d\tsupervisor %d\n", n.name, n.listen, n.worker, n.supervisor.PID)
+	}
+	fmt.Fprintf(table, "  feed\tws://%s\t\ta websocket server that sends the time each second\n", d.feed.address)
+	_ = table.Flush()
+	text.WriteString(d.hints())
+	d.screen.Print("%s", text)
+	d.board.show()
+}
+
+// hints are lines to copy.
+func (d *dev) hints() string {
+	n, endpoints := d.nodes[0], ""
+	if d.etcdAddress != DefaultEtcdAddress {
+		endpoints = " --endpoints=" + d.etcdAddress
+	}
+	again := "it is not started again (--restart 0)"
+	if d.Restart > 0 {
+		again = fmt.Sprintf("it is started again after %v (--restart)", d.Restart)
+	}
+	text := fmt.Sprintf(`
+In another terminal, put a resource, ask who holds it, remove it:
+  %[5]s put%[1]s websocket/mine '{"url":"ws://%[2]s/mine"}'
+  %[5]s get%[1]s
+  curl -s http://%[3]s/v1/resources/websocket/mine
+  %[5]s remove%[1]s websocket/mine
+
+Have a url called for each event; this is a receiver, and says what to put:
+  %[5]s receive
+
+End a node and see what happens; %[4]s:
+`, endpoints, d.feed.address, n.listen, again, calledAs())
+	worker, supervisor := strconv.Itoa(n.worker), strconv.Itoa(n.supervisor.PID)
+	for _, try := range [][2]string{
+		{"kill -9 " + worker, "its worker crashes: others take over in milliseconds"},
+		{"kill -9 " + supervisor + " " + worker, fmt.Sprintf("like a lost machine: others wait for its lease to end (%v, --ttl) or for it to come back", d.TTL)},
+		{"kill " + supervisor, "it leaves in order: everything is handed over"},
+		{"kill -STOP " + worker, "its worker hangs: its supervisor ends it before others take over"},
+	} {
+		text += fmt.Sprintf("  %-22s # %s\n", try[0], try[1])
+	}
+	return text + "Ctrl-C ends everything.\n"
+}
+
+// calledAs is what to type for this program to be called again.
+func calledAs() string {
+	if strings.Contains(os.Args[0], "go-build") { // by go run
+		return "go run ./cmd/drm"
+	}
+	return os.Args[0]
+}
+
+// demoResources is how many resources --demo puts: a dozen can be followed by eye.
+const demoResources = 12
+
+// putDemo puts websockets on the feed, whose messages are posted back to it.
+func (d *dev) putDemo() error {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	for i := range demoResources {
+		key := cluster.Key{Kind: "websocket", ID: fmt.Sprintf("demo-%02d", i+1)}
+		spec := fmt.Sprintf(`{"url":"ws://%[1]s/%[2]s","sink":{"type":"http","url":"http://%[1]s/sink"}}`, d.feed.address, key.ID)
+		if err := d.control.Put(ctx, key, []byte(spec)); err != nil {
+			return err
+		}
+		d.board.follow(key)
+	}
+	return nil
+}
+
+// resource is the one that the log line is about.
+func (l nodeLine) resource() cluster.Key {
+	return cluster.Key{Kind: l.field("kind"), ID: l.field("resource")}
+}
+
+// field is a field of the log line, "" when it isn't there or no text.
+func (l nodeLine) field(name string) string {
+	text, _ := l.record[name].(string)
+	return text
+}
+
+// number is a field of the log line, 0 when it isn't there or no number. Pids and the revisions of a dev
+// cluster fit into the 53 bits of a JSON number.
+func (l nodeLine) number(field string) int {
+	n, _ := l.record[field].(float64)
+	return int(n)
+}
+
+// sentence is the log line for people.
+func (l nodeLine) sentence() string {
+	text := l.field("level") + " " + l.field("msg")
+	for _, field := range slices.Sorted(maps.Keys(l.record)) {
+		if !slices.Contains([]string{"time", "level", "msg", "node"}, field) {
+			text += fmt.Sprintf("  %s=%v", field, l.record[field])
+		}
+	}
+	return text
+}
+
+// devNode is one node of a dev cluster: a supervisor, which is our child, and its worker. The fields are the dev
+// loop's own.
+type devNode struct {
+	name, listen string
+	supervisor   *supervise.Child
+	worker       int       // pid, 0 while not known
+	gone         bool      // the supervisor has ended,
+	since        time.Time // at this time
+}
+
+// launcher starts the nodes of a dev cluster and turns what they print and how they end into messages.
+type launcher struct {
+	program  string
+	flags    []string // that all nodes have
+	family   *supervise.Family
+	lifeline *os.File // the end that nodes read
+	hold     *os.File // the other end: nodes leave when it is closed, or this process gone
+	lines    chan nodeLine
+	exits    chan nodeExit
+	stop     chan struct{} // closed when nobody takes messages any more
+	group    sync.WaitGroup
+}
+
+// nodeLine is a line of a node's log, or, with no record, one that it printed.
+type nodeLine struct {
+	node   *devNode
+	text   string
+	record map[string]any
+}
+
+// nodeExit tells how the supervisor of a node ended.
+type nodeExit struct {
+	node   *devNode
+	status syscall.WaitStatus
+}
+
+func newLauncher(program string, flags []string) (*launcher, error) {
+	lifeline, hold, err := os.Pipe()
+	if err != nil {
+		return nil, fmt.Errorf("open lifeline: %w", err)
+	}
+	family, err := supervise.NewFamily()
+	if err != nil {
+		return nil, err
+	}
+	return &launcher{
+		program: program, flags: flags, family: family, lifeline: lifeline, hold: hold,
+		lines: make(chan nodeLine, 256), exits: make(chan nodeExit), stop: make(chan struct{}),
+	}, nil
+}
+
+// close kills what is left of the nodes and joins all goroutines.
+func (l *launcher) close() {
+	close(l.stop)
+	l.family.End()
+	l.group.Wait()
+	_ = l.hold.Close()
+	_ = l.lifeline.Close()
+}
+
+// start starts a node.
+func (l *launcher) start(n *devNode) error {
+	outRead, outWrite, err := os.Pipe()
+	if err != nil {
+		return fmt.Errorf("start %s: %w", n.name, err)
+	}
+	defer outWrite.Close()
+	logRead, logWrite, err := os.Pipe()
+	if err != nil {
+		outRead.Close()
+		return fmt.Errorf("start %s: %w", n.name, err)
+	}
+	defer logWrite.Close()
+	cmd := exec.Command(l.program, append([]string{"run", "--node", n.name, "--listen", n.listen, "--lifeline", "3"}, l.flags...)...)
+	cmd.Env = withoutSettings(os.Environ())
+	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = outWrite, logWrite, []*os.File{l.lifeline}
+	l.group.Go(func() { l.read(n, outRead, false) })
+	l.group.Go(func() { l.read(n, logRead, true) })
+	supervisor, err := l.family.Start(cmd)
+	if err != nil {
+		return err
+	}
+	n.supervisor, n.worker, n.gone = supervisor, 0, false
+	l.group.Go(func() {
+		status := <-supervisor.Exited
+		select {
+		case l.exits <- nodeExit{n, status}:
+		case <-l.stop:
+		}
+	})
+	return nil
+}
+
+// read passes lines on until no process of the node holds the other end of the pipe.
+func (l *launcher) read(n *devNode, pipe *os.File, logs bool) {
+	defer pipe.Close()
+	reader := bufio.NewReader(pipe)
+	for {
+		text, err := reader.ReadString('\n')
+		if text = strings.TrimRight(text, "\n"); text != "" {
+			line := nodeLine{node: n, text: text}
+			if logs && json.Unmarshal([]byte(text), &line.record) != nil {
+				line.record = nil
+			}
+			select {
+			case l.lines <- line:
+			case <-l.stop:
+				_, _ = io.Copy(io.Discard, reader) // a node must not wait for us while it ends
+				return
+			}
+		}
+		if err != nil {
+			return
+		}
+	}
+}
+
+// withoutSettings leaves out the variables that would set a node's flags: a dev cluster is the same whatever
+// cluster the shell is set up for.
+func withoutSettings(env []string) []string {
+	var rest []string
+	for _, line := range env {
+		if !strings.HasPrefix(line, "DRM_") && !strings.HasPrefix(line, "ETCDCTL_") {
+			rest = append(rest, line)
+		}
+	}
+	return rest
+}

@@ -10,9 +10,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/documents"
 	"github.com/drm-cluster/drm/internal/mask"
+	"github.com/drm-cluster/drm/internal/text"
 	"github.com/drm-cluster/drm/kinds"
+	"github.com/drm-cluster/drm/resources"
 )
 
 // messageField matches the fields of built-in kinds whose JSON is sent as it is written, apart from white space.
@@ -104,4 +107,33 @@ func shown(path, value string) string {
 		return `"` + mask.SpecURL(text, true) + `"`
 	}
 	return mask.Text(value)
+}
+
+// Canonical returns the same bytes for all ways to write a spec.
+func Canonical(spec []byte) []byte {
+	if v, err := resources.ParseExact(spec); err == nil {
+		if written, err := resources.Canonical(v); err == nil {
+			return written
+		}
+	}
+	return spec
+}
+
+// Export returns a YAML document that drm apply finds unchanged, and reports whether it seems to contain a secret.
+func Export(key cluster.Key, spec []byte) (document []byte, hasSecret bool, err error) {
+	if spec, err = text.UTF8(spec); err != nil || !json.Valid(spec) {
+		return nil, false, fmt.Errorf("export %s: its spec is not JSON; fix it with drm edit, or remove it", key)
+	}
+	values, _ := flatten(key.Kind, spec)
+	for path, value := range values {
+		hasSecret = hasSecret || !strings.Contains(value, "${") && strings.Contains(shown(path, value), mask.Sign)
+	}
+	wrapped := fmt.Appendf(nil, `{"kind":%q,"id":%q,"spec":%s}`, key.Kind, key.ID, spec)
+	document, err = documents.YAML(wrapped, false)
+	if back, _ := documents.Read(document, true); len(back) == 1 {
+		if _, read, _ := unwrap(back[0]); !Same(key.Kind, spec, read.JSON) || mask.Find(read.JSON) != "" {
+			document, err = documents.YAML(wrapped, true)
+		}
+	}
+	return document, hasSecret, err
 }

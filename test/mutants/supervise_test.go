@@ -14,7 +14,7 @@ var superviseMutants = []mutant{
 	},
 	{
 		rule: "A claim is released when nothing of its command is left.", broken: "a command ignores orphans of unknown owner",
-		edits: []edit{{"internal/supervise/sweep_linux.go", "owner == nil || owner == r", "owner == r"}},
+		edits: []edit{{"internal/supervise/command_linux.go", "owner == nil || owner == r", "owner == r"}},
 		test:  "TestWorkOrphans", says: `anonymous has the events`, in: "test/integration",
 	},
 	{

@@ -1,0 +1,200 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	_ "time/tzdata" // for CRON_TZ in an image without a time zone database
+
+	"github.com/spf13/cobra"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/schedule"
+	"github.com/drm-cluster/drm/kinds"
+)
+
+const (
+	defaultGrace = 30 * time.Second
+	maxGrace     = 30 * 24 * time.Hour
+	// scheduledTTL lets a scheduled run outlast 15 s without etcd. Such a run is not repeated, and nobody waits to take
+	// it over.
+	scheduledTTL = 30 * time.Second
+)
+
+// commandSettings are what drm exec and drm work have in common.
+type commandSettings struct {
+	name  string // of the lock or the kind
+	argv  []string
+	grace time.Duration
+}
+
+func (s *commandSettings) define(cmd *cobra.Command) {
+	cmd.Args = s.parseArgs
+	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		if args := cmd.Flags().Args(); len(args) > 1 { // the flag is the command's, and -- is missing
+			return cmp.Or(s.parseArgs(cmd, args), err)
+		}
+		return suggestFlag(cmd, err)
+	})
+	cmd.Flags().DurationVar(&s.grace, "grace", defaultGrace, "time from SIGTERM to SIGKILL in a planned stop; it may exceed --ttl")
+}
+
+// parseArgs reads NAME -- COMMAND [ARG...].
+func (s *commandSettings) parseArgs(cmd *cobra.Command, args []string) error {
+	placeholder := strings.Fields(cmd.Use)[1]
+	if cmd.ArgsLenAtDash() != 1 || len(args) < 2 {
+		return fmt.Errorf("give one %s, then --, then the command", placeholder)
+	}
+	s.name, s.argv = args[0], args[1:]
+	if err := cluster.CheckID(s.name); err != nil {
+		return fmt.Errorf("%s: %w", placeholder, err)
+	}
+	return nil
+}
+
+func (s *commandSettings) checkGrace() error {
+	if s.grace < 0 || s.grace > maxGrace {
+		return fmt.Errorf("--grace is %v; it must be from 0 to %v", s.grace, maxGrace)
+	}
+	return nil
+}
+
+// execSettings are the flags and arguments of drm exec.
+type execSettings struct {
+	etcdSettings
+	commandSettings
+	node               string
+	ttl, onceIn        time.Duration
+	wait, etcdPatience waitLimit
+	cron               string
+	schedule           *schedule.Expression
+}
+
+const execHelp = `Run a command while this machine alone holds the lock NAME. The lock is released when the command and all
+of its descendants have ended. If the lock is lost, or drm is killed or frozen, the command is ended before
+another machine can start it. Linux only.
+
+Arguments, environment, streams, terminal and signals pass through, and there is no shell. DRM_EPOCH is a
+fencing token. SIGTERM begins the grace period, and a second SIGTERM ends it.
+
+With --once-in, only the first caller in a period runs the command; the others exit with 0.
+With --cron, drm stays and runs the command once for each scheduled time, which is in DRM_SCHEDULED.
+
+The exit code is the command's, or 128+n after signal n, except:
+   69  etcd can't be reached
+   70  the lock was lost, whatever the command returned
+   75  not started: --wait is over
+  126  the command can't be run
+  127  the command was not found`
+
+func newExec(p process) *cobra.Command {
+	s := &execSettings{etcdSettings: etcdSettings{env: variables(p.env)}, wait: forever}
+	cmd := &cobra.Command{
+		Use:   "exec NAME [flags] -- COMMAND [ARG...]",
+		Short: "Run a command on one machine at a time, or once for each scheduled time",
+		Long:  execHelp,
+		Example: "  drm exec migrate -- ./migrate.sh                    # wait for the lock, then run\n" +
+			"  drm exec backup --once-in 5m -- ./backup.sh         # in the crontab of every machine\n" +
+			"  drm exec report --cron '0 9 * * 1' -- ./report.py   # without a cron daemon",
+		Annotations: map[string]string{daemon: "true"},
+		RunE: func(*cobra.Command, []string) error {
+			if err := s.complete(); err != nil {
+				return exits(exitUsage, err)
+			}
+			return runExec(p, s)
+		},
+	}
+	f := cmd.Flags()
+	s.etcdSettings.define(f)
+	s.commandSettings.define(cmd)
+	f.Var(&s.wait, "wait", "how long to wait for the lock; 0 tries once, and is the default with --once-in; with --cron, how late a run may begin")
+	f.DurationVar(&s.onceIn, "once-in", 0, "run only if no machine has started NAME within this period: more than clocks differ, less than half the interval")
+	f.StringVar(&s.cron, "cron", "", "five crontab fields, @daily or @every 90s; in UTC unless it begins with CRON_TZ=ZONE")
+	f.StringVar(&s.node, "node", "", "the holder's name in drm get and in errors (default: the host name)")
+	f.DurationVar(&s.ttl, "ttl", 0, "how long a lost machine keeps the lock; the command outlasts half of that without etcd (default 8s; 30s with --cron or --once-in)")
+	f.Var(&s.etcdPatience, "wait-for-etcd", waitForEtcdUsage)
+	f.StringVar(&s.envFile, envFileFlag, "", "file of DRM_ and ETCDCTL_ variables, which the command does not inherit")
+	for _, name := range []string{"once-in", "cron"} {
+		_ = f.SetAnnotation(name, unboundFlag, []string{"a drm exec inside the command would inherit the variable"})
+	}
+	return cmd
+}
+
+// complete validates the flags and fills in their defaults.
+func (s *execSettings) complete() (err error) {
+	once, cron := s.flags.Changed("once-in"), s.flags.Changed("cron")
+	switch {
+	case once && cron:
+		return errors.New("give --once-in or --cron, not both")
+	case once && s.onceIn < time.Second:
+		return fmt.Errorf("--once-in is %v; it must be at least 1s", s.onceIn)
+	case s.wait < 0:
+		return fmt.Errorf("--wait is %v; it must not be negative", &s.wait)
+	case once && !s.flags.Changed("wait"):
+		s.wait = 0
+	case cron:
+		if s.schedule, err = schedule.Parse(s.cron); err != nil {
+			return fmt.Errorf("--cron: %w", err)
+		}
+	}
+	if !cron && s.flags.Changed("wait") && !s.flags.Changed("wait-for-etcd") {
+		s.etcdPatience = s.wait
+	}
+	if once || cron {
+		s.ttl = cmp.Or(s.ttl, scheduledTTL)
+	}
+	s.node, err = resolveNodeID(s.node, "")
+	return cmp.Or(err, checkTTL(s.ttl), s.checkGrace())
+}
+
+// workCapacity is the default of --capacity: an idle Python or Node process takes about 8 MiB.
+const workCapacity = 500
+
+const workHelp = `Run a node that starts one process for each resource of KIND that it holds. Linux only.
+
+  Input    one line of JSON on standard input: {"id":"a","epoch":"48102","spec":{...},"saved":null}
+           DRM_RESOURCE is KIND/ID, and DRM_EPOCH is a fencing token
+  Output   goes to the standard output and standard error of drm
+  Stop     SIGTERM, then SIGKILL after --grace; a new spec is a stop and a start
+  Exit     0: done until the spec changes; 78: the spec is wrong; any other code: retry with backoff
+  Cursor   each JSON object written to the pipe $DRM_SAVE replaces "saved" for the next run
+
+A spec never reaches the command line or the environment. The node opens a port only with --listen.`
+
+func newWork(p process) *cobra.Command {
+	s := &settings{etcdSettings: etcdSettings{env: variables(p.env)}, command: new(commandSettings)}
+	cmd := &cobra.Command{
+		Use:   "work KIND [flags] -- COMMAND [ARG...]",
+		Short: "Run a node that starts a command for each resource of a kind",
+		Long:  workHelp,
+		Example: "  drm work feed -- python3 worker.py        # on every machine\n" +
+			"  drm put feed/btc '{\"symbol\":\"BTC\"}'      # one of them starts worker.py for it",
+		Annotations: map[string]string{daemon: "true"},
+		RunE: func(*cobra.Command, []string) (err error) {
+			if kind := s.command.name; slices.Contains(kinds.Names(), kind) || kind == "singleton" {
+				return exits(exitUsage, fmt.Errorf("the kind %s is built in; choose another name", kind))
+			}
+			s.capacity = cmp.Or(s.capacity, new(int64(workCapacity)))
+			s.node, err = resolveNodeID(s.node, "-"+s.command.name)
+			if err := cmp.Or(err, s.command.checkGrace()); err != nil {
+				return exits(exitConfig, err)
+			}
+			return runWork(p, s)
+		},
+	}
+	f := cmd.Flags()
+	s.define(f)
+	s.command.define(cmd)
+	s.listen, f.Lookup("listen").DefValue = "", ""
+	f.Lookup("listen").Usage += " (default: nowhere)"
+	f.Lookup("node").Usage = "this node's id, the same after a restart (default: HOST-KIND)"
+	f.Lookup("capacity").Usage = "the most this node holds, as a sum of resource weights (default 500)"
+	f.Lookup(drainTimeoutFlag).Usage = "how long a leaving node waits for hand-offs; the commands still running then get their --grace"
+	for _, name := range []string{"max-backlog", "sink-dir", "resource-metrics", "secret-dir", "egress-allow-private", "egress-allow-loopback"} {
+		_ = f.MarkHidden(name) // they affect only the built-in kinds
+	}
+	return cmd
+}

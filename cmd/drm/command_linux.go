@@ -1,0 +1,152 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/command"
+	"github.com/drm-cluster/drm/internal/logs"
+	"github.com/drm-cluster/drm/internal/node"
+	"github.com/drm-cluster/drm/internal/supervise"
+	"github.com/drm-cluster/drm/lease"
+)
+
+// runExec is both processes of drm exec: the supervisor starts the same command line again as its worker.
+func runExec(p process, s *execSettings) error {
+	guard, gone, err := supervise.OpenWorker()
+	switch {
+	case err != nil:
+		return exits(exitError, err)
+	case guard != nil:
+		return runExecWorker(p, s, guard, gone)
+	}
+	// A machine that lacks the command must not use up a run that another machine could make.
+	if err := command.Check(s.argv[0]); err != nil {
+		return classifyExecError(err, lease.Config{})
+	}
+	terminal, interrupts := command.OpenTerminal(os.Getpid()), make(chan os.Signal, 1)
+	signal.Notify(interrupts, syscall.SIGINT)
+	foreground := terminal.InForeground()
+	code, status, err := supervise.Wrap(p.signals, p.ignored, p.printLine)
+	if foreground {
+		terminal.Reclaim() // a worker that was killed could not
+	}
+	if code == 128+int(syscall.SIGINT) && len(interrupts) > 0 && terminal.SharedWithParent() {
+		supervise.DieOf(syscall.SIGINT) // after Ctrl-C, a shell continues its script or loop unless the child has died of it
+	}
+	switch {
+	case err != nil:
+		return exits(exitError, err)
+	case status.Signal() != syscall.SIGKILL:
+		return &codedError{code: code}
+	case code == exitFenced:
+		return exits(code, &command.LostError{Name: s.name, Cause: cluster.ErrTrustEnded})
+	}
+	return exits(code, errors.New("the worker process was killed, and any running command with it"))
+}
+
+// runExecWorker takes the lock and runs the command.
+func runExecWorker(p process, s *execSettings, guard *supervise.Pipe, gone <-chan struct{}) error {
+	level := slog.LevelError // cron mails every line
+	if s.schedule != nil {
+		level = slog.LevelWarn
+	}
+	handler := logs.NewQueue(logs.New(p.stderr, "text", level))
+	defer handler.Flush()
+	logs.CaptureLibraries(handler)
+	log := slog.New(handler)
+	commands, err := supervise.NewCommands(s.grace, log)
+	if err != nil {
+		return exits(exitError, err)
+	}
+	e := &command.Exec{
+		Name: s.name, Argv: s.argv, Wait: time.Duration(s.wait), OnceIn: s.onceIn, Schedule: s.schedule,
+		Commands: commands, Ignored: p.ignored, Warn: p.printLine,
+	}
+	e.CatchSignals(p.signals, gone)
+	cfg, err := s.etcd(log)
+	if err != nil {
+		return exits(exitConfig, err)
+	}
+	cfg.TendEvery = tendEvery
+	n, err := node.Open(context.Background(), node.Config{
+		Self: cluster.Node{ID: s.node}, Etcd: cfg, TTL: s.ttl, Log: log,
+		WaitForEtcd: newWaitPolicy(cfg, s.etcdPatience), SkipCheck: true,
+		NewGuard: func(log *slog.Logger) func(cluster.Guarded) { return commands.Guard(guard.NewGuard(cfg, nil, log)) },
+	})
+	if err != nil {
+		return exits(exitConfig, err)
+	}
+	defer n.Close()
+	return classifyExecError(e.Run(n), cfg)
+}
+
+// classifyExecError gives an error of command.Exec its exit code. The command's own result is not printed.
+func classifyExecError(err error, cfg lease.Config) error {
+	var (
+		lost     *command.LostError
+		exit     command.ExitError
+		signaled command.SignalError
+		start    *command.StartError
+		coded    *codedError
+	)
+	switch {
+	case errors.As(err, &lost):
+		return exits(exitFenced, lost)
+	case errors.Is(err, drm.ErrFenced):
+		return exits(exitFenced, err)
+	case errors.As(err, &exit):
+		return &codedError{code: supervise.ExitCode(syscall.WaitStatus(exit))}
+	case errors.As(err, &signaled):
+		return &codedError{code: 128 + int(signaled)}
+	case errors.As(err, &start) && start.Missing():
+		return exits(exitNotFound, start)
+	case start != nil:
+		return exits(exitCannotRun, start)
+	case errors.Is(err, drm.ErrLocked):
+		return exits(exitNotStarted, fmt.Errorf("not started: %w", err))
+	case errors.Is(err, command.ErrWaitOver):
+		return exits(exitNotStarted, fmt.Errorf("not started: %w, and etcd has not named a holder", err))
+	case errors.As(err, &coded):
+		return coded
+	}
+	return reached(context.Background(), err, cfg)
+}
+
+// afterGrace is the time to kill a command at the end of its grace period, and to save its last cursor.
+const afterGrace = 2 * time.Second
+
+// runWork is both processes of drm work.
+func runWork(p process, s *settings) error {
+	p.signals = command.MergeTerms(p.signals)
+	if s.guardFD == 0 {
+		return runSupervisor(p, s)
+	}
+	return runWorker(p, s, (*worker).openForCommands)
+}
+
+// openForCommands opens the node of drm work.
+func (w *worker) openForCommands() error {
+	commands, err := supervise.NewCommands(w.command.grace, w.log)
+	if err != nil {
+		return err
+	}
+	newGuard := func(*slog.Logger) func(cluster.Guarded) { return commands.Guard(w.guard.Next().Tell) }
+	if err := w.open(newGuard, w.command.grace+afterGrace); err != nil {
+		return err
+	}
+	if err := command.Check(w.command.argv[0]); err != nil {
+		w.log.Error("every resource will fail on this node until the command can be run", "err", err)
+	}
+	w.onOrphaned = commands.CutGrace // whoever kills the supervisor means the commands too
+	(*drm.Node)(w.member).Handle(w.command.name, &command.Work{Argv: w.command.argv, Node: w.member, Commands: commands, Leaving: w.leaving.Done()})
+	return nil
+}

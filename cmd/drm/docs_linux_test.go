@@ -1,0 +1,276 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/term"
+	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
+)
+
+// What docs/operations.md shows is what happens, and so is what testdata/operations.txt has beside that. Both are
+// written by go test ./cmd/drm -run TestOperations -update.
+func TestOperations(t *testing.T) {
+	long.Only(t)
+	t.Parallel()
+	page, more := transcript{path: "../../docs/operations.md"}, transcript{path: "testdata/operations.txt"}
+	page.read(t)
+	more.read(t)
+	s := newSite(t)
+	s.start("a --zone=eu-1 --label=disk=ssd", "b --zone=eu-2 --capacity=3", "c --zone=eu-3")
+	s.put("websocket", "fast", `, "requires": {"disk": "ssd"}`)
+	for i := range 6 {
+		s.put("websocket", fmt.Sprintf("r%d", i+1), "")
+	}
+	s.open(7)
+	s.even()
+	s.put("websocket", "big", `, "requires": {"zone": "eu-2"}, "weight": 9`)
+	s.put("websocket", "far", `, "requires": {"zone": "us-1"}`)
+	s.put("webscoket", "typo", "")
+	s.put("websocket", "eu/btc", "")
+	for _, part := range snippets.FindAllStringSubmatch(page.is, -1) {
+		if prepare := map[string]func(){
+			"shell refused": s.even, "shell trouble": func() { s.ail("sick") }, "shell deliveries": s.sell,
+			"shell decide": func() { s.shop.mended.Store(true) },
+		}[part[1]]; prepare != nil {
+			prepare()
+		}
+		page.play(s, part[1])
+		more.play(s, part[1])
+	}
+	s.delivered()
+	s.open(7)
+	page.check(t)
+	more.check(t)
+}
+
+// transcript is a file that shows commands and what they say.
+type transcript struct{ path, is, want string }
+
+func (f *transcript) read(t *testing.T) {
+	t.Helper()
+	text, err := os.ReadFile(f.path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.is, f.want = string(text), string(text)
+}
+
+// play gives the commands of a part, if the file has it.
+func (f *transcript) play(s *site, name string) {
+	s.t.Helper()
+	for _, part := range snippets.FindAllStringSubmatch(f.is, -1) {
+		if part[1] == name {
+			f.want = fill(s.t, f.want, name, "```console\n"+s.play(part[2])+"```\n")
+		}
+	}
+}
+
+func (f *transcript) check(t *testing.T) {
+	t.Helper()
+	if *update {
+		if err := os.WriteFile(f.path, []byte(f.want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if f.is != f.want {
+		t.Errorf("%s is not what happens; if it should be, run: go test ./cmd/drm -run TestOperations -update\n%s", f.path, f.want)
+	}
+}
+
+// even waits until each node has its part.
+func (s *site) even() {
+	s.t.Helper()
+	eventually(s.t, "each has its part", func() bool {
+		held, err := s.Held(s.ctx)
+		return err == nil && min(held["a"], held["b"], held["c"]) == 2 && max(held["a"], held["b"], held["c"]) == 3
+	})
+}
+
+// ail puts a resource that can't connect, and returns when its holder has said so.
+func (s *site) ail(id string) {
+	s.t.Helper()
+	key := cluster.Key{Kind: "websocket", ID: id}
+	ctx, cancel := context.WithCancel(s.ctx)
+	defer cancel()
+	noted := s.etcd.Watch(ctx, "/drm/"+cluster.StatusPath(key))
+	spec := `{"url": "ws://127.0.0.1:1/", "reconnect": {"initial": "1h", "max": "1h"}}`
+	if err := s.Put(ctx, cluster.ResourcePath(key), spec); err != nil {
+		s.t.Fatal(err)
+	}
+	for answer := range noted {
+		for _, event := range answer.Events {
+			if strings.Contains(string(event.Kv.Value), "backing_off") {
+				return
+			}
+		}
+	}
+	s.t.Fatal("no trouble was noted")
+}
+
+var (
+	snippets  = regexp.MustCompile("(?s)<!-- (shell [^\n]*) -->\n```console\n(.*?)```\n<!-- end -->\n")
+	drainLine = regexp.MustCompile(`(?m)^\w+: (\d+ of \d+ still here|it holds nothing).*\n`)
+	loopback  = regexp.MustCompile(`127\.0\.0\.1:\d+`)
+	varying   = []struct {
+		what *regexp.Regexp
+		as   string
+	}{
+		{regexp.MustCompile(`\d[0-9hms]* ago`), "3s ago"},
+		{regexp.MustCompile(`\bdevel\b`), "v0.9.0"},
+		{regexp.MustCompile(`revision \d+`), "revision 48213"},
+		{regexp.MustCompile(`\d\d:\d\d:\d\d  \d+ `), "20:15:04  48100 "},
+		{regexp.MustCompile(`(→ \w+)  +(<1ms|[0-9.]+m?s)`), "$1  3ms"},
+		{regexp.MustCompile(`in (1h|[45]\dm)[0-9hms]+`), "in 58m12s"},
+		{regexp.MustCompile(`the next in [0-9hms]+`), "the next in 43m52s"},
+		{regexp.MustCompile(`ago  +[0-9.]+m?s`), "ago  4ms"},
+		{regexp.MustCompile(`taken up to \d+`), "taken up to 1041"},
+		{regexp.MustCompile(`since 20[0-9TZ:-]+`), "since 2026-11-24T08:00:00Z"},
+	}
+)
+
+// play gives the commands of a transcript again and returns them with what is said now.
+func (s *site) play(transcript string) string {
+	s.t.Helper()
+	out := new(strings.Builder)
+	for line := range strings.Lines(transcript) {
+		command, ok := strings.CutPrefix(line, "$ drm ")
+		if !ok {
+			continue
+		}
+		var code int
+		var stdout, stderr string
+		eventually(s.t, "each holder answers drm get in time", func() bool { // on a busy machine, a second may not be enough
+			code, stdout, stderr = call(s.env, words(command)...)
+			return !strings.Contains(stderr, "LAST-MESSAGE is unknown")
+		})
+		said := stdout + drainLine.ReplaceAllString(stderr, "")
+		said = loopback.ReplaceAllStringFunc(said, s.address)
+		for _, v := range varying {
+			said = v.what.ReplaceAllString(said, v.as)
+		}
+		said = realign(said)
+		if code != exitOK {
+			said += fmt.Sprintf("(exit code %d)\n", code)
+		}
+		out.WriteString(line + said)
+	}
+	return out.String()
+}
+
+// address stands for a node's, on a machine of its own and as long as the real one.
+func (s *site) address(listens string) string {
+	for i, n := range s.Nodes() {
+		if n.Address == listens {
+			return fmt.Sprintf("10.0.10.%d:7376", 21+i)
+		}
+	}
+	if s.shop != nil && listens == s.shop.host {
+		return "10.0.10.99:8080"
+	}
+	return listens
+}
+
+// realign lays tables out anew whose cells were replaced: those whose first line is in capitals.
+func realign(text string) string {
+	blocks := strings.Split(text, "\n\n")
+	for i, block := range blocks {
+		if head, _, _ := strings.Cut(block, "\n"); head != strings.ToUpper(head) || !strings.Contains(head, "  ") {
+			continue
+		}
+		var rows [][]string
+		rest := ""
+		for line := range strings.Lines(block) {
+			row := columns.Split(strings.TrimSpace(line), -1)
+			if rest != "" || len(rows) > 0 && len(row) < len(rows[0]) { // the table has ended
+				rest += line
+				continue
+			}
+			rows = append(rows, row)
+		}
+		blocks[i] = string(new(term.Grid).Lay(rows, 0)) + rest
+		if i < len(blocks)-1 {
+			blocks[i] = strings.TrimSuffix(blocks[i], "\n")
+		}
+	}
+	return strings.Join(blocks, "\n\n")
+}
+
+var columns = regexp.MustCompile(`  +`)
+
+// words divides a command line as a shell does, as far as the page needs it.
+func words(line string) []string {
+	var all []string
+	for i, quoted := range strings.Split(strings.TrimSpace(line), "'") {
+		if i%2 == 1 {
+			all = append(all, quoted)
+		} else {
+			all = append(all, strings.Fields(quoted)...)
+		}
+	}
+	return all
+}
+
+// What the README shows of webhooks: what drm receive says is put, events are published, and the node that delivers
+// them is killed in the middle. Each comes once, whoever sends it.
+func TestTourOfWebhooks(t *testing.T) {
+	t.Parallel()
+	const events = 2000
+	dev := start(t, newDRMCmd([]string{"TMPDIR=" + t.TempDir()}, "dev", "--etcd-listen", "127.0.0.1:0", "--listen", "127.0.0.1:0"))
+	etcd, workers := "", map[string]int{}
+	for line := ""; line != "Ctrl-C ends everything."; line = dev.line(t) {
+		if found := regexp.MustCompile(`^  etcd +http://(\S+)`).FindStringSubmatch(line); found != nil {
+			etcd = found[1]
+		}
+		if found := nodePids.FindStringSubmatch(line); found != nil {
+			workers[found[1]], _ = strconv.Atoi(found[2])
+		}
+	}
+	client := etcdtest.Client(t, []string{etcd})
+	receiver := start(t, newDRMCmd(nil, "receive", "--listen", "127.0.0.1:0"))
+	put := receiver.until(t, `^  .+ put (\S+) '(.*)'$`)
+	if _, err := client.Put(t.Context(), "/drm/resources/"+put[1], put[2]); err != nil {
+		t.Fatal(err)
+	}
+	var lines strings.Builder
+	for i := range events {
+		fmt.Fprintf(&lines, "%d\n", i)
+	}
+	var publishing sync.WaitGroup
+	defer publishing.Wait()
+	publishing.Go(func() {
+		p := process{env: reaching(etcd), stdin: strings.NewReader(lines.String()), stdout: new(strings.Builder), stderr: os.Stderr}
+		if code := run(p, []string{"publish", "orders"}); code != exitOK {
+			t.Errorf("publish ends with %d", code)
+		}
+	})
+	for range events / 10 {
+		receiver.until(t, `attempt 1  epoch \d+  signature good`)
+	}
+	answer, err := client.Get(t.Context(), "/drm/"+cluster.ClaimPath(cluster.Key{Kind: "webhook", ID: "shop"}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var claim cluster.ClaimValue
+	if len(answer.Kvs) != 1 || json.Unmarshal(answer.Kvs[0].Value, &claim) != nil {
+		t.Fatalf("who holds the webhook? %v", answer.Kvs)
+	}
+	if err := syscall.Kill(workers[claim.Node], syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	tally := receiver.until(t, fmt.Sprintf(`^%d events in .*`, events))[0]
+	t.Log(tally)
+	want := regexp.MustCompile(fmt.Sprintf(`^%[1]d events in %[1]d POSTs, each once; signatures: %[1]d good, 0 bad; \d+ under epoch \d+, \d+ under epoch \d+`, events))
+	if !want.MatchString(tally) {
+		t.Errorf("the receiver says %s\nwant %s", tally, want)
+	}
+}

@@ -1,0 +1,79 @@
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/spf13/pflag"
+
+	"github.com/drm-cluster/drm/lease"
+)
+
+// A file is read as systemd, Docker and shells read it; what they take for different things, and what is meant for drm
+// and is none, is an error that shows no value.
+func TestEnvFilesAsWritten(t *testing.T) {
+	path := t.TempDir() + "/env"
+	for line, want := range map[string]string{
+		"DRM_NODE=a/b":         "a/b",
+		"\ufeffDRM_NODE=a/b\r": "a/b",
+		"\xff\xfeD\x00R\x00M\x00_\x00N\x00O\x00D\x00E\x00=\x00a\x00/\x00b\x00": "a/b",
+		"export DRM_NODE=a/b":         "a/b",
+		`DRM_NODE="a/b" # mine`:       "a/b",
+		`DRM_NODE='a/$b'`:             "a/$b",
+		`DRM_NODE="a/\"b\$"`:          `a/\"b$`,
+		"; DRM_NODE=x\nDRM_NODE=a/b":  "a/b",
+		"PATH=/bin # x\nDRM_NODE=a/b": "a/b",
+		"DRM_NODE=hush # mine":        "has a # in its value",
+		"DRM_NODE=${HOSTNAME}":        "has a ${…}",
+		`DRM_NODE="hush`:              "has a quote without its end",
+		`DRM_NODE="hush"ed`:           "goes on after its closing quote",
+		`DRM_NODE=hush\`:              `ends in \`,
+		"DRM_NODE=hush DRM_ZONE=b":    "has another variable in its value",
+		"drm_node=hush":               "drm_node is not read; write DRM_NODE",
+		"DRM_NODE = hush":             `"DRM_NODE" is not read so; write DRM_NAME=value`,
+		"DRM_NODE: hush":              `"DRM_NODE" is not read so`,
+		`$env:DRM_NODE="hush"`:        `DRM_NODE" is not read so`,
+		"Environment=DRM_NODE=hush":   `"Environment=DRM_NODE" is not read so`,
+		"M\xfcnchen=1\nDRM_NODE=a/b":  "is not valid UTF-8",
+	} {
+		if err := os.WriteFile(path, []byte(line), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		code, _, said := call(nil, "run", "--env-file", path)
+		if code != exitConfig || !strings.Contains(said, want) || strings.Contains(said, "hush") {
+			t.Errorf("%q: code %d: %s; want %q", line, code, said, want)
+		}
+	}
+}
+
+// Variables of etcdctl count in the file as they do elsewhere.
+func TestEnvFileOfEtcdctl(t *testing.T) {
+	t.Parallel()
+	path := t.TempDir() + "/env"
+	if err := os.WriteFile(path, []byte("ETCDCTL_ENDPOINTS=127.0.0.1:3\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if code, _, said := call(nil, "get", "--env-file", path); code != exitUnreachable || !strings.Contains(said, "127.0.0.1:3") {
+		t.Errorf("code %d: %s", code, said)
+	}
+}
+
+func TestSpacesInLists(t *testing.T) {
+	for _, cmd := range newRoot(process{}).Commands() {
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			input := map[string]string{"list": " a=1, b=x y ,", "key=value": " a=1, b = x y ,"}[f.Value.Type()]
+			if input != "" && (f.Value.Set(input) != nil || f.Value.String() != "a=1,b=x y") {
+				t.Errorf("drm %s --%s %q is read as %q", cmd.Name(), f.Name, input, f.Value)
+			}
+			if strings.HasSuffix(f.Value.Type(), "Slice") || strings.HasPrefix(f.Value.Type(), "stringTo") {
+				t.Errorf("drm %s --%s keeps spaces; use list or pairs", cmd.Name(), f.Name)
+			}
+		})
+	}
+	env := map[string]string{"ETCDCTL_ENDPOINTS": "a:1, b:2,", "ETCDCTL_INSECURE_TRANSPORT": "false"}
+	cfg, err := lease.FromEnv(func(name string) (string, bool) { return env[name], true })
+	if err != nil || strings.Join(cfg.Endpoints, ",") != "https://a:1,https://b:2" {
+		t.Errorf("ETCDCTL_ENDPOINTS is read as %q: %v", cfg.Endpoints, err)
+	}
+}

@@ -1,0 +1,206 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/internal/term"
+	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/resources/websocket"
+)
+
+// tailCommand prints the messages of a resource.
+type tailCommand struct {
+	sender
+	limit, printed uint
+}
+
+var errLimitReached = errors.New("--limit is reached")
+
+func newTail(p process) *cobra.Command {
+	o := &tailCommand{sender: sender{operator: newOperator(p)}}
+	cmd := &cobra.Command{
+		Use:   "tail KIND/ID",
+		Short: "Print the messages of a resource as they arrive",
+		Long: "Print the messages of a feed, or the events that a webhook delivers, one per line, from whichever node holds the resource.\n" +
+			"Moves and skipped messages are reported on standard error. A tail never slows the resource: it skips messages instead.\n" +
+			"It connects to the holder's --listen address, and needs the permission operate there.",
+		Example: "  drm tail websocket/trades\n  drm tail websocket/trades --limit 10 -o json | jq .time",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			key, err := o.keyOf(args[0])
+			if err != nil {
+				return err
+			}
+			return o.do(func(ctx context.Context) error {
+				if err := o.followResource(ctx, key); ctx.Err() == nil && !errors.Is(err, errLimitReached) {
+					return err
+				}
+				return nil
+			})
+		},
+	}
+	o.operator.define(cmd.Flags())
+	o.defineOutput(cmd.Flags())
+	o.credentials.define(cmd.Flags())
+	cmd.Flags().UintVar(&o.limit, "limit", 0, "exit after this many messages (default: run until Ctrl-C)")
+	return cmd
+}
+
+func (o *tailCommand) followResource(ctx context.Context, key cluster.Key) error {
+	caller, err := o.caller()
+	if err != nil {
+		return err
+	}
+	first, err := o.report(ctx, key)
+	if err != nil {
+		return err
+	}
+	var latest atomic.Pointer[cluster.ResourceInfo]
+	latest.Store(&first.ResourceInfo)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watching.Go(func() {
+		cancel(o.control.Watch(ctx, func(s *cluster.Snapshot) bool {
+			info, _ := s.Resource(key)
+			latest.Store(&info)
+			return true
+		}))
+	})
+	locate := func(context.Context) (cluster.ResourceInfo, error) {
+		if info := latest.Load(); info.SpecRev != 0 {
+			return *info, nil
+		}
+		return cluster.ResourceInfo{}, cluster.ErrNoResource
+	}
+	read := func(ctx context.Context, info cluster.ResourceInfo, emit func([]server.TailEvent) error) error {
+		return server.ReadTail(ctx, caller, info, emit)
+	}
+	return server.Tail{Locate: locate, Read: read}.Run(ctx, o.printEvents)
+}
+
+func (o *tailCommand) printEvents(events []server.TailEvent) error {
+	for _, e := range events {
+		if e.Message == nil {
+			o.warn(e.Detail)
+			continue
+		}
+		if _, err := fmt.Fprintln(o.stdout, text.Visible(o.formatMessage(e))); err != nil {
+			return err
+		}
+		if shown := len(e.Text) + len(e.Binary); shown < e.Size {
+			o.warn(fmt.Sprintf("the message above is truncated to %d of %d bytes", shown, e.Size))
+		}
+		o.printed++
+		if o.printed == o.limit {
+			return errLimitReached
+		}
+	}
+	return nil
+}
+
+func (o *tailCommand) formatMessage(e server.TailEvent) string {
+	var compact bytes.Buffer
+	switch {
+	case o.output == "json":
+		line, _ := json.Marshal(e) // it was decoded from JSON
+		return string(line)
+	case e.Binary != nil:
+		return "base64:" + base64.StdEncoding.EncodeToString(e.Binary)
+	case json.Compact(&compact, []byte(e.Text)) == nil:
+		return compact.String()
+	}
+	return e.Text
+}
+
+const (
+	// maxSend is how much of the standard input is read: more than a node takes, which then says so.
+	maxSend = 2 << 20
+	// sendTimeout is how long the holder may take.
+	sendTimeout = 15 * time.Second
+)
+
+func newSend(p process) *cobra.Command {
+	o := &sender{operator: newOperator(p)}
+	binary := false
+	cmd := &cobra.Command{
+		Use:   "send KIND/ID [TEXT]",
+		Short: "Send a message on a websocket that is held",
+		Long: "Send a message to the other side of a websocket, by the node that holds it: the text given, or else the standard input.\n" +
+			"It returns when the message is written to the connection. The node's --listen address must be within reach.",
+		Example: "  drm send websocket/trades '{\"op\":\"subscribe\",\"args\":[\"btc\"]}'\n  drm send websocket/trades --binary < message.bin",
+		Args:    cobra.RangeArgs(1, 2),
+		RunE: func(_ *cobra.Command, args []string) error {
+			key, err := o.keyOfKind(args[0], websocket.Kind, "send")
+			if err != nil {
+				return err
+			}
+			message := []byte(args[len(args)-1])
+			if len(args) == 1 {
+				p.await("the message")
+				if message, err = io.ReadAll(io.LimitReader(p.stdin, maxSend)); err != nil {
+					return exits(exitError, fmt.Errorf("read message: %w", err))
+				}
+			}
+			return o.do(func(ctx context.Context) error { return o.send(ctx, key, message, binary) })
+		},
+	}
+	o.operator.define(cmd.Flags())
+	o.credentials.define(cmd.Flags())
+	cmd.Flags().BoolVar(&binary, "binary", false, "send a binary message, not text")
+	return cmd
+}
+
+// send has the holder of a websocket send a message.
+func (o *sender) send(ctx context.Context, key cluster.Key, message []byte, binary bool) error {
+	info, err := o.report(ctx, key)
+	if err != nil {
+		return err
+	}
+	if info.Holder == "" || info.Address == "" {
+		return fmt.Errorf("nobody holds %s now; drm explain %s says why", key, key)
+	}
+	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
+	defer cancel()
+	caller, err := o.caller()
+	if err != nil {
+		return err
+	}
+	sort := ""
+	if binary {
+		sort = "application/octet-stream"
+	}
+	answer, err := caller.Send(ctx, info.ResourceInfo, sort, message, "")
+	if err != nil {
+		return fmt.Errorf("ask node %s at %s: %w", info.Holder, info.Address, err)
+	}
+	defer answer.Body.Close()
+	var said struct {
+		Node  string `json:"node"`
+		Epoch string `json:"epoch"`
+		Error string `json:"error"`
+	}
+	if err := json.NewDecoder(answer.Body).Decode(&said); err != nil {
+		return fmt.Errorf("read the answer of node %s at %s (%s): %w", info.Holder, info.Address, answer.Status, err)
+	}
+	if answer.StatusCode != http.StatusOK {
+		return errors.New(said.Error)
+	}
+	_, err = fmt.Fprintf(o.stdout, "%s: sent by %s under epoch %s\n", key, term.Plain(said.Node), term.Plain(said.Epoch))
+	return err
+}

@@ -1,0 +1,347 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/specfile"
+	"github.com/drm-cluster/drm/internal/term"
+	"github.com/drm-cluster/drm/internal/text"
+)
+
+func newPut(p process) *cobra.Command {
+	o := newOperator(p)
+	cmd := &cobra.Command{
+		Use:   "put KIND/ID [SPEC]",
+		Short: "Put a resource, or change it",
+		Long: "Put a resource for nodes to hold, or give it another spec, in the place of whatever it has. The spec is JSON or YAML, and\n" +
+			"without SPEC it is the standard input. One of a kind that drm knows is refused if it is wrong, as drm validate says it.",
+		Example: "  drm put websocket/trades '{\"url\":\"wss://stream.example.com/ws\"}'\n  drm put websocket/trades < trades.yaml",
+		Args:    cobra.RangeArgs(1, 2),
+		RunE: func(_ *cobra.Command, args []string) error {
+			key, err := o.keyOf(args[0])
+			if err != nil {
+				return err
+			}
+			text := []byte(strings.Join(args[1:], ""))
+			if len(args) == 1 {
+				p.await("the spec")
+				if text, err = specfile.Read("-", p.stdin); err != nil {
+					return exits(exitError, fmt.Errorf("read spec: %w", err))
+				}
+			}
+			spec, wrong := specfile.Check(key.Kind, key.String(), text)
+			if wrong != nil {
+				return exits(exitError, errors.Join(wrong...))
+			}
+			return o.do(func(ctx context.Context) error {
+				if err := o.control.Put(ctx, key, spec); err != nil {
+					return err
+				}
+				_, err := fmt.Fprintf(o.stdout, "%s is put\n", key)
+				return err
+			})
+		},
+	}
+	o.define(cmd.Flags())
+	return cmd
+}
+
+func newEdit(p process) *cobra.Command {
+	o := newOperator(p)
+	cmd := &cobra.Command{
+		Use:   "edit KIND/ID",
+		Short: "Change the spec of a resource in an editor",
+		Long: "Change the spec of a resource in the editor that $VISUAL or $EDITOR names, else vi. A spec that is refused is opened again, with\n" +
+			"the reason above it; so is one that somebody else has changed meanwhile. To give up, save it as it is, or empty.",
+		Args: cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			key, err := o.keyOf(args[0])
+			if err != nil {
+				return err
+			}
+			return o.do(func(ctx context.Context) error { return o.edit(ctx, key) })
+		},
+	}
+	o.define(cmd.Flags())
+	return cmd
+}
+
+func (o *operator) edit(ctx context.Context, key cluster.Key) error {
+	now, err := o.spec(ctx, key)
+	if err != nil {
+		return err
+	}
+	file, err := os.CreateTemp("", "drm-"+key.Kind+"-*.json")
+	if err != nil {
+		return err
+	}
+	file.Close()
+	err = o.editIn(ctx, key, now, file.Name())
+	if err != nil {
+		return fmt.Errorf("%w\nWhat you have written is in %s", err, file.Name())
+	}
+	return os.Remove(file.Name())
+}
+
+// editIn has a spec edited in a file until it is put or given up.
+func (o *operator) editIn(ctx context.Context, key cluster.Key, now cluster.Record, file string) error {
+	shown, overtaken := readable(now.Value), false
+	var reasons []error
+	for {
+		written, err := o.editor(file, append(note(reasons), shown...))
+		if err != nil {
+			return err
+		}
+		same := bytes.Equal(written, shown) && !overtaken
+		if len(bytes.TrimSpace(written)) == 0 || same && reasons == nil {
+			_, err := fmt.Fprintf(o.stdout, "%s is left as it is\n", key)
+			return err
+		}
+		if same {
+			return errors.Join(append(reasons, fmt.Errorf("%s is left as it is", key))...)
+		}
+		shown, overtaken = written, false
+		spec, wrong := specfile.Check(key.Kind, "spec", written)
+		if wrong != nil {
+			reasons = append([]error{errors.New("it is refused; lines are counted from the first below this note")}, wrong...)
+			continue
+		}
+		done, err := o.control.Replace(ctx, now, spec)
+		if err != nil {
+			return err
+		}
+		if done {
+			_, err := fmt.Fprintf(o.stdout, "%s is changed\n", key)
+			return err
+		}
+		was := now.Value
+		if now, err = o.spec(ctx, key); err != nil {
+			return err
+		}
+		overtaken, reasons = true, []error{errors.New("somebody else has changed it meanwhile, as follows; save yours to have it in the place of theirs")}
+		for _, line := range specfile.Difference(key.Kind, was, now.Value) {
+			reasons = append(reasons, errors.New(line))
+		}
+	}
+}
+
+// readable returns a spec in several lines, with the digits and the order that it has.
+func readable(spec []byte) []byte {
+	if clean, err := text.UTF8(spec); err == nil {
+		spec = clean
+	}
+	var laid bytes.Buffer
+	if bytes.ContainsRune(bytes.TrimSpace(spec), '\n') || json.Indent(&laid, spec, "", "  ") != nil {
+		return spec
+	}
+	return append(bytes.TrimSpace(laid.Bytes()), '\n')
+}
+
+const noteSign = "# "
+
+// note says above a text why it is opened again. It is no part of the text, whose lines are counted without it.
+func note(reasons []error) (all []byte) {
+	for _, reason := range reasons {
+		all = append(all, noteSign+term.Plain(reason.Error())+"\n"...)
+	}
+	return all
+}
+
+func withoutNote(written []byte) []byte {
+	for bytes.HasPrefix(written, []byte(noteSign)) {
+		_, written, _ = bytes.Cut(written, []byte("\n"))
+	}
+	return written
+}
+
+// editor has a text edited, and returns what was saved.
+func (o *operator) editor(file string, content []byte) ([]byte, error) {
+	if err := os.WriteFile(file, content, 0o600); err != nil {
+		return nil, err
+	}
+	program := cmp.Or(o.etcdSettings.env["VISUAL"], o.etcdSettings.env["EDITOR"], "vi")
+	cmd := exec.Command("sh", "-c", program+` "$1"`, "sh", file) // it may have arguments of its own, as in "code --wait"
+	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = o.process.env, o.stdin, term.Raw(o.stdout), term.Raw(o.stderr)
+	if err := cmd.Run(); err != nil {
+		return nil, fmt.Errorf("the editor %q, of $VISUAL or $EDITOR, failed: %w", program, err)
+	}
+	written, err := os.ReadFile(file)
+	return withoutNote(written), err
+}
+
+func newRemove(p process) *cobra.Command {
+	o := newOperator(p)
+	cmd := &cobra.Command{
+		Use:     "remove KIND/ID...",
+		Aliases: []string{"delete"},
+		Short:   "Remove resources: their holders stop them",
+		Long: "Remove resources. Their holders stop them, and values that a program has saved for them are forgotten. What built-in kinds keep,\n" +
+			"such as cursors and undelivered events, is deleted after the grace of trim/topics, ten minutes by default; a resource that is\n" +
+			"put again before that goes on where it was. drm pause keeps everything. If one fails, the others are done all the same.",
+		Example: "  drm remove websocket/trades webhook/shop",
+		Args:    cobra.MinimumNArgs(1),
+		RunE:    o.eachKey(o.remove),
+	}
+	o.define(cmd.Flags())
+	return cmd
+}
+
+func (o *operator) remove(ctx context.Context, key cluster.Key) error {
+	if err := o.control.Remove(ctx, key); err != nil {
+		return o.suggestIfMissing(ctx, key, err)
+	}
+	_, err := fmt.Fprintf(o.stdout, "%s is removed\n", key)
+	return err
+}
+
+func newPause(p process) *cobra.Command {
+	o := newOperator(p)
+	cmd := &cobra.Command{
+		Use:   "pause KIND/ID...",
+		Short: "Have nobody hold resources, until drm resume",
+		Long: "Have nobody hold resources, until drm resume. What was kept for them stays: cursors, and the events that a webhook has still to\n" +
+			"deliver. It sets \"paused\" in their specs, of which all else stays as it is written. If one fails, the others are done all the same.",
+		Example: "  drm pause webhook/shop",
+		Args:    cobra.MinimumNArgs(1),
+		RunE:    o.eachKey(func(ctx context.Context, key cluster.Key) error { return o.setPaused(ctx, key, true) }),
+	}
+	o.define(cmd.Flags())
+	return cmd
+}
+
+func newResume(p process) *cobra.Command {
+	o := newOperator(p)
+	cmd := &cobra.Command{
+		Use:   "resume KIND/ID...",
+		Short: "Have resources held again that were paused",
+		Args:  cobra.MinimumNArgs(1),
+		RunE:  o.eachKey(func(ctx context.Context, key cluster.Key) error { return o.setPaused(ctx, key, false) }),
+	}
+	o.define(cmd.Flags())
+	return cmd
+}
+
+func (o *operator) setPaused(ctx context.Context, key cluster.Key, paused bool) error {
+	changed, err := o.control.SetPaused(ctx, key, paused)
+	if err != nil {
+		return o.suggestIfMissing(ctx, key, err)
+	}
+	said := map[bool]string{true: "is paused", false: "is resumed"}
+	if !changed {
+		said = map[bool]string{true: "was paused already", false: "was not paused already"}
+	}
+	_, err = fmt.Fprintln(o.stdout, key, said[paused])
+	return err
+}
+
+func newRestart(p process) *cobra.Command {
+	o := newOperator(p)
+	cmd := &cobra.Command{
+		Use:   "restart KIND/ID...",
+		Short: "Reconnect resources, healthy ones too",
+		Long: "Stop each resource gracefully and start it again on the same node, under a new epoch. Its cursor and saved values are kept.\n" +
+			"The command returns when the old run has ended; drm get shows whether the new one connects.",
+		Example: "  drm restart websocket/trades",
+		Args:    cobra.MinimumNArgs(1),
+		RunE: o.eachKey(func(ctx context.Context, key cluster.Key) error {
+			next, err := o.control.Restart(ctx, key)
+			if err != nil {
+				return o.suggestIfMissing(ctx, key, err)
+			}
+			_, err = fmt.Fprintf(o.stdout, "%s is restarted on %s under epoch %d\n", key, term.Plain(next.Node), next.Epoch)
+			return err
+		}),
+	}
+	o.define(cmd.Flags())
+	return cmd
+}
+
+func newRetry(p process) *cobra.Command {
+	var (
+		o    = newOperator(p)
+		all  bool
+		kind string
+	)
+	cmd := &cobra.Command{
+		Use:   "retry KIND/ID... | --all",
+		Short: "Try again what has failed or was given up, now",
+		Long: "Try again what has failed or was given up, now instead of when its backoff ends; the count of failures begins anew.\n" +
+			"It works by putting the spec again as it is, which etcdctl can do as well. What is not in trouble stays as it is;\n" +
+			"what such a webhook has waiting for another attempt is tried now.",
+		Example: "  drm retry websocket/btc\n  drm retry --all --kind websocket",
+		RunE: func(_ *cobra.Command, args []string) error {
+			keys, err := o.parseKeys(args)
+			switch {
+			case err != nil:
+				return err
+			case all == (len(keys) > 0):
+				return exits(exitUsage, errors.New("name the resources, such as websocket/btc, or all of them by --all"))
+			case kind != "" && !all:
+				return exits(exitUsage, errors.New("--kind goes with --all"))
+			}
+			return o.do(func(ctx context.Context) error {
+				if all {
+					return o.retryAll(ctx, kind)
+				}
+				return o.retry(ctx, keys)
+			})
+		},
+	}
+	o.define(cmd.Flags())
+	cmd.Flags().BoolVar(&all, "all", false, "all that is in trouble")
+	cmd.Flags().StringVar(&kind, "kind", "", "of --all, only those of this kind")
+	return cmd
+}
+
+func (o *operator) retry(ctx context.Context, keys []cluster.Key) error {
+	for _, key := range keys {
+		result, err := o.control.Retry(ctx, key)
+		if err != nil {
+			return o.suggestIfMissing(ctx, key, err)
+		}
+		if err := o.printRetry(result); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (o *operator) retryAll(ctx context.Context, kind string) error {
+	retried, err := o.control.RetryAll(ctx, kind)
+	for _, result := range retried {
+		err = cmp.Or(err, o.printRetry(result))
+	}
+	if err == nil && len(retried) == 0 {
+		_, err = fmt.Fprintln(o.stdout, "nothing is in trouble that could be tried again")
+	}
+	return err
+}
+
+func (o *operator) printRetry(r control.Retry) error {
+	said := "is not in trouble"
+	switch s := r.Status; {
+	case r.Events > 0:
+		said += fmt.Sprintf("; events that waited for another attempt, and are tried now: %d", r.Events)
+	case s == nil:
+	case r.Retried:
+		said = fmt.Sprintf("is tried again; it was %s on %s: %s", s.State, s.Node, s.Error)
+	case s.Error != "":
+		said = "is not tried again, since its newest spec is invalid; put one that is right: " + s.Error
+	default:
+		said = "is done; to run it again, change its spec, or remove it and put it again"
+	}
+	_, err := fmt.Fprintln(o.stdout, r.Key, term.Plain(said))
+	return err
+}

@@ -1,0 +1,461 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/term"
+	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/resources/webhook"
+	"github.com/drm-cluster/drm/state"
+)
+
+// deliveriesView is what of a webhook's deliveries is to be shown.
+type deliveriesView struct {
+	*operator
+	states []webhook.State
+	since  time.Duration
+	limit  int
+}
+
+func newDeliveries(p process) *cobra.Command {
+	v := &deliveriesView{operator: newOperator(p)}
+	chosen := map[webhook.State]*bool{}
+	cmd := &cobra.Command{
+		Use:   "deliveries KIND/ID [EVENT]",
+		Short: "Show what became of the events of a webhook",
+		Long: "Show how far a webhook has come, which events are on their way, wait, are in doubt or dead and why, and its last attempts.\n" +
+			"With an EVENT (its id, TOPIC/ID or its ref), show what became of that one, for as long as it is in the log: pending, sending,\n" +
+			"waiting, in doubt, dead, delivered, dropped, skipped or unknown.",
+		Example: "  drm deliveries webhook/shop\n  drm deliveries webhook/shop orders/o-1\n  drm deliveries webhook/shop --dead --since 1h -o json | jq -r '.events[].event'",
+		Args:    cobra.RangeArgs(1, 2),
+		RunE: func(_ *cobra.Command, args []string) error {
+			key, err := v.keyOfKind(args[0], webhook.Kind, "deliver events")
+			if err != nil {
+				return err
+			}
+			for _, s := range webhook.States() {
+				if *chosen[s] {
+					v.states = append(v.states, s)
+				}
+			}
+			switch {
+			case len(args) == 1:
+				return v.do(func(ctx context.Context) error { return v.show(ctx, key) })
+			case len(v.states) > 0 || v.since > 0:
+				return exits(exitUsage, errors.New("name an event, or choose events with flags, but not both"))
+			}
+			return v.do(func(ctx context.Context) error { return v.showEvent(ctx, key, args[1]) })
+		},
+	}
+	f := cmd.Flags()
+	v.define(f)
+	v.defineOutput(f)
+	for _, s := range webhook.States() {
+		chosen[s] = f.Bool(strings.ReplaceAll(string(s), "_", "-"), false, "only events that are "+strings.ReplaceAll(string(s), "_", " "))
+	}
+	f.DurationVar(&v.since, "since", 0, "only what has happened in this time, such as 1h (default: all)")
+	f.IntVar(&v.limit, "limit", 100, "how many events to show; 0 for all")
+	return cmd
+}
+
+// shownDeliveries is a webhook with what is on record of its deliveries.
+type shownDeliveries struct {
+	control.Resource
+	webhook.Deliveries
+	Left int `json:"left,omitempty"` // events beyond the limit
+}
+
+func (v *deliveriesView) show(ctx context.Context, key cluster.Key) error {
+	h, err := v.report(ctx, key)
+	if err != nil {
+		return err
+	}
+	d, err := v.webhooks().Look(ctx, key.ID)
+	if err != nil {
+		return err
+	}
+	var since time.Time
+	if v.since > 0 {
+		since = time.Now().Add(-v.since)
+	}
+	all := shownDeliveries{Resource: h, Deliveries: d}
+	all.Left = all.Narrow(v.states, since, v.limit)
+	if v.output == "json" {
+		return v.print(all, nil)
+	}
+	_, err = v.stdout.Write(v.prose(all.facts()))
+	if err == nil && len(all.Events) > 0 {
+		_, err = fmt.Fprintf(v.stdout, "\n%s", v.table(eventRows(all.Events)))
+	}
+	if err == nil && all.Left > 0 {
+		_, err = fmt.Fprintf(v.stdout, "… and %d more; --limit 0 shows all\n", all.Left)
+	}
+	if err == nil && len(all.Attempts) > 0 {
+		_, err = fmt.Fprintf(v.stdout, "\n%s", v.table(attemptRows(all.Attempts)))
+	}
+	if err == nil && len(all.Aside) > 0 {
+		rows := [][]string{{"PUT ASIDE OF", "REASON"}}
+		for _, a := range all.Aside {
+			rows = append(rows, []string{a.Name(), a.Reason})
+		}
+		_, err = fmt.Fprintf(v.stdout, "\n%s", v.table(rows))
+	}
+	return err
+}
+
+// showEvent prints what became of one event.
+func (v *deliveriesView) showEvent(ctx context.Context, key cluster.Key, name string) error {
+	fate, err := v.webhooks().Find(ctx, key.ID, name)
+	switch {
+	case errors.Is(err, webhook.ErrWrong):
+		return exits(exitUsage, err)
+	case err != nil:
+		return err
+	case v.output == "json":
+		return v.print(fate, nil)
+	}
+	_, err = v.stdout.Write(v.table(eventRows([]webhook.Delivery{fate.Delivery})))
+	if err == nil && len(fate.Recent) > 0 {
+		_, err = fmt.Fprintf(v.stdout, "\n%s", v.table(attemptRows(fate.Recent)))
+	}
+	return err
+}
+
+// facts are what is to be said of the webhook as a whole, a line each.
+func (s *shownDeliveries) facts() [][]string {
+	where := s.State
+	if s.Holder != "" {
+		where = fmt.Sprintf("%s, by %s since revision %d", s.State, s.Holder, s.Resource.Epoch)
+	}
+	rows := [][]string{{s.Key.String(), where}}
+	if why := s.Reason(); why != "" {
+		rows = append(rows, []string{"trouble", why})
+	}
+	taken := "taken up to " + s.Cursor
+	if s.Backlog != nil {
+		taken += fmt.Sprintf("; %s of %s after that", term.Count(*s.Backlog, "event"), strings.Join(s.Topics, ", "))
+	}
+	rows = append(rows, []string{"log", taken})
+	var counts []string
+	for _, state := range webhook.States() {
+		counts = append(counts, fmt.Sprintf("%d %s", s.Counts[state], strings.ReplaceAll(string(state), "_", " ")))
+	}
+	return append(rows, []string{"events", strings.Join(counts, ", ")})
+}
+
+// eventRows are events, a line each.
+func eventRows(all []webhook.Delivery) [][]string {
+	rows := [][]string{{"EVENT", "STATE", "SINCE", "ATTEMPTS", "NEXT", "STATUS", "REASON"}}
+	for _, e := range all {
+		var since, attempts, next string
+		if slices.Contains(webhook.States(), e.State) { // attempts of settled events are not on record
+			attempts = strconv.Itoa(e.Attempts)
+		}
+		if !e.Since.IsZero() {
+			since = ago(e.Since)
+		}
+		if in := time.Until(e.Next); in > 0 {
+			next = "in " + in.Round(time.Second).String()
+		} else if !e.Next.IsZero() {
+			next = "now"
+		}
+		rows = append(rows, []string{
+			e.Name(), strings.ReplaceAll(string(e.State), "_", " "), since, attempts, next, status(e.Status), e.Reason,
+		})
+	}
+	return rows
+}
+
+// attemptRows are attempts, a line each.
+func attemptRows(all []webhook.Attempt) [][]string {
+	rows := [][]string{{"ATTEMPT AT", "NUMBER", "BEGAN", "TOOK", "STATUS", "ERROR", "ANSWER"}}
+	for _, a := range all {
+		rows = append(rows, []string{
+			a.Name(), strconv.Itoa(a.Attempt), ago(a.Time), a.Took, status(a.Status), a.Error, term.Cut(a.Response, 60),
+		})
+	}
+	return rows
+}
+
+func status(code int) string {
+	if code == 0 {
+		return ""
+	}
+	return strconv.Itoa(code)
+}
+
+// decision is what an operator says is to become of some events.
+type decision struct {
+	*operator
+	do                   webhook.Action
+	doubt, dead, waiting bool
+	since, until         string
+	dryRun               bool
+	timeout              time.Duration
+}
+
+func newReplay(p process) *cobra.Command {
+	d := &decision{operator: newOperator(p), do: webhook.Replay}
+	cmd := &cobra.Command{
+		Use:   "replay KIND/ID [EVENT...] | --all-doubt | --all-dead | --all-waiting | --since TIME [--until TIME]",
+		Short: "Have a webhook send events now, whatever has happened to them",
+		Long: "Have a webhook send events now: some by name (its id, TOPIC/ID or its ref), whether they wait, are in doubt, dead or were delivered\n" +
+			"before; all in one of these states; or whatever was published since a time (1h, 2026-11-24T08:00:00Z) or a position (1041), and until\n" +
+			"another if you like. Of that, what is on its way, waits or is in doubt stays as it is. The count of attempts begins anew.\n" +
+			"A time is when drm took the event, not the time in it; only of events put with etcdctl it is the time in them.\n\n" +
+			"The node that holds the webhook does it; the command returns when that is on record. What is in doubt may have arrived: then it\n" +
+			"arrives again, with the same webhook-id.",
+		Example: "  drm replay webhook/shop orders/o-1\n  drm replay webhook/shop --all-dead --dry-run\n  drm replay webhook/shop --since 1h\n  drm replay webhook/shop --since 2026-11-24T08:00:00Z --until 2026-11-24T09:30:00Z",
+		Args:    cobra.MinimumNArgs(1),
+		RunE:    d.run,
+	}
+	d.defineAll(cmd)
+	cmd.Flags().StringVar(&d.since, "since", "", "all that was published since: how long ago, a time, or a position as drm publish tells it")
+	cmd.Flags().StringVar(&d.until, "until", "", "only what was published before: how long ago, or a time; or up to a position")
+	return cmd
+}
+
+func newDrop(p process) *cobra.Command {
+	d := &decision{operator: newOperator(p), do: webhook.Drop}
+	cmd := &cobra.Command{
+		Use:   "drop KIND/ID [EVENT...] | --all-doubt | --all-dead | --all-waiting",
+		Short: "Have a webhook forget events that wait, are in doubt or dead",
+		Long: "Have a webhook forget events that wait, are in doubt or dead: some by name (its id, TOPIC/ID or its ref), or all in one of these states.\n" +
+			"The node that holds the webhook does it; the command returns when that is on record. The events stay in the log, so drm replay can\n" +
+			"send one all the same for as long as they do.",
+		Example: "  drm drop webhook/shop orders/o-1\n  drm drop webhook/shop --all-doubt",
+		Args:    cobra.MinimumNArgs(1),
+		RunE:    d.run,
+	}
+	d.defineAll(cmd)
+	return cmd
+}
+
+func (d *decision) defineAll(cmd *cobra.Command) {
+	f := cmd.Flags()
+	d.define(f)
+	d.defineOutput(f)
+	f.BoolVar(&d.doubt, "all-doubt", false, "all that are in doubt")
+	f.BoolVar(&d.dead, "all-dead", false, "all dead letters")
+	f.BoolVar(&d.waiting, "all-waiting", false, "all that wait for another attempt")
+	f.BoolVar(&d.dryRun, "dry-run", false, "only show which they are")
+	f.DurationVar(&d.timeout, "timeout", 10*time.Second, "how long the holder may take; after that, what was asked is taken back")
+}
+
+func (d *decision) run(_ *cobra.Command, args []string) error {
+	key, err := d.keyOfKind(args[0], webhook.Kind, "deliver events")
+	if err != nil {
+		return err
+	}
+	choice, err := d.choice(args[1:])
+	if err != nil {
+		return exits(exitUsage, err)
+	}
+	return d.operator.do(func(ctx context.Context) error {
+		err := d.decide(ctx, key, choice)
+		if errors.Is(err, webhook.ErrWrong) {
+			return exits(exitUsage, err)
+		}
+		return err
+	})
+}
+
+// choice is which events are meant.
+func (d *decision) choice(names []string) (c webhook.Choice, err error) {
+	c.Events = names
+	said := min(len(names), 1) + min(len(d.since)+len(d.until), 1)
+	for state, all := range map[webhook.State]bool{webhook.InDoubt: d.doubt, webhook.Dead: d.dead, webhook.Waiting: d.waiting} {
+		if all {
+			c.All = state
+			said++
+		}
+	}
+	if said != 1 {
+		return c, errors.New("say which events: name them, as drm deliveries shows them, or give one of --all-doubt, --all-dead, --all-waiting and, to replay, --since")
+	}
+	if c.Since, c.After, err = place("--since", d.since); err == nil {
+		c.Before, c.Until, err = place("--until", d.until)
+	}
+	return c, err
+}
+
+// place reads where in the log something begins or ends: a time, how long ago that was, or a position.
+func place(flag, text string) (t time.Time, at *events.Position, err error) {
+	if text == "" {
+		return t, nil, nil
+	}
+	if t, ok := times.Read(text); ok {
+		return t, nil, nil
+	}
+	position, err := events.ParsePosition(text)
+	if err != nil {
+		return t, nil, fmt.Errorf("%s is %q: write how long ago (1h), a time (2026-11-24T08:00:00Z) or a position (1041)", flag, text)
+	}
+	return t, &position, nil
+}
+
+// decided is what was done, as it is printed.
+type decided struct {
+	*webhook.Plan
+	Done int `json:"done"`
+}
+
+// decide has the holder do it.
+func (d *decision) decide(ctx context.Context, key cluster.Key, choice webhook.Choice) error {
+	h, err := d.report(ctx, key)
+	if err != nil {
+		return err
+	}
+	operator := d.webhooks()
+	plan, err := operator.Plan(ctx, key.ID, d.do, choice)
+	switch {
+	case err != nil:
+		return err
+	case d.dryRun:
+		return errors.Join(d.preview(plan), d.warnIfDisabled(key, plan))
+	case h.Pending != nil && h.Pending.Reason != cluster.UnheldWaiting:
+		return fmt.Errorf("nothing was asked: nobody holds %s: %s", key, h.Reason())
+	}
+	within, cancel := context.WithTimeout(ctx, d.timeout)
+	defer cancel()
+	n, err := operator.Carry(within, plan)
+	if errors.Is(err, state.ErrUnanswered) {
+		err = d.undone(ctx, key, err)
+	}
+	if err != nil && n == 0 {
+		return err
+	}
+	return errors.Join(d.tellDone(decided{plan, n}), d.warnIfDisabled(key, plan), err)
+}
+
+// warnIfDisabled says that a replay has no effect yet. JSON output has the member "disabled" instead.
+func (d *decision) warnIfDisabled(key cluster.Key, p *webhook.Plan) error {
+	if p.Disabled == nil || d.do != webhook.Replay || d.output == "json" {
+		return nil
+	}
+	_, err := fmt.Fprintf(d.stdout, "nothing will be sent while %s is disabled (%s); enable it with: drm retry %[1]s\n", key, term.Plain(p.Disabled.Reason))
+	return err
+}
+
+// undone says of an ask that was not done who holds the webhook and how that fares, or why nobody holds it.
+func (o *operator) undone(ctx context.Context, key cluster.Key, err error) error {
+	h, lookErr := o.report(context.WithoutCancel(ctx), key)
+	if lookErr != nil {
+		return errors.Join(err, lookErr)
+	}
+	if why := h.Reason(); why != "" {
+		return fmt.Errorf("%w; %s is %s: %s", err, key, h.State, why)
+	}
+	return err
+}
+
+// preview shows what would be done.
+func (d *decision) preview(p *webhook.Plan) error {
+	if d.output == "json" {
+		return d.print(p, nil)
+	}
+	if p.After != "" {
+		_, err := fmt.Fprintf(d.stdout, "would send again what comes after %s: %s\n", p.After, term.Count(p.Again, "event"))
+		return err
+	}
+	verb := map[webhook.Action]string{webhook.Replay: "send", webhook.Drop: "forget"}[p.Do]
+	if _, err := fmt.Fprintf(d.stdout, "would %s %s\n", verb, term.Count(len(p.Events), "event")); err != nil || len(p.Events) == 0 {
+		return err
+	}
+	_, err := d.stdout.Write(d.table(eventRows(p.Events)))
+	return err
+}
+
+// tellDone says what was done.
+func (d *decision) tellDone(all decided) error {
+	if d.output == "json" {
+		return d.print(all, nil)
+	}
+	said := fmt.Sprintf("%s to be sent now", term.Count(all.Done, "event"))
+	switch {
+	case all.Disabled != nil && d.do == webhook.Replay:
+		said = term.Count(max(all.Done, all.Again), "event") + " queued"
+	case all.Until != "":
+		said = fmt.Sprintf("what comes after %s, up to %s, is sent again: %s, as far as it is wanted", all.After, all.Until, term.Count(all.Again, "event"))
+	case all.After != "":
+		said = fmt.Sprintf("what comes after %s is sent again: %s, as far as it is wanted", all.After, term.Count(all.Again, "event"))
+	case d.do == webhook.Drop:
+		said = term.Count(all.Done, "event") + " forgotten"
+	}
+	_, err := fmt.Fprintln(d.stdout, said)
+	return err
+}
+
+func newTest(p process) *cobra.Command {
+	o := newOperator(p)
+	var event webhook.TestEvent
+	var data string
+	var timeout time.Duration
+	cmd := &cobra.Command{
+		Use:   "test KIND/ID",
+		Short: "Send a test event to one webhook and print the receiver's answer",
+		Long: "Send a test event to one webhook and print the receiver's answer. The node that holds the webhook sends it, with the webhook's\n" +
+			"credentials, signature and transform, and the header drm-test: true. The event is not published, filtered or retried, and a disabled\n" +
+			"webhook sends it too. The exit code is 1 if the receiver did not take it.",
+		Example: "  drm test webhook/shop\n  drm test webhook/shop --type order.paid --data '{\"amount\": 12}'",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			key, err := o.keyOfKind(args[0], webhook.Kind, "deliver events")
+			if err != nil {
+				return err
+			}
+			if event.Data = json.RawMessage(data); !json.Valid(event.Data) {
+				return exits(exitUsage, errors.New(`--data is not JSON; put text in double quotes, such as '"hello"'`))
+			}
+			return o.do(func(ctx context.Context) error { return o.sendTestEvent(ctx, key, event, timeout) })
+		},
+	}
+	f := cmd.Flags()
+	o.define(f)
+	o.defineOutput(f)
+	f.StringVar(&event.Type, "type", "drm.test", "the event's type")
+	f.StringVar(&data, "data", `{"test":true}`, "the event's data, as JSON")
+	f.DurationVar(&timeout, "timeout", 20*time.Second, "how long to wait for the holder and the receiver")
+	return cmd
+}
+
+// sendTestEvent prints the receiver's answer, and returns an error unless the receiver took the event.
+func (o *operator) sendTestEvent(ctx context.Context, key cluster.Key, event webhook.TestEvent, timeout time.Duration) error {
+	h, err := o.report(ctx, key)
+	if err != nil {
+		return err
+	}
+	if h.Pending != nil && h.Pending.Reason != cluster.UnheldWaiting {
+		return fmt.Errorf("nothing was sent: nobody holds %s: %s", key, h.Reason())
+	}
+	within, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	result, err := o.webhooks().Test(within, key.ID, event)
+	switch {
+	case errors.Is(err, state.ErrUnanswered):
+		return o.undone(ctx, key, err)
+	case err != nil:
+		return err
+	case o.output == "json":
+		err = o.print(result, nil)
+	default:
+		rows := [][]string{{"event", result.ID}, {"status", status(result.Status)}, {"took", result.Took}, {"answer", result.Response}}
+		_, err = o.stdout.Write(o.prose(rows))
+	}
+	if err == nil && !result.Delivered {
+		err = errors.New("not delivered: " + term.Plain(result.Error))
+	}
+	return err
+}

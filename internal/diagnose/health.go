@@ -1,0 +1,93 @@
+package diagnose
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/certs"
+	"github.com/drm-cluster/drm/internal/descriptors"
+	"github.com/drm-cluster/drm/internal/server"
+)
+
+// condition is what a node tells of itself for drm doctor.
+type condition struct {
+	Flags    map[string]string `json:"flags"` // those that should be alike on all nodes
+	Open     int               `json:"open_files"`
+	Limit    int               `json:"open_files_limit"` // 0: there is none
+	Warnings []string          `json:"warnings"`         // of its port
+	// Until is when the certificate of its port ends.
+	Until time.Time `json:"certificate_until,omitzero"`
+	// EtcdUntil is when its client certificate for etcd expires.
+	EtcdUntil time.Time `json:"etcd_certificate_until,omitzero"`
+	// Uptime is how long the worker has been running.
+	Uptime cluster.Duration `json:"uptime"`
+}
+
+// ConditionRoute returns the route by which Doctor asks a node for its condition. flags returns the flags that should be
+// alike on all nodes, warnings those about the node's port, and access has its certificate. etcdExpiry returns when
+// the node's client certificate for etcd expires.
+func ConditionRoute(flags func() map[string]string, warnings func() []string, access server.AccessOptions, etcdExpiry func() time.Time) server.Route {
+	started := time.Now()
+	return server.Route{
+		Path: "/v1/condition", Says: "what drm doctor asks of a node: its flags, open files, and what is wrong with its port",
+		Answer: func(r *http.Request) (any, error) {
+			if _, err := server.Query(r); err != nil {
+				return nil, err
+			}
+			c := readCondition(flags(), warnings(), access)
+			c.EtcdUntil, c.Uptime = etcdExpiry(), cluster.Duration(time.Since(started))
+			return c, nil
+		},
+	}
+}
+
+func readCondition(flags map[string]string, warnings []string, access server.AccessOptions) condition {
+	c := condition{Flags: flags, Warnings: append([]string{}, warnings...)}
+	files, _ := descriptors.Read() // without a limit there is nothing to tell
+	c.Limit = files.Limit
+	open, err := os.ReadDir("/proc/self/fd")
+	if c.Open = len(open); errors.Is(err, syscall.EMFILE) {
+		c.Open = c.Limit // there is none left to look with
+	}
+	if access.CertFile != "" {
+		if own, err := certs.Pair(access.CertFile, access.KeyFile); err == nil {
+			c.Until = own.Leaf.NotAfter
+		}
+	}
+	return c
+}
+
+// Healthcheck asks the node at the URL base whether it is alive, or ready, and prints its answer.
+func Healthcheck(ctx context.Context, out io.Writer, base string, ready bool) error {
+	path := "/livez"
+	if ready {
+		path = "/readyz"
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, base+path, nil)
+	if err != nil {
+		return fmt.Errorf("ask node: %w", err)
+	}
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return fmt.Errorf("ask node: %w", err)
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(response.Body, 4096))
+	if err != nil {
+		return fmt.Errorf("ask node: %w", err)
+	}
+	text := strings.TrimSpace(string(body))
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("node is not well: %s: %s", response.Status, text)
+	}
+	_, err = fmt.Fprintln(out, text)
+	return err
+}

@@ -1,0 +1,411 @@
+// Package specfile reads specs from files as people write them, says where they are wrong, and compares them.
+package specfile
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/documents"
+	"github.com/drm-cluster/drm/internal/mask"
+	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/kinds"
+	"github.com/drm-cluster/drm/nearest"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// Result is the outcome of reading one document, or a file that has none.
+type Result struct {
+	File     string                 `json:"file"`
+	Kind     string                 `json:"kind,omitempty"`
+	ID       string                 `json:"id,omitempty"`
+	Valid    bool                   `json:"valid"`
+	Skipped  bool                   `json:"skipped,omitempty"`  // the file is not a spec; Note has the reason
+	Note     string                 `json:"note,omitempty"`     // a remark on a valid result
+	Mistakes []*resources.SpecError `json:"mistakes,omitempty"` // in the order of the text
+
+	spec  []byte
+	named bool // the document names its kind and id
+}
+
+func isBuiltIn(kind string) bool { return slices.Contains(kinds.Names(), kind) }
+
+// mistakes returns what an error says of a spec, in the order of its text.
+func mistakes(err error) []*resources.SpecError {
+	var wrong *resources.Mistakes
+	switch {
+	case err == nil:
+		return nil
+	case errors.As(err, &wrong):
+		return wrong.All
+	}
+	return []*resources.SpecError{{Problem: err.Error()}}
+}
+
+// String has a line for each mistake, in the form in which editors find the place.
+func (v Result) String() string {
+	file := text.Visible(v.File)
+	if v.Skipped {
+		return file + ": skipped: " + v.Note + "\n"
+	}
+	if v.Valid {
+		if v.named {
+			file += ": " + v.Kind + "/" + v.ID
+		}
+		return strings.TrimSuffix(file+": ok, "+text.Visible(v.Note), ", ") + "\n"
+	}
+	told := new(strings.Builder)
+	for _, m := range v.Mistakes {
+		if m.Line == 0 { // it is about the file
+			fmt.Fprintf(told, "%s: %s\n", file, text.Visible(m.Problem))
+			continue
+		}
+		fmt.Fprintf(told, "%s:%d:%d: %s\n", file, m.Line, m.Column, m.Says())
+	}
+	return told.String()
+}
+
+const (
+	maxFile = 64 << 20
+	maxSpec = 1532 << 10 // etcd takes 1.5 MiB in a request, including keys and guards
+)
+
+// Read reads a whole file, or the standard input for "-". More than 64 MiB is an error.
+func Read(file string, stdin io.Reader) ([]byte, error) {
+	if file != "-" {
+		f, err := os.Open(file)
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+		stdin = f
+	}
+	content, err := io.ReadAll(io.LimitReader(stdin, maxFile+1))
+	if len(content) > maxFile {
+		return nil, fmt.Errorf("the input is larger than %d MiB; split it", maxFile>>20)
+	}
+	return content, err
+}
+
+// KindOf tells the kind of a spec by the name of its file, or of the directory that the file is in; "" if it can't be
+// told.
+func KindOf(file string) string {
+	for _, name := range []string{filepath.Base(file), filepath.Base(filepath.Dir(file))} {
+		for _, cut := range []string{".", "-"} {
+			name, _, _ = strings.Cut(name, cut)
+		}
+		if isBuiltIn(name) {
+			return name
+		}
+	}
+	return ""
+}
+
+// Check reads the spec of one resource from JSON or YAML. It returns an error for each mistake, prefixed with where.
+func Check(kind, where string, content []byte) (spec []byte, wrong []error) {
+	all, err := documents.Read(content, false)
+	switch {
+	case err != nil:
+		return nil, []error{fmt.Errorf("read spec: %w", err)}
+	case len(all) == 0:
+		return nil, []error{errors.New("read spec: it is empty; give a JSON object, such as {\"url\": …}")}
+	case len(all) > 1:
+		return nil, []error{fmt.Errorf("read spec: there are %d; drm apply takes several", len(all))}
+	}
+	if key, _, _ := unwrap(all[0]); key.Kind == kind {
+		return nil, []error{errors.New("read spec: this is a document with kind, id and spec; give only its spec, or use drm apply")}
+	}
+	for _, m := range checkSpec(kind, all[0]) {
+		wrong = append(wrong, Result{File: where, Mistakes: []*resources.SpecError{m}}.asError())
+	}
+	return all[0].JSON, wrong
+}
+
+func (v Result) asError() error { return errors.New(strings.TrimSpace(v.String())) }
+
+// checkSpec returns the mistakes in a spec, at their positions in its file. For a custom kind it checks only the fields
+// that all kinds share.
+func checkSpec(kind string, spec documents.Document) []*resources.SpecError {
+	var err error
+	switch field := mask.Find(spec.JSON); {
+	case field != "":
+		return mistakeAt(spec, field, mask.Problem)
+	case len(spec.JSON) > maxSpec:
+		return mistakeAt(spec, "", fmt.Sprintf("is too large for etcd: %d bytes, and the limit is %d", len(spec.JSON), maxSpec))
+	case isBuiltIn(kind):
+		err = kinds.Check(kind, spec.JSON)
+	default:
+		_, err = cluster.ReadShared(spec.JSON)
+	}
+	all := mistakes(err)
+	for _, m := range all {
+		if m.Line == 0 && m.Field == "" {
+			m.Problem = "is invalid: " + strings.TrimPrefix(m.Problem, "read spec: ")
+		}
+		m.Line, m.Column = spec.Locate(m.Line, m.Column)
+	}
+	return all
+}
+
+// mistakeAt returns one mistake at the beginning of doc.
+func mistakeAt(doc documents.Document, field, problem string) []*resources.SpecError {
+	line, column := doc.Locate(1, 1)
+	return []*resources.SpecError{{Line: line, Column: column, Field: field, Problem: problem}}
+}
+
+// Reader reads files and directories of specs for drm apply and drm validate.
+type Reader struct {
+	Stdin       io.Reader // the file "-"
+	CustomKinds []string  // directory names that are kinds, besides the built-in ones
+	// Offline means that no cluster will be asked for further kinds. A spec in a file that is named directly then needs
+	// no id, and may get its kind from Kind or KindOf.
+	Offline bool
+	Kind    string
+
+	results []Result
+	seen    map[cluster.Key]string // the file that defines each resource
+}
+
+// Read returns a result for each document in paths, and for each file that is skipped or unreadable.
+func (r *Reader) Read(paths []string) []Result {
+	r.results, r.seen = nil, map[cluster.Key]string{}
+	for _, path := range paths {
+		before := len(r.results)
+		info, err := os.Stat(path)
+		if path == "-" || err != nil || !info.IsDir() {
+			r.readFile(path, r.Offline)
+			continue
+		}
+		r.readDir(path, []os.FileInfo{info})
+		if !slices.ContainsFunc(r.results[before:], func(v Result) bool { return !v.Skipped }) {
+			r.fail(path, errors.New("no specs in this directory; they are files such as websocket/trades.json"))
+		}
+	}
+	return r.results
+}
+
+// Wanted returns the resources that the last Read found, and those that skipped files are named after. The error has a
+// line for each mistake.
+func (r *Reader) Wanted() (wanted []control.Wanted, skipped map[cluster.Key]string, err error) {
+	var wrong []error
+	skipped = map[cluster.Key]string{}
+	for _, v := range r.results {
+		switch {
+		case !v.Valid:
+			wrong = append(wrong, v.asError())
+		case !v.Skipped:
+			guessed := !v.named && !slices.Contains(r.CustomKinds, v.Kind)
+			wanted = append(wanted, control.Wanted{Key: cluster.Key{Kind: v.Kind, ID: v.ID}, Spec: v.spec, File: v.File, KindFromDir: guessed})
+		case filepath.Ext(v.File) != ".md" && !strings.HasSuffix(v.File, "~"):
+			key := keyOfFile(v.File)
+			key.ID = strings.TrimPrefix(key.ID, ".")
+			skipped[key] = v.File
+			key.ID = trimExt(key.ID) // as in trades.json.txt
+			skipped[key] = v.File
+		}
+	}
+	if wanted == nil && wrong == nil {
+		return nil, nil, errors.New("no specs in these files")
+	}
+	return wanted, skipped, errors.Join(wrong...)
+}
+
+func (r *Reader) fail(path string, err error) {
+	r.results = append(r.results, Result{File: path, Kind: r.guessKind(path), Mistakes: mistakes(err)})
+}
+
+func (r *Reader) skip(path, reason string) {
+	r.results = append(r.results, Result{File: path, Valid: true, Skipped: true, Note: reason})
+}
+
+// readDir reads a directory recursively and follows links. parents includes dir itself.
+func (r *Reader) readDir(dir string, parents []os.FileInfo) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		r.fail(dir, err)
+	} else if len(entries) == 0 {
+		r.skip(dir, "empty directory")
+	}
+	isVolume := slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == "..data" })
+	version, _ := os.Readlink(filepath.Join(dir, "..data"))
+	for _, entry := range entries {
+		name := strings.ToLower(entry.Name())
+		path := filepath.Join(dir, entry.Name())
+		switch info, err := os.Stat(path); {
+		case isVolume && strings.HasPrefix(name, ".."): // Kubernetes links these files into dir, where they are read
+		case name[0] == '.':
+			r.skip(path, "hidden")
+		case err != nil:
+			r.fail(path, err)
+		case slices.ContainsFunc(parents, func(p os.FileInfo) bool { return os.SameFile(p, info) }):
+			r.skip(path, "link to a parent directory")
+		case info.IsDir():
+			r.readDir(path, append(parents, info))
+		case !slices.Contains([]string{".json", ".yaml", ".yml"}, filepath.Ext(name)):
+			r.skip(path, "not a .json, .yaml or .yml file")
+		case !info.Mode().IsRegular():
+			r.fail(path, errors.New("not a regular file"))
+		default:
+			r.readFile(path, false)
+		}
+	}
+	if isVolume && !isWholeVolume(dir, version, entries) {
+		r.fail(dir, errors.New("the volume was being updated while it was read; try again"))
+	}
+}
+
+// isWholeVolume reports whether a mounted ConfigMap is still at version, and entries has a link to each of its files.
+// The kubelet switches ..data first, and links new files afterwards.
+func isWholeVolume(dir, version string, entries []os.DirEntry) bool {
+	files, err := os.ReadDir(filepath.Join(dir, "..data"))
+	now, _ := os.Readlink(filepath.Join(dir, "..data"))
+	return err == nil && now == version && !slices.ContainsFunc(files, func(file os.DirEntry) bool {
+		return !slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == file.Name() })
+	})
+}
+
+// readFile reads the documents of a file. With standalone, a bare spec is checked without regard to its id.
+func (r *Reader) readFile(path string, standalone bool) {
+	name := strings.ToLower(filepath.Base(path))
+	if name == "kustomization.yaml" || name == "kustomization.yml" {
+		r.skip(path, "Kustomize file")
+		return
+	}
+	content, err := Read(path, r.Stdin)
+	var docs []documents.Document
+	if err == nil {
+		docs, err = documents.Read(content, strings.HasPrefix(filepath.Ext(name), ".y"))
+	}
+	switch _, badEncoding := text.UTF8(content); {
+	case badEncoding != nil:
+		r.fail(path, kinds.Check(kinds.Names()[0], content)) // every kind describes it alike, with its position
+	case err != nil:
+		r.fail(path, fmt.Errorf("read spec: %w", err))
+	case len(docs) == 0:
+		r.fail(path, errors.New("the spec is empty; to remove a resource, delete its file"))
+	case len(docs) == 1 && isSchema(docs[0]):
+		r.skip(path, "JSON Schema")
+		return
+	}
+	utf16 := text.IsUTF16(content)
+	for _, doc := range docs {
+		v := Result{File: path}
+		v.Mistakes = r.checkDocument(&v, doc, len(docs) == 1, standalone)
+		v.Valid = v.Mistakes == nil
+		if v.Valid && utf16 {
+			v.Note = "it is in UTF-16; other programs read UTF-8 alone"
+		}
+		r.results = append(r.results, v)
+	}
+}
+
+// keyOfFile returns the last directory and the name of a file: websocket/trades.json is websocket/trades.
+func keyOfFile(path string) cluster.Key {
+	if whole, err := filepath.Abs(path); err == nil {
+		path = whole
+	}
+	return cluster.Key{Kind: filepath.Base(filepath.Dir(path)), ID: trimExt(filepath.Base(path))}
+}
+
+func trimExt(name string) string { return strings.TrimSuffix(name, filepath.Ext(name)) }
+
+const documentForm = `{"kind": …, "id": …, "spec": {…}}`
+
+// checkDocument determines which resource doc describes, records that in v, and returns the mistakes. only means that
+// the file has no other document.
+func (r *Reader) checkDocument(v *Result, doc documents.Document, only, standalone bool) []*resources.SpecError {
+	refuse := func(format string, args ...any) []*resources.SpecError {
+		return mistakeAt(doc, "", fmt.Sprintf(format, args...))
+	}
+	key, spec, err := unwrap(doc)
+	v.named = key != cluster.Key{}
+	switch {
+	case err != nil:
+		return refuse("%v", err)
+	case v.named:
+	case !json.Valid(doc.JSON):
+		v.Kind = r.guessKind(v.File)
+		return checkSpec(kinds.Names()[0], doc) // every kind describes a syntax error alike
+	case !only || v.File == "-" && !standalone:
+		return refuse("doesn't say which resource it is; write %s", documentForm)
+	case standalone:
+		key.Kind = r.guessKind(v.File)
+	default:
+		key = keyOfFile(v.File)
+	}
+	v.Kind, v.ID, v.spec = key.Kind, key.ID, spec.JSON
+	if r.Offline && !v.named && !r.isKind(key.Kind) {
+		advice := map[bool]string{true: "give --kind", false: "put it directly into the directory of its kind"}[standalone]
+		return mistakes(fmt.Errorf("its kind is not known: %s, one of %s; or use --custom-kinds; or write %s",
+			advice, strings.Join(kinds.Names(), ", "), documentForm))
+	}
+	if v.named || !standalone {
+		if err := cmp.Or(cluster.CheckID(key.Kind), cluster.CheckID(key.ID)); err != nil {
+			return refuse("has an invalid name: no resource can be called %s: %v", key, err)
+		}
+		if first := r.seen[key]; first != "" {
+			return mistakes(fmt.Errorf("%s is in %s already", key, first))
+		}
+		r.seen[key] = v.File
+	}
+	if !isBuiltIn(key.Kind) {
+		v.Note = "but only the nodes that run the custom kind " + key.Kind + " can check its fields"
+		if near := nearest.Name(key.Kind, kinds.Names()); near != "" {
+			v.Note += "; did you mean " + near + "?"
+		}
+	}
+	return checkSpec(key.Kind, spec)
+}
+
+func (r *Reader) isKind(name string) bool {
+	return isBuiltIn(name) || slices.Contains(r.CustomKinds, name)
+}
+
+// guessKind returns the kind of a standalone spec, or "". The directory comes before the file's name, as in drm apply.
+func (r *Reader) guessKind(path string) string {
+	if dir := keyOfFile(path).Kind; r.isKind(dir) && path != "-" {
+		return cmp.Or(r.Kind, dir)
+	}
+	return cmp.Or(r.Kind, KindOf(path))
+}
+
+// unwrap returns the key and spec of a document that has exactly the members kind, id and spec. A near miss is an
+// error. Any other document is a bare spec, and is returned with the zero key.
+func unwrap(doc documents.Document) (key cluster.Key, spec documents.Document, err error) {
+	var names []string
+	members, hasObject := map[string]documents.Document{}, false
+	for _, part := range doc.Parts() {
+		names, members[strings.ToLower(part.Name)] = append(names, part.Name), part.Document
+		hasObject = hasObject || part.IsObject()
+	}
+	has := func(name string) bool { return members[name].JSON != nil }
+	switch spec = members["spec"]; {
+	case slices.Equal(slices.Sorted(slices.Values(names)), []string{"id", "kind", "spec"}):
+		err = errors.Join(json.Unmarshal(members["kind"].JSON, &key.Kind), json.Unmarshal(members["id"].JSON, &key.ID))
+		if err != nil || key.ID == "" || !spec.IsObject() {
+			return cluster.Key{}, doc, errors.New("must be an object, and kind and id must be text; put a numeric id in quotes")
+		}
+		return key, spec, nil
+	case has("url") && !spec.IsObject(): // a source has the fields kind, id and spec too
+	case spec.IsObject() && (has("kind") || has("id")) && !has("url"), has("kind") && has("id") && hasObject && (len(names) == 3 || has("spec")):
+		return key, doc, fmt.Errorf("is in a document with the members %s; write exactly %s", strings.Join(names, ", "), documentForm)
+	}
+	return key, doc, nil
+}
+
+// isSchema reports whether doc is a JSON Schema, such as drm schema prints, and not a spec that refers to one.
+func isSchema(doc documents.Document) bool {
+	parts := doc.Parts()
+	return slices.ContainsFunc(parts, func(p documents.Part) bool {
+		return p.Name == "$schema" && bytes.Contains(p.JSON, []byte("json-schema.org"))
+	}) && !slices.ContainsFunc(parts, func(p documents.Part) bool { return p.Name == "url" || p.Name == "spec" })
+}
