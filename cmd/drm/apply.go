@@ -20,7 +20,7 @@ import (
 )
 
 func newApply(p process) *cobra.Command {
-	a := &apply{operator: newOperator(p), reader: specfile.Reader{Stdin: p.stdin}, plan: &control.Plan{}}
+	a := &applyCommand{operator: newOperator(p), reader: specfile.Reader{Stdin: p.stdin}, plan: &control.Plan{}}
 	a.Canonical, a.Same = specfile.Canonical, specfile.Same
 	cmd := &cobra.Command{
 		Use:   "apply -f DIR|FILE|-",
@@ -44,23 +44,23 @@ func newApply(p process) *cobra.Command {
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if len(a.files) == 0 {
-				return exits(exitUsage, errors.New("name the files or their directory with -f"))
+				return withExitCode(exitUsage, errors.New("name the files or their directory with -f"))
 			}
 			if inRange := a.MaxRemoval >= 0 && a.MaxRemoval <= 1; !inRange {
-				return exits(exitUsage, errors.New("--max-removal is a fraction from 0 to 1, such as 0.5"))
+				return withExitCode(exitUsage, errors.New("--max-removal is a fraction from 0 to 1, such as 0.5"))
 			}
-			a.wait.Healthy, a.bounded = cmd.Flags().Changed("wait"), cmd.Flags().Changed("max-removal")
+			a.wait.Healthy, a.hasMaxRemoval = cmd.Flags().Changed("wait"), cmd.Flags().Changed("max-removal")
 			err := a.readAndApply()
 			if a.output == "json" {
 				if err := printJSON(a.stdout, a.buildReport(err)); err != nil {
-					return exits(exitError, err)
+					return withExitCode(exitError, err)
 				}
 			}
 			return err
 		},
 	}
 	f := cmd.Flags()
-	a.define(f)
+	a.defineFlags(f)
 	a.output = "text"
 	f.VarP(oneOf(&a.output, "text", "json"), "output", "o", "how to print it: text or json")
 	_ = f.SetAnnotation("output", unboundFlag, []string{"a DRM_OUTPUT that is set for other commands must not break apply"})
@@ -70,32 +70,32 @@ func newApply(p process) *cobra.Command {
 	f.Float64Var(&a.MaxRemoval, "max-removal", 1, "largest fraction of the owner's resources to prune; if not given, a terminal asks above 0.5")
 	f.BoolVar(&a.Force, "force", false, "overwrite and adopt resources that somebody else has put or changed")
 	f.StringVar(&a.Owner, "owner", "apply", "name of this set of files, if several sets are applied to one cluster")
-	f.Var((*list)(&a.reader.CustomKinds), "custom-kinds", "directory names that are kinds although no node runs them yet")
+	f.Var((*listFlag)(&a.reader.CustomKinds), "custom-kinds", "directory names that are kinds although no node runs them yet")
 	f.DurationVar(&a.wait.Timeout, "wait", 5*time.Second, "how long to wait for all resources to be healthy; if not given, only new specs of custom kinds are awaited")
 	f.Lookup("wait").NoOptDefVal = "1m"
 	return cmd
 }
 
-// apply is one call of the command.
-type apply struct {
+// applyCommand is one call of the command.
+type applyCommand struct {
 	*operator
 	control.ApplyOptions
-	files   []string
-	reader  specfile.Reader
-	wait    control.Wait
-	dryRun  bool
-	bounded bool // --max-removal was given
+	files         []string
+	reader        specfile.Reader
+	wait          control.Wait
+	dryRun        bool
+	hasMaxRemoval bool // --max-removal was given
 
-	skipped []specfile.Result
-	plan    *control.Plan
-	passed  bool // plan has passed all checks
+	skipped   []specfile.Result
+	plan      *control.Plan
+	validated bool // plan has passed all checks
 }
 
-func nothingApplied(err error) error { return fmt.Errorf("nothing is applied:\n%w", err) }
+func wrapNotApplied(err error) error { return fmt.Errorf("nothing is applied:\n%w", err) }
 
-func (a *apply) readAndApply() error {
+func (a *applyCommand) readAndApply() error {
 	if slices.Contains(a.files, "-") {
-		a.await("the specs")
+		a.promptStdin("the specs")
 	}
 	for _, v := range a.reader.Read(a.files) {
 		if v.Skipped {
@@ -105,21 +105,21 @@ func (a *apply) readAndApply() error {
 	}
 	wanted, skipped, err := a.reader.Wanted()
 	if err != nil {
-		return exits(exitError, nothingApplied(err))
+		return withExitCode(exitError, wrapNotApplied(err))
 	}
 	a.Skipped = skipped
-	return a.do(func(ctx context.Context) error { return a.run(ctx, wanted) })
+	return a.withEtcd(func(ctx context.Context) error { return a.run(ctx, wanted) })
 }
 
-func (a *apply) run(ctx context.Context, wanted []control.Wanted) (err error) {
+func (a *applyCommand) run(ctx context.Context, wanted []control.Wanted) (err error) {
 	a.plan, err = a.control.PlanApply(ctx, wanted, a.ApplyOptions)
 	a.warn(a.plan.Warnings...)
 	if err == nil {
 		err = a.confirmPrune(ctx)
 	}
-	a.passed = err == nil
-	if !a.passed {
-		err = nothingApplied(err)
+	a.validated = err == nil
+	if !a.validated {
+		err = wrapNotApplied(err)
 	} else if !a.dryRun {
 		err = a.control.Apply(ctx, a.plan)
 	}
@@ -136,8 +136,8 @@ func (a *apply) run(ctx context.Context, wanted []control.Wanted) (err error) {
 }
 
 // confirmPrune asks on a terminal before more than half of the owner's resources are removed.
-func (a *apply) confirmPrune(ctx context.Context) error {
-	if a.dryRun || a.bounded || !control.ExceedsMaxRemoval(a.plan.Removals, a.plan.Owned, 0.5) {
+func (a *applyCommand) confirmPrune(ctx context.Context) error {
+	if a.dryRun || a.hasMaxRemoval || !control.ExceedsMaxRemoval(a.plan.Removals, a.plan.Owned, 0.5) {
 		return nil
 	}
 	terminal := term.Terminal(a.stdin)
@@ -155,8 +155,8 @@ func (a *apply) confirmPrune(ctx context.Context) error {
 	}
 	fmt.Fprintf(a.stderr, "Remove these %d of %d resources? [y/N] ", a.plan.Removals, a.plan.Owned)
 	return callback.Await(ctx, "the confirmation", func() error {
-		answer, _ := bufio.NewReader(terminal).ReadString('\n') // no answer means no
-		if !slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer))) {
+		reply, _ := bufio.NewReader(terminal).ReadString('\n') // no answer means no
+		if !slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(reply))) {
 			return errors.New("the prune was not confirmed; --max-removal 1 allows it without asking")
 		}
 		return nil
@@ -179,7 +179,7 @@ type reportedChange struct {
 }
 
 // buildReport lists the conflicts, and the changes that were made or that a dry run would make.
-func (a *apply) buildReport(err error) applyReport {
+func (a *applyCommand) buildReport(err error) applyReport {
 	r := applyReport{a.dryRun, []reportedChange{}, map[control.Action]int{}, map[string]string{}, a.plan.Warnings, ""}
 	if err != nil {
 		r.Error = err.Error()
@@ -188,7 +188,7 @@ func (a *apply) buildReport(err error) applyReport {
 		r.Skipped[v.File] = v.Note
 	}
 	for _, c := range a.plan.Changes {
-		if c.Action != "" && (c.Done || a.dryRun && a.passed || c.Action == control.Differs) {
+		if c.Action != "" && (c.Done || a.dryRun && a.validated || c.Action == control.Differs) {
 			change := reportedChange{Change: c}
 			if c.Old != nil {
 				change.Diff = specfile.Difference(c.Kind, c.Old, c.New)

@@ -28,9 +28,9 @@ func TestApplyAsksOnATerminal(t *testing.T) {
 	check(err)
 	defer terminal.Close()
 
-	d := newDesk(t)
-	d.does(feedDocuments(feedSpec, "a", "b", "c"), exitOK, "3 added", "apply", "-f", "-")
-	dir := tree(t, map[string]string{"websocket/a.json": feedSpec})
+	d := newTestCLI(t)
+	d.expectRun(feedDocuments(feedSpec, "a", "b", "c"), exitOK, "3 added", "apply", "-f", "-")
+	dir := writeTree(t, map[string]string{"websocket/a.json": feedSpec})
 	for _, c := range []struct{ answer, left string }{{"\n", feedSpec}, {"y\n", ""}} {
 		_, err := keyboard.WriteString(c.answer)
 		check(err)
@@ -39,6 +39,6 @@ func TestApplyAsksOnATerminal(t *testing.T) {
 		if (code == exitOK) != (c.left == "") || !strings.Contains(out.String(), "Remove these 2 of 3") {
 			t.Errorf("answer %q: code %d: %s", c.answer, code, &out)
 		}
-		d.has("resources/websocket/b", c.left)
+		d.expectValue("resources/websocket/b", c.left)
 	}
 }

@@ -13,17 +13,17 @@ import (
 	"github.com/drm-cluster/drm"
 )
 
-// tree writes files below a new directory, which it returns.
-func tree(t *testing.T, files map[string]string) string {
+// writeTree writes files below a new directory, which it returns.
+func writeTree(t *testing.T, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
 	for name, text := range files {
-		write(t, filepath.Join(dir, name), text)
+		writeFile(t, filepath.Join(dir, name), text)
 	}
 	return dir
 }
 
-func write(t *testing.T, path, text string) {
+func writeFile(t *testing.T, path, text string) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		t.Fatal(err)
@@ -36,7 +36,7 @@ func write(t *testing.T, path, text string) {
 // A folder of specs is applied, one is changed, one is pruned, and nothing is lost that others have put.
 func TestApply(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newTestCLI(t)
 	files := map[string]string{
 		"websocket/one.yaml":  "url: wss://a.example/one\nweight: 2\n",
 		"more/several.yml":    "kind: websocket\nid: two\nspec:\n  url: wss://a.example/two\n---\nkind: webhook\nid: shop\nspec: {url: 'https://a.example/', topics: [orders]}\n",
@@ -46,55 +46,55 @@ func TestApply(t *testing.T) {
 	for i := range 11 {
 		files[fmt.Sprintf("websocket/r%d.json", i)] = fmt.Sprintf("{\"url\": \"wss://a.example/%d\"}\n", i)
 	}
-	dir := tree(t, files)
-	d.does("", exitOK, "would be: 14 added\n", "apply", "-f", dir, "--dry-run")
-	d.has("resources/websocket/one", "")
-	d.does("", exitOK, "websocket/one added\n", "apply", "-f", dir)
-	d.has("resources/websocket/one", `{"url":"wss://a.example/one","weight":2}`)
-	d.has("resources/websocket/r1", "{\"url\": \"wss://a.example/1\"}\n")
-	if said := d.does("", exitOK, "", "apply", "-f", dir); !strings.HasSuffix(said, "notes.txt: skipped: not a .json, .yaml or .yml file\n14 unchanged\n") {
+	dir := writeTree(t, files)
+	d.expectRun("", exitOK, "would be: 14 added\n", "apply", "-f", dir, "--dry-run")
+	d.expectValue("resources/websocket/one", "")
+	d.expectRun("", exitOK, "websocket/one added\n", "apply", "-f", dir)
+	d.expectValue("resources/websocket/one", `{"url":"wss://a.example/one","weight":2}`)
+	d.expectValue("resources/websocket/r1", "{\"url\": \"wss://a.example/1\"}\n")
+	if said := d.expectRun("", exitOK, "", "apply", "-f", dir); !strings.HasSuffix(said, "notes.txt: skipped: not a .json, .yaml or .yml file\n14 unchanged\n") {
 		t.Errorf("applied again, it says:\n%s", said)
 	}
 
 	d.put("resources/websocket/foreign", `{"url":"wss://b.example/"}`)
-	write(t, dir+"/websocket/one.yaml", "url: wss://a.example/one\nweight: 3\n")
+	writeFile(t, dir+"/websocket/one.yaml", "url: wss://a.example/one\nweight: 3\n")
 	for _, name := range []string{"/websocket/r1.json", "/websocket/r2.json"} {
 		if err := os.Remove(dir + name); err != nil {
 			t.Fatal(err)
 		}
 	}
-	d.does("", exitOK, "websocket/r2 is paused", "pause", "websocket/r2")
-	d.does("", exitError, "nothing is applied", "apply", "-f", dir, "--prune", "--owner", "another")
-	d.does("", exitOK, "websocket/one changed\n  - weight: 2\n  + weight: 3\nwebsocket/r1 removed\n"+
+	d.expectRun("", exitOK, "websocket/r2 is paused", "pause", "websocket/r2")
+	d.expectRun("", exitError, "nothing is applied", "apply", "-f", dir, "--prune", "--owner", "another")
+	d.expectRun("", exitOK, "websocket/one changed\n  - weight: 2\n  + weight: 3\nwebsocket/r1 removed\n"+
 		"websocket/r2 stays: not pruned while it is paused by hand; drm remove removes it\n1 changed, 1 removed, 11 unchanged\n", "apply", "-f", dir, "--prune")
-	d.has("resources/websocket/r1", "")
-	d.has("resources/websocket/r2", "{\"paused\":true,\"url\": \"wss://a.example/2\"}\n")
-	d.has("resources/websocket/foreign", `{"url":"wss://b.example/"}`)
+	d.expectValue("resources/websocket/r1", "")
+	d.expectValue("resources/websocket/r2", "{\"paused\":true,\"url\": \"wss://a.example/2\"}\n")
+	d.expectValue("resources/websocket/foreign", `{"url":"wss://b.example/"}`)
 
 	// What was removed and put again, with the same spec, is whose who did so.
 	spec := `{"url": "wss://a.example/3"}`
-	d.does("", exitOK, "", "remove", "websocket/r3")
+	d.expectRun("", exitOK, "", "remove", "websocket/r3")
 	d.put("resources/websocket/r3", spec)
 	if err := os.Remove(dir + "/websocket/r3.json"); err != nil {
 		t.Fatal(err)
 	}
-	d.does("", exitOK, "websocket/r3 stays: ", "apply", "-f", dir, "--prune")
-	d.has("resources/websocket/r3", spec)
+	d.expectRun("", exitOK, "websocket/r3 stays: ", "apply", "-f", dir, "--prune")
+	d.expectValue("resources/websocket/r3", spec)
 
 	// What somebody else has done is not undone unless that is asked for.
 	d.put("resources/websocket/one", `{"url":"wss://a.example/one","weight":4}`)
-	write(t, dir+"/websocket/new.json", spec)
-	d.does("", exitError, "websocket/one differs\n  - weight: 4\n", "apply", "-f", dir)
-	d.has("resources/websocket/one", `{"url":"wss://a.example/one","weight":4}`)
-	d.has("resources/websocket/new", "")
-	d.does("", exitOK, "websocket/one changed", "apply", "-f", dir, "--force")
-	d.has("resources/websocket/one", `{"url":"wss://a.example/one","weight":3}`)
+	writeFile(t, dir+"/websocket/new.json", spec)
+	d.expectRun("", exitError, "websocket/one differs\n  - weight: 4\n", "apply", "-f", dir)
+	d.expectValue("resources/websocket/one", `{"url":"wss://a.example/one","weight":4}`)
+	d.expectValue("resources/websocket/new", "")
+	d.expectRun("", exitOK, "websocket/one changed", "apply", "-f", dir, "--force")
+	d.expectValue("resources/websocket/one", `{"url":"wss://a.example/one","weight":3}`)
 }
 
 // If anything in the files is wrong, nothing is written, and all of it is told.
 func TestApplyRefuses(t *testing.T) {
-	d := newDesk(t)
-	dir := tree(t, map[string]string{
+	d := newTestCLI(t)
+	dir := writeTree(t, map[string]string{
 		"websocket/good.json": `{"url":"wss://a.example/"}`,
 		"websocket/bad.json":  "{\n  \"urll\": \"wss://a.example/\"}",
 		"websocket/good.yaml": "url: wss://b.example/",
@@ -104,23 +104,23 @@ func TestApplyRefuses(t *testing.T) {
 	for _, says := range []string{
 		"/websocket/bad.json:2:3: urll is not a known field", "good.yaml: websocket/good is in ", "several.yaml:3:1: the spec doesn't say which resource", "no resource can be called ticker/a b",
 	} {
-		d.does("", exitError, says, "apply", "-f", dir)
+		d.expectRun("", exitError, says, "apply", "-f", dir)
 	}
-	d.has("resources/websocket/good", "")
-	d.does("", exitError, "no specs in", "apply", "-f", t.TempDir(), "--prune")
-	d.does("", exitError, "no such file", "apply", "-f", dir+"/nowhere")
-	d.does("", exitUsage, "with -f", "apply")
-	d.does("", exitUsage, "has a -f before it", "apply", dir)
-	d.does(`{"url":"wss://a.example/"}`, exitError, "doesn't say which resource", "apply", "-f", "-")
-	d.does(`{"kind":"websocket","id":"a","spec":{"url":"wss://a.example/"}}`, exitOK, "1 added", "apply", "-f", "-")
+	d.expectValue("resources/websocket/good", "")
+	d.expectRun("", exitError, "no specs in", "apply", "-f", t.TempDir(), "--prune")
+	d.expectRun("", exitError, "no such file", "apply", "-f", dir+"/nowhere")
+	d.expectRun("", exitUsage, "with -f", "apply")
+	d.expectRun("", exitUsage, "has a -f before it", "apply", dir)
+	d.expectRun(`{"url":"wss://a.example/"}`, exitError, "doesn't say which resource", "apply", "-f", "-")
+	d.expectRun(`{"kind":"websocket","id":"a","spec":{"url":"wss://a.example/"}}`, exitOK, "1 added", "apply", "-f", "-")
 }
 
 // Whether a spec of another program's kind is right, only that program knows.
 func TestApplyWaitsForTheHolder(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newTestCLI(t)
 	spec := func(symbol string) string { return `{"kind":"ticker","id":"a","spec":{"symbol":"` + symbol + `"}}` }
-	d.does(spec("BTC"), exitError, "ticker/a: it is put, and pending: no_node: ", "apply", "-f", "-", "--wait", "1ms")
+	d.expectRun(spec("BTC"), exitError, "ticker/a: it is put, and pending: no_node: ", "apply", "-f", "-", "--wait", "1ms")
 
 	node, err := drm.Open(t.Context(), drm.Options{Endpoints: []string{strings.TrimPrefix(d.env[0], "ETCDCTL_ENDPOINTS=")}, ID: "a"})
 	if err != nil {
@@ -143,8 +143,8 @@ func TestApplyWaitsForTheHolder(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	d.does(spec("ETH"), exitError, "there is no such symbol", "apply", "-f", "-", "--wait", "1m")
-	d.does(spec("BTC-2"), exitOK, "1 changed", "apply", "-f", "-", "--wait", "1m")
+	d.expectRun(spec("ETH"), exitError, "there is no such symbol", "apply", "-f", "-", "--wait", "1m")
+	d.expectRun(spec("BTC-2"), exitOK, "1 changed", "apply", "-f", "-", "--wait", "1m")
 }
 
 const feedSpec = `{"url":"wss://a.example/"}`
@@ -160,8 +160,8 @@ func feedDocuments(spec string, ids ...string) string {
 
 func TestApplyPrunesNothingInDoubt(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
-	d.does(feedDocuments(feedSpec, "a"), exitOK, "1 added", "apply", "-f", "-")
+	d := newTestCLI(t)
+	d.expectRun(feedDocuments(feedSpec, "a"), exitOK, "1 added", "apply", "-f", "-")
 	const yamlDocument = "kind: websocket\nid: a\nspec: " + feedSpec + "\n"
 	for _, c := range []struct{ file, content, says string }{
 		{"websocket/a.json", "", "is empty"},
@@ -176,73 +176,73 @@ func TestApplyPrunesNothingInDoubt(t *testing.T) {
 		{"all.json", feedDocuments(feedSpec, "b") + `{"kind":`, "all.json:2:8: the spec is not JSON"},
 		{"websocket/a.yaml", "url: wss://a.example/xxxxx", "url contains xxxxx"},
 	} {
-		dir := tree(t, map[string]string{c.file: c.content, "websocket/new.json": feedSpec})
-		d.does("", exitError, c.says, "apply", "-f", dir, "--prune", "--dry-run")
-		d.does("", exitError, c.says, "apply", "-f", dir, "--prune")
+		dir := writeTree(t, map[string]string{c.file: c.content, "websocket/new.json": feedSpec})
+		d.expectRun("", exitError, c.says, "apply", "-f", dir, "--prune", "--dry-run")
+		d.expectRun("", exitError, c.says, "apply", "-f", dir, "--prune")
 	}
-	d.does(feedDocuments(feedSpec, "new", "b", "c"), exitError, "remove 1 of 1", "apply", "-f", "-", "--prune", "--max-removal", "0.5")
-	d.does("", exitUsage, "from 0 to 1", "apply", "-f", "-", "--max-removal", "NaN")
-	d.does(`{"url":"wss://a.example/?k=xxxxx"}`, exitError, "url contains xxxxx", "put", "websocket/new")
-	d.has("resources/websocket/new", "")
+	d.expectRun(feedDocuments(feedSpec, "new", "b", "c"), exitError, "remove 1 of 1", "apply", "-f", "-", "--prune", "--max-removal", "0.5")
+	d.expectRun("", exitUsage, "from 0 to 1", "apply", "-f", "-", "--max-removal", "NaN")
+	d.expectRun(`{"url":"wss://a.example/?k=xxxxx"}`, exitError, "url contains xxxxx", "put", "websocket/new")
+	d.expectValue("resources/websocket/new", "")
 
 	const custom = `{"kind":"ticker","id":"a","spec":{}}`
-	d.does(custom, exitError, "would be pending", "apply", "-f", "-", "--prune", "--dry-run")
-	d.does(custom, exitOK, "ticker/a added\nwebsocket/a stays", "apply", "-f", "-", "--prune", "--wait", "0")
-	d.does("", exitOK, "job/a added", "apply", "-f", tree(t, map[string]string{"job/a.json": "{}"}), "--custom-kinds", "job", "--wait=0")
-	d.has("resources/websocket/a", feedSpec)
-	d.does(feedDocuments(feedSpec, "a"), exitError, "pending: no_node", "apply", "-f", "-", "--wait", "1ms")
+	d.expectRun(custom, exitError, "would be pending", "apply", "-f", "-", "--prune", "--dry-run")
+	d.expectRun(custom, exitOK, "ticker/a added\nwebsocket/a stays", "apply", "-f", "-", "--prune", "--wait", "0")
+	d.expectRun("", exitOK, "job/a added", "apply", "-f", writeTree(t, map[string]string{"job/a.json": "{}"}), "--custom-kinds", "job", "--wait=0")
+	d.expectValue("resources/websocket/a", feedSpec)
+	d.expectRun(feedDocuments(feedSpec, "a"), exitError, "pending: no_node", "apply", "-f", "-", "--wait", "1ms")
 }
 
 func TestApplyKeepsAPause(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newTestCLI(t)
 	apply := func(members, says string, flags ...string) {
 		t.Helper()
-		d.does(feedDocuments(`{"url":"wss://a.example/"`+members+"}", "a"), exitOK, says, append([]string{"apply", "-f", "-"}, flags...)...)
+		d.expectRun(feedDocuments(`{"url":"wss://a.example/"`+members+"}", "a"), exitOK, says, append([]string{"apply", "-f", "-"}, flags...)...)
 	}
 	apply(`,"paused":false`, "1 added")
-	d.does("", exitOK, "", "pause", "websocket/a")
+	d.expectRun("", exitOK, "", "pause", "websocket/a")
 	apply(`,"paused":false`, "unchanged: it stays paused", "--wait")
 	apply(`,"weight":2`, "changed: it stays paused")
 	apply(`,"weight":3`, "changed: it stays paused", "--force")
-	d.has("resources/websocket/a", `{"paused":true,"url":"wss://a.example/","weight":3}`)
-	d.does("", exitOK, "", "resume", "websocket/a")
+	d.expectValue("resources/websocket/a", `{"paused":true,"url":"wss://a.example/","weight":3}`)
+	d.expectRun("", exitOK, "", "resume", "websocket/a")
 	apply(`,"weight":3`, "1 unchanged")
 	apply(`,"paused":true`, "+ paused: true")
 	apply("", "- paused: true") // the file's own pause ends with the file
-	d.has("resources/websocket/a", feedSpec)
+	d.expectValue("resources/websocket/a", feedSpec)
 }
 
 func TestExportAndAdopt(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newTestCLI(t)
 	d.put("resources/websocket/a", `{"url":"wss://a.example/BTC-USD?depth=10","subscribe":[{"z":0.10,"a":"\u00e9"}]}`)
 	d.put("resources/source/s", `{"url":"https://a.example/","kind":"websocket"}`)
-	exported := d.does("", exitOK, "url: wss://a.example/BTC-USD?depth=10\n", "get", "-o", "yaml")
-	d.does(exported, exitOK, "websocket/a: ok", "validate", "-")
+	exported := d.expectRun("", exitOK, "url: wss://a.example/BTC-USD?depth=10\n", "get", "-o", "yaml")
+	d.expectRun(exported, exitOK, "websocket/a: ok", "validate", "-")
 	var report applyReport
-	said := d.does(exported, exitOK, "", "apply", "-f", "-", "-o", "json")
+	said := d.expectRun(exported, exitOK, "", "apply", "-f", "-", "-o", "json")
 	if err := json.Unmarshal([]byte(said), &report); err != nil || report.Counts["adopted"] != 2 || report.Resources[1].ID != "a" {
 		t.Errorf("%v: %s", err, said)
 	}
-	d.does(exported, exitOK, `belongs to the owner "apply"`, "apply", "-f", "-", "--owner", "other")
+	d.expectRun(exported, exitOK, `belongs to the owner "apply"`, "apply", "-f", "-", "--owner", "other")
 
 	d.put("resources/websocket/listed", feedSpec)
 	d.put("state/source/s/owned/websocket/listed", "00")
-	d.does("", exitOK, "left out 1 resource managed by a source\n"+exported, "get", "-o", "yaml")
-	d.does(feedDocuments(feedSpec, "listed"), exitOK, "belongs to source/s", "apply", "-f", "-", "--prune")
-	d.has("resources/websocket/a", "")
+	d.expectRun("", exitOK, "left out 1 resource managed by a source\n"+exported, "get", "-o", "yaml")
+	d.expectRun(feedDocuments(feedSpec, "listed"), exitOK, "belongs to source/s", "apply", "-f", "-", "--prune")
+	d.expectValue("resources/websocket/a", "")
 }
 
 // Neither many specs nor large ones exceed etcd's limits for a transaction.
 func TestApplyInBatches(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newTestCLI(t)
 	ids := make([]string, 130)
 	for i := range ids {
 		ids[i] = fmt.Sprint("r", i)
 	}
 	large := feedDocuments(`{"url":"wss://a.example/"`+strings.Repeat(" ", 800<<10)+"}", "a", "b")
-	d.does(feedDocuments(feedSpec, ids...)+large, exitOK, "132 added", "apply", "-f", "-")
-	d.does(feedDocuments(feedSpec, ids[:66]...), exitOK, "66 removed, 66 unchanged", "apply", "-f", "-", "--prune", "--max-removal", "0.5")
+	d.expectRun(feedDocuments(feedSpec, ids...)+large, exitOK, "132 added", "apply", "-f", "-")
+	d.expectRun(feedDocuments(feedSpec, ids[:66]...), exitOK, "66 removed, 66 unchanged", "apply", "-f", "-", "--prune", "--max-removal", "0.5")
 }

@@ -21,12 +21,12 @@ import (
 )
 
 const (
-	mostBenchNodes     = 100
-	mostBenchResources = 1_000_000
+	maxBenchNodes     = 100
+	maxBenchResources = 1_000_000
 )
 
-// bench is "drm bench": what a user's own etcd is good for.
-type bench struct {
+// benchCommand is "drm bench": what a user's own etcd is good for.
+type benchCommand struct {
 	*operator
 	diagnose.Bench
 	scratch string
@@ -34,7 +34,7 @@ type bench struct {
 }
 
 func newBench(p process) *cobra.Command {
-	b := &bench{operator: newOperator(p)}
+	b := &benchCommand{operator: newOperator(p)}
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure how fast an etcd lets nodes claim and take over, and whether the TTL suits it",
@@ -45,20 +45,20 @@ func newBench(p process) *cobra.Command {
 		Example: "  drm bench --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379 --ttl 5s",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			if err := b.check(); err != nil {
-				return exits(exitConfig, err)
+			if err := b.validate(); err != nil {
+				return withExitCode(exitConfig, err)
 			}
 			b.Progress = func(step string) { fmt.Fprintf(p.stderr, "drm bench: %s …\n", step) }
 			if b.auth {
-				return exits(exitError, b.interruptible(b.compareAuth))
+				return withExitCode(exitError, b.runInterruptible(b.compareAuth))
 			}
-			return b.do()
+			return b.runBench()
 		},
 	}
 	f := cmd.Flags()
-	b.defineConnection(f)
+	b.defineConnectionFlags(f)
 	f.StringVar(&b.envFile, envFileFlag, "", "file of DRM_ variables")
-	b.defineOutput(f)
+	b.defineOutputFlag(f)
 	f.IntVar(&b.Nodes, "nodes", 3, "how many nodes")
 	f.IntVar(&b.Resources, "resources", 10_000, "how many resources they hold")
 	f.DurationVar(&b.TTL, "ttl", node.DefaultTTL, "the --ttl that nodes are to have")
@@ -67,44 +67,44 @@ func newBench(p process) *cobra.Command {
 	return cmd
 }
 
-func (b *bench) check() error {
+func (b *benchCommand) validate() error {
 	switch {
-	case b.Nodes < 2 || b.Nodes > mostBenchNodes:
-		return fmt.Errorf("--nodes is %d; it must be from 2 to %d: one crashes, and the others take over", b.Nodes, mostBenchNodes)
-	case b.Resources < 1 || b.Resources > mostBenchResources:
-		return fmt.Errorf("--resources is %d; it must be from 1 to %d", b.Resources, mostBenchResources)
+	case b.Nodes < 2 || b.Nodes > maxBenchNodes:
+		return fmt.Errorf("--nodes is %d; it must be from 2 to %d: one crashes, and the others take over", b.Nodes, maxBenchNodes)
+	case b.Resources < 1 || b.Resources > maxBenchResources:
+		return fmt.Errorf("--resources is %d; it must be from 1 to %d", b.Resources, maxBenchResources)
 	case b.TTL <= 0 || b.TTL > time.Hour:
 		return fmt.Errorf("--ttl is %v; it must be positive and at most 1h", b.TTL)
 	}
 	return nil
 }
 
-// do measures while etcd can be reached and nobody asks the process to end.
-func (b *bench) do() error {
+// runBench measures while etcd can be reached and nobody asks the process to end.
+func (b *benchCommand) runBench() error {
 	log := slog.New(logs.New(b.stderr, "text", slog.LevelError)) // what matters of the rest is among the figures
-	cfg, err := b.etcd(log)
+	cfg, err := b.etcdConfig(log)
 	if err != nil {
-		return exits(exitConfig, err)
+		return withExitCode(exitConfig, err)
 	}
 	random := make([]byte, 4)
 	_, _ = rand.Read(random) // it never returns an error
 	cfg.Prefix = cmp.Or(b.scratch, "/drm-bench-"+hex.EncodeToString(random)+"/")
-	return b.interruptible(func(ctx context.Context) error {
+	return b.runInterruptible(func(ctx context.Context) error {
 		figures, err := b.Run(ctx, cfg)
 		switch {
 		case errors.As(err, &diagnose.CheckError{}):
-			return b.advise(reached(ctx, err, cfg))
+			return b.suggestScratch(classifyConnectError(ctx, err, cfg))
 		case errors.As(err, &diagnose.ConfigError{}):
-			return exits(exitConfig, err)
+			return withExitCode(exitConfig, err)
 		case err == nil:
-			err = b.report(figures)
+			err = b.printFigures(figures)
 		}
-		return exits(exitError, err)
+		return withExitCode(exitError, err)
 	})
 }
 
-// advise adds what else can be done about a prefix that the user may not write.
-func (b *bench) advise(err error) error {
+// suggestScratch adds what else can be done about a prefix that the user may not write.
+func (b *benchCommand) suggestScratch(err error) error {
 	var coded *codedError
 	if errors.Is(err, cluster.ErrRefused) && errors.As(err, &coded) && b.scratch == "" {
 		coded.err = fmt.Errorf("%w; or name a prefix that the user may write, with --scratch", coded.err)
@@ -112,12 +112,12 @@ func (b *bench) advise(err error) error {
 	return err
 }
 
-// report prints what was found.
-func (b *bench) report(r *diagnose.Figures) error {
+// printFigures prints what was found.
+func (b *benchCommand) printFigures(r *diagnose.Figures) error {
 	if b.output == "json" {
 		return b.print(r, nil)
 	}
-	figure := func(v float64) string { return fmt.Sprintf("%.*f", digits(v), v) }
+	figure := func(v float64) string { return fmt.Sprintf("%.*f", decimalPlaces(v), v) }
 	rows := [][]string{
 		{"puts, etcd's own client", figure(r.PutsPerSecond) + "/s"},
 		{fmt.Sprintf("claims, %d nodes", r.Nodes), fmt.Sprintf("%s/s, %s for each put", figure(r.ClaimsPerSecond), figure(r.ClaimsPerSecond/r.PutsPerSecond))},
@@ -142,12 +142,12 @@ func (b *bench) report(r *diagnose.Figures) error {
 	for _, w := range r.Warnings {
 		fmt.Fprintf(b.stderr, "drm: %s\n", term.Plain(w))
 	}
-	_, err := fmt.Fprintf(b.stdout, "%s\n%s\n%s\n", b.table(rows), b.table(times), r.TTL.Says)
+	_, err := fmt.Fprintf(b.stdout, "%s\n%s\n%s\n", b.formatTable(rows), b.formatTable(times), r.TTL.Says)
 	return err
 }
 
-// digits is how many places after the point say something.
-func digits(v float64) int {
+// decimalPlaces is how many places after the point say something.
+func decimalPlaces(v float64) int {
 	switch {
 	case v >= 100:
 		return 0
@@ -158,7 +158,7 @@ func digits(v float64) int {
 }
 
 // compareAuth measures and prints what authentication costs.
-func (b *bench) compareAuth(ctx context.Context) error {
+func (b *benchCommand) compareAuth(ctx context.Context) error {
 	c, err := b.CompareAuth(ctx)
 	if err != nil {
 		return err
@@ -181,6 +181,6 @@ func newEtcd(p process) *cobra.Command {
 		Short:  "An etcd for drm bench",
 		Hidden: true,
 		Args:   cobra.NoArgs,
-		RunE:   func(*cobra.Command, []string) error { return exits(exitError, dev.ServeEtcd(p.stdin, p.stdout)) },
+		RunE:   func(*cobra.Command, []string) error { return withExitCode(exitError, dev.ServeEtcd(p.stdin, p.stdout)) },
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// putsBelow watches what is put below /drm-bench-, until stopped.
-func putsBelow(t *testing.T, client *clientv3.Client) (stop func() []*clientv3.Event) {
+// watchBenchPuts watches what is put below /drm-bench-, until stopped.
+func watchBenchPuts(t *testing.T, client *clientv3.Client) (stop func() []*clientv3.Event) {
 	ctx, cancel := context.WithCancel(t.Context())
 	now, err := client.Get(ctx, "x")
 	if err != nil {
@@ -39,8 +39,8 @@ func putsBelow(t *testing.T, client *clientv3.Client) (stop func() []*clientv3.E
 	}
 }
 
-// untouched requires that etcd has one key of somebody else's, and no lease.
-func untouched(t *testing.T, client *clientv3.Client) {
+// requireUntouched requires that etcd has one key of somebody else's, and no lease.
+func requireUntouched(t *testing.T, client *clientv3.Client) {
 	t.Helper()
 	keys, err := client.Get(t.Context(), "", clientv3.WithPrefix())
 	if err != nil {
@@ -55,7 +55,7 @@ func untouched(t *testing.T, client *clientv3.Client) {
 	}
 }
 
-func somebodysEtcd(t *testing.T) (endpoint string, client *clientv3.Client) {
+func startEtcdWithForeignKey(t *testing.T) (endpoint string, client *clientv3.Client) {
 	e := etcdtest.Start(t)
 	client = etcdtest.Client(t, e.Endpoints())
 	if _, err := client.Put(t.Context(), "/drm/claims/websocket/a", "x"); err != nil {
@@ -68,9 +68,9 @@ func somebodysEtcd(t *testing.T) (endpoint string, client *clientv3.Client) {
 // alone.
 func TestBench(t *testing.T) {
 	t.Parallel()
-	endpoint, client := somebodysEtcd(t)
-	stop := putsBelow(t, client)
-	code, stdout, stderr := call(nil, "bench", "--endpoints", endpoint, "--resources", "200", "-o", "json")
+	endpoint, client := startEtcdWithForeignKey(t)
+	stop := watchBenchPuts(t, client)
+	code, stdout, stderr := callDRM(nil, "bench", "--endpoints", endpoint, "--resources", "200", "-o", "json")
 	if code != exitOK {
 		t.Fatalf("code %d: %s", code, stderr)
 	}
@@ -91,21 +91,21 @@ func TestBench(t *testing.T) {
 			t.Fatalf("%s is on no lease", e.Kv.Key)
 		}
 	}
-	untouched(t, client)
+	requireUntouched(t, client)
 
-	code, stdout, _ = call(nil, "bench", "--endpoints", endpoint, "--resources", "3", "--nodes", "2")
+	code, stdout, _ = callDRM(nil, "bench", "--endpoints", endpoint, "--resources", "3", "--nodes", "2")
 	if code != exitOK || !strings.Contains(stdout, "claims, 2 nodes") || !strings.Contains(stdout, "TTL 8s") {
 		t.Errorf("code %d, table:\n%s", code, stdout)
 	}
-	untouched(t, client)
+	requireUntouched(t, client)
 }
 
 // An interrupt in the middle leaves nothing.
 func TestBenchInterrupted(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	endpoint, client := somebodysEtcd(t)
-	ctx, cancel := context.WithTimeout(t.Context(), within)
+	endpoint, client := startEtcdWithForeignKey(t)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	nodes := client.Watch(ctx, "/drm-bench-", clientv3.WithPrefix())
 	signals := make(chan os.Signal, 1)
@@ -124,16 +124,16 @@ func TestBenchInterrupted(t *testing.T) {
 	if code := <-ended; code != exitError || !strings.Contains(stderr.String(), "interrupted; nothing is left in etcd") {
 		t.Errorf("code %d: %s", code, stderr.String())
 	}
-	untouched(t, client)
+	requireUntouched(t, client)
 }
 
 // What can't work is refused with the reason.
 func TestBenchRefuses(t *testing.T) {
 	t.Parallel()
-	endpoint, client := somebodysEtcd(t)
+	endpoint, client := startEtcdWithForeignKey(t)
 	full := etcdtest.Start(t)
 	full.SetAlarm(t, pb.AlarmRequest_ACTIVATE, pb.AlarmType_NOSPACE)
-	guarded := readOnly(t)
+	guarded := startReadOnlyEtcd(t)
 	for _, test := range []struct {
 		name, args string
 		code       int
@@ -153,21 +153,21 @@ func TestBenchRefuses(t *testing.T) {
 		{"no user", "--endpoints " + guarded, exitConfig, "etcd wants authentication"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			env := reaching(endpoint)
+			env := etcdEnv(endpoint)
 			if test.name == "nobody there" {
 				env = nil
 			}
-			code, stdout, stderr := call(env, append([]string{"bench"}, strings.Fields(test.args)...)...)
+			code, stdout, stderr := callDRM(env, append([]string{"bench"}, strings.Fields(test.args)...)...)
 			if code != test.code || !strings.Contains(stderr, test.says) || stdout != "" {
 				t.Errorf("code %d, want %d and %q; it said:\n%s%s", code, test.code, test.says, stdout, stderr)
 			}
 		})
 	}
-	untouched(t, client)
+	requireUntouched(t, client)
 }
 
-// readOnly starts an etcd with authentication, where user reader may read all of /drm/ and no more.
-func readOnly(t *testing.T) (endpoint string) {
+// startReadOnlyEtcd starts an etcd with authentication, where user reader may read all of /drm/ and no more.
+func startReadOnlyEtcd(t *testing.T) (endpoint string) {
 	t.Helper()
 	e := etcdtest.Start(t, "--bcrypt-cost=4")
 	c, ctx := etcdtest.Client(t, e.Endpoints()), t.Context()
@@ -194,7 +194,7 @@ func readOnly(t *testing.T) (endpoint string) {
 func TestBenchAuth(t *testing.T) {
 	long.Only(t)
 	t.Setenv(beDRM, "1") // for the etcds that it starts
-	code, stdout, stderr := call(nil, "bench", "--auth", "--resources", "300", "-o", "json")
+	code, stdout, stderr := callDRM(nil, "bench", "--auth", "--resources", "300", "-o", "json")
 	var got diagnose.AuthCost
 	if err := json.Unmarshal([]byte(stdout), &got); code != exitOK || err != nil {
 		t.Fatalf("code %d, %v: %s%s", code, err, stdout, stderr)

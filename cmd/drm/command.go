@@ -31,7 +31,7 @@ type commandSettings struct {
 	grace time.Duration
 }
 
-func (s *commandSettings) define(cmd *cobra.Command) {
+func (s *commandSettings) defineFlags(cmd *cobra.Command) {
 	cmd.Args = s.parseArgs
 	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		if args := cmd.Flags().Args(); len(args) > 1 { // the flag is the command's, and -- is missing
@@ -66,11 +66,11 @@ func (s *commandSettings) checkGrace() error {
 type execSettings struct {
 	etcdSettings
 	commandSettings
-	node               string
-	ttl, onceIn        time.Duration
-	wait, etcdPatience waitLimit
-	cron               string
-	schedule           *schedule.Expression
+	node           string
+	ttl, onceIn    time.Duration
+	wait, etcdWait waitLimit
+	cron           string
+	schedule       *schedule.Expression
 }
 
 const execHelp = `Run a command while this machine alone holds the lock NAME. The lock is released when the command and all
@@ -91,7 +91,7 @@ The exit code is the command's, or 128+n after signal n, except:
   127  the command was not found`
 
 func newExec(p process) *cobra.Command {
-	s := &execSettings{etcdSettings: etcdSettings{env: variables(p.env)}, wait: forever}
+	s := &execSettings{etcdSettings: etcdSettings{env: parseEnv(p.env)}, wait: forever}
 	cmd := &cobra.Command{
 		Use:   "exec NAME [flags] -- COMMAND [ARG...]",
 		Short: "Run a command on one machine at a time, or once for each scheduled time",
@@ -99,23 +99,23 @@ func newExec(p process) *cobra.Command {
 		Example: "  drm exec migrate -- ./migrate.sh                    # wait for the lock, then run\n" +
 			"  drm exec backup --once-in 5m -- ./backup.sh         # in the crontab of every machine\n" +
 			"  drm exec report --cron '0 9 * * 1' -- ./report.py   # without a cron daemon",
-		Annotations: map[string]string{daemon: "true"},
+		Annotations: map[string]string{daemonAnnotation: "true"},
 		RunE: func(*cobra.Command, []string) error {
 			if err := s.complete(); err != nil {
-				return exits(exitUsage, err)
+				return withExitCode(exitUsage, err)
 			}
 			return runExec(p, s)
 		},
 	}
 	f := cmd.Flags()
-	s.etcdSettings.define(f)
-	s.commandSettings.define(cmd)
+	s.etcdSettings.defineFlags(f)
+	s.commandSettings.defineFlags(cmd)
 	f.Var(&s.wait, "wait", "how long to wait for the lock; 0 tries once, and is the default with --once-in; with --cron, how late a run may begin")
 	f.DurationVar(&s.onceIn, "once-in", 0, "run only if no machine has started NAME within this period: more than clocks differ, less than half the interval")
 	f.StringVar(&s.cron, "cron", "", "five crontab fields, @daily or @every 90s; in UTC unless it begins with CRON_TZ=ZONE")
 	f.StringVar(&s.node, "node", "", "the holder's name in drm get and in errors (default: the host name)")
 	f.DurationVar(&s.ttl, "ttl", 0, "how long a lost machine keeps the lock; the command outlasts half of that without etcd (default 8s; 30s with --cron or --once-in)")
-	f.Var(&s.etcdPatience, "wait-for-etcd", waitForEtcdUsage)
+	f.Var(&s.etcdWait, "wait-for-etcd", waitForEtcdUsage)
 	f.StringVar(&s.envFile, envFileFlag, "", "file of DRM_ and ETCDCTL_ variables, which the command does not inherit")
 	for _, name := range []string{"once-in", "cron"} {
 		_ = f.SetAnnotation(name, unboundFlag, []string{"a drm exec inside the command would inherit the variable"})
@@ -136,12 +136,13 @@ func (s *execSettings) complete() (err error) {
 	case once && !s.flags.Changed("wait"):
 		s.wait = 0
 	case cron:
-		if s.schedule, err = schedule.Parse(s.cron); err != nil {
+		s.schedule, err = schedule.Parse(s.cron)
+		if err != nil {
 			return fmt.Errorf("--cron: %w", err)
 		}
 	}
 	if !cron && s.flags.Changed("wait") && !s.flags.Changed("wait-for-etcd") {
-		s.etcdPatience = s.wait
+		s.etcdWait = s.wait
 	}
 	if once || cron {
 		s.ttl = cmp.Or(s.ttl, scheduledTTL)
@@ -165,29 +166,29 @@ const workHelp = `Run a node that starts one process for each resource of KIND t
 A spec never reaches the command line or the environment. The node opens a port only with --listen.`
 
 func newWork(p process) *cobra.Command {
-	s := &settings{etcdSettings: etcdSettings{env: variables(p.env)}, command: new(commandSettings)}
+	s := &settings{etcdSettings: etcdSettings{env: parseEnv(p.env)}, command: new(commandSettings)}
 	cmd := &cobra.Command{
 		Use:   "work KIND [flags] -- COMMAND [ARG...]",
 		Short: "Run a node that starts a command for each resource of a kind",
 		Long:  workHelp,
 		Example: "  drm work feed -- python3 worker.py        # on every machine\n" +
 			"  drm put feed/btc '{\"symbol\":\"BTC\"}'      # one of them starts worker.py for it",
-		Annotations: map[string]string{daemon: "true"},
+		Annotations: map[string]string{daemonAnnotation: "true"},
 		RunE: func(*cobra.Command, []string) (err error) {
 			if kind := s.command.name; slices.Contains(kinds.Names(), kind) || kind == "singleton" {
-				return exits(exitUsage, fmt.Errorf("the kind %s is built in; choose another name", kind))
+				return withExitCode(exitUsage, fmt.Errorf("the kind %s is built in; choose another name", kind))
 			}
 			s.capacity = cmp.Or(s.capacity, new(int64(workCapacity)))
 			s.node, err = resolveNodeID(s.node, "-"+s.command.name)
 			if err := cmp.Or(err, s.command.checkGrace()); err != nil {
-				return exits(exitConfig, err)
+				return withExitCode(exitConfig, err)
 			}
 			return runWork(p, s)
 		},
 	}
 	f := cmd.Flags()
-	s.define(f)
-	s.command.define(cmd)
+	s.defineFlags(f)
+	s.command.defineFlags(cmd)
 	s.listen, f.Lookup("listen").DefValue = "", ""
 	f.Lookup("listen").Usage += " (default: nowhere)"
 	f.Lookup("node").Usage = "this node's id, the same after a restart (default: HOST-KIND)"

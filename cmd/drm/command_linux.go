@@ -24,7 +24,7 @@ func runExec(p process, s *execSettings) error {
 	guard, gone, err := supervise.OpenWorker()
 	switch {
 	case err != nil:
-		return exits(exitError, err)
+		return withExitCode(exitError, err)
 	case guard != nil:
 		return runExecWorker(p, s, guard, gone)
 	}
@@ -44,13 +44,13 @@ func runExec(p process, s *execSettings) error {
 	}
 	switch {
 	case err != nil:
-		return exits(exitError, err)
+		return withExitCode(exitError, err)
 	case status.Signal() != syscall.SIGKILL:
 		return &codedError{code: code}
 	case code == exitFenced:
-		return exits(code, &command.LostError{Name: s.name, Cause: cluster.ErrTrustEnded})
+		return withExitCode(code, &command.LostError{Name: s.name, Cause: cluster.ErrTrustEnded})
 	}
-	return exits(code, errors.New("the worker process was killed, and any running command with it"))
+	return withExitCode(code, errors.New("the worker process was killed, and any running command with it"))
 }
 
 // runExecWorker takes the lock and runs the command.
@@ -65,25 +65,25 @@ func runExecWorker(p process, s *execSettings, guard *supervise.Pipe, gone <-cha
 	log := slog.New(handler)
 	commands, err := supervise.NewCommands(s.grace, log)
 	if err != nil {
-		return exits(exitError, err)
+		return withExitCode(exitError, err)
 	}
 	e := &command.Exec{
 		Name: s.name, Argv: s.argv, Wait: time.Duration(s.wait), OnceIn: s.onceIn, Schedule: s.schedule,
 		Commands: commands, Ignored: p.ignored, Warn: p.printLine,
 	}
 	e.CatchSignals(p.signals, gone)
-	cfg, err := s.etcd(log)
+	cfg, err := s.etcdConfig(log)
 	if err != nil {
-		return exits(exitConfig, err)
+		return withExitCode(exitConfig, err)
 	}
-	cfg.TendEvery = tendEvery
+	cfg.TendEvery = memberPollInterval
 	n, err := node.Open(context.Background(), node.Config{
 		Self: cluster.Node{ID: s.node}, Etcd: cfg, TTL: s.ttl, Log: log,
-		WaitForEtcd: newWaitPolicy(cfg, s.etcdPatience), SkipCheck: true,
+		WaitForEtcd: newWaitPolicy(cfg, s.etcdWait), SkipCheck: true,
 		NewGuard: func(log *slog.Logger) func(cluster.Guarded) { return commands.Guard(guard.NewGuard(cfg, nil, log)) },
 	})
 	if err != nil {
-		return exits(exitConfig, err)
+		return withExitCode(exitConfig, err)
 	}
 	defer n.Close()
 	return classifyExecError(e.Run(n), cfg)
@@ -100,29 +100,29 @@ func classifyExecError(err error, cfg lease.Config) error {
 	)
 	switch {
 	case errors.As(err, &lost):
-		return exits(exitFenced, lost)
+		return withExitCode(exitFenced, lost)
 	case errors.Is(err, drm.ErrFenced):
-		return exits(exitFenced, err)
+		return withExitCode(exitFenced, err)
 	case errors.As(err, &exit):
 		return &codedError{code: supervise.ExitCode(syscall.WaitStatus(exit))}
 	case errors.As(err, &signaled):
 		return &codedError{code: 128 + int(signaled)}
 	case errors.As(err, &start) && start.Missing():
-		return exits(exitNotFound, start)
+		return withExitCode(exitNotFound, start)
 	case start != nil:
-		return exits(exitCannotRun, start)
+		return withExitCode(exitCannotRun, start)
 	case errors.Is(err, drm.ErrLocked):
-		return exits(exitNotStarted, fmt.Errorf("not started: %w", err))
+		return withExitCode(exitNotStarted, fmt.Errorf("not started: %w", err))
 	case errors.Is(err, command.ErrWaitOver):
-		return exits(exitNotStarted, fmt.Errorf("not started: %w, and etcd has not named a holder", err))
+		return withExitCode(exitNotStarted, fmt.Errorf("not started: %w, and etcd has not named a holder", err))
 	case errors.As(err, &coded):
 		return coded
 	}
-	return reached(context.Background(), err, cfg)
+	return classifyConnectError(context.Background(), err, cfg)
 }
 
-// afterGrace is the time to kill a command at the end of its grace period, and to save its last cursor.
-const afterGrace = 2 * time.Second
+// killAndSaveTimeout is the time to kill a command at the end of its grace period, and to save its last cursor.
+const killAndSaveTimeout = 2 * time.Second
 
 // runWork is both processes of drm work.
 func runWork(p process, s *settings) error {
@@ -140,7 +140,7 @@ func (w *worker) openForCommands() error {
 		return err
 	}
 	newGuard := func(*slog.Logger) func(cluster.Guarded) { return commands.Guard(w.guard.Next().Tell) }
-	if err := w.open(newGuard, w.command.grace+afterGrace); err != nil {
+	if err := w.openNode(newGuard, w.command.grace+killAndSaveTimeout); err != nil {
 		return err
 	}
 	if err := command.Check(w.command.argv[0]); err != nil {

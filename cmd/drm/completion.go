@@ -14,11 +14,11 @@ import (
 	"github.com/drm-cluster/drm/kinds"
 )
 
-// completeWithin is how long a shell waits for names from etcd. Who presses Tab would rather type.
-const completeWithin = 2 * time.Second
+// completionTimeout is how long a shell waits for names from etcd. Who presses Tab would rather type.
+const completionTimeout = 2 * time.Second
 
-// named are the commands whose arguments etcd knows, by what these name.
-var named = []struct {
+// argCompleters are the commands whose arguments etcd knows, by what these name.
+var argCompleters = []struct {
 	commands []string
 	names    func(ctx context.Context, o *operator, typed string) ([]string, error)
 }{
@@ -27,48 +27,48 @@ var named = []struct {
 	{[]string{"publish", "events"}, topicNames},
 }
 
-// complete has shells complete what commands are about, and the values of flags.
-func complete(root *cobra.Command, p process) {
+// registerCompletions has shells complete what commands are about, and the values of flags.
+func registerCompletions(root *cobra.Command, p process) {
 	flagValues := map[string][]string{"kind": kinds.Names(), "state": control.StateWords()}
 	for _, cmd := range root.Commands() {
-		for _, n := range named {
+		for _, n := range argCompleters {
 			if slices.Contains(n.commands, cmd.Name()) {
-				cmd.ValidArgsFunction = p.completer(root, n.names)
+				cmd.ValidArgsFunction = p.newCompleter(root, n.names)
 			}
 		}
 		if cmd.Name() == "schema" {
-			cmd.ValidArgsFunction = choices(kinds.Names())
+			cmd.ValidArgsFunction = completeChoices(kinds.Names())
 		}
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			values := flagValues[f.Name]
-			if c, ok := f.Value.(*choice); ok {
+			if c, ok := f.Value.(*choiceFlag); ok {
 				values = c.words
 			}
 			if values != nil {
-				_ = cmd.RegisterFlagCompletionFunc(f.Name, choices(values)) // it is this command's own flag
+				_ = cmd.RegisterFlagCompletionFunc(f.Name, completeChoices(values)) // it is this command's own flag
 			}
 		})
 	}
 }
 
-// choices completes one of a few.
-func choices(all []string) cobra.CompletionFunc {
+// completeChoices completes one of a few.
+func completeChoices(all []string) cobra.CompletionFunc {
 	return func(_ *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
-		return beginWith(all, typed), cobra.ShellCompDirectiveNoFileComp
+		return filterByPrefix(all, typed), cobra.ShellCompDirectiveNoFileComp
 	}
 }
 
-func beginWith(all []string, typed string) []string {
+func filterByPrefix(all []string, typed string) []string {
 	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return !strings.HasPrefix(s, typed) })
 }
 
-// completer asks etcd, as the flags so far and the variables say how. What goes wrong completes nothing.
-func (p process) completer(root *cobra.Command, names func(context.Context, *operator, string) ([]string, error)) cobra.CompletionFunc {
+// newCompleter asks etcd, as the flags so far and the variables say how. What goes wrong completes nothing.
+func (p process) newCompleter(root *cobra.Command, names func(context.Context, *operator, string) ([]string, error)) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 		const none = cobra.ShellCompDirectiveNoFileComp
 		o, own := newOperator(p), pflag.NewFlagSet("", pflag.ContinueOnError)
-		o.define(own)
-		if len(args) > 0 && cmd.Args != nil && cmd.Args(cmd, append(args, typed)) != nil || bind(cmd.Flags(), variables(p.env), knownVariables(root)) != nil {
+		o.defineFlags(own)
+		if len(args) > 0 && cmd.Args != nil && cmd.Args(cmd, append(args, typed)) != nil || bindFlags(cmd.Flags(), parseEnv(p.env), knownVariables(root)) != nil {
 			return nil, none
 		}
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
@@ -76,21 +76,22 @@ func (p process) completer(root *cobra.Command, names func(context.Context, *ope
 				_ = own.Set(f.Name, f.Value.String()) // it was taken before
 			}
 		})
-		cfg, err := o.etcd(slog.New(slog.DiscardHandler))
+		cfg, err := o.etcdConfig(slog.New(slog.DiscardHandler))
 		if err != nil {
 			return nil, none
 		}
-		if o.control, err = o.dial(cfg); err != nil {
+		o.control, err = o.dial(cfg)
+		if err != nil {
 			return nil, none
 		}
 		defer o.control.Close()
-		ctx, cancel := context.WithTimeout(context.Background(), completeWithin)
+		ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
 		defer cancel()
 		found, err := names(ctx, o, typed)
 		if err != nil {
 			return nil, none
 		}
-		found = slices.DeleteFunc(beginWith(found, typed), func(name string) bool { return slices.Contains(args, name) })
+		found = slices.DeleteFunc(filterByPrefix(found, typed), func(name string) bool { return slices.Contains(args, name) })
 		if slices.ContainsFunc(found, func(name string) bool { return strings.HasSuffix(name, "/") }) {
 			return found, none | cobra.ShellCompDirectiveNoSpace
 		}

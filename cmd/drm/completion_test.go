@@ -30,7 +30,7 @@ func TestCompletion(t *testing.T) {
 		"validate --kind re|":           "redis",
 		"schema webs|":                  "websocket",
 	} {
-		code, stdout, _ := call(env, append([]string{"__complete"}, strings.Split(strings.TrimSuffix(typed, "|"), " ")...)...)
+		code, stdout, _ := callDRM(env, append([]string{"__complete"}, strings.Split(strings.TrimSuffix(typed, "|"), " ")...)...)
 		found, _, _ := strings.Cut(stdout, ":")
 		if got := strings.Join(strings.Fields(found), " "); code != exitOK || got != want {
 			t.Errorf("drm %s completes %q; want %q", typed, got, want)

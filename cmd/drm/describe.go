@@ -23,7 +23,7 @@ import (
 )
 
 func newDescribe(p process) *cobra.Command {
-	o := &sender{operator: newOperator(p)}
+	o := &nodeClient{operator: newOperator(p)}
 	cmd := &cobra.Command{
 		Use:   "describe KIND/ID",
 		Short: "Say all about a resource: why it is where it is, its spec, what goes through, and what has happened",
@@ -33,22 +33,22 @@ func newDescribe(p process) *cobra.Command {
 		Example: "  drm describe webhook/shop",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			key, err := o.keyOf(args[0])
+			key, err := o.parseKey(args[0])
 			if err != nil {
 				return err
 			}
-			return o.do(func(ctx context.Context) error { return o.describe(ctx, key) })
+			return o.withEtcd(func(ctx context.Context) error { return o.describe(ctx, key) })
 		},
 	}
-	o.operator.define(cmd.Flags())
-	o.defineOutput(cmd.Flags())
-	o.credentials.define(cmd.Flags())
+	o.operator.defineFlags(cmd.Flags())
+	o.defineOutputFlag(cmd.Flags())
+	o.nodeCredentials.defineFlags(cmd.Flags())
 	return cmd
 }
 
-// described is all that is known of a resource.
-type described struct {
-	*explained
+// description is all that is known of a resource.
+type description struct {
+	*explanation
 	Spec    json.RawMessage `json:"spec,omitempty"` // secrets are masked
 	Rates   *rates.Rate     `json:"rates,omitempty"`
 	History []history.Entry `json:"history,omitempty"`
@@ -64,30 +64,30 @@ type keyInfo struct {
 	Bytes int             `json:"bytes"`
 }
 
-func (o *sender) describe(ctx context.Context, key cluster.Key) error {
+func (o *nodeClient) describe(ctx context.Context, key cluster.Key) error {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
 		return err
 	}
-	why, err := o.explanation(ctx, s, key)
+	why, err := o.buildExplanation(ctx, s, key)
 	if err != nil {
 		return err
 	}
-	d := &described{explained: why}
+	d := &description{explanation: why}
 	if err := o.readKeys(ctx, key, d); err != nil {
 		return err
 	}
-	if err := o.askNodes(ctx, s, d); err != nil {
+	if err := o.queryNodes(ctx, s, d); err != nil {
 		return err
 	}
 	if o.output == "json" {
 		return o.print(d, nil)
 	}
-	return d.write(o.process)
+	return d.print(o.process)
 }
 
 // readKeys reads what etcd has of a resource.
-func (o *sender) readKeys(ctx context.Context, key cluster.Key, d *described) error {
+func (o *nodeClient) readKeys(ctx context.Context, key cluster.Key, d *description) error {
 	records, err := o.control.StoredKeys(ctx, key)
 	for _, r := range records {
 		d.Keys = append(d.Keys, keyInfo{o.prefix + r.Path, r.Rev, r.Lease, len(r.Value)})
@@ -95,16 +95,17 @@ func (o *sender) readKeys(ctx context.Context, key cluster.Key, d *described) er
 			continue
 		}
 		var unreadable error
-		if d.Spec, unreadable = server.Redact(r.Value); unreadable != nil {
+		d.Spec, unreadable = server.Redact(r.Value)
+		if unreadable != nil {
 			d.Unknown = append(d.Unknown, unreadable.Error())
 		}
 	}
 	return err
 }
 
-// askNodes asks the holder, or else any node, for what etcd doesn't know.
-func (o *sender) askNodes(ctx context.Context, s *cluster.Snapshot, d *described) error {
-	caller, err := o.caller()
+// queryNodes asks the holder, or else any node, for what etcd doesn't know.
+func (o *nodeClient) queryNodes(ctx context.Context, s *cluster.Snapshot, d *description) error {
+	caller, err := o.newCaller()
 	if err != nil {
 		return err
 	}
@@ -116,29 +117,29 @@ func (o *sender) askNodes(ctx context.Context, s *cluster.Snapshot, d *described
 		return nil
 	}
 	holder := slices.IndexFunc(nodes, func(n cluster.Node) bool { return n.ID == d.Holder })
-	asked := nodes[max(holder, 0)]
+	target := nodes[max(holder, 0)]
 	if holder >= 0 && slices.Contains(kinds.Names(), d.Key.Kind) { // only built-in kinds have rates
-		told, err := caller.Rates(ctx, asked, d.Key, "")
+		resp, err := caller.Rates(ctx, target, d.Key, "")
 		if err != nil {
 			d.Unknown = append(d.Unknown, err.Error())
-		} else if len(told.Resources) == 1 {
-			d.Rates = &told.Resources[0]
+		} else if len(resp.Resources) == 1 {
+			d.Rates = &resp.Resources[0]
 		}
 	}
-	told, err := caller.History(ctx, asked, url.Values{"resource": {d.Key.String()}})
+	resp, err := caller.History(ctx, target, url.Values{"resource": {d.Key.String()}})
 	if err != nil {
 		d.Unknown = append(d.Unknown, err.Error())
 		return nil
 	}
-	d.History = told.Entries
+	d.History = resp.Entries
 	return nil
 }
 
-// mostHappened is how much of the history is shown; drm history and the JSON have all of it.
-const mostHappened = 12
+// maxHistoryRows is how much of the history is shown; drm history and the JSON have all of it.
+const maxHistoryRows = 12
 
-func (d *described) write(to process) error {
-	if err := d.explained.write(to); err != nil {
+func (d *description) print(to process) error {
+	if err := d.explanation.print(to); err != nil {
 		return err
 	}
 	var out bytes.Buffer
@@ -148,15 +149,15 @@ func (d *described) write(to process) error {
 		out.WriteString("\n")
 	}
 	if d.Rates != nil {
-		rows := [][]string{{"MESSAGES/S", "DELIVERIES/S", "ERRORS/S", "BACKLOG", "LAST-MESSAGE"}, append(figuresOf(*d.Rates), formatLastMessage(d.Rates.LastMessage))}
-		fmt.Fprintf(&out, "\n%s", to.table(rows))
+		rows := [][]string{{"MESSAGES/S", "DELIVERIES/S", "ERRORS/S", "BACKLOG", "LAST-MESSAGE"}, append(rateCells(*d.Rates), formatLastMessage(d.Rates.LastMessage))}
+		fmt.Fprintf(&out, "\n%s", to.formatTable(rows))
 	}
 	if len(d.History) > 0 {
 		rows := [][]string{{"TIME", "HAPPENED", "FROM", "TO", "GAP", "WHY"}}
-		for _, e := range d.History[max(0, len(d.History)-mostHappened):] {
-			rows = append(rows, happened(e))
+		for _, e := range d.History[max(0, len(d.History)-maxHistoryRows):] {
+			rows = append(rows, resourceHistoryRow(e))
 		}
-		fmt.Fprintf(&out, "\n%s", to.prose(rows))
+		fmt.Fprintf(&out, "\n%s", to.formatWrappedTable(rows))
 	}
 	rows := [][]string{{"KEY", "REVISION", "LEASE", "BYTES"}}
 	for _, k := range d.Keys {
@@ -164,20 +165,20 @@ func (d *described) write(to process) error {
 		if k.Lease != 0 {
 			lease = k.Lease.String()
 		}
-		rows = append(rows, []string{k.Key, number(k.Rev), lease, strconv.Itoa(k.Bytes)})
+		rows = append(rows, []string{k.Key, formatInt(k.Rev), lease, strconv.Itoa(k.Bytes)})
 	}
-	fmt.Fprintf(&out, "\n%s", to.table(rows))
+	fmt.Fprintf(&out, "\n%s", to.formatTable(rows))
 	to.warn(d.Unknown...)
 	_, err := to.stdout.Write(out.Bytes())
 	return err
 }
 
-// happened is an entry of the history of one resource.
-func happened(e history.Entry) []string {
+// resourceHistoryRow is an entry of the history of one resource.
+func resourceHistoryRow(e history.Entry) []string {
 	row := []string{e.At.Local().Format(time.DateTime), e.What, e.Node, "", "", e.Why}
 	if len(e.Moves) > 0 {
 		m := e.Moves[len(e.Moves)-1]
-		row[2], row[3], row[4] = m.From, m.To, moveGap(m)
+		row[2], row[3], row[4] = m.From, m.To, formatMoveGap(m)
 	}
 	return row
 }
@@ -192,53 +193,53 @@ func newExplain(p process) *cobra.Command {
 		Example: "  drm explain websocket/btc",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			key, err := o.keyOf(args[0])
+			key, err := o.parseKey(args[0])
 			if err != nil {
 				return err
 			}
-			return o.do(func(ctx context.Context) error { return o.explain(ctx, key) })
+			return o.withEtcd(func(ctx context.Context) error { return o.explain(ctx, key) })
 		},
 	}
-	o.define(cmd.Flags())
-	o.defineOutput(cmd.Flags())
+	o.defineFlags(cmd.Flags())
+	o.defineOutputFlag(cmd.Flags())
 	return cmd
 }
 
-// explained prints a control.Explanation.
-type explained struct{ *control.Explanation }
+// explanation prints a control.Explanation.
+type explanation struct{ *control.Explanation }
 
 func (o *operator) explain(ctx context.Context, key cluster.Key) error {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
 		return err
 	}
-	all, err := o.explanation(ctx, s, key)
+	all, err := o.buildExplanation(ctx, s, key)
 	if err != nil {
 		return err
 	}
 	if o.output == "json" {
 		return o.print(all, nil)
 	}
-	return all.write(o.process)
+	return all.print(o.process)
 }
 
-// write prints it for people.
-func (e *explained) write(to process) error {
-	_, err := fmt.Fprintf(to.stdout, "%s\n%s", to.prose(e.facts()), to.prose(e.verdicts()))
+// print prints it for people.
+func (e *explanation) print(to process) error {
+	_, err := fmt.Fprintf(to.stdout, "%s\n%s", to.formatWrappedTable(e.summaryRows()), to.formatWrappedTable(e.verdictRows()))
 	return err
 }
 
-// explanation brings together all that can be said of a resource.
-func (o *operator) explanation(ctx context.Context, s *cluster.Snapshot, key cluster.Key) (*explained, error) {
+// buildExplanation brings together all that can be said of a resource.
+func (o *operator) buildExplanation(ctx context.Context, s *cluster.Snapshot, key cluster.Key) (*explanation, error) {
 	e, err := o.control.Explain(ctx, s, key)
 	if errors.Is(err, cluster.ErrNoResource) {
-		err = o.unknownResource(s, key)
+		err = o.unknownResourceError(s, key)
 	}
-	return &explained{e}, err
+	return &explanation{e}, err
 }
 
-// facts are what is known of the resource, a line each.
-func (e *explained) facts() [][]string {
+// summaryRows are what is known of the resource, a line each.
+func (e *explanation) summaryRows() [][]string {
 	where := e.State
 	if e.Holder != "" {
 		where = fmt.Sprintf("%s, by %s since revision %d", e.State, e.Holder, e.Epoch)
@@ -247,7 +248,7 @@ func (e *explained) facts() [][]string {
 	if c := e.Claim; c != nil && c.From != "" {
 		came := "handed off by " + c.From
 		if c.Stopped != nil {
-			came += ", " + ago(*c.Stopped)
+			came += ", " + formatAgo(*c.Stopped)
 		}
 		rows = append(rows, []string{"came", came})
 	}
@@ -255,26 +256,26 @@ func (e *explained) facts() [][]string {
 		rows = append(rows, []string{"reason", p.Reason})
 	}
 	if e.Status != nil {
-		rows = append(rows, statusFacts(e.Status, e.ResourceInfo)...)
+		rows = append(rows, statusRows(e.Status, e.ResourceInfo)...)
 	}
 	if len(e.Requires) > 0 {
-		rows = append(rows, []string{"requires", labels(e.Requires)})
+		rows = append(rows, []string{"requires", formatLabels(e.Requires)})
 	}
 	if len(e.Prefers) > 0 {
-		rows = append(rows, []string{"prefers", labels(e.Prefers)})
+		rows = append(rows, []string{"prefers", formatLabels(e.Prefers)})
 	}
-	return append(rows, []string{"weight", number(e.Weight)})
+	return append(rows, []string{"weight", formatInt(e.Weight)})
 }
 
-// statusFacts are what a holder has noted, a line each.
-func statusFacts(n *control.Status, info cluster.ResourceInfo) [][]string {
+// statusRows are what a holder has noted, a line each.
+func statusRows(n *control.Status, info cluster.ResourceInfo) [][]string {
 	trouble := n.State + ": " + n.Trouble()
 	if !n.Of(info) {
 		trouble = "noted by " + n.Node + ": " + trouble
 	}
 	rows := [][]string{{"trouble", trouble}}
 	if n.Attempts > 0 {
-		tries := fmt.Sprintf("%d in vain, since %s", n.Attempts, ago(n.Since))
+		tries := fmt.Sprintf("%d in vain, since %s", n.Attempts, formatAgo(n.Since))
 		if next := time.Until(n.NextTry); next > 0 {
 			tries += fmt.Sprintf("; the next in %s", next.Round(time.Second))
 		}
@@ -286,8 +287,8 @@ func statusFacts(n *control.Status, info cluster.ResourceInfo) [][]string {
 	return rows
 }
 
-// verdicts are what can be said of each node.
-func (e *explained) verdicts() [][]string {
+// verdictRows are what can be said of each node.
+func (e *explanation) verdictRows() [][]string {
 	rows := [][]string{{"NODE", "LOAD BESIDE IT", "WEIGHT", "VERDICT"}}
 	for _, n := range e.Nodes {
 		verdict := "could have it"
@@ -304,7 +305,7 @@ func (e *explained) verdicts() [][]string {
 		if n.Last && n.Fits {
 			verdict += "; others have more of what it prefers"
 		}
-		rows = append(rows, []string{n.Node, load(n.Load, n.Capacity), number(n.Weight), verdict})
+		rows = append(rows, []string{n.Node, formatLoad(n.Load, n.Capacity), formatInt(n.Weight), verdict})
 	}
 	return rows
 }

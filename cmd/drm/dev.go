@@ -23,9 +23,9 @@ func newDev(p process) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if o.Nodes < 1 || o.Nodes > 100 {
-				return exits(exitConfig, fmt.Errorf("--nodes is %d; it must be from 1 to 100", o.Nodes))
+				return withExitCode(exitConfig, fmt.Errorf("--nodes is %d; it must be from 1 to 100", o.Nodes))
 			}
-			return exits(exitError, dev.Run(o, p.stdout, p.signals))
+			return withExitCode(exitError, dev.Run(o, p.stdout, p.signals))
 		},
 	}
 	f := cmd.Flags()
@@ -49,7 +49,7 @@ func newFeed(p process) *cobra.Command {
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return exits(exitError, p.interruptible(func(ctx context.Context) error { return dev.ServeFeed(ctx, p.stdout, listen) }))
+			return withExitCode(exitError, p.runInterruptible(func(ctx context.Context) error { return dev.ServeFeed(ctx, p.stdout, listen) }))
 		},
 	}
 	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:8080", "where to serve")
@@ -69,9 +69,9 @@ func newReceive(p process) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if o.Answer < 200 || o.Answer > 599 {
-				return exits(exitUsage, fmt.Errorf("--answer is %d; it must be from 200 to 599", o.Answer))
+				return withExitCode(exitUsage, fmt.Errorf("--answer is %d; it must be from 200 to 599", o.Answer))
 			}
-			return exits(exitError, p.interruptible(func(ctx context.Context) error { return dev.Receive(ctx, o, p.stdout) }))
+			return withExitCode(exitError, p.runInterruptible(func(ctx context.Context) error { return dev.Receive(ctx, o, p.stdout) }))
 		},
 	}
 	f := cmd.Flags()

@@ -15,10 +15,10 @@ import (
 
 // startDev starts a dev cluster on free ports and returns its lines, from the banner on to the summary that says
 // that all websockets are open.
-func startDev(t *testing.T, args ...string) (r *running, banner []string) {
+func startDev(t *testing.T, args ...string) (r *testProcess, banner []string) {
 	t.Helper()
 	args = append([]string{"dev", "--demo", "--etcd-listen", "127.0.0.1:0", "--listen", "127.0.0.1:0"}, args...)
-	r = start(t, newDRMCmd([]string{"TMPDIR=" + t.TempDir()}, args...))
+	r = startProcess(t, newDRMCmd([]string{"TMPDIR=" + t.TempDir()}, args...))
 	for {
 		line := r.line(t)
 		banner = append(banner, line)
@@ -28,11 +28,11 @@ func startDev(t *testing.T, args ...string) (r *running, banner []string) {
 	}
 }
 
-// untilAllOpen waits for the next summary with all websockets open, of which none may ever have been connected twice.
-func (r *running) untilAllOpen(t *testing.T) {
+// awaitAllOpen waits for the next summary with all websockets open, of which none may ever have been connected twice.
+func (r *testProcess) awaitAllOpen(t *testing.T) {
 	t.Helper()
-	if r.until(t, `12 of 12 websockets open, \d+ messages received, connected twice: (\d+) times`)[1] != "0" {
-		t.Errorf("something was connected twice:\n%s", strings.Join(r.said, "\n"))
+	if r.awaitLine(t, `12 of 12 websockets open, \d+ messages received, connected twice: (\d+) times`)[1] != "0" {
+		t.Errorf("something was connected twice:\n%s", strings.Join(r.seen, "\n"))
 	}
 }
 
@@ -56,9 +56,9 @@ func pidsOf(t *testing.T, banner []string) (workers, supervisors []int) {
 
 var nodeHolds = regexp.MustCompile(`^  node-(\d) +(\d+)  .*demo`)
 
-// busiest returns which node holds most, by its place from 0. Where the machine is busy itself, the first node to be
+// busiestNode returns which node holds most, by its place from 0. Where the machine is busy itself, the first node to be
 // there may have taken everything: then it is the only one whose end shows anything.
-func busiest(t *testing.T, banner []string) (node int) {
+func busiestNode(t *testing.T, banner []string) (node int) {
 	t.Helper()
 	most := 0
 	for _, line := range banner {
@@ -84,21 +84,21 @@ func TestDevDemo(t *testing.T) {
 	t.Logf("all held %v after the start", time.Since(began))
 	workers, supervisors := pidsOf(t, banner)
 
-	killed := busiest(t, banner)
+	killed := busiestNode(t, banner)
 	node := fmt.Sprintf("node-%d", killed+1)
 	if err := syscall.Kill(workers[killed], syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	r.until(t, node+`: its worker was ended by a signal \(killed\)`)
-	gap := r.until(t, `ALL \d+ WEBSOCKETS OF `+node+` ARE OPEN ELSEWHERE; the slowest was away for (\d+) ms`)
+	r.awaitLine(t, node+`: its worker was ended by a signal \(killed\)`)
+	gap := r.awaitLine(t, `ALL \d+ WEBSOCKETS OF `+node+` ARE OPEN ELSEWHERE; the slowest was away for (\d+) ms`)
 	t.Logf("kill -9 of a worker: %s ms", gap[1])
-	again := r.until(t, node+` runs again: supervisor (\d+), worker (\d+)`)
-	r.untilAllOpen(t)
+	again := r.awaitLine(t, node+` runs again: supervisor (\d+), worker (\d+)`)
+	r.awaitAllOpen(t)
 
 	if err := r.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}
-	if code := r.code(t); code != exitOK {
+	if code := r.awaitExitCode(t); code != exitOK {
 		t.Errorf("exit code %d after Ctrl-C", code)
 	}
 	for _, text := range again[1:] {
@@ -106,7 +106,7 @@ func TestDevDemo(t *testing.T) {
 		workers = append(workers, pid)
 	}
 	for _, pid := range append(workers, supervisors...) {
-		gone(t, pid)
+		awaitExit(t, pid)
 	}
 }
 
@@ -119,7 +119,7 @@ func TestKilledDevLeavesNothingBehind(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, pid := range append(workers, supervisors...) {
-		gone(t, pid)
+		awaitExit(t, pid)
 	}
 }
 
@@ -128,12 +128,12 @@ func TestOrphanedWorkerLeaves(t *testing.T) {
 	t.Parallel()
 	r, banner := startDev(t, "--restart", "0")
 	workers, supervisors := pidsOf(t, banner)
-	killed := busiest(t, banner)
+	killed := busiestNode(t, banner)
 	node := fmt.Sprintf("node-%d", killed+1)
 	if err := syscall.Kill(supervisors[killed], syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	r.untilEach(t, node+`: its supervisor was ended by a signal \(killed\)$`, node+` → node-\d  handoff`)
-	gone(t, workers[killed])
-	r.untilAllOpen(t)
+	r.awaitLines(t, node+`: its supervisor was ended by a signal \(killed\)$`, node+` → node-\d  handoff`)
+	awaitExit(t, workers[killed])
+	r.awaitAllOpen(t)
 }

@@ -15,8 +15,8 @@ import (
 // The feed sends, tells who comes and goes and with which epoch, and leaves in order though somebody is connected.
 func TestFeedCommand(t *testing.T) {
 	t.Parallel()
-	feed := start(t, newDRMCmd(nil, "feed", "--listen", "127.0.0.1:0"))
-	url := strings.TrimSuffix(feed.until(t, `^serving (ws://127\.0\.0\.1:\d+/NAME)$`)[1], "NAME")
+	feed := startProcess(t, newDRMCmd(nil, "feed", "--listen", "127.0.0.1:0"))
+	url := strings.TrimSuffix(feed.awaitLine(t, `^serving (ws://127\.0\.0\.1:\d+/NAME)$`)[1], "NAME")
 	dial := func(id, epoch string) *websocket.Conn {
 		t.Helper()
 		conn, _, err := websocket.DefaultDialer.Dial(url+id, http.Header{resources.FenceHeader: {epoch}})
@@ -24,21 +24,21 @@ func TestFeedCommand(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = conn.Close() })
-		feed.until(t, `  `+id+`  opened  \(epoch `+epoch+`\)$`)
+		feed.awaitLine(t, `  `+id+`  opened  \(epoch `+epoch+`\)$`)
 		return conn
 	}
 	first := dial("ticker", "7")
-	_ = first.SetReadDeadline(time.Now().Add(within))
+	_ = first.SetReadDeadline(time.Now().Add(testTimeout))
 	if _, message, err := first.ReadMessage(); err != nil || !strings.HasPrefix(string(message), `{"tick":"`) {
 		t.Errorf("received %s, %v", message, err)
 	}
 	_ = first.Close()
-	feed.until(t, `  ticker  closed  \(epoch 7\)$`)
+	feed.awaitLine(t, `  ticker  closed  \(epoch 7\)$`)
 	dial("other", "8")
 	if err := feed.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	if code := feed.code(t); code != exitOK {
+	if code := feed.awaitExitCode(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
 }

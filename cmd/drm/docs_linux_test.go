@@ -26,21 +26,21 @@ func TestOperations(t *testing.T) {
 	page, more := transcript{path: "../../docs/operations.md"}, transcript{path: "testdata/operations.txt"}
 	page.read(t)
 	more.read(t)
-	s := newSite(t)
+	s := newTestCluster(t)
 	s.start("a --zone=eu-1 --label=disk=ssd", "b --zone=eu-2 --capacity=3", "c --zone=eu-3")
 	s.put("websocket", "fast", `, "requires": {"disk": "ssd"}`)
 	for i := range 6 {
 		s.put("websocket", fmt.Sprintf("r%d", i+1), "")
 	}
-	s.open(7)
-	s.even()
+	s.awaitConnections(7)
+	s.awaitBalanced()
 	s.put("websocket", "big", `, "requires": {"zone": "eu-2"}, "weight": 9`)
 	s.put("websocket", "far", `, "requires": {"zone": "us-1"}`)
 	s.put("webscoket", "typo", "")
 	s.put("websocket", "eu/btc", "")
 	for _, part := range snippets.FindAllStringSubmatch(page.is, -1) {
 		if prepare := map[string]func(){
-			"shell refused": s.even, "shell trouble": func() { s.ail("sick") }, "shell deliveries": s.sell,
+			"shell refused": s.awaitBalanced, "shell trouble": func() { s.putFailingResource("sick") }, "shell deliveries": s.publishOrders,
 			"shell decide": func() { s.shop.mended.Store(true) },
 		}[part[1]]; prepare != nil {
 			prepare()
@@ -48,8 +48,8 @@ func TestOperations(t *testing.T) {
 		page.play(s, part[1])
 		more.play(s, part[1])
 	}
-	s.delivered()
-	s.open(7)
+	s.awaitDelivered()
+	s.awaitConnections(7)
 	page.check(t)
 	more.check(t)
 }
@@ -67,11 +67,11 @@ func (f *transcript) read(t *testing.T) {
 }
 
 // play gives the commands of a part, if the file has it.
-func (f *transcript) play(s *site, name string) {
+func (f *transcript) play(s *testCluster, name string) {
 	s.t.Helper()
 	for _, part := range snippets.FindAllStringSubmatch(f.is, -1) {
 		if part[1] == name {
-			f.want = fill(s.t, f.want, name, "```console\n"+s.play(part[2])+"```\n")
+			f.want = replaceSection(s.t, f.want, name, "```console\n"+s.play(part[2])+"```\n")
 		}
 	}
 }
@@ -87,8 +87,8 @@ func (f *transcript) check(t *testing.T) {
 	}
 }
 
-// even waits until each node has its part.
-func (s *site) even() {
+// awaitBalanced waits until each node has its part.
+func (s *testCluster) awaitBalanced() {
 	s.t.Helper()
 	eventually(s.t, "each has its part", func() bool {
 		held, err := s.Held(s.ctx)
@@ -96,8 +96,8 @@ func (s *site) even() {
 	})
 }
 
-// ail puts a resource that can't connect, and returns when its holder has said so.
-func (s *site) ail(id string) {
+// putFailingResource puts a resource that can't connect, and returns when its holder has said so.
+func (s *testCluster) putFailingResource(id string) {
 	s.t.Helper()
 	key := cluster.Key{Kind: "websocket", ID: id}
 	ctx, cancel := context.WithCancel(s.ctx)
@@ -139,7 +139,7 @@ var (
 )
 
 // play gives the commands of a transcript again and returns them with what is said now.
-func (s *site) play(transcript string) string {
+func (s *testCluster) play(transcript string) string {
 	s.t.Helper()
 	out := new(strings.Builder)
 	for line := range strings.Lines(transcript) {
@@ -150,7 +150,7 @@ func (s *site) play(transcript string) string {
 		var code int
 		var stdout, stderr string
 		eventually(s.t, "each holder answers drm get in time", func() bool { // on a busy machine, a second may not be enough
-			code, stdout, stderr = call(s.env, words(command)...)
+			code, stdout, stderr = callDRM(s.env, splitWords(command)...)
 			return !strings.Contains(stderr, "LAST-MESSAGE is unknown")
 		})
 		said := stdout + drainLine.ReplaceAllString(stderr, "")
@@ -168,7 +168,7 @@ func (s *site) play(transcript string) string {
 }
 
 // address stands for a node's, on a machine of its own and as long as the real one.
-func (s *site) address(listens string) string {
+func (s *testCluster) address(listens string) string {
 	for i, n := range s.Nodes() {
 		if n.Address == listens {
 			return fmt.Sprintf("10.0.10.%d:7376", 21+i)
@@ -207,8 +207,8 @@ func realign(text string) string {
 
 var columns = regexp.MustCompile(`  +`)
 
-// words divides a command line as a shell does, as far as the page needs it.
-func words(line string) []string {
+// splitWords divides a command line as a shell does, as far as the page needs it.
+func splitWords(line string) []string {
 	var all []string
 	for i, quoted := range strings.Split(strings.TrimSpace(line), "'") {
 		if i%2 == 1 {
@@ -225,7 +225,7 @@ func words(line string) []string {
 func TestTourOfWebhooks(t *testing.T) {
 	t.Parallel()
 	const events = 2000
-	dev := start(t, newDRMCmd([]string{"TMPDIR=" + t.TempDir()}, "dev", "--etcd-listen", "127.0.0.1:0", "--listen", "127.0.0.1:0"))
+	dev := startProcess(t, newDRMCmd([]string{"TMPDIR=" + t.TempDir()}, "dev", "--etcd-listen", "127.0.0.1:0", "--listen", "127.0.0.1:0"))
 	etcd, workers := "", map[string]int{}
 	for line := ""; line != "Ctrl-C ends everything."; line = dev.line(t) {
 		if found := regexp.MustCompile(`^  etcd +http://(\S+)`).FindStringSubmatch(line); found != nil {
@@ -236,8 +236,8 @@ func TestTourOfWebhooks(t *testing.T) {
 		}
 	}
 	client := etcdtest.Client(t, []string{etcd})
-	receiver := start(t, newDRMCmd(nil, "receive", "--listen", "127.0.0.1:0"))
-	put := receiver.until(t, `^  .+ put (\S+) '(.*)'$`)
+	receiver := startProcess(t, newDRMCmd(nil, "receive", "--listen", "127.0.0.1:0"))
+	put := receiver.awaitLine(t, `^  .+ put (\S+) '(.*)'$`)
 	if _, err := client.Put(t.Context(), "/drm/resources/"+put[1], put[2]); err != nil {
 		t.Fatal(err)
 	}
@@ -248,13 +248,13 @@ func TestTourOfWebhooks(t *testing.T) {
 	var publishing sync.WaitGroup
 	defer publishing.Wait()
 	publishing.Go(func() {
-		p := process{env: reaching(etcd), stdin: strings.NewReader(lines.String()), stdout: new(strings.Builder), stderr: os.Stderr}
+		p := process{env: etcdEnv(etcd), stdin: strings.NewReader(lines.String()), stdout: new(strings.Builder), stderr: os.Stderr}
 		if code := run(p, []string{"publish", "orders"}); code != exitOK {
 			t.Errorf("publish ends with %d", code)
 		}
 	})
 	for range events / 10 {
-		receiver.until(t, `attempt 1  epoch \d+  signature good`)
+		receiver.awaitLine(t, `attempt 1  epoch \d+  signature good`)
 	}
 	answer, err := client.Get(t.Context(), "/drm/"+cluster.ClaimPath(cluster.Key{Kind: "webhook", ID: "shop"}))
 	if err != nil {
@@ -267,7 +267,7 @@ func TestTourOfWebhooks(t *testing.T) {
 	if err := syscall.Kill(workers[claim.Node], syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	tally := receiver.until(t, fmt.Sprintf(`^%d events in .*`, events))[0]
+	tally := receiver.awaitLine(t, fmt.Sprintf(`^%d events in .*`, events))[0]
 	t.Log(tally)
 	want := regexp.MustCompile(fmt.Sprintf(`^%[1]d events in %[1]d POSTs, each once; signatures: %[1]d good, 0 bad; \d+ under epoch \d+, \d+ under epoch \d+`, events))
 	if !want.MatchString(tally) {

@@ -23,7 +23,7 @@ func TestDocs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := fill(t, string(text), "commands", commandTable(newRoot(process{})))
+	want := replaceSection(t, string(text), "commands", commandTable(newRoot(process{})))
 	if *update {
 		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
@@ -35,8 +35,8 @@ func TestDocs(t *testing.T) {
 	}
 }
 
-// fill replaces what stands between the markers of a part.
-func fill(t *testing.T, text, part, content string) string {
+// replaceSection replaces what stands between the markers of a part.
+func replaceSection(t *testing.T, text, part, content string) string {
 	t.Helper()
 	before, rest, ok := strings.Cut(text, "<!-- "+part+" -->\n")
 	_, after, closed := strings.Cut(rest, "<!-- end -->\n")
@@ -72,22 +72,22 @@ var (
 // Links from page to page lead to a file that is there, and to a heading in it.
 func TestLinksLeadSomewhere(t *testing.T) {
 	t.Parallel()
-	for _, page := range pages(t) {
-		for _, link := range pageLink.FindAllStringSubmatch(prose(t, page), -1) {
+	for _, page := range listPages(t) {
+		for _, link := range pageLink.FindAllStringSubmatch(readProse(t, page), -1) {
 			path, anchor, _ := strings.Cut(link[1], "#")
 			to := page
 			if path != "" {
 				to = filepath.Join(filepath.Dir(page), path)
 			}
-			if _, err := os.Stat(to); err != nil || anchor != "" && !slices.Contains(anchors(t, to), anchor) {
+			if _, err := os.Stat(to); err != nil || anchor != "" && !slices.Contains(readAnchors(t, to), anchor) {
 				t.Errorf("%s: nothing is at %s", page, link[1])
 			}
 		}
 	}
 }
 
-// pages are all there are.
-func pages(t *testing.T) (all []string) {
+// listPages are all there are.
+func listPages(t *testing.T) (all []string) {
 	t.Helper()
 	for _, pattern := range []string{"../../*.md", "../../docs/*.md", "../../docs/*/*.md"} {
 		found, err := filepath.Glob(pattern)
@@ -99,8 +99,8 @@ func pages(t *testing.T) (all []string) {
 	return all
 }
 
-// prose is a page without its code.
-func prose(t *testing.T, page string) string {
+// readProse is a page without its code.
+func readProse(t *testing.T, page string) string {
 	t.Helper()
 	text, err := os.ReadFile(page)
 	if err != nil {
@@ -109,10 +109,10 @@ func prose(t *testing.T, page string) string {
 	return codeBlock.ReplaceAllString(string(text), "")
 }
 
-// anchors are what GitHub calls the headings of a page.
-func anchors(t *testing.T, page string) (all []string) {
+// readAnchors are what GitHub calls the headings of a page.
+func readAnchors(t *testing.T, page string) (all []string) {
 	t.Helper()
-	for _, h := range heading.FindAllStringSubmatch(prose(t, page), -1) {
+	for _, h := range heading.FindAllStringSubmatch(readProse(t, page), -1) {
 		all = append(all, strings.ReplaceAll(noAnchor.ReplaceAllString(strings.ToLower(h[1]), ""), " ", "-"))
 	}
 	return all

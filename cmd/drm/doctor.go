@@ -17,7 +17,7 @@ import (
 )
 
 func newDoctor(p process) *cobra.Command {
-	o := &sender{operator: newOperator(p)}
+	o := &nodeClient{operator: newOperator(p)}
 	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Look for what is wrong, or about to be, and say what to do; for people and for monitoring",
@@ -31,27 +31,27 @@ func newDoctor(p process) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE:    func(*cobra.Command, []string) error { return runDoctor(o) },
 
-		Annotations: map[string]string{usageCode: fmt.Sprint(int(diagnose.Unknown))},
+		Annotations: map[string]string{usageCodeAnnotation: fmt.Sprint(int(diagnose.Unknown))},
 	}
-	o.operator.define(cmd.Flags())
-	o.defineOutput(cmd.Flags())
-	o.credentials.define(cmd.Flags())
+	o.operator.defineFlags(cmd.Flags())
+	o.defineOutputFlag(cmd.Flags())
+	o.nodeCredentials.defineFlags(cmd.Flags())
 	return cmd
 }
 
-func runDoctor(o *sender) error {
-	cfg, cfgErr := o.etcd(slog.New(slog.DiscardHandler))
+func runDoctor(o *nodeClient) error {
+	cfg, cfgErr := o.etcdConfig(slog.New(slog.DiscardHandler))
 	var found []diagnose.Finding
-	err := o.interruptible(func(ctx context.Context) error {
+	err := o.runInterruptible(func(ctx context.Context) error {
 		if cfgErr != nil {
 			found = diagnose.Misconfigured(cfgErr)
 		} else {
-			found = diagnose.Doctor(ctx, cfg, o.caller)
+			found = diagnose.Doctor(ctx, cfg, o.newCaller)
 		}
 		return ctx.Err()
 	})
 	if err != nil {
-		return exits(int(diagnose.Unknown), errors.New("it was interrupted"))
+		return withExitCode(int(diagnose.Unknown), errors.New("it was interrupted"))
 	}
 	return o.printFindings(found)
 }
@@ -59,27 +59,27 @@ func runDoctor(o *sender) error {
 // printFindings prints the worst in a first line, as monitoring shows it, then everything.
 func (o *operator) printFindings(found []diagnose.Finding) error {
 	worst := found[0]
-	var wrong []string
+	var failing []string
 	rows := [][]string{{"STATE", "CHECK", "FOUND"}}
 	for _, f := range found {
-		says := f.Says
+		msg := f.Says
 		if f.State != diagnose.OK {
-			wrong = append(wrong, f.Check)
+			failing = append(failing, f.Check)
 		}
 		if f.Remedy != "" {
-			says += "; remedy: " + f.Remedy
+			msg += "; remedy: " + f.Remedy
 		}
-		rows = append(rows, []string{f.State.String(), f.Check, says})
+		rows = append(rows, []string{f.State.String(), f.Check, msg})
 	}
 	var err error
 	if o.output == "json" {
 		err = printJSON(o.stdout, found)
 	} else {
-		head := fmt.Sprintf("drm OK - %s", term.Count(len(found), "check"))
-		if len(wrong) > 0 {
-			head = fmt.Sprintf("drm %s - %s: %s", strings.ToUpper(worst.State.String()), strings.Join(slices.Compact(wrong), ", "), worst.Says)
+		headline := fmt.Sprintf("drm OK - %s", term.Count(len(found), "check"))
+		if len(failing) > 0 {
+			headline = fmt.Sprintf("drm %s - %s: %s", strings.ToUpper(worst.State.String()), strings.Join(slices.Compact(failing), ", "), worst.Says)
 		}
-		_, err = fmt.Fprintf(o.stdout, "%s\n\n%s", head, o.prose(rows))
+		_, err = fmt.Fprintf(o.stdout, "%s\n\n%s", headline, o.formatWrappedTable(rows))
 	}
 	if err == nil && worst.State != diagnose.OK {
 		return &codedError{code: int(worst.State)}
@@ -101,7 +101,7 @@ func newHealthcheck(p process) *cobra.Command {
 			"In a Dockerfile, also of an image without a shell: HEALTHCHECK CMD [\"/drm\", \"healthcheck\"]",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return exits(exitError, p.interruptible(func(ctx context.Context) error {
+			return withExitCode(exitError, p.runInterruptible(func(ctx context.Context) error {
 				ctx, cancel := context.WithTimeout(ctx, timeout)
 				defer cancel()
 				base, err := healthURL(url, listen)

@@ -26,10 +26,10 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// examined is what drm doctor finds: its code, and the findings of a check.
-func examined(t *testing.T, env []string, args ...string) (code int, of func(check string) diagnose.Finding) {
+// callDoctor is what drm doctor finds: its code, and the findings of a check.
+func callDoctor(t *testing.T, env []string, args ...string) (code int, of func(check string) diagnose.Finding) {
 	t.Helper()
-	code, stdout, stderr := call(env, append([]string{"doctor", "-o", "json"}, args...)...)
+	code, stdout, stderr := callDRM(env, append([]string{"doctor", "-o", "json"}, args...)...)
 	var found []struct{ Check, State, Says, Remedy string }
 	if err := json.Unmarshal([]byte(stdout), &found); err != nil {
 		t.Fatalf("code %d, %v: %s%s", code, err, stdout, stderr)
@@ -45,8 +45,8 @@ func examined(t *testing.T, env []string, args ...string) (code int, of func(che
 	}
 }
 
-// expect fails unless a check has found something with a remedy.
-func expect(t *testing.T, f diagnose.Finding, state diagnose.Health, says string) {
+// expectFinding fails unless a check has found something with a remedy.
+func expectFinding(t *testing.T, f diagnose.Finding, state diagnose.Health, says string) {
 	t.Helper()
 	if f.State != state || !strings.Contains(f.Says, says) || state != diagnose.OK && f.Remedy == "" {
 		t.Errorf("%s is %v: %s; %s; want %v: %s", f.Check, f.State, f.Says, f.Remedy, state, says)
@@ -56,16 +56,16 @@ func expect(t *testing.T, f diagnose.Finding, state diagnose.Health, says string
 // Each check of nodes is seen to be well, then to fail for real.
 func TestDoctorOfNodes(t *testing.T) {
 	t.Parallel()
-	s := newSite(t)
+	s := newTestCluster(t)
 	access := filepath.Join(t.TempDir(), "access")
 	if err := os.WriteFile(access, []byte("doctor read a-token-of-the-doctor\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	s.start("a", "b")
-	if code, of := examined(t, s.env); code != 0 {
+	if code, of := callDoctor(t, s.env); code != 0 {
 		t.Errorf("code %d with all well: %+v", code, of("nodes"))
 	}
-	code, stdout, _ := call(s.env, "doctor")
+	code, stdout, _ := callDRM(s.env, "doctor")
 	if code != 0 || !strings.HasPrefix(stdout, "drm OK - ") {
 		t.Errorf("code %d: %s", code, stdout)
 	}
@@ -73,20 +73,20 @@ func TestDoctorOfNodes(t *testing.T) {
 	ca := certtest.New(t, t.TempDir())
 	ca.LeafUntil("c", time.Now().Add(24*time.Hour))
 	s.start("c --max-backlog=7 --access-file=" + access + " --listen-cert=" + ca.Cert("c") + " --listen-key=" + ca.Key("c"))
-	code, of := examined(t, s.env)
-	expect(t, of("port"), diagnose.Warning, "node c doesn't answer")
+	code, of := callDoctor(t, s.env)
+	expectFinding(t, of("port"), diagnose.Warning, "node c doesn't answer")
 	if code != 1 {
 		t.Errorf("code %d; want 1", code)
 	}
-	if _, stdout, _ := call(s.env, "top", "-o", "json"); !strings.Contains(stdout, `"error": "ask node c at `) {
+	if _, stdout, _ := callDRM(s.env, "top", "-o", "json"); !strings.Contains(stdout, `"error": "ask node c at `) {
 		t.Errorf("of a node that doesn't answer, drm top says %s", stdout)
 	}
 	known := []string{"--token", "a-token-of-the-doctor", "--node-cacert", ca.Cert("ca")}
-	_, of = examined(t, s.env, known...)
-	expect(t, of("flags"), diagnose.Warning, `--max-backlog is "50000" on a, b; "7" on c`)
-	expect(t, of("port"), diagnose.Warning, "the certificate of node c expires on ")
+	_, of = callDoctor(t, s.env, known...)
+	expectFinding(t, of("flags"), diagnose.Warning, `--max-backlog is "50000" on a, b; "7" on c`)
+	expectFinding(t, of("port"), diagnose.Warning, "the certificate of node c expires on ")
 	ca.LeafUntil("c", time.Now().Add(30*24*time.Hour))
-	if _, of = examined(t, s.env, known...); of("port").State != diagnose.OK {
+	if _, of = callDoctor(t, s.env, known...); of("port").State != diagnose.OK {
 		t.Errorf("with a certificate that was renewed: %+v", of("port"))
 	}
 
@@ -94,8 +94,8 @@ func TestDoctorOfNodes(t *testing.T) {
 	if err := unix.Prlimit(s.Nodes()[0].Worker.PID, unix.RLIMIT_NOFILE, few, nil); err != nil {
 		t.Fatal(err)
 	}
-	_, of = examined(t, s.env)
-	expect(t, of("descriptors"), diagnose.Warning, "node a has ")
+	_, of = callDoctor(t, s.env)
+	expectFinding(t, of("descriptors"), diagnose.Warning, "node a has ")
 }
 
 // Keys as nodes write them are enough to see what differs or has gone.
@@ -103,8 +103,8 @@ func TestDoctorOfKeys(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	client, env := etcdtest.Client(t, etcd.Endpoints()), []string{"ETCDCTL_ENDPOINTS=" + etcd.Endpoint}
-	code, of := examined(t, env)
-	expect(t, of("nodes"), diagnose.Critical, "no node is there")
+	code, of := callDoctor(t, env)
+	expectFinding(t, of("nodes"), diagnose.Critical, "no node is there")
 	if code != 2 {
 		t.Errorf("code %d; want 2", code)
 	}
@@ -117,9 +117,9 @@ func TestDoctorOfKeys(t *testing.T) {
 	if _, err := client.Delete(t.Context(), "/drm/nodes/gone"); err != nil {
 		t.Fatal(err)
 	}
-	_, of = examined(t, env)
-	expect(t, of("versions"), diagnose.Warning, `"v1" on old`)
-	expect(t, of("nodes"), diagnose.Warning, "down: gone")
+	_, of = callDoctor(t, env)
+	expectFinding(t, of("versions"), diagnose.Warning, `"v1" on old`)
+	expectFinding(t, of("nodes"), diagnose.Warning, "down: gone")
 }
 
 // A TTL must have room for renewals that are as slow as those seen.
@@ -134,20 +134,20 @@ func TestDoctorOfTTL(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	slow := []string{"ETCDCTL_ENDPOINTS=" + slowed(t, etcd.Endpoint, 200*time.Millisecond)}
+	slow := []string{"ETCDCTL_ENDPOINTS=" + startSlowProxy(t, etcd.Endpoint, 200*time.Millisecond)}
 	node(`"ttl":"5s"`) // is enough for answers within 160 ms
-	_, of := examined(t, slow)
-	expect(t, of("ttl"), diagnose.Warning, "node a has a TTL of 5s")
+	_, of := callDoctor(t, slow)
+	expectFinding(t, of("ttl"), diagnose.Warning, "node a has a TTL of 5s")
 	node(`"ttl":"2m","stop_budget":"58s"`)
-	_, of = examined(t, slow)
-	expect(t, of("ttl"), diagnose.Warning, "node a has a TTL of 2m")
+	_, of = callDoctor(t, slow)
+	expectFinding(t, of("ttl"), diagnose.Warning, "node a has a TTL of 2m")
 	node(`"ttl":"2m"`)
-	_, of = examined(t, slow)
-	expect(t, of("ttl"), diagnose.OK, "")
+	_, of = callDoctor(t, slow)
+	expectFinding(t, of("ttl"), diagnose.OK, "")
 }
 
-// slowed returns an endpoint that passes on what is said to another, each time after a pause.
-func slowed(t *testing.T, endpoint string, pause time.Duration) string {
+// startSlowProxy returns an endpoint that passes on what is said to another, each time after a pause.
+func startSlowProxy(t *testing.T, endpoint string, pause time.Duration) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -173,18 +173,18 @@ func forwardConnections(t *testing.T, listener net.Listener, endpoint string, pa
 				return
 			}
 			passing.Go(func() { _, _ = io.Copy(from, to); from.Close() })
-			passing.Go(func() { _, _ = io.Copy(later{to, pause}, from); to.Close() })
+			passing.Go(func() { _, _ = io.Copy(delayedWriter{to, pause}, from); to.Close() })
 		}
 	})
 }
 
-// later writes after a pause.
-type later struct {
+// delayedWriter writes after a pause.
+type delayedWriter struct {
 	net.Conn
 	pause time.Duration
 }
 
-func (l later) Write(b []byte) (int, error) {
+func (l delayedWriter) Write(b []byte) (int, error) {
 	_ = times.Pause(context.Background(), l.pause)
 	return l.Conn.Write(b)
 }
@@ -195,15 +195,15 @@ func TestDoctorOfQuota(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t, fmt.Sprint("--quota-backend-bytes=", 64<<20), "--backend-batch-limit=1") // it knows its size after each write
 	client, env := etcdtest.Client(t, etcd.Endpoints()), []string{"ETCDCTL_ENDPOINTS=" + etcd.Endpoint}
-	_, of := examined(t, env)
+	_, of := callDoctor(t, env)
 	seen := []diagnose.Health{of("quota").State}
 	for i := 0; seen[len(seen)-1] != diagnose.Critical; i++ {
 		if _, err := client.Put(t.Context(), fmt.Sprint("/other/", i), strings.Repeat("x", 1<<20)); err != nil {
 			t.Fatalf("after %v: %v", seen, err)
 		}
-		if _, of = examined(t, env); of("quota").State != seen[len(seen)-1] {
+		if _, of = callDoctor(t, env); of("quota").State != seen[len(seen)-1] {
 			seen = append(seen, of("quota").State)
-			expect(t, of("quota"), seen[len(seen)-1], " % of etcd's quota are taken")
+			expectFinding(t, of("quota"), seen[len(seen)-1], " % of etcd's quota are taken")
 		}
 	}
 	if !slices.Equal(seen, []diagnose.Health{diagnose.OK, diagnose.Warning, diagnose.Critical}) {
@@ -221,17 +221,17 @@ func TestDoctorOfEtcd(t *testing.T) {
 			break // it takes no more
 		}
 	}
-	_, of := examined(t, []string{"ETCDCTL_ENDPOINTS=" + full.Endpoint})
-	expect(t, of("alarm"), diagnose.Critical, "")
+	_, of := callDoctor(t, []string{"ETCDCTL_ENDPOINTS=" + full.Endpoint})
+	expectFinding(t, of("alarm"), diagnose.Critical, "")
 
 	small := etcdtest.Start(t, "--bcrypt-cost=4")
 	client, env := etcdtest.Client(t, small.Endpoints()), []string{"ETCDCTL_ENDPOINTS=" + small.Endpoint}
-	_, of = examined(t, env, "--endpoints", small.Endpoint+",http://127.0.0.1:1")
+	_, of = callDoctor(t, env, "--endpoints", small.Endpoint+",http://127.0.0.1:1")
 	if f := of("etcd"); f.State != diagnose.Warning || !strings.Contains(f.Says, "127.0.0.1:1") {
 		t.Errorf("with an endpoint where nobody is: %+v", f)
 	}
-	code, of := examined(t, env, "--endpoints", "127.0.0.1:1")
-	expect(t, of("endpoints"), diagnose.Critical, "127.0.0.1:1")
+	code, of := callDoctor(t, env, "--endpoints", "127.0.0.1:1")
+	expectFinding(t, of("endpoints"), diagnose.Critical, "127.0.0.1:1")
 	if code != 2 {
 		t.Errorf("code %d without an etcd; want 2", code)
 	}
@@ -251,20 +251,20 @@ func TestDoctorOfEtcd(t *testing.T) {
 			t.Fatalf("set up users, step %d: %v", i, err)
 		}
 	}
-	_, of = examined(t, env, "--user", "eve:pass")
-	expect(t, of("rights"), diagnose.Critical, "permission denied")
+	_, of = callDoctor(t, env, "--user", "eve:pass")
+	expectFinding(t, of("rights"), diagnose.Critical, "permission denied")
 }
 
 // Monitoring takes 2 for an alarm, not for a command line that is wrong.
 func TestDoctorsUsage(t *testing.T) {
 	for _, args := range [][]string{{"doctor", "--nonsense"}, {"doctor", "here"}, {"doctor", "--prefix", "/x"}} {
-		if code, stdout, stderr := call(nil, args...); code != int(diagnose.Unknown) {
+		if code, stdout, stderr := callDRM(nil, args...); code != int(diagnose.Unknown) {
 			t.Errorf("drm %v: code %d; want 3: %s%s", args, code, stdout, stderr)
 		}
 	}
 }
 
-func (s *site) startNode(id string, flags ...string) *fleet.Node {
+func (s *testCluster) startNode(id string, flags ...string) *fleet.Node {
 	s.t.Helper()
 	n, err := s.Start(s.ctx, id, flags...)
 	if err != nil {
@@ -274,9 +274,9 @@ func (s *site) startNode(id string, flags ...string) *fleet.Node {
 }
 
 // checkCrashes returns doctor's finding about crashes, as soon as a node serves its history.
-func (s *site) checkCrashes() diagnose.Finding {
+func (s *testCluster) checkCrashes() diagnose.Finding {
 	for {
-		if _, of := examined(s.t, s.env); of("crashes").State != diagnose.Unknown || s.ctx.Err() != nil {
+		if _, of := callDoctor(s.t, s.env); of("crashes").State != diagnose.Unknown || s.ctx.Err() != nil {
 			return of("crashes")
 		}
 	}
@@ -284,7 +284,7 @@ func (s *site) checkCrashes() diagnose.Finding {
 
 func TestDoctorFindsCrashLoops(t *testing.T) {
 	t.Parallel()
-	s := newSite(t)
+	s := newTestCluster(t)
 	crash := func(n *fleet.Node) { n.Worker.Kill(); n.Code() }
 	if _, err := s.startNode("a").Leave(s.ctx); err != nil { // an orderly restart is no crash
 		t.Fatal(err)
@@ -292,10 +292,10 @@ func TestDoctorFindsCrashLoops(t *testing.T) {
 	crash(s.startNode("a"))
 	crash(s.startNode("a"))
 	a := s.startNode("a")
-	expect(t, s.checkCrashes(), diagnose.OK, "")
+	expectFinding(t, s.checkCrashes(), diagnose.OK, "")
 	crash(a)
 	a = s.startNode("a")
-	expect(t, s.checkCrashes(), diagnose.Warning, "node a is in a crash loop: 3 crashes in 20 minutes; last cause: its worker was ended by a signal")
+	expectFinding(t, s.checkCrashes(), diagnose.Warning, "node a is in a crash loop: 3 crashes in 20 minutes; last cause: its worker was ended by a signal")
 
 	// Node a witnesses the crashes of a node that stays down. Its name sorts first, and so does its finding.
 	for range 3 {
@@ -308,7 +308,7 @@ func TestDoctorFindsCrashLoops(t *testing.T) {
 		}
 		crashes = figures[`drm_cluster_recent_crashes{crashed_node="0"}`]
 	}
-	expect(t, s.checkCrashes(), diagnose.Warning, "node 0 is in a crash loop: 3 crashes")
+	expectFinding(t, s.checkCrashes(), diagnose.Warning, "node 0 is in a crash loop: 3 crashes")
 }
 
 func TestDoctorAndMetricsFindExpiringCertificates(t *testing.T) {
@@ -318,7 +318,7 @@ func TestDoctorAndMetricsFindExpiringCertificates(t *testing.T) {
 	ca.Leaf("etcd")
 	ca.LeafUntil("node", soon)
 	ca.LeafUntil("doctor", late)
-	s := newSite(t)
+	s := newTestCluster(t)
 	flags := []string{"--endpoints=" + terminateTLS(t, s.etcd.Endpoints()[0], ca.Server("etcd")), "--cacert=" + ca.Cert("ca")}
 	as := func(name string) []string {
 		return append([]string{"--cert=" + ca.Cert(name), "--key=" + ca.Key(name)}, flags...)
@@ -334,8 +334,8 @@ func TestDoctorAndMetricsFindExpiringCertificates(t *testing.T) {
 	}
 	wantFinding := func(state diagnose.Health, says string) {
 		t.Helper()
-		_, of := examined(t, s.env, as("doctor")...)
-		expect(t, of("certificate"), state, says)
+		_, of := callDoctor(t, s.env, as("doctor")...)
+		expectFinding(t, of("certificate"), state, says)
 	}
 	wantMetric(soon)
 	wantFinding(diagnose.Warning, "the etcd client certificate of node a expires on")
@@ -345,8 +345,8 @@ func TestDoctorAndMetricsFindExpiringCertificates(t *testing.T) {
 	ca.LeafUntil("doctor", soon)
 	wantFinding(diagnose.Warning, "the etcd client certificate of this command expires on")
 	ca.LeafUntil("doctor", time.Now().Add(-time.Hour))
-	_, of := examined(t, []string{"ETCDCTL_COMMAND_TIMEOUT=200ms"}, as("doctor")...)
-	expect(t, of("certificate"), diagnose.Critical, "expired on")
+	_, of := callDoctor(t, []string{"ETCDCTL_COMMAND_TIMEOUT=200ms"}, as("doctor")...)
+	expectFinding(t, of("certificate"), diagnose.Critical, "expired on")
 }
 
 // terminateTLS returns an https endpoint that forwards connections to a plain one.

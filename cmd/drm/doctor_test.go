@@ -30,7 +30,7 @@ func TestHealthcheck(t *testing.T) {
 		{"no port", "", []string{"--listen", "here"}, exitError, "read --listen"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			code, stdout, stderr := call([]string{test.env}, append([]string{"healthcheck"}, test.args...)...)
+			code, stdout, stderr := callDRM([]string{test.env}, append([]string{"healthcheck"}, test.args...)...)
 			if code != test.code || !strings.Contains(stdout+stderr, test.says) {
 				t.Errorf("code %d, want %d; want it to say %q; it said %s%s", code, test.code, test.says, stdout, stderr)
 			}

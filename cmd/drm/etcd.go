@@ -20,17 +20,17 @@ import (
 
 const (
 	defaultEndpoints = dev.DefaultEtcdAddress
-	// tendEvery is how often a node looks at etcd's list of members and at its alarms. Each look costs a few answers
+	// memberPollInterval is how often a node looks at etcd's list of members and at its alarms. Each look costs a few answers
 	// from memory, and members may be replaced within seconds by a script.
-	tendEvery = 3 * time.Second
-	// tendSeldom is the same for a supervisor, which needs etcd once, at the end. Where all members are others by then,
+	memberPollInterval = 3 * time.Second
+	// supervisorPollInterval is the same for a supervisor, which needs etcd once, at the end. Where all members are others by then,
 	// the node is found out as a lost machine is.
-	tendSeldom = time.Minute
+	supervisorPollInterval = time.Minute
 )
 
 // etcdSettings are how to reach etcd. All commands that do so are told it alike.
 type etcdSettings struct {
-	endpoints             list
+	endpoints             listFlag
 	prefix                string
 	cacert, cert, key     string
 	user, password        string
@@ -40,15 +40,15 @@ type etcdSettings struct {
 	env                   map[string]string
 }
 
-// define adds the flags of etcd, but for --env-file, which means more to a node.
-func (s *etcdSettings) define(f *pflag.FlagSet) {
-	s.defineConnection(f)
+// defineFlags adds the flags of etcd, but for --env-file, which means more to a node.
+func (s *etcdSettings) defineFlags(f *pflag.FlagSet) {
+	s.defineConnectionFlags(f)
 	f.StringVar(&s.prefix, "prefix", "/drm/", "of all keys of the cluster in etcd")
 }
 
-// defineConnection adds the flags that say how to reach etcd, whatever is done there.
-func (s *etcdSettings) defineConnection(f *pflag.FlagSet) {
-	s.flags, s.endpoints = f, list{defaultEndpoints}
+// defineConnectionFlags adds the flags that say how to reach etcd, whatever is done there.
+func (s *etcdSettings) defineConnectionFlags(f *pflag.FlagSet) {
+	s.flags, s.endpoints = f, listFlag{defaultEndpoints}
 	f.Var(&s.endpoints, "endpoints", "etcd's members, host:port or URLs with commas between them")
 	f.StringVar(&s.cacert, "cacert", "", "file of the authorities that etcd's certificate is checked against")
 	f.StringVar(&s.cert, "cert", "", "file of the client certificate for etcd")
@@ -58,8 +58,8 @@ func (s *etcdSettings) defineConnection(f *pflag.FlagSet) {
 	f.BoolVar(&s.insecureSkipTLSVerify, "insecure-skip-tls-verify", false, "accept any certificate from etcd")
 }
 
-// etcd is how to reach etcd: etcdctl's variables, those of the env file included, and what flags say instead.
-func (s *etcdSettings) etcd(log *slog.Logger) (lease.Config, error) {
+// etcdConfig is how to reach etcd: etcdctl's variables, those of the env file included, and what flags say instead.
+func (s *etcdSettings) etcdConfig(log *slog.Logger) (lease.Config, error) {
 	var file map[string]string
 	if s.envFile != "" {
 		var err error
@@ -77,15 +77,15 @@ func (s *etcdSettings) etcd(log *slog.Logger) (lease.Config, error) {
 	if len(cfg.Endpoints) == 0 || s.flags.Changed("endpoints") {
 		cfg.Endpoints = s.endpoints
 	}
-	over := func(flag string, field *string, value string) {
+	override := func(flag string, field *string, value string) {
 		if s.flags.Changed(flag) {
 			*field = value
 		}
 	}
-	over("cacert", &cfg.CACert, s.cacert)
-	over("cert", &cfg.Cert, s.cert)
-	over("key", &cfg.Key, s.key)
-	s.credentials(&cfg)
+	override("cacert", &cfg.CACert, s.cacert)
+	override("cert", &cfg.Cert, s.cert)
+	override("key", &cfg.Key, s.key)
+	s.applyUserFlags(&cfg)
 	if s.flags.Changed("insecure-skip-tls-verify") {
 		cfg.InsecureSkipVerify = s.insecureSkipTLSVerify
 	}
@@ -93,8 +93,8 @@ func (s *etcdSettings) etcd(log *slog.Logger) (lease.Config, error) {
 	return cfg, cfg.Validate()
 }
 
-// credentials takes user and password from the flags; the user may bring its password along, as with etcdctl.
-func (s *etcdSettings) credentials(cfg *lease.Config) {
+// applyUserFlags takes user and password from the flags; the user may bring its password along, as with etcdctl.
+func (s *etcdSettings) applyUserFlags(cfg *lease.Config) {
 	if s.flags.Changed("user") {
 		name, password, both := strings.Cut(s.user, ":")
 		cfg.User = name
@@ -109,28 +109,28 @@ func (s *etcdSettings) credentials(cfg *lease.Config) {
 
 // newWaitPolicy implements --wait-for-etcd: the node waits for an unreachable etcd for as long as patience lasts. With
 // endless patience it also waits for an operator to fix any other error.
-func newWaitPolicy(cfg lease.Config, patience waitLimit) node.WaitPolicy {
+func newWaitPolicy(cfg lease.Config, maxWait waitLimit) node.WaitPolicy {
 	began := time.Now()
 	return func(err error) (bool, error) {
-		err = reached(context.Background(), err, cfg)
+		err = classifyConnectError(context.Background(), err, cfg)
 		exit := new(codedError)
 		unreachable := errors.As(err, &exit) && exit.code == exitUnreachable && !errors.Is(err, lease.ErrAlarm)
-		return patience == forever || unreachable && time.Since(began) < time.Duration(patience), err
+		return maxWait == forever || unreachable && time.Since(began) < time.Duration(maxWait), err
 	}
 }
 
-// reached gives an error of the first request to etcd its exit code, and says what to do about it.
-func reached(ctx context.Context, err error, cfg lease.Config) error {
+// classifyConnectError gives an error of the first request to etcd its exit code, and says what to do about it.
+func classifyConnectError(ctx context.Context, err error, cfg lease.Config) error {
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		return exits(exitError, errors.New("asked to end before etcd answered"))
+		return withExitCode(exitError, errors.New("asked to end before etcd answered"))
 	case errors.Is(err, lease.ErrAlarm):
-		return exits(exitUnreachable, err)
+		return withExitCode(exitUnreachable, err)
 	case errors.Is(err, lease.ErrUnfit), errors.Is(err, cluster.ErrRefused):
-		return exits(exitConfig, err)
+		return withExitCode(exitConfig, err)
 	}
-	return exits(exitUnreachable, fmt.Errorf("etcd can't be reached at %s; name its members with --endpoints, DRM_ENDPOINTS or ETCDCTL_ENDPOINTS: %w",
+	return withExitCode(exitUnreachable, fmt.Errorf("etcd can't be reached at %s; name its members with --endpoints, DRM_ENDPOINTS or ETCDCTL_ENDPOINTS: %w",
 		strings.Join(cfg.Endpoints, ","), err))
 }

@@ -53,7 +53,7 @@ func TestUnusableEtcd(t *testing.T) {
 		{"no space", full.Endpoint, exitUnreachable, []string{"NOSPACE", "defragment", "etcdctl alarm disarm"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			code, _, said := call(nil, "run", "--endpoints", test.endpoint)
+			code, _, said := callDRM(nil, "run", "--endpoints", test.endpoint)
 			if code != test.code {
 				t.Errorf("exit code %d, want %d", code, test.code)
 			}
@@ -66,15 +66,18 @@ func TestUnusableEtcd(t *testing.T) {
 	}
 }
 
-// logged is a log of which each line is told to a function.
-type logged struct {
+// callbackHandler is a log of which each line is told to a function.
+type callbackHandler struct {
 	slog.Handler
-	tell func(line string)
+	onMessage func(line string)
 }
 
-func (l logged) WithAttrs([]slog.Attr) slog.Handler { return l }
+func (l callbackHandler) WithAttrs([]slog.Attr) slog.Handler { return l }
 
-func (l logged) Handle(_ context.Context, r slog.Record) error { l.tell(r.Message); return nil }
+func (l callbackHandler) Handle(_ context.Context, r slog.Record) error {
+	l.onMessage(r.Message)
+	return nil
+}
 
 // Where a node and its etcd start together, the node waits instead of ending.
 func TestNodeWaitsForEtcd(t *testing.T) {
@@ -95,7 +98,7 @@ func TestNodeWaitsForEtcd(t *testing.T) {
 	}
 	waiting, logs := context.WithCancel(t.Context())
 	defer logs()
-	n := open(logged{slog.NewTextHandler(io.Discard, nil), func(line string) {
+	n := open(callbackHandler{slog.NewTextHandler(io.Discard, nil), func(line string) {
 		if line == "waiting for etcd" {
 			logs()
 		}

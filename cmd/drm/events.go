@@ -18,8 +18,8 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// published is one event as drm publish tells of it.
-type published struct {
+// publishResult is one event as drm publish tells of it.
+type publishResult struct {
 	ID        string `json:"id"`
 	Position  string `json:"position"`
 	Duplicate bool   `json:"duplicate"`
@@ -48,31 +48,32 @@ func newPublish(p process) *cobra.Command {
 			lines := !cmd.Flags().Changed("data") && file == ""
 			switch {
 			case cmd.Flags().Changed("data") && file != "":
-				return exits(exitUsage, errors.New("give --data or --file, not both"))
+				return withExitCode(exitUsage, errors.New("give --data or --file, not both"))
 			case lines && e.ID != "":
-				return exits(exitUsage, errors.New("--id goes with --data or --file: each line of the standard input is another event"))
+				return withExitCode(exitUsage, errors.New("--id goes with --data or --file: each line of the standard input is another event"))
 			case events.CheckTopic(e.Topic) != nil:
-				return exits(exitUsage, events.CheckTopic(e.Topic))
+				return withExitCode(exitUsage, events.CheckTopic(e.Topic))
 			}
 			e.Data = []byte(data)
 			if file != "" {
 				var err error
-				if e.Data, err = specfile.Read(file, p.stdin); err != nil {
-					return exits(exitUsage, fmt.Errorf("read event: %w", err))
+				e.Data, err = specfile.Read(file, p.stdin)
+				if err != nil {
+					return withExitCode(exitUsage, fmt.Errorf("read event: %w", err))
 				}
 				e.Data = text.OrBytes(e.Data)
 			}
-			return o.do(func(ctx context.Context) error {
+			return o.withEtcd(func(ctx context.Context) error {
 				if !lines {
 					return errors.Join(o.publish(ctx, []events.Event{e})...)
 				}
-				p.await("an event a line")
+				p.promptStdin("an event a line")
 				return o.publishLines(ctx, e, p.stdin)
 			})
 		},
 	}
-	o.define(cmd.Flags())
-	o.defineOutput(cmd.Flags())
+	o.defineFlags(cmd.Flags())
+	o.defineOutputFlag(cmd.Flags())
 	cmd.Flags().StringVar(&data, "data", "", "the data")
 	cmd.Flags().StringVarP(&file, "file", "f", "", "file of the data")
 	cmd.Flags().StringVar(&id, "id", "", "the event's id (default: a new one)")
@@ -82,13 +83,13 @@ func newPublish(p process) *cobra.Command {
 	return cmd
 }
 
-// maxLines is how many lines are published at a time, if so many are there.
-const maxLines = 100
+// maxBatchLines is how many lines are published at a time, if so many are there.
+const maxBatchLines = 100
 
 // publishLines publishes the lines of an input as they come, until it ends. One that can't be published stops only
 // itself.
-func (o *operator) publishLines(ctx context.Context, like events.Event, input io.Reader) error {
-	lines := make(chan text.Line, maxLines)
+func (o *operator) publishLines(ctx context.Context, template events.Event, input io.Reader) error {
+	lines := make(chan text.Line, maxBatchLines)
 	go readLines(ctx, input, lines) // nothing interrupts a read from a terminal, so it may outlive this
 	failed := 0
 	for {
@@ -100,7 +101,7 @@ func (o *operator) publishLines(ctx context.Context, like events.Event, input io
 				}
 				return nil
 			}
-			n, err := o.publishTogether(ctx, like, together(line, lines))
+			n, err := o.publishBatch(ctx, template, collectBatch(line, lines))
 			if failed += n; err != nil {
 				return err
 			}
@@ -122,10 +123,10 @@ func readLines(ctx context.Context, input io.Reader, lines chan<- text.Line) {
 	}
 }
 
-// together adds to a line those that have come after it.
-func together(line text.Line, lines <-chan text.Line) []text.Line {
+// collectBatch adds to a line those that have come after it.
+func collectBatch(line text.Line, lines <-chan text.Line) []text.Line {
 	all := []text.Line{line}
-	for len(all) < maxLines {
+	for len(all) < maxBatchLines {
 		select {
 		case line, more := <-lines:
 			if !more {
@@ -139,9 +140,9 @@ func together(line text.Line, lines <-chan text.Line) []text.Line {
 	return all
 }
 
-// publishTogether publishes lines, and tells of each that it could not, and how many. An error is one of etcd: nothing
+// publishBatch publishes lines, and tells of each that it could not, and how many. An error is one of etcd: nothing
 // more will be published.
-func (o *operator) publishTogether(ctx context.Context, like events.Event, lines []text.Line) (failed int, err error) {
+func (o *operator) publishBatch(ctx context.Context, template events.Event, lines []text.Line) (failed int, err error) {
 	var es []events.Event
 	var numbers []int
 	for _, line := range lines {
@@ -150,8 +151,8 @@ func (o *operator) publishTogether(ctx context.Context, like events.Event, lines
 			fmt.Fprintf(o.stderr, "drm: %s\n", text.Visible(line.Err.Error()))
 			continue
 		}
-		like.Data = line.Text
-		es, numbers = append(es, like), append(numbers, line.Number)
+		template.Data = line.Text
+		es, numbers = append(es, template), append(numbers, line.Number)
 	}
 	for i, err := range o.publish(ctx, es) {
 		switch {
@@ -173,27 +174,29 @@ func (o *operator) publish(ctx context.Context, es []events.Event) []error {
 	}
 	failed := make([]error, len(es))
 	for i, r := range o.control.Publish(ctx, es) {
-		if failed[i] = r.Err; r.Err != nil {
+		failed[i] = r.Err
+		if r.Err != nil {
 			continue
 		}
 		if o.output == "json" {
-			line, err := json.Marshal(published{r.ID, r.At.String(), r.Duplicate})
-			if failed[i] = err; err == nil {
+			line, err := json.Marshal(publishResult{r.ID, r.At.String(), r.Duplicate})
+			failed[i] = err
+			if err == nil {
 				fmt.Fprintf(o.stdout, "%s\n", line)
 			}
 			continue
 		}
-		said := r.ID + "  " + r.At.String()
+		msg := r.ID + "  " + r.At.String()
 		if r.Duplicate {
-			said += "  published before"
+			msg += "  published before"
 		}
-		fmt.Fprintln(o.stdout, said)
+		fmt.Fprintln(o.stdout, msg)
 	}
 	return failed
 }
 
-// mostEvents is how many events drm events shows at the most.
-const mostEvents = 10_000
+// maxEvents is how many events drm events shows at the most.
+const maxEvents = 10_000
 
 func newEvents(p process) *cobra.Command {
 	var (
@@ -210,30 +213,30 @@ func newEvents(p process) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := events.CheckTopic(args[0]); err != nil {
-				return exits(exitUsage, err)
+				return withExitCode(exitUsage, err)
 			}
-			if limit < 1 || limit > mostEvents {
-				return exits(exitUsage, fmt.Errorf("--limit is %d; it must be from 1 to %d", limit, mostEvents))
+			if limit < 1 || limit > maxEvents {
+				return withExitCode(exitUsage, fmt.Errorf("--limit is %d; it must be from 1 to %d", limit, maxEvents))
 			}
 			var from *events.Position
 			if cmd.Flags().Changed("after") {
 				at, err := events.ParsePosition(after)
 				if err != nil {
-					return exits(exitUsage, err)
+					return withExitCode(exitUsage, err)
 				}
 				from = &at
 			}
-			return o.do(func(ctx context.Context) error { return o.events(ctx, args[0], from, limit) })
+			return o.withEtcd(func(ctx context.Context) error { return o.printEvents(ctx, args[0], from, limit) })
 		},
 	}
-	o.define(cmd.Flags())
-	o.defineOutput(cmd.Flags())
+	o.defineFlags(cmd.Flags())
+	o.defineOutputFlag(cmd.Flags())
 	cmd.Flags().StringVar(&after, "after", "", "position after which to begin, as drm publish tells it; 0 for the oldest (default: the last events)")
 	cmd.Flags().IntVar(&limit, "limit", 20, "how many events to show")
 	return cmd
 }
 
-func (o *operator) events(ctx context.Context, topic string, after *events.Position, limit int) error {
+func (o *operator) printEvents(ctx context.Context, topic string, after *events.Position, limit int) error {
 	found, err := o.control.Events(ctx, topic, after, limit)
 	if err != nil {
 		return err
@@ -244,7 +247,7 @@ func (o *operator) events(ctx context.Context, topic string, after *events.Posit
 		if !e.Time.IsZero() {
 			happened = e.Time.UTC().Format(time.RFC3339)
 		}
-		rows = append(rows, []string{e.At.String(), happened, e.Type, beginning(e.Data)})
+		rows = append(rows, []string{e.At.String(), happened, e.Type, previewData(e.Data)})
 	}
 	n := len(found.Events)
 	if n == 0 {
@@ -256,8 +259,8 @@ func (o *operator) events(ctx context.Context, topic string, after *events.Posit
 	return o.print(append([]events.Event{}, found.Events...), rows)
 }
 
-// beginning is as much of some data as fits into a line.
-func beginning(data []byte) string {
+// previewData is as much of some data as fits into a line.
+func previewData(data []byte) string {
 	if !utf8.Valid(data) {
 		return fmt.Sprintf("%d bytes", len(data))
 	}

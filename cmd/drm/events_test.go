@@ -17,7 +17,7 @@ import (
 
 func TestPublish(t *testing.T) {
 	etcd := etcdtest.Start(t)
-	env := reaching(etcd.Endpoint)
+	env := etcdEnv(etcd.Endpoint)
 	file := t.TempDir() + "/data"
 	if err := os.WriteFile(file, []byte("no JSON"), 0o600); err != nil {
 		t.Fatal(err)
@@ -31,7 +31,7 @@ func TestPublish(t *testing.T) {
 		{"orders", "--id", "c"},
 		{"orders", "--data", "1", "--file", file},
 	} {
-		code, stdout, stderr := call(env, append([]string{"publish"}, args...)...)
+		code, stdout, stderr := callDRM(env, append([]string{"publish"}, args...)...)
 		want, says := exitOK, []string{"a  ", "published before", "b  ", "another event", "topic", "goes with", "not both"}[i]
 		if i == 3 {
 			want = exitError
@@ -57,7 +57,7 @@ func TestPublish(t *testing.T) {
 	if err := json.Unmarshal(answer.Kvs[len(answer.Kvs)-1].Value, &b); err != nil || b["data"] != "no JSON" {
 		t.Errorf("b lies in etcd as %v, %v", b, err)
 	}
-	broken := process{env: env, stdin: failing{}, stdout: &out, stderr: &out}
+	broken := process{env: env, stdin: failingReader{}, stdout: &out, stderr: &out}
 	if code := run(broken, []string{"publish", "many"}); code != exitError {
 		t.Errorf("with an input that breaks: code %d", code)
 	}
@@ -66,7 +66,7 @@ func TestPublish(t *testing.T) {
 // Lines are the same events however the file was saved, and one that can't be published is named and stops only itself.
 func TestPublishLinesAsSaved(t *testing.T) {
 	t.Parallel()
-	env := reaching(etcdtest.Start(t).Endpoint)
+	env := etcdEnv(etcdtest.Start(t).Endpoint)
 	long := strings.Repeat("x", events.MaxBytes)
 	for topic, c := range map[string]struct {
 		input, says string
@@ -85,17 +85,17 @@ func TestPublishLinesAsSaved(t *testing.T) {
 		if n := strings.Count(out.String(), "\n"); n != c.published || (code == exitOK) != (c.says == "") || !strings.Contains(errs.String(), c.says) {
 			t.Errorf("%s: code %d, %d published: %s", topic, code, n, errs.String())
 		}
-		if _, stdout, _ := call(env, "events", topic); strings.Count(stdout, `  {"n":1}`) != c.published {
+		if _, stdout, _ := callDRM(env, "events", topic); strings.Count(stdout, `  {"n":1}`) != c.published {
 			t.Errorf("%s: published were\n%s", topic, stdout)
 		}
 	}
 }
 
 func TestEvents(t *testing.T) {
-	env := reaching(etcdtest.Start(t).Endpoint)
+	env := etcdEnv(etcdtest.Start(t).Endpoint)
 	long := `{"text":"` + strings.Repeat("x", 100) + `"}`
 	for _, args := range [][]string{{"--data", long, "--id", "a", "--type", "order.paid"}, {"--data", "2", "--id", "b"}, {"--data", "3", "--id", "c"}} {
-		if code, stdout, stderr := call(env, append([]string{"publish", "orders"}, args...)...); code != exitOK {
+		if code, stdout, stderr := callDRM(env, append([]string{"publish", "orders"}, args...)...); code != exitOK {
 			t.Fatalf("publish %s: code %d: %s%s", args, code, stdout, stderr)
 		}
 	}
@@ -114,7 +114,7 @@ func TestEvents(t *testing.T) {
 		if strings.Contains(args, "limit 0") || strings.Contains(args, "after x") || strings.Contains(args, "/") {
 			want = exitUsage
 		}
-		code, stdout, stderr := call(env, append([]string{"events"}, strings.Fields(args)...)...)
+		code, stdout, stderr := callDRM(env, append([]string{"events"}, strings.Fields(args)...)...)
 		for _, say := range says {
 			if code != want || !strings.Contains(stdout+stderr, say) {
 				t.Errorf("events %s: code %d: %s%s; want %d and %q", args, code, stdout, stderr, want, say)
@@ -123,6 +123,6 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-type failing struct{}
+type failingReader struct{}
 
-func (failing) Read([]byte) (int, error) { return 0, errors.New("broken") }
+func (failingReader) Read([]byte) (int, error) { return 0, errors.New("broken") }

@@ -22,8 +22,8 @@ const (
 	exitNotFound    = 127
 )
 
-// usageCode marks commands with another code for a command line that was not understood.
-const usageCode = "usage code"
+// usageCodeAnnotation marks commands with another code for a command line that was not understood.
+const usageCodeAnnotation = "usage code"
 
 // exitCodes says what each code means and what should be done about it; the help shows it.
 var exitCodes = []struct {
@@ -41,8 +41,8 @@ var exitCodes = []struct {
 	{exitNotFound, "The command of drm exec was not found."},
 }
 
-// killedMeaning says what the codes above 128 mean.
-const killedMeaning = `The worker of "drm run" was ended by signal n; others have taken over. Restart.`
+// signalExitHelp says what the codes above 128 mean.
+const signalExitHelp = `The worker of "drm run" was ended by signal n; others have taken over. Restart.`
 
 // codedError is an error that decides the exit code; a nil err has been reported already.
 type codedError struct {
@@ -59,8 +59,8 @@ func (e *codedError) Error() string {
 
 func (e *codedError) Unwrap() error { return e.err }
 
-// exits makes err end the process with a code; nil stays nil.
-func exits(code int, err error) error {
+// withExitCode makes err end the process with a code; nil stays nil.
+func withExitCode(code int, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -74,7 +74,7 @@ func helpTopics() []*cobra.Command {
 	for _, e := range exitCodes {
 		fmt.Fprintf(codes, "%5d  %s\n", e.code, e.meaning)
 	}
-	fmt.Fprintf(codes, "128+n  %s\n\nOnce its command has run, drm exec ends with the code of the command.\nFor systemd: Restart=on-failure and RestartPreventExitStatus=2 78.", killedMeaning)
+	fmt.Fprintf(codes, "128+n  %s\n\nOnce its command has run, drm exec ends with the code of the command.\nFor systemd: Restart=on-failure and RestartPreventExitStatus=2 78.", signalExitHelp)
 	return []*cobra.Command{
 		{Use: "exit-codes", Short: "What each exit code means", Long: codes.String()},
 		{Use: "environment", Short: "How flags, variables and files are read", Long: environmentHelp},

@@ -31,19 +31,19 @@ const (
 
 // bindAndExecute runs the command line with every flag that it leaves out taken from its variable.
 func bindAndExecute(root *cobra.Command, env []string) (run *cobra.Command, err error) {
-	vars := variables(env)
+	vars := parseEnv(env)
 	known := knownVariables(root)
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		if err := checkVariables(vars, known, "variable"); err != nil {
 			return err
 		}
-		return bind(cmd.Flags(), vars, known)
+		return bindFlags(cmd.Flags(), vars, known)
 	}
 	return root.ExecuteC()
 }
 
-// variables turns KEY=value lines into a map, without the empty ones: an empty variable counts as not set.
-func variables(env []string) map[string]string {
+// parseEnv turns KEY=value lines into a map, without the empty ones: an empty variable counts as not set.
+func parseEnv(env []string) map[string]string {
 	vars := make(map[string]string, len(env))
 	for _, line := range env {
 		if name, value, ok := strings.Cut(line, "="); ok && value != "" {
@@ -63,7 +63,7 @@ func knownVariables(root *cobra.Command) []string {
 	known := map[string]string{} // by flag
 	for _, cmd := range root.Commands() {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
-			if known[f.Name] == "" && bindable(f) {
+			if known[f.Name] == "" && isBindable(f) {
 				known[f.Name] = envName(f.Name)
 			}
 		})
@@ -71,7 +71,7 @@ func knownVariables(root *cobra.Command) []string {
 	return slices.Sorted(maps.Values(known))
 }
 
-func bindable(f *pflag.Flag) bool {
+func isBindable(f *pflag.Flag) bool {
 	return f.Name != "help" && f.Annotations[internalFlag] == nil && f.Annotations[unboundFlag] == nil
 }
 
@@ -95,15 +95,15 @@ func checkVariables(vars map[string]string, known []string, what string) error {
 	return nil
 }
 
-// bind sets each flag that the command line left out from its variable, else from the env file.
-func bind(flags *pflag.FlagSet, vars map[string]string, known []string) error {
+// bindFlags sets each flag that the command line left out from its variable, else from the env file.
+func bindFlags(flags *pflag.FlagSet, vars map[string]string, known []string) error {
 	file, err := readEnvFile(flags, vars, known)
 	if err != nil {
 		return err
 	}
 	var failed error
 	flags.VisitAll(func(f *pflag.Flag) {
-		if f.Changed || failed != nil || !bindable(f) {
+		if f.Changed || failed != nil || !isBindable(f) {
 			return
 		}
 		name := envName(f.Name)
@@ -137,7 +137,7 @@ func readEnvFile(flags *pflag.FlagSet, vars map[string]string, known []string) (
 	}
 	file, err := envfile.Read(path)
 	if err != nil {
-		return nil, exits(exitConfig, fmt.Errorf("read --env-file: %w", err))
+		return nil, withExitCode(exitConfig, fmt.Errorf("read --env-file: %w", err))
 	}
 	return file, checkVariables(file, known, "variable in "+path)
 }
@@ -169,17 +169,17 @@ func didYouMean(name string, known []string) string {
 // The flag values here print what they would read, so that a supervisor can pass its flags on to its worker.
 
 // oneOf is a flag that takes one of a few words.
-func oneOf(p *string, words ...string) pflag.Value { return &choice{p, words} }
+func oneOf(p *string, words ...string) pflag.Value { return &choiceFlag{p, words} }
 
-type choice struct {
+type choiceFlag struct {
 	p     *string
 	words []string
 }
 
-func (c *choice) String() string { return *c.p }
-func (c *choice) Type() string   { return strings.Join(c.words, "|") }
+func (c *choiceFlag) String() string { return *c.p }
+func (c *choiceFlag) Type() string   { return strings.Join(c.words, "|") }
 
-func (c *choice) Set(s string) error {
+func (c *choiceFlag) Set(s string) error {
 	if !slices.Contains(c.words, s) {
 		return fmt.Errorf("it must be one of %s%s", strings.Join(c.words, ", "), didYouMean(s, c.words))
 	}
@@ -187,13 +187,13 @@ func (c *choice) Set(s string) error {
 	return nil
 }
 
-// list is a flag of values with commas between them.
-type list []string
+// listFlag is a flag of values with commas between them.
+type listFlag []string
 
-func (l *list) String() string { return strings.Join(*l, ",") }
-func (l *list) Type() string   { return "list" }
+func (l *listFlag) String() string { return strings.Join(*l, ",") }
+func (l *listFlag) Type() string   { return "list" }
 
-func (l *list) Set(s string) error {
+func (l *listFlag) Set(s string) error {
 	*l = text.SplitList(s)
 	if len(*l) == 0 {
 		return fmt.Errorf("it is empty")
@@ -201,12 +201,12 @@ func (l *list) Set(s string) error {
 	return nil
 }
 
-// pairs is a flag of key=value pairs, given with commas between them or by repeating the flag.
-type pairs map[string]string
+// pairsFlag is a flag of key=value pairs, given with commas between them or by repeating the flag.
+type pairsFlag map[string]string
 
-func (p *pairs) Type() string { return "key=value" }
+func (p *pairsFlag) Type() string { return "key=value" }
 
-func (p *pairs) String() string {
+func (p *pairsFlag) String() string {
 	var all []string
 	for _, key := range slices.Sorted(maps.Keys(*p)) {
 		all = append(all, key+"="+(*p)[key])
@@ -214,11 +214,11 @@ func (p *pairs) String() string {
 	return strings.Join(all, ",")
 }
 
-func (p *pairs) Set(s string) error {
+func (p *pairsFlag) Set(s string) error {
 	if *p == nil {
-		*p = pairs{}
+		*p = pairsFlag{}
 	}
-	var items list
+	var items listFlag
 	if err := items.Set(s); err != nil {
 		return err
 	}
@@ -232,19 +232,19 @@ func (p *pairs) Set(s string) error {
 	return nil
 }
 
-// limit is a flag that holds a number, or nothing when it was not given.
-type limit struct{ n **int64 }
+// optionalIntFlag is a flag that holds a number, or nothing when it was not given.
+type optionalIntFlag struct{ n **int64 }
 
-func (l limit) Type() string { return "number" }
+func (l optionalIntFlag) Type() string { return "number" }
 
-func (l limit) String() string {
+func (l optionalIntFlag) String() string {
 	if l.n == nil || *l.n == nil {
 		return ""
 	}
 	return fmt.Sprint(**l.n)
 }
 
-func (l limit) Set(s string) error {
+func (l optionalIntFlag) Set(s string) error {
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err != nil || n < 0 {
 		return fmt.Errorf("it must be a whole number that is not negative")

@@ -40,7 +40,7 @@ func TestEnvFilesAsWritten(t *testing.T) {
 		if err := os.WriteFile(path, []byte(line), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		code, _, said := call(nil, "run", "--env-file", path)
+		code, _, said := callDRM(nil, "run", "--env-file", path)
 		if code != exitConfig || !strings.Contains(said, want) || strings.Contains(said, "hush") {
 			t.Errorf("%q: code %d: %s; want %q", line, code, said, want)
 		}
@@ -54,7 +54,7 @@ func TestEnvFileOfEtcdctl(t *testing.T) {
 	if err := os.WriteFile(path, []byte("ETCDCTL_ENDPOINTS=127.0.0.1:3\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, said := call(nil, "get", "--env-file", path); code != exitUnreachable || !strings.Contains(said, "127.0.0.1:3") {
+	if code, _, said := callDRM(nil, "get", "--env-file", path); code != exitUnreachable || !strings.Contains(said, "127.0.0.1:3") {
 		t.Errorf("code %d: %s", code, said)
 	}
 }

@@ -22,18 +22,18 @@ import (
 	"github.com/drm-cluster/drm/resources/trim"
 )
 
-// getting is what drm get is to show.
-type getting struct {
+// getCommand is what drm get is to show.
+type getCommand struct {
 	*operator
-	kind   string // "" for all
-	states list
-	filter control.StateFilter // of states
-	labels pairs
-	nodes  credentials // for asking holders about the last message
+	kind        string // "" for all
+	states      listFlag
+	filter      control.StateFilter // of states
+	labels      pairsFlag
+	credentials nodeCredentials // for asking holders about the last message
 }
 
 func newGet(p process) *cobra.Command {
-	o, watch := &getting{operator: newOperator(p)}, false
+	o, watch := &getCommand{operator: newOperator(p)}, false
 	cmd := &cobra.Command{
 		Use:   "get [KIND[/ID]]",
 		Short: "Show resources, who holds them and how they fare",
@@ -51,24 +51,24 @@ func newGet(p process) *cobra.Command {
 			key := cluster.Key{}
 			one := false
 			if len(args) > 0 {
-				key.Kind, key.ID, one = strings.Cut(o.short(args[0]), "/")
+				key.Kind, key.ID, one = strings.Cut(o.trimKeyPrefix(args[0]), "/")
 			}
 			if one && key.ID == "" {
-				return exits(exitUsage, fmt.Errorf("%q names no resource; write KIND or KIND/ID", args[0]))
+				return withExitCode(exitUsage, fmt.Errorf("%q names no resource; write KIND or KIND/ID", args[0]))
 			}
 			o.kind, o.filter = key.Kind, control.NewStateFilter(o.states...)
-			return o.do(func(ctx context.Context) error {
-				switch locks, err := o.asksForLocks(ctx); {
+			return o.withEtcd(func(ctx context.Context) error {
+				switch locks, err := o.selectsLocks(ctx); {
 				case err != nil:
 					return err
 				case o.output == "yaml" && (locks || watch):
-					return exits(exitUsage, errors.New("-o yaml exports specs; use -o json for locks and with --watch"))
+					return withExitCode(exitUsage, errors.New("-o yaml exports specs; use -o json for locks and with --watch"))
 				case o.output == "yaml":
 					return o.export(ctx, key)
 				case locks:
 					return o.getLocks(ctx, key.ID, watch)
 				case watch:
-					return o.follow(ctx, key)
+					return o.watchResources(ctx, key)
 				case one:
 					return o.getOne(ctx, key)
 				}
@@ -76,8 +76,8 @@ func newGet(p process) *cobra.Command {
 			})
 		},
 	}
-	o.define(cmd.Flags())
-	o.nodes.define(cmd.Flags())
+	o.defineFlags(cmd.Flags())
+	o.credentials.defineFlags(cmd.Flags())
 	o.output = "table"
 	cmd.Flags().VarP(oneOf(&o.output, "table", "json", "yaml"), "output", "o", "table, json, or yaml: the specs, unmasked, as drm apply takes them")
 	cmd.Flags().Var(&o.states, "state", "only those in one of these phases or states, in any letter case; troubled includes those that no node can hold")
@@ -87,17 +87,17 @@ func newGet(p process) *cobra.Command {
 	return cmd
 }
 
-// held is a row of drm get: a resource, or a key that can't be one.
-type held struct {
+// resourceRow is a row of drm get: a resource, or a key that can't be one.
+type resourceRow struct {
 	control.Resource
 	Path string `json:"key,omitempty"` // of what is no resource, in full
 	server.LastMessage
 }
 
 // name is how a row calls it.
-func (h *held) name() string { return cmp.Or(h.Path, h.Key.String()) }
+func (h *resourceRow) name() string { return cmp.Or(h.Path, h.Key.String()) }
 
-func (o *getting) getAll(ctx context.Context) error {
+func (o *getCommand) getAll(ctx context.Context) error {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func (o *getting) getAll(ctx context.Context) error {
 	if err := o.checkKind(s); err != nil {
 		return err
 	}
-	all, err := o.see(ctx, s)
+	all, err := o.readRows(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -113,15 +113,15 @@ func (o *getting) getAll(ctx context.Context) error {
 	if len(all) == 0 && o.states == nil && o.labels == nil {
 		fmt.Fprintf(o.stderr, "drm: no resources there; drm put %s/ID SPEC puts one\n", cmp.Or(o.kind, "websocket"))
 	}
-	if err := o.list(ctx, all); err != nil {
+	if err := o.printRows(ctx, all); err != nil {
 		return err
 	}
 	return o.appendLocks(ctx)
 }
 
 // checkKind refuses a kind that no node runs and no resource is of: it is misspelt.
-func (o *getting) checkKind(s *cluster.Snapshot) error {
-	if o.kind == "" || len(s.Resources(o.kind)) > 0 || len(malformedOf(s, o.kind)) > 0 {
+func (o *getCommand) checkKind(s *cluster.Snapshot) error {
+	if o.kind == "" || len(s.Resources(o.kind)) > 0 || len(malformedKeysOfKind(s, o.kind)) > 0 {
 		return nil
 	}
 	known := map[string]bool{}
@@ -144,15 +144,15 @@ func (o *getting) checkKind(s *cluster.Snapshot) error {
 	return fmt.Errorf("no kind %s: no node runs it, and no resource is of it%s", o.kind, didYouMean(o.kind, slices.Sorted(maps.Keys(known))))
 }
 
-// malformedOf returns the keys that can't be resources, as far as they look like those of a kind; "" for all.
-func malformedOf(s *cluster.Snapshot, kind string) []cluster.MalformedInfo {
-	return slices.DeleteFunc(malformed(s), func(m cluster.MalformedInfo) bool {
+// malformedKeysOfKind returns the keys that can't be resources, as far as they look like those of a kind; "" for all.
+func malformedKeysOfKind(s *cluster.Snapshot, kind string) []cluster.MalformedInfo {
+	return slices.DeleteFunc(malformedKeys(s), func(m cluster.MalformedInfo) bool {
 		return kind != "" && !strings.Contains(m.Path+"/", "/"+kind+"/")
 	})
 }
 
-// see returns what is to be shown of a snapshot.
-func (o *getting) see(ctx context.Context, s *cluster.Snapshot) ([]held, error) {
+// readRows returns what is to be shown of a snapshot.
+func (o *getCommand) readRows(ctx context.Context, s *cluster.Snapshot) ([]resourceRow, error) {
 	reports, err := o.control.Resources(ctx, s, o.kind)
 	if err != nil {
 		return nil, err
@@ -161,60 +161,60 @@ func (o *getting) see(ctx context.Context, s *cluster.Snapshot) ([]held, error) 
 }
 
 // selectRows returns the reports and malformed keys that the flags select.
-func (o *getting) selectRows(s *cluster.Snapshot, reports []control.Resource) []held {
-	all := []held{}
+func (o *getCommand) selectRows(s *cluster.Snapshot, reports []control.Resource) []resourceRow {
+	all := []resourceRow{}
 	for _, r := range reports {
-		h := held{Resource: r}
-		if o.wants(s, h) && (o.kind != "" || r.Key != trim.Key || r.Reason() != "") {
+		h := resourceRow{Resource: r}
+		if o.matchesFilters(s, h) && (o.kind != "" || r.Key != trim.Key || r.Reason() != "") {
 			all = append(all, h)
 		}
 	}
-	for _, m := range malformedOf(s, o.kind) {
-		h := held{Resource: control.Malformed(m), Path: o.prefix + m.Path}
-		if o.wants(s, h) {
+	for _, m := range malformedKeysOfKind(s, o.kind) {
+		h := resourceRow{Resource: control.Malformed(m), Path: o.prefix + m.Path}
+		if o.matchesFilters(s, h) {
 			all = append(all, h)
 		}
 	}
 	return all
 }
 
-// wants tells whether a resource is among those asked for.
-func (o *getting) wants(s *cluster.Snapshot, h held) bool {
+// matchesFilters tells whether a resource is among those asked for.
+func (o *getCommand) matchesFilters(s *cluster.Snapshot, h resourceRow) bool {
 	if !o.filter.Match(&h.Resource) {
 		return false
 	}
 	if o.labels == nil {
 		return true
 	}
-	has := map[string]string{}
-	if node, there := s.Node(h.Holder); there {
-		maps.Copy(has, node.Labels)
-		has["node"], has["zone"] = node.ID, node.Zone
+	actual := map[string]string{}
+	if node, exists := s.Node(h.Holder); exists {
+		maps.Copy(actual, node.Labels)
+		actual["node"], actual["zone"] = node.ID, node.Zone
 	} else if e, known := s.Explain(h.Key); known {
-		has = e.Requires
+		actual = e.Requires
 	}
 	for name, value := range o.labels {
-		if has[name] != value {
+		if actual[name] != value {
 			return false
 		}
 	}
 	return true
 }
 
-func (o *getting) getOne(ctx context.Context, key cluster.Key) error {
-	h, err := o.report(ctx, key)
+func (o *getCommand) getOne(ctx context.Context, key cluster.Key) error {
+	h, err := o.readReport(ctx, key)
 	if err != nil {
 		return err
 	}
-	return o.list(ctx, []held{{Resource: h}})
+	return o.printRows(ctx, []resourceRow{{Resource: h}})
 }
 
-// list prints a row for each resource, with the time of its last message.
-func (o *getting) list(ctx context.Context, all []held) error {
-	caller, err := o.nodes.caller()
+// printRows prints a row for each resource, with the time of its last message.
+func (o *getCommand) printRows(ctx context.Context, all []resourceRow) error {
+	caller, err := o.credentials.newCaller()
 	if err != nil { // the rest of the listing needs no token
 		o.warn(err.Error())
-		caller = server.NewCaller(o.nodes.Caller)
+		caller = server.NewCaller(o.credentials.Caller)
 	}
 	var running []cluster.ResourceInfo
 	builtIn := kinds.Names()
@@ -223,8 +223,8 @@ func (o *getting) list(ctx context.Context, all []held) error {
 			running = append(running, h.ResourceInfo)
 		}
 	}
-	last, column, unknown := server.ReadLastMessages(ctx, caller, running), len(heldHeader)-1, ""
-	rows := [][]string{slices.Insert(slices.Clone(heldHeader), column, "LAST-MESSAGE")}
+	last, column, unknown := server.ReadLastMessages(ctx, caller, running), len(resourceHeader)-1, ""
+	rows := [][]string{slices.Insert(slices.Clone(resourceHeader), column, "LAST-MESSAGE")}
 	for i := range all {
 		h := &all[i]
 		h.LastMessage = last[h.Key]
@@ -234,7 +234,7 @@ func (o *getting) list(ctx context.Context, all []held) error {
 		} else if h.Unknown != "" {
 			cell, unknown = "unknown", h.Unknown
 		}
-		rows = append(rows, slices.Insert(h.row(), column, cell))
+		rows = append(rows, slices.Insert(h.cells(), column, cell))
 	}
 	err = o.print(all, rows)
 	if unknown != "" && o.output != "json" {
@@ -243,19 +243,19 @@ func (o *getting) list(ctx context.Context, all []held) error {
 	return err
 }
 
-var heldHeader = []string{"RESOURCE", "STATE", "HOLDER", "SINCE", "PHASE", "REASON"}
+var resourceHeader = []string{"RESOURCE", "STATE", "HOLDER", "SINCE", "PHASE", "REASON"}
 
-func (h *held) row() []string {
+func (h *resourceRow) cells() []string {
 	since := ""
 	if !h.Since.IsZero() {
-		since = ago(h.Since)
+		since = formatAgo(h.Since)
 	}
 	return []string{h.name(), h.State, h.Holder, since, string(h.Phase), h.Reason()}
 }
 
 // export prints the selected specs as drm apply takes them. After an error it prints nothing, because applying a partial
 // export would prune the rest.
-func (o *getting) export(ctx context.Context, key cluster.Key) error {
+func (o *getCommand) export(ctx context.Context, key cluster.Key) error {
 	keys, specs, err := o.selectSpecs(ctx, key)
 	if err != nil {
 		return err
@@ -278,9 +278,9 @@ func (o *getting) export(ctx context.Context, key cluster.Key) error {
 	return err
 }
 
-func (o *getting) selectSpecs(ctx context.Context, key cluster.Key) (keys []cluster.Key, specs map[cluster.Key][]byte, err error) {
+func (o *getCommand) selectSpecs(ctx context.Context, key cluster.Key) (keys []cluster.Key, specs map[cluster.Key][]byte, err error) {
 	if key.ID != "" {
-		record, err := o.spec(ctx, key)
+		record, err := o.readSpec(ctx, key)
 		return []cluster.Key{key}, map[cluster.Key][]byte{key: record.Value}, err
 	}
 	s, err := o.control.Snapshot(ctx)
@@ -290,7 +290,7 @@ func (o *getting) selectSpecs(ctx context.Context, key cluster.Key) (keys []clus
 	if err := o.checkKind(s); err != nil {
 		return nil, nil, err
 	}
-	rows, err := o.see(ctx, s)
+	rows, err := o.readRows(ctx, s)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -317,21 +317,21 @@ func (o *getting) selectSpecs(ctx context.Context, key cluster.Key) (keys []clus
 // stateRemoved is that of a resource which was shown and is no more, or is none of those asked for any more.
 const stateRemoved = "removed"
 
-// lookEvery is the least time between two comparisons of all rows.
-const lookEvery = 500 * time.Millisecond
+// watchInterval is the least time between two comparisons of all rows.
+const watchInterval = 500 * time.Millisecond
 
-// follow shows resources, then each that changes, until the process is asked to end.
-func (o *getting) follow(ctx context.Context, key cluster.Key) error {
+// watchResources shows resources, then each that changes, until the process is asked to end.
+func (o *getCommand) watchResources(ctx context.Context, key cluster.Key) error {
 	s, err := o.control.Snapshot(ctx)
 	if err == nil && key.ID == "" {
 		err = o.checkKind(s)
 	} else if _, known := s.Resource(key); err == nil && !known {
-		err = o.unknownResource(s, key)
+		err = o.unknownResourceError(s, key)
 	}
 	if err != nil {
 		return err
 	}
-	w := &follower{getting: o, key: key, shown: map[string]held{}}
+	w := &getWatcher{getCommand: o, key: key, shown: map[string]resourceRow{}}
 	stale := false
 	followed := o.control.Follow(ctx, cmp.Or(key.Kind, o.kind), func(m *control.Mirror) bool {
 		if m.Stale && !stale {
@@ -340,9 +340,9 @@ func (o *getting) follow(ctx context.Context, key cluster.Key) error {
 			fmt.Fprintln(o.stderr, "drm: etcd answers again")
 		}
 		stale = m.Stale
-		if !stale && time.Since(w.looked) >= lookEvery {
-			err = w.show(o.selectRows(m.Snapshot, m.Resources()))
-			w.looked = time.Now()
+		if !stale && time.Since(w.comparedAt) >= watchInterval {
+			err = w.printChanges(o.selectRows(m.Snapshot, m.Resources()))
+			w.comparedAt = time.Now()
 		}
 		return err == nil
 	})
@@ -355,42 +355,42 @@ func (o *getting) follow(ctx context.Context, key cluster.Key) error {
 	return followed
 }
 
-// follower shows what has changed.
-type follower struct {
-	*getting
-	key    cluster.Key // without an ID: all
-	looked time.Time
-	shown  map[string]held
-	grid   term.Grid
+// getWatcher shows what has changed.
+type getWatcher struct {
+	*getCommand
+	key        cluster.Key // without an ID: all
+	comparedAt time.Time
+	shown      map[string]resourceRow
+	grid       term.Grid
 }
 
-func (w *follower) show(all []held) error {
-	if w.looked.IsZero() {
+func (w *getWatcher) printChanges(all []resourceRow) error {
+	if w.comparedAt.IsZero() {
 		w.warn(w.filter.Warnings()...)
 	}
-	var changed []held
-	there := map[string]bool{}
+	var changed []resourceRow
+	present := map[string]bool{}
 	for _, h := range all {
 		if w.key.ID != "" && h.Key != w.key {
 			continue
 		}
-		there[h.name()] = true
+		present[h.name()] = true
 		if before, known := w.shown[h.name()]; !known || before.Differs(&h.Resource) {
 			changed = append(changed, h)
 		}
 		w.shown[h.name()] = h
 	}
 	for name, h := range w.shown {
-		if !there[name] {
+		if !present[name] {
 			delete(w.shown, name)
-			changed = append(changed, held{Resource: control.Resource{ResourceInfo: cluster.ResourceInfo{Key: h.Key, State: stateRemoved}, SpecRev: h.SpecRev}, Path: h.Path})
+			changed = append(changed, resourceRow{Resource: control.Resource{ResourceInfo: cluster.ResourceInfo{Key: h.Key, State: stateRemoved}, SpecRev: h.SpecRev}, Path: h.Path})
 		}
 	}
-	return w.print(changed)
+	return w.printChangedRows(changed)
 }
 
-// print prints rows, or with JSON an object a line.
-func (w *follower) print(changed []held) error {
+// printChangedRows prints rows, or with JSON an object a line.
+func (w *getWatcher) printChangedRows(changed []resourceRow) error {
 	if w.output == "json" {
 		for _, h := range changed {
 			line, err := json.Marshal(h)
@@ -402,18 +402,18 @@ func (w *follower) print(changed []held) error {
 		return nil
 	}
 	var rows [][]string
-	if w.looked.IsZero() {
-		rows = append(rows, heldHeader)
+	if w.comparedAt.IsZero() {
+		rows = append(rows, resourceHeader)
 	}
 	for _, h := range changed {
-		rows = append(rows, h.row())
+		rows = append(rows, h.cells())
 	}
 	_, err := w.stdout.Write(w.grid.Lay(rows, term.Width(w.stdout)))
 	return err
 }
 
-// asksForLocks reports whether the argument of drm get means locks. A kind of resource with that name takes precedence.
-func (o *getting) asksForLocks(ctx context.Context) (bool, error) {
+// selectsLocks reports whether the argument of drm get means locks. A kind of resource with that name takes precedence.
+func (o *getCommand) selectsLocks(ctx context.Context) (bool, error) {
 	if o.kind != "lock" && o.kind != "locks" {
 		return false, nil
 	}
@@ -422,9 +422,9 @@ func (o *getting) asksForLocks(ctx context.Context) (bool, error) {
 }
 
 // getLocks prints the lock name, or all locks if name is empty.
-func (o *getting) getLocks(ctx context.Context, name string, watch bool) error {
+func (o *getCommand) getLocks(ctx context.Context, name string, watch bool) error {
 	if watch || o.states != nil || o.labels != nil {
-		return exits(exitUsage, errors.New("--watch, --state and --label are for resources, not for locks"))
+		return withExitCode(exitUsage, errors.New("--watch, --state and --label are for resources, not for locks"))
 	}
 	locks, err := o.control.LockReports(ctx, o.prefix)
 	if err != nil {
@@ -442,7 +442,7 @@ func (o *getting) getLocks(ctx context.Context, name string, watch bool) error {
 }
 
 // appendLocks prints the locks and schedules, if there are any, below the table of all resources.
-func (o *getting) appendLocks(ctx context.Context) error {
+func (o *getCommand) appendLocks(ctx context.Context) error {
 	if o.kind != "" || o.output == "json" || o.states != nil || o.labels != nil {
 		return nil
 	}
@@ -458,15 +458,15 @@ func (o *getting) appendLocks(ctx context.Context) error {
 }
 
 // formatLocks returns a table of the held locks and a table of the schedules.
-func (o *getting) formatLocks(locks []control.LockReport) []byte {
+func (o *getCommand) formatLocks(locks []control.LockReport) []byte {
 	held, schedules := lockRows(locks), scheduleRows(locks)
 	switch {
 	case len(schedules) == 1:
-		return o.table(held)
+		return o.formatTable(held)
 	case len(held) == 1:
-		return o.prose(schedules)
+		return o.formatWrappedTable(schedules)
 	}
-	return fmt.Appendf(nil, "%s\n%s", o.table(held), o.prose(schedules))
+	return fmt.Appendf(nil, "%s\n%s", o.formatTable(held), o.formatWrappedTable(schedules))
 }
 
 func scheduleRows(locks []control.LockReport) [][]string {
@@ -485,8 +485,8 @@ func scheduleRows(locks []control.LockReport) [][]string {
 	return rows
 }
 
-// shownWaiters is how many waiters a row names.
-const shownWaiters = 5
+// maxShownWaiters is how many waiters a row names.
+const maxShownWaiters = 5
 
 func lockRows(locks []control.LockReport) [][]string {
 	rows := [][]string{{"LOCK", "HOLDER", "ASKED", "WAITERS"}}
@@ -495,15 +495,15 @@ func lockRows(locks []control.LockReport) [][]string {
 			continue
 		}
 		var waiters []string
-		for _, w := range l.Waiters[:min(len(l.Waiters), shownWaiters)] {
+		for _, w := range l.Waiters[:min(len(l.Waiters), maxShownWaiters)] {
 			waiters = append(waiters, w.Node)
 		}
-		if more := len(l.Waiters) - shownWaiters; more > 0 {
+		if more := len(l.Waiters) - maxShownWaiters; more > 0 {
 			waiters = append(waiters, fmt.Sprintf("and %d more", more))
 		}
 		asked := ""
 		if !l.Holder.Asked.IsZero() {
-			asked = ago(l.Holder.Asked)
+			asked = formatAgo(l.Holder.Asked)
 		}
 		rows = append(rows, []string{l.Name, l.Holder.Node, asked, strings.Join(waiters, ", ")})
 	}

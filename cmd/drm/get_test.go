@@ -13,7 +13,7 @@ import (
 func TestGetSaysWhatValidateSays(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
-	client, env := etcdtest.Client(t, etcd.Endpoints()), reaching(etcd.Endpoint)
+	client, env := etcdtest.Client(t, etcd.Endpoints()), etcdEnv(etcd.Endpoint)
 	for id, spec := range map[string]string{
 		"weight":   `{"url":"wss://a.example/","weight":"5"}`,
 		"paused":   `{"url":"wss://a.example/","paused":"no"}`,
@@ -32,7 +32,7 @@ func TestGetSaysWhatValidateSays(t *testing.T) {
 		line, column, _ := strings.Cut(place, ":")
 		want := "read spec: line " + line + ", column " + column + ": " + problem
 		for _, args := range [][]string{{"get", "websocket/" + id}, {"get"}, {"explain", "websocket/" + id}} {
-			if _, stdout, stderr := call(env, args...); !strings.Contains(stdout, want) {
+			if _, stdout, stderr := callDRM(env, args...); !strings.Contains(stdout, want) {
 				t.Errorf("drm %s:\n%s%swant %s", strings.Join(args, " "), stdout, stderr, want)
 			}
 		}
@@ -49,7 +49,7 @@ func TestGetOfALongKey(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	code, stdout, _ := call(reaching(etcd.Endpoint), "get")
+	code, stdout, _ := callDRM(etcdEnv(etcd.Endpoint), "get")
 	if code != exitOK || len(stdout) > 10_000 || !strings.Contains(stdout, control.StateMalformed) || strings.ContainsAny(stdout, "\x1b\a") {
 		t.Errorf("code %d, %d bytes: %.2000q", code, len(stdout), stdout)
 	}
@@ -78,7 +78,7 @@ func TestGetOfAKindThatNobodyKnows(t *testing.T) {
 		{func() { put("resources/webhok/a", `{}`) }, "webhok", exitOK, "webhok/a"},
 	} {
 		test.prepare()
-		code, stdout, stderr := call(reaching(etcd.Endpoint), "get", test.kind)
+		code, stdout, stderr := callDRM(etcdEnv(etcd.Endpoint), "get", test.kind)
 		if code != test.code || !strings.Contains(stdout+stderr, test.says) {
 			t.Errorf("drm get %s: code %d, want %d; want it to say %q; it said:\n%s%s", test.kind, code, test.code, test.says, stdout, stderr)
 		}

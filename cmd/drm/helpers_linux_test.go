@@ -23,8 +23,8 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// site is a cluster of real nodes on a real etcd, with a server that sees every connection, and an operator at a shell.
-type site struct {
+// testCluster is a cluster of real nodes on a real etcd, with a server that sees every connection, and an operator at a shell.
+type testCluster struct {
 	*fleet.Fleet
 	t   *testing.T
 	ctx context.Context
@@ -32,10 +32,10 @@ type site struct {
 	env []string
 
 	etcd *clientv3.Client
-	shop *shop // nil: there is none
+	shop *shopReceiver // nil: there is none
 }
 
-func newSite(t *testing.T) *site {
+func newTestCluster(t *testing.T) *testCluster {
 	t.Helper()
 	program, err := os.Executable()
 	if err != nil {
@@ -44,8 +44,9 @@ func newSite(t *testing.T) *site {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // for all that a test does, however busy the machine is
 	t.Cleanup(cancel)
 	etcd := etcdtest.Start(t)
-	s := &site{t: t, ctx: ctx, env: reaching(etcd.Endpoint)}
-	if s.rec, err = recorder.Start("127.0.0.1"); err != nil {
+	s := &testCluster{t: t, ctx: ctx, env: etcdEnv(etcd.Endpoint)}
+	s.rec, err = recorder.Start("127.0.0.1")
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.rec.Close)
@@ -68,7 +69,7 @@ func newSite(t *testing.T) *site {
 }
 
 // put puts a resource; more are fields of its spec.
-func (s *site) put(kind, id, more string) {
+func (s *testCluster) put(kind, id, more string) {
 	s.t.Helper()
 	spec := fmt.Sprintf(`{"url": %q, "reconnect": {"initial": "100ms"}%s}`, s.rec.URL(id), more)
 	if err := s.Put(s.ctx, cluster.ResourcePath(cluster.Key{Kind: kind, ID: id}), spec); err != nil {
@@ -76,8 +77,8 @@ func (s *site) put(kind, id, more string) {
 	}
 }
 
-// open waits until so many resources have a connection.
-func (s *site) open(n int) {
+// awaitConnections waits until so many resources have a connection.
+func (s *testCluster) awaitConnections(n int) {
 	s.t.Helper()
 	if err := s.rec.Wait(s.ctx, func(r recorder.Record) bool { return r.Held == n && r.Open == n }); err != nil {
 		s.t.Fatalf("%d connections: %v", n, err)
@@ -85,7 +86,7 @@ func (s *site) open(n int) {
 }
 
 // start runs nodes, one after the other.
-func (s *site) start(flags ...string) {
+func (s *testCluster) start(flags ...string) {
 	s.t.Helper()
 	for _, line := range flags {
 		words := strings.Fields(line)
@@ -95,8 +96,8 @@ func (s *site) start(flags ...string) {
 	}
 }
 
-// held waits until somebody holds a resource.
-func (s *site) held(key cluster.Key) {
+// awaitHeld waits until somebody holds a resource.
+func (s *testCluster) awaitHeld(key cluster.Key) {
 	s.t.Helper()
 	for answer := range s.etcd.Watch(s.ctx, "/drm/"+cluster.ClaimPath(key), clientv3.WithRev(1)) {
 		if slices.ContainsFunc(answer.Events, func(e *clientv3.Event) bool { return e.Type == clientv3.EventTypePut }) {
@@ -106,15 +107,15 @@ func (s *site) held(key cluster.Key) {
 	s.t.Fatalf("nobody holds %s", key)
 }
 
-// shop is a receiver that takes some events, and all once it is mended.
-type shop struct {
+// shopReceiver is a receiver that takes some events, and all once it is mended.
+type shopReceiver struct {
 	*httptest.Server
 	host   string
 	mended atomic.Bool
 }
 
 // ServeHTTP implements http.Handler: it answers by the event's id.
-func (r *shop) ServeHTTP(w http.ResponseWriter, q *http.Request) {
+func (r *shopReceiver) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	if _, err := io.Copy(io.Discard, q.Body); err != nil {
 		return
 	}
@@ -130,11 +131,11 @@ func (r *shop) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	}
 }
 
-// sell puts a webhook and publishes events of which one is taken, one refused for now, one left without an answer and
+// publishOrders puts a webhook and publishes events of which one is taken, one refused for now, one left without an answer and
 // one refused for good.
-func (s *site) sell() {
+func (s *testCluster) publishOrders() {
 	s.t.Helper()
-	r := &shop{}
+	r := &shopReceiver{}
 	r.Server = httptest.NewServer(r)
 	s.t.Cleanup(r.Close)
 	u, err := url.Parse(r.URL)
@@ -148,26 +149,26 @@ func (s *site) sell() {
 		s.t.Fatal(err)
 	}
 	for n := range 4 {
-		if code, _, stderr := call(s.env, "publish", "orders", "--id", fmt.Sprint("o-", n+1), "--data", "{}"); code != exitOK {
+		if code, _, stderr := callDRM(s.env, "publish", "orders", "--id", fmt.Sprint("o-", n+1), "--data", "{}"); code != exitOK {
 			s.t.Fatal(stderr)
 		}
 	}
-	s.kept("the trouble", func(names, noted string) bool {
+	s.awaitWebhookState("the trouble", func(names, noted string) bool {
 		return strings.Contains(names, "doubt/") && strings.Contains(names, "dead/") && strings.Contains(noted, "answered 400")
 	})
 }
 
-// delivered waits until nothing is in doubt or waits any more.
-func (s *site) delivered() {
+// awaitDelivered waits until nothing is in doubt or waits any more.
+func (s *testCluster) awaitDelivered() {
 	s.t.Helper()
-	s.kept("that all is well", func(names, noted string) bool {
+	s.awaitWebhookState("that all is well", func(names, noted string) bool {
 		return !strings.Contains(names, "doubt/") && !strings.Contains(names, "waiting/") && noted == "[]"
 	})
 }
 
-// kept waits until the names of what is kept of the webhook, and what is noted of trouble with it, are as they should
+// awaitWebhookState waits until the names of what is kept of the webhook, and what is noted of trouble with it, are as they should
 // be.
-func (s *site) kept(what string, so func(names, noted string) bool) {
+func (s *testCluster) awaitWebhookState(what string, so func(names, noted string) bool) {
 	s.t.Helper()
 	eventually(s.t, what, func() bool {
 		state, err := s.etcd.Get(s.ctx, "/drm/state/webhook/shop/", clientv3.WithPrefix(), clientv3.WithKeysOnly())

@@ -24,21 +24,21 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// desk is where somebody changes resources, with etcd alone.
-type desk struct {
+// testCLI is where somebody changes resources, with etcd alone.
+type testCLI struct {
 	t    *testing.T
 	etcd *clientv3.Client
 	env  []string
 }
 
-func newDesk(t *testing.T) *desk {
+func newTestCLI(t *testing.T) *testCLI {
 	t.Helper()
 	etcd := etcdtest.Start(t)
-	return &desk{t: t, etcd: etcdtest.Client(t, etcd.Endpoints()), env: reaching(etcd.Endpoint)}
+	return &testCLI{t: t, etcd: etcdtest.Client(t, etcd.Endpoints()), env: etcdEnv(etcd.Endpoint)}
 }
 
-// does runs a command with a standard input, and expects its code and something that it says.
-func (d *desk) does(input string, code int, says string, args ...string) string {
+// expectRun runs a command with a standard input, and expects its code and something that it says.
+func (d *testCLI) expectRun(input string, code int, says string, args ...string) string {
 	d.t.Helper()
 	var out bytes.Buffer
 	got := run(process{env: d.env, stdin: strings.NewReader(input), stdout: &out, stderr: &out, signals: make(chan os.Signal)}, args)
@@ -48,8 +48,8 @@ func (d *desk) does(input string, code int, says string, args ...string) string 
 	return out.String()
 }
 
-// has expects the value of a key below the prefix, or with "" that there is none.
-func (d *desk) has(path, want string) {
+// expectValue expects the value of a key below the prefix, or with "" that there is none.
+func (d *testCLI) expectValue(path, want string) {
 	d.t.Helper()
 	answer, err := d.etcd.Get(d.t.Context(), "/drm/"+path)
 	if err != nil {
@@ -64,7 +64,7 @@ func (d *desk) has(path, want string) {
 	}
 }
 
-func (d *desk) put(path, value string) {
+func (d *testCLI) put(path, value string) {
 	d.t.Helper()
 	if _, err := d.etcd.Put(d.t.Context(), "/drm/"+path, value); err != nil {
 		d.t.Fatal(err)
@@ -74,14 +74,14 @@ func (d *desk) put(path, value string) {
 // standIn, in the environment, makes "drm worker" a stand-in that reports leases which the test has granted, as
 // "term leases trust", starts processes of its own, and does what it is asked to by signals:
 // SIGHUP says so, SIGTERM exits with 3, a second one is ignored.
-const standIn = "TEST_STAND_IN"
+const fakeWorkerEnv = "TEST_STAND_IN"
 
-func beStandIn() {
+func runFakeWorker() {
 	var (
 		term, leases int
 		trust        time.Duration
 	)
-	if _, err := fmt.Sscan(os.Getenv(standIn), &term, &leases, (*seconds)(&trust)); err != nil {
+	if _, err := fmt.Sscan(os.Getenv(fakeWorkerEnv), &term, &leases, (*seconds)(&trust)); err != nil {
 		panic(err)
 	}
 	signals := make(chan os.Signal, 8)
@@ -126,16 +126,16 @@ func (s *seconds) Scan(state fmt.ScanState, _ rune) error {
 	return err
 }
 
-// running is a drm process of a test.
-type running struct {
+// testProcess is a drm process of a test.
+type testProcess struct {
 	*exec.Cmd
 	lines  chan string // of its standard output
-	said   []string    // those that were read
+	seen   []string    // those that were read
 	exited chan struct{}
 }
 
-// start starts cmd, and sees to it that it is gone after the test.
-func start(t *testing.T, cmd *exec.Cmd) *running {
+// startProcess starts cmd, and sees to it that it is gone after the test.
+func startProcess(t *testing.T, cmd *exec.Cmd) *testProcess {
 	t.Helper()
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -145,7 +145,7 @@ func start(t *testing.T, cmd *exec.Cmd) *running {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	r := &running{Cmd: cmd, lines: make(chan string, 1000), exited: make(chan struct{})}
+	r := &testProcess{Cmd: cmd, lines: make(chan string, 1000), exited: make(chan struct{})}
 	go func() {
 		for scanner := bufio.NewScanner(out); scanner.Scan(); {
 			r.lines <- scanner.Text()
@@ -172,9 +172,9 @@ func (w *logWriter) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// pids reads what a stand-in says: the processes that it started, itself last. On a busy machine its trust may end
+// readPIDs reads what a stand-in says: the processes that it started, itself last. On a busy machine its trust may end
 // before it has said that it is ready.
-func (r *running) pids(t *testing.T) []int {
+func (r *testProcess) readPIDs(t *testing.T) []int {
 	t.Helper()
 	var pids []int
 	for {
@@ -190,10 +190,10 @@ func (r *running) pids(t *testing.T) []int {
 	}
 }
 
-// within is how long a test waits for what should happen at once.
-var within = long.Patience()
+// testTimeout is how long a test waits for what should happen at once.
+var testTimeout = long.Patience()
 
-func (r *running) line(t *testing.T) string {
+func (r *testProcess) line(t *testing.T) string {
 	t.Helper()
 	line, open := r.read(t)
 	if !open {
@@ -203,19 +203,19 @@ func (r *running) line(t *testing.T) string {
 }
 
 // read returns the next line, or that there are no more.
-func (r *running) read(t *testing.T) (line string, open bool) {
+func (r *testProcess) read(t *testing.T) (line string, open bool) {
 	t.Helper()
 	select {
 	case line, open = <-r.lines:
-		r.said = append(r.said, line)
-	case <-time.After(within):
-		t.Fatalf("the process says nothing after:\n%s", strings.Join(r.said[max(0, len(r.said)-40):], "\n"))
+		r.seen = append(r.seen, line)
+	case <-time.After(testTimeout):
+		t.Fatalf("the process says nothing after:\n%s", strings.Join(r.seen[max(0, len(r.seen)-40):], "\n"))
 	}
 	return line, open
 }
 
-// until reads lines until one matches.
-func (r *running) until(t *testing.T, pattern string) []string {
+// awaitLine reads lines until one matches.
+func (r *testProcess) awaitLine(t *testing.T, pattern string) []string {
 	t.Helper()
 	want := regexp.MustCompile(pattern)
 	for {
@@ -225,8 +225,8 @@ func (r *running) until(t *testing.T, pattern string) []string {
 	}
 }
 
-// untilEach reads lines until each pattern has matched one, in any order.
-func (r *running) untilEach(t *testing.T, patterns ...string) {
+// awaitLines reads lines until each pattern has matched one, in any order.
+func (r *testProcess) awaitLines(t *testing.T, patterns ...string) {
 	t.Helper()
 	for len(patterns) > 0 {
 		line := r.line(t)
@@ -234,13 +234,13 @@ func (r *running) untilEach(t *testing.T, patterns ...string) {
 	}
 }
 
-// code waits for the end of the process.
-func (r *running) code(t *testing.T) int {
+// awaitExitCode waits for the end of the process.
+func (r *testProcess) awaitExitCode(t *testing.T) int {
 	t.Helper()
 	select {
 	case <-r.exited:
 		return supervise.ExitCode(r.ProcessState.Sys().(syscall.WaitStatus))
-	case <-time.After(within):
+	case <-time.After(testTimeout):
 		t.Fatal("the process does not end")
 	}
 	return 0
@@ -251,11 +251,11 @@ func eventually(t *testing.T, what string, so func() bool) {
 	t.Helper()
 	look := time.NewTicker(10 * time.Millisecond)
 	defer look.Stop()
-	for timeout := time.After(within); !so(); {
+	for timeout := time.After(testTimeout); !so(); {
 		select {
 		case <-look.C:
 		case <-timeout:
-			t.Fatalf("not within %v: %s", within, what)
+			t.Fatalf("not within %v: %s", testTimeout, what)
 		}
 	}
 }

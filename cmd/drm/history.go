@@ -23,16 +23,16 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// historian shows what has happened.
-type historian struct {
-	sender
+// historyCommand shows what has happened.
+type historyCommand struct {
+	nodeClient
 	caller *server.Caller
-	about  url.Values // what is asked for
+	query  url.Values // what is asked for
 	grid   term.Grid
 }
 
 func newHistory(p process) *cobra.Command {
-	o := &historian{sender: sender{operator: newOperator(p)}}
+	o := &historyCommand{nodeClient: nodeClient{operator: newOperator(p)}}
 	since, node, follow := "", "", false
 	cmd := &cobra.Command{
 		Use:   "history [KIND/ID | ENTRY]",
@@ -43,38 +43,39 @@ func newHistory(p process) *cobra.Command {
 		Example: "  drm history --since 10m\n  drm history websocket/trades\n  drm history --node ams-1 -f",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			o.about = url.Values{"since": {since}, "node": {node}, "moves": {"0"}}
+			o.query = url.Values{"since": {since}, "node": {node}, "moves": {"0"}}
 			entry := ""
 			if len(args) == 1 {
 				if _, err := strconv.ParseInt(args[0], 10, 64); err == nil {
 					entry = args[0]
-				} else if key, err := o.keyOf(args[0]); err != nil {
+				} else if key, err := o.parseKey(args[0]); err != nil {
 					return err
 				} else {
-					o.about.Set("resource", key.String())
-					o.about.Set("moves", "1000")
+					o.query.Set("resource", key.String())
+					o.query.Set("moves", "1000")
 				}
 			}
 			if o.output == "json" {
-				o.about.Set("moves", "1000000")
+				o.query.Set("moves", "1000000")
 			}
-			return o.do(func(ctx context.Context) (err error) {
-				if o.caller, err = o.credentials.caller(); err != nil {
+			return o.withEtcd(func(ctx context.Context) (err error) {
+				o.caller, err = o.nodeCredentials.newCaller()
+				if err != nil {
 					return err
 				}
 				switch {
 				case entry != "":
-					return o.open(ctx, entry)
+					return o.printEntry(ctx, entry)
 				case follow:
-					return o.follow(ctx)
+					return o.followHistory(ctx)
 				}
-				return o.show(ctx)
+				return o.printHistory(ctx)
 			})
 		},
 	}
-	o.operator.define(cmd.Flags())
-	o.defineOutput(cmd.Flags())
-	o.credentials.define(cmd.Flags())
+	o.operator.defineFlags(cmd.Flags())
+	o.defineOutputFlag(cmd.Flags())
+	o.nodeCredentials.defineFlags(cmd.Flags())
 	cmd.Flags().StringVar(&since, "since", "1h", "from when on: a time, or how long ago")
 	cmd.Flags().StringVar(&node, "node", "", "only what happened to this node, came to it or went from it")
 	_ = cmd.Flags().SetAnnotation("node", unboundFlag, []string{"DRM_NODE is the name of a node that is run"})
@@ -84,8 +85,8 @@ func newHistory(p process) *cobra.Command {
 
 var errNoHistory = errors.New("no node is there that serves HTTP, and the history is in the memory of nodes; start one with --listen")
 
-// ask asks one node after the other until one answers.
-func (o *historian) ask(ctx context.Context, what func(context.Context, cluster.Node) error) error {
+// callAnyNode asks one node after the other until one answers.
+func (o *historyCommand) callAnyNode(ctx context.Context, call func(context.Context, cluster.Node) error) error {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
 		return err
@@ -95,8 +96,8 @@ func (o *historian) ask(ctx context.Context, what func(context.Context, cluster.
 		if n.Address == "" {
 			continue
 		}
-		within, cancel := context.WithTimeout(ctx, sendTimeout)
-		err = what(within, n)
+		timeoutCtx, cancel := context.WithTimeout(ctx, sendTimeout)
+		err = call(timeoutCtx, n)
 		cancel()
 		refused := (*server.Refusal)(nil)
 		if err == nil || ctx.Err() != nil || errors.As(err, &refused) && refused.Status < http.StatusInternalServerError && refused.Status != http.StatusNotFound {
@@ -106,29 +107,29 @@ func (o *historian) ask(ctx context.Context, what func(context.Context, cluster.
 	return err
 }
 
-func (o *historian) tell(ctx context.Context) (told *history.Told, err error) {
-	err = o.ask(ctx, func(ctx context.Context, n cluster.Node) error {
-		told, err = o.caller.History(ctx, n, o.about)
+func (o *historyCommand) fetchHistory(ctx context.Context) (resp *history.Told, err error) {
+	err = o.callAnyNode(ctx, func(ctx context.Context, n cluster.Node) error {
+		resp, err = o.caller.History(ctx, n, o.query)
 		return err
 	})
-	return told, err
+	return resp, err
 }
 
-// show prints what there is.
-func (o *historian) show(ctx context.Context) error {
-	told, err := o.tell(ctx)
+// printHistory prints what there is.
+func (o *historyCommand) printHistory(ctx context.Context) error {
+	resp, err := o.fetchHistory(ctx)
 	if err != nil {
 		return err
 	}
-	if len(told.Entries) == 0 {
-		fmt.Fprintf(o.stderr, "drm: nothing has happened since then; all since %s is remembered\n", told.Began.Local().Format(time.DateTime))
+	if len(resp.Entries) == 0 {
+		fmt.Fprintf(o.stderr, "drm: nothing has happened since then; all since %s is remembered\n", resp.Began.Local().Format(time.DateTime))
 	}
-	return o.print(told.Entries, o.rows(told.Entries))
+	return o.print(resp.Entries, o.rows(resp.Entries))
 }
 
 var historyHeader = []string{"TIME", "ENTRY", "WHAT", "RESOURCES", "GAP, MOST", "WHY"}
 
-func (o *historian) rows(entries []history.Entry) [][]string {
+func (o *historyCommand) rows(entries []history.Entry) [][]string {
 	rows := [][]string{historyHeader}
 	for _, e := range entries {
 		rows = append(rows, o.row(e))
@@ -137,19 +138,19 @@ func (o *historian) rows(entries []history.Entry) [][]string {
 }
 
 // row is one entry in a line.
-func (o *historian) row(e history.Entry) []string {
-	at, moved := e.At, ways(e)
-	if o.about.Has("resource") && len(e.Moves) > 0 {
-		at, moved = e.Moves[0].At, way(e.Moves[0])
+func (o *historyCommand) row(e history.Entry) []string {
+	at, moved := e.At, formatFlows(e)
+	if o.query.Has("resource") && len(e.Moves) > 0 {
+		at, moved = e.Moves[0].At, formatMove(e.Moves[0])
 	}
-	return []string{at.Local().Format(time.TimeOnly), strconv.FormatInt(e.ID, 10), strings.TrimSpace(e.Node + " " + e.What), moved, entryGap(e), e.Why}
+	return []string{at.Local().Format(time.TimeOnly), strconv.FormatInt(e.ID, 10), strings.TrimSpace(e.Node + " " + e.What), moved, formatEntryGap(e), e.Why}
 }
 
-// entryGap formats the median and the longest gap of an entry, and how many are unknown.
-func entryGap(e history.Entry) string {
+// formatEntryGap formats the median and the longest gap of an entry, and how many are unknown.
+func formatEntryGap(e history.Entry) string {
 	var parts []string
 	if e.Gap != nil {
-		parts = slices.Compact([]string{milliseconds(e.Gap.Middle), milliseconds(e.Gap.Most)})
+		parts = slices.Compact([]string{formatMillis(e.Gap.Middle), formatMillis(e.Gap.Most)})
 	}
 	switch {
 	case e.UnknownGaps > 0 && e.Gap == nil:
@@ -160,26 +161,26 @@ func entryGap(e history.Entry) string {
 	return strings.Join(parts, ", ")
 }
 
-// moveGap formats the gap of one move.
-func moveGap(m history.Move) string {
+// formatMoveGap formats the gap of one move.
+func formatMoveGap(m history.Move) string {
 	switch {
 	case m.GapUnknown:
 		return "unknown"
 	case m.Gap != nil:
-		return milliseconds(*m.Gap)
+		return formatMillis(*m.Gap)
 	}
 	return ""
 }
 
-func milliseconds(n int64) string {
+func formatMillis(n int64) string {
 	if n == 0 {
 		return "<1ms"
 	}
 	return (time.Duration(n) * time.Millisecond).String()
 }
 
-// ways says how many resources went from where to where.
-func ways(e history.Entry) string {
+// formatFlows says how many resources went from where to where.
+func formatFlows(e history.Entry) string {
 	if e.Count == 0 {
 		return ""
 	}
@@ -191,13 +192,13 @@ func ways(e history.Entry) string {
 	case len(to) == 0:
 		return strconv.Itoa(e.Count)
 	case e.Node != "" || slices.Equal(from, slices.Repeat([]string{"nowhere"}, len(from))):
-		return fmt.Sprintf("%d → %s", e.Count, few(to))
+		return fmt.Sprintf("%d → %s", e.Count, summarizeNodes(to))
 	}
-	return fmt.Sprintf("%d: %s → %s", e.Count, few(from), few(to))
+	return fmt.Sprintf("%d: %s → %s", e.Count, summarizeNodes(from), summarizeNodes(to))
 }
 
-// few names nodes, or says how many there are.
-func few(nodes []string) string {
+// summarizeNodes names nodes, or says how many there are.
+func summarizeNodes(nodes []string) string {
 	slices.Sort(nodes)
 	if nodes = slices.Compact(nodes); len(nodes) > 3 {
 		return fmt.Sprintf("%d nodes", len(nodes))
@@ -205,7 +206,7 @@ func few(nodes []string) string {
 	return strings.Join(nodes, ", ")
 }
 
-func way(m history.Move) string {
+func formatMove(m history.Move) string {
 	switch {
 	case m.From == m.To:
 		return "on " + cmp.Or(m.To, "no node")
@@ -215,10 +216,10 @@ func way(m history.Move) string {
 	return m.From + " → " + cmp.Or(m.To, "nowhere")
 }
 
-// open prints one entry with all that it is about.
-func (o *historian) open(ctx context.Context, id string) error {
+// printEntry prints one entry with all that it is about.
+func (o *historyCommand) printEntry(ctx context.Context, id string) error {
 	var entry *history.Entry
-	err := o.ask(ctx, func(ctx context.Context, n cluster.Node) (err error) {
+	err := o.callAnyNode(ctx, func(ctx context.Context, n cluster.Node) (err error) {
 		entry, err = o.caller.HistoryEntry(ctx, n, id)
 		return err
 	})
@@ -233,40 +234,40 @@ func (o *historian) open(ctx context.Context, id string) error {
 	}
 	rows := [][]string{{"TIME", "RESOURCE", "FROM", "TO", "GAP"}}
 	for _, m := range entry.Moves {
-		rows = append(rows, []string{m.At.Local().Format(time.TimeOnly), m.Resource, m.From, m.To, moveGap(m)})
+		rows = append(rows, []string{m.At.Local().Format(time.TimeOnly), m.Resource, m.From, m.To, formatMoveGap(m)})
 	}
 	fmt.Fprintln(o.stdout)
 	return o.print(nil, rows)
 }
 
-// followPause is how often it is looked whether something has happened. An entry is shown when nothing more came to it
+// historyPollInterval is how often it is looked whether something has happened. An entry is shown when nothing more came to it
 // for as long.
-const followPause = time.Second
+const historyPollInterval = time.Second
 
-// follow prints what there is, and then each entry when it has happened, and again when it has grown.
-func (o *historian) follow(ctx context.Context) error {
+// followHistory prints what there is, and then each entry when it has happened, and again when it has grown.
+func (o *historyCommand) followHistory(ctx context.Context) error {
 	last, shown := map[int64]int{}, map[int64]string{}
-	for begins := true; ; begins = false {
-		told, err := o.tell(ctx)
+	for first := true; ; first = false {
+		resp, err := o.fetchHistory(ctx)
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // somebody has seen enough
 		}
-		if err != nil && begins {
+		if err != nil && first {
 			return err
 		}
 		var rows [][]string
-		if begins {
+		if first {
 			rows = append(rows, historyHeader)
 		}
 		var entries []history.Entry
 		if err == nil {
-			entries = told.Entries
-			o.about.Set("since", "10m")
+			entries = resp.Entries
+			o.query.Set("since", "10m")
 		}
 		for _, e := range entries {
 			row := o.row(e)
 			line := strings.Join(row, " ")
-			if count, seen := last[e.ID]; (begins || seen && count == e.Count) && shown[e.ID] != line {
+			if count, seen := last[e.ID]; (first || seen && count == e.Count) && shown[e.ID] != line {
 				shown[e.ID] = line
 				rows = append(rows, row)
 				if o.output == "json" {
@@ -282,6 +283,6 @@ func (o *historian) follow(ctx context.Context) error {
 				return err
 			}
 		}
-		_ = times.Pause(ctx, followPause) // ctx is looked at above
+		_ = times.Pause(ctx, historyPollInterval) // ctx is looked at above
 	}
 }

@@ -44,8 +44,8 @@ type process struct {
 	ignored        []os.Signal // the signals that the process was started to ignore
 }
 
-// await says what is read from the standard input where it is a terminal, which shows nothing by itself.
-func (p process) await(what string) {
+// promptStdin says what is read from the standard input where it is a terminal, which shows nothing by itself.
+func (p process) promptStdin(what string) {
 	if term.Terminal(p.stdin) != nil {
 		fmt.Fprintf(p.stderr, "drm: type %s; Ctrl-D ends it\n", what)
 	}
@@ -82,22 +82,22 @@ func run(p process, args []string) int {
 			fmt.Fprintf(p.stderr, "Usage: %s\n", cmd.UseLine())
 		}
 		fmt.Fprintf(p.stderr, "Run \"%s --help\" for more.\n", cmd.CommandPath())
-		if code, err := strconv.Atoi(cmd.Annotations[usageCode]); err == nil {
+		if code, err := strconv.Atoi(cmd.Annotations[usageCodeAnnotation]); err == nil {
 			return code
 		}
 		return exitUsage
-	case e.err != nil && !hasEnough(e.err):
+	case e.err != nil && !isBrokenPipe(e.err):
 		p.printError(cmd, e.err)
 	}
 	return e.code
 }
 
-// daemon annotates the commands that must exit even if nobody reads their standard error.
-const daemon = "daemon"
+// daemonAnnotation annotates the commands that must exit even if nobody reads their standard error.
+const daemonAnnotation = "daemon"
 
 // printError prints the error with which cmd ends. A daemon waits a second at most for the write.
 func (p process) printError(cmd *cobra.Command, err error) {
-	if cmd.Annotations[daemon] != "" {
+	if cmd.Annotations[daemonAnnotation] != "" {
 		p.printLine(err.Error())
 		return
 	}
@@ -114,8 +114,8 @@ func (p process) printLine(line string) {
 	})
 }
 
-// hasEnough tells whether nothing is wrong but that whoever reads the output, such as head, has closed it.
-func hasEnough(err error) bool {
+// isBrokenPipe tells whether nothing is wrong but that whoever reads the output, such as head, has closed it.
+func isBrokenPipe(err error) bool {
 	var file *fs.PathError // an error of the network is another
 	return errors.As(err, &file) && errors.Is(err, syscall.EPIPE)
 }
@@ -135,21 +135,21 @@ func newRoot(p process) *cobra.Command {
 	root.SetOut(p.stdout)
 	root.SetErr(p.stderr)
 	root.SetFlagErrorFunc(suggestFlag)
-	group(root, "To try things on:", newDev(p), newValidate(p), newSchema(p), newReceive(p))
-	group(root, "To run nodes:", newRun(p), newHealthcheck(p), newDoctor(p), newBench(p))
-	group(root, "To run your own commands:", newExec(p), newWork(p))
-	group(root, "Resources, and who holds them:", newGet(p), newExplain(p), newDescribe(p), newHistory(p), newTop(p), newTail(p),
+	addGroup(root, "To try things on:", newDev(p), newValidate(p), newSchema(p), newReceive(p))
+	addGroup(root, "To run nodes:", newRun(p), newHealthcheck(p), newDoctor(p), newBench(p))
+	addGroup(root, "To run your own commands:", newExec(p), newWork(p))
+	addGroup(root, "Resources, and who holds them:", newGet(p), newExplain(p), newDescribe(p), newHistory(p), newTop(p), newTail(p),
 		newApply(p), newPut(p), newEdit(p), newRemove(p), newPause(p), newResume(p), newRetry(p), newRestart(p), newSend(p))
-	group(root, "Nodes:", newNodes(p), newCordon(p), newUncordon(p), newDrain(p), newRebalance(p))
-	group(root, "Events, and the webhooks that deliver them:", newPublish(p), newEvents(p), newDeliveries(p), newReplay(p), newDrop(p), newTest(p))
+	addGroup(root, "Nodes:", newNodes(p), newCordon(p), newUncordon(p), newDrain(p), newRebalance(p))
+	addGroup(root, "Events, and the webhooks that deliver them:", newPublish(p), newEvents(p), newDeliveries(p), newReplay(p), newDrop(p), newTest(p))
 	root.AddCommand(newWorker(p), newEtcd(p), newFeed(p), newMan(p), newVersion(p))
 	root.AddCommand(helpTopics()...)
-	complete(root, p)
+	registerCompletions(root, p)
 	return root
 }
 
-// group adds commands that help shows under a title.
-func group(root *cobra.Command, title string, commands ...*cobra.Command) {
+// addGroup adds commands that help shows under a title.
+func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
 	root.AddGroup(&cobra.Group{ID: title, Title: title})
 	for _, cmd := range commands {
 		cmd.GroupID = title
@@ -157,8 +157,8 @@ func group(root *cobra.Command, title string, commands ...*cobra.Command) {
 	root.AddCommand(commands...)
 }
 
-// interruptible runs f, and ends its context with the first signal that asks the process to end.
-func (p process) interruptible(f func(context.Context) error) error {
+// runInterruptible runs f, and ends its context with the first signal that asks the process to end.
+func (p process) runInterruptible(f func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	done := make(chan error, 1)
@@ -175,11 +175,13 @@ func (p process) interruptible(f func(context.Context) error) error {
 	}
 }
 
-// table lays rows out for the standard output: whole, unless that is a terminal, to whose width they are cut.
-func (p process) table(rows [][]string) []byte { return new(term.Grid).Lay(rows, term.Width(p.stdout)) }
+// formatTable lays rows out for the standard output: whole, unless that is a terminal, to whose width they are cut.
+func (p process) formatTable(rows [][]string) []byte {
+	return new(term.Grid).Lay(rows, term.Width(p.stdout))
+}
 
-// prose is table for rows whose last cells are sentences, which are wrapped.
-func (p process) prose(rows [][]string) []byte {
+// formatWrappedTable is table for rows whose last cells are sentences, which are wrapped.
+func (p process) formatWrappedTable(rows [][]string) []byte {
 	return (&term.Grid{Prose: true}).Lay(rows, term.Width(p.stdout))
 }
 
@@ -192,10 +194,10 @@ func newVersion(p process) *cobra.Command {
 		RunE: func(*cobra.Command, []string) error {
 			b := build.This()
 			if output == "json" {
-				return exits(exitError, json.NewEncoder(p.stdout).Encode(b))
+				return withExitCode(exitError, json.NewEncoder(p.stdout).Encode(b))
 			}
 			_, err := fmt.Fprintf(p.stdout, "drm %s\nrevision %s\n%s %s\n", b.Version, b.Source(), b.Go, b.Platform)
-			return exits(exitError, err)
+			return withExitCode(exitError, err)
 		},
 	}
 	cmd.Flags().VarP(oneOf(&output, "text", "json"), "output", "o", "how to print it: text or json")
@@ -212,7 +214,7 @@ func newMan(process) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			root := cmd.Root()
 			root.DisableAutoGenTag = true
-			return exits(exitError, doc.GenManTree(root, &doc.GenManHeader{Section: "1", Source: "drm", Manual: "drm"}, args[0]))
+			return withExitCode(exitError, doc.GenManTree(root, &doc.GenManHeader{Section: "1", Source: "drm", Manual: "drm"}, args[0]))
 		},
 	}
 }

@@ -20,8 +20,8 @@ func TestMain(m *testing.M) {
 	case os.Getenv(beDRM) == "":
 		long.Together(8)
 		os.Exit(m.Run())
-	case os.Getenv(standIn) != "" && os.Args[1] == "worker":
-		beStandIn()
+	case os.Getenv(fakeWorkerEnv) != "" && os.Args[1] == "worker":
+		runFakeWorker()
 	default:
 		main()
 	}
@@ -35,13 +35,13 @@ func newDRMCmd(env []string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// reaching is the environment of who uses an etcd, which may take its time on a busy machine.
-func reaching(endpoint string) []string {
+// etcdEnv is the environment of who uses an etcd, which may take its time on a busy machine.
+func etcdEnv(endpoint string) []string {
 	return []string{"ETCDCTL_ENDPOINTS=" + endpoint, "ETCDCTL_COMMAND_TIMEOUT=1m"}
 }
 
-// call runs a command line inside the test. "drm run" gets a process, because it starts its own program as the worker.
-func call(env []string, args ...string) (code int, stdout, stderr string) {
+// callDRM runs a command line inside the test. "drm run" gets a process, because it starts its own program as the worker.
+func callDRM(env []string, args ...string) (code int, stdout, stderr string) {
 	var out, errs bytes.Buffer
 	if len(args) > 0 && args[0] == "run" {
 		cmd := newDRMCmd(env, args...)
@@ -96,7 +96,7 @@ func TestCommandLine(t *testing.T) {
 		{"the build", "version -o json", "", exitOK, `"go":"go1.`},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			code, stdout, stderr := call(strings.Fields(test.env), strings.Fields(test.args)...)
+			code, stdout, stderr := callDRM(strings.Fields(test.env), strings.Fields(test.args)...)
 			if code != test.code || !strings.Contains(stdout+stderr, test.says) {
 				t.Errorf("drm %s: code %d, want %d; want it to say %q; it said:\n%s%s", test.args, code, test.code, test.says, stdout, stderr)
 			}
@@ -116,18 +116,18 @@ func TestEnvFile(t *testing.T) {
 		}
 	}
 	write("# a comment\n\nDRM_NODE=from/file\nDRM_WEIGHT=7\n")
-	if code, _, said := call([]string{"DRM_ENV_FILE=" + path}, "run"); code != exitConfig || !strings.Contains(said, "from/file") {
+	if code, _, said := callDRM([]string{"DRM_ENV_FILE=" + path}, "run"); code != exitConfig || !strings.Contains(said, "from/file") {
 		t.Errorf("the env file was not read: code %d: %s", code, said)
 	}
-	if _, _, said := call([]string{"DRM_NODE=from/env"}, "run", "--env-file", path); !strings.Contains(said, "from/env") {
+	if _, _, said := callDRM([]string{"DRM_NODE=from/env"}, "run", "--env-file", path); !strings.Contains(said, "from/env") {
 		t.Errorf("the variable does not go before the file: %s", said)
 	}
 	write("DRM_NOED=a\n")
-	if code, _, said := call(nil, "run", "--env-file", path); code != exitUsage || !strings.Contains(said, "unknown variable in "+path+" DRM_NOED; did you mean DRM_NODE?") {
+	if code, _, said := callDRM(nil, "run", "--env-file", path); code != exitUsage || !strings.Contains(said, "unknown variable in "+path+" DRM_NOED; did you mean DRM_NODE?") {
 		t.Errorf("a misspelt name: code %d: %s", code, said)
 	}
 	write("DRM_NODE\n")
-	if code, _, said := call(nil, "run", "--env-file", path); code != exitConfig || !strings.Contains(said, path+":1:") {
+	if code, _, said := callDRM(nil, "run", "--env-file", path); code != exitConfig || !strings.Contains(said, path+":1:") {
 		t.Errorf("a line that isn't one: code %d: %s", code, said)
 	}
 }
@@ -141,18 +141,18 @@ func TestArgumentsOfTheWorker(t *testing.T) {
 		t.Fatal(err)
 	}
 	cmd.ResetFlags()
-	s.define(cmd.Flags())
+	s.defineFlags(cmd.Flags())
 	if err := cmd.ParseFlags([]string{"--label", "b=2,a=1", "--endpoints", "x:1, y:2", "--lifeline", "3", "--capacity", "5"}); err != nil {
 		t.Fatal(err)
 	}
 	vars := map[string]string{"DRM_PASSWORD": "secret", "DRM_TTL": "9s"}
-	if err := bind(cmd.Flags(), vars, knownVariables(root)); err != nil {
+	if err := bindFlags(cmd.Flags(), vars, knownVariables(root)); err != nil {
 		t.Fatal(err)
 	}
 	if s.password != "secret" {
 		t.Fatalf("the variable was not read: %q", s.password)
 	}
-	got := strings.Join(s.arguments(), " ")
+	got := strings.Join(s.workerArgs(), " ")
 	if want := "--capacity=5 --endpoints=x:1,y:2 --label=a=1,b=2"; got != want {
 		t.Errorf("arguments are %s, want %s", got, want)
 	}

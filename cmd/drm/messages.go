@@ -24,14 +24,14 @@ import (
 
 // tailCommand prints the messages of a resource.
 type tailCommand struct {
-	sender
+	nodeClient
 	limit, printed uint
 }
 
 var errLimitReached = errors.New("--limit is reached")
 
 func newTail(p process) *cobra.Command {
-	o := &tailCommand{sender: sender{operator: newOperator(p)}}
+	o := &tailCommand{nodeClient: nodeClient{operator: newOperator(p)}}
 	cmd := &cobra.Command{
 		Use:   "tail KIND/ID",
 		Short: "Print the messages of a resource as they arrive",
@@ -41,11 +41,11 @@ func newTail(p process) *cobra.Command {
 		Example: "  drm tail websocket/trades\n  drm tail websocket/trades --limit 10 -o json | jq .time",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			key, err := o.keyOf(args[0])
+			key, err := o.parseKey(args[0])
 			if err != nil {
 				return err
 			}
-			return o.do(func(ctx context.Context) error {
+			return o.withEtcd(func(ctx context.Context) error {
 				if err := o.followResource(ctx, key); ctx.Err() == nil && !errors.Is(err, errLimitReached) {
 					return err
 				}
@@ -53,19 +53,19 @@ func newTail(p process) *cobra.Command {
 			})
 		},
 	}
-	o.operator.define(cmd.Flags())
-	o.defineOutput(cmd.Flags())
-	o.credentials.define(cmd.Flags())
+	o.operator.defineFlags(cmd.Flags())
+	o.defineOutputFlag(cmd.Flags())
+	o.nodeCredentials.defineFlags(cmd.Flags())
 	cmd.Flags().UintVar(&o.limit, "limit", 0, "exit after this many messages (default: run until Ctrl-C)")
 	return cmd
 }
 
 func (o *tailCommand) followResource(ctx context.Context, key cluster.Key) error {
-	caller, err := o.caller()
+	caller, err := o.newCaller()
 	if err != nil {
 		return err
 	}
-	first, err := o.report(ctx, key)
+	first, err := o.readReport(ctx, key)
 	if err != nil {
 		return err
 	}
@@ -91,10 +91,10 @@ func (o *tailCommand) followResource(ctx context.Context, key cluster.Key) error
 	read := func(ctx context.Context, info cluster.ResourceInfo, emit func([]server.TailEvent) error) error {
 		return server.ReadTail(ctx, caller, info, emit)
 	}
-	return server.Tail{Locate: locate, Read: read}.Run(ctx, o.printEvents)
+	return server.Tail{Locate: locate, Read: read}.Run(ctx, o.printTailEvents)
 }
 
-func (o *tailCommand) printEvents(events []server.TailEvent) error {
+func (o *tailCommand) printTailEvents(events []server.TailEvent) error {
 	for _, e := range events {
 		if e.Message == nil {
 			o.warn(e.Detail)
@@ -129,14 +129,14 @@ func (o *tailCommand) formatMessage(e server.TailEvent) string {
 }
 
 const (
-	// maxSend is how much of the standard input is read: more than a node takes, which then says so.
-	maxSend = 2 << 20
+	// maxSendBytes is how much of the standard input is read: more than a node takes, which then says so.
+	maxSendBytes = 2 << 20
 	// sendTimeout is how long the holder may take.
 	sendTimeout = 15 * time.Second
 )
 
 func newSend(p process) *cobra.Command {
-	o := &sender{operator: newOperator(p)}
+	o := &nodeClient{operator: newOperator(p)}
 	binary := false
 	cmd := &cobra.Command{
 		Use:   "send KIND/ID [TEXT]",
@@ -146,29 +146,29 @@ func newSend(p process) *cobra.Command {
 		Example: "  drm send websocket/trades '{\"op\":\"subscribe\",\"args\":[\"btc\"]}'\n  drm send websocket/trades --binary < message.bin",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(_ *cobra.Command, args []string) error {
-			key, err := o.keyOfKind(args[0], websocket.Kind, "send")
+			key, err := o.parseKeyOfKind(args[0], websocket.Kind, "send")
 			if err != nil {
 				return err
 			}
 			message := []byte(args[len(args)-1])
 			if len(args) == 1 {
-				p.await("the message")
-				if message, err = io.ReadAll(io.LimitReader(p.stdin, maxSend)); err != nil {
-					return exits(exitError, fmt.Errorf("read message: %w", err))
+				p.promptStdin("the message")
+				if message, err = io.ReadAll(io.LimitReader(p.stdin, maxSendBytes)); err != nil {
+					return withExitCode(exitError, fmt.Errorf("read message: %w", err))
 				}
 			}
-			return o.do(func(ctx context.Context) error { return o.send(ctx, key, message, binary) })
+			return o.withEtcd(func(ctx context.Context) error { return o.send(ctx, key, message, binary) })
 		},
 	}
-	o.operator.define(cmd.Flags())
-	o.credentials.define(cmd.Flags())
+	o.operator.defineFlags(cmd.Flags())
+	o.nodeCredentials.defineFlags(cmd.Flags())
 	cmd.Flags().BoolVar(&binary, "binary", false, "send a binary message, not text")
 	return cmd
 }
 
 // send has the holder of a websocket send a message.
-func (o *sender) send(ctx context.Context, key cluster.Key, message []byte, binary bool) error {
-	info, err := o.report(ctx, key)
+func (o *nodeClient) send(ctx context.Context, key cluster.Key, message []byte, binary bool) error {
+	info, err := o.readReport(ctx, key)
 	if err != nil {
 		return err
 	}
@@ -177,30 +177,30 @@ func (o *sender) send(ctx context.Context, key cluster.Key, message []byte, bina
 	}
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
-	caller, err := o.caller()
+	caller, err := o.newCaller()
 	if err != nil {
 		return err
 	}
-	sort := ""
+	contentType := ""
 	if binary {
-		sort = "application/octet-stream"
+		contentType = "application/octet-stream"
 	}
-	answer, err := caller.Send(ctx, info.ResourceInfo, sort, message, "")
+	resp, err := caller.Send(ctx, info.ResourceInfo, contentType, message, "")
 	if err != nil {
 		return fmt.Errorf("ask node %s at %s: %w", info.Holder, info.Address, err)
 	}
-	defer answer.Body.Close()
-	var said struct {
+	defer resp.Body.Close()
+	var result struct {
 		Node  string `json:"node"`
 		Epoch string `json:"epoch"`
 		Error string `json:"error"`
 	}
-	if err := json.NewDecoder(answer.Body).Decode(&said); err != nil {
-		return fmt.Errorf("read the answer of node %s at %s (%s): %w", info.Holder, info.Address, answer.Status, err)
+	if err := json.NewDecoder(resp.Body).Decode(&result); err != nil {
+		return fmt.Errorf("read the answer of node %s at %s (%s): %w", info.Holder, info.Address, resp.Status, err)
 	}
-	if answer.StatusCode != http.StatusOK {
-		return errors.New(said.Error)
+	if resp.StatusCode != http.StatusOK {
+		return errors.New(result.Error)
 	}
-	_, err = fmt.Fprintf(o.stdout, "%s: sent by %s under epoch %s\n", key, term.Plain(said.Node), term.Plain(said.Epoch))
+	_, err = fmt.Fprintf(o.stdout, "%s: sent by %s under epoch %s\n", key, term.Plain(result.Node), term.Plain(result.Epoch))
 	return err
 }

@@ -29,14 +29,14 @@ func newNodes(p process) *cobra.Command {
 			"and is not back: shown for an hour or more, with what became of its resources);\n" +
 			"absent (it is not there, and cordoned for when it comes).",
 		Args: cobra.NoArgs,
-		RunE: func(*cobra.Command, []string) error { return o.do(o.nodes) },
+		RunE: func(*cobra.Command, []string) error { return o.withEtcd(o.printNodes) },
 	}
-	o.define(cmd.Flags())
-	o.defineOutput(cmd.Flags())
+	o.defineFlags(cmd.Flags())
+	o.defineOutputFlag(cmd.Flags())
 	return cmd
 }
 
-func (o *operator) nodes(ctx context.Context) error {
+func (o *operator) printNodes(ctx context.Context) error {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
 		return err
@@ -48,8 +48,8 @@ func (o *operator) nodes(ctx context.Context) error {
 	rows := [][]string{{"NODE", "STATE", "HELD", "LOAD", "WEIGHT", "ZONE", "VERSION", "LABELS", "ADDRESS", "REASON"}}
 	for _, n := range nodes {
 		rows = append(rows, []string{
-			n.ID, n.State, strconv.Itoa(n.Held), load(n.Load, n.Capacity), number(n.Weight), n.Zone,
-			n.Version, labels(n.Labels), n.Address, nodeReason(n),
+			n.ID, n.State, strconv.Itoa(n.Held), formatLoad(n.Load, n.Capacity), formatInt(n.Weight), n.Zone,
+			n.Version, formatLabels(n.Labels), n.Address, nodeReason(n),
 		})
 	}
 	return o.print(nodes, rows)
@@ -58,44 +58,44 @@ func (o *operator) nodes(ctx context.Context) error {
 // nodeReason says why a node holds less than its part.
 func nodeReason(n control.Node) string {
 	if n.Down == nil {
-		return whySo(n.NodeInfo)
+		return restrictionReason(n.NodeInfo)
 	}
 	why := describeFate(n.Down)
-	if c := whySo(n.NodeInfo); c != "" {
+	if c := restrictionReason(n.NodeInfo); c != "" {
 		why += "; cordoned: " + c
 	}
 	return why
 }
 
-// load is what a node bears, of how much it can.
-func load(n int64, capacity *int64) string {
+// formatLoad is what a node bears, of how much it can.
+func formatLoad(n int64, capacity *int64) string {
 	if capacity == nil {
-		return number(n)
+		return formatInt(n)
 	}
 	return fmt.Sprintf("%d of %d", n, *capacity)
 }
 
-func labels(all map[string]string) string {
-	p := pairs(all)
+func formatLabels(all map[string]string) string {
+	p := pairsFlag(all)
 	return p.String()
 }
 
-// whySo says why a node is given less than its part.
-func whySo(n cluster.NodeInfo) string {
+// restrictionReason says why a node is given less than its part.
+func restrictionReason(n cluster.NodeInfo) string {
 	switch c := n.Cordon; {
 	case c == nil && n.Ailing != nil:
-		return fmt.Sprintf("%s (%s)", n.Ailing.Reason, ago(n.Ailing.Since))
+		return fmt.Sprintf("%s (%s)", n.Ailing.Reason, formatAgo(n.Ailing.Since))
 	case c == nil:
 		return ""
 	case c.Since.IsZero():
 		return c.Reason
 	default:
-		return fmt.Sprintf("%s (%s)", cmp.Or(c.Reason, "none given"), ago(c.Since))
+		return fmt.Sprintf("%s (%s)", cmp.Or(c.Reason, "none given"), formatAgo(c.Since))
 	}
 }
 
-// ago says how long ago something was, as exactly as people want it.
-func ago(t time.Time) string {
+// formatAgo says how long ago something was, as exactly as people want it.
+func formatAgo(t time.Time) string {
 	d := max(time.Since(t), 0)
 	switch {
 	case d < time.Minute:
@@ -126,7 +126,7 @@ func describeFate(f *control.Fate) string {
 		text = "it held " + term.Count(f.Held, "resource") + ": " + strings.Join(parts, ", ")
 	}
 	if !f.Since.IsZero() {
-		text = ago(f.Since) + "; " + text
+		text = formatAgo(f.Since) + "; " + text
 	}
 	return text
 }
@@ -145,10 +145,10 @@ func newCordon(p process) *cobra.Command {
 		Example: "  drm cordon a --reason 'disk to be replaced'",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			return o.do(func(ctx context.Context) error { return o.cordon(ctx, args[0], reason, force) })
+			return o.withEtcd(func(ctx context.Context) error { return o.cordon(ctx, args[0], reason, force) })
 		},
 	}
-	o.define(cmd.Flags())
+	o.defineFlags(cmd.Flags())
 	cmd.Flags().StringVar(&reason, "reason", "", "why, for people to see")
 	cmd.Flags().BoolVar(&force, "force", false, "also a node that is not there, for when it comes")
 	return cmd
@@ -162,20 +162,20 @@ func (o *operator) cordon(ctx context.Context, node, reason string, force bool) 
 	if err != nil {
 		return suggestForce(err)
 	}
-	said := fmt.Sprintf("%s is cordoned", node)
+	msg := fmt.Sprintf("%s is cordoned", node)
 	if c.Before != nil && c.Before.Drain {
-		said += ", and its drain ended"
+		msg += ", and its drain ended"
 	}
 	if c.Held > 0 {
-		said += fmt.Sprintf(": it keeps the %s that it holds", term.Count(c.Held, "resource"))
+		msg += fmt.Sprintf(": it keeps the %s that it holds", term.Count(c.Held, "resource"))
 	}
-	_, err = fmt.Fprintln(o.stdout, said)
+	_, err = fmt.Fprintln(o.stdout, msg)
 	return err
 }
 
 func checkNodeID(node string) error {
 	if err := cluster.CheckID(node); err != nil {
-		return exits(exitUsage, fmt.Errorf("node: %w", err))
+		return withExitCode(exitUsage, fmt.Errorf("node: %w", err))
 	}
 	return nil
 }
@@ -197,10 +197,10 @@ func newUncordon(p process) *cobra.Command {
 			"balancing, within some seconds. A drain that is under way ends: what the node still holds stays.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			return o.do(func(ctx context.Context) error { return o.uncordon(ctx, args[0]) })
+			return o.withEtcd(func(ctx context.Context) error { return o.uncordon(ctx, args[0]) })
 		},
 	}
-	o.define(cmd.Flags())
+	o.defineFlags(cmd.Flags())
 	return cmd
 }
 
@@ -209,16 +209,16 @@ func (o *operator) uncordon(ctx context.Context, node string) error {
 	if err != nil {
 		return err
 	}
-	said := "is uncordoned"
+	msg := "is uncordoned"
 	if c.Before == nil {
-		said = "was not cordoned"
+		msg = "was not cordoned"
 	}
-	_, err = fmt.Fprintln(o.stdout, node, said)
+	_, err = fmt.Fprintln(o.stdout, node, msg)
 	return err
 }
 
 func newDrain(p process) *cobra.Command {
-	d := &drain{operator: newOperator(p)}
+	d := &drainCommand{operator: newOperator(p)}
 	cmd := &cobra.Command{
 		Use:   "drain NODE",
 		Short: "Move everything from a node to others, and give it nothing more",
@@ -232,14 +232,14 @@ func newDrain(p process) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if d.deadline < 0 {
-				return exits(exitUsage, fmt.Errorf("--deadline is %v; it must not be negative", d.deadline))
+				return withExitCode(exitUsage, fmt.Errorf("--deadline is %v; it must not be negative", d.deadline))
 			}
 			d.node = args[0]
-			return d.do(d.run)
+			return d.withEtcd(d.run)
 		},
 	}
 	f := cmd.Flags()
-	d.define(f)
+	d.defineFlags(f)
 	f.StringVar(&d.reason, "reason", "", "why, for people to see")
 	f.BoolVar(&d.wait, "wait", true, "return when all is done; else at once")
 	f.DurationVar(&d.deadline, "deadline", 0, "how long to wait at most; what is left then is printed, and the code is 1 (default: no limit)")
@@ -247,8 +247,8 @@ func newDrain(p process) *cobra.Command {
 	return cmd
 }
 
-// drain is one node's drain, as it is asked for and watched.
-type drain struct {
+// drainCommand is one node's drain, as it is asked for and watched.
+type drainCommand struct {
 	*operator
 	node, reason string
 	wait, force  bool
@@ -257,58 +257,58 @@ type drain struct {
 
 var errDeadline = errors.New("the deadline has passed")
 
-func (d *drain) run(ctx context.Context) error {
+func (d *drainCommand) run(ctx context.Context) error {
 	if d.deadline > 0 {
 		// Not a context's own deadline: that is passed on to etcd, which would end the watch a little earlier.
-		within, cancel := context.WithCancelCause(ctx)
+		deadlineCtx, cancel := context.WithCancelCause(ctx)
 		timer := time.AfterFunc(d.deadline, func() { cancel(errDeadline) })
 		defer timer.Stop()
 		defer cancel(nil)
-		ctx = within
+		ctx = deadlineCtx
 	}
 	if err := checkNodeID(d.node); err != nil {
 		return err
 	}
-	begun, err := d.control.Drain(ctx, d.node, control.DrainOptions{Reason: d.reason, Force: d.force})
+	started, err := d.control.Drain(ctx, d.node, control.DrainOptions{Reason: d.reason, Force: d.force})
 	switch {
 	case errors.Is(err, control.ErrBound):
 		return fmt.Errorf("%s can't be drained: of the %s that it holds, %d can go nowhere else:%s\n"+
 			"--force drains it all the same: these run on there until another node can take them",
-			d.node, term.Count(begun.Held, "resource"), len(begun.Bound), byReason(begun.Bound))
+			d.node, term.Count(started.Held, "resource"), len(started.Bound), summarizeByReason(started.Bound))
 	case err != nil:
 		return suggestForce(err)
 	case !d.wait:
 		_, err := fmt.Fprintf(d.stdout, "%s is being drained of %s; the same command without --wait=false waits for it\n",
-			d.node, term.Count(begun.Held, "resource"))
+			d.node, term.Count(started.Held, "resource"))
 		return err
 	}
-	return d.await(ctx, begun)
+	return d.awaitCompletion(ctx, started)
 }
 
-// await shows the progress of a drain until it is done.
-func (d *drain) await(ctx context.Context, begun *control.Drain) error {
-	screen, said := term.NewScreen(d.stderr), ""
-	screen.Footer = func() []string { return []string{said} }
-	progress, err := d.control.AwaitDrain(ctx, begun, func(p *control.DrainProgress) {
+// awaitCompletion shows the progress of a drain until it is done.
+func (d *drainCommand) awaitCompletion(ctx context.Context, started *control.Drain) error {
+	screen, lastProgress := term.NewScreen(d.stderr), ""
+	screen.Footer = func() []string { return []string{lastProgress} }
+	progress, err := d.control.AwaitDrain(ctx, started, func(p *control.DrainProgress) {
 		text := term.Plain(p.String())
-		if text != said && !screen.IsTerminal() {
+		if text != lastProgress && !screen.IsTerminal() {
 			screen.Print("%s", text)
 		}
-		said = text
+		lastProgress = text
 		screen.Refresh()
 	})
 	screen.Leave()
 	switch {
 	case err == nil:
-		return d.conclude(progress)
+		return d.printResult(progress)
 	case ctx.Err() != nil:
-		return d.giveUp(ctx, progress.Left, said)
+		return d.reportIncomplete(ctx, progress.Left, lastProgress)
 	}
 	return err
 }
 
-// byReason says why resources can go nowhere, a line for each reason with an example.
-func byReason(bound []cluster.PendingInfo) string {
+// summarizeByReason says why resources can go nowhere, a line for each reason with an example.
+func summarizeByReason(bound []cluster.PendingInfo) string {
 	count, example := map[string]int{}, map[string]cluster.PendingInfo{}
 	for _, p := range slices.Backward(bound) {
 		count[p.Reason]++
@@ -321,21 +321,21 @@ func byReason(bound []cluster.PendingInfo) string {
 	return lines.String()
 }
 
-// conclude says what was done.
-func (d *drain) conclude(p *control.DrainProgress) error {
-	said := d.node + " is drained: it held nothing"
+// printResult says what was done.
+func (d *drainCommand) printResult(p *control.DrainProgress) error {
+	msg := d.node + " is drained: it held nothing"
 	if p.Total() > 0 {
-		said = fmt.Sprintf("%s is drained of %s: %s", d.node, term.Count(p.Total(), "resource"), p.Elsewhere())
+		msg = fmt.Sprintf("%s is drained of %s: %s", d.node, term.Count(p.Total(), "resource"), p.Elsewhere())
 	}
 	if p.Ill > 0 {
-		said += fmt.Sprintf("; in trouble as before: %d", p.Ill)
+		msg += fmt.Sprintf("; in trouble as before: %d", p.Ill)
 	}
-	_, err := fmt.Fprintln(d.stdout, said)
+	_, err := fmt.Fprintln(d.stdout, msg)
 	return err
 }
 
-// giveUp says what is left when nobody waits any longer. The drain goes on.
-func (d *drain) giveUp(ctx context.Context, left map[cluster.Key]string, said string) error {
+// reportIncomplete says what is left when nobody waits any longer. The drain goes on.
+func (d *drainCommand) reportIncomplete(ctx context.Context, left map[cluster.Key]string, lastProgress string) error {
 	why := "interrupted"
 	if errors.Is(context.Cause(ctx), errDeadline) {
 		why = fmt.Sprintf("not done within %v", d.deadline)
@@ -345,11 +345,11 @@ func (d *drain) giveUp(ctx context.Context, left map[cluster.Key]string, said st
 		rows = append(rows, []string{key.String(), left[key]})
 	}
 	if len(rows) > 1 {
-		if _, err := d.stdout.Write(d.table(rows)); err != nil {
+		if _, err := d.stdout.Write(d.formatTable(rows)); err != nil {
 			return err
 		}
 	}
-	return fmt.Errorf("%s: %s\nThe drain goes on: give the same command to see how, or drm uncordon %s to end it", why, said, d.node)
+	return fmt.Errorf("%s: %s\nThe drain goes on: give the same command to see how, or drm uncordon %s to end it", why, lastProgress, d.node)
 }
 
 func newRebalance(p process) *cobra.Command {
@@ -366,18 +366,18 @@ func newRebalance(p process) *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if !dryRun {
-				return exits(exitUsage, errors.New("nodes balance by themselves; give --dry-run to see what they would move"))
+				return withExitCode(exitUsage, errors.New("nodes balance by themselves; give --dry-run to see what they would move"))
 			}
-			return o.do(o.rebalance)
+			return o.withEtcd(o.printRebalance)
 		},
 	}
-	o.define(cmd.Flags())
-	o.defineOutput(cmd.Flags())
+	o.defineFlags(cmd.Flags())
+	o.defineOutputFlag(cmd.Flags())
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only show it; required, as there is nothing else to do")
 	return cmd
 }
 
-func (o *operator) rebalance(ctx context.Context) error {
+func (o *operator) printRebalance(ctx context.Context) error {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
 		return err
@@ -392,16 +392,16 @@ func (o *operator) rebalance(ctx context.Context) error {
 		if share.NoBalance {
 			off = append(off, share.Node)
 		}
-		rows = append(rows, []string{share.Node, number(share.Weight), number(share.Load), number(share.After)})
+		rows = append(rows, []string{share.Node, formatInt(share.Weight), formatInt(share.Load), formatInt(share.After)})
 	}
-	if _, err := o.stdout.Write(o.table(rows)); err != nil {
+	if _, err := o.stdout.Write(o.formatTable(rows)); err != nil {
 		return err
 	}
 	if b.Waits != "" {
 		fmt.Fprintf(o.stdout, "\nNothing moves now: %s.\n", b.Waits)
 	}
 	if len(off) > 0 {
-		fmt.Fprintf(o.stdout, "\nBalancing is off (--balance off) on %s.\n", few(off))
+		fmt.Fprintf(o.stdout, "\nBalancing is off (--balance off) on %s.\n", summarizeNodes(off))
 	}
 	if len(b.Moves) == 0 && len(off) > 0 {
 		return nil
@@ -410,14 +410,14 @@ func (o *operator) rebalance(ctx context.Context) error {
 		_, err := fmt.Fprintln(o.stdout, "\nNothing is to move: each node bears its part, or nearly.")
 		return err
 	}
-	_, err = fmt.Fprintf(o.stdout, "\nTo move, %s:\n%s", term.Count(len(b.Moves), "resource"), o.table(moveRows(b.Moves)))
+	_, err = fmt.Fprintf(o.stdout, "\nTo move, %s:\n%s", term.Count(len(b.Moves), "resource"), o.formatTable(moveRows(b.Moves)))
 	return err
 }
 
 func moveRows(moves []cluster.Move) [][]string {
 	rows := [][]string{{"RESOURCE", "WEIGHT", "FROM", "TO", "WHY"}}
 	for _, m := range moves {
-		rows = append(rows, []string{m.Key.String(), number(m.Weight), m.From, m.To, m.Why})
+		rows = append(rows, []string{m.Key.String(), formatInt(m.Weight), m.From, m.To, m.Why})
 	}
 	return rows
 }

@@ -40,34 +40,35 @@ type operator struct {
 }
 
 func newOperator(p process) *operator {
-	return &operator{process: p, etcdSettings: etcdSettings{env: variables(p.env)}}
+	return &operator{process: p, etcdSettings: etcdSettings{env: parseEnv(p.env)}}
 }
 
-// define adds the flags of etcd.
-func (o *operator) define(f *pflag.FlagSet) {
-	o.etcdSettings.define(f)
+// defineFlags adds the flags of etcd.
+func (o *operator) defineFlags(f *pflag.FlagSet) {
+	o.etcdSettings.defineFlags(f)
 	f.StringVar(&o.envFile, envFileFlag, "", "file of DRM_ variables")
 }
 
-// defineOutput adds the choice of how data is printed.
-func (o *operator) defineOutput(f *pflag.FlagSet) {
+// defineOutputFlag adds the choice of how data is printed.
+func (o *operator) defineOutputFlag(f *pflag.FlagSet) {
 	o.output = "table"
 	f.VarP(oneOf(&o.output, "table", "json"), "output", "o", "how to print it: table or json")
 }
 
-// do runs a command while etcd can be reached and nobody asks the process to end.
-func (o *operator) do(f func(context.Context) error) error {
+// withEtcd runs a command while etcd can be reached and nobody asks the process to end.
+func (o *operator) withEtcd(f func(context.Context) error) error {
 	log := slog.New(logs.New(o.stderr, "text", slog.LevelWarn))
-	cfg, err := o.etcd(log)
+	cfg, err := o.etcdConfig(log)
 	if err != nil {
-		return exits(exitConfig, err)
+		return withExitCode(exitConfig, err)
 	}
-	if o.control, err = o.dial(cfg); err != nil {
-		return exits(exitConfig, err)
+	o.control, err = o.dial(cfg)
+	if err != nil {
+		return withExitCode(exitConfig, err)
 	}
 	defer o.control.Close()
-	return o.interruptible(func(ctx context.Context) error {
-		if err := reached(ctx, o.control.Ping(ctx), cfg); err != nil {
+	return o.runInterruptible(func(ctx context.Context) error {
+		if err := classifyConnectError(ctx, o.control.Ping(ctx), cfg); err != nil {
 			return err
 		}
 		err := f(ctx)
@@ -76,11 +77,11 @@ func (o *operator) do(f func(context.Context) error) error {
 		case err == nil, errors.As(err, &coded):
 			return err
 		case errors.Is(err, lease.ErrAlarm):
-			return exits(exitUnreachable, err)
+			return withExitCode(exitUnreachable, err)
 		case errors.Is(err, cluster.ErrRefused):
-			return exits(exitConfig, err)
+			return withExitCode(exitConfig, err)
 		}
-		return exits(exitError, err)
+		return withExitCode(exitError, err)
 	})
 }
 
@@ -115,7 +116,7 @@ func (o *operator) print(data any, rows [][]string) error {
 	if o.output == "json" {
 		return printJSON(o.stdout, data)
 	}
-	_, err := o.stdout.Write(o.table(rows))
+	_, err := o.stdout.Write(o.formatTable(rows))
 	return err
 }
 
@@ -132,18 +133,18 @@ func printJSON(w io.Writer, data any) error {
 	return err
 }
 
-func number(n int64) string { return strconv.FormatInt(n, 10) }
+func formatInt(n int64) string { return strconv.FormatInt(n, 10) }
 
-// short is KIND/ID also of who gives the key of a resource in full, as etcdctl shows it.
-func (o *operator) short(arg string) string {
+// trimKeyPrefix is KIND/ID also of who gives the key of a resource in full, as etcdctl shows it.
+func (o *operator) trimKeyPrefix(arg string) string {
 	return strings.TrimPrefix(arg, o.prefix+"resources/")
 }
 
-// keyOf reads the argument that names a resource.
-func (o *operator) keyOf(arg string) (cluster.Key, error) {
-	kind, id, _ := strings.Cut(o.short(arg), "/")
+// parseKey reads the argument that names a resource.
+func (o *operator) parseKey(arg string) (cluster.Key, error) {
+	kind, id, _ := strings.Cut(o.trimKeyPrefix(arg), "/")
 	if err := cmp.Or(cluster.CheckID(kind), cluster.CheckID(id)); err != nil {
-		return cluster.Key{}, exits(exitUsage, fmt.Errorf("write KIND/ID, such as websocket/btc: %w", err))
+		return cluster.Key{}, withExitCode(exitUsage, fmt.Errorf("write KIND/ID, such as websocket/btc: %w", err))
 	}
 	return cluster.Key{Kind: kind, ID: id}, nil
 }
@@ -152,38 +153,39 @@ func (o *operator) keyOf(arg string) (cluster.Key, error) {
 func (o *operator) parseKeys(args []string) (keys []cluster.Key, err error) {
 	keys = make([]cluster.Key, len(args))
 	for i, arg := range args {
-		if keys[i], err = o.keyOf(arg); err != nil {
+		keys[i], err = o.parseKey(arg)
+		if err != nil {
 			return nil, err
 		}
 	}
 	return keys, nil
 }
 
-// keyOfKind is keyOf where only one kind of resource can do what is asked for.
-func (o *operator) keyOfKind(arg, kind, can string) (cluster.Key, error) {
-	key, err := o.keyOf(arg)
+// parseKeyOfKind is keyOf where only one kind of resource can do what is asked for.
+func (o *operator) parseKeyOfKind(arg, kind, ability string) (cluster.Key, error) {
+	key, err := o.parseKey(arg)
 	if err == nil && key.Kind != kind {
-		err = exits(exitUsage, fmt.Errorf("%s is of kind %s; only resources of kind %s can %s", key, key.Kind, kind, can))
+		err = withExitCode(exitUsage, fmt.Errorf("%s is of kind %s; only resources of kind %s can %s", key, key.Kind, kind, ability))
 	}
 	return key, err
 }
 
-// report returns the report of one resource.
-func (o *operator) report(ctx context.Context, key cluster.Key) (control.Resource, error) {
+// readReport returns the report of one resource.
+func (o *operator) readReport(ctx context.Context, key cluster.Key) (control.Resource, error) {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
 		return control.Resource{}, err
 	}
 	info, known := s.Resource(key)
 	if !known {
-		return control.Resource{}, o.unknownResource(s, key)
+		return control.Resource{}, o.unknownResourceError(s, key)
 	}
 	reports, err := o.control.Reports(ctx, info)
 	return reports[0], err
 }
 
-// spec returns the record of a resource's spec.
-func (o *operator) spec(ctx context.Context, key cluster.Key) (cluster.Record, error) {
+// readSpec returns the record of a resource's spec.
+func (o *operator) readSpec(ctx context.Context, key cluster.Key) (cluster.Record, error) {
 	spec, err := o.control.Spec(ctx, key)
 	return spec, o.suggestIfMissing(ctx, key, err)
 }
@@ -197,13 +199,13 @@ func (o *operator) suggestIfMissing(ctx context.Context, key cluster.Key, err er
 	if err != nil {
 		return err
 	}
-	return o.unknownResource(s, key)
+	return o.unknownResourceError(s, key)
 }
 
-// unknownResource says that there is no such resource, and what may have been meant.
-func (o *operator) unknownResource(s *cluster.Snapshot, key cluster.Key) error {
+// unknownResourceError says that there is no such resource, and what may have been meant.
+func (o *operator) unknownResourceError(s *cluster.Snapshot, key cluster.Key) error {
 	path := cluster.ResourcePath(key)
-	for _, m := range malformed(s) {
+	for _, m := range malformedKeys(s) {
 		if m.Path == path {
 			return fmt.Errorf("the key %s%s is there, but can't be a resource: %s", o.prefix, path, m.Error)
 		}
@@ -216,29 +218,29 @@ func (o *operator) unknownResource(s *cluster.Snapshot, key cluster.Key) error {
 	if ids[kind] == nil {
 		kind = nearest.Name(kind, slices.Sorted(maps.Keys(ids)))
 	}
-	const most = 10_000 // to look through for what was meant
-	if id := nearest.Name(key.ID, ids[kind][:min(len(ids[kind]), most)]); id != "" {
+	const maxCandidates = 10_000 // to look through for what was meant
+	if id := nearest.Name(key.ID, ids[kind][:min(len(ids[kind]), maxCandidates)]); id != "" {
 		hint = fmt.Sprintf("; did you mean %s/%s?", kind, id)
 	}
 	return fmt.Errorf("no resource %s (no key %s%s)%s", key, o.prefix, path, hint)
 }
 
-// malformed returns the keys below the prefix that drm can't use, up to a hundred.
-func malformed(s *cluster.Snapshot) []cluster.MalformedInfo {
+// malformedKeys returns the keys below the prefix that drm can't use, up to a hundred.
+func malformedKeys(s *cluster.Snapshot) []cluster.MalformedInfo {
 	return slices.DeleteFunc(s.Cluster().Malformed, func(m cluster.MalformedInfo) bool {
 		_, err := cluster.ParsePath(m.Path)
 		return err == nil // it is a resource, and its spec is wrong
 	})
 }
 
-// eachKey does something with each resource that the arguments name. What goes wrong with one keeps it from no other.
-func (o *operator) eachKey(f func(context.Context, cluster.Key) error) func(*cobra.Command, []string) error {
+// forEachKey does something with each resource that the arguments name. What goes wrong with one keeps it from no other.
+func (o *operator) forEachKey(f func(context.Context, cluster.Key) error) func(*cobra.Command, []string) error {
 	return func(_ *cobra.Command, args []string) error {
 		keys, err := o.parseKeys(args)
 		if err != nil {
 			return err
 		}
-		return o.do(func(ctx context.Context) error {
+		return o.withEtcd(func(ctx context.Context) error {
 			var failed []error
 			for _, key := range keys {
 				if err := f(ctx, key); err != nil {
@@ -250,19 +252,19 @@ func (o *operator) eachKey(f func(context.Context, cluster.Key) error) func(*cob
 	}
 }
 
-// sender is an operator who calls a node itself.
-type sender struct {
+// nodeClient is an operator who calls a node itself.
+type nodeClient struct {
 	*operator
-	credentials
+	nodeCredentials
 }
 
-// credentials are what a command shows to nodes that it calls over HTTP, and by what it knows them.
-type credentials struct {
+// nodeCredentials are what a command shows to nodes that it calls over HTTP, and by what it knows them.
+type nodeCredentials struct {
 	server.Caller
 	tokenFile string
 }
 
-func (c *credentials) define(f *pflag.FlagSet) {
+func (c *nodeCredentials) defineFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.Token, "token", "", "what to show to nodes that ask for a token; others can read a command line, so better a variable or --token-file")
 	f.StringVar(&c.tokenFile, "token-file", "", "file of that token")
 	f.StringVar(&c.CAFile, "node-cacert", "", "file of the authorities that nodes' certificates are checked against, beside the system's; or of the certificate that all nodes share")
@@ -270,12 +272,12 @@ func (c *credentials) define(f *pflag.FlagSet) {
 	f.StringVar(&c.KeyFile, "node-key", "", "file of that certificate's key")
 }
 
-// caller returns what calls nodes.
-func (c *credentials) caller() (*server.Caller, error) {
+// newCaller returns what calls nodes.
+func (c *nodeCredentials) newCaller() (*server.Caller, error) {
 	if c.Token == "" && c.tokenFile != "" {
 		token, err := os.ReadFile(c.tokenFile)
 		if err != nil {
-			return nil, exits(exitConfig, fmt.Errorf("read --token-file: %w", err))
+			return nil, withExitCode(exitConfig, fmt.Errorf("read --token-file: %w", err))
 		}
 		c.Token = strings.TrimSpace(string(text.OrBytes(token)))
 	}

@@ -25,12 +25,12 @@ import (
 func TestDrainIsHonest(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	s := newSite(t)
+	s := newTestCluster(t)
 	s.start("a", "b", "c")
 	for i := range 60 {
 		s.put("websocket", fmt.Sprintf("r%d", i), "")
 	}
-	s.open(60)
+	s.awaitConnections(60)
 	before := len(s.rec.Record().Conns)
 	claims, err := s.Claims(s.ctx)
 	if err != nil {
@@ -42,7 +42,7 @@ func TestDrainIsHonest(t *testing.T) {
 			on++
 		}
 	}
-	code, stdout, stderr := call(s.env, "drain", "b", "--deadline", "5m")
+	code, stdout, stderr := callDRM(s.env, "drain", "b", "--deadline", "5m")
 	r := s.rec.Record()
 	claims, err = s.Claims(s.ctx)
 	if err != nil {
@@ -67,18 +67,18 @@ func TestDrainIsHonest(t *testing.T) {
 
 // What nodes put for themselves is nobody's resource, until it is asked for.
 func TestGetLeavesOutWhatNodesPut(t *testing.T) {
-	s := newSite(t)
+	s := newTestCluster(t)
 	s.start("a")
 	s.put("websocket", "r1", "")
 	if err := s.Put(s.ctx, cluster.ResourcePath(trim.Key), string(trim.Default())); err != nil {
 		t.Fatal(err)
 	}
-	s.open(1)
-	s.held(trim.Key)
+	s.awaitConnections(1)
+	s.awaitHeld(trim.Key)
 	for args, want := range map[string][]string{
 		"get": {"websocket/r1"}, "get trim": {"trim/topics"}, "get trim/topics": {"trim/topics"},
 	} {
-		_, stdout, _ := call(s.env, strings.Fields(args)...)
+		_, stdout, _ := callDRM(s.env, strings.Fields(args)...)
 		var names []string
 		for _, line := range strings.Split(strings.TrimSpace(stdout), "\n")[1:] {
 			names = append(names, strings.Fields(line)[0])
@@ -91,11 +91,11 @@ func TestGetLeavesOutWhatNodesPut(t *testing.T) {
 
 // Whoever watches sees each change once, until the process is asked to end.
 func TestGetGoesOn(t *testing.T) {
-	s := newSite(t)
+	s := newTestCluster(t)
 	s.start("a --zone=eu-1")
 	s.put("websocket", "r1", "")
 	s.put("websocket", "r2", "")
-	s.open(2)
+	s.awaitConnections(2)
 	read, write := io.Pipe()
 	signals, ended := make(chan os.Signal, 1), make(chan int, 1)
 	go func() {
@@ -108,7 +108,7 @@ func TestGetGoesOn(t *testing.T) {
 		words := strings.Fields(lines.Text())
 		seen = append(seen, words[0]+" "+words[1])
 		if len(seen) == 3 { // the header and both
-			if code, _, stderr := call(s.env, "remove", "websocket/r1"); code != exitOK {
+			if code, _, stderr := callDRM(s.env, "remove", "websocket/r1"); code != exitOK {
 				t.Fatal(stderr)
 			}
 		}
@@ -126,7 +126,7 @@ func TestGetGoesOn(t *testing.T) {
 // What goes through is known of each resource, by whichever node is asked.
 func TestTop(t *testing.T) {
 	t.Parallel()
-	s := newSite(t)
+	s := newTestCluster(t)
 	s.start("a", "b")
 	spec := `{"url": "ws://127.0.0.1:1/?token=sesame", "reconnect": {"initial": "100ms", "max": "100ms"}}`
 	if err := s.Put(s.ctx, "resources/websocket/sick", spec); err != nil {
@@ -142,7 +142,7 @@ func TestTop(t *testing.T) {
 	rows := regexp.MustCompile(`(?m)^websocket/sick +0 +0 +(0\.\d+|[1-9][0-9.]*) +0 +[ab] +-$`)
 	last := ""
 	eventually(t, "top shows its errors", func() bool {
-		code, stdout, _ := call(s.env, "top")
+		code, stdout, _ := callDRM(s.env, "top")
 		if stdout != last {
 			t.Logf("top shows:\n%s", stdout)
 		}
@@ -154,7 +154,7 @@ func TestTop(t *testing.T) {
 		"/drm/resources/websocket/sick ", "/drm/claims/websocket/sick ",
 	}
 	eventually(t, fmt.Sprintf("describe has all of %q", parts), func() bool {
-		code, stdout, _ := call(s.env, "describe", "websocket/sick")
+		code, stdout, _ := callDRM(s.env, "describe", "websocket/sick")
 		if strings.Contains(stdout, "sesame") {
 			t.Fatalf("the secret is shown:\n%s", stdout)
 		}
@@ -173,12 +173,12 @@ func claimNodes(claims map[cluster.Key]fleet.Claim) []string {
 // What has JSON to say, a program can read, with the numbers that it might round as strings.
 func TestOperatorsJSON(t *testing.T) {
 	t.Parallel()
-	s := newSite(t)
+	s := newTestCluster(t)
 	s.start("a")
 	s.put("websocket", "r1", "")
 	s.put("webscoket", "typo", "")
 	s.put("websocket", "eu/btc", "")
-	s.open(1)
+	s.awaitConnections(1)
 	var all []struct {
 		Key, Kind, ID, State, Holder, Epoch string
 		Pending                             struct{ Reason string }
@@ -199,7 +199,7 @@ func TestOperatorsJSON(t *testing.T) {
 		args string
 		into any
 	}{{"get", &all}, {"nodes", &nodes}, {"explain websocket/r1", &why}, {"rebalance --dry-run", &moves}} {
-		code, stdout, stderr := call(s.env, append(strings.Fields(test.args), "-o", "json")...)
+		code, stdout, stderr := callDRM(s.env, append(strings.Fields(test.args), "-o", "json")...)
 		decoder := json.NewDecoder(bytes.NewReader([]byte(stdout)))
 		if err := decoder.Decode(test.into); err != nil || code != exitOK || stderr != "" {
 			t.Errorf("drm %s: code %d, %v: %s%s", test.args, code, err, stdout, stderr)

@@ -25,7 +25,7 @@ func TestOperatorsCommandLines(t *testing.T) {
 		{"nodes --endpoints 127.0.0.1:1", exitUnreachable, "reached at 127.0.0.1:1"},
 		{"nodes --env-file /nowhere", exitConfig, "read --env-file: open /nowhere"},
 	} {
-		code, stdout, stderr := call(nil, strings.Fields(test.args)...)
+		code, stdout, stderr := callDRM(nil, strings.Fields(test.args)...)
 		if code != test.code || !strings.Contains(stderr, test.says) || stdout != "" {
 			t.Errorf("drm %s: code %d, want %d and %q; it said:\n%s%s", test.args, code, test.code, test.says, stdout, stderr)
 		}
@@ -37,17 +37,17 @@ func TestOutputIsEscaped(t *testing.T) {
 	t.Parallel()
 	const unsafe = "\x1b\r\x7f\u009b\u202e\u2066"
 	quoted, _ := json.Marshal(unsafe)
-	d := newDesk(t)
+	d := newTestCLI(t)
 	d.put("resources/custom/a", `{"note":`+string(quoted)+`}`)
 	d.put("cordons/"+unsafe, unsafe)
 	d.put("topics/t/a", `{"data":`+string(quoted)+`}`)
 	for _, line := range []string{"get", "get custom/a", "describe custom/a", "nodes", "events t", "uncordon " + unsafe, "help " + unsafe} {
-		if _, stdout, stderr := call(d.env, strings.Split(line, " ")...); strings.ContainsAny(stdout+stderr, unsafe) {
+		if _, stdout, stderr := callDRM(d.env, strings.Split(line, " ")...); strings.ContainsAny(stdout+stderr, unsafe) {
 			t.Errorf("drm %q printed %q", line, stdout+stderr)
 		}
 	}
 	var events []struct{ Data string }
-	output := d.does("", exitOK, "", "events", "t", "-o", "json")
+	output := d.expectRun("", exitOK, "", "events", "t", "-o", "json")
 	if err := json.Unmarshal([]byte(output), &events); err != nil || len(events) != 1 || events[0].Data != unsafe {
 		t.Errorf("JSON changed its value: %q, %v", output, err)
 	}

@@ -30,22 +30,22 @@ func newPut(p process) *cobra.Command {
 		Example: "  drm put websocket/trades '{\"url\":\"wss://stream.example.com/ws\"}'\n  drm put websocket/trades < trades.yaml",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(_ *cobra.Command, args []string) error {
-			key, err := o.keyOf(args[0])
+			key, err := o.parseKey(args[0])
 			if err != nil {
 				return err
 			}
 			text := []byte(strings.Join(args[1:], ""))
 			if len(args) == 1 {
-				p.await("the spec")
+				p.promptStdin("the spec")
 				if text, err = specfile.Read("-", p.stdin); err != nil {
-					return exits(exitError, fmt.Errorf("read spec: %w", err))
+					return withExitCode(exitError, fmt.Errorf("read spec: %w", err))
 				}
 			}
 			spec, wrong := specfile.Check(key.Kind, key.String(), text)
 			if wrong != nil {
-				return exits(exitError, errors.Join(wrong...))
+				return withExitCode(exitError, errors.Join(wrong...))
 			}
-			return o.do(func(ctx context.Context) error {
+			return o.withEtcd(func(ctx context.Context) error {
 				if err := o.control.Put(ctx, key, spec); err != nil {
 					return err
 				}
@@ -54,7 +54,7 @@ func newPut(p process) *cobra.Command {
 			})
 		},
 	}
-	o.define(cmd.Flags())
+	o.defineFlags(cmd.Flags())
 	return cmd
 }
 
@@ -67,19 +67,19 @@ func newEdit(p process) *cobra.Command {
 			"the reason above it; so is one that somebody else has changed meanwhile. To give up, save it as it is, or empty.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			key, err := o.keyOf(args[0])
+			key, err := o.parseKey(args[0])
 			if err != nil {
 				return err
 			}
-			return o.do(func(ctx context.Context) error { return o.edit(ctx, key) })
+			return o.withEtcd(func(ctx context.Context) error { return o.edit(ctx, key) })
 		},
 	}
-	o.define(cmd.Flags())
+	o.defineFlags(cmd.Flags())
 	return cmd
 }
 
 func (o *operator) edit(ctx context.Context, key cluster.Key) error {
-	now, err := o.spec(ctx, key)
+	current, err := o.readSpec(ctx, key)
 	if err != nil {
 		return err
 	}
@@ -88,23 +88,23 @@ func (o *operator) edit(ctx context.Context, key cluster.Key) error {
 		return err
 	}
 	file.Close()
-	err = o.editIn(ctx, key, now, file.Name())
+	err = o.editLoop(ctx, key, current, file.Name())
 	if err != nil {
 		return fmt.Errorf("%w\nWhat you have written is in %s", err, file.Name())
 	}
 	return os.Remove(file.Name())
 }
 
-// editIn has a spec edited in a file until it is put or given up.
-func (o *operator) editIn(ctx context.Context, key cluster.Key, now cluster.Record, file string) error {
-	shown, overtaken := readable(now.Value), false
+// editLoop has a spec edited in a file until it is put or given up.
+func (o *operator) editLoop(ctx context.Context, key cluster.Key, current cluster.Record, file string) error {
+	shown, conflicted := indentSpec(current.Value), false
 	var reasons []error
 	for {
-		written, err := o.editor(file, append(note(reasons), shown...))
+		written, err := o.runEditor(file, append(formatErrorHeader(reasons), shown...))
 		if err != nil {
 			return err
 		}
-		same := bytes.Equal(written, shown) && !overtaken
+		same := bytes.Equal(written, shown) && !conflicted
 		if len(bytes.TrimSpace(written)) == 0 || same && reasons == nil {
 			_, err := fmt.Fprintf(o.stdout, "%s is left as it is\n", key)
 			return err
@@ -112,13 +112,13 @@ func (o *operator) editIn(ctx context.Context, key cluster.Key, now cluster.Reco
 		if same {
 			return errors.Join(append(reasons, fmt.Errorf("%s is left as it is", key))...)
 		}
-		shown, overtaken = written, false
-		spec, wrong := specfile.Check(key.Kind, "spec", written)
-		if wrong != nil {
-			reasons = append([]error{errors.New("it is refused; lines are counted from the first below this note")}, wrong...)
+		shown, conflicted = written, false
+		spec, errs := specfile.Check(key.Kind, "spec", written)
+		if errs != nil {
+			reasons = append([]error{errors.New("it is refused; lines are counted from the first below this note")}, errs...)
 			continue
 		}
-		done, err := o.control.Replace(ctx, now, spec)
+		done, err := o.control.Replace(ctx, current, spec)
 		if err != nil {
 			return err
 		}
@@ -126,48 +126,48 @@ func (o *operator) editIn(ctx context.Context, key cluster.Key, now cluster.Reco
 			_, err := fmt.Fprintf(o.stdout, "%s is changed\n", key)
 			return err
 		}
-		was := now.Value
-		if now, err = o.spec(ctx, key); err != nil {
+		previous := current.Value
+		if current, err = o.readSpec(ctx, key); err != nil {
 			return err
 		}
-		overtaken, reasons = true, []error{errors.New("somebody else has changed it meanwhile, as follows; save yours to have it in the place of theirs")}
-		for _, line := range specfile.Difference(key.Kind, was, now.Value) {
+		conflicted, reasons = true, []error{errors.New("somebody else has changed it meanwhile, as follows; save yours to have it in the place of theirs")}
+		for _, line := range specfile.Difference(key.Kind, previous, current.Value) {
 			reasons = append(reasons, errors.New(line))
 		}
 	}
 }
 
-// readable returns a spec in several lines, with the digits and the order that it has.
-func readable(spec []byte) []byte {
+// indentSpec returns a spec in several lines, with the digits and the order that it has.
+func indentSpec(spec []byte) []byte {
 	if clean, err := text.UTF8(spec); err == nil {
 		spec = clean
 	}
-	var laid bytes.Buffer
-	if bytes.ContainsRune(bytes.TrimSpace(spec), '\n') || json.Indent(&laid, spec, "", "  ") != nil {
+	var buf bytes.Buffer
+	if bytes.ContainsRune(bytes.TrimSpace(spec), '\n') || json.Indent(&buf, spec, "", "  ") != nil {
 		return spec
 	}
-	return append(bytes.TrimSpace(laid.Bytes()), '\n')
+	return append(bytes.TrimSpace(buf.Bytes()), '\n')
 }
 
-const noteSign = "# "
+const errorHeaderPrefix = "# "
 
-// note says above a text why it is opened again. It is no part of the text, whose lines are counted without it.
-func note(reasons []error) (all []byte) {
+// formatErrorHeader says above a text why it is opened again. It is no part of the text, whose lines are counted without it.
+func formatErrorHeader(reasons []error) (all []byte) {
 	for _, reason := range reasons {
-		all = append(all, noteSign+term.Plain(reason.Error())+"\n"...)
+		all = append(all, errorHeaderPrefix+term.Plain(reason.Error())+"\n"...)
 	}
 	return all
 }
 
-func withoutNote(written []byte) []byte {
-	for bytes.HasPrefix(written, []byte(noteSign)) {
+func stripErrorHeader(written []byte) []byte {
+	for bytes.HasPrefix(written, []byte(errorHeaderPrefix)) {
 		_, written, _ = bytes.Cut(written, []byte("\n"))
 	}
 	return written
 }
 
-// editor has a text edited, and returns what was saved.
-func (o *operator) editor(file string, content []byte) ([]byte, error) {
+// runEditor has a text edited, and returns what was saved.
+func (o *operator) runEditor(file string, content []byte) ([]byte, error) {
 	if err := os.WriteFile(file, content, 0o600); err != nil {
 		return nil, err
 	}
@@ -178,7 +178,7 @@ func (o *operator) editor(file string, content []byte) ([]byte, error) {
 		return nil, fmt.Errorf("the editor %q, of $VISUAL or $EDITOR, failed: %w", program, err)
 	}
 	written, err := os.ReadFile(file)
-	return withoutNote(written), err
+	return stripErrorHeader(written), err
 }
 
 func newRemove(p process) *cobra.Command {
@@ -192,9 +192,9 @@ func newRemove(p process) *cobra.Command {
 			"put again before that goes on where it was. drm pause keeps everything. If one fails, the others are done all the same.",
 		Example: "  drm remove websocket/trades webhook/shop",
 		Args:    cobra.MinimumNArgs(1),
-		RunE:    o.eachKey(o.remove),
+		RunE:    o.forEachKey(o.remove),
 	}
-	o.define(cmd.Flags())
+	o.defineFlags(cmd.Flags())
 	return cmd
 }
 
@@ -215,9 +215,9 @@ func newPause(p process) *cobra.Command {
 			"deliver. It sets \"paused\" in their specs, of which all else stays as it is written. If one fails, the others are done all the same.",
 		Example: "  drm pause webhook/shop",
 		Args:    cobra.MinimumNArgs(1),
-		RunE:    o.eachKey(func(ctx context.Context, key cluster.Key) error { return o.setPaused(ctx, key, true) }),
+		RunE:    o.forEachKey(func(ctx context.Context, key cluster.Key) error { return o.setPaused(ctx, key, true) }),
 	}
-	o.define(cmd.Flags())
+	o.defineFlags(cmd.Flags())
 	return cmd
 }
 
@@ -227,9 +227,9 @@ func newResume(p process) *cobra.Command {
 		Use:   "resume KIND/ID...",
 		Short: "Have resources held again that were paused",
 		Args:  cobra.MinimumNArgs(1),
-		RunE:  o.eachKey(func(ctx context.Context, key cluster.Key) error { return o.setPaused(ctx, key, false) }),
+		RunE:  o.forEachKey(func(ctx context.Context, key cluster.Key) error { return o.setPaused(ctx, key, false) }),
 	}
-	o.define(cmd.Flags())
+	o.defineFlags(cmd.Flags())
 	return cmd
 }
 
@@ -238,11 +238,11 @@ func (o *operator) setPaused(ctx context.Context, key cluster.Key, paused bool) 
 	if err != nil {
 		return o.suggestIfMissing(ctx, key, err)
 	}
-	said := map[bool]string{true: "is paused", false: "is resumed"}
+	msg := map[bool]string{true: "is paused", false: "is resumed"}
 	if !changed {
-		said = map[bool]string{true: "was paused already", false: "was not paused already"}
+		msg = map[bool]string{true: "was paused already", false: "was not paused already"}
 	}
-	_, err = fmt.Fprintln(o.stdout, key, said[paused])
+	_, err = fmt.Fprintln(o.stdout, key, msg[paused])
 	return err
 }
 
@@ -255,7 +255,7 @@ func newRestart(p process) *cobra.Command {
 			"The command returns when the old run has ended; drm get shows whether the new one connects.",
 		Example: "  drm restart websocket/trades",
 		Args:    cobra.MinimumNArgs(1),
-		RunE: o.eachKey(func(ctx context.Context, key cluster.Key) error {
+		RunE: o.forEachKey(func(ctx context.Context, key cluster.Key) error {
 			next, err := o.control.Restart(ctx, key)
 			if err != nil {
 				return o.suggestIfMissing(ctx, key, err)
@@ -264,7 +264,7 @@ func newRestart(p process) *cobra.Command {
 			return err
 		}),
 	}
-	o.define(cmd.Flags())
+	o.defineFlags(cmd.Flags())
 	return cmd
 }
 
@@ -287,11 +287,11 @@ func newRetry(p process) *cobra.Command {
 			case err != nil:
 				return err
 			case all == (len(keys) > 0):
-				return exits(exitUsage, errors.New("name the resources, such as websocket/btc, or all of them by --all"))
+				return withExitCode(exitUsage, errors.New("name the resources, such as websocket/btc, or all of them by --all"))
 			case kind != "" && !all:
-				return exits(exitUsage, errors.New("--kind goes with --all"))
+				return withExitCode(exitUsage, errors.New("--kind goes with --all"))
 			}
-			return o.do(func(ctx context.Context) error {
+			return o.withEtcd(func(ctx context.Context) error {
 				if all {
 					return o.retryAll(ctx, kind)
 				}
@@ -299,7 +299,7 @@ func newRetry(p process) *cobra.Command {
 			})
 		},
 	}
-	o.define(cmd.Flags())
+	o.defineFlags(cmd.Flags())
 	cmd.Flags().BoolVar(&all, "all", false, "all that is in trouble")
 	cmd.Flags().StringVar(&kind, "kind", "", "of --all, only those of this kind")
 	return cmd
@@ -330,18 +330,18 @@ func (o *operator) retryAll(ctx context.Context, kind string) error {
 }
 
 func (o *operator) printRetry(r control.Retry) error {
-	said := "is not in trouble"
+	msg := "is not in trouble"
 	switch s := r.Status; {
 	case r.Events > 0:
-		said += fmt.Sprintf("; events that waited for another attempt, and are tried now: %d", r.Events)
+		msg += fmt.Sprintf("; events that waited for another attempt, and are tried now: %d", r.Events)
 	case s == nil:
 	case r.Retried:
-		said = fmt.Sprintf("is tried again; it was %s on %s: %s", s.State, s.Node, s.Error)
+		msg = fmt.Sprintf("is tried again; it was %s on %s: %s", s.State, s.Node, s.Error)
 	case s.Error != "":
-		said = "is not tried again, since its newest spec is invalid; put one that is right: " + s.Error
+		msg = "is not tried again, since its newest spec is invalid; put one that is right: " + s.Error
 	default:
-		said = "is done; to run it again, change its spec, or remove it and put it again"
+		msg = "is done; to run it again, change its spec, or remove it and put it again"
 	}
-	_, err := fmt.Fprintln(o.stdout, r.Key, term.Plain(said))
+	_, err := fmt.Fprintln(o.stdout, r.Key, term.Plain(msg))
 	return err
 }

@@ -15,41 +15,41 @@ func TestEdit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := newDesk(t)
+	d := newTestCLI(t)
 	const a = "resources/websocket/a"
 	d.put(a, `{"url":"wss://a.example/","weight":1}`)
 	etcd := d.env
 	// by has an editor that runs a script for the nth time that it is opened, with the file as $1.
 	by := func(scripts ...string) {
-		dir := tree(t, nil)
+		dir := writeTree(t, nil)
 		lines := "n=$(ls " + dir + "/opened* 2>/dev/null | wc -l)\ntouch " + dir + "/opened$n\ncase $n in\n"
 		for i, script := range scripts {
 			lines += fmt.Sprintf("%d) %s ;;\n", i, script)
 		}
-		write(t, filepath.Join(dir, "editor"), lines+"*) exit 3 ;;\nesac\n")
+		writeFile(t, filepath.Join(dir, "editor"), lines+"*) exit 3 ;;\nesac\n")
 		d.env = append([]string{"VISUAL=sh " + dir + "/editor", "EDITOR=false", "PATH=/usr/bin:/bin"}, etcd...)
 	}
 
 	by(`grep -q '^  "weight": 1$' "$1" && sed -i 's/"weight"/"wieght"/' "$1"`,
 		`grep -q '^# spec:3:3: wieght is not a known field' "$1" && sed -i 's/"wieght": 1/"weight": 2/' "$1"`)
-	d.does("", exitOK, "websocket/a is changed\n", "edit", "websocket/a")
-	d.has(a, "{\n  \"url\": \"wss://a.example/\",\n  \"weight\": 2\n}\n")
+	d.expectRun("", exitOK, "websocket/a is changed\n", "edit", "websocket/a")
+	d.expectValue(a, "{\n  \"url\": \"wss://a.example/\",\n  \"weight\": 2\n}\n")
 
 	by(beDRM+`=1 `+program+` put websocket/a '{"url":"wss://theirs.example/"}' && sed -i 's/"weight": 2/"weight": 3/' "$1"`,
 		`grep -q '^# + url: "wss://theirs.example/"' "$1"`)
-	d.does("", exitOK, "websocket/a is changed\n", "edit", "websocket/a")
+	d.expectRun("", exitOK, "websocket/a is changed\n", "edit", "websocket/a")
 	const last = "{\n  \"url\": \"wss://a.example/\",\n  \"weight\": 3\n}\n"
-	d.has(a, last)
+	d.expectValue(a, last)
 
 	by(`true`)
-	d.does("", exitOK, "websocket/a is left as it is\n", "edit", "websocket/a")
+	d.expectRun("", exitOK, "websocket/a is left as it is\n", "edit", "websocket/a")
 	by(`echo '{' > "$1"`, `true`)
-	said := d.does("", exitError, "What you have written is in ", "edit", "websocket/a")
+	said := d.expectRun("", exitError, "What you have written is in ", "edit", "websocket/a")
 	if !strings.Contains(said, "is not JSON") {
 		t.Errorf("it does not say why:\n%s", said)
 	}
 	by(`exit 4`)
-	d.does("", exitError, "failed: exit status 4", "edit", "websocket/a")
-	d.does("", exitError, "no resource websocket/b", "edit", "websocket/b")
-	d.has(a, last)
+	d.expectRun("", exitError, "failed: exit status 4", "edit", "websocket/a")
+	d.expectRun("", exitError, "no resource websocket/b", "edit", "websocket/b")
+	d.expectValue(a, last)
 }

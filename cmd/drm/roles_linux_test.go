@@ -59,9 +59,9 @@ func (e *authEtcd) grant(role, mode, prefix string) {
 	e.must(e.root.RoleGrantPermission(e.t.Context(), role, prefix, clientv3.GetPrefixRangeEnd(prefix), permission))
 }
 
-func (e *authEtcd) as(role string) *desk {
-	env := append(reaching(e.endpoint), "ETCDCTL_USER="+role+":pass", "EDITOR=sed -i s/old/new/", "PATH=/usr/bin:/bin")
-	return &desk{t: e.t, etcd: e.root, env: env}
+func (e *authEtcd) as(role string) *testCLI {
+	env := append(etcdEnv(e.endpoint), "ETCDCTL_USER="+role+":pass", "EDITOR=sed -i s/old/new/", "PATH=/usr/bin:/bin")
+	return &testCLI{t: e.t, etcd: e.root, env: env}
 }
 
 // await waits until a key below a prefix has been written.
@@ -89,15 +89,15 @@ func TestRolesOfTheManual(t *testing.T) {
 	}))
 	t.Cleanup(receiver.Close)
 	node := e.as("drm")
-	start(t, newDRMCmd(node.env, "run", "--node=a", "--listen=127.0.0.1:0", "--egress-allow-loopback", "--ttl=60s"))
+	startProcess(t, newDRMCmd(node.env, "run", "--node=a", "--listen=127.0.0.1:0", "--egress-allow-loopback", "--ttl=60s"))
 	node.put("resources/custom/kept", "{}")
 	node.put("resources/webhook/shop", `{"url":"`+receiver.URL+`","topics":["orders"]}`)
 	e.await("/drm/state/webhook/shop/")
-	node.does("", exitOK, "", "publish", "orders", "--data=1", "--id=rejected")
+	node.expectRun("", exitOK, "", "publish", "orders", "--data=1", "--id=rejected")
 	e.await("/drm/state/webhook/shop/waiting/")
 	arguments := map[string]string{
 		"describe": "webhook/shop", "explain": "webhook/shop", "deliveries": "webhook/shop", "rebalance": "--dry-run", "events": "orders",
-		"apply": "--prune -f " + tree(t, map[string]string{"websocket/a.json": `{"url":"ws://127.0.0.1:1/","paused":true}`}),
+		"apply": "--prune -f " + writeTree(t, map[string]string{"websocket/a.json": `{"url":"ws://127.0.0.1:1/","paused":true}`}),
 		"put":   `custom/a {"v":"old"}`, "edit": "custom/a", "remove": "custom/a", "pause": "custom/kept", "resume": "custom/kept",
 		"retry": "webhook/shop", "test": "webhook/shop", "replay": "webhook/shop --since=1h", "drop": "webhook/shop --all-waiting",
 		"restart": "webhook/shop", "cordon": "a", "drain": "a --force --wait=false", "uncordon": "a", "publish": "orders --data=2 --id=o-2",
@@ -111,7 +111,7 @@ func TestRolesOfTheManual(t *testing.T) {
 			if c[1] == "run" {
 				continue // started above
 			}
-			code, stdout, stderr := call(e.as(role[1]).env, strings.Fields(c[1]+" "+arguments[c[1]])...)
+			code, stdout, stderr := callDRM(e.as(role[1]).env, strings.Fields(c[1]+" "+arguments[c[1]])...)
 			// The doctor's exit code is about the cluster's health.
 			if code != exitOK && c[1] != "doctor" || strings.Contains(stdout+stderr, "denied") {
 				t.Errorf("%s: drm %s: code %d\n%s%s", role[1], c[1], code, stdout, stderr)
@@ -136,13 +136,13 @@ func TestMissingPermissionIsNamed(t *testing.T) {
 	} {
 		role := fmt.Sprint("role", i)
 		e.addRole(role, c.has)
-		output := e.as(role).does("", exitConfig, "lacks "+c.lacks, strings.Fields(c.command)...)
+		output := e.as(role).expectRun("", exitConfig, "lacks "+c.lacks, strings.Fields(c.command)...)
 		g := grantCommand.FindStringSubmatch(output)
 		if g == nil || g[2] != c.grant || !strings.HasSuffix(c.lacks, " "+g[3]+";") {
 			t.Fatalf("%s: want a grant of %s: %s", c.command, c.grant, output)
 		}
 		e.grant(role, g[2], g[3])
-		e.as(role).does("", exitOK, "", strings.Fields(c.command)...)
+		e.as(role).expectRun("", exitOK, "", strings.Fields(c.command)...)
 	}
 }
 
@@ -151,7 +151,7 @@ func TestRestrictedPublishers(t *testing.T) {
 	t.Parallel()
 	e := newAuthEtcd(t)
 	e.as("root").put("nodes/a", `{"reads":["event/2"]}`)
-	e.as("root").does("", exitOK, "", "publish", "other", "--data=1")
+	e.as("root").expectRun("", exitOK, "", "publish", "other", "--data=1")
 	leases := func() []clientv3.LeaseStatus {
 		answer, err := e.root.Leases(t.Context())
 		e.must(nil, err)
@@ -176,16 +176,16 @@ func TestRestrictedPublishers(t *testing.T) {
 	for i, permissions := range roles {
 		role := fmt.Sprint("role", i)
 		e.addRole(role, permissions...)
-		e.as(role).does("1\n2\n", exitOK, "", "publish", "orders")
-		e.as(role).does("", exitOK, "", "publish", "orders", "--data=1", "--id", role)
-		e.as(role).does("", exitOK, "published before", "publish", "orders", "--data=1", "--id", role)
+		e.as(role).expectRun("1\n2\n", exitOK, "", "publish", "orders")
+		e.as(role).expectRun("", exitOK, "", "publish", "orders", "--data=1", "--id", role)
+		e.as(role).expectRun("", exitOK, "published before", "publish", "orders", "--data=1", "--id", role)
 	}
-	e.as("root").has("taken/role3", "orders")
+	e.as("root").expectValue("taken/role3", "orders")
 	// Leases of the next hour, if that has begun, have other high bits.
 	all := leases()
 	if sameHour := !slices.ContainsFunc(all, func(l clientv3.LeaseStatus) bool { return l.ID>>16 != all[0].ID>>16 }); sameHour && len(all) != shared+1 {
 		t.Errorf("%d leases; want the shared ones and one for the topic", len(all))
 	}
 	occupyLeases()
-	e.as("role0").does("", exitOK, "", "publish", "orders", "--data=1")
+	e.as("role0").expectRun("", exitOK, "", "publish", "orders", "--data=1")
 }

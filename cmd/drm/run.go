@@ -17,7 +17,7 @@ import (
 )
 
 func newRun(p process) *cobra.Command {
-	s := &settings{etcdSettings: etcdSettings{env: variables(p.env)}}
+	s := &settings{etcdSettings: etcdSettings{env: parseEnv(p.env)}}
 	cmd := &cobra.Command{
 		Use:   "run",
 		Short: "Run a node: hold resources together with the other nodes",
@@ -28,44 +28,44 @@ func newRun(p process) *cobra.Command {
 		Example: "  drm run --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379 --zone eu-1a --label disk=ssd\n" +
 			"  ETCDCTL_ENDPOINTS=https://etcd:2379 DRM_NODE=a drm run",
 		Args:        cobra.NoArgs,
-		Annotations: map[string]string{daemon: "true"},
+		Annotations: map[string]string{daemonAnnotation: "true"},
 		RunE:        func(*cobra.Command, []string) error { return runSupervisor(p, s) },
 	}
-	s.define(cmd.Flags())
+	s.defineFlags(cmd.Flags())
 	return cmd
 }
 
 // runSupervisor starts the worker and returns when it, and all that it started, has ended.
 func runSupervisor(p process, s *settings) error {
-	n, err := openNode(p, s)
+	n, err := newNodeProcess(p, s)
 	if err != nil {
 		return err
 	}
 	defer n.handler.Flush()
-	cfg, err := s.etcd(n.log)
+	cfg, err := s.etcdConfig(n.log)
 	if err != nil {
-		return exits(exitConfig, err)
+		return withExitCode(exitConfig, err)
 	}
-	cfg.TendEvery = tendSeldom
+	cfg.TendEvery = supervisorPollInterval
 	store, err := lease.Open(cfg)
 	if err != nil {
-		return exits(exitConfig, err)
+		return withExitCode(exitConfig, err)
 	}
 	defer store.Close()
 	gone, release, err := supervise.OpenLifeline(s.lifelineFD)
 	if err != nil {
-		return exits(exitError, err)
+		return withExitCode(exitError, err)
 	}
 	defer release()
 	cmd, err := s.newWorkerCmd()
 	if err != nil {
-		return exits(exitError, err)
+		return withExitCode(exitError, err)
 	}
 	code, err := supervise.Run(cmd, supervise.Options{
 		Log: n.log, Signals: p.signals, Store: store, Reload: func() { n.reload(store) }, Lifeline: gone,
 	})
 	if err != nil {
-		return exits(exitError, err)
+		return withExitCode(exitError, err)
 	}
 	if code != exitOK {
 		return &codedError{code: code}
@@ -79,7 +79,7 @@ func (s *settings) newWorkerCmd() (*exec.Cmd, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find this program: %w", err)
 	}
-	flags := append(s.arguments(), fmt.Sprintf("--%s=%d", guardFlag, supervise.GuardFD),
+	flags := append(s.workerArgs(), fmt.Sprintf("--%s=%d", guardFlag, supervise.GuardFD),
 		fmt.Sprintf("--%s=%d", lifelineFlag, supervise.LifelineFD), fmt.Sprintf("--%s=%t", devFlag, s.dev))
 	cmd := exec.Command(program)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
@@ -97,16 +97,16 @@ type nodeProcess struct {
 	*settings
 	log     *slog.Logger
 	handler logs.Queue
-	leveler slog.LevelVar
+	level   slog.LevelVar
 }
 
-func openNode(p process, s *settings) (*nodeProcess, error) {
+func newNodeProcess(p process, s *settings) (*nodeProcess, error) {
 	if err := s.complete(); err != nil {
-		return nil, exits(exitConfig, err)
+		return nil, withExitCode(exitConfig, err)
 	}
 	n := &nodeProcess{settings: s}
-	n.leveler.Set(logs.Level(s.logLevel))
-	n.handler = logs.NewQueue(logs.New(p.stderr, s.logFormat, &n.leveler))
+	n.level.Set(logs.Level(s.logLevel))
+	n.handler = logs.NewQueue(logs.New(p.stderr, s.logFormat, &n.level))
 	n.log = slog.New(n.handler).With("node", n.node)
 	return n, nil
 }
@@ -116,8 +116,8 @@ func (n *nodeProcess) reload(store *lease.Store) {
 	err := n.settings.reload()
 	var cfg lease.Config
 	if err == nil {
-		n.leveler.Set(logs.Level(n.logLevel))
-		cfg, err = n.etcd(n.log)
+		n.level.Set(logs.Level(n.logLevel))
+		cfg, err = n.etcdConfig(n.log)
 	}
 	if err == nil {
 		resources.KeepFiles(cfg.Cert, cfg.Key) // they may have other names now
@@ -127,5 +127,5 @@ func (n *nodeProcess) reload(store *lease.Store) {
 		n.log.Error("reload settings; those before stay in use", "err", err)
 		return
 	}
-	n.log.Info("settings reloaded", "log_level", n.leveler.Level().String())
+	n.log.Info("settings reloaded", "log_level", n.level.Level().String())
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// follow runs cmd and passes each line of its log to f, until it has ended in order.
-func follow(t *testing.T, cmd *exec.Cmd, f func(line map[string]any)) {
+// followLog runs cmd and passes each line of its log to f, until it has ended in order.
+func followLog(t *testing.T, cmd *exec.Cmd, f func(line map[string]any)) {
 	t.Helper()
 	stderr, err := cmd.StderrPipe()
 	if err != nil {
@@ -57,7 +57,7 @@ func TestSignalsAtTheStart(t *testing.T) {
 	etcd := etcdtest.Start(t)
 	t.Run("SIGHUP", func(t *testing.T) {
 		cmd, seen := runNode(etcd), 0
-		follow(t, cmd, func(line map[string]any) {
+		followLog(t, cmd, func(line map[string]any) {
 			if seen++; seen < 20 {
 				_ = cmd.Process.Signal(syscall.SIGHUP)
 			}
@@ -68,7 +68,7 @@ func TestSignalsAtTheStart(t *testing.T) {
 	})
 	t.Run("SIGTERM", func(t *testing.T) {
 		cmd := runNode(etcd)
-		follow(t, cmd, func(line map[string]any) {
+		followLog(t, cmd, func(line map[string]any) {
 			if line["msg"] == supervise.WorkerStarted {
 				_ = cmd.Process.Signal(syscall.SIGTERM)
 			}
@@ -89,7 +89,7 @@ func TestReloadLogLevel(t *testing.T) {
 	write("DRM_LOG_LEVEL=info\n")
 	cmd := runNode(etcd, "--env-file", file)
 	reloads, refused := 0, 0
-	follow(t, cmd, func(line map[string]any) {
+	followLog(t, cmd, func(line map[string]any) {
 		switch {
 		case line["msg"] == "term started":
 			write("DRM_LOG_LEVEL=debug\n")
@@ -129,7 +129,7 @@ func TestReloadCertificates(t *testing.T) {
 	etcd := secureEtcd(t, a)
 	cmd := runNode(etcd, "--cacert", a.Cert("ca"), "--cert", a.Cert("node"), "--key", a.Key("node"))
 	reloads, refused := 0, 0
-	follow(t, cmd, func(line map[string]any) {
+	followLog(t, cmd, func(line map[string]any) {
 		switch {
 		case line["msg"] == "term started":
 			if err := os.Remove(a.Key("node")); err != nil {
@@ -176,7 +176,7 @@ func TestReloadKeepsTheNewKey(t *testing.T) {
 	use("node")
 	cmd := runNode(etcd, "--cacert", a.Cert("ca"), "--env-file", file, "--egress-allow-loopback")
 	reloads, kept := 0, false
-	follow(t, cmd, func(line map[string]any) {
+	followLog(t, cmd, func(line map[string]any) {
 		switch {
 		case line["msg"] == "term started":
 			use("next")

@@ -31,14 +31,14 @@ func TestNoOutputShowsASecret(t *testing.T) {
 	nobody := httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(nobody.Close)
 	specs := specsWithSecrets(t, strings.TrimPrefix(nobody.URL, "http://"))
-	s := newSite(t)
+	s := newTestCluster(t)
 	for _, key := range slices.Sorted(maps.Keys(specs)) {
 		if err := s.Put(s.ctx, "resources/"+key, specs[key]); err != nil {
 			t.Fatal(err)
 		}
 	}
 	s.start("a --label=drm.receive=true") // so that specs with that sink are placed too
-	for waits := s.underWay(); len(waits) > 0; waits = s.underWay() {
+	for waits := s.unsettledResources(); len(waits) > 0; waits = s.unsettledResources() {
 		if s.ctx.Err() != nil {
 			t.Fatalf("still to come: %.2000s", waits)
 		}
@@ -52,7 +52,7 @@ func TestNoOutputShowsASecret(t *testing.T) {
 			t.Fatalf("no webhook was called:\n%s", s.Nodes()[0].Tail())
 		}
 	}
-	said := s.allThatIsSaid(specs)
+	said := s.collectOutputs(specs)
 	for _, where := range slices.Sorted(maps.Keys(said)) {
 		if said[where] == "" {
 			t.Errorf("%s says nothing", where)
@@ -72,7 +72,7 @@ func specsWithSecrets(t *testing.T, here string) map[string]string {
 	specs := map[string]string{}
 	for _, kind := range kinds.Names() {
 		for i, example := range examplesOf(t, spectest.Read(t, kind), here, port) {
-			for place, spec := range planted(example) {
+			for place, spec := range plantCanary(example) {
 				specs[fmt.Sprintf("%s/e%d.%s", kind, i, place)] = spec
 			}
 		}
@@ -82,7 +82,7 @@ func specsWithSecrets(t *testing.T, here string) map[string]string {
 		return map[string]any{"url": "ws://" + here + "/", "network": network, field: value}
 	}
 	for i, sink := range examplesOf(t, spectest.ReadSinks(t), here, port) {
-		for place, spec := range planted(feed("sink", sink)) {
+		for place, spec := range plantCanary(feed("sink", sink)) {
 			specs[fmt.Sprintf("websocket/s%d.%s", i, place)] = spec
 		}
 	}
@@ -110,11 +110,11 @@ func specsWithSecrets(t *testing.T, here string) map[string]string {
 	return specs
 }
 
-// underWay returns the resources of which it is not yet known how they fare.
-func (s *site) underWay() (waits []string) {
+// unsettledResources returns the resources of which it is not yet known how they fare.
+func (s *testCluster) unsettledResources() (waits []string) {
 	s.t.Helper()
 	var all []struct{ Kind, ID, State string }
-	_, out, errs := call(s.env, "get", "-o", "json")
+	_, out, errs := callDRM(s.env, "get", "-o", "json")
 	if err := json.Unmarshal([]byte(out), &all); err != nil {
 		s.t.Fatalf("drm get: %v: %s", err, errs)
 	}
@@ -127,12 +127,12 @@ func (s *site) underWay() (waits []string) {
 	return waits
 }
 
-// allThatIsSaid returns all that can be read about resources without reading their specs in etcd, by where it is.
-func (s *site) allThatIsSaid(specs map[string]string) map[string]string {
+// collectOutputs returns all that can be read about resources without reading their specs in etcd, by where it is.
+func (s *testCluster) collectOutputs(specs map[string]string) map[string]string {
 	s.t.Helper()
 	said := map[string]string{"the log": s.Nodes()[0].Log()}
 	command := func(env []string, args ...string) {
-		_, out, errs := call(env, args...)
+		_, out, errs := callDRM(env, args...)
 		said["drm "+strings.Join(args[:min(len(args), 3)], " ")] = out + errs
 	}
 	get := func(path string) { said["GET "+path] = bodyOf(s.t, "http://"+s.Nodes()[0].Address+path) }
@@ -183,7 +183,7 @@ func bodyOf(t *testing.T, url string) string {
 	return string(body)
 }
 
-var there = regexp.MustCompile(`([a-z]+)://([a-z]+@)?[^"/?,]+`)
+var urlAuthority = regexp.MustCompile(`([a-z]+)://([a-z]+@)?[^"/?,]+`)
 
 // examplesOf returns the objects in JSON on a page, with every server in them at an address of this machine.
 func examplesOf(t *testing.T, page spectest.Page, here, port string) (all []any) {
@@ -192,7 +192,7 @@ func examplesOf(t *testing.T, page spectest.Page, here, port string) (all []any)
 		plain := strings.NewReplacer("https://", "http://", "wss://", "ws://", "rediss://", "redis://",
 			`"allow_http": false`, `"allow_http": true`, `"ports": []`, `"ports": [`+port+`]`).Replace(shown)
 		var example map[string]any
-		if json.Unmarshal([]byte(there.ReplaceAllString(plain, "${1}://${2}"+here)), &example) == nil {
+		if json.Unmarshal([]byte(urlAuthority.ReplaceAllString(plain, "${1}://${2}"+here)), &example) == nil {
 			all = append(all, example)
 		}
 	}
@@ -202,8 +202,8 @@ func examplesOf(t *testing.T, page spectest.Page, here, port string) (all []any)
 	return all
 }
 
-// planted returns a value as JSON with the canary in one place at a time, by the name of the place.
-func planted(value any) map[string]string {
+// plantCanary returns a value as JSON with the canary in one place at a time, by the name of the place.
+func plantCanary(value any) map[string]string {
 	all := map[string]string{}
 	var walk func(place string, at any, set func(any))
 	plant := func(place string, set func(any), was any, secrets ...any) {

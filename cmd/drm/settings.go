@@ -32,31 +32,31 @@ const (
 	waitForEtcdUsage = "how long to wait at start for an etcd that doesn't answer, before ending with code 69; forever also waits out an alarm or a refusal"
 
 	drainTimeoutFlag = "drain-timeout"
-	// dockerDrain leaves time to stop in order what could not be handed off: "docker stop" kills after 10 s.
-	dockerDrain = 7 * time.Second
+	// dockerDrainTimeout leaves time to stop in order what could not be handed off: "docker stop" kills after 10 s.
+	dockerDrainTimeout = 7 * time.Second
 )
 
 // settings are the flags of drm run and drm work; supervisor and worker get the same.
 type settings struct {
 	etcdSettings
-	portSettings
+	httpSettings
 	command             *commandSettings // nil in drm run
-	etcdPatience        waitLimit
+	etcdWait            waitLimit
 	node, zone          string
-	labels              pairs
+	labels              pairsFlag
 	capacity            *int64
 	weight              int64
 	balance             string
 	listen, debugListen string
-	hosts               list
+	hosts               listFlag
 	ttl, drainTimeout   time.Duration
 	takeover            string
 	takeoverSlack       time.Duration
 	maxBacklog          int
 	egressPrivate       bool
 	sinkDir             string
-	secretDir           list
-	resourceMetrics     list
+	secretDir           listFlag
+	resourceMetrics     listFlag
 	egressLoopback      bool
 	logFormat, logLevel string
 	environment         string
@@ -70,29 +70,29 @@ const (
 	takeoverExpiry = "expiry"
 )
 
-// slack is the drm.Options.TakeoverSlack that --takeover and --takeover-slack ask for.
-func (s *settings) slack() time.Duration {
+// effectiveSlack is the drm.Options.TakeoverSlack that --takeover and --takeover-slack ask for.
+func (s *settings) effectiveSlack() time.Duration {
 	if s.takeover == takeoverExpiry {
 		return -1
 	}
 	return s.takeoverSlack
 }
 
-// define adds the flags of a node.
-func (s *settings) define(f *pflag.FlagSet) {
-	s.etcdSettings.define(f)
+// defineFlags adds the flags of a node.
+func (s *settings) defineFlags(f *pflag.FlagSet) {
+	s.etcdSettings.defineFlags(f)
 	s.logFormat, s.logLevel = "text", "info"
-	f.Var(&s.etcdPatience, "wait-for-etcd", waitForEtcdUsage)
+	f.Var(&s.etcdWait, "wait-for-etcd", waitForEtcdUsage)
 	f.StringVar(&s.node, "node", "", "this node's id, the same after a restart (default: the host name)")
 	f.StringVar(&s.zone, "zone", "", "where this node is, for people to see")
 	f.Var(&s.labels, labelFlag, "what resources may require of a node: key=value, repeated or with commas between")
-	f.Var(limit{&s.capacity}, "capacity", "the most this node holds, as a sum of resource weights (default: no limit)")
+	f.Var(optionalIntFlag{&s.capacity}, "capacity", "the most this node holds, as a sum of resource weights (default: no limit)")
 	f.Int64Var(&s.weight, "weight", cluster.StandardWeight, "this node's share of the load, relative to the others': from 1 to 1000")
 	s.balance = "on"
 	f.Var(oneOf(&s.balance, "on", "off"), "balance", "whether this node hands resources off to even out the load; failover, drains and placement by labels go on when it is off")
 	f.StringVar(&s.listen, "listen", defaultListen, "where to serve health, metrics, the API and the page")
 	f.StringVar(&s.environment, "environment", "", "what the page says at its top, as a name or with a colour: production=red. Where it is red, draining a node takes its name")
-	s.portSettings.define(f)
+	s.httpSettings.defineFlags(f)
 	f.Var(&s.hosts, "allow-host", "further Host names that HTTP requests may name, with commas between them")
 	f.StringVar(&s.debugListen, "debug-listen", "", "where to serve pprof, on a loopback address (default: nowhere)")
 	f.DurationVar(&s.ttl, "ttl", node.DefaultTTL, "how long etcd keeps what a lost machine held, see --takeover; raised to outlast an election if etcd's election timeout is above 1s")
@@ -142,12 +142,13 @@ func checkTTL(ttl time.Duration) error {
 	return nil
 }
 
-// listens reports whether the node serves the API. That is optional in drm work only.
-func (s *settings) listens() bool { return s.listen != "" || s.command == nil }
+// servesHTTP reports whether the node serves the API. That is optional in drm work only.
+func (s *settings) servesHTTP() bool { return s.listen != "" || s.command == nil }
 
 // complete fills in what depends on the machine and says what can't work.
 func (s *settings) complete() (err error) {
-	if s.node, err = resolveNodeID(s.node, ""); err != nil {
+	s.node, err = resolveNodeID(s.node, "")
+	if err != nil {
 		return err
 	}
 	if s.takeoverSlack <= 0 || s.takeoverSlack > time.Hour {
@@ -156,12 +157,12 @@ func (s *settings) complete() (err error) {
 	if err := checkTTL(s.ttl); err != nil {
 		return err
 	}
-	if need := cluster.TTLForSlack(s.slack()); need > cmp.Or(s.ttl, node.DefaultTTL) {
+	if need := cluster.TTLForSlack(s.effectiveSlack()); need > cmp.Or(s.ttl, node.DefaultTTL) {
 		return fmt.Errorf("--takeover-slack %v needs --ttl %v or more: with less, etcd frees a lost machine's resources before the slack is over",
 			s.takeoverSlack, need)
 	}
 	if !s.flags.Changed(drainTimeoutFlag) && inDocker() {
-		s.drainTimeout = dockerDrain
+		s.drainTimeout = dockerDrainTimeout
 	}
 	if s.drainTimeout < 0 {
 		return fmt.Errorf("--drain-timeout is %v; it must not be negative", s.drainTimeout)
@@ -178,26 +179,26 @@ func (s *settings) complete() (err error) {
 	if _, err := page.ParseEnvironment(s.environment); err != nil {
 		return fmt.Errorf("--%w", err)
 	}
-	if _, _, err := net.SplitHostPort(s.listen); err != nil && s.listens() {
+	if _, _, err := net.SplitHostPort(s.listen); err != nil && s.servesHTTP() {
 		return fmt.Errorf("--listen: %w; write host:port, such as %s", err, defaultListen)
 	}
 	return nil
 }
 
-// arguments are the flags of the command line, for the worker to get the same. What came from variables and from
+// workerArgs are the flags of the command line, for the worker to get the same. What came from variables and from
 // the env file it reads itself: a password must not end up among arguments, which everybody can see.
-func (s *settings) arguments() []string {
+func (s *settings) workerArgs() []string {
 	var args []string
 	s.flags.Visit(func(f *pflag.Flag) {
-		if bindable(f) {
+		if isBindable(f) {
 			args = append(args, "--"+f.Name+"="+f.Value.String())
 		}
 	})
 	return args
 }
 
-// reread are the flags that SIGHUP reads again from the env file.
-var reread = []string{"endpoints", "cacert", "cert", "key", "user", "password", logLevelFlag}
+// reloadableFlags are the flags that SIGHUP reads again from the env file.
+var reloadableFlags = []string{"endpoints", "cacert", "cert", "key", "user", "password", logLevelFlag}
 
 // reload reads the env file again. What a flag or a variable says is said for good. An error leaves all as it was.
 func (s *settings) reload() (err error) {
@@ -210,7 +211,7 @@ func (s *settings) reload() (err error) {
 	}
 	fixed := map[string]bool{}
 	s.flags.Visit(func(f *pflag.Flag) { fixed[f.Name] = true })
-	for _, name := range reread {
+	for _, name := range reloadableFlags {
 		f := s.flags.Lookup(name)
 		if fixed[name] || s.env[envName(name)] != "" {
 			continue
@@ -233,16 +234,16 @@ func (s *settings) reload() (err error) {
 
 // inDocker tells whether this is a container of Docker or podman, by the file that each puts there.
 func inDocker() bool {
-	for _, mark := range []string{"/.dockerenv", "/run/.containerenv"} {
-		if _, err := os.Stat(mark); err == nil {
+	for _, marker := range []string{"/.dockerenv", "/run/.containerenv"} {
+		if _, err := os.Stat(marker); err == nil {
 			return true
 		}
 	}
 	return false
 }
 
-// apart are flags that may well differ from node to node, and such as have secrets.
-var apart = map[string]bool{
+// perNodeFlags are flags that may well differ from node to node, and such as have secrets.
+var perNodeFlags = map[string]bool{
 	"node": true, "zone": true, labelFlag: true, "capacity": true, "weight": true, "listen": true, "advertise": true, "metrics-listen": true,
 	"debug-listen": true, "allow-host": true, "endpoints": true, "user": true, "password": true, "cacert": true, "cert": true, "key": true, "log-level": true, "log-format": true,
 	envFileFlag: true, "listen-cert": true, "listen-key": true, "access-file": true, "prefix": true, "grace": true,
@@ -252,21 +253,21 @@ var apart = map[string]bool{
 func (s *settings) sharedFlags() map[string]string {
 	values := map[string]string{}
 	s.flags.VisitAll(func(f *pflag.Flag) {
-		if bindable(f) && !f.Hidden && !apart[f.Name] {
+		if isBindable(f) && !f.Hidden && !perNodeFlags[f.Name] {
 			values[f.Name] = f.Value.String()
 		}
 	})
 	return values
 }
 
-// portSettings say who may do what over HTTP.
-type portSettings struct {
+// httpSettings say who may do what over HTTP.
+type httpSettings struct {
 	server.AccessOptions
 	probeListen string
 	advertise   string
 }
 
-func (s *portSettings) define(f *pflag.FlagSet) {
+func (s *httpSettings) defineFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.RightsFile, "access-file", "", "file of who may do what over HTTP: lines of NAME RIGHTS TOKEN, with the permissions read, publish, operate and put (default: everybody has all but put)")
 	f.StringVar(&s.CertFile, "listen-cert", "", "file of the HTTP listener's certificate; it then speaks TLS")
 	f.StringVar(&s.KeyFile, "listen-key", "", "file of that certificate's key")

@@ -23,11 +23,11 @@ func TestReloadReadsHowToReachEtcd(t *testing.T) {
 	vars := map[string]string{"DRM_PASSWORD": ""}
 	s := &settings{etcdSettings: etcdSettings{env: vars}}
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	s.define(flags)
+	s.defineFlags(flags)
 	if err := flags.Parse([]string{"--env-file", file, "--cacert", "/dev/null"}); err != nil {
 		t.Fatal(err)
 	}
-	if err := bind(flags, vars, []string{"DRM_ENDPOINTS", "DRM_USER", "DRM_PASSWORD"}); err != nil {
+	if err := bindFlags(flags, vars, []string{"DRM_ENDPOINTS", "DRM_USER", "DRM_PASSWORD"}); err != nil {
 		t.Fatal(err)
 	}
 	is := func(want string) {
@@ -73,7 +73,7 @@ func TestVariablesInManifests(t *testing.T) {
 		t.Fatalf("only %v were found", found)
 	}
 	for name, file := range found {
-		if _, _, stderr := call([]string{name + "=x"}, "version"); strings.Contains(stderr, "unknown variable") {
+		if _, _, stderr := callDRM([]string{name + "=x"}, "version"); strings.Contains(stderr, "unknown variable") {
 			t.Errorf("%s: %s", file, stderr)
 		}
 	}

@@ -48,11 +48,11 @@ func grantTerm(t *testing.T, etcd *etcdtest.Server) clientv3.WatchChan {
 	return client.Watch(ctx, "/test/", clientv3.WithPrefix(), clientv3.WithFilterPut())
 }
 
-// deleted waits until all leases are revoked and returns the keys in the order of their deletion.
-func deleted(t *testing.T, deletions clientv3.WatchChan) []string {
+// awaitDeletions waits until all leases are revoked and returns the keys in the order of their deletion.
+func awaitDeletions(t *testing.T, deletions clientv3.WatchChan) []string {
 	t.Helper()
 	var keys []string
-	for timeout := time.After(within); len(keys) < testLeases; {
+	for timeout := time.After(testTimeout); len(keys) < testLeases; {
 		select {
 		case answer := <-deletions:
 			for _, e := range answer.Events {
@@ -65,25 +65,25 @@ func deleted(t *testing.T, deletions clientv3.WatchChan) []string {
 	return keys
 }
 
-// startStandIn runs "drm run" with a stand-in for the worker, which trusts its leases for so long.
-func startStandIn(t *testing.T, etcd *etcdtest.Server, trust time.Duration, env ...string) (r *running, pids []int) {
+// startFakeWorker runs "drm run" with a stand-in for the worker, which trusts its leases for so long.
+func startFakeWorker(t *testing.T, etcd *etcdtest.Server, trust time.Duration, env ...string) (r *testProcess, pids []int) {
 	t.Helper()
-	env = append(env, fmt.Sprintf("%s=%d %d %s", standIn, testTerm, testLeases, trust))
-	r = start(t, newDRMCmd(env, "run", "--endpoints", etcd.Endpoint, "--node", "a"))
-	return r, r.pids(t)
+	env = append(env, fmt.Sprintf("%s=%d %d %s", fakeWorkerEnv, testTerm, testLeases, trust))
+	r = startProcess(t, newDRMCmd(env, "run", "--endpoints", etcd.Endpoint, "--node", "a"))
+	return r, r.readPIDs(t)
 }
 
 func TestKilledWorkerLeavesNothingBehind(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	deletions := grantTerm(t, etcd)
-	r, pids := startStandIn(t, etcd, time.Hour)
+	r, pids := startFakeWorker(t, etcd, time.Hour)
 	worker := pids[len(pids)-1]
 	began := time.Now()
 	if err := syscall.Kill(worker, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	keys := deleted(t, deletions)
+	keys := awaitDeletions(t, deletions)
 	took := time.Since(began)
 	for _, pid := range pids {
 		// Revoked means that nothing is left: no process may be alive at this point.
@@ -94,7 +94,7 @@ func TestKilledWorkerLeavesNothingBehind(t *testing.T) {
 	if keys[0] != "/test/0" {
 		t.Errorf("leases were revoked in the order %v; the node lease must be the first", keys)
 	}
-	if code := r.code(t); code != 128+int(syscall.SIGKILL) {
+	if code := r.awaitExitCode(t); code != 128+int(syscall.SIGKILL) {
 		t.Errorf("exit code %d, want 137", code)
 	}
 	t.Logf("from kill -9 to the last lease revoked: %v", took)
@@ -105,17 +105,17 @@ func TestStoppedWorkerIsKilledWhenItsTrustEnds(t *testing.T) {
 	etcd := etcdtest.Start(t)
 	deletions := grantTerm(t, etcd)
 	began := time.Now()
-	r, pids := startStandIn(t, etcd, 1500*time.Millisecond)
-	send(t, syscall.SIGSTOP, pids[len(pids)-1])
-	deleted(t, deletions)
+	r, pids := startFakeWorker(t, etcd, 1500*time.Millisecond)
+	sendSignal(t, syscall.SIGSTOP, pids[len(pids)-1])
+	awaitDeletions(t, deletions)
 	if took := time.Since(began); took < 1500*time.Millisecond {
 		t.Errorf("the worker was killed after %v, while its leases were trusted", took)
 	}
-	if code := r.code(t); code != exitFenced {
+	if code := r.awaitExitCode(t); code != exitFenced {
 		t.Errorf("exit code %d, want %d", code, exitFenced)
 	}
 	for _, pid := range pids {
-		gone(t, pid)
+		awaitExit(t, pid)
 	}
 }
 
@@ -124,15 +124,15 @@ func TestBothStoppedPastTheDeadline(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	deletions := grantTerm(t, etcd)
-	r, pids := startStandIn(t, etcd, time.Second)
+	r, pids := startFakeWorker(t, etcd, time.Second)
 	told := time.Now()
 	worker := pids[len(pids)-1]
-	send(t, syscall.SIGSTOP, r.Process.Pid, worker)
+	sendSignal(t, syscall.SIGSTOP, r.Process.Pid, worker)
 	eventually(t, "the deadline passes", func() bool { return time.Since(told) > 1500*time.Millisecond })
-	send(t, syscall.SIGCONT, worker, r.Process.Pid)
-	gone(t, worker)
-	deleted(t, deletions)
-	if code := r.code(t); code != exitFenced {
+	sendSignal(t, syscall.SIGCONT, worker, r.Process.Pid)
+	awaitExit(t, worker)
+	awaitDeletions(t, deletions)
+	if code := r.awaitExitCode(t); code != exitFenced {
 		t.Errorf("exit code %d, want %d", code, exitFenced)
 	}
 }
@@ -141,7 +141,7 @@ func TestSignalsGoToTheWorker(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	grantTerm(t, etcd)
-	r, _ := startStandIn(t, etcd, time.Hour)
+	r, _ := startFakeWorker(t, etcd, time.Hour)
 	for _, s := range []syscall.Signal{syscall.SIGHUP, syscall.SIGTERM} {
 		if err := r.Process.Signal(s); err != nil {
 			t.Fatal(err)
@@ -150,7 +150,7 @@ func TestSignalsGoToTheWorker(t *testing.T) {
 			t.Errorf("the worker says %q, want %q", got, want)
 		}
 	}
-	if code := r.code(t); code != 3 {
+	if code := r.awaitExitCode(t); code != 3 {
 		t.Errorf("exit code %d, want the worker's, 3", code)
 	}
 }
@@ -160,16 +160,16 @@ func TestSecondSignalEndsAStubbornWorker(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	deletions := grantTerm(t, etcd)
-	r, pids := startStandIn(t, etcd, time.Hour, "TEST_STUBBORN=1")
+	r, pids := startFakeWorker(t, etcd, time.Hour, "TEST_STUBBORN=1")
 	for range 2 {
 		if err := r.Process.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}
 		r.line(t)
 	}
-	deleted(t, deletions)
-	gone(t, pids[len(pids)-1])
-	if code := r.code(t); code != 128+int(syscall.SIGKILL) {
+	awaitDeletions(t, deletions)
+	awaitExit(t, pids[len(pids)-1])
+	if code := r.awaitExitCode(t); code != 128+int(syscall.SIGKILL) {
 		t.Errorf("exit code %d, want 137", code)
 	}
 }
@@ -184,23 +184,23 @@ func TestLifeline(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer end.Close()
-	cmd := newDRMCmd([]string{fmt.Sprintf("%s=%d %d 1h", standIn, testTerm, testLeases)},
+	cmd := newDRMCmd([]string{fmt.Sprintf("%s=%d %d 1h", fakeWorkerEnv, testTerm, testLeases)},
 		"run", "--endpoints", etcd.Endpoint, "--node", "a", "--lifeline", "3")
 	cmd.ExtraFiles = []*os.File{end}
-	r := start(t, cmd)
-	pids := r.pids(t)
+	r := startProcess(t, cmd)
+	pids := r.readPIDs(t)
 	hold.Close()
-	r.until(t, "got terminated")
+	r.awaitLine(t, "got terminated")
 	for _, pid := range slices.Backward(pids) {
-		gone(t, pid)
+		awaitExit(t, pid)
 	}
-	if code := r.code(t); code != 3 {
+	if code := r.awaitExitCode(t); code != 3 {
 		t.Errorf("exit code %d, want the worker's, 3", code)
 	}
 }
 
-// send sends a signal to processes. On a busy machine one of them may have ended before that, as its time was up.
-func send(t *testing.T, s syscall.Signal, pids ...int) {
+// sendSignal sends a signal to processes. On a busy machine one of them may have ended before that, as its time was up.
+func sendSignal(t *testing.T, s syscall.Signal, pids ...int) {
 	t.Helper()
 	for _, pid := range pids {
 		if err := syscall.Kill(pid, s); err != nil && !errors.Is(err, syscall.ESRCH) {
@@ -209,16 +209,16 @@ func send(t *testing.T, s syscall.Signal, pids ...int) {
 	}
 }
 
-// gone waits until a process has ended, be it a child of ours or not.
-func gone(t *testing.T, pid int) {
+// awaitExit waits until a process has ended, be it a child of ours or not.
+func awaitExit(t *testing.T, pid int) {
 	t.Helper()
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return // it has been reaped
 	}
 	defer unix.Close(fd)
-	for end := time.Now().Add(within); time.Now().Before(end); {
-		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(within.Milliseconds()))
+	for end := time.Now().Add(testTimeout); time.Now().Before(end); {
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(testTimeout.Milliseconds()))
 		if n == 1 && err == nil {
 			return
 		}

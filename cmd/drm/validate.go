@@ -32,10 +32,10 @@ func newValidate(p process) *cobra.Command {
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(_ *cobra.Command, files []string) error {
 			if kind := reader.Kind; kind != "" && !slices.Contains(kinds.Names(), kind) {
-				return exits(exitUsage, unknownKind(kind))
+				return withExitCode(exitUsage, unknownKindError(kind))
 			}
 			if slices.Contains(files, "-") {
-				p.await("the spec")
+				p.promptStdin("the spec")
 			}
 			all, specs, wrong := reader.Read(files), 0, 0
 			for _, v := range all {
@@ -51,27 +51,27 @@ func newValidate(p process) *cobra.Command {
 			}
 			if output == "json" {
 				if err := printJSON(p.stdout, all); err != nil {
-					return exits(exitError, err)
+					return withExitCode(exitError, err)
 				}
 			}
 			if wrong > 0 {
-				return exits(exitError, fmt.Errorf("%d of %d specs are wrong", wrong, specs))
+				return withExitCode(exitError, fmt.Errorf("%d of %d specs are wrong", wrong, specs))
 			}
 			return nil
 		},
 	}
 	cmd.Flags().StringVar(&reader.Kind, "kind", "", "what the specs are of: "+strings.Join(kinds.Names(), ", "))
-	cmd.Flags().Var((*list)(&reader.CustomKinds), "custom-kinds", "directory names that are kinds of your own programs")
+	cmd.Flags().Var((*listFlag)(&reader.CustomKinds), "custom-kinds", "directory names that are kinds of your own programs")
 	cmd.Flags().VarP(oneOf(&output, "text", "json"), "output", "o", "how to print it: text or json")
 	return cmd
 }
 
-func unknownKind(kind string) error {
-	say := fmt.Sprintf("there is no kind %q; there are %s", kind, strings.Join(kinds.Names(), ", "))
+func unknownKindError(kind string) error {
+	msg := fmt.Sprintf("there is no kind %q; there are %s", kind, strings.Join(kinds.Names(), ", "))
 	if near := nearest.Name(kind, kinds.Names()); near != "" {
-		say += fmt.Sprintf("; did you mean %q?", near)
+		msg += fmt.Sprintf("; did you mean %q?", near)
 	}
-	return errors.New(say)
+	return errors.New(msg)
 }
 
 func newSchema(p process) *cobra.Command {
@@ -87,16 +87,16 @@ func newSchema(p process) *cobra.Command {
 		ValidArgs: kinds.Names(),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if !slices.Contains(kinds.Names(), args[0]) {
-				return exits(exitUsage, unknownKind(args[0]))
+				return withExitCode(exitUsage, unknownKindError(args[0]))
 			}
 			schema, err := kinds.Schema(args[0])
 			if err != nil {
-				return exits(exitError, err)
+				return withExitCode(exitError, err)
 			}
 			if len(args) > 1 {
-				return exits(exitUsage, printFields(p.stdout, schema, args[1]))
+				return withExitCode(exitUsage, printFields(p.stdout, schema, args[1]))
 			}
-			return exits(exitError, printJSON(p.stdout, schema))
+			return withExitCode(exitError, printJSON(p.stdout, schema))
 		},
 	}
 }
@@ -107,10 +107,10 @@ func printFields(out io.Writer, schema map[string]any, field string) error {
 	known := map[string]bool{} // a field may come several times, once for each type that has it
 	resources.EachField(schema, func(path string, f map[string]any) {
 		if !known[path] && (path == field || strings.HasPrefix(path, field+".")) {
-			fmt.Fprintf(&text, "%s\n%s", path, indented(fmt.Sprint(f["description"])))
+			fmt.Fprintf(&text, "%s\n%s", path, wrapIndented(fmt.Sprint(f["description"])))
 			for _, fact := range []struct{ keyword, name string }{{"enum", "one of"}, {"default", "default"}} {
 				if value, err := json.Marshal(f[fact.keyword]); err == nil && f[fact.keyword] != nil {
-					text.WriteString(indented(fact.name + " " + strings.Trim(strings.ReplaceAll(string(value), ",", ", "), "[]")))
+					text.WriteString(wrapIndented(fact.name + " " + strings.Trim(strings.ReplaceAll(string(value), ",", ", "), "[]")))
 				}
 			}
 		}
@@ -127,8 +127,8 @@ func printFields(out io.Writer, schema map[string]any, field string) error {
 	return err
 }
 
-// indented breaks a text into lines that terminals show whole.
-func indented(text string) string {
+// wrapIndented breaks a text into lines that terminals show whole.
+func wrapIndented(text string) string {
 	const width = 100
 	var lines strings.Builder
 	at := width

@@ -32,7 +32,7 @@ func TestExamplesAreValid(t *testing.T) {
 	if err != nil || len(flat) < 4 || len(deep) < 6 {
 		t.Fatalf("examples %v %v (%v)", flat, deep, err)
 	}
-	code, stdout, stderr := call(nil, append([]string{"validate"}, append(flat, deep...)...)...)
+	code, stdout, stderr := callDRM(nil, append([]string{"validate"}, append(flat, deep...)...)...)
 	if code != exitOK || strings.Count(stdout, ": ok\n") != len(flat)+len(deep) {
 		t.Errorf("code %d\n%s%s", code, stdout, stderr)
 	}
@@ -50,7 +50,7 @@ func TestExamplesAreValid(t *testing.T) {
 func TestCommandsInPagesAreValid(t *testing.T) {
 	prompt, put := regexp.MustCompile(`(?m)^\$ etcdctl.*`), regexp.MustCompile(`(?:etcdctl put /drm/resources/|drm put )(\w+)/\S+ '([^'…]*)'`)
 	found := 0
-	for _, page := range pages(t) {
+	for _, page := range listPages(t) {
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
@@ -103,7 +103,7 @@ func TestValidate(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		code, stdout, stderr := call(nil, "validate", path)
+		code, stdout, stderr := callDRM(nil, "validate", path)
 		want := exitError
 		if c.says == "ok" {
 			want = exitOK
@@ -112,10 +112,10 @@ func TestValidate(t *testing.T) {
 			t.Errorf("%s: code %d: %s%s; want %q", file, code, stdout, stderr, c.says)
 		}
 	}
-	if _, stdout, _ := call(nil, "validate", "\x1b[1mx.json"); !strings.HasPrefix(stdout, `\u001b[1mx.json:`) {
+	if _, stdout, _ := callDRM(nil, "validate", "\x1b[1mx.json"); !strings.HasPrefix(stdout, `\u001b[1mx.json:`) {
 		t.Errorf("the name of a file reaches the terminal: %q", stdout)
 	}
-	if code, _, stderr := call(nil, "validate", "--kind", "websokcet", "x"); code != exitUsage || !strings.Contains(stderr, `did you mean "websocket"?`) {
+	if code, _, stderr := callDRM(nil, "validate", "--kind", "websokcet", "x"); code != exitUsage || !strings.Contains(stderr, `did you mean "websocket"?`) {
 		t.Errorf("code %d: %s", code, stderr)
 	}
 }
@@ -305,7 +305,7 @@ func TestSchema(t *testing.T) {
 	}
 	for _, kind := range kinds.Names() {
 		t.Run(kind, func(t *testing.T) {
-			code, text, said := call(nil, "schema", kind)
+			code, text, said := callDRM(nil, "schema", kind)
 			if code != exitOK {
 				t.Fatal(said)
 			}
@@ -332,7 +332,8 @@ func TestSchema(t *testing.T) {
 				}
 				for name, wrong := range map[string]any{"urll": "x", "paused": "yes", "weight": 1001, "requires": map[string]any{"gpu": 1}} {
 					was, had := v[name]
-					if v[name] = wrong; resolved.Validate(v) == nil {
+					v[name] = wrong
+					if resolved.Validate(v) == nil {
 						t.Errorf("%s may be %v", name, wrong)
 					}
 					if delete(v, name); had {
@@ -352,7 +353,7 @@ func TestSchema(t *testing.T) {
 
 // Where the fields depend on a type, the schema knows those of each.
 func TestSchemaOfTypes(t *testing.T) {
-	_, text, _ := call(nil, "schema", "websocket")
+	_, text, _ := callDRM(nil, "schema", "websocket")
 	var schema jsonschema.Schema
 	if err := json.Unmarshal([]byte(text), &schema); err != nil {
 		t.Fatal(err)
@@ -388,11 +389,11 @@ func TestSchemaOfAField(t *testing.T) {
 		"idle_timeout": "minimum 0s; maximum 168h.",
 		"ping.type":    "one of \"control\", \"message\", \"none\"\n    default \"control\"\n",
 	} {
-		if code, text, said := call(nil, "schema", "websocket", field); code != exitOK || !strings.Contains(text, want) {
+		if code, text, said := callDRM(nil, "schema", "websocket", field); code != exitOK || !strings.Contains(text, want) {
 			t.Errorf("%s: code %d: %s%s; want %q", field, code, text, said, want)
 		}
 	}
-	if code, text, said := call(nil, "schema", "websocket", "bufer"); code != exitUsage || text != "" || !strings.Contains(said, "did you mean buffer?") {
+	if code, text, said := callDRM(nil, "schema", "websocket", "bufer"); code != exitUsage || text != "" || !strings.Contains(said, "did you mean buffer?") {
 		t.Errorf("code %d: %s%s", code, text, said)
 	}
 }

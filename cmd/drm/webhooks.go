@@ -21,8 +21,8 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// deliveriesView is what of a webhook's deliveries is to be shown.
-type deliveriesView struct {
+// deliveriesCommand is what of a webhook's deliveries is to be shown.
+type deliveriesCommand struct {
 	*operator
 	states []webhook.State
 	since  time.Duration
@@ -30,7 +30,7 @@ type deliveriesView struct {
 }
 
 func newDeliveries(p process) *cobra.Command {
-	v := &deliveriesView{operator: newOperator(p)}
+	v := &deliveriesCommand{operator: newOperator(p)}
 	chosen := map[webhook.State]*bool{}
 	cmd := &cobra.Command{
 		Use:   "deliveries KIND/ID [EVENT]",
@@ -41,7 +41,7 @@ func newDeliveries(p process) *cobra.Command {
 		Example: "  drm deliveries webhook/shop\n  drm deliveries webhook/shop orders/o-1\n  drm deliveries webhook/shop --dead --since 1h -o json | jq -r '.events[].event'",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(_ *cobra.Command, args []string) error {
-			key, err := v.keyOfKind(args[0], webhook.Kind, "deliver events")
+			key, err := v.parseKeyOfKind(args[0], webhook.Kind, "deliver events")
 			if err != nil {
 				return err
 			}
@@ -52,16 +52,16 @@ func newDeliveries(p process) *cobra.Command {
 			}
 			switch {
 			case len(args) == 1:
-				return v.do(func(ctx context.Context) error { return v.show(ctx, key) })
+				return v.withEtcd(func(ctx context.Context) error { return v.printDeliveries(ctx, key) })
 			case len(v.states) > 0 || v.since > 0:
-				return exits(exitUsage, errors.New("name an event, or choose events with flags, but not both"))
+				return withExitCode(exitUsage, errors.New("name an event, or choose events with flags, but not both"))
 			}
-			return v.do(func(ctx context.Context) error { return v.showEvent(ctx, key, args[1]) })
+			return v.withEtcd(func(ctx context.Context) error { return v.printEvent(ctx, key, args[1]) })
 		},
 	}
 	f := cmd.Flags()
-	v.define(f)
-	v.defineOutput(f)
+	v.defineFlags(f)
+	v.defineOutputFlag(f)
 	for _, s := range webhook.States() {
 		chosen[s] = f.Bool(strings.ReplaceAll(string(s), "_", "-"), false, "only events that are "+strings.ReplaceAll(string(s), "_", " "))
 	}
@@ -70,15 +70,15 @@ func newDeliveries(p process) *cobra.Command {
 	return cmd
 }
 
-// shownDeliveries is a webhook with what is on record of its deliveries.
-type shownDeliveries struct {
+// deliveriesReport is a webhook with what is on record of its deliveries.
+type deliveriesReport struct {
 	control.Resource
 	webhook.Deliveries
 	Left int `json:"left,omitempty"` // events beyond the limit
 }
 
-func (v *deliveriesView) show(ctx context.Context, key cluster.Key) error {
-	h, err := v.report(ctx, key)
+func (v *deliveriesCommand) printDeliveries(ctx context.Context, key cluster.Key) error {
+	h, err := v.readReport(ctx, key)
 	if err != nil {
 		return err
 	}
@@ -90,51 +90,51 @@ func (v *deliveriesView) show(ctx context.Context, key cluster.Key) error {
 	if v.since > 0 {
 		since = time.Now().Add(-v.since)
 	}
-	all := shownDeliveries{Resource: h, Deliveries: d}
+	all := deliveriesReport{Resource: h, Deliveries: d}
 	all.Left = all.Narrow(v.states, since, v.limit)
 	if v.output == "json" {
 		return v.print(all, nil)
 	}
-	_, err = v.stdout.Write(v.prose(all.facts()))
+	_, err = v.stdout.Write(v.formatWrappedTable(all.summaryRows()))
 	if err == nil && len(all.Events) > 0 {
-		_, err = fmt.Fprintf(v.stdout, "\n%s", v.table(eventRows(all.Events)))
+		_, err = fmt.Fprintf(v.stdout, "\n%s", v.formatTable(eventRows(all.Events)))
 	}
 	if err == nil && all.Left > 0 {
 		_, err = fmt.Fprintf(v.stdout, "… and %d more; --limit 0 shows all\n", all.Left)
 	}
 	if err == nil && len(all.Attempts) > 0 {
-		_, err = fmt.Fprintf(v.stdout, "\n%s", v.table(attemptRows(all.Attempts)))
+		_, err = fmt.Fprintf(v.stdout, "\n%s", v.formatTable(attemptRows(all.Attempts)))
 	}
 	if err == nil && len(all.Aside) > 0 {
 		rows := [][]string{{"PUT ASIDE OF", "REASON"}}
 		for _, a := range all.Aside {
 			rows = append(rows, []string{a.Name(), a.Reason})
 		}
-		_, err = fmt.Fprintf(v.stdout, "\n%s", v.table(rows))
+		_, err = fmt.Fprintf(v.stdout, "\n%s", v.formatTable(rows))
 	}
 	return err
 }
 
-// showEvent prints what became of one event.
-func (v *deliveriesView) showEvent(ctx context.Context, key cluster.Key, name string) error {
+// printEvent prints what became of one event.
+func (v *deliveriesCommand) printEvent(ctx context.Context, key cluster.Key, name string) error {
 	fate, err := v.webhooks().Find(ctx, key.ID, name)
 	switch {
 	case errors.Is(err, webhook.ErrWrong):
-		return exits(exitUsage, err)
+		return withExitCode(exitUsage, err)
 	case err != nil:
 		return err
 	case v.output == "json":
 		return v.print(fate, nil)
 	}
-	_, err = v.stdout.Write(v.table(eventRows([]webhook.Delivery{fate.Delivery})))
+	_, err = v.stdout.Write(v.formatTable(eventRows([]webhook.Delivery{fate.Delivery})))
 	if err == nil && len(fate.Recent) > 0 {
-		_, err = fmt.Fprintf(v.stdout, "\n%s", v.table(attemptRows(fate.Recent)))
+		_, err = fmt.Fprintf(v.stdout, "\n%s", v.formatTable(attemptRows(fate.Recent)))
 	}
 	return err
 }
 
-// facts are what is to be said of the webhook as a whole, a line each.
-func (s *shownDeliveries) facts() [][]string {
+// summaryRows are what is to be said of the webhook as a whole, a line each.
+func (s *deliveriesReport) summaryRows() [][]string {
 	where := s.State
 	if s.Holder != "" {
 		where = fmt.Sprintf("%s, by %s since revision %d", s.State, s.Holder, s.Resource.Epoch)
@@ -164,7 +164,7 @@ func eventRows(all []webhook.Delivery) [][]string {
 			attempts = strconv.Itoa(e.Attempts)
 		}
 		if !e.Since.IsZero() {
-			since = ago(e.Since)
+			since = formatAgo(e.Since)
 		}
 		if in := time.Until(e.Next); in > 0 {
 			next = "in " + in.Round(time.Second).String()
@@ -172,7 +172,7 @@ func eventRows(all []webhook.Delivery) [][]string {
 			next = "now"
 		}
 		rows = append(rows, []string{
-			e.Name(), strings.ReplaceAll(string(e.State), "_", " "), since, attempts, next, status(e.Status), e.Reason,
+			e.Name(), strings.ReplaceAll(string(e.State), "_", " "), since, attempts, next, formatStatus(e.Status), e.Reason,
 		})
 	}
 	return rows
@@ -183,23 +183,23 @@ func attemptRows(all []webhook.Attempt) [][]string {
 	rows := [][]string{{"ATTEMPT AT", "NUMBER", "BEGAN", "TOOK", "STATUS", "ERROR", "ANSWER"}}
 	for _, a := range all {
 		rows = append(rows, []string{
-			a.Name(), strconv.Itoa(a.Attempt), ago(a.Time), a.Took, status(a.Status), a.Error, term.Cut(a.Response, 60),
+			a.Name(), strconv.Itoa(a.Attempt), formatAgo(a.Time), a.Took, formatStatus(a.Status), a.Error, term.Cut(a.Response, 60),
 		})
 	}
 	return rows
 }
 
-func status(code int) string {
+func formatStatus(code int) string {
 	if code == 0 {
 		return ""
 	}
 	return strconv.Itoa(code)
 }
 
-// decision is what an operator says is to become of some events.
-type decision struct {
+// actionCommand is what an operator says is to become of some events.
+type actionCommand struct {
 	*operator
-	do                   webhook.Action
+	action               webhook.Action
 	doubt, dead, waiting bool
 	since, until         string
 	dryRun               bool
@@ -207,7 +207,7 @@ type decision struct {
 }
 
 func newReplay(p process) *cobra.Command {
-	d := &decision{operator: newOperator(p), do: webhook.Replay}
+	d := &actionCommand{operator: newOperator(p), action: webhook.Replay}
 	cmd := &cobra.Command{
 		Use:   "replay KIND/ID [EVENT...] | --all-doubt | --all-dead | --all-waiting | --since TIME [--until TIME]",
 		Short: "Have a webhook send events now, whatever has happened to them",
@@ -221,14 +221,14 @@ func newReplay(p process) *cobra.Command {
 		Args:    cobra.MinimumNArgs(1),
 		RunE:    d.run,
 	}
-	d.defineAll(cmd)
+	d.defineActionFlags(cmd)
 	cmd.Flags().StringVar(&d.since, "since", "", "all that was published since: how long ago, a time, or a position as drm publish tells it")
 	cmd.Flags().StringVar(&d.until, "until", "", "only what was published before: how long ago, or a time; or up to a position")
 	return cmd
 }
 
 func newDrop(p process) *cobra.Command {
-	d := &decision{operator: newOperator(p), do: webhook.Drop}
+	d := &actionCommand{operator: newOperator(p), action: webhook.Drop}
 	cmd := &cobra.Command{
 		Use:   "drop KIND/ID [EVENT...] | --all-doubt | --all-dead | --all-waiting",
 		Short: "Have a webhook forget events that wait, are in doubt or dead",
@@ -239,14 +239,14 @@ func newDrop(p process) *cobra.Command {
 		Args:    cobra.MinimumNArgs(1),
 		RunE:    d.run,
 	}
-	d.defineAll(cmd)
+	d.defineActionFlags(cmd)
 	return cmd
 }
 
-func (d *decision) defineAll(cmd *cobra.Command) {
+func (d *actionCommand) defineActionFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	d.define(f)
-	d.defineOutput(f)
+	d.defineFlags(f)
+	d.defineOutputFlag(f)
 	f.BoolVar(&d.doubt, "all-doubt", false, "all that are in doubt")
 	f.BoolVar(&d.dead, "all-dead", false, "all dead letters")
 	f.BoolVar(&d.waiting, "all-waiting", false, "all that wait for another attempt")
@@ -254,45 +254,46 @@ func (d *decision) defineAll(cmd *cobra.Command) {
 	f.DurationVar(&d.timeout, "timeout", 10*time.Second, "how long the holder may take; after that, what was asked is taken back")
 }
 
-func (d *decision) run(_ *cobra.Command, args []string) error {
-	key, err := d.keyOfKind(args[0], webhook.Kind, "deliver events")
+func (d *actionCommand) run(_ *cobra.Command, args []string) error {
+	key, err := d.parseKeyOfKind(args[0], webhook.Kind, "deliver events")
 	if err != nil {
 		return err
 	}
-	choice, err := d.choice(args[1:])
+	choice, err := d.parseSelection(args[1:])
 	if err != nil {
-		return exits(exitUsage, err)
+		return withExitCode(exitUsage, err)
 	}
-	return d.operator.do(func(ctx context.Context) error {
-		err := d.decide(ctx, key, choice)
+	return d.operator.withEtcd(func(ctx context.Context) error {
+		err := d.execute(ctx, key, choice)
 		if errors.Is(err, webhook.ErrWrong) {
-			return exits(exitUsage, err)
+			return withExitCode(exitUsage, err)
 		}
 		return err
 	})
 }
 
-// choice is which events are meant.
-func (d *decision) choice(names []string) (c webhook.Choice, err error) {
+// parseSelection is which events are meant.
+func (d *actionCommand) parseSelection(names []string) (c webhook.Choice, err error) {
 	c.Events = names
-	said := min(len(names), 1) + min(len(d.since)+len(d.until), 1)
+	selectors := min(len(names), 1) + min(len(d.since)+len(d.until), 1)
 	for state, all := range map[webhook.State]bool{webhook.InDoubt: d.doubt, webhook.Dead: d.dead, webhook.Waiting: d.waiting} {
 		if all {
 			c.All = state
-			said++
+			selectors++
 		}
 	}
-	if said != 1 {
+	if selectors != 1 {
 		return c, errors.New("say which events: name them, as drm deliveries shows them, or give one of --all-doubt, --all-dead, --all-waiting and, to replay, --since")
 	}
-	if c.Since, c.After, err = place("--since", d.since); err == nil {
-		c.Before, c.Until, err = place("--until", d.until)
+	c.Since, c.After, err = parseLogBound("--since", d.since)
+	if err == nil {
+		c.Before, c.Until, err = parseLogBound("--until", d.until)
 	}
 	return c, err
 }
 
-// place reads where in the log something begins or ends: a time, how long ago that was, or a position.
-func place(flag, text string) (t time.Time, at *events.Position, err error) {
+// parseLogBound reads where in the log something begins or ends: a time, how long ago that was, or a position.
+func parseLogBound(flag, text string) (t time.Time, at *events.Position, err error) {
 	if text == "" {
 		return t, nil, nil
 	}
@@ -306,54 +307,54 @@ func place(flag, text string) (t time.Time, at *events.Position, err error) {
 	return t, &position, nil
 }
 
-// decided is what was done, as it is printed.
-type decided struct {
+// actionResult is what was done, as it is printed.
+type actionResult struct {
 	*webhook.Plan
 	Done int `json:"done"`
 }
 
-// decide has the holder do it.
-func (d *decision) decide(ctx context.Context, key cluster.Key, choice webhook.Choice) error {
-	h, err := d.report(ctx, key)
+// execute has the holder do it.
+func (d *actionCommand) execute(ctx context.Context, key cluster.Key, choice webhook.Choice) error {
+	h, err := d.readReport(ctx, key)
 	if err != nil {
 		return err
 	}
 	operator := d.webhooks()
-	plan, err := operator.Plan(ctx, key.ID, d.do, choice)
+	plan, err := operator.Plan(ctx, key.ID, d.action, choice)
 	switch {
 	case err != nil:
 		return err
 	case d.dryRun:
-		return errors.Join(d.preview(plan), d.warnIfDisabled(key, plan))
+		return errors.Join(d.printPreview(plan), d.warnIfDisabled(key, plan))
 	case h.Pending != nil && h.Pending.Reason != cluster.UnheldWaiting:
 		return fmt.Errorf("nothing was asked: nobody holds %s: %s", key, h.Reason())
 	}
-	within, cancel := context.WithTimeout(ctx, d.timeout)
+	timeoutCtx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
-	n, err := operator.Carry(within, plan)
+	n, err := operator.Carry(timeoutCtx, plan)
 	if errors.Is(err, state.ErrUnanswered) {
-		err = d.undone(ctx, key, err)
+		err = d.explainUnanswered(ctx, key, err)
 	}
 	if err != nil && n == 0 {
 		return err
 	}
-	return errors.Join(d.tellDone(decided{plan, n}), d.warnIfDisabled(key, plan), err)
+	return errors.Join(d.printResult(actionResult{plan, n}), d.warnIfDisabled(key, plan), err)
 }
 
 // warnIfDisabled says that a replay has no effect yet. JSON output has the member "disabled" instead.
-func (d *decision) warnIfDisabled(key cluster.Key, p *webhook.Plan) error {
-	if p.Disabled == nil || d.do != webhook.Replay || d.output == "json" {
+func (d *actionCommand) warnIfDisabled(key cluster.Key, p *webhook.Plan) error {
+	if p.Disabled == nil || d.action != webhook.Replay || d.output == "json" {
 		return nil
 	}
 	_, err := fmt.Fprintf(d.stdout, "nothing will be sent while %s is disabled (%s); enable it with: drm retry %[1]s\n", key, term.Plain(p.Disabled.Reason))
 	return err
 }
 
-// undone says of an ask that was not done who holds the webhook and how that fares, or why nobody holds it.
-func (o *operator) undone(ctx context.Context, key cluster.Key, err error) error {
-	h, lookErr := o.report(context.WithoutCancel(ctx), key)
-	if lookErr != nil {
-		return errors.Join(err, lookErr)
+// explainUnanswered says of an ask that was not done who holds the webhook and how that fares, or why nobody holds it.
+func (o *operator) explainUnanswered(ctx context.Context, key cluster.Key, err error) error {
+	h, readErr := o.readReport(context.WithoutCancel(ctx), key)
+	if readErr != nil {
+		return errors.Join(err, readErr)
 	}
 	if why := h.Reason(); why != "" {
 		return fmt.Errorf("%w; %s is %s: %s", err, key, h.State, why)
@@ -361,8 +362,8 @@ func (o *operator) undone(ctx context.Context, key cluster.Key, err error) error
 	return err
 }
 
-// preview shows what would be done.
-func (d *decision) preview(p *webhook.Plan) error {
+// printPreview shows what would be done.
+func (d *actionCommand) printPreview(p *webhook.Plan) error {
 	if d.output == "json" {
 		return d.print(p, nil)
 	}
@@ -374,27 +375,27 @@ func (d *decision) preview(p *webhook.Plan) error {
 	if _, err := fmt.Fprintf(d.stdout, "would %s %s\n", verb, term.Count(len(p.Events), "event")); err != nil || len(p.Events) == 0 {
 		return err
 	}
-	_, err := d.stdout.Write(d.table(eventRows(p.Events)))
+	_, err := d.stdout.Write(d.formatTable(eventRows(p.Events)))
 	return err
 }
 
-// tellDone says what was done.
-func (d *decision) tellDone(all decided) error {
+// printResult says what was done.
+func (d *actionCommand) printResult(result actionResult) error {
 	if d.output == "json" {
-		return d.print(all, nil)
+		return d.print(result, nil)
 	}
-	said := fmt.Sprintf("%s to be sent now", term.Count(all.Done, "event"))
+	msg := fmt.Sprintf("%s to be sent now", term.Count(result.Done, "event"))
 	switch {
-	case all.Disabled != nil && d.do == webhook.Replay:
-		said = term.Count(max(all.Done, all.Again), "event") + " queued"
-	case all.Until != "":
-		said = fmt.Sprintf("what comes after %s, up to %s, is sent again: %s, as far as it is wanted", all.After, all.Until, term.Count(all.Again, "event"))
-	case all.After != "":
-		said = fmt.Sprintf("what comes after %s is sent again: %s, as far as it is wanted", all.After, term.Count(all.Again, "event"))
-	case d.do == webhook.Drop:
-		said = term.Count(all.Done, "event") + " forgotten"
+	case result.Disabled != nil && d.action == webhook.Replay:
+		msg = term.Count(max(result.Done, result.Again), "event") + " queued"
+	case result.Until != "":
+		msg = fmt.Sprintf("what comes after %s, up to %s, is sent again: %s, as far as it is wanted", result.After, result.Until, term.Count(result.Again, "event"))
+	case result.After != "":
+		msg = fmt.Sprintf("what comes after %s is sent again: %s, as far as it is wanted", result.After, term.Count(result.Again, "event"))
+	case d.action == webhook.Drop:
+		msg = term.Count(result.Done, "event") + " forgotten"
 	}
-	_, err := fmt.Fprintln(d.stdout, said)
+	_, err := fmt.Fprintln(d.stdout, msg)
 	return err
 }
 
@@ -412,19 +413,20 @@ func newTest(p process) *cobra.Command {
 		Example: "  drm test webhook/shop\n  drm test webhook/shop --type order.paid --data '{\"amount\": 12}'",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			key, err := o.keyOfKind(args[0], webhook.Kind, "deliver events")
+			key, err := o.parseKeyOfKind(args[0], webhook.Kind, "deliver events")
 			if err != nil {
 				return err
 			}
-			if event.Data = json.RawMessage(data); !json.Valid(event.Data) {
-				return exits(exitUsage, errors.New(`--data is not JSON; put text in double quotes, such as '"hello"'`))
+			event.Data = json.RawMessage(data)
+			if !json.Valid(event.Data) {
+				return withExitCode(exitUsage, errors.New(`--data is not JSON; put text in double quotes, such as '"hello"'`))
 			}
-			return o.do(func(ctx context.Context) error { return o.sendTestEvent(ctx, key, event, timeout) })
+			return o.withEtcd(func(ctx context.Context) error { return o.sendTestEvent(ctx, key, event, timeout) })
 		},
 	}
 	f := cmd.Flags()
-	o.define(f)
-	o.defineOutput(f)
+	o.defineFlags(f)
+	o.defineOutputFlag(f)
 	f.StringVar(&event.Type, "type", "drm.test", "the event's type")
 	f.StringVar(&data, "data", `{"test":true}`, "the event's data, as JSON")
 	f.DurationVar(&timeout, "timeout", 20*time.Second, "how long to wait for the holder and the receiver")
@@ -433,26 +435,26 @@ func newTest(p process) *cobra.Command {
 
 // sendTestEvent prints the receiver's answer, and returns an error unless the receiver took the event.
 func (o *operator) sendTestEvent(ctx context.Context, key cluster.Key, event webhook.TestEvent, timeout time.Duration) error {
-	h, err := o.report(ctx, key)
+	h, err := o.readReport(ctx, key)
 	if err != nil {
 		return err
 	}
 	if h.Pending != nil && h.Pending.Reason != cluster.UnheldWaiting {
 		return fmt.Errorf("nothing was sent: nobody holds %s: %s", key, h.Reason())
 	}
-	within, cancel := context.WithTimeout(ctx, timeout)
+	timeoutCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	result, err := o.webhooks().Test(within, key.ID, event)
+	result, err := o.webhooks().Test(timeoutCtx, key.ID, event)
 	switch {
 	case errors.Is(err, state.ErrUnanswered):
-		return o.undone(ctx, key, err)
+		return o.explainUnanswered(ctx, key, err)
 	case err != nil:
 		return err
 	case o.output == "json":
 		err = o.print(result, nil)
 	default:
-		rows := [][]string{{"event", result.ID}, {"status", status(result.Status)}, {"took", result.Took}, {"answer", result.Response}}
-		_, err = o.stdout.Write(o.prose(rows))
+		rows := [][]string{{"event", result.ID}, {"status", formatStatus(result.Status)}, {"took", result.Took}, {"answer", result.Response}}
+		_, err = o.stdout.Write(o.formatWrappedTable(rows))
 	}
 	if err == nil && !result.Delivered {
 		err = errors.New("not delivered: " + term.Plain(result.Error))

@@ -30,21 +30,21 @@ import (
 )
 
 func newWorker(p process) *cobra.Command {
-	s := &settings{etcdSettings: etcdSettings{env: variables(p.env)}}
+	s := &settings{etcdSettings: etcdSettings{env: parseEnv(p.env)}}
 	cmd := &cobra.Command{
 		Use:         "worker",
 		Short:       "The part of a node that holds resources; started by drm run",
 		Hidden:      true,
 		Args:        cobra.NoArgs,
-		Annotations: map[string]string{daemon: "true"},
+		Annotations: map[string]string{daemonAnnotation: "true"},
 		RunE: func(*cobra.Command, []string) error {
 			if s.guardFD == 0 {
-				return exits(exitUsage, errors.New("drm worker is started by drm run only"))
+				return withExitCode(exitUsage, errors.New("drm worker is started by drm run only"))
 			}
 			return runWorker(p, s, func(w *worker) error { return w.openForKinds(term.Raw(p.stdout)) })
 		},
 	}
-	s.define(cmd.Flags())
+	s.defineFlags(cmd.Flags())
 	return cmd
 }
 
@@ -54,7 +54,7 @@ type worker struct {
 	member *node.Node
 	gc     *footprint.GCTuner
 	guard  *supervise.Pipe
-	port
+	listeners
 
 	leaving    context.Context // ends when the node is to leave
 	onOrphaned func()          // called when the supervisor is gone
@@ -63,7 +63,7 @@ type worker struct {
 // runWorker runs the worker until it is asked to end, by a signal or by the end of its supervisor. open opens the node
 // and adds its handlers.
 func runWorker(p process, s *settings, open func(*worker) error) (err error) {
-	n, err := openNode(p, s)
+	n, err := newNodeProcess(p, s)
 	if err != nil {
 		return err
 	}
@@ -71,35 +71,35 @@ func runWorker(p process, s *settings, open func(*worker) error) (err error) {
 	logs.CaptureLibraries(n.log.Handler())
 	gone, release, err := supervise.OpenLifeline(s.lifelineFD)
 	if err != nil {
-		return exits(exitError, err)
+		return withExitCode(exitError, err)
 	}
 	defer release()
 	guard, err := supervise.OpenPipe(s.guardFD)
 	if err != nil {
-		return exits(exitError, err)
+		return withExitCode(exitError, err)
 	}
 	guard.Tell(cluster.Guarded{}) // from now on signals do what they should, and the supervisor may pass them on
 	leaving, drain := context.WithCancel(context.Background())
 	defer drain()
 	w := &worker{nodeProcess: n, gc: footprint.NewGCTuner(), guard: guard, leaving: leaving, onOrphaned: func() {}}
-	if err := w.openPort(); err != nil {
+	if err := w.openListeners(); err != nil {
 		return err
 	}
-	defer w.closePort()
+	defer w.closeListeners()
 	if err := open(w); err != nil {
-		return exits(exitConfig, err)
+		return withExitCode(exitConfig, err)
 	}
 	defer w.member.Close()
 	err = w.serve(p.signals, gone, drain)
 	if coded := new(codedError); errors.As(err, &coded) {
-		return exits(coded.code, err)
+		return withExitCode(coded.code, err)
 	}
-	return exits(exitError, err)
+	return withExitCode(exitError, err)
 }
 
 // openForKinds opens the node of drm run, with the built-in kinds.
 func (w *worker) openForKinds(stdout io.Writer) error {
-	if err := w.open(func(*slog.Logger) func(cluster.Guarded) { return w.guard.Next().Tell }, 0); err != nil {
+	if err := w.openNode(func(*slog.Logger) func(cluster.Guarded) { return w.guard.Next().Tell }, 0); err != nil {
 		return err
 	}
 	resources.KeepFiles(w.envFile)
@@ -113,21 +113,21 @@ func (w *worker) openForKinds(stdout io.Writer) error {
 	return nil
 }
 
-// open opens the node as the flags say. The arguments are those of node.Config.
-func (w *worker) open(newGuard func(*slog.Logger) func(cluster.Guarded), stopGrace time.Duration) error {
-	cfg, err := w.etcd(w.log)
+// openNode opens the node as the flags say. The arguments are those of node.Config.
+func (w *worker) openNode(newGuard func(*slog.Logger) func(cluster.Guarded), stopGrace time.Duration) error {
+	cfg, err := w.etcdConfig(w.log)
 	if err != nil {
 		return err
 	}
-	cfg.TendEvery = tendEvery
+	cfg.TendEvery = memberPollInterval
 	warnings := func() []string { return w.member.AccessWarnings(w.listener.Addr()) }
 	etcdExpiry := func() time.Time { return w.member.Etcd().CertificateExpiry() }
 	w.member, err = node.Open(context.Background(), node.Config{
 		Self: cluster.Node{
-			ID: w.node, Zone: w.zone, Labels: w.labels, Capacity: w.capacity, Weight: w.weight, NoBalance: w.balance == "off", Address: w.address(),
+			ID: w.node, Zone: w.zone, Labels: w.labels, Capacity: w.capacity, Weight: w.weight, NoBalance: w.balance == "off", Address: w.advertisedAddress(),
 		},
-		Etcd: cfg, WaitForEtcd: newWaitPolicy(cfg, w.etcdPatience),
-		TTL: w.ttl, TakeoverSlack: w.slack(), DrainTimeout: w.drainTimeout, StopGrace: stopGrace,
+		Etcd: cfg, WaitForEtcd: newWaitPolicy(cfg, w.etcdWait),
+		TTL: w.ttl, TakeoverSlack: w.effectiveSlack(), DrainTimeout: w.drainTimeout, StopGrace: stopGrace,
 		Log: slog.New(w.handler), Hosts: w.hosts, Environment: w.environment, Access: w.AccessOptions, Dev: w.dev,
 		Routes:   []server.Route{diagnose.ConditionRoute(w.sharedFlags, warnings, w.AccessOptions, etcdExpiry)},
 		NewGuard: newGuard,
@@ -140,11 +140,11 @@ func (w *worker) open(newGuard func(*slog.Logger) func(cluster.Guarded), stopGra
 }
 
 // serve runs the node and the HTTP servers until the node has left. drain ends w.leaving.
-func (w *worker) serve(signals <-chan os.Signal, gone <-chan struct{}, drain func()) error {
-	serving, shut := context.WithCancel(context.Background())
+func (w *worker) serve(signals <-chan os.Signal, supervisorGone <-chan struct{}, drain func()) error {
+	serving, stopServers := context.WithCancel(context.Background())
 	var servers sync.WaitGroup
 	defer servers.Wait()
-	defer shut()
+	defer stopServers()
 	failed := make(chan error, 3)
 	servers.Go(func() { w.gc.Run(serving) })
 	if w.listener != nil {
@@ -159,20 +159,20 @@ func (w *worker) serve(signals <-chan os.Signal, gone <-chan struct{}, drain fun
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- w.member.Run(w.leaving) }()
-	var broken error
-	for asked := 0; ; {
+	var serverErr error
+	for stopRequests := 0; ; {
 		select {
 		case err := <-ended:
 			if errors.Is(err, cluster.ErrDuplicate) {
 				err = fmt.Errorf("%w; give this one another --node", err)
 			}
-			return errors.Join(broken, err)
+			return errors.Join(serverErr, err)
 		case err := <-failed:
 			w.log.Error("a part of the node ended; leaving", "err", err)
-			broken = err
+			serverErr = err
 			drain()
-		case <-gone:
-			gone = nil
+		case <-supervisorGone:
+			supervisorGone = nil
 			w.log.Warn("the supervisor is gone; leaving")
 			w.onOrphaned()
 			drain()
@@ -181,7 +181,7 @@ func (w *worker) serve(signals <-chan os.Signal, gone <-chan struct{}, drain fun
 				w.reload(w.member.Etcd())
 				continue
 			}
-			if asked++; asked == 2 {
+			if stopRequests++; stopRequests == 2 {
 				servers.Go(func() { _ = w.member.Close() }) // stops everything at once; Run returns
 			}
 			drain()
@@ -189,29 +189,31 @@ func (w *worker) serve(signals <-chan os.Signal, gone <-chan struct{}, drain fun
 	}
 }
 
-// port is where a node is reached over HTTP.
-type port struct {
+// listeners is where a node is reached over HTTP.
+type listeners struct {
 	listener      net.Listener // nil: there is none
 	probeListener net.Listener // nil: there is none
 }
 
-// openPort begins to listen.
-func (w *worker) openPort() (err error) {
-	if w.listens() {
-		if w.listener, err = net.Listen("tcp", w.listen); err != nil {
-			return exits(exitError, fmt.Errorf("serve HTTP: %w; choose another address with --listen", err))
+// openListeners begins to listen.
+func (w *worker) openListeners() (err error) {
+	if w.servesHTTP() {
+		w.listener, err = net.Listen("tcp", w.listen)
+		if err != nil {
+			return withExitCode(exitError, fmt.Errorf("serve HTTP: %w; choose another address with --listen", err))
 		}
 	}
 	if w.probeListen != "" {
-		if w.probeListener, err = net.Listen("tcp", w.probeListen); err != nil {
-			return exits(exitError, fmt.Errorf("serve metrics: %w; choose another address with --metrics-listen", err))
+		w.probeListener, err = net.Listen("tcp", w.probeListen)
+		if err != nil {
+			return withExitCode(exitError, fmt.Errorf("serve metrics: %w; choose another address with --metrics-listen", err))
 		}
 		w.log.Info("health and metrics are everybody's", "at", w.probeListener.Addr().String())
 	}
 	return nil
 }
 
-func (w *worker) closePort() {
+func (w *worker) closeListeners() {
 	if w.listener != nil {
 		w.listener.Close()
 	}
@@ -220,8 +222,8 @@ func (w *worker) closePort() {
 	}
 }
 
-// address is where others reach this node's HTTP server: where the operator says, else as far as can be told from here.
-func (w *worker) address() string {
+// advertisedAddress is where others reach this node's HTTP server: where the operator says, else as far as can be told from here.
+func (w *worker) advertisedAddress() string {
 	if w.listener == nil {
 		return ""
 	}

@@ -24,14 +24,14 @@ func TestPortIsGuarded(t *testing.T) {
 	if err := os.WriteFile(access, []byte("oncall operate hush-hush-hush-hush\nnodes operate hush-hush-hush-nodes\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s := newSite(t)
+	s := newTestCluster(t)
 	s.start("a --metrics-listen 127.0.0.1:0 --access-file " + access + " --listen-cert " + ca.Cert("node") + " --listen-key " + ca.Key("node"))
 	s.put("websocket", "feed", "")
 	s.put("websocket", "thief", `, "headers": {"X-Stolen": {"from_file": "`+access+`"}}`)
-	s.open(1)
+	s.awaitConnections(1)
 
 	send := func(env ...string) (int, string) {
-		code, stdout, stderr := call(append(env, s.env...), "send", "websocket/feed", "hello", "--node-cacert", ca.Cert("ca"))
+		code, stdout, stderr := callDRM(append(env, s.env...), "send", "websocket/feed", "hello", "--node-cacert", ca.Cert("ca"))
 		return code, stdout + stderr
 	}
 	if code, said := send(); code == exitOK || !strings.Contains(said, "say who you are") {
@@ -57,7 +57,7 @@ func TestPortIsGuarded(t *testing.T) {
 		t.Errorf("the log says:\n%s", log)
 	}
 	for deadline := time.Now().Add(time.Minute); ; {
-		_, stdout, _ := call(s.env, "get", "websocket/thief")
+		_, stdout, _ := callDRM(s.env, "get", "websocket/thief")
 		if strings.Contains(stdout, "one of this node's own files") {
 			return
 		}
@@ -83,8 +83,8 @@ func TestAddressForOtherNodes(t *testing.T) {
 		"": "127.0.0.1:" + number, "10.0.0.7": "10.0.0.7:" + number, "fd00::7": "[fd00::7]:" + number, "[fd00::7]": "[fd00::7]:" + number,
 		"a.example.com": "a.example.com:" + number, "a.example.com:443": "a.example.com:443", "[fd00::7]:443": "[fd00::7]:443",
 	} {
-		w := &worker{nodeProcess: &nodeProcess{settings: &settings{portSettings: portSettings{advertise: advertise}}}, port: port{listener: listener}}
-		if got := w.address(); got != want {
+		w := &worker{nodeProcess: &nodeProcess{settings: &settings{httpSettings: httpSettings{advertise: advertise}}}, listeners: listeners{listener: listener}}
+		if got := w.advertisedAddress(); got != want {
 			t.Errorf("--advertise %q: %s, want %s", advertise, got, want)
 		}
 	}

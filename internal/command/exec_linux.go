@@ -28,12 +28,12 @@ type SignalError syscall.Signal
 
 func (e SignalError) Error() string { return syscall.Signal(e).String() }
 
-// maxTries is how often the lock is tried while etcd gives no result. With --once-in, no other machine would make up for
+// maxLockAttempts is how often the lock is tried while etcd gives no result. With --once-in, no other machine would make up for
 // the run.
-const maxTries = 3
+const maxLockAttempts = 3
 
-// endingSignals end the wait for the lock, and a schedule.
-var endingSignals = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT}
+// terminationSignals end the wait for the lock, and a schedule.
+var terminationSignals = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT}
 
 // Exec is the worker of drm exec. It takes over the signals of the process.
 type Exec struct {
@@ -51,13 +51,13 @@ type Exec struct {
 	// Warn prints a line for the user at the terminal.
 	Warn func(string)
 
-	node     *node.Node
-	terminal Terminal
-	signals  chan os.Signal
-	waiting  context.Context // ends when no further command may start
-	endWait  context.CancelCauseFunc
-	stopping context.Context // ends when the grace period begins
-	stop     context.CancelFunc
+	node       *node.Node
+	terminal   Terminal
+	signals    chan os.Signal
+	waiting    context.Context // ends when no further command may start
+	cancelWait context.CancelCauseFunc
+	stopping   context.Context // ends when the grace period begins
+	stop       context.CancelFunc
 
 	mu      sync.Mutex // orders signals and starts
 	running *supervise.Command
@@ -69,7 +69,7 @@ func (e *Exec) CatchSignals(signals chan os.Signal, supervisorGone <-chan struct
 	e.terminal, e.signals = OpenTerminal(os.Getppid()), signals
 	signal.Notify(e.signals, supervise.WrapperSignals()...)
 	signal.Ignore(syscall.SIGTTOU)
-	e.waiting, e.endWait = context.WithCancelCause(context.Background())
+	e.waiting, e.cancelWait = context.WithCancelCause(context.Background())
 	e.stopping, e.stop = context.WithCancel(context.Background())
 	go func() {
 		for signals := MergeTerms(e.signals); ; {
@@ -95,8 +95,8 @@ func (e *Exec) handleSignal(s syscall.Signal) {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if slices.Contains(endingSignals, os.Signal(s)) && !slices.Contains(e.Ignored, os.Signal(s)) {
-		e.endWait(SignalError(s))
+	if slices.Contains(terminationSignals, os.Signal(s)) && !slices.Contains(e.Ignored, os.Signal(s)) {
+		e.cancelWait(SignalError(s))
 	}
 	if s == syscall.SIGTERM {
 		if e.stopping.Err() == nil {
@@ -149,7 +149,7 @@ func (e *Exec) runLocked(wait time.Duration) (err error) {
 			return err
 		}
 	}
-	for range maxTries {
+	for range maxLockAttempts {
 		if err = locks.TryLock(e.waiting, e.Name, run); decided() {
 			break
 		}
@@ -160,7 +160,7 @@ func (e *Exec) runLocked(wait time.Duration) (err error) {
 func (e *Exec) runScheduled(ctx context.Context, due time.Time) error {
 	err := e.runCommand(ctx, "DRM_SCHEDULED="+due.Format(time.RFC3339))
 	if errors.Is(err, ExitError(syscall.SIGINT)) && e.terminal.InForeground() { // Ctrl-C, while the run had the terminal
-		e.endWait(SignalError(syscall.SIGINT))
+		e.cancelWait(SignalError(syscall.SIGINT))
 	}
 	if err != nil && e.waiting.Err() != nil {
 		return ctx.Err() // recorded as interrupted
@@ -173,7 +173,7 @@ func (e *Exec) runCommand(ctx context.Context, variables ...string) error {
 	lock := e.node.Control().EnclosingLock(ctx, e.Name)
 	epoch := fmt.Sprint("DRM_EPOCH=", lock.Epoch)
 	cmd := newCmd(e.Argv, append(variables, epoch)...)
-	if e.Schedule == nil && e.terminal.lendAtStart(cmd) { // Ctrl-C must end a schedule, not only one run
+	if e.Schedule == nil && e.terminal.setForegroundAtStart(cmd) { // Ctrl-C must end a schedule, not only one run
 		defer e.terminal.Reclaim()
 	}
 	var status syscall.WaitStatus
@@ -203,7 +203,8 @@ func (e *Exec) start(held context.Context, cmd *exec.Cmd, tag string) (_ *superv
 		return nil, context.Cause(e.waiting)
 	}
 	defer supervise.IgnoreDuringStart(e.signals, e.Ignored)()
-	if e.running, err = e.Commands.Start(held, cmd, tag); err != nil {
+	e.running, err = e.Commands.Start(held, cmd, tag)
+	if err != nil {
 		return nil, newStartError(e.Argv[0], err)
 	}
 	return e.running, nil

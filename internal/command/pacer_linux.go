@@ -17,14 +17,14 @@ const (
 	// startsPerCPU is how many more runnable threads a burst of starts may add for each processor without a delay.
 	startsPerCPU = 4
 	// Each runnable thread beyond that delays the next start by delayPerThread, up to maxStartDelay.
-	delayPerThread = 10 * time.Millisecond
-	maxStartDelay  = 250 * time.Millisecond
-	loadPoll       = 4 * time.Millisecond
+	delayPerThread   = 10 * time.Millisecond
+	maxStartDelay    = 250 * time.Millisecond
+	loadPollInterval = 4 * time.Millisecond
 	// burstGap is the time without a start after which a new burst begins.
 	burstGap = time.Second
 	// A start that is delayed for recountAfter makes the pacer count the commands' own threads, which is expensive. That
 	// happens at most once in burstGap.
-	recountAfter = 50 * time.Millisecond
+	recountDelay = 50 * time.Millisecond
 )
 
 // pacer starts few processes at a time. Hundreds of interpreters that start together would leave the worker no
@@ -32,38 +32,38 @@ const (
 // kernel's run queue. The zero value is ready for use.
 type pacer struct {
 	once sync.Once
-	turn chan struct{} // a semaphore, which guards the fields below
+	sem  chan struct{} // a semaphore, which guards the fields below
 
-	lastStart time.Time
-	lastCount time.Time
-	baseline  int // the runnable threads that are not due to this burst
+	lastStartAt time.Time
+	lastCountAt time.Time
+	baseline    int // the runnable threads that are not due to this burst
 }
 
 // admit calls start when it is the caller's turn and the machine has room, unless ctx ends first. isOwn reports
 // whether a process belongs to a command.
 func (p *pacer) admit(ctx context.Context, isOwn func(pid int) bool, start func() error) error {
-	p.once.Do(func() { p.turn = make(chan struct{}, 1) })
+	p.once.Do(func() { p.sem = make(chan struct{}, 1) })
 	select {
-	case p.turn <- struct{}{}:
-		defer func() { <-p.turn }()
+	case p.sem <- struct{}{}:
+		defer func() { <-p.sem }()
 	case <-ctx.Done():
 	}
 	for ctx.Err() == nil {
 		if p.hasRoom(countRunnable(), func() int { return countRunnableOf(isOwn) }) {
-			p.lastStart = time.Now()
+			p.lastStartAt = time.Now()
 			return start()
 		}
-		_ = times.Pause(ctx, loadPoll) // the loop looks at ctx
+		_ = times.Pause(ctx, loadPollInterval) // the loop looks at ctx
 	}
 	return ctx.Err()
 }
 
 func (p *pacer) hasRoom(runnable int, countOwn func() int) bool {
-	waited := time.Since(p.lastStart)
+	waited := time.Since(p.lastStartAt)
 	if waited >= burstGap || runnable < p.baseline {
 		p.baseline = runnable
-	} else if waited >= recountAfter && time.Since(p.lastCount) >= burstGap { // other programs may have become busy
-		p.baseline, p.lastCount = max(p.baseline, runnable-countOwn()), time.Now()
+	} else if waited >= recountDelay && time.Since(p.lastCountAt) >= burstGap { // other programs may have become busy
+		p.baseline, p.lastCountAt = max(p.baseline, runnable-countOwn()), time.Now()
 	}
 	excess := runnable - p.baseline - startsPerCPU*runtime.GOMAXPROCS(0)
 	return waited >= min(time.Duration(excess)*delayPerThread, maxStartDelay)

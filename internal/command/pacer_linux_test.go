@@ -19,7 +19,7 @@ func TestPacerDelaysStartsByTheLoadThatTheyAdd(t *testing.T) {
 			{busy, busy, 0},
 			{room, busy, 0},
 			{room + 3, busy, 3 * delayPerThread},
-			{room + 50, busy + 50, recountAfter},
+			{room + 50, busy + 50, recountDelay},
 			{room + 50, busy + 50, 0},
 			{room + 1000, busy, maxStartDelay},
 		} {
@@ -27,7 +27,7 @@ func TestPacerDelaysStartsByTheLoadThatTheyAdd(t *testing.T) {
 			for !p.hasRoom(c.runnable, func() int { return c.runnable - c.foreign }) {
 				time.Sleep(time.Millisecond)
 			}
-			p.lastStart = time.Now()
+			p.lastStartAt = time.Now()
 			if got := time.Since(began); got != c.delay {
 				t.Errorf("with %d runnable threads a start waits %v, want %v", c.runnable, got, c.delay)
 			}

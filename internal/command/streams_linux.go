@@ -81,8 +81,8 @@ const (
 	// A command that floods $DRM_SAVE must use up neither the worker's processor time nor etcd's space.
 	readBytesPerSecond = 2 << 20
 	saveBytesPerSecond = 64 << 10
-	minReadPause       = time.Millisecond
-	minSavePause       = 100 * time.Millisecond
+	minReadInterval    = time.Millisecond
+	minSaveInterval    = 100 * time.Millisecond
 )
 
 var (
@@ -93,14 +93,14 @@ var (
 // saveCursors saves the objects that arrive on from, one write at a time and always the newest. It returns when from is
 // finished and the last object is saved, or the right has ended. It calls onSave with the result of each write, and stop
 // after invalid input.
-func saveCursors(right context.Context, r *drm.Resource, from io.Reader, onSave func(error), stop func()) error {
+func saveCursors(held context.Context, r *drm.Resource, from io.Reader, onSave func(error), stop func()) error {
 	newest := make(chan json.RawMessage, 1)
-	reading, endReading := context.WithCancel(right)
+	reading, endReading := context.WithCancel(held)
 	var readErr error
 	go func() {
 		defer endReading()
 		defer close(newest)
-		readErr = readCursors(pacedReader{right, from}, func(value json.RawMessage) {
+		readErr = readCursors(pacedReader{held, from}, func(value json.RawMessage) {
 			select {
 			case <-newest:
 			default:
@@ -113,13 +113,13 @@ func saveCursors(right context.Context, r *drm.Resource, from io.Reader, onSave 
 	}()
 	w := cursorWriter{resource: r, onSave: onSave}
 	for value := range newest {
-		pause := max(minSavePause, time.Duration(len(value))*time.Second/saveBytesPerSecond)
-		w.save(right, value)
+		pause := max(minSaveInterval, time.Duration(len(value))*time.Second/saveBytesPerSecond)
+		w.save(held, value)
 		for times.Pause(reading, pause) == nil && w.err != nil && len(newest) == 0 {
-			w.save(right, value)
+			w.save(held, value)
 		}
 	}
-	if right.Err() != nil {
+	if held.Err() != nil {
 		return nil // the next holder loads an older value, as after a crash
 	}
 	return cmp.Or(w.err, readErr)
@@ -184,7 +184,7 @@ func (r pacedReader) Read(b []byte) (int, error) {
 	if n > 0 {
 		rate := time.Duration(readBytesPerSecond / pausedReaders.Add(1))
 		defer pausedReaders.Add(-1)
-		_ = times.Pause(r.ctx, max(minReadPause, time.Duration(n)*time.Second/rate))
+		_ = times.Pause(r.ctx, max(minReadInterval, time.Duration(n)*time.Second/rate))
 	}
 	return n, err
 }
@@ -194,8 +194,8 @@ const (
 	maxLineBytes = 4096
 	// shownLineLength is how much of the masked line goes into the status.
 	shownLineLength = 300
-	// stderrPatience is how long the end of a run waits for a standard error that blocks.
-	stderrPatience = time.Second
+	// stderrTimeout is how long the end of a run waits for a standard error that blocks.
+	stderrTimeout = time.Second
 )
 
 var (
@@ -250,7 +250,7 @@ func (r *stderrRelay) awaitLastLine(ctx context.Context, savePath string) string
 	select {
 	case <-r.done:
 	case <-ctx.Done():
-	case <-time.After(stderrPatience):
+	case <-time.After(stderrTimeout):
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// foregroundPoll is how often a command that waits for the terminal looks whether drm has got the foreground.
-	foregroundPoll = 200 * time.Millisecond
+	// foregroundPollInterval is how often a command that waits for the terminal looks whether drm has got the foreground.
+	foregroundPollInterval = 200 * time.Millisecond
 
 	suspendRefusal = "drm exec can't be suspended, because every other machine would wait for it; Ctrl-C ends the command"
 )
@@ -58,8 +58,8 @@ func (t Terminal) Reclaim() {
 	}
 }
 
-// lendAtStart makes cmd start in the foreground, and reports true, if drm has the foreground and is not in a pipeline.
-func (t Terminal) lendAtStart(cmd *exec.Cmd) bool {
+// setForegroundAtStart makes cmd start in the foreground, and reports true, if drm has the foreground and is not in a pipeline.
+func (t Terminal) setForegroundAtStart(cmd *exec.Cmd) bool {
 	lend := t.InForeground() && foregroundOf(unix.Stdin) == t.job && foregroundOf(unix.Stdout) == t.job
 	cmd.SysProcAttr = &syscall.SysProcAttr{Foreground: lend, Ctty: t.fd}
 	return lend
@@ -107,7 +107,7 @@ func (t Terminal) awaitForeground(ctx context.Context, c *supervise.Command, war
 			warn("the command holds its lock and waits for the terminal; bring it to the foreground with fg")
 		}
 		select {
-		case <-time.After(foregroundPoll):
+		case <-time.After(foregroundPollInterval):
 		case <-ctx.Done():
 			return false
 		}

@@ -92,10 +92,12 @@ func (w *Work) start(ctx context.Context, r *drm.Resource, in input) (_ *process
 	}
 	defer stdin.Close()
 	p := new(process)
-	if p.saves, err = openPipe(); err != nil {
+	p.saves, err = openPipe()
+	if err != nil {
 		return nil, err
 	}
-	if p.stderr, err = openPipe(); err != nil {
+	p.stderr, err = openPipe()
+	if err != nil {
 		p.saves.close()
 		return nil, err
 	}
@@ -103,7 +105,8 @@ func (w *Work) start(ctx context.Context, r *drm.Resource, in input) (_ *process
 	tag := "DRM_RESOURCE=" + r.Kind + "/" + r.ID
 	cmd := newCmd(w.Argv, tag, fmt.Sprint("DRM_EPOCH=", r.Epoch), "DRM_SAVE="+p.saves.path())
 	cmd.Stdin, cmd.Stderr = stdin, p.stderr.writer
-	if p.Command, err = w.Commands.Start(cluster.RightOf(ctx), cmd, tag); err != nil {
+	p.Command, err = w.Commands.Start(cluster.RightOf(ctx), cmd, tag)
+	if err != nil {
 		p.saves.close()
 		p.stderr.close()
 		return nil, cmp.Or(ctx.Err(), newStartError(w.Argv[0], err))

@@ -19,7 +19,7 @@ func TestBoardTellsKindsApart(t *testing.T) {
 	for i, kind := range []string{"webhook", "websocket", "websocket"} {
 		id := []string{"shop", "shop", "till"}[i]
 		record := map[string]any{"kind": kind, "resource": id, "epoch": float64(i + 1), "reason": "new"}
-		b.started(nodeLine{node: &devNode{name: b.nodes[i/2]}, record: record})
+		b.handleStarted(nodeLine{node: &devNode{name: b.nodes[i/2]}, record: record})
 	}
 	want := []string{"  node-1    2  webhook/shop websocket/shop", "  node-2    1  websocket/till"}
 	if got := b.summary(); !slices.Equal(got, want) {
@@ -36,9 +36,9 @@ func TestBoardKeepsPidsInSight(t *testing.T) {
 	})
 	for i, key := range []cluster.Key{{Kind: "websocket", ID: "till"}, trim.Key} {
 		record := map[string]any{"kind": key.Kind, "resource": key.ID, "epoch": float64(i + 1), "reason": "new"}
-		b.started(nodeLine{node: &devNode{name: "node-1"}, record: record})
+		b.handleStarted(nodeLine{node: &devNode{name: "node-1"}, record: record})
 	}
-	b.died("node-2", 0)
+	b.recordExit("node-2", 0)
 	want := []string{
 		"  NODE      WORKER  SUPERVISOR  HOLDS",
 		"  node-1    4711    4710        1  websocket/till",
@@ -55,7 +55,7 @@ func TestBoardKnowsNodesBeside(t *testing.T) {
 	b := newBoard(term.NewScreen(&said), nil, []string{"node-1"}, func(string) (worker, supervisor int) { return 2, 1 })
 	key := cluster.Key{Kind: "websocket", ID: "till"}
 	started := func(epoch float64) {
-		b.started(nodeLine{node: &devNode{name: "node-1"}, record: map[string]any{"kind": key.Kind, "resource": key.ID, "epoch": epoch, "reason": "handoff"}})
+		b.handleStarted(nodeLine{node: &devNode{name: "node-1"}, record: map[string]any{"kind": key.Kind, "resource": key.ID, "epoch": epoch, "reason": "handoff"}})
 	}
 	expect := func(want ...string) {
 		t.Helper()
@@ -64,12 +64,12 @@ func TestBoardKnowsNodesBeside(t *testing.T) {
 		}
 	}
 	started(1)
-	b.beside([]string{"extra"}, map[cluster.Key]claimOf{key: {cluster.ClaimValue{Node: "extra", From: "node-1"}, 2}, trim.Key: {cluster.ClaimValue{Node: "extra"}, 3}})
+	b.updateExternal([]string{"extra"}, map[cluster.Key]externalClaim{key: {cluster.ClaimValue{Node: "extra", From: "node-1"}, 2}, trim.Key: {cluster.ClaimValue{Node: "extra"}, 3}})
 	expect("  node-1    2       1           0  ", "  extra     -       -           1  websocket/till")
-	b.beside([]string{"extra"}, nil)
+	b.updateExternal([]string{"extra"}, nil)
 	started(4)
 	expect("  node-1    2       1           1  websocket/till", "  extra     -       -           0  ")
-	b.beside(nil, nil)
+	b.updateExternal(nil, nil)
 	expect("  node-1    2       1           1  websocket/till")
 	if told := said.String(); !strings.Contains(told, "node-1 → extra  handoff  (epoch 2)") || !strings.Contains(told, "extra → node-1  handoff  (epoch 4)") {
 		t.Errorf("it told %s", told)
@@ -85,18 +85,18 @@ func TestCrashSummaryCountsTakeovers(t *testing.T) {
 		claim := func(node, reason string, ids ...string) {
 			for _, id := range ids {
 				epoch++
-				b.follow(cluster.Key{Kind: "websocket", ID: id})
+				b.trackSockets(cluster.Key{Kind: "websocket", ID: id})
 				line := nodeLine{node: &devNode{name: node}, record: map[string]any{"kind": "websocket", "resource": id, "epoch": float64(epoch), "reason": reason}}
 				if logFirst {
-					b.started(line)
+					b.handleStarted(line)
 				}
 				if reason != cluster.ChangeNew {
-					b.socket(feedEvent{id: id, at: time.Now()})
+					b.handleSocket(feedEvent{id: id, at: time.Now()})
 				}
-				b.socket(feedEvent{id: id, epoch: epoch, open: true, at: time.Now()})
-				b.look(time.Now().Add(time.Second))
+				b.handleSocket(feedEvent{id: id, epoch: epoch, open: true, at: time.Now()})
+				b.handleTick(time.Now().Add(time.Second))
 				if !logFirst {
-					b.started(line)
+					b.handleStarted(line)
 				}
 			}
 		}
@@ -104,9 +104,9 @@ func TestCrashSummaryCountsTakeovers(t *testing.T) {
 		claim("b", cluster.ChangeNew, "5")
 		claim("b", cluster.ChangeHandOff, "1", "2")
 		claim("b", cluster.ChangeTakeover, "3")
-		b.died("a", 0)
+		b.recordExit("a", 0)
 		claim("b", cluster.ChangeTakeover, "5", "4") // 5 had been handed to a, which died before starting it
-		b.look(time.Now().Add(time.Second))
+		b.handleTick(time.Now().Add(time.Second))
 		if got := out.String(); !strings.Contains(got, "ALL 3 WEBSOCKETS OF a ") {
 			t.Errorf("log first: %t\n%s", logFirst, got)
 		}

@@ -47,11 +47,11 @@ type Options struct {
 	LogLevel           string
 }
 
-// dev is a dev cluster. Its loop owns everything here.
-type dev struct {
+// devCluster is a dev cluster. Its loop owns everything here.
+type devCluster struct {
 	Options
 	etcdAddress string
-	began       time.Time
+	startedAt   time.Time
 	screen      *term.Screen
 	etcd        *devEtcd
 	control     *control.Etcd
@@ -59,10 +59,10 @@ type dev struct {
 	board       *board
 	launcher    *launcher
 	nodes       []*devNode
-	welcomed    bool  // the banner is shown
-	seen        int64 // the revision as of which nodes beside this cluster's are known
+	bannerShown bool  // the banner is shown
+	externalRev int64 // the revision as of which nodes beside this cluster's are known
 
-	leavingSince time.Time
+	stoppingAt time.Time
 }
 
 // Run runs a cluster and prints what happens, until a signal has ended it.
@@ -71,36 +71,40 @@ func Run(o Options, out io.Writer, signals <-chan os.Signal) error {
 	if err != nil {
 		return fmt.Errorf("find this program: %w", err)
 	}
-	d := &dev{Options: o, began: time.Now(), screen: term.NewScreen(out)}
+	d := &devCluster{Options: o, startedAt: time.Now(), screen: term.NewScreen(out)}
 	if err := d.choosePorts(); err != nil {
 		return err
 	}
-	if d.etcd, err = startEtcd(d.etcdAddress, d.DataDir); err != nil {
+	d.etcd, err = startEtcd(d.etcdAddress, d.DataDir)
+	if err != nil {
 		return err
 	}
 	defer d.etcd.close()
 	etcd := lease.Config{Endpoints: []string{d.etcdAddress}, Log: slog.New(slog.DiscardHandler)}
-	if d.control, err = control.Dial(etcd, control.EtcdOptions{}); err != nil {
+	d.control, err = control.Dial(etcd, control.EtcdOptions{})
+	if err != nil {
 		return err
 	}
 	defer d.control.Close()
-	if d.feed, err = startFeed(feedAddress); err != nil { // it is taken; any other will do
+	d.feed, err = startFeed(feedAddress)
+	if err != nil { // it is taken; any other will do
 		d.feed, err = startFeed("127.0.0.1:0")
 	}
 	if err != nil {
 		return err
 	}
 	defer d.feed.close()
-	d.board = newBoard(d.screen, d.feed, d.names(), d.pids)
-	if d.launcher, err = newLauncher(program, d.nodeFlags()); err != nil {
+	d.board = newBoard(d.screen, d.feed, d.nodeNames(), d.pids)
+	d.launcher, err = newLauncher(program, d.nodeFlags())
+	if err != nil {
 		return err
 	}
 	defer d.launcher.close()
-	return d.loop(signals)
+	return d.run(signals)
 }
 
 // choosePorts finds out, before anything is started, whether all addresses can be had.
-func (d *dev) choosePorts() error {
+func (d *devCluster) choosePorts() error {
 	var held []net.Listener // all together, so that no port is chosen twice
 	defer func() {
 		for _, listener := range held {
@@ -114,7 +118,7 @@ func (d *dev) choosePorts() error {
 					"give --etcd-listen one outside of that", address)
 			}
 		}
-		listener, err := listenFirst(address, flag)
+		listener, err := tryListen(address, flag)
 		if err != nil {
 			return "", err
 		}
@@ -155,8 +159,8 @@ func nthPort(address string, n int) (string, error) {
 	return net.JoinHostPort(host, strconv.Itoa(port)), nil
 }
 
-// listenFirst finds out whether an address can be listened on.
-func listenFirst(address, flag string) (net.Listener, error) {
+// tryListen finds out whether an address can be listened on.
+func tryListen(address, flag string) (net.Listener, error) {
 	listener, err := net.Listen("tcp", address)
 	if err == nil {
 		return listener, nil
@@ -169,7 +173,7 @@ func listenFirst(address, flag string) (net.Listener, error) {
 		address, err, flag)
 }
 
-func (d *dev) names() []string {
+func (d *devCluster) nodeNames() []string {
 	var names []string
 	for _, n := range d.nodes {
 		names = append(names, n.name)
@@ -178,7 +182,7 @@ func (d *dev) names() []string {
 }
 
 // pids are those of a node, 0 for what is not known yet.
-func (d *dev) pids(node string) (worker, supervisor int) {
+func (d *devCluster) pids(node string) (worker, supervisor int) {
 	for _, n := range d.nodes {
 		if n.name == node && n.supervisor != nil {
 			return n.worker, n.supervisor.PID
@@ -188,7 +192,7 @@ func (d *dev) pids(node string) (worker, supervisor int) {
 }
 
 // nodeFlags are the flags of "drm run" that all nodes have.
-func (d *dev) nodeFlags() []string {
+func (d *devCluster) nodeFlags() []string {
 	level := d.LogLevel
 	if logs.Level(level) > slog.LevelInfo {
 		level = "info" // who holds what is known from the log
@@ -199,8 +203,8 @@ func (d *dev) nodeFlags() []string {
 	}
 }
 
-// loop starts the nodes and returns when it was asked to end and all have.
-func (d *dev) loop(signals <-chan os.Signal) error {
+// run starts the nodes and returns when it was asked to end and all have.
+func (d *devCluster) run(signals <-chan os.Signal) error {
 	for _, n := range d.nodes {
 		if err := d.launcher.start(n); err != nil {
 			return err
@@ -213,20 +217,20 @@ func (d *dev) loop(signals <-chan os.Signal) error {
 	}
 	look := time.NewTicker(250 * time.Millisecond)
 	defer look.Stop()
-	for !d.over() {
+	for !d.isDone() {
 		select {
 		case line := <-d.launcher.lines:
-			d.heard(line)
+			d.handleLine(line)
 		case exit := <-d.launcher.exits:
-			d.ended(exit)
+			d.handleExit(exit)
 		case e := <-d.feed.events:
-			d.board.socket(e)
+			d.board.handleSocket(e)
 		case <-signals: // SIGHUP too: the terminal was closed
-			d.leave()
+			d.stopNodes()
 		case err := <-d.etcd.Err():
 			return fmt.Errorf("run etcd: %w", err)
 		case now := <-look.C:
-			if err := d.look(now); err != nil {
+			if err := d.handleTick(now); err != nil {
 				return err
 			}
 		}
@@ -234,40 +238,40 @@ func (d *dev) loop(signals <-chan os.Signal) error {
 	return nil
 }
 
-// over tells whether all nodes have left, or have had more than enough time to.
-func (d *dev) over() bool {
-	if d.leavingSince.IsZero() {
+// isDone tells whether all nodes have left, or have had more than enough time to.
+func (d *devCluster) isDone() bool {
+	if d.stoppingAt.IsZero() {
 		return false
 	}
 	for _, n := range d.nodes {
-		if !n.gone {
-			return time.Since(d.leavingSince) > leavingTakes
+		if !n.exited {
+			return time.Since(d.stoppingAt) > shutdownTimeout
 		}
 	}
 	return true
 }
 
-// leavingTakes is how long nodes may take to leave; whoever is left then is killed.
-const leavingTakes = 10 * time.Second
+// shutdownTimeout is how long nodes may take to leave; whoever is left then is killed.
+const shutdownTimeout = 10 * time.Second
 
-// leave asks all nodes to leave, and to stop at once when it is said again.
-func (d *dev) leave() {
-	if d.leavingSince.IsZero() {
-		d.leavingSince = time.Now()
+// stopNodes asks all nodes to leave, and to stop at once when it is said again.
+func (d *devCluster) stopNodes() {
+	if d.stoppingAt.IsZero() {
+		d.stoppingAt = time.Now()
 		d.board.hide()
 		d.screen.Print("\nEnding: the nodes let go of everything. Again to stop at once.")
 	}
 	for _, n := range d.nodes {
-		if !n.gone {
+		if !n.exited {
 			n.supervisor.Signal(syscall.SIGTERM)
 		}
 	}
 }
 
-// ended notes that a node has ended. How its worker did has been said, unless the supervisor could not say it.
-func (d *dev) ended(e nodeExit) {
-	e.node.gone, e.node.since = true, time.Now()
-	if !d.leavingSince.IsZero() {
+// handleExit notes that a node has ended. How its worker did has been said, unless the supervisor could not say it.
+func (d *devCluster) handleExit(e nodeExit) {
+	e.node.exited, e.node.exitedAt = true, time.Now()
+	if !d.stoppingAt.IsZero() {
 		return
 	}
 	text := "its supervisor has ended"
@@ -277,79 +281,79 @@ func (d *dev) ended(e nodeExit) {
 	if d.Restart > 0 {
 		text += fmt.Sprintf("; both are started again in %v", d.Restart)
 	}
-	d.screen.Print("%s  %s: %s", clock(), e.node.name, text)
-	d.board.died(e.node.name, d.Restart)
+	d.screen.Print("%s  %s: %s", timestamp(), e.node.name, text)
+	d.board.recordExit(e.node.name, d.Restart)
 }
 
-// look does what is due by time: it starts nodes again, says how things are, and shows the banner.
-func (d *dev) look(now time.Time) error {
+// handleTick does what is due by time: it starts nodes again, says how things are, and shows the banner.
+func (d *devCluster) handleTick(now time.Time) error {
 	for _, n := range d.nodes {
-		if n.gone && d.Restart > 0 && d.leavingSince.IsZero() && now.Sub(n.since) >= d.Restart {
+		if n.exited && d.Restart > 0 && d.stoppingAt.IsZero() && now.Sub(n.exitedAt) >= d.Restart {
 			if err := d.launcher.start(n); err != nil {
 				return err
 			}
 		}
 	}
-	d.welcome(now.Sub(d.began) > 5*time.Second)
-	d.lookBeside()
-	d.board.look(now)
+	d.printBanner(now.Sub(d.startedAt) > 5*time.Second)
+	d.pollExternalNodes()
+	d.board.handleTick(now)
 	return nil
 }
 
-// clockLayout is how the time is written before each line.
-const clockLayout = "15:04:05.000"
+// timestampLayout is how the time is written before each line.
+const timestampLayout = "15:04:05.000"
 
-// clock is the time as it stands before each line.
-func clock() string { return time.Now().Format(clockLayout) }
+// timestamp is the time as it stands before each line.
+func timestamp() string { return time.Now().Format(timestampLayout) }
 
-// heard takes a line from a node: what it printed is printed, and from its log what matters.
-func (d *dev) heard(l nodeLine) {
+// handleLine takes a line from a node: what it printed is printed, and from its log what matters.
+func (d *devCluster) handleLine(l nodeLine) {
 	if l.record == nil {
 		d.screen.Print("%s", l.text)
 		return
 	}
 	switch message := l.field("msg"); message {
 	case supervise.WorkerStarted:
-		l.node.worker = l.number("worker")
-		d.board.back(l.node.name)
-		if d.welcomed {
-			d.screen.Print("%s  %s runs again: supervisor %d, worker %d", clock(), l.node.name, l.node.supervisor.PID, l.node.worker)
+		l.node.worker = l.intField("worker")
+		d.board.recordRestart(l.node.name)
+		if d.bannerShown {
+			d.screen.Print("%s  %s runs again: supervisor %d, worker %d", timestamp(), l.node.name, l.node.supervisor.PID, l.node.worker)
 		}
-		d.welcome(false)
+		d.printBanner(false)
 	case supervise.WorkerEnded:
-		if d.leavingSince.IsZero() {
-			d.screen.Print("%s  %s: %s", clock(), l.node.name, supervise.HowEnded(l.number("code")))
+		if d.stoppingAt.IsZero() {
+			d.screen.Print("%s  %s: %s", timestamp(), l.node.name, supervise.HowEnded(l.intField("code")))
 		}
 		return
 	case server.KillAsked:
 		for _, n := range d.nodes {
-			if n.name == l.field("of") && n.worker != 0 && !n.gone {
-				d.screen.Print("%s  the page has %s's worker killed", clock(), n.name)
+			if n.name == l.field("of") && n.worker != 0 && !n.exited {
+				d.screen.Print("%s  the page has %s's worker killed", timestamp(), n.name)
 				_ = syscall.Kill(n.worker, syscall.SIGKILL) // it may have ended by itself
 			}
 		}
 		return
 	case string(cluster.Started):
-		d.board.started(l)
+		d.board.handleStarted(l)
 	case string(cluster.Stopped):
-		d.board.stopped(l)
+		d.board.handleStopped(l)
 	}
 	if level := logs.Level(l.field("level")); level >= logs.Level(d.LogLevel) {
-		d.screen.Print("%s  %s  %s", clock(), l.node.name, l.sentence())
+		d.screen.Print("%s  %s  %s", timestamp(), l.node.name, l.format())
 	}
 }
 
-// welcome shows the banner, once all workers are known or it has taken too long.
-func (d *dev) welcome(late bool) {
-	if d.welcomed || !late && slices.ContainsFunc(d.nodes, func(n *devNode) bool { return n.worker == 0 }) {
+// printBanner shows the banner, once all workers are known or it has taken too long.
+func (d *devCluster) printBanner(force bool) {
+	if d.bannerShown || !force && slices.ContainsFunc(d.nodes, func(n *devNode) bool { return n.worker == 0 }) {
 		return
 	}
-	d.welcomed = true
+	d.bannerShown = true
 	text := new(strings.Builder)
 	fmt.Fprintf(text, "Who holds what, and what happens: http://%s\n\n", d.nodes[0].listen)
 	fmt.Fprintf(text, "drm dev: a cluster of %d on this machine, to try things on. Not for production.\n\n", len(d.nodes))
 	table := tabwriter.NewWriter(text, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(table, "  etcd\thttp://%s\tpid %d\t%s\n", d.etcdAddress, os.Getpid(), d.etcd.where())
+	fmt.Fprintf(table, "  etcd\thttp://%s\tpid %d\t%s\n", d.etcdAddress, os.Getpid(), d.etcd.describeStorage())
 	for _, n := range d.nodes {
 		fmt.Fprintf(table, "  %s\thttp://%s\tworker %d\tsupervisor %d\n", n.name, n.listen, n.worker, n.supervisor.PID)
 	}
@@ -361,7 +365,7 @@ func (d *dev) welcome(late bool) {
 }
 
 // hints are lines to copy.
-func (d *dev) hints() string {
+func (d *devCluster) hints() string {
 	n, endpoints := d.nodes[0], ""
 	if d.etcdAddress != DefaultEtcdAddress {
 		endpoints = " --endpoints=" + d.etcdAddress
@@ -381,7 +385,7 @@ Have a url called for each event; this is a receiver, and says what to put:
   %[5]s receive
 
 End a node and see what happens; %[4]s:
-`, endpoints, d.feed.address, n.listen, again, calledAs())
+`, endpoints, d.feed.address, n.listen, again, programName())
 	worker, supervisor := strconv.Itoa(n.worker), strconv.Itoa(n.supervisor.PID)
 	for _, try := range [][2]string{
 		{"kill -9 " + worker, "its worker crashes: others take over in milliseconds"},
@@ -394,8 +398,8 @@ End a node and see what happens; %[4]s:
 	return text + "Ctrl-C ends everything.\n"
 }
 
-// calledAs is what to type for this program to be called again.
-func calledAs() string {
+// programName is what to type for this program to be called again.
+func programName() string {
 	if strings.Contains(os.Args[0], "go-build") { // by go run
 		return "go run ./cmd/drm"
 	}
@@ -406,7 +410,7 @@ func calledAs() string {
 const demoResources = 12
 
 // putDemo puts websockets on the feed, whose messages are posted back to it.
-func (d *dev) putDemo() error {
+func (d *devCluster) putDemo() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	for i := range demoResources {
@@ -415,7 +419,7 @@ func (d *dev) putDemo() error {
 		if err := d.control.Put(ctx, key, []byte(spec)); err != nil {
 			return err
 		}
-		d.board.follow(key)
+		d.board.trackSockets(key)
 	}
 	return nil
 }
@@ -431,15 +435,15 @@ func (l nodeLine) field(name string) string {
 	return text
 }
 
-// number is a field of the log line, 0 when it isn't there or no number. Pids and the revisions of a dev
+// intField is a field of the log line, 0 when it isn't there or no number. Pids and the revisions of a dev
 // cluster fit into the 53 bits of a JSON number.
-func (l nodeLine) number(field string) int {
+func (l nodeLine) intField(field string) int {
 	n, _ := l.record[field].(float64)
 	return int(n)
 }
 
-// sentence is the log line for people.
-func (l nodeLine) sentence() string {
+// format is the log line for people.
+func (l nodeLine) format() string {
 	text := l.field("level") + " " + l.field("msg")
 	for _, field := range slices.Sorted(maps.Keys(l.record)) {
 		if !slices.Contains([]string{"time", "level", "msg", "node"}, field) {
@@ -455,21 +459,21 @@ type devNode struct {
 	name, listen string
 	supervisor   *supervise.Child
 	worker       int       // pid, 0 while not known
-	gone         bool      // the supervisor has ended,
-	since        time.Time // at this time
+	exited       bool      // the supervisor has ended,
+	exitedAt     time.Time // at this time
 }
 
 // launcher starts the nodes of a dev cluster and turns what they print and how they end into messages.
 type launcher struct {
-	program  string
-	flags    []string // that all nodes have
-	family   *supervise.Family
-	lifeline *os.File // the end that nodes read
-	hold     *os.File // the other end: nodes leave when it is closed, or this process gone
-	lines    chan nodeLine
-	exits    chan nodeExit
-	stop     chan struct{} // closed when nobody takes messages any more
-	group    sync.WaitGroup
+	program        string
+	flags          []string // that all nodes have
+	reaper         *supervise.Family
+	lifeline       *os.File // the end that nodes read
+	lifelineWriter *os.File // the other end: nodes leave when it is closed, or this process gone
+	lines          chan nodeLine
+	exits          chan nodeExit
+	stop           chan struct{} // closed when nobody takes messages any more
+	group          sync.WaitGroup
 }
 
 // nodeLine is a line of a node's log, or, with no record, one that it printed.
@@ -495,7 +499,7 @@ func newLauncher(program string, flags []string) (*launcher, error) {
 		return nil, err
 	}
 	return &launcher{
-		program: program, flags: flags, family: family, lifeline: lifeline, hold: hold,
+		program: program, flags: flags, reaper: family, lifeline: lifeline, lifelineWriter: hold,
 		lines: make(chan nodeLine, 256), exits: make(chan nodeExit), stop: make(chan struct{}),
 	}, nil
 }
@@ -503,9 +507,9 @@ func newLauncher(program string, flags []string) (*launcher, error) {
 // close kills what is left of the nodes and joins all goroutines.
 func (l *launcher) close() {
 	close(l.stop)
-	l.family.End()
+	l.reaper.End()
 	l.group.Wait()
-	_ = l.hold.Close()
+	_ = l.lifelineWriter.Close()
 	_ = l.lifeline.Close()
 }
 
@@ -525,13 +529,13 @@ func (l *launcher) start(n *devNode) error {
 	cmd := exec.Command(l.program, append([]string{"run", "--node", n.name, "--listen", n.listen, "--lifeline", "3"}, l.flags...)...)
 	cmd.Env = withoutSettings(os.Environ())
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = outWrite, logWrite, []*os.File{l.lifeline}
-	l.group.Go(func() { l.read(n, outRead, false) })
-	l.group.Go(func() { l.read(n, logRead, true) })
-	supervisor, err := l.family.Start(cmd)
+	l.group.Go(func() { l.forwardLines(n, outRead, false) })
+	l.group.Go(func() { l.forwardLines(n, logRead, true) })
+	supervisor, err := l.reaper.Start(cmd)
 	if err != nil {
 		return err
 	}
-	n.supervisor, n.worker, n.gone = supervisor, 0, false
+	n.supervisor, n.worker, n.exited = supervisor, 0, false
 	l.group.Go(func() {
 		status := <-supervisor.Exited
 		select {
@@ -542,8 +546,8 @@ func (l *launcher) start(n *devNode) error {
 	return nil
 }
 
-// read passes lines on until no process of the node holds the other end of the pipe.
-func (l *launcher) read(n *devNode, pipe *os.File, logs bool) {
+// forwardLines passes lines on until no process of the node holds the other end of the pipe.
+func (l *launcher) forwardLines(n *devNode, pipe *os.File, logs bool) {
 	defer pipe.Close()
 	reader := bufio.NewReader(pipe)
 	for {

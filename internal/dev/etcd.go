@@ -25,7 +25,7 @@ type devEtcd struct {
 func startEtcd(address, dir string) (*devEtcd, error) {
 	e := &devEtcd{dir: dir, temporary: dir == ""}
 	if e.temporary {
-		temp, err := scratch()
+		temp, err := makeTempDir()
 		if err != nil {
 			return nil, fmt.Errorf("start etcd: no place for its state: %w; name one with --data-dir", err)
 		}
@@ -34,7 +34,7 @@ func startEtcd(address, dir string) (*devEtcd, error) {
 	}
 	server, err := embed.StartEtcd(etcdConfig(address, e.dir, e.temporary))
 	if err != nil {
-		e.remove()
+		e.removeTempDir()
 		return nil, fmt.Errorf("start etcd in %s: %w", e.dir, err)
 	}
 	e.Etcd = server
@@ -49,9 +49,9 @@ func startEtcd(address, dir string) (*devEtcd, error) {
 	return nil, fmt.Errorf("start etcd in %s: %w", e.dir, err)
 }
 
-// scratch makes a directory that is removed in the end. An image that holds nothing but drm has no /tmp; Linux has a
+// makeTempDir makes a directory that is removed in the end. An image that holds nothing but drm has no /tmp; Linux has a
 // place in memory even there.
-func scratch() (string, error) {
+func makeTempDir() (string, error) {
 	dir, err := os.MkdirTemp("", "drm-dev-")
 	for _, other := range []string{"/dev/shm", "."} {
 		if err == nil {
@@ -83,17 +83,17 @@ func etcdConfig(address, dir string, temporary bool) *embed.Config {
 
 func (e *devEtcd) close() {
 	e.Close()
-	e.remove()
+	e.removeTempDir()
 }
 
-func (e *devEtcd) remove() {
+func (e *devEtcd) removeTempDir() {
 	if e.temporary {
 		_ = os.RemoveAll(e.dir)
 	}
 }
 
-// where says where the state is and whether it survives.
-func (e *devEtcd) where() string {
+// describeStorage says where the state is and whether it survives.
+func (e *devEtcd) describeStorage() string {
 	if e.temporary {
 		return "state is lost when this ends; --data-dir DIR keeps it"
 	}

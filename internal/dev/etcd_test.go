@@ -9,7 +9,7 @@ import (
 // The image holds nothing but drm.
 func TestDevNeedsNoTmp(t *testing.T) {
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "none"))
-	dir, err := scratch()
+	dir, err := makeTempDir()
 	if err != nil {
 		t.Fatal(err)
 	}

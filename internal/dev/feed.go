@@ -40,7 +40,7 @@ type feedSocket struct {
 	epoch int64
 }
 
-func (s *feedSocket) ended() bool { return !tcp.Established(s.NetConn().(*net.TCPConn)) }
+func (s *feedSocket) isClosed() bool { return !tcp.Established(s.NetConn().(*net.TCPConn)) }
 
 // feedAddress is where the feed of drm dev is if it can be, so that what the README says to put can be copied.
 const feedAddress = "127.0.0.1:7375"
@@ -66,11 +66,11 @@ func startFeed(listen string) (*feed, error) {
 		sockets: map[string][]*feedSocket{},
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST /sink", f.take)
-	mux.HandleFunc("GET /{id}", f.serve)
+	mux.HandleFunc("POST /sink", f.handleSink)
+	mux.HandleFunc("GET /{id}", f.handleWebsocket)
 	f.server.Handler = mux
 	f.group.Go(func() { _ = f.server.Serve(listener) })
-	f.group.Go(f.tick)
+	f.group.Go(f.sendTicks)
 	return f, nil
 }
 
@@ -78,18 +78,18 @@ func startFeed(listen string) (*feed, error) {
 func (f *feed) close() {
 	close(f.stop)
 	_ = f.server.Close()
-	f.each(func(s *feedSocket) { _ = s.Close() })
+	f.forEachSocket(func(s *feedSocket) { _ = s.Close() })
 	f.group.Wait()
 }
 
-// take is the sink: it only counts.
-func (f *feed) take(w http.ResponseWriter, r *http.Request) {
+// handleSink is the sink: it only counts.
+func (f *feed) handleSink(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body)
 	f.received.Add(1)
 	w.WriteHeader(http.StatusNoContent)
 }
 
-func (f *feed) serve(w http.ResponseWriter, r *http.Request) {
+func (f *feed) handleWebsocket(w http.ResponseWriter, r *http.Request) {
 	upgrader := websocket.Upgrader{ReadBufferSize: 1024, WriteBufferSize: 1024}
 	conn, err := upgrader.Upgrade(w, r, nil)
 	if err != nil {
@@ -97,11 +97,11 @@ func (f *feed) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	epoch, _ := strconv.ParseInt(r.Header.Get(resources.FenceHeader), 10, 64)
 	s := &feedSocket{Conn: conn, id: strings.TrimPrefix(r.URL.Path, "/"), epoch: epoch}
-	if !f.enter(s) {
+	if !f.addSocket(s) {
 		_ = s.Close()
 		return
 	}
-	defer f.leave(s)
+	defer f.removeSocket(s)
 	for {
 		if _, _, err := s.NextReader(); err != nil {
 			return
@@ -109,16 +109,16 @@ func (f *feed) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (f *feed) tell(s *feedSocket, open bool) {
+func (f *feed) emit(s *feedSocket, open bool) {
 	select {
 	case f.events <- feedEvent{id: s.id, epoch: s.epoch, open: open, at: time.Now()}:
 	case <-f.stop:
 	}
 }
 
-// enter takes up a socket, unless the feed is closing or the holder has given it up. The end of older ones is told
+// addSocket takes up a socket, unless the feed is closing or the holder has given it up. The end of older ones is told
 // first: their readers may be late, and the resource would seem to be connected twice.
-func (f *feed) enter(s *feedSocket) bool {
+func (f *feed) addSocket(s *feedSocket) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	select {
@@ -126,39 +126,39 @@ func (f *feed) enter(s *feedSocket) bool {
 		return false
 	default:
 	}
-	if s.ended() {
+	if s.isClosed() {
 		return false
 	}
-	f.forget(s.id, (*feedSocket).ended)
+	f.pruneSockets(s.id, (*feedSocket).isClosed)
 	f.group.Add(1)
 	f.sockets[s.id] = append(f.sockets[s.id], s)
-	f.tell(s, true)
+	f.emit(s, true)
 	return true
 }
 
-func (f *feed) leave(s *feedSocket) {
+func (f *feed) removeSocket(s *feedSocket) {
 	f.mu.Lock()
-	f.forget(s.id, func(other *feedSocket) bool { return other == s })
+	f.pruneSockets(s.id, func(other *feedSocket) bool { return other == s })
 	f.mu.Unlock()
 	_ = s.Close()
 	f.group.Done()
 }
 
-// forget tells of those sockets of a resource that are gone, once. The caller holds the mutex.
-func (f *feed) forget(id string, gone func(*feedSocket) bool) {
+// pruneSockets tells of those sockets of a resource that are gone, once. The caller holds the mutex.
+func (f *feed) pruneSockets(id string, gone func(*feedSocket) bool) {
 	all := f.sockets[id]
 	delete(f.sockets, id)
 	for _, s := range all {
 		if gone(s) {
-			f.tell(s, false)
+			f.emit(s, false)
 		} else {
 			f.sockets[id] = append(f.sockets[id], s)
 		}
 	}
 }
 
-// tick sends the time on every connection, each second.
-func (f *feed) tick() {
+// sendTicks sends the time on every connection, each second.
+func (f *feed) sendTicks() {
 	second := time.NewTicker(time.Second)
 	defer second.Stop()
 	for {
@@ -166,19 +166,19 @@ func (f *feed) tick() {
 		case <-f.stop:
 			return
 		case now := <-second.C:
-			f.send(fmt.Sprintf(`{"tick":%q}`, now.Format(time.RFC3339)))
+			f.broadcast(fmt.Sprintf(`{"tick":%q}`, now.Format(time.RFC3339)))
 		}
 	}
 }
 
-func (f *feed) send(text string) {
-	f.each(func(s *feedSocket) {
+func (f *feed) broadcast(text string) {
+	f.forEachSocket(func(s *feedSocket) {
 		_ = s.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
 		_ = s.WriteMessage(websocket.TextMessage, []byte(text)) // one that fails is seen by its reader
 	})
 }
 
-func (f *feed) each(do func(*feedSocket)) {
+func (f *feed) forEachSocket(do func(*feedSocket)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, ofOne := range f.sockets {
@@ -205,7 +205,7 @@ func ServeFeed(ctx context.Context, out io.Writer, listen string) error {
 			if e.open {
 				what = "opened"
 			}
-			fmt.Fprintf(out, "%s  %s  %s  (epoch %d)\n", e.at.Format(clockLayout), e.id, what, e.epoch)
+			fmt.Fprintf(out, "%s  %s  %s  (epoch %d)\n", e.at.Format(timestampLayout), e.id, what, e.epoch)
 		}
 	}
 }

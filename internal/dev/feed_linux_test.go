@@ -37,7 +37,7 @@ func TestFeedTellsOfAnEndThatIsNotReadYet(t *testing.T) {
 		}
 		t.Cleanup(func() { _ = holder.Close() })
 		s := &feedSocket{Conn: <-accepted, id: "till", epoch: epoch}
-		if f.enter(s) {
+		if f.addSocket(s) {
 			sockets = append(sockets, s)
 		}
 		if epoch == 0 {
@@ -48,7 +48,7 @@ func TestFeedTellsOfAnEndThatIsNotReadYet(t *testing.T) {
 		}
 	}
 	for _, s := range sockets {
-		f.leave(s)
+		f.removeSocket(s)
 	}
 	var told []string
 	for len(f.events) > 0 {

@@ -37,7 +37,7 @@ func Receive(ctx context.Context, o ReceiveOptions, out io.Writer) error {
 		return err
 	}
 	defer r.close()
-	fmt.Fprintf(out, receiveHint, r.address, o.Secret, calledAs())
+	fmt.Fprintf(out, receiveHint, r.address, o.Secret, programName())
 	quiet := time.NewTimer(time.Hour)
 	defer quiet.Stop()
 	for {
@@ -46,9 +46,9 @@ func Receive(ctx context.Context, o ReceiveOptions, out io.Writer) error {
 			fmt.Fprintln(out, term.Plain(post.String()))
 			quiet.Reset(time.Second)
 		case <-quiet.C:
-			fmt.Fprintln(out, term.Plain(r.tally()))
+			fmt.Fprintln(out, term.Plain(r.summary()))
 		case <-ctx.Done():
-			fmt.Fprintln(out, term.Plain(r.tally()))
+			fmt.Fprintln(out, term.Plain(r.summary()))
 			return nil
 		}
 	}
@@ -64,38 +64,38 @@ const receiveHint = `receiving at http://%[1]s/; to have it called for each even
 
 // receiver is a server that webhooks call: it verifies what comes, and counts it by event.
 type receiver struct {
-	address string
-	posts   chan received // each POST, as it comes
-	answer  int
-	verify  *standardwebhooks.Webhook
+	address  string
+	posts    chan receivedPost // each POST, as it comes
+	status   int
+	verifier *standardwebhooks.Webhook
 
 	server http.Server
 	stop   chan struct{}
 	group  sync.WaitGroup
 
-	mu     sync.Mutex
-	came   map[string]int // POSTs whose signature was good, by webhook-id
-	good   int            // their number
-	bad    int            // of those whose signature was not
-	epochs []string       // of the holders that sent them, in the order in which they came,
-	sent   map[string]int // and how many each of them sent
-	asked  int            // how often somebody asked whether an event had come,
-	known  int            // and it had
+	mu           sync.Mutex
+	postsByID    map[string]int // POSTs whose signature was good, by webhook-id
+	good         int            // their number
+	bad          int            // of those whose signature was not
+	epochs       []string       // of the holders that sent them, in the order in which they came,
+	postsByEpoch map[string]int // and how many each of them sent
+	probes       int            // how often somebody asked whether an event had come,
+	probeHits    int            // and it had
 }
 
-// received is one POST.
-type received struct {
+// receivedPost is one POST.
+type receivedPost struct {
 	at                 time.Time
 	id, attempt, epoch string
 	body               string
 	err                error // what is wrong with its signature
 }
 
-// maxReceived is how large a POST may be.
-const maxReceived = 16 << 20
+// maxPostBytes is how large a POST may be.
+const maxPostBytes = 16 << 20
 
 // startReceiver listens on the address; close must be called, and posts be read until then.
-func startReceiver(listen, secret string, answer int) (*receiver, error) {
+func startReceiver(listen, secret string, status int) (*receiver, error) {
 	verify, err := standardwebhooks.NewWebhook(secret)
 	if err != nil {
 		return nil, fmt.Errorf("read --secret: %w; write whsec_ and then base64", err)
@@ -105,12 +105,12 @@ func startReceiver(listen, secret string, answer int) (*receiver, error) {
 		return nil, fmt.Errorf("receive webhooks: %w; choose another address with --listen", err)
 	}
 	r := &receiver{
-		address: listener.Addr().String(), posts: make(chan received, 64), answer: answer, verify: verify,
-		stop: make(chan struct{}), came: map[string]int{}, sent: map[string]int{},
+		address: listener.Addr().String(), posts: make(chan receivedPost, 64), status: status, verifier: verify,
+		stop: make(chan struct{}), postsByID: map[string]int{}, postsByEpoch: map[string]int{},
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST /", r.take)
-	mux.HandleFunc("GET /seen/{id}", r.seen)
+	mux.HandleFunc("POST /", r.handlePost)
+	mux.HandleFunc("GET /seen/{id}", r.handleProbe)
 	r.server.Handler, r.server.ReadHeaderTimeout = mux, 5*time.Second
 	r.group.Go(func() { _ = r.server.Serve(listener) })
 	return r, nil
@@ -123,16 +123,16 @@ func (r *receiver) close() {
 	r.group.Wait()
 }
 
-func (r *receiver) take(w http.ResponseWriter, q *http.Request) {
-	body, err := io.ReadAll(http.MaxBytesReader(w, q.Body, maxReceived))
+func (r *receiver) handlePost(w http.ResponseWriter, q *http.Request) {
+	body, err := io.ReadAll(http.MaxBytesReader(w, q.Body, maxPostBytes))
 	if err != nil {
 		return
 	}
-	post := received{
+	post := receivedPost{
 		at: time.Now(), id: q.Header.Get("Webhook-Id"), attempt: q.Header.Get("Drm-Attempt"), epoch: q.Header.Get(resources.FenceHeader),
-		body: string(body), err: r.verify.Verify(body, q.Header),
+		body: string(body), err: r.verifier.Verify(body, q.Header),
 	}
-	r.count(post)
+	r.recordPost(post)
 	select {
 	case r.posts <- post:
 	case <-r.stop:
@@ -141,10 +141,10 @@ func (r *receiver) take(w http.ResponseWriter, q *http.Request) {
 		http.Error(w, "the signature is not good: "+post.err.Error(), http.StatusUnauthorized)
 		return
 	}
-	w.WriteHeader(r.answer)
+	w.WriteHeader(r.status)
 }
 
-func (r *receiver) count(post received) {
+func (r *receiver) recordPost(post receivedPost) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if post.err != nil {
@@ -152,31 +152,33 @@ func (r *receiver) count(post received) {
 		return
 	}
 	r.good++
-	r.came[post.id]++
-	if r.sent[post.epoch]++; r.sent[post.epoch] == 1 {
+	r.postsByID[post.id]++
+	r.postsByEpoch[post.epoch]++
+	if r.postsByEpoch[post.epoch] == 1 {
 		r.epochs = append(r.epochs, post.epoch)
 	}
 }
 
-// seen tells whether an event has come.
-func (r *receiver) seen(w http.ResponseWriter, q *http.Request) {
+// handleProbe tells whether an event has come.
+func (r *receiver) handleProbe(w http.ResponseWriter, q *http.Request) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.asked++; r.came[q.PathValue("id")] == 0 {
+	r.probes++
+	if r.postsByID[q.PathValue("id")] == 0 {
 		http.NotFound(w, q)
 		return
 	}
-	r.known++
+	r.probeHits++
 }
 
-// tally says how many events came how often.
-func (r *receiver) tally() string {
+// summary says how many events came how often.
+func (r *receiver) summary() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	text := new(strings.Builder)
-	fmt.Fprintf(text, "%s in %d POSTs", term.Count(len(r.came), "event"), r.good)
+	fmt.Fprintf(text, "%s in %d POSTs", term.Count(len(r.postsByID), "event"), r.good)
 	var again []string
-	for id, n := range r.came {
+	for id, n := range r.postsByID {
 		if n > 1 {
 			again = append(again, id)
 		}
@@ -190,22 +192,22 @@ func (r *receiver) tally() string {
 	fmt.Fprintf(text, "; signatures: %d good, %d bad", r.good, r.bad)
 	var epochs []string
 	for _, epoch := range r.epochs {
-		epochs = append(epochs, fmt.Sprintf("%d under epoch %s", r.sent[epoch], epoch))
+		epochs = append(epochs, fmt.Sprintf("%d under epoch %s", r.postsByEpoch[epoch], epoch))
 	}
 	if len(epochs) > 0 {
 		text.WriteString("; " + strings.Join(epochs, ", "))
 	}
-	if r.asked > 0 {
-		fmt.Fprintf(text, "; asked about %d, of which %d had come", r.asked, r.known)
+	if r.probes > 0 {
+		fmt.Fprintf(text, "; asked about %d, of which %d had come", r.probes, r.probeHits)
 	}
 	return text.String()
 }
 
 // String is the POST in one line.
-func (p received) String() string {
+func (p receivedPost) String() string {
 	signature := "good"
 	if p.err != nil {
 		signature = "BAD: " + p.err.Error()
 	}
-	return fmt.Sprintf("%s  %s  attempt %s  epoch %s  signature %s  %s", p.at.Format(clockLayout), p.id, p.attempt, p.epoch, signature, term.Cut(p.body, 100))
+	return fmt.Sprintf("%s  %s  attempt %s  epoch %s  signature %s  %s", p.at.Format(timestampLayout), p.id, p.attempt, p.epoch, signature, term.Cut(p.body, 100))
 }

@@ -30,12 +30,12 @@ func TestReceiver(t *testing.T) {
 		{"GET", "/seen/c", "", "", true, 404},
 		{"PUT", "/", "d", "9", true, 405},
 	} {
-		if got := r.ask(t, secret, c.method, c.path, c.id, c.epoch, `{"n":1}`, c.sign); got != c.want {
+		if got := r.request(t, secret, c.method, c.path, c.id, c.epoch, `{"n":1}`, c.sign); got != c.want {
 			t.Errorf("%s %s of %s is answered with %d; want %d", c.method, c.path, c.id, got, c.want)
 		}
 	}
 	want := "2 events in 3 POSTs, 1 of them more than once: b; signatures: 3 good, 1 bad; 2 under epoch 5, 1 under epoch 9; asked about 2, of which 1 had come"
-	if got := r.tally(); got != want {
+	if got := r.summary(); got != want {
 		t.Errorf("the tally is\n%s\nwant\n%s", got, want)
 	}
 	var lines []string
@@ -49,8 +49,8 @@ func TestReceiver(t *testing.T) {
 	}
 }
 
-// ask sends the receiver a request, signed or not, and returns the status of its answer.
-func (r *receiver) ask(t *testing.T, secret, method, path, id, epoch, body string, sign bool) int {
+// request sends the receiver a request, signed or not, and returns the status of its answer.
+func (r *receiver) request(t *testing.T, secret, method, path, id, epoch, body string, sign bool) int {
 	t.Helper()
 	signer, err := standardwebhooks.NewWebhook(secret)
 	if err != nil {

@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	// benchWithin bounds a run, and scratchTTL how long its keys stay when it is killed.
-	benchWithin = 5 * time.Minute
-	scratchTTL  = benchWithin + time.Minute
-	// tidyWithin bounds the removal of what is left, also after an interrupt.
-	tidyWithin = 20 * time.Second
+	// benchTimeout bounds a run, and scratchTTL how long its keys stay when it is killed.
+	benchTimeout = 5 * time.Minute
+	scratchTTL   = benchTimeout + time.Minute
+	// cleanupTimeout bounds the removal of what is left, also after an interrupt.
+	cleanupTimeout = 20 * time.Second
 )
 
 // Bench is drm bench: what an etcd is good for.
@@ -57,28 +57,28 @@ func (b Bench) Run(ctx context.Context, cfg lease.Config) (*Figures, error) {
 	if keys, err := scratch.Keys(ctx); err != nil || keys > 0 {
 		return nil, ConfigError{cmp.Or(err, fmt.Errorf("below %s are %d keys already; give a --scratch where none are", cfg.Prefix, keys))}
 	}
-	ctx, cancel := context.WithTimeout(ctx, benchWithin)
+	ctx, cancel := context.WithTimeout(ctx, benchTimeout)
 	defer cancel()
-	r, err := b.measure(ctx, cfg, store, scratch)
+	r, err := b.runSteps(ctx, cfg, store, scratch)
 	switch {
 	case err == nil:
 		r.Warnings = warnings
 	case errors.Is(context.Cause(ctx), context.DeadlineExceeded):
-		err = fmt.Errorf("not done within %v; give fewer --resources: %w", benchWithin, err)
+		err = fmt.Errorf("not done within %v; give fewer --resources: %w", benchTimeout, err)
 	}
 	return r, err
 }
 
-// measure measures, and removes what it put into etcd, whatever happened.
-func (b Bench) measure(ctx context.Context, cfg lease.Config, store *lease.Store, scratch *measure.Scratch) (r *Figures, err error) {
+// runSteps measures, and removes what it put into etcd, whatever happened.
+func (b Bench) runSteps(ctx context.Context, cfg lease.Config, store *lease.Store, scratch *measure.Scratch) (r *Figures, err error) {
 	nodes := measure.NewCluster(cfg, b.TTL)
 	defer func() {
-		tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), tidyWithin)
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
-		left := errors.Join(nodes.Close(tidy), scratch.Clean(tidy))
+		cleanupErr := errors.Join(nodes.Close(cleanupCtx), scratch.Clean(cleanupCtx))
 		switch {
-		case left != nil:
-			err = errors.Join(err, fmt.Errorf("remove keys: %w; what is left below %s goes by itself within %v", left, cfg.Prefix, scratchTTL))
+		case cleanupErr != nil:
+			err = errors.Join(err, fmt.Errorf("remove keys: %w; what is left below %s goes by itself within %v", cleanupErr, cfg.Prefix, scratchTTL))
 		case errors.Is(context.Cause(ctx), context.Canceled):
 			err = errors.New("interrupted; nothing is left in etcd")
 		}
@@ -88,10 +88,10 @@ func (b Bench) measure(ctx context.Context, cfg lease.Config, store *lease.Store
 		says string
 		do   func(context.Context) error
 	}{
-		{"reads, puts and renewals, one at a time", func(ctx context.Context) error { return r.oneAtATime(ctx, store, scratch) }},
-		{"puts, as many as resources", func(ctx context.Context) error { return r.puts(ctx, scratch) }},
-		{"claims", func(ctx context.Context) error { return r.claims(ctx, nodes, scratch) }},
-		{"a crash", func(ctx context.Context) error { return r.crash(ctx, nodes) }},
+		{"reads, puts and renewals, one at a time", func(ctx context.Context) error { return r.measureLatency(ctx, store, scratch) }},
+		{"puts, as many as resources", func(ctx context.Context) error { return r.measurePuts(ctx, scratch) }},
+		{"claims", func(ctx context.Context) error { return r.measureClaims(ctx, nodes, scratch) }},
+		{"a crash", func(ctx context.Context) error { return r.measureFailover(ctx, nodes) }},
 	} {
 		b.Progress(step.says)
 		if err := step.do(ctx); err != nil {
@@ -103,27 +103,27 @@ func (b Bench) measure(ctx context.Context, cfg lease.Config, store *lease.Store
 
 // Figures are what "drm bench" has found.
 type Figures struct {
-	Nodes           int       `json:"nodes"`
-	Resources       int       `json:"resources"`
-	PutsPerSecond   float64   `json:"puts_per_second"` // by etcd's own client
-	ClaimsPerSecond float64   `json:"claims_per_second"`
-	BidsLost        int       `json:"bids_lost"`
-	HeldTwice       int       `json:"held_twice"`
-	TermsLost       int       `json:"terms_lost"`
-	TakenOver       int       `json:"taken_over"`
-	TakeoverMS      float64   `json:"takeover_ms"` // from when others saw that the node is gone
-	ReadMS          Spread    `json:"read_ms"`
-	PutMS           Spread    `json:"put_ms"`
-	RenewalMS       Spread    `json:"renewal_ms"`
-	BusyRenewalMS   Spread    `json:"renewal_while_busy_ms"`
-	LeastTTL        inSeconds `json:"least_ttl_s"`
-	ElectionTimeout inSeconds `json:"election_timeout_at_most_s"`
-	TTL             verdict   `json:"ttl"`
-	Warnings        []string  `json:"warnings,omitempty"`
+	Nodes           int        `json:"nodes"`
+	Resources       int        `json:"resources"`
+	PutsPerSecond   float64    `json:"puts_per_second"` // by etcd's own client
+	ClaimsPerSecond float64    `json:"claims_per_second"`
+	BidsLost        int        `json:"bids_lost"`
+	HeldTwice       int        `json:"held_twice"`
+	TermsLost       int        `json:"terms_lost"`
+	TakenOver       int        `json:"taken_over"`
+	TakeoverMS      float64    `json:"takeover_ms"` // from when others saw that the node is gone
+	ReadMS          Spread     `json:"read_ms"`
+	PutMS           Spread     `json:"put_ms"`
+	RenewalMS       Spread     `json:"renewal_ms"`
+	BusyRenewalMS   Spread     `json:"renewal_while_busy_ms"`
+	LeastTTL        seconds    `json:"least_ttl_s"`
+	ElectionTimeout seconds    `json:"election_timeout_at_most_s"`
+	TTL             ttlVerdict `json:"ttl"`
+	Warnings        []string   `json:"warnings,omitempty"`
 }
 
-// inSeconds is a duration that is a number in JSON.
-type inSeconds float64
+// seconds is a duration that is a number in JSON.
+type seconds float64
 
 // Spread is a measure.Spread in milliseconds.
 type Spread struct {
@@ -132,21 +132,23 @@ type Spread struct {
 	Max float64 `json:"max"`
 }
 
-func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
+func toMillis(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-func spreadOf(s measure.Spread) Spread { return Spread{ms(s.P50), ms(s.P99), ms(s.Max)} }
+func toSpread(s measure.Spread) Spread {
+	return Spread{toMillis(s.P50), toMillis(s.P99), toMillis(s.Max)}
+}
 
 const (
 	// samples is how often what is timed one at a time is done: with fewer, p99 would be the maximum.
 	samples = 300
-	// inFlight is how many puts etcd's own client has under way.
-	inFlight = 64
-	// mostPuts is enough to know how many a second etcd takes.
-	mostPuts = 20_000
+	// concurrentPuts is how many puts etcd's own client has under way.
+	concurrentPuts = 64
+	// maxPuts is enough to know how many a second etcd takes.
+	maxPuts = 20_000
 )
 
-// oneAtATime measures while etcd has nothing else to do for us.
-func (r *Figures) oneAtATime(ctx context.Context, store *lease.Store, scratch *measure.Scratch) error {
+// measureLatency measures while etcd has nothing else to do for us.
+func (r *Figures) measureLatency(ctx context.Context, store *lease.Store, scratch *measure.Scratch) error {
 	reads, err := scratch.Reads(ctx, samples)
 	if err != nil {
 		return err
@@ -163,19 +165,19 @@ func (r *Figures) oneAtATime(ctx context.Context, store *lease.Store, scratch *m
 	if err != nil {
 		return err
 	}
-	r.ReadMS, r.PutMS, r.RenewalMS = spreadOf(reads), spreadOf(puts), spreadOf(renewals)
-	r.LeastTTL, r.ElectionTimeout = inSeconds(least.Seconds()), inSeconds((least * 2 / 3).Seconds())
+	r.ReadMS, r.PutMS, r.RenewalMS = toSpread(reads), toSpread(puts), toSpread(renewals)
+	r.LeastTTL, r.ElectionTimeout = seconds(least.Seconds()), seconds((least * 2 / 3).Seconds())
 	return nil
 }
 
-func (r *Figures) puts(ctx context.Context, scratch *measure.Scratch) error {
-	n := min(r.Resources, mostPuts)
-	took, _, err := scratch.Puts(ctx, "puts", n, inFlight)
+func (r *Figures) measurePuts(ctx context.Context, scratch *measure.Scratch) error {
+	n := min(r.Resources, maxPuts)
+	took, _, err := scratch.Puts(ctx, "puts", n, concurrentPuts)
 	r.PutsPerSecond = float64(n) / took.Seconds()
 	return err
 }
 
-func (r *Figures) claims(ctx context.Context, nodes *measure.Cluster, scratch *measure.Scratch) error {
+func (r *Figures) measureClaims(ctx context.Context, nodes *measure.Cluster, scratch *measure.Scratch) error {
 	if err := scratch.Resources(ctx, r.Resources); err != nil {
 		return err
 	}
@@ -184,66 +186,66 @@ func (r *Figures) claims(ctx context.Context, nodes *measure.Cluster, scratch *m
 	return err
 }
 
-// crash ends a node and sums up what was seen of all.
-func (r *Figures) crash(ctx context.Context, nodes *measure.Cluster) error {
+// measureFailover ends a node and sums up what was seen of all.
+func (r *Figures) measureFailover(ctx context.Context, nodes *measure.Cluster) error {
 	held, took, err := nodes.Crash(ctx, nodes.Fullest())
 	if err != nil {
 		return err
 	}
-	r.TakenOver, r.TakeoverMS = held, ms(took)
+	r.TakenOver, r.TakeoverMS = held, toMillis(took)
 	r.BidsLost, r.HeldTwice, r.TermsLost = nodes.Lost(), nodes.Overlaps(), nodes.TermsLost()
 	busy := nodes.Renewed.Spread()
-	r.BusyRenewalMS = spreadOf(busy)
+	r.BusyRenewalMS = toSpread(busy)
 	slowest := max(busy.Max, time.Duration(r.RenewalMS.Max*float64(time.Millisecond)))
 	granted, margin := nodes.Term()
-	r.TTL = judgeTTL(granted, margin, slowest, time.Duration(float64(r.LeastTTL)*float64(time.Second)))
+	r.TTL = evaluateTTL(granted, margin, slowest, time.Duration(float64(r.LeastTTL)*float64(time.Second)))
 	return nil
 }
 
-// verdict is whether a TTL suits an etcd.
-type verdict struct {
-	Granted     inSeconds `json:"granted_s"`
-	Window      inSeconds `json:"trust_window_s"`
-	Slowest     inSeconds `json:"slowest_renewal_s"`
-	Suits       bool      `json:"suits"`
-	Recommended inSeconds `json:"recommended_s,omitempty"`
-	Says        string    `json:"says"`
+// ttlVerdict is whether a TTL suits an etcd.
+type ttlVerdict struct {
+	Granted     seconds `json:"granted_s"`
+	Window      seconds `json:"trust_window_s"`
+	Slowest     seconds `json:"slowest_renewal_s"`
+	Suits       bool    `json:"suits"`
+	Recommended seconds `json:"recommended_s,omitempty"`
+	Says        string  `json:"says"`
 }
 
 const (
-	// assumedElection and stopBudget are what a node counts on.
-	assumedElection = time.Second
-	stopBudget      = time.Second
-	// reserve is how many times the slowest renewal seen, and the wait for its turn, must fit into the window: a
+	// assumedElectionTimeout and stopBudget are what a node counts on.
+	assumedElectionTimeout = time.Second
+	stopBudget             = time.Second
+	// safetyFactor is how many times the slowest renewal seen, and the wait for its turn, must fit into the window: a
 	// measurement of some seconds has not seen the worst.
-	reserve = 2
+	safetyFactor = 2
 )
 
-// judgeTTL tells whether a TTL, as granted with its margin, suits an etcd whose renewals took so long at worst and
+// evaluateTTL tells whether a TTL, as granted with its margin, suits an etcd whose renewals took so long at worst and
 // which grants no TTL below the least.
-func judgeTTL(granted, margin, slowest, least time.Duration) verdict {
+func evaluateTTL(granted, margin, slowest, minTTL time.Duration) ttlVerdict {
 	window := granted*99/100 - margin - stopBudget
-	need := reserve * (slowest + cluster.RenewEvery(granted))
-	election := assumedElection
-	if least > 2*time.Second { // etcd grants no less than 3/2 of its election timeout
-		election = least * 2 / 3
+	need := safetyFactor * (slowest + cluster.RenewEvery(granted))
+	election := assumedElectionTimeout
+	if minTTL > 2*time.Second { // etcd grants no less than 3/2 of its election timeout
+		election = minTTL * 2 / 3
 	}
-	fits := shortestTTL(need, election)
-	v := verdict{
-		Granted: inSeconds(granted.Seconds()), Window: round(window), Slowest: round(slowest), Recommended: inSeconds(fits.Seconds()),
+	recommended := shortestTTL(need, election)
+	v := ttlVerdict{
+		Granted: seconds(granted.Seconds()), Window: roundSeconds(window), Slowest: roundSeconds(slowest), Recommended: seconds(recommended.Seconds()),
 	}
-	was := fmt.Sprintf("the slowest renewal took %v of the %v for which nodes go on without one", pretty(slowest), pretty(window))
+	detail := fmt.Sprintf("the slowest renewal took %v of the %v for which nodes go on without one", roundDuration(slowest), roundDuration(window))
 	switch {
 	case window < need:
-		v.Says = fmt.Sprintf("TTL %v does not suit this etcd: %s.\nUse --ttl %v, or find out why it is slow.", granted, was, fits)
+		v.Says = fmt.Sprintf("TTL %v does not suit this etcd: %s.\nUse --ttl %v, or find out why it is slow.", granted, detail, recommended)
 	default:
 		v.Suits = true
-		v.Says = fmt.Sprintf("TTL %v suits this etcd: %s.", granted, was)
-		if election > assumedElection {
+		v.Says = fmt.Sprintf("TTL %v suits this etcd: %s.", granted, detail)
+		if election > assumedElectionTimeout {
 			v.Says += fmt.Sprintf("\netcd's election timeout is about %v, so nodes raise a shorter TTL to %v.", election.Truncate(time.Second), shortestTTL(0, election))
 		}
-		if fits < granted {
-			v.Says += fmt.Sprintf("\nThe shortest that would: --ttl %v. A lost machine's resources wait for that long.", fits)
+		if recommended < granted {
+			v.Says += fmt.Sprintf("\nThe shortest that would: --ttl %v. A lost machine's resources wait for that long.", recommended)
 		}
 	}
 	return v
@@ -260,9 +262,9 @@ func shortestTTL(need, election time.Duration) time.Duration {
 	return ttl
 }
 
-func round(d time.Duration) inSeconds { return inSeconds(math.Round(d.Seconds()*1e4) / 1e4) }
+func roundSeconds(d time.Duration) seconds { return seconds(math.Round(d.Seconds()*1e4) / 1e4) }
 
-func pretty(d time.Duration) time.Duration {
+func roundDuration(d time.Duration) time.Duration {
 	if d > time.Second {
 		return d.Round(10 * time.Millisecond)
 	}

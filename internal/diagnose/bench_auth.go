@@ -47,7 +47,7 @@ type authSide struct {
 
 // CompareAuth measures nodes on an etcd without authentication and on one where their user has a role on the prefix.
 func (b Bench) CompareAuth(ctx context.Context) (AuthCost, error) {
-	ctx, cancel := context.WithTimeout(ctx, benchWithin)
+	ctx, cancel := context.WithTimeout(ctx, benchTimeout)
 	defer cancel()
 	c := AuthCost{Nodes: b.Nodes, Resources: b.Resources}
 	for round := range AuthRounds {
@@ -76,7 +76,7 @@ func (b Bench) measureSide(ctx context.Context, auth bool, side *authSide) (err 
 	defer etcd.close()
 	cfg := lease.Config{Endpoints: []string{"http://" + etcd.address}, Prefix: benchPrefix}
 	if auth {
-		if err := etcd.guard(ctx, cfg); err != nil {
+		if err := etcd.enableAuth(ctx, cfg); err != nil {
 			return err
 		}
 		cfg.User, cfg.Password = benchUser, benchPassword
@@ -103,7 +103,7 @@ func (b Bench) measureSide(ctx context.Context, auth bool, side *authSide) (err 
 	if err != nil {
 		return err
 	}
-	before, err := etcd.processorTime(ctx)
+	before, err := etcd.cpuTime(ctx)
 	if err != nil {
 		return err
 	}
@@ -111,10 +111,10 @@ func (b Bench) measureSide(ctx context.Context, auth bool, side *authSide) (err 
 	if err != nil {
 		return err
 	}
-	after, err := etcd.processorTime(ctx)
-	side.ClaimsMS += ms(claims)
-	side.TakeoverMS += ms(takeover)
-	side.ProcessorMS += ms(after - before)
+	after, err := etcd.cpuTime(ctx)
+	side.ClaimsMS += toMillis(claims)
+	side.TakeoverMS += toMillis(takeover)
+	side.ProcessorMS += toMillis(after - before)
 	return err
 }
 
@@ -140,7 +140,8 @@ func startBenchEtcd(ctx context.Context) (*benchEtcd, error) {
 	}
 	e := &benchEtcd{cmd: exec.CommandContext(ctx, program, "etcd")}
 	e.cmd.Stderr = os.Stderr
-	if e.stdin, err = e.cmd.StdinPipe(); err != nil {
+	e.stdin, err = e.cmd.StdinPipe()
+	if err != nil {
 		return nil, fmt.Errorf("start etcd: %w", err)
 	}
 	out, err := e.cmd.StdoutPipe()
@@ -165,8 +166,8 @@ func (e *benchEtcd) close() {
 	_ = e.cmd.Wait() // its exit status says nothing more
 }
 
-// guard turns authentication on, with the user that nodes are to have.
-func (e *benchEtcd) guard(ctx context.Context, cfg lease.Config) error {
+// enableAuth turns authentication on, with the user that nodes are to have.
+func (e *benchEtcd) enableAuth(ctx context.Context, cfg lease.Config) error {
 	client, err := measure.Client(cfg)
 	if err != nil {
 		return err
@@ -175,8 +176,8 @@ func (e *benchEtcd) guard(ctx context.Context, cfg lease.Config) error {
 	return measure.Protect(ctx, client, benchUser, benchPassword, benchPrefix)
 }
 
-// processorTime is what etcd has used so far, by its own metrics.
-func (e *benchEtcd) processorTime(ctx context.Context) (time.Duration, error) {
+// cpuTime is what etcd has used so far, by its own metrics.
+func (e *benchEtcd) cpuTime(ctx context.Context) (time.Duration, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+e.address+"/metrics", nil)
 	if err != nil {
 		return 0, fmt.Errorf("ask etcd for its processor time: %w", err)

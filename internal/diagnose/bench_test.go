@@ -20,7 +20,7 @@ func TestJudgeTTL(t *testing.T) {
 		{26 * s, 11667 * ms, 50 * ms, 8 * s, true, "about 5s, so nodes raise a shorter TTL to 26s"},
 		{5 * s, 3 * s, 300 * ms, 2 * s, false, "Use --ttl 6s"},
 	} {
-		v := judgeTTL(test.granted, test.margin, test.slowest, test.least)
+		v := evaluateTTL(test.granted, test.margin, test.slowest, test.least)
 		if v.Suits != test.suits || !strings.Contains(v.Says, test.says) {
 			t.Errorf("%v, slowest %v, least %v: %+v; want suits %v and %q", test.granted, test.slowest, test.least, v, test.suits, test.says)
 		}

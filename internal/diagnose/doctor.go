@@ -33,15 +33,15 @@ const (
 	Unknown
 )
 
-var healthWords = []string{"ok", "warning", "critical", "unknown"}
+var healthNames = []string{"ok", "warning", "critical", "unknown"}
 
-func (h Health) String() string { return healthWords[h] }
+func (h Health) String() string { return healthNames[h] }
 
 // MarshalText has JSON say the word.
 func (h Health) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
 
-// worse orders them: what isn't known may be nothing.
-func (h Health) worse() int { return []int{0, 2, 3, 1}[h] }
+// severity orders them: what isn't known may be nothing.
+func (h Health) severity() int { return []int{0, 2, 3, 1}[h] }
 
 // Finding is what a check has found.
 type Finding struct {
@@ -53,10 +53,10 @@ type Finding struct {
 
 // doctor is one run of Doctor.
 type doctor struct {
-	etcd   *control.Etcd
-	store  *lease.Store
-	caller func() (*server.Caller, error)
-	found  []Finding
+	etcd      *control.Etcd
+	store     *lease.Store
+	newCaller func() (*server.Caller, error)
+	findings  []Finding
 }
 
 // Doctor checks etcd and the nodes, and returns its findings, the worst first. newCaller returns the client for nodes.
@@ -66,15 +66,15 @@ func Doctor(ctx context.Context, cfg lease.Config, newCaller func() (*server.Cal
 		return Misconfigured(err)
 	}
 	defer etcd.Close()
-	o := &doctor{etcd: etcd, store: etcd.Store(), caller: newCaller}
+	o := &doctor{etcd: etcd, store: etcd.Store(), newCaller: newCaller}
 	// This check comes first: an expired certificate explains why etcd is unreachable.
 	o.checkExpiry("certificate", "the etcd client certificate of this command", o.store.CertificateExpiry())
 	if o.checkEtcd(ctx) {
 		o.checkSpace(ctx)
 		o.checkNodes(ctx)
 	}
-	slices.SortStableFunc(o.found, func(a, b Finding) int { return b.State.worse() - a.State.worse() })
-	return o.found
+	slices.SortStableFunc(o.findings, func(a, b Finding) int { return b.State.severity() - a.State.severity() })
+	return o.findings
 }
 
 // Misconfigured returns the findings for settings with which no connection to etcd can be made.
@@ -82,44 +82,44 @@ func Misconfigured(err error) []Finding {
 	return []Finding{{"etcd", Unknown, term.Plain(err.Error()), "mend the flags, variables or files that say how to reach etcd"}}
 }
 
-// find records a finding.
-func (o *doctor) find(check string, state Health, remedy, says string, args ...any) {
-	o.found = append(o.found, Finding{check, state, term.Plain(fmt.Sprintf(says, args...)), remedy})
+// addFinding records a finding.
+func (o *doctor) addFinding(check string, state Health, remedy, format string, args ...any) {
+	o.findings = append(o.findings, Finding{check, state, term.Plain(fmt.Sprintf(format, args...)), remedy})
 }
 
 // checkEtcd tells whether etcd is there and does what nodes need.
 func (o *doctor) checkEtcd(ctx context.Context) (usable bool) {
 	warnings, err := o.store.Check(ctx)
 	for _, w := range warnings {
-		o.find("etcd", Warning, "", "%s", w) // with what to do
+		o.addFinding("etcd", Warning, "", "%s", w) // with what to do
 	}
 	switch {
 	case err == nil:
-		o.find("etcd", OK, "", "it answers, its version will do, and the user may read and write all below %s", o.store.Prefix())
+		o.addFinding("etcd", OK, "", "it answers, its version will do, and the user may read and write all below %s", o.store.Prefix())
 		return true
 	case errors.Is(err, lease.ErrUnfit):
-		o.find("version", Critical, "upgrade etcd", "%v", err)
+		o.addFinding("version", Critical, "upgrade etcd", "%v", err)
 	case errors.Is(err, lease.ErrAlarm):
-		o.find("alarm", Critical, "compact and defragment etcd, or raise its quota, then run: etcdctl alarm disarm", "%v", err)
+		o.addFinding("alarm", Critical, "compact and defragment etcd, or raise its quota, then run: etcdctl alarm disarm", "%v", err)
 	case errors.Is(err, cluster.ErrRefused):
-		o.find("rights", Critical, "etcdctl role grant-permission ROLE readwrite --prefix "+o.store.Prefix(), "%v", err)
+		o.addFinding("rights", Critical, "etcdctl role grant-permission ROLE readwrite --prefix "+o.store.Prefix(), "%v", err)
 	default:
-		o.find("endpoints", Critical, "start etcd, or name its members with --endpoints", "%v", err)
+		o.addFinding("endpoints", Critical, "start etcd, or name its members with --endpoints", "%v", err)
 		return false
 	}
 	return !errors.Is(err, lease.ErrUnfit)
 }
 
 const (
-	// fullWarning and fullCritical are how much of its quota etcd's database may take, in percent, with what has become
+	// quotaWarningPercent and fullCritical are how much of its quota etcd's database may take, in percent, with what has become
 	// free in it. At 100 etcd takes no more writes.
-	fullWarning, fullCritical = 80, 95
-	// renewals is how many are measured.
-	renewals = 10
-	// expiresSoon is how long before its expiry a certificate causes a warning.
-	expiresSoon = 14 * 24 * time.Hour
-	// filesWarning is how many of its open files a node may use, in percent. The last ones are kept from resources.
-	filesWarning = 75
+	quotaWarningPercent, quotaCriticalPercent = 80, 95
+	// renewalSamples is how many are measured.
+	renewalSamples = 10
+	// expiryWarningPeriod is how long before its expiry a certificate causes a warning.
+	expiryWarningPeriod = 14 * 24 * time.Hour
+	// filesWarningPercent is how many of its open files a node may use, in percent. The last ones are kept from resources.
+	filesWarningPercent = 75
 )
 
 func (o *doctor) checkSpace(ctx context.Context) {
@@ -127,17 +127,17 @@ func (o *doctor) checkSpace(ctx context.Context) {
 	const remedy = "have etcd compact its history (--auto-compaction-retention), defragment it, or raise --quota-backend-bytes"
 	switch {
 	case err != nil:
-		o.find("quota", Unknown, "let the user read the status of etcd's members, or upgrade etcd", "%v", err)
+		o.addFinding("quota", Unknown, "let the user read the status of etcd's members, or upgrade etcd", "%v", err)
 	case space.Quota == 0:
-		o.find("quota", OK, "", "%d MiB are in use; etcd before 3.6 doesn't say of how many", space.Used>>20)
+		o.addFinding("quota", OK, "", "%d MiB are in use; etcd before 3.6 doesn't say of how many", space.Used>>20)
 	default:
 		state, full := OK, space.File*100/space.Quota
-		if full >= fullCritical {
+		if full >= quotaCriticalPercent {
 			state = Critical
-		} else if full >= fullWarning {
+		} else if full >= quotaWarningPercent {
 			state = Warning
 		}
-		o.find("quota", state, remedyIf(state, remedy), "%d %% of etcd's quota are taken; %d of %d MiB are in use", full, space.Used>>20, space.Quota>>20)
+		o.addFinding("quota", state, remedyIf(state, remedy), "%d %% of etcd's quota are taken; %d of %d MiB are in use", full, space.Used>>20, space.Quota>>20)
 	}
 }
 
@@ -156,7 +156,7 @@ func (o *doctor) slowestRenewal(ctx context.Context) (slowest time.Duration, err
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, o.store.Revoke(context.WithoutCancel(ctx), id)) }()
-	for range renewals {
+	for range renewalSamples {
 		began := time.Now()
 		if err := o.store.Renew(ctx, []cluster.LeaseID{id}, func(cluster.Ack) {}); err != nil {
 			return 0, err
@@ -170,64 +170,64 @@ func (o *doctor) slowestRenewal(ctx context.Context) (slowest time.Duration, err
 func (o *doctor) checkTTL(ctx context.Context, nodes []cluster.Node) {
 	slowest, err := o.slowestRenewal(ctx)
 	if err != nil {
-		o.find("ttl", Unknown, "", "renewals can't be measured: %v", err)
+		o.addFinding("ttl", Unknown, "", "renewals can't be measured: %v", err)
 		return
 	}
 	for _, n := range nodes {
 		ttl := time.Duration(n.TTL)
-		need := reserve * (slowest + cluster.RenewEvery(ttl))
-		if window := cluster.TrustWindow(ttl, assumedElection, cmp.Or(time.Duration(n.StopBudget), stopBudget)); window < need {
-			o.find("ttl", Warning, fmt.Sprintf("start it with --ttl %v, or find out why etcd is slow (drm bench says more)", shortestTTL(need, assumedElection)),
-				"node %s has a TTL of %v, which leaves it %v without an answer, and a renewal took %v", n.ID, ttl, pretty(max(window, 0)), pretty(slowest))
+		need := safetyFactor * (slowest + cluster.RenewEvery(ttl))
+		if window := cluster.TrustWindow(ttl, assumedElectionTimeout, cmp.Or(time.Duration(n.StopBudget), stopBudget)); window < need {
+			o.addFinding("ttl", Warning, fmt.Sprintf("start it with --ttl %v, or find out why etcd is slow (drm bench says more)", shortestTTL(need, assumedElectionTimeout)),
+				"node %s has a TTL of %v, which leaves it %v without an answer, and a renewal took %v", n.ID, ttl, roundDuration(max(window, 0)), roundDuration(slowest))
 			return
 		}
 	}
-	o.find("ttl", OK, "", "the slowest of %d renewals took %v, for which the TTL of each node has room", renewals, pretty(slowest))
+	o.addFinding("ttl", OK, "", "the slowest of %d renewals took %v, for which the TTL of each node has room", renewalSamples, roundDuration(slowest))
 }
 
 func (o *doctor) checkNodes(ctx context.Context) {
 	s, err := o.etcd.Snapshot(ctx)
 	if err != nil {
-		o.find("nodes", Unknown, "", "%v", err)
+		o.addFinding("nodes", Unknown, "", "%v", err)
 		return
 	}
 	nodes := control.LiveNodes(s)
 	if len(nodes) == 0 {
-		o.find("nodes", Critical, "start them: drm run", "no node is there, so nothing runs")
+		o.addFinding("nodes", Critical, "start them: drm run", "no node is there, so nothing runs")
 		return
 	}
 	down, err := o.etcd.DownNodes(ctx, s)
 	switch {
 	case err != nil:
-		o.find("nodes", Unknown, "", "%v", err)
+		o.addFinding("nodes", Unknown, "", "%v", err)
 	case len(down) > 0:
 		var names []string
 		for _, n := range down {
 			names = append(names, n.ID)
 		}
-		o.find("nodes", Warning, "start them again; drm nodes says what became of their resources", "down: %s", strings.Join(names, ", "))
+		o.addFinding("nodes", Warning, "start them again; drm nodes says what became of their resources", "down: %s", strings.Join(names, ", "))
 	default:
-		o.find("nodes", OK, "", "%s", term.Count(len(nodes), "node"))
+		o.addFinding("nodes", OK, "", "%s", term.Count(len(nodes), "node"))
 	}
 	versions := map[string]string{}
 	for _, n := range nodes {
 		versions[n.ID] = n.Version
 	}
-	if o.checkAlike("versions", "version", "finish the upgrade; both work together meanwhile", versions) {
-		o.find("versions", OK, "", "all nodes have the same")
+	if o.checkConsistent("versions", "version", "finish the upgrade; both work together meanwhile", versions) {
+		o.addFinding("versions", OK, "", "all nodes have the same")
 	}
 	o.checkTTL(ctx, nodes)
 	listening := slices.DeleteFunc(slices.Clone(nodes), func(n cluster.Node) bool { return n.Address == "" })
 	if others := len(nodes) - len(listening); others > 0 {
-		o.find("port", OK, "", "%s without an HTTP port: not asked about open files, flags and crashes", term.Count(others, "node"))
+		o.addFinding("port", OK, "", "%s without an HTTP port: not asked about open files, flags and crashes", term.Count(others, "node"))
 	}
 	if len(listening) > 0 {
 		o.checkConditions(ctx, listening, s.Rev())
 	}
 }
 
-// checkAlike finds fault with nodes that differ in something.
-func (o *doctor) checkAlike(check, what, remedy string, byNode map[string]string) (alike bool) {
+// checkConsistent finds fault with nodes that differ in something.
+func (o *doctor) checkConsistent(check, setting, remedy string, byNode map[string]string) (consistent bool) {
 	nodes := map[string][]string{} // by value
 	for _, node := range slices.Sorted(maps.Keys(byNode)) {
 		nodes[byNode[node]] = append(nodes[byNode[node]], node)
@@ -239,15 +239,15 @@ func (o *doctor) checkAlike(check, what, remedy string, byNode map[string]string
 	for _, value := range slices.Sorted(maps.Keys(nodes)) {
 		parts = append(parts, fmt.Sprintf("%q on %s", value, strings.Join(nodes[value], ", ")))
 	}
-	o.find(check, Warning, remedy, "%s is %s", what, strings.Join(parts, "; "))
+	o.addFinding(check, Warning, remedy, "%s is %s", setting, strings.Join(parts, "; "))
 	return false
 }
 
 // checkConditions asks each node for its condition. The nodes are those at revision rev.
 func (o *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev int64) {
-	caller, err := o.caller()
+	caller, err := o.newCaller()
 	if err != nil {
-		o.find("port", Unknown, "", "%v", err)
+		o.addFinding("port", Unknown, "", "%v", err)
 		return
 	}
 	conditions, errs := make([]condition, len(nodes)), make([]error, len(nodes))
@@ -257,7 +257,7 @@ func (o *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev 
 	flags := map[string]map[string]string{} // by flag, then by node
 	for i, n := range nodes {
 		if errs[i] != nil {
-			o.find("port", Warning, "give --token-file, or --node-cacert and --node-cert, as its --access-file and certificates want it; its address must be within reach",
+			o.addFinding("port", Warning, "give --token-file, or --node-cacert and --node-cert, as its --access-file and certificates want it; its address must be within reach",
 				"node %s doesn't answer: %v", n.ID, errs[i])
 			continue
 		}
@@ -272,29 +272,29 @@ func (o *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev 
 		o.checkExpiry("certificate", "the etcd client certificate of node "+n.ID, c.EtcdUntil)
 	}
 	o.checkCrashes(ctx, caller, nodes, conditions, rev)
-	alike := true
+	consistent := true
 	for _, name := range slices.Sorted(maps.Keys(flags)) {
-		alike = o.checkAlike("flags", "--"+name, "give all nodes the same, or a resource fares differently wherever it goes", flags[name]) && alike
+		consistent = o.checkConsistent("flags", "--"+name, "give all nodes the same, or a resource fares differently wherever it goes", flags[name]) && consistent
 	}
-	if alike && len(flags) > 0 {
-		o.find("flags", OK, "", "all nodes that answer have the same")
+	if consistent && len(flags) > 0 {
+		o.addFinding("flags", OK, "", "all nodes that answer have the same")
 	}
 }
 
 // checkPort judges what a node says of its open files and its port.
 func (o *doctor) checkPort(node string, c condition) {
-	well := true
-	if c.Limit > 0 && c.Open*100 >= c.Limit*filesWarning {
-		well = false
-		o.find("descriptors", Warning, "raise its limit (ulimit -n, LimitNOFILE=), or add a node", "node %s has %d files open of the %d that it may", node, c.Open, c.Limit)
+	healthy := true
+	if c.Limit > 0 && c.Open*100 >= c.Limit*filesWarningPercent {
+		healthy = false
+		o.addFinding("descriptors", Warning, "raise its limit (ulimit -n, LimitNOFILE=), or add a node", "node %s has %d files open of the %d that it may", node, c.Open, c.Limit)
 	}
 	for _, w := range c.Warnings {
-		well = false
-		o.find("port", Warning, "", "node %s: %s", node, w)
+		healthy = false
+		o.addFinding("port", Warning, "", "node %s: %s", node, w)
 	}
 	o.checkExpiry("port", "the certificate of node "+node, c.Until)
-	if well {
-		o.find("port", OK, "", "node %s answers, and has %d files open of %d", node, c.Open, c.Limit)
+	if healthy {
+		o.addFinding("port", OK, "", "node %s answers, and has %d files open of %d", node, c.Open, c.Limit)
 	}
 }
 
@@ -304,26 +304,26 @@ func (o *doctor) checkExpiry(check, certificate string, expiry time.Time) {
 	switch left, date := time.Until(expiry), expiry.UTC().Format("2006-01-02 15:04 MST"); {
 	case expiry.IsZero():
 	case left < 0:
-		o.find(check, Critical, remedy, "%s expired on %s", certificate, date)
-	case left < expiresSoon:
-		o.find(check, Warning, remedy, "%s expires on %s", certificate, date)
+		o.addFinding(check, Critical, remedy, "%s expired on %s", certificate, date)
+	case left < expiryWarningPeriod:
+		o.addFinding(check, Warning, remedy, "%s expires on %s", certificate, date)
 	default:
-		o.find(check, OK, "", "%s is valid until %s", certificate, date)
+		o.addFinding(check, OK, "", "%s is valid until %s", certificate, date)
 	}
 }
 
-// crashLoop is the number of recent crashes that makes a crash loop, as in the alert DrmWorkerCrashLooping.
-const crashLoop = 3
+// crashLoopThreshold is the number of recent crashes that makes a crash loop, as in the alert DrmWorkerCrashLooping.
+const crashLoopThreshold = 3
 
 // checkCrashes looks for crash loops. The nodes' histories have the crashes that another node has witnessed. Those of a
 // single node, or of all nodes together, are only in etcd's history up to rev.
 func (o *doctor) checkCrashes(ctx context.Context, caller *server.Caller, nodes []cluster.Node, conditions []condition, rev int64) {
 	crashes, began := witnessedCrashes(ctx, caller, nodes)
 	if began.IsZero() {
-		o.find("crashes", Unknown, "", "no node answers with its history")
+		o.addFinding("crashes", Unknown, "", "no node answers with its history")
 		return
 	}
-	before := len(o.found)
+	before := len(o.findings)
 	for i, n := range nodes {
 		uptime := time.Duration(conditions[i].Uptime)
 		if uptime == 0 || time.Since(began) > history.CrashWindow {
@@ -331,7 +331,7 @@ func (o *doctor) checkCrashes(ctx context.Context, caller *server.Caller, nodes 
 		}
 		causes, err := o.etcd.PastCrashes(ctx, n, rev, history.CrashWindow-uptime)
 		if err != nil {
-			o.find("crashes", Unknown, "", "look for crashes of node %s: %v", n.ID, err)
+			o.addFinding("crashes", Unknown, "", "look for crashes of node %s: %v", n.ID, err)
 			break
 		}
 		if len(causes) > len(crashes[n.ID]) {
@@ -339,13 +339,13 @@ func (o *doctor) checkCrashes(ctx context.Context, caller *server.Caller, nodes 
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(crashes)) {
-		if causes := crashes[id]; len(causes) >= crashLoop {
-			o.find("crashes", Warning, "read the node's log before each restart, and check its memory limit",
+		if causes := crashes[id]; len(causes) >= crashLoopThreshold {
+			o.addFinding("crashes", Warning, "read the node's log before each restart, and check its memory limit",
 				"node %s is in a crash loop: %d crashes in %.0f minutes; last cause: %s", id, len(causes), history.CrashWindow.Minutes(), cmp.Or(causes[0], "unknown"))
 		}
 	}
-	if len(o.found) == before {
-		o.find("crashes", OK, "", "no node is in a crash loop")
+	if len(o.findings) == before {
+		o.addFinding("crashes", OK, "", "no node is in a crash loop")
 	}
 }
 

@@ -54,7 +54,8 @@ func readCondition(flags map[string]string, warnings []string, access server.Acc
 	files, _ := descriptors.Read() // without a limit there is nothing to tell
 	c.Limit = files.Limit
 	open, err := os.ReadDir("/proc/self/fd")
-	if c.Open = len(open); errors.Is(err, syscall.EMFILE) {
+	c.Open = len(open)
+	if errors.Is(err, syscall.EMFILE) {
 		c.Open = c.Limit // there is none left to look with
 	}
 	if access.CertFile != "" {

@@ -18,12 +18,12 @@ import (
 type Document struct {
 	JSON json.RawMessage
 
-	offset int     // of JSON in source
-	source []byte  // a JSON file, or the JSON that a YAML document became
-	places []place // for YAML: where each value in source came from, in order
+	offset    int        // of JSON in source
+	source    []byte     // a JSON file, or the JSON that a YAML document became
+	positions []position // for YAML: where each value in source came from, in order
 }
 
-type place struct{ offset, line, column int }
+type position struct{ offset, line, column int }
 
 // Locate converts a line and column in d.JSON to those in the file. All count from 1, and columns count characters.
 func (d Document) Locate(line, column int) (fileLine, fileColumn int) {
@@ -36,7 +36,7 @@ func (d Document) Locate(line, column int) (fileLine, fileColumn int) {
 		rest = rest[size:]
 	}
 	offset := d.offset + len(d.JSON) - len(rest)
-	for _, p := range slices.Backward(d.places) {
+	for _, p := range slices.Backward(d.positions) {
 		if p.offset <= offset {
 			return p.line, p.column
 		}
@@ -61,7 +61,7 @@ func (d Document) Parts() (parts []Part) {
 		return nil
 	}
 	for dec.More() {
-		part := Part{Document: Document{source: d.source, places: d.places}}
+		part := Part{Document: Document{source: d.source, positions: d.positions}}
 		if d.IsObject() {
 			name, _ := dec.Token() // the JSON is valid
 			part.Name, _ = name.(string)

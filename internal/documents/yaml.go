@@ -17,19 +17,19 @@ import (
 
 // With aliases, a few lines of YAML can stand for gigabytes, or for themselves.
 const (
-	maxBytes = 4 << 20   // of a document; more than etcd takes for one value
-	maxTotal = 128 << 20 // of a file
-	maxDepth = 1000
+	maxDocumentBytes = 4 << 20   // of a document; more than etcd takes for one value
+	maxFileBytes     = 128 << 20 // of a file
+	maxDepth         = 1000
 )
 
 // jsonTag marks a string that holds JSON, which is taken byte for byte.
 const jsonTag = "!json"
 
 var (
-	lineBreaks = strings.NewReplacer("\r\n", "\n", "\r", "\n", "\u0085", "\n", "\u2028", "\n", "\u2029", "\n")
-	loneTag    = regexp.MustCompile(`^(&\S+\s+)?!(\s|$|<!>)`)
-	pasted     = regexp.MustCompile("(?m)^ *\t|^```|\u00a0")
-	knownTags  = []string{"!!map", "!!seq", "!!str", "!!int", "!!float", "!!bool", "!!null", "!!timestamp", jsonTag}
+	lineBreaks    = strings.NewReplacer("\r\n", "\n", "\r", "\n", "\u0085", "\n", "\u2028", "\n", "\u2029", "\n")
+	loneTag       = regexp.MustCompile(`^(&\S+\s+)?!(\s|$|<!>)`)
+	pasteArtifact = regexp.MustCompile("(?m)^ *\t|^```|\u00a0")
+	knownTags     = []string{"!!map", "!!seq", "!!str", "!!int", "!!float", "!!bool", "!!null", "!!timestamp", jsonTag}
 )
 
 func convertYAML(file []byte) (all []Document, err error) {
@@ -44,37 +44,37 @@ func convertYAML(file []byte) (all []Document, err error) {
 		switch err := dec.Decode(&node); {
 		case errors.Is(err, io.EOF):
 			return all, nil
-		case err != nil && pasted.Match(file):
-			return nil, fmt.Errorf("%w; the file has indenting tabs, no-break spaces or a Markdown fence (%+q)", err, pasted.Find(file))
+		case err != nil && pasteArtifact.Match(file):
+			return nil, fmt.Errorf("%w; the file has indenting tabs, no-break spaces or a Markdown fence (%+q)", err, pasteArtifact.Find(file))
 		case err != nil:
 			return nil, err
 		}
-		w := writer{tagLines: tagLines, limit: min(maxBytes, maxTotal-total)}
-		if err := w.write(node.Content[0]); err != nil {
+		w := jsonWriter{tagLines: tagLines, limit: min(maxDocumentBytes, maxFileBytes-total)}
+		if err := w.writeNode(node.Content[0]); err != nil {
 			return nil, err
 		}
 		if total += w.Len(); w.String() != "null" || node.Content[0].Value != "" { // else there is nothing between two ---
-			all = append(all, Document{JSON: w.Bytes(), source: w.Bytes(), places: w.places})
+			all = append(all, Document{JSON: w.Bytes(), source: w.Bytes(), positions: w.positions})
 		}
 	}
 }
 
-// writer converts one YAML document to JSON.
-type writer struct {
+// jsonWriter converts one YAML document to JSON.
+type jsonWriter struct {
 	bytes.Buffer
 	depth, limit int
-	inAlias      int
-	places       []place
+	aliasDepth   int
+	positions    []position
 	tagLines     map[int][]rune // the lines that contain a !, by number
 }
 
 // beginNode records the position of n, and refuses a tag or anchor that was probably meant as text. The parser drops a
 // lone ! without a trace, which would invert the expression "! data.test", so the source line is checked.
-func (w *writer) beginNode(n *yaml.Node) error {
-	if w.inAlias > 0 {
+func (w *jsonWriter) beginNode(n *yaml.Node) error {
+	if w.aliasDepth > 0 {
 		return nil // n was checked at its anchor
 	}
-	w.places = append(w.places, place{w.Len(), n.Line, n.Column})
+	w.positions = append(w.positions, position{w.Len(), n.Line, n.Column})
 	line := w.tagLines[n.Line]
 	line = line[min(n.Column-1, len(line)):]
 	var misread string
@@ -91,7 +91,7 @@ func (w *writer) beginNode(n *yaml.Node) error {
 	return fmt.Errorf("yaml: line %d: YAML reads %s, not as text; put the whole value in quotes", n.Line, misread)
 }
 
-func (w *writer) write(n *yaml.Node) error {
+func (w *jsonWriter) writeNode(n *yaml.Node) error {
 	w.depth++
 	defer func() { w.depth-- }()
 	if w.Len() > w.limit || w.depth > maxDepth {
@@ -102,24 +102,24 @@ func (w *writer) write(n *yaml.Node) error {
 	}
 	switch n.Kind {
 	case yaml.AliasNode:
-		w.inAlias++
-		defer func() { w.inAlias-- }()
-		return w.write(n.Alias)
+		w.aliasDepth++
+		defer func() { w.aliasDepth-- }()
+		return w.writeNode(n.Alias)
 	case yaml.SequenceNode:
-		return w.list(n)
+		return w.writeList(n)
 	case yaml.MappingNode:
-		return w.object(n)
+		return w.writeObject(n)
 	}
-	return w.scalar(n)
+	return w.writeScalar(n)
 }
 
-func (w *writer) list(n *yaml.Node) error {
+func (w *jsonWriter) writeList(n *yaml.Node) error {
 	w.WriteByte('[')
 	for i, element := range n.Content {
 		if i > 0 {
 			w.WriteByte(',')
 		}
-		if err := w.write(element); err != nil {
+		if err := w.writeNode(element); err != nil {
 			return err
 		}
 	}
@@ -127,7 +127,7 @@ func (w *writer) list(n *yaml.Node) error {
 	return nil
 }
 
-func (w *writer) object(n *yaml.Node) error {
+func (w *jsonWriter) writeObject(n *yaml.Node) error {
 	w.WriteByte('{')
 	seen := map[string]int{}
 	for i := 0; i < len(n.Content); i += 2 {
@@ -144,11 +144,11 @@ func (w *writer) object(n *yaml.Node) error {
 			w.WriteByte(',')
 		}
 		seen[name.Value] = name.Line
-		if err := errors.Join(w.beginNode(name), w.text(name.Value)); err != nil {
+		if err := errors.Join(w.beginNode(name), w.writeText(name.Value)); err != nil {
 			return err
 		}
 		w.WriteByte(':')
-		if err := w.write(n.Content[i+1]); err != nil {
+		if err := w.writeNode(n.Content[i+1]); err != nil {
 			return err
 		}
 	}
@@ -156,7 +156,7 @@ func (w *writer) object(n *yaml.Node) error {
 	return nil
 }
 
-func (w *writer) scalar(n *yaml.Node) error {
+func (w *jsonWriter) writeScalar(n *yaml.Node) error {
 	switch tag := n.ShortTag(); tag {
 	case "!!null":
 		w.WriteString("null")
@@ -175,14 +175,14 @@ func (w *writer) scalar(n *yaml.Node) error {
 		}
 		w.WriteString(n.Value)
 	case "!!str", "!!timestamp":
-		return w.text(n.Value)
+		return w.writeText(n.Value)
 	default:
 		return fmt.Errorf("yaml: line %d: the tag %s is not known", n.Line, tag)
 	}
 	return nil
 }
 
-func (w *writer) text(s string) error {
+func (w *jsonWriter) writeText(s string) error {
 	enc := json.NewEncoder(w)
 	enc.SetEscapeHTML(false)
 	err := enc.Encode(s)
@@ -209,8 +209,8 @@ func toNode(d Document, exact bool) *yaml.Node {
 		n.Kind = yaml.SequenceNode
 	case '"':
 		var s string
-		var w writer
-		if json.Unmarshal(d.JSON, &s) == nil && w.text(s) == nil && (w.String() == n.Value || !exact) {
+		var w jsonWriter
+		if json.Unmarshal(d.JSON, &s) == nil && w.writeText(s) == nil && (w.String() == n.Value || !exact) {
 			return stringNode(s)
 		}
 		n = stringNode(n.Value)

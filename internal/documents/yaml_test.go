@@ -11,9 +11,9 @@ func FuzzYAMLRoundTrip(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		var plain writer
+		var plain jsonWriter
 		escaped, err := json.Marshal(s)
-		if err != nil || plain.text(s) != nil || !utf8.ValidString(s) {
+		if err != nil || plain.writeText(s) != nil || !utf8.ValidString(s) {
 			t.Skip()
 		}
 		want := "{" + plain.String() + ":[" + plain.String() + "," + string(escaped) + `,0.10,1E400,-0,null,true,{},[]]}`

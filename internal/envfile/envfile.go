@@ -12,20 +12,20 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-// ours begin the names of the variables that drm reads.
-var ours = []string{"DRM_", "ETCDCTL_"}
+// knownPrefixes begin the names of the variables that drm reads.
+var knownPrefixes = []string{"DRM_", "ETCDCTL_"}
 
 var (
 	// assignment is a line that sets a variable, as systemd, Docker and shells take it.
 	assignment = regexp.MustCompile(`^(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)=(.*)$`)
-	// meant is a line that names one of ours, however it is written.
-	meant = regexp.MustCompile(`(?i)^[^=#]*\b(?:DRM|ETCDCTL)[_-]\w*`)
-	// wrapped is one of ours within the value of another, as in units of systemd.
-	wrapped = regexp.MustCompile(`^["']?(?:DRM|ETCDCTL)_\w+=`)
-	// second is one of ours behind the value of another.
-	second = regexp.MustCompile(`\s(?:DRM|ETCDCTL)_\w+=`)
-	// comment may follow a value in quotes.
-	comment = regexp.MustCompile(`^\s*(#.*)?$`)
+	// mentionsVariable is a line that names one of ours, however it is written.
+	mentionsVariable = regexp.MustCompile(`(?i)^[^=#]*\b(?:DRM|ETCDCTL)[_-]\w*`)
+	// nestedAssignment is one of ours within the value of another, as in units of systemd.
+	nestedAssignment = regexp.MustCompile(`^["']?(?:DRM|ETCDCTL)_\w+=`)
+	// secondAssignment is one of ours behind the value of another.
+	secondAssignment = regexp.MustCompile(`\s(?:DRM|ETCDCTL)_\w+=`)
+	// trailingComment may follow a value in quotes.
+	trailingComment = regexp.MustCompile(`^\s*(#.*)?$`)
 )
 
 // Read returns what a file says of the variables that drm reads. Where systemd, Docker and shells differ about one, or
@@ -41,7 +41,7 @@ func Read(path string) (map[string]string, error) {
 	}
 	vars := map[string]string{}
 	for n, line := range strings.Split(string(clean), "\n") {
-		name, value, err := parse(strings.TrimSpace(line))
+		name, value, err := parseLine(strings.TrimSpace(line))
 		if err != nil {
 			return nil, fmt.Errorf("%s:%d: %w", path, n+1, err)
 		}
@@ -52,26 +52,26 @@ func Read(path string) (map[string]string, error) {
 	return vars, nil
 }
 
-func parse(line string) (name, value string, err error) {
+func parseLine(line string) (name, value string, err error) {
 	if line == "" || strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") {
 		return "", "", nil
 	}
 	parts := assignment.FindStringSubmatch(line)
 	if parts == nil {
-		said, _, assigned := strings.Cut(line, "=")
-		if names := meant.FindString(line); names != "" {
+		start, _, assigned := strings.Cut(line, "=")
+		if names := mentionsVariable.FindString(line); names != "" {
 			return "", "", fmt.Errorf("%q is not read so; write DRM_NAME=value", text.Visible(names))
 		}
 		if !assigned {
-			said, _, _ = strings.Cut(said, " ")
-			return "", "", fmt.Errorf("the line that begins with %q is not of the form DRM_NAME=value", said)
+			start, _, _ = strings.Cut(start, " ")
+			return "", "", fmt.Errorf("the line that begins with %q is not of the form DRM_NAME=value", start)
 		}
 		return "", "", nil
 	}
 	name = parts[1]
 	upper := strings.ToUpper(name)
-	if !slices.ContainsFunc(ours, func(prefix string) bool { return strings.HasPrefix(upper, prefix) }) {
-		if inner := wrapped.FindString(parts[2]); inner != "" {
+	if !slices.ContainsFunc(knownPrefixes, func(prefix string) bool { return strings.HasPrefix(upper, prefix) }) {
+		if inner := nestedAssignment.FindString(parts[2]); inner != "" {
 			return "", "", fmt.Errorf("%q is not read so; write DRM_NAME=value", name+"="+strings.TrimSuffix(inner, "="))
 		}
 		return "", "", nil
@@ -89,22 +89,22 @@ func parse(line string) (name, value string, err error) {
 func unquote(s string) (string, error) {
 	if s == "" || s[0] != '\'' && s[0] != '"' {
 		switch {
-		case second.MatchString(s):
+		case secondAssignment.MatchString(s):
 			return "", errors.New("has another variable in its value; write a line for each, or put the value into quotes if it is meant so")
 		case strings.Contains(s, " #") || strings.Contains(s, "\t#"):
 			return "", errors.New("has a # in its value, which some take for a comment; put the value into quotes, or the comment into a line of its own")
 		case strings.HasSuffix(s, `\`):
 			return "", errors.New(`ends in \, with which some go on in the next line; write it in one, or in single quotes if the \ is meant`)
 		}
-		return s, unfilledHole(s)
+		return s, checkNoExpansion(s)
 	}
 	quote, value := s[0], strings.Builder{}
 	for i := 1; i < len(s); i++ {
 		switch c := s[i]; {
-		case c == quote && !comment.MatchString(s[i+1:]):
+		case c == quote && !trailingComment.MatchString(s[i+1:]):
 			return "", errors.New("goes on after its closing quote; write the value in one pair of quotes")
 		case c == quote && quote == '"':
-			return value.String(), unfilledHole(strings.ReplaceAll(s[:i], `\$`, ""))
+			return value.String(), checkNoExpansion(strings.ReplaceAll(s[:i], `\$`, ""))
 		case c == quote:
 			return value.String(), nil
 		case c == '\\' && quote == '"' && i+1 < len(s) && strings.IndexByte("\"\\$`", s[i+1]) >= 0:
@@ -117,8 +117,8 @@ func unquote(s string) (string, error) {
 	return "", errors.New("has a quote without its end in the same line")
 }
 
-// unfilledHole says that a value has a ${…}: shells fill it in, while systemd and Docker don't.
-func unfilledHole(s string) error {
+// checkNoExpansion says that a value has a ${…}: shells fill it in, while systemd and Docker don't.
+func checkNoExpansion(s string) error {
 	if _, after, found := strings.Cut(s, "${"); found && strings.Contains(after, "}") {
 		return errors.New("has a ${…}, which nothing fills in here; write the value, or put it into single quotes if it is meant so")
 	}

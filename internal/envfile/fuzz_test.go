@@ -8,7 +8,7 @@ import (
 // Whatever a line of an env file holds, it is read as one of ours or says why not; between quotes any text is itself.
 func FuzzEnvLine(f *testing.F) {
 	f.Fuzz(func(t *testing.T, line string) {
-		name, value, err := parse(strings.TrimSpace(line))
+		name, value, err := parseLine(strings.TrimSpace(line))
 		if err == nil && name == "" && strings.HasPrefix(line, "DRM_") {
 			t.Errorf("%q counts for nothing, without a word", line)
 		}
@@ -18,7 +18,7 @@ func FuzzEnvLine(f *testing.F) {
 		if strings.ContainsAny(line, "'\n") {
 			return
 		}
-		if _, value, err := parse("export DRM_NODE='" + line + "' # so"); err != nil || value != line {
+		if _, value, err := parseLine("export DRM_NODE='" + line + "' # so"); err != nil || value != line {
 			t.Errorf("%q in quotes is read as %q, %v", line, value, err)
 		}
 	})

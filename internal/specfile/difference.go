@@ -29,9 +29,9 @@ func Same(kind string, stored, wanted []byte) bool {
 }
 
 // Difference returns a line for each value that was removed, added or changed, with secrets masked.
-func Difference(kind string, was, is []byte) (lines []string) {
-	before, oldOrder := flatten(kind, was)
-	after, newOrder := flatten(kind, is)
+func Difference(kind string, oldSpec, newSpec []byte) (lines []string) {
+	before, oldOrder := flatten(kind, oldSpec)
+	after, newOrder := flatten(kind, newSpec)
 	all := maps.Clone(before)
 	maps.Copy(all, after)
 	for _, path := range slices.Sorted(maps.Keys(all)) {
@@ -40,7 +40,7 @@ func Difference(kind string, was, is []byte) (lines []string) {
 		if had && has && old == now {
 			continue
 		}
-		old, now = shown(path, old), shown(path, now)
+		old, now = maskValue(path, old), maskValue(path, now)
 		if had && has && old == now {
 			lines = append(lines, fmt.Sprintf("~ %s: %s (what has changed is not shown)", path, now))
 			continue
@@ -93,15 +93,15 @@ func flatten(kind string, spec []byte) (values map[string]string, order map[stri
 	return values, order
 }
 
-var secret = regexp.MustCompile(`(?i)password|passphrase|secret|token($|[^_]|_[^u])|seed|creds|cookie|authorization|api.?key|auth\..*value`)
+var secretField = regexp.MustCompile(`(?i)password|passphrase|secret|token($|[^_]|_[^u])|seed|creds|cookie|authorization|api.?key|auth\..*value`)
 
-// shown masks a JSON value for terminals and CI logs.
-func shown(path, value string) string {
+// maskValue masks a JSON value for terminals and CI logs.
+func maskValue(path, value string) string {
 	var text string
 	switch {
 	case json.Unmarshal([]byte(value), &text) != nil || strings.HasSuffix(path, ".from_env") || strings.HasSuffix(path, ".from_file"):
 		return value
-	case secret.MatchString(path):
+	case secretField.MatchString(path):
 		return mask.Sign
 	case strings.Contains(text, "://") && !strings.Contains(text, " "):
 		return `"` + mask.SpecURL(text, true) + `"`
@@ -126,12 +126,12 @@ func Export(key cluster.Key, spec []byte) (document []byte, hasSecret bool, err 
 	}
 	values, _ := flatten(key.Kind, spec)
 	for path, value := range values {
-		hasSecret = hasSecret || !strings.Contains(value, "${") && strings.Contains(shown(path, value), mask.Sign)
+		hasSecret = hasSecret || !strings.Contains(value, "${") && strings.Contains(maskValue(path, value), mask.Sign)
 	}
 	wrapped := fmt.Appendf(nil, `{"kind":%q,"id":%q,"spec":%s}`, key.Kind, key.ID, spec)
 	document, err = documents.YAML(wrapped, false)
 	if back, _ := documents.Read(document, true); len(back) == 1 {
-		if _, read, _ := unwrap(back[0]); !Same(key.Kind, spec, read.JSON) || mask.Find(read.JSON) != "" {
+		if _, read, _ := unwrapDocument(back[0]); !Same(key.Kind, spec, read.JSON) || mask.Find(read.JSON) != "" {
 			document, err = documents.YAML(wrapped, true)
 		}
 	}

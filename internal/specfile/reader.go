@@ -39,14 +39,14 @@ type Result struct {
 
 func isBuiltIn(kind string) bool { return slices.Contains(kinds.Names(), kind) }
 
-// mistakes returns what an error says of a spec, in the order of its text.
-func mistakes(err error) []*resources.SpecError {
-	var wrong *resources.Mistakes
+// toSpecErrors returns what an error says of a spec, in the order of its text.
+func toSpecErrors(err error) []*resources.SpecError {
+	var specErrs *resources.Mistakes
 	switch {
 	case err == nil:
 		return nil
-	case errors.As(err, &wrong):
-		return wrong.All
+	case errors.As(err, &specErrs):
+		return specErrs.All
 	}
 	return []*resources.SpecError{{Problem: err.Error()}}
 }
@@ -63,20 +63,20 @@ func (v Result) String() string {
 		}
 		return strings.TrimSuffix(file+": ok, "+text.Visible(v.Note), ", ") + "\n"
 	}
-	told := new(strings.Builder)
+	out := new(strings.Builder)
 	for _, m := range v.Mistakes {
 		if m.Line == 0 { // it is about the file
-			fmt.Fprintf(told, "%s: %s\n", file, text.Visible(m.Problem))
+			fmt.Fprintf(out, "%s: %s\n", file, text.Visible(m.Problem))
 			continue
 		}
-		fmt.Fprintf(told, "%s:%d:%d: %s\n", file, m.Line, m.Column, m.Says())
+		fmt.Fprintf(out, "%s:%d:%d: %s\n", file, m.Line, m.Column, m.Says())
 	}
-	return told.String()
+	return out.String()
 }
 
 const (
-	maxFile = 64 << 20
-	maxSpec = 1532 << 10 // etcd takes 1.5 MiB in a request, including keys and guards
+	maxFileBytes = 64 << 20
+	maxSpecBytes = 1532 << 10 // etcd takes 1.5 MiB in a request, including keys and guards
 )
 
 // Read reads a whole file, or the standard input for "-". More than 64 MiB is an error.
@@ -89,9 +89,9 @@ func Read(file string, stdin io.Reader) ([]byte, error) {
 		defer f.Close()
 		stdin = f
 	}
-	content, err := io.ReadAll(io.LimitReader(stdin, maxFile+1))
-	if len(content) > maxFile {
-		return nil, fmt.Errorf("the input is larger than %d MiB; split it", maxFile>>20)
+	content, err := io.ReadAll(io.LimitReader(stdin, maxFileBytes+1))
+	if len(content) > maxFileBytes {
+		return nil, fmt.Errorf("the input is larger than %d MiB; split it", maxFileBytes>>20)
 	}
 	return content, err
 }
@@ -111,7 +111,7 @@ func KindOf(file string) string {
 }
 
 // Check reads the spec of one resource from JSON or YAML. It returns an error for each mistake, prefixed with where.
-func Check(kind, where string, content []byte) (spec []byte, wrong []error) {
+func Check(kind, source string, content []byte) (spec []byte, errs []error) {
 	all, err := documents.Read(content, false)
 	switch {
 	case err != nil:
@@ -121,13 +121,13 @@ func Check(kind, where string, content []byte) (spec []byte, wrong []error) {
 	case len(all) > 1:
 		return nil, []error{fmt.Errorf("read spec: there are %d; drm apply takes several", len(all))}
 	}
-	if key, _, _ := unwrap(all[0]); key.Kind == kind {
+	if key, _, _ := unwrapDocument(all[0]); key.Kind == kind {
 		return nil, []error{errors.New("read spec: this is a document with kind, id and spec; give only its spec, or use drm apply")}
 	}
 	for _, m := range checkSpec(kind, all[0]) {
-		wrong = append(wrong, Result{File: where, Mistakes: []*resources.SpecError{m}}.asError())
+		errs = append(errs, Result{File: source, Mistakes: []*resources.SpecError{m}}.asError())
 	}
-	return all[0].JSON, wrong
+	return all[0].JSON, errs
 }
 
 func (v Result) asError() error { return errors.New(strings.TrimSpace(v.String())) }
@@ -138,15 +138,15 @@ func checkSpec(kind string, spec documents.Document) []*resources.SpecError {
 	var err error
 	switch field := mask.Find(spec.JSON); {
 	case field != "":
-		return mistakeAt(spec, field, mask.Problem)
-	case len(spec.JSON) > maxSpec:
-		return mistakeAt(spec, "", fmt.Sprintf("is too large for etcd: %d bytes, and the limit is %d", len(spec.JSON), maxSpec))
+		return specErrorAt(spec, field, mask.Problem)
+	case len(spec.JSON) > maxSpecBytes:
+		return specErrorAt(spec, "", fmt.Sprintf("is too large for etcd: %d bytes, and the limit is %d", len(spec.JSON), maxSpecBytes))
 	case isBuiltIn(kind):
 		err = kinds.Check(kind, spec.JSON)
 	default:
 		_, err = cluster.ReadShared(spec.JSON)
 	}
-	all := mistakes(err)
+	all := toSpecErrors(err)
 	for _, m := range all {
 		if m.Line == 0 && m.Field == "" {
 			m.Problem = "is invalid: " + strings.TrimPrefix(m.Problem, "read spec: ")
@@ -156,8 +156,8 @@ func checkSpec(kind string, spec documents.Document) []*resources.SpecError {
 	return all
 }
 
-// mistakeAt returns one mistake at the beginning of doc.
-func mistakeAt(doc documents.Document, field, problem string) []*resources.SpecError {
+// specErrorAt returns one mistake at the beginning of doc.
+func specErrorAt(doc documents.Document, field, problem string) []*resources.SpecError {
 	line, column := doc.Locate(1, 1)
 	return []*resources.SpecError{{Line: line, Column: column, Field: field, Problem: problem}}
 }
@@ -196,12 +196,12 @@ func (r *Reader) Read(paths []string) []Result {
 // Wanted returns the resources that the last Read found, and those that skipped files are named after. The error has a
 // line for each mistake.
 func (r *Reader) Wanted() (wanted []control.Wanted, skipped map[cluster.Key]string, err error) {
-	var wrong []error
+	var errs []error
 	skipped = map[cluster.Key]string{}
 	for _, v := range r.results {
 		switch {
 		case !v.Valid:
-			wrong = append(wrong, v.asError())
+			errs = append(errs, v.asError())
 		case !v.Skipped:
 			guessed := !v.named && !slices.Contains(r.CustomKinds, v.Kind)
 			wanted = append(wanted, control.Wanted{Key: cluster.Key{Kind: v.Kind, ID: v.ID}, Spec: v.spec, File: v.File, KindFromDir: guessed})
@@ -213,14 +213,14 @@ func (r *Reader) Wanted() (wanted []control.Wanted, skipped map[cluster.Key]stri
 			skipped[key] = v.File
 		}
 	}
-	if wanted == nil && wrong == nil {
+	if wanted == nil && errs == nil {
 		return nil, nil, errors.New("no specs in these files")
 	}
-	return wanted, skipped, errors.Join(wrong...)
+	return wanted, skipped, errors.Join(errs...)
 }
 
 func (r *Reader) fail(path string, err error) {
-	r.results = append(r.results, Result{File: path, Kind: r.guessKind(path), Mistakes: mistakes(err)})
+	r.results = append(r.results, Result{File: path, Kind: r.guessKind(path), Mistakes: toSpecErrors(err)})
 }
 
 func (r *Reader) skip(path, reason string) {
@@ -318,15 +318,15 @@ func keyOfFile(path string) cluster.Key {
 
 func trimExt(name string) string { return strings.TrimSuffix(name, filepath.Ext(name)) }
 
-const documentForm = `{"kind": …, "id": …, "spec": {…}}`
+const documentFormat = `{"kind": …, "id": …, "spec": {…}}`
 
 // checkDocument determines which resource doc describes, records that in v, and returns the mistakes. only means that
 // the file has no other document.
 func (r *Reader) checkDocument(v *Result, doc documents.Document, only, standalone bool) []*resources.SpecError {
 	refuse := func(format string, args ...any) []*resources.SpecError {
-		return mistakeAt(doc, "", fmt.Sprintf(format, args...))
+		return specErrorAt(doc, "", fmt.Sprintf(format, args...))
 	}
-	key, spec, err := unwrap(doc)
+	key, spec, err := unwrapDocument(doc)
 	v.named = key != cluster.Key{}
 	switch {
 	case err != nil:
@@ -336,7 +336,7 @@ func (r *Reader) checkDocument(v *Result, doc documents.Document, only, standalo
 		v.Kind = r.guessKind(v.File)
 		return checkSpec(kinds.Names()[0], doc) // every kind describes a syntax error alike
 	case !only || v.File == "-" && !standalone:
-		return refuse("doesn't say which resource it is; write %s", documentForm)
+		return refuse("doesn't say which resource it is; write %s", documentFormat)
 	case standalone:
 		key.Kind = r.guessKind(v.File)
 	default:
@@ -345,15 +345,15 @@ func (r *Reader) checkDocument(v *Result, doc documents.Document, only, standalo
 	v.Kind, v.ID, v.spec = key.Kind, key.ID, spec.JSON
 	if r.Offline && !v.named && !r.isKind(key.Kind) {
 		advice := map[bool]string{true: "give --kind", false: "put it directly into the directory of its kind"}[standalone]
-		return mistakes(fmt.Errorf("its kind is not known: %s, one of %s; or use --custom-kinds; or write %s",
-			advice, strings.Join(kinds.Names(), ", "), documentForm))
+		return toSpecErrors(fmt.Errorf("its kind is not known: %s, one of %s; or use --custom-kinds; or write %s",
+			advice, strings.Join(kinds.Names(), ", "), documentFormat))
 	}
 	if v.named || !standalone {
 		if err := cmp.Or(cluster.CheckID(key.Kind), cluster.CheckID(key.ID)); err != nil {
 			return refuse("has an invalid name: no resource can be called %s: %v", key, err)
 		}
 		if first := r.seen[key]; first != "" {
-			return mistakes(fmt.Errorf("%s is in %s already", key, first))
+			return toSpecErrors(fmt.Errorf("%s is in %s already", key, first))
 		}
 		r.seen[key] = v.File
 	}
@@ -378,9 +378,9 @@ func (r *Reader) guessKind(path string) string {
 	return cmp.Or(r.Kind, KindOf(path))
 }
 
-// unwrap returns the key and spec of a document that has exactly the members kind, id and spec. A near miss is an
+// unwrapDocument returns the key and spec of a document that has exactly the members kind, id and spec. A near miss is an
 // error. Any other document is a bare spec, and is returned with the zero key.
-func unwrap(doc documents.Document) (key cluster.Key, spec documents.Document, err error) {
+func unwrapDocument(doc documents.Document) (key cluster.Key, spec documents.Document, err error) {
 	var names []string
 	members, hasObject := map[string]documents.Document{}, false
 	for _, part := range doc.Parts() {
@@ -397,7 +397,7 @@ func unwrap(doc documents.Document) (key cluster.Key, spec documents.Document, e
 		return key, spec, nil
 	case has("url") && !spec.IsObject(): // a source has the fields kind, id and spec too
 	case spec.IsObject() && (has("kind") || has("id")) && !has("url"), has("kind") && has("id") && hasObject && (len(names) == 3 || has("spec")):
-		return key, doc, fmt.Errorf("is in a document with the members %s; write exactly %s", strings.Join(names, ", "), documentForm)
+		return key, doc, fmt.Errorf("is in a document with the members %s; write exactly %s", strings.Join(names, ", "), documentFormat)
 	}
 	return key, doc, nil
 }

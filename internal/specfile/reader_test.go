@@ -38,7 +38,7 @@ func TestEveryFileIsReadOrNamed(t *testing.T) {
 }
 
 func TestLongInputIsNeverCut(t *testing.T) {
-	for size, fits := range map[int]bool{5 << 20: true, maxFile + 1: false} {
+	for size, fits := range map[int]bool{5 << 20: true, maxFileBytes + 1: false} {
 		if got, err := Read("-", bytes.NewReader(make([]byte, size))); (err == nil) != fits || fits && len(got) != size {
 			t.Errorf("%d bytes: read %d, error %v", size, len(got), err)
 		}

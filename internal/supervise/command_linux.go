@@ -19,10 +19,10 @@ import (
 const (
 	// shortGrace is the time from SIGTERM to SIGKILL once a command's lock or claim is lost: half of the stop budget.
 	shortGrace = 500 * time.Millisecond
-	// sweepEvery bounds how late an orphan is found that was adopted without a SIGCHLD.
-	sweepEvery = 100 * time.Millisecond
-	// slowStop is how long a stop takes before it is reported to the caller of Wait.
-	slowStop = time.Second
+	// sweepInterval bounds how late an orphan is found that was adopted without a SIGCHLD.
+	sweepInterval = 100 * time.Millisecond
+	// slowStopThreshold is how long a stop takes before it is reported to the caller of Wait.
+	slowStopThreshold = time.Second
 )
 
 // Commands starts and ends the foreign programs of a worker. A process has at most one, for its whole life, and starts
@@ -33,14 +33,14 @@ const (
 type Commands struct {
 	grace  time.Duration
 	log    *slog.Logger
-	family *Family
+	reaper *Family
 	timer  *killTimer
 
 	graceCut chan struct{}
 	// CutGrace limits the grace period of every stop, present or future, to half a second.
 	CutGrace func()
 
-	shared map[int]bool // the process groups of this process and of its parent, which are never signalled
+	protectedGroups map[int]bool // the process groups of this process and of its parent, which are never signalled
 
 	// Guarded by family.mu.
 	live   map[*Command]bool
@@ -53,13 +53,14 @@ func NewCommands(grace time.Duration, log *slog.Logger) (_ *Commands, err error)
 	parentGroup, _ := unix.Getpgid(os.Getppid()) // a parent that is gone needs no protection
 	c := &Commands{
 		grace: grace, log: log, graceCut: make(chan struct{}),
-		live: map[*Command]bool{}, groups: map[int]*Command{}, shared: map[int]bool{unix.Getpgrp(): true, parentGroup: true},
+		live: map[*Command]bool{}, groups: map[int]*Command{}, protectedGroups: map[int]bool{unix.Getpgrp(): true, parentGroup: true},
 	}
 	c.CutGrace = sync.OnceFunc(func() { close(c.graceCut) })
-	if c.timer, err = newKillTimer(); err != nil {
+	c.timer, err = newKillTimer()
+	if err != nil {
 		return nil, err
 	}
-	c.family, err = newFamily(c.sweep)
+	c.reaper, err = newReaper(c.sweep)
 	return c, err
 }
 
@@ -76,19 +77,19 @@ func (c *Commands) Guard(next func(cluster.Guarded)) func(cluster.Guarded) {
 // Contains reports whether a process is in the group of a running command.
 func (c *Commands) Contains(pid int) bool {
 	group, _ := unix.Getpgid(pid) // -1 if it has exited
-	c.family.mu.Lock()
-	defer c.family.mu.Unlock()
+	c.reaper.mu.Lock()
+	defer c.reaper.mu.Unlock()
 	return c.groups[group] != nil
 }
 
 // Command is a process in a group of its own, and all of its descendants.
 type Command struct {
 	commands *Commands
-	right    context.Context
+	held     context.Context
 	tag      string
 	leader   *Child
 	pipe     killPipe
-	over     chan struct{} // closed when nothing is left
+	done     chan struct{} // closed when nothing is left
 
 	// Guarded by family.mu.
 	stopSignal syscall.Signal // 0 until the stop begins, then SIGTERM, then SIGKILL
@@ -97,14 +98,15 @@ type Command struct {
 
 // Start starts cmd, whose streams must be files. right ends with the lock or claim. tag is an entry of cmd.Env that no
 // other running command has, and identifies descendants that leave the group. The caller must call Wait.
-func (c *Commands) Start(right context.Context, cmd *exec.Cmd, tag string) (_ *Command, err error) {
-	c.family.mu.Lock()
-	defer c.family.mu.Unlock()
-	if right.Err() != nil {
-		return nil, context.Cause(right)
+func (c *Commands) Start(held context.Context, cmd *exec.Cmd, tag string) (_ *Command, err error) {
+	c.reaper.mu.Lock()
+	defer c.reaper.mu.Unlock()
+	if held.Err() != nil {
+		return nil, context.Cause(held)
 	}
-	r := &Command{commands: c, right: right, tag: tag, over: make(chan struct{}), terminated: map[int]bool{}}
-	if r.pipe, err = newKillPipe(); err != nil {
+	r := &Command{commands: c, held: held, tag: tag, done: make(chan struct{}), terminated: map[int]bool{}}
+	r.pipe, err = newKillPipe()
+	if err != nil {
 		return nil, err
 	}
 	if cmd.SysProcAttr == nil {
@@ -114,7 +116,7 @@ func (c *Commands) Start(right context.Context, cmd *exec.Cmd, tag string) (_ *C
 	// process may exit while it is locked to its thread.
 	cmd.SysProcAttr.Setpgid, cmd.SysProcAttr.Pdeathsig = true, syscall.SIGKILL
 	if err = c.timer.setArmed(true); err == nil {
-		r.leader, err = c.family.startLocked(cmd)
+		r.leader, err = c.reaper.startLocked(cmd)
 	}
 	if err == nil {
 		if err = r.pipe.arm(r.leader.PID); err != nil {
@@ -151,8 +153,8 @@ func (r *Command) WasContinued() bool {
 
 // Signal sends s to the command's process group, if that still exists.
 func (r *Command) Signal(s syscall.Signal) {
-	r.commands.family.mu.Lock()
-	defer r.commands.family.mu.Unlock()
+	r.commands.reaper.mu.Lock()
+	defer r.commands.reaper.mu.Unlock()
 	if r.hasGroup() {
 		_ = unix.Kill(-r.Group(), s)
 	}
@@ -171,7 +173,7 @@ func (r *Command) Wait(ctx context.Context, onSlowStop func()) syscall.WaitStatu
 		r.stop(onSlowStop)
 		return status
 	case <-ctx.Done():
-	case <-r.right.Done():
+	case <-r.held.Done():
 	}
 	r.stop(onSlowStop)
 	return <-r.leader.Exited
@@ -182,8 +184,8 @@ func (r *Command) stop(onSlowStop func()) {
 	c := r.commands
 	r.setStopSignal(unix.SIGTERM)
 	killAt := time.Now().Add(c.grace)
-	kill, slow, sweep := time.After(c.grace), time.After(slowStop), time.Tick(sweepEvery)
-	lost, cut := r.right.Done(), c.graceCut
+	kill, slow, sweep := time.After(c.grace), time.After(slowStopThreshold), time.Tick(sweepInterval)
+	lost, cut := r.held.Done(), c.graceCut
 	shorten := func() {
 		lost, cut = nil, nil
 		kill = time.After(min(time.Until(killAt), shortGrace))
@@ -191,7 +193,7 @@ func (r *Command) stop(onSlowStop func()) {
 	var survived <-chan time.Time
 	for {
 		select {
-		case <-r.over:
+		case <-r.done:
 			return
 		case <-lost:
 			shorten()
@@ -199,9 +201,9 @@ func (r *Command) stop(onSlowStop func()) {
 			shorten()
 		case <-kill:
 			r.setStopSignal(unix.SIGKILL)
-			survived = time.After(survivorPatience)
+			survived = time.After(unkillableTimeout)
 		case <-sweep:
-			c.family.wake()
+			c.reaper.wake()
 		case <-slow:
 			if onSlowStop != nil {
 				onSlowStop()
@@ -214,7 +216,7 @@ func (r *Command) stop(onSlowStop func()) {
 }
 
 func (r *Command) setStopSignal(s syscall.Signal) {
-	f := r.commands.family
+	f := r.commands.reaper
 	f.mu.Lock()
 	r.stopSignal = s
 	f.mu.Unlock()
@@ -228,7 +230,7 @@ func (c *Commands) sweep() {
 	for r := range c.live {
 		switch {
 		case r.stopSignal == 0:
-		case c.family.children[r.Group()] == r.leader:
+		case c.reaper.children[r.Group()] == r.leader:
 			stopping[r] = []int{r.Group()}
 		default:
 			stopping[r] = nil
@@ -237,7 +239,7 @@ func (c *Commands) sweep() {
 	if len(stopping) == 0 {
 		return
 	}
-	orphans, err := c.family.listOrphans()
+	orphans, err := c.reaper.listOrphans()
 	for _, pid := range orphans {
 		owner := c.findOwner(pid)
 		for r := range stopping {
@@ -260,7 +262,7 @@ func (c *Commands) sweep() {
 				delete(c.groups, r.Group())
 			}
 			r.release()
-			close(r.over)
+			close(r.done)
 		}
 	}
 }
@@ -286,7 +288,7 @@ func (c *Commands) findOwner(pid int) *Command {
 
 // chooseTarget returns the argument of kill(2) for a child: its whole process group, unless drm is in that group.
 func (c *Commands) chooseTarget(pid int) int {
-	if group, _ := unix.Getpgid(pid); group > 1 && !c.shared[group] {
+	if group, _ := unix.Getpgid(pid); group > 1 && !c.protectedGroups[group] {
 		return -group
 	}
 	return pid

@@ -33,9 +33,9 @@ type guardLine struct {
 
 // Pipe is the worker's end of the pipe, of which each of its nodes has one of its own.
 type Pipe struct {
-	conn syscall.RawConn
-	of   int
-	last *atomic.Int32 // the highest number that Next has given out
+	conn        syscall.RawConn
+	channel     int
+	lastChannel *atomic.Int32 // the highest number that Next has given out
 }
 
 // OpenPipe takes the pipe that the supervisor left open under fd.
@@ -48,17 +48,17 @@ func OpenPipe(fd int) (*Pipe, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open pipe to the supervisor: %w", err)
 	}
-	return &Pipe{conn: conn, last: new(atomic.Int32)}, nil
+	return &Pipe{conn: conn, lastChannel: new(atomic.Int32)}, nil
 }
 
 // Next returns a separate channel on the same pipe, for one more node or term of locks.
-func (w *Pipe) Next() *Pipe { return &Pipe{w.conn, int(w.last.Add(1)), w.last} }
+func (w *Pipe) Next() *Pipe { return &Pipe{w.conn, int(w.lastChannel.Add(1)), w.lastChannel} }
 
 // Tell sends what the supervisor must know. It never blocks, and a line that the pipe has no room for is left out:
 // the pipe is full only when the supervisor has been stopped for minutes, and the next renewal says it all again.
 // A line is shorter than PIPE_BUF, so it is written whole or not at all, whoever else writes.
 func (w *Pipe) Tell(g cluster.Guarded) {
-	line, _ := json.Marshal(guardLine{w.of, g.Term, g.Named, g.Live, g.Deadline, g.Renewed, g.Node})
+	line, _ := json.Marshal(guardLine{w.channel, g.Term, g.Named, g.Live, g.Deadline, g.Renewed, g.Node})
 	line = append(line, '\n')
 	_ = w.conn.Write(func(fd uintptr) bool {
 		_, _ = syscall.Write(int(fd), line)
@@ -66,25 +66,25 @@ func (w *Pipe) Tell(g cluster.Guarded) {
 	})
 }
 
-// reachLine is a part of how a node reaches etcd, in order. It may be long, and nobody else's line may come between.
-type reachLine struct {
+// configLine is a part of how a node reaches etcd, in order. It may be long, and nobody else's line may come between.
+type configLine struct {
 	Of    int    `json:"of,omitempty"`
 	Reach []byte `json:"reach"`
 	More  bool   `json:"more,omitempty"`
 }
 
-// reachPart is how much of it goes into a line, which is to be shorter than PIPE_BUF in base64.
-const reachPart = 2400
+// configChunkBytes is how much of it goes into a line, which is to be shorter than PIPE_BUF in base64.
+const configChunkBytes = 2400
 
 // Reach tells the supervisor how to reach etcd. It goes by the pipe, since anybody on the machine may read arguments,
 // and what the worker starts would inherit variables. Unlike Tell it waits for room.
 func (w *Pipe) Reach(r Reach) error {
 	text, err := json.Marshal(r)
 	for err == nil && len(text) > 0 {
-		part := text[:min(len(text), reachPart)]
+		part := text[:min(len(text), configChunkBytes)]
 		text = text[len(part):]
 		var line []byte
-		if line, err = json.Marshal(reachLine{w.of, part, len(text) > 0}); err != nil {
+		if line, err = json.Marshal(configLine{w.channel, part, len(text) > 0}); err != nil {
 			break
 		}
 		line = append(line, '\n')
@@ -104,17 +104,17 @@ func (w *Pipe) Reach(r Reach) error {
 // guardReader is the supervisor's end. It has no goroutine: who has been stopped for a while must read all that
 // has come before judging, and so it is read when it is needed.
 type guardReader struct {
-	conn  syscall.RawConn
-	rest  []byte // the beginning of a line
-	nodes map[int]*guarded
-	any   bool // the worker has said something
+	conn      syscall.RawConn
+	partial   []byte // the beginning of a line
+	nodes     map[int]*nodeState
+	hasReport bool // the worker has said something
 }
 
-// guarded is what the worker has said of one of its nodes.
-type guarded struct {
+// nodeState is what the worker has said of one of its nodes.
+type nodeState struct {
 	cluster.Guarded
-	reach []byte // as far as it has come
-	whole bool   // all of it has
+	etcdConfig     []byte // as far as it has come
+	configComplete bool   // all of it has
 }
 
 // newGuardPipe returns the supervisor's end, and the worker's end to be passed on.
@@ -127,12 +127,12 @@ func newGuardPipe() (*guardReader, *os.File, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("open pipe to the worker: %w", err)
 	}
-	return &guardReader{conn: conn, nodes: map[int]*guarded{}}, w, nil
+	return &guardReader{conn: conn, nodes: map[int]*nodeState{}}, w, nil
 }
 
-// latest reads all that has come and returns what the worker said last of each node. A line that can't be read changes
+// readLatest reads all that has come and returns what the worker said last of each node. A line that can't be read changes
 // nothing: the deadline heard before it stands, and passes.
-func (r *guardReader) latest() map[int]*guarded {
+func (r *guardReader) readLatest() map[int]*nodeState {
 	buf := make([]byte, 4096)
 	for {
 		n := 0
@@ -143,36 +143,36 @@ func (r *guardReader) latest() map[int]*guarded {
 		if err != nil || n <= 0 {
 			return r.nodes
 		}
-		r.take(buf[:n])
+		r.consume(buf[:n])
 	}
 }
 
-func (r *guardReader) take(text []byte) {
-	r.rest = append(r.rest, text...)
+func (r *guardReader) consume(text []byte) {
+	r.partial = append(r.partial, text...)
 	for {
-		line, rest, ok := bytes.Cut(r.rest, []byte("\n"))
+		line, rest, ok := bytes.Cut(r.partial, []byte("\n"))
 		if !ok {
 			return
 		}
-		r.rest = rest
-		r.hear(line)
+		r.partial = rest
+		r.handleLine(line)
 	}
 }
 
-func (r *guardReader) hear(line []byte) {
+func (r *guardReader) handleLine(line []byte) {
 	var g guardLine
-	var way reachLine
-	if json.Unmarshal(line, &g) != nil || json.Unmarshal(line, &way) != nil {
+	var chunk configLine
+	if json.Unmarshal(line, &g) != nil || json.Unmarshal(line, &chunk) != nil {
 		return
 	}
 	node := r.nodes[g.Of]
 	if node == nil {
-		node = &guarded{}
+		node = &nodeState{}
 		r.nodes[g.Of] = node
 	}
-	r.any = true
-	if way.Reach != nil {
-		node.reach, node.whole = append(node.reach, way.Reach...), !way.More
+	r.hasReport = true
+	if chunk.Reach != nil {
+		node.etcdConfig, node.configComplete = append(node.etcdConfig, chunk.Reach...), !chunk.More
 		return
 	}
 	node.Guarded = cluster.Guarded{Term: g.Term, Named: g.Named, Live: g.Live, Deadline: g.Deadline, Renewed: g.Renewed, Node: g.Node}
@@ -236,8 +236,8 @@ func ReachOf(c lease.Config, roots []*x509.Certificate) (Reach, error) {
 	return r, nil
 }
 
-// config is the configuration that reaches etcd so.
-func (r Reach) config() (lease.Config, error) {
+// leaseConfig is the configuration that reaches etcd so.
+func (r Reach) leaseConfig() (lease.Config, error) {
 	c := lease.Config{
 		Endpoints: r.Endpoints, Prefix: r.Prefix, CACert: r.CACert, Cert: r.Cert, Key: r.Key, ServerName: r.ServerName,
 		InsecureSkipVerify: r.InsecureSkipVerify, InsecureTransport: r.InsecureTransport, User: r.User, Password: r.Password,

@@ -32,9 +32,9 @@ func guardPipe(t *testing.T) (*guardReader, *Pipe) {
 	return reader, writer
 }
 
-// last is what the worker said last of its only node.
-func last(r *guardReader) cluster.Guarded {
-	if g := r.latest()[0]; g != nil {
+// lastGuarded is what the worker said last of its only node.
+func lastGuarded(r *guardReader) cluster.Guarded {
+	if g := r.readLatest()[0]; g != nil {
 		return g.Guarded
 	}
 	return cluster.Guarded{}
@@ -42,14 +42,14 @@ func last(r *guardReader) cluster.Guarded {
 
 func TestGuardPipe(t *testing.T) {
 	reader, writer := guardPipe(t)
-	if got := last(reader); !reflect.DeepEqual(got, cluster.Guarded{}) {
+	if got := lastGuarded(reader); !reflect.DeepEqual(got, cluster.Guarded{}) {
 		t.Errorf("before anything was said: %+v", got)
 	}
 	want := cluster.Guarded{Term: 1<<47 - 1, Named: 9, Live: []cluster.Span{{First: 0, Last: 3}, {First: 8, Last: 8}}, Deadline: 1<<62 + 1}
 	writer.Tell(cluster.Guarded{Term: 1, Named: 1, Deadline: 1})
 	writer.Tell(want)
 	for range 2 {
-		if got := last(reader); !reflect.DeepEqual(got, want) {
+		if got := lastGuarded(reader); !reflect.DeepEqual(got, want) {
 			t.Errorf("the worker said %+v, the supervisor understood %+v", want, got)
 		}
 	}
@@ -64,17 +64,17 @@ func TestReachGoesByThePipe(t *testing.T) {
 	go func() { said <- writer.Next().Reach(want) }()
 	for n := 0; len(said) == 0; n++ {
 		writer.Tell(cluster.Guarded{Term: 7, Named: n, Deadline: 1})
-		reader.latest()
+		reader.readLatest()
 	}
 	if err := <-said; err != nil {
 		t.Fatal(err)
 	}
 	var got Reach
-	if node := reader.latest()[1]; node == nil || !node.whole || json.Unmarshal(node.reach, &got) != nil || !reflect.DeepEqual(got, want) {
+	if node := reader.readLatest()[1]; node == nil || !node.configComplete || json.Unmarshal(node.etcdConfig, &got) != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("the supervisor understood %+v", node)
 	}
-	if last(reader).Term != 7 {
-		t.Errorf("of the other node it understood %+v", last(reader))
+	if lastGuarded(reader).Term != 7 {
+		t.Errorf("of the other node it understood %+v", lastGuarded(reader))
 	}
 }
 
@@ -85,11 +85,11 @@ func TestGuardPipeThatNobodyReads(t *testing.T) {
 	for n := range 10_000 { // five times what a pipe holds
 		writer.Tell(cluster.Guarded{Term: 7, Named: n, Deadline: 1})
 	}
-	if got := last(reader); got.Term != 7 || got.Named < 500 {
+	if got := lastGuarded(reader); got.Term != 7 || got.Named < 500 {
 		t.Errorf("of what fitted into the pipe, the supervisor understood %+v", got)
 	}
 	writer.Tell(cluster.Guarded{Term: 7, Named: 10_000, Deadline: 2})
-	if got := last(reader); got.Named != 10_000 || got.Deadline != 2 {
+	if got := lastGuarded(reader); got.Named != 10_000 || got.Deadline != 2 {
 		t.Errorf("after there was room again, the supervisor understood %+v", got)
 	}
 }

@@ -32,7 +32,7 @@ func Program(log *slog.Logger) (err error) {
 
 func superviseProgram(log *slog.Logger) error {
 	signals := catchSignals()
-	s, err := startSelf(Options{Log: log, Signals: signals.forward, together: true})
+	s, err := startSelf(Options{Log: log, Signals: signals.forward, sharesGroup: true})
 	if err != nil {
 		signals.stop()
 		return err
@@ -66,7 +66,7 @@ func startSelf(o Options) (*supervisor, error) {
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
 	cmd.Args[0] = os.Args[0]
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
-	o.transparent = true
+	o.forwardOnly = true
 	s, err := startWorker(cmd, o, passUnderOwnNumbers)
 	if err == nil {
 		releaseDescriptors(inherited)

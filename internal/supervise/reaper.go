@@ -17,10 +17,10 @@ import (
 // can do that, what they leave behind when they die. What is known of a child's end comes from wait4 alone:
 // a closed pipe or a stopped process proves nothing.
 type Family struct {
-	sigchld chan os.Signal
-	stop    chan struct{}
-	stopped chan struct{}
-	reaped  func() // called under mu after each round of reaping
+	sigchld   chan os.Signal
+	stop      chan struct{}
+	stopped   chan struct{}
+	afterReap func() // called under mu after each round of reaping
 
 	mu       sync.Mutex
 	children map[int]*Child // by pid; those still running
@@ -41,22 +41,22 @@ type Child struct {
 
 // NewFamily makes this process the parent of its orphaned descendants and begins to reap. A process has one
 // family at most, since it takes every child's exit status.
-func NewFamily() (*Family, error) { return newFamily(func() {}) }
+func NewFamily() (*Family, error) { return newReaper(func() {}) }
 
-func newFamily(reaped func()) (*Family, error) {
+func newReaper(afterReap func()) (*Family, error) {
 	if err := adoptOrphans(); err != nil {
 		return nil, fmt.Errorf("become the parent of orphaned processes: %w", err)
 	}
 	f := &Family{
-		sigchld:  make(chan os.Signal, 1),
-		stop:     make(chan struct{}),
-		stopped:  make(chan struct{}),
-		reaped:   reaped,
-		children: map[int]*Child{},
+		sigchld:   make(chan os.Signal, 1),
+		stop:      make(chan struct{}),
+		stopped:   make(chan struct{}),
+		afterReap: afterReap,
+		children:  map[int]*Child{},
 	}
 	f.inherited, _ = f.listOrphans() // without /proc, End waits for them
 	signal.Notify(f.sigchld, syscall.SIGCHLD)
-	go f.reap()
+	go f.reapLoop()
 	return f, nil
 }
 
@@ -64,8 +64,8 @@ func newFamily(reaped func()) (*Family, error) {
 // to pass on. cmd's output must be files; its Wait must not be called.
 func (f *Family) Start(cmd *exec.Cmd) (*Child, error) { return f.start(cmd, true) }
 
-func (f *Family) start(cmd *exec.Cmd, apart bool) (*Child, error) {
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: apart}
+func (f *Family) start(cmd *exec.Cmd, ownGroup bool) (*Child, error) {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: ownGroup}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.startLocked(cmd)
@@ -87,13 +87,13 @@ func (f *Family) startLocked(cmd *exec.Cmd) (*Child, error) {
 // Signal sends a signal to the child; a child that has ended already is left alone.
 func (c *Child) Signal(s os.Signal) { _ = c.handle.Signal(s) }
 
-// reap collects exit statuses until end is called. SIGCHLDs coalesce, so each one makes it collect all there are.
-func (f *Family) reap() {
+// reapLoop collects exit statuses until end is called. SIGCHLDs coalesce, so each one makes it collect all there are.
+func (f *Family) reapLoop() {
 	defer close(f.stopped)
 	for {
 		select {
 		case <-f.sigchld:
-			f.collect()
+			f.reapChildren()
 		case <-f.stop:
 			return
 		}
@@ -108,12 +108,12 @@ func (f *Family) wake() {
 	}
 }
 
-func (f *Family) collect() {
+func (f *Family) reapChildren() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	defer f.reaped()
+	defer f.afterReap()
 	for {
-		pid, status, err := wait(syscall.WNOHANG | syscall.WUNTRACED)
+		pid, status, err := waitAny(syscall.WNOHANG | syscall.WUNTRACED)
 		if err != nil || pid == 0 {
 			return
 		}
@@ -146,12 +146,12 @@ func (f *Family) End() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for ended := 0; ; ended++ {
-		pid, status, err := wait(syscall.WNOHANG)
+		pid, status, err := waitAny(syscall.WNOHANG)
 		if err == nil && pid == 0 {
 			if !f.killChildren() && len(f.inherited) > 0 {
 				return ended
 			}
-			pid, status, err = wait(0)
+			pid, status, err = waitAny(0)
 		}
 		if errors.Is(err, syscall.ECHILD) {
 			return ended
@@ -160,8 +160,8 @@ func (f *Family) End() int {
 	}
 }
 
-// wait is wait4 for any child.
-func wait(options int) (pid int, status syscall.WaitStatus, err error) {
+// waitAny is wait4 for any child.
+func waitAny(options int) (pid int, status syscall.WaitStatus, err error) {
 	for {
 		pid, err = syscall.Wait4(-1, &status, options, nil)
 		if !errors.Is(err, syscall.EINTR) {

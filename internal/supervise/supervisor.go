@@ -47,10 +47,10 @@ type Options struct {
 	// Lifeline is closed when whoever started this process is gone; nil: nobody minds.
 	Lifeline <-chan struct{}
 
-	// together leaves the worker in this process's group, so that it has the terminal too.
-	together bool
-	// transparent leaves it to the worker what each signal means.
-	transparent bool
+	// sharesGroup leaves the worker in this process's group, so that it has the terminal too.
+	sharesGroup bool
+	// forwardOnly leaves it to the worker what each signal means.
+	forwardOnly bool
 	// warn reports a problem that must be seen even without a log; default: Log.Error.
 	warn func(string)
 }
@@ -79,23 +79,27 @@ func startWorker(cmd *exec.Cmd, o Options, passPipes func(cmd *exec.Cmd, guard, 
 	if s.Reload == nil {
 		s.Reload = func() {}
 	}
-	if s.family, err = NewFamily(); err != nil {
+	s.reaper, err = NewFamily()
+	if err != nil {
 		return nil, err
 	}
 	var guardEnd, lifelineEnd *os.File
-	if s.guard, guardEnd, err = newGuardPipe(); err != nil {
+	s.guard, guardEnd, err = newGuardPipe()
+	if err != nil {
 		return nil, err
 	}
 	defer guardEnd.Close()
-	if lifelineEnd, s.lifeline, err = os.Pipe(); err != nil {
+	lifelineEnd, s.lifeline, err = os.Pipe()
+	if err != nil {
 		return nil, fmt.Errorf("open lifeline: %w", err)
 	}
 	defer lifelineEnd.Close()
 	if err := passPipes(cmd, guardEnd, lifelineEnd); err != nil {
 		return nil, err
 	}
-	if s.worker, err = s.family.start(cmd, !o.together); err != nil {
-		s.family.stopReaping() // the program goes on unsupervised, and waits for its own children
+	s.worker, err = s.reaper.start(cmd, !o.sharesGroup)
+	if err != nil {
+		s.reaper.stopReaping() // the program goes on unsupervised, and waits for its own children
 		return nil, err
 	}
 	time.AfterFunc(time.Second, footprint.Wait) // it triggers a garbage collection, which would slow the worker's start
@@ -104,20 +108,20 @@ func startWorker(cmd *exec.Cmd, o Options, passPipes func(cmd *exec.Cmd, guard, 
 }
 
 const (
-	// lookEvery bounds how late a passed deadline is noticed after the machine was suspended: Go's timers stand
+	// checkInterval bounds how late a passed deadline is noticed after the machine was suspended: Go's timers stand
 	// still meanwhile, the deadline doesn't.
-	lookEvery = 250 * time.Millisecond
+	checkInterval = 250 * time.Millisecond
 	// A supervisor gives back the memory that it doesn't need so often: its start takes some, and so does each look at
 	// etcd's members.
-	shrinkEvery = 10 * time.Second
-	// atOnce is how long a worker may take to stop everything after a second signal.
-	atOnce = 5 * time.Second
+	shrinkInterval = 10 * time.Second
+	// forceStopTimeout is how long a worker may take to stop everything after a second signal.
+	forceStopTimeout = 5 * time.Second
 	// revokeTimeout bounds the wish to be quick: what is not revoked by then expires with its TTL.
 	revokeTimeout = 3 * time.Second
-	// missedRenewal is how old a worker's last renewal must be at its end for the worker to count as frozen since.
-	missedRenewal = time.Second
-	// survivorPatience is how long after SIGKILL a remaining process is reported.
-	survivorPatience = 3 * time.Second
+	// frozenThreshold is how old a worker's last renewal must be at its end for the worker to count as frozen since.
+	frozenThreshold = time.Second
+	// unkillableTimeout is how long after SIGKILL a remaining process is reported.
+	unkillableTimeout = 3 * time.Second
 )
 
 // Lines of the supervisor's log that "drm dev" reads.
@@ -131,35 +135,35 @@ const (
 type supervisor struct {
 	Options
 	clock    func() cluster.Instant
-	family   *Family
+	reaper   *Family
 	worker   *Child
 	guard    *guardReader
-	stores   stores
+	stores   storeSet
 	lifeline *os.File   // the writing end
 	logQueue logs.Queue // under Log
 
-	early  []os.Signal // came before the worker could take them
-	asked  int         // how often the worker was asked to end
-	fenced bool        // it was killed because its deadline had passed
+	pendingSignals []os.Signal // came before the worker could take them
+	stopRequests   int         // how often the worker was asked to end
+	fenced         bool        // it was killed because its deadline had passed
 }
 
 // watch returns the exit code once the worker has ended, nothing that it started is left and its leases are revoked.
 func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
 	defer s.logQueue.Flush()
 	defer s.lifeline.Close()
-	status = s.untilExit()
-	began := time.Now()
+	status = s.awaitExit()
+	exitedAt := time.Now()
 	code = ExitCode(status)
 	if status.Signal() == syscall.SIGKILL {
-		s.look() // the worker's killTimer may have been quicker than this process
+		s.checkDeadlines() // the worker's killTimer may have been quicker than this process
 		if s.fenced {
 			code = Fenced
 		}
 	}
-	survived := time.AfterFunc(survivorPatience, func() {
+	survived := time.AfterFunc(unkillableTimeout, func() {
 		s.warn("a process that the worker left behind can't be killed; other machines take over when the lease expires")
 	})
-	left := s.family.End()
+	left := s.reaper.End()
 	survived.Stop()
 	level := slog.LevelInfo
 	if code != 0 {
@@ -169,22 +173,22 @@ func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
 	if left > 0 {
 		s.Log.Warn("killed what the worker left behind", "processes", left)
 	}
-	for n, g := range s.guard.latest() {
+	for n, g := range s.guard.readLatest() {
 		if len(g.Live) > 0 {
-			s.giveBack(n, g, code, began)
+			s.revokeLeases(n, g, code, exitedAt)
 		}
 	}
 	s.stores.close()
 	return code, status
 }
 
-// untilExit passes signals on until wait4 says that the worker has ended.
-func (s *supervisor) untilExit() syscall.WaitStatus {
-	look := time.NewTimer(lookEvery)
-	defer look.Stop()
-	var tooLong <-chan time.Time
+// awaitExit passes signals on until wait4 says that the worker has ended.
+func (s *supervisor) awaitExit() syscall.WaitStatus {
+	check := time.NewTimer(checkInterval)
+	defer check.Stop()
+	var forceKill <-chan time.Time
 	lifeline := s.Lifeline
-	shrink := time.NewTicker(shrinkEvery)
+	shrink := time.NewTicker(shrinkInterval)
 	defer shrink.Stop()
 	for {
 		select {
@@ -194,61 +198,62 @@ func (s *supervisor) untilExit() syscall.WaitStatus {
 			if sig == syscall.SIGHUP {
 				s.Reload()
 			}
-			tooLong = s.pass(sig, tooLong)
+			forceKill = s.forwardSignal(sig, forceKill)
 		case sig := <-s.worker.suspended:
-			if sig == syscall.SIGTSTP && !s.together { // forwarded before the worker could catch it
+			if sig == syscall.SIGTSTP && !s.sharesGroup { // forwarded before the worker could catch it
 				s.worker.Signal(syscall.SIGCONT)
 			}
 		case <-lifeline:
 			lifeline = nil
 			s.Log.Warn("the process that started this one is gone; ending")
 			// It was the cluster's etcd too. Two requests mean: at once; of one signal, two could become one.
-			tooLong = s.pass(syscall.SIGTERM, s.pass(syscall.SIGINT, tooLong))
+			forceKill = s.forwardSignal(syscall.SIGTERM, s.forwardSignal(syscall.SIGINT, forceKill))
 		case <-shrink.C:
 			footprint.Shrink()
-		case <-tooLong:
+		case <-forceKill:
 			s.worker.Signal(syscall.SIGKILL)
 			s.Log.Error("worker did not end; killed it", "worker", s.worker.PID)
-		case <-look.C:
-			look.Reset(s.look())
+		case <-check.C:
+			check.Reset(s.checkDeadlines())
 		}
 	}
 }
 
-// pass gives a signal to the worker; from the second request to end on, it has a few seconds. A process that has
+// forwardSignal gives a signal to the worker; from the second request to end on, it has a few seconds. A process that has
 // only just begun would die of any signal, so they wait until the worker has said its first word.
-func (s *supervisor) pass(sig os.Signal, tooLong <-chan time.Time) <-chan time.Time {
-	if s.transparent {
+func (s *supervisor) forwardSignal(sig os.Signal, forceKill <-chan time.Time) <-chan time.Time {
+	if s.forwardOnly {
 		s.worker.Signal(sig)
 		return nil
 	}
-	if s.guard.latest(); s.guard.any {
+	if s.guard.readLatest(); s.guard.hasReport {
 		s.worker.Signal(sig)
 	} else {
-		s.early = append(s.early, sig)
+		s.pendingSignals = append(s.pendingSignals, sig)
 	}
 	if sig == syscall.SIGHUP {
-		return tooLong
+		return forceKill
 	}
-	if s.asked++; s.asked == 2 {
-		return time.After(atOnce)
+	s.stopRequests++
+	if s.stopRequests == 2 {
+		return time.After(forceStopTimeout)
 	}
-	return tooLong
+	return forceKill
 }
 
-// look kills a worker whose deadline has passed, however stopped or stuck it is, and returns when to look again.
-func (s *supervisor) look() time.Duration {
-	nodes := s.guard.latest()
-	if s.guard.any {
-		for _, sig := range s.early {
+// checkDeadlines kills a worker whose deadline has passed, however stopped or stuck it is, and returns when to look again.
+func (s *supervisor) checkDeadlines() time.Duration {
+	nodes := s.guard.readLatest()
+	if s.guard.hasReport {
+		for _, sig := range s.pendingSignals {
 			s.worker.Signal(sig)
 		}
-		s.early = nil
+		s.pendingSignals = nil
 	}
-	left := lookEvery
+	left := checkInterval
 	for n, g := range nodes {
-		if g.whole && s.Store == nil {
-			s.stores.connect(n, g.reach, s.Log)
+		if g.configComplete && s.Store == nil {
+			s.stores.connect(n, g.etcdConfig, s.Log)
 		}
 		if g.Deadline != 0 {
 			left = min(left, g.Deadline.Sub(s.clock()))
@@ -261,63 +266,63 @@ func (s *supervisor) look() time.Duration {
 	if !s.fenced {
 		s.fenced = true
 		log := s.Log
-		if s.together { // a library program
+		if s.sharesGroup { // a library program
 			log = log.With("hint", "it was paused, or a function took longer than Options.StopTimeout to return")
 		}
 		log.Error("worker did not renew its leases in time; killed it", "worker", s.worker.PID, "late", -left)
 	}
-	return lookEvery
+	return checkInterval
 }
 
-// giveBack has others take over what a node held.
-func (s *supervisor) giveBack(n int, g *guarded, code int, began time.Time) {
+// revokeLeases has others take over what a node held.
+func (s *supervisor) revokeLeases(n int, g *nodeState, code int, exitedAt time.Time) {
 	ctx, cancel := context.WithTimeout(context.Background(), revokeTimeout)
 	defer cancel()
 	ids, store := g.Leases(), s.Store
 	if store == nil {
-		if g.whole {
-			s.stores.connect(n, g.reach, s.Log)
+		if g.configComplete {
+			s.stores.connect(n, g.etcdConfig, s.Log)
 		}
-		if store = s.stores.of(n); store == nil {
+		if store = s.stores.get(n); store == nil {
 			s.Log.Warn("etcd can't be reached from here as the worker reached it; its leases expire with their TTL", "leases", len(ids))
 			return
 		}
 	}
-	if err := cluster.EndTerm(ctx, store, g.Guarded, HowEnded(code), s.sinceLastRun(g, began)); err != nil {
+	if err := cluster.EndTerm(ctx, store, g.Guarded, HowEnded(code), s.sinceLastRun(g, exitedAt)); err != nil {
 		s.Log.Error("revoke leases; those left expire with their TTL", "leases", len(ids), "err", err)
 		return
 	}
-	s.Log.Info("gave leases back", "leases", len(ids), "took", time.Since(began))
+	s.Log.Info("gave leases back", "leases", len(ids), "took", time.Since(exitedAt))
 }
 
 // sinceLastRun returns how long ago the runners of a worker were last known to run: when the worker ended, or at its
 // last renewal if it was frozen or cut off before.
-func (s *supervisor) sinceLastRun(g *guarded, ended time.Time) time.Duration {
-	ago, silent := time.Since(ended), s.clock().Sub(g.Renewed)
-	if g.Renewed != 0 && silent > ago+missedRenewal {
-		return silent
+func (s *supervisor) sinceLastRun(g *nodeState, ended time.Time) time.Duration {
+	sinceExit, sinceRenewal := time.Since(ended), s.clock().Sub(g.Renewed)
+	if g.Renewed != 0 && sinceRenewal > sinceExit+frozenThreshold {
+		return sinceRenewal
 	}
-	return ago
+	return sinceExit
 }
 
-// stores are the supervisor's own connections to etcd, one for each node of the worker. They are opened as soon as the
+// storeSet are the supervisor's own connections to etcd, one for each node of the worker. They are opened as soon as the
 // worker says how, so that once it is dead, only the write is left to do.
-type stores map[int]*lease.Store
+type storeSet map[int]*lease.Store
 
 // connect opens the way of a node, once.
-func (s *stores) connect(n int, reach []byte, log *slog.Logger) {
+func (s *storeSet) connect(n int, reach []byte, log *slog.Logger) {
 	if _, tried := (*s)[n]; tried {
 		return
 	}
 	if *s == nil {
-		*s = stores{}
+		*s = storeSet{}
 	}
 	(*s)[n] = nil
 	var r Reach
 	err := json.Unmarshal(reach, &r)
 	if err == nil {
 		var cfg lease.Config
-		if cfg, err = r.config(); err == nil {
+		if cfg, err = r.leaseConfig(); err == nil {
 			cfg.Log = log
 			(*s)[n], err = lease.Open(cfg)
 		}
@@ -330,15 +335,15 @@ func (s *stores) connect(n int, reach []byte, log *slog.Logger) {
 	go func() { _, _ = store.Revision(context.Background()) }() // connects in advance; an error shows again when it matters
 }
 
-// of returns the way of a node, nil if there is none.
-func (s stores) of(n int) cluster.Store {
+// get returns the way of a node, nil if there is none.
+func (s storeSet) get(n int) cluster.Store {
 	if store := s[n]; store != nil {
 		return store
 	}
 	return nil
 }
 
-func (s stores) close() {
+func (s storeSet) close() {
 	for _, store := range s {
 		if store != nil {
 			_ = store.Close()

@@ -46,7 +46,7 @@ func TestALogThatHangsDelaysNoKill(t *testing.T) {
 	looked := make(chan struct{})
 	go func() {
 		defer close(looked)
-		s.look()
+		s.checkDeadlines()
 	}()
 	select {
 	case <-dead:

@@ -17,11 +17,11 @@ import (
 // Screen prints lines as things happen and, on a terminal, keeps a few lines with the present state below them.
 // Elsewhere it prints lines only. It is used by one goroutine.
 type Screen struct {
-	w      io.Writer
-	tty    *os.File        // nil: not a terminal
-	Footer func() []string // returns the lines of the present state
-	drawn  int             // lines of the footer that are on the terminal,
-	shown  []string        // and what they were made of
+	w          io.Writer
+	tty        *os.File        // nil: not a terminal
+	Footer     func() []string // returns the lines of the present state
+	drawnLines int             // lines of the footer that are on the terminal,
+	shown      []string        // and what they were made of
 }
 
 // NewScreen returns a Screen without a footer.
@@ -65,8 +65,8 @@ func (s *Screen) Print(format string, args ...any) {
 		fmt.Fprintln(s.w, lines)
 		return
 	}
-	fmt.Fprintf(s.w, "%s%s\n", s.wipe(), lines)
-	s.draw()
+	fmt.Fprintf(s.w, "%s%s\n", s.clearSequence(), lines)
+	s.drawFooter()
 }
 
 // Refresh draws the footer again if it has changed.
@@ -74,30 +74,30 @@ func (s *Screen) Refresh() {
 	if s.tty == nil || slices.Equal(s.Footer(), s.shown) {
 		return
 	}
-	fmt.Fprint(s.w, s.wipe())
-	s.draw()
+	fmt.Fprint(s.w, s.clearSequence())
+	s.drawFooter()
 }
 
 // Leave lets the footer stand as it is; what is printed from now on comes below it.
 func (s *Screen) Leave() {
-	s.drawn, s.shown = 0, nil
+	s.drawnLines, s.shown = 0, nil
 	s.Footer = func() []string { return nil }
 }
 
-// wipe is what moves to the footer's first line and clears the rest of the terminal.
-func (s *Screen) wipe() string {
-	if s.drawn == 0 {
+// clearSequence is what moves to the footer's first line and clears the rest of the terminal.
+func (s *Screen) clearSequence() string {
+	if s.drawnLines == 0 {
 		return ""
 	}
-	return fmt.Sprintf("\x1b[%dA\x1b[J", s.drawn)
+	return fmt.Sprintf("\x1b[%dA\x1b[J", s.drawnLines)
 }
 
-// draw writes the footer, cut to the width of the terminal: a line that wraps could not be wiped.
-func (s *Screen) draw() {
+// drawFooter writes the footer, cut to the width of the terminal: a line that wraps could not be wiped.
+func (s *Screen) drawFooter() {
 	width := Width(s.tty)
 	s.shown = s.Footer()
 	lines := slices.Clone(s.shown)
-	s.drawn = len(lines)
+	s.drawnLines = len(lines)
 	for i, line := range lines {
 		runes := []rune(text.Visible(line))
 		lines[i] = string(runes[:min(len(runes), width-1)])

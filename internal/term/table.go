@@ -18,8 +18,8 @@ import (
 // widest. No name that is one has so many.
 const MaxCell = 600
 
-// lastCell is how much of the last column is left before others are cut too.
-const lastCell = 12
+// minLastColumnWidth is how much of the last column is left before others are cut too.
+const minLastColumnWidth = 12
 
 // Grid has the widths of columns, so that rows which come later stand below the first ones.
 type Grid struct {
@@ -29,8 +29,8 @@ type Grid struct {
 
 // Lay lays out rows that are as long as each other. With room, lines have no more characters, and … stands where
 // something was cut.
-func (g *Grid) Lay(rows [][]string, room int) []byte {
-	rows = printable(rows)
+func (g *Grid) Lay(rows [][]string, maxWidth int) []byte {
+	rows = sanitizeRows(rows)
 	for _, row := range rows {
 		for i, cell := range row {
 			if i == len(g.widths) {
@@ -39,8 +39,8 @@ func (g *Grid) Lay(rows [][]string, room int) []byte {
 			g.widths[i] = max(g.widths[i], utf8.RuneCountInString(cell))
 		}
 	}
-	widths := g.within(room)
-	var laid bytes.Buffer
+	widths := g.fitWidths(maxWidth)
+	var buf bytes.Buffer
 	for _, row := range rows {
 		line, indent := "", 0
 		for i, cell := range row[:len(row)-1] {
@@ -50,17 +50,17 @@ func (g *Grid) Lay(rows [][]string, room int) []byte {
 		}
 		last := row[len(row)-1]
 		if g.Prose {
-			last = broken(last, widths[len(row)-1], "\n"+strings.Repeat(" ", indent))
+			last = wrapWords(last, widths[len(row)-1], "\n"+strings.Repeat(" ", indent))
 		} else {
 			last = Cut(last, widths[len(row)-1])
 		}
-		laid.WriteString(strings.TrimRight(line+last, " ") + "\n")
+		buf.WriteString(strings.TrimRight(line+last, " ") + "\n")
 	}
-	return laid.Bytes()
+	return buf.Bytes()
 }
 
-// printable returns a copy of rows without what would do things to a terminal: cells come from etcd.
-func printable(rows [][]string) [][]string {
+// sanitizeRows returns a copy of rows without what would do things to a terminal: cells come from etcd.
+func sanitizeRows(rows [][]string) [][]string {
 	safe := make([][]string, len(rows))
 	for r, row := range rows {
 		for i, cell := range row {
@@ -76,16 +76,16 @@ func printable(rows [][]string) [][]string {
 // gutter is how far columns are apart.
 const gutter = 2
 
-// broken puts a break in place of the last space before a line would get too long.
-func broken(text string, most int, with string) string {
+// wrapWords puts a break in place of the last space before a line would get too long.
+func wrapWords(text string, width int, separator string) string {
 	var out strings.Builder
 	length := 0
 	for i, word := range strings.Split(text, " ") {
 		n := utf8.RuneCountInString(word)
 		switch {
 		case i == 0:
-		case length+1+n > most:
-			out.WriteString(with)
+		case length+1+n > width:
+			out.WriteString(separator)
 			length = 0
 		default:
 			out.WriteByte(' ')
@@ -97,19 +97,19 @@ func broken(text string, most int, with string) string {
 	return out.String()
 }
 
-// within returns the widths with which a line has room: first the last column gives, then whichever is widest.
-func (g *Grid) within(room int) []int {
+// fitWidths returns the widths with which a line has room: first the last column gives, then whichever is widest.
+func (g *Grid) fitWidths(maxWidth int) []int {
 	widths := slices.Clone(g.widths)
-	if room == 0 || len(widths) == 0 {
+	if maxWidth == 0 || len(widths) == 0 {
 		return widths
 	}
-	over := gutter*(len(widths)-1) - room
+	excess := gutter*(len(widths)-1) - maxWidth
 	for _, w := range widths {
-		over += w
+		excess += w
 	}
-	for last := len(widths) - 1; over > 0; over-- {
+	for last := len(widths) - 1; excess > 0; excess-- {
 		widest := slices.Index(widths, slices.Max(widths))
-		if widths[last] > lastCell {
+		if widths[last] > minLastColumnWidth {
 			widest = last
 		}
 		if widths[widest] == 1 {
@@ -121,10 +121,10 @@ func (g *Grid) within(room int) []int {
 }
 
 // Cut makes text one line of so many characters at the most.
-func Cut(s string, most int) string {
+func Cut(s string, limit int) string {
 	line := []rune(Plain(s))
-	if len(line) > most {
-		return string(line[:most-1]) + "…"
+	if len(line) > limit {
+		return string(line[:limit-1]) + "…"
 	}
 	return string(line)
 }
@@ -140,9 +140,9 @@ func Plain(s string) string {
 }
 
 // Count returns n and thing, in the singular or plural.
-func Count(n int, thing string) string {
+func Count(n int, noun string) string {
 	if n == 1 {
-		return "1 " + thing
+		return "1 " + noun
 	}
-	return fmt.Sprintf("%d %ss", n, thing)
+	return fmt.Sprintf("%d %ss", n, noun)
 }

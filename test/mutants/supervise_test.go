@@ -19,7 +19,7 @@ var superviseMutants = []mutant{
 	},
 	{
 		rule: "A gap covers the time without a runner.", broken: "a frozen worker ran until it was killed",
-		edits: []edit{{"internal/supervise/supervisor.go", "\t\treturn silent\n", "\t\treturn ago\n"}},
+		edits: []edit{{"internal/supervise/supervisor.go", "		return sinceRenewal\n", "		return sinceExit\n"}},
 		test:  "TestAFrozenWorkerLastRanAtItsLastRenewal", says: `last ran`, in: "internal/supervise",
 	},
 }
