@@ -76,7 +76,7 @@ func newApply(p process) *cobra.Command {
 	return cmd
 }
 
-// applyCommand is one call of the command.
+// applyCommand holds the flags and state of one run of drm apply.
 type applyCommand struct {
 	*operator
 	control.ApplyOptions
@@ -88,11 +88,13 @@ type applyCommand struct {
 
 	skipped   []specfile.Result
 	plan      *control.Plan
-	validated bool // plan has passed all checks
+	validated bool // the plan has passed all checks
 }
 
+// wrapNotApplied marks err as having stopped the command before its first write.
 func wrapNotApplied(err error) error { return fmt.Errorf("nothing is applied:\n%w", err) }
 
+// readAndApply reads and validates all files, and connects to etcd only if they have no errors.
 func (a *applyCommand) readAndApply() error {
 	if slices.Contains(a.files, "-") {
 		a.promptStdin("the specs")
@@ -111,6 +113,7 @@ func (a *applyCommand) readAndApply() error {
 	return a.withEtcd(func(ctx context.Context) error { return a.run(ctx, wanted) })
 }
 
+// run plans the changes, writes them unless this is a dry run, prints them, and waits as --wait specifies.
 func (a *applyCommand) run(ctx context.Context, wanted []control.Wanted) (err error) {
 	a.plan, err = a.control.PlanApply(ctx, wanted, a.ApplyOptions)
 	a.warn(a.plan.Warnings...)
@@ -135,7 +138,8 @@ func (a *applyCommand) run(ctx context.Context, wanted []control.Wanted) (err er
 	return a.control.AwaitApplied(ctx, a.plan, a.wait)
 }
 
-// confirmPrune asks on a terminal before more than half of the owner's resources are removed.
+// confirmPrune prompts for confirmation if more than half of the owner's resources would be removed. It does not prompt
+// in a dry run, with --max-removal, or without a terminal.
 func (a *applyCommand) confirmPrune(ctx context.Context) error {
 	if a.dryRun || a.hasMaxRemoval || !control.ExceedsMaxRemoval(a.plan.Removals, a.plan.Owned, 0.5) {
 		return nil
@@ -155,7 +159,7 @@ func (a *applyCommand) confirmPrune(ctx context.Context) error {
 	}
 	fmt.Fprintf(a.stderr, "Remove these %d of %d resources? [y/N] ", a.plan.Removals, a.plan.Owned)
 	return callback.Await(ctx, "the confirmation", func() error {
-		reply, _ := bufio.NewReader(terminal).ReadString('\n') // no answer means no
+		reply, _ := bufio.NewReader(terminal).ReadString('\n') // a read error counts as no
 		if !slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(reply))) {
 			return errors.New("the prune was not confirmed; --max-removal 1 allows it without asking")
 		}
@@ -168,7 +172,7 @@ type applyReport struct {
 	DryRun    bool                   `json:"dry_run"`
 	Resources []reportedChange       `json:"resources"`
 	Counts    map[control.Action]int `json:"counts"`
-	Skipped   map[string]string      `json:"skipped,omitempty"` // reasons by file
+	Skipped   map[string]string      `json:"skipped,omitempty"` // reason for skipping, by file
 	Warnings  []string               `json:"warnings,omitempty"`
 	Error     string                 `json:"error,omitempty"`
 }
@@ -200,6 +204,7 @@ func (a *applyCommand) buildReport(err error) applyReport {
 	return r
 }
 
+// print writes a line and a diff for each change, followed by the totals.
 func (r applyReport) print(w io.Writer) {
 	for _, c := range r.Resources {
 		if c.Action == control.Kept {

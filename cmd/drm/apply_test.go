@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm"
 )
 
-// writeTree writes files below a new directory, which it returns.
+// writeTree writes files into a new temporary directory and returns its path.
 func writeTree(t *testing.T, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -33,7 +33,7 @@ func writeFile(t *testing.T, path, text string) {
 	}
 }
 
-// A folder of specs is applied, one is changed, one is pruned, and nothing is lost that others have put.
+// Applying a directory adds, changes and prunes its resources, and leaves those of other writers alone.
 func TestApply(t *testing.T) {
 	t.Parallel()
 	d := newTestCLI(t)
@@ -71,7 +71,7 @@ func TestApply(t *testing.T) {
 	d.expectValue("resources/websocket/r2", "{\"paused\":true,\"url\": \"wss://a.example/2\"}\n")
 	d.expectValue("resources/websocket/foreign", `{"url":"wss://b.example/"}`)
 
-	// What was removed and put again, with the same spec, is whose who did so.
+	// A resource that was removed and recreated belongs to the client that recreated it, even if the spec is the same.
 	spec := `{"url": "wss://a.example/3"}`
 	d.expectRun("", exitOK, "", "remove", "websocket/r3")
 	d.put("resources/websocket/r3", spec)
@@ -81,7 +81,7 @@ func TestApply(t *testing.T) {
 	d.expectRun("", exitOK, "websocket/r3 stays: ", "apply", "-f", dir, "--prune")
 	d.expectValue("resources/websocket/r3", spec)
 
-	// What somebody else has done is not undone unless that is asked for.
+	// Another writer's change is overwritten only with --force.
 	d.put("resources/websocket/one", `{"url":"wss://a.example/one","weight":4}`)
 	writeFile(t, dir+"/websocket/new.json", spec)
 	d.expectRun("", exitError, "websocket/one differs\n  - weight: 4\n", "apply", "-f", dir)
@@ -91,7 +91,7 @@ func TestApply(t *testing.T) {
 	d.expectValue("resources/websocket/one", `{"url":"wss://a.example/one","weight":3}`)
 }
 
-// If anything in the files is wrong, nothing is written, and all of it is told.
+// If any file has an error, nothing is written and all errors are reported.
 func TestApplyRefuses(t *testing.T) {
 	d := newTestCLI(t)
 	dir := writeTree(t, map[string]string{
@@ -115,7 +115,7 @@ func TestApplyRefuses(t *testing.T) {
 	d.expectRun(`{"kind":"websocket","id":"a","spec":{"url":"wss://a.example/"}}`, exitOK, "1 added", "apply", "-f", "-")
 }
 
-// Whether a spec of another program's kind is right, only that program knows.
+// Only the program that runs a custom kind can validate its specs, so apply waits for the holder.
 func TestApplyWaitsForTheHolder(t *testing.T) {
 	t.Parallel()
 	d := newTestCLI(t)
@@ -209,7 +209,7 @@ func TestApplyKeepsAPause(t *testing.T) {
 	d.expectRun("", exitOK, "", "resume", "websocket/a")
 	apply(`,"weight":3`, "1 unchanged")
 	apply(`,"paused":true`, "+ paused: true")
-	apply("", "- paused: true") // the file's own pause ends with the file
+	apply("", "- paused: true") // a pause that came from the file is removed with the field
 	d.expectValue("resources/websocket/a", feedSpec)
 }
 

@@ -25,7 +25,7 @@ const (
 	maxBenchResources = 1_000_000
 )
 
-// benchCommand is "drm bench": what a user's own etcd is good for.
+// benchCommand holds the flags of drm bench, which measures the user's own etcd.
 type benchCommand struct {
 	*operator
 	diagnose.Bench
@@ -67,6 +67,7 @@ func newBench(p process) *cobra.Command {
 	return cmd
 }
 
+// validate checks the ranges of the flags.
 func (b *benchCommand) validate() error {
 	switch {
 	case b.Nodes < 2 || b.Nodes > maxBenchNodes:
@@ -79,15 +80,15 @@ func (b *benchCommand) validate() error {
 	return nil
 }
 
-// runBench measures while etcd can be reached and nobody asks the process to end.
+// runBench runs the benchmark under a scratch prefix and prints the result. A signal interrupts it.
 func (b *benchCommand) runBench() error {
-	log := slog.New(logs.New(b.stderr, "text", slog.LevelError)) // what matters of the rest is among the figures
+	log := slog.New(logs.New(b.stderr, "text", slog.LevelError)) // the result includes the warnings that matter
 	cfg, err := b.etcdConfig(log)
 	if err != nil {
 		return withExitCode(exitConfig, err)
 	}
 	random := make([]byte, 4)
-	_, _ = rand.Read(random) // it never returns an error
+	_, _ = rand.Read(random) // never returns an error
 	cfg.Prefix = cmp.Or(b.scratch, "/drm-bench-"+hex.EncodeToString(random)+"/")
 	return b.runInterruptible(func(ctx context.Context) error {
 		figures, err := b.Run(ctx, cfg)
@@ -103,7 +104,7 @@ func (b *benchCommand) runBench() error {
 	})
 }
 
-// suggestScratch adds what else can be done about a prefix that the user may not write.
+// suggestScratch adds a hint about --scratch to err if etcd denied access to the default prefix.
 func (b *benchCommand) suggestScratch(err error) error {
 	var coded *codedError
 	if errors.Is(err, cluster.ErrRefused) && errors.As(err, &coded) && b.scratch == "" {
@@ -112,7 +113,7 @@ func (b *benchCommand) suggestScratch(err error) error {
 	return err
 }
 
-// printFigures prints what was found.
+// printFigures prints the benchmark's result as JSON, or as tables followed by the verdict on the TTL.
 func (b *benchCommand) printFigures(r *diagnose.Figures) error {
 	if b.output == "json" {
 		return b.print(r, nil)
@@ -146,7 +147,7 @@ func (b *benchCommand) printFigures(r *diagnose.Figures) error {
 	return err
 }
 
-// decimalPlaces is how many places after the point say something.
+// decimalPlaces returns the number of decimals that gives v about three significant digits.
 func decimalPlaces(v float64) int {
 	switch {
 	case v >= 100:
@@ -157,7 +158,7 @@ func decimalPlaces(v float64) int {
 	return 2
 }
 
-// compareAuth measures and prints what authentication costs.
+// compareAuth measures and prints the overhead of etcd authentication.
 func (b *benchCommand) compareAuth(ctx context.Context) error {
 	c, err := b.CompareAuth(ctx)
 	if err != nil {
@@ -174,7 +175,7 @@ func (b *benchCommand) compareAuth(ctx context.Context) error {
 	})
 }
 
-// newEtcd is the etcd that "drm bench --auth" starts.
+// newEtcd returns the hidden command that "drm bench --auth" starts to get a temporary etcd.
 func newEtcd(p process) *cobra.Command {
 	return &cobra.Command{
 		Use:    "etcd",

@@ -17,7 +17,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// watchBenchPuts watches what is put below /drm-bench-, until stopped.
+// watchBenchPuts records the puts under /drm-bench- until stop is called.
 func watchBenchPuts(t *testing.T, client *clientv3.Client) (stop func() []*clientv3.Event) {
 	ctx, cancel := context.WithCancel(t.Context())
 	now, err := client.Get(ctx, "x")
@@ -39,7 +39,7 @@ func watchBenchPuts(t *testing.T, client *clientv3.Client) (stop func() []*clien
 	}
 }
 
-// requireUntouched requires that etcd has one key of somebody else's, and no lease.
+// requireUntouched checks that etcd contains only the foreign key, and no lease.
 func requireUntouched(t *testing.T, client *clientv3.Client) {
 	t.Helper()
 	keys, err := client.Get(t.Context(), "", clientv3.WithPrefix())
@@ -64,8 +64,7 @@ func startEtcdWithForeignKey(t *testing.T) (endpoint string, client *clientv3.Cl
 	return e.Endpoint, client
 }
 
-// A benchmark measures, puts nothing into etcd that would outlive it, whatever ends it, and leaves what was there
-// alone.
+// The benchmark writes only leased keys, so that nothing survives however it exits, and it leaves existing keys alone.
 func TestBench(t *testing.T) {
 	t.Parallel()
 	endpoint, client := startEtcdWithForeignKey(t)
@@ -100,7 +99,7 @@ func TestBench(t *testing.T) {
 	requireUntouched(t, client)
 }
 
-// An interrupt in the middle leaves nothing.
+// An interrupted benchmark leaves nothing in etcd.
 func TestBenchInterrupted(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -127,7 +126,7 @@ func TestBenchInterrupted(t *testing.T) {
 	requireUntouched(t, client)
 }
 
-// What can't work is refused with the reason.
+// Invalid settings are rejected with a reason.
 func TestBenchRefuses(t *testing.T) {
 	t.Parallel()
 	endpoint, client := startEtcdWithForeignKey(t)
@@ -166,7 +165,7 @@ func TestBenchRefuses(t *testing.T) {
 	requireUntouched(t, client)
 }
 
-// startReadOnlyEtcd starts an etcd with authentication, where user reader may read all of /drm/ and no more.
+// startReadOnlyEtcd starts an etcd with authentication, on which the user reader can only read /drm/.
 func startReadOnlyEtcd(t *testing.T) (endpoint string) {
 	t.Helper()
 	e := etcdtest.Start(t, "--bcrypt-cost=4")
@@ -190,10 +189,10 @@ func startReadOnlyEtcd(t *testing.T) (endpoint string) {
 	return e.Endpoint
 }
 
-// What authentication costs is measured on etcds of its own.
+// With --auth, the benchmark starts its own etcd servers.
 func TestBenchAuth(t *testing.T) {
 	long.Only(t)
-	t.Setenv(beDRM, "1") // for the etcds that it starts
+	t.Setenv(beDRM, "1") // the test binary must act as "drm etcd"
 	code, stdout, stderr := callDRM(nil, "bench", "--auth", "--resources", "300", "-o", "json")
 	var got diagnose.AuthCost
 	if err := json.Unmarshal([]byte(stdout), &got); code != exitOK || err != nil {

@@ -19,22 +19,23 @@ import (
 const (
 	defaultGrace = 30 * time.Second
 	maxGrace     = 30 * 24 * time.Hour
-	// scheduledTTL lets a scheduled run outlast 15 s without etcd. Such a run is not repeated, and nobody waits to take
-	// it over.
+	// scheduledTTL lets a scheduled run survive 15 s without etcd. A long TTL costs nothing here: an interrupted run is
+	// not repeated, so no other machine is waiting to take it over.
 	scheduledTTL = 30 * time.Second
 )
 
-// commandSettings are what drm exec and drm work have in common.
+// commandSettings holds the arguments and flags that drm exec and drm work share.
 type commandSettings struct {
-	name  string // of the lock or the kind
+	name  string // the lock (exec) or the kind (work)
 	argv  []string
 	grace time.Duration
 }
 
+// defineFlags adds --grace and the argument parser to cmd.
 func (s *commandSettings) defineFlags(cmd *cobra.Command) {
 	cmd.Args = s.parseArgs
 	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		if args := cmd.Flags().Args(); len(args) > 1 { // the flag is the command's, and -- is missing
+		if args := cmd.Flags().Args(); len(args) > 1 { // the flag is meant for the user's command, and -- is missing
 			return cmp.Or(s.parseArgs(cmd, args), err)
 		}
 		return suggestFlag(cmd, err)
@@ -42,7 +43,7 @@ func (s *commandSettings) defineFlags(cmd *cobra.Command) {
 	cmd.Flags().DurationVar(&s.grace, "grace", defaultGrace, "time from SIGTERM to SIGKILL in a planned stop; it may exceed --ttl")
 }
 
-// parseArgs reads NAME -- COMMAND [ARG...].
+// parseArgs parses NAME -- COMMAND [ARG...].
 func (s *commandSettings) parseArgs(cmd *cobra.Command, args []string) error {
 	placeholder := strings.Fields(cmd.Use)[1]
 	if cmd.ArgsLenAtDash() != 1 || len(args) < 2 {
@@ -195,7 +196,7 @@ func newWork(p process) *cobra.Command {
 	f.Lookup("capacity").Usage = "the most this node holds, as a sum of resource weights (default 500)"
 	f.Lookup(drainTimeoutFlag).Usage = "how long a leaving node waits for hand-offs; the commands still running then get their --grace"
 	for _, name := range []string{"max-backlog", "sink-dir", "resource-metrics", "secret-dir", "egress-allow-private", "egress-allow-loopback"} {
-		_ = f.MarkHidden(name) // they affect only the built-in kinds
+		_ = f.MarkHidden(name) // these flags affect only the built-in kinds
 	}
 	return cmd
 }

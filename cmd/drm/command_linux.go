@@ -19,7 +19,8 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// runExec is both processes of drm exec: the supervisor starts the same command line again as its worker.
+// runExec is the entry point of both processes of drm exec. The supervisor starts the same command line again as its
+// worker.
 func runExec(p process, s *execSettings) error {
 	guard, gone, err := supervise.OpenWorker()
 	switch {
@@ -28,7 +29,7 @@ func runExec(p process, s *execSettings) error {
 	case guard != nil:
 		return runExecWorker(p, s, guard, gone)
 	}
-	// A machine that lacks the command must not use up a run that another machine could make.
+	// Check first, so that a machine without the command does not use up a run that another machine could perform.
 	if err := command.Check(s.argv[0]); err != nil {
 		return classifyExecError(err, lease.Config{})
 	}
@@ -37,10 +38,11 @@ func runExec(p process, s *execSettings) error {
 	foreground := terminal.InForeground()
 	code, status, err := supervise.Wrap(p.signals, p.ignored, p.printLine)
 	if foreground {
-		terminal.Reclaim() // a worker that was killed could not
+		terminal.Reclaim() // a killed worker cannot do this itself
 	}
 	if code == 128+int(syscall.SIGINT) && len(interrupts) > 0 && terminal.SharedWithParent() {
-		supervise.DieOf(syscall.SIGINT) // after Ctrl-C, a shell continues its script or loop unless the child has died of it
+		// after Ctrl-C, a shell continues its script or loop unless the child died of SIGINT
+		supervise.DieOf(syscall.SIGINT)
 	}
 	switch {
 	case err != nil:
@@ -53,7 +55,7 @@ func runExec(p process, s *execSettings) error {
 	return withExitCode(code, errors.New("the worker process was killed, and any running command with it"))
 }
 
-// runExecWorker takes the lock and runs the command.
+// runExecWorker acquires the lock and runs the command.
 func runExecWorker(p process, s *execSettings, guard *supervise.Pipe, gone <-chan struct{}) error {
 	level := slog.LevelError // cron mails every line
 	if s.schedule != nil {
@@ -89,7 +91,8 @@ func runExecWorker(p process, s *execSettings, guard *supervise.Pipe, gone <-cha
 	return classifyExecError(e.Run(n), cfg)
 }
 
-// classifyExecError gives an error of command.Exec its exit code. The command's own result is not printed.
+// classifyExecError maps an error of command.Exec to an exit code. The command's own exit status is passed on without a
+// message.
 func classifyExecError(err error, cfg lease.Config) error {
 	var (
 		lost     *command.LostError
@@ -121,10 +124,10 @@ func classifyExecError(err error, cfg lease.Config) error {
 	return classifyConnectError(context.Background(), err, cfg)
 }
 
-// killAndSaveTimeout is the time to kill a command at the end of its grace period, and to save its last cursor.
+// killAndSaveTimeout is the time allowed after a command's grace period for killing it and saving its last cursor.
 const killAndSaveTimeout = 2 * time.Second
 
-// runWork is both processes of drm work.
+// runWork is the entry point of both processes of drm work.
 func runWork(p process, s *settings) error {
 	p.signals = command.MergeTerms(p.signals)
 	if s.guardFD == 0 {
@@ -133,7 +136,7 @@ func runWork(p process, s *settings) error {
 	return runWorker(p, s, (*worker).openForCommands)
 }
 
-// openForCommands opens the node of drm work.
+// openForCommands opens the node of drm work, with a handler that runs the user's command.
 func (w *worker) openForCommands() error {
 	commands, err := supervise.NewCommands(w.command.grace, w.log)
 	if err != nil {
@@ -146,7 +149,7 @@ func (w *worker) openForCommands() error {
 	if err := command.Check(w.command.argv[0]); err != nil {
 		w.log.Error("every resource will fail on this node until the command can be run", "err", err)
 	}
-	w.onOrphaned = commands.CutGrace // whoever kills the supervisor means the commands too
+	w.onOrphaned = commands.CutGrace // killing the supervisor is meant to stop the commands too
 	(*drm.Node)(w.member).Handle(w.command.name, &command.Work{Argv: w.command.argv, Node: w.member, Commands: commands, Leaving: w.leaving.Done()})
 	return nil
 }

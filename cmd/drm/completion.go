@@ -14,10 +14,10 @@ import (
 	"github.com/drm-cluster/drm/kinds"
 )
 
-// completionTimeout is how long a shell waits for names from etcd. Who presses Tab would rather type.
+// completionTimeout limits how long shell completion waits for etcd. After that, typing the name is faster.
 const completionTimeout = 2 * time.Second
 
-// argCompleters are the commands whose arguments etcd knows, by what these name.
+// argCompleters maps commands to the function that lists their possible arguments from etcd.
 var argCompleters = []struct {
 	commands []string
 	names    func(ctx context.Context, o *operator, typed string) ([]string, error)
@@ -27,7 +27,7 @@ var argCompleters = []struct {
 	{[]string{"publish", "events"}, topicNames},
 }
 
-// registerCompletions has shells complete what commands are about, and the values of flags.
+// registerCompletions sets up shell completion for the arguments and flag values of all commands.
 func registerCompletions(root *cobra.Command, p process) {
 	flagValues := map[string][]string{"kind": kinds.Names(), "state": control.StateWords()}
 	for _, cmd := range root.Commands() {
@@ -45,13 +45,13 @@ func registerCompletions(root *cobra.Command, p process) {
 				values = c.words
 			}
 			if values != nil {
-				_ = cmd.RegisterFlagCompletionFunc(f.Name, completeChoices(values)) // it is this command's own flag
+				_ = cmd.RegisterFlagCompletionFunc(f.Name, completeChoices(values)) // cannot fail: the flag belongs to cmd
 			}
 		})
 	}
 }
 
-// completeChoices completes one of a few.
+// completeChoices returns a completion function for a fixed list of values.
 func completeChoices(all []string) cobra.CompletionFunc {
 	return func(_ *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
 		return filterByPrefix(all, typed), cobra.ShellCompDirectiveNoFileComp
@@ -62,7 +62,8 @@ func filterByPrefix(all []string, typed string) []string {
 	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return !strings.HasPrefix(s, typed) })
 }
 
-// newCompleter asks etcd, as the flags so far and the variables say how. What goes wrong completes nothing.
+// newCompleter returns a completion function that gets its candidates by calling names. It connects to etcd with the
+// flags typed so far and the environment. On any error it offers no candidates.
 func (p process) newCompleter(root *cobra.Command, names func(context.Context, *operator, string) ([]string, error)) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 		const none = cobra.ShellCompDirectiveNoFileComp
@@ -73,7 +74,7 @@ func (p process) newCompleter(root *cobra.Command, names func(context.Context, *
 		}
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			if f.Changed && own.Lookup(f.Name) != nil {
-				_ = own.Set(f.Name, f.Value.String()) // it was taken before
+				_ = own.Set(f.Name, f.Value.String()) // the value has been parsed successfully before
 			}
 		})
 		cfg, err := o.etcdConfig(slog.New(slog.DiscardHandler))
@@ -99,7 +100,7 @@ func (p process) newCompleter(root *cobra.Command, names func(context.Context, *
 	}
 }
 
-// resourceNames are kinds, and once one is typed its resources.
+// resourceNames returns the kinds in use as "KIND/" or, once typed contains a slash, the resources of that kind.
 func resourceNames(ctx context.Context, o *operator, typed string) ([]string, error) {
 	kind, _, chosen := strings.Cut(typed, "/")
 	keys, err := o.control.ResourceKeys(ctx)

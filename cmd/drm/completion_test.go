@@ -7,7 +7,7 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// Shells complete what etcd knows, found as commands find it, and the values of flags.
+// Shell completion offers flag values and names from etcd, and connects with the same settings as commands do.
 func TestCompletion(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)

@@ -46,17 +46,17 @@ func newDescribe(p process) *cobra.Command {
 	return cmd
 }
 
-// description is all that is known of a resource.
+// description is the output of drm describe.
 type description struct {
 	*explanation
 	Spec    json.RawMessage `json:"spec,omitempty"` // secrets are masked
 	Rates   *rates.Rate     `json:"rates,omitempty"`
 	History []history.Entry `json:"history,omitempty"`
 	Keys    []keyInfo       `json:"keys"`
-	Unknown []string        `json:"unknown,omitempty"` // why something is missing
+	Unknown []string        `json:"unknown,omitempty"` // reasons why parts are missing
 }
 
-// keyInfo is a key in etcd.
+// keyInfo describes one etcd key of a resource.
 type keyInfo struct {
 	Key   string          `json:"key"`
 	Rev   int64           `json:"revision,string"`
@@ -64,6 +64,7 @@ type keyInfo struct {
 	Bytes int             `json:"bytes"`
 }
 
+// describe collects a resource's explanation, keys, rates and history, and prints them.
 func (o *nodeClient) describe(ctx context.Context, key cluster.Key) error {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
@@ -86,7 +87,7 @@ func (o *nodeClient) describe(ctx context.Context, key cluster.Key) error {
 	return d.print(o.process)
 }
 
-// readKeys reads what etcd has of a resource.
+// readKeys adds the resource's etcd keys and its masked spec to d.
 func (o *nodeClient) readKeys(ctx context.Context, key cluster.Key, d *description) error {
 	records, err := o.control.StoredKeys(ctx, key)
 	for _, r := range records {
@@ -103,7 +104,8 @@ func (o *nodeClient) readKeys(ctx context.Context, key cluster.Key, d *descripti
 	return err
 }
 
-// queryNodes asks the holder, or else any node, for what etcd doesn't know.
+// queryNodes adds the rates and history, which are not in etcd, to d. It calls the holder, or any live node if the
+// holder is not available. Failed calls are recorded in d.Unknown.
 func (o *nodeClient) queryNodes(ctx context.Context, s *cluster.Snapshot, d *description) error {
 	caller, err := o.newCaller()
 	if err != nil {
@@ -135,9 +137,11 @@ func (o *nodeClient) queryNodes(ctx context.Context, s *cluster.Snapshot, d *des
 	return nil
 }
 
-// maxHistoryRows is how much of the history is shown; drm history and the JSON have all of it.
+// maxHistoryRows is the number of history entries that drm describe prints. drm history and the JSON output have all of
+// them.
 const maxHistoryRows = 12
 
+// print writes the description as text, and the reasons for missing parts as warnings.
 func (d *description) print(to process) error {
 	if err := d.explanation.print(to); err != nil {
 		return err
@@ -145,7 +149,7 @@ func (d *description) print(to process) error {
 	var out bytes.Buffer
 	if d.Spec != nil {
 		out.WriteString("\nSPEC\n")
-		_ = json.Indent(&out, d.Spec, "", "  ") // it was just encoded
+		_ = json.Indent(&out, d.Spec, "", "  ") // cannot fail: the spec was just encoded
 		out.WriteString("\n")
 	}
 	if d.Rates != nil {
@@ -173,7 +177,7 @@ func (d *description) print(to process) error {
 	return err
 }
 
-// resourceHistoryRow is an entry of the history of one resource.
+// resourceHistoryRow formats an entry of a single resource's history as a table row.
 func resourceHistoryRow(e history.Entry) []string {
 	row := []string{e.At.Local().Format(time.DateTime), e.What, e.Node, "", "", e.Why}
 	if len(e.Moves) > 0 {
@@ -205,7 +209,7 @@ func newExplain(p process) *cobra.Command {
 	return cmd
 }
 
-// explanation prints a control.Explanation.
+// explanation adds text formatting to control.Explanation.
 type explanation struct{ *control.Explanation }
 
 func (o *operator) explain(ctx context.Context, key cluster.Key) error {
@@ -223,13 +227,14 @@ func (o *operator) explain(ctx context.Context, key cluster.Key) error {
 	return all.print(o.process)
 }
 
-// print prints it for people.
+// print writes the summary and the table of nodes.
 func (e *explanation) print(to process) error {
 	_, err := fmt.Fprintf(to.stdout, "%s\n%s", to.formatWrappedTable(e.summaryRows()), to.formatWrappedTable(e.verdictRows()))
 	return err
 }
 
-// buildExplanation brings together all that can be said of a resource.
+// buildExplanation explains the placement of a resource in s. For an unknown resource, the error suggests a similar
+// name.
 func (o *operator) buildExplanation(ctx context.Context, s *cluster.Snapshot, key cluster.Key) (*explanation, error) {
 	e, err := o.control.Explain(ctx, s, key)
 	if errors.Is(err, cluster.ErrNoResource) {
@@ -238,7 +243,7 @@ func (o *operator) buildExplanation(ctx context.Context, s *cluster.Snapshot, ke
 	return &explanation{e}, err
 }
 
-// summaryRows are what is known of the resource, a line each.
+// summaryRows returns label and value rows for the resource's state, status and placement constraints.
 func (e *explanation) summaryRows() [][]string {
 	where := e.State
 	if e.Holder != "" {
@@ -267,7 +272,8 @@ func (e *explanation) summaryRows() [][]string {
 	return append(rows, []string{"weight", formatInt(e.Weight)})
 }
 
-// statusRows are what a holder has noted, a line each.
+// statusRows returns label and value rows for a status that a holder has reported: the error, the attempts and the
+// nodes tried.
 func statusRows(n *control.Status, info cluster.ResourceInfo) [][]string {
 	trouble := n.State + ": " + n.Trouble()
 	if !n.Of(info) {
@@ -287,7 +293,7 @@ func statusRows(n *control.Status, info cluster.ResourceInfo) [][]string {
 	return rows
 }
 
-// verdictRows are what can be said of each node.
+// verdictRows returns a table that shows for each node whether it can hold the resource, and if not, why.
 func (e *explanation) verdictRows() [][]string {
 	rows := [][]string{{"NODE", "LOAD BESIDE IT", "WEIGHT", "VERDICT"}}
 	for _, n := range e.Nodes {

@@ -40,7 +40,7 @@ func newDev(p process) *cobra.Command {
 	return cmd
 }
 
-// newFeed is for docker-compose.yml, whose nodes need something to connect to.
+// newFeed returns the hidden command that gives the nodes of docker-compose.yml a websocket server to connect to.
 func newFeed(p process) *cobra.Command {
 	var listen string
 	cmd := &cobra.Command{

@@ -13,8 +13,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// startDev starts a dev cluster on free ports and returns its lines, from the banner on to the summary that says
-// that all websockets are open.
+// startDev starts a dev cluster on free ports. It returns the output from the banner up to the summary in which all
+// websockets are open.
 func startDev(t *testing.T, args ...string) (r *testProcess, banner []string) {
 	t.Helper()
 	args = append([]string{"dev", "--demo", "--etcd-listen", "127.0.0.1:0", "--listen", "127.0.0.1:0"}, args...)
@@ -28,7 +28,8 @@ func startDev(t *testing.T, args ...string) (r *testProcess, banner []string) {
 	}
 }
 
-// awaitAllOpen waits for the next summary with all websockets open, of which none may ever have been connected twice.
+// awaitAllOpen waits for the next summary in which all websockets are open, and checks that none was ever connected
+// twice.
 func (r *testProcess) awaitAllOpen(t *testing.T) {
 	t.Helper()
 	if r.awaitLine(t, `12 of 12 websockets open, \d+ messages received, connected twice: (\d+) times`)[1] != "0" {
@@ -38,7 +39,7 @@ func (r *testProcess) awaitAllOpen(t *testing.T) {
 
 var nodePids = regexp.MustCompile(`^  (node-\d)  http://\S+  +worker (\d+) +supervisor (\d+)$`)
 
-// pidsOf reads the pids from the banner: worker and supervisor of each node.
+// pidsOf parses the pids of each node's worker and supervisor from the banner.
 func pidsOf(t *testing.T, banner []string) (workers, supervisors []int) {
 	t.Helper()
 	for _, line := range banner {
@@ -56,8 +57,8 @@ func pidsOf(t *testing.T, banner []string) (workers, supervisors []int) {
 
 var nodeHolds = regexp.MustCompile(`^  node-(\d) +(\d+)  .*demo`)
 
-// busiestNode returns which node holds most, by its place from 0. Where the machine is busy itself, the first node to be
-// there may have taken everything: then it is the only one whose end shows anything.
+// busiestNode returns the index of the node that holds the most resources. On a loaded machine the first node to start
+// may hold all of them, and killing another would show nothing.
 func busiestNode(t *testing.T, banner []string) (node int) {
 	t.Helper()
 	most := 0
@@ -76,7 +77,7 @@ func busiestNode(t *testing.T, banner []string) (node int) {
 	return node
 }
 
-// What the README promises of the first two minutes.
+// The demo behaves as the README's quick start describes.
 func TestDevDemo(t *testing.T) {
 	t.Parallel()
 	began := time.Now()

@@ -12,7 +12,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// The feed sends, tells who comes and goes and with which epoch, and leaves in order though somebody is connected.
+// The feed sends messages, logs connections with their epochs, and shuts down cleanly while a client is connected.
 func TestFeedCommand(t *testing.T) {
 	t.Parallel()
 	feed := startProcess(t, newDRMCmd(nil, "feed", "--listen", "127.0.0.1:0"))

@@ -18,8 +18,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// What docs/operations.md shows is what happens, and so is what testdata/operations.txt has beside that. Both are
-// written by go test ./cmd/drm -run TestOperations -update.
+// The transcripts in docs/operations.md and testdata/operations.txt match the real output. go test ./cmd/drm -run
+// TestOperations -update regenerates both.
 func TestOperations(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -54,7 +54,7 @@ func TestOperations(t *testing.T) {
 	more.check(t)
 }
 
-// transcript is a file that shows commands and what they say.
+// transcript is a file of commands and their output.
 type transcript struct{ path, is, want string }
 
 func (f *transcript) read(t *testing.T) {
@@ -66,7 +66,7 @@ func (f *transcript) read(t *testing.T) {
 	f.is, f.want = string(text), string(text)
 }
 
-// play gives the commands of a part, if the file has it.
+// play runs the commands of the named section, if the file has it.
 func (f *transcript) play(s *testCluster, name string) {
 	s.t.Helper()
 	for _, part := range snippets.FindAllStringSubmatch(f.is, -1) {
@@ -87,7 +87,7 @@ func (f *transcript) check(t *testing.T) {
 	}
 }
 
-// awaitBalanced waits until each node has its part.
+// awaitBalanced waits until each node holds its share.
 func (s *testCluster) awaitBalanced() {
 	s.t.Helper()
 	eventually(s.t, "each has its part", func() bool {
@@ -96,7 +96,7 @@ func (s *testCluster) awaitBalanced() {
 	})
 }
 
-// putFailingResource puts a resource that can't connect, and returns when its holder has said so.
+// putFailingResource creates a resource that cannot connect, and waits until its holder has reported the error.
 func (s *testCluster) putFailingResource(id string) {
 	s.t.Helper()
 	key := cluster.Key{Kind: "websocket", ID: id}
@@ -138,7 +138,7 @@ var (
 	}
 )
 
-// play gives the commands of a transcript again and returns them with what is said now.
+// play runs the commands of a transcript, and returns the transcript with their current output.
 func (s *testCluster) play(transcript string) string {
 	s.t.Helper()
 	out := new(strings.Builder)
@@ -167,7 +167,7 @@ func (s *testCluster) play(transcript string) string {
 	return out.String()
 }
 
-// address stands for a node's, on a machine of its own and as long as the real one.
+// address returns a placeholder for a node's address that has the same length and looks like a separate machine.
 func (s *testCluster) address(listens string) string {
 	for i, n := range s.Nodes() {
 		if n.Address == listens {
@@ -180,7 +180,7 @@ func (s *testCluster) address(listens string) string {
 	return listens
 }
 
-// realign lays tables out anew whose cells were replaced: those whose first line is in capitals.
+// realign reformats the tables in text after cells were replaced. A table starts with a line in capitals.
 func realign(text string) string {
 	blocks := strings.Split(text, "\n\n")
 	for i, block := range blocks {
@@ -207,7 +207,7 @@ func realign(text string) string {
 
 var columns = regexp.MustCompile(`  +`)
 
-// splitWords divides a command line as a shell does, as far as the page needs it.
+// splitWords splits a command line as a shell does, to the extent that the transcripts need.
 func splitWords(line string) []string {
 	var all []string
 	for i, quoted := range strings.Split(strings.TrimSpace(line), "'") {
@@ -220,8 +220,8 @@ func splitWords(line string) []string {
 	return all
 }
 
-// What the README shows of webhooks: what drm receive says is put, events are published, and the node that delivers
-// them is killed in the middle. Each comes once, whoever sends it.
+// The webhook tour works as documented: apply the spec that drm receive prints, publish events, and kill the delivering
+// node midway. Each event arrives once.
 func TestTourOfWebhooks(t *testing.T) {
 	t.Parallel()
 	const events = 2000

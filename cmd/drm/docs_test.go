@@ -15,8 +15,7 @@ import (
 
 var update = flag.Bool("update", false, "write what TestDocs checks")
 
-// docs/cli.md names every command: the part between two markers is written by go test ./cmd/drm -run TestDocs -update.
-// All else about them is in the help.
+// docs/cli.md lists every command. go test ./cmd/drm -run TestDocs -update regenerates the section between the markers.
 func TestDocs(t *testing.T) {
 	const path = "../../docs/cli.md"
 	text, err := os.ReadFile(path)
@@ -35,7 +34,7 @@ func TestDocs(t *testing.T) {
 	}
 }
 
-// replaceSection replaces what stands between the markers of a part.
+// replaceSection replaces the text between the markers of the named part with content.
 func replaceSection(t *testing.T, text, part, content string) string {
 	t.Helper()
 	before, rest, ok := strings.Cut(text, "<!-- "+part+" -->\n")
@@ -46,7 +45,7 @@ func replaceSection(t *testing.T, text, part, content string) string {
 	return before + "<!-- " + part + " -->\n" + content + "<!-- end -->\n" + after
 }
 
-// commandTable has the names of the commands, by the groups of the help.
+// commandTable returns a Markdown table of the command names, grouped as in the help.
 func commandTable(root *cobra.Command) string {
 	text := new(strings.Builder)
 	text.WriteString("| | |\n| --- | --- |\n")
@@ -64,12 +63,12 @@ func commandTable(root *cobra.Command) string {
 
 var (
 	codeBlock = regexp.MustCompile("(?ms)^ *```.*?^ *```")
-	pageLink  = regexp.MustCompile(`\]\(([^)\s:]+)\)`) // not to other sites
+	pageLink  = regexp.MustCompile(`\]\(([^)\s:]+)\)`) // excludes external links
 	heading   = regexp.MustCompile(`(?m)^#+ (.*)$`)
 	noAnchor  = regexp.MustCompile(`[^\p{L}\p{N}_ -]`)
 )
 
-// Links from page to page lead to a file that is there, and to a heading in it.
+// Every link between pages points to an existing file and heading.
 func TestLinksLeadSomewhere(t *testing.T) {
 	t.Parallel()
 	for _, page := range listPages(t) {
@@ -86,7 +85,7 @@ func TestLinksLeadSomewhere(t *testing.T) {
 	}
 }
 
-// listPages are all there are.
+// listPages returns the paths of all Markdown pages.
 func listPages(t *testing.T) (all []string) {
 	t.Helper()
 	for _, pattern := range []string{"../../*.md", "../../docs/*.md", "../../docs/*/*.md"} {
@@ -99,7 +98,7 @@ func listPages(t *testing.T) (all []string) {
 	return all
 }
 
-// readProse is a page without its code.
+// readProse returns a page's text without its code.
 func readProse(t *testing.T, page string) string {
 	t.Helper()
 	text, err := os.ReadFile(page)
@@ -109,7 +108,7 @@ func readProse(t *testing.T, page string) string {
 	return codeBlock.ReplaceAllString(string(text), "")
 }
 
-// readAnchors are what GitHub calls the headings of a page.
+// readAnchors returns the anchors that GitHub generates for a page's headings.
 func readAnchors(t *testing.T, page string) (all []string) {
 	t.Helper()
 	for _, h := range heading.FindAllStringSubmatch(readProse(t, page), -1) {

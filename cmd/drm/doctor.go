@@ -39,6 +39,7 @@ func newDoctor(p process) *cobra.Command {
 	return cmd
 }
 
+// runDoctor runs all checks and prints the findings. Invalid etcd settings are reported as a finding too.
 func runDoctor(o *nodeClient) error {
 	cfg, cfgErr := o.etcdConfig(slog.New(slog.DiscardHandler))
 	var found []diagnose.Finding
@@ -56,7 +57,8 @@ func runDoctor(o *nodeClient) error {
 	return o.printFindings(found)
 }
 
-// printFindings prints the worst in a first line, as monitoring shows it, then everything.
+// printFindings prints a status line for monitoring systems, followed by all findings. found must be sorted by
+// severity, worst first. The returned error carries the exit code of the worst finding.
 func (o *operator) printFindings(found []diagnose.Finding) error {
 	worst := found[0]
 	var failing []string
@@ -120,7 +122,8 @@ func newHealthcheck(p process) *cobra.Command {
 	return cmd
 }
 
-// healthURL is where the node is asked: a listener on all addresses is asked on the loopback one.
+// healthURL returns the base URL of the node: url if it is set, and otherwise one built from listen. A wildcard address
+// becomes 127.0.0.1.
 func healthURL(url, listen string) (string, error) {
 	if url != "" {
 		return strings.TrimRight(url, "/"), nil

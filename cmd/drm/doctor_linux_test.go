@@ -26,7 +26,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// callDoctor is what drm doctor finds: its code, and the findings of a check.
+// callDoctor runs drm doctor, and returns its exit code and a function that looks up the finding of a check.
 func callDoctor(t *testing.T, env []string, args ...string) (code int, of func(check string) diagnose.Finding) {
 	t.Helper()
 	code, stdout, stderr := callDRM(env, append([]string{"doctor", "-o", "json"}, args...)...)
@@ -45,7 +45,7 @@ func callDoctor(t *testing.T, env []string, args ...string) (code int, of func(c
 	}
 }
 
-// expectFinding fails unless a check has found something with a remedy.
+// expectFinding checks a finding's state and text, and that a problem comes with a remedy.
 func expectFinding(t *testing.T, f diagnose.Finding, state diagnose.Health, says string) {
 	t.Helper()
 	if f.State != state || !strings.Contains(f.Says, says) || state != diagnose.OK && f.Remedy == "" {
@@ -53,7 +53,7 @@ func expectFinding(t *testing.T, f diagnose.Finding, state diagnose.Health, says
 	}
 }
 
-// Each check of nodes is seen to be well, then to fail for real.
+// Each node check first passes, and then fails on a real fault.
 func TestDoctorOfNodes(t *testing.T) {
 	t.Parallel()
 	s := newTestCluster(t)
@@ -98,7 +98,7 @@ func TestDoctorOfNodes(t *testing.T) {
 	expectFinding(t, of("descriptors"), diagnose.Warning, "node a has ")
 }
 
-// Keys as nodes write them are enough to see what differs or has gone.
+// The nodes' keys in etcd are enough to detect mismatched versions and down nodes.
 func TestDoctorOfKeys(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
@@ -122,7 +122,7 @@ func TestDoctorOfKeys(t *testing.T) {
 	expectFinding(t, of("nodes"), diagnose.Warning, "down: gone")
 }
 
-// A TTL must have room for renewals that are as slow as those seen.
+// The TTL check accounts for the measured renewal latency.
 func TestDoctorOfTTL(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -135,7 +135,7 @@ func TestDoctorOfTTL(t *testing.T) {
 		}
 	}
 	slow := []string{"ETCDCTL_ENDPOINTS=" + startSlowProxy(t, etcd.Endpoint, 200*time.Millisecond)}
-	node(`"ttl":"5s"`) // is enough for answers within 160 ms
+	node(`"ttl":"5s"`) // enough for responses within 160 ms
 	_, of := callDoctor(t, slow)
 	expectFinding(t, of("ttl"), diagnose.Warning, "node a has a TTL of 5s")
 	node(`"ttl":"2m","stop_budget":"58s"`)
@@ -146,7 +146,7 @@ func TestDoctorOfTTL(t *testing.T) {
 	expectFinding(t, of("ttl"), diagnose.OK, "")
 }
 
-// startSlowProxy returns an endpoint that passes on what is said to another, each time after a pause.
+// startSlowProxy returns the address of a proxy to endpoint that delays each write by pause.
 func startSlowProxy(t *testing.T, endpoint string, pause time.Duration) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -178,7 +178,7 @@ func forwardConnections(t *testing.T, listener net.Listener, endpoint string, pa
 	})
 }
 
-// delayedWriter writes after a pause.
+// delayedWriter sleeps before each write.
 type delayedWriter struct {
 	net.Conn
 	pause time.Duration
@@ -189,11 +189,12 @@ func (l delayedWriter) Write(b []byte) (int, error) {
 	return l.Conn.Write(b)
 }
 
-// Before etcd is full, and takes no more writes, monitoring hears of it, and then again.
+// The quota check warns, and then turns critical, before etcd is full and rejects writes.
 func TestDoctorOfQuota(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
-	etcd := etcdtest.Start(t, fmt.Sprint("--quota-backend-bytes=", 64<<20), "--backend-batch-limit=1") // it knows its size after each write
+	// etcd updates its size after each write
+	etcd := etcdtest.Start(t, fmt.Sprint("--quota-backend-bytes=", 64<<20), "--backend-batch-limit=1")
 	client, env := etcdtest.Client(t, etcd.Endpoints()), []string{"ETCDCTL_ENDPOINTS=" + etcd.Endpoint}
 	_, of := callDoctor(t, env)
 	seen := []diagnose.Health{of("quota").State}
@@ -211,14 +212,14 @@ func TestDoctorOfQuota(t *testing.T) {
 	}
 }
 
-// An etcd that can't be used, or not for long, is told by what is wrong with it.
+// An etcd that is unusable, or soon will be, is reported under the check that names the cause.
 func TestDoctorOfEtcd(t *testing.T) {
 	t.Parallel()
 	full := etcdtest.Start(t, fmt.Sprint("--quota-backend-bytes=", 10<<20))
 	filler := etcdtest.Client(t, full.Endpoints())
 	for i := 0; ; i++ {
 		if _, err := filler.Put(t.Context(), fmt.Sprint("/other/", i), strings.Repeat("x", 1<<20)); err != nil {
-			break // it takes no more
+			break // etcd is full
 		}
 	}
 	_, of := callDoctor(t, []string{"ETCDCTL_ENDPOINTS=" + full.Endpoint})
@@ -255,7 +256,7 @@ func TestDoctorOfEtcd(t *testing.T) {
 	expectFinding(t, of("rights"), diagnose.Critical, "permission denied")
 }
 
-// Monitoring takes 2 for an alarm, not for a command line that is wrong.
+// A usage error must not exit with 2, which monitoring systems treat as critical.
 func TestDoctorsUsage(t *testing.T) {
 	for _, args := range [][]string{{"doctor", "--nonsense"}, {"doctor", "here"}, {"doctor", "--prefix", "/x"}} {
 		if code, stdout, stderr := callDRM(nil, args...); code != int(diagnose.Unknown) {
@@ -286,7 +287,7 @@ func TestDoctorFindsCrashLoops(t *testing.T) {
 	t.Parallel()
 	s := newTestCluster(t)
 	crash := func(n *fleet.Node) { n.Worker.Kill(); n.Code() }
-	if _, err := s.startNode("a").Leave(s.ctx); err != nil { // an orderly restart is no crash
+	if _, err := s.startNode("a").Leave(s.ctx); err != nil { // a graceful restart is not a crash
 		t.Fatal(err)
 	}
 	crash(s.startNode("a"))

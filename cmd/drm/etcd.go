@@ -20,15 +20,15 @@ import (
 
 const (
 	defaultEndpoints = dev.DefaultEtcdAddress
-	// memberPollInterval is how often a node looks at etcd's list of members and at its alarms. Each look costs a few answers
-	// from memory, and members may be replaced within seconds by a script.
+	// memberPollInterval is how often a node polls etcd's member list and alarms. A poll is cheap, because etcd serves
+	// it from memory, and a script may replace members within seconds.
 	memberPollInterval = 3 * time.Second
-	// supervisorPollInterval is the same for a supervisor, which needs etcd once, at the end. Where all members are others by then,
-	// the node is found out as a lost machine is.
+	// supervisorPollInterval replaces memberPollInterval in a supervisor, which needs etcd only when its worker exits.
+	// If all members have been replaced since the last poll, the node fails over like a lost machine.
 	supervisorPollInterval = time.Minute
 )
 
-// etcdSettings are how to reach etcd. All commands that do so are told it alike.
+// etcdSettings holds the etcd connection flags, which are the same for all commands.
 type etcdSettings struct {
 	endpoints             listFlag
 	prefix                string
@@ -40,13 +40,13 @@ type etcdSettings struct {
 	env                   map[string]string
 }
 
-// defineFlags adds the flags of etcd, but for --env-file, which means more to a node.
+// defineFlags adds the connection flags and --prefix. Callers add --env-file, whose help differs between commands.
 func (s *etcdSettings) defineFlags(f *pflag.FlagSet) {
 	s.defineConnectionFlags(f)
 	f.StringVar(&s.prefix, "prefix", "/drm/", "of all keys of the cluster in etcd")
 }
 
-// defineConnectionFlags adds the flags that say how to reach etcd, whatever is done there.
+// defineConnectionFlags adds the flags for etcd's endpoints, TLS and authentication.
 func (s *etcdSettings) defineConnectionFlags(f *pflag.FlagSet) {
 	s.flags, s.endpoints = f, listFlag{defaultEndpoints}
 	f.Var(&s.endpoints, "endpoints", "etcd's members, host:port or URLs with commas between them")
@@ -58,7 +58,8 @@ func (s *etcdSettings) defineConnectionFlags(f *pflag.FlagSet) {
 	f.BoolVar(&s.insecureSkipTLSVerify, "insecure-skip-tls-verify", false, "accept any certificate from etcd")
 }
 
-// etcdConfig is how to reach etcd: etcdctl's variables, those of the env file included, and what flags say instead.
+// etcdConfig returns the validated etcd configuration. It starts from etcdctl's variables in the environment and the
+// env file, and overrides them with the flags that are set.
 func (s *etcdSettings) etcdConfig(log *slog.Logger) (lease.Config, error) {
 	var file map[string]string
 	if s.envFile != "" {
@@ -93,7 +94,7 @@ func (s *etcdSettings) etcdConfig(log *slog.Logger) (lease.Config, error) {
 	return cfg, cfg.Validate()
 }
 
-// applyUserFlags takes user and password from the flags; the user may bring its password along, as with etcdctl.
+// applyUserFlags copies --user and --password into cfg. As in etcdctl, --user may be name:password.
 func (s *etcdSettings) applyUserFlags(cfg *lease.Config) {
 	if s.flags.Changed("user") {
 		name, password, both := strings.Cut(s.user, ":")
@@ -107,8 +108,8 @@ func (s *etcdSettings) applyUserFlags(cfg *lease.Config) {
 	}
 }
 
-// newWaitPolicy implements --wait-for-etcd: the node waits for an unreachable etcd for as long as patience lasts. With
-// endless patience it also waits for an operator to fix any other error.
+// newWaitPolicy implements --wait-for-etcd: the node waits up to maxWait for an unreachable etcd. If maxWait is
+// forever, it also waits for an operator to fix any other error.
 func newWaitPolicy(cfg lease.Config, maxWait waitLimit) node.WaitPolicy {
 	began := time.Now()
 	return func(err error) (bool, error) {
@@ -119,7 +120,8 @@ func newWaitPolicy(cfg lease.Config, maxWait waitLimit) node.WaitPolicy {
 	}
 }
 
-// classifyConnectError gives an error of the first request to etcd its exit code, and says what to do about it.
+// classifyConnectError gives the error of the first etcd request an exit code. If etcd is unreachable, it adds how to
+// set the endpoints.
 func classifyConnectError(ctx context.Context, err error, cfg lease.Config) error {
 	switch {
 	case err == nil:

@@ -19,7 +19,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// oldEtcd says that it is an etcd of years ago.
+// oldEtcd is a fake etcd server that reports an unsupported version.
 type oldEtcd struct {
 	pb.UnimplementedMaintenanceServer
 }
@@ -28,8 +28,8 @@ func (oldEtcd) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, e
 	return &pb.StatusResponse{Version: "3.4.30"}, nil
 }
 
-// An etcd that can be reached but won't do ends a node at its start, with advice, and with the code that says whether
-// starting again may help.
+// A reachable but unusable etcd makes a node exit at startup, with advice and an exit code that shows whether a restart
+// can help.
 func TestUnusableEtcd(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -66,7 +66,7 @@ func TestUnusableEtcd(t *testing.T) {
 	}
 }
 
-// callbackHandler is a log of which each line is told to a function.
+// callbackHandler is a log handler that passes each message to onMessage.
 type callbackHandler struct {
 	slog.Handler
 	onMessage func(line string)
@@ -79,7 +79,7 @@ func (l callbackHandler) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// Where a node and its etcd start together, the node waits instead of ending.
+// With --wait-for-etcd, a node that starts before its etcd waits instead of exiting.
 func TestNodeWaitsForEtcd(t *testing.T) {
 	e := etcdtest.Start(t)
 	e.Stop()

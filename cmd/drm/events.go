@@ -18,7 +18,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// publishResult is one event as drm publish tells of it.
+// publishResult is the JSON output of drm publish for one event.
 type publishResult struct {
 	ID        string `json:"id"`
 	Position  string `json:"position"`
@@ -83,14 +83,14 @@ func newPublish(p process) *cobra.Command {
 	return cmd
 }
 
-// maxBatchLines is how many lines are published at a time, if so many are there.
+// maxBatchLines is the largest number of input lines that are published in one batch.
 const maxBatchLines = 100
 
-// publishLines publishes the lines of an input as they come, until it ends. One that can't be published stops only
-// itself.
+// publishLines publishes one event for each line of input, with the attributes of template, until the input ends. An
+// invalid line is reported and does not stop the others.
 func (o *operator) publishLines(ctx context.Context, template events.Event, input io.Reader) error {
 	lines := make(chan text.Line, maxBatchLines)
-	go readLines(ctx, input, lines) // nothing interrupts a read from a terminal, so it may outlive this
+	go readLines(ctx, input, lines) // may outlive this call: a terminal read cannot be interrupted
 	failed := 0
 	for {
 		select {
@@ -111,7 +111,7 @@ func (o *operator) publishLines(ctx context.Context, template events.Event, inpu
 	}
 }
 
-// readLines sends the data of each event, and closes the channel at the end.
+// readLines sends each record of input to lines, and closes the channel at the end of the input or of ctx.
 func readLines(ctx context.Context, input io.Reader, lines chan<- text.Line) {
 	defer close(lines)
 	for line := range text.Records(input, events.MaxBytes) {
@@ -123,7 +123,7 @@ func readLines(ctx context.Context, input io.Reader, lines chan<- text.Line) {
 	}
 }
 
-// collectBatch adds to a line those that have come after it.
+// collectBatch returns line and the lines that are already queued behind it, up to maxBatchLines. It does not block.
 func collectBatch(line text.Line, lines <-chan text.Line) []text.Line {
 	all := []text.Line{line}
 	for len(all) < maxBatchLines {
@@ -140,8 +140,8 @@ func collectBatch(line text.Line, lines <-chan text.Line) []text.Line {
 	return all
 }
 
-// publishBatch publishes lines, and tells of each that it could not, and how many. An error is one of etcd: nothing
-// more will be published.
+// publishBatch publishes lines, prints an error for each rejected one, and returns how many were rejected. A non-nil
+// err is an etcd failure, after which the caller must stop.
 func (o *operator) publishBatch(ctx context.Context, template events.Event, lines []text.Line) (failed int, err error) {
 	var es []events.Event
 	var numbers []int
@@ -167,7 +167,8 @@ func (o *operator) publishBatch(ctx context.Context, template events.Event, line
 	return failed, nil
 }
 
-// publish publishes events, tells of each, and returns what went wrong with which.
+// publish publishes es and prints the ID and position of each published event. It returns one error, or nil, for each
+// element of es.
 func (o *operator) publish(ctx context.Context, es []events.Event) []error {
 	for i := range es {
 		es[i].ContentType = resources.ContentOf("", es[i].Data)
@@ -195,7 +196,7 @@ func (o *operator) publish(ctx context.Context, es []events.Event) []error {
 	return failed
 }
 
-// maxEvents is how many events drm events shows at the most.
+// maxEvents is the largest --limit of drm events.
 const maxEvents = 10_000
 
 func newEvents(p process) *cobra.Command {
@@ -236,6 +237,8 @@ func newEvents(p process) *cobra.Command {
 	return cmd
 }
 
+// printEvents prints up to limit events of a topic: the first ones after the given position, or the latest if after is
+// nil.
 func (o *operator) printEvents(ctx context.Context, topic string, after *events.Position, limit int) error {
 	found, err := o.control.Events(ctx, topic, after, limit)
 	if err != nil {
@@ -259,7 +262,7 @@ func (o *operator) printEvents(ctx context.Context, topic string, after *events.
 	return o.print(append([]events.Event{}, found.Events...), rows)
 }
 
-// previewData is as much of some data as fits into a line.
+// previewData returns the start of an event's data for a table cell, or its size if it is not UTF-8.
 func previewData(data []byte) string {
 	if !utf8.Valid(data) {
 		return fmt.Sprintf("%d bytes", len(data))

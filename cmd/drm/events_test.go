@@ -63,7 +63,7 @@ func TestPublish(t *testing.T) {
 	}
 }
 
-// Lines are the same events however the file was saved, and one that can't be published is named and stops only itself.
+// The same lines give the same events in any file encoding. An invalid line is reported and does not stop the others.
 func TestPublishLinesAsSaved(t *testing.T) {
 	t.Parallel()
 	env := etcdEnv(etcdtest.Start(t).Endpoint)

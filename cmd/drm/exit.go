@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/internal/node"
 )
 
-// The exit codes. 69 to 78 are those of sysexits.h, 126 and 127 those of a shell.
+// Exit codes. 69 to 78 follow sysexits.h; 126 and 127 follow the shell.
 const (
 	exitOK          = 0
 	exitError       = 1
@@ -22,10 +22,10 @@ const (
 	exitNotFound    = 127
 )
 
-// usageCodeAnnotation marks commands with another code for a command line that was not understood.
+// usageCodeAnnotation is the key of a command annotation whose value replaces exitUsage for that command.
 const usageCodeAnnotation = "usage code"
 
-// exitCodes says what each code means and what should be done about it; the help shows it.
+// exitCodes is the content of "drm help exit-codes": the meaning of each code, and whether a restart helps.
 var exitCodes = []struct {
 	code    int
 	meaning string
@@ -41,10 +41,10 @@ var exitCodes = []struct {
 	{exitNotFound, "The command of drm exec was not found."},
 }
 
-// signalExitHelp says what the codes above 128 mean.
+// signalExitHelp describes the exit codes above 128.
 const signalExitHelp = `The worker of "drm run" was ended by signal n; others have taken over. Restart.`
 
-// codedError is an error that decides the exit code; a nil err has been reported already.
+// codedError is an error with an exit code. If err is nil, the process exits without printing a message.
 type codedError struct {
 	code int
 	err  error
@@ -59,7 +59,7 @@ func (e *codedError) Error() string {
 
 func (e *codedError) Unwrap() error { return e.err }
 
-// withExitCode makes err end the process with a code; nil stays nil.
+// withExitCode attaches an exit code to err. It returns nil if err is nil.
 func withExitCode(code int, err error) error {
 	if err == nil {
 		return nil
@@ -67,7 +67,7 @@ func withExitCode(code int, err error) error {
 	return &codedError{code: code, err: err}
 }
 
-// helpTopics are the pages of "drm help" that belong to no command.
+// helpTopics returns the pages of "drm help" that are not commands.
 func helpTopics() []*cobra.Command {
 	codes := new(strings.Builder)
 	codes.WriteString("drm ends with one of these codes:\n\n")

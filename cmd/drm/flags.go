@@ -22,14 +22,15 @@ import (
 const (
 	envPrefix   = "DRM_"
 	envFileFlag = "env-file"
-	// internalFlag marks flags that drm passes to itself: hidden, and not to be set by a variable.
+	// internalFlag annotates flags that drm passes to its own child processes. They are hidden and have no environment
+	// variable.
 	internalFlag = "internal"
-	// unboundFlag marks flags that no variable sets, and says why.
+	// unboundFlag annotates flags that have no environment variable. The annotation's value is the reason.
 	unboundFlag = "unbound"
 	labelFlag   = "label"
 )
 
-// bindAndExecute runs the command line with every flag that it leaves out taken from its variable.
+// bindAndExecute executes root. Flags that are not on the command line get their values from env or the env file.
 func bindAndExecute(root *cobra.Command, env []string) (run *cobra.Command, err error) {
 	vars := parseEnv(env)
 	known := knownVariables(root)
@@ -42,7 +43,7 @@ func bindAndExecute(root *cobra.Command, env []string) (run *cobra.Command, err 
 	return root.ExecuteC()
 }
 
-// parseEnv turns KEY=value lines into a map, without the empty ones: an empty variable counts as not set.
+// parseEnv converts KEY=value entries to a map. It omits empty values, which count as unset.
 func parseEnv(env []string) map[string]string {
 	vars := make(map[string]string, len(env))
 	for _, line := range env {
@@ -53,12 +54,13 @@ func parseEnv(env []string) map[string]string {
 	return vars
 }
 
-// envName is the variable that stands for a flag.
+// envName returns the name of a flag's environment variable.
 func envName(flag string) string {
 	return envPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// knownVariables are those of the flags of all commands: a shell set up for one command may run another.
+// knownVariables returns the variables of all commands' flags, sorted. Every command accepts all of them, because a
+// shell that is set up for one command may run another.
 func knownVariables(root *cobra.Command) []string {
 	known := map[string]string{} // by flag
 	for _, cmd := range root.Commands() {
@@ -71,19 +73,21 @@ func knownVariables(root *cobra.Command) []string {
 	return slices.Sorted(maps.Values(known))
 }
 
+// isBindable reports whether f can be set by an environment variable.
 func isBindable(f *pflag.Flag) bool {
 	return f.Name != "help" && f.Annotations[internalFlag] == nil && f.Annotations[unboundFlag] == nil
 }
 
-// kubernetesVariable matches what Kubernetes and Docker links set in every container for a service called drm, or
-// drm-anything.
+// kubernetesVariable matches the variables that Kubernetes and Docker links set in every container for a service named
+// drm or drm-*.
 var kubernetesVariable = regexp.MustCompile(
 	`^DRM_([A-Z0-9_]+_)?(SERVICE_HOST|SERVICE_PORT(_[A-Z0-9_]+)?|PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)$`)
 
 // commandVariables are set by drm exec and drm work for a command, which may call drm. No flag may have their names.
 var commandVariables = []string{"DRM_EPOCH", "DRM_RESOURCE", "DRM_SAVE", "DRM_SCHEDULED"}
 
-// checkVariables refuses variables that look like drm's and aren't.
+// checkVariables returns an error for the first DRM_ variable that drm does not know. what names the source of vars in
+// the message.
 func checkVariables(vars map[string]string, known []string, what string) error {
 	for _, name := range slices.Sorted(maps.Keys(vars)) {
 		if !strings.HasPrefix(name, envPrefix) || slices.Contains(known, name) || slices.Contains(commandVariables, name) ||
@@ -95,7 +99,8 @@ func checkVariables(vars map[string]string, known []string, what string) error {
 	return nil
 }
 
-// bindFlags sets each flag that the command line left out from its variable, else from the env file.
+// bindFlags sets each flag that is not on the command line from its environment variable or, failing that, from the env
+// file.
 func bindFlags(flags *pflag.FlagSet, vars map[string]string, known []string) error {
 	file, err := readEnvFile(flags, vars, known)
 	if err != nil {
@@ -117,12 +122,12 @@ func bindFlags(flags *pflag.FlagSet, vars map[string]string, known []string) err
 		if err := f.Value.Set(value); err != nil {
 			failed = fmt.Errorf("invalid value %q for %s (--%s): %w", value, from, f.Name, err)
 		}
-		f.Changed = true // but not among those that FlagSet.Visit shows: these are the command line's
+		f.Changed = true // FlagSet.Visit still skips f, so it visits only command-line flags
 	})
 	return failed
 }
 
-// readEnvFile reads the file that --env-file or its variable names; a nil map when there is none.
+// readEnvFile reads and checks the file named by --env-file or DRM_ENV_FILE. It returns a nil map if neither is set.
 func readEnvFile(flags *pflag.FlagSet, vars map[string]string, known []string) (map[string]string, error) {
 	f := flags.Lookup(envFileFlag)
 	if f == nil {
@@ -142,7 +147,7 @@ func readEnvFile(flags *pflag.FlagSet, vars map[string]string, known []string) (
 	return file, checkVariables(file, known, "variable in "+path)
 }
 
-// suggestFlag adds the nearest flag to cobra's complaint about an unknown one.
+// suggestFlag adds the most similar flag name to cobra's error about an unknown flag.
 func suggestFlag(cmd *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	if !errors.As(err, &unknown) {
@@ -157,7 +162,8 @@ func suggestFlag(cmd *cobra.Command, err error) error {
 	return fmt.Errorf("%w%s", err, didYouMean("--"+unknown.GetSpecifiedName(), names))
 }
 
-// didYouMean is a question that names the known name that was meant, or nothing when none is alike.
+// didYouMean returns a suffix for an error message that suggests the known name closest to name, or "" if none is
+// close.
 func didYouMean(name string, known []string) string {
 	meant := nearest.Name(name, known)
 	if meant == "" {
@@ -166,9 +172,10 @@ func didYouMean(name string, known []string) string {
 	return fmt.Sprintf("; did you mean %s?", meant)
 }
 
-// The flag values here print what they would read, so that a supervisor can pass its flags on to its worker.
+// The String method of each flag type below returns text that its Set method accepts, so that a supervisor can pass its
+// flags to its worker.
 
-// oneOf is a flag that takes one of a few words.
+// oneOf returns a flag value that accepts only the given words, and stores the word in p.
 func oneOf(p *string, words ...string) pflag.Value { return &choiceFlag{p, words} }
 
 type choiceFlag struct {
@@ -187,7 +194,7 @@ func (c *choiceFlag) Set(s string) error {
 	return nil
 }
 
-// listFlag is a flag of values with commas between them.
+// listFlag is a flag value that holds a comma-separated list.
 type listFlag []string
 
 func (l *listFlag) String() string { return strings.Join(*l, ",") }
@@ -201,7 +208,7 @@ func (l *listFlag) Set(s string) error {
 	return nil
 }
 
-// pairsFlag is a flag of key=value pairs, given with commas between them or by repeating the flag.
+// pairsFlag is a flag value that holds key=value pairs. They may be separated by commas, and the flag may be repeated.
 type pairsFlag map[string]string
 
 func (p *pairsFlag) Type() string { return "key=value" }
@@ -232,7 +239,7 @@ func (p *pairsFlag) Set(s string) error {
 	return nil
 }
 
-// optionalIntFlag is a flag that holds a number, or nothing when it was not given.
+// optionalIntFlag is a flag value that holds a non-negative integer, or nil if the flag is not set.
 type optionalIntFlag struct{ n **int64 }
 
 func (l optionalIntFlag) Type() string { return "number" }
@@ -253,7 +260,7 @@ func (l optionalIntFlag) Set(s string) error {
 	return nil
 }
 
-// waitLimit is a flag that takes a duration or the word forever.
+// waitLimit is a flag value that holds a duration or the word forever.
 type waitLimit time.Duration
 
 const forever waitLimit = math.MaxInt64

@@ -10,8 +10,8 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// A file is read as systemd, Docker and shells read it; what they take for different things, and what is meant for drm
-// and is none, is an error that shows no value.
+// An env file is parsed as systemd, Docker and shells parse it. Lines on which they disagree, and malformed drm
+// variables, give errors that don't reveal the value.
 func TestEnvFilesAsWritten(t *testing.T) {
 	path := t.TempDir() + "/env"
 	for line, want := range map[string]string{
@@ -47,7 +47,7 @@ func TestEnvFilesAsWritten(t *testing.T) {
 	}
 }
 
-// Variables of etcdctl count in the file as they do elsewhere.
+// etcdctl's variables work in the env file as they do in the environment.
 func TestEnvFileOfEtcdctl(t *testing.T) {
 	t.Parallel()
 	path := t.TempDir() + "/env"

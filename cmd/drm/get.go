@@ -22,14 +22,14 @@ import (
 	"github.com/drm-cluster/drm/resources/trim"
 )
 
-// getCommand is what drm get is to show.
+// getCommand holds the flags and the argument of drm get.
 type getCommand struct {
 	*operator
-	kind        string // "" for all
+	kind        string // empty for all kinds
 	states      listFlag
-	filter      control.StateFilter // of states
+	filter      control.StateFilter // built from states
 	labels      pairsFlag
-	credentials nodeCredentials // for asking holders about the last message
+	credentials nodeCredentials // for fetching LAST-MESSAGE from holders
 }
 
 func newGet(p process) *cobra.Command {
@@ -87,16 +87,17 @@ func newGet(p process) *cobra.Command {
 	return cmd
 }
 
-// resourceRow is a row of drm get: a resource, or a key that can't be one.
+// resourceRow is a row of drm get: a resource or a malformed key.
 type resourceRow struct {
 	control.Resource
-	Path string `json:"key,omitempty"` // of what is no resource, in full
+	Path string `json:"key,omitempty"` // the full etcd key; set only for a malformed key
 	server.LastMessage
 }
 
-// name is how a row calls it.
+// name returns the text of the RESOURCE column.
 func (h *resourceRow) name() string { return cmp.Or(h.Path, h.Key.String()) }
 
+// getAll prints the selected resources, followed by locks and schedules.
 func (o *getCommand) getAll(ctx context.Context) error {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
@@ -119,7 +120,8 @@ func (o *getCommand) getAll(ctx context.Context) error {
 	return o.appendLocks(ctx)
 }
 
-// checkKind refuses a kind that no node runs and no resource is of: it is misspelt.
+// checkKind returns an error if no node runs the selected kind and no resource has it, because the name is then
+// probably misspelt.
 func (o *getCommand) checkKind(s *cluster.Snapshot) error {
 	if o.kind == "" || len(s.Resources(o.kind)) > 0 || len(malformedKeysOfKind(s, o.kind)) > 0 {
 		return nil
@@ -130,7 +132,7 @@ func (o *getCommand) checkKind(s *cluster.Snapshot) error {
 			known[kind] = true
 		}
 	}
-	if len(known) == 0 { // nobody is there to ask
+	if len(known) == 0 { // no node is running, so assume the built-in kinds
 		for _, kind := range kinds.Names() {
 			known[kind] = true
 		}
@@ -144,14 +146,14 @@ func (o *getCommand) checkKind(s *cluster.Snapshot) error {
 	return fmt.Errorf("no kind %s: no node runs it, and no resource is of it%s", o.kind, didYouMean(o.kind, slices.Sorted(maps.Keys(known))))
 }
 
-// malformedKeysOfKind returns the keys that can't be resources, as far as they look like those of a kind; "" for all.
+// malformedKeysOfKind returns the malformed keys that have kind as a path segment, or all of them if kind is empty.
 func malformedKeysOfKind(s *cluster.Snapshot, kind string) []cluster.MalformedInfo {
 	return slices.DeleteFunc(malformedKeys(s), func(m cluster.MalformedInfo) bool {
 		return kind != "" && !strings.Contains(m.Path+"/", "/"+kind+"/")
 	})
 }
 
-// readRows returns what is to be shown of a snapshot.
+// readRows reads the reports for the resources in s and returns the rows that the flags select.
 func (o *getCommand) readRows(ctx context.Context, s *cluster.Snapshot) ([]resourceRow, error) {
 	reports, err := o.control.Resources(ctx, s, o.kind)
 	if err != nil {
@@ -178,7 +180,8 @@ func (o *getCommand) selectRows(s *cluster.Snapshot, reports []control.Resource)
 	return all
 }
 
-// matchesFilters tells whether a resource is among those asked for.
+// matchesFilters reports whether h passes --state and --label. Labels are compared with those of the holder or, without
+// a holder, with the labels that the resource requires.
 func (o *getCommand) matchesFilters(s *cluster.Snapshot, h resourceRow) bool {
 	if !o.filter.Match(&h.Resource) {
 		return false
@@ -209,10 +212,10 @@ func (o *getCommand) getOne(ctx context.Context, key cluster.Key) error {
 	return o.printRows(ctx, []resourceRow{{Resource: h}})
 }
 
-// printRows prints a row for each resource, with the time of its last message.
+// printRows fetches the time of the last message from each holder, and prints the rows.
 func (o *getCommand) printRows(ctx context.Context, all []resourceRow) error {
 	caller, err := o.credentials.newCaller()
-	if err != nil { // the rest of the listing needs no token
+	if err != nil { // the other columns need no token
 		o.warn(err.Error())
 		caller = server.NewCaller(o.credentials.Caller)
 	}
@@ -245,6 +248,7 @@ func (o *getCommand) printRows(ctx context.Context, all []resourceRow) error {
 
 var resourceHeader = []string{"RESOURCE", "STATE", "HOLDER", "SINCE", "PHASE", "REASON"}
 
+// cells returns the row's values in the order of resourceHeader.
 func (h *resourceRow) cells() []string {
 	since := ""
 	if !h.Since.IsZero() {
@@ -253,8 +257,8 @@ func (h *resourceRow) cells() []string {
 	return []string{h.name(), h.State, h.Holder, since, string(h.Phase), h.Reason()}
 }
 
-// export prints the selected specs as drm apply takes them. After an error it prints nothing, because applying a partial
-// export would prune the rest.
+// export prints the selected specs in the format that drm apply reads. After an error it prints nothing, because
+// applying a partial export would prune the rest.
 func (o *getCommand) export(ctx context.Context, key cluster.Key) error {
 	keys, specs, err := o.selectSpecs(ctx, key)
 	if err != nil {
@@ -278,6 +282,8 @@ func (o *getCommand) export(ctx context.Context, key cluster.Key) error {
 	return err
 }
 
+// selectSpecs returns the keys to export, in order, and a map that contains their specs. Unless key names one resource,
+// it omits resources that a source manages.
 func (o *getCommand) selectSpecs(ctx context.Context, key cluster.Key) (keys []cluster.Key, specs map[cluster.Key][]byte, err error) {
 	if key.ID != "" {
 		record, err := o.readSpec(ctx, key)
@@ -314,13 +320,13 @@ func (o *getCommand) selectSpecs(ctx context.Context, key cluster.Key) (keys []c
 	return keys, specs, err
 }
 
-// stateRemoved is that of a resource which was shown and is no more, or is none of those asked for any more.
+// stateRemoved is the state that --watch prints for a resource that was deleted or no longer matches the filters.
 const stateRemoved = "removed"
 
-// watchInterval is the least time between two comparisons of all rows.
+// watchInterval is the minimum time between two comparisons of all rows.
 const watchInterval = 500 * time.Millisecond
 
-// watchResources shows resources, then each that changes, until the process is asked to end.
+// watchResources prints the selected resources, and then each one that changes, until ctx ends.
 func (o *getCommand) watchResources(ctx context.Context, key cluster.Key) error {
 	s, err := o.control.Snapshot(ctx)
 	if err == nil && key.ID == "" {
@@ -347,7 +353,7 @@ func (o *getCommand) watchResources(ctx context.Context, key cluster.Key) error 
 		return err == nil
 	})
 	if ctx.Err() != nil {
-		return nil // it was asked to end
+		return nil // an interrupt is the normal way to stop watching
 	}
 	if err != nil {
 		return err
@@ -355,15 +361,16 @@ func (o *getCommand) watchResources(ctx context.Context, key cluster.Key) error 
 	return followed
 }
 
-// getWatcher shows what has changed.
+// getWatcher remembers the rows that drm get --watch has printed, in order to print only changes.
 type getWatcher struct {
 	*getCommand
-	key        cluster.Key // without an ID: all
+	key        cluster.Key // an empty ID selects all resources
 	comparedAt time.Time
 	shown      map[string]resourceRow
 	grid       term.Grid
 }
 
+// printChanges compares all with the rows printed so far, and prints those that are new, changed or removed.
 func (w *getWatcher) printChanges(all []resourceRow) error {
 	if w.comparedAt.IsZero() {
 		w.warn(w.filter.Warnings()...)
@@ -389,7 +396,7 @@ func (w *getWatcher) printChanges(all []resourceRow) error {
 	return w.printChangedRows(changed)
 }
 
-// printChangedRows prints rows, or with JSON an object a line.
+// printChangedRows prints table rows, with a header the first time, or one JSON object per line.
 func (w *getWatcher) printChangedRows(changed []resourceRow) error {
 	if w.output == "json" {
 		for _, h := range changed {
@@ -412,7 +419,8 @@ func (w *getWatcher) printChangedRows(changed []resourceRow) error {
 	return err
 }
 
-// selectsLocks reports whether the argument of drm get means locks. A kind of resource with that name takes precedence.
+// selectsLocks reports whether the argument of drm get refers to locks. A resource kind of the same name takes
+// precedence.
 func (o *getCommand) selectsLocks(ctx context.Context) (bool, error) {
 	if o.kind != "lock" && o.kind != "locks" {
 		return false, nil
@@ -421,7 +429,7 @@ func (o *getCommand) selectsLocks(ctx context.Context) (bool, error) {
 	return !exists && err == nil, err
 }
 
-// getLocks prints the lock name, or all locks if name is empty.
+// getLocks prints the named lock, or all locks if name is empty.
 func (o *getCommand) getLocks(ctx context.Context, name string, watch bool) error {
 	if watch || o.states != nil || o.labels != nil {
 		return withExitCode(exitUsage, errors.New("--watch, --state and --label are for resources, not for locks"))
@@ -448,7 +456,7 @@ func (o *getCommand) appendLocks(ctx context.Context) error {
 	}
 	locks, err := o.control.LockReports(ctx, o.prefix)
 	switch {
-	case errors.Is(err, cluster.ErrRefused): // a role that may read resources only
+	case errors.Is(err, cluster.ErrRefused): // the role may only read resources
 		return nil
 	case len(locks) == 0:
 		return err
@@ -469,6 +477,7 @@ func (o *getCommand) formatLocks(locks []control.LockReport) []byte {
 	return fmt.Appendf(nil, "%s\n%s", o.formatTable(held), o.formatWrappedTable(schedules))
 }
 
+// scheduleRows returns a table of the schedules among locks, with the last run of each.
 func scheduleRows(locks []control.LockReport) [][]string {
 	rows := [][]string{{"SCHEDULE", "EXPRESSION", "LAST-RUN", "NODE", "RESULT"}}
 	for _, l := range locks {
@@ -485,9 +494,10 @@ func scheduleRows(locks []control.LockReport) [][]string {
 	return rows
 }
 
-// maxShownWaiters is how many waiters a row names.
+// maxShownWaiters is the number of waiters that a row lists by name.
 const maxShownWaiters = 5
 
+// lockRows returns a table of the held locks, with holder and waiters.
 func lockRows(locks []control.LockReport) [][]string {
 	rows := [][]string{{"LOCK", "HOLDER", "ASKED", "WAITERS"}}
 	for _, l := range locks {

@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// Of a spec that no node can plan with, drm get says what drm validate says.
+// drm get and drm validate report the same error for a spec that nodes cannot place.
 func TestGetSaysWhatValidateSays(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
@@ -39,7 +39,7 @@ func TestGetSaysWhatValidateSays(t *testing.T) {
 	}
 }
 
-// A key of a megabyte doesn't make every row of a table as wide.
+// A key of one megabyte does not widen every row of the table.
 func TestGetOfALongKey(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
@@ -55,7 +55,7 @@ func TestGetOfALongKey(t *testing.T) {
 	}
 }
 
-// A kind is misspelt if no node runs it and no resource is of it; one that is merely not used is none.
+// A kind is unknown if no node runs it and no resource has it. A kind that is merely unused is accepted.
 func TestGetOfAKindThatNobodyKnows(t *testing.T) {
 	etcd := etcdtest.Start(t)
 	client := etcdtest.Client(t, etcd.Endpoints())

@@ -23,7 +23,7 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// testCluster is a cluster of real nodes on a real etcd, with a server that sees every connection, and an operator at a shell.
+// testCluster is a cluster of real nodes on a real etcd, with a server that records every connection.
 type testCluster struct {
 	*fleet.Fleet
 	t   *testing.T
@@ -32,7 +32,7 @@ type testCluster struct {
 	env []string
 
 	etcd *clientv3.Client
-	shop *shopReceiver // nil: there is none
+	shop *shopReceiver // may be nil
 }
 
 func newTestCluster(t *testing.T) *testCluster {
@@ -41,7 +41,7 @@ func newTestCluster(t *testing.T) *testCluster {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // for all that a test does, however busy the machine is
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // for the whole test, even on a loaded machine
 	t.Cleanup(cancel)
 	etcd := etcdtest.Start(t)
 	s := &testCluster{t: t, ctx: ctx, env: etcdEnv(etcd.Endpoint)}
@@ -53,7 +53,7 @@ func newTestCluster(t *testing.T) *testCluster {
 	s.etcd = etcdtest.Client(t, etcd.Endpoints())
 	s.Fleet, err = fleet.New(fleet.Config{
 		Program: program, Dir: t.TempDir(), Client: s.etcd, Prefix: "/drm/",
-		Flags:   []string{"--ttl=1m", fleet.Patient}, // no lease runs out because the machine is busy
+		Flags:   []string{"--ttl=1m", fleet.Patient}, // no lease may expire because the machine is loaded
 		Prepare: func(_ string, cmd *exec.Cmd) { cmd.Env = append(cmd.Env, beDRM+"=1") },
 	})
 	if err != nil {
@@ -68,7 +68,7 @@ func newTestCluster(t *testing.T) *testCluster {
 	return s
 }
 
-// put puts a resource; more are fields of its spec.
+// put creates a resource. more holds additional fields of its spec.
 func (s *testCluster) put(kind, id, more string) {
 	s.t.Helper()
 	spec := fmt.Sprintf(`{"url": %q, "reconnect": {"initial": "100ms"}%s}`, s.rec.URL(id), more)
@@ -77,7 +77,7 @@ func (s *testCluster) put(kind, id, more string) {
 	}
 }
 
-// awaitConnections waits until so many resources have a connection.
+// awaitConnections waits until n resources have a connection.
 func (s *testCluster) awaitConnections(n int) {
 	s.t.Helper()
 	if err := s.rec.Wait(s.ctx, func(r recorder.Record) bool { return r.Held == n && r.Open == n }); err != nil {
@@ -85,7 +85,7 @@ func (s *testCluster) awaitConnections(n int) {
 	}
 }
 
-// start runs nodes, one after the other.
+// start starts one node for each element of flags, in order.
 func (s *testCluster) start(flags ...string) {
 	s.t.Helper()
 	for _, line := range flags {
@@ -96,7 +96,7 @@ func (s *testCluster) start(flags ...string) {
 	}
 }
 
-// awaitHeld waits until somebody holds a resource.
+// awaitHeld waits until the resource has a holder.
 func (s *testCluster) awaitHeld(key cluster.Key) {
 	s.t.Helper()
 	for answer := range s.etcd.Watch(s.ctx, "/drm/"+cluster.ClaimPath(key), clientv3.WithRev(1)) {
@@ -107,14 +107,14 @@ func (s *testCluster) awaitHeld(key cluster.Key) {
 	s.t.Fatalf("nobody holds %s", key)
 }
 
-// shopReceiver is a receiver that takes some events, and all once it is mended.
+// shopReceiver is a webhook receiver that accepts only some events until the test fixes it.
 type shopReceiver struct {
 	*httptest.Server
 	host   string
 	mended atomic.Bool
 }
 
-// ServeHTTP implements http.Handler: it answers by the event's id.
+// ServeHTTP implements http.Handler. The response depends on the event's ID.
 func (r *shopReceiver) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	if _, err := io.Copy(io.Discard, q.Body); err != nil {
 		return
@@ -127,12 +127,12 @@ func (r *shopReceiver) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	case id == "o-2":
 		http.Error(w, "closed until noon", http.StatusServiceUnavailable)
 	case id == "o-3":
-		panic(http.ErrAbortHandler) // the connection ends, without an answer
+		panic(http.ErrAbortHandler) // close the connection without a response
 	}
 }
 
-// publishOrders puts a webhook and publishes events of which one is taken, one refused for now, one left without an answer and
-// one refused for good.
+// publishOrders creates a webhook and publishes four events: one is accepted, one fails temporarily, one gets no
+// response, and one fails permanently.
 func (s *testCluster) publishOrders() {
 	s.t.Helper()
 	r := &shopReceiver{}
@@ -158,7 +158,7 @@ func (s *testCluster) publishOrders() {
 	})
 }
 
-// awaitDelivered waits until nothing is in doubt or waits any more.
+// awaitDelivered waits until no event is in doubt or waiting.
 func (s *testCluster) awaitDelivered() {
 	s.t.Helper()
 	s.awaitWebhookState("that all is well", func(names, noted string) bool {
@@ -166,8 +166,7 @@ func (s *testCluster) awaitDelivered() {
 	})
 }
 
-// awaitWebhookState waits until the names of what is kept of the webhook, and what is noted of trouble with it, are as they should
-// be.
+// awaitWebhookState waits until the names of the webhook's stored state and its status record satisfy the predicate.
 func (s *testCluster) awaitWebhookState(what string, so func(names, noted string) bool) {
 	s.t.Helper()
 	eventually(s.t, what, func() bool {

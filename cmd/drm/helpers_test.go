@@ -24,7 +24,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// testCLI is where somebody changes resources, with etcd alone.
+// testCLI runs commands against an etcd without nodes.
 type testCLI struct {
 	t    *testing.T
 	etcd *clientv3.Client
@@ -37,7 +37,8 @@ func newTestCLI(t *testing.T) *testCLI {
 	return &testCLI{t: t, etcd: etcdtest.Client(t, etcd.Endpoints()), env: etcdEnv(etcd.Endpoint)}
 }
 
-// expectRun runs a command with a standard input, and expects its code and something that it says.
+// expectRun runs a command with the given standard input, checks its exit code and that its output contains says, and
+// returns the output.
 func (d *testCLI) expectRun(input string, code int, says string, args ...string) string {
 	d.t.Helper()
 	var out bytes.Buffer
@@ -48,7 +49,7 @@ func (d *testCLI) expectRun(input string, code int, says string, args ...string)
 	return out.String()
 }
 
-// expectValue expects the value of a key below the prefix, or with "" that there is none.
+// expectValue checks the value of a key under the prefix. An empty want means that the key does not exist.
 func (d *testCLI) expectValue(path, want string) {
 	d.t.Helper()
 	answer, err := d.etcd.Get(d.t.Context(), "/drm/"+path)
@@ -71,9 +72,9 @@ func (d *testCLI) put(path, value string) {
 	}
 }
 
-// standIn, in the environment, makes "drm worker" a stand-in that reports leases which the test has granted, as
-// "term leases trust", starts processes of its own, and does what it is asked to by signals:
-// SIGHUP says so, SIGTERM exits with 3, a second one is ignored.
+// fakeWorkerEnv is the variable that replaces "drm worker" with a fake. Its value is "term leases trust" and describes
+// leases that the test has granted. The fake reports those leases and starts child processes. It prints a line on
+// SIGHUP, exits with 3 on SIGTERM, and ignores a second SIGTERM.
 const fakeWorkerEnv = "TEST_STAND_IN"
 
 func runFakeWorker() {
@@ -90,7 +91,7 @@ func runFakeWorker() {
 	if err != nil {
 		panic(err)
 	}
-	// One child, a grandchild in a session of its own, and one whose parent has gone already.
+	// Start a child, a grandchild in its own session, and an orphaned grandchild.
 	shell := exec.Command("sh", "-c", "sleep 1000 & echo $!; setsid sleep 1000 & echo $!; (sleep 1000 & echo $!); exec sleep 1000")
 	out, err := shell.StdoutPipe()
 	if err != nil {
@@ -113,7 +114,7 @@ func runFakeWorker() {
 	}
 }
 
-// seconds reads a duration with fmt.Sscan.
+// seconds is a duration that fmt.Sscan can parse.
 type seconds time.Duration
 
 func (s *seconds) Scan(state fmt.ScanState, _ rune) error {
@@ -126,15 +127,15 @@ func (s *seconds) Scan(state fmt.ScanState, _ rune) error {
 	return err
 }
 
-// testProcess is a drm process of a test.
+// testProcess is a drm process that a test has started.
 type testProcess struct {
 	*exec.Cmd
-	lines  chan string // of its standard output
-	seen   []string    // those that were read
+	lines  chan string // standard output
+	seen   []string    // the lines read so far
 	exited chan struct{}
 }
 
-// startProcess starts cmd, and sees to it that it is gone after the test.
+// startProcess starts cmd and stops it at the end of the test.
 func startProcess(t *testing.T, cmd *exec.Cmd) *testProcess {
 	t.Helper()
 	out, err := cmd.StdoutPipe()
@@ -161,7 +162,7 @@ func startProcess(t *testing.T, cmd *exec.Cmd) *testProcess {
 	return r
 }
 
-// logWriter puts what a process logs into the log of the test.
+// logWriter copies a process's log to the test's log.
 type logWriter struct {
 	t    *testing.T
 	name string
@@ -172,8 +173,8 @@ func (w *logWriter) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// readPIDs reads what a stand-in says: the processes that it started, itself last. On a busy machine its trust may end
-// before it has said that it is ready.
+// readPIDs returns the pids that a fake worker prints: its descendants, then its own. On a loaded machine its trust
+// deadline may pass before it reports that it is ready.
 func (r *testProcess) readPIDs(t *testing.T) []int {
 	t.Helper()
 	var pids []int
@@ -190,7 +191,7 @@ func (r *testProcess) readPIDs(t *testing.T) []int {
 	}
 }
 
-// testTimeout is how long a test waits for what should happen at once.
+// testTimeout is how long a test waits for an event that should be immediate.
 var testTimeout = long.Patience()
 
 func (r *testProcess) line(t *testing.T) string {
@@ -202,7 +203,7 @@ func (r *testProcess) line(t *testing.T) string {
 	return line
 }
 
-// read returns the next line, or that there are no more.
+// read returns the next line of output, or false at the end of the output.
 func (r *testProcess) read(t *testing.T) (line string, open bool) {
 	t.Helper()
 	select {
@@ -214,7 +215,7 @@ func (r *testProcess) read(t *testing.T) (line string, open bool) {
 	return line, open
 }
 
-// awaitLine reads lines until one matches.
+// awaitLine reads lines until one matches pattern.
 func (r *testProcess) awaitLine(t *testing.T, pattern string) []string {
 	t.Helper()
 	want := regexp.MustCompile(pattern)
@@ -234,7 +235,7 @@ func (r *testProcess) awaitLines(t *testing.T, patterns ...string) {
 	}
 }
 
-// awaitExitCode waits for the end of the process.
+// awaitExitCode waits for the process to exit and returns its exit code.
 func (r *testProcess) awaitExitCode(t *testing.T) int {
 	t.Helper()
 	select {
@@ -246,7 +247,7 @@ func (r *testProcess) awaitExitCode(t *testing.T) int {
 	return 0
 }
 
-// eventually waits until something is so that no event tells of.
+// eventually polls a condition until it is true, and fails the test on a timeout.
 func eventually(t *testing.T, what string, so func() bool) {
 	t.Helper()
 	look := time.NewTicker(10 * time.Millisecond)

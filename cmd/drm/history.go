@@ -23,11 +23,11 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// historyCommand shows what has happened.
+// historyCommand holds the state of one run of drm history.
 type historyCommand struct {
 	nodeClient
 	caller *server.Caller
-	query  url.Values // what is asked for
+	query  url.Values // query parameters of the history request
 	grid   term.Grid
 }
 
@@ -85,7 +85,8 @@ func newHistory(p process) *cobra.Command {
 
 var errNoHistory = errors.New("no node is there that serves HTTP, and the history is in the memory of nodes; start one with --listen")
 
-// callAnyNode asks one node after the other until one answers.
+// callAnyNode runs call against one live node after another, until one succeeds or rejects the request with a client
+// error other than 404.
 func (o *historyCommand) callAnyNode(ctx context.Context, call func(context.Context, cluster.Node) error) error {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
@@ -107,6 +108,7 @@ func (o *historyCommand) callAnyNode(ctx context.Context, call func(context.Cont
 	return err
 }
 
+// fetchHistory returns the history that matches o.query, from the first node that responds.
 func (o *historyCommand) fetchHistory(ctx context.Context) (resp *history.Told, err error) {
 	err = o.callAnyNode(ctx, func(ctx context.Context, n cluster.Node) error {
 		resp, err = o.caller.History(ctx, n, o.query)
@@ -115,7 +117,7 @@ func (o *historyCommand) fetchHistory(ctx context.Context) (resp *history.Told, 
 	return resp, err
 }
 
-// printHistory prints what there is.
+// printHistory fetches and prints the matching entries.
 func (o *historyCommand) printHistory(ctx context.Context) error {
 	resp, err := o.fetchHistory(ctx)
 	if err != nil {
@@ -137,7 +139,7 @@ func (o *historyCommand) rows(entries []history.Entry) [][]string {
 	return rows
 }
 
-// row is one entry in a line.
+// row formats an entry as a table row. If the query is for one resource, the row shows that resource's move.
 func (o *historyCommand) row(e history.Entry) []string {
 	at, moved := e.At, formatFlows(e)
 	if o.query.Has("resource") && len(e.Moves) > 0 {
@@ -146,7 +148,7 @@ func (o *historyCommand) row(e history.Entry) []string {
 	return []string{at.Local().Format(time.TimeOnly), strconv.FormatInt(e.ID, 10), strings.TrimSpace(e.Node + " " + e.What), moved, formatEntryGap(e), e.Why}
 }
 
-// formatEntryGap formats the median and the longest gap of an entry, and how many are unknown.
+// formatEntryGap formats the median and the longest gap of an entry, and the number of unknown gaps.
 func formatEntryGap(e history.Entry) string {
 	var parts []string
 	if e.Gap != nil {
@@ -179,7 +181,7 @@ func formatMillis(n int64) string {
 	return (time.Duration(n) * time.Millisecond).String()
 }
 
-// formatFlows says how many resources went from where to where.
+// formatFlows formats the number of resources in an entry and the nodes that they moved from and to.
 func formatFlows(e history.Entry) string {
 	if e.Count == 0 {
 		return ""
@@ -197,7 +199,8 @@ func formatFlows(e history.Entry) string {
 	return fmt.Sprintf("%d: %s → %s", e.Count, summarizeNodes(from), summarizeNodes(to))
 }
 
-// summarizeNodes names nodes, or says how many there are.
+// summarizeNodes lists the distinct names in nodes, or returns their count if there are more than three. It modifies
+// nodes.
 func summarizeNodes(nodes []string) string {
 	slices.Sort(nodes)
 	if nodes = slices.Compact(nodes); len(nodes) > 3 {
@@ -206,6 +209,7 @@ func summarizeNodes(nodes []string) string {
 	return strings.Join(nodes, ", ")
 }
 
+// formatMove formats the source and target node of one move.
 func formatMove(m history.Move) string {
 	switch {
 	case m.From == m.To:
@@ -216,7 +220,7 @@ func formatMove(m history.Move) string {
 	return m.From + " → " + cmp.Or(m.To, "nowhere")
 }
 
-// printEntry prints one entry with all that it is about.
+// printEntry prints the entry with the given ID and all of its moves.
 func (o *historyCommand) printEntry(ctx context.Context, id string) error {
 	var entry *history.Entry
 	err := o.callAnyNode(ctx, func(ctx context.Context, n cluster.Node) (err error) {
@@ -240,11 +244,11 @@ func (o *historyCommand) printEntry(ctx context.Context, id string) error {
 	return o.print(nil, rows)
 }
 
-// historyPollInterval is how often it is looked whether something has happened. An entry is shown when nothing more came to it
-// for as long.
+// historyPollInterval is how often --follow polls. A new entry is printed once it has not grown for one interval.
 const historyPollInterval = time.Second
 
-// followHistory prints what there is, and then each entry when it has happened, and again when it has grown.
+// followHistory prints the existing entries, and then polls for new ones until ctx ends. An entry that changes is
+// printed again.
 func (o *historyCommand) followHistory(ctx context.Context) error {
 	last, shown := map[int64]int{}, map[int64]string{}
 	for first := true; ; first = false {
@@ -283,6 +287,6 @@ func (o *historyCommand) followHistory(ctx context.Context) error {
 				return err
 			}
 		}
-		_ = times.Pause(ctx, historyPollInterval) // ctx is looked at above
+		_ = times.Pause(ctx, historyPollInterval) // the next iteration checks ctx
 	}
 }

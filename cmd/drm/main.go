@@ -1,8 +1,7 @@
-// Command drm keeps every resource of a cluster held by exactly one live node.
+// Command drm runs and operates a cluster in which each resource is held by exactly one live node.
 //
-// This package is the only one that knows all the others: it reads flags and variables, starts and guards
-// processes, and wires the parts of a node together. "drm run" is one node, "drm dev" a whole cluster to
-// try things on.
+// This package parses flags and environment variables, formats output and maps errors to exit codes. It is the only
+// package that depends on all others. "drm run" runs one node, and "drm dev" a local cluster for experiments.
 package main
 
 import (
@@ -35,25 +34,27 @@ func main() {
 	os.Exit(run(process{env: os.Environ(), stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, signals: signals, ignored: ignored}, os.Args[1:]))
 }
 
-// process is what a command may use of the process that it runs in; tests bring their own.
+// process is the environment, streams and signals that a command may use. Tests supply their own.
 type process struct {
 	env            []string
 	stdin          io.Reader
 	stdout, stderr io.Writer
 	signals        chan os.Signal
-	ignored        []os.Signal // the signals that the process was started to ignore
+	ignored        []os.Signal // signals that were ignored when the process started
 }
 
-// promptStdin says what is read from the standard input where it is a terminal, which shows nothing by itself.
+// promptStdin prints a prompt for what if standard input is a terminal, where the command would otherwise seem to hang.
 func (p process) promptStdin(what string) {
 	if term.Terminal(p.stdin) != nil {
 		fmt.Fprintf(p.stderr, "drm: type %s; Ctrl-D ends it\n", what)
 	}
 }
 
-// catchSignals is the first thing that main does: a SIGHUP that arrives while drm is still starting must not
-// kill it. SIGPIPE is caught rather than ignored, so that a reader of our output that goes away ends
-// nothing, and a command that drm starts still gets the system's default.
+// catchSignals subscribes to SIGHUP, SIGINT and SIGTERM, and returns which of them were ignored before. main calls it
+// first, so that a SIGHUP during startup does not kill drm.
+//
+// SIGPIPE is caught and not ignored: a closed output then does not terminate drm, and child processes still get the
+// default action.
 func catchSignals() (signals chan os.Signal, ignored []os.Signal) {
 	signals = make(chan os.Signal, 16)
 	for _, s := range []os.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM} {
@@ -76,7 +77,7 @@ func run(p process, args []string) int {
 	switch {
 	case err == nil:
 		return exitOK
-	case !errors.As(err, &e): // cobra's own: the command line was not understood
+	case !errors.As(err, &e): // an error without a code is a usage error
 		fmt.Fprintf(p.stderr, "drm: %s\n", err)
 		if cmd.Runnable() {
 			fmt.Fprintf(p.stderr, "Usage: %s\n", cmd.UseLine())
@@ -92,10 +93,10 @@ func run(p process, args []string) int {
 	return e.code
 }
 
-// daemonAnnotation annotates the commands that must exit even if nobody reads their standard error.
+// daemonAnnotation marks the commands that must exit even if their standard error is blocked.
 const daemonAnnotation = "daemon"
 
-// printError prints the error with which cmd ends. A daemon waits a second at most for the write.
+// printError prints the error that cmd returned. For a daemon, it waits at most one second for the write.
 func (p process) printError(cmd *cobra.Command, err error) {
 	if cmd.Annotations[daemonAnnotation] != "" {
 		p.printLine(err.Error())
@@ -104,7 +105,7 @@ func (p process) printError(cmd *cobra.Command, err error) {
 	fmt.Fprintf(p.stderr, "drm: %s\n", err)
 }
 
-// printLine prints a line to standard error, and waits a second at most for the write.
+// printLine prints a line to standard error, and waits at most one second for the write.
 func (p process) printLine(line string) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -114,12 +115,13 @@ func (p process) printLine(line string) {
 	})
 }
 
-// isBrokenPipe tells whether nothing is wrong but that whoever reads the output, such as head, has closed it.
+// isBrokenPipe reports whether err is EPIPE on a file, as when the output is piped to head.
 func isBrokenPipe(err error) bool {
-	var file *fs.PathError // an error of the network is another
+	var file *fs.PathError // excludes EPIPE on a network connection
 	return errors.As(err, &file) && errors.Is(err, syscall.EPIPE)
 }
 
+// newRoot returns the root command with all subcommands and help topics.
 func newRoot(p process) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "drm",
@@ -148,7 +150,7 @@ func newRoot(p process) *cobra.Command {
 	return root
 }
 
-// addGroup adds commands that help shows under a title.
+// addGroup adds commands to root, under a common title in the help.
 func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
 	root.AddGroup(&cobra.Group{ID: title, Title: title})
 	for _, cmd := range commands {
@@ -157,7 +159,7 @@ func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
 	root.AddCommand(commands...)
 }
 
-// runInterruptible runs f, and ends its context with the first signal that asks the process to end.
+// runInterruptible calls f with a context that SIGINT or SIGTERM cancels, and waits for f to return.
 func (p process) runInterruptible(f func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -175,12 +177,12 @@ func (p process) runInterruptible(f func(context.Context) error) error {
 	}
 }
 
-// formatTable lays rows out for the standard output: whole, unless that is a terminal, to whose width they are cut.
+// formatTable formats rows for standard output. If that is a terminal, cells are truncated to fit its width.
 func (p process) formatTable(rows [][]string) []byte {
 	return new(term.Grid).Lay(rows, term.Width(p.stdout))
 }
 
-// formatWrappedTable is table for rows whose last cells are sentences, which are wrapped.
+// formatWrappedTable is like formatTable, but wraps the last column instead of truncating it.
 func (p process) formatWrappedTable(rows [][]string) []byte {
 	return (&term.Grid{Prose: true}).Lay(rows, term.Width(p.stdout))
 }
@@ -204,7 +206,7 @@ func newVersion(p process) *cobra.Command {
 	return cmd
 }
 
-// newMan is for deploy/package/build.
+// newMan returns the hidden command with which deploy/package/build generates the man pages.
 func newMan(process) *cobra.Command {
 	return &cobra.Command{
 		Use:    "man DIRECTORY",

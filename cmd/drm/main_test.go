@@ -11,8 +11,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// The test binary is also drm, so that tests run real processes: with beDRM in its environment it does what drm would,
-// but its worker may be a stand-in that does what a test wants.
+// beDRM is the variable that makes the test binary act as drm, so that tests can run real processes. With fakeWorkerEnv
+// set too, the worker is replaced by runFakeWorker.
 const beDRM = "TEST_BE_DRM"
 
 func TestMain(m *testing.M) {
@@ -35,12 +35,13 @@ func newDRMCmd(env []string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// etcdEnv is the environment of who uses an etcd, which may take its time on a busy machine.
+// etcdEnv returns the environment for using the etcd at endpoint, with a timeout that suits a loaded machine.
 func etcdEnv(endpoint string) []string {
 	return []string{"ETCDCTL_ENDPOINTS=" + endpoint, "ETCDCTL_COMMAND_TIMEOUT=1m"}
 }
 
-// callDRM runs a command line inside the test. "drm run" gets a process, because it starts its own program as the worker.
+// callDRM runs a command line in this process. "drm run" gets its own process, because it re-executes its binary as the
+// worker.
 func callDRM(env []string, args ...string) (code int, stdout, stderr string) {
 	var out, errs bytes.Buffer
 	if len(args) > 0 && args[0] == "run" {
@@ -132,7 +133,7 @@ func TestEnvFile(t *testing.T) {
 	}
 }
 
-// A password in a variable must not show up among the worker's arguments, which everybody on the machine can read.
+// A password from a variable must not appear in the worker's arguments, which all local users can read.
 func TestArgumentsOfTheWorker(t *testing.T) {
 	s := &settings{}
 	root := newRoot(process{})
@@ -158,7 +159,7 @@ func TestArgumentsOfTheWorker(t *testing.T) {
 	}
 }
 
-// "drm schema websocket | head" has nothing to complain about.
+// "drm schema websocket | head" prints no error.
 func TestReaderHasEnough(t *testing.T) {
 	reader, writer, err := os.Pipe()
 	if err != nil {

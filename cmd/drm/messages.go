@@ -22,7 +22,7 @@ import (
 	"github.com/drm-cluster/drm/resources/websocket"
 )
 
-// tailCommand prints the messages of a resource.
+// tailCommand holds the state of one run of drm tail.
 type tailCommand struct {
 	nodeClient
 	limit, printed uint
@@ -60,6 +60,8 @@ func newTail(p process) *cobra.Command {
 	return cmd
 }
 
+// followResource streams a resource's messages from its holder. It watches etcd in order to follow the resource when it
+// moves.
 func (o *tailCommand) followResource(ctx context.Context, key cluster.Key) error {
 	caller, err := o.newCaller()
 	if err != nil {
@@ -94,6 +96,8 @@ func (o *tailCommand) followResource(ctx context.Context, key cluster.Key) error
 	return server.Tail{Locate: locate, Read: read}.Run(ctx, o.printTailEvents)
 }
 
+// printTailEvents prints messages on standard output and notices on standard error. It returns errLimitReached after
+// --limit messages.
 func (o *tailCommand) printTailEvents(events []server.TailEvent) error {
 	for _, e := range events {
 		if e.Message == nil {
@@ -114,11 +118,12 @@ func (o *tailCommand) printTailEvents(events []server.TailEvent) error {
 	return nil
 }
 
+// formatMessage returns a message as JSON if --output is json, and otherwise as base64, compact JSON or plain text.
 func (o *tailCommand) formatMessage(e server.TailEvent) string {
 	var compact bytes.Buffer
 	switch {
 	case o.output == "json":
-		line, _ := json.Marshal(e) // it was decoded from JSON
+		line, _ := json.Marshal(e) // cannot fail: e was decoded from JSON
 		return string(line)
 	case e.Binary != nil:
 		return "base64:" + base64.StdEncoding.EncodeToString(e.Binary)
@@ -129,9 +134,10 @@ func (o *tailCommand) formatMessage(e server.TailEvent) string {
 }
 
 const (
-	// maxSendBytes is how much of the standard input is read: more than a node takes, which then says so.
+	// maxSendBytes limits how much of standard input is read. It exceeds a node's limit, so the node reports an
+	// oversized message.
 	maxSendBytes = 2 << 20
-	// sendTimeout is how long the holder may take.
+	// sendTimeout limits a send or history request to a node.
 	sendTimeout = 15 * time.Second
 )
 
@@ -166,7 +172,7 @@ func newSend(p process) *cobra.Command {
 	return cmd
 }
 
-// send has the holder of a websocket send a message.
+// send requests the holder of a websocket to send message, and prints the node and epoch that sent it.
 func (o *nodeClient) send(ctx context.Context, key cluster.Key, message []byte, binary bool) error {
 	info, err := o.readReport(ctx, key)
 	if err != nil {

@@ -55,7 +55,7 @@ func (o *operator) printNodes(ctx context.Context) error {
 	return o.print(nodes, rows)
 }
 
-// nodeReason says why a node holds less than its part.
+// nodeReason returns the REASON column of drm nodes: why a node is down, cordoned or ailing.
 func nodeReason(n control.Node) string {
 	if n.Down == nil {
 		return restrictionReason(n.NodeInfo)
@@ -67,7 +67,7 @@ func nodeReason(n control.Node) string {
 	return why
 }
 
-// formatLoad is what a node bears, of how much it can.
+// formatLoad formats a node's load, and its capacity if it has one.
 func formatLoad(n int64, capacity *int64) string {
 	if capacity == nil {
 		return formatInt(n)
@@ -80,7 +80,7 @@ func formatLabels(all map[string]string) string {
 	return p.String()
 }
 
-// restrictionReason says why a node is given less than its part.
+// restrictionReason returns why and since when a node is cordoned or ailing, or "" if it is neither.
 func restrictionReason(n cluster.NodeInfo) string {
 	switch c := n.Cordon; {
 	case c == nil && n.Ailing != nil:
@@ -94,7 +94,7 @@ func restrictionReason(n cluster.NodeInfo) string {
 	}
 }
 
-// formatAgo says how long ago something was, as exactly as people want it.
+// formatAgo formats the time since t, rounded to seconds, minutes or days depending on its length.
 func formatAgo(t time.Time) string {
 	d := max(time.Since(t), 0)
 	switch {
@@ -106,7 +106,7 @@ func formatAgo(t time.Time) string {
 	return fmt.Sprintf("%d days ago", int(d.Hours())/24)
 }
 
-// describeFate says what became of the resources of a node that is down.
+// describeFate describes where the resources of a down node are now.
 func describeFate(f *control.Fate) string {
 	var parts []string
 	for _, node := range slices.Sorted(maps.Keys(f.With)) {
@@ -154,6 +154,7 @@ func newCordon(p process) *cobra.Command {
 	return cmd
 }
 
+// cordon cordons a node and prints how many resources stay on it.
 func (o *operator) cordon(ctx context.Context, node, reason string, force bool) error {
 	if err := checkNodeID(node); err != nil {
 		return err
@@ -173,6 +174,7 @@ func (o *operator) cordon(ctx context.Context, node, reason string, force bool) 
 	return err
 }
 
+// checkNodeID returns a usage error if node is not a valid node ID.
 func checkNodeID(node string) error {
 	if err := cluster.CheckID(node); err != nil {
 		return withExitCode(exitUsage, fmt.Errorf("node: %w", err))
@@ -180,7 +182,7 @@ func checkNodeID(node string) error {
 	return nil
 }
 
-// suggestForce adds to the error about an unknown node how to mark that node all the same.
+// suggestForce adds a hint about --force to an error about an unknown node.
 func suggestForce(err error) error {
 	if _, unknown := errors.AsType[*control.UnknownNodeError](err); unknown {
 		return fmt.Errorf("%w; --force marks it all the same, for when it comes", err)
@@ -247,7 +249,7 @@ func newDrain(p process) *cobra.Command {
 	return cmd
 }
 
-// drainCommand is one node's drain, as it is asked for and watched.
+// drainCommand holds the flags and the argument of drm drain.
 type drainCommand struct {
 	*operator
 	node, reason string
@@ -257,9 +259,10 @@ type drainCommand struct {
 
 var errDeadline = errors.New("the deadline has passed")
 
+// run starts the drain and, with --wait, waits for it to complete.
 func (d *drainCommand) run(ctx context.Context) error {
 	if d.deadline > 0 {
-		// Not a context's own deadline: that is passed on to etcd, which would end the watch a little earlier.
+		// Don't use a context deadline: it is propagated to etcd, which would end the watch slightly early.
 		deadlineCtx, cancel := context.WithCancelCause(ctx)
 		timer := time.AfterFunc(d.deadline, func() { cancel(errDeadline) })
 		defer timer.Stop()
@@ -285,7 +288,7 @@ func (d *drainCommand) run(ctx context.Context) error {
 	return d.awaitCompletion(ctx, started)
 }
 
-// awaitCompletion shows the progress of a drain until it is done.
+// awaitCompletion shows the drain's progress on standard error until the drain completes or ctx ends.
 func (d *drainCommand) awaitCompletion(ctx context.Context, started *control.Drain) error {
 	screen, lastProgress := term.NewScreen(d.stderr), ""
 	screen.Footer = func() []string { return []string{lastProgress} }
@@ -307,7 +310,8 @@ func (d *drainCommand) awaitCompletion(ctx context.Context, started *control.Dra
 	return err
 }
 
-// summarizeByReason says why resources can go nowhere, a line for each reason with an example.
+// summarizeByReason groups resources that no other node can take by reason. It returns one line for each reason, with a
+// count and an example.
 func summarizeByReason(bound []cluster.PendingInfo) string {
 	count, example := map[string]int{}, map[string]cluster.PendingInfo{}
 	for _, p := range slices.Backward(bound) {
@@ -321,7 +325,7 @@ func summarizeByReason(bound []cluster.PendingInfo) string {
 	return lines.String()
 }
 
-// printResult says what was done.
+// printResult prints where the resources of a completed drain have gone.
 func (d *drainCommand) printResult(p *control.DrainProgress) error {
 	msg := d.node + " is drained: it held nothing"
 	if p.Total() > 0 {
@@ -334,7 +338,8 @@ func (d *drainCommand) printResult(p *control.DrainProgress) error {
 	return err
 }
 
-// reportIncomplete says what is left when nobody waits any longer. The drain goes on.
+// reportIncomplete prints the remaining resources after an interrupt or --deadline, and returns the error to exit with.
+// The drain itself continues.
 func (d *drainCommand) reportIncomplete(ctx context.Context, left map[cluster.Key]string, lastProgress string) error {
 	why := "interrupted"
 	if errors.Is(context.Cause(ctx), errDeadline) {
@@ -377,6 +382,7 @@ func newRebalance(p process) *cobra.Command {
 	return cmd
 }
 
+// printRebalance prints each node's load before and after rebalancing, and the moves that nodes would make.
 func (o *operator) printRebalance(ctx context.Context) error {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {

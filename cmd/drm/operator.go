@@ -30,32 +30,33 @@ import (
 	"github.com/drm-cluster/drm/resources/webhook"
 )
 
-// operator is what the commands share with which people look at a cluster and tell it what to do. They work on etcd
-// alone, so that they need not reach any node.
+// operator is the state shared by the commands that inspect or change a cluster. They work through etcd, so they need
+// no connection to a node.
 type operator struct {
 	etcdSettings
 	process
-	control *control.Etcd // while a command runs
-	output  string        // table or json
+	control *control.Etcd // set by withEtcd
+	output  string        // the value of --output
 }
 
 func newOperator(p process) *operator {
 	return &operator{process: p, etcdSettings: etcdSettings{env: parseEnv(p.env)}}
 }
 
-// defineFlags adds the flags of etcd.
+// defineFlags adds the etcd flags and --env-file.
 func (o *operator) defineFlags(f *pflag.FlagSet) {
 	o.etcdSettings.defineFlags(f)
 	f.StringVar(&o.envFile, envFileFlag, "", "file of DRM_ variables")
 }
 
-// defineOutputFlag adds the choice of how data is printed.
+// defineOutputFlag adds --output with the formats table and json.
 func (o *operator) defineOutputFlag(f *pflag.FlagSet) {
 	o.output = "table"
 	f.VarP(oneOf(&o.output, "table", "json"), "output", "o", "how to print it: table or json")
 }
 
-// withEtcd runs a command while etcd can be reached and nobody asks the process to end.
+// withEtcd connects to etcd, calls f with a context that SIGINT or SIGTERM cancels, and gives f's error an exit code
+// unless it has one.
 func (o *operator) withEtcd(f func(context.Context) error) error {
 	log := slog.New(logs.New(o.stderr, "text", slog.LevelWarn))
 	cfg, err := o.etcdConfig(log)
@@ -85,7 +86,7 @@ func (o *operator) withEtcd(f func(context.Context) error) error {
 	})
 }
 
-// dial connects to etcd, with the built-in kinds.
+// dial connects to etcd, and registers spec validation and retry for the built-in kinds.
 func (o *operator) dial(cfg lease.Config) (*control.Etcd, error) {
 	return control.Dial(cfg, control.EtcdOptions{
 		OnAlarm: func(alarm error) { o.warn(alarm.Error()) },
@@ -101,17 +102,17 @@ func (o *operator) dial(cfg lease.Config) (*control.Etcd, error) {
 	})
 }
 
-// webhooks returns the operations on the deliveries of webhooks.
+// webhooks returns the client for operations on webhook deliveries.
 func (o *operator) webhooks() *webhook.Operator { return webhook.NewOperator(o.control.Store()) }
 
-// warn prints each warning as a line of the standard error.
+// warn prints each warning as one line on standard error.
 func (p process) warn(warnings ...string) {
 	for _, w := range warnings {
 		fmt.Fprintf(p.stderr, "drm: %s\n", term.Plain(w))
 	}
 }
 
-// print writes data: as JSON, or as a table whose rows are of cells.
+// print writes data as JSON if --output is json, and otherwise rows as a table.
 func (o *operator) print(data any, rows [][]string) error {
 	if o.output == "json" {
 		return printJSON(o.stdout, data)
@@ -120,7 +121,7 @@ func (o *operator) print(data any, rows [][]string) error {
 	return err
 }
 
-// printJSON writes data for programs and people: whatever it holds, nothing in it does anything to a terminal.
+// printJSON writes data as indented JSON, with terminal control characters escaped.
 func printJSON(w io.Writer, data any) error {
 	var encoded bytes.Buffer
 	encoder := json.NewEncoder(&encoded)
@@ -135,12 +136,12 @@ func printJSON(w io.Writer, data any) error {
 
 func formatInt(n int64) string { return strconv.FormatInt(n, 10) }
 
-// trimKeyPrefix is KIND/ID also of who gives the key of a resource in full, as etcdctl shows it.
+// trimKeyPrefix reduces a full etcd key, as etcdctl prints it, to KIND/ID. It returns other arguments unchanged.
 func (o *operator) trimKeyPrefix(arg string) string {
 	return strings.TrimPrefix(arg, o.prefix+"resources/")
 }
 
-// parseKey reads the argument that names a resource.
+// parseKey parses a KIND/ID argument. Its errors have the exit code exitUsage.
 func (o *operator) parseKey(arg string) (cluster.Key, error) {
 	kind, id, _ := strings.Cut(o.trimKeyPrefix(arg), "/")
 	if err := cmp.Or(cluster.CheckID(kind), cluster.CheckID(id)); err != nil {
@@ -149,7 +150,7 @@ func (o *operator) parseKey(arg string) (cluster.Key, error) {
 	return cluster.Key{Kind: kind, ID: id}, nil
 }
 
-// parseKeys is keyOf for each argument.
+// parseKeys calls parseKey for each argument.
 func (o *operator) parseKeys(args []string) (keys []cluster.Key, err error) {
 	keys = make([]cluster.Key, len(args))
 	for i, arg := range args {
@@ -161,7 +162,8 @@ func (o *operator) parseKeys(args []string) (keys []cluster.Key, err error) {
 	return keys, nil
 }
 
-// parseKeyOfKind is keyOf where only one kind of resource can do what is asked for.
+// parseKeyOfKind is like parseKey, but also requires the given kind. ability completes the error message, as in "can
+// send".
 func (o *operator) parseKeyOfKind(arg, kind, ability string) (cluster.Key, error) {
 	key, err := o.parseKey(arg)
 	if err == nil && key.Kind != kind {
@@ -170,7 +172,7 @@ func (o *operator) parseKeyOfKind(arg, kind, ability string) (cluster.Key, error
 	return key, err
 }
 
-// readReport returns the report of one resource.
+// readReport returns the current report of one resource.
 func (o *operator) readReport(ctx context.Context, key cluster.Key) (control.Resource, error) {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
@@ -184,13 +186,14 @@ func (o *operator) readReport(ctx context.Context, key cluster.Key) (control.Res
 	return reports[0], err
 }
 
-// readSpec returns the record of a resource's spec.
+// readSpec returns the etcd record of a resource's spec.
 func (o *operator) readSpec(ctx context.Context, key cluster.Key) (cluster.Record, error) {
 	spec, err := o.control.Spec(ctx, key)
 	return spec, o.suggestIfMissing(ctx, key, err)
 }
 
-// suggestIfMissing replaces cluster.ErrNoResource with an error that says what may have been meant.
+// suggestIfMissing replaces cluster.ErrNoResource with an error that suggests a similar name. It returns other errors
+// unchanged.
 func (o *operator) suggestIfMissing(ctx context.Context, key cluster.Key, err error) error {
 	if !errors.Is(err, cluster.ErrNoResource) {
 		return err
@@ -202,7 +205,8 @@ func (o *operator) suggestIfMissing(ctx context.Context, key cluster.Key, err er
 	return o.unknownResourceError(s, key)
 }
 
-// unknownResourceError says that there is no such resource, and what may have been meant.
+// unknownResourceError returns the error for a resource that is not in s. It points out a malformed key or suggests a
+// similar name.
 func (o *operator) unknownResourceError(s *cluster.Snapshot, key cluster.Key) error {
 	path := cluster.ResourcePath(key)
 	for _, m := range malformedKeys(s) {
@@ -218,22 +222,23 @@ func (o *operator) unknownResourceError(s *cluster.Snapshot, key cluster.Key) er
 	if ids[kind] == nil {
 		kind = nearest.Name(kind, slices.Sorted(maps.Keys(ids)))
 	}
-	const maxCandidates = 10_000 // to look through for what was meant
+	const maxCandidates = 10_000 // bounds the search for a similar name
 	if id := nearest.Name(key.ID, ids[kind][:min(len(ids[kind]), maxCandidates)]); id != "" {
 		hint = fmt.Sprintf("; did you mean %s/%s?", kind, id)
 	}
 	return fmt.Errorf("no resource %s (no key %s%s)%s", key, o.prefix, path, hint)
 }
 
-// malformedKeys returns the keys below the prefix that drm can't use, up to a hundred.
+// malformedKeys returns up to a hundred keys under the prefix whose paths drm cannot parse.
 func malformedKeys(s *cluster.Snapshot) []cluster.MalformedInfo {
 	return slices.DeleteFunc(s.Cluster().Malformed, func(m cluster.MalformedInfo) bool {
 		_, err := cluster.ParsePath(m.Path)
-		return err == nil // it is a resource, and its spec is wrong
+		return err == nil // a valid key with an invalid spec
 	})
 }
 
-// forEachKey does something with each resource that the arguments name. What goes wrong with one keeps it from no other.
+// forEachKey returns a RunE function that calls f for each KIND/ID argument. It continues after an error, and returns
+// all errors joined.
 func (o *operator) forEachKey(f func(context.Context, cluster.Key) error) func(*cobra.Command, []string) error {
 	return func(_ *cobra.Command, args []string) error {
 		keys, err := o.parseKeys(args)
@@ -252,13 +257,13 @@ func (o *operator) forEachKey(f func(context.Context, cluster.Key) error) func(*
 	}
 }
 
-// nodeClient is an operator who calls a node itself.
+// nodeClient is an operator that also calls nodes over HTTP.
 type nodeClient struct {
 	*operator
 	nodeCredentials
 }
 
-// nodeCredentials are what a command shows to nodes that it calls over HTTP, and by what it knows them.
+// nodeCredentials holds the token and TLS files with which a command calls nodes over HTTP.
 type nodeCredentials struct {
 	server.Caller
 	tokenFile string
@@ -272,7 +277,7 @@ func (c *nodeCredentials) defineFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.KeyFile, "node-key", "", "file of that certificate's key")
 }
 
-// newCaller returns what calls nodes.
+// newCaller returns an HTTP client for nodes. It reads --token-file unless --token is set.
 func (c *nodeCredentials) newCaller() (*server.Caller, error) {
 	if c.Token == "" && c.tokenFile != "" {
 		token, err := os.ReadFile(c.tokenFile)

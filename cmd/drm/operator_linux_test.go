@@ -20,8 +20,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// A drain that is done is done: nothing is connected from that node any more, everything is from elsewhere, and the
-// node lives.
+// When drm drain returns, all connections come from other nodes, and the drained node is still running.
 func TestDrainIsHonest(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -65,7 +64,7 @@ func TestDrainIsHonest(t *testing.T) {
 	}
 }
 
-// What nodes put for themselves is nobody's resource, until it is asked for.
+// drm get lists trim/topics only on request.
 func TestGetLeavesOutWhatNodesPut(t *testing.T) {
 	s := newTestCluster(t)
 	s.start("a")
@@ -89,7 +88,7 @@ func TestGetLeavesOutWhatNodesPut(t *testing.T) {
 	}
 }
 
-// Whoever watches sees each change once, until the process is asked to end.
+// drm get --watch prints each change once, until it is interrupted.
 func TestGetGoesOn(t *testing.T) {
 	s := newTestCluster(t)
 	s.start("a --zone=eu-1")
@@ -107,7 +106,7 @@ func TestGetGoesOn(t *testing.T) {
 	for lines.Scan() {
 		words := strings.Fields(lines.Text())
 		seen = append(seen, words[0]+" "+words[1])
-		if len(seen) == 3 { // the header and both
+		if len(seen) == 3 { // the header and both resources
 			if code, _, stderr := callDRM(s.env, "remove", "websocket/r1"); code != exitOK {
 				t.Fatal(stderr)
 			}
@@ -117,13 +116,13 @@ func TestGetGoesOn(t *testing.T) {
 		}
 	}
 	want := []string{"RESOURCE STATE", "websocket/r1 held", "websocket/r2 held", "websocket/r1 removed"}
-	between := seen[3 : len(seen)-1] // it may be seen while it is being stopped
+	between := seen[3 : len(seen)-1] // the resource may be printed while it is stopping
 	if code := <-ended; code != exitOK || !slices.Equal(slices.Concat(seen[:3], seen[len(seen)-1:]), want) || len(between) > 1 {
 		t.Errorf("code %d, shown %q; want %q", code, seen, want)
 	}
 }
 
-// What goes through is known of each resource, by whichever node is asked.
+// Every node can report the rates of every resource.
 func TestTop(t *testing.T) {
 	t.Parallel()
 	s := newTestCluster(t)
@@ -132,13 +131,13 @@ func TestTop(t *testing.T) {
 	if err := s.Put(s.ctx, "resources/websocket/sick", spec); err != nil {
 		t.Fatal(err)
 	}
-	for _, n := range s.Nodes() { // after some time another node is tried, so they need not name the same holder
+	for _, n := range s.Nodes() { // a failing resource moves to another node, so the holders may differ
 		eventually(t, "node "+n.ID+" knows of errors", func() bool {
 			var told rates.Told
 			return n.Get(s.ctx, "/v1/rates?resource=websocket/sick", &told) == nil && told.Total.Errors > 0 && told.Node != ""
 		})
 	}
-	// Each move begins the counts anew, so a look may come at a moment without any.
+	// Each move resets the counts, so a single sample may be zero.
 	rows := regexp.MustCompile(`(?m)^websocket/sick +0 +0 +(0\.\d+|[1-9][0-9.]*) +0 +[ab] +-$`)
 	last := ""
 	eventually(t, "top shows its errors", func() bool {
@@ -170,7 +169,7 @@ func claimNodes(claims map[cluster.Key]fleet.Claim) []string {
 	return nodes
 }
 
-// What has JSON to say, a program can read, with the numbers that it might round as strings.
+// JSON output is valid, and encodes numbers that a reader might round as strings.
 func TestOperatorsJSON(t *testing.T) {
 	t.Parallel()
 	s := newTestCluster(t)

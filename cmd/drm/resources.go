@@ -78,6 +78,8 @@ func newEdit(p process) *cobra.Command {
 	return cmd
 }
 
+// edit edits a resource's spec in a temporary file. After an error the file is kept, so that the user's changes are not
+// lost.
 func (o *operator) edit(ctx context.Context, key cluster.Key) error {
 	current, err := o.readSpec(ctx, key)
 	if err != nil {
@@ -95,7 +97,8 @@ func (o *operator) edit(ctx context.Context, key cluster.Key) error {
 	return os.Remove(file.Name())
 }
 
-// editLoop has a spec edited in a file until it is put or given up.
+// editLoop opens the spec in an editor until the result is stored or the user cancels. It reopens the editor after a
+// validation error or a concurrent change.
 func (o *operator) editLoop(ctx context.Context, key cluster.Key, current cluster.Record, file string) error {
 	shown, conflicted := indentSpec(current.Value), false
 	var reasons []error
@@ -137,7 +140,8 @@ func (o *operator) editLoop(ctx context.Context, key cluster.Key, current cluste
 	}
 }
 
-// indentSpec returns a spec in several lines, with the digits and the order that it has.
+// indentSpec indents a single-line spec, preserving its member order and number notation. Other specs are returned as
+// written.
 func indentSpec(spec []byte) []byte {
 	if clean, err := text.UTF8(spec); err == nil {
 		spec = clean
@@ -151,7 +155,8 @@ func indentSpec(spec []byte) []byte {
 
 const errorHeaderPrefix = "# "
 
-// formatErrorHeader says above a text why it is opened again. It is no part of the text, whose lines are counted without it.
+// formatErrorHeader returns the comment lines that explain why the editor was reopened. They are stripped before
+// parsing, so line numbers in errors don't count them.
 func formatErrorHeader(reasons []error) (all []byte) {
 	for _, reason := range reasons {
 		all = append(all, errorHeaderPrefix+term.Plain(reason.Error())+"\n"...)
@@ -159,6 +164,7 @@ func formatErrorHeader(reasons []error) (all []byte) {
 	return all
 }
 
+// stripErrorHeader removes the lines that formatErrorHeader added.
 func stripErrorHeader(written []byte) []byte {
 	for bytes.HasPrefix(written, []byte(errorHeaderPrefix)) {
 		_, written, _ = bytes.Cut(written, []byte("\n"))
@@ -166,13 +172,13 @@ func stripErrorHeader(written []byte) []byte {
 	return written
 }
 
-// runEditor has a text edited, and returns what was saved.
+// runEditor writes content to file, runs the user's editor on it, and returns the saved text without its error header.
 func (o *operator) runEditor(file string, content []byte) ([]byte, error) {
 	if err := os.WriteFile(file, content, 0o600); err != nil {
 		return nil, err
 	}
 	program := cmp.Or(o.etcdSettings.env["VISUAL"], o.etcdSettings.env["EDITOR"], "vi")
-	cmd := exec.Command("sh", "-c", program+` "$1"`, "sh", file) // it may have arguments of its own, as in "code --wait"
+	cmd := exec.Command("sh", "-c", program+` "$1"`, "sh", file) // program may include arguments, as in "code --wait"
 	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = o.process.env, o.stdin, term.Raw(o.stdout), term.Raw(o.stderr)
 	if err := cmd.Run(); err != nil {
 		return nil, fmt.Errorf("the editor %q, of $VISUAL or $EDITOR, failed: %w", program, err)
@@ -233,6 +239,7 @@ func newResume(p process) *cobra.Command {
 	return cmd
 }
 
+// setPaused pauses or resumes a resource, and prints whether that changed anything.
 func (o *operator) setPaused(ctx context.Context, key cluster.Key, paused bool) error {
 	changed, err := o.control.SetPaused(ctx, key, paused)
 	if err != nil {
@@ -305,6 +312,7 @@ func newRetry(p process) *cobra.Command {
 	return cmd
 }
 
+// retry retries the given resources in order, and stops at the first error.
 func (o *operator) retry(ctx context.Context, keys []cluster.Key) error {
 	for _, key := range keys {
 		result, err := o.control.Retry(ctx, key)
@@ -318,6 +326,7 @@ func (o *operator) retry(ctx context.Context, keys []cluster.Key) error {
 	return nil
 }
 
+// retryAll retries all troubled resources of a kind, or of all kinds if kind is empty.
 func (o *operator) retryAll(ctx context.Context, kind string) error {
 	retried, err := o.control.RetryAll(ctx, kind)
 	for _, result := range retried {
@@ -329,6 +338,7 @@ func (o *operator) retryAll(ctx context.Context, kind string) error {
 	return err
 }
 
+// printRetry prints whether a resource was retried, and if not, why.
 func (o *operator) printRetry(r control.Retry) error {
 	msg := "is not in trouble"
 	switch s := r.Status; {

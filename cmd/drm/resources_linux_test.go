@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// A spec that is refused is opened again, with the reason; one that somebody else has changed meanwhile, too.
+// The editor is reopened with the reason after a validation error, and after a concurrent change.
 func TestEdit(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	program, err := os.Executable()
@@ -19,7 +19,7 @@ func TestEdit(t *testing.T) {
 	const a = "resources/websocket/a"
 	d.put(a, `{"url":"wss://a.example/","weight":1}`)
 	etcd := d.env
-	// by has an editor that runs a script for the nth time that it is opened, with the file as $1.
+	// by installs an editor that runs the nth script on its nth start, with the file as $1.
 	by := func(scripts ...string) {
 		dir := writeTree(t, nil)
 		lines := "n=$(ls " + dir + "/opened* 2>/dev/null | wc -l)\ntouch " + dir + "/opened$n\ncase $n in\n"

@@ -12,16 +12,18 @@ import (
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 )
 
-// init installs CA certificates for systems that have none, such as an image that contains only drm. The system's own
-// take precedence. Importing x509roots/fallback would do the same, but parse them for milliseconds at every start.
+// init installs CA certificates for systems that have none, such as an image that contains only drm. The system's
+// certificates take precedence. Importing x509roots/fallback would do the same, but spend milliseconds on parsing at
+// every start.
 func init() {
 	if mayUseFallbackRoots() {
 		x509.SetFallbackRoots(parseFallbackRoots())
 	}
 }
 
-// mayUseFallbackRoots returns false only if crypto/x509 is sure to use the system's roots. Asking x509.SystemCertPool
-// would take longer than parsing the fallback, so it checks the start of the file that crypto/x509 reads first.
+// mayUseFallbackRoots returns false only if crypto/x509 is certain to use the system's roots. Calling
+// x509.SystemCertPool would take longer than parsing the fallback, so it checks the start of the file that crypto/x509
+// reads first.
 func mayUseFallbackRoots() bool {
 	if runtime.GOOS != "linux" || strings.Contains(os.Getenv("GODEBUG"), "x509usefallbackroots") {
 		return true
@@ -35,6 +37,7 @@ func mayUseFallbackRoots() bool {
 	return true
 }
 
+// startsWithCertificate reports whether the file's first PEM block, within 8 KiB, is a valid certificate.
 func startsWithCertificate(path string) bool {
 	file, err := os.Open(path)
 	if err != nil {

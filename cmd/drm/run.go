@@ -35,7 +35,7 @@ func newRun(p process) *cobra.Command {
 	return cmd
 }
 
-// runSupervisor starts the worker and returns when it, and all that it started, has ended.
+// runSupervisor starts the node's worker, and returns when the worker and all of its descendants have exited.
 func runSupervisor(p process, s *settings) error {
 	n, err := newNodeProcess(p, s)
 	if err != nil {
@@ -83,7 +83,7 @@ func (s *settings) newWorkerCmd() (*exec.Cmd, error) {
 		fmt.Sprintf("--%s=%d", lifelineFlag, supervise.LifelineFD), fmt.Sprintf("--%s=%t", devFlag, s.dev))
 	cmd := exec.Command(program)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	if s.command != nil { // its commands inherit the environment, so that stays as it is
+	if s.command != nil { // drm work: user commands inherit the environment, so leave it unchanged
 		cmd.Args = slices.Concat(cmd.Args, []string{"work", s.command.name}, flags, []string{"--"}, s.command.argv)
 	} else {
 		cmd.Args = slices.Concat(cmd.Args, []string{"worker"}, flags)
@@ -92,7 +92,7 @@ func (s *settings) newWorkerCmd() (*exec.Cmd, error) {
 	return cmd, nil
 }
 
-// nodeProcess is what supervisor and worker of a node have in common: its settings, checked, and its log.
+// nodeProcess is the state that a node's supervisor and worker both have: the validated settings and the log.
 type nodeProcess struct {
 	*settings
 	log     *slog.Logger
@@ -100,6 +100,7 @@ type nodeProcess struct {
 	level   slog.LevelVar
 }
 
+// newNodeProcess validates s and sets up logging. The caller must flush the handler before it exits.
 func newNodeProcess(p process, s *settings) (*nodeProcess, error) {
 	if err := s.complete(); err != nil {
 		return nil, withExitCode(exitConfig, err)
@@ -111,7 +112,8 @@ func newNodeProcess(p process, s *settings) (*nodeProcess, error) {
 	return n, nil
 }
 
-// reload is what SIGHUP does. What can't be read leaves everything as it was.
+// reload handles SIGHUP: it rereads the env file, and applies the log level and the etcd settings. After an error the
+// previous settings stay in use.
 func (n *nodeProcess) reload(store *lease.Store) {
 	err := n.settings.reload()
 	var cfg lease.Config
@@ -120,7 +122,7 @@ func (n *nodeProcess) reload(store *lease.Store) {
 		cfg, err = n.etcdConfig(n.log)
 	}
 	if err == nil {
-		resources.KeepFiles(cfg.Cert, cfg.Key) // they may have other names now
+		resources.KeepFiles(cfg.Cert, cfg.Key) // the paths may have changed
 		err = store.Reload(cfg)
 	}
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-// followLog runs cmd and passes each line of its log to f, until it has ended in order.
+// followLog runs cmd, calls f for each line of its log, and expects a clean exit.
 func followLog(t *testing.T, cmd *exec.Cmd, f func(line map[string]any)) {
 	t.Helper()
 	stderr, err := cmd.StderrPipe()
@@ -51,7 +51,7 @@ func runNode(etcd *etcdtest.Server, args ...string) *exec.Cmd {
 	}, args...)...)
 }
 
-// Neither a reload nor a request to end may kill a node that is still starting.
+// SIGHUP and SIGTERM must not kill a node that is still starting.
 func TestSignalsAtTheStart(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
@@ -113,7 +113,7 @@ func TestReloadLogLevel(t *testing.T) {
 	}
 }
 
-// secureEtcd runs an etcd that wants certificates of an authority.
+// secureEtcd starts an etcd that requires client certificates signed by a.
 func secureEtcd(t *testing.T, a *certtest.Authority) *etcdtest.Server {
 	t.Helper()
 	a.Leaf("etcd")
@@ -121,7 +121,7 @@ func secureEtcd(t *testing.T, a *certtest.Authority) *etcdtest.Server {
 		"--trusted-ca-file="+a.Cert("ca"), "--client-cert-auth")
 }
 
-// SIGHUP tells whether the certificates in the files can be used, and a node whose files can't goes on.
+// SIGHUP logs whether the certificate files are usable, and the node keeps running if they are not.
 func TestReloadCertificates(t *testing.T) {
 	t.Parallel()
 	a := certtest.New(t, t.TempDir())
@@ -152,7 +152,7 @@ func TestReloadCertificates(t *testing.T) {
 	}
 }
 
-// The key that a node is let in by after a reload is kept from specs like the one before.
+// After a reload, specs can read neither the new client key nor the old one.
 func TestReloadKeepsTheNewKey(t *testing.T) {
 	t.Parallel()
 	a := certtest.New(t, t.TempDir())

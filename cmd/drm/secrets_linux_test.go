@@ -21,11 +21,10 @@ import (
 	"github.com/drm-cluster/drm/test/spectest"
 )
 
-// canary is a secret as services give them. Nobody is to see it who can't read the specs in etcd.
+// canary is a realistic secret. It must be visible only to clients that can read the specs in etcd.
 const canary = "Cn4RyK9x2Lq7Vw3Tz8Bd"
 
-// Whatever field of whatever kind a secret is in, no log, no answer over HTTP, no metric, no command and nothing that
-// holders write about their trouble shows it.
+// A secret in any field of any kind appears in no log, HTTP response, metric, command output or status record.
 func TestNoOutputShowsASecret(t *testing.T) {
 	t.Parallel()
 	nobody := httptest.NewServer(http.NotFoundHandler())
@@ -43,7 +42,7 @@ func TestNoOutputShowsASecret(t *testing.T) {
 			t.Fatalf("still to come: %.2000s", waits)
 		}
 	}
-	// Now webhooks have something to call their urls for.
+	// Give the webhooks an event to deliver.
 	if err := s.Put(s.ctx, "topics/orders/o-1", `{"n": 1}`); err != nil {
 		t.Fatal(err)
 	}
@@ -64,8 +63,8 @@ func TestNoOutputShowsASecret(t *testing.T) {
 	t.Logf("%d specs, %d places looked at", len(specs), len(said))
 }
 
-// specsWithSecrets returns specs by their keys, with the canary in another place of each: one in eight, or all in the
-// long form. The pages in docs have every field of every kind and sink, as other tests see to.
+// specsWithSecrets returns specs by key, each with the canary in a different place: every eighth place, or all of them
+// in long tests. The specs come from the manual, which other tests check to cover every field of every kind and sink.
 func specsWithSecrets(t *testing.T, here string) map[string]string {
 	t.Helper()
 	_, port, _ := strings.Cut(here, ":")
@@ -110,7 +109,7 @@ func specsWithSecrets(t *testing.T, here string) map[string]string {
 	return specs
 }
 
-// unsettledResources returns the resources of which it is not yet known how they fare.
+// unsettledResources returns the resources whose outcome is not known yet.
 func (s *testCluster) unsettledResources() (waits []string) {
 	s.t.Helper()
 	var all []struct{ Kind, ID, State string }
@@ -127,7 +126,7 @@ func (s *testCluster) unsettledResources() (waits []string) {
 	return waits
 }
 
-// collectOutputs returns all that can be read about resources without reading their specs in etcd, by where it is.
+// collectOutputs returns all output about the resources, other than their specs in etcd, keyed by its source.
 func (s *testCluster) collectOutputs(specs map[string]string) map[string]string {
 	s.t.Helper()
 	said := map[string]string{"the log": s.Nodes()[0].Log()}
@@ -145,13 +144,13 @@ func (s *testCluster) collectOutputs(specs map[string]string) map[string]string 
 	validate, dir := []string{"validate"}, s.t.TempDir()
 	for i, key := range slices.Sorted(maps.Keys(specs)) {
 		get("/v1/resources/" + key)
-		file := filepath.Join(dir, strings.Replace(key, "/", "-", 1)) // the kind is what stands before the hyphen
+		file := filepath.Join(dir, strings.Replace(key, "/", "-", 1)) // the kind is taken from the name up to the hyphen
 		if err := os.WriteFile(file, []byte(specs[key]), 0o600); err != nil {
 			s.t.Fatal(err)
 		}
 		validate = append(validate, file)
 		if i%100 > 0 {
-			continue // what follows takes a while, and says the same of all
+			continue // the remaining commands are slow, and their output is alike for all specs
 		}
 		command(s.env, "explain", key)
 		if strings.HasPrefix(key, "webhook/") {
@@ -185,7 +184,7 @@ func bodyOf(t *testing.T, url string) string {
 
 var urlAuthority = regexp.MustCompile(`([a-z]+)://([a-z]+@)?[^"/?,]+`)
 
-// examplesOf returns the objects in JSON on a page, with every server in them at an address of this machine.
+// examplesOf returns the JSON objects on a manual page, with every server address replaced by a local one.
 func examplesOf(t *testing.T, page spectest.Page, here, port string) (all []any) {
 	t.Helper()
 	for _, shown := range page.Examples {
@@ -202,7 +201,7 @@ func examplesOf(t *testing.T, page spectest.Page, here, port string) (all []any)
 	return all
 }
 
-// plantCanary returns a value as JSON with the canary in one place at a time, by the name of the place.
+// plantCanary returns JSON copies of value, each with the canary in one place, keyed by that place.
 func plantCanary(value any) map[string]string {
 	all := map[string]string{}
 	var walk func(place string, at any, set func(any))
@@ -237,7 +236,7 @@ func plantCanary(value any) map[string]string {
 			}
 			for _, name := range slices.Sorted(maps.Keys(at)) {
 				if name == "requires" || name == "prefers" {
-					continue // labels are names for people, who are told when no node has them
+					continue // labels are not secret: they are reported when no node has them
 				}
 				walk(strings.TrimPrefix(place+"."+name, "."), at[name], func(v any) { at[name] = v })
 			}

@@ -20,8 +20,8 @@ import (
 
 const (
 	defaultListen = dev.DefaultListen
-	// defaultBacklog is half of what trim/topics keeps by default: publishers are to wait before anything is deleted
-	// that is needed.
+	// defaultBacklog is half of trim/topics' default retention, so that publishers get backpressure before undelivered
+	// events are deleted.
 	defaultBacklog = 50_000
 
 	guardFlag    = "guard"
@@ -32,11 +32,12 @@ const (
 	waitForEtcdUsage = "how long to wait at start for an etcd that doesn't answer, before ending with code 69; forever also waits out an alarm or a refusal"
 
 	drainTimeoutFlag = "drain-timeout"
-	// dockerDrainTimeout leaves time to stop in order what could not be handed off: "docker stop" kills after 10 s.
+	// dockerDrainTimeout leaves time for a graceful stop of the resources that were not handed off: "docker stop" kills
+	// after 10 s.
 	dockerDrainTimeout = 7 * time.Second
 )
 
-// settings are the flags of drm run and drm work; supervisor and worker get the same.
+// settings holds the flags of drm run and drm work. Supervisor and worker parse the same flags.
 type settings struct {
 	etcdSettings
 	httpSettings
@@ -60,17 +61,17 @@ type settings struct {
 	egressLoopback      bool
 	logFormat, logLevel string
 	environment         string
-	dev                 bool // it is a node of drm dev
+	dev                 bool // the node belongs to drm dev
 	lifelineFD, guardFD int
 }
 
-// When others take over from a lost machine.
+// Values of --takeover, which sets when other nodes take over from a lost machine.
 const (
 	takeoverEarly  = "early"
 	takeoverExpiry = "expiry"
 )
 
-// effectiveSlack is the drm.Options.TakeoverSlack that --takeover and --takeover-slack ask for.
+// effectiveSlack converts --takeover and --takeover-slack to a value for drm.Options.TakeoverSlack.
 func (s *settings) effectiveSlack() time.Duration {
 	if s.takeover == takeoverExpiry {
 		return -1
@@ -142,10 +143,10 @@ func checkTTL(ttl time.Duration) error {
 	return nil
 }
 
-// servesHTTP reports whether the node serves the API. That is optional in drm work only.
+// servesHTTP reports whether the node serves the API. Only drm work may run without it.
 func (s *settings) servesHTTP() bool { return s.listen != "" || s.command == nil }
 
-// complete fills in what depends on the machine and says what can't work.
+// complete fills in the defaults that depend on the machine, and validates the flags.
 func (s *settings) complete() (err error) {
 	s.node, err = resolveNodeID(s.node, "")
 	if err != nil {
@@ -185,8 +186,9 @@ func (s *settings) complete() (err error) {
 	return nil
 }
 
-// workerArgs are the flags of the command line, for the worker to get the same. What came from variables and from
-// the env file it reads itself: a password must not end up among arguments, which everybody can see.
+// workerArgs returns the flags of this command line, to be passed to the worker. It omits values from the environment
+// and the env file, which the worker reads itself: a password must not appear in arguments, which all local users can
+// read.
 func (s *settings) workerArgs() []string {
 	var args []string
 	s.flags.Visit(func(f *pflag.Flag) {
@@ -197,10 +199,11 @@ func (s *settings) workerArgs() []string {
 	return args
 }
 
-// reloadableFlags are the flags that SIGHUP reads again from the env file.
+// reloadableFlags are the flags that SIGHUP rereads from the env file.
 var reloadableFlags = []string{"endpoints", "cacert", "cert", "key", "user", "password", logLevelFlag}
 
-// reload reads the env file again. What a flag or a variable says is said for good. An error leaves all as it was.
+// reload rereads reloadableFlags from the env file, except those set on the command line or in the environment. After
+// an error all flags have their previous values.
 func (s *settings) reload() (err error) {
 	if s.envFile == "" {
 		return nil
@@ -219,7 +222,7 @@ func (s *settings) reload() (err error) {
 		before, changed := f.Value.String(), f.Changed
 		defer func() {
 			if err != nil {
-				_ = f.Value.Set(before) // it was taken before
+				_ = f.Value.Set(before) // the value has been parsed successfully before
 				f.Changed = changed
 			}
 		}()
@@ -232,7 +235,7 @@ func (s *settings) reload() (err error) {
 	return nil
 }
 
-// inDocker tells whether this is a container of Docker or podman, by the file that each puts there.
+// inDocker reports whether this is a Docker or podman container, by checking for the marker file that each creates.
 func inDocker() bool {
 	for _, marker := range []string{"/.dockerenv", "/run/.containerenv"} {
 		if _, err := os.Stat(marker); err == nil {
@@ -242,14 +245,14 @@ func inDocker() bool {
 	return false
 }
 
-// perNodeFlags are flags that may well differ from node to node, and such as have secrets.
+// perNodeFlags are the flags that sharedFlags omits, because they may differ between nodes or contain secrets.
 var perNodeFlags = map[string]bool{
 	"node": true, "zone": true, labelFlag: true, "capacity": true, "weight": true, "listen": true, "advertise": true, "metrics-listen": true,
 	"debug-listen": true, "allow-host": true, "endpoints": true, "user": true, "password": true, "cacert": true, "cert": true, "key": true, "log-level": true, "log-format": true,
 	envFileFlag: true, "listen-cert": true, "listen-key": true, "access-file": true, "prefix": true, "grace": true,
 }
 
-// sharedFlags returns the values of the flags that should be alike on all nodes.
+// sharedFlags returns the values of the flags that should be equal on all nodes. drm doctor compares them.
 func (s *settings) sharedFlags() map[string]string {
 	values := map[string]string{}
 	s.flags.VisitAll(func(f *pflag.Flag) {
@@ -260,7 +263,7 @@ func (s *settings) sharedFlags() map[string]string {
 	return values
 }
 
-// httpSettings say who may do what over HTTP.
+// httpSettings holds the flags for the addresses, TLS and access control of a node's HTTP servers.
 type httpSettings struct {
 	server.AccessOptions
 	probeListen string

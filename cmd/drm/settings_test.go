@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// SIGHUP reads from the env file how to reach etcd; what a flag or a variable says stays.
+// SIGHUP rereads the etcd settings from the env file, except those set by a flag or variable.
 func TestReloadReadsHowToReachEtcd(t *testing.T) {
 	file := t.TempDir() + "/env"
 	write := func(lines ...string) {
@@ -49,7 +49,7 @@ func TestReloadReadsHowToReachEtcd(t *testing.T) {
 	is("10.0.0.2:2379,10.0.0.3:2379 drm new /dev/null info")
 }
 
-// Whatever variable the ways to deploy drm name, it knows.
+// drm knows every variable that the deployment manifests use.
 func TestVariablesInManifests(t *testing.T) {
 	found := map[string]string{}
 	files := []string{"../../docker-compose.yml", "../../Dockerfile"}

@@ -24,8 +24,8 @@ const (
 	testLeases = 5
 )
 
-// grantTerm grants the leases of testTerm for longer than any test waits, each with a key, and returns the deletions of
-// these keys.
+// grantTerm grants the leases of testTerm, each with one key and a TTL that outlasts the test. It returns a watch for
+// the deletion of those keys.
 func grantTerm(t *testing.T, etcd *etcdtest.Server) clientv3.WatchChan {
 	t.Helper()
 	store, err := lease.Open(lease.Config{Endpoints: etcd.Endpoints()})
@@ -48,7 +48,7 @@ func grantTerm(t *testing.T, etcd *etcdtest.Server) clientv3.WatchChan {
 	return client.Watch(ctx, "/test/", clientv3.WithPrefix(), clientv3.WithFilterPut())
 }
 
-// awaitDeletions waits until all leases are revoked and returns the keys in the order of their deletion.
+// awaitDeletions waits until all leases are revoked, and returns their keys in order of deletion.
 func awaitDeletions(t *testing.T, deletions clientv3.WatchChan) []string {
 	t.Helper()
 	var keys []string
@@ -65,7 +65,7 @@ func awaitDeletions(t *testing.T, deletions clientv3.WatchChan) []string {
 	return keys
 }
 
-// startFakeWorker runs "drm run" with a stand-in for the worker, which trusts its leases for so long.
+// startFakeWorker runs "drm run" with a fake worker whose trust window is trust.
 func startFakeWorker(t *testing.T, etcd *etcdtest.Server, trust time.Duration, env ...string) (r *testProcess, pids []int) {
 	t.Helper()
 	env = append(env, fmt.Sprintf("%s=%d %d %s", fakeWorkerEnv, testTerm, testLeases, trust))
@@ -86,7 +86,7 @@ func TestKilledWorkerLeavesNothingBehind(t *testing.T) {
 	keys := awaitDeletions(t, deletions)
 	took := time.Since(began)
 	for _, pid := range pids {
-		// Revoked means that nothing is left: no process may be alive at this point.
+		// The leases are revoked, so no process may be alive at this point.
 		if err := syscall.Kill(pid, 0); err == nil {
 			t.Errorf("process %d lives when the leases are revoked", pid)
 		}
@@ -119,7 +119,7 @@ func TestStoppedWorkerIsKilledWhenItsTrustEnds(t *testing.T) {
 	}
 }
 
-// A supervisor and a worker that were stopped together must not run on past the deadline when they are continued.
+// A supervisor and worker that were suspended together must not keep running past the deadline when they resume.
 func TestBothStoppedPastTheDeadline(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
@@ -174,7 +174,7 @@ func TestSecondSignalEndsAStubbornWorker(t *testing.T) {
 	}
 }
 
-// A supervisor started by another process ends with it, and so does its worker.
+// A supervisor with a lifeline exits when its parent does, and so does its worker.
 func TestLifeline(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
@@ -199,7 +199,7 @@ func TestLifeline(t *testing.T) {
 	}
 }
 
-// sendSignal sends a signal to processes. On a busy machine one of them may have ended before that, as its time was up.
+// sendSignal sends s to each pid. On a loaded machine a process may already have exited at its deadline.
 func sendSignal(t *testing.T, s syscall.Signal, pids ...int) {
 	t.Helper()
 	for _, pid := range pids {
@@ -209,7 +209,7 @@ func sendSignal(t *testing.T, s syscall.Signal, pids ...int) {
 	}
 }
 
-// awaitExit waits until a process has ended, be it a child of ours or not.
+// awaitExit waits until a process has exited. The process need not be a child.
 func awaitExit(t *testing.T, pid int) {
 	t.Helper()
 	fd, err := unix.PidfdOpen(pid, 0)

@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	// topInterval is how often drm top looks anew.
+	// topInterval is how often drm top refreshes.
 	topInterval = 2 * time.Second
 )
 
-// topCommand shows what goes through the cluster.
+// topCommand holds the flags of drm top.
 type topCommand struct {
 	nodeClient
 	once  bool
@@ -50,13 +50,14 @@ func newTop(p process) *cobra.Command {
 	return cmd
 }
 
-// nodeRates is what a node tells of its resources, or why it doesn't.
+// nodeRates holds the rates that a node reported, or the error of the request.
 type nodeRates struct {
 	*rates.Told
 	Node  string `json:"node"`
 	Error string `json:"error,omitempty"`
 }
 
+// run prints the rates once or, on a terminal, redraws them until ctx ends.
 func (o *topCommand) run(ctx context.Context) error {
 	live := !o.once && o.output != "json" && term.Terminal(o.stdout) != nil
 	for {
@@ -76,7 +77,7 @@ func (o *topCommand) run(ctx context.Context) error {
 	}
 }
 
-// fetchRates asks all nodes at once.
+// fetchRates requests the rates from all live nodes concurrently.
 func (o *topCommand) fetchRates(ctx context.Context) ([]nodeRates, error) {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
@@ -99,7 +100,7 @@ func (o *topCommand) fetchRates(ctx context.Context) ([]nodeRates, error) {
 	return loads, nil
 }
 
-// printRates writes the tables, or the JSON.
+// printRates writes the rates as JSON or as tables.
 func (o *topCommand) printRates(loads []nodeRates) error {
 	if o.output == "json" {
 		return printJSON(o.stdout, loads)
@@ -108,24 +109,24 @@ func (o *topCommand) printRates(loads []nodeRates) error {
 	return err
 }
 
-// formatTables is both tables, with so many resources at most.
+// formatTables returns the table of nodes and the table of at most maxRows resources.
 func (o *topCommand) formatTables(loads []nodeRates, maxRows int) []byte {
 	tables := o.rows(loads, maxRows)
 	return fmt.Appendf(nil, "%s\n%s", o.formatTable(tables[0]), o.formatTable(tables[1]))
 }
 
-// redraw writes over what the terminal shows. It is never empty in between, which would flicker.
+// redraw overwrites the terminal's content in place. Clearing the screen first would flicker.
 func (o *topCommand) redraw(loads []nodeRates) {
 	maxRows := o.limit
 	if size, err := unix.IoctlGetWinsize(int(term.Terminal(o.stdout).Fd()), unix.TIOCGWINSZ); err == nil && size.Row > 0 {
-		const reservedLines = 6 // the time, two headers, what is between them, and the cursor
+		const reservedLines = 6 // title, two headers, two blank lines and the cursor
 		maxRows = max(1, int(size.Row)-reservedLines-len(loads)-1)
 	}
 	text := fmt.Sprintf("%s  drm top, every %v; Ctrl-C ends it\n\n%s", time.Now().Format(time.TimeOnly), topInterval, o.formatTables(loads, maxRows))
 	fmt.Fprintf(term.Raw(o.stdout), "\x1b[H%s\x1b[J", strings.ReplaceAll(text, "\n", "\x1b[K\n"))
 }
 
-// rows are a table of nodes and one of the busiest resources.
+// rows returns the rows of the node table and of the table of the maxRows busiest resources.
 func (o *topCommand) rows(loads []nodeRates, maxRows int) [2][][]string {
 	nodes := [][]string{{"NODE", "MESSAGES/S", "DELIVERIES/S", "ERRORS/S", "BACKLOG", "LAST-MESSAGE", "REASON"}}
 	resources := [][]string{{"RESOURCE", "MESSAGES/S", "DELIVERIES/S", "ERRORS/S", "BACKLOG", "NODE", "LAST-MESSAGE"}}
@@ -154,6 +155,7 @@ func (o *topCommand) rows(loads []nodeRates, maxRows int) [2][][]string {
 	return [2][][]string{nodes, resources}
 }
 
+// rateCells returns the cells MESSAGES/S, DELIVERIES/S, ERRORS/S and BACKLOG.
 func rateCells(r rates.Rate) []string {
 	return []string{formatRate(r.Messages), formatRate(r.Deliveries), formatRate(r.Errors), strconv.Itoa(r.Backlog)}
 }
@@ -165,7 +167,7 @@ func formatLastMessage(at time.Time) string {
 	return formatAgo(at)
 }
 
-// formatRate is a rate for people: two decimals where there is less than one in a second, else one or none.
+// formatRate formats a rate with two decimals below 1, one below 100, and none from there on.
 func formatRate(f float64) string {
 	switch {
 	case f >= 100:

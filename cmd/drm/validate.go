@@ -66,6 +66,7 @@ func newValidate(p process) *cobra.Command {
 	return cmd
 }
 
+// unknownKindError returns an error that lists the built-in kinds and suggests the closest one.
 func unknownKindError(kind string) error {
 	msg := fmt.Sprintf("there is no kind %q; there are %s", kind, strings.Join(kinds.Names(), ", "))
 	if near := nearest.Name(kind, kinds.Names()); near != "" {
@@ -101,10 +102,10 @@ func newSchema(p process) *cobra.Command {
 	}
 }
 
-// printFields says what a field and those in it mean.
+// printFields prints the description, allowed values and default of a schema field and of its nested fields.
 func printFields(out io.Writer, schema map[string]any, field string) error {
 	var text strings.Builder
-	known := map[string]bool{} // a field may come several times, once for each type that has it
+	known := map[string]bool{} // a field occurs once for each type that has it
 	resources.EachField(schema, func(path string, f map[string]any) {
 		if !known[path] && (path == field || strings.HasPrefix(path, field+".")) {
 			fmt.Fprintf(&text, "%s\n%s", path, wrapIndented(fmt.Sprint(f["description"])))
@@ -127,7 +128,7 @@ func printFields(out io.Writer, schema map[string]any, field string) error {
 	return err
 }
 
-// wrapIndented breaks a text into lines that terminals show whole.
+// wrapIndented wraps text at 100 columns and indents each line.
 func wrapIndented(text string) string {
 	const width = 100
 	var lines strings.Builder

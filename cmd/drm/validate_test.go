@@ -22,7 +22,7 @@ import (
 	"github.com/drm-cluster/drm/test/spectest"
 )
 
-// All examples, and the complete example of each kind's page, are taken.
+// All files in examples, and the complete example on each kind's page, are valid.
 func TestExamplesAreValid(t *testing.T) {
 	flat, err := filepath.Glob("../../examples/*.json")
 	if err != nil {
@@ -45,8 +45,8 @@ func TestExamplesAreValid(t *testing.T) {
 	}
 }
 
-// What pages say to put is taken, and can be copied: it stands without a prompt, and a shell makes of it what it should
-// be.
+// The put commands in the manual have valid specs, and can be pasted into a shell: they have no prompt and are quoted
+// correctly.
 func TestCommandsInPagesAreValid(t *testing.T) {
 	prompt, put := regexp.MustCompile(`(?m)^\$ etcdctl.*`), regexp.MustCompile(`(?:etcdctl put /drm/resources/|drm put )(\w+)/\S+ '([^'…]*)'`)
 	found := 0
@@ -60,7 +60,7 @@ func TestCommandsInPagesAreValid(t *testing.T) {
 		}
 		for _, c := range put.FindAllStringSubmatch(string(text), -1) {
 			if found++; c[1] == "ticker" || strings.Contains(c[2], `"pings"`) {
-				continue // of the program in docs/library.md, which checks its own specs; and a mistake to learn from
+				continue // a custom kind from docs/library.md, or a deliberate mistake
 			}
 			if err := kinds.Check(c[1], []byte(c[2])); err != nil {
 				t.Errorf("%s: %s: %v", page, c[0], err)
@@ -72,7 +72,7 @@ func TestCommandsInPagesAreValid(t *testing.T) {
 	}
 }
 
-// What is wrong is said of each file, and the end of it all tells a script.
+// drm validate reports the errors of each file, and sets the exit code.
 func TestValidate(t *testing.T) {
 	dir := t.TempDir()
 	for file, c := range map[string]struct{ spec, says string }{
@@ -120,8 +120,8 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-// A password in a URL is shown nowhere, whatever is in it: what comes before a / ? or # looks like a port, and what
-// follows like a path.
+// A password in a URL is never shown, even if it contains /, ? or #, which make its start look like a port and the rest
+// like a path.
 func TestPasswordInURLIsNotShown(t *testing.T) {
 	const network = `"network": {"proxy": "http://u:%s@h"}`
 	for _, c := range []struct{ kind, spec string }{
@@ -153,9 +153,8 @@ func TestPasswordInURLIsNotShown(t *testing.T) {
 	}
 }
 
-// Whoever has made several mistakes is told of all of them at once, in the order of the text: of all that can't be
-// read, and when that is mended, of all that doesn't fit. Of what only follows from another mistake nothing is said:
-// the topics are there, and so is the secret.
+// All errors in a spec are reported together, in text order: first the parse errors and, once those are fixed, the
+// semantic ones. Follow-on errors, such as missing topics or a missing secret, are not reported.
 func TestValidateTellsAll(t *testing.T) {
 	for _, c := range []struct {
 		kind, spec string
@@ -209,7 +208,7 @@ func TestValidateTellsAll(t *testing.T) {
 	}
 }
 
-// A node survives whatever is in a spec, and whatever isn't.
+// No spec, however malformed or incomplete, makes validation panic.
 func TestChecksBearAnything(t *testing.T) {
 	long.Only(t)
 	t.Parallel()
@@ -255,13 +254,13 @@ func TestChecksBearAnything(t *testing.T) {
 	}
 }
 
-// exampleOf is the complete example of a kind's page.
+// exampleOf returns the complete example on a kind's manual page.
 func exampleOf(t *testing.T, kind string) []byte {
 	t.Helper()
 	return []byte(spectest.Read(t, kind).Examples[0])
 }
 
-// A program gets the same with the place and the field apart.
+// JSON output has the same errors, with position and field as separate members.
 func TestValidateJSON(t *testing.T) {
 	spec := strings.NewReader("{\n  \"url\": \"wss://a.example\", \"filter\": \"price > 1\"}")
 	var stdout, stderr bytes.Buffer
@@ -287,8 +286,7 @@ func TestValidateJSON(t *testing.T) {
 	}
 }
 
-// Every spec that the project shows passes the schema of its kind, and what is wrong in a way that a schema can tell
-// does not.
+// Every example spec passes the schema of its kind, and specs with errors that a schema can express fail.
 func TestSchema(t *testing.T) {
 	t.Parallel()
 	specs := map[string][]string{} // by kind
@@ -320,7 +318,7 @@ func TestSchema(t *testing.T) {
 			seen := 0
 			for _, spec := range append(specs[kind], spectest.Read(t, kind).Examples...) {
 				if kinds.Check(kind, json.RawMessage(spec)) != nil {
-					continue // a page may show parts, and what is an error
+					continue // a page may show fragments and invalid specs
 				}
 				seen++
 				var v map[string]any
@@ -351,7 +349,7 @@ func TestSchema(t *testing.T) {
 	}
 }
 
-// Where the fields depend on a type, the schema knows those of each.
+// Where the fields depend on a type, the schema has the fields of each type.
 func TestSchemaOfTypes(t *testing.T) {
 	_, text, _ := callDRM(nil, "schema", "websocket")
 	var schema jsonschema.Schema
@@ -380,7 +378,7 @@ func TestSchemaOfTypes(t *testing.T) {
 	}
 }
 
-// Who asks for a field is told what it means, with what may be in it; and who mistypes it, which is meant.
+// drm schema KIND FIELD describes the field and its allowed values, and suggests a name for a misspelt field.
 func TestSchemaOfAField(t *testing.T) {
 	t.Parallel()
 	for field, want := range map[string]string{

@@ -21,7 +21,7 @@ import (
 	"github.com/drm-cluster/drm/state"
 )
 
-// deliveriesCommand is what of a webhook's deliveries is to be shown.
+// deliveriesCommand holds the flags of drm deliveries.
 type deliveriesCommand struct {
 	*operator
 	states []webhook.State
@@ -70,13 +70,14 @@ func newDeliveries(p process) *cobra.Command {
 	return cmd
 }
 
-// deliveriesReport is a webhook with what is on record of its deliveries.
+// deliveriesReport is the output of drm deliveries: a webhook and its recorded deliveries.
 type deliveriesReport struct {
 	control.Resource
 	webhook.Deliveries
-	Left int `json:"left,omitempty"` // events beyond the limit
+	Left int `json:"left,omitempty"` // number of events omitted because of --limit
 }
 
+// printDeliveries prints a webhook's summary, its unsettled events and its recent attempts, as the flags select them.
 func (v *deliveriesCommand) printDeliveries(ctx context.Context, key cluster.Key) error {
 	h, err := v.readReport(ctx, key)
 	if err != nil {
@@ -115,7 +116,7 @@ func (v *deliveriesCommand) printDeliveries(ctx context.Context, key cluster.Key
 	return err
 }
 
-// printEvent prints what became of one event.
+// printEvent prints the delivery state and the recent attempts of one event.
 func (v *deliveriesCommand) printEvent(ctx context.Context, key cluster.Key, name string) error {
 	fate, err := v.webhooks().Find(ctx, key.ID, name)
 	switch {
@@ -133,7 +134,7 @@ func (v *deliveriesCommand) printEvent(ctx context.Context, key cluster.Key, nam
 	return err
 }
 
-// summaryRows are what is to be said of the webhook as a whole, a line each.
+// summaryRows returns label and value rows for the webhook's state, its cursor and its event counts.
 func (s *deliveriesReport) summaryRows() [][]string {
 	where := s.State
 	if s.Holder != "" {
@@ -155,12 +156,12 @@ func (s *deliveriesReport) summaryRows() [][]string {
 	return append(rows, []string{"events", strings.Join(counts, ", ")})
 }
 
-// eventRows are events, a line each.
+// eventRows returns a table with one row for each event.
 func eventRows(all []webhook.Delivery) [][]string {
 	rows := [][]string{{"EVENT", "STATE", "SINCE", "ATTEMPTS", "NEXT", "STATUS", "REASON"}}
 	for _, e := range all {
 		var since, attempts, next string
-		if slices.Contains(webhook.States(), e.State) { // attempts of settled events are not on record
+		if slices.Contains(webhook.States(), e.State) { // attempts are not recorded for settled events
 			attempts = strconv.Itoa(e.Attempts)
 		}
 		if !e.Since.IsZero() {
@@ -178,7 +179,7 @@ func eventRows(all []webhook.Delivery) [][]string {
 	return rows
 }
 
-// attemptRows are attempts, a line each.
+// attemptRows returns a table with one row for each delivery attempt.
 func attemptRows(all []webhook.Attempt) [][]string {
 	rows := [][]string{{"ATTEMPT AT", "NUMBER", "BEGAN", "TOOK", "STATUS", "ERROR", "ANSWER"}}
 	for _, a := range all {
@@ -189,6 +190,7 @@ func attemptRows(all []webhook.Attempt) [][]string {
 	return rows
 }
 
+// formatStatus formats an HTTP status code. Zero, for no response, gives an empty cell.
 func formatStatus(code int) string {
 	if code == 0 {
 		return ""
@@ -196,7 +198,7 @@ func formatStatus(code int) string {
 	return strconv.Itoa(code)
 }
 
-// actionCommand is what an operator says is to become of some events.
+// actionCommand holds the flags of drm replay and drm drop, which apply an action to some of a webhook's events.
 type actionCommand struct {
 	*operator
 	action               webhook.Action
@@ -243,6 +245,7 @@ func newDrop(p process) *cobra.Command {
 	return cmd
 }
 
+// defineActionFlags adds the flags that drm replay and drm drop share.
 func (d *actionCommand) defineActionFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	d.defineFlags(f)
@@ -254,6 +257,7 @@ func (d *actionCommand) defineActionFlags(cmd *cobra.Command) {
 	f.DurationVar(&d.timeout, "timeout", 10*time.Second, "how long the holder may take; after that, what was asked is taken back")
 }
 
+// run parses the arguments and executes the action.
 func (d *actionCommand) run(_ *cobra.Command, args []string) error {
 	key, err := d.parseKeyOfKind(args[0], webhook.Kind, "deliver events")
 	if err != nil {
@@ -272,7 +276,7 @@ func (d *actionCommand) run(_ *cobra.Command, args []string) error {
 	})
 }
 
-// parseSelection is which events are meant.
+// parseSelection returns the events that the arguments and flags select. Exactly one way of selecting must be used.
 func (d *actionCommand) parseSelection(names []string) (c webhook.Choice, err error) {
 	c.Events = names
 	selectors := min(len(names), 1) + min(len(d.since)+len(d.until), 1)
@@ -292,7 +296,7 @@ func (d *actionCommand) parseSelection(names []string) (c webhook.Choice, err er
 	return c, err
 }
 
-// parseLogBound reads where in the log something begins or ends: a time, how long ago that was, or a position.
+// parseLogBound parses the value of --since or --until: a time, a duration before now, or a log position.
 func parseLogBound(flag, text string) (t time.Time, at *events.Position, err error) {
 	if text == "" {
 		return t, nil, nil
@@ -307,13 +311,14 @@ func parseLogBound(flag, text string) (t time.Time, at *events.Position, err err
 	return t, &position, nil
 }
 
-// actionResult is what was done, as it is printed.
+// actionResult is the output of drm replay and drm drop.
 type actionResult struct {
 	*webhook.Plan
 	Done int `json:"done"`
 }
 
-// execute has the holder do it.
+// execute plans the action and, unless this is a dry run, sends it to the webhook's holder and waits up to --timeout
+// for the result.
 func (d *actionCommand) execute(ctx context.Context, key cluster.Key, choice webhook.Choice) error {
 	h, err := d.readReport(ctx, key)
 	if err != nil {
@@ -341,7 +346,8 @@ func (d *actionCommand) execute(ctx context.Context, key cluster.Key, choice web
 	return errors.Join(d.printResult(actionResult{plan, n}), d.warnIfDisabled(key, plan), err)
 }
 
-// warnIfDisabled says that a replay has no effect yet. JSON output has the member "disabled" instead.
+// warnIfDisabled warns that a replay has no effect while the webhook is disabled. JSON output has the member "disabled"
+// instead.
 func (d *actionCommand) warnIfDisabled(key cluster.Key, p *webhook.Plan) error {
 	if p.Disabled == nil || d.action != webhook.Replay || d.output == "json" {
 		return nil
@@ -350,7 +356,8 @@ func (d *actionCommand) warnIfDisabled(key cluster.Key, p *webhook.Plan) error {
 	return err
 }
 
-// explainUnanswered says of an ask that was not done who holds the webhook and how that fares, or why nobody holds it.
+// explainUnanswered adds the webhook's current state and reason to err, the error of an operator request that no holder
+// carried out.
 func (o *operator) explainUnanswered(ctx context.Context, key cluster.Key, err error) error {
 	h, readErr := o.readReport(context.WithoutCancel(ctx), key)
 	if readErr != nil {
@@ -362,7 +369,7 @@ func (o *operator) explainUnanswered(ctx context.Context, key cluster.Key, err e
 	return err
 }
 
-// printPreview shows what would be done.
+// printPreview prints the plan of a dry run.
 func (d *actionCommand) printPreview(p *webhook.Plan) error {
 	if d.output == "json" {
 		return d.print(p, nil)
@@ -379,7 +386,7 @@ func (d *actionCommand) printPreview(p *webhook.Plan) error {
 	return err
 }
 
-// printResult says what was done.
+// printResult prints where the resources of a completed drain have gone.
 func (d *actionCommand) printResult(result actionResult) error {
 	if d.output == "json" {
 		return d.print(result, nil)
@@ -433,7 +440,8 @@ func newTest(p process) *cobra.Command {
 	return cmd
 }
 
-// sendTestEvent prints the receiver's answer, and returns an error unless the receiver took the event.
+// sendTestEvent requests the webhook's holder to send event, and prints the receiver's response. It returns an error
+// unless the receiver accepted the event.
 func (o *operator) sendTestEvent(ctx context.Context, key cluster.Key, event webhook.TestEvent, timeout time.Duration) error {
 	h, err := o.readReport(ctx, key)
 	if err != nil {

@@ -48,7 +48,7 @@ func newWorker(p process) *cobra.Command {
 	return cmd
 }
 
-// worker is the process that holds resources.
+// worker is the state of the process that holds a node's resources.
 type worker struct {
 	*nodeProcess
 	member *node.Node
@@ -56,12 +56,12 @@ type worker struct {
 	guard  *supervise.Pipe
 	listeners
 
-	leaving    context.Context // ends when the node is to leave
-	onOrphaned func()          // called when the supervisor is gone
+	leaving    context.Context // canceled to make the node leave the cluster
+	onOrphaned func()          // called when the supervisor has exited
 }
 
-// runWorker runs the worker until it is asked to end, by a signal or by the end of its supervisor. open opens the node
-// and adds its handlers.
+// runWorker runs the node until it has left the cluster, after a signal or the exit of its supervisor. open must open
+// the node and register its handlers.
 func runWorker(p process, s *settings, open func(*worker) error) (err error) {
 	n, err := newNodeProcess(p, s)
 	if err != nil {
@@ -78,7 +78,7 @@ func runWorker(p process, s *settings, open func(*worker) error) (err error) {
 	if err != nil {
 		return withExitCode(exitError, err)
 	}
-	guard.Tell(cluster.Guarded{}) // from now on signals do what they should, and the supervisor may pass them on
+	guard.Tell(cluster.Guarded{}) // signal handlers are installed, so the supervisor may start forwarding
 	leaving, drain := context.WithCancel(context.Background())
 	defer drain()
 	w := &worker{nodeProcess: n, gc: footprint.NewGCTuner(), guard: guard, leaving: leaving, onOrphaned: func() {}}
@@ -113,7 +113,7 @@ func (w *worker) openForKinds(stdout io.Writer) error {
 	return nil
 }
 
-// openNode opens the node as the flags say. The arguments are those of node.Config.
+// openNode opens the node from the flags. newGuard and stopGrace are passed on to node.Config.
 func (w *worker) openNode(newGuard func(*slog.Logger) func(cluster.Guarded), stopGrace time.Duration) error {
 	cfg, err := w.etcdConfig(w.log)
 	if err != nil {
@@ -139,7 +139,8 @@ func (w *worker) openNode(newGuard func(*slog.Logger) func(cluster.Guarded), sto
 	return err
 }
 
-// serve runs the node and the HTTP servers until the node has left. drain ends w.leaving.
+// serve runs the node and its HTTP servers, and handles signals, until the node has left the cluster. drain must cancel
+// w.leaving.
 func (w *worker) serve(signals <-chan os.Signal, supervisorGone <-chan struct{}, drain func()) error {
 	serving, stopServers := context.WithCancel(context.Background())
 	var servers sync.WaitGroup
@@ -148,7 +149,7 @@ func (w *worker) serve(signals <-chan os.Signal, supervisorGone <-chan struct{},
 	failed := make(chan error, 3)
 	servers.Go(func() { w.gc.Run(serving) })
 	if w.listener != nil {
-		files, _ := descriptors.Read() // the kinds tell when there is no limit to go by
+		files, _ := descriptors.Read() // the kinds report a limit that cannot be read
 		servers.Go(func() { failed <- w.member.Serve(serving, files.Listener(w.listener)) })
 	}
 	if w.probeListener != nil {
@@ -182,20 +183,20 @@ func (w *worker) serve(signals <-chan os.Signal, supervisorGone <-chan struct{},
 				continue
 			}
 			if stopRequests++; stopRequests == 2 {
-				servers.Go(func() { _ = w.member.Close() }) // stops everything at once; Run returns
+				servers.Go(func() { _ = w.member.Close() }) // stops all resources immediately, which makes Run return
 			}
 			drain()
 		}
 	}
 }
 
-// listeners is where a node is reached over HTTP.
+// listeners holds a node's HTTP listeners: one for the API, and one for health checks and metrics only.
 type listeners struct {
-	listener      net.Listener // nil: there is none
-	probeListener net.Listener // nil: there is none
+	listener      net.Listener // may be nil
+	probeListener net.Listener // may be nil
 }
 
-// openListeners begins to listen.
+// openListeners opens the listeners for --listen and --metrics-listen.
 func (w *worker) openListeners() (err error) {
 	if w.servesHTTP() {
 		w.listener, err = net.Listen("tcp", w.listen)
@@ -222,7 +223,8 @@ func (w *worker) closeListeners() {
 	}
 }
 
-// advertisedAddress is where others reach this node's HTTP server: where the operator says, else as far as can be told from here.
+// advertisedAddress returns the address at which other nodes reach this node's API, or "" if it has no listener.
+// --advertise takes precedence. Otherwise it is the listener's address, with the host name in place of a wildcard.
 func (w *worker) advertisedAddress() string {
 	if w.listener == nil {
 		return ""

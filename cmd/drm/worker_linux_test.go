@@ -14,8 +14,8 @@ import (
 	"github.com/drm-cluster/drm/test/certtest"
 )
 
-// A node that is told who may do what takes writes from nobody else, and lets Prometheus in at a door of its own. What
-// it was told by is kept from specs.
+// With access control, a node rejects unauthorized writes and serves metrics openly on a separate listener. Specs
+// cannot read the access control files.
 func TestPortIsGuarded(t *testing.T) {
 	t.Parallel()
 	ca := certtest.New(t, t.TempDir())
@@ -67,7 +67,7 @@ func TestPortIsGuarded(t *testing.T) {
 	}
 }
 
-// In Kubernetes a host name is known to nobody else: the operator says where a node is reached.
+// In Kubernetes other nodes cannot resolve the host name, so --advertise sets the address.
 func TestAddressForOtherNodes(t *testing.T) {
 	t.Parallel()
 	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")

@@ -20,33 +20,33 @@ import (
 	"github.com/drm-cluster/drm/internal/supervise"
 )
 
-// ErrWaitOver means that Exec.Wait has passed and the command was not started.
+// ErrWaitOver means that Exec.Wait has expired and the command was not started.
 var ErrWaitOver = errors.New("--wait is over")
 
-// SignalError means that a signal has ended the wait, and the command was not started.
+// SignalError means that a signal interrupted the wait, and the command was not started.
 type SignalError syscall.Signal
 
 func (e SignalError) Error() string { return syscall.Signal(e).String() }
 
-// maxLockAttempts is how often the lock is tried while etcd gives no result. With --once-in, no other machine would make up for
-// the run.
+// maxLockAttempts is how often TryLock is called while etcd returns errors. Retrying matters with --once-in, where no
+// other machine would make up for the run.
 const maxLockAttempts = 3
 
-// terminationSignals end the wait for the lock, and a schedule.
+// terminationSignals cancel the wait for the lock, and stop a schedule.
 var terminationSignals = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT}
 
-// Exec is the worker of drm exec. It takes over the signals of the process.
+// Exec is the worker of drm exec. It handles all signals of the process.
 type Exec struct {
 	Name string
 	Argv []string
-	// Wait bounds the wait for the lock, or with Schedule how late a run may begin.
+	// Wait limits the wait for the lock or, with Schedule, how late a run may start.
 	Wait time.Duration
 	// At most one of OnceIn and Schedule is set.
 	OnceIn   time.Duration
 	Schedule *schedule.Expression
 
 	Commands *supervise.Commands
-	// Ignored are the signals that drm was started to ignore, as by nohup. The command inherits that.
+	// Ignored lists the signals that were ignored when drm started, as under nohup. The command ignores them too.
 	Ignored []os.Signal
 	// Warn prints a line for the user at the terminal.
 	Warn func(string)
@@ -54,17 +54,18 @@ type Exec struct {
 	node       *node.Node
 	terminal   Terminal
 	signals    chan os.Signal
-	waiting    context.Context // ends when no further command may start
+	waiting    context.Context // canceled when no further command may start
 	cancelWait context.CancelCauseFunc
-	stopping   context.Context // ends when the grace period begins
+	stopping   context.Context // canceled when the grace period begins
 	stop       context.CancelFunc
 
-	mu      sync.Mutex // orders signals and starts
+	mu      sync.Mutex // serializes signal handling with command starts
 	running *supervise.Command
 }
 
-// CatchSignals handles signals for the rest of the process's life, beginning with those already in the channel. It must
-// precede Run. The closing of supervisorGone counts as two SIGTERMs: whoever killed that process meant the command.
+// CatchSignals handles signals until the process exits, starting with those already in the channel. It must be called
+// before Run. When supervisorGone closes, it acts as on two SIGTERMs, because killing the supervisor is meant to stop
+// the command.
 func (e *Exec) CatchSignals(signals chan os.Signal, supervisorGone <-chan struct{}) {
 	e.terminal, e.signals = OpenTerminal(os.Getppid()), signals
 	signal.Notify(e.signals, supervise.WrapperSignals()...)
@@ -85,10 +86,12 @@ func (e *Exec) CatchSignals(signals chan os.Signal, supervisorGone <-chan struct
 	}()
 }
 
+// handleSignal refuses SIGTSTP, starts the grace period on the first SIGTERM and cuts it short on the second. It
+// forwards all other signals, and the second SIGTERM, to the running command.
 func (e *Exec) handleSignal(s syscall.Signal) {
 	if s == syscall.SIGTSTP {
 		if e.terminal.job > 1 {
-			_ = syscall.Kill(-e.terminal.job, syscall.SIGCONT) // the rest of a pipeline
+			_ = syscall.Kill(-e.terminal.job, syscall.SIGCONT) // resume the rest of the pipeline
 		}
 		e.Warn(suspendRefusal)
 		return
@@ -110,8 +113,8 @@ func (e *Exec) handleSignal(s syscall.Signal) {
 	}
 }
 
-// Run runs the command under the lock of n. The error matches drm.ErrFenced if the lock was lost. Otherwise it may be
-// an ExitError, *StartError, SignalError, drm.ErrLocked, ErrWaitOver, or an error of etcd.
+// Run runs the command under a lock of node n. The error matches drm.ErrFenced if the lock was lost. Otherwise it may
+// be an ExitError, *StartError, SignalError, drm.ErrLocked, ErrWaitOver, or an etcd error.
 func (e *Exec) Run(n *node.Node) error {
 	e.node = n
 	if e.Schedule != nil {
@@ -131,7 +134,7 @@ func (e *Exec) Run(n *node.Node) error {
 	return e.runLocked(e.Wait - time.Since(began))
 }
 
-// runLocked waits for the lock and runs the command once.
+// runLocked waits up to wait for the lock, and runs the command once.
 func (e *Exec) runLocked(wait time.Duration) (err error) {
 	locks, called := (*drm.Node)(e.node), false
 	run := func(ctx context.Context, _ int64) error {
@@ -144,7 +147,7 @@ func (e *Exec) runLocked(wait time.Duration) (err error) {
 	if wait > 0 {
 		ctx, cancel := context.WithTimeoutCause(e.waiting, wait, ErrWaitOver)
 		defer cancel()
-		// A wait that was too short for etcd to answer must not be worse than no wait.
+		// If the wait was too short for etcd to respond, fall through to TryLock, as if there were no wait.
 		if err = locks.Lock(ctx, e.Name, run); decided() || wait >= time.Second {
 			return err
 		}
@@ -157,6 +160,7 @@ func (e *Exec) runLocked(wait time.Duration) (err error) {
 	return err
 }
 
+// runScheduled runs the command for the scheduled time due. Ctrl-C during the run stops the schedule.
 func (e *Exec) runScheduled(ctx context.Context, due time.Time) error {
 	err := e.runCommand(ctx, "DRM_SCHEDULED="+due.Format(time.RFC3339))
 	if errors.Is(err, ExitError(syscall.SIGINT)) && e.terminal.InForeground() { // Ctrl-C, while the run had the terminal
@@ -168,12 +172,13 @@ func (e *Exec) runScheduled(ctx context.Context, due time.Time) error {
 	return err
 }
 
-// runCommand runs the command until nothing of it is left. ctx only carries the lock.
+// runCommand runs the command, and returns when it and all of its descendants have exited. ctx is used only to find the
+// lock.
 func (e *Exec) runCommand(ctx context.Context, variables ...string) error {
 	lock := e.node.Control().EnclosingLock(ctx, e.Name)
 	epoch := fmt.Sprint("DRM_EPOCH=", lock.Epoch)
 	cmd := newCmd(e.Argv, append(variables, epoch)...)
-	if e.Schedule == nil && e.terminal.setForegroundAtStart(cmd) { // Ctrl-C must end a schedule, not only one run
+	if e.Schedule == nil && e.terminal.setForegroundAtStart(cmd) { // with a schedule, Ctrl-C must reach drm to stop it
 		defer e.terminal.Reclaim()
 	}
 	var status syscall.WaitStatus
@@ -195,7 +200,7 @@ func (e *Exec) runCommand(ctx context.Context, variables ...string) error {
 	return err
 }
 
-// start starts cmd unless a signal has come.
+// start starts cmd, unless a termination signal has arrived.
 func (e *Exec) start(held context.Context, cmd *exec.Cmd, tag string) (_ *supervise.Command, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -210,7 +215,7 @@ func (e *Exec) start(held context.Context, cmd *exec.Cmd, tag string) (_ *superv
 	return e.running, nil
 }
 
-// LostError means that the command was ended because its lock was lost.
+// LostError means that the command was stopped because its lock was lost.
 type LostError struct {
 	Name  string
 	Cause error

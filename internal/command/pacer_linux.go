@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// startsPerCPU is how many more runnable threads a burst of starts may add for each processor without a delay.
+	// startsPerCPU is how many runnable threads per CPU a burst of starts may add without being delayed.
 	startsPerCPU = 4
 	// Each runnable thread beyond that delays the next start by delayPerThread, up to maxStartDelay.
 	delayPerThread   = 10 * time.Millisecond
@@ -22,25 +22,25 @@ const (
 	loadPollInterval = 4 * time.Millisecond
 	// burstGap is the time without a start after which a new burst begins.
 	burstGap = time.Second
-	// A start that is delayed for recountAfter makes the pacer count the commands' own threads, which is expensive. That
-	// happens at most once in burstGap.
+	// recountDelay is how long a start is delayed before the pacer counts the commands' own threads. Counting is
+	// expensive, and happens at most once per burstGap.
 	recountDelay = 50 * time.Millisecond
 )
 
-// pacer starts few processes at a time. Hundreds of interpreters that start together would leave the worker no
-// processor time to renew its leases. Commands don't report that they are ready, so the pacer goes by the length of the
-// kernel's run queue. The zero value is ready for use.
+// pacer limits the rate of process starts. Hundreds of interpreters that start together would leave the worker no CPU
+// time to renew its leases. Commands don't report readiness, so the pacer uses the length of the kernel's run queue.
+// The zero value is ready for use.
 type pacer struct {
 	once sync.Once
-	sem  chan struct{} // a semaphore, which guards the fields below
+	sem  chan struct{} // semaphore of size 1 that guards the fields below
 
 	lastStartAt time.Time
 	lastCountAt time.Time
-	baseline    int // the runnable threads that are not due to this burst
+	baseline    int // runnable threads that this burst did not cause
 }
 
-// admit calls start when it is the caller's turn and the machine has room, unless ctx ends first. isOwn reports
-// whether a process belongs to a command.
+// admit waits for the caller's turn and for spare CPU capacity, and then calls start. It returns early if ctx ends.
+// isOwn reports whether a process belongs to a command.
 func (p *pacer) admit(ctx context.Context, isOwn func(pid int) bool, start func() error) error {
 	p.once.Do(func() { p.sem = make(chan struct{}, 1) })
 	select {
@@ -53,11 +53,13 @@ func (p *pacer) admit(ctx context.Context, isOwn func(pid int) bool, start func(
 			p.lastStartAt = time.Now()
 			return start()
 		}
-		_ = times.Pause(ctx, loadPollInterval) // the loop looks at ctx
+		_ = times.Pause(ctx, loadPollInterval) // the loop condition checks ctx
 	}
 	return ctx.Err()
 }
 
+// hasRoom updates the baseline, and reports whether the last start is long enough ago for the given number of runnable
+// threads.
 func (p *pacer) hasRoom(runnable int, countOwn func() int) bool {
 	waited := time.Since(p.lastStartAt)
 	if waited >= burstGap || runnable < p.baseline {
@@ -69,7 +71,7 @@ func (p *pacer) hasRoom(runnable int, countOwn func() int) bool {
 	return waited >= min(time.Duration(excess)*delayPerThread, maxStartDelay)
 }
 
-// countRunnable returns the number of threads that run or wait for a processor, or 0 if that is unknown.
+// countRunnable returns the number of threads that are running or waiting for a CPU, or 0 if it is unknown.
 func countRunnable() (n int) {
 	var average float64
 	line, _ := os.ReadFile("/proc/loadavg")
@@ -77,7 +79,7 @@ func countRunnable() (n int) {
 	return n
 }
 
-// countRunnableOf is countRunnable for the processes that match.
+// countRunnableOf returns the number of runnable threads in the processes for which matches returns true.
 func countRunnableOf(matches func(pid int) bool) (n int) {
 	entries, _ := os.ReadDir("/proc")
 	for _, entry := range entries {

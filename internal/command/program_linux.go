@@ -18,7 +18,7 @@ import (
 // newCmd returns a command with the streams and environment of this process, plus the given variables.
 func newCmd(argv []string, variables ...string) *exec.Cmd {
 	cmd := exec.Command(argv[0], argv[1:]...)
-	if errors.Is(cmd.Err, exec.ErrDot) { // a shell obeys a relative directory in PATH too
+	if errors.Is(cmd.Err, exec.ErrDot) { // allow a relative directory in PATH, as a shell does
 		cmd.Err = nil
 	}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
@@ -46,27 +46,28 @@ func Check(program string) error {
 	return &StartError{program, fmt.Errorf("interpreter %q: %w", interpreter, err)}
 }
 
-// shebang matches the interpreter of a script as the kernel reads it, within the first maxShebang bytes.
+// shebang matches the interpreter of a script as the kernel parses it, within the first maxShebang bytes.
 var shebang = regexp.MustCompile(`^#![ \t]*([^ \t\n\x00]+)[ \t\n\x00]`)
 
 const maxShebang = 256
 
 // readInterpreter returns the interpreter in the #! line of a file, or "" if there is none or the file is unreadable.
 func readInterpreter(path string) string {
-	file, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // it may be a FIFO
+	file, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // the file may be a FIFO
 	if err != nil {
 		return ""
 	}
 	defer file.Close()
 	head := make([]byte, maxShebang) // padded with NUL, as in the kernel
-	_, _ = file.ReadAt(head, 0)      // a short file is no error
+	_, _ = file.ReadAt(head, 0)      // a short file is not an error
 	if match := shebang.FindSubmatch(head); match != nil {
 		return string(match[1])
 	}
 	return ""
 }
 
-// newStartError explains why program did not start. For a script, the kernel's error doesn't name the interpreter.
+// newStartError returns a *StartError for program. It prefers the result of Check to cause, because the kernel's error
+// for a script doesn't name the missing interpreter.
 func newStartError(program string, cause error) error {
 	return cmp.Or[error](Check(program), &StartError{program, cause})
 }
@@ -95,7 +96,8 @@ func (e *StartError) Missing() bool {
 	return errors.Is(e.cause, exec.ErrNotFound) || errors.Is(e.cause, fs.ErrNotExist)
 }
 
-// NotHere makes the cluster try the resource on another node at once: see cluster.IsNotHere.
+// NotHere reports whether the failure is specific to this machine. The cluster then tries another node immediately; see
+// cluster.IsNotHere.
 func (e *StartError) NotHere() bool { return e.Missing() || errors.Is(e.cause, fs.ErrPermission) }
 
 // ExitError is the status of a command that did not exit with 0.
@@ -109,11 +111,12 @@ func (e ExitError) Error() string {
 	return fmt.Sprintf("exit code %d", status.ExitStatus())
 }
 
-// mergeWindow is the time within which several SIGTERMs are one request.
+// mergeWindow is the period within which several SIGTERMs count as one.
 const mergeWindow = 250 * time.Millisecond
 
-// MergeTerms relays signals until in is closed, and drops each SIGTERM that closely follows another. pkill, timeout and
-// systemd signal several processes of drm, so one request may arrive twice. It must not end the grace period.
+// MergeTerms relays signals until in is closed, and drops each SIGTERM within mergeWindow of the last one. pkill,
+// timeout and systemd signal several of drm's processes, so one request may arrive twice. The duplicate must not cut
+// the grace period short.
 func MergeTerms(in <-chan os.Signal) chan os.Signal {
 	out := make(chan os.Signal, cap(in))
 	go func() {

@@ -23,8 +23,8 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// pipe carries output from a command to the worker. Its end of file comes from finish, because the writing end may stay
-// open in a process that is no descendant, such as a shared ssh connection.
+// pipe carries output from a command to the worker. Its reader gets EOF only through finish, because the write end may
+// stay open in a process that is not a descendant, such as a shared ssh connection.
 type pipe struct{ reader, writer *os.File }
 
 func openPipe() (*pipe, error) {
@@ -35,8 +35,8 @@ func openPipe() (*pipe, error) {
 	return &pipe{reader, writer}, nil
 }
 
-// path returns a name for the writing end. Unlike /dev/fd/N, it also works in a descendant that has closed or reused
-// its descriptors; unlike a FIFO, it needs no writable directory and no cleanup.
+// path returns a file name for the write end. Unlike /dev/fd/N, it also works in a descendant that has closed or reused
+// its descriptors. Unlike a FIFO, it needs no writable directory and no cleanup.
 func (p *pipe) path() string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), p.writer.Fd()) }
 
 // isFull reports whether a write would block.
@@ -60,7 +60,7 @@ func (p *pipe) Read(b []byte) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	_ = raw.Control(func(fd uintptr) { n, _ = unix.Read(int(fd), b) }) // the descriptor doesn't block
+	_ = raw.Control(func(fd uintptr) { n, _ = unix.Read(int(fd), b) }) // the descriptor is non-blocking
 	if n <= 0 {
 		return 0, io.EOF
 	}
@@ -78,7 +78,7 @@ const (
 	maxCursorBytes = 1 << 20
 	saveTimeout    = 10 * time.Second
 
-	// A command that floods $DRM_SAVE must use up neither the worker's processor time nor etcd's space.
+	// Rate limits, so that a command that floods $DRM_SAVE exhausts neither the worker's CPU nor etcd's space.
 	readBytesPerSecond = 2 << 20
 	saveBytesPerSecond = 64 << 10
 	minReadInterval    = time.Millisecond
@@ -90,9 +90,9 @@ var (
 	errNotAnObject    = errors.New("a value is not an object")
 )
 
-// saveCursors saves the objects that arrive on from, one write at a time and always the newest. It returns when from is
-// finished and the last object is saved, or the right has ended. It calls onSave with the result of each write, and stop
-// after invalid input.
+// saveCursors saves the JSON objects that it reads from from. Only one write is in flight, and older unsaved values are
+// skipped. It returns when the input has ended and the last object is saved, or when held ends with the claim. It calls
+// onSave with the result of each write, and stop after invalid input.
 func saveCursors(held context.Context, r *drm.Resource, from io.Reader, onSave func(error), stop func()) error {
 	newest := make(chan json.RawMessage, 1)
 	reading, endReading := context.WithCancel(held)
@@ -125,14 +125,15 @@ func saveCursors(held context.Context, r *drm.Resource, from io.Reader, onSave f
 	return cmp.Or(w.err, readErr)
 }
 
-// cursorWriter saves values, and skips one that is saved already.
+// cursorWriter saves cursors, and skips a value that equals the last one saved.
 type cursorWriter struct {
 	resource *drm.Resource
 	onSave   func(error)
-	value    json.RawMessage // of the last attempt
+	value    json.RawMessage // value of the last attempt
 	err      error
 }
 
+// save writes value and passes the result to onSave, unless the write was fenced.
 func (w *cursorWriter) save(ctx context.Context, value json.RawMessage) {
 	if w.err == nil && bytes.Equal(value, w.value) {
 		return
@@ -146,7 +147,8 @@ func (w *cursorWriter) save(ctx context.Context, value json.RawMessage) {
 	w.value, w.err = value, err
 }
 
-// readCursors calls each for every JSON object in from. It stops at anything else.
+// readCursors calls each for every JSON object in from. It returns an error at any other value, or at one larger than
+// maxCursorBytes.
 func readCursors(from io.Reader, each func(json.RawMessage)) error {
 	limited := &io.LimitedReader{R: from, N: maxCursorBytes}
 	decoder := json.NewDecoder(limited)
@@ -190,11 +192,12 @@ func (r pacedReader) Read(b []byte) (int, error) {
 }
 
 const (
-	// maxLineBytes is how much of a line is kept. It is the beginning, which masking needs to recognise a secret.
+	// maxLineBytes is how much of a line is retained. The start is kept, because masking needs it to recognise a
+	// secret.
 	maxLineBytes = 4096
 	// shownLineLength is how much of the masked line goes into the status.
 	shownLineLength = 300
-	// stderrTimeout is how long the end of a run waits for a standard error that blocks.
+	// stderrTimeout is how long a finished run waits for a blocked standard error.
 	stderrTimeout = time.Second
 )
 
@@ -203,7 +206,7 @@ var (
 	anyURL     = regexp.MustCompile(`[A-Za-z][\w+.-]*://[^\s"]*[^\s"'),.:]`)
 )
 
-// stderrRelay copies a command's standard error and keeps the last line that is not blank.
+// stderrRelay copies a command's standard error, and remembers the last line that is not blank.
 type stderrRelay struct {
 	to   io.Writer
 	done chan struct{}
@@ -213,7 +216,7 @@ type stderrRelay struct {
 	exception     []byte // the last line that begins with a name such as TypeError
 }
 
-// relayStderr copies from in the background, and closes it at its end.
+// relayStderr starts a goroutine that copies from to to, and closes from at EOF.
 func relayStderr(from *pipe, to io.Writer) *stderrRelay {
 	r := &stderrRelay{to: to, done: make(chan struct{})}
 	go func() {
@@ -224,7 +227,7 @@ func relayStderr(from *pipe, to io.Writer) *stderrRelay {
 	return r
 }
 
-// Write implements io.Writer. A closed log is no error: it must not end the command.
+// Write implements io.Writer. It ignores write errors, because a closed log must not terminate the command.
 func (r *stderrRelay) Write(b []byte) (int, error) {
 	r.mu.Lock()
 	for line := range bytes.Lines(b) {
@@ -244,8 +247,8 @@ func (r *stderrRelay) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// awaitLastLine waits briefly for the end of the output, and returns its last line without secrets. savePath is the value
-// of $DRM_SAVE, which would otherwise be masked.
+// awaitLastLine waits up to stderrTimeout for the end of the output, and returns its last line with secrets masked.
+// savePath is the value of $DRM_SAVE, which would otherwise be masked too.
 func (r *stderrRelay) awaitLastLine(ctx context.Context, savePath string) string {
 	select {
 	case <-r.done:
@@ -255,7 +258,8 @@ func (r *stderrRelay) awaitLastLine(ctx context.Context, savePath string) string
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	line := string(r.last)
-	if strings.HasPrefix(line, "Node.js v") && r.exception != nil { // Node prints that after every uncaught exception
+	// Node.js prints its version after every uncaught exception
+	if strings.HasPrefix(line, "Node.js v") && r.exception != nil {
 		line = string(r.exception)
 	}
 	line = colourCode.ReplaceAllString(strings.ToValidUTF8(line, ""), "")

@@ -55,7 +55,7 @@ func FuzzCommandOutput(f *testing.F) {
 	})
 }
 
-// The pipe's writing end stays open, as when a process outside the command has it.
+// The pipe's write end stays open, as it does when a process outside the command holds it.
 func TestRelayKeepsTheLastLine(t *testing.T) {
 	for output, want := range map[string]string{
 		"first\nlast\r\n\n":                          "last",

@@ -13,22 +13,24 @@ import (
 )
 
 const (
-	// foregroundPollInterval is how often a command that waits for the terminal looks whether drm has got the foreground.
+	// foregroundPollInterval is how often drm checks whether it is in the foreground while a command waits for the
+	// terminal.
 	foregroundPollInterval = 200 * time.Millisecond
 
 	suspendRefusal = "drm exec can't be suspended, because every other machine would wait for it; Ctrl-C ends the command"
 )
 
-// Terminal lends the foreground of the controlling terminal to a command. The process must ignore SIGTTOU.
+// Terminal moves the foreground of the controlling terminal between drm and a command. The process must ignore SIGTTOU.
 type Terminal struct {
-	fd  int // -1 if there is no terminal, so that every request fails
-	job int // the process group that the shell knows: the supervisor's
+	fd  int // -1 if there is no terminal, so that every ioctl fails
+	job int // the supervisor's process group, which is the shell's job
 }
 
-// OpenTerminal returns the terminal of the drm exec whose supervisor has the given pid. It stays open.
+// OpenTerminal opens the controlling terminal for the drm exec whose supervisor has the given pid. The terminal is
+// never closed.
 func OpenTerminal(supervisor int) Terminal {
 	fd, _ := unix.Open("/dev/tty", unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
-	job, _ := unix.Getpgid(supervisor) // -1, which no terminal has in the foreground, if the supervisor is gone
+	job, _ := unix.Getpgid(supervisor) // -1, which is never in the foreground, if the supervisor has exited
 	return Terminal{fd, job}
 }
 
@@ -38,10 +40,10 @@ func foregroundOf(fd int) int {
 	return int(group)
 }
 
-// InForeground reports whether drm has the foreground.
+// InForeground reports whether drm's process group is in the foreground.
 func (t Terminal) InForeground() bool { return t.job > 0 && foregroundOf(t.fd) == t.job }
 
-// SharedWithParent reports whether drm has the foreground of a terminal that its parent process is on too.
+// SharedWithParent reports whether drm is in the foreground of a terminal that its parent process uses too.
 func (t Terminal) SharedWithParent() bool {
 	session, _ := unix.Getsid(0)
 	return t.InForeground() && session != unix.Getpid()
@@ -51,22 +53,23 @@ func (t Terminal) setForeground(group int) {
 	_ = unix.IoctlSetPointerInt(t.fd, unix.TIOCSPGRP, group) // fails if the group or the terminal is gone
 }
 
-// Reclaim gives the foreground back to drm if the group that has it no longer exists.
+// Reclaim moves drm back to the foreground if the current foreground process group no longer exists.
 func (t Terminal) Reclaim() {
 	if group := foregroundOf(t.fd); group > 1 && errors.Is(unix.Kill(-group, 0), unix.ESRCH) {
 		t.setForeground(t.job)
 	}
 }
 
-// setForegroundAtStart makes cmd start in the foreground, and reports true, if drm has the foreground and is not in a pipeline.
+// setForegroundAtStart makes cmd start in the foreground if drm is in the foreground and not in a pipeline. It reports
+// whether it did.
 func (t Terminal) setForegroundAtStart(cmd *exec.Cmd) bool {
 	lend := t.InForeground() && foregroundOf(unix.Stdin) == t.job && foregroundOf(unix.Stdout) == t.job
 	cmd.SysProcAttr = &syscall.SysProcAttr{Foreground: lend, Ctty: t.fd}
 	return lend
 }
 
-// keepRunning continues c whenever the terminal suspends it, until ctx ends. A command that needs the foreground gets
-// it as soon as drm has it.
+// keepRunning resumes c whenever the terminal suspends it, until ctx ends. A command that needs the terminal is moved
+// to the foreground as soon as drm is there.
 func (t Terminal) keepRunning(ctx context.Context, c *supervise.Command, warn func(string)) {
 	for lent := false; ; c.Signal(unix.SIGCONT) {
 		s, ok := t.awaitSuspension(ctx, c)
@@ -85,8 +88,9 @@ func (t Terminal) keepRunning(ctx context.Context, c *supervise.Command, warn fu
 	}
 }
 
-// awaitSuspension returns the signal with which the terminal has suspended c. SIGSTOP counts only in the foreground,
-// where editors raise it after Ctrl-Z; otherwise it is an operator's.
+// awaitSuspension waits until the terminal suspends c, and returns the signal, or false if ctx ends first. SIGSTOP
+// counts only in the foreground, where editors raise it after Ctrl-Z. In the background it comes from an operator, and
+// is respected.
 func (t Terminal) awaitSuspension(ctx context.Context, c *supervise.Command) (syscall.Signal, bool) {
 	for {
 		select {
@@ -100,7 +104,7 @@ func (t Terminal) awaitSuspension(ctx context.Context, c *supervise.Command) (sy
 	}
 }
 
-// awaitForeground waits until drm or c has the foreground. It returns false if ctx ends first.
+// awaitForeground waits until drm or c is in the foreground. It returns false if ctx ends first.
 func (t Terminal) awaitForeground(ctx context.Context, c *supervise.Command, warn func(string)) bool {
 	for i := 0; !t.InForeground() && foregroundOf(t.fd) != c.Group(); i++ {
 		if i == 0 {

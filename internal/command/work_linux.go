@@ -23,7 +23,7 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-// exitPermanent is the exit code of a command that is not to be retried: EX_CONFIG of sysexits.h.
+// exitPermanent is the exit code with which a command reports a permanent failure: EX_CONFIG of sysexits.h.
 const exitPermanent = 78
 
 // Work is the handler of drm work: it runs one process for each resource.
@@ -31,7 +31,7 @@ type Work struct {
 	Argv     []string
 	Node     *node.Node
 	Commands *supervise.Commands
-	// Leaving is closed when the node has been asked to leave.
+	// Leaving is closed when the node starts to leave the cluster.
 	Leaving <-chan struct{}
 
 	pacer pacer
@@ -45,7 +45,8 @@ type input struct {
 	Saved json.RawMessage `json:"saved"`
 }
 
-// Hold implements drm.Handler.
+// Hold implements drm.Handler. It runs the command for r, saves the cursors that the command writes, and returns when
+// the command and its descendants have exited.
 func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
 	in := input{ID: r.ID, Epoch: r.Epoch, Spec: text.OrBytes(r.Spec)}
 	if err := r.Load(ctx, cursorName, &in.Saved); err != nil {
@@ -74,7 +75,7 @@ func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
 	p.stderr.finish()
 	lastLine, saveErr := stderr.awaitLastLine(cluster.RightOf(ctx), p.saves.path()), <-saved
 	if errors.Is(saveErr, io.ErrUnexpectedEOF) && (status != 0 || ctx.Err() != nil) {
-		saveErr = nil // the command was ended in the middle of a write
+		saveErr = nil // the command was stopped in the middle of a write
 	}
 	return cmp.Or(saveErr, w.classifyExit(ctx, status, lastLine))
 }
@@ -85,6 +86,7 @@ type process struct {
 	saves, stderr *pipe
 }
 
+// start starts the command for r, with in on its standard input and new pipes for $DRM_SAVE and standard error.
 func (w *Work) start(ctx context.Context, r *drm.Resource, in input) (_ *process, err error) {
 	stdin, err := openInput(in)
 	if err != nil {
@@ -114,7 +116,8 @@ func (w *Work) start(ctx context.Context, r *drm.Resource, in input) (_ *process
 	return p, nil
 }
 
-// openInput returns a file in memory with in as its only line. Unlike a pipe, it needs no reader.
+// openInput returns an in-memory file that contains in as one line of JSON. Unlike a pipe, it does not block if the
+// command never reads it.
 func openInput(in input) (*os.File, error) {
 	fd, err := unix.MemfdCreate("drm-resource", unix.MFD_CLOEXEC)
 	if err != nil {
@@ -129,10 +132,11 @@ func openInput(in input) (*os.File, error) {
 	return file, nil
 }
 
-// classifyExit turns the status of a command into the result of Hold.
+// classifyExit converts a command's wait status to the result of Hold. lastLine is appended to the error.
 func (w *Work) classifyExit(ctx context.Context, status syscall.WaitStatus, lastLine string) error {
 	if status == 0 || supervise.ExitCode(status) == 128+int(unix.SIGTERM) {
-		// A system that shuts down sends SIGTERM to drm and the command together. The work is neither done nor failed.
+		// At system shutdown, drm and the command get SIGTERM together. The work is then neither done nor failed, so
+		// wait briefly for drm's own signal.
 		select {
 		case <-w.Leaving:
 			<-ctx.Done()
@@ -158,17 +162,19 @@ func (w *Work) classifyExit(ctx context.Context, status syscall.WaitStatus, last
 
 const (
 	monitorInterval = time.Second
-	// floodChecks is how many checks in a row must find $DRM_SAVE full. One large cursor fills it for less than a second.
+	// floodChecks is how many consecutive checks must find $DRM_SAVE full to report a flood. One large cursor fills the
+	// pipe for less than a second.
 	floodChecks = 3
 )
 
 var errFlood = errors.New("the command writes to $DRM_SAVE faster than drm reads, and its writes block; save less often")
 
-// monitor reports why a running command makes no progress. It is the only caller of Resource.Report.
+// monitor reports a running command that is suspended, throttled or unable to save its cursor. It is the only caller of
+// Resource.Report.
 type monitor struct {
 	process *process
 	report  func(state string, err error)
-	saveErr atomic.Pointer[error] // the result of the latest write of a cursor
+	saveErr atomic.Pointer[error] // result of the latest cursor write
 
 	suspendedBy syscall.Signal
 	fullChecks  int
@@ -176,7 +182,7 @@ type monitor struct {
 
 func (m *monitor) recordSave(err error) { m.saveErr.Store(&err) }
 
-// run reports each change of the command's condition until ctx ends.
+// run checks the command every monitorInterval and reports each change, until ctx ends.
 func (m *monitor) run(ctx context.Context) {
 	var reported string // the text of the error
 	for tick := time.Tick(monitorInterval); ; {
@@ -198,6 +204,7 @@ func (m *monitor) run(ctx context.Context) {
 	}
 }
 
+// checkProcess returns the state to report for the command, and an error that describes its problem, if any.
 func (m *monitor) checkProcess() (state string, err error) {
 	if m.suspendedBy != 0 && m.process.WasContinued() {
 		m.suspendedBy = 0

@@ -16,46 +16,46 @@ import (
 	"github.com/drm-cluster/drm/resources/websocket"
 )
 
-// board shows who holds what in a dev cluster, and what a crash cost. It hears from two sides: from the nodes' logs
-// who runs a resource, and from the feed, which stands for the outside world, which sockets are open. It belongs
-// to the dev loop.
+// board shows which node holds each resource of a dev cluster, and the downtime after a crash. It combines two sources:
+// the nodes' logs show who runs a resource, and the feed shows which sockets are really open. Only the goroutine of
+// devCluster.run may use it.
 type board struct {
 	screen         *term.Screen
 	feed           *feed
 	nodes          []string
-	external       []string // nodes that were started beside drm dev
+	external       []string // nodes that drm dev did not start
 	pids           func(node string) (worker, supervisor int)
-	restartAt      map[string]time.Time // nodes that have ended, and when they are to be back
+	restartAt      map[string]time.Time // nodes that have exited, with the time of their restart
 	resources      map[cluster.Key]*resourceState
 	crashes        []crash
-	moves          []move // recent ones that no crash summary has counted
-	doubleConnects int    // how often the feed saw two sockets of one resource
+	moves          []move // recent moves that no crash summary has counted
+	doubleConnects int    // times that the feed saw two sockets for one resource
 	changedAt      time.Time
-	summaryPrinted bool // the summary, since the last change
-	visible        bool // the banner is out
-	stopping       bool // nothing is told any more
+	summaryPrinted bool // since the last change
+	visible        bool // the banner has been printed
+	stopping       bool // shutting down: moves are no longer printed
 }
 
-// resourceState is one resource.
+// resourceState is the board's record of one resource.
 type resourceState struct {
 	key                 cluster.Key
-	tracked             bool // its sockets go to the feed
+	tracked             bool // the resource connects to the feed
 	node, from          string
-	external            bool // node is one of the others
+	external            bool // node is an external node
 	epoch, printedEpoch int
 	reason, gap         string
-	sockets             int // open at the feed
+	sockets             int // number of open connections to the feed
 	socketEpoch         int
 	openedAt, lostAt    time.Time
 }
 
-// crash is a node that ended; its summary is due when all that it held is open elsewhere.
+// crash records a node's exit. It is summarized once all of the node's sockets are open on other nodes.
 type crash struct {
 	node string
 	at   time.Time
 }
 
-// move is a followed resource whose socket has been opened under a new claim.
+// move records that the socket of a tracked resource was reopened under a new claim.
 type move struct {
 	from, reason       string
 	closedAt, openedAt time.Time
@@ -65,22 +65,23 @@ func newBoard(s *term.Screen, f *feed, nodes []string, pids func(node string) (w
 	return &board{screen: s, feed: f, nodes: nodes, pids: pids, restartAt: map[string]time.Time{}, resources: map[cluster.Key]*resourceState{}}
 }
 
-// show begins to show the state below the lines.
+// show starts displaying the cluster's state in the screen's footer.
 func (b *board) show() {
 	b.visible = true
 	b.screen.Footer = b.footer
 	b.screen.Refresh()
 }
 
-// hide ends that, and what else is told of single resources: everything is about to be let go.
+// hide stops updating the footer and printing moves. It is called at shutdown, when all resources are released.
 func (b *board) hide() {
 	b.visible, b.stopping = false, true
 	b.screen.Leave()
 }
 
-// trackSockets says that the sockets of a resource go to the feed.
+// trackSockets records that a resource connects to the feed.
 func (b *board) trackSockets(key cluster.Key) { b.ensureResource(key).tracked = true }
 
+// ensureResource returns the record for key, and creates it if necessary.
 func (b *board) ensureResource(key cluster.Key) *resourceState {
 	h := b.resources[key]
 	if h == nil {
@@ -90,8 +91,7 @@ func (b *board) ensureResource(key cluster.Key) *resourceState {
 	return h
 }
 
-// handleStarted takes a node's word that it runs a resource now. What nodes put for themselves is not shown, here as in
-// drm get.
+// handleStarted processes a node's log record that it has started a resource. As in drm get, trim/topics is not shown.
 func (b *board) handleStarted(l nodeLine) {
 	if l.resource() == trim.Key {
 		return
@@ -106,7 +106,8 @@ func (b *board) handleStarted(l nodeLine) {
 	b.printMove(h)
 }
 
-// handleStopped takes a node's word that it runs a resource no more; who took it over may have said so before.
+// handleStopped processes a node's log record that it has stopped a resource. The record is ignored if the next
+// holder's start was seen first.
 func (b *board) handleStopped(l nodeLine) {
 	h := b.resources[l.resource()]
 	if h == nil || h.node != l.node.name || h.epoch != l.intField("epoch") {
@@ -120,7 +121,7 @@ func (b *board) handleStopped(l nodeLine) {
 	b.markChanged()
 }
 
-// handleSocket takes what the feed saw.
+// handleSocket processes a connection event from the feed, and reports a resource that has two open sockets.
 func (b *board) handleSocket(e feedEvent) {
 	h := b.ensureResource(cluster.Key{Kind: websocket.Kind, ID: e.id})
 	if !e.open {
@@ -139,8 +140,8 @@ func (b *board) handleSocket(e feedEvent) {
 	b.printMove(h)
 }
 
-// printMove prints a line about a resource that has changed hands: once, when its node and, if it is followed, the
-// feed have told of the same epoch.
+// printMove prints one line for each new claim. For a tracked resource, it waits until the node's log and the feed have
+// both reported the same epoch.
 func (b *board) printMove(h *resourceState) {
 	if b.stopping || h.epoch == 0 || h.epoch == h.printedEpoch || h.tracked && h.socketEpoch != h.epoch {
 		return
@@ -162,19 +163,20 @@ func (b *board) printMove(h *resourceState) {
 	b.screen.Print("%s  %s  %s  (epoch %d)", timestamp(), h.key, text, h.epoch)
 }
 
-// recordExit notes that a node has ended.
+// recordExit records that a node has exited and will be restarted after backIn.
 func (b *board) recordExit(node string, backIn time.Duration) {
 	b.restartAt[node] = time.Now().Add(backIn)
 	b.crashes = append(b.crashes, crash{node, time.Now()})
 	b.markChanged()
 }
 
-// recordRestart notes that a node runs again.
+// recordRestart records that a node is running again.
 func (b *board) recordRestart(node string) {
 	delete(b.restartAt, node)
 	b.markChanged()
 }
 
+// markChanged redraws the footer, and schedules a new summary.
 func (b *board) markChanged() {
 	b.changedAt, b.summaryPrinted = time.Now(), false
 	if b.visible {
@@ -183,13 +185,13 @@ func (b *board) markChanged() {
 }
 
 const (
-	// crashWindow is how far apart the two sides may notice the same crash.
+	// crashWindow is the longest expected time between the launcher and the feed noticing the same crash.
 	crashWindow = 5 * time.Second
-	// settleDelay is how long nothing must have changed before a summary is worth a few lines.
+	// settleDelay is how long the board must be unchanged before a summary is printed.
 	settleDelay = 700 * time.Millisecond
 )
 
-// handleTick prints what is due by time.
+// handleTick prints the crash summaries and the state summary that are due, and refreshes the footer.
 func (b *board) handleTick(now time.Time) {
 	b.crashes = slices.DeleteFunc(slices.Clone(b.crashes), b.summarizeCrash)
 	if len(b.crashes) == 0 {
@@ -206,10 +208,11 @@ func (b *board) handleTick(now time.Time) {
 	}
 }
 
-// summarizeCrash prints what a crash cost once all sockets are open again, and reports whether they are.
+// summarizeCrash prints the downtime that a crash caused, once all sockets are open again, and reports whether they
+// are.
 //
-// It counts takeovers, as the page does: a socket that closed just before the crash may have been handed off, either by
-// the node or to it. Hand-offs count only if there was no takeover, as when the node left in order.
+// Like the web page, it counts takeovers: a socket that closed just before the crash may have been handed off, either
+// by the node or to it. Hand-offs count only if there was no takeover, as after a graceful shutdown.
 func (b *board) summarizeCrash(c crash) bool {
 	for _, h := range b.resources {
 		unnoticed := h.node == c.node && h.sockets > 0 && h.openedAt.Before(c.at)
@@ -241,7 +244,8 @@ func (b *board) summarizeCrash(c crash) bool {
 	return true
 }
 
-// footer is the present state below the lines of a terminal. The pids are there because the banner scrolls away.
+// footer returns the current state, for display at the bottom of a terminal. It repeats the pids because the banner
+// scrolls away.
 func (b *board) footer() []string {
 	lines := []string{"  NODE      WORKER  SUPERVISOR  HOLDS"}
 	held := b.heldByNode()
@@ -259,7 +263,7 @@ func (b *board) footer() []string {
 	return append(lines, b.totals()...)
 }
 
-// summary is the present state: a line for each node, and one with totals.
+// summary returns the current state for output that is not a terminal: one line per node, and the totals.
 func (b *board) summary() []string {
 	var lines []string
 	held := b.heldByNode()
@@ -275,7 +279,7 @@ func (b *board) summary() []string {
 	return append(lines, b.totals()...)
 }
 
-// formatDowntime says of a node that has ended when it is to be back.
+// formatDowntime reports whether a node has exited, and returns a text with the time until its restart.
 func (b *board) formatDowntime(node string) (text string, down bool) {
 	restartAt, down := b.restartAt[node]
 	if left := time.Until(restartAt); left > 0 {
@@ -284,7 +288,8 @@ func (b *board) formatDowntime(node string) (text string, down bool) {
 	return "ended", down
 }
 
-// heldByNode names what each node holds, the kind only where it is another than that of the one before.
+// heldByNode returns the sorted names of each node's resources. A name omits the kind if the previous name has the same
+// kind.
 func (b *board) heldByNode() map[string][]string {
 	held := map[string][]string{}
 	kind := map[string]string{}
@@ -303,7 +308,7 @@ func (b *board) heldByNode() map[string][]string {
 	return held
 }
 
-// totals is the line with totals, if there is anything to count.
+// totals returns the line with socket and message counts, or nil if no resource is tracked.
 func (b *board) totals() []string {
 	open, followed := 0, 0
 	for _, h := range b.resources {
@@ -319,8 +324,8 @@ func (b *board) totals() []string {
 		open, followed, b.feed.received.Load(), b.doubleConnects)}
 }
 
-// pollExternalNodes has the board know of nodes that were started beside drm dev, such as a program with a kind of its own.
-// Their logs are not ours to read, so etcd tells what they hold.
+// pollExternalNodes updates the board with nodes that drm dev did not start, such as a program with a custom kind.
+// Their logs are not available, so their claims are read from etcd.
 func (d *devCluster) pollExternalNodes() {
 	rev := d.etcd.Server.KV().Rev()
 	if rev == d.externalRev {
@@ -329,13 +334,13 @@ func (d *devCluster) pollExternalNodes() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	others, claims, err := d.readExternalNodes(ctx)
-	if err == nil { // else the next look is soon
+	if err == nil { // after an error, the next tick retries
 		d.externalRev = rev
 		d.board.updateExternal(others, claims)
 	}
 }
 
-// readExternalNodes returns the live nodes that are not drm dev's, and their claims.
+// readExternalNodes returns the live nodes that drm dev did not start, and their claims.
 func (d *devCluster) readExternalNodes(ctx context.Context) (others []string, claims map[cluster.Key]externalClaim, err error) {
 	ids, err := d.control.NodeIDs(ctx)
 	if err != nil || !slices.ContainsFunc(ids, func(id string) bool { return !slices.Contains(d.board.nodes, id) }) {
@@ -360,13 +365,13 @@ func (d *devCluster) readExternalNodes(ctx context.Context) (others []string, cl
 	return others, claims, err
 }
 
-// externalClaim is a claim of a node that was started beside.
+// externalClaim is a claim of a node that drm dev did not start.
 type externalClaim struct {
 	cluster.ClaimValue
 	epoch int
 }
 
-// changeReason is how the claim came, in the word that a node's log has for it.
+// changeReason returns how the claim was acquired, as the reason that a node would log.
 func (c *externalClaim) changeReason() string {
 	switch {
 	case c.From != "":
@@ -377,7 +382,7 @@ func (c *externalClaim) changeReason() string {
 	return cluster.ChangeNew
 }
 
-// updateExternal takes in which nodes are there that are not drm dev's, and all that they hold.
+// updateExternal replaces the list of external nodes and their claims, and prints the resulting moves.
 func (b *board) updateExternal(others []string, claims map[cluster.Key]externalClaim) {
 	if !slices.Equal(others, b.external) {
 		b.external = others
@@ -386,11 +391,11 @@ func (b *board) updateExternal(others []string, claims map[cluster.Key]externalC
 	for key, h := range b.resources {
 		if _, held := claims[key]; !held && h.external {
 			h.external = false
-			h.from, h.node = h.node, "" // whoever has it now says so, if it is one of ours
+			h.from, h.node = h.node, "" // if one of our nodes holds it now, its log will show that
 			b.markChanged()
 		}
 	}
-	delete(claims, trim.Key) // as in drm get
+	delete(claims, trim.Key) // hidden, as in drm get
 	for key, c := range claims {
 		h := b.ensureResource(key)
 		if h.epoch >= c.epoch {

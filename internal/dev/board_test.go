@@ -27,8 +27,8 @@ func TestBoardTellsKindsApart(t *testing.T) {
 	}
 }
 
-// What is done to a node is done by pid, so pids stay on the terminal when the banner is long gone. What nodes put for
-// themselves is not told.
+// The footer keeps showing the pids, which users need for kill after the banner has scrolled away. It hides
+// trim/topics.
 func TestBoardKeepsPidsInSight(t *testing.T) {
 	var said bytes.Buffer
 	b := newBoard(term.NewScreen(&said), nil, []string{"node-1", "node-2"}, func(node string) (worker, supervisor int) {
@@ -49,7 +49,7 @@ func TestBoardKeepsPidsInSight(t *testing.T) {
 	}
 }
 
-// A node that somebody starts beside drm dev takes its part, and the board says so as of the others.
+// The board shows a node that drm dev did not start, and its resources.
 func TestBoardKnowsNodesBeside(t *testing.T) {
 	var said bytes.Buffer
 	b := newBoard(term.NewScreen(&said), nil, []string{"node-1"}, func(string) (worker, supervisor int) { return 2, 1 })

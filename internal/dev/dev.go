@@ -1,5 +1,5 @@
-// Package dev has what people try drm on: a whole cluster on one machine (drm dev), a websocket server (drm feed) and a
-// webhook receiver (drm receive).
+// Package dev implements the tools for trying drm out: a cluster on one machine (drm dev), a websocket server (drm
+// feed) and a webhook receiver (drm receive).
 package dev
 
 import (
@@ -31,7 +31,7 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// The addresses that drm dev uses by default, which are those that commands and nodes use by default.
+// Default addresses of drm dev. They are also the defaults of all other commands.
 const (
 	DefaultEtcdAddress = "127.0.0.1:2379"
 	DefaultListen      = "127.0.0.1:7376"
@@ -47,7 +47,7 @@ type Options struct {
 	LogLevel           string
 }
 
-// devCluster is a dev cluster. Its loop owns everything here.
+// devCluster is a running dev cluster. Only the goroutine of its run method may use its fields.
 type devCluster struct {
 	Options
 	etcdAddress string
@@ -59,13 +59,13 @@ type devCluster struct {
 	board       *board
 	launcher    *launcher
 	nodes       []*devNode
-	bannerShown bool  // the banner is shown
-	externalRev int64 // the revision as of which nodes beside this cluster's are known
+	bannerShown bool  // the banner has been printed
+	externalRev int64 // etcd revision at which external nodes were last read
 
 	stoppingAt time.Time
 }
 
-// Run runs a cluster and prints what happens, until a signal has ended it.
+// Run runs a dev cluster and prints its events to out, until a signal stops it.
 func Run(o Options, out io.Writer, signals <-chan os.Signal) error {
 	program, err := os.Executable()
 	if err != nil {
@@ -87,7 +87,7 @@ func Run(o Options, out io.Writer, signals <-chan os.Signal) error {
 	}
 	defer d.control.Close()
 	d.feed, err = startFeed(feedAddress)
-	if err != nil { // it is taken; any other will do
+	if err != nil { // the port is in use, so take a free one
 		d.feed, err = startFeed("127.0.0.1:0")
 	}
 	if err != nil {
@@ -103,9 +103,9 @@ func Run(o Options, out io.Writer, signals <-chan os.Signal) error {
 	return d.run(signals)
 }
 
-// choosePorts finds out, before anything is started, whether all addresses can be had.
+// choosePorts picks the addresses of etcd and the nodes, and checks that all are available before anything is started.
 func (d *devCluster) choosePorts() error {
-	var held []net.Listener // all together, so that no port is chosen twice
+	var held []net.Listener // kept open until the end, so that no port is chosen twice
 	defer func() {
 		for _, listener := range held {
 			_ = listener.Close()
@@ -143,7 +143,7 @@ func (d *devCluster) choosePorts() error {
 	return nil
 }
 
-// nthPort is the address with n added to its port; port 0, which stands for any, stays.
+// nthPort returns address with n added to its port. Port 0, which means any free port, is not changed.
 func nthPort(address string, n int) (string, error) {
 	host, text, err := net.SplitHostPort(address)
 	if err != nil {
@@ -159,7 +159,7 @@ func nthPort(address string, n int) (string, error) {
 	return net.JoinHostPort(host, strconv.Itoa(port)), nil
 }
 
-// tryListen finds out whether an address can be listened on.
+// tryListen listens on address. Its error advises changing the named flag.
 func tryListen(address, flag string) (net.Listener, error) {
 	listener, err := net.Listen("tcp", address)
 	if err == nil {
@@ -167,7 +167,7 @@ func tryListen(address, flag string) (net.Listener, error) {
 	}
 	var system syscall.Errno
 	if errors.As(err, &system) {
-		err = system // the rest of the error repeats the address
+		err = system // the wrapping error only repeats the address
 	}
 	return nil, fmt.Errorf("%s: %w; end what runs there, or choose another address with --%s (port 0 takes any that is free)",
 		address, err, flag)
@@ -181,7 +181,7 @@ func (d *devCluster) nodeNames() []string {
 	return names
 }
 
-// pids are those of a node, 0 for what is not known yet.
+// pids returns the pids of a node's worker and supervisor. A pid is 0 while it is unknown.
 func (d *devCluster) pids(node string) (worker, supervisor int) {
 	for _, n := range d.nodes {
 		if n.name == node && n.supervisor != nil {
@@ -191,11 +191,11 @@ func (d *devCluster) pids(node string) (worker, supervisor int) {
 	return 0, 0
 }
 
-// nodeFlags are the flags of "drm run" that all nodes have.
+// nodeFlags returns the flags of "drm run" that all nodes share.
 func (d *devCluster) nodeFlags() []string {
 	level := d.LogLevel
 	if logs.Level(level) > slog.LevelInfo {
-		level = "info" // who holds what is known from the log
+		level = "info" // the board needs the info records
 	}
 	return []string{
 		"--endpoints=http://" + d.etcdAddress, "--ttl=" + d.TTL.String(), "--drain-timeout=3s", "--dev", "--environment=dev",
@@ -203,7 +203,7 @@ func (d *devCluster) nodeFlags() []string {
 	}
 }
 
-// run starts the nodes and returns when it was asked to end and all have.
+// run starts the nodes and handles events until a signal has arrived and all nodes have exited.
 func (d *devCluster) run(signals <-chan os.Signal) error {
 	for _, n := range d.nodes {
 		if err := d.launcher.start(n); err != nil {
@@ -225,7 +225,7 @@ func (d *devCluster) run(signals <-chan os.Signal) error {
 			d.handleExit(exit)
 		case e := <-d.feed.events:
 			d.board.handleSocket(e)
-		case <-signals: // SIGHUP too: the terminal was closed
+		case <-signals: // includes SIGHUP, which means that the terminal was closed
 			d.stopNodes()
 		case err := <-d.etcd.Err():
 			return fmt.Errorf("run etcd: %w", err)
@@ -238,7 +238,7 @@ func (d *devCluster) run(signals <-chan os.Signal) error {
 	return nil
 }
 
-// isDone tells whether all nodes have left, or have had more than enough time to.
+// isDone reports whether shutdown has begun, and all nodes have exited or shutdownTimeout has passed.
 func (d *devCluster) isDone() bool {
 	if d.stoppingAt.IsZero() {
 		return false
@@ -251,10 +251,11 @@ func (d *devCluster) isDone() bool {
 	return true
 }
 
-// shutdownTimeout is how long nodes may take to leave; whoever is left then is killed.
+// shutdownTimeout is how long nodes may take to exit before they are killed.
 const shutdownTimeout = 10 * time.Second
 
-// stopNodes asks all nodes to leave, and to stop at once when it is said again.
+// stopNodes sends SIGTERM to all running nodes. The first call makes them leave gracefully, and the second stops them
+// immediately.
 func (d *devCluster) stopNodes() {
 	if d.stoppingAt.IsZero() {
 		d.stoppingAt = time.Now()
@@ -268,7 +269,8 @@ func (d *devCluster) stopNodes() {
 	}
 }
 
-// handleExit notes that a node has ended. How its worker did has been said, unless the supervisor could not say it.
+// handleExit records and prints the exit of a node's supervisor. The worker's exit is printed separately, from the
+// supervisor's log.
 func (d *devCluster) handleExit(e nodeExit) {
 	e.node.exited, e.node.exitedAt = true, time.Now()
 	if !d.stoppingAt.IsZero() {
@@ -285,7 +287,7 @@ func (d *devCluster) handleExit(e nodeExit) {
 	d.board.recordExit(e.node.name, d.Restart)
 }
 
-// handleTick does what is due by time: it starts nodes again, says how things are, and shows the banner.
+// handleTick does the periodic work: it restarts nodes that are due, prints the banner, and updates the board.
 func (d *devCluster) handleTick(now time.Time) error {
 	for _, n := range d.nodes {
 		if n.exited && d.Restart > 0 && d.stoppingAt.IsZero() && now.Sub(n.exitedAt) >= d.Restart {
@@ -300,13 +302,14 @@ func (d *devCluster) handleTick(now time.Time) error {
 	return nil
 }
 
-// timestampLayout is how the time is written before each line.
+// timestampLayout is the format of the time at the start of each output line.
 const timestampLayout = "15:04:05.000"
 
-// timestamp is the time as it stands before each line.
+// timestamp returns the current time in timestampLayout.
 func timestamp() string { return time.Now().Format(timestampLayout) }
 
-// handleLine takes a line from a node: what it printed is printed, and from its log what matters.
+// handleLine processes one line from a node. It prints plain output unchanged. Log records update the board, and are
+// printed if they reach --log-level.
 func (d *devCluster) handleLine(l nodeLine) {
 	if l.record == nil {
 		d.screen.Print("%s", l.text)
@@ -329,7 +332,7 @@ func (d *devCluster) handleLine(l nodeLine) {
 		for _, n := range d.nodes {
 			if n.name == l.field("of") && n.worker != 0 && !n.exited {
 				d.screen.Print("%s  the page has %s's worker killed", timestamp(), n.name)
-				_ = syscall.Kill(n.worker, syscall.SIGKILL) // it may have ended by itself
+				_ = syscall.Kill(n.worker, syscall.SIGKILL) // the worker may have exited already
 			}
 		}
 		return
@@ -343,7 +346,7 @@ func (d *devCluster) handleLine(l nodeLine) {
 	}
 }
 
-// printBanner shows the banner, once all workers are known or it has taken too long.
+// printBanner prints the banner once, as soon as the pids of all workers are known or force is set.
 func (d *devCluster) printBanner(force bool) {
 	if d.bannerShown || !force && slices.ContainsFunc(d.nodes, func(n *devNode) bool { return n.worker == 0 }) {
 		return
@@ -364,7 +367,7 @@ func (d *devCluster) printBanner(force bool) {
 	d.board.show()
 }
 
-// hints are lines to copy.
+// hints returns the example commands at the end of the banner.
 func (d *devCluster) hints() string {
 	n, endpoints := d.nodes[0], ""
 	if d.etcdAddress != DefaultEtcdAddress {
@@ -398,18 +401,18 @@ End a node and see what happens; %[4]s:
 	return text + "Ctrl-C ends everything.\n"
 }
 
-// programName is what to type for this program to be called again.
+// programName returns the command that the user types to run this program.
 func programName() string {
-	if strings.Contains(os.Args[0], "go-build") { // by go run
+	if strings.Contains(os.Args[0], "go-build") { // started by go run
 		return "go run ./cmd/drm"
 	}
 	return os.Args[0]
 }
 
-// demoResources is how many resources --demo puts: a dozen can be followed by eye.
+// demoResources is the number of resources that --demo creates: few enough to follow on the screen.
 const demoResources = 12
 
-// putDemo puts websockets on the feed, whose messages are posted back to it.
+// putDemo creates websocket resources that connect to the feed and post their messages back to it.
 func (d *devCluster) putDemo() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -424,25 +427,25 @@ func (d *devCluster) putDemo() error {
 	return nil
 }
 
-// resource is the one that the log line is about.
+// resource returns the key of the resource that the log record is about.
 func (l nodeLine) resource() cluster.Key {
 	return cluster.Key{Kind: l.field("kind"), ID: l.field("resource")}
 }
 
-// field is a field of the log line, "" when it isn't there or no text.
+// field returns a string attribute of the log record, or "" if there is none.
 func (l nodeLine) field(name string) string {
 	text, _ := l.record[name].(string)
 	return text
 }
 
-// intField is a field of the log line, 0 when it isn't there or no number. Pids and the revisions of a dev
+// intField returns a numeric attribute of the log record, or 0 if there is none. Pids and the revisions of a dev
 // cluster fit into the 53 bits of a JSON number.
 func (l nodeLine) intField(field string) int {
 	n, _ := l.record[field].(float64)
 	return int(n)
 }
 
-// format is the log line for people.
+// format returns the log record as text: level, message and sorted attributes.
 func (l nodeLine) format() string {
 	text := l.field("level") + " " + l.field("msg")
 	for _, field := range slices.Sorted(maps.Keys(l.record)) {
@@ -453,37 +456,37 @@ func (l nodeLine) format() string {
 	return text
 }
 
-// devNode is one node of a dev cluster: a supervisor, which is our child, and its worker. The fields are the dev
-// loop's own.
+// devNode is one node of a dev cluster: a supervisor, which is a child of this process, and its worker. Only the
+// goroutine of devCluster.run may use its fields.
 type devNode struct {
 	name, listen string
 	supervisor   *supervise.Child
-	worker       int       // pid, 0 while not known
-	exited       bool      // the supervisor has ended,
-	exitedAt     time.Time // at this time
+	worker       int  // pid; 0 while unknown
+	exited       bool // the supervisor has exited
+	exitedAt     time.Time
 }
 
-// launcher starts the nodes of a dev cluster and turns what they print and how they end into messages.
+// launcher starts the nodes of a dev cluster, and delivers their output and their exits on channels.
 type launcher struct {
 	program        string
-	flags          []string // that all nodes have
+	flags          []string // passed to every node
 	reaper         *supervise.Family
-	lifeline       *os.File // the end that nodes read
-	lifelineWriter *os.File // the other end: nodes leave when it is closed, or this process gone
+	lifeline       *os.File // read end, inherited by the nodes
+	lifelineWriter *os.File // write end; the nodes exit when it closes
 	lines          chan nodeLine
 	exits          chan nodeExit
-	stop           chan struct{} // closed when nobody takes messages any more
+	stop           chan struct{} // closed when lines and exits are no longer read
 	group          sync.WaitGroup
 }
 
-// nodeLine is a line of a node's log, or, with no record, one that it printed.
+// nodeLine is a line of a node's output. record is set if the line is a JSON log record.
 type nodeLine struct {
 	node   *devNode
 	text   string
 	record map[string]any
 }
 
-// nodeExit tells how the supervisor of a node ended.
+// nodeExit reports the exit status of a node's supervisor.
 type nodeExit struct {
 	node   *devNode
 	status syscall.WaitStatus
@@ -504,7 +507,7 @@ func newLauncher(program string, flags []string) (*launcher, error) {
 	}, nil
 }
 
-// close kills what is left of the nodes and joins all goroutines.
+// close kills all remaining processes and waits for all goroutines.
 func (l *launcher) close() {
 	close(l.stop)
 	l.reaper.End()
@@ -513,7 +516,7 @@ func (l *launcher) close() {
 	_ = l.lifeline.Close()
 }
 
-// start starts a node.
+// start starts the supervisor of n, and goroutines that forward its output and its exit.
 func (l *launcher) start(n *devNode) error {
 	outRead, outWrite, err := os.Pipe()
 	if err != nil {
@@ -546,7 +549,8 @@ func (l *launcher) start(n *devNode) error {
 	return nil
 }
 
-// forwardLines passes lines on until no process of the node holds the other end of the pipe.
+// forwardLines sends each line from pipe to l.lines, until all of the node's processes have closed the pipe. If logs is
+// set, it parses the lines as JSON.
 func (l *launcher) forwardLines(n *devNode, pipe *os.File, logs bool) {
 	defer pipe.Close()
 	reader := bufio.NewReader(pipe)
@@ -560,7 +564,7 @@ func (l *launcher) forwardLines(n *devNode, pipe *os.File, logs bool) {
 			select {
 			case l.lines <- line:
 			case <-l.stop:
-				_, _ = io.Copy(io.Discard, reader) // a node must not wait for us while it ends
+				_, _ = io.Copy(io.Discard, reader) // an exiting node must not block on a full pipe
 				return
 			}
 		}
@@ -570,8 +574,8 @@ func (l *launcher) forwardLines(n *devNode, pipe *os.File, logs bool) {
 	}
 }
 
-// withoutSettings leaves out the variables that would set a node's flags: a dev cluster is the same whatever
-// cluster the shell is set up for.
+// withoutSettings returns env without the DRM_ and ETCDCTL_ variables, so that a dev cluster does not depend on the
+// cluster that the shell is set up for.
 func withoutSettings(env []string) []string {
 	var rest []string
 	for _, line := range env {

@@ -13,15 +13,15 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal"
 )
 
-// devEtcd is a one-member etcd inside this process.
+// devEtcd is a single-member etcd embedded in this process.
 type devEtcd struct {
 	*embed.Etcd
 	dir       string
-	temporary bool // dir is removed in the end
+	temporary bool // close removes dir
 }
 
-// startEtcd starts an etcd that clients reach at address, with its data in dir; an empty dir stands for a temporary
-// one. It returns when etcd serves; close must be called.
+// startEtcd starts an etcd that listens on address and stores its data in dir, or in a temporary directory if dir is
+// empty. It returns when etcd is ready. The caller must call close.
 func startEtcd(address, dir string) (*devEtcd, error) {
 	e := &devEtcd{dir: dir, temporary: dir == ""}
 	if e.temporary {
@@ -30,7 +30,7 @@ func startEtcd(address, dir string) (*devEtcd, error) {
 			return nil, fmt.Errorf("start etcd: no place for its state: %w; name one with --data-dir", err)
 		}
 		e.dir = temp
-		wal.SegmentSizeBytes = 4 << 20 // etcd reserves as much at once, and 64 MB are all that a container has in memory
+		wal.SegmentSizeBytes = 4 << 20 // etcd preallocates segments, and a container's /dev/shm has only 64 MB
 	}
 	server, err := embed.StartEtcd(etcdConfig(address, e.dir, e.temporary))
 	if err != nil {
@@ -49,8 +49,8 @@ func startEtcd(address, dir string) (*devEtcd, error) {
 	return nil, fmt.Errorf("start etcd in %s: %w", e.dir, err)
 }
 
-// makeTempDir makes a directory that is removed in the end. An image that holds nothing but drm has no /tmp; Linux has a
-// place in memory even there.
+// makeTempDir creates a temporary directory. It falls back to /dev/shm and then the working directory, because an image
+// that contains only drm has no /tmp.
 func makeTempDir() (string, error) {
 	dir, err := os.MkdirTemp("", "drm-dev-")
 	for _, other := range []string{"/dev/shm", "."} {
@@ -64,20 +64,21 @@ func makeTempDir() (string, error) {
 	return dir, err
 }
 
+// etcdConfig returns the configuration of a single-member etcd. A temporary one skips fsync.
 func etcdConfig(address, dir string, temporary bool) *embed.Config {
 	cfg := embed.NewConfig()
 	cfg.Name = "drm-dev"
 	cfg.Dir = dir
 	clients := url.URL{Scheme: "http", Host: address}
-	peers := url.URL{Scheme: "http", Host: "127.0.0.1:0"} // of which there are none
+	peers := url.URL{Scheme: "http", Host: "127.0.0.1:0"} // there are no peers
 	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = []url.URL{clients}, []url.URL{clients}
 	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = []url.URL{peers}, []url.URL{peers}
 	cfg.InitialCluster = cfg.InitialClusterFromName(cfg.Name)
 	cfg.AutoCompactionMode, cfg.AutoCompactionRetention = "periodic", "5m"
-	if temporary { // what is thrown away needs no care, nor passwords that are slow to guess
+	if temporary { // throwaway data needs neither durability nor slow password hashes
 		cfg.UnsafeNoFsync, cfg.BcryptCost = true, 4
 	}
-	cfg.LogLevel = "fatal" // what goes wrong at start is returned; its other lines would bury ours
+	cfg.LogLevel = "fatal" // startup errors are returned, and etcd's log would bury ours
 	return cfg
 }
 
@@ -92,7 +93,7 @@ func (e *devEtcd) removeTempDir() {
 	}
 }
 
-// describeStorage says where the state is and whether it survives.
+// describeStorage returns the banner's note on where etcd's data is and whether it persists.
 func (e *devEtcd) describeStorage() string {
 	if e.temporary {
 		return "state is lost when this ends; --data-dir DIR keeps it"
@@ -100,7 +101,7 @@ func (e *devEtcd) describeStorage() string {
 	return "state is kept in " + e.dir
 }
 
-// ServeEtcd runs a temporary etcd on a free port, prints its address, and returns when in ends.
+// ServeEtcd runs a temporary etcd on a free port, prints its address to out, and returns at the end of in.
 func ServeEtcd(in io.Reader, out io.Writer) error {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// The image holds nothing but drm.
+// drm dev works without /tmp, as in an image that contains only drm.
 func TestDevNeedsNoTmp(t *testing.T) {
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "none"))
 	dir, err := makeTempDir()

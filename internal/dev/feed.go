@@ -18,19 +18,19 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// feed is a websocket server to try drm on: it sends a message each second on every connection, takes what a
-// sink posts, and tells who connects and who goes. It stands for the other company's cloud.
+// feed is a websocket server that plays the role of an external service. It sends a message each second on every
+// connection, counts the messages that a sink posts to it, and emits an event when a connection opens or closes.
 type feed struct {
 	address  string
 	events   chan feedEvent
-	received atomic.Int64 // messages that came to /sink
+	received atomic.Int64 // messages posted to /sink
 
 	server http.Server
 	stop   chan struct{}
 	group  sync.WaitGroup
 
 	mu      sync.Mutex
-	sockets map[string][]*feedSocket // that were told to be open, by resource
+	sockets map[string][]*feedSocket // sockets reported as open, by resource ID
 }
 
 // feedSocket is a holder's connection to the feed.
@@ -40,20 +40,21 @@ type feedSocket struct {
 	epoch int64
 }
 
+// isClosed reports whether the kernel has seen the end of the connection, even if the reader has not.
 func (s *feedSocket) isClosed() bool { return !tcp.Established(s.NetConn().(*net.TCPConn)) }
 
-// feedAddress is where the feed of drm dev is if it can be, so that what the README says to put can be copied.
+// feedAddress is the preferred address of the feed in drm dev. The README's examples use it.
 const feedAddress = "127.0.0.1:7375"
 
-// feedEvent tells that a connection for a resource was opened or is gone.
+// feedEvent reports that a resource's connection was opened or closed.
 type feedEvent struct {
-	id    string // of the resource: the path that was dialled
-	epoch int64  // sent along by the holder
+	id    string // the resource's ID, from the URL path
+	epoch int64  // from the holder's fencing header
 	open  bool
 	at    time.Time
 }
 
-// startFeed listens on the address; close must be called.
+// startFeed starts a feed on the address listen. The caller must call close.
 func startFeed(listen string) (*feed, error) {
 	listener, err := net.Listen("tcp", listen)
 	if err != nil {
@@ -74,7 +75,7 @@ func startFeed(listen string) (*feed, error) {
 	return f, nil
 }
 
-// close ends all connections and joins all goroutines.
+// close closes all connections and waits for all goroutines.
 func (f *feed) close() {
 	close(f.stop)
 	_ = f.server.Close()
@@ -82,18 +83,19 @@ func (f *feed) close() {
 	f.group.Wait()
 }
 
-// handleSink is the sink: it only counts.
+// handleSink counts and discards a posted message.
 func (f *feed) handleSink(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body)
 	f.received.Add(1)
 	w.WriteHeader(http.StatusNoContent)
 }
 
+// handleWebsocket accepts a websocket, and keeps it registered until it closes.
 func (f *feed) handleWebsocket(w http.ResponseWriter, r *http.Request) {
 	upgrader := websocket.Upgrader{ReadBufferSize: 1024, WriteBufferSize: 1024}
 	conn, err := upgrader.Upgrade(w, r, nil)
 	if err != nil {
-		return // Upgrade has answered
+		return // Upgrade has sent the response
 	}
 	epoch, _ := strconv.ParseInt(r.Header.Get(resources.FenceHeader), 10, 64)
 	s := &feedSocket{Conn: conn, id: strings.TrimPrefix(r.URL.Path, "/"), epoch: epoch}
@@ -109,6 +111,7 @@ func (f *feed) handleWebsocket(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// emit sends an event for s. It blocks until the event is queued or the feed is closed.
 func (f *feed) emit(s *feedSocket, open bool) {
 	select {
 	case f.events <- feedEvent{id: s.id, epoch: s.epoch, open: open, at: time.Now()}:
@@ -116,8 +119,11 @@ func (f *feed) emit(s *feedSocket, open bool) {
 	}
 }
 
-// addSocket takes up a socket, unless the feed is closing or the holder has given it up. The end of older ones is told
-// first: their readers may be late, and the resource would seem to be connected twice.
+// addSocket registers s and emits its event. It returns false if the feed is closing or the client has already closed
+// s.
+//
+// It first emits the events of the resource's closed sockets. Their readers may lag, and the resource would then seem
+// to be connected twice.
 func (f *feed) addSocket(s *feedSocket) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -136,6 +142,7 @@ func (f *feed) addSocket(s *feedSocket) bool {
 	return true
 }
 
+// removeSocket unregisters and closes a socket that addSocket has accepted.
 func (f *feed) removeSocket(s *feedSocket) {
 	f.mu.Lock()
 	f.pruneSockets(s.id, func(other *feedSocket) bool { return other == s })
@@ -144,7 +151,8 @@ func (f *feed) removeSocket(s *feedSocket) {
 	f.group.Done()
 }
 
-// pruneSockets tells of those sockets of a resource that are gone, once. The caller holds the mutex.
+// pruneSockets unregisters the sockets of a resource for which gone returns true, and emits their events. The caller
+// must hold f.mu.
 func (f *feed) pruneSockets(id string, gone func(*feedSocket) bool) {
 	all := f.sockets[id]
 	delete(f.sockets, id)
@@ -157,7 +165,7 @@ func (f *feed) pruneSockets(id string, gone func(*feedSocket) bool) {
 	}
 }
 
-// sendTicks sends the time on every connection, each second.
+// sendTicks sends the time on every connection once a second, until the feed is closed.
 func (f *feed) sendTicks() {
 	second := time.NewTicker(time.Second)
 	defer second.Stop()
@@ -174,7 +182,7 @@ func (f *feed) sendTicks() {
 func (f *feed) broadcast(text string) {
 	f.forEachSocket(func(s *feedSocket) {
 		_ = s.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
-		_ = s.WriteMessage(websocket.TextMessage, []byte(text)) // one that fails is seen by its reader
+		_ = s.WriteMessage(websocket.TextMessage, []byte(text)) // the socket's reader notices a failure
 	})
 }
 
@@ -188,7 +196,7 @@ func (f *feed) forEachSocket(do func(*feedSocket)) {
 	}
 }
 
-// ServeFeed serves until ctx ends, and prints a line for each connection that comes or goes.
+// ServeFeed runs a feed until ctx ends, and prints a line for each connection that opens or closes.
 func ServeFeed(ctx context.Context, out io.Writer, listen string) error {
 	f, err := startFeed(listen)
 	if err != nil {

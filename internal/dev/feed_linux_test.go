@@ -14,8 +14,8 @@ import (
 	"github.com/drm-cluster/drm/internal/tcp"
 )
 
-// On a busy machine the next holder may be there before the reader of the old socket has found its end. That is not
-// "connected twice"; two sockets that are open are.
+// On a loaded machine the next holder may connect before the old socket's reader has seen the close. That does not
+// count as "connected twice", but two open sockets do.
 func TestFeedTellsOfAnEndThatIsNotReadYet(t *testing.T) {
 	t.Parallel()
 	f, err := startFeed("127.0.0.1:0")
@@ -42,7 +42,7 @@ func TestFeedTellsOfAnEndThatIsNotReadYet(t *testing.T) {
 		}
 		if epoch == 0 {
 			_ = holder.Close()
-			for tcp.Established(s.NetConn().(*net.TCPConn)) { // until the end has arrived
+			for tcp.Established(s.NetConn().(*net.TCPConn)) { // wait until the kernel has seen the close
 				runtime.Gosched()
 			}
 		}

@@ -25,11 +25,12 @@ type ReceiveOptions struct {
 	Answer         int
 }
 
-// Receive receives webhooks and prints them until ctx ends.
+// Receive runs a webhook receiver until ctx ends. It prints each request, and a summary after each idle second and on
+// exit.
 func Receive(ctx context.Context, o ReceiveOptions, out io.Writer) error {
 	if o.Secret == "" {
 		secret := make([]byte, 24)
-		_, _ = rand.Read(secret) // it never fails
+		_, _ = rand.Read(secret) // never returns an error
 		o.Secret = "whsec_" + base64.StdEncoding.EncodeToString(secret)
 	}
 	r, err := startReceiver(o.Listen, o.Secret, o.Answer)
@@ -54,7 +55,7 @@ func Receive(ctx context.Context, o ReceiveOptions, out io.Writer) error {
 	}
 }
 
-// receiveHint is what to do for a webhook to call the receiver, and to ask it about what is in doubt.
+// receiveHint shows how to create a webhook that calls the receiver and probes it for events in doubt.
 const receiveHint = `receiving at http://%[1]s/; to have it called for each event of the topic orders, and to publish one:
   %[3]s put webhook/shop '{"url":"http://%[1]s/","topics":["orders"],"signing":{"keys":[{"secret":"%[2]s"}]},` +
 	`"in_doubt":"probe","probe":{"url":"http://%[1]s/seen/{id}"}}'
@@ -62,10 +63,10 @@ const receiveHint = `receiving at http://%[1]s/; to have it called for each even
 
 `
 
-// receiver is a server that webhooks call: it verifies what comes, and counts it by event.
+// receiver is an HTTP server for webhooks. It verifies the signature of each request and counts requests by event.
 type receiver struct {
 	address  string
-	posts    chan receivedPost // each POST, as it comes
+	posts    chan receivedPost // each POST, in order of arrival
 	status   int
 	verifier *standardwebhooks.Webhook
 
@@ -74,27 +75,27 @@ type receiver struct {
 	group  sync.WaitGroup
 
 	mu           sync.Mutex
-	postsByID    map[string]int // POSTs whose signature was good, by webhook-id
-	good         int            // their number
-	bad          int            // of those whose signature was not
-	epochs       []string       // of the holders that sent them, in the order in which they came,
-	postsByEpoch map[string]int // and how many each of them sent
-	probes       int            // how often somebody asked whether an event had come,
-	probeHits    int            // and it had
+	postsByID    map[string]int // validly signed POSTs, by webhook-id
+	good         int            // POSTs with a valid signature
+	bad          int            // POSTs with an invalid signature
+	epochs       []string       // the senders' epochs, in order of first appearance
+	postsByEpoch map[string]int // validly signed POSTs, by epoch
+	probes       int            // requests to /seen
+	probeHits    int            // probes for events that had arrived
 }
 
-// receivedPost is one POST.
+// receivedPost is one webhook request.
 type receivedPost struct {
 	at                 time.Time
 	id, attempt, epoch string
 	body               string
-	err                error // what is wrong with its signature
+	err                error // the result of verifying the signature
 }
 
-// maxPostBytes is how large a POST may be.
+// maxPostBytes limits the size of a request body.
 const maxPostBytes = 16 << 20
 
-// startReceiver listens on the address; close must be called, and posts be read until then.
+// startReceiver starts a receiver on the address listen. The caller must read from posts, and finally call close.
 func startReceiver(listen, secret string, status int) (*receiver, error) {
 	verify, err := standardwebhooks.NewWebhook(secret)
 	if err != nil {
@@ -116,13 +117,15 @@ func startReceiver(listen, secret string, status int) (*receiver, error) {
 	return r, nil
 }
 
-// close ends all connections and joins the server.
+// close closes all connections and waits for the server to stop.
 func (r *receiver) close() {
 	close(r.stop)
 	_ = r.server.Close()
 	r.group.Wait()
 }
 
+// handlePost verifies and records a webhook request. It responds with r.status, or with 401 if the signature is
+// invalid.
 func (r *receiver) handlePost(w http.ResponseWriter, q *http.Request) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, q.Body, maxPostBytes))
 	if err != nil {
@@ -159,7 +162,7 @@ func (r *receiver) recordPost(post receivedPost) {
 	}
 }
 
-// handleProbe tells whether an event has come.
+// handleProbe responds with 200 if the event has arrived, and with 404 otherwise.
 func (r *receiver) handleProbe(w http.ResponseWriter, q *http.Request) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -171,7 +174,7 @@ func (r *receiver) handleProbe(w http.ResponseWriter, q *http.Request) {
 	r.probeHits++
 }
 
-// summary says how many events came how often.
+// summary returns one line with the counts of events, duplicates, signatures, epochs and probes.
 func (r *receiver) summary() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -203,7 +206,7 @@ func (r *receiver) summary() string {
 	return text.String()
 }
 
-// String is the POST in one line.
+// String formats the request as one line.
 func (p receivedPost) String() string {
 	signature := "good"
 	if p.err != nil {

@@ -10,7 +10,7 @@ import (
 	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 )
 
-// What comes is verified and counted: by event, by epoch, and whether its signature was good.
+// The receiver verifies requests, and counts them by event, epoch and signature validity.
 func TestReceiver(t *testing.T) {
 	const secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 	r, err := startReceiver("127.0.0.1:0", secret, http.StatusAccepted)
@@ -39,7 +39,7 @@ func TestReceiver(t *testing.T) {
 		t.Errorf("the tally is\n%s\nwant\n%s", got, want)
 	}
 	var lines []string
-	for range len(r.posts) { // they have room for all
+	for range len(r.posts) { // the channel's buffer holds all of them
 		post := <-r.posts
 		lines = append(lines, post.String())
 	}
@@ -49,7 +49,7 @@ func TestReceiver(t *testing.T) {
 	}
 }
 
-// request sends the receiver a request, signed or not, and returns the status of its answer.
+// request sends the receiver a request, signed if sign is set, and returns the response's status.
 func (r *receiver) request(t *testing.T, secret, method, path, id, epoch, body string, sign bool) int {
 	t.Helper()
 	signer, err := standardwebhooks.NewWebhook(secret)

@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	// benchTimeout bounds a run, and scratchTTL how long its keys stay when it is killed.
+	// benchTimeout limits a run. scratchTTL limits how long its keys remain if the process is killed.
 	benchTimeout = 5 * time.Minute
 	scratchTTL   = benchTimeout + time.Minute
-	// cleanupTimeout bounds the removal of what is left, also after an interrupt.
+	// cleanupTimeout limits the removal of the benchmark's keys, which also happens after an interrupt.
 	cleanupTimeout = 20 * time.Second
 )
 
-// Bench is drm bench: what an etcd is good for.
+// Bench holds the parameters of drm bench, which measures claim throughput, failover time and latency on an etcd.
 type Bench struct {
 	Nodes, Resources int
 	TTL              time.Duration
@@ -29,15 +29,15 @@ type Bench struct {
 	Progress func(step string)
 }
 
-// CheckError is the error of Run if etcd can't be reached, or can't be used.
+// CheckError is returned by Run if etcd is unreachable or unusable.
 type CheckError struct{ error }
 
 func (e CheckError) Unwrap() error { return e.error }
 
-// ConfigError is the error of Run if its settings can't work.
+// ConfigError is returned by Run if its configuration is invalid.
 type ConfigError struct{ error }
 
-// Run measures below cfg.Prefix, where no keys may be, and removes what it has put.
+// Run runs the benchmark under cfg.Prefix, which must contain no keys, and removes its keys afterwards.
 func (b Bench) Run(ctx context.Context, cfg lease.Config) (*Figures, error) {
 	store, err := lease.Open(cfg)
 	if err != nil {
@@ -69,7 +69,7 @@ func (b Bench) Run(ctx context.Context, cfg lease.Config) (*Figures, error) {
 	return r, err
 }
 
-// runSteps measures, and removes what it put into etcd, whatever happened.
+// runSteps runs each measurement in turn. It always stops the nodes and removes the benchmark's keys before it returns.
 func (b Bench) runSteps(ctx context.Context, cfg lease.Config, store *lease.Store, scratch *measure.Scratch) (r *Figures, err error) {
 	nodes := measure.NewCluster(cfg, b.TTL)
 	defer func() {
@@ -101,17 +101,17 @@ func (b Bench) runSteps(ctx context.Context, cfg lease.Config, store *lease.Stor
 	return r, nil
 }
 
-// Figures are what "drm bench" has found.
+// Figures is the result of "drm bench".
 type Figures struct {
 	Nodes           int        `json:"nodes"`
 	Resources       int        `json:"resources"`
-	PutsPerSecond   float64    `json:"puts_per_second"` // by etcd's own client
+	PutsPerSecond   float64    `json:"puts_per_second"` // with the plain etcd client
 	ClaimsPerSecond float64    `json:"claims_per_second"`
 	BidsLost        int        `json:"bids_lost"`
 	HeldTwice       int        `json:"held_twice"`
 	TermsLost       int        `json:"terms_lost"`
 	TakenOver       int        `json:"taken_over"`
-	TakeoverMS      float64    `json:"takeover_ms"` // from when others saw that the node is gone
+	TakeoverMS      float64    `json:"takeover_ms"` // from the time that other nodes saw the crash
 	ReadMS          Spread     `json:"read_ms"`
 	PutMS           Spread     `json:"put_ms"`
 	RenewalMS       Spread     `json:"renewal_ms"`
@@ -122,7 +122,7 @@ type Figures struct {
 	Warnings        []string   `json:"warnings,omitempty"`
 }
 
-// seconds is a duration that is a number in JSON.
+// seconds is a duration that is encoded in JSON as a number of seconds.
 type seconds float64
 
 // Spread is a measure.Spread in milliseconds.
@@ -139,15 +139,16 @@ func toSpread(s measure.Spread) Spread {
 }
 
 const (
-	// samples is how often what is timed one at a time is done: with fewer, p99 would be the maximum.
+	// samples is the number of requests for each latency figure. With fewer, p99 would be the maximum.
 	samples = 300
-	// concurrentPuts is how many puts etcd's own client has under way.
+	// concurrentPuts is the number of puts that the plain etcd client keeps in flight.
 	concurrentPuts = 64
-	// maxPuts is enough to know how many a second etcd takes.
+	// maxPuts caps the number of puts. It is enough to measure etcd's throughput.
 	maxPuts = 20_000
 )
 
-// measureLatency measures while etcd has nothing else to do for us.
+// measureLatency measures sequential reads, puts and renewals while the benchmark causes no other load. It also derives
+// the election timeout from etcd's minimum TTL.
 func (r *Figures) measureLatency(ctx context.Context, store *lease.Store, scratch *measure.Scratch) error {
 	reads, err := scratch.Reads(ctx, samples)
 	if err != nil {
@@ -170,6 +171,7 @@ func (r *Figures) measureLatency(ctx context.Context, store *lease.Store, scratc
 	return nil
 }
 
+// measurePuts measures the put throughput of the plain etcd client, as a baseline.
 func (r *Figures) measurePuts(ctx context.Context, scratch *measure.Scratch) error {
 	n := min(r.Resources, maxPuts)
 	took, _, err := scratch.Puts(ctx, "puts", n, concurrentPuts)
@@ -177,6 +179,7 @@ func (r *Figures) measurePuts(ctx context.Context, scratch *measure.Scratch) err
 	return err
 }
 
+// measureClaims creates the resources, starts the nodes, and measures how fast they claim all resources.
 func (r *Figures) measureClaims(ctx context.Context, nodes *measure.Cluster, scratch *measure.Scratch) error {
 	if err := scratch.Resources(ctx, r.Resources); err != nil {
 		return err
@@ -186,7 +189,8 @@ func (r *Figures) measureClaims(ctx context.Context, nodes *measure.Cluster, scr
 	return err
 }
 
-// measureFailover ends a node and sums up what was seen of all.
+// measureFailover crashes the fullest node and measures the takeover. It then records the nodes' counters and evaluates
+// the TTL.
 func (r *Figures) measureFailover(ctx context.Context, nodes *measure.Cluster) error {
 	held, took, err := nodes.Crash(ctx, nodes.Fullest())
 	if err != nil {
@@ -202,7 +206,7 @@ func (r *Figures) measureFailover(ctx context.Context, nodes *measure.Cluster) e
 	return nil
 }
 
-// ttlVerdict is whether a TTL suits an etcd.
+// ttlVerdict reports whether a TTL is long enough for the measured etcd, and recommends one.
 type ttlVerdict struct {
 	Granted     seconds `json:"granted_s"`
 	Window      seconds `json:"trust_window_s"`
@@ -213,21 +217,21 @@ type ttlVerdict struct {
 }
 
 const (
-	// assumedElectionTimeout and stopBudget are what a node counts on.
+	// assumedElectionTimeout and stopBudget are the values that a node assumes by default.
 	assumedElectionTimeout = time.Second
 	stopBudget             = time.Second
-	// safetyFactor is how many times the slowest renewal seen, and the wait for its turn, must fit into the window: a
-	// measurement of some seconds has not seen the worst.
+	// safetyFactor is how many times the renewal interval plus the slowest renewal must fit into the trust window. A
+	// measurement of a few seconds does not include the worst case.
 	safetyFactor = 2
 )
 
-// evaluateTTL tells whether a TTL, as granted with its margin, suits an etcd whose renewals took so long at worst and
-// which grants no TTL below the least.
+// evaluateTTL checks a granted TTL, with its safety margin, against the slowest measured renewal. minTTL is the
+// shortest TTL that etcd grants.
 func evaluateTTL(granted, margin, slowest, minTTL time.Duration) ttlVerdict {
 	window := granted*99/100 - margin - stopBudget
 	need := safetyFactor * (slowest + cluster.RenewEvery(granted))
 	election := assumedElectionTimeout
-	if minTTL > 2*time.Second { // etcd grants no less than 3/2 of its election timeout
+	if minTTL > 2*time.Second { // etcd's minimum TTL is 3/2 of its election timeout
 		election = minTTL * 2 / 3
 	}
 	recommended := shortestTTL(need, election)
@@ -251,11 +255,11 @@ func evaluateTTL(granted, margin, slowest, minTTL time.Duration) ttlVerdict {
 	return v
 }
 
-// shortestTTL returns the shortest TTL whose window leaves so much time.
+// shortestTTL returns the shortest TTL, in whole seconds, whose trust window is at least need.
 func shortestTTL(need, election time.Duration) time.Duration {
 	window := func(ttl time.Duration) time.Duration { return cluster.TrustWindow(ttl, election, stopBudget) }
 	ttl := time.Second
-	// A TTL that nodes would raise has the window of the next one.
+	// Skip TTLs that nodes would raise. They have the same window as the next TTL.
 	for (window(ttl) < need || window(ttl) == window(ttl+time.Second)) && ttl < time.Hour {
 		ttl += time.Second
 	}

@@ -18,34 +18,34 @@ import (
 	"github.com/drm-cluster/drm/measure"
 )
 
-// The user with whom authentication is measured has a role on the prefix alone, as docs/etcd.md recommends.
+// Authentication is measured with a user whose role covers only the prefix, as docs/etcd.md recommends.
 const (
 	benchUser, benchPassword = "drm", "bench"
 	benchPrefix              = "/drm/"
-	// AuthRounds is how often each side is measured, in turn: what else the machine does then meets both.
+	// AuthRounds is how often each configuration is measured. They alternate, so that background load affects both.
 	AuthRounds = 2
 )
 
-// AuthCost is what "drm bench --auth" has found.
+// AuthCost is the result of "drm bench --auth".
 type AuthCost struct {
 	Nodes     int      `json:"nodes"`
 	Resources int      `json:"resources"`
 	Without   authSide `json:"without"`
 	With      authSide `json:"with"`
-	// The figures with authentication, divided by those without.
+	// Ratios of the figures with authentication to those without.
 	Claims    float64 `json:"claims_ratio"`
 	Takeover  float64 `json:"takeover_ratio"`
 	Processor float64 `json:"processor_ratio"`
 }
 
-// authSide is one side, all rounds together.
+// authSide holds the totals over all rounds, either with or without authentication.
 type authSide struct {
 	ClaimsMS    float64 `json:"claims_ms"`
 	TakeoverMS  float64 `json:"takeover_ms"`
 	ProcessorMS float64 `json:"etcd_processor_ms"` // during the takeover
 }
 
-// CompareAuth measures nodes on an etcd without authentication and on one where their user has a role on the prefix.
+// CompareAuth measures claims and failover on temporary etcd servers, with and without authentication.
 func (b Bench) CompareAuth(ctx context.Context) (AuthCost, error) {
 	ctx, cancel := context.WithTimeout(ctx, benchTimeout)
 	defer cancel()
@@ -67,7 +67,7 @@ func (b Bench) CompareAuth(ctx context.Context) (AuthCost, error) {
 	return c, nil
 }
 
-// measureSide adds one round of a side, on an etcd of its own.
+// measureSide runs one round on a new etcd, with authentication if auth is set, and adds the results to side.
 func (b Bench) measureSide(ctx context.Context, auth bool, side *authSide) (err error) {
 	etcd, err := startBenchEtcd(ctx)
 	if err != nil {
@@ -92,8 +92,8 @@ func (b Bench) measureSide(ctx context.Context, auth bool, side *authSide) (err 
 	}
 	nodes := measure.NewCluster(cfg, b.TTL)
 	defer func() { err = errors.Join(err, nodes.Close(context.WithoutCancel(ctx))) }()
-	// One holds nearly all, and the others take it over: by then all have logged in, which costs etcd a password hash
-	// each.
+	// Let one node hold nearly all resources, and the others take them over. By then all nodes have logged in, so the
+	// takeover does not include etcd's password hashing.
 	all := benchNodes(b.Nodes)
 	for i := range all {
 		all[i].Weight = 1
@@ -118,7 +118,7 @@ func (b Bench) measureSide(ctx context.Context, auth bool, side *authSide) (err 
 	return err
 }
 
-// benchNodes are so many nodes.
+// benchNodes returns n nodes named bench-1, bench-2 and so on.
 func benchNodes(n int) (all []cluster.Node) {
 	for i := range n {
 		all = append(all, cluster.Node{ID: fmt.Sprintf("bench-%d", i+1)})
@@ -126,13 +126,14 @@ func benchNodes(n int) (all []cluster.Node) {
 	return all
 }
 
-// benchEtcd is an etcd in a process of its own, so that its processor time can be told from that of the nodes.
+// benchEtcd is an etcd in a separate process, so that its CPU time can be measured apart from that of the nodes.
 type benchEtcd struct {
 	address string
 	cmd     *exec.Cmd
 	stdin   io.Closer
 }
 
+// startBenchEtcd starts "drm etcd" and waits for it to print its address. The caller must call close.
 func startBenchEtcd(ctx context.Context) (*benchEtcd, error) {
 	program, err := os.Executable()
 	if err != nil {
@@ -160,13 +161,13 @@ func startBenchEtcd(ctx context.Context) (*benchEtcd, error) {
 	return e, nil
 }
 
-// close ends it; it removes its data as it ends.
+// close stops the etcd process, which removes its data, and waits for it to exit.
 func (e *benchEtcd) close() {
 	_ = e.stdin.Close()
-	_ = e.cmd.Wait() // its exit status says nothing more
+	_ = e.cmd.Wait() // the exit status is of no use here
 }
 
-// enableAuth turns authentication on, with the user that nodes are to have.
+// enableAuth creates the benchmark's user and role, and enables authentication.
 func (e *benchEtcd) enableAuth(ctx context.Context, cfg lease.Config) error {
 	client, err := measure.Client(cfg)
 	if err != nil {
@@ -176,7 +177,7 @@ func (e *benchEtcd) enableAuth(ctx context.Context, cfg lease.Config) error {
 	return measure.Protect(ctx, client, benchUser, benchPassword, benchPrefix)
 }
 
-// cpuTime is what etcd has used so far, by its own metrics.
+// cpuTime returns the CPU time that etcd has used so far, according to its metrics.
 func (e *benchEtcd) cpuTime(ctx context.Context) (time.Duration, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+e.address+"/metrics", nil)
 	if err != nil {

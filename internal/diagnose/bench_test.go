@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Whether a TTL suits goes by the slowest renewal and by etcd's election timeout.
+// The verdict on a TTL depends on the slowest renewal and on etcd's election timeout.
 func TestJudgeTTL(t *testing.T) {
 	const s, ms = time.Second, time.Millisecond
 	for _, test := range []struct {

@@ -1,4 +1,4 @@
-// Package diagnose examines a cluster and its etcd: drm doctor and drm bench.
+// Package diagnose examines a cluster and its etcd. It implements drm doctor, drm bench and drm healthcheck.
 package diagnose
 
 import (
@@ -21,8 +21,8 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Health is how a check ended. Its number is the exit code that Nagios and its kin expect, other than those of the
-// other commands: 2 is not a command line that wasn't understood, and etcd out of reach is 2 too, not 69.
+// Health is the result of a check. Its value is the exit code of a Nagios plugin, which differs from drm's other exit
+// codes: 2 is not a usage error, and an unreachable etcd gives 2, not 69.
 type Health int
 
 // The results of a check.
@@ -37,13 +37,13 @@ var healthNames = []string{"ok", "warning", "critical", "unknown"}
 
 func (h Health) String() string { return healthNames[h] }
 
-// MarshalText has JSON say the word.
+// MarshalText encodes h as its name.
 func (h Health) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
 
-// severity orders them: what isn't known may be nothing.
+// severity ranks results for sorting: OK, Unknown, Warning, Critical. Unknown ranks low because it may be harmless.
 func (h Health) severity() int { return []int{0, 2, 3, 1}[h] }
 
-// Finding is what a check has found.
+// Finding is the result of one check. Says is its message.
 type Finding struct {
 	Check  string `json:"check"`
 	State  Health `json:"state"`
@@ -51,7 +51,7 @@ type Finding struct {
 	Remedy string `json:"remedy,omitempty"`
 }
 
-// doctor is one run of Doctor.
+// doctor holds the state of one call of Doctor.
 type doctor struct {
 	etcd      *control.Etcd
 	store     *lease.Store
@@ -77,21 +77,22 @@ func Doctor(ctx context.Context, cfg lease.Config, newCaller func() (*server.Cal
 	return o.findings
 }
 
-// Misconfigured returns the findings for settings with which no connection to etcd can be made.
+// Misconfigured returns the findings for invalid etcd connection settings.
 func Misconfigured(err error) []Finding {
 	return []Finding{{"etcd", Unknown, term.Plain(err.Error()), "mend the flags, variables or files that say how to reach etcd"}}
 }
 
-// addFinding records a finding.
+// addFinding records a finding with a formatted message.
 func (o *doctor) addFinding(check string, state Health, remedy, format string, args ...any) {
 	o.findings = append(o.findings, Finding{check, state, term.Plain(fmt.Sprintf(format, args...)), remedy})
 }
 
-// checkEtcd tells whether etcd is there and does what nodes need.
+// checkEtcd checks etcd's reachability, version, alarms and permissions. It reports whether the remaining checks can
+// run.
 func (o *doctor) checkEtcd(ctx context.Context) (usable bool) {
 	warnings, err := o.store.Check(ctx)
 	for _, w := range warnings {
-		o.addFinding("etcd", Warning, "", "%s", w) // with what to do
+		o.addFinding("etcd", Warning, "", "%s", w) // the warning includes its remedy
 	}
 	switch {
 	case err == nil:
@@ -111,17 +112,19 @@ func (o *doctor) checkEtcd(ctx context.Context) (usable bool) {
 }
 
 const (
-	// quotaWarningPercent and fullCritical are how much of its quota etcd's database may take, in percent, with what has become
-	// free in it. At 100 etcd takes no more writes.
+	// quotaWarningPercent and quotaCriticalPercent are thresholds for the size of etcd's database file, including its
+	// free pages, relative to the quota. At 100 percent etcd rejects writes.
 	quotaWarningPercent, quotaCriticalPercent = 80, 95
-	// renewalSamples is how many are measured.
+	// renewalSamples is the number of lease renewals that are timed.
 	renewalSamples = 10
 	// expiryWarningPeriod is how long before its expiry a certificate causes a warning.
 	expiryWarningPeriod = 14 * 24 * time.Hour
-	// filesWarningPercent is how many of its open files a node may use, in percent. The last ones are kept from resources.
+	// filesWarningPercent is the share of its open file limit at which a node causes a warning. Resources cannot use
+	// the last descriptors.
 	filesWarningPercent = 75
 )
 
+// checkSpace checks the size of etcd's database against its quota.
 func (o *doctor) checkSpace(ctx context.Context) {
 	space, err := o.store.Space(ctx)
 	const remedy = "have etcd compact its history (--auto-compaction-retention), defragment it, or raise --quota-backend-bytes"
@@ -141,7 +144,7 @@ func (o *doctor) checkSpace(ctx context.Context) {
 	}
 }
 
-// remedyIf leaves a remedy out where nothing is wrong.
+// remedyIf returns remedy, or "" if state is OK.
 func remedyIf(state Health, remedy string) string {
 	if state == OK {
 		return ""
@@ -149,7 +152,7 @@ func remedyIf(state Health, remedy string) string {
 	return remedy
 }
 
-// slowestRenewal measures what nodes do all the time: it renews a lease.
+// slowestRenewal grants a temporary lease, renews it renewalSamples times, and returns the longest latency.
 func (o *doctor) slowestRenewal(ctx context.Context) (slowest time.Duration, err error) {
 	id := cluster.TermID(rand.Uint64N(1 << 47)).Lease(0)
 	if _, err := o.store.Grant(ctx, id, time.Minute); err != nil {
@@ -166,7 +169,7 @@ func (o *doctor) slowestRenewal(ctx context.Context) (slowest time.Duration, err
 	return slowest, nil
 }
 
-// checkTTL compares the nodes' TTLs with what renewals take.
+// checkTTL checks that each node's trust window is long enough for the measured renewal latency.
 func (o *doctor) checkTTL(ctx context.Context, nodes []cluster.Node) {
 	slowest, err := o.slowestRenewal(ctx)
 	if err != nil {
@@ -185,6 +188,7 @@ func (o *doctor) checkTTL(ctx context.Context, nodes []cluster.Node) {
 	o.addFinding("ttl", OK, "", "the slowest of %d renewals took %v, for which the TTL of each node has room", renewalSamples, roundDuration(slowest))
 }
 
+// checkNodes checks for down nodes and mixed versions, and then runs the TTL check and the checks that call the nodes.
 func (o *doctor) checkNodes(ctx context.Context) {
 	s, err := o.etcd.Snapshot(ctx)
 	if err != nil {
@@ -226,7 +230,8 @@ func (o *doctor) checkNodes(ctx context.Context) {
 	}
 }
 
-// checkConsistent finds fault with nodes that differ in something.
+// checkConsistent reports whether all nodes have the same value in byNode. If not, it records a warning that lists the
+// nodes by value.
 func (o *doctor) checkConsistent(check, setting, remedy string, byNode map[string]string) (consistent bool) {
 	nodes := map[string][]string{} // by value
 	for _, node := range slices.Sorted(maps.Keys(byNode)) {
@@ -243,7 +248,8 @@ func (o *doctor) checkConsistent(check, setting, remedy string, byNode map[strin
 	return false
 }
 
-// checkConditions asks each node for its condition. The nodes are those at revision rev.
+// checkConditions fetches each node's condition, and checks its port, certificates, crashes and flags. rev is the
+// revision at which nodes were read.
 func (o *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev int64) {
 	caller, err := o.newCaller()
 	if err != nil {
@@ -281,7 +287,7 @@ func (o *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev 
 	}
 }
 
-// checkPort judges what a node says of its open files and its port.
+// checkPort checks a node's open files, and the warnings and certificate of its HTTP port.
 func (o *doctor) checkPort(node string, c condition) {
 	healthy := true
 	if c.Limit > 0 && c.Open*100 >= c.Limit*filesWarningPercent {
@@ -312,11 +318,12 @@ func (o *doctor) checkExpiry(check, certificate string, expiry time.Time) {
 	}
 }
 
-// crashLoopThreshold is the number of recent crashes that makes a crash loop, as in the alert DrmWorkerCrashLooping.
+// crashLoopThreshold is the number of recent crashes that counts as a crash loop, as in the alert
+// DrmWorkerCrashLooping.
 const crashLoopThreshold = 3
 
-// checkCrashes looks for crash loops. The nodes' histories have the crashes that another node has witnessed. Those of a
-// single node, or of all nodes together, are only in etcd's history up to rev.
+// checkCrashes checks for crash loops. The nodes' in-memory histories have only the crashes that another node has
+// witnessed. Crashes of a sole node, or of all nodes together, are read from etcd's history up to rev.
 func (o *doctor) checkCrashes(ctx context.Context, caller *server.Caller, nodes []cluster.Node, conditions []condition, rev int64) {
 	crashes, began := witnessedCrashes(ctx, caller, nodes)
 	if began.IsZero() {
@@ -349,8 +356,8 @@ func (o *doctor) checkCrashes(ctx context.Context, caller *server.Caller, nodes 
 	}
 }
 
-// witnessedCrashes returns the causes of recent crashes by node, latest first, from the longest history that a node
-// has, and the time at which that history began. The time is zero if no node answers.
+// witnessedCrashes returns the causes of recent crashes by node, latest first, from the longest history that any node
+// has. It also returns when that history began, or the zero time if no node responds.
 func witnessedCrashes(ctx context.Context, caller *server.Caller, nodes []cluster.Node) (map[string][]string, time.Time) {
 	histories := make([]*history.Told, len(nodes))
 	server.CallEach(ctx, nodes, func(ctx context.Context, i int, n cluster.Node) {

@@ -17,23 +17,23 @@ import (
 	"github.com/drm-cluster/drm/internal/server"
 )
 
-// condition is what a node tells of itself for drm doctor.
+// condition is a node's response to GET /v1/condition, which drm doctor requests.
 type condition struct {
-	Flags    map[string]string `json:"flags"` // those that should be alike on all nodes
+	Flags    map[string]string `json:"flags"` // flags that should be equal on all nodes
 	Open     int               `json:"open_files"`
-	Limit    int               `json:"open_files_limit"` // 0: there is none
-	Warnings []string          `json:"warnings"`         // of its port
-	// Until is when the certificate of its port ends.
+	Limit    int               `json:"open_files_limit"` // 0 means no limit
+	Warnings []string          `json:"warnings"`         // about access control on the HTTP port
+	// Until is when the certificate of the node's HTTP port expires.
 	Until time.Time `json:"certificate_until,omitzero"`
-	// EtcdUntil is when its client certificate for etcd expires.
+	// EtcdUntil is when the node's client certificate for etcd expires.
 	EtcdUntil time.Time `json:"etcd_certificate_until,omitzero"`
 	// Uptime is how long the worker has been running.
 	Uptime cluster.Duration `json:"uptime"`
 }
 
-// ConditionRoute returns the route by which Doctor asks a node for its condition. flags returns the flags that should be
-// alike on all nodes, warnings those about the node's port, and access has its certificate. etcdExpiry returns when
-// the node's client certificate for etcd expires.
+// ConditionRoute returns the route from which Doctor reads a node's condition. flags returns the flags that should be
+// equal on all nodes, and warnings the warnings about the HTTP port. access names the port's certificate. etcdExpiry
+// returns when the node's client certificate for etcd expires.
 func ConditionRoute(flags func() map[string]string, warnings func() []string, access server.AccessOptions, etcdExpiry func() time.Time) server.Route {
 	started := time.Now()
 	return server.Route{
@@ -49,14 +49,15 @@ func ConditionRoute(flags func() map[string]string, warnings func() []string, ac
 	}
 }
 
+// readCondition builds a condition with the process's open file count and the expiry of the port's certificate.
 func readCondition(flags map[string]string, warnings []string, access server.AccessOptions) condition {
 	c := condition{Flags: flags, Warnings: append([]string{}, warnings...)}
-	files, _ := descriptors.Read() // without a limit there is nothing to tell
+	files, _ := descriptors.Read() // after an error, no limit is reported
 	c.Limit = files.Limit
 	open, err := os.ReadDir("/proc/self/fd")
 	c.Open = len(open)
 	if errors.Is(err, syscall.EMFILE) {
-		c.Open = c.Limit // there is none left to look with
+		c.Open = c.Limit // no descriptor is left for reading the directory
 	}
 	if access.CertFile != "" {
 		if own, err := certs.Pair(access.CertFile, access.KeyFile); err == nil {
@@ -66,7 +67,8 @@ func readCondition(flags map[string]string, warnings []string, access server.Acc
 	return c
 }
 
-// Healthcheck asks the node at the URL base whether it is alive, or ready, and prints its answer.
+// Healthcheck requests /livez, or /readyz if ready is set, from the node at the URL base, and prints the response. It
+// returns an error unless the status is 200.
 func Healthcheck(ctx context.Context, out io.Writer, base string, ready bool) error {
 	path := "/livez"
 	if ready {

@@ -1,5 +1,5 @@
-// Package documents takes files apart that hold JSON or YAML. What comes of YAML is the JSON that says the same, with
-// its members in order and its numbers to the last digit.
+// Package documents splits JSON and YAML files into documents, and converts between the two formats. Conversion
+// preserves the order of members and all digits of numbers.
 package documents
 
 import (
@@ -19,10 +19,11 @@ type Document struct {
 	JSON json.RawMessage
 
 	offset    int        // of JSON in source
-	source    []byte     // a JSON file, or the JSON that a YAML document became
-	positions []position // for YAML: where each value in source came from, in order
+	source    []byte     // the JSON file, or the JSON converted from a YAML document
+	positions []position // YAML only: the file position of each value in source, in order
 }
 
+// position maps an offset in converted JSON to a line and column in the YAML file.
 type position struct{ offset, line, column int }
 
 // Locate converts a line and column in d.JSON to those in the file. All count from 1, and columns count characters.
@@ -66,7 +67,7 @@ func (d Document) Parts() (parts []Part) {
 			name, _ := dec.Token() // the JSON is valid
 			part.Name, _ = name.(string)
 		}
-		_ = dec.Decode(&part.JSON) // likewise
+		_ = dec.Decode(&part.JSON) // the JSON is valid
 		part.offset = d.offset + int(dec.InputOffset()) - len(part.JSON)
 		parts = append(parts, part)
 	}

@@ -10,7 +10,7 @@ func TestRead(t *testing.T) {
 	for _, test := range []struct {
 		name, file string
 		yaml       bool
-		want       string // documents, with | between them
+		want       string // documents, separated by |
 		err        string
 	}{
 		{"JSON stays as it is", "{ \"a\" : 1.50 }\n", false, "{ \"a\" : 1.50 }\n", ""},

@@ -15,14 +15,14 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-// With aliases, a few lines of YAML can stand for gigabytes, or for themselves.
+// Limits on the converted JSON. With aliases, a few lines of YAML can expand to gigabytes, or refer to themselves.
 const (
-	maxDocumentBytes = 4 << 20   // of a document; more than etcd takes for one value
-	maxFileBytes     = 128 << 20 // of a file
+	maxDocumentBytes = 4 << 20 // more than etcd accepts for one value
+	maxFileBytes     = 128 << 20
 	maxDepth         = 1000
 )
 
-// jsonTag marks a string that holds JSON, which is taken byte for byte.
+// jsonTag marks a YAML string that holds JSON, which is used verbatim.
 const jsonTag = "!json"
 
 var (
@@ -32,6 +32,7 @@ var (
 	knownTags     = []string{"!!map", "!!seq", "!!str", "!!int", "!!float", "!!bool", "!!null", "!!timestamp", jsonTag}
 )
 
+// convertYAML converts each non-empty YAML document in file to JSON.
 func convertYAML(file []byte) (all []Document, err error) {
 	tagLines := map[int][]rune{}
 	for i, line := range strings.Split(lineBreaks.Replace(string(file)), "\n") {
@@ -53,7 +54,7 @@ func convertYAML(file []byte) (all []Document, err error) {
 		if err := w.writeNode(node.Content[0]); err != nil {
 			return nil, err
 		}
-		if total += w.Len(); w.String() != "null" || node.Content[0].Value != "" { // else there is nothing between two ---
+		if total += w.Len(); w.String() != "null" || node.Content[0].Value != "" { // skip an empty document
 			all = append(all, Document{JSON: w.Bytes(), source: w.Bytes(), positions: w.positions})
 		}
 	}
@@ -68,8 +69,8 @@ type jsonWriter struct {
 	tagLines     map[int][]rune // the lines that contain a !, by number
 }
 
-// beginNode records the position of n, and refuses a tag or anchor that was probably meant as text. The parser drops a
-// lone ! without a trace, which would invert the expression "! data.test", so the source line is checked.
+// beginNode records the position of n, and rejects a tag or anchor that was probably meant as text. The parser silently
+// drops a lone !, which would invert the expression "! data.test", so the source line is checked.
 func (w *jsonWriter) beginNode(n *yaml.Node) error {
 	if w.aliasDepth > 0 {
 		return nil // n was checked at its anchor
@@ -91,6 +92,7 @@ func (w *jsonWriter) beginNode(n *yaml.Node) error {
 	return fmt.Errorf("yaml: line %d: YAML reads %s, not as text; put the whole value in quotes", n.Line, misread)
 }
 
+// writeNode writes n as JSON and expands aliases, within the limits on size and depth.
 func (w *jsonWriter) writeNode(n *yaml.Node) error {
 	w.depth++
 	defer func() { w.depth-- }()
@@ -127,6 +129,7 @@ func (w *jsonWriter) writeList(n *yaml.Node) error {
 	return nil
 }
 
+// writeObject writes a mapping. It rejects duplicate keys, merge keys and keys that are not scalars.
 func (w *jsonWriter) writeObject(n *yaml.Node) error {
 	w.WriteByte('{')
 	seen := map[string]int{}
@@ -156,6 +159,7 @@ func (w *jsonWriter) writeObject(n *yaml.Node) error {
 	return nil
 }
 
+// writeScalar writes a scalar according to its tag. Numbers are copied verbatim, and must be valid JSON.
 func (w *jsonWriter) writeScalar(n *yaml.Node) error {
 	switch tag := n.ShortTag(); tag {
 	case "!!null":
@@ -186,7 +190,7 @@ func (w *jsonWriter) writeText(s string) error {
 	enc := json.NewEncoder(w)
 	enc.SetEscapeHTML(false)
 	err := enc.Encode(s)
-	w.Truncate(w.Len() - 1) // the end of the line
+	w.Truncate(w.Len() - 1) // remove the encoder's newline
 	return err
 }
 
@@ -200,6 +204,7 @@ func YAML(value []byte, exact bool) ([]byte, error) {
 	return []byte(text.Visible(out.String(), '\n')), err
 }
 
+// toNode converts d to a YAML node. A value that would not survive the round trip is written as a string with jsonTag.
 func toNode(d Document, exact bool) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode, Value: string(d.JSON)}
 	switch d.JSON[0] {

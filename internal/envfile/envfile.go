@@ -1,4 +1,4 @@
-// Package envfile reads files of variables as systemd, Docker and shells do, as far as they agree.
+// Package envfile parses environment files. It accepts only the syntax on which systemd, Docker and shells agree.
 package envfile
 
 import (
@@ -12,24 +12,24 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-// knownPrefixes begin the names of the variables that drm reads.
+// knownPrefixes are the name prefixes of the variables that drm reads.
 var knownPrefixes = []string{"DRM_", "ETCDCTL_"}
 
 var (
-	// assignment is a line that sets a variable, as systemd, Docker and shells take it.
+	// assignment matches a line that sets a variable.
 	assignment = regexp.MustCompile(`^(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)=(.*)$`)
-	// mentionsVariable is a line that names one of ours, however it is written.
+	// mentionsVariable matches a line that names a drm or etcdctl variable, in any spelling.
 	mentionsVariable = regexp.MustCompile(`(?i)^[^=#]*\b(?:DRM|ETCDCTL)[_-]\w*`)
-	// nestedAssignment is one of ours within the value of another, as in units of systemd.
+	// nestedAssignment matches a value that is itself an assignment, as after Environment= in a systemd unit.
 	nestedAssignment = regexp.MustCompile(`^["']?(?:DRM|ETCDCTL)_\w+=`)
-	// secondAssignment is one of ours behind the value of another.
+	// secondAssignment matches another assignment on the same line.
 	secondAssignment = regexp.MustCompile(`\s(?:DRM|ETCDCTL)_\w+=`)
-	// trailingComment may follow a value in quotes.
+	// trailingComment matches the text that may follow a quoted value.
 	trailingComment = regexp.MustCompile(`^\s*(#.*)?$`)
 )
 
-// Read returns what a file says of the variables that drm reads. Where systemd, Docker and shells differ about one, or
-// where a line means one and is none, it returns an error, which holds no value.
+// Read returns the DRM_ and ETCDCTL_ variables in the file at path. It returns an error if systemd, Docker and shells
+// would parse one of them differently, or if an assignment is malformed. Errors never contain a value.
 func Read(path string) (map[string]string, error) {
 	raw, err := os.ReadFile(path)
 	if err != nil {
@@ -45,13 +45,15 @@ func Read(path string) (map[string]string, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s:%d: %w", path, n+1, err)
 		}
-		if value != "" { // an empty variable counts as not set
+		if value != "" { // an empty variable counts as unset
 			vars[name] = value
 		}
 	}
 	return vars, nil
 }
 
+// parseLine returns the variable that line sets. The name is empty for blank lines, comments and other programs'
+// variables.
 func parseLine(line string) (name, value string, err error) {
 	if line == "" || strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") {
 		return "", "", nil
@@ -85,7 +87,8 @@ func parseLine(line string) (name, value string, err error) {
 	return name, value, nil
 }
 
-// unquote returns the value that a text stands for.
+// unquote removes the quotes and escapes from a value. It rejects syntax that is ambiguous between systemd, Docker and
+// shells.
 func unquote(s string) (string, error) {
 	if s == "" || s[0] != '\'' && s[0] != '"' {
 		switch {
@@ -117,7 +120,7 @@ func unquote(s string) (string, error) {
 	return "", errors.New("has a quote without its end in the same line")
 }
 
-// checkNoExpansion says that a value has a ${…}: shells fill it in, while systemd and Docker don't.
+// checkNoExpansion returns an error if s contains ${…}, which shells expand, but systemd and Docker don't.
 func checkNoExpansion(s string) error {
 	if _, after, found := strings.Cut(s, "${"); found && strings.Contains(after, "}") {
 		return errors.New("has a ${…}, which nothing fills in here; write the value, or put it into single quotes if it is meant so")

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Whatever a line of an env file holds, it is read as one of ours or says why not; between quotes any text is itself.
+// Any line is either parsed or rejected with a reason, and any quoted text is returned unchanged.
 func FuzzEnvLine(f *testing.F) {
 	f.Fuzz(func(t *testing.T, line string) {
 		name, value, err := parseLine(strings.TrimSpace(line))

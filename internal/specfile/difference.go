@@ -28,7 +28,8 @@ func Same(kind string, stored, wanted []byte) bool {
 		Difference(kind, stored, wanted) == nil && (!isBuiltIn(kind) || kinds.Check(kind, stored) == nil)
 }
 
-// Difference returns a line for each value that was removed, added or changed, with secrets masked.
+// Difference returns a line for each value that was removed, added or changed between oldSpec and newSpec, with secrets
+// masked.
 func Difference(kind string, oldSpec, newSpec []byte) (lines []string) {
 	before, oldOrder := flatten(kind, oldSpec)
 	after, newOrder := flatten(kind, newSpec)
@@ -95,7 +96,7 @@ func flatten(kind string, spec []byte) (values map[string]string, order map[stri
 
 var secretField = regexp.MustCompile(`(?i)password|passphrase|secret|token($|[^_]|_[^u])|seed|creds|cookie|authorization|api.?key|auth\..*value`)
 
-// maskValue masks a JSON value for terminals and CI logs.
+// maskValue returns the JSON value at path with any secret masked, for display on terminals and in CI logs.
 func maskValue(path, value string) string {
 	var text string
 	switch {
@@ -109,7 +110,7 @@ func maskValue(path, value string) string {
 	return mask.Text(value)
 }
 
-// Canonical returns the same bytes for all ways to write a spec.
+// Canonical returns a spec in canonical JSON, so that equal values have equal bytes. It returns invalid JSON unchanged.
 func Canonical(spec []byte) []byte {
 	if v, err := resources.ParseExact(spec); err == nil {
 		if written, err := resources.Canonical(v); err == nil {

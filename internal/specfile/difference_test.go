@@ -10,7 +10,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// What people see of a change holds no secret, and what is written otherwise is none.
+// A diff reveals no secrets, and a change of notation alone is not a difference.
 func TestDifference(t *testing.T) {
 	was := `{"url":"wss://a.example/ws?key=1","auth":{"type":"bearer","token":"hunter2"},"n":1.0,"topics":["a"],"id":12345678901234567890}`
 	is := `{"id":12345678901234567891, "n":1, "url":"wss://a.example/ws?key=2","auth":{"type":"bearer","token":"hunter3"},"topics":["a","b"],"weight":2}`
@@ -41,7 +41,7 @@ func TestSame(t *testing.T) {
 	}
 }
 
-// A field that takes any object is a message.
+// messageField matches every field that accepts an arbitrary object.
 func TestMessageFieldsAreComplete(t *testing.T) {
 	for _, kind := range kinds.Names() {
 		schema, err := kinds.Schema(kind)

@@ -1,4 +1,5 @@
-// Package specfile reads specs from files as people write them, says where they are wrong, and compares them.
+// Package specfile reads specs from JSON and YAML files, reports their errors with positions, and compares and exports
+// specs.
 package specfile
 
 import (
@@ -31,7 +32,7 @@ type Result struct {
 	Valid    bool                   `json:"valid"`
 	Skipped  bool                   `json:"skipped,omitempty"`  // the file is not a spec; Note has the reason
 	Note     string                 `json:"note,omitempty"`     // a remark on a valid result
-	Mistakes []*resources.SpecError `json:"mistakes,omitempty"` // in the order of the text
+	Mistakes []*resources.SpecError `json:"mistakes,omitempty"` // in text order
 
 	spec  []byte
 	named bool // the document names its kind and id
@@ -39,7 +40,8 @@ type Result struct {
 
 func isBuiltIn(kind string) bool { return slices.Contains(kinds.Names(), kind) }
 
-// toSpecErrors returns what an error says of a spec, in the order of its text.
+// toSpecErrors returns the spec errors in err, in text order. Any other error becomes one spec error without a
+// position.
 func toSpecErrors(err error) []*resources.SpecError {
 	var specErrs *resources.Mistakes
 	switch {
@@ -51,7 +53,8 @@ func toSpecErrors(err error) []*resources.SpecError {
 	return []*resources.SpecError{{Problem: err.Error()}}
 }
 
-// String has a line for each mistake, in the form in which editors find the place.
+// String returns one line for each error, in the file:line:column format that editors parse, or a single line for a
+// valid or skipped file.
 func (v Result) String() string {
 	file := text.Visible(v.File)
 	if v.Skipped {
@@ -65,7 +68,7 @@ func (v Result) String() string {
 	}
 	out := new(strings.Builder)
 	for _, m := range v.Mistakes {
-		if m.Line == 0 { // it is about the file
+		if m.Line == 0 { // the error is about the whole file
 			fmt.Fprintf(out, "%s: %s\n", file, text.Visible(m.Problem))
 			continue
 		}
@@ -76,7 +79,7 @@ func (v Result) String() string {
 
 const (
 	maxFileBytes = 64 << 20
-	maxSpecBytes = 1532 << 10 // etcd takes 1.5 MiB in a request, including keys and guards
+	maxSpecBytes = 1532 << 10 // etcd accepts 1.5 MiB per request, including keys and conditions
 )
 
 // Read reads a whole file, or the standard input for "-". More than 64 MiB is an error.
@@ -96,8 +99,8 @@ func Read(file string, stdin io.Reader) ([]byte, error) {
 	return content, err
 }
 
-// KindOf tells the kind of a spec by the name of its file, or of the directory that the file is in; "" if it can't be
-// told.
+// KindOf guesses a built-in kind from the name of a file or of its directory, up to the first dot or hyphen. It returns
+// "" if neither matches.
 func KindOf(file string) string {
 	for _, name := range []string{filepath.Base(file), filepath.Base(filepath.Dir(file))} {
 		for _, cut := range []string{".", "-"} {
@@ -110,7 +113,8 @@ func KindOf(file string) string {
 	return ""
 }
 
-// Check reads the spec of one resource from JSON or YAML. It returns an error for each mistake, prefixed with where.
+// Check parses and validates the spec of one resource in JSON or YAML. It returns the spec as JSON, and one error for
+// each problem, prefixed with source.
 func Check(kind, source string, content []byte) (spec []byte, errs []error) {
 	all, err := documents.Read(content, false)
 	switch {
@@ -132,7 +136,7 @@ func Check(kind, source string, content []byte) (spec []byte, errs []error) {
 
 func (v Result) asError() error { return errors.New(strings.TrimSpace(v.String())) }
 
-// checkSpec returns the mistakes in a spec, at their positions in its file. For a custom kind it checks only the fields
+// checkSpec returns the errors in a spec, with their positions in its file. For a custom kind it checks only the fields
 // that all kinds share.
 func checkSpec(kind string, spec documents.Document) []*resources.SpecError {
 	var err error
@@ -156,7 +160,7 @@ func checkSpec(kind string, spec documents.Document) []*resources.SpecError {
 	return all
 }
 
-// specErrorAt returns one mistake at the beginning of doc.
+// specErrorAt returns a single error, positioned at the start of doc.
 func specErrorAt(doc documents.Document, field, problem string) []*resources.SpecError {
 	line, column := doc.Locate(1, 1)
 	return []*resources.SpecError{{Line: line, Column: column, Field: field, Problem: problem}}
@@ -166,8 +170,8 @@ func specErrorAt(doc documents.Document, field, problem string) []*resources.Spe
 type Reader struct {
 	Stdin       io.Reader // the file "-"
 	CustomKinds []string  // directory names that are kinds, besides the built-in ones
-	// Offline means that no cluster will be asked for further kinds. A spec in a file that is named directly then needs
-	// no id, and may get its kind from Kind or KindOf.
+	// Offline means that no cluster is available to look up further kinds. A spec in a file that is named directly then
+	// needs no id, and may get its kind from Kind or KindOf.
 	Offline bool
 	Kind    string
 
@@ -193,8 +197,8 @@ func (r *Reader) Read(paths []string) []Result {
 	return r.results
 }
 
-// Wanted returns the resources that the last Read found, and those that skipped files are named after. The error has a
-// line for each mistake.
+// Wanted returns the resources that the last Read found. skipped maps the keys that skipped files are named after to
+// those files. The error has a line for each problem.
 func (r *Reader) Wanted() (wanted []control.Wanted, skipped map[cluster.Key]string, err error) {
 	var errs []error
 	skipped = map[cluster.Key]string{}
@@ -287,7 +291,7 @@ func (r *Reader) readFile(path string, standalone bool) {
 	}
 	switch _, badEncoding := text.UTF8(content); {
 	case badEncoding != nil:
-		r.fail(path, kinds.Check(kinds.Names()[0], content)) // every kind describes it alike, with its position
+		r.fail(path, kinds.Check(kinds.Names()[0], content)) // all kinds report this in the same way, with its position
 	case err != nil:
 		r.fail(path, fmt.Errorf("read spec: %w", err))
 	case len(docs) == 0:
@@ -308,7 +312,8 @@ func (r *Reader) readFile(path string, standalone bool) {
 	}
 }
 
-// keyOfFile returns the last directory and the name of a file: websocket/trades.json is websocket/trades.
+// keyOfFile derives a resource key from a file's directory and base name: specs/websocket/trades.json gives
+// websocket/trades.
 func keyOfFile(path string) cluster.Key {
 	if whole, err := filepath.Abs(path); err == nil {
 		path = whole
@@ -320,8 +325,8 @@ func trimExt(name string) string { return strings.TrimSuffix(name, filepath.Ext(
 
 const documentFormat = `{"kind": …, "id": …, "spec": {…}}`
 
-// checkDocument determines which resource doc describes, records that in v, and returns the mistakes. only means that
-// the file has no other document.
+// checkDocument determines which resource doc describes, records that in v, and returns the document's errors. only
+// means that the file has no other document. standalone is as for readFile.
 func (r *Reader) checkDocument(v *Result, doc documents.Document, only, standalone bool) []*resources.SpecError {
 	refuse := func(format string, args ...any) []*resources.SpecError {
 		return specErrorAt(doc, "", fmt.Sprintf(format, args...))
@@ -334,7 +339,7 @@ func (r *Reader) checkDocument(v *Result, doc documents.Document, only, standalo
 	case v.named:
 	case !json.Valid(doc.JSON):
 		v.Kind = r.guessKind(v.File)
-		return checkSpec(kinds.Names()[0], doc) // every kind describes a syntax error alike
+		return checkSpec(kinds.Names()[0], doc) // all kinds report a syntax error in the same way
 	case !only || v.File == "-" && !standalone:
 		return refuse("doesn't say which resource it is; write %s", documentFormat)
 	case standalone:
@@ -370,7 +375,8 @@ func (r *Reader) isKind(name string) bool {
 	return isBuiltIn(name) || slices.Contains(r.CustomKinds, name)
 }
 
-// guessKind returns the kind of a standalone spec, or "". The directory comes before the file's name, as in drm apply.
+// guessKind returns the kind of a standalone spec, or "". r.Kind takes precedence, then the directory as in drm apply,
+// then the file name.
 func (r *Reader) guessKind(path string) string {
 	if dir := keyOfFile(path).Kind; r.isKind(dir) && path != "-" {
 		return cmp.Or(r.Kind, dir)
@@ -378,8 +384,8 @@ func (r *Reader) guessKind(path string) string {
 	return cmp.Or(r.Kind, KindOf(path))
 }
 
-// unwrapDocument returns the key and spec of a document that has exactly the members kind, id and spec. A near miss is an
-// error. Any other document is a bare spec, and is returned with the zero key.
+// unwrapDocument returns the key and spec of a document that has exactly the members kind, id and spec. A near miss is
+// an error. Any other document is a bare spec, and is returned with the zero key.
 func unwrapDocument(doc documents.Document) (key cluster.Key, spec documents.Document, err error) {
 	var names []string
 	members, hasObject := map[string]documents.Document{}, false

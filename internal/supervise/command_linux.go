@@ -17,19 +17,19 @@ import (
 )
 
 const (
-	// shortGrace is the time from SIGTERM to SIGKILL once a command's lock or claim is lost: half of the stop budget.
+	// shortGrace is the time from SIGTERM to SIGKILL after a command's lock or claim is lost: half of the stop budget.
 	shortGrace = 500 * time.Millisecond
-	// sweepInterval bounds how late an orphan is found that was adopted without a SIGCHLD.
+	// sweepInterval limits how long a stop takes to find an orphan that was adopted without a SIGCHLD.
 	sweepInterval = 100 * time.Millisecond
-	// slowStopThreshold is how long a stop takes before it is reported to the caller of Wait.
+	// slowStopThreshold is how long a stop must take before Wait calls onSlowStop.
 	slowStopThreshold = time.Second
 )
 
-// Commands starts and ends the foreign programs of a worker. A process has at most one, for its whole life, and starts
-// no other children.
+// Commands starts and stops the external programs of a worker. A process may create only one, never closes it, and must
+// start no other children.
 //
-// A command is over when no child of this process can belong to it. This process is a subreaper, so that covers all
-// descendants.
+// A command has finished when no child of this process can belong to it. This process is a subreaper, so that covers
+// all descendants.
 type Commands struct {
 	grace  time.Duration
 	log    *slog.Logger
@@ -40,17 +40,17 @@ type Commands struct {
 	// CutGrace limits the grace period of every stop, present or future, to half a second.
 	CutGrace func()
 
-	protectedGroups map[int]bool // the process groups of this process and of its parent, which are never signalled
+	protectedGroups map[int]bool // process groups of this process and its parent, which are never signalled
 
-	// Guarded by family.mu.
+	// Guarded by reaper.mu.
 	live   map[*Command]bool
-	groups map[int]*Command // the newest live command for each group: an empty group's number may be reused
+	groups map[int]*Command // newest live command by process group; an empty group's ID may be reused
 }
 
 // NewCommands returns the Commands of this process. grace is the time from SIGTERM to SIGKILL in a planned stop. log
 // must not block.
 func NewCommands(grace time.Duration, log *slog.Logger) (_ *Commands, err error) {
-	parentGroup, _ := unix.Getpgid(os.Getppid()) // a parent that is gone needs no protection
+	parentGroup, _ := unix.Getpgid(os.Getppid()) // a parent that has exited needs no protection
 	c := &Commands{
 		grace: grace, log: log, graceCut: make(chan struct{}),
 		live: map[*Command]bool{}, groups: map[int]*Command{}, protectedGroups: map[int]bool{unix.Getpgrp(): true, parentGroup: true},
@@ -64,8 +64,8 @@ func NewCommands(grace time.Duration, log *slog.Logger) (_ *Commands, err error)
 	return c, err
 }
 
-// Guard returns a cluster.Config.Guard that passes each deadline to the kernel, and then calls next. Every lease under
-// which a command runs must report to such a guard.
+// Guard returns a cluster.Config.Guard that passes each trust deadline to the kernel's kill timer, and then calls next.
+// Every lease under which a command runs must report to such a guard.
 func (c *Commands) Guard(next func(cluster.Guarded)) func(cluster.Guarded) {
 	setDeadline := c.timer.addDeadline()
 	return func(g cluster.Guarded) {
@@ -82,22 +82,23 @@ func (c *Commands) Contains(pid int) bool {
 	return c.groups[group] != nil
 }
 
-// Command is a process in a group of its own, and all of its descendants.
+// Command is a process in its own process group, together with all of its descendants.
 type Command struct {
 	commands *Commands
 	held     context.Context
 	tag      string
 	leader   *Child
 	pipe     killPipe
-	done     chan struct{} // closed when nothing is left
+	done     chan struct{} // closed when all of the command's processes have exited
 
-	// Guarded by family.mu.
+	// Guarded by reaper.mu.
 	stopSignal syscall.Signal // 0 until the stop begins, then SIGTERM, then SIGKILL
-	terminated map[int]bool   // the targets of kill(2) that have had their SIGTERM
+	terminated map[int]bool   // targets of kill(2) that have been sent SIGTERM
 }
 
-// Start starts cmd, whose streams must be files. right ends with the lock or claim. tag is an entry of cmd.Env that no
-// other running command has, and identifies descendants that leave the group. The caller must call Wait.
+// Start starts cmd, whose streams must be files. held must end when the lock or claim is lost. tag is an entry of
+// cmd.Env that no other running command has; it identifies descendants that leave the process group. The caller must
+// call Wait.
 func (c *Commands) Start(held context.Context, cmd *exec.Cmd, tag string) (_ *Command, err error) {
 	c.reaper.mu.Lock()
 	defer c.reaper.mu.Unlock()
@@ -112,7 +113,7 @@ func (c *Commands) Start(held context.Context, cmd *exec.Cmd, tag string) (_ *Co
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = new(syscall.SysProcAttr)
 	}
-	// Pdeathsig covers the instant before the pipe is armed. It follows the calling thread, so no goroutine of this
+	// Pdeathsig covers the moment before the pipe is armed. It is tied to the calling thread, so no goroutine of this
 	// process may exit while it is locked to its thread.
 	cmd.SysProcAttr.Setpgid, cmd.SysProcAttr.Pdeathsig = true, syscall.SIGKILL
 	if err = c.timer.setArmed(true); err == nil {
@@ -132,7 +133,8 @@ func (c *Commands) Start(held context.Context, cmd *exec.Cmd, tag string) (_ *Co
 	return r, nil
 }
 
-// release frees what the kernel holds for a command that is not in Commands.live.
+// release closes the command's kill pipe, and disarms the kill timer if no command is running. r must not be in
+// Commands.live.
 func (r *Command) release() {
 	r.pipe.close()
 	_ = r.commands.timer.setArmed(len(r.commands.live) > 0) // a timer that stays armed is safe
@@ -141,7 +143,7 @@ func (r *Command) release() {
 // Group returns the command's process group.
 func (r *Command) Group() int { return r.leader.PID }
 
-// Suspended receives the signal each time the command's first process is suspended.
+// Suspended returns a channel that receives the stop signal each time the command's first process is suspended.
 func (r *Command) Suspended() <-chan syscall.Signal { return r.leader.suspended }
 
 // WasContinued reports whether the command's first process was continued, or has exited, since it was last suspended.
@@ -160,13 +162,15 @@ func (r *Command) Signal(s syscall.Signal) {
 	}
 }
 
-// hasGroup reports whether a child is left in the command's group. The caller holds family.mu.
+// hasGroup reports whether the command's process group still contains a child of this process. The caller must hold
+// reaper.mu.
 func (r *Command) hasGroup() bool {
 	return r.commands.groups[r.Group()] == r && hasChild(unix.P_PGID, r.Group())
 }
 
-// Wait returns the status of the command's first process, once nothing of the command is left. It stops the command
-// when ctx ends, the right ends, or the first process exits. onSlowStop, if set, is called when that has taken a second.
+// Wait returns the status of the command's first process, after all of the command's processes have exited. It stops
+// the command when ctx ends, the lock or claim is lost, or the first process exits. onSlowStop, if not nil, is called
+// once the stop has taken a second.
 func (r *Command) Wait(ctx context.Context, onSlowStop func()) syscall.WaitStatus {
 	select {
 	case status := <-r.leader.Exited:
@@ -179,7 +183,8 @@ func (r *Command) Wait(ctx context.Context, onSlowStop func()) syscall.WaitStatu
 	return <-r.leader.Exited
 }
 
-// stop sends SIGTERM, and SIGKILL after the grace period. It returns when nothing is left, however long that takes.
+// stop sends SIGTERM, and SIGKILL after the grace period. It waits without a timeout until all of the command's
+// processes have exited.
 func (r *Command) stop(onSlowStop func()) {
 	c := r.commands
 	r.setStopSignal(unix.SIGTERM)
@@ -215,6 +220,7 @@ func (r *Command) stop(onSlowStop func()) {
 	}
 }
 
+// setStopSignal sets the signal that sweep sends to the command's processes, and triggers a sweep.
 func (r *Command) setStopSignal(s syscall.Signal) {
 	f := r.commands.reaper
 	f.mu.Lock()
@@ -223,10 +229,10 @@ func (r *Command) setStopSignal(s syscall.Signal) {
 	f.wake()
 }
 
-// sweep signals the processes of the commands that are stopping, and finishes each that has none left. The family calls
-// it after reaping, under its lock: a child's pid and group can't be reused meanwhile.
+// sweep signals the processes of the stopping commands, and finishes each command that has no process left. The reaper
+// calls it after each round with its lock held, so a child's pid and process group cannot be reused meanwhile.
 func (c *Commands) sweep() {
-	stopping := map[*Command][]int{} // with the children that may belong to each
+	stopping := map[*Command][]int{} // the children that may belong to each stopping command
 	for r := range c.live {
 		switch {
 		case r.stopSignal == 0:
@@ -294,7 +300,8 @@ func (c *Commands) chooseTarget(pid int) int {
 	return pid
 }
 
-// signalTarget sends SIGTERM once, or SIGKILL each time. Failures show as processes that remain.
+// signalTarget sends the command's stop signal to target: SIGTERM only once, and SIGKILL on every call. Errors are
+// ignored, because the next sweep finds any process that remains.
 func (r *Command) signalTarget(target int) {
 	switch {
 	case r.stopSignal == unix.SIGKILL:

@@ -11,7 +11,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Two dead man's switches in the kernel end commands when no process of drm can. Neither needs a privilege.
+// Two dead man's switches in the kernel kill commands when no drm process can. Neither needs privileges.
 //
 //	the lease's deadline passes ─▶ killTimer kills the worker ─▶ each killPipe closes and kills a command's group
 
@@ -20,7 +20,7 @@ type killTimer struct {
 	id int32
 
 	mu        sync.Mutex
-	deadlines []cluster.Instant // by guard; 0: it holds nothing
+	deadlines []cluster.Instant // one per guard; 0 if the guard holds no lease
 	armed     bool
 }
 
@@ -38,7 +38,7 @@ func newKillTimer() (*killTimer, error) {
 	return t, nil
 }
 
-// addDeadline returns a function that sets one more of the timer's deadlines.
+// addDeadline adds a deadline slot to the timer, and returns the function that sets it.
 func (t *killTimer) addDeadline() func(cluster.Instant) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -52,6 +52,7 @@ func (t *killTimer) addDeadline() func(cluster.Instant) {
 	}
 }
 
+// setArmed enables or disables the timer. It is armed only while a command runs.
 func (t *killTimer) setArmed(armed bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -59,6 +60,7 @@ func (t *killTimer) setArmed(armed bool) error {
 	return t.apply()
 }
 
+// apply sets the kernel timer to the earliest deadline, or disarms it. The caller must hold t.mu.
 func (t *killTimer) apply() error {
 	var earliest cluster.Instant // 0 disarms the timer
 	for _, d := range t.deadlines {
@@ -85,7 +87,7 @@ func newKillPipe() (p killPipe, err error) {
 	return p, nil
 }
 
-// arm makes the closing of the pipe send SIGKILL to a process group.
+// arm makes the kernel send SIGKILL to a process group when the pipe is closed.
 func (p killPipe) arm(group int) error {
 	for _, fd := range p {
 		_, ownerErr := unix.FcntlInt(uintptr(fd), unix.F_SETOWN, -group)

@@ -20,9 +20,9 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// guardLine is a cluster.Guarded as it goes from the worker to its supervisor: a line of JSON.
+// guardLine is the JSON encoding of a cluster.Guarded on the pipe from worker to supervisor.
 type guardLine struct {
-	Of       int             `json:"of,omitempty"` // which of the worker's nodes
+	Of       int             `json:"of,omitempty"` // channel number: which of the worker's nodes
 	Term     cluster.TermID  `json:"term"`
 	Named    int             `json:"named"`
 	Live     []cluster.Span  `json:"live"`
@@ -31,14 +31,14 @@ type guardLine struct {
 	Node     string          `json:"node,omitempty"`
 }
 
-// Pipe is the worker's end of the pipe, of which each of its nodes has one of its own.
+// Pipe is one channel on the worker's end of the guard pipe. Each of the worker's nodes has its own channel.
 type Pipe struct {
 	conn        syscall.RawConn
 	channel     int
-	lastChannel *atomic.Int32 // the highest number that Next has given out
+	lastChannel *atomic.Int32 // highest channel number in use, shared by all channels
 }
 
-// OpenPipe takes the pipe that the supervisor left open under fd.
+// OpenPipe opens the guard pipe that the worker has inherited as descriptor fd.
 func OpenPipe(fd int) (*Pipe, error) {
 	if err := syscall.SetNonblock(fd, true); err != nil {
 		return nil, fmt.Errorf("open pipe to the supervisor: %w", err)
@@ -51,33 +51,34 @@ func OpenPipe(fd int) (*Pipe, error) {
 	return &Pipe{conn: conn, lastChannel: new(atomic.Int32)}, nil
 }
 
-// Next returns a separate channel on the same pipe, for one more node or term of locks.
+// Next returns a new channel on the same pipe, for another node or another term of locks.
 func (w *Pipe) Next() *Pipe { return &Pipe{w.conn, int(w.lastChannel.Add(1)), w.lastChannel} }
 
-// Tell sends what the supervisor must know. It never blocks, and a line that the pipe has no room for is left out:
-// the pipe is full only when the supervisor has been stopped for minutes, and the next renewal says it all again.
-// A line is shorter than PIPE_BUF, so it is written whole or not at all, whoever else writes.
+// Tell sends a node's leases and trust deadline to the supervisor. It never blocks, and drops the report if the pipe is
+// full. That happens only if the supervisor has been stopped for minutes, and the next renewal sends a complete report
+// again. A line is shorter than PIPE_BUF, so it is written atomically.
 func (w *Pipe) Tell(g cluster.Guarded) {
 	line, _ := json.Marshal(guardLine{w.channel, g.Term, g.Named, g.Live, g.Deadline, g.Renewed, g.Node})
 	line = append(line, '\n')
 	_ = w.conn.Write(func(fd uintptr) bool {
 		_, _ = syscall.Write(int(fd), line)
-		return true // whatever came of it: don't wait for room
+		return true // don't wait for room, even if the write failed
 	})
 }
 
-// configLine is a part of how a node reaches etcd, in order. It may be long, and nobody else's line may come between.
+// configLine is one chunk of a node's encoded etcd configuration. The whole may exceed PIPE_BUF, and could then be
+// interleaved with other writers' lines.
 type configLine struct {
 	Of    int    `json:"of,omitempty"`
 	Reach []byte `json:"reach"`
 	More  bool   `json:"more,omitempty"`
 }
 
-// configChunkBytes is how much of it goes into a line, which is to be shorter than PIPE_BUF in base64.
+// configChunkBytes is the size of a chunk. Encoded in base64, its line must be shorter than PIPE_BUF.
 const configChunkBytes = 2400
 
-// Reach tells the supervisor how to reach etcd. It goes by the pipe, since anybody on the machine may read arguments,
-// and what the worker starts would inherit variables. Unlike Tell it waits for room.
+// Reach sends a node's etcd configuration to the supervisor, and blocks while the pipe is full. It uses the pipe
+// because all local users can read arguments, and the worker's children would inherit environment variables.
 func (w *Pipe) Reach(r Reach) error {
 	text, err := json.Marshal(r)
 	for err == nil && len(text) > 0 {
@@ -101,23 +102,23 @@ func (w *Pipe) Reach(r Reach) error {
 	return nil
 }
 
-// guardReader is the supervisor's end. It has no goroutine: who has been stopped for a while must read all that
-// has come before judging, and so it is read when it is needed.
+// guardReader is the supervisor's end of the guard pipe. It reads on demand and has no goroutine, so that a supervisor
+// that was suspended sees all pending reports before it checks a deadline.
 type guardReader struct {
 	conn      syscall.RawConn
-	partial   []byte // the beginning of a line
+	partial   []byte // start of an incomplete line
 	nodes     map[int]*nodeState
-	hasReport bool // the worker has said something
+	hasReport bool // the worker has sent at least one line
 }
 
-// nodeState is what the worker has said of one of its nodes.
+// nodeState is the worker's latest report about one of its nodes.
 type nodeState struct {
 	cluster.Guarded
-	etcdConfig     []byte // as far as it has come
-	configComplete bool   // all of it has
+	etcdConfig     []byte // the chunks received so far
+	configComplete bool   // all chunks have been received
 }
 
-// newGuardPipe returns the supervisor's end, and the worker's end to be passed on.
+// newGuardPipe creates the guard pipe. It returns the supervisor's end, and the file for the worker to inherit.
 func newGuardPipe() (*guardReader, *os.File, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -130,15 +131,15 @@ func newGuardPipe() (*guardReader, *os.File, error) {
 	return &guardReader{conn: conn, nodes: map[int]*nodeState{}}, w, nil
 }
 
-// readLatest reads all that has come and returns what the worker said last of each node. A line that can't be read changes
-// nothing: the deadline heard before it stands, and passes.
+// readLatest reads all pending lines without blocking, and returns the state of each node by channel. It ignores an
+// invalid line, so the previous deadline stays in force and eventually expires.
 func (r *guardReader) readLatest() map[int]*nodeState {
 	buf := make([]byte, 4096)
 	for {
 		n := 0
 		err := r.conn.Read(func(fd uintptr) bool {
 			n, _ = syscall.Read(int(fd), buf)
-			return true // nothing there: don't wait
+			return true // don't wait for data
 		})
 		if err != nil || n <= 0 {
 			return r.nodes
@@ -147,6 +148,7 @@ func (r *guardReader) readLatest() map[int]*nodeState {
 	}
 }
 
+// consume appends text to the buffer and handles each complete line.
 func (r *guardReader) consume(text []byte) {
 	r.partial = append(r.partial, text...)
 	for {
@@ -159,6 +161,7 @@ func (r *guardReader) consume(text []byte) {
 	}
 }
 
+// handleLine applies a guardLine or configLine to the state of its node.
 func (r *guardReader) handleLine(line []byte) {
 	var g guardLine
 	var chunk configLine
@@ -178,19 +181,20 @@ func (r *guardReader) handleLine(line []byte) {
 	node.Guarded = cluster.Guarded{Term: g.Term, Named: g.Named, Live: g.Live, Deadline: g.Deadline, Renewed: g.Renewed, Node: g.Node}
 }
 
-// Reach is how a worker reaches etcd, in a form that its supervisor can use: what a lease.Config says that can be
-// written down.
+// Reach is the serializable part of a lease.Config. A worker sends it to its supervisor, which then connects to etcd in
+// the same way.
 type Reach struct {
 	Endpoints                             []string
 	Prefix                                string
 	CACert, Cert, Key, ServerName         string
 	InsecureSkipVerify, InsecureTransport bool
 	User, Password                        string
-	// Of a program that has its TLS configuration in memory: PEM.
+	// The CA certificates, client certificate chain and client key of an in-memory TLS configuration, in PEM.
 	Roots, Chain, Secret []byte
 }
 
-// NewGuard sends the supervisor how cfg reaches etcd, and returns a new cluster.Config.Guard. roots are as for ReachOf.
+// NewGuard sends cfg to the supervisor on a new channel, and returns a cluster.Config.Guard that reports on that
+// channel. roots is passed to ReachOf.
 func (w *Pipe) NewGuard(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.Guarded) {
 	channel := w.Next()
 	reach, err := ReachOf(cfg, roots)
@@ -203,8 +207,8 @@ func (w *Pipe) NewGuard(cfg lease.Config, roots []*x509.Certificate, log *slog.L
 	return channel.Tell
 }
 
-// ReachOf returns how a configuration reaches etcd. roots are the authorities that have signed the members'
-// certificates, where the configuration has its own in memory: a pool of them can't be read.
+// ReachOf converts c for the supervisor, or returns an error if c cannot be serialized. If c has an in-memory TLS
+// configuration, roots must list its CA certificates, because an x509.CertPool cannot be enumerated.
 func ReachOf(c lease.Config, roots []*x509.Certificate) (Reach, error) {
 	r := Reach{
 		Endpoints: c.Endpoints, Prefix: c.Prefix, CACert: c.CACert, Cert: c.Cert, Key: c.Key, ServerName: c.ServerName,
@@ -236,7 +240,7 @@ func ReachOf(c lease.Config, roots []*x509.Certificate) (Reach, error) {
 	return r, nil
 }
 
-// leaseConfig is the configuration that reaches etcd so.
+// leaseConfig converts r back to a lease.Config.
 func (r Reach) leaseConfig() (lease.Config, error) {
 	c := lease.Config{
 		Endpoints: r.Endpoints, Prefix: r.Prefix, CACert: r.CACert, Cert: r.Cert, Key: r.Key, ServerName: r.ServerName,
@@ -260,11 +264,11 @@ func (r Reach) leaseConfig() (lease.Config, error) {
 	return c, nil
 }
 
-// A lifeline is a pipe whose writing end only the starting process holds and never writes to: it ends when that
-// process does, however it ends, and so no process that drm starts outlives it for long.
+// A lifeline is a pipe whose write end only the parent process holds, and never writes to. The child reads EOF when the
+// parent exits for any reason, so no process that drm starts outlives its parent for long.
 
-// OpenLifeline returns a channel that is closed once the process that left the pipe open under fd is gone; without a
-// pipe (fd 0) it never is. release must be called.
+// OpenLifeline returns a channel that is closed when the process that passed the lifeline as descriptor fd has exited.
+// If fd is 0, there is no lifeline and the channel is nil. The caller must call release.
 func OpenLifeline(fd int) (gone <-chan struct{}, release func(), err error) {
 	if fd == 0 {
 		return nil, func() {}, nil
@@ -281,7 +285,7 @@ func OpenLifeline(fd int) (gone <-chan struct{}, release func(), err error) {
 		}
 	}()
 	release = func() {
-		_ = pipe.Close() // wakes the reader, which then closes nothing
+		_ = pipe.Close() // the reader gets an error, and leaves the channel open
 		<-joined
 	}
 	return ended, release, nil

@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// guardPipe returns both ends of a pipe within this process; the worker's as the worker opens it.
+// guardPipe returns both ends of a guard pipe within this process. The worker's end is opened with OpenPipe.
 func guardPipe(t *testing.T) (*guardReader, *Pipe) {
 	t.Helper()
 	reader, end, err := newGuardPipe()
@@ -32,7 +32,7 @@ func guardPipe(t *testing.T) (*guardReader, *Pipe) {
 	return reader, writer
 }
 
-// lastGuarded is what the worker said last of its only node.
+// lastGuarded returns the worker's latest report about its only node.
 func lastGuarded(r *guardReader) cluster.Guarded {
 	if g := r.readLatest()[0]; g != nil {
 		return g.Guarded
@@ -55,7 +55,7 @@ func TestGuardPipe(t *testing.T) {
 	}
 }
 
-// How etcd is reached may be longer than what a pipe takes whole, and what is said of leases comes between.
+// An etcd configuration may exceed PIPE_BUF, and lease reports may be interleaved with its chunks.
 func TestReachGoesByThePipe(t *testing.T) {
 	reader, writer := guardPipe(t)
 	want := Reach{Endpoints: []string{"https://etcd:2379"}, Password: "secret", Roots: bytes.Repeat([]byte("root"), 5000)}
@@ -78,11 +78,11 @@ func TestReachGoesByThePipe(t *testing.T) {
 	}
 }
 
-// A supervisor that is stopped reads nothing; its worker must go on all the same, and be understood once there is room
-// again.
+// A suspended supervisor reads nothing. Its worker must not block, and its reports must be readable again once the pipe
+// has room.
 func TestGuardPipeThatNobodyReads(t *testing.T) {
 	reader, writer := guardPipe(t)
-	for n := range 10_000 { // five times what a pipe holds
+	for n := range 10_000 { // five times the pipe's capacity
 		writer.Tell(cluster.Guarded{Term: 7, Named: n, Deadline: 1})
 	}
 	if got := lastGuarded(reader); got.Term != 7 || got.Named < 500 {

@@ -18,18 +18,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// workerVariable tells a worker the pid of its supervisor and the descriptors of its guard pipe and lifeline. The
-// worker unsets it at once, and it counts only for a child of that pid.
+// workerVariable passes a worker the pid of its supervisor and the descriptors of its guard pipe and lifeline. The
+// worker unsets it immediately, and it is valid only in a child of that pid.
 const workerVariable = "SUPERVISED_BY"
 
-// Program starts this program again as its own worker, supervises it, and ends this process as the worker has ended.
-// The worker gets the same arguments, environment, descriptors, process group and ignored signals. Program returns only
-// if the worker can't be started.
+// Program starts this program again as its own worker, supervises it, and exits with the worker's status. The worker
+// gets the same arguments, environment, descriptors, process group and ignored signals. Program returns only if the
+// worker can't be started.
 func Program(log *slog.Logger) (err error) {
 	runOnMainThread(func() { err = superviseProgram(log) }, maxThreadSearch)
 	return err
 }
 
+// superviseProgram implements Program. It should run on the main thread; see signalFilter.receive.
 func superviseProgram(log *slog.Logger) error {
 	signals := catchSignals()
 	s, err := startSelf(Options{Log: log, Signals: signals.forward, sharesGroup: true})
@@ -43,11 +44,11 @@ func superviseProgram(log *slog.Logger) error {
 	select {}
 }
 
-// Wrap is Program for drm exec. It logs nothing, and returns the exit code and the worker's status. The worker has its
-// own process group, so that it outlives a signal to the caller's group and can end the command.
+// Wrap is the variant of Program for drm exec. It logs nothing, and returns the exit code and the worker's status. The
+// worker has its own process group, so that it survives a signal to the caller's group and can stop the command.
 //
-// Wrap forwards the signals that are already in signals, and all WrapperSignals. The worker starts with those in ignored
-// ignored.
+// Wrap forwards the signals that are already in signals, and all WrapperSignals. The worker initially ignores the
+// signals in ignored.
 func Wrap(signals chan os.Signal, ignored []os.Signal, warn func(string)) (code int, status syscall.WaitStatus, err error) {
 	signal.Notify(signals, WrapperSignals()...)
 	restore := IgnoreDuringStart(signals, ignored)
@@ -74,7 +75,7 @@ func startSelf(o Options) (*supervisor, error) {
 	return s, err
 }
 
-// passUnderOwnNumbers lets the worker inherit its pipes under the numbers that they have here. Fixed numbers would
+// passUnderOwnNumbers lets the worker inherit its pipes under their current descriptor numbers. Fixed numbers would
 // replace descriptors that the program was started with, such as an activated socket.
 func passUnderOwnNumbers(cmd *exec.Cmd, guard, lifeline *os.File) error {
 	for _, f := range []*os.File{guard, lifeline} {
@@ -106,15 +107,15 @@ func releaseDescriptors(fds []int) {
 	}
 	defer null.Close()
 	for _, fd := range fds {
-		_ = unix.Dup3(int(null.Fd()), fd, unix.O_CLOEXEC) // on failure it stays open until the worker ends
+		_ = unix.Dup3(int(null.Fd()), fd, unix.O_CLOEXEC) // on failure the descriptor stays open until the worker exits
 	}
 }
 
 // maxThreadSearch is more than the number of idle threads in a program that has just started.
 const maxThreadSearch = 64
 
-// runOnMainThread calls f on the process's first thread, or on another one if that is not found in so many attempts.
-// Each attempt occupies one thread, so that the scheduler must use another for the next.
+// runOnMainThread calls f on the process's main thread, or on another thread if it does not find the main thread within
+// attempts tries. Each try occupies one thread, so that the scheduler must use a different one for the next.
 func runOnMainThread(f func(), attempts int) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -134,8 +135,8 @@ func runOnMainThread(f func(), attempts int) {
 // supervisor is gone already, or a worker has started this process before it called OpenWorker.
 var ErrNotChild = errors.New("the supervisor is gone")
 
-// OpenWorker returns the guard pipe of a process that Program or Wrap has started, and a channel that is closed when the
-// supervisor is gone. In any other process it returns a nil pipe.
+// OpenWorker returns the guard pipe of a process that Program or Wrap has started, and a channel that is closed when
+// the supervisor exits. In any other process it returns a nil pipe.
 func OpenWorker() (guard *Pipe, gone <-chan struct{}, err error) {
 	value := os.Getenv(workerVariable)
 	_ = os.Unsetenv(workerVariable)
@@ -187,9 +188,9 @@ func WrapperSignals() []os.Signal {
 	return all
 }
 
-// IgnoreDuringStart prepares the start of a child, which inherits an ignored signal and gets the default action for a
-// caught one. Until restore is called, the signals in ignored are ignored. Afterwards they go to signals again, and
-// SIGTTOU is ignored, so that this process can use the terminal from the background.
+// IgnoreDuringStart prepares for starting a child, which inherits ignored signals and gets the default action for
+// caught ones. Until restore is called, this process ignores the signals in ignored. Afterwards they are delivered to
+// signals again, and SIGTTOU is ignored, so that this process can use the terminal from the background.
 func IgnoreDuringStart(signals chan<- os.Signal, ignored []os.Signal) (restore func()) {
 	signal.Notify(make(chan os.Signal, 1), unix.SIGTTOU)
 	for _, s := range ignored {
@@ -206,13 +207,13 @@ func IgnoreDuringStart(signals chan<- os.Signal, ignored []os.Signal) (restore f
 // sentByKernel is SI_KERNEL, the si_code of the signals that a terminal sends.
 const sentByKernel = 0x80
 
-// signalFilter receives the supervisor's signals, and passes on those that the worker has not received itself.
+// signalFilter receives the supervisor's signals, and forwards those that the worker has not received directly.
 type signalFilter struct {
 	forward chan os.Signal
 }
 
-// catchSignals catches the forwarded signals, except those that the process was started to ignore, as by nohup: a child
-// inherits only a signal that is still ignored.
+// catchSignals catches forwardedSignals, except those that were ignored at startup, as under nohup. The worker can
+// inherit them only if they are still ignored when it starts.
 func catchSignals() signalFilter {
 	f := signalFilter{make(chan os.Signal, 16)}
 	for _, s := range forwardedSignals {
@@ -223,20 +224,21 @@ func catchSignals() signalFilter {
 	return f
 }
 
-// catchIgnored catches the remaining signals once the worker has started: the program may have a handler for them.
+// catchIgnored catches the remaining signals after the worker has started, because the program may install handlers for
+// them.
 func (f signalFilter) catchIgnored() {
 	for _, s := range forwardedSignals {
 		signal.Notify(f.forward, s)
 	}
-	signal.Ignore(unix.SIGPIPE) // a closed log must not end the supervisor
+	signal.Ignore(unix.SIGPIPE) // a closed log must not terminate the supervisor
 }
 
 func (f signalFilter) stop() { signal.Stop(f.forward) }
 
-// receive takes signals with sigtimedwait, which unlike os/signal reports who sent them: Ctrl-C has reached the worker
+// receive waits for signals with sigtimedwait, which unlike os/signal reports the sender: Ctrl-C has reached the worker
 // too, and kill -INT has not. Linux delivers a signal to the main thread if it can, so receive must run there. A signal
-// that another thread gets arrives through os/signal and is always forwarded. receive returns if the system call is not
-// available.
+// that another thread gets arrives through os/signal and is always forwarded. receive returns only if the system call
+// is not available.
 func (f signalFilter) receive() {
 	var set unix.Sigset_t
 	for _, s := range forwardedSignals {
@@ -266,8 +268,8 @@ func reachesGroup(s syscall.Signal) bool {
 	return s != unix.SIGALRM
 }
 
-// exitLike ends this process with the worker's exit code. If the worker died of a request to end, this process dies of
-// the same signal: shells and systemd treat that differently from an exit code.
+// exitLike exits with the worker's exit code. If the worker died of SIGHUP, SIGINT or SIGTERM, this process dies of the
+// same signal, because shells and systemd treat that differently from an exit code.
 func exitLike(code int, status syscall.WaitStatus) {
 	if s := status.Signal(); slices.Contains([]syscall.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGTERM}, s) {
 		DieOf(s)
@@ -275,9 +277,9 @@ func exitLike(code int, status syscall.WaitStatus) {
 	os.Exit(code)
 }
 
-// DieOf ends this process by the signal s. It returns if the process was started to ignore s.
+// DieOf terminates this process with the signal s. It returns if s was ignored at startup.
 func DieOf(s syscall.Signal) {
 	signal.Reset(s)
 	runtime.LockOSThread()
-	_ = unix.Tgkill(os.Getpid(), unix.Gettid(), s) // to this thread, because the main thread would swallow it
+	_ = unix.Tgkill(os.Getpid(), unix.Gettid(), s) // target this thread, because the main thread would consume the signal
 }

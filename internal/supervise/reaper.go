@@ -13,36 +13,37 @@ import (
 	"syscall"
 )
 
-// Family starts processes and reaps whatever becomes a child of this one: those it started and, where the system
-// can do that, what they leave behind when they die. What is known of a child's end comes from wait4 alone:
-// a closed pipe or a stopped process proves nothing.
+// Family starts processes and reaps all children of this process: those that it started and, where the system supports
+// it, their orphaned descendants. It relies only on wait4 to detect an exit, because a closed pipe or a stopped process
+// does not prove one.
 type Family struct {
 	sigchld   chan os.Signal
 	stop      chan struct{}
 	stopped   chan struct{}
-	afterReap func() // called under mu after each round of reaping
+	afterReap func() // called with mu held after each round of reaping
 
 	mu       sync.Mutex
-	children map[int]*Child // by pid; those still running
+	children map[int]*Child // running children, by pid
 	groups   groupList
-	// inherited are the children that the process had before it became this program, such as tee in "drm > >(tee log)".
-	// They are reaped, but neither killed nor awaited.
+	// inherited lists the children that the process had before it executed this program, such as tee in "drm > >(tee
+	// log)". They are reaped, but neither killed nor awaited.
 	inherited []int
 }
 
-// Child is a process that a family started.
+// Child is a process that a Family has started.
 type Child struct {
 	PID    int
-	Exited chan syscall.WaitStatus // gets one value, once the process has ended
-	handle *os.Process             // never the bare pid, which the system may give to another process
+	Exited chan syscall.WaitStatus // receives one value when the process has exited
+	handle *os.Process             // used for signals, because the pid may be reused
 
-	suspended chan syscall.Signal // holds the signal that has suspended the process, until it is received
+	suspended chan syscall.Signal // buffers the signal that suspended the process
 }
 
-// NewFamily makes this process the parent of its orphaned descendants and begins to reap. A process has one
-// family at most, since it takes every child's exit status.
+// NewFamily makes this process the parent of its orphaned descendants, and starts reaping. A process may have only one
+// Family, because it consumes the exit status of every child.
 func NewFamily() (*Family, error) { return newReaper(func() {}) }
 
+// newReaper is NewFamily with a callback that runs after each round of reaping.
 func newReaper(afterReap func()) (*Family, error) {
 	if err := adoptOrphans(); err != nil {
 		return nil, fmt.Errorf("become the parent of orphaned processes: %w", err)
@@ -60,8 +61,8 @@ func newReaper(afterReap func()) (*Family, error) {
 	return f, nil
 }
 
-// Start starts cmd in a process group of its own, so that a Ctrl-C reaches only this process, which decides what
-// to pass on. cmd's output must be files; its Wait must not be called.
+// Start starts cmd in its own process group, so that Ctrl-C reaches only this process, which decides what to forward.
+// cmd's streams must be files, and its Wait method must not be called.
 func (f *Family) Start(cmd *exec.Cmd) (*Child, error) { return f.start(cmd, true) }
 
 func (f *Family) start(cmd *exec.Cmd, ownGroup bool) (*Child, error) {
@@ -71,7 +72,8 @@ func (f *Family) start(cmd *exec.Cmd, ownGroup bool) (*Child, error) {
 	return f.startLocked(cmd)
 }
 
-// startLocked starts cmd. The caller holds f.mu, so that a child that ends at once is known before it is reaped.
+// startLocked starts cmd and registers it. The caller must hold f.mu, so that a child that exits immediately is
+// registered before it is reaped.
 func (f *Family) startLocked(cmd *exec.Cmd) (*Child, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", cmd.Path, err)
@@ -84,10 +86,11 @@ func (f *Family) startLocked(cmd *exec.Cmd) (*Child, error) {
 	return c, nil
 }
 
-// Signal sends a signal to the child; a child that has ended already is left alone.
+// Signal sends a signal to the child. It does nothing if the child has exited.
 func (c *Child) Signal(s os.Signal) { _ = c.handle.Signal(s) }
 
-// reapLoop collects exit statuses until end is called. SIGCHLDs coalesce, so each one makes it collect all there are.
+// reapLoop reaps children after each SIGCHLD, until stopReaping is called. Signals coalesce, so each round reaps all
+// exited children.
 func (f *Family) reapLoop() {
 	defer close(f.stopped)
 	for {
@@ -108,6 +111,7 @@ func (f *Family) wake() {
 	}
 }
 
+// reapChildren delivers all pending exit and stop statuses without blocking, and then calls afterReap.
 func (f *Family) reapChildren() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -121,6 +125,7 @@ func (f *Family) reapChildren() {
 	}
 }
 
+// deliverStatus passes a wait status to the Child with that pid, if there is one. The caller must hold f.mu.
 func (f *Family) deliverStatus(pid int, status syscall.WaitStatus) {
 	ended := status.Exited() || status.Signaled()
 	switch c := f.children[pid]; {
@@ -140,7 +145,7 @@ func (f *Family) stopReaping() {
 	<-f.stopped
 }
 
-// End kills every descendant and returns when none is left, with the number there were. A family ends once.
+// End stops reaping, kills all descendants, waits for them, and returns their number. It must be called only once.
 func (f *Family) End() int {
 	f.stopReaping()
 	f.mu.Lock()
@@ -160,7 +165,7 @@ func (f *Family) End() int {
 	}
 }
 
-// waitAny is wait4 for any child.
+// waitAny calls wait4 for any child, and retries on EINTR.
 func waitAny(options int) (pid int, status syscall.WaitStatus, err error) {
 	for {
 		pid, err = syscall.Wait4(-1, &status, options, nil)
@@ -170,7 +175,7 @@ func waitAny(options int) (pid int, status syscall.WaitStatus, err error) {
 	}
 }
 
-// ExitCode is the code with which a shell would report the end of a process.
+// ExitCode converts a wait status to the exit code that a shell would report: 128+n after signal n.
 func ExitCode(status syscall.WaitStatus) int {
 	if status.Signaled() {
 		return 128 + int(status.Signal())
@@ -178,7 +183,8 @@ func ExitCode(status syscall.WaitStatus) int {
 	return status.ExitStatus()
 }
 
-// HowEnded says for people how a worker ended, by the code that its supervisor ends with.
+// HowEnded describes a worker's exit, given its supervisor's exit code. The text is stored in etcd as the reason for
+// the end of the term.
 func HowEnded(code int) string {
 	switch {
 	case code == 0:

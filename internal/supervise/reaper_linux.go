@@ -11,18 +11,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// adoptOrphans makes this process a child subreaper: a descendant whose parent dies becomes our child, however
-// it was started, so that "no child is left" means that no descendant is.
+// adoptOrphans makes this process a child subreaper. Any descendant whose parent dies becomes its child, so having no
+// children implies having no descendants.
 func adoptOrphans() error { return unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
-// groupList is empty on Linux, which finds descendants as children.
+// groupList is empty on Linux, where descendants are found as adopted children.
 type groupList struct{}
 
 func (groupList) add(int) {}
 
-// killChildren sends SIGKILL to each child. Only children, never their children: nobody but us can reap a child,
-// so its pid can't belong to another process by now. Theirs become ours as they die. It reports whether there may
-// have been any.
+// killChildren sends SIGKILL to each child, and reports whether there may have been any. It signals only direct
+// children, whose pids cannot be reused before this process reaps them. Grandchildren become children when their
+// parents die.
 func (f *Family) killChildren() bool {
 	for _, c := range f.children {
 		c.Signal(syscall.SIGKILL)
@@ -34,8 +34,8 @@ func (f *Family) killChildren() bool {
 	return len(f.children)+len(orphans) > 0 || err != nil
 }
 
-// listOrphans returns the children that this process has adopted, zombies included. The caller holds f.mu, so nothing
-// is reaped meanwhile: a process that forks and exits during the listing is still found.
+// listOrphans returns the children that this process has adopted, including zombies. The caller must hold f.mu, so that
+// nothing is reaped meanwhile: a process that forks and exits during the listing is then still found.
 func (f *Family) listOrphans() ([]int, error) {
 	if !hasChild(unix.P_ALL, 0) {
 		return nil, nil
@@ -55,7 +55,7 @@ func (f *Family) listOrphans() ([]int, error) {
 	return orphans, err
 }
 
-// hasChild reports whether a child that is not reaped yet matches the arguments of waitid.
+// hasChild reports whether an unreaped child matches the given arguments of waitid.
 func hasChild(idType, id int) bool {
 	var info unix.Siginfo
 	return !errors.Is(unix.Waitid(idType, id, &info, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil), unix.ECHILD)

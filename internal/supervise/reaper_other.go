@@ -7,13 +7,13 @@ import "syscall"
 // adoptOrphans does nothing: only Linux lets a process adopt its orphaned descendants.
 func adoptOrphans() error { return nil }
 
-// groupList has the process groups of all children that were ever started.
+// groupList holds the process groups of all children that were ever started.
 type groupList []int
 
 func (l *groupList) add(group int) { *l = append(*l, group) }
 
-// killChildren sends SIGKILL to the process groups of all that was started. A descendant that has moved to a group of
-// its own is not found: run nodes whose resources start commands on Linux.
+// killChildren sends SIGKILL to the process group of every child that was started. It misses descendants that have
+// moved to another group, so nodes whose resources start commands should run on Linux.
 func (f *Family) killChildren() bool {
 	for _, group := range f.groups {
 		_ = syscall.Kill(-group, syscall.SIGKILL)

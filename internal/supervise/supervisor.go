@@ -1,14 +1,15 @@
 //go:build unix
 
-// Package supervise lets a process watch another one, its worker, and end a node's term for it: when the worker dies,
-// its leases are given back at once, and when it is stuck past its trust, it is killed.
+// Package supervise runs a node in a worker process, under a supervisor process. When the worker dies, the supervisor
+// releases its leases immediately, so that failover does not wait for their TTL. When the worker hangs past its trust
+// deadline, the supervisor kills it.
 //
 //	supervisor ──── starts ────▶ worker
 //	     ▲                          │
-//	     └── guard pipe: which leases there are, until when they are trusted, how etcd is reached
-//	     lifeline: a pipe that ends with the supervisor, however that ends
+//	     └── guard pipe: the worker's leases, their trust deadline, the etcd configuration
+//	     lifeline: a pipe that closes when the supervisor exits for any reason
 //
-// A worker starts and ends foreign programs with Commands.
+// A worker starts and stops external programs with Commands.
 package supervise
 
 import (
@@ -27,36 +28,37 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// The files that a worker finds its two pipes under.
+// Descriptors under which a worker that Run has started inherits its two pipes.
 const (
 	GuardFD    = 3
 	LifelineFD = 4
 )
 
-// Fenced is the exit code of a process that ended since its trust did.
+// Fenced is the exit code of a process that was terminated because its trust deadline passed.
 const Fenced = 70
 
-// Options says how a worker is to be watched. Log and Signals are required.
+// Options configures a supervisor. Log and Signals are required.
 type Options struct {
 	Log     *slog.Logger
-	Signals <-chan os.Signal // to be passed on
-	// Store is where leases are given back; nil: as the worker says that it reaches etcd.
+	Signals <-chan os.Signal // forwarded to the worker
+	// Store is used to release the worker's leases. If it is nil, the supervisor connects with the configuration that
+	// the worker sends.
 	Store cluster.Store
-	// Reload is called on SIGHUP; nil: nothing is.
+	// Reload, if not nil, is called on SIGHUP.
 	Reload func()
-	// Lifeline is closed when whoever started this process is gone; nil: nobody minds.
+	// Lifeline, if not nil, is closed when the supervisor's parent has exited. The supervisor then stops the worker.
 	Lifeline <-chan struct{}
 
-	// sharesGroup leaves the worker in this process's group, so that it has the terminal too.
+	// sharesGroup keeps the worker in this process's group, so that it can use the terminal.
 	sharesGroup bool
-	// forwardOnly leaves it to the worker what each signal means.
+	// forwardOnly forwards each signal immediately, without killing the worker after a second stop request.
 	forwardOnly bool
-	// warn reports a problem that must be seen even without a log; default: Log.Error.
+	// warn reports a problem that must be visible even without a log. The default is Log.Error.
 	warn func(string)
 }
 
-// Run starts a worker, and returns its exit code once it has ended, nothing that it started is left and its leases are
-// revoked. The worker finds its pipes under GuardFD and LifelineFD.
+// Run starts cmd as a worker and supervises it. It returns the exit code after the worker and all of its descendants
+// have exited and its leases are released. The worker inherits its pipes as GuardFD and LifelineFD.
 func Run(cmd *exec.Cmd, o Options) (code int, err error) {
 	s, err := startWorker(cmd, o, func(cmd *exec.Cmd, guard, lifeline *os.File) error {
 		cmd.ExtraFiles = []*os.File{guard, lifeline}
@@ -99,39 +101,40 @@ func startWorker(cmd *exec.Cmd, o Options, passPipes func(cmd *exec.Cmd, guard, 
 	}
 	s.worker, err = s.reaper.start(cmd, !o.sharesGroup)
 	if err != nil {
-		s.reaper.stopReaping() // the program goes on unsupervised, and waits for its own children
+		s.reaper.stopReaping() // the program continues unsupervised, and waits for its own children
 		return nil, err
 	}
-	time.AfterFunc(time.Second, footprint.Wait) // it triggers a garbage collection, which would slow the worker's start
+	time.AfterFunc(time.Second, footprint.Wait) // delayed, because its garbage collection would slow the worker's start
 	s.Log.Info(WorkerStarted, "worker", s.worker.PID, "supervisor", os.Getpid())
 	return s, nil
 }
 
 const (
-	// checkInterval bounds how late a passed deadline is noticed after the machine was suspended: Go's timers stand
-	// still meanwhile, the deadline doesn't.
+	// checkInterval limits how late an expired deadline is noticed after the machine was suspended. Go's timers stand
+	// still during a suspend, but the deadline's clock does not.
 	checkInterval = 250 * time.Millisecond
-	// A supervisor gives back the memory that it doesn't need so often: its start takes some, and so does each look at
-	// etcd's members.
+	// shrinkInterval is how often a supervisor returns unused memory to the system. Startup and each poll of etcd's
+	// members allocate some.
 	shrinkInterval = 10 * time.Second
-	// forceStopTimeout is how long a worker may take to stop everything after a second signal.
+	// forceStopTimeout is how long a worker may take to exit after a second stop request before it is killed.
 	forceStopTimeout = 5 * time.Second
-	// revokeTimeout bounds the wish to be quick: what is not revoked by then expires with its TTL.
+	// revokeTimeout limits the release of the worker's leases. Leases that remain expire with their TTL.
 	revokeTimeout = 3 * time.Second
-	// frozenThreshold is how old a worker's last renewal must be at its end for the worker to count as frozen since.
+	// frozenThreshold is how long before its exit a worker's last renewal must have been for the worker to count as
+	// frozen since that renewal.
 	frozenThreshold = time.Second
 	// unkillableTimeout is how long after SIGKILL a remaining process is reported.
 	unkillableTimeout = 3 * time.Second
 )
 
-// Lines of the supervisor's log that "drm dev" reads.
+// Log messages of the supervisor that "drm dev" parses.
 const (
 	WorkerStarted = "worker started"
 	WorkerEnded   = "worker ended"
 )
 
-// supervisor watches one worker. It holds no resource and knows nothing of them: it ends the worker when its trust is
-// over, and when the worker is gone, with everything that it started, gives its leases back at once.
+// supervisor watches one worker, and knows nothing about resources. It kills the worker when its trust deadline passes.
+// When the worker and all of its descendants have exited, it releases the worker's leases.
 type supervisor struct {
 	Options
 	clock    func() cluster.Instant
@@ -139,15 +142,16 @@ type supervisor struct {
 	worker   *Child
 	guard    *guardReader
 	stores   storeSet
-	lifeline *os.File   // the writing end
-	logQueue logs.Queue // under Log
+	lifeline *os.File   // the write end
+	logQueue logs.Queue // the handler of Log
 
-	pendingSignals []os.Signal // came before the worker could take them
-	stopRequests   int         // how often the worker was asked to end
-	fenced         bool        // it was killed because its deadline had passed
+	pendingSignals []os.Signal // received before the worker could handle signals
+	stopRequests   int         // signals received, other than SIGHUP
+	fenced         bool        // the worker was killed because its deadline had passed
 }
 
-// watch returns the exit code once the worker has ended, nothing that it started is left and its leases are revoked.
+// watch waits for the worker to exit, kills its remaining descendants, and releases its leases. It returns the
+// supervisor's exit code and the worker's status.
 func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
 	defer s.logQueue.Flush()
 	defer s.lifeline.Close()
@@ -155,7 +159,7 @@ func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
 	exitedAt := time.Now()
 	code = ExitCode(status)
 	if status.Signal() == syscall.SIGKILL {
-		s.checkDeadlines() // the worker's killTimer may have been quicker than this process
+		s.checkDeadlines() // sets s.fenced if the worker's own killTimer fired first
 		if s.fenced {
 			code = Fenced
 		}
@@ -182,7 +186,7 @@ func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
 	return code, status
 }
 
-// awaitExit passes signals on until wait4 says that the worker has ended.
+// awaitExit forwards signals and checks deadlines until wait4 reports the worker's exit.
 func (s *supervisor) awaitExit() syscall.WaitStatus {
 	check := time.NewTimer(checkInterval)
 	defer check.Stop()
@@ -206,7 +210,8 @@ func (s *supervisor) awaitExit() syscall.WaitStatus {
 		case <-lifeline:
 			lifeline = nil
 			s.Log.Warn("the process that started this one is gone; ending")
-			// It was the cluster's etcd too. Two requests mean: at once; of one signal, two could become one.
+			// The parent, drm dev, also ran the cluster's etcd, so force an immediate stop with two requests. Use
+			// different signals, because two equal ones could coalesce.
 			forceKill = s.forwardSignal(syscall.SIGTERM, s.forwardSignal(syscall.SIGINT, forceKill))
 		case <-shrink.C:
 			footprint.Shrink()
@@ -219,8 +224,9 @@ func (s *supervisor) awaitExit() syscall.WaitStatus {
 	}
 }
 
-// forwardSignal gives a signal to the worker; from the second request to end on, it has a few seconds. A process that has
-// only just begun would die of any signal, so they wait until the worker has said its first word.
+// forwardSignal sends sig to the worker, and returns the timer channel on which the worker is to be killed: a new one
+// at the second stop request, and otherwise forceKill. Signals are queued until the worker's first report, because they
+// would kill a worker that has not installed its handlers.
 func (s *supervisor) forwardSignal(sig os.Signal, forceKill <-chan time.Time) <-chan time.Time {
 	if s.forwardOnly {
 		s.worker.Signal(sig)
@@ -241,7 +247,8 @@ func (s *supervisor) forwardSignal(sig os.Signal, forceKill <-chan time.Time) <-
 	return forceKill
 }
 
-// checkDeadlines kills a worker whose deadline has passed, however stopped or stuck it is, and returns when to look again.
+// checkDeadlines reads the worker's reports and kills the worker if a trust deadline has passed. It also delivers
+// queued signals and opens etcd connections. It returns the delay until the next check.
 func (s *supervisor) checkDeadlines() time.Duration {
 	nodes := s.guard.readLatest()
 	if s.guard.hasReport {
@@ -262,7 +269,7 @@ func (s *supervisor) checkDeadlines() time.Duration {
 	if left > 0 {
 		return left
 	}
-	s.worker.Signal(syscall.SIGKILL) // before a word is said of it: whoever reads the log may have stopped too
+	s.worker.Signal(syscall.SIGKILL) // kill before logging, because the log may be blocked too
 	if !s.fenced {
 		s.fenced = true
 		log := s.Log
@@ -274,7 +281,8 @@ func (s *supervisor) checkDeadlines() time.Duration {
 	return checkInterval
 }
 
-// revokeLeases has others take over what a node held.
+// revokeLeases ends the term of the worker's node n in etcd, so that other nodes take over its resources immediately.
+// After a failure the leases expire with their TTL.
 func (s *supervisor) revokeLeases(n int, g *nodeState, code int, exitedAt time.Time) {
 	ctx, cancel := context.WithTimeout(context.Background(), revokeTimeout)
 	defer cancel()
@@ -295,8 +303,8 @@ func (s *supervisor) revokeLeases(n int, g *nodeState, code int, exitedAt time.T
 	s.Log.Info("gave leases back", "leases", len(ids), "took", time.Since(exitedAt))
 }
 
-// sinceLastRun returns how long ago the runners of a worker were last known to run: when the worker ended, or at its
-// last renewal if it was frozen or cut off before.
+// sinceLastRun returns the time since the worker's runners were last known to be running. That was at the worker's
+// exit, or at its last renewal if it was frozen or cut off before.
 func (s *supervisor) sinceLastRun(g *nodeState, ended time.Time) time.Duration {
 	sinceExit, sinceRenewal := time.Since(ended), s.clock().Sub(g.Renewed)
 	if g.Renewed != 0 && sinceRenewal > sinceExit+frozenThreshold {
@@ -305,11 +313,12 @@ func (s *supervisor) sinceLastRun(g *nodeState, ended time.Time) time.Duration {
 	return sinceExit
 }
 
-// storeSet are the supervisor's own connections to etcd, one for each node of the worker. They are opened as soon as the
-// worker says how, so that once it is dead, only the write is left to do.
+// storeSet holds the supervisor's etcd connections, one for each node of the worker. Each is opened as soon as its
+// configuration arrives, so that only one write remains to be done when the worker dies.
 type storeSet map[int]*lease.Store
 
-// connect opens the way of a node, once.
+// connect opens the connection for node n from its encoded configuration. It makes only one attempt per node, and logs
+// a failure.
 func (s *storeSet) connect(n int, reach []byte, log *slog.Logger) {
 	if _, tried := (*s)[n]; tried {
 		return
@@ -332,10 +341,11 @@ func (s *storeSet) connect(n int, reach []byte, log *slog.Logger) {
 		return
 	}
 	store := (*s)[n]
-	go func() { _, _ = store.Revision(context.Background()) }() // connects in advance; an error shows again when it matters
+	// connects in advance; an error will recur when the store is used
+	go func() { _, _ = store.Revision(context.Background()) }()
 }
 
-// get returns the way of a node, nil if there is none.
+// get returns the connection for node n, or nil if there is none.
 func (s storeSet) get(n int) cluster.Store {
 	if store := s[n]; store != nil {
 		return store

@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// hungLog takes no line until something has happened.
+// hungLog is a log handler that blocks until the test releases it.
 type hungLog struct {
 	slog.Handler
 	until <-chan struct{}
@@ -26,7 +26,7 @@ func (h hungLog) Handle(context.Context, slog.Record) error {
 	return nil
 }
 
-// A full pipe holds up whoever writes to the log, worker and supervisor alike.
+// A full log pipe blocks both worker and supervisor. That must not delay the kill.
 func TestALogThatHangsDelaysNoKill(t *testing.T) {
 	sleep := exec.Command("sleep", "1000")
 	if err := sleep.Start(); err != nil {
@@ -35,7 +35,7 @@ func TestALogThatHangsDelaysNoKill(t *testing.T) {
 	dead := make(chan struct{})
 	go func() {
 		defer close(dead)
-		_ = sleep.Wait() // that it was killed is what the test is about
+		_ = sleep.Wait() // the test expects the process to be killed
 	}()
 	guard, worker := guardPipe(t)
 	worker.Tell(cluster.Guarded{Term: 1, Named: 1, Live: []cluster.Span{{}}, Deadline: 1})

@@ -14,14 +14,14 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-// Screen prints lines as things happen and, on a terminal, keeps a few lines with the present state below them.
-// Elsewhere it prints lines only. It is used by one goroutine.
+// Screen prints lines and, on a terminal, keeps a footer with the current state below them. On other outputs it prints
+// only the lines. It is not safe for concurrent use.
 type Screen struct {
 	w          io.Writer
-	tty        *os.File        // nil: not a terminal
-	Footer     func() []string // returns the lines of the present state
-	drawnLines int             // lines of the footer that are on the terminal,
-	shown      []string        // and what they were made of
+	tty        *os.File        // nil if w is not a terminal
+	Footer     func() []string // returns the footer's current lines
+	drawnLines int             // number of footer lines on the terminal
+	shown      []string        // the last result of Footer that was drawn
 }
 
 // NewScreen returns a Screen without a footer.
@@ -31,7 +31,7 @@ func NewScreen(w io.Writer) *Screen {
 	return s
 }
 
-// Terminal returns a stream of this process if it is a terminal, else nil.
+// Terminal returns the file behind stream if it is a terminal, and nil otherwise.
 func Terminal(stream any) *os.File {
 	if w, ok := stream.(io.Writer); ok {
 		stream = Raw(w)
@@ -46,7 +46,7 @@ func Terminal(stream any) *os.File {
 	return f
 }
 
-// Width returns how many characters fit into a line of a stream, 0 when it is no terminal.
+// Width returns the width of stream in columns, or 0 if it is not a terminal.
 func Width(stream any) int {
 	tty := Terminal(stream)
 	if tty == nil {
@@ -58,7 +58,8 @@ func Width(stream any) int {
 	return 80
 }
 
-// Print prints lines above the footer. What others have sent is among them, and does nothing to the terminal.
+// Print formats and prints a line above the footer. It escapes control characters, because the arguments may contain
+// untrusted text.
 func (s *Screen) Print(format string, args ...any) {
 	lines := text.Visible(fmt.Sprintf(format, args...), '\n', '\t')
 	if s.tty == nil {
@@ -78,13 +79,14 @@ func (s *Screen) Refresh() {
 	s.drawFooter()
 }
 
-// Leave lets the footer stand as it is; what is printed from now on comes below it.
+// Leave stops updating the footer. The footer stays on the terminal, and later output appears below it.
 func (s *Screen) Leave() {
 	s.drawnLines, s.shown = 0, nil
 	s.Footer = func() []string { return nil }
 }
 
-// clearSequence is what moves to the footer's first line and clears the rest of the terminal.
+// clearSequence returns the escape sequence that moves the cursor to the footer's first line and erases everything from
+// there.
 func (s *Screen) clearSequence() string {
 	if s.drawnLines == 0 {
 		return ""
@@ -92,7 +94,8 @@ func (s *Screen) clearSequence() string {
 	return fmt.Sprintf("\x1b[%dA\x1b[J", s.drawnLines)
 }
 
-// drawFooter writes the footer, cut to the width of the terminal: a line that wraps could not be wiped.
+// drawFooter writes the footer, truncated to the terminal's width, because clearSequence does not account for wrapped
+// lines.
 func (s *Screen) drawFooter() {
 	width := Width(s.tty)
 	s.shown = s.Footer()
@@ -107,7 +110,7 @@ func (s *Screen) drawFooter() {
 	}
 }
 
-// IsTerminal reports whether the footer is shown.
+// IsTerminal reports whether the output is a terminal, and thus shows the footer.
 func (s *Screen) IsTerminal() bool { return s.tty != nil }
 
 // Escape returns a writer that passes everything through text.Visible, except for newlines and tabs. Control and

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// What a server sends to the resources of drm dev is shown, and does nothing to the terminal.
+// Print escapes control characters, such as those that a server may send to the resources of drm dev.
 func TestScreenShowsControlCharacters(t *testing.T) {
 	var shown bytes.Buffer
 	NewScreen(&shown).Print("a\n%s", "\x1b[2J\u009b1m")

@@ -1,5 +1,5 @@
-// Package term formats text for people: tables, a footer that stays below scrolling lines, and counts. Nothing that it
-// prints does anything to a terminal.
+// Package term formats terminal output: tables, a footer that stays below scrolling lines, and counts. It escapes
+// control characters in all text that it is given.
 package term
 
 import (
@@ -14,21 +14,21 @@ import (
 	"github.com/drm-cluster/drm/internal/text"
 )
 
-// MaxCell is how many characters of a cell a table shows where others stand behind it: each row is as wide as the
-// widest. No name that is one has so many.
+// MaxCell limits the width of all table columns but the last, because one long cell widens every row. Valid names are
+// shorter.
 const MaxCell = 600
 
-// minLastColumnWidth is how much of the last column is left before others are cut too.
+// minLastColumnWidth is the width to which the last column shrinks before other columns are truncated.
 const minLastColumnWidth = 12
 
-// Grid has the widths of columns, so that rows which come later stand below the first ones.
+// Grid formats tables. It remembers the column widths, so that rows that are printed later line up with earlier ones.
 type Grid struct {
 	widths []int
-	Prose  bool // the last cells are sentences, which are wrapped instead of cut
+	Prose  bool // wrap the last column instead of truncating it
 }
 
-// Lay lays out rows that are as long as each other. With room, lines have no more characters, and … stands where
-// something was cut.
+// Lay formats rows, which must all have the same number of cells. If maxWidth is not 0, it fits the lines to that
+// width, and marks truncated cells with an ellipsis.
 func (g *Grid) Lay(rows [][]string, maxWidth int) []byte {
 	rows = sanitizeRows(rows)
 	for _, row := range rows {
@@ -59,7 +59,8 @@ func (g *Grid) Lay(rows [][]string, maxWidth int) []byte {
 	return buf.Bytes()
 }
 
-// sanitizeRows returns a copy of rows without what would do things to a terminal: cells come from etcd.
+// sanitizeRows returns a copy of rows without control characters, since cells may come from etcd. Empty cells become
+// "-", and all but the last are limited to MaxCell.
 func sanitizeRows(rows [][]string) [][]string {
 	safe := make([][]string, len(rows))
 	for r, row := range rows {
@@ -73,10 +74,10 @@ func sanitizeRows(rows [][]string) [][]string {
 	return safe
 }
 
-// gutter is how far columns are apart.
+// gutter is the number of spaces between columns.
 const gutter = 2
 
-// wrapWords puts a break in place of the last space before a line would get too long.
+// wrapWords wraps text at width characters by replacing spaces with separator. It does not split words.
 func wrapWords(text string, width int, separator string) string {
 	var out strings.Builder
 	length := 0
@@ -97,7 +98,8 @@ func wrapWords(text string, width int, separator string) string {
 	return out.String()
 }
 
-// fitWidths returns the widths with which a line has room: first the last column gives, then whichever is widest.
+// fitWidths returns column widths for lines of at most maxWidth characters. It shrinks the last column first, and then
+// the widest. A maxWidth of 0 means no limit.
 func (g *Grid) fitWidths(maxWidth int) []int {
 	widths := slices.Clone(g.widths)
 	if maxWidth == 0 || len(widths) == 0 {
@@ -120,7 +122,7 @@ func (g *Grid) fitWidths(maxWidth int) []int {
 	return widths
 }
 
-// Cut makes text one line of so many characters at the most.
+// Cut returns s as a single line of at most limit characters, ending in an ellipsis if it was truncated.
 func Cut(s string, limit int) string {
 	line := []rune(Plain(s))
 	if len(line) > limit {
@@ -129,7 +131,8 @@ func Cut(s string, limit int) string {
 	return string(line)
 }
 
-// Plain makes text one line without control characters.
+// Plain returns s as a single trimmed line, with control characters replaced by spaces and bidirectional characters
+// escaped.
 func Plain(s string) string {
 	return text.Visible(strings.TrimSpace(strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
@@ -139,7 +142,7 @@ func Plain(s string) string {
 	}, s)))
 }
 
-// Count returns n and thing, in the singular or plural.
+// Count returns n followed by noun, with a plural s unless n is 1.
 func Count(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun

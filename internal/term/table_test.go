@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 )
 
-// On a terminal a table is as wide as that, and shows where something was cut; elsewhere it is whole.
+// On a terminal a table is truncated to its width, with the cuts marked. Other outputs get the whole table.
 func TestTablesFit(t *testing.T) {
 	long := strings.Repeat("word ", 40) + "end"
 	rows := func() [][]string {
@@ -36,7 +36,7 @@ func TestTablesFit(t *testing.T) {
 	}
 }
 
-// Tables share their headers, so laying one out must not write to its rows.
+// Tables share their header rows, so formatting must not modify its input.
 func TestTablesLeaveTheirRowsAlone(t *testing.T) {
 	row := []string{"", "two\nlines"}
 	before := slices.Clone(row)
