@@ -24,13 +24,15 @@ func newApply(p process) *cobra.Command {
 	a.Canonical, a.Same = specfile.Canonical, specfile.Same
 	cmd := &cobra.Command{
 		Use:   "apply -f DIR|FILE|-",
-		Short: "Create, update and prune resources to match files",
-		Long: "Create, update and prune resources to match JSON or YAML files, and show the changes. Directories are read recursively.\n" +
-			"Every file is either read or named as skipped.\n\n" +
-			"A file is the spec of the resource that it is named after: websocket/trades.json is websocket/trades. Or it has documents of\n" +
-			"the form {\"kind\": …, \"id\": …, \"spec\": {…}}, as the standard input must. drm get -o yaml exports such documents.\n\n" +
-			"Everything is checked first, then written, then pruned. A wrong file, a conflict with somebody else's change or a prune beyond\n" +
-			"--max-removal stops the run before the first write, with exit code 1. A resource paused with drm pause stays paused.",
+		Short: "Create, update and prune resources from files",
+		Long: "Create, update and prune resources to match JSON or YAML files, and print the changes. Directories\n" +
+			"are read recursively. Every file is either read or reported as skipped.\n\n" +
+			"A file holds the spec of the resource that its path names: websocket/trades.json is\n" +
+			"websocket/trades. It may instead hold documents of the form {\"kind\": …, \"id\": …, \"spec\": {…}}, as\n" +
+			"drm get -o yaml exports them. Standard input must use this form.\n\n" +
+			"All files are validated first, then the changes are written, then resources are pruned. An invalid\n" +
+			"file, a conflict with another writer, or a prune above --max-removal stops the command before its\n" +
+			"first write, with exit code 1. A resource paused with drm pause stays paused.",
 		Example: "  drm apply -f specs/ --prune --dry-run\n  drm apply -f specs/ --prune --max-removal 0.5 --wait 2m",
 		Args: func(cmd *cobra.Command, args []string) error {
 			// The value of --wait is optional, so pflag leaves that of "--wait 2m" among the arguments.
@@ -38,16 +40,16 @@ func newApply(p process) *cobra.Command {
 				args = args[1:]
 			}
 			if len(args) > 0 {
-				return fmt.Errorf("unexpected %q; each file or directory has a -f before it, and --wait takes a duration such as 30s", args[0])
+				return fmt.Errorf("unexpected argument %q; put -f before each file or directory, and give --wait a duration such as 30s", args[0])
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if len(a.files) == 0 {
-				return withExitCode(exitUsage, errors.New("name the files or their directory with -f"))
+				return withExitCode(exitUsage, errors.New("specify files or directories with -f"))
 			}
 			if inRange := a.MaxRemoval >= 0 && a.MaxRemoval <= 1; !inRange {
-				return withExitCode(exitUsage, errors.New("--max-removal is a fraction from 0 to 1, such as 0.5"))
+				return withExitCode(exitUsage, errors.New("--max-removal must be a fraction from 0 to 1, such as 0.5"))
 			}
 			a.wait.Healthy, a.hasMaxRemoval = cmd.Flags().Changed("wait"), cmd.Flags().Changed("max-removal")
 			err := a.readAndApply()
@@ -62,16 +64,16 @@ func newApply(p process) *cobra.Command {
 	f := cmd.Flags()
 	a.defineFlags(f)
 	a.output = "text"
-	f.VarP(oneOf(&a.output, "text", "json"), "output", "o", "how to print it: text or json")
+	f.VarP(oneOf(&a.output, "text", "json"), "output", "o", "output format: text or json")
 	_ = f.SetAnnotation("output", unboundFlag, []string{"a DRM_OUTPUT that is set for other commands must not break apply"})
-	f.StringArrayVarP(&a.files, "file", "f", nil, "file or directory of specs, or - for the standard input; may be repeated")
-	f.BoolVar(&a.dryRun, "dry-run", false, "check and show the changes, but write nothing")
+	f.StringArrayVarP(&a.files, "file", "f", nil, "spec file or directory, or - for standard input; may be repeated")
+	f.BoolVar(&a.dryRun, "dry-run", false, "validate and print the changes without writing them")
 	f.BoolVar(&a.Prune, "prune", false, "remove the resources of this --owner that are no longer in the files")
-	f.Float64Var(&a.MaxRemoval, "max-removal", 1, "largest fraction of the owner's resources to prune; if not given, a terminal asks above 0.5")
-	f.BoolVar(&a.Force, "force", false, "overwrite and adopt resources that somebody else has put or changed")
+	f.Float64Var(&a.MaxRemoval, "max-removal", 1, "maximum fraction of the owner's resources to prune; if unset, prompts on a terminal above 0.5")
+	f.BoolVar(&a.Force, "force", false, "overwrite and adopt resources that another writer has created or changed")
 	f.StringVar(&a.Owner, "owner", "apply", "name of this set of files, if several sets are applied to one cluster")
-	f.Var((*listFlag)(&a.reader.CustomKinds), "custom-kinds", "directory names that are kinds although no node runs them yet")
-	f.DurationVar(&a.wait.Timeout, "wait", 5*time.Second, "how long to wait for all resources to be healthy; if not given, only new specs of custom kinds are awaited")
+	f.Var((*listFlag)(&a.reader.CustomKinds), "custom-kinds", "directory names to treat as kinds even if no node runs them yet")
+	f.DurationVar(&a.wait.Timeout, "wait", 5*time.Second, "how long to wait for all resources to become healthy; if unset, waits only for nodes to accept new specs of custom kinds")
 	f.Lookup("wait").NoOptDefVal = "1m"
 	return cmd
 }
@@ -92,7 +94,7 @@ type applyCommand struct {
 }
 
 // wrapNotApplied marks err as having stopped the command before its first write.
-func wrapNotApplied(err error) error { return fmt.Errorf("nothing is applied:\n%w", err) }
+func wrapNotApplied(err error) error { return fmt.Errorf("nothing was applied:\n%w", err) }
 
 // readAndApply reads and validates all files, and connects to etcd only if they have no errors.
 func (a *applyCommand) readAndApply() error {
@@ -161,7 +163,7 @@ func (a *applyCommand) confirmPrune(ctx context.Context) error {
 	return callback.Await(ctx, "the confirmation", func() error {
 		reply, _ := bufio.NewReader(terminal).ReadString('\n') // a read error counts as no
 		if !slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(reply))) {
-			return errors.New("the prune was not confirmed; --max-removal 1 allows it without asking")
+			return errors.New("the prune was not confirmed; --max-removal 1 skips the prompt")
 		}
 		return nil
 	})

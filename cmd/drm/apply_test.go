@@ -64,7 +64,7 @@ func TestApply(t *testing.T) {
 		}
 	}
 	d.expectRun("", exitOK, "websocket/r2 is paused", "pause", "websocket/r2")
-	d.expectRun("", exitError, "nothing is applied", "apply", "-f", dir, "--prune", "--owner", "another")
+	d.expectRun("", exitError, "nothing was applied", "apply", "-f", dir, "--prune", "--owner", "another")
 	d.expectRun("", exitOK, "websocket/one changed\n  - weight: 2\n  + weight: 3\nwebsocket/r1 removed\n"+
 		"websocket/r2 stays: not pruned while it is paused by hand; drm remove removes it\n1 changed, 1 removed, 11 unchanged\n", "apply", "-f", dir, "--prune")
 	d.expectValue("resources/websocket/r1", "")
@@ -102,7 +102,7 @@ func TestApplyRefuses(t *testing.T) {
 		"ticker/a b.json":     "{}",
 	})
 	for _, says := range []string{
-		"/websocket/bad.json:2:3: urll is not a known field", "good.yaml: websocket/good is in ", "several.yaml:3:1: the spec doesn't say which resource", "no resource can be called ticker/a b",
+		"/websocket/bad.json:2:3: urll is not a known field", "good.yaml: websocket/good is already defined in ", "several.yaml:3:1: the spec doesn't name its resource", "no resource can be called ticker/a b",
 	} {
 		d.expectRun("", exitError, says, "apply", "-f", dir)
 	}
@@ -110,8 +110,8 @@ func TestApplyRefuses(t *testing.T) {
 	d.expectRun("", exitError, "no specs in", "apply", "-f", t.TempDir(), "--prune")
 	d.expectRun("", exitError, "no such file", "apply", "-f", dir+"/nowhere")
 	d.expectRun("", exitUsage, "with -f", "apply")
-	d.expectRun("", exitUsage, "has a -f before it", "apply", dir)
-	d.expectRun(`{"url":"wss://a.example/"}`, exitError, "doesn't say which resource", "apply", "-f", "-")
+	d.expectRun("", exitUsage, "put -f before each file", "apply", dir)
+	d.expectRun(`{"url":"wss://a.example/"}`, exitError, "doesn't name its resource", "apply", "-f", "-")
 	d.expectRun(`{"kind":"websocket","id":"a","spec":{"url":"wss://a.example/"}}`, exitOK, "1 added", "apply", "-f", "-")
 }
 
@@ -229,7 +229,7 @@ func TestExportAndAdopt(t *testing.T) {
 
 	d.put("resources/websocket/listed", feedSpec)
 	d.put("state/source/s/owned/websocket/listed", "00")
-	d.expectRun("", exitOK, "left out 1 resource managed by a source\n"+exported, "get", "-o", "yaml")
+	d.expectRun("", exitOK, "omitted 1 resource managed by a source\n"+exported, "get", "-o", "yaml")
 	d.expectRun(feedDocuments(feedSpec, "listed"), exitOK, "belongs to source/s", "apply", "-f", "-", "--prune")
 	d.expectValue("resources/websocket/a", "")
 }

@@ -37,11 +37,13 @@ func newBench(p process) *cobra.Command {
 	b := &benchCommand{operator: newOperator(p)}
 	cmd := &cobra.Command{
 		Use:   "bench",
-		Short: "Measure how fast an etcd lets nodes claim and take over, and whether the TTL suits it",
-		Long: "Measure how fast an etcd lets nodes claim and take over, and whether the TTL suits it. Nodes run inside this process, on keys\n" +
-			"below a random prefix of their own; whatever is in etcd is left alone, and what is put there is removed in the end, also after\n" +
-			"an interrupt. All of it is on leases: if this process is killed, etcd removes it after 6m at most.\n\n" +
-			"It keeps etcd busy for some seconds. On a cluster in production choose a calm hour, or fewer --resources.",
+		Short: "Benchmark claims and failover on an etcd, and check the TTL",
+		Long: "Measure how fast nodes can claim resources and fail over on your etcd, and check that the TTL is\n" +
+			"long enough for its latency.\n\n" +
+			"The nodes run inside this process, under a random key prefix, and don't touch existing keys. The\n" +
+			"benchmark's keys are removed at the end, also after an interrupt. If this process is killed, their\n" +
+			"leases expire within 6m.\n\n" +
+			"The benchmark loads etcd for several seconds. In production, run it off-peak or lower --resources.",
 		Example: "  drm bench --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379 --ttl 5s",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
@@ -57,13 +59,13 @@ func newBench(p process) *cobra.Command {
 	}
 	f := cmd.Flags()
 	b.defineConnectionFlags(f)
-	f.StringVar(&b.envFile, envFileFlag, "", "file of DRM_ variables")
+	f.StringVar(&b.envFile, envFileFlag, "", "file with DRM_ and ETCDCTL_ variables")
 	b.defineOutputFlag(f)
-	f.IntVar(&b.Nodes, "nodes", 3, "how many nodes")
-	f.IntVar(&b.Resources, "resources", 10_000, "how many resources they hold")
-	f.DurationVar(&b.TTL, "ttl", node.DefaultTTL, "the --ttl that nodes are to have")
-	f.StringVar(&b.scratch, "scratch", "", "prefix to work below, where no keys may be (default: /drm-bench- and random letters)")
-	f.BoolVar(&b.auth, "auth", false, "measure what authentication costs instead: on two etcds started for it on this machine, with and without")
+	f.IntVar(&b.Nodes, "nodes", 3, "number of nodes")
+	f.IntVar(&b.Resources, "resources", 10_000, "number of resources")
+	f.DurationVar(&b.TTL, "ttl", node.DefaultTTL, "lease TTL to evaluate, as in drm run --ttl")
+	f.StringVar(&b.scratch, "scratch", "", "empty key prefix to run under (default: /drm-bench- with a random suffix)")
+	f.BoolVar(&b.auth, "auth", false, "measure the overhead of authentication instead, on temporary local etcd servers")
 	return cmd
 }
 
@@ -71,7 +73,7 @@ func newBench(p process) *cobra.Command {
 func (b *benchCommand) validate() error {
 	switch {
 	case b.Nodes < 2 || b.Nodes > maxBenchNodes:
-		return fmt.Errorf("--nodes is %d; it must be from 2 to %d: one crashes, and the others take over", b.Nodes, maxBenchNodes)
+		return fmt.Errorf("--nodes is %d; it must be from 2 to %d, so that one can crash and the others take over", b.Nodes, maxBenchNodes)
 	case b.Resources < 1 || b.Resources > maxBenchResources:
 		return fmt.Errorf("--resources is %d; it must be from 1 to %d", b.Resources, maxBenchResources)
 	case b.TTL <= 0 || b.TTL > time.Hour:
@@ -108,7 +110,7 @@ func (b *benchCommand) runBench() error {
 func (b *benchCommand) suggestScratch(err error) error {
 	var coded *codedError
 	if errors.Is(err, cluster.ErrRefused) && errors.As(err, &coded) && b.scratch == "" {
-		coded.err = fmt.Errorf("%w; or name a prefix that the user may write, with --scratch", coded.err)
+		coded.err = fmt.Errorf("%w; or set --scratch to a prefix that the user can write", coded.err)
 	}
 	return err
 }
@@ -121,12 +123,12 @@ func (b *benchCommand) printFigures(r *diagnose.Figures) error {
 	figure := func(v float64) string { return fmt.Sprintf("%.*f", decimalPlaces(v), v) }
 	rows := [][]string{
 		{"puts, etcd's own client", figure(r.PutsPerSecond) + "/s"},
-		{fmt.Sprintf("claims, %d nodes", r.Nodes), fmt.Sprintf("%s/s, %s for each put", figure(r.ClaimsPerSecond), figure(r.ClaimsPerSecond/r.PutsPerSecond))},
+		{fmt.Sprintf("claims, %d nodes", r.Nodes), fmt.Sprintf("%s/s, %s per put", figure(r.ClaimsPerSecond), figure(r.ClaimsPerSecond/r.PutsPerSecond))},
 		{"takeover from a crashed node", fmt.Sprintf("%s in %s ms", term.Count(r.TakenOver, "resource"), figure(r.TakeoverMS))},
 		{"bids lost", fmt.Sprint(r.BidsLost)},
 		{"held twice", fmt.Sprint(r.HeldTwice)},
 		{"terms lost", fmt.Sprint(r.TermsLost)},
-		{"etcd's election timeout", fmt.Sprintf("%.1f s at most, as it grants a TTL of %g s", r.ElectionTimeout, r.LeastTTL)},
+		{"etcd's election timeout", fmt.Sprintf("%.1f s at most, from its minimum TTL of %g s", r.ElectionTimeout, r.LeastTTL)},
 	}
 	times := [][]string{{"MILLISECONDS", "P50", "P99", "MAX"}}
 	for _, line := range []struct {
@@ -134,9 +136,9 @@ func (b *benchCommand) printFigures(r *diagnose.Figures) error {
 		diagnose.Spread
 	}{
 		{"linearizable read", r.ReadMS},
-		{"put, with its sync to disk", r.PutMS},
+		{"put, including fsync", r.PutMS},
 		{"renewal", r.RenewalMS},
-		{"renewals of a node, meanwhile", r.BusyRenewalMS},
+		{"renewal under load", r.BusyRenewalMS},
 	} {
 		times = append(times, []string{line.what, figure(line.P50), figure(line.P99), figure(line.Max)})
 	}
@@ -171,7 +173,7 @@ func (b *benchCommand) compareAuth(ctx context.Context) error {
 		{fmt.Sprintf("%d NODES, %d RESOURCES, %d TIMES", c.Nodes, c.Resources, diagnose.AuthRounds), "NO AUTHENTICATION", "A ROLE ON THE PREFIX", "RATIO"},
 		row("all claimed", c.Without.ClaimsMS, c.With.ClaimsMS, c.Claims),
 		row("taken over from a crashed node", c.Without.TakeoverMS, c.With.TakeoverMS, c.Takeover),
-		row("etcd's processor time for that", c.Without.ProcessorMS, c.With.ProcessorMS, c.Processor),
+		row("etcd's CPU time for the takeover", c.Without.ProcessorMS, c.With.ProcessorMS, c.Processor),
 	})
 }
 
@@ -179,7 +181,7 @@ func (b *benchCommand) compareAuth(ctx context.Context) error {
 func newEtcd(p process) *cobra.Command {
 	return &cobra.Command{
 		Use:    "etcd",
-		Short:  "An etcd for drm bench",
+		Short:  "Run a temporary etcd for drm bench --auth",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE:   func(*cobra.Command, []string) error { return withExitCode(exitError, dev.ServeEtcd(p.stdin, p.stdout)) },

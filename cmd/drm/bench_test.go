@@ -145,9 +145,9 @@ func TestBenchRefuses(t *testing.T) {
 		{"no TTL", "--ttl 0s", exitConfig, "--ttl is 0s"},
 		{"nobody there", "--endpoints 127.0.0.1:1", exitUnreachable, "127.0.0.1:1"},
 		{"a prefix without its end", "--scratch /here", exitConfig, "must end in /"},
-		{"somebody's prefix", "--scratch /drm/", exitConfig, "below /drm/ are 1 keys already; give a --scratch where none are"},
+		{"somebody's prefix", "--scratch /drm/", exitConfig, "prefix /drm/ already has 1 keys; set --scratch to an empty prefix"},
 		{"no space", "--endpoints " + full.Endpoint, exitUnreachable, "etcdctl alarm disarm"},
-		{"no permission", "--endpoints " + guarded + " --user reader:pass", exitConfig, "or name a prefix that the user may write, with --scratch"},
+		{"no permission", "--endpoints " + guarded + " --user reader:pass", exitConfig, "or set --scratch to a prefix that the user can write"},
 		{"a prefix to read only", "--scratch /drm/ --endpoints " + guarded + " --user reader:pass", exitConfig, "permission denied"},
 		{"no user", "--endpoints " + guarded, exitConfig, "etcd wants authentication"},
 	} {

@@ -40,7 +40,7 @@ func (s *commandSettings) defineFlags(cmd *cobra.Command) {
 		}
 		return suggestFlag(cmd, err)
 	})
-	cmd.Flags().DurationVar(&s.grace, "grace", defaultGrace, "time from SIGTERM to SIGKILL in a planned stop; it may exceed --ttl")
+	cmd.Flags().DurationVar(&s.grace, "grace", defaultGrace, "time from SIGTERM to SIGKILL in a graceful stop; may exceed --ttl")
 }
 
 // parseArgs parses NAME -- COMMAND [ARG...].
@@ -74,28 +74,29 @@ type execSettings struct {
 	schedule       *schedule.Expression
 }
 
-const execHelp = `Run a command while this machine alone holds the lock NAME. The lock is released when the command and all
-of its descendants have ended. If the lock is lost, or drm is killed or frozen, the command is ended before
-another machine can start it. Linux only.
+const execHelp = `Run a command while holding the distributed lock NAME. The lock is released when the command and all
+of its descendants have exited. If the lock is lost, or drm is killed or frozen, the command is
+terminated before another machine can start it. Linux only.
 
-Arguments, environment, streams, terminal and signals pass through, and there is no shell. DRM_EPOCH is a
-fencing token. SIGTERM begins the grace period, and a second SIGTERM ends it.
+Arguments, environment, streams, terminal and signals pass through, and no shell is involved.
+DRM_EPOCH is a fencing token. SIGTERM starts the grace period, and a second SIGTERM cuts it short.
 
 With --once-in, only the first caller in a period runs the command; the others exit with 0.
-With --cron, drm stays and runs the command once for each scheduled time, which is in DRM_SCHEDULED.
+With --cron, drm keeps running, and runs the command on one machine at each scheduled time. That time
+is in DRM_SCHEDULED.
 
 The exit code is the command's, or 128+n after signal n, except:
-   69  etcd can't be reached
-   70  the lock was lost, whatever the command returned
-   75  not started: --wait is over
-  126  the command can't be run
+   69  etcd is unreachable
+   70  the lock was lost, regardless of the command's exit code
+   75  the command was not started because --wait expired
+  126  the command can't be executed
   127  the command was not found`
 
 func newExec(p process) *cobra.Command {
 	s := &execSettings{etcdSettings: etcdSettings{env: parseEnv(p.env)}, wait: forever}
 	cmd := &cobra.Command{
 		Use:   "exec NAME [flags] -- COMMAND [ARG...]",
-		Short: "Run a command on one machine at a time, or once for each scheduled time",
+		Short: "Run a command under a distributed lock, or on a schedule",
 		Long:  execHelp,
 		Example: "  drm exec migrate -- ./migrate.sh                    # wait for the lock, then run\n" +
 			"  drm exec backup --once-in 5m -- ./backup.sh         # in the crontab of every machine\n" +
@@ -111,13 +112,13 @@ func newExec(p process) *cobra.Command {
 	f := cmd.Flags()
 	s.etcdSettings.defineFlags(f)
 	s.commandSettings.defineFlags(cmd)
-	f.Var(&s.wait, "wait", "how long to wait for the lock; 0 tries once, and is the default with --once-in; with --cron, how late a run may begin")
-	f.DurationVar(&s.onceIn, "once-in", 0, "run only if no machine has started NAME within this period: more than clocks differ, less than half the interval")
-	f.StringVar(&s.cron, "cron", "", "five crontab fields, @daily or @every 90s; in UTC unless it begins with CRON_TZ=ZONE")
-	f.StringVar(&s.node, "node", "", "the holder's name in drm get and in errors (default: the host name)")
-	f.DurationVar(&s.ttl, "ttl", 0, "how long a lost machine keeps the lock; the command outlasts half of that without etcd (default 8s; 30s with --cron or --once-in)")
+	f.Var(&s.wait, "wait", "how long to wait for the lock; 0 tries once, and is the default with --once-in; with --cron, how late a run may start")
+	f.DurationVar(&s.onceIn, "once-in", 0, "run only if no machine has started NAME within this period; choose more than the clock skew and less than half the job's interval")
+	f.StringVar(&s.cron, "cron", "", "schedule: five crontab fields, @daily or @every 90s; in UTC unless prefixed with CRON_TZ=ZONE")
+	f.StringVar(&s.node, "node", "", "name of this lock holder in drm get and in errors (default: the host name)")
+	f.DurationVar(&s.ttl, "ttl", 0, "lease TTL: how long a lost machine keeps the lock; the command survives an etcd outage of half that (default 8s; 30s with --cron or --once-in)")
 	f.Var(&s.etcdWait, "wait-for-etcd", waitForEtcdUsage)
-	f.StringVar(&s.envFile, envFileFlag, "", "file of DRM_ and ETCDCTL_ variables, which the command does not inherit")
+	f.StringVar(&s.envFile, envFileFlag, "", "file with DRM_ and ETCDCTL_ variables, which the command does not inherit")
 	for _, name := range []string{"once-in", "cron"} {
 		_ = f.SetAnnotation(name, unboundFlag, []string{"a drm exec inside the command would inherit the variable"})
 	}
@@ -160,8 +161,8 @@ const workHelp = `Run a node that starts one process for each resource of KIND t
   Input    one line of JSON on standard input: {"id":"a","epoch":"48102","spec":{...},"saved":null}
            DRM_RESOURCE is KIND/ID, and DRM_EPOCH is a fencing token
   Output   goes to the standard output and standard error of drm
-  Stop     SIGTERM, then SIGKILL after --grace; a new spec is a stop and a start
-  Exit     0: done until the spec changes; 78: the spec is wrong; any other code: retry with backoff
+  Stop     SIGTERM, then SIGKILL after --grace; a spec change restarts the process
+  Exit     0: done until the spec changes; 78: the spec is invalid; any other code: retry with backoff
   Cursor   each JSON object written to the pipe $DRM_SAVE replaces "saved" for the next run
 
 A spec never reaches the command line or the environment. The node opens a port only with --listen.`
@@ -191,10 +192,10 @@ func newWork(p process) *cobra.Command {
 	s.defineFlags(f)
 	s.command.defineFlags(cmd)
 	s.listen, f.Lookup("listen").DefValue = "", ""
-	f.Lookup("listen").Usage += " (default: nowhere)"
-	f.Lookup("node").Usage = "this node's id, the same after a restart (default: HOST-KIND)"
-	f.Lookup("capacity").Usage = "the most this node holds, as a sum of resource weights (default 500)"
-	f.Lookup(drainTimeoutFlag).Usage = "how long a leaving node waits for hand-offs; the commands still running then get their --grace"
+	f.Lookup("listen").Usage += " (default: none)"
+	f.Lookup("node").Usage = "unique node ID; keep it stable across restarts (default: HOST-KIND)"
+	f.Lookup("capacity").Usage = "maximum total weight of the resources on this node (default 500)"
+	f.Lookup(drainTimeoutFlag).Usage = "timeout for hand-offs at shutdown; commands that are still running then get their --grace"
 	for _, name := range []string{"max-backlog", "sink-dir", "resource-metrics", "secret-dir", "egress-allow-private", "egress-allow-loopback"} {
 		_ = f.MarkHidden(name) // these flags affect only the built-in kinds
 	}

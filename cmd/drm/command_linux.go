@@ -117,7 +117,7 @@ func classifyExecError(err error, cfg lease.Config) error {
 	case errors.Is(err, drm.ErrLocked):
 		return withExitCode(exitNotStarted, fmt.Errorf("not started: %w", err))
 	case errors.Is(err, command.ErrWaitOver):
-		return withExitCode(exitNotStarted, fmt.Errorf("not started: %w, and etcd has not named a holder", err))
+		return withExitCode(exitNotStarted, fmt.Errorf("not started: %w, and etcd has not reported a holder", err))
 	case errors.As(err, &coded):
 		return coded
 	}

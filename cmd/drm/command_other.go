@@ -4,7 +4,7 @@ package main
 
 import "errors"
 
-var errLinuxOnly = withExitCode(exitConfig, errors.New("drm exec and drm work need Linux, whose kernel ends a command when drm is killed or frozen"))
+var errLinuxOnly = withExitCode(exitConfig, errors.New("drm exec and drm work require Linux, whose kernel terminates the command when drm is killed or frozen"))
 
 func runExec(process, *execSettings) error { return errLinuxOnly }
 

@@ -26,10 +26,11 @@ func newDescribe(p process) *cobra.Command {
 	o := &nodeClient{operator: newOperator(p)}
 	cmd := &cobra.Command{
 		Use:   "describe KIND/ID",
-		Short: "Say all about a resource: why it is where it is, its spec, what goes through, and what has happened",
-		Long: "Say all about a resource: what drm explain says, its spec with secrets masked, what goes through it, what has happened to\n" +
-			"it, the errors among that, and its keys in etcd. For what etcd doesn't know, nodes are asked at the addresses that they\n" +
-			"published; where none answers, the rest is shown.",
+		Short: "Show a resource's placement, spec, rates and history",
+		Long: "Show the details of a resource: the output of drm explain, its spec with secrets masked, its message\n" +
+			"rates, its recent history including errors, and its etcd keys.\n\n" +
+			"Rates and history are fetched from nodes at their advertised addresses. If no node responds, the\n" +
+			"rest is still shown.",
 		Example: "  drm describe webhook/shop",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -191,9 +192,9 @@ func newExplain(p process) *cobra.Command {
 	o := newOperator(p)
 	cmd := &cobra.Command{
 		Use:   "explain KIND/ID",
-		Short: "Say why a resource is where it is, or why it is nowhere",
-		Long: "Say why a resource is where it is, or why it is nowhere: the plan that all nodes make, made again from what is in etcd,\n" +
-			"with what speaks against each node.",
+		Short: "Explain why a resource is on its node, or unassigned",
+		Long: "Explain why a resource is on its node, or why it is unassigned. The command recomputes the nodes'\n" +
+			"placement plan from the state in etcd, and shows for each node whether it could hold the resource.",
 		Example: "  drm explain websocket/btc",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -212,6 +213,7 @@ func newExplain(p process) *cobra.Command {
 // explanation adds text formatting to control.Explanation.
 type explanation struct{ *control.Explanation }
 
+// explain prints the placement explanation of a resource, as text or JSON.
 func (o *operator) explain(ctx context.Context, key cluster.Key) error {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
@@ -277,13 +279,13 @@ func (e *explanation) summaryRows() [][]string {
 func statusRows(n *control.Status, info cluster.ResourceInfo) [][]string {
 	trouble := n.State + ": " + n.Trouble()
 	if !n.Of(info) {
-		trouble = "noted by " + n.Node + ": " + trouble
+		trouble = "reported by " + n.Node + ": " + trouble
 	}
 	rows := [][]string{{"trouble", trouble}}
 	if n.Attempts > 0 {
-		tries := fmt.Sprintf("%d in vain, since %s", n.Attempts, formatAgo(n.Since))
+		tries := fmt.Sprintf("%d failed, since %s", n.Attempts, formatAgo(n.Since))
 		if next := time.Until(n.NextTry); next > 0 {
-			tries += fmt.Sprintf("; the next in %s", next.Round(time.Second))
+			tries += fmt.Sprintf("; next retry in %s", next.Round(time.Second))
 		}
 		rows = append(rows, []string{"tries", tries})
 	}
@@ -297,19 +299,19 @@ func statusRows(n *control.Status, info cluster.ResourceInfo) [][]string {
 func (e *explanation) verdictRows() [][]string {
 	rows := [][]string{{"NODE", "LOAD BESIDE IT", "WEIGHT", "VERDICT"}}
 	for _, n := range e.Nodes {
-		verdict := "could have it"
+		verdict := "eligible"
 		switch {
 		case n.Holds && n.Fits:
 			verdict = "holds it"
 		case n.Holds:
-			verdict = "holds it; would not be given it: " + strings.Join(n.Against, "; ")
+			verdict = "holds it, but is no longer eligible: " + strings.Join(n.Against, "; ")
 		case !n.Fits:
 			verdict = strings.Join(n.Against, "; ")
 		case n.Node == e.Target:
-			verdict = "is to have it"
+			verdict = "planned holder"
 		}
 		if n.Last && n.Fits {
-			verdict += "; others have more of what it prefers"
+			verdict += "; other nodes match more of its preferred labels"
 		}
 		rows = append(rows, []string{n.Node, formatLoad(n.Load, n.Capacity), formatInt(n.Weight), verdict})
 	}

@@ -15,10 +15,10 @@ func newDev(p process) *cobra.Command {
 	o := dev.Options{LogLevel: "warn"}
 	cmd := &cobra.Command{
 		Use:   "dev",
-		Short: "Run a whole cluster on this machine, with an etcd of its own, to try things on",
-		Long: "Run a whole cluster on this machine: an etcd inside this process, and nodes as processes of their own, which\n" +
-			"can be killed to see what happens. Resources may connect to this machine. Variables (DRM_…, ETCDCTL_…) don't\n" +
-			"reach the nodes. Not for production.",
+		Short: "Run a local cluster with an embedded etcd",
+		Long: "Run a cluster on this machine, with an embedded etcd. Each node is a separate process, which you can\n" +
+			"kill to watch failover. Resources may connect to loopback addresses. DRM_ and ETCDCTL_ variables are\n" +
+			"not passed to the nodes. Not for production.",
 		Example: "  drm dev --demo",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
@@ -29,14 +29,14 @@ func newDev(p process) *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.IntVar(&o.Nodes, "nodes", 3, "how many nodes")
-	f.StringVar(&o.DataDir, "data-dir", "", "where etcd keeps its state (default: in a directory that is removed in the end)")
-	f.StringVar(&o.EtcdListen, "etcd-listen", defaultEndpoints, "where etcd listens; port 0 for any that is free")
-	f.StringVar(&o.Listen, "listen", defaultListen, "where the first node listens, the others on the ports after it; port 0 for any that are free")
-	f.BoolVar(&o.Demo, "demo", false, "put a dozen websockets on a local feed, and show who holds what as it changes")
-	f.DurationVar(&o.Restart, "restart", 5*time.Second, "start a node that ended again after this long; 0 for never")
-	f.DurationVar(&o.TTL, "ttl", node.DefaultTTL, "the nodes' --ttl")
-	f.Var(oneOf(&o.LogLevel, "debug", "info", "warn", "error"), logLevelFlag, "the least that is shown of the nodes' logs")
+	f.IntVar(&o.Nodes, "nodes", 3, "number of nodes")
+	f.StringVar(&o.DataDir, "data-dir", "", "etcd data directory (default: a temporary directory, removed on exit)")
+	f.StringVar(&o.EtcdListen, "etcd-listen", defaultEndpoints, "etcd's listen address; port 0 picks a free port")
+	f.StringVar(&o.Listen, "listen", defaultListen, "listen address of the first node; the others use the following ports; port 0 picks free ports")
+	f.BoolVar(&o.Demo, "demo", false, "create 12 websocket resources on a local feed, and show their holders live")
+	f.DurationVar(&o.Restart, "restart", 5*time.Second, "delay before restarting a node that has exited; 0 disables restarts")
+	f.DurationVar(&o.TTL, "ttl", node.DefaultTTL, "lease TTL of the nodes, as in drm run --ttl")
+	f.Var(oneOf(&o.LogLevel, "debug", "info", "warn", "error"), logLevelFlag, "minimum level of node log records to print")
 	return cmd
 }
 
@@ -45,14 +45,14 @@ func newFeed(p process) *cobra.Command {
 	var listen string
 	cmd := &cobra.Command{
 		Use:    "feed",
-		Short:  "Serve what \"drm dev --demo\" connects to: websockets that send the time each second",
+		Short:  "Run the demo websocket server, which sends the time every second",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			return withExitCode(exitError, p.runInterruptible(func(ctx context.Context) error { return dev.ServeFeed(ctx, p.stdout, listen) }))
 		},
 	}
-	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:8080", "where to serve")
+	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:8080", "listen address")
 	return cmd
 }
 
@@ -60,12 +60,14 @@ func newReceive(p process) *cobra.Command {
 	o := dev.ReceiveOptions{}
 	cmd := &cobra.Command{
 		Use:   "receive",
-		Short: "Receive webhooks on this machine, to try things on: verify, show and count them",
-		Long: "Receive webhooks on this machine: each POST is verified, by the reference library of Standard Webhooks, shown and counted by its\n" +
-			"webhook-id. When nothing has come for a second, and in the end, it says how many events came how often. It tells what to put into etcd\n" +
-			"for a webhook to call it; GET /seen/ID answers 200 if that event has come and 404 if not, for \"in_doubt\": \"probe\".\n" +
-			"Only nodes with --egress-allow-loopback can call it, such as those of drm dev. Not for production.",
-		Example: "  drm receive\n  drm receive --answer 503     # to see what is tried again",
+		Short: "Run a local webhook receiver for testing",
+		Long: "Run a webhook receiver on this machine. It verifies each POST with the Standard Webhooks reference\n" +
+			"library, prints it, and counts it by webhook-id. It prints a summary after one idle second and on\n" +
+			"exit.\n\n" +
+			"At startup it prints the command that creates a webhook for it. For \"in_doubt\": \"probe\", GET\n" +
+			"/seen/ID returns 200 if that event has arrived, and 404 otherwise.\n\n" +
+			"Only nodes with --egress-allow-loopback, such as those of drm dev, can call it. Not for production.",
+		Example: "  drm receive\n  drm receive --answer 503     # fail all requests to see retries",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if o.Answer < 200 || o.Answer > 599 {
@@ -75,8 +77,8 @@ func newReceive(p process) *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.Listen, "listen", "127.0.0.1:9000", "where to listen; port 0 for any that is free")
-	f.StringVar(&o.Secret, "secret", "", "whsec_ and 24 to 64 bytes in base64 that requests are signed with (default: a new one)")
-	f.IntVar(&o.Answer, "answer", 204, "the status to answer with, if the signature is good")
+	f.StringVar(&o.Listen, "listen", "127.0.0.1:9000", "listen address; port 0 picks a free port")
+	f.StringVar(&o.Secret, "secret", "", "signing secret: whsec_ followed by 24 to 64 bytes in base64 (default: generated)")
+	f.IntVar(&o.Answer, "answer", 204, "HTTP status to return for a request with a valid signature")
 	return cmd
 }

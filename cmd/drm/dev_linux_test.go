@@ -91,7 +91,7 @@ func TestDevDemo(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.awaitLine(t, node+`: its worker was ended by a signal \(killed\)`)
-	gap := r.awaitLine(t, `ALL \d+ WEBSOCKETS OF `+node+` ARE OPEN ELSEWHERE; the slowest was away for (\d+) ms`)
+	gap := r.awaitLine(t, `ALL \d+ WEBSOCKETS OF `+node+` ARE OPEN ELSEWHERE; the slowest was down for (\d+) ms`)
 	t.Logf("kill -9 of a worker: %s ms", gap[1])
 	again := r.awaitLine(t, node+` runs again: supervisor (\d+), worker (\d+)`)
 	r.awaitAllOpen(t)

@@ -131,9 +131,9 @@ var (
 		{regexp.MustCompile(`\d\d:\d\d:\d\d  \d+ `), "20:15:04  48100 "},
 		{regexp.MustCompile(`(→ \w+)  +(<1ms|[0-9.]+m?s)`), "$1  3ms"},
 		{regexp.MustCompile(`in (1h|[45]\dm)[0-9hms]+`), "in 58m12s"},
-		{regexp.MustCompile(`the next in [0-9hms]+`), "the next in 43m52s"},
+		{regexp.MustCompile(`next retry in [0-9hms]+`), "next retry in 43m52s"},
 		{regexp.MustCompile(`ago  +[0-9.]+m?s`), "ago  4ms"},
-		{regexp.MustCompile(`taken up to \d+`), "taken up to 1041"},
+		{regexp.MustCompile(`read up to \d+`), "read up to 1041"},
 		{regexp.MustCompile(`since 20[0-9TZ:-]+`), "since 2026-11-24T08:00:00Z"},
 	}
 )
@@ -227,7 +227,7 @@ func TestTourOfWebhooks(t *testing.T) {
 	const events = 2000
 	dev := startProcess(t, newDRMCmd([]string{"TMPDIR=" + t.TempDir()}, "dev", "--etcd-listen", "127.0.0.1:0", "--listen", "127.0.0.1:0"))
 	etcd, workers := "", map[string]int{}
-	for line := ""; line != "Ctrl-C ends everything."; line = dev.line(t) {
+	for line := ""; line != "Press Ctrl-C to stop the cluster."; line = dev.line(t) {
 		if found := regexp.MustCompile(`^  etcd +http://(\S+)`).FindStringSubmatch(line); found != nil {
 			etcd = found[1]
 		}

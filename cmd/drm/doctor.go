@@ -20,13 +20,15 @@ func newDoctor(p process) *cobra.Command {
 	o := &nodeClient{operator: newOperator(p)}
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Look for what is wrong, or about to be, and say what to do; for people and for monitoring",
-		Long: "Check etcd (endpoints, rights, versions, history, quota), the TTL against what renewals take, and each node: versions and\n" +
-			"flags that differ, open files, credentials of its port, crash loops (3 crashes in 20 minutes), and certificates that expire\n" +
-			"within 14 days, including this command's own for etcd.\n\n" +
-			"Each finding has its remedy. The exit codes are those of plugins for Nagios, Icinga and others: 0 ok, 1 warning,\n" +
-			"2 critical, 3 unknown. So here, unlike with other commands, 2 also says that etcd is out of reach, and 3 that the\n" +
-			"command line was not understood. It writes nothing but a lease that it ends again.",
+		Short: "Check etcd and the nodes for problems, and suggest fixes",
+		Long: "Check a cluster for problems, and print a remedy for each:\n" +
+			"  etcd    endpoints, permissions, versions, compaction, quota, and renewal latency against the TTL\n" +
+			"  nodes   mismatched versions and flags, open files, access control of the HTTP port, and crash\n" +
+			"          loops (3 crashes in 20 minutes)\n" +
+			"  TLS     certificates that expire within 14 days, including this command's etcd client certificate\n\n" +
+			"Exit codes follow the convention of Nagios and Icinga plugins: 0 ok, 1 warning, 2 critical, 3\n" +
+			"unknown. Unlike other commands, it exits with 2 if etcd is unreachable, and with 3 after a usage\n" +
+			"error. Its only write to etcd is a temporary lease.",
 		Example: "  drm doctor\n  drm doctor -o json | jq '.[] | select(.state != \"ok\")'",
 		Args:    cobra.NoArgs,
 		RunE:    func(*cobra.Command, []string) error { return runDoctor(o) },
@@ -52,7 +54,7 @@ func runDoctor(o *nodeClient) error {
 		return ctx.Err()
 	})
 	if err != nil {
-		return withExitCode(int(diagnose.Unknown), errors.New("it was interrupted"))
+		return withExitCode(int(diagnose.Unknown), errors.New("interrupted"))
 	}
 	return o.printFindings(found)
 }
@@ -97,10 +99,12 @@ func newHealthcheck(p process) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "healthcheck",
-		Short: "Ask the node on this machine whether it is well; for a container's HEALTHCHECK",
-		Long: "Ask the node on this machine whether it is well: exit 0 when it is, 1 when it isn't or doesn't answer.\n" +
-			"A node is alive as long as it runs, also when etcd is away; it is ready when it holds its lease and has planned.\n" +
-			"In a Dockerfile, also of an image without a shell: HEALTHCHECK CMD [\"/drm\", \"healthcheck\"]",
+		Short: "Check the health of the local node",
+		Long: "Check the health of the node on this machine. Exit with 0 if it is healthy, and with 1 if it is\n" +
+			"unhealthy or doesn't respond.\n\n" +
+			"A node is live as long as it runs, even while etcd is down. It is ready once it holds its lease and\n" +
+			"has computed a plan.\n\n" +
+			"In a Dockerfile, even without a shell: HEALTHCHECK CMD [\"/drm\", \"healthcheck\"]",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			return withExitCode(exitError, p.runInterruptible(func(ctx context.Context) error {
@@ -115,10 +119,10 @@ func newHealthcheck(p process) *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&listen, "listen", defaultListen, "the --listen of the node to ask")
-	f.StringVar(&url, "url", "", "the node's URL, when it is not http:// and --listen")
-	f.BoolVar(&ready, "ready", false, "ask whether it is ready, not only whether it is alive")
-	f.DurationVar(&timeout, "timeout", 3*time.Second, "how long to wait for the answer")
+	f.StringVar(&listen, "listen", defaultListen, "the node's --listen address")
+	f.StringVar(&url, "url", "", "the node's base URL; overrides --listen, for example for HTTPS")
+	f.BoolVar(&ready, "ready", false, "check readiness instead of liveness")
+	f.DurationVar(&timeout, "timeout", 3*time.Second, "timeout for the request")
 	return cmd
 }
 

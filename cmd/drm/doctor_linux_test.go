@@ -74,7 +74,7 @@ func TestDoctorOfNodes(t *testing.T) {
 	ca.LeafUntil("c", time.Now().Add(24*time.Hour))
 	s.start("c --max-backlog=7 --access-file=" + access + " --listen-cert=" + ca.Cert("c") + " --listen-key=" + ca.Key("c"))
 	code, of := callDoctor(t, s.env)
-	expectFinding(t, of("port"), diagnose.Warning, "node c doesn't answer")
+	expectFinding(t, of("port"), diagnose.Warning, "request to node c failed")
 	if code != 1 {
 		t.Errorf("code %d; want 1", code)
 	}
@@ -104,7 +104,7 @@ func TestDoctorOfKeys(t *testing.T) {
 	etcd := etcdtest.Start(t)
 	client, env := etcdtest.Client(t, etcd.Endpoints()), []string{"ETCDCTL_ENDPOINTS=" + etcd.Endpoint}
 	code, of := callDoctor(t, env)
-	expectFinding(t, of("nodes"), diagnose.Critical, "no node is there")
+	expectFinding(t, of("nodes"), diagnose.Critical, "no node is running")
 	if code != 2 {
 		t.Errorf("code %d; want 2", code)
 	}
@@ -204,7 +204,7 @@ func TestDoctorOfQuota(t *testing.T) {
 		}
 		if _, of = callDoctor(t, env); of("quota").State != seen[len(seen)-1] {
 			seen = append(seen, of("quota").State)
-			expectFinding(t, of("quota"), seen[len(seen)-1], " % of etcd's quota are taken")
+			expectFinding(t, of("quota"), seen[len(seen)-1], " % of etcd's quota is used")
 		}
 	}
 	if !slices.Equal(seen, []diagnose.Health{diagnose.OK, diagnose.Warning, diagnose.Critical}) {

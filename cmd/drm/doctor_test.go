@@ -24,7 +24,7 @@ func TestHealthcheck(t *testing.T) {
 		says string
 	}{
 		{"alive", "", []string{"--url", server.URL + "/"}, exitOK, "ok\n"},
-		{"not ready", "", []string{"--url", server.URL, "--ready"}, exitError, "node is not well: 503 Service Unavailable: not ready: no term"},
+		{"not ready", "", []string{"--url", server.URL, "--ready"}, exitError, "node is unhealthy: 503 Service Unavailable: not ready: no term"},
 		{"where the node listens", "DRM_LISTEN=0.0.0.0:" + port, nil, exitOK, "ok\n"},
 		{"on every address", "", []string{"--listen", ":" + port}, exitOK, "ok\n"},
 		{"no port", "", []string{"--listen", "here"}, exitError, "read --listen"},

@@ -43,19 +43,19 @@ type etcdSettings struct {
 // defineFlags adds the connection flags and --prefix. Callers add --env-file, whose help differs between commands.
 func (s *etcdSettings) defineFlags(f *pflag.FlagSet) {
 	s.defineConnectionFlags(f)
-	f.StringVar(&s.prefix, "prefix", "/drm/", "of all keys of the cluster in etcd")
+	f.StringVar(&s.prefix, "prefix", "/drm/", "etcd key prefix of the cluster")
 }
 
 // defineConnectionFlags adds the flags for etcd's endpoints, TLS and authentication.
 func (s *etcdSettings) defineConnectionFlags(f *pflag.FlagSet) {
 	s.flags, s.endpoints = f, listFlag{defaultEndpoints}
-	f.Var(&s.endpoints, "endpoints", "etcd's members, host:port or URLs with commas between them")
-	f.StringVar(&s.cacert, "cacert", "", "file of the authorities that etcd's certificate is checked against")
-	f.StringVar(&s.cert, "cert", "", "file of the client certificate for etcd")
-	f.StringVar(&s.key, "key", "", "file of the client certificate's key")
+	f.Var(&s.endpoints, "endpoints", "etcd endpoints, as comma-separated host:port pairs or URLs")
+	f.StringVar(&s.cacert, "cacert", "", "CA file for verifying etcd's certificate")
+	f.StringVar(&s.cert, "cert", "", "client certificate file for etcd")
+	f.StringVar(&s.key, "key", "", "private key file for --cert")
 	f.StringVar(&s.user, "user", "", "etcd user, as name or name:password")
-	f.StringVar(&s.password, "password", "", "password of the etcd user; others can read a command line, so better a variable or --env-file")
-	f.BoolVar(&s.insecureSkipTLSVerify, "insecure-skip-tls-verify", false, "accept any certificate from etcd")
+	f.StringVar(&s.password, "password", "", "etcd password; prefer DRM_PASSWORD or --env-file, since other users can read command lines")
+	f.BoolVar(&s.insecureSkipTLSVerify, "insecure-skip-tls-verify", false, "skip verification of etcd's certificate (insecure)")
 }
 
 // etcdConfig returns the validated etcd configuration. It starts from etcdctl's variables in the environment and the
@@ -127,12 +127,12 @@ func classifyConnectError(ctx context.Context, err error, cfg lease.Config) erro
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		return withExitCode(exitError, errors.New("asked to end before etcd answered"))
+		return withExitCode(exitError, errors.New("interrupted before etcd responded"))
 	case errors.Is(err, lease.ErrAlarm):
 		return withExitCode(exitUnreachable, err)
 	case errors.Is(err, lease.ErrUnfit), errors.Is(err, cluster.ErrRefused):
 		return withExitCode(exitConfig, err)
 	}
-	return withExitCode(exitUnreachable, fmt.Errorf("etcd can't be reached at %s; name its members with --endpoints, DRM_ENDPOINTS or ETCDCTL_ENDPOINTS: %w",
+	return withExitCode(exitUnreachable, fmt.Errorf("etcd can't be reached at %s (set with --endpoints, DRM_ENDPOINTS or ETCDCTL_ENDPOINTS): %w",
 		strings.Join(cfg.Endpoints, ","), err))
 }

@@ -34,12 +34,13 @@ func newPublish(p process) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "publish TOPIC",
-		Short: "Publish an event to a topic, or one for each line of the standard input",
-		Long: "Publish an event, whose data is --data or the contents of --file, or one event for each line of the standard input.\n" +
-			"A JSON object or array that spans several lines, as jq prints it, is one event.\n" +
-			"It returns when etcd has them. Data that is JSON is published as such, other data as text or bytes.\n" +
-			"An event with an --id is published once, however often it is asked for.\n" +
-			"Of many lines, one that can't be published stops no other; the exit code is then 1.",
+		Short: "Publish events to a topic",
+		Long: "Publish one event with the data from --data or --file, or one event for each line of standard input.\n" +
+			"A JSON object or array that spans several lines, as jq prints it, is one event. Data that is valid\n" +
+			"JSON is published as JSON, and other data as text or bytes.\n\n" +
+			"The command returns when etcd has stored the events. With --id it is idempotent: the event is\n" +
+			"published only once. A line that can't be published does not stop the others, but the exit code is\n" +
+			"then 1.",
 		Example: "  drm publish orders --data '{\"n\":1}' --id order-1 --type order.paid\n  tail -f events.jsonl | drm publish orders",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -50,7 +51,7 @@ func newPublish(p process) *cobra.Command {
 			case cmd.Flags().Changed("data") && file != "":
 				return withExitCode(exitUsage, errors.New("give --data or --file, not both"))
 			case lines && e.ID != "":
-				return withExitCode(exitUsage, errors.New("--id goes with --data or --file: each line of the standard input is another event"))
+				return withExitCode(exitUsage, errors.New("--id requires --data or --file, because each line of standard input is a separate event"))
 			case events.CheckTopic(e.Topic) != nil:
 				return withExitCode(exitUsage, events.CheckTopic(e.Topic))
 			}
@@ -67,19 +68,19 @@ func newPublish(p process) *cobra.Command {
 				if !lines {
 					return errors.Join(o.publish(ctx, []events.Event{e})...)
 				}
-				p.promptStdin("an event a line")
+				p.promptStdin("one event per line")
 				return o.publishLines(ctx, e, p.stdin)
 			})
 		},
 	}
 	o.defineFlags(cmd.Flags())
 	o.defineOutputFlag(cmd.Flags())
-	cmd.Flags().StringVar(&data, "data", "", "the data")
-	cmd.Flags().StringVarP(&file, "file", "f", "", "file of the data")
-	cmd.Flags().StringVar(&id, "id", "", "the event's id (default: a new one)")
+	cmd.Flags().StringVar(&data, "data", "", "the event's data")
+	cmd.Flags().StringVarP(&file, "file", "f", "", "file with the event's data")
+	cmd.Flags().StringVar(&id, "id", "", "event ID, for deduplication (default: generated)")
 	cmd.Flags().StringVar(&e.Type, "type", "", "the event's type (default: the topic)")
-	cmd.Flags().StringVar(&e.Source, "source", "", "where the event comes from")
-	cmd.Flags().StringVar(&e.Subject, "subject", "", "what the event is about")
+	cmd.Flags().StringVar(&e.Source, "source", "", "the event's source")
+	cmd.Flags().StringVar(&e.Subject, "subject", "", "the event's subject")
 	return cmd
 }
 
@@ -97,7 +98,7 @@ func (o *operator) publishLines(ctx context.Context, template events.Event, inpu
 		case line, more := <-lines:
 			if !more {
 				if failed > 0 {
-					return fmt.Errorf("%s not published; each is named above", term.Count(failed, "event"))
+					return fmt.Errorf("%s not published; see the errors above", term.Count(failed, "event"))
 				}
 				return nil
 			}
@@ -189,7 +190,7 @@ func (o *operator) publish(ctx context.Context, es []events.Event) []error {
 		}
 		msg := r.ID + "  " + r.At.String()
 		if r.Duplicate {
-			msg += "  published before"
+			msg += "  already published"
 		}
 		fmt.Fprintln(o.stdout, msg)
 	}
@@ -207,9 +208,9 @@ func newEvents(p process) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "events TOPIC",
-		Short: "Show the last events of a topic, or those after a position",
-		Long: "Show the last events of a topic, or the first ones after a position, in the order of the log. A line has the beginning of\n" +
-			"an event's data; with -o json all of each event is shown. It prints 4 MiB at most.",
+		Short: "List the events of a topic",
+		Long: "List the latest events of a topic, or the first events after a position, in log order. The table\n" +
+			"shows the start of each event's data; -o json prints whole events. Output is limited to 4 MiB.",
 		Example: "  drm events orders\n  drm events orders --after 1041 --limit 100 -o json | jq -c '.[].data'",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -232,8 +233,8 @@ func newEvents(p process) *cobra.Command {
 	}
 	o.defineFlags(cmd.Flags())
 	o.defineOutputFlag(cmd.Flags())
-	cmd.Flags().StringVar(&after, "after", "", "position after which to begin, as drm publish tells it; 0 for the oldest (default: the last events)")
-	cmd.Flags().IntVar(&limit, "limit", 20, "how many events to show")
+	cmd.Flags().StringVar(&after, "after", "", "start after this position, as printed by drm publish; 0 for the oldest event (default: the latest events)")
+	cmd.Flags().IntVar(&limit, "limit", 20, "maximum number of events to show")
 	return cmd
 }
 
@@ -254,10 +255,10 @@ func (o *operator) printEvents(ctx context.Context, topic string, after *events.
 	}
 	n := len(found.Events)
 	if n == 0 {
-		fmt.Fprintf(o.stderr, "drm: topic %s has no events there; drm publish %[1]s puts one\n", topic)
+		fmt.Fprintf(o.stderr, "drm: topic %s has no events in that range; add one with drm publish %[1]s\n", topic)
 	}
 	if found.More && n > 0 {
-		defer fmt.Fprintf(o.stderr, "drm: there are more; --after %s shows them\n", found.Events[n-1].At)
+		defer fmt.Fprintf(o.stderr, "drm: there are more events; list them with --after %s\n", found.Events[n-1].At)
 	}
 	return o.print(append([]events.Event{}, found.Events...), rows)
 }

@@ -32,7 +32,7 @@ func TestPublish(t *testing.T) {
 		{"orders", "--data", "1", "--file", file},
 	} {
 		code, stdout, stderr := callDRM(env, append([]string{"publish"}, args...)...)
-		want, says := exitOK, []string{"a  ", "published before", "b  ", "another event", "topic", "goes with", "not both"}[i]
+		want, says := exitOK, []string{"a  ", "already published", "b  ", "another event", "topic", "--id requires", "not both"}[i]
 		if i == 3 {
 			want = exitError
 		} else if i > 3 {
@@ -101,7 +101,7 @@ func TestEvents(t *testing.T) {
 	}
 	for args, says := range map[string][]string{
 		"orders":                            {"POSITION", "/orders/a", `order.paid  {"text":"xxx`, "xx…\n", "/orders/c"},
-		"orders --limit 2 --after 0":        {"/orders/b", "there are more; --after "},
+		"orders --limit 2 --after 0":        {"/orders/b", "there are more events; list them with --after "},
 		"orders --limit 1 -o json":          {`"id": "c"`, `"data": 3`},
 		"nothing":                           {"POSITION"},
 		"nothing -o json":                   {"[]"},

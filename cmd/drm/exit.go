@@ -30,19 +30,19 @@ var exitCodes = []struct {
 	code    int
 	meaning string
 }{
-	{exitOK, "All is well; a node handed everything off before it left."},
-	{exitError, "Something went wrong while drm ran, or what was asked for was refused or not done in time. Restarting a node may help."},
-	{exitUsage, "The command line or a DRM_ variable was not understood. Restarting won't help."},
-	{exitUnreachable, "etcd could not be reached at start, or takes no writes: an alarm, such as no space left. Restart after a while."},
-	{exitFenced, "Fenced: the node's trust in its leases ended and not everything stopped in time, so the process ended; or drm exec lost its lock. Restart."},
-	{exitNotStarted, "drm exec did not start the command: --wait is over."},
-	{exitConfig, "The configuration can't work: a value is out of range, a file can't be read, etcd refuses the user or is too old. Restarting won't help."},
-	{exitCannotRun, "The command of drm exec can't be run."},
+	{exitOK, "Success. A node handed off all resources before it exited."},
+	{exitError, "Runtime error, or the request was rejected or timed out. Restarting a node may help."},
+	{exitUsage, "Invalid command line or DRM_ variable. Restarting won't help."},
+	{exitUnreachable, "etcd was unreachable at startup, or rejects writes because of an alarm such as NOSPACE. Restart after a delay."},
+	{exitFenced, "Fenced: the node could not renew its leases and did not stop all resources in time, or drm exec lost its lock. Restart."},
+	{exitNotStarted, "drm exec did not start the command because --wait expired."},
+	{exitConfig, "Invalid configuration: a value is out of range, a file is unreadable, or etcd rejects the user or is too old. Restarting won't help."},
+	{exitCannotRun, "The command of drm exec can't be executed."},
 	{exitNotFound, "The command of drm exec was not found."},
 }
 
 // signalExitHelp describes the exit codes above 128.
-const signalExitHelp = `The worker of "drm run" was ended by signal n; others have taken over. Restart.`
+const signalExitHelp = `The worker of "drm run" was killed by signal n, and other nodes have taken over. Restart.`
 
 // codedError is an error with an exit code. If err is nil, the process exits without printing a message.
 type codedError struct {
@@ -70,35 +70,40 @@ func withExitCode(code int, err error) error {
 // helpTopics returns the pages of "drm help" that are not commands.
 func helpTopics() []*cobra.Command {
 	codes := new(strings.Builder)
-	codes.WriteString("drm ends with one of these codes:\n\n")
+	codes.WriteString("drm exits with one of these codes:\n\n")
 	for _, e := range exitCodes {
 		fmt.Fprintf(codes, "%5d  %s\n", e.code, e.meaning)
 	}
-	fmt.Fprintf(codes, "128+n  %s\n\nOnce its command has run, drm exec ends with the code of the command.\nFor systemd: Restart=on-failure and RestartPreventExitStatus=2 78.", signalExitHelp)
+	fmt.Fprintf(codes, "128+n  %s\n\nOnce its command has run, drm exec exits with the command's code.\nFor systemd: Restart=on-failure and RestartPreventExitStatus=2 78.", signalExitHelp)
 	return []*cobra.Command{
-		{Use: "exit-codes", Short: "What each exit code means", Long: codes.String()},
-		{Use: "environment", Short: "How flags, variables and files are read", Long: environmentHelp},
-		{Use: "signals", Short: "What drm run does on each signal", Long: signalsHelp},
+		{Use: "exit-codes", Short: "Exit codes and their meanings", Long: codes.String()},
+		{Use: "environment", Short: "Environment variables, env files and their precedence", Long: environmentHelp},
+		{Use: "signals", Short: "Signals that drm run handles", Long: signalsHelp},
 	}
 }
 
-const environmentHelp = `Every flag can be given as a variable: --drain-timeout is DRM_DRAIN_TIMEOUT. What counts is, in this order:
-the flag, the variable, the line of the --env-file, for etcd's own settings the variable of etcdctl
-(ETCDCTL_ENDPOINTS, ETCDCTL_CACERT, ...), the default. An empty variable counts as not set.
+const environmentHelp = `Flags can also be set by environment variables: --drain-timeout is DRM_DRAIN_TIMEOUT. An empty
+variable counts as unset. The order of precedence is:
+  1. the command-line flag
+  2. the DRM_ variable in the environment
+  3. the DRM_ variable in the --env-file
+  4. for etcd settings, etcdctl's variable (ETCDCTL_ENDPOINTS, ETCDCTL_CACERT, ...)
+  5. the default
 
-A variable that starts with DRM_ and belongs to no flag is an error, because it is probably misspelt. Those which
-Kubernetes sets for a Service named drm (DRM_SERVICE_HOST, DRM_PORT, ...) are ignored, and so are DRM_EPOCH,
-DRM_RESOURCE, DRM_SAVE and DRM_SCHEDULED, which drm exec and drm work set for a command.
+A DRM_ variable that belongs to no flag is an error, because it is probably misspelt. The exceptions
+are the variables that Kubernetes sets for a Service named drm (DRM_SERVICE_HOST, DRM_PORT, ...), and
+those that drm exec and drm work set for a command (DRM_EPOCH, DRM_RESOURCE, DRM_SAVE, DRM_SCHEDULED).
 
-An --env-file has lines of the form DRM_NAME=value, or with etcdctl's variables. They may have export, quotes and comments.
-What systemd, Docker and shells read differently is refused: a # without quotes, a \ at the end of a value, ${…}.`
+An --env-file has lines of the form DRM_NAME=value or ETCDCTL_NAME=value, and may use export, quotes
+and comments. Syntax that systemd, Docker and shells parse differently is rejected: an unquoted #, a
+trailing \, and ${…}.`
 
-const signalsHelp = `SIGTERM, SIGINT  Leave: hand every resource off to other nodes, within --drain-timeout, and exit 0.
-                 A second one: stop everything at once and exit.
-SIGHUP           Read the --env-file again: the log level, and etcd's endpoints, user, password and TLS files.
-                 Nothing restarts. A password may be changed in etcd before or after. Certificates that are
-                 renewed in place need no signal: each new connection reads them.
-SIGQUIT          Print the stacks of all goroutines and exit: for a bug report.
-SIGPIPE          Nothing: a reader of the log that goes away stops nothing.
+const signalsHelp = `SIGTERM, SIGINT  Shut down gracefully: hand off all resources within --drain-timeout, and exit with 0.
+                 A second signal stops all resources immediately and exits.
+SIGHUP           Reload the log level and etcd's endpoints, user, password and TLS files from the
+                 --env-file. Nothing restarts. Reload a new password before you change it in etcd.
+                 Certificates that are renewed in place need no signal: each new connection reads them.
+SIGQUIT          Print the stacks of all goroutines and exit. Use this for bug reports.
+SIGPIPE          Ignored: the node keeps running if the reader of its log exits.
 
-Send them to the supervisor, the process started as "drm run"; it passes them on to its worker.`
+Send signals to the supervisor, the process started as "drm run". It forwards them to its worker.`

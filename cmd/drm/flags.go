@@ -86,15 +86,15 @@ var kubernetesVariable = regexp.MustCompile(
 // commandVariables are set by drm exec and drm work for a command, which may call drm. No flag may have their names.
 var commandVariables = []string{"DRM_EPOCH", "DRM_RESOURCE", "DRM_SAVE", "DRM_SCHEDULED"}
 
-// checkVariables returns an error for the first DRM_ variable that drm does not know. what names the source of vars in
-// the message.
-func checkVariables(vars map[string]string, known []string, what string) error {
+// checkVariables returns an error for the first DRM_ variable that drm does not know. source describes the origin of
+// vars in the message.
+func checkVariables(vars map[string]string, known []string, source string) error {
 	for _, name := range slices.Sorted(maps.Keys(vars)) {
 		if !strings.HasPrefix(name, envPrefix) || slices.Contains(known, name) || slices.Contains(commandVariables, name) ||
 			kubernetesVariable.MatchString(name) {
 			continue
 		}
-		return fmt.Errorf("unknown %s %s%s", what, name, didYouMean(name, known))
+		return fmt.Errorf("unknown %s %s%s", source, name, didYouMean(name, known))
 	}
 	return nil
 }
@@ -254,7 +254,7 @@ func (l optionalIntFlag) String() string {
 func (l optionalIntFlag) Set(s string) error {
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err != nil || n < 0 {
-		return fmt.Errorf("it must be a whole number that is not negative")
+		return fmt.Errorf("it must be an integer that is not negative")
 	}
 	*l.n = &n
 	return nil

@@ -36,15 +36,17 @@ func newGet(p process) *cobra.Command {
 	o, watch := &getCommand{operator: newOperator(p)}, false
 	cmd := &cobra.Command{
 		Use:   "get [KIND[/ID]]",
-		Short: "Show resources, who holds them and how they fare",
-		Long: "Show all resources, those of a kind, or one: who holds it since when, its phase, and the reason when it is not well. The\n" +
-			"phase is pending, paused, running, troubled or done, and the same in the HTTP API and the library. The state is the holder's\n" +
-			"own word while something is wrong, or what a program's handler reports, else held. drm describe says more about one.\n" +
-			"Keys that can't be resources, such as resources/websocket/a/b, are shown in full, as malformed. What nodes put for\n" +
-			"themselves, trim/topics, is shown when it is asked for or not well.\n\n" +
-			"LAST-MESSAGE comes from the holder's HTTP port: none if this run has had no message, unknown if the holder doesn't answer.\n\n" +
-			"Locks that are held follow in a second table, with holder and waiters, and then schedules with their last run.\n" +
-			"drm get locks and drm get lock/NAME show only them.",
+		Short: "List resources with their holders and status",
+		Long: "List all resources, those of one kind, or a single one, with holder, phase and the reason for any\n" +
+			"problem. Use drm describe for the details of one resource.\n\n" +
+			"PHASE is pending, paused, running, troubled or done, as in the HTTP API and the library. STATE is\n" +
+			"the status that the holder or a custom handler reports; a healthy resource is held. LAST-MESSAGE is\n" +
+			"fetched from the holder's HTTP port: none if the current run has had no message, unknown if the\n" +
+			"holder doesn't respond.\n\n" +
+			"Keys that are not valid resource names, such as resources/websocket/a/b, are listed in full as\n" +
+			"malformed. The system resource trim/topics is listed only on request, or if it has a problem.\n\n" +
+			"Held locks, with holder and waiters, and schedules, with their last run, follow in separate tables.\n" +
+			"drm get locks and drm get lock/NAME show only those.",
 		Example: "  drm get websocket --label zone=eu-1\n  drm get --state troubled -w\n  drm get -o json | jq '.[] | select(.phase != \"running\")'",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -54,7 +56,7 @@ func newGet(p process) *cobra.Command {
 				key.Kind, key.ID, one = strings.Cut(o.trimKeyPrefix(args[0]), "/")
 			}
 			if one && key.ID == "" {
-				return withExitCode(exitUsage, fmt.Errorf("%q names no resource; write KIND or KIND/ID", args[0]))
+				return withExitCode(exitUsage, fmt.Errorf("invalid resource name %q; use KIND or KIND/ID", args[0]))
 			}
 			o.kind, o.filter = key.Kind, control.NewStateFilter(o.states...)
 			return o.withEtcd(func(ctx context.Context) error {
@@ -79,11 +81,11 @@ func newGet(p process) *cobra.Command {
 	o.defineFlags(cmd.Flags())
 	o.credentials.defineFlags(cmd.Flags())
 	o.output = "table"
-	cmd.Flags().VarP(oneOf(&o.output, "table", "json", "yaml"), "output", "o", "table, json, or yaml: the specs, unmasked, as drm apply takes them")
-	cmd.Flags().Var(&o.states, "state", "only those in one of these phases or states, in any letter case; troubled includes those that no node can hold")
-	cmd.Flags().VarP(&o.labels, labelFlag, "l", "only those that a node with these labels holds, node and zone included, or that wait for one")
+	cmd.Flags().VarP(oneOf(&o.output, "table", "json", "yaml"), "output", "o", "output format: table, json or yaml; yaml exports the unmasked specs for drm apply")
+	cmd.Flags().Var(&o.states, "state", "filter by phases or states, case-insensitive; troubled includes resources that no node can hold")
+	cmd.Flags().VarP(&o.labels, labelFlag, "l", "filter by the holder's labels, including node and zone; unassigned resources match by their required labels")
 	_ = cmd.Flags().SetAnnotation(labelFlag, unboundFlag, []string{"DRM_LABEL has the labels of a node"})
-	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "go on, and show each that changes")
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and print each change")
 	return cmd
 }
 
@@ -112,7 +114,7 @@ func (o *getCommand) getAll(ctx context.Context) error {
 	}
 	o.warn(o.filter.Warnings()...)
 	if len(all) == 0 && o.states == nil && o.labels == nil {
-		fmt.Fprintf(o.stderr, "drm: no resources there; drm put %s/ID SPEC puts one\n", cmp.Or(o.kind, "websocket"))
+		fmt.Fprintf(o.stderr, "drm: no resources found; create one with drm put %s/ID SPEC\n", cmp.Or(o.kind, "websocket"))
 	}
 	if err := o.printRows(ctx, all); err != nil {
 		return err
@@ -143,7 +145,7 @@ func (o *getCommand) checkKind(s *cluster.Snapshot) error {
 	for _, info := range s.Resources("") {
 		known[info.Kind] = true
 	}
-	return fmt.Errorf("no kind %s: no node runs it, and no resource is of it%s", o.kind, didYouMean(o.kind, slices.Sorted(maps.Keys(known))))
+	return fmt.Errorf("unknown kind %s: no node runs it, and no such resources exist%s", o.kind, didYouMean(o.kind, slices.Sorted(maps.Keys(known))))
 }
 
 // malformedKeysOfKind returns the malformed keys that have kind as a path segment, or all of them if kind is empty.
@@ -315,7 +317,7 @@ func (o *getCommand) selectSpecs(ctx context.Context, key cluster.Key) (keys []c
 		}
 	}
 	if omitted > 0 {
-		o.warn("left out " + term.Count(omitted, "resource") + " managed by a source")
+		o.warn("omitted " + term.Count(omitted, "resource") + " managed by a source")
 	}
 	return keys, specs, err
 }
@@ -341,9 +343,9 @@ func (o *getCommand) watchResources(ctx context.Context, key cluster.Key) error 
 	stale := false
 	followed := o.control.Follow(ctx, cmp.Or(key.Kind, o.kind), func(m *control.Mirror) bool {
 		if m.Stale && !stale {
-			fmt.Fprintf(o.stderr, "drm: etcd has not answered for %v; the rows above may be out of date\n", control.StaleAfter)
+			fmt.Fprintf(o.stderr, "drm: etcd has not responded for %v; the rows above may be out of date\n", control.StaleAfter)
 		} else if stale && !m.Stale {
-			fmt.Fprintln(o.stderr, "drm: etcd answers again")
+			fmt.Fprintln(o.stderr, "drm: etcd is responding again")
 		}
 		stale = m.Stale
 		if !stale && time.Since(w.comparedAt) >= watchInterval {
@@ -440,7 +442,7 @@ func (o *getCommand) getLocks(ctx context.Context, name string, watch bool) erro
 	}
 	locks = slices.DeleteFunc(locks, func(l control.LockReport) bool { return name != "" && l.Name != name })
 	if len(locks) == 0 && name != "" {
-		return fmt.Errorf("nobody holds the lock %s", name)
+		return fmt.Errorf("lock %s is not held", name)
 	}
 	if o.output == "json" {
 		return printJSON(o.stdout, locks)

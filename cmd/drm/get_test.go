@@ -71,9 +71,9 @@ func TestGetOfAKindThatNobodyKnows(t *testing.T) {
 		code    int
 		says    string
 	}{
-		{func() {}, "webhook", exitOK, "no resources there"},
-		{func() {}, "webhok", exitError, "no kind webhok: no node runs it, and no resource is of it; did you mean webhook?"},
-		{func() { put("nodes/a", `{"kinds":["ticker"],"weight":100,"planners":[1],"term":7}`) }, "webhook", exitError, "no kind webhook"},
+		{func() {}, "webhook", exitOK, "no resources found"},
+		{func() {}, "webhok", exitError, "unknown kind webhok: no node runs it, and no such resources exist; did you mean webhook?"},
+		{func() { put("nodes/a", `{"kinds":["ticker"],"weight":100,"planners":[1],"term":7}`) }, "webhook", exitError, "unknown kind webhook"},
 		{func() {}, "tickr", exitError, "did you mean ticker?"},
 		{func() { put("resources/webhok/a", `{}`) }, "webhok", exitOK, "webhok/a"},
 	} {

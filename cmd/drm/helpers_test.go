@@ -37,14 +37,14 @@ func newTestCLI(t *testing.T) *testCLI {
 	return &testCLI{t: t, etcd: etcdtest.Client(t, etcd.Endpoints()), env: etcdEnv(etcd.Endpoint)}
 }
 
-// expectRun runs a command with the given standard input, checks its exit code and that its output contains says, and
+// expectRun runs a command with the given standard input, checks its exit code and that its output contains want, and
 // returns the output.
-func (d *testCLI) expectRun(input string, code int, says string, args ...string) string {
+func (d *testCLI) expectRun(input string, code int, want string, args ...string) string {
 	d.t.Helper()
 	var out bytes.Buffer
 	got := run(process{env: d.env, stdin: strings.NewReader(input), stdout: &out, stderr: &out, signals: make(chan os.Signal)}, args)
-	if got != code || !strings.Contains(out.String(), says) {
-		d.t.Errorf("drm %s: code %d, want %d and %q; it said:\n%s", strings.Join(args, " "), got, code, says, out.String())
+	if got != code || !strings.Contains(out.String(), want) {
+		d.t.Errorf("drm %s: code %d, want %d and %q; it said:\n%s", strings.Join(args, " "), got, code, want, out.String())
 	}
 	return out.String()
 }

@@ -36,10 +36,12 @@ func newHistory(p process) *cobra.Command {
 	since, node, follow := "", "", false
 	cmd := &cobra.Command{
 		Use:   "history [KIND/ID | ENTRY]",
-		Short: "Show what has happened: who took what from whom, why, and for how long nobody ran it",
-		Long: "Show what has happened, a line for each cause: how many resources it was about, from where they went to where, and for\n" +
-			"how long nobody ran them: the middle one, and the longest. With KIND/ID it is about one resource, and with the number of an\n" +
-			"entry that one is shown with all resources. Any node is asked that is there; their --listen addresses must be within reach.",
+		Short: "Show recent moves and failovers, with their causes and gaps",
+		Long: "Show the cluster's recent history, one entry per cause: how many resources were affected, which\n" +
+			"nodes they moved between, and their median and longest gap (the time that no node ran them).\n\n" +
+			"With KIND/ID, show the history of one resource. With an entry number, list all resources of that\n" +
+			"entry. The history is fetched from any live node, so the nodes' --listen addresses must be\n" +
+			"reachable.",
 		Example: "  drm history --since 10m\n  drm history websocket/trades\n  drm history --node ams-1 -f",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -76,14 +78,14 @@ func newHistory(p process) *cobra.Command {
 	o.operator.defineFlags(cmd.Flags())
 	o.defineOutputFlag(cmd.Flags())
 	o.nodeCredentials.defineFlags(cmd.Flags())
-	cmd.Flags().StringVar(&since, "since", "1h", "from when on: a time, or how long ago")
-	cmd.Flags().StringVar(&node, "node", "", "only what happened to this node, came to it or went from it")
+	cmd.Flags().StringVar(&since, "since", "1h", "show entries since this time, or within this duration")
+	cmd.Flags().StringVar(&node, "node", "", "show only entries about this node, including moves to and from it")
 	_ = cmd.Flags().SetAnnotation("node", unboundFlag, []string{"DRM_NODE is the name of a node that is run"})
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "go on, and show what happens")
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep running and print new entries")
 	return cmd
 }
 
-var errNoHistory = errors.New("no node is there that serves HTTP, and the history is in the memory of nodes; start one with --listen")
+var errNoHistory = errors.New("no live node serves HTTP, and only nodes store the history; start one with --listen")
 
 // callAnyNode runs call against one live node after another, until one succeeds or rejects the request with a client
 // error other than 404.
@@ -124,7 +126,7 @@ func (o *historyCommand) printHistory(ctx context.Context) error {
 		return err
 	}
 	if len(resp.Entries) == 0 {
-		fmt.Fprintf(o.stderr, "drm: nothing has happened since then; all since %s is remembered\n", resp.Began.Local().Format(time.DateTime))
+		fmt.Fprintf(o.stderr, "drm: no matching entries; the history goes back to %s\n", resp.Began.Local().Format(time.DateTime))
 	}
 	return o.print(resp.Entries, o.rows(resp.Entries))
 }
@@ -254,7 +256,7 @@ func (o *historyCommand) followHistory(ctx context.Context) error {
 	for first := true; ; first = false {
 		resp, err := o.fetchHistory(ctx)
 		if ctx.Err() != nil {
-			return nil //nolint:nilerr // somebody has seen enough
+			return nil //nolint:nilerr // an interrupt is the normal way to stop
 		}
 		if err != nil && first {
 			return err

@@ -43,10 +43,11 @@ type process struct {
 	ignored        []os.Signal // signals that were ignored when the process started
 }
 
-// promptStdin prints a prompt for what if standard input is a terminal, where the command would otherwise seem to hang.
-func (p process) promptStdin(what string) {
+// promptStdin prompts for the named input if standard input is a terminal, where the command would otherwise seem to
+// hang.
+func (p process) promptStdin(input string) {
 	if term.Terminal(p.stdin) != nil {
-		fmt.Fprintf(p.stderr, "drm: type %s; Ctrl-D ends it\n", what)
+		fmt.Fprintf(p.stderr, "drm: enter %s, then press Ctrl-D\n", input)
 	}
 }
 
@@ -125,25 +126,26 @@ func isBrokenPipe(err error) bool {
 func newRoot(p process) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "drm",
-		Short: "Keep every resource held by exactly one live node",
-		Long: "drm keeps every resource (a websocket, a webhook, a poll, a redis stream) held by exactly one live node\n" +
-			"of a cluster. Resources are keys in etcd; nodes claim them, and take over from each other when one dies.",
-		Example: "  drm dev --demo                                                         # a cluster on this machine, with something to hold\n" +
-			"  drm run --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379          # a node\n" +
-			"  drm put websocket/a '{\"url\":\"wss://example.com/\"}'                    # something for nodes to hold",
+		Short: "Leaderless failover and work distribution on etcd",
+		Long: "drm provides leaderless failover and work distribution on etcd. It runs each resource (a websocket,\n" +
+			"webhook, HTTP poll or Redis stream) on exactly one live node of a cluster. Resources are keys in\n" +
+			"etcd. Nodes claim them, and take them over when a node dies.",
+		Example: "  drm dev --demo                                                         # start a local demo cluster\n" +
+			"  drm run --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379          # start a node\n" +
+			"  drm put websocket/a '{\"url\":\"wss://example.com/\"}'                     # create a resource",
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
 	root.SetOut(p.stdout)
 	root.SetErr(p.stderr)
 	root.SetFlagErrorFunc(suggestFlag)
-	addGroup(root, "To try things on:", newDev(p), newValidate(p), newSchema(p), newReceive(p))
-	addGroup(root, "To run nodes:", newRun(p), newHealthcheck(p), newDoctor(p), newBench(p))
-	addGroup(root, "To run your own commands:", newExec(p), newWork(p))
-	addGroup(root, "Resources, and who holds them:", newGet(p), newExplain(p), newDescribe(p), newHistory(p), newTop(p), newTail(p),
+	addGroup(root, "Development:", newDev(p), newValidate(p), newSchema(p), newReceive(p))
+	addGroup(root, "Running nodes:", newRun(p), newHealthcheck(p), newDoctor(p), newBench(p))
+	addGroup(root, "Running your own commands:", newExec(p), newWork(p))
+	addGroup(root, "Resources:", newGet(p), newExplain(p), newDescribe(p), newHistory(p), newTop(p), newTail(p),
 		newApply(p), newPut(p), newEdit(p), newRemove(p), newPause(p), newResume(p), newRetry(p), newRestart(p), newSend(p))
 	addGroup(root, "Nodes:", newNodes(p), newCordon(p), newUncordon(p), newDrain(p), newRebalance(p))
-	addGroup(root, "Events, and the webhooks that deliver them:", newPublish(p), newEvents(p), newDeliveries(p), newReplay(p), newDrop(p), newTest(p))
+	addGroup(root, "Events and webhooks:", newPublish(p), newEvents(p), newDeliveries(p), newReplay(p), newDrop(p), newTest(p))
 	root.AddCommand(newWorker(p), newEtcd(p), newFeed(p), newMan(p), newVersion(p))
 	root.AddCommand(helpTopics()...)
 	registerCompletions(root, p)
@@ -191,7 +193,7 @@ func newVersion(p process) *cobra.Command {
 	output := "text"
 	cmd := &cobra.Command{
 		Use:   "version",
-		Short: "Print which drm this is",
+		Short: "Print version information",
 		Args:  cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			b := build.This()
@@ -202,7 +204,7 @@ func newVersion(p process) *cobra.Command {
 			return withExitCode(exitError, err)
 		},
 	}
-	cmd.Flags().VarP(oneOf(&output, "text", "json"), "output", "o", "how to print it: text or json")
+	cmd.Flags().VarP(oneOf(&output, "text", "json"), "output", "o", "output format: text or json")
 	return cmd
 }
 
@@ -210,7 +212,7 @@ func newVersion(p process) *cobra.Command {
 func newMan(process) *cobra.Command {
 	return &cobra.Command{
 		Use:    "man DIRECTORY",
-		Short:  "Write a manual page for each command",
+		Short:  "Generate a man page for each command",
 		Hidden: true,
 		Args:   cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

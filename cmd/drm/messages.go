@@ -34,10 +34,11 @@ func newTail(p process) *cobra.Command {
 	o := &tailCommand{nodeClient: nodeClient{operator: newOperator(p)}}
 	cmd := &cobra.Command{
 		Use:   "tail KIND/ID",
-		Short: "Print the messages of a resource as they arrive",
-		Long: "Print the messages of a feed, or the events that a webhook delivers, one per line, from whichever node holds the resource.\n" +
-			"Moves and skipped messages are reported on standard error. A tail never slows the resource: it skips messages instead.\n" +
-			"It connects to the holder's --listen address, and needs the permission operate there.",
+		Short: "Stream the messages of a resource",
+		Long: "Print the messages of a feed, or the events that a webhook delivers, one per line, from whichever\n" +
+			"node holds the resource. Moves and skipped messages are reported on standard error. A slow reader\n" +
+			"never slows the resource; messages are skipped instead.\n\n" +
+			"The command connects to the holder's --listen address, and needs the operate permission there.",
 		Example: "  drm tail websocket/trades\n  drm tail websocket/trades --limit 10 -o json | jq .time",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -146,9 +147,9 @@ func newSend(p process) *cobra.Command {
 	binary := false
 	cmd := &cobra.Command{
 		Use:   "send KIND/ID [TEXT]",
-		Short: "Send a message on a websocket that is held",
-		Long: "Send a message to the other side of a websocket, by the node that holds it: the text given, or else the standard input.\n" +
-			"It returns when the message is written to the connection. The node's --listen address must be within reach.",
+		Short: "Send a message on a websocket",
+		Long: "Send TEXT, or standard input, on a websocket through the node that holds it. The command returns\n" +
+			"when the message has been written to the connection. The node's --listen address must be reachable.",
 		Example: "  drm send websocket/trades '{\"op\":\"subscribe\",\"args\":[\"btc\"]}'\n  drm send websocket/trades --binary < message.bin",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -168,7 +169,7 @@ func newSend(p process) *cobra.Command {
 	}
 	o.operator.defineFlags(cmd.Flags())
 	o.nodeCredentials.defineFlags(cmd.Flags())
-	cmd.Flags().BoolVar(&binary, "binary", false, "send a binary message, not text")
+	cmd.Flags().BoolVar(&binary, "binary", false, "send a binary message instead of text")
 	return cmd
 }
 
@@ -179,7 +180,7 @@ func (o *nodeClient) send(ctx context.Context, key cluster.Key, message []byte, 
 		return err
 	}
 	if info.Holder == "" || info.Address == "" {
-		return fmt.Errorf("nobody holds %s now; drm explain %s says why", key, key)
+		return fmt.Errorf("no node holds %s; run drm explain %s for the reason", key, key)
 	}
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
@@ -193,7 +194,7 @@ func (o *nodeClient) send(ctx context.Context, key cluster.Key, message []byte, 
 	}
 	resp, err := caller.Send(ctx, info.ResourceInfo, contentType, message, "")
 	if err != nil {
-		return fmt.Errorf("ask node %s at %s: %w", info.Holder, info.Address, err)
+		return fmt.Errorf("call node %s at %s: %w", info.Holder, info.Address, err)
 	}
 	defer resp.Body.Close()
 	var result struct {
@@ -202,7 +203,7 @@ func (o *nodeClient) send(ctx context.Context, key cluster.Key, message []byte, 
 		Error string `json:"error"`
 	}
 	if err := json.NewDecoder(resp.Body).Decode(&result); err != nil {
-		return fmt.Errorf("read the answer of node %s at %s (%s): %w", info.Holder, info.Address, resp.Status, err)
+		return fmt.Errorf("read the response of node %s at %s (%s): %w", info.Holder, info.Address, resp.Status, err)
 	}
 	if resp.StatusCode != http.StatusOK {
 		return errors.New(result.Error)

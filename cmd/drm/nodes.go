@@ -22,12 +22,17 @@ func newNodes(p process) *cobra.Command {
 	o := newOperator(p)
 	cmd := &cobra.Command{
 		Use:   "nodes",
-		Short: "Show the nodes and what they hold",
-		Long: "Show the nodes and what they hold. LOAD is the sum of the weights of what a node holds and of what is on its way to it.\n" +
-			"States: ready; ailing (resources fail here that run elsewhere); cordoned (it is given nothing); draining (what it holds\n" +
-			"goes elsewhere); leaving (the same, and then it ends); gone (it has ended, its leases have not yet); down (it ended\n" +
-			"and is not back: shown for an hour or more, with what became of its resources);\n" +
-			"absent (it is not there, and cordoned for when it comes).",
+		Short: "List nodes with their state and load",
+		Long: "List the nodes with their state and load. LOAD is the total weight of the resources that a node\n" +
+			"holds or that are being moved to it. STATE is one of:\n" +
+			"  ready      accepts resources\n" +
+			"  ailing     resources fail on this node but run on others\n" +
+			"  cordoned   gets no new resources\n" +
+			"  draining   its resources are being moved to other nodes\n" +
+			"  leaving    like draining, and then it exits\n" +
+			"  gone       has exited, but its leases have not expired yet\n" +
+			"  down       has exited and not returned; listed for an hour or more, with where its resources went\n" +
+			"  absent     is not running, and will be cordoned when it starts",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error { return o.withEtcd(o.printNodes) },
 	}
@@ -36,6 +41,7 @@ func newNodes(p process) *cobra.Command {
 	return cmd
 }
 
+// printNodes prints all nodes, including those that are down or absent.
 func (o *operator) printNodes(ctx context.Context) error {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
@@ -90,7 +96,7 @@ func restrictionReason(n cluster.NodeInfo) string {
 	case c.Since.IsZero():
 		return c.Reason
 	default:
-		return fmt.Sprintf("%s (%s)", cmp.Or(c.Reason, "none given"), formatAgo(c.Since))
+		return fmt.Sprintf("%s (%s)", cmp.Or(c.Reason, "no reason given"), formatAgo(c.Since))
 	}
 }
 
@@ -113,14 +119,14 @@ func describeFate(f *control.Fate) string {
 		parts = append(parts, fmt.Sprintf("%d on %s", f.With[node], node))
 	}
 	if f.Nowhere > 0 {
-		parts = append(parts, fmt.Sprintf("%d on no node", f.Nowhere))
+		parts = append(parts, fmt.Sprintf("%d unassigned", f.Nowhere))
 	}
 	if f.Removed > 0 {
 		parts = append(parts, fmt.Sprintf("%d removed", f.Removed))
 	}
 	text := "it held nothing"
 	if len(f.With) == 0 && f.Removed == 0 && f.Nowhere > 0 {
-		parts = []string{"nobody has them"}
+		parts = []string{"all unassigned"}
 	}
 	if parts != nil {
 		text = "it held " + term.Count(f.Held, "resource") + ": " + strings.Join(parts, ", ")
@@ -139,9 +145,9 @@ func newCordon(p process) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "cordon NODE",
-		Short: "Give a node nothing more; what it holds stays with it",
-		Long: "Give a node nothing more, until drm uncordon; what it holds stays with it. A node that is being drained keeps\n" +
-			"what is still there. The cordon outlives restarts of the node.",
+		Short: "Stop assigning resources to a node",
+		Long: "Stop assigning new resources to a node, until drm uncordon. The node keeps the resources that it\n" +
+			"holds. Cordoning a draining node stops the drain. A cordon persists across restarts of the node.",
 		Example: "  drm cordon a --reason 'disk to be replaced'",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -149,8 +155,8 @@ func newCordon(p process) *cobra.Command {
 		},
 	}
 	o.defineFlags(cmd.Flags())
-	cmd.Flags().StringVar(&reason, "reason", "", "why, for people to see")
-	cmd.Flags().BoolVar(&force, "force", false, "also a node that is not there, for when it comes")
+	cmd.Flags().StringVar(&reason, "reason", "", "reason to record, shown by drm nodes")
+	cmd.Flags().BoolVar(&force, "force", false, "cordon the node even if it is not running; takes effect when it starts")
 	return cmd
 }
 
@@ -165,7 +171,7 @@ func (o *operator) cordon(ctx context.Context, node, reason string, force bool) 
 	}
 	msg := fmt.Sprintf("%s is cordoned", node)
 	if c.Before != nil && c.Before.Drain {
-		msg += ", and its drain ended"
+		msg += ", and its drain is canceled"
 	}
 	if c.Held > 0 {
 		msg += fmt.Sprintf(": it keeps the %s that it holds", term.Count(c.Held, "resource"))
@@ -185,7 +191,7 @@ func checkNodeID(node string) error {
 // suggestForce adds a hint about --force to an error about an unknown node.
 func suggestForce(err error) error {
 	if _, unknown := errors.AsType[*control.UnknownNodeError](err); unknown {
-		return fmt.Errorf("%w; --force marks it all the same, for when it comes", err)
+		return fmt.Errorf("%w; use --force to mark it anyway, for when it starts", err)
 	}
 	return err
 }
@@ -194,9 +200,10 @@ func newUncordon(p process) *cobra.Command {
 	o := newOperator(p)
 	cmd := &cobra.Command{
 		Use:   "uncordon NODE",
-		Short: "Let a node take its part again; ends a drain too",
-		Long: "Let a node take its part again. It is given what waits for a node like it at once, and its part of the rest by\n" +
-			"balancing, within some seconds. A drain that is under way ends: what the node still holds stays.",
+		Short: "Resume assigning resources to a node, and cancel its drain",
+		Long: "Resume assigning resources to a cordoned or drained node. It immediately gets the pending resources\n" +
+			"that it can run, and the rest of its share by rebalancing, within seconds. A drain in progress is\n" +
+			"canceled, and the node keeps the resources that it still holds.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			return o.withEtcd(func(ctx context.Context) error { return o.uncordon(ctx, args[0]) })
@@ -206,6 +213,7 @@ func newUncordon(p process) *cobra.Command {
 	return cmd
 }
 
+// uncordon removes a node's cordon, and prints whether it had one.
 func (o *operator) uncordon(ctx context.Context, node string) error {
 	c, err := o.control.Uncordon(ctx, node)
 	if err != nil {
@@ -223,13 +231,16 @@ func newDrain(p process) *cobra.Command {
 	d := &drainCommand{operator: newOperator(p)}
 	cmd := &cobra.Command{
 		Use:   "drain NODE",
-		Short: "Move everything from a node to others, and give it nothing more",
-		Long: "Move everything from a node to others, and give it nothing more until drm uncordon. The node lives on; what nobody else\n" +
-			"can take runs on there until somebody can.\n\n" +
-			"The command returns once all is done: the node has said that it asks for nothing more and holds no claim, each\n" +
-			"resource that it held is claimed by another live node (or was removed), and for 2 s their new holders have renewed their\n" +
-			"leases and noted no trouble with them. What was in trouble before need not be well. Interrupting it, or its deadline, doesn't\n" +
-			"end the drain; to see how it goes on, give the same command again.",
+		Short: "Move all resources off a node, and cordon it",
+		Long: "Move all resources from a node to other nodes, and cordon it until drm uncordon. The node keeps\n" +
+			"running. With --force, resources that no other node can take stay on it until one can.\n\n" +
+			"The command returns when all of these hold:\n" +
+			"  - the node has confirmed that it requests no more resources and holds no claim;\n" +
+			"  - each of its resources is claimed by another live node, or was removed;\n" +
+			"  - for 2 s, the new holders have renewed their leases and reported no errors for those\n" +
+			"    resources. Resources that were already failing are exempt.\n\n" +
+			"An interrupt or --deadline stops the wait, but not the drain. Run the same command again to see its\n" +
+			"progress.",
 		Example: "  drm drain a --reason 'new kernel' --deadline 5m && ssh a reboot",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -242,10 +253,10 @@ func newDrain(p process) *cobra.Command {
 	}
 	f := cmd.Flags()
 	d.defineFlags(f)
-	f.StringVar(&d.reason, "reason", "", "why, for people to see")
-	f.BoolVar(&d.wait, "wait", true, "return when all is done; else at once")
-	f.DurationVar(&d.deadline, "deadline", 0, "how long to wait at most; what is left then is printed, and the code is 1 (default: no limit)")
-	f.BoolVar(&d.force, "force", false, "also when some of what it holds can go nowhere else, or the node is not there")
+	f.StringVar(&d.reason, "reason", "", "reason to record, shown by drm nodes")
+	f.BoolVar(&d.wait, "wait", true, "wait for the drain to complete")
+	f.DurationVar(&d.deadline, "deadline", 0, "maximum time to wait; on timeout, lists the remaining resources and exits with 1 (default: no limit)")
+	f.BoolVar(&d.force, "force", false, "drain even if no other node can take some resources, or the node is not running")
 	return cmd
 }
 
@@ -275,13 +286,13 @@ func (d *drainCommand) run(ctx context.Context) error {
 	started, err := d.control.Drain(ctx, d.node, control.DrainOptions{Reason: d.reason, Force: d.force})
 	switch {
 	case errors.Is(err, control.ErrBound):
-		return fmt.Errorf("%s can't be drained: of the %s that it holds, %d can go nowhere else:%s\n"+
-			"--force drains it all the same: these run on there until another node can take them",
+		return fmt.Errorf("%s can't be drained: of its %s, %d can't run on any other node:%s\n"+
+			"Use --force to drain it anyway; those resources keep running there until another node can take them",
 			d.node, term.Count(started.Held, "resource"), len(started.Bound), summarizeByReason(started.Bound))
 	case err != nil:
 		return suggestForce(err)
 	case !d.wait:
-		_, err := fmt.Fprintf(d.stdout, "%s is being drained of %s; the same command without --wait=false waits for it\n",
+		_, err := fmt.Fprintf(d.stdout, "%s is being drained of %s; to wait for it, run the same command without --wait=false\n",
 			d.node, term.Count(started.Held, "resource"))
 		return err
 	}
@@ -332,7 +343,7 @@ func (d *drainCommand) printResult(p *control.DrainProgress) error {
 		msg = fmt.Sprintf("%s is drained of %s: %s", d.node, term.Count(p.Total(), "resource"), p.Elsewhere())
 	}
 	if p.Ill > 0 {
-		msg += fmt.Sprintf("; in trouble as before: %d", p.Ill)
+		msg += fmt.Sprintf("; already failing before the drain: %d", p.Ill)
 	}
 	_, err := fmt.Fprintln(d.stdout, msg)
 	return err
@@ -354,7 +365,7 @@ func (d *drainCommand) reportIncomplete(ctx context.Context, left map[cluster.Ke
 			return err
 		}
 	}
-	return fmt.Errorf("%s: %s\nThe drain goes on: give the same command to see how, or drm uncordon %s to end it", why, lastProgress, d.node)
+	return fmt.Errorf("%s: %s\nThe drain continues: run the same command to see its progress, or drm uncordon %s to cancel it", why, lastProgress, d.node)
 }
 
 func newRebalance(p process) *cobra.Command {
@@ -364,21 +375,22 @@ func newRebalance(p process) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "rebalance --dry-run",
-		Short: "Show what nodes would move for each to bear its part, and why",
-		Long: "Show what nodes would move for each to bear its part, and why. They do so by themselves, a limited number at a\n" +
-			"time, once no node has come or gone for some seconds; a resource that has just moved stays for 30 s.\n" +
-			"An imbalance of up to 10 % or two resources is tolerated, except just after a node has joined.",
+		Short: "Show the moves that would balance the load",
+		Long: "Show which resources the nodes would move to balance the load, and why.\n\n" +
+			"Nodes rebalance automatically, a limited number of resources at a time, once no node has joined or\n" +
+			"left for a few seconds. A resource that has just moved stays for 30 s. An imbalance of up to 10 % or\n" +
+			"two resources is tolerated, except just after a node has joined.",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if !dryRun {
-				return withExitCode(exitUsage, errors.New("nodes balance by themselves; give --dry-run to see what they would move"))
+				return withExitCode(exitUsage, errors.New("nodes rebalance automatically; use --dry-run to see the planned moves"))
 			}
 			return o.withEtcd(o.printRebalance)
 		},
 	}
 	o.defineFlags(cmd.Flags())
 	o.defineOutputFlag(cmd.Flags())
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only show it; required, as there is nothing else to do")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the planned moves; required, because nodes rebalance automatically")
 	return cmd
 }
 
@@ -404,7 +416,7 @@ func (o *operator) printRebalance(ctx context.Context) error {
 		return err
 	}
 	if b.Waits != "" {
-		fmt.Fprintf(o.stdout, "\nNothing moves now: %s.\n", b.Waits)
+		fmt.Fprintf(o.stdout, "\nRebalancing is on hold: %s.\n", b.Waits)
 	}
 	if len(off) > 0 {
 		fmt.Fprintf(o.stdout, "\nBalancing is off (--balance off) on %s.\n", summarizeNodes(off))
@@ -413,7 +425,7 @@ func (o *operator) printRebalance(ctx context.Context) error {
 		return nil
 	}
 	if len(b.Moves) == 0 {
-		_, err := fmt.Fprintln(o.stdout, "\nNothing is to move: each node bears its part, or nearly.")
+		_, err := fmt.Fprintln(o.stdout, "\nNo moves are planned: the load is balanced within the tolerance.")
 		return err
 	}
 	_, err = fmt.Fprintf(o.stdout, "\nTo move, %s:\n%s", term.Count(len(b.Moves), "resource"), o.formatTable(moveRows(b.Moves)))

@@ -46,13 +46,13 @@ func newOperator(p process) *operator {
 // defineFlags adds the etcd flags and --env-file.
 func (o *operator) defineFlags(f *pflag.FlagSet) {
 	o.etcdSettings.defineFlags(f)
-	f.StringVar(&o.envFile, envFileFlag, "", "file of DRM_ variables")
+	f.StringVar(&o.envFile, envFileFlag, "", "file with DRM_ and ETCDCTL_ variables")
 }
 
 // defineOutputFlag adds --output with the formats table and json.
 func (o *operator) defineOutputFlag(f *pflag.FlagSet) {
 	o.output = "table"
-	f.VarP(oneOf(&o.output, "table", "json"), "output", "o", "how to print it: table or json")
+	f.VarP(oneOf(&o.output, "table", "json"), "output", "o", "output format: table or json")
 }
 
 // withEtcd connects to etcd, calls f with a context that SIGINT or SIGTERM cancels, and gives f's error an exit code
@@ -145,7 +145,7 @@ func (o *operator) trimKeyPrefix(arg string) string {
 func (o *operator) parseKey(arg string) (cluster.Key, error) {
 	kind, id, _ := strings.Cut(o.trimKeyPrefix(arg), "/")
 	if err := cmp.Or(cluster.CheckID(kind), cluster.CheckID(id)); err != nil {
-		return cluster.Key{}, withExitCode(exitUsage, fmt.Errorf("write KIND/ID, such as websocket/btc: %w", err))
+		return cluster.Key{}, withExitCode(exitUsage, fmt.Errorf("expected KIND/ID, such as websocket/btc: %w", err))
 	}
 	return cluster.Key{Kind: kind, ID: id}, nil
 }
@@ -211,7 +211,7 @@ func (o *operator) unknownResourceError(s *cluster.Snapshot, key cluster.Key) er
 	path := cluster.ResourcePath(key)
 	for _, m := range malformedKeys(s) {
 		if m.Path == path {
-			return fmt.Errorf("the key %s%s is there, but can't be a resource: %s", o.prefix, path, m.Error)
+			return fmt.Errorf("the key %s%s exists, but is not a valid resource: %s", o.prefix, path, m.Error)
 		}
 	}
 	ids := map[string][]string{} // by kind
@@ -270,11 +270,11 @@ type nodeCredentials struct {
 }
 
 func (c *nodeCredentials) defineFlags(f *pflag.FlagSet) {
-	f.StringVar(&c.Token, "token", "", "what to show to nodes that ask for a token; others can read a command line, so better a variable or --token-file")
-	f.StringVar(&c.tokenFile, "token-file", "", "file of that token")
-	f.StringVar(&c.CAFile, "node-cacert", "", "file of the authorities that nodes' certificates are checked against, beside the system's; or of the certificate that all nodes share")
-	f.StringVar(&c.CertFile, "node-cert", "", "file of the certificate to show to nodes")
-	f.StringVar(&c.KeyFile, "node-key", "", "file of that certificate's key")
+	f.StringVar(&c.Token, "token", "", "bearer token for the nodes' HTTP API; prefer DRM_TOKEN or --token-file, since other users can read command lines")
+	f.StringVar(&c.tokenFile, "token-file", "", "file with the bearer token for the nodes' HTTP API")
+	f.StringVar(&c.CAFile, "node-cacert", "", "CA file for verifying nodes, in addition to the system's CAs; or the certificate that all nodes share")
+	f.StringVar(&c.CertFile, "node-cert", "", "client certificate file for the nodes' HTTP API")
+	f.StringVar(&c.KeyFile, "node-key", "", "private key file for --node-cert")
 }
 
 // newCaller returns an HTTP client for nodes. It reads --token-file unless --token is set.

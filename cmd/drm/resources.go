@@ -24,9 +24,9 @@ func newPut(p process) *cobra.Command {
 	o := newOperator(p)
 	cmd := &cobra.Command{
 		Use:   "put KIND/ID [SPEC]",
-		Short: "Put a resource, or change it",
-		Long: "Put a resource for nodes to hold, or give it another spec, in the place of whatever it has. The spec is JSON or YAML, and\n" +
-			"without SPEC it is the standard input. One of a kind that drm knows is refused if it is wrong, as drm validate says it.",
+		Short: "Create a resource or replace its spec",
+		Long: "Create a resource, or replace its spec unconditionally. SPEC is JSON or YAML; without it, the spec\n" +
+			"is read from standard input. Specs of built-in kinds are validated first, as by drm validate.",
 		Example: "  drm put websocket/trades '{\"url\":\"wss://stream.example.com/ws\"}'\n  drm put websocket/trades < trades.yaml",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -62,9 +62,10 @@ func newEdit(p process) *cobra.Command {
 	o := newOperator(p)
 	cmd := &cobra.Command{
 		Use:   "edit KIND/ID",
-		Short: "Change the spec of a resource in an editor",
-		Long: "Change the spec of a resource in the editor that $VISUAL or $EDITOR names, else vi. A spec that is refused is opened again, with\n" +
-			"the reason above it; so is one that somebody else has changed meanwhile. To give up, save it as it is, or empty.",
+		Short: "Edit the spec of a resource in an editor",
+		Long: "Edit the spec of a resource in $VISUAL, $EDITOR or vi. If the spec is invalid, or another client has\n" +
+			"changed it in the meantime, the editor is reopened with the reason at the top. To cancel, save the\n" +
+			"file unchanged or empty.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			key, err := o.parseKey(args[0])
@@ -92,7 +93,7 @@ func (o *operator) edit(ctx context.Context, key cluster.Key) error {
 	file.Close()
 	err = o.editLoop(ctx, key, current, file.Name())
 	if err != nil {
-		return fmt.Errorf("%w\nWhat you have written is in %s", err, file.Name())
+		return fmt.Errorf("%w\nYour changes are saved in %s", err, file.Name())
 	}
 	return os.Remove(file.Name())
 }
@@ -109,16 +110,16 @@ func (o *operator) editLoop(ctx context.Context, key cluster.Key, current cluste
 		}
 		same := bytes.Equal(written, shown) && !conflicted
 		if len(bytes.TrimSpace(written)) == 0 || same && reasons == nil {
-			_, err := fmt.Fprintf(o.stdout, "%s is left as it is\n", key)
+			_, err := fmt.Fprintf(o.stdout, "%s is unchanged\n", key)
 			return err
 		}
 		if same {
-			return errors.Join(append(reasons, fmt.Errorf("%s is left as it is", key))...)
+			return errors.Join(append(reasons, fmt.Errorf("%s is unchanged", key))...)
 		}
 		shown, conflicted = written, false
 		spec, errs := specfile.Check(key.Kind, "spec", written)
 		if errs != nil {
-			reasons = append([]error{errors.New("it is refused; lines are counted from the first below this note")}, errs...)
+			reasons = append([]error{errors.New("the spec is invalid; line numbers start below this comment")}, errs...)
 			continue
 		}
 		done, err := o.control.Replace(ctx, current, spec)
@@ -133,7 +134,7 @@ func (o *operator) editLoop(ctx context.Context, key cluster.Key, current cluste
 		if current, err = o.readSpec(ctx, key); err != nil {
 			return err
 		}
-		conflicted, reasons = true, []error{errors.New("somebody else has changed it meanwhile, as follows; save yours to have it in the place of theirs")}
+		conflicted, reasons = true, []error{errors.New("another client has changed the spec as shown below; save again to overwrite that change")}
 		for _, line := range specfile.Difference(key.Kind, previous, current.Value) {
 			reasons = append(reasons, errors.New(line))
 		}
@@ -181,7 +182,7 @@ func (o *operator) runEditor(file string, content []byte) ([]byte, error) {
 	cmd := exec.Command("sh", "-c", program+` "$1"`, "sh", file) // program may include arguments, as in "code --wait"
 	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = o.process.env, o.stdin, term.Raw(o.stdout), term.Raw(o.stderr)
 	if err := cmd.Run(); err != nil {
-		return nil, fmt.Errorf("the editor %q, of $VISUAL or $EDITOR, failed: %w", program, err)
+		return nil, fmt.Errorf("run the editor %q (set by $VISUAL or $EDITOR): %w", program, err)
 	}
 	written, err := os.ReadFile(file)
 	return stripErrorHeader(written), err
@@ -192,10 +193,12 @@ func newRemove(p process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "remove KIND/ID...",
 		Aliases: []string{"delete"},
-		Short:   "Remove resources: their holders stop them",
-		Long: "Remove resources. Their holders stop them, and values that a program has saved for them are forgotten. What built-in kinds keep,\n" +
-			"such as cursors and undelivered events, is deleted after the grace of trim/topics, ten minutes by default; a resource that is\n" +
-			"put again before that goes on where it was. drm pause keeps everything. If one fails, the others are done all the same.",
+		Short:   "Delete resources",
+		Long: "Delete resources. Their holders stop them, and values that a program has saved for them are deleted.\n\n" +
+			"The state of built-in kinds, such as cursors and undelivered events, is deleted after the grace\n" +
+			"period of trim/topics, ten minutes by default. A resource that is recreated before then resumes\n" +
+			"where it stopped. To retain all state, use drm pause instead.\n\n" +
+			"An error for one resource does not stop the others.",
 		Example: "  drm remove websocket/trades webhook/shop",
 		Args:    cobra.MinimumNArgs(1),
 		RunE:    o.forEachKey(o.remove),
@@ -216,9 +219,10 @@ func newPause(p process) *cobra.Command {
 	o := newOperator(p)
 	cmd := &cobra.Command{
 		Use:   "pause KIND/ID...",
-		Short: "Have nobody hold resources, until drm resume",
-		Long: "Have nobody hold resources, until drm resume. What was kept for them stays: cursors, and the events that a webhook has still to\n" +
-			"deliver. It sets \"paused\" in their specs, of which all else stays as it is written. If one fails, the others are done all the same.",
+		Short: "Stop resources until they are resumed",
+		Long: "Stop resources until drm resume. Their stored state is retained, including cursors and a webhook's\n" +
+			"undelivered events. The command sets \"paused\" in each spec, and leaves the rest of it as written. An\n" +
+			"error for one resource does not stop the others.",
 		Example: "  drm pause webhook/shop",
 		Args:    cobra.MinimumNArgs(1),
 		RunE:    o.forEachKey(func(ctx context.Context, key cluster.Key) error { return o.setPaused(ctx, key, true) }),
@@ -231,7 +235,7 @@ func newResume(p process) *cobra.Command {
 	o := newOperator(p)
 	cmd := &cobra.Command{
 		Use:   "resume KIND/ID...",
-		Short: "Have resources held again that were paused",
+		Short: "Resume paused resources",
 		Args:  cobra.MinimumNArgs(1),
 		RunE:  o.forEachKey(func(ctx context.Context, key cluster.Key) error { return o.setPaused(ctx, key, false) }),
 	}
@@ -247,7 +251,7 @@ func (o *operator) setPaused(ctx context.Context, key cluster.Key, paused bool) 
 	}
 	msg := map[bool]string{true: "is paused", false: "is resumed"}
 	if !changed {
-		msg = map[bool]string{true: "was paused already", false: "was not paused already"}
+		msg = map[bool]string{true: "was already paused", false: "was not paused"}
 	}
 	_, err = fmt.Fprintln(o.stdout, key, msg[paused])
 	return err
@@ -257,9 +261,10 @@ func newRestart(p process) *cobra.Command {
 	o := newOperator(p)
 	cmd := &cobra.Command{
 		Use:   "restart KIND/ID...",
-		Short: "Reconnect resources, healthy ones too",
-		Long: "Stop each resource gracefully and start it again on the same node, under a new epoch. Its cursor and saved values are kept.\n" +
-			"The command returns when the old run has ended; drm get shows whether the new one connects.",
+		Short: "Restart resources, including healthy ones",
+		Long: "Stop each resource gracefully and start it again on the same node, under a new epoch. Its cursor and\n" +
+			"saved values are retained. The command returns when the old run has stopped; use drm get to see\n" +
+			"whether the new one connects.",
 		Example: "  drm restart websocket/trades",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: o.forEachKey(func(ctx context.Context, key cluster.Key) error {
@@ -283,10 +288,10 @@ func newRetry(p process) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "retry KIND/ID... | --all",
-		Short: "Try again what has failed or was given up, now",
-		Long: "Try again what has failed or was given up, now instead of when its backoff ends; the count of failures begins anew.\n" +
-			"It works by putting the spec again as it is, which etcdctl can do as well. What is not in trouble stays as it is;\n" +
-			"what such a webhook has waiting for another attempt is tried now.",
+		Short: "Retry failed resources now",
+		Long: "Retry failed or abandoned resources now, without waiting for their backoff, and reset their failure\n" +
+			"counts. The command rewrites the spec unchanged, which you can also do with etcdctl.\n\n" +
+			"Healthy resources are not restarted, but a healthy webhook immediately retries its waiting events.",
 		Example: "  drm retry websocket/btc\n  drm retry --all --kind websocket",
 		RunE: func(_ *cobra.Command, args []string) error {
 			keys, err := o.parseKeys(args)
@@ -294,9 +299,9 @@ func newRetry(p process) *cobra.Command {
 			case err != nil:
 				return err
 			case all == (len(keys) > 0):
-				return withExitCode(exitUsage, errors.New("name the resources, such as websocket/btc, or all of them by --all"))
+				return withExitCode(exitUsage, errors.New("specify either resources, such as websocket/btc, or --all"))
 			case kind != "" && !all:
-				return withExitCode(exitUsage, errors.New("--kind goes with --all"))
+				return withExitCode(exitUsage, errors.New("--kind requires --all"))
 			}
 			return o.withEtcd(func(ctx context.Context) error {
 				if all {
@@ -307,8 +312,8 @@ func newRetry(p process) *cobra.Command {
 		},
 	}
 	o.defineFlags(cmd.Flags())
-	cmd.Flags().BoolVar(&all, "all", false, "all that is in trouble")
-	cmd.Flags().StringVar(&kind, "kind", "", "of --all, only those of this kind")
+	cmd.Flags().BoolVar(&all, "all", false, "retry all failed resources")
+	cmd.Flags().StringVar(&kind, "kind", "", "with --all, retry only resources of this kind")
 	return cmd
 }
 
@@ -333,24 +338,24 @@ func (o *operator) retryAll(ctx context.Context, kind string) error {
 		err = cmp.Or(err, o.printRetry(result))
 	}
 	if err == nil && len(retried) == 0 {
-		_, err = fmt.Fprintln(o.stdout, "nothing is in trouble that could be tried again")
+		_, err = fmt.Fprintln(o.stdout, "no failed resources to retry")
 	}
 	return err
 }
 
 // printRetry prints whether a resource was retried, and if not, why.
 func (o *operator) printRetry(r control.Retry) error {
-	msg := "is not in trouble"
+	msg := "is not failing"
 	switch s := r.Status; {
 	case r.Events > 0:
-		msg += fmt.Sprintf("; events that waited for another attempt, and are tried now: %d", r.Events)
+		msg += fmt.Sprintf("; waiting events retried now: %d", r.Events)
 	case s == nil:
 	case r.Retried:
-		msg = fmt.Sprintf("is tried again; it was %s on %s: %s", s.State, s.Node, s.Error)
+		msg = fmt.Sprintf("is being retried; it was %s on %s: %s", s.State, s.Node, s.Error)
 	case s.Error != "":
-		msg = "is not tried again, since its newest spec is invalid; put one that is right: " + s.Error
+		msg = "is not retried because its latest spec is invalid; fix the spec: " + s.Error
 	default:
-		msg = "is done; to run it again, change its spec, or remove it and put it again"
+		msg = "is done; to run it again, change its spec, or remove and recreate it"
 	}
 	_, err := fmt.Fprintln(o.stdout, r.Key, term.Plain(msg))
 	return err

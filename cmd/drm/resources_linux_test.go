@@ -42,14 +42,14 @@ func TestEdit(t *testing.T) {
 	d.expectValue(a, last)
 
 	by(`true`)
-	d.expectRun("", exitOK, "websocket/a is left as it is\n", "edit", "websocket/a")
+	d.expectRun("", exitOK, "websocket/a is unchanged\n", "edit", "websocket/a")
 	by(`echo '{' > "$1"`, `true`)
-	said := d.expectRun("", exitError, "What you have written is in ", "edit", "websocket/a")
+	said := d.expectRun("", exitError, "Your changes are saved in ", "edit", "websocket/a")
 	if !strings.Contains(said, "is not JSON") {
 		t.Errorf("it does not say why:\n%s", said)
 	}
 	by(`exit 4`)
-	d.expectRun("", exitError, "failed: exit status 4", "edit", "websocket/a")
+	d.expectRun("", exitError, "$EDITOR): exit status 4", "edit", "websocket/a")
 	d.expectRun("", exitError, "no resource websocket/b", "edit", "websocket/b")
 	d.expectValue(a, last)
 }

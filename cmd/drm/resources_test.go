@@ -9,7 +9,7 @@ func TestPutPauseRemove(t *testing.T) {
 	d.expectValue(a, spec)
 	d.expectRun("", exitError, "websocket/a:1:2: urll is not a known field; did you mean \"url\"?", "put", "websocket/a", `{"urll":"wss://b.example/"}`)
 	d.expectRun("", exitError, "it is empty", "put", "websocket/a")
-	d.expectRun("", exitUsage, "write KIND/ID", "put", "websocket")
+	d.expectRun("", exitUsage, "expected KIND/ID", "put", "websocket")
 	d.expectValue(a, spec)
 	d.expectRun("symbol: BTC\nlimit: 12345678901234567890123\n", exitOK, "", "put", "ticker/btc")
 	d.expectValue("resources/ticker/btc", `{"symbol":"BTC","limit":12345678901234567890123}`)
@@ -17,7 +17,7 @@ func TestPutPauseRemove(t *testing.T) {
 
 	d.expectRun("", exitError, "websocket/a is paused\ndrm: no resource websocket/b", "pause", "websocket/b", "websocket/a")
 	d.expectValue(a, "{\"paused\":true,\n  \"url\": \"wss://a.example/\"\n}")
-	d.expectRun("", exitOK, "websocket/a was paused already", "pause", "websocket/a")
+	d.expectRun("", exitOK, "websocket/a was already paused", "pause", "websocket/a")
 	d.expectRun("", exitOK, "websocket/a is resumed", "resume", "websocket/a")
 	d.expectValue(a, spec)
 

@@ -178,7 +178,7 @@ func TestRestrictedPublishers(t *testing.T) {
 		e.addRole(role, permissions...)
 		e.as(role).expectRun("1\n2\n", exitOK, "", "publish", "orders")
 		e.as(role).expectRun("", exitOK, "", "publish", "orders", "--data=1", "--id", role)
-		e.as(role).expectRun("", exitOK, "published before", "publish", "orders", "--data=1", "--id", role)
+		e.as(role).expectRun("", exitOK, "already published", "publish", "orders", "--data=1", "--id", role)
 	}
 	e.as("root").expectValue("taken/role3", "orders")
 	// Leases of the next hour, if that has begun, have other high bits.

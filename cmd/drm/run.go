@@ -20,11 +20,13 @@ func newRun(p process) *cobra.Command {
 	s := &settings{etcdSettings: etcdSettings{env: parseEnv(p.env)}}
 	cmd := &cobra.Command{
 		Use:   "run",
-		Short: "Run a node: hold resources together with the other nodes",
-		Long: "Run a node. This process becomes a small supervisor, which starts the worker that does everything.\n" +
-			"When the worker crashes, the supervisor ends what it left behind and gives its leases back within\n" +
-			"milliseconds, so that other nodes take over at once; restarting is left to systemd, Docker or Kubernetes.\n" +
-			"If the supervisor is killed, the worker hands everything over. Only if both are gone do others wait, as --takeover says.",
+		Short: "Run a node",
+		Long: "Run a node. This process becomes a small supervisor, and starts a worker process that holds the\n" +
+			"resources.\n\n" +
+			"If the worker crashes, the supervisor kills its remaining processes and releases its leases within\n" +
+			"milliseconds, so other nodes take over immediately. Restarting is left to systemd, Docker or\n" +
+			"Kubernetes. If the supervisor is killed, the worker hands off all resources. Only if both die does\n" +
+			"failover wait for a timeout; see --takeover.",
 		Example: "  drm run --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379 --zone eu-1a --label disk=ssd\n" +
 			"  ETCDCTL_ENDPOINTS=https://etcd:2379 DRM_NODE=a drm run",
 		Args:        cobra.NoArgs,
@@ -126,7 +128,7 @@ func (n *nodeProcess) reload(store *lease.Store) {
 		err = store.Reload(cfg)
 	}
 	if err != nil {
-		n.log.Error("reload settings; those before stay in use", "err", err)
+		n.log.Error("reload settings; keeping the previous ones", "err", err)
 		return
 	}
 	n.log.Info("settings reloaded", "log_level", n.level.Level().String())

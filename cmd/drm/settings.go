@@ -29,7 +29,7 @@ const (
 	devFlag      = "dev"
 	logLevelFlag = "log-level"
 
-	waitForEtcdUsage = "how long to wait at start for an etcd that doesn't answer, before ending with code 69; forever also waits out an alarm or a refusal"
+	waitForEtcdUsage = "how long to wait at startup for an unreachable etcd before exiting with code 69; forever also waits out alarms and denied access"
 
 	drainTimeoutFlag = "drain-timeout"
 	// dockerDrainTimeout leaves time for a graceful stop of the resources that were not handed off: "docker stop" kills
@@ -84,37 +84,37 @@ func (s *settings) defineFlags(f *pflag.FlagSet) {
 	s.etcdSettings.defineFlags(f)
 	s.logFormat, s.logLevel = "text", "info"
 	f.Var(&s.etcdWait, "wait-for-etcd", waitForEtcdUsage)
-	f.StringVar(&s.node, "node", "", "this node's id, the same after a restart (default: the host name)")
-	f.StringVar(&s.zone, "zone", "", "where this node is, for people to see")
-	f.Var(&s.labels, labelFlag, "what resources may require of a node: key=value, repeated or with commas between")
-	f.Var(optionalIntFlag{&s.capacity}, "capacity", "the most this node holds, as a sum of resource weights (default: no limit)")
-	f.Int64Var(&s.weight, "weight", cluster.StandardWeight, "this node's share of the load, relative to the others': from 1 to 1000")
+	f.StringVar(&s.node, "node", "", "unique node ID; keep it stable across restarts (default: the host name)")
+	f.StringVar(&s.zone, "zone", "", "availability zone of this node; among equally loaded nodes, placement prefers the least loaded zone")
+	f.Var(&s.labels, labelFlag, "node labels that resources can require or prefer; comma-separated or repeated")
+	f.Var(optionalIntFlag{&s.capacity}, "capacity", "maximum total weight of the resources on this node (default: no limit)")
+	f.Int64Var(&s.weight, "weight", cluster.StandardWeight, "this node's share of the load relative to other nodes, from 1 to 1000")
 	s.balance = "on"
-	f.Var(oneOf(&s.balance, "on", "off"), "balance", "whether this node hands resources off to even out the load; failover, drains and placement by labels go on when it is off")
-	f.StringVar(&s.listen, "listen", defaultListen, "where to serve health, metrics, the API and the page")
-	f.StringVar(&s.environment, "environment", "", "what the page says at its top, as a name or with a colour: production=red. Where it is red, draining a node takes its name")
+	f.Var(oneOf(&s.balance, "on", "off"), "balance", "whether this node hands off resources to rebalance the load; off does not affect failover, drains or placement by labels")
+	f.StringVar(&s.listen, "listen", defaultListen, "listen address for the HTTP API, web page, health checks and metrics")
+	f.StringVar(&s.environment, "environment", "", "environment name in the web page's header, optionally with a colour: production=red; with red, you must type a node's name to confirm a drain")
 	s.httpSettings.defineFlags(f)
-	f.Var(&s.hosts, "allow-host", "further Host names that HTTP requests may name, with commas between them")
-	f.StringVar(&s.debugListen, "debug-listen", "", "where to serve pprof, on a loopback address (default: nowhere)")
-	f.DurationVar(&s.ttl, "ttl", node.DefaultTTL, "how long etcd keeps what a lost machine held, see --takeover; raised to outlast an election if etcd's election timeout is above 1s")
+	f.Var(&s.hosts, "allow-host", "additional host names to accept in the HTTP Host header, comma-separated")
+	f.StringVar(&s.debugListen, "debug-listen", "", "loopback listen address for pprof (default: none)")
+	f.DurationVar(&s.ttl, "ttl", node.DefaultTTL, "lease TTL, which bounds failover from a lost machine (see --takeover); raised to outlast an etcd election if the election timeout is above 1s")
 	s.takeover = takeoverEarly
-	f.Var(oneOf(&s.takeover, takeoverEarly, takeoverExpiry), "takeover", "when others take over from this node if its machine is lost: early, once it must have let go, after two thirds of --ttl; or at the expiry of what it held in etcd")
-	f.DurationVar(&s.takeoverSlack, "takeover-slack", 300*time.Millisecond, "what early leaves between the end here and the start elsewhere: more than the clock of a virtual machine loses when that is paused")
-	f.DurationVar(&s.drainTimeout, drainTimeoutFlag, 20*time.Second, "how long handing everything off may take when leaving; in Docker 7s unless given, as docker stop kills after 10s")
-	f.IntVar(&s.maxBacklog, "max-backlog", defaultBacklog, "events of a topic that may lie before the quickest of its webhooks until publishing over HTTP is answered with 429; 0: any number")
-	f.StringVar(&s.sinkDir, "sink-dir", "", "directory below which sinks of type file may write; empty: nowhere")
-	f.Var(&s.resourceMetrics, "resource-metrics", "resources that get metrics of their own, such as websocket/trades,redis/prod-*; at most 1,000 per node (default: none)")
-	f.Var(&s.secretDir, "secret-dir", "directories below which secrets, certificates and keys that specs name must lie, with commas between them (default: anywhere)")
-	f.BoolVar(&s.egressPrivate, "egress-allow-private", false, "let resources connect to private networks")
-	f.BoolVar(&s.egressLoopback, "egress-allow-loopback", false, "let resources connect to this machine")
+	f.Var(oneOf(&s.takeover, takeoverEarly, takeoverExpiry), "takeover", "when failover starts if this node's machine is lost: early, after two thirds of --ttl, when the node must have stopped; or expiry, when its leases expire")
+	f.DurationVar(&s.takeoverSlack, "takeover-slack", 300*time.Millisecond, "safety margin of early takeover between the stop here and the start elsewhere; must exceed the time that a paused VM's clock loses")
+	f.DurationVar(&s.drainTimeout, drainTimeoutFlag, 20*time.Second, "timeout for handing off all resources at shutdown; in Docker the default is 7s, because docker stop kills after 10s")
+	f.IntVar(&s.maxBacklog, "max-backlog", defaultBacklog, "backlog of a topic's fastest webhook, in events, at which publishing over HTTP returns 429; 0 for no limit")
+	f.StringVar(&s.sinkDir, "sink-dir", "", "directory under which file sinks may write; if empty, file sinks are disabled")
+	f.Var(&s.resourceMetrics, "resource-metrics", "resources to export per-resource metrics for, such as websocket/trades,redis/prod-*; at most 1,000 per node (default: none)")
+	f.Var(&s.secretDir, "secret-dir", "comma-separated directories from which specs may read secrets, certificates and keys (default: any directory)")
+	f.BoolVar(&s.egressPrivate, "egress-allow-private", false, "allow resources to connect to private networks")
+	f.BoolVar(&s.egressLoopback, "egress-allow-loopback", false, "allow resources to connect to loopback addresses")
 
-	f.Var(oneOf(&s.logFormat, "text", "json"), "log-format", "of the log: text or json")
-	f.Var(oneOf(&s.logLevel, "debug", "info", "warn", "error"), logLevelFlag, "the least that is logged: debug, info, warn or error")
-	f.StringVar(&s.envFile, envFileFlag, "", "file of DRM_ variables; SIGHUP reads the log level and how to reach etcd from it again")
+	f.Var(oneOf(&s.logFormat, "text", "json"), "log-format", "log format: text or json")
+	f.Var(oneOf(&s.logLevel, "debug", "info", "warn", "error"), logLevelFlag, "minimum log level: debug, info, warn or error")
+	f.StringVar(&s.envFile, envFileFlag, "", "file with DRM_ and ETCDCTL_ variables; SIGHUP reloads the log level and etcd settings from it")
 
 	f.IntVar(&s.lifelineFD, lifelineFlag, 0, "file descriptor of the pipe from the process that started this one")
 	f.IntVar(&s.guardFD, guardFlag, 0, "file descriptor of the pipe to the supervisor")
-	f.BoolVar(&s.dev, devFlag, false, "be a node of drm dev: the page can have workers killed")
+	f.BoolVar(&s.dev, devFlag, false, "run as a node of drm dev, whose web page can kill workers")
 	for _, name := range []string{lifelineFlag, guardFlag, devFlag} {
 		_ = f.MarkHidden(name)
 		_ = f.SetAnnotation(name, internalFlag, []string{"true"})
@@ -159,7 +159,7 @@ func (s *settings) complete() (err error) {
 		return err
 	}
 	if need := cluster.TTLForSlack(s.effectiveSlack()); need > cmp.Or(s.ttl, node.DefaultTTL) {
-		return fmt.Errorf("--takeover-slack %v needs --ttl %v or more: with less, etcd frees a lost machine's resources before the slack is over",
+		return fmt.Errorf("--takeover-slack %v needs --ttl %v or more: with a shorter TTL, a lost machine's leases expire before the slack has passed",
 			s.takeoverSlack, need)
 	}
 	if !s.flags.Changed(drainTimeoutFlag) && inDocker() {
@@ -271,11 +271,11 @@ type httpSettings struct {
 }
 
 func (s *httpSettings) defineFlags(f *pflag.FlagSet) {
-	f.StringVar(&s.RightsFile, "access-file", "", "file of who may do what over HTTP: lines of NAME RIGHTS TOKEN, with the permissions read, publish, operate and put (default: everybody has all but put)")
-	f.StringVar(&s.CertFile, "listen-cert", "", "file of the HTTP listener's certificate; it then speaks TLS")
-	f.StringVar(&s.KeyFile, "listen-key", "", "file of that certificate's key")
-	f.StringVar(&s.ClientCAFile, "listen-client-ca", "", "file of the authorities whose client certificates are let in, and by which nodes know each other")
-	f.StringVar(&s.probeListen, "metrics-listen", "", "where to serve health and metrics alone, and to everybody (default: nowhere but on --listen)")
-	f.StringVar(&s.advertise, "advertise", "", "where other nodes reach --listen: a name or address, with a port if that is another (default: what --listen names, or the host name)")
-	f.BoolVar(&s.ReadOnly, "read-only", false, "take no writes over HTTP: no specs, events, messages, retries and replays")
+	f.StringVar(&s.RightsFile, "access-file", "", "HTTP access control file, with lines of NAME PERMISSIONS TOKEN; the permissions are read, publish, operate and put (default: every client has all but put)")
+	f.StringVar(&s.CertFile, "listen-cert", "", "server certificate file for --listen; enables TLS")
+	f.StringVar(&s.KeyFile, "listen-key", "", "private key file for --listen-cert")
+	f.StringVar(&s.ClientCAFile, "listen-client-ca", "", "CA file for verifying client certificates and other nodes (mutual TLS)")
+	f.StringVar(&s.probeListen, "metrics-listen", "", "additional address that serves only health checks and metrics, without authentication (default: none)")
+	f.StringVar(&s.advertise, "advertise", "", "host or host:port at which other nodes and clients reach --listen (default: the --listen address, with the host name for a wildcard)")
+	f.BoolVar(&s.ReadOnly, "read-only", false, "reject all writes over HTTP: specs, events, messages, retries and replays")
 }

@@ -34,10 +34,12 @@ func newTop(p process) *cobra.Command {
 	o := &topCommand{nodeClient: nodeClient{operator: newOperator(p)}}
 	cmd := &cobra.Command{
 		Use:   "top",
-		Short: "Show what goes through: messages, deliveries and errors a second, and backlogs",
-		Long: "Show what goes through, by node and by resource: messages that come in, deliveries that a sink or a receiver has taken, and\n" +
-			"errors a second, the backlog of a webhook, and the last message. What has errors or a backlog comes first. Each node is\n" +
-			"asked at the address that it published. On a terminal it goes on until Ctrl-C.",
+		Short: "Show message, delivery and error rates, and backlogs",
+		Long: "Show rates per second for each node and resource: incoming messages, deliveries that a sink or\n" +
+			"receiver has accepted, and errors. Also show each webhook's backlog and the time of the last\n" +
+			"message. Resources with errors or a backlog come first.\n\n" +
+			"The figures are fetched from each node at its advertised address. On a terminal, the display\n" +
+			"refreshes until Ctrl-C.",
 		Example: "  drm top\n  drm top -1 -o json | jq '.[].total'",
 		Args:    cobra.NoArgs,
 		RunE:    func(*cobra.Command, []string) error { return o.withEtcd(o.run) },
@@ -45,8 +47,8 @@ func newTop(p process) *cobra.Command {
 	o.operator.defineFlags(cmd.Flags())
 	o.defineOutputFlag(cmd.Flags())
 	o.nodeCredentials.defineFlags(cmd.Flags())
-	cmd.Flags().BoolVarP(&o.once, "once", "1", false, "show it once, as it is done where the output is no terminal")
-	cmd.Flags().IntVar(&o.limit, "limit", 20, "how many resources to show")
+	cmd.Flags().BoolVarP(&o.once, "once", "1", false, "print once and exit; implied if the output is not a terminal")
+	cmd.Flags().IntVar(&o.limit, "limit", 20, "maximum number of resources to show")
 	return cmd
 }
 
@@ -122,7 +124,7 @@ func (o *topCommand) redraw(loads []nodeRates) {
 		const reservedLines = 6 // title, two headers, two blank lines and the cursor
 		maxRows = max(1, int(size.Row)-reservedLines-len(loads)-1)
 	}
-	text := fmt.Sprintf("%s  drm top, every %v; Ctrl-C ends it\n\n%s", time.Now().Format(time.TimeOnly), topInterval, o.formatTables(loads, maxRows))
+	text := fmt.Sprintf("%s  drm top, every %v; press Ctrl-C to quit\n\n%s", time.Now().Format(time.TimeOnly), topInterval, o.formatTables(loads, maxRows))
 	fmt.Fprintf(term.Raw(o.stdout), "\x1b[H%s\x1b[J", strings.ReplaceAll(text, "\n", "\x1b[K\n"))
 }
 

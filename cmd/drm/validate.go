@@ -22,11 +22,13 @@ func newValidate(p process) *cobra.Command {
 	reader, output := specfile.Reader{Stdin: p.stdin, Offline: true}, "text"
 	cmd := &cobra.Command{
 		Use:   "validate DIR|FILE|-...",
-		Short: "Check specs without a cluster",
-		Long: "Check the files and directories that drm apply takes, in JSON or YAML: fields, values and expressions. Nothing is connected to,\n" +
-			"and files that a spec names are not read. The file - is the standard input.\n\n" +
-			"A file that is named on the command line may also get its kind from --kind, or from its name up to a dot or hyphen, as in\n" +
-			"redis-stream.json. With -o json, each mistake has its line, column, field and problem.",
+		Short: "Validate spec files without a cluster",
+		Long: "Validate the fields, values and expressions in the JSON or YAML files and directories that drm apply\n" +
+			"reads. The command opens no connections, and does not read files that a spec refers to. Use - for\n" +
+			"standard input.\n\n" +
+			"A file that is named on the command line may also get its kind from --kind, or from its name up to a\n" +
+			"dot or hyphen, as in redis-stream.json. With -o json, each error has a line, column, field and\n" +
+			"problem.",
 		Example: "  drm validate specs/\n  drm validate --kind websocket trades.json\n" +
 			"  etcdctl get --print-value-only /drm/resources/websocket/trades | drm validate --kind websocket -",
 		Args: cobra.MinimumNArgs(1),
@@ -55,20 +57,20 @@ func newValidate(p process) *cobra.Command {
 				}
 			}
 			if wrong > 0 {
-				return withExitCode(exitError, fmt.Errorf("%d of %d specs are wrong", wrong, specs))
+				return withExitCode(exitError, fmt.Errorf("%d of %d specs are invalid", wrong, specs))
 			}
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&reader.Kind, "kind", "", "what the specs are of: "+strings.Join(kinds.Names(), ", "))
-	cmd.Flags().Var((*listFlag)(&reader.CustomKinds), "custom-kinds", "directory names that are kinds of your own programs")
-	cmd.Flags().VarP(oneOf(&output, "text", "json"), "output", "o", "how to print it: text or json")
+	cmd.Flags().StringVar(&reader.Kind, "kind", "", "kind of the specs: "+strings.Join(kinds.Names(), ", "))
+	cmd.Flags().Var((*listFlag)(&reader.CustomKinds), "custom-kinds", "directory names to treat as custom kinds")
+	cmd.Flags().VarP(oneOf(&output, "text", "json"), "output", "o", "output format: text or json")
 	return cmd
 }
 
 // unknownKindError returns an error that lists the built-in kinds and suggests the closest one.
 func unknownKindError(kind string) error {
-	msg := fmt.Sprintf("there is no kind %q; there are %s", kind, strings.Join(kinds.Names(), ", "))
+	msg := fmt.Sprintf("unknown kind %q; the built-in kinds are %s", kind, strings.Join(kinds.Names(), ", "))
 	if near := nearest.Name(kind, kinds.Names()); near != "" {
 		msg += fmt.Sprintf("; did you mean %q?", near)
 	}
@@ -78,11 +80,12 @@ func unknownKindError(kind string) error {
 func newSchema(p process) *cobra.Command {
 	return &cobra.Command{
 		Use:   "schema KIND [FIELD]",
-		Short: "Print the JSON Schema of specs, for editors, or what a field means",
-		Long: "Print the JSON Schema of the specs of a kind, by which editors complete fields, explain them and mark mistakes. It is made from\n" +
-			"what drm validate reads: names, types, defaults, choices and bounds. What no field can tell alone, drm validate says.\n" +
-			"An editor uses it for a spec that names it: \"$schema\": \"../websocket.schema.json\".\n\n" +
-			"With a FIELD, say what that and the fields in it mean.",
+		Short: "Print the JSON Schema of a kind, or describe a field",
+		Long: "Print the JSON Schema for the specs of a kind. Editors use it to complete, document and check fields\n" +
+			"in a spec that refers to it: \"$schema\": \"../websocket.schema.json\".\n\n" +
+			"The schema has the field names, types, defaults, allowed values and bounds that drm validate uses.\n" +
+			"Only drm validate checks rules that involve several fields.\n\n" +
+			"With FIELD, describe that field and its nested fields.",
 		Example:   "  drm schema websocket > websocket.schema.json\n  drm schema websocket buffer",
 		Args:      cobra.RangeArgs(1, 2),
 		ValidArgs: kinds.Names(),

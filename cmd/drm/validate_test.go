@@ -86,7 +86,7 @@ func TestValidate(t *testing.T) {
 		"websocket/e.json": {`{"url": "wss://a.example", "weight": 0}`, "weight is out of range"},
 		"websocket/f.json": {"", "the spec is empty"},
 		"websocket/g.json": {`{"url": `, ":1:8: the spec is not JSON"},
-		"x.json":           {`{}`, "its kind is not known: give --kind, one of http_poll,"},
+		"x.json":           {`{}`, "unknown kind: give --kind, one of http_poll,"},
 		"websocket/h.json": {"missing", "no such file"},
 		"websocket/l.json": {"\xff\xfe{\x00}\x00", ":1:1: url is missing"},
 		"websocket/m.json": {"{\"x\\u001b[32m\\nb.json: ok\\n\": 1, \"url\": \"wss://a.example\"}", `:1:2: x\u001b[32m\u000ab.json: ok\u000a is not a known field`},
@@ -198,7 +198,7 @@ func TestValidateTellsAll(t *testing.T) {
 	} {
 		var stdout, stderr bytes.Buffer
 		code := run(process{stdin: strings.NewReader(c.spec), stdout: &stdout, stderr: &stderr}, []string{"validate", "--kind", c.kind, "-"})
-		if code != exitError || stderr.String() != "drm: 1 of 1 specs are wrong\n" {
+		if code != exitError || stderr.String() != "drm: 1 of 1 specs are invalid\n" {
 			t.Errorf("code %d: %s", code, stderr.String())
 		}
 		said := strings.Split(strings.TrimSpace(stdout.String()), "\n")

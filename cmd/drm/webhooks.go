@@ -34,10 +34,11 @@ func newDeliveries(p process) *cobra.Command {
 	chosen := map[webhook.State]*bool{}
 	cmd := &cobra.Command{
 		Use:   "deliveries KIND/ID [EVENT]",
-		Short: "Show what became of the events of a webhook",
-		Long: "Show how far a webhook has come, which events are on their way, wait, are in doubt or dead and why, and its last attempts.\n" +
-			"With an EVENT (its id, TOPIC/ID or its ref), show what became of that one, for as long as it is in the log: pending, sending,\n" +
-			"waiting, in doubt, dead, delivered, dropped, skipped or unknown.",
+		Short: "Show the delivery status of a webhook's events",
+		Long: "Show a webhook's position in the event log, its recent attempts, and the events that are being sent,\n" +
+			"waiting for a retry, in doubt or dead, with the reasons.\n\n" +
+			"With EVENT (an id, TOPIC/ID or ref), show the state of that event for as long as it is in the log:\n" +
+			"pending, sending, waiting, in doubt, dead, delivered, dropped, skipped or unknown.",
 		Example: "  drm deliveries webhook/shop\n  drm deliveries webhook/shop orders/o-1\n  drm deliveries webhook/shop --dead --since 1h -o json | jq -r '.events[].event'",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -54,7 +55,7 @@ func newDeliveries(p process) *cobra.Command {
 			case len(args) == 1:
 				return v.withEtcd(func(ctx context.Context) error { return v.printDeliveries(ctx, key) })
 			case len(v.states) > 0 || v.since > 0:
-				return withExitCode(exitUsage, errors.New("name an event, or choose events with flags, but not both"))
+				return withExitCode(exitUsage, errors.New("specify either an EVENT or filter flags, not both"))
 			}
 			return v.withEtcd(func(ctx context.Context) error { return v.printEvent(ctx, key, args[1]) })
 		},
@@ -63,10 +64,10 @@ func newDeliveries(p process) *cobra.Command {
 	v.defineFlags(f)
 	v.defineOutputFlag(f)
 	for _, s := range webhook.States() {
-		chosen[s] = f.Bool(strings.ReplaceAll(string(s), "_", "-"), false, "only events that are "+strings.ReplaceAll(string(s), "_", " "))
+		chosen[s] = f.Bool(strings.ReplaceAll(string(s), "_", "-"), false, "show only events that are "+strings.ReplaceAll(string(s), "_", " "))
 	}
-	f.DurationVar(&v.since, "since", 0, "only what has happened in this time, such as 1h (default: all)")
-	f.IntVar(&v.limit, "limit", 100, "how many events to show; 0 for all")
+	f.DurationVar(&v.since, "since", 0, "show only activity within this duration, such as 1h (default: all)")
+	f.IntVar(&v.limit, "limit", 100, "maximum number of events to show; 0 for all")
 	return cmd
 }
 
@@ -144,7 +145,7 @@ func (s *deliveriesReport) summaryRows() [][]string {
 	if why := s.Reason(); why != "" {
 		rows = append(rows, []string{"trouble", why})
 	}
-	taken := "taken up to " + s.Cursor
+	taken := "read up to " + s.Cursor
 	if s.Backlog != nil {
 		taken += fmt.Sprintf("; %s of %s after that", term.Count(*s.Backlog, "event"), strings.Join(s.Topics, ", "))
 	}
@@ -212,20 +213,25 @@ func newReplay(p process) *cobra.Command {
 	d := &actionCommand{operator: newOperator(p), action: webhook.Replay}
 	cmd := &cobra.Command{
 		Use:   "replay KIND/ID [EVENT...] | --all-doubt | --all-dead | --all-waiting | --since TIME [--until TIME]",
-		Short: "Have a webhook send events now, whatever has happened to them",
-		Long: "Have a webhook send events now: some by name (its id, TOPIC/ID or its ref), whether they wait, are in doubt, dead or were delivered\n" +
-			"before; all in one of these states; or whatever was published since a time (1h, 2026-11-24T08:00:00Z) or a position (1041), and until\n" +
-			"another if you like. Of that, what is on its way, waits or is in doubt stays as it is. The count of attempts begins anew.\n" +
-			"A time is when drm took the event, not the time in it; only of events put with etcdctl it is the time in them.\n\n" +
-			"The node that holds the webhook does it; the command returns when that is on record. What is in doubt may have arrived: then it\n" +
-			"arrives again, with the same webhook-id.",
+		Short: "Resend events to a webhook",
+		Long: "Make a webhook send events now, and reset their attempt counts. Select the events in one of three\n" +
+			"ways:\n" +
+			"  - by name (id, TOPIC/ID or ref), whether they are waiting, in doubt, dead or already delivered;\n" +
+			"  - by state, with --all-doubt, --all-dead or --all-waiting;\n" +
+			"  - by range, with --since and optionally --until. Each takes a duration (1h), a time\n" +
+			"    (2026-11-24T08:00:00Z) or a position (1041). Events in the range that are being sent,\n" +
+			"    waiting or in doubt are not affected.\n\n" +
+			"Times refer to when drm accepted an event. Only for events written with etcdctl is the event's own\n" +
+			"time used.\n\n" +
+			"The node that holds the webhook performs the replay, and the command returns once it is recorded in\n" +
+			"etcd. An event in doubt may have arrived already; it then arrives again with the same webhook-id.",
 		Example: "  drm replay webhook/shop orders/o-1\n  drm replay webhook/shop --all-dead --dry-run\n  drm replay webhook/shop --since 1h\n  drm replay webhook/shop --since 2026-11-24T08:00:00Z --until 2026-11-24T09:30:00Z",
 		Args:    cobra.MinimumNArgs(1),
 		RunE:    d.run,
 	}
 	d.defineActionFlags(cmd)
-	cmd.Flags().StringVar(&d.since, "since", "", "all that was published since: how long ago, a time, or a position as drm publish tells it")
-	cmd.Flags().StringVar(&d.until, "until", "", "only what was published before: how long ago, or a time; or up to a position")
+	cmd.Flags().StringVar(&d.since, "since", "", "select events published since this duration ago, time, or position as printed by drm publish")
+	cmd.Flags().StringVar(&d.until, "until", "", "select only events published before this duration ago or time, or up to this position")
 	return cmd
 }
 
@@ -233,10 +239,11 @@ func newDrop(p process) *cobra.Command {
 	d := &actionCommand{operator: newOperator(p), action: webhook.Drop}
 	cmd := &cobra.Command{
 		Use:   "drop KIND/ID [EVENT...] | --all-doubt | --all-dead | --all-waiting",
-		Short: "Have a webhook forget events that wait, are in doubt or dead",
-		Long: "Have a webhook forget events that wait, are in doubt or dead: some by name (its id, TOPIC/ID or its ref), or all in one of these states.\n" +
-			"The node that holds the webhook does it; the command returns when that is on record. The events stay in the log, so drm replay can\n" +
-			"send one all the same for as long as they do.",
+		Short: "Discard a webhook's waiting, in-doubt or dead events",
+		Long: "Discard events of a webhook that are waiting for a retry, in doubt or dead. Select them by name (id,\n" +
+			"TOPIC/ID or ref) or by state.\n\n" +
+			"The node that holds the webhook discards them, and the command returns once that is recorded in\n" +
+			"etcd. drm replay can still send a dropped event for as long as it is in the log.",
 		Example: "  drm drop webhook/shop orders/o-1\n  drm drop webhook/shop --all-doubt",
 		Args:    cobra.MinimumNArgs(1),
 		RunE:    d.run,
@@ -250,11 +257,11 @@ func (d *actionCommand) defineActionFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	d.defineFlags(f)
 	d.defineOutputFlag(f)
-	f.BoolVar(&d.doubt, "all-doubt", false, "all that are in doubt")
-	f.BoolVar(&d.dead, "all-dead", false, "all dead letters")
-	f.BoolVar(&d.waiting, "all-waiting", false, "all that wait for another attempt")
-	f.BoolVar(&d.dryRun, "dry-run", false, "only show which they are")
-	f.DurationVar(&d.timeout, "timeout", 10*time.Second, "how long the holder may take; after that, what was asked is taken back")
+	f.BoolVar(&d.doubt, "all-doubt", false, "select all events in doubt")
+	f.BoolVar(&d.dead, "all-dead", false, "select all dead letters")
+	f.BoolVar(&d.waiting, "all-waiting", false, "select all events that are waiting for a retry")
+	f.BoolVar(&d.dryRun, "dry-run", false, "list the selected events without changing anything")
+	f.DurationVar(&d.timeout, "timeout", 10*time.Second, "how long to wait for the holder; the request is then withdrawn")
 }
 
 // run parses the arguments and executes the action.
@@ -287,7 +294,7 @@ func (d *actionCommand) parseSelection(names []string) (c webhook.Choice, err er
 		}
 	}
 	if selectors != 1 {
-		return c, errors.New("say which events: name them, as drm deliveries shows them, or give one of --all-doubt, --all-dead, --all-waiting and, to replay, --since")
+		return c, errors.New("select events in exactly one way: by name, as drm deliveries shows them, or with --all-doubt, --all-dead, --all-waiting or (replay only) --since")
 	}
 	c.Since, c.After, err = parseLogBound("--since", d.since)
 	if err == nil {
@@ -306,7 +313,7 @@ func parseLogBound(flag, text string) (t time.Time, at *events.Position, err err
 	}
 	position, err := events.ParsePosition(text)
 	if err != nil {
-		return t, nil, fmt.Errorf("%s is %q: write how long ago (1h), a time (2026-11-24T08:00:00Z) or a position (1041)", flag, text)
+		return t, nil, fmt.Errorf("%s is %q; use a duration (1h), a time (2026-11-24T08:00:00Z) or a position (1041)", flag, text)
 	}
 	return t, &position, nil
 }
@@ -332,7 +339,7 @@ func (d *actionCommand) execute(ctx context.Context, key cluster.Key, choice web
 	case d.dryRun:
 		return errors.Join(d.printPreview(plan), d.warnIfDisabled(key, plan))
 	case h.Pending != nil && h.Pending.Reason != cluster.UnheldWaiting:
-		return fmt.Errorf("nothing was asked: nobody holds %s: %s", key, h.Reason())
+		return fmt.Errorf("nothing was requested: no node holds %s: %s", key, h.Reason())
 	}
 	timeoutCtx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
@@ -375,10 +382,10 @@ func (d *actionCommand) printPreview(p *webhook.Plan) error {
 		return d.print(p, nil)
 	}
 	if p.After != "" {
-		_, err := fmt.Fprintf(d.stdout, "would send again what comes after %s: %s\n", p.After, term.Count(p.Again, "event"))
+		_, err := fmt.Fprintf(d.stdout, "would resend the events after %s: %s\n", p.After, term.Count(p.Again, "event"))
 		return err
 	}
-	verb := map[webhook.Action]string{webhook.Replay: "send", webhook.Drop: "forget"}[p.Do]
+	verb := map[webhook.Action]string{webhook.Replay: "send", webhook.Drop: "drop"}[p.Do]
 	if _, err := fmt.Fprintf(d.stdout, "would %s %s\n", verb, term.Count(len(p.Events), "event")); err != nil || len(p.Events) == 0 {
 		return err
 	}
@@ -386,7 +393,7 @@ func (d *actionCommand) printPreview(p *webhook.Plan) error {
 	return err
 }
 
-// printResult prints where the resources of a completed drain have gone.
+// printResult prints how many events were replayed or dropped.
 func (d *actionCommand) printResult(result actionResult) error {
 	if d.output == "json" {
 		return d.print(result, nil)
@@ -396,11 +403,11 @@ func (d *actionCommand) printResult(result actionResult) error {
 	case result.Disabled != nil && d.action == webhook.Replay:
 		msg = term.Count(max(result.Done, result.Again), "event") + " queued"
 	case result.Until != "":
-		msg = fmt.Sprintf("what comes after %s, up to %s, is sent again: %s, as far as it is wanted", result.After, result.Until, term.Count(result.Again, "event"))
+		msg = fmt.Sprintf("resending the events after %s, up to %s: %s, subject to the webhook's filters", result.After, result.Until, term.Count(result.Again, "event"))
 	case result.After != "":
-		msg = fmt.Sprintf("what comes after %s is sent again: %s, as far as it is wanted", result.After, term.Count(result.Again, "event"))
+		msg = fmt.Sprintf("resending the events after %s: %s, subject to the webhook's filters", result.After, term.Count(result.Again, "event"))
 	case d.action == webhook.Drop:
-		msg = term.Count(result.Done, "event") + " forgotten"
+		msg = term.Count(result.Done, "event") + " dropped"
 	}
 	_, err := fmt.Fprintln(d.stdout, msg)
 	return err
@@ -413,10 +420,11 @@ func newTest(p process) *cobra.Command {
 	var timeout time.Duration
 	cmd := &cobra.Command{
 		Use:   "test KIND/ID",
-		Short: "Send a test event to one webhook and print the receiver's answer",
-		Long: "Send a test event to one webhook and print the receiver's answer. The node that holds the webhook sends it, with the webhook's\n" +
-			"credentials, signature and transform, and the header drm-test: true. The event is not published, filtered or retried, and a disabled\n" +
-			"webhook sends it too. The exit code is 1 if the receiver did not take it.",
+		Short: "Send a test event to a webhook and print the response",
+		Long: "Send a test event to one webhook and print the receiver's response. The node that holds the webhook\n" +
+			"sends it with the webhook's credentials, signature and transform, and the header drm-test: true.\n\n" +
+			"The event is not published, filtered or retried, and is sent even if the webhook is disabled. The\n" +
+			"exit code is 1 if the receiver did not accept it.",
 		Example: "  drm test webhook/shop\n  drm test webhook/shop --type order.paid --data '{\"amount\": 12}'",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -436,7 +444,7 @@ func newTest(p process) *cobra.Command {
 	o.defineOutputFlag(f)
 	f.StringVar(&event.Type, "type", "drm.test", "the event's type")
 	f.StringVar(&data, "data", `{"test":true}`, "the event's data, as JSON")
-	f.DurationVar(&timeout, "timeout", 20*time.Second, "how long to wait for the holder and the receiver")
+	f.DurationVar(&timeout, "timeout", 20*time.Second, "timeout for the holder and the receiver to respond")
 	return cmd
 }
 
@@ -448,7 +456,7 @@ func (o *operator) sendTestEvent(ctx context.Context, key cluster.Key, event web
 		return err
 	}
 	if h.Pending != nil && h.Pending.Reason != cluster.UnheldWaiting {
-		return fmt.Errorf("nothing was sent: nobody holds %s: %s", key, h.Reason())
+		return fmt.Errorf("nothing was sent: no node holds %s: %s", key, h.Reason())
 	}
 	timeoutCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

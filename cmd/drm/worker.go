@@ -33,7 +33,7 @@ func newWorker(p process) *cobra.Command {
 	s := &settings{etcdSettings: etcdSettings{env: parseEnv(p.env)}}
 	cmd := &cobra.Command{
 		Use:         "worker",
-		Short:       "The part of a node that holds resources; started by drm run",
+		Short:       "Run the worker process of a node; started by drm run",
 		Hidden:      true,
 		Args:        cobra.NoArgs,
 		Annotations: map[string]string{daemonAnnotation: "true"},
@@ -104,7 +104,7 @@ func (w *worker) openForKinds(stdout io.Writer) error {
 	}
 	resources.KeepFiles(w.envFile)
 	if len(w.secretDir) == 0 {
-		w.log.Info("specs may name any file that this node can read, but for its own; --secret-dir sets bounds to that")
+		w.log.Info("specs may read any file that this node can read, except its own credentials; restrict this with --secret-dir")
 	}
 	kinds.Add((*drm.Node)(w.member), kinds.Options{
 		Stdout: stdout, AllowPrivate: w.egressPrivate, AllowLoopback: w.egressLoopback,
@@ -165,16 +165,16 @@ func (w *worker) serve(signals <-chan os.Signal, supervisorGone <-chan struct{},
 		select {
 		case err := <-ended:
 			if errors.Is(err, cluster.ErrDuplicate) {
-				err = fmt.Errorf("%w; give this one another --node", err)
+				err = fmt.Errorf("%w; give this node a different --node", err)
 			}
 			return errors.Join(serverErr, err)
 		case err := <-failed:
-			w.log.Error("a part of the node ended; leaving", "err", err)
+			w.log.Error("an HTTP server has stopped; leaving the cluster", "err", err)
 			serverErr = err
 			drain()
 		case <-supervisorGone:
 			supervisorGone = nil
-			w.log.Warn("the supervisor is gone; leaving")
+			w.log.Warn("the supervisor has exited; leaving the cluster")
 			w.onOrphaned()
 			drain()
 		case sig := <-signals:
@@ -209,7 +209,7 @@ func (w *worker) openListeners() (err error) {
 		if err != nil {
 			return withExitCode(exitError, fmt.Errorf("serve metrics: %w; choose another address with --metrics-listen", err))
 		}
-		w.log.Info("health and metrics are everybody's", "at", w.probeListener.Addr().String())
+		w.log.Info("serving health checks and metrics without authentication", "at", w.probeListener.Addr().String())
 	}
 	return nil
 }

@@ -41,7 +41,7 @@ func TestPortIsGuarded(t *testing.T) {
 		t.Errorf("with it: %d %s", code, said)
 	}
 	log := s.Nodes()[0].Log()
-	at := regexp.MustCompile(`everybody's" node=a at=(\S+)`).FindStringSubmatch(log)
+	at := regexp.MustCompile(`without authentication" node=a at=(\S+)`).FindStringSubmatch(log)
 	if at == nil {
 		t.Fatalf("where metrics are is not told:\n%s", log)
 	}

@@ -21,7 +21,7 @@ import (
 )
 
 // ErrWaitOver means that Exec.Wait has expired and the command was not started.
-var ErrWaitOver = errors.New("--wait is over")
+var ErrWaitOver = errors.New("--wait has expired")
 
 // SignalError means that a signal interrupted the wait, and the command was not started.
 type SignalError syscall.Signal
@@ -226,5 +226,5 @@ func (e *LostError) Error() string {
 	if errors.Is(e.Cause, cluster.ErrTrustEnded) {
 		reason = "its lease was not renewed in time; etcd was unreachable, or drm was paused"
 	}
-	return fmt.Sprintf("lost the lock %s in etcd, and ended the command: %s", e.Name, reason)
+	return fmt.Sprintf("lost the lock %s in etcd, and stopped the command: %s", e.Name, reason)
 }

@@ -17,7 +17,7 @@ const (
 	// terminal.
 	foregroundPollInterval = 200 * time.Millisecond
 
-	suspendRefusal = "drm exec can't be suspended, because every other machine would wait for it; Ctrl-C ends the command"
+	suspendRefusal = "the command can't be suspended, because other machines would keep waiting for its lock; press Ctrl-C to stop it"
 )
 
 // Terminal moves the foreground of the controlling terminal between drm and a command. The process must ignore SIGTTOU.

@@ -115,7 +115,7 @@ func (b *board) handleStopped(l nodeLine) {
 	}
 	switch l.field("reason") {
 	case "unwanted", "done", "lost":
-		b.screen.Print("%s  %s  let go by %s: %s", timestamp(), h.key, h.node, l.field("reason"))
+		b.screen.Print("%s  %s  released by %s: %s", timestamp(), h.key, h.node, l.field("reason"))
 		delete(b.resources, h.key)
 	}
 	b.markChanged()
@@ -154,9 +154,9 @@ func (b *board) printMove(h *resourceState) {
 	switch {
 	case h.tracked && !h.lostAt.IsZero():
 		b.moves = append(b.moves, move{h.from, h.reason, h.lostAt, h.openedAt})
-		text += fmt.Sprintf("  %s, its socket was away for %d ms", h.reason, h.openedAt.Sub(h.lostAt).Milliseconds())
+		text += fmt.Sprintf("  %s, its socket was down for %d ms", h.reason, h.openedAt.Sub(h.lostAt).Milliseconds())
 	case h.gap != "":
-		text += fmt.Sprintf("  %s, nobody ran it for %s", h.reason, h.gap)
+		text += fmt.Sprintf("  %s, not running for %s", h.reason, h.gap)
 	default:
 		text += "  " + h.reason
 	}
@@ -238,7 +238,7 @@ func (b *board) summarizeCrash(c crash) bool {
 		gaps = handOffs
 	}
 	if len(gaps) > 0 {
-		b.screen.Print("%s  ALL %d WEBSOCKETS OF %s ARE OPEN ELSEWHERE; the slowest was away for %d ms",
+		b.screen.Print("%s  ALL %d WEBSOCKETS OF %s ARE OPEN ELSEWHERE; the slowest was down for %d ms",
 			timestamp(), len(gaps), c.node, slices.Max(gaps).Milliseconds())
 	}
 	return true
@@ -283,9 +283,9 @@ func (b *board) summary() []string {
 func (b *board) formatDowntime(node string) (text string, down bool) {
 	restartAt, down := b.restartAt[node]
 	if left := time.Until(restartAt); left > 0 {
-		return fmt.Sprintf("ended, back in %.0f s", left.Seconds()), down
+		return fmt.Sprintf("exited, restart in %.0f s", left.Seconds()), down
 	}
-	return "ended", down
+	return "exited", down
 }
 
 // heldByNode returns the sorted names of each node's resources. A name omits the kind if the previous name has the same

@@ -42,7 +42,7 @@ func TestBoardKeepsPidsInSight(t *testing.T) {
 	want := []string{
 		"  NODE      WORKER  SUPERVISOR  HOLDS",
 		"  node-1    4711    4710        1  websocket/till",
-		"  node-2    -       -           ended",
+		"  node-2    -       -           exited",
 	}
 	if got := b.footer(); !slices.Equal(got, want) || strings.Contains(said.String(), trim.Kind) {
 		t.Errorf("%s\n%s", strings.Join(got, "\n"), said.String())

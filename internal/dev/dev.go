@@ -114,8 +114,8 @@ func (d *devCluster) choosePorts() error {
 	reserve := func(address, flag string) (string, error) {
 		for _, other := range held {
 			if other.Addr().String() == address {
-				return "", fmt.Errorf("%s is wanted twice: each node takes the port after that of the one before, beginning with --listen; "+
-					"give --etcd-listen one outside of that", address)
+				return "", fmt.Errorf("%s would be used twice: the nodes use consecutive ports starting at --listen; "+
+					"set --etcd-listen to a port outside that range", address)
 			}
 		}
 		listener, err := tryListen(address, flag)
@@ -151,7 +151,7 @@ func nthPort(address string, n int) (string, error) {
 	}
 	port, err := strconv.Atoi(text)
 	if err != nil || port < 0 || port+n > 65535 {
-		return "", fmt.Errorf("--listen: port %s can't be used; it must be a number, and with one for each node at most 65535", text)
+		return "", fmt.Errorf("--listen: invalid port %s; it must be a number, and the last node's port must be at most 65535", text)
 	}
 	if port != 0 {
 		port += n
@@ -169,7 +169,7 @@ func tryListen(address, flag string) (net.Listener, error) {
 	if errors.As(err, &system) {
 		err = system // the wrapping error only repeats the address
 	}
-	return nil, fmt.Errorf("%s: %w; end what runs there, or choose another address with --%s (port 0 takes any that is free)",
+	return nil, fmt.Errorf("%s: %w; stop the process that uses it, or choose another address with --%s (port 0 picks a free port)",
 		address, err, flag)
 }
 
@@ -260,7 +260,7 @@ func (d *devCluster) stopNodes() {
 	if d.stoppingAt.IsZero() {
 		d.stoppingAt = time.Now()
 		d.board.hide()
-		d.screen.Print("\nEnding: the nodes let go of everything. Again to stop at once.")
+		d.screen.Print("\nStopping: the nodes are releasing their resources. Press Ctrl-C again to stop immediately.")
 	}
 	for _, n := range d.nodes {
 		if !n.exited {
@@ -276,12 +276,12 @@ func (d *devCluster) handleExit(e nodeExit) {
 	if !d.stoppingAt.IsZero() {
 		return
 	}
-	text := "its supervisor has ended"
+	text := "its supervisor has exited"
 	if e.status.Signaled() {
 		text = fmt.Sprintf("its supervisor was ended by a signal (%v)", e.status.Signal())
 	}
 	if d.Restart > 0 {
-		text += fmt.Sprintf("; both are started again in %v", d.Restart)
+		text += fmt.Sprintf("; the node restarts in %v", d.Restart)
 	}
 	d.screen.Print("%s  %s: %s", timestamp(), e.node.name, text)
 	d.board.recordExit(e.node.name, d.Restart)
@@ -331,7 +331,7 @@ func (d *devCluster) handleLine(l nodeLine) {
 	case server.KillAsked:
 		for _, n := range d.nodes {
 			if n.name == l.field("of") && n.worker != 0 && !n.exited {
-				d.screen.Print("%s  the page has %s's worker killed", timestamp(), n.name)
+				d.screen.Print("%s  killing %s's worker, as requested on the web page", timestamp(), n.name)
 				_ = syscall.Kill(n.worker, syscall.SIGKILL) // the worker may have exited already
 			}
 		}
@@ -353,8 +353,8 @@ func (d *devCluster) printBanner(force bool) {
 	}
 	d.bannerShown = true
 	text := new(strings.Builder)
-	fmt.Fprintf(text, "Who holds what, and what happens: http://%s\n\n", d.nodes[0].listen)
-	fmt.Fprintf(text, "drm dev: a cluster of %d on this machine, to try things on. Not for production.\n\n", len(d.nodes))
+	fmt.Fprintf(text, "Web page with holders and history: http://%s\n\n", d.nodes[0].listen)
+	fmt.Fprintf(text, "drm dev: a local %d-node cluster for experiments. Not for production.\n\n", len(d.nodes))
 	table := tabwriter.NewWriter(text, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(table, "  etcd\thttp://%s\tpid %d\t%s\n", d.etcdAddress, os.Getpid(), d.etcd.describeStorage())
 	for _, n := range d.nodes {
@@ -373,32 +373,32 @@ func (d *devCluster) hints() string {
 	if d.etcdAddress != DefaultEtcdAddress {
 		endpoints = " --endpoints=" + d.etcdAddress
 	}
-	again := "it is not started again (--restart 0)"
+	again := "it is not restarted (--restart 0)"
 	if d.Restart > 0 {
-		again = fmt.Sprintf("it is started again after %v (--restart)", d.Restart)
+		again = fmt.Sprintf("it is restarted after %v (--restart)", d.Restart)
 	}
 	text := fmt.Sprintf(`
-In another terminal, put a resource, ask who holds it, remove it:
+In another terminal, create a resource, see which node holds it, and remove it:
   %[5]s put%[1]s websocket/mine '{"url":"ws://%[2]s/mine"}'
   %[5]s get%[1]s
   curl -s http://%[3]s/v1/resources/websocket/mine
   %[5]s remove%[1]s websocket/mine
 
-Have a url called for each event; this is a receiver, and says what to put:
+To try webhooks, start a receiver; it prints the next steps:
   %[5]s receive
 
-End a node and see what happens; %[4]s:
+Kill a node to watch failover; %[4]s:
 `, endpoints, d.feed.address, n.listen, again, programName())
 	worker, supervisor := strconv.Itoa(n.worker), strconv.Itoa(n.supervisor.PID)
 	for _, try := range [][2]string{
 		{"kill -9 " + worker, "its worker crashes: others take over in milliseconds"},
-		{"kill -9 " + supervisor + " " + worker, fmt.Sprintf("like a lost machine: others wait for its lease to end (%v, --ttl) or for it to come back", d.TTL)},
-		{"kill " + supervisor, "it leaves in order: everything is handed over"},
-		{"kill -STOP " + worker, "its worker hangs: its supervisor ends it before others take over"},
+		{"kill -9 " + supervisor + " " + worker, fmt.Sprintf("like a lost machine: others wait for its lease to expire (%v, --ttl) or for its restart", d.TTL)},
+		{"kill " + supervisor, "graceful shutdown: all resources are handed off"},
+		{"kill -STOP " + worker, "its worker hangs: its supervisor kills it before others take over"},
 	} {
 		text += fmt.Sprintf("  %-22s # %s\n", try[0], try[1])
 	}
-	return text + "Ctrl-C ends everything.\n"
+	return text + "Press Ctrl-C to stop the cluster.\n"
 }
 
 // programName returns the command that the user types to run this program.

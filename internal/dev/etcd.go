@@ -27,7 +27,7 @@ func startEtcd(address, dir string) (*devEtcd, error) {
 	if e.temporary {
 		temp, err := makeTempDir()
 		if err != nil {
-			return nil, fmt.Errorf("start etcd: no place for its state: %w; name one with --data-dir", err)
+			return nil, fmt.Errorf("start etcd: create a data directory: %w; specify one with --data-dir", err)
 		}
 		e.dir = temp
 		wal.SegmentSizeBytes = 4 << 20 // etcd preallocates segments, and a container's /dev/shm has only 64 MB
@@ -43,7 +43,7 @@ func startEtcd(address, dir string) (*devEtcd, error) {
 		return e, nil
 	case err = <-server.Err():
 	case <-time.After(30 * time.Second):
-		err = errors.New("it is not ready after 30 s; is the disk very slow?")
+		err = errors.New("not ready after 30 s; is the disk very slow?")
 	}
 	e.close()
 	return nil, fmt.Errorf("start etcd in %s: %w", e.dir, err)
@@ -96,9 +96,9 @@ func (e *devEtcd) removeTempDir() {
 // describeStorage returns the banner's note on where etcd's data is and whether it persists.
 func (e *devEtcd) describeStorage() string {
 	if e.temporary {
-		return "state is lost when this ends; --data-dir DIR keeps it"
+		return "data is lost on exit; use --data-dir DIR to keep it"
 	}
-	return "state is kept in " + e.dir
+	return "data is stored in " + e.dir
 }
 
 // ServeEtcd runs a temporary etcd on a free port, prints its address to out, and returns at the end of in.

@@ -56,7 +56,7 @@ func Receive(ctx context.Context, o ReceiveOptions, out io.Writer) error {
 }
 
 // receiveHint shows how to create a webhook that calls the receiver and probes it for events in doubt.
-const receiveHint = `receiving at http://%[1]s/; to have it called for each event of the topic orders, and to publish one:
+const receiveHint = `receiving at http://%[1]s/; to create a webhook for the topic orders and publish an event:
   %[3]s put webhook/shop '{"url":"http://%[1]s/","topics":["orders"],"signing":{"keys":[{"secret":"%[2]s"}]},` +
 	`"in_doubt":"probe","probe":{"url":"http://%[1]s/seen/{id}"}}'
   %[3]s publish orders --data '{"n":1}'
@@ -99,7 +99,7 @@ const maxPostBytes = 16 << 20
 func startReceiver(listen, secret string, status int) (*receiver, error) {
 	verify, err := standardwebhooks.NewWebhook(secret)
 	if err != nil {
-		return nil, fmt.Errorf("read --secret: %w; write whsec_ and then base64", err)
+		return nil, fmt.Errorf("read --secret: %w; expected whsec_ followed by base64", err)
 	}
 	listener, err := net.Listen("tcp", listen)
 	if err != nil {
@@ -141,7 +141,7 @@ func (r *receiver) handlePost(w http.ResponseWriter, q *http.Request) {
 	case <-r.stop:
 	}
 	if post.err != nil {
-		http.Error(w, "the signature is not good: "+post.err.Error(), http.StatusUnauthorized)
+		http.Error(w, "invalid signature: "+post.err.Error(), http.StatusUnauthorized)
 		return
 	}
 	w.WriteHeader(r.status)
@@ -201,7 +201,7 @@ func (r *receiver) summary() string {
 		text.WriteString("; " + strings.Join(epochs, ", "))
 	}
 	if r.probes > 0 {
-		fmt.Fprintf(text, "; asked about %d, of which %d had come", r.probes, r.probeHits)
+		fmt.Fprintf(text, "; probes: %d, of which %d found the event", r.probes, r.probeHits)
 	}
 	return text.String()
 }

@@ -34,7 +34,7 @@ func TestReceiver(t *testing.T) {
 			t.Errorf("%s %s of %s is answered with %d; want %d", c.method, c.path, c.id, got, c.want)
 		}
 	}
-	want := "2 events in 3 POSTs, 1 of them more than once: b; signatures: 3 good, 1 bad; 2 under epoch 5, 1 under epoch 9; asked about 2, of which 1 had come"
+	want := "2 events in 3 POSTs, 1 of them more than once: b; signatures: 3 good, 1 bad; 2 under epoch 5, 1 under epoch 9; probes: 2, of which 1 found the event"
 	if got := r.summary(); got != want {
 		t.Errorf("the tally is\n%s\nwant\n%s", got, want)
 	}

@@ -55,7 +55,7 @@ func (b Bench) Run(ctx context.Context, cfg lease.Config) (*Figures, error) {
 	defer client.Close()
 	scratch := &measure.Scratch{Client: client, Prefix: cfg.Prefix, TTL: scratchTTL, PerLease: store.ClaimsPerLease(ctx)}
 	if keys, err := scratch.Keys(ctx); err != nil || keys > 0 {
-		return nil, ConfigError{cmp.Or(err, fmt.Errorf("below %s are %d keys already; give a --scratch where none are", cfg.Prefix, keys))}
+		return nil, ConfigError{cmp.Or(err, fmt.Errorf("prefix %s already has %d keys; set --scratch to an empty prefix", cfg.Prefix, keys))}
 	}
 	ctx, cancel := context.WithTimeout(ctx, benchTimeout)
 	defer cancel()
@@ -64,7 +64,7 @@ func (b Bench) Run(ctx context.Context, cfg lease.Config) (*Figures, error) {
 	case err == nil:
 		r.Warnings = warnings
 	case errors.Is(context.Cause(ctx), context.DeadlineExceeded):
-		err = fmt.Errorf("not done within %v; give fewer --resources: %w", benchTimeout, err)
+		err = fmt.Errorf("not done within %v; lower --resources: %w", benchTimeout, err)
 	}
 	return r, err
 }
@@ -78,22 +78,22 @@ func (b Bench) runSteps(ctx context.Context, cfg lease.Config, store *lease.Stor
 		cleanupErr := errors.Join(nodes.Close(cleanupCtx), scratch.Clean(cleanupCtx))
 		switch {
 		case cleanupErr != nil:
-			err = errors.Join(err, fmt.Errorf("remove keys: %w; what is left below %s goes by itself within %v", cleanupErr, cfg.Prefix, scratchTTL))
+			err = errors.Join(err, fmt.Errorf("remove keys: %w; the remaining keys under %s expire within %v", cleanupErr, cfg.Prefix, scratchTTL))
 		case errors.Is(context.Cause(ctx), context.Canceled):
 			err = errors.New("interrupted; nothing is left in etcd")
 		}
 	}()
 	r = &Figures{Nodes: b.Nodes, Resources: b.Resources}
 	for _, step := range []struct {
-		says string
+		name string
 		do   func(context.Context) error
 	}{
-		{"reads, puts and renewals, one at a time", func(ctx context.Context) error { return r.measureLatency(ctx, store, scratch) }},
-		{"puts, as many as resources", func(ctx context.Context) error { return r.measurePuts(ctx, scratch) }},
+		{"latency of reads, puts and renewals", func(ctx context.Context) error { return r.measureLatency(ctx, store, scratch) }},
+		{"put throughput", func(ctx context.Context) error { return r.measurePuts(ctx, scratch) }},
 		{"claims", func(ctx context.Context) error { return r.measureClaims(ctx, nodes, scratch) }},
-		{"a crash", func(ctx context.Context) error { return r.measureFailover(ctx, nodes) }},
+		{"failover after a crash", func(ctx context.Context) error { return r.measureFailover(ctx, nodes) }},
 	} {
-		b.Progress(step.says)
+		b.Progress(step.name)
 		if err := step.do(ctx); err != nil {
 			return nil, err
 		}
@@ -238,10 +238,10 @@ func evaluateTTL(granted, margin, slowest, minTTL time.Duration) ttlVerdict {
 	v := ttlVerdict{
 		Granted: seconds(granted.Seconds()), Window: roundSeconds(window), Slowest: roundSeconds(slowest), Recommended: seconds(recommended.Seconds()),
 	}
-	detail := fmt.Sprintf("the slowest renewal took %v of the %v for which nodes go on without one", roundDuration(slowest), roundDuration(window))
+	detail := fmt.Sprintf("the slowest renewal took %v, and nodes keep running for %v without one", roundDuration(slowest), roundDuration(window))
 	switch {
 	case window < need:
-		v.Says = fmt.Sprintf("TTL %v does not suit this etcd: %s.\nUse --ttl %v, or find out why it is slow.", granted, detail, recommended)
+		v.Says = fmt.Sprintf("TTL %v does not suit this etcd: %s.\nUse --ttl %v, or find out why etcd is slow.", granted, detail, recommended)
 	default:
 		v.Suits = true
 		v.Says = fmt.Sprintf("TTL %v suits this etcd: %s.", granted, detail)
@@ -249,7 +249,7 @@ func evaluateTTL(granted, margin, slowest, minTTL time.Duration) ttlVerdict {
 			v.Says += fmt.Sprintf("\netcd's election timeout is about %v, so nodes raise a shorter TTL to %v.", election.Truncate(time.Second), shortestTTL(0, election))
 		}
 		if recommended < granted {
-			v.Says += fmt.Sprintf("\nThe shortest that would: --ttl %v. A lost machine's resources wait for that long.", recommended)
+			v.Says += fmt.Sprintf("\nThe shortest suitable value is --ttl %v. Failover from a lost machine takes up to the TTL.", recommended)
 		}
 	}
 	return v

@@ -181,11 +181,11 @@ func (e *benchEtcd) enableAuth(ctx context.Context, cfg lease.Config) error {
 func (e *benchEtcd) cpuTime(ctx context.Context) (time.Duration, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+e.address+"/metrics", nil)
 	if err != nil {
-		return 0, fmt.Errorf("ask etcd for its processor time: %w", err)
+		return 0, fmt.Errorf("read etcd's CPU time: %w", err)
 	}
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
-		return 0, fmt.Errorf("ask etcd for its processor time: %w", err)
+		return 0, fmt.Errorf("read etcd's CPU time: %w", err)
 	}
 	defer response.Body.Close()
 	lines := bufio.NewScanner(response.Body)
@@ -195,5 +195,5 @@ func (e *benchEtcd) cpuTime(ctx context.Context) (time.Duration, error) {
 			return time.Duration(seconds * float64(time.Second)), err
 		}
 	}
-	return 0, errors.Join(errors.New("etcd's metrics don't tell its processor time; this needs Linux"), lines.Err())
+	return 0, errors.Join(errors.New("etcd's metrics don't include its CPU time; --auth requires Linux"), lines.Err())
 }

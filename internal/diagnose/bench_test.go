@@ -14,9 +14,9 @@ func TestJudgeTTL(t *testing.T) {
 		suits                           bool
 		says                            string
 	}{
-		{8 * s, 3 * s, 50 * ms, 2 * s, true, "The shortest that would: --ttl 6s"},
-		{8 * s, 3 * s, 1400 * ms, 2 * s, true, "of the 3.92s"},
-		{8 * s, 3 * s, 2 * s, 2 * s, false, "Use --ttl 10s, or find out why it is slow"},
+		{8 * s, 3 * s, 50 * ms, 2 * s, true, "The shortest suitable value is --ttl 6s"},
+		{8 * s, 3 * s, 1400 * ms, 2 * s, true, "keep running for 3.92s"},
+		{8 * s, 3 * s, 2 * s, 2 * s, false, "Use --ttl 10s, or find out why etcd is slow"},
 		{26 * s, 11667 * ms, 50 * ms, 8 * s, true, "about 5s, so nodes raise a shorter TTL to 26s"},
 		{5 * s, 3 * s, 300 * ms, 2 * s, false, "Use --ttl 6s"},
 	} {

@@ -79,7 +79,7 @@ func Doctor(ctx context.Context, cfg lease.Config, newCaller func() (*server.Cal
 
 // Misconfigured returns the findings for invalid etcd connection settings.
 func Misconfigured(err error) []Finding {
-	return []Finding{{"etcd", Unknown, term.Plain(err.Error()), "mend the flags, variables or files that say how to reach etcd"}}
+	return []Finding{{"etcd", Unknown, term.Plain(err.Error()), "fix the etcd connection settings in the flags, variables or env file"}}
 }
 
 // addFinding records a finding with a formatted message.
@@ -96,7 +96,7 @@ func (o *doctor) checkEtcd(ctx context.Context) (usable bool) {
 	}
 	switch {
 	case err == nil:
-		o.addFinding("etcd", OK, "", "it answers, its version will do, and the user may read and write all below %s", o.store.Prefix())
+		o.addFinding("etcd", OK, "", "etcd is reachable, its version is supported, and the user can read and write all keys under %s", o.store.Prefix())
 		return true
 	case errors.Is(err, lease.ErrUnfit):
 		o.addFinding("version", Critical, "upgrade etcd", "%v", err)
@@ -105,7 +105,7 @@ func (o *doctor) checkEtcd(ctx context.Context) (usable bool) {
 	case errors.Is(err, cluster.ErrRefused):
 		o.addFinding("rights", Critical, "etcdctl role grant-permission ROLE readwrite --prefix "+o.store.Prefix(), "%v", err)
 	default:
-		o.addFinding("endpoints", Critical, "start etcd, or name its members with --endpoints", "%v", err)
+		o.addFinding("endpoints", Critical, "start etcd, or set its address with --endpoints", "%v", err)
 		return false
 	}
 	return !errors.Is(err, lease.ErrUnfit)
@@ -127,12 +127,12 @@ const (
 // checkSpace checks the size of etcd's database against its quota.
 func (o *doctor) checkSpace(ctx context.Context) {
 	space, err := o.store.Space(ctx)
-	const remedy = "have etcd compact its history (--auto-compaction-retention), defragment it, or raise --quota-backend-bytes"
+	const remedy = "enable compaction in etcd (--auto-compaction-retention), defragment it, or raise --quota-backend-bytes"
 	switch {
 	case err != nil:
-		o.addFinding("quota", Unknown, "let the user read the status of etcd's members, or upgrade etcd", "%v", err)
+		o.addFinding("quota", Unknown, "allow the user to read the status of etcd's members, or upgrade etcd", "%v", err)
 	case space.Quota == 0:
-		o.addFinding("quota", OK, "", "%d MiB are in use; etcd before 3.6 doesn't say of how many", space.Used>>20)
+		o.addFinding("quota", OK, "", "%d MiB are in use; etcd before 3.6 doesn't report its quota", space.Used>>20)
 	default:
 		state, full := OK, space.File*100/space.Quota
 		if full >= quotaCriticalPercent {
@@ -140,7 +140,7 @@ func (o *doctor) checkSpace(ctx context.Context) {
 		} else if full >= quotaWarningPercent {
 			state = Warning
 		}
-		o.addFinding("quota", state, remedyIf(state, remedy), "%d %% of etcd's quota are taken; %d of %d MiB are in use", full, space.Used>>20, space.Quota>>20)
+		o.addFinding("quota", state, remedyIf(state, remedy), "%d %% of etcd's quota is used; %d of %d MiB are in use", full, space.Used>>20, space.Quota>>20)
 	}
 }
 
@@ -180,12 +180,12 @@ func (o *doctor) checkTTL(ctx context.Context, nodes []cluster.Node) {
 		ttl := time.Duration(n.TTL)
 		need := safetyFactor * (slowest + cluster.RenewEvery(ttl))
 		if window := cluster.TrustWindow(ttl, assumedElectionTimeout, cmp.Or(time.Duration(n.StopBudget), stopBudget)); window < need {
-			o.addFinding("ttl", Warning, fmt.Sprintf("start it with --ttl %v, or find out why etcd is slow (drm bench says more)", shortestTTL(need, assumedElectionTimeout)),
-				"node %s has a TTL of %v, which leaves it %v without an answer, and a renewal took %v", n.ID, ttl, roundDuration(max(window, 0)), roundDuration(slowest))
+			o.addFinding("ttl", Warning, fmt.Sprintf("start it with --ttl %v, or find out why etcd is slow (run drm bench for details)", shortestTTL(need, assumedElectionTimeout)),
+				"node %s has a TTL of %v, which tolerates %v without a response from etcd, and a renewal took %v", n.ID, ttl, roundDuration(max(window, 0)), roundDuration(slowest))
 			return
 		}
 	}
-	o.addFinding("ttl", OK, "", "the slowest of %d renewals took %v, for which the TTL of each node has room", renewalSamples, roundDuration(slowest))
+	o.addFinding("ttl", OK, "", "the slowest of %d renewals took %v, which every node's TTL allows for", renewalSamples, roundDuration(slowest))
 }
 
 // checkNodes checks for down nodes and mixed versions, and then runs the TTL check and the checks that call the nodes.
@@ -197,7 +197,7 @@ func (o *doctor) checkNodes(ctx context.Context) {
 	}
 	nodes := control.LiveNodes(s)
 	if len(nodes) == 0 {
-		o.addFinding("nodes", Critical, "start them: drm run", "no node is there, so nothing runs")
+		o.addFinding("nodes", Critical, "start a node with drm run", "no node is running, so no resource runs")
 		return
 	}
 	down, err := o.etcd.DownNodes(ctx, s)
@@ -209,7 +209,7 @@ func (o *doctor) checkNodes(ctx context.Context) {
 		for _, n := range down {
 			names = append(names, n.ID)
 		}
-		o.addFinding("nodes", Warning, "start them again; drm nodes says what became of their resources", "down: %s", strings.Join(names, ", "))
+		o.addFinding("nodes", Warning, "restart them; drm nodes shows where their resources went", "down: %s", strings.Join(names, ", "))
 	default:
 		o.addFinding("nodes", OK, "", "%s", term.Count(len(nodes), "node"))
 	}
@@ -217,13 +217,13 @@ func (o *doctor) checkNodes(ctx context.Context) {
 	for _, n := range nodes {
 		versions[n.ID] = n.Version
 	}
-	if o.checkConsistent("versions", "version", "finish the upgrade; both work together meanwhile", versions) {
-		o.addFinding("versions", OK, "", "all nodes have the same")
+	if o.checkConsistent("versions", "version", "finish the upgrade; mixed versions are compatible in the meantime", versions) {
+		o.addFinding("versions", OK, "", "all nodes run the same version")
 	}
 	o.checkTTL(ctx, nodes)
 	listening := slices.DeleteFunc(slices.Clone(nodes), func(n cluster.Node) bool { return n.Address == "" })
 	if others := len(nodes) - len(listening); others > 0 {
-		o.addFinding("port", OK, "", "%s without an HTTP port: not asked about open files, flags and crashes", term.Count(others, "node"))
+		o.addFinding("port", OK, "", "%s without an HTTP port: open files, flags and crashes were not checked", term.Count(others, "node"))
 	}
 	if len(listening) > 0 {
 		o.checkConditions(ctx, listening, s.Rev())
@@ -263,8 +263,8 @@ func (o *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev 
 	flags := map[string]map[string]string{} // by flag, then by node
 	for i, n := range nodes {
 		if errs[i] != nil {
-			o.addFinding("port", Warning, "give --token-file, or --node-cacert and --node-cert, as its --access-file and certificates want it; its address must be within reach",
-				"node %s doesn't answer: %v", n.ID, errs[i])
+			o.addFinding("port", Warning, "check that the node's address is reachable, and pass --token-file, or --node-cacert and --node-cert, if it requires them",
+				"request to node %s failed: %v", n.ID, errs[i])
 			continue
 		}
 		c := conditions[i]
@@ -280,10 +280,10 @@ func (o *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev 
 	o.checkCrashes(ctx, caller, nodes, conditions, rev)
 	consistent := true
 	for _, name := range slices.Sorted(maps.Keys(flags)) {
-		consistent = o.checkConsistent("flags", "--"+name, "give all nodes the same, or a resource fares differently wherever it goes", flags[name]) && consistent
+		consistent = o.checkConsistent("flags", "--"+name, "use the same value on all nodes, or a resource's behaviour depends on its holder", flags[name]) && consistent
 	}
 	if consistent && len(flags) > 0 {
-		o.addFinding("flags", OK, "", "all nodes that answer have the same")
+		o.addFinding("flags", OK, "", "all responding nodes have the same flags")
 	}
 }
 
@@ -292,7 +292,7 @@ func (o *doctor) checkPort(node string, c condition) {
 	healthy := true
 	if c.Limit > 0 && c.Open*100 >= c.Limit*filesWarningPercent {
 		healthy = false
-		o.addFinding("descriptors", Warning, "raise its limit (ulimit -n, LimitNOFILE=), or add a node", "node %s has %d files open of the %d that it may", node, c.Open, c.Limit)
+		o.addFinding("descriptors", Warning, "raise its limit (ulimit -n, LimitNOFILE=), or add a node", "node %s has %d files open, and its limit is %d", node, c.Open, c.Limit)
 	}
 	for _, w := range c.Warnings {
 		healthy = false
@@ -300,7 +300,7 @@ func (o *doctor) checkPort(node string, c condition) {
 	}
 	o.checkExpiry("port", "the certificate of node "+node, c.Until)
 	if healthy {
-		o.addFinding("port", OK, "", "node %s answers, and has %d files open of %d", node, c.Open, c.Limit)
+		o.addFinding("port", OK, "", "node %s responds, and has %d files open of %d", node, c.Open, c.Limit)
 	}
 }
 
@@ -327,7 +327,7 @@ const crashLoopThreshold = 3
 func (o *doctor) checkCrashes(ctx context.Context, caller *server.Caller, nodes []cluster.Node, conditions []condition, rev int64) {
 	crashes, began := witnessedCrashes(ctx, caller, nodes)
 	if began.IsZero() {
-		o.addFinding("crashes", Unknown, "", "no node answers with its history")
+		o.addFinding("crashes", Unknown, "", "no node returned its history")
 		return
 	}
 	before := len(o.findings)
@@ -338,7 +338,7 @@ func (o *doctor) checkCrashes(ctx context.Context, caller *server.Caller, nodes 
 		}
 		causes, err := o.etcd.PastCrashes(ctx, n, rev, history.CrashWindow-uptime)
 		if err != nil {
-			o.addFinding("crashes", Unknown, "", "look for crashes of node %s: %v", n.ID, err)
+			o.addFinding("crashes", Unknown, "", "read past crashes of node %s: %v", n.ID, err)
 			break
 		}
 		if len(causes) > len(crashes[n.ID]) {

@@ -37,7 +37,7 @@ type condition struct {
 func ConditionRoute(flags func() map[string]string, warnings func() []string, access server.AccessOptions, etcdExpiry func() time.Time) server.Route {
 	started := time.Now()
 	return server.Route{
-		Path: "/v1/condition", Says: "what drm doctor asks of a node: its flags, open files, and what is wrong with its port",
+		Path: "/v1/condition", Says: "the node's flags, open files and HTTP port warnings, for drm doctor",
 		Answer: func(r *http.Request) (any, error) {
 			if _, err := server.Query(r); err != nil {
 				return nil, err
@@ -76,20 +76,20 @@ func Healthcheck(ctx context.Context, out io.Writer, base string, ready bool) er
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, base+path, nil)
 	if err != nil {
-		return fmt.Errorf("ask node: %w", err)
+		return fmt.Errorf("call node: %w", err)
 	}
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
-		return fmt.Errorf("ask node: %w", err)
+		return fmt.Errorf("call node: %w", err)
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(response.Body, 4096))
 	if err != nil {
-		return fmt.Errorf("ask node: %w", err)
+		return fmt.Errorf("call node: %w", err)
 	}
 	text := strings.TrimSpace(string(body))
 	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("node is not well: %s: %s", response.Status, text)
+		return fmt.Errorf("node is unhealthy: %s: %s", response.Status, text)
 	}
 	_, err = fmt.Fprintln(out, text)
 	return err

@@ -137,9 +137,9 @@ func (w *jsonWriter) writeObject(n *yaml.Node) error {
 		name := n.Content[i]
 		switch {
 		case name.Kind != yaml.ScalarNode:
-			return fmt.Errorf("yaml: line %d: the name of a member must be text", name.Line)
+			return fmt.Errorf("yaml: line %d: a mapping key must be a scalar", name.Line)
 		case name.ShortTag() == "!!merge":
-			return fmt.Errorf("yaml: line %d: << is not read; write the members out", name.Line)
+			return fmt.Errorf("yaml: line %d: merge keys (<<) are not supported; write the members out", name.Line)
 		case seen[name.Value] != 0:
 			return fmt.Errorf("yaml: line %d: %q is given twice, first in line %d; remove one, or put --- between two documents",
 				name.Line, name.Value, seen[name.Value])
@@ -181,7 +181,7 @@ func (w *jsonWriter) writeScalar(n *yaml.Node) error {
 	case "!!str", "!!timestamp":
 		return w.writeText(n.Value)
 	default:
-		return fmt.Errorf("yaml: line %d: the tag %s is not known", n.Line, tag)
+		return fmt.Errorf("yaml: line %d: unknown tag %s", n.Line, tag)
 	}
 	return nil
 }

@@ -62,7 +62,7 @@ func parseLine(line string) (name, value string, err error) {
 	if parts == nil {
 		start, _, assigned := strings.Cut(line, "=")
 		if names := mentionsVariable.FindString(line); names != "" {
-			return "", "", fmt.Errorf("%q is not read so; write DRM_NAME=value", text.Visible(names))
+			return "", "", fmt.Errorf("%q is not a valid assignment; write DRM_NAME=value", text.Visible(names))
 		}
 		if !assigned {
 			start, _, _ = strings.Cut(start, " ")
@@ -74,12 +74,12 @@ func parseLine(line string) (name, value string, err error) {
 	upper := strings.ToUpper(name)
 	if !slices.ContainsFunc(knownPrefixes, func(prefix string) bool { return strings.HasPrefix(upper, prefix) }) {
 		if inner := nestedAssignment.FindString(parts[2]); inner != "" {
-			return "", "", fmt.Errorf("%q is not read so; write DRM_NAME=value", name+"="+strings.TrimSuffix(inner, "="))
+			return "", "", fmt.Errorf("%q is not a valid assignment; write DRM_NAME=value", name+"="+strings.TrimSuffix(inner, "="))
 		}
 		return "", "", nil
 	}
 	if name != upper {
-		return "", "", fmt.Errorf("%s is not read; write %s", name, upper)
+		return "", "", fmt.Errorf("%s must be in upper case; write %s", name, upper)
 	}
 	if value, err = unquote(strings.TrimSpace(parts[2])); err != nil {
 		return "", "", fmt.Errorf("%s %w", name, err)
@@ -93,11 +93,11 @@ func unquote(s string) (string, error) {
 	if s == "" || s[0] != '\'' && s[0] != '"' {
 		switch {
 		case secondAssignment.MatchString(s):
-			return "", errors.New("has another variable in its value; write a line for each, or put the value into quotes if it is meant so")
+			return "", errors.New("has another variable in its value; use one line per variable, or quote the value")
 		case strings.Contains(s, " #") || strings.Contains(s, "\t#"):
-			return "", errors.New("has a # in its value, which some take for a comment; put the value into quotes, or the comment into a line of its own")
+			return "", errors.New("has a # in its value, which shells treat as a comment; quote the value, or move the comment to its own line")
 		case strings.HasSuffix(s, `\`):
-			return "", errors.New(`ends in \, with which some go on in the next line; write it in one, or in single quotes if the \ is meant`)
+			return "", errors.New(`ends in \, which systemd and shells treat as a line continuation; use one line, or single quotes for a literal \`)
 		}
 		return s, checkNoExpansion(s)
 	}
@@ -105,7 +105,7 @@ func unquote(s string) (string, error) {
 	for i := 1; i < len(s); i++ {
 		switch c := s[i]; {
 		case c == quote && !trailingComment.MatchString(s[i+1:]):
-			return "", errors.New("goes on after its closing quote; write the value in one pair of quotes")
+			return "", errors.New("has text after its closing quote; write the value in one pair of quotes")
 		case c == quote && quote == '"':
 			return value.String(), checkNoExpansion(strings.ReplaceAll(s[:i], `\$`, ""))
 		case c == quote:
@@ -117,13 +117,13 @@ func unquote(s string) (string, error) {
 			value.WriteByte(c)
 		}
 	}
-	return "", errors.New("has a quote without its end in the same line")
+	return "", errors.New("has a quote that is not closed on the same line")
 }
 
 // checkNoExpansion returns an error if s contains ${…}, which shells expand, but systemd and Docker don't.
 func checkNoExpansion(s string) error {
 	if _, after, found := strings.Cut(s, "${"); found && strings.Contains(after, "}") {
-		return errors.New("has a ${…}, which nothing fills in here; write the value, or put it into single quotes if it is meant so")
+		return errors.New("has a ${…}, which is not expanded here; write the actual value, or use single quotes for a literal ${…}")
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func Difference(kind string, oldSpec, newSpec []byte) (lines []string) {
 		}
 		old, now = maskValue(path, old), maskValue(path, now)
 		if had && has && old == now {
-			lines = append(lines, fmt.Sprintf("~ %s: %s (what has changed is not shown)", path, now))
+			lines = append(lines, fmt.Sprintf("~ %s: %s (the change is masked)", path, now))
 			continue
 		}
 		if had {

@@ -123,7 +123,7 @@ func Check(kind, source string, content []byte) (spec []byte, errs []error) {
 	case len(all) == 0:
 		return nil, []error{errors.New("read spec: it is empty; give a JSON object, such as {\"url\": …}")}
 	case len(all) > 1:
-		return nil, []error{fmt.Errorf("read spec: there are %d; drm apply takes several", len(all))}
+		return nil, []error{fmt.Errorf("read spec: found %d documents; use drm apply for more than one", len(all))}
 	}
 	if key, _, _ := unwrapDocument(all[0]); key.Kind == kind {
 		return nil, []error{errors.New("read spec: this is a document with kind, id and spec; give only its spec, or use drm apply")}
@@ -191,7 +191,7 @@ func (r *Reader) Read(paths []string) []Result {
 		}
 		r.readDir(path, []os.FileInfo{info})
 		if !slices.ContainsFunc(r.results[before:], func(v Result) bool { return !v.Skipped }) {
-			r.fail(path, errors.New("no specs in this directory; they are files such as websocket/trades.json"))
+			r.fail(path, errors.New("no specs in this directory; expected files such as websocket/trades.json"))
 		}
 	}
 	return r.results
@@ -306,7 +306,7 @@ func (r *Reader) readFile(path string, standalone bool) {
 		v.Mistakes = r.checkDocument(&v, doc, len(docs) == 1, standalone)
 		v.Valid = v.Mistakes == nil
 		if v.Valid && utf16 {
-			v.Note = "it is in UTF-16; other programs read UTF-8 alone"
+			v.Note = "the file is in UTF-16; other programs may read only UTF-8"
 		}
 		r.results = append(r.results, v)
 	}
@@ -341,7 +341,7 @@ func (r *Reader) checkDocument(v *Result, doc documents.Document, only, standalo
 		v.Kind = r.guessKind(v.File)
 		return checkSpec(kinds.Names()[0], doc) // all kinds report a syntax error in the same way
 	case !only || v.File == "-" && !standalone:
-		return refuse("doesn't say which resource it is; write %s", documentFormat)
+		return refuse("doesn't name its resource; write %s", documentFormat)
 	case standalone:
 		key.Kind = r.guessKind(v.File)
 	default:
@@ -350,7 +350,7 @@ func (r *Reader) checkDocument(v *Result, doc documents.Document, only, standalo
 	v.Kind, v.ID, v.spec = key.Kind, key.ID, spec.JSON
 	if r.Offline && !v.named && !r.isKind(key.Kind) {
 		advice := map[bool]string{true: "give --kind", false: "put it directly into the directory of its kind"}[standalone]
-		return toSpecErrors(fmt.Errorf("its kind is not known: %s, one of %s; or use --custom-kinds; or write %s",
+		return toSpecErrors(fmt.Errorf("unknown kind: %s, one of %s; or use --custom-kinds; or write %s",
 			advice, strings.Join(kinds.Names(), ", "), documentFormat))
 	}
 	if v.named || !standalone {
@@ -358,7 +358,7 @@ func (r *Reader) checkDocument(v *Result, doc documents.Document, only, standalo
 			return refuse("has an invalid name: no resource can be called %s: %v", key, err)
 		}
 		if first := r.seen[key]; first != "" {
-			return toSpecErrors(fmt.Errorf("%s is in %s already", key, first))
+			return toSpecErrors(fmt.Errorf("%s is already defined in %s", key, first))
 		}
 		r.seen[key] = v.File
 	}
@@ -398,7 +398,7 @@ func unwrapDocument(doc documents.Document) (key cluster.Key, spec documents.Doc
 	case slices.Equal(slices.Sorted(slices.Values(names)), []string{"id", "kind", "spec"}):
 		err = errors.Join(json.Unmarshal(members["kind"].JSON, &key.Kind), json.Unmarshal(members["id"].JSON, &key.ID))
 		if err != nil || key.ID == "" || !spec.IsObject() {
-			return cluster.Key{}, doc, errors.New("must be an object, and kind and id must be text; put a numeric id in quotes")
+			return cluster.Key{}, doc, errors.New("must be an object, and kind and id must be strings; put a numeric id in quotes")
 		}
 		return key, spec, nil
 	case has("url") && !spec.IsObject(): // a source has the fields kind, id and spec too

@@ -26,7 +26,7 @@ func TestEveryFileIsReadOrNamed(t *testing.T) {
 	}
 	want := []string{
 		"all.yaml:6:3: pings is not", "gone: stat", "kustomization.yaml: skipped", "loop: skipped", "map/websocket/a.JSON: ok",
-		"new: the volume was being updated", "schema.json: skipped", "websocket/redis-feed.json: ok", "websockets/d.json: its kind is not known",
+		"new: the volume was being updated", "schema.json: skipped", "websocket/redis-feed.json: ok", "websockets/d.json: unknown kind",
 		"websocket/redis-feed.json: ok",
 	}
 	got := (&Reader{Offline: true}).Read([]string{".", "websocket/redis-feed.json"})

@@ -97,7 +97,7 @@ func (w *Pipe) Reach(r Reach) error {
 		err = errors.Join(err, failed)
 	}
 	if err != nil {
-		return fmt.Errorf("tell the supervisor how etcd is reached: %w", err)
+		return fmt.Errorf("send the etcd configuration to the supervisor: %w", err)
 	}
 	return nil
 }
@@ -202,7 +202,7 @@ func (w *Pipe) NewGuard(cfg lease.Config, roots []*x509.Certificate, log *slog.L
 		err = channel.Reach(reach)
 	}
 	if err != nil {
-		log.Warn("a crash will cost the others the TTL: the supervisor can't reach etcd as this program does", "err", err)
+		log.Warn("failover after a crash will wait for the TTL: the supervisor can't use this program's etcd configuration", "err", err)
 	}
 	return channel.Tell
 }
@@ -215,7 +215,7 @@ func ReachOf(c lease.Config, roots []*x509.Certificate) (Reach, error) {
 		InsecureSkipVerify: c.InsecureSkipVerify, InsecureTransport: c.InsecureTransport, User: c.User, Password: c.Password,
 	}
 	if len(c.DialOptions) > 0 {
-		return r, errors.New("it is reached with dial options, which can't be written down")
+		return r, errors.New("dial options can't be passed to another process")
 	}
 	if c.TLS == nil {
 		return r, nil
@@ -225,12 +225,12 @@ func ReachOf(c lease.Config, roots []*x509.Certificate) (Reach, error) {
 		r.Roots = append(r.Roots, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: root.Raw})...)
 	}
 	if c.TLS.GetClientCertificate != nil || len(c.TLS.Certificates) > 1 {
-		return r, errors.New("its client certificate is chosen by a function")
+		return r, errors.New("the client certificate is chosen dynamically")
 	}
 	for _, pair := range c.TLS.Certificates {
 		secret, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
 		if err != nil {
-			return r, fmt.Errorf("the key of its client certificate can't be written down: %w", err)
+			return r, fmt.Errorf("encode the client certificate's key: %w", err)
 		}
 		r.Secret = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})
 		for _, der := range pair.Certificate {

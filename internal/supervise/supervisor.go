@@ -175,7 +175,7 @@ func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
 	}
 	s.Log.Log(context.Background(), level, WorkerEnded, "worker", s.worker.PID, "code", code)
 	if left > 0 {
-		s.Log.Warn("killed what the worker left behind", "processes", left)
+		s.Log.Warn("killed the worker's remaining processes", "processes", left)
 	}
 	for n, g := range s.guard.readLatest() {
 		if len(g.Live) > 0 {
@@ -209,7 +209,7 @@ func (s *supervisor) awaitExit() syscall.WaitStatus {
 			}
 		case <-lifeline:
 			lifeline = nil
-			s.Log.Warn("the process that started this one is gone; ending")
+			s.Log.Warn("the parent process has exited; stopping")
 			// The parent, drm dev, also ran the cluster's etcd, so force an immediate stop with two requests. Use
 			// different signals, because two equal ones could coalesce.
 			forceKill = s.forwardSignal(syscall.SIGTERM, s.forwardSignal(syscall.SIGINT, forceKill))
@@ -217,7 +217,7 @@ func (s *supervisor) awaitExit() syscall.WaitStatus {
 			footprint.Shrink()
 		case <-forceKill:
 			s.worker.Signal(syscall.SIGKILL)
-			s.Log.Error("worker did not end; killed it", "worker", s.worker.PID)
+			s.Log.Error("worker did not exit in time; killed it", "worker", s.worker.PID)
 		case <-check.C:
 			check.Reset(s.checkDeadlines())
 		}
@@ -292,7 +292,7 @@ func (s *supervisor) revokeLeases(n int, g *nodeState, code int, exitedAt time.T
 			s.stores.connect(n, g.etcdConfig, s.Log)
 		}
 		if store = s.stores.get(n); store == nil {
-			s.Log.Warn("etcd can't be reached from here as the worker reached it; its leases expire with their TTL", "leases", len(ids))
+			s.Log.Warn("the supervisor has no connection to etcd; the worker's leases expire with their TTL", "leases", len(ids))
 			return
 		}
 	}
@@ -300,7 +300,7 @@ func (s *supervisor) revokeLeases(n int, g *nodeState, code int, exitedAt time.T
 		s.Log.Error("revoke leases; those left expire with their TTL", "leases", len(ids), "err", err)
 		return
 	}
-	s.Log.Info("gave leases back", "leases", len(ids), "took", time.Since(exitedAt))
+	s.Log.Info("released the worker's leases", "leases", len(ids), "took", time.Since(exitedAt))
 }
 
 // sinceLastRun returns the time since the worker's runners were last known to be running. That was at the worker's
@@ -337,7 +337,7 @@ func (s *storeSet) connect(n int, reach []byte, log *slog.Logger) {
 		}
 	}
 	if err != nil {
-		log.Warn("a crash of this program will cost the others a TTL: its supervisor can't reach etcd", "err", err)
+		log.Warn("failover after a crash will wait for the TTL: the supervisor can't connect to etcd", "err", err)
 		return
 	}
 	store := (*s)[n]

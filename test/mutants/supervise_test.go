@@ -3,17 +3,17 @@ package mutants
 // superviseMutants break the rules of internal/supervise.
 var superviseMutants = []mutant{
 	{
-		rule: "The kernel ends a command at the deadline.", broken: "a command has no kill timer",
+		rule: "The kernel kills a command at the trust deadline.", broken: "a command has no kill timer",
 		edits: []edit{{"internal/supervise/command_linux.go", "c.timer.setArmed(true)", "c.timer.setArmed(false)"}},
 		test:  "TestExecBeyondTheTTL/both_frozen", says: `(?i)overlap`, in: "test/integration",
 	},
 	{
-		rule: "The kernel ends a command at the deadline.", broken: "a command has no kill pipe",
+		rule: "The kernel kills a command at the trust deadline.", broken: "a command has no kill pipe",
 		edits: []edit{{"internal/supervise/deadman_linux.go", "unix.F_SETFL, unix.O_ASYNC", "unix.F_SETFL, 0"}},
 		test:  "TestExecBeyondTheTTL/both_frozen", says: `(?i)overlap`, in: "test/integration",
 	},
 	{
-		rule: "A claim is released when nothing of its command is left.", broken: "a command ignores orphans of unknown owner",
+		rule: "A claim is released only after all processes of its command have exited.", broken: "a command ignores orphans of unknown owner",
 		edits: []edit{{"internal/supervise/command_linux.go", "owner == nil || owner == r", "owner == r"}},
 		test:  "TestWorkOrphans", says: `anonymous has the events`, in: "test/integration",
 	},
