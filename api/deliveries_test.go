@@ -51,7 +51,7 @@ func TestDeliveries(t *testing.T) {
 		{"GET", "webhook/shop/deliveries?dead=1", "", 400, "unknown parameter"},
 		{"GET", "webhook/shop/deliveries/orders/o-2", "", 200, `"state": "in_doubt"`},
 		{"GET", "webhook/shop/deliveries/o-2", "", 200, other},
-		{"GET", "webhook/shop/deliveries/o-3", "", 404, "neither on record nor in the log"},
+		{"GET", "webhook/shop/deliveries/o-3", "", 404, "neither in the webhook's records nor in the log"},
 		{"POST", "webhook/shop/test", `{"dta": 1}`, 400, "unknown field"},
 		{"POST", "webhook/shpo/test", "", 404, "no resource webhook/shpo"},
 		{"GET", "webhook/shpo/deliveries", "", 404, "no resource webhook/shpo"},

@@ -95,7 +95,7 @@ func TestALogTellsOfFiles(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
 	defer cancel()
 	running, leave := context.WithCancel(ctx)
-	log := logWatcher{text: "a spec has this node read files", found: leave}
+	log := logWatcher{text: "a spec reads files on this node", found: leave}
 	node, err := drm.Open(ctx, drm.Options{Prefix: "/files/", Log: slog.New(log)})
 	if err != nil {
 		t.Fatal(err)

@@ -306,7 +306,7 @@ func TestHTTPThroughAProxy(t *testing.T) {
 		told = err
 		stop()
 	})
-	if err := s.Send(ctx, sampleMessages(1)); err == nil || told == nil || !strings.Contains(told.Error(), "network.proxy: it answered 407") {
+	if err := s.Send(ctx, sampleMessages(1)); err == nil || told == nil || !strings.Contains(told.Error(), "network.proxy: status 407") {
 		t.Errorf("%v, %v", err, told)
 	}
 	if r := through.requests[0]; r.Method != http.MethodConnect || r.Host != "feed.invalid:80" {

@@ -149,7 +149,7 @@ func TestBenchRefuses(t *testing.T) {
 		{"no space", "--endpoints " + full.Endpoint, exitUnreachable, "etcdctl alarm disarm"},
 		{"no permission", "--endpoints " + guarded + " --user reader:pass", exitConfig, "or set --scratch to a prefix that the user can write"},
 		{"a prefix to read only", "--scratch /drm/ --endpoints " + guarded + " --user reader:pass", exitConfig, "permission denied"},
-		{"no user", "--endpoints " + guarded, exitConfig, "etcd wants authentication"},
+		{"no user", "--endpoints " + guarded, exitConfig, "etcd requires authentication"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			env := etcdEnv(endpoint)

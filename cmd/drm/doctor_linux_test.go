@@ -78,7 +78,7 @@ func TestDoctorOfNodes(t *testing.T) {
 	if code != 1 {
 		t.Errorf("code %d; want 1", code)
 	}
-	if _, stdout, _ := callDRM(s.env, "top", "-o", "json"); !strings.Contains(stdout, `"error": "ask node c at `) {
+	if _, stdout, _ := callDRM(s.env, "top", "-o", "json"); !strings.Contains(stdout, `"error": "call node c at `) {
 		t.Errorf("of a node that doesn't answer, drm top says %s", stdout)
 	}
 	known := []string{"--token", "a-token-of-the-doctor", "--node-cacert", ca.Cert("ca")}

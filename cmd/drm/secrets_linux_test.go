@@ -46,7 +46,7 @@ func TestNoOutputShowsASecret(t *testing.T) {
 	if err := s.Put(s.ctx, "topics/orders/o-1", `{"n": 1}`); err != nil {
 		t.Fatal(err)
 	}
-	for !strings.Contains(s.Nodes()[0].Log(), "it answered 404 Not Found") {
+	for !strings.Contains(s.Nodes()[0].Log(), "answered 404 Not Found") {
 		if s.ctx.Err() != nil {
 			t.Fatalf("no webhook was called:\n%s", s.Nodes()[0].Tail())
 		}

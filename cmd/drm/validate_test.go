@@ -81,8 +81,8 @@ func TestValidate(t *testing.T) {
 		"webhook-c.json":   {`{"url": "https://a.example", "topics": ["a"], "filter": "data.n >"}`, "filter"},
 		"websocket/d.json": {`{"url": "wss://a.example", "sink": {"type": "file", "path": "../x"}}`, "sink.path"},
 		"websocket/i.json": {"{\n  \"url\": \"wss://a.example\",\n  \"ping\": {\"type\": \"none\"}}", ":3:20: ping.type is"},
-		"websocket/j.json": {`{"url": "wss://a.example?key=${KEY}", "secrets": {"k": "x"}}`, "url has a ${…} that nothing fills in"},
-		"http_poll/k.json": {`{"url": "https://a.example", "items": "$.items"}`, "this is no JSONPath; write data.items"},
+		"websocket/j.json": {`{"url": "wss://a.example?key=${KEY}", "secrets": {"k": "x"}}`, "url has an unsupported ${…} placeholder"},
+		"http_poll/k.json": {`{"url": "https://a.example", "items": "$.items"}`, "JSONPath is not supported; write data.items"},
 		"websocket/e.json": {`{"url": "wss://a.example", "weight": 0}`, "weight is out of range"},
 		"websocket/f.json": {"", "the spec is empty"},
 		"websocket/g.json": {`{"url": `, ":1:8: the spec is not JSON"},
@@ -90,9 +90,9 @@ func TestValidate(t *testing.T) {
 		"websocket/h.json": {"missing", "no such file"},
 		"websocket/l.json": {"\xff\xfe{\x00}\x00", ":1:1: url is missing"},
 		"websocket/m.json": {"{\"x\\u001b[32m\\nb.json: ok\\n\": 1, \"url\": \"wss://a.example\"}", `:1:2: x\u001b[32m\u000ab.json: ok\u000a is not a known field`},
-		"websocket/n.json": {`{"url": "wss://a.example", "headers": {"A": "Bearer ${TOKEN}"}}`, ":1:45: headers.A has a ${…}, which nothing fills in here"},
+		"websocket/n.json": {`{"url": "wss://a.example", "headers": {"A": "Bearer ${TOKEN}"}}`, ":1:45: headers.A has a ${…} placeholder, which is not expanded in this field"},
 		"webhook-o.json":   {`{"url": "https://a.example", "topics": ["a", "or ders"]}`, "topics[1] is not the name of a topic"},
-		"http_poll/p.json": {`{"url": "https://a.example/in ", "headers": {"A": "b\nc"}}`, "headers.A holds a line break"},
+		"http_poll/p.json": {`{"url": "https://a.example/in ", "headers": {"A": "b\nc"}}`, "headers.A contains a line break"},
 	} {
 		path := filepath.Join(dir, file)
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -170,9 +170,9 @@ func TestValidateTellsAll(t *testing.T) {
 			`2:3: topiks is not a known field; did you mean "topics"?`,
 			"2:36: timeout is the number 5",
 			"3:41: weight is out of range",
-			`4:45: retry.schedule[1] is wrong: read duration "2d"`,
+			`4:45: retry.schedule[1] is invalid: read duration "2d"`,
 			"5:3: sink is not a known field",
-			"5:49: ordering_key is wrong",
+			"5:49: ordering_key is invalid",
 		}},
 		{"webhook", `{
   "topics": ["orders"],
@@ -190,7 +190,7 @@ func TestValidateTellsAll(t *testing.T) {
 		{"websocket", `{"url": "wss://a.example", "secrets": {"x": {"from_evn": "X"}}, "subscribe": ["${secret:x}"]}`, []string{
 			"1:46: secrets.x.from_evn is not a known field",
 		}},
-		{"websocket", `{"url": "wss://a.example", "reconnect": {"initial": "2m", "max": "1hh"}}`, []string{"1:66: reconnect.max is wrong"}},
+		{"websocket", `{"url": "wss://a.example", "reconnect": {"initial": "2m", "max": "1hh"}}`, []string{"1:66: reconnect.max is invalid"}},
 		{"websocket", `{"url": "https://a.example", "sink": {"type": "http"}}`, []string{"1:9: url has the scheme", "1:38: sink.url is missing"}},
 		{"redis", `{"url": "http://a", "mode": "strem", "stream": {"key": "a"}}`, []string{`1:29: mode is "strem"`}},
 		{"redis", `{"url": "http://a", "channels": ["a"], "sink": {"type": "file"}}`, []string{"1:9: url has the scheme", "1:48: sink.path is missing"}},

@@ -34,7 +34,7 @@ func TestPortIsGuarded(t *testing.T) {
 		code, stdout, stderr := callDRM(append(env, s.env...), "send", "websocket/feed", "hello", "--node-cacert", ca.Cert("ca"))
 		return code, stdout + stderr
 	}
-	if code, said := send(); code == exitOK || !strings.Contains(said, "say who you are") {
+	if code, said := send(); code == exitOK || !strings.Contains(said, "authentication required") {
 		t.Errorf("without a token: %d %s", code, said)
 	}
 	if code, said := send("DRM_TOKEN=hush-hush-hush-hush"); code != exitOK || !strings.Contains(said, "sent by a") {

@@ -37,7 +37,7 @@ func exampleResources() map[string]*Resource {
 		"reported": held("imap/inbox", "par-1", StateHeld),
 		"nowhere":  unheld("websocket/us", cluster.UnheldRequires, "no node has zone=us"),
 		"waiting":  unheld("redis/new", cluster.UnheldWaiting, "about to be claimed"),
-		"paused":   unheld("redis/old", cluster.UnheldPaused, "its spec says so"),
+		"paused":   unheld("redis/old", cluster.UnheldPaused, "its spec has paused set to true"),
 	} {
 		all[name] = new(New(Config{}).Report(info, records))
 	}

@@ -31,7 +31,7 @@ import (
 type AccessOptions struct {
 	CertFile, KeyFile string // the port's certificate and key; if empty, the port uses plain HTTP
 	ClientCAFile      string // CAs of client certificates and of other nodes' server certificates
-	// RightsFile is the access file, with lines of the form NAME RIGHTS TOKEN. Without it, a client certificate grants
+	// RightsFile is the access file, with lines of the form NAME PERMISSIONS TOKEN. Without it, a client certificate grants
 	// every permission but put. If ClientCAFile is empty too, every client has those permissions.
 	RightsFile string
 	ReadOnly   bool // reject all writes, regardless of permissions
@@ -77,7 +77,7 @@ func OpenAccess(o AccessOptions) (*Access, error) {
 			return nil, fmt.Errorf("read the access file: %w", err)
 		}
 		if len(refresh(a.accessFile, a.Log)) == 0 {
-			return nil, fmt.Errorf("the access file %s has no entries; write lines of NAME RIGHTS TOKEN, such as \"shop publish …\"", o.RightsFile)
+			return nil, fmt.Errorf("the access file %s has no entries; write lines of NAME PERMISSIONS TOKEN, such as \"shop publish …\"", o.RightsFile)
 		}
 	}
 	return a, nil
@@ -373,7 +373,7 @@ func parseAccessEntry(words []string) (e accessEntry, err error) {
 		return e, errors.New("its token is an unfilled placeholder, and nothing is expanded in this file; write the token itself: openssl rand -base64 24 makes one")
 	}
 	if len(words) < 2 || len(words) > 3 {
-		return e, fmt.Errorf("it has %d words; write NAME RIGHTS TOKEN, or NAME RIGHTS for a client certificate", len(words))
+		return e, fmt.Errorf("it has %d words; write NAME PERMISSIONS TOKEN, or NAME PERMISSIONS for a client certificate", len(words))
 	}
 	e.name = words[0]
 	e.permissions, err = parsePermissions(words[1])

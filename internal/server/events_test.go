@@ -132,7 +132,7 @@ func TestABatchTellsOfEach(t *testing.T) {
 		t.Errorf("a batch with a conflict: %d %v", status, answer)
 	}
 	status, answer = d.post("orders", `[1,{"specversion":"1.0","id":"d","time":"today"},{"specversion":"1.0","id":"e"}]`, asBatch)
-	if told := fmt.Sprint(answer["events"]); status != http.StatusBadRequest || !strings.Contains(told, "no JSON object") || !strings.Contains(told, `time is "today"`) || d.readStored("orders/e") == "" {
+	if told := fmt.Sprint(answer["events"]); status != http.StatusBadRequest || !strings.Contains(told, "not a JSON object") || !strings.Contains(told, `time is "today"`) || d.readStored("orders/e") == "" {
 		t.Errorf("a batch with what is no event: %d %v", status, answer)
 	}
 }

@@ -205,7 +205,7 @@ func TestErrors(t *testing.T) {
 // A node whose loop doesn't respond reports that, and refers to other nodes.
 func TestLoopDoesNotAnswer(t *testing.T) {
 	n := newNode()
-	n.loopErr = errors.New("ask the loop: context deadline exceeded")
+	n.loopErr = errors.New("query the node's event loop: context deadline exceeded")
 	for _, path := range []string{"/v1/cluster", "/v1/resources", "/v1/resources/websocket/a"} {
 		answer, body := n.request(t, "GET", path)
 		if answer.StatusCode != 503 || !strings.Contains(body, "try another node") {

@@ -352,7 +352,7 @@ func TestHTTP2RefusesAll(t *testing.T) {
 		_ = f.WriteRSTStream(stream, http2.ErrCodeRefusedStream)
 	})
 	s := senderTo(t, url, `, "tls": {"ca_file": "`+ca+`", "server_name": "hooks.example"}`)
-	s.try(t.Context()).expect(t, notSent, "before it looked at the request")
+	s.try(t.Context()).expect(t, notSent, "before it processed the request")
 	if n := requests.Load(); n > 10 {
 		t.Errorf("%d requests", n)
 	}

@@ -279,7 +279,7 @@ func TestUnfit(t *testing.T) {
 		"too big after transform": {`, "payload": "raw", "max_payload": "1KiB", "transform": "repeat('x', 5000)"`, orderEvent(), "max_payload allows 1024"},
 		"a missing field":         {`, "transform": "data.a.b"`, orderEvent(), "evaluate transform: cannot fetch b from <nil>"},
 		"no JSON":                 {`, "transform": "1 / 0 - 1 / 0"`, orderEvent(), "evaluate transform: encode JSON: json: unsupported value"},
-		"too much":                {`, "transform": "map(1..1000000, #)"`, orderEvent(), "it takes more than 1000000 steps"},
+		"too much":                {`, "transform": "map(1..1000000, #)"`, orderEvent(), "the expression takes more than 1000000 steps"},
 		"an odd extension": {
 			`, "payload": "cloudevents-binary"`, odd(func(e *events.Event) { e.Extensions = map[string]string{"a b": "c"} }),
 			`the event's extension "a b" is not a valid header name`,

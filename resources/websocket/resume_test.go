@@ -556,7 +556,7 @@ func TestURLTemplatesAreValidated(t *testing.T) {
 		`"url": "wss://${resume.c}/"`:          "can't choose the host",
 		`"url": "wss://x.example/${resume.d}"`: "not in resume.capture",
 		`"url": "wss://x.example/${data.c}"`:   "unknown ${…} placeholder",
-		`"url": "wss://x.example/${TOKEN}"`:    "nothing fills in",
+		`"url": "wss://x.example/${TOKEN}"`:    "placeholder",
 		`"url": "wss://x.example/", "keepalive_http": {"url": "https://x.example/${url_from.key}"}`: "keepalive_http.url",
 		`"url": "wss://x.example/", "keepalive_http": {"method": "PUT"}`:                            "keepalive_http.url",
 	} {

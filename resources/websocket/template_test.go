@@ -57,13 +57,13 @@ func TestTemplates(t *testing.T) {
 // A rendering error gives the reason, but reveals neither secrets nor data from the server.
 func TestTemplateErrors(t *testing.T) {
 	for text, want := range map[string]string{
-		`7`:                    "neither text nor an object",
-		`"${data.x"`:           "has a ${ without its }",
-		`"${}"`:                "empty ${}",
+		`7`:                    "expected a string, an object",
+		`"${data.x"`:           "unclosed ${",
+		`"${}"`:                "empty placeholder ${}",
 		`"${message}"`:         "unknown name message",
 		`{"a": "${secret:b}"}`: `uses ${secret:b}, which is not in "secrets"`,
 		`{"a": "${resume.b}"}`: `uses resume.b, which is not in resume.capture; add it there, such as {"b": "data.b"}`,
-		`{"a": "x${data.b}"}`:  "nothing to fill it with",
+		`{"a": "x${data.b}"}`:  "the value is nil",
 		`"${data.a.b.c}"`:      "cannot fetch c",
 	} {
 		var x template

@@ -369,7 +369,7 @@ func (c *interfaces) retriers() map[string]func(name string) (retried bool) {
 			if code != 0 {
 				c.t.Errorf("drm retry %s: %s", name, output)
 			}
-			return strings.Contains(output, "is tried again") || strings.Contains(output, "tried now: 1")
+			return strings.Contains(output, "is being retried") || strings.Contains(output, "retried now: 1")
 		},
 		"HTTP": func(name string) bool {
 			var answer struct{ Retried bool }

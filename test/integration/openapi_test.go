@@ -218,11 +218,11 @@ func (n apiNode) checkRefusals(op apiOperation, path string) {
 		return
 	}
 	var names []string
-	want := "there are none here"
+	want := "this route takes none"
 	for _, p := range op.Parameters {
 		if p.In == "query" {
 			names = append(names, p.Name)
-			want = "known are " + strings.Join(names, ", ") + `"`
+			want = "valid parameters: " + strings.Join(names, ", ") + `"`
 		}
 	}
 	if _, body := n.send(op.method, path+"?unknown=1", "", op.Permission); !strings.Contains(string(body), want) {

@@ -98,7 +98,7 @@ func TestOfferedCommands(t *testing.T) {
 	evaluate[any](b, `location.hash = '#/resource/webhook/shop'`)
 	b.waitForText("Drop all 3")
 	offered(`explain('webhook/shop')`, "3 dead")
-	for _, step := range [][2]string{{`[data-choice*=events]`, "1 event forgotten"}, {`[data-choice*=all]`, "2 events forgotten"}} {
+	for _, step := range [][2]string{{`[data-choice*=events]`, "1 event dropped"}, {`[data-choice*=all]`, "2 events dropped"}} {
 		evaluate[any](b, fmt.Sprintf(`document.querySelector('[data-what=drop]%s').click()`, step[0]))
 		b.waitFor(`document.querySelector('dialog').open`)
 		sh.run(evaluate[string](b, `document.querySelector('dialog code').textContent`), step[1])
@@ -109,7 +109,7 @@ func TestOfferedCommands(t *testing.T) {
 	}
 	offered(`retry('webhook/shop')`, "webhook/shop is")
 	offered(`restart('webhook/shop')`, "webhook/shop is restarted")
-	offered(`tail('webhook/shop') + ' || true'`, "this node asks for a token")
+	offered(`tail('webhook/shop') + ' || true'`, "authentication required")
 	if len(untested) > 0 {
 		t.Errorf("commands that no test runs: %v", untested)
 	}

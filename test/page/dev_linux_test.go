@@ -63,8 +63,8 @@ func TestWorkerKilled(t *testing.T) {
 	evaluate[any](b, `document.querySelector('#kill [data-node=`+node+`]').click()`)
 	b.waitForText(node + " died") // if the serving node was killed, the page fails over first
 	seen := time.Since(began)
-	feed := until(`ALL (\d+) WEBSOCKETS OF ` + node + ` ARE OPEN ELSEWHERE; the slowest was away for (\d+) ms`)
+	feed := until(`ALL (\d+) WEBSOCKETS OF ` + node + ` ARE OPEN ELSEWHERE; the slowest was down for (\d+) ms`)
 	b.waitFor(`/: ` + feed[1] + ` resources? failed over/.test(document.body.innerText)`)
-	t.Logf("seen after %v: %s; the feed: the slowest was away for %s ms", seen, evaluate[string](b, "document.querySelector('.headline p').textContent"), feed[2])
+	t.Logf("seen after %v: %s; the feed: the slowest was down for %s ms", seen, evaluate[string](b, "document.querySelector('.headline p').textContent"), feed[2])
 	b.saveScreenshot("board")
 }

@@ -64,7 +64,7 @@ func TestKeyboard(t *testing.T) {
 	b.waitForText("Events j and k")
 	b.press("/")
 	b.press("trades-btc", kb.Enter)
-	b.waitForText("holds it, and keeps it")
+	b.waitForText("holds it until that node leaves")
 	b.press("l")
 	b.waitForText("12 resources, problems first")
 	b.press("j", "j", kb.Enter) // open the second row
@@ -157,7 +157,7 @@ func TestTenThousand(t *testing.T) {
 	}
 	b.do(chromedp.MouseClickXY(at[0], at[1]))
 	b.waitFor(`location.hash.startsWith('#/resource/') && location.hash.includes('feed-')`)
-	b.waitForText("holds it, and keeps it")
+	b.waitForText("holds it until that node leaves")
 }
 
 // When the serving node stops responding, the page shows a warning and fails over to another node.
