@@ -27,7 +27,7 @@ func startSupervisor() (reason string) {
 		return err.Error()
 	case pipe != nil:
 		supervisorPipe = pipe
-		supervisorPipe.Tell(cluster.Guarded{})
+		supervisorPipe.Report(cluster.Guarded{})
 		go exitWithSupervisor(gone)
 		return ""
 	case flag.Lookup("test.v") != nil:

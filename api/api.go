@@ -145,9 +145,9 @@ func NewProbes(o Options) http.Handler { return server.NewProbes(o.serverOptions
 func (o Options) serverOptions() server.Options {
 	c := o.Cluster
 	all := server.Options{
-		Cluster: server.Cluster{Stats: c.Stats, Info: c.Info, Resource: c.Resource, Resources: c.Resources, Find: c.Find},
-		Control: control.New(control.Config{Store: storeAdapter{c}, Kind: o.controlKind, StoreError: o.Trouble, Publish: o.Publish, TopicFull: o.Full}),
-		Look:    o.Look, More: deliveries.Routes(o.Webhooks), Send: o.Send, Trouble: o.Trouble, Metrics: o.Metrics,
+		Cluster:   server.Cluster{Stats: c.Stats, Info: c.Info, Resource: c.Resource, Resources: c.Resources, Find: c.Find},
+		Control:   control.New(control.Config{Store: storeAdapter{c}, Kind: o.controlKind, StoreError: o.Trouble, Publish: o.Publish, TopicFull: o.Full}),
+		ReadTopic: o.Look, ExtraRoutes: deliveries.Routes(o.Webhooks), Send: o.Send, Trouble: o.Trouble, Metrics: o.Metrics,
 		Node: o.Node, Version: o.Version, Prefix: o.Prefix, AllowedHosts: o.AllowedHosts, Access: o.Access, Log: o.Log,
 	}
 	if c.Look == nil {

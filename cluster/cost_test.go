@@ -46,7 +46,7 @@ func (w *world) claimAt(k Key, node int, rev int64) Record {
 
 // A resource held elsewhere costs at most 400 bytes, including its key and map entries.
 func TestMemoryPerResource(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	if got := bytesPerResource(t, 100_000); got > 400 {
 		t.Errorf("a resource takes %d bytes; 400 are the most", got)
 	}

@@ -39,7 +39,7 @@ var moveFaults = map[string]func(w *faultyStore) (heal func()){
 		slow, heal := context.WithCancel(context.Background())
 		w.set(func() {
 			w.grant = func(cluster.LeaseID) error {
-				_ = times.Pause(slow, 3800*time.Millisecond)
+				_ = times.Sleep(slow, 3800*time.Millisecond)
 				return nil
 			}
 		})

@@ -148,7 +148,7 @@ func (k *Locker) runLocked(ctx context.Context, req lockRequest) error {
 		if failures == 0 && !req.try && k.cfg.Retrying != nil && ctx.Err() == nil && k.closing.Err() == nil {
 			k.cfg.Retrying(req.name, err)
 		}
-		_ = times.Pause(ctx, retryDelay(min(failures, maxFailureLevel))/4) // the loop checks ctx
+		_ = times.Sleep(ctx, retryDelay(min(failures, maxFailureLevel))/4) // the loop checks ctx
 	}
 	return context.Cause(ctx)
 }
@@ -329,7 +329,7 @@ func (k *Locker) startRelease(t *lockTerm, l *lease) <-chan struct{} {
 		ctx, cancel := context.WithTimeout(k.releasing, t.timing.ttl) // by then it has expired
 		defer cancel()
 		for ctx.Err() == nil && k.revoke(ctx, t, l) != nil {
-			_ = times.Pause(ctx, retryInterval) // the loop checks ctx
+			_ = times.Sleep(ctx, retryInterval) // the loop checks ctx
 		}
 		k.endAttempt(t, l)
 	})
@@ -497,7 +497,7 @@ func (k *Locker) replaceLeases(q *lockQueue) (stop func()) {
 			case <-ctx.Done():
 			}
 			for failures := 0; ctx.Err() == nil && k.replaceInheritedLease(ctx, q) != nil; failures++ {
-				_ = times.Pause(ctx, leaseMoveDelay(failures)) // the loop checks ctx
+				_ = times.Sleep(ctx, leaseMoveDelay(failures)) // the loop checks ctx
 			}
 		}
 	})

@@ -31,7 +31,7 @@ func pollRange(memory *clustertest.Memory, client *clustertest.Client) func(cont
 				case <-ctx.Done():
 				}
 			}
-			if err := times.Pause(ctx, 200*time.Millisecond); err != nil {
+			if err := times.Sleep(ctx, 200*time.Millisecond); err != nil {
 				return err
 			}
 		}

@@ -141,7 +141,7 @@ func (q *lockQueue) putKey(ctx context.Context, tentative bool) error {
 		case errors.Is(err, ErrLeaseNotFound), errors.Is(err, ErrRefused), errors.Is(err, ErrRestored):
 			return err
 		}
-		if err := times.Pause(ctx, retryInterval); err != nil {
+		if err := times.Sleep(ctx, retryInterval); err != nil {
 			return err
 		}
 	}
@@ -237,7 +237,7 @@ func (q *lockQueue) awaitPreviousHolder(ctx context.Context) error {
 		if err == nil && silence.Leases[0] < 0 || errors.Is(err, ErrRefused) {
 			return nil
 		}
-		if err := times.Pause(ctx, pause); err != nil {
+		if err := times.Sleep(ctx, pause); err != nil {
 			return err
 		}
 	}

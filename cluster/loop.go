@@ -582,7 +582,7 @@ func (b *backoff) recordFailure() {
 // ttl is that of the term to begin.
 func (b *backoff) awaitRetry(ctx context.Context, store Store, ttl time.Duration) error {
 	for !b.until.IsZero() {
-		if err := times.Pause(ctx, min(retryInterval, time.Until(b.until))); err != nil {
+		if err := times.Sleep(ctx, min(retryInterval, time.Until(b.until))); err != nil {
 			return err
 		}
 		if b.failures > 1 { // a single outage is no sign of overload

@@ -33,7 +33,7 @@ func (r *lockRig) keepLock(p *lockProcess, lock string) {
 			_ = p.Lock(ctx, lock, func(held context.Context, _ int64) error {
 				r.enter(p, lock)
 				defer r.exit(lock)
-				return times.Pause(held, time.Hour)
+				return times.Sleep(held, time.Hour)
 			})
 		}
 	})

@@ -236,7 +236,7 @@ func (s *sim) requireGapsEnd() {
 // Each of three nodes leaves and rejoins in turn. Its resources move away and return, whether or not the next restart
 // waits for that. No resource moves more than twice, and the total downtime is small.
 func TestRollingRestart(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	for name, rest := range map[string]time.Duration{"at rest": 20 * time.Second, "at once": time.Second, "amid balance": 2100 * time.Millisecond} {
 		for seed := range uint64(3) {
 			t.Run(fmt.Sprintf("%s/%d", name, seed), func(t *testing.T) { rollingRestart(t, seed, rest) })

@@ -35,7 +35,7 @@ func TestARequestIsOnOneLease(t *testing.T) {
 }
 
 func TestThreeThousandResources(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(3000)
@@ -46,7 +46,7 @@ func TestThreeThousandResources(t *testing.T) {
 
 // A node receives claims and starts none of them. It gets no more than its intake lease's quota.
 func TestABlackHoleIsGivenNoMoreThanItsCredit(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(2500)
@@ -73,7 +73,7 @@ func TestABlackHoleIsGivenNoMoreThanItsCredit(t *testing.T) {
 // A node has started all of its claims, requests its next intake lease, and starts nothing from then on. One more claim
 // arrives during the slow grant, so the new lease is not announced.
 func TestAnIntakeLeaseIsNotNamedForWhatCameMeanwhile(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(2500)
@@ -245,7 +245,7 @@ func TestADrainWithoutATargetStrandsNothing(t *testing.T) {
 
 // A claim lands on a draining node while the others have no credit. It runs there until they do.
 func TestADrainWaitsWithoutAGap(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(2500)

@@ -70,7 +70,7 @@ func (r *rig) statuses() map[string]cluster.Status {
 // A node on which everything fails hands most resources to the others, where they work, and marks itself as ailing. It
 // restores its weight once it recovers. While it is empty, it is tested with two resources, which may not return.
 func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 60)
 		a, sick := r.startFaulty("a")
@@ -110,7 +110,7 @@ func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
 // If resources fail on all nodes, the fault is external and no node lowers its weight. Each resource is retried on its
 // holder.
 func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 60)
 		var nodes []*rigNode
@@ -178,7 +178,7 @@ func TestTroubleIsAsOldAsItIs(t *testing.T) {
 // Retry restarts a permanently failed resource within a second and leaves a healthy one alone. A spec on a lease stays
 // on it.
 func TestRetry(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 2)
 		a, f := r.startFaulty("a")
@@ -233,7 +233,7 @@ func TestRetry(t *testing.T) {
 // records a second, in one request. The claim rewrites for retries, which backoff spreads over a minute, are batched
 // too.
 func TestTenThousandThatAllFail(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		const resources = 10_000
 		r := newRig(t, 0)

@@ -48,7 +48,7 @@ func TestABusyStoreIsAskedLittle(t *testing.T) {
 
 // A store with high but constant latency gets the full number of concurrent bids.
 func TestAStoreFarAwayIsAskedForMuch(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 5000)
 		a := r.start("a", clustertest.Network{Answer: always(300 * time.Millisecond)})

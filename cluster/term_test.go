@@ -62,7 +62,7 @@ func TestIntakeIsRenewedOnce(t *testing.T) {
 
 // A leaving node's watch lags. Its hand-offs use up credit until its view shows them.
 func TestAnIntakeLeaseTakesNoMoreThanItsQuota(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 6000)
 		lag := clustertest.Network{Watch: clustertest.Span{Min: 50 * time.Millisecond, Max: 50 * time.Millisecond}}

@@ -73,7 +73,7 @@ func (l *link) sendRequest(ctx context.Context, send func(context.Context) error
 		if l.isConnected() {
 			return send(ctx)
 		}
-		if err := times.Pause(ctx, pollInterval); err != nil {
+		if err := times.Sleep(ctx, pollInterval); err != nil {
 			return fmt.Errorf("the store is unreachable: %w", err)
 		}
 	}
@@ -196,7 +196,7 @@ func (l *link) FollowRange(ctx context.Context, r lease.Range, out chan<- cluste
 				return err
 			}
 		}
-		if err := times.Pause(ctx, pollInterval); err != nil {
+		if err := times.Sleep(ctx, pollInterval); err != nil {
 			return err
 		}
 	}

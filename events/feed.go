@@ -111,7 +111,7 @@ func (f *Feed) Next(ctx context.Context, limit int) ([]Event, error) {
 				return nil, context.Cause(ctx)
 			}
 			f.log.log.Warn("events could not be read; retrying", "topics", f.names, "err", err)
-			_ = times.Pause(ctx, retryDelay)
+			_ = times.Sleep(ctx, retryDelay)
 			continue
 		}
 		f.advancePast(picked, found)

@@ -18,7 +18,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	long.Together(8)
+	long.SetParallelism(8)
 	os.Exit(m.Run())
 }
 

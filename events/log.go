@@ -99,7 +99,7 @@ func (l *Log) Run(ctx context.Context) error {
 			err := l.store.FollowRange(ctx, lease.Range{Below: Root, KeysOnly: true}, batches)
 			if ctx.Err() == nil {
 				l.log.Warn("restarting the watch on topics", "err", err)
-				_ = times.Pause(ctx, retryDelay)
+				_ = times.Sleep(ctx, retryDelay)
 			}
 		}
 	})

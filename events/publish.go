@@ -173,7 +173,7 @@ func (p *Publisher) commitDrafts(ctx context.Context, group []*draft) {
 				d.maybeWritten = true
 			}
 		}
-		_ = times.Pause(ctx, wait)
+		_ = times.Sleep(ctx, wait)
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 )
 
 func testContext(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
+	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -136,7 +136,7 @@ func TestAnEventThatWasPublishedUnheardIsNoDuplicate(t *testing.T) {
 }
 
 func TestPublishingOutlivesAFrozenStore(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	e := etcdtest.Processes(t, 1)
 	s := openStore(t, e.Endpoints(), func(c *lease.Config) { c.RequestTimeout = time.Second })

@@ -24,13 +24,13 @@ import (
 )
 
 // waitTimeout is how long a test waits for an expected event.
-var waitTimeout = long.Patience()
+var waitTimeout = long.Timeout()
 
 // secret is the token that every service accepts.
 const secret = "hush"
 
 func TestMain(m *testing.M) {
-	long.Together(long.Count(8, 2))
+	long.SetParallelism(long.Count(8, 2))
 	for _, name := range []string{
 		"DISCORD_TOKEN", "SLACK_APP_TOKEN", "HOME_ASSISTANT_TOKEN", "TWITCH_CLIENT_ID", "TWITCH_USER_TOKEN", "OKX_KEY", "OKX_PASSPHRASE", "OKX_SECRET",
 		"COINBASE_KEY_NAME", "GRAPHQL_TOKEN", "PHOENIX_TOKEN", "GITHUB_TOKEN",

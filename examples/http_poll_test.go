@@ -16,7 +16,7 @@ import (
 // All of more than 1,000 issues arrive, and later polls request only the updates. GitHub pages long lists by the
 // parameter "after" in its Link header, and "since" may exclude the very second that it names.
 func TestGitHub(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	const existing, pullRequest = 1150, 1
 	var newest atomic.Int64
 	newest.Store(existing)

@@ -34,7 +34,7 @@ func otherNode(node string) string { return map[string]string{"a": "b", "b": "a"
 // Binance pings with a payload, limits connections, and closes each after a day. The feed continues after that and
 // after a hand-off, and both are reported as gaps.
 func TestBinance(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	var dials atomic.Int32
 	pongs := make(chan string, 1000)
 	s := startService(t, func(*http.Request) int {

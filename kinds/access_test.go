@@ -24,7 +24,7 @@ import (
 
 // A program has the same access settings as drm run: API permissions, TLS, and the directories for secret files.
 func TestAccessAndSecretDirs(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
+	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 	defer cancel()
 	const token = "a-token-that-may-only-read"
 	dir, elsewhere := t.TempDir(), t.TempDir()
@@ -51,7 +51,7 @@ func TestAccessAndSecretDirs(t *testing.T) {
 	running.Go(func() { _ = node.Serve(ctx, listener) })
 
 	roots := x509.NewCertPool()
-	if err := certs.Add(roots, ca.Cert("ca")); err != nil {
+	if err := certs.AddFile(roots, ca.Cert("ca")); err != nil {
 		t.Fatal(err)
 	}
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}}
@@ -92,7 +92,7 @@ func TestAccessAndSecretDirs(t *testing.T) {
 
 // Before a resource runs, the node logs which files its spec reads.
 func TestALogTellsOfFiles(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
+	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 	defer cancel()
 	running, leave := context.WithCancel(ctx)
 	log := logWatcher{text: "a spec reads files on this node", found: leave}

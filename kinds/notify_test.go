@@ -51,7 +51,7 @@ func serveAccounts(t *testing.T, posted chan<- string) string {
 
 // Every kind publishes that its credentials are refused, and that it has recovered with new ones.
 func TestEveryKindNotifies(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	posted := make(chan string, 100)
 	addr, redis := serveAccounts(t, posted), redistest.Start(t)
@@ -80,7 +80,7 @@ func TestEveryKindNotifies(t *testing.T) {
 					t.Fatalf("got %q, want one of %q", got, want)
 				}
 				want = slices.Delete(want, i, i+1)
-			case <-time.After(long.Patience()):
+			case <-time.After(long.Timeout()):
 				t.Fatalf("missing: %q", want)
 			}
 		}

@@ -60,7 +60,7 @@ func putFeed(t *testing.T, node *drm.Node, id, url string) {
 }
 
 func TestReceiveThatPanicsOrRefuses(t *testing.T) {
-	ctx, done := context.WithTimeout(t.Context(), long.Patience())
+	ctx, done := context.WithTimeout(t.Context(), long.Timeout())
 	defer done()
 	calls := make(chan string, 1000)
 	panicked := false
@@ -91,7 +91,7 @@ func TestReceiveThatPanicsOrRefuses(t *testing.T) {
 }
 
 func TestReceiveBesideANodeWithout(t *testing.T) {
-	ctx, done := context.WithTimeout(t.Context(), long.Patience())
+	ctx, done := context.WithTimeout(t.Context(), long.Timeout())
 	defer done()
 	warned, warn := context.WithCancel(t.Context())
 	defer warn()

@@ -199,7 +199,7 @@ func (c *channel) startCheck() {
 		ctx, cancel := context.WithTimeout(c.ctx, pingTimeout)
 		defer cancel()
 		if ping(ctx, conn) == nil {
-			_ = times.Pause(c.ctx, checkInterval) // limits the pings to a member that is slow
+			_ = times.Sleep(c.ctx, checkInterval) // limits the pings to a member that is slow
 			return
 		}
 		c.failing.Store(true)
@@ -238,7 +238,7 @@ func (c *channel) findWorking(old *grpc.ClientConn) *grpc.ClientConn {
 		}
 	}
 	pings.Go(func() {
-		for !try(ctx, old) && times.Pause(ctx, defaultRedialDelay) == nil {
+		for !try(ctx, old) && times.Sleep(ctx, defaultRedialDelay) == nil {
 		}
 	})
 	for began := time.Now(); ; {

@@ -27,7 +27,7 @@ func TestCheckTellsWhenNothingAnswers(t *testing.T) {
 }
 
 func TestCheckWarnsOfAHistoryThatIsNeverCompacted(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	e := etcdtest.Start(t)
 	s := open(t, e.Endpoints())

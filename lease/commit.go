@@ -171,7 +171,7 @@ func (s *Store) sendTxn(ctx context.Context, request *pb.TxnRequest) (*pb.TxnRes
 			return nil, err
 		}
 		m = s.nextMember(m)
-		if times.Pause(ctx, memberRetryDelay(attempts, len(s.currentMembers()))) != nil {
+		if times.Sleep(ctx, memberRetryDelay(attempts, len(s.currentMembers()))) != nil {
 			return nil, contextError(ctx, err)
 		}
 	}

@@ -261,12 +261,12 @@ func (c Config) loadTLS() (*tls.Config, error) {
 	t := &tls.Config{ServerName: c.ServerName, InsecureSkipVerify: c.InsecureSkipVerify, MinVersion: tls.VersionTLS12}
 	if c.CACert != "" {
 		t.RootCAs = x509.NewCertPool()
-		if err := certs.Add(t.RootCAs, c.CACert); err != nil {
+		if err := certs.AddFile(t.RootCAs, c.CACert); err != nil {
 			return nil, fmt.Errorf("read CA certificates: %w", err)
 		}
 	}
 	if c.Cert != "" {
-		pair, err := certs.Pair(c.Cert, c.Key)
+		pair, err := certs.LoadPair(c.Cert, c.Key)
 		if err != nil {
 			return nil, fmt.Errorf("read client certificate %s: %w", c.Cert, err)
 		}

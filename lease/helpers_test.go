@@ -23,12 +23,12 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	long.Together(8)
+	long.SetParallelism(8)
 	os.Exit(m.Run())
 }
 
 // waitLimit is how long a test waits for something that should happen immediately.
-var waitLimit = long.Patience()
+var waitLimit = long.Timeout()
 
 func open(t *testing.T, endpoints []string, configure ...func(*Config)) *Store {
 	t.Helper()
@@ -212,7 +212,7 @@ func (h throttledConn) Write(b []byte) (int, error) {
 // wait sleeps for d, for an external process that offers no event to wait for.
 func wait(t *testing.T, what string, d time.Duration) {
 	t.Helper()
-	if err := times.Pause(t.Context(), d); err != nil {
+	if err := times.Sleep(t.Context(), d); err != nil {
 		t.Fatalf("waiting for %s: %v", what, err)
 	}
 }

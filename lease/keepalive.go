@@ -57,7 +57,7 @@ func (s *Store) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(clust
 			s.collectAcks(attempt, r, nil, ack) // only the newest round resends; this one just waits
 		}
 		if len(r.pending) > 0 {
-			_ = times.Pause(attempt, memberRetryDelay(0, 1)) // avoids a busy loop when every member fails immediately
+			_ = times.Sleep(attempt, memberRetryDelay(0, 1)) // avoids a busy loop when every member fails immediately
 		}
 		done()
 		if len(r.pending) == 0 {

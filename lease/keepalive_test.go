@@ -73,7 +73,7 @@ func TestRenewMatchesTheFirstAnswerToTheFirstRequest(t *testing.T) {
 }
 
 func TestRenewIsNotHeldUpByAnExpiredLease(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	for name, endpoints := range map[string]int{"one member": 1, "two": 2} {
 		t.Run(name, func(t *testing.T) {
@@ -153,7 +153,7 @@ func TestASlowAnswerCounts(t *testing.T) {
 
 // Of the rounds that wait for a silent etcd, only the newest resends. Otherwise each would add to etcd's load.
 func TestTheNewestRoundAsksForAll(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	e := etcdtest.Start(t)
 	p := newProxy(t, e.Endpoint)
@@ -251,7 +251,7 @@ func TestElectionsAreNoticed(t *testing.T) {
 // it resumes. Queries wait for it at that moment and keep coming. No response may overstate how long a lease has gone
 // without a renewal.
 func TestADeposedLeaderIsNotBelieved(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 3)
 	s := open(t, etcd.Endpoints())

@@ -173,7 +173,7 @@ func (l *lister) streamRemaining(ctx context.Context) error {
 			return err
 		}
 		m = l.s.nextMember(m)
-		_ = times.Pause(ctx, memberRetryDelay(failed, len(l.s.currentMembers()))) // the next attempt checks ctx
+		_ = times.Sleep(ctx, memberRetryDelay(failed, len(l.s.currentMembers()))) // the next attempt checks ctx
 	}
 }
 

@@ -97,7 +97,7 @@ func TestAListingGoesOnWithAnotherMember(t *testing.T) {
 	for i := range keys {
 		commit(t, direct, cluster.Op{Path: fmt.Sprintf("resources/a/%03d", i), Value: make([]byte, 50_000)})
 	}
-	long.AtBest(t, 10*time.Second, func() time.Duration { // gRPC's own ping takes 16 s to notice
+	long.RequireBestWithin(t, 10*time.Second, func() time.Duration { // gRPC's own ping takes 16 s to notice
 		deaf, other := newProxy(t, e.Endpoint), newProxy(t, e.Endpoint)
 		s := open(t, []string{deaf.Endpoint, other.Endpoint}, func(c *Config) { c.RequestTimeout = 2 * time.Second })
 		began, n := time.Now(), 0
@@ -227,7 +227,7 @@ func TestALeaseIsShared(t *testing.T) {
 
 // A restore is reported first to the Follow of the node, which holds the resources.
 func TestARangeDoesNotHideThatTheStoreWasRestored(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	e := etcdtest.Start(t)
 	s := open(t, e.Endpoints())

@@ -219,7 +219,7 @@ func TestTroubleWithUsersSaysWhatToDo(t *testing.T) {
 
 // etcd keeps simple tokens in the member's memory. They end with a restart or with their TTL, here 1 s.
 func TestAnExpiredTokenIsReplaced(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	e := startAuthEtcd(t, "--auth-token-ttl=1")
 	var logins atomic.Int32

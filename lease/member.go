@@ -430,7 +430,7 @@ func (s *Store) dropUnlistedMembers(listed []*pb.Member, working []*member) {
 		next = slices.DeleteFunc(next, func(other *member) bool { return other == m })
 		s.cfg.Log.Info("dropped an endpoint that etcd no longer lists", "endpoint", m.endpoint)
 		s.work.Go(func() {
-			_ = times.Pause(s.ctx, s.cfg.RequestTimeout) // lets requests in flight finish
+			_ = times.Sleep(s.ctx, s.cfg.RequestTimeout) // lets requests in flight finish
 			m.close()
 		})
 	}

@@ -23,7 +23,7 @@ func usesEndpoint(s *Store, endpoint string) bool {
 
 // A store configured with one member's address keeps working when that member is replaced.
 func TestMembersComeAndGo(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 2, "--strict-reconfig-check=false")
 	first, second := etcd.Members[0], etcd.Members[1]
@@ -155,7 +155,7 @@ func TestAFrozenMemberDoesNotEndALease(t *testing.T) {
 		of     int // the member to freeze, counted from the leader
 		within time.Duration
 	}{"follower": {1, 4 * time.Second}, "leader": {0, 7 * time.Second}} {
-		long.AtBest(t, c.within, func() time.Duration {
+		long.RequireBestWithin(t, c.within, func() time.Duration {
 			frozen := (etcd.Leader() + c.of) % 3
 			s.preferred.Store(s.currentMembers()[frozen])
 			took := renewWhileFrozen(t, s, ids, etcd.Members[frozen])

@@ -18,7 +18,7 @@ import (
 func TestStoreConforms(t *testing.T) {
 	t.Parallel()
 	var endpoints []string
-	if etcdtest.Other() != "" {
+	if etcdtest.ExternalBinary() != "" {
 		endpoints = etcdtest.Processes(t, 1, "--heartbeat-interval=10", "--election-timeout=100").Endpoints()
 	} else {
 		endpoints = etcdtest.Start(t).Endpoints()

@@ -103,7 +103,7 @@ func (s *Store) followKeys(ctx context.Context, era *era, keys keyRange, out cha
 			}
 		}
 		paused, done := s.reconnects.withCancelOnReconnect(ctx)
-		_ = times.Pause(paused, wait/2+rand.N(wait))
+		_ = times.Sleep(paused, wait/2+rand.N(wait))
 		done()
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -417,7 +417,7 @@ func (s *Store) runProbes(ctx context.Context, every time.Duration, probes chan<
 		case <-ctx.Done():
 			return
 		}
-		_ = times.Pause(ctx, every-time.Since(began)) // the loop checks ctx
+		_ = times.Sleep(ctx, every-time.Since(began)) // the loop checks ctx
 	}
 }
 

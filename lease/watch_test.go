@@ -16,7 +16,7 @@ import (
 
 // TestFollowTellsALargeRevisionInOneBatch delivers a revision of 2.7 MB over a network that takes seconds for it.
 func TestFollowTellsALargeRevisionInOneBatch(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	e := etcdtest.Start(t)
 	p := newProxy(t, e.Endpoint)
@@ -115,7 +115,7 @@ func TestFollowServesASlowReader(t *testing.T) {
 }
 
 func TestFollowResumesOverARestart(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	e := etcdtest.Start(t)
 	s := open(t, e.Endpoints())

@@ -23,7 +23,7 @@ func TestClusterOnEtcd(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
+	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 	defer cancel()
 	scratch := &Scratch{Client: client, Prefix: cfg.Prefix, TTL: 2 * time.Minute}
 	if err := scratch.Resources(ctx, n); err != nil {

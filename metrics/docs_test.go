@@ -82,7 +82,7 @@ func TestRules(t *testing.T) {
 	}
 	promtool(t, "check", rules)
 	t.Run("fire", func(t *testing.T) {
-		long.Only(t)
+		long.SkipUnlessLong(t)
 		promtool(t, "test", ruleTests)
 	})
 }

@@ -48,9 +48,9 @@ func Add(node *metrics.Metrics, kinds []string) *Metrics {
 
 // Aliases for the helpers of internal/metrics.
 var (
-	knownLabel    = metrics.Known
-	newCounter    = metrics.Counter
-	newCounters   = metrics.Counters
-	newHistograms = metrics.Histograms
-	durationOpts  = metrics.Durations
+	knownLabel    = metrics.KnownLabel
+	newCounter    = metrics.NewCounter
+	newCounters   = metrics.NewCounters
+	newHistograms = metrics.NewHistograms
+	durationOpts  = metrics.DurationOpts
 )

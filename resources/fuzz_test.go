@@ -30,7 +30,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		lines := strings.Split(string(clean), "\n")
 		for _, m := range wrong.All {
-			if m.Line < 1 || m.Line > len(lines) || m.Column < 1 || m.Column > len(lines[m.Line-1])+1 || text.Visible(m.Says()) != m.Says() {
+			if m.Line < 1 || m.Line > len(lines) || m.Column < 1 || m.Column > len(lines[m.Line-1])+1 || text.EscapeControls(m.Says()) != m.Says() {
 				t.Errorf("%q: line %d, column %d is no place in it, or %q can't be shown", spec, m.Line, m.Column, m.Says())
 			}
 		}

@@ -37,7 +37,7 @@ func (e *SpecError) Error() string {
 // Says returns the field and the problem without the position. It escapes control characters and masks anything that
 // looks like a secret, because a problem often quotes the input.
 func (e *SpecError) Says() string {
-	return text.Visible(mask.Text(cmp.Or(e.Field, "the spec") + " " + e.Problem))
+	return text.EscapeControls(mask.Text(cmp.Or(e.Field, "the spec") + " " + e.Problem))
 }
 
 // Overlooked reports whether earlier versions accepted the problem. See cluster.IsOverlooked.

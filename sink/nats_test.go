@@ -28,7 +28,7 @@ func TestTooLargeForNATS(t *testing.T) {
 	if _, err := js.CreateStream(t.Context(), narrow); err != nil {
 		t.Fatal(err)
 	}
-	natstest.Stream(t, js, "WIDE", "wide")
+	natstest.CreateStream(t, js, "WIDE", "wide")
 	for fields, size := range map[string]int{
 		`"subject": "narrow"`:                   1000,
 		`"subject": "wide"`:                     1<<20 - 20,
@@ -99,7 +99,7 @@ func TestNATSTrustEndsAmidABatch(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t)
 	js := srv.JetStream(t)
-	stream := natstest.Stream(t, js, "KEPT", "kept")
+	stream := natstest.CreateStream(t, js, "KEPT", "kept")
 	for _, kept := range []bool{false, true} {
 		subject := map[bool]string{false: "feed", true: "kept"}[kept]
 		heard, err := js.Conn().SubscribeSync("feed")
@@ -136,7 +136,7 @@ func TestNATSTrustEndsAmidABatch(t *testing.T) {
 // flush timeout. Because the machine may be busy, one of several tries must meet the limit.
 func TestNATSServerReadsNothing(t *testing.T) {
 	srv := natstest.Start(t)
-	natstest.Stream(t, srv.JetStream(t), "FEED", "feed")
+	natstest.CreateStream(t, srv.JetStream(t), "FEED", "feed")
 	for _, jetStream := range []bool{false, true} {
 		took := closeFlushTimeout
 		for try := 0; try < 30 && took >= closeFlushTimeout; try++ {
@@ -179,7 +179,7 @@ func measureStopDelay(t *testing.T, srv *natstest.Server, jetStream bool) time.D
 // The shared connection has one subscription for acknowledgements, however many batches are sent.
 func TestJetStreamLeavesNothingBehind(t *testing.T) {
 	srv := natstest.Start(t)
-	natstest.Stream(t, srv.JetStream(t), "FEED", "feed")
+	natstest.CreateStream(t, srv.JetStream(t), "FEED", "feed")
 	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed"}`), ignore)
 	defer s.Close()
 	for range 5 {
@@ -390,7 +390,7 @@ func TestJetStreamIsAway(t *testing.T) {
 	var once sync.Once
 	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "timeout": "2s", "retry": {"max": "200ms"}}`), func(err error) {
 		if err != nil && strings.Contains(err.Error(), "no stream stores this subject") {
-			once.Do(func() { natstest.Stream(t, js, "FEED", "feed") })
+			once.Do(func() { natstest.CreateStream(t, js, "FEED", "feed") })
 		}
 	})
 	defer s.Close()

@@ -27,11 +27,11 @@ import (
 )
 
 // patience is how long a test waits for something that should happen immediately.
-var patience = long.Patience()
+var patience = long.Timeout()
 
 // TestMain runs the tests and then expects the goroutines of this package to have ended.
 func TestMain(m *testing.M) {
-	long.Together(8)
+	long.SetParallelism(8)
 	os.Exit(leaktest.Run(m, "sink"))
 }
 
@@ -240,7 +240,7 @@ func (l *lateExpiryContext) Err() error {
 // Nothing is sent if the claim ended while the sink waited for a connection or checked whether the topic is full.
 func TestEndsWhileWaiting(t *testing.T) {
 	srv := natstest.Start(t)
-	stream := natstest.Stream(t, srv.JetStream(t), "FEED", "feed")
+	stream := natstest.CreateStream(t, srv.JetStream(t), "FEED", "feed")
 	set := newLocalSet(Options{
 		Full: func(context.Context, string) error { return nil },
 		Publish: func(_ context.Context, es []events.Event) []events.Receipt {

@@ -51,7 +51,7 @@ func (b *Book) followAsks(ctx context.Context) {
 			err := b.store.FollowRange(ctx, lease.Range{Below: askRoot}, batches)
 			if ctx.Err() == nil {
 				b.o.Log.Warn("restarting the watch of operator requests", "err", err)
-				_ = times.Pause(ctx, maxRetryDelay)
+				_ = times.Sleep(ctx, maxRetryDelay)
 			}
 		}
 	})
@@ -335,7 +335,7 @@ func (b *Book) sendOutbox(ctx context.Context) {
 			continue
 		}
 		if _, err := b.store.Commit(ctx, ops); err != nil {
-			_ = times.Pause(ctx, maxRetryDelay/4) // the node already logs that etcd is down
+			_ = times.Sleep(ctx, maxRetryDelay/4) // the node already logs that etcd is down
 			continue
 		}
 		o.mu.Lock()

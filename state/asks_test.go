@@ -83,7 +83,7 @@ func TestWhatNobodyDoesIsTakenBack(t *testing.T) {
 		key  cluster.Key
 		says string
 	}{{c.Key, "node a holds it"}, {cluster.Key{Kind: "webhook", ID: "free"}, "no node holds it"}} {
-		_, err := Request(etcdtest.Until(t, etcd.Endpoints(), "/drm/"+askRoot), s, want.key, "…")
+		_, err := Request(etcdtest.ContextUntilPut(t, etcd.Endpoints(), "/drm/"+askRoot), s, want.key, "…")
 		if !errors.Is(err, ErrUnanswered) || !strings.Contains(err.Error(), want.says) {
 			t.Errorf("%s: %v; want that it was taken back, and that %s", want.key, err, want.says)
 		}

@@ -278,7 +278,7 @@ func (b *Book) commitWithRetries(ctx context.Context, group []*pendingWrite) {
 		}
 		if failed != nil {
 			b.o.Log.Debug("writing state: the outcome is unknown; trying again", "resources", len(left), "err", failed)
-			_ = times.Pause(ctx, wait)
+			_ = times.Sleep(ctx, wait)
 		}
 	}
 	for _, w := range group {

@@ -13,12 +13,12 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	long.Together(8)
+	long.SetParallelism(8)
 	os.Exit(m.Run())
 }
 
 // waitLimit is how long a test waits for something that should happen immediately.
-var waitLimit = long.Patience()
+var waitLimit = long.Timeout()
 
 func testContext(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)

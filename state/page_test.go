@@ -111,7 +111,7 @@ func TestAWriteThatIsFencedWhenRepeated(t *testing.T) {
 
 // A write is retried while etcd is frozen. When etcd resumes, it receives all copies.
 func TestAWriteOutlivesAFrozenStore(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	e := etcdtest.Processes(t, 1)
 	s := open(t, e.Endpoints(), func(c *lease.Config) { c.RequestTimeout = 300 * time.Millisecond })

@@ -21,7 +21,7 @@ import (
 
 func newApply(p process) *cobra.Command {
 	a := &applyCommand{operator: newOperator(p), reader: specfile.Reader{Stdin: p.stdin}, plan: &control.Plan{}}
-	a.Canonical, a.Same = specfile.Canonical, specfile.Same
+	a.Canonical, a.Same = specfile.Canonical, specfile.Equivalent
 	cmd := &cobra.Command{
 		Use:   "apply -f DIR|FILE|-",
 		Short: "Create, update and prune resources from files",
@@ -156,7 +156,7 @@ func (a *applyCommand) confirmPrune(ctx context.Context) error {
 	}
 	for _, c := range a.plan.Changes {
 		if c.Action == control.Removed {
-			fmt.Fprintln(a.stderr, " ", term.Plain(c.String()))
+			fmt.Fprintln(a.stderr, " ", term.Sanitize(c.String()))
 		}
 	}
 	fmt.Fprintf(a.stderr, "Remove these %d of %d resources? [y/N] ", a.plan.Removals, a.plan.Owned)
@@ -213,10 +213,10 @@ func (r applyReport) print(w io.Writer) {
 			c.Action = "stays"
 		}
 		if c.Action != control.Unchanged || c.Note != "" {
-			fmt.Fprintln(w, term.Plain(strings.TrimSuffix(fmt.Sprintf("%s %s: %s", c.Key, c.Action, c.Note), ": ")))
+			fmt.Fprintln(w, term.Sanitize(strings.TrimSuffix(fmt.Sprintf("%s %s: %s", c.Key, c.Action, c.Note), ": ")))
 		}
 		for _, line := range c.Diff {
-			fmt.Fprintf(w, "  %s\n", term.Cut(term.Plain(line), term.MaxCell))
+			fmt.Fprintf(w, "  %s\n", term.Truncate(term.Sanitize(line), term.MaxCell))
 		}
 	}
 	var counts []string

@@ -116,7 +116,7 @@ func (b *benchCommand) suggestScratch(err error) error {
 }
 
 // printFigures prints the benchmark's result as JSON, or as tables followed by the verdict on the TTL.
-func (b *benchCommand) printFigures(r *diagnose.Figures) error {
+func (b *benchCommand) printFigures(r *diagnose.BenchResult) error {
 	if b.output == "json" {
 		return b.print(r, nil)
 	}
@@ -143,7 +143,7 @@ func (b *benchCommand) printFigures(r *diagnose.Figures) error {
 		times = append(times, []string{line.what, figure(line.P50), figure(line.P99), figure(line.Max)})
 	}
 	for _, w := range r.Warnings {
-		fmt.Fprintf(b.stderr, "drm: %s\n", term.Plain(w))
+		fmt.Fprintf(b.stderr, "drm: %s\n", term.Sanitize(w))
 	}
 	_, err := fmt.Fprintf(b.stdout, "%s\n%s\n%s\n", b.formatTable(rows), b.formatTable(times), r.TTL.Says)
 	return err

@@ -73,7 +73,7 @@ func TestBench(t *testing.T) {
 	if code != exitOK {
 		t.Fatalf("code %d: %s", code, stderr)
 	}
-	var got diagnose.Figures
+	var got diagnose.BenchResult
 	if err := json.Unmarshal([]byte(stdout), &got); err != nil {
 		t.Fatalf("%v in: %s", err, stdout)
 	}
@@ -101,7 +101,7 @@ func TestBench(t *testing.T) {
 
 // An interrupted benchmark leaves nothing in etcd.
 func TestBenchInterrupted(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	endpoint, client := startEtcdWithForeignKey(t)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -191,7 +191,7 @@ func startReadOnlyEtcd(t *testing.T) (endpoint string) {
 
 // With --auth, the benchmark starts its own etcd servers.
 func TestBenchAuth(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Setenv(beDRM, "1") // the test binary must act as "drm etcd"
 	code, stdout, stderr := callDRM(nil, "bench", "--auth", "--resources", "300", "-o", "json")
 	var got diagnose.AuthCost

@@ -42,7 +42,7 @@ func runExec(p process, s *execSettings) error {
 	}
 	if code == 128+int(syscall.SIGINT) && len(interrupts) > 0 && terminal.SharedWithParent() {
 		// after Ctrl-C, a shell continues its script or loop unless the child died of SIGINT
-		supervise.DieOf(syscall.SIGINT)
+		supervise.ExitBySignal(syscall.SIGINT)
 	}
 	switch {
 	case err != nil:
@@ -116,7 +116,7 @@ func classifyExecError(err error, cfg lease.Config) error {
 		return withExitCode(exitCannotRun, start)
 	case errors.Is(err, drm.ErrLocked):
 		return withExitCode(exitNotStarted, fmt.Errorf("not started: %w", err))
-	case errors.Is(err, command.ErrWaitOver):
+	case errors.Is(err, command.ErrWaitExpired):
 		return withExitCode(exitNotStarted, fmt.Errorf("not started: %w, and etcd has not reported a holder", err))
 	case errors.As(err, &coded):
 		return coded
@@ -129,7 +129,7 @@ const killAndSaveTimeout = 2 * time.Second
 
 // runWork is the entry point of both processes of drm work.
 func runWork(p process, s *settings) error {
-	p.signals = command.MergeTerms(p.signals)
+	p.signals = command.DedupSIGTERM(p.signals)
 	if s.guardFD == 0 {
 		return runSupervisor(p, s)
 	}
@@ -142,7 +142,7 @@ func (w *worker) openForCommands() error {
 	if err != nil {
 		return err
 	}
-	newGuard := func(*slog.Logger) func(cluster.Guarded) { return commands.Guard(w.guard.Next().Tell) }
+	newGuard := func(*slog.Logger) func(cluster.Guarded) { return commands.Guard(w.guard.NewChannel().Report) }
 	if err := w.openNode(newGuard, w.command.grace+killAndSaveTimeout); err != nil {
 		return err
 	}

@@ -112,7 +112,7 @@ func TestDevDemo(t *testing.T) {
 }
 
 func TestKilledDevLeavesNothingBehind(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	r, banner := startDev(t)
 	workers, supervisors := pidsOf(t, banner)

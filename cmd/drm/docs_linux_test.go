@@ -21,7 +21,7 @@ import (
 // The transcripts in docs/operations.md and testdata/operations.txt match the real output. go test ./cmd/drm -run
 // TestOperations -update regenerates both.
 func TestOperations(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	page, more := transcript{path: "../../docs/operations.md"}, transcript{path: "testdata/operations.txt"}
 	page.read(t)
@@ -91,7 +91,7 @@ func (f *transcript) check(t *testing.T) {
 func (s *testCluster) awaitBalanced() {
 	s.t.Helper()
 	eventually(s.t, "each has its part", func() bool {
-		held, err := s.Held(s.ctx)
+		held, err := s.CountClaims(s.ctx)
 		return err == nil && min(held["a"], held["b"], held["c"]) == 2 && max(held["a"], held["b"], held["c"]) == 3
 	})
 }
@@ -197,7 +197,7 @@ func realign(text string) string {
 			}
 			rows = append(rows, row)
 		}
-		blocks[i] = string(new(term.Grid).Lay(rows, 0)) + rest
+		blocks[i] = string(new(term.Grid).Format(rows, 0)) + rest
 		if i < len(blocks)-1 {
 			blocks[i] = strings.TrimSuffix(blocks[i], "\n")
 		}

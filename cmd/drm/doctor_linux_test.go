@@ -124,7 +124,7 @@ func TestDoctorOfKeys(t *testing.T) {
 
 // The TTL check accounts for the measured renewal latency.
 func TestDoctorOfTTL(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	client := etcdtest.Client(t, etcd.Endpoints())
@@ -185,13 +185,13 @@ type delayedWriter struct {
 }
 
 func (l delayedWriter) Write(b []byte) (int, error) {
-	_ = times.Pause(context.Background(), l.pause)
+	_ = times.Sleep(context.Background(), l.pause)
 	return l.Conn.Write(b)
 }
 
 // The quota check warns, and then turns critical, before etcd is full and rejects writes.
 func TestDoctorOfQuota(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	// etcd updates its size after each write
 	etcd := etcdtest.Start(t, fmt.Sprint("--quota-backend-bytes=", 64<<20), "--backend-batch-limit=1")
@@ -286,7 +286,7 @@ func (s *testCluster) checkCrashes() diagnose.Finding {
 func TestDoctorFindsCrashLoops(t *testing.T) {
 	t.Parallel()
 	s := newTestCluster(t)
-	crash := func(n *fleet.Node) { n.Worker.Kill(); n.Code() }
+	crash := func(n *fleet.Node) { n.Worker.Kill(); n.ExitCode() }
 	if _, err := s.startNode("a").Leave(s.ctx); err != nil { // a graceful restart is not a crash
 		t.Fatal(err)
 	}
@@ -325,7 +325,7 @@ func TestDoctorAndMetricsFindExpiringCertificates(t *testing.T) {
 		return append([]string{"--cert=" + ca.Cert(name), "--key=" + ca.Key(name)}, flags...)
 	}
 	n := s.startNode("a", as("node")...)
-	defer n.Lose() // the forwarder waits for its connections
+	defer n.KillBoth() // the forwarder waits for its connections
 	wantMetric := func(want time.Time) {
 		t.Helper()
 		figures, err := n.Metrics(s.ctx)

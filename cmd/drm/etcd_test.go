@@ -102,7 +102,7 @@ func TestNodeWaitsForEtcd(t *testing.T) {
 		if line == "waiting for etcd" {
 			logs()
 		}
-	}}, waitLimit(long.Patience()))
+	}}, waitLimit(long.Timeout()))
 	if err := n.AwaitEtcd(waiting); !errors.Is(err, context.Canceled) {
 		t.Fatalf("before etcd has started: %v", err)
 	}

@@ -149,7 +149,7 @@ func (o *operator) publishBatch(ctx context.Context, template events.Event, line
 	for _, line := range lines {
 		if line.Err != nil {
 			failed++
-			fmt.Fprintf(o.stderr, "drm: %s\n", text.Visible(line.Err.Error()))
+			fmt.Fprintf(o.stderr, "drm: %s\n", text.EscapeControls(line.Err.Error()))
 			continue
 		}
 		template.Data = line.Text
@@ -160,7 +160,7 @@ func (o *operator) publishBatch(ctx context.Context, template events.Event, line
 		case err == nil:
 		case errors.Is(err, events.ErrInvalid), errors.Is(err, events.ErrTooLarge), errors.Is(err, events.ErrConflict):
 			failed++
-			fmt.Fprintf(o.stderr, "drm: line %d: %s\n", numbers[i], text.Visible(err.Error()))
+			fmt.Fprintf(o.stderr, "drm: line %d: %s\n", numbers[i], text.EscapeControls(err.Error()))
 		default:
 			return failed, fmt.Errorf("line %d: %w", numbers[i], err)
 		}
@@ -268,5 +268,5 @@ func previewData(data []byte) string {
 	if !utf8.Valid(data) {
 		return fmt.Sprintf("%d bytes", len(data))
 	}
-	return term.Cut(string(data), 60)
+	return term.Truncate(string(data), 60)
 }

@@ -417,7 +417,7 @@ func (w *getWatcher) printChangedRows(changed []resourceRow) error {
 	for _, h := range changed {
 		rows = append(rows, h.cells())
 	}
-	_, err := w.stdout.Write(w.grid.Lay(rows, term.Width(w.stdout)))
+	_, err := w.stdout.Write(w.grid.Format(rows, term.Width(w.stdout)))
 	return err
 }
 

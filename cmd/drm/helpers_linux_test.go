@@ -53,7 +53,7 @@ func newTestCluster(t *testing.T) *testCluster {
 	s.etcd = etcdtest.Client(t, etcd.Endpoints())
 	s.Fleet, err = fleet.New(fleet.Config{
 		Program: program, Dir: t.TempDir(), Client: s.etcd, Prefix: "/drm/",
-		Flags:   []string{"--ttl=1m", fleet.Patient}, // no lease may expire because the machine is loaded
+		Flags:   []string{"--ttl=1m", fleet.WaitForEtcdFlag}, // no lease may expire because the machine is loaded
 		Prepare: func(_ string, cmd *exec.Cmd) { cmd.Env = append(cmd.Env, beDRM+"=1") },
 	})
 	if err != nil {

@@ -104,7 +104,7 @@ func runFakeWorker() {
 		fmt.Println(scanner.Text())
 	}
 	fmt.Printf("%d\n%d\n", shell.Process.Pid, os.Getpid())
-	guard.Tell(cluster.Guarded{Term: cluster.TermID(term), Named: leases, Live: []cluster.Span{{Last: leases - 1}}, Deadline: lease.Boottime().Add(trust)})
+	guard.Report(cluster.Guarded{Term: cluster.TermID(term), Named: leases, Live: []cluster.Span{{Last: leases - 1}}, Deadline: lease.Boottime().Add(trust)})
 	fmt.Println("ready")
 	for s := range signals {
 		fmt.Println("got", s)
@@ -192,7 +192,7 @@ func (r *testProcess) readPIDs(t *testing.T) []int {
 }
 
 // testTimeout is how long a test waits for an event that should be immediate.
-var testTimeout = long.Patience()
+var testTimeout = long.Timeout()
 
 func (r *testProcess) line(t *testing.T) string {
 	t.Helper()

@@ -102,7 +102,7 @@ func (o *historyCommand) callAnyNode(ctx context.Context, call func(context.Cont
 		timeoutCtx, cancel := context.WithTimeout(ctx, sendTimeout)
 		err = call(timeoutCtx, n)
 		cancel()
-		refused := (*server.Refusal)(nil)
+		refused := (*server.ResponseError)(nil)
 		if err == nil || ctx.Err() != nil || errors.As(err, &refused) && refused.Status < http.StatusInternalServerError && refused.Status != http.StatusNotFound {
 			return err
 		}
@@ -111,7 +111,7 @@ func (o *historyCommand) callAnyNode(ctx context.Context, call func(context.Cont
 }
 
 // fetchHistory returns the history that matches o.query, from the first node that responds.
-func (o *historyCommand) fetchHistory(ctx context.Context) (resp *history.Told, err error) {
+func (o *historyCommand) fetchHistory(ctx context.Context) (resp *history.Result, err error) {
 	err = o.callAnyNode(ctx, func(ctx context.Context, n cluster.Node) error {
 		resp, err = o.caller.History(ctx, n, o.query)
 		return err
@@ -285,10 +285,10 @@ func (o *historyCommand) followHistory(ctx context.Context) error {
 			last[e.ID] = e.Count
 		}
 		if o.output != "json" && len(rows) > 0 {
-			if _, err := o.stdout.Write(o.grid.Lay(rows, term.Width(o.stdout))); err != nil {
+			if _, err := o.stdout.Write(o.grid.Format(rows, term.Width(o.stdout))); err != nil {
 				return err
 			}
 		}
-		_ = times.Pause(ctx, historyPollInterval) // the next iteration checks ctx
+		_ = times.Sleep(ctx, historyPollInterval) // the next iteration checks ctx
 	}
 }

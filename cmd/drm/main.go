@@ -181,12 +181,12 @@ func (p process) runInterruptible(f func(context.Context) error) error {
 
 // formatTable formats rows for standard output. If that is a terminal, cells are truncated to fit its width.
 func (p process) formatTable(rows [][]string) []byte {
-	return new(term.Grid).Lay(rows, term.Width(p.stdout))
+	return new(term.Grid).Format(rows, term.Width(p.stdout))
 }
 
 // formatWrappedTable is like formatTable, but wraps the last column instead of truncating it.
 func (p process) formatWrappedTable(rows [][]string) []byte {
-	return (&term.Grid{Prose: true}).Lay(rows, term.Width(p.stdout))
+	return (&term.Grid{Prose: true}).Format(rows, term.Width(p.stdout))
 }
 
 func newVersion(p process) *cobra.Command {
@@ -196,7 +196,7 @@ func newVersion(p process) *cobra.Command {
 		Short: "Print version information",
 		Args:  cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			b := build.This()
+			b := build.Current()
 			if output == "json" {
 				return withExitCode(exitError, json.NewEncoder(p.stdout).Encode(b))
 			}

@@ -18,7 +18,7 @@ const beDRM = "TEST_BE_DRM"
 func TestMain(m *testing.M) {
 	switch {
 	case os.Getenv(beDRM) == "":
-		long.Together(8)
+		long.SetParallelism(8)
 		os.Exit(m.Run())
 	case os.Getenv(fakeWorkerEnv) != "" && os.Args[1] == "worker":
 		runFakeWorker()

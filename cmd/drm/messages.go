@@ -105,7 +105,7 @@ func (o *tailCommand) printTailEvents(events []server.TailEvent) error {
 			o.warn(e.Detail)
 			continue
 		}
-		if _, err := fmt.Fprintln(o.stdout, text.Visible(o.formatMessage(e))); err != nil {
+		if _, err := fmt.Fprintln(o.stdout, text.EscapeControls(o.formatMessage(e))); err != nil {
 			return err
 		}
 		if shown := len(e.Text) + len(e.Binary); shown < e.Size {
@@ -208,6 +208,6 @@ func (o *nodeClient) send(ctx context.Context, key cluster.Key, message []byte, 
 	if resp.StatusCode != http.StatusOK {
 		return errors.New(result.Error)
 	}
-	_, err = fmt.Fprintf(o.stdout, "%s: sent by %s under epoch %s\n", key, term.Plain(result.Node), term.Plain(result.Epoch))
+	_, err = fmt.Fprintf(o.stdout, "%s: sent by %s under epoch %s\n", key, term.Sanitize(result.Node), term.Sanitize(result.Epoch))
 	return err
 }

@@ -304,14 +304,14 @@ func (d *drainCommand) awaitCompletion(ctx context.Context, started *control.Dra
 	screen, lastProgress := term.NewScreen(d.stderr), ""
 	screen.Footer = func() []string { return []string{lastProgress} }
 	progress, err := d.control.AwaitDrain(ctx, started, func(p *control.DrainProgress) {
-		text := term.Plain(p.String())
+		text := term.Sanitize(p.String())
 		if text != lastProgress && !screen.IsTerminal() {
 			screen.Print("%s", text)
 		}
 		lastProgress = text
 		screen.Refresh()
 	})
-	screen.Leave()
+	screen.DetachFooter()
 	switch {
 	case err == nil:
 		return d.printResult(progress)
@@ -331,7 +331,7 @@ func summarizeByReason(bound []cluster.PendingInfo) string {
 	}
 	var lines strings.Builder
 	for _, reason := range slices.Sorted(maps.Keys(count)) {
-		fmt.Fprintf(&lines, "\n  %d %s, such as %s: %s", count[reason], reason, example[reason].Key, term.Plain(example[reason].Detail))
+		fmt.Fprintf(&lines, "\n  %d %s, such as %s: %s", count[reason], reason, example[reason].Key, term.Sanitize(example[reason].Detail))
 	}
 	return lines.String()
 }

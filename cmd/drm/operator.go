@@ -108,7 +108,7 @@ func (o *operator) webhooks() *webhook.Operator { return webhook.NewOperator(o.c
 // warn prints each warning as one line on standard error.
 func (p process) warn(warnings ...string) {
 	for _, w := range warnings {
-		fmt.Fprintf(p.stderr, "drm: %s\n", term.Plain(w))
+		fmt.Fprintf(p.stderr, "drm: %s\n", term.Sanitize(w))
 	}
 }
 
@@ -130,7 +130,7 @@ func printJSON(w io.Writer, data any) error {
 	if err := encoder.Encode(data); err != nil {
 		return err
 	}
-	_, err := io.WriteString(w, text.Visible(encoded.String(), '\n'))
+	_, err := io.WriteString(w, text.EscapeControls(encoded.String(), '\n'))
 	return err
 }
 

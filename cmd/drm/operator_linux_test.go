@@ -22,7 +22,7 @@ import (
 
 // When drm drain returns, all connections come from other nodes, and the drained node is still running.
 func TestDrainIsHonest(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	s := newTestCluster(t)
 	s.start("a", "b", "c")
@@ -133,7 +133,7 @@ func TestTop(t *testing.T) {
 	}
 	for _, n := range s.Nodes() { // a failing resource moves to another node, so the holders may differ
 		eventually(t, "node "+n.ID+" knows of errors", func() bool {
-			var told rates.Told
+			var told rates.Report
 			return n.Get(s.ctx, "/v1/rates?resource=websocket/sick", &told) == nil && told.Total.Errors > 0 && told.Node != ""
 		})
 	}

@@ -160,7 +160,7 @@ const errorHeaderPrefix = "# "
 // parsing, so line numbers in errors don't count them.
 func formatErrorHeader(reasons []error) (all []byte) {
 	for _, reason := range reasons {
-		all = append(all, errorHeaderPrefix+term.Plain(reason.Error())+"\n"...)
+		all = append(all, errorHeaderPrefix+term.Sanitize(reason.Error())+"\n"...)
 	}
 	return all
 }
@@ -272,7 +272,7 @@ func newRestart(p process) *cobra.Command {
 			if err != nil {
 				return o.suggestIfMissing(ctx, key, err)
 			}
-			_, err = fmt.Fprintf(o.stdout, "%s is restarted on %s under epoch %d\n", key, term.Plain(next.Node), next.Epoch)
+			_, err = fmt.Fprintf(o.stdout, "%s is restarted on %s under epoch %d\n", key, term.Sanitize(next.Node), next.Epoch)
 			return err
 		}),
 	}
@@ -357,6 +357,6 @@ func (o *operator) printRetry(r control.Retry) error {
 	default:
 		msg = "is done; to run it again, change its spec, or remove and recreate it"
 	}
-	_, err := fmt.Fprintln(o.stdout, r.Key, term.Plain(msg))
+	_, err := fmt.Fprintln(o.stdout, r.Key, term.Sanitize(msg))
 	return err
 }

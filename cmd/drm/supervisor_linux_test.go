@@ -156,7 +156,7 @@ func TestSignalsGoToTheWorker(t *testing.T) {
 }
 
 func TestSecondSignalEndsAStubbornWorker(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	deletions := grantTerm(t, etcd)

@@ -54,7 +54,7 @@ func newTop(p process) *cobra.Command {
 
 // nodeRates holds the rates that a node reported, or the error of the request.
 type nodeRates struct {
-	*rates.Told
+	*rates.Report
 	Node  string `json:"node"`
 	Error string `json:"error,omitempty"`
 }
@@ -94,10 +94,10 @@ func (o *topCommand) fetchRates(ctx context.Context) ([]nodeRates, error) {
 	server.CallEach(ctx, nodes, func(ctx context.Context, i int, n cluster.Node) {
 		resp, err := caller.Rates(ctx, n, cluster.Key{}, "")
 		if err != nil {
-			loads[i] = nodeRates{Node: n.ID, Error: term.Plain(err.Error())}
+			loads[i] = nodeRates{Node: n.ID, Error: term.Sanitize(err.Error())}
 			return
 		}
-		loads[i] = nodeRates{Node: n.ID, Told: resp}
+		loads[i] = nodeRates{Node: n.ID, Report: resp}
 	})
 	return loads, nil
 }
@@ -136,7 +136,7 @@ func (o *topCommand) rows(loads []nodeRates, maxRows int) [2][][]string {
 	var all []rates.Rate
 	holder := map[string]string{}
 	for _, l := range loads {
-		if l.Told == nil {
+		if l.Report == nil {
 			nodes = append(nodes, []string{l.Node, "", "", "", "", "", l.Error})
 			continue
 		}
@@ -150,7 +150,7 @@ func (o *topCommand) rows(loads []nodeRates, maxRows int) [2][][]string {
 	if len(loads) > 1 {
 		nodes = append(nodes, append(append([]string{"all"}, rateCells(total)...), formatLastMessage(total.LastMessage), ""))
 	}
-	slices.SortFunc(all, rates.Busier)
+	slices.SortFunc(all, rates.CompareActivity)
 	for _, r := range all[:min(len(all), maxRows)] {
 		resources = append(resources, append(append([]string{r.Resource}, rateCells(r)...), holder[r.Resource], formatLastMessage(r.LastMessage)))
 	}

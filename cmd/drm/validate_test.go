@@ -210,7 +210,7 @@ func TestValidateTellsAll(t *testing.T) {
 
 // No spec, however malformed or incomplete, makes validation panic.
 func TestChecksBearAnything(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	for _, kind := range kinds.Names() {
 		var spec any

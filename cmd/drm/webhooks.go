@@ -185,7 +185,7 @@ func attemptRows(all []webhook.Attempt) [][]string {
 	rows := [][]string{{"ATTEMPT AT", "NUMBER", "BEGAN", "TOOK", "STATUS", "ERROR", "ANSWER"}}
 	for _, a := range all {
 		rows = append(rows, []string{
-			a.Name(), strconv.Itoa(a.Attempt), formatAgo(a.Time), a.Took, formatStatus(a.Status), a.Error, term.Cut(a.Response, 60),
+			a.Name(), strconv.Itoa(a.Attempt), formatAgo(a.Time), a.Took, formatStatus(a.Status), a.Error, term.Truncate(a.Response, 60),
 		})
 	}
 	return rows
@@ -308,7 +308,7 @@ func parseLogBound(flag, text string) (t time.Time, at *events.Position, err err
 	if text == "" {
 		return t, nil, nil
 	}
-	if t, ok := times.Read(text); ok {
+	if t, ok := times.Parse(text); ok {
 		return t, nil, nil
 	}
 	position, err := events.ParsePosition(text)
@@ -359,7 +359,7 @@ func (d *actionCommand) warnIfDisabled(key cluster.Key, p *webhook.Plan) error {
 	if p.Disabled == nil || d.action != webhook.Replay || d.output == "json" {
 		return nil
 	}
-	_, err := fmt.Fprintf(d.stdout, "nothing will be sent while %s is disabled (%s); enable it with: drm retry %[1]s\n", key, term.Plain(p.Disabled.Reason))
+	_, err := fmt.Fprintf(d.stdout, "nothing will be sent while %s is disabled (%s); enable it with: drm retry %[1]s\n", key, term.Sanitize(p.Disabled.Reason))
 	return err
 }
 
@@ -473,7 +473,7 @@ func (o *operator) sendTestEvent(ctx context.Context, key cluster.Key, event web
 		_, err = o.stdout.Write(o.formatWrappedTable(rows))
 	}
 	if err == nil && !result.Delivered {
-		err = errors.New("not delivered: " + term.Plain(result.Error))
+		err = errors.New("not delivered: " + term.Sanitize(result.Error))
 	}
 	return err
 }

@@ -78,7 +78,7 @@ func runWorker(p process, s *settings, open func(*worker) error) (err error) {
 	if err != nil {
 		return withExitCode(exitError, err)
 	}
-	guard.Tell(cluster.Guarded{}) // signal handlers are installed, so the supervisor may start forwarding
+	guard.Report(cluster.Guarded{}) // signal handlers are installed, so the supervisor may start forwarding
 	leaving, drain := context.WithCancel(context.Background())
 	defer drain()
 	w := &worker{nodeProcess: n, gc: footprint.NewGCTuner(), guard: guard, leaving: leaving, onOrphaned: func() {}}
@@ -99,7 +99,7 @@ func runWorker(p process, s *settings, open func(*worker) error) (err error) {
 
 // openForKinds opens the node of drm run, with the built-in kinds.
 func (w *worker) openForKinds(stdout io.Writer) error {
-	if err := w.openNode(func(*slog.Logger) func(cluster.Guarded) { return w.guard.Next().Tell }, 0); err != nil {
+	if err := w.openNode(func(*slog.Logger) func(cluster.Guarded) { return w.guard.NewChannel().Report }, 0); err != nil {
 		return err
 	}
 	resources.KeepFiles(w.envFile)

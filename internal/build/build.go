@@ -17,8 +17,8 @@ type Build struct {
 	Platform string `json:"platform"`
 }
 
-// This returns the build information of the running program.
-func This() Build {
+// Current returns the build information of the running program.
+func Current() Build {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		info = &debug.BuildInfo{}

@@ -86,8 +86,8 @@ func PrivateKey(data []byte) ([]byte, error) {
 	return nil, errors.New("the key file holds no PEM private key")
 }
 
-// Pair reads a certificate chain and its key.
-func Pair(certFile, keyFile string) (tls.Certificate, error) {
+// LoadPair reads a certificate chain and its key.
+func LoadPair(certFile, keyFile string) (tls.Certificate, error) {
 	cert, err := os.ReadFile(certFile)
 	if err != nil {
 		return tls.Certificate{}, err
@@ -99,7 +99,7 @@ func Pair(certFile, keyFile string) (tls.Certificate, error) {
 	return ParsePair(cert, key)
 }
 
-// ParsePair is Pair for the contents of the files.
+// ParsePair is LoadPair for the contents of the files.
 func ParsePair(cert, key []byte) (tls.Certificate, error) {
 	blocks, err := decode(cert)
 	if err != nil {
@@ -115,8 +115,8 @@ func ParsePair(cert, key []byte) (tls.Certificate, error) {
 	return tls.X509KeyPair(chain.Bytes(), key)
 }
 
-// Add reads CA certificates into a pool.
-func Add(to *x509.CertPool, file string) error {
+// AddFile reads CA certificates into a pool.
+func AddFile(to *x509.CertPool, file string) error {
 	data, err := os.ReadFile(file)
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func Add(to *x509.CertPool, file string) error {
 	return AddPEM(to, file, data)
 }
 
-// AddPEM is Add for data that has been read from file.
+// AddPEM is AddFile for data that has been read from file.
 func AddPEM(to *x509.CertPool, file string, data []byte) error {
 	all, err := parseCertificates(file, data)
 	for _, cert := range all {

@@ -42,12 +42,12 @@ func TestAsSaved(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got, err := Pair(dir+"/cert", dir+"/key"); err != nil || !got.Leaf.Equal(server.Certificate()) {
+		if got, err := LoadPair(dir+"/cert", dir+"/key"); err != nil || !got.Leaf.Equal(server.Certificate()) {
 			t.Errorf("%s: %v", how, err)
 		}
 		pool, want := x509.NewCertPool(), x509.NewCertPool()
 		want.AddCert(server.Certificate())
-		if err := Add(pool, dir+"/cert"); err != nil || !pool.Equal(want) {
+		if err := AddFile(pool, dir+"/cert"); err != nil || !pool.Equal(want) {
 			t.Errorf("%s: %v", how, err)
 		}
 	}

@@ -14,7 +14,7 @@ func TestReloaderKeepsTheLastGoodValue(t *testing.T) {
 	ca.Leaf("old")
 	ca.Leaf("new")
 	cert, key := ca.Cert("old"), ca.Key("old")
-	r, err := NewReloader(func() (tls.Certificate, error) { return Pair(cert, key) }, cert, key)
+	r, err := NewReloader(func() (tls.Certificate, error) { return LoadPair(cert, key) }, cert, key)
 	if err != nil {
 		t.Fatal(err)
 	}

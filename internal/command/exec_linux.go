@@ -20,8 +20,8 @@ import (
 	"github.com/drm-cluster/drm/internal/supervise"
 )
 
-// ErrWaitOver means that Exec.Wait has expired and the command was not started.
-var ErrWaitOver = errors.New("--wait has expired")
+// ErrWaitExpired means that Exec.Wait has expired and the command was not started.
+var ErrWaitExpired = errors.New("--wait has expired")
 
 // SignalError means that a signal interrupted the wait, and the command was not started.
 type SignalError syscall.Signal
@@ -73,7 +73,7 @@ func (e *Exec) CatchSignals(signals chan os.Signal, supervisorGone <-chan struct
 	e.waiting, e.cancelWait = context.WithCancelCause(context.Background())
 	e.stopping, e.stop = context.WithCancel(context.Background())
 	go func() {
-		for signals := MergeTerms(e.signals); ; {
+		for signals := DedupSIGTERM(e.signals); ; {
 			select {
 			case s := <-signals:
 				e.handleSignal(s.(syscall.Signal))
@@ -114,7 +114,7 @@ func (e *Exec) handleSignal(s syscall.Signal) {
 }
 
 // Run runs the command under a lock of node n. The error matches drm.ErrFenced if the lock was lost. Otherwise it may
-// be an ExitError, *StartError, SignalError, drm.ErrLocked, ErrWaitOver, or an etcd error.
+// be an ExitError, *StartError, SignalError, drm.ErrLocked, ErrWaitExpired, or an etcd error.
 func (e *Exec) Run(n *node.Node) error {
 	e.node = n
 	if e.Schedule != nil {
@@ -145,7 +145,7 @@ func (e *Exec) runLocked(wait time.Duration) (err error) {
 		return called || e.waiting.Err() != nil || errors.Is(err, drm.ErrLocked) || errors.Is(err, cluster.ErrRefused)
 	}
 	if wait > 0 {
-		ctx, cancel := context.WithTimeoutCause(e.waiting, wait, ErrWaitOver)
+		ctx, cancel := context.WithTimeoutCause(e.waiting, wait, ErrWaitExpired)
 		defer cancel()
 		// If the wait was too short for etcd to respond, fall through to TryLock, as if there were no wait.
 		if err = locks.Lock(ctx, e.Name, run); decided() || wait >= time.Second {

@@ -53,7 +53,7 @@ func (p *pacer) admit(ctx context.Context, isOwn func(pid int) bool, start func(
 			p.lastStartAt = time.Now()
 			return start()
 		}
-		_ = times.Pause(ctx, loadPollInterval) // the loop condition checks ctx
+		_ = times.Sleep(ctx, loadPollInterval) // the loop condition checks ctx
 	}
 	return ctx.Err()
 }

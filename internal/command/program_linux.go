@@ -114,10 +114,10 @@ func (e ExitError) Error() string {
 // mergeWindow is the period within which several SIGTERMs count as one.
 const mergeWindow = 250 * time.Millisecond
 
-// MergeTerms relays signals until in is closed, and drops each SIGTERM within mergeWindow of the last one. pkill,
+// DedupSIGTERM relays signals until in is closed, and drops each SIGTERM within mergeWindow of the last one. pkill,
 // timeout and systemd signal several of drm's processes, so one request may arrive twice. The duplicate must not cut
 // the grace period short.
-func MergeTerms(in <-chan os.Signal) chan os.Signal {
+func DedupSIGTERM(in <-chan os.Signal) chan os.Signal {
 	out := make(chan os.Signal, cap(in))
 	go func() {
 		defer close(out)

@@ -12,7 +12,7 @@ func TestMergeTerms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		in := make(chan os.Signal, 16)
 		defer close(in)
-		out := MergeTerms(in)
+		out := DedupSIGTERM(in)
 		for range 2 {
 			for _, s := range []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGTERM, syscall.SIGINT} {
 				in <- s

@@ -115,7 +115,7 @@ func saveCursors(held context.Context, r *drm.Resource, from io.Reader, onSave f
 	for value := range newest {
 		pause := max(minSaveInterval, time.Duration(len(value))*time.Second/saveBytesPerSecond)
 		w.save(held, value)
-		for times.Pause(reading, pause) == nil && w.err != nil && len(newest) == 0 {
+		for times.Sleep(reading, pause) == nil && w.err != nil && len(newest) == 0 {
 			w.save(held, value)
 		}
 	}
@@ -186,7 +186,7 @@ func (r pacedReader) Read(b []byte) (int, error) {
 	if n > 0 {
 		rate := time.Duration(readBytesPerSecond / pausedReaders.Add(1))
 		defer pausedReaders.Add(-1)
-		_ = times.Pause(r.ctx, max(minReadInterval, time.Duration(n)*time.Second/rate))
+		_ = times.Sleep(r.ctx, max(minReadInterval, time.Duration(n)*time.Second/rate))
 	}
 	return n, err
 }
@@ -264,5 +264,5 @@ func (r *stderrRelay) awaitLastLine(ctx context.Context, savePath string) string
 	}
 	line = colourCode.ReplaceAllString(strings.ToValidUTF8(line, ""), "")
 	line = strings.ReplaceAll(line, savePath, "$DRM_SAVE")
-	return term.Cut(strings.TrimSpace(mask.Text(anyURL.ReplaceAllStringFunc(line, mask.URL))), shownLineLength)
+	return term.Truncate(strings.TrimSpace(mask.Text(anyURL.ReplaceAllStringFunc(line, mask.URL))), shownLineLength)
 }

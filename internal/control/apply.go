@@ -104,7 +104,7 @@ func (c *Client) Apply(ctx context.Context, p *Plan) error {
 			case !change.Done && change.Action != "": // nodes delete leftover markers too
 				errs[i] = fmt.Errorf("apply stopped at %s: %w", change.Key, errRaced)
 			case change.Action == Removed:
-				forgetting.Go(func() { errs[i] = c.Forget(ctx, change.Key, change.rev) })
+				forgetting.Go(func() { errs[i] = c.DeleteSavedValues(ctx, change.Key, change.rev) })
 			}
 		}
 		forgetting.Wait()

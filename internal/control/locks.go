@@ -107,7 +107,7 @@ func MarkOnce(ctx context.Context, store cluster.Store, name, node string, perio
 		switch {
 		case errors.Is(err, cluster.ErrRefused), errors.Is(err, cluster.ErrLeaseNotFound):
 		case err != nil: // the outcome is unknown; a retry recognises its own marker by the lease
-			err = times.Pause(ctx, 250*time.Millisecond)
+			err = times.Sleep(ctx, 250*time.Millisecond)
 		case answer.Results[0].Done || answer.Results[0].Read[0].Lease == op.Lease:
 			return true, nil
 		default:

@@ -61,7 +61,7 @@ func (c *Client) Follow(ctx context.Context, kind string, callback func(*Mirror)
 		if err := m.followStore(ctx, callback); !errors.Is(err, cluster.ErrRestored) {
 			return err
 		}
-		if err := times.Pause(ctx, feedTick); err != nil {
+		if err := times.Sleep(ctx, feedTick); err != nil {
 			return err
 		}
 	}
@@ -355,7 +355,7 @@ func (c *Client) RunCache(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 		k.update(func() { k.entries = nil }) // Get now reads the store, and returns any error itself
-		if times.Pause(ctx, StaleAfter) != nil {
+		if times.Sleep(ctx, StaleAfter) != nil {
 			return nil
 		}
 	}

@@ -88,7 +88,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 		if more {
 			r.signal()
 		}
-		_ = times.Pause(ctx, reportInterval) // the loop checks ctx
+		_ = times.Sleep(ctx, reportInterval) // the loop checks ctx
 	}
 	return nil
 }

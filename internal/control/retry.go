@@ -164,7 +164,7 @@ func (c *Client) requestRestart(ctx context.Context, key cluster.Key, epoch int6
 			}
 			sent = time.Now()
 		}
-		if err := times.Pause(ctx, restartPoll); err != nil {
+		if err := times.Sleep(ctx, restartPoll); err != nil {
 			return Restart{}, err
 		}
 		r, _, err := c.Detail(ctx, key, nil, 0)

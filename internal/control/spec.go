@@ -115,20 +115,20 @@ func (c *Client) Remove(ctx context.Context, key cluster.Key) error {
 	case err != nil:
 		return fmt.Errorf("remove: read %s: %w", key, err)
 	case found[0].Deleted: // deleting a missing key makes no event, which Get would wait for
-		return cmp.Or(c.Forget(ctx, key, found[0].Rev), notFound(key))
+		return cmp.Or(c.DeleteSavedValues(ctx, key, found[0].Rev), notFound(key))
 	}
 	answer, err := c.cfg.Store.Commit(ctx, []cluster.Op{{Path: cluster.ResourcePath(key), Delete: true}})
 	if err != nil {
 		return fmt.Errorf("remove %s: %w", key, err)
 	}
-	return c.Forget(ctx, key, answer.Rev)
+	return c.DeleteSavedValues(ctx, key, answer.Rev)
 }
 
-// Forget deletes the values that were saved for a removed resource up to revision rev.
+// DeleteSavedValues deletes the values that were saved for a removed resource up to revision rev.
 //
 // This only frees space, so a user without permission gets no error: Load ignores what remains (see CreatedAfter). The state
 // of built-in kinds is not touched; the resource trim/topics deletes it after its grace period.
-func (c *Client) Forget(ctx context.Context, key cluster.Key, rev int64) error {
+func (c *Client) DeleteSavedValues(ctx context.Context, key cluster.Key, rev int64) error {
 	return c.deleteSaved(ctx, cluster.StatePath(key, SavedDir), map[cluster.Key]int64{key: rev})
 }
 
@@ -235,7 +235,7 @@ func (c *Client) RemoveIf(ctx context.Context, key cluster.Key, precondition Pre
 	if err != nil {
 		return err
 	}
-	return c.Forget(ctx, key, rev)
+	return c.DeleteSavedValues(ctx, key, rev)
 }
 
 // updateSpec commits the write that decide returns for the stored spec, if any, and returns the resulting revision. It

@@ -143,7 +143,7 @@ func (c *Client) commitChanges(ctx context.Context, changes []Change) (conflict 
 	return slices.ContainsFunc(changes, func(ch Change) bool { return !ch.Done }), nil
 }
 
-// forgetRemoved is Forget for many resources of a kind, with one listing.
+// forgetRemoved is DeleteSavedValues for many resources of a kind, with one listing.
 func (c *Client) forgetRemoved(ctx context.Context, kind string, removals []Change) error {
 	removedAt := map[cluster.Key]int64{}
 	for _, change := range removals {

@@ -75,7 +75,7 @@ func (b *board) show() {
 // hide stops updating the footer and printing moves. It is called at shutdown, when all resources are released.
 func (b *board) hide() {
 	b.visible, b.stopping = false, true
-	b.screen.Leave()
+	b.screen.DetachFooter()
 }
 
 // trackSockets records that a resource connects to the feed.

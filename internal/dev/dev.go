@@ -325,10 +325,10 @@ func (d *devCluster) handleLine(l nodeLine) {
 		d.printBanner(false)
 	case supervise.WorkerEnded:
 		if d.stoppingAt.IsZero() {
-			d.screen.Print("%s  %s: %s", timestamp(), l.node.name, supervise.HowEnded(l.intField("code")))
+			d.screen.Print("%s  %s: %s", timestamp(), l.node.name, supervise.DescribeExit(l.intField("code")))
 		}
 		return
-	case server.KillAsked:
+	case server.KillRequested:
 		for _, n := range d.nodes {
 			if n.name == l.field("of") && n.worker != 0 && !n.exited {
 				d.screen.Print("%s  killing %s's worker, as requested on the web page", timestamp(), n.name)
@@ -470,7 +470,7 @@ type devNode struct {
 type launcher struct {
 	program        string
 	flags          []string // passed to every node
-	reaper         *supervise.Family
+	reaper         *supervise.Reaper
 	lifeline       *os.File // read end, inherited by the nodes
 	lifelineWriter *os.File // write end; the nodes exit when it closes
 	lines          chan nodeLine
@@ -497,7 +497,7 @@ func newLauncher(program string, flags []string) (*launcher, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open lifeline: %w", err)
 	}
-	family, err := supervise.NewFamily()
+	family, err := supervise.NewReaper()
 	if err != nil {
 		return nil, err
 	}
@@ -510,7 +510,7 @@ func newLauncher(program string, flags []string) (*launcher, error) {
 // close kills all remaining processes and waits for all goroutines.
 func (l *launcher) close() {
 	close(l.stop)
-	l.reaper.End()
+	l.reaper.KillAll()
 	l.group.Wait()
 	_ = l.lifelineWriter.Close()
 	_ = l.lifeline.Close()

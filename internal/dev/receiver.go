@@ -44,12 +44,12 @@ func Receive(ctx context.Context, o ReceiveOptions, out io.Writer) error {
 	for {
 		select {
 		case post := <-r.posts:
-			fmt.Fprintln(out, term.Plain(post.String()))
+			fmt.Fprintln(out, term.Sanitize(post.String()))
 			quiet.Reset(time.Second)
 		case <-quiet.C:
-			fmt.Fprintln(out, term.Plain(r.summary()))
+			fmt.Fprintln(out, term.Sanitize(r.summary()))
 		case <-ctx.Done():
-			fmt.Fprintln(out, term.Plain(r.summary()))
+			fmt.Fprintln(out, term.Sanitize(r.summary()))
 			return nil
 		}
 	}
@@ -212,5 +212,5 @@ func (p receivedPost) String() string {
 	if p.err != nil {
 		signature = "BAD: " + p.err.Error()
 	}
-	return fmt.Sprintf("%s  %s  attempt %s  epoch %s  signature %s  %s", p.at.Format(timestampLayout), p.id, p.attempt, p.epoch, signature, term.Cut(p.body, 100))
+	return fmt.Sprintf("%s  %s  attempt %s  epoch %s  signature %s  %s", p.at.Format(timestampLayout), p.id, p.attempt, p.epoch, signature, term.Truncate(p.body, 100))
 }

@@ -38,7 +38,7 @@ func (e CheckError) Unwrap() error { return e.error }
 type ConfigError struct{ error }
 
 // Run runs the benchmark under cfg.Prefix, which must contain no keys, and removes its keys afterwards.
-func (b Bench) Run(ctx context.Context, cfg lease.Config) (*Figures, error) {
+func (b Bench) Run(ctx context.Context, cfg lease.Config) (*BenchResult, error) {
 	store, err := lease.Open(cfg)
 	if err != nil {
 		return nil, ConfigError{err}
@@ -70,7 +70,7 @@ func (b Bench) Run(ctx context.Context, cfg lease.Config) (*Figures, error) {
 }
 
 // runSteps runs each measurement in turn. It always stops the nodes and removes the benchmark's keys before it returns.
-func (b Bench) runSteps(ctx context.Context, cfg lease.Config, store *lease.Store, scratch *measure.Scratch) (r *Figures, err error) {
+func (b Bench) runSteps(ctx context.Context, cfg lease.Config, store *lease.Store, scratch *measure.Scratch) (r *BenchResult, err error) {
 	nodes := measure.NewCluster(cfg, b.TTL)
 	defer func() {
 		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
@@ -83,7 +83,7 @@ func (b Bench) runSteps(ctx context.Context, cfg lease.Config, store *lease.Stor
 			err = errors.New("interrupted; nothing is left in etcd")
 		}
 	}()
-	r = &Figures{Nodes: b.Nodes, Resources: b.Resources}
+	r = &BenchResult{Nodes: b.Nodes, Resources: b.Resources}
 	for _, step := range []struct {
 		name string
 		do   func(context.Context) error
@@ -101,8 +101,8 @@ func (b Bench) runSteps(ctx context.Context, cfg lease.Config, store *lease.Stor
 	return r, nil
 }
 
-// Figures is the result of "drm bench".
-type Figures struct {
+// BenchResult is the result of "drm bench".
+type BenchResult struct {
 	Nodes           int        `json:"nodes"`
 	Resources       int        `json:"resources"`
 	PutsPerSecond   float64    `json:"puts_per_second"` // with the plain etcd client
@@ -149,7 +149,7 @@ const (
 
 // measureLatency measures sequential reads, puts and renewals while the benchmark causes no other load. It also derives
 // the election timeout from etcd's minimum TTL.
-func (r *Figures) measureLatency(ctx context.Context, store *lease.Store, scratch *measure.Scratch) error {
+func (r *BenchResult) measureLatency(ctx context.Context, store *lease.Store, scratch *measure.Scratch) error {
 	reads, err := scratch.Reads(ctx, samples)
 	if err != nil {
 		return err
@@ -172,7 +172,7 @@ func (r *Figures) measureLatency(ctx context.Context, store *lease.Store, scratc
 }
 
 // measurePuts measures the put throughput of the plain etcd client, as a baseline.
-func (r *Figures) measurePuts(ctx context.Context, scratch *measure.Scratch) error {
+func (r *BenchResult) measurePuts(ctx context.Context, scratch *measure.Scratch) error {
 	n := min(r.Resources, maxPuts)
 	took, _, err := scratch.Puts(ctx, "puts", n, concurrentPuts)
 	r.PutsPerSecond = float64(n) / took.Seconds()
@@ -180,7 +180,7 @@ func (r *Figures) measurePuts(ctx context.Context, scratch *measure.Scratch) err
 }
 
 // measureClaims creates the resources, starts the nodes, and measures how fast they claim all resources.
-func (r *Figures) measureClaims(ctx context.Context, nodes *measure.Cluster, scratch *measure.Scratch) error {
+func (r *BenchResult) measureClaims(ctx context.Context, nodes *measure.Cluster, scratch *measure.Scratch) error {
 	if err := scratch.Resources(ctx, r.Resources); err != nil {
 		return err
 	}
@@ -191,7 +191,7 @@ func (r *Figures) measureClaims(ctx context.Context, nodes *measure.Cluster, scr
 
 // measureFailover crashes the fullest node and measures the takeover. It then records the nodes' counters and evaluates
 // the TTL.
-func (r *Figures) measureFailover(ctx context.Context, nodes *measure.Cluster) error {
+func (r *BenchResult) measureFailover(ctx context.Context, nodes *measure.Cluster) error {
 	held, took, err := nodes.Crash(ctx, nodes.Fullest())
 	if err != nil {
 		return err

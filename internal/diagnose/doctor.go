@@ -79,12 +79,12 @@ func Doctor(ctx context.Context, cfg lease.Config, newCaller func() (*server.Cal
 
 // Misconfigured returns the findings for invalid etcd connection settings.
 func Misconfigured(err error) []Finding {
-	return []Finding{{"etcd", Unknown, term.Plain(err.Error()), "fix the etcd connection settings in the flags, variables or env file"}}
+	return []Finding{{"etcd", Unknown, term.Sanitize(err.Error()), "fix the etcd connection settings in the flags, variables or env file"}}
 }
 
 // addFinding records a finding with a formatted message.
 func (o *doctor) addFinding(check string, state Health, remedy, format string, args ...any) {
-	o.findings = append(o.findings, Finding{check, state, term.Plain(fmt.Sprintf(format, args...)), remedy})
+	o.findings = append(o.findings, Finding{check, state, term.Sanitize(fmt.Sprintf(format, args...)), remedy})
 }
 
 // checkEtcd checks etcd's reachability, version, alarms and permissions. It reports whether the remaining checks can
@@ -359,13 +359,13 @@ func (o *doctor) checkCrashes(ctx context.Context, caller *server.Caller, nodes 
 // witnessedCrashes returns the causes of recent crashes by node, latest first, from the longest history that any node
 // has. It also returns when that history began, or the zero time if no node responds.
 func witnessedCrashes(ctx context.Context, caller *server.Caller, nodes []cluster.Node) (map[string][]string, time.Time) {
-	histories := make([]*history.Told, len(nodes))
+	histories := make([]*history.Result, len(nodes))
 	server.CallEach(ctx, nodes, func(ctx context.Context, i int, n cluster.Node) {
 		if h, err := caller.History(ctx, n, url.Values{"since": {history.CrashWindow.String()}, "moves": {"0"}}); err == nil {
 			histories[i] = h
 		}
 	})
-	longest := &history.Told{}
+	longest := &history.Result{}
 	for _, h := range histories {
 		if h != nil && (longest.Began.IsZero() || h.Began.Before(longest.Began)) {
 			longest = h

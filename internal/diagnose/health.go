@@ -60,7 +60,7 @@ func readCondition(flags map[string]string, warnings []string, access server.Acc
 		c.Open = c.Limit // no descriptor is left for reading the directory
 	}
 	if access.CertFile != "" {
-		if own, err := certs.Pair(access.CertFile, access.KeyFile); err == nil {
+		if own, err := certs.LoadPair(access.CertFile, access.KeyFile); err == nil {
 			c.Until = own.Leaf.NotAfter
 		}
 	}

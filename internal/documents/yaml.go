@@ -201,7 +201,7 @@ func YAML(value []byte, exact bool) ([]byte, error) {
 	enc := yaml.NewEncoder(&out)
 	enc.SetIndent(2)
 	err := errors.Join(enc.Encode(toNode(Document{JSON: bytes.TrimSpace(value)}, exact)), enc.Close())
-	return []byte(text.Visible(out.String(), '\n')), err
+	return []byte(text.EscapeControls(out.String(), '\n')), err
 }
 
 // toNode converts d to a YAML node. A value that would not survive the round trip is written as a string with jsonTag.
@@ -239,7 +239,7 @@ var ambiguous = regexp.MustCompile(`(?i)^(<<|=|y|n|yes|no|on|off|[\d:]+)$`)
 
 func stringNode(s string) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: s}
-	if text.Visible(s) != s || ambiguous.MatchString(s) {
+	if text.EscapeControls(s) != s || ambiguous.MatchString(s) {
 		n.Style = yaml.DoubleQuotedStyle // the only style with escapes
 	}
 	return n

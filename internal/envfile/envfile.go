@@ -62,7 +62,7 @@ func parseLine(line string) (name, value string, err error) {
 	if parts == nil {
 		start, _, assigned := strings.Cut(line, "=")
 		if names := mentionsVariable.FindString(line); names != "" {
-			return "", "", fmt.Errorf("%q is not a valid assignment; write DRM_NAME=value", text.Visible(names))
+			return "", "", fmt.Errorf("%q is not a valid assignment; write DRM_NAME=value", text.EscapeControls(names))
 		}
 		if !assigned {
 			start, _, _ = strings.Cut(start, " ")

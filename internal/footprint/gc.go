@@ -18,9 +18,9 @@ import (
 // idleGCPercent is the GC percentage (GOGC) of a process that only waits.
 const idleGCPercent = 20
 
-// Wait configures the runtime for a process that mostly waits, such as a supervisor. It lowers the GC percentage, which
+// ConfigureIdle configures the runtime for a process that mostly waits, such as a supervisor. It lowers the GC percentage, which
 // trades CPU time for memory, and turns memory profiling off.
-func Wait() {
+func ConfigureIdle() {
 	runtime.MemProfileRate = 0
 	debug.SetGCPercent(idleGCPercent)
 }

@@ -23,7 +23,7 @@ func TestAProgramGivesPagesBack(t *testing.T) {
 
 // Distributions build position-independent executables, whose read-only data is relocated at load time.
 func TestAPositionIndependentProgramGoesOn(t *testing.T) {
-	long.Only(t) // the standard library is compiled once more for it
+	long.SkipUnlessLong(t) // the standard library is compiled once more for it
 	program := filepath.Join(t.TempDir(), "test")
 	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-buildmode=pie", "-o", program, ".")
 	build.Env = builddir.EnvWithoutRace()

@@ -14,9 +14,9 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Watching wraps the store of the node's loop, so that the history receives every batch of Follow. The loop gets each
+// WrapStore wraps the store of the node's loop, so that the history receives every batch of Follow. The loop gets each
 // batch first, and never waits for the history.
-func (h *History) Watching(store cluster.Store) cluster.Store { return &observedStore{store, h} }
+func (h *History) WrapStore(store cluster.Store) cluster.Store { return &observedStore{store, h} }
 
 type observedStore struct {
 	cluster.Store
@@ -154,7 +154,7 @@ func (h *History) followAuxRange(ctx context.Context, below string) {
 		_ = h.store.FollowRange(ctx, lease.Range{Below: below, Few: true}, batches)
 		close(batches)
 		passing.Wait()
-		_ = times.Pause(ctx, time.Second) // the loop checks ctx
+		_ = times.Sleep(ctx, time.Second) // the loop checks ctx
 	}
 }
 
@@ -244,7 +244,7 @@ const (
 )
 
 // fetchPeerHistory fetches the history of another node, trying the oldest nodes first. It returns nil if none responds.
-func (h *History) fetchPeerHistory(ctx context.Context) *Told {
+func (h *History) fetchPeerHistory(ctx context.Context) *Result {
 	if h.fetch == nil {
 		return nil
 	}
@@ -271,7 +271,7 @@ func (h *History) fetchPeerHistory(ctx context.Context) *Told {
 
 // adoptHistory copies the entries of another node's history. That may be ahead of this node's watch, so changes up to
 // its revision create no further entries.
-func (p *timeline) adoptHistory(t *Told) {
+func (p *timeline) adoptHistory(t *Result) {
 	p.baseRev, p.completeAfter, p.startTime = t.Rev, t.Rev, t.Began
 	newest := map[string]int64{}
 	for _, imported := range t.Entries {

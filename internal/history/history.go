@@ -33,7 +33,7 @@ const (
 // History is one node's record of the cluster's history. It is safe for concurrent use.
 type History struct {
 	store  Store
-	fetch  Ask
+	fetch  FetchFunc
 	queue  updateQueue
 	demand chan struct{} // signalled when a reader waits for queued updates
 
@@ -47,11 +47,11 @@ type Store interface {
 	FollowRange(ctx context.Context, r lease.Range, out chan<- cluster.Batch) error
 }
 
-// Ask fetches the complete history of another node, once that has reached rev.
-type Ask func(ctx context.Context, other cluster.Node, rev int64) (*Told, error)
+// FetchFunc fetches the complete history of another node, once that has reached rev.
+type FetchFunc func(ctx context.Context, other cluster.Node, rev int64) (*Result, error)
 
 // New returns an empty History. ask may be nil, in which case the history begins when this node starts.
-func New(store Store, ask Ask) *History {
+func New(store Store, ask FetchFunc) *History {
 	return &History{
 		store: store, fetch: ask, queue: updateQueue{wake: make(chan struct{}, 1)}, demand: make(chan struct{}, 1),
 		changed: make(chan struct{}), timeline: newTimeline(),

@@ -60,14 +60,14 @@ func (r *rig) start(id string) *node {
 	n.client.Adjust(func(net *clustertest.Network) {
 		net.Request = clustertest.Span{Min: time.Millisecond, Max: time.Millisecond}
 	})
-	n.History = history.New(r, func(ctx context.Context, other cluster.Node, rev int64) (*history.Told, error) {
-		if o := r.nodes[other.ID]; o != nil && o.Reach(ctx, rev) {
-			return overHTTP(r.t, o.Tell(history.Query{Moves: 1000})), nil
+	n.History = history.New(r, func(ctx context.Context, other cluster.Node, rev int64) (*history.Result, error) {
+		if o := r.nodes[other.ID]; o != nil && o.WaitForRevision(ctx, rev) {
+			return overHTTP(r.t, o.Query(history.Query{Moves: 1000})), nil
 		}
 		return nil, errors.New("it says nothing")
 	})
 	loop, err := cluster.New(cluster.Config{
-		Self: cluster.Node{ID: id, Address: "its address"}, Store: n.Watching(n.client), Clock: n.client.Clock, Abort: n.abort,
+		Self: cluster.Node{ID: id, Address: "its address"}, Store: n.WrapStore(n.client), Clock: n.client.Clock, Abort: n.abort,
 		Runners: map[string]cluster.Runner{"x": runner{}}, Observe: n.Observe,
 	})
 	if err != nil {
@@ -180,7 +180,7 @@ func (runner) Run(ctx context.Context, c cluster.Claim) error {
 		return errors.New("its " + c.Key.ID + " is refused")
 	}
 	c.Report(cluster.Condition{State: "connecting"})
-	if times.Pause(ctx, connects) == nil {
+	if times.Sleep(ctx, connects) == nil {
 		c.Report(cluster.Condition{State: "connected"})
 	}
 	<-ctx.Done()
@@ -188,10 +188,10 @@ func (runner) Run(ctx context.Context, c cluster.Claim) error {
 }
 
 // overHTTP returns a history after a JSON round trip, as another node would read it.
-func overHTTP(t *testing.T, told *history.Told) *history.Told {
+func overHTTP(t *testing.T, told *history.Result) *history.Result {
 	t.Helper()
 	text, err := json.Marshal(told)
-	read := &history.Told{}
+	read := &history.Result{}
 	if err := errors.Join(err, json.Unmarshal(text, read)); err != nil {
 		t.Fatal(err)
 	}
@@ -199,7 +199,7 @@ func overHTTP(t *testing.T, told *history.Told) *history.Told {
 }
 
 // lines formats a history for comparison, with lines such as "died b: r1 b>a".
-func lines(told *history.Told) (all []string) {
+func lines(told *history.Result) (all []string) {
 	for _, e := range told.Entries {
 		head := strings.Join(strings.Fields(e.What+" "+e.Node+" "+e.Why), " ")
 		var moves []string
@@ -218,7 +218,7 @@ func lines(told *history.Told) (all []string) {
 
 func (r *rig) expect(of *node, since time.Time, want ...string) {
 	r.t.Helper()
-	if got := lines(of.Tell(history.Query{Since: since, Moves: 1000})); !slices.Equal(got, want) {
+	if got := lines(of.Query(history.Query{Since: since, Moves: 1000})); !slices.Equal(got, want) {
 		r.t.Errorf("it tells\n  %s\nwant\n  %s", strings.Join(got, "\n  "), strings.Join(want, "\n  "))
 	}
 }
@@ -288,7 +288,7 @@ func TestGapEndsWhenOpen(t *testing.T) {
 		began := time.Now()
 		r.kill("b", fromItsSupervisor)
 		r.start("c")
-		told := a.Tell(history.Query{Since: began, Moves: 10}).Entries[0]
+		told := a.Query(history.Query{Since: began, Moves: 10}).Entries[0]
 		if told.What != history.Died || len(told.Moves) != 2 {
 			t.Fatalf("it tells %+v", told)
 		}
@@ -307,7 +307,7 @@ func TestGapEndsWhenOpen(t *testing.T) {
 				t.Errorf("of the present it tells %v, %v", at, said)
 			}
 		}
-		if other := r.nodes["c"].Tell(history.Query{Since: began, Moves: 10}).Entries[0]; !reflect.DeepEqual(overHTTP(t, a.Tell(history.Query{Since: began, Moves: 10})).Entries[0], other) {
+		if other := r.nodes["c"].Query(history.Query{Since: began, Moves: 10}).Entries[0]; !reflect.DeepEqual(overHTTP(t, a.Query(history.Query{Since: began, Moves: 10})).Entries[0], other) {
 			t.Errorf("c tells %+v", other)
 		}
 		changes, _, _ := a.Changes(now.Next)
@@ -330,7 +330,7 @@ func TestAllTellTheSame(t *testing.T) {
 		r.start("b")
 		r.put("r7", "{}")
 		r.start("c")
-		want := overHTTP(t, first.Tell(history.Query{Moves: 1000}))
+		want := overHTTP(t, first.Query(history.Query{Moves: 1000}))
 		r.stopGracefully("a")
 		r.start("a")
 		r.kill("b", fromNobody)
@@ -338,7 +338,7 @@ func TestAllTellTheSame(t *testing.T) {
 
 		var all [][]string
 		for _, id := range []string{"a", "b", "c"} {
-			told := r.nodes[id].Tell(history.Query{Moves: 1000})
+			told := r.nodes[id].Query(history.Query{Moves: 1000})
 			all = append(all, lines(told))
 			if n := len(want.Entries); len(told.Entries) < n+4 || !reflect.DeepEqual(overHTTP(t, told).Entries[:n], want.Entries) {
 				t.Errorf("%s tells\n%q\nof which the first had told\n%q", id, lines(told), lines(want))
@@ -367,7 +367,7 @@ func TestAfterCompaction(t *testing.T) {
 		r.memory.Compact()
 		a.client.Cut(false)
 		r.settle()
-		told := lines(a.Tell(history.Query{Since: began, Moves: 100}))
+		told := lines(a.Query(history.Query{Since: began, Moves: 100}))
 		for _, want := range []string{"cordoned c x", "removed: r1", "put new: r5"} {
 			if !slices.ContainsFunc(told, func(line string) bool { return strings.HasPrefix(line, want) }) {
 				t.Errorf("it tells %q, and nothing of %q", told, want)
@@ -384,7 +384,7 @@ func TestAfterCompaction(t *testing.T) {
 // holders replays a node's history and returns the final holder of each resource.
 func holders(n *node) map[string]string {
 	held, at := map[string]string{}, map[string]int64{}
-	for _, e := range n.Tell(history.Query{Moves: 1000}).Entries {
+	for _, e := range n.Query(history.Query{Moves: 1000}).Entries {
 		for _, m := range e.Moves {
 			if m.Rev < at[m.Resource] {
 				continue
@@ -405,7 +405,7 @@ func TestARushGoesFirst(t *testing.T) {
 		within time.Duration
 	}{
 		"nobody asks":         {func(*node, int64) {}, time.Second},
-		"a revision is due":   {func(n *node, rev int64) { n.Reach(context.Background(), rev) }, 0},
+		"a revision is due":   {func(n *node, rev int64) { n.WaitForRevision(context.Background(), rev) }, 0},
 		"somebody follows it": {func(n *node, _ int64) { n.Changes(0) }, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -418,13 +418,13 @@ func TestARushGoesFirst(t *testing.T) {
 			r.beginKill("a", fromItsSupervisor)
 			time.Sleep(400 * time.Millisecond)
 			rev, asked := r.memory.Rev(), time.Now()
-			if at := b.Tell(history.Query{}).Rev; at >= rev {
+			if at := b.Query(history.Query{}).Rev; at >= rev {
 				t.Errorf("%s: the history has kept up with the claims", name)
 			}
 			test.then(b, rev)
 			time.Sleep(test.within)
 			synctest.Wait()
-			if at, took := b.Tell(history.Query{}).Rev, time.Since(asked); at < rev || took > test.within {
+			if at, took := b.Query(history.Query{}).Rev, time.Since(asked); at < rev || took > test.within {
 				t.Errorf("%s: after %v it is at revision %d of %d", name, took, at, rev)
 			}
 		})

@@ -12,7 +12,7 @@ import (
 
 // causes returns the causes of the entries since a time, except for rebalancing.
 func causes(n *node, since time.Time) (all []string) {
-	for _, e := range n.Tell(history.Query{Since: since}).Entries {
+	for _, e := range n.Query(history.Query{Since: since}).Entries {
 		if e.What != history.Balanced {
 			all = append(all, strings.TrimSpace(e.What+" "+e.Node))
 		}
@@ -44,9 +44,9 @@ func TestAnOutageIsOneEntry(t *testing.T) {
 				r.settle()
 				for id, n := range r.nodes {
 					if got := causes(n, began); !slices.Equal(got, []string{history.Outage}) {
-						t.Fatalf("%s tells %q", id, lines(n.Tell(history.Query{Since: began, Moves: 100})))
+						t.Fatalf("%s tells %q", id, lines(n.Query(history.Query{Since: began, Moves: 100})))
 					}
-					e := n.Tell(history.Query{Since: began}).Entries[0]
+					e := n.Query(history.Query{Since: began}).Entries[0]
 					if took := e.Until.Sub(e.At); took < length || took > length+10*time.Second || e.Count != 6 {
 						t.Errorf("by %s the outage took %v and stopped %d resources", id, took, e.Count)
 					}
@@ -112,7 +112,7 @@ func TestAnUnknownGapIsNoShortOne(t *testing.T) {
 		r := newRig(t, "r1")
 		r.start("a")
 		r.kill("a", fromNobody)
-		entries := r.start("b").Tell(history.Query{Moves: 1}).Entries
+		entries := r.start("b").Query(history.Query{Moves: 1}).Entries
 		if e := entries[len(entries)-1]; e.What != history.Claimed || e.UnknownGaps != 1 || e.Gap != nil || !e.Moves[0].GapUnknown {
 			t.Errorf("the last entry is %+v", e)
 		}

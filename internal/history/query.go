@@ -11,8 +11,8 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// Told is the result of a history query, and the JSON body of GET /v1/history.
-type Told struct {
+// Result is the result of a history query, and the JSON body of GET /v1/history.
+type Result struct {
 	Rev     int64     `json:"revision,string"` // the revision that the history has reached
 	Began   time.Time `json:"began"`           // the start of the retained history
 	Entries []Entry   `json:"entries"`         // oldest first
@@ -78,14 +78,14 @@ func (q Query) matches(e *entry, m move) bool {
 		(q.Node == "" || e.node == q.Node || m.from.String() == q.Node || m.to.String() == q.Node)
 }
 
-// Tell returns the part of the history that q selects, or nil if the history is not ready yet.
-func (h *History) Tell(q Query) *Told {
+// Query returns the part of the history that q selects, or nil if the history is not ready yet.
+func (h *History) Query(q Query) *Result {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !h.ready {
 		return nil
 	}
-	result := &Told{Rev: h.rev, Began: h.startTime, Entries: []Entry{}}
+	result := &Result{Rev: h.rev, Began: h.startTime, Entries: []Entry{}}
 	if q.overlaps(h.startTime, h.startTime) {
 		result.addEntry(q, h.initialEntry())
 	}
@@ -98,9 +98,9 @@ func (h *History) Tell(q Query) *Told {
 	return result
 }
 
-// Reach waits until the history has reached rev. It returns false if ctx ends first, and immediately if the history is
+// WaitForRevision waits until the history has reached rev. It returns false if ctx ends first, and immediately if the history is
 // not ready yet.
-func (h *History) Reach(ctx context.Context, rev int64) bool {
+func (h *History) WaitForRevision(ctx context.Context, rev int64) bool {
 	for {
 		h.mu.Lock()
 		changed, ready, reached := h.changed, h.ready, h.rev >= rev
@@ -140,7 +140,7 @@ func (h *History) Entry(id int64, after, limit int) (Entry, bool) {
 }
 
 // addEntry appends e with the moves that match q, unless q's filters exclude the entry.
-func (t *Told) addEntry(q Query, e *entry) {
+func (t *Result) addEntry(q Query, e *entry) {
 	moves := e.moves
 	if q.Resource != "" || q.Node != "" {
 		moves = nil

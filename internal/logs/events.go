@@ -19,8 +19,8 @@ const linesPerSecond = 100
 
 // Events writes a line for each cluster event. The node's loop calls it, so its log must go through a Queue.
 type Events struct {
-	log   *slog.Logger
-	Asked time.Duration // the configured TTL; set it before the first event
+	log           *slog.Logger
+	ConfiguredTTL time.Duration // the configured TTL; set it before the first event
 	// Outage, if set, logs outages of etcd in place of the events that they cause.
 	Outage *Outage
 	// OutageErrors are the errors that every runner may return in an outage. They are logged at level info.
@@ -50,14 +50,14 @@ func (l *Events) Observe(e cluster.Event) {
 		level = slog.LevelDebug
 	}
 	var hint []slog.Attr
-	if e.Type == cluster.TermStarted && e.TTL > l.Asked {
+	if e.Type == cluster.TermStarted && e.TTL > l.ConfiguredTTL {
 		level = slog.LevelWarn
 		hintText := "the TTL was raised: the configured one is below etcd's minimum, or too short for the safety margin"
 		if e.Election > time.Second {
 			hintText = fmt.Sprintf("the TTL was raised to outlast a leader election, since etcd's election timeout is about %v; "+
 				"failover from a lost machine takes longer", e.Election.Truncate(time.Second))
 		}
-		hint = append(hint, slog.Duration("asked", l.Asked), slog.String("hint", hintText))
+		hint = append(hint, slog.Duration("asked", l.ConfiguredTTL), slog.String("hint", hintText))
 	}
 	if l.log.Enabled(context.Background(), level) {
 		l.log.LogAttrs(context.Background(), level, string(e.Type), append(eventAttrs(e), hint...)...)

@@ -19,7 +19,7 @@ func TestEventLog(t *testing.T) {
 		Type: cluster.Started, Key: cluster.Key{Kind: "websocket", ID: "a"}, Epoch: 7, Reason: cluster.ChangeTakeover,
 		Gap: 143210 * time.Microsecond,
 	})
-	events.Asked = 8 * time.Second
+	events.ConfiguredTTL = 8 * time.Second
 	events.Observe(cluster.Event{Type: cluster.TermStarted, Term: 1, TTL: 8 * time.Second})
 	events.Observe(cluster.Event{Type: cluster.TermStarted, Term: 2, TTL: 15 * time.Second})
 	events.Observe(cluster.Event{Type: cluster.LostLease, Lease: 0x1f, Reason: "revoked"})

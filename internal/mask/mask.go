@@ -17,8 +17,8 @@ import (
 	"unicode"
 )
 
-// Sign replaces redacted text. net/url uses the same for a password.
-const Sign = "xxxxx"
+// Placeholder replaces redacted text. net/url uses the same for a password.
+const Placeholder = "xxxxx"
 
 // harmlessSegment matches path segments such as v1, stream, getUpdates, btcusdt@trade and page-2, but not T024BE7LD or
 // bot110201543:AAHdqTcvCH1vGWJxfSeofSAs0K5PALDsaw.
@@ -30,7 +30,7 @@ func Path(path string) string {
 	parts := strings.Split(path, "/")
 	for i, part := range parts {
 		if part != "" && !harmlessSegment().MatchString(part) {
-			parts[i] = Sign
+			parts[i] = Placeholder
 		}
 	}
 	return strings.Join(parts, "/")
@@ -59,7 +59,7 @@ func Text(text string) string {
 	return tokenPattern().ReplaceAllStringFunc(text, func(word string) string {
 		mixed := strings.ContainsFunc(word, unicode.IsDigit) && strings.ContainsFunc(word, unicode.IsLetter)
 		if mixed && !namePattern().MatchString(word) {
-			return Sign
+			return Placeholder
 		}
 		return word
 	})
@@ -80,11 +80,11 @@ func compileLazily(pattern string) func() *regexp.Regexp {
 }
 
 // Problem completes an error message that begins with the field that Find returned.
-const Problem = "contains " + Sign + ", the mask that drm shows in place of a possible secret; write the real value " +
+const Problem = "contains " + Placeholder + ", the mask that drm shows in place of a possible secret; write the real value " +
 	`(drm get -o yaml exports it). If you do mean these letters, write \u0078xxxx in JSON`
 
-// masked matches Sign where masking leaves it: in place of a whole token, or of a part of a URL.
-var masked = compileLazily(`(^|[^\w+/=-])` + Sign + `($|[^\w+/=-])|[/=]` + Sign + `($|[/@&?#"])`)
+// masked matches Placeholder where masking leaves it: in place of a whole token, or of a part of a URL.
+var masked = compileLazily(`(^|[^\w+/=-])` + Placeholder + `($|[^\w+/=-])|[/=]` + Placeholder + `($|[/@&?#"])`)
 
 // Find returns the first field of a JSON spec whose value contains a mask, such as "url" or "subscribe[0].key", or ""
 // if there is none.
@@ -92,7 +92,7 @@ func Find(spec []byte) (field string) {
 	var value any
 	decoder := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(spec, []byte("\ufeff"))))
 	decoder.UseNumber()
-	if !bytes.Contains(spec, []byte(Sign)) || decoder.Decode(&value) != nil {
+	if !bytes.Contains(spec, []byte(Placeholder)) || decoder.Decode(&value) != nil {
 		return ""
 	}
 	field, _ = findMask(value)
@@ -133,10 +133,10 @@ var (
 func SpecURL(raw string, showWords bool) string {
 	u, err := url.Parse(raw)
 	if err != nil {
-		return Sign
+		return Placeholder
 	}
 	if u.User != nil {
-		u.User = url.User(Sign)
+		u.User = url.User(Placeholder)
 	}
 	segments := strings.Split(u.Path, "/")
 	for i, segment := range segments {
@@ -152,12 +152,12 @@ func SpecURL(raw string, showWords bool) string {
 		if value == "" {
 			pairs[i] = Text(pair)
 		} else if !showWords || secretParameter().MatchString(name) || !words().MatchString(plain) {
-			pairs[i] = name + "=" + Sign
+			pairs[i] = name + "=" + Placeholder
 		}
 	}
 	u.RawQuery = strings.Join(pairs, "&")
 	if u.Fragment != "" {
-		u.Fragment, u.RawFragment = Sign, ""
+		u.Fragment, u.RawFragment = Placeholder, ""
 	}
 	return u.String()
 }

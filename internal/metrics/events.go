@@ -51,7 +51,7 @@ type eventMetrics struct {
 
 // newEventMetrics registers the metrics of cluster events.
 func newEventMetrics(with promauto.Factory) eventMetrics {
-	types := Counters(with, "drm_node_events_total",
+	types := NewCounters(with, "drm_node_events_total",
 		"Cluster events that this node reported. Each is also logged.", "type", nil)
 	ofType := map[cluster.EventType]prometheus.Counter{}
 	for _, t := range EventTypes {
@@ -59,37 +59,37 @@ func newEventMetrics(with promauto.Factory) eventMetrics {
 	}
 	return eventMetrics{
 		types: types, byType: ofType,
-		changes: Counters(with, "drm_ownership_changes_total",
+		changes: NewCounters(with, "drm_ownership_changes_total",
 			"Claims that this node acquired: new (no previous holder), takeover (failover), handoff, renewed (its own claim "+
 				"with a new epoch), adopted (from a request whose outcome was unknown).",
 			"reason", ChangeReasons),
-		gaps: Histograms(with, "drm_ownership_gap_seconds",
+		gaps: NewHistograms(with, "drm_ownership_gap_seconds",
 			"Downtime of a resource before it started on this node, if known.",
 			"reason", ChangeReasons),
-		unknownGaps: Counter(with, "drm_ownership_gaps_unknown_total",
+		unknownGaps: NewCounter(with, "drm_ownership_gaps_unknown_total",
 			"Starts after a downtime of unknown length, which drm_ownership_gap_seconds omits."),
-		bids: Counters(with, "drm_bids_total",
+		bids: NewCounters(with, "drm_bids_total",
 			"Attempts to claim a free resource; lost means that another node claimed it first.",
 			"result", []string{"won", "lost"}),
-		termEnds: Counters(with, "drm_terms_ended_total",
+		termEnds: NewCounters(with, "drm_terms_ended_total",
 			"Terms that ended. A term is one lifetime of this node's leases.", "reason", termEndReasons),
-		fenced: Counter(with, "drm_fenced_total",
+		fenced: NewCounter(with, "drm_fenced_total",
 			"Times this node stopped all resources because it could not renew its leases before the trust deadline."),
-		starts: Counters(with, "drm_runner_starts_total", "Resource runs that started.", "kind", nil),
-		stops: Counters(with, "drm_runner_stops_total",
+		starts: NewCounters(with, "drm_runner_starts_total", "Resource runs that started.", "kind", nil),
+		stops: NewCounters(with, "drm_runner_stops_total",
 			"Resource runs that ended.", "reason", stopReasons),
-		stopDuration: with.NewHistogram(Durations("drm_runner_stop_duration_seconds",
+		stopDuration: with.NewHistogram(DurationOpts("drm_runner_stop_duration_seconds",
 			"Time from the request to stop a run until the run ended.")),
-		failures: Counters(with, "drm_runner_failures_total",
+		failures: NewCounters(with, "drm_runner_failures_total",
 			"Runs that ended with an error. Each is retried.", "kind", nil),
-		stopErrors: Counters(with, "drm_runner_stop_errors_total",
+		stopErrors: NewCounters(with, "drm_runner_stop_errors_total",
 			"Runs that returned an error or panicked while stopping.", "kind", nil),
-		trials: Counters(with, "drm_trials_total",
+		trials: NewCounters(with, "drm_trials_total",
 			"Trials on another node of resources that kept failing here; well means that they work there, so this node is at fault.",
 			"result", []string{cluster.TrialWell, cluster.TrialFailed}),
-		moves: Counter(with, "drm_balance_moves_total",
+		moves: NewCounter(with, "drm_balance_moves_total",
 			"Resources that this node handed off to rebalance the load."),
-		drift: Counter(with, "drm_reconcile_differences_total",
+		drift: NewCounter(with, "drm_reconcile_differences_total",
 			"Differences between a full listing and the watched state. Any increase is a bug in drm or its store."),
 	}
 }
@@ -103,7 +103,7 @@ func (m *Metrics) Observe(e cluster.Event) {
 	count.Inc()
 	switch e.Type {
 	case cluster.TermEnded:
-		m.events.termEnds.WithLabelValues(Known(e.Reason, termEndReasons)).Inc()
+		m.events.termEnds.WithLabelValues(KnownLabel(e.Reason, termEndReasons)).Inc()
 		if e.Reason == "fenced" {
 			m.events.fenced.Inc()
 		}
@@ -112,24 +112,24 @@ func (m *Metrics) Observe(e cluster.Event) {
 	case cluster.BidLost:
 		m.events.bids.WithLabelValues("lost").Inc()
 	case cluster.Claimed:
-		m.events.changes.WithLabelValues(Known(e.Reason, ChangeReasons)).Inc()
+		m.events.changes.WithLabelValues(KnownLabel(e.Reason, ChangeReasons)).Inc()
 	case cluster.Started:
-		m.events.starts.WithLabelValues(Known(e.Key.Kind, m.kinds)).Inc()
+		m.events.starts.WithLabelValues(KnownLabel(e.Key.Kind, m.kinds)).Inc()
 		if e.Gap >= 0 {
-			m.events.gaps.WithLabelValues(Known(e.Reason, ChangeReasons)).Observe(e.Gap.Seconds())
+			m.events.gaps.WithLabelValues(KnownLabel(e.Reason, ChangeReasons)).Observe(e.Gap.Seconds())
 		} else if e.Reason == cluster.ChangeTakeover || e.Reason == cluster.ChangeHandOff {
 			m.events.unknownGaps.Inc()
 		}
 	case cluster.Stopped:
-		m.events.stops.WithLabelValues(Known(e.Reason, stopReasons)).Inc()
+		m.events.stops.WithLabelValues(KnownLabel(e.Reason, stopReasons)).Inc()
 		if e.Gap >= 0 {
 			m.events.stopDuration.Observe(e.Gap.Seconds())
 		}
 		if e.Err != nil {
-			m.events.stopErrors.WithLabelValues(Known(e.Key.Kind, m.kinds)).Inc()
+			m.events.stopErrors.WithLabelValues(KnownLabel(e.Key.Kind, m.kinds)).Inc()
 		}
 	case cluster.Failed:
-		m.events.failures.WithLabelValues(Known(e.Key.Kind, m.kinds)).Inc()
+		m.events.failures.WithLabelValues(KnownLabel(e.Key.Kind, m.kinds)).Inc()
 	case cluster.Tried:
 		m.events.trials.WithLabelValues(e.Reason).Inc()
 	case cluster.Balanced:

@@ -81,7 +81,7 @@ func New(o Options) *Metrics {
 	m.Know(o.Kinds, o.States)
 	m.store = newStoreMetrics(with)
 	m.stateWrites = newStateMetrics(with)
-	m.logLines = Counters(with, "drm_log_messages_total", "Log lines, by level.", "level", logLevels)
+	m.logLines = NewCounters(with, "drm_log_messages_total", "Log lines, by level.", "level", logLevels)
 	countDroppedLogs(with, o.DroppedLogs)
 	return m
 }
@@ -139,16 +139,16 @@ func (m *Metrics) Collector() prometheus.Collector { return newExporter(m.regist
 // otherLabel replaces every label value that is not known in advance.
 const otherLabel = "other"
 
-// Known returns value if it is in the set, else "other".
-func Known(value string, set []string) string {
+// KnownLabel returns value if it is in the set, else "other".
+func KnownLabel(value string, set []string) string {
 	if slices.Contains(set, value) {
 		return value
 	}
 	return otherLabel
 }
 
-// Counters registers a counter vector with one label, and initializes the series for values to 0.
-func Counters(with promauto.Factory, name, help, label string, values []string) *prometheus.CounterVec {
+// NewCounters registers a counter vector with one label, and initializes the series for values to 0.
+func NewCounters(with promauto.Factory, name, help, label string, values []string) *prometheus.CounterVec {
 	vec := with.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, []string{label})
 	for _, v := range values {
 		vec.WithLabelValues(v)
@@ -156,23 +156,23 @@ func Counters(with promauto.Factory, name, help, label string, values []string) 
 	return vec
 }
 
-// Counter registers a counter without labels.
-func Counter(with promauto.Factory, name, help string) prometheus.Counter {
+// NewCounter registers a counter without labels.
+func NewCounter(with promauto.Factory, name, help string) prometheus.Counter {
 	return with.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 }
 
-// Histograms registers a vector of duration histograms with one label, and initializes the series for values.
-func Histograms(with promauto.Factory, name, help, label string, values []string) *prometheus.HistogramVec {
-	vec := with.NewHistogramVec(Durations(name, help), []string{label})
+// NewHistograms registers a vector of duration histograms with one label, and initializes the series for values.
+func NewHistograms(with promauto.Factory, name, help, label string, values []string) *prometheus.HistogramVec {
+	vec := with.NewHistogramVec(DurationOpts(name, help), []string{label})
 	for _, v := range values {
 		vec.WithLabelValues(v)
 	}
 	return vec
 }
 
-// Durations returns the options for a histogram of seconds that is both classic and native. The classic buckets span 1
+// DurationOpts returns the options for a histogram of seconds that is both classic and native. The classic buckets span 1
 // ms to 60 s and work with every Prometheus. The native buckets are at most 10 % wide.
-func Durations(name, help string) prometheus.HistogramOpts {
+func DurationOpts(name, help string) prometheus.HistogramOpts {
 	return prometheus.HistogramOpts{
 		Name:                        name,
 		Help:                        help,

@@ -171,7 +171,7 @@ func (c *statsCollector) countHeld(held map[string]map[string]int) map[[2]string
 	counts := make(map[[2]string]int, len(c.seenLabels))
 	for kind, states := range held {
 		for state, n := range states {
-			labels := [2]string{Known(kind, c.kinds), state}
+			labels := [2]string{KnownLabel(kind, c.kinds), state}
 			c.seenLabels[labels] = true
 			counts[labels] += n
 		}
@@ -189,7 +189,7 @@ func countByLabel(counts map[string]int, set []string) map[string]int {
 		sums[value] = 0
 	}
 	for value, n := range counts {
-		sums[Known(value, set)] += n
+		sums[KnownLabel(value, set)] += n
 	}
 	return sums
 }
@@ -202,7 +202,7 @@ func maxAgeByLabel(since map[string]time.Time, set []string, now time.Time) map[
 		ages[value] = 0
 	}
 	for value, at := range since {
-		value = Known(value, set)
+		value = KnownLabel(value, set)
 		ages[value] = max(ages[value], now.Sub(at))
 	}
 	return ages

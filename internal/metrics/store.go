@@ -34,16 +34,16 @@ type storeMetrics struct {
 // newStoreMetrics registers the etcd metrics.
 func newStoreMetrics(with promauto.Factory) storeMetrics {
 	return storeMetrics{
-		requests: Histograms(with, "drm_etcd_request_duration_seconds",
+		requests: NewHistograms(with, "drm_etcd_request_duration_seconds",
 			"Latency of etcd requests, including failed ones and excluding lease renewals.", "op", StoreOps),
-		errors: Counters(with, "drm_etcd_request_errors_total",
+		errors: NewCounters(with, "drm_etcd_request_errors_total",
 			"Requests to etcd that failed or timed out.", "op",
 			append([]string{OpRenew}, StoreOps...)),
-		keepalive: with.NewHistogram(Durations("drm_lease_keepalive_duration_seconds",
+		keepalive: with.NewHistogram(DurationOpts("drm_lease_keepalive_duration_seconds",
 			"Latency of lease renewals.")),
-		restarts: Counters(with, "drm_watch_restarts_total",
+		restarts: NewCounters(with, "drm_watch_restarts_total",
 			"Restarts of the etcd watch.", "reason", watchReasons),
-		reconciles: Counter(with, "drm_reconciles_total",
+		reconciles: NewCounter(with, "drm_reconciles_total",
 			"Background listings that verify the watched state."),
 		usedBytes: with.NewGauge(prometheus.GaugeOpts{
 			Name: "drm_etcd_used_bytes", Help: "Space in use in etcd's database.",
@@ -65,7 +65,7 @@ func (m *Metrics) Request(op string, took time.Duration, err error) {
 	if op == OpRenew {
 		m.store.keepalive.Observe(took.Seconds())
 	} else {
-		op = Known(op, StoreOps)
+		op = KnownLabel(op, StoreOps)
 		m.store.requests.WithLabelValues(op).Observe(took.Seconds())
 	}
 	if err != nil {
@@ -80,7 +80,7 @@ func (m *Metrics) WatchRestart(reason string) {
 		m.store.reconciles.Inc()
 		return
 	}
-	m.store.restarts.WithLabelValues(Known(reason, watchReasons)).Inc()
+	m.store.restarts.WithLabelValues(KnownLabel(reason, watchReasons)).Inc()
 }
 
 // Space records the bytes in use, the file size and the quota of etcd's database. 0 means unknown.
@@ -98,17 +98,17 @@ type stateMetrics struct {
 
 func newStateMetrics(with promauto.Factory) stateMetrics {
 	return stateMetrics{
-		writes: Histograms(with, "drm_state_write_duration_seconds",
+		writes: NewHistograms(with, "drm_state_write_duration_seconds",
 			"Latency of writes of resource state; fenced means that another node already held the resource.",
 			"result", state.Results()),
-		fenced: Counter(with, "drm_fence_rejected_total",
+		fenced: NewCounter(with, "drm_fence_rejected_total",
 			"Writes that etcd rejected because another node already held the resource."),
 	}
 }
 
 // Wrote records one write of a resource's state. result is one of state.Results.
 func (m *Metrics) Wrote(result string, took time.Duration) {
-	m.stateWrites.writes.WithLabelValues(Known(result, state.Results())).Observe(took.Seconds())
+	m.stateWrites.writes.WithLabelValues(KnownLabel(result, state.Results())).Observe(took.Seconds())
 	if result == state.Fenced {
 		m.stateWrites.fenced.Inc()
 	}

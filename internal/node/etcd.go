@@ -83,7 +83,7 @@ func (n *Node) repeatCheck(ctx context.Context) error {
 			logged[text], log = true, n.log.Warn
 		}
 		log("waiting for etcd", "err", err)
-		_ = times.Pause(ctx, time.Second) // the next check notices if ctx has ended
+		_ = times.Sleep(ctx, time.Second) // the next check notices if ctx has ended
 	}
 }
 

@@ -215,7 +215,7 @@ func (s *singletons) createMissing(ctx context.Context) error {
 			}
 			warned = refused
 		}
-		_ = times.Pause(ctx, time.Second) // the loop checks ctx
+		_ = times.Sleep(ctx, time.Second) // the loop checks ctx
 	}
 	return nil
 }

@@ -49,13 +49,13 @@ func (n *Node) serverOptions() server.Options {
 			},
 		},
 		Control: n.api, History: n.history, Metrics: n.metrics.Handler(),
-		More: slices.Concat(n.extension.Routes, n.cfg.Routes), Send: n.extension.Send, Rates: n.extension.Rates,
+		ExtraRoutes: slices.Concat(n.extension.Routes, n.cfg.Routes), Send: n.extension.Send, Rates: n.extension.Rates,
 		Node: n.ID(), Version: n.cfg.Self.Version, Prefix: n.cfg.Etcd.Prefix, Environment: n.environment, Dev: n.cfg.Dev,
 		AllowedHosts: n.cfg.Hosts, Access: n.access, Log: n.log,
 	}
 	if n.etcd != nil {
 		o.Trouble = n.etcd.Trouble
-		o.Look = func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error) {
+		o.ReadTopic = func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error) {
 			return events.Look(ctx, n.etcd, topic, after, most)
 		}
 	}

@@ -124,7 +124,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	program := build.This()
+	program := build.Current()
 	cfg.Self.Version = cmp.Or(cfg.Self.Version, program.Version)
 	if err := cfg.resolveTiming(); err != nil {
 		return nil, err

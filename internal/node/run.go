@@ -37,7 +37,7 @@ func (n *Node) Run(ctx context.Context) error {
 		return err
 	}
 	lines := logs.NewEvents(n.log)
-	lines.Asked, lines.Outage, lines.OutageErrors = n.cfg.TTL, n.outage, n.cfg.OutageErrors
+	lines.ConfiguredTTL, lines.Outage, lines.OutageErrors = n.cfg.TTL, n.outage, n.cfg.OutageErrors
 	defer lines.Close()
 	pending := &pendingLogger{node: n, notStarted: map[cluster.Key]int{}}
 	loop, err := n.newLoop(lines.Observe, pending.observe)
@@ -90,7 +90,7 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 		perLease = n.etcd.ClaimsPerLease(context.Background())
 	}
 	return cluster.New(cluster.Config{
-		Self: self, Store: n.history.Watching(n.store), Runners: n.runners, Clock: n.clock, Reads: []string{events.Form, control.FormRestart},
+		Self: self, Store: n.history.WrapStore(n.store), Runners: n.runners, Clock: n.clock, Reads: []string{events.Form, control.FormRestart},
 		TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, DrainTimeout: n.cfg.DrainTimeout, Abort: n.closed, Judge: checkLiveness,
 		StopBudget: n.cfg.StopTimeout, ClaimsPerLease: perLease, Guard: n.newGuard(), Exit: n.exitFenced, Begin: n.extension.BeforeRun,
 		StopGrace:   n.cfg.StopGrace,

@@ -15,14 +15,14 @@ import (
 	"github.com/drm-cluster/drm/internal/times"
 )
 
-// What selects one of a resource's counters.
-type What int
+// Counter selects one of a resource's counters.
+type Counter int
 
 // The counters of a resource.
 const (
-	Messages   What = iota // messages received
-	Deliveries             // messages or events that a sink or receiver accepted
-	Errors                 // failed attempts to connect, poll or deliver
+	Messages   Counter = iota // messages received
+	Deliveries                // messages or events that a sink or receiver accepted
+	Errors                    // failed attempts to connect, poll or deliver
 	numCounters
 )
 
@@ -62,7 +62,7 @@ func New(node string, backlog func() map[string]int) *Rates {
 }
 
 // Count adds n to one of a resource's counters.
-func (r *Rates) Count(key cluster.Key, what What, n int) {
+func (r *Rates) Count(key cluster.Key, what Counter, n int) {
 	if r == nil || n == 0 {
 		return
 	}
@@ -137,26 +137,26 @@ type Rate struct {
 	LastMessage time.Time `json:"last_message,omitzero"`
 }
 
-// Told is a node's report of its resources' rates.
-type Told struct {
+// Report is a node's report of its resources' rates.
+type Report struct {
 	Node      string    `json:"node"`
 	At        time.Time `json:"at"`
 	Over      int64     `json:"over_ms"` // the averaging window
 	Total     Rate      `json:"total"`
-	Resources []Rate    `json:"resources"` // resources with activity, a backlog or a last message, sorted by Busier
+	Resources []Rate    `json:"resources"` // resources with activity, a backlog or a last message, sorted by CompareActivity
 	// MessageKinds are the kinds for which a missing LastMessage means that there was no message.
 	MessageKinds []string `json:"message_kinds,omitempty"`
 }
 
 // snapshot returns a report without resources, and the unrounded rates by resource key.
-func (r *Rates) snapshot() (Told, map[string]Rate) {
+func (r *Rates) snapshot() (Report, map[string]Rate) {
 	now := time.Now()
 	r.mu.Lock()
 	window := now.Sub(r.sampledAt[0])
 	all := map[string]Rate{}
 	r.counts.Range(func(key, c any) bool {
 		count, name := c.(*counters), key.(cluster.Key).String()
-		rate := func(w What) float64 { return float64(count.total[w].Load()-count.samples[0][w]) / window.Seconds() }
+		rate := func(w Counter) float64 { return float64(count.total[w].Load()-count.samples[0][w]) / window.Seconds() }
 		var last time.Time
 		if millis := count.lastMessage.Load(); millis != 0 {
 			last = time.UnixMilli(millis).UTC()
@@ -172,11 +172,11 @@ func (r *Rates) snapshot() (Told, map[string]Rate) {
 			all[name] = rate
 		}
 	}
-	return Told{Node: r.Node, At: now, Over: window.Milliseconds(), Resources: []Rate{}, MessageKinds: r.MessageKinds}, all
+	return Report{Node: r.Node, At: now, Over: window.Milliseconds(), Resources: []Rate{}, MessageKinds: r.MessageKinds}, all
 }
 
 // Tell returns the total of all resources, and the rates of at most limit of them.
-func (r *Rates) Tell(limit int) Told {
+func (r *Rates) Tell(limit int) Report {
 	report, all := r.snapshot()
 	for _, rate := range all {
 		report.Total.Add(rate)
@@ -185,13 +185,13 @@ func (r *Rates) Tell(limit int) Told {
 		}
 	}
 	report.Total = report.Total.rounded()
-	slices.SortFunc(report.Resources, Busier)
+	slices.SortFunc(report.Resources, CompareActivity)
 	report.Resources = report.Resources[:min(len(report.Resources), limit)]
 	return report
 }
 
 // Of returns the report for one resource. An idle or unknown resource has zero rates.
-func (r *Rates) Of(key cluster.Key) Told {
+func (r *Rates) Of(key cluster.Key) Report {
 	report, all := r.snapshot()
 	report.Total = all[key.String()].rounded()
 	report.Total.Resource = ""
@@ -201,8 +201,8 @@ func (r *Rates) Of(key cluster.Key) Told {
 	return report
 }
 
-// Busier is a comparison function that sorts by errors, then backlog, then throughput, each descending.
-func Busier(a, b Rate) int {
+// CompareActivity is a comparison function that sorts by errors, then backlog, then throughput, each descending.
+func CompareActivity(a, b Rate) int {
 	return cmp.Or(cmp.Compare(b.Errors, a.Errors), cmp.Compare(b.Backlog, a.Backlog),
 		cmp.Compare(b.Messages+b.Deliveries, a.Messages+a.Deliveries), cmp.Compare(a.Resource, b.Resource))
 }

@@ -21,9 +21,9 @@ func Valid(b []byte) bool {
 	return end >= 0 && s.skipSpace(end) == len(b)
 }
 
-// Dense reports whether b is valid JSON that json.Compact would leave unchanged. It returns false for deeply nested
+// IsCompact reports whether b is valid JSON that json.Compact would leave unchanged. It returns false for deeply nested
 // input.
-func Dense(b []byte) bool {
+func IsCompact(b []byte) bool {
 	s := scanner{b: b}
 	return s.skipValue(0) == len(b) && !s.sawSpace
 }

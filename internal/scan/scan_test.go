@@ -26,7 +26,7 @@ func FuzzValid(f *testing.F) {
 			t.Errorf("%.200q: valid %t, want %t", b, got, valid)
 		}
 		var dense bytes.Buffer
-		if Dense(b) && (json.Compact(&dense, b) != nil || !bytes.Equal(dense.Bytes(), b)) {
+		if IsCompact(b) && (json.Compact(&dense, b) != nil || !bytes.Equal(dense.Bytes(), b)) {
 			t.Errorf("%.200q is dense, and is compacted to %.200q", b, dense.Bytes())
 		}
 		if got, ok := Members(b); ok {
@@ -54,7 +54,7 @@ func TestUsual(t *testing.T) {
 	if text, ok := Text(members["time"]); !ok || text != "2026-11-24T08:30:00Z" {
 		t.Errorf("%q, %t", text, ok)
 	}
-	if Dense(event) || !Dense(members["data"]) {
-		t.Errorf("dense: %t, its data %t; want false, true", Dense(event), Dense(members["data"]))
+	if IsCompact(event) || !IsCompact(members["data"]) {
+		t.Errorf("dense: %t, its data %t; want false, true", IsCompact(event), IsCompact(members["data"]))
 	}
 }

@@ -195,7 +195,7 @@ func writeRecord(ctx, held context.Context, w *control.ScheduleWriter, s control
 		request, cancel := context.WithTimeout(held, requestTimeout)
 		err := w.Write(request, s)
 		cancel()
-		if err == nil || errors.Is(err, control.ErrScheduleConflict) || errors.Is(err, cluster.ErrRefused) || times.Pause(ctx, retryPause) != nil {
+		if err == nil || errors.Is(err, control.ErrScheduleConflict) || errors.Is(err, cluster.ErrRefused) || times.Sleep(ctx, retryPause) != nil {
 			return err
 		}
 	}

@@ -108,7 +108,7 @@ func (a *Access) loadAccessFile() (accessList, error) {
 
 // loadTLSConfig builds the port's TLS configuration from the certificate, key and client CA files.
 func (a *Access) loadTLSConfig() (*tls.Config, error) {
-	pair, err := certs.Pair(a.CertFile, a.KeyFile)
+	pair, err := certs.LoadPair(a.CertFile, a.KeyFile)
 	if err != nil {
 		return nil, fmt.Errorf("read certificate of the HTTP port: %w", err)
 	}
@@ -130,7 +130,7 @@ func (a *Access) loadTLSConfig() (*tls.Config, error) {
 // readCAPool returns a pool of the CA certificates in a file.
 func readCAPool(path string) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
-	if err := certs.Add(pool, path); err != nil {
+	if err := certs.AddFile(pool, path); err != nil {
 		return nil, fmt.Errorf("read CA certificates: %w", err)
 	}
 	return pool, nil
@@ -454,7 +454,7 @@ func (s *server) serveUntilRevoked(route route, client principal, w http.Respons
 	ctx, cancel := context.WithCancelCause(r.Context())
 	defer cancel(nil)
 	watcher.Go(func() {
-		for times.Pause(ctx, reauthorizeInterval) == nil {
+		for times.Sleep(ctx, reauthorizeInterval) == nil {
 			if _, err := s.authorize(route, r); err != nil {
 				s.Log.Info("http request ended: access was revoked", "by", client.name, "path", r.URL.Path)
 				cancel(err)

@@ -107,7 +107,7 @@ func (c *Caller) get(ctx context.Context, node cluster.Node, path, by string) (i
 	if err := json.NewDecoder(io.LimitReader(response.Body, maxResponseBytes)).Decode(&failure); err != nil {
 		return nil, fmt.Errorf("read the response of node %s at %s (%s): %w", node.ID, node.Address, response.Status, err)
 	}
-	return nil, &Refusal{Node: node.ID, Status: response.StatusCode, Says: failure.Error}
+	return nil, &ResponseError{Node: node.ID, Status: response.StatusCode, Says: failure.Error}
 }
 
 // holderNode returns the holder of a resource, with only the fields that a Caller needs.
@@ -115,14 +115,14 @@ func holderNode(info cluster.ResourceInfo) cluster.Node {
 	return cluster.Node{ID: info.Holder, Address: info.Address, Scheme: info.Scheme}
 }
 
-// Refusal is an error response of a node. Says is the node's error message.
-type Refusal struct {
+// ResponseError is an error response of a node. Says is the node's error message.
+type ResponseError struct {
 	Node   string
 	Status int
 	Says   string
 }
 
-func (r *Refusal) Error() string { return fmt.Sprintf("node %s responded: %s", r.Node, r.Says) }
+func (r *ResponseError) Error() string { return fmt.Sprintf("node %s responded: %s", r.Node, r.Says) }
 
 // roundTrip sends request to a node, with the caller's token.
 func (c *Caller) roundTrip(request *http.Request, node string) (*http.Response, error) {
@@ -177,7 +177,7 @@ func (c *Caller) tlsConfig(host string) (*tls.Config, error) {
 	}
 	config := &tls.Config{ServerName: host, MinVersion: tls.VersionTLS12}
 	if c.CertFile != "" {
-		own, err := certs.Pair(c.CertFile, c.KeyFile)
+		own, err := certs.LoadPair(c.CertFile, c.KeyFile)
 		if err != nil {
 			return nil, fmt.Errorf("read certificate: %w", err)
 		}
@@ -189,7 +189,7 @@ func (c *Caller) tlsConfig(host string) (*tls.Config, error) {
 	}
 	if c.CAFile != "" {
 		shared, err := certs.ServerNames(c.CAFile)
-		if err := errors.Join(err, certs.Add(roots, c.CAFile)); err != nil {
+		if err := errors.Join(err, certs.AddFile(roots, c.CAFile)); err != nil {
 			return nil, fmt.Errorf("read CA certificates: %w", err)
 		}
 		names = append(names, shared...)
@@ -247,7 +247,7 @@ func ReadLastMessages(ctx context.Context, c *Caller, resources []cluster.Resour
 	var mu sync.Mutex
 	all := map[cluster.Key]LastMessage{}
 	CallEach(ctx, slices.Collect(maps.Values(holders)), func(ctx context.Context, _ int, n cluster.Node) {
-		var answer rates.Told
+		var answer rates.Report
 		err := c.Read(ctx, n, "/v1/rates?limit="+strconv.Itoa(maxRates), "", &answer)
 		times := map[string]time.Time{}
 		for _, r := range answer.Resources {

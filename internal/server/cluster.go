@@ -70,11 +70,11 @@ func (s *server) drainNode(r *http.Request) (any, error) {
 	return d, err
 }
 
-// KillAsked is the log message with which a node requests that drm dev kill a worker. drm dev reads the logs of all
+// KillRequested is the log message with which a node requests that drm dev kill a worker. drm dev reads the logs of all
 // nodes and knows their processes. The attribute "of" names the node.
-const KillAsked = "kill asked for"
+const KillRequested = "kill asked for"
 
-// killWorker handles POST /v1/nodes/{node}/kill by logging KillAsked. It responds first, because the worker to be
+// killWorker handles POST /v1/nodes/{node}/kill by logging KillRequested. It responds first, because the worker to be
 // killed may be this process.
 func (s *server) killWorker(w http.ResponseWriter, r *http.Request) {
 	request, err := readNodeRequest(r)
@@ -92,7 +92,7 @@ func (s *server) killWorker(w http.ResponseWriter, r *http.Request) {
 	}
 	s.writeJSON(w, http.StatusOK, control.Cordon{Node: request.node, Held: info.Nodes[i].Held})
 	_ = http.NewResponseController(w).Flush() // fails only if the client is gone
-	s.Log.Info(KillAsked, "of", request.node)
+	s.Log.Info(KillRequested, "of", request.node)
 }
 
 type locksResponse struct {

@@ -17,7 +17,7 @@ import (
 type onKill func()
 
 func (f onKill) Write(line []byte) (int, error) {
-	if strings.Contains(string(line), KillAsked) {
+	if strings.Contains(string(line), KillRequested) {
 		f()
 	}
 	return len(line), nil

@@ -306,7 +306,7 @@ func (s *server) listEvents(r *http.Request) (*eventsResponse, error) {
 	if err := events.CheckTopic(topic); err != nil {
 		return nil, badRequest("%v", err)
 	}
-	limit, err := Number("limit", q.Get("limit"), defaultEventLimit, 1, maxEventLimit)
+	limit, err := ParseIntParam("limit", q.Get("limit"), defaultEventLimit, 1, maxEventLimit)
 	if err != nil {
 		return nil, err
 	}
@@ -318,7 +318,7 @@ func (s *server) listEvents(r *http.Request) (*eventsResponse, error) {
 		}
 		after = &at
 	}
-	found, err := s.Look(r.Context(), topic, after, limit)
+	found, err := s.ReadTopic(r.Context(), topic, after, limit)
 	if err != nil {
 		return nil, err
 	}

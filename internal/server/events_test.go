@@ -38,7 +38,7 @@ func newPublishNode(t *testing.T, flags ...string) (*publishNode, *etcdtest.Serv
 	handler := New(Options{
 		Cluster: newNode().cluster(), Node: "a", Metrics: http.NotFoundHandler(),
 		Control: newNode().control(control.Config{Publish: events.NewPublisher(store).Publish}),
-		Look: func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error) {
+		ReadTopic: func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error) {
 			return events.Look(ctx, store, topic, after, most)
 		},
 	})
@@ -175,7 +175,7 @@ func TestWhatIsNoEventIsRefused(t *testing.T) {
 }
 
 func TestAFullOrAbsentStoreIsNoFaultOfThePublisher(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	// etcd updates its size only after each batch, and a fast machine makes all these requests within one.
 	d, e := newPublishNode(t, fmt.Sprint("--quota-backend-bytes=", 2<<20), "--backend-batch-limit=1")
@@ -223,7 +223,7 @@ func TestWhoPublishesTooMuchIsToldToWait(t *testing.T) {
 		go func() { answered <- post() }()
 		select {
 		case <-begun:
-		case <-time.After(long.Patience()):
+		case <-time.After(long.Timeout()):
 			t.Fatal("a request has not begun")
 		}
 	}
@@ -302,7 +302,7 @@ func TestLooksAreBounded(t *testing.T) {
 	began, end := make(chan struct{}), make(chan struct{})
 	h := New(Options{
 		Cluster: newNode().cluster(), Control: newNode().control(control.Config{}), Node: "a", Metrics: http.NotFoundHandler(),
-		Look: func(context.Context, string, *events.Position, int) (events.Excerpt, error) {
+		ReadTopic: func(context.Context, string, *events.Position, int) (events.Excerpt, error) {
 			began <- struct{}{}
 			<-end
 			return events.Excerpt{}, nil

@@ -49,15 +49,15 @@ func (s *server) getHistory(r *http.Request) (any, error) {
 		return nil, err
 	}
 	filter := history.Query{Resource: q.Get("resource"), Node: q.Get("node")}
-	filter.Since, err = Moment("since", q.Get("since"))
+	filter.Since, err = ParseTimeParam("since", q.Get("since"))
 	if err != nil {
 		return nil, err
 	}
-	filter.Until, err = Moment("until", q.Get("until"))
+	filter.Until, err = ParseTimeParam("until", q.Get("until"))
 	if err != nil {
 		return nil, err
 	}
-	filter.Moves, err = Number("moves", q.Get("moves"), defaultMoves, 0, maxMoves)
+	filter.Moves, err = ParseIntParam("moves", q.Get("moves"), defaultMoves, 0, maxMoves)
 	if err != nil {
 		return nil, err
 	}
@@ -66,11 +66,11 @@ func (s *server) getHistory(r *http.Request) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !s.History.Reach(r.Context(), rev) {
+		if !s.History.WaitForRevision(r.Context(), rev) {
 			return nil, httpError{http.StatusServiceUnavailable, "this node has not reached revision " + text + " yet; try another node"}
 		}
 	}
-	if result := s.History.Tell(filter); result != nil {
+	if result := s.History.Query(filter); result != nil {
 		return historyResponse{result, s.staleness()}, nil
 	}
 	if stale := s.staleness(); stale != nil {
@@ -80,15 +80,15 @@ func (s *server) getHistory(r *http.Request) (any, error) {
 }
 
 type historyResponse struct {
-	*history.Told
+	*history.Result
 	Stale *cluster.Stale `json:"stale,omitempty"`
 }
 
 var errNoHistory = httpError{http.StatusServiceUnavailable, "this node has just started and is fetching the history from other nodes; try again in a moment, or try another node"}
 
 // History fetches a node's history. An error response of the node is returned as a *Refusal.
-func (c *Caller) History(ctx context.Context, node cluster.Node, query url.Values) (*history.Told, error) {
-	result := &history.Told{}
+func (c *Caller) History(ctx context.Context, node cluster.Node, query url.Values) (*history.Result, error) {
+	result := &history.Result{}
 	return result, c.Read(ctx, node, "/v1/history?"+query.Encode(), "", result)
 }
 
@@ -108,7 +108,7 @@ func (c *Caller) HistoryEntry(ctx context.Context, node cluster.Node, id string)
 }
 
 // WholeHistory fetches a node's complete history, once it has reached rev.
-func (c *Caller) WholeHistory(ctx context.Context, node cluster.Node, rev int64) (*history.Told, error) {
+func (c *Caller) WholeHistory(ctx context.Context, node cluster.Node, rev int64) (*history.Result, error) {
 	return c.History(ctx, node, url.Values{"moves": {strconv.Itoa(maxMoves)}, "at": {strconv.FormatInt(rev, 10)}})
 }
 
@@ -122,11 +122,11 @@ func (s *server) getHistoryEntry(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	after, err := Number("after", q.Get("after"), 0, 0, maxMoves)
+	after, err := ParseIntParam("after", q.Get("after"), 0, 0, maxMoves)
 	if err != nil {
 		return nil, err
 	}
-	limit, err := Number("limit", q.Get("limit"), maxPageSize, 1, maxPageSize)
+	limit, err := ParseIntParam("limit", q.Get("limit"), maxPageSize, 1, maxPageSize)
 	if err != nil {
 		return nil, err
 	}
@@ -136,19 +136,19 @@ func (s *server) getHistoryEntry(r *http.Request) (any, error) {
 	return nil, httpError{http.StatusNotFound, "no history entry with the id " + r.PathValue("id") + " is retained on this node; GET /v1/history lists the entries"}
 }
 
-// Moment parses the parameter name as a time or an age such as 10m. It returns the zero time for an empty text, and a
+// ParseTimeParam parses the parameter name as a time or an age such as 10m. It returns the zero time for an empty text, and a
 // 400 error for an invalid one.
-func Moment(name, text string) (time.Time, error) {
-	at, ok := times.Read(text)
+func ParseTimeParam(name, text string) (time.Time, error) {
+	at, ok := times.Parse(text)
 	if !ok && text != "" {
 		return at, badRequest("%s is %q; write how long ago (10m) or a time (2026-11-24T08:00:00Z)", name, text)
 	}
 	return at, nil
 }
 
-// Number parses the parameter name as an integer from lowest to highest. It returns fallback for an empty text, and a
+// ParseIntParam parses the parameter name as an integer from lowest to highest. It returns fallback for an empty text, and a
 // 400 error for an invalid one.
-func Number(name, text string, fallback, lowest, highest int) (int, error) {
+func ParseIntParam(name, text string, fallback, lowest, highest int) (int, error) {
 	if text == "" {
 		return fallback, nil
 	}
@@ -260,7 +260,7 @@ func (s *changeStream) run(ctx context.Context, resumed bool, after int64) error
 			}
 		}
 		at, known = changes.Next, true
-		if err := times.Pause(ctx, streamFlushInterval); err != nil {
+		if err := times.Sleep(ctx, streamFlushInterval); err != nil {
 			return err
 		}
 		select {
@@ -293,7 +293,7 @@ func (s *changeStream) addCurrentState(ctx context.Context, nodes []string, reso
 	if len(nodes) > 0 {
 		info, err := s.fetchClusterInfo(ctx)
 		for err == nil && info.Rev < rev {
-			if err = times.Pause(ctx, loopPollInterval); err == nil {
+			if err = times.Sleep(ctx, loopPollInterval); err == nil {
 				info, err = s.fetchClusterInfo(ctx)
 			}
 		}
@@ -345,7 +345,7 @@ func (s *changeStream) findAtRevision(ctx context.Context, keys []cluster.Key, r
 		if err != nil || seen >= rev {
 			return found, err
 		}
-		if err := times.Pause(ctx, loopPollInterval); err != nil {
+		if err := times.Sleep(ctx, loopPollInterval); err != nil {
 			return nil, err
 		}
 	}

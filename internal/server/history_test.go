@@ -24,7 +24,7 @@ type emptyRangeStore struct{ *clustertest.Memory }
 func (m emptyRangeStore) FollowRange(ctx context.Context, _ lease.Range, out chan<- cluster.Batch) error {
 	for ctx.Err() == nil {
 		out <- cluster.Batch{Rev: m.Rev()}
-		_ = times.Pause(ctx, time.Millisecond)
+		_ = times.Sleep(ctx, time.Millisecond)
 	}
 	return ctx.Err()
 }
@@ -37,7 +37,7 @@ func (n *node) startHistory(t *testing.T) {
 	t.Cleanup(func() { cancel(); following.Wait() })
 	batches, listed := make(chan cluster.Batch), make(chan struct{})
 	following.Go(func() { _ = n.past.Run(ctx) })
-	following.Go(func() { _ = n.past.Watching(n.store).Follow(ctx, batches); close(batches) })
+	following.Go(func() { _ = n.past.WrapStore(n.store).Follow(ctx, batches); close(batches) })
 	following.Go(func() {
 		<-batches
 		close(listed)
@@ -47,7 +47,7 @@ func (n *node) startHistory(t *testing.T) {
 	<-listed
 	for {
 		_, _, more := n.past.Changes(0)
-		if n.past.Tell(history.Query{}) != nil { // the start has completed
+		if n.past.Query(history.Query{}) != nil { // the start has completed
 			return
 		}
 		<-more
@@ -74,7 +74,7 @@ func TestHistory(t *testing.T) {
 		"&until=1m":                          "",
 		"&since=2026-01-01T00:00:00Z&node=b": "",
 	} {
-		var told history.Told
+		var told history.Result
 		n.get(t, fmt.Sprintf("/v1/history?at=%d%s", rev, query), &told)
 		got := ""
 		for _, e := range told.Entries {
@@ -85,7 +85,7 @@ func TestHistory(t *testing.T) {
 		}
 	}
 
-	var all history.Told
+	var all history.Result
 	n.get(t, "/v1/history?moves=0", &all)
 	var put history.Entry
 	n.get(t, fmt.Sprintf("/v1/history/%d?after=1&limit=1", all.Entries[2].ID), &put)

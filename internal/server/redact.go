@@ -99,7 +99,7 @@ func (r *redactor) redactValue(v any, path string, secret bool) any {
 // mask records path as masked and returns the replacement text.
 func (r *redactor) mask(path string) string {
 	r.paths = append(r.paths, path)
-	return mask.Sign
+	return mask.Placeholder
 }
 
 // redactString masks the secrets in a string, which may be a URL, embedded JSON such as a message to send, or plain

@@ -53,7 +53,7 @@ func (s *server) listResources(r *http.Request) (any, error) {
 		return nil, err
 	}
 	kind, after := q.Get("kind"), cluster.Key{}
-	limit, err := Number("limit", q.Get("limit"), defaultPageSize, 1, maxPageSize)
+	limit, err := ParseIntParam("limit", q.Get("limit"), defaultPageSize, 1, maxPageSize)
 	if err != nil {
 		return nil, err
 	}
@@ -382,12 +382,12 @@ func (s *server) serveRates(w http.ResponseWriter, r *http.Request) {
 
 // fetchRates returns the per-second rates of this node's resources or, with ?resource=, of one resource. It forwards
 // the request if another node holds that resource.
-func (s *server) fetchRates(ctx context.Context, r *http.Request) (*rates.Told, error) {
+func (s *server) fetchRates(ctx context.Context, r *http.Request) (*rates.Report, error) {
 	q, err := parseQuery(r, "resource", "limit")
 	if err != nil {
 		return nil, err
 	}
-	limit, err := Number("limit", q.Get("limit"), defaultRates, 1, maxRates)
+	limit, err := ParseIntParam("limit", q.Get("limit"), defaultRates, 1, maxRates)
 	if err != nil {
 		return nil, err
 	}
@@ -435,11 +435,11 @@ func (s *server) findResource(ctx context.Context, key cluster.Key) (cluster.Res
 
 // Rates fetches the per-second rates of a node's resources, or of one resource if key is not zero. by is the ID of the
 // forwarding node, or empty.
-func (c *Caller) Rates(ctx context.Context, node cluster.Node, key cluster.Key, by string) (*rates.Told, error) {
+func (c *Caller) Rates(ctx context.Context, node cluster.Node, key cluster.Key, by string) (*rates.Report, error) {
 	path := "/v1/rates"
 	if key != (cluster.Key{}) {
 		path += "?resource=" + url.QueryEscape(key.String())
 	}
-	result := &rates.Told{}
+	result := &rates.Report{}
 	return result, c.Read(ctx, node, path, by, result)
 }

@@ -116,7 +116,7 @@ func waitClosed(t *testing.T, address string) {
 	t.Helper()
 	look := time.NewTicker(5 * time.Millisecond)
 	defer look.Stop()
-	deadline := time.After(long.Patience())
+	deadline := time.After(long.Timeout())
 	for {
 		conn, err := net.Dial("tcp", address)
 		if err != nil {
@@ -149,7 +149,7 @@ func fetch(url string) string {
 func TestDebug(t *testing.T) {
 	for _, addr := range []string{":0", "0.0.0.0:0", "[::]:0", "6060", "127.0.0.1:notaport"} {
 		// otherwise the test would hang if the address is accepted
-		ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
+		ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 		err := Debug(ctx, addr)
 		cancel()
 		if err == nil || !strings.Contains(err.Error(), "listen for debugging") {

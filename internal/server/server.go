@@ -35,10 +35,10 @@ type Options struct {
 	Control *control.Client
 	// Without lists the paths of routes that are not served.
 	Without []string
-	// Look reads the events of a topic: events.Look on the node's store.
-	Look func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error)
-	// More lists additional routes.
-	More []Route
+	// ReadTopic reads the events of a topic: events.Look on the node's store.
+	ReadTopic func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error)
+	// ExtraRoutes lists additional routes.
+	ExtraRoutes []Route
 	// Send is the Send method of a *websocket.Runner. If it is nil, the send route is not served.
 	Send func(ctx context.Context, id string, data []byte, binary bool) (epoch int64, err error)
 	// Rates measures the activity of this node's resources. It may be nil.
@@ -214,7 +214,7 @@ func (s *server) routes() []route {
 			"POST", sendPath, "send the body as a message on a websocket; responds once it is written to the connection", s.serveSend, permOperate,
 		})
 	}
-	for _, r := range s.More {
+	for _, r := range s.ExtraRoutes {
 		method, needs := http.MethodGet, permRead
 		if r.Posts {
 			method, needs = http.MethodPost, permOperate
@@ -268,10 +268,10 @@ type Route struct {
 	Answer func(*http.Request) (any, error)
 }
 
-// Problem returns an error that is sent to the client with the given HTTP status. text should include what to do.
-func Problem(status int, text string) error { return httpError{status, text} }
+// NewHTTPError returns an error that is sent to the client with the given HTTP status. text should include what to do.
+func NewHTTPError(status int, text string) error { return httpError{status, text} }
 
-// StatusOf returns the HTTP status of an error made by Problem, and whether err is one.
+// StatusOf returns the HTTP status of an error made by NewHTTPError, and whether err is one.
 func StatusOf(err error) (status int, ok bool) {
 	var p httpError
 	ok = errors.As(err, &p)

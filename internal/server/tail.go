@@ -117,7 +117,7 @@ func (s *server) tailLocally(ctx context.Context, key cluster.Key, emit func([]T
 	defer s.Rates.CloseTap(tap)
 	err := emit([]TailEvent{{Type: tailAttached, Node: s.Node, Detail: "attached to node " + s.Node}})
 	for err == nil {
-		ended := times.Pause(ctx, tailInterval) // the last messages of a node that leaves are still sent
+		ended := times.Sleep(ctx, tailInterval) // the last messages of a node that leaves are still sent
 		messages, skipped := tap.Drain()
 		var events []TailEvent
 		for i := range messages {
@@ -206,7 +206,7 @@ func (t Tail) Run(ctx context.Context, emit func([]TailEvent) error) error {
 		}
 		removed := errors.Is(err, cluster.ErrNoResource)
 		if next := info.Holder + info.Address; holder != "" && (removed || err == nil && next != holder) {
-			_ = times.Pause(ctx, tailInterval+tailInterval/2) // the old holder drains its tap once more
+			_ = times.Sleep(ctx, tailInterval+tailInterval/2) // the old holder drains its tap once more
 			detach()
 			reading.Wait()
 			holder = ""
@@ -227,7 +227,7 @@ func (t Tail) Run(ctx context.Context, emit func([]TailEvent) error) error {
 			reading.Go(func() { t.readHolder(attached, info, out) })
 		}
 		_ = out.send(nil) // an error ends ctx
-		_ = times.Pause(ctx, tailInterval)
+		_ = times.Sleep(ctx, tailInterval)
 	}
 	return context.Cause(ctx)
 }
@@ -237,7 +237,7 @@ func (t Tail) readHolder(ctx context.Context, info cluster.ResourceInfo, out *ta
 	for ctx.Err() == nil {
 		err := t.Read(ctx, info, out.send)
 		status, _ := StatusOf(err)
-		if refusal, ok := errors.AsType[*Refusal](err); ok {
+		if refusal, ok := errors.AsType[*ResponseError](err); ok {
 			status = refusal.Status
 		}
 		switch {
@@ -249,7 +249,7 @@ func (t Tail) readHolder(ctx context.Context, info cluster.ResourceInfo, out *ta
 		default:
 			out.reportWaiting(err.Error())
 		}
-		_ = times.Pause(ctx, tailRetryDelay)
+		_ = times.Sleep(ctx, tailRetryDelay)
 	}
 }
 

@@ -21,9 +21,9 @@ import (
 // messageField matches the fields of built-in kinds whose JSON is sent as it is written, apart from white space.
 var messageField = regexp.MustCompile(`(^|\.)(subscribe|send|message|body|query\..+|resume\.url)$`)
 
-// Same reports whether two specs make a resource send the same bytes. White space never counts. Member order and the
+// Equivalent reports whether two specs make a resource send the same bytes. White space never counts. Member order and the
 // notation of numbers and strings count inside messages, and everywhere for a custom kind, whose handler gets the text.
-func Same(kind string, stored, wanted []byte) bool {
+func Equivalent(kind string, stored, wanted []byte) bool {
 	return bytes.Equal(stored, wanted) || bytes.Equal(Canonical(stored), Canonical(wanted)) &&
 		Difference(kind, stored, wanted) == nil && (!isBuiltIn(kind) || kinds.Check(kind, stored) == nil)
 }
@@ -103,7 +103,7 @@ func maskValue(path, value string) string {
 	case json.Unmarshal([]byte(value), &text) != nil || strings.HasSuffix(path, ".from_env") || strings.HasSuffix(path, ".from_file"):
 		return value
 	case secretField.MatchString(path):
-		return mask.Sign
+		return mask.Placeholder
 	case strings.Contains(text, "://") && !strings.Contains(text, " "):
 		return `"` + mask.SpecURL(text, true) + `"`
 	}
@@ -127,12 +127,12 @@ func Export(key cluster.Key, spec []byte) (document []byte, hasSecret bool, err 
 	}
 	values, _ := flatten(key.Kind, spec)
 	for path, value := range values {
-		hasSecret = hasSecret || !strings.Contains(value, "${") && strings.Contains(maskValue(path, value), mask.Sign)
+		hasSecret = hasSecret || !strings.Contains(value, "${") && strings.Contains(maskValue(path, value), mask.Placeholder)
 	}
 	wrapped := fmt.Appendf(nil, `{"kind":%q,"id":%q,"spec":%s}`, key.Kind, key.ID, spec)
 	document, err = documents.YAML(wrapped, false)
 	if back, _ := documents.Read(document, true); len(back) == 1 {
-		if _, read, _ := unwrapDocument(back[0]); !Same(key.Kind, spec, read.JSON) || mask.Find(read.JSON) != "" {
+		if _, read, _ := unwrapDocument(back[0]); !Equivalent(key.Kind, spec, read.JSON) || mask.Find(read.JSON) != "" {
 			document, err = documents.YAML(wrapped, true)
 		}
 	}

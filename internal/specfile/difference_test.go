@@ -35,7 +35,7 @@ func TestSame(t *testing.T) {
 	} {
 		was, is := []byte("{"+c.was+"}"), []byte("{"+c.is+"}")
 		diff := strings.Join(Difference(c.kind, was, is), "\n")
-		if same := Same(c.kind, was, is); same != (c.diff == "") || !strings.Contains(diff, c.diff) {
+		if same := Equivalent(c.kind, was, is); same != (c.diff == "") || !strings.Contains(diff, c.diff) {
 			t.Errorf("%s to %s: same %v, diff %s", was, is, same, diff)
 		}
 	}

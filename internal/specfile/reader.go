@@ -56,7 +56,7 @@ func toSpecErrors(err error) []*resources.SpecError {
 // String returns one line for each error, in the file:line:column format that editors parse, or a single line for a
 // valid or skipped file.
 func (v Result) String() string {
-	file := text.Visible(v.File)
+	file := text.EscapeControls(v.File)
 	if v.Skipped {
 		return file + ": skipped: " + v.Note + "\n"
 	}
@@ -64,12 +64,12 @@ func (v Result) String() string {
 		if v.named {
 			file += ": " + v.Kind + "/" + v.ID
 		}
-		return strings.TrimSuffix(file+": ok, "+text.Visible(v.Note), ", ") + "\n"
+		return strings.TrimSuffix(file+": ok, "+text.EscapeControls(v.Note), ", ") + "\n"
 	}
 	out := new(strings.Builder)
 	for _, m := range v.Mistakes {
 		if m.Line == 0 { // the error is about the whole file
-			fmt.Fprintf(out, "%s: %s\n", file, text.Visible(m.Problem))
+			fmt.Fprintf(out, "%s: %s\n", file, text.EscapeControls(m.Problem))
 			continue
 		}
 		fmt.Fprintf(out, "%s:%d:%d: %s\n", file, m.Line, m.Column, m.Says())

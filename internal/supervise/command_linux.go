@@ -33,7 +33,7 @@ const (
 type Commands struct {
 	grace  time.Duration
 	log    *slog.Logger
-	reaper *Family
+	reaper *Reaper
 	timer  *killTimer
 
 	graceCut chan struct{}

@@ -51,13 +51,13 @@ func OpenPipe(fd int) (*Pipe, error) {
 	return &Pipe{conn: conn, lastChannel: new(atomic.Int32)}, nil
 }
 
-// Next returns a new channel on the same pipe, for another node or another term of locks.
-func (w *Pipe) Next() *Pipe { return &Pipe{w.conn, int(w.lastChannel.Add(1)), w.lastChannel} }
+// NewChannel returns a new channel on the same pipe, for another node or another term of locks.
+func (w *Pipe) NewChannel() *Pipe { return &Pipe{w.conn, int(w.lastChannel.Add(1)), w.lastChannel} }
 
-// Tell sends a node's leases and trust deadline to the supervisor. It never blocks, and drops the report if the pipe is
+// Report sends a node's leases and trust deadline to the supervisor. It never blocks, and drops the report if the pipe is
 // full. That happens only if the supervisor has been stopped for minutes, and the next renewal sends a complete report
 // again. A line is shorter than PIPE_BUF, so it is written atomically.
-func (w *Pipe) Tell(g cluster.Guarded) {
+func (w *Pipe) Report(g cluster.Guarded) {
 	line, _ := json.Marshal(guardLine{w.channel, g.Term, g.Named, g.Live, g.Deadline, g.Renewed, g.Node})
 	line = append(line, '\n')
 	_ = w.conn.Write(func(fd uintptr) bool {
@@ -77,9 +77,9 @@ type configLine struct {
 // configChunkBytes is the size of a chunk. Encoded in base64, its line must be shorter than PIPE_BUF.
 const configChunkBytes = 2400
 
-// Reach sends a node's etcd configuration to the supervisor, and blocks while the pipe is full. It uses the pipe
+// SendConfig sends a node's etcd configuration to the supervisor, and blocks while the pipe is full. It uses the pipe
 // because all local users can read arguments, and the worker's children would inherit environment variables.
-func (w *Pipe) Reach(r Reach) error {
+func (w *Pipe) SendConfig(r EtcdConfig) error {
 	text, err := json.Marshal(r)
 	for err == nil && len(text) > 0 {
 		part := text[:min(len(text), configChunkBytes)]
@@ -181,9 +181,9 @@ func (r *guardReader) handleLine(line []byte) {
 	node.Guarded = cluster.Guarded{Term: g.Term, Named: g.Named, Live: g.Live, Deadline: g.Deadline, Renewed: g.Renewed, Node: g.Node}
 }
 
-// Reach is the serializable part of a lease.Config. A worker sends it to its supervisor, which then connects to etcd in
+// EtcdConfig is the serializable part of a lease.Config. A worker sends it to its supervisor, which then connects to etcd in
 // the same way.
-type Reach struct {
+type EtcdConfig struct {
 	Endpoints                             []string
 	Prefix                                string
 	CACert, Cert, Key, ServerName         string
@@ -194,23 +194,23 @@ type Reach struct {
 }
 
 // NewGuard sends cfg to the supervisor on a new channel, and returns a cluster.Config.Guard that reports on that
-// channel. roots is passed to ReachOf.
+// channel. roots is passed to NewEtcdConfig.
 func (w *Pipe) NewGuard(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.Guarded) {
-	channel := w.Next()
-	reach, err := ReachOf(cfg, roots)
+	channel := w.NewChannel()
+	reach, err := NewEtcdConfig(cfg, roots)
 	if err == nil {
-		err = channel.Reach(reach)
+		err = channel.SendConfig(reach)
 	}
 	if err != nil {
 		log.Warn("failover after a crash will wait for the TTL: the supervisor can't use this program's etcd configuration", "err", err)
 	}
-	return channel.Tell
+	return channel.Report
 }
 
-// ReachOf converts c for the supervisor, or returns an error if c cannot be serialized. If c has an in-memory TLS
+// NewEtcdConfig converts c for the supervisor, or returns an error if c cannot be serialized. If c has an in-memory TLS
 // configuration, roots must list its CA certificates, because an x509.CertPool cannot be enumerated.
-func ReachOf(c lease.Config, roots []*x509.Certificate) (Reach, error) {
-	r := Reach{
+func NewEtcdConfig(c lease.Config, roots []*x509.Certificate) (EtcdConfig, error) {
+	r := EtcdConfig{
 		Endpoints: c.Endpoints, Prefix: c.Prefix, CACert: c.CACert, Cert: c.Cert, Key: c.Key, ServerName: c.ServerName,
 		InsecureSkipVerify: c.InsecureSkipVerify, InsecureTransport: c.InsecureTransport, User: c.User, Password: c.Password,
 	}
@@ -241,7 +241,7 @@ func ReachOf(c lease.Config, roots []*x509.Certificate) (Reach, error) {
 }
 
 // leaseConfig converts r back to a lease.Config.
-func (r Reach) leaseConfig() (lease.Config, error) {
+func (r EtcdConfig) leaseConfig() (lease.Config, error) {
 	c := lease.Config{
 		Endpoints: r.Endpoints, Prefix: r.Prefix, CACert: r.CACert, Cert: r.Cert, Key: r.Key, ServerName: r.ServerName,
 		InsecureSkipVerify: r.InsecureSkipVerify, InsecureTransport: r.InsecureTransport, User: r.User, Password: r.Password,

@@ -46,8 +46,8 @@ func TestGuardPipe(t *testing.T) {
 		t.Errorf("before anything was said: %+v", got)
 	}
 	want := cluster.Guarded{Term: 1<<47 - 1, Named: 9, Live: []cluster.Span{{First: 0, Last: 3}, {First: 8, Last: 8}}, Deadline: 1<<62 + 1}
-	writer.Tell(cluster.Guarded{Term: 1, Named: 1, Deadline: 1})
-	writer.Tell(want)
+	writer.Report(cluster.Guarded{Term: 1, Named: 1, Deadline: 1})
+	writer.Report(want)
 	for range 2 {
 		if got := lastGuarded(reader); !reflect.DeepEqual(got, want) {
 			t.Errorf("the worker said %+v, the supervisor understood %+v", want, got)
@@ -58,18 +58,18 @@ func TestGuardPipe(t *testing.T) {
 // An etcd configuration may exceed PIPE_BUF, and lease reports may be interleaved with its chunks.
 func TestReachGoesByThePipe(t *testing.T) {
 	reader, writer := guardPipe(t)
-	want := Reach{Endpoints: []string{"https://etcd:2379"}, Password: "secret", Roots: bytes.Repeat([]byte("root"), 5000)}
-	writer.Tell(cluster.Guarded{Term: 7, Named: 1, Deadline: 1})
+	want := EtcdConfig{Endpoints: []string{"https://etcd:2379"}, Password: "secret", Roots: bytes.Repeat([]byte("root"), 5000)}
+	writer.Report(cluster.Guarded{Term: 7, Named: 1, Deadline: 1})
 	said := make(chan error, 1)
-	go func() { said <- writer.Next().Reach(want) }()
+	go func() { said <- writer.NewChannel().SendConfig(want) }()
 	for n := 0; len(said) == 0; n++ {
-		writer.Tell(cluster.Guarded{Term: 7, Named: n, Deadline: 1})
+		writer.Report(cluster.Guarded{Term: 7, Named: n, Deadline: 1})
 		reader.readLatest()
 	}
 	if err := <-said; err != nil {
 		t.Fatal(err)
 	}
-	var got Reach
+	var got EtcdConfig
 	if node := reader.readLatest()[1]; node == nil || !node.configComplete || json.Unmarshal(node.etcdConfig, &got) != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("the supervisor understood %+v", node)
 	}
@@ -83,12 +83,12 @@ func TestReachGoesByThePipe(t *testing.T) {
 func TestGuardPipeThatNobodyReads(t *testing.T) {
 	reader, writer := guardPipe(t)
 	for n := range 10_000 { // five times the pipe's capacity
-		writer.Tell(cluster.Guarded{Term: 7, Named: n, Deadline: 1})
+		writer.Report(cluster.Guarded{Term: 7, Named: n, Deadline: 1})
 	}
 	if got := lastGuarded(reader); got.Term != 7 || got.Named < 500 {
 		t.Errorf("of what fitted into the pipe, the supervisor understood %+v", got)
 	}
-	writer.Tell(cluster.Guarded{Term: 7, Named: 10_000, Deadline: 2})
+	writer.Report(cluster.Guarded{Term: 7, Named: 10_000, Deadline: 2})
 	if got := lastGuarded(reader); got.Named != 10_000 || got.Deadline != 2 {
 		t.Errorf("after there was room again, the supervisor understood %+v", got)
 	}

@@ -272,13 +272,13 @@ func reachesGroup(s syscall.Signal) bool {
 // same signal, because shells and systemd treat that differently from an exit code.
 func exitLike(code int, status syscall.WaitStatus) {
 	if s := status.Signal(); slices.Contains([]syscall.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGTERM}, s) {
-		DieOf(s)
+		ExitBySignal(s)
 	}
 	os.Exit(code)
 }
 
-// DieOf terminates this process with the signal s. It returns if s was ignored at startup.
-func DieOf(s syscall.Signal) {
+// ExitBySignal terminates this process with the signal s. It returns if s was ignored at startup.
+func ExitBySignal(s syscall.Signal) {
 	signal.Reset(s)
 	runtime.LockOSThread()
 	_ = unix.Tgkill(os.Getpid(), unix.Gettid(), s) // target this thread, because the main thread would consume the signal

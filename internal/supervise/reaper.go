@@ -13,10 +13,10 @@ import (
 	"syscall"
 )
 
-// Family starts processes and reaps all children of this process: those that it started and, where the system supports
+// Reaper starts processes and reaps all children of this process: those that it started and, where the system supports
 // it, their orphaned descendants. It relies only on wait4 to detect an exit, because a closed pipe or a stopped process
 // does not prove one.
-type Family struct {
+type Reaper struct {
 	sigchld   chan os.Signal
 	stop      chan struct{}
 	stopped   chan struct{}
@@ -30,7 +30,7 @@ type Family struct {
 	inherited []int
 }
 
-// Child is a process that a Family has started.
+// Child is a process that a Reaper has started.
 type Child struct {
 	PID    int
 	Exited chan syscall.WaitStatus // receives one value when the process has exited
@@ -39,23 +39,23 @@ type Child struct {
 	suspended chan syscall.Signal // buffers the signal that suspended the process
 }
 
-// NewFamily makes this process the parent of its orphaned descendants, and starts reaping. A process may have only one
-// Family, because it consumes the exit status of every child.
-func NewFamily() (*Family, error) { return newReaper(func() {}) }
+// NewReaper makes this process the parent of its orphaned descendants, and starts reaping. A process may have only one
+// Reaper, because it consumes the exit status of every child.
+func NewReaper() (*Reaper, error) { return newReaper(func() {}) }
 
-// newReaper is NewFamily with a callback that runs after each round of reaping.
-func newReaper(afterReap func()) (*Family, error) {
+// newReaper is NewReaper with a callback that runs after each round of reaping.
+func newReaper(afterReap func()) (*Reaper, error) {
 	if err := adoptOrphans(); err != nil {
 		return nil, fmt.Errorf("become the parent of orphaned processes: %w", err)
 	}
-	f := &Family{
+	f := &Reaper{
 		sigchld:   make(chan os.Signal, 1),
 		stop:      make(chan struct{}),
 		stopped:   make(chan struct{}),
 		afterReap: afterReap,
 		children:  map[int]*Child{},
 	}
-	f.inherited, _ = f.listOrphans() // without /proc, End waits for them
+	f.inherited, _ = f.listOrphans() // without /proc, KillAll waits for them
 	signal.Notify(f.sigchld, syscall.SIGCHLD)
 	go f.reapLoop()
 	return f, nil
@@ -63,9 +63,9 @@ func newReaper(afterReap func()) (*Family, error) {
 
 // Start starts cmd in its own process group, so that Ctrl-C reaches only this process, which decides what to forward.
 // cmd's streams must be files, and its Wait method must not be called.
-func (f *Family) Start(cmd *exec.Cmd) (*Child, error) { return f.start(cmd, true) }
+func (f *Reaper) Start(cmd *exec.Cmd) (*Child, error) { return f.start(cmd, true) }
 
-func (f *Family) start(cmd *exec.Cmd, ownGroup bool) (*Child, error) {
+func (f *Reaper) start(cmd *exec.Cmd, ownGroup bool) (*Child, error) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: ownGroup}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -74,7 +74,7 @@ func (f *Family) start(cmd *exec.Cmd, ownGroup bool) (*Child, error) {
 
 // startLocked starts cmd and registers it. The caller must hold f.mu, so that a child that exits immediately is
 // registered before it is reaped.
-func (f *Family) startLocked(cmd *exec.Cmd) (*Child, error) {
+func (f *Reaper) startLocked(cmd *exec.Cmd) (*Child, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", cmd.Path, err)
 	}
@@ -91,7 +91,7 @@ func (c *Child) Signal(s os.Signal) { _ = c.handle.Signal(s) }
 
 // reapLoop reaps children after each SIGCHLD, until stopReaping is called. Signals coalesce, so each round reaps all
 // exited children.
-func (f *Family) reapLoop() {
+func (f *Reaper) reapLoop() {
 	defer close(f.stopped)
 	for {
 		select {
@@ -104,7 +104,7 @@ func (f *Family) reapLoop() {
 }
 
 // wake requests a round of reaping.
-func (f *Family) wake() {
+func (f *Reaper) wake() {
 	select {
 	case f.sigchld <- syscall.SIGCHLD:
 	default:
@@ -112,7 +112,7 @@ func (f *Family) wake() {
 }
 
 // reapChildren delivers all pending exit and stop statuses without blocking, and then calls afterReap.
-func (f *Family) reapChildren() {
+func (f *Reaper) reapChildren() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	defer f.afterReap()
@@ -126,7 +126,7 @@ func (f *Family) reapChildren() {
 }
 
 // deliverStatus passes a wait status to the Child with that pid, if there is one. The caller must hold f.mu.
-func (f *Family) deliverStatus(pid int, status syscall.WaitStatus) {
+func (f *Reaper) deliverStatus(pid int, status syscall.WaitStatus) {
 	ended := status.Exited() || status.Signaled()
 	switch c := f.children[pid]; {
 	case c == nil:
@@ -139,14 +139,14 @@ func (f *Family) deliverStatus(pid int, status syscall.WaitStatus) {
 	}
 }
 
-func (f *Family) stopReaping() {
+func (f *Reaper) stopReaping() {
 	signal.Stop(f.sigchld)
 	close(f.stop)
 	<-f.stopped
 }
 
-// End stops reaping, kills all descendants, waits for them, and returns their number. It must be called only once.
-func (f *Family) End() int {
+// KillAll stops reaping, kills all descendants, waits for them, and returns their number. It must be called only once.
+func (f *Reaper) KillAll() int {
 	f.stopReaping()
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -183,13 +183,13 @@ func ExitCode(status syscall.WaitStatus) int {
 	return status.ExitStatus()
 }
 
-// HowEnded describes a worker's exit, given its supervisor's exit code. The text is stored in etcd as the reason for
+// DescribeExit describes a worker's exit, given its supervisor's exit code. The text is stored in etcd as the reason for
 // the end of the term.
-func HowEnded(code int) string {
+func DescribeExit(code int) string {
 	switch {
 	case code == 0:
 		return "its worker has left in order"
-	case code == Fenced:
+	case code == ExitFenced:
 		return "its worker was ended: it did not renew its leases, and others may take over soon"
 	case code > 128:
 		return fmt.Sprintf("its worker was ended by a signal (%v)", syscall.Signal(code-128))

@@ -23,7 +23,7 @@ func (groupList) add(int) {}
 // killChildren sends SIGKILL to each child, and reports whether there may have been any. It signals only direct
 // children, whose pids cannot be reused before this process reaps them. Grandchildren become children when their
 // parents die.
-func (f *Family) killChildren() bool {
+func (f *Reaper) killChildren() bool {
 	for _, c := range f.children {
 		c.Signal(syscall.SIGKILL)
 	}
@@ -36,7 +36,7 @@ func (f *Family) killChildren() bool {
 
 // listOrphans returns the children that this process has adopted, including zombies. The caller must hold f.mu, so that
 // nothing is reaped meanwhile: a process that forks and exits during the listing is then still found.
-func (f *Family) listOrphans() ([]int, error) {
+func (f *Reaper) listOrphans() ([]int, error) {
 	if !hasChild(unix.P_ALL, 0) {
 		return nil, nil
 	}

@@ -34,8 +34,8 @@ const (
 	LifelineFD = 4
 )
 
-// Fenced is the exit code of a process that was terminated because its trust deadline passed.
-const Fenced = 70
+// ExitFenced is the exit code of a process that was terminated because its trust deadline passed.
+const ExitFenced = 70
 
 // Options configures a supervisor. Log and Signals are required.
 type Options struct {
@@ -81,7 +81,7 @@ func startWorker(cmd *exec.Cmd, o Options, passPipes func(cmd *exec.Cmd, guard, 
 	if s.Reload == nil {
 		s.Reload = func() {}
 	}
-	s.reaper, err = NewFamily()
+	s.reaper, err = NewReaper()
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func startWorker(cmd *exec.Cmd, o Options, passPipes func(cmd *exec.Cmd, guard, 
 		s.reaper.stopReaping() // the program continues unsupervised, and waits for its own children
 		return nil, err
 	}
-	time.AfterFunc(time.Second, footprint.Wait) // delayed, because its garbage collection would slow the worker's start
+	time.AfterFunc(time.Second, footprint.ConfigureIdle) // delayed, because its garbage collection would slow the worker's start
 	s.Log.Info(WorkerStarted, "worker", s.worker.PID, "supervisor", os.Getpid())
 	return s, nil
 }
@@ -138,7 +138,7 @@ const (
 type supervisor struct {
 	Options
 	clock    func() cluster.Instant
-	reaper   *Family
+	reaper   *Reaper
 	worker   *Child
 	guard    *guardReader
 	stores   storeSet
@@ -161,13 +161,13 @@ func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
 	if status.Signal() == syscall.SIGKILL {
 		s.checkDeadlines() // sets s.fenced if the worker's own killTimer fired first
 		if s.fenced {
-			code = Fenced
+			code = ExitFenced
 		}
 	}
 	survived := time.AfterFunc(unkillableTimeout, func() {
 		s.warn("a process that the worker left behind can't be killed; other machines take over when the lease expires")
 	})
-	left := s.reaper.End()
+	left := s.reaper.KillAll()
 	survived.Stop()
 	level := slog.LevelInfo
 	if code != 0 {
@@ -296,7 +296,7 @@ func (s *supervisor) revokeLeases(n int, g *nodeState, code int, exitedAt time.T
 			return
 		}
 	}
-	if err := cluster.EndTerm(ctx, store, g.Guarded, HowEnded(code), s.sinceLastRun(g, exitedAt)); err != nil {
+	if err := cluster.EndTerm(ctx, store, g.Guarded, DescribeExit(code), s.sinceLastRun(g, exitedAt)); err != nil {
 		s.Log.Error("revoke leases; those left expire with their TTL", "leases", len(ids), "err", err)
 		return
 	}
@@ -327,7 +327,7 @@ func (s *storeSet) connect(n int, reach []byte, log *slog.Logger) {
 		*s = storeSet{}
 	}
 	(*s)[n] = nil
-	var r Reach
+	var r EtcdConfig
 	err := json.Unmarshal(reach, &r)
 	if err == nil {
 		var cfg lease.Config

@@ -38,7 +38,7 @@ func TestALogThatHangsDelaysNoKill(t *testing.T) {
 		_ = sleep.Wait() // the test expects the process to be killed
 	}()
 	guard, worker := guardPipe(t)
-	worker.Tell(cluster.Guarded{Term: 1, Named: 1, Live: []cluster.Span{{}}, Deadline: 1})
+	worker.Report(cluster.Guarded{Term: 1, Named: 1, Live: []cluster.Span{{}}, Deadline: 1})
 	s := &supervisor{
 		Options: Options{Log: slog.New(hungLog{slog.DiscardHandler, dead}), Store: clustertest.NewMemory(1).Client("a")},
 		clock:   lease.Boottime, guard: guard, worker: &Child{PID: sleep.Process.Pid, handle: sleep.Process},
@@ -50,7 +50,7 @@ func TestALogThatHangsDelaysNoKill(t *testing.T) {
 	}()
 	select {
 	case <-dead:
-	case <-time.After(long.Patience()):
+	case <-time.After(long.Timeout()):
 		t.Error("the worker lives on while a line about it waits to be written")
 		_ = sleep.Process.Kill()
 	}

@@ -61,7 +61,7 @@ func Width(stream any) int {
 // Print formats and prints a line above the footer. It escapes control characters, because the arguments may contain
 // untrusted text.
 func (s *Screen) Print(format string, args ...any) {
-	lines := text.Visible(fmt.Sprintf(format, args...), '\n', '\t')
+	lines := text.EscapeControls(fmt.Sprintf(format, args...), '\n', '\t')
 	if s.tty == nil {
 		fmt.Fprintln(s.w, lines)
 		return
@@ -79,8 +79,8 @@ func (s *Screen) Refresh() {
 	s.drawFooter()
 }
 
-// Leave stops updating the footer. The footer stays on the terminal, and later output appears below it.
-func (s *Screen) Leave() {
+// DetachFooter stops updating the footer. The footer stays on the terminal, and later output appears below it.
+func (s *Screen) DetachFooter() {
 	s.drawnLines, s.shown = 0, nil
 	s.Footer = func() []string { return nil }
 }
@@ -102,7 +102,7 @@ func (s *Screen) drawFooter() {
 	lines := slices.Clone(s.shown)
 	s.drawnLines = len(lines)
 	for i, line := range lines {
-		runes := []rune(text.Visible(line))
+		runes := []rune(text.EscapeControls(line))
 		lines[i] = string(runes[:min(len(runes), width-1)])
 	}
 	if len(lines) > 0 {
@@ -113,7 +113,7 @@ func (s *Screen) drawFooter() {
 // IsTerminal reports whether the output is a terminal, and thus shows the footer.
 func (s *Screen) IsTerminal() bool { return s.tty != nil }
 
-// Escape returns a writer that passes everything through text.Visible, except for newlines and tabs. Control and
+// Escape returns a writer that passes everything through text.EscapeControls, except for newlines and tabs. Control and
 // bidirectional characters thus never reach w, and encoded JSON keeps its value. It is safe for concurrent use.
 func Escape(w io.Writer) io.Writer { return &escaper{w: w} }
 
@@ -141,7 +141,7 @@ func (e *escaper) Write(p []byte) (int, error) {
 		end++
 	}
 	e.partial = s[end:]
-	if _, err := io.WriteString(e.w, text.Visible(s[:end], '\n', '\t')); err != nil {
+	if _, err := io.WriteString(e.w, text.EscapeControls(s[:end], '\n', '\t')); err != nil {
 		return 0, err
 	}
 	return len(p), nil

@@ -27,9 +27,9 @@ type Grid struct {
 	Prose  bool // wrap the last column instead of truncating it
 }
 
-// Lay formats rows, which must all have the same number of cells. If maxWidth is not 0, it fits the lines to that
+// Format formats rows, which must all have the same number of cells. If maxWidth is not 0, it fits the lines to that
 // width, and marks truncated cells with an ellipsis.
-func (g *Grid) Lay(rows [][]string, maxWidth int) []byte {
+func (g *Grid) Format(rows [][]string, maxWidth int) []byte {
 	rows = sanitizeRows(rows)
 	for _, row := range rows {
 		for i, cell := range row {
@@ -44,7 +44,7 @@ func (g *Grid) Lay(rows [][]string, maxWidth int) []byte {
 	for _, row := range rows {
 		line, indent := "", 0
 		for i, cell := range row[:len(row)-1] {
-			cell = Cut(cell, widths[i])
+			cell = Truncate(cell, widths[i])
 			line += cell + strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell)+gutter)
 			indent += widths[i] + gutter
 		}
@@ -52,7 +52,7 @@ func (g *Grid) Lay(rows [][]string, maxWidth int) []byte {
 		if g.Prose {
 			last = wrapWords(last, widths[len(row)-1], "\n"+strings.Repeat(" ", indent))
 		} else {
-			last = Cut(last, widths[len(row)-1])
+			last = Truncate(last, widths[len(row)-1])
 		}
 		buf.WriteString(strings.TrimRight(line+last, " ") + "\n")
 	}
@@ -65,8 +65,8 @@ func sanitizeRows(rows [][]string) [][]string {
 	safe := make([][]string, len(rows))
 	for r, row := range rows {
 		for i, cell := range row {
-			if cell = cmp.Or(Plain(cell), "-"); i < len(row)-1 {
-				cell = Cut(cell, MaxCell)
+			if cell = cmp.Or(Sanitize(cell), "-"); i < len(row)-1 {
+				cell = Truncate(cell, MaxCell)
 			}
 			safe[r] = append(safe[r], cell)
 		}
@@ -122,19 +122,19 @@ func (g *Grid) fitWidths(maxWidth int) []int {
 	return widths
 }
 
-// Cut returns s as a single line of at most limit characters, ending in an ellipsis if it was truncated.
-func Cut(s string, limit int) string {
-	line := []rune(Plain(s))
+// Truncate returns s as a single line of at most limit characters, ending in an ellipsis if it was truncated.
+func Truncate(s string, limit int) string {
+	line := []rune(Sanitize(s))
 	if len(line) > limit {
 		return string(line[:limit-1]) + "…"
 	}
 	return string(line)
 }
 
-// Plain returns s as a single trimmed line, with control characters replaced by spaces and bidirectional characters
+// Sanitize returns s as a single trimmed line, with control characters replaced by spaces and bidirectional characters
 // escaped.
-func Plain(s string) string {
-	return text.Visible(strings.TrimSpace(strings.Map(func(r rune) rune {
+func Sanitize(s string) string {
+	return text.EscapeControls(strings.TrimSpace(strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return ' '
 		}

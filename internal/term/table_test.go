@@ -16,7 +16,7 @@ func TestTablesFit(t *testing.T) {
 	for _, room := range []int{0, 80, 40, 200} {
 		for _, prose := range []bool{false, true} {
 			g := Grid{Prose: prose}
-			laid := string(g.Lay(rows(), room))
+			laid := string(g.Format(rows(), room))
 			whole := strings.Join(strings.Fields(laid), " ")
 			if room == 0 && (!strings.Contains(whole, long) || strings.Contains(whole, "…")) {
 				t.Errorf("something is missing where nothing is to be cut:\n%s", laid)
@@ -40,7 +40,7 @@ func TestTablesFit(t *testing.T) {
 func TestTablesLeaveTheirRowsAlone(t *testing.T) {
 	row := []string{"", "two\nlines"}
 	before := slices.Clone(row)
-	if laid := string(new(Grid).Lay([][]string{row}, 0)); laid != "-  two lines\n" || !slices.Equal(row, before) {
+	if laid := string(new(Grid).Format([][]string{row}, 0)); laid != "-  two lines\n" || !slices.Equal(row, before) {
 		t.Errorf("%q is laid out as %q, and has become %q", before, laid, row)
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Pause sleeps for d and returns nil, or returns the cause of ctx if ctx ends first. If d is not positive, it only
+// Sleep sleeps for d and returns nil, or returns the cause of ctx if ctx ends first. If d is not positive, it only
 // checks ctx.
-func Pause(ctx context.Context, d time.Duration) error {
+func Sleep(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return context.Cause(ctx)
 	}
@@ -48,8 +48,8 @@ func Earlier(a, b time.Time) time.Time {
 	return b
 }
 
-// Read parses an RFC 3339 time, or a duration such as 5m, which means that long ago.
-func Read(text string) (time.Time, bool) {
+// Parse parses an RFC 3339 time, or a duration such as 5m, which means that long ago.
+func Parse(text string) (time.Time, bool) {
 	if ago, err := time.ParseDuration(text); err == nil {
 		return time.Now().Add(-ago), true
 	}

@@ -11,17 +11,17 @@ import (
 func TestPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		if err := Pause(t.Context(), time.Minute); err != nil || time.Since(began) != time.Minute {
+		if err := Sleep(t.Context(), time.Minute); err != nil || time.Since(began) != time.Minute {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
 		over := errors.New("over")
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(time.Second, func() { cancel(over) })
 		began = time.Now()
-		if err := Pause(ctx, time.Hour); !errors.Is(err, over) || time.Since(began) != time.Second {
+		if err := Sleep(ctx, time.Hour); !errors.Is(err, over) || time.Since(began) != time.Second {
 			t.Errorf("after %v: %v, want the cause after a second", time.Since(began), err)
 		}
-		if err := Pause(ctx, 0); !errors.Is(err, over) {
+		if err := Sleep(ctx, 0); !errors.Is(err, over) {
 			t.Errorf("without a time to wait: %v, want the cause", err)
 		}
 	})

@@ -71,7 +71,7 @@ func (a *account) readRecord() string {
 }
 
 func (a *account) awaitKey(path string) {
-	ctx, cancel := context.WithTimeout(a.Context(), long.Patience())
+	ctx, cancel := context.WithTimeout(a.Context(), long.Timeout())
 	defer cancel()
 	for {
 		found, err := a.store.Read(ctx, path)

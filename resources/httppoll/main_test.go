@@ -24,12 +24,12 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	long.Together(8)
+	long.SetParallelism(8)
 	os.Exit(m.Run())
 }
 
 // patience is how long a test waits for something that should happen immediately.
-var patience = long.Patience()
+var patience = long.Timeout()
 
 // rig provides a node's dependencies of http_poll on a real etcd, and captures the stdout sink.
 type rig struct {

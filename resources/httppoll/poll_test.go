@@ -120,7 +120,7 @@ func TestItems(t *testing.T) {
 
 // A list of a million items is delivered completely, and the delivered items are stored.
 func TestMillionItems(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	rig := newRig(t)
 	manyItems := long.ForRace(6_000, 1_000_000)
 	body := "[" + strings.Repeat("1,", manyItems-1) + "2]"

@@ -49,8 +49,8 @@ func TestSpecErrors(t *testing.T) {
 // The manual page of this kind lists every field with its default, and every state.
 func TestDocsShowTheDefaults(t *testing.T) {
 	page := spectest.Read(t, Kind)
-	spectest.ShowsDefaults(t, page, readSpec, `{"url": "https://api.example.com/releases", "tls": {"min_version": "1.2"}, "weight": 1}`)
-	page.States(t, pull.StateReady, pull.StatePartial, pull.StateBehind, pull.StateThrottled, resources.StateAuthFailed, resources.StateBackingOff, resources.StateSinkBlocked,
+	spectest.CheckDefaults(t, page, readSpec, `{"url": "https://api.example.com/releases", "tls": {"min_version": "1.2"}, "weight": 1}`)
+	page.CheckStates(t, pull.StateReady, pull.StatePartial, pull.StateBehind, pull.StateThrottled, resources.StateAuthFailed, resources.StateBackingOff, resources.StateSinkBlocked,
 		resources.StateWaiting, resources.StateConnecting, resources.StateConnected, resources.StateSilent)
 }
 

@@ -19,7 +19,7 @@ import (
 )
 
 // patience is how long a test waits for something that should happen immediately.
-var patience = long.Patience()
+var patience = long.Timeout()
 
 // newLocalConns returns Conns that may connect to loopback addresses.
 func newLocalConns() *Conns {
@@ -163,7 +163,7 @@ func TestWrongCredentials(t *testing.T) {
 // Close does not wait for an unresponsive server.
 func TestCloseLeavesASilentServer(t *testing.T) {
 	t.Parallel()
-	long.AtBest(t, connectTimeout/2, func() time.Duration {
+	long.RequireBestWithin(t, connectTimeout/2, func() time.Duration {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)

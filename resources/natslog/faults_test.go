@@ -56,7 +56,7 @@ func TestNoStream(t *testing.T) {
 	if err := awaitError(t, s); !strings.Contains(err.Error(), "create it (nats stream add)") {
 		t.Fatal(err)
 	}
-	natstest.Stream(t, r.js, "ORDERS", "orders.>")
+	natstest.CreateStream(t, r.js, "ORDERS", "orders.>")
 	r.publish("orders.eu", 0, 1)
 	r.expectEvents(s, 0, 1)
 }
@@ -74,7 +74,7 @@ func TestAStreamMadeAnew(t *testing.T) {
 		if err := r.js.DeleteStream(t.Context(), "ORDERS"); err != nil {
 			t.Fatal(err)
 		}
-		natstest.Stream(t, r.js, "ORDERS", "orders.>")
+		natstest.CreateStream(t, r.js, "ORDERS", "orders.>")
 		r.publish("orders.eu", 0, 2)
 		if name == "comes back" {
 			s.Close()
@@ -181,11 +181,11 @@ func (r *rig) readPastDeleted(s *Stream) {
 
 // A stream without a quorum is retried with a backoff. Acknowledged publishes are read once the quorum is back.
 func TestNoQuorum(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	servers := natstest.StartCluster(t, 3)
 	r := newRigOn(t, servers[0])
-	natstest.Replicated(t, r.js, 3, "ORDERS", "orders.>")
+	natstest.CreateReplicatedStream(t, r.js, 3, "ORDERS", "orders.>")
 	s := r.open("")
 	s.Seek(events.Position{})
 	r.publish("orders.eu", 0, 3)
@@ -203,7 +203,7 @@ func TestNoQuorum(t *testing.T) {
 	other.Close()
 	servers[1].Start(t)
 	servers[2].Start(t)
-	natstest.Elected(t, r.js, "ORDERS")
+	natstest.AwaitStreamLeader(t, r.js, "ORDERS")
 	r.publish("orders.eu", 3, 5)
 	es = append(es, r.expectEvents(s, 3, 5)...)
 	s.Settled(refs(es))

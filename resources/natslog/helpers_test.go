@@ -17,12 +17,12 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	long.Together(8)
+	long.SetParallelism(8)
 	m.Run()
 }
 
 // patience is how long a test waits for something that should happen immediately.
-var patience = long.Patience()
+var patience = long.Timeout()
 
 // rig is a server with a stream ORDERS for the subjects orders.>, and its readers.
 type rig struct {
@@ -36,7 +36,7 @@ type rig struct {
 func newRig(t *testing.T) *rig {
 	t.Helper()
 	r := newRigOn(t, natstest.Start(t))
-	natstest.Stream(t, r.js, "ORDERS", "orders.>")
+	natstest.CreateStream(t, r.js, "ORDERS", "orders.>")
 	return r
 }
 

@@ -33,7 +33,7 @@ func newRestrictedRig(t *testing.T, publish []string, subscribe string) *rig {
 	})
 	js := srv.JetStream(t, nats.UserInfo("app", "app"))
 	r := &rig{Server: srv, t: t, js: js, positions: map[*Stream]int64{}}
-	natstest.Stream(t, js, "ORDERS", "orders.>")
+	natstest.CreateStream(t, js, "ORDERS", "orders.>")
 	r.publish("orders.eu", 0, 2)
 	return r
 }

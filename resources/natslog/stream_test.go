@@ -55,7 +55,7 @@ func TestReadsAndAcknowledges(t *testing.T) {
 // their acks. Events that the predecessor settled but could not acknowledge are acknowledged on redelivery.
 func TestTakesOver(t *testing.T) {
 	t.Parallel()
-	long.AtBest(t, time.Second, func() time.Duration { // the consumer is still waiting for their acks
+	long.RequireBestWithin(t, time.Second, func() time.Duration { // the consumer is still waiting for their acks
 		r := newRig(t)
 		first := r.open("")
 		r.seek(first, events.Position{})
@@ -215,7 +215,7 @@ func TestConsumersOfOthersStayAsTheyAre(t *testing.T) {
 // An account may limit unacknowledged messages to less than Room, and may import JetStream under another prefix.
 func TestBoundsAndNamesOfAnAccount(t *testing.T) {
 	r := newRigOn(t, natstest.Start(t, func(o *server.Options) { o.JetStreamDomain = "leaf" }))
-	natstest.Stream(t, r.js, "ORDERS", "orders.>")
+	natstest.CreateStream(t, r.js, "ORDERS", "orders.>")
 	r.publish("orders.eu", 0, 3)
 	for _, fields := range []string{`, "domain": "leaf", "max_ack_pending": 5`, `, "api_prefix": "$JS.leaf.API", "max_ack_pending": 5`} {
 		s := r.open(fields)

@@ -30,7 +30,7 @@ const (
 )
 
 // userAgent is sent with requests that have no User-Agent of their own.
-var userAgent = []string{"drm/" + build.This().Version}
+var userAgent = []string{"drm/" + build.Current().Version}
 
 // Answer is a server's response.
 type Answer struct {

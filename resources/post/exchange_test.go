@@ -61,7 +61,7 @@ func TestConnectionModes(t *testing.T) {
 		{ExpectContinue, "https", `1 connections, 0 resumed, close false, expect "100-continue"`},
 		{ExpectContinue, "h2", `1 connections, 0 resumed, close false, expect ""`},
 	} {
-		long.Once(t, func() error { // a busy machine may let an idle connection expire
+		long.RetryUntilPass(t, func() error { // a busy machine may let an idle connection expire
 			if got := describeConnections(t, test.mode, test.protocol); got != test.want {
 				return fmt.Errorf("%s over %s: %s; want %s", test.mode, test.protocol, got, test.want)
 			}
@@ -109,7 +109,7 @@ func describeConnections(t *testing.T, mode, protocol string) string {
 func TestEarlyAnswerGetsTheWholeBody(t *testing.T) {
 	body := bytes.Repeat([]byte("a"), 16<<20)
 	for _, mode := range []string{Fresh, Reuse} {
-		long.Once(t, func() error { // on a busy machine the receiver may stall for longer than maxLinger
+		long.RetryUntilPass(t, func() error { // on a busy machine the receiver may stall for longer than maxLinger
 			read := make(chan int64, 1)
 			url := acceptOne(t, func(conn net.Conn) {
 				defer close(read)
@@ -139,7 +139,7 @@ func TestEarlyAnswerOverHTTP2(t *testing.T) {
 	s.StartTLS()
 	t.Cleanup(s.Close)
 	p := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}`, resources.Network{})
-	long.Once(t, func() error {
+	long.RetryUntilPass(t, func() error {
 		_, err := p.Post(t.Context(), Message{Body: make([]byte, 4<<20)})
 		return err
 	})

@@ -197,7 +197,7 @@ func explainFailure(field string, r *request, a *Answer, secrets []string) (retr
 // compileSecrets returns a pattern that matches the secrets, plain or URL-encoded. A secret of up to three bytes
 // matches only as a whole word, or it would garble every message.
 func compileSecrets(secrets []string) *regexp.Regexp {
-	patterns := []string{regexp.QuoteMeta(mask.Sign)}
+	patterns := []string{regexp.QuoteMeta(mask.Placeholder)}
 	for _, secret := range secrets {
 		pattern := regexp.QuoteMeta(string([]rune(secret))) + "|" + regexp.QuoteMeta(url.QueryEscape(secret))
 		if len(secret) > 3 {
@@ -217,7 +217,7 @@ func compileSecrets(secrets []string) *regexp.Regexp {
 func redactSecrets(data any, secrets *regexp.Regexp) any {
 	switch data := data.(type) {
 	case string:
-		return mask.Text(secrets.ReplaceAllLiteralString(data, mask.Sign))
+		return mask.Text(secrets.ReplaceAllLiteralString(data, mask.Placeholder))
 	case map[string]any:
 		for name, value := range data {
 			data[name] = redactSecrets(value, secrets)

@@ -82,7 +82,7 @@ func TestFailover(t *testing.T) {
 	master, replica := redistest.Start(t), redistest.Start(t)
 	replica.Follow(master)
 	sentinel := redistest.StartSentinel(t, "main", master)
-	sentinel.Until("find the replica", func() bool {
+	sentinel.WaitFor("find the replica", func() bool {
 		replicas, err := redis.Values(sentinel.Do("SENTINEL", "REPLICAS", "main"), nil)
 		return err == nil && len(replicas) == 1
 	})
@@ -94,7 +94,7 @@ func TestFailover(t *testing.T) {
 	h.expectData("1")
 	master.Do("XADD", "s", "1-0", "v", "a")
 	tail.expectEntry("1-0", "a")
-	replica.Until("have the entry", func() bool { return replica.Do("XLEN", "s") == int64(1) })
+	replica.WaitFor("have the entry", func() bool { return replica.Do("XLEN", "s") == int64(1) })
 	master.Kill()
 	h.awaitConnected()
 	h.expectGap("connection lost")

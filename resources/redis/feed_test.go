@@ -80,7 +80,7 @@ func TestClientKill(t *testing.T) {
 
 // A server that hangs with its connections open is detected by the ping timeout.
 func TestSilence(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
@@ -109,7 +109,7 @@ func TestQuiet(t *testing.T) {
 		count, _, _ := strings.Cut(rest, ",")
 		return len(count) > 1 // at least ten
 	}
-	s.Until("answer pings", calls)
+	s.WaitFor("answer pings", calls)
 	if got := n.count.of(n.count.connects, resources.ConnectOK); got != 1 {
 		t.Errorf("%d connections were made, want 1", got)
 	}
@@ -417,7 +417,7 @@ func TestEveryDigitSurvives(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
 	hub := natstest.Start(t)
-	kept := natstest.Stream(t, hub.JetStream(t), "OUT", "out.>")
+	kept := natstest.CreateStream(t, hub.JetStream(t), "OUT", "out.>")
 	const trade = `{"price":123456789012.123456789012,"id":9007199254740993,"total":1.50}`
 	const shape = `"filter": "%[1]s.id == 9007199254740993", "transform": "{'id': %[1]s.id, 'price': %[1]s.price, 'trade': %[1]s}", `
 	const made = `{"id":9007199254740993,"price":123456789012.123456789012,"trade":%s}`
@@ -441,7 +441,7 @@ func TestEveryDigitSurvives(t *testing.T) {
 				w.Do("RPUSH", "l", trade)
 			}
 			got := ""
-			w.Until("have "+name, func() bool {
+			w.WaitFor("have "+name, func() bool {
 				if to == "nats" {
 					m, err := kept.GetLastMsgForSubject(t.Context(), "out."+name)
 					if err == nil {

@@ -28,11 +28,11 @@ import (
 )
 
 // patience is how long a test waits for something that should happen immediately.
-var patience = long.Patience()
+var patience = long.Timeout()
 
 // TestMain runs the tests and then expects every goroutine of this package to end.
 func TestMain(m *testing.M) {
-	long.Together(8)
+	long.SetParallelism(8)
 	os.Exit(leaktest.Run(m, "resources/redis"))
 }
 
@@ -313,7 +313,7 @@ func (h *testRun) expectEntry(id, value string) {
 // awaitCursor waits until the stored cursor is at id.
 func (w *streamFixture) awaitCursor(id string) {
 	w.t.Helper()
-	w.Until("write the cursor", func() bool {
+	w.WaitFor("write the cursor", func() bool {
 		records, err := state.Load(w.t.Context(), w.store, cluster.Key{Kind: Kind, ID: "tail"})
 		if err != nil {
 			w.t.Fatal(err)
@@ -325,7 +325,7 @@ func (w *streamFixture) awaitCursor(id string) {
 // awaitBlockedRead waits until the resource is blocked in XREAD.
 func (w *streamFixture) awaitBlockedRead() {
 	w.t.Helper()
-	w.Until("have a reading wait", func() bool {
+	w.WaitFor("have a reading wait", func() bool {
 		info, err := redis.String(w.Do("INFO", "clients"), nil)
 		return err == nil && strings.Contains(info, "blocked_clients:1\r")
 	})

@@ -24,7 +24,7 @@ func runList(n *node, s *redistest.Server, list, more string, change ...func(con
 
 // awaitList waits until a list has exactly the given elements.
 func awaitList(s *redistest.Server, key string, want ...string) {
-	s.Until(fmt.Sprintf("have %s in %s", want, key), func() bool {
+	s.WaitFor(fmt.Sprintf("have %s in %s", want, key), func() bool {
 		got, err := redis.Strings(s.Do("LRANGE", key, 0, -1), nil)
 		return err == nil && slices.Equal(got, want)
 	})
@@ -165,7 +165,7 @@ func TestFullServerIsDrained(t *testing.T) {
 				for _, want := range []string{"left over", "1", "2", "", "1", "3"} {
 					h.expectData(want)
 				}
-				s.Until("refuse BLMOVE", func() bool { return strings.Contains(string(s.Do("INFO", "commandstats").([]byte)), "blmove") })
+				s.WaitFor("refuse BLMOVE", func() bool { return strings.Contains(string(s.Do("INFO", "commandstats").([]byte)), "blmove") })
 				s.Do("CONFIG", "SET", "maxmemory", 0)
 				s.Do(push, "jobs", "4")
 				h.expectData("4")

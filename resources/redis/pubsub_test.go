@@ -125,7 +125,7 @@ func TestSharedChannel(t *testing.T) {
 	s.Do("PUBLISH", "c", "3")
 	a.expectData("3")
 	a.stop()
-	s.Until("unsubscribe", func() bool { return countSubscribers(s) == 0 })
+	s.WaitFor("unsubscribe", func() bool { return countSubscribers(s) == 0 })
 }
 
 // Subscriptions start and stop in quick succession on a connection that others keep open. The last one receives
@@ -274,7 +274,7 @@ func TestManyShareOneConnection(t *testing.T) {
 
 // publishUntilHeard publishes until a subscriber receives the message.
 func publishUntilHeard(s *redistest.Server, command, channel, data string) {
-	s.Until("have a subscriber of "+channel, func() bool {
+	s.WaitFor("have a subscriber of "+channel, func() bool {
 		n, err := redis.Int64(s.Do(command, channel, data), nil)
 		return err == nil && n > 0
 	})

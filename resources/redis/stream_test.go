@@ -290,7 +290,7 @@ func TestStreamBegunAnew(t *testing.T) {
 // A blocked read never sees an entry that is trimmed in the transaction that added it. The loss is reported immediately
 // afterwards.
 func TestTrimmedAsItCame(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newStreamFixture(t)
 	w.add("1-0", "a")

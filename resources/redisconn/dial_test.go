@@ -249,7 +249,7 @@ func TestSentinelIsSilent(t *testing.T) {
 		return mustTarget(t, `{"url": "redis:///", "dial_timeout": "5m", "sentinel": {"master": "main", "addrs": ["`+strings.Join(addrs, `", "`)+`"]}}`)
 	}
 	dialer := redisconn.NewDialer(&resources.Guard{AllowLoopback: true})
-	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
+	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 	defer cancel()
 	for range 2 {
 		conn, err := dialer.Dial(ctx, spec(silent, sentinel.Addr), ioTimeout)

@@ -316,7 +316,7 @@ func TestAListOfSomethingElse(t *testing.T) {
 
 // The manual page of this kind lists every field with its default. Its states are on the page of http_poll.
 func TestDocsShowTheDefaults(t *testing.T) {
-	spectest.ShowsDefaults(t, spectest.Read(t, Kind), New(Options{Kinds: []string{"websocket"}}).readSpec,
+	spectest.CheckDefaults(t, spectest.Read(t, Kind), New(Options{Kinds: []string{"websocket"}}).readSpec,
 		`{"url": "https://devices.example.com/sockets", "kind": "websocket", "tls": {"min_version": "1.2"}, "weight": 1}`)
-	spectest.Read(t, "http_poll").States(t, pull.StateReady, pull.StatePartial, pull.StateBehind, pull.StateThrottled, resources.StateAuthFailed, resources.StateBackingOff)
+	spectest.Read(t, "http_poll").CheckStates(t, pull.StateReady, pull.StatePartial, pull.StateBehind, pull.StateThrottled, resources.StateAuthFailed, resources.StateBackingOff)
 }

@@ -35,7 +35,7 @@ func newRig(t *testing.T, flags ...string) *rig {
 	t.Parallel()
 	r := &rig{t: t, e: etcdtest.Start(t, flags...), trimmed: map[string]int{}, log: &strings.Builder{}, now: 1}
 	store, book := statetest.Open(t, lease.Config{Endpoints: r.e.Endpoints(), RequestTimeout: 30 * time.Second})
-	ctx, cancel := context.WithTimeout(context.Background(), long.Patience())
+	ctx, cancel := context.WithTimeout(context.Background(), long.Timeout())
 	t.Cleanup(cancel)
 	r.ctx, r.store = ctx, store
 	r.runner = New(Options{

@@ -137,7 +137,7 @@ func TestBadSpecs(t *testing.T) {
 
 // The manual page shows every field with its default.
 func TestDocsShowTheDefaults(t *testing.T) {
-	spectest.ShowsDefaults(t, spectest.Read(t, Kind), parseSpec, `{"weight": 1}`)
+	spectest.CheckDefaults(t, spectest.Read(t, Kind), parseSpec, `{"weight": 1}`)
 }
 
 // The age that the index gives for a revision is never too high, and not much too low.

@@ -103,7 +103,7 @@ func (r *dnsServer) answer(question []byte) []byte {
 
 // A failure to connect leaves no doubt: nothing was sent, and the event may be retried in every mode.
 func TestNoConnection(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	stubDNS(t, map[string][]string{"mute.example": {noResponse}})
 	silent := newRawServer(t, func(_ *rawServer, conn net.Conn) { readUntilClosed(conn) })
 	plain := newRawServer(t, func(_ *rawServer, conn net.Conn) {
@@ -223,7 +223,7 @@ func TestKeptConnectionDies(t *testing.T) {
 		"reuse, without a body":            {`"reuse", "method": "GET"`, readHead, inDoubt, 1, 1},
 	} {
 		for key, fields := range idempotencyHeaders {
-			long.Once(t, func() error { // a busy machine may let the connection expire
+			long.RetryUntilPass(t, func() error { // a busy machine may let the connection expire
 				r := newRawServer(t, func(r *rawServer, conn net.Conn) {
 					from, first := bufio.NewReader(conn), r.conns.Load() == 1
 					readAll(r, from, conn)
@@ -246,7 +246,7 @@ func TestKeptConnectionDies(t *testing.T) {
 // Idle connections are closed sooner than any receiver closes them, so that a reused connection rarely dies.
 func TestConnectionsAreNotKeptLong(t *testing.T) {
 	t.Parallel()
-	long.AtBest(t, 5*time.Second, func() time.Duration {
+	long.RequireBestWithin(t, 5*time.Second, func() time.Duration {
 		closed := make(chan time.Duration, 1)
 		r := newRawServer(t, func(r *rawServer, conn net.Conn) {
 			if r.readPost(bufio.NewReader(conn)) == nil {

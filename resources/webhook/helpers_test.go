@@ -32,7 +32,7 @@ import (
 
 // TestMain runs the tests and then expects every goroutine of this package and of post to end.
 func TestMain(m *testing.M) {
-	long.Together(8)
+	long.SetParallelism(8)
 	os.Exit(leaktest.Run(m, "resources/webhook", "resources/post"))
 }
 
@@ -113,7 +113,7 @@ func (o outcome) expect(t *testing.T, want verdict, says string) {
 func (s *sender) try(ctx context.Context) outcome { return s.attempt(ctx, orderEvent(), 1, 41) }
 
 // testTimeout is how long a test waits for something that should happen immediately.
-var testTimeout = long.Patience()
+var testTimeout = long.Timeout()
 
 // rig runs webhooks on a real etcd as a node does, except that the test writes their claims.
 type rig struct {

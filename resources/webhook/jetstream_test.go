@@ -39,7 +39,7 @@ func newStreamFixture(t testing.TB) *streamFixture {
 	s := &streamFixture{
 		nodeFixture: newNodeFixture(t), nats: srv, js: srv.JetStream(t), key: cluster.Key{Kind: Kind, ID: "w"}, posts: map[string]int{}, posted: make(chan struct{}, 1000),
 	}
-	natstest.Stream(t, s.js, "ORDERS", "orders.>")
+	natstest.CreateStream(t, s.js, "ORDERS", "orders.>")
 	s.runner.ackWait = time.Second
 	return s
 }
@@ -158,7 +158,7 @@ func TestDeliversAStream(t *testing.T) {
 // resends neither, although the server redelivers both, and acknowledges the first only after an operator decides. In
 // mode at_least_once it resends the first.
 func TestAStreamChangesHands(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	for mode, again := range map[string]int{modeEffectively: 1, modeOnce: 1, modeAtLeast: 2} {
 		t.Run(mode, func(t *testing.T) {
@@ -205,7 +205,7 @@ func TestAStreamChangesHands(t *testing.T) {
 // While NATS is down, waiting events use up no attempts and the status shows the cause. Delivery resumes when NATS is
 // back.
 func TestAStreamThatIsAway(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	s := newStreamFixture(t)
 	answers := make(chan int, 2)

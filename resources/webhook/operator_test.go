@@ -208,7 +208,7 @@ func TestManyEventsAreChosen(t *testing.T) {
 			t.Errorf("%s %+v: %+v, %v", wrong.do, wrong.c, p, err)
 		}
 	}
-	if n, err := o.Carry(etcdtest.Until(t, o.etcd, "/drm/asks/"), plan(Drop, Choice{All: Dead})); n != 0 || !errors.Is(err, state.ErrUnanswered) || !strings.Contains(err.Error(), "no node holds it") {
+	if n, err := o.Carry(etcdtest.ContextUntilPut(t, o.etcd, "/drm/asks/"), plan(Drop, Choice{All: Dead})); n != 0 || !errors.Is(err, state.ErrUnanswered) || !strings.Contains(err.Error(), "no node holds it") {
 		t.Errorf("what nobody does: %d, %v", n, err)
 	}
 }

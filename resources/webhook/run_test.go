@@ -394,7 +394,7 @@ func TestADeletedLog(t *testing.T) {
 // A webhook that is thousands of events behind when etcd is compacted, before it is taken over and in the middle of
 // catching up, misses none of them and sends none twice.
 func TestACompactionFarBehind(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	const many = 10_000
 	e := etcdtest.Start(t)
@@ -436,7 +436,7 @@ func TestACompactionFarBehind(t *testing.T) {
 
 // If etcd's leader dies during the deliveries, nothing is sent twice and nothing is in doubt.
 func TestAnotherLeader(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	const many = 200
 	e := etcdtest.Processes(t, 3)

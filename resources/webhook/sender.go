@@ -433,7 +433,7 @@ func encodeStandard(e *events.Event) ([]byte, error) {
 		return append(b, '}'), nil
 	}
 	body := bytes.NewBuffer(append(scan.AppendText(append(b, ','), member), ':'))
-	if scan.Dense(data) {
+	if scan.IsCompact(data) {
 		body.Write(data)
 	} else if err := json.Compact(body, data); err != nil {
 		return nil, fmt.Errorf("encode JSON: %w", err)

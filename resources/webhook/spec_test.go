@@ -316,12 +316,12 @@ func TestTermsOfData(t *testing.T) {
 // The manual page shows every field with its default, and names every header.
 func TestDocsShowTheDefaults(t *testing.T) {
 	page := spectest.Read(t, Kind)
-	spectest.ShowsDefaults(t, page, parseSpec,
+	spectest.CheckDefaults(t, page, parseSpec,
 		`{"url": "https://hooks.example.com/in", "topics": ["orders", "billing.*"], "tls": {"min_version": "1.2"}, "weight": 1}`)
 	if s, err := parseSpec([]byte(page.Examples[1])); err != nil || s.Source.jetstream == nil {
 		t.Errorf("the example of a stream: %v", err)
 	}
-	page.Names(t, reflect.TypeFor[natslog.Spec]())
+	page.CheckFields(t, reflect.TypeFor[natslog.Spec]())
 	for _, name := range []string{headerAttempt, headerTrace, headerDirective, headerOrigin} {
 		if !strings.Contains(strings.ToLower(page.Text), "`"+strings.ToLower(name)) {
 			t.Errorf("the page has no %s", name)

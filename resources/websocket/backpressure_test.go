@@ -172,7 +172,7 @@ func heapSize() int {
 // Time blocked on a full buffer does not count against the timeout of a handshake step.
 func TestBlockedIsNotLate(t *testing.T) {
 	t.Parallel()
-	long.Once(t, func() error {
+	long.RetryUntilPass(t, func() error {
 		blocked := make(chan struct{})
 		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 			writeTexts(conn, "m0", "m1")
@@ -205,7 +205,7 @@ func TestBlockedIsNotLate(t *testing.T) {
 func TestBlockedIsNotSilent(t *testing.T) {
 	t.Parallel()
 	large := strings.Repeat("m", 1<<20)
-	long.Once(t, func() error {
+	long.RetryUntilPass(t, func() error {
 		connections := make(chan struct{}, 10)
 		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 			connections <- struct{}{}
@@ -233,7 +233,7 @@ func TestBlockedIsNotSilent(t *testing.T) {
 
 // A run stops promptly even if its sink hangs forever, and the buffered messages are counted as dropped.
 func TestEndWhileSinkHangs(t *testing.T) {
-	long.AtBest(t, 100*time.Millisecond, func() time.Duration {
+	long.RequireBestWithin(t, 100*time.Millisecond, func() time.Duration {
 		ponged := make(chan struct{}, 1)
 		url := flood(t, 50, closedChan(), ponged)
 		var h *testRun

@@ -133,7 +133,7 @@ func TestRotatedSecret(t *testing.T) {
 // A token is cached until the server refuses it, and is then renewed promptly. Many servers can respond only with 403
 // before accepting a WebSocket.
 func TestTokenRefresh(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	for _, status := range []int{http.StatusUnauthorized, http.StatusForbidden} {
 		t.Run(fmt.Sprint(status), func(t *testing.T) {
 			t.Parallel()

@@ -29,7 +29,7 @@ import (
 )
 
 // patience is how long a test waits for something that should happen immediately.
-var patience = long.Patience()
+var patience = long.Timeout()
 
 // serveWebsocket starts a WebSocket server with handler f and returns its URL. The test waits for every call of f to
 // return.
@@ -308,7 +308,7 @@ func TestMain(m *testing.M) {
 		idleServer()
 		return
 	}
-	long.Together(8)
+	long.SetParallelism(8)
 	os.Exit(leaktest.Run(m, "resources", "resources/websocket"))
 }
 

@@ -32,7 +32,7 @@ func TestNeverPongs(t *testing.T) {
 // A server that answers pings but sends no messages stays connected beyond the ping interval and timeout.
 func TestPongsKeepItOpen(t *testing.T) {
 	t.Parallel()
-	long.Once(t, func() error {
+	long.RetryUntilPass(t, func() error {
 		pings := make(chan struct{}, 100)
 		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 			answer := conn.PingHandler()
@@ -111,7 +111,7 @@ func TestIdleTimeoutWithMessagePongs(t *testing.T) {
 // Time blocked on the sink does not count as silence: idle_timeout starts when reading resumes.
 func TestStalledSinkIsNoSilence(t *testing.T) {
 	t.Parallel()
-	long.Once(t, func() error {
+	long.RetryUntilPass(t, func() error {
 		more := make(chan struct{})
 		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 			writeTexts(conn, "a", "b", "c") // one at the sink, one in the buffer, one in the reader

@@ -330,7 +330,7 @@ func TestMaxAge(t *testing.T) {
 // until the crash.
 func TestQuietSessionOutlivesItsHolder(t *testing.T) {
 	t.Parallel()
-	long.Once(t, func() error {
+	long.RetryUntilPass(t, func() error {
 		s := newStateFixture(t)
 		asked := make(chan string, 10)
 		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -363,7 +363,7 @@ func checkResumed(t *testing.T, asked <-chan string) error {
 // An idle session is also resumed if its connection was lost just before the resource moved.
 func TestQuietSessionMovesWhileBackingOff(t *testing.T) {
 	t.Parallel()
-	long.Once(t, func() error {
+	long.RetryUntilPass(t, func() error {
 		s := newStateFixture(t)
 		asked := make(chan string, 10)
 		hangUp := make(chan struct{})

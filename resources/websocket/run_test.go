@@ -42,7 +42,7 @@ func TestCausesOfEnd(t *testing.T) {
 		{cluster.ErrClaimLost, 0},
 	} {
 		t.Run(test.cause.Error(), func(t *testing.T) {
-			long.AtBest(t, 100*time.Millisecond, func() time.Duration {
+			long.RequireBestWithin(t, 100*time.Millisecond, func() time.Duration {
 				closed := make(chan error, 1)
 				url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { closed <- readUntilClosed(conn) })
 				h := start(t, url, `, "close_on_handover": 4000`)
@@ -74,7 +74,7 @@ func TestEndWhileNotConnected(t *testing.T) {
 		_ = h.awaitExit()
 		return time.Since(begin)
 	}
-	long.AtBest(t, 100*time.Millisecond, func() time.Duration {
+	long.RequireBestWithin(t, 100*time.Millisecond, func() time.Duration {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
@@ -88,7 +88,7 @@ func TestEndWhileNotConnected(t *testing.T) {
 		defer conn.Close()
 		return stopped(h)
 	})
-	long.AtBest(t, 100*time.Millisecond, func() time.Duration {
+	long.RequireBestWithin(t, 100*time.Millisecond, func() time.Duration {
 		h := start(t, "ws://127.0.0.1:1", `, "reconnect": {"initial": "1m", "jitter": "none"}`)
 		h.awaitState(resources.StateBackingOff)
 		return stopped(h)

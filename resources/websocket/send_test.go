@@ -87,7 +87,7 @@ func TestSendWithinItsRate(t *testing.T) {
 	if _, err := h.runner.Send(t.Context(), "feed", []byte("x"), false); err != nil {
 		t.Error(err)
 	}
-	long.AtBest(t, time.Second, func() time.Duration {
+	long.RequireBestWithin(t, time.Second, func() time.Duration {
 		began := time.Now()
 		if _, err := h.runner.Send(t.Context(), "feed", []byte("x"), false); !errors.Is(err, ErrBusy) {
 			t.Errorf("the second message of an hour: %v, want %v", err, ErrBusy)

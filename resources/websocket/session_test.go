@@ -86,7 +86,7 @@ func TestHandshakeSteps(t *testing.T) {
 // If a server never responds or responds out of order, the connection is closed after the step's timeout and retried
 // with the usual backoff.
 func TestHandshakeThatFails(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	for name, test := range map[string]struct{ first, trouble string }{
 		"never answers": {"", "handshake[0]: the expected message did not arrive within 200ms"},

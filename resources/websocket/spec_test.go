@@ -124,7 +124,7 @@ func TestAlikeSpecsAreJudgedEach(t *testing.T) {
 // The manual's page on this kind shows every field with its default.
 func TestDocsShowTheDefaults(t *testing.T) {
 	page := spectest.Read(t, Kind)
-	spectest.ShowsDefaults(t, page, readSpec,
+	spectest.CheckDefaults(t, page, readSpec,
 		`{"url": "wss://stream.example.com/ws", "sink": {"type": "stdout"}, "tls": {"min_version": "1.2"}, "weight": 1}`)
 	for i, example := range page.Examples {
 		if _, err := readSpec([]byte(example)); err != nil && strings.Contains(example, `"url"`) {

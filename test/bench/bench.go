@@ -62,7 +62,7 @@ func (b *bench) close() error {
 // etcdCPUTime returns the CPU time that all etcd members have used so far.
 func (b *bench) etcdCPUTime() (all time.Duration) {
 	for _, member := range b.etcd {
-		all += fleet.ProcessorTime(member.cmd.Process.Pid)
+		all += fleet.CPUTime(member.cmd.Process.Pid)
 	}
 	return all
 }

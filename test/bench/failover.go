@@ -72,7 +72,7 @@ func measureMachineLoss(ctx context.Context, s *stage) ([]row, error) {
 		return nil, err
 	}
 	rows, err := s.measureFailover(ctx, "kill -9 of worker and supervisor", "takeover-lost", (s.b.ttl * 3 / 4).Seconds(), func(n *fleet.Node) error {
-		n.Lose()
+		n.KillBoth()
 		return nil
 	})
 	if err != nil {
@@ -98,7 +98,7 @@ func measureFrozenWorker(ctx context.Context, s *stage) ([]row, error) {
 // picture is the name of the chart to write, or empty for none.
 func (s *stage) measureFailover(ctx context.Context, what, picture string, goal float64, cause func(*fleet.Node) error) ([]row, error) {
 	victim := s.Nodes()[0]
-	held, err := s.Held(ctx)
+	held, err := s.CountClaims(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -201,7 +201,7 @@ func measureRollingRestart(ctx context.Context, s *stage) ([]row, error) {
 			return nil, err
 		}
 		node.Supervisor.Signal(syscall.SIGTERM)
-		if code, err := node.End(ctx); err != nil || code != 0 {
+		if code, err := node.AwaitExit(ctx); err != nil || code != 0 {
 			return nil, errors.Join(err, fmt.Errorf("node %s left with code %d\n%s", node.ID, code, node.Tail()))
 		}
 		if _, err := s.Start(ctx, node.ID); err != nil {
@@ -264,7 +264,7 @@ func measureConnectLimit(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.collectBids(ctx, victim); err != nil {
 		return nil, err
 	}
-	held, err := s.Held(ctx)
+	held, err := s.CountClaims(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -49,7 +49,7 @@ func runRole(args []string) bool {
 	case roleRecorder:
 		s, err := recorder.Start("127.0.0.1")
 		exitOnError(err)
-		secure, err := s.Secure(args[1])
+		secure, err := s.ListenTLS(args[1])
 		exitOnError(err)
 		fmt.Println(s.Address(), secure)
 		_, _ = io.Copy(io.Discard, os.Stdin)

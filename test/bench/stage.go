@@ -88,7 +88,7 @@ func (s *stage) populate(ctx context.Context) error {
 
 // settle lets the work of earlier steps finish, so that it doesn't count in the next measurement.
 func (s *stage) settle(ctx context.Context) error {
-	if err := s.recorded.Collect(ctx); err != nil {
+	if err := s.recorded.RunGC(ctx); err != nil {
 		return err
 	}
 	return sleep(ctx, 2*time.Second)
@@ -109,7 +109,7 @@ func (s *stage) awaitBalance(ctx context.Context, nodes int) error {
 	again := time.NewTicker(100 * time.Millisecond) // poll: the condition is a sum over many keys
 	defer again.Stop()
 	for {
-		held, err := s.Held(ctx)
+		held, err := s.CountClaims(ctx)
 		if err != nil {
 			return err
 		}

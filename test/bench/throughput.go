@@ -113,7 +113,7 @@ func (p *feedRunner) runBareReader(ctx context.Context) (r feedResult, err error
 	if err := json.NewDecoder(h.stdout).Decode(&came); err != nil {
 		return r, fmt.Errorf("read the baseline reader's output: %w", err)
 	}
-	r.cpu = fleet.ProcessorTime(h.cmd.Process.Pid)
+	r.cpu = fleet.CPUTime(h.cmd.Process.Pid)
 	fed, err := p.fetchArrivals(ctx, name, "")
 	r.took = came.Ended.Sub(fed.Began)
 	return r, errors.Join(err, came.checkComplete())
@@ -153,7 +153,7 @@ func (p *feedRunner) runHTTPSink(ctx context.Context) (feedResult, error) {
 // runResource creates a websocket resource for a feed, waits until arrived returns, and deletes the resource.
 func (p *feedRunner) runResource(ctx context.Context, name, sink string, arrived func() (arrivals, error)) (r feedResult, err error) {
 	path := cluster.ResourcePath(cluster.Key{Kind: "websocket", ID: name})
-	before := fleet.ProcessorTime(p.node.Worker.PID)
+	before := fleet.CPUTime(p.node.Worker.PID)
 	if err := p.Put(ctx, path, fmt.Sprintf(`{"url": %q, "sink": %s}`, p.url(name), sink)); err != nil {
 		return r, err
 	}
@@ -161,7 +161,7 @@ func (p *feedRunner) runResource(ctx context.Context, name, sink string, arrived
 	if err != nil {
 		return r, err
 	}
-	r.took, r.cpu = came.Ended.Sub(came.Began), fleet.ProcessorTime(p.node.Worker.PID)-before
+	r.took, r.cpu = came.Ended.Sub(came.Began), fleet.CPUTime(p.node.Worker.PID)-before
 	return r, errors.Join(came.checkComplete(), p.Delete(ctx, path))
 }
 

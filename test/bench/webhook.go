@@ -249,12 +249,12 @@ func (h *webhookStage) measureRate(ctx context.Context, what, uses string, posts
 	if err != nil {
 		return rate, use, err
 	}
-	before := fleet.ProcessorTime(pid)
+	before := fleet.CPUTime(pid)
 	all, err := h.receiver.awaitPosts(ctx, posts)
 	if err != nil {
 		return rate, use, err
 	}
-	used, done := fleet.ProcessorTime(pid)-before, all.Posts-begun.Posts
+	used, done := fleet.CPUTime(pid)-before, all.Posts-begun.Posts
 	if all.Twice > 0 {
 		return rate, use, fmt.Errorf("%s: %d events came twice", what, all.Twice)
 	}

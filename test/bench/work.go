@@ -93,7 +93,7 @@ func (s *stage) timeWorkFailover(ctx context.Context, command []string) (time.Du
 	if err := s.settle(ctx); err != nil {
 		return 0, err
 	}
-	held, err := s.Held(ctx)
+	held, err := s.CountClaims(ctx)
 	if err != nil {
 		return 0, err
 	}

@@ -88,7 +88,7 @@ func startCampaign(t testing.TB, s config) *campaign {
 	c.must(err)
 	t.Cleanup(c.rec.Close)
 	if c.network != nil {
-		c.rec.Ask(c.isOpenAtNode)
+		c.rec.SetClientCheck(c.isOpenAtNode)
 	}
 	c.startFleet()
 	c.startContenders()

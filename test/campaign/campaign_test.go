@@ -43,7 +43,7 @@ func TestMain(m *testing.M) {
 	if code, ran := runInNetNamespace(); ran {
 		os.Exit(code)
 	}
-	long.Together(4)
+	long.SetParallelism(4)
 	os.Exit(m.Run())
 }
 

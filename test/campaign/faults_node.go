@@ -32,7 +32,7 @@ func nodeFaults() []fault {
 		},
 		{
 			name: "machine lost", description: "SIGKILL to worker and supervisor together; the other nodes must detect the loss",
-			target: hitsNode, startsNodes: true, bound: boundExpiry, inject: killFault((*fleet.Node).Lose),
+			target: hitsNode, startsNodes: true, bound: boundExpiry, inject: killFault((*fleet.Node).KillBoth),
 		},
 		{
 			name: "worker frozen", description: "SIGSTOP to the worker, for longer than the TTL; its supervisor kills it before its leases expire",

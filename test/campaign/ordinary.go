@@ -47,7 +47,7 @@ type eventCluster struct {
 // runOrdinaryEvent runs an event on a new cluster, and returns an error if a connection was closed.
 func runOrdinaryEvent(t testing.TB, program string, event ordinaryEvent, ttl time.Duration) error {
 	t.Helper()
-	s := &eventCluster{t: t, dir: t.TempDir(), ttl: ttl, flags: []string{fleet.Patient, "--ttl=" + ttl.String()}}
+	s := &eventCluster{t: t, dir: t.TempDir(), ttl: ttl, flags: []string{fleet.WaitForEtcdFlag, "--ttl=" + ttl.String()}}
 	if os.Getenv(insideVariable) != "" {
 		s.must(runCommands("ip", "link set lo up"))
 	} else if event.needsNetwork {
@@ -109,7 +109,7 @@ func (s *eventCluster) clientOf(m *etcdtest.Member) *clientv3.Client {
 }
 
 // pause sleeps for d, and fails the test if its context ends first.
-func (s *eventCluster) pause(d time.Duration) { s.must(times.Pause(s.t.Context(), d)) }
+func (s *eventCluster) pause(d time.Duration) { s.must(times.Sleep(s.t.Context(), d)) }
 
 func (s *eventCluster) must(err error) {
 	s.t.Helper()

@@ -80,7 +80,8 @@ func (a *Authority) issue(name string, c *x509.Certificate) (*x509.Certificate, 
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	if c.SerialNumber, err = rand.Int(rand.Reader, big.NewInt(1<<62)); err != nil {
+	c.SerialNumber, err = rand.Int(rand.Reader, big.NewInt(1<<62))
+	if err != nil {
 		a.t.Fatal(err)
 	}
 	parent, signer := a.cert, a.key

@@ -18,7 +18,7 @@ import (
 func Client(t testing.TB, endpoints []string, configure ...func(*clientv3.Config)) *clientv3.Client {
 	t.Helper()
 	cfg := clientv3.Config{
-		Endpoints: endpoints, DialTimeout: long.Patience(), Logger: zap.NewNop(),
+		Endpoints: endpoints, DialTimeout: long.Timeout(), Logger: zap.NewNop(),
 		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(retryOnTimeout)},
 	}
 	for _, c := range configure {
@@ -34,7 +34,7 @@ func Client(t testing.TB, endpoints []string, configure ...func(*clientv3.Config
 
 // retryOnTimeout is a gRPC interceptor that retries requests that etcd has timed out, which happens on a busy machine.
 func retryOnTimeout(ctx context.Context, method string, req, reply any, c *grpc.ClientConn, call grpc.UnaryInvoker, options ...grpc.CallOption) error {
-	for end := time.Now().Add(long.Patience()); ; {
+	for end := time.Now().Add(long.Timeout()); ; {
 		err := call(ctx, method, req, reply, c, options...)
 		if !strings.HasPrefix(status.Convert(err).Message(), "etcdserver: request timed out") || ctx.Err() != nil || time.Now().After(end) {
 			return err
@@ -42,8 +42,8 @@ func retryOnTimeout(ctx context.Context, method string, req, reply any, c *grpc.
 	}
 }
 
-// Until returns a context that is cancelled by the next put of a key with the given prefix.
-func Until(t testing.TB, endpoints []string, prefix string) context.Context {
+// ContextUntilPut returns a context that is cancelled by the next put of a key with the given prefix.
+func ContextUntilPut(t testing.TB, endpoints []string, prefix string) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	changes := Client(t, endpoints).Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithFilterDelete(), clientv3.WithCreatedNotify())

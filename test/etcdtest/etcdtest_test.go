@@ -32,7 +32,7 @@ func TestEmbeddedKeepsDataOverARestart(t *testing.T) {
 	put(t, s.Endpoints())
 	s.Stop()
 	s.Start(t)
-	if v, err := get(t, s.Endpoints(), long.Patience()); v != "v" || err != nil {
+	if v, err := get(t, s.Endpoints(), long.Timeout()); v != "v" || err != nil {
 		t.Fatalf("after a restart: %q, %v; want v", v, err)
 	}
 }
@@ -55,7 +55,7 @@ func TestProcessesAreKilledStoppedAndRestarted(t *testing.T) {
 	}
 	follower.Restart()
 	follower.WaitReady()
-	if v, err := get(t, []string{follower.Endpoint}, long.Patience()); v != "v" || err != nil {
+	if v, err := get(t, []string{follower.Endpoint}, long.Timeout()); v != "v" || err != nil {
 		t.Fatalf("after a restart: %q, %v; want v", v, err)
 	}
 }

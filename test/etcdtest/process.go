@@ -18,9 +18,9 @@ import (
 	"github.com/drm-cluster/drm/test/ports"
 )
 
-// Other returns DRM_TEST_ETCD: the path of another etcd version for members to run, or "" for this module's own. Such a
+// ExternalBinary returns DRM_TEST_ETCD: the path of another etcd version for members to run, or "" for this module's own. Such a
 // member outlives a test process that is killed.
-func Other() string { return os.Getenv("DRM_TEST_ETCD") }
+func ExternalBinary() string { return os.Getenv("DRM_TEST_ETCD") }
 
 // Cluster is an etcd cluster whose members are child processes.
 type Cluster struct {
@@ -114,7 +114,7 @@ func (m *Member) Restart() {
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	m.cmd = newCommand(cmp.Or(Other(), program), m.args)
+	m.cmd = newCommand(cmp.Or(ExternalBinary(), program), m.args)
 	m.stdin, err = m.cmd.StdinPipe()
 	if err == nil {
 		err = m.cmd.Start()

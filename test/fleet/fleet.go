@@ -33,8 +33,8 @@ type Config struct {
 	Prepare   func(node string, cmd *exec.Cmd) // may modify a node's command before it starts
 }
 
-// Patient is a flag that makes a node wait longer for etcd at start-up, for busy machines.
-const Patient = "--wait-for-etcd=3m"
+// WaitForEtcdFlag is a flag that makes a node wait longer for etcd at start-up, for busy machines.
+const WaitForEtcdFlag = "--wait-for-etcd=3m"
 
 // Fleet is the set of nodes of one cluster. It is not safe for concurrent use.
 type Fleet struct {
@@ -163,7 +163,7 @@ func (n *Node) Ready(ctx context.Context) error {
 	case <-n.Supervisor.Ended():
 		cancel()
 		<-failed
-		return fmt.Errorf("wait for node %s: it exited with code %d\n%s", n.ID, n.Code(), n.Tail())
+		return fmt.Errorf("wait for node %s: it exited with code %d\n%s", n.ID, n.ExitCode(), n.Tail())
 	}
 	return n.findWorker()
 }
@@ -178,8 +178,8 @@ func (n *Node) findWorker() error {
 	return err
 }
 
-// Code waits for the supervisor to exit and returns its exit code, or 128 plus the number of the signal that killed it.
-func (n *Node) Code() int {
+// ExitCode waits for the supervisor to exit and returns its exit code, or 128 plus the number of the signal that killed it.
+func (n *Node) ExitCode() int {
 	n.reaped.Wait()
 	var exit *exec.ExitError
 	if !errors.As(n.err, &exit) {
@@ -191,11 +191,11 @@ func (n *Node) Code() int {
 	return exit.ExitCode()
 }
 
-// End waits for the node to exit by itself and returns its exit code.
-func (n *Node) End(ctx context.Context) (int, error) {
+// AwaitExit waits for the node to exit by itself and returns its exit code.
+func (n *Node) AwaitExit(ctx context.Context) (int, error) {
 	select {
 	case <-n.Supervisor.Ended():
-		return n.Code(), nil
+		return n.ExitCode(), nil
 	case <-ctx.Done():
 		return 0, fmt.Errorf("wait for node %s to end: %w\n%s", n.ID, ctx.Err(), n.Tail())
 	}
@@ -204,12 +204,12 @@ func (n *Node) End(ctx context.Context) (int, error) {
 // Leave sends SIGTERM to the node, waits for it to exit, and returns its exit code.
 func (n *Node) Leave(ctx context.Context) (int, error) {
 	n.Supervisor.Signal(syscall.SIGTERM)
-	return n.End(ctx)
+	return n.AwaitExit(ctx)
 }
 
-// Lose simulates the loss of the node's machine. It freezes the supervisor before killing both processes, so that
+// KillBoth simulates the loss of the node's machine. It freezes the supervisor before killing both processes, so that
 // neither can react to the other's death, even on a busy machine.
-func (n *Node) Lose() {
+func (n *Node) KillBoth() {
 	_ = n.Supervisor.Stop(context.Background()) // fails only if it has exited
 	n.Worker.Signal(syscall.SIGKILL)
 	n.Supervisor.Kill()
@@ -329,8 +329,8 @@ func (f *Fleet) Claims(ctx context.Context) (map[cluster.Key]Claim, error) {
 	return claims, nil
 }
 
-// Held counts the claims of each node.
-func (f *Fleet) Held(ctx context.Context) (map[string]int, error) {
+// CountClaims counts the claims of each node.
+func (f *Fleet) CountClaims(ctx context.Context) (map[string]int, error) {
 	claims, err := f.Claims(ctx)
 	held := map[string]int{}
 	for _, c := range claims {

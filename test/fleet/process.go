@@ -132,8 +132,8 @@ func (p *Process) RSS() int64 {
 	return 0
 }
 
-// ProcessorTime returns the CPU time that a process has used, or 0 if it has exited.
-func ProcessorTime(pid int) time.Duration {
+// CPUTime returns the CPU time that a process has used, or 0 if it has exited.
+func CPUTime(pid int) time.Duration {
 	var used unix.Timespec
 	if unix.ClockGettime(int32(^pid<<3|2), &used) != nil { // the clock ID of clock_getcpuclockid(3)
 		return 0

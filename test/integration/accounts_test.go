@@ -268,7 +268,7 @@ func (w *world) findHolder(k cluster.Key) (holder *fleet.Node) {
 // Linked accounts survive token expiry, a crash and a drain: none is locked out, each loss has a gap event, and a
 // revoked account produces one notice. At full size the test keeps two cores busy.
 func TestLinkedAccounts(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	const token = "0123456789abcdef"
 	accounts := 2000
 	if long.Race() { // .ci/run has a step for the full size

@@ -22,7 +22,7 @@ import (
 )
 
 func TestCronRunsNoTimeTwiceUnderKills(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	binary := filepath.Join(t.TempDir(), "cron")
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", binary, "./testdata/cron").CombinedOutput(); err != nil {

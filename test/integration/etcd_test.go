@@ -50,7 +50,7 @@ func TestEtcdRestarted(t *testing.T) {
 
 // An etcd leader election closes no connection.
 func TestEtcdLeaderKilled(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 3, "--heartbeat-interval=100", "--election-timeout=1000")
 	w := newWorld(t, etcd.Endpoints())
@@ -71,7 +71,7 @@ func TestEtcdLeaderKilled(t *testing.T) {
 
 // A frozen etcd follower closes no connection, even after more than a TTL.
 func TestEtcdFollowerFrozen(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 3, "--heartbeat-interval=100", "--election-timeout=1000")
 	w := newWorld(t, etcd.Endpoints())
@@ -90,7 +90,7 @@ func TestEtcdFollowerFrozen(t *testing.T) {
 
 // Without etcd, nodes stop all resources within the TTL. They hold them again when etcd is back.
 func TestEtcdAway(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 1)
 	w := newWorld(t, etcd.Endpoints())
@@ -106,7 +106,7 @@ func TestEtcdAway(t *testing.T) {
 	w.sleepUntil(at, ttl+time.Second)
 	for _, n := range w.Nodes() {
 		if !n.Worker.Running() {
-			t.Errorf("node %s has ended with code %d", n.ID, n.Code())
+			t.Errorf("node %s has ended with code %d", n.ID, n.ExitCode())
 		}
 	}
 	etcd.Members[0].Restart()

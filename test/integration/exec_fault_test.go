@@ -33,7 +33,7 @@ func (w execWorld) deleteLock() {
 
 // A busy machine can miss the half second between SIGTERM and SIGKILL, or the stop budget, so each case may be repeated.
 func TestExecLosesDeletedLock(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	for name, c := range map[string]struct {
@@ -45,7 +45,7 @@ func TestExecLosesDeletedLock(t *testing.T) {
 		"during grace":         {command: "probe ready hang", stdout: "(terminated)?", inGrace: true},
 	} {
 		w.runCase(name, func(w execWorld) {
-			long.Once(w.t, func() error {
+			long.RetryUntilPass(w.t, func() error {
 				holder := w.startExec("-- " + c.command)
 				holder.expectProcess("ready")
 				if c.inGrace {
@@ -61,7 +61,7 @@ func TestExecLosesDeletedLock(t *testing.T) {
 
 // The surviving process ends even a daemon, and releases the lock without waiting for the TTL or the grace period.
 func TestExecWithOneProcessKilled(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	w.runCase("supervisor", func(w execWorld) {
@@ -94,7 +94,7 @@ func TestExecWithBothProcessesKilled(t *testing.T) {
 
 // Each case waits for a TTL, so all run concurrently, regardless of -parallel.
 func TestExecBeyondTheTTL(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	var cases sync.WaitGroup

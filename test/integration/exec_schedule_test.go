@@ -60,7 +60,7 @@ func testExecRunOutlastsThePeriod(w execWorld) {
 }
 
 func TestExecCronRunsEachTimeOnce(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	machines := w.startScript(`for zone in UTC Asia/Kathmandu America/Lima; do
@@ -92,7 +92,7 @@ func (w execWorld) recordDueRun() {
 }
 
 func TestExecCronObeysTheRecord(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	const old = `{"due":"1990-01-01T00:00:00Z"}`
@@ -121,7 +121,7 @@ func TestExecCronObeysTheRecord(t *testing.T) {
 }
 
 func TestExecCronAfterABadRun(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	w.runCase("failed", func(w execWorld) {
@@ -161,7 +161,7 @@ func TestExecCronAfterABadRun(t *testing.T) {
 }
 
 func TestExecScheduledRunsDefaultToALongerTTL(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	w.recordDueRun()

@@ -14,7 +14,7 @@ import (
 )
 
 func TestExecForwardsSignalsToTheGroup(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	holder := w.startExec(`-- sh -c 'trap : INT HUP QUIT USR1 USR2 TERM; probe ready read; exit 7'`)
@@ -33,7 +33,7 @@ func TestExecForwardsSignalsToTheGroup(t *testing.T) {
 }
 
 func TestExecKeepsIgnoredSignalsIgnored(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	holder := w.startHolder("")
@@ -46,7 +46,7 @@ func TestExecKeepsIgnoredSignalsIgnored(t *testing.T) {
 }
 
 func TestExecPlannedStop(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	w.runCase("grace expires", func(w execWorld) {
@@ -71,7 +71,7 @@ func TestExecPlannedStop(t *testing.T) {
 		waiter.expectTurn()
 	})
 	w.runCase("duplicate TERM", func(w execWorld) {
-		long.Once(w.t, func() error {
+		long.RetryUntilPass(w.t, func() error {
 			holder := w.startHolder("")
 			holder.sendSignal(syscall.SIGTERM)
 			holder.expect("terminated")
@@ -103,7 +103,7 @@ func (w execWorld) awaitSuspension(p *os.Process) {
 }
 
 func TestExecStopsLeftovers(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	for name, leftover := range map[string]string{

@@ -50,7 +50,7 @@ func TestExecLendsTheForeground(t *testing.T) {
 }
 
 func TestExecHandlesTerminalKeys(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	for name, redirection := range map[string]string{"command in the foreground": "", "drm in the foreground": " >/dev/null"} {
@@ -72,7 +72,7 @@ func TestExecHandlesTerminalKeys(t *testing.T) {
 }
 
 func TestExecEndsOnCtrlC(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	for name, c := range map[string]struct {
@@ -97,7 +97,7 @@ func TestExecEndsOnCtrlC(t *testing.T) {
 }
 
 func TestExecInTheBackgroundWaitsForTheTerminal(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	shell := w.startOnTerminal(`exec 4>&2 2>&0; set -m

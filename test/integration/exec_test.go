@@ -59,7 +59,7 @@ func TestExecBehavesLikeTheCommand(t *testing.T) {
 }
 
 func TestExecRejectsBadUsage(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	for args, want := range map[string]string{
@@ -85,7 +85,7 @@ func TestExecRejectsBadUsage(t *testing.T) {
 }
 
 func TestExecRunsCallersInTurn(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	var callers []*execScript
@@ -108,7 +108,7 @@ func TestExecRunsCallersInTurn(t *testing.T) {
 }
 
 func TestExecStopsWaiting(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	holder := w.startHolder("--node first --wait 1ms") // --wait does not limit the run
@@ -130,7 +130,7 @@ func TestExecStopsWaiting(t *testing.T) {
 }
 
 func TestExecWithoutEtcd(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w, etcd := newExecWorld(t), etcdtest.Processes(t, 1).Members[0]
 	etcd.Stop()

@@ -52,7 +52,7 @@ func TestKilledWorkerAndSupervisor(t *testing.T) {
 	victim := w.node(0)
 	lost := w.heldBy(victim.ID)
 	at := time.Now()
-	victim.Lose()
+	victim.KillBoth()
 	w.awaitReconnect(lost, 100, at)
 }
 
@@ -63,7 +63,7 @@ func TestReturnAfterKill(t *testing.T) {
 	victim := w.node(0)
 	lost := w.heldBy(victim.ID)
 	at := time.Now()
-	victim.Lose()
+	victim.KillBoth()
 	w.start(victim.ID)
 	w.awaitReconnect(lost, 20, at)
 }
@@ -72,7 +72,7 @@ const exitFenced = 70
 
 // The supervisor kills a frozen worker before its leases expire.
 func TestPausedWorker(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 100)
 	victim := w.node(0)
@@ -106,7 +106,7 @@ func TestShortPause(t *testing.T) {
 // The order of resuming matters: a supervisor that resumes first kills its worker, whereas a worker must notice by
 // itself.
 func TestPausedWorkerAndSupervisor(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	for name, wake := range map[string]func(*world, *fleet.Node){
 		"supervisor wakes first": func(w *world, n *fleet.Node) {
@@ -197,7 +197,7 @@ func TestALogThatNobodyReads(t *testing.T) {
 	lost := w.heldBy("n1")
 	w.node(0).Worker.Kill()
 	w.awaitReconnect(lost, 5, at)
-	if code, err := w.node(0).End(w.ctx); err != nil || code != 128+int(syscall.SIGKILL) {
+	if code, err := w.node(0).AwaitExit(w.ctx); err != nil || code != 128+int(syscall.SIGKILL) {
 		t.Errorf("the supervisor ended with code %d: %v", code, err)
 	}
 }

@@ -57,7 +57,7 @@ func runTests(m *testing.M) int {
 	}
 	// The race detector delays each exit by a second, so supervisor and worker would look like a node that ends slowly.
 	os.Setenv("GORACE", "atexit_sleep_ms=0")
-	long.Together(parallelism)
+	long.SetParallelism(parallelism)
 	// The recorders of all tests run in this process. The kernel shares CPU time per thread, so on a busy machine two
 	// threads would starve against those of fifty nodes.
 	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), parallelism/2))
@@ -96,7 +96,7 @@ func newWorld(t *testing.T, endpoints []string, flags ...string) *world {
 	t.Cleanup(w.rec.Close)
 	w.Fleet, err = fleet.New(fleet.Config{
 		Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, endpoints), Prefix: "/drm/",
-		Flags: append([]string{"--ttl=" + ttl.String(), fleet.Patient}, flags...),
+		Flags: append([]string{"--ttl=" + ttl.String(), fleet.WaitForEtcdFlag}, flags...),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -293,7 +293,7 @@ func (w *world) heldBy(node string) []recorder.Conn {
 func (w *world) awaitBalance(nodes, resources int) {
 	w.t.Helper()
 	w.eventually("even spread", func() (bool, string) {
-		held, err := w.Held(w.ctx)
+		held, err := w.CountClaims(w.ctx)
 		w.must(err)
 		least, most, sum := resources, 0, 0
 		for _, n := range held {
@@ -395,7 +395,7 @@ func (w *world) expectNodeExit(n *fleet.Node, code int) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
 	defer cancel()
-	got, err := n.End(ctx)
+	got, err := n.AwaitExit(ctx)
 	w.must(err)
 	if got != code {
 		w.t.Errorf("node %s ended with code %d, want %d\n%s", n.ID, got, code, n.Tail())

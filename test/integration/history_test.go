@@ -84,7 +84,7 @@ func (w *world) checkAgainstRecorder(e history.Entry, cause time.Time) {
 
 // "drm history" reports a crash, a drain and a join, even after all nodes that observed them are gone.
 func TestHistory(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 30, noExpiry)
 	w.awaitBalance(3, 30)

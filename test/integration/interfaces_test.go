@@ -295,7 +295,7 @@ func (c *interfaces) filterResults(word string) map[string]string {
 // A resource that is recreated after its removal starts without saved values, regardless of the interface that removed
 // it and of its phase.
 func TestInterfacesRemoveAlike(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	c := newInterfaces(t)
 	apply := func(name, spec string, flags ...string) {
 		file := filepath.Join(t.TempDir(), "spec.json")
@@ -383,7 +383,7 @@ func (c *interfaces) retriers() map[string]func(name string) (retried bool) {
 
 // The command and the HTTP API behave alike when they retry a quarantined resource, or a webhook with a waiting event.
 func TestInterfacesRetryAlike(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	c := newInterfaces(t)
 	var refuse atomic.Bool
 	var taken, others atomic.Int64
@@ -447,7 +447,7 @@ func TestInterfacesRetryAlike(t *testing.T) {
 
 // Both interfaces that can cordon and drain accept and refuse the same requests, with the same result.
 func TestInterfacesCordonAlike(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	c := newInterfaces(t)
 	c.must(c.Put(c.ctx, "resources/job/bound", `{"requires":{"node":"a"}}`))
 	c.await("job/bound", "running")
@@ -493,7 +493,7 @@ func TestInterfacesCordonAlike(t *testing.T) {
 
 // A node's MaxBacklog limits both of its interfaces that publish.
 func TestInterfacesPublishAlike(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	c := newInterfaces(t)
 	release := make(chan struct{})
 	receiver := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-release }))

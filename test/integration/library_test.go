@@ -38,7 +38,7 @@ func buildCounter(t *testing.T) (program string) {
 	dir := t.TempDir()
 	program = filepath.Join(dir, "counter")
 	build := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", program, "./testdata/counter")
-	if long.Wanted() { // a separate module recompiles all dependencies
+	if long.Enabled() { // a separate module recompiles all dependencies
 		writeModule(t, dir)
 		build.Args = []string{"go", "build", "-mod=mod", "-ldflags=-s -w", "-o", program, "."}
 		build.Dir = dir

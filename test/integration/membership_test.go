@@ -35,7 +35,7 @@ func TestResourcesBeforeNodes(t *testing.T) {
 }
 
 func TestTwoThousandAtOnce(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 0)
 	w.pingInterval = 10 * time.Second // under the race detector, nodes can't keep up with frequent pings
@@ -51,7 +51,7 @@ func TestTwoThousandAtOnce(t *testing.T) {
 
 // A fourth node gets its share, with the minimum number of moves.
 func TestJoin(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 200, noExpiry)
 	w.awaitBalance(3, 200)
@@ -91,7 +91,7 @@ func TestOneIDTwice(t *testing.T) {
 	w := newPopulatedWorld(t, 1, 10)
 	first := w.node(0)
 	second := w.launch(first.ID)
-	code, err := second.End(w.ctx)
+	code, err := second.AwaitExit(w.ctx)
 	w.must(err)
 	if code == 0 || code > 128 || !strings.Contains(second.Log(), first.Address) {
 		t.Errorf("the second ended with code %d; want an error that names %s\n%s", code, first.Address, second.Tail())
@@ -138,7 +138,7 @@ func TestLastNodeLeaves(t *testing.T) {
 	w.expectNodeExit(w.node(0), 0)
 	w.awaitAllHeld(0)
 	t.Logf("it left in %v", time.Since(at).Round(time.Millisecond))
-	held, err := w.Held(w.ctx)
+	held, err := w.CountClaims(w.ctx)
 	w.must(err)
 	if len(held) != 0 {
 		t.Errorf("claims are left: %v", held)
@@ -148,7 +148,7 @@ func TestLastNodeLeaves(t *testing.T) {
 // With etcd frozen, a leaving node can't hand off and waits, until a second signal forces it to stop. The signals
 // differ because two identical ones may be merged.
 func TestSecondSignal(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 1)
 	w := newWorld(t, etcd.Endpoints(), "--drain-timeout=5m")
@@ -173,7 +173,7 @@ func TestSecondSignal(t *testing.T) {
 // After a rolling restart, the resources are balanced again. The simulation of the same name checks that none moves
 // more than twice. That can't be checked in real time, where other nodes take over from an overloaded one.
 func TestRollingRestart(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 100)
 	w.awaitBalance(3, 100)

@@ -34,7 +34,7 @@ func (w *world) revoke(lease cluster.LeaseID) {
 // Revoking a claim lease deletes the claims of a live holder. The holder must stop immediately, and no node may bid
 // until it is certain to have stopped.
 func TestClaimLeaseRevoked(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 100)
 	lost := w.heldBy("n1")
@@ -56,7 +56,7 @@ func TestClaimLeaseRevoked(t *testing.T) {
 // Revoking a node's own lease ends its term. Its claims remain until it has stopped its resources and revoked their
 // leases.
 func TestNodeLeaseRevoked(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 100)
 	victim := w.node(0)
@@ -73,7 +73,7 @@ func TestNodeLeaseRevoked(t *testing.T) {
 }
 
 func TestClaimDeleted(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 30)
 	at := time.Now()
@@ -94,7 +94,7 @@ func TestClaimDeleted(t *testing.T) {
 
 // A cordoned node keeps its resources and gets no new ones.
 func TestCordon(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 30)
 	w.awaitBalance(3, 30)
@@ -110,7 +110,7 @@ func TestCordon(t *testing.T) {
 	at := time.Now()
 	w.putResources(30, 90)
 	w.awaitAllHeld(90)
-	held, err := w.Held(w.ctx)
+	held, err := w.CountClaims(w.ctx)
 	w.must(err)
 	if held["n1"] != 10 || held["n2"]+held["n3"] != 80 {
 		t.Errorf("held: %v; want 10 on n1 as before and 80 on the others", held)
@@ -142,7 +142,7 @@ func TestDrainOntoALostMachine(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 1, 3, noExpiry)
 	w.must(w.Put(w.ctx, "cordons/n2", ""))
-	w.start("n2").Lose()
+	w.start("n2").KillBoth()
 	w.must(w.Delete(w.ctx, "cordons/n2"))
 	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
 	defer cancel()
@@ -215,7 +215,7 @@ func (w *world) awaitStatus(id string, want func(cluster.Status) bool) (s cluste
 // A resource's backoff survives a crash and a hand-off: the attempt count and the next retry time stay the same. An
 // operator's retry ends the backoff immediately.
 func TestTroubleIsRemembered(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newPopulatedWorld(t, 2, 4)
 	w.put("sick", `{"url": "ws://127.0.0.1:1/", "reconnect": {"initial": "1h", "max": "1h"}}`)
@@ -231,7 +231,7 @@ func TestTroubleIsRemembered(t *testing.T) {
 	if first.Node == other.ID {
 		holder, other = other, holder
 	}
-	holder.Lose()
+	holder.KillBoth()
 	moved := w.awaitStatus("sick", func(s cluster.Status) bool { return s.Node == other.ID })
 	same(moved)
 

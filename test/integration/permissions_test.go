@@ -79,7 +79,7 @@ func newUnprivilegedWorld(t *testing.T, nodes, resources int) *world {
 // A node needs only its prefix in etcd, and no privileges on its machine, to hold resources, to kill a frozen worker,
 // and to revoke the leases of a killed one.
 func TestNodesWithoutRights(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newUnprivilegedWorld(t, 2, 60)
 	killedNode, stopped := w.start("n3", noExpiry), w.node(0)

@@ -186,13 +186,13 @@ func TestAlertsFireAndEnd(t *testing.T) {
 		addresses[id] = nodes[id].Address
 		m.setTargets(addresses)
 	}
-	die := func(id string) { nodes[id].Lose() }
+	die := func(id string) { nodes[id].KillBoth() }
 
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
 	w.must(w.Put(w.ctx, websocketPath("refused"), fmt.Sprintf(`{"url": %q}`, strings.Replace(server.URL, "http", "ws", 1))))
 	m.awaitAlert("DrmResourceFailing websocket", true)
-	long.Only(t) // the rest waits for leases to expire
+	long.SkipUnlessLong(t) // the rest waits for leases to expire
 	die("n3")
 	m.awaitAlert("DrmNodeGone n3", true)
 	restart("n3")

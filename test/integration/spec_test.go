@@ -255,7 +255,7 @@ func TestRequires(t *testing.T) {
 
 // Nodes tolerate values above etcd's default limit of 1.5 MiB, if that limit has been raised.
 func TestHugeValue(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	etcd := etcdtest.Start(t, fmt.Sprint("--max-request-bytes=", 8<<20))
 	w := newWorld(t, etcd.Endpoints())

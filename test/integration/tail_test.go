@@ -112,7 +112,7 @@ func TestTailDuringAWorkerKill(t *testing.T) {
 }
 
 func TestTailOfEachKind(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w, receiver, redis := newPopulatedWorld(t, 1, 0, noExpiry), newReceiver(t), redistest.Start(t)
 	for resource, c := range map[string]struct {

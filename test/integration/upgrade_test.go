@@ -31,7 +31,7 @@ var releases = []string{oldestRelease, "698f37b"}
 // version continues from the state that the other stored.
 func TestRoll(t *testing.T) {
 	t.Parallel()
-	long.Only(t) // each release is compiled for this test
+	long.SkipUnlessLong(t) // each release is compiled for this test
 	for _, release := range releases {
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
@@ -53,7 +53,7 @@ func rollCluster(t *testing.T, release string) {
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	w.Program = before
 	if release == oldestRelease { // that release has no --wait-for-etcd
-		w.Flags = slices.DeleteFunc(w.Flags, func(f string) bool { return f == fleet.Patient })
+		w.Flags = slices.DeleteFunc(w.Flags, func(f string) bool { return f == fleet.WaitForEtcdFlag })
 	}
 	w.populate(nodes, sockets)
 	l := w.startLoad()
@@ -67,7 +67,7 @@ func rollCluster(t *testing.T, release string) {
 			w.awaitAllHeld(sockets)
 			w.start(leaver.ID)
 			w.eventually("the node that has joined bears a part", func() (bool, string) {
-				held, err := w.Held(w.ctx)
+				held, err := w.CountClaims(w.ctx)
 				w.must(err)
 				return held[leaver.ID] > sockets/nodes/2, fmt.Sprint(held)
 			})

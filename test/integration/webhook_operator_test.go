@@ -18,7 +18,7 @@ import (
 // Operators can list, drop and replay events that are in doubt, from the command line and over HTTP. The holder
 // executes each request once, and reports the result.
 func TestOperatorsDecideWhatIsInDoubt(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	r := newReceiver(t)

@@ -153,7 +153,7 @@ func (w *world) putWebhookWithSchedule(schedule, id, to, mode string) {
 // Wherever in a delivery the holder is killed, no mode loses the event. Only at_least_once resends an event that may
 // have arrived, and does so until it is accepted.
 func TestKillsAtEachPointOfADelivery(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	r := newReceiver(t)
@@ -390,7 +390,7 @@ func (w *world) expectResolved(r *receiver, modes []string) {
 // A node that is frozen during a POST for longer than the TTL is replaced by one with a higher fencing token. It sends
 // nothing after it resumes.
 func TestAHolderThatSleepsInTheMiddleOfARequest(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	r := newReceiver(t)
@@ -414,7 +414,7 @@ func TestAHolderThatSleepsInTheMiddleOfARequest(t *testing.T) {
 // If etcd is unreachable, an unanswered POST continues during the trust window, and is cancelled before another node
 // could hold the webhook.
 func TestEtcdIsGoneInTheMiddleOfARequest(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	e := etcdtest.Processes(t, 1)
 	w := newWorld(t, e.Endpoints())
@@ -436,13 +436,13 @@ func TestEtcdIsGoneInTheMiddleOfARequest(t *testing.T) {
 // doubt, and a delivered or waiting event is neither resent early nor lost, regardless of what NATS considers
 // unacknowledged.
 func TestKillsWithAStream(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	r := newReceiver(t)
 	srv := natstest.Start(t)
 	js := srv.JetStream(t)
-	natstest.Stream(t, js, "EVENTS", "t")
+	natstest.CreateStream(t, js, "EVENTS", "t")
 	publish := func(id string) {
 		_, err := js.Publish(w.ctx, "t", []byte(`{"n":1}`), jetstream.WithMsgID(id))
 		w.must(err)

@@ -15,7 +15,7 @@ import (
 
 // The examples share one cluster, so that the test waits for a frozen node's lease only once.
 func TestWorkExamples(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	w.startNode("n1")

@@ -47,9 +47,9 @@ func TestWorkPlannedStop(t *testing.T) {
 // A shutdown sends SIGTERM to every process, and the command may exit with 0 before drm gets its signal. drm allows
 // 250 ms for that, which a busy machine may miss.
 func TestWorkShutdownIsNotDone(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
-	long.Once(t, func() error {
+	long.RetryUntilPass(t, func() error {
 		w := newWorkWorld(t)
 		defer w.Close()
 		n := w.startNode("n1")
@@ -59,8 +59,8 @@ func TestWorkShutdownIsNotDone(t *testing.T) {
 		n.Worker.Signal(syscall.SIGTERM)
 		n.Supervisor.Signal(syscall.SIGTERM)
 		w.awaitProcessExit(n.Supervisor)
-		if strings.Contains(n.Log(), "reason=done") || n.Code() != 0 {
-			return fmt.Errorf("the resource is done, or the node failed (code %d)", n.Code())
+		if strings.Contains(n.Log(), "reason=done") || n.ExitCode() != 0 {
+			return fmt.Errorf("the resource is done, or the node failed (code %d)", n.ExitCode())
 		}
 		w.startNode("n2")
 		w.awaitEvent("a", "n2", "ready")
@@ -69,7 +69,7 @@ func TestWorkShutdownIsNotDone(t *testing.T) {
 }
 
 func TestWorkKillsAfterGrace(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorkWorld(t, "--grace=1s")
 	w.startNode("n1")
@@ -87,7 +87,7 @@ func TestWorkKillsAfterGrace(t *testing.T) {
 }
 
 func TestWorkOrphans(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	servertest.FindProgram(t, "setsid", "util-linux")
 	w := newWorkWorld(t)
@@ -108,7 +108,7 @@ func TestWorkOrphans(t *testing.T) {
 
 // The survivor of drm's two processes ends the command, including a child outside its group, and releases the claim.
 func TestWorkOneProcessKilled(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	first := w.startNode("n1")
@@ -122,22 +122,22 @@ func TestWorkOneProcessKilled(t *testing.T) {
 }
 
 func TestWorkBothProcessesKilled(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	n := w.startNode("n1")
 	w.runScript("a", workStubborn)
 	w.runScript("b", workStubborn) // must not keep the first command's kill pipe open
-	n.Lose()
+	n.KillBoth()
 	w.awaitNoProcesses("a")
 	w.awaitNoProcesses("b")
 }
 
 // The command has half a second for SIGTERM, and the worker another to kill it. A busy machine may miss either.
 func TestWorkLostClaimCutsGrace(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
-	long.Once(t, func() error {
+	long.RetryUntilPass(t, func() error {
 		w := newWorkWorld(t)
 		defer w.Close()
 		n := w.startNode("n1")
@@ -171,7 +171,7 @@ func (w *workWorld) startStubbornPair() {
 
 // Each scenario waits for about a TTL, so all run at once regardless of -parallel.
 func TestWorkDeadlines(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	var scenarios sync.WaitGroup
 	defer scenarios.Wait()

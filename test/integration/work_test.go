@@ -21,7 +21,7 @@ import (
 )
 
 func TestWorkInputAndNewSpec(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	w.startNode("n1")
@@ -79,7 +79,7 @@ func TestWorkSpecIsData(t *testing.T) {
 }
 
 func TestWorkExitCodes(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	w.startNode("n1")
@@ -113,7 +113,7 @@ func TestWorkExitCodes(t *testing.T) {
 }
 
 func TestWorkMissingCommand(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorkWorld(t, "--balance=on")
 	w.startNodeWith("n1", []string{"./missing"})
@@ -124,7 +124,7 @@ func TestWorkMissingCommand(t *testing.T) {
 }
 
 func TestWorkBadCommandsHoldNobodyUp(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	w.startNode("n1")
@@ -162,7 +162,7 @@ func TestWorkBadCommandsHoldNobodyUp(t *testing.T) {
 }
 
 func TestWorkReportsASuspendedCommand(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	w.startNode("n1")
@@ -181,7 +181,7 @@ func TestWorkReportsASuspendedCommand(t *testing.T) {
 }
 
 func TestWorkSavesTheNewestCursor(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	w.startNode("n1")
@@ -196,7 +196,7 @@ func TestWorkSavesTheNewestCursor(t *testing.T) {
 }
 
 func TestWorkDefaults(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	host, err := os.Hostname()
@@ -238,7 +238,7 @@ func (w *workWorld) hasListener(n *fleet.Node) bool {
 }
 
 func TestWorkOperatorCommands(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorkWorld(t)
 	first := w.startNode("n1")

@@ -14,7 +14,7 @@ import (
 )
 
 // exitTimeout is how long goroutines may take to exit after the last test.
-var exitTimeout = long.Patience()
+var exitTimeout = long.Timeout()
 
 // Run runs a package's tests and returns the exit code. It fails if a goroutine remains that runs in, or was created
 // by, one of the given packages, such as resources/post.

@@ -39,7 +39,7 @@ func (p *logBuffer) awaitLine(t *testing.T, parts ...string) {
 	t.Helper()
 	ticker := time.NewTicker(10 * time.Millisecond)
 	defer ticker.Stop()
-	for late := time.After(long.Patience()); ; {
+	for late := time.After(long.Timeout()); ; {
 		p.mu.Lock()
 		text := p.text.String()
 		p.mu.Unlock()
@@ -111,9 +111,9 @@ func openNode(t *testing.T, o drm.Options) *drm.Node {
 	return node
 }
 
-// timeoutContext returns a context that ends after long.Patience.
+// timeoutContext returns a context that ends after long.Timeout.
 func timeoutContext(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
+	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 	t.Cleanup(cancel)
 	return ctx
 }

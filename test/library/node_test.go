@@ -91,7 +91,7 @@ func TestWhatWasRemovedIsForgotten(t *testing.T) {
 	must(node.Remove(t.Context(), "job", "x"))
 	etcd := etcdClient(t)
 	// Until the claim is released, a Put would update the old resource.
-	for late := time.Now().Add(long.Patience()); ; {
+	for late := time.Now().Add(long.Timeout()); ; {
 		claim, err := etcd.Get(t.Context(), prefix+"claims/job/x")
 		must(err)
 		if len(claim.Kvs) == 0 {
@@ -162,7 +162,7 @@ func TestListSaysWhy(t *testing.T) {
 	if err := node.Put(t.Context(), "jbo", "x", nil); err != nil {
 		t.Fatal(err)
 	}
-	for late := time.Now().Add(long.Patience()); ; {
+	for late := time.Now().Add(long.Timeout()); ; {
 		all, err := node.List(t.Context(), "jbo")
 		if err != nil || len(all) != 1 || time.Now().After(late) {
 			t.Fatalf("listed %+v, %v", all, err)

@@ -107,7 +107,7 @@ func TestHandlersGetTheValuesOfRun(t *testing.T) {
 }
 
 func TestAnOutageIsLoggedOnce(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	etcd := etcdtest.Start(t)
 	node, log := openLogged(t, drm.Options{ID: "a", Endpoints: etcd.Endpoints()})
 	_, idleLog := openLogged(t, drm.Options{ID: "idle", Endpoints: etcd.Endpoints()})

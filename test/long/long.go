@@ -14,41 +14,41 @@ import (
 	"time"
 )
 
-// Wanted reports whether LONG_TESTS=1 is set.
-func Wanted() bool { return os.Getenv("LONG_TESTS") == "1" }
+// Enabled reports whether LONG_TESTS=1 is set.
+func Enabled() bool { return os.Getenv("LONG_TESTS") == "1" }
 
-// Only skips the test unless LONG_TESTS=1 or -run is set. Use it for slow tests that have quicker counterparts.
-func Only(t *testing.T) {
+// SkipUnlessLong skips the test unless LONG_TESTS=1 or -run is set. Use it for slow tests that have quicker counterparts.
+func SkipUnlessLong(t *testing.T) {
 	t.Helper()
-	if !Wanted() && flag.Lookup("test.run").Value.String() == "" {
+	if !Enabled() && flag.Lookup("test.run").Value.String() == "" {
 		t.Skip("slow test; name it with -run, or set LONG_TESTS=1")
 	}
 }
 
 // Count returns all if LONG_TESTS=1 is set, and otherwise few.
 func Count(few, all int) int {
-	if Wanted() {
+	if Enabled() {
 		return all
 	}
 	return few
 }
 
-// Impatient is the environment variable that shortens Patience. Mutation tests set it, because a broken build may never
+// ShortTimeoutEnv is the environment variable that shortens Timeout. Mutation tests set it, because a broken build may never
 // reach the awaited state.
-const Impatient = "IMPATIENT_TESTS"
+const ShortTimeoutEnv = "IMPATIENT_TESTS"
 
-// Patience returns the timeout for an event that must eventually happen. It is not a performance limit, and allows for
+// Timeout returns the timeout for an event that must eventually happen. It is not a performance limit, and allows for
 // a busy machine that is ten times slower.
-func Patience() time.Duration {
-	if os.Getenv(Impatient) != "" {
+func Timeout() time.Duration {
+	if os.Getenv(ShortTimeoutEnv) != "" {
 		return 40 * time.Second
 	}
 	return 3 * time.Minute
 }
 
-// AtBest fails the test unless do returns a duration within limit in one of 50 attempts. The retries filter out the
+// RequireBestWithin fails the test unless do returns a duration within limit in one of 50 attempts. The retries filter out the
 // delays of a busy machine.
-func AtBest(t *testing.T, limit time.Duration, do func() time.Duration) {
+func RequireBestWithin(t *testing.T, limit time.Duration, do func() time.Duration) {
 	t.Helper()
 	best := do()
 	for try := 1; best > limit && try < 50; try++ {
@@ -59,9 +59,9 @@ func AtBest(t *testing.T, limit time.Duration, do func() time.Duration) {
 	}
 }
 
-// Once fails the test unless one of 20 attempts returns nil. Use it for tight time limits that a busy machine sometimes
+// RetryUntilPass fails the test unless one of 20 attempts returns nil. Use it for tight time limits that a busy machine sometimes
 // misses, whereas a real bug would fail every attempt.
-func Once(t *testing.T, attempt func() error) {
+func RetryUntilPass(t *testing.T, attempt func() error) {
 	t.Helper()
 	var wrong error
 	for range 20 {
@@ -72,9 +72,9 @@ func Once(t *testing.T, attempt func() error) {
 	t.Errorf("in each attempt: %v", wrong)
 }
 
-// Together sets the default of -parallel, so that tests that mostly wait run concurrently even on few CPUs. Call it
+// SetParallelism sets the default of -parallel, so that tests that mostly wait run concurrently even on few CPUs. Call it
 // from TestMain. An explicit -parallel flag overrides it.
-func Together(tests int) {
+func SetParallelism(tests int) {
 	if err := flag.Set("test.parallel", strconv.Itoa(tests)); err != nil {
 		panic(err)
 	}

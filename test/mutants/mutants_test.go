@@ -69,7 +69,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	for _, m := range mutants() {
 		t.Run(strings.ReplaceAll(m.broken, " ", "_"), func(t *testing.T) {
 			overlay := mutate(t, m)
-			if !*all && !m.first && !(m.short && long.Wanted()) {
+			if !*all && !m.first && !(m.short && long.Enabled()) {
 				t.Skip("the edit applies; run with -mutants.all to see it caught")
 			}
 			if !regexp.MustCompile(*in).MatchString(m.testDir()) {
@@ -90,7 +90,7 @@ func TestMutantsAreCaught(t *testing.T) {
 
 // Every mutant compiles. One that did not would prove nothing.
 func TestMutantsCompile(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	var dirs []string
 	for _, m := range mutants() {
 		for _, e := range m.edits {
@@ -174,8 +174,8 @@ func run(t *testing.T, program, overlay string, m mutant) (output []byte, failed
 	}
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir = filepath.Join(root(t), m.testDir())
-	cmd.Env = builddir.EnvWithoutRace("-overlay=" + overlay)       // for tests that build drm
-	cmd.Env = append(cmd.Env, "LONG_TESTS=1", long.Impatient+"=1") // the short forms may miss a mutant
+	cmd.Env = builddir.EnvWithoutRace("-overlay=" + overlay)             // for tests that build drm
+	cmd.Env = append(cmd.Env, "LONG_TESTS=1", long.ShortTimeoutEnv+"=1") // the short forms may miss a mutant
 	// The tests of a mutant have neither the time nor the network to build etcd.
 	if _, err := etcdtest.Build(); err != nil {
 		t.Fatal(err)

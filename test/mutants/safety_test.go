@@ -64,7 +64,7 @@ var lockMutants = []mutant{
 	},
 	{
 		rule: "The loss of one lock doesn't affect another.", broken: "a release that fails ends all locks",
-		edits: []edit{{"lock.go", "			_ = times.Pause(ctx, retryInterval)", "			t.cancel(ErrTrustEnded)\n			_ = times.Pause(ctx, retryInterval)"}},
+		edits: []edit{{"lock.go", "			_ = times.Sleep(ctx, retryInterval)", "			t.cancel(ErrTrustEnded)\n			_ = times.Sleep(ctx, retryInterval)"}},
 		test:  "TestLockReleaseThatFails", says: `long is held by ""`,
 	},
 	{

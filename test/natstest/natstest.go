@@ -100,8 +100,8 @@ func (s *Server) JetStream(t testing.TB, options ...nats.Option) jetstream.JetSt
 	return js
 }
 
-// Stream creates a file-backed stream for the subjects.
-func Stream(t testing.TB, js jetstream.JetStream, name string, subjects ...string) jetstream.Stream {
+// CreateStream creates a file-backed stream for the subjects.
+func CreateStream(t testing.TB, js jetstream.JetStream, name string, subjects ...string) jetstream.Stream {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), readyTimeout)
 	defer cancel()
@@ -112,7 +112,7 @@ func Stream(t testing.TB, js jetstream.JetStream, name string, subjects ...strin
 	return stream
 }
 
-// StartCluster runs a cluster of n servers until the test ends. Create its streams with Replicated.
+// StartCluster runs a cluster of n servers until the test ends. Create its streams with CreateReplicatedStream.
 func StartCluster(t testing.TB, n int) []*Server {
 	t.Helper()
 	routes := make([]*url.URL, n)
@@ -139,8 +139,8 @@ func portOf(t testing.TB, address string) int {
 	return int(at.Port())
 }
 
-// Replicated creates a stream with n replicas, retrying until the servers have elected a leader.
-func Replicated(t testing.TB, js jetstream.JetStream, n int, name string, subjects ...string) {
+// CreateReplicatedStream creates a stream with n replicas, retrying until the servers have elected a leader.
+func CreateReplicatedStream(t testing.TB, js jetstream.JetStream, n int, name string, subjects ...string) {
 	t.Helper()
 	eventually(t, "create stream "+name, func(ctx context.Context) error {
 		_, err := js.CreateOrUpdateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: subjects, Replicas: n})
@@ -148,8 +148,8 @@ func Replicated(t testing.TB, js jetstream.JetStream, n int, name string, subjec
 	})
 }
 
-// Elected waits until a stream has a leader and responds.
-func Elected(t testing.TB, js jetstream.JetStream, name string) {
+// AwaitStreamLeader waits until a stream has a leader and responds.
+func AwaitStreamLeader(t testing.TB, js jetstream.JetStream, name string) {
 	t.Helper()
 	eventually(t, "read stream "+name, func(ctx context.Context) error {
 		_, err := js.Stream(ctx, name)

@@ -104,7 +104,7 @@ func TestSpecs(t *testing.T) {
 // A node still serves the routes and the metrics of each release.
 func TestRoutesAndMetrics(t *testing.T) {
 	f, err := fleet.New(fleet.Config{
-		Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, etcdtest.Start(t).Endpoints()), Prefix: "/drm/", Flags: []string{fleet.Patient},
+		Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, etcdtest.Start(t).Endpoints()), Prefix: "/drm/", Flags: []string{fleet.WaitForEtcdFlag},
 	})
 	if err != nil {
 		t.Fatal(err)

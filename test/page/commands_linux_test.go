@@ -50,7 +50,7 @@ func (s shell) run(line, want string) string {
 
 // Every command that the page offers for copying works.
 func TestOfferedCommands(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	c := newTestCluster(t)
 	spare := c.start(drm.Options{ID: "spare", Capacity: new(int64(0))})
 	b, sh := openTab(t, spare.url, 1200, 900, "light"), newShell(t, c)
@@ -117,7 +117,7 @@ func TestOfferedCommands(t *testing.T) {
 
 // The page's search, the node's, and the command that the page offers for a search find the same resources.
 func TestSearchesAgree(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	c := newSampleCluster(t)
 	c.waitForClaims(11)
 	b, sh := openTab(t, c.nodes["fra-1"].url, 1200, 900, "light"), newShell(t, c)

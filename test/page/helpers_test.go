@@ -34,7 +34,7 @@ import (
 )
 
 // timeout bounds every wait. It is generous, because test machines may be busy.
-var timeout = long.Patience()
+var timeout = long.Timeout()
 
 // browserNames are the executable names of Chromium and Chrome.
 var browserNames = []string{"chromium", "chromium-browser", "google-chrome", "google-chrome-stable", "chrome"}

@@ -22,7 +22,7 @@ import (
 // A read-only user sees commands. After signing in through the browser's prompt, the user gets buttons to replay and
 // drop events and to retry resources.
 func TestOperators(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	c := newTestCluster(t)
 	program, at := c.startAuthenticatedNode()
@@ -101,7 +101,7 @@ func (c *testCluster) startAuthenticatedNode() (program, address string) {
 		c.t.Fatal(err)
 	}
 	nodes, err := fleet.New(fleet.Config{
-		Program: program, Dir: c.t.TempDir(), Client: c.etcd, Prefix: c.prefix, Flags: []string{fleet.Patient, "--access-file", access},
+		Program: program, Dir: c.t.TempDir(), Client: c.etcd, Prefix: c.prefix, Flags: []string{fleet.WaitForEtcdFlag, "--access-file", access},
 	})
 	if err != nil {
 		c.t.Fatal(err)

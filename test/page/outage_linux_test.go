@@ -16,7 +16,7 @@ import (
 // newOutage returns an etcd that the test may stop, with two resources in it, and a fleet without nodes.
 func newOutage(t *testing.T) (*etcdtest.Server, *fleet.Fleet) {
 	t.Helper()
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	program, err := fleet.Build(t.TempDir())
 	if err != nil {
@@ -84,7 +84,7 @@ func TestThePageOfANodeThatStartsWithoutEtcd(t *testing.T) {
 		t.Fatal(err)
 	}
 	for began := time.Now(); !isAlive(address); {
-		if time.Since(began) > timeout || times.Pause(t.Context(), 50*time.Millisecond) != nil {
+		if time.Since(began) > timeout || times.Sleep(t.Context(), 50*time.Millisecond) != nil {
 			t.Fatal("/livez doesn't answer without etcd")
 		}
 	}

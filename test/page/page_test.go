@@ -33,7 +33,7 @@ func TestViews(t *testing.T) {
 		width, height int64
 		scheme        string
 	}{{"light", 1440, 900, "light"}, {"phone-dark", 360, 780, "dark"}, {"dark", 1440, 900, "dark"}, {"phone", 360, 780, "light"}}
-	if !long.Wanted() && *pictures == "" {
+	if !long.Enabled() && *pictures == "" {
 		screens = screens[:1]
 	}
 	for _, screen := range screens {
@@ -54,7 +54,7 @@ func TestViews(t *testing.T) {
 
 // Navigating, searching and draining work with the keyboard alone.
 func TestKeyboard(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	c := newSampleCluster(t)
 	c.waitForClaims(11)
@@ -122,7 +122,7 @@ func TestMarkupStaysText(t *testing.T) {
 
 // The board renders 10,000 resources, and a click on a cell opens its resource.
 func TestTenThousand(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	// Not parallel: on a busy machine, the shared etcd would respond too slowly for the other tests.
 	c, specs := newTestCluster(t), map[string]string{}
 	for i := range 12 {
@@ -162,7 +162,7 @@ func TestTenThousand(t *testing.T) {
 
 // When the serving node stops responding, the page shows a warning and fails over to another node.
 func TestServingNodeGone(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	c := newSampleCluster(t)
 	c.waitForClaims(11)

@@ -28,7 +28,7 @@ func startProxy(t *testing.T, nodeURL string) string {
 
 // Signing in, live messages and restarts work under a reverse proxy's sub-path.
 func TestFeedBehindAProxy(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	c := newTestCluster(t)
 	_, at := c.startAuthenticatedNode()
 	feed, err := recorder.Start("127.0.0.1")
@@ -73,7 +73,7 @@ func TestFeedBehindAProxy(t *testing.T) {
 
 // When its node is gone, a page behind a proxy doesn't look for another node, although it could reach one.
 func TestBrowserStaysAtTheProxy(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	t.Parallel()
 	c := newTestCluster(t)
 	c.start(drm.Options{ID: "other"})

@@ -20,7 +20,7 @@ const (
 )
 
 func TestMain(m *testing.M) {
-	long.Together(8)
+	long.SetParallelism(8)
 	os.Exit(m.Run())
 }
 
@@ -83,7 +83,7 @@ var setups = []setup{
 }
 
 func TestRealReceivers(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	s := startSender(t)
 	for _, setup := range setups {
 		t.Run(setup.name, func(t *testing.T) {

@@ -35,13 +35,13 @@ func startSender(t *testing.T) *sender {
 	}
 	f, err := fleet.New(fleet.Config{
 		Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, etcdtest.Start(t).Endpoints()), Prefix: "/drm/",
-		Flags: []string{"--ttl=1h", "--log-level=info", fleet.Patient},
+		Flags: []string{"--ttl=1h", "--log-level=info", fleet.WaitForEtcdFlag},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(f.Close)
-	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
+	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 	defer cancel()
 	node, err := f.Start(ctx, "n1")
 	if err != nil {
@@ -96,7 +96,7 @@ func waitUntil(t *testing.T, goal string, condition func() (ok bool, state strin
 	t.Helper()
 	ticker := time.NewTicker(50 * time.Millisecond)
 	defer ticker.Stop()
-	deadline := time.After(long.Patience())
+	deadline := time.After(long.Timeout())
 	for {
 		ok, state := condition()
 		if ok {

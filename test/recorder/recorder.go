@@ -33,7 +33,7 @@ type Server struct {
 	server  http.Server
 	group   sync.WaitGroup
 
-	isOpenAtClient func(client netip.AddrPort) (open bool) // set by Ask; may be nil
+	isOpenAtClient func(client netip.AddrPort) (open bool) // set by SetClientCheck; may be nil
 
 	mu        sync.Mutex
 	changed   chan struct{} // closed and replaced with every change
@@ -290,8 +290,8 @@ func (c *conn) send(text string) {
 	_ = c.ws.WriteControl(websocket.PingMessage, []byte(strings.Repeat("?", 4)), soon)
 }
 
-// Secure adds a TLS listener on the same IP and returns its address. It writes the CA certificate to caFile.
-func (s *Server) Secure(caFile string) (address string, err error) {
+// ListenTLS adds a TLS listener on the same IP and returns its address. It writes the CA certificate to caFile.
+func (s *Server) ListenTLS(caFile string) (address string, err error) {
 	ip, _, err := net.SplitHostPort(s.address)
 	if err != nil {
 		return "", fmt.Errorf("listen with TLS: %w", err)
@@ -311,9 +311,11 @@ func (s *Server) Secure(caFile string) (address string, err error) {
 	return l.Addr().String(), nil
 }
 
-// Ask sets a callback that reports whether a connection is open in the client's kernel. When packets are dropped, our
-// kernel doesn't learn of a close. Call Ask before any client connects.
-func (s *Server) Ask(isOpen func(client netip.AddrPort) (open bool)) { s.isOpenAtClient = isOpen }
+// SetClientCheck sets a callback that reports whether a connection is open in the client's kernel. When packets are dropped, our
+// kernel doesn't learn of a close. Call SetClientCheck before any client connects.
+func (s *Server) SetClientCheck(isOpen func(client netip.AddrPort) (open bool)) {
+	s.isOpenAtClient = isOpen
+}
 
 // isAlive reports whether c is open at both ends.
 func (s *Server) isAlive(c *conn) bool {

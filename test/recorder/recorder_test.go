@@ -121,7 +121,7 @@ func TestCountsBytesAndWaits(t *testing.T) {
 	if err := conn.Close(); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), long.Patience())
+	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 	defer cancel()
 	remote := recorder.Remote{Address: s.Address()}
 	if err := remote.Wait(ctx, 0, 1); err != nil {
@@ -137,7 +137,7 @@ func TestCountsBytesAndWaits(t *testing.T) {
 func TestSecure(t *testing.T) {
 	s := start(t)
 	authority := filepath.Join(t.TempDir(), "ca.crt")
-	address, err := s.Secure(authority)
+	address, err := s.ListenTLS(authority)
 	if err != nil {
 		t.Fatal(err)
 	}

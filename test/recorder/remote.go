@@ -60,9 +60,9 @@ func (r Remote) Wait(ctx context.Context, held, ever int) error {
 	return r.call(ctx, fmt.Sprintf("/wait?held=%d&ever=%d", held, ever))
 }
 
-// Collect makes the recorder run a garbage collection. With thousands of connections one takes 100 ms, which would
+// RunGC makes the recorder run a garbage collection. With thousands of connections one takes 100 ms, which would
 // distort a measurement.
-func (r Remote) Collect(ctx context.Context) error { return r.call(ctx, "/collect") }
+func (r Remote) RunGC(ctx context.Context) error { return r.call(ctx, "/collect") }
 
 func (r Remote) call(ctx context.Context, path string) error {
 	response, err := r.get(ctx, path)

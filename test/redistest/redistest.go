@@ -102,14 +102,14 @@ func (s *Server) Follow(master *Server) {
 		s.t.Fatal(err)
 	}
 	s.Do("REPLICAOF", host, port)
-	s.Until("follow "+master.Addr, func() bool {
+	s.WaitFor("follow "+master.Addr, func() bool {
 		role, err := redis.Values(s.Do("ROLE"), nil)
 		return err == nil && len(role) == 5 && fmt.Sprintf("%s", role[3]) == "connected"
 	})
 }
 
-// Until polls reached until it returns true, and fails the test after startTimeout.
-func (s *Server) Until(what string, reached func() bool) {
+// WaitFor polls reached until it returns true, and fails the test after startTimeout.
+func (s *Server) WaitFor(what string, reached func() bool) {
 	s.t.Helper()
 	again := time.NewTicker(10 * time.Millisecond)
 	defer again.Stop()
@@ -163,7 +163,7 @@ func StartCluster(t testing.TB) (first, second *Server) {
 	}
 	first.Do("CLUSTER", "MEET", host, port, secondBus)
 	for _, s := range []*Server{first, second} {
-		s.Until("form a cluster", func() bool {
+		s.WaitFor("form a cluster", func() bool {
 			info, err := redis.String(s.Do("CLUSTER", "INFO"), nil)
 			return err == nil && strings.Contains(info, "cluster_state:ok") && strings.Contains(info, "cluster_known_nodes:2")
 		})

@@ -22,7 +22,7 @@ import (
 // TestNodeAmongMany starts a node process in a cluster whose resources are all held elsewhere. It measures the time to
 // join, the current and peak memory, and how quickly the node follows changes.
 func TestNodeAmongMany(t *testing.T) {
-	long.Only(t)
+	long.SkipUnlessLong(t)
 	if err := dependOnSources("../.."); err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +74,7 @@ type process struct {
 func (s *stage) startProcess(program, id, prefix string) process {
 	s.t.Helper()
 	dir := s.t.TempDir()
-	f, err := fleet.New(fleet.Config{Program: program, Dir: dir, Client: s.client, Prefix: prefix, Flags: []string{"--log-level=info", fleet.Patient}})
+	f, err := fleet.New(fleet.Config{Program: program, Dir: dir, Client: s.client, Prefix: prefix, Flags: []string{"--log-level=info", fleet.WaitForEtcdFlag}})
 	s.must(err)
 	s.t.Cleanup(f.Close)
 	debug := ports.Take(s.t, "127.0.0.1")

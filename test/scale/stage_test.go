@@ -208,7 +208,7 @@ func (s *stage) readLoad() load {
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u)
 	l := load{own: time.Duration(u.Utime.Nano() + u.Stime.Nano())}
 	for _, m := range s.etcd.Members {
-		l.members = append(l.members, fleet.ProcessorTime(m.PID()))
+		l.members = append(l.members, fleet.CPUTime(m.PID()))
 		l.rss = append(l.rss, procMemory(m.PID(), "VmRSS"))
 	}
 	return l

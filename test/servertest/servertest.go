@@ -125,7 +125,7 @@ func (s *Server) waitForListener() {
 	s.t.Helper()
 	ticker := time.NewTicker(10 * time.Millisecond)
 	defer ticker.Stop()
-	deadline := time.After(long.Patience())
+	deadline := time.After(long.Timeout())
 	for {
 		conn, err := net.Dial("tcp", s.Address)
 		if err == nil {

@@ -113,9 +113,9 @@ func addMissingFields(t *testing.T, text string, more map[string]any) string {
 	return string(all)
 }
 
-// ShowsDefaults checks that the page's first example parses to the same value as minimal, a spec with only the required
+// CheckDefaults checks that the page's first example parses to the same value as minimal, a spec with only the required
 // fields, and that the examples cover every field of S.
-func ShowsDefaults[S any](t *testing.T, p Page, read func([]byte) (*S, error), minimal string) {
+func CheckDefaults[S any](t *testing.T, p Page, read func([]byte) (*S, error), minimal string) {
 	t.Helper()
 	shown, err := read([]byte(p.Examples[0]))
 	if err != nil {
@@ -129,11 +129,11 @@ func ShowsDefaults[S any](t *testing.T, p Page, read func([]byte) (*S, error), m
 	if diff := cmp.Diff(want, shown, all, cmpopts.EquateEmpty()); diff != "" {
 		t.Errorf("the page (+) has other defaults than there are (-):\n%s", diff)
 	}
-	p.Names(t, reflect.TypeFor[S]())
+	p.CheckFields(t, reflect.TypeFor[S]())
 }
 
-// Names checks that the page's examples cover every JSON field of a type.
-func (p Page) Names(t *testing.T, of reflect.Type) {
+// CheckFields checks that the page's examples cover every JSON field of a type.
+func (p Page) CheckFields(t *testing.T, of reflect.Type) {
 	t.Helper()
 	for _, name := range jsonFieldNames(of) {
 		if !strings.Contains(strings.Join(p.Examples, "\n"), `"`+name+`":`) {
@@ -142,8 +142,8 @@ func (p Page) Names(t *testing.T, of reflect.Type) {
 	}
 }
 
-// States checks that the page has a table row for each state.
-func (p Page) States(t *testing.T, states ...string) {
+// CheckStates checks that the page has a table row for each state.
+func (p Page) CheckStates(t *testing.T, states ...string) {
 	t.Helper()
 	for _, state := range states {
 		if !strings.Contains(p.Text, "| `"+state+"` |") {

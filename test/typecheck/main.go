@@ -54,7 +54,8 @@ func checkPackages(goos string, patterns []string) error {
 			return fmt.Errorf("read the list of packages: %w", err)
 		}
 		if checked[p.ImportPath] == nil {
-			if checked[p.ImportPath], err = p.checkTypes(positions); err != nil {
+			checked[p.ImportPath], err = p.checkTypes(positions)
+			if err != nil {
 				return err
 			}
 		}

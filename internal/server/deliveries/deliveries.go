@@ -84,7 +84,7 @@ func (o *handlers) withWebhook(answer func(*http.Request, string) (any, error)) 
 		case o.slots <- struct{}{}:
 			defer func() { <-o.slots }()
 		default:
-			return nil, server.Problem(http.StatusTooManyRequests, "too many concurrent requests about deliveries; try again in a second, or try another node")
+			return nil, server.NewHTTPError(http.StatusTooManyRequests, "too many concurrent requests about deliveries; try again in a second, or try another node")
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 		defer cancel()
@@ -94,7 +94,7 @@ func (o *handlers) withWebhook(answer func(*http.Request, string) (any, error)) 
 			return nil, err
 		}
 		if key.Kind != webhook.Kind {
-			return nil, server.Problem(http.StatusNotFound, fmt.Sprintf("%s is of kind %s; only resources of kind %s deliver events", key, key.Kind, webhook.Kind))
+			return nil, server.NewHTTPError(http.StatusNotFound, fmt.Sprintf("%s is of kind %s; only resources of kind %s deliver events", key, key.Kind, webhook.Kind))
 		}
 		value, err := answer(r.WithContext(ctx), key.ID)
 		return value, withHTTPStatus(err, key)
@@ -105,19 +105,19 @@ func (o *handlers) withWebhook(answer func(*http.Request, string) (any, error)) 
 func withHTTPStatus(err error, key cluster.Key) error {
 	switch {
 	case errors.Is(err, webhook.ErrNoEvent):
-		return server.Problem(http.StatusNotFound, err.Error())
+		return server.NewHTTPError(http.StatusNotFound, err.Error())
 	case errors.Is(err, webhook.ErrWrong):
 		return badRequest("%v", err)
 	case errors.Is(err, webhook.ErrRefused):
-		return server.Problem(http.StatusConflict, err.Error())
+		return server.NewHTTPError(http.StatusConflict, err.Error())
 	case errors.Is(err, state.ErrUnanswered):
-		return server.Problem(http.StatusGatewayTimeout, fmt.Sprintf("%v; see GET /v1/resources/%s for its state", err, key))
+		return server.NewHTTPError(http.StatusGatewayTimeout, fmt.Sprintf("%v; see GET /v1/resources/%s for its state", err, key))
 	}
 	return err
 }
 
 func badRequest(format string, args ...any) error {
-	return server.Problem(http.StatusBadRequest, fmt.Sprintf(format, args...))
+	return server.NewHTTPError(http.StatusBadRequest, fmt.Sprintf(format, args...))
 }
 
 // listDeliveries returns the recorded deliveries of a webhook, filtered by the query.
@@ -132,11 +132,11 @@ func (o *handlers) listDeliveries(r *http.Request, id string) (any, error) {
 			return nil, err
 		}
 	}
-	since, err := server.Moment("since", q.Get("since"))
+	since, err := server.ParseTimeParam("since", q.Get("since"))
 	if err != nil {
 		return nil, err
 	}
-	limit, err := server.Number("limit", q.Get("limit"), defaultLimit, 1, maxLimit)
+	limit, err := server.ParseIntParam("limit", q.Get("limit"), defaultLimit, 1, maxLimit)
 	if err != nil {
 		return nil, err
 	}
@@ -219,7 +219,7 @@ func readChoice(body io.Reader) (c webhook.Choice, dry bool, err error) {
 			}
 			*end.at = &at
 		}
-		*end.moment, err = server.Moment(end.name, end.time)
+		*end.moment, err = server.ParseTimeParam(end.name, end.time)
 		if err != nil {
 			return c, false, err
 		}
