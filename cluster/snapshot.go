@@ -197,7 +197,7 @@ func (s *Snapshot) explainPlacement(slot *slot) string {
 	v, p := s.view, slot.holder
 	switch {
 	case p == nil && !slot.exists():
-		return "it was removed, and nobody holds it any more"
+		return "it was removed, and no node holds it any more"
 	case slot.isUnheld() && slot.exists():
 		return v.unheldDetail(slot, v.unheldReason(slot), s.now)
 	case !slot.exists():

@@ -107,7 +107,7 @@ type ownEnd struct {
 var endReasons = map[string]string{
 	endFenced:  "its leases were not renewed in time, so it stopped its resources",
 	endLeaving: "it stopped without handing its resources off",
-	endError:   "it could not go on following etcd, so it stopped its resources",
+	endError:   "its watch of etcd failed, so it stopped its resources",
 }
 
 // recordTermEnd writes into this node's key why and when a term ended, before its leases are revoked. The revocation

@@ -198,7 +198,7 @@ func (c *Cluster) Await(kind, id string) *Node {
 			return n
 		}
 	}
-	c.t.Errorf("drmtest: nobody holds %s/%s within %v", kind, id, awaitTimeout)
+	c.t.Errorf("drmtest: no node holds %s/%s within %v", kind, id, awaitTimeout)
 	return nil
 }
 

@@ -45,7 +45,7 @@ var conformance = []struct {
 	{"a revoked lease takes all its keys in one revision", testRevoke},
 	{"renewing a lease that is gone is acked with a TTL of 0", testRenewGone},
 	{"revoking a lease that is gone is no error", testRevokeGone},
-	{"of a lease that nobody renews it is known for how long at least, and of one that is gone nothing", testSilence},
+	{"Silence reports a lower bound for a lease that is not renewed, and nothing for an expired one", testSilence},
 	{"of two who create a key one wins and the others see it", testOneWinner},
 	{"each op succeeds or fails alone", testOpsAreIndependent},
 	{"all guards are evaluated before any write", testGuardsFirst},
@@ -55,7 +55,7 @@ var conformance = []struct {
 	{"an unknown lease behind guards that fail rejects nothing", testUnknownLeaseUnused},
 	{"what is read is as of the revision of the writes", testRead},
 	{"ops that only read are done as of one revision, however many", testConsistentRead},
-	{"guards that fail tell the records they found", testFailedGuards},
+	{"failed guards return the current records", testFailedGuards},
 	{"a delete is guarded by the revision", testDelete},
 	{"a value comes back as it was put", testValues},
 	{"a request holds MaxCommit ops and no more", testMaxCommit},
@@ -64,12 +64,12 @@ var conformance = []struct {
 	{"a path written twice is refused", testDuplicateWrite},
 	{"calls end with their context", testContext},
 	{"eight clients counting together lose no count", testCount},
-	{"a follower is told the range and no other keys", testRange},
+	{"a follower receives the range and no other keys", testRange},
 	{"a listing is followed by changes without gap or repeat", testGapless},
 	{"all changes of one revision come in one batch", testRevisionInOneBatch},
 	{"everything committed before Fresh has been delivered", testFresh},
 	{"Fresh keeps coming while nothing happens", testIdle},
-	{"two followers are told the same", testFollowersAgree},
+	{"two followers receive the same changes", testFollowersAgree},
 }
 
 // timeout is how long a test waits for an expected result.

@@ -58,7 +58,7 @@ func testOneWinner(t *testing.T, c Cluster) {
 		if i != winner {
 			found := answer.Results[0].Read
 			if len(found) != 1 {
-				t.Fatalf("a loser was told %v, want the winner's record", found)
+				t.Fatalf("a loser received %v, want the winner's record", found)
 			}
 			wantRecord(t, found[0], path(1), fmt.Sprint(winner), leases[winner], answers[winner].Rev)
 		}

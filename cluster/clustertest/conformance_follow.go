@@ -28,7 +28,7 @@ func testRange(t *testing.T, c Cluster) {
 		}
 		m.waitForRev(mustCommit(t, s, ops...)) // the mirror fails the test on a path outside the range
 		if got := slices.Sorted(maps.Keys(m.records)); !slices.Equal(got, inRange) {
-			t.Errorf("%s: told of %v, want %v", when, got, inRange)
+			t.Errorf("%s: received %v, want %v", when, got, inRange)
 		}
 	}
 }
@@ -76,11 +76,11 @@ func testGapless(t *testing.T, c Cluster) {
 	}
 	maps.DeleteFunc(written, func(rev int64, _ string) bool { return rev <= listed })
 	if !maps.Equal(delivered, written) {
-		t.Errorf("told of %d changes after the listing at %d, want the %d written after it", len(delivered), listed, len(written))
+		t.Errorf("received %d changes after the listing at %d, want the %d written after it", len(delivered), listed, len(written))
 	}
 	for path, r := range m.records {
 		if now := read(t, s, path)[0]; now.Deleted != r.Deleted || string(now.Value) != string(r.Value) {
-			t.Errorf("told %+v, but it is %+v", r, now)
+			t.Errorf("received %+v, but it is %+v", r, now)
 		}
 	}
 }
@@ -112,7 +112,7 @@ func testRevisionInOneBatch(t *testing.T, c Cluster) {
 		m.waitForRev(rev) // the mirror fails the test if a revision is split across batches
 		delivered := slices.DeleteFunc(slices.Clone(m.changes), func(r cluster.Record) bool { return r.Rev != rev })
 		if len(delivered) != size {
-			t.Errorf("revision %d was told with %d of %d changes", rev, len(delivered), size)
+			t.Errorf("revision %d was delivered with %d of %d changes", rev, len(delivered), size)
 		}
 	}
 }
@@ -159,7 +159,7 @@ func testFresh(t *testing.T, c Cluster) {
 			checked = m.fresh
 			for _, s := range all {
 				if s.known < m.fresh && s.rev > m.rev {
-					t.Errorf("Fresh is %v after revision %d was committed, but only %d was told", m.fresh.Sub(s.known), s.rev, m.rev)
+					t.Errorf("Fresh is %v after revision %d was committed, but only %d was delivered", m.fresh.Sub(s.known), s.rev, m.rev)
 				}
 			}
 		}
@@ -199,7 +199,7 @@ func testFollowersAgree(t *testing.T, c Cluster) {
 		return a.Path == b.Path && a.Rev == b.Rev && a.Deleted == b.Deleted && a.Lease == b.Lease
 	}
 	if !slices.EqualFunc(one.changes, two.changes, same) {
-		t.Errorf("one follower was told %+v, the other %+v", one.changes, two.changes)
+		t.Errorf("one follower received %+v, the other %+v", one.changes, two.changes)
 	}
 }
 
@@ -256,7 +256,7 @@ func (m *mirror) waitUntil(what string, holds func() bool) {
 		case b := <-m.batches:
 			m.fold(b)
 		case <-limit.C:
-			m.t.Fatalf("%s: not seen within %v; told up to revision %d", what, timeout, m.rev)
+			m.t.Fatalf("%s: not seen within %v; received up to revision %d", what, timeout, m.rev)
 		}
 	}
 }
@@ -272,7 +272,7 @@ func (m *mirror) fold(b cluster.Batch) {
 	m.t.Helper()
 	for _, r := range b.Records {
 		if !inControlRange(r.Path) {
-			m.t.Errorf("told of %s, which is outside the control range", r.Path)
+			m.t.Errorf("received %s, which is outside the control range", r.Path)
 		}
 		if r.Rev > b.Rev {
 			m.t.Errorf("a batch up to revision %d holds %s at %d", b.Rev, r.Path, r.Rev)
@@ -296,7 +296,7 @@ func (m *mirror) fold(b cluster.Batch) {
 func (m *mirror) applyChanges(b cluster.Batch) {
 	m.t.Helper()
 	if !m.listed {
-		m.t.Errorf("told of changes before the range was listed: %+v", b)
+		m.t.Errorf("received changes before the range was listed: %+v", b)
 	}
 	if b.Rev < m.rev {
 		m.t.Errorf("changes up to revision %d came after %d", b.Rev, m.rev)
@@ -304,7 +304,7 @@ func (m *mirror) applyChanges(b cluster.Batch) {
 	last := m.rev + 1 // a batch holds whole revisions, so it can't continue the previous batch's last one
 	for _, r := range b.Records {
 		if r.Rev < last {
-			m.t.Errorf("told of %s at revision %d, out of order: %d was told before", r.Path, r.Rev, last)
+			m.t.Errorf("received %s at revision %d, out of order: %d was delivered before", r.Path, r.Rev, last)
 		}
 		last = r.Rev
 		m.put(r)

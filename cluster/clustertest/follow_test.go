@@ -88,7 +88,7 @@ func TestCompactionMakesThoseWhoLagListAgain(t *testing.T) {
 			a.Cut(false)
 			mirror.waitForRev(m.Rev())
 			if got := len(mirror.changes) - told; compacted == (got > 1) {
-				t.Errorf("compacted %t: told of %d changes", compacted, got)
+				t.Errorf("compacted %t: received %d changes", compacted, got)
 			}
 			if got := mirror.records[path(1)].Rev; got != rev {
 				t.Errorf("compacted %t: told %s at %d, want %d", compacted, path(1), got, rev)
@@ -113,7 +113,7 @@ func TestCompactionDuringAListingLosesNothing(t *testing.T) {
 		last := m.Put(path(2), "again")
 		out.waitUntil("the last change", func() bool { return out.rev >= last })
 		if out.has(path(1)) || string(out.records[path(2)].Value) != "again" {
-			t.Errorf("told of %v", out.records)
+			t.Errorf("received %v", out.records)
 		}
 	})
 }

@@ -120,7 +120,7 @@ func TestApplyWaitsForTheHolder(t *testing.T) {
 	t.Parallel()
 	d := newTestCLI(t)
 	spec := func(symbol string) string { return `{"kind":"ticker","id":"a","spec":{"symbol":"` + symbol + `"}}` }
-	d.expectRun(spec("BTC"), exitError, "ticker/a: it is put, and pending: no_node: ", "apply", "-f", "-", "--wait", "1ms")
+	d.expectRun(spec("BTC"), exitError, "ticker/a: it was applied, but is pending: no_node: ", "apply", "-f", "-", "--wait", "1ms")
 
 	node, err := drm.Open(t.Context(), drm.Options{Endpoints: []string{strings.TrimPrefix(d.env[0], "ETCDCTL_ENDPOINTS=")}, ID: "a"})
 	if err != nil {

@@ -56,7 +56,7 @@ func TestDrainIsHonest(t *testing.T) {
 	if len(claims) != 60 || slices.ContainsFunc(claimNodes(claims), func(node string) bool { return node == "b" }) {
 		t.Errorf("after the drain the claims are %v", claims)
 	}
-	if !strings.Contains(stderr, "looking whether they run") {
+	if !strings.Contains(stderr, "checking that they run") {
 		t.Errorf("no progress is shown:\n%s", stderr)
 	}
 	if n := s.Nodes()[1]; !n.Worker.Running() {

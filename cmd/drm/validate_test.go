@@ -275,7 +275,7 @@ func TestValidateJSON(t *testing.T) {
         "line": 2,
         "column": 39,
         "field": "filter",
-        "problem": "is wrong: unknown name price; did you mean data.price? (line 1, column 1 of the expression)"
+        "problem": "is invalid: unknown name price; did you mean data.price? (line 1, column 1 of the expression)"
       }
     ]
   }
@@ -382,8 +382,8 @@ func TestSchemaOfTypes(t *testing.T) {
 func TestSchemaOfAField(t *testing.T) {
 	t.Parallel()
 	for field, want := range map[string]string{
-		"buffer":       "buffer.on_full\n    block: read no more until the sink goes on.",
-		"sink.tls":     "sink.tls.ca_file\n    The authorities that may have signed",
+		"buffer":       "buffer.on_full\n    block: stop reading until the sink catches up.",
+		"sink.tls":     "sink.tls.ca_file\n    The CA certificates that verify",
 		"idle_timeout": "minimum 0s; maximum 168h.",
 		"ping.type":    "one of \"control\", \"message\", \"none\"\n    default \"control\"\n",
 	} {

@@ -10,7 +10,7 @@ import (
 )
 
 func main() {
-	drm.Supervise() // optional: a crash costs the others milliseconds
+	drm.Supervise() // optional: failover after a crash takes milliseconds
 	node, err := drm.Open(context.Background(), drm.Options{})
 	if err != nil {
 		log.Fatal(err)
@@ -19,7 +19,7 @@ func main() {
 	log.Fatal(node.Run(context.Background()))
 }
 
-// tick runs in exactly one of the processes, for each ticker that there is.
+// tick runs in exactly one of the processes, for each ticker.
 func tick(ctx context.Context, r *drm.Resource) error {
 	for next := time.Tick(time.Second); ; {
 		select {

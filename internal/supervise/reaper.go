@@ -188,7 +188,7 @@ func ExitCode(status syscall.WaitStatus) int {
 func DescribeExit(code int) string {
 	switch {
 	case code == 0:
-		return "its worker has left in order"
+		return "its worker has shut down cleanly"
 	case code == ExitFenced:
 		return "its worker was ended: it did not renew its leases, and others may take over soon"
 	case code > 128:

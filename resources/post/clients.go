@@ -16,7 +16,7 @@
 //   - Post follows no redirects. Fetch follows those of a GET if the caller asks for it, under the same rules as the URL
 //     of the spec, and passes no credentials to another origin.
 //   - No byte of a body is written once the context's Err, which may read a clock, is not nil.
-//   - Time and memory are bounded whatever the server does: by the context, maxAnswer and maxHeader. The caller bounds
+//   - Time and memory are bounded whatever the server does: by the context, maxResponseBody and maxHeader. The caller bounds
 //     the body of a Response.
 //   - Errors contain no secret and no query of a URL.
 package post

@@ -41,8 +41,8 @@ func TestSpec(t *testing.T) {
 		`{"url": "redis://x", "channels": ["c"], "buffer": {"on_full": "disconnect"}}`: `which is for a websocket`,
 		`{"url": "redis://x", "channels": ["c"], "max_payload": "5MiB"}`:               `buffer.max_bytes has no room for one message`,
 		`{"url": "redis://x", "channels": ["c"], "reconnect": {"initial": "1m"}}`:      `reconnect.initial is above reconnect.max`,
-		`{"url": "redis://x", "channels": ["c"], "filter": "dat > 1"}`:                 `filter is wrong: unknown name dat`,
-		`{"url": "redis://x", "channels": ["c"], "filter": "1 + 1"}`:                   `filter is wrong: expected bool`,
+		`{"url": "redis://x", "channels": ["c"], "filter": "dat > 1"}`:                 `filter is invalid: unknown name dat`,
+		`{"url": "redis://x", "channels": ["c"], "filter": "1 + 1"}`:                   `filter is invalid: expected bool`,
 		`{"url": "redis://x", "channels": ["c"], "sink": {"type": "kafka"}}`:           `sink.type is "kafka"`,
 		`{"url": "redis://x", "channels": ["c"], "ping": {"interval": "1ms"}}`:         `ping.interval is out of range`,
 	} {

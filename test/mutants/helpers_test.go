@@ -24,7 +24,7 @@ var helpersMutants = []mutant{
 	},
 	{
 		rule: "A key in the path of a url is shown to nobody.", broken: "paths are shown as they are",
-		edits: []edit{{"internal/mask/mask.go", `if part != "" && !harmlessSegment().MatchString(part) {`, "if part == Sign {"}},
+		edits: []edit{{"internal/mask/mask.go", `if part != "" && !harmlessSegment().MatchString(part) {`, "if part == Placeholder {"}},
 		in:    "internal/mask", test: "TestURL", says: `services/T00000000`, short: true,
 	},
 }
