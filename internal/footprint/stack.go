@@ -47,5 +47,13 @@ func GrowStack() {
 	keepAlive(room[:])
 }
 
+// GrowStackForRequest is GrowStack for a goroutine that sends HTTP requests, which need 16 KiB.
+//
+//go:noinline
+func GrowStackForRequest() {
+	var room [12 << 10]byte
+	keepAlive(room[:])
+}
+
 //go:noinline
 func keepAlive([]byte) {}

@@ -6,12 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
-	"runtime"
 	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/footprint"
 	"github.com/drm-cluster/drm/internal/rates"
 	"github.com/drm-cluster/drm/internal/tokens"
 	"github.com/drm-cluster/drm/resources"
@@ -351,7 +351,7 @@ func (h *workerPool) run(f func()) {
 	}
 	h.size++
 	h.group.Go(func() {
-		growStack()
+		footprint.GrowStackForRequest()
 		for f != nil {
 			f()
 			f = <-h.work
@@ -373,13 +373,4 @@ func (h *workerPool) stopIdle() {
 func (h *workerPool) close() {
 	close(h.work)
 	h.group.Wait()
-}
-
-// growStack grows the calling goroutine's stack to the size that a request needs. The stack starts at 2 KiB, and would
-// otherwise be copied three times during the request.
-//
-//go:noinline
-func growStack() {
-	var room [12 << 10]byte
-	runtime.KeepAlive(&room)
 }
