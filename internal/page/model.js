@@ -185,6 +185,8 @@ export function listFlows(event) {
   return flows.filter(flow => flow.from !== flow.to);
 }
 
+const noHolderDetail = 'no node held it';
+
 // rewindCluster returns a copy of cluster as it was at time, by replaying the history up to then. The history must
 // contain all moves.
 export function rewindCluster(cluster, time) {
@@ -196,7 +198,7 @@ export function rewindCluster(cluster, time) {
       error: null,
       phase: 'pending',
       reason: 'waiting',
-      detail: 'no node held it',
+      detail: noHolderDetail,
     });
   }
   for (const event of past.history.filter(event => event.type === 'put' && event.at > time)) {
@@ -227,7 +229,8 @@ function replayMove(resource, event, {at, from, to, gap, gap_unknown, epoch}) {
     Object.assign(resource, {error: null, phase: 'running', state: 'running', since: at});
   } else {
     const phase = !to ? 'pending' : resource.error ? 'troubled' : 'running';
-    Object.assign(resource, {holder: to, from, gap, gap_unknown, epoch, movedAt: at, phase});
+    const detail = to ? null : noHolderDetail;
+    Object.assign(resource, {holder: to, from, gap, gap_unknown, epoch, movedAt: at, phase, detail});
     if (!resource.error) Object.assign(resource, {since: at, state: 'running'});
   }
 }

@@ -188,3 +188,18 @@ func TestMissingResourceIsNotRequestedInALoop(t *testing.T) {
 		t.Errorf("the request was repeated after %.0f ms; want 5 s", interval)
 	}
 }
+
+// At a past time, only a resource that had no holder then shows the reason for that.
+func TestPastReasonIsOnlyForUnassignedResources(t *testing.T) {
+	t.Parallel()
+	b := openTab(t, newTestCluster(t).start(drm.Options{ID: "a"}).url, 1200, 900, "light")
+	got := evaluate[string](b, `import('./model.js').then(({rewindCluster}) => {
+		const resources = new Map(['held', 'released'].map(key => [key, {key}]));
+		const moves = [{key: 'held', at: 1, to: 'a'}, {key: 'released', at: 1, to: 'a'}, {key: 'released', at: 2, from: 'a'}];
+		const past = rewindCluster({nodes: [], resources, history: [{type: 'put', at: 1, moves}]}, 3);
+		return [...past.resources.values()].map(r => r.key + ': ' + (r.detail ?? '')).join('; ');
+	})`)
+	if want := "held: ; released: no node held it"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
