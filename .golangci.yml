@@ -92,7 +92,7 @@ linters:
             - &specfile {pkg: github.com/drm-cluster/drm/internal/specfile, desc: it is in layer 1}
         3-kinds: # resource kinds and sinks
           list-mode: strict
-          files: ["${base-path}/{resources,sink}/**", "${base-path}/internal/{notice,stream,tokens}/**", "!$test"]
+          files: ["${base-path}/{resources,sink}/**", "${base-path}/internal/{expr,notice,stream,tokens}/**", "!$test"]
           allow: [
             $gostd, *cluster, *events, *internal, *lease, *resources, *state, github.com/drm-cluster/drm/sink$,
             &nearest github.com/drm-cluster/drm/nearest$, code.dny.dev/ssrf$, github.com/expr-lang/expr,
@@ -114,6 +114,7 @@ linters:
           allow: [$gostd, *cluster, *events, *internal, *lease, *nearest, *state]
           deny: [
             *command, *specfile, *dev, *diagnose, *metrics, *node, *schedule, *server, *supervise,
+            &expr {pkg: github.com/drm-cluster/drm/internal/expr, desc: it is in layer 3},
             &notice {pkg: github.com/drm-cluster/drm/internal/notice, desc: it is in layer 3},
             &stream {pkg: github.com/drm-cluster/drm/internal/stream, desc: it is in layer 3},
             &tokens {pkg: github.com/drm-cluster/drm/internal/tokens, desc: it is in layer 3}]
@@ -124,7 +125,8 @@ linters:
             $gostd, *cluster, *internal, *lease, github.com/cespare/xxhash/v2$, go.etcd.io/etcd/api/v3,
             go.etcd.io/etcd/client, go.uber.org/zap$, golang.org/x/sys, google.golang.org/grpc]
           deny: [
-            *command, *specfile, *dev, *diagnose, *metrics, *node, *schedule, *server, *supervise, *notice, *stream, *tokens,
+            *command, *specfile, *dev, *diagnose, *metrics, *node, *schedule, *server, *supervise,
+            *expr, *notice, *stream, *tokens,
             {pkg: github.com/drm-cluster/drm/internal/control, desc: it is in layer 4},
             {pkg: github.com/drm-cluster/drm/internal/history, desc: it is in layer 4}]
         6-protocol: # cluster, the small helpers, and any new package until another layer names it
@@ -133,7 +135,7 @@ linters:
             - "${base-path}/*/**"
             - "!${base-path}/{api,cmd,drmtest,events,examples,kinds,lease,measure,metrics,resources,sink,state,test}/**"
             - "!${base-path}/internal/{command,specfile,dev,diagnose,metrics,node,schedule,server,supervise}/**"
-            - "!${base-path}/internal/{notice,stream,tokens,control,history}/**"
+            - "!${base-path}/internal/{expr,notice,stream,tokens,control,history}/**"
             - "!$test"
           allow: [
             $gostd, *cluster, github.com/drm-cluster/drm/internal/callback$, github.com/drm-cluster/drm/internal/memo$,

@@ -23,26 +23,26 @@ const (
 	NodeJoined  EventType = "node joined"  // Node
 	NodeLeaving EventType = "node leaving" // Node
 	NodeGone    EventType = "node gone"    // Node
-	// Node, Gap (how long its leases were unrenewed when this node marked its term over), or Err
+	// Node, Gap (how long its leases were unrenewed when this node marked its term over), or Err.
 	FoundLost EventType = "found lost"
-	// Count of records, Reason (start, again), Drift (changes that the watch had missed)
+	// Count of records, Reason (start, again), Drift (changes that the watch had missed).
 	Listed   EventType = "listed"
 	Planned  EventType = "planned"   // Count of changed targets
 	BidsSent EventType = "bids sent" // Count
 	BidWon   EventType = "bid won"   // Key, Epoch
 	BidLost  EventType = "bid lost"  // Key
 	Claimed  EventType = "claimed"   // Key, Epoch, Reason (one of the Change constants): this node has the claim
-	// Key, Epoch, Reason, Gap (downtime; negative if there was none or it is unknown)
+	// Key, Epoch, Reason, Gap (downtime; negative if there was none or it is unknown).
 	Started EventType = "started"
 	// Key, Epoch, Reason (moving, changed, restarted, unwanted, lost, fenced, failed, done, leaving), Gap (time to
-	// stop), Err (an error or panic while stopping)
+	// stop), Err (an error or panic while stopping).
 	Stopped     EventType = "stopped"
 	Failed      EventType = "failed"      // Key, Epoch, Err, Count of consecutive failures
 	Quarantined EventType = "quarantined" // Key, Err: not run until its spec is put again
 	Tried       EventType = "tried"       // Key, Node, Reason (well, failed): the result of a trial on Node
 	Ailed       EventType = "ailing"      // Count (the node's new weight), Err (why it is lowered; nil after recovery)
 	Invalid     EventType = "invalid"     // Key, Err: a new spec was rejected; the last valid one keeps running
-	// Key, Err: the spec keeps running because it ran before, but would be rejected if put now
+	// Key, Err: the spec keeps running because it ran before, but would be rejected if put now.
 	Overlooked EventType = "overlooked"
 	HandedOff  EventType = "handed off" // Key, Epoch (of the new claim), Node (the next holder)
 	Released   EventType = "released"   // Key, Reason
@@ -51,7 +51,7 @@ const (
 	Malformed  EventType = "malformed"  // Path, Err: a key that drm can't use
 	Balanced   EventType = "balanced"   // Count of moves queued
 	Divided    EventType = "divided"    // Err: the nodes share no planner version, so nothing moves; nil once they do
-	// Gap (time without a response from the store), Err (a *Stale), Reason (paused if the process was suspended)
+	// Gap (time without a response from the store), Err (a *Stale), Reason (paused if the process was suspended).
 	ViewStale EventType = "view stale"
 	ViewFresh EventType = "view fresh" // Gap (how long the store had not responded)
 	Stuck     EventType = "stuck"      // Err: renewals are withheld or, with Key and Epoch, a runner does not stop

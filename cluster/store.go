@@ -42,7 +42,8 @@ type Store interface {
 }
 
 // MaxCommit is the maximum number of ops in one Commit. etcd allows 128 operations per request, and a nested
-// transaction may have 128 minus the size of the outer one.
+// transaction may have 128 minus the size of the outer one. Deeper nesting could carry more, but 500 ops saved only
+// about 5 % of etcd's time, because nearly all of its work is per key.
 const MaxCommit = 120
 
 // MaxParts is the maximum number of guards in an Op, and of its reads and writes together: the remainder of etcd's

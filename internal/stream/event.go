@@ -116,11 +116,9 @@ func (p *parser) parseField(line []byte) {
 }
 
 const (
-	maxID = 4 << 10 // bytes of an id that is stored and sent back
-	// events that keep their message id if the server replays them unrequested
-	// #8a8m5x -
-	recentIDs = 16
-	watchIDs  = 512 // ids of one connection among which a repetition is detected
+	maxID     = 4 << 10 // bytes of an id that is stored and sent back
+	recentIDs = 16      // events that keep their message id if the server replays them unrequested
+	watchIDs  = 512     // ids of one connection among which a repetition is detected
 )
 
 // IDs describes the ids that a server has sent, and is stored with the resource. The standard lets a server use id for

@@ -60,6 +60,7 @@ func (j *checker) allViolations() []violation { return j.violations }
 func (j *checker) recordFreeze(node string) {
 	j.frozen[node] = append(j.frozen[node], interval{from: time.Now()})
 }
+
 func (j *checker) recordResume(node string) { j.frozen[node][len(j.frozen[node])-1].until = time.Now() }
 
 // checkOverlaps checks the overlaps recorded since the last call. Call it only after all frozen nodes have had time to

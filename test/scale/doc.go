@@ -1,5 +1,5 @@
 // Package scale measures drm with very many resources and nodes, on three etcd processes. The tests are small by
-// default. docs/internals/scale.md has the results of these commands:
+// default. docs/internals/figures.md has the results of these commands:
 //
 //	go test ./test/scale -v -run TestNodeAmongMany -resources 1000000
 //	go test ./test/scale -v -run TestDeathOfALargeNode -resources 100000 -dead 100000 -ttl 8s
