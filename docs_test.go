@@ -11,7 +11,7 @@ import (
 var goBlock = regexp.MustCompile("(?ms)^```go\n(.*?)^```")
 
 // Whatever Go the manual shows is part of an example, so it compiles and was run.
-func TestWhatTheManualShowsRuns(t *testing.T) {
+func TestManualSnippetsAreExamples(t *testing.T) {
 	var code strings.Builder
 	for _, pattern := range []string{"example*_test.go", "*/example_test.go", "examples/*/*.go"} {
 		files, err := filepath.Glob(pattern)
@@ -31,7 +31,7 @@ func TestWhatTheManualShowsRuns(t *testing.T) {
 		}
 		for _, block := range shown {
 			if !strings.Contains(code.String(), block[1]) {
-				t.Errorf("%s shows what is in no example:\n%s", page, block[1])
+				t.Errorf("%s shows code that is in no example:\n%s", page, block[1])
 			}
 		}
 	}

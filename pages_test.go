@@ -17,7 +17,7 @@ var (
 )
 
 // Pages move and headings change. Whatever a page links to is still there, down to the heading.
-func TestLinksOfPagesLeadSomewhere(t *testing.T) {
+func TestPageLinksResolve(t *testing.T) {
 	links := 0
 	err := filepath.WalkDir(".", func(page string, d fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(page) != ".md" {

@@ -23,7 +23,7 @@ func newViewWithBids(t *testing.T, resources int) (*world, *view, Instant) {
 }
 
 // While a node's own watch stalls, it sees no claims by others, and must not conclude that they are late.
-func TestNobodySeemsLateWhileTheWatchStalls(t *testing.T) {
+func TestStalledWatchMarksNoPeerAsLate(t *testing.T) {
 	_, v, now := newViewWithBids(t, 30)
 	own := len(v.dueBids(now, 100))
 	now = now.Add(time.Minute)
@@ -62,7 +62,7 @@ func TestNoBidTwice(t *testing.T) {
 }
 
 // The slowest recent responses determine when other nodes count as late.
-func TestLatenessFollowsAnswers(t *testing.T) {
+func TestLatenessFollowsStoreLatency(t *testing.T) {
 	_, v, now := newViewWithBids(t, 1)
 	answer := func(took, after time.Duration) time.Duration {
 		now = now.Add(after)
@@ -80,7 +80,7 @@ func TestLatenessFollowsAnswers(t *testing.T) {
 }
 
 // A stream of joining nodes can't delay bids forever.
-func TestJoinsDontPutOffBidsForEver(t *testing.T) {
+func TestJoinsDoNotStarveBids(t *testing.T) {
 	w, v, now := newViewWithBids(t, 3)
 	for i := range 20 {
 		w.join(Node{ID: string(rune('d' + i))})
@@ -88,12 +88,12 @@ func TestJoinsDontPutOffBidsForEver(t *testing.T) {
 		now = now.Add(100 * time.Millisecond)
 		if v.replanDue(now) {
 			if i < 4 {
-				t.Errorf("all plan anew %v after the first join", time.Duration(i+1)*100*time.Millisecond)
+				t.Errorf("all nodes replan %v after the first join", time.Duration(i+1)*100*time.Millisecond)
 			}
 			return
 		}
 	}
-	t.Error("nobody has planned for two seconds")
+	t.Error("no node has planned for two seconds")
 }
 
 // nextDue returns when work becomes due without any input.
@@ -121,7 +121,7 @@ func TestNextBid(t *testing.T) {
 
 // A claim in a response takes effect immediately, and older records from the watch are then ignored. Targets follow
 // only the watch.
-func TestAnswersComeAheadOfTheWatch(t *testing.T) {
+func TestResponsesApplyBeforeTheWatch(t *testing.T) {
 	w, v, now := newViewWithBids(t, 3)
 	k := key(0)
 	w.claim("a", k)
@@ -140,7 +140,7 @@ func TestAnswersComeAheadOfTheWatch(t *testing.T) {
 	}
 	w.feed(v, w.rev, 1, now)
 	if len(heard) != 1 || heard[0] != w.rev || s.holder != nil || len(v.leaseByWatch) != 0 {
-		t.Errorf("heard of %d; want only %d", heard, w.rev)
+		t.Errorf("received %d; want only %d", heard, w.rev)
 	}
 	audit(t, v)
 }

@@ -154,7 +154,7 @@ func (r *rig) status(key cluster.Key) (s cluster.Status) {
 }
 
 // The reported error is that of the newest spec, however many invalid ones are put, and none of them runs.
-func TestAMistakePutTwice(t *testing.T) {
+func TestNewestInvalidSpecIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 0)
 		a := r.start("a", clustertest.Network{}, strict)
@@ -177,7 +177,7 @@ func TestAMistakePutTwice(t *testing.T) {
 
 // A spec that only earlier versions accepted keeps running if it ran before. It is rejected if it is newly put, also by
 // later holders.
-func TestWhatRanRunsOnWithAWarning(t *testing.T) {
+func TestLegacySpecKeepsRunningWithAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 0)
 		old, late := rigKey(0), rigKey(1)
@@ -230,7 +230,7 @@ func TestSharedFieldsAreReadExactly(t *testing.T) {
 }
 
 // A node that takes over reads only the specs that didn't fit into its cache.
-func TestSpecsAreKeptForATakeover(t *testing.T) {
+func TestSpecsAreCachedForATakeover(t *testing.T) {
 	for size, unkept := range map[int]int64{100: 0, 1 << 20: 7} {
 		play(t, func(s *sim) {
 			for i := range 10 {
@@ -259,7 +259,7 @@ func TestSpecsAreKeptForATakeover(t *testing.T) {
 }
 
 // A resource that is removed before it is claimed never runs, even if the watch delivers the removal later.
-func TestAKeptSpecMayBeStale(t *testing.T) {
+func TestCachedSpecMayBeStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 0)
 		a := r.start("a", clustertest.Network{Watch: clustertest.Span{Min: time.Second / 2, Max: time.Second / 2}})
@@ -271,7 +271,7 @@ func TestAKeptSpecMayBeStale(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		r.end(a)
 		if r.runs["r0"] != 0 || r.runs["r1"] != 1 {
-			t.Errorf("what was removed ran %d times, the other %d", r.runs["r0"], r.runs["r1"])
+			t.Errorf("the removed resource ran %d times, the other %d", r.runs["r0"], r.runs["r1"])
 		}
 	})
 }

@@ -26,7 +26,7 @@ const oldNode = `{"term":7,"planners":[1,2],"kinds":["x"],"weight":100,"ttl":"8s
 
 // A new storage format is written only while every live node can read it. It is not written while an old node is
 // present, whose record has no such field, nor by a node that has left and can't know who has joined.
-func TestNewFormsWaitForOldNodes(t *testing.T) {
+func TestNewFormatsWaitForOldNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		may := make(chan func(string) bool, 1)
@@ -50,10 +50,10 @@ func TestNewFormsWaitForOldNodes(t *testing.T) {
 				"a": a.loop.AllRead, "b": b.loop.AllRead, "a's runner": fromRunner, "a snapshot": snapshot.AllRead,
 			} {
 				if got := may("claim/2"); got != want {
-					t.Errorf("%s: %s may write what all read: %t, want %t", when, by, got, want)
+					t.Errorf("%s: %s may write a format that all nodes read: %t, want %t", when, by, got, want)
 				}
 				if may("ledger/2") || may("spec/2") || may("other/2") {
-					t.Errorf("%s: %s may write what some don't read", when, by)
+					t.Errorf("%s: %s may write a format that some nodes don't read", when, by)
 				}
 			}
 		}
@@ -72,7 +72,7 @@ func TestNewFormsWaitForOldNodes(t *testing.T) {
 }
 
 // A Claim constructed by hand, as in tests of runners, allows no new storage format.
-func TestClaimByHandWritesOldForms(t *testing.T) {
+func TestManualClaimWritesOldFormats(t *testing.T) {
 	if c := (cluster.Claim{}); c.MayWrite("claim/2") {
 		t.Error("it may write a new form")
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // Every file.go:function that doc.go names exists.
-func TestDocNamesWhatExists(t *testing.T) {
+func TestDocReferencesExist(t *testing.T) {
 	text, err := os.ReadFile("doc.go")
 	if err != nil {
 		t.Fatal(err)

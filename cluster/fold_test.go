@@ -120,7 +120,7 @@ func (c *chaos) start() {
 
 // After every event, loads, lists and counters match a recomputation from the slots. Every target is eligible, and a
 // slot lacks one only if no node has capacity.
-func TestFoldKeepsItsBooks(t *testing.T) {
+func TestFoldMatchesRecomputation(t *testing.T) {
 	for seed := range uint64(60) {
 		c := newChaos(seed)
 		c.start()
@@ -239,20 +239,20 @@ func TestReleasedThenListed(t *testing.T) {
 	w.put(ClaimPath(key(0)), ClaimValue{Node: "a", Released: true}, lease)
 	w.feed(v, from+1, 1, 2)
 	if !v.released[v.slots[key(0)]] {
-		t.Fatal("not told of the release")
+		t.Fatal("the release was not reported")
 	}
 	w.put(ClaimPath(key(0)), ClaimValue{Node: "a"}, lease) // the response was lost and the resource resumed, so a runs it
 	w.remove(ClaimPath(key(0)))                            // an operator
 	w.listTo(v, 100, 3)                                    // the watch was compacted
 	s := v.slots[key(0)]
 	if v.notBefore[s] == 0 {
-		t.Errorf("b may claim at once what a runs")
+		t.Errorf("b may immediately claim a resource that a runs")
 	}
 }
 
 // Invalid hand-written numbers are rejected with a specific error and affect nothing else. Such a node counts as gone,
 // and such a resource stays pending with a reason.
-func TestSenselessNumbers(t *testing.T) {
+func TestInvalidNumbers(t *testing.T) {
 	for _, weight := range []string{"0", "-1", "NaN", "1e308", "1001", `"3"`, "9223372036854775807", "0.5"} {
 		w, v, now := newViewWithBids(t, 6)
 		node := strings.Replace(string(w.keys[NodePath("a")].Value), `"weight":1`, `"weight":`+weight, 1)

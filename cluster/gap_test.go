@@ -218,7 +218,7 @@ func TestGapAfterAPauseBeginsWhenTheRunWasComplete(t *testing.T) {
 			r.memory.Put(cluster.ResourcePath(rigKey(0)), spec)
 		}
 		if last := <-runner.began; !last.Equal(runner.complete) {
-			t.Errorf("it was complete until %s, and the next run is told %s", runner.complete, last)
+			t.Errorf("the run was complete until %s, and the next run received %s", runner.complete, last)
 		}
 		r.end(a)
 	})
@@ -235,7 +235,7 @@ func (r *rig) claimOf(key cluster.Key) (text string, v cluster.ClaimValue) {
 }
 
 // Every claim records since when its node has held the resource, why, and the preceding downtime.
-func TestClaimsTellHowTheyCame(t *testing.T) {
+func TestClaimsRecordReasonAndDowntime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		key := rigKey(0)
@@ -321,7 +321,7 @@ func measureTakeover(t *testing.T, revoke bool, slack time.Duration) (truly, tol
 		time.Sleep(15 * time.Second)
 		r.end(lost, next)
 		if e := start.Load(); e == nil || e.Reason != cluster.ChangeTakeover {
-			t.Fatalf("the next holder has told %v", e)
+			t.Fatalf("the next holder reported %v", e)
 		}
 		truly, told = start.Load().Time.Sub(died), start.Load().Gap
 	})
@@ -334,7 +334,7 @@ func TestGapAfterALostMachine(t *testing.T) {
 	for slack, least := range map[time.Duration]time.Duration{0: 4 * time.Second, -1: 7 * time.Second} {
 		truly, told := measureTakeover(t, false, slack)
 		if truly < least || truly > least+3*time.Second || told < truly || told > truly+time.Second {
-			t.Errorf("with a slack of %v nobody ran it for %v, and it is said to be %v", slack, truly, told)
+			t.Errorf("with a slack of %v the downtime was %v, but is reported as %v", slack, truly, told)
 		}
 	}
 }
@@ -343,7 +343,7 @@ func TestGapAfterALostMachine(t *testing.T) {
 func TestGapAfterARevocation(t *testing.T) {
 	truly, told := measureTakeover(t, true, 0)
 	if truly > 100*time.Millisecond || told < 8*time.Second || told > 9*time.Second {
-		t.Errorf("nobody ran it for %v, and it is said to be %v; want a TTL more", truly, told)
+		t.Errorf("the downtime was %v, and is reported as %v; want a TTL more", truly, told)
 	}
 }
 
@@ -356,7 +356,7 @@ func TestLastRun(t *testing.T) {
 		s.put(key, "{}")
 		s.settle(20 * time.Second)
 		if c := s.checker.claimOf(key); c.Change != cluster.ChangeNew || !c.LastRun.IsZero() {
-			t.Errorf("what nobody ever ran came as %q, last run at %s", c.Change, c.LastRun)
+			t.Errorf("a resource that never ran has reason %q, last run at %s", c.Change, c.LastRun)
 		}
 		follows := func(change string, since time.Time, what func()) {
 			t.Helper()
@@ -396,7 +396,7 @@ func (r *receiver) Run(ctx context.Context, c cluster.Claim) error {
 }
 
 // A runner's Complete time becomes the next run's LastRun, on the same node or another.
-func TestLastRunIsUntilWhenItWasComplete(t *testing.T) {
+func TestCompleteTimeBecomesLastRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		runner := &receiver{complete: time.Now().Round(0), began: make(chan time.Time, 10)}
@@ -405,7 +405,7 @@ func TestLastRunIsUntilWhenItWasComplete(t *testing.T) {
 		b := r.start("b", clustertest.Network{}, runs)
 		time.Sleep(10 * time.Second)
 		if last := <-runner.began; !last.IsZero() {
-			t.Errorf("what nobody ever ran was complete until %s", last)
+			t.Errorf("a resource that never ran was complete until %s", last)
 		}
 		r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"changed":true}`)
 		if last := <-runner.began; !last.Equal(runner.complete) {
@@ -448,7 +448,7 @@ func TestARunThatReceivesNothingHidesNoGap(t *testing.T) {
 		time.Sleep(time.Hour)
 		r.memory.Put(cluster.ResourcePath(rigKey(0)), `{}`)
 		if last := <-runner.began; !last.Equal(runner.complete) {
-			t.Errorf("it was complete until %s, and the next run is told %s", runner.complete, last)
+			t.Errorf("the run was complete until %s, and the next run received %s", runner.complete, last)
 		}
 		r.end(a)
 	})
@@ -465,7 +465,7 @@ func (r connectingRunner) Run(ctx context.Context, c cluster.Claim) error {
 }
 
 // A new holder publishes all of its opened resources in one write, and repeats it if the response is lost.
-func TestOpenedIsTold(t *testing.T) {
+func TestOpenedResourcesArePublished(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(20)
@@ -502,7 +502,7 @@ func TestOpenedIsTold(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		mu.Lock()
 		defer mu.Unlock()
-		s.require(taken > 0 && len(told) == taken, "it has told of %d of the %d that a took", len(told), taken)
-		s.require(writes < taken, "it took %d writes to tell of %d", writes, taken)
+		s.require(taken > 0 && len(told) == taken, "published %d of the %d resources that a took", len(told), taken)
+		s.require(writes < taken, "it took %d writes to publish %d resources", writes, taken)
 	})
 }

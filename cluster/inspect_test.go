@@ -93,7 +93,7 @@ func compareBound(t *testing.T, c *chaos, node string) int {
 		}
 	}
 	if len(bound) != n {
-		t.Fatalf("%d are told to be bound to %s, %d are", len(bound), node, n)
+		t.Fatalf("%d are reported as bound to %s, want %d", len(bound), node, n)
 	}
 	return n
 }
@@ -128,14 +128,14 @@ func compareMoves(t *testing.T, c *chaos) int {
 			}
 		}
 		if share.After != after {
-			t.Fatalf("%s bears %d after all moves, told is %d", share.Node, after, share.After)
+			t.Fatalf("%s has load %d after all moves, but %d was reported", share.Node, after, share.After)
 		}
 	}
 	return len(want)
 }
 
 // The gauges, which don't visit each slot, match a full count.
-func TestGaugesCountWhatIsThere(t *testing.T) {
+func TestGaugesMatchAFullCount(t *testing.T) {
 	for seed := range uint64(20) {
 		c := newChaos(seed)
 		c.start()

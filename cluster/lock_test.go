@@ -153,7 +153,7 @@ func TestLockHasOneHolder(t *testing.T) {
 	}
 }
 
-func TestLockIsGivenInOrder(t *testing.T) {
+func TestLockIsGrantedInOrder(t *testing.T) {
 	playLocks(t, func(r *lockRig) {
 		names := []string{"d", "a", "c", "b"}
 		for i, name := range names {
@@ -168,7 +168,7 @@ func TestLockIsGivenInOrder(t *testing.T) {
 	})
 }
 
-func TestLockThatIsOverstayedEndsTheProcess(t *testing.T) {
+func TestMissedLockDeadlineEndsTheProcess(t *testing.T) {
 	playLocks(t, func(r *lockRig) {
 		a := r.start("a")
 		r.hold(r.t.Context(), a, "x", time.Minute)

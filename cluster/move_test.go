@@ -53,7 +53,7 @@ func TestDrain(t *testing.T) {
 		s.settle(10 * time.Second)
 		time.Sleep(time.Second) // for the last responses
 		s.require(s.counts()["b"] == 0, "b still runs %d", s.counts()["b"])
-		s.require(s.checker.runs-runs == on, "%d runs began anew, want the %d of b", s.checker.runs-runs, on)
+		s.require(s.checker.runs-runs == on, "%d runs restarted, want the %d of b", s.checker.runs-runs, on)
 		s.require(len(s.events("b", cluster.HandedOff)) == on, "b handed off %d, want %d", len(s.events("b", cluster.HandedOff)), on)
 		s.put(resource(100), "{}")
 		time.Sleep(20 * time.Second)
@@ -82,7 +82,7 @@ func TestDrainOfTheLastNode(t *testing.T) {
 		s.watch("a knows of it", func(c *cluster.Snapshot) bool { return c.Drained("a") })
 		time.Sleep(20 * time.Second)
 		s.require(s.checker.runs == 10, "%d runs, want the 10 there were", s.checker.runs)
-		s.watch("all are told to be bound", func(c *cluster.Snapshot) bool { return len(c.Bound("a")) == 10 })
+		s.watch("all resources are reported as bound", func(c *cluster.Snapshot) bool { return len(c.Bound("a")) == 10 })
 		s.require(s.nodes["a"].loop.Stats().Working == 1, "a has work, and does not count")
 		s.start("b")
 		s.watch("a is drained", drained("a"))
@@ -115,7 +115,7 @@ func TestDrainUndone(t *testing.T) {
 
 // Once a node has acknowledged a drain and holds nothing, it receives no resource, neither by its own bid nor by a
 // hand-off that was in flight when the drain began.
-func TestNothingComesAfterADrain(t *testing.T) {
+func TestDrainedNodeReceivesNoResources(t *testing.T) {
 	for name, before := range map[string]func(*sim){
 		"a bid": func(s *sim) {
 			slow(s.nodes["b"], time.Second)
@@ -137,7 +137,7 @@ func TestNothingComesAfterADrain(t *testing.T) {
 			time.Sleep(2*time.Second + 10*time.Millisecond)
 			slow(s.nodes["a"], 3*time.Second)
 			time.Sleep(time.Second)
-			s.require(len(s.events("a", cluster.Stopped)) == 10, "a has not stopped what it gives away")
+			s.require(len(s.events("a", cluster.Stopped)) == 10, "a has not stopped the resource that it hands off")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -472,7 +472,7 @@ func TestAnInheritedFailureIsNotPublished(t *testing.T) {
 }
 
 // Each resource has a dead host of its own, so no two nodes share a failure. The trials fail, and blame no node.
-func TestFailedTrialsMakeNoNodeAil(t *testing.T) {
+func TestFailedTrialsMarkNoNodeAsAiling(t *testing.T) {
 	playMoves(t, func(m *moveRig) {
 		m.failOn("abc")
 		for _, key := range m.heldBy("a", 10) {

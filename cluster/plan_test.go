@@ -189,7 +189,7 @@ func TestDivideIsSteady(t *testing.T) {
 }
 
 // A unit left by rounding goes to the node that had it before leaving, regardless of its current holder.
-func TestWhatRoundingLeavesGoesHome(t *testing.T) {
+func TestRoundingRemainderReturnsToItsOrigin(t *testing.T) {
 	for back := range 3 {
 		shares := sharesOf(members(100, 100, 100))
 		for i := range shares {
@@ -308,7 +308,7 @@ func checkZones(t *testing.T, seed uint64, shares []share, all int64) {
 
 // Losing any zone leaves no more than its nodes' rounded share unheld. This holds for a plan from scratch, and for
 // rebalancing from any distribution.
-func TestZonesHaveTheirParts(t *testing.T) {
+func TestZonesGetTheirShares(t *testing.T) {
 	for seed := range uint64(500) {
 		rng := rand.New(rand.NewPCG(seed, 6))
 		ps, _ := randomPlan(rng, false, false)

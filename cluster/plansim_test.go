@@ -314,7 +314,7 @@ func (s *planSim) check(since Instant, want planExpectation) {
 	}
 	switch {
 	case unheld > 0:
-		t.Errorf("%d resources are held by nobody", unheld)
+		t.Errorf("%d resources have no holder", unheld)
 	case lost > want.lost:
 		t.Errorf("%.1f %% of bids were lost, %.1f %% are the most", lost, want.lost)
 	case want.moves >= 0 && s.moves != want.moves:
@@ -480,7 +480,7 @@ func (s *planSim) bootAndSettle(nodes, resources int) {
 	s.boot(nodes)
 	s.run(5 * time.Second)
 	if held, unheld := s.state(); unheld > 0 || len(held) != nodes {
-		s.t.Fatalf("%d resources are held by nobody, nodes have %v", unheld, held)
+		s.t.Fatalf("%d resources have no holder, nodes have %v", unheld, held)
 	}
 	s.bids, s.lost, s.moves, s.settledAt = 0, 0, 0, 0
 	clear(s.moved)

@@ -25,7 +25,7 @@ func TestALateHandOff(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		return a, w
 	}
-	t.Run("of what ran on", func(t *testing.T) {
+	t.Run("resource kept running", func(t *testing.T) {
 		play(t, func(s *sim) {
 			_, w := begin(s, "{}")
 			caught, deliver := w.intercept(isHandOff)
@@ -38,7 +38,7 @@ func TestALateHandOff(t *testing.T) {
 			s.settle(5 * time.Second)
 		})
 	})
-	t.Run("of what had not run", func(t *testing.T) {
+	t.Run("resource had not run", func(t *testing.T) {
 		play(t, func(s *sim) {
 			_, w := begin(s, `{"invalid":true}`)
 			caught, deliver := w.intercept(isHandOff)
@@ -81,7 +81,7 @@ func TestALateHandOff(t *testing.T) {
 
 // A release with an unknown outcome commits late, after the resource was resumed.
 func TestALateRelease(t *testing.T) {
-	for name, spec := range map[string]string{"of what had run": "{}", "of what had not run": `{"invalid":true}`} {
+	for name, spec := range map[string]string{"resource had run": "{}", "resource had not run": `{"invalid":true}`} {
 		t.Run(name, func(t *testing.T) { releaseLate(t, spec, isRelease, 2*time.Second) })
 		t.Run(name+", announced", func(t *testing.T) { releaseLate(t, spec, isAnnouncement, 2*time.Second) })
 	}
@@ -89,7 +89,7 @@ func TestALateRelease(t *testing.T) {
 
 // The response to a release is lost and the resource is resumed. It must run under a claim that is not marked as
 // released.
-func TestAReleaseWithoutAnAnswer(t *testing.T) {
+func TestReleaseWithoutAResponse(t *testing.T) {
 	releaseLate(t, "{}", isAnnouncement, 0)
 }
 
@@ -137,7 +137,7 @@ func TestPausedAndResumed(t *testing.T) {
 
 // The response to a bid arrives long after the watch has delivered the claim's deletion. A wrong start depends on
 // goroutine order, so the test uses several seeds.
-func TestAnAnswerThatTheWatchHasOvertaken(t *testing.T) {
+func TestResponseOvertakenByTheWatch(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(5) {
 		overtakenAnswer(t, seed+1)
@@ -255,7 +255,7 @@ func TestAForeignPutFoundByListing(t *testing.T) {
 }
 
 // A hand-off is slow, and its target begins to leave meanwhile.
-func TestAHandOffToALeaver(t *testing.T) {
+func TestHandOffToALeavingNode(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(4)

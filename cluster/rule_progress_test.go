@@ -72,7 +72,7 @@ func TestABlackHoleIsGivenNoMoreThanItsCredit(t *testing.T) {
 
 // A node has started all of its claims, requests its next intake lease, and starts nothing from then on. One more claim
 // arrives during the slow grant, so the new lease is not announced.
-func TestAnIntakeLeaseIsNotNamedForWhatCameMeanwhile(t *testing.T) {
+func TestIntakeLeaseWaitsForUnstartedClaims(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	play(t, func(s *sim) {
@@ -148,7 +148,7 @@ func TestNothingMovesWhileTheStoreIsFull(t *testing.T) {
 }
 
 // A full store rejects requests immediately, so a node that retried without a delay would overload it.
-func TestAFullStoreIsNotAskedWithoutPause(t *testing.T) {
+func TestFullStoreIsRetriedWithBackoff(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)
@@ -210,7 +210,7 @@ func drainWithFailingWrites(s *sim) (mend func()) {
 	})
 	s.memory.Put(cluster.CordonPath("a"), drain)
 	time.Sleep(10 * time.Second)
-	s.require(s.counts()["a"] == 0 && s.counts()["b"] == 10, "before it was mended these were held: %v", s.counts())
+	s.require(s.counts()["a"] == 0 && s.counts()["b"] == 10, "held before the fault was healed: %v", s.counts())
 	return func() { w.set(func() { w.commit = nil }) }
 }
 
@@ -239,7 +239,7 @@ func TestADrainWithoutATargetStrandsNothing(t *testing.T) {
 		for began := time.Now(); held() < 10 && time.Since(began) < 5*time.Second; {
 			time.Sleep(10 * time.Millisecond)
 		}
-		s.require(held() == 10, "a runs %d of the 10 that it holds and nobody else can take", held())
+		s.require(held() == 10, "a runs %d of the 10 that it holds and no other node can take", held())
 	})
 }
 
@@ -275,7 +275,7 @@ func TestADrainWaitsWithoutAGap(t *testing.T) {
 			s.fail(err.Error())
 		}
 		time.Sleep(5 * time.Second)
-		s.require(s.counts()["a"] == held+1, "a runs %d, and not what landed on it", s.counts()["a"])
+		s.require(s.counts()["a"] == held+1, "a runs %d, and not the resources handed to it", s.counts()["a"])
 		hole.set(func() { hole.commit = nil })
 		s.watch("a is drained", drained("a"))
 		s.settle(10 * time.Second)

@@ -70,7 +70,7 @@ func (s *sim) claimsOf(name string) (claims []cluster.Record) {
 
 // A restarted node joins immediately by overwriting the key that marks its last term as over. The other nodes'
 // resources stay where they are.
-func TestTheNextWorkerOverwritesWhatIsOver(t *testing.T) {
+func TestRestartedWorkerOverwritesItsEndedTerm(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(5)
@@ -104,7 +104,7 @@ func TestALateBidOfADeadNode(t *testing.T) {
 
 // A lost machine's resources fail over as soon as its runners must have stopped, a trust window plus the slack after
 // its last renewal, and before etcd deletes its claims.
-func TestALostMachineIsFoundOut(t *testing.T) {
+func TestLostMachineIsDetected(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(50)

@@ -64,7 +64,7 @@ func TestARestoredStoreEndsTheTerm(t *testing.T) {
 
 // A restored snapshot may bring back the key of any earlier term of a node, which must not count as a duplicate
 // process.
-func TestAnOldCopyBringsNoNamesake(t *testing.T) {
+func TestRestoredNodeKeyIsNotADuplicate(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)
@@ -152,7 +152,7 @@ func TestASecondProcessIsRefused(t *testing.T) {
 }
 
 // If the other process can't be checked, its leases are not revoked. If they keep being renewed, it is alive.
-func TestAnUnknownLifeIsNotBuried(t *testing.T) {
+func TestUnknownLivenessRevokesNoLeases(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(5)

@@ -44,7 +44,7 @@ func TestTrustCountsFromTheRequest(t *testing.T) {
 }
 
 // One lease is not renewed while all others are. Its runners stop in time, and restart immediately on another lease.
-func TestALeaseLostAloneEndsWhatIsOnIt(t *testing.T) {
+func TestSingleLostLeaseStopsItsRunners(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(5)
@@ -86,7 +86,7 @@ func TestAHangingRunnerEndsTheProcess(t *testing.T) {
 }
 
 // A hanging loop gives up its resources, because it would not notice that one must be stopped.
-func TestAHangingLoopLetsGo(t *testing.T) {
+func TestHangingLoopGivesUpItsResources(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)
@@ -107,7 +107,7 @@ func TestAHangingLoopLetsGo(t *testing.T) {
 }
 
 // A node whose watch is silent gives up its resources, although it can renew and write.
-func TestASilentWatchLetsGo(t *testing.T) {
+func TestSilentWatchGivesUpResources(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
 		s.putAll(10)
@@ -124,13 +124,13 @@ func TestASilentWatchLetsGo(t *testing.T) {
 		}
 		time.Sleep(20 * time.Second)
 		s.settle(0)
-		s.require(s.counts()["a"] == 0, "the node that is told nothing still holds %d", s.counts()["a"])
+		s.require(s.counts()["a"] == 0, "the node with the silent watch still holds %d", s.counts()["a"])
 	})
 }
 
 // When a machine is lost, its node key expires first. Claims that expired earlier would look like an operator's
 // deletion and get a cooldown. Leases that are due together expire in random order, so the test uses several seeds.
-func TestANodesKeyGoesBeforeItsClaims(t *testing.T) {
+func TestNodeKeyExpiresBeforeItsClaims(t *testing.T) {
 	for seed := range uint64(6) {
 		playSeed(t, seed, func(s *sim) {
 			s.putAll(10)
@@ -183,7 +183,7 @@ func TestALostTermRevokesItsLeases(t *testing.T) {
 		a.network(clustertest.Network{StallWatch: true})
 		time.Sleep(9500 * time.Millisecond) // half a TTL of renewals, a trust window, and the time to close the term
 		s.settle(2 * time.Second)
-		s.require(s.counts()["a"] == 0, "the node that is told nothing still holds %d", s.counts()["a"])
+		s.require(s.counts()["a"] == 0, "the node with the silent watch still holds %d", s.counts()["a"])
 	})
 }
 
@@ -233,26 +233,26 @@ func runWithSuspend(t *testing.T, outlive bool, stopTakes time.Duration) (exit t
 
 // With OutliveNaps a program survives a suspend. Its runners return within the stop budget after it resumes, and its
 // resources restart.
-func TestANapIsOutlived(t *testing.T) {
+func TestProcessSurvivesASuspend(t *testing.T) {
 	if exit, runs := runWithSuspend(t, true, 900*time.Millisecond); exit != 0 || !runs {
 		t.Errorf("exit after %v; the resource is run again: %t", exit, runs)
 	}
 }
 
-func TestWhoOverstaysANapEndsTheProcess(t *testing.T) {
+func TestStuckRunnerAfterASuspendEndsTheProcess(t *testing.T) {
 	if exit, _ := runWithSuspend(t, true, 3*time.Second); exit < time.Second || exit > 1200*time.Millisecond {
 		t.Errorf("exit after %v; a runner has a second", exit)
 	}
 }
 
 // With a supervisor the process exits immediately, because a restart is quicker than stopping its runners.
-func TestANapEndsASupervisedProcess(t *testing.T) {
+func TestSuspendEndsASupervisedProcess(t *testing.T) {
 	if exit, _ := runWithSuspend(t, false, 900*time.Millisecond); exit == 0 || exit > 200*time.Millisecond {
 		t.Errorf("exit after %v", exit)
 	}
 }
 
-func TestAStaleViewSaysSo(t *testing.T) {
+func TestStaleViewIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 4)
 		a, b := r.start("a", clustertest.Network{}), r.start("b", clustertest.Network{})

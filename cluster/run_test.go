@@ -45,7 +45,7 @@ func startFinishing(t *testing.T) (*rig, *rigNode, *finishingRunner) {
 
 // A runner that finishes work after being stopped for a move retains Held until it returns, even beyond a TTL, and the
 // move waits for it.
-func TestWhatIsFinishedForAMoveStaysHeld(t *testing.T) {
+func TestFinishingRunnerStaysHeldDuringAMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, a, runner := startFinishing(t)
 		b := r.start("b", clustertest.Network{})
@@ -57,7 +57,7 @@ func TestWhatIsFinishedForAMoveStaysHeld(t *testing.T) {
 		}
 		time.Sleep(8 * time.Second)
 		if err := <-runner.ended; err != nil {
-			t.Errorf("what was finished was not held: %v", err)
+			t.Errorf("the finishing runner was not held: %v", err)
 		}
 		if n := r.running("b"); n != 1 {
 			t.Errorf("%d runs on b after the move; want 1", n)
@@ -67,7 +67,7 @@ func TestWhatIsFinishedForAMoveStaysHeld(t *testing.T) {
 }
 
 // The last node to leave can hand nothing off, but still lets its runners finish.
-func TestWhatTheLastNodeFinishesStaysHeld(t *testing.T) {
+func TestFinishingRunnerStaysHeldOnTheLastNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, a, runner := startFinishing(t)
 		a.leave()
@@ -79,7 +79,7 @@ func TestWhatTheLastNodeFinishesStaysHeld(t *testing.T) {
 		select {
 		case err := <-runner.ended:
 			if err != nil {
-				t.Errorf("what was finished was not held: %v", err)
+				t.Errorf("the finishing runner was not held: %v", err)
 			}
 		default:
 			t.Error("it is not finished after 16 s")
@@ -92,7 +92,7 @@ func TestWhatTheLastNodeFinishesStaysHeld(t *testing.T) {
 }
 
 // Held ends immediately if the claim is lost while a runner is finishing.
-func TestWhatIsFinishedEndsWithTheClaim(t *testing.T) {
+func TestFinishingRunnerEndsWithTheClaim(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, a, runner := startFinishing(t)
 		r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"changed":true}`)
@@ -112,7 +112,7 @@ func TestWhatIsFinishedEndsWithTheClaim(t *testing.T) {
 }
 
 // If the node can't renew, Held of a finishing runner ends before the lease can expire.
-func TestWhatIsFinishedEndsWithTrust(t *testing.T) {
+func TestFinishingRunnerEndsWithTrust(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, a, runner := startFinishing(t)
 		r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"changed":true}`)

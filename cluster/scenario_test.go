@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write what the scenarios come to into their files")
+var rewrite = flag.Bool("rewrite", false, "update the scenarios' expected output")
 
 // Each scenario file is a transcript: commands follow ">", with the resulting plan below them. All nodes see every
 // change immediately, and must always agree on every target.

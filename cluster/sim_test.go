@@ -381,7 +381,7 @@ func (s *sim) reap() {
 func (s *sim) shutdown(name string) *simNode {
 	n := s.nodes[name]
 	delete(s.nodes, name)
-	s.note("%s is told to leave", n.process.name)
+	s.note("%s begins a graceful shutdown", n.process.name)
 	n.leave()
 	return n
 }
@@ -446,7 +446,7 @@ func (s *sim) missing() []string {
 	held := s.checker.heldBy()
 	for key, spec := range s.specs {
 		if held[key] == nil && !paused(spec) {
-			wrong = append(wrong, key.String()+" is held by nobody")
+			wrong = append(wrong, key.String()+" has no holder")
 		}
 		if held[key] != nil && paused(spec) {
 			wrong = append(wrong, key.String()+" is held though it is paused")
@@ -512,7 +512,7 @@ type slowRunner struct {
 // stopping is the longest time that a run takes to stop: almost the stop budget.
 const stopping = 900 * time.Millisecond
 
-var errRefused = errors.New("the spec says that nobody can run it")
+var errRefused = errors.New("the spec requests a permanent failure")
 
 func (r *slowRunner) Check(spec json.RawMessage) error {
 	if strings.Contains(string(spec), "invalid") {

@@ -98,10 +98,10 @@ func (s *sim) breakNetwork(n *simNode) {
 		s.note("%s gets no answers", n.process.name)
 	case 6:
 		n.client.Adjust(func(net *clustertest.Network) { net.StallWatch = true })
-		s.note("%s is told nothing new", n.process.name)
+		s.note("the watch of %s stalls", n.process.name)
 	default:
 		n.network(clustertest.Network{})
-		s.note("%s is mended", n.process.name)
+		s.note("%s is healed", n.process.name)
 	}
 }
 

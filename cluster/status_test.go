@@ -109,7 +109,7 @@ func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
 
 // If resources fail on all nodes, the fault is external and no node lowers its weight. Each resource is retried on its
 // holder.
-func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
+func TestClusterWideFailureMarksNoNodeAsAiling(t *testing.T) {
 	long.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 60)
@@ -151,7 +151,7 @@ func TestWhatFailsEverywhereMakesNoNodeAil(t *testing.T) {
 }
 
 // The gauges show when a failure began, across holders, until the resource recovers.
-func TestTroubleIsAsOldAsItIs(t *testing.T) {
+func TestFailureAgeSurvivesMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		a, sick := r.startFaulty("a")
@@ -188,7 +188,7 @@ func TestRetry(t *testing.T) {
 		f.sick.Store(false)
 		time.Sleep(10 * time.Minute)
 		if n := r.running("a"); n != 0 {
-			t.Fatalf("%d of what has failed permanently run", n)
+			t.Fatalf("%d permanently failed resources are running", n)
 		}
 		s, err := cluster.Retry(t.Context(), a.Client.Commit, rigKey(0))
 		if err != nil || s == nil || s.State != "quarantined" {
@@ -204,7 +204,7 @@ func TestRetry(t *testing.T) {
 		}
 		before := r.memory.Rev()
 		if s, err := cluster.Retry(t.Context(), a.Client.Commit, rigKey(0)); err != nil || s != nil || r.memory.Rev() != before {
-			t.Errorf("retry of what is well: %+v, %v", s, err)
+			t.Errorf("retry of a healthy resource: %+v, %v", s, err)
 		}
 		lease := cluster.TermID(7).Lease(1)
 		if _, err := a.Client.Grant(t.Context(), lease, time.Hour); err != nil {
@@ -223,7 +223,7 @@ func TestRetry(t *testing.T) {
 			t.Errorf("the spec is on lease %v at revision %d; it was on %v at %d", again.Lease, again.Rev, lease, put.Rev)
 		}
 		if _, err := cluster.Retry(t.Context(), a.Client.Commit, rigKey(7)); !errors.Is(err, cluster.ErrNoResource) {
-			t.Errorf("retry of what is not there: %v", err)
+			t.Errorf("retry of a missing resource: %v", err)
 		}
 		r.end(a)
 	})
@@ -285,7 +285,7 @@ func (s *hangingRunner) Run(ctx context.Context, _ cluster.Claim) error {
 }
 
 // A runner that doesn't stop when its spec changes is reported as stuck, once. The new spec runs after it has returned.
-func TestARunnerThatDoesNotStopIsTold(t *testing.T) {
+func TestStuckRunnerIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		runner := &hangingRunner{let: make(chan struct{})}
@@ -302,11 +302,11 @@ func TestARunnerThatDoesNotStopIsTold(t *testing.T) {
 		r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"changed":true}`)
 		time.Sleep(3 * time.Second)
 		if n := told.Load(); n != 0 {
-			t.Errorf("told %d times within 3 s", n)
+			t.Errorf("reported %d times within 3 s", n)
 		}
 		time.Sleep(20 * time.Second)
 		if n := told.Load(); n != 1 {
-			t.Errorf("told %d times after 23 s; want once", n)
+			t.Errorf("reported %d times after 23 s; want once", n)
 		}
 		close(runner.let)
 		time.Sleep(5 * time.Second)
@@ -318,7 +318,7 @@ func TestARunnerThatDoesNotStopIsTold(t *testing.T) {
 }
 
 // The status of a resource that was removed while unheld is deleted.
-func TestWhatIsRemovedWhileUnheldLeavesNothing(t *testing.T) {
+func TestRemovingAnUnheldResourceDeletesItsStatus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"broken":true,"requires":{"disk":"fast"}}`)
@@ -405,7 +405,7 @@ func (p *selectiveRunner) Run(ctx context.Context, c cluster.Claim) error {
 
 // If nodes can't all run the same resources, each resource soon reaches a node that can, and is not moved back. No
 // other resource is moved in its place.
-func TestAResourceRunsWhereItMay(t *testing.T) {
+func TestResourceReachesANodeThatCanRunIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 60)
 		var keys []cluster.Key
@@ -427,7 +427,7 @@ func TestAResourceRunsWhereItMay(t *testing.T) {
 		refused := few.refused.Load()
 		time.Sleep(5 * time.Minute)
 		if n := few.refused.Load(); n != refused {
-			t.Errorf("c is given again and again what it can't run: %d times, and then %d more", refused, n-refused)
+			t.Errorf("c keeps receiving resources that it can't run: %d times, and then %d more", refused, n-refused)
 		}
 		if refused > 3*20 || r.running("c") == 0 {
 			t.Errorf("c runs %d, and has refused %d runs; it is to be given its share of 20 once", r.running("c"), refused)
@@ -549,7 +549,7 @@ func TestAJobThatAnEarlierVersionHasDone(t *testing.T) {
 	})
 }
 
-func TestAFailingResourceIsRetriedForEver(t *testing.T) {
+func TestFailingResourceIsRetriedIndefinitely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 0)
 		rev := r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"broken":true}`)

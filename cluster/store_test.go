@@ -16,12 +16,12 @@ import (
 
 // A node with a lagging watch bids in small batches, or the lag would grow until it lost its term. It still bids, or
 // its resources would stay unheld.
-func TestANodeThatIsBehindBidsLittle(t *testing.T) {
+func TestLaggingNodeBidsInSmallBatches(t *testing.T) {
 	requireThrottledBids(t, clustertest.Network{Watch: always(3 * time.Second)})
 }
 
 // A node soon reduces its concurrent bids on an overloaded store, because more would also delay renewals.
-func TestABusyStoreIsAskedLittle(t *testing.T) {
+func TestOverloadedStoreGetsFewerBids(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 20_000)
 		var flying, most atomic.Int64
@@ -47,7 +47,7 @@ func TestABusyStoreIsAskedLittle(t *testing.T) {
 }
 
 // A store with high but constant latency gets the full number of concurrent bids.
-func TestAStoreFarAwayIsAskedForMuch(t *testing.T) {
+func TestHighLatencyStoreGetsFullConcurrency(t *testing.T) {
 	long.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 5000)
@@ -121,7 +121,7 @@ func requireThrottledBids(t *testing.T, network clustertest.Network) {
 
 // Slow responses that arrive within the trust window cost no term. Each round of renewals receives its own responses,
 // however many rounds overlap.
-func TestLateAnswersCount(t *testing.T) {
+func TestLateResponsesCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 10)
 		node := r.start("a", clustertest.Network{}, func(_ *rigNode, cfg *cluster.Config) {
@@ -165,7 +165,7 @@ func (s *retryingStore) Renew(ctx context.Context, ids []cluster.LeaseID, ack fu
 
 // A node's watch is silent, and its renewals succeed late in their rounds. It must have stopped its runner when others
 // take its claim, 5/4 of a TTL after an operator has deleted it.
-func TestASilentNodeLetsGoInTime(t *testing.T) {
+func TestSilentNodeStopsInTime(t *testing.T) {
 	for _, ttl := range []time.Duration{8 * time.Second, 60 * time.Second} {
 		t.Run(ttl.String(), func(t *testing.T) {
 			play(t, func(s *sim) {

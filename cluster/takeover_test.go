@@ -7,7 +7,7 @@ import (
 
 // The store reports whole seconds, so the monitor refines the silence with earlier polls of the same leases. That
 // doesn't apply to a lease that the earlier poll didn't include.
-func TestALeaseThatIsHeardOfLate(t *testing.T) {
+func TestSilenceIsRefinedByEarlierPolls(t *testing.T) {
 	const second = Instant(time.Second)
 	now := 5 * second
 	l := &Loop{cfg: Config{Clock: func() Instant { return now }}}
@@ -24,7 +24,7 @@ func TestALeaseThatIsHeardOfLate(t *testing.T) {
 		silence := []time.Duration{4 * time.Second, 2 * time.Second}[2-len(test.leases):]
 		l.onPeerSilence(p, test.leases, now, Silence{Leases: silence}, nil)
 		if l.monitor.silentSince != test.want {
-			t.Errorf("leases %v were last heard of at %v, want %v", test.leases, time.Duration(l.monitor.silentSince), time.Duration(test.want))
+			t.Errorf("leases %v were last renewed at %v, want %v", test.leases, time.Duration(l.monitor.silentSince), time.Duration(test.want))
 		}
 	}
 }

@@ -85,7 +85,7 @@ func TestAnIntakeLeaseTakesNoMoreThanItsQuota(t *testing.T) {
 	})
 }
 
-func TestARefusedRevokeIsTriedNowAndThen(t *testing.T) {
+func TestRefusedRevokeIsRetriedWithBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 10)
 		broken := make(chan struct{})
@@ -118,7 +118,7 @@ func TestARefusedRevokeIsTriedNowAndThen(t *testing.T) {
 }
 
 // Each attempt to join lists everything.
-func TestJoiningAFullStoreIsTriedMoreAndMoreRarely(t *testing.T) {
+func TestJoiningAFullStoreBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 10)
 		r.memory.Adjust(func(s *clustertest.Settings) { s.Full = true })
@@ -194,7 +194,7 @@ func TestTheLastGoodSpecOutlivesItsHolder(t *testing.T) {
 
 // The store is so slow that trust in a lease expires before the grant returns. The supervisor must not get a deadline
 // in the past, or it would repeatedly kill a process that holds nothing. The node joins once the store recovers.
-func TestALeaseGrantedTooLateIsOfNoUse(t *testing.T) {
+func TestLeaseGrantedTooLateIsDiscarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		store := &lateGrants{}
@@ -292,7 +292,7 @@ func TestALongElectionTimeoutIsNoticed(t *testing.T) {
 			t.Errorf("the margin is %v; want two elections of %v and the stop budget", got, election)
 		}
 		if n := len(r.memory.Leases()); n > 3 {
-			t.Errorf("%d leases are left; want that of the node, one for bids and one for what others hand over", n)
+			t.Errorf("%d leases are left; want that of the node, one for bids and one for hand-offs", n)
 		}
 		r.end(a)
 	})

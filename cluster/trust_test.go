@@ -58,7 +58,7 @@ func TestTrustTakesTheLatestRequest(t *testing.T) {
 	}
 }
 
-func TestLeaseIDsTellTheirTerm(t *testing.T) {
+func TestLeaseIDsEncodeTheirTerm(t *testing.T) {
 	id := TermID(1<<47 - 1).Lease(65535)
 	if id < 0 || id.Term() != 1<<47-1 {
 		t.Errorf("lease %s is of term %x", id, uint64(id.Term()))
@@ -71,7 +71,7 @@ func TestLeaseIDsTellTheirTerm(t *testing.T) {
 }
 
 // A process that resumes finds its context cancelled before any timer has fired.
-func TestAHeldContextAsksTheClock(t *testing.T) {
+func TestHeldContextChecksTheClock(t *testing.T) {
 	l, tm := trustOf(t, 0)
 	now := second
 	ctx, cancel := context.WithCancelCause(l.ctx)
@@ -90,7 +90,7 @@ func TestAHeldContextAsksTheClock(t *testing.T) {
 }
 
 // A runner that returns because its lease is lost, before its own context is cancelled, does not count as done.
-func TestARunOnALostLeaseWasToEnd(t *testing.T) {
+func TestRunOnALostLeaseCountsAsCancelled(t *testing.T) {
 	l := newLease(t.Context(), 1, 0, time.Second)
 	r := heldOn(t.Context(), l, timing{}, new(Instant)).run
 	if err := r.cause(); err != nil {
@@ -113,7 +113,7 @@ func TestTimingKeepsItsBounds(t *testing.T) {
 				case tm.margin < 2*election+stop:
 					t.Errorf("%+v: the margin is below two elections and the stop budget", tm)
 				case 2*tm.window > tm.ttl+2*election:
-					t.Errorf("%+v: two windows don't fit into what a new leader grants", tm)
+					t.Errorf("%+v: two windows don't fit into the TTL that a new leader grants", tm)
 				case tm.window < stop+minTrust:
 					t.Errorf("%+v: no time is left to run", tm)
 				case tm.livenessTimeout+tm.window > deletionCooldown(&peer{Node: Node{TTL: Duration(tm.ttl)}})*99/100:
@@ -138,7 +138,7 @@ func TestTimingDefaults(t *testing.T) {
 func TestTimingFollowsALongerGrant(t *testing.T) {
 	tm := newTiming(8*time.Second, time.Second, time.Second)
 	if got, again := tm.forGranted(8 * time.Second); again || got != tm {
-		t.Errorf("granted what was asked for: %+v, ask again %v", got, again)
+		t.Errorf("granted the requested TTL: %+v, request again %v", got, again)
 	}
 	got, again := tm.forGranted(15 * time.Second) // etcd with --election-timeout=10000
 	if !again || got.election != 10*time.Second || got.ttl <= 15*time.Second {
@@ -173,7 +173,7 @@ func TestSpansCoverAll(t *testing.T) {
 }
 
 // Merging reordered reports loses no lease.
-func TestWordsOfAGuardMayChangePlaces(t *testing.T) {
+func TestGuardReportsMayBeReordered(t *testing.T) {
 	old := Guarded{Term: 7, Named: 3, Live: []Span{{0, 2}}}
 	young := Guarded{Term: 7, Named: 6, Live: []Span{{0, 0}, {4, 5}}}
 	for _, c := range []struct {

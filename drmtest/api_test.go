@@ -98,7 +98,7 @@ func TestOperateOverHTTP(t *testing.T) {
 		}
 		got = drainResponse{}
 		if status := callAPI(t, a, "POST", "/v1/nodes/c/cordon", `{}`, &got); status != http.StatusNotFound {
-			t.Errorf("cordoning nobody says %d, %+v", status, got)
+			t.Errorf("cordoning an unknown node returned %d, %+v", status, got)
 		}
 	})
 }
@@ -121,14 +121,14 @@ func TestExplainOverHTTP(t *testing.T) {
 		}
 		callAPI(t, a, "GET", "/v1/resources/job/here/explain", "", &got)
 		if got.Holder != "a" || got.Epoch == "" || len(got.Nodes) != 1 || !got.Nodes[0].Holds || !strings.HasPrefix(got.Why, "a holds it") {
-			t.Errorf("of what is held it says %+v", got)
+			t.Errorf("held resource: got %+v", got)
 		}
 		callAPI(t, a, "GET", "/v1/resources/job/nowhere/explain", "", &got)
 		if len(got.Nodes[0].Against) != 1 || got.Nodes[0].Against[0] != "it has no label disk, which must be ssd" || !strings.Contains(got.Why, "disk=ssd") {
-			t.Errorf("of what is nowhere it says %+v", got)
+			t.Errorf("unassigned resource: got %+v", got)
 		}
 		if status := callAPI(t, a, "GET", "/v1/resources/job/none/explain", "", &got); status != http.StatusNotFound {
-			t.Errorf("of what isn't there it says %d", status)
+			t.Errorf("missing resource: got status %d", status)
 		}
 	})
 }

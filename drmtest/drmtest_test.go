@@ -58,7 +58,7 @@ func (c *counter) start(cl *drmtest.Cluster, id string) *drmtest.Node {
 }
 
 // After each kind of fault, the resource has exactly one holder, which resumes from the saved value.
-func TestHoldersComeAndGo(t *testing.T) {
+func TestOneHolderAfterEachFault(t *testing.T) {
 	for name, harm := range map[string]func(*drmtest.Node){
 		"killed":  (*drmtest.Node).Kill,
 		"drained": (*drmtest.Node).Drain,

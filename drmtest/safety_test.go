@@ -210,7 +210,7 @@ func TestSaveWhileStopping(t *testing.T) {
 }
 
 // A handler that saves as it stops does so after its resource was put again. That value is the removed resource's too.
-func TestWhatIsSavedAfterARemovalIsForgotten(t *testing.T) {
+func TestValueSavedAfterARemovalIsDiscarded(t *testing.T) {
 	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
 		var loaded []int
 		c.Start("a", func(n *drm.Node) {

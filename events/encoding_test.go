@@ -11,7 +11,7 @@ import (
 )
 
 // The stored value is in the CloudEvents JSON format, with JSON data exactly as published.
-func TestWhatIsStoredIsACloudEvent(t *testing.T) {
+func TestStoredValueIsACloudEvent(t *testing.T) {
 	data := `{"z":1, "a":"<é>"}`
 	at := time.Date(2026, 11, 24, 2, 0, 0, 5000, time.FixedZone("", 3600))
 	b, err := encodeEvent(Event{
@@ -38,7 +38,7 @@ func TestWhatIsStoredIsACloudEvent(t *testing.T) {
 }
 
 // Encoding and decoding an event preserves it.
-func TestWhatIsStoredIsReadAsItWasPublished(t *testing.T) {
+func TestEventRoundTrip(t *testing.T) {
 	at := time.Date(2026, 11, 24, 2, 0, 0, 5000, time.UTC)
 	for i, e := range []Event{
 		{Topic: "t", Type: "x", Source: "s", Subject: "é", Schema: "d", Time: at, ContentType: "application/json", Data: []byte(`{"z":1, "a":"<é>"}`)},
@@ -59,7 +59,7 @@ func TestWhatIsStoredIsReadAsItWasPublished(t *testing.T) {
 }
 
 // An oversized event is refused before it is encoded: a zero byte takes six bytes in JSON.
-func TestTooLargeTakesNoMemory(t *testing.T) {
+func TestOversizedEventIsNotEncoded(t *testing.T) {
 	e := Event{Data: make([]byte, 8*MaxBytes)}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -107,7 +107,7 @@ func TestAnyValueIsAnEvent(t *testing.T) {
 }
 
 // Invalid parts of an envelope are ignored and described in Aside. The rest of the event is kept.
-func TestWhatIsPutAsideIsTold(t *testing.T) {
+func TestIgnoredAttributesAreReported(t *testing.T) {
 	for value, aside := range map[string]string{
 		`{"type":"x","time":"2026-11-24T10:00:00","data":1}`:                `time is "2026-11-24T10:00:00"; write it like 2026-11-24T08:30:00Z`,
 		`{"specversion":"1.0","type":"x","lines":[1],"of":{},"data":1}`:     `lines is neither a string, a number nor a boolean; of is neither a string, a number nor a boolean`,
@@ -118,7 +118,7 @@ func TestWhatIsPutAsideIsTold(t *testing.T) {
 	} {
 		e := Event{Topic: "orders"}
 		if e.decode([]byte(value)); e.Aside != aside || e.Type != "x" || string(e.Data) != "1" {
-			t.Errorf("%s: %+v; want put aside %q", value, e, aside)
+			t.Errorf("%s: %+v; want ignored %q", value, e, aside)
 		}
 	}
 }

@@ -23,7 +23,7 @@ func TestPositionsAreOrderedByRevisionThenName(t *testing.T) {
 	}
 }
 
-func TestIDsAreWhatEveryReceiverCanTake(t *testing.T) {
+func TestIDsAreSafeForReceivers(t *testing.T) {
 	long := strings.Repeat("x", 64)
 	for _, c := range []struct {
 		name         string

@@ -16,7 +16,7 @@ func FuzzEvent(f *testing.F) {
 			t.Errorf("%q is of type %q from %q with id %q", value, e.Type, e.Source, e.ID)
 		}
 		if told, err := json.Marshal(e); err != nil || !json.Valid(told) {
-			t.Errorf("%q is told as %s, %v", value, told, err)
+			t.Errorf("%q is encoded as %s, %v", value, told, err)
 		}
 	})
 }

@@ -60,7 +60,7 @@ func TestAnOverwrittenKeyIsAnotherEvent(t *testing.T) {
 	}
 }
 
-func TestWhatWasDeletedBeforeItWasReadIsAGap(t *testing.T) {
+func TestDeletedUnreadEventIsAGap(t *testing.T) {
 	r := newRig(t, Options{}).run()
 	f := r.Subscribe([]string{"orders"}, Position{})
 	defer f.Close()

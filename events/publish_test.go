@@ -52,7 +52,7 @@ func storedEvents(t testing.TB, s *lease.Store, topic string) []cluster.Record {
 	return all
 }
 
-func TestWhatIsPublishedTogetherStaysInOrder(t *testing.T) {
+func TestBatchKeepsItsOrder(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t).Endpoints())
 	p := NewPublisher(s)
@@ -77,7 +77,7 @@ func TestWhatIsPublishedTogetherStaysInOrder(t *testing.T) {
 }
 
 // Generated IDs increase, so that many events fit in one request.
-func TestEventsWithoutIDsGoTogether(t *testing.T) {
+func TestEventsWithoutIDsShareARequest(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t).Endpoints())
 	revs := map[int64]bool{}
@@ -116,7 +116,7 @@ func TestAnEventIsPublishedOnce(t *testing.T) {
 }
 
 // An event whose write succeeded without a response is not reported as a duplicate.
-func TestAnEventThatWasPublishedUnheardIsNoDuplicate(t *testing.T) {
+func TestLostResponseIsNotReportedAsADuplicate(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t).Endpoints())
 	p, r := NewPublisher(s), Receipt{}
@@ -169,7 +169,7 @@ func TestPublishingOutlivesAFrozenStore(t *testing.T) {
 	}
 }
 
-func TestWhatEtcdRefusesHarmsNothingElse(t *testing.T) {
+func TestEventRefusedByEtcdFailsAlone(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t, fmt.Sprint("--max-request-bytes=", 100<<10)).Endpoints())
 	big := Event{Topic: "orders", Data: []byte(`"` + strings.Repeat("x", 200<<10) + `"`)}
@@ -180,7 +180,7 @@ func TestWhatEtcdRefusesHarmsNothingElse(t *testing.T) {
 	}
 }
 
-func TestWhatCantBePublishedHarmsNothingElse(t *testing.T) {
+func TestInvalidEventFailsAlone(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t).Endpoints(), func(c *lease.Config) { c.RequestTimeout = 30 * time.Second })
 	for i, r := range NewPublisher(s).Publish(testContext(t), []Event{
@@ -212,7 +212,7 @@ func TestWhatCantBePublishedHarmsNothingElse(t *testing.T) {
 	}
 }
 
-func TestAFullStoreSaysSo(t *testing.T) {
+func TestFullStoreIsReported(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t, fmt.Sprint("--quota-backend-bytes=", 2<<20))
 	p := NewPublisher(openStore(t, e.Endpoints()))
@@ -222,7 +222,7 @@ func TestAFullStoreSaysSo(t *testing.T) {
 			continue
 		}
 		if !errors.Is(r.Err, cluster.ErrRefused) || !strings.Contains(r.Err.Error(), "alarm disarm") {
-			t.Errorf("a full store: %v; want what to do about it", r.Err)
+			t.Errorf("a full store: %v; want a remedy", r.Err)
 		}
 		return
 	}
@@ -273,7 +273,7 @@ func TestNoTwoEventsHaveOneID(t *testing.T) {
 	for _, topic := range []string{"orders", "billing"} {
 		for _, r := range storedEvents(t, s, topic) {
 			if e := readEvent(r); e.OwnID != "1" && e.OwnID != "a/b" || e.Published.IsZero() {
-				t.Errorf("%s has lost what its publisher calls it: %+v", r.Path, e)
+				t.Errorf("%s has lost its publisher's id: %+v", r.Path, e)
 			}
 		}
 	}
@@ -283,7 +283,7 @@ func TestNoTwoEventsHaveOneID(t *testing.T) {
 }
 
 // Events published together stay in order, even if one's id belongs to another event.
-func TestOrderOutlivesATakenID(t *testing.T) {
+func TestOrderSurvivesAnIDConflict(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, etcdtest.Start(t).Endpoints())
 	newFormatPublisher(s).Publish(testContext(t), []Event{eventWithID("billing", "", "1", 0), eventWithID("billing", "", "3", 0)})
@@ -315,7 +315,7 @@ func TestADeletedEventKeepsItsID(t *testing.T) {
 }
 
 // While a live node can't read Form, events are stored in the old format.
-func TestTheNewestFormWaitsForAllNodes(t *testing.T) {
+func TestNewestFormatWaitsForAllNodes(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, Options{})
 	node := func(id, reads string) {

@@ -99,7 +99,7 @@ func TestTimesOfPublishersMoveNothing(t *testing.T) {
 	}
 }
 
-func TestATopicIsLookedAt(t *testing.T) {
+func TestTopicQuery(t *testing.T) {
 	r := newRig(t, Options{})
 	var revs []int64
 	for _, id := range []string{"d", "c", "b", "a"} {
@@ -127,7 +127,7 @@ func TestATopicIsLookedAt(t *testing.T) {
 	}
 }
 
-func TestALookIsBounded(t *testing.T) {
+func TestQueryIsBounded(t *testing.T) {
 	r := newRig(t, Options{})
 	for i := range 5 {
 		r.publish(fmt.Sprintf("orders/e%d", i), strings.Repeat("x", 1<<20))
@@ -140,7 +140,7 @@ func TestALookIsBounded(t *testing.T) {
 	}
 }
 
-func TestAnEventIsToldAsJSON(t *testing.T) {
+func TestEventMarshalsAsJSON(t *testing.T) {
 	for _, c := range []struct{ value, want string }{
 		{`{"specversion":"1.0","id":"o 1","type":"x","shard":"7","data":{"n": 1}}`, `"type":"x","source":"drm/topics/t","extensions":{"shard":"7"},"datacontenttype":"application/json","data":{"n":1}}`},
 		{`{"datacontenttype":"text/plain","data":"hi"}`, `"datacontenttype":"text/plain","data":"hi"}`},
@@ -151,7 +151,7 @@ func TestAnEventIsToldAsJSON(t *testing.T) {
 		e.decode([]byte(c.value))
 		got, err := json.Marshal(e)
 		if err != nil || !strings.HasPrefix(string(got), `{"id":"a",`) || !strings.Contains(string(got), `"topic":"t","position":"7/t/a",`) || !strings.HasSuffix(string(got), c.want) {
-			t.Errorf("%s is told as %s, %v", c.value, got, err)
+			t.Errorf("%s is encoded as %s, %v", c.value, got, err)
 		}
 	}
 }

@@ -179,7 +179,7 @@ func TestGraphQL(t *testing.T) {
 			ask, pong = pong, ask
 		}
 		if ask["type"] != "subscribe" || pong["type"] != "pong" {
-			t.Errorf("heard %v and %v", ask, pong)
+			t.Errorf("received %v and %v", ask, pong)
 		}
 		s.stream(l, func(n int) {
 			l.send(`{"id":%q,"type":"next","payload":{"data":{"orderCreated":{"id":%d}}}}`, ask["id"], n)

@@ -91,7 +91,7 @@ func TestAccessAndSecretDirs(t *testing.T) {
 }
 
 // Before a resource runs, the node logs which files its spec reads.
-func TestALogTellsOfFiles(t *testing.T) {
+func TestFilesOfASpecAreLogged(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 	defer cancel()
 	running, leave := context.WithCancel(ctx)
@@ -110,7 +110,7 @@ func TestALogTellsOfFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	if ctx.Err() != nil {
-		t.Error("the log tells of no files")
+		t.Error("the log names no files")
 	}
 }
 

@@ -26,7 +26,7 @@ func TestEveryFieldHasAMeaning(t *testing.T) {
 		files := loadDescriptions(kind)
 		resources.EachField(schema, func(path string, _ map[string]any) {
 			if findDescription(path, files) == "" {
-				t.Errorf("nothing says what %s of a %s means", path, kind)
+				t.Errorf("field %s of a %s has no description", path, kind)
 			}
 			for _, end := range pathSuffixes(path) {
 				if files[0][end] != "" || files[1][end] != "" {

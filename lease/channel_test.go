@@ -62,7 +62,7 @@ func TestSilentConnectionsAreReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	if told := f.readToRevision(commit(t, s, put("claims/a/2")).Rev); len(told) != 1 {
-		t.Errorf("told of %+v; want the one change, once", told)
+		t.Errorf("received %+v; want the one change, once", told)
 	}
 }
 

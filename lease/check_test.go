@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-func TestCheckTellsWhenNothingAnswers(t *testing.T) {
+func TestCheckReportsUnreachableEtcd(t *testing.T) {
 	s := open(t, []string{"http://127.0.0.1:1"}, func(c *Config) { c.RequestTimeout = time.Second })
 	_, err := s.Check(testContext(t))
 	wantErrorContains(t, err, "reach etcd", "127.0.0.1:1", "connection refused", "check the address")
@@ -68,7 +68,7 @@ func TestCheckWarnsOfAHistoryThatIsNeverCompacted(t *testing.T) {
 	}
 }
 
-func TestJudgeVersion(t *testing.T) {
+func TestVersionWarnings(t *testing.T) {
 	for version, want := range map[string]string{
 		"3.4.45": "error", "2.3.0": "error", "3.7": "error", "3.x.1": "error",
 		"3.5.27": "stale reads", "3.6.8": "stale reads", "3.5.32": "quota", "3.6.13": "quota", "3.7.0": "quota",

@@ -65,7 +65,7 @@ func TestCommitAsManyOpsAsPromised(t *testing.T) {
 	}
 }
 
-func TestCommitRefusesWhatCannotBe(t *testing.T) {
+func TestCommitRefusesInvalidOps(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
 	for name, c := range map[string]struct {
 		ops  []cluster.Op
@@ -138,7 +138,7 @@ func TestCommitWithoutAnAnswerIsUnknownAndNotSentAgain(t *testing.T) {
 	}
 }
 
-func TestCommitPassesOverADeadMember(t *testing.T) {
+func TestCommitSkipsADeadMember(t *testing.T) {
 	s := open(t, []string{"http://127.0.0.1:1", etcdtest.Start(t).Endpoint})
 	s.preferred.Store(s.currentMembers()[0])
 	began := time.Now()
@@ -198,7 +198,7 @@ func TestStatusesAreFoundAmongMany(t *testing.T) {
 
 // etcd may return NOSPACE after it has applied a write. The store determines the outcome, so that the caller neither
 // repeats the write nor wrongly assumes success.
-func TestAWriteMadeDespiteNoSpaceIsKnown(t *testing.T) {
+func TestWriteAppliedDespiteNoSpaceIsDetected(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
 	grant(t, s, 1<<16, time.Minute)
 	here := commit(t, s, put("claims/a/here")).Rev
@@ -219,7 +219,7 @@ func TestAWriteMadeDespiteNoSpaceIsKnown(t *testing.T) {
 		made := commit(t, s, ops...)
 		answer, err = s.resolveNoSpace(testContext(t), ops, seen, rpctypes.ErrNoSpace)
 		if err != nil || fmt.Sprint(answer) != fmt.Sprint(made) {
-			t.Errorf("%s, made:\n%+v, %v; want what etcd answered:\n%+v", name, answer, err, made)
+			t.Errorf("%s, applied:\n%+v, %v; want etcd's response:\n%+v", name, answer, err, made)
 		}
 	}
 	// Another client has written since.
@@ -229,7 +229,7 @@ func TestAWriteMadeDespiteNoSpaceIsKnown(t *testing.T) {
 }
 
 // An alarm is reported for as long as it is active, even if no client writes.
-func TestAnAlarmIsToldUntilItIsOver(t *testing.T) {
+func TestAlarmIsReportedWhileActive(t *testing.T) {
 	e := etcdtest.Start(t)
 	s := open(t, e.Endpoints(), withMonitoring)
 	for _, alarm := range []pb.AlarmType{pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT} {
@@ -246,7 +246,7 @@ func TestAnAlarmIsToldUntilItIsOver(t *testing.T) {
 }
 
 // The debug log shows what was written, with its lease, guards, outcome and time, but never a value.
-func TestTheLogTellsOfWrites(t *testing.T) {
+func TestDebugLogShowsWrites(t *testing.T) {
 	var text bytes.Buffer
 	s := open(t, etcdtest.Start(t).Endpoints(), func(c *Config) {
 		c.Log = slog.New(slog.NewJSONHandler(&text, &slog.HandlerOptions{Level: slog.LevelDebug}))
@@ -290,13 +290,13 @@ func TestTheLogTellsOfWrites(t *testing.T) {
 		}
 	}
 	if op := lines[0].Ops[0]; op.Path != "claims/a/1" || op.Lease != 1<<16 || !lines[1].Results[0].Done || lines[1].Rev != rev {
-		t.Errorf("the put at revision %d is told as %+v and %+v", rev, lines[0], lines[1])
+		t.Errorf("the put at revision %d is logged as %+v and %+v", rev, lines[0], lines[1])
 	}
 	found := lines[3].Results[0].Found
 	if op := lines[2].Ops[0]; !op.Delete || op.If[0].Rev != 1 || len(found) != 1 || found[0].Rev != rev || found[0].Lease != 1<<16 {
-		t.Errorf("the delete that was not done is told as %+v and %+v", lines[2], lines[3])
+		t.Errorf("the failed delete is logged as %+v and %+v", lines[2], lines[3])
 	}
 	if lines[5].Unknown || lines[5].Rev != 0 {
-		t.Errorf("what was refused is told as %+v", lines[5])
+		t.Errorf("the refused write is logged as %+v", lines[5])
 	}
 }

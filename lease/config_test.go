@@ -11,7 +11,7 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-func TestFromEnvReadsWhatEtcdctlReads(t *testing.T) {
+func TestFromEnvReadsEtcdctlVariables(t *testing.T) {
 	env := map[string]string{
 		"ETCDCTL_ENDPOINTS": "a:1,https://b:2", "ETCDCTL_CACERT": "ca", "ETCDCTL_CERT": "cert", "ETCDCTL_KEY": "key",
 		"ETCDCTL_USER": "name:pa:ss", "ETCDCTL_DIAL_TIMEOUT": "3s", "ETCDCTL_COMMAND_TIMEOUT": "7s",
@@ -42,7 +42,7 @@ func TestFromEnvReadsWhatEtcdctlReads(t *testing.T) {
 	}
 }
 
-func TestValidateSaysWhatToMend(t *testing.T) {
+func TestValidateNamesTheFix(t *testing.T) {
 	one := []string{"http://a:1"}
 	for word, c := range map[string]Config{
 		"no endpoints":                     {},
@@ -62,7 +62,7 @@ func TestValidateSaysWhatToMend(t *testing.T) {
 		err := c.Validate()
 		wantErrorContains(t, err, word)
 		if err != nil && strings.Contains(err.Error(), "secret") {
-			t.Errorf("%v: tells a password", err)
+			t.Errorf("%v: reveals a password", err)
 		}
 	}
 	for _, c := range []Config{

@@ -107,7 +107,7 @@ func TestRenewIsNotHeldUpByAnExpiredLease(t *testing.T) {
 	}
 }
 
-func TestAnAbandonedStreamIsNotHeard(t *testing.T) {
+func TestAbandonedStreamIsIgnored(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t)
 	s := open(t, e.Endpoints())
@@ -130,9 +130,9 @@ func TestAnAbandonedStreamIsNotHeard(t *testing.T) {
 	if acks, err := renew(t, s, waitLimit, 5<<16); err != nil || acks[5<<16].TTL != 0 {
 		t.Fatalf("the lease that has expired: %v, %v", acks, err)
 	}
-	wait(t, "what must not come", 100*time.Millisecond)
+	wait(t, "a response that must not arrive", 100*time.Millisecond)
 	if heard, _ := late.drainAcks(); len(heard) != 0 || !errors.Is(late.lastError(), errAbandoned) {
-		t.Errorf("an abandoned stream was heard: %v, %v", heard, late.lastError())
+		t.Errorf("a response on an abandoned stream was accepted: %v, %v", heard, late.lastError())
 	}
 }
 
@@ -152,7 +152,7 @@ func TestASlowAnswerCounts(t *testing.T) {
 }
 
 // Of the rounds that wait for a silent etcd, only the newest resends. Otherwise each would add to etcd's load.
-func TestTheNewestRoundAsksForAll(t *testing.T) {
+func TestOnlyTheNewestRoundResends(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	e := etcdtest.Start(t)
@@ -250,7 +250,7 @@ func TestElectionsAreNoticed(t *testing.T) {
 // A frozen leader misses the renewals made meanwhile, and still considers itself the leader for some milliseconds after
 // it resumes. Queries wait for it at that moment and keep coming. No response may overstate how long a lease has gone
 // without a renewal.
-func TestADeposedLeaderIsNotBelieved(t *testing.T) {
+func TestDeposedLeaderIsNotTrusted(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 3)

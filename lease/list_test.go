@@ -57,7 +57,7 @@ func checkListsOneRevision(t *testing.T, s *Store, parts int) {
 
 // A listing that loses its connection resumes at the same key and revision, so a member's restart doesn't deliver a
 // million keys twice.
-func TestAListingGoesOnAfterACut(t *testing.T) {
+func TestListingResumesAfterADisconnect(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t)
 	direct := open(t, e.Endpoints())
@@ -89,7 +89,7 @@ func TestAListingGoesOnAfterACut(t *testing.T) {
 }
 
 // A member that goes silent during a listing costs one request timeout, and then another member continues.
-func TestAListingGoesOnWithAnotherMember(t *testing.T) {
+func TestListingResumesOnAnotherMember(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t)
 	direct := open(t, e.Endpoints())
@@ -137,7 +137,7 @@ func TestARangeIsListedAndFollowed(t *testing.T) {
 	commit(t, s, put("topics0"), put("status/a/1"))
 	rev := commit(t, s, put("topics/a/2")).Rev
 	if told := f.readToRevision(rev); len(told) != 1 || string(told[0].Value) != "topics/a/2" || told[0].Rev != rev || told[0].Created != created {
-		t.Errorf("told %+v; want topics/a/2, created at %d and written at %d, with its value", told, created, rev)
+		t.Errorf("received %+v; want topics/a/2, created at %d and written at %d, with its value", told, created, rev)
 	}
 	var seen []cluster.Record
 	if err := s.List(testContext(t), Range{Below: "topics/a/"}, func(b cluster.Batch) error {
@@ -149,7 +149,7 @@ func TestARangeIsListedAndFollowed(t *testing.T) {
 }
 
 // A range with few keys is listed in one request. If it has more, the rest is read at the same revision.
-func TestFewKeysAreListedByOneQuestion(t *testing.T) {
+func TestFewKeysAreListedInOneRequest(t *testing.T) {
 	t.Parallel()
 	var asked atomic.Int64
 	s := open(t, etcdtest.Start(t).Endpoints(), func(c *Config) {

@@ -59,7 +59,7 @@ func TestAPasswordIsChangedInEitherOrder(t *testing.T) {
 	}
 }
 
-func TestARefusedLoginIsTold(t *testing.T) {
+func TestRefusedLoginIsReported(t *testing.T) {
 	t.Parallel()
 	s := open(t, startAuthEtcd(t).Endpoints(), withUser("drm", "wrong"))
 	_, err := s.Revision(testContext(t))
@@ -77,7 +77,7 @@ func TestARefusedLoginIsTold(t *testing.T) {
 }
 
 // A caller that times out doesn't add to etcd's backlog of password hashes: its login continues for the next caller.
-func TestALoginOutlivesWhoAskedForIt(t *testing.T) {
+func TestLoginOutlivesItsCaller(t *testing.T) {
 	t.Parallel()
 	var logins atomic.Int32
 	asked, hashed := make(chan struct{}), make(chan struct{})
@@ -104,7 +104,7 @@ func TestALoginOutlivesWhoAskedForIt(t *testing.T) {
 }
 
 // A refused login is logged once, not for each request that fails because of it.
-func TestARefusedLoginIsToldOnce(t *testing.T) {
+func TestRefusedLoginIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	s := open(t, startAuthEtcd(t).Endpoints(), withUser("drm", "wrong"), func(c *Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
@@ -118,7 +118,7 @@ func TestARefusedLoginIsToldOnce(t *testing.T) {
 }
 
 // etcd formats a watch's cancel reason as a gRPC error. A rejected token must be recognized in it, and replaced.
-func TestAWatchRefusedForItsTokenIsKnown(t *testing.T) {
+func TestRejectedWatchTokenIsRecognized(t *testing.T) {
 	for _, err := range []error{rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCUserEmpty} {
 		if !isTokenRejected(parseCancelReason(err.Error())) {
 			t.Errorf("%v is not taken for a refused token", err)
@@ -172,7 +172,7 @@ func withUser(user, password string) func(*Config) {
 }
 
 // A user with permission for only the prefix can do everything that drm does.
-func TestAUserOfThePrefixAloneWillDo(t *testing.T) {
+func TestPrefixPermissionIsSufficient(t *testing.T) {
 	s := open(t, startAuthEtcd(t).Endpoints(), withUser("drm", "pass"))
 	if warnings, err := s.Check(testContext(t)); err != nil || len(warnings) != 0 {
 		t.Fatalf("check: %v, %v", warnings, err)
@@ -191,7 +191,7 @@ func TestAUserOfThePrefixAloneWillDo(t *testing.T) {
 	}
 }
 
-func TestTroubleWithUsersSaysWhatToDo(t *testing.T) {
+func TestAuthErrorsNameTheFix(t *testing.T) {
 	t.Parallel()
 	e := startAuthEtcd(t)
 	for name, c := range map[string]struct {

@@ -22,7 +22,7 @@ func usesEndpoint(s *Store, endpoint string) bool {
 }
 
 // A store configured with one member's address keeps working when that member is replaced.
-func TestMembersComeAndGo(t *testing.T) {
+func TestStoreFollowsMembershipChanges(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 2, "--strict-reconfig-check=false")
@@ -70,7 +70,7 @@ func TestMembersComeAndGo(t *testing.T) {
 }
 
 // The address that a member advertises may be unusable from here.
-func TestWhatCannotBeReachedIsNotAsked(t *testing.T) {
+func TestUnreachableAdvertisedAddressIsSkipped(t *testing.T) {
 	for _, c := range []struct {
 		known, listed string
 		may           bool
@@ -91,7 +91,7 @@ func TestWhatCannotBeReachedIsNotAsked(t *testing.T) {
 }
 
 // A learner among the endpoints causes only a warning, even if it is tried first.
-func TestALearnerIsPassedOver(t *testing.T) {
+func TestLearnerIsSkipped(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 1)
 	learner := etcd.Add(t, true)
@@ -130,7 +130,7 @@ func TestAGRPCProxyIsNamed(t *testing.T) {
 	}
 }
 
-func TestReloadLeavesWhatCannotWork(t *testing.T) {
+func TestReloadRejectsUnusableSettings(t *testing.T) {
 	e := etcdtest.Start(t)
 	s := open(t, e.Endpoints())
 	for words, c := range map[string]Config{
@@ -206,8 +206,8 @@ func TestFollowMovesOnFromAFrozenMember(t *testing.T) {
 	grant(t, s, 1<<16, 60*time.Second)
 	rev := commit(t, s, put("claims/a/2")).Rev
 	told := f.readToRevision(rev)
-	t.Logf("told after %v", time.Since(began))
+	t.Logf("reported after %v", time.Since(began))
 	if len(told) != 1 || told[0].Path != "claims/a/2" {
-		t.Errorf("told of %+v; want the one change, once", told)
+		t.Errorf("received %+v; want the one change, once", told)
 	}
 }

@@ -81,7 +81,7 @@ func TestAReadOutlivesTheOneItJoined(t *testing.T) {
 	var reading sync.WaitGroup
 	reading.Go(func() {
 		if _, err := s.Read(ctx, "state/a"); !errors.Is(err, context.Canceled) {
-			t.Errorf("who gave up is told %v", err)
+			t.Errorf("the caller that gave up got %v", err)
 		}
 	})
 	awaitJoined(t, s, 1)

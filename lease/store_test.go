@@ -71,7 +71,7 @@ func TestGrantWhoseAnswerWasLostIsNoError(t *testing.T) {
 	}
 }
 
-func TestClosedStoreSaysSo(t *testing.T) {
+func TestClosedStoreReturnsAnError(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
 	f := follow(t, s)
 	f.readListing()
@@ -172,6 +172,6 @@ func TestPin(t *testing.T) {
 	}
 	watched, _ := p.checkpoint()
 	if err := p.checkResponse(watched, head(8, 8)); !errors.Is(err, cluster.ErrRestored) {
-		t.Errorf("a read below what a watch has told: %v", err)
+		t.Errorf("a read below the watch's revision: %v", err)
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// TestFollowTellsALargeRevisionInOneBatch delivers a revision of 2.7 MB over a network that takes seconds for it.
-func TestFollowTellsALargeRevisionInOneBatch(t *testing.T) {
+// TestFollowDeliversALargeRevisionInOneBatch delivers a revision of 2.7 MB over a network that takes seconds for it.
+func TestFollowDeliversALargeRevisionInOneBatch(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	e := etcdtest.Start(t)
@@ -72,7 +72,7 @@ func TestFollowListsAgainAfterACompaction(t *testing.T) {
 	}
 	slices.Sort(paths)
 	if !slices.Equal(paths, []string{"claims/a/2", "claims/a/3"}) || compacted.Load() == 0 {
-		t.Errorf("listed again: %v, %d compactions noticed; want what is left", paths, compacted.Load())
+		t.Errorf("listed again: %v, %d compactions noticed; want the remaining keys", paths, compacted.Load())
 	}
 	f.readToRevision(commit(t, direct, put("claims/a/4")).Rev)
 }
@@ -100,13 +100,13 @@ func TestFollowServesASlowReader(t *testing.T) {
 	newest := map[string]int64{}
 	for _, r := range f.readToRevision(last) {
 		if r.Rev > last {
-			t.Fatalf("told of %s at %d, beyond %d", r.Path, r.Rev, last)
+			t.Fatalf("received %s at %d, beyond %d", r.Path, r.Rev, last)
 		}
 		newest[r.Path] = max(newest[r.Path], r.Rev)
 	}
 	for path, rev := range newest {
 		if rev != last {
-			t.Errorf("%s was told as of %d; want %d", path, rev, last)
+			t.Errorf("%s was delivered as of %d; want %d", path, rev, last)
 		}
 	}
 	if len(newest) != 10 {
@@ -131,7 +131,7 @@ func TestFollowResumesOverARestart(t *testing.T) {
 	}
 }
 
-func TestFreshComesOnlyAfterEverythingBefore(t *testing.T) {
+func TestFreshFollowsAllEarlierChanges(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 3)
 	s := open(t, etcd.Endpoints())
@@ -159,7 +159,7 @@ func TestFreshComesOnlyAfterEverythingBefore(t *testing.T) {
 			}
 		}
 		if told < rev {
-			t.Fatalf("fresh as of after revision %d, but told only up to %d", rev, told)
+			t.Fatalf("fresh as of after revision %d, but delivered only up to %d", rev, told)
 		}
 	}
 }
@@ -205,7 +205,7 @@ func TestFollowListsInTheBackground(t *testing.T) {
 		if !b.Listing {
 			last = max(last, b.Rev)
 		} else if b.Rev > last && last != 0 {
-			t.Errorf("a listing as of %d came when the watch had told up to %d", b.Rev, last)
+			t.Errorf("a listing as of %d arrived when the watch had delivered up to %d", b.Rev, last)
 		}
 		if b.Complete {
 			listings++

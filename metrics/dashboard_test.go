@@ -241,7 +241,7 @@ func checkQueries(t *testing.T, queries []string) {
 	t.Helper()
 	promtool, err := exec.LookPath("promtool")
 	if err != nil {
-		t.Log("promtool is not installed: what the dashboard asks isn't checked here")
+		t.Log("promtool is not installed: the dashboard's queries are not checked")
 		return
 	}
 	var records []object

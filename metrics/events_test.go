@@ -114,7 +114,7 @@ func TestEvents(t *testing.T) {
 
 // Every event type and reason of package cluster must be listed in internal/metrics. An unlisted event would have no
 // series until it first occurs, and an unlisted reason would be counted as "other".
-func TestEveryWordIsKnown(t *testing.T) {
+func TestEveryEventTypeAndReasonIsListed(t *testing.T) {
 	declared := map[string][]string{} // by the constant's name prefix or type
 	file, err := parser.ParseFile(token.NewFileSet(), "../cluster/inspect.go", nil, 0)
 	if err != nil {

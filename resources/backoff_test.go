@@ -31,7 +31,7 @@ func TestBackoff(t *testing.T) {
 }
 
 // A spec can set the multiplier and the jitter mode.
-func TestBackoffAsTheSpecSays(t *testing.T) {
+func TestBackoffFollowsTheSpec(t *testing.T) {
 	b := Backoff{Initial: time.Second, Max: time.Minute, Multiplier: 3, Jitter: JitterNone}
 	for i, want := range []time.Duration{1, 3, 9, 27, 60} {
 		if d := b.Next(0); d != want*time.Second {

@@ -125,7 +125,7 @@ func TestConnectLimitOfARestart(t *testing.T) {
 
 // A caller does not wait without a limit or within the burst. A waiting caller is notified, and a canceled caller does
 // not use up a token.
-func TestTurns(t *testing.T) {
+func TestConnectBudgetWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var throttled time.Duration
 		b := NewBudgets(func() int { return 0 }, Meter{Throttled: func(d time.Duration) { throttled += d }})
@@ -152,7 +152,7 @@ func TestTurns(t *testing.T) {
 		}
 		began := time.Now()
 		if _, err := b.Enter(t.Context(), "g", limit, tell); err != nil || !slices.Equal(told, []error{nil, nil, errLongWait}) {
-			t.Errorf("error %v; told %v; want each to be told that it waits, and the second why", err, told)
+			t.Errorf("error %v; reported %v; want each waiter notified, and the second with a reason", err, told)
 		}
 		if took := time.Since(began); took != 59*time.Second {
 			t.Errorf("waited %s, want 59s", took)

@@ -19,7 +19,7 @@ type expiredContext struct {
 func (c *expiredContext) Err() error { return c.err }
 
 // A context with a timeout still reports the error of its parent.
-func TestWithTimeoutAsksTheParent(t *testing.T) {
+func TestWithTimeoutReportsTheParentError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		parent, late := &expiredContext{Context: t.Context()}, errors.New("late")
 		ctx, cancel := WithTimeout(parent, time.Minute, late)
@@ -40,9 +40,9 @@ func TestWithTimeoutAsksTheParent(t *testing.T) {
 }
 
 // A panic in Apart reaches the caller with its stack trace, so that the caller can treat it as one resource's error.
-func TestApartPassesAPanicOn(t *testing.T) {
+func TestApartPropagatesAPanic(t *testing.T) {
 	defer func() {
-		if p := fmt.Sprint(recover()); !strings.HasPrefix(p, "flaky\n") || !strings.Contains(p, "TestApartPassesAPanicOn.func") {
+		if p := fmt.Sprint(recover()); !strings.HasPrefix(p, "flaky\n") || !strings.Contains(p, "TestApartPropagatesAPanic.func") {
 			t.Errorf("got %s", p)
 		}
 	}()

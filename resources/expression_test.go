@@ -144,7 +144,7 @@ func TestExpressionsEnd(t *testing.T) {
 }
 
 // Large input may be passed through and searched.
-func TestExpressionsTakeWhatIsLong(t *testing.T) {
+func TestExpressionsAcceptLargeInput(t *testing.T) {
 	list := make([]any, 150_000)
 	for i := range list {
 		list[i] = "0123456789"

@@ -96,7 +96,7 @@ func TestFilesOfTheSystemAreRefusedInSpecs(t *testing.T) {
 }
 
 // With allowed directories, files and the targets of symbolic links must be inside them.
-func TestFilesLieInTheSecretDir(t *testing.T) {
+func TestFilesMustBeInASecretDir(t *testing.T) {
 	resetFilePolicy(t)
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
@@ -123,7 +123,7 @@ func TestFilesLieInTheSecretDir(t *testing.T) {
 }
 
 // While directories are unrestricted, the files that a resource reads are logged.
-func TestFilesAreTold(t *testing.T) {
+func TestUnrestrictedFilesAreLogged(t *testing.T) {
 	resetFilePolicy(t)
 	var log strings.Builder
 	logger := slog.New(slog.NewTextHandler(&log, nil))
@@ -140,6 +140,6 @@ func TestFilesAreTold(t *testing.T) {
 	AllowFiles("/run/secrets")
 	TellFiles(claim, logger)
 	if log.Len() != told {
-		t.Errorf("told of what it needn't: %s", log.String()[told:])
+		t.Errorf("logged an unexpected file: %s", log.String()[told:])
 	}
 }

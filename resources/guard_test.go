@@ -9,7 +9,7 @@ import (
 )
 
 // Each address is refused for the right reason, and the flags allow only their own ranges.
-func TestGuardJudges(t *testing.T) {
+func TestGuardClassifiesAddresses(t *testing.T) {
 	store := []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:2379"), netip.MustParseAddrPort("10.0.0.5:2379")}
 	strict := &Guard{Store: store}
 	loopback := &Guard{Store: store, AllowLoopback: true}
@@ -59,7 +59,7 @@ func TestGuardJudges(t *testing.T) {
 }
 
 // The error for a refused address names the flag that would allow it. Nothing is dialed.
-func TestRefusalsSayWhatHelps(t *testing.T) {
+func TestRefusalsNameTheFlag(t *testing.T) {
 	for address, says := range map[string]string{
 		"127.0.0.1:80":                "--egress-allow-loopback",
 		"10.0.0.1:80":                 "in a private network; start the node with --egress-allow-private",

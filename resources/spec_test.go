@@ -34,7 +34,7 @@ type sample struct {
 }
 
 // Each error gives its position, its field and what to write instead.
-func TestDecodeTells(t *testing.T) {
+func TestDecodeErrorMessages(t *testing.T) {
 	for spec, want := range map[string]string{
 		"":                                  "line 1, column 1: the spec is empty; expected a JSON object",
 		" \n\t ":                            "line 1, column 1: the spec is empty",
@@ -186,7 +186,7 @@ func TestOverlookedSpecsAreRead(t *testing.T) {
 		t.Errorf("read as %+v, %v", s, err)
 	}
 	if told, _ := json.Marshal(err); strings.Count(string(told), "passed_before") != 3 {
-		t.Errorf("told as %s", told)
+		t.Errorf("reported as %s", told)
 	}
 	if err := Decode([]byte(spec), &s, func() error { return Wrong("url", "is wrong") }); cluster.IsOverlooked(err) {
 		t.Errorf("one that is wrong besides is overlooked: %v", err)

@@ -84,7 +84,7 @@ func (v *gatedStdout) Report(c cluster.Condition) {
 
 // Dropped messages leave a gap message and skipped sequence numbers. Gaps from Note always fit. A full buffer is
 // reported once, until there is room again.
-func TestFullBufferTellsWhatIsMissing(t *testing.T) {
+func TestFullBufferReportsAGap(t *testing.T) {
 	for policy, want := range map[string][]string{
 		FullDropOldest: {"1 message m0", "7 gap cut off; the sink is too slow: 5 dropped (buffer.on_full)", "8 message m6", "9 message m7", "10 message end"},
 		FullDropNewest: {"1 message m0", "2 message m1", "3 message m2", "9 gap cut off; the sink is too slow: 5 dropped (buffer.on_full)", "10 message end"},
@@ -118,14 +118,14 @@ func TestFullBufferTellsWhatIsMissing(t *testing.T) {
 			t.Errorf("%s: the sink got %q, want %q", policy, v.lines, want)
 		}
 		if !slices.Equal(v.trouble, []error{nil, ErrFull, nil}) {
-			t.Errorf("%s: told of %v", policy, v.trouble)
+			t.Errorf("%s: reported %v", policy, v.trouble)
 		}
 	}
 }
 
 // An empty buffer accepts an oversized message, which would otherwise block forever. A closed buffer drops and counts
 // every message.
-func TestBufferTakesWhatIsTooLong(t *testing.T) {
+func TestEmptyBufferAcceptsAnOversizedMessage(t *testing.T) {
 	v := newGatedStdout(t, `{"type": "stdout"}`, BufferSpec{MaxMessages: 3, MaxBytes: 10, OnFull: FullBlock})
 	close(v.open)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -149,7 +149,7 @@ func (v *gatedStdout) isLingering() bool {
 }
 
 // The linger ends early when a batch is complete or the buffer is over half full.
-func TestLingerEndsWithEnough(t *testing.T) {
+func TestLingerEndsWithAFullBatch(t *testing.T) {
 	for batch, room := range map[int]int{5: 1000, 100: 8} {
 		v := newGatedStdout(t, fmt.Sprintf(`{"type": "stdout", "batch": {"max": %d, "linger": "1m"}}`, batch), BufferSpec{MaxMessages: room, MaxBytes: 100})
 		close(v.open)
@@ -195,7 +195,7 @@ func TestLargeBatchesStayWhole(t *testing.T) {
 
 // The owner is notified after each batch. When a run ends, only the remaining messages count as dropped, and only they
 // need a replay.
-func TestSentIsToldOfEachBatch(t *testing.T) {
+func TestOwnerIsNotifiedOfEachBatch(t *testing.T) {
 	t.Parallel()
 	v := newGatedStdout(t, `{"type": "stdout", "batch": {"max": 1}}`, BufferSpec{MaxMessages: 10, MaxBytes: 100})
 	for i := range 4 {
@@ -247,7 +247,7 @@ func TestAGapThatMayWait(t *testing.T) {
 
 // The status reports expressions that fail on every message, either from the first message on or for a minute, until
 // one succeeds. Occasional failures are not reported.
-func TestUselessExpressionsAreTold(t *testing.T) {
+func TestFailingExpressionsAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := newGatedStdout(t, `{"type": "stdout"}`, BufferSpec{})
 		defer v.buffer.Close(nil)
@@ -270,18 +270,18 @@ func TestUselessExpressionsAreTold(t *testing.T) {
 			time.Sleep(step.after)
 			v.buffer.Judge(step.err)
 			if last := v.trouble[len(v.trouble)-1]; errors.Is(last, fails) != step.told {
-				t.Errorf("after message %d people are told of %v", i, last)
+				t.Errorf("after message %d the status is %v", i, last)
 			}
 		}
 		if len(v.trouble) != 5 || v.dropped[resources.DropExpression] != 6 {
-			t.Errorf("told %q, and dropped %v", v.trouble, v.dropped)
+			t.Errorf("reported %q, and dropped %v", v.trouble, v.dropped)
 		}
 	})
 }
 
 // The status reports a sink that refuses every message, but not one that refuses only some. Both are logged, with a
 // rate limit.
-func TestRefusalsAreTold(t *testing.T) {
+func TestRefusalsAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &gatedStdout{dropped: map[string]int{}}
 		set := NewSet(Options{Publish: func(_ context.Context, all []events.Event) []events.Receipt {
@@ -312,7 +312,7 @@ func TestRefusalsAreTold(t *testing.T) {
 			}
 			synctest.Wait()
 			if errors.Is(v.last.Err, events.ErrInvalid) != step.told || v.refusalLogs != step.complaints {
-				t.Errorf("after message %d people are told of %v, and %d are logged", i, v.last.Err, v.refusalLogs)
+				t.Errorf("after message %d the status is %v, and %d are logged", i, v.last.Err, v.refusalLogs)
 			}
 		}
 		v.buffer.Close(nil)
@@ -320,7 +320,7 @@ func TestRefusalsAreTold(t *testing.T) {
 }
 
 // When a run ends, messages that linger or wait for room are flushed immediately, so the run is complete up to its end.
-func TestWhatWaitsAtTheEndIsDelivered(t *testing.T) {
+func TestQueueIsFlushedAtTheEnd(t *testing.T) {
 	for _, room := range []int{2, 10} {
 		synctest.Test(t, func(t *testing.T) {
 			v := newGatedStdout(t, `{"type": "stdout", "batch": {"linger": "1m"}}`, BufferSpec{MaxMessages: room, MaxBytes: 100, OnFull: FullBlock})
@@ -344,7 +344,7 @@ func TestWhatWaitsAtTheEndIsDelivered(t *testing.T) {
 
 // If the sink does not accept the queue within the flush timeout, the next run's gap starts at the oldest dropped
 // message. A sink whose last attempt failed gets no time to flush.
-func TestWhatIsDroppedAtTheEndIsTold(t *testing.T) {
+func TestUnflushedMessagesAreReportedAsAGap(t *testing.T) {
 	for to, patience := range map[string]time.Duration{
 		`{"type": "stdout"}`: closeFlushTimeout, // the sink blocks
 		`{"type": "event", "topic": "t", "retry": {"initial": "5m", "max": "5m", "jitter": "none"}}`: 0,

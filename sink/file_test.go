@@ -107,12 +107,12 @@ func TestFileKeeps(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat(filepath.Join(dir, "a.note")); err != nil {
-		t.Errorf("somebody else's file: %v", err)
+		t.Errorf("a foreign file: %v", err)
 	}
 }
 
 // A renamed or deleted file is recreated. If a file ends in the middle of a line, writing continues on a new line.
-func TestFileIsTakenAway(t *testing.T) {
+func TestRemovedFileIsRecreated(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "a")
 	if err := os.WriteFile(path, []byte(`{"id":"half`), 0o600); err != nil {
@@ -141,7 +141,7 @@ func TestFileIsTakenAway(t *testing.T) {
 }
 
 // After the directory is renamed or deleted, the sink writes to the directory that now has its name.
-func TestDirectoryIsTakenAway(t *testing.T) {
+func TestReplacedDirectoryIsReopened(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "sink")
 	var s Sink
 	for i, away := range []func() error{

@@ -248,7 +248,7 @@ func TestHTTPGuard(t *testing.T) {
 		cancel()
 	})
 	if err := s.Send(ctx, sampleMessages(1)); err == nil || !resources.IsBlocked(told) || rec.count() != 0 {
-		t.Errorf("error %v, told %v", err, told)
+		t.Errorf("error %v, reported %v", err, told)
 	}
 }
 
@@ -265,7 +265,7 @@ func TestHTTPS(t *testing.T) {
 		cancel()
 	})
 	if err := untrusted.Send(ctx, sampleMessages(1)); err == nil {
-		t.Error("an unknown authority was trusted")
+		t.Error("an unknown CA was trusted")
 	}
 	if err := openHTTP(t, server.URL, `, "tls": {"ca_file": "`+writeCA(t, server)+`"}`, ignore).Send(t.Context(), sampleMessages(1)); err != nil {
 		t.Error(err)
@@ -274,7 +274,7 @@ func TestHTTPS(t *testing.T) {
 
 // Receivers deduplicate by webhook-id. So half of a batch must have a different ID than the whole, and equal message
 // IDs of different resources must differ too. No ID that a server assigns can prevent delivery.
-func TestHTTPRequestsAreToldApart(t *testing.T) {
+func TestHTTPRequestsHaveDistinctIDs(t *testing.T) {
 	rec := receive(t, func(n int, w http.ResponseWriter, _ *http.Request) {
 		if n == 1 {
 			w.WriteHeader(http.StatusBadRequest)

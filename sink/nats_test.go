@@ -95,7 +95,7 @@ func (b *countdownContext) Err() error {
 }
 
 // If trust ends in the middle of a batch, the remaining messages are not published.
-func TestNATSTrustEndsAmidABatch(t *testing.T) {
+func TestNATSTrustEndsDuringABatch(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t)
 	js := srv.JetStream(t)
@@ -384,7 +384,7 @@ func TestJetStream(t *testing.T) {
 
 // While no stream matches the subject or the server is down, the sink reports the error and retries. A message above
 // the server's size limit is abandoned.
-func TestJetStreamIsAway(t *testing.T) {
+func TestJetStreamIsUnavailable(t *testing.T) {
 	srv := natstest.Start(t)
 	js := srv.JetStream(t)
 	var once sync.Once

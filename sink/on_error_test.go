@@ -41,7 +41,7 @@ func TestGivesUp(t *testing.T) {
 
 // A refused batch is delivered in order, except for the offending messages: malformed ones, and oversized ones that
 // made the whole batch too large.
-func TestOnlyWhatIsToBlameIsGivenUp(t *testing.T) {
+func TestOnlyOffendingMessagesAreDropped(t *testing.T) {
 	var taken []string
 	var rec *receiver
 	rec = receive(t, func(n int, w http.ResponseWriter, _ *http.Request) {
@@ -153,7 +153,7 @@ func TestNotOnThisNode(t *testing.T) {
 			cancel()
 		})
 		if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, context.Canceled) || told == nil || !strings.Contains(told.Error(), want) {
-			t.Errorf("%s: %v, told %v", spec, err, told)
+			t.Errorf("%s: %v, reported %v", spec, err, told)
 		}
 		s.Close()
 	}

@@ -87,7 +87,7 @@ func TestRedisHangs(t *testing.T) {
 }
 
 // A sink with a shorter timeout has its own connection, so its timeout does not fail the other sinks.
-func TestRedisImpatienceIsNotShared(t *testing.T) {
+func TestRedisTimeoutIsNotShared(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
 	set := newLocalSet(Options{})
@@ -178,7 +178,7 @@ func openRedis(t *testing.T, set *Set, addr, fields string, trouble func(error))
 
 // Resources pipeline over one connection: all batches arrive before the first reply. Canceling one resource does not
 // affect the others.
-func TestRedisFarAway(t *testing.T) {
+func TestRedisPipelinesBatches(t *testing.T) {
 	const senders = 10
 	server := redistest.Start(t)
 	r := relayTo(t, server.Addr)

@@ -212,7 +212,7 @@ func TestStdoutRecovers(t *testing.T) {
 		t.Errorf("wrote %q", out.String())
 	}
 	if len(told) != 2 || told[0] == nil || told[1] != nil {
-		t.Errorf("told %v, want the trouble and its end", told)
+		t.Errorf("reported %v, want the failure and the recovery", told)
 	}
 }
 
@@ -262,7 +262,7 @@ func TestEndsWhileWaiting(t *testing.T) {
 
 // An interrupted Send reports how many messages are done. Messages refused earlier are counted and included, so they
 // are not resent.
-func TestEndedSendSaysHowFarItCame(t *testing.T) {
+func TestInterruptedSendReportsItsProgress(t *testing.T) {
 	moved := errors.New("moved")
 	ctx, move := context.WithCancelCause(t.Context())
 	rec := receive(t, func(n int, w http.ResponseWriter, _ *http.Request) {

@@ -11,7 +11,7 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-func TestTheHolderDoesWhatIsAsked(t *testing.T) {
+func TestHolderExecutesOperatorRequests(t *testing.T) {
 	t.Parallel()
 	s := open(t, etcdtest.Start(t).Endpoints())
 	c := claim(t, s, "a")
@@ -36,7 +36,7 @@ func TestTheHolderDoesWhatIsAsked(t *testing.T) {
 				// A completed request may still be listed briefly.
 				pending = slices.DeleteFunc(p.Pending(), func(a Ask) bool { return answers[a.Name] })
 			case <-late.Done():
-				t.Fatalf("not told of %s", want)
+				t.Fatalf("not notified of %s", want)
 			}
 		}
 		if len(pending) != 1 || string(pending[0].Value) != want {
@@ -56,7 +56,7 @@ func TestTheHolderDoesWhatIsAsked(t *testing.T) {
 }
 
 // A request that was rewritten is a new request.
-func TestAnAskThatWasWrittenAgainStays(t *testing.T) {
+func TestRewrittenRequestIsKept(t *testing.T) {
 	t.Parallel()
 	s := open(t, etcdtest.Start(t).Endpoints())
 	c := claim(t, s, "a")
@@ -74,7 +74,7 @@ func TestAnAskThatWasWrittenAgainStays(t *testing.T) {
 	}
 }
 
-func TestWhatNobodyDoesIsTakenBack(t *testing.T) {
+func TestUnhandledRequestIsWithdrawn(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	s := open(t, etcd.Endpoints())

@@ -13,7 +13,7 @@ import (
 func target(id string) cluster.Key { return cluster.Key{Kind: "websocket", ID: id} }
 
 // Each edit is atomic with its record and independent of the others. If its resource has changed, neither is written.
-func TestEditsAreMadeWhole(t *testing.T) {
+func TestEditsAreAtomic(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
 	p := runBook(t, s, Options{}).Page(claim(t, s, "a"))
 	path := func(id string) string { return cluster.ResourcePath(target(id)) }

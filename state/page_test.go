@@ -43,7 +43,7 @@ func TestOnlyTheHolderWrites(t *testing.T) {
 		t.Error(err)
 	}
 	if want := []string{"done", "done", "fenced", "done"}; fmt.Sprint(results) != fmt.Sprint(want) {
-		t.Errorf("told %v; want %v", results, want)
+		t.Errorf("reported %v; want %v", results, want)
 	}
 }
 
@@ -176,7 +176,7 @@ func (w retryNotifier) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func TestWritesThatWaitTogetherGoTogether(t *testing.T) {
+func TestWaitingWritesAreBatched(t *testing.T) {
 	t.Parallel()
 	var commits atomic.Int32
 	e := etcdtest.Start(t)

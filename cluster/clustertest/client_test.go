@@ -42,7 +42,7 @@ func TestLateRequestCommitsAfterItsCallerGaveUp(t *testing.T) {
 }
 
 // Confirmed to fail if SentAt is the time of the response, or no response is slow.
-func TestSlowAnswerTellsOfALongPastEffect(t *testing.T) {
+func TestSlowResponseCarriesItsSendTime(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		m.Adjust(func(s *Settings) { s.ExpiryDelay = Span{} })
 		a := m.Client("a")
@@ -104,7 +104,7 @@ func TestSentBeforeTheCutStillCommits(t *testing.T) {
 			t.Errorf("Commit returned %v", err)
 		}
 		if _, ok := m.Get(path(1)); !ok {
-			t.Error("what was under way was lost")
+			t.Error("the in-flight request was lost")
 		}
 	})
 }
@@ -179,7 +179,7 @@ func TestClockDriftsAndJumps(t *testing.T) {
 // The store stays linearizable under any network fault, and every follower catches up once the faults end. Confirmed to
 // fail if events are dropped during a cut, a follower continues after a compaction, a listing is not retried, or late
 // requests are dropped.
-func TestRoughConnections(t *testing.T) {
+func TestLinearizableUnderNetworkFaults(t *testing.T) {
 	for seed := range uint64(10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { rough(t, seed) })
@@ -236,7 +236,7 @@ func rough(t *testing.T, seed uint64) {
 		sum += n
 		for i, mirror := range mirrors {
 			if got := mirror.records[path(k)]; got.Rev != record.Rev {
-				t.Errorf("client %d was told %s at revision %d, it is at %d", i, path(k), got.Rev, record.Rev)
+				t.Errorf("client %d received %s at revision %d, it is at %d", i, path(k), got.Rev, record.Rev)
 			}
 		}
 	}

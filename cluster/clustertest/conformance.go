@@ -315,7 +315,7 @@ func testSilence(t *testing.T, c Cluster) {
 			return
 		}
 		if now.Sub(granted) > timeout {
-			t.Fatalf("after %v it is said to be silent for %v", now.Sub(granted), heard.Leases[0])
+			t.Fatalf("after %v it is reported as silent for %v", now.Sub(granted), heard.Leases[0])
 		}
 	}
 }

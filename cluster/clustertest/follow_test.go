@@ -21,13 +21,13 @@ func TestWatchLags(t *testing.T) {
 			rev, start := m.Put(path(i), ""), m.Now()
 			mirror.waitUntil("the change", func() bool {
 				if mirror.fresh > start && mirror.rev < rev {
-					t.Errorf("Fresh is after the change at %d, which was not told", rev)
+					t.Errorf("Fresh is after the change at %d, which was not delivered", rev)
 				}
 				return mirror.rev >= rev
 			})
 			longest = max(longest, m.Now().Sub(start))
 			if lag := m.Now().Sub(start); lag < 500*time.Millisecond {
-				t.Errorf("told after %v, want at least 500ms", lag)
+				t.Errorf("delivered after %v, want at least 500ms", lag)
 			}
 		}
 		if longest < time.Second || longest > 2*time.Second {
@@ -37,7 +37,7 @@ func TestWatchLags(t *testing.T) {
 }
 
 // Confirmed to fail if StallWatch is ignored.
-func TestStalledWatchWaitsWhileCallsGoOn(t *testing.T) {
+func TestStalledWatchDoesNotBlockCalls(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
 		mirror := startMirror(t, a, a.Clock)
@@ -49,7 +49,7 @@ func TestStalledWatchWaitsWhileCallsGoOn(t *testing.T) {
 		select {
 		case b := <-mirror.batches:
 			if mirror.fold(b); mirror.rev >= rev {
-				t.Errorf("told %+v over a stalled watch", b)
+				t.Errorf("received %+v over a stalled watch", b)
 			}
 		default:
 		}
@@ -57,13 +57,13 @@ func TestStalledWatchWaitsWhileCallsGoOn(t *testing.T) {
 		start := m.Now()
 		mirror.waitForRev(rev)
 		if waited := m.Now().Sub(start); waited != 0 {
-			t.Errorf("told %v after the stall, want at once", waited)
+			t.Errorf("delivered %v after the stall, want immediately", waited)
 		}
 	})
 }
 
 // Confirmed to fail if the follower continues with the remaining history.
-func TestCompactionMakesThoseWhoLagListAgain(t *testing.T) {
+func TestCompactionRelistsLaggingFollowers(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
 		m.Adjust(func(s *Settings) { s.Page = 2 })
@@ -91,7 +91,7 @@ func TestCompactionMakesThoseWhoLagListAgain(t *testing.T) {
 				t.Errorf("compacted %t: received %d changes", compacted, got)
 			}
 			if got := mirror.records[path(1)].Rev; got != rev {
-				t.Errorf("compacted %t: told %s at %d, want %d", compacted, path(1), got, rev)
+				t.Errorf("compacted %t: received %s at %d, want %d", compacted, path(1), got, rev)
 			}
 		}
 	})

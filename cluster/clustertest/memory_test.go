@@ -37,7 +37,7 @@ func TestOperatorReachesTheStoreDirectly(t *testing.T) {
 			t.Errorf("List found %+v", got)
 		}
 		if !m.Delete(path(1)) || m.Delete(path(1)) {
-			t.Error("Delete does not tell whether the key was there")
+			t.Error("Delete does not report whether the key existed")
 		}
 		a.Cut(false)
 		id := grant(t, a, time.Minute)
@@ -46,7 +46,7 @@ func TestOperatorReachesTheStoreDirectly(t *testing.T) {
 			t.Errorf("Leases are %v, want %s", got, id)
 		}
 		if !m.RevokeLease(id) || m.RevokeLease(id) {
-			t.Error("RevokeLease does not tell whether the lease was there")
+			t.Error("RevokeLease does not report whether the lease existed")
 		}
 		if got := m.List("claims/"); len(got) != 0 {
 			t.Errorf("after the lease was revoked its keys are %+v", got)
@@ -110,7 +110,7 @@ func TestRequestsOnSeveralLeasesAreRefused(t *testing.T) {
 }
 
 // Confirmed to fail if leases are not restored, or if Follow or other calls don't return ErrRestored.
-func TestRestoreBringsBackWhatWas(t *testing.T) {
+func TestRestoreRevertsKeysAndLeases(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		a := m.Client("a")
 		id := grant(t, a, 5*time.Second)
@@ -260,7 +260,7 @@ func TestLeaderChangeGivesEveryLeaseAnotherTTL(t *testing.T) {
 }
 
 // Confirmed to fail if Stall has no effect.
-func TestStalledLeaderDoesNothingAndThenAll(t *testing.T) {
+func TestStalledLeaderDefersRequests(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
 		m.Adjust(func(s *Settings) { s.ExpiryDelay = Span{} })
 		a := m.Client("a")
@@ -273,7 +273,7 @@ func TestStalledLeaderDoesNothingAndThenAll(t *testing.T) {
 		mustCommit(t, a, put(path(2), "", 0))
 		mirror.waitForRev(m.Rev())
 		if waited := m.Now().Sub(start); waited != 5*time.Second {
-			t.Errorf("answered and told after %v, want 5s", waited)
+			t.Errorf("answered and delivered after %v, want 5s", waited)
 		}
 		if mirror.has(path(1)) || !mirror.has(path(2)) {
 			t.Errorf("after the stall the range is %v; the lease was to have expired", mirror.records)

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestApplyAsksOnATerminal(t *testing.T) {
+func TestApplyPromptsOnATerminal(t *testing.T) {
 	t.Parallel()
 	check := func(err error) {
 		t.Helper()

@@ -141,7 +141,7 @@ func TestBenchRefuses(t *testing.T) {
 		{"no resources", "--resources 0", exitConfig, "--resources is 0; it must be from 1 to 1000000"},
 		{"fewer than none", "--resources -5", exitConfig, "--resources is -5"},
 		{"too many resources", "--resources 1000001", exitConfig, "--resources is 1000001"},
-		{"nobody to take over", "--nodes 1", exitConfig, "--nodes is 1; it must be from 2 to 100"},
+		{"no node to take over", "--nodes 1", exitConfig, "--nodes is 1; it must be from 2 to 100"},
 		{"no TTL", "--ttl 0s", exitConfig, "--ttl is 0s"},
 		{"nobody there", "--endpoints 127.0.0.1:1", exitUnreachable, "127.0.0.1:1"},
 		{"a prefix without its end", "--scratch /here", exitConfig, "must end in /"},

@@ -125,7 +125,7 @@ func TestKilledDevLeavesNothingBehind(t *testing.T) {
 }
 
 // A worker whose supervisor is killed hands everything off and ends.
-func TestOrphanedWorkerLeaves(t *testing.T) {
+func TestOrphanedWorkerExits(t *testing.T) {
 	t.Parallel()
 	r, banner := startDev(t, "--restart", "0")
 	workers, supervisors := pidsOf(t, banner)

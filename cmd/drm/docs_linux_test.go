@@ -83,7 +83,7 @@ func (f *transcript) check(t *testing.T) {
 			t.Fatal(err)
 		}
 	} else if f.is != f.want {
-		t.Errorf("%s is not what happens; if it should be, run: go test ./cmd/drm -run TestOperations -update\n%s", f.path, f.want)
+		t.Errorf("%s differs from the output; to update it, run: go test ./cmd/drm -run TestOperations -update\n%s", f.path, f.want)
 	}
 }
 

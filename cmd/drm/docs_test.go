@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-var update = flag.Bool("update", false, "write what TestDocs checks")
+var update = flag.Bool("update", false, "update the files that TestDocs checks")
 
 // docs/cli.md lists every command. go test ./cmd/drm -run TestDocs -update regenerates the section between the markers.
 func TestDocs(t *testing.T) {
@@ -30,7 +30,7 @@ func TestDocs(t *testing.T) {
 		return
 	}
 	if string(text) != want {
-		t.Errorf("%s is not what the program does; run: go test ./cmd/drm -run TestDocs -update", path)
+		t.Errorf("%s is out of date; run: go test ./cmd/drm -run TestDocs -update", path)
 	}
 }
 
@@ -69,7 +69,7 @@ var (
 )
 
 // Every link between pages points to an existing file and heading.
-func TestLinksLeadSomewhere(t *testing.T) {
+func TestDocLinksResolve(t *testing.T) {
 	t.Parallel()
 	for _, page := range listPages(t) {
 		for _, link := range pageLink.FindAllStringSubmatch(readProse(t, page), -1) {

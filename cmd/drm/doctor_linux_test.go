@@ -229,7 +229,7 @@ func TestDoctorOfEtcd(t *testing.T) {
 	client, env := etcdtest.Client(t, small.Endpoints()), []string{"ETCDCTL_ENDPOINTS=" + small.Endpoint}
 	_, of = callDoctor(t, env, "--endpoints", small.Endpoint+",http://127.0.0.1:1")
 	if f := of("etcd"); f.State != diagnose.Warning || !strings.Contains(f.Says, "127.0.0.1:1") {
-		t.Errorf("with an endpoint where nobody is: %+v", f)
+		t.Errorf("with an unreachable endpoint: %+v", f)
 	}
 	code, of := callDoctor(t, env, "--endpoints", "127.0.0.1:1")
 	expectFinding(t, of("endpoints"), diagnose.Critical, "127.0.0.1:1")

@@ -10,7 +10,7 @@ import (
 )
 
 // drm get and drm validate report the same error for a spec that nodes cannot place.
-func TestGetSaysWhatValidateSays(t *testing.T) {
+func TestGetAndValidateReportTheSameError(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	client, env := etcdtest.Client(t, etcd.Endpoints()), etcdEnv(etcd.Endpoint)
@@ -56,7 +56,7 @@ func TestGetOfALongKey(t *testing.T) {
 }
 
 // A kind is unknown if no node runs it and no resource has it. A kind that is merely unused is accepted.
-func TestGetOfAKindThatNobodyKnows(t *testing.T) {
+func TestGetOfAnUnknownKind(t *testing.T) {
 	etcd := etcdtest.Start(t)
 	client := etcdtest.Client(t, etcd.Endpoints())
 	put := func(path, value string) {

@@ -104,7 +104,7 @@ func (s *testCluster) awaitHeld(key cluster.Key) {
 			return
 		}
 	}
-	s.t.Fatalf("nobody holds %s", key)
+	s.t.Fatalf("no node holds %s", key)
 }
 
 // shopReceiver is a webhook receiver that accepts only some events until the test fixes it.

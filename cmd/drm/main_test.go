@@ -84,7 +84,7 @@ func TestCommandLine(t *testing.T) {
 		{"no env file", "run --env-file /nowhere", "", exitConfig, "read --env-file: open /nowhere"},
 		{"a prefix without its end", "run --prefix /drm", "", exitConfig, "must end in /"},
 		{"a key without its certificate", "run --key k", "", exitConfig, "needs both"},
-		{"nobody at etcd's address", "run --endpoints 127.0.0.1:1", "", exitUnreachable, "127.0.0.1:1"},
+		{"etcd is unreachable", "run --endpoints 127.0.0.1:1", "", exitUnreachable, "127.0.0.1:1"},
 		{"etcdctl's variable", "run", "ETCDCTL_ENDPOINTS=127.0.0.1:3", exitUnreachable, "127.0.0.1:3"},
 		{"drm's variable before etcdctl's", "run", "ETCDCTL_ENDPOINTS=127.0.0.1:3 DRM_ENDPOINTS=127.0.0.1:5", exitUnreachable, "127.0.0.1:5"},
 		{"a worker by itself", "worker", "", exitUsage, "started by drm run only"},
@@ -92,7 +92,7 @@ func TestCommandLine(t *testing.T) {
 		{"too high a port", "dev --listen 127.0.0.1:65534 --etcd-listen 127.0.0.1:0", "", exitError, "at most 65535"},
 		{"its own second node", "dev --listen 127.0.0.1:64001 --etcd-listen 127.0.0.1:64002", "", exitError, "would be used twice"},
 		{"a feed without a place", "feed --listen 127.0.0.1:99999", "", exitError, "choose another address with --listen"},
-		{"nobody to ask", "healthcheck --listen 127.0.0.1:1", "", exitError, "connection refused"},
+		{"no node to query", "healthcheck --listen 127.0.0.1:1", "", exitError, "connection refused"},
 		{"the codes", "help exit-codes", "", exitOK, "   70  Fenced"},
 		{"the build", "version -o json", "", exitOK, `"go":"go1.`},
 	} {
@@ -160,7 +160,7 @@ func TestArgumentsOfTheWorker(t *testing.T) {
 }
 
 // "drm schema websocket | head" prints no error.
-func TestReaderHasEnough(t *testing.T) {
+func TestClosedPipePrintsNoError(t *testing.T) {
 	reader, writer, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

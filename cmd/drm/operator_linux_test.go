@@ -21,7 +21,7 @@ import (
 )
 
 // When drm drain returns, all connections come from other nodes, and the drained node is still running.
-func TestDrainIsHonest(t *testing.T) {
+func TestDrainReturnsAfterAllResourcesMoved(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	s := newTestCluster(t)
@@ -51,7 +51,7 @@ func TestDrainIsHonest(t *testing.T) {
 		t.Fatalf("code %d: %s%s", code, stdout, stderr)
 	}
 	if r.Open != 60 || len(r.Conns)-before != on {
-		t.Errorf("%d of 60 connections are open, %d were opened anew, want the %d of b", r.Open, len(r.Conns)-before, on)
+		t.Errorf("%d of 60 connections are open, %d were reopened, want the %d of b", r.Open, len(r.Conns)-before, on)
 	}
 	if len(claims) != 60 || slices.ContainsFunc(claimNodes(claims), func(node string) bool { return node == "b" }) {
 		t.Errorf("after the drain the claims are %v", claims)
@@ -65,7 +65,7 @@ func TestDrainIsHonest(t *testing.T) {
 }
 
 // drm get lists trim/topics only on request.
-func TestGetLeavesOutWhatNodesPut(t *testing.T) {
+func TestGetHidesTheTrimResource(t *testing.T) {
 	s := newTestCluster(t)
 	s.start("a")
 	s.put("websocket", "r1", "")
@@ -89,7 +89,7 @@ func TestGetLeavesOutWhatNodesPut(t *testing.T) {
 }
 
 // drm get --watch prints each change once, until it is interrupted.
-func TestGetGoesOn(t *testing.T) {
+func TestGetWatchPrintsChanges(t *testing.T) {
 	s := newTestCluster(t)
 	s.start("a --zone=eu-1")
 	s.put("websocket", "r1", "")

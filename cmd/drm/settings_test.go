@@ -11,7 +11,7 @@ import (
 )
 
 // SIGHUP rereads the etcd settings from the env file, except those set by a flag or variable.
-func TestReloadReadsHowToReachEtcd(t *testing.T) {
+func TestReloadRereadsEtcdSettings(t *testing.T) {
 	file := t.TempDir() + "/env"
 	write := func(lines ...string) {
 		t.Helper()

@@ -137,7 +137,7 @@ func TestBothStoppedPastTheDeadline(t *testing.T) {
 	}
 }
 
-func TestSignalsGoToTheWorker(t *testing.T) {
+func TestSignalsAreForwardedToTheWorker(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	grantTerm(t, etcd)
@@ -155,7 +155,7 @@ func TestSignalsGoToTheWorker(t *testing.T) {
 	}
 }
 
-func TestSecondSignalEndsAStubbornWorker(t *testing.T) {
+func TestSecondSignalKillsAStuckWorker(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	etcd := etcdtest.Start(t)

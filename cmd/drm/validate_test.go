@@ -155,7 +155,7 @@ func TestPasswordInURLIsNotShown(t *testing.T) {
 
 // All errors in a spec are reported together, in text order: first the parse errors and, once those are fixed, the
 // semantic ones. Follow-on errors, such as missing topics or a missing secret, are not reported.
-func TestValidateTellsAll(t *testing.T) {
+func TestValidateReportsAllErrors(t *testing.T) {
 	for _, c := range []struct {
 		kind, spec string
 		says       []string
@@ -209,7 +209,7 @@ func TestValidateTellsAll(t *testing.T) {
 }
 
 // No spec, however malformed or incomplete, makes validation panic.
-func TestChecksBearAnything(t *testing.T) {
+func TestValidationNeverPanics(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	for _, kind := range kinds.Names() {

@@ -43,7 +43,7 @@ func TestPortIsGuarded(t *testing.T) {
 	log := s.Nodes()[0].Log()
 	at := regexp.MustCompile(`without authentication" node=a at=(\S+)`).FindStringSubmatch(log)
 	if at == nil {
-		t.Fatalf("where metrics are is not told:\n%s", log)
+		t.Fatalf("the metrics address is not logged:\n%s", log)
 	}
 	answer, err := http.Get("http://" + at[1] + "/metrics") //nolint:noctx // on this machine
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 )
 
 // A concurrent change between the plan and the write is kept, and stops the prune.
-func TestApplyLosesNobodysChange(t *testing.T) {
+func TestApplyKeepsConcurrentChanges(t *testing.T) {
 	for _, before := range []string{"", `{"n":0}`} {
 		store := newMemoryStore()
 		c := New(Config{Store: store, Kind: func(string) Kind { return Kind{Check: func(json.RawMessage) error { return nil }} }})

@@ -10,7 +10,7 @@ import (
 
 // A resource that was healthy before the drain must be healthy on its new node. The drain doesn't wait for one that was
 // already in trouble.
-func TestDrainWaitsForWhatWasWell(t *testing.T) {
+func TestDrainWaitsForHealthyResources(t *testing.T) {
 	was, now := cluster.Key{Kind: "websocket", ID: "was"}, cluster.Key{Kind: "websocket", ID: "now"}
 	p := DrainProgress{
 		node: "a", held: map[cluster.Key]bool{was: true, now: true}, before: map[cluster.Key]*Status{was: {}},

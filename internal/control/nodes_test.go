@@ -60,7 +60,7 @@ func (s testEtcd) findDeparted() []departedNode {
 }
 
 // A departed node is found, with its resources and the time of their failover, until etcd's history is compacted.
-func TestWhoWasThere(t *testing.T) {
+func TestFindDepartedNode(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	store, err := lease.Open(lease.Config{Endpoints: etcd.Endpoints()})

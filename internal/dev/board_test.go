@@ -13,7 +13,7 @@ import (
 )
 
 // Two kinds may have a resource of the same id.
-func TestBoardTellsKindsApart(t *testing.T) {
+func TestBoardDistinguishesKinds(t *testing.T) {
 	var said bytes.Buffer
 	b := newBoard(term.NewScreen(&said), nil, []string{"node-1", "node-2"}, nil)
 	for i, kind := range []string{"webhook", "websocket", "websocket"} {
@@ -29,7 +29,7 @@ func TestBoardTellsKindsApart(t *testing.T) {
 
 // The footer keeps showing the pids, which users need for kill after the banner has scrolled away. It hides
 // trim/topics.
-func TestBoardKeepsPidsInSight(t *testing.T) {
+func TestBoardFooterShowsPids(t *testing.T) {
 	var said bytes.Buffer
 	b := newBoard(term.NewScreen(&said), nil, []string{"node-1", "node-2"}, func(node string) (worker, supervisor int) {
 		return map[string]int{"node-1": 4711, "node-2": 4713}[node], map[string]int{"node-1": 4710, "node-2": 4712}[node]
@@ -50,7 +50,7 @@ func TestBoardKeepsPidsInSight(t *testing.T) {
 }
 
 // The board shows a node that drm dev did not start, and its resources.
-func TestBoardKnowsNodesBeside(t *testing.T) {
+func TestBoardShowsExternalNodes(t *testing.T) {
 	var said bytes.Buffer
 	b := newBoard(term.NewScreen(&said), nil, []string{"node-1"}, func(string) (worker, supervisor int) { return 2, 1 })
 	key := cluster.Key{Kind: "websocket", ID: "till"}
@@ -72,7 +72,7 @@ func TestBoardKnowsNodesBeside(t *testing.T) {
 	b.updateExternal(nil, nil)
 	expect("  node-1    2       1           1  websocket/till")
 	if told := said.String(); !strings.Contains(told, "node-1 → extra  handoff  (epoch 2)") || !strings.Contains(told, "extra → node-1  handoff  (epoch 4)") {
-		t.Errorf("it told %s", told)
+		t.Errorf("reported %s", told)
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 
 // On a loaded machine the next holder may connect before the old socket's reader has seen the close. That does not
 // count as "connected twice", but two open sockets do.
-func TestFeedTellsOfAnEndThatIsNotReadYet(t *testing.T) {
+func TestFeedDetectsAnUnreadClose(t *testing.T) {
 	t.Parallel()
 	f, err := startFeed("127.0.0.1:0")
 	if err != nil {
@@ -56,6 +56,6 @@ func TestFeedTellsOfAnEndThatIsNotReadYet(t *testing.T) {
 		told = append(told, fmt.Sprint(e.epoch, e.open))
 	}
 	if want := []string{"0 true", "0 false", "1 true", "2 true", "1 false", "2 false"}; !slices.Equal(told, want) {
-		t.Errorf("it told of epochs, and whether they are open: %q; want %q", told, want)
+		t.Errorf("reported epochs, and whether they are open: %q; want %q", told, want)
 	}
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // The verdict on a TTL depends on the slowest renewal and on etcd's election timeout.
-func TestJudgeTTL(t *testing.T) {
+func TestTTLVerdict(t *testing.T) {
 	const s, ms = time.Second, time.Millisecond
 	for _, test := range []struct {
 		granted, margin, slowest, least time.Duration

@@ -18,7 +18,7 @@ func TestRead(t *testing.T) {
 		{"broken JSON is returned", "{\"a\":1}\n{\"b\":,}", false, "{\"a\":1}|\n{\"b\":,}", ""},
 		{"nothing", " \n", false, "", ""},
 		{"every digit", "id: 123456789012345678901234567890\nprice: 0.10000000000000000000001\nrate: 1.50", false, `{"id":123456789012345678901234567890,"price":0.10000000000000000000001,"rate":1.50}`, ""},
-		{"what JSON has", "b: true\na: [~, 'x', \"5\", 2026-12-31, <b>, yes]", false, `{"b":true,"a":[null,"x","5","2026-12-31","<b>","yes"]}`, ""},
+		{"JSON types", "b: true\na: [~, 'x', \"5\", 2026-12-31, <b>, yes]", false, `{"b":true,"a":[null,"x","5","2026-12-31","<b>","yes"]}`, ""},
 		{"several of YAML", "---\na: 1\n---\n# nothing\n---\nb: 2\n", false, `{"a":1}|{"b":2}`, ""},
 		{"aliases", "a: &x {b: 1}\nc: *x", false, `{"a":{"b":1},"c":{"b":1}}`, ""},
 		{"YAML that begins as JSON does", "{a: 1}", true, `{"a":1}`, ""},

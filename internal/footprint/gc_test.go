@@ -9,7 +9,7 @@ import (
 )
 
 // The GC percentage rises with the allocation rate, but allows only a bounded amount of garbage.
-func TestGarbageGathersWhileMuchIsMade(t *testing.T) {
+func TestGCPercentFollowsTheAllocationRate(t *testing.T) {
 	for _, test := range []struct {
 		allocated, live uint64
 		want            int
@@ -26,7 +26,7 @@ func TestGarbageGathersWhileMuchIsMade(t *testing.T) {
 }
 
 // Many new websockets lower the GC percentage for a while, except during a failover.
-func TestGarbageGivesWayToATakeover(t *testing.T) {
+func TestGCIsRelaxedDuringATakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := NewGCTuner()
 		look := func(started string, failingOver bool, want int) {

@@ -2,7 +2,7 @@ package footprint
 
 import "testing"
 
-func TestACallAsideTakesNoMemory(t *testing.T) {
+func TestAsideCallDoesNotAllocate(t *testing.T) {
 	var aside Aside
 	calls := 0
 	aside.Set(func() { calls++ })

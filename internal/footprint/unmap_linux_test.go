@@ -13,7 +13,7 @@ import (
 )
 
 // Unmapped pages of the executable leave the resident set, and are faulted in again when needed.
-func TestAProgramGivesPagesBack(t *testing.T) {
+func TestProgramReleasesPages(t *testing.T) {
 	before := mappedFileKiB(t)
 	Shrink()
 	if after := mappedFileKiB(t); after >= before {
@@ -22,7 +22,7 @@ func TestAProgramGivesPagesBack(t *testing.T) {
 }
 
 // Distributions build position-independent executables, whose read-only data is relocated at load time.
-func TestAPositionIndependentProgramGoesOn(t *testing.T) {
+func TestPositionIndependentProgramKeepsRunning(t *testing.T) {
 	long.SkipUnlessLong(t) // the standard library is compiled once more for it
 	program := filepath.Join(t.TempDir(), "test")
 	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-buildmode=pie", "-o", program, ".")
@@ -30,7 +30,7 @@ func TestAPositionIndependentProgramGoesOn(t *testing.T) {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	if out, err := exec.CommandContext(t.Context(), program, "-test.run", "^TestAProgramGivesPagesBack$").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), program, "-test.run", "^TestProgramReleasesPages$").CombinedOutput(); err != nil {
 		t.Errorf("%v\n%.500s", err, out)
 	}
 }

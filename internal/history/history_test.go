@@ -219,7 +219,7 @@ func lines(told *history.Result) (all []string) {
 func (r *rig) expect(of *node, since time.Time, want ...string) {
 	r.t.Helper()
 	if got := lines(of.Query(history.Query{Since: since, Moves: 1000})); !slices.Equal(got, want) {
-		r.t.Errorf("it tells\n  %s\nwant\n  %s", strings.Join(got, "\n  "), strings.Join(want, "\n  "))
+		r.t.Errorf("got\n  %s\nwant\n  %s", strings.Join(got, "\n  "), strings.Join(want, "\n  "))
 	}
 }
 
@@ -240,10 +240,10 @@ func TestCauses(t *testing.T) {
 			"drained b new kernel: r1 b>a, r2 b>a", "uncordoned b", "balanced back to their previous nodes: r1 a>b, r2 a>b",
 		}},
 		"a cordon": {func(r *rig) { r.writeKey("cordons/b", "noisy disk", "") }, []string{"cordoned b noisy disk", "uncordoned b"}},
-		"nobody is left to take over": {func(r *rig) { r.writeKey("cordons/a", "x"); r.kill("b", fromItsSupervisor) }, []string{
+		"no node is left to take over": {func(r *rig) { r.writeKey("cordons/a", "x"); r.kill("b", fromItsSupervisor) }, []string{
 			"cordoned a x", "died b it was killed: r1 b>, r2 b>",
 		}},
-		"and then somebody is": {func(r *rig) {
+		"a node joins later": {func(r *rig) {
 			r.writeKey("cordons/a", "x")
 			r.kill("b", fromItsSupervisor)
 			r.writeKey("cordons/a", "")
@@ -290,7 +290,7 @@ func TestGapEndsWhenOpen(t *testing.T) {
 		r.start("c")
 		told := a.Query(history.Query{Since: began, Moves: 10}).Entries[0]
 		if told.What != history.Died || len(told.Moves) != 2 {
-			t.Fatalf("it tells %+v", told)
+			t.Fatalf("got %+v", told)
 		}
 		for _, m := range told.Moves {
 			kind, id, _ := strings.Cut(m.Resource, "/")
@@ -301,14 +301,14 @@ func TestGapEndsWhenOpen(t *testing.T) {
 			}
 			gap := time.Duration(*m.Gap) * time.Millisecond
 			if late := gap - time.Duration(value.Gap); late < connects || late > connects+50*time.Millisecond || m.At.Sub(value.Since) != late {
-				t.Errorf("nobody ran %s for %v until %v; the claim says %v and %v, and it took %v to connect", m.Resource, gap, m.At, value.Gap, value.Since, connects)
+				t.Errorf("%s was down for %v until %v; the claim records %v and %v, and connecting took %v", m.Resource, gap, m.At, value.Gap, value.Since, connects)
 			}
 			if at, said := a.Gap(cluster.Key{Kind: kind, ID: id}); !said || at != gap {
-				t.Errorf("of the present it tells %v, %v", at, said)
+				t.Errorf("for the present: got %v, %v", at, said)
 			}
 		}
 		if other := r.nodes["c"].Query(history.Query{Since: began, Moves: 10}).Entries[0]; !reflect.DeepEqual(overHTTP(t, a.Query(history.Query{Since: began, Moves: 10})).Entries[0], other) {
-			t.Errorf("c tells %+v", other)
+			t.Errorf("c reports %+v", other)
 		}
 		changes, _, _ := a.Changes(now.Next)
 		at := slices.IndexFunc(changes.Entries, func(e history.Entry) bool { return e.ID == told.ID })
@@ -319,7 +319,7 @@ func TestGapEndsWhenOpen(t *testing.T) {
 }
 
 // All nodes report the same history, including one that joined later or missed a part, and a restart loses nothing.
-func TestAllTellTheSame(t *testing.T) {
+func TestAllNodesReportTheSameHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, "r1", "r2", "r3", "r4", "r5", "r6")
 		first := r.start("a")
@@ -341,11 +341,11 @@ func TestAllTellTheSame(t *testing.T) {
 			told := r.nodes[id].Query(history.Query{Moves: 1000})
 			all = append(all, lines(told))
 			if n := len(want.Entries); len(told.Entries) < n+4 || !reflect.DeepEqual(overHTTP(t, told).Entries[:n], want.Entries) {
-				t.Errorf("%s tells\n%q\nof which the first had told\n%q", id, lines(told), lines(want))
+				t.Errorf("%s reports\n%q\nbut the first node reported\n%q", id, lines(told), lines(want))
 			}
 		}
 		if !slices.Equal(all[0], all[1]) || !slices.Equal(all[0], all[2]) {
-			t.Errorf("a tells %q\nb %q\nc %q", all[0], all[1], all[2])
+			t.Errorf("a reports %q\nb %q\nc %q", all[0], all[1], all[2])
 		}
 		r.expect(r.nodes["c"], began, all[0][3:]...)
 	})
@@ -370,7 +370,7 @@ func TestAfterCompaction(t *testing.T) {
 		told := lines(a.Query(history.Query{Since: began, Moves: 100}))
 		for _, want := range []string{"cordoned c x", "removed: r1", "put new: r5"} {
 			if !slices.ContainsFunc(told, func(line string) bool { return strings.HasPrefix(line, want) }) {
-				t.Errorf("it tells %q, and nothing of %q", told, want)
+				t.Errorf("got %q, which lacks %q", told, want)
 			}
 		}
 		for id, n := range r.nodes {
@@ -399,14 +399,14 @@ func holders(n *node) map[string]string {
 }
 
 // During a takeover of hundreds of resources, the history lags by a second, unless a reader waits for it.
-func TestARushGoesFirst(t *testing.T) {
+func TestHistoryYieldsToALargeTakeover(t *testing.T) {
 	for name, test := range map[string]struct {
 		then   func(n *node, rev int64)
 		within time.Duration
 	}{
-		"nobody asks":         {func(*node, int64) {}, time.Second},
-		"a revision is due":   {func(n *node, rev int64) { n.WaitForRevision(context.Background(), rev) }, 0},
-		"somebody follows it": {func(n *node, _ int64) { n.Changes(0) }, 0},
+		"nobody asks":       {func(*node, int64) {}, time.Second},
+		"a revision is due": {func(n *node, rev int64) { n.WaitForRevision(context.Background(), rev) }, 0},
+		"with a follower":   {func(n *node, _ int64) { n.Changes(0) }, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t)

@@ -44,7 +44,7 @@ func TestAnOutageIsOneEntry(t *testing.T) {
 				r.settle()
 				for id, n := range r.nodes {
 					if got := causes(n, began); !slices.Equal(got, []string{history.Outage}) {
-						t.Fatalf("%s tells %q", id, lines(n.Query(history.Query{Since: began, Moves: 100})))
+						t.Fatalf("%s reports %q", id, lines(n.Query(history.Query{Since: began, Moves: 100})))
 					}
 					e := n.Query(history.Query{Since: began}).Entries[0]
 					if took := e.Until.Sub(e.At); took < length || took > length+10*time.Second || e.Count != 6 {
@@ -59,7 +59,7 @@ func TestAnOutageIsOneEntry(t *testing.T) {
 	}
 }
 
-func TestAnOutageIsToldWhileItLasts(t *testing.T) {
+func TestOngoingOutageIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, "r1")
 		a := r.start("a")
@@ -81,7 +81,7 @@ func TestANodeThatDoesNotComeBackIsLost(t *testing.T) {
 		a.client.Cut(false)
 		r.settle()
 		if got := causes(a, began); !slices.Equal(got, []string{history.Outage, "lost b"}) {
-			t.Errorf("it tells %q", got)
+			t.Errorf("got %q", got)
 		}
 	})
 }
@@ -98,16 +98,16 @@ func TestOneNodeIsCutOff(t *testing.T) {
 			a.client.Cut(false)
 			r.settle()
 			if got := causes(a, began); !slices.Equal(got, []string{"etcd_outage a"}) {
-				t.Errorf("after %v, a tells %q", length, got)
+				t.Errorf("after %v, a reports %q", length, got)
 			}
 			if got := causes(b, began); !slices.Equal(got, []string{"lost a", "joined a"}) {
-				t.Errorf("after %v, b tells %q", length, got)
+				t.Errorf("after %v, b reports %q", length, got)
 			}
 		})
 	}
 }
 
-func TestAnUnknownGapIsNoShortOne(t *testing.T) {
+func TestUnknownGapIsNotReportedAsShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, "r1")
 		r.start("a")
@@ -127,7 +127,7 @@ func TestAPausedNodeHasSeenNoOutage(t *testing.T) {
 		a.client.Jump(4100 * time.Millisecond)
 		r.settle()
 		if got := causes(a, began); !slices.Equal(got, []string{"lost a", "joined a"}) {
-			t.Errorf("it tells %q", got)
+			t.Errorf("got %q", got)
 		}
 	})
 }

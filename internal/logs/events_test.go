@@ -53,7 +53,7 @@ func TestErrIsAStringInJSON(t *testing.T) {
 	}
 }
 
-func TestEventLogSaysManyInOneLine(t *testing.T) {
+func TestEventLogSummarizesBursts(t *testing.T) {
 	var out bytes.Buffer
 	events := NewEvents(slog.New(New(&out, "text", slog.LevelInfo)))
 	const all = 3 * linesPerSecond

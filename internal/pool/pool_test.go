@@ -17,7 +17,7 @@ func TestAValueLastsAsLongAsItsUsers(t *testing.T) {
 		t.Errorf("two of one key have %d and %d, and %d were made", a.Value, b.Value, made)
 	}
 	if p.Close(a, destroy) || len(ended) > 0 {
-		t.Error("it ended while somebody used it")
+		t.Error("the value was closed while in use")
 	}
 	p.Retire("k", b.Value)
 	c := p.Open("k", create)

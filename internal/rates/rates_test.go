@@ -49,7 +49,7 @@ func TestRates(t *testing.T) {
 			backlog[fmt.Sprint("webhook/", i)] = 8
 		}
 		if of := r.Of(cluster.Key{Kind: "webhook", ID: "shop"}); of.Total.Backlog != 7 {
-			t.Errorf("of one when more have a larger backlog than are told of: %+v", of)
+			t.Errorf("for a resource outside the largest backlogs: %+v", of)
 		}
 	})
 	(*Rates)(nil).Count(cluster.Key{}, Errors, 1) // a nil Rates must not panic

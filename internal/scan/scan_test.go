@@ -45,7 +45,7 @@ func FuzzValid(f *testing.F) {
 }
 
 // Ordinary input takes the fast path, without a fallback to encoding/json.
-func TestUsual(t *testing.T) {
+func TestOrdinaryInputTakesTheFastPath(t *testing.T) {
 	event := []byte(`{"specversion":"1.0", "data":{"a":[1,"\u00fc\"}"]},"n":1.5e3,"time" : "2026-11-24T08:30:00Z" }`)
 	members, ok := Members(event)
 	if !ok || len(members) != 4 || string(members["data"]) != `{"a":[1,"\u00fc\"}"]}` {

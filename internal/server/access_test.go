@@ -154,7 +154,7 @@ func replaceFile(t *testing.T, path, text string) string {
 }
 
 // Each client has exactly the permissions of its line. The health routes are public.
-func TestWhoMayDoWhat(t *testing.T) {
+func TestPermissionsPerClient(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
 	for _, name := range []string{"node", "billing", "stranger"} {
@@ -221,7 +221,7 @@ func TestWhoMayDoWhat(t *testing.T) {
 		}
 	}
 	if strings.Contains(log, "-token-of-") || strings.Contains(log, "path=/v1/cluster") {
-		t.Errorf("the log tells too much:\n%s", log)
+		t.Errorf("the log reveals too much:\n%s", log)
 	}
 }
 
@@ -243,7 +243,7 @@ func TestCertificatesAloneAndAnonymous(t *testing.T) {
 	alien := clientTLSConfig(t, other, "mallory")
 	alien.RootCAs = clientTLSConfig(t, ca, "").RootCAs
 	if status, body := g.request(t, alien, "GET", "/v1/cluster"); status == 200 {
-		t.Errorf("with one of another authority: %d %s", status, body)
+		t.Errorf("with a certificate of another CA: %d %s", status, body)
 	}
 	g = startSecuredNode(t, "a", AccessOptions{RightsFile: replaceFile(t, filepath.Join(dir, "access"), "anonymous read\nshop publish "+publishToken)})
 	if status, body := g.request(t, nil, "GET", "/v1/cluster"); status != 200 {
@@ -275,7 +275,7 @@ func TestReadOnly(t *testing.T) {
 }
 
 // Changed files take effect immediately. An unusable file leaves the previous content in use.
-func TestFilesOfThePortAreReadAnew(t *testing.T) {
+func TestAccessFilesAreReloaded(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
 	ca.Leaf("node")
@@ -314,7 +314,7 @@ func TestFilesOfThePortAreReadAnew(t *testing.T) {
 }
 
 // Configuration errors are reported at startup, and never contain a token.
-func TestMistakesInAccess(t *testing.T) {
+func TestAccessConfigErrors(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
 	ca.Leaf("node")

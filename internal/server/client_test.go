@@ -32,7 +32,7 @@ func (g *securedNode) nodeRecord() cluster.Node {
 }
 
 // Nodes forward messages with their shared token or their certificates, regardless of the client's credentials.
-func TestNodesKnowEachOther(t *testing.T) {
+func TestNodesAuthenticateEachOther(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
 	ca.Leaf("drm.svc") // a name that all nodes share, and that is no node's address
@@ -59,7 +59,7 @@ func TestNodesKnowEachOther(t *testing.T) {
 			}
 			// A client gains nothing by merely naming a node as the forwarder.
 			if status, _ := b.request(t, clientTLSConfig(t, ca, ""), "POST", "/v1/resources/websocket/feed/send", forwardedByHeader, "node-a"); status != 401 {
-				t.Errorf("somebody who says that he is node-a: %d", status)
+				t.Errorf("a client that claims to be node-a: %d", status)
 			}
 		})
 	}
@@ -117,7 +117,7 @@ func TestNodesOfAnOldVersion(t *testing.T) {
 
 // In Kubernetes no certificate names a node's address. A caller that has the nodes' shared certificate verifies them by
 // its names.
-func TestNodesAreKnownByTheCertificateTheyShare(t *testing.T) {
+func TestNodesAreVerifiedByASharedCertificate(t *testing.T) {
 	ca := certtest.New(t, t.TempDir())
 	ca.Leaf("drm.svc")
 	shared, err := tls.LoadX509KeyPair(ca.Cert("drm.svc"), ca.Key("drm.svc"))

@@ -86,7 +86,7 @@ const (
 	asBatch = "Content-Type: application/cloudevents-batch+json"
 )
 
-func TestAnEventIsPublishedInEveryForm(t *testing.T) {
+func TestEventIsPublishedInEveryFormat(t *testing.T) {
 	d, _ := newPublishNode(t)
 	for id, c := range map[string]struct {
 		body    string
@@ -121,7 +121,7 @@ func TestAnEventIsPublishedInEveryForm(t *testing.T) {
 	}
 }
 
-func TestABatchTellsOfEach(t *testing.T) {
+func TestBatchReportsEachResult(t *testing.T) {
 	d, _ := newPublishNode(t)
 	status, answer := d.post("orders", `[{"specversion":"1.0","id":"a"},{"specversion":"1.0","id":"b","data":1}]`, asBatch)
 	if told, _ := answer["events"].([]any); status != http.StatusOK || len(told) != 2 || d.readStored("orders/b") == "" {
@@ -133,11 +133,11 @@ func TestABatchTellsOfEach(t *testing.T) {
 	}
 	status, answer = d.post("orders", `[1,{"specversion":"1.0","id":"d","time":"today"},{"specversion":"1.0","id":"e"}]`, asBatch)
 	if told := fmt.Sprint(answer["events"]); status != http.StatusBadRequest || !strings.Contains(told, "not a JSON object") || !strings.Contains(told, `time is "today"`) || d.readStored("orders/e") == "" {
-		t.Errorf("a batch with what is no event: %d %v", status, answer)
+		t.Errorf("a batch with an invalid event: %d %v", status, answer)
 	}
 }
 
-func TestWhatIsNoEventIsRefused(t *testing.T) {
+func TestInvalidEventIsRefused(t *testing.T) {
 	d, _ := newPublishNode(t)
 	for _, c := range []struct {
 		want               int
@@ -174,7 +174,7 @@ func TestWhatIsNoEventIsRefused(t *testing.T) {
 	}
 }
 
-func TestAFullOrAbsentStoreIsNoFaultOfThePublisher(t *testing.T) {
+func TestFullOrUnreachableStoreIsAServerError(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	// etcd updates its size only after each batch, and a fast machine makes all these requests within one.
@@ -197,7 +197,7 @@ func TestAFullOrAbsentStoreIsNoFaultOfThePublisher(t *testing.T) {
 	}
 }
 
-func TestWhoPublishesTooMuchIsToldToWait(t *testing.T) {
+func TestPublishAppliesBackpressure(t *testing.T) {
 	begun, end := make(chan struct{}), make(chan struct{})
 	server := httptest.NewServer(New(Options{
 		Cluster: newNode().cluster(), Node: "a", Metrics: http.NotFoundHandler(),
@@ -298,7 +298,7 @@ func TestATopicIsShown(t *testing.T) {
 	}
 }
 
-func TestLooksAreBounded(t *testing.T) {
+func TestTopicQueriesAreBounded(t *testing.T) {
 	began, end := make(chan struct{}), make(chan struct{})
 	h := New(Options{
 		Cluster: newNode().cluster(), Control: newNode().control(control.Config{}), Node: "a", Metrics: http.NotFoundHandler(),
@@ -331,7 +331,7 @@ func TestLooksAreBounded(t *testing.T) {
 	looking.Wait()
 }
 
-func TestAFullTopicIsTold(t *testing.T) {
+func TestFullTopicIsReported(t *testing.T) {
 	h := New(Options{
 		Cluster: newNode().cluster(), Node: "a", Metrics: http.NotFoundHandler(),
 		Control: newNode().control(control.Config{

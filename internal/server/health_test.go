@@ -45,7 +45,7 @@ func TestNotReadyButAlive(t *testing.T) {
 			t.Errorf("%s: ready %d %q", name, status, body)
 		}
 		if _, body := n.probe("/readyz?verbose"); !strings.Contains(body, "[+] loop\n") {
-			t.Errorf("%s: verbose leaves out what holds: %q", name, body)
+			t.Errorf("%s: verbose omits the passing checks: %q", name, body)
 		}
 		if status, body := n.probe("/livez"); status != 200 {
 			t.Errorf("%s: alive %d %q", name, status, body)

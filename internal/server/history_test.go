@@ -153,7 +153,7 @@ func (r *changeReader) expect(events ...string) {
 	r.t.Helper()
 	for _, want := range events {
 		if got := r.next(); !strings.HasPrefix(got, want) {
-			r.t.Errorf("it tells %s\nwant %s…", got, want)
+			r.t.Errorf("got %s\nwant %s…", got, want)
 		}
 	}
 }

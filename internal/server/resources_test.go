@@ -251,7 +251,7 @@ func TestRedact(t *testing.T) {
 }
 
 // A list includes errors from any holder, for more resources than fit into one request to the store.
-func TestPagesTellOfTrouble(t *testing.T) {
+func TestPagesIncludeErrors(t *testing.T) {
 	n := newNode()
 	troubled := []int{0, 7, 8, 500, 959, 960, 1199}
 	const history, here, pending = 3, 4, 5
@@ -262,7 +262,7 @@ func TestPagesTellOfTrouble(t *testing.T) {
 		case i == history:
 			status.Node = "c"
 		case i == here:
-			info.Holder, info.State, info.Error = "a", "backing_off", "newer than what is written"
+			info.Holder, info.State, info.Error = "a", "backing_off", "newer than the stored status"
 		case i == pending:
 			info.Holder, info.State, info.Epoch = "", "pending", 0
 		case !slices.Contains(troubled, i):
@@ -296,7 +296,7 @@ func TestPagesTellOfTrouble(t *testing.T) {
 		case i == history:
 			want = "held"
 		case i == here:
-			want, wrong = "backing_off", "newer than what is written"
+			want, wrong = "backing_off", "newer than the stored status"
 		case i == pending:
 			want = "pending"
 		}
@@ -492,9 +492,9 @@ func TestRetry(t *testing.T) {
 	n.memory.Delete(cluster.StatusPath(key))
 	before = spec()
 	if got := ask("POST", "/v1/resources/websocket/a/retry"); got != http.StatusOK || spec().Rev != before.Rev {
-		t.Errorf("what is well is answered with %d, and its spec has revision %d after %d", got, spec().Rev, before.Rev)
+		t.Errorf("a healthy resource returned %d, and its spec has revision %d after %d", got, spec().Rev, before.Rev)
 	}
 	if got := ask("POST", "/v1/resources/websocket/b/retry"); got != http.StatusNotFound {
-		t.Errorf("what isn't there is answered with %d", got)
+		t.Errorf("a missing resource returned %d", got)
 	}
 }

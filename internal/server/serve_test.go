@@ -100,7 +100,7 @@ func TestServeCutsRequests(t *testing.T) {
 	<-answered
 }
 
-func TestServeTellsOfBrokenListener(t *testing.T) {
+func TestServeReportsABrokenListener(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -215,7 +215,7 @@ func TestLoopDoesNotAnswer(t *testing.T) {
 }
 
 // At most two requests query the loop concurrently. A request that times out waiting gets an error.
-func TestFewAskAtOnce(t *testing.T) {
+func TestConcurrentLoopQueriesAreLimited(t *testing.T) {
 	inside, leave := make(chan struct{}, maxLoopQueries+1), make(chan struct{})
 	n := newNode()
 	c := n.cluster()
@@ -269,7 +269,7 @@ func (n *node) setStale(stale *cluster.Stale) {
 var staleSinceNoon = &cluster.Stale{Node: "a", Since: time.Date(2026, 11, 24, 12, 0, 0, 0, time.UTC), Stopped: true}
 
 // The store never responds here, so each response also shows that the server didn't wait for it.
-func TestEveryAnswerSaysThatTheViewIsStale(t *testing.T) {
+func TestEveryResponseReportsAStaleView(t *testing.T) {
 	n := newNode()
 	n.startHistory(t)
 	n.add(cluster.ResourceInfo{Key: ws("a"), SpecRev: 1, Holder: "b", State: "unknown", Weight: 1})
@@ -290,7 +290,7 @@ func TestEveryAnswerSaysThatTheViewIsStale(t *testing.T) {
 	}
 }
 
-func TestTheStreamSaysThatTheViewIsStale(t *testing.T) {
+func TestStreamReportsAStaleView(t *testing.T) {
 	n := newNode()
 	n.startHistory(t)
 	server := httptest.NewServer(n.handler())

@@ -174,7 +174,7 @@ func TestReconnectFollowsRetry(t *testing.T) {
 }
 
 // Each digit of a response is a line, and takes a second.
-func TestProbeTellsStreamsFromDownloads(t *testing.T) {
+func TestProbeDistinguishesStreamsFromDownloads(t *testing.T) {
 	for responses, want := range map[string]string{
 		"12 12345":          "body:12 body:12345",
 		"12345 12345 12345": "lines:12345 body:12345 body:12345",

@@ -56,7 +56,7 @@ func TestGuardPipe(t *testing.T) {
 }
 
 // An etcd configuration may exceed PIPE_BUF, and lease reports may be interleaved with its chunks.
-func TestReachGoesByThePipe(t *testing.T) {
+func TestEtcdConfigIsSentOverThePipe(t *testing.T) {
 	reader, writer := guardPipe(t)
 	want := EtcdConfig{Endpoints: []string{"https://etcd:2379"}, Password: "secret", Roots: bytes.Repeat([]byte("root"), 5000)}
 	writer.Report(cluster.Guarded{Term: 7, Named: 1, Deadline: 1})
@@ -80,13 +80,13 @@ func TestReachGoesByThePipe(t *testing.T) {
 
 // A suspended supervisor reads nothing. Its worker must not block, and its reports must be readable again once the pipe
 // has room.
-func TestGuardPipeThatNobodyReads(t *testing.T) {
+func TestUnreadGuardPipeDoesNotBlock(t *testing.T) {
 	reader, writer := guardPipe(t)
 	for n := range 10_000 { // five times the pipe's capacity
 		writer.Report(cluster.Guarded{Term: 7, Named: n, Deadline: 1})
 	}
 	if got := lastGuarded(reader); got.Term != 7 || got.Named < 500 {
-		t.Errorf("of what fitted into the pipe, the supervisor understood %+v", got)
+		t.Errorf("from the reports that fitted into the pipe, the supervisor read %+v", got)
 	}
 	writer.Report(cluster.Guarded{Term: 7, Named: 10_000, Deadline: 2})
 	if got := lastGuarded(reader); got.Named != 10_000 || got.Deadline != 2 {

@@ -37,7 +37,7 @@ func TestTablesFit(t *testing.T) {
 }
 
 // Tables share their header rows, so formatting must not modify its input.
-func TestTablesLeaveTheirRowsAlone(t *testing.T) {
+func TestTablesDoNotModifyTheirRows(t *testing.T) {
 	row := []string{"", "two\nlines"}
 	before := slices.Clone(row)
 	if laid := string(new(Grid).Format([][]string{row}, 0)); laid != "-  two lines\n" || !slices.Equal(row, before) {

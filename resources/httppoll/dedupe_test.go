@@ -114,7 +114,7 @@ func apply(t *testing.T, stored map[string][]byte, changes []state.Change) {
 
 // A poll succeeds however small dedupe.max is and however many items are listed, and afterwards the store holds only
 // about dedupe.max items.
-func TestMoreThanAreRemembered(t *testing.T) {
+func TestMoreItemsThanTheDedupeWindow(t *testing.T) {
 	rig := newRig(t)
 	var list strings.Builder
 	for i := range 60_000 {

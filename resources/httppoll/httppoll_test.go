@@ -21,7 +21,7 @@ import (
 
 // State passes to the next holder: a 304 stays a 304, and delivered items are not repeated. A spec with a different
 // request starts over.
-func TestStateGoesAlong(t *testing.T) {
+func TestStatePassesToTheNextHolder(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("ETag", `"v1"`)

@@ -88,7 +88,7 @@ func TestOnlyTheContentChanges(t *testing.T) {
 }
 
 // A POST carries the cursor, the page token and secrets in its body.
-func TestTheBodyOfAQuestion(t *testing.T) {
+func TestRequestBodyPlaceholders(t *testing.T) {
 	for name, c := range map[string]struct{ fields, want string }{
 		"a member": {`"body": "{\"size\":1}", "pagination": {"type": "cursor", "param": "start", "next": "data.next"}`, `{"size":1} {"size":1,"start":"c2"}`},
 		"within another": {

@@ -38,14 +38,14 @@ var itemCases = map[string]struct {
 		pull.StateReady, "",
 	},
 	"twice in one list": {byID, []string{`{"list": [{"id": 1}, {"id": 1}]}`}, []string{`1={"id":1}`}, pull.StateReady, ""},
-	"no id, so by what it says": {
+	"no id, so by content": {
 		byID,
 		[]string{`{"list": [{"a": 1}, {"id": null, "a": 1}, {"a": 1}]}`, `{"list": [{"a": 1}]}`},
 		[]string{`*={"a":1}|*={"id":null,"a":1}`, ``},
 		pull.StatePartial, "check the spelling",
 	},
 	"the body is the list": {`, "emit": "items"`, []string{`["x", 9007199254740993]`, `["x"]`}, []string{`*="x"|*=9007199254740993`, ``}, pull.StateReady, ""},
-	"what is ignored is no change": {
+	"ignored fields are no change": {
 		`, "emit": "items", "hash_ignore": ["at", "in.*.at"]`,
 		[]string{`[{"n": 1, "at": 1, "in": [{"at": 1}]}]`, `[{"n": 1, "at": 2, "in": [{"at": 2}]}, {"n": 2, "at": 2}]`},
 		[]string{`*={"n":1,"at":1,"in":[{"at":1}]}`, `*={"n":2,"at":2}`},
@@ -251,7 +251,7 @@ func distinct(ids []string) []string {
 
 // A resource that moves during the delivery of a list records what the sink has accepted, and the next holder continues
 // from there. At most the request in flight is repeated, and nothing is lost.
-func TestMoveAmidAList(t *testing.T) {
+func TestMoveDuringAList(t *testing.T) {
 	t.Parallel()
 	rig := newRig(t)
 	var items []string
@@ -289,7 +289,7 @@ func TestMoveAmidAList(t *testing.T) {
 
 // An item that the filter rejects, or on which an expression fails, is not remembered. It is evaluated each time it is
 // listed, and delivered once a change of the item or the spec lets it pass.
-func TestLeftOutUntilItIsWanted(t *testing.T) {
+func TestFilteredItemsAreReevaluated(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, nil)
 	spec := s.spec(t, `, "emit": "items", "id": "data.id", "filter": "not data.draft", "transform": "data.files[0]"`)

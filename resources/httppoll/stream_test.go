@@ -183,7 +183,7 @@ func TestStreamPositionWaitsForTheSink(t *testing.T) {
 }
 
 // There are more streams than host_limit admits requests, and than a pool has connections.
-func TestStreamsHoldNoTurnAtTheirHost(t *testing.T) {
+func TestStreamsHoldNoHostPermit(t *testing.T) {
 	const streams = 260
 	rig, s := newRig(t), serve(t, keepOpen(sendEvents(":\n")))
 	for i := range streams {

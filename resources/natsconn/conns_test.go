@@ -121,12 +121,12 @@ func TestConnectsAgain(t *testing.T) {
 	}
 	srv.Start(t)
 	if after := mustConnect(t, c); after == before || !after.IsConnected() {
-		t.Fatal("what was lost is given again")
+		t.Fatal("the lost connection was returned again")
 	}
 }
 
 // Addresses that the egress guard forbids are not dialed.
-func TestTheGuardJudges(t *testing.T) {
+func TestGuardBlocksForbiddenAddresses(t *testing.T) {
 	t.Parallel()
 	srv := natstest.Start(t)
 	c := New(Options{}).Open(mustTarget(t, srv.URL, ""))

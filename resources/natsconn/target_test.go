@@ -126,7 +126,7 @@ func TestTLS(t *testing.T) {
 	stranger := all.Open(mustTarget(t, srv.URL, ""))
 	defer stranger.Close()
 	if err := awaitConnectError(t, stranger, 200*time.Millisecond); !strings.Contains(err.Error(), "see tls.ca_file") {
-		t.Fatalf("an authority that nobody knows: %v", err)
+		t.Fatalf("an unknown CA: %v", err)
 	}
 	plain := natstest.Start(t)
 	wanted := all.Open(mustTarget(t, "tls://"+strings.TrimPrefix(plain.URL, "nats://"), ""))

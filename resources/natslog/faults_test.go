@@ -63,7 +63,7 @@ func TestNoStream(t *testing.T) {
 
 // A recreated stream is reported as a different log and read from its start. A running reader detects it by the
 // creation time, a returning reader by a position beyond the end.
-func TestAStreamMadeAnew(t *testing.T) {
+func TestRecreatedStream(t *testing.T) {
 	t.Parallel()
 	for name, read := range map[string]int{"comes back": 3, "reads all the time": 1} {
 		r := newRig(t)

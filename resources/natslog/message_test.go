@@ -106,7 +106,7 @@ func TestSpecs(t *testing.T) {
 }
 
 // A resource's consumer name is the same on every node and differs from those of other resources.
-func TestConsumersAreToldApart(t *testing.T) {
+func TestConsumerNamesAreUnique(t *testing.T) {
 	if name := ConsumerFor("webhook", "shop"); name != "drm-webhook-shop" {
 		t.Error(name)
 	}

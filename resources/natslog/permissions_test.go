@@ -41,7 +41,7 @@ func newRestrictedRig(t *testing.T, publish []string, subscribe string) *rig {
 const asDRM = `, "auth": {"type": "password", "username": "drm", "password": "drm"}`
 
 // The listed permissions suffice to read and acknowledge a stream, also after a failover.
-func TestTheRightsAreEnough(t *testing.T) {
+func TestListedPermissionsAreSufficient(t *testing.T) {
 	r := newRestrictedRig(t, requiredSubjects, "_INBOX.>")
 	first := r.open(asDRM)
 	r.expectEvents(first, 0, 2)
@@ -52,7 +52,7 @@ func TestTheRightsAreEnough(t *testing.T) {
 }
 
 // If any permission is missing, it is reported immediately and for as long as it is missing.
-func TestAMissingRightIsTold(t *testing.T) {
+func TestMissingPermissionIsReported(t *testing.T) {
 	for i, right := range append(slices.Clone(requiredSubjects), "_INBOX.>") {
 		t.Run(right, func(t *testing.T) {
 			publish, subscribe := slices.Delete(slices.Clone(requiredSubjects), min(i, len(requiredSubjects)-1), min(i+1, len(requiredSubjects))), "_INBOX.>"

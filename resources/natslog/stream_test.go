@@ -75,7 +75,7 @@ func TestTakesOver(t *testing.T) {
 }
 
 // A message delivered to another reader, such as a stale holder, is not missed, and the order is preserved.
-func TestADeliveryToSomebodyElse(t *testing.T) {
+func TestDeliveryToAnotherReader(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	s := r.open("")
@@ -154,7 +154,7 @@ func TestGet(t *testing.T) {
 }
 
 // A consumer that is used for something else is not modified.
-func TestAConsumerOfSomebodyElse(t *testing.T) {
+func TestForeignConsumerIsNotModified(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	_, err := r.js.CreateConsumer(t.Context(), "ORDERS", jetstream.ConsumerConfig{Durable: "theirs", AckPolicy: jetstream.AckNonePolicy})

@@ -101,7 +101,7 @@ func TestProxy(t *testing.T) {
 }
 
 // The proxy receives the proxy credentials, and the server behind it does not.
-func TestProxyThatWantsAPassword(t *testing.T) {
+func TestProxyAuthentication(t *testing.T) {
 	through, asked := startProxy(t, "HTTP/1.1 200 Connection established\r\n\r\n")
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if len(r.Header["Authorization"])+len(r.Header["Proxy-Authorization"]) > 0 {

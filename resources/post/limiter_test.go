@@ -30,7 +30,7 @@ func (p *Places) tryCollect() bool {
 }
 
 // A request for several slots is granted as a whole, and a later, smaller request does not overtake it.
-func TestPlacesComeTogether(t *testing.T) {
+func TestSlotsAreGrantedTogether(t *testing.T) {
 	c := &connLimiter{used: maxConns}
 	p := newCallers(c, 2)
 	if p[0].Ask(4) || p[1].Ask(1) {
@@ -45,12 +45,12 @@ func TestPlacesComeTogether(t *testing.T) {
 		t.Errorf("%d and %d came of four; want all for the first", p[0].Count(), p[1].Count())
 	}
 	if p[0].Keep(3); !p[1].tryCollect() {
-		t.Error("what the first gave back did not come to the second")
+		t.Error("the second caller did not get the slots that the first released")
 	}
 }
 
 // A busy caller keeps its slots for a time slice, but yields immediately to a caller that has had none.
-func TestPlacesAreShared(t *testing.T) {
+func TestSlotsAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &connLimiter{used: maxConns - 1}
 		p := newCallers(c, 3)
@@ -75,7 +75,7 @@ func TestPlacesAreShared(t *testing.T) {
 }
 
 // A busy caller is not starved by a stream of new callers.
-func TestNobodyWaitsForEver(t *testing.T) {
+func TestBusyCallerIsNotStarved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &connLimiter{used: maxConns - 1}
 		p := newCallers(c, 3)
@@ -92,7 +92,7 @@ func TestNobodyWaitsForEver(t *testing.T) {
 }
 
 // Close releases all slots, including those that were granted but not yet counted.
-func TestPlacesAreGivenBack(t *testing.T) {
+func TestCloseReleasesAllSlots(t *testing.T) {
 	c := &connLimiter{used: maxConns}
 	p := newCallers(c, 2)
 	p[0].Ask(1)

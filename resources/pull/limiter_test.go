@@ -9,7 +9,7 @@ import (
 )
 
 // A group admits only its capacity, waiters are served in arrival order, and a canceled waiter blocks no other.
-func TestHostsTakeTurns(t *testing.T) {
+func TestHostLimitIsFIFO(t *testing.T) {
 	h := &hostLimiter{groups: map[string]*hostGroup{}}
 	var leaves []func()
 	for range 2 {

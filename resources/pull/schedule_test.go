@@ -160,7 +160,7 @@ func TestBackoff(t *testing.T) {
 }
 
 // A requested delay is honored, and jitter does not extend it by a whole interval.
-func TestAskedFor(t *testing.T) {
+func TestRequestedDelayIsHonored(t *testing.T) {
 	p := newTestSchedule(t, "a", "")
 	for range 100 {
 		began := p.nextTick(noon).Add(p.randomJitter())
@@ -174,7 +174,7 @@ func TestAskedFor(t *testing.T) {
 }
 
 // Valid and malformed headers that request a delay.
-func TestAsked(t *testing.T) {
+func TestDelayHeaders(t *testing.T) {
 	in := func(d time.Duration) string { return noon.Add(d).Format(http.TimeFormat) }
 	for name, test := range map[string]struct {
 		status int

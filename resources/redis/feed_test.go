@@ -138,7 +138,7 @@ func TestGapOverAMove(t *testing.T) {
 	// The previous holder was disconnected, so the start of the gap is unknown.
 	ill := n.hold("ill", spec, claimed(cluster.ChangeTakeover, &cluster.Condition{State: resources.StateBackingOff, Err: errors.New("x"), Attempts: 3}))
 	if from, _ := ill.expectGap("is gone"); !from.IsZero() {
-		t.Errorf("the gap goes from %s, which nobody knows", from)
+		t.Errorf("the gap starts at %s, but its start is unknown", from)
 	}
 	blocked := n.hold("blocked", spec, claimed(cluster.ChangeTakeover, &cluster.Condition{State: resources.StateSinkBlocked, Err: errors.New("x")}))
 	if from, _ := blocked.expectGap("is gone"); !from.IsZero() {
@@ -226,7 +226,7 @@ func (h *testRun) stopAndGetComplete() time.Time {
 		last = <-h.conditions
 	}
 	if last.Complete == nil {
-		h.t.Fatalf("%s: the run has not told until when it was complete", h.id)
+		h.t.Fatalf("%s: the run has not reported its complete time", h.id)
 	}
 	return *last.Complete
 }
@@ -234,7 +234,7 @@ func (h *testRun) stopAndGetComplete() time.Time {
 // A run that stops cleanly flushes its lingering batch and reports up to when it is complete. If the sink hangs, that
 // is the first undelivered message. If it is disconnected, that is the loss of the connection. If it never connected,
 // it is the zero time.
-func TestEndTellsWhatIsMissing(t *testing.T) {
+func TestStopReportsMissingMessages(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
@@ -254,7 +254,7 @@ func TestEndTellsWhatIsMissing(t *testing.T) {
 	}
 	lingers.expectData("1")
 	if until := hangs.stopAndGetComplete(); until.Before(begun) || until.After(received) {
-		t.Errorf("complete until %s, though what came between %s and %s is lost", until, begun, received)
+		t.Errorf("complete until %s, though the messages between %s and %s are lost", until, begun, received)
 	}
 	v.release()
 	s.Kill()
@@ -271,7 +271,7 @@ func TestEndTellsWhatIsMissing(t *testing.T) {
 }
 
 // Messages that are in flight from the server when a run ends are still delivered.
-func TestEndHearsTheServerOut(t *testing.T) {
+func TestStopDeliversInFlightMessages(t *testing.T) {
 	t.Parallel()
 	addr := startFakeServer(t, map[string]string{
 		"PING": pong, "SUBSCRIBE": confirmed, "PING 2": "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$4\r\nlast\r\n" + pong,
@@ -393,7 +393,7 @@ func TestServerMisbehaves(t *testing.T) {
 }
 
 // Servers that redirect to each other in a loop cause a backoff.
-func TestMovedInCircles(t *testing.T) {
+func TestRedirectLoopBacksOff(t *testing.T) {
 	t.Parallel()
 	var addr string
 	answers := map[string]string{"PING": pong}

@@ -200,7 +200,7 @@ func TestFullServerKeepsUndeliveredElements(t *testing.T) {
 	}
 }
 
-func TestFullServerTakesElementsBackAndAside(t *testing.T) {
+func TestFullServerRequeuesAndSetsAsideElements(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)

@@ -130,7 +130,7 @@ func TestSharedChannel(t *testing.T) {
 
 // Subscriptions start and stop in quick succession on a connection that others keep open. The last one receives
 // messages.
-func TestComingAndGoing(t *testing.T) {
+func TestSubscriptionChurn(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)

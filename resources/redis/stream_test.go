@@ -266,7 +266,7 @@ func TestStreamIsFenced(t *testing.T) {
 }
 
 // If a stream is deleted and recreated while the sink is busy, the entries added before are reported as lost.
-func TestStreamBegunAnew(t *testing.T) {
+func TestRecreatedStreamReportsAGap(t *testing.T) {
 	t.Parallel()
 	w := newStreamFixture(t)
 	v := blockStdout(w.node)
@@ -289,7 +289,7 @@ func TestStreamBegunAnew(t *testing.T) {
 
 // A blocked read never sees an entry that is trimmed in the transaction that added it. The loss is reported immediately
 // afterwards.
-func TestTrimmedAsItCame(t *testing.T) {
+func TestEntryTrimmedOnArrival(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newStreamFixture(t)

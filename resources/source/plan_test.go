@@ -41,7 +41,7 @@ func TestEntryWithoutID(t *testing.T) {
 
 // Ownership ignores JSON formatting: a spec that is edited and then restored, by hand or by another program, belongs to
 // the source again.
-func TestPutBackAsItWas(t *testing.T) {
+func TestRestoredSpecKeepsItsOwner(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, list("a=1?b&c"))
 	h := rig.startSource("s", s.spec(t, ""))
@@ -57,7 +57,7 @@ func TestPutBackAsItWas(t *testing.T) {
 }
 
 // Entries ignore formatting too: one that is listed twice with different formatting is applied.
-func TestListedTwiceInOtherWords(t *testing.T) {
+func TestListedTwiceWithDifferentFormatting(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, `{"data": [{"id": "a", "url": "wss://x.example/1", "headers": {"x-a": "1", "x-b": "2"}},
 		{"id": "a", "url": "wss://x.example/1", "headers": {"x-b": "2", "x-a": "\u0031"}}]}`)

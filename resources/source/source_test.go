@@ -57,7 +57,7 @@ func TestSourceFollowsTheList(t *testing.T) {
 }
 
 // A 304 or an identical body causes no further work.
-func TestSourceAsksConditionally(t *testing.T) {
+func TestSourceSendsConditionalRequests(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, "")
 	conditional := 0
@@ -229,7 +229,7 @@ func TestBadLists(t *testing.T) {
 }
 
 // Other formats: JSON Lines, and any JSON through expressions.
-func TestForms(t *testing.T) {
+func TestListFormats(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, `{"id": 7, "url": "wss://x.example/1"}{"id": 12345678901234567891, "url": "wss://x.example/3"}`+"\n"+`{"id":"b","url":"wss://x.example/2"}`+"\n\n")
 	h := rig.startSource("s", s.spec(t, all+`, "format": "jsonl"`))

@@ -67,7 +67,7 @@ func (r *rig) awaitFull(g *Gate, topic string, full bool) {
 		select {
 		case <-tick.C:
 		case <-r.ctx.Done():
-			r.t.Fatalf("topic %s is not what it should be: full: %v", topic, full)
+			r.t.Fatalf("topic %s has the wrong state: full: %v", topic, full)
 		}
 	}
 }
@@ -128,7 +128,7 @@ func TestNothingIsPublishedWhileEtcdIsNearlyFull(t *testing.T) {
 	big, last := strings.Repeat("x", 1<<20), int64(0)
 	for i := 0; fresh() == nil; i++ {
 		if i > quota>>20 {
-			t.Fatal("etcd is full, and nobody was told to wait")
+			t.Fatal("etcd is full, but publishing is still allowed")
 		}
 		last = r.put(fmt.Sprintf("big/%d", i), big)
 	}
@@ -149,13 +149,13 @@ func TestNothingIsPublishedWhileEtcdIsNearlyFull(t *testing.T) {
 		select {
 		case <-tick.C:
 		case <-r.ctx.Done():
-			t.Fatalf("there is room, and nobody is let in: %v", g.space.Load().err)
+			t.Fatalf("there is room, but publishing is refused: %v", g.space.Load().err)
 		}
 	}
 }
 
 // A new webhook is noticed soon, even if no webhook seemed to be behind.
-func TestANewWebhookIsHeardOf(t *testing.T) {
+func TestNewWebhookIsNoticed(t *testing.T) {
 	r := newRig(t)
 	g, _ := r.newGate(10, r.publish("a", 0, 11))
 	r.awaitFull(g, "a", false)
@@ -166,7 +166,7 @@ func TestANewWebhookIsHeardOf(t *testing.T) {
 }
 
 // A Gate that can't read the store blocks no publisher.
-func TestATopicTakesMoreWhileNothingIsKnown(t *testing.T) {
+func TestGateStaysOpenWithoutTheStore(t *testing.T) {
 	r := newRig(t)
 	r.put("resources/webhook/w", `{"url":"https://a.example","topics":["a"],"start":"oldest"}`)
 	g, _ := r.newGate(10, r.publish("a", 0, 11))

@@ -24,7 +24,7 @@ func (r *rig) expectState(want ...string) {
 // graceSpec has a grace period of ten minutes, and a retention that no test reaches.
 const graceSpec = `{"grace":"10m"}`
 
-func TestWhatIsKeptOfARemovedResourceGoesAfterItsGrace(t *testing.T) {
+func TestStateOfARemovedResourceIsDeletedAfterItsGrace(t *testing.T) {
 	r := newRig(t)
 	r.put("resources/webhook/here", "{}", "state/webhook/here/cursor", "{}", "status/webhook/here", "{}", "asks/webhook/here/1", "{}")
 	r.put("state/webhook/gone/cursor", "{}", "status/webhook/gone", "{}", "asks/webhook/gone/1", "{}", "state/webhook/gone2/cursor", "{}")
@@ -63,7 +63,7 @@ func TestGraceBeginsWithTheLastWrite(t *testing.T) {
 }
 
 // A resource that is put again just before its keys would be deleted keeps all of them.
-func TestAResourceThatIsPutAgainKeepsWhatItHad(t *testing.T) {
+func TestRecreatedResourceKeepsItsKeys(t *testing.T) {
 	for _, again := range []string{"resources/webhook/w", "claims/webhook/w"} {
 		t.Run(again, func(t *testing.T) {
 			r := newRig(t)
@@ -84,7 +84,7 @@ func TestAResourceThatIsPutAgainKeepsWhatItHad(t *testing.T) {
 	}
 }
 
-func TestManyKeysOfARemovedResourceGo(t *testing.T) {
+func TestManyKeysOfARemovedResourceAreDeleted(t *testing.T) {
 	r := newRig(t)
 	var pairs []string
 	for i := range 500 {

@@ -27,7 +27,7 @@ func (r *rig) expectTrimmed(want map[string]int) {
 	}
 }
 
-func TestWhatEverybodyHasPassedGoesAfterItsRetention(t *testing.T) {
+func TestPassedEventsAreDeletedAfterRetention(t *testing.T) {
 	r := newRig(t)
 	r.put("resources/webhook/fast", `{"url":"https://a.example","topics":["orders"]}`, "resources/webhook/slow", `{"url":"https://a.example","topics":["o*"]}`)
 	first := r.publish("orders", 1, 1)
@@ -50,11 +50,11 @@ func TestWhatEverybodyHasPassedGoesAfterItsRetention(t *testing.T) {
 	r.expectEvents("orders/e000003")
 	r.expectTrimmed(map[string]int{resources.TrimPassed: 3})
 	if h.lossErr != nil {
-		t.Errorf("told of a loss: %v", h.lossErr)
+		t.Errorf("reported a loss: %v", h.lossErr)
 	}
 }
 
-func TestWhatAWebhookMayStillWantStays(t *testing.T) {
+func TestUnreadEventsAreKept(t *testing.T) {
 	for name, c := range map[string]struct {
 		spec, cursor string // REV is the revision of the first event
 		want         []string
@@ -69,7 +69,7 @@ func TestWhatAWebhookMayStillWantStays(t *testing.T) {
 		"of other topics now":            {`{"url":"https://a.example","topics":["a"]}`, `{"topics":["b"],"at":{"rev":"REV","name":"b/e1"}}`, []string{"a/e2"}},
 		"with an error now":              {`{"topics":["a"]}`, `{"topics":["b"],"at":{"rev":"REV","name":"b/e1"}}`, []string{"a/e2", "b/e2"}},
 		"removed":                        {"", `{"topics":["b"],"at":{"rev":"REV","name":"b/e1"}}`, []string{"b/e2"}},
-		"with a cursor of somebody's":    {`{"url":"https://a.example","topics":["a"]}`, `{"at":`, []string{"a/e1", "a/e2"}},
+		"with a malformed cursor":        {`{"url":"https://a.example","topics":["a"]}`, `{"at":`, []string{"a/e1", "a/e2"}},
 		"of another log than this":       {`{"url":"https://a.example","topics":["a"],"source":{"type":"jetstream"}}`, `{"topics":["a"],"at":{"rev":"REV"}}`, nil},
 		"in the middle of a transaction": {`{"url":"https://a.example","topics":["a","b"]}`, `{"topics":["a","b"],"at":{"rev":"REV","name":"a/e1"}}`, []string{"a/e2", "b/e1", "b/e2"}},
 	} {
@@ -91,7 +91,7 @@ func TestWhatAWebhookMayStillWantStays(t *testing.T) {
 	}
 }
 
-func TestWhatALedgerNamesStaysUntilMaxRetention(t *testing.T) {
+func TestLedgerEventsAreKeptUntilMaxRetention(t *testing.T) {
 	r := newRig(t)
 	r.put("resources/webhook/w", `{"url":"https://a.example","topics":["a"]}`)
 	rev := r.put("topics/a/flies", "1", "topics/a/waits", "1", "topics/a/doubted", "1", "topics/a/dead", "1", "topics/a/done", "1")
@@ -109,11 +109,11 @@ func TestWhatALedgerNamesStaysUntilMaxRetention(t *testing.T) {
 	r.expectEvents()
 	r.expectTrimmed(map[string]int{resources.TrimPassed: 1, resources.TrimMaxRetention: 4})
 	if h.lossErr == nil {
-		t.Error("nobody is told of the loss")
+		t.Error("the loss is not reported")
 	}
 }
 
-func TestTooManyGoOldestFirstAndPassedOnesBeforeThose(t *testing.T) {
+func TestMaxEventsDeletesPassedThenOldestEvents(t *testing.T) {
 	r := newRig(t)
 	r.put("resources/webhook/w", `{"url":"https://a.example","topics":["wanted"],"start":"oldest"}`)
 	r.publish("wanted", 1, 3)
@@ -130,7 +130,7 @@ func TestTooManyGoOldestFirstAndPassedOnesBeforeThose(t *testing.T) {
 }
 
 // An event that was overwritten after the scan is a different event, and is not deleted.
-func TestOnlyWhatWasLookedAtGoes(t *testing.T) {
+func TestEventOverwrittenAfterTheScanIsKept(t *testing.T) {
 	r := newRig(t)
 	h := r.hold(shortSpec)
 	rev := r.publish("a", 1, 2)
@@ -177,7 +177,7 @@ func TestIDsAreFreeWhenTheirEventsAreGone(t *testing.T) {
 
 // Beyond max_events, the backlog of an inactive webhook is deleted first. Events that others still have to send stay,
 // however old they are.
-func TestAWebhookThatIsDownPushesNobodyOut(t *testing.T) {
+func TestInactiveWebhookBacklogIsDeletedFirst(t *testing.T) {
 	r := newRig(t)
 	r.publish("shared", 0, 3)
 	r.publish("own", 0, 2)

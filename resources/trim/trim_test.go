@@ -40,7 +40,7 @@ func (r *rig) run(key cluster.Key, spec string) (told <-chan cluster.Condition, 
 	}
 }
 
-func TestItTrimsUntilItIsToEnd(t *testing.T) {
+func TestRunnerTrimsUntilCancelled(t *testing.T) {
 	r := newRig(t)
 	r.runner.clock = lease.Boottime
 	r.publish("a", 1, 3)
@@ -63,7 +63,7 @@ func TestItTrimsUntilItIsToEnd(t *testing.T) {
 	}
 }
 
-func TestThereIsOneOfThisKind(t *testing.T) {
+func TestOnlyOneTrimResourceIsAllowed(t *testing.T) {
 	r := newRig(t)
 	_, end := r.run(cluster.Key{Kind: Kind, ID: "other"}, `{}`)
 	if err := end(nil); !cluster.IsPermanent(err) || !strings.Contains(err.Error(), "trim/topics") {
@@ -72,7 +72,7 @@ func TestThereIsOneOfThisKind(t *testing.T) {
 }
 
 // Provide does not overwrite an existing spec.
-func TestItIsProvidedOnce(t *testing.T) {
+func TestProvideKeepsAnExistingSpec(t *testing.T) {
 	r := newRig(t)
 	for before, want := range map[string]string{`{"paused":true}`: `{"paused":true}`, "": string(Default())} {
 		r.put(cluster.ResourcePath(Key), before)
@@ -141,7 +141,7 @@ func TestDocsShowTheDefaults(t *testing.T) {
 }
 
 // The age that the index gives for a revision is never too high, and not much too low.
-func TestNothingIsTakenForOlderThanItIs(t *testing.T) {
+func TestAgeIsNeverOverestimated(t *testing.T) {
 	for _, retention := range []time.Duration{0, time.Hour, 10 * time.Hour} {
 		s := defaultSpec()
 		s.Retention, s.MaxRetention, s.Every = cluster.Duration(retention), cluster.Duration(10*time.Hour), cluster.Duration(time.Minute)
@@ -197,7 +197,7 @@ func TestAWallClockMakesNothingOlder(t *testing.T) {
 }
 
 // Time measured by one holder counts for the next. Time without a holder does not count.
-func TestTheNextHolderGoesOnCounting(t *testing.T) {
+func TestAgeAccumulatesAcrossHolders(t *testing.T) {
 	r := newRig(t)
 	r.publish("a", 1, 1)
 	h := r.hold(shortSpec)
@@ -215,7 +215,7 @@ func TestTheNextHolderGoesOnCounting(t *testing.T) {
 }
 
 // Keys may be restored into another store, whose revisions start again.
-func TestMarksOfAnotherStoreCountForNothing(t *testing.T) {
+func TestMarksOfAnotherStoreAreIgnored(t *testing.T) {
 	r := newRig(t)
 	value, err := json.Marshal(ageIndex{Counted: cluster.Duration(100 * time.Hour), Marks: []ageMarker{{At: 0, Rev: 1_000_000}}})
 	if err != nil {

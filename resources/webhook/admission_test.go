@@ -87,7 +87,7 @@ func TestEachWebhookBeginsBeforeAnyCatchesUp(t *testing.T) {
 }
 
 // An outcome waits for those of other attempts, but no longer than a write takes.
-func TestOutcomesAreGathered(t *testing.T) {
+func TestOutcomesAreBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := defaultSpec()
 		lp := newLoop(&scope{Runner: New(Options{}), spec: &s, claim: cluster.Claim{Held: t.Context()}}, &post.Places{})

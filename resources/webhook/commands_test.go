@@ -100,7 +100,7 @@ func TestOperatorsDecideAboutAllThatWaits(t *testing.T) {
 }
 
 // An operator request is applied once, even across a failover, and its result is stored.
-func TestAsksAreAnsweredOnce(t *testing.T) {
+func TestOperatorRequestsAreAppliedOnce(t *testing.T) {
 	b := newLaneFixture(t, sequential)
 	ref := b.startReady()[0]
 	b.finish(ref, outcome{verdict: inDoubt, err: errTest})
@@ -126,7 +126,7 @@ func TestAsksAreAnsweredOnce(t *testing.T) {
 	}
 	for rev := range int64(2 * maxAskResults) {
 		if got := ask(100+rev, Ask{Do: Drop, Event: ref}); got.Rev != 100+rev || !strings.Contains(got.Error, "neither in doubt") {
-			t.Errorf("answered %+v to what can't be done", got)
+			t.Errorf("an impossible request returned %+v", got)
 		}
 	}
 	if n := len(b.lane.askResults); n != maxAskResults {

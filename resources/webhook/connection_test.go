@@ -175,7 +175,7 @@ func TestGuard(t *testing.T) {
 }
 
 // The strictest guard blocks every spelling of a local address.
-func TestAddressesInDisguise(t *testing.T) {
+func TestObfuscatedAddresses(t *testing.T) {
 	stubDNS(t, nil)
 	for _, host := range []string{"127.0.0.1", "2130706433", "0x7f.1", "0177.0.0.1", "[::ffff:127.0.0.1]", "[::1]", "localhost", "0.0.0.0", "127.1"} {
 		spec, err := parseSpec([]byte(`{"url": "http://` + host + `:1/", ` + topics + `, "network": {"allow_http": true}}`))
@@ -261,7 +261,7 @@ func TestConnectionsAreNotKeptLong(t *testing.T) {
 		case kept := <-closed:
 			return kept
 		case <-time.After(testTimeout):
-			t.Fatal("it is kept for ever")
+			t.Fatal("the connection is never closed")
 			return 0
 		}
 	})

@@ -157,7 +157,7 @@ func TestDeliversAStream(t *testing.T) {
 // A holder that loses its claim leaves one event in doubt and another delivered, neither acknowledged. The next holder
 // resends neither, although the server redelivers both, and acknowledges the first only after an operator decides. In
 // mode at_least_once it resends the first.
-func TestAStreamChangesHands(t *testing.T) {
+func TestJetStreamFailover(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	for mode, again := range map[string]int{modeEffectively: 1, modeOnce: 1, modeAtLeast: 2} {
@@ -204,7 +204,7 @@ func TestAStreamChangesHands(t *testing.T) {
 
 // While NATS is down, waiting events use up no attempts and the status shows the cause. Delivery resumes when NATS is
 // back.
-func TestAStreamThatIsAway(t *testing.T) {
+func TestJetStreamOutage(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	s := newStreamFixture(t)

@@ -154,7 +154,7 @@ func TestEventsAreFoundByName(t *testing.T) {
 }
 
 // With an external source, events in the ledger are found by name, and any other ref is accepted unchecked.
-func TestEventsThatLieElsewhere(t *testing.T) {
+func TestEventsOfAnExternalSource(t *testing.T) {
 	o := newOperatorFixture(t)
 	const ref, settled = "0000000000000007~orders~o-1", "0000000000000006~orders~o-0"
 	o.putState(cursorName, cursor{At: events.Position{Rev: 9}})
@@ -209,6 +209,6 @@ func TestManyEventsAreChosen(t *testing.T) {
 		}
 	}
 	if n, err := o.Carry(etcdtest.ContextUntilPut(t, o.etcd, "/drm/asks/"), plan(Drop, Choice{All: Dead})); n != 0 || !errors.Is(err, state.ErrUnanswered) || !strings.Contains(err.Error(), "no node holds it") {
-		t.Errorf("what nobody does: %d, %v", n, err)
+		t.Errorf("an unhandled request: %d, %v", n, err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // A holder that loses its claim during a request can't write the outcome. It reports the outcome and any unsent intent,
 // so that under the next holder each event arrives once and none stays in doubt.
-func TestASurvivorReportsWhatItKnows(t *testing.T) {
+func TestFencedHolderReportsItsOutcomes(t *testing.T) {
 	for _, policy := range []string{doubtHold, doubtDrop} {
 		t.Run(policy, func(t *testing.T) {
 			t.Parallel()

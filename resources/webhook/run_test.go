@@ -99,7 +99,7 @@ func (s *nodeFixture) awaitState(state string) cluster.Condition {
 				return c
 			}
 		case <-s.ctx.Done():
-			s.t.Fatalf("it does not tell of %s", state)
+			s.t.Fatalf("%s is not reported", state)
 		}
 	}
 }
@@ -113,13 +113,13 @@ func (s *nodeFixture) publish(from, to int) (last int64) {
 }
 
 // A webhook reports missed events until its next delivery, even across a change of holder.
-func TestMissedEventsAreToldUntilTheNextIsDelivered(t *testing.T) {
+func TestMissedEventsAreReportedUntilTheNextDelivery(t *testing.T) {
 	s := newNodeFixture(t)
 	came, free := make(chan struct{}, 21), make(chan struct{})
 	r := newReceiver(t, func(http.ResponseWriter, *http.Request) { came <- struct{}{}; <-free })
 	s.hold(r, `, "concurrency": 1`, &cluster.Condition{State: stateMissed, Err: errTest})
 	if c := s.awaitState(stateMissed); !errors.Is(c.Err, errTest) {
-		t.Errorf("told %v; want what the holder before told", c.Err)
+		t.Errorf("reported %v; want the previous holder's report", c.Err)
 	}
 	s.publish(0, 20)
 	select {
@@ -138,12 +138,12 @@ func TestMissedEventsAreToldUntilTheNextIsDelivered(t *testing.T) {
 	s.awaitState(stateReady)
 	close(free)
 	if c := s.awaitState(stateMissed); !strings.Contains(c.Err.Error(), "/t/e10 to ") {
-		t.Errorf("told %v; want what was missed", c.Err)
+		t.Errorf("reported %v; want the missed events", c.Err)
 	}
 	s.awaitState(stateReady)
 }
 
-func TestTheLagOfWhatIsSentAgainCounts(t *testing.T) {
+func TestLagIncludesResentEvents(t *testing.T) {
 	s := newNodeFixture(t)
 	var again atomic.Bool
 	r := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -159,7 +159,7 @@ func TestTheLagOfWhatIsSentAgainCounts(t *testing.T) {
 			t.Errorf("the lag is %v", lag)
 		}
 	case <-s.ctx.Done():
-		t.Error("no lag is told")
+		t.Error("no lag is reported")
 	}
 }
 
@@ -336,7 +336,7 @@ func TestAFullStoreSendsNothing(t *testing.T) {
 	alarm(pb.AlarmRequest_ACTIVATE)
 	close(answer)
 	if err := h.awaitState(stateFailing); !strings.Contains(err.Error(), "database space exceeded") || !strings.Contains(err.Error(), "alarm disarm") {
-		t.Errorf("shows %v; want what to do about it", err)
+		t.Errorf("shows %v; want a remedy", err)
 	}
 	if n := rec.counts(); len(n) != 1 {
 		t.Errorf("%v was sent while etcd took nothing", n)
@@ -380,7 +380,7 @@ func TestADeletedLog(t *testing.T) {
 	select {
 	case <-r.gaps:
 	case <-r.ctx.Done():
-		t.Fatal("the gap was not told")
+		t.Fatal("the gap was not reported")
 	}
 	r.publish(many, 1)
 	r.awaitLedger("w", "the first is dead", func(found map[string]string, c cursor) bool {
@@ -465,7 +465,7 @@ func TestAnotherLeader(t *testing.T) {
 
 // With validation, nothing is sent before the handshake succeeds. A failed handshake is repeated, and the allowed rate
 // is respected.
-func TestLeaveIsAskedFor(t *testing.T) {
+func TestValidationPrecedesDelivery(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	var mu sync.Mutex
@@ -515,7 +515,7 @@ func TestUnauthorized(t *testing.T) {
 
 // A webhook that is removed and created again with "start": "now" skips its backlog, and its waiting events become dead
 // letters. A webhook that is only edited, or has "start": "oldest", continues where it was.
-func TestAWebhookThatIsPutAgainBeginsAnew(t *testing.T) {
+func TestRecreatedWebhookSkipsItsBacklog(t *testing.T) {
 	for name, c := range map[string]struct {
 		removed bool
 		start   string
@@ -586,7 +586,7 @@ func TestAPartOfTheLogIsReplayed(t *testing.T) {
 }
 
 // An ignored part of an event is recorded with the reason, and the rest is delivered.
-func TestWhatIsPutAsideIsOnRecord(t *testing.T) {
+func TestIgnoredAttributesAreRecorded(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	rec := newReceiver(t, respondStatus(http.StatusOK))
@@ -599,7 +599,7 @@ func TestWhatIsPutAsideIsOnRecord(t *testing.T) {
 }
 
 // Workers are reused for later requests, and exit when there are none.
-func TestHandsAreKept(t *testing.T) {
+func TestWorkersAreReused(t *testing.T) {
 	h, over := newWorkerPool(), make(chan struct{}, 3)
 	work := func(times int) {
 		for range times {

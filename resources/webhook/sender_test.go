@@ -160,11 +160,11 @@ func TestValidate(t *testing.T) {
 	s := senderTo(t, rec.URL, "")
 	s.try(t.Context())
 	if r, _ := rec.last(t); r.Header.Get("WebHook-Request-Origin") != "" {
-		t.Error("who was not asked is told for whom")
+		t.Error("the origin was sent without validation")
 	}
 	rec.Close()
 	if _, err := s.validate(t.Context(), 41); err == nil {
-		t.Error("nobody gave leave")
+		t.Error("validation succeeded without the receiver's consent")
 	}
 }
 
@@ -263,7 +263,7 @@ func TestTransform(t *testing.T) {
 }
 
 // An event for which no request can be built is unsendable, not refused: nothing is sent, and a retry would not help.
-func TestUnfit(t *testing.T) {
+func TestUnsendableEvent(t *testing.T) {
 	odd := func(change func(*events.Event)) events.Event {
 		e := orderEvent()
 		change(&e)
@@ -353,18 +353,18 @@ func TestNoAnswer(t *testing.T) {
 	big := strings.Repeat("x", 8<<20)
 	const late = "no answer within 3s (timeout)"
 	for name, f := range map[string]fault{
-		"reads nothing":            {serve: hangs, data: big, want: notSent, wantErr: late},
-		"reads a byte at a time":   {serve: readsSlowly, data: big, want: notSent, wantErr: late},
-		"drops what it read":       {serve: readThen(func(c net.Conn) { _ = c.Close() }), want: inDoubt, wantErr: "EOF", posts: 1},
-		"resets what it read":      {serve: readThen(resetConn), want: inDoubt, wantErr: "reset by peer", posts: 1},
-		"never answers":            {serve: readThen(readUntilClosed), want: inDoubt, wantErr: late, posts: 1},
-		"answers with something":   {serve: respondRaw("hello there, what is it?\r\n\r\n", ""), want: inDoubt, wantErr: "malformed HTTP", posts: 1},
-		"answers half":             {serve: readThen(func(c net.Conn) { _, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nX-A: ") }), want: inDoubt, wantErr: "EOF", posts: 1},
-		"sends a header of 1 MB":   {serve: respondRaw("HTTP/1.1 200 OK\r\nX-A: "+strings.Repeat("a", 1<<20)+"\r\n\r\n", ""), want: inDoubt, wantErr: "response headers exceeded", posts: 1},
-		"sends headers for ever":   {serve: respondRaw("HTTP/1.1 200 OK\r\n", "X-A: b\r\n"), want: inDoubt, wantErr: "response headers exceeded", posts: 1},
-		"sends 1xx for ever":       {serve: respondRaw("", "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n"), want: inDoubt, wantErr: "", posts: 1},
-		"sends an endless line":    {serve: respondRaw("HTTP/1.1 200 ", strings.Repeat("O", 1000)), want: inDoubt, wantErr: "", posts: 1},
-		"sends 100 and falls mute": {serve: respondRaw("HTTP/1.1 100 Continue\r\n\r\n", ""), want: inDoubt, wantErr: late, posts: 1},
+		"reads nothing":               {serve: hangs, data: big, want: notSent, wantErr: late},
+		"reads a byte at a time":      {serve: readsSlowly, data: big, want: notSent, wantErr: late},
+		"closes after reading":        {serve: readThen(func(c net.Conn) { _ = c.Close() }), want: inDoubt, wantErr: "EOF", posts: 1},
+		"resets after reading":        {serve: readThen(resetConn), want: inDoubt, wantErr: "reset by peer", posts: 1},
+		"never answers":               {serve: readThen(readUntilClosed), want: inDoubt, wantErr: late, posts: 1},
+		"answers with something":      {serve: respondRaw("hello there, what is it?\r\n\r\n", ""), want: inDoubt, wantErr: "malformed HTTP", posts: 1},
+		"answers half":                {serve: readThen(func(c net.Conn) { _, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nX-A: ") }), want: inDoubt, wantErr: "EOF", posts: 1},
+		"sends a header of 1 MB":      {serve: respondRaw("HTTP/1.1 200 OK\r\nX-A: "+strings.Repeat("a", 1<<20)+"\r\n\r\n", ""), want: inDoubt, wantErr: "response headers exceeded", posts: 1},
+		"sends endless headers":       {serve: respondRaw("HTTP/1.1 200 OK\r\n", "X-A: b\r\n"), want: inDoubt, wantErr: "response headers exceeded", posts: 1},
+		"sends endless 1xx responses": {serve: respondRaw("", "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n"), want: inDoubt, wantErr: "", posts: 1},
+		"sends an endless line":       {serve: respondRaw("HTTP/1.1 200 ", strings.Repeat("O", 1000)), want: inDoubt, wantErr: "", posts: 1},
+		"sends 100 and falls mute":    {serve: respondRaw("HTTP/1.1 100 Continue\r\n\r\n", ""), want: inDoubt, wantErr: late, posts: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -405,7 +405,7 @@ func readThen(then func(net.Conn)) func(*rawServer, net.Conn) {
 }
 
 // A bad response body does not change the meaning of the status, and delays an attempt by a second, not by its timeout.
-func TestAnswersWithoutMeasure(t *testing.T) {
+func TestBadResponseBodies(t *testing.T) {
 	chunk := fmt.Sprintf("%x\r\n%s\r\n", 64<<10, strings.Repeat("z", 64<<10))
 	for name, f := range map[string]fault{
 		"chunks without end":      {serve: respondRaw("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", chunk), want: delivered, status: 200, posts: 1},

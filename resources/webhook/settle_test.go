@@ -15,7 +15,7 @@ import (
 )
 
 // The next state of an event follows from the outcome, the delivery mode and the in_doubt policy.
-func TestWhatBecomesOfAnAttempt(t *testing.T) {
+func TestAttemptStateTransitions(t *testing.T) {
 	status := func(n int) outcome {
 		return outcome{verdict: refused, status: n, err: fmt.Errorf("the receiver answered %d", n)}
 	}
@@ -205,7 +205,7 @@ func TestDeadLettersAreForgotten(t *testing.T) {
 	next := b.lane.expireDeadLetters(b.now)
 	b.commit()
 	if dir, _ := b.entry(b.ref(2)); len(b.lane.deadLetters) != 3 || dir != deadDir || b.lane.numEvicted != 2 {
-		t.Errorf("%d dead letters are left, and %d to be told of; want the last 3, and 2", len(b.lane.deadLetters), b.lane.numEvicted)
+		t.Errorf("%d dead letters are left, and %d to be reported; want the last 3, and 2", len(b.lane.deadLetters), b.lane.numEvicted)
 	}
 	b.now = next
 	b.lane.expireDeadLetters(b.now)
@@ -228,7 +228,7 @@ func TestOneEventIsForbidden(t *testing.T) {
 
 // During an outage, one event is tried periodically without using up its attempts. After the outage, all events that
 // waited because of it are retried soon, spread out. One that fails again follows its schedule.
-func TestAReceiverComesBack(t *testing.T) {
+func TestReceiverRecovers(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) {
 		s.Concurrency, s.Breaker.Failures = 10, 100
 		s.Retry.Schedule = []cluster.Duration{cluster.Duration(10 * time.Hour), cluster.Duration(10 * time.Hour)}
@@ -273,7 +273,7 @@ func TestAReceiverComesBack(t *testing.T) {
 	b.finish(again[0], outcome{verdict: refused, status: 409, err: errTest})
 	b.finish(again[1], outcome{verdict: delivered, status: 200})
 	if _, e := b.entry(again[0]); e.Next.Before(b.now.Add(time.Hour)) || b.lane.due[0].dueAt.Before(b.now.Add(time.Hour)) {
-		t.Error("what fails while others are taken is tried again and again")
+		t.Error("an event that fails while others succeed is retried endlessly")
 	}
 }
 
@@ -348,21 +348,21 @@ func TestAnotherClock(t *testing.T) {
 		if early := b.startReady(); wait > 0 && len(early) > 0 {
 			t.Errorf("%s: %v was sent before its time", name, early)
 		} else if wait == 0 && len(early) != 1 {
-			t.Errorf("%s: %v was sent; want what waited", name, early)
+			t.Errorf("%s: %v was sent; want the waiting event", name, early)
 		}
 		b.now = b.now.Add(wait)
 		if due := b.startReady(); wait > 0 && (len(due) != 1 || due[0] != refs[0]) {
 			t.Errorf("%s: after %v %v was sent; want %s", name, wait, due, refs[0])
 		}
 		if dir, _ := b.entry(refs[1]); dir != doubtDir {
-			t.Errorf("%s: what was in doubt is in %q", name, dir)
+			t.Errorf("%s: the event in doubt is in %q", name, dir)
 		}
 	}
 }
 
 // An event that can't be read at present is postponed as often as needed. That uses up no attempts and does not open
 // the breaker.
-func TestALogThatIsAwayCountsForNothing(t *testing.T) {
+func TestUnavailableLogUsesNoAttempts(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) { sequential(s); s.Retry.Schedule = s.Retry.Schedule[:1]; s.Breaker.Failures = 2 })
 	for i := range 10 {
 		ref := b.startReady()[0]
@@ -378,6 +378,6 @@ func TestALogThatIsAwayCountsForNothing(t *testing.T) {
 	ref := b.startReady()[0]
 	b.finish(ref, outcome{verdict: delivered, status: 200})
 	if dir, _ := b.entry(ref); dir != "" || !b.acked[ref] {
-		t.Fatalf("delivered, it is in %q; told to be settled: %t", dir, b.acked[ref])
+		t.Fatalf("the delivered event is in %q; reported as settled: %t", dir, b.acked[ref])
 	}
 }

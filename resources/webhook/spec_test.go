@@ -98,7 +98,7 @@ func expectSpecErrors(t *testing.T, wrong map[string]string) {
 }
 
 // Unusual but valid specs are accepted.
-func TestSpecTakes(t *testing.T) {
+func TestUnusualValidSpecs(t *testing.T) {
 	const url = address
 	for _, spec := range []string{
 		`{` + url + `}`,
@@ -239,7 +239,7 @@ func specWith(t *testing.T, fields string) *spec {
 }
 
 // event_types and filter select events. If the filter can't be evaluated on an event, the result is an error.
-func TestWants(t *testing.T) {
+func TestEventSelection(t *testing.T) {
 	for fields, want := range map[string]string{
 		``:                                      "yes",
 		`, "event_types": ["order.*"]`:          "yes",
@@ -284,7 +284,7 @@ func TestOrderOf(t *testing.T) {
 }
 
 // Expressions see the data as parsed JSON with exact numbers, or as a string if it is not JSON.
-func TestTermsOfData(t *testing.T) {
+func TestDataInExpressions(t *testing.T) {
 	for data, want := range map[string]any{
 		`{"n": 9007199254740993}`:     9007199254740993,
 		`{"n": 1.5}`:                  json.Number("1.5"),

@@ -47,10 +47,10 @@ func TestNotices(t *testing.T) {
 				t.Fatal(err)
 			}
 			if e.Topic != topic || e.Type != kind || n.State != state || n.Event != event || n.Resource != "webhook/w" || e.Source != "drm/webhook/w" {
-				t.Errorf("told %s %s %s; want %s %s %s %s", e.Topic, e.Type, e.Data, topic, kind, state, event)
+				t.Errorf("got %s %s %s; want %s %s %s %s", e.Topic, e.Type, e.Data, topic, kind, state, event)
 			}
 		case <-r.ctx.Done():
-			t.Fatalf("nobody was told of %s", kind)
+			t.Fatalf("no notice of %s", kind)
 		}
 	}
 	r.publish(0, 3)
@@ -98,7 +98,7 @@ func (j *logBuffer) has(text string) bool {
 
 // The first failed attempt shows immediately in the status, the log and the metrics. Deleted dead letters show until an
 // operator makes room, even if other events are delivered meanwhile.
-func TestNothingGoesWithoutAWord(t *testing.T) {
+func TestFailuresAndLossesAreReported(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	told := &logBuffer{}
@@ -114,7 +114,7 @@ func TestNothingGoesWithoutAWord(t *testing.T) {
 		t.Errorf("after one attempt in vain it shows %v", err)
 	}
 	if result := <-attempts; result != resources.Attempt4xx {
-		t.Errorf("the meter is told %s", result)
+		t.Errorf("the meter recorded %s", result)
 	}
 	answers <- http.StatusBadRequest
 	answers <- http.StatusBadRequest
@@ -143,7 +143,7 @@ func TestAnotherNodeMayReachTheReceiver(t *testing.T) {
 }
 
 // The failure notice is published after a while, even if nothing else happens.
-func TestOthersAreToldOfAQuietFailure(t *testing.T) {
+func TestIdleWebhookPublishesItsFailureNotice(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	told := make(chan string, 9)
@@ -157,10 +157,10 @@ func TestOthersAreToldOfAQuietFailure(t *testing.T) {
 	select {
 	case kind := <-told:
 		if kind != "drm.webhook.failing" || len(rec.counts()) != 1 {
-			t.Errorf("told %s after %v", kind, rec.counts())
+			t.Errorf("reported %s after %v", kind, rec.counts())
 		}
 	case <-r.ctx.Done():
-		t.Error("nobody is told")
+		t.Error("no notice was published")
 	}
 }
 

@@ -119,7 +119,7 @@ func TestFullBuffer(t *testing.T) {
 
 // A burst of 50,000 messages meets a blocked sink. With drop_oldest, pings are still answered, memory stays within the
 // buffer's limits, and the loss is reported.
-func TestBurstWhileSinkStandsStill(t *testing.T) {
+func TestBurstWhileSinkIsBlocked(t *testing.T) {
 	const burst, size = 50_000, 1 << 10
 	before := heapSize()
 	ponged := make(chan struct{}, 1)

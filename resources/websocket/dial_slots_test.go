@@ -50,7 +50,7 @@ func TestDialSlots(t *testing.T) {
 }
 
 // A canceled caller does not wait for a slot, and takes none from others.
-func TestDialSlotsOfThoseWhoStop(t *testing.T) {
+func TestDialSlotsOfCancelledCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &dialSlots{free: 1}
 		ctx, stop := context.WithCancel(t.Context())

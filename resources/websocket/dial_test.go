@@ -362,7 +362,7 @@ func TestSchemeInCapitals(t *testing.T) {
 }
 
 // handshake_timeout also applies to an unresponsive token endpoint.
-func TestTokenThatNeverComes(t *testing.T) {
+func TestUnresponsiveTokenEndpoint(t *testing.T) {
 	done := make(chan struct{})
 	tokens := serveHTTP(t, func(http.ResponseWriter, *http.Request) { <-done })
 	t.Cleanup(func() { close(done) })

@@ -49,7 +49,7 @@ func TestClosesAtOnce(t *testing.T) {
 }
 
 // A resource waits for the connect_limit, reports that, and frees its share when its connection ends.
-func TestWaitsForItsTurn(t *testing.T) {
+func TestWaitsForTheConnectLimit(t *testing.T) {
 	t.Parallel()
 	url := serveWebsocket(t, func(*websocket.Conn, *http.Request) {})
 	h := start(t, url, `, "reconnect": {"initial": "100ms"}, "connect_limit": {"rate": "1/s", "burst": 1, "max_connections": 1}`)
@@ -81,7 +81,7 @@ func TestFatalCloseCode(t *testing.T) {
 
 // Every close from the server is reported and answered, with the same code or as a protocol violation. The codes that a
 // spec may list are exactly those that the library accepts.
-func TestWhatServersCloseWith(t *testing.T) {
+func TestServerCloseCodes(t *testing.T) {
 	tests := map[string]struct {
 		says   string
 		answer int
@@ -115,7 +115,7 @@ func TestWhatServersCloseWith(t *testing.T) {
 }
 
 // A connection that ends without a close frame is reported as such, both during a read and while idle.
-func TestEndWithoutAWord(t *testing.T) {
+func TestEndWithoutACloseFrame(t *testing.T) {
 	for _, after := range []time.Duration{0, 5 * idleDelay} {
 		url := serveWebsocket(t, func(*websocket.Conn, *http.Request) { elapse(after) })
 		start(t, url, `, "reconnect": {"initial": "1m"}`).awaitError(resources.StateBackingOff, "the server closed it without a close frame")

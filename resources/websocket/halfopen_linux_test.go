@@ -46,7 +46,7 @@ func inOwnNetwork(t *testing.T, variable string) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.CombinedOutput()
 	if errors.Is(err, os.ErrPermission) {
-		t.Skipf("this machine lets nobody have a network of his own: %v", err)
+		t.Skipf("this machine does not allow network namespaces: %v", err)
 	}
 	if err != nil {
 		t.Errorf("%v:\n%s", err, out)

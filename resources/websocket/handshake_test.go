@@ -83,7 +83,7 @@ func TestWrongAccept(t *testing.T) {
 
 // A server need not echo client_no_context_takeover, which is only a hint (RFC 7692, section 7.1.1.2), but the library
 // requires it. The resource reports an error that names the field, and reconnects without compression.
-func TestCompressionThatNobodyKnows(t *testing.T) {
+func TestCompressionNegotiation(t *testing.T) {
 	plain := upgradeHandler(t, func(conn *websocket.Conn, _ *http.Request) {
 		writeTexts(conn, "hi")
 		_ = readUntilClosed(conn)

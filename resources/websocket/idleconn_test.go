@@ -105,7 +105,7 @@ func TestReadingInNoTime(t *testing.T) {
 
 // The handshake response is read in one call, however small the caller's buffer, and data that came with it needs no
 // wait.
-func TestWhatCameWithTheAnswer(t *testing.T) {
+func TestDataAfterTheHandshakeResponse(t *testing.T) {
 	l, other := newOpenConn(t.Context(), t)
 	await := l.setDeadline
 	l.setDeadline = nil

@@ -229,7 +229,7 @@ func TestUselessFilterIsShown(t *testing.T) {
 }
 
 // If the receiver responds 400 to every message, all are dropped, and the connected resource reports that.
-func TestRefusalIsTold(t *testing.T) {
+func TestSinkRefusalIsReported(t *testing.T) {
 	t.Parallel()
 	to := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadRequest) })
 	h := start(t, serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {

@@ -160,7 +160,7 @@ func TestAnotherNodeResumes(t *testing.T) {
 		}
 	}
 	if len(second.count.gaps) > 0 {
-		t.Errorf("%d gaps told", len(second.count.gaps))
+		t.Errorf("%d gaps reported", len(second.count.gaps))
 	}
 }
 
@@ -198,7 +198,7 @@ func TestSessionsThatEnd(t *testing.T) {
 	gap := second.nextEvent()
 	from, err := time.Parse(time.RFC3339Nano, fmt.Sprint(gap["data"].(map[string]any)["from"]))
 	if err != nil || gap["type"] != "drm.websocket.gap" || !from.Equal(lost) {
-		t.Errorf("told %v, want a gap from %s", gap, lost)
+		t.Errorf("reported %v, want a gap from %s", gap, lost)
 	}
 	second.awaitState(resources.StateConnected)
 	second.nextEvent()
@@ -451,7 +451,7 @@ func TestGapOutlastsTheHandshake(t *testing.T) {
 	again := receive(t, began, "not connected again")
 	from, err := time.Parse(time.RFC3339Nano, fmt.Sprint(e["data"].(map[string]any)["from"]))
 	if err != nil || from.After(again) {
-		t.Errorf("told %v, though nothing was received from before %s on", e["data"], again.UTC())
+		t.Errorf("reported %v, though nothing was received from before %s on", e["data"], again.UTC())
 	}
 }
 
@@ -468,7 +468,7 @@ func TestConnectsWhileTheSinkIsFull(t *testing.T) {
 
 // Values used only by pings resume nothing, so the gap between two connections is reported. Subscriptions that use a
 // captured position do resume.
-func TestWhatAsksToResume(t *testing.T) {
+func TestResumeNeedsAResumingMessage(t *testing.T) {
 	t.Parallel()
 	for fields, want := range map[string]int{
 		`"subscribe": ["trades"], "ping": {"type": "message", "message": {"op": 1, "d": "${resume.seq}"}}`: 2,
@@ -488,7 +488,7 @@ func TestWhatAsksToResume(t *testing.T) {
 				}
 			}
 			if gaps != want {
-				t.Errorf("%d gaps told in three connections, want %d", gaps, want)
+				t.Errorf("%d gaps reported in three connections, want %d", gaps, want)
 			}
 		})
 	}

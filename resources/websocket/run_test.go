@@ -209,14 +209,14 @@ func (h *testRun) completeUntil() time.Time {
 		last = <-h.conditions
 	}
 	if last.Complete == nil {
-		h.t.Fatal("the run has not told until when it was complete")
+		h.t.Fatal("the run has not reported its complete time")
 	}
 	return *last.Complete
 }
 
 // A run that stops cleanly flushes its lingering batch and reports up to when it is complete. If the sink is blocked,
 // that is the oldest undelivered message.
-func TestMoveLosesNothingUntold(t *testing.T) {
+func TestMoveReportsEveryLoss(t *testing.T) {
 	t.Parallel()
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		writeTexts(conn, `{"n":1}`, `{"n":2}`)
@@ -239,7 +239,7 @@ func TestMoveLosesNothingUntold(t *testing.T) {
 	received := time.Now()
 	full.stop(cluster.ErrMoving)
 	if until := full.completeUntil(); until.Before(begun) || until.After(received) {
-		t.Errorf("complete until %s, though what came between %s and %s is lost", until, begun, received)
+		t.Errorf("complete until %s, though the messages between %s and %s are lost", until, begun, received)
 	}
 }
 

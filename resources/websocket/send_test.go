@@ -47,7 +47,7 @@ func TestSend(t *testing.T) {
 			t.Errorf("sent under epoch %d, %v", epoch, err)
 		}
 		if got, want := receive(t, heard, "nothing came"), map[bool]string{false: "1x", true: "2x"}[binary]; got != want {
-			t.Errorf("heard %s, want %s", got, want)
+			t.Errorf("received %s, want %s", got, want)
 		}
 	}
 	const many = 100

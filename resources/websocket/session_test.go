@@ -29,7 +29,7 @@ func readJSON(t *testing.T, conn *websocket.Conn) map[string]any {
 		return nil
 	}
 	if err := json.Unmarshal(data, &m); err != nil {
-		t.Errorf("heard %q: %v", data, err)
+		t.Errorf("received %q: %v", data, err)
 	}
 	return m
 }
@@ -165,7 +165,7 @@ func TestReplyAndControl(t *testing.T) {
 		t.Helper()
 		for _, text := range texts {
 			if got := receive(t, said, "nothing was said"); got != text {
-				t.Errorf("the server heard %q, want %q", got, text)
+				t.Errorf("the server received %q, want %q", got, text)
 			}
 		}
 	}
@@ -243,7 +243,7 @@ func (h *testRun) nextIDs(n int) string {
 }
 
 // The server's heartbeat is answered regardless of filter and transform.
-func TestAQuestionIsAnsweredThoughNothingIsHandedOn(t *testing.T) {
+func TestFilteredHeartbeatIsAnswered(t *testing.T) {
 	for _, fields := range []string{`"filter": "data.params.price > 1"`, `"transform": "data.params.price"`} {
 		answers := make(chan any, 1)
 		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
@@ -350,7 +350,7 @@ func TestRefusedSubscriptionsPause(t *testing.T) {
 
 // When a server requests a connection to another URL, the old one stays open until the new one is greeted, even if the
 // greeting comes with the handshake response. No message is missed.
-func TestTheNextConnectionIsMadeFirst(t *testing.T) {
+func TestNewConnectionOpensBeforeTheOldCloses(t *testing.T) {
 	t.Parallel()
 	first := make(chan *websocket.Conn, 1)
 	url := ""

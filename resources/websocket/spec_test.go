@@ -57,7 +57,7 @@ func TestCheck(t *testing.T) {
 			t.Errorf("%s\n  error %v\n  want  %s", spec, err, want)
 		}
 		if err != nil && strings.Contains(err.Error(), "secret") {
-			t.Errorf("%s: the error tells the secret: %v", spec, err)
+			t.Errorf("%s: the error reveals the secret: %v", spec, err)
 		}
 	}
 	for _, spec := range []string{
@@ -94,12 +94,12 @@ func TestSpecsAreShared(t *testing.T) {
 		read(`5", "write_timeout": "` + other + `"}`)
 	}
 	if read(`6"}`) == a {
-		t.Error("specs are kept for ever")
+		t.Error("specs are never evicted")
 	}
 }
 
 // The cache does not change how a spec is parsed, whatever its url is.
-func TestAlikeSpecsAreJudgedEach(t *testing.T) {
+func TestSimilarSpecsAreValidatedSeparately(t *testing.T) {
 	const good = `"ws://x.example/a"`
 	for _, form := range []string{`{"url": URL}`, `{"network": {"ports": [80]}, "url":URL}`, `{"subscribe": [URL], "url": ` + good + `}`} {
 		for _, url := range []string{

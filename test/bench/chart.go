@@ -244,7 +244,7 @@ func balanceChart(runs []measure.Run, join, leave time.Time) chart {
 		title:    "A node joins, and leaves: resources on each node",
 		subtitle: "each resource that moves is stopped on the one before it starts on the other, and moves once",
 		x:        axis{label: "seconds after the fourth node started", from: -1, to: end},
-		markers:  []marker{{0, "n4 starts"}, {leave.Sub(join).Seconds(), "n4 is told to leave"}},
+		markers:  []marker{{0, "n4 starts"}, {leave.Sub(join).Seconds(), "n4 shuts down gracefully"}},
 	}
 	for i := range nodes + 1 {
 		points := cumulativeSum(changes[nodeID(i)], join, end)
@@ -261,7 +261,7 @@ func balanceChart(runs []measure.Run, join, leave time.Time) chart {
 func stallChart(keys int, many, one revocation) chart {
 	const lead, most = 0.25, 1.15
 	c := chart{
-		title:    fmt.Sprintf("%d claims vanish: how long a put of somebody else takes", keys),
+		title:    fmt.Sprintf("%d claims vanish: put latency of another client", keys),
 		subtitle: "etcd revokes a lease in one step that stops all else; drm puts at most 1,000 claims on each",
 		x:        axis{label: "seconds after the leases are revoked, when the put is sent", from: -lead, to: lead},
 		y:        axis{label: "milliseconds until it is answered"},

@@ -172,7 +172,7 @@ var parts = []part{
 	{name: "join", description: "a fourth node gets its share of the websockets", sizes: []int{1_000}, fleet: measureJoin},
 	{name: "rolling", description: "each node is restarted in turn", sizes: []int{1_000}, fleet: measureRollingRestart},
 	{name: "moves", description: "a node joins and leaves: extra moves, imbalance, hand-off gaps", sizes: []int{10_000}, inProcess: measureMoves},
-	{name: "leader", description: "etcd's leader is killed, of three members: what stops", sizes: []int{10_000}, inProcess: measureLeaderLoss, members: 3},
+	{name: "leader", description: "etcd's leader is killed, of three members: resources stopped", sizes: []int{10_000}, inProcess: measureLeaderLoss, members: 3},
 	{name: "steady", description: "keepalives and writes while idle", sizes: []int{10_000}, inProcess: measureSteadyState},
 	{
 		name: "redis", description: "resources that subscribe to channels of one redis server: connections; messages a second, beside a bare loop", sizes: []int{5_000},

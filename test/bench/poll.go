@@ -68,7 +68,7 @@ func (p *pollTarget) countsPerSecond(from time.Time, seconds int) []int {
 func measurePolls(ctx context.Context, s *stage) (rows []row, err error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		return nil, fmt.Errorf("serve what is polled: %w", err)
+		return nil, fmt.Errorf("serve the polled API: %w", err)
 	}
 	api := &pollTarget{inFlight: map[string]bool{}}
 	server := &http.Server{Handler: api}

@@ -382,7 +382,7 @@ func (h *webhookStage) awaitResumed(ctx context.Context, before int) (all receiv
 func (h *webhookStage) countInDoubt(ctx context.Context) (n int, err error) {
 	answer, err := h.Client.Get(ctx, h.Prefix+"state/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {
-		return 0, fmt.Errorf("read what is in doubt: %w", err)
+		return 0, fmt.Errorf("read the events in doubt: %w", err)
 	}
 	for _, kv := range answer.Kvs {
 		if strings.Contains(string(kv.Key), "/doubt/") {

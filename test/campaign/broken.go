@@ -94,7 +94,7 @@ func brokenBuilds() []brokenBuild {
 			faults: []string{"ten times the resources"},
 		},
 		{
-			check: checkLinear, broken: "a rewrite overwrites whatever is there",
+			check: checkLinear, broken: "a rewrite is unconditional",
 			edits: []edit{{
 				"cluster/hold.go", "If: []Guard{{ClaimPath(h.key), h.epoch}}, Path: ClaimPath(h.key), Value: encodeClaim(value), Lease: on.id,",
 				"Path: ClaimPath(h.key), Value: encodeClaim(value), Lease: on.id,",
@@ -102,7 +102,7 @@ func brokenBuilds() []brokenBuild {
 			faults: []string{"compacted behind a watch"},
 		},
 		{
-			check: checkAccount, broken: "one write in seven is made and not told of",
+			check: checkAccount, broken: "one write in seven is applied but not reported",
 			edits:  []edit{{"lease/commit.go", "	s.cfg.Log.LogAttrs(ctx, slog.LevelDebug, commitSent,", "	if s.commits.Load()%7 == 0 {\n		return func(cluster.Answer, error) {}\n	}\n	s.cfg.Log.LogAttrs(ctx, slog.LevelDebug, commitSent,"}},
 			faults: []string{"compacted behind a watch"},
 		},

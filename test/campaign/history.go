@@ -356,7 +356,7 @@ func (o *operation) String() string {
 	what := fmt.Sprintf("%s: put on %s if %d", o.by, o.write.lease, o.write.expected)
 	switch {
 	case o.outcome == vanished:
-		return fmt.Sprintf("what was put on %s at %d vanished at %d", o.write.lease, o.write.expected, o.rev)
+		return fmt.Sprintf("the value put on %s at %d vanished at %d", o.write.lease, o.write.expected, o.rev)
 	case o.write.lease == 0:
 		what = fmt.Sprintf("%s: delete if %d", o.by, o.write.expected)
 	}

@@ -40,7 +40,7 @@ func TestLinearizable(t *testing.T) {
 		"it expired before it was won": {[]*operation{
 			op(5, 6, write{10, 0}, done, 5), op(0, 4, write{10, 5}, vanished, 6),
 		}, false},
-		"it was seen to be there after it had been won by somebody else": {[]*operation{
+		"the key was observed after another node had won it": {[]*operation{
 			op(1, 2, write{10, 0}, done, 5), op(3, 4, write{20, 5}, done, 6), op(5, 6, write{30, 0}, guardFailed, 0).withFound(5, 10),
 		}, false},
 		"a write on an epoch that is over": {[]*operation{

@@ -89,7 +89,7 @@ func TestEtcdFollowerFrozen(t *testing.T) {
 }
 
 // Without etcd, nodes stop all resources within the TTL. They hold them again when etcd is back.
-func TestEtcdAway(t *testing.T) {
+func TestEtcdOutage(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 1)

@@ -95,7 +95,7 @@ func TestShortPause(t *testing.T) {
 	w.putResources(50, 60)
 	w.awaitAllHeld(60)
 	if anew := len(w.rec.Record().Conns) - 60; anew != 0 {
-		t.Errorf("%d connections were opened anew", anew)
+		t.Errorf("%d connections were reopened", anew)
 	}
 }
 
@@ -184,7 +184,7 @@ func (w *world) checkFrozenOverlaps(r recorder.Record, frozen map[string]recorde
 }
 
 // A node whose standard error is a full pipe still reconnects, and its supervisor still revokes its leases and exits.
-func TestALogThatNobodyReads(t *testing.T) {
+func TestBlockedLog(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints(), noExpiry)
 	w.Prepare = func(_ string, cmd *exec.Cmd) { cmd.Stderr = fullPipe(t) }

@@ -254,10 +254,10 @@ func (w *world) logGaps(since time.Time) {
 	w.t.Helper()
 	gaps := w.rec.Record().Gaps(since)
 	if len(gaps) == 0 {
-		w.t.Log("no connection was opened anew")
+		w.t.Log("no connection was reopened")
 		return
 	}
-	w.t.Logf("%d connections opened anew; without one for %v at most, %v in the middle; the last %v after the cause",
+	w.t.Logf("%d connections reopened; downtime %v at most, median %v; the last %v after the cause",
 		len(gaps), gaps[0].Length.Round(time.Millisecond), gaps[len(gaps)/2].Length.Round(time.Millisecond),
 		lastEnd(gaps).Sub(since).Round(time.Millisecond))
 }

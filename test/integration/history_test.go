@@ -68,17 +68,17 @@ func (w *world) checkAgainstRecorder(e history.Entry, cause time.Time) {
 		conns := seen.Of(strings.TrimPrefix(m.Resource, "websocket/"))
 		at := slices.IndexFunc(conns, func(c recorder.Conn) bool { return c.Epoch == m.Rev })
 		if at < 1 || m.Gap == nil || m.From != e.Node {
-			w.t.Errorf("%s %s tells of %+v; the other side saw %+v", e.What, e.Node, m, conns)
+			w.t.Errorf("%s %s reports %+v; the server saw %+v", e.What, e.Node, m, conns)
 			continue
 		}
 		gap := time.Duration(*m.Gap) * time.Millisecond
 		if began := m.At.Add(-gap); began.Before(cause.Add(-clockTolerance)) {
-			w.t.Errorf("nobody ran %s from %v to %v; the cause was at %v", m.Resource, began, m.At, cause)
+			w.t.Errorf("%s was down from %v to %v; the cause was at %v", m.Resource, began, m.At, cause)
 		}
 		told, truly = append(told, gap), append(truly, conns[at].Opened.Sub(conns[at-1].Closed))
 	}
 	if len(told) > 0 {
-		w.t.Logf("%s %s (%s): nobody ran them for %v at most; the other side missed them for %v", e.What, e.Node, e.Why, slices.Max(told), slices.Max(truly))
+		w.t.Logf("%s %s (%s): down for %v at most; the server missed them for %v", e.What, e.Node, e.Why, slices.Max(told), slices.Max(truly))
 	}
 }
 
@@ -120,6 +120,6 @@ func TestHistory(t *testing.T) {
 	w.awaitAllHeld(30)
 	w.checkAgainstRecorder(w.awaitHistoryEntry(history.Died, victim.ID, len(lost)), killed)
 	if of := w.readHistory("websocket/" + lost[0].Resource); !slices.ContainsFunc(of, func(e history.Entry) bool { return e.ID == died.ID && e.Count == 1 }) {
-		t.Errorf("of %s it tells %+v", lost[0].Resource, of)
+		t.Errorf("for %s: got %+v", lost[0].Resource, of)
 	}
 }

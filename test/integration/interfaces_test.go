@@ -405,7 +405,7 @@ func TestInterfacesRetryAlike(t *testing.T) {
 	for via, retry := range retriers {
 		c.await("job/given-up", "quarantined")
 		if !retry("job/given-up") {
-			t.Errorf("%s doesn't retry what was given up", via)
+			t.Errorf("%s doesn't retry a quarantined resource", via)
 		}
 		refuse.Store(true)
 		before := taken.Load()

@@ -157,7 +157,7 @@ func (c *counters) holderRecord(client *clientv3.Client) (host string) {
 	c.t.Helper()
 	claim, err := client.Get(c.t.Context(), "/drm/claims/counter/only")
 	if err != nil || len(claim.Kvs) == 0 {
-		c.t.Fatalf("nobody holds it: %v", err)
+		c.t.Fatalf("the resource has no holder: %v", err)
 	}
 	node, err := client.Get(c.t.Context(), "/drm/nodes/", clientv3.WithPrefix())
 	if err != nil {
@@ -213,7 +213,7 @@ func TestAProgramOfTheLibrary(t *testing.T) {
 				// The others wait for its trust window to end, 4.9 s after its last renewal. The first gap is unknown,
 				// because they had just started.
 				if gap := c.loggedGap(); gap < 4*time.Second {
-					t.Errorf("the next holder tells of %v without one", gap)
+					t.Errorf("the next holder reports a downtime of %v", gap)
 				}
 			}
 			c.checkEpochOrder(saves)
@@ -225,7 +225,7 @@ func TestAProgramOfTheLibrary(t *testing.T) {
 func (c *counters) loggedGap() (last time.Duration) {
 	c.t.Helper()
 	told := regexp.MustCompile(`reason=takeover gap=(\S+)`)
-	c.waitFor("the next holder tells how long there was none", func() bool {
+	c.waitFor("the next holder reports the downtime", func() bool {
 		for _, log := range c.logs {
 			text, _ := os.ReadFile(log)
 			if found := told.FindSubmatch(text); found != nil {

@@ -46,7 +46,7 @@ func TestTwoThousandAtOnce(t *testing.T) {
 	w.awaitBalance(3, 2000)
 	// If a node is too busy to claim within a second, others claim in its place and a rebalance follows. The plan's
 	// simulation checks that nothing moves when no node is late.
-	t.Logf("%d connections were opened anew", len(w.rec.Record().Conns)-2000)
+	t.Logf("%d connections were reopened", len(w.rec.Record().Conns)-2000)
 }
 
 // A fourth node gets its share, with the minimum number of moves.
@@ -111,7 +111,7 @@ func TestUnreachableEtcd(t *testing.T) {
 	n := w.launch("n1")
 	w.expectNodeExit(n, 69)
 	if !strings.Contains(n.Log(), strings.TrimPrefix(etcd.Members[0].Endpoint, "http://")) {
-		t.Errorf("it doesn't say what it tried to reach:\n%s", n.Tail())
+		t.Errorf("the error doesn't name the endpoint:\n%s", n.Tail())
 	}
 }
 
@@ -125,7 +125,7 @@ func TestLeave(t *testing.T) {
 	w.awaitReconnect(lost, 200, at)
 	w.expectNodeExit(leaver, 0)
 	if moved := len(w.rec.Record().Conns) - 200; moved != len(lost) {
-		t.Errorf("%d connections were opened anew, want only the leaver's %d", moved, len(lost))
+		t.Errorf("%d connections were reopened, want only the leaving node's %d", moved, len(lost))
 	}
 }
 

@@ -85,7 +85,7 @@ func TestClaimDeleted(t *testing.T) {
 	})
 	w.awaitReconnect(w.rec.Record().Of(victim.Resource)[:1], 30, at)
 	if anew := len(w.rec.Record().Conns) - 30; anew != 1 {
-		t.Errorf("%d connections were opened anew, want 1", anew)
+		t.Errorf("%d connections were reopened, want 1", anew)
 	}
 	if gap := w.rec.Record().Gaps(at)[0].Length; gap < ttl/2 {
 		t.Errorf("it was bid for after %v, when its holder might not have stopped yet", gap)
@@ -208,7 +208,7 @@ func (w *world) awaitStatus(id string, want func(cluster.Status) bool) (s cluste
 			}
 		}
 	}
-	w.t.Fatalf("the status of %s is never what it should be; last %+v", id, s)
+	w.t.Fatalf("%s never had the expected status; last %+v", id, s)
 	return s
 }
 
@@ -253,7 +253,7 @@ func TestTroubleIsRemembered(t *testing.T) {
 	}
 	again := w.awaitStatus("sick", func(s cluster.Status) bool { return !s.NextTry.Equal(moved.NextTry) && !s.NextTry.IsZero() })
 	if again.Attempts != 1 || again.Since.Equal(first.Since) {
-		t.Errorf("after the retry the trouble is %+v; want it to begin anew", again)
+		t.Errorf("after the retry the failure is %+v; want it reset", again)
 	}
 	w.put("sick", w.spec("sick", ""))
 	w.awaitRecord("it to connect", func(recorder.Record) bool { return len(w.rec.Record().Of("sick")) == 1 })

@@ -53,7 +53,7 @@ func startEtcdWithAuth(t *testing.T) (*etcdtest.Server, *clientv3.Client) {
 func newUnprivilegedWorld(t *testing.T, nodes, resources int) *world {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Skip("only root can start a process as somebody else")
+		t.Skip("only root can start a process as another user")
 	}
 	e, root := startEtcdWithAuth(t)
 	dir := t.TempDir()
@@ -78,7 +78,7 @@ func newUnprivilegedWorld(t *testing.T, nodes, resources int) *world {
 
 // A node needs only its prefix in etcd, and no privileges on its machine, to hold resources, to kill a frozen worker,
 // and to revoke the leases of a killed one.
-func TestNodesWithoutRights(t *testing.T) {
+func TestUnprivilegedNodes(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newUnprivilegedWorld(t, 2, 60)

@@ -62,11 +62,11 @@ func TestResourceAddedChangedPausedRemoved(t *testing.T) {
 	if second.Epoch <= first.Epoch {
 		t.Errorf("after the change its epoch is %d, before it was %d", second.Epoch, first.Epoch)
 	}
-	w.awaitRecord("what it subscribes to", func(recorder.Record) bool { return w.rec.Record().Of("a")[1].Received > 0 })
+	w.awaitRecord("the subscription", func(recorder.Record) bool { return w.rec.Record().Of("a")[1].Received > 0 })
 
 	w.put("a", w.spec("a", `, "paused": true`))
 	w.awaitAllHeld(10)
-	w.eventually("it is said to be paused", func() (bool, string) {
+	w.eventually("it is reported as paused", func() (bool, string) {
 		a := w.resourceInfo(0, "a")
 		return a.Pending != nil && a.Pending.Reason == "paused", fmt.Sprintf("%+v", a)
 	})
@@ -131,7 +131,7 @@ func TestInvalidSpec(t *testing.T) {
 func (w *world) awaitInvalidSpec(id, word string, first int) int {
 	w.t.Helper()
 	holder := -1
-	w.eventually("it is said to be invalid", func() (bool, string) {
+	w.eventually("it is reported as invalid", func() (bool, string) {
 		for i := range w.Nodes()[first:] {
 			if i += first; !w.node(i).Supervisor.Running() {
 				continue
@@ -262,7 +262,7 @@ func TestHugeValue(t *testing.T) {
 	w.Client = etcdtest.Client(t, etcd.Endpoints(), func(c *clientv3.Config) { c.MaxCallSendMsgSize = 8 << 20 })
 	w.populate(2, 5)
 	w.must(w.Put(w.ctx, websocketPath("huge"), `{"url": "`+strings.Repeat("x", 2<<20)+`"}`))
-	w.eventually("it is said to be invalid", func() (bool, string) {
+	w.eventually("it is reported as invalid", func() (bool, string) {
 		a := w.resourceInfo(0, "huge")
 		output := fmt.Sprintf("%+v %+v %+v", a, a.Status, a.Pending)
 		return strings.Contains(output, "invalid"), fmt.Sprintf("%.500s", output)

@@ -17,7 +17,7 @@ import (
 
 // Operators can list, drop and replay events that are in doubt, from the command line and over HTTP. The holder
 // executes each request once, and reports the result.
-func TestOperatorsDecideWhatIsInDoubt(t *testing.T) {
+func TestOperatorsResolveEventsInDoubt(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
@@ -103,7 +103,7 @@ func TestRetryEnablesADisabledWebhook(t *testing.T) {
 
 // A node that holds a webhook creates the trim resource, which deletes delivered events and the state of removed
 // webhooks. A node that stores nothing doesn't create it.
-func TestNodesKeepTheStoreTidy(t *testing.T) {
+func TestNodesTrimTheStore(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 1, 1)
 	r := newReceiver(t)
@@ -148,7 +148,7 @@ func TestPublishersWaitForWebhooks(t *testing.T) {
 			tries++
 			if told := response.StatusCode == http.StatusTooManyRequests; told == want {
 				if told && response.Header.Get("Retry-After") == "" {
-					t.Error("they are not told for how long")
+					t.Error("the response has no Retry-After")
 				}
 				return tries
 			}
@@ -160,7 +160,7 @@ func TestPublishersWaitForWebhooks(t *testing.T) {
 		}
 	}
 	if tries := full(true); tries < 4 {
-		t.Errorf("told to wait at the event number %d; 3 may be behind", tries)
+		t.Errorf("backpressure began at event %d; the backlog limit is 3", tries)
 	}
 	close(r.fixed)
 	full(false)

@@ -211,7 +211,7 @@ func TestKillsAtEachPointOfADelivery(t *testing.T) {
 		}
 		for _, name := range []string{"/taken e1", "/taken e2", "/unanswered e2", "/refused e2"} {
 			if n := r.count("/" + mode + name); n != 1 {
-				t.Errorf("%s: %d POSTs of what was taken at once; want 1", mode+name, n)
+				t.Errorf("%s: %d POSTs of the event that was accepted immediately; want 1", mode+name, n)
 			}
 		}
 	}
@@ -485,11 +485,11 @@ func TestKillsWithAStream(t *testing.T) {
 			}
 		}
 		if n := r.count("/" + mode + "/taken e1"); n != 1 {
-			t.Errorf("%s: %d POSTs of what was taken at once; want 1", mode, n)
+			t.Errorf("%s: %d POSTs of the event that was accepted immediately; want 1", mode, n)
 		}
 	}
 	if n := r.count("/effectively_once/unanswered e1"); n != 1 {
-		t.Errorf("effectively_once: %d POSTs of what was not answered; want 1", n)
+		t.Errorf("effectively_once: %d POSTs of the unanswered event; want 1", n)
 	}
 }
 

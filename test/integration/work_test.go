@@ -123,7 +123,7 @@ func TestWorkMissingCommand(t *testing.T) {
 	w.awaitEvent("a", "n2", "ready")
 }
 
-func TestWorkBadCommandsHoldNobodyUp(t *testing.T) {
+func TestWorkBadCommandsBlockNoOthers(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorkWorld(t)

@@ -29,7 +29,7 @@ func (validatingHandler) Check(spec json.RawMessage) error {
 
 // The log explains why a resource is not running: an unknown kind, an invalid spec, or a backoff inherited from an
 // earlier process.
-func TestTheLogSaysWhatIsNotHeld(t *testing.T) {
+func TestLogExplainsPendingResources(t *testing.T) {
 	t.Parallel()
 	const prefix = "/silence/"
 	etcd := etcdClient(t)
@@ -57,7 +57,7 @@ func TestTheLogSaysWhatIsNotHeld(t *testing.T) {
 }
 
 // Removing a resource deletes its saved values, so a new resource with the same name starts without them.
-func TestWhatWasRemovedIsForgotten(t *testing.T) {
+func TestRemoveDeletesSavedValues(t *testing.T) {
 	t.Parallel()
 	found := make(chan int)
 	prefix := "/forget/" + rand.Text() + "/"
@@ -108,7 +108,7 @@ func TestWhatWasRemovedIsForgotten(t *testing.T) {
 }
 
 // Misuse of the API returns an error immediately, which tells the programmer what to fix.
-func TestMistakesAreTold(t *testing.T) {
+func TestMisuseReturnsAnError(t *testing.T) {
 	t.Parallel()
 	node, err := drm.Open(t.Context(), drm.Options{ID: "m", Prefix: "/mistakes/"})
 	if err != nil {
@@ -134,7 +134,7 @@ func TestMistakesAreTold(t *testing.T) {
 }
 
 // The methods of a closed node return ErrClosed.
-func TestAClosedNodeSaysSo(t *testing.T) {
+func TestClosedNodeReturnsErrClosed(t *testing.T) {
 	t.Parallel()
 	node, err := drm.Open(t.Context(), drm.Options{ID: "c", Prefix: "/closed/"})
 	if err != nil {
@@ -156,7 +156,7 @@ func TestAClosedNodeSaysSo(t *testing.T) {
 }
 
 // List reports why a resource is pending.
-func TestListSaysWhy(t *testing.T) {
+func TestListReportsPendingReasons(t *testing.T) {
 	t.Parallel()
 	node, _ := runNode(t, drm.Options{ID: "a", Prefix: "/why/"}, func(n *drm.Node) { n.HandleFunc("job", holdUntilDone) })
 	if err := node.Put(t.Context(), "jbo", "x", nil); err != nil {

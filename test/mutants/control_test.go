@@ -10,7 +10,7 @@ var controlMutants = []mutant{
 	{
 		rule: "Apply prunes only after every write has succeeded.", broken: "removals share a transaction with writes",
 		edits: []edit{{"internal/control/apply.go", " || (change.New == nil) != (changes[0].New == nil)", ""}},
-		in:    "internal/control", test: "TestApplyLosesNobodysChange", says: `pruned after a failed write`,
+		in:    "internal/control", test: "TestApplyKeepsConcurrentChanges", says: `pruned after a failed write`,
 	},
 	{
 		rule: "A period of --once-in has one run.", broken: "a command is skipped after a lost answer",

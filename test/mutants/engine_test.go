@@ -15,22 +15,22 @@ var engineMutants = []mutant{
 	{
 		rule: "A removed resource's saved values are forgotten.", broken: "its run goes on if it is put again at once",
 		edits: []edit{{"hold.go", "h.specChanged || h.run == run }", "h.specChanged && h.run == run }"}},
-		in:    "drmtest", test: "TestWhatIsSavedAfterARemovalIsForgotten", says: `loaded`,
+		in:    "drmtest", test: "TestValueSavedAfterARemovalIsDiscarded", says: `loaded`,
 	},
 	{
-		rule: "A spec that ran before keeps running under a version with stricter validation.", broken: "it is refused like what is put now",
+		rule: "A spec that ran before keeps running under a version with stricter validation.", broken: "a legacy spec is refused like a new one",
 		edits: []edit{{"hold.go", "!(IsOverlooked(err) && l.mayHaveRun(h, rev))", "true"}},
-		test:  "TestWhatRanRunsOnWithAWarning", says: `of the old one is noted`,
+		test:  "TestLegacySpecKeepsRunningWithAWarning", says: `of the old one is noted`,
 	},
 	{
 		rule: "A spec that only earlier versions accepted is rejected when it is put.", broken: "it is run with a warning, too",
 		edits: []edit{{"hold.go", "return rev <= l.firstListRev || h.specRev == 0 && h.nextRunChange() != ChangeNew", "return rev > 0"}},
-		test:  "TestWhatRanRunsOnWithAWarning", says: `of the new one is noted`,
+		test:  "TestLegacySpecKeepsRunningWithAWarning", says: `of the new one is noted`,
 	},
 	{
 		rule: "The reported error is that of the newest spec.", broken: "the second mistake is taken for one in place of a good spec",
 		edits: []edit{{"hold.go", "case h.spec == nil || h.isBlocked():", "case h.specRev == 0:"}},
-		test:  "TestAMistakePutTwice", says: `after "wrong`,
+		test:  "TestNewestInvalidSpecIsReported", says: `after "wrong`,
 	},
 	{
 		rule: "A retry delay specified by a runner survives a move.", broken: "RetryAfter is recorded late",

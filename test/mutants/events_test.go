@@ -5,15 +5,15 @@ var eventsMutants = []mutant{
 	{
 		rule: "Events deleted before they were read are reported as a gap.", broken: "it is passed over",
 		edits: []edit{{"events/feed.go", "if e.deletedRev <= f.ignoreDeletedRev || e.deletedRev == 0 {", "if e.deletedRev >= f.ignoreDeletedRev || e.deletedRev == 0 {"}},
-		in:    "events", test: "TestWhatWasDeletedBeforeItWasReadIsAGap", says: `want a gap from`,
+		in:    "events", test: "TestDeletedUnreadEventIsAGap", says: `want a gap from`,
 	},
 	{
-		rule: "A compaction loses nothing: the keys are listed again.", broken: "what was deleted meanwhile stays in the index",
+		rule: "A compaction loses nothing: the keys are listed again.", broken: "events deleted meanwhile stay in the index",
 		edits: []edit{{"events/log.go", "			if !exists[path] {", "			if path == \"\" {"}},
 		in:    "events", test: "TestACompactionLosesNothing", says: `want a gap at`,
 	},
 	{
-		rule: "A compaction loses nothing: the keys are listed again.", broken: "what was published meanwhile is left out",
+		rule: "A compaction loses nothing: the keys are listed again.", broken: "events published meanwhile are omitted",
 		edits: []edit{{"events/log.go", "	for _, r := range listed {\n		l.applyPut(r)\n", "	for _, r := range listed {\n		if l.rev == 0 {\n			l.applyPut(r)\n		}\n"}},
 		in:    "events", test: "TestACompactionLosesNothing", says: `after \d+ events|timed out`,
 	},

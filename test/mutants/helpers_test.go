@@ -23,7 +23,7 @@ var helpersMutants = []mutant{
 		in:    "internal/schedule", test: "TestNext", says: `want 2025-10-27`,
 	},
 	{
-		rule: "A key in the path of a url is shown to nobody.", broken: "paths are shown as they are",
+		rule: "A key in the path of a url is always masked.", broken: "paths are shown as they are",
 		edits: []edit{{"internal/mask/mask.go", `if part != "" && !harmlessSegment().MatchString(part) {`, "if part == Placeholder {"}},
 		in:    "internal/mask", test: "TestURL", says: `services/T00000000`, short: true,
 	},

@@ -13,18 +13,18 @@ var historyMutants = []mutant{
 		test:  "TestAnOutageIsOneEntry", says: `lost`, in: "internal/history",
 	},
 	{
-		rule: "The history names the real cause.", broken: "an outage is told only when it begins",
+		rule: "The history names the real cause.", broken: "an outage is reported only when it begins",
 		edits: []edit{{"internal/history/query.go", "ongoing := e.what == Outage && e.until.IsZero()", "ongoing := false"}},
-		test:  "TestAnOutageIsToldWhileItLasts", says: `want`, in: "internal/history",
+		test:  "TestOngoingOutageIsReported", says: `want`, in: "internal/history",
 	},
 	{
 		rule: "The history names the real cause.", broken: "an outage is never closed",
 		edits: []edit{{"internal/history/follow.go", "defer p.settleOutage()", "_ = p"}},
-		test:  "TestANodeThatDoesNotComeBackIsLost|TestOneNodeIsCutOff", says: `tells`, in: "internal/history",
+		test:  "TestANodeThatDoesNotComeBackIsLost|TestOneNodeIsCutOff", says: `got \[|, [ab] reports`, in: "internal/history",
 	},
 	{
-		rule: "The history names the real cause.", broken: "an unknown gap is told as none",
+		rule: "The history names the real cause.", broken: "an unknown gap is reported as no gap",
 		edits: []edit{{"internal/history/fold.go", "case c.GapUnknown || skipped:", "case skipped:"}},
-		test:  "TestAnUnknownGapIsNoShortOne", says: `the last entry`, in: "internal/history",
+		test:  "TestUnknownGapIsNotReportedAsShort", says: `the last entry`, in: "internal/history",
 	},
 }

@@ -3,14 +3,14 @@ package mutants
 // libraryMutants break the rules of drmtest, internal/node and the root package.
 var libraryMutants = []mutant{
 	{
-		rule: "A removed resource's saved values are forgotten.", broken: "Load returns what was saved before the removal",
+		rule: "A removed resource's saved values are forgotten.", broken: "Load returns the value saved before the removal",
 		edits: []edit{{"./resource.go", "if err == nil && !forgotten {", "if _ = forgotten; err == nil {"}},
 		in:    "test/integration", test: "TestInterfacesRemoveAlike", says: `want again-1`,
 	},
 	{
-		rule: "A removed resource's saved values are forgotten.", broken: "what a handler saves as it stops is kept",
+		rule: "A removed resource's saved values are forgotten.", broken: "the value that a stopping handler saves is kept",
 		edits: []edit{{"./handler.go", "; !removed {", "; !removed || err == nil {"}},
-		in:    "drmtest", test: "TestWhatIsSavedAfterARemovalIsForgotten", says: `loaded`,
+		in:    "drmtest", test: "TestValueSavedAfterARemovalIsDiscarded", says: `loaded`,
 	},
 	{
 		rule: "Only a removal forgets saved values.", broken: "a run under the last good spec takes itself for removed",
@@ -58,7 +58,7 @@ var libraryMutants = []mutant{
 		test:  "TestCallsReturnWithTheirContext", says: `call 0 took`, in: "drmtest",
 	},
 	{
-		rule: "A handler that is told to stop can still save.", broken: "Save gives up with Hold's context",
+		rule: "A handler that is stopping can still save.", broken: "Save gives up with Hold's context",
 		edits: []edit{{"./resource.go", "if r.run.Err() == nil {", "if true {"}},
 		test:  "TestSaveWhileStopping", says: `Save returned`, in: "drmtest",
 	},

@@ -23,9 +23,9 @@ var limboMutants = []mutant{
 		test:  "TestScenarios/late", says: `the plan differs from`,
 	},
 	{
-		rule: "To run again after a spent epoch, the holder rewrites the claim on its own lease.", broken: "what is spent stays so",
+		rule: "To run again after a spent epoch, the holder rewrites the claim on its own lease.", broken: "a spent epoch is never replaced",
 		edits: []edit{{"hold.go", "	case h.epoch <= h.spentEpoch:\n		l.rewriteClaim(h)\n", "	case h.epoch <= h.spentEpoch:\n"}},
-		test:  "TestALateHandOff", says: `are not as they should be|is held by nobody`,
+		test:  "TestALateHandOff", says: `are not as they should be|has no holder`,
 	},
 	{
 		rule: "The cooldown of a deleted claim outlasts half a TTL of renewals plus a trust window.", broken: "a deleted claim rests for one TTL",
@@ -33,9 +33,9 @@ var limboMutants = []mutant{
 		test:  "TestTimingKeepsItsBounds", says: `acts for longer than others wait`,
 	},
 	{
-		rule: "A claim that appears after its request has timed out is adopted or released.", broken: "only what was answered is held",
+		rule: "A claim that appears after its request has timed out is adopted or released.", broken: "only claims with a response are held",
 		edits: []edit{{"hold.go", "		h = l.newHold(s)\n", "		if _, bid := l.pendingBids[s.key]; !bid && !l.term.index[s.lease].intake {\n			return\n		}\n		h = l.newHold(s)\n"}},
-		test:  "TestALateBid", says: `is held by nobody`,
+		test:  "TestALateBid", says: `has no holder`,
 	},
 	{
 		rule: "Hand-offs are limited by the target's credit.", broken: "a node that starts nothing is given everything",
@@ -45,7 +45,7 @@ var limboMutants = []mutant{
 		test: "TestABlackHoleIsGivenNoMoreThanItsCredit", says: `claims are on lease`,
 	},
 	{
-		rule: "Hand-offs are limited by the target's credit.", broken: "what was handed over is forgotten before the view shows it",
+		rule: "Hand-offs are limited by the target's credit.", broken: "a hand-off is forgotten before the view shows it",
 		edits: []edit{{"hold.go", "				m.landedRev = ans.Rev\n", ""}},
 		test:  "TestAnIntakeLeaseTakesNoMoreThanItsQuota", says: `has more than 1,000 claims`,
 	},
@@ -55,29 +55,29 @@ var limboMutants = []mutant{
 		test:  "TestABlackHoleIsGivenNoMoreThanItsCredit", says: `was given`,
 	},
 	{
-		rule: "A new intake lease is announced only after all resources on the last one have started.", broken: "what comes while the next lease is granted is not asked about",
+		rule: "A new intake lease is announced only after all resources on the last one have started.", broken: "claims that arrive while the next lease is granted are not checked",
 		edits: []edit{{"term.go", "case !gone && (p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10) || l.hasUnstartedHolds(c, now)):", "case !gone && l.nextIntake == nil && (p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10) || l.hasUnstartedHolds(c, now)):"}},
-		test:  "TestAnIntakeLeaseIsNotNamedForWhatCameMeanwhile", says: `was given`,
+		test:  "TestIntakeLeaseWaitsForUnstartedClaims", says: `was given`,
 	},
 	{
-		rule: "No runner is stopped for a move unless a guarded write got through in the last seconds.", broken: "moves begin whatever happens to writes",
+		rule: "No runner is stopped for a move unless a guarded write got through in the last seconds.", broken: "moves begin although writes fail",
 		edits: []edit{{"move.go", "if now.Sub(l.lastWriteAt) > writeProofTTL {", "if false {"}},
 		test:  "TestNothingMovesWhileTheStoreIsFull", says: `was stopped for a move`,
 	},
 	{
-		rule: "A stopped resource restarts when its hand-off is no longer needed.", broken: "an undone drain tells nobody",
+		rule: "A stopped resource restarts when its hand-off is no longer needed.", broken: "an undone drain is not propagated",
 		edits: []edit{{"move.go", "		if h.run == nil {\n			l.markDirty(h)\n		}\n", ""}},
-		test:  "TestADrainUndoneStrandsNothing", says: `is held by nobody`,
+		test:  "TestADrainUndoneStrandsNothing", says: `has no holder`,
 	},
 	{
-		rule: "A stopped resource restarts when its hand-off is no longer needed.", broken: "that its target is gone tells nobody",
+		rule: "A stopped resource restarts when its hand-off is no longer needed.", broken: "the loss of the target is not propagated",
 		edits: []edit{{"move.go", "		if h.run == nil {\n			l.markDirty(h)\n		}\n", ""}},
-		test:  "TestADrainWithoutATargetStrandsNothing", says: `nobody else can take`,
+		test:  "TestADrainWithoutATargetStrandsNothing", says: `no other node can take`,
 	},
 	{
-		rule: "A resource keeps running while it waits for credit.", broken: "what lands on a drained node waits without one",
+		rule: "A resource keeps running while it waits for credit.", broken: "a claim that lands on a drained node waits without a runner",
 		edits: []edit{{"move.go", "l.isEvacuating() && l.view.credit(to) > 0", "l.isEvacuating()"}},
-		test:  "TestADrainWaitsWithoutAGap", says: `not what landed on it`,
+		test:  "TestADrainWaitsWithoutAGap", says: `not the resources handed to it`,
 	},
 	{
 		rule: "A claim that lands on us and won't be run is released.", broken: "a paused resource is held",
@@ -87,10 +87,10 @@ var limboMutants = []mutant{
 	{
 		rule: "A refused request is retried only after a delay.", broken: "leases are asked for without a pause",
 		edits: []edit{{"term.go", "func (l *Loop) backOffRequests() { l.requestRetryAt = l.cfg.Clock().Add(retryInterval) }", "func (l *Loop) backOffRequests() {}"}},
-		test:  "TestAFullStoreIsNotAskedWithoutPause", says: `requests in a second`,
+		test:  "TestFullStoreIsRetriedWithBackoff", says: `requests in a second`,
 	},
 	{
-		rule: "A resource's failures and backoff survive a change of holder.", broken: "what was noted is not read",
+		rule: "A resource's failures and backoff survive a change of holder.", broken: "the stored note is not read",
 		edits: []edit{{"hold.go", "h.adoptStatus(status, l.out.respondedAt)", "_, h.stored.wasRead = status, true"}},
 		test:  "TestBackoffOfAnEarlierHolderEnds", says: `the pause ended with its holder`,
 	},
@@ -102,11 +102,11 @@ var limboMutants = []mutant{
 	{
 		rule: "A node on which everything fails lowers its weight.", broken: "any evidence will do",
 		edits: []edit{{"trial.go", "succeeded < minTrialEvidence || succeeded < 2*failed", "succeeded+failed == 0"}},
-		test:  "TestFailedTrialsMakeNoNodeAil", says: `ails: `,
+		test:  "TestFailedTrialsMarkNoNodeAsAiling", says: `ails: `,
 	},
 	{
-		rule: "The status of a resource that was removed while unheld is deleted.", broken: "nobody cleans up",
+		rule: "The status of a resource that was removed while unheld is deleted.", broken: "the status is never deleted",
 		edits: []edit{{"loop.go", "	l.deleteOrphans()\n", ""}},
-		test:  "TestWhatIsRemovedWhileUnheldLeavesNothing", says: `left behind`,
+		test:  "TestRemovingAnUnheldResourceDeletesItsStatus", says: `left behind`,
 	},
 }

@@ -3,7 +3,7 @@ package mutants
 // outageMutants break drm's behaviour and reports during an outage of etcd or a provider.
 var outageMutants = []mutant{
 	{
-		rule: "A gap covers the time without a runner.", broken: "a new term forgets what the last one knew",
+		rule: "A gap covers the time without a runner.", broken: "a new term forgets the state of the last one",
 		edits: []edit{{"loop.go", "next.inheritLosses(l.view)", "_ = next"}},
 		test:  "TestGapAfterAllLeasesExpired|TestGapAfterARestartOfAllNodes", says: `a run came as`,
 	},
@@ -40,7 +40,7 @@ var outageMutants = []mutant{
 	{
 		rule: "A stale view is reported.", broken: "a stale view counts its holders",
 		edits: []edit{{"inspect.go", "info.markUnknown(l.stale)", "_ = info"}},
-		test:  "TestAStaleViewSaysSo", says: `the cluster is`,
+		test:  "TestStaleViewIsReported", says: `the cluster is`,
 	},
 	{
 		rule: "The history names the real cause.", broken: "a pause is taken for an outage",
@@ -48,7 +48,7 @@ var outageMutants = []mutant{
 		test:  "TestAPausedNodeHasSeenNoOutage", says: `etcd_outage`, in: "internal/history",
 	},
 	{
-		rule: "A fenced node resumes by itself.", broken: "its supervisor is told only after the store has answered",
+		rule: "A fenced node resumes by itself.", broken: "the supervisor is notified only after the store has responded",
 		edits: []edit{{"loop.go", "\t\tl.term.stop()\n", "\t\tdefer l.term.stop()\n"}},
 		test:  "TestAFencedNodeIsNotKilled", says: `deadline has passed`,
 	},

@@ -13,9 +13,9 @@ var planMutants = []mutant{
 		test:  "TestRollingRestart", says: `has moved \d times`,
 	},
 	{
-		rule: "Each zone gets its share of the rounding remainder.", broken: "what rounding leaves is dealt to whom it moves least",
+		rule: "Each zone gets its share of the rounding remainder.", broken: "the rounding remainder goes where it causes the fewest moves",
 		edits: []edit{{"plan.go", "	if a, b := s.urgency(lackA), s.urgency(lackB); a != b {\n		return a > b\n	}\n", ""}},
-		test:  "TestZonesHaveTheirParts", says: `a zone of \d+ nodes out of`,
+		test:  "TestZonesGetTheirShares", says: `a zone of \d+ nodes out of`,
 	},
 	{
 		rule: "All nodes plan by the newest version that they share.", broken: "each plans by the newest that any of them knows",
@@ -30,6 +30,6 @@ var planMutants = []mutant{
 	{
 		rule: "A rolling restart moves nothing more than twice.", broken: "rounding doesn't know whose resources are away",
 		edits: []edit{{"plan.go", "sh.home > floor == atHome", "false == atHome"}},
-		test:  "TestWhatRoundingLeavesGoesHome", says: `is to get back 100`,
+		test:  "TestRoundingRemainderReturnsToItsOrigin", says: `is to get back 100`,
 	},
 }

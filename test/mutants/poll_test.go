@@ -70,7 +70,7 @@ var pollMutants = []mutant{
 		in:    "resources/pull", test: "TestPhaseIsSpreadAndStays", says: `after it moved|χ²`, short: true,
 	},
 	{
-		rule: "A source never changes a resource that it does not own.", broken: "what somebody has changed counts as its own",
+		rule: "A source never changes a resource that it does not own.", broken: "a source owns resources that a user has changed",
 		edits: []edit{{"resources/source/plan.go", "(!recorded || rec.specDigest != current.specDigest)", "(!recorded || rec.specDigest == digest{})"}},
 		in:    "resources/source", test: "TestSourceTouchesNothingElse", says: `changed by hand`,
 	},

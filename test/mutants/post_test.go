@@ -5,7 +5,7 @@ var postMutants = []mutant{
 	{
 		rule: "A busy caller is not starved of connection slots.", broken: "places always go to newcomers",
 		edits: []edit{{"resources/post/limiter.go", "> p.Value.lead {", "> time.Hour {"}},
-		in:    "resources/post", test: "TestNobodyWaitsForEver", says: `has gone first`,
+		in:    "resources/post", test: "TestBusyCallerIsNotStarved", says: `has gone first`,
 	},
 	{
 		rule: "A redirect to another origin gets no credentials.", broken: "it gets them",
@@ -103,7 +103,7 @@ var postMutants = []mutant{
 		in:    "resources/webhook", test: "TestTrustEndsByTheClock", says: `the body .* arrived`,
 	},
 	{
-		rule: "A signature covers the time of the attempt.", broken: "the timestamp is left out of what is signed",
+		rule: "A signature covers the time of the attempt.", broken: "the timestamp is not signed",
 		edits: []edit{{"resources/post/sign.go", `[]byte(id+"."+timestamp+".")`, `[]byte(id+".")`}},
 		in:    "resources/post", test: "TestSignatures|TestReferenceVerifies", says: `no matching signature|headers map`,
 	},

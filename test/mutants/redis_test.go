@@ -28,7 +28,7 @@ var redisMutants = []mutant{
 		in:    "resources/redis", test: "TestConfirmationOutOfDate", says: `after answer 1 it is live: true`, short: true,
 	},
 	{
-		rule: "A silent server is noticed.", broken: "reading waits for ever",
+		rule: "A silent server is noticed.", broken: "reading has no timeout",
 		edits: []edit{{"resources/redis/hub.go", "timeout := time.Duration(h.ping.Interval + h.ping.Timeout)", "timeout := 0 * time.Duration(h.ping.Interval+h.ping.Timeout)"}},
 		in:    "resources/redis", test: "TestSilence", says: `never silent`,
 	},
@@ -48,9 +48,9 @@ var redisMutants = []mutant{
 		in:    "resources/redis", test: "TestListIsChangedByAnother", says: `no event`,
 	},
 	{
-		rule: "An ending run delivers everything that the server has already sent.", broken: "nobody waits for what is on its way",
+		rule: "An ending run delivers everything that the server has already sent.", broken: "in-flight messages are not awaited",
 		edits: []edit{{"resources/redis/hub.go", "since.Before(deadline) &&", "deadline.Before(since) &&"}},
-		in:    "resources/redis", test: "TestEndHearsTheServerOut", says: `complete until`,
+		in:    "resources/redis", test: "TestStopDeliversInFlightMessages", says: `complete until`,
 	},
 	{
 		rule: "Trimmed entries of a stream are reported.", broken: "a stream that is trimmed counts as whole",
@@ -63,7 +63,7 @@ var redisMutants = []mutant{
 		in:    "resources/redisconn", test: "TestWireRefuses", says: `want elements`,
 	},
 	{
-		rule: "No error contains a password.", broken: "the server's complaint is told in full",
+		rule: "No error contains a password.", broken: "the server's error is reported in full",
 		edits: []edit{{"resources/redisconn/dial.go", "&ReplyError{Code: code, login: true", "&ReplyError{Code: code, Text: err.Error(), login: true"}},
 		in:    "resources/redisconn", test: "TestPasswordIsNotRepeated", says: `beginning with: 'hush'`,
 	},

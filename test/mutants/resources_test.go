@@ -5,7 +5,7 @@ var resourcesMutants = []mutant{
 	{
 		rule: "A gap whose start is unknown reports no start.", broken: "trouble of the run before is not looked at",
 		edits: []edit{{"resources/event.go", "if c.Past != nil &&", "if c.Past != nil && c.Past.State == \"\" &&"}},
-		in:    "resources/redis", test: "TestGapOverAMove", says: `which nobody knows`,
+		in:    "resources/redis", test: "TestGapOverAMove", says: `but its start is unknown`,
 	},
 	{
 		rule: "No spec reads the node's own files.", broken: "a file is known by its name alone",
@@ -23,7 +23,7 @@ var resourcesMutants = []mutant{
 			{"resources/files.go", "resolved, err := filepath.EvalSymlinks(path)", "resolved, err := path, error(nil)"},
 			{"resources/files.go", "os.O_RDONLY|safeOpenFlags", "os.O_RDONLY"},
 		},
-		in: "resources", test: "TestFilesLieInTheSecretDir", says: `secrets/out`,
+		in: "resources", test: "TestFilesMustBeInASecretDir", says: `secrets/out`,
 	},
 	{
 		rule: "An event's values cannot escape their position in the url.", broken: "values in the path are not escaped",

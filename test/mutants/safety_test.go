@@ -20,7 +20,7 @@ var lockMutants = []mutant{
 	{
 		rule: "A lock's function that outlives its trust ends the process.", broken: "the watchdog doesn't know of a lock's function",
 		edits: []edit{{"lock.go", "	l.runners.Store(1)\n", ""}},
-		test:  "TestLockThatIsOverstayed", says: `the process has not ended`,
+		test:  "TestMissedLockDeadlineEndsTheProcess", says: `the process has not ended`,
 	},
 	{
 		rule: "The supervisor knows a lock's deadline before the function is called.", broken: "it hears of a lock with the next renewal",
@@ -92,7 +92,7 @@ var containMutants = []mutant{
 		test:  "TestTTLForSlack", says: `before the slack is over`,
 	},
 	{
-		rule: "One node's takeover setting doesn't slow the failover of another.", broken: "a node that expires watches nobody",
+		rule: "One node's takeover setting doesn't slow the failover of another.", broken: "a node that fails over at expiry monitors no peer",
 		edits: []edit{{"takeover.go", "	if m.busy || p == nil ||", "	if l.cfg.Slack < 0 || m.busy || p == nil ||"}},
 		test:  "TestTakeoverAtExpiry", says: `are not as they should be`,
 	},
@@ -132,7 +132,7 @@ var containMutants = []mutant{
 	{
 		rule: "A failing resource is retried forever.", broken: "it is given up after 50 failures",
 		edits: []edit{{"status.go", "	case IsPermanent(r.err):", "	case IsPermanent(r.err) || t.failures >= 50:"}},
-		test:  "TestAFailingResourceIsRetriedForEver", says: `it was retried 1 times`,
+		test:  "TestFailingResourceIsRetriedIndefinitely", says: `it was retried 1 times`,
 	},
 	{
 		rule: "Done is recorded immediately, and before a hand-off.", broken: "it waits for the periodic check",

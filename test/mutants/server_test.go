@@ -15,12 +15,12 @@ var serverMutants = []mutant{
 	{
 		rule: "A stale view is reported.", broken: "the etcd check passes without contact",
 		edits: []edit{{"internal/server/health.go", "etcd = stats.Stale", "_ = stats"}},
-		test:  "TestEveryAnswerSaysThatTheViewIsStale", says: `/readyz`, in: "internal/server",
+		test:  "TestEveryResponseReportsAStaleView", says: `/readyz`, in: "internal/server",
 	},
 	{
 		rule: "A stale view is reported.", broken: "the stream reports an outage as another event",
 		edits: []edit{{"internal/server/history.go", `s.addEvent("stale", stale)`, `s.addEvent("node", stale)`}},
-		test:  "TestTheStreamSaysThatTheViewIsStale", says: `want stale`, in: "internal/server",
+		test:  "TestStreamReportsAStaleView", says: `want stale`, in: "internal/server",
 	},
 	{
 		rule: "No client has the permission put without an access file.", broken: "put is among the default permissions",
@@ -30,7 +30,7 @@ var serverMutants = []mutant{
 	{
 		rule: "One HTTP permission grants no other.", broken: "whoever is known may do everything",
 		edits: []edit{{"internal/server/access.go", "	case client.permissions&route.permission == 0:\n", "	case client.permissions == 0:\n"}},
-		in:    "internal/server", test: "TestWhoMayDoWhat", says: `who may "read": POST`, short: true,
+		in:    "internal/server", test: "TestPermissionsPerClient", says: `who may "read": POST`, short: true,
 	},
 	{
 		rule: "A forwarding node is trusted without credentials only if it has none.", broken: "whoever names a node is taken for it",

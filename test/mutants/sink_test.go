@@ -10,7 +10,7 @@ var sinkMutants = []mutant{
 	{
 		rule: "Messages dropped at the end of a run lie within the next run's gap.", broken: "the gap begins at the end",
 		edits: []edit{{"sink/buffer.go", "completeUntil = b.lostSince", "_ = b.lostSince"}},
-		in:    "sink", test: "TestWhatIsDroppedAtTheEndIsTold", says: `complete until`,
+		in:    "sink", test: "TestUnflushedMessagesAreReportedAsAGap", says: `complete until`,
 	},
 	{
 		rule: "A panic in a callback is an error.", broken: "Receive may panic",
@@ -25,7 +25,7 @@ var sinkMutants = []mutant{
 	{
 		rule: "Nothing is sent after the trust deadline.", broken: "a batch for NATS is sent to its end",
 		edits: []edit{{"sink/nats.go", "results[i] = resources.Cause(ctx)", "results[i] = nil"}},
-		in:    "sink", test: "TestNATSTrustEndsAmidABatch", says: `messages were published`,
+		in:    "sink", test: "TestNATSTrustEndsDuringABatch", says: `messages were published`,
 	},
 	{
 		rule: "A dropped message is not acknowledged.", broken: "losses are ignored",

@@ -22,7 +22,7 @@ var startMutants = []mutant{
 	{
 		rule: "Per key the highest revision wins.", broken: "an answer is believed though the watch is past it",
 		edits: []edit{{"fold.go", "if s == nil || r.Rev <= s.claimRev || r.Rev <= v.rev {", "if s == nil {"}},
-		test:  "TestAnAnswerThatTheWatchHasOvertaken", says: overlap,
+		test:  "TestResponseOvertakenByTheWatch", says: overlap,
 	},
 	{
 		rule: "An epoch whose runner has ended never runs again.", broken: "the end of a run spends nothing",
@@ -42,7 +42,7 @@ var startMutants = []mutant{
 	{
 		rule: "A deletion or overwrite of a node's claim stops its runner immediately.", broken: "the runner of a deleted claim goes on",
 		edits: []edit{{"hold.go", "case !mine || h.slot.claimRev != h.run.epoch:", "case false:"}},
-		test:  "TestSimulation", says: overlap + `|is held by nobody`,
+		test:  "TestSimulation", says: overlap + `|has no holder`,
 	},
 	{
 		rule: "On compaction: relist and diff by mod revision.", broken: "a relist compares holders",
@@ -50,7 +50,7 @@ var startMutants = []mutant{
 		test:  "TestAForeignPutFoundByListing", says: `though its claim in the store|was not run again`,
 	},
 	{
-		rule: "On compaction: synthesize deletes.", broken: "what a relist doesn't name goes on",
+		rule: "On compaction: synthesize deletes.", broken: "a claim that is missing from a relist keeps running",
 		edits: []edit{{"fold.go", "	for _, path := range gone {", "	for _, path := range gone[:0] {"}},
 		test:  "TestADeletionFoundByListing", says: `though it was removed`,
 	},
@@ -60,7 +60,7 @@ var startMutants = []mutant{
 		test:  "TestSimulation", says: `panic: flaky`,
 	},
 	{
-		rule: "A permanent error quarantines until the spec changes.", broken: "what is permanent is tried again",
+		rule: "A permanent error quarantines until the spec changes.", broken: "a permanent error is retried",
 		edits: []edit{{"status.go", "case IsPermanent(r.err):", "case false:"}},
 		test:  "TestAPermanentErrorIsNotRepeated", says: `ran \d+ times`,
 	},

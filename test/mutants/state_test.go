@@ -20,7 +20,7 @@ var stateMutants = []mutant{
 	{
 		rule: "A resource and its record are written together.", broken: "the record has no guard on the resource",
 		edits: []edit{{"state/edit.go", "			If: guards, Path: cluster.StatePath", "			If: guards[:1], Path: cluster.StatePath"}},
-		in:    "state", test: "TestEditsAreMadeWhole", says: `true true true|kept`,
+		in:    "state", test: "TestEditsAreAtomic", says: `true true true|kept`,
 	},
 	{
 		rule: "Only the holder edits.", broken: "edits have no fence",

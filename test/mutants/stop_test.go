@@ -23,29 +23,29 @@ var stopMutants = []mutant{
 		test:  "TestSimulation", says: overlap,
 	},
 	{
-		rule: "A hand-off is guarded by the epoch.", broken: "a hand-off overwrites whatever is there",
+		rule: "A hand-off is guarded by the epoch.", broken: "a hand-off is unconditional",
 		edits: []edit{{"hold.go", "{{ClaimPath(h.key), h.epoch}, {NodePath(to.id), seen}}", "{{NodePath(to.id), seen}}"}},
 		test:  "TestALateHandOff", says: overlap,
 	},
 	{
 		rule: "A hand-off is guarded by the target's node key.", broken: "a hand-off goes to a node that is leaving",
 		edits: []edit{{"hold.go", "{{ClaimPath(h.key), h.epoch}, {NodePath(to.id), seen}}", "{{ClaimPath(h.key), h.epoch}}"}},
-		test:  "TestAHandOffToALeaver", says: `which is leaving|on lease`,
+		test:  "TestHandOffToALeavingNode", says: `which is leaving|on lease`,
 	},
 	{
-		rule: "A rewrite is guarded by the epoch.", broken: "a rewrite overwrites whatever is there",
+		rule: "A rewrite is guarded by the epoch.", broken: "a rewrite is unconditional",
 		edits: []edit{{"hold.go", "If: []Guard{{ClaimPath(h.key), h.epoch}}, Path: ClaimPath(h.key), Value: encodeClaim(value), Lease: on.id,", "Path: ClaimPath(h.key), Value: encodeClaim(value), Lease: on.id,"}},
 		test:  "TestALateRewrite", says: overlap,
 	},
 	{
-		rule: "A release is guarded by the epoch.", broken: "a release deletes whatever is there",
+		rule: "A release is guarded by the epoch.", broken: "a release is unconditional",
 		edits: []edit{{"hold.go", "op.If, op.Path = []Guard{{ClaimPath(h.key), h.epoch}}, ClaimPath(h.key)", "op.Path = ClaimPath(h.key)"}},
 		test:  "TestALateRelease", says: overlap,
 	},
 	{
-		rule: "Nothing runs under a claim that is marked as released.", broken: "what was released without an answer goes on",
+		rule: "Nothing runs under a claim that is marked as released.", broken: "a claim released without a response keeps running",
 		edits: []edit{{"hold.go", "&& isReleasedClaim(rec.Value) {", "&& false {"}},
-		test:  "TestAReleaseWithoutAnAnswer", says: `under a claim that says that it is released`,
+		test:  "TestReleaseWithoutAResponse", says: `under a claim that says that it is released`,
 	},
 	{
 		rule: "A leaving node hands everything off before it revokes its leases.", broken: "a leaver ends before its view has passed the mark",

@@ -5,12 +5,12 @@ var trimMutants = []mutant{
 	{
 		rule: "One slow webhook blocks no publisher.", broken: "publishers wait for the slowest",
 		edits: []edit{{"resources/trim/pass.go", "return all.fastestActive, all.hasActive", "return all.slowest, true"}},
-		in:    "resources/trim", test: "TestATopicIsFullWhileNoWebhookKeepsUp", says: `no webhook keeps up|what it should be`,
+		in:    "resources/trim", test: "TestATopicIsFullWhileNoWebhookKeepsUp", says: `no webhook keeps up|has the wrong state`,
 	},
 	{
 		rule: "Events that a webhook has not consumed are retained.", broken: "topics named by globs count for nothing",
 		edits: []edit{{"resources/trim/pass.go", "for glob, other := range r.globs {", "for glob, other := range map[string]progress(nil) {"}},
-		in:    "resources/trim", test: "TestWhatEverybodyHasPassedGoesAfterItsRetention", says: `there are the events`,
+		in:    "resources/trim", test: "TestPassedEventsAreDeletedAfterRetention", says: `there are the events`,
 	},
 	{
 		rule: "No wall clock makes an event older.", broken: "marks have the time of the wall clock",
@@ -23,7 +23,7 @@ var trimMutants = []mutant{
 	{
 		rule: "An event's age is never overestimated.", broken: "the mark after is taken",
 		edits: []edit{{"resources/trim/trim.go", "return a.Marks[n-1].Rev", "return a.Marks[min(n, len(a.Marks)-1)].Rev"}},
-		in:    "resources/trim", test: "TestNothingIsTakenForOlderThanItIs", says: `is taken for`,
+		in:    "resources/trim", test: "TestAgeIsNeverOverestimated", says: `is taken for`,
 	},
 	{
 		rule: "Only the holder deletes.", broken: "deletions have no fence",
@@ -33,16 +33,16 @@ var trimMutants = []mutant{
 	{
 		rule: "A key that has changed since the scan is not deleted.", broken: "deletions go by the key alone",
 		edits: []edit{{"resources/trim/pass.go", "{h.fence(), {Path: path, Rev: rev}}", "{h.fence()}"}},
-		in:    "resources/trim", test: "TestOnlyWhatWasLookedAtGoes", says: `there are the events`,
+		in:    "resources/trim", test: "TestEventOverwrittenAfterTheScanIsKept", says: `there are the events`,
 	},
 	{
 		rule: "A resource that is put again keeps its state.", broken: "deletions are not guarded by its absence",
 		edits: []edit{{"resources/trim/leftover.go", ", {Path: cluster.ResourcePath(k)}", ""}},
-		in:    "resources/trim", test: "TestAResourceThatIsPutAgainKeepsWhatItHad", says: `kept`,
+		in:    "resources/trim", test: "TestRecreatedResourceKeepsItsKeys", says: `kept`,
 	},
 	{
-		rule: "Beyond max_events, consumed events are deleted first.", broken: "what is needed and what is not go by age alone",
+		rule: "Beyond max_events, consumed events are deleted first.", broken: "needed and passed events are deleted by age alone",
 		edits: []edit{{"resources/trim/pass.go", "	case v.consumed:\n		p.consumed.Add(v)\n", ""}},
-		in:    "resources/trim", test: "TestTooManyGoOldestFirstAndPassedOnesBeforeThose", says: `want map\[passed`,
+		in:    "resources/trim", test: "TestMaxEventsDeletesPassedThenOldestEvents", says: `want map\[passed`,
 	},
 }

@@ -13,14 +13,14 @@ var trustMutants = []mutant{
 		test:  "TestTrustCountsFromTheRequest", says: `with only .* left on lease`,
 	},
 	{
-		rule: "A lease whose trust has expired before the grant returns is not used.", broken: "it is taken all the same",
+		rule: "A lease whose trust has expired before the grant returns is not used.", broken: "the lease is used anyway",
 		edits: []edit{{"term.go", "if !l.isTrusted(now, timing.stop) {", "if false {"}},
-		test:  "TestALeaseGrantedTooLateIsOfNoUse", says: `a deadline that passed`,
+		test:  "TestLeaseGrantedTooLateIsDiscarded", says: `a deadline that passed`,
 	},
 	{
 		rule: "A claim's trust is that of its own lease.", broken: "the node lease's trust holds for all claims",
 		edits: []edit{{"trust.go", "if !l.lost.Load() && !l.isTrusted(now, t.timing.stop) {", "if l == t.all()[0] && !l.lost.Load() && !l.isTrusted(now, t.timing.stop) {"}},
-		test:  "TestALeaseLostAloneEndsWhatIsOnIt", says: `had to exit`,
+		test:  "TestSingleLostLeaseStopsItsRunners", says: `had to exit`,
 	},
 	{
 		rule: "The loss of a lease is permanent: no ack restores it.", broken: "an answer that comes late renews a lost lease",
@@ -52,17 +52,17 @@ var trustMutants = []mutant{
 		// mutant removes both.
 		rule: "Leases are renewed only if the loop has turned recently.", broken: "a hanging loop renews",
 		edits: []edit{{"trust.go", "if err := t.checkLiveness(now); err != nil {", "if err := t.checkLiveness(0); err != nil {"}},
-		test:  "TestAHangingLoopLetsGo", says: `the node that hangs still holds`,
+		test:  "TestHangingLoopGivesUpItsResources", says: `the node that hangs still holds`,
 	},
 	{
 		rule: "Leases are renewed only if the view was recently proven fresh.", broken: "a node that sees nothing renews",
 		edits: []edit{{"trust.go", "age := now.Sub(Instant(t.freshAt.Load())); age > t.timing.livenessTimeout", "age := now.Sub(Instant(t.freshAt.Load())); age < 0"}},
-		test:  "TestASilentWatchLetsGo", says: `though it was removed|still holds`,
+		test:  "TestSilentWatchGivesUpResources", says: `though it was removed|still holds`,
 	},
 	{
 		rule: "Claim leases get TTL + 1 s, so a node's key is deleted before its claims.", broken: "all leases get the same TTL",
 		edits: []edit{{"trust.go", "claimTTL: ttl + time.Second,", "claimTTL: ttl,"}},
-		test:  "TestANodesKeyGoesBeforeItsClaims", says: `are not as they should be`,
+		test:  "TestNodeKeyExpiresBeforeItsClaims", says: `are not as they should be`,
 	},
 	{
 		rule: "The node lease is revoked first, so a node's key is deleted before its claims.", broken: "it is revoked last",
@@ -73,19 +73,19 @@ var trustMutants = []mutant{
 		test: "TestTheNodeLeaseIsRevokedFirst", says: `revoked in the order`,
 	},
 	{
-		rule: "The margin is two election timeouts and the stop budget.", broken: "only a TTL that is raised tells of long ones",
+		rule: "The margin is two election timeouts and the stop budget.", broken: "only a raised TTL reveals long elections",
 		edits: []edit{{"term.go", "if election > timing.election {", "if false {"}},
 		test:  "TestALongElectionTimeoutIsNoticed", says: `the margin is`,
 	},
 	{
 		rule: "With OutliveNaps, runners get the stop budget from when the process resumes.", broken: "it exits at once",
 		edits: []edit{{"trust.go", "max(l.deadline(), l.lossSeenAt.Add(t.timing.stop))", "l.deadline()"}},
-		test:  "TestANapIsOutlived", says: `exit after`,
+		test:  "TestProcessSurvivesASuspend", says: `exit after`,
 	},
 	{
 		rule: "A gap is counted from when the holder may last have acted.", broken: "from when it was known to be gone",
 		edits: []edit{{"gap.go", "p.lastAliveAt = max(p.lastAliveAt, renewed)", "p.lastAliveAt = b.Fresh"}},
-		test:  "TestGapAfterALostMachine", says: `it is said to be`,
+		test:  "TestGapAfterALostMachine", says: `is reported as`,
 	},
 	{
 		rule: "A lost machine's resources are taken over only after its runners must have stopped.", broken: "it is a second too early",

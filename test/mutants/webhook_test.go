@@ -3,12 +3,12 @@ package mutants
 // webhookMutants break the rules of internal/notice and resources/webhook.
 var webhookMutants = []mutant{
 	{
-		rule: "Before a byte of an event is sent, the intent is stored.", broken: "what is begun is sent before it is written down",
+		rule: "Before a byte of an event is sent, the intent is stored.", broken: "an event is sent before its intent is stored",
 		edits: []edit{{"resources/webhook/run.go", "lp.writer.addIntent(d)", "lp.send(d)"}},
 		in:    "resources/webhook", test: "TestARecordIsAheadOfEachRequest", says: `came, and on record are`, short: true,
 	},
 	{
-		rule: "Before a byte of an event is sent, the intent is stored.", broken: "the cursor is written without what is on its way",
+		rule: "Before a byte of an event is sent, the intent is stored.", broken: "the cursor is written without the in-flight events",
 		edits: []edit{{"resources/webhook/persist.go", "if !d.needsProbe() {", "if d.needsProbe() {"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", says: `is sent again in mode|was neither taken nor is it on record`,
 	},
@@ -46,14 +46,14 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestAFullStoreSendsNothing", says: `the run has not ended|it shows|on record is`,
 	},
 	{
-		rule: "An event waits for those before it with the same key.", broken: "nobody looks at them",
+		rule: "An event waits for those before it with the same key.", broken: "earlier events with the same key are ignored",
 		edits: []edit{{"resources/webhook/lane.go", "busy := len(l.byKey[d.key]) > 0 && ", "busy := len(l.byKey[d.key]) < 0 && "}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", says: `with the same key, is not settled`,
 	},
 	{
 		rule: "By default every status is retried, because it may come from a proxy.", broken: "only some answers are tried again by default",
 		edits: []edit{{"resources/webhook/spec.go", `resources.StatusesOf("2xx", "3xx", "4xx", "5xx")`, `resources.StatusesOf("429", "5xx")`}},
-		in:    "resources/webhook", test: "TestSpecDefaults|TestWhatBecomesOfAnAttempt", says: `404`,
+		in:    "resources/webhook", test: "TestSpecDefaults|TestAttemptStateTransitions", says: `404`,
 	},
 	{
 		rule: "Only failures of the endpoint open the breaker.", broken: "a 404 of a fixed url doesn't count",
@@ -93,7 +93,7 @@ var webhookMutants = []mutant{
 	{
 		rule: "A process that survives the loss of its claim reports its outcomes.", broken: "it keeps its outcomes to itself",
 		edits: []edit{{"resources/webhook/run.go", "\tdefer lp.reportUnrecorded()\n", ""}},
-		in:    "resources/webhook", test: "TestASurvivorReportsWhatItKnows", says: `not within the time|timed out`,
+		in:    "resources/webhook", test: "TestFencedHolderReportsItsOutcomes", says: `not within the time|timed out`,
 	},
 	{
 		rule: "A process that survives the loss of its claim reports its outcomes.", broken: "it leaves out intents that were never sent",
@@ -101,7 +101,7 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestUnsentIntentIsReported", says: `the event is delivered`,
 	},
 	{
-		rule: "A report settles only what its own run left in doubt.", broken: "any run's report counts",
+		rule: "A report settles only the events that its own run left in doubt.", broken: "any run's report counts",
 		edits: []edit{{"resources/webhook/persist.go", "d.orphanEpoch != epoch ||", "d.orphanEpoch == 0 ||"}},
 		in:    "resources/webhook", test: "TestApplyReport", says: `earlier run`,
 	},
@@ -138,12 +138,12 @@ var webhookMutants = []mutant{
 	{
 		rule: "A failing receiver is tested periodically, without using up attempts.", broken: "a trial is an attempt",
 		edits: []edit{{"resources/webhook/settle.go", "	d.attempt--\n	l.waitUntil(", "	l.waitUntil("}},
-		in:    "resources/webhook", test: "TestAReceiverComesBack", says: `after \d attempts`,
+		in:    "resources/webhook", test: "TestReceiverRecovers", says: `after \d attempts`,
 	},
 	{
 		rule: "When a receiver recovers, waiting events are retried soon.", broken: "it waits for its time",
 		edits: []edit{{"resources/webhook/settle.go", "l.expediteRetries(&before, now)", "_ = now"}},
-		in:    "resources/webhook", test: "TestAReceiverComesBack", says: `is tried after`,
+		in:    "resources/webhook", test: "TestReceiverRecovers", says: `is tried after`,
 	},
 	{
 		rule: "Retry-After pauses all requests to the receiver.", broken: "its word is about the one event",
@@ -151,9 +151,9 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestRetryAfterSlowsTheLane", says: `was sent before the hour was over`,
 	},
 	{
-		rule: "With validation, nothing is sent before the handshake succeeds.", broken: "it is sent what there is when it has refused",
+		rule: "With validation, nothing is sent before the handshake succeeds.", broken: "events are sent after a refused validation",
 		edits: []edit{{"resources/webhook/admission.go", "return false, v.retryAt", "return true, v.retryAt"}},
-		in:    "resources/webhook", test: "TestLeaveIsAskedFor", says: `came (OPTIONS ){1,2}POST|it shows`,
+		in:    "resources/webhook", test: "TestValidationPrecedesDelivery", says: `came (OPTIONS ){1,2}POST|it shows`,
 	},
 	{
 		rule: "Each webhook begins before any catches up.", broken: "places are shared before they were used",
@@ -183,7 +183,7 @@ var webhookMutants = []mutant{
 	{
 		rule: "An operator request is applied once.", broken: "the holder that follows does it again",
 		edits: []edit{{"resources/webhook/commands.go", "return a.Rev == ask.Rev })", "return a.Rev < 0 })"}},
-		in:    "resources/webhook", test: "TestAsksAreAnsweredOnce", says: `the next holder did it again`, short: true,
+		in:    "resources/webhook", test: "TestOperatorRequestsAreAppliedOnce", says: `the next holder did it again`, short: true,
 	},
 	{
 		rule: "A spec that is put again enables a webhook that was disabled.", broken: "it stays disabled",
@@ -218,16 +218,16 @@ var webhookMutants = []mutant{
 	{
 		rule: "Events that a webhook has not consumed are retained, even if it has never run.", broken: "it begins at the end of the log",
 		edits: []edit{{"resources/webhook/ledger.go", "case fields.Start == startOldest:\n		n.After = events.Position{}", "case fields.Start == startOldest:"}},
-		in:    "resources/trim", test: "TestWhatAWebhookMayStillWantStays", says: `there are the events`,
+		in:    "resources/trim", test: "TestUnreadEventsAreKept", says: `there are the events`,
 	},
 	{
 		rule: "Events that a webhook has not consumed are retained, even while its spec is invalid.", broken: "the topics of the last good spec are forgotten",
 		edits: []edit{{"resources/webhook/ledger.go", "return []Need{n, *cursor}", "return []Need{n}"}},
-		in:    "resources/trim", test: "TestWhatAWebhookMayStillWantStays", says: `there are the events`,
+		in:    "resources/trim", test: "TestUnreadEventsAreKept", says: `there are the events`,
 	},
 	{
-		rule: "Events that a ledger refers to are retained.", broken: "what is on its way is forgotten",
+		rule: "Events that a ledger refers to are retained.", broken: "in-flight events are not retained",
 		edits: []edit{{"resources/webhook/ledger.go", "e.Refs = append(e.Refs, f.Event)", "_ = f"}},
-		in:    "resources/trim", test: "TestWhatALedgerNamesStaysUntilMaxRetention", says: `there are the events`,
+		in:    "resources/trim", test: "TestLedgerEventsAreKeptUntilMaxRetention", says: `there are the events`,
 	},
 }

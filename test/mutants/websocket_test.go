@@ -5,12 +5,12 @@ var websocketMutants = []mutant{
 	{
 		rule: "Each spec is validated, even if it resembles a cached one.", broken: "the url of an alike spec is not checked",
 		edits: []edit{{"resources/websocket/spec.go", "p.spec.checkOwnURL(url) == nil", "true"}},
-		in:    "resources/websocket", test: "TestAlikeSpecsAreJudgedEach", says: `alone it is`,
+		in:    "resources/websocket", test: "TestSimilarSpecsAreValidatedSeparately", says: `alone it is`,
 	},
 	{
 		rule: "Each spec is validated, even if it resembles a cached one.", broken: "every url on the same server is taken for good",
 		edits: []edit{{"resources/websocket/spec.go", " && len(bytes.TrimLeft(path, safeURLChars)) == 0", " && path != nil"}},
-		in:    "resources/websocket", test: "TestAlikeSpecsAreJudgedEach", says: `alone it is`,
+		in:    "resources/websocket", test: "TestSimilarSpecsAreValidatedSeparately", says: `alone it is`,
 	},
 	{
 		rule: "A session is resumed as of the last message that the sink accepted.", broken: "it is kept as it is read",
@@ -50,10 +50,10 @@ var websocketMutants = []mutant{
 	{
 		rule: "Messages on the old connection are delivered until the new one is greeted.", broken: "a greeting that came with the handshake is waited for",
 		edits: []edit{{"resources/websocket/session.go", "s.reader.frames.begun || ", ""}},
-		in:    "resources/websocket", test: "TestTheNextConnectionIsMadeFirst", says: `want event 2`,
+		in:    "resources/websocket", test: "TestNewConnectionOpensBeforeTheOldCloses", says: `want event 2`,
 	},
 	{
-		rule: "Unsent bytes of a killed process never reach the server.", broken: "the kernel sends what is left",
+		rule: "Unsent bytes of a killed process never reach the server.", broken: "the kernel sends the unsent bytes",
 		edits: []edit{{"resources/websocket/idleconn.go", "	c.setLinger(dropUnsent)\n", ""}},
 		in:    "resources/websocket", test: "TestUnsentBytes", says: `killed: `,
 	},

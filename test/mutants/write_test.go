@@ -3,7 +3,7 @@ package mutants
 // writeMutants break the rules on a node's writes to the store.
 var writeMutants = []mutant{
 	{
-		rule: "A term is marked as over only while every live node can read that format.", broken: "nobody asks whether they do",
+		rule: "A term is marked as over only while every live node can read that format.", broken: "the readers of a format are not checked",
 		edits: []edit{{"trust.go", "if t.allReadOver.Load() {", "if true {"}},
 		test:  "TestClaimsOfACrashedNodeAreRewritten", says: `a live node is of an old version: true`,
 	},
@@ -51,7 +51,7 @@ var writeMutants = []mutant{
 	{
 		rule: "An old term is revoked only when its worker is proven dead.", broken: "a life that can't be judged counts as dead",
 		edits: []edit{{"term.go", "	case verdict == Dead:\n", "	case verdict != Alive:\n"}},
-		test:  "TestAnUnknownLifeIsNotBuried", says: overlap,
+		test:  "TestUnknownLivenessRevokesNoLeases", says: overlap,
 	},
 	{
 		rule: "A second process with a live node's id is refused, with that node's address.", broken: "a second process waits",
@@ -69,16 +69,16 @@ var writeMutants = []mutant{
 	{
 		rule: "A new storage format is written only while every live node can read it.", broken: "one node that reads it is enough",
 		edits: []edit{{"cluster.go", "return slices.ContainsFunc(members, func(p *peer) bool { return !slices.Contains(p.Reads, form) })", "return false"}},
-		test:  "TestNewFormsWaitForOldNodes", says: `may write what`,
+		test:  "TestNewFormatsWaitForOldNodes", says: `may write a format`,
 	},
 	{
 		rule: "A runner starts with a spec that is no older than its claim.", broken: "a kept spec counts while the watch is behind",
 		edits: []edit{{"hold.go", "case l.view.rev >= h.epoch || h.specRev != 0:", "default:"}},
-		test:  "TestAKeptSpecMayBeStale", says: `what was removed ran 1 times`,
+		test:  "TestCachedSpecMayBeStale", says: `the removed resource ran 1 times`,
 	},
 	{
 		rule: "The spec cache takes at most 4 MiB.", broken: "all specs are kept",
 		edits: []edit{{"view.go", " || k.bytes+len(spec)+specCacheOverhead > specCacheBytes", ""}},
-		test:  "TestSpecsAreKeptForATakeover", says: `0 specs of \d+ bytes were read`,
+		test:  "TestSpecsAreCachedForATakeover", says: `0 specs of \d+ bytes were read`,
 	},
 }

@@ -51,7 +51,7 @@ func checkArchive(t *testing.T, archive string) {
 		o.waitFor(t, id+" is not delivered", func() bool {
 			return o.hasReceived("/hook/ok", id) && o.hasReceived("/hook/dead", id) && o.hasReceived("/hook/wait", id)
 		})
-		o.waitFor(t, "what is new at the poll and in the stream does not come", func() bool {
+		o.waitFor(t, "the new items of the poll and the stream did not arrive", func() bool {
 			return len(o.got["/sink/items"]) >= o.added && len(o.got["/sink/ledger"]) >= o.added
 		})
 	}
