@@ -10,7 +10,7 @@ import (
 
 var goBlock = regexp.MustCompile("(?ms)^```go\n(.*?)^```")
 
-// Whatever Go the manual shows is part of an example, so it compiles and was run.
+// Every Go snippet in the manual is part of an example, so it compiles and was run.
 func TestManualSnippetsAreExamples(t *testing.T) {
 	var code strings.Builder
 	for _, pattern := range []string{"example*_test.go", "*/example_test.go", "examples/*/*.go"} {
@@ -20,12 +20,12 @@ func TestManualSnippetsAreExamples(t *testing.T) {
 		}
 		for _, file := range files {
 			if !strings.HasPrefix(pattern, "examples/") || !strings.HasSuffix(file, "_test.go") {
-				code.WriteString(plain(t, file))
+				code.WriteString(readNormalized(t, file))
 			}
 		}
 	}
 	for _, page := range []string{"README.md", "docs/library.md", "docs/from-distributed-resource-manager.md"} {
-		shown := goBlock.FindAllStringSubmatch(plain(t, page), -1)
+		shown := goBlock.FindAllStringSubmatch(readNormalized(t, page), -1)
 		if len(shown) == 0 {
 			t.Errorf("%s shows no Go", page)
 		}
@@ -37,8 +37,8 @@ func TestManualSnippetsAreExamples(t *testing.T) {
 	}
 }
 
-// plain is a file without what depends on where a line stands.
-func plain(t *testing.T, file string) string {
+// readNormalized returns a file's text without indentation and alignment.
+func readNormalized(t *testing.T, file string) string {
 	t.Helper()
 	text, err := os.ReadFile(file)
 	if err != nil {

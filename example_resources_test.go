@@ -21,7 +21,7 @@ func (a Account) Validate() error {
 }
 
 func ExampleTyped() {
-	node := openNodes("typed")
+	node := openNode("typed")
 	defer node.Close()
 	node.Handle("account", drm.Typed(func(ctx context.Context, r *drm.Resource, account Account) error {
 		log.Printf("connecting %s with a token of %d bytes", r.ID, len(account.Token))
@@ -34,7 +34,7 @@ func ExampleTyped() {
 
 func ExampleNode_Singleton() {
 	ctx, stop := context.WithCancel(context.Background())
-	node := openNodes("worker")
+	node := openNode("worker")
 	defer node.Close()
 	node.Singleton("sweeper", func(ctx context.Context, r *drm.Resource) error {
 		fmt.Printf("running %s/%s\n", r.Kind, r.ID)
@@ -50,7 +50,7 @@ func ExampleNode_Singleton() {
 
 func ExampleNode_Sync() {
 	ctx := context.Background()
-	node := openNodes("syncer")
+	node := openNode("syncer")
 	defer node.Close()
 	for _, accounts := range []map[string]any{
 		{"acme": Account{"t1"}, "globex": Account{"t2"}},
@@ -69,7 +69,7 @@ func ExampleNode_Sync() {
 
 func ExampleNode_Watch() {
 	ctx := context.Background()
-	node := openNodes("watcher")
+	node := openNode("watcher")
 	defer node.Close()
 	if err := node.Put(ctx, "device", "lamp", `{"paused": true}`); err != nil {
 		log.Fatal(err)

@@ -13,8 +13,8 @@ import (
 	"github.com/drm-cluster/drm"
 )
 
-// open opens a node that doesn't log.
-func openNodes(id string) *drm.Node {
+// openNode opens a node that doesn't log.
+func openNode(id string) *drm.Node {
 	node, err := drm.Open(context.Background(), drm.Options{ID: id, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		log.Fatal(err)
@@ -51,7 +51,7 @@ func Example() {
 // Any process can add, list and remove resources, even one that runs none.
 func ExampleNode_List() {
 	ctx := context.Background()
-	node := openNodes("lister")
+	node := openNode("lister")
 	defer node.Close()
 	for _, id := range []string{"btc", "eth"} {
 		if err := node.Put(ctx, "quote", id, []byte(`{"every": "1s"}`)); err != nil {
@@ -74,7 +74,7 @@ func ExampleNode_List() {
 // Saved values are fenced: a former holder can't overwrite the cursor, and the next holder resumes from it.
 func ExampleResource_Save() {
 	ctx, stop := context.WithCancel(context.Background())
-	node := openNodes("reader")
+	node := openNode("reader")
 	defer node.Close()
 	node.HandleFunc("feed", func(ctx context.Context, r *drm.Resource) error {
 		cursor := 0
@@ -107,7 +107,7 @@ func ExampleResource_Save() {
 
 // Lock admits one caller at a time, across all processes. It doesn't need Run.
 func ExampleNode_Lock() {
-	node := openNodes("locker")
+	node := openNode("locker")
 	defer node.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute) // covers waiting and working
 	defer cancel()
@@ -127,7 +127,7 @@ func migrate(ctx context.Context, table string) error {
 
 // On a signal, Run hands all resources over before it returns.
 func ExampleNode_Run() {
-	node := openNodes("polite")
+	node := openNode("polite")
 	defer node.Close()
 	node.HandleFunc("visit", func(ctx context.Context, _ *drm.Resource) error {
 		interrupt() // simulates Ctrl-C

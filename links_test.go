@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Who imports the library alone links neither etcd's server nor a command line, nor what only built-in kinds speak.
+// A program that imports only the library links neither etcd's server, nor the CLI, nor the built-in kinds' clients.
 func TestLinks(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".").Output()
 	if err != nil {

@@ -55,7 +55,7 @@ func TestUserGoSumIsSmall(t *testing.T) {
 		t.Fatalf("go mod tidy: %v\n%s", err, out)
 	}
 	var modules []string
-	for line := range strings.Lines(plain(t, filepath.Join(dir, "go.sum"))) {
+	for line := range strings.Lines(readNormalized(t, filepath.Join(dir, "go.sum"))) {
 		modules = append(modules, strings.Fields(line)[0])
 	}
 	modules = slices.Compact(modules)
@@ -75,7 +75,7 @@ func createUserModule(t *testing.T) (dir string) {
 	dir = t.TempDir()
 	for name, text := range map[string]string{
 		"go.mod":       fmt.Sprintf("module ticker\ngo 1.26.0\nrequire %s v0.0.0\nreplace %[1]s => %q\n", modulePath, root),
-		"main.go":      plain(t, "examples/ticker/main.go"),
+		"main.go":      readNormalized(t, "examples/ticker/main.go"),
 		"main_test.go": fmt.Sprintf("package main\nimport _ %q\n", modulePath+"/drmtest"),
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {

@@ -180,18 +180,18 @@ type caRecorder struct {
 }
 
 // wrap returns a copy of t that records the root CA of each verified handshake, up to 16 of them.
-func (a *caRecorder) wrap(t *tls.Config) *tls.Config {
+func (r *caRecorder) wrap(t *tls.Config) *tls.Config {
 	if t == nil {
 		return nil
 	}
 	t = t.Clone()
 	verify := t.VerifyConnection
 	t.VerifyConnection = func(s tls.ConnectionState) error {
-		a.mu.Lock()
+		r.mu.Lock()
 		for _, chain := range s.VerifiedChains {
-			a.roots = append(a.roots[:min(len(a.roots), 15)], chain[len(chain)-1])
+			r.roots = append(r.roots[:min(len(r.roots), 15)], chain[len(chain)-1])
 		}
-		a.mu.Unlock()
+		r.mu.Unlock()
 		if verify != nil {
 			return verify(s)
 		}
@@ -201,8 +201,8 @@ func (a *caRecorder) wrap(t *tls.Config) *tls.Config {
 }
 
 // certificates returns the recorded CAs.
-func (a *caRecorder) certificates() []*x509.Certificate {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.roots
+func (r *caRecorder) certificates() []*x509.Certificate {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.roots
 }

@@ -16,14 +16,14 @@ var (
 	fenced   = regexp.MustCompile("(?ms)^```.*?^```")
 )
 
-// Pages move and headings change. Whatever a page links to is still there, down to the heading.
+// Every link in a page points to an existing file and heading.
 func TestPageLinksResolve(t *testing.T) {
 	links := 0
 	err := filepath.WalkDir(".", func(page string, d fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(page) != ".md" {
 			return err
 		}
-		for _, link := range pageLink.FindAllStringSubmatch(prose(t, page), -1) {
+		for _, link := range pageLink.FindAllStringSubmatch(readProse(t, page), -1) {
 			if strings.Contains(link[1], ":") {
 				continue // to elsewhere
 			}
@@ -35,7 +35,7 @@ func TestPageLinksResolve(t *testing.T) {
 			}
 			if _, err := os.Stat(to); err != nil {
 				t.Errorf("%s links to %s: %v", page, link[1], err)
-			} else if anchor != "" && !strings.Contains(anchors(t, to), "\n"+anchor+"\n") {
+			} else if anchor != "" && !strings.Contains(readAnchors(t, to), "\n"+anchor+"\n") {
 				t.Errorf("%s links to %s, which has no such heading", page, link[1])
 			}
 		}
@@ -46,8 +46,8 @@ func TestPageLinksResolve(t *testing.T) {
 	}
 }
 
-// prose is a page without its blocks of code.
-func prose(t *testing.T, page string) string {
+// readProse returns a page without its code blocks.
+func readProse(t *testing.T, page string) string {
 	t.Helper()
 	text, err := os.ReadFile(page)
 	if err != nil {
@@ -56,12 +56,12 @@ func prose(t *testing.T, page string) string {
 	return fenced.ReplaceAllString(string(text), "")
 }
 
-// anchors are the headings of a page as GitHub names them in links, one a line.
-func anchors(t *testing.T, page string) string {
+// readAnchors returns the link anchors that GitHub gives to the headings of a page, one per line.
+func readAnchors(t *testing.T, page string) string {
 	t.Helper()
 	var all strings.Builder
 	all.WriteByte('\n')
-	for _, h := range heading.FindAllStringSubmatch(prose(t, page), -1) {
+	for _, h := range heading.FindAllStringSubmatch(readProse(t, page), -1) {
 		for _, r := range strings.ToLower(h[1]) {
 			switch {
 			case r == ' ':

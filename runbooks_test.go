@@ -25,7 +25,7 @@ func TestEachAlertLinksToItsRunbook(t *testing.T) {
 	if err := yaml.Unmarshal(text, &file); err != nil {
 		t.Fatal(err)
 	}
-	headings, alerts := anchors(t, page), 0
+	headings, alerts := readAnchors(t, page), 0
 	for _, group := range file.Groups {
 		for _, rule := range group.Rules {
 			alerts++

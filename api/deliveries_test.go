@@ -39,7 +39,7 @@ func TestDeliveries(t *testing.T) {
 	for _, c := range []struct {
 		method, path, body string
 		status             int
-		says               string
+		wantText           string
 	}{
 		{"GET", "webhook/shop/deliveries", "", 200, `"cursor": "9/orders/o-9"`},
 		{"GET", "webhook/shop/deliveries?state=dead,waiting", "", 200, `"reason": "it answered 404"`},
@@ -68,9 +68,9 @@ func TestDeliveries(t *testing.T) {
 		{"POST", "webhook/shop/replay?all=dead", `{}`, 400, "unknown parameter"},
 		{"GET", "webhook/shop/replay", "", 405, "only POST"},
 	} {
-		status, said := request(t, handler, c.method, "/v1/resources/"+c.path, c.body)
-		if status != c.status || !strings.Contains(said, c.says) {
-			t.Errorf("%s %s %s: %d %s; want %d, %s", c.method, c.path, c.body, status, said, c.status, c.says)
+		status, message := request(t, handler, c.method, "/v1/resources/"+c.path, c.body)
+		if status != c.status || !strings.Contains(message, c.wantText) {
+			t.Errorf("%s %s %s: %d %s; want %d, %s", c.method, c.path, c.body, status, message, c.status, c.wantText)
 		}
 	}
 	err = store.List(t.Context(), lease.Range{Below: "asks/"}, func(b cluster.Batch) error {

@@ -127,8 +127,8 @@ func TestResponsesApplyBeforeTheWatch(t *testing.T) {
 	w.claim("a", k)
 	put := w.keys[ClaimPath(k)]
 	w.remove(ClaimPath(k))
-	var heard []int64
-	note := func(_ *slot, r Record) { heard = append(heard, r.Rev) }
+	var received []int64
+	note := func(_ *slot, r Record) { received = append(received, r.Rev) }
 	v.foldResponse([]Record{{Path: ClaimPath(k), Deleted: true, Rev: w.rev}}, now, note)
 	s := v.slots[k]
 	if s.claimRev != w.rev || s.lease != 0 || s.holder != nil {
@@ -139,8 +139,8 @@ func TestResponsesApplyBeforeTheWatch(t *testing.T) {
 		t.Errorf("the watch has brought an older claim, and it is known as of %d on lease %s", s.claimRev, s.lease)
 	}
 	w.feed(v, w.rev, 1, now)
-	if len(heard) != 1 || heard[0] != w.rev || s.holder != nil || len(v.leaseByWatch) != 0 {
-		t.Errorf("received %d; want only %d", heard, w.rev)
+	if len(received) != 1 || received[0] != w.rev || s.holder != nil || len(v.leaseByWatch) != 0 {
+		t.Errorf("received %d; want only %d", received, w.rev)
 	}
 	audit(t, v)
 }

@@ -131,8 +131,8 @@ func (staleError) Overlooked() bool { return true }
 
 func (strictRunner) Check(spec json.RawMessage) error {
 	for _, word := range []string{"wrong", "stale"} {
-		if _, said, found := strings.Cut(string(spec), word); found {
-			err := fmt.Errorf("it says %s%s", word, strings.Trim(said, `"}`))
+		if _, rest, found := strings.Cut(string(spec), word); found {
+			err := fmt.Errorf("it says %s%s", word, strings.Trim(rest, `"}`))
 			if word == "stale" {
 				return staleError{err}
 			}
@@ -159,11 +159,11 @@ func TestNewestInvalidSpecIsReported(t *testing.T) {
 		r := newRig(t, 0)
 		a := r.start("a", clustertest.Network{}, strict)
 		time.Sleep(5 * time.Second)
-		for _, said := range []string{"wrong 1", "wrong 1", "wrong 2"} {
-			r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"a":"`+said+`"}`)
+		for _, rest := range []string{"wrong 1", "wrong 1", "wrong 2"} {
+			r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"a":"`+rest+`"}`)
 			time.Sleep(5 * time.Second)
-			if s := r.status(rigKey(0)); s.State != "invalid" || s.Error != "it says "+said {
-				t.Errorf("after %q was put, it is %s: %s", said, s.State, s.Error)
+			if s := r.status(rigKey(0)); s.State != "invalid" || s.Error != "it says "+rest {
+				t.Errorf("after %q was put, it is %s: %s", rest, s.State, s.Error)
 			}
 		}
 		r.memory.Put(cluster.ResourcePath(rigKey(0)), "{}")
@@ -231,7 +231,7 @@ func TestSharedFieldsAreReadExactly(t *testing.T) {
 
 // A node that takes over reads only the specs that didn't fit into its cache.
 func TestSpecsAreCachedForATakeover(t *testing.T) {
-	for size, unkept := range map[int]int64{100: 0, 1 << 20: 7} {
+	for size, uncached := range map[int]int64{100: 0, 1 << 20: 7} {
 		play(t, func(s *sim) {
 			for i := range 10 {
 				s.put(resource(i), `{"prefers":{"is":"a"},"more":"`+strings.Repeat("x", size)+`"}`)
@@ -253,7 +253,7 @@ func TestSpecsAreCachedForATakeover(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			s.crash("a", true)
 			s.settle(5 * time.Second)
-			s.require(read.Load() == unkept, "%d specs of %d bytes were read, want %d", read.Load(), size, unkept)
+			s.require(read.Load() == uncached, "%d specs of %d bytes were read, want %d", read.Load(), size, uncached)
 		})
 	}
 }

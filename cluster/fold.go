@@ -25,7 +25,7 @@ type foldContext struct {
 }
 
 // isOrdered reports whether the record is applied in an order on which all nodes agree.
-func (st *foldContext) isOrdered() bool { return st.listRev == 0 || st.replay }
+func (c *foldContext) isOrdered() bool { return c.listRev == 0 || c.replay }
 
 // Flags for slot.listed: which of the slot's keys the current listing contains.
 const (
@@ -711,8 +711,8 @@ func (v *view) countResource(s *slot, sign int) {
 
 // markListed records that the current listing contains the slot's claim or spec. It does nothing for records from the
 // watch.
-func (s *slot) markListed(what uint8, r Record, st foldContext) {
+func (s *slot) markListed(flag uint8, r Record, st foldContext) {
 	if st.listRev != 0 && !r.Deleted {
-		s.listed |= what
+		s.listed |= flag
 	}
 }

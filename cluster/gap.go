@@ -115,13 +115,13 @@ func (v *view) inheritLosses(old *view) {
 }
 
 // saveLosses records in the view, for the next term, when the runners of an ended term were last known to run.
-func (l *Loop) saveLosses(heard, now Instant) {
+func (l *Loop) saveLosses(lastSeen, now Instant) {
 	if me := l.view.terms[l.term.id]; me != nil {
-		me.lastAliveAt = heard
+		me.lastAliveAt = lastSeen
 	}
 	for _, h := range l.holds {
 		if h.hasOpenGap() && l.isOwnClaim(h.slot) {
-			h.slot.lost = &loss{l.cfg.Self.ID, min(heard, instantOf(h.lastRun(now), now))}
+			h.slot.lost = &loss{l.cfg.Self.ID, min(lastSeen, instantOf(h.lastRun(now), now))}
 		}
 	}
 }

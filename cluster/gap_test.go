@@ -296,7 +296,7 @@ func TestClaimsBesideAnOldNode(t *testing.T) {
 
 // measureTakeover makes a node lose its resource, and returns the true downtime and the one that the next holder
 // reports. With revoke, the node's leases are revoked immediately.
-func measureTakeover(t *testing.T, revoke bool, slack time.Duration) (truly, told time.Duration) {
+func measureTakeover(t *testing.T, revoke bool, slack time.Duration) (actual, reported time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		lost := r.start("a", clustertest.Network{}, func(_ *rigNode, cfg *cluster.Config) { cfg.Slack = slack })
@@ -323,27 +323,27 @@ func measureTakeover(t *testing.T, revoke bool, slack time.Duration) (truly, tol
 		if e := start.Load(); e == nil || e.Reason != cluster.ChangeTakeover {
 			t.Fatalf("the next holder reported %v", e)
 		}
-		truly, told = start.Load().Time.Sub(died), start.Load().Gap
+		actual, reported = start.Load().Time.Sub(died), start.Load().Gap
 	})
-	return truly, told
+	return actual, reported
 }
 
 // The time at which a machine was lost is unknown, but the store knows its last renewal: without an earlier poll, one
 // TTL before its first lease expired.
 func TestGapAfterALostMachine(t *testing.T) {
 	for slack, least := range map[time.Duration]time.Duration{0: 4 * time.Second, -1: 7 * time.Second} {
-		truly, told := measureTakeover(t, false, slack)
-		if truly < least || truly > least+3*time.Second || told < truly || told > truly+time.Second {
-			t.Errorf("with a slack of %v the downtime was %v, but is reported as %v", slack, truly, told)
+		actual, reported := measureTakeover(t, false, slack)
+		if actual < least || actual > least+3*time.Second || reported < actual || reported > actual+time.Second {
+			t.Errorf("with a slack of %v the downtime was %v, but is reported as %v", slack, actual, reported)
 		}
 	}
 }
 
 // Leases that are revoked without an Over record may belong to a process that exited long before.
 func TestGapAfterARevocation(t *testing.T) {
-	truly, told := measureTakeover(t, true, 0)
-	if truly > 100*time.Millisecond || told < 8*time.Second || told > 9*time.Second {
-		t.Errorf("the downtime was %v, and is reported as %v; want a TTL more", truly, told)
+	actual, reported := measureTakeover(t, true, 0)
+	if actual > 100*time.Millisecond || reported < 8*time.Second || reported > 9*time.Second {
+		t.Errorf("the downtime was %v, and is reported as %v; want a TTL more", actual, reported)
 	}
 }
 
@@ -476,7 +476,7 @@ func TestOpenedResourcesArePublished(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		taken := s.counts()["b"]
 		var mu sync.Mutex
-		told, writes := map[string]bool{}, 0
+		reported, writes := map[string]bool{}, 0
 		w.set(func() {
 			w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 				if !strings.HasPrefix(ops[0].Path, cluster.RunsRoot) {
@@ -492,7 +492,7 @@ func TestOpenedResourcesArePublished(t *testing.T) {
 					s.fail(err.Error())
 				}
 				for _, o := range runs.Opened {
-					told[o.Resource] = true
+					reported[o.Resource] = true
 				}
 				return w.Store.Commit(ctx, ops)
 			}
@@ -502,7 +502,7 @@ func TestOpenedResourcesArePublished(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		mu.Lock()
 		defer mu.Unlock()
-		s.require(taken > 0 && len(told) == taken, "published %d of the %d resources that a took", len(told), taken)
+		s.require(taken > 0 && len(reported) == taken, "published %d of the %d resources that a took", len(reported), taken)
 		s.require(writes < taken, "it took %d writes to publish %d resources", writes, taken)
 	})
 }

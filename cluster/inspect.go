@@ -292,10 +292,10 @@ func (v *view) unheldDetail(s *slot, reason string, now Instant) string {
 
 // pendingReason returns the Unheld constant that explains why resources of class c have no target.
 func (v *view) pendingReason(c *class) string {
-	takers, run := 0, 0
+	accepting, run := 0, 0
 	for _, p := range v.members {
 		if p.acceptsWork() {
-			takers++
+			accepting++
 			if slices.Contains(p.Kinds, c.kind) {
 				run++
 			}
@@ -306,7 +306,7 @@ func (v *view) pendingReason(c *class) string {
 		return UnheldWaiting // a new plan is imminent, as after a join
 	case len(c.candidates) > 0:
 		return UnheldCapacity
-	case takers == 0:
+	case accepting == 0:
 		return UnheldNoNode
 	case run == 0:
 		return UnheldKind

@@ -433,44 +433,44 @@ func newLockLeases(t *lockTerm, l *lease) *lockLeases {
 	return s
 }
 
-func (s *lockLeases) all() []lockLease { return *s.leases.Load() }
+func (ll *lockLeases) all() []lockLease { return *ll.leases.Load() }
 
-func (s *lockLeases) newest() lockLease { return s.all()[len(s.all())-1] }
+func (ll *lockLeases) newest() lockLease { return ll.all()[len(ll.all())-1] }
 
 // add appends l, whose loss then ends the attempt.
-func (s *lockLeases) add(t *lockTerm, l *lease) {
-	unwatch := context.AfterFunc(l.ctx, func() { s.lose(context.Cause(l.ctx)) })
-	s.leases.Store(new(append(slices.Clone(s.all()), lockLease{l, t, unwatch})))
+func (ll *lockLeases) add(t *lockTerm, l *lease) {
+	unwatch := context.AfterFunc(l.ctx, func() { ll.lose(context.Cause(l.ctx)) })
+	ll.leases.Store(new(append(slices.Clone(ll.all()), lockLease{l, t, unwatch})))
 }
 
 // lose ends the attempt and the renewal of its leases.
-func (s *lockLeases) lose(cause error) {
-	s.cancel(cause)
-	for _, l := range s.all() {
+func (ll *lockLeases) lose(cause error) {
+	ll.cancel(cause)
+	for _, l := range ll.all() {
 		l.lose(cause)
 	}
 }
 
 // Err checks the clock, so that a process that was paused notices the loss before the watchdog does.
-func (s *lockLeases) Err() error {
-	for _, l := range s.all() {
+func (ll *lockLeases) Err() error {
+	for _, l := range ll.all() {
 		if l.isTrusted(l.term.cfg.Clock(), l.term.timing.stop) {
 			continue
 		}
 		l.lose(ErrTrustEnded)
 		if cause := context.Cause(l.ctx); !errors.Is(cause, errReplaced) { // the key may have moved during this call
-			s.lose(cause)
+			ll.lose(cause)
 		}
 	}
-	return s.Context.Err()
+	return ll.Context.Err()
 }
 
-// Value lets RightOf find s in derived contexts.
-func (s *lockLeases) Value(key any) any {
+// Value lets RightOf find ll in derived contexts.
+func (ll *lockLeases) Value(key any) any {
 	if key == (fenceKey{}) {
-		return s
+		return ll
 	}
-	return s.Context.Value(key)
+	return ll.Context.Value(key)
 }
 
 // enforceDeadline makes the watchdog and the supervisor terminate the process when the trust in l ends.
@@ -480,8 +480,8 @@ func (l lockLease) enforceDeadline() {
 }
 
 // liftDeadlines undoes enforceDeadline, once the lock's function has returned.
-func (s *lockLeases) liftDeadlines() {
-	for _, l := range s.all() {
+func (ll *lockLeases) liftDeadlines() {
+	for _, l := range ll.all() {
 		l.runners.Store(0)
 	}
 }

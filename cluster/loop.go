@@ -245,7 +245,7 @@ const tickInterval = 100 * time.Millisecond
 
 // untilDue returns how long the loop may sleep if no input arrives.
 func (l *Loop) untilDue(now Instant) time.Duration {
-	if next, some := l.view.nextDue(now); some {
+	if next, ok := l.view.nextDue(now); ok {
 		return min(tickInterval, next.Sub(now))
 	}
 	return tickInterval

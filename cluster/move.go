@@ -60,16 +60,16 @@ type flow struct {
 }
 
 // quietAt returns when the membership will have been unchanged for quietPeriod.
-func (c *balanceState) quietAt() Instant { return c.membersChangedAt.Add(quietPeriod) }
+func (s *balanceState) quietAt() Instant { return s.membersChangedAt.Add(quietPeriod) }
 
 // recordNodeLoss records that p disappeared without leaving; nodes is the node count including p. It suspends
 // rebalancing if more than half of the nodes were lost within a TTL.
-func (c *balanceState) recordNodeLoss(now Instant, nodes int, p *peer) {
+func (s *balanceState) recordNodeLoss(now Instant, nodes int, p *peer) {
 	within := now.Add(-time.Duration(p.TTL))
-	c.nodeLosses = append(slices.DeleteFunc(c.nodeLosses, func(t Instant) bool { return t < within }), now)
-	there := nodes - 1 + len(c.nodeLosses)
-	if 2*len(c.nodeLosses) > there {
-		c.brakeUntil, c.nodesBefore = now.Add(brakeDuration), max(c.nodesBefore, there)
+	s.nodeLosses = append(slices.DeleteFunc(s.nodeLosses, func(t Instant) bool { return t < within }), now)
+	before := nodes - 1 + len(s.nodeLosses)
+	if 2*len(s.nodeLosses) > before {
+		s.brakeUntil, s.nodesBefore = now.Add(brakeDuration), max(s.nodesBefore, before)
 	}
 }
 

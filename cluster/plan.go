@@ -30,9 +30,9 @@ func bestTarget(s *slot) *peer {
 }
 
 // lightestOf returns the least loaded of the given nodes that has capacity for s, or nil.
-func lightestOf(s *slot, among []*peer) *peer {
+func lightestOf(s *slot, candidates []*peer) *peer {
 	var best *peer
-	for _, p := range among {
+	for _, p := range candidates {
 		if p.load+int64(s.weight) <= p.Room() && (best == nil || isLighter(s, p, best)) {
 			best = p
 		}
@@ -273,22 +273,22 @@ type zoneShare struct {
 }
 
 // zoneShareOf counts a share in the size of its zone and returns that zone's state, creating it if necessary.
-func (s *leftovers) zoneShareOf(of *share) *zoneShare {
-	s.size++
-	for _, c := range s.zones {
+func (l *leftovers) zoneShareOf(of *share) *zoneShare {
+	l.size++
+	for _, c := range l.zones {
 		if c.zone == of.peer.zone {
 			c.size++
 			return c
 		}
 	}
 	c := &zoneShare{zone: of.peer.zone, size: 1}
-	s.zones = append(s.zones, c)
+	l.zones = append(l.zones, c)
 	return c
 }
 
 // addCandidate adds a share that may receive a unit, with priority if first is set.
-func (s *leftovers) addCandidate(sh *share, first bool) {
-	if c := s.zoneShareOf(sh); first {
+func (l *leftovers) addCandidate(sh *share, first bool) {
+	if c := l.zoneShareOf(sh); first {
 		c.first = append(c.first, sh)
 	} else {
 		c.other = append(c.other, sh)
@@ -296,20 +296,20 @@ func (s *leftovers) addCandidate(sh *share, first bool) {
 }
 
 // addSatisfied adds a share that already has an extra unit.
-func (s *leftovers) addSatisfied(sh *share) {
-	s.zoneShareOf(sh).got++
-	s.got++
+func (l *leftovers) addSatisfied(sh *share) {
+	l.zoneShareOf(sh).got++
+	l.got++
 }
 
 // distribute adds the given number of units to the candidates' quotas, at most one each. Every zone gets a number
 // proportional to its size, rounded up or down. Within a zone, candidates are served in the order in which they were
 // added.
-func (s *leftovers) distribute(units int64) {
-	all := s.got + units
+func (l *leftovers) distribute(units int64) {
+	all := l.got + units
 	for ; units > 0; units-- {
 		var best *zoneShare
-		for _, c := range s.zones {
-			if len(c.first)+len(c.other) > 0 && (best == nil || s.ranksBefore(c, best, all)) {
+		for _, c := range l.zones {
+			if len(c.first)+len(c.other) > 0 && (best == nil || l.ranksBefore(c, best, all)) {
 				best = c
 			}
 		}
@@ -322,9 +322,9 @@ func (s *leftovers) distribute(units int64) {
 
 // ranksBefore reports whether zone a should get the next unit before b, when all units are distributed in total. It
 // compares urgency, then whether the unit would need no move, and then the deficit.
-func (s *leftovers) ranksBefore(a, b *zoneShare, all int64) bool {
-	lackA, lackB := all*a.size-s.size*a.got, all*b.size-s.size*b.got // in units of 1/s.size
-	if a, b := s.urgency(lackA), s.urgency(lackB); a != b {
+func (l *leftovers) ranksBefore(a, b *zoneShare, all int64) bool {
+	lackA, lackB := all*a.size-l.size*a.got, all*b.size-l.size*b.got // in units of 1/s.size
+	if a, b := l.urgency(lackA), l.urgency(lackB); a != b {
 		return a > b
 	}
 	if a, b := len(a.first) > 0, len(b.first) > 0; a != b {
@@ -335,24 +335,24 @@ func (s *leftovers) ranksBefore(a, b *zoneShare, all int64) bool {
 
 // urgency classifies a zone's deficit: 2 if it lacks a whole unit, 1 if its share may be rounded up, and 0 if it has
 // its share.
-func (s *leftovers) urgency(lack int64) int {
+func (l *leftovers) urgency(deficit int64) int {
 	switch {
-	case lack >= s.size:
+	case deficit >= l.size:
 		return 2
-	case lack > 0:
+	case deficit > 0:
 		return 1
 	}
 	return 0
 }
 
 // popShare removes and returns the zone's next candidate, and counts its unit.
-func (c *zoneShare) popShare() *share {
-	from := &c.other
-	if len(c.first) > 0 {
-		from = &c.first
+func (s *zoneShare) popShare() *share {
+	from := &s.other
+	if len(s.first) > 0 {
+		from = &s.first
 	}
 	sh := (*from)[0]
-	*from, c.got = (*from)[1:], c.got+1
+	*from, s.got = (*from)[1:], s.got+1
 	return sh
 }
 

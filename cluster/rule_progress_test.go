@@ -188,7 +188,7 @@ func TestAPermanentErrorIsNotRepeated(t *testing.T) {
 
 // drainWithFailingWrites drains a node whose writes all fail from its first hand-off on, and returns when its stopped
 // resources wait for another attempt. The returned function lets its writes through again.
-func drainWithFailingWrites(s *sim) (mend func()) {
+func drainWithFailingWrites(s *sim) (heal func()) {
 	s.putAll(20)
 	w := &faultyStore{}
 	s.start("a", withFaultyStore(w))
@@ -218,10 +218,10 @@ func drainWithFailingWrites(s *sim) (mend func()) {
 func TestADrainUndoneStrandsNothing(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
-		mend := drainWithFailingWrites(s)
+		heal := drainWithFailingWrites(s)
 		s.memory.Delete(cluster.CordonPath("a"))
 		time.Sleep(100 * time.Millisecond)
-		mend()
+		heal()
 		s.settle(5 * time.Second)
 		s.require(s.counts()["a"] == 10, "these are held: %v", s.counts())
 	})
@@ -231,10 +231,10 @@ func TestADrainUndoneStrandsNothing(t *testing.T) {
 func TestADrainWithoutATargetStrandsNothing(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *sim) {
-		mend := drainWithFailingWrites(s)
+		heal := drainWithFailingWrites(s)
 		s.crash("b", true)
 		time.Sleep(100 * time.Millisecond)
-		mend()
+		heal()
 		held := func() int { return s.counts()["a"] }
 		for began := time.Now(); held() < 10 && time.Since(began) < 5*time.Second; {
 			time.Sleep(10 * time.Millisecond)

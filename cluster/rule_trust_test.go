@@ -60,8 +60,8 @@ func TestSingleLostLeaseStopsItsRunners(t *testing.T) {
 			s.require(r.Lease != claim.Lease && r.Created < claim.Rev+5, "%s is on the lost lease, or was deleted meanwhile", r.Path)
 		}
 		time.Sleep(time.Second)
-		_, stands := s.memory.TimeToLive(claim.Lease)
-		s.require(!stands, "the lost lease was not revoked")
+		_, exists := s.memory.TimeToLive(claim.Lease)
+		s.require(!exists, "the lost lease was not revoked")
 		s.require(!s.checker.isDead(a.process) && len(s.events("a", cluster.TermEnded)) == 0, "the process ended for one lease")
 		s.settle(20 * time.Second)
 	})

@@ -81,12 +81,12 @@ type Condition struct {
 type conditionCache [16]atomic.Pointer[Condition]
 
 // intern returns a pointer to a copy of c. The copy may be shared and must not be modified.
-func (p *conditionCache) intern(c Condition) *Condition {
-	for i := 0; i < len(p) && c == (Condition{State: c.State}); i++ {
-		if p[i].Load() == nil {
-			p[i].CompareAndSwap(nil, new(c))
+func (cc *conditionCache) intern(c Condition) *Condition {
+	for i := 0; i < len(cc) && c == (Condition{State: c.State}); i++ {
+		if cc[i].Load() == nil {
+			cc[i].CompareAndSwap(nil, new(c))
 		}
-		if known := p[i].Load(); known.State == c.State {
+		if known := cc[i].Load(); known.State == c.State {
 			return known
 		}
 	}
@@ -448,19 +448,19 @@ func (l *Loop) publishOpened(now Instant) {
 		l.opened = nil
 		return
 	}
-	some := l.opened[:min(len(l.opened), maxOpened)]
-	text, err := json.Marshal(Runs{some})
+	batch := l.opened[:min(len(l.opened), maxOpened)]
+	text, err := json.Marshal(Runs{batch})
 	if err != nil {
 		panic(err) // strings and numbers always encode
 	}
-	l.sendingOpened, l.opened = true, l.opened[len(some):]
+	l.sendingOpened, l.opened = true, l.opened[len(batch):]
 	l.enqueue(request{
 		op: Op{Path: RunsPath(l.cfg.Self.ID), Value: text, Lease: l.nodeLease().id},
 		then: func(res Result, _ Answer, err error) {
 			l.sendingOpened = false
 			// a refused write is dropped: the claims have nearly the same data
 			if !res.Done && !errors.Is(err, ErrRefused) {
-				l.opened = slices.Concat(some, l.opened)
+				l.opened = slices.Concat(batch, l.opened)
 				l.openedRetryAt = l.cfg.Clock().Add(holdScanInterval)
 			}
 		},

@@ -21,12 +21,12 @@ type runChecker struct {
 	// of 8 s it is the margin of 2 elections and 1 s, plus the extra second of claim leases.
 	minLeaseLeft time.Duration
 
-	mu       sync.Mutex
-	live     map[cluster.Key]entry
-	last     map[cluster.Key]int64 // highest epoch ever run
-	meddled  map[cluster.Key]manualEdit
-	runs     int
-	problems []string
+	mu          sync.Mutex
+	live        map[cluster.Key]entry
+	last        map[cluster.Key]int64 // highest epoch ever run
+	manualEdits map[cluster.Key]manualEdit
+	runs        int
+	problems    []string
 }
 
 type entry struct {
@@ -54,7 +54,7 @@ type process struct {
 func newRunChecker(store *clustertest.Memory) *runChecker {
 	return &runChecker{
 		store: store, deletionGrace: 10 * time.Second, minLeaseLeft: 4 * time.Second,
-		live: map[cluster.Key]entry{}, last: map[cluster.Key]int64{}, meddled: map[cluster.Key]manualEdit{},
+		live: map[cluster.Key]entry{}, last: map[cluster.Key]int64{}, manualEdits: map[cluster.Key]manualEdit{},
 	}
 }
 
@@ -94,7 +94,7 @@ func (l *runChecker) end(p *process, c cluster.Claim) {
 func (l *runChecker) verify(what string, p *process, c cluster.Claim) {
 	claim, _ := l.store.Get(cluster.ClaimPath(c.Key))
 	left, exists := l.store.TimeToLive(claim.Lease)
-	m := l.meddled[c.Key]
+	m := l.manualEdits[c.Key]
 	switch {
 	case c.Epoch < m.rev && l.store.Now() <= m.until:
 	case claim.Rev != c.Epoch:
@@ -138,13 +138,13 @@ func (l *runChecker) editClaims(do func() (keys []cluster.Key)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, key := range do() {
-		l.meddled[key] = manualEdit{l.store.Rev(), l.store.Now().Add(l.deletionGrace)}
+		l.manualEdits[key] = manualEdit{l.store.Rev(), l.store.Now().Add(l.deletionGrace)}
 	}
 }
 
 // listedAfterEdit reports whether p listed too late to know of an operator's edit of key.
 func (l *runChecker) listedAfterEdit(p *process, key cluster.Key) bool {
-	m := l.meddled[key]
+	m := l.manualEdits[key]
 	return m.rev != 0 && m.rev <= p.listed && l.store.Now() <= m.until
 }
 

@@ -525,11 +525,11 @@ func (r *slowRunner) Run(ctx context.Context, c cluster.Claim) error {
 	r.ledger.begin(r.process, c)
 	defer r.ledger.end(r.process, c)
 	var failing <-chan time.Time
-	says := func(word string) bool { return strings.Contains(string(c.Spec), word) }
+	specContains := func(word string) bool { return strings.Contains(string(c.Spec), word) }
 	switch {
-	case says("refused"):
+	case specContains("refused"):
 		return cluster.Permanent(errRefused)
-	case says("flaky"):
+	case specContains("flaky"):
 		failing = time.After(rand.N(20 * time.Second))
 	}
 	select {
@@ -540,7 +540,7 @@ func (r *slowRunner) Run(ctx context.Context, c cluster.Claim) error {
 		}
 		return errors.New("flaky")
 	}
-	if says("hangs") {
+	if specContains("hangs") {
 		<-r.over
 	}
 	time.Sleep(rand.N(stopping))

@@ -182,9 +182,9 @@ func (s *Snapshot) Explain(key Key) (Explanation, bool) {
 	}
 	e.Requires, e.Prefers = slot.class.requires, slot.class.prefers
 	for _, p := range v.members {
-		against := v.ineligibilityReasons(slot, p)
+		reasons := v.ineligibilityReasons(slot, p)
 		e.Nodes = append(e.Nodes, Fit{
-			Node: p.id, Holds: slot.holder == p, Fits: len(against) == 0, Against: against,
+			Node: p.id, Holds: slot.holder == p, Fits: len(reasons) == 0, Against: reasons,
 			Load: p.loadWithout(slot), Capacity: p.Capacity, Weight: p.Weight, Zone: p.Zone,
 			Last: p.acceptsWork() && len(slot.class.prefers) > 0 && !slot.class.prefersNode(p),
 		})
@@ -223,33 +223,33 @@ func (s *Snapshot) explainPlacement(slot *slot) string {
 
 // ineligibilityReasons returns human-readable reasons why p can't receive s, or nil if it can.
 func (v *view) ineligibilityReasons(s *slot, p *peer) []string {
-	var against []string
-	object := func(format string, args ...any) { against = append(against, fmt.Sprintf(format, args...)) }
+	var reasons []string
+	addReason := func(format string, args ...any) { reasons = append(reasons, fmt.Sprintf(format, args...)) }
 	if !p.acceptsWork() {
 		switch state := p.state(); {
 		case state != stateReady && v.cordons[p.id].Reason != "":
-			object("it is %s: %s", state, v.cordons[p.id].Reason)
+			addReason("it is %s: %s", state, v.cordons[p.id].Reason)
 		case state != stateReady:
-			object("it is %s", state)
+			addReason("it is %s", state)
 		default:
-			object("it doesn't support version %d of the planner", v.version)
+			addReason("it doesn't support version %d of the planner", v.version)
 		}
 	}
 	if !p.runsKind(s.class) {
-		object("it runs %s, not %s", strings.Join(p.Kinds, ", "), s.class.kind)
+		addReason("it runs %s, not %s", strings.Join(p.Kinds, ", "), s.class.kind)
 	}
 	for _, label := range slices.Sorted(maps.Keys(s.class.requires)) {
 		wanted := s.class.requires[label]
 		if has, ok := p.label(label); !ok {
-			object("it has no label %s, which must be %s", label, wanted)
+			addReason("it has no label %s, which must be %s", label, wanted)
 		} else if has != wanted {
-			object("its label %s is %s, not %s", label, has, wanted)
+			addReason("its label %s is %s, not %s", label, has, wanted)
 		}
 	}
 	if room := p.Room() - p.loadWithout(s); room < int64(s.weight) {
-		object("it has room for %d, and the resource weighs %d", max(room, 0), s.weight)
+		addReason("it has room for %d, and the resource weighs %d", max(room, 0), s.weight)
 	}
-	return against
+	return reasons
 }
 
 // Balance lists the moves that rebalancing would make, and the resulting loads.

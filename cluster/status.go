@@ -260,20 +260,20 @@ type storedState struct {
 }
 
 // paths returns the paths of the keys that may exist for the resource in addition to its claim.
-func (n *storedState) paths(key Key) []string {
+func (s *storedState) paths(key Key) []string {
 	var paths []string
-	if n.status != nil || !n.wasRead {
+	if s.status != nil || !s.wasRead {
 		paths = append(paths, StatusPath(key))
 	}
-	if n.hasLastGood || !n.wasRead {
+	if s.hasLastGood || !s.wasRead {
 		paths = append(paths, StatePath(key, lastGoodName))
 	}
 	return paths
 }
 
 // writeInterval returns the minimum time between the last status write and the next.
-func (n *storedState) writeInterval() time.Duration {
-	return min(minStatusInterval<<min(n.writes, 6), maxStatusInterval)
+func (s *storedState) writeInterval() time.Duration {
+	return min(minStatusInterval<<min(s.writes, 6), maxStatusInterval)
 }
 
 // scanInterval returns the time between two scans of all holds. It is longer while bids are pending on a node with many
@@ -579,8 +579,8 @@ func (l *Loop) unrecordedOutcomes(now Instant) (ops []Op) {
 
 // commitOutcomes writes the ops from unrecordedOutcomes at the end of a term, when the loop sends no more requests.
 func commitOutcomes(ctx context.Context, store Store, ops []Op) error {
-	for some := range slices.Chunk(ops, MaxCommit) {
-		if _, err := store.Commit(ctx, some); err != nil {
+	for batch := range slices.Chunk(ops, MaxCommit) {
+		if _, err := store.Commit(ctx, batch); err != nil {
 			return fmt.Errorf("record the outcome of %d resources, which may therefore run again: %w", len(ops), err)
 		}
 	}

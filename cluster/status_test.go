@@ -88,8 +88,8 @@ func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
 		}
 		time.Sleep(10 * time.Minute)
 		for at := 10 * time.Minute; at < 25*time.Minute; at += 5 * time.Second { // a is emptied and tested again
-			if said := r.nodeRecord("a"); said.Ailing == nil || said.Weight >= full || said.Ailing.Of != full {
-				t.Fatalf("after %v a says weight %d, %+v; want less than %d, and why", at, said.Weight, said.Ailing, full)
+			if record := r.nodeRecord("a"); record.Ailing == nil || record.Weight >= full || record.Ailing.Of != full {
+				t.Fatalf("after %v a says weight %d, %+v; want less than %d, and why", at, record.Weight, record.Ailing, full)
 			}
 			if n := r.running("b") + r.running("c"); n < 55 {
 				t.Fatalf("after %v b and c run %d of 60", at, n)
@@ -101,8 +101,8 @@ func TestANodeWhereEverythingFailsShrinks(t *testing.T) {
 		}
 		sick.sick.Store(false)
 		time.Sleep(10 * time.Minute)
-		if said := r.nodeRecord("a"); said.Ailing != nil || said.Weight != full || r.running("a") < 18 {
-			t.Errorf("ten minutes after it is well a says weight %d, %+v, and runs %d", said.Weight, said.Ailing, r.running("a"))
+		if record := r.nodeRecord("a"); record.Ailing != nil || record.Weight != full || r.running("a") < 18 {
+			t.Errorf("ten minutes after it is well a says weight %d, %+v, and runs %d", record.Weight, record.Ailing, r.running("a"))
 		}
 	})
 }
@@ -289,23 +289,23 @@ func TestStuckRunnerIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		runner := &hangingRunner{let: make(chan struct{})}
-		var told atomic.Int32
+		var reported atomic.Int32
 		a := r.start("a", clustertest.Network{}, func(_ *rigNode, c *cluster.Config) {
 			c.Runners = map[string]cluster.Runner{"x": runner}
 			c.Observe = func(e cluster.Event) {
 				if e.Type == cluster.Stuck && e.Key == rigKey(0) {
-					told.Add(1)
+					reported.Add(1)
 				}
 			}
 		})
 		time.Sleep(5 * time.Second)
 		r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"changed":true}`)
 		time.Sleep(3 * time.Second)
-		if n := told.Load(); n != 0 {
+		if n := reported.Load(); n != 0 {
 			t.Errorf("reported %d times within 3 s", n)
 		}
 		time.Sleep(20 * time.Second)
-		if n := told.Load(); n != 1 {
+		if n := reported.Load(); n != 1 {
 			t.Errorf("reported %d times after 23 s; want once", n)
 		}
 		close(runner.let)

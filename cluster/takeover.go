@@ -69,19 +69,19 @@ func (v *view) freeClaim(s *slot, st foldContext) {
 }
 
 // covers reports whether lease is one of the term's leases on which nothing runs any more.
-func (p *endedTerm) covers(lease LeaseID) bool {
+func (t *endedTerm) covers(lease LeaseID) bool {
 	n := int(lease & 0xffff)
-	return slices.ContainsFunc(p.leases, func(s Span) bool { return s.First <= n && n <= s.Last })
+	return slices.ContainsFunc(t.leases, func(s Span) bool { return s.First <= n && n <= s.Last })
 }
 
 // covers reports whether it is proven that nothing runs on lease any more.
-func (o *endedTerms) covers(lease LeaseID) bool {
-	past, ok := o.terms[lease.Term()]
+func (t *endedTerms) covers(lease LeaseID) bool {
+	past, ok := t.terms[lease.Term()]
 	return ok && past.covers(lease)
 }
 
 // loss returns the loss record of the ended term that owns lease, or nil.
-func (o *endedTerms) loss(lease LeaseID) *loss { return o.terms[lease.Term()].loss }
+func (t *endedTerms) loss(lease LeaseID) *loss { return t.terms[lease.Term()].loss }
 
 // EndTerm lets other nodes take over the resources of a term whose process, with everything that it started, exited the
 // given time ago. It sets Over in the node's key in one write; how describes the exit. If that is not possible, it
@@ -244,16 +244,16 @@ func (l *Loop) onPeerSilence(p *peer, leases []LeaseID, polledAt Instant, s Sile
 		m.late, m.nextPollAt = true, now
 		return
 	}
-	heard := now.Add(-silent)
+	lastSeen := now.Add(-silent)
 	// otherwise a lease may have been renewed since the last poll
 	if slices.Equal(leases, m.leases) && silent > now.Sub(m.polledAt) {
-		heard = min(heard, m.silentSince)
+		lastSeen = min(lastSeen, m.silentSince)
 	}
-	m.leases, m.silentSince, m.polledAt = leases, heard, polledAt
+	m.leases, m.silentSince, m.polledAt = leases, lastSeen, polledAt
 	m.aliveAt = max(m.aliveAt, polledAt.Add(-silent-time.Second)) // etcd rounds to whole seconds
 	// A new leader resets every lease to its whole TTL, and the old leader may have kept renewing them for a while.
-	if polledAt.Sub(heard) >= time.Duration(p.Silence) && s.Led >= time.Duration(p.TTL)+2*l.term.timing.election {
-		l.markPeerOver(p, leases, now.Sub(min(heard, m.aliveAt)))
+	if polledAt.Sub(lastSeen) >= time.Duration(p.Silence) && s.Led >= time.Duration(p.TTL)+2*l.term.timing.election {
+		l.markPeerOver(p, leases, now.Sub(min(lastSeen, m.aliveAt)))
 	}
 }
 

@@ -175,16 +175,16 @@ func (l *Loop) checkTrials(now Instant) {
 // healthy.
 func (l *Loop) endTrial(t *trial, rec Record) {
 	var s Status
-	well := rec.Deleted
-	if !well && (json.Unmarshal(rec.Value, &s) != nil || s.Node != t.node || s.Attempts <= t.attempts) {
+	healthy := rec.Deleted
+	if !healthy && (json.Unmarshal(rec.Value, &s) != nil || s.Node != t.node || s.Attempts <= t.attempts) {
 		return // the new holder has not recorded a failed attempt yet
 	}
 	all := &l.trials
 	all.open = slices.DeleteFunc(all.open, func(o *trial) bool { return o == t })
-	all.results = append(all.results, trialResult{l.cfg.Clock(), well})
+	all.results = append(all.results, trialResult{l.cfg.Clock(), healthy})
 	e := Event{Type: Tried, Key: t.key, Node: t.node, Reason: TrialWell}
 	all.interval = minTrialInterval
-	if !well {
+	if !healthy {
 		e.Reason = TrialFailed
 		all.interval = min(2*max(all.interval, minTrialInterval), maxTrialInterval)
 	}
@@ -258,12 +258,12 @@ func (l *Loop) updateWeight(failing int, now Instant) {
 }
 
 // isRecovered reports whether a node with held resources has been healthy for long enough to raise its weight.
-func (v *health) isRecovered(held int, now Instant) bool {
+func (h *health) isRecovered(held int, now Instant) bool {
 	least := weightChangeInterval
 	if held == 0 {
 		least = idleRecoveryDelay
 	}
-	return v.healthySince != 0 && now.Sub(v.healthySince) >= least
+	return h.healthySince != 0 && now.Sub(h.healthySince) >= least
 }
 
 // setHealthStage sets the ailing stage and emits Ailed. Each stage divides the node's weight by four.

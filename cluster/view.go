@@ -99,26 +99,26 @@ const (
 
 // store replaces the cached spec of s. An empty spec, as from a deletion, or one that doesn't fit only removes the old
 // entry.
-func (k *specCache) store(s *slot, spec []byte) {
-	k.remove(s)
-	if len(spec) == 0 || k.bytes+len(spec)+specCacheOverhead > specCacheBytes {
+func (c *specCache) store(s *slot, spec []byte) {
+	c.remove(s)
+	if len(spec) == 0 || c.bytes+len(spec)+specCacheOverhead > specCacheBytes {
 		return
 	}
-	if k.specs == nil {
-		k.specs = map[*slot]string{}
+	if c.specs == nil {
+		c.specs = map[*slot]string{}
 	}
-	k.specs[s] = string(spec)
-	k.bytes += len(spec) + specCacheOverhead
+	c.specs[s] = string(spec)
+	c.bytes += len(spec) + specCacheOverhead
 }
 
 // remove deletes and returns the cached spec of s.
-func (k *specCache) remove(s *slot) (spec string, kept bool) {
-	if spec, kept = k.specs[s]; kept {
-		delete(k.specs, s)
-		k.bytes -= len(spec) + specCacheOverhead
+func (c *specCache) remove(s *slot) (spec string, kept bool) {
+	if spec, kept = c.specs[s]; kept {
+		delete(c.specs, s)
+		c.bytes -= len(spec) + specCacheOverhead
 	}
-	if k.bytes == 0 {
-		k.specs = nil // a map never shrinks
+	if c.bytes == 0 {
+		c.specs = nil // a map never shrinks
 	}
 	return spec, kept
 }

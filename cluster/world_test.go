@@ -132,9 +132,9 @@ func (w *world) claimsOf(node string) []string {
 }
 
 // feed delivers the log to v up to revision to, with lump revisions per batch.
-func (w *world) feed(v *view, to int64, lump int, now Instant) {
+func (w *world) feed(v *view, to int64, batchSize int, now Instant) {
 	for v.rev < to {
-		end := min(v.rev+int64(lump), to)
+		end := min(v.rev+int64(batchSize), to)
 		b := Batch{Rev: end, Fresh: now}
 		for rev := v.rev; rev < end; rev++ {
 			b.Records = append(b.Records, w.log[rev]...)
@@ -174,7 +174,7 @@ func spec(weight int64) map[string]any { return map[string]any{"weight": weight}
 func audit(t *testing.T, v *view) {
 	t.Helper()
 	load, targeted, held, live := map[*peer]int64{}, map[*peer]int{}, map[*peer]int{}, map[*peer]int{}
-	leases, resources, homeless := map[LeaseID]int{}, 0, 0
+	leases, resources, unassigned := map[LeaseID]int{}, 0, 0
 	guests, zones := map[*peer]int{}, map[*zone]int64{}
 	for _, s := range v.slots {
 		if s.exists() {
@@ -197,7 +197,7 @@ func audit(t *testing.T, v *view) {
 			targeted[s.target]++
 		}
 		if s.isUnassigned() || s.list == &v.coolingDown {
-			homeless++
+			unassigned++
 		}
 		if (s.unheldSince != 0) != s.isUnheld() {
 			t.Fatalf("%s: since %d, but unheld is %t", s.key, s.unheldSince, s.isUnheld())
@@ -220,8 +220,8 @@ func audit(t *testing.T, v *view) {
 			t.Fatalf("a zone has load %d, recomputed %d", z.load, load)
 		}
 	}
-	if !maps.Equal(leases, v.leases) || resources != v.resources || homeless != v.unassignedCount() {
-		t.Fatalf("leases %v, resources %d, homeless %d; recomputed %v, %d, %d", v.leases, v.resources, v.unassignedCount(), leases, resources, homeless)
+	if !maps.Equal(leases, v.leases) || resources != v.resources || unassigned != v.unassignedCount() {
+		t.Fatalf("leases %v, resources %d, homeless %d; recomputed %v, %d, %d", v.leases, v.resources, v.unassignedCount(), leases, resources, unassigned)
 	}
 	n := 0
 	for s := range v.unassignedSlots() {

@@ -151,8 +151,8 @@ func (l *link) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.Ans
 // Read implements state.Store.
 func (l *link) Read(ctx context.Context, paths ...string) ([]cluster.Record, error) {
 	var found []cluster.Record
-	for some := range slices.Chunk(paths, cluster.MaxParts) {
-		answer, err := l.Commit(ctx, []cluster.Op{{Read: some}})
+	for batch := range slices.Chunk(paths, cluster.MaxParts) {
+		answer, err := l.Commit(ctx, []cluster.Op{{Read: batch}})
 		if err != nil {
 			return nil, err
 		}

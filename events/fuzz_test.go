@@ -15,8 +15,8 @@ func FuzzEvent(f *testing.F) {
 		if e.Type == "" || e.Source == "" || e.ID != "a" {
 			t.Errorf("%q is of type %q from %q with id %q", value, e.Type, e.Source, e.ID)
 		}
-		if told, err := json.Marshal(e); err != nil || !json.Valid(told) {
-			t.Errorf("%q is encoded as %s, %v", value, told, err)
+		if encoded, err := json.Marshal(e); err != nil || !json.Valid(encoded) {
+			t.Errorf("%q is encoded as %s, %v", value, encoded, err)
 		}
 	})
 }

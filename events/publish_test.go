@@ -124,14 +124,14 @@ func TestLostResponseIsNotReportedAsADuplicate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	unheard, err := s.Commit(testContext(t), draftOps([]*draft{d}, 0))
+	lostResponse, err := s.Commit(testContext(t), draftOps([]*draft{d}, 0))
 	if err != nil {
 		t.Fatal(err)
 	}
 	d.maybeWritten = true
 	p.commitDrafts(testContext(t), []*draft{d})
-	if r.Err != nil || r.Duplicate || r.At != (Position{Rev: unheard.Rev, Name: "orders/a"}) {
-		t.Errorf("published: %+v; want revision %d and no duplicate", r, unheard.Rev)
+	if r.Err != nil || r.Duplicate || r.At != (Position{Rev: lostResponse.Rev, Name: "orders/a"}) {
+		t.Errorf("published: %+v; want revision %d and no duplicate", r, lostResponse.Rev)
 	}
 }
 

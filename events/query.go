@@ -217,13 +217,13 @@ func eventTimeSince(floor time.Time) func(*Event) time.Time {
 	}
 }
 
-// bisect searches among by the time that when returns, which it assumes to be in order. All events before index first
+// bisect searches candidates by the time that when returns, which it assumes to be in order. All events before index first
 // are earlier than s.since, and the event at end is not. The events in between have no such time.
-func (s *timeSearch) bisect(among []Listed, when func(*Event) time.Time) (first, end int) {
-	last := len(among) // the end of the range that remains to be searched
+func (s *timeSearch) bisect(candidates []Listed, when func(*Event) time.Time) (first, end int) {
+	last := len(candidates) // the end of the range that remains to be searched
 	for end = last; first < last && s.err == nil; {
 		middle := first + (last-first)/2
-		at, t := s.firstTime(among[middle:last], when)
+		at, t := s.firstTime(candidates[middle:last], when)
 		switch {
 		case t.IsZero():
 			last = middle
@@ -237,11 +237,11 @@ func (s *timeSearch) bisect(among []Listed, when func(*Event) time.Time) (first,
 }
 
 // firstTime returns the index and time of the first event that has a time, or the zero time if none has.
-func (s *timeSearch) firstTime(among []Listed, when func(*Event) time.Time) (i int, t time.Time) {
+func (s *timeSearch) firstTime(candidates []Listed, when func(*Event) time.Time) (i int, t time.Time) {
 	const chunkSize = 64
-	for i < len(among) && s.err == nil {
+	for i < len(candidates) && s.err == nil {
 		var paths []string
-		for _, l := range among[i:min(i+chunkSize, len(among))] {
+		for _, l := range candidates[i:min(i+chunkSize, len(candidates))] {
 			paths = append(paths, l.Path)
 		}
 		records, err := s.store.Read(s.ctx, paths...)

@@ -46,53 +46,53 @@ func newLeasePool(store *lease.Store) *leasePool {
 }
 
 // acquire returns a lease for n events.
-func (r *leasePool) acquire(ctx context.Context, n int) (cluster.LeaseID, error) {
+func (p *leasePool) acquire(ctx context.Context, n int) (cluster.LeaseID, error) {
 	select {
-	case r.sem <- struct{}{}:
-		defer func() { <-r.sem }()
+	case p.sem <- struct{}{}:
+		defer func() { <-p.sem }()
 	case <-ctx.Done():
 		return 0, context.Cause(ctx)
 	}
-	now := r.now().UnixNano() / int64(bucketDuration)
-	if r.bucket != now {
-		r.bucket, r.lease, r.remaining = now, 0, 0
+	now := p.now().UnixNano() / int64(bucketDuration)
+	if p.bucket != now {
+		p.bucket, p.lease, p.remaining = now, 0, 0
 	}
-	if r.remaining < n {
-		if err := r.nextLease(ctx); err != nil {
+	if p.remaining < n {
+		if err := p.nextLease(ctx); err != nil {
 			return 0, err
 		}
 	}
-	r.remaining -= n
-	return r.lease, nil
+	p.remaining -= n
+	return p.lease, nil
 }
 
 // nextLease switches to another lease: the first in a bucket is a shared one, and later ones are newly created.
-func (r *leasePool) nextLease(ctx context.Context) error {
-	for first := r.lease == 0; ; first = false {
+func (p *leasePool) nextLease(ctx context.Context) error {
+	for first := p.lease == 0; ; first = false {
 		n := rand.Uint64N(numSharedLeases)
 		if !first {
 			n = numSharedLeases + rand.Uint64N(1<<16-numSharedLeases)
-		} else if r.topic != "" {
-			n = numSharedLeases + xxhash.Sum64String(r.topic)%(1<<16-numSharedLeases)
+		} else if p.topic != "" {
+			n = numSharedLeases + xxhash.Sum64String(p.topic)%(1<<16-numSharedLeases)
 		}
-		id := cluster.LeaseID(r.idPrefix<<32 | uint64(r.bucket)&0xffff<<16 | n)
-		existed, err := r.store.Share(ctx, id, MaxRetention+bucketDuration)
+		id := cluster.LeaseID(p.idPrefix<<32 | uint64(p.bucket)&0xffff<<16 | n)
+		existed, err := p.store.Share(ctx, id, MaxRetention+bucketDuration)
 		if err != nil {
 			return err
 		}
 		if first || !existed {
-			r.lease, r.remaining, r.private = id, maxEventsPerLease, !first
+			p.lease, p.remaining, p.private = id, maxEventsPerLease, !first
 			return nil
 		}
 	}
 }
 
 // invalidate stops using a lease that no longer exists in etcd.
-func (r *leasePool) invalidate(id cluster.LeaseID) {
-	r.sem <- struct{}{}
-	defer func() { <-r.sem }()
-	if r.lease == id {
-		r.lease, r.remaining = 0, 0
+func (p *leasePool) invalidate(id cluster.LeaseID) {
+	p.sem <- struct{}{}
+	defer func() { <-p.sem }()
+	if p.lease == id {
+		p.lease, p.remaining = 0, 0
 	}
 }
 
@@ -104,15 +104,15 @@ func isLeaseDenied(err error) bool {
 
 // avoid stops using a lease that etcd has denied, and reports whether another one may help. The next lease is shared
 // only with the restricted publishers of topic, so that they need not create one each. After that it is a private one.
-func (r *leasePool) avoid(id cluster.LeaseID, topic string) bool {
-	r.sem <- struct{}{}
-	defer func() { <-r.sem }()
-	if r.lease != id {
+func (p *leasePool) avoid(id cluster.LeaseID, topic string) bool {
+	p.sem <- struct{}{}
+	defer func() { <-p.sem }()
+	if p.lease != id {
 		return true
 	}
-	r.remaining = 0
-	if r.topic == "" {
-		r.lease, r.topic = 0, topic
+	p.remaining = 0
+	if p.topic == "" {
+		p.lease, p.topic = 0, topic
 	}
-	return !r.private
+	return !p.private
 }

@@ -17,11 +17,11 @@ import (
 
 // service is a websocket server that records its clients' messages and close codes.
 type service struct {
-	t     *testing.T
-	url   string // ws://host:port
-	heard chan map[string]any
-	ends  chan int // codes with which clients closed; 0: without one
-	cuts  chan int // codes with which to close
+	t        *testing.T
+	url      string // ws://host:port
+	received chan map[string]any
+	ends     chan int // codes with which clients closed; 0: without one
+	cuts     chan int // codes with which to close
 
 	running  sync.WaitGroup
 	slots    chan struct{} // a semaphore with a slot for each connected client
@@ -35,9 +35,9 @@ func startService(t *testing.T, refuse func(*http.Request) int, talk func(*servi
 }
 
 // startServiceWithLimit is startService with the number of concurrent connections that don't count as an overlap.
-func startServiceWithLimit(t *testing.T, seats int, refuse func(*http.Request) int, talk func(*service, *serviceConn)) *service {
+func startServiceWithLimit(t *testing.T, maxConns int, refuse func(*http.Request) int, talk func(*service, *serviceConn)) *service {
 	t.Helper()
-	s := &service{t: t, heard: make(chan map[string]any, 1000), ends: make(chan int, 100), cuts: make(chan int), slots: make(chan struct{}, seats)}
+	s := &service{t: t, received: make(chan map[string]any, 1000), ends: make(chan int, 100), cuts: make(chan int), slots: make(chan struct{}, maxConns)}
 	upgrader := websocket.Upgrader{Subprotocols: []string{"graphql-transport-ws"}}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if status := refuse(r); status != 0 {
@@ -53,7 +53,7 @@ func startServiceWithLimit(t *testing.T, seats int, refuse func(*http.Request) i
 		}
 		defer conn.Close()
 		s.acquireSlot()
-		l := &serviceConn{conn: conn, heard: make(chan map[string]any, 1000), gone: make(chan struct{})}
+		l := &serviceConn{conn: conn, received: make(chan map[string]any, 1000), gone: make(chan struct{})}
 		var reading sync.WaitGroup
 		reading.Go(func() {
 			s.ends <- l.read()
@@ -80,10 +80,10 @@ func (s *service) acquireSlot() {
 
 // serviceConn is the server's side of one connection.
 type serviceConn struct {
-	conn  *websocket.Conn
-	write sync.Mutex
-	heard chan map[string]any
-	gone  chan struct{}
+	conn     *websocket.Conn
+	write    sync.Mutex
+	received chan map[string]any
+	gone     chan struct{}
 }
 
 // read forwards the client's messages, and returns its close code.
@@ -100,7 +100,7 @@ func (l *serviceConn) read() (code int) {
 		}
 		var m map[string]any
 		if json.Unmarshal(data, &m) == nil {
-			l.heard <- m
+			l.received <- m
 		}
 	}
 }
@@ -108,7 +108,7 @@ func (l *serviceConn) read() (code int) {
 // nextMessage returns the client's next message, or nil if the client has disconnected.
 func (l *serviceConn) nextMessage() map[string]any {
 	select {
-	case m := <-l.heard:
+	case m := <-l.received:
 		return m
 	case <-l.gone:
 		return nil

@@ -44,7 +44,7 @@ func TestBinance(t *testing.T) {
 		return 0
 	}, func(s *service, l *serviceConn) {
 		l.conn.SetPongHandler(func(payload string) error { pongs <- payload; return nil })
-		s.heard <- l.nextMessage()
+		s.received <- l.nextMessage()
 		l.send(`{"result":null,"id":1}`)
 		_ = l.conn.WriteControl(9, []byte("1764000000000"), time.Now().Add(time.Second))
 		s.stream(l, func(n int) {
@@ -60,7 +60,7 @@ func TestBinance(t *testing.T) {
 	if event["id"] != "BTCUSDT-0" {
 		t.Errorf("the first event is %v", event)
 	}
-	if m := <-s.heard; fmt.Sprint(m["method"], m["params"]) != "SUBSCRIBE[btcusdt@trade]" {
+	if m := <-s.received; fmt.Sprint(m["method"], m["params"]) != "SUBSCRIBE[btcusdt@trade]" {
 		t.Errorf("subscribed with %v", m)
 	}
 	if got := receive(t, pongs, "no pong"); got != "1764000000000" {
@@ -122,7 +122,7 @@ func (d *discord) talk(s *service, l *serviceConn) {
 	if ask == nil {
 		return
 	}
-	s.heard <- ask
+	s.received <- ask
 	data, _ := ask["d"].(map[string]any)
 	from := 0
 	d.mu.Lock()
@@ -161,7 +161,7 @@ func TestDiscord(t *testing.T) {
 	d := &discord{}
 	s := startService(t, acceptAll, func(s *service, l *serviceConn) { d.talk(s, l) })
 	w := startCluster(t, "websocket/discord.json", "wss://gateway.discord.gg", s.url, `"1/5s"`, `"10/s"`, `"initial": "5s"`, `"initial": "100ms"`)
-	if ask := receive(t, s.heard, "nothing asked"); ask["op"] != 2.0 {
+	if ask := receive(t, s.received, "nothing asked"); ask["op"] != 2.0 {
 		t.Errorf("asked for %v", ask)
 	}
 	last := 0.0
@@ -181,7 +181,7 @@ func TestDiscord(t *testing.T) {
 	}
 	follow(20)
 	s.cuts <- 4000
-	if ask := receive(t, s.heard, "nothing asked"); ask["op"] != 6.0 {
+	if ask := receive(t, s.received, "nothing asked"); ask["op"] != 6.0 {
 		t.Errorf("after a cut asked for %v", ask)
 	}
 	holder := follow(last + 20)
@@ -192,7 +192,7 @@ func TestDiscord(t *testing.T) {
 	if code := receive(t, s.ends, "still open"); code != 4000 {
 		t.Errorf("moved with close code %d, which ends the session", code)
 	}
-	if ask := receive(t, s.heard, "nothing asked"); ask["op"] != 6.0 {
+	if ask := receive(t, s.received, "nothing asked"); ask["op"] != 6.0 {
 		t.Errorf("after a move asked for %v", ask)
 	}
 	if now := follow(last + 20); now == holder {
@@ -271,7 +271,7 @@ func TestHomeAssistant(t *testing.T) {
 			return
 		}
 		l.send(`{"type":"auth_ok"}`)
-		s.heard <- l.nextMessage()
+		s.received <- l.nextMessage()
 		l.send(`{"id":1,"type":"result","success":true}`)
 		s.stream(l, func(n int) { l.send(`{"id":1,"type":"event","event":{"data":{"entity_id":"light.%d"}}}`, n) })
 	})
@@ -280,12 +280,12 @@ func TestHomeAssistant(t *testing.T) {
 	if fmt.Sprint(event["data"]) != "map[entity_id:light.0]" {
 		t.Errorf("received %v", event)
 	}
-	if m := receive(t, s.heard, "no subscription"); m["type"] != "subscribe_events" {
+	if m := receive(t, s.received, "no subscription"); m["type"] != "subscribe_events" {
 		t.Errorf("subscribed with %v", m)
 	}
 	w.drainNode(holder)
 	gap, _ := w.awaitEvent("gap", isGap)
-	if told, _ := gap["data"].(map[string]any); told["from"] == nil || !strings.Contains(fmt.Sprint(told["reason"]), "moved here") {
+	if reported, _ := gap["data"].(map[string]any); reported["from"] == nil || !strings.Contains(fmt.Sprint(reported["reason"]), "moved here") {
 		t.Errorf("told %v", gap)
 	}
 	if event, node := w.nextEvent(); node != otherNode(holder) || fmt.Sprint(event["data"]) != "map[entity_id:light.0]" {

@@ -85,11 +85,11 @@ func newRunners(e dependencies) map[string]cluster.Runner {
 }
 
 // customKinds returns the kinds that the program has registered itself, sorted. A source may create these too.
-func (e dependencies) customKinds(builtin []string) (kinds []string) {
-	if e.allRunners == nil {
+func (d dependencies) customKinds(builtin []string) (kinds []string) {
+	if d.allRunners == nil {
 		return nil
 	}
-	for kind := range e.allRunners() {
+	for kind := range d.allRunners() {
 		if kind != source.Kind && !slices.Contains(builtin, kind) {
 			kinds = append(kinds, kind)
 		}

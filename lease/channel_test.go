@@ -61,8 +61,8 @@ func TestSilentConnectionsAreReplaced(t *testing.T) {
 	if _, err := s.Revision(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	if told := f.readToRevision(commit(t, s, put("claims/a/2")).Rev); len(told) != 1 {
-		t.Errorf("received %+v; want the one change, once", told)
+	if received := f.readToRevision(commit(t, s, put("claims/a/2")).Rev); len(received) != 1 {
+		t.Errorf("received %+v; want the one change, once", received)
 	}
 }
 

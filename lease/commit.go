@@ -54,8 +54,8 @@ func (s *Store) commitAll(ctx context.Context, ops []cluster.Op) (answer cluster
 	for _, op := range ops {
 		guards += len(op.If)
 	}
-	unfit := func(op cluster.Op) bool { return len(op.Read) > 0 || op.Path == "" }
-	if len(ops) < minFlatOps || guards > cluster.MaxCommit || slices.ContainsFunc(ops, unfit) {
+	needsNesting := func(op cluster.Op) bool { return len(op.Read) > 0 || op.Path == "" }
+	if len(ops) < minFlatOps || guards > cluster.MaxCommit || slices.ContainsFunc(ops, needsNesting) {
 		return cluster.Answer{}, false, nil
 	}
 	request := &pb.TxnRequest{}

@@ -73,7 +73,7 @@ func follow(t *testing.T, s *Store) *followRun {
 }
 
 // readUntil reads batches until one satisfies the predicate, and returns all that it has read.
-func (f *followRun) readUntil(what string, pleases func(cluster.Batch) bool) []cluster.Batch {
+func (f *followRun) readUntil(what string, matches func(cluster.Batch) bool) []cluster.Batch {
 	f.t.Helper()
 	late := time.NewTimer(waitLimit)
 	defer late.Stop()
@@ -81,7 +81,7 @@ func (f *followRun) readUntil(what string, pleases func(cluster.Batch) bool) []c
 	for {
 		select {
 		case b := <-f.batches:
-			if read = append(read, b); pleases(b) {
+			if read = append(read, b); matches(b) {
 				return read
 			}
 		case err := <-f.end:

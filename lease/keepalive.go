@@ -458,16 +458,16 @@ type leaderTenure struct {
 
 // observe records the term of a linearizable response, and returns a lower bound on how long the term has lasted. It
 // returns 0 for an older term.
-func (r *leaderTenure) observe(term uint64) time.Duration {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if term > r.term {
-		r.term, r.since = term, Boottime()
+func (t *leaderTenure) observe(term uint64) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if term > t.term {
+		t.term, t.since = term, Boottime()
 	}
-	if term < r.term {
+	if term < t.term {
 		return 0
 	}
-	return Boottime().Sub(r.since)
+	return Boottime().Sub(t.since)
 }
 
 // errOtherLeader means that the leader changed during a query.

@@ -131,8 +131,8 @@ func TestAbandonedStreamIsIgnored(t *testing.T) {
 		t.Fatalf("the lease that has expired: %v, %v", acks, err)
 	}
 	wait(t, "a response that must not arrive", 100*time.Millisecond)
-	if heard, _ := late.drainAcks(); len(heard) != 0 || !errors.Is(late.lastError(), errAbandoned) {
-		t.Errorf("a response on an abandoned stream was accepted: %v, %v", heard, late.lastError())
+	if received, _ := late.drainAcks(); len(received) != 0 || !errors.Is(late.lastError(), errAbandoned) {
+		t.Errorf("a response on an abandoned stream was accepted: %v, %v", received, late.lastError())
 	}
 }
 

@@ -18,9 +18,9 @@ type process struct {
 	zombie    bool   // it may still have running threads
 }
 
-// judgeLife determines whether the process other is alive, as seen from the process self. inspect looks up a PID in
+// checkLiveness determines whether the process other is alive, as seen from the process self. inspect looks up a PID in
 // self's PID namespace.
-func judgeLife(self, other cluster.Life, inspect func(pid int) process) cluster.Verdict {
+func checkLiveness(self, other cluster.Life, inspect func(pid int) process) cluster.Verdict {
 	switch {
 	case other.Boot == "" || self.Boot == "":
 		return cluster.Unknown

@@ -57,7 +57,7 @@ func Judge(l cluster.Life) cluster.Verdict {
 	if err != nil {
 		return cluster.Unknown
 	}
-	return judgeLife(self, l, inspectProcess)
+	return checkLiveness(self, l, inspectProcess)
 }
 
 // inspectProcess reads /proc/PID/stat. If that fails, it tests for the process with signal 0, because /proc may hide

@@ -10,5 +10,5 @@ func Self() (cluster.Life, error) { return cluster.Life{}, nil }
 
 // Judge always returns cluster.Unknown outside Linux.
 func Judge(l cluster.Life) cluster.Verdict {
-	return judgeLife(cluster.Life{}, l, func(int) process { return process{exists: true} })
+	return checkLiveness(cluster.Life{}, l, func(int) process { return process{exists: true} })
 }

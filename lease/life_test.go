@@ -29,7 +29,7 @@ func TestJudge(t *testing.T) {
 	} {
 		other := self
 		c.change(&other)
-		if got := judgeLife(self, other, func(int) process { return c.found }); got != c.want {
+		if got := checkLiveness(self, other, func(int) process { return c.found }); got != c.want {
 			t.Errorf("%s: %v; want %v", name, got, c.want)
 		}
 	}

@@ -98,13 +98,13 @@ func TestListingResumesOnAnotherMember(t *testing.T) {
 		commit(t, direct, cluster.Op{Path: fmt.Sprintf("resources/a/%03d", i), Value: make([]byte, 50_000)})
 	}
 	long.RequireBestWithin(t, 10*time.Second, func() time.Duration { // gRPC's own ping takes 16 s to notice
-		deaf, other := newProxy(t, e.Endpoint), newProxy(t, e.Endpoint)
-		s := open(t, []string{deaf.Endpoint, other.Endpoint}, func(c *Config) { c.RequestTimeout = 2 * time.Second })
+		silent, other := newProxy(t, e.Endpoint), newProxy(t, e.Endpoint)
+		s := open(t, []string{silent.Endpoint, other.Endpoint}, func(c *Config) { c.RequestTimeout = 2 * time.Second })
 		began, n := time.Now(), 0
 		err := s.listKeys(testContext(t), s.controlKeys(), func(b cluster.Batch) error {
 			n += len(b.Records)
 			if !b.Complete {
-				[]*proxy{deaf, other}[slices.Index(s.currentMembers(), s.preferred.Load())].dropResponses.Store(true)
+				[]*proxy{silent, other}[slices.Index(s.currentMembers(), s.preferred.Load())].dropResponses.Store(true)
 			}
 			return nil
 		})
@@ -136,8 +136,8 @@ func TestARangeIsListedAndFollowed(t *testing.T) {
 	}
 	commit(t, s, put("topics0"), put("status/a/1"))
 	rev := commit(t, s, put("topics/a/2")).Rev
-	if told := f.readToRevision(rev); len(told) != 1 || string(told[0].Value) != "topics/a/2" || told[0].Rev != rev || told[0].Created != created {
-		t.Errorf("received %+v; want topics/a/2, created at %d and written at %d, with its value", told, created, rev)
+	if received := f.readToRevision(rev); len(received) != 1 || string(received[0].Value) != "topics/a/2" || received[0].Rev != rev || received[0].Created != created {
+		t.Errorf("received %+v; want topics/a/2, created at %d and written at %d, with its value", received, created, rev)
 	}
 	var seen []cluster.Record
 	if err := s.List(testContext(t), Range{Below: "topics/a/"}, func(b cluster.Batch) error {
@@ -262,7 +262,7 @@ func TestARangeDoesNotHideThatTheStoreWasRestored(t *testing.T) {
 		t.Errorf("a commit before the next Follow: %v; want %v", err, cluster.ErrRestored)
 	}
 	follow(t, s).readListing()
-	if told := records(followRange(t, s, Range{Below: "topics/"}).readListing()); len(told) != 0 {
-		t.Errorf("the restored store was listed as %+v; want nothing", told)
+	if received := records(followRange(t, s, Range{Below: "topics/"}).readListing()); len(received) != 0 {
+		t.Errorf("the restored store was listed as %+v; want nothing", received)
 	}
 }

@@ -158,19 +158,19 @@ func newTokenSource(as *account, auth pb.AuthClient) *tokenSource {
 
 // token returns the cached token, or "" if none is needed. Without a cached token it logs in. That login continues
 // after ctx ends, for the next caller.
-func (l *tokenSource) token(ctx context.Context) (string, error) {
-	l.mu.Lock()
-	if l.valid {
-		defer l.mu.Unlock()
-		return l.value, nil
+func (s *tokenSource) token(ctx context.Context) (string, error) {
+	s.mu.Lock()
+	if s.valid {
+		defer s.mu.Unlock()
+		return s.value, nil
 	}
-	a := l.pending
+	a := s.pending
 	if a == nil {
 		a = &loginAttempt{done: make(chan struct{})}
-		l.pending = a
-		go l.runAttempt(a)
+		s.pending = a
+		go s.runAttempt(a)
 	}
-	l.mu.Unlock()
+	s.mu.Unlock()
 	select {
 	case <-a.done:
 		return a.token, a.err
@@ -180,41 +180,41 @@ func (l *tokenSource) token(ctx context.Context) (string, error) {
 }
 
 // runAttempt logs in, caches the token on success, and wakes the callers that wait for a.
-func (l *tokenSource) runAttempt(a *loginAttempt) {
+func (s *tokenSource) runAttempt(a *loginAttempt) {
 	ctx, cancel := context.WithTimeout(context.Background(), loginTimeout)
 	defer cancel()
 	defer close(a.done)
-	a.token, a.err = l.account.logIn(ctx, l.auth)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.pending = nil
+	a.token, a.err = s.account.logIn(ctx, s.auth)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pending = nil
 	if a.err == nil {
-		l.value, l.valid = a.token, true
+		s.value, s.valid = a.token, true
 	}
 }
 
 // wait waits for a login in progress. Close the connection first, so that the login ends promptly.
-func (l *tokenSource) wait() {
-	l.mu.Lock()
-	a := l.pending
-	l.mu.Unlock()
+func (s *tokenSource) wait() {
+	s.mu.Lock()
+	a := s.pending
+	s.mu.Unlock()
 	if a != nil {
 		<-a.done
 	}
 }
 
 // invalidate discards a rejected token, unless it has been replaced already.
-func (l *tokenSource) invalidate(token string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.value == token {
-		l.valid = false
+func (s *tokenSource) invalidate(token string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.value == token {
+		s.valid = false
 	}
 }
 
 // reset discards the cached token, so that the next request logs in again.
-func (l *tokenSource) reset() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.valid = false
+func (s *tokenSource) reset() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.valid = false
 }

@@ -121,7 +121,7 @@ func TestAGRPCProxyIsNamed(t *testing.T) {
 	for endpoint, proxied := range map[string]bool{etcdtest.Proxy(t, etcd.Endpoints()): true, etcd.Members[0].Endpoint: false} {
 		s := open(t, []string{endpoint})
 		warnings, err := s.Check(testContext(t))
-		if told := strings.Contains(strings.Join(warnings, " "), "is etcd's grpc-proxy"); err != nil || told != proxied {
+		if received := strings.Contains(strings.Join(warnings, " "), "is etcd's grpc-proxy"); err != nil || received != proxied {
 			t.Errorf("%s: %q, %v", endpoint, warnings, err)
 		}
 		if working := s.identifyMembers(testContext(t), s.currentMembers()); len(working) != 1 {
@@ -205,9 +205,9 @@ func TestFollowMovesOnFromAFrozenMember(t *testing.T) {
 	began := time.Now()
 	grant(t, s, 1<<16, 60*time.Second)
 	rev := commit(t, s, put("claims/a/2")).Rev
-	told := f.readToRevision(rev)
+	received := f.readToRevision(rev)
 	t.Logf("reported after %v", time.Since(began))
-	if len(told) != 1 || told[0].Path != "claims/a/2" {
-		t.Errorf("received %+v; want the one change, once", told)
+	if len(received) != 1 || received[0].Path != "claims/a/2" {
+		t.Errorf("received %+v; want the one change, once", received)
 	}
 }

@@ -178,24 +178,24 @@ type readBatch struct {
 }
 
 // join adds ranges to the open batch, and returns the batch and the index of the first added range.
-func (j *readBatcher) join(ranges []*pb.RequestOp) (r *readBatch, from int) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.open == nil || len(j.open.ranges)+len(ranges) > maxReadKeys {
-		j.open = &readBatch{done: make(chan struct{})}
+func (b *readBatcher) join(ranges []*pb.RequestOp) (r *readBatch, from int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.open == nil || len(b.open.ranges)+len(ranges) > maxReadKeys {
+		b.open = &readBatch{done: make(chan struct{})}
 	}
-	from = len(j.open.ranges)
-	j.open.ranges = append(j.open.ranges, ranges...)
-	return j.open, from
+	from = len(b.open.ranges)
+	b.open.ranges = append(b.open.ranges, ranges...)
+	return b.open, from
 }
 
 // seal closes r to further reads. A read that joined after the batch was sent could miss a write that its caller knows
 // of.
-func (j *readBatcher) seal(r *readBatch) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.open == r {
-		j.open = nil
+func (b *readBatcher) seal(r *readBatch) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.open == r {
+		b.open = nil
 	}
 }
 

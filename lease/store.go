@@ -255,8 +255,8 @@ func newRestoreDetector() *restoreDetector {
 }
 
 // currentEra returns the current era, and an error if it has been voided.
-func (p *restoreDetector) currentEra() (*era, error) {
-	m, err := p.checkpoint()
+func (d *restoreDetector) currentEra() (*era, error) {
+	m, err := d.checkpoint()
 	return m.era, err
 }
 
@@ -267,90 +267,90 @@ type checkpoint struct {
 }
 
 // beginFollow records a call of Follow, starts a new era if the last one was voided, and returns the current era.
-func (p *restoreDetector) beginFollow() *era {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.followers++
-	p.replaceVoidedEra()
-	return p.era
+func (d *restoreDetector) beginFollow() *era {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.followers++
+	d.replaceVoidedEra()
+	return d.era
 }
 
 // endFollow records that the caller of Follow has cancelled it.
-func (p *restoreDetector) endFollow() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.followers--
+func (d *restoreDetector) endFollow() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.followers--
 }
 
-// replaceVoidedEra starts a new era if a restore was detected. The caller must hold p.mu.
-func (p *restoreDetector) replaceVoidedEra() {
-	if p.restoreErr != nil {
-		p.era, p.restoreErr, p.clusterID, p.rev = &era{voided: make(chan struct{})}, nil, 0, 0
+// replaceVoidedEra starts a new era if a restore was detected. The caller must hold d.mu.
+func (d *restoreDetector) replaceVoidedEra() {
+	if d.restoreErr != nil {
+		d.era, d.restoreErr, d.clusterID, d.rev = &era{voided: make(chan struct{})}, nil, 0, 0
 	}
 }
 
 // checkpoint returns the state with which checkResponse compares a response, and an error if the era is voided. Call it
 // before sending the request: responses may arrive out of order, so revisions seen in the meantime prove nothing.
-func (p *restoreDetector) checkpoint() (checkpoint, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.followers == 0 {
-		p.replaceVoidedEra()
+func (d *restoreDetector) checkpoint() (checkpoint, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.followers == 0 {
+		d.replaceVoidedEra()
 	}
-	return checkpoint{p.era, p.rev}, p.restoreErr
+	return checkpoint{d.era, d.rev}, d.restoreErr
 }
 
 // checkResponse compares the header of a linearizable response with the checkpoint m. It returns cluster.ErrRestored if
 // the era has ended, the cluster ID has changed or the revision has dropped.
-func (p *restoreDetector) checkResponse(m checkpoint, h *pb.ResponseHeader) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (d *restoreDetector) checkResponse(m checkpoint, h *pb.ResponseHeader) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	switch {
-	case p.era != m.era:
+	case d.era != m.era:
 		return fmt.Errorf("%w: the request was sent before that", cluster.ErrRestored)
-	case p.restoreErr != nil:
-		return p.restoreErr
-	case p.clusterID != 0 && h.ClusterId != p.clusterID:
-		return p.voidEra("its cluster ID changed from %x to %x", p.clusterID, h.ClusterId)
+	case d.restoreErr != nil:
+		return d.restoreErr
+	case d.clusterID != 0 && h.ClusterId != d.clusterID:
+		return d.voidEra("its cluster ID changed from %x to %x", d.clusterID, h.ClusterId)
 	case h.Revision < m.rev:
-		return p.voidEra("its revision dropped from %d to %d", m.rev, h.Revision)
+		return d.voidEra("its revision dropped from %d to %d", m.rev, h.Revision)
 	}
-	p.clusterID, p.rev = h.ClusterId, max(p.rev, h.Revision)
+	d.clusterID, d.rev = h.ClusterId, max(d.rev, h.Revision)
 	return nil
 }
 
 // observeWatch records a revision that a watch of era l has delivered. The revision is committed, so later reads can't
 // be below it. It returns cluster.ErrRestored if the era has ended or the cluster ID has changed.
-func (p *restoreDetector) observeWatch(l *era, h *pb.ResponseHeader, rev int64) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (d *restoreDetector) observeWatch(l *era, h *pb.ResponseHeader, rev int64) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	switch {
-	case p.era != l || p.restoreErr != nil:
+	case d.era != l || d.restoreErr != nil:
 		return cluster.ErrRestored
-	case p.clusterID != 0 && h.ClusterId != p.clusterID:
-		return p.voidEra("its cluster ID changed from %x to %x", p.clusterID, h.ClusterId)
+	case d.clusterID != 0 && h.ClusterId != d.clusterID:
+		return d.voidEra("its cluster ID changed from %x to %x", d.clusterID, h.ClusterId)
 	}
-	p.rev = max(p.rev, rev)
+	d.rev = max(d.rev, rev)
 	return nil
 }
 
 // highestRevision returns the highest revision that is known to be committed.
-func (p *restoreDetector) highestRevision() int64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.rev
+func (d *restoreDetector) highestRevision() int64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.rev
 }
 
 // matchesCluster reports whether cluster is the ID of this etcd, or no ID is known yet.
-func (p *restoreDetector) matchesCluster(cluster uint64) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.clusterID == 0 || p.clusterID == cluster
+func (d *restoreDetector) matchesCluster(cluster uint64) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.clusterID == 0 || d.clusterID == cluster
 }
 
-// voidEra ends the current era and returns an error with the evidence. The caller must hold p.mu.
-func (p *restoreDetector) voidEra(format string, was, is any) error {
-	p.restoreErr = fmt.Errorf("%w: "+format, cluster.ErrRestored, was, is)
-	close(p.era.voided)
-	return p.restoreErr
+// voidEra ends the current era and returns an error with the evidence. The caller must hold d.mu.
+func (d *restoreDetector) voidEra(format string, was, is any) error {
+	d.restoreErr = fmt.Errorf("%w: "+format, cluster.ErrRestored, was, is)
+	close(d.era.voided)
+	return d.restoreErr
 }

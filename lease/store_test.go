@@ -135,8 +135,8 @@ func TestARestoredStoreIsNoticed(t *testing.T) {
 		t.Errorf("a commit before the next Follow: %v; want %v", err, cluster.ErrRestored)
 	}
 	again := follow(t, s)
-	if told := records(again.readListing()); len(told) != 1 || told[0].Path != "claims/a/1" {
-		t.Errorf("the restored store was listed as %+v; want claims/a/1 alone", told)
+	if received := records(again.readListing()); len(received) != 1 || received[0].Path != "claims/a/1" {
+		t.Errorf("the restored store was listed as %+v; want claims/a/1 alone", received)
 	}
 	again.readToRevision(commit(t, s, put("claims/a/3")).Rev)
 }

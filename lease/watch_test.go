@@ -125,8 +125,8 @@ func TestFollowResumesOverARestart(t *testing.T) {
 		e.Stop()
 		e.Start(t)
 		rev := commit(t, s, put(fmt.Sprintf("claims/a/%d", i))).Rev
-		if told := f.readToRevision(rev); len(told) != 1 || told[0].Rev != rev {
-			t.Errorf("after restart %d: %+v; want the one change and no listing", i, told)
+		if received := f.readToRevision(rev); len(received) != 1 || received[0].Rev != rev {
+			t.Errorf("after restart %d: %+v; want the one change and no listing", i, received)
 		}
 	}
 }
@@ -139,10 +139,10 @@ func TestFreshFollowsAllEarlierChanges(t *testing.T) {
 	s.preferred.Store(s.currentMembers()[follower])
 	f := follow(t, s)
 	f.readToRevision(commit(t, s, put("claims/a/0")).Rev)
-	var told int64
+	var received int64
 	see := func(b cluster.Batch) bool {
 		for _, r := range b.Records {
-			told = max(told, r.Rev)
+			received = max(received, r.Rev)
 		}
 		return b.Fresh != 0
 	}
@@ -158,8 +158,8 @@ func TestFreshFollowsAllEarlierChanges(t *testing.T) {
 				break
 			}
 		}
-		if told < rev {
-			t.Fatalf("fresh as of after revision %d, but delivered only up to %d", rev, told)
+		if received < rev {
+			t.Fatalf("fresh as of after revision %d, but delivered only up to %d", rev, received)
 		}
 	}
 }

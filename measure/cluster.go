@@ -100,11 +100,11 @@ func (c *Cluster) startNode(self cluster.Node, kind string) error {
 }
 
 // recordLeases stores the node's latest report of its leases, in place of a supervisor.
-func (n *member) recordLeases(g cluster.Guarded) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+func (m *member) recordLeases(g cluster.Guarded) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if g.Named > 0 { // after its store was closed, a node may begin a term without any lease
-		n.leases = g
+		m.leases = g
 	}
 }
 
@@ -248,33 +248,33 @@ func (c *Cluster) detachNode(id string) *member {
 }
 
 // crash stops the node's runners, and then ends its term as its supervisor would.
-func (n *member) crash(ctx context.Context) error {
-	if err := n.Etcd().Close(); err != nil { // so that the node can't revoke its leases, as a dead process can't
+func (m *member) crash(ctx context.Context) error {
+	if err := m.Etcd().Close(); err != nil { // so that the node can't revoke its leases, as a dead process can't
 		return err
 	}
-	n.stopRun()
-	abortNodes(n)
-	return cluster.EndTerm(ctx, n.store, n.lastLeases(), "it was ended for a measurement", 0)
+	m.stopRun()
+	abortNodes(m)
+	return cluster.EndTerm(ctx, m.store, m.lastLeases(), "it was ended for a measurement", 0)
 }
 
 // lastLeases returns the node's latest report of its leases.
-func (n *member) lastLeases() cluster.Guarded {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.leases
+func (m *member) lastLeases() cluster.Guarded {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.leases
 }
 
 // close shuts the node down, waits for it, and then revokes every lease that it ever reported, as a supervisor does.
 // That includes a lease whose grant was interrupted, which would otherwise remain until it expires.
-func (n *member) close(ctx context.Context) error {
-	n.stopRun()
-	<-n.ended
-	g := n.lastLeases()
+func (m *member) close(ctx context.Context) error {
+	m.stopRun()
+	<-m.ended
+	g := m.lastLeases()
 	ids := make([]cluster.LeaseID, g.Named)
 	for i := range ids {
 		ids[i] = g.Term.Lease(i)
 	}
-	return errors.Join(cluster.RevokeTerm(ctx, n.store, ids), n.Node.Close(), n.store.Close())
+	return errors.Join(cluster.RevokeTerm(ctx, m.store, ids), m.Node.Close(), m.store.Close())
 }
 
 func latestStart(runs []Run) (at time.Time) {
@@ -430,9 +430,9 @@ type idleRunner struct{ ledger *Ledger }
 
 func (idleRunner) Check(json.RawMessage) error { return nil }
 
-func (w idleRunner) Run(ctx context.Context, c cluster.Claim) error {
-	run := w.ledger.recordStart(c)
-	defer w.ledger.recordEnd(run)
+func (r idleRunner) Run(ctx context.Context, c cluster.Claim) error {
+	run := r.ledger.recordStart(c)
+	defer r.ledger.recordEnd(run)
 	<-ctx.Done()
 	return nil
 }

@@ -70,14 +70,14 @@ func newResourceMetrics(with promauto.Factory, kinds []string) resourceMetrics {
 // cacheByKind creates the series for each pair of kind and value, so that all start at 0, and returns a lookup
 // function. The lookup is faster than WithLabelValues, which matters when thousands of resources connect concurrently.
 func cacheByKind[M any](metric func(labels ...string) M, kinds, values []string) func(kind, value string) M {
-	made := map[[2]string]M{}
+	cache := map[[2]string]M{}
 	for _, kind := range kinds {
 		for _, value := range values {
-			made[[2]string{kind, value}] = metric(kind, value)
+			cache[[2]string{kind, value}] = metric(kind, value)
 		}
 	}
 	return func(kind, value string) M {
-		if m, ok := made[[2]string{kind, value}]; ok {
+		if m, ok := cache[[2]string{kind, value}]; ok {
 			return m
 		}
 		return metric(knownLabel(kind, kinds), knownLabel(value, values))

@@ -6,16 +6,16 @@ import "strings"
 // Name returns the known name with the smallest edit distance to word, ignoring case; the first one wins a tie. It
 // returns "" if every name needs more than len(word)/3+1 edits, or as many edits as word has letters.
 func Name(word string, known []string) string {
-	meant, least := "", min(len(word)/3+2, len(word))
+	suggestion, least := "", min(len(word)/3+2, len(word))
 	for _, name := range known {
 		if abs(len(word)-len(name)) >= least { // the distance is at least the difference in length
 			continue
 		}
 		if d := editDistance(strings.ToLower(word), strings.ToLower(name)); d < least {
-			meant, least = name, d
+			suggestion, least = name, d
 		}
 	}
-	return meant
+	return suggestion
 }
 
 // editDistance returns the Damerau-Levenshtein distance between a and b, in its optimal string alignment variant: the

@@ -191,28 +191,28 @@ const tokenEpsilon = 1e-9
 
 // refill adds the tokens that have accrued since the last update, at this node's share of lim. If hasWaiter is true,
 // the bucket can hold one whole token even if the node's share of the burst is smaller.
-func (g *tokenBucket) refill(now time.Time, lim ConnectLimit, nodes float64, hasWaiter bool) {
-	g.perSecond, g.capacity = lim.Rate.PerSecond()/nodes, float64(lim.Burst)/nodes
+func (b *tokenBucket) refill(now time.Time, lim ConnectLimit, nodes float64, hasWaiter bool) {
+	b.perSecond, b.capacity = lim.Rate.PerSecond()/nodes, float64(lim.Burst)/nodes
 	if hasWaiter {
-		g.capacity = max(g.capacity, 1)
+		b.capacity = max(b.capacity, 1)
 	}
-	g.tokens, g.updatedAt = g.tokensAt(now), now
+	b.tokens, b.updatedAt = b.tokensAt(now), now
 }
 
 // tokensAt returns the number of tokens that the bucket will hold at now.
-func (g *tokenBucket) tokensAt(now time.Time) float64 {
-	return min(g.tokens+now.Sub(g.updatedAt).Seconds()*g.perSecond, g.capacity)
+func (b *tokenBucket) tokensAt(now time.Time) float64 {
+	return min(b.tokens+now.Sub(b.updatedAt).Seconds()*b.perSecond, b.capacity)
 }
 
 // remove takes w out of the queue and wakes the front waiter.
-func (g *tokenBucket) remove(w *connectWaiter) {
-	g.queue.Remove(w)
-	g.notifyFront()
+func (b *tokenBucket) remove(w *connectWaiter) {
+	b.queue.Remove(w)
+	b.notifyFront()
 }
 
 // notifyFront wakes the front waiter, if there is one, so that it calls tryGrant.
-func (g *tokenBucket) notifyFront() {
-	if w := g.queue.Front(); w != nil {
+func (b *tokenBucket) notifyFront() {
+	if w := b.queue.Front(); w != nil {
 		w.Notify()
 	}
 }

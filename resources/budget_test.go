@@ -142,17 +142,17 @@ func TestConnectBudgetWaiters(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		bored := errors.New("bored")
-		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, bored)
+		errGaveUp := errors.New("bored")
+		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, errGaveUp)
 		defer cancel()
-		var told []error
-		tell := func(why error) { told = append(told, why) }
-		if _, err := b.Enter(ctx, "g", limit, tell); !errors.Is(err, bored) {
+		var reported []error
+		report := func(why error) { reported = append(reported, why) }
+		if _, err := b.Enter(ctx, "g", limit, report); !errors.Is(err, errGaveUp) {
 			t.Errorf("gave up with %v", err)
 		}
 		began := time.Now()
-		if _, err := b.Enter(t.Context(), "g", limit, tell); err != nil || !slices.Equal(told, []error{nil, nil, errLongWait}) {
-			t.Errorf("error %v; reported %v; want each waiter notified, and the second with a reason", err, told)
+		if _, err := b.Enter(t.Context(), "g", limit, report); err != nil || !slices.Equal(reported, []error{nil, nil, errLongWait}) {
+			t.Errorf("error %v; reported %v; want each waiter notified, and the second with a reason", err, reported)
 		}
 		if took := time.Since(began); took != 59*time.Second {
 			t.Errorf("waited %s, want 59s", took)

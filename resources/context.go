@@ -58,14 +58,14 @@ type parentCheckingContext struct {
 }
 
 // Err implements context.Context.
-func (a *parentCheckingContext) Err() error { return cmp.Or(a.parent.Err(), a.Context.Err()) }
+func (c *parentCheckingContext) Err() error { return cmp.Or(c.parent.Err(), c.Context.Err()) }
 
 // Apart runs f on a temporary goroutine and waits for it to return. A panic in f is re-raised in the caller.
 //
 // A goroutine keeps the largest stack it ever needed: the runtime halves a stack only while three quarters of it are
 // unused. Use Apart for rare, stack-hungry work of goroutines that are numerous and mostly idle.
 func Apart(f func()) {
-	var aside footprint.Aside
-	aside.Set(f)
-	aside.Call()
+	var stackCall footprint.StackCall
+	stackCall.Set(f)
+	stackCall.Call()
 }

@@ -108,9 +108,9 @@ func (s *Shape[E]) MakeOf(from *Original, values E, data *[]byte, contentType *s
 	if s.Transform.Empty() {
 		return nil
 	}
-	made, err := s.Transform.Eval(values)
+	result, err := s.Transform.Eval(values)
 	if err == nil {
-		*data, *contentType, err = from.Write(made)
+		*data, *contentType, err = from.Write(result)
 	}
 	if err != nil {
 		return fmt.Errorf("evaluate transform: %w", err)

@@ -132,14 +132,14 @@ func TestUnrestrictedFilesAreLogged(t *testing.T) {
 	if !strings.Contains(log.String(), `kind=redis resource=r files="/ca, /t"`) {
 		t.Errorf("told: %s", log.String())
 	}
-	told := log.Len()
+	logged := log.Len()
 	TellFiles(cluster.Claim{Spec: []byte(`{"url": "x"}`)}, logger)
 	claim.Past = &cluster.Condition{}
 	TellFiles(claim, logger)
 	claim.Past = nil
 	AllowFiles("/run/secrets")
 	TellFiles(claim, logger)
-	if log.Len() != told {
-		t.Errorf("logged an unexpected file: %s", log.String()[told:])
+	if log.Len() != logged {
+		t.Errorf("logged an unexpected file: %s", log.String()[logged:])
 	}
 }

@@ -39,17 +39,17 @@ func FuzzDecode(f *testing.F) {
 
 // Sizes survive a round trip through text, and rates are never negative.
 func FuzzQuantities(f *testing.F) {
-	f.Fuzz(func(t *testing.T, said string) {
+	f.Fuzz(func(t *testing.T, input string) {
 		var s, sameSize Size
-		if s.UnmarshalText([]byte(said)) == nil {
+		if s.UnmarshalText([]byte(input)) == nil {
 			written, err := s.MarshalText()
 			if err = errors.Join(err, sameSize.UnmarshalText(written)); err != nil || sameSize != s {
-				t.Errorf("the size %q is written %q, which is read as %d (%v)", said, written, sameSize, err)
+				t.Errorf("the size %q is written %q, which is read as %d (%v)", input, written, sameSize, err)
 			}
 		}
 		var r Rate
-		if r.UnmarshalText([]byte(said)) == nil && r.PerSecond() < 0 {
-			t.Errorf("the rate %q is %v/s", said, r.PerSecond())
+		if r.UnmarshalText([]byte(input)) == nil && r.PerSecond() < 0 {
+			t.Errorf("the rate %q is %v/s", input, r.PerSecond())
 		}
 	})
 }

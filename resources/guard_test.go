@@ -60,7 +60,7 @@ func TestGuardClassifiesAddresses(t *testing.T) {
 
 // The error for a refused address names the flag that would allow it. Nothing is dialed.
 func TestRefusalsNameTheFlag(t *testing.T) {
-	for address, says := range map[string]string{
+	for address, wantText := range map[string]string{
 		"127.0.0.1:80":                "--egress-allow-loopback",
 		"10.0.0.1:80":                 "in a private network; start the node with --egress-allow-private",
 		"[::ffff:10.0.0.1]:80":        "--egress-allow-private",
@@ -68,8 +68,8 @@ func TestRefusalsNameTheFlag(t *testing.T) {
 		"[::ffff:169.254.169.254]:80": "a metadata service",
 	} {
 		err := (&Guard{}).checkAddress("tcp4", address, &Network{})
-		if !IsBlocked(err) || !strings.Contains(err.Error(), says) {
-			t.Errorf("%s: %v, want %s", address, err, says)
+		if !IsBlocked(err) || !strings.Contains(err.Error(), wantText) {
+			t.Errorf("%s: %v, want %s", address, err, wantText)
 		}
 	}
 }
@@ -143,8 +143,8 @@ func TestNetworkNarrows(t *testing.T) {
 // A spec's network settings restrict the ports of its URLs.
 func TestNetworkURLs(t *testing.T) {
 	for _, test := range []struct {
-		n         *Network
-		url, says string
+		n             *Network
+		url, wantText string
 	}{
 		{nil, "http://x.example:8080", ""},
 		{nil, "ftp://x.example", `must be "https" or "http"`},
@@ -156,8 +156,8 @@ func TestNetworkURLs(t *testing.T) {
 		{&Network{Ports: []int{443, 80}}, "http://x.example:8080", "among network.ports [443 80]; add it there"},
 	} {
 		err := test.n.CheckURL("url", test.url)
-		if (err == nil) != (test.says == "") || err != nil && !strings.Contains(err.Error(), test.says) {
-			t.Errorf("%s with %+v: %v, want %s", test.url, test.n, err, test.says)
+		if (err == nil) != (test.wantText == "") || err != nil && !strings.Contains(err.Error(), test.wantText) {
+			t.Errorf("%s with %+v: %v, want %s", test.url, test.n, err, test.wantText)
 		}
 	}
 }
@@ -166,8 +166,8 @@ func TestNetworkURLs(t *testing.T) {
 func TestProxyCredentials(t *testing.T) {
 	password := Literal("hush")
 	for _, test := range []struct {
-		n    Network
-		says string
+		n        Network
+		wantText string
 	}{
 		{Network{Proxy: "http://p:3128"}, ""},
 		{Network{Proxy: "http://u@p:3128", ProxyPassword: password}, ""},
@@ -179,8 +179,8 @@ func TestProxyCredentials(t *testing.T) {
 		{Network{Proxy: "https://u@p", ProxyPassword: password}, `has the scheme "https"`},
 	} {
 		err := test.n.Check()
-		if (err == nil) != (test.says == "") || err != nil && (!strings.Contains(err.Error(), test.says) || strings.Contains(err.Error(), "hush")) {
-			t.Errorf("%s: %v, want %s", test.n.Proxy, err, test.says)
+		if (err == nil) != (test.wantText == "") || err != nil && (!strings.Contains(err.Error(), test.wantText) || strings.Contains(err.Error(), "hush")) {
+			t.Errorf("%s: %v, want %s", test.n.Proxy, err, test.wantText)
 		}
 	}
 }

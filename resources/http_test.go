@@ -12,7 +12,7 @@ import (
 // White space and invisible characters in a URL are rejected, but tolerated where earlier versions accepted them.
 func TestURLsAsPasted(t *testing.T) {
 	for raw, want := range map[string]struct {
-		says       string
+		wantText   string
 		overlooked bool
 	}{
 		"https://a.example/in":       {},
@@ -27,7 +27,7 @@ func TestURLsAsPasted(t *testing.T) {
 		"https://-ü.example/":        {"is not a valid name", false},
 	} {
 		err := CheckURL("url", raw, "https")
-		if (err == nil) != (want.says == "") || err != nil && !strings.Contains(err.Error(), want.says) || cluster.IsOverlooked(err) != want.overlooked {
+		if (err == nil) != (want.wantText == "") || err != nil && !strings.Contains(err.Error(), want.wantText) || cluster.IsOverlooked(err) != want.overlooked {
 			t.Errorf("%q: %v; want %+v", raw, err, want)
 		}
 	}

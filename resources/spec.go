@@ -363,9 +363,9 @@ func describeUnknownField(key string, known []specField) string {
 	if near := nearest.Name(key, names); near != "" {
 		return fmt.Sprintf("is not a known field; did you mean %q?", near)
 	}
-	alike := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !strings.Contains(name, key) })
-	if len(key) > 2 && len(alike) > 0 { // such as "timeout" where there are several timeouts
-		return fmt.Sprintf("is not a known field; did you mean %s?", quoteAlternatives(alike))
+	similar := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !strings.Contains(name, key) })
+	if len(key) > 2 && len(similar) > 0 { // such as "timeout" where there are several timeouts
+		return fmt.Sprintf("is not a known field; did you mean %s?", quoteAlternatives(similar))
 	}
 	return "is not a known field; the known fields are " + strings.Join(names, ", ")
 }

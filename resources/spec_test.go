@@ -185,8 +185,8 @@ func TestOverlookedSpecsAreRead(t *testing.T) {
 	if key, _ := s.Key.Written(); !cluster.IsOverlooked(err) || s.URL != "x ${A}" || key != "Bearer ${B}" || s.Labels["c"] != "${C}" {
 		t.Errorf("read as %+v, %v", s, err)
 	}
-	if told, _ := json.Marshal(err); strings.Count(string(told), "passed_before") != 3 {
-		t.Errorf("reported as %s", told)
+	if encoded, _ := json.Marshal(err); strings.Count(string(encoded), "passed_before") != 3 {
+		t.Errorf("reported as %s", encoded)
 	}
 	if err := Decode([]byte(spec), &s, func() error { return Wrong("url", "is wrong") }); cluster.IsOverlooked(err) {
 		t.Errorf("one that is wrong besides is overlooked: %v", err)

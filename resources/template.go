@@ -257,32 +257,32 @@ func (t Template[E]) Fill(values E, secrets map[string]Secret) (string, error) {
 }
 
 // fill renders one segment according to its mode.
-func (p segment[E]) fill(values E, secrets map[string]Secret) (string, error) {
+func (s segment[E]) fill(values E, secrets map[string]Secret) (string, error) {
 	var value any
 	var err error
 	switch {
-	case p.secret != "":
-		if value, err = secrets[p.secret].Read(); err != nil {
-			return "", fmt.Errorf("fill in ${secret:%s}: %w", p.secret, err)
+	case s.secret != "":
+		if value, err = secrets[s.secret].Read(); err != nil {
+			return "", fmt.Errorf("fill in ${secret:%s}: %w", s.secret, err)
 		}
-	case p.expression != nil:
-		if value, err = p.expression.Eval(values); err != nil {
-			return "", fmt.Errorf("fill in ${%s}: %w", p.expression, err)
+	case s.expression != nil:
+		if value, err = s.expression.Eval(values); err != nil {
+			return "", fmt.Errorf("fill in ${%s}: %w", s.expression, err)
 		}
 	default:
-		return p.text, nil
+		return s.text, nil
 	}
 	text, isText := value.(string)
 	switch {
-	case isText && p.mode == fillRaw:
+	case isText && s.mode == fillRaw:
 		return text, nil
-	case isText && p.mode == fillInString:
+	case isText && s.mode == fillInString:
 		return escapeJSONString(text), nil
-	case value == nil && p.mode == fillInString:
-		return "", fmt.Errorf("fill in ${%s}: the value is nil", p.expression)
+	case value == nil && s.mode == fillInString:
+		return "", fmt.Errorf("fill in ${%s}: the value is nil", s.expression)
 	}
 	raw, err := EncodeJSON(value)
-	if err == nil && p.mode == fillInString {
+	if err == nil && s.mode == fillInString {
 		return escapeJSONString(string(raw)), nil
 	}
 	return string(raw), err
@@ -319,11 +319,11 @@ func (t Template[E]) Outline() (whole, fixed string) {
 }
 
 // source returns a literal or secret segment as it is written in the spec.
-func (p segment[E]) source() string {
-	if p.secret != "" {
-		return "${secret:" + p.secret + "}"
+func (s segment[E]) source() string {
+	if s.secret != "" {
+		return "${secret:" + s.secret + "}"
 	}
-	return p.text
+	return s.text
 }
 
 // FillURL returns a URL whose values are escaped for the path or the query. A value in the path must not be empty, "."
@@ -393,20 +393,20 @@ func (t Template[E]) fillEscaped(values E, escape func(before, value string) (st
 }
 
 // evalText returns the value of an expression as text: strings and times without quotes, all else as JSON.
-func (p segment[E]) evalText(values E) (string, error) {
-	value, err := p.expression.Eval(values)
+func (s segment[E]) evalText(values E) (string, error) {
+	value, err := s.expression.Eval(values)
 	if err != nil {
 		return "", err
 	}
 	if value == nil {
-		return "", fmt.Errorf("the value is nil; add a default, such as ${%s ?? 'none'}", p.expression)
+		return "", fmt.Errorf("the value is nil; add a default, such as ${%s ?? 'none'}", s.expression)
 	}
 	raw, err := EncodeJSON(value)
 	text := string(raw)
 	if strings.HasPrefix(text, `"`) {
 		err = json.Unmarshal(raw, &text)
 	}
-	if p.mode == fillInString {
+	if s.mode == fillInString {
 		text = escapeJSONString(text)
 	}
 	return text, err

@@ -96,26 +96,26 @@ type configKey struct {
 }
 
 // build parses the certificates and returns a new configuration.
-func (s configKey) build() (*tls.Config, error) {
+func (k configKey) build() (*tls.Config, error) {
 	config := &tls.Config{
-		ServerName:         s.ServerName,
-		InsecureSkipVerify: s.InsecureSkipVerify,
+		ServerName:         k.ServerName,
+		InsecureSkipVerify: k.InsecureSkipVerify,
 		MinVersion:         tls.VersionTLS12,
 	}
-	if s.protos != "" {
-		config.NextProtos = strings.Split(s.protos, ",")
+	if k.protos != "" {
+		config.NextProtos = strings.Split(k.protos, ",")
 	}
-	if s.MinVersion == "1.3" {
+	if k.MinVersion == "1.3" {
 		config.MinVersion = tls.VersionTLS13
 	}
-	if s.CAFile != "" {
+	if k.CAFile != "" {
 		config.RootCAs = x509.NewCertPool()
-		if err := certs.AddPEM(config.RootCAs, s.CAFile, []byte(s.caPEM)); err != nil {
+		if err := certs.AddPEM(config.RootCAs, k.CAFile, []byte(k.caPEM)); err != nil {
 			return nil, fmt.Errorf("read tls.ca_file: %w", err)
 		}
 	}
-	if s.CertFile != "" {
-		pair, err := certs.ParsePair([]byte(s.certPEM), []byte(s.keyPEM))
+	if k.CertFile != "" {
+		pair, err := certs.ParsePair([]byte(k.certPEM), []byte(k.keyPEM))
 		if err != nil {
 			return nil, fmt.Errorf("read tls.cert_file and tls.key_file: %w", err)
 		}
@@ -134,27 +134,27 @@ type configCache struct {
 }
 
 // get returns the cached configuration for s, building it if necessary.
-func (p *configCache) get(s configKey) (*tls.Config, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if config := p.entries[s].Value(); config != nil {
+func (c *configCache) get(s configKey) (*tls.Config, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if config := c.entries[s].Value(); config != nil {
 		return config, nil
 	}
 	config, err := s.build()
 	if err != nil {
 		return nil, err
 	}
-	p.entries[s] = weak.Make(config)
-	runtime.AddCleanup(config, p.evict, s)
+	c.entries[s] = weak.Make(config)
+	runtime.AddCleanup(config, c.evict, s)
 	return config, nil
 }
 
 // evict deletes the entry for s after its configuration was garbage collected, unless a new one has replaced it.
-func (p *configCache) evict(s configKey) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.entries[s].Value() == nil {
-		delete(p.entries, s)
+func (c *configCache) evict(s configKey) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.entries[s].Value() == nil {
+		delete(c.entries, s)
 	}
 }
 

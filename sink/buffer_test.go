@@ -128,7 +128,7 @@ func TestFullBufferReportsAGap(t *testing.T) {
 func TestEmptyBufferAcceptsAnOversizedMessage(t *testing.T) {
 	v := newGatedStdout(t, `{"type": "stdout"}`, BufferSpec{MaxMessages: 3, MaxBytes: 10, OnFull: FullBlock})
 	close(v.open)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	for range 3 {
 		if err := v.buffer.Push(ctx, strings.Repeat("x", 11)); err != nil {
@@ -163,7 +163,7 @@ func TestLingerEndsWithAFullBatch(t *testing.T) {
 		}
 		select {
 		case <-v.begun:
-		case <-time.After(patience):
+		case <-time.After(testTimeout):
 			t.Fatalf("nothing is sent of 5, with batches of %d and room for %d", batch, room)
 		}
 		v.buffer.Close(nil)
@@ -186,7 +186,7 @@ func TestLargeBatchesStayWhole(t *testing.T) {
 	}()
 	select {
 	case <-done:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Error("some are still waited with")
 	}
 	v.buffer.Close(nil)
@@ -208,7 +208,7 @@ func TestOwnerIsNotifiedOfEachBatch(t *testing.T) {
 	}
 	v.open <- struct{}{}
 	v.open <- struct{}{}
-	for begun := time.Now(); v.sent.Load() < 2 && time.Since(begun) < patience; { // wait for the call of Sent
+	for begun := time.Now(); v.sent.Load() < 2 && time.Since(begun) < testTimeout; { // wait for the call of Sent
 		runtime.Gosched()
 	}
 	v.buffer.Close(nil)
@@ -253,9 +253,9 @@ func TestFailingExpressionsAreReported(t *testing.T) {
 		defer v.buffer.Close(nil)
 		fails := errors.New("cannot fetch price")
 		for i, step := range []struct {
-			after time.Duration
-			err   error
-			told  bool
+			after    time.Duration
+			err      error
+			reported bool
 		}{
 			{0, fails, true},
 			{0, fails, true},
@@ -269,7 +269,7 @@ func TestFailingExpressionsAreReported(t *testing.T) {
 		} {
 			time.Sleep(step.after)
 			v.buffer.Judge(step.err)
-			if last := v.trouble[len(v.trouble)-1]; errors.Is(last, fails) != step.told {
+			if last := v.trouble[len(v.trouble)-1]; errors.Is(last, fails) != step.reported {
 				t.Errorf("after message %d the status is %v", i, last)
 			}
 		}
@@ -296,7 +296,7 @@ func TestRefusalsAreReported(t *testing.T) {
 		for i, step := range []struct {
 			after      time.Duration
 			message    string
-			told       bool
+			reported   bool
 			complaints int
 		}{
 			{0, `"bad"`, true, 1},
@@ -311,7 +311,7 @@ func TestRefusalsAreReported(t *testing.T) {
 				t.Error(err)
 			}
 			synctest.Wait()
-			if errors.Is(v.last.Err, events.ErrInvalid) != step.told || v.refusalLogs != step.complaints {
+			if errors.Is(v.last.Err, events.ErrInvalid) != step.reported || v.refusalLogs != step.complaints {
 				t.Errorf("after message %d the status is %v, and %d are logged", i, v.last.Err, v.refusalLogs)
 			}
 		}
@@ -333,10 +333,10 @@ func TestQueueIsFlushedAtTheEnd(t *testing.T) {
 			}
 			synctest.Wait()
 			close(v.open)
-			heard := time.Now()
-			v.buffer.Close(&heard)
-			if len(v.lines) != 3 || len(v.dropped) != 0 || !v.last.Complete.Equal(heard) || time.Since(heard) != 0 {
-				t.Errorf("%q came after %s, %v dropped; complete until %s, want %s", v.lines, time.Since(heard), v.dropped, v.last.Complete, heard)
+			receivedAt := time.Now()
+			v.buffer.Close(&receivedAt)
+			if len(v.lines) != 3 || len(v.dropped) != 0 || !v.last.Complete.Equal(receivedAt) || time.Since(receivedAt) != 0 {
+				t.Errorf("%q came after %s, %v dropped; complete until %s, want %s", v.lines, time.Since(receivedAt), v.dropped, v.last.Complete, receivedAt)
 			}
 		})
 	}
@@ -345,7 +345,7 @@ func TestQueueIsFlushedAtTheEnd(t *testing.T) {
 // If the sink does not accept the queue within the flush timeout, the next run's gap starts at the oldest dropped
 // message. A sink whose last attempt failed gets no time to flush.
 func TestUnflushedMessagesAreReportedAsAGap(t *testing.T) {
-	for to, patience := range map[string]time.Duration{
+	for to, testTimeout := range map[string]time.Duration{
 		`{"type": "stdout"}`: closeFlushTimeout, // the sink blocks
 		`{"type": "event", "topic": "t", "retry": {"initial": "5m", "max": "5m", "jitter": "none"}}`: 0,
 	} {
@@ -359,9 +359,9 @@ func TestUnflushedMessagesAreReportedAsAGap(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 			}
-			heard := time.Now()
-			v.buffer.Close(&heard)
-			if took := time.Since(heard); took != patience || v.dropped[resources.DropStopped] != 3 || !v.last.Complete.Equal(oldest) {
+			receivedAt := time.Now()
+			v.buffer.Close(&receivedAt)
+			if took := time.Since(receivedAt); took != testTimeout || v.dropped[resources.DropStopped] != 3 || !v.last.Complete.Equal(oldest) {
 				t.Errorf("%s: closed after %s, %v dropped; complete until %s, want %s", to, took, v.dropped, v.last.Complete, oldest)
 			}
 		})

@@ -31,7 +31,7 @@ func openEventLog(t *testing.T) *eventLog {
 // all reads n events of a topic, in order.
 func (l *eventLog) all(topic string, n int) []events.Event {
 	l.t.Helper()
-	ctx, cancel := context.WithTimeout(l.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(l.t.Context(), testTimeout)
 	defer cancel()
 	log := events.Open(l.store, events.Options{})
 	ended := make(chan error, 1)

@@ -177,13 +177,13 @@ func (l *logFile) periodEnded(now time.Time) bool {
 // wasReplaced reports whether the path now refers to another file or to none. It also refreshes l.size, because other
 // processes may append to the file.
 func (l *logFile) wasReplaced() bool {
-	here, err := l.current.Stat()
+	opened, err := l.current.Stat()
 	if err != nil {
 		return true
 	}
-	there, err := os.Stat(filepath.Join(l.dir, l.path))
-	l.size = here.Size()
-	return err != nil || !os.SameFile(here, there)
+	onDisk, err := os.Stat(filepath.Join(l.dir, l.path))
+	l.size = opened.Size()
+	return err != nil || !os.SameFile(opened, onDisk)
 }
 
 // openRoot opens l.dir. The handle is not cached, because the directory may be replaced.

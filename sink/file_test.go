@@ -178,9 +178,9 @@ func TestFileOnAFullDisk(t *testing.T) {
 	defer limit(usual)
 	dir := t.TempDir()
 	path := filepath.Join(dir, "a")
-	var told []error
+	var reported []error
 	s := NewSet(Options{Dir: dir}).Open(readSpec(t, `{"type": "file", "path": "a", "retry": {"initial": "10ms"}}`), func(err error) {
-		told = append(told, err)
+		reported = append(reported, err)
 		limit(usual)
 	})
 	defer s.Close()
@@ -198,8 +198,8 @@ func TestFileOnAFullDisk(t *testing.T) {
 	if got := readIDs(t, path); len(got) != 22 || got[1] != "other" || got[2] != "7-2" || got[21] != "7-21" {
 		t.Errorf("the file has %v", got)
 	}
-	if len(told) != 3 || told[1] == nil || told[2] != nil {
-		t.Errorf("told %v", told)
+	if len(reported) != 3 || reported[1] == nil || reported[2] != nil {
+		t.Errorf("told %v", reported)
 	}
 }
 

@@ -58,27 +58,27 @@ type httpTarget struct {
 	lastErr responseError
 }
 
-func (p *httpTarget) close() {}
+func (t *httpTarget) close() {}
 
 // send makes one request. The statuses 400, 413, 415 and 422 concern the content, so they refuse the messages
 // permanently. Every other failure, including redirects and 401 to 404, can be fixed at the receiver and is retried. A
 // batch is accepted or refused as a whole.
-func (p *httpTarget) send(ctx context.Context, batch []Message) error {
-	if left := time.Until(p.retryAt); left > 0 {
-		failed := p.lastErr
+func (t *httpTarget) send(ctx context.Context, batch []Message) error {
+	if left := time.Until(t.retryAt); left > 0 {
+		failed := t.lastErr
 		failed.retryAfter = left
 		return &failed
 	}
 	buffer := bodyPool.Get().(*[]byte)
 	defer bodyPool.Put(buffer)
-	content, body, err := p.encodeBody(buffer, batch)
+	content, body, err := t.encodeBody(buffer, batch)
 	if err != nil {
 		return &refusalError{err: err}
 	}
-	ctx, cancel := resources.WithTimeout(ctx, time.Duration(p.spec.Timeout), p.spec.timeoutError())
+	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
 	defer cancel()
 	header := http.Header{}
-	if !p.spec.Headers.Has("Content-Type") {
+	if !t.spec.Headers.Has("Content-Type") {
 		header.Set("Content-Type", content)
 	}
 	header.Set(resources.FenceHeader, strconv.FormatInt(batch[0].Epoch, 10))
@@ -86,15 +86,15 @@ func (p *httpTarget) send(ctx context.Context, batch []Message) error {
 	if len(batch) > 1 { // a retry may batch the messages differently, so the ID names both ends
 		named.ID += "-" + batch[len(batch)-1].ID
 	}
-	resp, err := p.poster.Post(ctx, post.Message{ID: idOf(named), Header: header, Body: body})
+	resp, err := t.poster.Post(ctx, post.Message{ID: idOf(named), Header: header, Body: body})
 	switch {
 	case err != nil || resp.Accepted:
 		return err
 	case resp.Unclear != nil:
-		return fmt.Errorf("call %s: the receiver responded %d: %w", resources.RedactURL(p.spec.URL), resp.Status, resp.Unclear)
+		return fmt.Errorf("call %s: the receiver responded %d: %w", resources.RedactURL(t.spec.URL), resp.Status, resp.Unclear)
 	}
 	failed := &responseError{
-		target:     resources.RedactURL(p.spec.URL),
+		target:     resources.RedactURL(t.spec.URL),
 		status:     resp.Status,
 		retryAfter: resources.RetryAfter(resp.Header, time.Now(), time.Hour),
 	}
@@ -104,7 +104,7 @@ func (p *httpTarget) send(ctx context.Context, batch []Message) error {
 	case http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusUnprocessableEntity:
 		return &refusalError{err: failed}
 	}
-	p.retryAt, p.lastErr = time.Now().Add(failed.retryAfter), *failed
+	t.retryAt, t.lastErr = time.Now().Add(failed.retryAfter), *failed
 	return failed
 }
 
@@ -112,15 +112,15 @@ func (p *httpTarget) send(ctx context.Context, batch []Message) error {
 var bodyPool = sync.Pool{New: func() any { return new([]byte) }}
 
 // encodeBody returns the content type and request body for batch. It encodes into buffer, which grows as needed.
-func (p *httpTarget) encodeBody(buffer *[]byte, batch []Message) (content string, body []byte, err error) {
-	if p.spec.Format == formatRaw {
+func (t *httpTarget) encodeBody(buffer *[]byte, batch []Message) (content string, body []byte, err error) {
+	if t.spec.Format == formatRaw {
 		return resources.ContentOf(batch[0].ContentType, batch[0].Data), batch[0].Data, nil
 	}
 	if body, err = appendEvents(append((*buffer)[:0], '['), batch, ','); err != nil {
 		return "", nil, err
 	}
 	*buffer = body
-	if p.spec.Batch.Max == 1 {
+	if t.spec.Batch.Max == 1 {
 		return contentTypeEvent, body[1 : len(body)-1], nil
 	}
 	body[len(body)-1] = ']'

@@ -120,8 +120,8 @@ func TestHTTPRetries(t *testing.T) {
 			w.WriteHeader(http.StatusTooManyRequests)
 		}
 	})
-	var told []error
-	s := openHTTP(t, rec.URL+"/in?key=hush", "", func(err error) { told = append(told, err) })
+	var reported []error
+	s := openHTTP(t, rec.URL+"/in?key=hush", "", func(err error) { reported = append(reported, err) })
 	if err := s.Send(t.Context(), sampleMessages(1)); err != nil {
 		t.Fatal(err)
 	}
@@ -133,10 +133,10 @@ func TestHTTPRetries(t *testing.T) {
 			t.Errorf("request %d: %s %s %s", i, r.Method, r.URL, rec.bodies[i])
 		}
 	}
-	if len(told) != 6 || told[5] != nil {
-		t.Fatalf("told %v", told)
+	if len(reported) != 6 || reported[5] != nil {
+		t.Fatalf("told %v", reported)
 	}
-	for _, err := range told[:5] {
+	for _, err := range reported[:5] {
 		if err == nil || strings.Contains(err.Error(), "hush") {
 			t.Errorf("told %v", err)
 		}
@@ -205,18 +205,18 @@ func TestHTTPTimeoutAndEnd(t *testing.T) {
 	defer close(release)
 	cause := errors.New("moved")
 	ctx, cancel := context.WithCancelCause(t.Context())
-	var told []error
+	var reported []error
 	s := openHTTP(t, rec.URL, `, "timeout": "100ms"`, func(err error) {
-		told = append(told, err)
-		if len(told) == 2 {
+		reported = append(reported, err)
+		if len(reported) == 2 {
 			cancel(cause)
 		}
 	})
 	if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, cause) {
 		t.Errorf("Send returned %v", err)
 	}
-	if !strings.Contains(fmt.Sprint(told[0]), "no response within 100ms") {
-		t.Errorf("told %v", told[0])
+	if !strings.Contains(fmt.Sprint(reported[0]), "no response within 100ms") {
+		t.Errorf("told %v", reported[0])
 	}
 	before := rec.count()
 	if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, cause) || rec.count() != before {
@@ -242,13 +242,13 @@ func TestHTTPGuard(t *testing.T) {
 	rec := receive(t, ok)
 	ctx, cancel := context.WithCancel(t.Context())
 	set := NewSet(Options{Stdout: io.Discard})
-	var told error
+	var reported error
 	s := set.Open(readSpec(t, `{"type": "http", "url": "`+rec.URL+`"}`), func(err error) {
-		told = err
+		reported = err
 		cancel()
 	})
-	if err := s.Send(ctx, sampleMessages(1)); err == nil || !resources.IsBlocked(told) || rec.count() != 0 {
-		t.Errorf("error %v, reported %v", err, told)
+	if err := s.Send(ctx, sampleMessages(1)); err == nil || !resources.IsBlocked(reported) || rec.count() != 0 {
+		t.Errorf("error %v, reported %v", err, reported)
 	}
 }
 
@@ -282,7 +282,7 @@ func TestHTTPRequestsHaveDistinctIDs(t *testing.T) {
 	})
 	messages := sampleMessages(3)
 	messages[0].ID, messages[2].ID, messages[2].Source = "a\nb", "a\nb", "drm/websocket/other"
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	if err := openHTTP(t, rec.URL, `, "batch": {"max": 2}`, ignore).Send(ctx, messages); err != nil {
 		t.Fatal(err)
@@ -301,13 +301,13 @@ func TestHTTPThroughAProxy(t *testing.T) {
 	through := receive(t, func(_ int, w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusProxyAuthRequired) })
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	var told error
+	var reported error
 	s := openHTTP(t, "http://feed.invalid/x", `, "network": {"proxy": "`+through.URL+`"}`, func(err error) {
-		told = err
+		reported = err
 		stop()
 	})
-	if err := s.Send(ctx, sampleMessages(1)); err == nil || told == nil || !strings.Contains(told.Error(), "network.proxy: status 407") {
-		t.Errorf("%v, %v", err, told)
+	if err := s.Send(ctx, sampleMessages(1)); err == nil || reported == nil || !strings.Contains(reported.Error(), "network.proxy: status 407") {
+		t.Errorf("%v, %v", err, reported)
 	}
 	if r := through.requests[0]; r.Method != http.MethodConnect || r.Host != "feed.invalid:80" {
 		t.Errorf("the proxy got %s %s", r.Method, r.Host)

@@ -55,21 +55,21 @@ type natsTarget struct {
 	chainConfirmed               bool // the stream has shown that it supports chains
 }
 
-func (s *natsTarget) close() { s.conn.Close() }
+func (t *natsTarget) close() { t.conn.Close() }
 
 // send implements target. It publishes the batch as a chain if the stream supports that, and otherwise pipelined, or
 // singly after a failure.
-func (s *natsTarget) send(ctx context.Context, batch []Message) error {
-	defer s.conn.Bind(ctx)()
-	if s.spec.JetStream && !s.chainUnsupported && !s.sendSingly && len(batch) > 1 {
-		stored, err := s.publishChain(ctx, batch)
+func (t *natsTarget) send(ctx context.Context, batch []Message) error {
+	defer t.conn.Bind(ctx)()
+	if t.spec.JetStream && !t.chainUnsupported && !t.sendSingly && len(batch) > 1 {
+		stored, err := t.publishChain(ctx, batch)
 		if err != nil {
-			return fmt.Errorf("publish to NATS subject %s: %w", s.spec.Subject, err)
+			return fmt.Errorf("publish to NATS subject %s: %w", t.spec.Subject, err)
 		}
-		batch, s.sendSingly = batch[stored:], !s.chainUnsupported // send the rest singly, to find the cause
+		batch, t.sendSingly = batch[stored:], !t.chainUnsupported // send the rest singly, to find the cause
 	}
 	chunkSize := max(1, len(batch))
-	if s.sendSingly {
+	if t.sendSingly {
 		chunkSize = 1
 	}
 	var unsent []Message // messages that were not accepted
@@ -79,7 +79,7 @@ func (s *natsTarget) send(ctx context.Context, batch []Message) error {
 			unsent = append(unsent, chunk...)
 			continue
 		}
-		for i, err := range s.publish(ctx, chunk) {
+		for i, err := range t.publish(ctx, chunk) {
 			if err == nil {
 				continue
 			}
@@ -87,11 +87,11 @@ func (s *natsTarget) send(ctx context.Context, batch []Message) error {
 			if r, ok := err.(*refusalError); ok { //nolint:errorlint // it is never wrapped
 				refused = fmt.Errorf("publish message %s: %w", chunk[i].ID, r.err)
 			} else if failed == nil {
-				failed = fmt.Errorf("publish to NATS subject %s: %w", s.spec.Subject, err)
+				failed = fmt.Errorf("publish to NATS subject %s: %w", t.spec.Subject, err)
 			}
 		}
 	}
-	s.sendSingly = failed != nil
+	t.sendSingly = failed != nil
 	switch {
 	case failed != nil:
 		return &partialError{unsent, failed}
@@ -102,8 +102,8 @@ func (s *natsTarget) send(ctx context.Context, batch []Message) error {
 }
 
 // awaitClient waits for the connection and returns its JetStream client.
-func (s *natsTarget) awaitClient(ctx context.Context) (jetstream.JetStream, error) {
-	js, err := s.conn.JetStream(ctx)
+func (t *natsTarget) awaitClient(ctx context.Context) (jetstream.JetStream, error) {
+	js, err := t.conn.JetStream(ctx)
 	if err == nil {
 		err = resources.Cause(ctx) // ctx may have ended during the wait
 	}
@@ -112,10 +112,10 @@ func (s *natsTarget) awaitClient(ctx context.Context) (jetstream.JetStream, erro
 
 // publish makes one attempt and returns the result for each message. It sends all messages before it waits for the
 // first acknowledgement.
-func (s *natsTarget) publish(ctx context.Context, batch []Message) []error {
-	ctx, cancel := resources.WithTimeout(ctx, time.Duration(s.spec.Timeout), s.spec.timeoutError())
+func (t *natsTarget) publish(ctx context.Context, batch []Message) []error {
+	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
 	defer cancel()
-	js, err := s.awaitClient(ctx)
+	js, err := t.awaitClient(ctx)
 	if err != nil {
 		return slices.Repeat([]error{err}, len(batch))
 	}
@@ -127,16 +127,16 @@ func (s *natsTarget) publish(ctx context.Context, batch []Message) []error {
 		if results[i] != nil { // the previous messages may have taken long
 			continue
 		}
-		message, err := s.newMsg(m)
+		message, err := t.newMsg(m)
 		switch {
 		case err != nil:
 			err = &refusalError{err: err}
 		// synchronous: the client frees an async publish long after ctx ends, so retries would pile up
-		case s.spec.JetStream && len(batch) == 1:
+		case t.spec.JetStream && len(batch) == 1:
 			if _, err = js.PublishMsg(ctx, message, jetstream.WithRetryAttempts(0)); err != nil {
 				err = cmp.Or(resources.Cause(ctx), err)
 			}
-		case s.spec.JetStream:
+		case t.spec.JetStream:
 			acks[i], err = js.PublishMsgAsync(message, jetstream.WithRetryAttempts(0))
 		default:
 			err = js.Conn().PublishMsg(message)
@@ -144,7 +144,7 @@ func (s *natsTarget) publish(ctx context.Context, batch []Message) []error {
 		results[i] = classifyNATSError(err)
 	}
 	var flushErr error
-	if !s.spec.JetStream {
+	if !t.spec.JetStream {
 		// success means that the server has read them; core NATS confirms no more
 		if err := js.Conn().FlushWithContext(ctx); err != nil {
 			flushErr = cmp.Or(resources.Cause(ctx), err)
@@ -159,7 +159,7 @@ func (s *natsTarget) publish(ctx context.Context, batch []Message) []error {
 			results[i] = flushErr
 		}
 	}
-	if err := s.permissionError(js.Conn(), before, batch[0]); err != nil {
+	if err := t.permissionError(js.Conn(), before, batch[0]); err != nil {
 		return slices.Repeat([]error{err}, len(batch))
 	}
 	return results
@@ -167,10 +167,10 @@ func (s *natsTarget) publish(ctx context.Context, batch []Message) []error {
 
 // permissionError returns the connection's last error if it differs from before and denies publishing to m's subject.
 // The server drops such messages without a reply, and reports the violation only on the connection, which is shared.
-func (s *natsTarget) permissionError(conn *nats.Conn, before error, m Message) error {
+func (t *natsTarget) permissionError(conn *nats.Conn, before error, m Message) error {
 	err := conn.LastError()
 	if errors.Is(err, nats.ErrPermissionViolation) && err != before && //nolint:errorlint // each violation is a distinct error value
-		strings.Contains(err.Error(), fmt.Sprintf("Publish to %q", subjectOf(s.spec.Subject, m))) {
+		strings.Contains(err.Error(), fmt.Sprintf("Publish to %q", subjectOf(t.spec.Subject, m))) {
 		return fmt.Errorf("%w; see auth", err)
 	}
 	return nil
@@ -189,12 +189,12 @@ func awaitAck(ctx context.Context, ack jetstream.PubAckFuture) error {
 }
 
 // newMsg converts m into a NATS message, with an ID header by which a stream deduplicates.
-func (s *natsTarget) newMsg(m Message) (*nats.Msg, error) {
-	content, body, err := s.spec.encode(m)
+func (t *natsTarget) newMsg(m Message) (*nats.Msg, error) {
+	content, body, err := t.spec.encode(m)
 	if err != nil {
 		return nil, err
 	}
-	n := nats.NewMsg(subjectOf(s.spec.Subject, m))
+	n := nats.NewMsg(subjectOf(t.spec.Subject, m))
 	n.Data = body
 	n.Header.Set("Content-Type", content)
 	n.Header.Set(nats.MsgIdHdr, m.Source+"/"+m.ID)
@@ -233,19 +233,19 @@ func classifyNATSError(err error) error {
 
 // publishChain publishes a batch as a chain, which NATS calls fast ingest: the messages are pipelined, and the stream
 // stores each only if it has stored its predecessor. It returns the number of messages stored, or an error if there was
-// no response. It sets s.chainUnsupported if the stream does not support chains. The flow control that NATS has for
+// no response. It sets t.chainUnsupported if the stream does not support chains. The flow control that NATS has for
 // long chains is not needed, because a chain is at most one batch.
-func (s *natsTarget) publishChain(ctx context.Context, batch []Message) (stored int, err error) {
-	ctx, cancel := resources.WithTimeout(ctx, time.Duration(s.spec.Timeout), s.spec.timeoutError())
+func (t *natsTarget) publishChain(ctx context.Context, batch []Message) (stored int, err error) {
+	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
 	defer cancel()
-	js, err := s.awaitClient(ctx)
+	js, err := t.awaitClient(ctx)
 	if err != nil {
 		return 0, err
 	}
 	before := js.Conn().LastError()
 	defer func() {
 		if err != nil {
-			err = classifyNATSError(cmp.Or(s.permissionError(js.Conn(), before, batch[0]), err))
+			err = classifyNATSError(cmp.Or(t.permissionError(js.Conn(), before, batch[0]), err))
 		}
 	}()
 	inbox := js.Conn().NewInbox() // the last token of the inbox identifies the chain
@@ -266,7 +266,7 @@ func (s *natsTarget) publishChain(ctx context.Context, batch []Message) (stored 
 		if err := resources.Cause(ctx); err != nil { // the stream discards an unfinished chain
 			return 0, err
 		}
-		message, err := s.newMsg(m)
+		message, err := t.newMsg(m)
 		if err == nil {
 			message.Reply = fmt.Sprintf("%s.%d.fail.%d.%d.$FI", inbox, len(batch), i+1, position)
 			err = js.Conn().PublishMsg(message)
@@ -274,22 +274,22 @@ func (s *natsTarget) publishChain(ctx context.Context, batch []Message) (stored 
 		if err != nil {
 			return 0, nil //nolint:nilerr // the message is resent singly, which reports its error
 		}
-		if !s.chainConfirmed { // check the first ack: without support for chains, sending the rest is pointless
-			if stored, done, err = s.readChainAck(ctx, acks); done {
+		if !t.chainConfirmed { // check the first ack: without support for chains, sending the rest is pointless
+			if stored, done, err = t.readChainAck(ctx, acks); done {
 				return stored, err
 			}
-			s.chainConfirmed = true
+			t.chainConfirmed = true
 		}
 	}
 	for !done {
-		stored, done, err = s.readChainAck(ctx, acks)
+		stored, done, err = t.readChainAck(ctx, acks)
 	}
 	return stored, err
 }
 
 // readChainAck waits for the next response to a chain. done is true for the final response, which carries the number of
 // stored messages, and on any error.
-func (s *natsTarget) readChainAck(ctx context.Context, acks *nats.Subscription) (stored int, done bool, err error) {
+func (t *natsTarget) readChainAck(ctx context.Context, acks *nats.Subscription) (stored int, done bool, err error) {
 	m, err := acks.NextMsgWithContext(ctx)
 	if err != nil {
 		return 0, true, cmp.Or(resources.Cause(ctx), err)
@@ -306,7 +306,7 @@ func (s *natsTarget) readChainAck(ctx context.Context, acks *nats.Subscription) 
 	if a.Type != "" {
 		return 0, false, nil
 	}
-	s.chainUnsupported = a.Error.ErrorCode == errCodeBatchDisabled || a.Error.ErrorCode == 0 && a.Batch == ""
+	t.chainUnsupported = a.Error.ErrorCode == errCodeBatchDisabled || a.Error.ErrorCode == 0 && a.Batch == ""
 	return a.Count, true, nil
 }
 

@@ -66,7 +66,7 @@ func TestNATSForbidsToPublish(t *testing.T) {
 	})
 	for _, jetStream := range []bool{false, true} {
 		for _, messages := range [][]Message{sampleMessages(1), sampleMessages(3)} {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			s := newLocalSet(Options{}).Open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": %q, "subject": "feed", "jetstream": %t, "timeout": "200ms",
 				"auth": {"type": "password", "username": "drm", "password": "secret"}}`, srv.URL, jetStream)), func(err error) {
 				if strings.Contains(fmt.Sprint(err), `Publish to "feed"; see auth`) {
@@ -102,7 +102,7 @@ func TestNATSTrustEndsDuringABatch(t *testing.T) {
 	stream := natstest.CreateStream(t, js, "KEPT", "kept")
 	for _, kept := range []bool{false, true} {
 		subject := map[bool]string{false: "feed", true: "kept"}[kept]
-		heard, err := js.Conn().SubscribeSync("feed")
+		subscription, err := js.Conn().SubscribeSync("feed")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -119,7 +119,7 @@ func TestNATSTrustEndsDuringABatch(t *testing.T) {
 		if err := js.Conn().Flush(); err != nil {
 			t.Fatal(err)
 		}
-		n, _, err := heard.Pending()
+		n, _, err := subscription.Pending()
 		if kept {
 			var info *jetstream.StreamInfo
 			if info, err = stream.Info(t.Context()); err == nil {
@@ -283,9 +283,9 @@ func TestJetStreamKeepsOrderFromTheFirstTrouble(t *testing.T) {
 	if _, err := js.Publish(t.Context(), "feed", make([]byte, 60_000)); err != nil {
 		t.Fatal(err)
 	}
-	var told []error
+	var reported []error
 	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed", "retry": {"initial": "10ms"}}`), func(err error) {
-		if told = append(told, err); len(told) == 1 {
+		if reported = append(reported, err); len(reported) == 1 {
 			if err := stream.DeleteMsg(t.Context(), 1); err != nil {
 				t.Error(err)
 			}
@@ -298,8 +298,8 @@ func TestJetStreamKeepsOrderFromTheFirstTrouble(t *testing.T) {
 		t.Fatal(err)
 	}
 	expectOrder(t, stream, 2, 5)
-	if len(told) != 2 || !strings.Contains(fmt.Sprint(told[0]), "maximum bytes") {
-		t.Errorf("told %v", told)
+	if len(reported) != 2 || !strings.Contains(fmt.Sprint(reported[0]), "maximum bytes") {
+		t.Errorf("told %v", reported)
 	}
 }
 
@@ -434,7 +434,7 @@ func TestPlainNATS(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range 3 {
-		m, err := sub.NextMsg(patience)
+		m, err := sub.NextMsg(testTimeout)
 		if err != nil || m.Subject != "feed.feed" || string(m.Data) != fmt.Sprint("m", i) {
 			t.Fatalf("message %d: %+v (%v)", i, m, err)
 		}

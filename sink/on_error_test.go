@@ -147,13 +147,13 @@ func TestNotOnThisNode(t *testing.T) {
 		`{"type": "event", "topic": "a"}`: "no event log",
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
-		var told error
+		var reported error
 		s := NewSet(Options{}).Open(readSpec(t, spec), func(err error) {
-			told = err
+			reported = err
 			cancel()
 		})
-		if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, context.Canceled) || told == nil || !strings.Contains(told.Error(), want) {
-			t.Errorf("%s: %v, reported %v", spec, err, told)
+		if err := s.Send(ctx, sampleMessages(1)); !errors.Is(err, context.Canceled) || reported == nil || !strings.Contains(reported.Error(), want) {
+			t.Errorf("%s: %v, reported %v", spec, err, reported)
 		}
 		s.Close()
 	}

@@ -156,9 +156,9 @@ type sharedConn struct {
 
 // do sends commands in order, waits for all replies and returns the first error. from is the address of the server that
 // replied.
-func (l *sharedConn) do(ctx context.Context, spec *redisSpec, commands [][]any) (from string, err error) {
+func (s *sharedConn) do(ctx context.Context, spec *redisSpec, commands [][]any) (from string, err error) {
 	pending := &pendingBatch{replyCount: len(commands), result: make(chan error, 1)}
-	if from, err = l.send(ctx, spec, commands, pending); err != nil {
+	if from, err = s.send(ctx, spec, commands, pending); err != nil {
 		return "", err
 	}
 	select {
@@ -171,30 +171,30 @@ func (l *sharedConn) do(ctx context.Context, spec *redisSpec, commands [][]any) 
 
 // send acquires sendLock, connects if necessary, queues pending for the replies and writes commands. It returns the
 // server's address.
-func (l *sharedConn) send(ctx context.Context, spec *redisSpec, commands [][]any, pending *pendingBatch) (to string, err error) {
+func (s *sharedConn) send(ctx context.Context, spec *redisSpec, commands [][]any, pending *pendingBatch) (to string, err error) {
 	select {
-	case l.sendLock <- struct{}{}:
-		defer func() { <-l.sendLock }()
+	case s.sendLock <- struct{}{}:
+		defer func() { <-s.sendLock }()
 	case <-ctx.Done():
 		return "", resources.Cause(ctx)
 	}
 	if cause := resources.Cause(ctx); cause != nil { // select may have taken the lock although ctx had ended
 		return "", cause
 	}
-	if l.pipeline != nil && l.pipeline.unusable.Load() {
-		l.close()
+	if s.pipeline != nil && s.pipeline.unusable.Load() {
+		s.close()
 	}
-	if l.pipeline == nil {
-		conn, err := l.dial(ctx, spec)
+	if s.pipeline == nil {
+		conn, err := s.dial(ctx, spec)
 		if err != nil {
 			return "", err
 		}
-		l.pipeline = startPipeline(conn)
+		s.pipeline = startPipeline(conn)
 	}
 	if err := resources.Cause(ctx); err != nil { // ctx may have ended while waiting for the lock or dialing
 		return "", err
 	}
-	c := l.pipeline
+	c := s.pipeline
 	select {
 	case c.pending <- pending:
 	case <-ctx.Done():
@@ -211,11 +211,11 @@ func (l *sharedConn) send(ctx context.Context, spec *redisSpec, commands [][]any
 	return c.conn.Addr, err
 }
 
-func (l *sharedConn) dial(ctx context.Context, spec *redisSpec) (*redisconn.Conn, error) {
-	if l.addr == "" {
-		return l.dialer.Dial(ctx, &spec.Target, time.Duration(spec.Timeout))
+func (s *sharedConn) dial(ctx context.Context, spec *redisSpec) (*redisconn.Conn, error) {
+	if s.addr == "" {
+		return s.dialer.Dial(ctx, &spec.Target, time.Duration(spec.Timeout))
 	}
-	return l.dialer.DialAt(ctx, &spec.Target, l.addr, time.Duration(spec.Timeout))
+	return s.dialer.DialAt(ctx, &spec.Target, s.addr, time.Duration(spec.Timeout))
 }
 
 // writeCommands writes commands to conn and flushes it.
@@ -229,14 +229,14 @@ func writeCommands(conn *redisconn.Conn, commands [][]any) error {
 }
 
 // close closes the connection, if any, and waits for its reader. The caller must hold sendLock or be the last user.
-func (l *sharedConn) close() {
-	if l.pipeline == nil {
+func (s *sharedConn) close() {
+	if s.pipeline == nil {
 		return
 	}
-	l.pipeline.abort()
-	close(l.pipeline.pending)
-	<-l.pipeline.done
-	l.pipeline = nil
+	s.pipeline.abort()
+	close(s.pipeline.pending)
+	<-s.pipeline.done
+	s.pipeline = nil
 }
 
 // pipeline is one Redis connection with a goroutine that reads the replies, even those whose sender has stopped
@@ -265,26 +265,26 @@ func startPipeline(conn *redisconn.Conn) *pipeline {
 }
 
 // abort marks the pipeline unusable and closes its connection.
-func (c *pipeline) abort() {
-	c.unusable.Store(true)
-	_ = c.conn.Close()
+func (p *pipeline) abort() {
+	p.unusable.Store(true)
+	_ = p.conn.Close()
 }
 
-// readLoop delivers the result of each pending batch until c.pending is closed.
-func (c *pipeline) readLoop() {
-	defer close(c.done)
-	for q := range c.pending {
-		q.result <- c.readReplies(q)
+// readLoop delivers the result of each pending batch until p.pending is closed.
+func (p *pipeline) readLoop() {
+	defer close(p.done)
+	for q := range p.pending {
+		q.result <- p.readReplies(q)
 	}
 }
 
 // readReplies reads the replies to q and returns the first error among them. Once the connection is lost, every call
 // fails.
-func (c *pipeline) readReplies(q *pendingBatch) (first error) {
+func (p *pipeline) readReplies(q *pendingBatch) (first error) {
 	for range q.replyCount {
-		reply, err := c.conn.Receive()
+		reply, err := p.conn.Receive()
 		if err != nil && redisconn.Code(err) == "" {
-			c.abort()
+			p.abort()
 			return fmt.Errorf("connection lost: %w", err)
 		}
 		if all, ok := reply.([]any); ok && err == nil { // the reply to EXEC
@@ -296,7 +296,7 @@ func (c *pipeline) readReplies(q *pendingBatch) (first error) {
 	}
 	// reconnect: the master or the password may have changed
 	if redisconn.Code(first) == "READONLY" || redisconn.IsLogin(first) {
-		c.unusable.Store(true)
+		p.unusable.Store(true)
 	}
 	return first
 }

@@ -47,7 +47,7 @@ func TestRedisCluster(t *testing.T) {
 func TestRedisClusterWithoutTheOneNamed(t *testing.T) {
 	t.Parallel()
 	first, second := redistest.StartCluster(t)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	s := openRedis(t, newLocalSet(Options{}), first.Addr, `"stream": "a"`, ignore) // the key is on the second member
 	if err := s.Send(ctx, sampleMessages(1)); err != nil {
@@ -67,7 +67,7 @@ func TestRedisClusterWithoutTheOneNamed(t *testing.T) {
 func TestRedisClusterMovesASlot(t *testing.T) {
 	t.Parallel()
 	first, second := redistest.StartCluster(t)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	s := openRedis(t, newLocalSet(Options{}), first.Addr, `"stream": "{a}.feed"`, func(err error) {
 		if err != nil {

@@ -29,10 +29,10 @@ func TestRedis(t *testing.T) {
 	defer conn.Close()
 	set := newLocalSet(Options{})
 	url := `"url": "redis://` + server.Addr + `", "retry": {"max": "100ms"}`
-	var mended sync.Once
+	var fixed sync.Once
 	stream := set.Open(readSpec(t, `{"type": "redis", "stream": "feed.{id}", `+url+`}`), func(err error) {
 		if err != nil && strings.Contains(err.Error(), "WRONGTYPE") {
-			mended.Do(func() { _, _ = conn.Do("DEL", "feed.feed") })
+			fixed.Do(func() { _, _ = conn.Do("DEL", "feed.feed") })
 		}
 	})
 	defer stream.Close()
@@ -61,7 +61,7 @@ func TestRedis(t *testing.T) {
 	if err := channel.Send(t.Context(), sampleMessages(1)); err != nil {
 		t.Fatal(err)
 	}
-	if m, ok := listener.ReceiveWithTimeout(patience).(redis.Message); !ok || string(m.Data) != "m0" {
+	if m, ok := listener.ReceiveWithTimeout(testTimeout).(redis.Message); !ok || string(m.Data) != "m0" {
 		t.Errorf("heard %v", m)
 	}
 	if n := set.redisConns.Len(); n != 1 {
@@ -97,7 +97,7 @@ func TestRedisTimeoutIsNotShared(t *testing.T) {
 		}
 	})
 	late := 0
-	hasty := openRedis(t, set, server.Addr, `"stream": "b", "timeout": "100ms"`, func(err error) {
+	shortTimeout := openRedis(t, set, server.Addr, `"stream": "b", "timeout": "100ms"`, func(err error) {
 		if err != nil {
 			late++
 		}
@@ -105,10 +105,10 @@ func TestRedisTimeoutIsNotShared(t *testing.T) {
 			server.Cont()
 		}
 	})
-	send(t, hasty, sampleMessages(1))
+	send(t, shortTimeout, sampleMessages(1))
 	server.Stop()
 	var sending sync.WaitGroup
-	for _, s := range []Sink{patient, hasty} {
+	for _, s := range []Sink{patient, shortTimeout} {
 		sending.Go(func() { send(t, s, sampleMessages(2)[1:]) })
 	}
 	sending.Wait()
@@ -229,12 +229,12 @@ func TestRedisFailover(t *testing.T) {
 	before, after := redistest.Start(t), redistest.Start(t)
 	r := relayTo(t, before.Addr)
 	r.run(t)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	var told []string
+	var reported []string
 	s := openRedis(t, newLocalSet(Options{}), r.Addr().String(), `"stream": "feed"`, func(err error) {
 		if err != nil {
-			told = append(told, err.Error())
+			reported = append(reported, err.Error())
 		}
 	})
 	if err := s.Send(ctx, sampleMessages(1)); err != nil {
@@ -245,8 +245,8 @@ func TestRedisFailover(t *testing.T) {
 	if err := s.Send(ctx, sampleMessages(2)[1:]); err != nil {
 		t.Fatal(err)
 	}
-	if len(told) != 1 || !strings.Contains(told[0], "READONLY") {
-		t.Errorf("told %q", told)
+	if len(reported) != 1 || !strings.Contains(reported[0], "READONLY") {
+		t.Errorf("told %q", reported)
 	}
 	if n, err := redis.Int(after.Do("XLEN", "feed"), nil); n != 1 {
 		t.Errorf("the new master has %d entries (%v)", n, err)

@@ -291,7 +291,7 @@ type partialError struct {
 	err      error // the reason for the first of the messages
 }
 
-func (r *partialError) Error() string { return r.err.Error() }
+func (e *partialError) Error() string { return e.err.Error() }
 
 // RefusedError is returned by Send when some messages were abandoned and all others were accepted.
 type RefusedError struct {

@@ -26,8 +26,8 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// patience is how long a test waits for something that should happen immediately.
-var patience = long.Timeout()
+// testTimeout is how long a test waits for something that should happen immediately.
+var testTimeout = long.Timeout()
 
 // TestMain runs the tests and then expects the goroutines of this package to have ended.
 func TestMain(m *testing.M) {
@@ -203,16 +203,16 @@ func (f *failOnceWriter) Write(b []byte) (int, error) {
 // After a write that failed in the middle of a line, the next write starts a new line, and nothing is lost.
 func TestStdoutRecovers(t *testing.T) {
 	out := &failOnceWriter{}
-	var told []error
+	var reported []error
 	set := NewSet(Options{Stdout: out})
-	if err := set.Open(Spec{}, func(err error) { told = append(told, err) }).Send(t.Context(), sampleMessages(2)); err != nil {
+	if err := set.Open(Spec{}, func(err error) { reported = append(reported, err) }).Send(t.Context(), sampleMessages(2)); err != nil {
 		t.Fatal(err)
 	}
 	if got := strings.Count(out.String(), "\n"); got != 3 || !strings.HasPrefix(out.String(), "{\"spe\n{\"specversion") {
 		t.Errorf("wrote %q", out.String())
 	}
-	if len(told) != 2 || told[0] == nil || told[1] != nil {
-		t.Errorf("reported %v, want the failure and the recovery", told)
+	if len(reported) != 2 || reported[0] == nil || reported[1] != nil {
+		t.Errorf("reported %v, want the failure and the recovery", reported)
 	}
 }
 

@@ -127,11 +127,11 @@ var errNoReceive = errors.New("this node has no Receive callback; remove its lab
 type receiveTarget func(context.Context, Message) error
 
 // send implements target. It stops at the first message for which the callback fails.
-func (f receiveTarget) send(ctx context.Context, batch []Message) error {
+func (t receiveTarget) send(ctx context.Context, batch []Message) error {
 	for i, m := range batch {
 		err := resources.Cause(ctx)
 		if err == nil {
-			err = callback.Call("Receive", func() error { return f(ctx, m) })
+			err = callback.Call("Receive", func() error { return t(ctx, m) })
 		}
 		if err == nil {
 			continue

@@ -249,12 +249,12 @@ func awaitDeletion(ctx context.Context, store *lease.Store, path string) bool {
 		defer close(batches)
 		_ = store.FollowRange(ctx, lease.Range{Below: path}, batches) // closing batches signals the end
 	})
-	there := false
+	exists := false
 	for b := range batches {
 		for _, r := range b.Records {
-			there = !r.Deleted
+			exists = !r.Deleted
 		}
-		if !there && (!b.Listing || b.Complete) {
+		if !exists && (!b.Listing || b.Complete) {
 			return true
 		}
 	}

@@ -80,12 +80,12 @@ func TestUnhandledRequestIsWithdrawn(t *testing.T) {
 	s := open(t, etcd.Endpoints())
 	c := claim(t, s, "held")
 	for _, want := range []struct {
-		key  cluster.Key
-		says string
+		key      cluster.Key
+		wantText string
 	}{{c.Key, "node a holds it"}, {cluster.Key{Kind: "webhook", ID: "free"}, "no node holds it"}} {
 		_, err := Request(etcdtest.ContextUntilPut(t, etcd.Endpoints(), "/drm/"+askRoot), s, want.key, "…")
-		if !errors.Is(err, ErrUnanswered) || !strings.Contains(err.Error(), want.says) {
-			t.Errorf("%s: %v; want that it was taken back, and that %s", want.key, err, want.says)
+		if !errors.Is(err, ErrUnanswered) || !strings.Contains(err.Error(), want.wantText) {
+			t.Errorf("%s: %v; want that it was taken back, and that %s", want.key, err, want.wantText)
 		}
 	}
 	if err := s.List(testContext(t), lease.Range{Below: askRoot}, func(b cluster.Batch) error {

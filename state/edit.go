@@ -24,19 +24,19 @@ type Edit struct {
 const maxEdits = cluster.MaxCommit / 2
 
 // Edit applies each edit independently, and reports which were applied: all but those whose resource has changed. After
-// an error, the outcome of the edits beyond len(made) is unknown, and the caller must reload. It returns ErrFenced if
+// an error, the outcome of the edits beyond len(applied) is unknown, and the caller must reload. It returns ErrFenced if
 // the claim is at another epoch.
-func (p *Page) Edit(ctx context.Context, edits []Edit) (made []bool, err error) {
+func (p *Page) Edit(ctx context.Context, edits []Edit) (applied []bool, err error) {
 	for len(edits) > 0 {
 		n := countFittingEdits(edits)
 		part, err := p.commitEdits(ctx, edits[:n])
-		made = append(made, part...)
+		applied = append(applied, part...)
 		if err != nil {
-			return made, fmt.Errorf("edit resources of %s: %w", p.key, err)
+			return applied, fmt.Errorf("edit resources of %s: %w", p.key, err)
 		}
 		edits = edits[n:]
 	}
-	return made, nil
+	return applied, nil
 }
 
 // countFittingEdits returns how many of the first edits fit into one request, at least one.
@@ -51,7 +51,7 @@ func countFittingEdits(edits []Edit) int {
 }
 
 // commitEdits sends edits in one request, and reports which were applied.
-func (p *Page) commitEdits(ctx context.Context, edits []Edit) (made []bool, err error) {
+func (p *Page) commitEdits(ctx context.Context, edits []Edit) (applied []bool, err error) {
 	var ops []cluster.Op
 	first := make([]int, len(edits)) // index of the first op of each
 	for i, e := range edits {
@@ -69,18 +69,18 @@ func (p *Page) commitEdits(ctx context.Context, edits []Edit) (made []bool, err 
 	if err != nil {
 		return nil, err
 	}
-	made = make([]bool, len(edits))
+	applied = make([]bool, len(edits))
 	for i := range edits {
 		result := answer.Results[first[i]]
-		made[i] = result.Done
-		if made[i] {
+		applied[i] = result.Done
+		if applied[i] {
 			continue
 		}
 		if claim := result.Read[0]; claim.Deleted || claim.Rev != p.claim.Rev {
 			return nil, ErrFenced
 		}
 	}
-	return made, nil
+	return applied, nil
 }
 
 // Resources calls each for every resource of a kind whose ID begins with prefix. It reads in pages.

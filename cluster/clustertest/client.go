@@ -236,35 +236,35 @@ func send[A any](c *Client, serve func(at cluster.Instant) (A, cluster.Instant))
 
 // dispatch randomly drops, delays or duplicates the request according to the client's Network, and schedules its
 // arrival.
-func (f *rpc[A]) dispatch(now cluster.Instant) {
-	n := &f.client.network
-	if n.CutRequests || f.client.store.frozenUntil == never || f.client.chance(n.LoseRequests) {
+func (r *rpc[A]) dispatch(now cluster.Instant) {
+	n := &r.client.network
+	if n.CutRequests || r.client.store.frozenUntil == never || r.client.chance(n.LoseRequests) {
 		return
 	}
 	arrivals := 1
-	if f.client.chance(n.Duplicate) {
+	if r.client.chance(n.Duplicate) {
 		arrivals = 2
 	}
 	for range arrivals {
-		due := now.Add(f.client.delay(n.Request, n.SlowRequests))
-		f.client.store.events.add(due, f.arrive)
-		f.due = min(f.due, due)
+		due := now.Add(r.client.delay(n.Request, n.SlowRequests))
+		r.client.store.events.add(due, r.arrive)
+		r.due = min(r.due, due)
 	}
 }
 
 // arrive executes the request and schedules its response. A duplicate is executed too, but gets no response.
-func (f *rpc[A]) arrive(at cluster.Instant) {
-	n := &f.client.network
-	answer, retryAt := f.serve(at)
+func (r *rpc[A]) arrive(at cluster.Instant) {
+	n := &r.client.network
+	answer, retryAt := r.serve(at)
 	switch {
-	case f.served:
+	case r.served:
 	case retryAt != 0:
-		f.due = retryAt
-		f.client.store.events.add(retryAt, f.arrive)
-	case f.client.chance(n.LoseAnswers):
-		f.served, f.due = true, never
+		r.due = retryAt
+		r.client.store.events.add(retryAt, r.arrive)
+	case r.client.chance(n.LoseAnswers):
+		r.served, r.due = true, never
 	default:
-		f.served, f.response, f.due = true, answer, at.Add(f.client.delay(n.Answer, n.SlowAnswers))
+		r.served, r.response, r.due = true, answer, at.Add(r.client.delay(n.Answer, n.SlowAnswers))
 	}
 }
 

@@ -26,7 +26,7 @@ type Cluster struct {
 // little more than twice Cluster.TTL.
 func TestStore(t *testing.T, open func(t *testing.T) Cluster) {
 	for _, c := range conformance {
-		t.Run(c.sentence, func(t *testing.T) {
+		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			c.test(t, open(t))
 		})
@@ -35,8 +35,8 @@ func TestStore(t *testing.T, open func(t *testing.T) Cluster) {
 
 // conformance lists the properties of every store, each with its test.
 var conformance = []struct {
-	sentence string
-	test     func(*testing.T, Cluster)
+	name string
+	test func(*testing.T, Cluster)
 }{
 	{"a grant lasts at least as long as asked for, in whole seconds", testGrant},
 	{"a renewal is acked with an instant from before it was sent", testRenew},
@@ -196,8 +196,8 @@ func testRenew(t *testing.T, c Cluster) {
 func testRenewed(t *testing.T, c Cluster) {
 	s := c.Store("a")
 	for {
-		switch lives, late := renewPastTTL(t, c, s); {
-		case lives:
+		switch alive, late := renewPastTTL(t, c, s); {
+		case alive:
 			return
 		case !late:
 			t.Fatal("the key on a renewed lease is gone")
@@ -207,7 +207,7 @@ func testRenewed(t *testing.T, c Cluster) {
 
 // renewPastTTL renews a lease for longer than its TTL. It reports whether the lease's key still exists, and whether a
 // renewal was late, which can happen on a busy machine.
-func renewPastTTL(t *testing.T, c Cluster, s cluster.Store) (lives, late bool) {
+func renewPastTTL(t *testing.T, c Cluster, s cluster.Store) (alive, late bool) {
 	id, last := randomLeaseID(), c.Clock()
 	ttl, err := s.Grant(timeoutContext(t), id, c.TTL)
 	if err != nil {
@@ -224,8 +224,8 @@ func renewPastTTL(t *testing.T, c Cluster, s cluster.Store) (lives, late bool) {
 		}
 		late = late || c.Clock().Sub(before) >= ttl
 	}
-	lives = !read(t, s, path(1))[0].Deleted
-	return lives, late || c.Clock().Sub(last) >= ttl
+	alive = !read(t, s, path(1))[0].Deleted
+	return alive, late || c.Clock().Sub(last) >= ttl
 }
 
 func testExpiry(t *testing.T, c Cluster) {
@@ -269,16 +269,16 @@ func testRevoke(t *testing.T, c Cluster) {
 
 func testRenewGone(t *testing.T, c Cluster) {
 	s := c.Store("a")
-	alive, revoked, unheard := grant(t, s, timeout), grant(t, s, timeout), randomLeaseID()
+	alive, revoked, unknown := grant(t, s, timeout), grant(t, s, timeout), randomLeaseID()
 	if err := s.Revoke(timeoutContext(t), revoked); err != nil {
 		t.Fatalf("Revoke: %v", err)
 	}
 	acked := map[cluster.LeaseID]time.Duration{}
-	err := s.Renew(timeoutContext(t), []cluster.LeaseID{revoked, alive, unheard}, func(ack cluster.Ack) { acked[ack.Lease] = ack.TTL })
+	err := s.Renew(timeoutContext(t), []cluster.LeaseID{revoked, alive, unknown}, func(ack cluster.Ack) { acked[ack.Lease] = ack.TTL })
 	if err != nil || len(acked) != 3 {
 		t.Fatalf("Renew of three leases returned %v, acked %v", err, acked)
 	}
-	if acked[alive] <= 0 || acked[revoked] > 0 || acked[unheard] > 0 {
+	if acked[alive] <= 0 || acked[revoked] > 0 || acked[unknown] > 0 {
 		t.Errorf("acked %v; want 0 for all but %s", acked, alive)
 	}
 }
@@ -300,22 +300,22 @@ func testSilence(t *testing.T, c Cluster) {
 		if err := s.Renew(timeoutContext(t), []cluster.LeaseID{renewed}, func(cluster.Ack) {}); err != nil {
 			t.Fatalf("Renew: %v", err)
 		}
-		heard, err := s.Silence(timeoutContext(t), []cluster.LeaseID{silent, renewed, gone})
+		silence, err := s.Silence(timeoutContext(t), []cluster.LeaseID{silent, renewed, gone})
 		if err != nil {
 			t.Fatalf("Silence: %v", err)
 		}
 		now := c.Clock()
-		if len(heard.Leases) != 3 || heard.Leases[2] >= 0 {
-			t.Fatalf("of three leases, the last of which is gone, it knows %v", heard.Leases)
+		if len(silence.Leases) != 3 || silence.Leases[2] >= 0 {
+			t.Fatalf("of three leases, the last of which is gone, it knows %v", silence.Leases)
 		}
-		if heard.Leases[0] > now.Sub(granted) || heard.Leases[1] > now.Sub(last) {
-			t.Fatalf("silent for %v; one was granted %v ago and one renewed %v ago", heard.Leases, now.Sub(granted), now.Sub(last))
+		if silence.Leases[0] > now.Sub(granted) || silence.Leases[1] > now.Sub(last) {
+			t.Fatalf("silent for %v; one was granted %v ago and one renewed %v ago", silence.Leases, now.Sub(granted), now.Sub(last))
 		}
-		if heard.Leases[0] >= 2*time.Second {
+		if silence.Leases[0] >= 2*time.Second {
 			return
 		}
 		if now.Sub(granted) > timeout {
-			t.Fatalf("after %v it is reported as silent for %v", now.Sub(granted), heard.Leases[0])
+			t.Fatalf("after %v it is reported as silent for %v", now.Sub(granted), silence.Leases[0])
 		}
 	}
 }

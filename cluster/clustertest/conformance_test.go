@@ -44,7 +44,7 @@ func TestMemoryConforms(t *testing.T) {
 		},
 	} {
 		for _, c := range conformance {
-			t.Run(name+"/"+c.sentence, func(t *testing.T) {
+			t.Run(name+"/"+c.name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { c.test(t, openMemory(network)(t)) })
 			})
 		}

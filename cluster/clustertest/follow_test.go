@@ -74,7 +74,7 @@ func TestCompactionRelistsLaggingFollowers(t *testing.T) {
 		mirror.waitUntil("list", func() bool { return true })
 		for _, compacted := range []bool{false, true} {
 			a.Cut(true)
-			told := len(mirror.changes)
+			received := len(mirror.changes)
 			m.Delete(path(1))
 			rev := m.Put(path(1), "again")
 			m.Delete(path(2))
@@ -87,7 +87,7 @@ func TestCompactionRelistsLaggingFollowers(t *testing.T) {
 			time.Sleep(time.Minute)
 			a.Cut(false)
 			mirror.waitForRev(m.Rev())
-			if got := len(mirror.changes) - told; compacted == (got > 1) {
+			if got := len(mirror.changes) - received; compacted == (got > 1) {
 				t.Errorf("compacted %t: received %d changes", compacted, got)
 			}
 			if got := mirror.records[path(1)].Rev; got != rev {

@@ -328,36 +328,36 @@ type event struct {
 	do  func(at cluster.Instant)
 }
 
-func (a *eventQueue) add(due cluster.Instant, do func(at cluster.Instant)) {
-	a.count++
-	heap.Push(a, event{due: due, seq: a.count, do: do})
+func (q *eventQueue) add(due cluster.Instant, do func(at cluster.Instant)) {
+	q.count++
+	heap.Push(q, event{due: due, seq: q.count, do: do})
 }
 
 // nextDue returns when the first event is due, or never if there is none.
-func (a *eventQueue) nextDue() cluster.Instant {
-	if len(a.events) == 0 {
+func (q *eventQueue) nextDue() cluster.Instant {
+	if len(q.events) == 0 {
 		return never
 	}
-	return a.events[0].due
+	return q.events[0].due
 }
 
-func (a *eventQueue) popNext() event { return heap.Pop(a).(event) }
+func (q *eventQueue) popNext() event { return heap.Pop(q).(event) }
 
 // Len, Less, Swap, Push and Pop implement heap.Interface.
-func (a *eventQueue) Len() int { return len(a.events) }
+func (q *eventQueue) Len() int { return len(q.events) }
 
-func (a *eventQueue) Less(i, j int) bool {
-	x, y := a.events[i], a.events[j]
+func (q *eventQueue) Less(i, j int) bool {
+	x, y := q.events[i], q.events[j]
 	return x.due < y.due || x.due == y.due && x.seq < y.seq
 }
 
-func (a *eventQueue) Swap(i, j int) { a.events[i], a.events[j] = a.events[j], a.events[i] }
+func (q *eventQueue) Swap(i, j int) { q.events[i], q.events[j] = q.events[j], q.events[i] }
 
-func (a *eventQueue) Push(x any) { a.events = append(a.events, x.(event)) }
+func (q *eventQueue) Push(x any) { q.events = append(q.events, x.(event)) }
 
-func (a *eventQueue) Pop() any {
-	last := a.events[len(a.events)-1]
-	a.events[len(a.events)-1] = event{} // lets the closure be collected
-	a.events = a.events[:len(a.events)-1]
+func (q *eventQueue) Pop() any {
+	last := q.events[len(q.events)-1]
+	q.events[len(q.events)-1] = event{} // lets the closure be collected
+	q.events = q.events[:len(q.events)-1]
 	return last
 }

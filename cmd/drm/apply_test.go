@@ -52,8 +52,8 @@ func TestApply(t *testing.T) {
 	d.expectRun("", exitOK, "websocket/one added\n", "apply", "-f", dir)
 	d.expectValue("resources/websocket/one", `{"url":"wss://a.example/one","weight":2}`)
 	d.expectValue("resources/websocket/r1", "{\"url\": \"wss://a.example/1\"}\n")
-	if said := d.expectRun("", exitOK, "", "apply", "-f", dir); !strings.HasSuffix(said, "notes.txt: skipped: not a .json, .yaml or .yml file\n14 unchanged\n") {
-		t.Errorf("applied again, it says:\n%s", said)
+	if output := d.expectRun("", exitOK, "", "apply", "-f", dir); !strings.HasSuffix(output, "notes.txt: skipped: not a .json, .yaml or .yml file\n14 unchanged\n") {
+		t.Errorf("applied again, it says:\n%s", output)
 	}
 
 	d.put("resources/websocket/foreign", `{"url":"wss://b.example/"}`)
@@ -101,10 +101,10 @@ func TestApplyRefuses(t *testing.T) {
 		"several.yaml":        "url: a\n---\nurl: b",
 		"ticker/a b.json":     "{}",
 	})
-	for _, says := range []string{
+	for _, wantText := range []string{
 		"/websocket/bad.json:2:3: urll is not a known field", "good.yaml: websocket/good is already defined in ", "several.yaml:3:1: the spec doesn't name its resource", "no resource can be called ticker/a b",
 	} {
-		d.expectRun("", exitError, says, "apply", "-f", dir)
+		d.expectRun("", exitError, wantText, "apply", "-f", dir)
 	}
 	d.expectValue("resources/websocket/good", "")
 	d.expectRun("", exitError, "no specs in", "apply", "-f", t.TempDir(), "--prune")
@@ -163,7 +163,7 @@ func TestApplyPrunesNothingInDoubt(t *testing.T) {
 	d := newTestCLI(t)
 	d.expectRun(feedDocuments(feedSpec, "a"), exitOK, "1 added", "apply", "-f", "-")
 	const yamlDocument = "kind: websocket\nid: a\nspec: " + feedSpec + "\n"
-	for _, c := range []struct{ file, content, says string }{
+	for _, c := range []struct{ file, content, wantText string }{
 		{"websocket/a.json", "", "is empty"},
 		{"websocket/a.yaml", "# nothing\n---\n", "is empty"},
 		{"websocket/a.json.txt", feedSpec, "a.json.txt is skipped"},
@@ -177,8 +177,8 @@ func TestApplyPrunesNothingInDoubt(t *testing.T) {
 		{"websocket/a.yaml", "url: wss://a.example/xxxxx", "url contains xxxxx"},
 	} {
 		dir := writeTree(t, map[string]string{c.file: c.content, "websocket/new.json": feedSpec})
-		d.expectRun("", exitError, c.says, "apply", "-f", dir, "--prune", "--dry-run")
-		d.expectRun("", exitError, c.says, "apply", "-f", dir, "--prune")
+		d.expectRun("", exitError, c.wantText, "apply", "-f", dir, "--prune", "--dry-run")
+		d.expectRun("", exitError, c.wantText, "apply", "-f", dir, "--prune")
 	}
 	d.expectRun(feedDocuments(feedSpec, "new", "b", "c"), exitError, "remove 1 of 1", "apply", "-f", "-", "--prune", "--max-removal", "0.5")
 	d.expectRun("", exitUsage, "from 0 to 1", "apply", "-f", "-", "--max-removal", "NaN")
@@ -196,9 +196,9 @@ func TestApplyPrunesNothingInDoubt(t *testing.T) {
 func TestApplyKeepsAPause(t *testing.T) {
 	t.Parallel()
 	d := newTestCLI(t)
-	apply := func(members, says string, flags ...string) {
+	apply := func(members, wantText string, flags ...string) {
 		t.Helper()
-		d.expectRun(feedDocuments(`{"url":"wss://a.example/"`+members+"}", "a"), exitOK, says, append([]string{"apply", "-f", "-"}, flags...)...)
+		d.expectRun(feedDocuments(`{"url":"wss://a.example/"`+members+"}", "a"), exitOK, wantText, append([]string{"apply", "-f", "-"}, flags...)...)
 	}
 	apply(`,"paused":false`, "1 added")
 	d.expectRun("", exitOK, "", "pause", "websocket/a")
@@ -221,9 +221,9 @@ func TestExportAndAdopt(t *testing.T) {
 	exported := d.expectRun("", exitOK, "url: wss://a.example/BTC-USD?depth=10\n", "get", "-o", "yaml")
 	d.expectRun(exported, exitOK, "websocket/a: ok", "validate", "-")
 	var report applyReport
-	said := d.expectRun(exported, exitOK, "", "apply", "-f", "-", "-o", "json")
-	if err := json.Unmarshal([]byte(said), &report); err != nil || report.Counts["adopted"] != 2 || report.Resources[1].ID != "a" {
-		t.Errorf("%v: %s", err, said)
+	output := d.expectRun(exported, exitOK, "", "apply", "-f", "-", "-o", "json")
+	if err := json.Unmarshal([]byte(output), &report); err != nil || report.Counts["adopted"] != 2 || report.Resources[1].ID != "a" {
+		t.Errorf("%v: %s", err, output)
 	}
 	d.expectRun(exported, exitOK, `belongs to the owner "apply"`, "apply", "-f", "-", "--owner", "other")
 

@@ -145,7 +145,7 @@ func (b *benchCommand) printFigures(r *diagnose.BenchResult) error {
 	for _, w := range r.Warnings {
 		fmt.Fprintf(b.stderr, "drm: %s\n", term.Sanitize(w))
 	}
-	_, err := fmt.Fprintf(b.stdout, "%s\n%s\n%s\n", b.formatTable(rows), b.formatTable(times), r.TTL.Says)
+	_, err := fmt.Fprintf(b.stdout, "%s\n%s\n%s\n", b.formatTable(rows), b.formatTable(times), r.TTL.Message)
 	return err
 }
 

@@ -78,7 +78,7 @@ func TestBench(t *testing.T) {
 		t.Fatalf("%v in: %s", err, stdout)
 	}
 	if got.PutsPerSecond <= 0 || got.ClaimsPerSecond <= 0 || got.TakenOver < 66 || got.TakeoverMS <= 0 || got.HeldTwice != 0 ||
-		got.ReadMS.Max <= 0 || got.PutMS.P50 <= 0 || got.RenewalMS.P99 <= 0 || got.LeastTTL != 1 || got.TTL.Granted != 8 || got.TTL.Says == "" {
+		got.ReadMS.Max <= 0 || got.PutMS.P50 <= 0 || got.RenewalMS.P99 <= 0 || got.LeastTTL != 1 || got.TTL.Granted != 8 || got.TTL.Message == "" {
 		t.Errorf("figures are missing or senseless: %s", stdout)
 	}
 	events := stop()
@@ -136,7 +136,7 @@ func TestBenchRefuses(t *testing.T) {
 	for _, test := range []struct {
 		name, args string
 		code       int
-		says       string
+		wantText   string
 	}{
 		{"no resources", "--resources 0", exitConfig, "--resources is 0; it must be from 1 to 1000000"},
 		{"fewer than none", "--resources -5", exitConfig, "--resources is -5"},
@@ -157,8 +157,8 @@ func TestBenchRefuses(t *testing.T) {
 				env = nil
 			}
 			code, stdout, stderr := callDRM(env, append([]string{"bench"}, strings.Fields(test.args)...)...)
-			if code != test.code || !strings.Contains(stderr, test.says) || stdout != "" {
-				t.Errorf("code %d, want %d and %q; it said:\n%s%s", code, test.code, test.says, stdout, stderr)
+			if code != test.code || !strings.Contains(stderr, test.wantText) || stdout != "" {
+				t.Errorf("code %d, want %d and %q; it said:\n%s%s", code, test.code, test.wantText, stdout, stderr)
 			}
 		})
 	}

@@ -66,33 +66,33 @@ type keyInfo struct {
 }
 
 // describe collects a resource's explanation, keys, rates and history, and prints them.
-func (o *nodeClient) describe(ctx context.Context, key cluster.Key) error {
-	s, err := o.control.Snapshot(ctx)
+func (c *nodeClient) describe(ctx context.Context, key cluster.Key) error {
+	s, err := c.control.Snapshot(ctx)
 	if err != nil {
 		return err
 	}
-	why, err := o.buildExplanation(ctx, s, key)
+	why, err := c.buildExplanation(ctx, s, key)
 	if err != nil {
 		return err
 	}
 	d := &description{explanation: why}
-	if err := o.readKeys(ctx, key, d); err != nil {
+	if err := c.readKeys(ctx, key, d); err != nil {
 		return err
 	}
-	if err := o.queryNodes(ctx, s, d); err != nil {
+	if err := c.queryNodes(ctx, s, d); err != nil {
 		return err
 	}
-	if o.output == "json" {
-		return o.print(d, nil)
+	if c.output == "json" {
+		return c.print(d, nil)
 	}
-	return d.print(o.process)
+	return d.print(c.process)
 }
 
 // readKeys adds the resource's etcd keys and its masked spec to d.
-func (o *nodeClient) readKeys(ctx context.Context, key cluster.Key, d *description) error {
-	records, err := o.control.StoredKeys(ctx, key)
+func (c *nodeClient) readKeys(ctx context.Context, key cluster.Key, d *description) error {
+	records, err := c.control.StoredKeys(ctx, key)
 	for _, r := range records {
-		d.Keys = append(d.Keys, keyInfo{o.prefix + r.Path, r.Rev, r.Lease, len(r.Value)})
+		d.Keys = append(d.Keys, keyInfo{c.prefix + r.Path, r.Rev, r.Lease, len(r.Value)})
 		if r.Path != cluster.ResourcePath(key) {
 			continue
 		}
@@ -107,8 +107,8 @@ func (o *nodeClient) readKeys(ctx context.Context, key cluster.Key, d *descripti
 
 // queryNodes adds the rates and history, which are not in etcd, to d. It calls the holder, or any live node if the
 // holder is not available. Failed calls are recorded in d.Unknown.
-func (o *nodeClient) queryNodes(ctx context.Context, s *cluster.Snapshot, d *description) error {
-	caller, err := o.newCaller()
+func (c *nodeClient) queryNodes(ctx context.Context, s *cluster.Snapshot, d *description) error {
+	caller, err := c.newCaller()
 	if err != nil {
 		return err
 	}
@@ -253,11 +253,11 @@ func (e *explanation) summaryRows() [][]string {
 	}
 	rows := [][]string{{e.Key.String(), where}, {"phase", string(e.Phase)}, {"why", e.Why}}
 	if c := e.Claim; c != nil && c.From != "" {
-		came := "handed off by " + c.From
+		origin := "handed off by " + c.From
 		if c.Stopped != nil {
-			came += ", " + formatAgo(*c.Stopped)
+			origin += ", " + formatAgo(*c.Stopped)
 		}
-		rows = append(rows, []string{"came", came})
+		rows = append(rows, []string{"moved", origin})
 	}
 	if p := e.Pending; p != nil {
 		rows = append(rows, []string{"reason", p.Reason})
@@ -297,7 +297,7 @@ func statusRows(n *control.Status, info cluster.ResourceInfo) [][]string {
 
 // verdictRows returns a table that shows for each node whether it can hold the resource, and if not, why.
 func (e *explanation) verdictRows() [][]string {
-	rows := [][]string{{"NODE", "LOAD BESIDE IT", "WEIGHT", "VERDICT"}}
+	rows := [][]string{{"NODE", "OTHER LOAD", "WEIGHT", "VERDICT"}}
 	for _, n := range e.Nodes {
 		verdict := "eligible"
 		switch {

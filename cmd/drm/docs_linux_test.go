@@ -41,7 +41,7 @@ func TestOperations(t *testing.T) {
 	for _, part := range snippets.FindAllStringSubmatch(page.is, -1) {
 		if prepare := map[string]func(){
 			"shell refused": s.awaitBalanced, "shell trouble": func() { s.putFailingResource("sick") }, "shell deliveries": s.publishOrders,
-			"shell decide": func() { s.shop.mended.Store(true) },
+			"shell decide": func() { s.shop.fixed.Store(true) },
 		}[part[1]]; prepare != nil {
 			prepare()
 		}
@@ -134,7 +134,7 @@ var (
 		{regexp.MustCompile(`next retry in [0-9hms]+`), "next retry in 43m52s"},
 		{regexp.MustCompile(`ago  +[0-9.]+m?s`), "ago  4ms"},
 		{regexp.MustCompile(`read up to \d+`), "read up to 1041"},
-		{regexp.MustCompile(`since 20[0-9TZ:-]+`), "since 2026-11-24T08:00:00Z"},
+		{regexp.MustCompile(`since 20[0-9T:-]+Z`), "since 2026-11-24T08:00:00Z"},
 	}
 )
 
@@ -153,16 +153,16 @@ func (s *testCluster) play(transcript string) string {
 			code, stdout, stderr = callDRM(s.env, splitWords(command)...)
 			return !strings.Contains(stderr, "LAST-MESSAGE is unknown")
 		})
-		said := stdout + drainLine.ReplaceAllString(stderr, "")
-		said = loopback.ReplaceAllStringFunc(said, s.address)
+		output := stdout + drainLine.ReplaceAllString(stderr, "")
+		output = loopback.ReplaceAllStringFunc(output, s.address)
 		for _, v := range varying {
-			said = v.what.ReplaceAllString(said, v.as)
+			output = v.what.ReplaceAllString(output, v.as)
 		}
-		said = realign(said)
+		output = realign(output)
 		if code != exitOK {
-			said += fmt.Sprintf("(exit code %d)\n", code)
+			output += fmt.Sprintf("(exit code %d)\n", code)
 		}
-		out.WriteString(line + said)
+		out.WriteString(line + output)
 	}
 	return out.String()
 }

@@ -66,7 +66,7 @@ func (o *operator) printFindings(found []diagnose.Finding) error {
 	var failing []string
 	rows := [][]string{{"STATE", "CHECK", "FOUND"}}
 	for _, f := range found {
-		msg := f.Says
+		msg := f.Message
 		if f.State != diagnose.OK {
 			failing = append(failing, f.Check)
 		}
@@ -81,7 +81,7 @@ func (o *operator) printFindings(found []diagnose.Finding) error {
 	} else {
 		headline := fmt.Sprintf("drm OK - %s", term.Count(len(found), "check"))
 		if len(failing) > 0 {
-			headline = fmt.Sprintf("drm %s - %s: %s", strings.ToUpper(worst.State.String()), strings.Join(slices.Compact(failing), ", "), worst.Says)
+			headline = fmt.Sprintf("drm %s - %s: %s", strings.ToUpper(worst.State.String()), strings.Join(slices.Compact(failing), ", "), worst.Message)
 		}
 		_, err = fmt.Fprintf(o.stdout, "%s\n\n%s", headline, o.formatWrappedTable(rows))
 	}

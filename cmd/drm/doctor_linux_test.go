@@ -37,7 +37,7 @@ func callDoctor(t *testing.T, env []string, args ...string) (code int, of func(c
 	return code, func(check string) diagnose.Finding { // the worst comes first
 		for _, f := range found {
 			if f.Check == check {
-				return diagnose.Finding{Check: f.Check, State: diagnose.Health(slices.Index([]string{"ok", "warning", "critical", "unknown"}, f.State)), Says: f.Says, Remedy: f.Remedy}
+				return diagnose.Finding{Check: f.Check, State: diagnose.Health(slices.Index([]string{"ok", "warning", "critical", "unknown"}, f.State)), Message: f.Says, Remedy: f.Remedy}
 			}
 		}
 		t.Errorf("no check %s in %s", check, stdout)
@@ -46,10 +46,10 @@ func callDoctor(t *testing.T, env []string, args ...string) (code int, of func(c
 }
 
 // expectFinding checks a finding's state and text, and that a problem comes with a remedy.
-func expectFinding(t *testing.T, f diagnose.Finding, state diagnose.Health, says string) {
+func expectFinding(t *testing.T, f diagnose.Finding, state diagnose.Health, wantText string) {
 	t.Helper()
-	if f.State != state || !strings.Contains(f.Says, says) || state != diagnose.OK && f.Remedy == "" {
-		t.Errorf("%s is %v: %s; %s; want %v: %s", f.Check, f.State, f.Says, f.Remedy, state, says)
+	if f.State != state || !strings.Contains(f.Message, wantText) || state != diagnose.OK && f.Remedy == "" {
+		t.Errorf("%s is %v: %s; %s; want %v: %s", f.Check, f.State, f.Message, f.Remedy, state, wantText)
 	}
 }
 
@@ -228,7 +228,7 @@ func TestDoctorOfEtcd(t *testing.T) {
 	small := etcdtest.Start(t, "--bcrypt-cost=4")
 	client, env := etcdtest.Client(t, small.Endpoints()), []string{"ETCDCTL_ENDPOINTS=" + small.Endpoint}
 	_, of = callDoctor(t, env, "--endpoints", small.Endpoint+",http://127.0.0.1:1")
-	if f := of("etcd"); f.State != diagnose.Warning || !strings.Contains(f.Says, "127.0.0.1:1") {
+	if f := of("etcd"); f.State != diagnose.Warning || !strings.Contains(f.Message, "127.0.0.1:1") {
 		t.Errorf("with an unreachable endpoint: %+v", f)
 	}
 	code, of := callDoctor(t, env, "--endpoints", "127.0.0.1:1")
@@ -333,10 +333,10 @@ func TestDoctorAndMetricsFindExpiringCertificates(t *testing.T) {
 			t.Errorf("the certificate expires at %.0f (%v), want %d", got, err, want.Unix())
 		}
 	}
-	wantFinding := func(state diagnose.Health, says string) {
+	wantFinding := func(state diagnose.Health, wantText string) {
 		t.Helper()
 		_, of := callDoctor(t, s.env, as("doctor")...)
-		expectFinding(t, of("certificate"), state, says)
+		expectFinding(t, of("certificate"), state, wantText)
 	}
 	wantMetric(soon)
 	wantFinding(diagnose.Warning, "the etcd client certificate of node a expires on")

@@ -17,11 +17,11 @@ func TestHealthcheck(t *testing.T) {
 	defer server.Close()
 	_, port, _ := strings.Cut(strings.TrimPrefix(server.URL, "http://"), ":")
 	for _, test := range []struct {
-		name string
-		env  string
-		args []string
-		code int
-		says string
+		name     string
+		env      string
+		args     []string
+		code     int
+		wantText string
 	}{
 		{"alive", "", []string{"--url", server.URL + "/"}, exitOK, "ok\n"},
 		{"not ready", "", []string{"--url", server.URL, "--ready"}, exitError, "node is unhealthy: 503 Service Unavailable: not ready: no term"},
@@ -31,8 +31,8 @@ func TestHealthcheck(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			code, stdout, stderr := callDRM([]string{test.env}, append([]string{"healthcheck"}, test.args...)...)
-			if code != test.code || !strings.Contains(stdout+stderr, test.says) {
-				t.Errorf("code %d, want %d; want it to say %q; it said %s%s", code, test.code, test.says, stdout, stderr)
+			if code != test.code || !strings.Contains(stdout+stderr, test.wantText) {
+				t.Errorf("code %d, want %d; want it to say %q; it said %s%s", code, test.code, test.wantText, stdout, stderr)
 			}
 		})
 	}

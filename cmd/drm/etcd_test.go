@@ -47,19 +47,19 @@ func TestUnusableEtcd(t *testing.T) {
 	for _, test := range []struct {
 		name, endpoint string
 		code           int
-		says           []string
+		wantText       []string
 	}{
 		{"too old", "http://" + listener.Addr().String(), exitConfig, []string{"3.4.30 is too old", "upgrade"}},
 		{"no space", full.Endpoint, exitUnreachable, []string{"NOSPACE", "defragment", "etcdctl alarm disarm"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			code, _, said := callDRM(nil, "run", "--endpoints", test.endpoint)
+			code, _, output := callDRM(nil, "run", "--endpoints", test.endpoint)
 			if code != test.code {
 				t.Errorf("exit code %d, want %d", code, test.code)
 			}
-			for _, text := range test.says {
-				if !strings.Contains(said, text) || strings.Contains(said, "--endpoints") {
-					t.Errorf("it does not say %q, or speaks of --endpoints: %s", text, said)
+			for _, text := range test.wantText {
+				if !strings.Contains(output, text) || strings.Contains(output, "--endpoints") {
+					t.Errorf("it does not say %q, or speaks of --endpoints: %s", text, output)
 				}
 			}
 		})
@@ -84,8 +84,8 @@ func TestNodeWaitsForEtcd(t *testing.T) {
 	e := etcdtest.Start(t)
 	e.Stop()
 	cfg := lease.Config{Endpoints: e.Endpoints(), Prefix: "/drm/"}
-	open := func(log slog.Handler, patience waitLimit) *node.Node {
-		n, err := node.Open(t.Context(), node.Config{Etcd: cfg, Log: slog.New(log), WaitForEtcd: newWaitPolicy(cfg, patience)})
+	open := func(log slog.Handler, limit waitLimit) *node.Node {
+		n, err := node.Open(t.Context(), node.Config{Etcd: cfg, Log: slog.New(log), WaitForEtcd: newWaitPolicy(cfg, limit)})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -247,11 +247,11 @@ func (o *operator) printEvents(ctx context.Context, topic string, after *events.
 	}
 	rows := [][]string{{"POSITION", "TIME", "TYPE", "DATA"}}
 	for _, e := range found.Events {
-		happened := ""
+		eventTime := ""
 		if !e.Time.IsZero() {
-			happened = e.Time.UTC().Format(time.RFC3339)
+			eventTime = e.Time.UTC().Format(time.RFC3339)
 		}
-		rows = append(rows, []string{e.At.String(), happened, e.Type, previewData(e.Data)})
+		rows = append(rows, []string{e.At.String(), eventTime, e.Type, previewData(e.Data)})
 	}
 	n := len(found.Events)
 	if n == 0 {

@@ -32,14 +32,14 @@ func TestPublish(t *testing.T) {
 		{"orders", "--data", "1", "--file", file},
 	} {
 		code, stdout, stderr := callDRM(env, append([]string{"publish"}, args...)...)
-		want, says := exitOK, []string{"a  ", "already published", "b  ", "another event", "topic", "--id requires", "not both"}[i]
+		want, wantText := exitOK, []string{"a  ", "already published", "b  ", "another event", "topic", "--id requires", "not both"}[i]
 		if i == 3 {
 			want = exitError
 		} else if i > 3 {
 			want = exitUsage
 		}
-		if code != want || !strings.Contains(stdout+stderr, says) {
-			t.Errorf("publish %s: code %d: %s%s; want %d and %q", args, code, stdout, stderr, want, says)
+		if code != want || !strings.Contains(stdout+stderr, wantText) {
+			t.Errorf("publish %s: code %d: %s%s; want %d and %q", args, code, stdout, stderr, want, wantText)
 		}
 	}
 	const lines = 250
@@ -69,8 +69,8 @@ func TestPublishLinesAsSaved(t *testing.T) {
 	env := etcdEnv(etcdtest.Start(t).Endpoint)
 	long := strings.Repeat("x", events.MaxBytes)
 	for topic, c := range map[string]struct {
-		input, says string
-		published   int
+		input, wantText string
+		published       int
 	}{
 		"indented": {"{\n  \"n\": 1\n}\n{\n  \"n\": 1\n}\n", "", 2},
 		"cut":      {"{\n  \"n\": 1\n}\n{\n  \"n\": 1\n", "begins in line 4", 1},
@@ -82,7 +82,7 @@ func TestPublishLinesAsSaved(t *testing.T) {
 	} {
 		var out, errs bytes.Buffer
 		code := run(process{env: env, stdin: strings.NewReader(c.input), stdout: &out, stderr: &errs}, []string{"publish", topic})
-		if n := strings.Count(out.String(), "\n"); n != c.published || (code == exitOK) != (c.says == "") || !strings.Contains(errs.String(), c.says) {
+		if n := strings.Count(out.String(), "\n"); n != c.published || (code == exitOK) != (c.wantText == "") || !strings.Contains(errs.String(), c.wantText) {
 			t.Errorf("%s: code %d, %d published: %s", topic, code, n, errs.String())
 		}
 		if _, stdout, _ := callDRM(env, "events", topic); strings.Count(stdout, `  {"n":1}`) != c.published {
@@ -99,7 +99,7 @@ func TestEvents(t *testing.T) {
 			t.Fatalf("publish %s: code %d: %s%s", args, code, stdout, stderr)
 		}
 	}
-	for args, says := range map[string][]string{
+	for args, wantText := range map[string][]string{
 		"orders":                            {"POSITION", "/orders/a", `order.paid  {"text":"xxx`, "xx…\n", "/orders/c"},
 		"orders --limit 2 --after 0":        {"/orders/b", "there are more events; list them with --after "},
 		"orders --limit 1 -o json":          {`"id": "c"`, `"data": 3`},
@@ -115,7 +115,7 @@ func TestEvents(t *testing.T) {
 			want = exitUsage
 		}
 		code, stdout, stderr := callDRM(env, append([]string{"events"}, strings.Fields(args)...)...)
-		for _, say := range says {
+		for _, say := range wantText {
 			if code != want || !strings.Contains(stdout+stderr, say) {
 				t.Errorf("events %s: code %d: %s%s; want %d and %q", args, code, stdout, stderr, want, say)
 			}

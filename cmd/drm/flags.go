@@ -165,11 +165,11 @@ func suggestFlag(cmd *cobra.Command, err error) error {
 // didYouMean returns a suffix for an error message that suggests the known name closest to name, or "" if none is
 // close.
 func didYouMean(name string, known []string) string {
-	meant := nearest.Name(name, known)
-	if meant == "" {
+	suggestion := nearest.Name(name, known)
+	if suggestion == "" {
 		return ""
 	}
-	return fmt.Sprintf("; did you mean %s?", meant)
+	return fmt.Sprintf("; did you mean %s?", suggestion)
 }
 
 // The String method of each flag type below returns text that its Set method accepts, so that a supervisor can pass its
@@ -242,21 +242,21 @@ func (p *pairsFlag) Set(s string) error {
 // optionalIntFlag is a flag value that holds a non-negative integer, or nil if the flag is not set.
 type optionalIntFlag struct{ n **int64 }
 
-func (l optionalIntFlag) Type() string { return "number" }
+func (f optionalIntFlag) Type() string { return "number" }
 
-func (l optionalIntFlag) String() string {
-	if l.n == nil || *l.n == nil {
+func (f optionalIntFlag) String() string {
+	if f.n == nil || *f.n == nil {
 		return ""
 	}
-	return fmt.Sprint(**l.n)
+	return fmt.Sprint(**f.n)
 }
 
-func (l optionalIntFlag) Set(s string) error {
+func (f optionalIntFlag) Set(s string) error {
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err != nil || n < 0 {
 		return fmt.Errorf("it must be an integer that is not negative")
 	}
-	*l.n = &n
+	*f.n = &n
 	return nil
 }
 

@@ -40,9 +40,9 @@ func TestEnvFilesAsWritten(t *testing.T) {
 		if err := os.WriteFile(path, []byte(line), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		code, _, said := callDRM(nil, "run", "--env-file", path)
-		if code != exitConfig || !strings.Contains(said, want) || strings.Contains(said, "hush") {
-			t.Errorf("%q: code %d: %s; want %q", line, code, said, want)
+		code, _, output := callDRM(nil, "run", "--env-file", path)
+		if code != exitConfig || !strings.Contains(output, want) || strings.Contains(output, "hush") {
+			t.Errorf("%q: code %d: %s; want %q", line, code, output, want)
 		}
 	}
 }
@@ -54,8 +54,8 @@ func TestEnvFileOfEtcdctl(t *testing.T) {
 	if err := os.WriteFile(path, []byte("ETCDCTL_ENDPOINTS=127.0.0.1:3\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, said := callDRM(nil, "get", "--env-file", path); code != exitUnreachable || !strings.Contains(said, "127.0.0.1:3") {
-		t.Errorf("code %d: %s", code, said)
+	if code, _, output := callDRM(nil, "get", "--env-file", path); code != exitUnreachable || !strings.Contains(output, "127.0.0.1:3") {
+		t.Errorf("code %d: %s", code, output)
 	}
 }
 

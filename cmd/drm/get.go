@@ -97,35 +97,35 @@ type resourceRow struct {
 }
 
 // name returns the text of the RESOURCE column.
-func (h *resourceRow) name() string { return cmp.Or(h.Path, h.Key.String()) }
+func (r *resourceRow) name() string { return cmp.Or(r.Path, r.Key.String()) }
 
 // getAll prints the selected resources, followed by locks and schedules.
-func (o *getCommand) getAll(ctx context.Context) error {
-	s, err := o.control.Snapshot(ctx)
+func (c *getCommand) getAll(ctx context.Context) error {
+	s, err := c.control.Snapshot(ctx)
 	if err != nil {
 		return err
 	}
-	if err := o.checkKind(s); err != nil {
+	if err := c.checkKind(s); err != nil {
 		return err
 	}
-	all, err := o.readRows(ctx, s)
+	all, err := c.readRows(ctx, s)
 	if err != nil {
 		return err
 	}
-	o.warn(o.filter.Warnings()...)
-	if len(all) == 0 && o.states == nil && o.labels == nil {
-		fmt.Fprintf(o.stderr, "drm: no resources found; create one with drm put %s/ID SPEC\n", cmp.Or(o.kind, "websocket"))
+	c.warn(c.filter.Warnings()...)
+	if len(all) == 0 && c.states == nil && c.labels == nil {
+		fmt.Fprintf(c.stderr, "drm: no resources found; create one with drm put %s/ID SPEC\n", cmp.Or(c.kind, "websocket"))
 	}
-	if err := o.printRows(ctx, all); err != nil {
+	if err := c.printRows(ctx, all); err != nil {
 		return err
 	}
-	return o.appendLocks(ctx)
+	return c.appendLocks(ctx)
 }
 
 // checkKind returns an error if no node runs the selected kind and no resource has it, because the name is then
 // probably misspelt.
-func (o *getCommand) checkKind(s *cluster.Snapshot) error {
-	if o.kind == "" || len(s.Resources(o.kind)) > 0 || len(malformedKeysOfKind(s, o.kind)) > 0 {
+func (c *getCommand) checkKind(s *cluster.Snapshot) error {
+	if c.kind == "" || len(s.Resources(c.kind)) > 0 || len(malformedKeysOfKind(s, c.kind)) > 0 {
 		return nil
 	}
 	known := map[string]bool{}
@@ -139,13 +139,13 @@ func (o *getCommand) checkKind(s *cluster.Snapshot) error {
 			known[kind] = true
 		}
 	}
-	if known[o.kind] {
+	if known[c.kind] {
 		return nil
 	}
 	for _, info := range s.Resources("") {
 		known[info.Kind] = true
 	}
-	return fmt.Errorf("unknown kind %s: no node runs it, and no such resources exist%s", o.kind, didYouMean(o.kind, slices.Sorted(maps.Keys(known))))
+	return fmt.Errorf("unknown kind %s: no node runs it, and no such resources exist%s", c.kind, didYouMean(c.kind, slices.Sorted(maps.Keys(known))))
 }
 
 // malformedKeysOfKind returns the malformed keys that have kind as a path segment, or all of them if kind is empty.
@@ -156,26 +156,26 @@ func malformedKeysOfKind(s *cluster.Snapshot, kind string) []cluster.MalformedIn
 }
 
 // readRows reads the reports for the resources in s and returns the rows that the flags select.
-func (o *getCommand) readRows(ctx context.Context, s *cluster.Snapshot) ([]resourceRow, error) {
-	reports, err := o.control.Resources(ctx, s, o.kind)
+func (c *getCommand) readRows(ctx context.Context, s *cluster.Snapshot) ([]resourceRow, error) {
+	reports, err := c.control.Resources(ctx, s, c.kind)
 	if err != nil {
 		return nil, err
 	}
-	return o.selectRows(s, reports), nil
+	return c.selectRows(s, reports), nil
 }
 
 // selectRows returns the reports and malformed keys that the flags select.
-func (o *getCommand) selectRows(s *cluster.Snapshot, reports []control.Resource) []resourceRow {
+func (c *getCommand) selectRows(s *cluster.Snapshot, reports []control.Resource) []resourceRow {
 	all := []resourceRow{}
 	for _, r := range reports {
 		h := resourceRow{Resource: r}
-		if o.matchesFilters(s, h) && (o.kind != "" || r.Key != trim.Key || r.Reason() != "") {
+		if c.matchesFilters(s, h) && (c.kind != "" || r.Key != trim.Key || r.Reason() != "") {
 			all = append(all, h)
 		}
 	}
-	for _, m := range malformedKeysOfKind(s, o.kind) {
-		h := resourceRow{Resource: control.Malformed(m), Path: o.prefix + m.Path}
-		if o.matchesFilters(s, h) {
+	for _, m := range malformedKeysOfKind(s, c.kind) {
+		h := resourceRow{Resource: control.Malformed(m), Path: c.prefix + m.Path}
+		if c.matchesFilters(s, h) {
 			all = append(all, h)
 		}
 	}
@@ -184,11 +184,11 @@ func (o *getCommand) selectRows(s *cluster.Snapshot, reports []control.Resource)
 
 // matchesFilters reports whether h passes --state and --label. Labels are compared with those of the holder or, without
 // a holder, with the labels that the resource requires.
-func (o *getCommand) matchesFilters(s *cluster.Snapshot, h resourceRow) bool {
-	if !o.filter.Match(&h.Resource) {
+func (c *getCommand) matchesFilters(s *cluster.Snapshot, h resourceRow) bool {
+	if !c.filter.Match(&h.Resource) {
 		return false
 	}
-	if o.labels == nil {
+	if c.labels == nil {
 		return true
 	}
 	actual := map[string]string{}
@@ -198,7 +198,7 @@ func (o *getCommand) matchesFilters(s *cluster.Snapshot, h resourceRow) bool {
 	} else if e, known := s.Explain(h.Key); known {
 		actual = e.Requires
 	}
-	for name, value := range o.labels {
+	for name, value := range c.labels {
 		if actual[name] != value {
 			return false
 		}
@@ -206,20 +206,20 @@ func (o *getCommand) matchesFilters(s *cluster.Snapshot, h resourceRow) bool {
 	return true
 }
 
-func (o *getCommand) getOne(ctx context.Context, key cluster.Key) error {
-	h, err := o.readReport(ctx, key)
+func (c *getCommand) getOne(ctx context.Context, key cluster.Key) error {
+	h, err := c.readReport(ctx, key)
 	if err != nil {
 		return err
 	}
-	return o.printRows(ctx, []resourceRow{{Resource: h}})
+	return c.printRows(ctx, []resourceRow{{Resource: h}})
 }
 
 // printRows fetches the time of the last message from each holder, and prints the rows.
-func (o *getCommand) printRows(ctx context.Context, all []resourceRow) error {
-	caller, err := o.credentials.newCaller()
+func (c *getCommand) printRows(ctx context.Context, all []resourceRow) error {
+	caller, err := c.credentials.newCaller()
 	if err != nil { // the other columns need no token
-		o.warn(err.Error())
-		caller = server.NewCaller(o.credentials.Caller)
+		c.warn(err.Error())
+		caller = server.NewCaller(c.credentials.Caller)
 	}
 	var running []cluster.ResourceInfo
 	builtIn := kinds.Names()
@@ -241,9 +241,9 @@ func (o *getCommand) printRows(ctx context.Context, all []resourceRow) error {
 		}
 		rows = append(rows, slices.Insert(h.cells(), column, cell))
 	}
-	err = o.print(all, rows)
-	if unknown != "" && o.output != "json" {
-		o.warn("LAST-MESSAGE is unknown: " + unknown)
+	err = c.print(all, rows)
+	if unknown != "" && c.output != "json" {
+		c.warn("LAST-MESSAGE is unknown: " + unknown)
 	}
 	return err
 }
@@ -251,18 +251,18 @@ func (o *getCommand) printRows(ctx context.Context, all []resourceRow) error {
 var resourceHeader = []string{"RESOURCE", "STATE", "HOLDER", "SINCE", "PHASE", "REASON"}
 
 // cells returns the row's values in the order of resourceHeader.
-func (h *resourceRow) cells() []string {
+func (r *resourceRow) cells() []string {
 	since := ""
-	if !h.Since.IsZero() {
-		since = formatAgo(h.Since)
+	if !r.Since.IsZero() {
+		since = formatAgo(r.Since)
 	}
-	return []string{h.name(), h.State, h.Holder, since, string(h.Phase), h.Reason()}
+	return []string{r.name(), r.State, r.Holder, since, string(r.Phase), r.Reason()}
 }
 
 // export prints the selected specs in the format that drm apply reads. After an error it prints nothing, because
 // applying a partial export would prune the rest.
-func (o *getCommand) export(ctx context.Context, key cluster.Key) error {
-	keys, specs, err := o.selectSpecs(ctx, key)
+func (c *getCommand) export(ctx context.Context, key cluster.Key) error {
+	keys, specs, err := c.selectSpecs(ctx, key)
 	if err != nil {
 		return err
 	}
@@ -278,46 +278,46 @@ func (o *getCommand) export(ctx context.Context, key cluster.Key) error {
 		}
 	}
 	if sensitive != nil {
-		o.warn(fmt.Sprintf("%s may contain unmasked secrets, first %s; check before you commit", term.Count(len(sensitive), "spec"), sensitive[0]))
+		c.warn(fmt.Sprintf("%s may contain unmasked secrets, first %s; check before you commit", term.Count(len(sensitive), "spec"), sensitive[0]))
 	}
-	_, err = o.stdout.Write(out)
+	_, err = c.stdout.Write(out)
 	return err
 }
 
 // selectSpecs returns the keys to export, in order, and a map that contains their specs. Unless key names one resource,
 // it omits resources that a source manages.
-func (o *getCommand) selectSpecs(ctx context.Context, key cluster.Key) (keys []cluster.Key, specs map[cluster.Key][]byte, err error) {
+func (c *getCommand) selectSpecs(ctx context.Context, key cluster.Key) (keys []cluster.Key, specs map[cluster.Key][]byte, err error) {
 	if key.ID != "" {
-		record, err := o.readSpec(ctx, key)
+		record, err := c.readSpec(ctx, key)
 		return []cluster.Key{key}, map[cluster.Key][]byte{key: record.Value}, err
 	}
-	s, err := o.control.Snapshot(ctx)
+	s, err := c.control.Snapshot(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := o.checkKind(s); err != nil {
+	if err := c.checkKind(s); err != nil {
 		return nil, nil, err
 	}
-	rows, err := o.readRows(ctx, s)
+	rows, err := c.readRows(ctx, s)
 	if err != nil {
 		return nil, nil, err
 	}
-	o.warn(o.filter.Warnings()...)
-	sources, err := o.control.SourceOwners(ctx)
+	c.warn(c.filter.Warnings()...)
+	sources, err := c.control.SourceOwners(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	specs, err = o.control.Specs(ctx, o.kind)
+	specs, err = c.control.Specs(ctx, c.kind)
 	omitted := 0
 	for _, row := range rows {
 		if _, exists := specs[row.Key]; sources[row.Key] != "" {
 			omitted++
-		} else if exists && row.Path == "" && (row.Key != trim.Key || o.kind != "") {
+		} else if exists && row.Path == "" && (row.Key != trim.Key || c.kind != "") {
 			keys = append(keys, row.Key)
 		}
 	}
 	if omitted > 0 {
-		o.warn("omitted " + term.Count(omitted, "resource") + " managed by a source")
+		c.warn("omitted " + term.Count(omitted, "resource") + " managed by a source")
 	}
 	return keys, specs, err
 }
@@ -329,27 +329,27 @@ const stateRemoved = "removed"
 const watchInterval = 500 * time.Millisecond
 
 // watchResources prints the selected resources, and then each one that changes, until ctx ends.
-func (o *getCommand) watchResources(ctx context.Context, key cluster.Key) error {
-	s, err := o.control.Snapshot(ctx)
+func (c *getCommand) watchResources(ctx context.Context, key cluster.Key) error {
+	s, err := c.control.Snapshot(ctx)
 	if err == nil && key.ID == "" {
-		err = o.checkKind(s)
+		err = c.checkKind(s)
 	} else if _, known := s.Resource(key); err == nil && !known {
-		err = o.unknownResourceError(s, key)
+		err = c.unknownResourceError(s, key)
 	}
 	if err != nil {
 		return err
 	}
-	w := &getWatcher{getCommand: o, key: key, shown: map[string]resourceRow{}}
+	w := &getWatcher{getCommand: c, key: key, shown: map[string]resourceRow{}}
 	stale := false
-	followed := o.control.Follow(ctx, cmp.Or(key.Kind, o.kind), func(m *control.Mirror) bool {
+	followed := c.control.Follow(ctx, cmp.Or(key.Kind, c.kind), func(m *control.Mirror) bool {
 		if m.Stale && !stale {
-			fmt.Fprintf(o.stderr, "drm: etcd has not responded for %v; the rows above may be out of date\n", control.StaleAfter)
+			fmt.Fprintf(c.stderr, "drm: etcd has not responded for %v; the rows above may be out of date\n", control.StaleAfter)
 		} else if stale && !m.Stale {
-			fmt.Fprintln(o.stderr, "drm: etcd is responding again")
+			fmt.Fprintln(c.stderr, "drm: etcd is responding again")
 		}
 		stale = m.Stale
 		if !stale && time.Since(w.comparedAt) >= watchInterval {
-			err = w.printChanges(o.selectRows(m.Snapshot, m.Resources()))
+			err = w.printChanges(c.selectRows(m.Snapshot, m.Resources()))
 			w.comparedAt = time.Now()
 		}
 		return err == nil
@@ -423,20 +423,20 @@ func (w *getWatcher) printChangedRows(changed []resourceRow) error {
 
 // selectsLocks reports whether the argument of drm get refers to locks. A resource kind of the same name takes
 // precedence.
-func (o *getCommand) selectsLocks(ctx context.Context) (bool, error) {
-	if o.kind != "lock" && o.kind != "locks" {
+func (c *getCommand) selectsLocks(ctx context.Context) (bool, error) {
+	if c.kind != "lock" && c.kind != "locks" {
 		return false, nil
 	}
-	exists, err := o.control.HasKind(ctx, o.kind)
+	exists, err := c.control.HasKind(ctx, c.kind)
 	return !exists && err == nil, err
 }
 
 // getLocks prints the named lock, or all locks if name is empty.
-func (o *getCommand) getLocks(ctx context.Context, name string, watch bool) error {
-	if watch || o.states != nil || o.labels != nil {
+func (c *getCommand) getLocks(ctx context.Context, name string, watch bool) error {
+	if watch || c.states != nil || c.labels != nil {
 		return withExitCode(exitUsage, errors.New("--watch, --state and --label are for resources, not for locks"))
 	}
-	locks, err := o.control.LockReports(ctx, o.prefix)
+	locks, err := c.control.LockReports(ctx, c.prefix)
 	if err != nil {
 		return err
 	}
@@ -444,39 +444,39 @@ func (o *getCommand) getLocks(ctx context.Context, name string, watch bool) erro
 	if len(locks) == 0 && name != "" {
 		return fmt.Errorf("lock %s is not held", name)
 	}
-	if o.output == "json" {
-		return printJSON(o.stdout, locks)
+	if c.output == "json" {
+		return printJSON(c.stdout, locks)
 	}
-	_, err = o.stdout.Write(o.formatLocks(locks))
+	_, err = c.stdout.Write(c.formatLocks(locks))
 	return err
 }
 
 // appendLocks prints the locks and schedules, if there are any, below the table of all resources.
-func (o *getCommand) appendLocks(ctx context.Context) error {
-	if o.kind != "" || o.output == "json" || o.states != nil || o.labels != nil {
+func (c *getCommand) appendLocks(ctx context.Context) error {
+	if c.kind != "" || c.output == "json" || c.states != nil || c.labels != nil {
 		return nil
 	}
-	locks, err := o.control.LockReports(ctx, o.prefix)
+	locks, err := c.control.LockReports(ctx, c.prefix)
 	switch {
 	case errors.Is(err, cluster.ErrRefused): // the role may only read resources
 		return nil
 	case len(locks) == 0:
 		return err
 	}
-	_, err = fmt.Fprintf(o.stdout, "\n%s", o.formatLocks(locks))
+	_, err = fmt.Fprintf(c.stdout, "\n%s", c.formatLocks(locks))
 	return err
 }
 
 // formatLocks returns a table of the held locks and a table of the schedules.
-func (o *getCommand) formatLocks(locks []control.LockReport) []byte {
+func (c *getCommand) formatLocks(locks []control.LockReport) []byte {
 	held, schedules := lockRows(locks), scheduleRows(locks)
 	switch {
 	case len(schedules) == 1:
-		return o.formatTable(held)
+		return c.formatTable(held)
 	case len(held) == 1:
-		return o.formatWrappedTable(schedules)
+		return c.formatWrappedTable(schedules)
 	}
-	return fmt.Appendf(nil, "%s\n%s", o.formatTable(held), o.formatWrappedTable(schedules))
+	return fmt.Appendf(nil, "%s\n%s", c.formatTable(held), c.formatWrappedTable(schedules))
 }
 
 // scheduleRows returns a table of the schedules among locks, with the last run of each.

@@ -27,8 +27,8 @@ func TestGetAndValidateReportTheSameError(t *testing.T) {
 		}
 		var out bytes.Buffer
 		run(process{stdin: strings.NewReader(spec), stdout: &out, stderr: &bytes.Buffer{}}, []string{"validate", "--kind", "websocket", "-"})
-		said, _, _ := strings.Cut(out.String(), "\n")
-		place, problem, _ := strings.Cut(strings.TrimPrefix(said, "-:"), ": ")
+		output, _, _ := strings.Cut(out.String(), "\n")
+		place, problem, _ := strings.Cut(strings.TrimPrefix(output, "-:"), ": ")
 		line, column, _ := strings.Cut(place, ":")
 		want := "read spec: line " + line + ", column " + column + ": " + problem
 		for _, args := range [][]string{{"get", "websocket/" + id}, {"get"}, {"explain", "websocket/" + id}} {
@@ -66,10 +66,10 @@ func TestGetOfAnUnknownKind(t *testing.T) {
 		}
 	}
 	for _, test := range []struct {
-		prepare func()
-		kind    string
-		code    int
-		says    string
+		prepare  func()
+		kind     string
+		code     int
+		wantText string
 	}{
 		{func() {}, "webhook", exitOK, "no resources found"},
 		{func() {}, "webhok", exitError, "unknown kind webhok: no node runs it, and no such resources exist; did you mean webhook?"},
@@ -79,8 +79,8 @@ func TestGetOfAnUnknownKind(t *testing.T) {
 	} {
 		test.prepare()
 		code, stdout, stderr := callDRM(etcdEnv(etcd.Endpoint), "get", test.kind)
-		if code != test.code || !strings.Contains(stdout+stderr, test.says) {
-			t.Errorf("drm get %s: code %d, want %d; want it to say %q; it said:\n%s%s", test.kind, code, test.code, test.says, stdout, stderr)
+		if code != test.code || !strings.Contains(stdout+stderr, test.wantText) {
+			t.Errorf("drm get %s: code %d, want %d; want it to say %q; it said:\n%s%s", test.kind, code, test.code, test.wantText, stdout, stderr)
 		}
 	}
 }

@@ -110,8 +110,8 @@ func (s *testCluster) awaitHeld(key cluster.Key) {
 // shopReceiver is a webhook receiver that accepts only some events until the test fixes it.
 type shopReceiver struct {
 	*httptest.Server
-	host   string
-	mended atomic.Bool
+	host  string
+	fixed atomic.Bool
 }
 
 // ServeHTTP implements http.Handler. The response depends on the event's ID.
@@ -123,7 +123,7 @@ func (r *shopReceiver) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	switch {
 	case id == "o-4":
 		http.Error(w, "no such customer", http.StatusBadRequest)
-	case r.mended.Load():
+	case r.fixed.Load():
 	case id == "o-2":
 		http.Error(w, "closed until noon", http.StatusServiceUnavailable)
 	case id == "o-3":

@@ -89,8 +89,8 @@ var errNoHistory = errors.New("no live node serves HTTP, and only nodes store th
 
 // callAnyNode runs call against one live node after another, until one succeeds or rejects the request with a client
 // error other than 404.
-func (o *historyCommand) callAnyNode(ctx context.Context, call func(context.Context, cluster.Node) error) error {
-	s, err := o.control.Snapshot(ctx)
+func (c *historyCommand) callAnyNode(ctx context.Context, call func(context.Context, cluster.Node) error) error {
+	s, err := c.control.Snapshot(ctx)
 	if err != nil {
 		return err
 	}
@@ -110,41 +110,41 @@ func (o *historyCommand) callAnyNode(ctx context.Context, call func(context.Cont
 	return err
 }
 
-// fetchHistory returns the history that matches o.query, from the first node that responds.
-func (o *historyCommand) fetchHistory(ctx context.Context) (resp *history.Result, err error) {
-	err = o.callAnyNode(ctx, func(ctx context.Context, n cluster.Node) error {
-		resp, err = o.caller.History(ctx, n, o.query)
+// fetchHistory returns the history that matches c.query, from the first node that responds.
+func (c *historyCommand) fetchHistory(ctx context.Context) (resp *history.Result, err error) {
+	err = c.callAnyNode(ctx, func(ctx context.Context, n cluster.Node) error {
+		resp, err = c.caller.History(ctx, n, c.query)
 		return err
 	})
 	return resp, err
 }
 
 // printHistory fetches and prints the matching entries.
-func (o *historyCommand) printHistory(ctx context.Context) error {
-	resp, err := o.fetchHistory(ctx)
+func (c *historyCommand) printHistory(ctx context.Context) error {
+	resp, err := c.fetchHistory(ctx)
 	if err != nil {
 		return err
 	}
 	if len(resp.Entries) == 0 {
-		fmt.Fprintf(o.stderr, "drm: no matching entries; the history goes back to %s\n", resp.Began.Local().Format(time.DateTime))
+		fmt.Fprintf(c.stderr, "drm: no matching entries; the history goes back to %s\n", resp.Began.Local().Format(time.DateTime))
 	}
-	return o.print(resp.Entries, o.rows(resp.Entries))
+	return c.print(resp.Entries, c.rows(resp.Entries))
 }
 
-var historyHeader = []string{"TIME", "ENTRY", "WHAT", "RESOURCES", "GAP, MOST", "WHY"}
+var historyHeader = []string{"TIME", "ENTRY", "WHAT", "RESOURCES", "MAX GAP", "WHY"}
 
-func (o *historyCommand) rows(entries []history.Entry) [][]string {
+func (c *historyCommand) rows(entries []history.Entry) [][]string {
 	rows := [][]string{historyHeader}
 	for _, e := range entries {
-		rows = append(rows, o.row(e))
+		rows = append(rows, c.row(e))
 	}
 	return rows
 }
 
 // row formats an entry as a table row. If the query is for one resource, the row shows that resource's move.
-func (o *historyCommand) row(e history.Entry) []string {
+func (c *historyCommand) row(e history.Entry) []string {
 	at, moved := e.At, formatFlows(e)
-	if o.query.Has("resource") && len(e.Moves) > 0 {
+	if c.query.Has("resource") && len(e.Moves) > 0 {
 		at, moved = e.Moves[0].At, formatMove(e.Moves[0])
 	}
 	return []string{at.Local().Format(time.TimeOnly), strconv.FormatInt(e.ID, 10), strings.TrimSpace(e.Node + " " + e.What), moved, formatEntryGap(e), e.Why}
@@ -223,27 +223,27 @@ func formatMove(m history.Move) string {
 }
 
 // printEntry prints the entry with the given ID and all of its moves.
-func (o *historyCommand) printEntry(ctx context.Context, id string) error {
+func (c *historyCommand) printEntry(ctx context.Context, id string) error {
 	var entry *history.Entry
-	err := o.callAnyNode(ctx, func(ctx context.Context, n cluster.Node) (err error) {
-		entry, err = o.caller.HistoryEntry(ctx, n, id)
+	err := c.callAnyNode(ctx, func(ctx context.Context, n cluster.Node) (err error) {
+		entry, err = c.caller.HistoryEntry(ctx, n, id)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	if o.output == "json" {
-		return printJSON(o.stdout, entry)
+	if c.output == "json" {
+		return printJSON(c.stdout, entry)
 	}
-	if err := o.print(nil, o.rows([]history.Entry{*entry})); err != nil || entry.Count == 0 {
+	if err := c.print(nil, c.rows([]history.Entry{*entry})); err != nil || entry.Count == 0 {
 		return err
 	}
 	rows := [][]string{{"TIME", "RESOURCE", "FROM", "TO", "GAP"}}
 	for _, m := range entry.Moves {
 		rows = append(rows, []string{m.At.Local().Format(time.TimeOnly), m.Resource, m.From, m.To, formatMoveGap(m)})
 	}
-	fmt.Fprintln(o.stdout)
-	return o.print(nil, rows)
+	fmt.Fprintln(c.stdout)
+	return c.print(nil, rows)
 }
 
 // historyPollInterval is how often --follow polls. A new entry is printed once it has not grown for one interval.
@@ -251,10 +251,10 @@ const historyPollInterval = time.Second
 
 // followHistory prints the existing entries, and then polls for new ones until ctx ends. An entry that changes is
 // printed again.
-func (o *historyCommand) followHistory(ctx context.Context) error {
+func (c *historyCommand) followHistory(ctx context.Context) error {
 	last, shown := map[int64]int{}, map[int64]string{}
 	for first := true; ; first = false {
-		resp, err := o.fetchHistory(ctx)
+		resp, err := c.fetchHistory(ctx)
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // an interrupt is the normal way to stop
 		}
@@ -268,24 +268,24 @@ func (o *historyCommand) followHistory(ctx context.Context) error {
 		var entries []history.Entry
 		if err == nil {
 			entries = resp.Entries
-			o.query.Set("since", "10m")
+			c.query.Set("since", "10m")
 		}
 		for _, e := range entries {
-			row := o.row(e)
+			row := c.row(e)
 			line := strings.Join(row, " ")
 			if count, seen := last[e.ID]; (first || seen && count == e.Count) && shown[e.ID] != line {
 				shown[e.ID] = line
 				rows = append(rows, row)
-				if o.output == "json" {
-					if err := json.NewEncoder(o.stdout).Encode(e); err != nil {
+				if c.output == "json" {
+					if err := json.NewEncoder(c.stdout).Encode(e); err != nil {
 						return err
 					}
 				}
 			}
 			last[e.ID] = e.Count
 		}
-		if o.output != "json" && len(rows) > 0 {
-			if _, err := o.stdout.Write(o.grid.Format(rows, term.Width(o.stdout))); err != nil {
+		if c.output != "json" && len(rows) > 0 {
+			if _, err := c.stdout.Write(c.grid.Format(rows, term.Width(c.stdout))); err != nil {
 				return err
 			}
 		}

@@ -61,7 +61,7 @@ func TestCommandLine(t *testing.T) {
 		name, args string
 		env        string
 		code       int
-		says       string
+		wantText   string
 	}{
 		{"help", "", "", exitOK, "Additional help topics:"},
 		{"a misspelt command", "rnu", "", exitUsage, "Did you mean this?\n\trun"},
@@ -98,8 +98,8 @@ func TestCommandLine(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			code, stdout, stderr := callDRM(strings.Fields(test.env), strings.Fields(test.args)...)
-			if code != test.code || !strings.Contains(stdout+stderr, test.says) {
-				t.Errorf("drm %s: code %d, want %d; want it to say %q; it said:\n%s%s", test.args, code, test.code, test.says, stdout, stderr)
+			if code != test.code || !strings.Contains(stdout+stderr, test.wantText) {
+				t.Errorf("drm %s: code %d, want %d; want it to say %q; it said:\n%s%s", test.args, code, test.code, test.wantText, stdout, stderr)
 			}
 			if code != exitOK && stdout != "" {
 				t.Errorf("drm %s: the error is on standard output:\n%s", test.args, stdout)
@@ -117,19 +117,19 @@ func TestEnvFile(t *testing.T) {
 		}
 	}
 	write("# a comment\n\nDRM_NODE=from/file\nDRM_WEIGHT=7\n")
-	if code, _, said := callDRM([]string{"DRM_ENV_FILE=" + path}, "run"); code != exitConfig || !strings.Contains(said, "from/file") {
-		t.Errorf("the env file was not read: code %d: %s", code, said)
+	if code, _, output := callDRM([]string{"DRM_ENV_FILE=" + path}, "run"); code != exitConfig || !strings.Contains(output, "from/file") {
+		t.Errorf("the env file was not read: code %d: %s", code, output)
 	}
-	if _, _, said := callDRM([]string{"DRM_NODE=from/env"}, "run", "--env-file", path); !strings.Contains(said, "from/env") {
-		t.Errorf("the variable does not go before the file: %s", said)
+	if _, _, output := callDRM([]string{"DRM_NODE=from/env"}, "run", "--env-file", path); !strings.Contains(output, "from/env") {
+		t.Errorf("the variable does not go before the file: %s", output)
 	}
 	write("DRM_NOED=a\n")
-	if code, _, said := callDRM(nil, "run", "--env-file", path); code != exitUsage || !strings.Contains(said, "unknown variable in "+path+" DRM_NOED; did you mean DRM_NODE?") {
-		t.Errorf("a misspelt name: code %d: %s", code, said)
+	if code, _, output := callDRM(nil, "run", "--env-file", path); code != exitUsage || !strings.Contains(output, "unknown variable in "+path+" DRM_NOED; did you mean DRM_NODE?") {
+		t.Errorf("a misspelt name: code %d: %s", code, output)
 	}
 	write("DRM_NODE\n")
-	if code, _, said := callDRM(nil, "run", "--env-file", path); code != exitConfig || !strings.Contains(said, path+":1:") {
-		t.Errorf("a line that isn't one: code %d: %s", code, said)
+	if code, _, output := callDRM(nil, "run", "--env-file", path); code != exitConfig || !strings.Contains(output, path+":1:") {
+		t.Errorf("a line that isn't one: code %d: %s", code, output)
 	}
 }
 
@@ -167,8 +167,8 @@ func TestClosedPipePrintsNoError(t *testing.T) {
 	}
 	defer writer.Close()
 	reader.Close()
-	var said bytes.Buffer
-	if code := run(process{stdout: writer, stderr: &said}, []string{"schema", "websocket"}); code == exitOK || said.Len() > 0 {
-		t.Errorf("code %d, and it says %s", code, said.String())
+	var output bytes.Buffer
+	if code := run(process{stdout: writer, stderr: &output}, []string{"schema", "websocket"}); code == exitOK || output.Len() > 0 {
+		t.Errorf("code %d, and it says %s", code, output.String())
 	}
 }

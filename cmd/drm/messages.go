@@ -63,12 +63,12 @@ func newTail(p process) *cobra.Command {
 
 // followResource streams a resource's messages from its holder. It watches etcd in order to follow the resource when it
 // moves.
-func (o *tailCommand) followResource(ctx context.Context, key cluster.Key) error {
-	caller, err := o.newCaller()
+func (c *tailCommand) followResource(ctx context.Context, key cluster.Key) error {
+	caller, err := c.newCaller()
 	if err != nil {
 		return err
 	}
-	first, err := o.readReport(ctx, key)
+	first, err := c.readReport(ctx, key)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (o *tailCommand) followResource(ctx context.Context, key cluster.Key) error
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watching.Go(func() {
-		cancel(o.control.Watch(ctx, func(s *cluster.Snapshot) bool {
+		cancel(c.control.Watch(ctx, func(s *cluster.Snapshot) bool {
 			info, _ := s.Resource(key)
 			latest.Store(&info)
 			return true
@@ -94,25 +94,25 @@ func (o *tailCommand) followResource(ctx context.Context, key cluster.Key) error
 	read := func(ctx context.Context, info cluster.ResourceInfo, emit func([]server.TailEvent) error) error {
 		return server.ReadTail(ctx, caller, info, emit)
 	}
-	return server.Tail{Locate: locate, Read: read}.Run(ctx, o.printTailEvents)
+	return server.Tail{Locate: locate, Read: read}.Run(ctx, c.printTailEvents)
 }
 
 // printTailEvents prints messages on standard output and notices on standard error. It returns errLimitReached after
 // --limit messages.
-func (o *tailCommand) printTailEvents(events []server.TailEvent) error {
+func (c *tailCommand) printTailEvents(events []server.TailEvent) error {
 	for _, e := range events {
 		if e.Message == nil {
-			o.warn(e.Detail)
+			c.warn(e.Detail)
 			continue
 		}
-		if _, err := fmt.Fprintln(o.stdout, text.EscapeControls(o.formatMessage(e))); err != nil {
+		if _, err := fmt.Fprintln(c.stdout, text.EscapeControls(c.formatMessage(e))); err != nil {
 			return err
 		}
 		if shown := len(e.Text) + len(e.Binary); shown < e.Size {
-			o.warn(fmt.Sprintf("the message above is truncated to %d of %d bytes", shown, e.Size))
+			c.warn(fmt.Sprintf("the message above is truncated to %d of %d bytes", shown, e.Size))
 		}
-		o.printed++
-		if o.printed == o.limit {
+		c.printed++
+		if c.printed == c.limit {
 			return errLimitReached
 		}
 	}
@@ -120,10 +120,10 @@ func (o *tailCommand) printTailEvents(events []server.TailEvent) error {
 }
 
 // formatMessage returns a message as JSON if --output is json, and otherwise as base64, compact JSON or plain text.
-func (o *tailCommand) formatMessage(e server.TailEvent) string {
+func (c *tailCommand) formatMessage(e server.TailEvent) string {
 	var compact bytes.Buffer
 	switch {
-	case o.output == "json":
+	case c.output == "json":
 		line, _ := json.Marshal(e) // cannot fail: e was decoded from JSON
 		return string(line)
 	case e.Binary != nil:
@@ -174,8 +174,8 @@ func newSend(p process) *cobra.Command {
 }
 
 // send requests the holder of a websocket to send message, and prints the node and epoch that sent it.
-func (o *nodeClient) send(ctx context.Context, key cluster.Key, message []byte, binary bool) error {
-	info, err := o.readReport(ctx, key)
+func (c *nodeClient) send(ctx context.Context, key cluster.Key, message []byte, binary bool) error {
+	info, err := c.readReport(ctx, key)
 	if err != nil {
 		return err
 	}
@@ -184,7 +184,7 @@ func (o *nodeClient) send(ctx context.Context, key cluster.Key, message []byte, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
-	caller, err := o.newCaller()
+	caller, err := c.newCaller()
 	if err != nil {
 		return err
 	}
@@ -208,6 +208,6 @@ func (o *nodeClient) send(ctx context.Context, key cluster.Key, message []byte, 
 	if resp.StatusCode != http.StatusOK {
 		return errors.New(result.Error)
 	}
-	_, err = fmt.Fprintf(o.stdout, "%s: sent by %s under epoch %s\n", key, term.Sanitize(result.Node), term.Sanitize(result.Epoch))
+	_, err = fmt.Fprintf(c.stdout, "%s: sent by %s under epoch %s\n", key, term.Sanitize(result.Node), term.Sanitize(result.Epoch))
 	return err
 }

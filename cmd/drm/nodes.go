@@ -342,8 +342,8 @@ func (d *drainCommand) printResult(p *control.DrainProgress) error {
 	if p.Total() > 0 {
 		msg = fmt.Sprintf("%s is drained of %s: %s", d.node, term.Count(p.Total(), "resource"), p.Elsewhere())
 	}
-	if p.Ill > 0 {
-		msg += fmt.Sprintf("; already failing before the drain: %d", p.Ill)
+	if p.StillFailing > 0 {
+		msg += fmt.Sprintf("; already failing before the drain: %d", p.StillFailing)
 	}
 	_, err := fmt.Fprintln(d.stdout, msg)
 	return err

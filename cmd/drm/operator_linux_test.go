@@ -133,8 +133,8 @@ func TestTop(t *testing.T) {
 	}
 	for _, n := range s.Nodes() { // a failing resource moves to another node, so the holders may differ
 		eventually(t, "node "+n.ID+" knows of errors", func() bool {
-			var told rates.Report
-			return n.Get(s.ctx, "/v1/rates?resource=websocket/sick", &told) == nil && told.Total.Errors > 0 && told.Node != ""
+			var reported rates.Report
+			return n.Get(s.ctx, "/v1/rates?resource=websocket/sick", &reported) == nil && reported.Total.Errors > 0 && reported.Node != ""
 		})
 	}
 	// Each move resets the counts, so a single sample may be zero.

@@ -9,9 +9,9 @@ import (
 func TestOperatorsCommandLines(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		args string
-		code int
-		says string
+		args     string
+		code     int
+		wantText string
 	}{
 		{"drain", exitUsage, "accepts 1 arg(s), received 0"},
 		{"drain a --deadline -1s --endpoints 127.0.0.1:1", exitUsage, "--deadline is -1s"},
@@ -26,8 +26,8 @@ func TestOperatorsCommandLines(t *testing.T) {
 		{"nodes --env-file /nowhere", exitConfig, "read --env-file: open /nowhere"},
 	} {
 		code, stdout, stderr := callDRM(nil, strings.Fields(test.args)...)
-		if code != test.code || !strings.Contains(stderr, test.says) || stdout != "" {
-			t.Errorf("drm %s: code %d, want %d and %q; it said:\n%s%s", test.args, code, test.code, test.says, stdout, stderr)
+		if code != test.code || !strings.Contains(stderr, test.wantText) || stdout != "" {
+			t.Errorf("drm %s: code %d, want %d and %q; it said:\n%s%s", test.args, code, test.code, test.wantText, stdout, stderr)
 		}
 	}
 }

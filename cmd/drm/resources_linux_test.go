@@ -44,9 +44,9 @@ func TestEdit(t *testing.T) {
 	by(`true`)
 	d.expectRun("", exitOK, "websocket/a is unchanged\n", "edit", "websocket/a")
 	by(`echo '{' > "$1"`, `true`)
-	said := d.expectRun("", exitError, "Your changes are saved in ", "edit", "websocket/a")
-	if !strings.Contains(said, "is not JSON") {
-		t.Errorf("it does not say why:\n%s", said)
+	output := d.expectRun("", exitError, "Your changes are saved in ", "edit", "websocket/a")
+	if !strings.Contains(output, "is not JSON") {
+		t.Errorf("it does not say why:\n%s", output)
 	}
 	by(`exit 4`)
 	d.expectRun("", exitError, "$EDITOR): exit status 4", "edit", "websocket/a")

@@ -27,9 +27,9 @@ const canary = "Cn4RyK9x2Lq7Vw3Tz8Bd"
 // A secret in any field of any kind appears in no log, HTTP response, metric, command output or status record.
 func TestNoOutputShowsASecret(t *testing.T) {
 	t.Parallel()
-	nobody := httptest.NewServer(http.NotFoundHandler())
-	t.Cleanup(nobody.Close)
-	specs := specsWithSecrets(t, strings.TrimPrefix(nobody.URL, "http://"))
+	closed := httptest.NewServer(http.NotFoundHandler())
+	t.Cleanup(closed.Close)
+	specs := specsWithSecrets(t, strings.TrimPrefix(closed.URL, "http://"))
 	s := newTestCluster(t)
 	for _, key := range slices.Sorted(maps.Keys(specs)) {
 		if err := s.Put(s.ctx, "resources/"+key, specs[key]); err != nil {
@@ -51,16 +51,16 @@ func TestNoOutputShowsASecret(t *testing.T) {
 			t.Fatalf("no webhook was called:\n%s", s.Nodes()[0].Tail())
 		}
 	}
-	said := s.collectOutputs(specs)
-	for _, where := range slices.Sorted(maps.Keys(said)) {
-		if said[where] == "" {
+	output := s.collectOutputs(specs)
+	for _, where := range slices.Sorted(maps.Keys(output)) {
+		if output[where] == "" {
 			t.Errorf("%s says nothing", where)
 		}
-		if at := strings.Index(said[where], canary); at >= 0 {
-			t.Errorf("%s shows it: …%s…", where, said[where][max(at-250, 0):min(at+60, len(said[where]))])
+		if at := strings.Index(output[where], canary); at >= 0 {
+			t.Errorf("%s shows it: …%s…", where, output[where][max(at-250, 0):min(at+60, len(output[where]))])
 		}
 	}
-	t.Logf("%d specs, %d places looked at", len(specs), len(said))
+	t.Logf("%d specs, %d places looked at", len(specs), len(output))
 }
 
 // specsWithSecrets returns specs by key, each with the canary in a different place: every eighth place, or all of them
@@ -129,12 +129,12 @@ func (s *testCluster) unsettledResources() (waits []string) {
 // collectOutputs returns all output about the resources, other than their specs in etcd, keyed by its source.
 func (s *testCluster) collectOutputs(specs map[string]string) map[string]string {
 	s.t.Helper()
-	said := map[string]string{"the log": s.Nodes()[0].Log()}
+	output := map[string]string{"the log": s.Nodes()[0].Log()}
 	command := func(env []string, args ...string) {
 		_, out, errs := callDRM(env, args...)
-		said["drm "+strings.Join(args[:min(len(args), 3)], " ")] = out + errs
+		output["drm "+strings.Join(args[:min(len(args), 3)], " ")] = out + errs
 	}
-	get := func(path string) { said["GET "+path] = bodyOf(s.t, "http://"+s.Nodes()[0].Address+path) }
+	get := func(path string) { output["GET "+path] = bodyOf(s.t, "http://"+s.Nodes()[0].Address+path) }
 
 	command(s.env, "get")
 	command(s.env, "get", "-o", "json")
@@ -163,9 +163,9 @@ func (s *testCluster) collectOutputs(specs map[string]string) map[string]string 
 		s.t.Fatal(err)
 	}
 	for _, note := range notes.Kvs {
-		said["etcd "+string(note.Key)] = string(note.Value)
+		output["etcd "+string(note.Key)] = string(note.Value)
 	}
-	return said
+	return output
 }
 
 func bodyOf(t *testing.T, url string) string {

@@ -125,10 +125,10 @@ func TestBothStoppedPastTheDeadline(t *testing.T) {
 	etcd := etcdtest.Start(t)
 	deletions := grantTerm(t, etcd)
 	r, pids := startFakeWorker(t, etcd, time.Second)
-	told := time.Now()
+	signalledAt := time.Now()
 	worker := pids[len(pids)-1]
 	sendSignal(t, syscall.SIGSTOP, r.Process.Pid, worker)
-	eventually(t, "the deadline passes", func() bool { return time.Since(told) > 1500*time.Millisecond })
+	eventually(t, "the deadline passes", func() bool { return time.Since(signalledAt) > 1500*time.Millisecond })
 	sendSignal(t, syscall.SIGCONT, worker, r.Process.Pid)
 	awaitExit(t, worker)
 	awaitDeletions(t, deletions)

@@ -60,17 +60,17 @@ type nodeRates struct {
 }
 
 // run prints the rates once or, on a terminal, redraws them until ctx ends.
-func (o *topCommand) run(ctx context.Context) error {
-	live := !o.once && o.output != "json" && term.Terminal(o.stdout) != nil
+func (c *topCommand) run(ctx context.Context) error {
+	live := !c.once && c.output != "json" && term.Terminal(c.stdout) != nil
 	for {
-		loads, err := o.fetchRates(ctx)
+		loads, err := c.fetchRates(ctx)
 		if err != nil {
 			return err
 		}
 		if !live {
-			return o.printRates(loads)
+			return c.printRates(loads)
 		}
-		o.redraw(loads)
+		c.redraw(loads)
 		select {
 		case <-time.After(topInterval):
 		case <-ctx.Done():
@@ -80,12 +80,12 @@ func (o *topCommand) run(ctx context.Context) error {
 }
 
 // fetchRates requests the rates from all live nodes concurrently.
-func (o *topCommand) fetchRates(ctx context.Context) ([]nodeRates, error) {
-	s, err := o.control.Snapshot(ctx)
+func (c *topCommand) fetchRates(ctx context.Context) ([]nodeRates, error) {
+	s, err := c.control.Snapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
-	caller, err := o.newCaller()
+	caller, err := c.newCaller()
 	if err != nil {
 		return nil, err
 	}
@@ -103,33 +103,33 @@ func (o *topCommand) fetchRates(ctx context.Context) ([]nodeRates, error) {
 }
 
 // printRates writes the rates as JSON or as tables.
-func (o *topCommand) printRates(loads []nodeRates) error {
-	if o.output == "json" {
-		return printJSON(o.stdout, loads)
+func (c *topCommand) printRates(loads []nodeRates) error {
+	if c.output == "json" {
+		return printJSON(c.stdout, loads)
 	}
-	_, err := o.stdout.Write(o.formatTables(loads, o.limit))
+	_, err := c.stdout.Write(c.formatTables(loads, c.limit))
 	return err
 }
 
 // formatTables returns the table of nodes and the table of at most maxRows resources.
-func (o *topCommand) formatTables(loads []nodeRates, maxRows int) []byte {
-	tables := o.rows(loads, maxRows)
-	return fmt.Appendf(nil, "%s\n%s", o.formatTable(tables[0]), o.formatTable(tables[1]))
+func (c *topCommand) formatTables(loads []nodeRates, maxRows int) []byte {
+	tables := c.rows(loads, maxRows)
+	return fmt.Appendf(nil, "%s\n%s", c.formatTable(tables[0]), c.formatTable(tables[1]))
 }
 
 // redraw overwrites the terminal's content in place. Clearing the screen first would flicker.
-func (o *topCommand) redraw(loads []nodeRates) {
-	maxRows := o.limit
-	if size, err := unix.IoctlGetWinsize(int(term.Terminal(o.stdout).Fd()), unix.TIOCGWINSZ); err == nil && size.Row > 0 {
+func (c *topCommand) redraw(loads []nodeRates) {
+	maxRows := c.limit
+	if size, err := unix.IoctlGetWinsize(int(term.Terminal(c.stdout).Fd()), unix.TIOCGWINSZ); err == nil && size.Row > 0 {
 		const reservedLines = 6 // title, two headers, two blank lines and the cursor
 		maxRows = max(1, int(size.Row)-reservedLines-len(loads)-1)
 	}
-	text := fmt.Sprintf("%s  drm top, every %v; press Ctrl-C to quit\n\n%s", time.Now().Format(time.TimeOnly), topInterval, o.formatTables(loads, maxRows))
-	fmt.Fprintf(term.Raw(o.stdout), "\x1b[H%s\x1b[J", strings.ReplaceAll(text, "\n", "\x1b[K\n"))
+	text := fmt.Sprintf("%s  drm top, every %v; press Ctrl-C to quit\n\n%s", time.Now().Format(time.TimeOnly), topInterval, c.formatTables(loads, maxRows))
+	fmt.Fprintf(term.Raw(c.stdout), "\x1b[H%s\x1b[J", strings.ReplaceAll(text, "\n", "\x1b[K\n"))
 }
 
 // rows returns the rows of the node table and of the table of the maxRows busiest resources.
-func (o *topCommand) rows(loads []nodeRates, maxRows int) [2][][]string {
+func (c *topCommand) rows(loads []nodeRates, maxRows int) [2][][]string {
 	nodes := [][]string{{"NODE", "MESSAGES/S", "DELIVERIES/S", "ERRORS/S", "BACKLOG", "LAST-MESSAGE", "REASON"}}
 	resources := [][]string{{"RESOURCE", "MESSAGES/S", "DELIVERIES/S", "ERRORS/S", "BACKLOG", "NODE", "LAST-MESSAGE"}}
 	var total rates.Rate

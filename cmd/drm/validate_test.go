@@ -75,7 +75,7 @@ func TestCommandsInPagesAreValid(t *testing.T) {
 // drm validate reports the errors of each file, and sets the exit code.
 func TestValidate(t *testing.T) {
 	dir := t.TempDir()
-	for file, c := range map[string]struct{ spec, says string }{
+	for file, c := range map[string]struct{ spec, wantText string }{
 		"websocket/a.json": {`{"url": "wss://a.example"}`, "ok"},
 		"websocket.b.json": {"{\n  \"url\": \"wss://a.example\", \"pings\": 1}", `:2:29: pings is not a known field; did you mean "ping"?`},
 		"webhook-c.json":   {`{"url": "https://a.example", "topics": ["a"], "filter": "data.n >"}`, "filter"},
@@ -105,11 +105,11 @@ func TestValidate(t *testing.T) {
 		}
 		code, stdout, stderr := callDRM(nil, "validate", path)
 		want := exitError
-		if c.says == "ok" {
+		if c.wantText == "ok" {
 			want = exitOK
 		}
-		if code != want || !strings.HasPrefix(stdout, path+":") || !strings.Contains(stdout, c.says) {
-			t.Errorf("%s: code %d: %s%s; want %q", file, code, stdout, stderr, c.says)
+		if code != want || !strings.HasPrefix(stdout, path+":") || !strings.Contains(stdout, c.wantText) {
+			t.Errorf("%s: code %d: %s%s; want %q", file, code, stdout, stderr, c.wantText)
 		}
 	}
 	if _, stdout, _ := callDRM(nil, "validate", "\x1b[1mx.json"); !strings.HasPrefix(stdout, `\u001b[1mx.json:`) {
@@ -158,7 +158,7 @@ func TestPasswordInURLIsNotShown(t *testing.T) {
 func TestValidateReportsAllErrors(t *testing.T) {
 	for _, c := range []struct {
 		kind, spec string
-		says       []string
+		wantText   []string
 	}{
 		{"webhook", `{
   "topiks": ["orders"], "timeout": 5,
@@ -201,9 +201,9 @@ func TestValidateReportsAllErrors(t *testing.T) {
 		if code != exitError || stderr.String() != "drm: 1 of 1 specs are invalid\n" {
 			t.Errorf("code %d: %s", code, stderr.String())
 		}
-		said := strings.Split(strings.TrimSpace(stdout.String()), "\n")
-		if !slices.EqualFunc(said, c.says, func(line, want string) bool { return strings.HasPrefix(line, "-:"+want) }) {
-			t.Errorf("%s\n  says %s\n  want %s", c.spec, strings.Join(said, "\n       "), strings.Join(c.says, "\n       "))
+		output := strings.Split(strings.TrimSpace(stdout.String()), "\n")
+		if !slices.EqualFunc(output, c.wantText, func(line, want string) bool { return strings.HasPrefix(line, "-:"+want) }) {
+			t.Errorf("%s\n  says %s\n  want %s", c.spec, strings.Join(output, "\n       "), strings.Join(c.wantText, "\n       "))
 		}
 	}
 }
@@ -303,9 +303,9 @@ func TestSchema(t *testing.T) {
 	}
 	for _, kind := range kinds.Names() {
 		t.Run(kind, func(t *testing.T) {
-			code, text, said := callDRM(nil, "schema", kind)
+			code, text, output := callDRM(nil, "schema", kind)
 			if code != exitOK {
-				t.Fatal(said)
+				t.Fatal(output)
 			}
 			var schema jsonschema.Schema
 			if err := json.Unmarshal([]byte(text), &schema); err != nil {
@@ -387,11 +387,11 @@ func TestSchemaOfAField(t *testing.T) {
 		"idle_timeout": "minimum 0s; maximum 168h.",
 		"ping.type":    "one of \"control\", \"message\", \"none\"\n    default \"control\"\n",
 	} {
-		if code, text, said := callDRM(nil, "schema", "websocket", field); code != exitOK || !strings.Contains(text, want) {
-			t.Errorf("%s: code %d: %s%s; want %q", field, code, text, said, want)
+		if code, text, output := callDRM(nil, "schema", "websocket", field); code != exitOK || !strings.Contains(text, want) {
+			t.Errorf("%s: code %d: %s%s; want %q", field, code, text, output, want)
 		}
 	}
-	if code, text, said := callDRM(nil, "schema", "websocket", "bufer"); code != exitUsage || text != "" || !strings.Contains(said, "did you mean buffer?") {
-		t.Errorf("code %d: %s%s", code, text, said)
+	if code, text, output := callDRM(nil, "schema", "websocket", "bufer"); code != exitUsage || text != "" || !strings.Contains(output, "did you mean buffer?") {
+		t.Errorf("code %d: %s%s", code, text, output)
 	}
 }

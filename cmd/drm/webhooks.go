@@ -79,80 +79,80 @@ type deliveriesReport struct {
 }
 
 // printDeliveries prints a webhook's summary, its unsettled events and its recent attempts, as the flags select them.
-func (v *deliveriesCommand) printDeliveries(ctx context.Context, key cluster.Key) error {
-	h, err := v.readReport(ctx, key)
+func (c *deliveriesCommand) printDeliveries(ctx context.Context, key cluster.Key) error {
+	h, err := c.readReport(ctx, key)
 	if err != nil {
 		return err
 	}
-	d, err := v.webhooks().Look(ctx, key.ID)
+	d, err := c.webhooks().Look(ctx, key.ID)
 	if err != nil {
 		return err
 	}
 	var since time.Time
-	if v.since > 0 {
-		since = time.Now().Add(-v.since)
+	if c.since > 0 {
+		since = time.Now().Add(-c.since)
 	}
 	all := deliveriesReport{Resource: h, Deliveries: d}
-	all.Left = all.Narrow(v.states, since, v.limit)
-	if v.output == "json" {
-		return v.print(all, nil)
+	all.Left = all.Narrow(c.states, since, c.limit)
+	if c.output == "json" {
+		return c.print(all, nil)
 	}
-	_, err = v.stdout.Write(v.formatWrappedTable(all.summaryRows()))
+	_, err = c.stdout.Write(c.formatWrappedTable(all.summaryRows()))
 	if err == nil && len(all.Events) > 0 {
-		_, err = fmt.Fprintf(v.stdout, "\n%s", v.formatTable(eventRows(all.Events)))
+		_, err = fmt.Fprintf(c.stdout, "\n%s", c.formatTable(eventRows(all.Events)))
 	}
 	if err == nil && all.Left > 0 {
-		_, err = fmt.Fprintf(v.stdout, "… and %d more; --limit 0 shows all\n", all.Left)
+		_, err = fmt.Fprintf(c.stdout, "… and %d more; --limit 0 shows all\n", all.Left)
 	}
 	if err == nil && len(all.Attempts) > 0 {
-		_, err = fmt.Fprintf(v.stdout, "\n%s", v.formatTable(attemptRows(all.Attempts)))
+		_, err = fmt.Fprintf(c.stdout, "\n%s", c.formatTable(attemptRows(all.Attempts)))
 	}
 	if err == nil && len(all.Aside) > 0 {
-		rows := [][]string{{"PUT ASIDE OF", "REASON"}}
+		rows := [][]string{{"PARTLY IGNORED", "REASON"}}
 		for _, a := range all.Aside {
 			rows = append(rows, []string{a.Name(), a.Reason})
 		}
-		_, err = fmt.Fprintf(v.stdout, "\n%s", v.formatTable(rows))
+		_, err = fmt.Fprintf(c.stdout, "\n%s", c.formatTable(rows))
 	}
 	return err
 }
 
 // printEvent prints the delivery state and the recent attempts of one event.
-func (v *deliveriesCommand) printEvent(ctx context.Context, key cluster.Key, name string) error {
-	fate, err := v.webhooks().Find(ctx, key.ID, name)
+func (c *deliveriesCommand) printEvent(ctx context.Context, key cluster.Key, name string) error {
+	fate, err := c.webhooks().Find(ctx, key.ID, name)
 	switch {
 	case errors.Is(err, webhook.ErrWrong):
 		return withExitCode(exitUsage, err)
 	case err != nil:
 		return err
-	case v.output == "json":
-		return v.print(fate, nil)
+	case c.output == "json":
+		return c.print(fate, nil)
 	}
-	_, err = v.stdout.Write(v.formatTable(eventRows([]webhook.Delivery{fate.Delivery})))
+	_, err = c.stdout.Write(c.formatTable(eventRows([]webhook.Delivery{fate.Delivery})))
 	if err == nil && len(fate.Recent) > 0 {
-		_, err = fmt.Fprintf(v.stdout, "\n%s", v.formatTable(attemptRows(fate.Recent)))
+		_, err = fmt.Fprintf(c.stdout, "\n%s", c.formatTable(attemptRows(fate.Recent)))
 	}
 	return err
 }
 
 // summaryRows returns label and value rows for the webhook's state, its cursor and its event counts.
-func (s *deliveriesReport) summaryRows() [][]string {
-	where := s.State
-	if s.Holder != "" {
-		where = fmt.Sprintf("%s, by %s since revision %d", s.State, s.Holder, s.Resource.Epoch)
+func (r *deliveriesReport) summaryRows() [][]string {
+	where := r.State
+	if r.Holder != "" {
+		where = fmt.Sprintf("%s, by %s since revision %d", r.State, r.Holder, r.Resource.Epoch)
 	}
-	rows := [][]string{{s.Key.String(), where}}
-	if why := s.Reason(); why != "" {
+	rows := [][]string{{r.Key.String(), where}}
+	if why := r.Reason(); why != "" {
 		rows = append(rows, []string{"trouble", why})
 	}
-	taken := "read up to " + s.Cursor
-	if s.Backlog != nil {
-		taken += fmt.Sprintf("; %s of %s after that", term.Count(*s.Backlog, "event"), strings.Join(s.Topics, ", "))
+	taken := "read up to " + r.Cursor
+	if r.Backlog != nil {
+		taken += fmt.Sprintf("; %s of %s after that", term.Count(*r.Backlog, "event"), strings.Join(r.Topics, ", "))
 	}
 	rows = append(rows, []string{"log", taken})
 	var counts []string
 	for _, state := range webhook.States() {
-		counts = append(counts, fmt.Sprintf("%d %s", s.Counts[state], strings.ReplaceAll(string(state), "_", " ")))
+		counts = append(counts, fmt.Sprintf("%d %s", r.Counts[state], strings.ReplaceAll(string(state), "_", " ")))
 	}
 	return append(rows, []string{"events", strings.Join(counts, ", ")})
 }
@@ -253,29 +253,29 @@ func newDrop(p process) *cobra.Command {
 }
 
 // defineActionFlags adds the flags that drm replay and drm drop share.
-func (d *actionCommand) defineActionFlags(cmd *cobra.Command) {
+func (a *actionCommand) defineActionFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	d.defineFlags(f)
-	d.defineOutputFlag(f)
-	f.BoolVar(&d.doubt, "all-doubt", false, "select all events in doubt")
-	f.BoolVar(&d.dead, "all-dead", false, "select all dead letters")
-	f.BoolVar(&d.waiting, "all-waiting", false, "select all events that are waiting for a retry")
-	f.BoolVar(&d.dryRun, "dry-run", false, "list the selected events without changing anything")
-	f.DurationVar(&d.timeout, "timeout", 10*time.Second, "how long to wait for the holder; the request is then withdrawn")
+	a.defineFlags(f)
+	a.defineOutputFlag(f)
+	f.BoolVar(&a.doubt, "all-doubt", false, "select all events in doubt")
+	f.BoolVar(&a.dead, "all-dead", false, "select all dead letters")
+	f.BoolVar(&a.waiting, "all-waiting", false, "select all events that are waiting for a retry")
+	f.BoolVar(&a.dryRun, "dry-run", false, "list the selected events without changing anything")
+	f.DurationVar(&a.timeout, "timeout", 10*time.Second, "how long to wait for the holder; the request is then withdrawn")
 }
 
 // run parses the arguments and executes the action.
-func (d *actionCommand) run(_ *cobra.Command, args []string) error {
-	key, err := d.parseKeyOfKind(args[0], webhook.Kind, "deliver events")
+func (a *actionCommand) run(_ *cobra.Command, args []string) error {
+	key, err := a.parseKeyOfKind(args[0], webhook.Kind, "deliver events")
 	if err != nil {
 		return err
 	}
-	choice, err := d.parseSelection(args[1:])
+	choice, err := a.parseSelection(args[1:])
 	if err != nil {
 		return withExitCode(exitUsage, err)
 	}
-	return d.operator.withEtcd(func(ctx context.Context) error {
-		err := d.execute(ctx, key, choice)
+	return a.operator.withEtcd(func(ctx context.Context) error {
+		err := a.execute(ctx, key, choice)
 		if errors.Is(err, webhook.ErrWrong) {
 			return withExitCode(exitUsage, err)
 		}
@@ -284,10 +284,10 @@ func (d *actionCommand) run(_ *cobra.Command, args []string) error {
 }
 
 // parseSelection returns the events that the arguments and flags select. Exactly one way of selecting must be used.
-func (d *actionCommand) parseSelection(names []string) (c webhook.Choice, err error) {
+func (a *actionCommand) parseSelection(names []string) (c webhook.Choice, err error) {
 	c.Events = names
-	selectors := min(len(names), 1) + min(len(d.since)+len(d.until), 1)
-	for state, all := range map[webhook.State]bool{webhook.InDoubt: d.doubt, webhook.Dead: d.dead, webhook.Waiting: d.waiting} {
+	selectors := min(len(names), 1) + min(len(a.since)+len(a.until), 1)
+	for state, all := range map[webhook.State]bool{webhook.InDoubt: a.doubt, webhook.Dead: a.dead, webhook.Waiting: a.waiting} {
 		if all {
 			c.All = state
 			selectors++
@@ -296,9 +296,9 @@ func (d *actionCommand) parseSelection(names []string) (c webhook.Choice, err er
 	if selectors != 1 {
 		return c, errors.New("select events in exactly one way: by name, as drm deliveries shows them, or with --all-doubt, --all-dead, --all-waiting or (replay only) --since")
 	}
-	c.Since, c.After, err = parseLogBound("--since", d.since)
+	c.Since, c.After, err = parseLogBound("--since", a.since)
 	if err == nil {
-		c.Before, c.Until, err = parseLogBound("--until", d.until)
+		c.Before, c.Until, err = parseLogBound("--until", a.until)
 	}
 	return c, err
 }
@@ -326,40 +326,40 @@ type actionResult struct {
 
 // execute plans the action and, unless this is a dry run, sends it to the webhook's holder and waits up to --timeout
 // for the result.
-func (d *actionCommand) execute(ctx context.Context, key cluster.Key, choice webhook.Choice) error {
-	h, err := d.readReport(ctx, key)
+func (a *actionCommand) execute(ctx context.Context, key cluster.Key, choice webhook.Choice) error {
+	h, err := a.readReport(ctx, key)
 	if err != nil {
 		return err
 	}
-	operator := d.webhooks()
-	plan, err := operator.Plan(ctx, key.ID, d.action, choice)
+	operator := a.webhooks()
+	plan, err := operator.Plan(ctx, key.ID, a.action, choice)
 	switch {
 	case err != nil:
 		return err
-	case d.dryRun:
-		return errors.Join(d.printPreview(plan), d.warnIfDisabled(key, plan))
+	case a.dryRun:
+		return errors.Join(a.printPreview(plan), a.warnIfDisabled(key, plan))
 	case h.Pending != nil && h.Pending.Reason != cluster.UnheldWaiting:
 		return fmt.Errorf("nothing was requested: no node holds %s: %s", key, h.Reason())
 	}
-	timeoutCtx, cancel := context.WithTimeout(ctx, d.timeout)
+	timeoutCtx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	n, err := operator.Carry(timeoutCtx, plan)
 	if errors.Is(err, state.ErrUnanswered) {
-		err = d.explainUnanswered(ctx, key, err)
+		err = a.explainUnanswered(ctx, key, err)
 	}
 	if err != nil && n == 0 {
 		return err
 	}
-	return errors.Join(d.printResult(actionResult{plan, n}), d.warnIfDisabled(key, plan), err)
+	return errors.Join(a.printResult(actionResult{plan, n}), a.warnIfDisabled(key, plan), err)
 }
 
 // warnIfDisabled warns that a replay has no effect while the webhook is disabled. JSON output has the member "disabled"
 // instead.
-func (d *actionCommand) warnIfDisabled(key cluster.Key, p *webhook.Plan) error {
-	if p.Disabled == nil || d.action != webhook.Replay || d.output == "json" {
+func (a *actionCommand) warnIfDisabled(key cluster.Key, p *webhook.Plan) error {
+	if p.Disabled == nil || a.action != webhook.Replay || a.output == "json" {
 		return nil
 	}
-	_, err := fmt.Fprintf(d.stdout, "nothing will be sent while %s is disabled (%s); enable it with: drm retry %[1]s\n", key, term.Sanitize(p.Disabled.Reason))
+	_, err := fmt.Fprintf(a.stdout, "nothing will be sent while %s is disabled (%s); enable it with: drm retry %[1]s\n", key, term.Sanitize(p.Disabled.Reason))
 	return err
 }
 
@@ -377,39 +377,39 @@ func (o *operator) explainUnanswered(ctx context.Context, key cluster.Key, err e
 }
 
 // printPreview prints the plan of a dry run.
-func (d *actionCommand) printPreview(p *webhook.Plan) error {
-	if d.output == "json" {
-		return d.print(p, nil)
+func (a *actionCommand) printPreview(p *webhook.Plan) error {
+	if a.output == "json" {
+		return a.print(p, nil)
 	}
 	if p.After != "" {
-		_, err := fmt.Fprintf(d.stdout, "would resend the events after %s: %s\n", p.After, term.Count(p.Again, "event"))
+		_, err := fmt.Fprintf(a.stdout, "would resend the events after %s: %s\n", p.After, term.Count(p.Again, "event"))
 		return err
 	}
 	verb := map[webhook.Action]string{webhook.Replay: "send", webhook.Drop: "drop"}[p.Do]
-	if _, err := fmt.Fprintf(d.stdout, "would %s %s\n", verb, term.Count(len(p.Events), "event")); err != nil || len(p.Events) == 0 {
+	if _, err := fmt.Fprintf(a.stdout, "would %s %s\n", verb, term.Count(len(p.Events), "event")); err != nil || len(p.Events) == 0 {
 		return err
 	}
-	_, err := d.stdout.Write(d.formatTable(eventRows(p.Events)))
+	_, err := a.stdout.Write(a.formatTable(eventRows(p.Events)))
 	return err
 }
 
 // printResult prints how many events were replayed or dropped.
-func (d *actionCommand) printResult(result actionResult) error {
-	if d.output == "json" {
-		return d.print(result, nil)
+func (a *actionCommand) printResult(result actionResult) error {
+	if a.output == "json" {
+		return a.print(result, nil)
 	}
 	msg := fmt.Sprintf("%s to be sent now", term.Count(result.Done, "event"))
 	switch {
-	case result.Disabled != nil && d.action == webhook.Replay:
+	case result.Disabled != nil && a.action == webhook.Replay:
 		msg = term.Count(max(result.Done, result.Again), "event") + " queued"
 	case result.Until != "":
 		msg = fmt.Sprintf("resending the events after %s, up to %s: %s, subject to the webhook's filters", result.After, result.Until, term.Count(result.Again, "event"))
 	case result.After != "":
 		msg = fmt.Sprintf("resending the events after %s: %s, subject to the webhook's filters", result.After, term.Count(result.Again, "event"))
-	case d.action == webhook.Drop:
+	case a.action == webhook.Drop:
 		msg = term.Count(result.Done, "event") + " dropped"
 	}
-	_, err := fmt.Fprintln(d.stdout, msg)
+	_, err := fmt.Fprintln(a.stdout, msg)
 	return err
 }
 

@@ -34,11 +34,11 @@ func TestPortIsGuarded(t *testing.T) {
 		code, stdout, stderr := callDRM(append(env, s.env...), "send", "websocket/feed", "hello", "--node-cacert", ca.Cert("ca"))
 		return code, stdout + stderr
 	}
-	if code, said := send(); code == exitOK || !strings.Contains(said, "authentication required") {
-		t.Errorf("without a token: %d %s", code, said)
+	if code, output := send(); code == exitOK || !strings.Contains(output, "authentication required") {
+		t.Errorf("without a token: %d %s", code, output)
 	}
-	if code, said := send("DRM_TOKEN=hush-hush-hush-hush"); code != exitOK || !strings.Contains(said, "sent by a") {
-		t.Errorf("with it: %d %s", code, said)
+	if code, output := send("DRM_TOKEN=hush-hush-hush-hush"); code != exitOK || !strings.Contains(output, "sent by a") {
+		t.Errorf("with it: %d %s", code, output)
 	}
 	log := s.Nodes()[0].Log()
 	at := regexp.MustCompile(`without authentication" node=a at=(\S+)`).FindStringSubmatch(log)

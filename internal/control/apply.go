@@ -97,17 +97,17 @@ func (c *Client) Apply(ctx context.Context, p *Plan) error {
 		if err != nil {
 			return fmt.Errorf("apply %w", err)
 		}
-		var forgetting sync.WaitGroup
+		var cleanup sync.WaitGroup
 		errs := make([]error, n)
 		for i, change := range rest[:n] {
 			switch {
 			case !change.Done && change.Action != "": // nodes delete leftover markers too
 				errs[i] = fmt.Errorf("apply stopped at %s: %w", change.Key, errRaced)
 			case change.Action == Removed:
-				forgetting.Go(func() { errs[i] = c.DeleteSavedValues(ctx, change.Key, change.rev) })
+				cleanup.Go(func() { errs[i] = c.DeleteSavedValues(ctx, change.Key, change.rev) })
 			}
 		}
-		forgetting.Wait()
+		cleanup.Wait()
 		if err := errors.Join(errs...); err != nil {
 			return err
 		}

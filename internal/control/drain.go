@@ -26,8 +26,8 @@ func (e *UnknownNodeError) Error() string {
 		return fmt.Sprintf("no node %s; there are no nodes", e.Node)
 	}
 	text := fmt.Sprintf("no node %s; the nodes are %s", e.Node, strings.Join(e.Nodes[:min(len(e.Nodes), 50)], ", "))
-	if meant := nearest.Name(e.Node, e.Nodes); meant != "" {
-		text += "; did you mean " + meant + "?"
+	if suggestion := nearest.Name(e.Node, e.Nodes); suggestion != "" {
+		text += "; did you mean " + suggestion + "?"
 	}
 	return text
 }
@@ -222,19 +222,19 @@ type DrainProgress struct {
 	held   map[cluster.Key]bool    // every resource that the node has held since the drain began
 	before map[cluster.Key]*Status // the statuses of those that were in trouble before the drain
 
-	Left        map[cluster.Key]string // the resources that have not finished moving, with the reason
-	remaining   int                    // how many the node still holds
-	bound       int                    // how many of remaining no other node can take
-	waiting     int                    // how many have no holder
-	byNode      map[string]int         // how many each other node holds
-	ended       int                    // how many were removed, paused or made invalid
-	confirmed   bool                   // the node has confirmed that it accepts no more resources
-	newTroubles map[cluster.Key]string // resources that began to fail on their new holder, at the last check
-	Ill         int                    // how many were in trouble before the drain and still are
-	silent      []string               // new holders that had not renewed their leases, at the last check
-	updatedAt   time.Time
-	settledAt   time.Time // when the last resource got its new holder; zero until then
-	checkedAt   time.Time // when the statuses were last read
+	Left         map[cluster.Key]string // the resources that have not finished moving, with the reason
+	remaining    int                    // how many the node still holds
+	bound        int                    // how many of remaining no other node can take
+	waiting      int                    // how many have no holder
+	byNode       map[string]int         // how many each other node holds
+	ended        int                    // how many were removed, paused or made invalid
+	confirmed    bool                   // the node has confirmed that it accepts no more resources
+	newTroubles  map[cluster.Key]string // resources that began to fail on their new holder, at the last check
+	StillFailing int                    // how many were in trouble before the drain and still are
+	silent       []string               // new holders that had not renewed their leases, at the last check
+	updatedAt    time.Time
+	settledAt    time.Time // when the last resource got its new holder; zero until then
+	checkedAt    time.Time // when the statuses were last read
 }
 
 // trackHeld adds the resources that the node holds in s to p.held, and returns their number.
@@ -288,12 +288,12 @@ func (p *DrainProgress) update(s *cluster.Snapshot, now time.Time) {
 // compareStatuses records the statuses of the moved resources, and reports whether all that were healthy before the
 // drain still are.
 func (p *DrainProgress) compareStatuses(troubles map[cluster.Key]*Status) bool {
-	p.Ill, p.newTroubles = 0, map[cluster.Key]string{}
+	p.StillFailing, p.newTroubles = 0, map[cluster.Key]string{}
 	for k, t := range troubles {
 		switch _, before := p.before[k]; {
 		case t.State == stateDone:
 		case before:
-			p.Ill++
+			p.StillFailing++
 		default:
 			p.newTroubles[k] = fmt.Sprintf("in trouble on %s: %s: %s", t.Node, t.State, t.Error)
 		}
@@ -335,8 +335,8 @@ func (p *DrainProgress) String() string {
 	case !p.settledAt.IsZero() && len(p.silent) > 0:
 		parts = append(parts, "no recent lease renewal from "+strings.Join(p.silent, ", "))
 	case !p.settledAt.IsZero() && len(p.Left) > 0:
-		some := slices.MinFunc(slices.Collect(maps.Keys(p.Left)), cluster.Key.Compare)
-		parts = append(parts, fmt.Sprintf("%d in trouble there, such as %s: %s", len(p.Left), some, p.Left[some]))
+		example := slices.MinFunc(slices.Collect(maps.Keys(p.Left)), cluster.Key.Compare)
+		parts = append(parts, fmt.Sprintf("%d in trouble there, such as %s: %s", len(p.Left), example, p.Left[example]))
 	case !p.settledAt.IsZero() && len(p.held) > 0:
 		parts = append(parts, "checking that they run")
 	}

@@ -20,7 +20,7 @@ func TestDrainWaitsForHealthyResources(t *testing.T) {
 		t.Error(got)
 	}
 	trouble := newStatus(cluster.Status{Node: "b", State: "backing_off", Error: "refused"})
-	if p.compareStatuses(map[cluster.Key]*Status{was: trouble, now: trouble}) || p.Ill != 1 {
+	if p.compareStatuses(map[cluster.Key]*Status{was: trouble, now: trouble}) || p.StillFailing != 1 {
 		t.Errorf("a new trouble is passed over: %+v", p)
 	}
 	p.Left = p.newTroubles

@@ -86,8 +86,8 @@ func (f StateFilter) Warnings() (warnings []string) {
 			continue
 		}
 		warning := fmt.Sprintf("unknown state %q: no resource has it, and the phases are pending, paused, running, troubled and done", word)
-		if meant := nearest.Name(word, known); meant != "" {
-			warning += "; did you mean " + meant + "?"
+		if suggestion := nearest.Name(word, known); suggestion != "" {
+			warning += "; did you mean " + suggestion + "?"
 		}
 		warnings = append(warnings, warning)
 	}

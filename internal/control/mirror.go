@@ -362,23 +362,23 @@ func (c *Client) RunCache(ctx context.Context) error {
 }
 
 // update calls change under the lock, and wakes all waiting calls of Get.
-func (k *cache) update(change func()) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (c *cache) update(change func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	change()
-	close(k.updated)
-	k.updated = make(chan struct{})
+	close(c.updated)
+	c.updated = make(chan struct{})
 }
 
 // copyChanges is the Mirror's callback: it copies the changed entries into the cache.
-func (k *cache) copyChanges(m *Mirror) bool {
-	k.update(func() {
-		k.rev, k.stale = m.tables[controlRange].rev, m.Stale
+func (c *cache) copyChanges(m *Mirror) bool {
+	c.update(func() {
+		c.rev, c.stale = m.tables[controlRange].rev, m.Stale
 		for _, e := range m.Changed {
 			if e.Removed {
-				delete(k.entries, e.Key)
+				delete(c.entries, e.Key)
 			} else {
-				k.entries[e.Key] = e
+				c.entries[e.Key] = e
 			}
 		}
 	})
@@ -389,9 +389,9 @@ func (k *cache) copyChanges(m *Mirror) bool {
 func (c *Client) RequireRevision(rev int64) { c.cache.require(rev) }
 
 // require raises the revision that Get waits for to rev.
-func (k *cache) require(rev int64) {
-	for old := k.required.Load(); old < rev && !k.required.CompareAndSwap(old, rev); {
-		old = k.required.Load()
+func (c *cache) require(rev int64) {
+	for old := c.required.Load(); old < rev && !c.required.CompareAndSwap(old, rev); {
+		old = c.required.Load()
 	}
 }
 

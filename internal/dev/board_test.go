@@ -14,8 +14,8 @@ import (
 
 // Two kinds may have a resource of the same id.
 func TestBoardDistinguishesKinds(t *testing.T) {
-	var said bytes.Buffer
-	b := newBoard(term.NewScreen(&said), nil, []string{"node-1", "node-2"}, nil)
+	var output bytes.Buffer
+	b := newBoard(term.NewScreen(&output), nil, []string{"node-1", "node-2"}, nil)
 	for i, kind := range []string{"webhook", "websocket", "websocket"} {
 		id := []string{"shop", "shop", "till"}[i]
 		record := map[string]any{"kind": kind, "resource": id, "epoch": float64(i + 1), "reason": "new"}
@@ -23,15 +23,15 @@ func TestBoardDistinguishesKinds(t *testing.T) {
 	}
 	want := []string{"  node-1    2  webhook/shop websocket/shop", "  node-2    1  websocket/till"}
 	if got := b.summary(); !slices.Equal(got, want) {
-		t.Errorf("%q\n%s", got, said.String())
+		t.Errorf("%q\n%s", got, output.String())
 	}
 }
 
 // The footer keeps showing the pids, which users need for kill after the banner has scrolled away. It hides
 // trim/topics.
 func TestBoardFooterShowsPids(t *testing.T) {
-	var said bytes.Buffer
-	b := newBoard(term.NewScreen(&said), nil, []string{"node-1", "node-2"}, func(node string) (worker, supervisor int) {
+	var output bytes.Buffer
+	b := newBoard(term.NewScreen(&output), nil, []string{"node-1", "node-2"}, func(node string) (worker, supervisor int) {
 		return map[string]int{"node-1": 4711, "node-2": 4713}[node], map[string]int{"node-1": 4710, "node-2": 4712}[node]
 	})
 	for i, key := range []cluster.Key{{Kind: "websocket", ID: "till"}, trim.Key} {
@@ -44,15 +44,15 @@ func TestBoardFooterShowsPids(t *testing.T) {
 		"  node-1    4711    4710        1  websocket/till",
 		"  node-2    -       -           exited",
 	}
-	if got := b.footer(); !slices.Equal(got, want) || strings.Contains(said.String(), trim.Kind) {
-		t.Errorf("%s\n%s", strings.Join(got, "\n"), said.String())
+	if got := b.footer(); !slices.Equal(got, want) || strings.Contains(output.String(), trim.Kind) {
+		t.Errorf("%s\n%s", strings.Join(got, "\n"), output.String())
 	}
 }
 
 // The board shows a node that drm dev did not start, and its resources.
 func TestBoardShowsExternalNodes(t *testing.T) {
-	var said bytes.Buffer
-	b := newBoard(term.NewScreen(&said), nil, []string{"node-1"}, func(string) (worker, supervisor int) { return 2, 1 })
+	var output bytes.Buffer
+	b := newBoard(term.NewScreen(&output), nil, []string{"node-1"}, func(string) (worker, supervisor int) { return 2, 1 })
 	key := cluster.Key{Kind: "websocket", ID: "till"}
 	started := func(epoch float64) {
 		b.handleStarted(nodeLine{node: &devNode{name: "node-1"}, record: map[string]any{"kind": key.Kind, "resource": key.ID, "epoch": epoch, "reason": "handoff"}})
@@ -71,8 +71,8 @@ func TestBoardShowsExternalNodes(t *testing.T) {
 	expect("  node-1    2       1           1  websocket/till", "  extra     -       -           0  ")
 	b.updateExternal(nil, nil)
 	expect("  node-1    2       1           1  websocket/till")
-	if told := said.String(); !strings.Contains(told, "node-1 → extra  handoff  (epoch 2)") || !strings.Contains(told, "extra → node-1  handoff  (epoch 4)") {
-		t.Errorf("reported %s", told)
+	if reported := output.String(); !strings.Contains(reported, "node-1 → extra  handoff  (epoch 2)") || !strings.Contains(reported, "extra → node-1  handoff  (epoch 4)") {
+		t.Errorf("reported %s", reported)
 	}
 }
 

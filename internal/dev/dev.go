@@ -215,8 +215,8 @@ func (d *devCluster) run(signals <-chan os.Signal) error {
 			return err
 		}
 	}
-	look := time.NewTicker(250 * time.Millisecond)
-	defer look.Stop()
+	ticker := time.NewTicker(250 * time.Millisecond)
+	defer ticker.Stop()
 	for !d.isDone() {
 		select {
 		case line := <-d.launcher.lines:
@@ -229,7 +229,7 @@ func (d *devCluster) run(signals <-chan os.Signal) error {
 			d.stopNodes()
 		case err := <-d.etcd.Err():
 			return fmt.Errorf("run etcd: %w", err)
-		case now := <-look.C:
+		case now := <-ticker.C:
 			if err := d.handleTick(now); err != nil {
 				return err
 			}

@@ -209,11 +209,11 @@ func ServeFeed(ctx context.Context, out io.Writer, listen string) error {
 		case <-ctx.Done():
 			return nil
 		case e := <-f.events:
-			what := "closed"
+			verb := "closed"
 			if e.open {
-				what = "opened"
+				verb = "opened"
 			}
-			fmt.Fprintf(out, "%s  %s  %s  (epoch %d)\n", e.at.Format(timestampLayout), e.id, what, e.epoch)
+			fmt.Fprintf(out, "%s  %s  %s  (epoch %d)\n", e.at.Format(timestampLayout), e.id, verb, e.epoch)
 		}
 	}
 }

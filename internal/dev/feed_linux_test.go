@@ -50,12 +50,12 @@ func TestFeedDetectsAnUnreadClose(t *testing.T) {
 	for _, s := range sockets {
 		f.removeSocket(s)
 	}
-	var told []string
+	var reported []string
 	for len(f.events) > 0 {
 		e := <-f.events
-		told = append(told, fmt.Sprint(e.epoch, e.open))
+		reported = append(reported, fmt.Sprint(e.epoch, e.open))
 	}
-	if want := []string{"0 true", "0 false", "1 true", "2 true", "1 false", "2 false"}; !slices.Equal(told, want) {
-		t.Errorf("reported epochs, and whether they are open: %q; want %q", told, want)
+	if want := []string{"0 true", "0 false", "1 true", "2 true", "1 false", "2 false"}; !slices.Equal(reported, want) {
+		t.Errorf("reported epochs, and whether they are open: %q; want %q", reported, want)
 	}
 }

@@ -213,7 +213,7 @@ type ttlVerdict struct {
 	Slowest     seconds `json:"slowest_renewal_s"`
 	Suits       bool    `json:"suits"`
 	Recommended seconds `json:"recommended_s,omitempty"`
-	Says        string  `json:"says"`
+	Message     string  `json:"says"`
 }
 
 const (
@@ -241,15 +241,15 @@ func evaluateTTL(granted, margin, slowest, minTTL time.Duration) ttlVerdict {
 	detail := fmt.Sprintf("the slowest renewal took %v, and nodes keep running for %v without one", roundDuration(slowest), roundDuration(window))
 	switch {
 	case window < need:
-		v.Says = fmt.Sprintf("TTL %v does not suit this etcd: %s.\nUse --ttl %v, or find out why etcd is slow.", granted, detail, recommended)
+		v.Message = fmt.Sprintf("TTL %v does not suit this etcd: %s.\nUse --ttl %v, or find out why etcd is slow.", granted, detail, recommended)
 	default:
 		v.Suits = true
-		v.Says = fmt.Sprintf("TTL %v suits this etcd: %s.", granted, detail)
+		v.Message = fmt.Sprintf("TTL %v suits this etcd: %s.", granted, detail)
 		if election > assumedElectionTimeout {
-			v.Says += fmt.Sprintf("\netcd's election timeout is about %v, so nodes raise a shorter TTL to %v.", election.Truncate(time.Second), shortestTTL(0, election))
+			v.Message += fmt.Sprintf("\netcd's election timeout is about %v, so nodes raise a shorter TTL to %v.", election.Truncate(time.Second), shortestTTL(0, election))
 		}
 		if recommended < granted {
-			v.Says += fmt.Sprintf("\nThe shortest suitable value is --ttl %v. Failover from a lost machine takes up to the TTL.", recommended)
+			v.Message += fmt.Sprintf("\nThe shortest suitable value is --ttl %v. Failover from a lost machine takes up to the TTL.", recommended)
 		}
 	}
 	return v

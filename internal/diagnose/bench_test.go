@@ -12,7 +12,7 @@ func TestTTLVerdict(t *testing.T) {
 	for _, test := range []struct {
 		granted, margin, slowest, least time.Duration
 		suits                           bool
-		says                            string
+		wantText                        string
 	}{
 		{8 * s, 3 * s, 50 * ms, 2 * s, true, "The shortest suitable value is --ttl 6s"},
 		{8 * s, 3 * s, 1400 * ms, 2 * s, true, "keep running for 3.92s"},
@@ -21,8 +21,8 @@ func TestTTLVerdict(t *testing.T) {
 		{5 * s, 3 * s, 300 * ms, 2 * s, false, "Use --ttl 6s"},
 	} {
 		v := evaluateTTL(test.granted, test.margin, test.slowest, test.least)
-		if v.Suits != test.suits || !strings.Contains(v.Says, test.says) {
-			t.Errorf("%v, slowest %v, least %v: %+v; want suits %v and %q", test.granted, test.slowest, test.least, v, test.suits, test.says)
+		if v.Suits != test.suits || !strings.Contains(v.Message, test.wantText) {
+			t.Errorf("%v, slowest %v, least %v: %+v; want suits %v and %q", test.granted, test.slowest, test.least, v, test.suits, test.wantText)
 		}
 	}
 }

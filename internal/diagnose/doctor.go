@@ -43,12 +43,12 @@ func (h Health) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
 // severity ranks results for sorting: OK, Unknown, Warning, Critical. Unknown ranks low because it may be harmless.
 func (h Health) severity() int { return []int{0, 2, 3, 1}[h] }
 
-// Finding is the result of one check. Says is its message.
+// Finding is the result of one check.
 type Finding struct {
-	Check  string `json:"check"`
-	State  Health `json:"state"`
-	Says   string `json:"says"`
-	Remedy string `json:"remedy,omitempty"`
+	Check   string `json:"check"`
+	State   Health `json:"state"`
+	Message string `json:"says"`
+	Remedy  string `json:"remedy,omitempty"`
 }
 
 // doctor holds the state of one call of Doctor.
@@ -83,29 +83,29 @@ func Misconfigured(err error) []Finding {
 }
 
 // addFinding records a finding with a formatted message.
-func (o *doctor) addFinding(check string, state Health, remedy, format string, args ...any) {
-	o.findings = append(o.findings, Finding{check, state, term.Sanitize(fmt.Sprintf(format, args...)), remedy})
+func (d *doctor) addFinding(check string, state Health, remedy, format string, args ...any) {
+	d.findings = append(d.findings, Finding{check, state, term.Sanitize(fmt.Sprintf(format, args...)), remedy})
 }
 
 // checkEtcd checks etcd's reachability, version, alarms and permissions. It reports whether the remaining checks can
 // run.
-func (o *doctor) checkEtcd(ctx context.Context) (usable bool) {
-	warnings, err := o.store.Check(ctx)
+func (d *doctor) checkEtcd(ctx context.Context) (usable bool) {
+	warnings, err := d.store.Check(ctx)
 	for _, w := range warnings {
-		o.addFinding("etcd", Warning, "", "%s", w) // the warning includes its remedy
+		d.addFinding("etcd", Warning, "", "%s", w) // the warning includes its remedy
 	}
 	switch {
 	case err == nil:
-		o.addFinding("etcd", OK, "", "etcd is reachable, its version is supported, and the user can read and write all keys under %s", o.store.Prefix())
+		d.addFinding("etcd", OK, "", "etcd is reachable, its version is supported, and the user can read and write all keys under %s", d.store.Prefix())
 		return true
 	case errors.Is(err, lease.ErrUnfit):
-		o.addFinding("version", Critical, "upgrade etcd", "%v", err)
+		d.addFinding("version", Critical, "upgrade etcd", "%v", err)
 	case errors.Is(err, lease.ErrAlarm):
-		o.addFinding("alarm", Critical, "compact and defragment etcd, or raise its quota, then run: etcdctl alarm disarm", "%v", err)
+		d.addFinding("alarm", Critical, "compact and defragment etcd, or raise its quota, then run: etcdctl alarm disarm", "%v", err)
 	case errors.Is(err, cluster.ErrRefused):
-		o.addFinding("rights", Critical, "etcdctl role grant-permission ROLE readwrite --prefix "+o.store.Prefix(), "%v", err)
+		d.addFinding("rights", Critical, "etcdctl role grant-permission ROLE readwrite --prefix "+d.store.Prefix(), "%v", err)
 	default:
-		o.addFinding("endpoints", Critical, "start etcd, or set its address with --endpoints", "%v", err)
+		d.addFinding("endpoints", Critical, "start etcd, or set its address with --endpoints", "%v", err)
 		return false
 	}
 	return !errors.Is(err, lease.ErrUnfit)
@@ -125,14 +125,14 @@ const (
 )
 
 // checkSpace checks the size of etcd's database against its quota.
-func (o *doctor) checkSpace(ctx context.Context) {
-	space, err := o.store.Space(ctx)
+func (d *doctor) checkSpace(ctx context.Context) {
+	space, err := d.store.Space(ctx)
 	const remedy = "enable compaction in etcd (--auto-compaction-retention), defragment it, or raise --quota-backend-bytes"
 	switch {
 	case err != nil:
-		o.addFinding("quota", Unknown, "allow the user to read the status of etcd's members, or upgrade etcd", "%v", err)
+		d.addFinding("quota", Unknown, "allow the user to read the status of etcd's members, or upgrade etcd", "%v", err)
 	case space.Quota == 0:
-		o.addFinding("quota", OK, "", "%d MiB are in use; etcd before 3.6 doesn't report its quota", space.Used>>20)
+		d.addFinding("quota", OK, "", "%d MiB are in use; etcd before 3.6 doesn't report its quota", space.Used>>20)
 	default:
 		state, full := OK, space.File*100/space.Quota
 		if full >= quotaCriticalPercent {
@@ -140,7 +140,7 @@ func (o *doctor) checkSpace(ctx context.Context) {
 		} else if full >= quotaWarningPercent {
 			state = Warning
 		}
-		o.addFinding("quota", state, remedyIf(state, remedy), "%d %% of etcd's quota is used; %d of %d MiB are in use", full, space.Used>>20, space.Quota>>20)
+		d.addFinding("quota", state, remedyIf(state, remedy), "%d %% of etcd's quota is used; %d of %d MiB are in use", full, space.Used>>20, space.Quota>>20)
 	}
 }
 
@@ -153,15 +153,15 @@ func remedyIf(state Health, remedy string) string {
 }
 
 // slowestRenewal grants a temporary lease, renews it renewalSamples times, and returns the longest latency.
-func (o *doctor) slowestRenewal(ctx context.Context) (slowest time.Duration, err error) {
+func (d *doctor) slowestRenewal(ctx context.Context) (slowest time.Duration, err error) {
 	id := cluster.TermID(rand.Uint64N(1 << 47)).Lease(0)
-	if _, err := o.store.Grant(ctx, id, time.Minute); err != nil {
+	if _, err := d.store.Grant(ctx, id, time.Minute); err != nil {
 		return 0, err
 	}
-	defer func() { err = errors.Join(err, o.store.Revoke(context.WithoutCancel(ctx), id)) }()
+	defer func() { err = errors.Join(err, d.store.Revoke(context.WithoutCancel(ctx), id)) }()
 	for range renewalSamples {
 		began := time.Now()
-		if err := o.store.Renew(ctx, []cluster.LeaseID{id}, func(cluster.Ack) {}); err != nil {
+		if err := d.store.Renew(ctx, []cluster.LeaseID{id}, func(cluster.Ack) {}); err != nil {
 			return 0, err
 		}
 		slowest = max(slowest, time.Since(began))
@@ -170,69 +170,69 @@ func (o *doctor) slowestRenewal(ctx context.Context) (slowest time.Duration, err
 }
 
 // checkTTL checks that each node's trust window is long enough for the measured renewal latency.
-func (o *doctor) checkTTL(ctx context.Context, nodes []cluster.Node) {
-	slowest, err := o.slowestRenewal(ctx)
+func (d *doctor) checkTTL(ctx context.Context, nodes []cluster.Node) {
+	slowest, err := d.slowestRenewal(ctx)
 	if err != nil {
-		o.addFinding("ttl", Unknown, "", "renewals can't be measured: %v", err)
+		d.addFinding("ttl", Unknown, "", "renewals can't be measured: %v", err)
 		return
 	}
 	for _, n := range nodes {
 		ttl := time.Duration(n.TTL)
 		need := safetyFactor * (slowest + cluster.RenewEvery(ttl))
 		if window := cluster.TrustWindow(ttl, assumedElectionTimeout, cmp.Or(time.Duration(n.StopBudget), stopBudget)); window < need {
-			o.addFinding("ttl", Warning, fmt.Sprintf("start it with --ttl %v, or find out why etcd is slow (run drm bench for details)", shortestTTL(need, assumedElectionTimeout)),
+			d.addFinding("ttl", Warning, fmt.Sprintf("start it with --ttl %v, or find out why etcd is slow (run drm bench for details)", shortestTTL(need, assumedElectionTimeout)),
 				"node %s has a TTL of %v, which tolerates %v without a response from etcd, and a renewal took %v", n.ID, ttl, roundDuration(max(window, 0)), roundDuration(slowest))
 			return
 		}
 	}
-	o.addFinding("ttl", OK, "", "the slowest of %d renewals took %v, which every node's TTL allows for", renewalSamples, roundDuration(slowest))
+	d.addFinding("ttl", OK, "", "the slowest of %d renewals took %v, which every node's TTL allows for", renewalSamples, roundDuration(slowest))
 }
 
 // checkNodes checks for down nodes and mixed versions, and then runs the TTL check and the checks that call the nodes.
-func (o *doctor) checkNodes(ctx context.Context) {
-	s, err := o.etcd.Snapshot(ctx)
+func (d *doctor) checkNodes(ctx context.Context) {
+	s, err := d.etcd.Snapshot(ctx)
 	if err != nil {
-		o.addFinding("nodes", Unknown, "", "%v", err)
+		d.addFinding("nodes", Unknown, "", "%v", err)
 		return
 	}
 	nodes := control.LiveNodes(s)
 	if len(nodes) == 0 {
-		o.addFinding("nodes", Critical, "start a node with drm run", "no node is running, so no resource runs")
+		d.addFinding("nodes", Critical, "start a node with drm run", "no node is running, so no resource runs")
 		return
 	}
-	down, err := o.etcd.DownNodes(ctx, s)
+	down, err := d.etcd.DownNodes(ctx, s)
 	switch {
 	case err != nil:
-		o.addFinding("nodes", Unknown, "", "%v", err)
+		d.addFinding("nodes", Unknown, "", "%v", err)
 	case len(down) > 0:
 		var names []string
 		for _, n := range down {
 			names = append(names, n.ID)
 		}
-		o.addFinding("nodes", Warning, "restart them; drm nodes shows where their resources went", "down: %s", strings.Join(names, ", "))
+		d.addFinding("nodes", Warning, "restart them; drm nodes shows where their resources went", "down: %s", strings.Join(names, ", "))
 	default:
-		o.addFinding("nodes", OK, "", "%s", term.Count(len(nodes), "node"))
+		d.addFinding("nodes", OK, "", "%s", term.Count(len(nodes), "node"))
 	}
 	versions := map[string]string{}
 	for _, n := range nodes {
 		versions[n.ID] = n.Version
 	}
-	if o.checkConsistent("versions", "version", "finish the upgrade; mixed versions are compatible in the meantime", versions) {
-		o.addFinding("versions", OK, "", "all nodes run the same version")
+	if d.checkConsistent("versions", "version", "finish the upgrade; mixed versions are compatible in the meantime", versions) {
+		d.addFinding("versions", OK, "", "all nodes run the same version")
 	}
-	o.checkTTL(ctx, nodes)
+	d.checkTTL(ctx, nodes)
 	listening := slices.DeleteFunc(slices.Clone(nodes), func(n cluster.Node) bool { return n.Address == "" })
 	if others := len(nodes) - len(listening); others > 0 {
-		o.addFinding("port", OK, "", "%s without an HTTP port: open files, flags and crashes were not checked", term.Count(others, "node"))
+		d.addFinding("port", OK, "", "%s without an HTTP port: open files, flags and crashes were not checked", term.Count(others, "node"))
 	}
 	if len(listening) > 0 {
-		o.checkConditions(ctx, listening, s.Rev())
+		d.checkConditions(ctx, listening, s.Rev())
 	}
 }
 
 // checkConsistent reports whether all nodes have the same value in byNode. If not, it records a warning that lists the
 // nodes by value.
-func (o *doctor) checkConsistent(check, setting, remedy string, byNode map[string]string) (consistent bool) {
+func (d *doctor) checkConsistent(check, setting, remedy string, byNode map[string]string) (consistent bool) {
 	nodes := map[string][]string{} // by value
 	for _, node := range slices.Sorted(maps.Keys(byNode)) {
 		nodes[byNode[node]] = append(nodes[byNode[node]], node)
@@ -244,16 +244,16 @@ func (o *doctor) checkConsistent(check, setting, remedy string, byNode map[strin
 	for _, value := range slices.Sorted(maps.Keys(nodes)) {
 		parts = append(parts, fmt.Sprintf("%q on %s", value, strings.Join(nodes[value], ", ")))
 	}
-	o.addFinding(check, Warning, remedy, "%s is %s", setting, strings.Join(parts, "; "))
+	d.addFinding(check, Warning, remedy, "%s is %s", setting, strings.Join(parts, "; "))
 	return false
 }
 
 // checkConditions fetches each node's condition, and checks its port, certificates, crashes and flags. rev is the
 // revision at which nodes were read.
-func (o *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev int64) {
-	caller, err := o.newCaller()
+func (d *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev int64) {
+	caller, err := d.newCaller()
 	if err != nil {
-		o.addFinding("port", Unknown, "", "%v", err)
+		d.addFinding("port", Unknown, "", "%v", err)
 		return
 	}
 	conditions, errs := make([]condition, len(nodes)), make([]error, len(nodes))
@@ -263,7 +263,7 @@ func (o *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev 
 	flags := map[string]map[string]string{} // by flag, then by node
 	for i, n := range nodes {
 		if errs[i] != nil {
-			o.addFinding("port", Warning, "check that the node's address is reachable, and pass --token-file, or --node-cacert and --node-cert, if it requires them",
+			d.addFinding("port", Warning, "check that the node's address is reachable, and pass --token-file, or --node-cacert and --node-cert, if it requires them",
 				"request to node %s failed: %v", n.ID, errs[i])
 			continue
 		}
@@ -274,47 +274,47 @@ func (o *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev 
 			}
 			flags[name][n.ID] = value
 		}
-		o.checkPort(n.ID, c)
-		o.checkExpiry("certificate", "the etcd client certificate of node "+n.ID, c.EtcdUntil)
+		d.checkPort(n.ID, c)
+		d.checkExpiry("certificate", "the etcd client certificate of node "+n.ID, c.EtcdUntil)
 	}
-	o.checkCrashes(ctx, caller, nodes, conditions, rev)
+	d.checkCrashes(ctx, caller, nodes, conditions, rev)
 	consistent := true
 	for _, name := range slices.Sorted(maps.Keys(flags)) {
-		consistent = o.checkConsistent("flags", "--"+name, "use the same value on all nodes, or a resource's behaviour depends on its holder", flags[name]) && consistent
+		consistent = d.checkConsistent("flags", "--"+name, "use the same value on all nodes, or a resource's behaviour depends on its holder", flags[name]) && consistent
 	}
 	if consistent && len(flags) > 0 {
-		o.addFinding("flags", OK, "", "all responding nodes have the same flags")
+		d.addFinding("flags", OK, "", "all responding nodes have the same flags")
 	}
 }
 
 // checkPort checks a node's open files, and the warnings and certificate of its HTTP port.
-func (o *doctor) checkPort(node string, c condition) {
+func (d *doctor) checkPort(node string, c condition) {
 	healthy := true
 	if c.Limit > 0 && c.Open*100 >= c.Limit*filesWarningPercent {
 		healthy = false
-		o.addFinding("descriptors", Warning, "raise its limit (ulimit -n, LimitNOFILE=), or add a node", "node %s has %d files open, and its limit is %d", node, c.Open, c.Limit)
+		d.addFinding("descriptors", Warning, "raise its limit (ulimit -n, LimitNOFILE=), or add a node", "node %s has %d files open, and its limit is %d", node, c.Open, c.Limit)
 	}
 	for _, w := range c.Warnings {
 		healthy = false
-		o.addFinding("port", Warning, "", "node %s: %s", node, w)
+		d.addFinding("port", Warning, "", "node %s: %s", node, w)
 	}
-	o.checkExpiry("port", "the certificate of node "+node, c.Until)
+	d.checkExpiry("port", "the certificate of node "+node, c.Until)
 	if healthy {
-		o.addFinding("port", OK, "", "node %s responds, and has %d files open of %d", node, c.Open, c.Limit)
+		d.addFinding("port", OK, "", "node %s responds, and has %d files open of %d", node, c.Open, c.Limit)
 	}
 }
 
 // checkExpiry records a finding about a certificate. A zero expiry means that there is no certificate.
-func (o *doctor) checkExpiry(check, certificate string, expiry time.Time) {
+func (d *doctor) checkExpiry(check, certificate string, expiry time.Time) {
 	const remedy = "renew it and replace its files; no restart is needed"
 	switch left, date := time.Until(expiry), expiry.UTC().Format("2006-01-02 15:04 MST"); {
 	case expiry.IsZero():
 	case left < 0:
-		o.addFinding(check, Critical, remedy, "%s expired on %s", certificate, date)
+		d.addFinding(check, Critical, remedy, "%s expired on %s", certificate, date)
 	case left < expiryWarningPeriod:
-		o.addFinding(check, Warning, remedy, "%s expires on %s", certificate, date)
+		d.addFinding(check, Warning, remedy, "%s expires on %s", certificate, date)
 	default:
-		o.addFinding(check, OK, "", "%s is valid until %s", certificate, date)
+		d.addFinding(check, OK, "", "%s is valid until %s", certificate, date)
 	}
 }
 
@@ -324,21 +324,21 @@ const crashLoopThreshold = 3
 
 // checkCrashes checks for crash loops. The nodes' in-memory histories have only the crashes that another node has
 // witnessed. Crashes of a sole node, or of all nodes together, are read from etcd's history up to rev.
-func (o *doctor) checkCrashes(ctx context.Context, caller *server.Caller, nodes []cluster.Node, conditions []condition, rev int64) {
+func (d *doctor) checkCrashes(ctx context.Context, caller *server.Caller, nodes []cluster.Node, conditions []condition, rev int64) {
 	crashes, began := witnessedCrashes(ctx, caller, nodes)
 	if began.IsZero() {
-		o.addFinding("crashes", Unknown, "", "no node returned its history")
+		d.addFinding("crashes", Unknown, "", "no node returned its history")
 		return
 	}
-	before := len(o.findings)
+	before := len(d.findings)
 	for i, n := range nodes {
 		uptime := time.Duration(conditions[i].Uptime)
 		if uptime == 0 || time.Since(began) > history.CrashWindow {
 			continue
 		}
-		causes, err := o.etcd.PastCrashes(ctx, n, rev, history.CrashWindow-uptime)
+		causes, err := d.etcd.PastCrashes(ctx, n, rev, history.CrashWindow-uptime)
 		if err != nil {
-			o.addFinding("crashes", Unknown, "", "read past crashes of node %s: %v", n.ID, err)
+			d.addFinding("crashes", Unknown, "", "read past crashes of node %s: %v", n.ID, err)
 			break
 		}
 		if len(causes) > len(crashes[n.ID]) {
@@ -347,12 +347,12 @@ func (o *doctor) checkCrashes(ctx context.Context, caller *server.Caller, nodes 
 	}
 	for _, id := range slices.Sorted(maps.Keys(crashes)) {
 		if causes := crashes[id]; len(causes) >= crashLoopThreshold {
-			o.addFinding("crashes", Warning, "read the node's log before each restart, and check its memory limit",
+			d.addFinding("crashes", Warning, "read the node's log before each restart, and check its memory limit",
 				"node %s is in a crash loop: %d crashes in %.0f minutes; last cause: %s", id, len(causes), history.CrashWindow.Minutes(), cmp.Or(causes[0], "unknown"))
 		}
 	}
-	if len(o.findings) == before {
-		o.addFinding("crashes", OK, "", "no node is in a crash loop")
+	if len(d.findings) == before {
+		d.addFinding("crashes", OK, "", "no node is in a crash loop")
 	}
 }
 

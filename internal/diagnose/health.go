@@ -37,7 +37,7 @@ type condition struct {
 func ConditionRoute(flags func() map[string]string, warnings func() []string, access server.AccessOptions, etcdExpiry func() time.Time) server.Route {
 	started := time.Now()
 	return server.Route{
-		Path: "/v1/condition", Says: "the node's flags, open files and HTTP port warnings, for drm doctor",
+		Path: "/v1/condition", Description: "the node's flags, open files and HTTP port warnings, for drm doctor",
 		Answer: func(r *http.Request) (any, error) {
 			if _, err := server.Query(r); err != nil {
 				return nil, err

@@ -52,8 +52,8 @@ func TestRead(t *testing.T) {
 			if (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
 				t.Errorf("error %v, want %q", err, test.err)
 			}
-			if said := string(bytes.Join(got, []byte("|"))); said != test.want {
-				t.Errorf("read as %s, want %s", said, test.want)
+			if output := string(bytes.Join(got, []byte("|"))); output != test.want {
+				t.Errorf("read as %s, want %s", output, test.want)
 			}
 		})
 	}

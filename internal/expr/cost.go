@@ -261,7 +261,7 @@ func countNodes(n ast.Node) int {
 type nodeCounter int
 
 // Visit implements ast.Visitor.
-func (s *nodeCounter) Visit(*ast.Node) { *s++ }
+func (c *nodeCounter) Visit(*ast.Node) { *c++ }
 
 // regexpInstructions returns the size of the compiled pattern. Matching can take that many steps per byte of input.
 func regexpInstructions(pattern string) int {
@@ -318,42 +318,42 @@ func deepCostUpTo(limit int, v any) int {
 type costAccumulator struct{ sum, limit int }
 
 // add adds the cost of v, which is nested depth levels deep, and of its contents.
-func (s *costAccumulator) add(v any, depth int) {
-	if s.sum > s.limit {
+func (a *costAccumulator) add(v any, depth int) {
+	if a.sum > a.limit {
 		return
 	}
-	s.sum += elementCost + 8*depth // toJSON indents, and flatten copies once per level
+	a.sum += elementCost + 8*depth // toJSON indents, and flatten copies once per level
 	switch v := v.(type) {
 	case nil, bool, int, float64:
 	case string, json.Number:
-		s.sum += textCost(v)
+		a.sum += textCost(v)
 	case []any:
 		for _, x := range v {
-			s.add(x, depth+1)
+			a.add(x, depth+1)
 		}
 	case map[string]any:
 		for name, x := range v {
-			s.sum += len(name)
-			s.add(x, depth+1)
+			a.sum += len(name)
+			a.add(x, depth+1)
 		}
 	default:
-		s.addReflected(reflect.ValueOf(v), depth)
+		a.addReflected(reflect.ValueOf(v), depth)
 	}
 }
 
 // addReflected adds the cost of a value of a non-JSON type, such as built-in functions return.
-func (s *costAccumulator) addReflected(v reflect.Value, depth int) {
+func (a *costAccumulator) addReflected(v reflect.Value, depth int) {
 	switch v.Kind() {
 	case reflect.Pointer:
-		s.sum += timeZoneCost
+		a.sum += timeZoneCost
 	case reflect.Slice, reflect.Array:
 		for i := range v.Len() {
-			s.add(v.Index(i).Interface(), depth+1)
+			a.add(v.Index(i).Interface(), depth+1)
 		}
 	case reflect.Map:
 		for entries := v.MapRange(); entries.Next(); {
-			s.add(entries.Key().Interface(), depth+1)
-			s.add(entries.Value().Interface(), depth+1)
+			a.add(entries.Key().Interface(), depth+1)
+			a.add(entries.Value().Interface(), depth+1)
 		}
 	}
 }

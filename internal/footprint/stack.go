@@ -6,21 +6,21 @@ import (
 	"sync"
 )
 
-// Aside calls a function on a temporary goroutine, so that the caller's stack stays at the minimum size. Call doesn't
+// StackCall calls a function on a temporary goroutine, so that the caller's stack stays at the minimum size. Call doesn't
 // allocate: about one allocation in a hundred takes a deep call path, and a stack that has grown stays large.
-type Aside struct {
+type StackCall struct {
 	run      func()
 	done     sync.WaitGroup
 	panicked error
 }
 
 // Set sets the function that Call runs.
-func (a *Aside) Set(f func()) {
-	a.run = func() {
-		defer a.done.Done()
+func (c *StackCall) Set(f func()) {
+	c.run = func() {
+		defer c.done.Done()
 		defer func() {
 			if p := recover(); p != nil {
-				a.panicked = fmt.Errorf("%v\n%s", p, debug.Stack()) // the caller's stack would not show the origin
+				c.panicked = fmt.Errorf("%v\n%s", p, debug.Stack()) // the caller's stack would not show the origin
 			}
 		}()
 		GrowStack()
@@ -29,12 +29,12 @@ func (a *Aside) Set(f func()) {
 }
 
 // Call runs the function on a new goroutine and waits for it. A panic in the function is repeated in the caller.
-func (a *Aside) Call() {
-	a.done.Add(1)
-	go a.run()
-	a.done.Wait()
-	if a.panicked != nil {
-		panic(a.panicked)
+func (c *StackCall) Call() {
+	c.done.Add(1)
+	go c.run()
+	c.done.Wait()
+	if c.panicked != nil {
+		panic(c.panicked)
 	}
 }
 

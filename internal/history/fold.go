@@ -36,98 +36,98 @@ const (
 const revocationWindow = 250 * time.Millisecond
 
 // fold applies one change to the timeline. Changes must arrive in revision order.
-func (p *timeline) fold(r cluster.Record) {
+func (tl *timeline) fold(r cluster.Record) {
 	family, rest, _ := strings.Cut(r.Path, "/")
-	if !p.isAlreadyRecorded(r) {
-		p.recordChange(change{rev: r.Rev, path: r.Path})
+	if !tl.isAlreadyRecorded(r) {
+		tl.recordChange(change{rev: r.Rev, path: r.Path})
 	}
 	switch family {
 	case "nodes":
-		p.foldNode(rest, r)
+		tl.foldNode(rest, r)
 	case "cordons":
-		p.foldCordon(rest, r)
+		tl.foldCordon(rest, r)
 	case "claims":
-		p.foldClaim(rest, r)
+		tl.foldClaim(rest, r)
 	case "resources":
-		p.foldResource(rest, r)
+		tl.foldResource(rest, r)
 	case "status":
-		p.foldStatus(rest, r)
+		tl.foldStatus(rest, r)
 	case "runs":
-		p.foldRuns(rest, r)
+		tl.foldRuns(rest, r)
 	}
 }
 
 // isAlreadyRecorded reports whether r predates the history, or is covered by the history copied from another node. Such
 // a change updates the state but creates no entry.
-func (p *timeline) isAlreadyRecorded(r cluster.Record) bool { return r.Rev <= p.baseRev }
+func (tl *timeline) isAlreadyRecorded(r cluster.Record) bool { return r.Rev <= tl.baseRev }
 
 // foldNode applies a change of a node's key, and begins an entry if the node has joined, is leaving or has ended its
 // term.
-func (p *timeline) foldNode(id string, r cluster.Record) {
-	was, there := p.nodes[id]
+func (tl *timeline) foldNode(id string, r cluster.Record) {
+	was, exists := tl.nodes[id]
 	var now node
 	if !r.Deleted && json.Unmarshal(r.Value, &now) != nil {
 		return
 	}
-	if there && (now.Term != was.Term || now.Over != nil) { // also true for a deletion
-		delete(p.nodes, id)
-		there = false
+	if exists && (now.Term != was.Term || now.Over != nil) { // also true for a deletion
+		delete(tl.nodes, id)
+		exists = false
 		switch {
-		case was.Leaving || p.isAlreadyRecorded(r):
+		case was.Leaving || tl.isAlreadyRecorded(r):
 		case now.Over != nil && now.Over.Ended != "":
-			p.beginEntry(cause{Died, id, now.Over.Ended}, r.Rev)
-		case p.outage.explains(was, now.Over, p.now):
-			p.absorbEnd(id)
+			tl.beginEntry(cause{Died, id, now.Over.Ended}, r.Rev)
+		case tl.outage.explains(was, now.Over, tl.now):
+			tl.absorbEnd(id)
 		case now.Over != nil:
-			p.beginEntry(cause{Lost, id, now.Over.Reason}, r.Rev)
+			tl.beginEntry(cause{Lost, id, now.Over.Reason}, r.Rev)
 		default:
-			p.beginEntry(cause{what: Lost, node: id}, r.Rev) // may become Died in foldClaimDeletion
+			tl.beginEntry(cause{what: Lost, node: id}, r.Rev) // may become Died in foldClaimDeletion
 		}
 	}
 	if r.Deleted || now.Over != nil {
 		return
 	}
 	now.ID, now.created = id, r.Created
-	p.nodes[id] = now
+	tl.nodes[id] = now
 	switch {
-	case p.isAlreadyRecorded(r), !there && p.outage.absorbJoin(id):
-	case !there:
-		p.beginEntry(cause{what: Joined, node: id}, r.Rev)
+	case tl.isAlreadyRecorded(r), !exists && tl.outage.absorbJoin(id):
+	case !exists:
+		tl.beginEntry(cause{what: Joined, node: id}, r.Rev)
 	case now.Leaving && !was.Leaving:
-		p.beginEntry(cause{what: Left, node: id}, r.Rev)
+		tl.beginEntry(cause{what: Left, node: id}, r.Rev)
 	}
 }
 
 // foldCordon applies a change of a node's cordon, and begins an entry for the cordon, drain or uncordon.
-func (p *timeline) foldCordon(id string, r cluster.Record) {
-	was := p.cordoned[id]
+func (tl *timeline) foldCordon(id string, r cluster.Record) {
+	was := tl.cordoned[id]
 	if r.Deleted {
-		delete(p.cordoned, id)
+		delete(tl.cordoned, id)
 	} else {
-		p.cordoned[id] = true
+		tl.cordoned[id] = true
 	}
-	if p.isAlreadyRecorded(r) {
+	if tl.isAlreadyRecorded(r) {
 		return
 	}
 	switch c := cluster.ReadCordon(r.Value); {
 	case r.Deleted && was:
-		p.beginEntry(cause{what: Uncordoned, node: id}, r.Rev)
+		tl.beginEntry(cause{what: Uncordoned, node: id}, r.Rev)
 	case r.Deleted:
 	case c.Drain:
-		p.beginEntry(cause{Drained, id, c.Reason}, r.Rev)
+		tl.beginEntry(cause{Drained, id, c.Reason}, r.Rev)
 	default:
-		p.beginEntry(cause{Cordoned, id, c.Reason}, r.Rev)
+		tl.beginEntry(cause{Cordoned, id, c.Reason}, r.Rev)
 	}
 }
 
 // foldResource records that a spec was written or a resource removed. The move stays open for the next change of the
 // claim.
-func (p *timeline) foldResource(path string, r cluster.Record) {
-	was := p.resources[path]
+func (tl *timeline) foldResource(path string, r cluster.Record) {
+	was := tl.resources[path]
 	now := was
 	now.exists, now.paused = !r.Deleted, !r.Deleted && isPausedSpec(r.Value)
-	p.storeResource(path, now)
-	if p.isAlreadyRecorded(r) || r.Deleted && !was.exists {
+	tl.storeResource(path, now)
+	if tl.isAlreadyRecorded(r) || r.Deleted && !was.exists {
 		return
 	}
 	c := cause{what: Put, why: "changed"}
@@ -141,7 +141,7 @@ func (p *timeline) foldResource(path string, r cluster.Record) {
 	case was.paused && !now.paused:
 		c.why = "resumed"
 	}
-	p.addMove(p.recentEntry(c, r.Rev), move{resource: path, from: was.holder, to: was.holder, at: p.now, rev: r.Rev, gap: noGap}, true)
+	tl.addMove(tl.recentEntry(c, r.Rev), move{resource: path, from: was.holder, to: was.holder, at: tl.now, rev: r.Rev, gap: noGap}, true)
 }
 
 // isPausedSpec reports whether spec pauses its resource. It decodes only the few specs that contain the word.
@@ -154,24 +154,24 @@ func isPausedSpec(spec []byte) bool {
 }
 
 // storeResource stores the state of a resource, or drops it once the resource has neither a spec nor a holder.
-func (p *timeline) storeResource(path string, r resource) {
+func (tl *timeline) storeResource(path string, r resource) {
 	if !r.exists && r.holder == (nodeName{}) {
-		delete(p.resources, path)
+		delete(tl.resources, path)
 		return
 	}
-	p.resources[path] = r
+	tl.resources[path] = r
 }
 
 // foldClaim applies a change of a claim, and records a move if the holder or its term has changed.
-func (p *timeline) foldClaim(path string, r cluster.Record) {
-	was := p.resources[path]
+func (tl *timeline) foldClaim(path string, r cluster.Record) {
+	was := tl.resources[path]
 	now := was
 	now.holder, now.term, now.released = nodeName{}, uint32(r.Lease.Term()), false
 	var c cluster.ClaimValue
 	if !r.Deleted {
 		c.Node = parseClaimNode(r.Value)
-		if c.Node == "" || !p.isAlreadyRecorded(r) {
-			decoded, _ := p.claims.Decode(r.Value) // a malformed claim still counts as a claim
+		if c.Node == "" || !tl.isAlreadyRecorded(r) {
+			decoded, _ := tl.claims.Decode(r.Value) // a malformed claim still counts as a claim
 			c = *decoded
 		}
 		now.holder, now.released = internName(cmp.Or(c.Node, "?")), c.Released
@@ -180,31 +180,31 @@ func (p *timeline) foldClaim(path string, r cluster.Record) {
 	if !stays {
 		now.gap = 0
 	}
-	p.storeResource(path, now)
-	if p.isAlreadyRecorded(r) || stays {
+	tl.storeResource(path, now)
+	if tl.isAlreadyRecorded(r) || stays {
 		return
 	}
-	m := move{resource: path, from: was.holder, to: now.holder, at: p.now, rev: r.Rev, gap: p.claimGap(was, c)}
+	m := move{resource: path, from: was.holder, to: now.holder, at: tl.now, rev: r.Rev, gap: tl.claimGap(was, c)}
 	if !c.Since.IsZero() {
 		m.at = c.Since
 	}
-	switch last, open := p.openMoves[path]; {
+	switch last, open := tl.openMoves[path]; {
 	case r.Deleted:
-		p.foldClaimDeletion(was, m)
+		tl.foldClaimDeletion(was, m)
 	case was.holder == nodeName{} && open:
-		p.completeMove(last, m)
-		delete(p.openMoves, path)
+		tl.completeMove(last, m)
+		delete(tl.openMoves, path)
 	case was.holder == nodeName{}:
-		p.addMove(p.recentEntry(cause{what: Claimed}, r.Rev), m, false)
+		tl.addMove(tl.recentEntry(cause{what: Claimed}, r.Rev), m, false)
 	default:
-		p.addMove(p.handoffEntry(was, c, r.Rev), m, false)
+		tl.addMove(tl.handoffEntry(was, c, r.Rev), m, false)
 	}
 }
 
 // claimGap returns the downtime in milliseconds that ends with the claim c, or noGap or unknownGap.
-func (p *timeline) claimGap(was resource, c cluster.ClaimValue) int32 {
+func (tl *timeline) claimGap(was resource, c cluster.ClaimValue) int32 {
 	// A listing may show only a later hand-off, whose gap is not that after the holder's end.
-	skipped := p.relisting && c.From != "" && was.holder != nodeName{} && c.Cause != cluster.CauseLeaving && p.hasEnded(was)
+	skipped := tl.relisting && c.From != "" && was.holder != nodeName{} && c.Cause != cluster.CauseLeaving && tl.hasEnded(was)
 	switch {
 	case c.GapUnknown || skipped:
 		return unknownGap
@@ -215,9 +215,9 @@ func (p *timeline) claimGap(was resource, c cluster.ClaimValue) int32 {
 }
 
 // hasEnded reports whether the term under which a resource was held is over.
-func (p *timeline) hasEnded(was resource) bool {
-	n, there := p.nodes[was.holder.String()]
-	return !there || uint32(n.Term) != was.term
+func (tl *timeline) hasEnded(was resource) bool {
+	n, exists := tl.nodes[was.holder.String()]
+	return !exists || uint32(n.Term) != was.term
 }
 
 // parseClaimNode extracts the node ID from a claim as nodes write it, or returns "". It avoids decoding the JSON of
@@ -231,24 +231,24 @@ func parseClaimNode(claim []byte) string {
 }
 
 // foldClaimDeletion records that a resource has lost its holder, under the entry for the cause.
-func (p *timeline) foldClaimDeletion(was resource, m move) {
+func (tl *timeline) foldClaimDeletion(was resource, m move) {
 	holder := was.holder.String()
-	last, open := p.openMoves[m.resource]
+	last, open := tl.openMoves[m.resource]
 	switch {
 	case open && (was.released || !was.exists): // it was paused, or removed
-		p.completeMove(last, m)
-	case p.hasEnded(was):
-		e := p.latestEntry(cause{what: Lost, node: holder}, m.rev)
-		if e.what == Lost && e.why == "" && !p.relisting && p.now.Sub(e.at) <= revocationWindow {
+		tl.completeMove(last, m)
+	case tl.hasEnded(was):
+		e := tl.latestEntry(cause{what: Lost, node: holder}, m.rev)
+		if e.what == Lost && e.why == "" && !tl.relisting && tl.now.Sub(e.at) <= revocationWindow {
 			e.what = Died
 		}
-		p.addMove(e, m, true)
+		tl.addMove(e, m, true)
 	case was.released:
-		p.addMove(p.recentEntry(cause{what: Freed, why: "their nodes released them"}, m.rev), m, true)
-	case p.relisting:
-		p.addMove(p.recentEntry(cause{what: Freed, why: "their claims ended while this node was not following etcd"}, m.rev), m, true)
+		tl.addMove(tl.recentEntry(cause{what: Freed, why: "their nodes released them"}, m.rev), m, true)
+	case tl.relisting:
+		tl.addMove(tl.recentEntry(cause{what: Freed, why: "their claims ended while this node was not following etcd"}, m.rev), m, true)
 	default:
-		p.addMove(p.recentEntry(cause{what: Freed, why: "their claims were deleted by hand"}, m.rev), m, true)
+		tl.addMove(tl.recentEntry(cause{what: Freed, why: "their claims were deleted by hand"}, m.rev), m, true)
 	}
 }
 
@@ -262,47 +262,47 @@ var moveReasons = map[string]string{
 
 // handoffEntry returns the entry for a resource that has moved directly to another node, by a hand-off or by a takeover
 // whose deletion of the claim was not seen.
-func (p *timeline) handoffEntry(was resource, c cluster.ClaimValue, rev int64) *entry {
+func (tl *timeline) handoffEntry(was resource, c cluster.ClaimValue, rev int64) *entry {
 	from := was.holder.String()
-	last := p.nodes[from]
+	last := tl.nodes[from]
 	switch {
-	case c.Cause == cluster.CauseTakeover, p.hasEnded(was):
-		return p.latestEntry(cause{what: Lost, node: from}, rev)
+	case c.Cause == cluster.CauseTakeover, tl.hasEnded(was):
+		return tl.latestEntry(cause{what: Lost, node: from}, rev)
 	case c.Cause == cluster.CauseLeaving, c.Cause == "" && last.Leaving:
-		return p.latestEntry(cause{what: Left, node: from}, rev)
-	case c.Cause == cluster.CauseDrain, c.Cause == "" && p.cordoned[from]:
-		return p.latestEntry(cause{what: Drained, node: from}, rev)
+		return tl.latestEntry(cause{what: Left, node: from}, rev)
+	case c.Cause == cluster.CauseDrain, c.Cause == "" && tl.cordoned[from]:
+		return tl.latestEntry(cause{what: Drained, node: from}, rev)
 	}
-	return p.recentEntry(cause{what: Balanced, why: moveReasons[c.Cause]}, rev)
+	return tl.recentEntry(cause{what: Balanced, why: moveReasons[c.Cause]}, rev)
 }
 
 // foldStatus applies a change of a resource's error status, and records when a failure begins or ends. The holder
 // rewrites the status while the failure lasts.
-func (p *timeline) foldStatus(path string, r cluster.Record) {
-	was, failing := p.troubled[path]
+func (tl *timeline) foldStatus(path string, r cluster.Record) {
+	was, failing := tl.troubled[path]
 	var s cluster.Status
 	if !r.Deleted && json.Unmarshal(r.Value, &s) != nil {
 		return
 	}
 	why := s.Trouble()
-	res := p.resources[path]
-	m := move{resource: path, from: res.holder, to: res.holder, at: p.now, rev: r.Rev, gap: noGap}
+	res := tl.resources[path]
+	m := move{resource: path, from: res.holder, to: res.holder, at: tl.now, rev: r.Rev, gap: noGap}
 	switch {
 	case why == "":
-		delete(p.troubled, path)
-		if failing && !p.isAlreadyRecorded(r) && res.exists && !res.paused {
-			m.gap = gapMillis(cluster.Duration(p.now.Sub(was.since)))
-			p.addMove(p.recentEntry(cause{what: Recovered, why: was.why}, r.Rev), m, false)
+		delete(tl.troubled, path)
+		if failing && !tl.isAlreadyRecorded(r) && res.exists && !res.paused {
+			m.gap = gapMillis(cluster.Duration(tl.now.Sub(was.since)))
+			tl.addMove(tl.recentEntry(cause{what: Recovered, why: was.why}, r.Rev), m, false)
 		}
 	case failing:
 		was.rev = r.Rev
-		p.troubled[path] = was
+		tl.troubled[path] = was
 	default:
 		why = normalizeError(why, path)
-		p.troubled[path] = failure{s.Since, why, r.Rev}
-		if !p.isAlreadyRecorded(r) {
+		tl.troubled[path] = failure{s.Since, why, r.Rev}
+		if !tl.isAlreadyRecorded(r) {
 			m.at = s.Since
-			p.addMove(p.recentEntry(cause{what: Trouble, why: why}, r.Rev), m, false)
+			tl.addMove(tl.recentEntry(cause{what: Trouble, why: why}, r.Rev), m, false)
 		}
 	}
 }
@@ -318,26 +318,26 @@ func normalizeError(why, path string) string {
 
 // foldRuns applies a node's report of the downtime of its resources up to when they were connected. It corrects their
 // moves, whose gaps ended too early, at the claim.
-func (p *timeline) foldRuns(id string, r cluster.Record) {
+func (tl *timeline) foldRuns(id string, r cluster.Record) {
 	var runs cluster.Runs
 	if r.Deleted || json.Unmarshal(r.Value, &runs) != nil {
 		return
 	}
 	holder, opened := internName(id), make(map[string]cluster.Opened, len(runs.Opened))
 	for _, o := range runs.Opened {
-		if res := p.resources[o.Resource]; res.holder == holder {
+		if res := tl.resources[o.Resource]; res.holder == holder {
 			res.gap = gapMillis(o.Gap)
-			p.resources[o.Resource], opened[o.Resource] = res, o
+			tl.resources[o.Resource], opened[o.Resource] = res, o
 		}
 	}
-	for _, e := range slices.Backward(p.entries) {
+	for _, e := range slices.Backward(tl.entries) {
 		for i := len(e.moves) - 1; i >= 0 && len(opened) > 0; i-- {
 			m := e.moves[i]
 			o, reported := opened[m.resource]
 			arrived := m.from != holder || m.gap >= 0 && e.what != Recovered // includes a return to the previous holder
 			if reported && m.to == holder && arrived && m.rev <= o.Epoch {
 				delete(opened, o.Resource)
-				p.correctGap(moveRef{e, i}, gapMillis(o.Gap), r.Rev)
+				tl.correctGap(moveRef{e, i}, gapMillis(o.Gap), r.Rev)
 			}
 		}
 	}
@@ -359,19 +359,19 @@ type listing struct {
 
 // foldListing collects a page of a later listing. After the last page, it applies the new records and deletes the keys
 // that the listing lacks.
-func (p *timeline) foldListing(n update) {
-	l := &p.control
+func (tl *timeline) foldListing(n update) {
+	l := &tl.control
 	if n.auxPrefix != "" {
-		l = &p.statuses
+		l = &tl.statuses
 	}
 	if l.otherPaths == nil || l.rev != n.Rev {
 		*l = listing{number: l.number + 1, rev: n.Rev, otherPaths: map[string]bool{}}
 	}
 	for _, r := range n.Records {
-		if !p.markListed(l, r.Path) {
+		if !tl.markListed(l, r.Path) {
 			l.otherPaths[r.Path] = true
 		}
-		if n.auxPrefix != "" || r.Rev > p.rev {
+		if n.auxPrefix != "" || r.Rev > tl.rev {
 			l.newRecords = append(l.newRecords, r)
 		}
 	}
@@ -380,19 +380,19 @@ func (p *timeline) foldListing(n update) {
 	}
 	switch {
 	case n.auxPrefix != "":
-		p.foldAll(l.newRecords)
-		p.foldAll(p.missingStatuses(l))
-	case n.Rev > p.rev: // otherwise the watch has delivered all of it
+		tl.foldAll(l.newRecords)
+		tl.foldAll(tl.missingStatuses(l))
+	case n.Rev > tl.rev: // otherwise the watch has delivered all of it
 		// Nodes come first, because they determine why resources moved.
-		p.relisting = true
-		gone := p.missingResources(l)
-		p.foldAll(p.missingNodes(l))
+		tl.relisting = true
+		gone := tl.missingResources(l)
+		tl.foldAll(tl.missingNodes(l))
 		slices.SortStableFunc(l.newRecords, func(a, b cluster.Record) int {
 			return cmp.Or(cmp.Compare(foldOrder(a), foldOrder(b)), cmp.Compare(a.Rev, b.Rev))
 		})
-		p.foldAll(l.newRecords)
-		p.foldAll(gone)
-		p.rev, p.relisting = n.Rev, false
+		tl.foldAll(l.newRecords)
+		tl.foldAll(gone)
+		tl.rev, tl.relisting = n.Rev, false
 	}
 	l.newRecords, l.otherPaths = nil, nil
 }
@@ -405,35 +405,35 @@ func foldOrder(r cluster.Record) int {
 	return 1
 }
 
-func (p *timeline) foldAll(records []cluster.Record) {
+func (tl *timeline) foldAll(records []cluster.Record) {
 	for _, r := range records {
-		p.fold(r)
+		tl.fold(r)
 	}
 }
 
 // markListed records that l contains the claim or spec at path. It returns false for any other path.
-func (p *timeline) markListed(l *listing, path string) bool {
+func (tl *timeline) markListed(l *listing, path string) bool {
 	family, rest, _ := strings.Cut(path, "/")
 	if family != "claims" && family != "resources" {
 		return false
 	}
-	if r, known := p.resources[rest]; known {
+	if r, known := tl.resources[rest]; known {
 		if family == "claims" {
 			r.claimListing = l.number
 		} else {
 			r.specListing = l.number
 		}
-		p.resources[rest] = r
+		tl.resources[rest] = r
 	}
 	return true
 }
 
 // missingNodes returns deletions for the known nodes and cordons that the complete listing l lacks.
-func (p *timeline) missingNodes(l *listing) (gone []cluster.Record) {
-	for id := range p.nodes {
+func (tl *timeline) missingNodes(l *listing) (gone []cluster.Record) {
+	for id := range tl.nodes {
 		gone = l.appendIfMissing(gone, cluster.NodePath(id))
 	}
-	for id := range p.cordoned {
+	for id := range tl.cordoned {
 		gone = l.appendIfMissing(gone, cluster.CordonPath(id))
 	}
 	return gone
@@ -441,8 +441,8 @@ func (p *timeline) missingNodes(l *listing) (gone []cluster.Record) {
 
 // missingStatuses returns deletions for the known statuses that the complete listing l lacks, unless they are newer
 // than l.
-func (p *timeline) missingStatuses(l *listing) (gone []cluster.Record) {
-	for path, t := range p.troubled {
+func (tl *timeline) missingStatuses(l *listing) (gone []cluster.Record) {
+	for path, t := range tl.troubled {
 		if t.rev <= l.rev {
 			gone = l.appendIfMissing(gone, cluster.StatusRoot+path)
 		}
@@ -459,13 +459,13 @@ func (l *listing) appendIfMissing(gone []cluster.Record, path string) []cluster.
 }
 
 // missingResources returns deletions for the known specs, and then claims, that the complete listing l lacks.
-func (p *timeline) missingResources(l *listing) (gone []cluster.Record) {
-	for path, r := range p.resources {
+func (tl *timeline) missingResources(l *listing) (gone []cluster.Record) {
+	for path, r := range tl.resources {
 		if r.exists && r.specListing != l.number {
 			gone = append(gone, cluster.Record{Path: "resources/" + path, Rev: l.rev, Deleted: true})
 		}
 	}
-	for path, r := range p.resources {
+	for path, r := range tl.resources {
 		if r.holder != (nodeName{}) && r.claimListing != l.number {
 			gone = append(gone, cluster.Record{Path: "claims/" + path, Rev: l.rev, Deleted: true})
 		}

@@ -24,7 +24,7 @@ type observedStore struct {
 }
 
 // Follow implements cluster.Store.
-func (w *observedStore) Follow(ctx context.Context, out chan<- cluster.Batch) error {
+func (s *observedStore) Follow(ctx context.Context, out chan<- cluster.Batch) error {
 	in := make(chan cluster.Batch) // unbuffered, because the length of out measures the loop's lag
 	var passing sync.WaitGroup
 	passing.Go(func() {
@@ -34,10 +34,10 @@ func (w *observedStore) Follow(ctx context.Context, out chan<- cluster.Batch) er
 				return
 			}
 			out <- b // the caller reads until Follow has returned
-			w.history.queue.push(update{Batch: b, at: time.Now(), isFirst: begins})
+			s.history.queue.push(update{Batch: b, at: time.Now(), isFirst: begins})
 		}
 	})
-	err := w.Store.Follow(ctx, in)
+	err := s.Store.Follow(ctx, in)
 	close(in)
 	passing.Wait()
 	return err
@@ -128,7 +128,7 @@ func (h *History) Run(ctx context.Context) error {
 const burstDelay = time.Second
 
 // isBurst reports whether the batch is as large as a full commit, as when nodes claim at full speed during a failover.
-func (n update) isBurst() bool { return !n.Listing && len(n.Records) >= cluster.MaxCommit }
+func (u update) isBurst() bool { return !u.Listing && len(u.Records) >= cluster.MaxCommit }
 
 // yieldToBurst waits for burstDelay, or until a reader needs the history.
 func (h *History) yieldToBurst(ctx context.Context) {
@@ -191,49 +191,49 @@ func (h *History) handleUpdate(ctx context.Context, n update) {
 }
 
 // applyUpdate applies a batch of the control range or an auxiliary range, or an outage event.
-func (p *timeline) applyUpdate(n update) {
-	p.now = n.at
+func (tl *timeline) applyUpdate(n update) {
+	tl.now = n.at
 	if n.auxPrefix != "" {
-		p.auxRev[n.auxPrefix] = max(p.auxRev[n.auxPrefix], n.Rev)
+		tl.auxRev[n.auxPrefix] = max(tl.auxRev[n.auxPrefix], n.Rev)
 	}
-	defer p.settleOutage()
+	defer tl.settleOutage()
 	var stale *cluster.Stale
 	switch {
 	case n.event != nil && errors.As(n.event.Err, &stale):
-		p.beginOutage(stale)
+		tl.beginOutage(stale)
 	case n.event != nil:
-		p.endOutage()
-	case n.Listing && p.rev == 0 && n.auxPrefix == "":
-		p.foldFirstListing(n.Batch)
+		tl.endOutage()
+	case n.Listing && tl.rev == 0 && n.auxPrefix == "":
+		tl.foldFirstListing(n.Batch)
 	case n.Listing && n.auxPrefix != cluster.RunsRoot:
-		p.foldListing(n)
+		tl.foldListing(n)
 	case n.auxPrefix != "":
 		for _, r := range n.Records {
-			p.fold(r)
+			tl.fold(r)
 		}
 	default:
 		for _, r := range n.Records {
-			if r.Rev > p.rev {
-				p.fold(r)
+			if r.Rev > tl.rev {
+				tl.fold(r)
 			}
 		}
-		p.rev = max(p.rev, n.Rev)
+		tl.rev = max(tl.rev, n.Rev)
 	}
 }
 
 // foldFirstListing applies a page of the first listing. It creates no entries, because only other nodes know the
 // earlier history.
-func (p *timeline) foldFirstListing(b cluster.Batch) {
-	if p.baseRev != b.Rev { // the first page, or an earlier listing was interrupted
-		now := p.now
-		*p = newTimeline()
-		p.now, p.baseRev = now, b.Rev
+func (tl *timeline) foldFirstListing(b cluster.Batch) {
+	if tl.baseRev != b.Rev { // the first page, or an earlier listing was interrupted
+		now := tl.now
+		*tl = newTimeline()
+		tl.now, tl.baseRev = now, b.Rev
 	}
 	for _, r := range b.Records {
-		p.fold(r)
+		tl.fold(r)
 	}
 	if b.Complete {
-		p.rev, p.startTime, p.startRev, p.completeAfter = b.Rev, p.now, b.Rev, b.Rev
+		tl.rev, tl.startTime, tl.startRev, tl.completeAfter = b.Rev, tl.now, b.Rev, b.Rev
 	}
 }
 
@@ -271,12 +271,12 @@ func (h *History) fetchPeerHistory(ctx context.Context) *Result {
 
 // adoptHistory copies the entries of another node's history. That may be ahead of this node's watch, so changes up to
 // its revision create no further entries.
-func (p *timeline) adoptHistory(t *Result) {
-	p.baseRev, p.completeAfter, p.startTime = t.Rev, t.Rev, t.Began
+func (tl *timeline) adoptHistory(t *Result) {
+	tl.baseRev, tl.completeAfter, tl.startTime = t.Rev, t.Rev, t.Began
 	newest := map[string]int64{}
 	for _, imported := range t.Entries {
 		if imported.What == Began {
-			p.startRev = imported.ID
+			tl.startRev = imported.ID
 			continue
 		}
 		e := &entry{cause: cause{imported.What, imported.Node, imported.Why}, id: imported.ID, rev: imported.ID, at: imported.At, last: times.Later(imported.At, imported.Until), until: imported.Until}
@@ -287,18 +287,18 @@ func (p *timeline) adoptHistory(t *Result) {
 				continue
 			}
 			newest[m.Resource] = m.Rev
-			if res := p.resources[m.Resource]; m.Gap != nil && m.From != m.To && res.holder == internName(m.To) {
+			if res := tl.resources[m.Resource]; m.Gap != nil && m.From != m.To && res.holder == internName(m.To) {
 				res.gap = int32(*m.Gap)
-				p.resources[m.Resource] = res
+				tl.resources[m.Resource] = res
 			}
-			delete(p.openMoves, m.Resource)
+			delete(tl.openMoves, m.Resource)
 			if m.To == "" || imported.What == Put || imported.What == Removed {
-				p.openMoves[m.Resource] = moveRef{e, i}
+				tl.openMoves[m.Resource] = moveRef{e, i}
 			}
 		}
-		p.moves += len(e.moves)
-		p.entries = append(p.entries, e)
-		p.latest[e.groupKey()] = e
+		tl.moves += len(e.moves)
+		tl.entries = append(tl.entries, e)
+		tl.latest[e.groupKey()] = e
 	}
 }
 

@@ -177,20 +177,20 @@ type moveRef struct {
 }
 
 // beginEntry appends a new entry for the cause c, with rev as its ID.
-func (p *timeline) beginEntry(c cause, rev int64) *entry {
-	e := &entry{cause: c, id: rev, rev: rev, at: p.now, last: p.now}
-	p.entries = append(p.entries, e)
-	p.latest[c.groupKey()] = e
-	p.recordChange(change{rev: rev, entry: e, move: -1})
+func (tl *timeline) beginEntry(c cause, rev int64) *entry {
+	e := &entry{cause: c, id: rev, rev: rev, at: tl.now, last: tl.now}
+	tl.entries = append(tl.entries, e)
+	tl.latest[c.groupKey()] = e
+	tl.recordChange(change{rev: rev, entry: e, move: -1})
 	return e
 }
 
 // latestEntry returns the latest entry about a node's end or drain, or begins one if none is retained.
-func (p *timeline) latestEntry(c cause, rev int64) *entry {
-	if e := p.latest[c.groupKey()]; e != nil {
+func (tl *timeline) latestEntry(c cause, rev int64) *entry {
+	if e := tl.latest[c.groupKey()]; e != nil {
 		return e
 	}
-	return p.beginEntry(c, rev)
+	return tl.beginEntry(c, rev)
 }
 
 // groupingWindow is the longest interval between moves that are grouped into one entry only because their causes are
@@ -198,36 +198,36 @@ func (p *timeline) latestEntry(c cause, rev int64) *entry {
 const groupingWindow = 10 * time.Second
 
 // recentEntry returns the latest entry for c if it was updated within groupingWindow, or else begins one.
-func (p *timeline) recentEntry(c cause, rev int64) *entry {
-	if e := p.latest[c]; e != nil && p.now.Sub(e.last) <= groupingWindow {
+func (tl *timeline) recentEntry(c cause, rev int64) *entry {
+	if e := tl.latest[c]; e != nil && tl.now.Sub(e.last) <= groupingWindow {
 		return e
 	}
-	return p.beginEntry(c, rev)
+	return tl.beginEntry(c, rev)
 }
 
 // addMove adds m to e. If open is set, the next change of the resource's claim may complete the move.
-func (p *timeline) addMove(e *entry, m move, open bool) {
+func (tl *timeline) addMove(e *entry, m move, open bool) {
 	e.moves = append(e.moves, m)
-	e.last, e.rev = p.now, m.rev
-	p.moves++
-	delete(p.openMoves, m.resource)
-	p.recordChange(change{rev: m.rev, entry: e, move: len(e.moves) - 1})
+	e.last, e.rev = tl.now, m.rev
+	tl.moves++
+	delete(tl.openMoves, m.resource)
+	tl.recordChange(change{rev: m.rev, entry: e, move: len(e.moves) - 1})
 	if open {
-		p.openMoves[m.resource] = moveRef{e, len(e.moves) - 1}
+		tl.openMoves[m.resource] = moveRef{e, len(e.moves) - 1}
 	}
 }
 
 // completeMove replaces an open move with m, keeping its original source node.
-func (p *timeline) completeMove(at moveRef, m move) {
+func (tl *timeline) completeMove(at moveRef, m move) {
 	m.from = at.moves[at.i].from
 	at.moves[at.i] = m
-	at.last, at.rev = p.now, m.rev
-	p.recordChange(change{rev: m.rev, entry: at.entry, move: at.i})
+	at.last, at.rev = tl.now, m.rev
+	tl.recordChange(change{rev: m.rev, entry: at.entry, move: at.i})
 }
 
 // correctGap sets the gap of a move to the downtime that the new holder has reported, and shifts the move's time
 // accordingly. An unknown gap stays unknown.
-func (p *timeline) correctGap(at moveRef, gap int32, rev int64) {
+func (tl *timeline) correctGap(at moveRef, gap int32, rev int64) {
 	m := &at.moves[at.i]
 	if m.gap == gap || m.gap == unknownGap {
 		return
@@ -236,29 +236,29 @@ func (p *timeline) correctGap(at moveRef, gap int32, rev int64) {
 		m.at = m.at.Add(time.Duration(gap-m.gap) * time.Millisecond)
 	}
 	m.gap = gap
-	p.recordChange(change{rev: rev, entry: at.entry, move: at.i})
+	tl.recordChange(change{rev: rev, entry: at.entry, move: at.i})
 }
 
 // trim drops the oldest entries while they exceed retention, maxEntries or maxMoves. It always keeps the newest entry.
-func (p *timeline) trim() {
+func (tl *timeline) trim() {
 	n := 0
-	for ; n < len(p.entries)-1; n++ {
-		e := p.entries[n]
-		if len(p.entries)-n <= maxEntries && p.moves <= maxMoves && p.now.Sub(e.last) < retention {
+	for ; n < len(tl.entries)-1; n++ {
+		e := tl.entries[n]
+		if len(tl.entries)-n <= maxEntries && tl.moves <= maxMoves && tl.now.Sub(e.last) < retention {
 			break
 		}
-		p.moves -= len(e.moves)
-		p.startTime, p.startRev = e.last, max(p.startRev, e.rev)
+		tl.moves -= len(e.moves)
+		tl.startTime, tl.startRev = e.last, max(tl.startRev, e.rev)
 		if e.what == Outage {
-			maps.DeleteFunc(p.latest, func(_ cause, latest *entry) bool { return latest == e })
-		} else if root := e.groupKey(); p.latest[root] == e {
-			delete(p.latest, root)
+			maps.DeleteFunc(tl.latest, func(_ cause, latest *entry) bool { return latest == e })
+		} else if root := e.groupKey(); tl.latest[root] == e {
+			delete(tl.latest, root)
 		}
 		for i, m := range e.moves {
-			if p.openMoves[m.resource] == (moveRef{e, i}) {
-				delete(p.openMoves, m.resource)
+			if tl.openMoves[m.resource] == (moveRef{e, i}) {
+				delete(tl.openMoves, m.resource)
 			}
 		}
 	}
-	p.entries = slices.Delete(p.entries, 0, n)
+	tl.entries = slices.Delete(tl.entries, 0, n)
 }

@@ -112,28 +112,28 @@ func (r *rig) stopGracefully(id string) {
 
 // The ways in which other nodes learn that a node has died.
 const (
-	fromNobody = iota
+	unreported = iota
 	fromItsSupervisor
 	fromAnOldSupervisor // which revokes its leases
 )
 
 // kill stops a node abruptly, and lets the cluster settle.
-func (r *rig) kill(id string, heard int) {
-	r.beginKill(id, heard)
+func (r *rig) kill(id string, reporter int) {
+	r.beginKill(id, reporter)
 	r.settle()
 	delete(r.nodes, id)
 }
 
 // beginKill is kill without waiting for the cluster to settle.
-func (r *rig) beginKill(id string, heard int) {
+func (r *rig) beginKill(id string, reporter int) {
 	n := r.nodes[id]
 	n.client.Cut(true)
 	record, _ := r.memory.Get(cluster.NodePath(id))
 	g := cluster.Guarded{Term: record.Lease.Term(), Live: []cluster.Span{{First: 0, Last: 9}}}
-	if heard == fromItsSupervisor {
+	if reporter == fromItsSupervisor {
 		g.Node = id
 	}
-	if heard != fromNobody {
+	if reporter != unreported {
 		if err := cluster.EndTerm(r.t.Context(), r.memory.Client("supervisor"), g, "it was killed", 0); err != nil {
 			r.t.Error(err)
 		}
@@ -188,9 +188,9 @@ func (runner) Run(ctx context.Context, c cluster.Claim) error {
 }
 
 // overHTTP returns a history after a JSON round trip, as another node would read it.
-func overHTTP(t *testing.T, told *history.Result) *history.Result {
+func overHTTP(t *testing.T, reported *history.Result) *history.Result {
 	t.Helper()
-	text, err := json.Marshal(told)
+	text, err := json.Marshal(reported)
 	read := &history.Result{}
 	if err := errors.Join(err, json.Unmarshal(text, read)); err != nil {
 		t.Fatal(err)
@@ -199,8 +199,8 @@ func overHTTP(t *testing.T, told *history.Result) *history.Result {
 }
 
 // lines formats a history for comparison, with lines such as "died b: r1 b>a".
-func lines(told *history.Result) (all []string) {
-	for _, e := range told.Entries {
+func lines(reported *history.Result) (all []string) {
+	for _, e := range reported.Entries {
 		head := strings.Join(strings.Fields(e.What+" "+e.Node+" "+e.Why), " ")
 		var moves []string
 		for _, m := range e.Moves {
@@ -230,7 +230,7 @@ func TestCauses(t *testing.T) {
 		want []string
 	}{
 		"a worker ends":                         {func(r *rig) { r.kill("b", fromItsSupervisor) }, []string{"died b it was killed: r1 b>a, r2 b>a"}},
-		"a machine is off":                      {func(r *rig) { r.kill("b", fromNobody) }, []string{"lost b: r1 b>a, r2 b>a"}},
+		"a machine is off":                      {func(r *rig) { r.kill("b", unreported) }, []string{"lost b: r1 b>a, r2 b>a"}},
 		"its supervisor is of an older version": {func(r *rig) { r.kill("b", fromAnOldSupervisor) }, []string{"died b: r1 b>a, r2 b>a"}},
 		"a node leaves":                         {func(r *rig) { r.stopGracefully("b") }, []string{"left b: r1 b>a, r2 b>a"}},
 		"it comes back": {func(r *rig) { r.stopGracefully("b"); r.start("b") }, []string{
@@ -288,11 +288,11 @@ func TestGapEndsWhenOpen(t *testing.T) {
 		began := time.Now()
 		r.kill("b", fromItsSupervisor)
 		r.start("c")
-		told := a.Query(history.Query{Since: began, Moves: 10}).Entries[0]
-		if told.What != history.Died || len(told.Moves) != 2 {
-			t.Fatalf("got %+v", told)
+		reported := a.Query(history.Query{Since: began, Moves: 10}).Entries[0]
+		if reported.What != history.Died || len(reported.Moves) != 2 {
+			t.Fatalf("got %+v", reported)
 		}
-		for _, m := range told.Moves {
+		for _, m := range reported.Moves {
 			kind, id, _ := strings.Cut(m.Resource, "/")
 			claim, _ := r.memory.Get(cluster.ClaimPath(cluster.Key{Kind: kind, ID: id}))
 			var value cluster.ClaimValue
@@ -303,16 +303,16 @@ func TestGapEndsWhenOpen(t *testing.T) {
 			if late := gap - time.Duration(value.Gap); late < connects || late > connects+50*time.Millisecond || m.At.Sub(value.Since) != late {
 				t.Errorf("%s was down for %v until %v; the claim records %v and %v, and connecting took %v", m.Resource, gap, m.At, value.Gap, value.Since, connects)
 			}
-			if at, said := a.Gap(cluster.Key{Kind: kind, ID: id}); !said || at != gap {
-				t.Errorf("for the present: got %v, %v", at, said)
+			if at, found := a.Gap(cluster.Key{Kind: kind, ID: id}); !found || at != gap {
+				t.Errorf("for the present: got %v, %v", at, found)
 			}
 		}
 		if other := r.nodes["c"].Query(history.Query{Since: began, Moves: 10}).Entries[0]; !reflect.DeepEqual(overHTTP(t, a.Query(history.Query{Since: began, Moves: 10})).Entries[0], other) {
 			t.Errorf("c reports %+v", other)
 		}
 		changes, _, _ := a.Changes(now.Next)
-		at := slices.IndexFunc(changes.Entries, func(e history.Entry) bool { return e.ID == told.ID })
-		if at < 0 || !reflect.DeepEqual(changes.Entries[at].Moves, told.Moves) {
+		at := slices.IndexFunc(changes.Entries, func(e history.Entry) bool { return e.ID == reported.ID })
+		if at < 0 || !reflect.DeepEqual(changes.Entries[at].Moves, reported.Moves) {
 			t.Errorf("the changes since are %+v", changes)
 		}
 	})
@@ -333,15 +333,15 @@ func TestAllNodesReportTheSameHistory(t *testing.T) {
 		want := overHTTP(t, first.Query(history.Query{Moves: 1000}))
 		r.stopGracefully("a")
 		r.start("a")
-		r.kill("b", fromNobody)
+		r.kill("b", unreported)
 		r.start("b")
 
 		var all [][]string
 		for _, id := range []string{"a", "b", "c"} {
-			told := r.nodes[id].Query(history.Query{Moves: 1000})
-			all = append(all, lines(told))
-			if n := len(want.Entries); len(told.Entries) < n+4 || !reflect.DeepEqual(overHTTP(t, told).Entries[:n], want.Entries) {
-				t.Errorf("%s reports\n%q\nbut the first node reported\n%q", id, lines(told), lines(want))
+			reported := r.nodes[id].Query(history.Query{Moves: 1000})
+			all = append(all, lines(reported))
+			if n := len(want.Entries); len(reported.Entries) < n+4 || !reflect.DeepEqual(overHTTP(t, reported).Entries[:n], want.Entries) {
+				t.Errorf("%s reports\n%q\nbut the first node reported\n%q", id, lines(reported), lines(want))
 			}
 		}
 		if !slices.Equal(all[0], all[1]) || !slices.Equal(all[0], all[2]) {
@@ -367,10 +367,10 @@ func TestAfterCompaction(t *testing.T) {
 		r.memory.Compact()
 		a.client.Cut(false)
 		r.settle()
-		told := lines(a.Query(history.Query{Since: began, Moves: 100}))
+		reported := lines(a.Query(history.Query{Since: began, Moves: 100}))
 		for _, want := range []string{"cordoned c x", "removed: r1", "put new: r5"} {
-			if !slices.ContainsFunc(told, func(line string) bool { return strings.HasPrefix(line, want) }) {
-				t.Errorf("got %q, which lacks %q", told, want)
+			if !slices.ContainsFunc(reported, func(line string) bool { return strings.HasPrefix(line, want) }) {
+				t.Errorf("got %q, which lacks %q", reported, want)
 			}
 		}
 		for id, n := range r.nodes {

@@ -30,30 +30,30 @@ func (h *History) Observe(e cluster.Event) {
 
 // beginOutage begins the entry of an outage. An outage has no revision, so its ID is the current revision or the next
 // unused ID.
-func (p *timeline) beginOutage(stale *cluster.Stale) {
-	p.closeOutage()
-	id := max(p.rev, p.startRev+1)
-	if n := len(p.entries); n > 0 {
-		id = max(id, p.entries[n-1].id+1)
+func (tl *timeline) beginOutage(stale *cluster.Stale) {
+	tl.closeOutage()
+	id := max(tl.rev, tl.startRev+1)
+	if n := len(tl.entries); n > 0 {
+		id = max(id, tl.entries[n-1].id+1)
 	}
 	o := &outage{observer: stale.Node, terms: map[string]cluster.TermID{}, down: map[string]bool{}}
-	o.entry = p.beginEntry(cause{what: Outage, why: fmt.Sprintf("node %s has no contact with etcd", stale.Node)}, id)
+	o.entry = tl.beginEntry(cause{what: Outage, why: fmt.Sprintf("node %s has no contact with etcd", stale.Node)}, id)
 	o.at = stale.Since
-	for id, n := range p.nodes {
+	for id, n := range tl.nodes {
 		o.terms[id], o.aftermath = n.Term, max(o.aftermath, 2*time.Duration(n.TTL))
 	}
-	p.outage = o
+	tl.outage = o
 }
 
 // endOutage records that etcd responds again.
-func (p *timeline) endOutage() {
-	o := p.outage
+func (tl *timeline) endOutage() {
+	o := tl.outage
 	if o == nil || !o.until.IsZero() {
 		return
 	}
-	o.until, o.last = p.now, p.now
+	o.until, o.last = tl.now, tl.now
 	o.why = fmt.Sprintf("node %s had no contact with etcd for %v", o.observer, o.until.Sub(o.at).Round(100*time.Millisecond))
-	p.recordChange(change{rev: p.rev + 1, entry: o.entry, move: -1})
+	tl.recordChange(change{rev: tl.rev + 1, entry: o.entry, move: -1})
 }
 
 // explains reports whether a node's term has ended because of the outage.
@@ -68,9 +68,9 @@ func (o *outage) explains(was node, note *cluster.Over, now time.Time) bool {
 }
 
 // absorbEnd attributes the end of a node's term, and the moves of its resources, to the outage.
-func (p *timeline) absorbEnd(id string) {
-	p.outage.down[id] = true
-	p.latest[cause{what: Lost, node: id}.groupKey()] = p.outage.entry
+func (tl *timeline) absorbEnd(id string) {
+	tl.outage.down[id] = true
+	tl.latest[cause{what: Lost, node: id}.groupKey()] = tl.outage.entry
 }
 
 // absorbJoin reports whether a joining node is only returning from the outage, and if so marks it as returned.
@@ -83,27 +83,27 @@ func (o *outage) absorbJoin(id string) bool {
 }
 
 // settleOutage closes the outage once its aftermath is over.
-func (p *timeline) settleOutage() {
-	if o := p.outage; o != nil && !o.until.IsZero() && p.now.Sub(o.until) > o.aftermath {
-		p.closeOutage()
+func (tl *timeline) settleOutage() {
+	if o := tl.outage; o != nil && !o.until.IsZero() && tl.now.Sub(o.until) > o.aftermath {
+		tl.closeOutage()
 	}
 }
 
 // closeOutage records the nodes that have not come back, and whether other nodes were spared.
-func (p *timeline) closeOutage() {
-	o := p.outage
+func (tl *timeline) closeOutage() {
+	o := tl.outage
 	if o == nil {
 		return
 	}
-	p.outage = nil
-	for id, n := range p.nodes {
-		if o.terms[id] == n.Term && o.terms[o.observer] != p.nodes[o.observer].Term {
+	tl.outage = nil
+	for id, n := range tl.nodes {
+		if o.terms[id] == n.Term && o.terms[o.observer] != tl.nodes[o.observer].Term {
 			o.node, o.why = o.observer, o.why+"; other nodes kept running"
-			p.recordChange(change{rev: p.rev + 1, entry: o.entry, move: -1})
+			tl.recordChange(change{rev: tl.rev + 1, entry: o.entry, move: -1})
 			break
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(o.down)) {
-		p.beginEntry(cause{Lost, id, "it has not come back since the outage of etcd"}, p.rev)
+		tl.beginEntry(cause{Lost, id, "it has not come back since the outage of etcd"}, tl.rev)
 	}
 }

@@ -77,7 +77,7 @@ func TestANodeThatDoesNotComeBackIsLost(t *testing.T) {
 		r.start("b")
 		began := time.Now()
 		a.client.Cut(true)
-		r.kill("b", fromNobody)
+		r.kill("b", unreported)
 		a.client.Cut(false)
 		r.settle()
 		if got := causes(a, began); !slices.Equal(got, []string{history.Outage, "lost b"}) {
@@ -111,7 +111,7 @@ func TestUnknownGapIsNotReportedAsShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, "r1")
 		r.start("a")
-		r.kill("a", fromNobody)
+		r.kill("a", unreported)
 		entries := r.start("b").Query(history.Query{Moves: 1}).Entries
 		if e := entries[len(entries)-1]; e.What != history.Claimed || e.UnknownGaps != 1 || e.Gap != nil || !e.Moves[0].GapUnknown {
 			t.Errorf("the last entry is %+v", e)

@@ -140,7 +140,7 @@ func (h *History) Entry(id int64, after, limit int) (Entry, bool) {
 }
 
 // addEntry appends e with the moves that match q, unless q's filters exclude the entry.
-func (t *Result) addEntry(q Query, e *entry) {
+func (r *Result) addEntry(q Query, e *entry) {
 	moves := e.moves
 	if q.Resource != "" || q.Node != "" {
 		moves = nil
@@ -153,7 +153,7 @@ func (t *Result) addEntry(q Query, e *entry) {
 			return
 		}
 	}
-	t.Entries = append(t.Entries, e.export(moves, q.Moves))
+	r.Entries = append(r.Entries, e.export(moves, q.Moves))
 }
 
 // export converts e to its JSON form. The counts, flows and gaps summarize moves, of which the first limit are
@@ -197,23 +197,23 @@ func (m move) export() Move {
 
 // initialEntry returns a synthetic Began entry with each resource's holder at the start of the retained history. It
 // derives them by undoing all moves from the current holders.
-func (p *timeline) initialEntry() *entry {
-	then := make(map[string]nodeName, len(p.resources))
-	for path, r := range p.resources {
+func (tl *timeline) initialEntry() *entry {
+	then := make(map[string]nodeName, len(tl.resources))
+	for path, r := range tl.resources {
 		then[path] = r.holder
 	}
 	first := map[string]int64{}
-	for _, e := range p.entries {
+	for _, e := range tl.entries {
 		for _, m := range e.moves {
 			if rev, seen := first[m.resource]; !seen || m.rev < rev {
 				first[m.resource], then[m.resource] = m.rev, m.from
 			}
 		}
 	}
-	b := &entry{cause: cause{what: Began}, id: p.startRev, rev: p.startRev, at: p.startTime, last: p.startTime}
+	b := &entry{cause: cause{what: Began}, id: tl.startRev, rev: tl.startRev, at: tl.startTime, last: tl.startTime}
 	for _, path := range slices.Sorted(maps.Keys(then)) {
 		if holder := then[path]; holder != (nodeName{}) {
-			b.moves = append(b.moves, move{resource: path, from: holder, to: holder, at: p.startTime, rev: p.startRev, gap: noGap})
+			b.moves = append(b.moves, move{resource: path, from: holder, to: holder, at: tl.startTime, rev: tl.startRev, gap: noGap})
 		}
 	}
 	return b

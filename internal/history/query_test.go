@@ -13,9 +13,9 @@ func TestRecentCrashes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, "1", "2")
 		witness := r.start("a")
-		for _, heard := range []int{fromNobody, fromItsSupervisor, fromAnOldSupervisor} {
+		for _, reporter := range []int{unreported, fromItsSupervisor, fromAnOldSupervisor} {
 			r.start("b")
-			r.kill("b", heard)
+			r.kill("b", reporter)
 		}
 		r.start("c")
 		r.stopGracefully("c")

@@ -92,8 +92,8 @@ func (c *resourceCollector) Collect(to chan<- prometheus.Metric) {
 	to <- prometheus.MustNewConstMetric(resourcesOmitted, prometheus.GaugeValue, float64(max(0, len(keys)-maxResources)))
 	for _, key := range keys[:min(len(keys), maxResources)] {
 		totals, lastMillis := c.counts.Totals(key)
-		for what, desc := range resourceCounters {
-			to <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(totals[what]), key.Kind, key.ID)
+		for counter, desc := range resourceCounters {
+			to <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(totals[counter]), key.Kind, key.ID)
 		}
 		to <- prometheus.MustNewConstMetric(resourceLastMessage, prometheus.GaugeValue, float64(lastMillis)/1e3, key.Kind, key.ID)
 	}

@@ -272,7 +272,7 @@ func (l *pendingLogger) logUnheld(ctx context.Context) {
 
 // RunSchedule sets the fields of job that describe the node, and runs the job.
 func (n *Node) RunSchedule(ctx context.Context, job schedule.Job) error {
-	if err := n.AwaitEtcd(ctx); err != nil && ctx.Err() == nil { // the job would retry a configuration error for ever
+	if err := n.AwaitEtcd(ctx); err != nil && ctx.Err() == nil { // the job would retry a configuration error indefinitely
 		return err
 	}
 	job.Node, job.Control, job.Log, job.Closed, job.Now = n.ID(), n.control, n.log.With("schedule", job.Name), n.closed, time.Now

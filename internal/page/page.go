@@ -52,8 +52,8 @@ type View struct {
 // Row is one resource in a View.
 type Row struct{ Resource, Phase, State, Holder, Reason string }
 
-// Nobody returns the number of unassigned resources, excluding paused ones.
-func (v View) Nobody() (n int) {
+// Unassigned returns the number of unassigned resources, excluding paused ones.
+func (v View) Unassigned() (n int) {
 	for _, r := range v.Resources {
 		if r.Holder == "" && r.Phase != "paused" {
 			n++
@@ -62,8 +62,8 @@ func (v View) Nobody() (n int) {
 	return n
 }
 
-// Ill returns the number of troubled resources that have a holder.
-func (v View) Ill() (n int) {
+// Failing returns the number of troubled resources that have a holder.
+func (v View) Failing() (n int) {
 	for _, r := range v.Resources {
 		if r.Holder != "" && r.Phase == "troubled" {
 			n++

@@ -62,11 +62,11 @@ func New(node string, backlog func() map[string]int) *Rates {
 }
 
 // Count adds n to one of a resource's counters.
-func (r *Rates) Count(key cluster.Key, what Counter, n int) {
+func (r *Rates) Count(key cluster.Key, counter Counter, n int) {
 	if r == nil || n == 0 {
 		return
 	}
-	r.countersOf(key).total[what].Add(int64(n))
+	r.countersOf(key).total[counter].Add(int64(n))
 }
 
 // countersOf returns a resource's counters, creating them if necessary.
@@ -84,8 +84,8 @@ func (r *Rates) Totals(key cluster.Key) (totals [numCounters]int64, lastMessage 
 	if !known {
 		return totals, 0
 	}
-	for what := range totals {
-		totals[what] = c.(*counters).total[what].Load()
+	for counter := range totals {
+		totals[counter] = c.(*counters).total[counter].Load()
 	}
 	return totals, c.(*counters).lastMessage.Load()
 }
@@ -175,8 +175,8 @@ func (r *Rates) snapshot() (Report, map[string]Rate) {
 	return Report{Node: r.Node, At: now, Over: window.Milliseconds(), Resources: []Rate{}, MessageKinds: r.MessageKinds}, all
 }
 
-// Tell returns the total of all resources, and the rates of at most limit of them.
-func (r *Rates) Tell(limit int) Report {
+// Snapshot returns the total of all resources, and the rates of at most limit of them.
+func (r *Rates) Snapshot(limit int) Report {
 	report, all := r.snapshot()
 	for _, rate := range all {
 		report.Total.Add(rate)

@@ -18,13 +18,13 @@ func TestRates(t *testing.T) {
 		busy, sick := cluster.Key{Kind: "websocket", ID: "busy"}, cluster.Key{Kind: "websocket", ID: "sick"}
 		want := func(when string, want ...Rate) {
 			t.Helper()
-			told := r.Tell(1000)
+			reported := r.Snapshot(1000)
 			var total Rate
 			for _, w := range want {
 				total.Add(w)
 			}
-			if !slices.Equal(told.Resources, want) || told.Total != total || told.Node != "a" {
-				t.Errorf("%s: %+v; want %+v", when, told, want)
+			if !slices.Equal(reported.Resources, want) || reported.Total != total || reported.Node != "a" {
+				t.Errorf("%s: %+v; want %+v", when, reported, want)
 			}
 		}
 		want("before anything")

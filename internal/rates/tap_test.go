@@ -49,7 +49,7 @@ func TestRecordWithoutTapOnlyNotesTheTime(t *testing.T) {
 	if n := testing.AllocsPerRun(100, func() { r.Record(feed, 7, at, "", data) }); n != 0 {
 		t.Errorf("%v allocations per message", n)
 	}
-	if listed := r.Tell(10).Resources; len(listed) != 1 || !listed[0].LastMessage.Equal(at) {
+	if listed := r.Snapshot(10).Resources; len(listed) != 1 || !listed[0].LastMessage.Equal(at) {
 		t.Errorf("a feed that has stalled is listed as %+v", listed)
 	}
 }

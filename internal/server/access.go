@@ -285,10 +285,10 @@ const (
 // permissionNames has the name of each permission, in bit order.
 var permissionNames = []string{"read", "publish", "operate", "put"}
 
-func (r permissions) String() string {
+func (p permissions) String() string {
 	var names []string
 	for i, name := range permissionNames {
-		if r&(1<<i) != 0 {
+		if p&(1<<i) != 0 {
 			names = append(names, name)
 		}
 	}
@@ -395,9 +395,9 @@ func parseAccessEntry(words []string) (e accessEntry, err error) {
 }
 
 // findByToken returns the entry with the given token. It compares in constant time.
-func (r accessList) findByToken(token string) (found accessEntry, ok bool) {
+func (l accessList) findByToken(token string) (found accessEntry, ok bool) {
 	digest := sha256.Sum256([]byte(token))
-	for _, e := range r {
+	for _, e := range l {
 		if subtle.ConstantTimeCompare(digest[:], e.digest[:]) == 1 && e.token != "" {
 			found, ok = e, true
 		}
@@ -406,12 +406,12 @@ func (r accessList) findByToken(token string) (found accessEntry, ok bool) {
 }
 
 // findByName returns the first entry without a token whose name is one of names.
-func (r accessList) findByName(names ...string) (accessEntry, bool) {
-	i := slices.IndexFunc(r, func(e accessEntry) bool { return e.token == "" && slices.Contains(names, e.name) })
+func (l accessList) findByName(names ...string) (accessEntry, bool) {
+	i := slices.IndexFunc(l, func(e accessEntry) bool { return e.token == "" && slices.Contains(names, e.name) })
 	if i < 0 {
 		return accessEntry{}, false
 	}
-	return r[i], true
+	return l[i], true
 }
 
 // withAuthorization returns a handler that serves route only to authorized clients, and writes an audit log line for

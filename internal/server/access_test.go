@@ -137,7 +137,7 @@ const (
 	publishToken = "p-token-of-the-shop"
 	operateToken = "o-token-of-oncall"
 	nodesToken   = "n-token-of-all-nodes"
-	people       = "# who may what\n\nprometheus read " + readToken + "\r\nshop publish " + publishToken + "\n oncall\tread,operate  " + operateToken +
+	accessLines  = "# who may what\n\nprometheus read " + readToken + "\r\nshop publish " + publishToken + "\n oncall\tread,operate  " + operateToken +
 		"\nnodes operate " + nodesToken + "\nbilling publish\n"
 )
 
@@ -161,7 +161,7 @@ func TestPermissionsPerClient(t *testing.T) {
 		ca.Leaf(name)
 	}
 	g := startSecuredNode(t, "a", AccessOptions{
-		CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), ClientCAFile: ca.Cert("ca"), RightsFile: replaceFile(t, filepath.Join(dir, "access"), people),
+		CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), ClientCAFile: ca.Cert("ca"), RightsFile: replaceFile(t, filepath.Join(dir, "access"), accessLines),
 	})
 	routes := map[string][]string{
 		"read":    {"GET /", "GET /metrics", "GET /v1/cluster", "GET /v1/resources", "GET /v1/resources/websocket/a", "GET /v1/events/bad%20topic"},
@@ -354,7 +354,7 @@ func TestWarnings(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
 	ca.Leaf("node")
-	path := replaceFile(t, filepath.Join(dir, "access"), people)
+	path := replaceFile(t, filepath.Join(dir, "access"), accessLines)
 	everywhere, loopback := &net.TCPAddr{IP: net.IPv6zero, Port: 7376}, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 7376}
 	for _, c := range []struct {
 		o    AccessOptions
@@ -370,12 +370,12 @@ func TestWarnings(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		said := strings.Join(access.Warnings(everywhere), "\n")
-		if !strings.Contains(said, c.want) || (said == "") != (c.want == "") {
-			t.Errorf("%+v: %q, want %q", c.o, said, c.want)
+		message := strings.Join(access.Warnings(everywhere), "\n")
+		if !strings.Contains(message, c.want) || (message == "") != (c.want == "") {
+			t.Errorf("%+v: %q, want %q", c.o, message, c.want)
 		}
-		if said := access.Warnings(loopback); len(said) > 0 {
-			t.Errorf("on loopback: %q", said)
+		if message := access.Warnings(loopback); len(message) > 0 {
+			t.Errorf("on loopback: %q", message)
 		}
 	}
 }
@@ -383,7 +383,7 @@ func TestWarnings(t *testing.T) {
 // A separate probe listener serves health and metrics without authentication, and nothing else.
 func TestProbes(t *testing.T) {
 	dir := t.TempDir()
-	access, err := OpenAccess(AccessOptions{RightsFile: replaceFile(t, filepath.Join(dir, "access"), people)})
+	access, err := OpenAccess(AccessOptions{RightsFile: replaceFile(t, filepath.Join(dir, "access"), accessLines)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -161,13 +161,13 @@ type boardResource struct {
 
 // boardCount is the number of resources that have the same values in the other fields.
 type boardCount struct {
-	Holder string        `json:"holder,omitempty"`
-	Kind   string        `json:"kind"`
-	State  string        `json:"state"`
-	Phase  control.Phase `json:"phase"`
-	Reason string        `json:"reason,omitempty"`
-	Ill    bool          `json:"ill,omitempty"` // the resources have an error
-	Count  int           `json:"count"`
+	Holder  string        `json:"holder,omitempty"`
+	Kind    string        `json:"kind"`
+	State   string        `json:"state"`
+	Phase   control.Phase `json:"phase"`
+	Reason  string        `json:"reason,omitempty"`
+	Failing bool          `json:"ill,omitempty"` // the resources have an error
+	Count   int           `json:"count"`
 }
 
 // newBoardResource summarizes r. It prefers the gap in the history, which includes the time to connect, to that in the

@@ -63,7 +63,7 @@ func TestBoardOfMany(t *testing.T) {
 	var got boardResponse
 	n.get(t, "/v1/board", &got)
 	counts := []boardCount{
-		{Holder: "b", Kind: "websocket", Phase: control.Troubled, State: "backing_off", Ill: true, Count: 1},
+		{Holder: "b", Kind: "websocket", Phase: control.Troubled, State: "backing_off", Failing: true, Count: 1},
 		{Holder: "b", Kind: "websocket", Phase: control.Running, State: "running", Count: maxPageSize + 1},
 	}
 	if !reflect.DeepEqual(got.Counts, counts) || len(got.Resources) != 1 || got.Resources[0].Resource != "websocket/r7" {
@@ -74,10 +74,10 @@ func TestBoardOfMany(t *testing.T) {
 const browser = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8"
 
 // visitPage sends a browser's request to a node with the given access file.
-func visitPage(t *testing.T, rights, path, password string, readOnly bool) *httptest.ResponseRecorder {
+func visitPage(t *testing.T, permissions, path, password string, readOnly bool) *httptest.ResponseRecorder {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "rights")
-	if err := os.WriteFile(file, []byte(rights), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(permissions), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	access, err := OpenAccess(AccessOptions{RightsFile: file, ReadOnly: readOnly})
@@ -102,8 +102,8 @@ func visitPage(t *testing.T, rights, path, password string, readOnly bool) *http
 }
 
 func TestPage(t *testing.T) {
-	const rights = "anonymous read\noncall read,operate 0123456789abcdef\n"
-	seen := visitPage(t, rights, "/", "", false)
+	const permissions = "anonymous read\noncall read,operate 0123456789abcdef\n"
+	seen := visitPage(t, permissions, "/", "", false)
 	body, policy := seen.Body.String(), seen.Header().Get("Content-Security-Policy")
 	if !strings.Contains(body, `data-may="read"`) || !strings.Contains(body, "&lt;script&gt;alert(1)") || strings.Contains(body, "<script>alert") {
 		t.Errorf("the page is\n%s", body)
@@ -112,16 +112,16 @@ func TestPage(t *testing.T) {
 		t.Errorf("the policy is %s", policy)
 	}
 	// The sign-in link makes the browser prompt for a token, after which the page offers more actions.
-	if asked := visitPage(t, rights, "/?sign-in", "", false); asked.Code != http.StatusUnauthorized || !strings.Contains(strings.Join(asked.Header()["Www-Authenticate"], ","), "Basic") {
+	if asked := visitPage(t, permissions, "/?sign-in", "", false); asked.Code != http.StatusUnauthorized || !strings.Contains(strings.Join(asked.Header()["Www-Authenticate"], ","), "Basic") {
 		t.Errorf("signing in is answered with %d and %v", asked.Code, asked.Header())
 	}
-	if back := visitPage(t, rights, "/?sign-in", "0123456789abcdef", false); back.Code != http.StatusSeeOther || back.Header().Get("Location") != "./" {
+	if back := visitPage(t, permissions, "/?sign-in", "0123456789abcdef", false); back.Code != http.StatusSeeOther || back.Header().Get("Location") != "./" {
 		t.Errorf("having signed in is answered with %d and %v", back.Code, back.Header())
 	}
-	if known := visitPage(t, rights, "/", "0123456789abcdef", false).Body.String(); !strings.Contains(known, `data-may="read,operate" data-known`) {
+	if known := visitPage(t, permissions, "/", "0123456789abcdef", false).Body.String(); !strings.Contains(known, `data-may="read,operate" data-known`) {
 		t.Errorf("whoever may operate gets\n%.300s", known)
 	}
-	if only := visitPage(t, rights, "/", "0123456789abcdef", true).Body.String(); !strings.Contains(only, `data-may="read"`) {
+	if only := visitPage(t, permissions, "/", "0123456789abcdef", true).Body.String(); !strings.Contains(only, `data-may="read"`) {
 		t.Errorf("of a node that is read-only, whoever may operate gets\n%.300s", only)
 	}
 }

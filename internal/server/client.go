@@ -107,7 +107,7 @@ func (c *Caller) get(ctx context.Context, node cluster.Node, path, by string) (i
 	if err := json.NewDecoder(io.LimitReader(response.Body, maxResponseBytes)).Decode(&failure); err != nil {
 		return nil, fmt.Errorf("read the response of node %s at %s (%s): %w", node.ID, node.Address, response.Status, err)
 	}
-	return nil, &ResponseError{Node: node.ID, Status: response.StatusCode, Says: failure.Error}
+	return nil, &ResponseError{Node: node.ID, Status: response.StatusCode, Message: failure.Error}
 }
 
 // holderNode returns the holder of a resource, with only the fields that a Caller needs.
@@ -115,14 +115,16 @@ func holderNode(info cluster.ResourceInfo) cluster.Node {
 	return cluster.Node{ID: info.Holder, Address: info.Address, Scheme: info.Scheme}
 }
 
-// ResponseError is an error response of a node. Says is the node's error message.
+// ResponseError is an error response of a node.
 type ResponseError struct {
-	Node   string
-	Status int
-	Says   string
+	Node    string
+	Status  int
+	Message string
 }
 
-func (r *ResponseError) Error() string { return fmt.Sprintf("node %s responded: %s", r.Node, r.Says) }
+func (r *ResponseError) Error() string {
+	return fmt.Sprintf("node %s responded: %s", r.Node, r.Message)
+}
 
 // roundTrip sends request to a node, with the caller's token.
 func (c *Caller) roundTrip(request *http.Request, node string) (*http.Response, error) {

@@ -36,7 +36,7 @@ func TestNodesAuthenticateEachOther(t *testing.T) {
 	dir := t.TempDir()
 	ca := certtest.New(t, dir)
 	ca.Leaf("drm.svc") // a name that all nodes share, and that is no node's address
-	tokens := AccessOptions{RightsFile: replaceFile(t, filepath.Join(dir, "access"), people)}
+	tokens := AccessOptions{RightsFile: replaceFile(t, filepath.Join(dir, "access"), accessLines)}
 	secured := tokens
 	secured.CertFile, secured.KeyFile = ca.Cert("drm.svc"), ca.Key("drm.svc")
 	certificates := secured
@@ -72,7 +72,7 @@ func TestNodesOfAnOldVersion(t *testing.T) {
 	ca := certtest.New(t, dir)
 	ca.Leaf("node")
 	b := startSecuredNode(t, "node-b", AccessOptions{
-		CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), RightsFile: replaceFile(t, filepath.Join(dir, "access"), people),
+		CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), RightsFile: replaceFile(t, filepath.Join(dir, "access"), accessLines),
 	}, "feed")
 	old := cluster.Node{ID: "old", Address: "127.0.0.1:1", Life: cluster.Life{Boot: "this", PIDNS: "this"}}
 	see := func(n cluster.Node) {

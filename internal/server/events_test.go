@@ -124,15 +124,15 @@ func TestEventIsPublishedInEveryFormat(t *testing.T) {
 func TestBatchReportsEachResult(t *testing.T) {
 	d, _ := newPublishNode(t)
 	status, answer := d.post("orders", `[{"specversion":"1.0","id":"a"},{"specversion":"1.0","id":"b","data":1}]`, asBatch)
-	if told, _ := answer["events"].([]any); status != http.StatusOK || len(told) != 2 || d.readStored("orders/b") == "" {
+	if reported, _ := answer["events"].([]any); status != http.StatusOK || len(reported) != 2 || d.readStored("orders/b") == "" {
 		t.Errorf("a batch: %d %v", status, answer)
 	}
 	status, answer = d.post("orders", `[{"specversion":"1.0","id":"b","data":2},{"specversion":"1.0","id":"c"}]`, asBatch)
-	if told, _ := answer["events"].([]any); status != http.StatusConflict || len(told) != 2 || d.readStored("orders/c") == "" {
+	if reported, _ := answer["events"].([]any); status != http.StatusConflict || len(reported) != 2 || d.readStored("orders/c") == "" {
 		t.Errorf("a batch with a conflict: %d %v", status, answer)
 	}
 	status, answer = d.post("orders", `[1,{"specversion":"1.0","id":"d","time":"today"},{"specversion":"1.0","id":"e"}]`, asBatch)
-	if told := fmt.Sprint(answer["events"]); status != http.StatusBadRequest || !strings.Contains(told, "not a JSON object") || !strings.Contains(told, `time is "today"`) || d.readStored("orders/e") == "" {
+	if reported := fmt.Sprint(answer["events"]); status != http.StatusBadRequest || !strings.Contains(reported, "not a JSON object") || !strings.Contains(reported, `time is "today"`) || d.readStored("orders/e") == "" {
 		t.Errorf("a batch with an invalid event: %d %v", status, answer)
 	}
 }
@@ -140,9 +140,9 @@ func TestBatchReportsEachResult(t *testing.T) {
 func TestInvalidEventIsRefused(t *testing.T) {
 	d, _ := newPublishNode(t)
 	for _, c := range []struct {
-		want               int
-		topic, body, says  string
-		contentType, other string
+		want                  int
+		topic, body, wantText string
+		contentType, other    string
 	}{
 		{400, "or%20ders", `1`, "topic", asJSON, ""},
 		{400, "orders?x=1", `1`, "x", asJSON, ""},
@@ -168,8 +168,8 @@ func TestInvalidEventIsRefused(t *testing.T) {
 			headers = append(headers, c.other)
 		}
 		status, answer := d.post(c.topic, c.body, headers...)
-		if said := fmt.Sprint(answer["error"]); status != c.want || !strings.Contains(said, c.says) {
-			t.Errorf("%.60s: %d %s; want %d and %q", c.body, status, said, c.want, c.says)
+		if message := fmt.Sprint(answer["error"]); status != c.want || !strings.Contains(message, c.wantText) {
+			t.Errorf("%.60s: %d %s; want %d and %q", c.body, status, message, c.want, c.wantText)
 		}
 	}
 }
@@ -185,14 +185,14 @@ func TestFullOrUnreachableStoreIsAServerError(t *testing.T) {
 		if status == http.StatusCreated && i < 10 {
 			continue
 		}
-		if said := fmt.Sprint(answer["error"]); status != http.StatusServiceUnavailable || !strings.Contains(said, "alarm disarm") {
-			t.Errorf("a full store: %d %.300s", status, said)
+		if message := fmt.Sprint(answer["error"]); status != http.StatusServiceUnavailable || !strings.Contains(message, "alarm disarm") {
+			t.Errorf("a full store: %d %.300s", status, message)
 		}
 		break
 	}
 	e.Stop()
 	status, answer := d.post("orders", `1`, asJSON)
-	if said := fmt.Sprint(answer["error"]); status != http.StatusServiceUnavailable || !strings.Contains(said, "with the same id") || answer["id"] == nil {
+	if message := fmt.Sprint(answer["error"]); status != http.StatusServiceUnavailable || !strings.Contains(message, "with the same id") || answer["id"] == nil {
 		t.Errorf("no store: %d %v", status, answer)
 	}
 }
@@ -239,7 +239,7 @@ func TestPublishAppliesBackpressure(t *testing.T) {
 }
 
 // get lists events, and returns the status, the response text, the event IDs and the next position.
-func (d *publishNode) get(query string) (status int, said string, ids []string, next string) {
+func (d *publishNode) get(query string) (status int, message string, ids []string, next string) {
 	d.t.Helper()
 	request, err := http.NewRequestWithContext(d.t.Context(), http.MethodGet, d.URL+"/v1/events/"+query, nil)
 	if err != nil {
@@ -277,9 +277,9 @@ func TestATopicIsShown(t *testing.T) {
 	}
 	var all []string
 	for after, pages := "0", 1; after != ""; pages++ {
-		_, said, ids, next := d.get("orders?limit=2&after=" + after)
+		_, message, ids, next := d.get("orders?limit=2&after=" + after)
 		if len(ids) == 0 || pages > 3 {
-			t.Fatalf("page %d: %s %v, next %q", pages, said, ids, next)
+			t.Fatalf("page %d: %s %v, next %q", pages, message, ids, next)
 		}
 		all, after = append(all, ids...), next
 	}
@@ -289,11 +289,11 @@ func TestATopicIsShown(t *testing.T) {
 	if status, _, ids, _ := d.get("nothing"); status != http.StatusOK || ids != nil {
 		t.Errorf("a topic without events: %d %v", status, ids)
 	}
-	for query, says := range map[string]string{
+	for query, wantText := range map[string]string{
 		"orders?limit=0": "limit", "orders?limit=1001": "from 1 to 1000", "orders?after=x": "write it as a position", "orders?before=1": "before", "or~ders": "its topic is",
 	} {
-		if status, said, _, _ := d.get(query); status != http.StatusBadRequest || !strings.Contains(said, says) {
-			t.Errorf("%s: %d %s; want 400 and %q", query, status, said, says)
+		if status, message, _, _ := d.get(query); status != http.StatusBadRequest || !strings.Contains(message, wantText) {
+			t.Errorf("%s: %d %s; want 400 and %q", query, status, message, wantText)
 		}
 	}
 }

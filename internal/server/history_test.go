@@ -74,14 +74,14 @@ func TestHistory(t *testing.T) {
 		"&until=1m":                          "",
 		"&since=2026-01-01T00:00:00Z&node=b": "",
 	} {
-		var told history.Result
-		n.get(t, fmt.Sprintf("/v1/history?at=%d%s", rev, query), &told)
+		var reported history.Result
+		n.get(t, fmt.Sprintf("/v1/history?at=%d%s", rev, query), &reported)
 		got := ""
-		for _, e := range told.Entries {
+		for _, e := range reported.Entries {
 			got += fmt.Sprintf("[%s %s %d %d] ", e.What, e.Node, e.Count, len(e.Moves))
 		}
-		if got != want || told.Rev < rev {
-			t.Errorf("%q: %s as of %d, want %s as of %d", query, got, told.Rev, want, rev)
+		if got != want || reported.Rev < rev {
+			t.Errorf("%q: %s as of %d, want %s as of %d", query, got, reported.Rev, want, rev)
 		}
 	}
 

@@ -395,7 +395,7 @@ func (s *server) fetchRates(ctx context.Context, r *http.Request) (*rates.Report
 		return nil, httpError{http.StatusNotFound, "this node doesn't measure rates"}
 	}
 	if !q.Has("resource") {
-		result := s.Rates.Tell(limit)
+		result := s.Rates.Snapshot(limit)
 		return &result, nil
 	}
 	kind, id, _ := strings.Cut(q.Get("resource"), "/")

@@ -20,7 +20,7 @@ type httpError struct {
 	text   string
 }
 
-func (p httpError) Error() string { return p.text }
+func (e httpError) Error() string { return e.text }
 
 func badRequest(format string, args ...any) httpError {
 	return httpError{http.StatusBadRequest, fmt.Sprintf(format, args...)}
@@ -101,9 +101,9 @@ func (s *server) serveIndex(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	type endpoint struct {
-		Method string `json:"method"`
-		Path   string `json:"path"`
-		Says   string `json:"says"`
+		Method      string `json:"method"`
+		Path        string `json:"path"`
+		Description string `json:"says"`
 	}
 	var list []endpoint
 	for _, r := range s.served {
@@ -121,7 +121,7 @@ func (s *server) serveIndex(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(&body, "drm %s, node %s\n\n", s.Version, s.Node)
 	columns := tabwriter.NewWriter(&body, 0, 0, 2, ' ', 0)
 	for _, e := range list {
-		fmt.Fprintf(columns, "%s %s\t%s\n", e.Method, e.Path, e.Says)
+		fmt.Fprintf(columns, "%s %s\t%s\n", e.Method, e.Path, e.Description)
 	}
 	columns.Flush()
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")

@@ -56,11 +56,11 @@ func (s *sender) post(t *testing.T, path, contentType, body string) (int, string
 		t.Fatal(err)
 	}
 	defer answer.Body.Close()
-	said, err := io.ReadAll(answer.Body)
+	message, err := io.ReadAll(answer.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answer.StatusCode, string(said)
+	return answer.StatusCode, string(message)
 }
 
 // Whichever node gets the request, the holder sends the message, and each failure has its own status. Two nodes that
@@ -84,7 +84,7 @@ func TestSend(t *testing.T) {
 	for _, c := range []struct {
 		path, contentType, body string
 		status                  int
-		says                    string
+		wantText                string
 	}{
 		{"websocket/feed/send", "application/json", `{"op":1}`, 200, `"epoch": "1152921504606846976"`},
 		{"websocket/feed/send", "application/octet-stream", "\xff", 200, `"node": "node-b"`},
@@ -101,9 +101,9 @@ func TestSend(t *testing.T) {
 		{"websocket/feed/send?text=x", "", "x", 400, "unknown parameter"},
 		{"websocket/feed/send", "", strings.Repeat("x", maxMessageBytes+1), 413, "larger than 1048576 bytes"},
 	} {
-		status, said := a.post(t, c.path, c.contentType, c.body)
-		if status != c.status || !strings.Contains(said, c.says) {
-			t.Errorf("%s %.20q: %d %s; want %d, %s", c.path, c.body, status, said, c.status, c.says)
+		status, message := a.post(t, c.path, c.contentType, c.body)
+		if status != c.status || !strings.Contains(message, c.wantText) {
+			t.Errorf("%s %.20q: %d %s; want %d, %s", c.path, c.body, status, message, c.status, c.wantText)
 		}
 	}
 	if got, want := strings.Join(b.sent, "; "), "feed {\"op\":1} false; feed \xff true"; got != want {

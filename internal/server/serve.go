@@ -200,13 +200,13 @@ type prefixedConn struct {
 }
 
 // Read implements net.Conn.
-func (r *prefixedConn) Read(b []byte) (int, error) {
-	if len(r.prefix) > 0 {
-		n := copy(b, r.prefix)
-		r.prefix = r.prefix[n:]
+func (c *prefixedConn) Read(b []byte) (int, error) {
+	if len(c.prefix) > 0 {
+		n := copy(b, c.prefix)
+		c.prefix = c.prefix[n:]
 		return n, nil
 	}
-	return r.Conn.Read(b)
+	return c.Conn.Read(b)
 }
 
 type connKey struct{}

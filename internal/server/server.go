@@ -219,7 +219,7 @@ func (s *server) routes() []route {
 		if r.Posts {
 			method, needs = http.MethodPost, permOperate
 		}
-		routes = append(routes, route{method, r.Path, r.Says, s.jsonHandler(r.Answer), needs})
+		routes = append(routes, route{method, r.Path, r.Description, s.jsonHandler(r.Answer), needs})
 	}
 	return slices.DeleteFunc(routes, func(r route) bool { return slices.Contains(s.Without, r.path) })
 }
@@ -262,10 +262,10 @@ func (s *server) releaseLoopSlot() { <-s.loopSlots }
 // Route is an additional route that a program serves, such as one for a resource kind. Answer returns the value to send
 // as JSON.
 type Route struct {
-	Path   string // a pattern of http.ServeMux
-	Says   string // the description in the index
-	Posts  bool   // the route uses POST and needs the permission operate, instead of GET and read
-	Answer func(*http.Request) (any, error)
+	Path        string // a pattern of http.ServeMux
+	Description string // shown in the route index
+	Posts       bool   // the route uses POST and needs the permission operate, instead of GET and read
+	Answer      func(*http.Request) (any, error)
 }
 
 // NewHTTPError returns an error that is sent to the client with the given HTTP status. text should include what to do.

@@ -165,7 +165,7 @@ func TestErrors(t *testing.T) {
 	for _, c := range []struct {
 		name, method, path string
 		status             int
-		says               string
+		wantText           string
 	}{
 		{"no such page", "GET", "/v2/cluster", 404, "GET / lists the routes"},
 		{"kind as a path", "GET", "/v1/resources/websocket", 404, "/v1/resources?kind=websocket"},
@@ -188,12 +188,12 @@ func TestErrors(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			answer, body := newNode().request(t, c.method, c.path)
-			var told struct{ Error string }
-			if err := json.Unmarshal([]byte(body), &told); err != nil {
+			var reported struct{ Error string }
+			if err := json.Unmarshal([]byte(body), &reported); err != nil {
 				t.Fatalf("%s: %v\n%s", answer.Status, err, body)
 			}
-			if answer.StatusCode != c.status || !strings.Contains(told.Error, c.says) {
-				t.Errorf("%s %q, want %d with %q", answer.Status, told.Error, c.status, c.says)
+			if answer.StatusCode != c.status || !strings.Contains(reported.Error, c.wantText) {
+				t.Errorf("%s %q, want %d with %q", answer.Status, reported.Error, c.status, c.wantText)
 			}
 			if allow := answer.Header.Get("Allow"); (c.status == 405) != (allow == "GET, HEAD") {
 				t.Errorf("Allow is %q", allow)

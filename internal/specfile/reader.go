@@ -55,19 +55,19 @@ func toSpecErrors(err error) []*resources.SpecError {
 
 // String returns one line for each error, in the file:line:column format that editors parse, or a single line for a
 // valid or skipped file.
-func (v Result) String() string {
-	file := text.EscapeControls(v.File)
-	if v.Skipped {
-		return file + ": skipped: " + v.Note + "\n"
+func (r Result) String() string {
+	file := text.EscapeControls(r.File)
+	if r.Skipped {
+		return file + ": skipped: " + r.Note + "\n"
 	}
-	if v.Valid {
-		if v.named {
-			file += ": " + v.Kind + "/" + v.ID
+	if r.Valid {
+		if r.named {
+			file += ": " + r.Kind + "/" + r.ID
 		}
-		return strings.TrimSuffix(file+": ok, "+text.EscapeControls(v.Note), ", ") + "\n"
+		return strings.TrimSuffix(file+": ok, "+text.EscapeControls(r.Note), ", ") + "\n"
 	}
 	out := new(strings.Builder)
-	for _, m := range v.Mistakes {
+	for _, m := range r.Mistakes {
 		if m.Line == 0 { // the error is about the whole file
 			fmt.Fprintf(out, "%s: %s\n", file, text.EscapeControls(m.Problem))
 			continue
@@ -134,7 +134,7 @@ func Check(kind, source string, content []byte) (spec []byte, errs []error) {
 	return all[0].JSON, errs
 }
 
-func (v Result) asError() error { return errors.New(strings.TrimSpace(v.String())) }
+func (r Result) asError() error { return errors.New(strings.TrimSpace(r.String())) }
 
 // checkSpec returns the errors in a spec, with their positions in its file. For a custom kind it checks only the fields
 // that all kinds share.

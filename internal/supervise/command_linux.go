@@ -133,64 +133,64 @@ func (c *Commands) Start(held context.Context, cmd *exec.Cmd, tag string) (_ *Co
 	return r, nil
 }
 
-// release closes the command's kill pipe, and disarms the kill timer if no command is running. r must not be in
+// release closes the command's kill pipe, and disarms the kill timer if no command is running. cmd must not be in
 // Commands.live.
-func (r *Command) release() {
-	r.pipe.close()
-	_ = r.commands.timer.setArmed(len(r.commands.live) > 0) // a timer that stays armed is safe
+func (cmd *Command) release() {
+	cmd.pipe.close()
+	_ = cmd.commands.timer.setArmed(len(cmd.commands.live) > 0) // a timer that stays armed is safe
 }
 
 // Group returns the command's process group.
-func (r *Command) Group() int { return r.leader.PID }
+func (cmd *Command) Group() int { return cmd.leader.PID }
 
 // Suspended returns a channel that receives the stop signal each time the command's first process is suspended.
-func (r *Command) Suspended() <-chan syscall.Signal { return r.leader.suspended }
+func (cmd *Command) Suspended() <-chan syscall.Signal { return cmd.leader.suspended }
 
 // WasContinued reports whether the command's first process was continued, or has exited, since it was last suspended.
-func (r *Command) WasContinued() bool {
+func (cmd *Command) WasContinued() bool {
 	var info unix.Siginfo
-	err := unix.Waitid(unix.P_PID, r.leader.PID, &info, unix.WCONTINUED|unix.WNOHANG|unix.WNOWAIT, nil)
+	err := unix.Waitid(unix.P_PID, cmd.leader.PID, &info, unix.WCONTINUED|unix.WNOHANG|unix.WNOWAIT, nil)
 	return err != nil || info.Signo != 0
 }
 
 // Signal sends s to the command's process group, if that still exists.
-func (r *Command) Signal(s syscall.Signal) {
-	r.commands.reaper.mu.Lock()
-	defer r.commands.reaper.mu.Unlock()
-	if r.hasGroup() {
-		_ = unix.Kill(-r.Group(), s)
+func (cmd *Command) Signal(s syscall.Signal) {
+	cmd.commands.reaper.mu.Lock()
+	defer cmd.commands.reaper.mu.Unlock()
+	if cmd.hasGroup() {
+		_ = unix.Kill(-cmd.Group(), s)
 	}
 }
 
 // hasGroup reports whether the command's process group still contains a child of this process. The caller must hold
 // reaper.mu.
-func (r *Command) hasGroup() bool {
-	return r.commands.groups[r.Group()] == r && hasChild(unix.P_PGID, r.Group())
+func (cmd *Command) hasGroup() bool {
+	return cmd.commands.groups[cmd.Group()] == cmd && hasChild(unix.P_PGID, cmd.Group())
 }
 
 // Wait returns the status of the command's first process, after all of the command's processes have exited. It stops
 // the command when ctx ends, the lock or claim is lost, or the first process exits. onSlowStop, if not nil, is called
 // once the stop has taken a second.
-func (r *Command) Wait(ctx context.Context, onSlowStop func()) syscall.WaitStatus {
+func (cmd *Command) Wait(ctx context.Context, onSlowStop func()) syscall.WaitStatus {
 	select {
-	case status := <-r.leader.Exited:
-		r.stop(onSlowStop)
+	case status := <-cmd.leader.Exited:
+		cmd.stop(onSlowStop)
 		return status
 	case <-ctx.Done():
-	case <-r.held.Done():
+	case <-cmd.held.Done():
 	}
-	r.stop(onSlowStop)
-	return <-r.leader.Exited
+	cmd.stop(onSlowStop)
+	return <-cmd.leader.Exited
 }
 
 // stop sends SIGTERM, and SIGKILL after the grace period. It waits without a timeout until all of the command's
 // processes have exited.
-func (r *Command) stop(onSlowStop func()) {
-	c := r.commands
-	r.setStopSignal(unix.SIGTERM)
+func (cmd *Command) stop(onSlowStop func()) {
+	c := cmd.commands
+	cmd.setStopSignal(unix.SIGTERM)
 	killAt := time.Now().Add(c.grace)
 	kill, slow, sweep := time.After(c.grace), time.After(slowStopThreshold), time.Tick(sweepInterval)
-	lost, cut := r.held.Done(), c.graceCut
+	lost, cut := cmd.held.Done(), c.graceCut
 	shorten := func() {
 		lost, cut = nil, nil
 		kill = time.After(min(time.Until(killAt), shortGrace))
@@ -198,14 +198,14 @@ func (r *Command) stop(onSlowStop func()) {
 	var survived <-chan time.Time
 	for {
 		select {
-		case <-r.done:
+		case <-cmd.done:
 			return
 		case <-lost:
 			shorten()
 		case <-cut:
 			shorten()
 		case <-kill:
-			r.setStopSignal(unix.SIGKILL)
+			cmd.setStopSignal(unix.SIGKILL)
 			survived = time.After(unkillableTimeout)
 		case <-sweep:
 			c.reaper.wake()
@@ -215,16 +215,16 @@ func (r *Command) stop(onSlowStop func()) {
 			}
 		case <-survived:
 			c.log.Error("a process of the command can't be killed; its lock or claim is kept until it exits",
-				"command", r.tag, "group", r.Group(), "hint", "it may run as another user, or hang in the kernel")
+				"command", cmd.tag, "group", cmd.Group(), "hint", "it may run as another user, or hang in the kernel")
 		}
 	}
 }
 
 // setStopSignal sets the signal that sweep sends to the command's processes, and triggers a sweep.
-func (r *Command) setStopSignal(s syscall.Signal) {
-	f := r.commands.reaper
+func (cmd *Command) setStopSignal(s syscall.Signal) {
+	f := cmd.commands.reaper
 	f.mu.Lock()
-	r.stopSignal = s
+	cmd.stopSignal = s
 	f.mu.Unlock()
 	f.wake()
 }
@@ -302,12 +302,12 @@ func (c *Commands) chooseTarget(pid int) int {
 
 // signalTarget sends the command's stop signal to target: SIGTERM only once, and SIGKILL on every call. Errors are
 // ignored, because the next sweep finds any process that remains.
-func (r *Command) signalTarget(target int) {
+func (cmd *Command) signalTarget(target int) {
 	switch {
-	case r.stopSignal == unix.SIGKILL:
+	case cmd.stopSignal == unix.SIGKILL:
 		_ = unix.Kill(target, unix.SIGKILL)
-	case !r.terminated[target]:
-		r.terminated[target] = true
+	case !cmd.terminated[target]:
+		cmd.terminated[target] = true
 		_, _ = unix.Kill(target, unix.SIGTERM), unix.Kill(target, unix.SIGCONT)
 	}
 }

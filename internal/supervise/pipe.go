@@ -52,15 +52,15 @@ func OpenPipe(fd int) (*Pipe, error) {
 }
 
 // NewChannel returns a new channel on the same pipe, for another node or another term of locks.
-func (w *Pipe) NewChannel() *Pipe { return &Pipe{w.conn, int(w.lastChannel.Add(1)), w.lastChannel} }
+func (p *Pipe) NewChannel() *Pipe { return &Pipe{p.conn, int(p.lastChannel.Add(1)), p.lastChannel} }
 
 // Report sends a node's leases and trust deadline to the supervisor. It never blocks, and drops the report if the pipe is
 // full. That happens only if the supervisor has been stopped for minutes, and the next renewal sends a complete report
 // again. A line is shorter than PIPE_BUF, so it is written atomically.
-func (w *Pipe) Report(g cluster.Guarded) {
-	line, _ := json.Marshal(guardLine{w.channel, g.Term, g.Named, g.Live, g.Deadline, g.Renewed, g.Node})
+func (p *Pipe) Report(g cluster.Guarded) {
+	line, _ := json.Marshal(guardLine{p.channel, g.Term, g.Named, g.Live, g.Deadline, g.Renewed, g.Node})
 	line = append(line, '\n')
-	_ = w.conn.Write(func(fd uintptr) bool {
+	_ = p.conn.Write(func(fd uintptr) bool {
 		_, _ = syscall.Write(int(fd), line)
 		return true // don't wait for room, even if the write failed
 	})
@@ -69,9 +69,9 @@ func (w *Pipe) Report(g cluster.Guarded) {
 // configLine is one chunk of a node's encoded etcd configuration. The whole may exceed PIPE_BUF, and could then be
 // interleaved with other writers' lines.
 type configLine struct {
-	Of    int    `json:"of,omitempty"`
-	Reach []byte `json:"reach"`
-	More  bool   `json:"more,omitempty"`
+	Of     int    `json:"of,omitempty"`
+	Config []byte `json:"reach"`
+	More   bool   `json:"more,omitempty"`
 }
 
 // configChunkBytes is the size of a chunk. Encoded in base64, its line must be shorter than PIPE_BUF.
@@ -79,18 +79,18 @@ const configChunkBytes = 2400
 
 // SendConfig sends a node's etcd configuration to the supervisor, and blocks while the pipe is full. It uses the pipe
 // because all local users can read arguments, and the worker's children would inherit environment variables.
-func (w *Pipe) SendConfig(r EtcdConfig) error {
+func (p *Pipe) SendConfig(r EtcdConfig) error {
 	text, err := json.Marshal(r)
 	for err == nil && len(text) > 0 {
 		part := text[:min(len(text), configChunkBytes)]
 		text = text[len(part):]
 		var line []byte
-		if line, err = json.Marshal(configLine{w.channel, part, len(text) > 0}); err != nil {
+		if line, err = json.Marshal(configLine{p.channel, part, len(text) > 0}); err != nil {
 			break
 		}
 		line = append(line, '\n')
 		var failed error
-		err = w.conn.Write(func(fd uintptr) bool {
+		err = p.conn.Write(func(fd uintptr) bool {
 			_, failed = syscall.Write(int(fd), line)
 			return !errors.Is(failed, syscall.EAGAIN)
 		})
@@ -174,8 +174,8 @@ func (r *guardReader) handleLine(line []byte) {
 		r.nodes[g.Of] = node
 	}
 	r.hasReport = true
-	if chunk.Reach != nil {
-		node.etcdConfig, node.configComplete = append(node.etcdConfig, chunk.Reach...), !chunk.More
+	if chunk.Config != nil {
+		node.etcdConfig, node.configComplete = append(node.etcdConfig, chunk.Config...), !chunk.More
 		return
 	}
 	node.Guarded = cluster.Guarded{Term: g.Term, Named: g.Named, Live: g.Live, Deadline: g.Deadline, Renewed: g.Renewed, Node: g.Node}
@@ -195,8 +195,8 @@ type EtcdConfig struct {
 
 // NewGuard sends cfg to the supervisor on a new channel, and returns a cluster.Config.Guard that reports on that
 // channel. roots is passed to NewEtcdConfig.
-func (w *Pipe) NewGuard(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.Guarded) {
-	channel := w.NewChannel()
+func (p *Pipe) NewGuard(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.Guarded) {
+	channel := p.NewChannel()
 	reach, err := NewEtcdConfig(cfg, roots)
 	if err == nil {
 		err = channel.SendConfig(reach)
@@ -240,22 +240,22 @@ func NewEtcdConfig(c lease.Config, roots []*x509.Certificate) (EtcdConfig, error
 	return r, nil
 }
 
-// leaseConfig converts r back to a lease.Config.
-func (r EtcdConfig) leaseConfig() (lease.Config, error) {
+// leaseConfig converts e back to a lease.Config.
+func (e EtcdConfig) leaseConfig() (lease.Config, error) {
 	c := lease.Config{
-		Endpoints: r.Endpoints, Prefix: r.Prefix, CACert: r.CACert, Cert: r.Cert, Key: r.Key, ServerName: r.ServerName,
-		InsecureSkipVerify: r.InsecureSkipVerify, InsecureTransport: r.InsecureTransport, User: r.User, Password: r.Password,
+		Endpoints: e.Endpoints, Prefix: e.Prefix, CACert: e.CACert, Cert: e.Cert, Key: e.Key, ServerName: e.ServerName,
+		InsecureSkipVerify: e.InsecureSkipVerify, InsecureTransport: e.InsecureTransport, User: e.User, Password: e.Password,
 	}
-	if r.Roots == nil && r.Chain == nil {
+	if e.Roots == nil && e.Chain == nil {
 		return c, nil
 	}
-	c.TLS = &tls.Config{ServerName: r.ServerName, InsecureSkipVerify: r.InsecureSkipVerify, MinVersion: tls.VersionTLS12}
-	if r.Roots != nil {
+	c.TLS = &tls.Config{ServerName: e.ServerName, InsecureSkipVerify: e.InsecureSkipVerify, MinVersion: tls.VersionTLS12}
+	if e.Roots != nil {
 		c.TLS.RootCAs = x509.NewCertPool()
-		c.TLS.RootCAs.AppendCertsFromPEM(r.Roots)
+		c.TLS.RootCAs.AppendCertsFromPEM(e.Roots)
 	}
-	if r.Chain != nil {
-		pair, err := tls.X509KeyPair(r.Chain, r.Secret)
+	if e.Chain != nil {
+		pair, err := tls.X509KeyPair(e.Chain, e.Secret)
 		if err != nil {
 			return c, fmt.Errorf("read client certificate: %w", err)
 		}

@@ -60,13 +60,13 @@ func TestEtcdConfigIsSentOverThePipe(t *testing.T) {
 	reader, writer := guardPipe(t)
 	want := EtcdConfig{Endpoints: []string{"https://etcd:2379"}, Password: "secret", Roots: bytes.Repeat([]byte("root"), 5000)}
 	writer.Report(cluster.Guarded{Term: 7, Named: 1, Deadline: 1})
-	said := make(chan error, 1)
-	go func() { said <- writer.NewChannel().SendConfig(want) }()
-	for n := 0; len(said) == 0; n++ {
+	results := make(chan error, 1)
+	go func() { results <- writer.NewChannel().SendConfig(want) }()
+	for n := 0; len(results) == 0; n++ {
 		writer.Report(cluster.Guarded{Term: 7, Named: n, Deadline: 1})
 		reader.readLatest()
 	}
-	if err := <-said; err != nil {
+	if err := <-results; err != nil {
 		t.Fatal(err)
 	}
 	var got EtcdConfig

@@ -63,25 +63,25 @@ func newReaper(afterReap func()) (*Reaper, error) {
 
 // Start starts cmd in its own process group, so that Ctrl-C reaches only this process, which decides what to forward.
 // cmd's streams must be files, and its Wait method must not be called.
-func (f *Reaper) Start(cmd *exec.Cmd) (*Child, error) { return f.start(cmd, true) }
+func (r *Reaper) Start(cmd *exec.Cmd) (*Child, error) { return r.start(cmd, true) }
 
-func (f *Reaper) start(cmd *exec.Cmd, ownGroup bool) (*Child, error) {
+func (r *Reaper) start(cmd *exec.Cmd, ownGroup bool) (*Child, error) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: ownGroup}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.startLocked(cmd)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.startLocked(cmd)
 }
 
-// startLocked starts cmd and registers it. The caller must hold f.mu, so that a child that exits immediately is
+// startLocked starts cmd and registers it. The caller must hold r.mu, so that a child that exits immediately is
 // registered before it is reaped.
-func (f *Reaper) startLocked(cmd *exec.Cmd) (*Child, error) {
+func (r *Reaper) startLocked(cmd *exec.Cmd) (*Child, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", cmd.Path, err)
 	}
 	c := &Child{PID: cmd.Process.Pid, Exited: make(chan syscall.WaitStatus, 1), handle: cmd.Process, suspended: make(chan syscall.Signal, 1)}
-	f.children[c.PID] = c
+	r.children[c.PID] = c
 	if cmd.SysProcAttr.Setpgid {
-		f.groups.add(c.PID)
+		r.groups.add(c.PID)
 	}
 	return c, nil
 }
@@ -91,69 +91,69 @@ func (c *Child) Signal(s os.Signal) { _ = c.handle.Signal(s) }
 
 // reapLoop reaps children after each SIGCHLD, until stopReaping is called. Signals coalesce, so each round reaps all
 // exited children.
-func (f *Reaper) reapLoop() {
-	defer close(f.stopped)
+func (r *Reaper) reapLoop() {
+	defer close(r.stopped)
 	for {
 		select {
-		case <-f.sigchld:
-			f.reapChildren()
-		case <-f.stop:
+		case <-r.sigchld:
+			r.reapChildren()
+		case <-r.stop:
 			return
 		}
 	}
 }
 
 // wake requests a round of reaping.
-func (f *Reaper) wake() {
+func (r *Reaper) wake() {
 	select {
-	case f.sigchld <- syscall.SIGCHLD:
+	case r.sigchld <- syscall.SIGCHLD:
 	default:
 	}
 }
 
 // reapChildren delivers all pending exit and stop statuses without blocking, and then calls afterReap.
-func (f *Reaper) reapChildren() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	defer f.afterReap()
+func (r *Reaper) reapChildren() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	defer r.afterReap()
 	for {
 		pid, status, err := waitAny(syscall.WNOHANG | syscall.WUNTRACED)
 		if err != nil || pid == 0 {
 			return
 		}
-		f.deliverStatus(pid, status)
+		r.deliverStatus(pid, status)
 	}
 }
 
-// deliverStatus passes a wait status to the Child with that pid, if there is one. The caller must hold f.mu.
-func (f *Reaper) deliverStatus(pid int, status syscall.WaitStatus) {
+// deliverStatus passes a wait status to the Child with that pid, if there is one. The caller must hold r.mu.
+func (r *Reaper) deliverStatus(pid int, status syscall.WaitStatus) {
 	ended := status.Exited() || status.Signaled()
-	switch c := f.children[pid]; {
+	switch c := r.children[pid]; {
 	case c == nil:
-		f.inherited = slices.DeleteFunc(f.inherited, func(other int) bool { return ended && other == pid })
+		r.inherited = slices.DeleteFunc(r.inherited, func(other int) bool { return ended && other == pid })
 	case ended:
-		delete(f.children, pid)
+		delete(r.children, pid)
 		c.Exited <- status
 	case len(c.suspended) == 0:
 		c.suspended <- status.StopSignal()
 	}
 }
 
-func (f *Reaper) stopReaping() {
-	signal.Stop(f.sigchld)
-	close(f.stop)
-	<-f.stopped
+func (r *Reaper) stopReaping() {
+	signal.Stop(r.sigchld)
+	close(r.stop)
+	<-r.stopped
 }
 
 // KillAll stops reaping, kills all descendants, waits for them, and returns their number. It must be called only once.
-func (f *Reaper) KillAll() int {
-	f.stopReaping()
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (r *Reaper) KillAll() int {
+	r.stopReaping()
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	for ended := 0; ; ended++ {
 		pid, status, err := waitAny(syscall.WNOHANG)
 		if err == nil && pid == 0 {
-			if !f.killChildren() && len(f.inherited) > 0 {
+			if !r.killChildren() && len(r.inherited) > 0 {
 				return ended
 			}
 			pid, status, err = waitAny(0)
@@ -161,7 +161,7 @@ func (f *Reaper) KillAll() int {
 		if errors.Is(err, syscall.ECHILD) {
 			return ended
 		}
-		f.deliverStatus(pid, status)
+		r.deliverStatus(pid, status)
 	}
 }
 

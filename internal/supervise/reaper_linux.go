@@ -23,20 +23,20 @@ func (groupList) add(int) {}
 // killChildren sends SIGKILL to each child, and reports whether there may have been any. It signals only direct
 // children, whose pids cannot be reused before this process reaps them. Grandchildren become children when their
 // parents die.
-func (f *Reaper) killChildren() bool {
-	for _, c := range f.children {
+func (r *Reaper) killChildren() bool {
+	for _, c := range r.children {
 		c.Signal(syscall.SIGKILL)
 	}
-	orphans, err := f.listOrphans()
+	orphans, err := r.listOrphans()
 	for _, pid := range orphans {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}
-	return len(f.children)+len(orphans) > 0 || err != nil
+	return len(r.children)+len(orphans) > 0 || err != nil
 }
 
-// listOrphans returns the children that this process has adopted, including zombies. The caller must hold f.mu, so that
+// listOrphans returns the children that this process has adopted, including zombies. The caller must hold r.mu, so that
 // nothing is reaped meanwhile: a process that forks and exits during the listing is then still found.
-func (f *Reaper) listOrphans() ([]int, error) {
+func (r *Reaper) listOrphans() ([]int, error) {
 	if !hasChild(unix.P_ALL, 0) {
 		return nil, nil
 	}
@@ -48,7 +48,7 @@ func (f *Reaper) listOrphans() ([]int, error) {
 	names, err := proc.Readdirnames(0)
 	var orphans []int
 	for _, name := range names {
-		if pid, _ := strconv.Atoi(name); pid > 0 && f.children[pid] == nil && !slices.Contains(f.inherited, pid) && hasChild(unix.P_PID, pid) {
+		if pid, _ := strconv.Atoi(name); pid > 0 && r.children[pid] == nil && !slices.Contains(r.inherited, pid) && hasChild(unix.P_PID, pid) {
 			orphans = append(orphans, pid)
 		}
 	}

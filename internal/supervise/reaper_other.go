@@ -14,11 +14,11 @@ func (l *groupList) add(group int) { *l = append(*l, group) }
 
 // killChildren sends SIGKILL to the process group of every child that was started. It misses descendants that have
 // moved to another group, so nodes whose resources start commands should run on Linux.
-func (f *Reaper) killChildren() bool {
-	for _, group := range f.groups {
+func (r *Reaper) killChildren() bool {
+	for _, group := range r.groups {
 		_ = syscall.Kill(-group, syscall.SIGKILL)
 	}
 	return true
 }
 
-func (f *Reaper) listOrphans() ([]int, error) { return nil, nil }
+func (r *Reaper) listOrphans() ([]int, error) { return nil, nil }

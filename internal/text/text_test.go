@@ -32,14 +32,14 @@ var (
 
 // Every supported encoding decodes to the same text.
 func TestAsSaved(t *testing.T) {
-	const said = "{\"name\": \"Bücher 👩‍🚀\"}\r\n"
+	const input = "{\"name\": \"Bücher 👩‍🚀\"}\r\n"
 	for name, b := range map[string][]byte{
-		"UTF-8":                            []byte(said),
-		"UTF-8 with a mark":                encodeWithBOM(t, said, unicode.UTF8BOM.NewEncoder()),
-		"UTF-16 little endian, as Windows": encodeWithBOM(t, said, little.NewEncoder()),
-		"UTF-16 big endian":                encodeWithBOM(t, said, big.NewEncoder()),
+		"UTF-8":                            []byte(input),
+		"UTF-8 with a mark":                encodeWithBOM(t, input, unicode.UTF8BOM.NewEncoder()),
+		"UTF-16 little endian, as Windows": encodeWithBOM(t, input, little.NewEncoder()),
+		"UTF-16 big endian":                encodeWithBOM(t, input, big.NewEncoder()),
 	} {
-		if got, err := text.UTF8(b); err != nil || string(got) != said {
+		if got, err := text.UTF8(b); err != nil || string(got) != input {
 			t.Errorf("%s: read as %q, %v", name, got, err)
 		}
 	}
@@ -78,13 +78,13 @@ func read(t *testing.T, in io.Reader, limit int) (all []string) {
 
 // Lines don't depend on the encoding or on how reads split the input, and an invalid line affects only itself.
 func TestLines(t *testing.T) {
-	const said = "a1\r\n\r\n" + "toolong\nü\nsix666\r\nlast"
+	const input = "a1\r\n\r\n" + "toolong\nü\nsix666\r\nlast"
 	want := "a1||ERROR line 3 has more than 6 bytes|ü|six666|last"
 	for name, b := range map[string][]byte{
-		"UTF-8":             []byte(said),
-		"UTF-8 with a mark": encodeWithBOM(t, said, unicode.UTF8BOM.NewEncoder()),
-		"UTF-16":            encodeWithBOM(t, said, little.NewEncoder()),
-		"UTF-16 big endian": encodeWithBOM(t, said, big.NewEncoder()),
+		"UTF-8":             []byte(input),
+		"UTF-8 with a mark": encodeWithBOM(t, input, unicode.UTF8BOM.NewEncoder()),
+		"UTF-16":            encodeWithBOM(t, input, little.NewEncoder()),
+		"UTF-16 big endian": encodeWithBOM(t, input, big.NewEncoder()),
 	} {
 		if got := strings.Join(read(t, bytes.NewReader(b), 6), "|"); got != want {
 			t.Errorf("%s: got %s, want %s", name, got, want)

@@ -63,17 +63,17 @@ func TestWindow(t *testing.T) {
 			if w.size > 3*settings.Max+segmentCapacity {
 				t.Fatalf("%d are remembered, of %d", w.size, settings.Max)
 			}
-			anew := newDedupeWindow(settings)
+			fresh := newDedupeWindow(settings)
 			for _, name := range slices.Sorted(maps.Keys(stored)) {
-				if err := anew.load(state.Record{Name: name, Value: stored[name]}); err != nil {
+				if err := fresh.load(state.Record{Name: name, Value: stored[name]}); err != nil {
 					t.Fatal(err)
 				}
 			}
-			if !maps.Equal(anew.knownItems(now), w.knownItems(now)) || anew.size != w.size {
-				t.Fatalf("%d are on record, %d are known", anew.size, w.size)
+			if !maps.Equal(fresh.knownItems(now), w.knownItems(now)) || fresh.size != w.size {
+				t.Fatalf("%d are on record, %d are known", fresh.size, w.size)
 			}
 			if ends || random.IntN(4) == 0 {
-				w = anew
+				w = fresh
 			}
 		}
 		if evictAll(t, stored, w, now.Add(2*time.Hour)); len(stored) > 1 {

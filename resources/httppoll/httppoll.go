@@ -137,8 +137,8 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (*poller, error
 }
 
 // poll performs one poll. It is the callback for pull.Loop.Run.
-func (h *poller) poll(began time.Time) (pull.Outcome, error) {
-	r := h.newRound(began)
+func (p *poller) poll(began time.Time) (pull.Outcome, error) {
+	r := p.newRound(began)
 	err := r.run()
 	return pull.Outcome{Err: r.partial, Asked: r.requestedDelay}, err
 }
@@ -175,30 +175,30 @@ const lazyWriteInterval = 10 * time.Minute
 
 // loadState restores the record and the dedupe window from the previous holder's stored state. It discards the parts
 // that a changed spec invalidates.
-func (h *poller) loadState(records []state.Record) error {
-	h.window = newDedupeWindow(h.spec.Dedupe)
-	h.record = record{Hashes: hashVersion, progress: progress{Skipping: true}} // replaced if a record is stored
+func (p *poller) loadState(records []state.Record) error {
+	p.window = newDedupeWindow(p.spec.Dedupe)
+	p.record = record{Hashes: hashVersion, progress: progress{Skipping: true}} // replaced if a record is stored
 	for _, r := range records {
 		switch {
 		case r.Name == recordName:
-			h.record = record{}
-			if err := json.Unmarshal(r.Value, &h.record); err != nil {
-				return fmt.Errorf("read stored state: %w; delete the key state/%s/%s (items may then be delivered again)", err, h.claim.Key, recordName)
+			p.record = record{}
+			if err := json.Unmarshal(r.Value, &p.record); err != nil {
+				return fmt.Errorf("read stored state: %w; delete the key state/%s/%s (items may then be delivered again)", err, p.claim.Key, recordName)
 			}
 		case strings.HasPrefix(r.Name, seenDir):
-			if err := h.window.load(r); err != nil {
+			if err := p.window.load(r); err != nil {
 				return err
 			}
 		}
 	}
-	h.record.Skipping = h.record.Skipping && h.spec.SkipExisting
-	if rev := h.claim.SpecRev; h.record.Spec != rev {
+	p.record.Skipping = p.record.Skipping && p.spec.SkipExisting
+	if rev := p.claim.SpecRev; p.record.Spec != rev {
 		// The spec was put again. The user expects a poll now, and different headers or credentials may change the
 		// response.
-		h.record.Spec, h.record.Last, h.record.Validators = rev, pull.Last{}, pull.Validators{}
+		p.record.Spec, p.record.Last, p.record.Validators = rev, pull.Last{}, pull.Validators{}
 	}
-	if origin := h.spec.cursorOrigin(); h.record.Origin != origin {
-		h.record.Cursor, h.record.Origin = h.spec.Cursor.Initial, origin
+	if origin := p.spec.cursorOrigin(); p.record.Origin != origin {
+		p.record.Cursor, p.record.Origin = p.spec.Cursor.Initial, origin
 	}
 	return nil
 }
@@ -248,26 +248,26 @@ func shortHash(parts ...string) string {
 
 // saveRecord records a successful poll, in one write with seen, the changes of the dedupe window. Minor changes are
 // written only if the last write is lazyWriteInterval old.
-func (h *poller) saveRecord(r record, seen []state.Change, now time.Time) error {
-	old := h.record
-	long := time.Duration(h.spec.Interval) >= pull.Long // the next holder must know whether a poll was missed
+func (p *poller) saveRecord(r record, seen []state.Change, now time.Time) error {
+	old := p.record
+	long := time.Duration(p.spec.Interval) >= pull.Long // the next holder must know whether a poll was missed
 	moved := old.EventID != r.EventID || old.Stream != r.Stream
 	urgent := len(seen) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Print != r.Print || old.Changes != r.Changes || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
 	urgent = urgent || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping
 	changed := old.Validators != r.Validators || old.responseState != r.responseState
-	h.record = r
-	if !urgent && (!changed || now.Sub(h.writtenAt) < lazyWriteInterval) {
+	p.record = r
+	if !urgent && (!changed || now.Sub(p.writtenAt) < lazyWriteInterval) {
 		return nil
 	}
-	return h.writeRecord(seen)
+	return p.writeRecord(seen)
 }
 
-// writeRecord stores h.record, in one write with the changes of the window.
-func (h *poller) writeRecord(seen []state.Change) error {
-	value, err := resources.EncodeJSON(h.record)
+// writeRecord stores p.record, in one write with the changes of the window.
+func (p *poller) writeRecord(seen []state.Change) error {
+	value, err := resources.EncodeJSON(p.record)
 	if err != nil {
 		return err
 	}
-	h.writtenAt = time.Now()
-	return h.store.Write(h.claim.Held, append(seen, state.Change{Name: recordName, Value: value})...)
+	p.writtenAt = time.Now()
+	return p.store.Write(p.claim.Held, append(seen, state.Change{Name: recordName, Value: value})...)
 }

@@ -28,8 +28,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// patience is how long a test waits for something that should happen immediately.
-var patience = long.Timeout()
+// testTimeout is how long a test waits for something that should happen immediately.
+var testTimeout = long.Timeout()
 
 // rig provides a node's dependencies of http_poll on a real etcd, and captures the stdout sink.
 type rig struct {
@@ -45,7 +45,7 @@ type rig struct {
 
 func newRig(t testing.TB) *rig {
 	t.Helper()
-	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints(), RequestTimeout: patience})
+	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints(), RequestTimeout: testTimeout})
 	r := &rig{t: t, store: store, dropped: map[string]int{}, shown: map[string]cluster.Condition{}}
 	meter := resources.Meter{Dropped: func(_, reason string, n int) {
 		r.mu.Lock()
@@ -123,12 +123,12 @@ func (r *rig) startPoller(id, spec string) *poller {
 // pollOnce performs one poll.
 func pollOnce(h *poller) error { return h.loop.Poll(h.poll) }
 
-// expectState checks the state of a resource and that its error contains says.
-func (r *rig) expectState(id, state, says string) {
+// expectState checks the state of a resource and that its error contains wantText.
+func (r *rig) expectState(id, state, wantText string) {
 	r.t.Helper()
 	c := r.state(id)
-	if c.State != state || says == "" && c.Err != nil || says != "" && (c.Err == nil || !strings.Contains(c.Err.Error(), says)) {
-		r.t.Errorf("%s is %q (%v); want %q (%s)", id, c.State, c.Err, state, says)
+	if c.State != state || wantText == "" && c.Err != nil || wantText != "" && (c.Err == nil || !strings.Contains(c.Err.Error(), wantText)) {
+		r.t.Errorf("%s is %q (%v); want %q (%s)", id, c.State, c.Err, state, wantText)
 	}
 }
 

@@ -211,10 +211,10 @@ func setMember(body []byte, path []string, value any) (changed []byte, had bool)
 	if json.Unmarshal(body, &members) != nil || members == nil {
 		return body, false
 	}
-	inner, there := members[path[0]]
+	inner, exists := members[path[0]]
 	var err error
 	if len(path) > 1 {
-		if !there {
+		if !exists {
 			return body, false
 		}
 		members[path[0]], had = setMember(inner, path[1:], value)
@@ -230,7 +230,7 @@ func setMember(body []byte, path []string, value any) (changed []byte, had bool)
 	if changed, err = resources.EncodeJSON(members); err != nil {
 		return body, false
 	}
-	return changed, had || there
+	return changed, had || exists
 }
 
 // withQueryParam returns a copy of u with one query parameter set. The other parameters keep their exact text, because
@@ -282,50 +282,50 @@ func (s *spec) newPager(address, cursor string, began time.Time) (w *pager, err 
 }
 
 // buildRequest returns the request for values, including the cursor parameter.
-func (w *pager) buildRequest(values requestEnv) (pageRequest, error) {
-	q, err := w.spec.buildRequest(w.address, values)
-	if err == nil && w.spec.Cursor.Param != "" && values.Cursor != "" {
-		q = w.spec.withParam(q, w.spec.Cursor.Param, values.Cursor)
+func (pg *pager) buildRequest(values requestEnv) (pageRequest, error) {
+	q, err := pg.spec.buildRequest(pg.address, values)
+	if err == nil && pg.spec.Cursor.Param != "" && values.Cursor != "" {
+		q = pg.spec.withParam(q, pg.spec.Cursor.Param, values.Cursor)
 	}
 	return q, err
 }
 
 // advance moves past the current page p, and reports whether there is another page to request.
-func (w *pager) advance(p *page) (more bool, err error) {
-	w.cursor, err = w.spec.extractCursor(p)
+func (pg *pager) advance(p *page) (more bool, err error) {
+	pg.cursor, err = pg.spec.extractCursor(p)
 	if err != nil {
 		return false, err
 	}
-	to, err := w.nextRequest(p.source, p)
+	to, err := pg.nextRequest(p.source, p)
 	if err != nil || to == nil {
 		return false, err
 	}
-	seenAt := w.visited[to.hash()]
+	seenAt := pg.visited[to.hash()]
 	// Page numbers never form a cycle, so a server that ignores them is detected by a repeated body.
-	isRepeat := w.spec.Pagination.Type == pagesPage && p.Page > 1 && p.sum == w.prevSum
+	isRepeat := pg.spec.Pagination.Type == pagesPage && p.Page > 1 && p.sum == pg.prevSum
 	switch {
-	case !post.SameOrigin(to.url, w.address):
-		w.stopReason = fmt.Errorf("page %d leads to another origin, %s://%s, where no credentials are sent; the pages there were not read", p.Page, to.url.Scheme, to.url.Host)
-	case seenAt == p.Page && len(p.Items) == 0 && p.sum != w.prevSum: // some lists end with an empty page that repeats its token
+	case !post.SameOrigin(to.url, pg.address):
+		pg.stopReason = fmt.Errorf("page %d leads to another origin, %s://%s, where no credentials are sent; the pages there were not read", p.Page, to.url.Scheme, to.url.Host)
+	case seenAt == p.Page && len(p.Items) == 0 && p.sum != pg.prevSum: // some lists end with an empty page that repeats its token
 	case seenAt > 0 && seenAt <= p.Page, isRepeat:
-		w.stopReason = fmt.Errorf("page %d leads back to a page that was already read; later pages were not read", p.Page)
+		pg.stopReason = fmt.Errorf("page %d leads back to a page that was already read; later pages were not read", p.Page)
 	default:
-		if len(w.visited) >= maxVisited {
-			clear(w.visited)
+		if len(pg.visited) >= maxVisited {
+			clear(pg.visited)
 		}
-		w.current, w.number, w.prevSum = *to, p.Page+1, p.sum
-		w.visited[to.hash()] = w.number
+		pg.current, pg.number, pg.prevSum = *to, p.Page+1, p.sum
+		pg.visited[to.hash()] = pg.number
 		return true, nil
 	}
 	return false, nil
 }
 
 // hash returns a hash of the URL and body, for detecting cycles.
-func (q pageRequest) hash() uint64 { return hashKey(q.url.String() + "\n" + string(q.body)) }
+func (r pageRequest) hash() uint64 { return hashKey(r.url.String() + "\n" + string(r.body)) }
 
 // nextRequest returns the request for the page after p, or nil if p is the last page.
-func (w *pager) nextRequest(a *pull.Answer, p *page) (*pageRequest, error) {
-	pages := &w.spec.Pagination
+func (pg *pager) nextRequest(a *pull.Answer, p *page) (*pageRequest, error) {
+	pages := &pg.spec.Pagination
 	var value any
 	if !pages.Next.Empty() {
 		var err error
@@ -333,7 +333,7 @@ func (w *pager) nextRequest(a *pull.Answer, p *page) (*pageRequest, error) {
 			return nil, fmt.Errorf("evaluate pagination.next: %w", err)
 		}
 	}
-	if w.spec.isFalse(value) {
+	if pg.spec.isFalse(value) {
 		value = false
 	}
 	nextText, ok := scalarText(value)
@@ -346,31 +346,31 @@ func (w *pager) nextRequest(a *pull.Answer, p *page) (*pageRequest, error) {
 		if pages.Next.Empty() {
 			nextText = nextLink(a.Header.Values("Link"))
 		}
-		return w.requestForLink(a, nextText)
+		return pg.requestForLink(a, nextText)
 	case pages.Type == pagesCursor && nextText != "":
-		return w.requestForToken(value, p)
+		return pg.requestForToken(value, p)
 	case pages.Type != pagesPage, !pages.Next.Empty() && !hasMore && nextText == "", pages.Next.Empty() && len(p.Items) == 0:
 		return nil, nil
 	}
-	return w.requestForToken(strconv.Itoa(w.first.findNumber(pages.Param)+p.Page), p)
+	return pg.requestForToken(strconv.Itoa(pg.first.findNumber(pages.Param)+p.Page), p)
 }
 
 // findNumber returns the page number that a parameter has in the URL or the body; 1 if it has none.
-func (q pageRequest) findNumber(param string) int {
-	member := resources.ParseData(q.body)
+func (r pageRequest) findNumber(param string) int {
+	member := resources.ParseData(r.body)
 	for name := range strings.SplitSeq(param, ".") {
 		members, _ := member.(map[string]any)
 		member = members[name]
 	}
 	inBody, _ := scalarText(member)
-	if number, err := strconv.Atoi(cmp.Or(q.url.Query().Get(param), inBody)); err == nil {
+	if number, err := strconv.Atoi(cmp.Or(r.url.Query().Get(param), inBody)); err == nil {
 		return number
 	}
 	return 1
 }
 
 // requestForLink returns the request for a link relative to the response a, or nil if link is empty.
-func (w *pager) requestForLink(a *pull.Answer, link string) (*pageRequest, error) {
+func (pg *pager) requestForLink(a *pull.Answer, link string) (*pageRequest, error) {
 	if link == "" {
 		return nil, nil
 	}
@@ -379,22 +379,22 @@ func (w *pager) requestForLink(a *pull.Answer, link string) (*pageRequest, error
 		return nil, errors.New("read the link to the next page: its URL is malformed")
 	}
 	to.Fragment, to.RawFragment = "", ""
-	if to.Scheme == "http" && to.Host == w.first.url.Host {
-		to.Scheme = w.first.url.Scheme // a server behind a TLS-terminating proxy does not know that clients use https
+	if to.Scheme == "http" && to.Host == pg.first.url.Host {
+		to.Scheme = pg.first.url.Scheme // a server behind a TLS-terminating proxy does not know that clients use https
 	}
-	return &pageRequest{to, w.first.body}, nil
+	return &pageRequest{to, pg.first.body}, nil
 }
 
 // requestForToken returns the request for the page after prev, which a token or a page number identifies.
-func (w *pager) requestForToken(token any, prev *page) (*pageRequest, error) {
-	values := w.values // all pages of a pass use the same cursor
+func (pg *pager) requestForToken(token any, prev *page) (*pageRequest, error) {
+	values := pg.values // all pages of a pass use the same cursor
 	values.Next, values.Page = token, prev.Page+1
-	q, err := w.buildRequest(values)
+	q, err := pg.buildRequest(values)
 	if err != nil {
 		return nil, err
 	}
-	if w.spec.Pagination.Param != "" {
-		q = w.spec.withParam(q, w.spec.Pagination.Param, token)
+	if pg.spec.Pagination.Param != "" {
+		q = pg.spec.withParam(q, pg.spec.Pagination.Param, token)
 	}
 	return &q, nil
 }

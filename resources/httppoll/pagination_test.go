@@ -40,7 +40,7 @@ func routes(pages map[string]string) http.HandlerFunc {
 type pageCase struct {
 	fields, want, asked string
 	pages               map[string]string
-	state, says         string
+	state, wantText     string
 }
 
 func pageCases(elsewhere string) map[string]pageCase {
@@ -135,7 +135,7 @@ func TestPages(t *testing.T) {
 		if asked := strings.Join(s.queries(), " "); strings.Join(got, "|") != test.want || asked != test.asked {
 			t.Errorf("%s: %v from %s; want %s from %s", name, got, asked, test.want, test.asked)
 		}
-		rig.expectState(id, test.state, test.says)
+		rig.expectState(id, test.state, test.wantText)
 		if len(elsewhere.queries()) > 0 {
 			t.Errorf("%s: another host was asked", name)
 		}
@@ -202,7 +202,7 @@ func TestCursor(t *testing.T) {
 	for i, step := range []struct {
 		answer      http.HandlerFunc // nil for the default handler
 		asked, want string
-		anew        bool // poll as a new holder
+		newHolder   bool // poll as a new holder
 	}{
 		{status(502), "/l?since=5", "", false},
 		{only(`{"l": [6], "at": 6, "n": "x"}`, 502), "/l?since=5 /l?since=5&p=x", "6", false},
@@ -215,7 +215,7 @@ func TestCursor(t *testing.T) {
 		{respondWith(`{"l": [8, 9], "at": 9}`), "/l?since=3", "9", false},
 		{respondWith(`{"l": []}`), "/l?since=9", "", true},
 	} {
-		if step.anew {
+		if step.newHolder {
 			h = rig.startPoller("a", spec)
 		}
 		s.setHandler(usual)

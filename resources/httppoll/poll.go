@@ -30,8 +30,8 @@ type round struct {
 	partial        error           // why the poll was only partly successful
 }
 
-func (h *poller) newRound(began time.Time) *round {
-	r := &round{poller: h, startedAt: began, record: h.record}
+func (p *poller) newRound(began time.Time) *round {
+	r := &round{poller: p, startedAt: began, record: p.record}
 	r.record.Last = pull.Last{At: began.UTC().Truncate(time.Second)}
 	return r
 }

@@ -18,11 +18,11 @@ const byID = `, "emit": "items", "items": "data.list", "id": "data.id"`
 
 // itemCases are sequences of lists that a server returns, with the expected output.
 var itemCases = map[string]struct {
-	fields  string
-	answers []string
-	want    []string
-	state   string
-	says    string
+	fields   string
+	answers  []string
+	want     []string
+	state    string
+	wantText string
 }{
 	"by id": {
 		byID,
@@ -111,7 +111,7 @@ func TestItems(t *testing.T) {
 				t.Errorf("%s: poll %d brought %s; want %s", name, i, all, test.want[i])
 			}
 		}
-		rig.expectState(id, test.state, test.says)
+		rig.expectState(id, test.state, test.wantText)
 	}
 	if rig.dropped[resources.DropExpression] != 1 {
 		t.Errorf("%v", rig.dropped)
@@ -294,7 +294,7 @@ func TestFilteredItemsAreReevaluated(t *testing.T) {
 	s := serve(t, nil)
 	spec := s.spec(t, `, "emit": "items", "id": "data.id", "filter": "not data.draft", "transform": "data.files[0]"`)
 	h := rig.startPoller("a", spec)
-	for i, step := range []struct{ answer, want, says string }{
+	for i, step := range []struct{ answer, want, wantText string }{
 		{`[{"id": 7, "draft": true}]`, "", ""},
 		{`[{"id": 7, "draft": false, "files": []}]`, "", `"7" was dropped: evaluate transform`},
 		{`[{"id": 7, "draft": false, "files": ["x"]}, {"id": 8, "draft": true, "files": ["y"]}]`, `7="x"`, ""},
@@ -307,7 +307,7 @@ func TestFilteredItemsAreReevaluated(t *testing.T) {
 		if got := strings.Join(rig.takeOutput(), " "); got != step.want {
 			t.Errorf("step %d brought %s; want %s", i, got, step.want)
 		}
-		rig.expectState("a", map[bool]string{true: pull.StateReady, false: pull.StatePartial}[step.says == ""], step.says)
+		rig.expectState("a", map[bool]string{true: pull.StateReady, false: pull.StatePartial}[step.wantText == ""], step.wantText)
 	}
 	if err := pollOnce(rig.startPoller("a", strings.Replace(spec, "not data.draft", "true", 1))); err != nil {
 		t.Fatal(err)

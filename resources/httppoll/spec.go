@@ -152,13 +152,13 @@ func (s *spec) checkQuery() error {
 }
 
 // usesPlaceholder reports whether a placeholder in query or body refers to the given field of requestEnv.
-func (s *spec) usesPlaceholder(what string) bool {
+func (s *spec) usesPlaceholder(name string) bool {
 	for _, value := range s.Query {
-		if value.Uses(what) {
+		if value.Uses(name) {
 			return true
 		}
 	}
-	return s.Body.template.Uses(what)
+	return s.Body.template.Uses(name)
 }
 
 // check validates the sink and the combinations of fields.

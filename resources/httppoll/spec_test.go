@@ -11,7 +11,7 @@ import (
 
 // Errors about conflicting fields name the field and the fix.
 func TestSpecErrors(t *testing.T) {
-	for fields, says := range map[string]string{
+	for fields, wantText := range map[string]string{
 		`"id": "data.x"`:                 `id is given, but emit is not "items"`,
 		`"emit": "items", "id": "id"`:    "unknown name id",
 		`"items": "data"`:                `set emit to "items"`,
@@ -37,8 +37,8 @@ func TestSpecErrors(t *testing.T) {
 		`"etag": true`:                "not a known field",
 	} {
 		_, err := readSpec([]byte(`{"url": "https://api.example.com/", ` + fields + `}`))
-		if err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("%s: %v; want %s", fields, err, says)
+		if err == nil || !strings.Contains(err.Error(), wantText) {
+			t.Errorf("%s: %v; want %s", fields, err, wantText)
 		}
 	}
 	if _, err := readSpec([]byte(`{}`)); err == nil || !strings.Contains(err.Error(), "url is missing") {

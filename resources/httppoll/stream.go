@@ -57,12 +57,12 @@ func (s *spec) checkStream() error {
 }
 
 // newStream returns the stream state of a run whose record is loaded.
-func (h *poller) newStream(c cluster.Claim) *stream.Stream {
-	if old := h.record.Stream.Request; old != "" && old != h.spec.hashRequest() {
-		h.record.Stream, h.record.EventID = streamRecord{}, ""
+func (p *poller) newStream(c cluster.Claim) *stream.Stream {
+	if old := p.record.Stream.Request; old != "" && old != p.spec.hashRequest() {
+		p.record.Stream, p.record.EventID = streamRecord{}, ""
 	}
-	s := stream.New(&h.spec.Options, c, h.record.Stream.Framing)
-	s.JSONLines, s.Finite = h.spec.Format == formatLines, true
+	s := stream.New(&p.spec.Options, c, p.record.Stream.Framing)
+	s.JSONLines, s.Finite = p.spec.Format == formatLines, true
 	return s
 }
 

@@ -58,7 +58,7 @@ func (r *rig) startRun(c cluster.Claim) (stop func()) {
 
 func (r *rig) awaitMatch(pattern string, read func() string) {
 	r.t.Helper()
-	again, late := time.Tick(2*time.Millisecond), time.After(patience)
+	again, late := time.Tick(2*time.Millisecond), time.After(testTimeout)
 	for got := read(); !regexp.MustCompile("^" + pattern + "$").MatchString(got); got = read() {
 		select {
 		case <-again:
@@ -86,8 +86,8 @@ func TestStreamConnections(t *testing.T) {
 	const gap, generated = `gap-\S+={"from":[^}]*}`, `\d+-\d+`
 	rig := newRig(t)
 	for name, c := range map[string]struct {
-		fields, first, second string
-		want, resume, says    string // the output; the second request's Last-Event-ID and query; the last error
+		fields, first, second  string
+		want, resume, wantText string // the output; the second request's Last-Event-ID and query; the last error
 	}{
 		"resumed": {first: "id: 1\ndata: 1\n\nid: 2\ndata: cut", second: "id: 2\ndata: 2\n\n", want: "1=1 2=2", resume: "1"},
 		"no-ids":  {first: "data: 1\n\n", second: "data: 1\n\n", want: generated + "=1 " + gap + " " + generated + "=1"},
@@ -109,7 +109,7 @@ func TestStreamConnections(t *testing.T) {
 		},
 		"error": {
 			fields: `, "error": "data.error"`, first: "id: 1\ndata: 1\n\n", second: "id: 2\ndata: 2\n\ndata: {\"error\": \"overloaded\"}\n\ndata: 3\n\n",
-			want: "1=1 2=2", resume: "1", says: "overloaded",
+			want: "1=1 2=2", resume: "1", wantText: "overloaded",
 		},
 	} {
 		s := serve(t, nil)
@@ -126,10 +126,10 @@ func TestStreamConnections(t *testing.T) {
 		if last := s.lastRequest(); last.Header.Get("Last-Event-ID")+last.URL.RawQuery != c.resume {
 			t.Errorf("%s: resumed with %s %v", name, last.URL, last.Header)
 		}
-		if c.says == "" && strings.Contains(c.second, "id:") {
+		if c.wantText == "" && strings.Contains(c.second, "id:") {
 			rig.expectState(name, resources.StateWaiting, "")
 		} else {
-			rig.expectState(name, resources.StateBackingOff, cmp.Or(c.says, "closed the stream"))
+			rig.expectState(name, resources.StateBackingOff, cmp.Or(c.wantText, "closed the stream"))
 		}
 		if next := time.Until(rig.state(name).NextTry); next > 2*time.Second {
 			t.Errorf("%s: reconnects in %s", name, next)
@@ -141,14 +141,14 @@ func TestStreamPositionSurvivesRefusalsAndEdits(t *testing.T) {
 	rig, s := newRig(t), serve(t, nil)
 	const fields = `, "cursor": {"invalid_when": "status == 410"}`
 	h := rig.startPoller("a", s.spec(t, fields))
-	connect := func(answer http.HandlerFunc, lastID, says string) {
+	connect := func(answer http.HandlerFunc, lastID, wantText string) {
 		t.Helper()
 		s.setHandler(answer)
 		if err := pollOnce(h); err != nil || s.lastRequest().Header.Get("Last-Event-ID") != lastID {
 			t.Fatalf("%v; want Last-Event-ID %q in %v", err, lastID, s.lastRequest().Header)
 		}
-		if says != "" {
-			rig.expectState("a", resources.StateBackingOff, says)
+		if wantText != "" {
+			rig.expectState("a", resources.StateBackingOff, wantText)
 		}
 	}
 	connect(sendEvents("id: 1\ndata: 1\n\n"), "", "")

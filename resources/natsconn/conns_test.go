@@ -18,8 +18,8 @@ import (
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
-// patience is how long a test waits for something that should happen immediately.
-var patience = long.Timeout()
+// testTimeout is how long a test waits for something that should happen immediately.
+var testTimeout = long.Timeout()
 
 // newLocalConns returns Conns that may connect to loopback addresses.
 func newLocalConns() *Conns {
@@ -48,7 +48,7 @@ func mustTarget(t *testing.T, url, fields string) Target {
 // mustConnect waits for the connection and fails the test if there is none.
 func mustConnect(t *testing.T, c *Conn) *nats.Conn {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	conn, err := c.Get(ctx)
 	if err != nil {
@@ -67,7 +67,7 @@ func awaitConnectError(t *testing.T, c *Conn, after time.Duration) error {
 		if err == nil {
 			t.Fatal("it is connected")
 		}
-		if !errors.Is(err, errPending) || time.Since(begun) > patience {
+		if !errors.Is(err, errPending) || time.Since(begun) > testTimeout {
 			return err
 		}
 	}
@@ -116,7 +116,7 @@ func TestConnectsAgain(t *testing.T) {
 	srv.Stop()
 	select {
 	case <-connected.superseded:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("it is never noticed that the server has gone")
 	}
 	srv.Start(t)

@@ -15,7 +15,7 @@ import (
 // awaitError returns the first error of Next that is not a timeout.
 func awaitError(t *testing.T, s *Stream) error {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	es, err := s.Next(ctx, 1)
 	if err == nil || ctx.Err() != nil {
@@ -157,21 +157,21 @@ func TestTrimmed(t *testing.T) {
 // readPastDeleted reads past message 9, which was deleted, possibly after it was read.
 func (r *rig) readPastDeleted(s *Stream) {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(r.t.Context(), testTimeout)
 	defer cancel()
-	told := false
+	reported := false
 	for {
 		es, err := s.Next(ctx, 10)
 		switch {
 		case errors.Is(err, events.ErrGap):
-			told = true
+			reported = true
 		case err != nil:
 			r.t.Fatal(err)
 		case es[0].ID == "e8":
-			told = true
+			reported = true
 		}
 		if n := len(es); n > 0 && es[n-1].ID == "e9" {
-			if !told {
+			if !reported {
 				r.t.Error("message 9 was neither read nor missed")
 			}
 			return

@@ -21,8 +21,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// patience is how long a test waits for something that should happen immediately.
-var patience = long.Timeout()
+// testTimeout is how long a test waits for something that should happen immediately.
+var testTimeout = long.Timeout()
 
 // rig is a server with a stream ORDERS for the subjects orders.>, and its readers.
 type rig struct {
@@ -88,7 +88,7 @@ func (r *rig) publish(subject string, from, to int) {
 // next reads n new events, retrying after errors, and returns their IDs.
 func (r *rig) next(s *Stream, n int) (ids []string, es []events.Event) {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(r.t.Context(), testTimeout)
 	defer cancel()
 	for len(ids) < n {
 		got, err := s.Next(ctx, n-len(ids))
@@ -138,7 +138,7 @@ func (r *rig) consumer() *jetstream.ConsumerInfo {
 // awaitAcked keeps reading s until the consumer has no unacknowledged messages.
 func (r *rig) awaitAcked(s *Stream) {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(r.t.Context(), testTimeout)
 	defer cancel()
 	for r.consumer().NumAckPending > 0 {
 		step, cancel := context.WithTimeout(ctx, 100*time.Millisecond)

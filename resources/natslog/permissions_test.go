@@ -60,7 +60,7 @@ func TestMissingPermissionIsReported(t *testing.T) {
 				publish, subscribe = requiredSubjects, "nothing"
 			}
 			r := newRestrictedRig(t, publish, subscribe)
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			defer cancel()
 			s := r.open(asDRM)
 			if strings.Contains(right, "MSG.GET") { // needed for messages delivered to another reader
@@ -68,7 +68,7 @@ func TestMissingPermissionIsReported(t *testing.T) {
 				r.expectEvents(other, 0, 2)
 				other.Close()
 			}
-			for told := 0; told < 3; {
+			for reported := 0; reported < 3; {
 				es, err := s.Next(ctx, 10)
 				s.Settled(refs(es))
 				if err == nil {
@@ -78,7 +78,7 @@ func TestMissingPermissionIsReported(t *testing.T) {
 				if !strings.Contains(err.Error(), "lacks a required permission") || !strings.Contains(err.Error(), what) {
 					t.Fatalf("%v; want %s in it", err, what)
 				}
-				told++
+				reported++
 			}
 		})
 	}

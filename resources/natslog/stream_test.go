@@ -197,17 +197,17 @@ func TestConsumersOfOthersStayAsTheyAre(t *testing.T) {
 	if after := c.CachedInfo().Config; !reflect.DeepEqual(after, before) {
 		t.Errorf("it was\n%+v and is\n%+v", before, after)
 	}
-	for says, change := range map[string]func(*jetstream.ConsumerConfig){
+	for wantText, change := range map[string]func(*jetstream.ConsumerConfig){
 		"headers_only":                func(c *jetstream.ConsumerConfig) { c.HeadersOnly = true },
 		"backoff":                     func(c *jetstream.ConsumerConfig) { c.BackOff, c.MaxDeliver = []time.Duration{time.Second}, 5 },
 		"require acks":                func(c *jetstream.ConsumerConfig) { c.AckPolicy, c.MaxAckPending = jetstream.AckNonePolicy, 0 },
 		"differ from source.subjects": func(c *jetstream.ConsumerConfig) { c.FilterSubject = "orders.us" },
 	} {
-		name := strings.NewReplacer(" ", "_", ".", "_").Replace(says)
+		name := strings.NewReplacer(" ", "_", ".", "_").Replace(wantText)
 		consumer(name, change)
 		s := r.open(`, "subjects": ["orders.eu"], "consumer": "` + name + `"`)
-		if _, err := s.Next(t.Context(), 1); err == nil || !strings.Contains(err.Error(), says) || !strings.Contains(err.Error(), "source.consumer") {
-			t.Errorf("%s: %v", says, err)
+		if _, err := s.Next(t.Context(), 1); err == nil || !strings.Contains(err.Error(), wantText) || !strings.Contains(err.Error(), "source.consumer") {
+			t.Errorf("%s: %v", wantText, err)
 		}
 	}
 }

@@ -213,14 +213,14 @@ func (p *Poster) withDigestAuth(r *request, try func() (status int, header http.
 }
 
 // storeChallenge stores the digest challenge in h, and reports whether there is one with a supported algorithm.
-func (p *digestState) storeChallenge(h http.Header) bool {
+func (s *digestState) storeChallenge(h http.Header) bool {
 	challenge, err := digest.FindChallenge(h)
 	if err != nil || !digest.CanDigest(challenge) {
 		return false
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.challenge, p.nonceCount = challenge, 0
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.challenge, s.nonceCount = challenge, 0
 	return true
 }
 

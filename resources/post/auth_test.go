@@ -142,7 +142,7 @@ func TestDigest(t *testing.T) {
 // The credential from a login is requested once, and again when the server rejects it.
 func TestLogin(t *testing.T) {
 	var given atomic.Int64
-	door := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	loginServer := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		http.SetCookie(w, &http.Cookie{Name: "sid", Value: fmt.Sprint("c", given.Add(1)), Path: "/"})
 		http.SetCookie(w, &http.Cookie{Name: "lang", Value: "en"})
 		_, _ = fmt.Fprintf(w, `{"session": {"token": "t%d"}}`, given.Load())
@@ -157,7 +157,7 @@ func TestLogin(t *testing.T) {
 		`"token": "cookies", "header": "Cookie", "prefix": ""`: "sid=c2; lang=en",
 	} {
 		given.Store(0)
-		p := open(t, s.URL, `, "auth": {"type": "login", "url": "`+door.URL+`/login", "body": {"user": "ada", "password": "${secret:word}"}, "secrets": {"word": "h\"sh"}, `+auth+`}`, resources.Network{})
+		p := open(t, s.URL, `, "auth": {"type": "login", "url": "`+loginServer.URL+`/login", "body": {"user": "ada", "password": "${secret:word}"}, "secrets": {"word": "h\"sh"}, `+auth+`}`, resources.Network{})
 		for range 2 { // the first is rejected and immediately resent
 			if a, err := p.postHello(t.Context()); err != nil || !a.Accepted {
 				t.Errorf("%s: %+v, %v", auth, a, err)
@@ -167,7 +167,7 @@ func TestLogin(t *testing.T) {
 		if got := last.Get("Authorization") + last.Get("Cookie"); got != want || given.Load() != 2 {
 			t.Errorf("%s: %q after %d logins; want %q after 2", auth, got, given.Load(), want)
 		}
-		if body := door.bodies[len(door.bodies)-1]; body != `{"user":"ada","password":"h\"sh"}` {
+		if body := loginServer.bodies[len(loginServer.bodies)-1]; body != `{"user":"ada","password":"h\"sh"}` {
 			t.Errorf("logged in with %s", body)
 		}
 	}

@@ -371,9 +371,9 @@ type cancelingBody struct {
 }
 
 // Close implements io.Closer. It does not wait for the rest of the body.
-func (s *cancelingBody) Close() error {
-	s.stop()
-	return s.ReadCloser.Close()
+func (b *cancelingBody) Close() error {
+	b.stop()
+	return b.ReadCloser.Close()
 }
 
 func isRedirect(status int) bool {

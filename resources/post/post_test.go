@@ -85,7 +85,7 @@ func TestFetchRefusesRedirects(t *testing.T) {
 	settings := allowServers(t, s)
 	settings.DenyCIDRs = []netip.Prefix{netip.MustParsePrefix("127.0.0.3/32")}
 	p := open(t, s.URL, "", settings)
-	for location, says := range map[string]string{
+	for location, wantText := range map[string]string{
 		// the redirect is followed, and nothing listens there
 		"http://127.0.0.1:1/x":                   "connection refused",
 		"https://127.0.0.1:2/":                   "network.ports",
@@ -98,8 +98,8 @@ func TestFetchRefusesRedirects(t *testing.T) {
 	} {
 		to = location
 		_, err := p.Fetch(t.Context(), Request{Method: http.MethodGet, URL: s.URL, Header: http.Header{}, Redirects: 5})
-		if err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("%s: %v; want %q", location, err, says)
+		if err == nil || !strings.Contains(err.Error(), wantText) {
+			t.Errorf("%s: %v; want %q", location, err, wantText)
 		}
 	}
 	resp, err := p.Fetch(t.Context(), Request{Method: http.MethodPost, URL: s.URL, Header: http.Header{}, Body: []byte("x"), Redirects: 5})

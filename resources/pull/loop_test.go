@@ -103,15 +103,15 @@ func TestPollsThatFallBehind(t *testing.T) {
 			})
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		told := make(chan cluster.Condition, 99)
+		reported := make(chan cluster.Condition, 99)
 		c := claim("a")
-		c.Report = func(c cluster.Condition) { told <- c }
+		c.Report = func(c cluster.Condition) { reported <- c }
 		gone := func() {} // stops the competing loops of the previous step
 		for i, step := range []struct {
-			others int
-			takes  time.Duration
-			lasts  time.Duration
-			says   string // the last report; empty if there is no new one
+			others   int
+			takes    time.Duration
+			lasts    time.Duration
+			wantText string // the last report; empty if there is no new one
 		}{
 			{0, time.Second, time.Minute, "ready <nil>"},
 			{0, 3 * time.Second, 2 * time.Second, ""},
@@ -133,11 +133,11 @@ func TestPollsThatFallBehind(t *testing.T) {
 			}
 			time.Sleep(step.lasts)
 			last := ""
-			for len(told) > 0 {
-				c := <-told
+			for len(reported) > 0 {
+				c := <-reported
 				last = fmt.Sprint(c.State, " ", c.Err)
 			}
-			if !strings.HasPrefix(last, step.says) || step.says == "" && last != "" {
+			if !strings.HasPrefix(last, step.wantText) || step.wantText == "" && last != "" {
 				t.Errorf("step %d: %s", i, last)
 			}
 		}
@@ -159,8 +159,8 @@ func TestWaitsForTheRate(t *testing.T) {
 			t.Fatal(err)
 		}
 		leave()
-		if says := "raise host_limit (concurrency is 2, rate 1 in 1m0s)"; last.Err == nil || !strings.Contains(last.Err.Error(), says) {
-			t.Errorf("%v; want %s", last.Err, says)
+		if wantText := "raise host_limit (concurrency is 2, rate 1 in 1m0s)"; last.Err == nil || !strings.Contains(last.Err.Error(), wantText) {
+			t.Errorf("%v; want %s", last.Err, wantText)
 		}
 	})
 }

@@ -125,8 +125,8 @@ func TestBodies(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, test := range map[string]struct {
-		answer http.HandlerFunc
-		says   string // the expected error; empty if the body is hello or empty
+		answer   http.HandlerFunc
+		wantText string // the expected error; empty if the body is hello or empty
 	}{
 		"plain":        {send("", []byte("hello")), ""},
 		"compressed":   {send("gzip", small.Bytes()), ""},
@@ -154,7 +154,7 @@ func TestBodies(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := serve(t, test.answer)
 			p, results := open(t, s.URL+"/path?token=secret", `, "max_body": "1KiB", "timeout": "150ms"`)
-			if !strings.Contains(test.says, "timeout") {
+			if !strings.Contains(test.wantText, "timeout") {
 				p.spec.Timeout = decodeSpec(t, s.URL, "").Timeout // this case must not time out
 			}
 			var before, after runtime.MemStats
@@ -165,11 +165,11 @@ func TestBodies(t *testing.T) {
 				t.Errorf("it took %d bytes", bytes)
 			}
 			switch {
-			case test.says == "" && (err != nil || string(a.Body) != "hello" && name != "nothing"):
+			case test.wantText == "" && (err != nil || string(a.Body) != "hello" && name != "nothing"):
 				t.Errorf("%+v, %v", a, err)
-			case test.says != "" && (err == nil || !strings.Contains(err.Error(), test.says) || strings.Contains(err.Error(), "secret")):
-				t.Errorf("%v; want %s", err, test.says)
-			case test.says != "" && results["http_poll failed"] != 1:
+			case test.wantText != "" && (err == nil || !strings.Contains(err.Error(), test.wantText) || strings.Contains(err.Error(), "secret")):
+				t.Errorf("%v; want %s", err, test.wantText)
+			case test.wantText != "" && results["http_poll failed"] != 1:
 				t.Errorf("counted %v", results)
 			}
 		})

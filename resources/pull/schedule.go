@@ -62,50 +62,50 @@ func newSchedule(s *Spec, c cluster.Claim, now time.Time) *schedule {
 
 // firstPollAt returns the time of this run's first poll. It honors the previous holder's backoff and a stored delay
 // that the server requested.
-func (p *schedule) firstPollAt(now time.Time, last Last) time.Time {
-	at := p.firstDueAt(now, last.At)
-	if last.Until.After(now.Add(time.Duration(p.spec.RetryAfterMax))) {
+func (s *schedule) firstPollAt(now time.Time, last Last) time.Time {
+	at := s.firstDueAt(now, last.At)
+	if last.Until.After(now.Add(time.Duration(s.spec.RetryAfterMax))) {
 		return at // beyond retry_after_max, so a clock is wrong
 	}
 	return times.Later(at, last.Until)
 }
 
 // firstDueAt is firstPollAt without the delay that the server requested. last is when the last successful poll started.
-func (p *schedule) firstDueAt(now, last time.Time) time.Time {
-	interval := time.Duration(p.spec.Interval)
-	longest := max(interval, time.Duration(p.spec.Backoff.Max), time.Duration(p.spec.RetryAfterMax)) * 5 / 4
+func (s *schedule) firstDueAt(now, last time.Time) time.Time {
+	interval := time.Duration(s.spec.Interval)
+	longest := max(interval, time.Duration(s.spec.Backoff.Max), time.Duration(s.spec.RetryAfterMax)) * 5 / 4
 	switch {
-	case p.past != nil && p.past.NextTry.After(now) && p.past.NextTry.Before(now.Add(longest)):
-		return p.past.NextTry
-	case p.immediate || !p.spec.Align && !p.spec.Splay:
+	case s.past != nil && s.past.NextTry.After(now) && s.past.NextTry.Before(now.Add(longest)):
+		return s.past.NextTry
+	case s.immediate || !s.spec.Align && !s.spec.Splay:
 		return now
-	case last.IsZero() || interval >= Long && p.nextTick(last.Add(time.Second)).Before(now): // stored times have whole seconds
-		return now.Add(p.firstDelay)
+	case last.IsZero() || interval >= Long && s.nextTick(last.Add(time.Second)).Before(now): // stored times have whole seconds
+		return now.Add(s.firstDelay)
 	}
-	return p.nextTick(now).Add(p.randomJitter())
+	return s.nextTick(now).Add(s.randomJitter())
 }
 
 // afterSuccess resets the backoff and returns the time of the next poll. requested, if not 0, is the delay that the
 // server requested, counted from began.
-func (p *schedule) afterSuccess(began, now time.Time, requested time.Duration) time.Time {
-	p.failures = 0
+func (s *schedule) afterSuccess(began, now time.Time, requested time.Duration) time.Time {
+	s.failures = 0
 	if requested == 0 {
-		return p.nextTick(now).Add(p.randomJitter())
+		return s.nextTick(now).Add(s.randomJitter())
 	}
 	// A server may request exactly the interval. This poll's jitter must not turn that into a whole extra interval.
 	earliest := began.Add(requested)
-	slack := max(p.maxJitter(), min(time.Second, time.Duration(p.spec.Interval)/2))
-	at := p.nextTick(times.Later(now, earliest.Add(-slack))).Add(p.randomJitter())
+	slack := max(s.maxJitter(), min(time.Second, time.Duration(s.spec.Interval)/2))
+	at := s.nextTick(times.Later(now, earliest.Add(-slack))).Add(s.randomJitter())
 	return times.Later(at, earliest)
 }
 
 // afterFailure records a failed poll and returns the time of the next attempt.
-func (p *schedule) afterFailure(now time.Time, requested time.Duration) time.Time {
-	interval, maxDelay := float64(p.spec.Interval), float64(p.spec.Backoff.Max)
-	delay := min(interval, maxDelay) * math.Pow(p.spec.Backoff.Multiplier, float64(p.failures))
+func (s *schedule) afterFailure(now time.Time, requested time.Duration) time.Time {
+	interval, maxDelay := float64(s.spec.Interval), float64(s.spec.Backoff.Max)
+	delay := min(interval, maxDelay) * math.Pow(s.spec.Backoff.Multiplier, float64(s.failures))
 	// a long interval is eventually reached again
-	delay = max(min(delay, max(interval, maxDelay)), float64(p.spec.MinInterval))
-	p.failures++
+	delay = max(min(delay, max(interval, maxDelay)), float64(s.spec.MinInterval))
+	s.failures++
 	wait := resources.Jitter(time.Duration(delay*3/4), time.Duration(delay))
 	if requested > 0 { // many clients may have been given the same delay
 		wait = max(wait, resources.Jitter(requested, requested+requested/4))
@@ -114,17 +114,17 @@ func (p *schedule) afterFailure(now time.Time, requested time.Duration) time.Tim
 }
 
 // nextTick returns the first scheduled poll time later than after, without jitter.
-func (p *schedule) nextTick(after time.Time) time.Time {
-	interval := int64(p.spec.Interval)
-	since := after.UnixNano() - int64(p.phase)
-	return time.Unix(0, int64(p.phase)+(since/interval+1)*interval)
+func (s *schedule) nextTick(after time.Time) time.Time {
+	interval := int64(s.spec.Interval)
+	since := after.UnixNano() - int64(s.phase)
+	return time.Unix(0, int64(s.phase)+(since/interval+1)*interval)
 }
 
-func (p *schedule) maxJitter() time.Duration {
-	return time.Duration(p.spec.Jitter * float64(p.spec.Interval))
+func (s *schedule) maxJitter() time.Duration {
+	return time.Duration(s.spec.Jitter * float64(s.spec.Interval))
 }
 
-func (p *schedule) randomJitter() time.Duration { return resources.Jitter(0, p.maxJitter()) }
+func (s *schedule) randomJitter() time.Duration { return resources.Jitter(0, s.maxJitter()) }
 
 // requestedDelay returns the delay that the response headers request, capped at retry_after_max. Malformed, negative
 // and past values are ignored.
@@ -165,14 +165,14 @@ func parseRateLimitReset(s string, now time.Time) time.Duration {
 
 // freshnessLeft returns how much longer a response stays fresh (RFC 9111, section 4.2).
 func freshnessLeft(h http.Header, now time.Time) time.Duration {
-	life, known := time.Duration(0), false
+	lifetime, known := time.Duration(0), false
 	for part := range strings.SplitSeq(strings.ToLower(strings.Join(h.Values("Cache-Control"), ",")), ",") {
 		name, value, _ := strings.Cut(strings.TrimSpace(part), "=")
 		switch name {
 		case "no-cache", "no-store":
 			return 0
 		case "max-age":
-			life, known = parseSeconds(strings.Trim(value, `"`)), true
+			lifetime, known = parseSeconds(strings.Trim(value, `"`)), true
 		}
 	}
 	if !known {
@@ -183,7 +183,7 @@ func freshnessLeft(h http.Header, now time.Time) time.Duration {
 		if date, err := http.ParseTime(h.Get("Date")); err == nil {
 			now = date // compare times from the server's clock only
 		}
-		life = expires.Sub(now)
+		lifetime = expires.Sub(now)
 	}
-	return max(0, life-parseSeconds(h.Get("Age")))
+	return max(0, lifetime-parseSeconds(h.Get("Age")))
 }

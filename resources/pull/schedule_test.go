@@ -216,7 +216,7 @@ func TestDelayHeaders(t *testing.T) {
 
 // Validation errors explain the fix.
 func TestCheck(t *testing.T) {
-	for fields, says := range map[string]string{
+	for fields, wantText := range map[string]string{
 		`"url": "` + site + `", "headers": {"if-none-match": "x"}`:                   "If-None-Match",
 		`"url": "` + site + `", "body": "x"`:                                         "method",
 		`"url": "` + site + `", "method": "POST", "body": "${x}"`:                    "placeholder",
@@ -233,8 +233,8 @@ func TestCheck(t *testing.T) {
 		if err == nil {
 			err = s.Check()
 		}
-		if err == nil || !strings.Contains(strings.ToLower(err.Error()), strings.ToLower(says)) {
-			t.Errorf("%s: %v; want %s", fields, err, says)
+		if err == nil || !strings.Contains(strings.ToLower(err.Error()), strings.ToLower(wantText)) {
+			t.Errorf("%s: %v; want %s", fields, err, wantText)
 		}
 	}
 }

@@ -196,12 +196,12 @@ func classifyError(err error) *failure {
 
 // retryDelay advances backoff and returns the delay before the next attempt. uptime is how long the connection had
 // worked.
-func (e *failure) retryDelay(backoff *resources.Pauses, uptime time.Duration) time.Duration {
+func (f *failure) retryDelay(backoff *resources.Pauses, uptime time.Duration) time.Duration {
 	d := backoff.Next(uptime)
 	switch {
-	case e.state == resources.StateAuthFailed:
+	case f.state == resources.StateAuthFailed:
 		return backoff.Unauthorized()
-	case e.persistent:
+	case f.persistent:
 		return backoff.Long()
 	}
 	return d
@@ -215,43 +215,43 @@ type ownConn struct {
 }
 
 // send pipelines commands. The caller must call receive once for each.
-func (s *ownConn) send(commands ...[]any) error {
+func (o *ownConn) send(commands ...[]any) error {
 	inTx := false // one ASKING covers a whole transaction
 	for _, c := range commands {
-		needsAsking := s.asking && !inTx
+		needsAsking := o.asking && !inTx
 		if needsAsking {
-			if err := s.Send("ASKING"); err != nil {
+			if err := o.Send("ASKING"); err != nil {
 				return err
 			}
 		}
 		name := fmt.Sprint(c[0])
-		if err := s.Send(name, c[1:]...); err != nil {
+		if err := o.Send(name, c[1:]...); err != nil {
 			return err
 		}
-		s.askingSent = append(s.askingSent, needsAsking)
+		o.askingSent = append(o.askingSent, needsAsking)
 		inTx = name == "MULTI" || inTx && name != "EXEC"
 	}
-	return s.Flush()
+	return o.Flush()
 }
 
 // receive returns the reply to the oldest unanswered command.
-func (s *ownConn) receive() (any, error) {
-	askingSent := s.askingSent[0]
-	s.askingSent = s.askingSent[1:]
+func (o *ownConn) receive() (any, error) {
+	askingSent := o.askingSent[0]
+	o.askingSent = o.askingSent[1:]
 	if askingSent {
-		if _, err := s.Receive(); err != nil {
+		if _, err := o.Receive(); err != nil {
 			return nil, err
 		}
 	}
-	return s.Receive()
+	return o.Receive()
 }
 
 // do sends one command and returns its reply.
-func (s *ownConn) do(command ...any) (any, error) {
-	if err := s.send(command); err != nil {
+func (o *ownConn) do(command ...any) (any, error) {
+	if err := o.send(command); err != nil {
 		return nil, err
 	}
-	return s.receive()
+	return o.receive()
 }
 
 // redirect is the target of a MOVED or ASK reply. The zero value stands for the server in the spec.

@@ -238,12 +238,12 @@ func TestStopReportsMissingMessages(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
-	n.runner.drainTimeout = patience // otherwise late messages on a busy machine count as missing
+	n.runner.drainTimeout = testTimeout // otherwise late messages on a busy machine count as missing
 	spec := `{"url": "` + s.URL() + `", "channels": ["c"], "reconnect": {"initial": "1m", "max": "1m"}, "sink": {"type": "stdout", "batch": {"linger": "1m"}}}`
 	lingers := n.hold("lingers", spec).awaitConnected()
 	cut := n.hold("cut", spec).awaitConnected()
 	v := blockStdout(n)
-	n.runner.drainTimeout = patience
+	n.runner.drainTimeout = testTimeout
 	hangs := n.hold("hangs", `{"url": "`+s.URL()+`", "channels": ["c"]}`).awaitConnected()
 	begun := time.Now()
 	s.Do("PUBLISH", "c", "1")
@@ -277,7 +277,7 @@ func TestStopDeliversInFlightMessages(t *testing.T) {
 		"PING": pong, "SUBSCRIBE": confirmed, "PING 2": "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$4\r\nlast\r\n" + pong,
 	})
 	n := newNode(t, nil)
-	n.runner.drainTimeout = patience
+	n.runner.drainTimeout = testTimeout
 	h := n.hold("x", `{"url": "redis://`+addr+`", "channels": ["c"]}`).awaitConnected()
 	ended := time.Now()
 	if until := h.stopAndGetComplete(); until.Before(ended) {

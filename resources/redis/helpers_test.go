@@ -27,8 +27,8 @@ import (
 	"github.com/drm-cluster/drm/test/statetest"
 )
 
-// patience is how long a test waits for something that should happen immediately.
-var patience = long.Timeout()
+// testTimeout is how long a test waits for something that should happen immediately.
+var testTimeout = long.Timeout()
 
 // TestMain runs the tests and then expects every goroutine of this package to end.
 func TestMain(m *testing.M) {
@@ -147,7 +147,7 @@ func (h *testRun) stop() {
 // awaitState waits until state is reported, and returns the condition.
 func (h *testRun) awaitState(state string) cluster.Condition {
 	h.t.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(testTimeout)
 	for {
 		select {
 		case c := <-h.conditions:
@@ -211,7 +211,7 @@ func receive[T any](t *testing.T, from <-chan T, otherwise string) T {
 	select {
 	case v := <-from:
 		return v
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal(otherwise)
 		panic("unreachable")
 	}

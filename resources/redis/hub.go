@@ -273,13 +273,13 @@ type hubConn struct {
 }
 
 // enqueue queues c and wakes the write loop.
-func (l *hubConn) enqueue(c command) {
-	l.queue = append(l.queue, c)
+func (h *hubConn) enqueue(c command) {
+	h.queue = append(h.queue, c)
 	if c.verb == verbUnsubscribe {
-		l.unsubscribing[c.topic]++
+		h.unsubscribing[c.topic]++
 	}
 	select {
-	case l.wake <- struct{}{}:
+	case h.wake <- struct{}{}:
 	default:
 	}
 }
@@ -557,16 +557,16 @@ func (h *hub) refuseTopic(t topic, cause error) {
 }
 
 // popAwaited removes and returns the oldest unanswered command.
-func (l *hubConn) popAwaited() (command, error) {
-	if len(l.awaited) == 0 {
+func (h *hubConn) popAwaited() (command, error) {
+	if len(h.awaited) == 0 {
 		return command{}, errUnexpectedReply
 	}
-	c := l.awaited[0]
-	l.awaited = l.awaited[1:]
+	c := h.awaited[0]
+	h.awaited = h.awaited[1:]
 	if c.verb == verbUnsubscribe {
-		l.unsubscribing[c.topic]--
-		if l.unsubscribing[c.topic] == 0 {
-			delete(l.unsubscribing, c.topic)
+		h.unsubscribing[c.topic]--
+		if h.unsubscribing[c.topic] == 0 {
+			delete(h.unsubscribing, c.topic)
 		}
 	}
 	return c, nil

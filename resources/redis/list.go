@@ -61,62 +61,62 @@ func processingKey(key, id string) string {
 }
 
 // run delivers elements until the run ends or the connection fails.
-func (q *listReader) run() error {
-	for q.ctx.Err() == nil {
-		if err := q.fillProcessing(); err != nil {
+func (r *listReader) run() error {
+	for r.ctx.Err() == nil {
+		if err := r.fillProcessing(); err != nil {
 			return fmt.Errorf("move elements to the processing list: %w", err)
 		}
-		elements, err := q.readProcessing()
+		elements, err := r.readProcessing()
 		if err != nil {
 			return fmt.Errorf("read the processing list: %w", err)
 		}
 		if len(elements) == 0 {
 			continue
 		}
-		if err := q.deliverAndRemove(elements); err != nil {
+		if err := r.deliverAndRemove(elements); err != nil {
 			return err
 		}
-		q.buffer.Sink.Linger(q.ctx, len(elements), nil) // let the next batch accumulate
+		r.buffer.Sink.Linger(r.ctx, len(elements), nil) // let the next batch accumulate
 	}
-	return resources.Cause(q.ctx)
+	return resources.Cause(r.ctx)
 }
 
 // fillProcessing tops up the processing list from the source list. If both are empty, it blocks for up to list.block.
-func (q *listReader) fillProcessing() error {
-	lengths, err := redis.Ints(q.doAll([]any{"LLEN", q.processing}, []any{"LLEN", q.key}))
+func (r *listReader) fillProcessing() error {
+	lengths, err := redis.Ints(r.doAll([]any{"LLEN", r.processing}, []any{"LLEN", r.key}))
 	if err != nil {
 		return err
 	}
-	q.reportConnected(q.conn)
+	r.reportConnected(r.conn)
 	taken, available := lengths[0], lengths[1]
 	if taken+available == 0 {
-		defer context.AfterFunc(q.ctx, func() { _ = q.conn.Close() })()
-		_, err := q.conn.do("BLMOVE", q.key, q.processing, q.from, "RIGHT", time.Duration(q.spec.List.Block).Seconds())
+		defer context.AfterFunc(r.ctx, func() { _ = r.conn.Close() })()
+		_, err := r.conn.do("BLMOVE", r.key, r.processing, r.from, "RIGHT", time.Duration(r.spec.List.Block).Seconds())
 		if isOutOfMemory(err) {
-			return resources.Wait(q.ctx, fullPollInterval)
+			return resources.Wait(r.ctx, fullPollInterval)
 		}
 		return err
 	}
-	m := listMove{count: min(available, q.batchSize()-taken), from: q.key, fromEnd: q.from, to: q.processing, toEnd: "RIGHT"}
-	if _, err = q.doAll(m.commands()...); !isOutOfMemory(err) {
+	m := listMove{count: min(available, r.batchSize()-taken), from: r.key, fromEnd: r.from, to: r.processing, toEnd: "RIGHT"}
+	if _, err = r.doAll(m.commands()...); !isOutOfMemory(err) {
 		return err
 	}
-	if err = q.moveByScript(m); !errors.Is(err, errFull) {
+	if err = r.moveByScript(m); !errors.Is(err, errFull) {
 		return err
 	}
-	if older, err := q.readProcessing(); err != nil || len(older) > 0 {
+	if older, err := r.readProcessing(); err != nil || len(older) > 0 {
 		return err // elements in processing come first
 	}
-	return q.deliverInPlace()
+	return r.deliverInPlace()
 }
 
 // batchSize returns how many elements the processing list should hold.
-func (q *listReader) batchSize() int { return q.spec.batchSize(q.spec.List.Count, q.avgSize) }
+func (r *listReader) batchSize() int { return r.spec.batchSize(r.spec.List.Count, r.avgSize) }
 
 // readProcessing watches the processing list and returns its first elements. An oversized element is returned only on
 // its own.
-func (q *listReader) readProcessing() (elements [][]byte, err error) {
-	replies, err := q.doAll([]any{"UNWATCH"}, []any{"WATCH", q.processing}, []any{"LRANGE", q.processing, 0, q.batchSize() - 1})
+func (r *listReader) readProcessing() (elements [][]byte, err error) {
+	replies, err := r.doAll([]any{"UNWATCH"}, []any{"WATCH", r.processing}, []any{"LRANGE", r.processing, 0, r.batchSize() - 1})
 	if err != nil {
 		return nil, err
 	}
@@ -124,56 +124,56 @@ func (q *listReader) readProcessing() (elements [][]byte, err error) {
 	size := 0
 	for i, one := range list {
 		data, _ := one.([]byte)
-		if i > 0 && q.isTooLong(data) {
+		if i > 0 && r.isTooLong(data) {
 			break // or it exceeded the reply limit; the next batch starts with it
 		}
 		elements, size = append(elements, data), size+len(data)
-		q.avgSize = size / len(elements)
-		if q.isTooLong(data) {
+		r.avgSize = size / len(elements)
+		if r.isTooLong(data) {
 			break
 		}
 	}
 	return elements, err
 }
 
-func (q *listReader) isTooLong(data []byte) bool {
-	return data == nil || len(data) > int(q.spec.MaxPayload)
+func (r *listReader) isTooLong(data []byte) bool {
+	return data == nil || len(data) > int(r.spec.MaxPayload)
 }
 
 // deliverAndRemove sends elements to the sink and then removes them from the processing list. An oversized element is
 // moved to a separate list and reported as a gap.
-func (q *listReader) deliverAndRemove(elements [][]byte) error {
-	if q.isTooLong(elements[0]) {
-		tooLongKey := q.processing + ":too_long"
-		gap := q.dropTooLong(time.Now())
+func (r *listReader) deliverAndRemove(elements [][]byte) error {
+	if r.isTooLong(elements[0]) {
+		tooLongKey := r.processing + ":too_long"
+		gap := r.dropTooLong(time.Now())
 		gap.Reason += "; it was moved to the list " + tooLongKey
-		if err := q.buffer.Pass(q.ctx, gap, nil); err != nil {
+		if err := r.buffer.Pass(r.ctx, gap, nil); err != nil {
 			return err
 		}
-		return q.moveWatched(listMove{count: 1, from: q.processing, fromEnd: "LEFT", to: tooLongKey, toEnd: "RIGHT", minSize: int(q.spec.MaxPayload) + 1})
+		return r.moveWatched(listMove{count: 1, from: r.processing, fromEnd: "LEFT", to: tooLongKey, toEnd: "RIGHT", minSize: int(r.spec.MaxPayload) + 1})
 	}
-	if err := q.deliverElements(elements); err != nil {
+	if err := r.deliverElements(elements); err != nil {
 		return err
 	}
-	if err := q.execWatched([]any{"LTRIM", q.processing, len(elements), -1}); !isOutOfMemory(err) {
+	if err := r.execWatched([]any{"LTRIM", r.processing, len(elements), -1}); !isOutOfMemory(err) {
 		return err
 	}
-	return q.removeByValue(q.processing, 1, elements)
+	return r.removeByValue(r.processing, 1, elements)
 }
 
 // deliverElements sends elements to the sink and returns when it has accepted them.
-func (q *listReader) deliverElements(elements [][]byte) error {
+func (r *listReader) deliverElements(elements [][]byte) error {
 	items := make([]item, len(elements))
 	for i, data := range elements {
-		q.countMessage(q.key, data)
-		items[i] = item{channel: q.key, data: data}
+		r.countMessage(r.key, data)
+		items[i] = item{channel: r.key, data: data}
 	}
-	return q.buffer.Pass(q.ctx, nil, items)
+	return r.buffer.Pass(r.ctx, nil, items)
 }
 
 // requeue moves the undelivered elements back to the end of the source list that they came from.
-func (q *listReader) requeue() error {
-	replies, err := q.doAll([]any{"UNWATCH"}, []any{"WATCH", q.processing}, []any{"LLEN", q.processing})
+func (r *listReader) requeue() error {
+	replies, err := r.doAll([]any{"UNWATCH"}, []any{"WATCH", r.processing}, []any{"LLEN", r.processing})
 	if err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func (q *listReader) requeue() error {
 	if err != nil || n == 0 {
 		return err
 	}
-	return q.moveWatched(listMove{count: n, from: q.processing, fromEnd: "RIGHT", to: q.key, toEnd: q.from})
+	return r.moveWatched(listMove{count: n, from: r.processing, fromEnd: "RIGHT", to: r.key, toEnd: r.from})
 }
 
 // listMove describes moving count elements from one end of a list to an end of another.
@@ -196,23 +196,23 @@ func (m listMove) commands() [][]any {
 }
 
 // moveWatched executes m in a transaction, or by script if the server is full.
-func (q *listReader) moveWatched(m listMove) error {
-	if err := q.execWatched(m.commands()...); !isOutOfMemory(err) {
+func (r *listReader) moveWatched(m listMove) error {
+	if err := r.execWatched(m.commands()...); !isOutOfMemory(err) {
 		return err
 	}
-	return q.moveByScript(m)
+	return r.moveByScript(m)
 }
 
 // execWatched executes commands in a transaction. If another client has changed the processing list since it was read,
 // none is executed and the list's contents are delivered again, because they may be another holder's by now.
-func (q *listReader) execWatched(commands ...[]any) error {
-	replies, err := q.doAll(append(append([][]any{{"MULTI"}}, commands...), []any{"EXEC"})...)
+func (r *listReader) execWatched(commands ...[]any) error {
+	replies, err := r.doAll(append(append([][]any{{"MULTI"}}, commands...), []any{"EXEC"})...)
 	if err != nil {
 		return fmt.Errorf("remove delivered elements from the list: %w", err)
 	}
 	done, _ := replies[len(replies)-1].([]any)
 	if done == nil {
-		q.logger().Warn("another client changed the processing list: the last elements may be delivered again", "list", q.processing)
+		r.logger().Warn("another client changed the processing list: the last elements may be delivered again", "list", r.processing)
 	}
 	for _, reply := range done {
 		if err, failed := reply.(error); failed {
@@ -224,16 +224,16 @@ func (q *listReader) execWatched(commands ...[]any) error {
 
 // doAll pipelines commands and returns their replies and their joined errors. It sends nothing once trust has ended,
 // because the lists may belong to another holder by then.
-func (q *listReader) doAll(commands ...[]any) (replies []any, err error) {
-	if err := resources.Cause(q.claim.Held); err != nil {
+func (r *listReader) doAll(commands ...[]any) (replies []any, err error) {
+	if err := resources.Cause(r.claim.Held); err != nil {
 		return nil, err
 	}
-	if err := q.conn.send(commands...); err != nil {
+	if err := r.conn.send(commands...); err != nil {
 		return nil, err
 	}
 	var failed []error
 	for range commands {
-		reply, err := q.conn.receive()
+		reply, err := r.conn.receive()
 		replies, failed = append(replies, reply), append(failed, err)
 	}
 	return replies, errors.Join(failed...)
@@ -265,8 +265,8 @@ func isOutOfMemory(err error) bool {
 }
 
 // runSubstitutes is like doAll, but returns errFull if a command is forbidden or disabled.
-func (q *listReader) runSubstitutes(commands ...[]any) ([]any, error) {
-	replies, err := q.doAll(commands...)
+func (r *listReader) runSubstitutes(commands ...[]any) ([]any, error) {
+	replies, err := r.doAll(commands...)
 	switch code := redisconn.Code(err); code {
 	case "NOPERM", "ERR", "OOM": // the rest of the error may quote an element
 		return nil, fmt.Errorf("%w (the server replied %s to %s)", errFull, code, commands[0][0])
@@ -275,31 +275,31 @@ func (q *listReader) runSubstitutes(commands ...[]any) ([]any, error) {
 }
 
 // moveByScript executes m on a full server.
-func (q *listReader) moveByScript(m listMove) error {
-	_, err := q.runSubstitutes([]any{"EVAL", moveScript, 2, m.from, m.to, m.fromEnd, m.toEnd, m.count, m.minSize})
+func (r *listReader) moveByScript(m listMove) error {
+	_, err := r.runSubstitutes([]any{"EVAL", moveScript, 2, m.from, m.to, m.fromEnd, m.toEnd, m.count, m.minSize})
 	return err
 }
 
 // removeByValue removes one occurrence of each element, searching from the left (direction 1) or the right (-1). Unlike
 // removal by position, it needs no transaction: it can only remove values that the sink has.
-func (q *listReader) removeByValue(list string, direction int, elements [][]byte) error {
+func (r *listReader) removeByValue(list string, direction int, elements [][]byte) error {
 	commands := make([][]any, len(elements))
 	for i, element := range elements {
 		commands[i] = []any{"LREM", list, direction, element}
 	}
-	_, err := q.runSubstitutes(commands...)
+	_, err := r.runSubstitutes(commands...)
 	return err
 }
 
 // deliverInPlace delivers the next element without moving it to processing, for users who may not run scripts. Another
 // worker on the list may take the same element meanwhile.
-func (q *listReader) deliverInPlace() error {
+func (r *listReader) deliverInPlace() error {
 	at, direction := 0, 1
-	if q.from == "RIGHT" {
+	if r.from == "RIGHT" {
 		at, direction = -1, -1
 	}
 	// The LREM only tests the permission. Without it, the element would be delivered again and again.
-	replies, err := q.runSubstitutes([]any{"LREM", q.processing, 1, rand.Text()}, []any{"LRANGE", q.key, at, at})
+	replies, err := r.runSubstitutes([]any{"LREM", r.processing, 1, rand.Text()}, []any{"LRANGE", r.key, at, at})
 	if err != nil {
 		return err
 	}
@@ -307,11 +307,11 @@ func (q *listReader) deliverInPlace() error {
 	switch {
 	case err != nil || len(elements) == 0:
 		return err
-	case q.isTooLong(elements[0]):
+	case r.isTooLong(elements[0]):
 		return errFull
 	}
-	if err := q.deliverElements(elements); err != nil {
+	if err := r.deliverElements(elements); err != nil {
 		return err
 	}
-	return q.removeByValue(q.key, direction, elements)
+	return r.removeByValue(r.key, direction, elements)
 }

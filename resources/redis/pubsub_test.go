@@ -272,8 +272,8 @@ func TestManyShareOneConnection(t *testing.T) {
 	}
 }
 
-// publishUntilHeard publishes until a subscriber receives the message.
-func publishUntilHeard(s *redistest.Server, command, channel, data string) {
+// publishUntilReceived publishes until a subscriber receives the message.
+func publishUntilReceived(s *redistest.Server, command, channel, data string) {
 	s.WaitFor("have a subscriber of "+channel, func() bool {
 		n, err := redis.Int64(s.Do(command, channel, data), nil)
 		return err == nil && n > 0
@@ -289,12 +289,12 @@ func TestGapBesideForbidden(t *testing.T) {
 	n := newNode(t, nil)
 	h := n.hold("x", `{"url": "redis://me@`+s.Addr+`", "password": "hush", "channels": ["open", "closed"], `+fastReconnect+`}`)
 	h.awaitState(resources.StateAuthFailed)
-	publishUntilHeard(s, "PUBLISH", "open", "1")
+	publishUntilReceived(s, "PUBLISH", "open", "1")
 	h.expectData("1")
 	s.Do("CLIENT", "KILL", "TYPE", "pubsub")
 	h.awaitState(resources.StateBackingOff)
 	h.awaitState(resources.StateAuthFailed)
-	publishUntilHeard(s, "PUBLISH", "open", "2")
+	publishUntilReceived(s, "PUBLISH", "open", "2")
 	h.expectGap("connection lost")
 	h.expectData("2")
 }
@@ -310,9 +310,9 @@ func TestMovedBesideForbidden(t *testing.T) {
 	n := newNode(t, nil)
 	h := n.hold("x", `{"url": "redis://me@`+second.Addr+`", "password": "hush", "mode": "sharded", "channels": ["`+name+`", "bad"], `+fastReconnect+`}`)
 	h.awaitState(resources.StateAuthFailed)
-	publishUntilHeard(second, "SPUBLISH", name, "1")
+	publishUntilReceived(second, "SPUBLISH", name, "1")
 	redistest.MoveSlot(slot, second, first)()
-	publishUntilHeard(first, "SPUBLISH", name, "2")
+	publishUntilReceived(first, "SPUBLISH", name, "2")
 	h.expectData("1")
 	h.expectGap("moved to another cluster node")
 	h.expectData("2")

@@ -167,19 +167,19 @@ type idleTimeoutConn struct {
 }
 
 // SetReadDeadline implements net.Conn.
-func (p *idleTimeoutConn) SetReadDeadline(t time.Time) error {
-	p.timeout = 0
+func (c *idleTimeoutConn) SetReadDeadline(t time.Time) error {
+	c.timeout = 0
 	if !t.IsZero() {
-		p.timeout = max(time.Until(t), 1) // 0 would disable the timeout
+		c.timeout = max(time.Until(t), 1) // 0 would disable the timeout
 	}
-	return p.Conn.SetReadDeadline(t)
+	return c.Conn.SetReadDeadline(t)
 }
 
 // Read implements net.Conn.
-func (p *idleTimeoutConn) Read(b []byte) (int, error) {
-	n, err := p.Conn.Read(b)
-	if n > 0 && p.timeout > 0 {
-		_ = p.Conn.SetReadDeadline(time.Now().Add(p.timeout)) // if this fails, so does the next read
+func (c *idleTimeoutConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if n > 0 && c.timeout > 0 {
+		_ = c.Conn.SetReadDeadline(time.Now().Add(c.timeout)) // if this fails, so does the next read
 	}
 	return n, err
 }
@@ -193,13 +193,13 @@ func newLimitConn(c, plain net.Conn) *limitConn {
 
 // Close implements net.Conn. It closes the underlying connection without a TLS close alert, which could block on a
 // server that does not read.
-func (w *limitConn) Close() error { return w.plain.Close() }
+func (c *limitConn) Close() error { return c.plain.Close() }
 
 // Read implements net.Conn. It returns all available data without waiting for more.
-func (w *limitConn) Read(p []byte) (int, error) {
+func (c *limitConn) Read(p []byte) (int, error) {
 	n := 0
-	for n < len(p) && (n == 0 || w.canProgress()) {
-		m, err := w.step(p[n:])
+	for n < len(p) && (n == 0 || c.canProgress()) {
+		m, err := c.step(p[n:])
 		n += m
 		if err != nil {
 			return n, err
@@ -209,36 +209,36 @@ func (w *limitConn) Read(p []byte) (int, error) {
 }
 
 // canProgress reports whether step can proceed without blocking.
-func (w *limitConn) canProgress() bool {
-	if len(w.pendingLine) > 0 {
+func (c *limitConn) canProgress() bool {
+	if len(c.pendingLine) > 0 {
 		return true
 	}
-	at, _ := w.in.Peek(w.in.Buffered()) // never fails
-	return len(at) > 0 && (w.bodyLeft > 0 || w.skipLeft > 0 || bytes.IndexByte(at, '\n') >= 0)
+	at, _ := c.in.Peek(c.in.Buffered()) // never fails
+	return len(at) > 0 && (c.bodyLeft > 0 || c.skipLeft > 0 || bytes.IndexByte(at, '\n') >= 0)
 }
 
 // step processes the next bytes: it copies them to p, skips them, or parses a header line.
-func (w *limitConn) step(p []byte) (n int, err error) {
+func (c *limitConn) step(p []byte) (n int, err error) {
 	switch {
-	case len(w.pendingLine) > 0:
-		n = copy(p, w.pendingLine)
-		w.pendingLine = w.pendingLine[n:]
-	case w.bodyLeft > 0:
-		n, err = w.in.Read(p[:min(int64(len(p)), w.bodyLeft)])
-		w.bodyLeft -= int64(n)
-	case w.skipLeft > 0:
+	case len(c.pendingLine) > 0:
+		n = copy(p, c.pendingLine)
+		c.pendingLine = c.pendingLine[n:]
+	case c.bodyLeft > 0:
+		n, err = c.in.Read(p[:min(int64(len(p)), c.bodyLeft)])
+		c.bodyLeft -= int64(n)
+	case c.skipLeft > 0:
 		var left int
-		left, err = w.in.Discard(int(min(w.skipLeft, int64(max(1, w.in.Buffered())))))
-		w.skipLeft -= int64(left)
+		left, err = c.in.Discard(int(min(c.skipLeft, int64(max(1, c.in.Buffered())))))
+		c.skipLeft -= int64(left)
 	default:
-		err = w.readHeader()
+		err = c.readHeader()
 	}
 	return n, err
 }
 
 // readHeader reads and checks the first line of a value.
-func (w *limitConn) readHeader() error {
-	line, err := w.in.ReadSlice('\n')
+func (c *limitConn) readHeader() error {
+	line, err := c.in.ReadSlice('\n')
 	switch {
 	case errors.Is(err, bufio.ErrBufferFull):
 		return fmt.Errorf("%w: it sent a line of more than %d bytes", errNotRedis, readBufferSize)
@@ -249,13 +249,13 @@ func (w *limitConn) readHeader() error {
 	if !whole || len(text) == 0 {
 		return protocolError(line)
 	}
-	if len(w.openArrays) == 0 {
-		w.limit, w.replyBytes, w.elements = *w.limits.Load(), 0, 0
+	if len(c.openArrays) == 0 {
+		c.limit, c.replyBytes, c.elements = *c.limits.Load(), 0, 0
 	}
-	w.pendingLine = line
+	c.pendingLine = line
 	switch text[0] {
 	case '+', '-', ':':
-		w.endValue()
+		c.endValue()
 		return nil
 	case '$', '*':
 		n, err := parseLength(text)
@@ -263,11 +263,11 @@ func (w *limitConn) readHeader() error {
 		case err != nil:
 			return err
 		case n < 0: // nil
-			w.endValue()
+			c.endValue()
 		case text[0] == '*':
-			return w.beginArray(n)
+			return c.beginArray(n)
 		default:
-			w.beginBulk(n)
+			c.beginBulk(n)
 		}
 		return nil
 	}
@@ -275,43 +275,43 @@ func (w *limitConn) readHeader() error {
 }
 
 // beginBulk starts a string of n bytes, or replaces it with nil if it exceeds a limit.
-func (w *limitConn) beginBulk(n int64) {
+func (c *limitConn) beginBulk(n int64) {
 	switch {
-	case n > w.limit.String:
-		w.pendingLine, w.skipLeft = []byte("$-1\r\n"), n+2
-	case n > w.limit.Reply-w.replyBytes:
-		w.replyBytes = w.limit.Reply // skip the rest of the reply's strings too; see Limits
-		w.pendingLine, w.skipLeft = []byte("$-1\r\n"), n+2
+	case n > c.limit.String:
+		c.pendingLine, c.skipLeft = []byte("$-1\r\n"), n+2
+	case n > c.limit.Reply-c.replyBytes:
+		c.replyBytes = c.limit.Reply // skip the rest of the reply's strings too; see Limits
+		c.pendingLine, c.skipLeft = []byte("$-1\r\n"), n+2
 	default:
-		w.replyBytes += n
-		w.bodyLeft = n + 2
+		c.replyBytes += n
+		c.bodyLeft = n + 2
 	}
-	w.endValue()
+	c.endValue()
 }
 
 // beginArray starts an array of n elements. It returns an error if the reply is too deeply nested or has too many
 // elements.
-func (w *limitConn) beginArray(n int64) error {
+func (c *limitConn) beginArray(n int64) error {
 	if n == 0 {
-		w.endValue()
+		c.endValue()
 		return nil
 	}
-	if len(w.openArrays) == maxDepth || n > int64(maxElements-w.elements) {
+	if len(c.openArrays) == maxDepth || n > int64(maxElements-c.elements) {
 		return fmt.Errorf("%w: it announced more than %d elements, or too deeply nested arrays", errNotRedis, maxElements)
 	}
-	w.elements += int(n)
-	w.openArrays = append(w.openArrays, int(n))
+	c.elements += int(n)
+	c.openArrays = append(c.openArrays, int(n))
 	return nil
 }
 
 // endValue completes a value, and every array whose last element it is.
-func (w *limitConn) endValue() {
-	for i := len(w.openArrays) - 1; i >= 0; i-- {
-		w.openArrays[i]--
-		if w.openArrays[i] > 0 {
+func (c *limitConn) endValue() {
+	for i := len(c.openArrays) - 1; i >= 0; i-- {
+		c.openArrays[i]--
+		if c.openArrays[i] > 0 {
 			return
 		}
-		w.openArrays = w.openArrays[:i]
+		c.openArrays = c.openArrays[:i]
 	}
 }
 

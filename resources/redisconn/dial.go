@@ -198,22 +198,22 @@ type sentinelHistory struct {
 	succeededAt map[string]time.Time
 }
 
-func (r *sentinelHistory) recordSuccess(addr string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.succeededAt == nil {
-		r.succeededAt = map[string]time.Time{}
+func (h *sentinelHistory) recordSuccess(addr string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.succeededAt == nil {
+		h.succeededAt = map[string]time.Time{}
 	}
-	r.succeededAt[addr] = time.Now()
+	h.succeededAt[addr] = time.Now()
 }
 
 // order returns a copy of addrs with the most recently successful sentinel first. The others keep their order.
-func (r *sentinelHistory) order(addrs []string) []string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (h *sentinelHistory) order(addrs []string) []string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	best := 0
 	for i, addr := range addrs {
-		if r.succeededAt[addr].After(r.succeededAt[addrs[best]]) {
+		if h.succeededAt[addr].After(h.succeededAt[addrs[best]]) {
 			best = i
 		}
 	}

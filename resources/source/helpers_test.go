@@ -83,9 +83,9 @@ func (r *rig) put(path, value string) int64 {
 
 func socket(id string) string { return "resources/websocket/" + id }
 
-func (h *reconciler) pollOnce(t testing.TB) {
+func (rc *reconciler) pollOnce(t testing.TB) {
 	t.Helper()
-	if err := h.loop.Poll(h.poll); err != nil {
+	if err := rc.loop.Poll(rc.poll); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -110,8 +110,8 @@ func (r *rig) listResources() string {
 	return strings.Join(all, " ")
 }
 
-// expect checks the existing resources, and that the source's error contains says, or is nil if says is empty.
-func (r *rig) expect(step, want, id, says string) {
+// expect checks the existing resources, and that the source's error contains wantText, or is nil if wantText is empty.
+func (r *rig) expect(step, want, id, wantText string) {
 	r.t.Helper()
 	if got := r.listResources(); got != want {
 		r.t.Errorf("%s: there is %s; want %s", step, got, want)
@@ -119,8 +119,8 @@ func (r *rig) expect(step, want, id, says string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c := r.shown[id]
-	if says == "" && c.Err != nil || says != "" && (c.Err == nil || !strings.Contains(c.Err.Error(), says)) {
-		r.t.Errorf("%s: %q (%v); want %s", step, c.State, c.Err, says)
+	if wantText == "" && c.Err != nil || wantText != "" && (c.Err == nil || !strings.Contains(c.Err.Error(), wantText)) {
+		r.t.Errorf("%s: %q (%v); want %s", step, c.State, c.Err, wantText)
 	}
 }
 

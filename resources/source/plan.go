@@ -64,8 +64,8 @@ type ownership struct {
 }
 
 // loadOwnership reads the source's stored state.
-func (h *reconciler) loadOwnership() (r ownership, err error) {
-	found, err := h.page.Load(h.ctx)
+func (rc *reconciler) loadOwnership() (r ownership, err error) {
+	found, err := rc.page.Load(rc.ctx)
 	if err != nil {
 		return r, err
 	}
@@ -77,30 +77,30 @@ func (h *reconciler) loadOwnership() (r ownership, err error) {
 			err = r.addRecord(f)
 		}
 		if err != nil {
-			return r, fmt.Errorf("read stored state: the record %q is corrupt; delete the key state/%s/%s", f.Name, h.claim.Key, f.Name)
+			return r, fmt.Errorf("read stored state: the record %q is corrupt; delete the key state/%s/%s", f.Name, rc.claim.Key, f.Name)
 		}
 	}
 	return r, nil
 }
 
-// addRecord parses a stored owner record and adds it to r.owned.
-func (r *ownership) addRecord(f state.Record) error {
+// addRecord parses a stored owner record and adds it to o.owned.
+func (o *ownership) addRecord(f state.Record) error {
 	name := strings.TrimPrefix(f.Name, ownedDir)
 	kind, id, ok := strings.Cut(name, "/")
 	sum, err := hex.DecodeString(string(f.Value))
 	if !ok || err != nil || len(sum) != len(digest{}) {
 		return errors.New("malformed owner record")
 	}
-	r.owned[cluster.Key{Kind: kind, ID: id}] = ownerRecord{f.Rev, digest(sum)}
+	o.owned[cluster.Key{Kind: kind, ID: id}] = ownerRecord{f.Rev, digest(sum)}
 	return nil
 }
 
 // loadResources returns the existing resources with the spec's kind and prefix. If the source owns other resources from
 // an earlier spec, it also returns all resources of their kinds.
-func (h *reconciler) loadResources(owned map[cluster.Key]ownerRecord) (map[cluster.Key]storedResource, error) {
+func (rc *reconciler) loadResources(owned map[cluster.Key]ownerRecord) (map[cluster.Key]storedResource, error) {
 	wholeKinds := map[string]bool{} // kinds to read regardless of the prefix
 	for k := range owned {
-		if k.Kind != h.spec.Kind || !strings.HasPrefix(k.ID, h.spec.Prefix) {
+		if k.Kind != rc.spec.Kind || !strings.HasPrefix(k.ID, rc.spec.Prefix) {
 			wholeKinds[k.Kind] = true
 		}
 	}
@@ -116,14 +116,14 @@ func (h *reconciler) loadResources(owned map[cluster.Key]ownerRecord) (map[clust
 		existing[k] = f
 	}
 	for kind := range wholeKinds {
-		if err := h.page.Resources(h.ctx, kind, "", visit); err != nil {
+		if err := rc.page.Resources(rc.ctx, kind, "", visit); err != nil {
 			return nil, err
 		}
 	}
-	if wholeKinds[h.spec.Kind] {
+	if wholeKinds[rc.spec.Kind] {
 		return existing, nil
 	}
-	return existing, h.page.Resources(h.ctx, h.spec.Kind, h.spec.Prefix, visit)
+	return existing, rc.page.Resources(rc.ctx, rc.spec.Kind, rc.spec.Prefix, visit)
 }
 
 // plan lists the edits that make the store match the list, and the problems that prevent others.
@@ -138,17 +138,17 @@ var errForeign = errors.New("not owned by this source: the resource was put or c
 
 // checkSpec validates a listed spec. The Check of a custom kind may panic or hang, which must not crash or block the
 // source.
-func (h *reconciler) checkSpec(kind string, spec []byte) error {
-	if slices.Contains(h.o.Kinds, kind) {
-		return h.o.Check(kind, spec)
+func (rc *reconciler) checkSpec(kind string, spec []byte) error {
+	if slices.Contains(rc.o.Kinds, kind) {
+		return rc.o.Check(kind, spec)
 	}
-	ctx, cancel := context.WithTimeout(h.ctx, 5*time.Second)
+	ctx, cancel := context.WithTimeout(rc.ctx, 5*time.Second)
 	defer cancel()
-	return callback.Await(ctx, "Check", func() error { return h.o.Check(kind, spec) })
+	return callback.Await(ctx, "Check", func() error { return rc.o.Check(kind, spec) })
 }
 
 // makePlan computes the edits from the list, the existing resources and the ownership records. It writes nothing.
-func (h *reconciler) makePlan(desired *desiredSet, existing map[cluster.Key]storedResource, owner ownership) plan {
+func (rc *reconciler) makePlan(desired *desiredSet, existing map[cluster.Key]storedResource, owner ownership) plan {
 	p := plan{problems: desired.invalidIDs}
 	for k, w := range desired.specs {
 		current, exists := existing[k]
@@ -164,7 +164,7 @@ func (h *reconciler) makePlan(desired *desiredSet, existing map[cluster.Key]stor
 			p.problems = append(p.problems, problem{k, errForeign})
 		case exists && want == current.specDigest:
 		default:
-			if err := h.checkSpec(k.Kind, w.spec); err != nil {
+			if err := rc.checkSpec(k.Kind, w.spec); err != nil {
 				p.problems = append(p.problems, problem{k, err})
 				continue
 			}
@@ -200,9 +200,9 @@ func (h *reconciler) makePlan(desired *desiredSet, existing map[cluster.Key]stor
 	switch n := len(p.remove); {
 	case n > 0 && desired.hasMissingID:
 		refusal = fmt.Errorf("%d resources of this source are no longer listed; they are kept while an entry has no id, because it could be any of them", n)
-	case control.ExceedsMaxRemoval(n, own, h.spec.MaxRemoval):
+	case control.ExceedsMaxRemoval(n, own, rc.spec.MaxRemoval):
 		refusal = fmt.Errorf("%d resources of this source are no longer listed, which exceeds max_removal (%g) "+
-			"of its %d resources; they are kept. To remove them, raise max_removal", n, h.spec.MaxRemoval, own)
+			"of its %d resources; they are kept. To remove them, raise max_removal", n, rc.spec.MaxRemoval, own)
 	}
 	if refusal != nil {
 		p.problems = append(p.problems, problem{err: refusal})

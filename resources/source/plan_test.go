@@ -25,7 +25,7 @@ func TestEntryWithoutID(t *testing.T) {
 	without := func(entry string, entries ...string) string {
 		return strings.Replace(list(entries...), "[", "["+entry+",", 1)
 	}
-	for _, step := range []struct{ list, want, says string }{
+	for _, step := range []struct{ list, want, wantText string }{
 		{without(`{"id": null, "url": "wss://x.example/1"}`, "a=2", "b=1"), "a=2 b=1 c=1 d=1", "2 resources of this source are no longer listed; they are kept while an entry has no id"},
 		{without(`{"url": "wss://x.example/1"}`, "a=2", "b=1", "c=1", "d=2"), "a=2 b=1 c=1 d=2", `"entry 1": the entry has no id`},
 		{without(`7`, "a=2", "e=1", "f=1", "g=1", "h=1"), "a=2 b=1 c=1 d=2 e=1 f=1 g=1 h=1", "3 resources"},
@@ -34,7 +34,7 @@ func TestEntryWithoutID(t *testing.T) {
 	} {
 		s.setHandler(respondWith(step.list))
 		h.pollOnce(t)
-		rig.expect(step.list, step.want, "s", step.says)
+		rig.expect(step.list, step.want, "s", step.wantText)
 		h = rig.startSource("s", s.spec(t, ""))
 	}
 }

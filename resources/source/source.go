@@ -122,63 +122,63 @@ func (r *Runner) newReconciler(ctx context.Context, c cluster.Claim) (*reconcile
 
 // poll fetches the list and reconciles the resources with it. An unchanged list is reconciled only once per recheck
 // interval.
-func (h *reconciler) poll(began time.Time) (pull.Outcome, error) {
+func (rc *reconciler) poll(began time.Time) (pull.Outcome, error) {
 	var v pull.Validators
-	settled := !h.reconciledAt.IsZero() && began.Sub(h.reconciledAt) < time.Duration(h.spec.Recheck)
+	settled := !rc.reconciledAt.IsZero() && began.Sub(rc.reconciledAt) < time.Duration(rc.spec.Recheck)
 	if settled {
-		v = h.validators
+		v = rc.validators
 	}
-	to, err := h.loop.Address()
+	to, err := rc.loop.Address()
 	if err != nil {
 		return pull.Outcome{}, err
 	}
-	a, err := h.loop.Get(h.ctx, to, v)
+	a, err := rc.loop.Get(rc.ctx, to, v)
 	if err != nil {
 		return pull.Outcome{}, err
 	}
-	h.outcome.Asked = a.Asked
-	if a.Unchanged || settled && digestOf(a.Body) == h.sum {
-		return h.outcome, nil
+	rc.outcome.Asked = a.Asked
+	if a.Unchanged || settled && digestOf(a.Body) == rc.sum {
+		return rc.outcome, nil
 	}
-	listed, err := h.spec.parseList(a)
+	listed, err := rc.spec.parseList(a)
 	if err != nil {
-		return pull.Outcome{}, h.newTrouble("poll "+resources.RedactURL(h.spec.URL), err)
+		return pull.Outcome{}, rc.newTrouble("poll "+resources.RedactURL(rc.spec.URL), err)
 	}
-	h.validators, h.sum, h.reconciledAt = a.Validators, digestOf(a.Body), time.Time{}
-	problems, err := h.reconcile(listed)
+	rc.validators, rc.sum, rc.reconciledAt = a.Validators, digestOf(a.Body), time.Time{}
+	problems, err := rc.reconcile(listed)
 	switch {
 	case errors.Is(err, state.ErrFenced):
 		return pull.Outcome{}, err
 	case err != nil: // the next poll finds out which writes succeeded
-		return pull.Outcome{}, h.newTrouble("apply the list", err)
+		return pull.Outcome{}, rc.newTrouble("apply the list", err)
 	}
 	if !slices.ContainsFunc(problems, func(p problem) bool { return errors.Is(p.err, errConflict) }) {
-		h.reconciledAt = began
+		rc.reconciledAt = began
 	}
-	h.outcome = pull.Outcome{Err: summarizeProblems(problems, listed.moreInvalidIDs), Asked: a.Asked}
-	return h.outcome, nil
+	rc.outcome = pull.Outcome{Err: summarizeProblems(problems, listed.moreInvalidIDs), Asked: a.Asked}
+	return rc.outcome, nil
 }
 
 // newTrouble wraps the error of an action as a retryable poll failure.
-func (h *reconciler) newTrouble(action string, err error) error {
-	return &pull.Trouble{State: resources.StateBackingOff, Asked: h.outcome.Asked, Err: fmt.Errorf("%s: %w", action, err)}
+func (rc *reconciler) newTrouble(action string, err error) error {
+	return &pull.Trouble{State: resources.StateBackingOff, Asked: rc.outcome.Asked, Err: fmt.Errorf("%s: %w", action, err)}
 }
 
 // reconcile plans and applies the edits for the desired set, and returns the problems that prevented others. A resource
 // that is modified concurrently is left for the next poll.
-func (h *reconciler) reconcile(desired *desiredSet) (problems []problem, err error) {
-	owner, err := h.loadOwnership()
+func (rc *reconciler) reconcile(desired *desiredSet) (problems []problem, err error) {
+	owner, err := rc.loadOwnership()
 	if err != nil {
 		return nil, err
 	}
-	existing, err := h.loadResources(owner.owned)
+	existing, err := rc.loadResources(owner.owned)
 	if err != nil {
 		return nil, err
 	}
-	p := h.makePlan(desired, existing, owner)
+	p := rc.makePlan(desired, existing, owner)
 	if p.countAtRefusal != owner.countAtRefusal { // must be stored before anything is added
 		change := state.Change{Name: beforeName, Value: []byte(strconv.Itoa(p.countAtRefusal)), Delete: p.countAtRefusal == 0}
-		if err := h.page.Write(h.claim.Held, change); err != nil {
+		if err := rc.page.Write(rc.claim.Held, change); err != nil {
 			return nil, err
 		}
 	}
@@ -188,21 +188,21 @@ func (h *reconciler) reconcile(desired *desiredSet) (problems []problem, err err
 	}{
 		{resources.SourceAdded, p.add}, {resources.SourceUpdated, p.update}, {resources.SourceRemoved, p.remove}, {"", p.forget},
 	} {
-		made, err := h.page.Edit(h.ctx, c.edits)
+		applied, err := rc.page.Edit(rc.ctx, c.edits)
 		done := 0
-		for i, ok := range made {
+		for i, ok := range applied {
 			if ok {
 				done++
 				continue
 			}
 			p.problems = append(p.problems, problem{c.edits[i].Key, errConflict})
 		}
-		h.o.Meter.Source(c.name, done)
+		rc.o.Meter.Source(c.name, done)
 		if err != nil {
 			return nil, err
 		}
 	}
-	h.o.Meter.Source(resources.SourceRefused, len(p.problems)+desired.moreInvalidIDs)
+	rc.o.Meter.Source(resources.SourceRefused, len(p.problems)+desired.moreInvalidIDs)
 	return p.problems, nil
 }
 
@@ -406,24 +406,24 @@ func (s *spec) addSelectedItems(a *pull.Answer, text []byte, w *desiredSet) erro
 
 // add parses one entry and adds it to the set. An entry without a usable id is reported by its position. Entries with
 // the same id and different specs are all rejected.
-func (w *desiredSet) add(s *spec, entry json.RawMessage) {
-	w.entries++
+func (d *desiredSet) add(s *spec, entry json.RawMessage) {
+	d.entries++
 	id, spec, err := s.parseEntry(entry)
-	w.hasMissingID = w.hasMissingID || id == ""
+	d.hasMissingID = d.hasMissingID || id == ""
 	if idErr := cluster.CheckID(id); idErr != nil {
-		if len(w.invalidIDs) == maxInvalidIDs {
-			w.moreInvalidIDs++
+		if len(d.invalidIDs) == maxInvalidIDs {
+			d.moreInvalidIDs++
 			return
 		}
-		w.invalidIDs = append(w.invalidIDs, problem{cluster.Key{Kind: s.Kind, ID: fmt.Sprintf("entry %d", w.entries)}, cmp.Or(err, idErr)})
+		d.invalidIDs = append(d.invalidIDs, problem{cluster.Key{Kind: s.Kind, ID: fmt.Sprintf("entry %d", d.entries)}, cmp.Or(err, idErr)})
 		return
 	}
 	k := cluster.Key{Kind: s.Kind, ID: id}
 	desired := desiredSpec{spec: spec, err: err}
-	if before, twice := w.specs[k]; twice && (err != nil || before.err != nil || canonicalDigest(before.spec) != canonicalDigest(spec)) {
+	if before, twice := d.specs[k]; twice && (err != nil || before.err != nil || canonicalDigest(before.spec) != canonicalDigest(spec)) {
 		desired = desiredSpec{err: errors.New("the id is listed twice, with different specs")}
 	}
-	w.specs[k] = desired
+	d.specs[k] = desired
 }
 
 // parseEntry returns the id and the spec of an entry. The id includes the prefix and has not been validated.

@@ -134,7 +134,7 @@ func TestSourceRefusesMassRemoval(t *testing.T) {
 		rig.put(socket(fmt.Sprint("mine", i+10)), `{"url": "wss://x.example/0"}`)
 	}
 	mine := strings.TrimPrefix(rig.listResources(), "a=1 b=1 c=1 d=1")
-	for _, step := range []struct{ list, want, says string }{
+	for _, step := range []struct{ list, want, wantText string }{
 		{list(), "a=1 b=1 c=1 d=1", "4 resources of this source are no longer listed"},
 		{list("e=1", "a=2"), "a=2 b=1 c=1 d=1 e=1", "3 resources"},
 		{list("e=1", "a=2", "b=1"), "a=2 b=1 e=1", ""},
@@ -142,7 +142,7 @@ func TestSourceRefusesMassRemoval(t *testing.T) {
 	} {
 		s.setHandler(respondWith(step.list))
 		h.pollOnce(t)
-		rig.expect(step.list, step.want+mine, "s", step.says)
+		rig.expect(step.list, step.want+mine, "s", step.wantText)
 	}
 	h = rig.startSource("s", s.spec(t, all))
 	h.pollOnce(t)
@@ -273,7 +273,7 @@ func TestSourceIsFenced(t *testing.T) {
 // Invalid specs are rejected with an explanation.
 func TestSpecErrors(t *testing.T) {
 	r := New(Options{Kinds: []string{"webhook", "websocket"}})
-	for fields, says := range map[string]string{
+	for fields, wantText := range map[string]string{
 		`"prefix": "x"`:                                           "kind is missing",
 		`"kind": "source"`:                                        "can't list sources",
 		`"kind": "webscoket"`:                                     "the known kinds are webhook, websocket",
@@ -286,8 +286,8 @@ func TestSpecErrors(t *testing.T) {
 	} {
 		err := r.Check([]byte(`{"url": "https://api.example.com/", ` + fields + `}`))
 		var wrong *resources.SpecError
-		if !errors.As(err, &wrong) || !strings.Contains(err.Error(), says) {
-			t.Errorf("%s: %v; want %s", fields, err, says)
+		if !errors.As(err, &wrong) || !strings.Contains(err.Error(), wantText) {
+			t.Errorf("%s: %v; want %s", fields, err, wantText)
 		}
 	}
 }

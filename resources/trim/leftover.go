@@ -29,38 +29,38 @@ var singleRoots = []string{cluster.StatusRoot, control.ReportRoot, control.Appli
 const maxOrphans = 10_000
 
 // sweepOrphans deletes the keys of removed resources that have been unchanged for the grace period.
-func (h *trimmer) sweepOrphans(ctx context.Context, now cluster.Instant) error {
-	found, err := h.findOrphans(ctx)
+func (t *trimmer) sweepOrphans(ctx context.Context, now cluster.Instant) error {
+	found, err := t.findOrphans(ctx)
 	if err != nil {
 		return fmt.Errorf("list the keys of removed resources: %w", err)
 	}
 	for k, l := range found {
 		l.firstSeenAt = now
-		if before, known := h.orphans[k]; known && before.newestRev == l.newestRev {
+		if before, known := t.orphans[k]; known && before.newestRev == l.newestRev {
 			l.firstSeenAt = before.firstSeenAt
 		}
-		if now.Sub(l.firstSeenAt) >= time.Duration(h.spec.Grace) {
-			if err := h.deleteOrphan(ctx, k, l); err != nil {
+		if now.Sub(l.firstSeenAt) >= time.Duration(t.spec.Grace) {
+			if err := t.deleteOrphan(ctx, k, l); err != nil {
 				return fmt.Errorf("delete the keys of the removed resource %s: %w", k, err)
 			}
 			delete(found, k)
 		}
 	}
-	h.orphans = found
+	t.orphans = found
 	return nil
 }
 
 // findOrphans lists the keys that belong to resources without a spec.
-func (h *trimmer) findOrphans(ctx context.Context) (map[cluster.Key]*orphan, error) {
+func (t *trimmer) findOrphans(ctx context.Context) (map[cluster.Key]*orphan, error) {
 	const specs = "resources/"
 	existing := newBloomFilter()
-	err := forEachRecord(ctx, h.store, lease.Range{Below: specs, KeysOnly: true}, func(rec cluster.Record) { existing.add(rec.Path[len(specs):]) })
+	err := forEachRecord(ctx, t.store, lease.Range{Below: specs, KeysOnly: true}, func(rec cluster.Record) { existing.add(rec.Path[len(specs):]) })
 	if err != nil {
 		return nil, err
 	}
 	found := map[cluster.Key]*orphan{}
 	for _, root := range append([]string{"state/", "asks/"}, singleRoots...) {
-		err := forEachRecord(ctx, h.store, lease.Range{Below: root, KeysOnly: true}, func(rec cluster.Record) {
+		err := forEachRecord(ctx, t.store, lease.Range{Below: root, KeysOnly: true}, func(rec cluster.Record) {
 			kind, rest, _ := strings.Cut(rec.Path[len(root):], "/")
 			id, _, _ := strings.Cut(rest, "/")
 			k := cluster.Key{Kind: kind, ID: id}
@@ -87,17 +87,17 @@ func (h *trimmer) findOrphans(ctx context.Context) (map[cluster.Key]*orphan, err
 // deleteOrphan deletes the keys of the removed resource k, unless it has been put again or is still claimed. A
 // webhook's cursor is deleted in the first transaction: a webhook that is put again meanwhile starts afresh, and also
 // delivers the entries that remain.
-func (h *trimmer) deleteOrphan(ctx context.Context, k cluster.Key, l *orphan) error {
+func (t *trimmer) deleteOrphan(ctx context.Context, k cluster.Key, l *orphan) error {
 	var ops []cluster.Op
 	deleted := 0
 	commit := func() error {
-		done, err := h.commitDeletions(ctx, ops)
+		done, err := t.commitDeletions(ctx, ops)
 		ops, deleted = nil, deleted+done
 		return err
 	}
 	add := func(path string, rev int64) (err error) {
 		ops = append(ops, cluster.Op{Path: path, Delete: true, If: []cluster.Guard{
-			h.fence(), {Path: path, Rev: rev}, {Path: cluster.ResourcePath(k)}, {Path: cluster.ClaimPath(k)},
+			t.fence(), {Path: path, Rev: rev}, {Path: cluster.ResourcePath(k)}, {Path: cluster.ClaimPath(k)},
 		}})
 		if len(ops) == cluster.MaxCommit {
 			err = commit()
@@ -112,7 +112,7 @@ func (h *trimmer) deleteOrphan(ctx context.Context, k cluster.Key, l *orphan) er
 		if err != nil {
 			return err
 		}
-		err = h.store.List(ctx, lease.Range{Below: root, KeysOnly: true}, func(b cluster.Batch) error {
+		err = t.store.List(ctx, lease.Range{Below: root, KeysOnly: true}, func(b cluster.Batch) error {
 			for _, rec := range b.Records {
 				if err := add(rec.Path, rec.Rev); err != nil {
 					return err
@@ -125,7 +125,7 @@ func (h *trimmer) deleteOrphan(ctx context.Context, k cluster.Key, l *orphan) er
 		err = commit()
 	}
 	if deleted > 0 {
-		h.logger.Info("deleted the keys of a removed resource", "kind", k.Kind, "resource", k.ID, "keys", deleted)
+		t.logger.Info("deleted the keys of a removed resource", "kind", k.Kind, "resource", k.ID, "keys", deleted)
 	}
 	return err
 }
@@ -148,15 +148,15 @@ func newBloomFilter() *bloomFilter {
 	return &bloomFilter{maphash.MakeSeed(), make([]uint64, bloomBits/64)}
 }
 
-func (n *bloomFilter) add(text string) {
-	for _, at := range n.bitPositions(text) {
-		n.bits[at/64] |= 1 << (at % 64)
+func (f *bloomFilter) add(text string) {
+	for _, at := range f.bitPositions(text) {
+		f.bits[at/64] |= 1 << (at % 64)
 	}
 }
 
-func (n *bloomFilter) mayContain(text string) bool {
-	for _, at := range n.bitPositions(text) {
-		if n.bits[at/64]&(1<<(at%64)) == 0 {
+func (f *bloomFilter) mayContain(text string) bool {
+	for _, at := range f.bitPositions(text) {
+		if f.bits[at/64]&(1<<(at%64)) == 0 {
 			return false
 		}
 	}
@@ -164,8 +164,8 @@ func (n *bloomFilter) mayContain(text string) bool {
 }
 
 // bitPositions returns the indexes of the bits for text.
-func (n *bloomFilter) bitPositions(text string) (all [bloomHashes]uint64) {
-	hash := maphash.String(n.seed, text)
+func (f *bloomFilter) bitPositions(text string) (all [bloomHashes]uint64) {
+	hash := maphash.String(f.seed, text)
 	step := hash>>32 | 1
 	for i := range all {
 		all[i] = (hash + uint64(i)*step) % bloomBits

@@ -122,57 +122,57 @@ func (p *pass) chooseDeletions(maxEvents int) (all []deletionList, more bool) {
 }
 
 // runPass scans the log once and deletes the events that are due. more reports that another pass is needed.
-func (h *trimmer) runPass(ctx context.Context) (more bool, err error) {
+func (t *trimmer) runPass(ctx context.Context) (more bool, err error) {
 	refs := newBloomFilter()
-	r, err := loadConsumers(ctx, h.store, refs)
+	r, err := loadConsumers(ctx, t.store, refs)
 	if err != nil {
 		return false, err
 	}
-	p := newPass(h.perPass, r, refs, h.ages.revOlderThan(time.Duration(h.spec.Retention)), h.ages.revOlderThan(time.Duration(h.spec.MaxRetention)))
-	err = events.List(ctx, h.store, []string{"*"}, func(e events.Listed) error {
+	p := newPass(t.perPass, r, refs, t.ages.revOlderThan(time.Duration(t.spec.Retention)), t.ages.revOlderThan(time.Duration(t.spec.MaxRetention)))
+	err = events.List(ctx, t.store, []string{"*"}, func(e events.Listed) error {
 		p.addEvent(e)
 		return ctx.Err()
 	})
 	if err != nil {
 		return false, err
 	}
-	all, more := p.chooseDeletions(h.spec.MaxEvents)
-	h.lossErr = nil
+	all, more := p.chooseDeletions(t.spec.MaxEvents)
+	t.lossErr = nil
 	for _, d := range all {
-		if err := h.deleteEvents(ctx, d); err != nil {
+		if err := t.deleteEvents(ctx, d); err != nil {
 			return false, err
 		}
 	}
 	if !more {
-		h.trimmedRev, h.hasOverdue = p.retentionRev, p.hasOverdue
+		t.trimmedRev, t.hasOverdue = p.retentionRev, p.hasOverdue
 	}
 	return more, nil
 }
 
 // deleteEvents deletes the events of d and the reservations of their ids. If a webhook still needed them, it logs an
-// error and sets h.lossErr.
-func (h *trimmer) deleteEvents(ctx context.Context, d deletionList) error {
+// error and sets t.lossErr.
+func (t *trimmer) deleteEvents(ctx context.Context, d deletionList) error {
 	deleted := 0
 	defer func() {
-		h.meter.Trim(d.reason, deleted)
+		t.meter.Trim(d.reason, deleted)
 		if d.reason == resources.TrimPassed || deleted == 0 {
 			return
 		}
-		h.lossErr = fmt.Errorf("delete events: %d that not every webhook has delivered, from %s to %s: %s is exceeded",
+		t.lossErr = fmt.Errorf("delete events: %d that not every webhook has delivered, from %s to %s: %s is exceeded",
 			deleted, d.events[0].at, d.events[len(d.events)-1].at, d.reason)
-		h.logger.Error("events were deleted that not every webhook has delivered", "events", deleted, "reason", d.reason,
+		t.logger.Error("events were deleted that not every webhook has delivered", "events", deleted, "reason", d.reason,
 			"from", d.events[0].at.String(), "to", d.events[len(d.events)-1].at.String())
 	}()
 	for left := d.events; len(left) > 0; {
 		n := min(len(left), cluster.MaxCommit/2)
 		ops, claims := make([]cluster.Op, n), map[string]cluster.Op{}
 		for i, e := range left[:n] {
-			ops[i] = h.deleteOp(e.path, e.at.Rev)
+			ops[i] = t.deleteOp(e.path, e.at.Rev)
 			if claim := events.ClaimOn(e.path); claim != "" { // if it exists, it was written at the event's revision
-				claims[claim] = h.deleteOp(claim, e.at.Rev)
+				claims[claim] = t.deleteOp(claim, e.at.Rev)
 			}
 		}
-		done, err := h.commitDeletions(ctx, ops, slices.Collect(maps.Values(claims))...)
+		done, err := t.commitDeletions(ctx, ops, slices.Collect(maps.Values(claims))...)
 		if deleted += done; err != nil {
 			return fmt.Errorf("delete events: %w", err)
 		}
@@ -182,8 +182,8 @@ func (h *trimmer) deleteEvents(ctx context.Context, d deletionList) error {
 }
 
 // deleteOp returns a fenced operation that deletes path if it is still at revision rev.
-func (h *trimmer) deleteOp(path string, rev int64) cluster.Op {
-	return cluster.Op{If: []cluster.Guard{h.fence(), {Path: path, Rev: rev}}, Path: path, Delete: true}
+func (t *trimmer) deleteOp(path string, rev int64) cluster.Op {
+	return cluster.Op{If: []cluster.Guard{t.fence(), {Path: path, Rev: rev}}, Path: path, Delete: true}
 }
 
 // consumers holds the progress of the webhooks of each topic and glob.
@@ -201,32 +201,32 @@ type progress struct {
 	slowestActive, fastestActive events.Position
 }
 
-// merge returns the progress of the webhooks of both s and other.
-func (s progress) merge(other progress) progress {
-	if other.slowest.Compare(s.slowest) < 0 {
-		s.slowest = other.slowest
+// merge returns the progress of the webhooks of both p and other.
+func (p progress) merge(other progress) progress {
+	if other.slowest.Compare(p.slowest) < 0 {
+		p.slowest = other.slowest
 	}
 	switch {
 	case !other.hasActive:
-	case !s.hasActive:
-		s.hasActive, s.slowestActive, s.fastestActive = true, other.slowestActive, other.fastestActive
+	case !p.hasActive:
+		p.hasActive, p.slowestActive, p.fastestActive = true, other.slowestActive, other.fastestActive
 	default:
-		if other.slowestActive.Compare(s.slowestActive) < 0 {
-			s.slowestActive = other.slowestActive
+		if other.slowestActive.Compare(p.slowestActive) < 0 {
+			p.slowestActive = other.slowestActive
 		}
-		if other.fastestActive.Compare(s.fastestActive) > 0 {
-			s.fastestActive = other.fastestActive
+		if other.fastestActive.Compare(p.fastestActive) > 0 {
+			p.fastestActive = other.fastestActive
 		}
 	}
-	return s
+	return p
 }
 
 // add records the position of one webhook for each of its topics and globs.
-func (r *consumers) add(n webhook.Need) {
+func (c *consumers) add(n webhook.Need) {
 	for _, topic := range n.Topics {
-		into := r.names
+		into := c.names
 		if strings.Contains(topic, "*") {
-			into = r.globs
+			into = c.globs
 		}
 		p := progress{slowest: n.After, hasActive: !n.Idle, slowestActive: n.After, fastestActive: n.After}
 		if before, ok := into[topic]; ok {
@@ -237,9 +237,9 @@ func (r *consumers) add(n webhook.Need) {
 }
 
 // progressOf returns the progress of all webhooks whose topics or globs match topic. ok is false if there is none.
-func (r *consumers) progressOf(topic string) (all progress, ok bool) {
-	all, ok = r.names[topic]
-	for glob, other := range r.globs {
+func (c *consumers) progressOf(topic string) (all progress, ok bool) {
+	all, ok = c.names[topic]
+	for glob, other := range c.globs {
 		switch {
 		case !events.Match(glob, topic):
 		case ok:
@@ -253,8 +253,8 @@ func (r *consumers) progressOf(topic string) (all progress, ok bool) {
 
 // fastestActive returns the position of the active webhook that is furthest along in a topic. ok is false if there is
 // none.
-func (r *consumers) fastestActive(topic string) (at events.Position, ok bool) {
-	all, _ := r.progressOf(topic)
+func (c *consumers) fastestActive(topic string) (at events.Position, ok bool) {
+	all, _ := c.progressOf(topic)
 	return all.fastestActive, all.hasActive
 }
 

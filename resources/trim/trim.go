@@ -166,71 +166,71 @@ const agesName = "ages"
 
 // runRound updates the ageIndex, runs a pass if events may be due, and sweeps orphans every half grace period. more
 // reports that the next round should follow immediately.
-func (h *trimmer) runRound(ctx context.Context) (more bool, err error) {
-	n, rev, err := h.store.Count(ctx, lease.Range{Below: events.Root})
+func (t *trimmer) runRound(ctx context.Context) (more bool, err error) {
+	n, rev, err := t.store.Count(ctx, lease.Range{Below: events.Root})
 	if err != nil {
 		return false, fmt.Errorf("count events: %w", err)
 	}
-	now := h.advanceAge()
-	if n > 0 && h.ages.addMarker(rev, h.spec) {
+	now := t.advanceAge()
+	if n > 0 && t.ages.addMarker(rev, t.spec) {
 		// A full store refuses this write but accepts deletions, which are what it needs.
-		if err := h.saveAges(); err != nil && !errors.Is(err, cluster.ErrRefused) {
+		if err := t.saveAges(); err != nil && !errors.Is(err, cluster.ErrRefused) {
 			return false, err
 		}
 	}
-	if retentionRev := h.ages.revOlderThan(time.Duration(h.spec.Retention)); n > int64(h.spec.MaxEvents) || n > 0 && (h.hasOverdue || retentionRev > h.trimmedRev) {
-		if more, err = h.runPass(ctx); err != nil {
+	if retentionRev := t.ages.revOlderThan(time.Duration(t.spec.Retention)); n > int64(t.spec.MaxEvents) || n > 0 && (t.hasOverdue || retentionRev > t.trimmedRev) {
+		if more, err = t.runPass(ctx); err != nil {
 			return false, err
 		}
 	}
-	if !more && now.Sub(h.sweptAt) >= time.Duration(h.spec.Grace)/2 {
-		h.sweptAt = now
-		err = h.sweepOrphans(ctx, now)
+	if !more && now.Sub(t.sweptAt) >= time.Duration(t.spec.Grace)/2 {
+		t.sweptAt = now
+		err = t.sweepOrphans(ctx, now)
 	}
 	return more, err
 }
 
 // advanceAge adds the time since its last call to the ageIndex, and returns the current instant.
-func (h *trimmer) advanceAge() cluster.Instant {
-	now := h.clock()
-	h.ages.Counted += cluster.Duration(now.Sub(h.countedAt))
-	h.countedAt = now
+func (t *trimmer) advanceAge() cluster.Instant {
+	now := t.clock()
+	t.ages.Counted += cluster.Duration(now.Sub(t.countedAt))
+	t.countedAt = now
 	return now
 }
 
 // saveAges stores the ageIndex for the next holder, if it has markers and has advanced since it was last stored.
-func (h *trimmer) saveAges() error {
-	h.advanceAge()
-	if len(h.ages.Marks) == 0 || h.savedAge == h.ages.Counted || h.claim.Held.Err() != nil {
+func (t *trimmer) saveAges() error {
+	t.advanceAge()
+	if len(t.ages.Marks) == 0 || t.savedAge == t.ages.Counted || t.claim.Held.Err() != nil {
 		return nil
 	}
-	value, err := json.Marshal(h.ages)
+	value, err := json.Marshal(t.ages)
 	if err != nil {
 		return fmt.Errorf("encode the ages of events: %w", err)
 	}
-	if err := h.page.Write(h.claim.Held, state.Change{Name: agesName, Value: value}); err != nil {
+	if err := t.page.Write(t.claim.Held, state.Change{Name: agesName, Value: value}); err != nil {
 		return err
 	}
-	h.savedAge = h.ages.Counted
+	t.savedAge = t.ages.Counted
 	return nil
 }
 
 // fence returns a guard that holds only while this run has the claim.
-func (h *trimmer) fence() cluster.Guard {
-	return cluster.Guard{Path: cluster.ClaimPath(h.claim.Key), Rev: h.claim.Epoch}
+func (t *trimmer) fence() cluster.Guard {
+	return cluster.Guard{Path: cluster.ClaimPath(t.claim.Key), Rev: t.claim.Epoch}
 }
 
 // commitDeletions commits ops, whose first guard must be the fence, and returns how many were applied. A key that has
 // changed since it was read is not deleted. extra is committed in the same request and not counted.
-func (h *trimmer) commitDeletions(ctx context.Context, ops []cluster.Op, extra ...cluster.Op) (done int, err error) {
-	answer, err := h.store.Commit(ctx, append(ops[:len(ops):len(ops)], extra...))
+func (t *trimmer) commitDeletions(ctx context.Context, ops []cluster.Op, extra ...cluster.Op) (done int, err error) {
+	answer, err := t.store.Commit(ctx, append(ops[:len(ops):len(ops)], extra...))
 	if err != nil {
 		return 0, err
 	}
 	for _, result := range answer.Results[:len(ops)] {
 		if result.Done {
 			done++
-		} else if claim := result.Read[0]; claim.Deleted || claim.Rev != h.claim.Epoch {
+		} else if claim := result.Read[0]; claim.Deleted || claim.Rev != t.claim.Epoch {
 			return done, state.ErrFenced
 		}
 	}
@@ -244,12 +244,12 @@ const (
 )
 
 // reportStatus reports the resource's condition to the cluster.
-func (h *trimmer) reportStatus() {
+func (t *trimmer) reportStatus() {
 	c := cluster.Condition{State: stateTrimming}
-	if h.lossErr != nil {
-		c = cluster.Condition{State: stateLosing, Err: h.lossErr}
+	if t.lossErr != nil {
+		c = cluster.Condition{State: stateLosing, Err: t.lossErr}
 	}
-	h.claim.Report(c)
+	t.claim.Report(c)
 }
 
 // spec is the configuration of the trim resource. Omitted fields have the values of defaultSpec.

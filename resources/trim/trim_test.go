@@ -18,7 +18,7 @@ import (
 )
 
 // run runs the resource until end is called, which returns the run's error.
-func (r *rig) run(key cluster.Key, spec string) (told <-chan cluster.Condition, end func(error) error) {
+func (r *rig) run(key cluster.Key, spec string) (reported <-chan cluster.Condition, end func(error) error) {
 	r.t.Helper()
 	epoch := r.put(cluster.ClaimPath(key), "{}", cluster.ResourcePath(key), spec)
 	ctx, cancel := context.WithCancelCause(r.ctx)
@@ -47,13 +47,13 @@ func TestRunnerTrimsUntilCancelled(t *testing.T) {
 	r.put("resources/webhook/w", `{"url":"https://a.example","topics":["b"],"start":"oldest"}`)
 	r.publish("b", 1, 2)
 	// earlier releases accepted this spec, so it still runs
-	told, end := r.run(Key, `{"retention":"1h","max_events":1,"every":"1s","prefers":{"zone":"${ZONE}"}}`)
-	if c := <-told; c.State != stateLosing || !strings.Contains(fmt.Sprint(c.Err), "1 that not every webhook has delivered") {
+	reported, end := r.run(Key, `{"retention":"1h","max_events":1,"every":"1s","prefers":{"zone":"${ZONE}"}}`)
+	if c := <-reported; c.State != stateLosing || !strings.Contains(fmt.Sprint(c.Err), "1 that not every webhook has delivered") {
 		t.Errorf("told %+v", c)
 	}
 	r.expectEvents("b/e000002")
 	r.expectTrimmed(map[string]int{resources.TrimPassed: 3, resources.TrimMaxEvents: 1})
-	<-told // a round later
+	<-reported // a round later
 	if err := end(cluster.ErrMoving); !errors.Is(err, cluster.ErrMoving) {
 		t.Errorf("ended with %v; want %v", err, cluster.ErrMoving)
 	}
@@ -119,7 +119,7 @@ func TestAnyNumberOfEventsIsTrimmed(t *testing.T) {
 }
 
 func TestBadSpecs(t *testing.T) {
-	for spec, says := range map[string]string{
+	for spec, wantText := range map[string]string{
 		`{"retention":"200h"}`:                       "retention",
 		`{"retention":"2h","max_retention":"1h"}`:    "more than max_retention",
 		`{"max_events":0}`:                           "max_events",
@@ -129,8 +129,8 @@ func TestBadSpecs(t *testing.T) {
 		`{"retention":24}`:                           "retention",
 		`{"retention":"1h","max_retention":"9000h"}`: "max_retention",
 	} {
-		if err := New(Options{}).Check([]byte(spec)); err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("%s: %v; want %q in it", spec, err, says)
+		if err := New(Options{}).Check([]byte(spec)); err == nil || !strings.Contains(err.Error(), wantText) {
+			t.Errorf("%s: %v; want %q in it", spec, err, wantText)
 		}
 	}
 }

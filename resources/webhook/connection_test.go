@@ -111,7 +111,7 @@ func TestNoConnection(t *testing.T) {
 		readUntilClosed(conn)
 	})
 	tlsURL := func(r *rawServer) string { return strings.Replace(r.url, "http:", "https:", 1) }
-	for _, test := range []struct{ url, within, says string }{
+	for _, test := range []struct{ url, within, wantText string }{
 		{"http://127.0.0.1:1", "1m", "connection refused"},
 		{"http://nowhere.example:8080", "1m", "no such host"},
 		{"http://mute.example:8080", "1s", "no connection within 1s (connect_timeout)"},
@@ -119,7 +119,7 @@ func TestNoConnection(t *testing.T) {
 		{tlsURL(plain), "1m", "does the server speak TLS on that port?"},
 	} {
 		o := senderTo(t, test.url, `, "connect_timeout": "`+test.within+`", "timeout": "5m"`).try(t.Context())
-		o.expect(t, notSent, test.says)
+		o.expect(t, notSent, test.wantText)
 	}
 	o := senderTo(t, tlsURL(silent), `, "connect_timeout": "1m", "timeout": "200ms"`).try(t.Context())
 	o.expect(t, notSent, "no answer within 200ms (timeout)")
@@ -143,13 +143,13 @@ func TestCertificates(t *testing.T) {
 		return strings.Replace(r.url, "http:", "https:", 1)
 	}
 	ca := `, "tls": {"ca_file": "` + a.Cert("ca") + `", "server_name": `
-	for _, test := range []struct{ url, fields, says string }{
+	for _, test := range []struct{ url, fields, wantText string }{
 		{serve("hooks.example", false), "", "certificate signed by unknown authority; see tls.ca_file"},
 		{serve("hooks.example", false), ca + `"other.example"}`, "not other.example; see url and tls.server_name"},
 		{serve("late.example", false), ca + `"late.example"}`, "certificate has expired"},
 		{serve("hooks.example", false), `, "tls": {"ca_file": "/nowhere"}`, "read tls.ca_file: open /nowhere"},
 	} {
-		senderTo(t, test.url, test.fields).try(t.Context()).expect(t, notSent, test.says)
+		senderTo(t, test.url, test.fields).try(t.Context()).expect(t, notSent, test.wantText)
 	}
 	senderTo(t, serve("hooks.example", false), ca+`"hooks.example"}`).try(t.Context()).expect(t, delivered, "")
 	client := ca + `"hooks.example", "cert_file": "` + a.Cert("client") + `", "key_file": "` + a.Key("client") + `"}`

@@ -101,11 +101,11 @@ func respondStatus(code int) func(http.ResponseWriter, *http.Request) {
 	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }
 }
 
-// expect checks the verdict of an attempt, and that its error contains says.
-func (o outcome) expect(t *testing.T, want verdict, says string) {
+// expect checks the verdict of an attempt, and that its error contains wantText.
+func (o outcome) expect(t *testing.T, want verdict, wantText string) {
 	t.Helper()
-	if o.verdict != want || (o.err == nil) != (want == delivered) || o.err != nil && !strings.Contains(o.err.Error(), says) {
-		t.Errorf("verdict %d, %v; want %d, %s", o.verdict, o.err, want, says)
+	if o.verdict != want || (o.err == nil) != (want == delivered) || o.err != nil && !strings.Contains(o.err.Error(), wantText) {
+		t.Errorf("verdict %d, %v; want %d, %s", o.verdict, o.err, want, wantText)
 	}
 }
 

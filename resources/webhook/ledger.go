@@ -253,14 +253,14 @@ func appendList[T interface{ append(b []byte) []byte }](b []byte, begin string, 
 }
 
 // append appends the JSON encoding of the intent to b.
-func (f intent) append(b []byte) []byte {
-	b = scan.AppendText(append(b, `{"event":`...), f.Event)
-	b = strconv.AppendInt(append(b, `,"attempt":`...), int64(f.Attempt), 10)
-	if f.Key != "" {
-		b = scan.AppendText(append(b, `,"key":`...), f.Key)
+func (i intent) append(b []byte) []byte {
+	b = scan.AppendText(append(b, `{"event":`...), i.Event)
+	b = strconv.AppendInt(append(b, `,"attempt":`...), int64(i.Attempt), 10)
+	if i.Key != "" {
+		b = scan.AppendText(append(b, `,"key":`...), i.Key)
 	}
-	if !f.First.IsZero() {
-		b = appendTime(append(b, `,"first":`...), f.First)
+	if !i.First.IsZero() {
+		b = appendTime(append(b, `,"first":`...), i.First)
 	}
 	return append(b, '}')
 }

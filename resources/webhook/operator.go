@@ -609,16 +609,16 @@ func (p *Plan) addEvent(e Delivery) {
 	p.asks = append(p.asks, Ask{Do: p.Do, Event: e.Event})
 }
 
-// findByName returns the element of among whose ref matches name, or nil if there is none. It returns an error if
+// findByName returns the candidate whose ref matches name, or nil if there is none. It returns an error if
 // several match.
-func findByName[T any](name string, among []T, ref func(T) string) (found *T, err error) {
-	for i := range among {
-		switch r := ref(among[i]); {
+func findByName[T any](name string, candidates []T, ref func(T) string) (found *T, err error) {
+	for i := range candidates {
+		switch r := ref(candidates[i]); {
 		case !nameMatches(name, r):
 		case found != nil:
 			return nil, fmt.Errorf("%w: %s is the name of %s and of %s; give topic/id or the ref", ErrWrong, name, eventName(ref(*found)), eventName(r))
 		default:
-			found = &among[i]
+			found = &candidates[i]
 		}
 	}
 	return found, nil

@@ -116,11 +116,11 @@ func TestEventsAreFoundByName(t *testing.T) {
 	o := newPopulatedFixture(t)
 	dead := o.refs["orders/dead"]
 	for _, c := range []struct {
-		do    Action
-		names []string
-		want  []string // topic/id
-		err   error
-		says  string
+		do       Action
+		names    []string
+		want     []string // topic/id
+		err      error
+		wantText string
 	}{
 		{Replay, []string{"dead"}, []string{"orders/dead"}, nil, ""},
 		{Drop, []string{dead, "orders/dead", "dead", "doubt"}, []string{"orders/dead", "orders/doubt"}, nil, ""},
@@ -134,8 +134,8 @@ func TestEventsAreFoundByName(t *testing.T) {
 	} {
 		p, err := o.Plan(t.Context(), "shop", c.do, Choice{Events: c.names})
 		if c.err != nil {
-			if !errors.Is(err, c.err) || !strings.Contains(err.Error(), c.says) {
-				t.Errorf("%s %v: %v; want %v, %s", c.do, c.names, err, c.err, c.says)
+			if !errors.Is(err, c.err) || !strings.Contains(err.Error(), c.wantText) {
+				t.Errorf("%s %v: %v; want %v, %s", c.do, c.names, err, c.err, c.wantText)
 			}
 			continue
 		}

@@ -343,34 +343,34 @@ func newWorkerPool() *workerPool { return &workerPool{work: make(chan func())} }
 
 // run calls f on an idle worker, or on a new one if all are busy. The owner must call markIdle when it learns that f
 // has finished.
-func (h *workerPool) run(f func()) {
-	h.busy++
-	if h.busy <= h.size {
-		h.work <- f
+func (p *workerPool) run(f func()) {
+	p.busy++
+	if p.busy <= p.size {
+		p.work <- f
 		return
 	}
-	h.size++
-	h.group.Go(func() {
+	p.size++
+	p.group.Go(func() {
 		footprint.GrowStackForRequest()
 		for f != nil {
 			f()
-			f = <-h.work
+			f = <-p.work
 		}
 	})
 }
 
 // markIdle records that a function passed to run has finished.
-func (h *workerPool) markIdle() { h.busy-- }
+func (p *workerPool) markIdle() { p.busy-- }
 
 // stopIdle makes the idle workers exit.
-func (h *workerPool) stopIdle() {
-	for ; h.size > h.busy; h.size-- {
-		h.work <- nil
+func (p *workerPool) stopIdle() {
+	for ; p.size > p.busy; p.size-- {
+		p.work <- nil
 	}
 }
 
 // close makes all workers exit, and waits for them.
-func (h *workerPool) close() {
-	close(h.work)
-	h.group.Wait()
+func (p *workerPool) close() {
+	close(p.work)
+	p.group.Wait()
 }

@@ -517,9 +517,9 @@ func TestUnauthorized(t *testing.T) {
 // letters. A webhook that is only edited, or has "start": "oldest", continues where it was.
 func TestRecreatedWebhookSkipsItsBacklog(t *testing.T) {
 	for name, c := range map[string]struct {
-		removed bool
-		start   string
-		anew    bool
+		removed    bool
+		start      string
+		startsOver bool
 	}{"removed": {true, "now", true}, "changed": {false, "now", false}, "removed, from the oldest": {true, "oldest", false}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -549,7 +549,7 @@ func TestRecreatedWebhookSkipsItsBacklog(t *testing.T) {
 			r.awaitSettled("w", 5)
 			found, _ := r.ledger("w")
 			taken, dead := len(rec.counts())-before, len(idsIn(found, deadDir))
-			if c.anew && (taken != 1 || dead != 3) || !c.anew && (taken != 3 || dead != 0) {
+			if c.startsOver && (taken != 1 || dead != 3) || !c.startsOver && (taken != 3 || dead != 0) {
 				t.Errorf("%d more events came and %d are dead", taken, dead)
 			}
 		})

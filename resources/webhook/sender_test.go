@@ -132,7 +132,7 @@ func TestValidate(t *testing.T) {
 		code         int
 		origin, rate string
 		every        time.Duration
-		says         string
+		wantText     string
 	}{
 		{200, "*", "", 0, ""},
 		{204, "DRM.example", "120", 500 * time.Millisecond, ""},
@@ -149,7 +149,7 @@ func TestValidate(t *testing.T) {
 		})
 		s := senderTo(t, rec.URL+"/in", `, "validate": "`+validateOptions+`"`)
 		every, err := s.validate(t.Context(), 41)
-		if every != test.every || (err == nil) != (test.says == "") || err != nil && !strings.Contains(err.Error(), test.says) {
+		if every != test.every || (err == nil) != (test.wantText == "") || err != nil && !strings.Contains(err.Error(), test.wantText) {
 			t.Errorf("%+v: %s, %v", test, every, err)
 		}
 		if r, _ := rec.last(t); r.Method != http.MethodOptions || r.Header.Get("WebHook-Request-Origin") != "drm.example" {
@@ -271,9 +271,9 @@ func TestUnsendableEvent(t *testing.T) {
 	}
 	rec := newReceiver(t, respondStatus(http.StatusOK))
 	for name, test := range map[string]struct {
-		fields string
-		event  events.Event
-		says   string
+		fields   string
+		event    events.Event
+		wantText string
 	}{
 		"too big":                 {`, "max_payload": "50B"`, orderEvent(), "build payload: the body has 102 bytes; max_payload allows 50"},
 		"too big after transform": {`, "payload": "raw", "max_payload": "1KiB", "transform": "repeat('x', 5000)"`, orderEvent(), "max_payload allows 1024"},
@@ -287,7 +287,7 @@ func TestUnsendableEvent(t *testing.T) {
 		"an odd content type": {`, "payload": "raw"`, odd(func(e *events.Event) { e.ContentType = "text/plain\r\nX-Admin: yes" }), "is not a valid header value"},
 	} {
 		o := senderTo(t, rec.URL, test.fields).attempt(t.Context(), test.event, 1, 41)
-		if o.verdict != unsendable || o.err == nil || !strings.Contains(o.err.Error(), test.says) {
+		if o.verdict != unsendable || o.err == nil || !strings.Contains(o.err.Error(), test.wantText) {
 			t.Errorf("%s: %d, %v", name, o.verdict, o.err)
 		}
 	}

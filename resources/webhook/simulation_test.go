@@ -321,10 +321,10 @@ func (w *simulation) ackSettled(refs []string) {
 		i := slices.IndexFunc(w.log, func(e events.Event) bool { return e.Ref() == ref })
 		_, waits := c.entries[waitingDir][ref]
 		_, doubted := c.entries[doubtDir][ref]
-		flies := slices.ContainsFunc(c.cursor.Flight, func(f intent) bool { return f.Event == ref })
+		inFlight := slices.ContainsFunc(c.cursor.Flight, func(f intent) bool { return f.Event == ref })
 		ahead := w.log[i].At.Compare(c.cursor.At) > 0
-		if passesFilter(w.log[i]) && (waits || doubted || flies || ahead || !w.sent[ref].settled) {
-			w.t.Fatalf("the log may forget %s, which on record is waiting (%t), in doubt (%t), on its way (%t) or not taken up (%t)", ref, waits, doubted, flies, ahead)
+		if passesFilter(w.log[i]) && (waits || doubted || inFlight || ahead || !w.sent[ref].settled) {
+			w.t.Fatalf("the log may forget %s, which on record is waiting (%t), in doubt (%t), on its way (%t) or not taken up (%t)", ref, waits, doubted, inFlight, ahead)
 		}
 	}
 }

@@ -177,18 +177,18 @@ func TestRequestFromTheEvent(t *testing.T) {
 // An event that would name another resource, or lacks a value, is not sent.
 func TestEventThatDoesNotFitTheRequest(t *testing.T) {
 	s := senderTo(t, "http://127.0.0.1:1/orders/${data.id}", `, "payload": "form"`)
-	for data, says := range map[string]string{
+	for data, wantText := range map[string]string{
 		`{"id": ".."}`: "cannot be empty", `{"id": ""}`: "cannot be empty", `{}`: "the value is nil", `[1]`: "fill in ${data.id}",
 	} {
 		e := orderEvent()
 		e.Data = []byte(data)
-		s.attempt(t.Context(), e, 1, 41).expect(t, unsendable, says)
+		s.attempt(t.Context(), e, 1, 41).expect(t, unsendable, wantText)
 	}
 }
 
 // A spec can't let an event choose the host. A header that released versions sent literally keeps running.
 func TestTemplatesAreChecked(t *testing.T) {
-	for fields, says := range map[string]string{
+	for fields, wantText := range map[string]string{
 		`"url": "https://${data.host}/in"`:                               "an event can't choose the host",
 		`"url": "https://x.example${data.path}"`:                         "an event can't choose the host",
 		`"url": "https://x.example:${data.port}/"`:                       "an event can't choose the host",
@@ -199,8 +199,8 @@ func TestTemplatesAreChecked(t *testing.T) {
 		`"url": "https://x.example/", "method": "GET", "payload": "raw"`: "sends no body",
 	} {
 		_, err := parseSpec([]byte(`{"topics": ["t"], ` + fields + `}`))
-		if err == nil || !strings.Contains(err.Error(), says) || cluster.IsOverlooked(err) != strings.Contains(fields, "TOKEN") {
-			t.Errorf("%s: %v; want %s", fields, err, says)
+		if err == nil || !strings.Contains(err.Error(), wantText) || cluster.IsOverlooked(err) != strings.Contains(fields, "TOKEN") {
+			t.Errorf("%s: %v; want %s", fields, err, wantText)
 		}
 	}
 }

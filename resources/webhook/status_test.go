@@ -22,10 +22,10 @@ import (
 func TestNotices(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
-	told := make(chan events.Event, 9)
+	reported := make(chan events.Event, 9)
 	r.runner.notifier.Publish = func(_ context.Context, es []events.Event) []events.Receipt {
 		for _, e := range es {
-			told <- e
+			reported <- e
 		}
 		return make([]events.Receipt, len(es))
 	}
@@ -41,7 +41,7 @@ func TestNotices(t *testing.T) {
 	expect := func(topic, kind, state, event string) {
 		t.Helper()
 		select {
-		case e := <-told:
+		case e := <-reported:
 			var n notice.Data
 			if err := json.Unmarshal(e.Data, &n); err != nil {
 				t.Fatal(err)
@@ -63,7 +63,7 @@ func TestNotices(t *testing.T) {
 	answers <- http.StatusBadRequest
 	seen := map[string]bool{}
 	for range 2 { // the copy and the state, in any order
-		e := <-told
+		e := <-reported
 		seen[e.Topic+" "+e.Type] = true
 	}
 	if !seen["lost drm.webhook.dead_letter"] || !seen["ops drm.webhook.failing"] {
@@ -101,8 +101,8 @@ func (j *logBuffer) has(text string) bool {
 func TestFailuresAndLossesAreReported(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
-	told := &logBuffer{}
-	r.runner.logger = slog.New(slog.NewTextHandler(told, nil))
+	reported := &logBuffer{}
+	r.runner.logger = slog.New(slog.NewTextHandler(reported, nil))
 	attempts := make(chan string, 9)
 	r.runner.meter.Attempts = func(result string, _ time.Duration) { attempts <- result }
 	answers := make(chan int, 9)
@@ -110,7 +110,7 @@ func TestFailuresAndLossesAreReported(t *testing.T) {
 	r.publish(0, 4)
 	h := r.hold("w", rec.URL, `, "concurrency": 1, "dead_letter": {"max": 1}, "retry": {"on_status": ["503"]}`)
 	answers <- http.StatusBadRequest
-	if err := h.awaitState(stateFailing); !strings.Contains(err.Error(), "the receiver answered 400") || !told.has("the webhook is failing") {
+	if err := h.awaitState(stateFailing); !strings.Contains(err.Error(), "the receiver answered 400") || !reported.has("the webhook is failing") {
 		t.Errorf("after one attempt in vain it shows %v", err)
 	}
 	if result := <-attempts; result != resources.Attempt4xx {
@@ -119,7 +119,7 @@ func TestFailuresAndLossesAreReported(t *testing.T) {
 	answers <- http.StatusBadRequest
 	answers <- http.StatusBadRequest
 	answers <- http.StatusOK
-	if err := h.awaitState(stateMissed); !strings.Contains(err.Error(), "2 dead letters were deleted") || !told.has("dead letters were deleted") {
+	if err := h.awaitState(stateMissed); !strings.Contains(err.Error(), "2 dead letters were deleted") || !reported.has("dead letters were deleted") {
 		t.Errorf("after three dead letters, of which one is kept, it shows %v", err)
 	}
 	r.put(cluster.AskPath(h.claim.Key, "1"), `{"do": "drop", "all": "dead"}`)
@@ -146,16 +146,16 @@ func TestAnotherNodeMayReachTheReceiver(t *testing.T) {
 func TestIdleWebhookPublishesItsFailureNotice(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
-	told := make(chan string, 9)
+	reported := make(chan string, 9)
 	r.runner.notifier.Publish = func(_ context.Context, es []events.Event) []events.Receipt {
-		told <- es[0].Type
+		reported <- es[0].Type
 		return make([]events.Receipt, len(es))
 	}
 	rec := newReceiver(t, respondStatus(http.StatusServiceUnavailable))
 	r.publish(0, 1)
 	r.hold("w", rec.URL, `, "notify": {"topic": "ops"}, "breaker": {"failures": 0, "open_for": "100ms"}, "retry": {"schedule": ["1h"]}`)
 	select {
-	case kind := <-told:
+	case kind := <-reported:
 		if kind != "drm.webhook.failing" || len(rec.counts()) != 1 {
 			t.Errorf("reported %s after %v", kind, rec.counts())
 		}

@@ -87,12 +87,12 @@ func New(o Options) *Runner {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	alone := func() int { return 1 }
+	oneNode := func() int { return 1 }
 	if o.Budgets == nil {
-		o.Budgets = resources.NewBudgets(alone, o.Meter)
+		o.Budgets = resources.NewBudgets(oneNode, o.Meter)
 	}
 	return &Runner{
-		clusterLimits: o.Budgets, nodeLimits: resources.NewBudgets(alone, o.Meter), log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS,
+		clusterLimits: o.Budgets, nodeLimits: resources.NewBudgets(oneNode, o.Meter), log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS,
 		agent: o.Agent, host: o.Host, meter: o.Meter, logger: o.Logger, notifier: notice.Notifier{Book: o.Book, Publish: o.Publish, Log: o.Logger},
 	}
 }

@@ -36,26 +36,26 @@ const (
 
 // openSession loads the resume state, waits for the connect_limit, and returns an established session. It fails
 // immediately while the host is in a cooldown.
-func (h *socket) openSession() (*session, *failure) {
-	host := resources.HostOf(h.baseURL())
-	if d := h.budgets.Resting(host); d > 0 {
+func (sock *socket) openSession() (*session, *failure) {
+	host := resources.HostOf(sock.baseURL())
+	if d := sock.budgets.Resting(host); d > 0 {
 		cause := newFailure(retryBackoff, "connect: the server reported too many requests, so this node waits for the time that it requested")
 		cause.minDelay = d
 		return nil, cause
 	}
-	if err := h.resume.load(h.ctx); err != nil {
+	if err := sock.resume.load(sock.ctx); err != nil {
 		return nil, newFailure(retryBackoff, "connect: %w", err)
 	}
-	h.resume.expire()
-	limit := h.spec.ConnectLimit
-	if h.resume.willResume(h.spec) && h.spec.Resume.Unlimited {
+	sock.resume.expire()
+	limit := sock.spec.ConnectLimit
+	if sock.resume.willResume(sock.spec) && sock.spec.Resume.Unlimited {
 		limit.Rate = resources.Rate{}
 	}
-	release, err := h.budgets.Enter(h.ctx, cmp.Or(limit.Group, host), limit, func(cause error) { h.buffer.ShowTrying(resources.StateWaiting, cause) })
+	release, err := sock.budgets.Enter(sock.ctx, cmp.Or(limit.Group, host), limit, func(cause error) { sock.buffer.ShowTrying(resources.StateWaiting, cause) })
 	if err != nil {
 		return nil, newFailure(retryBackoff, "connect: %w", err)
 	}
-	s, cause := h.connect()
+	s, cause := sock.connect()
 	if cause != nil {
 		release()
 		return nil, cause
@@ -66,25 +66,25 @@ func (h *socket) openSession() (*session, *failure) {
 
 // connect dials, runs the spec's handshake steps and subscriptions, reports the connected state and starts the
 // session's alarms.
-func (h *socket) connect() (*session, *failure) {
-	h.buffer.ShowTrying(resources.StateConnecting, nil)
-	conn, r, cause := h.dial()
+func (sock *socket) connect() (*session, *failure) {
+	sock.buffer.ShowTrying(resources.StateConnecting, nil)
+	conn, r, cause := sock.dial()
 	if cause != nil {
-		h.meter.Connect(Kind, cause.result)
-		h.meter.Rates.Count(h.key(), rates.Errors, 1)
+		sock.meter.Connect(Kind, cause.result)
+		sock.meter.Rates.Count(sock.key(), rates.Errors, 1)
 		if r != nil && r.transport != nil {
 			r.transport.release()
 		}
 		return nil, cause
 	}
-	h.meter.Connect(Kind, resources.ConnectOK)
-	s := h.newSession(conn, r)
+	sock.meter.Connect(Kind, resources.ConnectOK)
+	s := sock.newSession(conn, r)
 	if err := s.establish(); err != nil {
 		cause := s.classifyError(err)
 		s.close()
 		return nil, cause
 	}
-	h.live.Store(s) // before Show, so that a client that sees "connected" can send
+	sock.live.Store(s) // before Show, so that a client that sees "connected" can send
 	s.buffer.Show(cluster.Condition{State: resources.StateConnected})
 	s.logAt(slog.LevelInfo, "connected", "resumed", s.resumed)
 	s.startAlarms()
@@ -93,38 +93,38 @@ func (h *socket) connect() (*session, *failure) {
 
 // dial connects, performs the WebSocket handshake, and checks the negotiated subprotocol. Even if dial fails, the
 // caller must release the transport of the returned idleConn, if it has one.
-func (h *socket) dial() (_ *websocket.Conn, _ *idleConn, cause *failure) {
-	to, cause := h.resolveTarget()
+func (sock *socket) dial() (_ *websocket.Conn, _ *idleConn, cause *failure) {
+	to, cause := sock.resolveTarget()
 	if cause != nil {
 		return nil, nil, cause
 	}
-	defer func() { h.resume.recordDial(to, cause) }()
-	header, err := h.buildHeader(to)
+	defer func() { sock.resume.recordDial(to, cause) }()
+	header, err := sock.buildHeader(to)
 	r := newIdleConn()
 	if err != nil {
 		return nil, r, dialFailure(err)
 	}
 	var conn *websocket.Conn
 	var resp *http.Response
-	h.slots.withSlot(h.ctx, func() { conn, resp, err = h.newDialer(r).DialContext(h.ctx, to.url, header) })
+	sock.slots.withSlot(sock.ctx, func() { conn, resp, err = sock.newDialer(r).DialContext(sock.ctx, to.url, header) })
 	switch {
 	case errors.Is(err, websocket.ErrBadHandshake):
-		return nil, r, h.handleRefusal(to, header, resp)
+		return nil, r, sock.handleRefusal(to, header, resp)
 	case err != nil && resp != nil: // only the compression is wrong: the library requires no_context_takeover on both sides
-		h.noCompression = true
+		sock.noCompression = true
 		return nil, r, rejectedFailure(retryBackoff, "connect: the server uses a compression mode that drm does not support, so the next connection will not use compression; "+
 			"set compression to false")
 	case isTimeout(err):
-		return nil, r, dialFailure(h.spec.handshakeTimeoutError())
+		return nil, r, dialFailure(sock.spec.handshakeTimeoutError())
 	case err != nil:
 		return nil, r, dialFailure(err)
 	}
-	if got := conn.Subprotocol(); len(got)+len(h.spec.Subprotocols) > 0 && !slices.Contains(h.spec.Subprotocols, got) {
+	if got := conn.Subprotocol(); len(got)+len(sock.spec.Subprotocols) > 0 && !slices.Contains(sock.spec.Subprotocols, got) {
 		return nil, r, rejectedFailure(retryMax, "connect: the server supports none of the offered subprotocols (it selected %q); see subprotocols", got)
 	}
 	r.transport.markOpen(conn)
-	if h.httpClients != nil {
-		h.httpClients.renewed = false
+	if sock.httpClients != nil {
+		sock.httpClients.renewed = false
 	}
 	return conn, r, nil
 }
@@ -135,15 +135,15 @@ func (s *spec) handshakeTimeoutError() error {
 }
 
 // newDialer returns a dialer with the spec's settings. It stores the connection that it opens in r.
-func (h *socket) newDialer(r *idleConn) *websocket.Dialer {
+func (sock *socket) newDialer(r *idleConn) *websocket.Dialer {
 	plain := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		var conn net.Conn
 		var err error
-		h.slots.withoutSlot(ctx, func() { conn, err = h.guard.Connect(ctx, h.spec.Network, network, addr) })
+		sock.slots.withoutSlot(ctx, func() { conn, err = sock.guard.Connect(ctx, sock.spec.Network, network, addr) })
 		if err != nil {
 			return nil, err
 		}
-		r.transport = newFencedConn(h.ctx, conn, h.slots, h.spec.CloseOnHandover, h.acks)
+		r.transport = newFencedConn(sock.ctx, conn, sock.slots, sock.spec.CloseOnHandover, sock.acks)
 		r.Conn = r.transport
 		return r, nil
 	}
@@ -151,7 +151,7 @@ func (h *socket) newDialer(r *idleConn) *websocket.Dialer {
 		if _, err := plain(ctx, network, addr); err != nil {
 			return nil, err
 		}
-		conn, err := h.spec.TLS.Client(ctx, r.transport, addr, "http/1.1")
+		conn, err := sock.spec.TLS.Client(ctx, r.transport, addr, "http/1.1")
 		if err != nil {
 			return nil, err
 		}
@@ -160,13 +160,13 @@ func (h *socket) newDialer(r *idleConn) *websocket.Dialer {
 	}
 	return &websocket.Dialer{
 		NetDialContext:    plain,
-		NetDialTLSContext: secure,                                 // the library recognizes wss in any letter case
-		HandshakeTimeout:  time.Duration(h.spec.HandshakeTimeout), // starts once a dial slot is acquired
+		NetDialTLSContext: secure,                                    // the library recognizes wss in any letter case
+		HandshakeTimeout:  time.Duration(sock.spec.HandshakeTimeout), // starts once a dial slot is acquired
 		ReadBufferSize:    readBufferSize,
 		WriteBufferSize:   writeBufferSize,
-		WriteBufferPool:   &h.writeBuffers,
-		Subprotocols:      h.spec.Subprotocols,
-		EnableCompression: h.spec.Compression && !h.noCompression,
+		WriteBufferPool:   &sock.writeBuffers,
+		Subprotocols:      sock.spec.Subprotocols,
+		EnableCompression: sock.spec.Compression && !sock.noCompression,
 	}
 }
 
@@ -210,101 +210,101 @@ type dialTarget struct {
 }
 
 // buildHeader returns the handshake's headers, including the epoch. It reads secrets and fetches a token if necessary.
-func (h *socket) buildHeader(to dialTarget) (http.Header, error) {
+func (sock *socket) buildHeader(to dialTarget) (http.Header, error) {
 	header := http.Header{}
 	var err error
 	switch {
 	case to.foreign:
-	case h.httpClients != nil && h.httpClients.auth != nil:
-		ctx, cancel := resources.WithTimeout(h.ctx, time.Duration(h.spec.HandshakeTimeout), h.spec.handshakeTimeoutError())
+	case sock.httpClients != nil && sock.httpClients.auth != nil:
+		ctx, cancel := resources.WithTimeout(sock.ctx, time.Duration(sock.spec.HandshakeTimeout), sock.spec.handshakeTimeoutError())
 		defer cancel()
-		header, err = h.httpClients.auth.Header(ctx)
-		h.httpClients.used[h.httpClients.auth] = header
+		header, err = sock.httpClients.auth.Header(ctx)
+		sock.httpClients.used[sock.httpClients.auth] = header
 	default:
-		header, err = h.spec.Headers.Read()
+		header, err = sock.spec.Headers.Read()
 	}
 	if err != nil {
 		return nil, err
 	}
-	if to.primary && h.httpClients != nil && h.httpClients.cookies != "" && header.Get("Cookie") == "" {
-		header.Set("Cookie", h.httpClients.cookies)
+	if to.primary && sock.httpClients != nil && sock.httpClients.cookies != "" && header.Get("Cookie") == "" {
+		header.Set("Cookie", sock.httpClients.cookies)
 	}
-	header.Set(resources.FenceHeader, strconv.FormatInt(h.epoch, 10))
+	header.Set(resources.FenceHeader, strconv.FormatInt(sock.epoch, 10))
 	return header, nil
 }
 
 // handleRefusal classifies a handshake response that is not a valid upgrade. It also applies the response's side
 // effects on compression, the host's cooldown, the resume state and tokens.
-func (h *socket) handleRefusal(to dialTarget, header http.Header, resp *http.Response) *failure {
+func (sock *socket) handleRefusal(to dialTarget, header http.Header, resp *http.Response) *failure {
 	body := resources.ReadRefusal(resp.Body)
 	cause := statusFailure("connect", resp.StatusCode, resp.Header, body)
-	if h.spec.Compression && resp.StatusCode == http.StatusBadRequest {
-		h.noCompression = !h.noCompression
-		if h.noCompression { // one cause of a 400 is a server that rejects every compression offer
+	if sock.spec.Compression && resp.StatusCode == http.StatusBadRequest {
+		sock.noCompression = !sock.noCompression
+		if sock.noCompression { // one cause of a 400 is a server that rejects every compression offer
 			cause.err = fmt.Errorf("%w; the next connection will not use compression", cause.err)
 		}
 	}
 	if resources.TooMany(resp.StatusCode) {
-		h.budgets.Rest(resources.HostOf(h.baseURL()), cause.minDelay)
+		sock.budgets.Rest(resources.HostOf(sock.baseURL()), cause.minDelay)
 	}
-	if h.spec.URLFrom != nil && to.primary && cause.status == http.StatusUnauthorized {
+	if sock.spec.URLFrom != nil && to.primary && cause.status == http.StatusUnauthorized {
 		cause.token = tokenSuspect // the url was issued for the token of url_from
 	}
-	if h.resume.isInvalidatedBy(resp, body) {
-		h.resume.reset()
+	if sock.resume.isInvalidatedBy(resp, body) {
+		sock.resume.reset()
 		cause.state, cause.policy = resources.StateBackingOff, retryBackoff
 		cause.err = fmt.Errorf("the session can't be resumed (resume.invalid_when): the server responded %d%s", cause.status, resources.Said(body))
-		h.gap = cmp.Or(h.gap, &resources.Gap{})
-		h.gap.Reason = cause.Error()
+		sock.gap = cmp.Or(sock.gap, &resources.Gap{})
+		sock.gap.Reason = cause.Error()
 	}
-	if h.httpClients != nil && h.httpClients.auth != nil {
-		h.httpClients.auth.Answered(h.ctx, header, resp.StatusCode)
-		if cause.status == http.StatusUnauthorized && !h.httpClients.renewed {
-			h.renewToken(to, header, cause)
+	if sock.httpClients != nil && sock.httpClients.auth != nil {
+		sock.httpClients.auth.Answered(sock.ctx, header, resp.StatusCode)
+		if cause.status == http.StatusUnauthorized && !sock.httpClients.renewed {
+			sock.renewToken(to, header, cause)
 		}
 	}
 	return cause
 }
 
 // resolveTarget returns the URL to dial: resume.url if it applies, otherwise the result of url_from or the spec's url.
-func (h *socket) resolveTarget() (dialTarget, *failure) {
-	to, err := h.resume.resumeTarget(h.spec)
+func (sock *socket) resolveTarget() (dialTarget, *failure) {
+	to, err := sock.resume.resumeTarget(sock.spec)
 	if err != nil {
-		h.resume.usePrimaryURL = true
+		sock.resume.usePrimaryURL = true
 		return dialTarget{}, newFailure(retryBackoff, "connect: resume.url: %w", err)
 	}
 	if to.url != "" {
 		return to, nil
 	}
 	to = dialTarget{primary: true}
-	if h.spec.URLFrom != nil {
+	if sock.spec.URLFrom != nil {
 		var cause *failure
-		to.url, cause = h.fetchURL()
+		to.url, cause = sock.fetchURL()
 		if cause != nil {
 			return dialTarget{}, cause
 		}
 	} else {
-		to.url, err = h.fillOwnURL()
+		to.url, err = sock.fillOwnURL()
 		if err != nil {
 			return dialTarget{}, dialFailure(err)
 		}
 	}
-	h.resume.setPrimaryURL(to.url)
+	sock.resume.setPrimaryURL(to.url)
 	return to, nil
 }
 
 // fillOwnURL returns the spec's url with its secrets and captured values.
-func (h *socket) fillOwnURL() (string, error) {
-	if h.resume == nil {
-		return h.spec.Secrets.FillURL(h.url)
+func (sock *socket) fillOwnURL() (string, error) {
+	if sock.resume == nil {
+		return sock.spec.Secrets.FillURL(sock.url)
 	}
-	return fillURL(h.url, h.resume.url, sendEnv{exprEnv: exprEnv{Resume: h.resume.values()}}, h.spec.Secrets)
+	return fillURL(sock.url, sock.resume.url, sendEnv{exprEnv: exprEnv{Resume: sock.resume.values()}}, sock.spec.Secrets)
 }
 
 // fetchURL makes the url_from request, and returns the validated URL from its response.
-func (h *socket) fetchURL() (string, *failure) {
-	from := h.spec.URLFrom
-	result, cause := h.callWhileConnecting("url_from", &from.httpCall, h.httpClients.url, exprEnv{})
+func (sock *socket) fetchURL() (string, *failure) {
+	from := sock.spec.URLFrom
+	result, cause := sock.callWhileConnecting("url_from", &from.httpCall, sock.httpClients.url, exprEnv{})
 	if cause != nil {
 		return "", cause
 	}
@@ -319,10 +319,10 @@ func (h *socket) fetchURL() (string, *failure) {
 		return "", rejectedFailure(retryBackoff, "request url_from: extract found no string in the response; is the response an error, or is url_from.extract wrong?%s",
 			resources.Said(raw)).withVerdict(tokenSuspect)
 	}
-	if err := h.spec.checkServerURL(to, from.URL); err != nil {
+	if err := sock.spec.checkServerURL(to, from.URL); err != nil {
 		return "", rejectedFailure(retryBackoff, "request url_from: %w", err)
 	}
-	h.httpClients.urlResponse, h.httpClients.cookies = response, cookiesFor(to, result)
+	sock.httpClients.urlResponse, sock.httpClients.cookies = response, cookiesFor(to, result)
 	return to, nil
 }
 
@@ -428,23 +428,23 @@ type httpResult struct {
 
 // callWhileConnecting is callHTTP for a request that is part of connecting. It records the request's credentials for
 // discardTokens.
-func (h *socket) callWhileConnecting(field string, c *httpCall, poster *post.Poster, values exprEnv) (httpResult, *failure) {
-	result, cause := h.callHTTP(h.ctx, field, c, poster, sendEnv{exprEnv: values, URLFrom: h.httpClients.urlResponse})
+func (sock *socket) callWhileConnecting(field string, c *httpCall, poster *post.Poster, values exprEnv) (httpResult, *failure) {
+	result, cause := sock.callHTTP(sock.ctx, field, c, poster, sendEnv{exprEnv: values, URLFrom: sock.httpClients.urlResponse})
 	if cause == nil && c.Auth.Header() != "" {
-		ctx, cancel := resources.WithTimeout(h.ctx, time.Duration(c.Timeout), nil)
+		ctx, cancel := resources.WithTimeout(sock.ctx, time.Duration(c.Timeout), nil)
 		defer cancel()
-		h.httpClients.used[poster], _ = poster.Header(ctx) // the cached token; after an error there is none to discard
+		sock.httpClients.used[poster], _ = poster.Header(ctx) // the cached token; after an error there is none to discard
 	}
 	return result, cause
 }
 
 // callHTTP makes the request that the given spec field describes, and returns its response. A status outside 2xx is a
 // failure.
-func (h *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster *post.Poster, values sendEnv) (httpResult, *failure) {
+func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster *post.Poster, values sendEnv) (httpResult, *failure) {
 	action, timeout := "request "+field, time.Duration(c.Timeout)
 	ctx, cancel := resources.WithTimeout(ctx, timeout, fmt.Errorf("no response within %s (%s.timeout)", timeout, field))
 	defer cancel()
-	resp, err := h.sendHTTP(ctx, c, poster, values)
+	resp, err := sock.sendHTTP(ctx, c, poster, values)
 	if err != nil {
 		return httpResult{}, dialFailure(fmt.Errorf("%s: %w", action, err))
 	}
@@ -463,14 +463,14 @@ func (h *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster
 }
 
 // sendHTTP renders the URL and body of c and sends the request.
-func (h *socket) sendHTTP(ctx context.Context, c *httpCall, poster *post.Poster, values sendEnv) (*post.Response, error) {
+func (sock *socket) sendHTTP(ctx context.Context, c *httpCall, poster *post.Poster, values sendEnv) (*post.Response, error) {
 	to, err := fillURL(c.URL, c.urlTemplate, values, c.Secrets)
 	if err != nil {
 		return nil, err
 	}
 	request := post.Request{Method: c.Method, URL: to, Header: http.Header{"Accept": {"application/json"}}}
 	if len(c.Body) > 0 {
-		body, err := h.spec.render(c.Body, values.exprEnv, values.URLFrom)
+		body, err := sock.spec.render(c.Body, values.exprEnv, values.URLFrom)
 		if err != nil {
 			return nil, fmt.Errorf("body: %w", err)
 		}
@@ -505,30 +505,30 @@ func (s *session) classifyClose(closed *websocket.CloseError) tokenVerdict {
 	return 0
 }
 
-// withVerdict sets the verdict unless e has one, and returns e.
-func (e *failure) withVerdict(v tokenVerdict) *failure {
-	if e.token == 0 {
-		e.token = v
+// withVerdict sets the verdict unless f has one, and returns f.
+func (f *failure) withVerdict(v tokenVerdict) *failure {
+	if f.token == 0 {
+		f.token = v
 	}
-	return e
+	return f
 }
 
 // discardTokens applies a verdict to the tokens of auth, url_from and subscribe_http that were last used.
-func (h *socket) discardTokens(v tokenVerdict) {
-	if v == 0 || h.httpClients == nil {
+func (sock *socket) discardTokens(v tokenVerdict) {
+	if v == 0 || sock.httpClients == nil {
 		return
 	}
-	for poster, header := range h.httpClients.used {
-		poster.Answered(h.ctx, header, int(v))
+	for poster, header := range sock.httpClients.used {
+		poster.Answered(sock.ctx, header, int(v))
 	}
 }
 
 // renewToken gets new credentials after a first 401, and updates cause. If the token is new, the 401 is not reported as
 // auth_failed, because the old token merely expired early.
-func (h *socket) renewToken(to dialTarget, refused http.Header, cause *failure) {
-	h.httpClients.renewed = true
-	name := h.spec.Auth.Header()
-	switch header, err := h.buildHeader(to); {
+func (sock *socket) renewToken(to dialTarget, refused http.Header, cause *failure) {
+	sock.httpClients.renewed = true
+	name := sock.spec.Auth.Header()
+	switch header, err := sock.buildHeader(to); {
 	case err != nil:
 		*cause = *dialFailure(err)
 	case header.Get(name) != refused.Get(name):

@@ -79,8 +79,8 @@ func portOf(url string) string {
 // A url_from response without a usable URL is reported, and retried like a refused connection.
 func TestURLFromAnswers(t *testing.T) {
 	for name, test := range map[string]struct {
-		status              int
-		answer, state, says string
+		status                  int
+		answer, state, wantText string
 	}{
 		"unauthorized": {401, `{"url": "ws://127.0.0.1:1/"}`, resources.StateAuthFailed, "request url_from: the server responded 401"},
 		"throttled":    {429, ``, resources.StateBackingOff, "429"},
@@ -97,8 +97,8 @@ func TestURLFromAnswers(t *testing.T) {
 			})
 			h := launch(t, setup{fields: `{"url_from": {"url": "` + from + `", "extract": "data.url"}, ` + allowLocalHTTP(from) + `}`})
 			c := h.awaitState(test.state)
-			if c.Err == nil || !strings.Contains(c.Err.Error(), test.says) || strings.Contains(c.Err.Error(), "secret") {
-				t.Errorf("error is %v, want %s", c.Err, test.says)
+			if c.Err == nil || !strings.Contains(c.Err.Error(), test.wantText) || strings.Contains(c.Err.Error(), "secret") {
+				t.Errorf("error is %v, want %s", c.Err, test.wantText)
 			}
 		})
 	}
@@ -411,15 +411,15 @@ func TestTLSTrouble(t *testing.T) {
 	url := serveTLS(t, a, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
 	ca := `"ca_file": "` + a.Cert("ca") + `"`
 	client := `"cert_file": "` + a.Cert("client") + `", "key_file": "` + a.Key("client") + `"`
-	trouble := func(url, tls, says string) {
+	trouble := func(url, tls, wantText string) {
 		t.Helper()
 		h := start(t, url, `, "tls": {`+tls+`}`)
-		h.awaitError(resources.StateBackingOff, says)
+		h.awaitError(resources.StateBackingOff, wantText)
 		if h.count.of(h.count.connects, resources.ConnectFailed) != 1 {
 			t.Errorf("%s: counted as %v", tls, h.count.connects)
 		}
 	}
-	for tls, says := range map[string]string{
+	for tls, wantText := range map[string]string{
 		client: "certificate signed by unknown authority; see tls.ca_file",
 		ca:     "certificate required; see tls.cert_file, tls.key_file",
 		ca + `, "server_name": "other.example", ` + client:   "not other.example; see url and tls.server_name",
@@ -428,7 +428,7 @@ func TestTLSTrouble(t *testing.T) {
 		`"cert_file": "/nowhere", "key_file": "/nowhere"`:    "read tls.cert_file and tls.key_file: open /nowhere",
 		`"insecure_skip_verify": true, "min_version": "1.2"`: "certificate required",
 	} {
-		trouble(url, tls, says)
+		trouble(url, tls, wantText)
 	}
 	old := certtest.New(t, t.TempDir())
 	old.LeafUntil("feed.example", time.Now().Add(-time.Minute))

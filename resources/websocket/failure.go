@@ -43,16 +43,16 @@ type failure struct {
 const minAttempts = 3
 
 // isTemporary reports whether a request got no response, or one that means "try later".
-func (e *failure) isTemporary() bool {
-	return e.status == 0 || e.status >= http.StatusInternalServerError || resources.TooMany(e.status) ||
-		e.status == http.StatusRequestTimeout || e.status == http.StatusTooEarly
+func (f *failure) isTemporary() bool {
+	return f.status == 0 || f.status >= http.StatusInternalServerError || resources.TooMany(f.status) ||
+		f.status == http.StatusRequestTimeout || f.status == http.StatusTooEarly
 }
 
-// Error returns the text of e.err.
-func (e *failure) Error() string { return e.err.Error() }
+// Error returns the text of f.err.
+func (f *failure) Error() string { return f.err.Error() }
 
-// Unwrap returns e.err.
-func (e *failure) Unwrap() error { return e.err }
+// Unwrap returns f.err.
+func (f *failure) Unwrap() error { return f.err }
 
 // newFailure returns a failure in state backing_off with the given policy and a formatted error.
 func newFailure(p retryPolicy, format string, args ...any) *failure {
@@ -77,9 +77,9 @@ func (s *spec) closePolicy(code int) retryPolicy {
 }
 
 // retryDelay advances backoff and returns the delay before the next attempt.
-func (e *failure) retryDelay(backoff *resources.Pauses) time.Duration {
-	d := backoff.Next(e.uptime)
-	switch e.policy {
+func (f *failure) retryDelay(backoff *resources.Pauses) time.Duration {
+	d := backoff.Next(f.uptime)
+	switch f.policy {
 	case retryNow:
 		backoff.Reset()
 		return 0
@@ -90,8 +90,8 @@ func (e *failure) retryDelay(backoff *resources.Pauses) time.Duration {
 	case retryAuth:
 		d = backoff.Unauthorized()
 	}
-	if d < e.minDelay {
-		d = e.minDelay + resources.Jitter(0, backoff.Initial)
+	if d < f.minDelay {
+		d = f.minDelay + resources.Jitter(0, backoff.Initial)
 	}
 	return d
 }

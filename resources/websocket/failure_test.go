@@ -83,8 +83,8 @@ func TestFatalCloseCode(t *testing.T) {
 // spec may list are exactly those that the library accepts.
 func TestServerCloseCodes(t *testing.T) {
 	tests := map[string]struct {
-		says   string
-		answer int
+		wantText string
+		answer   int
 	}{
 		"":             {"closed by the server without a code", 1005},
 		"x":            {"closed by the server without a code", 1005}, // half a code, which the library treats as none
@@ -92,9 +92,9 @@ func TestServerCloseCodes(t *testing.T) {
 	}
 	for _, code := range []int{1000, 1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1009, 1010, 1011, 1012, 1013, 1014, 1015, 1016, 2999, 3000, 4004, 4999, 5000} {
 		test := tests[""]
-		test.says, test.answer = fmt.Sprintf(`closed by the server with code %d "why"`, code), code
+		test.wantText, test.answer = fmt.Sprintf(`closed by the server with code %d "why"`, code), code
 		if !canReceive(code) || code == 1005 {
-			test.says, test.answer = fmt.Sprintf("bad close code %d", code), 1002
+			test.wantText, test.answer = fmt.Sprintf("bad close code %d", code), 1002
 		}
 		tests[string([]byte{byte(code >> 8), byte(code)})+"why"] = test
 	}
@@ -105,8 +105,8 @@ func TestServerCloseCodes(t *testing.T) {
 			answer <- readUntilClosed(conn)
 		})
 		h := start(t, url, `, "reconnect": {"initial": "1m", "jitter": "none"}`)
-		if c := h.awaitState(resources.StateBackingOff); !strings.Contains(c.Err.Error(), test.says) {
-			t.Errorf("closed with %q: %v, want %s", payload, c.Err, test.says)
+		if c := h.awaitState(resources.StateBackingOff); !strings.Contains(c.Err.Error(), test.wantText) {
+			t.Errorf("closed with %q: %v, want %s", payload, c.Err, test.wantText)
 		}
 		if err := receive(t, answer, "no answer"); !websocket.IsCloseError(err, test.answer) {
 			t.Errorf("closed with %q: answered with %v, want %d", payload, err, test.answer)

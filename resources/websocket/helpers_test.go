@@ -28,8 +28,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// patience is how long a test waits for something that should happen immediately.
-var patience = long.Timeout()
+// testTimeout is how long a test waits for something that should happen immediately.
+var testTimeout = long.Timeout()
 
 // serveWebsocket starts a WebSocket server with handler f and returns its URL. The test waits for every call of f to
 // return.
@@ -220,7 +220,7 @@ func launch(t *testing.T, s setup) *testRun {
 			if err == nil {
 				t.Error("Run returned nil though the work response is too large")
 			}
-		case <-time.After(patience):
+		case <-time.After(testTimeout):
 			t.Error("Run did not return")
 		}
 		if err := sinks.Close(context.Background()); err != nil {
@@ -249,7 +249,7 @@ func (h *testRun) handleLine(b []byte) {
 // awaitState waits until state is reported, and returns the condition.
 func (h *testRun) awaitState(state string) cluster.Condition {
 	h.t.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(testTimeout)
 	for {
 		select {
 		case c := <-h.conditions:
@@ -291,7 +291,7 @@ func receive[T any](t *testing.T, from <-chan T, otherwise string) T {
 	select {
 	case v := <-from:
 		return v
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal(otherwise)
 		panic("unreachable")
 	}

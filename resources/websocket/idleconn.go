@@ -332,10 +332,10 @@ var (
 )
 
 // wasIdle reports whether the message being read is the injected idleFrame, and clears the flag.
-func (s *idleConn) wasIdle() bool {
-	made := s.injected
-	s.injected = false
-	return made
+func (i *idleConn) wasIdle() bool {
+	injected := i.injected
+	i.injected = false
+	return injected
 }
 
 // requestPool holds buffers for handshake requests.
@@ -344,58 +344,58 @@ var requestPool = sync.Pool{New: func() any { return new([]byte) }}
 func newIdleConn() *idleConn { return &idleConn{request: requestPool.Get().(*[]byte)} }
 
 // Write implements net.Conn. The handshake request is buffered until the first Read.
-func (s *idleConn) Write(b []byte) (int, error) {
-	if s.request == nil {
-		return s.Conn.Write(b)
+func (i *idleConn) Write(b []byte) (int, error) {
+	if i.request == nil {
+		return i.Conn.Write(b)
 	}
-	*s.request = append(*s.request, b...)
+	*i.request = append(*i.request, b...)
 	return len(b), nil
 }
 
 // WriteString implements io.StringWriter, which saves net/http a copy of each header.
-func (s *idleConn) WriteString(text string) (int, error) {
-	if s.request == nil {
-		return s.Conn.Write([]byte(text))
+func (i *idleConn) WriteString(text string) (int, error) {
+	if i.request == nil {
+		return i.Conn.Write([]byte(text))
 	}
-	*s.request = append(*s.request, text...)
+	*i.request = append(*i.request, text...)
 	return len(text), nil
 }
 
 // WriteByte implements io.ByteWriter, so that net/http does not allocate its own 4 KiB buffer for each request.
-func (s *idleConn) WriteByte(c byte) error {
-	_, err := s.Write([]byte{c})
+func (i *idleConn) WriteByte(c byte) error {
+	_, err := i.Write([]byte{c})
 	return err
 }
 
 // sendRequest sends the buffered handshake request.
-func (s *idleConn) sendRequest() error {
-	_, err := s.Conn.Write(*s.request)
-	*s.request = (*s.request)[:0]
-	requestPool.Put(s.request)
-	s.request = nil
+func (i *idleConn) sendRequest() error {
+	_, err := i.Conn.Write(*i.request)
+	*i.request = (*i.request)[:0]
+	requestPool.Put(i.request)
+	i.request = nil
 	return err
 }
 
 // Read implements net.Conn.
-func (s *idleConn) Read(b []byte) (int, error) {
-	if s.request != nil {
-		if err := s.sendRequest(); err != nil {
+func (i *idleConn) Read(b []byte) (int, error) {
+	if i.request != nil {
+		if err := i.sendRequest(); err != nil {
 			return 0, err
 		}
 	}
-	s.transport.pollTimeout = 0
-	if s.frames.atBoundary() {
-		s.transport.pollTimeout = s.pollTimeout
+	i.transport.pollTimeout = 0
+	if i.frames.atBoundary() {
+		i.transport.pollTimeout = i.pollTimeout
 	}
-	n, err := s.Conn.Read(b)
-	if s.transport.pollTimeout != 0 && isTimeout(err) {
+	n, err := i.Conn.Read(b)
+	if i.transport.pollTimeout != 0 && isTimeout(err) {
 		if n == 0 {
-			s.injected = true
+			i.injected = true
 			return copy(b, idleFrame[:]), nil
 		}
 		err = nil // TLS may return data together with a timeout
 	}
-	s.frames.advance(b[:n])
+	i.frames.advance(b[:n])
 	return n, err
 }
 

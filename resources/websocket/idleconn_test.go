@@ -43,13 +43,13 @@ func newOpenConn(ctx context.Context, t *testing.T) (*fencedConn, net.Conn) {
 	}
 	l := newFencedConn(ctx, conn, newDialSlots(), 0, nil)
 	t.Cleanup(l.release)
-	l.setDeadline = func() error { return l.SetReadDeadline(time.Now().Add(patience)) }
+	l.setDeadline = func() error { return l.SetReadDeadline(time.Now().Add(testTimeout)) }
 	other, err := listener.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = other.Close() })
-	_ = other.SetDeadline(time.Now().Add(patience))
+	_ = other.SetDeadline(time.Now().Add(testTimeout))
 	return l, other
 }
 

@@ -57,8 +57,8 @@ func (s *session) updatePingInterval(values exprEnv) {
 // jitteredLifetime returns max_lifetime less a jitter of up to 10%, so that connections opened together are not renewed
 // together.
 func (s *session) jitteredLifetime() time.Duration {
-	life := time.Duration(s.spec.MaxLifetime)
-	return resources.Jitter(life-life/10, life)
+	lifetime := time.Duration(s.spec.MaxLifetime)
+	return resources.Jitter(lifetime-lifetime/10, lifetime)
 }
 
 // sendPing is the ping alarm's callback. It returns the delay until the next ping, or 0 after a write error.

@@ -75,24 +75,24 @@ func newResumeState(s *resumeSpec, book *state.Book, c cluster.Claim, log func(s
 }
 
 // load reads the values that the previous holder stored. After one success it does nothing.
-func (m *resumeState) load(ctx context.Context) error {
-	if m == nil || m.loaded {
+func (rs *resumeState) load(ctx context.Context) error {
+	if rs == nil || rs.loaded {
 		return nil
 	}
-	records, err := m.page.Load(ctx)
+	records, err := rs.page.Load(ctx)
 	if err != nil {
 		return err
 	}
-	m.loaded = true
+	rs.loaded = true
 	for _, r := range records {
 		var found resumeRecord
-		if r.Name != resumeRecordName || json.Unmarshal(r.Value, &found) != nil || found.Origin != m.fingerprint {
+		if r.Name != resumeRecordName || json.Unmarshal(r.Value, &found) != nil || found.Origin != rs.fingerprint {
 			continue
 		}
 		v, err := resources.ParseJSON(found.Values)
 		if values, ok := v.(map[string]any); ok && err == nil {
-			m.latest = snapshot{values: values, at: found.At, trustedOrigin: found.Site}
-			m.toStore, m.trustedOrigin = m.latest, found.Site
+			rs.latest = snapshot{values: values, at: found.At, trustedOrigin: found.Site}
+			rs.toStore, rs.trustedOrigin = rs.latest, found.Site
 		}
 	}
 	return nil
@@ -100,78 +100,78 @@ func (m *resumeState) load(ctx context.Context) error {
 
 // expire discards the values if they are older than resume.max_age. It is called before each connection, because values
 // do not age while a connection is up.
-func (m *resumeState) expire() {
-	if m == nil {
+func (rs *resumeState) expire() {
+	if rs == nil {
 		return
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.latest.values != nil && time.Since(times.Later(m.latest.at, m.aliveAt)) > time.Duration(m.spec.MaxAge) {
-		m.resetLocked()
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if rs.latest.values != nil && time.Since(times.Later(rs.latest.at, rs.aliveAt)) > time.Duration(rs.spec.MaxAge) {
+		rs.resetLocked()
 	}
 }
 
 // values returns the newest captured values, or nil if there are none.
-func (m *resumeState) values() map[string]any {
-	if m == nil {
+func (rs *resumeState) values() map[string]any {
+	if rs == nil {
 		return nil
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.latest.values
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	return rs.latest.values
 }
 
 // willResume reports whether a new connection asks the server to resume: through its URL, resume.send, or subscriptions
 // that use captured values. Values used only by pings or handshake steps resume nothing.
-func (m *resumeState) willResume(s *spec) bool {
-	return len(m.values()) > 0 &&
-		(m.url != nil || len(m.spec.Send) > 0 || len(m.spec.URL) > 0 && !m.usePrimaryURL || slices.ContainsFunc(s.Subscribe, usesResume))
+func (rs *resumeState) willResume(s *spec) bool {
+	return len(rs.values()) > 0 &&
+		(rs.url != nil || len(rs.spec.Send) > 0 || len(rs.spec.URL) > 0 && !rs.usePrimaryURL || slices.ContainsFunc(s.Subscribe, usesResume))
 }
 
 // resumeTarget returns the rendered resume.url, or a zero dialTarget if the primary URL applies. Credentials go only to
 // the origin named by the spec or its url_from, never to one that a server supplied. So the trusted origin remains the
 // one at which the session began, however often it is resumed elsewhere.
-func (m *resumeState) resumeTarget(s *spec) (dialTarget, error) {
-	values := m.values()
-	if len(values) == 0 || m.usePrimaryURL || len(m.spec.URL) == 0 {
+func (rs *resumeState) resumeTarget(s *spec) (dialTarget, error) {
+	values := rs.values()
+	if len(values) == 0 || rs.usePrimaryURL || len(rs.spec.URL) == 0 {
 		return dialTarget{}, nil
 	}
-	to, err := s.render(m.spec.URL, exprEnv{Resume: values}, nil)
+	to, err := s.render(rs.spec.URL, exprEnv{Resume: values}, nil)
 	if err != nil {
 		return dialTarget{}, err
 	}
-	return dialTarget{url: to, foreign: originOf(to) != m.trustedOrigin}, s.checkServerURL(to, m.trustedOrigin)
+	return dialTarget{url: to, foreign: originOf(to) != rs.trustedOrigin}, s.checkServerURL(to, rs.trustedOrigin)
 }
 
 // setPrimaryURL records the origin of the URL at which a new session begins.
-func (m *resumeState) setPrimaryURL(url string) {
-	if m != nil {
-		m.trustedOrigin = originOf(url)
+func (rs *resumeState) setPrimaryURL(url string) {
+	if rs != nil {
+		rs.trustedOrigin = originOf(url)
 	}
 }
 
 // recordDial decides from the result of an attempt (cause is nil on success) whether the next one falls back from
 // resume.url to the primary URL. That abandons a cursor in resume.url, so one temporary failure is never enough.
-func (m *resumeState) recordDial(to dialTarget, cause *failure) {
-	if m == nil {
+func (rs *resumeState) recordDial(to dialTarget, cause *failure) {
+	if rs == nil {
 		return
 	}
 	if cause == nil || to.primary {
-		if cause != nil && cause.isTemporary() && m.failures >= minAttempts {
-			m.usePrimaryURL = false // the outage is not limited to resume.url
+		if cause != nil && cause.isTemporary() && rs.failures >= minAttempts {
+			rs.usePrimaryURL = false // the outage is not limited to resume.url
 		}
-		m.failures = 0
+		rs.failures = 0
 		return
 	}
-	m.failures++
+	rs.failures++
 	switch {
-	case cause.isTemporary() || !m.spec.InvalidWhen.Empty():
-		m.usePrimaryURL = m.failures >= minAttempts && to.foreign && !hasFixedHost(m.spec.URL) // a host that the server named may be gone
+	case cause.isTemporary() || !rs.spec.InvalidWhen.Empty():
+		rs.usePrimaryURL = rs.failures >= minAttempts && to.foreign && !hasFixedHost(rs.spec.URL) // a host that the server named may be gone
 		return
 	case cause.status == http.StatusUnauthorized || cause.status == http.StatusForbidden:
-		m.usePrimaryURL = to.foreign || m.failures >= minAttempts // a new token may help
+		rs.usePrimaryURL = to.foreign || rs.failures >= minAttempts // a new token may help
 	default:
-		m.usePrimaryURL = true
+		rs.usePrimaryURL = true
 	}
 	if cause.policy == retryAuth {
 		cause.policy = retryBackoff // only the primary URL shows whether the credentials are wrong
@@ -179,31 +179,31 @@ func (m *resumeState) recordDial(to dialTarget, cause *failure) {
 }
 
 // isInvalidatedBy reports whether resume.invalid_when is true for a refused handshake.
-func (m *resumeState) isInvalidatedBy(resp *http.Response, body []byte) bool {
-	if len(m.values()) == 0 || m.spec.InvalidWhen.Empty() {
+func (rs *resumeState) isInvalidatedBy(resp *http.Response, body []byte) bool {
+	if len(rs.values()) == 0 || rs.spec.InvalidWhen.Empty() {
 		return false
 	}
 	refusal := refusalEnv{Status: resp.StatusCode, Headers: map[string]string{}, Data: resources.ParseData(body)}
 	for name, values := range resp.Header {
 		refusal.Headers[strings.ToLower(name)] = strings.Join(values, ", ")
 	}
-	invalid, err := m.spec.InvalidWhen.Eval(refusal)
+	invalid, err := rs.spec.InvalidWhen.Eval(refusal)
 	if err != nil {
-		m.log("resume.invalid_when fails and counts as false", err)
+		rs.log("resume.invalid_when fails and counts as false", err)
 	}
 	return invalid
 }
 
 // capture evaluates resume.capture on a message and reports whether it captured any value. seq is the sequence number
 // of the last buffered message.
-func (m *resumeState) capture(values exprEnv, seq uint64) bool {
-	if m == nil {
+func (rs *resumeState) capture(values exprEnv, seq uint64) bool {
+	if rs == nil {
 		return false
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
 	captured := map[string]any{}
-	for name, x := range m.spec.Capture {
+	for name, x := range rs.spec.Capture {
 		// Ignore errors: an expression for one message type fails on the others.
 		if v, err := x.Eval(values); err == nil && v != nil {
 			captured[name] = v
@@ -212,68 +212,68 @@ func (m *resumeState) capture(values exprEnv, seq uint64) bool {
 	if len(captured) == 0 {
 		return false
 	}
-	merged := maps.Clone(m.latest.values)
+	merged := maps.Clone(rs.latest.values)
 	if merged == nil {
 		merged = map[string]any{}
 	}
 	maps.Copy(merged, captured)
-	m.latest = snapshot{version: m.latest.version + 1, seq: seq, values: merged, at: time.Now(), trustedOrigin: m.trustedOrigin}
-	m.usePrimaryURL = false
-	if seq <= m.delivered {
-		m.scheduleWrite(m.latest)
+	rs.latest = snapshot{version: rs.latest.version + 1, seq: seq, values: merged, at: time.Now(), trustedOrigin: rs.trustedOrigin}
+	rs.usePrimaryURL = false
+	if seq <= rs.delivered {
+		rs.scheduleWrite(rs.latest)
 		return true
 	}
-	if last := len(m.pending) - 1; last >= 0 && m.pending[last].seq == seq {
-		m.pending[last] = m.latest
+	if last := len(rs.pending) - 1; last >= 0 && rs.pending[last].seq == seq {
+		rs.pending[last] = rs.latest
 	} else {
-		m.pending = append(m.pending, m.latest)
+		rs.pending = append(rs.pending, rs.latest)
 	}
 	return true
 }
 
 // markDelivered records that the sink has accepted all messages up to seq, and schedules storing the snapshot as of
 // that message.
-func (m *resumeState) markDelivered(seq uint64) {
-	if m == nil {
+func (rs *resumeState) markDelivered(seq uint64) {
+	if rs == nil {
 		return
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.delivered = seq
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	rs.delivered = seq
 	var got snapshot
-	for len(m.pending) > 0 && m.pending[0].seq <= seq {
-		got, m.pending = m.pending[0], m.pending[1:]
+	for len(rs.pending) > 0 && rs.pending[0].seq <= seq {
+		got, rs.pending = rs.pending[0], rs.pending[1:]
 	}
 	if got.version > 0 {
-		m.scheduleWrite(got)
+		rs.scheduleWrite(got)
 	}
 }
 
 // reset discards the captured values, so that the next connection starts a new session.
-func (m *resumeState) reset() {
-	if m == nil {
+func (rs *resumeState) reset() {
+	if rs == nil {
 		return
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.resetLocked()
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	rs.resetLocked()
 }
 
-// resetLocked is reset for a caller that holds m.mu.
-func (m *resumeState) resetLocked() {
-	m.pending = nil
-	m.latest = snapshot{version: m.latest.version + 1, seq: m.latest.seq, at: time.Now()}
-	m.scheduleWrite(m.latest)
+// resetLocked is reset for a caller that holds rs.mu.
+func (rs *resumeState) resetLocked() {
+	rs.pending = nil
+	rs.latest = snapshot{version: rs.latest.version + 1, seq: rs.latest.seq, at: time.Now()}
+	rs.scheduleWrite(rs.latest)
 }
 
 // markDisconnected records that the connection was up until now.
-func (m *resumeState) markDisconnected() {
-	if m == nil {
+func (rs *resumeState) markDisconnected() {
+	if rs == nil {
 		return
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.aliveAt = time.Now()
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	rs.aliveAt = time.Now()
 }
 
 // resumeRecord is a snapshot as it is stored in etcd.
@@ -302,49 +302,49 @@ func (r *resumeSpec) fingerprint(spec []byte) string {
 	return hex.EncodeToString(sum.Sum(nil)[:8])
 }
 
-// scheduleWrite schedules c to be stored, at most once per resume.persist_every. The caller holds m.mu.
-func (m *resumeState) scheduleWrite(c snapshot) {
-	m.toStore = c
-	if m.scheduled || m.closed {
+// scheduleWrite schedules c to be stored, at most once per resume.persist_every. The caller holds rs.mu.
+func (rs *resumeState) scheduleWrite(c snapshot) {
+	rs.toStore = c
+	if rs.scheduled || rs.closed {
 		return
 	}
-	m.scheduled = true
-	m.writeWG.Add(1)
-	m.timer = time.AfterFunc(time.Duration(m.spec.PersistEvery), m.persist)
+	rs.scheduled = true
+	rs.writeWG.Add(1)
+	rs.timer = time.AfterFunc(time.Duration(rs.spec.PersistEvery), rs.persist)
 }
 
-// persist is the timer's callback. It writes m.toStore, and schedules another write if that has changed meanwhile.
-func (m *resumeState) persist() {
-	defer m.writeWG.Done()
-	m.mu.Lock()
-	c := m.toStore
-	m.mu.Unlock()
-	m.write(c)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.scheduled = false
-	if m.toStore.version != c.version {
-		m.scheduleWrite(m.toStore)
+// persist is the timer's callback. It writes rs.toStore, and schedules another write if that has changed meanwhile.
+func (rs *resumeState) persist() {
+	defer rs.writeWG.Done()
+	rs.mu.Lock()
+	c := rs.toStore
+	rs.mu.Unlock()
+	rs.write(c)
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	rs.scheduled = false
+	if rs.toStore.version != c.version {
+		rs.scheduleWrite(rs.toStore)
 	}
 }
 
 // write stores c and records its version, or logs the error.
-func (m *resumeState) write(c snapshot) {
-	err := m.store(c)
-	if err != nil && m.ctx.Err() == nil {
-		m.log("resume state not written", err)
+func (rs *resumeState) write(c snapshot) {
+	err := rs.store(c)
+	if err != nil && rs.ctx.Err() == nil {
+		rs.log("resume state not written", err)
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
 	if err == nil {
-		m.writtenCount = c.version
+		rs.writtenCount = c.version
 	}
 }
 
 // store writes c to etcd, or deletes the record if c has no values.
-func (m *resumeState) store(c snapshot) error {
+func (rs *resumeState) store(c snapshot) error {
 	if c.values == nil {
-		return m.page.Write(m.ctx, state.Change{Name: resumeRecordName, Delete: true})
+		return rs.page.Write(rs.ctx, state.Change{Name: resumeRecordName, Delete: true})
 	}
 	values, err := resources.EncodeJSON(c.values)
 	if err != nil {
@@ -353,38 +353,38 @@ func (m *resumeState) store(c snapshot) error {
 	if len(values) > maxResumeSize {
 		return fmt.Errorf("the captured values have %d bytes; the maximum is %d: capture less", len(values), maxResumeSize)
 	}
-	raw, err := resources.EncodeJSON(resumeRecord{At: c.at.UTC(), Origin: m.fingerprint, Site: c.trustedOrigin, Values: values})
+	raw, err := resources.EncodeJSON(resumeRecord{At: c.at.UTC(), Origin: rs.fingerprint, Site: c.trustedOrigin, Values: values})
 	if err != nil {
 		return err
 	}
-	return m.page.Write(m.ctx, state.Change{Name: resumeRecordName, Value: raw})
+	return rs.page.Write(rs.ctx, state.Change{Name: resumeRecordName, Value: raw})
 }
 
 // close stores any unwritten snapshot and waits for all writes, for at most finalWriteTimeout. connected indicates that
 // the connection was up until now.
-func (m *resumeState) close(connected bool) {
-	if m == nil {
+func (rs *resumeState) close(connected bool) {
+	if rs == nil {
 		return
 	}
-	defer m.page.Close()
-	defer m.cancel()
-	defer time.AfterFunc(finalWriteTimeout, m.cancel).Stop()
-	m.mu.Lock()
-	m.closed = true
-	if m.timer != nil && m.timer.Stop() {
-		m.writeWG.Done()
+	defer rs.page.Close()
+	defer rs.cancel()
+	defer time.AfterFunc(finalWriteTimeout, rs.cancel).Stop()
+	rs.mu.Lock()
+	rs.closed = true
+	if rs.timer != nil && rs.timer.Stop() {
+		rs.writeWG.Done()
 	}
-	m.mu.Unlock()
-	m.writeWG.Wait()
+	rs.mu.Unlock()
+	rs.writeWG.Wait()
 	if connected {
-		m.aliveAt = time.Now()
+		rs.aliveAt = time.Now()
 	}
 	// refresh the timestamp, which the next run compares with max_age
-	older := m.toStore.values != nil && m.aliveAt.After(m.toStore.at)
+	older := rs.toStore.values != nil && rs.aliveAt.After(rs.toStore.at)
 	if older {
-		m.toStore.at = m.aliveAt
+		rs.toStore.at = rs.aliveAt
 	}
-	if older || m.toStore.version != m.writtenCount {
-		m.write(m.toStore)
+	if older || rs.toStore.version != rs.writtenCount {
+		rs.write(rs.toStore)
 	}
 }

@@ -23,7 +23,7 @@ import (
 // eventually polls until the condition is true.
 func eventually(t *testing.T, what string, so func() bool) {
 	t.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(testTimeout)
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for !so() {
@@ -397,10 +397,10 @@ func TestGaps(t *testing.T) {
 		t.Errorf("begins with %v", e)
 	}
 	gap := h.nextEvent()
-	told := gap["data"].(map[string]any)
-	from, errFrom := time.Parse(time.RFC3339Nano, fmt.Sprint(told["from"]))
-	to, errTo := time.Parse(time.RFC3339Nano, fmt.Sprint(told["to"]))
-	if errFrom != nil || errTo != nil || from.Before(before) || to.Before(from) || to.After(time.Now()) || told["reason"] == "" {
+	reported := gap["data"].(map[string]any)
+	from, errFrom := time.Parse(time.RFC3339Nano, fmt.Sprint(reported["from"]))
+	to, errTo := time.Parse(time.RFC3339Nano, fmt.Sprint(reported["to"]))
+	if errFrom != nil || errTo != nil || from.Before(before) || to.Before(from) || to.After(time.Now()) || reported["reason"] == "" {
 		t.Errorf("told %v", gap)
 	}
 	if e := h.nextEvent(); e["data"] != "data" {

@@ -23,7 +23,7 @@ import (
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	s := r.starters.Get().(*starter)
 	s.ctx, s.claim = ctx, c
-	s.aside.Call()
+	s.stackCall.Call()
 	u := s.started
 	r.starters.Put(s)
 	if u.err != nil {
@@ -32,18 +32,18 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	defer u.shutdown()
 	for u.err == nil {
 		u.wait()
-		u.aside.Call()
+		u.stackCall.Call()
 	}
 	return u.err
 }
 
 // run is the state machine of one resource: it waits for a dial slot, is connected, or backs off. The goroutine of Run
-// only waits for the next event. All work happens on another stack through footprint.Aside, and waiting does not
+// only waits for the next event. All work happens on another stack through footprint.StackCall, and waiting does not
 // allocate, so the goroutine's stack stays small.
 type run struct {
-	socket *socket
-	aside  footprint.Aside // calls step
-	err    error           // after wait, the error that ended it; after step, the error that ends the run
+	socket    *socket
+	stackCall footprint.StackCall // calls step
+	err       error               // after wait, the error that ended it; after step, the error that ends the run
 
 	// The current wait: for a dial slot, for the session's next byte or, if both are nil, for the retry delay.
 	ticket  *slotTicket
@@ -54,7 +54,7 @@ type run struct {
 // newRun returns a run that is queued for a dial slot, or one whose err is set if the spec is invalid.
 func (r *Runner) newRun(ctx context.Context, c cluster.Claim) *run {
 	u := &run{}
-	u.aside.Set(u.step)
+	u.stackCall.Set(u.step)
 	u.socket, u.err = r.newSocket(ctx, c)
 	if u.err == nil {
 		u.enqueue()
@@ -124,15 +124,15 @@ func (r *run) listen(err error) {
 // starter calls newRun on another stack. Starters are pooled, because allocating one for each run would grow a tenth of
 // all stacks.
 type starter struct {
-	aside   footprint.Aside
-	ctx     context.Context
-	claim   cluster.Claim
-	started *run
+	stackCall footprint.StackCall
+	ctx       context.Context
+	claim     cluster.Claim
+	started   *run
 }
 
 func (r *Runner) newStarter() any {
 	s := &starter{}
-	s.aside.Set(func() { s.started = r.newRun(s.ctx, s.claim) })
+	s.stackCall.Set(func() { s.started = r.newRun(s.ctx, s.claim) })
 	return s
 }
 
@@ -164,72 +164,72 @@ type socket struct {
 	oldSession *session                // stays open until its replacement is connected; usually nil
 }
 
-func (h *socket) key() cluster.Key { return cluster.Key{Kind: Kind, ID: h.id} }
+func (sock *socket) key() cluster.Key { return cluster.Key{Kind: Kind, ID: sock.id} }
 
 // logAt logs a message with the resource's attributes. A logger for each resource would cost several hundred bytes.
-func (h *socket) logAt(level slog.Level, message string, args ...any) {
-	if !h.log.Enabled(h.ctx, level) {
+func (sock *socket) logAt(level slog.Level, message string, args ...any) {
+	if !sock.log.Enabled(sock.ctx, level) {
 		return
 	}
 	r := slog.NewRecord(time.Now(), level, message, 0) // Logger.Log would walk the stack only to find this line
-	r.Add("", h)
+	r.Add("", sock)
 	r.Add(args...)
-	_ = h.log.Handler().Handle(h.ctx, r) // there is nowhere to report the error
+	_ = sock.log.Handler().Handle(sock.ctx, r) // there is nowhere to report the error
 }
 
 // LogValue implements slog.LogValuer, so that the URL is redacted only for lines that are written.
-func (h *socket) LogValue() slog.Value {
-	return slog.GroupValue(slog.String("kind", Kind), slog.String("resource", h.id), slog.Int64("epoch", h.epoch),
-		slog.String("url", resources.RedactURL(h.baseURL())))
+func (sock *socket) LogValue() slog.Value {
+	return slog.GroupValue(slog.String("kind", Kind), slog.String("resource", sock.id), slog.Int64("epoch", sock.epoch),
+		slog.String("url", resources.RedactURL(sock.baseURL())))
 }
 
 // scheduleRetry logs and reports a failure and returns the delay before the next attempt. It returns an error instead
 // if the run has ended or the failure is fatal.
-func (h *socket) scheduleRetry(cause *failure) (time.Duration, error) {
-	h.wasConnected = cause.uptime > 0
-	if err := resources.Cause(h.ctx); err != nil {
+func (sock *socket) scheduleRetry(cause *failure) (time.Duration, error) {
+	sock.wasConnected = cause.uptime > 0
+	if err := resources.Cause(sock.ctx); err != nil {
 		return 0, err
 	}
 	if cause.policy == retryNever {
-		h.discardTokens(tokenRejected) // so that a restart does not present them again
+		sock.discardTokens(tokenRejected) // so that a restart does not present them again
 		return 0, cluster.Permanent(cause)
 	}
-	h.discardTokens(cause.token)
-	h.wasConnected = false
-	if h.backoff == nil {
-		h.backoff = new(h.spec.Reconnect.Pauses(0))
+	sock.discardTokens(cause.token)
+	sock.wasConnected = false
+	if sock.backoff == nil {
+		sock.backoff = new(sock.spec.Reconnect.Pauses(0))
 	}
-	delay := cause.retryDelay(h.backoff)
+	delay := cause.retryDelay(sock.backoff)
 	if cause.policy == retryNow {
-		h.logAt(slog.LevelInfo, "connection renewed", "after", cause.uptime.Round(time.Second))
+		sock.logAt(slog.LevelInfo, "connection renewed", "after", cause.uptime.Round(time.Second))
 		return delay, nil
 	}
-	h.logAt(slog.LevelWarn, "connection lost", "state", cause.state, "retry_in", delay.Round(time.Millisecond), "err", cause)
-	h.buffer.Show(cluster.Condition{State: cause.state, Err: cause, Attempts: h.backoff.Failures, NextTry: time.Now().Add(delay)})
+	sock.logAt(slog.LevelWarn, "connection lost", "state", cause.state, "retry_in", delay.Round(time.Millisecond), "err", cause)
+	sock.buffer.Show(cluster.Condition{State: cause.state, Err: cause, Attempts: sock.backoff.Failures, NextTry: time.Now().Add(delay)})
 	return delay, nil
 }
 
 // shutdown closes the sessions, flushes the buffer, the acknowledgements and the resume state, and removes the resource
 // from the metrics.
-func (h *socket) shutdown() {
-	if h.oldSession != nil {
-		h.oldSession.close()
+func (sock *socket) shutdown() {
+	if sock.oldSession != nil {
+		sock.oldSession.close()
 	}
-	if s := h.live.Load(); s != nil && s.transport.inGrace() {
+	if s := sock.live.Load(); s != nil && s.transport.inGrace() {
 		defer s.close()
 	} else if s != nil { // the run has panicked, or the claim was lost during the grace period
 		s.close()
 	}
-	h.unregister(h)
+	sock.unregister(sock)
 	completeUntil := time.Time{} // never connected
-	if h.gap != nil {
-		completeUntil = h.gap.From
+	if sock.gap != nil {
+		completeUntil = sock.gap.From
 	}
 	deadline := time.Now().Add(ackGrace)
-	h.buffer.Close(&completeUntil)
-	h.acks.drain(deadline)
-	h.resume.close(h.wasConnected)
-	h.meter.Connection(Kind, h.meteredState, "")
+	sock.buffer.Close(&completeUntil)
+	sock.acks.drain(deadline)
+	sock.resume.close(sock.wasConnected)
+	sock.meter.Connection(Kind, sock.meteredState, "")
 }
 
 // newSocket parses the claim's spec, opens the buffer and sink, and registers the socket for Send.
@@ -254,7 +254,7 @@ func (r *Runner) newSocket(ctx context.Context, c cluster.Claim) (*socket, error
 		notices:     notices,
 		gap:         resources.GapBefore(c),
 	}
-	h.resume = newResumeState(spec.Resume, r.book, c, func(what string, err error) { h.logAt(slog.LevelWarn, what, "err", err) })
+	h.resume = newResumeState(spec.Resume, r.book, c, func(msg string, err error) { h.logAt(slog.LevelWarn, msg, "err", err) })
 	if h.resume != nil {
 		h.url, h.resume.url, _ = spec.compileURL(url, spec.Secrets) // validated with the spec
 	}
@@ -282,45 +282,45 @@ type item struct {
 }
 
 // Size implements sink.Owner.
-func (h *socket) Size(i *item) int { return len(i.data) }
+func (sock *socket) Size(i *item) int { return len(i.data) }
 
 // Origin implements sink.Owner.
-func (h *socket) Origin() sink.Message {
-	return sink.Message{Source: "drm/" + h.key().String(), Epoch: h.epoch, Node: h.node.Value()}
+func (sock *socket) Origin() sink.Message {
+	return sink.Message{Source: "drm/" + sock.key().String(), Epoch: sock.epoch, Node: sock.node.Value()}
 }
 
 // Fill implements sink.Owner.
-func (h *socket) Fill(m *sink.Message, i *item) bool {
+func (sock *socket) Fill(m *sink.Message, i *item) bool {
 	m.ID, m.Type, m.Data, m.ContentType = i.id, "drm.websocket.message", i.data, i.contentType
 	return true
 }
 
 // Missed implements sink.Owner.
-func (h *socket) Missed(g resources.Gap) bool {
-	h.meter.Miss(Kind, g)
-	return h.spec.EmitGaps
+func (sock *socket) Missed(g resources.Gap) bool {
+	sock.meter.Miss(Kind, g)
+	return sock.spec.EmitGaps
 }
 
 // Dropped implements sink.Owner.
-func (h *socket) Dropped(reason string, n int) { h.meter.Drop(Kind, reason, n) }
+func (sock *socket) Dropped(reason string, n int) { sock.meter.Drop(Kind, reason, n) }
 
 // Refused implements sink.Owner.
-func (h *socket) Refused(err *sink.RefusedError) {
-	h.logAt(slog.LevelWarn, "messages refused by the sink", "err", err)
+func (sock *socket) Refused(err *sink.RefusedError) {
+	sock.logAt(slog.LevelWarn, "messages refused by the sink", "err", err)
 }
 
 // Report implements sink.Owner.
-func (h *socket) Report(c cluster.Condition) {
-	h.meter.Connection(Kind, h.meteredState, c.State)
-	h.meteredState = c.State
-	h.report(c)
+func (sock *socket) Report(c cluster.Condition) {
+	sock.meter.Connection(Kind, sock.meteredState, c.State)
+	sock.meteredState = c.State
+	sock.report(c)
 }
 
 // Sent implements sink.Owner.
-func (h *socket) Sent(seq uint64) {
-	h.resume.markDelivered(seq)
-	h.acks.markDelivered(seq)
+func (sock *socket) Sent(seq uint64) {
+	sock.resume.markDelivered(seq)
+	sock.acks.markDelivered(seq)
 }
 
 // Lost is called by the buffer with the sequence numbers of items that will never reach the sink.
-func (h *socket) Lost(first, last uint64) { h.acks.markLost(first, last) }
+func (sock *socket) Lost(first, last uint64) { sock.acks.markLost(first, last) }

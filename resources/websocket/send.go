@@ -90,17 +90,17 @@ type sendLimiter struct {
 }
 
 // nextDelay returns how long the next message must wait. If the result is not positive, the reservation is consumed and
-// the caller must send. p may be nil.
-func (p *sendLimiter) nextDelay() time.Duration {
-	if p == nil {
+// the caller must send. l may be nil.
+func (l *sendLimiter) nextDelay() time.Duration {
+	if l == nil {
 		return 0
 	}
-	if p.reservedAt.IsZero() {
-		p.reservedAt = time.Now().Add(p.Reserve().Delay())
+	if l.reservedAt.IsZero() {
+		l.reservedAt = time.Now().Add(l.Reserve().Delay())
 	}
-	left := time.Until(p.reservedAt)
+	left := time.Until(l.reservedAt)
 	if left <= 0 {
-		p.reservedAt = time.Time{}
+		l.reservedAt = time.Time{}
 	}
 	return left
 }

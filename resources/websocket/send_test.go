@@ -21,7 +21,7 @@ import (
 // Send writes text or binary messages on the current connection under the run's epoch, alongside pings and
 // subscriptions. Without a connection it sends nothing and returns the reason.
 func TestSend(t *testing.T) {
-	heard := make(chan string, 1000)
+	received := make(chan string, 1000)
 	hangUp := make(chan struct{})
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		go func() {
@@ -34,7 +34,7 @@ func TestSend(t *testing.T) {
 				return
 			}
 			if string(data) != "ping" {
-				heard <- string(rune('0'+kind)) + string(data)
+				received <- string(rune('0'+kind)) + string(data)
 			}
 		}
 	})
@@ -46,7 +46,7 @@ func TestSend(t *testing.T) {
 		if err != nil || epoch != 77 {
 			t.Errorf("sent under epoch %d, %v", epoch, err)
 		}
-		if got, want := receive(t, heard, "nothing came"), map[bool]string{false: "1x", true: "2x"}[binary]; got != want {
+		if got, want := receive(t, received, "nothing came"), map[bool]string{false: "1x", true: "2x"}[binary]; got != want {
 			t.Errorf("received %s, want %s", got, want)
 		}
 	}
@@ -62,7 +62,7 @@ func TestSend(t *testing.T) {
 		if err := receive(t, errs, "Send did not return"); err != nil {
 			t.Error(err)
 		}
-		receive(t, heard, "a message was lost")
+		receive(t, received, "a message was lost")
 	}
 	close(hangUp)
 	h.awaitState(resources.StateBackingOff)

@@ -51,12 +51,12 @@ type session struct {
 }
 
 // newSession returns the session for a connection whose WebSocket handshake is complete.
-func (h *socket) newSession(conn *websocket.Conn, r *idleConn) *session {
+func (sock *socket) newSession(conn *websocket.Conn, r *idleConn) *session {
 	now := time.Now()
-	s := &session{socket: h, conn: conn, transport: r.transport, reader: r, openedAt: now, heardAt: now, waitingSince: now, parses: h.spec.needsParsing()}
+	s := &session{socket: sock, conn: conn, transport: r.transport, reader: r, openedAt: now, heardAt: now, waitingSince: now, parses: sock.spec.needsParsing()}
 	s.transport.setDeadline = func() error { return s.transport.SetReadDeadline(s.readDeadline()) }
-	if h.spec.Resume == nil { // with resume, oversized messages are skipped instead
-		conn.SetReadLimit(int64(h.spec.MaxMessageSize))
+	if sock.spec.Resume == nil { // with resume, oversized messages are skipped instead
+		conn.SetReadLimit(int64(sock.spec.MaxMessageSize))
 	}
 	conn.EnableWriteCompression(false) // outgoing messages are small, and a compressor costs 1 MiB
 	conn.SetPingHandler(s.handlePing)
@@ -315,14 +315,14 @@ func (s *session) applyControl(i int, do string, m received) error {
 
 // openGap records from when messages may be missing after session s ended. That can be long before now, because the
 // server may have disconnected while the reader was blocked on a full buffer.
-func (h *socket) openGap(s *session, cause *failure) {
-	h.resume.markDisconnected()
-	if h.gap != nil {
+func (sock *socket) openGap(s *session, cause *failure) {
+	sock.resume.markDisconnected()
+	if sock.gap != nil {
 		return // the previous gap is still open, because no resume was confirmed
 	}
-	h.gap = &resources.Gap{From: times.Later(s.openedAt, s.transport.caughtUpAt), Reason: cause.Error()}
+	sock.gap = &resources.Gap{From: times.Later(s.openedAt, s.transport.caughtUpAt), Reason: cause.Error()}
 	if cause.state == resources.StateSilent {
-		h.gap.From = s.heardAt
+		sock.gap.From = s.heardAt
 	}
 }
 
@@ -362,17 +362,17 @@ func (s *session) canOverlap() bool {
 }
 
 // finishReplacement drains and closes the old session that s replaces, if there is one.
-func (h *socket) finishReplacement(s *session) {
-	old := h.oldSession
+func (sock *socket) finishReplacement(s *session) {
+	old := sock.oldSession
 	if old == nil {
 		return
 	}
-	h.oldSession = nil
+	sock.oldSession = nil
 	defer old.close()
 	if !s.awaitGreeting() {
 		return // readAvailable will detect the error
 	}
-	defer h.acks.awaitEmpty(h.ctx, ackGrace)
+	defer sock.acks.awaitEmpty(sock.ctx, ackGrace)
 	old.transport.limitReading(greetingTimeout)
 	old.reader.pollTimeout = oldConnQuietTimeout
 	for quiet := 0; quiet < 2; { // one timeout proves little on a busy machine
@@ -398,11 +398,11 @@ func (s *session) awaitGreeting() bool {
 }
 
 // closeOldConn closes the old session after its replacement failed to connect, and opens a gap.
-func (h *socket) closeOldConn(cause *failure) {
-	if old := h.oldSession; old != nil {
-		h.oldSession = nil
+func (sock *socket) closeOldConn(cause *failure) {
+	if old := sock.oldSession; old != nil {
+		sock.oldSession = nil
 		old.close()
-		h.openGap(old, cause)
+		sock.openGap(old, cause)
 	}
 }
 

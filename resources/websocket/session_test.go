@@ -51,19 +51,19 @@ func withLongTimeouts(steps string) string { return strings.ReplaceAll(steps, `"
 // The handshake follows its steps: expected messages are consumed, others reach the sink, subscriptions come last, and
 // only then is the state connected.
 func TestHandshakeSteps(t *testing.T) {
-	said := make(chan any, 10)
+	results := make(chan any, 10)
 	proceed := make(chan struct{})
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		writeTexts(conn, `{"type":"early"}`, `{"type":"hello"}`)
-		said <- readJSON(t, conn)["token"]
+		results <- readJSON(t, conn)["token"]
 		<-proceed
 		writeTexts(conn, `"no object"`, `{"type":"ok"}`)
-		said <- readJSON(t, conn)["type"]
+		results <- readJSON(t, conn)["type"]
 		writeTexts(conn, `{"type":"data"}`)
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, withLongTimeouts(handshakeFields))
-	if got := receive(t, said, "no authentication"); got != "hush" {
+	if got := receive(t, results, "no authentication"); got != "hush" {
 		t.Errorf("authenticated with %v", got)
 	}
 	for len(h.conditions) > 0 {
@@ -73,7 +73,7 @@ func TestHandshakeSteps(t *testing.T) {
 	}
 	close(proceed)
 	h.awaitState(resources.StateConnected)
-	if got := receive(t, said, "no subscription"); got != "subscribe" {
+	if got := receive(t, results, "no subscription"); got != "subscribe" {
 		t.Errorf("subscribed with %v", got)
 	}
 	for _, want := range []string{`map[type:early]`, `no object`, `map[type:data]`} {
@@ -135,26 +135,26 @@ func TestFatalAnswer(t *testing.T) {
 
 // Reply and control rules are applied to messages.
 func TestReplyAndControl(t *testing.T) {
-	said := make(chan string, 100)
+	results := make(chan string, 100)
 	closed := make(chan error, 100)
 	turn := make(chan string, 100)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		_, first, _ := conn.ReadMessage()
-		said <- string(first)
+		results <- string(first)
 		for {
 			writeTexts(conn, `{"envelope":"e1"}`)
 			_, ack, err := conn.ReadMessage()
 			if err != nil {
 				return
 			}
-			said <- string(ack)
+			results <- string(ack)
 			writeTexts(conn, <-turn)
 			_, again, err := conn.ReadMessage()
 			if err != nil {
 				closed <- err
 				return
 			}
-			said <- string(again)
+			results <- string(again)
 		}
 	})
 	h := start(t, url, `, "subscribe": ["all"], "reconnect": {"initial": "100ms"}, "close_on_handover": 4000,
@@ -164,7 +164,7 @@ func TestReplyAndControl(t *testing.T) {
 	expect := func(texts ...string) {
 		t.Helper()
 		for _, text := range texts {
-			if got := receive(t, said, "nothing was said"); got != text {
+			if got := receive(t, results, "nothing was said"); got != text {
 				t.Errorf("the server received %q, want %q", got, text)
 			}
 		}
@@ -192,15 +192,15 @@ func TestReplyAndControl(t *testing.T) {
 // A condition that fails on another type of message counts as false. The connection stays open and later messages are
 // answered.
 func TestConditionsThatFail(t *testing.T) {
-	said := make(chan string, 1)
+	results := make(chan string, 1)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		writeTexts(conn, `"text"`, `{"n":1}`, `{"a":{"b":1},"c":{"d":0}}`)
 		_, ack, _ := conn.ReadMessage()
-		said <- string(ack)
+		results <- string(ack)
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, `, "reply": {"when": "data.a.b == 1", "send": "ack"}, "control": [{"when": "data.c.d == 1", "do": "fatal"}]`)
-	if got := receive(t, said, "no answer"); got != "ack" {
+	if got := receive(t, results, "no answer"); got != "ack" {
 		t.Errorf("answered with %s", got)
 	}
 	for range 3 {
@@ -211,19 +211,19 @@ func TestConditionsThatFail(t *testing.T) {
 // send_rate applies to all outgoing messages, whatever triggers them.
 func TestSendRate(t *testing.T) {
 	t.Parallel()
-	heard := make(chan bool, 10)
+	received := make(chan bool, 10)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		for {
 			if _, _, err := conn.ReadMessage(); err != nil {
 				return
 			}
-			heard <- true
+			received <- true
 		}
 	})
 	begun := time.Now()
 	start(t, url, `, "send_rate": "10/s", "subscribe": ["a", "b", "c", "d"]`)
 	for range 4 {
-		receive(t, heard, "nothing")
+		receive(t, received, "nothing")
 	}
 	if took := time.Since(begun); took < 300*time.Millisecond {
 		t.Errorf("four messages within %s, at 10/s", took)
@@ -384,17 +384,17 @@ func TestNewConnectionOpensBeforeTheOldCloses(t *testing.T) {
 
 // The server can set the ping interval.
 func TestIntervalOfTheServer(t *testing.T) {
-	heard := make(chan map[string]any, 10)
+	received := make(chan map[string]any, 10)
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		writeTexts(conn, `{"every":100}`)
 		for m := readJSON(t, conn); m != nil; m = readJSON(t, conn) {
-			heard <- m
+			received <- m
 		}
 	})
 	start(t, url, `, "handshake": [{"expect": "data.every != nil"}],
 		"ping": {"type": "message", "message": {"alive": true}, "interval": "1h", "interval_from": "data.every"}`)
 	for range 2 {
-		receive(t, heard, "it is not asked")
+		receive(t, received, "it is not asked")
 	}
 }
 

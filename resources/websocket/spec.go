@@ -456,11 +456,11 @@ func (s *spec) messageLimit() int64 {
 }
 
 // baseURL returns the URL that identifies the resource in logs and limits: url_from.url if set, otherwise url.
-func (h *socket) baseURL() string {
-	if h.spec.URLFrom != nil {
-		return h.spec.URLFrom.URL
+func (sock *socket) baseURL() string {
+	if sock.spec.URLFrom != nil {
+		return sock.spec.URLFrom.URL
 	}
-	return h.url
+	return sock.url
 }
 
 // originOf returns the scheme, host and port of a validated URL.

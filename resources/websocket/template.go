@@ -60,17 +60,17 @@ func (s *spec) render(t template, values exprEnv, urlResponse any) (string, erro
 }
 
 // prepareFor sets the time, and reads the secrets that the expressions of t use.
-func (v *sendEnv) prepareFor(t template, secrets resources.Secrets) error {
-	v.Time = time.Now()
+func (e *sendEnv) prepareFor(t template, secrets resources.Secrets) error {
+	e.Time = time.Now()
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(t.Members("secret")))) {
 		value, err := secrets[name].Read()
 		if err != nil {
 			return fmt.Errorf("fill in secret.%s: %w", name, err)
 		}
-		if v.Secret == nil {
-			v.Secret = map[string]string{}
+		if e.Secret == nil {
+			e.Secret = map[string]string{}
 		}
-		v.Secret[name] = value
+		e.Secret[name] = value
 	}
 	return nil
 }

@@ -350,9 +350,9 @@ func (s *stage) measureElections(ctx context.Context, n int) (seconds, writes fl
 	cmd := exec.CommandContext(ctx, "go", "run", ".", "-endpoint", s.b.client.Endpoints()[0], "-prefix", s.Prefix+"zz/election/",
 		"-resources", fmt.Sprint(n), "-ttl", s.b.ttl.String())
 	cmd.Dir, cmd.Stderr = filepath.Join(root, "test", "bench", "election"), os.Stderr
-	said, err := cmd.Output()
+	output, err := cmd.Output()
 	if err == nil {
-		_, err = fmt.Sscan(string(said), &seconds, &writes)
+		_, err = fmt.Sscan(string(output), &seconds, &writes)
 	}
 	if err != nil {
 		return 0, 0, fmt.Errorf("measure client-go: %w", err)

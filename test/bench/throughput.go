@@ -179,8 +179,8 @@ func feedMessage(number int) []byte {
 
 // arrivals records which messages of a feed have arrived.
 type arrivals struct {
-	Began, Ended time.Time // when the feeder started to send; when the last message arrived
-	Came, Twice  int       // distinct messages; duplicates
+	Began, Ended    time.Time // when the feeder started to send; when the last message arrived
+	Received, Twice int       // distinct messages; duplicates
 
 	seen [feedSize]bool
 }
@@ -198,7 +198,7 @@ func (a *arrivals) record(text []byte) {
 				a.Twice++
 			} else {
 				a.seen[number] = true
-				a.Came++
+				a.Received++
 			}
 		}
 		text = rest[7:]
@@ -207,8 +207,8 @@ func (a *arrivals) record(text []byte) {
 
 // checkComplete returns an error unless each message has arrived exactly once.
 func (a *arrivals) checkComplete() error {
-	if a.Came != feedSize || a.Twice != 0 {
-		return fmt.Errorf("%d of %d messages came, %d of them twice", a.Came, feedSize, a.Twice)
+	if a.Received != feedSize || a.Twice != 0 {
+		return fmt.Errorf("%d of %d messages came, %d of them twice", a.Received, feedSize, a.Twice)
 	}
 	return nil
 }
@@ -272,9 +272,9 @@ func (f *feeder) servePost(_ http.ResponseWriter, q *http.Request) {
 		return
 	}
 	fed := f.stateOf(q)
-	before := fed.Came
+	before := fed.Received
 	fed.record(f.body.Bytes())
-	if fed.Came == feedSize && before < feedSize {
+	if fed.Received == feedSize && before < feedSize {
 		fed.Ended = time.Now()
 		close(fed.done)
 	}
@@ -329,11 +329,11 @@ func readFeed(args []string) error {
 	}
 	defer conn.Close()
 	var came arrivals
-	for came.Came < feedSize {
+	for came.Received < feedSize {
 		if _, _, err := conn.ReadMessage(); err != nil {
 			return fmt.Errorf("read: %w", err)
 		}
-		came.Came++
+		came.Received++
 	}
 	came.Ended = time.Now()
 	if err := json.NewEncoder(os.Stdout).Encode(&came); err != nil {

@@ -162,11 +162,11 @@ type receiver struct {
 
 // receiverStats counts what a receiver has seen since its last reset.
 type receiverStats struct {
-	Posts, Twice int // all POSTs; duplicates
-	AtOnce, Most int // POSTs in flight: now, and at the peak
-	First, Last  time.Time
-	Runs         map[string]time.Time // time of each run's first POST, by runKey
-	Lags         []time.Duration      // from each event's timestamp to its POST
+	Posts, Twice   int // all POSTs; duplicates
+	InFlight, Most int // POSTs in flight: now, and at the peak
+	First, Last    time.Time
+	Runs           map[string]time.Time // time of each run's first POST, by runKey
+	Lags           []time.Duration      // from each event's timestamp to its POST
 }
 
 // serveReceiver runs a receiver, passes its address to the callback, and returns when until reaches EOF.
@@ -223,7 +223,7 @@ func (r *receiver) servePost(_ http.ResponseWriter, q *http.Request) {
 		}
 	}
 	r.mu.Lock()
-	r.stats.AtOnce--
+	r.stats.InFlight--
 	r.mu.Unlock()
 }
 
@@ -249,8 +249,8 @@ func (r *receiver) record(q *http.Request, body []byte) (mute chan struct{}) {
 	if !at.IsZero() {
 		t.Lags = append(t.Lags, now.Sub(at))
 	}
-	t.AtOnce++
-	t.Most = max(t.Most, t.AtOnce)
+	t.InFlight++
+	t.Most = max(t.Most, t.InFlight)
 	if r.reached != nil && t.Posts >= r.goal {
 		close(r.reached)
 		r.reached = nil

@@ -12,7 +12,7 @@ func TestDeck(t *testing.T) {
 	for seed := range uint64(20) {
 		a, b := newDeck(seed, allFaults()), newDeck(seed, allFaults())
 		for range 3 {
-			dealt := map[string]int{}
+			counts := map[string]int{}
 			for more := true; more; more = len(a.remaining) > 0 {
 				round := a.nextRound()
 				if again := fmt.Sprint(b.nextRound()); again != fmt.Sprint(round) {
@@ -20,7 +20,7 @@ func TestDeck(t *testing.T) {
 				}
 				nodes, etcd, starts, rests := map[int]bool{}, 0, false, false
 				for _, f := range round {
-					dealt[f.name]++
+					counts[f.name]++
 					starts, rests = starts || f.startsNodes, rests || f.dropsClaims
 					switch f.target {
 					case hitsNode:
@@ -34,8 +34,8 @@ func TestDeck(t *testing.T) {
 				}
 			}
 			for _, f := range allFaults() {
-				if dealt[f.name] != 1 {
-					t.Errorf("seed %d deals %q %d times in one deck", seed, f.name, dealt[f.name])
+				if counts[f.name] != 1 {
+					t.Errorf("seed %d deals %q %d times in one deck", seed, f.name, counts[f.name])
 				}
 			}
 		}

@@ -94,8 +94,8 @@ func TestShortPause(t *testing.T) {
 	w.rec.Send("are you there?")
 	w.putResources(50, 60)
 	w.awaitAllHeld(60)
-	if anew := len(w.rec.Record().Conns) - 60; anew != 0 {
-		t.Errorf("%d connections were reopened", anew)
+	if reopened := len(w.rec.Record().Conns) - 60; reopened != 0 {
+		t.Errorf("%d connections were reopened", reopened)
 	}
 }
 

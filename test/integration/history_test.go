@@ -63,7 +63,7 @@ const clockTolerance = 2 * time.Millisecond
 func (w *world) checkAgainstRecorder(e history.Entry, cause time.Time) {
 	w.t.Helper()
 	seen := w.rec.Record()
-	var told, truly []time.Duration
+	var reported, actual []time.Duration
 	for _, m := range e.Moves {
 		conns := seen.Of(strings.TrimPrefix(m.Resource, "websocket/"))
 		at := slices.IndexFunc(conns, func(c recorder.Conn) bool { return c.Epoch == m.Rev })
@@ -75,10 +75,10 @@ func (w *world) checkAgainstRecorder(e history.Entry, cause time.Time) {
 		if began := m.At.Add(-gap); began.Before(cause.Add(-clockTolerance)) {
 			w.t.Errorf("%s was down from %v to %v; the cause was at %v", m.Resource, began, m.At, cause)
 		}
-		told, truly = append(told, gap), append(truly, conns[at].Opened.Sub(conns[at-1].Closed))
+		reported, actual = append(reported, gap), append(actual, conns[at].Opened.Sub(conns[at-1].Closed))
 	}
-	if len(told) > 0 {
-		w.t.Logf("%s %s (%s): down for %v at most; the server missed them for %v", e.What, e.Node, e.Why, slices.Max(told), slices.Max(truly))
+	if len(reported) > 0 {
+		w.t.Logf("%s %s (%s): down for %v at most; the server missed them for %v", e.What, e.Node, e.Why, slices.Max(reported), slices.Max(actual))
 	}
 }
 

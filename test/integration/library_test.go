@@ -224,11 +224,11 @@ func TestAProgramOfTheLibrary(t *testing.T) {
 // loggedGap returns the counter's downtime, as logged by the node that took it over.
 func (c *counters) loggedGap() (last time.Duration) {
 	c.t.Helper()
-	told := regexp.MustCompile(`reason=takeover gap=(\S+)`)
+	takeoverLine := regexp.MustCompile(`reason=takeover gap=(\S+)`)
 	c.waitFor("the next holder reports the downtime", func() bool {
 		for _, log := range c.logs {
 			text, _ := os.ReadFile(log)
-			if found := told.FindSubmatch(text); found != nil {
+			if found := takeoverLine.FindSubmatch(text); found != nil {
 				last, _ = time.ParseDuration(string(found[1]))
 			}
 		}

@@ -84,8 +84,8 @@ func TestClaimDeleted(t *testing.T) {
 		return info.Pending[cluster.UnheldDeleted].Count == 1, fmt.Sprintf("%+v", info.Pending)
 	})
 	w.awaitReconnect(w.rec.Record().Of(victim.Resource)[:1], 30, at)
-	if anew := len(w.rec.Record().Conns) - 30; anew != 1 {
-		t.Errorf("%d connections were reopened, want 1", anew)
+	if reopened := len(w.rec.Record().Conns) - 30; reopened != 1 {
+		t.Errorf("%d connections were reopened, want 1", reopened)
 	}
 	if gap := w.rec.Record().Gaps(at)[0].Length; gap < ttl/2 {
 		t.Errorf("it was bid for after %v, when its holder might not have stopped yet", gap)

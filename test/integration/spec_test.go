@@ -80,8 +80,8 @@ func TestResourceAddedChangedPausedRemoved(t *testing.T) {
 
 	w.put("a", w.spec("a", ""))
 	w.awaitConnection("a", 3)
-	if anew := len(w.rec.Record().Conns); anew != 14 {
-		t.Errorf("there were %d connections, want 14: the others had nothing to do with it", anew)
+	if reopened := len(w.rec.Record().Conns); reopened != 14 {
+		t.Errorf("there were %d connections, want 14: the others had nothing to do with it", reopened)
 	}
 }
 

@@ -146,8 +146,8 @@ func TestPublishersWaitForWebhooks(t *testing.T) {
 		for {
 			response := publish()
 			tries++
-			if told := response.StatusCode == http.StatusTooManyRequests; told == want {
-				if told && response.Header.Get("Retry-After") == "" {
+			if throttled := response.StatusCode == http.StatusTooManyRequests; throttled == want {
+				if throttled && response.Header.Get("Retry-After") == "" {
 					t.Error("the response has no Retry-After")
 				}
 				return tries

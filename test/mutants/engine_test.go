@@ -5,51 +5,51 @@ var engineMutants = []mutant{
 	{
 		rule: "A planned stop gets its grace period.", broken: "a command loses its grace at the drain timeout",
 		edits: []edit{{"term.go", "l.leaveDeadline.Add(l.cfg.StopGrace)", "l.leaveDeadline"}},
-		test:  "TestALeavingNodeGivesEveryRunnerItsGrace", says: ` 0 had their grace`,
+		test:  "TestALeavingNodeGivesEveryRunnerItsGrace", output: ` 0 had their grace`,
 	},
 	{
 		rule: "A restart request affects only a run that is older than the request.", broken: "a repeated request restarts the next run",
 		edits: []edit{{"run.go", " && h.run.epoch < rev {", " {"}},
-		in:    "cluster", test: "TestRestartIsGracefulAndHappensOnce", says: `2 runs were stopped`,
+		in:    "cluster", test: "TestRestartIsGracefulAndHappensOnce", output: `2 runs were stopped`,
 	},
 	{
 		rule: "A removed resource's saved values are forgotten.", broken: "its run goes on if it is put again at once",
 		edits: []edit{{"hold.go", "h.specChanged || h.run == run }", "h.specChanged && h.run == run }"}},
-		in:    "drmtest", test: "TestValueSavedAfterARemovalIsDiscarded", says: `loaded`,
+		in:    "drmtest", test: "TestValueSavedAfterARemovalIsDiscarded", output: `loaded`,
 	},
 	{
 		rule: "A spec that ran before keeps running under a version with stricter validation.", broken: "a legacy spec is refused like a new one",
 		edits: []edit{{"hold.go", "!(IsOverlooked(err) && l.mayHaveRun(h, rev))", "true"}},
-		test:  "TestLegacySpecKeepsRunningWithAWarning", says: `of the old one is noted`,
+		test:  "TestLegacySpecKeepsRunningWithAWarning", output: `of the old one is noted`,
 	},
 	{
 		rule: "A spec that only earlier versions accepted is rejected when it is put.", broken: "it is run with a warning, too",
 		edits: []edit{{"hold.go", "return rev <= l.firstListRev || h.specRev == 0 && h.nextRunChange() != ChangeNew", "return rev > 0"}},
-		test:  "TestLegacySpecKeepsRunningWithAWarning", says: `of the new one is noted`,
+		test:  "TestLegacySpecKeepsRunningWithAWarning", output: `of the new one is noted`,
 	},
 	{
 		rule: "The reported error is that of the newest spec.", broken: "the second mistake is taken for one in place of a good spec",
 		edits: []edit{{"hold.go", "case h.spec == nil || h.isBlocked():", "case h.specRev == 0:"}},
-		test:  "TestNewestInvalidSpecIsReported", says: `after "wrong`,
+		test:  "TestNewestInvalidSpecIsReported", output: `after "wrong`,
 	},
 	{
 		rule: "A retry delay specified by a runner survives a move.", broken: "RetryAfter is recorded late",
 		edits: []edit{{"cluster/status.go", "t.delay > 0 &&", "false &&"}},
-		in:    "drmtest", test: "TestRetryAfterSurvivesMoves", says: `came after`,
+		in:    "drmtest", test: "TestRetryAfterSurvivesMoves", output: `came after`,
 	},
 	{
 		rule: "TryLock gets a free lock.", broken: "a loser counts as a holder",
 		edits: []edit{{"lockqueue.go", "!value.Tentative && ", ""}},
-		test:  "TestTryLockWaitsOutLeftoverKeys", says: `was refused a free lock`,
+		test:  "TestTryLockWaitsOutLeftoverKeys", output: `was refused a free lock`,
 	},
 	{
 		rule: "Peers wait for the holder's stop budget.", broken: "a peer goes by its own stop budget",
 		edits: []edit{{"takeover.go", ">= time.Duration(p.Silence)", ">= l.term.timing.silence(l.cfg.Slack)"}},
-		test:  "TestPeersHonourALongerStopBudget", says: overlap,
+		test:  "TestPeersHonourALongerStopBudget", output: overlap,
 	},
 	{
 		rule: "A restart of the store extends every lease.", broken: "leases expire in a simulated outage",
 		edits: []edit{{"cluster/clustertest/memory.go", "m.electLeader(now)", ""}},
-		in:    "drmtest", test: "TestStoreOutage", says: `didn't extend`,
+		in:    "drmtest", test: "TestStoreOutage", output: `didn't extend`,
 	},
 }

@@ -5,26 +5,26 @@ var helpersMutants = []mutant{
 	{
 		rule: "A line that is too long is not kept.", broken: "it is kept until its end",
 		edits: []edit{{"internal/text/lines.go", "			line = nil\n", "			line = append(line, part...)\n"}},
-		in:    "internal/text", test: "TestLongLineTakesNoMemory", says: `bytes were taken`,
+		in:    "internal/text", test: "TestLongLineTakesNoMemory", output: `bytes were taken`,
 	},
 	{
 		rule: "The log's queue is bounded.", broken: "it keeps every line",
 		edits: []edit{{"internal/logs/queue.go", "len(q.waiting) >= queueLength {", "false {"}},
-		test:  "TestQueueDrops", says: `0 records were dropped`, in: "internal/logs",
+		test:  "TestQueueDrops", output: `0 records were dropped`, in: "internal/logs",
 	},
 	{
 		rule: "A scheduled time runs at most once.", broken: "a time that is not recorded runs",
 		edits: []edit{{"internal/schedule/job.go", "if err := write(run); err != nil {", "if err := write(run); false {"}},
-		in:    "internal/schedule", test: "TestFaultsWhileRecording", says: `ran \[00:01|without the lock`,
+		in:    "internal/schedule", test: "TestFaultsWhileRecording", output: `ran \[00:01|without the lock`,
 	},
 	{
 		rule: "A fixed time that daylight saving repeats runs once.", broken: "a repeated hour runs twice",
 		edits: []edit{{"internal/schedule/expression.go", " || beforeJump.After(earliest)", ""}},
-		in:    "internal/schedule", test: "TestNext", says: `want 2025-10-27`,
+		in:    "internal/schedule", test: "TestNext", output: `want 2025-10-27`,
 	},
 	{
 		rule: "A key in the path of a url is always masked.", broken: "paths are shown as they are",
 		edits: []edit{{"internal/mask/mask.go", `if part != "" && !harmlessSegment().MatchString(part) {`, "if part == Placeholder {"}},
-		in:    "internal/mask", test: "TestURL", says: `services/T00000000`, short: true,
+		in:    "internal/mask", test: "TestURL", output: `services/T00000000`, short: true,
 	},
 }

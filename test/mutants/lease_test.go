@@ -4,67 +4,67 @@ package mutants
 var leaseMutants = []mutant{
 	{
 		rule: "A process that is not a node keeps working after a restore.", broken: "not if it has called List",
-		edits: []edit{{"lease/store.go", "	p.followers--\n", ""}},
-		in:    "test/library", test: "TestLockAfterARestore", says: `after the restore`,
+		edits: []edit{{"lease/store.go", "	d.followers--\n", ""}},
+		in:    "test/library", test: "TestLockAfterARestore", output: `after the restore`,
 	},
 	{
 		rule: "Only an election replaces leases.", broken: "a member that lags has leases replaced",
 		edits: []edit{{"lease/keepalive.go", "max(term, e.term)", "term"}},
-		in:    "lease", test: "TestElectionsAreNoticed", says: `a member that lags`,
+		in:    "lease", test: "TestElectionsAreNoticed", output: `a member that lags`,
 	},
 	{
 		rule: "A probe for a permission changes nothing.", broken: "its deletions are executed",
 		edits: []edit{{"lease/errors.go", "{Failure: ops}", "{Success: ops}"}},
-		in:    "lease", test: "TestPermissionProbesChangeNothing", says: `the key is gone`,
+		in:    "lease", test: "TestPermissionProbesChangeNothing", output: `the key is gone`,
 	},
 	{
 		rule: "The reported expiry is that of the next connection's certificate.", broken: "a renewal goes unnoticed",
 		edits: []edit{{"lease/config.go", "if err != nil {\n\t\tconfig =", "if _ = err; true {\n\t\tconfig ="}},
-		in:    "lease", test: "TestCertificateExpiryFollowsTheFiles", says: `renewed in place`,
+		in:    "lease", test: "TestCertificateExpiryFollowsTheFiles", output: `renewed in place`,
 	},
 	{
 		rule: "Ordinary events close nothing.", broken: "a silent connection is kept",
 		edits: []edit{{"lease/channel.go", "			c.setConn(working)\n", "\t\t\t_ = working.Close()\n"}},
-		test:  "TestSilentConnectionsAreReplaced", says: `renew 1 of 1`, in: "lease",
+		test:  "TestSilentConnectionsAreReplaced", output: `renew 1 of 1`, in: "lease",
 	},
 	{
 		rule: "Ordinary events close nothing.", broken: "a replaced connection is closed under its calls",
 		edits: []edit{{"lease/channel.go", "if conn.refs == 0 {", "if conn != c.conn && conn.refs == 1 {"}},
-		test:  "TestAReplacedConnectionFinishesItsCalls", says: `closing`, in: "lease",
+		test:  "TestAReplacedConnectionFinishesItsCalls", output: `closing`, in: "lease",
 	},
 	{
 		rule: "Ordinary events close nothing.", broken: "a waiting call is checked only once",
 		edits: []edit{{"lease/channel.go", "			time.AfterFunc(checkInterval, repeat)\n", ""}},
-		test:  "TestAWaitingCallIsCheckedRepeatedly", says: `1 pings`, in: "lease",
+		test:  "TestAWaitingCallIsCheckedRepeatedly", output: `1 pings`, in: "lease",
 	},
 	{
 		rule: "A process that is not a node keeps working after a restore.", broken: "only Follow accepts a restored etcd",
-		edits: []edit{{"lease/store.go", "	if p.followers == 0 {", "	if false {"}},
-		test:  "TestLockAfterARestore", says: `after the restore`, in: "test/library",
+		edits: []edit{{"lease/store.go", "	if d.followers == 0 {", "	if false {"}},
+		test:  "TestLockAfterARestore", output: `after the restore`, in: "test/library",
 	},
 	{
 		rule: "Another boot id proves nothing.", broken: "it proves a reboot",
 		edits: []edit{{"lease/life.go", "while it still runs.\n		return cluster.Unknown", "while it still runs.\n		return cluster.Dead"}},
-		test:  "TestJudge", says: `perhaps a clone`, in: "lease",
+		test:  "TestJudge", output: `perhaps a clone`, in: "lease",
 	},
 	{
 		rule: "Each read in a batch gets its own keys.", broken: "joint reads all get the first answer",
 		edits: []edit{{"lease/read.go", "Responses[from:]", "Responses[0:]"}},
-		in:    "lease", test: "TestReadsThatWaitShareARequest", says: `is read as`,
+		in:    "lease", test: "TestReadsThatWaitShareARequest", output: `is read as`,
 	},
 	{
 		rule: "No read fails because another was cancelled.", broken: "joint reads fail together",
 		edits: []edit{{"lease/read.go", "return s.readUnbatched(ctx, ranges)", "return nil, context.Canceled"}},
-		in:    "lease", test: "TestAReadOutlivesTheOneItJoined", says: `is read as`,
+		in:    "lease", test: "TestAReadOutlivesTheOneItJoined", output: `is read as`,
 	},
 	{
 		rule: "An op is done only if its guards held, also among many.", broken: "many ops count as done together",
 		edits: []edit{{"lease/commit.go", "if err != nil || !response.Succeeded {", "if err != nil {"}},
-		in:    "lease", test: "TestOneOfManyOpsFailsAlone", says: `is done: true`,
+		in:    "lease", test: "TestOneOfManyOpsFailsAlone", output: `is done: true`,
 	},
 	{
 		rule: "A new holder finds its predecessor's error status, however many resources have one.", broken: "only the first statuses are read",
 		edits: []edit{{"lease/read.go", "if !span.More {", "if true {"}},
-		in:    "lease", test: "TestStatusesAreFoundAmongMany", says: `is read as`,
+		in:    "lease", test: "TestStatusesAreFoundAmongMany", output: `is read as`,
 	},
 }

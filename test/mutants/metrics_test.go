@@ -5,16 +5,16 @@ var metricsMutants = []mutant{
 	{
 		rule: "A tail is bounded.", broken: "a tap keeps any number of bytes",
 		edits: []edit{{"internal/rates/tap.go", " || t.bytes >= maxTapBytes", ""}},
-		in:    "internal/rates", test: "TestTapIsBounded", says: `want 8 kept`,
+		in:    "internal/rates", test: "TestTapIsBounded", output: `want 8 kept`,
 	},
 	{
 		rule: "A stale view is reported.", broken: "a stale node exports cluster gauges",
 		edits: []edit{{"internal/metrics/stats.go", "if s.Stale != nil { //", "if false { //"}},
-		test:  "TestGaugesOfAStaleView", says: `is exported`, in: "metrics",
+		test:  "TestGaugesOfAStaleView", output: `is exported`, in: "metrics",
 	},
 	{
 		rule: "A node that is closed exports no metrics.", broken: "it goes on",
 		edits: []edit{{"internal/metrics/export.go", "		e.from.Store(nil)\n", ""}},
-		test:  "TestNodesShareARegisterer", says: `nodes are gathered`, in: "test/library",
+		test:  "TestNodesShareARegisterer", output: `nodes are gathered`, in: "test/library",
 	},
 }

@@ -30,7 +30,7 @@ type mutant struct {
 	broken string // how the mutant breaks the rule
 	edits  []edit
 	test   string // the tests that must fail: a pattern for -run
-	says   string // a pattern that their output must match
+	output string // a pattern that their output must match
 	short  bool   // also run with LONG_TESTS=1
 	first  bool   // always run
 	in     string // the directory of the tests; empty for cluster
@@ -81,8 +81,8 @@ func TestMutantsAreCaught(t *testing.T) {
 			switch {
 			case !failed:
 				t.Errorf("%s\nsurvived: %s\nthough %s passed:\n%s", m.rule, m.broken, m.test, output)
-			case !regexp.MustCompile(m.says).Match(output):
-				t.Errorf("%s\n%s: it was caught, but not with %q:\n%s", m.rule, m.broken, m.says, truncateOutput(output))
+			case !regexp.MustCompile(m.output).Match(output):
+				t.Errorf("%s\n%s: it was caught, but not with %q:\n%s", m.rule, m.broken, m.output, truncateOutput(output))
 			}
 		})
 	}

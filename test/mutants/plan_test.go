@@ -5,31 +5,31 @@ var planMutants = []mutant{
 	{
 		rule: "A resource that a leaving node handed off returns to it first.", broken: "the longest held goes first",
 		edits: []edit{{"move.go", "	if me.guests > 0 {", "	if false {"}},
-		test:  "TestRollingRestart", says: `has moved \d times`,
+		test:  "TestRollingRestart", output: `has moved \d times`,
 	},
 	{
 		rule: "A resource that has moved twice stays where it is.", broken: "it is given another origin",
 		edits: []edit{{"hold.go", "if l.isEvacuating() && l.view.peer(h.initialClaim.Origin) == nil {", "if l.isEvacuating() {"}},
-		test:  "TestRollingRestart", says: `has moved \d times`,
+		test:  "TestRollingRestart", output: `has moved \d times`,
 	},
 	{
 		rule: "Each zone gets its share of the rounding remainder.", broken: "the rounding remainder goes where it causes the fewest moves",
-		edits: []edit{{"plan.go", "	if a, b := s.urgency(lackA), s.urgency(lackB); a != b {\n		return a > b\n	}\n", ""}},
-		test:  "TestZonesGetTheirShares", says: `a zone of \d+ nodes out of`,
+		edits: []edit{{"plan.go", "	if a, b := l.urgency(lackA), l.urgency(lackB); a != b {\n		return a > b\n	}\n", ""}},
+		test:  "TestZonesGetTheirShares", output: `a zone of \d+ nodes out of`,
 	},
 	{
 		rule: "All nodes plan by the newest version that they share.", broken: "each plans by the newest that any of them knows",
 		edits: []edit{{"plan.go", "if n >= most {", "if n >= most || n > 0 {"}},
-		test:  "TestPlanAmongMany", says: `of bids were lost`,
+		test:  "TestPlanAmongMany", output: `of bids were lost`,
 	},
 	{
 		rule: "Nodes with the most of the labels preferred come first.", broken: "all that may have a resource are alike",
 		edits: []edit{{"plan.go", "	if v.version < zonesSince {\n		c.preferred = c.candidates", "	if true {\n		c.preferred = c.candidates"}},
-		test:  "TestScenarios/prefers", says: `the plan differs from`,
+		test:  "TestScenarios/prefers", output: `the plan differs from`,
 	},
 	{
 		rule: "A rolling restart moves nothing more than twice.", broken: "rounding doesn't know whose resources are away",
 		edits: []edit{{"plan.go", "sh.home > floor == atHome", "false == atHome"}},
-		test:  "TestRoundingRemainderReturnsToItsOrigin", says: `is to get back 100`,
+		test:  "TestRoundingRemainderReturnsToItsOrigin", output: `is to get back 100`,
 	},
 }

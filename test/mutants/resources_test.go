@@ -5,17 +5,17 @@ var resourcesMutants = []mutant{
 	{
 		rule: "A gap whose start is unknown reports no start.", broken: "trouble of the run before is not looked at",
 		edits: []edit{{"resources/event.go", "if c.Past != nil &&", "if c.Past != nil && c.Past.State == \"\" &&"}},
-		in:    "resources/redis", test: "TestGapOverAMove", says: `but its start is unknown`,
+		in:    "resources/redis", test: "TestGapOverAMove", output: `but its start is unknown`,
 	},
 	{
 		rule: "No spec reads the node's own files.", broken: "a file is known by its name alone",
 		edits: []edit{{"resources/files.go", "os.SameFile(protectedInfo, info)", "protectedInfo != nil && name == path"}},
-		in:    "resources", test: "TestSpecsGetNoneOfTheNodesFiles", says: `as a secret: "DRM_PASSWORD=hush"`, short: true,
+		in:    "resources", test: "TestSpecsGetNoneOfTheNodesFiles", output: `as a secret: "DRM_PASSWORD=hush"`, short: true,
 	},
 	{
 		rule: "No spec reads /proc, /sys or /dev.", broken: "links are not followed before a name is judged",
 		edits: []edit{{"resources/files.go", "if err := checkFileName(resolved); err != nil {", "if err := checkFileName(path); err != nil {"}, {"resources/files.go", " || isOnPseudoFS(f)", ""}},
-		in:    "resources", test: "TestSpecsGetNoneOfTheNodesFiles", says: `as a secret`,
+		in:    "resources", test: "TestSpecsGetNoneOfTheNodesFiles", output: `as a secret`,
 	},
 	{
 		rule: "A spec reads files only in the directories that the operator allows.", broken: "a link there may lead out",
@@ -23,51 +23,51 @@ var resourcesMutants = []mutant{
 			{"resources/files.go", "resolved, err := filepath.EvalSymlinks(path)", "resolved, err := path, error(nil)"},
 			{"resources/files.go", "os.O_RDONLY|safeOpenFlags", "os.O_RDONLY"},
 		},
-		in: "resources", test: "TestFilesMustBeInASecretDir", says: `secrets/out`,
+		in: "resources", test: "TestFilesMustBeInASecretDir", output: `secrets/out`,
 	},
 	{
 		rule: "An event's values cannot escape their position in the url.", broken: "values in the path are not escaped",
 		edits: []edit{{"resources/template.go", "return url.PathEscape(value),", "return value,"}},
-		in:    "resources/webhook", test: "FuzzEventStaysInItsPlace", says: `gives https`,
+		in:    "resources/webhook", test: "FuzzEventStaysInItsPlace", output: `gives https`,
 	},
 	{
 		rule: "An event's values cannot escape their position in the url.", broken: "a value may be ..",
 		edits: []edit{{"resources/template.go", " && value != \"..\"", ""}},
-		in:    "resources/webhook", test: "TestEventThatDoesNotFitTheRequest", says: `want 4`,
+		in:    "resources/webhook", test: "TestEventThatDoesNotFitTheRequest", output: `want 4`,
 	},
 	{
 		rule: "A context with a timeout still checks the trust deadline.", broken: "a limited context asks its own clock alone",
-		edits: []edit{{"resources/context.go", "cmp.Or(a.parent.Err(), a.Context.Err())", "a.Context.Err()"}},
-		in:    "resources/webhook", test: "TestTrustEndsByTheClock", says: `the body .* arrived`,
+		edits: []edit{{"resources/context.go", "cmp.Or(c.parent.Err(), c.Context.Err())", "c.Context.Err()"}},
+		in:    "resources/webhook", test: "TestTrustEndsByTheClock", output: `the body .* arrived`,
 	},
 	{
 		rule: "The guard checks the address of every dial.", broken: "the dialer does not ask it",
 		edits: []edit{{"resources/guard.go", "if err := g.checkAddress(network, address, &n); err != nil {", "if err := error(nil); err != nil {"}},
-		in:    "resources/webhook", test: "TestGuard", says: `verdict \d, .* want 0, excluded`,
+		in:    "resources/webhook", test: "TestGuard", output: `verdict \d, .* want 0, excluded`,
 	},
 	{
 		rule: "An expression always terminates.", broken: "loops cost nothing",
 		edits: []edit{{"internal/expr/cost.go", "charge(&n.Node, func(any) int { return round * elementCost })", "_ = round"}},
-		in:    "resources", test: "TestExpressionsEnd", says: `test timed out`,
+		in:    "resources", test: "TestExpressionsEnd", output: `test timed out`,
 	},
 	{
 		rule: "A connect limit applies to the whole cluster: the rate is divided.", broken: "each node takes all of it",
 		edits: []edit{{"resources/budget.go", "lim.Rate.PerSecond()/nodes, float64", "lim.Rate.PerSecond(), float64"}},
-		in:    "resources", test: "TestConnectLimit$", says: `connections in .* are allowed`, short: true,
+		in:    "resources", test: "TestConnectLimit$", output: `connections in .* are allowed`, short: true,
 	},
 	{
 		rule: "A connect limit applies to the whole cluster: the burst is divided.", broken: "each node takes all of it",
 		edits: []edit{{"resources/budget.go", "float64(lim.Burst)/nodes", "float64(lim.Burst)"}},
-		in:    "resources", test: "TestConnectLimitOfATakeover", says: `connections in .* are allowed`,
+		in:    "resources", test: "TestConnectLimitOfATakeover", output: `connections in .* are allowed`,
 	},
 	{
 		rule: "A restarted process does not grant the burst again.", broken: "a new bucket is full",
 		edits: []edit{{"resources/budget.go", "&tokenBucket{updatedAt: b.startedAt}", "&tokenBucket{updatedAt: b.startedAt.Add(-time.Hour)}"}},
-		in:    "resources", test: "TestConnectLimitOfARestart", says: `connections in .* are allowed`,
+		in:    "resources", test: "TestConnectLimitOfARestart", output: `connections in .* are allowed`,
 	},
 	{
 		rule: "A server's data cannot escape the JSON string of its placeholder.", broken: "it is not escaped",
 		edits: []edit{{"resources/template.go", "return string(raw[1 : len(raw)-1])", "return text + string(raw[:0])"}},
-		in:    "resources/websocket", test: "TestTemplates", says: `"admin":true,"y":""`,
+		in:    "resources/websocket", test: "TestTemplates", output: `"admin":true,"y":""`,
 	},
 }

@@ -5,46 +5,46 @@ var serverMutants = []mutant{
 	{
 		rule: "No certificate of a file is lost silently.", broken: "reading stops at a damaged block",
 		edits: []edit{{"internal/certs/certs.go", "if block == nil {", "if block == nil {\nbreak\n} else if false {"}},
-		in:    "internal/certs", test: "TestDamagedFiles", says: `got <nil>`,
+		in:    "internal/certs", test: "TestDamagedFiles", output: `got <nil>`,
 	},
 	{
 		rule: "Bad certificate files leave the last good certificate in use.", broken: "a failed reload replaces it",
 		edits: []edit{{"internal/certs/reloader.go", "if err == nil {", "if true {"}},
-		in:    "internal/certs", test: "TestReloaderKeepsTheLastGoodValue", says: `the old certificate is not in use`,
+		in:    "internal/certs", test: "TestReloaderKeepsTheLastGoodValue", output: `the old certificate is not in use`,
 	},
 	{
 		rule: "A stale view is reported.", broken: "the etcd check passes without contact",
 		edits: []edit{{"internal/server/health.go", "etcd = stats.Stale", "_ = stats"}},
-		test:  "TestEveryResponseReportsAStaleView", says: `/readyz`, in: "internal/server",
+		test:  "TestEveryResponseReportsAStaleView", output: `/readyz`, in: "internal/server",
 	},
 	{
 		rule: "A stale view is reported.", broken: "the stream reports an outage as another event",
 		edits: []edit{{"internal/server/history.go", `s.addEvent("stale", stale)`, `s.addEvent("node", stale)`}},
-		test:  "TestStreamReportsAStaleView", says: `want stale`, in: "internal/server",
+		test:  "TestStreamReportsAStaleView", output: `want stale`, in: "internal/server",
 	},
 	{
 		rule: "No client has the permission put without an access file.", broken: "put is among the default permissions",
 		edits: []edit{{"internal/server/access.go", "permRead | permPublish | permOperate", "permRead | permPublish | permOperate | permPut"}},
-		in:    "internal/server", test: "TestPutPermission", says: `no access file: PUT`,
+		in:    "internal/server", test: "TestPutPermission", output: `no access file: PUT`,
 	},
 	{
 		rule: "One HTTP permission grants no other.", broken: "whoever is known may do everything",
 		edits: []edit{{"internal/server/access.go", "	case client.permissions&route.permission == 0:\n", "	case client.permissions == 0:\n"}},
-		in:    "internal/server", test: "TestPermissionsPerClient", says: `who may "read": POST`, short: true,
+		in:    "internal/server", test: "TestPermissionsPerClient", output: `who may "read": POST`, short: true,
 	},
 	{
 		rule: "A forwarding node is trusted without credentials only if it has none.", broken: "whoever names a node is taken for it",
 		edits: []edit{{"internal/server/access.go", "!from.Identified && isNodeAddress(ctx, r.RemoteAddr, from, self)", "ctx != nil"}},
-		in:    "internal/server", test: "TestNodesOfAnOldVersion", says: `a node with credentials: 200`,
+		in:    "internal/server", test: "TestNodesOfAnOldVersion", output: `a node with credentials: 200`,
 	},
 	{
 		rule: "A port with TLS rejects plaintext requests.", broken: "a token in clear is taken",
 		edits: []edit{{"internal/server/access.go", "s.Access.Secure() && r.TLS == nil", "s.Access == nil"}},
-		in:    "internal/server", test: "TestNodesOfAnOldVersion", says: `a token in clear`,
+		in:    "internal/server", test: "TestNodesOfAnOldVersion", output: `a token in clear`,
 	},
 	{
 		rule: "A message is forwarded at most once.", broken: "who has passed it on is not asked",
 		edits: []edit{{"internal/server/send.go", `&& by == "":`, ":"}},
-		in:    "internal/server", test: "TestSend", says: `too many concurrent send requests`,
+		in:    "internal/server", test: "TestSend", output: `too many concurrent send requests`,
 	},
 }

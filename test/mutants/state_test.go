@@ -5,51 +5,51 @@ var stateMutants = []mutant{
 	{
 		rule: "State is written under the epoch of its claim.", broken: "a write is not guarded by it",
 		edits: []edit{{"state/book.go", "append([]cluster.Guard{w.claim, w.fence}, op.If...)", "append([]cluster.Guard{w.fence, w.fence}, op.If...)"}},
-		in:    "state", test: "TestOnlyTheHolderWrites", says: `a write of the holder before`,
+		in:    "state", test: "TestOnlyTheHolderWrites", output: `a write of the holder before`,
 	},
 	{
 		rule: "A delayed copy of an abandoned write can't undo a later write.", broken: "a write that is repeated leaves the fence as it is",
 		edits: []edit{{"state/book.go", "	if w.retried {\n		ops = append(ops,", "	if w.retried && w.fence.Rev < 0 {\n		ops = append(ops,"}},
-		in:    "state", test: "TestALateCopyOfAWriteFails", says: `the late copy was taken`,
+		in:    "state", test: "TestALateCopyOfAWriteFails", output: `the late copy was taken`,
 	},
 	{
 		rule: "A write without a response is retried.", broken: "a write that had no answer is given up",
 		edits: []edit{{"state/book.go", "if group = left; ctx.Err() != nil {", "if group = left; failed != nil || ctx.Err() != nil {"}},
-		in:    "state", test: "TestAWriteOutlivesAFrozenStore", says: `book is closed`,
+		in:    "state", test: "TestAWriteOutlivesAFrozenStore", output: `book is closed`,
 	},
 	{
 		rule: "A resource and its record are written together.", broken: "the record has no guard on the resource",
 		edits: []edit{{"state/edit.go", "			If: guards, Path: cluster.StatePath", "			If: guards[:1], Path: cluster.StatePath"}},
-		in:    "state", test: "TestEditsAreAtomic", says: `true true true|kept`,
+		in:    "state", test: "TestEditsAreAtomic", output: `true true true|kept`,
 	},
 	{
 		rule: "Only the holder edits.", broken: "edits have no fence",
 		edits: []edit{{"state/edit.go", "{p.claim, {Path: path, Rev: e.Rev}}", "{{Path: path, Rev: e.Rev}, {Path: path, Rev: e.Rev}}"}},
-		in:    "state", test: "TestEditIsFenced", says: `kept`,
+		in:    "state", test: "TestEditIsFenced", output: `kept`,
 	},
 	{
 		rule: "A write that is fenced when it is repeated may have been made before.", broken: "the first request is forgotten",
 		edits: []edit{{"state/book.go", "return w.failure(ErrFenced), true", "return writeResult{err: ErrFenced}, true"}},
-		test:  "TestAWriteThatIsFencedWhenRepeated", says: `was made`, in: "state",
+		test:  "TestAWriteThatIsFencedWhenRepeated", output: `was made`, in: "state",
 	},
 	{
 		rule: "A rotated refresh token is stored before its access token is used.", broken: "a failed write is ignored",
 		edits: []edit{{"internal/tokens/tokens.go", "err != nil && rotated {", "err != nil && false {"}},
-		in:    "internal/tokens", test: "TestRotationSurvivesFailedWrite", says: `got token "access-1"`,
+		in:    "internal/tokens", test: "TestRotationSurvivesFailedWrite", output: `got token "access-1"`,
 	},
 	{
 		rule: "A rotated refresh token survives a failed write.", broken: "the write is not retried",
 		edits: []edit{{"state/page.go", "if irreplaceable {", "if false {"}},
-		in:    "internal/tokens", test: "TestRotationSurvivesLostClaim", says: `refresh-0 is spent`,
+		in:    "internal/tokens", test: "TestRotationSurvivesLostClaim", output: `refresh-0 is spent`,
 	},
 	{
 		rule: "A former holder never overwrites its successor's tokens.", broken: "the retry ignores the record's revision",
 		edits: []edit{{"state/page.go", "[]cluster.Guard{unchanged}", `[]cluster.Guard{{Path: "absent"}}`}},
-		in:    "internal/tokens", test: "TestRotationSurvivesLostClaim", says: `overwrote its successor`,
+		in:    "internal/tokens", test: "TestRotationSurvivesLostClaim", output: `overwrote its successor`,
 	},
 	{
 		rule: "A refresh that was sent outlives the stop of the run.", broken: "it ends with its caller",
 		edits: []edit{{"internal/tokens/tokens.go", "context.WithCancelCause(c.held)", "context.WithCancelCause(caller)"}},
-		in:    "resources/post", test: "TestStopFinishesRefreshAndStartsNone", says: `the refresh was cut off`,
+		in:    "resources/post", test: "TestStopFinishesRefreshAndStartsNone", output: `the refresh was cut off`,
 	},
 }

@@ -5,21 +5,21 @@ var superviseMutants = []mutant{
 	{
 		rule: "The kernel kills a command at the trust deadline.", broken: "a command has no kill timer",
 		edits: []edit{{"internal/supervise/command_linux.go", "c.timer.setArmed(true)", "c.timer.setArmed(false)"}},
-		test:  "TestExecBeyondTheTTL/both_frozen", says: `(?i)overlap`, in: "test/integration",
+		test:  "TestExecBeyondTheTTL/both_frozen", output: `(?i)overlap`, in: "test/integration",
 	},
 	{
 		rule: "The kernel kills a command at the trust deadline.", broken: "a command has no kill pipe",
 		edits: []edit{{"internal/supervise/deadman_linux.go", "unix.F_SETFL, unix.O_ASYNC", "unix.F_SETFL, 0"}},
-		test:  "TestExecBeyondTheTTL/both_frozen", says: `(?i)overlap`, in: "test/integration",
+		test:  "TestExecBeyondTheTTL/both_frozen", output: `(?i)overlap`, in: "test/integration",
 	},
 	{
 		rule: "A claim is released only after all processes of its command have exited.", broken: "a command ignores orphans of unknown owner",
 		edits: []edit{{"internal/supervise/command_linux.go", "owner == nil || owner == r", "owner == r"}},
-		test:  "TestWorkOrphans", says: `anonymous has the events`, in: "test/integration",
+		test:  "TestWorkOrphans", output: `anonymous has the events`, in: "test/integration",
 	},
 	{
 		rule: "A gap covers the time without a runner.", broken: "a frozen worker ran until it was killed",
 		edits: []edit{{"internal/supervise/supervisor.go", "		return sinceRenewal\n", "		return sinceExit\n"}},
-		test:  "TestAFrozenWorkerLastRanAtItsLastRenewal", says: `last ran`, in: "internal/supervise",
+		test:  "TestAFrozenWorkerLastRanAtItsLastRenewal", output: `last ran`, in: "internal/supervise",
 	},
 }

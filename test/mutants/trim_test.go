@@ -5,12 +5,12 @@ var trimMutants = []mutant{
 	{
 		rule: "One slow webhook blocks no publisher.", broken: "publishers wait for the slowest",
 		edits: []edit{{"resources/trim/pass.go", "return all.fastestActive, all.hasActive", "return all.slowest, true"}},
-		in:    "resources/trim", test: "TestATopicIsFullWhileNoWebhookKeepsUp", says: `no webhook keeps up|has the wrong state`,
+		in:    "resources/trim", test: "TestATopicIsFullWhileNoWebhookKeepsUp", output: `no webhook keeps up|has the wrong state`,
 	},
 	{
 		rule: "Events that a webhook has not consumed are retained.", broken: "topics named by globs count for nothing",
-		edits: []edit{{"resources/trim/pass.go", "for glob, other := range r.globs {", "for glob, other := range map[string]progress(nil) {"}},
-		in:    "resources/trim", test: "TestPassedEventsAreDeletedAfterRetention", says: `there are the events`,
+		edits: []edit{{"resources/trim/pass.go", "for glob, other := range c.globs {", "for glob, other := range map[string]progress(nil) {"}},
+		in:    "resources/trim", test: "TestPassedEventsAreDeletedAfterRetention", output: `there are the events`,
 	},
 	{
 		rule: "No wall clock makes an event older.", broken: "marks have the time of the wall clock",
@@ -18,31 +18,31 @@ var trimMutants = []mutant{
 			{"resources/trim/trim.go", "ageMarker{a.Counted, rev}", "ageMarker{cluster.Duration(time.Now().UnixNano()), rev}"},
 			{"resources/trim/trim.go", "time.Duration(a.Counted-a.Marks[i].At) < age", "time.Since(time.Unix(0, int64(a.Marks[i].At))) < age"},
 		},
-		in: "resources/trim", test: "TestAWallClockMakesNothingOlder", says: `there are the events`,
+		in: "resources/trim", test: "TestAWallClockMakesNothingOlder", output: `there are the events`,
 	},
 	{
 		rule: "An event's age is never overestimated.", broken: "the mark after is taken",
 		edits: []edit{{"resources/trim/trim.go", "return a.Marks[n-1].Rev", "return a.Marks[min(n, len(a.Marks)-1)].Rev"}},
-		in:    "resources/trim", test: "TestAgeIsNeverOverestimated", says: `is taken for`,
+		in:    "resources/trim", test: "TestAgeIsNeverOverestimated", output: `is taken for`,
 	},
 	{
 		rule: "Only the holder deletes.", broken: "deletions have no fence",
-		edits: []edit{{"resources/trim/pass.go", "{h.fence(), {Path: path, Rev: rev}}", "{{Path: path, Rev: rev}}"}},
-		in:    "resources/trim", test: "TestAHolderThatWasReplacedDeletesNothing", says: `a holder that was replaced`,
+		edits: []edit{{"resources/trim/pass.go", "{t.fence(), {Path: path, Rev: rev}}", "{{Path: path, Rev: rev}}"}},
+		in:    "resources/trim", test: "TestAHolderThatWasReplacedDeletesNothing", output: `a holder that was replaced`,
 	},
 	{
 		rule: "A key that has changed since the scan is not deleted.", broken: "deletions go by the key alone",
-		edits: []edit{{"resources/trim/pass.go", "{h.fence(), {Path: path, Rev: rev}}", "{h.fence()}"}},
-		in:    "resources/trim", test: "TestEventOverwrittenAfterTheScanIsKept", says: `there are the events`,
+		edits: []edit{{"resources/trim/pass.go", "{t.fence(), {Path: path, Rev: rev}}", "{t.fence()}"}},
+		in:    "resources/trim", test: "TestEventOverwrittenAfterTheScanIsKept", output: `there are the events`,
 	},
 	{
 		rule: "A resource that is put again keeps its state.", broken: "deletions are not guarded by its absence",
 		edits: []edit{{"resources/trim/leftover.go", ", {Path: cluster.ResourcePath(k)}", ""}},
-		in:    "resources/trim", test: "TestRecreatedResourceKeepsItsKeys", says: `kept`,
+		in:    "resources/trim", test: "TestRecreatedResourceKeepsItsKeys", output: `kept`,
 	},
 	{
 		rule: "Beyond max_events, consumed events are deleted first.", broken: "needed and passed events are deleted by age alone",
 		edits: []edit{{"resources/trim/pass.go", "	case v.consumed:\n		p.consumed.Add(v)\n", ""}},
-		in:    "resources/trim", test: "TestMaxEventsDeletesPassedThenOldestEvents", says: `want map\[passed`,
+		in:    "resources/trim", test: "TestMaxEventsDeletesPassedThenOldestEvents", output: `want map\[passed`,
 	},
 }

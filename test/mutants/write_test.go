@@ -5,12 +5,12 @@ var writeMutants = []mutant{
 	{
 		rule: "A term is marked as over only while every live node can read that format.", broken: "the readers of a format are not checked",
 		edits: []edit{{"trust.go", "if t.allReadOver.Load() {", "if true {"}},
-		test:  "TestClaimsOfACrashedNodeAreRewritten", says: `a live node is of an old version: true`,
+		test:  "TestClaimsOfACrashedNodeAreRewritten", output: `a live node is of an old version: true`,
 	},
 	{
 		rule: "The claims of a term that is over are free.", broken: "those that come late are not",
 		edits: []edit{{"fold.go", "case v.ended.covers(r.Lease):", "case false:"}},
-		test:  "TestALateBidOfADeadNode", says: `are not as they should be`,
+		test:  "TestALateBidOfADeadNode", output: `are not as they should be`,
 	},
 	{
 		rule: "A term creates its node key and never overwrites.", broken: "a node key is overwritten",
@@ -18,22 +18,22 @@ var writeMutants = []mutant{
 			{"term.go", "op: Op{If: []Guard{{path, l.view.ended.keys[self.ID]}}, Path: path,", "op: Op{Path: path,"},
 			{"term.go", "p != nil && p.rev != 0 {\n		l.checkDuplicateID(p, now)", "p != nil && p.rev < 0 {\n		l.checkDuplicateID(p, now)"},
 		},
-		test: "TestSimulation", says: `was overwritten`,
+		test: "TestSimulation", output: `was overwritten`,
 	},
 	{
 		rule: "Claim: if the key does not exist, then put.", broken: "a bid has no guard",
 		edits: []edit{{"bid.go", "If: []Guard{{ClaimPath(key), s.staleClaimRev}}, Path: ClaimPath(key)", "Path: ClaimPath(key)"}},
-		test:  "TestSimulation", says: overlap + `|was taken by`, short: true,
+		test:  "TestSimulation", output: overlap + `|was taken by`, short: true,
 	},
 	{
 		rule: "Never write a claim without its lease.", broken: "a bid puts without one",
 		edits: []edit{{"bid.go", "If: []Guard{{ClaimPath(key), s.staleClaimRev}}, Path: ClaimPath(key), Value: value, Lease: on.id,", "If: []Guard{{ClaimPath(key), s.staleClaimRev}}, Path: ClaimPath(key), Value: value,"}},
-		test:  "TestSimulation", says: `on no lease`,
+		test:  "TestSimulation", output: `on no lease`,
 	},
 	{
 		rule: "Claim leases carry at most 1,000 keys each.", broken: "one lease takes all",
 		edits: []edit{{"term.go", "return l.cfg.ClaimsPerLease - c.claims - c.reserved", "return 100*l.cfg.ClaimsPerLease - c.claims - c.reserved"}},
-		test:  "TestThreeThousandResources", says: `claims are on lease`,
+		test:  "TestThreeThousandResources", output: `claims are on lease`,
 	},
 	{
 		rule: "One batch per lease: a lease that is gone rejects a whole request.", broken: "requests on all leases go together",
@@ -41,22 +41,22 @@ var writeMutants = []mutant{
 			{"store.go", "if len(o.queues[r.op.Lease]) == 0 {\n		o.order = append(o.order, r.op.Lease)", "if len(o.queues[0]) == 0 {\n		o.order = append(o.order, 0)"},
 			{"store.go", "o.queues[r.op.Lease] = append(o.queues[r.op.Lease], r)", "o.queues[0] = append(o.queues[0], r)"},
 		},
-		test: "TestARequestIsOnOneLease", says: `on several leases`,
+		test: "TestARequestIsOnOneLease", output: `on several leases`,
 	},
 	{
 		rule: "The loss of the node's key ends the term.", broken: "a term goes on without its node key",
 		edits: []edit{{"loop.go", "case p == nil || p.rev == 0 || p.Term != l.term.id:", "case p == nil && l.leaving:"}},
-		test:  "TestALostNodeKeyEndsTheTerm", says: `has not begun another term|nil pointer`,
+		test:  "TestALostNodeKeyEndsTheTerm", output: `has not begun another term|nil pointer`,
 	},
 	{
 		rule: "An old term is revoked only when its worker is proven dead.", broken: "a life that can't be judged counts as dead",
 		edits: []edit{{"term.go", "	case verdict == Dead:\n", "	case verdict != Alive:\n"}},
-		test:  "TestUnknownLivenessRevokesNoLeases", says: overlap,
+		test:  "TestUnknownLivenessRevokesNoLeases", output: overlap,
 	},
 	{
 		rule: "A second process with a live node's id is refused, with that node's address.", broken: "a second process waits",
 		edits: []edit{{"term.go", "case verdict == Alive && !p.Leaving:", "case false:"}},
-		test:  "TestASecondProcessIsRefused", says: `was not refused`,
+		test:  "TestASecondProcessIsRefused", output: `was not refused`,
 	},
 	{
 		rule: "A restored etcd: end the term, drop the view.", broken: "a term goes on over a restored store",
@@ -64,21 +64,21 @@ var writeMutants = []mutant{
 			{"store.go", "if errors.Is(err, ErrRestored) {", "if errors.Is(nil, ErrRestored) {"},
 			{"loop.go", "	if errors.Is(err, ErrRestored) {\n		l.endTerm(endRestored, err)\n		return\n	}\n	l.endTerm(endError, err)", "	_ = err"},
 		},
-		test: "TestARestoredStoreEndsTheTerm", says: `has not begun another term|ended because it was fenced`,
+		test: "TestARestoredStoreEndsTheTerm", output: `has not begun another term|ended because it was fenced`,
 	},
 	{
 		rule: "A new storage format is written only while every live node can read it.", broken: "one node that reads it is enough",
 		edits: []edit{{"cluster.go", "return slices.ContainsFunc(members, func(p *peer) bool { return !slices.Contains(p.Reads, form) })", "return false"}},
-		test:  "TestNewFormatsWaitForOldNodes", says: `may write a format`,
+		test:  "TestNewFormatsWaitForOldNodes", output: `may write a format`,
 	},
 	{
 		rule: "A runner starts with a spec that is no older than its claim.", broken: "a kept spec counts while the watch is behind",
 		edits: []edit{{"hold.go", "case l.view.rev >= h.epoch || h.specRev != 0:", "default:"}},
-		test:  "TestCachedSpecMayBeStale", says: `the removed resource ran 1 times`,
+		test:  "TestCachedSpecMayBeStale", output: `the removed resource ran 1 times`,
 	},
 	{
 		rule: "The spec cache takes at most 4 MiB.", broken: "all specs are kept",
-		edits: []edit{{"view.go", " || k.bytes+len(spec)+specCacheOverhead > specCacheBytes", ""}},
-		test:  "TestSpecsAreCachedForATakeover", says: `0 specs of \d+ bytes were read`,
+		edits: []edit{{"view.go", " || c.bytes+len(spec)+specCacheOverhead > specCacheBytes", ""}},
+		test:  "TestSpecsAreCachedForATakeover", output: `0 specs of \d+ bytes were read`,
 	},
 }

@@ -81,8 +81,8 @@ func TestExitCodes(t *testing.T) {
 	for _, release := range releases(t) {
 		for _, line := range readLines(t, release, "codes") {
 			want, command, _ := strings.Cut(line, " ")
-			if code, said := runDrm(t, strings.Fields(command)...); strconv.Itoa(code) != want {
-				t.Errorf("%s: drm %s ends with %d, not %s:\n%s", release, command, code, want, said)
+			if code, output := runDrm(t, strings.Fields(command)...); strconv.Itoa(code) != want {
+				t.Errorf("%s: drm %s ends with %d, not %s:\n%s", release, command, code, want, output)
 			}
 		}
 	}
@@ -95,8 +95,8 @@ func TestSpecs(t *testing.T) {
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s has no specs: %v", release, err)
 		}
-		if code, said := runDrm(t, append([]string{"validate"}, files...)...); code != 0 {
-			t.Errorf("%s:\n%s", release, said)
+		if code, output := runDrm(t, append([]string{"validate"}, files...)...); code != 0 {
+			t.Errorf("%s:\n%s", release, output)
 		}
 	}
 }

@@ -75,11 +75,11 @@ func checkArchive(t *testing.T, archive string) {
 		}
 	}
 	checkDeadLetters(t, f)
-	if _, said := runCommand(t, f, "get", "websocket/plain"); !strings.Contains(said, "pings is not a known field") {
-		t.Errorf("the invalid spec beside the last good one is not shown:\n%s", said)
+	if _, output := runCommand(t, f, "get", "websocket/plain"); !strings.Contains(output, "pings is not a known field") {
+		t.Errorf("the invalid spec beside the last good one is not shown:\n%s", output)
 	}
-	if _, said := runCommand(t, f, "nodes"); !strings.Contains(said, "kept back") {
-		t.Errorf("the cordon of n9 is not shown:\n%s", said)
+	if _, output := runCommand(t, f, "nodes"); !strings.Contains(output, "kept back") {
+		t.Errorf("the cordon of n9 is not shown:\n%s", output)
 	}
 	if filepath.Dir(archive) != "fab449e" { // the first release had no taken ids, no library and no "drm apply"
 		checkTakenID(t, f)

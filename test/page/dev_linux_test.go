@@ -24,17 +24,17 @@ func TestWorkerKilled(t *testing.T) {
 	dev := exec.Command(program, "dev", "--demo", "--listen", "127.0.0.1:0", "--etcd-listen", "127.0.0.1:0")
 	dev.Env = append(os.Environ(), "TMPDIR="+t.TempDir())
 	dev.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
-	said, out := io.Pipe()
+	output, out := io.Pipe()
 	dev.Stdout, dev.Stderr = out, out
 	if err := dev.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		_ = dev.Process.Signal(os.Interrupt)
-		go func() { _, _ = io.Copy(io.Discard, said) }()
+		go func() { _, _ = io.Copy(io.Discard, output) }()
 		_ = dev.Wait()
 	})
-	lines := bufio.NewScanner(said)
+	lines := bufio.NewScanner(output)
 	until := func(pattern string) []string {
 		t.Helper()
 		for wanted := regexp.MustCompile(pattern); lines.Scan(); {

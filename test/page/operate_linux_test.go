@@ -30,8 +30,8 @@ func TestOperators(t *testing.T) {
 	c.put(map[string]string{"webhook/shop": fmt.Sprintf(`{"url":%q,"topics":["orders"],"start":"oldest","retry":{"schedule":["1ms"]}}`, shop.URL)})
 	for _, id := range []string{"first", "second"} {
 		publish := exec.CommandContext(t.Context(), program, "publish", "orders", "--data", "1", "--id", id, "--prefix", c.prefix, "--endpoints", os.Getenv("ETCDCTL_ENDPOINTS"))
-		if said, err := publish.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, said)
+		if output, err := publish.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, output)
 		}
 	}
 

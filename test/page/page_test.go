@@ -14,7 +14,7 @@ import (
 )
 
 // views lists each view, with a text that it shows for newSampleCluster.
-var views = []struct{ name, at, says string }{
+var views = []struct{ name, at, wantText string }{
 	{"board", "#/board", "1 of 12 resources is unassigned, 1 is troubled."},
 	{"timeline", "#/timeline", "Events j and k"},
 	{"list", "#/list", "12 resources, problems first"},
@@ -41,7 +41,7 @@ func TestViews(t *testing.T) {
 			b := openTab(t, c.nodes["fra-1"].url, screen.width, screen.height, screen.scheme)
 			for _, v := range views {
 				evaluate[any](b, fmt.Sprintf("location.hash = %q", v.at))
-				b.waitForText(v.says)
+				b.waitForText(v.wantText)
 				b.saveScreenshot(v.name + "-" + screen.name)
 				b.checkAccessibility()
 				if over := evaluate[int](b, "document.documentElement.scrollWidth - innerWidth"); over > 0 {

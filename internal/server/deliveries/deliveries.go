@@ -55,34 +55,34 @@ func Routes(webhooks *webhook.Operator) []server.Route {
 	return []server.Route{
 		{
 			Path: "/v1/resources/{kind}/{id}/deliveries", Answer: o.withWebhook(o.listDeliveries),
-			Says: "a webhook's cursor, and its waiting, in-doubt and dead-lettered events; ?state= ?since= ?limit=",
+			Description: "a webhook's cursor, and its waiting, in-doubt and dead-lettered events; ?state= ?since= ?limit=",
 		},
 		{
 			Path: "/v1/resources/{kind}/{id}/deliveries/{event...}", Answer: o.withWebhook(o.findEvent),
-			Says: "the delivery state of one event of a webhook, by id or topic/id",
+			Description: "the delivery state of one event of a webhook, by id or topic/id",
 		},
 		{
 			Path: "/v1/resources/{kind}/{id}/test", Answer: o.withWebhook(o.sendTestEvent), Posts: true,
-			Says: "send a test event to a webhook, and return the receiver's response",
+			Description: "send a test event to a webhook, and return the receiver's response",
 		},
 		{
 			Path: "/v1/resources/{kind}/{id}/replay", Answer: o.withWebhook(o.actionHandler(webhook.Replay)), Posts: true,
-			Says: "send events to a webhook now, regardless of their delivery state",
+			Description: "send events to a webhook now, regardless of their delivery state",
 		},
 		{
 			Path: "/v1/resources/{kind}/{id}/drop", Answer: o.withWebhook(o.actionHandler(webhook.Drop)), Posts: true,
-			Says: "drop a webhook's waiting, in-doubt or dead-lettered events",
+			Description: "drop a webhook's waiting, in-doubt or dead-lettered events",
 		},
 	}
 }
 
 // withWebhook wraps a handler that takes a webhook's ID. The wrapper applies the concurrency, time and size limits,
 // rejects other kinds, and maps errors to HTTP statuses.
-func (o *handlers) withWebhook(answer func(*http.Request, string) (any, error)) func(*http.Request) (any, error) {
+func (h *handlers) withWebhook(answer func(*http.Request, string) (any, error)) func(*http.Request) (any, error) {
 	return func(r *http.Request) (any, error) {
 		select {
-		case o.slots <- struct{}{}:
-			defer func() { <-o.slots }()
+		case h.slots <- struct{}{}:
+			defer func() { <-h.slots }()
 		default:
 			return nil, server.NewHTTPError(http.StatusTooManyRequests, "too many concurrent requests about deliveries; try again in a second, or try another node")
 		}
@@ -121,7 +121,7 @@ func badRequest(format string, args ...any) error {
 }
 
 // listDeliveries returns the recorded deliveries of a webhook, filtered by the query.
-func (o *handlers) listDeliveries(r *http.Request, id string) (any, error) {
+func (h *handlers) listDeliveries(r *http.Request, id string) (any, error) {
 	q, err := server.Query(r, "state", "since", "limit")
 	if err != nil {
 		return nil, err
@@ -140,7 +140,7 @@ func (o *handlers) listDeliveries(r *http.Request, id string) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	d, err := o.webhooks.Look(r.Context(), id)
+	d, err := h.webhooks.Look(r.Context(), id)
 	if err != nil {
 		return nil, err
 	}
@@ -150,15 +150,15 @@ func (o *handlers) listDeliveries(r *http.Request, id string) (any, error) {
 }
 
 // findEvent returns the delivery state of one event.
-func (o *handlers) findEvent(r *http.Request, id string) (any, error) {
+func (h *handlers) findEvent(r *http.Request, id string) (any, error) {
 	if _, err := server.Query(r); err != nil {
 		return nil, err
 	}
-	return o.webhooks.Find(r.Context(), id, r.PathValue("event"))
+	return h.webhooks.Find(r.Context(), id, r.PathValue("event"))
 }
 
 // sendTestEvent returns the receiver's response to a test event. An empty body selects the default event.
-func (o *handlers) sendTestEvent(r *http.Request, id string) (any, error) {
+func (h *handlers) sendTestEvent(r *http.Request, id string) (any, error) {
 	if _, err := server.Query(r); err != nil {
 		return nil, err
 	}
@@ -168,12 +168,12 @@ func (o *handlers) sendTestEvent(r *http.Request, id string) (any, error) {
 	if err := d.Decode(&e); err != nil && !errors.Is(err, io.EOF) || d.More() {
 		return nil, badRequest(`the body is neither empty nor {"type": …, "data": …}: %v`, err)
 	}
-	return o.webhooks.Test(r.Context(), id, e)
+	return h.webhooks.Test(r.Context(), id, e)
 }
 
 // actionHandler returns a handler that makes a webhook's holder replay or drop events. The handler returns once the
 // holder has recorded the action, or only returns the plan for a dry run.
-func (o *handlers) actionHandler(do webhook.Action) func(*http.Request, string) (any, error) {
+func (h *handlers) actionHandler(do webhook.Action) func(*http.Request, string) (any, error) {
 	return func(r *http.Request, id string) (any, error) {
 		if _, err := server.Query(r); err != nil {
 			return nil, err
@@ -182,11 +182,11 @@ func (o *handlers) actionHandler(do webhook.Action) func(*http.Request, string) 
 		if err != nil {
 			return nil, err
 		}
-		plan, err := o.webhooks.Plan(r.Context(), id, do, choice)
+		plan, err := h.webhooks.Plan(r.Context(), id, do, choice)
 		if err != nil || dry {
 			return actionResponse{Plan: plan}, err
 		}
-		done, err := o.webhooks.Carry(r.Context(), plan)
+		done, err := h.webhooks.Carry(r.Context(), plan)
 		return actionResponse{plan, done}, err
 	}
 }
