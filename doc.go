@@ -7,8 +7,8 @@
 //	err = node.Run(ctx)                        // in each process
 //
 // A resource is one piece of work, such as a connection or a poller. It has a kind, an ID and a JSON spec. Each process
-// is a [Node], and the node that runs the [Handler] for a resource is its holder. Resources are balanced across the nodes
-// that handle their kind, also when a node joins or leaves.
+// is a [Node], and the node that runs the [Handler] for a resource is its holder. Resources are balanced across the
+// nodes that handle their kind, also when a node joins or leaves.
 //
 // # Which call for which job
 //
@@ -26,11 +26,12 @@
 //     the function of a lock, singleton or schedule.
 //   - The next holder starts only after the handler has returned. A process that loses its lease cancels its handlers,
 //     and exits with code 70 if one is still running after Options.StopTimeout.
-//   - In a process that was suspended past its lease, [Resource.Err] and [Resource.Save] fail from the moment it resumes.
-//     A request that was already sent may still arrive; the receiver can reject it by [Resource.Epoch], a fencing token.
+//   - In a process that was suspended past its lease, [Resource.Err] and [Resource.Save] fail from the moment it
+//     resumes. A request that was already sent may still arrive; the receiver can reject it by [Resource.Epoch], a
+//     fencing token.
 //   - While etcd is unreachable, all handlers stop within seconds. They start again when etcd is back.
 //
 // Package [github.com/drm-cluster/drm/drmtest] simulates a cluster in a test, and package
-// [github.com/drm-cluster/drm/kinds] adds websockets, webhooks and the other built-in kinds. The repository has a guide in
-// docs/library.md and complete programs in examples/.
+// [github.com/drm-cluster/drm/kinds] adds websockets, webhooks and the other built-in kinds. The repository has a guide
+// in docs/library.md and complete programs in examples/.
 package drm

@@ -26,17 +26,17 @@ var ErrLocked = cluster.ErrLocked
 // The context of f ends with ctx, and when the lock is lost: etcd is unreachable for too long, the lock's key is
 // deleted, or the node is closed. After a loss, f must return within [Options.StopTimeout], and Lock returns
 // [ErrFenced]. If f is still running when another process may get the lock, this process exits with code 70. The
-// context's Err method checks the clock, so a process that was paused notices a loss immediately. Derived contexts end a
-// moment later.
+// context's Err method checks the clock, so a process that was paused notices a loss immediately. Derived contexts end
+// a moment later.
 //
-// Locks are not reentrant. While f runs, Lock, TryLock and Cron fail immediately with [ErrLocked] if they are called on the
-// same Node, with the same name, and with a context derived from that of f.
+// Locks are not reentrant. While f runs, Lock, TryLock and Cron fail immediately with [ErrLocked] if they are called on
+// the same Node, with the same name, and with a context derived from that of f.
 func (n *Node) Lock(ctx context.Context, name string, f func(ctx context.Context, epoch int64) error) error {
 	return n.runLocked(ctx, n.core().Locker().Lock, name, f)
 }
 
-// TryLock is like [Node.Lock], but does not wait for a holder: it returns [ErrLocked] immediately, without calling f. The
-// error names the holder. A process that crashes remains the holder until its lease ends.
+// TryLock is like [Node.Lock], but does not wait for a holder: it returns [ErrLocked] immediately, without calling f.
+// The error names the holder. A process that crashes remains the holder until its lease ends.
 //
 // If etcd is unreachable, TryLock returns a different error within five seconds, except while
 // [Options.WaitForEtcd] has it wait for the first answer.
@@ -115,8 +115,8 @@ func (c lockContext) Err() error {
 //
 // Each time is recorded in etcd before f is called, so a run that fails, panics or dies with its process is not
 // repeated. Failures are logged, and "drm get locks" shows the last result. If times were missed, because all processes
-// were down or a run took too long, the newest runs immediately and the others never. The very first start of a schedule
-// runs no past time.
+// were down or a run took too long, the newest runs immediately and the others never. The very first start of a
+// schedule runs no past time.
 //
 // f runs under the lock name, so runs never overlap. The rules of [Node.Lock] apply to f and its context.
 //

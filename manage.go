@@ -49,8 +49,8 @@ func (n *Node) Put(ctx context.Context, kind, id string, spec any) error {
 // it with "paused": true.
 //
 // If an ID or spec is invalid, Sync writes nothing and the error names it. After any other error some batches may have
-// been written; call Sync again. Several processes may sync the same list concurrently. If their lists can differ, call Sync
-// from a [Node.Singleton], so that an old list can't overwrite a new one.
+// been written; call Sync again. Several processes may sync the same list concurrently. If their lists can differ, call
+// Sync from a [Node.Singleton], so that an old list can't overwrite a new one.
 func (n *Node) Sync(ctx context.Context, kind string, specs map[string]any) error {
 	encoded := make(map[string][]byte, len(specs))
 	for id, spec := range specs {
@@ -88,8 +88,8 @@ func encodeSpec(spec any) (text []byte, err error) {
 }
 
 // Retry makes the holder of a troubled resource try again now, as drm retry does. That ends a backoff, the delay of
-// [RetryAfter] and the effect of [Permanent]. Retry doesn't wait for the attempt, and has no effect on a resource that is
-// healthy, done or invalid. The error matches [ErrNotFound] if the resource doesn't exist. Retry works without Run.
+// [RetryAfter] and the effect of [Permanent]. Retry doesn't wait for the attempt, and has no effect on a resource that
+// is healthy, done or invalid. The error matches [ErrNotFound] if the resource doesn't exist. Retry works without Run.
 func (n *Node) Retry(ctx context.Context, kind, id string) error {
 	key, err := control.ParseKey(kind, id)
 	if err != nil {
@@ -155,8 +155,8 @@ type Status struct {
 // call loads all resources of the cluster, and a watch keeps them up to date. Get always reflects this node's own Put,
 // Sync and Remove; changes by other processes arrive moments later. Without Run, each call lists the cluster in etcd.
 //
-// The resource may move at any time, so use the result for routing and display. Only [Resource.Err] reports whether this
-// process may act for a resource.
+// The resource may move at any time, so use the result for routing and display. Only [Resource.Err] reports whether
+// this process may act for a resource.
 func (n *Node) Get(ctx context.Context, kind, id string) (Status, error) {
 	key, err := control.ParseKey(kind, id)
 	if err != nil {

@@ -51,19 +51,20 @@ func (n *Node) Run(ctx context.Context) error {
 	return err
 }
 
-// Close cancels the contexts of all handlers and locks, waits for their functions to return, releases their resources and
-// locks, and disconnects from etcd. Those functions must therefore not call Close. For a graceful shutdown, cancel the
-// context of Run and wait for Run to return first.
+// Close cancels the contexts of all handlers and locks, waits for their functions to return, releases their resources
+// and locks, and disconnects from etcd. Those functions must therefore not call Close. For a graceful shutdown, cancel
+// the context of Run and wait for Run to return first.
 func (n *Node) Close() error {
 	defer n.unregister()
 	return n.core().Close()
 }
 
-// Handler returns the HTTP handler for the node's health checks, metrics, API and web page, which docs/api.md describes.
-// It may be served before Run. Without Options.Access, serve it only on loopback or a private network.
+// Handler returns the HTTP handler for the node's health checks, metrics, API and web page, which docs/api.md
+// describes. It may be served before Run. Without Options.Access, serve it only on loopback or a private network.
 func (n *Node) Handler() http.Handler { return n.core().Handler() }
 
-// Probes returns an HTTP handler for only the health checks and metrics, for a port on which the API must not be exposed.
+// Probes returns an HTTP handler for only the health checks and metrics, for a port on which the API must not be
+// exposed.
 func (n *Node) Probes() http.Handler { return n.core().Probes() }
 
 // Serve serves Handler on ln as drm run does, with TLS if Options.Access has a certificate. When ctx ends, it gives

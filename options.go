@@ -29,16 +29,17 @@ type Options struct {
 	Etcd clientv3.Config
 	// Prefix is the prefix of all the cluster's keys; default /drm/. Clusters with different prefixes are independent.
 	Prefix string
-	// WaitForEtcd lets the program start before etcd. Open then returns without a connection, and Handler and Probes can
-	// be served. Until etcd first answers, Run, Lock, Put and all other methods that need etcd wait for it, or until
-	// their context ends or the node is closed. If the configuration is at fault, as with a wrong password or
+	// WaitForEtcd lets the program start before etcd. Open then returns without a connection, and Handler and Probes
+	// can be served. Until etcd first answers, Run, Lock, Put and all other methods that need etcd wait for it, or
+	// until their context ends or the node is closed. If the configuration is at fault, as with a wrong password or
 	// certificate, they return the error that Open would have returned.
 	//
 	// Set ID if drm run uses the same host name: without etcd, Open can't find out that the name is taken.
 	WaitForEtcd bool
 
-	// ID is this process's unique name in the cluster. An ID that is stable across restarts lets a new process take over
-	// from the previous one immediately. Default: the host name, or host-2, host-3 and so on if a local process uses it.
+	// ID is this process's unique name in the cluster. An ID that is stable across restarts lets a new process take
+	// over from the previous one immediately. Default: the host name, or host-2, host-3 and so on if a local process
+	// uses it.
 	ID     string
 	Zone   string            // the availability zone
 	Labels map[string]string // matched by a spec's "requires" and "prefers", such as {"disk": "ssd"}
@@ -53,9 +54,9 @@ type Options struct {
 	// thirds of it. It is raised if StopTimeout or etcd's election timeout is above 1 s.
 	TTL time.Duration
 	// StopTimeout is how long a handler, or the function of a lock, may take to return after its context ends. If it
-	// takes longer and the lease has run out, as in an etcd outage, the process exits with code 70. Other processes wait
-	// for this one's StopTimeout, whatever their own is. The default and minimum is 1 s. Open refuses a negative value
-	// and one above an hour.
+	// takes longer and the lease has run out, as in an etcd outage, the process exits with code 70. Other processes
+	// wait for this one's StopTimeout, whatever their own is. The default and minimum is 1 s. Open refuses a negative
+	// value and one above an hour.
 	//
 	// Each extra second adds about two to the TTL, so that the process tolerates equally long etcd outages. It delays
 	// failover from a lost machine by about one second for resources, and two for locks.
@@ -78,8 +79,8 @@ type Options struct {
 	// Address is the host:port at which other nodes reach the HTTP server that serves Handler. Leave it empty if
 	// Handler isn't served.
 	Address string
-	// Hosts are the host names that Handler accepts besides IP addresses, localhost and ID. It refuses others, to prevent
-	// DNS rebinding.
+	// Hosts are the host names that Handler accepts besides IP addresses, localhost and ID. It refuses others, to
+	// prevent DNS rebinding.
 	Hosts []string
 	// Access configures authentication and permissions for HTTP. By default every client has every permission except
 	// put.
@@ -89,8 +90,8 @@ type Options struct {
 	Environment string
 }
 
-// Access is the access control of a node's HTTP API, as docs/api.md describes it for the flags of drm run. The files are
-// read again when they change, and no spec may read them.
+// Access is the access control of a node's HTTP API, as docs/api.md describes it for the flags of drm run. The files
+// are read again when they change, and no spec may read them.
 type Access struct {
 	// File has lines of NAME PERMISSIONS TOKEN, with the permissions read, publish, operate and put (--access-file).
 	// Without the file, no client has put.

@@ -41,8 +41,8 @@ type Resource struct {
 	pageLock chan struct{} // a semaphore that guards page
 }
 
-// Err returns ErrFenced once this process may no longer act for the resource, and nil before. It checks the clock, so it
-// is correct immediately after the process was paused. Call it right before each write to another system.
+// Err returns ErrFenced once this process may no longer act for the resource, and nil before. It checks the clock, so
+// it is correct immediately after the process was paused. Call it right before each write to another system.
 func (r *Resource) Err() error {
 	defer r.node.Sandbox().Checkpoint(r.run)
 	if r.held == nil || r.held.Err() != nil {
@@ -187,8 +187,8 @@ func (r *Resource) Report(state string, err error) {
 	}
 }
 
-// bytesPrefix precedes a saved []byte. It is JSON whitespace that encoding/json never writes, so bytes that hold JSON can
-// be loaded into other types, also by older versions.
+// bytesPrefix precedes a saved []byte. It is JSON whitespace that encoding/json never writes, so bytes that hold JSON
+// can be loaded into other types, also by older versions.
 const bytesPrefix = "\t \t "
 
 // encodeValue returns the stored form of a saved value: bytesPrefix and the bytes for a []byte, otherwise JSON.

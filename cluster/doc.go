@@ -14,13 +14,14 @@
 //   - A claim is the key claims/<kind>/<id>. The node that owns its lease is the resource's holder. Its mod revision is
 //     the epoch, which runners use as a fencing token.
 //   - A term is one lifetime of a node's leases. A node that loses them stops its runners and rejoins under a new term.
-//   - Trust is the time for which a node may act on a lease. It counts from when the last acknowledged renewal was sent,
-//     and ends well before the store can expire the lease.
-//   - The view is a node's copy of the watched keys. It has a slot for each resource and a peer for each term of a node.
+//   - Trust is the time for which a node may act on a lease. It counts from when the last acknowledged renewal was
+//     sent, and ends well before the store can expire the lease.
+//   - The view is a node's copy of the watched keys. It has a slot for each resource and a peer for each term of a
+//     node.
 //   - The plan gives each unassigned resource a target node. A bid is an attempt to claim a resource.
 //   - A hold is a node's state for one of its own claims. A run is one call of [Runner.Run], under one epoch.
-//   - A hand-off moves a claim directly to another node, by rewriting it onto that node's intake lease. The room left on
-//     that lease is the sender's credit.
+//   - A hand-off moves a claim directly to another node, by rewriting it onto that node's intake lease. The room left
+//     on that lease is the sender's credit.
 //   - A gap is a resource's downtime between two runs.
 //
 // docs/words.md and docs/internals/words.md have the full glossary.
@@ -57,7 +58,8 @@
 //   - Epochs only grow, and each is used once. An epoch is spent when its runner has returned, or a hand-off or release
 //     was sent for it. To run again, the node rewrites the claim (hold.go:rewriteClaim), which also makes any delayed
 //     request under the old epoch fail.
-//   - Safety never depends on the plan. If nodes disagree on targets, compare-and-swap decides, and the rules above hold.
+//   - Safety never depends on the plan. If nodes disagree on targets, compare-and-swap decides, and the rules above
+//     hold.
 //
 // test/mutants breaks these rules one at a time to show that a test fails, and docs/internals/model has a formal model.
 //
@@ -67,8 +69,8 @@
 //     node adopts it, and runs or releases the resource.
 //   - The store is unreachable. Trust expires, the runners stop and the term ends. The node reports its view as stale,
 //     and rejoins with a backoff.
-//   - A process dies. Its supervisor marks the term as over in the node's key (takeover.go:EndTerm), and the other nodes
-//     overwrite its claims.
+//   - A process dies. Its supervisor marks the term as over in the node's key (takeover.go:EndTerm), and the other
+//     nodes overwrite its claims.
 //   - A machine is lost. The node that monitors it polls the store for its last renewal, and marks the term as over as
 //     soon as its runners must have stopped (takeover.go:monitorPeer). If that can't be proven, the leases expire.
 //   - The loop hangs. Renewals stop (trust.go:checkLiveness), and the watchdog ends trust independently of the loop.

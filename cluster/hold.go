@@ -147,8 +147,8 @@ func (h *hold) onClaim(v *ClaimValue, now Instant) {
 	}
 }
 
-// onSpec applies a spec and the result of its Check to a hold. A refused spec is only reported: the last good spec keeps
-// running.
+// onSpec applies a spec and the result of its Check to a hold. A refused spec is only reported: the last good spec
+// keeps running.
 func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 	if rev == h.refused.rev && errors.Is(h.refused.err, errCheckOverdue) { // an overdue Check has finally returned
 		h.refused = refusal{}

@@ -22,8 +22,8 @@ const LocksRoot = "turns/"
 // LockValue is the value of a lock key.
 type LockValue struct {
 	Node string `json:"node"`
-	// Asked is when the key was queued, by its node's wall clock. A key that has it is the only one on its lease, and is
-	// released by revoking that lease.
+	// Asked is when the key was queued, by its node's wall clock. A key that has it is the only one on its lease, and
+	// is released by revoking that lease.
 	Asked time.Time `json:"asked,omitzero"`
 }
 

@@ -235,9 +235,9 @@ func (n *Node) Connect() { n.link.setCut(false) }
 // Kill ends the node as kill -9 does. Nothing more is saved, released, handed over or logged, and other nodes take over
 // only after the usual failover time.
 //
-// No clean-up runs. The contexts of handlers, and of functions passed to Lock, TryLock and Cron, are not cancelled. Such
-// a function is suspended when it next calls Done or Err on its context, passes the context to the node, or uses its
-// Resource. The calls of Lock, TryLock and Cron that the test has made return an error.
+// No clean-up runs. The contexts of handlers, and of functions passed to Lock, TryLock and Cron, are not cancelled.
+// Such a function is suspended when it next calls Done or Err on its context, passes the context to the node, or uses
+// its Resource. The calls of Lock, TryLock and Cron that the test has made return an error.
 //
 // Go can't kill a goroutine, so there are limits:
 //
@@ -276,7 +276,8 @@ func (n *Node) Close() error {
 }
 
 // Pause suspends the node for d, as SIGSTOP or a paused virtual machine does, and returns when it has resumed. The
-// node's functions run on until they call ctx.Err or Resource.Err, or use the store; those calls block during the pause.
+// node's functions run on until they call ctx.Err or Resource.Err, or use the store; those calls block during the
+// pause.
 func (n *Node) Pause(d time.Duration) {
 	n.link.pause()
 	time.Sleep(d)

@@ -217,8 +217,8 @@ func eventTimeSince(floor time.Time) func(*Event) time.Time {
 	}
 }
 
-// bisect searches candidates by the time that when returns, which it assumes to be in order. All events before index first
-// are earlier than s.since, and the event at end is not. The events in between have no such time.
+// bisect searches candidates by the time that when returns, which it assumes to be in order. All events before index
+// first are earlier than s.since, and the event at end is not. The events in between have no such time.
 func (s *timeSearch) bisect(candidates []Listed, when func(*Event) time.Time) (first, end int) {
 	last := len(candidates) // the end of the range that remains to be searched
 	for end = last; first < last && s.err == nil; {

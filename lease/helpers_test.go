@@ -250,8 +250,8 @@ func waitAcks(t *testing.T, r *renewalRound, n int) (acks []cluster.Ack) {
 	return acks
 }
 
-// interceptCalls starts a gRPC proxy for e and returns its endpoints. The proxy calls before ahead of each call of method,
-// and fails that call if before returns an error.
+// interceptCalls starts a gRPC proxy for e and returns its endpoints. The proxy calls before ahead of each call of
+// method, and fails that call if before returns an error.
 func interceptCalls(t *testing.T, e *etcdtest.Server, method string, before func() error) []string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

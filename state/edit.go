@@ -24,8 +24,8 @@ type Edit struct {
 const maxEdits = cluster.MaxCommit / 2
 
 // Edit applies each edit independently, and reports which were applied: all but those whose resource has changed. After
-// an error, the outcome of the edits beyond len(applied) is unknown, and the caller must reload. It returns ErrFenced if
-// the claim is at another epoch.
+// an error, the outcome of the edits beyond len(applied) is unknown, and the caller must reload. It returns ErrFenced
+// if the claim is at another epoch.
 func (p *Page) Edit(ctx context.Context, edits []Edit) (applied []bool, err error) {
 	for len(edits) > 0 {
 		n := countFittingEdits(edits)

@@ -9,7 +9,8 @@
 // A [Memory] matches etcd in every behaviour that drm can observe:
 //
 //   - Each request that writes creates one revision, and its guards are evaluated before any write.
-//   - An expired lease deletes all of its keys in one revision, some time after its TTL. Leases expire in no fixed order.
+//   - An expired lease deletes all of its keys in one revision, some time after its TTL. Leases expire in no fixed
+//     order.
 //   - A renewal of an expired lease blocks until the lease is deleted.
 //   - A leader election restarts the TTL of every lease.
 //   - A compaction forces lagging followers to list again.
@@ -21,10 +22,10 @@
 //
 // # Time
 //
-// The package uses only package time, starts no goroutines for the store, and blocks only on channels and timers. Inside
-// a testing/synctest bubble, minutes of cluster time therefore take milliseconds. Scheduled events, such as an expiry or
-// the arrival of a request, run lazily during the next call. They run in order and with their scheduled time, so this
-// can't be observed.
+// The package uses only package time, starts no goroutines for the store, and blocks only on channels and timers.
+// Inside a testing/synctest bubble, minutes of cluster time therefore take milliseconds. Scheduled events, such as an
+// expiry or the arrival of a request, run lazily during the next call. They run in order and with their scheduled time,
+// so this can't be observed.
 //
 // A seed fixes each connection's random choices, but not the order in which Go runs goroutines. The same seed gives
 // similar runs, not identical ones, so assert invariants rather than exact histories.

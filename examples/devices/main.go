@@ -1,5 +1,5 @@
-// Command devices is an HTTP service whose copies each hold some devices. Any copy accepts a request for any device, and
-// forwards it to the holder. An unknown device gets 404. A device without a reachable holder, as during a failover,
+// Command devices is an HTTP service whose copies each hold some devices. Any copy accepts a request for any device,
+// and forwards it to the holder. An unknown device gets 404. A device without a reachable holder, as during a failover,
 // gets 503.
 //
 // Start etcd (or drm dev) and two copies, add a device, and send a command to each copy:

@@ -6,8 +6,8 @@
 //
 //	go run ./examples/tenants -list http://localhost:8000/tenants
 //
-// The list is a JSON object such as {"acme": {"url": "http://localhost:8000/acme"}}. A tenant's URL streams JSON objects
-// such as {"id": "17", "data": "hello"}, beginning after the one named in the Last-Event-ID header.
+// The list is a JSON object such as {"acme": {"url": "http://localhost:8000/acme"}}. A tenant's URL streams JSON
+// objects such as {"id": "17", "data": "hello"}, beginning after the one named in the Last-Event-ID header.
 package main
 
 import (
@@ -73,8 +73,8 @@ func (t tenant) Validate() error {
 	return err
 }
 
-// syncTenants makes the tenant resources match the list. Sync removes every tenant that it isn't given, with its cursor,
-// so a failed read must never be taken for an empty list.
+// syncTenants makes the tenant resources match the list. Sync removes every tenant that it isn't given, with its
+// cursor, so a failed read must never be taken for an empty list.
 func syncTenants(ctx context.Context, node *drm.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

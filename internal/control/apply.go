@@ -116,7 +116,8 @@ func (c *Client) Apply(ctx context.Context, p *Plan) error {
 	return nil
 }
 
-// commitBatch commits as many changes as fit into one transaction, records the result in each, and returns their number.
+// commitBatch commits as many changes as fit into one transaction, records the result in each, and returns their
+// number.
 func (c *Client) commitBatch(ctx context.Context, changes []Change) (n int, err error) {
 	n, ops := nextBatch(changes)
 	var answer cluster.Answer

@@ -137,8 +137,8 @@ const (
 // Schedule is the stored record of a schedule and its last run.
 type Schedule struct {
 	Expression string `json:"expression"`
-	// Due is the scheduled time of the last run, or the time of the first start. Only later times may run. It is zero if
-	// the record is missing or unreadable.
+	// Due is the scheduled time of the last run, or the time of the first start. Only later times may run. It is zero
+	// if the record is missing or unreadable.
 	Due    time.Time `json:"due,omitzero"`
 	Node   string    `json:"node,omitempty"`
 	Epoch  int64     `json:"epoch,string,omitempty"` // of the run's lock

@@ -247,8 +247,8 @@ const (
 
 // PastCrashes finds the crashes of a live node in etcd's history, which has them even if no other node has survived.
 // It covers the restarts in the given period before the start of the node's process, back to etcd's last compaction or
-// the machine's boot. rev is a revision at which the node is live. The result has the cause of each crash, latest first;
-// an unknown cause is empty.
+// the machine's boot. rev is a revision at which the node is live. The result has the cause of each crash, latest
+// first; an unknown cause is empty.
 func (c *Client) PastCrashes(ctx context.Context, node cluster.Node, rev int64, period time.Duration) (causes []string, err error) {
 	successor := node.Life
 	for range maxKeyVersions {

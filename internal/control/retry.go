@@ -85,7 +85,8 @@ const (
 	StateStopping = "stopping"
 	// restartPoll is the interval at which Restart reads the claim.
 	restartPoll = 100 * time.Millisecond
-	// restartResend is the interval at which Restart repeats its request, which a holder ignores until the run has started.
+	// restartResend is the interval at which Restart repeats its request, which a holder ignores until the run has
+	// started.
 	restartResend = 2 * time.Second
 )
 

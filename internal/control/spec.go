@@ -126,8 +126,8 @@ func (c *Client) Remove(ctx context.Context, key cluster.Key) error {
 
 // DeleteSavedValues deletes the values that were saved for a removed resource up to revision rev.
 //
-// This only frees space, so a user without permission gets no error: Load ignores what remains (see CreatedAfter). The state
-// of built-in kinds is not touched; the resource trim/topics deletes it after its grace period.
+// This only frees space, so a user without permission gets no error: Load ignores what remains (see CreatedAfter). The
+// state of built-in kinds is not touched; the resource trim/topics deletes it after its grace period.
 func (c *Client) DeleteSavedValues(ctx context.Context, key cluster.Key, rev int64) error {
 	return c.deleteSaved(ctx, cluster.StatePath(key, SavedDir), map[cluster.Key]int64{key: rev})
 }

@@ -18,8 +18,8 @@ import (
 // idleGCPercent is the GC percentage (GOGC) of a process that only waits.
 const idleGCPercent = 20
 
-// ConfigureIdle configures the runtime for a process that mostly waits, such as a supervisor. It lowers the GC percentage, which
-// trades CPU time for memory, and turns memory profiling off.
+// ConfigureIdle configures the runtime for a process that mostly waits, such as a supervisor. It lowers the GC
+// percentage, which trades CPU time for memory, and turns memory profiling off.
 func ConfigureIdle() {
 	runtime.MemProfileRate = 0
 	debug.SetGCPercent(idleGCPercent)

@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// StackCall calls a function on a temporary goroutine, so that the caller's stack stays at the minimum size. Call doesn't
-// allocate: about one allocation in a hundred takes a deep call path, and a stack that has grown stays large.
+// StackCall calls a function on a temporary goroutine, so that the caller's stack stays at the minimum size. Call
+// doesn't allocate: about one allocation in a hundred takes a deep call path, and a stack that has grown stays large.
 type StackCall struct {
 	run      func()
 	done     sync.WaitGroup

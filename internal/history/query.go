@@ -98,8 +98,8 @@ func (h *History) Query(q Query) *Result {
 	return result
 }
 
-// WaitForRevision waits until the history has reached rev. It returns false if ctx ends first, and immediately if the history is
-// not ready yet.
+// WaitForRevision waits until the history has reached rev. It returns false if ctx ends first, and immediately if the
+// history is not ready yet.
 func (h *History) WaitForRevision(ctx context.Context, rev int64) bool {
 	for {
 		h.mu.Lock()

@@ -129,7 +129,8 @@ var (
 )
 
 // SpecURL masks the credentials, the fragment, the query values and the possible keys in the path of a URL. With
-// showWords, path segments and query values that consist of short words stay, unless a parameter's name suggests a secret.
+// showWords, path segments and query values that consist of short words stay, unless a parameter's name suggests a
+// secret.
 func SpecURL(raw string, showWords bool) string {
 	u, err := url.Parse(raw)
 	if err != nil {

@@ -170,8 +170,8 @@ func NewHistograms(with promauto.Factory, name, help, label string, values []str
 	return vec
 }
 
-// DurationOpts returns the options for a histogram of seconds that is both classic and native. The classic buckets span 1
-// ms to 60 s and work with every Prometheus. The native buckets are at most 10 % wide.
+// DurationOpts returns the options for a histogram of seconds that is both classic and native. The classic buckets span
+// 1 ms to 60 s and work with every Prometheus. The native buckets are at most 10 % wide.
 func DurationOpts(name, help string) prometheus.HistogramOpts {
 	return prometheus.HistogramOpts{
 		Name:                        name,

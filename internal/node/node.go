@@ -44,7 +44,8 @@ type Config struct {
 	Etcd lease.Config
 	// WaitForEtcd, if set, moves the check of etcd from Open to the background: see Node.AwaitEtcd.
 	WaitForEtcd WaitPolicy
-	// SkipCheck omits the check of etcd, which waits for every member. With WaitForEtcd it does so only if a read succeeds.
+	// SkipCheck omits the check of etcd, which waits for every member. With WaitForEtcd it does so only if a read
+	// succeeds.
 	SkipCheck bool
 	// Memory is an in-memory store that a test uses instead of Etcd, and Clock is that store's clock.
 	Memory control.Backend
@@ -70,8 +71,8 @@ type Config struct {
 	// Routes are served in addition to the node's own.
 	Routes []server.Route
 
-	// NewGuard returns a callback that reports lease deadlines to the supervisor, a separate one each time. It is nil if
-	// there is no supervisor.
+	// NewGuard returns a callback that reports lease deadlines to the supervisor, a separate one each time. It is nil
+	// if there is no supervisor.
 	NewGuard func(*slog.Logger) func(cluster.Guarded)
 	// Observe receives every cluster event, and must not block.
 	Observe func(cluster.Event)

@@ -43,7 +43,8 @@ type Watcher struct {
 }
 
 // Watch replaces c.Report with a function that also feeds the returned Watcher, which the caller must close. ctx is the
-// context of the run. The run's first condition is ignored: it precedes the first attempt. Watch returns nil as Open does.
+// context of the run. The run's first condition is ignored: it precedes the first attempt. Watch returns nil as Open
+// does.
 func (n *Notifier) Watch(ctx context.Context, c *cluster.Claim, s Spec) *Watcher {
 	outbox := n.Open(c, s)
 	if outbox == nil {

@@ -133,7 +133,8 @@ type Rate struct {
 	Deliveries float64 `json:"deliveries"`
 	Errors     float64 `json:"errors"`
 	Backlog    int     `json:"backlog"` // the number of unread events
-	// LastMessage is when a feed last received a message, or a webhook delivered an event; zero if its run has had none.
+	// LastMessage is when a feed last received a message, or a webhook delivered an event; zero if its run has had
+	// none.
 	LastMessage time.Time `json:"last_message,omitzero"`
 }
 

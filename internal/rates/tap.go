@@ -53,8 +53,8 @@ func (r *Rates) CloseTap(tap *Tap) {
 	r.taps.Store(new(slices.DeleteFunc(slices.Clone(*r.taps.Load()), func(t *Tap) bool { return t == tap })))
 }
 
-// Record notes the time of a resource's message, and copies the message to the resource's taps. Without a tap it neither
-// locks nor allocates. It does not retain data.
+// Record notes the time of a resource's message, and copies the message to the resource's taps. Without a tap it
+// neither locks nor allocates. It does not retain data.
 func (r *Rates) Record(key cluster.Key, epoch int64, at time.Time, subject string, data []byte) {
 	if r == nil {
 		return

@@ -111,7 +111,8 @@ func (e *Expression) Next(t time.Time) time.Time {
 		offset := zoneOffset(from)
 		earliest := from.UTC().Add(offset)
 		if e.fixedHour {
-			// Continue from the clock's reading before the jump. That includes skipped readings and excludes repeated ones.
+			// Continue from the clock's reading before the jump. That includes skipped readings and excludes repeated
+			// ones.
 			beforeJump := start.UTC().Add(zoneOffset(start.Add(-time.Second)))
 			if from.Equal(start) || beforeJump.After(earliest) {
 				earliest = beforeJump

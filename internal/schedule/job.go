@@ -188,8 +188,9 @@ func (j *Job) callFunc(ctx context.Context, due time.Time) (control.RunResult, s
 	return control.RunFailed, strings.ToValidUTF8(line[:min(len(line), maxErrorBytes)], "")
 }
 
-// writeRecord repeats a write until its outcome is known. It makes one attempt even if ctx has ended, so that a shutdown
-// is recorded. It returns immediately when held ends, because a function that outlives its lock ends the process.
+// writeRecord repeats a write until its outcome is known. It makes one attempt even if ctx has ended, so that a
+// shutdown is recorded. It returns immediately when held ends, because a function that outlives its lock ends the
+// process.
 func writeRecord(ctx, held context.Context, w *control.ScheduleWriter, s control.Schedule) error {
 	for held.Err() == nil {
 		request, cancel := context.WithTimeout(held, requestTimeout)

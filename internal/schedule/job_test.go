@@ -16,8 +16,8 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// rig runs one process's jobs on a store in memory, with a clock that can be set. It starts at midnight. Package drmtest
-// has the tests with several processes and real locks.
+// rig runs one process's jobs on a store in memory, with a clock that can be set. It starts at midnight. Package
+// drmtest has the tests with several processes and real locks.
 type rig struct {
 	control.Store
 	t        *testing.T

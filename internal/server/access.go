@@ -31,8 +31,8 @@ import (
 type AccessOptions struct {
 	CertFile, KeyFile string // the port's certificate and key; if empty, the port uses plain HTTP
 	ClientCAFile      string // CAs of client certificates and of other nodes' server certificates
-	// RightsFile is the access file, with lines of the form NAME PERMISSIONS TOKEN. Without it, a client certificate grants
-	// every permission but put. If ClientCAFile is empty too, every client has those permissions.
+	// RightsFile is the access file, with lines of the form NAME PERMISSIONS TOKEN. Without it, a client certificate
+	// grants every permission but put. If ClientCAFile is empty too, every client has those permissions.
 	RightsFile string
 	ReadOnly   bool // reject all writes, regardless of permissions
 	Log        *slog.Logger

@@ -48,7 +48,8 @@ func (a *Access) Caller() *Caller {
 	return NewCaller(Caller{CAFile: a.ClientCAFile, CertFile: a.CertFile, KeyFile: a.KeyFile, node: a})
 }
 
-// DisableCalls makes the callers of a simulated node fail without connecting. A method would be public, through api.Access.
+// DisableCalls makes the callers of a simulated node fail without connecting. A method would be public, through
+// api.Access.
 func DisableCalls(a *Access) { a.offline = true }
 
 // Send sends a message through the node that holds a websocket. by is the ID of the forwarding node, or empty. A

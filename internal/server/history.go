@@ -136,8 +136,8 @@ func (s *server) getHistoryEntry(r *http.Request) (any, error) {
 	return nil, httpError{http.StatusNotFound, "no history entry with the id " + r.PathValue("id") + " is retained on this node; GET /v1/history lists the entries"}
 }
 
-// ParseTimeParam parses the parameter name as a time or an age such as 10m. It returns the zero time for an empty text, and a
-// 400 error for an invalid one.
+// ParseTimeParam parses the parameter name as a time or an age such as 10m. It returns the zero time for an empty text,
+// and a 400 error for an invalid one.
 func ParseTimeParam(name, text string) (time.Time, error) {
 	at, ok := times.Parse(text)
 	if !ok && text != "" {
@@ -146,8 +146,8 @@ func ParseTimeParam(name, text string) (time.Time, error) {
 	return at, nil
 }
 
-// ParseIntParam parses the parameter name as an integer from lowest to highest. It returns fallback for an empty text, and a
-// 400 error for an invalid one.
+// ParseIntParam parses the parameter name as an integer from lowest to highest. It returns fallback for an empty text,
+// and a 400 error for an invalid one.
 func ParseIntParam(name, text string, fallback, lowest, highest int) (int, error) {
 	if text == "" {
 		return fallback, nil

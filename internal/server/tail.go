@@ -190,8 +190,8 @@ type Tail struct {
 	Read func(ctx context.Context, info cluster.ResourceInfo, emit func([]TailEvent) error) error
 }
 
-// Run emits events until ctx ends, emit fails, the resource is removed or its holder refuses the tail. It also calls emit
-// without events, every tailInterval.
+// Run emits events until ctx ends, emit fails, the resource is removed or its holder refuses the tail. It also calls
+// emit without events, every tailInterval.
 func (t Tail) Run(ctx context.Context, emit func([]TailEvent) error) error {
 	var reading sync.WaitGroup
 	defer reading.Wait()

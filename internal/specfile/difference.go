@@ -21,8 +21,9 @@ import (
 // messageField matches the fields of built-in kinds whose JSON is sent as it is written, apart from white space.
 var messageField = regexp.MustCompile(`(^|\.)(subscribe|send|message|body|query\..+|resume\.url)$`)
 
-// Equivalent reports whether two specs make a resource send the same bytes. White space never counts. Member order and the
-// notation of numbers and strings count inside messages, and everywhere for a custom kind, whose handler gets the text.
+// Equivalent reports whether two specs make a resource send the same bytes. White space never counts. Member order and
+// the notation of numbers and strings count inside messages, and everywhere for a custom kind, whose handler gets the
+// text.
 func Equivalent(kind string, stored, wanted []byte) bool {
 	return bytes.Equal(stored, wanted) || bytes.Equal(Canonical(stored), Canonical(wanted)) &&
 		Difference(kind, stored, wanted) == nil && (!isBuiltIn(kind) || kinds.Check(kind, stored) == nil)

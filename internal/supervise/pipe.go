@@ -54,9 +54,9 @@ func OpenPipe(fd int) (*Pipe, error) {
 // NewChannel returns a new channel on the same pipe, for another node or another term of locks.
 func (p *Pipe) NewChannel() *Pipe { return &Pipe{p.conn, int(p.lastChannel.Add(1)), p.lastChannel} }
 
-// Report sends a node's leases and trust deadline to the supervisor. It never blocks, and drops the report if the pipe is
-// full. That happens only if the supervisor has been stopped for minutes, and the next renewal sends a complete report
-// again. A line is shorter than PIPE_BUF, so it is written atomically.
+// Report sends a node's leases and trust deadline to the supervisor. It never blocks, and drops the report if the pipe
+// is full. That happens only if the supervisor has been stopped for minutes, and the next renewal sends a complete
+// report again. A line is shorter than PIPE_BUF, so it is written atomically.
 func (p *Pipe) Report(g cluster.Guarded) {
 	line, _ := json.Marshal(guardLine{p.channel, g.Term, g.Named, g.Live, g.Deadline, g.Renewed, g.Node})
 	line = append(line, '\n')
@@ -181,8 +181,8 @@ func (r *guardReader) handleLine(line []byte) {
 	node.Guarded = cluster.Guarded{Term: g.Term, Named: g.Named, Live: g.Live, Deadline: g.Deadline, Renewed: g.Renewed, Node: g.Node}
 }
 
-// EtcdConfig is the serializable part of a lease.Config. A worker sends it to its supervisor, which then connects to etcd in
-// the same way.
+// EtcdConfig is the serializable part of a lease.Config. A worker sends it to its supervisor, which then connects to
+// etcd in the same way.
 type EtcdConfig struct {
 	Endpoints                             []string
 	Prefix                                string

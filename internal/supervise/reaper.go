@@ -183,8 +183,8 @@ func ExitCode(status syscall.WaitStatus) int {
 	return status.ExitStatus()
 }
 
-// DescribeExit describes a worker's exit, given its supervisor's exit code. The text is stored in etcd as the reason for
-// the end of the term.
+// DescribeExit describes a worker's exit, given its supervisor's exit code. The text is stored in etcd as the reason
+// for the end of the term.
 func DescribeExit(code int) string {
 	switch {
 	case code == 0:

@@ -118,9 +118,9 @@ func SplitList(s string) (items []string) {
 	return items
 }
 
-// EscapeControls replaces each non-printable character of s, except those in keep, with a JSON escape, so that line breaks,
-// colour codes and bidirectional overrides can't affect a terminal. JSON input stays equivalent, if such characters are
-// only in its strings. Invalid UTF-8 becomes U+FFFD.
+// EscapeControls replaces each non-printable character of s, except those in keep, with a JSON escape, so that line
+// breaks, colour codes and bidirectional overrides can't affect a terminal. JSON input stays equivalent, if such
+// characters are only in its strings. Invalid UTF-8 becomes U+FFFD.
 func EscapeControls(s string, keep ...rune) string {
 	hidden := func(r rune) bool {
 		for _, k := range keep {

@@ -203,8 +203,8 @@ func (p *jsonPath) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// removeFrom removes the members that the path names from v. With loose, a list and a single element match the same paths,
-// with or without a * for the list.
+// removeFrom removes the members that the path names from v. With loose, a list and a single element match the same
+// paths, with or without a * for the list.
 func (p jsonPath) removeFrom(v any, loose bool) {
 	each := p[0] == "*" && len(p) > 1
 	switch v := v.(type) {

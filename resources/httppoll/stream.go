@@ -16,10 +16,11 @@ import (
 )
 
 const (
-	// saveInterval limits the writes of a busy stream's position. After a crash, the events since the last write come again.
+	// saveInterval limits the writes of a busy stream's position. After a crash, the events since the last write come
+	// again.
 	saveInterval = time.Second
-	// dropWarningDelay is how long every event must have been dropped before the state shows it. It is usual that an expression
-	// fails on some events, which are of another type.
+	// dropWarningDelay is how long every event must have been dropped before the state shows it. It is usual that an
+	// expression fails on some events, which are of another type.
 	dropWarningDelay = time.Minute
 )
 

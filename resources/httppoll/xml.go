@@ -205,8 +205,8 @@ func addMember(members map[string]any, name string, value any) {
 // dataPath matches a chain of members in an expression, such as data.feed?.entry or data.list['a:item'].
 var dataPath = regexp.MustCompile(`\bdata(\??\.[\pL\w]+|(\?\.)?\[['"][^'".]+['"]\])+`)
 
-// listXML returns the items of an XML page. A document doesn't show that no element, or a single one, is a list, but the
-// path in the expression "items" does. Expressions that fail on one reading of the document get the other.
+// listXML returns the items of an XML page. A document doesn't show that no element, or a single one, is a list, but
+// the path in the expression "items" does. Expressions that fail on one reading of the document get the other.
 func (s *spec) listXML(p *page) ([]any, error) {
 	if s.Items.Empty() {
 		return toList(p.Data), nil

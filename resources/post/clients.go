@@ -13,11 +13,11 @@
 //     processed it, or has asked for other credentials with a 401.
 //   - An Answer is Accepted only if the whole body was written.
 //   - An Error without Sent means that the server has no complete request. With Sent, the outcome is unknown.
-//   - Post follows no redirects. Fetch follows those of a GET if the caller asks for it, under the same rules as the URL
-//     of the spec, and passes no credentials to another origin.
+//   - Post follows no redirects. Fetch follows those of a GET if the caller asks for it, under the same rules as the
+//     URL of the spec, and passes no credentials to another origin.
 //   - No byte of a body is written once the context's Err, which may read a clock, is not nil.
-//   - Time and memory are bounded whatever the server does: by the context, maxResponseBody and maxHeader. The caller bounds
-//     the body of a Response.
+//   - Time and memory are bounded whatever the server does: by the context, maxResponseBody and maxHeader. The caller
+//     bounds the body of a Response.
 //   - Errors contain no secret and no query of a URL.
 package post
 
@@ -51,8 +51,8 @@ const modeFetch = "fetch"
 const (
 	// maxConns limits the concurrent requests to one host with the same settings.
 	maxConns = 256
-	// idleTimeout is how long an unused connection is kept. Servers keep theirs longer, so they rarely close one just as it
-	// is reused.
+	// idleTimeout is how long an unused connection is kept. Servers keep theirs longer, so they rarely close one just
+	// as it is reused.
 	idleTimeout = time.Second
 	// continueTimeout is how long a body waits for "100 Continue" before it is sent anyway.
 	continueTimeout = time.Second

@@ -501,8 +501,8 @@ func (d *chanListener) Close() error {
 	return nil
 }
 
-// With expect_continue, a rolling deploy of a Go server leaves nothing in doubt, although Shutdown may drop a request that
-// it has just read.
+// With expect_continue, a rolling deploy of a Go server leaves nothing in doubt, although Shutdown may drop a request
+// that it has just read.
 func TestARollingDeploy(t *testing.T) {
 	t.Parallel()
 	rec := newReceiver(t, respondStatus(http.StatusNoContent))

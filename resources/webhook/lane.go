@@ -179,7 +179,8 @@ func (l *lane) advancePast(e events.Event, now time.Time) {
 	}
 }
 
-// canActivate reports whether the lane can hand out a delivery: the webhook is enabled, and the next transaction has room.
+// canActivate reports whether the lane can hand out a delivery: the webhook is enabled, and the next transaction has
+// room.
 func (l *lane) canActivate() bool { return l.disabled == nil && len(l.changes) < maxChanges }
 
 // numQueued returns the number of deliveries that are new or scheduled, whether or not they are due.

@@ -98,7 +98,8 @@ func (s *editFixture) decide(do Action, c Choice) {
 	}
 }
 
-// With "start": "now", an added topic begins with the edit that added it: not at an old cursor, and not at a later edit.
+// With "start": "now", an added topic begins with the edit that added it: not at an old cursor, and not at a later
+// edit.
 func TestAddedTopicStartsNow(t *testing.T) {
 	t.Parallel()
 	s := newEditFixture(t)
@@ -114,8 +115,8 @@ func TestAddedTopicStartsNow(t *testing.T) {
 	s.expectFates(map[string]State{"b1": Skipped, "a2": Delivered, "b2": Delivered})
 }
 
-// With "start": "oldest", an added topic begins with its oldest event, and nothing of other topics is repeated, nor of a
-// topic that is added for the second time.
+// With "start": "oldest", an added topic begins with its oldest event, and nothing of other topics is repeated, nor of
+// a topic that is added for the second time.
 func TestAddedTopicStartsAtItsOldest(t *testing.T) {
 	t.Parallel()
 	s := newEditFixture(t)

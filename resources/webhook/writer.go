@@ -84,8 +84,8 @@ func (w *writer) prepareStop(now time.Time) {
 	w.pending.intents = nil
 }
 
-// flush starts the next transaction, unless one is in progress or there is nothing to write. The caller passes the value
-// from w.results to finish.
+// flush starts the next transaction, unless one is in progress or there is nothing to write. The caller passes the
+// value from w.results to finish.
 func (w *writer) flush(now time.Time) {
 	if w.busy {
 		return
@@ -114,9 +114,9 @@ func (w *writer) flush(now time.Time) {
 	})
 }
 
-// retryWhileRefused repeats a write that etcd refuses, as it does while it is full. Nothing is sent meanwhile. Only this
-// run knows the outcomes of the requests already sent, and they would be in doubt if it ended. It therefore gives up
-// only when the run has to stop. It runs on the transaction's goroutine.
+// retryWhileRefused repeats a write that etcd refuses, as it does while it is full. Nothing is sent meanwhile. Only
+// this run knows the outcomes of the requests already sent, and they would be in doubt if it ended. It therefore gives
+// up only when the run has to stop. It runs on the transaction's goroutine.
 func (w *writer) retryWhileRefused(write func() error) error {
 	for {
 		err := write()

@@ -22,8 +22,8 @@ var (
 	initialEnv    = builddir.EnvWithoutRace()
 )
 
-// Build returns the path of the command in ./etcd. All test packages share one executable in the user's cache directory,
-// which is built again only when its source or go.mod changes.
+// Build returns the path of the command in ./etcd. All test packages share one executable in the user's cache
+// directory, which is built again only when its source or go.mod changes.
 func Build() (program string, err error) {
 	if program, err = buildOnce(); err != nil {
 		return "", fmt.Errorf("build etcd: %w", err)

@@ -18,8 +18,8 @@ import (
 	"github.com/drm-cluster/drm/test/ports"
 )
 
-// ExternalBinary returns DRM_TEST_ETCD: the path of another etcd version for members to run, or "" for this module's own. Such a
-// member outlives a test process that is killed.
+// ExternalBinary returns DRM_TEST_ETCD: the path of another etcd version for members to run, or "" for this module's
+// own. Such a member outlives a test process that is killed.
 func ExternalBinary() string { return os.Getenv("DRM_TEST_ETCD") }
 
 // Cluster is an etcd cluster whose members are child processes.

@@ -121,8 +121,8 @@ func (s *Server) StopAndReadLog() string {
 	return s.log.String()
 }
 
-// BlockWrites keeps the member from applying writes, including the revocation of expired leases, until unblock is called
-// or the test ends. Further calls of unblock do nothing.
+// BlockWrites keeps the member from applying writes, including the revocation of expired leases, until unblock is
+// called or the test ends. Further calls of unblock do nothing.
 func (s *Server) BlockWrites(t testing.TB) (unblock func()) {
 	t.Helper()
 	if err := s.sendCommand("block"); err != nil {

@@ -178,7 +178,8 @@ func (n *Node) findWorker() error {
 	return err
 }
 
-// ExitCode waits for the supervisor to exit and returns its exit code, or 128 plus the number of the signal that killed it.
+// ExitCode waits for the supervisor to exit and returns its exit code, or 128 plus the number of the signal that killed
+// it.
 func (n *Node) ExitCode() int {
 	n.reaped.Wait()
 	var exit *exec.ExitError

@@ -58,7 +58,8 @@ func TestCronRunsNoTimeTwiceUnderKills(t *testing.T) {
 		w.must(processes[pid].Process.Kill())
 		_ = processes[pid].Wait()
 		kills++
-		// End the lease as a supervisor would, so that the next turn comes while the killed run's time is still the newest.
+		// End the lease as a supervisor would, so that the next turn comes while the killed run's time is still the
+		// newest.
 		holder, err := w.Client.Get(w.ctx, "/drm/turns/tick/", clientv3.WithFirstCreate()...)
 		w.must(err)
 		_, err = w.Client.Revoke(w.ctx, clientv3.LeaseID(holder.Kvs[0].Lease))

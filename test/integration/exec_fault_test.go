@@ -31,7 +31,8 @@ func (w execWorld) deleteLock() {
 	w.must(err)
 }
 
-// A busy machine can miss the half second between SIGTERM and SIGKILL, or the stop budget, so each case may be repeated.
+// A busy machine can miss the half second between SIGTERM and SIGKILL, or the stop budget, so each case may be
+// repeated.
 func TestExecLosesDeletedLock(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()

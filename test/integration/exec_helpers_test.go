@@ -189,8 +189,8 @@ func (s *execScript) drainOutput() string {
 	}
 }
 
-// checkExit waits for the end of all processes, and compares the exit code as a shell reports it. The patterns must match
-// the remaining standard output and the whole standard error, without the final newline.
+// checkExit waits for the end of all processes, and compares the exit code as a shell reports it. The patterns must
+// match the remaining standard output and the whole standard error, without the final newline.
 func (s *execScript) checkExit(code int, stdout, stderr string) error {
 	s.t.Helper()
 	matchWhole := func(pattern, text string) bool {

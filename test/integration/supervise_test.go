@@ -198,7 +198,8 @@ func awaitSignalWait(t *testing.T, pid int) {
 	}
 }
 
-// contendForALock starts a holder, whose log is blocked, and a waiter. It returns them and the pid of the holder's worker.
+// contendForALock starts a holder, whose log is blocked, and a waiter. It returns them and the pid of the holder's
+// worker.
 func contendForALock(t *testing.T, program string, ttl time.Duration) (holder, waiter *supervised, worker int) {
 	etcd := etcdtest.Start(t)
 	start := func(ttl time.Duration) *supervised {

@@ -1,5 +1,5 @@
-// Package library_test tests package drm against etcd. Unlike the tests beside that package, these may import any module
-// without adding it to users' go.sum.
+// Package library_test tests package drm against etcd. Unlike the tests beside that package, these may import any
+// module without adding it to users' go.sum.
 package library_test
 
 import (

@@ -17,7 +17,8 @@ import (
 // Enabled reports whether LONG_TESTS=1 is set.
 func Enabled() bool { return os.Getenv("LONG_TESTS") == "1" }
 
-// SkipUnlessLong skips the test unless LONG_TESTS=1 or -run is set. Use it for slow tests that have quicker counterparts.
+// SkipUnlessLong skips the test unless LONG_TESTS=1 or -run is set. Use it for slow tests that have quicker
+// counterparts.
 func SkipUnlessLong(t *testing.T) {
 	t.Helper()
 	if !Enabled() && flag.Lookup("test.run").Value.String() == "" {
@@ -33,8 +34,8 @@ func Count(few, all int) int {
 	return few
 }
 
-// ShortTimeoutEnv is the environment variable that shortens Timeout. Mutation tests set it, because a broken build may never
-// reach the awaited state.
+// ShortTimeoutEnv is the environment variable that shortens Timeout. Mutation tests set it, because a broken build may
+// never reach the awaited state.
 const ShortTimeoutEnv = "IMPATIENT_TESTS"
 
 // Timeout returns the timeout for an event that must eventually happen. It is not a performance limit, and allows for
@@ -46,8 +47,8 @@ func Timeout() time.Duration {
 	return 3 * time.Minute
 }
 
-// RequireBestWithin fails the test unless do returns a duration within limit in one of 50 attempts. The retries filter out the
-// delays of a busy machine.
+// RequireBestWithin fails the test unless do returns a duration within limit in one of 50 attempts. The retries filter
+// out the delays of a busy machine.
 func RequireBestWithin(t *testing.T, limit time.Duration, do func() time.Duration) {
 	t.Helper()
 	best := do()
@@ -59,8 +60,8 @@ func RequireBestWithin(t *testing.T, limit time.Duration, do func() time.Duratio
 	}
 }
 
-// RetryUntilPass fails the test unless one of 20 attempts returns nil. Use it for tight time limits that a busy machine sometimes
-// misses, whereas a real bug would fail every attempt.
+// RetryUntilPass fails the test unless one of 20 attempts returns nil. Use it for tight time limits that a busy machine
+// sometimes misses, whereas a real bug would fail every attempt.
 func RetryUntilPass(t *testing.T, attempt func() error) {
 	t.Helper()
 	var wrong error
@@ -72,8 +73,8 @@ func RetryUntilPass(t *testing.T, attempt func() error) {
 	t.Errorf("in each attempt: %v", wrong)
 }
 
-// SetParallelism sets the default of -parallel, so that tests that mostly wait run concurrently even on few CPUs. Call it
-// from TestMain. An explicit -parallel flag overrides it.
+// SetParallelism sets the default of -parallel, so that tests that mostly wait run concurrently even on few CPUs. Call
+// it from TestMain. An explicit -parallel flag overrides it.
 func SetParallelism(tests int) {
 	if err := flag.Set("test.parallel", strconv.Itoa(tests)); err != nil {
 		panic(err)

@@ -3,5 +3,6 @@
 // written with net/http shows none of these differences.
 //
 // Each set-up is a chain of servers on loopback, with a receiver script from testdata at its end. Every server logs one
-// line of JSON for each request. The test compares these logs with the published events and with drm's delivery records.
+// line of JSON for each request. The test compares these logs with the published events and with drm's delivery
+// records.
 package receivers

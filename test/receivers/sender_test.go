@@ -91,7 +91,8 @@ func describeDeliveries(d webhook.Deliveries) string {
 	return text
 }
 
-// waitUntil polls condition until it reports true. On timeout the test fails with the state that condition returned last.
+// waitUntil polls condition until it reports true. On timeout the test fails with the state that condition returned
+// last.
 func waitUntil(t *testing.T, goal string, condition func() (ok bool, state string)) {
 	t.Helper()
 	ticker := time.NewTicker(50 * time.Millisecond)

@@ -136,7 +136,8 @@ func startApache(t *testing.T, c *chain) {
 	c.servers = append(c.servers, servertest.Start(t, address, program, "-DFOREGROUND", "-d", filepath.Dir(config), "-f", config))
 }
 
-// haproxyConfig has dontlognull, as Debian's configuration does: the readiness check connects without sending a request.
+// haproxyConfig has dontlognull, as Debian's configuration does: the readiness check connects without sending a
+// request.
 const haproxyConfig = `global
   maxconn 100
   log stdout format raw local0 info

@@ -311,8 +311,8 @@ func (s *Server) ListenTLS(caFile string) (address string, err error) {
 	return l.Addr().String(), nil
 }
 
-// SetClientCheck sets a callback that reports whether a connection is open in the client's kernel. When packets are dropped, our
-// kernel doesn't learn of a close. Call SetClientCheck before any client connects.
+// SetClientCheck sets a callback that reports whether a connection is open in the client's kernel. When packets are
+// dropped, our kernel doesn't learn of a close. Call SetClientCheck before any client connects.
 func (s *Server) SetClientCheck(isOpen func(client netip.AddrPort) (open bool)) {
 	s.isOpenAtClient = isOpen
 }

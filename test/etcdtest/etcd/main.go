@@ -45,8 +45,8 @@ func readCommands(commands chan<- string) {
 	os.Exit(1)
 }
 
-// parseConfig returns the configuration of a one-member cluster. Of the flags that take lists, only the listen URLs have
-// an effect.
+// parseConfig returns the configuration of a one-member cluster. Of the flags that take lists, only the listen URLs
+// have an effect.
 func parseConfig(args []string) *embed.Config {
 	cfg, set := embed.NewConfig(), flag.NewFlagSet("etcd embed", flag.ExitOnError)
 	cfg.AddFlags(set)
@@ -82,8 +82,8 @@ func runEmbedded(cfg *embed.Config, commands <-chan string, replies io.Writer) e
 	}
 }
 
-// electLeader makes the member campaign without waiting for its election timeout, and returns when it is ready. A faster
-// Raft clock would do that too, but would triple the CPU time of an idle member.
+// electLeader makes the member campaign without waiting for its election timeout, and returns when it is ready. A
+// faster Raft clock would do that too, but would triple the CPU time of an idle member.
 func electLeader(etcd *embed.Etcd) error {
 	id := uint64(etcd.Server.MemberID())
 	for retry := time.Tick(5 * time.Millisecond); ; {
