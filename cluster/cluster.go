@@ -132,7 +132,7 @@ const MaxWeight = 1000
 // StandardWeight is the default weight of a node. It is large enough for an ailing node to lower it (see Ailing).
 const StandardWeight = 100
 
-// Room returns the node's capacity, or math.MaxInt64 if it has no limit.
+// Room returns the node's total capacity, regardless of its load, or math.MaxInt64 if it has no limit.
 func (n *Node) Room() int64 {
 	if n.Capacity == nil {
 		return math.MaxInt64

@@ -556,7 +556,7 @@ func (l *Loop) countHolds(s *Stats) {
 	}
 }
 
-// query runs f on the loop, between two turns, and waits for it.
+// query runs f on the loop's goroutine, between two iterations, and waits for it.
 func (l *Loop) query(ctx context.Context, f func()) error {
 	done := make(chan struct{})
 	select {

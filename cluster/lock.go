@@ -296,7 +296,8 @@ func (k *Locker) beginTerm(ctx context.Context) (*lockTerm, *lease, error) {
 	return t, l, nil
 }
 
-// takeGuard returns a guard for a new term. Guards are reused, because a supervisor opens a connection for each.
+// takeGuard returns the callback through which a new term reports its leases and trust deadline to the supervisor.
+// Callbacks are reused, because a supervisor opens a connection for each.
 func (k *Locker) takeGuard() (guard func(Guarded)) {
 	k.mu.Lock()
 	if last := len(k.spareGuards) - 1; last >= 0 {

@@ -247,7 +247,7 @@ func OfMessage(topic string, at int64, header map[string][]string, value []byte)
 	return fromHeaders
 }
 
-// Call sets the ID of an event from an external log, and the name in its position. id must be a result of IDOf.
+// Call names an event from an external log: it sets e.ID to id, and e.At.Name to "topic/id". id must come from IDOf.
 func (e *Event) Call(id string) { e.ID, e.At.Name = id, e.Topic+"/"+id }
 
 // TopicOf converts a name from an external log to a valid topic name. It replaces each invalid character by an

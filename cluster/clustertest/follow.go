@@ -117,7 +117,8 @@ func (f *follower) sendDueRequests(now cluster.Instant) {
 	}
 }
 
-// requestProgress requests the store's current revision, whose delivery carries a new Batch.Fresh.
+// requestProgress simulates a watch progress request. Its response is an empty Batch with the store's current revision,
+// and the time of the request as Fresh.
 func (f *follower) requestProgress(now cluster.Instant) {
 	c := f.client
 	asked := c.clock.at(now)

@@ -285,8 +285,8 @@ func (p *DrainProgress) update(s *cluster.Snapshot, now time.Time) {
 	maps.Copy(p.Left, p.newTroubles)
 }
 
-// compareStatuses records the statuses of the moved resources, and reports whether all that were healthy before the
-// drain still are.
+// compareStatuses counts the moved resources that failed before the drain and still do, records new failures, and
+// reports whether there are no new ones.
 func (p *DrainProgress) compareStatuses(troubles map[cluster.Key]*Status) bool {
 	p.StillFailing, p.newTroubles = 0, map[cluster.Key]string{}
 	for k, t := range troubles {

@@ -426,7 +426,8 @@ func (c *http1Conn) ReadFrom(body io.Reader) (int64, error) {
 	return io.CopyBuffer(struct{ io.Writer }{c}, body, b[:])
 }
 
-// Close implements io.Closer. After a request with "Connection: close" that was not cut off, the server closes first.
+// Close closes the connection. After an uninterrupted request with "Connection: close", it lets the server close first,
+// so that no local port stays in TIME_WAIT.
 func (c *http1Conn) Close() error {
 	if x := c.exchange.Load(); x != nil && x.mode == Fresh {
 		cutOff, p := resources.Ended(x.active), x.snapshot()

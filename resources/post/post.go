@@ -376,6 +376,7 @@ func (b *cancelingBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
+// isRedirect reports whether status is a redirect that clients follow. 300 and 304 are not.
 func isRedirect(status int) bool {
 	switch status {
 	case http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect, http.StatusPermanentRedirect:

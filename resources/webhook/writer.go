@@ -66,8 +66,8 @@ func (w *writer) addResult(r attemptResult) {
 // addAnswer queues a handled operator request, to be answered once all of the lane's changes are stored.
 func (w *writer) addAnswer(a state.Ask) { w.answers = append(w.answers, a) }
 
-// batchDelay returns how long a new result may wait for others: no longer than it takes to write it. ok is false if
-// there is no new result, or if a transaction is in progress anyway.
+// batchDelay returns how long a new result may wait to share a transaction: the last transaction's duration, at most
+// maxBatchDelay. ok is false if there is no new result, or if a transaction is in progress anyway.
 func (w *writer) batchDelay() (delay time.Duration, ok bool) {
 	return min(w.lastDuration, maxBatchDelay), w.hasNewResult && !w.busy
 }
