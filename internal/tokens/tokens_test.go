@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"net/http/httptrace"
 	"strings"
 	"sync"
 	"testing"
@@ -190,4 +191,22 @@ func TestAccessTokensDoNotDisplaceRefreshTokens(t *testing.T) {
 	if got, _ := r.get(refreshToken, "configured"); got != "rotated" || len(r.entries) != maxEntries+1 {
 		t.Errorf("got %q among %d entries", got, len(r.entries))
 	}
+}
+
+// Once a refresh has a connection, its response may hold the only valid refresh token, so a stop doesn't cancel it.
+func TestStopDoesNotCancelAConnectedRefresh(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		run, stop := context.WithCancel(t.Context())
+		defer stop()
+		request := func(ctx context.Context, _ string) (Grant, error) {
+			httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{})
+			stop()
+			synctest.Wait()
+			return Grant{AccessToken: "a", RefreshToken: "R1"}, ctx.Err()
+		}
+		cache := NewCache(run, nil, cluster.Claim{Held: t.Context()})
+		if token, err := cache.Obtain(run, Login{Secret: "s", RefreshToken: "R0", Request: request}); token != "a" || err != nil {
+			t.Errorf("the refresh was cut off: token %q, %v", token, err)
+		}
+	})
 }

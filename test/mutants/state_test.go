@@ -50,6 +50,6 @@ var stateMutants = []mutant{
 	{
 		rule: "A refresh that was sent outlives the stop of the run.", broken: "it ends with its caller",
 		edits: []edit{{"internal/tokens/tokens.go", "context.WithCancelCause(c.held)", "context.WithCancelCause(caller)"}},
-		in:    "resources/post", test: "TestStopFinishesRefreshAndStartsNone", output: `the refresh was cut off`,
+		in:    "internal/tokens", test: "TestStopDoesNotCancelAConnectedRefresh", output: `the refresh was cut off`,
 	},
 }
