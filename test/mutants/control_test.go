@@ -28,17 +28,17 @@ var controlMutants = []mutant{
 		in:    "internal/control", test: "TestReporter", output: `after the claim has moved`,
 	},
 	{
-		rule: "A phase that can't be known is unknown.", broken: "it is running",
+		rule: "A phase that can't be known is unknown.", broken: "an unknown phase is reported as running",
 		edits: []edit{{"internal/control/resource.go", "info.Epoch, Unknown", "info.Epoch, Running"}},
 		in:    "internal/control", test: "TestPhases", output: `without records`,
 	},
 	{
-		rule: "A dead node is no holder.", broken: "its claim counts as newer than the view",
+		rule: "A dead node is no holder.", broken: "a dead node's claim counts as newer than the view",
 		edits: []edit{{"internal/control/resource.go", "if read[1].Rev > viewRev {", "if viewRev > 0 {"}},
 		in:    "internal/control", test: "TestDetailIgnoresTheClaimOfADeadNode", output: `the holder is`,
 	},
 	{
-		rule: "Every interface of a node honours its backlog limit.", broken: "Publish doesn't",
+		rule: "Every interface of a node honours its backlog limit.", broken: "Publish ignores the backlog limit",
 		edits: []edit{{"internal/control/publish.go", "= c.CheckTopicRoom(ctx, e.Topic)", "= nil"}},
 		in:    "test/integration", test: "TestInterfacesPublishAlike", output: `HTTP refuses`,
 	},

@@ -13,7 +13,7 @@ var engineMutants = []mutant{
 		in:    "cluster", test: "TestRestartIsGracefulAndHappensOnce", output: `2 runs were stopped`,
 	},
 	{
-		rule: "A removed resource's saved values are forgotten.", broken: "its run goes on if it is put again at once",
+		rule: "A removed resource's saved values are forgotten.", broken: "a run continues if its resource is recreated immediately",
 		edits: []edit{{"hold.go", "h.specChanged || h.run == run }", "h.specChanged && h.run == run }"}},
 		in:    "drmtest", test: "TestValueSavedAfterARemovalIsDiscarded", output: `loaded`,
 	},
@@ -23,7 +23,7 @@ var engineMutants = []mutant{
 		test:  "TestLegacySpecKeepsRunningWithAWarning", output: `of the old one is noted`,
 	},
 	{
-		rule: "A spec that only earlier versions accepted is rejected when it is put.", broken: "it is run with a warning, too",
+		rule: "A spec that only earlier versions accepted is rejected when it is put.", broken: "a new legacy spec runs with a warning",
 		edits: []edit{{"hold.go", "return rev <= l.firstListRev || h.specRev == 0 && h.nextRunChange() != ChangeNew", "return rev > 0"}},
 		test:  "TestLegacySpecKeepsRunningWithAWarning", output: `of the new one is noted`,
 	},

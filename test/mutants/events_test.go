@@ -3,7 +3,7 @@ package mutants
 // eventsMutants break the rules of events.
 var eventsMutants = []mutant{
 	{
-		rule: "Events deleted before they were read are reported as a gap.", broken: "it is passed over",
+		rule: "Events deleted before they were read are reported as a gap.", broken: "deleted events are skipped silently",
 		edits: []edit{{"events/feed.go", "if e.deletedRev <= f.ignoreDeletedRev || e.deletedRev == 0 {", "if e.deletedRev >= f.ignoreDeletedRev || e.deletedRev == 0 {"}},
 		in:    "events", test: "TestDeletedUnreadEventIsAGap", output: `want a gap from`,
 	},
@@ -18,12 +18,12 @@ var eventsMutants = []mutant{
 		in:    "events", test: "TestACompactionLosesNothing", output: `after \d+ events|timed out`,
 	},
 	{
-		rule: "A key that is overwritten is another event.", broken: "it keeps its id",
+		rule: "A key that is overwritten is another event.", broken: "an overwritten event keeps its id",
 		edits: []edit{{"events/event.go", "	if created == rev {", "	if created <= rev {"}},
 		in:    "events", test: "TestAnOverwrittenKeyIsAnotherEvent", output: `the second event is`,
 	},
 	{
-		rule: "An event is published once under its id.", broken: "it overwrites the one before",
+		rule: "An event is published once under its id.", broken: "a duplicate event overwrites the first",
 		edits: []edit{{"events/publish.go", "If: d.guards(), Path: d.path, Value: d.value", "Path: d.path, Value: d.value"}},
 		in:    "events", test: "TestAnEventIsPublishedOnce", output: `another event|want`,
 	},

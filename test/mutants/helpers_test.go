@@ -3,12 +3,12 @@ package mutants
 // helpersMutants break the rules of internal/logs, internal/mask, internal/schedule and internal/text.
 var helpersMutants = []mutant{
 	{
-		rule: "A line that is too long is not kept.", broken: "it is kept until its end",
+		rule: "A line that is too long is not kept.", broken: "an oversized line is buffered to its end",
 		edits: []edit{{"internal/text/lines.go", "			line = nil\n", "			line = append(line, part...)\n"}},
 		in:    "internal/text", test: "TestLongLineTakesNoMemory", output: `bytes were taken`,
 	},
 	{
-		rule: "The log's queue is bounded.", broken: "it keeps every line",
+		rule: "The log's queue is bounded.", broken: "the queue keeps every line",
 		edits: []edit{{"internal/logs/queue.go", "len(q.waiting) >= queueLength {", "false {"}},
 		test:  "TestQueueDrops", output: `0 records were dropped`, in: "internal/logs",
 	},

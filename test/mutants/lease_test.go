@@ -3,7 +3,7 @@ package mutants
 // leaseMutants break the rules of lease.
 var leaseMutants = []mutant{
 	{
-		rule: "A process that is not a node keeps working after a restore.", broken: "not if it has called List",
+		rule: "A process that is not a node keeps working after a restore.", broken: "a process that has called List fails after a restore",
 		edits: []edit{{"lease/store.go", "	d.followers--\n", ""}},
 		in:    "test/library", test: "TestLockAfterARestore", output: `after the restore`,
 	},
@@ -13,7 +13,7 @@ var leaseMutants = []mutant{
 		in:    "lease", test: "TestElectionsAreNoticed", output: `a member that lags`,
 	},
 	{
-		rule: "A probe for a permission changes nothing.", broken: "its deletions are executed",
+		rule: "A probe for a permission changes nothing.", broken: "the probe's deletions are executed",
 		edits: []edit{{"lease/errors.go", "{Failure: ops}", "{Success: ops}"}},
 		in:    "lease", test: "TestPermissionProbesChangeNothing", output: `the key is gone`,
 	},
@@ -43,7 +43,7 @@ var leaseMutants = []mutant{
 		test:  "TestLockAfterARestore", output: `after the restore`, in: "test/library",
 	},
 	{
-		rule: "Another boot id proves nothing.", broken: "it proves a reboot",
+		rule: "Another boot id proves nothing.", broken: "another boot id proves a reboot",
 		edits: []edit{{"lease/life.go", "while it still runs.\n		return cluster.Unknown", "while it still runs.\n		return cluster.Dead"}},
 		test:  "TestJudge", output: `perhaps a clone`, in: "lease",
 	},

@@ -48,12 +48,12 @@ var libraryMutants = []mutant{
 		test:  "TestABlockedLogStopsNothing", output: `waits for its log`, in: "test/library",
 	},
 	{
-		rule: "A Save without an answer has an unknown outcome.", broken: "it is only fenced",
+		rule: "A Save without an answer has an unknown outcome.", broken: "an unanswered Save reports only ErrFenced",
 		edits: []edit{{"./resource.go", "	case errors.Is(err, ErrUnknownOutcome):", "	case false:"}},
 		test:  "TestSaveOfUnknownOutcome", output: `without an answer`, in: "drmtest",
 	},
 	{
-		rule: "Save returns when its context ends.", broken: "it waits for an earlier write",
+		rule: "Save returns when its context ends.", broken: "Save waits for an earlier write",
 		edits: []edit{{"./resource.go", "	err := r.lockPage(ctx)\n	if err == nil {", "	err := r.lockPage(r.held)\n	if err == nil {"}},
 		test:  "TestCallsReturnWithTheirContext", output: `call 0 took`, in: "drmtest",
 	},

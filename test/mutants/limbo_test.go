@@ -8,7 +8,7 @@ var limboMutants = []mutant{
 		test:  "TestSimulation", output: overlap,
 	},
 	{
-		rule: "A claim deleted while its holder's node key exists gets a cooldown.", broken: "it does not when the holder is leaving",
+		rule: "A claim deleted while its holder's node key exists gets a cooldown.", broken: "a leaving holder's claim gets no cooldown",
 		edits: []edit{{"fold.go", "was != nil && was.isPresent() && (!v.released[s]", "was != nil && was.isStaying() && (!v.released[s]"}},
 		test:  "TestScenarios/drain-unclaimed", output: `the plan differs from`,
 	},
@@ -18,7 +18,7 @@ var limboMutants = []mutant{
 		test:  "TestPausedAndResumed", output: `are not as they should be`,
 	},
 	{
-		rule: "If a target is late, other nodes bid in order of rank.", broken: "it is waited for",
+		rule: "If a target is late, other nodes bid in order of rank.", broken: "nodes wait for a late target",
 		edits: []edit{{"bid.go", "		if p != me && len(due) < limit {", "		if p == nil {"}},
 		test:  "TestScenarios/late", output: `the plan differs from`,
 	},
@@ -95,7 +95,7 @@ var limboMutants = []mutant{
 		test:  "TestBackoffOfAnEarlierHolderEnds", output: `the pause ended with its holder`,
 	},
 	{
-		rule: "A resource that fails on one node is tried on another.", broken: "it stays where it is",
+		rule: "A resource that fails on one node is tried on another.", broken: "a failing resource stays on its node",
 		edits: []edit{{"status.go", "		l.maybeStartTrial(h, now)\n", ""}},
 		test:  "TestANodeWhereEverythingFailsShrinks", output: `says weight 100`,
 	},

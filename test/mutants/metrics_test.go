@@ -13,7 +13,7 @@ var metricsMutants = []mutant{
 		test:  "TestGaugesOfAStaleView", output: `is exported`, in: "metrics",
 	},
 	{
-		rule: "A node that is closed exports no metrics.", broken: "it goes on",
+		rule: "A node that is closed exports no metrics.", broken: "a closed node keeps exporting metrics",
 		edits: []edit{{"internal/metrics/export.go", "		e.from.Store(nil)\n", ""}},
 		test:  "TestNodesShareARegisterer", output: `nodes are gathered`, in: "test/library",
 	},

@@ -8,7 +8,7 @@ var planMutants = []mutant{
 		test:  "TestRollingRestart", output: `has moved \d times`,
 	},
 	{
-		rule: "A resource that has moved twice stays where it is.", broken: "it is given another origin",
+		rule: "A resource that has moved twice stays where it is.", broken: "a resource that moves again gets a new origin",
 		edits: []edit{{"hold.go", "if l.isEvacuating() && l.view.peer(h.initialClaim.Origin) == nil {", "if l.isEvacuating() {"}},
 		test:  "TestRollingRestart", output: `has moved \d times`,
 	},
@@ -18,12 +18,12 @@ var planMutants = []mutant{
 		test:  "TestZonesGetTheirShares", output: `a zone of \d+ nodes out of`,
 	},
 	{
-		rule: "All nodes plan by the newest version that they share.", broken: "each plans by the newest that any of them knows",
+		rule: "All nodes plan by the newest version that they share.", broken: "nodes plan by the newest version of any node",
 		edits: []edit{{"plan.go", "if n >= most {", "if n >= most || n > 0 {"}},
 		test:  "TestPlanAmongMany", output: `of bids were lost`,
 	},
 	{
-		rule: "Nodes with the most of the labels preferred come first.", broken: "all that may have a resource are alike",
+		rule: "Nodes with the most of the labels preferred come first.", broken: "preferred labels are ignored",
 		edits: []edit{{"plan.go", "	if v.version < zonesSince {\n		c.preferred = c.candidates", "	if true {\n		c.preferred = c.candidates"}},
 		test:  "TestScenarios/prefers", output: `the plan differs from`,
 	},

@@ -25,7 +25,7 @@ var pollMutants = []mutant{
 		in: "resources/httppoll", test: "TestEndBetweenSinkAndRecord", output: `the first holder|the receiver got`,
 	},
 	{
-		rule: "A cursor advances only at the end of a successful poll.", broken: "it does as soon as it is known",
+		rule: "A cursor advances only at the end of a successful poll.", broken: "the cursor advances as soon as it is known",
 		edits: []edit{{"resources/httppoll/pagination.go", "more, err = w.advance(p)\n", "more, err = w.advance(p)\nr.poller.record.Cursor = w.cursor\n"}},
 		in:    "resources/httppoll", test: "TestCursor", output: `step 2`,
 	},
@@ -35,12 +35,12 @@ var pollMutants = []mutant{
 		in:    "resources/httppoll", test: "TestPages", output: `link in circles`,
 	},
 	{
-		rule: "A cursor never passes an unread page.", broken: "it moves at max_pages",
+		rule: "A cursor never passes an unread page.", broken: "the cursor advances at max_pages",
 		edits: []edit{{"resources/httppoll/pagination.go", "case atLimit && hasCursor:", "case atLimit && hasCursor:\nr.record.Cursor, r.record.progress = w.cursor, progress{}"}},
 		in:    "resources/httppoll", test: "TestPagesBeyondTheLimit", output: `delivered`,
 	},
 	{
-		rule: "Only cursor.invalid_when drops a cursor.", broken: "every refusal does",
+		rule: "Only cursor.invalid_when drops a cursor.", broken: "every refusal drops the cursor",
 		edits: []edit{{"resources/httppoll/poll.go", "; !invalid {", "; !invalid && !failed {"}},
 		in:    "resources/httppoll", test: "TestInvalidCursor", output: `delivered`,
 	},
@@ -60,12 +60,12 @@ var pollMutants = []mutant{
 		in:    "resources/pull", test: "TestFirst", output: `polled at its time, to the second`,
 	},
 	{
-		rule: "An item of the previous list stays in the dedupe window.", broken: "it is before its time",
+		rule: "An item of the previous list stays in the dedupe window.", broken: "a listed item is evicted early",
 		edits: []edit{{"resources/httppoll/dedupe.go", "<= w.ttl+w.ttl/2", "<= w.ttl/2"}},
 		in:    "resources/httppoll", test: "TestWindow", output: `is not known`,
 	},
 	{
-		rule: "The poll time depends on the name of the resource.", broken: "it goes by when the run began",
+		rule: "The poll time depends on the name of the resource.", broken: "the poll time depends on the start of the run",
 		edits: []edit{{"resources/pull/schedule.go", "p.phase = time.Duration(name % uint64(interval))", "p.phase = time.Duration(now.UnixNano()) % interval"}},
 		in:    "resources/pull", test: "TestPhaseIsSpreadAndStays", output: `after it moved|χ²`, short: true,
 	},
@@ -75,7 +75,7 @@ var pollMutants = []mutant{
 		in:    "resources/source", test: "TestSourceTouchesNothingElse", output: `changed by hand`,
 	},
 	{
-		rule: "A source removes at most max_removal in one poll.", broken: "it does",
+		rule: "A source removes at most max_removal in one poll.", broken: "max_removal is ignored",
 		edits: []edit{{"resources/source/plan.go", "(n, own, rc.spec.MaxRemoval)", "(n, own, 1)"}},
 		in:    "resources/source", test: "TestSourceRefusesMassRemoval", output: `there is`,
 	},

@@ -3,17 +3,17 @@ package mutants
 // postMutants break the rules of resources/post.
 var postMutants = []mutant{
 	{
-		rule: "A busy caller is not starved of connection slots.", broken: "places always go to newcomers",
+		rule: "A busy caller is not starved of connection slots.", broken: "slots always go to new callers",
 		edits: []edit{{"resources/post/limiter.go", "> p.Value.lead {", "> time.Hour {"}},
 		in:    "resources/post", test: "TestBusyCallerIsNotStarved", output: `has gone first`,
 	},
 	{
-		rule: "A redirect to another origin gets no credentials.", broken: "it gets them",
+		rule: "A redirect to another origin gets no credentials.", broken: "another origin gets the credentials",
 		edits: []edit{{"resources/post/post.go", "trusted = trusted && SameOrigin(to, origin)", "trusted = trusted || SameOrigin(to, origin)"}},
 		in:    "resources/post", test: "TestFetchFollowsRedirects", output: `another origin got`,
 	},
 	{
-		rule: "A request is sent at most once.", broken: "one that had no answer is sent again on another connection",
+		rule: "A request is sent at most once.", broken: "an unanswered request is resent on another connection",
 		edits: []edit{{"resources/post/exchange.go", "if sent || !unprocessed && !state.reused ||", "if !unprocessed && !state.reused ||"}},
 		in:    "resources/webhook", test: "TestKeptConnectionDies", output: `verdict 1, .* want 3`, short: true,
 	},
@@ -28,7 +28,7 @@ var postMutants = []mutant{
 		in:    "resources/webhook", test: "TestHTTP2Once", output: `PROTOCOL_ERROR`,
 	},
 	{
-		rule: "A request that an HTTP/2 server reports as unprocessed is retried.", broken: "nobody listens",
+		rule: "A request that an HTTP/2 server reports as unprocessed is retried.", broken: "an unprocessed request is not detected",
 		edits: []edit{{"resources/post/exchange.go", "state.resend && !state.http1", "state.resend && state.http1"}},
 		in:    "resources/webhook", test: "TestHTTP2Once", output: `verdict 3, .* want 1`,
 	},
@@ -68,7 +68,7 @@ var postMutants = []mutant{
 		in:    "resources/post", test: "TestEarlyAnswerGetsTheWholeBody", output: `the receiver read`,
 	},
 	{
-		rule: "A fresh connection carries one request.", broken: "it is kept",
+		rule: "A fresh connection carries one request.", broken: "a fresh connection is reused",
 		edits: []edit{{"resources/post/clients.go", "= takeHandoff, true", "= takeHandoff, false"}},
 		in:    "resources/post", test: "TestConnectionModes", output: `fresh over http: 1 conn`,
 	},
@@ -83,7 +83,7 @@ var postMutants = []mutant{
 		in:    "resources/post", test: "TestServerClosesFirst", output: `fresh: the server`,
 	},
 	{
-		rule: "A success expression that can't decide leaves a 2xx in doubt.", broken: "it counts as a refusal",
+		rule: "A success expression that can't decide leaves a 2xx in doubt.", broken: "an undecided 2xx counts as a refusal",
 		edits: []edit{{"resources/post/post.go", "if ok && err != nil {", "if !ok && err != nil {"}},
 		in:    "resources/post", test: "TestSuccess", output: `unclear`,
 	},
@@ -93,7 +93,7 @@ var postMutants = []mutant{
 		in:    "resources/post", test: "TestUnauthorizedWithNewCredentials", output: `once:true`,
 	},
 	{
-		rule: "A redirect is a refusal.", broken: "it counts as taken",
+		rule: "A redirect is a refusal.", broken: "a redirect counts as accepted",
 		edits: []edit{{"resources/post/post.go", "ok := a.Status/100 == 2", "ok := a.Status/100 <= 3"}},
 		in:    "resources/webhook", test: "TestRedirects", output: `verdict 1, .* want 2`,
 	},

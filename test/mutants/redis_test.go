@@ -18,12 +18,12 @@ var redisMutants = []mutant{
 		in:    "resources/redis", test: "TestOneChannelIsForbidden", output: `connections were made, want 1`,
 	},
 	{
-		rule: "A channel stays subscribed while it has a subscriber.", broken: "whoever goes first unsubscribes",
+		rule: "A channel stays subscribed while it has a subscriber.", broken: "the first subscriber to stop unsubscribes",
 		edits: []edit{{"resources/redis/hub.go", "; len(left) > 0 {", "; len(left) > 99 {"}},
 		in:    "resources/redis", test: "TestSharedChannel", output: `no event`,
 	},
 	{
-		rule: "A subscription becomes live only on its own confirmation.", broken: "that of the one before counts",
+		rule: "A subscription becomes live only on its own confirmation.", broken: "the previous subscription's confirmation counts",
 		edits: []edit{{"resources/redis/hub.go", "if l.unsubscribing[c.topic] == 0 && len(subs) > 0 {", "if len(subs) > 0 {"}},
 		in:    "resources/redis", test: "TestConfirmationOutOfDate", output: `after answer 1 it is live: true`, short: true,
 	},
@@ -38,7 +38,7 @@ var redisMutants = []mutant{
 		in:    "resources/redis", test: "TestStreamAfterAnEnd", output: `want entry`,
 	},
 	{
-		rule: "A stream resumes at its start position even if the first holder received nothing.", broken: "where it begins is not kept",
+		rule: "A stream resumes at its start position even if the first holder received nothing.", broken: "the start position is not stored",
 		edits: []edit{{"resources/redis/stream.go", "	c.moveTo(at, added)\n	return c.persist(writeCtx, true)", "	c.moveTo(at, added)\n	c.dirty = false\n	return nil"}},
 		in:    "resources/redis", test: "TestStreamIsReadOn", output: `no event`,
 	},

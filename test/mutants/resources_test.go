@@ -51,12 +51,12 @@ var resourcesMutants = []mutant{
 		in:    "resources", test: "TestExpressionsEnd", output: `test timed out`,
 	},
 	{
-		rule: "A connect limit applies to the whole cluster: the rate is divided.", broken: "each node takes all of it",
+		rule: "A connect limit applies to the whole cluster: the rate is divided.", broken: "each node gets the whole rate",
 		edits: []edit{{"resources/budget.go", "lim.Rate.PerSecond()/nodes, float64", "lim.Rate.PerSecond(), float64"}},
 		in:    "resources", test: "TestConnectLimit$", output: `connections in .* are allowed`, short: true,
 	},
 	{
-		rule: "A connect limit applies to the whole cluster: the burst is divided.", broken: "each node takes all of it",
+		rule: "A connect limit applies to the whole cluster: the burst is divided.", broken: "each node gets the whole burst",
 		edits: []edit{{"resources/budget.go", "float64(lim.Burst)/nodes", "float64(lim.Burst)"}},
 		in:    "resources", test: "TestConnectLimitOfATakeover", output: `connections in .* are allowed`,
 	},
@@ -66,7 +66,7 @@ var resourcesMutants = []mutant{
 		in:    "resources", test: "TestConnectLimitOfARestart", output: `connections in .* are allowed`,
 	},
 	{
-		rule: "A server's data cannot escape the JSON string of its placeholder.", broken: "it is not escaped",
+		rule: "A server's data cannot escape the JSON string of its placeholder.", broken: "placeholder values are not escaped",
 		edits: []edit{{"resources/template.go", "return string(raw[1 : len(raw)-1])", "return text + string(raw[:0])"}},
 		in:    "resources/websocket", test: "TestTemplates", output: `"admin":true,"y":""`,
 	},

@@ -23,7 +23,7 @@ var lockMutants = []mutant{
 		test:  "TestMissedLockDeadlineEndsTheProcess", output: `the process has not ended`,
 	},
 	{
-		rule: "The supervisor knows a lock's deadline before the function is called.", broken: "it hears of a lock with the next renewal",
+		rule: "The supervisor knows a lock's deadline before the function is called.", broken: "the supervisor learns of a lock with the next renewal",
 		edits: []edit{{"lock.go", "	l.term.notifySupervisor()\n", ""}},
 		test:  "TestLockDeadline", output: `has no deadline`,
 	},
@@ -43,17 +43,17 @@ var lockMutants = []mutant{
 		test:  "TestLockHeldByAnEarlierVersion", output: `x is held by ""`,
 	},
 	{
-		rule: "A holder notices that its key was deleted.", broken: "it misses that in a listing",
+		rule: "A holder notices that its key was deleted.", broken: "the holder misses the deletion in a listing",
 		edits: []edit{{"lockqueue.go", "	if !q.listed[q.path] {", "	if false {"}},
 		test:  "TestLockHasOneHolder", output: `x is held by "a"`,
 	},
 	{
-		rule: "A holder notices that its key was deleted.", broken: "it misses that in the watch",
+		rule: "A holder notices that its key was deleted.", broken: "the holder misses the deletion in the watch",
 		edits: []edit{{"lockqueue.go", "case r.Path == q.path && (r.Deleted || r.Created != q.epoch):", "case false:"}},
 		test:  "TestALockWhoseKeyIsDeletedIsLost", output: `has not noticed`, in: "test/library",
 	},
 	{
-		rule: "If an operator deletes the holder's key, the next waiter waits for the holder to stop.", broken: "it enters at once",
+		rule: "If an operator deletes the holder's key, the next waiter waits for the holder to stop.", broken: "the next waiter enters immediately",
 		edits: []edit{{"lockqueue.go", "		return q.awaitPreviousHolder(ctx)", "		return nil"}},
 		test:  "TestLockHasOneHolder", output: `two holders`,
 	},
@@ -73,7 +73,7 @@ var lockMutants = []mutant{
 		test:  "TestLockWaiterQueuesAgain", output: `x is held by ""`,
 	},
 	{
-		rule: "Lock returns when its context ends.", broken: "it waits for its release",
+		rule: "Lock returns when its context ends.", broken: "Lock waits for its release",
 		edits: []edit{{"lock.go", "context.WithTimeout(ctx, releaseWait)", "context.WithTimeout(k.releasing, releaseWait)"}},
 		test:  "TestLockReturnsWithItsContext", output: `Lock took`,
 	},
@@ -120,22 +120,22 @@ var containMutants = []mutant{
 		test:  "TestVerdictsAreAppliedInOrder", output: `it runs by`,
 	},
 	{
-		rule: "Permanent(nil) is nil.", broken: "it is an error",
+		rule: "Permanent(nil) is nil.", broken: "Permanent of nil is an error",
 		edits: []edit{{"run.go", "	if err == nil {\n		return nil\n	}\n	return permanentError", "	return permanentError"}},
 		test:  "TestOddHandlersAreContained", output: `done is`, in: "drmtest",
 	},
 	{
-		rule: "An error while stopping is reported.", broken: "one that is joined to the cancellation is not",
+		rule: "An error while stopping is reported.", broken: "an error joined to the cancellation is not reported",
 		edits: []edit{{"run.go", "!onlyCancelled(r.err, cause) {", "!onlyCancelled(r.err, cause) && !errors.Is(r.err, context.Canceled) {"}},
 		test:  "TestErrorsWhileStopping", output: `stop 4 was reported with <nil>`,
 	},
 	{
-		rule: "A failing resource is retried forever.", broken: "it is given up after 50 failures",
+		rule: "A failing resource is retried forever.", broken: "a resource is quarantined after 50 failures",
 		edits: []edit{{"status.go", "	case IsPermanent(r.err):", "	case IsPermanent(r.err) || t.failures >= 50:"}},
 		test:  "TestFailingResourceIsRetriedIndefinitely", output: `it was retried 1 times`,
 	},
 	{
-		rule: "Done is recorded immediately, and before a hand-off.", broken: "it waits for the periodic check",
+		rule: "Done is recorded immediately, and before a hand-off.", broken: "done is recorded only by the periodic check",
 		edits: []edit{{"hold.go", "	case h.outcomeUnrecorded():", "	case false:"}},
 		test:  "TestDoneJobsDoNotRunAgain", output: `ran again`,
 	},
@@ -145,17 +145,17 @@ var containMutants = []mutant{
 		test:  "TestDoneJobsDoNotRunAgain", output: `ran again`,
 	},
 	{
-		rule: "The same spec leaves a job done.", broken: "its holder runs it again",
+		rule: "The same spec leaves a job done.", broken: "the holder reruns a finished job",
 		edits: []edit{{"hold.go", "h.refused.state == stateDone && h.spec != nil &&", "false &&"}},
 		test:  "TestTheSameSpecLeavesAJobDone", output: `put again: it was run 2`,
 	},
 	{
-		rule: "A job that was removed and put again is a new one.", broken: "it stays done",
+		rule: "A job that was removed and put again is a new one.", broken: "a recreated job stays done",
 		edits: []edit{{"status.go", " && spec.Created <= s.SpecRev", ""}},
 		test:  "TestTheSameSpecLeavesAJobDone", output: `removed and put without a holder`,
 	},
 	{
-		rule: "A job that was removed and put again is a new one.", broken: "its holder keeps it done",
+		rule: "A job that was removed and put again is a new one.", broken: "the holder keeps a recreated job done",
 		edits: []edit{{"hold.go", "rec.Created > h.specRev {", "false {"}},
 		test:  "TestTheSameSpecLeavesAJobDone", output: `removed and put at once`,
 	},
@@ -170,7 +170,7 @@ var containMutants = []mutant{
 		test:  "TestSpecsAreComparedExactly", output: `789.* it was run 1 times`,
 	},
 	{
-		rule: "A receive sink is placed only where there is a Receive.", broken: "it is placed anywhere",
+		rule: "A receive sink is placed only where there is a Receive.", broken: "a receive sink is placed on any node",
 		edits: []edit{{"cluster.go", `		s.Requires[ReceiveLabel] = "true"` + "\n", ""}},
 		test:  "TestReceiveBesideANodeWithout", output: `Receive got`, in: "kinds",
 	},

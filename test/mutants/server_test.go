@@ -28,12 +28,12 @@ var serverMutants = []mutant{
 		in:    "internal/server", test: "TestPutPermission", output: `no access file: PUT`,
 	},
 	{
-		rule: "One HTTP permission grants no other.", broken: "whoever is known may do everything",
+		rule: "One HTTP permission grants no other.", broken: "every authenticated client has all permissions",
 		edits: []edit{{"internal/server/access.go", "	case client.permissions&route.permission == 0:\n", "	case client.permissions == 0:\n"}},
 		in:    "internal/server", test: "TestPermissionsPerClient", output: `who may "read": POST`, short: true,
 	},
 	{
-		rule: "A forwarding node is trusted without credentials only if it has none.", broken: "whoever names a node is taken for it",
+		rule: "A forwarding node is trusted without credentials only if it has none.", broken: "any client that names a node is trusted",
 		edits: []edit{{"internal/server/access.go", "!from.Identified && isNodeAddress(ctx, r.RemoteAddr, from, self)", "ctx != nil"}},
 		in:    "internal/server", test: "TestNodesOfAnOldVersion", output: `a node with credentials: 200`,
 	},
@@ -43,7 +43,7 @@ var serverMutants = []mutant{
 		in:    "internal/server", test: "TestNodesOfAnOldVersion", output: `a token in clear`,
 	},
 	{
-		rule: "A message is forwarded at most once.", broken: "who has passed it on is not asked",
+		rule: "A message is forwarded at most once.", broken: "a forwarded message is forwarded again",
 		edits: []edit{{"internal/server/send.go", `&& by == "":`, ":"}},
 		in:    "internal/server", test: "TestSend", output: `too many concurrent send requests`,
 	},

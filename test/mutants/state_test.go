@@ -48,7 +48,7 @@ var stateMutants = []mutant{
 		in:    "internal/tokens", test: "TestRotationSurvivesLostClaim", output: `overwrote its successor`,
 	},
 	{
-		rule: "A refresh that was sent outlives the stop of the run.", broken: "it ends with its caller",
+		rule: "A refresh that was sent outlives the stop of the run.", broken: "a refresh ends with its caller",
 		edits: []edit{{"internal/tokens/tokens.go", "context.WithCancelCause(c.held)", "context.WithCancelCause(caller)"}},
 		in:    "internal/tokens", test: "TestStopDoesNotCancelAConnectedRefresh", output: `the refresh was cut off`,
 	},

@@ -21,7 +21,7 @@ var trimMutants = []mutant{
 		in: "resources/trim", test: "TestAWallClockMakesNothingOlder", output: `there are the events`,
 	},
 	{
-		rule: "An event's age is never overestimated.", broken: "the mark after is taken",
+		rule: "An event's age is never overestimated.", broken: "the age is taken from the wrong mark",
 		edits: []edit{{"resources/trim/trim.go", "return a.Marks[n-1].Rev", "return a.Marks[min(n, len(a.Marks)-1)].Rev"}},
 		in:    "resources/trim", test: "TestAgeIsNeverOverestimated", output: `is taken for`,
 	},

@@ -33,7 +33,7 @@ var trustMutants = []mutant{
 		test:  "TestSimulation", output: `with only .* left on lease`,
 	},
 	{
-		rule: "Runners are cancelled one stop budget before the deadline.", broken: "they are cancelled at the deadline",
+		rule: "Runners are cancelled one stop budget before the deadline.", broken: "runners are cancelled at the deadline",
 		edits: []edit{{"trust.go", "return !l.lost.Load() && now < l.deadline().Add(-stop)", "return !l.lost.Load() && now < l.deadline()"}},
 		test:  "TestSimulation", output: `had to exit`,
 	},
@@ -43,7 +43,7 @@ var trustMutants = []mutant{
 		test:  "TestSimulation", output: `had to exit`, short: true,
 	},
 	{
-		rule: "At the deadline the worker exits if any runner has not returned.", broken: "it does not exit",
+		rule: "At the deadline the worker exits if any runner has not returned.", broken: "the worker does not exit",
 		edits: []edit{{"trust.go", "n > 0 && now >= t.exitDeadline(l) {", "n > 0 && now < 0 {"}},
 		test:  "TestAHangingRunnerEndsTheProcess", output: `the process has not ended`,
 	},
@@ -65,7 +65,7 @@ var trustMutants = []mutant{
 		test:  "TestNodeKeyExpiresBeforeItsClaims", output: `are not as they should be`,
 	},
 	{
-		rule: "The node lease is revoked first, so a node's key is deleted before its claims.", broken: "it is revoked last",
+		rule: "The node lease is revoked first, so a node's key is deleted before its claims.", broken: "the node lease is revoked last",
 		edits: []edit{
 			{"term.go", "	if err := store.Revoke(ctx, ids[0]); err != nil {\n		return fmt.Errorf(\"revoke node lease %s: %w\", ids[0], err)\n	}\n	errs", "	errs"},
 			{"term.go", "	group.Wait()\n	return errors.Join(errs...)", "	group.Wait()\n	errs[0] = store.Revoke(ctx, ids[0])\n	return errors.Join(errs...)"},
@@ -78,22 +78,22 @@ var trustMutants = []mutant{
 		test:  "TestALongElectionTimeoutIsNoticed", output: `the margin is`,
 	},
 	{
-		rule: "With OutliveNaps, runners get the stop budget from when the process resumes.", broken: "it exits at once",
+		rule: "With OutliveNaps, runners get the stop budget from when the process resumes.", broken: "a resumed process exits immediately",
 		edits: []edit{{"trust.go", "max(l.deadline(), l.lossSeenAt.Add(t.timing.stop))", "l.deadline()"}},
 		test:  "TestProcessSurvivesASuspend", output: `exit after`,
 	},
 	{
-		rule: "A gap is counted from when the holder may last have acted.", broken: "from when it was known to be gone",
+		rule: "A gap is counted from when the holder may last have acted.", broken: "the gap starts when the loss is detected",
 		edits: []edit{{"gap.go", "p.lastAliveAt = max(p.lastAliveAt, renewed)", "p.lastAliveAt = b.Fresh"}},
 		test:  "TestGapAfterALostMachine", output: `is reported as`,
 	},
 	{
-		rule: "A lost machine's resources are taken over only after its runners must have stopped.", broken: "it is a second too early",
+		rule: "A lost machine's resources are taken over only after its runners must have stopped.", broken: "the takeover is a second too early",
 		edits: []edit{{"takeover.go", "polledAt.Sub(lastSeen) >= time.Duration(p.Silence)", "polledAt.Sub(lastSeen) >= time.Duration(p.Silence)-time.Second"}},
 		test:  "TestLosses", output: overlap,
 	},
 	{
-		rule: "A new leader's renewal times are used only after a TTL and an election.", broken: "it counts at once",
+		rule: "A new leader's renewal times are used only after a TTL and an election.", broken: "a new leader's renewal times count immediately",
 		edits: []edit{{"takeover.go", " && s.Led >= time.Duration(p.TTL)+2*l.term.timing.election", ""}},
 		test:  "TestADeposedLeaderAcksRenewals", output: overlap,
 	},
@@ -106,7 +106,7 @@ var trustMutants = []mutant{
 		test: "TestClaimsOutliveTheNodeLease", output: overlap,
 	},
 	{
-		rule: "The deletion of a node's key does not free its claims.", broken: "they count as free",
+		rule: "The deletion of a node's key does not free its claims.", broken: "claims without a node key count as free",
 		edits: []edit{{"fold.go", "		v.removeNode(p, st)\n		p = nil", "		v.removeNode(p, st)\n		gone := p.Node\n		gone.Over = &Over{Leases: []Span{{0, maxLeases}}}\n		v.onTermOver(gone, r.Rev, st)\n		p = nil"}},
 		test:  "TestADeletedKeyFreesNothing", output: `held by a, was taken by b|` + overlap,
 	},

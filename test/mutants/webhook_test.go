@@ -13,12 +13,12 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `is sent again in mode|was neither taken nor is it on record`,
 	},
 	{
-		rule: "An intent that a holder left without an outcome is in doubt.", broken: "it is sent again",
+		rule: "An intent that a holder left without an outcome is in doubt.", broken: "an intent without an outcome is resent",
 		edits: []edit{{"resources/webhook/persist.go", "l.handleInDoubt(d, outcome{verdict: inDoubt, err: errOrphaned}, now)", "l.schedule(d, now)"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `is sent again in mode`,
 	},
 	{
-		rule: "An event in doubt may have been sent, and is not simply retried.", broken: "it is sent again",
+		rule: "An event in doubt may have been sent, and is not simply retried.", broken: "an event in doubt is resent",
 		edits: []edit{{"resources/webhook/settle.go", "	case inDoubt:\n		l.handleInDoubt(d, o, now)", "	case inDoubt:\n		l.retryOrDeadLetter(d, o, now)"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `is sent again in mode`,
 	},
@@ -31,7 +31,7 @@ var webhookMutants = []mutant{
 		in: "resources/webhook", test: "TestLaneKeepsItsPromises", output: `was neither taken nor is it on record|never idle|never at rest|is sent again|the log may forget`,
 	},
 	{
-		rule: "A webhook that stops waits for its requests in flight.", broken: "it is called off",
+		rule: "A webhook that stops waits for its requests in flight.", broken: "a stop cancels the requests in flight",
 		edits: []edit{{"resources/webhook/run.go", "o := lp.sender.attempt(lp.claim.Held, e,", "o := lp.sender.attempt(lp.ctx, e,"}},
 		in:    "resources/webhook", test: "TestAnEditWaitsForTheAnswer", output: `the run ended|on record is`,
 	},
@@ -66,17 +66,17 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestRejectedEventsLeaveTheBreakerClosed", output: `the breaker is open`,
 	},
 	{
-		rule: "Rejected events hold up no others.", broken: "they count towards the limit of waiting events",
+		rule: "Rejected events hold up no others.", broken: "rejected events count towards the limit of waiting events",
 		edits: []edit{{"resources/webhook/lane.go", "len(l.unsettled)-l.numRejected >=", "len(l.unsettled) >="}},
 		in:    "resources/webhook", test: "TestManyRejectedEventsHoldUpNoOthers", output: `full is true`,
 	},
 	{
-		rule: "A new event probes the breaker.", broken: "one that has failed does",
+		rule: "A new event probes the breaker.", broken: "a failed event probes the breaker",
 		edits: []edit{{"resources/webhook/lane.go", "if !due || l.pacer.isOpen() {", "if !due {"}},
 		in:    "resources/webhook", test: "TestANewEventProbesTheBreaker", output: `probes the breaker`,
 	},
 	{
-		rule: "A 429 is pacing.", broken: "it uses up an attempt",
+		rule: "A 429 is pacing.", broken: "a 429 uses up an attempt",
 		edits: []edit{{"resources/webhook/settle.go", "case o.status == http.StatusTooManyRequests:", "case o.status == -http.StatusTooManyRequests:"}},
 		in:    "resources/webhook", test: "TestTooManyRequestsIsPacing", output: `after 1 attempts`,
 	},
@@ -91,12 +91,12 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestRejectedEventKeepsItsSchedule", output: `was tried`,
 	},
 	{
-		rule: "A process that survives the loss of its claim reports its outcomes.", broken: "it keeps its outcomes to itself",
+		rule: "A process that survives the loss of its claim reports its outcomes.", broken: "outcomes are not reported to the next holder",
 		edits: []edit{{"resources/webhook/run.go", "\tdefer lp.reportUnrecorded()\n", ""}},
 		in:    "resources/webhook", test: "TestFencedHolderReportsItsOutcomes", output: `not within the time|timed out`,
 	},
 	{
-		rule: "A process that survives the loss of its claim reports its outcomes.", broken: "it leaves out intents that were never sent",
+		rule: "A process that survives the loss of its claim reports its outcomes.", broken: "the report omits intents that were never sent",
 		edits: []edit{{"resources/webhook/writer.go", "slices.Concat(w.writing.intents, w.pending.intents)", "w.pending.intents"}},
 		in:    "resources/webhook", test: "TestUnsentIntentIsReported", output: `the event is delivered`,
 	},
@@ -106,12 +106,12 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestApplyReport", output: `earlier run`,
 	},
 	{
-		rule: "An added topic follows start.", broken: "it begins at the cursor",
+		rule: "An added topic follows start.", broken: "an added topic begins at the cursor",
 		edits: []edit{{"resources/webhook/selection.go", "\tcase grown:\n", "\tcase grown && false:\n"}},
 		in:    "resources/webhook", test: "TestAddedTopicStartsNow", output: `the receiver got`,
 	},
 	{
-		rule: "An added topic follows start.", broken: "it begins at the latest edit",
+		rule: "An added topic follows start.", broken: "an added topic begins at the latest edit",
 		edits: []edit{{"resources/webhook/selection.go", "if before.Rev <= last || ", "if true || "}},
 		in:    "resources/webhook", test: "TestAddedTopicStartsNow", output: `the receiver got`,
 	},
@@ -131,7 +131,7 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestFindEvent", output: `want unknown`,
 	},
 	{
-		rule: "Displaced dead letters are reported in every state.", broken: "only while nothing else is wrong",
+		rule: "Displaced dead letters are reported in every state.", broken: "another error hides displaced dead letters",
 		edits: []edit{{"resources/webhook/status.go", "\tif s.numEvicted > 0 {\n\t\tadd(", "\tif s.numEvicted > 0 && err == nil {\n\t\tadd("}},
 		in:    "resources/webhook", test: "TestDisplacedDeadLettersAreReported", output: `it shows`,
 	},
@@ -141,12 +141,12 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestReceiverRecovers", output: `after \d attempts`,
 	},
 	{
-		rule: "When a receiver recovers, waiting events are retried soon.", broken: "it waits for its time",
+		rule: "When a receiver recovers, waiting events are retried soon.", broken: "waiting events keep their retry times",
 		edits: []edit{{"resources/webhook/settle.go", "l.expediteRetries(&before, now)", "_ = now"}},
 		in:    "resources/webhook", test: "TestReceiverRecovers", output: `is tried after`,
 	},
 	{
-		rule: "Retry-After pauses all requests to the receiver.", broken: "its word is about the one event",
+		rule: "Retry-After pauses all requests to the receiver.", broken: "Retry-After delays only one event",
 		edits: []edit{{"resources/webhook/admission.go", "	at = p.pausedUntil\n", "	at = time.Time{}\n"}},
 		in:    "resources/webhook", test: "TestRetryAfterSlowsTheLane", output: `was sent before the hour was over`,
 	},
@@ -156,7 +156,7 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestValidationPrecedesDelivery", output: `came (OPTIONS ){1,2}POST|it shows`,
 	},
 	{
-		rule: "Each webhook begins before any catches up.", broken: "places are shared before they were used",
+		rule: "Each webhook begins before any catches up.", broken: "slots are shared before they were used",
 		edits: []edit{{"resources/webhook/admission.go", "\tfor {\n\t\tmore, next :=", "\ta.conns.Share(0)\n\tfor {\n\t\tmore, next :="}},
 		in:    "resources/webhook", test: "TestEachWebhookBeginsBeforeAnyCatchesUp", output: `begins 0 deliveries`,
 	},
@@ -186,7 +186,7 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestOperatorRequestsAreAppliedOnce", output: `the next holder did it again`, short: true,
 	},
 	{
-		rule: "A spec that is put again enables a webhook that was disabled.", broken: "it stays disabled",
+		rule: "A spec that is put again enables a webhook that was disabled.", broken: "the webhook stays disabled",
 		edits: []edit{{"resources/webhook/persist.go", "c.Disabled.Spec >= l.specRev", "c.Disabled.Spec <= l.specRev"}},
 		in:    "resources/webhook", test: "TestDisabledWebhookKeepsEverything", output: `after the spec was put again`,
 	},
@@ -201,7 +201,7 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestOperatorsDecide$", output: `was done`,
 	},
 	{
-		rule: "A replay keeps the order within each key.", broken: "all that waits is sent at once",
+		rule: "A replay keeps the order within each key.", broken: "all waiting events are sent at once",
 		edits: []edit{{"resources/webhook/commands.go", "l.active[d.ref] == nil && l.isFirstOfKey(d)", "l.active[d.ref] == nil"}},
 		in:    "resources/webhook", test: "TestOperatorsDecideAboutAllThatWaits", output: `want the first of each`,
 	},
@@ -211,12 +211,12 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestTemplatesAreChecked", output: `choose the host`,
 	},
 	{
-		rule: "A gateway's time-out is in doubt.", broken: "it is a refusal like others",
+		rule: "A gateway's time-out is in doubt.", broken: "a gateway's timeout counts as a refusal",
 		edits: []edit{{"resources/webhook/sender.go", "isGatewayTimeout(a.Status) ||", "isGatewayTimeout(-a.Status) ||"}},
 		in:    "resources/webhook", test: "TestVerdicts", output: `504`,
 	},
 	{
-		rule: "Events that a webhook has not consumed are retained, even if it has never run.", broken: "it begins at the end of the log",
+		rule: "Events that a webhook has not consumed are retained, even if it has never run.", broken: "a webhook that never ran starts at the end of the log",
 		edits: []edit{{"resources/webhook/ledger.go", "case fields.Start == startOldest:\n		n.After = events.Position{}", "case fields.Start == startOldest:"}},
 		in:    "resources/trim", test: "TestUnreadEventsAreKept", output: `there are the events`,
 	},

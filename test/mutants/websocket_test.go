@@ -13,7 +13,7 @@ var websocketMutants = []mutant{
 		in:    "resources/websocket", test: "TestSimilarSpecsAreValidatedSeparately", output: `alone it is`,
 	},
 	{
-		rule: "A session is resumed as of the last message that the sink accepted.", broken: "it is kept as it is read",
+		rule: "A session is resumed as of the last message that the sink accepted.", broken: "the position is stored when a message is read",
 		edits: []edit{{"resources/websocket/resume.go", "if seq <= rs.delivered {", "if true {"}},
 		in:    "resources/websocket", test: "TestAnotherNodeResumes", output: `asked for .*seq:5`,
 	},
@@ -23,17 +23,17 @@ var websocketMutants = []mutant{
 		in:    "resources/websocket", test: "TestSessionsThatEnd", output: `want a gap from`,
 	},
 	{
-		rule: "The connection is read while messages wait for send_rate.", broken: "they are waited for",
+		rule: "The connection is read while messages wait for send_rate.", broken: "reading waits for outgoing messages",
 		edits: []edit{{"resources/websocket/send.go", "if s.established {", "if false {"}},
 		in:    "resources/websocket", test: "TestReadsWhileSubscribing", output: `no pong before the last subscription`,
 	},
 	{
-		rule: "Credentials go only to the origin that the spec names.", broken: "they go where the server says",
+		rule: "Credentials go only to the origin that the spec names.", broken: "credentials follow a URL from the server",
 		edits: []edit{{"resources/websocket/resume.go", "foreign: originOf(to) != rs.trustedOrigin", "foreign: false"}},
 		in:    "resources/websocket", test: "TestResumeURLGetsNoCredentials", output: `got other.Bearer hush`,
 	},
 	{
-		rule: "A message is acknowledged only after the sink has accepted it.", broken: "it is acknowledged when it is buffered",
+		rule: "A message is acknowledged only after the sink has accepted it.", broken: "a message is acknowledged when it is buffered",
 		edits: []edit{{"resources/websocket/send.go", " && b.items == 0:", ":"}},
 		in:    "resources/websocket", test: "TestAckWaitsForAllItems", output: `got 1, want pong`,
 	},

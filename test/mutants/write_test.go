@@ -8,7 +8,7 @@ var writeMutants = []mutant{
 		test:  "TestClaimsOfACrashedNodeAreRewritten", output: `a live node is of an old version: true`,
 	},
 	{
-		rule: "The claims of a term that is over are free.", broken: "those that come late are not",
+		rule: "The claims of a term that is over are free.", broken: "late claims of an ended term are not free",
 		edits: []edit{{"fold.go", "case v.ended.covers(r.Lease):", "case false:"}},
 		test:  "TestALateBidOfADeadNode", output: `are not as they should be`,
 	},
