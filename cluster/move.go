@@ -712,10 +712,11 @@ func (v *view) shareOf(p *peer) share {
 }
 
 // shouldBalance reports whether moves should bring the shares to their quotas, and updates balance.exactUntil. even
-// means that the shares are already close enough to their quotas.
+// means that the shares are already close enough to their quotas. The shares count unfinished moves as completed, but
+// those can still fail, so exact balancing continues until the watch has confirmed them.
 func (v *view) shouldBalance(shares []share, even bool, now Instant) bool {
 	switch {
-	case even && v.bandPercent(now) != bandChurn:
+	case even && len(v.balance.moving) == 0 && v.bandPercent(now) != bandChurn:
 		v.balance.exactUntil = 0
 	case even:
 	case !withinTolerance(shares), len(v.balance.moving) > 0 && now < v.balance.exactUntil:

@@ -281,3 +281,27 @@ func TestADrainWaitsWithoutAGap(t *testing.T) {
 		s.settle(10 * time.Second)
 	})
 }
+
+// A joining node gets its exact share even if the last hand-offs fail and leave only a tolerable imbalance.
+func TestJoinCompletesAfterALostHandOff(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *sim) {
+		s.putAll(4)
+		w := &faultyStore{}
+		s.start("a", withFaultyStore(w))
+		s.settle(10 * time.Second)
+		w.set(func() {
+			w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+				if !slices.ContainsFunc(ops, isHandOff) {
+					return w.Store.Commit(ctx, ops)
+				}
+				w.set(func() { w.commit = nil })
+				time.Sleep(time.Second)
+				return cluster.Answer{}, errUnknown
+			}
+		})
+		s.start("b")
+		time.Sleep(2 * time.Minute)
+		s.require(s.counts()["a"] == 2 && s.counts()["b"] == 2, "the joining node lacks its share: %v", s.counts())
+	})
+}

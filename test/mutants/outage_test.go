@@ -73,6 +73,11 @@ var outageMutants = []mutant{
 		test:  "TestAJoiningNodeGetsASmallShare", output: `want 2`,
 	},
 	{
+		rule: "A joining node gets its exact share.", broken: "exact balancing ends before its moves are confirmed",
+		edits: []edit{{"move.go", "case even && len(v.balance.moving) == 0 &&", "case even &&"}},
+		test:  "TestJoinCompletesAfterALostHandOff", output: `lacks its share`,
+	},
+	{
 		rule: "Healthy resources are left alone.", broken: "balancing can't be turned off",
 		edits: []edit{{"move.go", " || me.NoBalance {", " {"}},
 		test:  "TestBalancingCanBeTurnedOff", output: `moves after a join`,
