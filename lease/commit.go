@@ -198,7 +198,7 @@ func (s *Store) sendTxnTo(ctx context.Context, m *member, request *pb.TxnRequest
 	if err != nil {
 		return nil, err
 	}
-	return response, s.restore.checkResponse(before, response.Header)
+	return response, s.checkLinearizable(before, response.Header)
 }
 
 // decodeAnswer converts the response to commitEach's transaction into one result for each op.

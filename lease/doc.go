@@ -8,6 +8,7 @@
 //     changes.
 //   - The SentAt of an acknowledged renewal is read before the matching request is sent. Responses are matched by
 //     stream and lease, and those of an abandoned stream are discarded.
+//   - Once a leader has served a linearizable request, no later renewal is acknowledged by one of its predecessors.
 //   - Follow delivers every change once, in revision order, with each revision in one batch. This holds across lost
 //     connections, expired tokens and compaction. Fresh is read before the revision that it vouches for.
 //   - ErrLeaseNotFound and ErrRefused mean that nothing was written. After any other error the outcome is unknown.
@@ -32,6 +33,7 @@
 //
 //	store.go      Open, Close, Grant, Revoke; detection of a restored etcd
 //	keepalive.go  renewal rounds and their streams; how long a lease has not been renewed
+//	election.go   raft terms: noticing an election, and recognizing a deposed leader's acks
 //	commit.go     transactions, including those that etcd applies despite a NOSPACE error
 //	read.go       reads of single keys, and their batching
 //	list.go       listings, streamed or in pages

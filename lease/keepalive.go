@@ -48,6 +48,7 @@ func (s *Store) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(clust
 	ctx, cancel := s.withStoreCancel(ctx)
 	defer cancel()
 	r := newRenewalRound(ids)
+	r.minTerm = s.elections.confirmedTerm()
 	n := s.rounds.Add(1)
 	for {
 		attempt, done := s.reconnects.withCancelOnReconnect(ctx)
@@ -165,6 +166,7 @@ func (s *Store) collectAcks(ctx context.Context, r *renewalRound, st *keepaliveS
 type renewalRound struct {
 	order   []cluster.LeaseID
 	pending map[cluster.LeaseID]bool // leases without a response
+	minTerm uint64                   // responses from a lower raft term are discarded; constant once the round is sent
 
 	wake chan struct{}
 	mu   sync.Mutex
@@ -342,9 +344,13 @@ func (st *keepaliveStream) receive(remote pb.Lease_LeaseKeepAliveClient) error {
 			delete(st.sent, id)
 		}
 		st.mu.Unlock()
+		term := answer.GetHeader().GetRaftTerm()
+		if term < r.round.minTerm {
+			r.round.recordError(errDeposed) // the renewal stays pending, and goes to the next member
+			continue
+		}
 		r.round.recordAck(st.member, cluster.Ack{
-			Lease: id, SentAt: r.sentAt, TTL: time.Duration(answer.TTL) * time.Second,
-			Elected: st.elections.observeRenewal(answer.GetHeader().GetRaftTerm()),
+			Lease: id, SentAt: r.sentAt, TTL: time.Duration(answer.TTL) * time.Second, Elected: st.elections.observeRenewal(term),
 		})
 	}
 }
@@ -411,37 +417,6 @@ func (st *keepaliveStream) isClosed() bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	return st.err != nil
-}
-
-// elections tracks the raft term in etcd's lease responses, for cluster.Ack.Elected.
-type elections struct {
-	mu        sync.Mutex
-	term      uint64
-	noticedAt cluster.Instant // when the term last changed; 0 if it hasn't
-}
-
-// observeGrant records the term in which a grant was applied. After a restore, that may be lower than before.
-func (e *elections) observeGrant(term uint64) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.setTerm(term)
-}
-
-// observeRenewal records the term of a renewal's response, and returns when the last election was noticed. It ignores a
-// lower term, which comes from a member that lags.
-func (e *elections) observeRenewal(term uint64) cluster.Instant {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.setTerm(max(term, e.term))
-	return e.noticedAt
-}
-
-// setTerm stores term, and records the time if it differs from a known term. The caller must hold e.mu.
-func (e *elections) setTerm(term uint64) {
-	if e.term != 0 && e.term != term {
-		e.noticedAt = Boottime()
-	}
-	e.term = term
 }
 
 // Only etcd's leader knows when a lease was last renewed, and a member forwards the query to the node that it considers

@@ -247,6 +247,46 @@ func TestElectionsAreNoticed(t *testing.T) {
 	}
 }
 
+// Reads reach the current leader, and renewals a member that is still in an earlier term, as behind a load balancer.
+// Two separate servers play the members, and the TTL in an ack shows which one sent it.
+func TestAcksFromAnEarlierTermAreDiscarded(t *testing.T) {
+	t.Parallel()
+	const id, deposedTTL, currentTTL = cluster.LeaseID(1 << 16), 3 * time.Minute, 4 * time.Minute
+	deposed, current := etcdtest.Start(t), etcdtest.Start(t)
+	current.Stop()
+	current.Start(t) // it elects itself in a new term
+	grant(t, open(t, deposed.Endpoints()), id, deposedTTL)
+	grant(t, open(t, current.Endpoints()), id, currentTTL)
+	s := open(t, []string{deposed.Endpoint, current.Endpoint})
+	members := s.currentMembers()
+	eventually(t, "a read from the current leader", func() bool {
+		_, err := s.confirmLeader(testContext(t), members[1])
+		return err == nil
+	})
+	s.preferred.Store(members[0])
+	if acks, err := renew(t, s, waitLimit, id); err != nil || acks[id].TTL != currentTTL {
+		t.Errorf("the ack has a TTL of %v, and the error is %v; want the current leader's TTL of %v", acks[id].TTL, err, currentTTL)
+	}
+}
+
+func TestTheLatestRequestConfirmsTheTerm(t *testing.T) {
+	var e elections
+	for _, step := range []struct {
+		what       string
+		sentAt     cluster.Instant
+		term, want uint64
+	}{
+		{"the first leader", 10, 5, 5},
+		{"an election", 30, 6, 6},
+		{"a late response", 20, 5, 6},
+		{"a restore", 40, 2, 2},
+	} {
+		if e.observeLinearizable(step.sentAt, step.term); e.confirmedTerm() != step.want {
+			t.Errorf("%s: the confirmed term is %d, want %d", step.what, e.confirmedTerm(), step.want)
+		}
+	}
+}
+
 // A frozen leader misses the renewals made meanwhile, and still considers itself the leader for some milliseconds after
 // it resumes. Queries wait for it at that moment and keep coming. No response may overstate how long a lease has gone
 // without a renewal.

@@ -215,7 +215,7 @@ func (l *lister) streamFrom(ctx context.Context, m *member) error {
 		}
 		header := part.RangeResponse.Header
 		if header != nil {
-			if err := l.s.restore.checkResponse(before, header); err != nil {
+			if err := l.s.checkLinearizable(before, header); err != nil {
 				return err
 			}
 			l.s.preferred.Store(m)

@@ -99,7 +99,10 @@ func (s *Store) matchRecords(kvs []*mvccpb.KeyValue, paths []string, rev int64) 
 // Read returns the records of any number of paths at one revision. The record of an absent key is marked Deleted. The
 // read is linearizable.
 func (s *Store) Read(ctx context.Context, paths ...string) ([]cluster.Record, error) {
-	if len(paths) == 0 || len(paths) > maxReadKeys {
+	if len(paths) == 0 {
+		return nil, nil
+	}
+	if len(paths) > maxReadKeys {
 		found, _, err := s.readAt(ctx, paths, 0)
 		return found, s.wrapError("read keys", s.diagnoseOps(ctx, err, cluster.Op{Read: paths}))
 	}
@@ -113,9 +116,13 @@ func (s *Store) Read(ctx context.Context, paths ...string) ([]cluster.Record, er
 // readAt reads the records of paths at the revision at, and returns that revision. If at is 0 it uses the newest
 // revision, which it reads even if there are no paths.
 func (s *Store) readAt(ctx context.Context, paths []string, at int64) (found []cluster.Record, rev int64, err error) {
+	if len(paths) == 0 && at == 0 { // etcd would serve an empty transaction without confirming the leader
+		rev, err = s.readRevision(ctx)
+		return nil, rev, err
+	}
 	rev = at
 	found = make([]cluster.Record, 0, len(paths))
-	for len(found) < len(paths) || rev == 0 {
+	for len(found) < len(paths) {
 		next := paths[len(found):min(len(found)+maxReadKeys, len(paths))]
 		response, err := s.readUnbatched(ctx, s.rangeOps(next, rev))
 		if err != nil {
@@ -276,6 +283,6 @@ func (s *Store) readRange(ctx context.Context, op string, request *pb.RangeReque
 		if err != nil {
 			return nil, err
 		}
-		return response, s.restore.checkResponse(before, response.Header)
+		return response, s.checkLinearizable(before, response.Header)
 	})
 }

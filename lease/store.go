@@ -264,6 +264,7 @@ func (d *restoreDetector) currentEra() (*era, error) {
 type checkpoint struct {
 	era *era
 	rev int64
+	at  cluster.Instant
 }
 
 // beginFollow records a call of Follow, starts a new era if the last one was voided, and returns the current era.
@@ -297,7 +298,7 @@ func (d *restoreDetector) checkpoint() (checkpoint, error) {
 	if d.followers == 0 {
 		d.replaceVoidedEra()
 	}
-	return checkpoint{d.era, d.rev}, d.restoreErr
+	return checkpoint{d.era, d.rev, Boottime()}, d.restoreErr
 }
 
 // checkResponse compares the header of a linearizable response with the checkpoint m. It returns cluster.ErrRestored if
