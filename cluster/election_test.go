@@ -2,8 +2,11 @@ package cluster_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -23,6 +26,102 @@ func pauseLeader(memory *clustertest.Memory) (resume func()) {
 			memory.RevokeLease(id)
 		}
 	}
+}
+
+// A deposed leader acks renewals for ever. Its successor is elected at once, as in a transfer of leadership, and has
+// a short election timeout, so it adds next to nothing to the TTL. The holder's clock is as slow as drm allows.
+func TestDeposedLeaderExtendsNoTrust(t *testing.T) {
+	t.Parallel()
+	electQuickly := func(set *clustertest.Settings) {
+		set.Election, set.ExpiryDelay = 100*time.Millisecond, clustertest.Span{}
+	}
+	for _, ttl := range []time.Duration{6 * time.Second, 8 * time.Second, 140 * time.Second} {
+		t.Run(fmt.Sprint("lock ", ttl), func(t *testing.T) {
+			playLocks(t, func(r *lockRig) {
+				r.memory.Adjust(electQuickly)
+				a := r.start("a", func(cfg *cluster.LockerConfig) { cfg.TTL = ttl })
+				a.Drift(0.99)
+				r.hold(r.t.Context(), a, "x", stopping)
+				r.hold(r.t.Context(), r.start("b"), "x", 0)
+				r.requireHolder(2*ttl, "x", "a")
+				a.Adjust(func(net *clustertest.Network) { net.DeposedLeader = true })
+				r.memory.ChangeLeader(0)
+				r.requireHolder(ttl+time.Second, "x", "b")
+				if a.exited.Load() != nil {
+					r.t.Error("a had to exit, though its function returns in time")
+				}
+			})
+		})
+		t.Run(fmt.Sprint("resource ", ttl), func(t *testing.T) {
+			play(t, func(s *sim) {
+				s.memory.Adjust(electQuickly)
+				a := holdAlone(s, func(cfg *cluster.Config) { cfg.TTL = ttl })
+				a.client.Drift(0.99)
+				s.deposeLeaderWith(a, 0)
+				time.Sleep(ttl + 2*time.Second)
+				s.require(s.counts()["b"] == 1, "the peer has not taken over")
+			})
+		})
+	}
+}
+
+// One read confirms the leader for all locks of a process, and needs no permission beyond a lock's own keys.
+func TestLocksShareOneConfirmation(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		var w faultyStore
+		var reads atomic.Int64
+		a := r.start("a", withFaultyLockStore(&w))
+		w.set(func() {
+			w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+				if !strings.HasPrefix(ops[0].Path+strings.Join(ops[0].Read, ""), cluster.LocksRoot+"mine") {
+					return cluster.Answer{}, cluster.ErrRefused
+				}
+				reads.Add(1)
+				return w.Store.Commit(ctx, ops)
+			}
+		})
+		ctx, release := context.WithCancel(r.t.Context())
+		for i := range 10 {
+			r.hold(ctx, a, fmt.Sprint("mine", i), 0)
+		}
+		if err := a.Lock(ctx, "denied", nil); !errors.Is(err, cluster.ErrRefused) {
+			r.t.Errorf("Lock returned %v, want a refusal", err)
+		}
+		reads.Store(0)
+		r.requireHolder(time.Minute, "mine0", "a")
+		if n := reads.Load(); n > 121 {
+			r.t.Errorf("%d reads in a minute; want one for each round of renewals", n)
+		}
+		release()
+		r.calls.Wait()
+		reads.Store(0)
+		time.Sleep(time.Minute)
+		if n := reads.Load(); n > 0 {
+			r.t.Errorf("%d reads without a lock; want none", n)
+		}
+	})
+}
+
+// The grant confirms the leader for a lock's first renewals, however old the process's last read is.
+func TestLockAfterAnIdlePeriodIsRenewed(t *testing.T) {
+	playLocks(t, func(r *lockRig) {
+		var w faultyStore
+		a := r.start("a", withFaultyLockStore(&w))
+		if err := a.Lock(r.t.Context(), "x", returnImmediately); err != nil {
+			r.t.Fatal(err)
+		}
+		time.Sleep(time.Hour)
+		w.set(func() {
+			w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+				if ops[0].Path == "" {
+					time.Sleep(3500 * time.Millisecond)
+				}
+				return w.Store.Commit(ctx, ops)
+			}
+		})
+		r.hold(r.t.Context(), a, "x", 0)
+		r.requireHolder(time.Minute, "x", "a")
+	})
 }
 
 // writesKey reports whether op writes a node's key or a lock's key.

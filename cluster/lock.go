@@ -71,6 +71,8 @@ type Locker struct {
 	calls     sync.WaitGroup // of Lock
 	releases  sync.WaitGroup
 	opening   chan struct{} // a semaphore: one caller at a time begins a term
+	// lastPath is the lock key that was written last. The store's user may lack permission to read any other.
+	lastPath atomic.Pointer[string]
 
 	mu          sync.Mutex       // also guards the leases of all terms
 	current     *lockTerm        // that new attempts use; nil: they begin one
@@ -276,7 +278,7 @@ func (k *Locker) beginTerm(ctx context.Context) (*lockTerm, *lease, error) {
 	cfg := k.termConfig
 	cfg.Guard = k.takeGuard()
 	t := &lockTerm{term: newTerm(&cfg, nil), attempts: 1}
-	t.forLocks = true
+	t.forLocks, t.lockPath = true, &k.lastPath
 	ctx, cancel := context.WithTimeout(ctx, t.timing.ttl)
 	defer cancel()
 	began := time.Now()

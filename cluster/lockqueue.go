@@ -131,12 +131,12 @@ func (q *lockQueue) putKey(ctx context.Context, tentative bool) error {
 		cancel()
 		switch {
 		case err == nil && answer.Results[0].Done:
-			q.rev = answer.Rev
+			q.onWritten(answer.Rev)
 			return nil
 		case err == nil && answer.Results[0].Read[0].Lease != op.Lease: // deleted, or overwritten by an operator
 			return errLockKeyDeleted
 		case err == nil: // an earlier request has written it
-			q.rev = answer.Results[0].Read[0].Rev
+			q.onWritten(answer.Results[0].Read[0].Rev)
 			return nil
 		case errors.Is(err, ErrLeaseNotFound), errors.Is(err, ErrRefused), errors.Is(err, ErrRestored):
 			return err
@@ -145,6 +145,12 @@ func (q *lockQueue) putKey(ctx context.Context, tentative bool) error {
 			return err
 		}
 	}
+}
+
+// onWritten records that the key was written at rev.
+func (q *lockQueue) onWritten(rev int64) {
+	q.rev = rev
+	q.held.newest().term.lockPath.Store(new(q.path))
 }
 
 // follow starts to follow the queue. The lease is lost when that fails, or shows that the key is gone.

@@ -311,9 +311,7 @@ func (l *Loop) runTerm(ctx context.Context) termEnd {
 func (l *Loop) fold(next *view, b Batch) *view {
 	now := l.cfg.Clock()
 	next.fold(b, now, l.onRecord)
-	if b.Fresh != 0 {
-		l.term.freshAt.Store(int64(b.Fresh))
-	}
+	raiseInstant(&l.term.freshAt, b.Fresh)
 	if b.Listing && b.Complete {
 		e := Event{Type: Listed, Count: len(next.slots), Reason: "again", Drift: next.listing.drift}
 		if !l.listed {

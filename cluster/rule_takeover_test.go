@@ -177,11 +177,9 @@ func TestADeposedLeaderAcksRenewals(t *testing.T) {
 	for _, ttl := range []time.Duration{8 * time.Second, 20 * time.Second} {
 		play(t, func(s *sim) {
 			a := holdAlone(s, func(cfg *cluster.Config) { cfg.TTL = ttl })
-			s.memory.Adjust(func(set *clustertest.Settings) { set.StaleAcks = 1 })
-			s.memory.ChangeLeader(0)
-			time.Sleep(2 * time.Second)
-			a.client.Cut(true)
+			s.deposeLeaderWith(a, 0)
 			time.Sleep(2 * ttl)
+			s.require(s.counts()["b"] == 1, "the peer has not taken over")
 		})
 	}
 }
@@ -284,7 +282,7 @@ func loseMachines(t *testing.T, seed uint64, times int) {
 			without := s.upTo(2 * time.Second)
 			time.AfterFunc(s.upTo(8*time.Second), func() { s.memory.ChangeLeader(without) })
 		}
-		switch s.rng.IntN(5) {
+		switch s.rng.IntN(6) {
 		case 0, 1:
 			s.crash(n.name, false)
 		case 2:
@@ -296,6 +294,8 @@ func loseMachines(t *testing.T, seed uint64, times int) {
 		case 4:
 			s.note("%s was suspended", n.process.name)
 			n.client.Jump(s.upTo(10 * time.Second))
+		case 5:
+			s.deposeLeaderWith(n, s.upTo(2*time.Second))
 		}
 		time.Sleep(s.upTo(25 * time.Second))
 		s.check()

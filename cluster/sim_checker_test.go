@@ -48,7 +48,8 @@ type manualEdit struct {
 type process struct {
 	name   string
 	dead   bool
-	listed int64 // revision of its first listing
+	listed int64           // revision of its first listing
+	misled cluster.Instant // until when it may act on the acks of a deposed leader
 }
 
 func newRunChecker(store *clustertest.Memory) *runChecker {
@@ -101,9 +102,25 @@ func (l *runChecker) verify(what string, p *process, c cluster.Claim) {
 		l.problem("%s %s on %s at epoch %d though its claim in the store is at %d", c.Key, what, p.name, c.Epoch, claim.Rev)
 	case released(claim.Value):
 		l.problem("%s %s on %s at epoch %d under a claim that says that it is released", c.Key, what, p.name, c.Epoch)
-	case !exists && l.minLeaseLeft > 0 || left < l.minLeaseLeft:
+	case !exists && l.minLeaseLeft > 0 || left < l.minLeaseLeft-l.spentMargin(p):
 		l.problem("%s %s on %s at epoch %d with only %v left on lease %s", c.Key, what, p.name, c.Epoch, left, claim.Lease)
 	}
+}
+
+// recordDeposedLeader records that p is connected to a leader that is deposed now.
+func (l *runChecker) recordDeposedLeader(p *process) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p.misled = l.store.Now().Add(9 * time.Second) // the TTL, and the time to exit
+}
+
+// spentMargin returns by how much the acks of a deposed leader may have reduced the time left on p's leases. Trust then
+// lasts for nearly a TTL, and the new leader adds only one election timeout. The caller must hold l.mu.
+func (l *runChecker) spentMargin(p *process) time.Duration {
+	if l.store.Now() > p.misled || l.minLeaseLeft == 0 {
+		return 0
+	}
+	return 2100 * time.Millisecond
 }
 
 // kill marks a process as dead and ends its runs. If the process exited by itself, they are verified as if they had

@@ -391,6 +391,15 @@ func (n *simNode) network(net clustertest.Network) {
 	n.client.Adjust(func(now *clustertest.Network) { *now = net })
 }
 
+// deposeLeaderWith partitions a node together with the store's leader, which keeps acking its renewals. The others have
+// a new leader after outage.
+func (s *sim) deposeLeaderWith(n *simNode, outage time.Duration) {
+	s.note("%s is partitioned with the leader", n.process.name)
+	s.checker.recordDeposedLeader(n.process)
+	n.client.Adjust(func(net *clustertest.Network) { net.DeposedLeader = true })
+	s.memory.ChangeLeader(outage)
+}
+
 // settle waits until every active resource is held, and returns how long that took.
 func (s *sim) settle(within time.Duration) time.Duration {
 	s.t.Helper()

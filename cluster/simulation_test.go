@@ -86,7 +86,7 @@ func (s *sim) fault(names []string) {
 func (s *sim) upTo(d time.Duration) time.Duration { return time.Duration(s.rng.Int64N(int64(d))) }
 
 func (s *sim) breakNetwork(n *simNode) {
-	switch s.rng.IntN(10) {
+	switch s.rng.IntN(12) {
 	case 0, 1, 2, 3:
 		n.network(clustertest.Rough(s.rng))
 		s.note("%s has a rough connection", n.process.name)
@@ -99,6 +99,8 @@ func (s *sim) breakNetwork(n *simNode) {
 	case 6:
 		n.client.Adjust(func(net *clustertest.Network) { net.StallWatch = true })
 		s.note("the watch of %s stalls", n.process.name)
+	case 7, 8:
+		s.deposeLeaderWith(n, s.upTo(2*time.Second))
 	default:
 		n.network(clustertest.Network{})
 		s.note("%s is healed", n.process.name)
@@ -303,7 +305,7 @@ func (s *simLocks) hold(held context.Context, p *process, name string, epoch int
 	select {
 	case <-held.Done():
 		time.Sleep(rand.N(stopping))
-	case <-time.After(rand.N(8 * time.Second)):
+	case <-time.After(rand.N(rand.N(40*time.Second) + 1)):
 	}
 	return nil
 }
@@ -329,7 +331,9 @@ func (s *simLocks) observe(name string, now lockHolder) {
 			left, _ = s.memory.TimeToLive(key.Lease)
 		}
 	}
-	if left < 3*time.Second {
-		s.checker.report("lock %s is held by %s with only %v left on its lease", name, now.process.name, left)
+	s.checker.mu.Lock()
+	defer s.checker.mu.Unlock()
+	if left < 3*time.Second-s.checker.spentMargin(now.process) {
+		s.checker.problem("lock %s is held by %s with only %v left on its lease", name, now.process.name, left)
 	}
 }

@@ -24,6 +24,9 @@ type Store interface {
 
 	// Renew renews each lease once and calls ack for each response, never concurrently. It returns when all responses
 	// have arrived or ctx ends. A lease that no longer exists is acked with TTL 0.
+	//
+	// An ack may come from a deposed leader, however long ago it was deposed. The exception is a leader whose successor
+	// had served this Store a Commit or a Batch.Fresh before the call.
 	Renew(ctx context.Context, ids []LeaseID, ack func(Ack)) error
 
 	// Revoke deletes a lease and its keys. It is not an error if the lease doesn't exist.

@@ -251,7 +251,7 @@ func (l *Loop) onPeerSilence(p *peer, leases []LeaseID, polledAt Instant, s Sile
 	}
 	m.leases, m.silentSince, m.polledAt = leases, lastSeen, polledAt
 	m.aliveAt = max(m.aliveAt, polledAt.Add(-silent-time.Second)) // etcd rounds to whole seconds
-	// A new leader resets every lease to its whole TTL, and the old leader may have kept renewing them for a while.
+	// A new leader doesn't know which renewals the old one acks, and those are trusted for up to a TTL (latestAnchor).
 	if polledAt.Sub(lastSeen) >= time.Duration(p.Silence) && s.Led >= time.Duration(p.TTL)+2*l.term.timing.election {
 		l.markPeerOver(p, leases, now.Sub(min(lastSeen, m.aliveAt)))
 	}

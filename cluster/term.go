@@ -37,12 +37,13 @@ type term struct {
 	// forLocks marks the term of a Locker. It has no loop, view or node key, and a lease without a runner is a
 	// waiter's.
 	forLocks bool
+	lockPath *atomic.Pointer[string] // Locker.lastPath, which confirmLeader reads; nil in a node
 
 	leases      atomic.Pointer[[]*lease] // copy-on-write, written by the loop; leases[0] is the node lease
 	index       map[LeaseID]*lease       // the same leases by id; owned by the loop
 	reserved    atomic.Int32             // count of lease numbers allocated
 	turnedAt    atomic.Int64             // Instant of the loop's last turn
-	freshAt     atomic.Int64             // Instant up to which the view is proven complete
+	freshAt     atomic.Int64             // Instant of the last linearizable read; a node's view is complete up to it
 	allReadOver atomic.Bool              // every live node can read FormOver
 
 	conditions conditionCache // shared by the term's runs
@@ -68,10 +69,9 @@ func newTerm(cfg *Config, wake chan struct{}) *term {
 
 // begin installs the node lease and its timing, and starts the renewal and watchdog goroutines.
 func (t *term) begin(node *lease, timing timing) {
-	now := int64(t.cfg.Clock())
 	t.timing = timing
-	t.turnedAt.Store(now)
-	t.freshAt.Store(now)
+	t.turnedAt.Store(int64(t.cfg.Clock()))
+	raiseInstant(&t.freshAt, node.requestedAt)
 	t.add(node)
 	t.group.Go(t.watchdog)
 	t.group.Go(t.renewLoop)

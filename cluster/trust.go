@@ -16,7 +16,7 @@ type timing struct {
 	ttl           time.Duration // of the node lease, whole seconds
 	claimTTL      time.Duration // of claim leases; longer, so that a node's key expires before its claims
 	election      time.Duration // the assumed election timeout of the store
-	margin        time.Duration
+	margin        time.Duration // the part of the TTL that is never trusted, besides the allowance for drift
 	stop          time.Duration // stop budget: runners are cancelled this long before their trust ends
 	window        time.Duration // trust lasts this long from the moment a renewal was sent
 	renewInterval time.Duration // time between renewals
@@ -36,10 +36,10 @@ const (
 	electionOverhead = 1500 * time.Millisecond
 )
 
-// newTiming computes the durations for a TTL, and raises the TTL if it is too short to be usable. The margin covers the
-// stop budget and a deposed leader that keeps renewing for up to two election timeouts. In addition, two trust windows
-// must fit into the least that a new leader grants, because a stale leader's acks can be followed by one more: 2 ×
-// window <= ttl + 2 × election.
+// newTiming computes the durations for a TTL, and raises the TTL if it is too short to be usable. The margin is also how
+// old the leader's last confirmation may be before it shortens trust (see latestAnchor). No read succeeds during an
+// election, so the margin is at least two election timeouts and the stop budget. Under a long TTL it grows to nearly
+// half of the TTL, which keeps livenessTimeout + window within deletionCooldown: 2 × window <= ttl + 2 × election.
 //
 // The default TTL outlasts an election at etcd's default timeout, and a shorter TTL is the operator's choice. Under a
 // longer election timeout the TTL is raised until trust outlasts an election, which takes up to two timeouts.
@@ -143,9 +143,7 @@ func (l *lease) onRenewal(a Ack, now Instant, t timing) {
 	case !l.isTrusted(now, t.stop):
 		l.lose(ErrTrustEnded)
 	default:
-		until := int64(a.SentAt.Add(t.window))
-		for old := l.until.Load(); until > old && !l.until.CompareAndSwap(old, until); old = l.until.Load() {
-		}
+		raiseInstant(&l.until, a.SentAt.Add(t.window))
 	}
 }
 
@@ -162,8 +160,8 @@ var (
 	errTermOver  = errors.New("the term is over")
 )
 
-// renewLoop starts a round of renewals every renewInterval, as long as checkLiveness passes. A stuck node must let its
-// leases expire, or its resources would be neither managed nor free for other nodes.
+// renewLoop starts a round of renewals every renewInterval. A node's term does so only while checkLiveness passes: a
+// stuck node must let its leases expire, or its resources would be neither managed nor free for other nodes.
 func (t *term) renewLoop() {
 	ctx, cancel := context.WithCancel(t.ctx)
 	var rounds sync.WaitGroup
@@ -178,7 +176,9 @@ func (t *term) renewLoop() {
 		case <-ticker.C:
 		}
 		now := t.cfg.Clock()
-		if err := t.checkLiveness(now); err != nil {
+		if t.forLocks {
+			rounds.Go(func() { t.confirmLeader(ctx, now) })
+		} else if err := t.checkLiveness(now); err != nil {
 			t.cfg.Observe(Event{Type: Stuck, Time: time.Now(), Term: t.id, Err: err})
 			continue
 		}
@@ -197,23 +197,55 @@ func (t *term) renewAll(ctx context.Context, began Instant) {
 			byID[l.id] = l
 		}
 	}
+	freshAt := Instant(t.freshAt.Load()) // Store.Renew vouches only for confirmations that precede the call
 	ctx, cancel := context.WithTimeout(ctx, t.timing.window-t.timing.stop)
 	defer cancel()
 	// A missing response shows in the deadlines, and the next round is the retry.
 	_ = t.cfg.Store.Renew(ctx, ids, func(a Ack) {
 		if l := byID[a.Lease]; l != nil {
 			a.SentAt = min(a.SentAt, began) // Renew may have retried after the node stopped passing checkLiveness
+			a.SentAt = min(a.SentAt, l.latestAnchor(freshAt, t.timing))
 			l.onRenewal(a, t.cfg.Clock(), t.timing)
 		}
 	})
 	t.notifySupervisor()
 }
 
+// latestAnchor returns the latest time from which a renewal of l may count, if a quorum last confirmed the store's
+// leader at freshAt. The rule is the same for resources and locks.
+//
+// An ack alone proves nothing. A deposed leader acks renewals until it learns of its successor, and that has no time
+// limit: etcd counts its election timeout in ticks, and a starved member drops ticks. But a deposed leader can neither
+// serve a linearizable read nor grant a lease. Its successor was therefore elected after the last of these, and gave
+// every lease a whole TTL. So trust ends at most 0.99 TTLs, the margin plus the window, after that confirmation. At the
+// default TTL, a renewal sent 5 s after the last read counts as sent 3 s after it, and trust ends at 7.92 s.
+func (l *lease) latestAnchor(freshAt Instant, t timing) Instant {
+	return max(freshAt, l.requestedAt).Add(t.margin)
+}
+
+// confirmLeader advances a Locker's freshAt to began with a linearizable read, which serves all locks of the term. A
+// node needs no such read, because Store.Follow makes one to prove the view fresh.
+func (t *term) confirmLeader(ctx context.Context, began Instant) {
+	path := t.lockPath.Load()
+	if path == nil || len(t.all()) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, t.timing.livenessTimeout)
+	defer cancel()
+	// A failure shows in the deadlines, and the next round is the retry.
+	if _, err := t.cfg.Store.Commit(ctx, []Op{{Read: []string{*path}}}); err == nil {
+		raiseInstant(&t.freshAt, began)
+	}
+}
+
+// raiseInstant sets a shared Instant to at, unless it is later already.
+func raiseInstant(shared *atomic.Int64, at Instant) {
+	for old := shared.Load(); int64(at) > old && !shared.CompareAndSwap(old, int64(at)); old = shared.Load() {
+	}
+}
+
 // checkLiveness returns an error if the loop has hung or the view has not been proven fresh for livenessTimeout.
 func (t *term) checkLiveness(now Instant) error {
-	if t.forLocks {
-		return nil
-	}
 	if age := now.Sub(Instant(t.turnedAt.Load())); age > t.timing.livenessTimeout {
 		return fmt.Errorf("renew leases: the event loop has been blocked for %v", age.Round(time.Millisecond))
 	}

@@ -112,8 +112,8 @@ func TestTimingKeepsItsBounds(t *testing.T) {
 					t.Errorf("ttl %v: became %v", ttl, tm.ttl)
 				case tm.margin < 2*election+stop:
 					t.Errorf("%+v: the margin is below two elections and the stop budget", tm)
-				case 2*tm.window > tm.ttl+2*election:
-					t.Errorf("%+v: two windows don't fit into the TTL that a new leader grants", tm)
+				case new(lease).latestAnchor(0, tm).Add(tm.window) > Instant(tm.ttl*99/100):
+					t.Errorf("%+v: a deposed leader's acks are trusted for longer than the TTL that its successor grants", tm)
 				case tm.window < stop+minTrust:
 					t.Errorf("%+v: no time is left to run", tm)
 				case tm.livenessTimeout+tm.window > deletionCooldown(&peer{Node: Node{TTL: Duration(tm.ttl)}})*99/100:

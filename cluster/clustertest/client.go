@@ -23,6 +23,8 @@ type Client struct {
 	elected   cluster.Instant // the last Memory.electedAt that this client has noticed
 	noticedAt cluster.Instant // when it noticed that election, by its own clock
 	granted   bool            // the client has had a lease
+
+	ttls map[cluster.LeaseID]time.Duration // of the leases granted to this client, as a deposed leader remembers them
 }
 
 var _ cluster.Store = (*Client)(nil)
@@ -64,6 +66,7 @@ func (c *Client) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Duratio
 	if err != nil {
 		return 0, fmt.Errorf("grant lease %s: %w", id, err)
 	}
+	c.store.withLock(func(cluster.Instant) { c.ttls[id] = granted })
 	c.noticeElection()
 	return granted, nil
 }
@@ -85,6 +88,12 @@ func (c *Client) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(clus
 		return fmt.Errorf("renew %d leases: %w", len(ids), err)
 	}
 	sentAt := c.Clock()
+	if acks, deposed := c.renewAtDeposedLeader(ids, sentAt); deposed {
+		for _, a := range acks {
+			ack(a)
+		}
+		return nil
+	}
 	flights := make([]*rpc[time.Duration], len(ids))
 	for i, id := range ids {
 		flights[i] = send(c, func(at cluster.Instant) (time.Duration, cluster.Instant) { return c.store.renew(at, id) })
@@ -96,6 +105,19 @@ func (c *Client) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(clus
 		return fmt.Errorf("renew %d leases: %w", len(ids), err)
 	}
 	return nil
+}
+
+// renewAtDeposedLeader returns the acks of a deposed leader, and whether the client is connected to one.
+func (c *Client) renewAtDeposedLeader(ids []cluster.LeaseID, sentAt cluster.Instant) (acks []cluster.Ack, deposed bool) {
+	c.store.mu.Lock()
+	defer c.store.mu.Unlock()
+	if n := &c.network; !n.DeposedLeader || n.CutRequests || n.CutAnswers {
+		return nil, false
+	}
+	for _, id := range ids {
+		acks = append(acks, cluster.Ack{Lease: id, SentAt: sentAt, TTL: c.ttls[id], Elected: c.noticedAt})
+	}
+	return acks, true
 }
 
 // Revoke implements cluster.Store.
@@ -155,6 +177,11 @@ type Network struct {
 	CutRequests bool // new requests are lost; those in flight still arrive
 	CutAnswers  bool // responses are lost, including those in flight; watch events wait
 	StallWatch  bool // watch events wait, while other calls work
+
+	// DeposedLeader partitions the client together with a leader that never learns of its successor. Renewals are acked
+	// immediately but extend no lease, other requests are lost, and watch events wait. Call Memory.ChangeLeader right
+	// after setting it, to elect the successor.
+	DeposedLeader bool
 
 	LoseRequests float64 // fraction of requests lost
 	LoseAnswers  float64 // fraction of responses lost after the request was executed
@@ -238,7 +265,7 @@ func send[A any](c *Client, serve func(at cluster.Instant) (A, cluster.Instant))
 // arrival.
 func (r *rpc[A]) dispatch(now cluster.Instant) {
 	n := &r.client.network
-	if n.CutRequests || r.client.store.frozenUntil == never || r.client.chance(n.LoseRequests) {
+	if n.CutRequests || n.DeposedLeader || r.client.store.frozenUntil == never || r.client.chance(n.LoseRequests) {
 		return
 	}
 	arrivals := 1

@@ -18,7 +18,8 @@
 //
 // Faults are fields of [Network], for one connection, and of [Settings], for the store. They may be changed at any time
 // and use a seeded generator. Requests and responses can be slow, lost or cut off in either direction, requests can
-// commit after their caller's timeout or arrive twice, and watches can lag or stall. [Rough] returns a random Network.
+// commit after their caller's timeout or arrive twice, watches can lag or stall, and a deposed leader can ack renewals
+// indefinitely. [Rough] returns a random Network.
 //
 // # Time
 //

@@ -73,7 +73,7 @@ func (f *follower) step() (batch *cluster.Batch, next cluster.Instant, changed <
 		case m.frozenUntil > now:
 			next = m.frozenUntil
 			return
-		case c.network.CutAnswers || c.network.StallWatch:
+		case c.network.CutAnswers || c.network.StallWatch || c.network.DeposedLeader:
 			next = m.nextDue()
 			return
 		case m.generation != f.generation:

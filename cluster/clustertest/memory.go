@@ -36,7 +36,7 @@ type Memory struct {
 	events       eventQueue
 	frozenUntil  cluster.Instant // no event runs before this time; never: the store is stopped
 	electedAt    cluster.Instant // when the current leader was elected
-	deposedUntil cluster.Instant // until when the previous leader may still ack renewals
+	deposedUntil cluster.Instant // until when Settings.StaleAcks applies
 	generation   int             // number of restores
 	clients      map[string]*Client
 	changed      chan struct{} // closed to wake waiting clients
@@ -48,7 +48,7 @@ type Settings struct {
 	Election    time.Duration // time that a leader election adds to every lease
 	ExpiryDelay Span          // from the end of a lease's TTL to the deletion of its keys; random for each renewal
 	RevokeTime  time.Duration // how long each revoked or expired lease blocks the store; etcd syncs its disk for each
-	StaleAcks   float64       // fraction of renewals that a deposed leader acks, for up to twice Election
+	StaleAcks   float64       // fraction of renewals without effect for twice Election; see also Network.DeposedLeader
 	FalseAcks   float64       // fraction of renewals that are acked although the lease has expired and awaits deletion
 	Full        bool          // out of space: puts and grants are refused; deletions, revocations and renewals succeed
 	Page        int           // records per page of a listing
@@ -90,6 +90,7 @@ func (m *Memory) Client(name string) *Client {
 		rng:        rand.New(rand.NewPCG(m.seed, h.Sum64())),
 		clock:      clock{real: bootInstant, shown: bootInstant, rate: 1},
 		generation: m.generation,
+		ttls:       map[cluster.LeaseID]time.Duration{},
 	}
 	m.clients[name] = c
 	return c

@@ -59,7 +59,7 @@ func applyEdits(edits ...edit) ([]replacement, error) {
 }
 
 func brokenBuilds() []brokenBuild {
-	forAMinute := edit{"cluster/trust.go", "int64(a.SentAt.Add(t.window))", "int64(a.SentAt.Add(t.window + time.Minute))"}
+	forAMinute := edit{"cluster/trust.go", "a.SentAt.Add(t.window))", "a.SentAt.Add(t.window+time.Minute))"}
 	return []brokenBuild{
 		{
 			check: checkHeldTwice, broken: "a renewal is trusted for a minute more",

@@ -4,7 +4,7 @@ package mutants
 var trustMutants = []mutant{
 	{
 		rule: "Trust is counted from before the request was sent.", broken: "a renewal counts from its answer",
-		edits: []edit{{"trust.go", "until := int64(a.SentAt.Add(t.window))", "until := int64(now.Add(t.window))"}},
+		edits: []edit{{"trust.go", "raiseInstant(&l.until, a.SentAt.Add(t.window))", "raiseInstant(&l.until, now.Add(t.window))"}},
 		test:  "TestTrustCountsFromTheRequest", output: `with only .* left on lease`, first: true,
 	},
 	{
