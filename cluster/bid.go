@@ -155,7 +155,7 @@ func (v *view) replan(now Instant) int {
 func (v *view) dueBids(now Instant, limit int) []*slot {
 	v.endCooldowns(now)
 	me := v.nodes[v.self]
-	if me == nil || !me.acceptsWork() || !v.listing.done || v.targetsStale || now < v.bids.settledAt {
+	if me == nil || !me.acceptsWork() || !v.listing.done || v.targetsStale || now < v.bids.settledAt || now < v.revoked.until {
 		return nil
 	}
 	var due []*slot

@@ -55,6 +55,9 @@ func (t TermID) Lease(n int) LeaseID { return LeaseID(uint64(t)<<16 | uint64(n)&
 // Term returns the term that a lease belongs to.
 func (l LeaseID) Term() TermID { return TermID(uint64(l) >> 16) }
 
+// number returns the lease's number within its term. Leases are numbered in the order in which they are requested.
+func (l LeaseID) number() int { return int(l & 0xffff) }
+
 // String returns the id in hexadecimal, as etcdctl prints it.
 func (l LeaseID) String() string { return strconv.FormatInt(int64(l), 16) }
 
@@ -72,8 +75,8 @@ func (l *LeaseID) UnmarshalText(b []byte) error {
 }
 
 // Node is the record that a node publishes under nodes/<id>. Its mod revision guards every hand-off to the node, so it
-// changes rarely: when the node leaves, is drained, announces a new intake lease or, at most once a minute, changes its
-// weight because it is ailing.
+// changes rarely: after an election, and when the node leaves, is drained, announces a new intake lease, stops using an
+// inherited lease or, at most once a minute, changes its weight because it is ailing.
 type Node struct {
 	ID       string  `json:"-"`
 	Lease    LeaseID `json:"-"` // the node lease, to which the key is attached
@@ -105,6 +108,9 @@ type Node struct {
 	Silence Duration `json:"silence,omitempty"`
 	// StopBudget is the node's Config.StopBudget, or 0 for the default. It is for diagnosis: TTL and Silence cover it.
 	StopBudget Duration `json:"stop_budget,omitempty"`
+	// Inherited numbers the leases from before the store's last election that the node still uses. If one of them has
+	// no claims, a deposed leader may have revoked it under runners that are still active.
+	Inherited []Span `json:"inherited,omitempty"`
 	// Over is set once this term runs nothing any more, usually by another process. The node then counts as gone,
 	// although its key still exists.
 	Over *Over `json:"over,omitempty"`

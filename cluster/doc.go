@@ -16,6 +16,7 @@
 //   - A term is one lifetime of a node's leases. A node that loses them stops its runners and rejoins under a new term.
 //   - Trust is the time for which a node may act on a lease. It counts from when the last acknowledged renewal was
 //     sent, and ends well before the store can expire the lease.
+//   - A lease is inherited if it predates the store's last election, so that the deposed leader knows it.
 //   - The view is a node's copy of the watched keys. It has a slot for each resource and a peer for each term of a
 //     node.
 //   - The plan gives each unassigned resource a target node. A bid is an attempt to claim a resource.
@@ -53,6 +54,8 @@
 //   - Trust is tracked per lease, and its loss is permanent (trust.go:onRenewal). One stop budget before the deadline,
 //     every runner on the lease is cancelled. If one is still active at the deadline, the process exits
 //     (trust.go:watchdog).
+//   - Trust ends less than a TTL after a quorum last confirmed the store's leader, whatever renewals were acknowledged
+//     since (trust.go:latestAnchor). This holds for locks too.
 //   - Runners stop first. A claim is handed off or released only after its runner has returned (hold.go:advance), and a
 //     lease is revoked only when it has no runner left (loop.go:closeTerm, term.go:retireLeases).
 //   - Epochs only grow, and each is used once. An epoch is spent when its runner has returned, or a hand-off or release
@@ -75,6 +78,10 @@
 //     soon as its runners must have stopped (takeover.go:monitorPeer). If that can't be proven, the leases expire.
 //   - The loop hangs. Renewals stop (trust.go:checkLiveness), and the watchdog ends trust independently of the loop.
 //   - A runner doesn't stop when trust ends. The process exits through [Config.Exit], and its supervisor ends the term.
+//   - A deposed leader keeps acknowledging renewals. It serves no read, so trust ends before its successor lets the
+//     leases expire.
+//   - A paused leader resumes and revokes inherited leases. The holder's key has moved to a new lease and names them,
+//     so other nodes wait, even those that join afterwards (election.go:findRevokedLeases).
 //   - An operator deletes a claim. The holder may not know yet, so other nodes wait (fold.go:deletionCooldown).
 //
 // # Files
@@ -93,7 +100,8 @@
 //	status.go     retries, quarantine and status records
 //	trial.go      trying a failing resource on other nodes, and ailing nodes
 //	gap.go        measuring downtime
-//	term.go       a term's leases and node key: joining, leaving, and moving the key after an etcd election
+//	term.go       a term's leases and node key: joining and leaving
+//	election.go   moving the node's key after an etcd election, and waiting after a deposed leader's revocations
 //	trust.go      timing, renewals, the watchdog and reports to the supervisor
 //	takeover.go   failover before the leases expire
 //	lock.go       named locks, on the same leases and trust

@@ -125,7 +125,9 @@ func TestLockAfterAnIdlePeriodIsRenewed(t *testing.T) {
 }
 
 // writesKey reports whether op writes a node's key or a lock's key.
-func writesKey(op cluster.Op) bool { return op.Path != "" && !isBid(op) }
+func writesKey(op cluster.Op) bool {
+	return strings.HasPrefix(op.Path, cluster.NodePath("")) || strings.HasPrefix(op.Path, cluster.LocksRoot)
+}
 
 // moveFaults disturb the attempts to move a key to a new lease, until heal is called.
 var moveFaults = map[string]func(w *faultyStore) (heal func()){
@@ -144,14 +146,7 @@ var moveFaults = map[string]func(w *faultyStore) (heal func()){
 		})
 		return heal
 	},
-	"put refused": func(w *faultyStore) func() {
-		w.set(func() {
-			w.commit = func(context.Context, []cluster.Op) (cluster.Answer, error) {
-				return cluster.Answer{}, cluster.ErrRefused
-			}
-		})
-		return func() { w.set(func() { w.commit = nil }) }
-	},
+	"put refused": refuseKeyWrites,
 	"put late": func(w *faultyStore) func() {
 		_, deliver := w.intercept(writesKey)
 		return deliver
@@ -159,12 +154,27 @@ var moveFaults = map[string]func(w *faultyStore) (heal func()){
 	"answer lost": loseAnswers,
 }
 
-// loseAnswers lets commits take effect, but reports their outcome as unknown.
+// refuseKeyWrites makes the store refuse the writes of a node's or a lock's key.
+func refuseKeyWrites(w *faultyStore) (heal func()) {
+	return failKeyWrites(w, func(context.Context, []cluster.Op) error { return cluster.ErrRefused })
+}
+
+// loseAnswers lets the writes of a node's or a lock's key take effect, but reports their outcome as unknown.
 func loseAnswers(w *faultyStore) (heal func()) {
+	return failKeyWrites(w, func(ctx context.Context, ops []cluster.Op) error {
+		_, _ = w.Store.Commit(ctx, ops)
+		return errUnknown
+	})
+}
+
+// failKeyWrites calls fail in place of each commit that writes a node's or a lock's key, until heal is called.
+func failKeyWrites(w *faultyStore, fail func(context.Context, []cluster.Op) error) (heal func()) {
 	w.set(func() {
 		w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
-			_, _ = w.Store.Commit(ctx, ops)
-			return cluster.Answer{}, errUnknown
+			if slices.ContainsFunc(ops, writesKey) {
+				return cluster.Answer{}, fail(ctx, ops)
+			}
+			return w.Store.Commit(ctx, ops)
 		}
 	})
 	return func() { w.set(func() { w.commit = nil }) }
@@ -198,10 +208,7 @@ func TestResumedLeaderRunsNothingTwice(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				electTwice(s.memory, func() func() { return fault(&w) }, func(resume func()) {
 					a.client.Cut(true) // so that its runners continue
-					s.checker.editClaims(func() []cluster.Key {
-						resume()
-						return slices.Collect(maps.Keys(s.specs))
-					})
+					s.checker.revokeInherited(resume)
 					time.Sleep(2500 * time.Millisecond)
 					s.require(len(s.memory.List("claims/")) == 0, "resources were claimed while their holder may run them")
 					a.client.Cut(false)
@@ -213,7 +220,7 @@ func TestResumedLeaderRunsNothingTwice(t *testing.T) {
 	}
 }
 
-// An election restarts no runner, leaves no lease behind, and delays no later failover.
+// An election restarts no runner, leaves no unused lease behind, and delays no later failover.
 func TestFailoverAfterAnElection(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -242,7 +249,8 @@ func TestFailoverAfterAnElection(t *testing.T) {
 				pauseLeader(s.memory)
 				time.Sleep(15 * time.Second)
 				s.require(maps.Equal(epochs, s.checker.epochs()), "the election has restarted runners")
-				s.require(len(s.memory.Leases()) == leases, "%d leases have become %d", leases, len(s.memory.Leases()))
+				s.require(len(s.memory.Leases()) == leases+2, "%d leases have become %d; want one more for each node's new claims",
+					leases, len(s.memory.Leases()))
 				s.require(len(s.events("", cluster.LostLease)) == 0, "a replaced lease was reported as lost")
 				c.end(s)
 				s.settle(c.within)

@@ -83,7 +83,9 @@ func (v *view) fold(b Batch, now Instant, onRecord func(*slot, Record)) {
 	}
 	if b.Complete {
 		v.endListing(b.Rev, st)
+		v.findRevokedLeases(now)
 	}
+	v.updateRevocationWait(now)
 	v.freshAt = max(v.freshAt, b.Fresh)
 	v.recordLivePeers(b, now)
 	if b.Rev > v.rev {

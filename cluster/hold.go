@@ -297,7 +297,7 @@ func (l *Loop) advanceRunning(h *hold, mine bool, now Instant) {
 
 // advanceStopped takes the next step for a claim of this term that has no runner: release, hand off, rewrite, read the
 // spec, or start. A runner starts only if the newest record of the claim is a put on a lease of this term (checked by
-// advance), the lease is trusted, the epoch is not spent, and the spec is valid.
+// advance), the lease is trusted and not inherited, the epoch is not spent, and the spec is valid.
 func (l *Loop) advanceStopped(h *hold, now Instant) {
 	releaseReason, lastGoodSynced := l.releaseReason(h), l.syncLastGood(h)
 	switch {
@@ -324,7 +324,7 @@ func (l *Loop) advanceStopped(h *hold, now Instant) {
 		l.readLastGood(h)
 	case h.isBlocked() || now < h.retry.retryAt:
 	case l.waitsForMove(h): // a new run would only be stopped again
-	case h.epoch <= h.spentEpoch:
+	case h.epoch <= h.spentEpoch, l.isInherited(h.lease):
 		l.rewriteClaim(h)
 	case h.lease.isTrusted(now, l.term.timing.stop):
 		l.startRun(h, now)
@@ -457,8 +457,8 @@ func (l *Loop) onLastGood(h *hold, spec []byte, err error) {
 	}
 }
 
-// rewriteClaim writes the claim again on a trusted lease of this term, because its epoch is spent or its lease is lost.
-// The write yields a new epoch, which also makes any delayed request under the old epoch fail.
+// rewriteClaim writes the claim again on a trusted lease of this term, because its epoch is spent or its lease is lost
+// or inherited. The write yields a new epoch, which also makes any delayed request under the old epoch fail.
 func (l *Loop) rewriteClaim(h *hold) {
 	now := l.cfg.Clock()
 	l.grantAhead(1, now)

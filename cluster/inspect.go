@@ -19,7 +19,7 @@ type EventType string
 const (
 	TermStarted EventType = "term started" // Term, TTL (as granted), Margin (the part of it never trusted), Election
 	TermEnded   EventType = "term ended"   // Term, Reason (leaving, fenced, lost, restored, error, duplicate), Err
-	TermWaiting EventType = "term waiting" // Err: why the node can't register yet
+	TermWaiting EventType = "term waiting" // Node, Err: why this node can't register or bid yet
 	NodeJoined  EventType = "node joined"  // Node
 	NodeLeaving EventType = "node leaving" // Node
 	NodeGone    EventType = "node gone"    // Node
@@ -127,7 +127,7 @@ const (
 	UnheldRequires = "requires" // no node has the labels it requires
 	UnheldCapacity = "capacity" // all eligible nodes are full
 	UnheldNoNode   = "no_node"  // every node is cordoned or leaving
-	UnheldDeleted  = "deleted"  // its claim was deleted under a live holder: it waits for 5/4 of a TTL
+	UnheldDeleted  = "deleted"  // its claim was, or may have been, deleted under a live holder: it waits for up to 5/4 of a TTL
 )
 
 // ClusterInfo is the whole cluster as one node sees it.
@@ -255,6 +255,16 @@ func (v *view) unheldReason(s *slot) string {
 		return UnheldDeleted
 	case s.target == nil:
 		return v.pendingReason(s.class)
+	case s.holder == nil:
+		return v.unclaimedReason()
+	}
+	return UnheldWaiting
+}
+
+// unclaimedReason returns the Unheld constant for the resources that have a target and no claim.
+func (v *view) unclaimedReason() string {
+	if v.revoked.holder != nil {
+		return UnheldDeleted
 	}
 	return UnheldWaiting
 }
@@ -267,6 +277,9 @@ func (v *view) unheldDetail(s *slot, reason string, now Instant) string {
 	case UnheldPaused:
 		return "its spec has paused set to true"
 	case UnheldDeleted:
+		if s.list != &v.coolingDown {
+			return describeRevocation(v.revoked.holder, max(0, v.revoked.until.Sub(now)))
+		}
 		wait := max(0, v.notBefore[s].Sub(now)).Round(time.Millisecond)
 		return fmt.Sprintf("its claim was deleted, and its live holder may still be running it; it can be claimed in %s", wait)
 	case UnheldCapacity:
@@ -338,7 +351,7 @@ func (v *view) unheldLists(yield func(reason string, l *slotList)) {
 		yield(v.pendingReason(c), &c.pending)
 	}
 	for _, p := range v.members {
-		yield(UnheldWaiting, &p.toClaim)
+		yield(v.unclaimedReason(), &p.toClaim)
 	}
 }
 

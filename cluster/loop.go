@@ -376,6 +376,7 @@ func (l *Loop) runTurn(now Instant, inputIdle bool) {
 	l.replaceNodeLease(now)
 	l.renewIntake(now)
 	l.acknowledgeDrain()
+	l.retireInherited()
 	l.monitorPeer(now)
 	l.beginMoves(now)
 	l.advanceDirty(now) // stop moving resources now, not after the next input

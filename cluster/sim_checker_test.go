@@ -39,8 +39,9 @@ type entry struct {
 // manualEdit records that an operator changed a claim without its holder's knowledge. The holder may keep running until
 // it notices.
 type manualEdit struct {
-	rev   int64
-	until cluster.Instant
+	rev     int64
+	until   cluster.Instant
+	visible bool // a later listing shows it, so it excuses no other node
 }
 
 // process is one lifetime of a node's process. Once it is dead, the actions of its goroutines are ignored. The
@@ -155,14 +156,29 @@ func (l *runChecker) editClaims(do func() (keys []cluster.Key)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, key := range do() {
-		l.manualEdits[key] = manualEdit{l.store.Rev(), l.store.Now().Add(l.deletionGrace)}
+		l.manualEdits[key] = manualEdit{rev: l.store.Rev(), until: l.store.Now().Add(l.deletionGrace)}
 	}
+}
+
+// revokeInherited calls revoke, which acts as a deposed leader, and returns the running resources whose claims are gone
+// then. It excuses their holders as editClaims does, but no other node.
+func (l *runChecker) revokeInherited(revoke func()) (lost []cluster.Key) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	revoke()
+	for key := range l.live {
+		if _, claimed := l.store.Get(cluster.ClaimPath(key)); !claimed {
+			l.manualEdits[key] = manualEdit{rev: l.store.Rev(), until: l.store.Now().Add(l.deletionGrace), visible: true}
+			lost = append(lost, key)
+		}
+	}
+	return lost
 }
 
 // listedAfterEdit reports whether p listed too late to know of an operator's edit of key.
 func (l *runChecker) listedAfterEdit(p *process, key cluster.Key) bool {
 	m := l.manualEdits[key]
-	return m.rev != 0 && m.rev <= p.listed && l.store.Now() <= m.until
+	return m.rev != 0 && !m.visible && m.rev <= p.listed && l.store.Now() <= m.until
 }
 
 // recordListing records that p begins a term at the store's current revision.

@@ -69,10 +69,7 @@ func (v *view) freeClaim(s *slot, st foldContext) {
 }
 
 // covers reports whether lease is one of the term's leases on which nothing runs any more.
-func (t *endedTerm) covers(lease LeaseID) bool {
-	n := int(lease & 0xffff)
-	return slices.ContainsFunc(t.leases, func(s Span) bool { return s.First <= n && n <= s.Last })
-}
+func (t *endedTerm) covers(lease LeaseID) bool { return spansCover(t.leases, lease) }
 
 // covers reports whether it is proven that nothing runs on lease any more.
 func (t *endedTerms) covers(lease LeaseID) bool {
@@ -263,7 +260,7 @@ func (l *Loop) markPeerOver(p *peer, leases []LeaseID, silent time.Duration) {
 	m.busy = true
 	numbers := make([]int, len(leases))
 	for i, id := range leases {
-		numbers[i] = int(id & 0xffff)
+		numbers[i] = id.number()
 	}
 	over := Over{Leases: toSpans(numbers, len(numbers)), Silent: Duration(silent.Round(time.Millisecond))}
 	ctx, cancel := context.WithTimeout(l.term.ctx, l.term.timing.ttl/4)

@@ -12,8 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/drm-cluster/drm/internal/times"
 )
 
 // defaultClaimsPerLease is the default of Config.ClaimsPerLease. etcd deletes all keys of a lease in one step that
@@ -271,7 +269,7 @@ func (l *Loop) leaseWithRoom(now Instant) *lease {
 
 // roomOn returns how many more of this node's own claims c can carry.
 func (l *Loop) roomOn(c *lease, now Instant) int {
-	if c.intake || c.retired || c == l.leaseMove.next || !c.isTrusted(now, l.term.timing.stop) {
+	if c.intake || c.retired || c == l.leaseMove.next || l.isInherited(c) || !c.isTrusted(now, l.term.timing.stop) {
 		return 0
 	}
 	return l.cfg.ClaimsPerLease - c.claims - c.reserved
@@ -371,8 +369,8 @@ func (l *Loop) revokeLease(c *lease) {
 	})
 }
 
-// renewIntake announces a new intake lease if the current one is lost, or if it is nearly full and all resources on it
-// have started.
+// renewIntake announces a new intake lease if the current one is lost or inherited, or if it is nearly full and all
+// resources on it have started.
 func (l *Loop) renewIntake(now Instant) {
 	p := l.view.peer(l.cfg.Self.ID)
 	c := l.term.index[p.Intake.Lease]
@@ -383,7 +381,7 @@ func (l *Loop) renewIntake(now Instant) {
 	if l.nextIntake == c || l.nextIntake != nil && l.nextIntake.lost.Load() {
 		l.nextIntake = nil
 	}
-	gone := c == nil || c.lost.Load()
+	gone := c == nil || c.lost.Load() || l.isInherited(c)
 	switch {
 	case l.leaving || l.grantingIntake || l.publishing || now < l.requestRetryAt:
 	case !gone && (p.onIntake < max(1, l.cfg.ClaimsPerLease*9/10) || l.hasUnstartedHolds(c, now)):
@@ -558,8 +556,9 @@ func (l *Loop) revokeDeadTerm(p *peer) {
 
 var errDeadTermRevoked = errors.New("the leases of an earlier, dead process of this node were revoked")
 
-// updateNodeKey applies change to this node's record and writes it by compare-and-swap. It does nothing while a write
-// is in flight or backing off, or until the view shows the previous write, so callers repeat it each turn.
+// updateNodeKey applies change to this node's record, brings Inherited up to date, and writes the record by
+// compare-and-swap. It does nothing while a write is in flight or backing off, or until the view shows the previous
+// write, so callers repeat it each turn.
 func (l *Loop) updateNodeKey(change func(*Node)) {
 	p := l.view.peer(l.cfg.Self.ID)
 	if l.publishing || l.cfg.Clock() < l.requestRetryAt || p.rev < l.nodeKeyRev {
@@ -567,6 +566,7 @@ func (l *Loop) updateNodeKey(change func(*Node)) {
 	}
 	l.publishing = true
 	next := p.Node
+	next.Inherited = l.inheritedInUse()
 	change(&next)
 	l.enqueue(request{
 		op: Op{
@@ -644,84 +644,4 @@ func (l *Loop) acknowledgeDrain() {
 		return
 	}
 	l.updateNodeKey(func(n *Node) { n.Draining = drain })
-}
-
-// An etcd leader that was paused for longer than a TTL finds all leases expired when it resumes, and may revoke them
-// although its successor has been renewing them. Holders would then still run while their keys are free.
-//
-// That leader doesn't know the leases granted since it was deposed. So after each election, a node moves its key to a
-// new lease, and so does the holder of a lock (Locker.replaceLeases). Claims can't move, because a write changes their
-// epoch. But with their node's key in place, revoked claims count as deleted under a live holder, and other nodes wait
-// for deletionCooldown.
-
-// nodeLeaseMove is the state of the replacement of an inherited node lease.
-type nodeLeaseMove struct {
-	next     *lease // granted, and not yet seen to carry the node's key
-	used     bool   // the key may be on next
-	granting bool
-	attempts int
-	retryAt  Instant
-}
-
-var errReplaced = errors.New("the lease was replaced")
-
-// leaseMoveDelay returns the delay after a failed attempt to move a key. The old leader may resume a TTL after it was
-// paused, so the delay stays below a second at first. It grows only during a lasting fault, such as a full store.
-func leaseMoveDelay(failures int) time.Duration {
-	const attemptsPerLevel = 30
-	return retryDelay(min(failures/attemptsPerLevel, maxBacklogLevel))
-}
-
-// nodeLease returns the lease on which this node puts its own keys.
-func (l *Loop) nodeLease() *lease {
-	if l.leaseMove.used {
-		return l.leaseMove.next
-	}
-	return l.term.all()[0]
-}
-
-// replaceNodeLease takes the next step in moving the node's key off an inherited lease.
-func (l *Loop) replaceNodeLease(now Instant) {
-	m, old := &l.leaseMove, l.term.all()[0]
-	switch {
-	case !times.IsClosed(old.inherited) || m.granting:
-	case m.next == nil:
-		if now >= m.retryAt {
-			l.grantNextNodeLease()
-		}
-	case !m.used && m.next.lost.Load():
-		m.next = nil
-	case !m.used && m.next.deadline() < old.deadline(): // a slow grant must not shorten the node's trust
-	case l.view.peer(l.cfg.Self.ID).Lease != m.next.id:
-		m.used = true
-		l.updateNodeKey(func(*Node) {})
-	default:
-		l.term.promote(m.next)
-		old.lose(errReplaced)
-		old.retired = true
-		// the signatures' key is deleted with the old lease
-		l.failures.changed = l.failures.changed || len(l.failures.own) > 0
-		*m = nodeLeaseMove{}
-	}
-}
-
-// grantNextNodeLease requests the lease to which the node's key will move.
-func (l *Loop) grantNextNodeLease() {
-	m := &l.leaseMove
-	m.granting = true
-	l.grantLease(l.term.timing.ttl, func(next *lease, _ error) {
-		m.next, m.granting = next, false
-		m.retryAt = l.cfg.Clock().Add(leaseMoveDelay(m.attempts))
-		m.attempts++
-	})
-}
-
-// nodeLeaseLoss returns why a lease that may carry the node's key is lost, or nil.
-func (l *Loop) nodeLeaseLoss() error {
-	for _, c := range []*lease{l.term.all()[0], l.nodeLease()} {
-		if c.lost.Load() {
-			return context.Cause(c.ctx)
-		}
-	}
-	return nil
 }

@@ -356,7 +356,7 @@ func (t *term) notifySupervisor() {
 	}
 	numbers := make([]int, 0, len(t.all()))
 	for _, l := range t.all() {
-		numbers = append(numbers, int(l.id&0xffff))
+		numbers = append(numbers, l.id.number())
 		if (l.runners.Load() > 0 || !l.lost.Load() && !t.forLocks) && (g.Deadline == 0 || l.deadline() < g.Deadline) {
 			g.Deadline = l.deadline()
 		}
@@ -377,6 +377,11 @@ func (t *term) renewedAt() Instant {
 		return all[0].deadline().Add(-t.timing.window)
 	}
 	return 0
+}
+
+// spansCover reports whether one of spans contains the number of lease.
+func spansCover(spans []Span, lease LeaseID) bool {
+	return slices.ContainsFunc(spans, func(s Span) bool { return s.First <= lease.number() && lease.number() <= s.Last })
 }
 
 // toSpans sorts numbers and covers them with at most limit spans, merging the closest spans first.

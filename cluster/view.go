@@ -45,6 +45,7 @@ type view struct {
 	notBefore   map[*slot]Instant
 	released    map[*slot]bool // slots whose claim is marked as released and about to be deleted
 	ended       endedTerms
+	revoked     revocationWait
 
 	listing listing
 	// the claim's lease according to the watch, while a response has delivered a newer record
@@ -191,6 +192,7 @@ func newView(self string) *view {
 		notBefore:      map[*slot]Instant{},
 		released:       map[*slot]bool{},
 		ended:          endedTerms{terms: map[TermID]endedTerm{}, keys: map[string]int64{}},
+		revoked:        revocationWait{leases: map[LeaseID]Instant{}},
 		leaseByWatch:   map[*slot]LeaseID{},
 		unusable:       map[string]unusableKey{},
 		balance:        balanceState{moving: map[*slot]*peer{}, movedAt: map[*slot]Instant{}, excluded: map[*slot][]*peer{}},
