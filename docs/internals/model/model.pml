@@ -26,9 +26,6 @@
 #ifndef LONGER
 #define LONGER 0         /* ticks that a claim lease outlives the node lease */
 #endif
-#ifndef ELECTION
-#define ELECTION 1
-#endif
 #ifndef MAXREV
 #define MAXREV 6         /* the nodes' keys are the first two */
 #endif
@@ -87,7 +84,10 @@
 #define EARLY 0          /* ticks by which a takeover comes too early */
 #endif
 #ifndef AFTER
-#define AFTER (2 * ELECTION + WINDOW)  /* ticks after a change of leader in which nothing is proven */
+#define AFTER TTL        /* ticks after a change of leader in which nothing is proven */
+#endif
+#ifndef OVERDUE
+#define OVERDUE 0        /* ticks by which trust outlasts the TTL, counted from the last linearizable read */
 #endif
 
 #define WINDOW (TTL - MARGIN)
@@ -130,7 +130,10 @@ bool alive[NL];
 byte rem[NL];            /* ticks until a lease may expire */
 byte logClaim[(MAXREV + 1) * RES];   /* per revision: 0 unchanged, 1 deleted, else the new content + 1 */
 byte logKey[(MAXREV + 1) * TERMS];
-byte stale;              /* ticks for which a deposed leader may still ack renewals */
+#if LEADERS > 0
+bool misled[TERMS];      /* the term has not heard from the new leader, so the deposed one may ack its renewals */
+byte doubt[TERMS];       /* ticks since a misled term's last linearizable read, up to TTL */
+#endif
 
 /* Requests: each term has one in flight and one that has timed out. */
 byte qKind[2 * TERMS]; byte qLease[2 * TERMS]; byte qState[2 * TERMS];   /* 0 none, 1 sent, 2 answered */
@@ -157,7 +160,7 @@ byte epoch[TERMS * RES];
 byte spent[TERMS * RES];
 byte last[RES];          /* epoch of the last runner started */
 #ifdef LATEACKS
-byte ack[NL];            /* 0 none, 1 renewal sent, 2 processed */
+byte ack[NL];            /* 0 none, 1 renewal sent, 2 processed, 3 sent and may reach the deposed leader */
 byte ackAge[NL];
 #endif
 #ifdef LIVE
@@ -612,7 +615,9 @@ end:
           od; i++
        :: else -> break
        od;
-       if :: stale > 0 -> stale-- :: else fi;
+#if LEADERS > 0
+       i = 0; do :: i < TERMS -> if :: misled[i] && doubt[i] < TTL -> doubt[i]++ :: else fi; i++ :: else -> break od;
+#endif
 #ifdef TAKE
        if :: led < AFTER -> led++ :: else fi;
        i = 0; do :: i < NL -> if :: old[i] > 0 -> old[i]-- :: else fi; i++ :: else -> break od;
@@ -654,25 +659,46 @@ end:
 #if USEFUL < 15
   :: d_step { (phase[n] == UP || phase[n] == JOINING) && AWAKE(n) && seen[n] == rev && age[n] > 0 -> age[n] = 0 }
 #endif
+#if LEADERS > 0         /* the new leader serves a read, at any time or never */
+  :: d_step { misled[n] && AWAKE(n) -> misled[n] = 0; doubt[n] = 0 }
+#endif
 #if RELISTS > 0
   :: d_step { (phase[n] == UP || phase[n] == JOINING) && seen[n] + 1 < rev && relists > 0 -> relists--; list(n); forgetLog() }
 #endif
   od
 }
 
+/* A deposed leader acks renewals for any length of time, but serves no read. So a renewal counts as sent at most MARGIN
+ * after the last read. The worst case is a read at the moment of the election, and only that is modelled. */
+#define TODEPOSED(l) (ack[l] == 3)
+#define INFLIGHT(l) (ack[l] == 1 || TODEPOSED(l))
+#if LEADERS > 0
+#define MISLED(n) misled[n]
+#else
+#define MISLED(n) false
+#endif
+#if LEADERS > 0 && !defined(NOREAD)
+#define BACKDATED(n) (doubt[n] > MARGIN + OVERDUE -> doubt[n] - MARGIN - OVERDUE : 0)
+#else
+#define BACKDATED(n) 0
+#endif
+
 #ifdef LATEACKS
 inline renew(n, k) {
-  d_step { phase[n] == UP && THAWED(n) && FRESH(n) && ack[L(n, k)] == 0 && !LOST(L(n, k)) && trust[L(n, k)] < WINDOW && alive[L(n, k)] -> ack[L(n, k)] = 1; ackAge[L(n, k)] = 0 }
+  d_step {
+    phase[n] == UP && THAWED(n) && FRESH(n) && ack[L(n, k)] == 0 && !LOST(L(n, k)) && trust[L(n, k)] < WINDOW && (alive[L(n, k)] || MISLED(n)) ->
+    ack[L(n, k)] = (MISLED(n) -> 3 : 1); ackAge[L(n, k)] = BACKDATED(n)
+  }
 }
 inline process(n, k) {                             /* by the leader, now or later */
-  d_step { ack[L(n, k)] == 1 && alive[L(n, k)] && rem[L(n, k)] > 0 -> ack[L(n, k)] = 2; rem[L(n, k)] = TTL + (k == 0 -> 0 : LONGER) }
+  d_step { INFLIGHT(L(n, k)) && alive[L(n, k)] && rem[L(n, k)] > 0 -> ack[L(n, k)] = 2; rem[L(n, k)] = TTL + (k == 0 -> 0 : LONGER) }
 }
 inline misprocess(n, k) {                          /* by a leader that was deposed, or at the moment of expiry (etcd#14758) */
   d_step {
-    ack[L(n, k)] == 1 && (stale > 0 || alive[L(n, k)] && rem[L(n, k)] == 0 && falseAcks > 0) ->
-    if :: stale > 0 :: else -> falseAcks-- fi;
+    INFLIGHT(L(n, k)) && (TODEPOSED(L(n, k)) || alive[L(n, k)] && rem[L(n, k)] == 0 && falseAcks > 0) ->
+    if :: TODEPOSED(L(n, k)) :: else -> falseAcks-- fi;
 #ifdef TAKE
-    if :: stale > 0 -> old[L(n, k)] = TTL + (k == 0 -> 0 : LONGER) :: else fi;
+    if :: TODEPOSED(L(n, k)) -> old[L(n, k)] = TTL + (k == 0 -> 0 : LONGER) :: else fi;
 #endif
     ack[L(n, k)] = 2
   }
@@ -1057,13 +1083,13 @@ end:
 #endif
 #if LEADERS > 0
   :: d_step { leaders > 0 -> leaders--; i = 0;
-#ifdef TAKE             /* one tick more: until the end of the last one */
-       stale = 2 * ELECTION + 1; leader++; led = 0;
-       do :: i < NL -> old[i] = rem[i]; i++ :: else -> break od; i = 0;
-#else
-       stale = 2 * ELECTION;
-#endif
-       do :: i < NL -> if :: alive[i] -> rem[i] = TTL + ELECTION + (i % K == 0 -> 0 : LONGER) :: else fi; i++ :: else -> break od; i = 0 }
+       misled[0] = 1;                              /* A is with the old leader; the nodes are symmetric */
+       if :: ack[L(0, 1)] == 1 -> ack[L(0, 1)] = 3 :: else fi;
+#ifdef TAKE
+       leader++; led = 0;
+       do :: i < NL -> old[i] = (i % K == 0 -> 0 : rem[i]); i++ :: else -> break od; i = 0;
+#endif                  /* the new leader restarts every TTL; nothing relies on the election timeout that etcd adds */
+       do :: i < NL -> if :: alive[i] -> rem[i] = TTL + (i % K == 0 -> 0 : LONGER) :: else fi; i++ :: else -> break od; i = 0 }
 #endif
 #if FREEZES > 0
   :: d_step { freezes > 0 && phase[0] == UP -> freezes--; frozen = 1 }
