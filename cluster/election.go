@@ -180,6 +180,6 @@ func (v *view) updateRevocationWait(now Instant) {
 
 // describeRevocation returns a human-readable sentence on why bids wait for holder, for up to wait.
 func describeRevocation(holder *peer, wait time.Duration) string {
-	return fmt.Sprintf("node %s has lost claims after an etcd election, as when a paused leader resumes, and may still be running "+
-		"their resources; claims resume by themselves when it has stopped them, in at most %s", holder.id, wait.Round(time.Millisecond))
+	return fmt.Sprintf("node %s may still be running resources whose claims etcd's former leader has revoked; "+
+		"waiting up to %s for it to stop them", holder.id, wait.Round(time.Millisecond))
 }

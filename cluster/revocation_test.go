@@ -151,7 +151,7 @@ func TestJoinerWaitsForRevokedRunners(t *testing.T) {
 // The waiting node logs the reason once, and it and a Snapshot give that reason for each resource.
 func TestWaitForRevokedRunnersIsReported(t *testing.T) {
 	play(t, func(s *sim) {
-		const reason = "node a has lost claims after an etcd election"
+		const reason = "node a may still be running resources"
 		s.putAll(10)
 		a, resume := startAndElect(s)
 		a.client.Cut(true)
@@ -209,14 +209,16 @@ func TestWaitForRevokedRunnersEnds(t *testing.T) {
 	}
 }
 
-// Without a revocation, an earlier election delays no node that joins.
+// Without a revocation, an earlier election delays no node that joins. Neither does the key of an older release, which
+// has no list of inherited leases.
 func TestElectionDelaysNoJoiner(t *testing.T) {
 	t.Parallel()
 	for name, event := range map[string]func(*sim){
-		"nothing else":     func(*sim) {},
-		"a drain":          func(s *sim) { s.memory.Put(cluster.CordonPath("a"), drain) },
-		"a node leaves":    func(s *sim) { s.shutdown("a") },
-		"a worker is dead": func(s *sim) { s.crash("a", true) },
+		"nothing else":      func(*sim) {},
+		"a drain":           func(s *sim) { s.memory.Put(cluster.CordonPath("a"), drain) },
+		"a node leaves":     func(s *sim) { s.shutdown("a") },
+		"an old node joins": func(s *sim) { s.joinOld() },
+		"a worker is dead":  func(s *sim) { s.crash("a", true) },
 		"all is removed": func(s *sim) {
 			for key := range s.specs {
 				s.remove(key)

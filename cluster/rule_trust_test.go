@@ -85,6 +85,14 @@ func TestAHangingRunnerEndsTheProcess(t *testing.T) {
 	})
 }
 
+// requireRenewalsStop waits for 6 s, and checks that a node has stopped renewing after half of its TTL of 8 s.
+func requireRenewalsStop(s *sim, name string) {
+	s.t.Helper()
+	time.Sleep(6 * time.Second)
+	left, _ := s.memory.TimeToLive(readNode(s, name).Lease)
+	s.require(left < 7*time.Second, "the stuck node still renews: its lease has %v left", left)
+}
+
 // A hanging loop gives up its resources, because it would not notice that one must be stopped.
 func TestHangingLoopGivesUpItsResources(t *testing.T) {
 	t.Parallel()
@@ -97,7 +105,8 @@ func TestHangingLoopGivesUpItsResources(t *testing.T) {
 		a.block()
 		s.put(resource(10), "{}")
 		s.put(resource(11), "{}") // one of the two is a's
-		time.Sleep(20 * time.Second)
+		requireRenewalsStop(s, "a")
+		time.Sleep(14 * time.Second)
 		s.require(s.counts()["a"] == 0, "the node that hangs still holds %d", s.counts()["a"])
 		s.settle(0)
 		a.unblock()
@@ -122,7 +131,8 @@ func TestSilentWatchGivesUpResources(t *testing.T) {
 				break
 			}
 		}
-		time.Sleep(20 * time.Second)
+		requireRenewalsStop(s, "a")
+		time.Sleep(14 * time.Second)
 		s.settle(0)
 		s.require(s.counts()["a"] == 0, "the node with the silent watch still holds %d", s.counts()["a"])
 	})

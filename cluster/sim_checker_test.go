@@ -47,10 +47,10 @@ type manualEdit struct {
 // process is one lifetime of a node's process. Once it is dead, the actions of its goroutines are ignored. The
 // runChecker's mutex guards it.
 type process struct {
-	name   string
-	dead   bool
-	listed int64           // revision of its first listing
-	misled cluster.Instant // until when it may act on the acks of a deposed leader
+	name        string
+	dead        bool
+	listed      int64           // revision of its first listing
+	misledUntil cluster.Instant // until when it may act on the acks of a deposed leader
 }
 
 func newRunChecker(store *clustertest.Memory) *runChecker {
@@ -103,7 +103,7 @@ func (l *runChecker) verify(what string, p *process, c cluster.Claim) {
 		l.problem("%s %s on %s at epoch %d though its claim in the store is at %d", c.Key, what, p.name, c.Epoch, claim.Rev)
 	case released(claim.Value):
 		l.problem("%s %s on %s at epoch %d under a claim that says that it is released", c.Key, what, p.name, c.Epoch)
-	case !exists && l.minLeaseLeft > 0 || left < l.minLeaseLeft-l.spentMargin(p):
+	case !exists && l.minLeaseLeft > 0 || left < l.minLeaseLeft && !l.isMisled(p):
 		l.problem("%s %s on %s at epoch %d with only %v left on lease %s", c.Key, what, p.name, c.Epoch, left, claim.Lease)
 	}
 }
@@ -112,17 +112,12 @@ func (l *runChecker) verify(what string, p *process, c cluster.Claim) {
 func (l *runChecker) recordDeposedLeader(p *process) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	p.misled = l.store.Now().Add(9 * time.Second) // the TTL, and the time to exit
+	p.misledUntil = l.store.Now().Add(9 * time.Second) // the TTL, and the time to exit
 }
 
-// spentMargin returns by how much the acks of a deposed leader may have reduced the time left on p's leases. Trust then
-// lasts for nearly a TTL, and the new leader adds only one election timeout. The caller must hold l.mu.
-func (l *runChecker) spentMargin(p *process) time.Duration {
-	if l.store.Now() > p.misled || l.minLeaseLeft == 0 {
-		return 0
-	}
-	return 2100 * time.Millisecond
-}
+// isMisled reports whether p may be acting on the acks of a deposed leader. Its keys must still exist then, but the
+// time left on their leases says nothing: the new leader may have yet to extend them. The caller must hold l.mu.
+func (l *runChecker) isMisled(p *process) bool { return l.store.Now() <= p.misledUntil }
 
 // kill marks a process as dead and ends its runs. If the process exited by itself, they are verified as if they had
 // returned.

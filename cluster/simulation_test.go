@@ -325,15 +325,15 @@ func (s *simLocks) observe(name string, now lockHolder) {
 		}
 	}
 	s.holders[name] = now
-	left := time.Duration(0)
+	left, exists := time.Duration(0), false
 	for _, key := range s.memory.List(cluster.LocksRoot + name + "/") {
 		if key.Created == now.epoch {
-			left, _ = s.memory.TimeToLive(key.Lease)
+			left, exists = s.memory.TimeToLive(key.Lease)
 		}
 	}
 	s.checker.mu.Lock()
 	defer s.checker.mu.Unlock()
-	if left < 3*time.Second-s.checker.spentMargin(now.process) {
+	if !exists || left < 3*time.Second && !s.checker.isMisled(now.process) {
 		s.checker.problem("lock %s is held by %s with only %v left on its lease", name, now.process.name, left)
 	}
 }

@@ -267,8 +267,8 @@ func (l *lateGrants) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Dur
 	return granted, err
 }
 
-// With a long election timeout, a leader may ack renewals long after it was deposed. The store still grants a long
-// enough TTL unchanged, so the node must detect the timeout another way and use a larger margin.
+// With a long election timeout, no read confirms a leader for a long time after one is lost. The store still grants a
+// long enough TTL unchanged, so the node must detect the timeout another way and use a larger margin.
 func TestALongElectionTimeoutIsNoticed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)

@@ -88,6 +88,27 @@ func TestCutEachWay(t *testing.T) {
 	})
 }
 
+func TestDeposedLeaderOnlyAcksRenewals(t *testing.T) {
+	runInBubble(t, func(t *testing.T, m *Memory) {
+		a := m.Client("a")
+		id := grant(t, a, 5*time.Second)
+		a.Adjust(func(n *Network) { n.DeposedLeader = true })
+		m.ChangeLeader(0)
+		for range 60 {
+			var got cluster.Ack
+			if err := a.Renew(t.Context(), []cluster.LeaseID{id}, func(ack cluster.Ack) { got = ack }); err != nil || got.TTL != 5*time.Second || got.Elected != 0 {
+				t.Fatalf("Renew acked %+v and returned %v; want the whole TTL and no election", got, err)
+			}
+			if _, err := a.Commit(shortContext(t), []cluster.Op{{Read: []string{path(1)}}}); !errors.Is(err, context.DeadlineExceeded) {
+				t.Fatalf("a read returned %v, want no response", err)
+			}
+		}
+		if left := m.Leases(); len(left) > 0 {
+			t.Errorf("the leases %v are left; want them expired under the new leader", left)
+		}
+	})
+}
+
 // Confirmed to fail if CutAnswers is ignored.
 func TestSentBeforeTheCutStillCommits(t *testing.T) {
 	runInBubble(t, func(t *testing.T, m *Memory) {
