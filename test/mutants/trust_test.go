@@ -52,12 +52,12 @@ var trustMutants = []mutant{
 		// mutant removes both.
 		rule: "Leases are renewed only if the loop has turned recently.", broken: "a hanging loop renews",
 		edits: []edit{{"trust.go", "if err := t.checkLiveness(now); err != nil {", "if err := t.checkLiveness(0); err != nil {"}},
-		test:  "TestHangingLoopGivesUpItsResources", output: `the node that hangs still holds`,
+		test:  "TestHangingLoopGivesUpItsResources", output: `the stuck node still renews`,
 	},
 	{
 		rule: "Leases are renewed only if the view was recently proven fresh.", broken: "a node that sees nothing renews",
 		edits: []edit{{"trust.go", "age := now.Sub(Instant(t.freshAt.Load())); age > t.timing.livenessTimeout", "age := now.Sub(Instant(t.freshAt.Load())); age < 0"}},
-		test:  "TestSilentWatchGivesUpResources", output: `though it was removed|still holds`,
+		test:  "TestSilentWatchGivesUpResources", output: `the stuck node still renews`,
 	},
 	{
 		rule: "Claim leases get TTL + 1 s, so a node's key is deleted before its claims.", broken: "all leases get the same TTL",
