@@ -18,8 +18,8 @@ import (
 // epoch. They stay on inherited leases, and other nodes learn of a revocation in one of two ways:
 //
 //   - A node that watches sees claims deleted under a live holder, and waits for deletionCooldown.
-//   - A node that lists afterwards sees no deletion. But the holder's key names the inherited leases that it uses, until
-//     their runners have returned. If one of them has no claims, the node makes no bids (revocationWait).
+//   - A node that lists afterwards sees no deletion. But the holder's key names the inherited leases that it uses,
+//     until their runners have returned. If one of them has no claims, the node makes no bids (revocationWait).
 //
 // No runner starts on an inherited lease (Loop.advanceStopped), so every write of the key, however late, names all
 // inherited leases that have runners.

@@ -36,8 +36,8 @@ const (
 	electionOverhead = 1500 * time.Millisecond
 )
 
-// newTiming computes the durations for a TTL, and raises the TTL if it is too short to be usable. The margin is also how
-// old the leader's last confirmation may be before it shortens trust (see latestAnchor). No read succeeds during an
+// newTiming computes the durations for a TTL, and raises the TTL if it is too short to be usable. The margin is how old
+// the leader's last confirmation may be before it shortens trust (see latestAnchor). No read succeeds during an
 // election, so the margin is at least two election timeouts and the stop budget. Under a long TTL it grows to nearly
 // half of the TTL, which keeps livenessTimeout + window within deletionCooldown: 2 × window <= ttl + 2 × election.
 //
