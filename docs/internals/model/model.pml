@@ -131,8 +131,8 @@ byte rem[NL];            /* ticks until a lease may expire */
 byte logClaim[(MAXREV + 1) * RES];   /* per revision: 0 unchanged, 1 deleted, else the new content + 1 */
 byte logKey[(MAXREV + 1) * TERMS];
 #if LEADERS > 0
-bool misled[TERMS];      /* the term has not heard from the new leader, so the deposed one may ack its renewals */
-byte doubt[TERMS];       /* ticks since a misled term's last linearizable read, up to TTL */
+bool misled;             /* A has not heard from the new leader, so the deposed one may ack its renewals */
+byte doubt;              /* while misled: ticks since A's last linearizable read, up to TTL */
 #endif
 
 /* Requests: each term has one in flight and one that has timed out. */
@@ -179,7 +179,7 @@ byte askedOf[TERMS];     /* the leader's term to which the monitor attributes th
 byte proof[TERMS];       /* lease + 1 whose runners are proven stopped */
 byte leader;             /* the leader's term */
 byte led = AFTER;        /* ticks since its election, up to AFTER */
-byte old[NL];            /* a lease's remaining TTL according to the deposed leader */
+byte old[NL];            /* a lease's remaining TTL according to the deposed leader; 0 once a window has passed */
 #endif
 bool frozen; byte freezes = FREEZES;
 hidden byte i; hidden byte j; hidden byte x; hidden byte y; hidden byte b;
@@ -616,11 +616,15 @@ end:
        :: else -> break
        od;
 #if LEADERS > 0
-       i = 0; do :: i < TERMS -> if :: misled[i] && doubt[i] < TTL -> doubt[i]++ :: else fi; i++ :: else -> break od;
+       if
+       :: lost[L(0, 1)] -> misled = 0; doubt = 0   /* A renews no more, so this only saves states */
+       :: !lost[L(0, 1)] && misled && doubt < TTL -> doubt++
+       :: else
+       fi;
 #endif
 #ifdef TAKE
        if :: led < AFTER -> led++ :: else fi;
-       i = 0; do :: i < NL -> if :: old[i] > 0 -> old[i]-- :: else fi; i++ :: else -> break od;
+       i = 0; do :: i < NL -> old[i] = (old[i] > MARGIN + 1 -> old[i] - 1 : 0); i++ :: else -> break od;
 #endif
 #ifdef LISTSAFTER
        if :: rest > 0 -> rest-- :: else fi;
@@ -651,6 +655,11 @@ end:
 
 #define AWAKE(n) (!((stuck || frozen) && (n) == 0))
 #define THAWED(n) (!(frozen && (n) == 0))
+#if LEADERS > 0
+#define MISLED(n) (misled && (n) == 0)
+#else
+#define MISLED(n) false
+#endif
 
 proctype watch(byte n) {
 end:
@@ -660,7 +669,7 @@ end:
   :: d_step { (phase[n] == UP || phase[n] == JOINING) && AWAKE(n) && seen[n] == rev && age[n] > 0 -> age[n] = 0 }
 #endif
 #if LEADERS > 0         /* the new leader serves a read, at any time or never */
-  :: d_step { misled[n] && AWAKE(n) -> misled[n] = 0; doubt[n] = 0 }
+  :: d_step { MISLED(n) && AWAKE(n) -> misled = 0; doubt = 0 }
 #endif
 #if RELISTS > 0
   :: d_step { (phase[n] == UP || phase[n] == JOINING) && seen[n] + 1 < rev && relists > 0 -> relists--; list(n); forgetLog() }
@@ -672,13 +681,8 @@ end:
  * after the last read. The worst case is a read at the moment of the election, and only that is modelled. */
 #define TODEPOSED(l) (ack[l] == 3)
 #define INFLIGHT(l) (ack[l] == 1 || TODEPOSED(l))
-#if LEADERS > 0
-#define MISLED(n) misled[n]
-#else
-#define MISLED(n) false
-#endif
 #if LEADERS > 0 && !defined(NOREAD)
-#define BACKDATED(n) (doubt[n] > MARGIN + OVERDUE -> doubt[n] - MARGIN - OVERDUE : 0)
+#define BACKDATED(n) (MISLED(n) && doubt > MARGIN + OVERDUE -> doubt - MARGIN - OVERDUE : 0)
 #else
 #define BACKDATED(n) 0
 #endif
@@ -1083,11 +1087,11 @@ end:
 #endif
 #if LEADERS > 0
   :: d_step { leaders > 0 -> leaders--; i = 0;
-       misled[0] = 1;                              /* A is with the old leader; the nodes are symmetric */
+       misled = 1;                                 /* A is with the old leader; the nodes are symmetric */
        if :: ack[L(0, 1)] == 1 -> ack[L(0, 1)] = 3 :: else fi;
 #ifdef TAKE
        leader++; led = 0;
-       do :: i < NL -> old[i] = (i % K == 0 -> 0 : rem[i]); i++ :: else -> break od; i = 0;
+       do :: i < NL -> old[i] = (i % K != 0 && rem[i] > MARGIN -> rem[i] : 0); i++ :: else -> break od; i = 0;
 #endif                  /* the new leader restarts every TTL; nothing relies on the election timeout that etcd adds */
        do :: i < NL -> if :: alive[i] -> rem[i] = TTL + (i % K == 0 -> 0 : LONGER) :: else fi; i++ :: else -> break od; i = 0 }
 #endif
