@@ -307,15 +307,20 @@ func TestRevocationsInSimulation(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+uint64(*seeds); seed++ {
 		playSeed(t, seed, func(s *sim) {
 			s.started = func(n *simNode) { n.network(slow) }
+			s.note("seed %d", seed)
 			names, revoked := []string{"a", "b", "c"}, 0
 			s.putAll(12)
 			for _, name := range names {
 				s.start(name)
 			}
-			for range 6 {
-				s.churn(names, 12*time.Second)
+			for round := range 6 {
+				wait := func(d time.Duration) { s.churn(names, d) }
+				if round == 0 { // churn may happen to leave no claim on an inherited lease
+					wait = time.Sleep
+				}
+				wait(12 * time.Second)
 				resume := pauseLeader(s.memory)
-				s.churn(names, 8*time.Second)
+				wait(8 * time.Second)
 				order := s.rng.Perm(len(names))
 				holder, restarted := s.nodes[names[order[0]]], names[order[1]]
 				s.crash(restarted, true)
