@@ -11,6 +11,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"expvar"
 	"flag"
 	"fmt"
 	"io"
@@ -22,6 +23,7 @@ import (
 	"go.etcd.io/etcd/pkg/v3/traceutil"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdmain"
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 )
 
@@ -93,10 +95,20 @@ func electLeader(etcd *embed.Etcd) error {
 		case err := <-etcd.Err():
 			return err
 		case <-retry: // Raft ignores the message until the membership is applied
+			if !hasAppliedLog() {
+				continue
+			}
 			message := &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &id, To: &id}
 			if err := etcd.Server.Process(context.Background(), message); err != nil {
 				return err
 			}
 		}
 	}
+}
+
+// hasAppliedLog reports whether Raft knows that the member has applied all committed entries. An earlier campaign scans
+// those entries, and panics if etcd has compacted them, as it does after replaying more than 100.
+func hasAppliedLog() bool {
+	status, ok := expvar.Get("raft.status").(expvar.Func).Value().(raft.Status)
+	return ok && status.Applied == status.GetCommit()
 }
