@@ -7,7 +7,8 @@
 //	stored.tar.gz        the data of an etcd whose drm nodes were killed: delivered, waiting and dead events,
 //	                     cursors of a poll and of a Redis stream, a source's resources, a cordon, and a last good
 //	                     spec beside an invalid one; since 698f37b also a reserved event ID, a value saved through
-//	                     the library, and resources owned by "drm apply"
+//	                     the library, and resources owned by "drm apply"; since 69f4c37 also an access token, a rotated
+//	                     refresh token, a cursor saved through "drm work", and a schedule's record
 //
 // The tests run the current drm against these files. Never edit a release's directory: a failure here means that users'
 // programs or data would break.

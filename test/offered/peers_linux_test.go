@@ -34,7 +34,8 @@ type peers struct {
 	mu          sync.Mutex
 	changed     *sync.Cond
 	added       int                 // items and entries added by addItem
-	got         map[string][]string // IDs of the events, items and entries, by path
+	delisted    bool                // the source's list no longer has the entry "two"
+	got         map[string][]string // IDs of the events, items and entries, and tokens, by path
 	open        map[string]int      // open websockets, by path
 	overlapPath string              // a path that had two connections at the same time
 }
@@ -108,7 +109,14 @@ func (o *peers) addItem(t *testing.T) {
 	o.addStreamEntry(t, 3+n)
 }
 
-// serveSite serves the polled URLs, and receives the requests of webhooks and sinks.
+// delistEntry removes the entry "two" from the source's list.
+func (o *peers) delistEntry() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.delisted = true
+}
+
+// serveSite serves the polled URLs and the login, and receives the requests of webhooks and sinks.
 func (o *peers) serveSite(w http.ResponseWriter, r *http.Request) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -121,6 +129,18 @@ func (o *peers) serveSite(w http.ResponseWriter, r *http.Request) {
 			items[i] = fmt.Sprintf(`{"id": %d, "n": %d}`, i+1, (i+1)*(i+1))
 		}
 		_, _ = io.WriteString(w, "["+strings.Join(items, ",")+"]")
+	case r.URL.Path == "/account":
+		token := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
+		o.got[r.URL.Path] = append(o.got[r.URL.Path], token)
+		if token != "A1" { // the stored access token, A0, is revoked
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+		_, _ = io.WriteString(w, "{}")
+	case r.URL.Path == "/token":
+		o.got[r.URL.Path] = append(o.got[r.URL.Path], r.PostFormValue("refresh_token"))
+		_, _ = io.WriteString(w, `{"access_token": "A1", "refresh_token": "R2", "expires_in": 3600}`)
+	case r.URL.Path == "/list" && o.delisted:
+		fmt.Fprintf(w, `{"data": [{"id": "one", "url": "ws://%s/one"}]}`, feedAddress)
 	case r.URL.Path == "/list":
 		fmt.Fprintf(w, `{"data": [{"id": "one", "url": "ws://%s/one"}, {"id": "two", "url": "ws://%[1]s/two"}]}`, feedAddress)
 	case strings.HasPrefix(r.URL.Path, "/hook/"):
@@ -198,7 +218,7 @@ func (o *peers) waitFor(t *testing.T, otherwise string, come func() bool) {
 	}
 }
 
-// hasReceived reports whether the event id has arrived at path. The caller must hold o.mu.
+// hasReceived reports whether the event or token id has arrived at path. The caller must hold o.mu.
 func (o *peers) hasReceived(path, id string) bool { return slices.Contains(o.got[path], id) }
 
 func (o *peers) received(path string) []string {

@@ -2,6 +2,7 @@ package offered
 
 import (
 	"archive/tar"
+	"bufio"
 	"compress/gzip"
 	"context"
 	"encoding/json"
@@ -15,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/fstest"
 	"time"
@@ -81,11 +83,18 @@ func checkArchive(t *testing.T, archive string) {
 	if _, output := runCommand(t, f, "nodes"); !strings.Contains(output, "kept back") {
 		t.Errorf("the cordon of n9 is not shown:\n%s", output)
 	}
-	if filepath.Dir(archive) != "fab449e" { // the first release had no taken ids, no library and no "drm apply"
+	release := filepath.Dir(archive)
+	if release != "fab449e" { // the first release had no taken ids, no library and no "drm apply"
 		checkTakenID(t, f)
 		checkSavedValue(t, f)
 		checkAppliedResources(t, f, o)
 	}
+	if release != "fab449e" && release != "698f37b" { // these had no stored tokens, no "drm work" and no schedules
+		checkTokens(t, o)
+		checkWorkCursor(t, f)
+		checkSchedule(t, f)
+	}
+	checkSourceOwnership(t, f, o)
 	if o.overlapPath != "" {
 		t.Errorf("%s was held twice", o.overlapPath)
 	}
@@ -108,7 +117,10 @@ func restoreCluster(t *testing.T, archive string) *fleet.Fleet {
 	t.Cleanup(f.Close)
 	// By default, a webhook is disabled after failing for 5 days and drops its dead letters after 7 days. The state of
 	// the failing webhook is made less than a day old, so that the result does not depend on the age of the archive.
-	shiftDates(t, f, "state/webhook/dead/", int(time.Since(modified)/(24*time.Hour)))
+	days := int(time.Since(modified) / (24 * time.Hour))
+	shiftDates(t, f, "state/webhook/dead/", days)
+	// The stored access token lasts an hour, and must not have expired.
+	shiftDates(t, f, "tokens/", days+1)
 	for _, id := range []string{"n0", "n1"} { // the IDs of the nodes that were killed
 		if _, err := f.Launch(id); err != nil {
 			t.Fatal(err)
@@ -263,6 +275,88 @@ func checkAppliedResources(t *testing.T, f *fleet.Fleet, o *peers) {
 	want := []string{"filed-1", "filed-2", "listed-one", "listed-two", "plain"}
 	if got := listKeys(t, f, "resources/websocket/"); code != 0 || !slices.Equal(got, want) {
 		t.Errorf("drm apply --prune exited with %d and left %v, want 0 and %v:\n%s", code, got, want, output)
+	}
+}
+
+// checkTokens checks that http_poll/account first uses the stored access token A0. When the server refuses A0, the poll
+// must log in with the rotated refresh token R1, because R0 in its spec is spent.
+func checkTokens(t *testing.T, o *peers) {
+	t.Helper()
+	o.waitFor(t, "http_poll/account did not poll with a new access token", func() bool { return o.hasReceived("/account", "A1") })
+	for path, want := range map[string][]string{"/account": {"A0", "A1"}, "/token": {"R1"}} {
+		got := o.received(path)
+		if path == "/account" { // each poll sends its token
+			got = slices.Compact(got)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s got the tokens %v, want %v", path, got, want)
+		}
+	}
+}
+
+// checkWorkCursor checks that "drm work" gives the command of script/s the cursor that its last run saved.
+func checkWorkCursor(t *testing.T, f *fleet.Fleet) {
+	t.Helper()
+	const want = `{"n":9007199254740993}` // a float64 cannot represent this number
+	path := filepath.Join(t.TempDir(), "input")
+	if err := syscall.Mkfifo(path, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	fifo, err := os.OpenFile(path, os.O_RDWR, 0) // a read-only open would block until the command starts
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer fifo.Close()
+	if err := fifo.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
+		t.Fatal(err)
+	}
+	node, err := f.LaunchWork("worker", "script", []string{"sh", "-c", `head -n 1 >"$0"`, path})
+	if err != nil {
+		t.Fatal(err)
+	}
+	line, err := bufio.NewReader(fifo).ReadBytes('\n')
+	if err != nil {
+		t.Fatalf("read the input of script/s: %v\n%s", err, node.Tail())
+	}
+	var input struct{ Saved json.RawMessage }
+	if err := json.Unmarshal(line, &input); err != nil || string(input.Saved) != want {
+		t.Errorf("the command of script/s got %q, want the saved cursor %s", line, want)
+	}
+}
+
+// checkSchedule checks that "drm get locks" shows the record of the schedule "report", whose last run failed.
+func checkSchedule(t *testing.T, f *fleet.Fleet) {
+	t.Helper()
+	type schedule struct{ Expression, Due, Node, Epoch, Result, Error, Ended string }
+	type lock struct {
+		Name     string
+		Schedule schedule
+	}
+	var stored schedule
+	if err := json.Unmarshal([]byte(readValues(t, f, "schedules/")["report"]), &stored); err != nil || stored.Result != "failed" {
+		t.Fatalf("schedules/report is %+v (%v), want a failed run", stored, err)
+	}
+	_, output := runCommand(t, f, "get", "locks", "--output", "json")
+	var got []lock
+	if err := json.Unmarshal([]byte(output), &got); err != nil {
+		t.Fatalf("decode locks: %v\n%s", err, output)
+	}
+	if want := []lock{{"report", stored}}; !slices.Equal(got, want) {
+		t.Errorf("drm get locks shows %+v, want %+v", got, want)
+	}
+}
+
+// checkSourceOwnership checks that source/list still owns its websockets: it removes the one that is no longer listed.
+func checkSourceOwnership(t *testing.T, f *fleet.Fleet, o *peers) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	defer cancel()
+	deletions := f.Client.Watch(ctx, f.Prefix+"resources/websocket/listed-two", clientv3.WithFilterPut(), clientv3.WithCreatedNotify())
+	<-deletions // the watch is established
+	o.delistEntry()
+	<-deletions // closed on timeout
+	if got, want := listKeys(t, f, "resources/websocket/listed-"), []string{"one"}; !slices.Equal(got, want) {
+		t.Errorf("source/list left the websockets %v, want %v", got, want)
 	}
 }
 
