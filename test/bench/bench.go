@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -70,12 +71,15 @@ func (b *bench) etcdCPUTime() (all time.Duration) {
 // measure runs one part on a new cluster and a new etcd. Otherwise the history and the expiring leases of the previous
 // part would distort it.
 func (b *bench) measure(ctx context.Context, p part, n int) (rows []row, err error) {
+	if p.scenarios != nil {
+		return b.measureScenarios(ctx, p, n)
+	}
 	dir := filepath.Join(b.dir, "etcd")
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("prepare: %w", err)
 	}
 	defer os.RemoveAll(dir)
-	b.etcd, b.client, err = startEtcd(dir, 1)
+	b.etcd, b.client, err = startEtcd(dir, max(1, p.members))
 	if err != nil {
 		return nil, err
 	}
@@ -87,6 +91,23 @@ func (b *bench) measure(ctx context.Context, p part, n int) (rows []row, err err
 		return b.measureWebhooks(ctx, p, n)
 	}
 	return b.measureFleet(ctx, p, n)
+}
+
+// measureScenarios runs the scenarios of p concurrently, and returns their rows in order.
+func (b *bench) measureScenarios(ctx context.Context, p part, n int) ([]row, error) {
+	rows, errs := make([][]row, len(p.scenarios)), make([]error, len(p.scenarios))
+	var running sync.WaitGroup
+	for i, scenario := range p.scenarios {
+		running.Go(func() {
+			own := *b
+			own.dir, errs[i] = os.MkdirTemp(b.dir, p.name)
+			if errs[i] == nil {
+				rows[i], errs[i] = own.measure(ctx, part{name: "  " + p.name, fleet: scenario, members: p.members}, n)
+			}
+		})
+	}
+	running.Wait()
+	return slices.Concat(rows...), errors.Join(errs...)
 }
 
 // buildEarlier builds drm at the given commit, in a new directory under below.

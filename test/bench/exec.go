@@ -44,6 +44,13 @@ func (w wrapper) newCommand(ctx context.Context, endpoint, lock string, command 
 	return cmd
 }
 
+// newExecWrapper returns drm exec with the benchmark's TTL.
+func (s *stage) newExecWrapper() wrapper {
+	return wrapper{title: "drm exec", program: s.Program, args: func(endpoint, lock string) []string {
+		return []string{"exec", lock, "--endpoints=" + endpoint, "--ttl=" + s.b.ttl.String(), "--"}
+	}}
+}
+
 // findEtcdWrappers returns drm exec and etcdctl lock, in that order, with the same TTL and otherwise their defaults.
 func (s *stage) findEtcdWrappers(ctx context.Context) ([]wrapper, error) {
 	etcdctl, err := exec.LookPath("etcdctl")
@@ -53,9 +60,7 @@ func (s *stage) findEtcdWrappers(ctx context.Context) ([]wrapper, error) {
 		}
 	}
 	return []wrapper{
-		{title: "drm exec", program: s.Program, args: func(endpoint, lock string) []string {
-			return []string{"exec", lock, "--endpoints=" + endpoint, "--ttl=" + s.b.ttl.String(), "--"}
-		}},
+		s.newExecWrapper(),
 		{title: "etcdctl lock", program: etcdctl, args: func(endpoint, lock string) []string {
 			return []string{"lock", lock, "--endpoints=" + endpoint, fmt.Sprintf("--ttl=%.0f", s.b.ttl.Seconds()), "--"}
 		}},
@@ -149,10 +154,20 @@ func (s *stage) startJob(ctx context.Context, w wrapper, endpoint, lock, trap st
 
 // close kills the session. The wrapper is reaped last, so that the session's id cannot be reused earlier.
 func (j *job) close() {
-	signalAll(j.listProcesses(), syscall.SIGSTOP)
-	signalAll(j.listProcesses(), syscall.SIGKILL)
+	j.kill()
 	_ = j.cmd.Wait()
 	_ = unix.Close(j.fifo)
+}
+
+// kill freezes and then kills all processes of the session, so that none reacts to the death of another.
+func (j *job) kill() {
+	signalAll(j.listProcesses(), syscall.SIGSTOP)
+	signalAll(j.listProcesses(), syscall.SIGKILL)
+}
+
+// awaitStart waits until the command has started. It returns an error if the wrapper exits first.
+func (j *job) awaitStart(ctx context.Context) error {
+	return pollUntil(ctx, func() (bool, error) { return j.pollStarted(), j.checkWrapper() })
 }
 
 // pollStarted reports whether the command has started.
@@ -326,7 +341,7 @@ func (s *stage) runTrial(ctx context.Context, w wrapper, f fault, lock string) (
 		return trial{}, err
 	}
 	defer first.close()
-	if err := pollUntil(ctx, func() (bool, error) { return first.pollStarted(), first.checkWrapper() }); err != nil {
+	if err := first.awaitStart(ctx); err != nil {
 		return trial{}, err
 	}
 	second, err := s.startJob(ctx, w, endpoint, lock, "")

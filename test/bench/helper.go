@@ -161,16 +161,25 @@ func startEtcd(dir string, members int) (started []*helper, client *clientv3.Cli
 		}
 		started = append(started, h)
 	}
-	client, err = clientv3.New(clientv3.Config{Endpoints: endpoints, DialTimeout: 5 * time.Second, Logger: zap.NewNop()})
-	if err == nil {
-		err = awaitEtcd(client)
-	}
+	client, err = dialEtcd(endpoints)
 	if err != nil {
-		closeEtcd(started, client)
+		closeEtcd(started, nil)
 		text, _ := os.ReadFile(log)
 		return nil, nil, fmt.Errorf("start etcd: %w\n%s", err, text)
 	}
 	return started, client, nil
+}
+
+// dialEtcd returns a client once etcd responds to it.
+func dialEtcd(endpoints []string) (*clientv3.Client, error) {
+	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints, DialTimeout: 5 * time.Second, Logger: zap.NewNop()})
+	if err != nil {
+		return nil, err
+	}
+	if err := awaitEtcd(client); err != nil {
+		return nil, errors.Join(err, client.Close())
+	}
+	return client, nil
 }
 
 // closeEtcd closes the client, which may be nil, and stops the members.

@@ -8,8 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
-	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
@@ -29,24 +27,12 @@ type inProcessStage struct {
 	n       int // number of resources
 	client  *clientv3.Client
 	scratch *measure.Scratch
-	members []*helper // set if the part starts its own etcd
 }
 
 // measureInProcess runs one part on nodes in this process, and appends a row for overlapping runs.
 func (b *bench) measureInProcess(ctx context.Context, p part, n int) (rows []row, err error) {
 	b.stageCount++
 	s := &inProcessStage{b: b, n: n, client: b.client}
-	if p.members > 0 {
-		dir := filepath.Join(b.dir, p.name)
-		if err := os.Mkdir(dir, 0o755); err != nil {
-			return nil, fmt.Errorf("prepare: %w", err)
-		}
-		s.members, s.client, err = startEtcd(dir, p.members)
-		if err != nil {
-			return nil, err
-		}
-		defer closeEtcd(s.members, s.client)
-	}
 	prefix := fmt.Sprintf("/bench%d/", b.stageCount)
 	s.scratch = &measure.Scratch{Client: s.client, Prefix: prefix, TTL: 10 * time.Minute}
 	s.Cluster = measure.NewCluster(lease.Config{Endpoints: s.client.Endpoints(), Prefix: prefix}, b.ttl)
@@ -177,12 +163,12 @@ func measureLeaderLoss(ctx context.Context, s *inProcessStage) ([]row, error) {
 	if err := sleep(ctx, 3*time.Second); err != nil { // let renewals reach their steady rhythm
 		return nil, err
 	}
-	victim, err := s.findLeader(ctx)
+	victim, err := findLeader(ctx, s.client)
 	if err != nil {
 		return nil, err
 	}
 	before := s.Ever()
-	s.members[victim].close()
+	s.b.etcd[victim].close()
 	at := time.Now()
 	if err := s.awaitWritable(ctx); err != nil {
 		return nil, err
@@ -201,9 +187,9 @@ func measureLeaderLoss(ctx context.Context, s *inProcessStage) ([]row, error) {
 }
 
 // findLeader returns the index of the etcd member that is the leader.
-func (s *inProcessStage) findLeader(ctx context.Context) (int, error) {
-	for i, endpoint := range s.client.Endpoints() {
-		status, err := s.client.Status(ctx, endpoint)
+func findLeader(ctx context.Context, client *clientv3.Client) (int, error) {
+	for i, endpoint := range client.Endpoints() {
+		status, err := client.Status(ctx, endpoint)
 		if err != nil {
 			return 0, fmt.Errorf("find etcd's leader: %w", err)
 		}

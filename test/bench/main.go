@@ -3,9 +3,10 @@
 // Command bench measures drm, and prints each figure beside its goal, if it has one, and beside baselines that use the
 // same etcd in the same run.
 //
-//	go run ./test/bench                  print every figure as a table (takes minutes)
+//	go run ./test/bench                  print the figures of the default parts as a table (takes minutes)
 //	go run ./test/bench -list            list the parts
 //	go run ./test/bench -only claims,kill -resources 1000
+//	go run ./test/bench -only outage -ttl 140s
 //	go run ./test/bench -beside fab449e  compare with an earlier commit
 //	go run ./test/bench -json            print JSON
 //	go run ./test/bench -plot DIR        also write SVG charts: takeover, balance, stall
@@ -65,7 +66,7 @@ func parseFlags() (options, error) {
 	var only, resources string
 	flag.BoolVar(&o.list, "list", false, "list the parts and exit")
 	flag.BoolVar(&o.json, "json", false, "print JSON instead of a table")
-	flag.StringVar(&only, "only", "", "comma-separated parts to measure (default: all)")
+	flag.StringVar(&only, "only", "", "comma-separated parts to measure (default: all but outage)")
 	flag.StringVar(&resources, "resources", "", "comma-separated numbers of resources (default: each part's own)")
 	flag.DurationVar(&o.ttl, "ttl", 8*time.Second, "--ttl of the nodes")
 	flag.StringVar(&o.plot, "plot", "", "directory for SVG charts")
@@ -73,7 +74,11 @@ func parseFlags() (options, error) {
 	flag.Parse()
 	o.only = splitList(only)
 	if len(o.only) == 0 {
-		o.only = partNames()
+		for _, p := range parts {
+			if !p.optional {
+				o.only = append(o.only, p.name)
+			}
+		}
 	}
 	for _, name := range o.only {
 		if !slices.Contains(partNames(), name) {
@@ -140,17 +145,20 @@ func run(ctx context.Context) (err error) {
 	return printTable(os.Stdout, rows)
 }
 
-// part is one benchmark, as selected by -only. Exactly one of its three functions is set.
+// part is one benchmark, as selected by -only. Exactly one of fleet, inProcess, webhooks and scenarios is set.
 type part struct {
 	name, description string
 	sizes             []int  // numbers of resources
 	rounds            int    // repetitions of a noisy part; each row is the median
 	command           string // the subcommand of drm that it needs, if earlier builds may lack it
+	optional          bool   // runs only if -only names it
 
 	fleet     func(context.Context, *stage) ([]row, error)          // uses "drm run" processes and websockets
 	inProcess func(context.Context, *inProcessStage) ([]row, error) // uses in-process nodes with idle runners
 	webhooks  func(context.Context, *webhookStage) ([]row, error)   // uses "drm run" processes and webhooks
-	// number of etcd members, if the part needs its own cluster
+	// like fleet, but run concurrently, each on its own stage and etcd
+	scenarios []func(context.Context, *stage) ([]row, error)
+	// number of etcd members, if the part needs more than one
 	members int
 }
 
@@ -202,6 +210,10 @@ var parts = []part{
 		fleet: measurePythonWork, command: "work",
 	},
 	{name: "work-sh", description: "the same with sh, which costs little to start", sizes: []int{500}, rounds: 3, fleet: measureShellWork, command: "work"},
+	{
+		name: "outage", description: "a minute without etcd, and the failovers that its TTL costs; not run by default, use -ttl 140s", sizes: []int{100},
+		scenarios: outageScenarios, members: 3, command: "exec", optional: true,
+	},
 }
 
 func partNames() []string {
