@@ -82,7 +82,7 @@ func startCampaign(t testing.TB, s config) *campaign {
 		ownOps: map[string][]*operation{}, wrongSince: map[string]time.Time{}, report: report{}, began: time.Now(),
 	}
 	ip := c.setUpNetwork()
-	c.startEtcd(ip)
+	c.startEtcd()
 	var err error
 	c.rec, err = recorder.Start(ip)
 	c.must(err)
@@ -98,15 +98,15 @@ func startCampaign(t testing.TB, s config) *campaign {
 	return c
 }
 
-// setUpNetwork creates the nodes' network namespaces if possible, and returns the IP on which etcd and the recorder
-// must listen.
+// setUpNetwork creates the network namespaces of the nodes and of etcd's members if possible, and returns the IP on
+// which the recorder must listen.
 func (c *campaign) setUpNetwork() (ip string) {
 	if missing := missingNetworkTools(); len(missing) > 0 {
 		c.logf("NO NETWORK NAMESPACE, so no packets are dropped; it needs %v", missing)
 		return "127.0.0.1"
 	}
 	var err error
-	c.network, err = newNetwork(nodeCount)
+	c.network, err = newNetwork(nodeCount + memberCount)
 	if err != nil {
 		c.logf("NO NETWORK NAMESPACE, so no packets are dropped: %v", err)
 		return "127.0.0.1"
@@ -115,8 +115,27 @@ func (c *campaign) setUpNetwork() (ip string) {
 	return hostIP
 }
 
-// startEtcd starts the members on ip, with a client for each.
-func (c *campaign) startEtcd(ip string) {
+// placeMembers returns a host for each member of etcd, in a network namespace of its own if there is a network.
+func (c *campaign) placeMembers() []etcdtest.Host {
+	if c.network == nil {
+		return etcdtest.LocalHosts(c.t, memberCount)
+	}
+	hosts := make([]etcdtest.Host, memberCount)
+	for i := range hosts {
+		machine := memberMachine(i)
+		hosts[i] = etcdtest.Host{
+			ClientAddress: machineIP(machine) + ":2379", PeerAddress: machineIP(machine) + ":2380",
+			Prepare: func(cmd *exec.Cmd) { c.network.prepare(machine, cmd) },
+		}
+	}
+	return hosts
+}
+
+// memberMachine returns the number in the network of the machine that runs the etcd member with the given index.
+func memberMachine(member int) int { return nodeCount + 1 + member }
+
+// startEtcd starts the members, with a client for each.
+func (c *campaign) startEtcd() {
 	var err error
 	c.disks, err = newDisks(c.dir, memberCount)
 	if err != nil {
@@ -124,7 +143,7 @@ func (c *campaign) startEtcd(ip string) {
 	} else {
 		c.t.Cleanup(func() { c.must(c.disks.close()) })
 	}
-	c.etcd = etcdtest.ProcessesOn(c.t, ip, memberCount, "--heartbeat-interval=100", "--election-timeout=1000", "--unsafe-no-fsync=false")
+	c.etcd = etcdtest.ProcessesOn(c.t, c.placeMembers(), "--heartbeat-interval=100", "--election-timeout=1000", "--unsafe-no-fsync=false")
 	for _, m := range c.etcd.Members {
 		client := etcdtest.Client(c.t, []string{m.Endpoint})
 		status, err := client.Status(c.ctx, m.Endpoint)
@@ -161,7 +180,7 @@ func (c *campaign) prepareNode(node string, cmd *exec.Cmd) {
 	i := nodeNumber(node)
 	cmd.Env = append(cmd.Env, c.clocks[i-1].envVar())
 	if c.network != nil {
-		cmd.Args = append(cmd.Args, "--listen="+nodeIP(i)+":0")
+		cmd.Args = append(cmd.Args, "--listen="+machineIP(i)+":0")
 		c.network.prepare(i, cmd)
 	}
 }

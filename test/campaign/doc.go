@@ -1,11 +1,12 @@
 // Package campaign injects every fault that one machine can simulate into a drm cluster, in a seeded random order, and
 // checks drm's guarantees from outside.
 //
-// The three etcd members and five nodes are real processes. Each node has its own network namespace, wall clock and
-// supervisor, and is restarted when it exits, as under systemd. The schedule is a shuffled list of all faults, the
-// deck. Faults are drawn from it in rounds of several at a time, of which at most one hits etcd and at most two hit
-// nodes. A round that starts nodes never removes the claims of live holders, because drm does not guarantee safety in
-// that case. An empty deck is reshuffled.
+// The three etcd members and five nodes are real processes. Each has its own network namespace. A node also has its own
+// wall clock and supervisor, and is restarted when it exits, as under systemd.
+//
+// The schedule is a shuffled list of all faults, the deck. Faults are drawn from it in rounds of several at a time, of
+// which at most one hits etcd and at most two hit nodes. A round that starts nodes never removes the claims of live
+// holders, because drm does not guarantee safety in that case. An empty deck is reshuffled.
 //
 //	for each round:  inject all ──▶ converged during the faults? ──▶ heal all ──▶ converged again? ──▶ leaks?
 //

@@ -59,40 +59,49 @@ func missingNetworkTools() []string {
 	return missing
 }
 
-// hostIP is the address on which etcd and the recorder listen.
+// hostIP is the address on which the recorder listens.
 const hostIP = "10.210.0.1"
 
-// network connects the campaign's namespace to one namespace per node, with a veth pair each:
+// network connects the campaign's namespace to one namespace per machine, with a veth pair each, and routes between
+// them. Machines are counted from 1: first those of the nodes, then those of etcd's members.
 //
-//	  etcd, recorder, campaign            node n1            node n2
-//	┌─── host: 10.210.0.1 ────┐      ┌─ 10.210.1.2 ─┐   ┌─ 10.210.2.2 ─┐
-//	│     cable1   cable2     │      │    eth0      │   │    eth0      │
+//	    recorder, campaign                node n1         etcd member 0
+//	┌─── host: 10.210.0.1 ────┐      ┌─ 10.210.1.2 ─┐   ┌─ 10.210.6.2 ─┐
+//	│     cable1   cable6     │      │    eth0      │   │    eth0      │
 //	└───────┼─────────┼───────┘      └─────┼────────┘   └─────┼────────┘
 //	        └─────────┼────────────────────┘                  │
 //	                  └───────────────────────────────────────┘
 //
-// nftables drops packets at the host's end of a pair, in either direction. The drops are silent: there is no reset.
+// nftables drops packets in the host's namespace: all from or to a machine, or those between two machines. The drops
+// are silent: there is no reset.
 type network struct {
-	holders []*exec.Cmd // one process per node that keeps its namespace alive
+	holders []*exec.Cmd // one process per machine that keeps its namespace alive
 	stdins  []io.Closer
 }
 
-// newNetwork creates the namespaces of the nodes. This process must be in a namespace of its own. The caller must call
-// close.
-func newNetwork(nodes int) (*network, error) {
+// newNetwork creates the namespaces of the machines. This process must be in a namespace of its own. The caller must
+// call close.
+func newNetwork(machines int) (*network, error) {
 	if os.Getenv(insideVariable) == "" {
 		return nil, errors.New("create network: refusing to change the machine's own network namespace")
 	}
 	n := &network{}
 	err := runCommands("ip", "link set lo up", "address replace "+hostIP+"/32 dev lo")
 	if err == nil {
+		err = os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0) // applies only to this namespace
+	}
+	if err == nil {
 		err = runCommands("nft", "add table inet cut", "delete table inet cut", "add table inet cut",
 			"add set inet cut from { type ifname; }", "add set inet cut to { type ifname; }",
 			"add chain inet cut in { type filter hook input priority 0; }", "add rule inet cut in iifname @from drop",
-			"add chain inet cut out { type filter hook output priority 0; }", "add rule inet cut out oifname @to drop")
+			"add chain inet cut out { type filter hook output priority 0; }", "add rule inet cut out oifname @to drop",
+			"add set inet cut links { type ipv4_addr . ipv4_addr; }",
+			"add chain inet cut routed { type filter hook forward priority 0; }",
+			"add rule inet cut routed iifname @from drop", "add rule inet cut routed oifname @to drop",
+			"add rule inet cut routed ip saddr . ip daddr @links drop")
 	}
-	for i := 1; err == nil && i <= nodes; i++ {
-		err = n.addNode(i)
+	for i := 1; err == nil && i <= machines; i++ {
+		err = n.addMachine(i)
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("create network: %w", err), n.close())
@@ -100,8 +109,8 @@ func newNetwork(nodes int) (*network, error) {
 	return n, nil
 }
 
-// addNode creates the namespace and the veth pair of node i, counted from 1.
-func (n *network) addNode(i int) error {
+// addMachine creates the namespace and the veth pair of machine i.
+func (n *network) addMachine(i int) error {
 	holder := exec.Command("cat") // exits with this process, when its input closes
 	holder.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 	in, err := holder.StdinPipe()
@@ -121,7 +130,7 @@ func (n *network) addNode(i int) error {
 		return err
 	}
 	return runCommands("nsenter", nsenterFlag(holder.Process.Pid)+" ip link set lo up",
-		fmt.Sprintf("%s ip address add %s/24 dev eth0", nsenterFlag(holder.Process.Pid), nodeIP(i)),
+		fmt.Sprintf("%s ip address add %s/24 dev eth0", nsenterFlag(holder.Process.Pid), machineIP(i)),
 		nsenterFlag(holder.Process.Pid)+" ip link set eth0 up",
 		fmt.Sprintf("%s ip route add default via 10.210.%d.1", nsenterFlag(holder.Process.Pid), i))
 }
@@ -135,17 +144,17 @@ func (n *network) close() error {
 }
 
 func vethName(i int) string      { return fmt.Sprintf("cable%d", i) }
-func nodeIP(i int) string        { return fmt.Sprintf("10.210.%d.2", i) }
+func machineIP(i int) string     { return fmt.Sprintf("10.210.%d.2", i) }
 func nsenterFlag(pid int) string { return fmt.Sprintf("--net=/proc/%d/ns/net", pid) }
 func (n *network) pid(i int) int { return n.holders[i-1].Process.Pid }
 
-// prepare makes cmd run in the namespace of node i.
+// prepare makes cmd run in the namespace of machine i.
 func (n *network) prepare(i int, cmd *exec.Cmd) {
 	cmd.Args = append([]string{"nsenter", nsenterFlag(n.pid(i)), "--", cmd.Path}, cmd.Args[1:]...)
 	cmd.Path, cmd.Err = exec.LookPath("nsenter")
 }
 
-// drop drops the packets from or to node i until restore is called.
+// drop drops the packets from or to machine i until restore is called.
 func (n *network) drop(i int, direction string) error {
 	return runCommands("nft", fmt.Sprintf("add element inet cut %s { %s }", direction, vethName(i)))
 }
@@ -153,6 +162,19 @@ func (n *network) drop(i int, direction string) error {
 func (n *network) restore(i int, direction string) error {
 	return runCommands("nft", fmt.Sprintf("delete element inet cut %s { %s }", direction, vethName(i)))
 }
+
+// cutLinks drops the packets between machine i and each of the others, in both directions, until restoreLinks is
+// called.
+func (n *network) cutLinks(i int, others ...int) error {
+	var commands []string
+	for _, other := range others {
+		commands = append(commands, fmt.Sprintf("add element inet cut links { %[1]s . %[2]s, %[2]s . %[1]s }", machineIP(i), machineIP(other)))
+	}
+	return runCommands("nft", strings.Join(commands, " ; "))
+}
+
+// restoreLinks undoes all calls of cutLinks.
+func (n *network) restoreLinks() error { return runCommands("nft", "flush set inet cut links") }
 
 // isOpen reports whether the node's kernel has an established connection from client to the port server.
 func (n *network) isOpen(client netip.AddrPort, server uint16) bool {

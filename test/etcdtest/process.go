@@ -31,33 +31,50 @@ type Cluster struct {
 type Member struct {
 	Endpoint string // http://127.0.0.1:port
 
-	t     testing.TB
-	args  []string
-	log   string
-	cmd   *exec.Cmd
-	stdin io.WriteCloser
+	t       testing.TB
+	args    []string
+	prepare func(*exec.Cmd) // Host.Prepare
+	log     string
+	cmd     *exec.Cmd
+	stdin   io.WriteCloser
+}
+
+// Host says where a member runs.
+type Host struct {
+	ClientAddress, PeerAddress string          // ip:port
+	Prepare                    func(*exec.Cmd) // if not nil, modifies the member's command before each start
+}
+
+// LocalHosts returns n hosts with free ports on the loopback interface.
+func LocalHosts(t testing.TB, n int) []Host {
+	t.Helper()
+	hosts := make([]Host, n)
+	for i := range hosts {
+		hosts[i] = Host{ClientAddress: ports.Take(t, "127.0.0.1"), PeerAddress: ports.Take(t, "127.0.0.1")}
+	}
+	return hosts
 }
 
 // Processes starts a cluster of n members that runs until the test ends, and waits until all of them respond. args are
 // additional etcd flags, such as --election-timeout=500.
 func Processes(t testing.TB, n int, args ...string) *Cluster {
 	t.Helper()
-	return ProcessesOn(t, "127.0.0.1", n, args...)
+	return ProcessesOn(t, LocalHosts(t, n), args...)
 }
 
-// ProcessesOn is like Processes, but the members listen on the given local IP.
-func ProcessesOn(t testing.TB, ip string, n int, args ...string) *Cluster {
+// ProcessesOn is like Processes, but starts one member on each of the given hosts.
+func ProcessesOn(t testing.TB, hosts []Host, args ...string) *Cluster {
 	t.Helper()
 	dir := t.TempDir()
 	var initial []string
-	peers := make([]string, n)
-	for i := range n {
-		peers[i] = "http://" + ports.Take(t, ip)
+	peers := make([]string, len(hosts))
+	for i, host := range hosts {
+		peers[i] = "http://" + host.PeerAddress
 		initial = append(initial, fmt.Sprintf("m%d=%s", i, peers[i]))
 	}
 	c := &Cluster{}
-	for i := range n {
-		m := &Member{t: t, Endpoint: "http://" + ports.Take(t, ip), log: filepath.Join(dir, fmt.Sprintf("m%d.log", i))}
+	for i, host := range hosts {
+		m := &Member{t: t, Endpoint: "http://" + host.ClientAddress, prepare: host.Prepare, log: filepath.Join(dir, fmt.Sprintf("m%d.log", i))}
 		m.args = append([]string{
 			fmt.Sprintf("--name=m%d", i), "--data-dir=" + filepath.Join(dir, fmt.Sprintf("m%d", i)),
 			"--listen-client-urls=" + m.Endpoint, "--advertise-client-urls=" + m.Endpoint,
@@ -115,6 +132,9 @@ func (m *Member) Restart() {
 		m.t.Fatal(err)
 	}
 	m.cmd = newCommand(cmp.Or(ExternalBinary(), program), m.args)
+	if m.prepare != nil {
+		m.prepare(m.cmd)
+	}
 	m.stdin, err = m.cmd.StdinPipe()
 	if err == nil {
 		err = m.cmd.Start()
