@@ -134,6 +134,11 @@ func (c *campaign) placeMembers() []etcdtest.Host {
 // memberMachine returns the number in the network of the machine that runs the etcd member with the given index.
 func memberMachine(member int) int { return nodeCount + 1 + member }
 
+// peerMachines returns the machines of all etcd members except the given one.
+func peerMachines(member int) []int {
+	return []int{memberMachine((member + 1) % memberCount), memberMachine((member + 2) % memberCount)}
+}
+
 // startEtcd starts the members, with a client for each.
 func (c *campaign) startEtcd() {
 	var err error
@@ -187,6 +192,7 @@ func (c *campaign) prepareNode(node string, cmd *exec.Cmd) {
 
 func nodeID(i int) string                     { return "n" + strconv.Itoa(i) }
 func nodeNumber(node string) int              { i, _ := strconv.Atoi(node[1:]); return i }
+func nextNode(i int) int                      { return i%nodeCount + 1 }
 func resourceID(i int) string                 { return "r" + strconv.Itoa(i) }
 func resourceKey(resource string) cluster.Key { return cluster.Key{Kind: "websocket", ID: resource} }
 

@@ -25,6 +25,9 @@
 //   - Operations on claims are linearizable (porcupine), every acknowledged write is in etcd, and every change in etcd
 //     is explained by a node's log.
 //
+// Two faults exploit an etcd leader that doesn't know that it is deposed (faults_starved.go, faults_paused.go). They
+// take a round each, and add a holder and a standby whose timing suits them (pair.go), under the first two checks.
+//
 // Ordinary etcd events (ordinary.go) run one at a time under a stricter check: no connection may close.
 //
 // Plain "go test" runs one round. The longer forms need an idle machine, because throttled disks stall other writers on
@@ -35,6 +38,6 @@
 //	go test ./test/campaign -v -timeout 0 -args -campaign 30m -campaign.seed 7   repeat a schedule
 //	go test ./test/campaign -v -timeout 0 -args -campaign.broken                 each check must catch a planted bug
 //
-// Network and disk faults need root, ip, nft, nsenter and cgroups. If these are missing, the faults are skipped with a
-// warning. Stepping a clock needs cgo, so all of the commands above need a C compiler.
+// Network and disk faults need root, ip, nft, nsenter, ss and cgroups. If these are missing, the faults are skipped
+// with a warning. Stepping a clock needs cgo, so all of the commands above need a C compiler.
 package campaign

@@ -38,6 +38,9 @@ type fault struct {
 	// startsNodes is set if the fault restarts nodes or makes them begin a new term. dropsClaims is set if it removes
 	// the claims of live holders, which is safe only if no node starts within the next TTL. A round never has both.
 	startsNodes, dropsClaims bool
+	// alone is set if the fault needs a round for itself, because other faults would keep it from taking effect. Such a
+	// fault must hit etcd.
+	alone bool
 	// healsFirst is set if claims may vanish when the fault ends. It is then healed before the other faults, whose
 	// healing starts nodes.
 	healsFirst bool
@@ -91,6 +94,11 @@ nodes hold all resources again in time. The limits are for a TTL of ` + ttl.Stri
 		}
 		fmt.Fprintf(&text, "| %s | %s | %v%s |\n", f.name, f.description, f.bound, from)
 	}
+	text.WriteString(`
+The starved and the paused leader each take a round for themselves. They add two processes at the default TTL: a holder
+of resources and a lock, and a standby. Both faults verify that they have taken effect. A split vote or an overloaded
+machine can prevent that, which the log reports as ` + "`NO EFFECT`" + ` without failing the test.
+`)
 	text.WriteString("\n`-args -campaign 30m`" + ` runs faults in random order for that long, and ` + "`-campaign.losses 50`" + ` until that many machines
 have been lost. ` + "`-campaign.broken`" + ` [plants a bug](../../test/campaign/broken.go) for each check, which the check must
 detect. ` + "`-run DiskStall -args -campaign.stall`" + ` stalls etcd's disks until all nodes have stopped their resources, and

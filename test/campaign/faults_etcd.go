@@ -27,6 +27,17 @@ func etcdFaults() []fault {
 			target: hitsEtcd, startsNodes: true, healsFirst: true, bound: boundExpiry, minDuration: ttl + time.Second, inject: freezeLeader,
 		},
 		{
+			name: "etcd leader starved in a partition", description: "the leader is cut off from the other members, with a node and " +
+				"the holders of resources and locks. It runs only in short slices, so it stays in office and acknowledges renewals " +
+				"after its successor was elected",
+			target: hitsEtcd, startsNodes: true, alone: true, bound: boundExpiry, needs: needsNetwork, inject: starveLeader,
+		},
+		{
+			name: "etcd leader paused with a node", description: "SIGSTOP to the leader, a node and a standby process, for longer than the TTL. The resumed leader " +
+				"revokes live claims, and the standby rejoins while their holder takes 3 s to stop. That holder must keep its lock",
+			target: hitsEtcd, startsNodes: true, alone: true, bound: 2 * boundExpiry, needs: needsNetwork, inject: pauseLeaderWithNode,
+		},
+		{
 			name: "etcd leader killed", description: "SIGKILL to the leader, which is restarted afterwards",
 			target: hitsEtcd, startsNodes: true, bound: boundExpiry, inject: killLeader,
 		},

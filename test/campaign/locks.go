@@ -43,7 +43,7 @@ func (c *campaign) startContenders() {
 	}
 	c.t.Cleanup(c.stopContenders)
 	for i := 1; i <= nodeCount; i++ {
-		cmd := exec.Command(filepath.Join(c.dir, "contender"), nodeID(i), c.ttl.String(), nodeID(i), nodeID(i%nodeCount+1))
+		cmd := exec.Command(filepath.Join(c.dir, "contender"), nodeID(i), c.ttl.String(), nodeID(i), nodeID(nextNode(i)))
 		cmd.Env = []string{"ETCDCTL_ENDPOINTS=" + strings.Join(c.etcd.Endpoints(), ",")}
 		cmd.Stdin, cmd.Stdout, cmd.Stderr = lifeline, events, log
 		c.prepareNode(nodeID(i), cmd)
@@ -71,20 +71,6 @@ func (c *campaign) checkLockHistory() {
 		}
 	}
 	c.stopContenders()
-	inside, last := map[string]int{}, map[string]int64{}
-	for line := range strings.Lines(c.lockEvents()) {
-		var what, name string
-		var epoch int64
-		_, err := fmt.Sscan(line, &what, &name, &epoch)
-		c.must(err)
-		if what == "leave" {
-			inside[name]--
-			continue
-		}
-		if inside[name] > 0 || epoch <= last[name] {
-			c.addViolation(checkLocks, fmt.Errorf("lock %s: epoch %d began after epoch %d, with %d still inside", name, epoch, last[name], inside[name]))
-		}
-		inside[name], last[name] = inside[name]+1, epoch
-	}
+	c.checkOneHolder(checkLocks, "lock", c.readEvents(c.lockEventsPath()))
 	c.logf("locks were taken %d times", strings.Count(c.lockEvents(), "enter "))
 }

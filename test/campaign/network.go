@@ -51,7 +51,7 @@ func missingNetworkTools() []string {
 	if os.Geteuid() != 0 {
 		missing = append(missing, "root")
 	}
-	for _, command := range []string{"ip", "nft", "nsenter"} {
+	for _, command := range []string{"ip", "nft", "nsenter", "ss"} {
 		if _, err := exec.LookPath(command); err != nil {
 			missing = append(missing, command)
 		}
@@ -175,6 +175,18 @@ func (n *network) cutLinks(i int, others ...int) error {
 
 // restoreLinks undoes all calls of cutLinks.
 func (n *network) restoreLinks() error { return runCommands("nft", "flush set inet cut links") }
+
+// abortConnections closes the TCP connections between machine i and each of the others, at both ends. After a long cut
+// they would stay silent until their next retransmission, which may take longer than the cut has lasted. It does
+// nothing on a kernel without CONFIG_INET_DIAG_DESTROY.
+func (n *network) abortConnections(i int, others ...int) error {
+	var commands []string
+	for _, other := range others {
+		commands = append(commands,
+			nsenterFlag(n.pid(i))+" ss --kill --tcp dst "+machineIP(other), nsenterFlag(n.pid(other))+" ss --kill --tcp dst "+machineIP(i))
+	}
+	return runCommands("nsenter", commands...)
+}
 
 // isOpen reports whether the node's kernel has an established connection from client to the port server.
 func (n *network) isOpen(client netip.AddrPort, server uint16) bool {

@@ -16,19 +16,31 @@ import (
 // row summarizes one fault over all rounds that included it.
 type row struct {
 	times        int
+	ineffective  int           // how many of them did not take effect
 	worst, bound time.Duration // the slowest round's time to converge, and its bound
 }
 
 // report has a row for each fault, by name.
 type report map[string]*row
 
+func (r report) ensureRow(name string) *row {
+	if r[name] == nil {
+		r[name] = &row{}
+	}
+	return r[name]
+}
+
+// reportNoEffect logs and counts that the named fault has not brought about the situation that it is meant to test.
+// That is no violation: a split vote or an overloaded machine can cause it, whatever drm does.
+func (c *campaign) reportNoEffect(name, reason string) {
+	c.logf("NO EFFECT: %s: %s", name, reason)
+	c.report.ensureRow(name).ineffective++
+}
+
 // add counts a round for each of its faults, and keeps the slowest.
 func (r report) add(faults []injection, took, bound time.Duration) {
 	for _, f := range faults {
-		if r[f.name] == nil {
-			r[f.name] = &row{}
-		}
-		entry := r[f.name]
+		entry := r.ensureRow(f.name)
 		entry.times++
 		if took >= entry.worst {
 			entry.worst, entry.bound = took, bound
@@ -39,9 +51,9 @@ func (r report) add(faults []injection, took, bound time.Duration) {
 func (r report) String() string {
 	var text strings.Builder
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "FAULT\tTIMES\tWORST TIME TO CONVERGE\tBOUND OF THAT ROUND")
+	fmt.Fprintln(table, "FAULT\tTIMES\tWITHOUT EFFECT\tWORST TIME TO CONVERGE\tBOUND OF THAT ROUND")
 	for _, name := range slices.Sorted(maps.Keys(r)) {
-		fmt.Fprintf(table, "%s\t%d\t%v\t%v\n", name, r[name].times, r[name].worst.Round(10*time.Millisecond), r[name].bound)
+		fmt.Fprintf(table, "%s\t%d\t%d\t%v\t%v\n", name, r[name].times, r[name].ineffective, r[name].worst.Round(10*time.Millisecond), r[name].bound)
 	}
 	_ = table.Flush() // writes to memory
 	return text.String()

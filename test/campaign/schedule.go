@@ -75,6 +75,8 @@ func fitsRound(f fault, round []injection) bool {
 	nodes := 0
 	for _, c := range round {
 		switch {
+		case f.alone, c.alone:
+			return false
 		case f.target == hitsEtcd && c.target == hitsEtcd, f.startsNodes && c.dropsClaims, f.dropsClaims && c.startsNodes:
 			return false
 		case c.target == hitsNode:
@@ -302,6 +304,16 @@ func (c *campaign) sleepUntil(since time.Time, d time.Duration) {
 	for time.Since(since) < d && c.ctx.Err() == nil {
 		c.pollDelay()
 	}
+}
+
+// awaitCondition polls holds until it returns true or limit has passed, and reports whether it has returned true.
+func (c *campaign) awaitCondition(limit time.Duration, holds func() bool) bool {
+	for began := time.Now(); !holds(); c.pollDelay() {
+		if time.Since(began) > limit || c.ctx.Err() != nil {
+			return false
+		}
+	}
+	return true
 }
 
 func (c injection) String() string {

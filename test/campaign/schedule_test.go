@@ -21,6 +21,9 @@ func TestDeck(t *testing.T) {
 				nodes, etcd, starts, rests := map[int]bool{}, 0, false, false
 				for _, f := range round {
 					counts[f.name]++
+					if f.alone && len(round) > 1 {
+						t.Fatalf("seed %d deals %v, but %q needs a round for itself", seed, round, f.name)
+					}
 					starts, rests = starts || f.startsNodes, rests || f.dropsClaims
 					switch f.target {
 					case hitsNode:

@@ -1,6 +1,8 @@
 // Command contender takes locks until its standard input is closed, and prints each acquisition and release (see
-// locks.go). Its arguments are its node ID, the TTL, a lock to hold for as long as possible, and a lock to hold
-// briefly.
+// events.go). It has two forms:
+//
+//	contender ID TTL KEPT BRIEF      holds the lock KEPT for as long as possible, and the lock BRIEF briefly
+//	contender pair ID PREFIX DELAY   holds a lock, and runs resources that take DELAY to stop
 package main
 
 import (
@@ -16,20 +18,36 @@ import (
 )
 
 func main() {
-	ttl, err := time.ParseDuration(os.Args[2])
+	if os.Args[1] == "pair" {
+		go runPairNode(os.Args[2], os.Args[3], parseDuration(os.Args[4]))
+	} else {
+		go func() {
+			node := openNode(drm.Options{ID: os.Args[1], TTL: parseDuration(os.Args[2])})
+			go contend(node, os.Args[3], 1000*time.Hour)
+			go contend(node, os.Args[4], time.Second)
+			contend(node, "busy", 2*time.Second)
+		}()
+	}
+	_, _ = io.Copy(io.Discard, os.Stdin)
+}
+
+func parseDuration(text string) time.Duration {
+	d, err := time.ParseDuration(text)
 	if err != nil {
 		log.Fatal(err)
 	}
-	go func() {
-		node, err := drm.Open(context.Background(), drm.Options{ID: os.Args[1], TTL: ttl})
-		for ; err != nil; node, err = drm.Open(context.Background(), drm.Options{ID: os.Args[1], TTL: ttl}) {
-			log.Print(err)
+	return d
+}
+
+// openNode opens a node, and retries until etcd answers.
+func openNode(options drm.Options) *drm.Node {
+	for {
+		node, err := drm.Open(context.Background(), options)
+		if err == nil {
+			return node
 		}
-		go contend(node, os.Args[3], 1000*time.Hour)
-		go contend(node, os.Args[4], time.Second)
-		contend(node, "busy", 2*time.Second)
-	}()
-	_, _ = io.Copy(io.Discard, os.Stdin)
+		log.Print(err)
+	}
 }
 
 func contend(node *drm.Node, name string, keep time.Duration) {
