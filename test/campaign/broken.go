@@ -70,6 +70,19 @@ func brokenBuilds() []brokenBuild {
 			edits: []edit{forAMinute}, faults: []string{"packets from a node dropped"},
 		},
 		{
+			check: checkLocks, broken: "a lock is trusted without a confirmation of the leader",
+			edits: []edit{{
+				"cluster/trust.go", "a.SentAt = min(a.SentAt, l.latestAnchor(freshAt, t.timing))\n",
+				"if !t.forLocks {\na.SentAt = min(a.SentAt, l.latestAnchor(freshAt, t.timing))\n}\n",
+			}},
+			faults: []string{"etcd leader starved in a partition"},
+		},
+		{
+			check: checkHeldTwice, broken: "a node that joins ignores revoked leases",
+			edits:  []edit{{"cluster/fold.go", "		v.findRevokedLeases(now)\n", ""}},
+			faults: []string{"etcd leader paused with a node"},
+		},
+		{
 			check: checkFrozen, broken: "whoever writes to a connection doesn't ask the clock whether trust has ended",
 			edits:  []edit{{"cluster/run.go", "c.Context.Err() == nil && !r.lease.isTrusted(r.term.cfg.Clock(), r.term.timing.stop) {", "false {"}},
 			faults: []string{"machine frozen"},
