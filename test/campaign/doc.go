@@ -6,7 +6,8 @@
 //
 // The schedule is a shuffled list of all faults, the deck. Faults are drawn from it in rounds of several at a time, of
 // which at most one hits etcd and at most two hit nodes. A round that starts nodes never removes the claims of live
-// holders, because drm does not guarantee safety in that case. An empty deck is reshuffled.
+// holders by hand, because drm protects a joining node only from the revocations that follow an election. An empty deck
+// is reshuffled.
 //
 //	for each round:  inject all ──▶ converged during the faults? ──▶ heal all ──▶ converged again? ──▶ leaks?
 //

@@ -36,14 +36,14 @@ type fault struct {
 	blocksWrites bool          // no resource can be held during the fault
 	needs        requirement
 	// startsNodes is set if the fault restarts nodes or makes them begin a new term. dropsClaims is set if it removes
-	// the claims of live holders, which is safe only if no node starts within the next TTL. A round never has both.
+	// the claims of live holders by hand, which is safe only if no node starts within the next TTL. A round never has
+	// both.
 	startsNodes, dropsClaims bool
 	// alone is set if the fault needs a round for itself, because other faults would keep it from taking effect. Such a
 	// fault must hit etcd.
 	alone bool
-	// healsFirst is set if claims may vanish when the fault ends. It is then healed before the other faults, whose
-	// healing starts nodes.
-	healsFirst bool
+	// healsLast is set if healing the fault restarts exited nodes, which needs the other faults to have ended.
+	healsLast bool
 	// inject causes the fault. It returns a function that ends the fault, or nil if there is nothing to undo.
 	inject func(c *campaign, f injection, rng *rand.Rand) (heal func() error, err error)
 }

@@ -23,8 +23,8 @@ func etcdFaults() []fault {
 		},
 		{
 			name: "etcd leader frozen", description: "SIGSTOP to the leader, for longer than the TTL; it resumes as a stale leader " +
-				"and often revokes live leases. No node starts until the cluster has recovered",
-			target: hitsEtcd, startsNodes: true, healsFirst: true, bound: boundExpiry, minDuration: ttl + time.Second, inject: freezeLeader,
+				"and often revokes live leases. Exited nodes restart at that moment",
+			target: hitsEtcd, startsNodes: true, healsLast: true, bound: boundExpiry, minDuration: ttl + time.Second, inject: freezeLeader,
 		},
 		{
 			name: "etcd leader starved in a partition", description: "the leader is cut off from the other members, with a node and " +
@@ -64,8 +64,8 @@ func freezeFollower(c *campaign, _ injection, rng *rand.Rand) (func() error, err
 	return c.freezeMember(follower), nil
 }
 
-// freezeLeader stops etcd's leader with SIGSTOP. Healing waits for the cluster to converge, because the resumed member
-// may revoke live leases.
+// freezeLeader stops etcd's leader with SIGSTOP. Healing restarts exited nodes while the resumed member may be revoking
+// live leases, and waits for those revocations, so that they don't reach into the next round.
 func freezeLeader(c *campaign, _ injection, _ *rand.Rand) (func() error, error) {
 	leader, err := c.findLeader()
 	if err != nil {
@@ -75,7 +75,7 @@ func freezeLeader(c *campaign, _ injection, _ *rand.Rand) (func() error, error) 
 	before, err := c.readMemberMetric(leader, expiries)
 	thaw := c.freezeMember(leader)
 	return func() error {
-		if err := errors.Join(thaw(), c.awaitProposals(leader)); err != nil {
+		if err := errors.Join(thaw(), c.restartNodes(), c.awaitProposals(leader)); err != nil {
 			return err
 		}
 		after, err := c.readMemberMetric(leader, expiries)

@@ -183,22 +183,23 @@ func (c *campaign) runRound(number int, faults []injection) {
 // that blocks writes comes last, because the others may need to write to etcd.
 func (c *campaign) inject(faults []injection) (heals []func() error, err error) {
 	slices.SortStableFunc(faults, func(a, b injection) int { return injectionOrder(a) - injectionOrder(b) })
+	var lastHeals []func() error
 	for _, f := range faults {
 		c.sleepUntil(time.Now(), f.delay)
 		c.logf("  %s", f)
 		heal, err := f.inject(c, f, rand.New(rand.NewPCG(f.seed, 0)))
 		switch {
 		case heal == nil:
-		case f.healsFirst:
-			heals = slices.Insert(heals, 0, heal)
+		case f.healsLast:
+			lastHeals = append(lastHeals, heal)
 		default:
 			heals = append(heals, heal)
 		}
 		if err != nil {
-			return heals, fmt.Errorf("%s: %w", f, err)
+			return append(heals, lastHeals...), fmt.Errorf("%s: %w", f, err)
 		}
 	}
-	return heals, nil
+	return append(heals, lastHeals...), nil
 }
 
 func injectionOrder(c injection) int {
