@@ -90,7 +90,7 @@ var electionMutants = []mutant{
 	{
 		rule: "A node's key moves to a new lease after an election.", broken: "the node lease is never replaced",
 		edits: []edit{{"loop.go", "	l.replaceNodeLease(now)\n", ""}},
-		test:  "TestResumedLeaderRunsNothingTwice", output: `while their holder may run them`,
+		test:  "TestResumedLeaderRunsNothingTwice", output: overlap,
 	},
 	{
 		rule: "A held lock's key moves to a new lease after an election.", broken: "a holder's lease is never replaced",
