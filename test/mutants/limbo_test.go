@@ -24,7 +24,7 @@ var limboMutants = []mutant{
 	},
 	{
 		rule: "To run again after a spent epoch, the holder rewrites the claim on its own lease.", broken: "a spent epoch is never replaced",
-		edits: []edit{{"hold.go", "	case h.epoch <= h.spentEpoch:\n		l.rewriteClaim(h)\n", "	case h.epoch <= h.spentEpoch:\n"}},
+		edits: []edit{{"hold.go", "	case h.epoch <= h.spentEpoch, l.isInherited(h.lease):\n		l.rewriteClaim(h)\n", "	case h.epoch <= h.spentEpoch:\n"}},
 		test:  "TestALateHandOff", output: `are not as they should be|has no holder`,
 	},
 	{
