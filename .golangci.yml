@@ -1,6 +1,9 @@
 # golangci-lint 2.15.0; .ci/run runs it. "golangci-lint fmt" formats.
 version: "2"
 
+run:
+  build-tags: [e2e]
+
 linters:
   default: none
   enable:
@@ -61,87 +64,63 @@ linters:
         - -ST1021
         - -ST1022
     depguard:
-      # Six layers: a package may import its own layer and those below it. Each rule also lists the layer's external
-      # modules. Tests may import anything. A name that ends in $ excludes subpackages.
+      # A layer may import itself, the layers below it, and the external modules that its rule names. Tests may import
+      # anything. A name that ends in $ excludes subpackages. TestLinks keeps the kinds out of package drm.
       rules:
-        1-interfaces: # flags, printing and forwarding
+        6-protocol:
           list-mode: strict
-          files:
-            - "${base-path}/*.go"
-            - "${base-path}/{api,cmd,drmtest,examples,kinds,metrics}/**"
-            - "${base-path}/internal/{command,specfile}/**"
-            - "!$test"
+          files: ["${base-path}/{cluster,nearest,internal/base}/**", "!$test"]
           allow: [
-            $gostd, github.com/drm-cluster/drm, github.com/prometheus, github.com/spf13, go.etcd.io/etcd/client/v3$,
-            golang.org/x]
-          deny: [{pkg: github.com/drm-cluster/drm/test, desc: it is for tests}]
-        2-assembly: # nodes, HTTP and tools; TestLinks keeps the kinds and etcd's server out of the library
-          list-mode: strict
-          files:
-            - "${base-path}/measure/**"
-            - "${base-path}/internal/{dev,diagnose,metrics,node,schedule,server,supervise}/**"
-            - "!$test"
-          allow: [
-            $gostd, &cluster github.com/drm-cluster/drm/cluster$, &events github.com/drm-cluster/drm/events$,
-            &internal github.com/drm-cluster/drm/internal, &lease github.com/drm-cluster/drm/lease$,
-            &resources github.com/drm-cluster/drm/resources, &state github.com/drm-cluster/drm/state$,
-            github.com/drm-cluster/drm/measure$, github.com/gorilla/websocket$, github.com/netresearch/go-cron$,
-            github.com/prometheus, github.com/standard-webhooks, go.etcd.io/etcd, go.uber.org/zap$, golang.org/x/sys]
-          deny:
-            - &command {pkg: github.com/drm-cluster/drm/internal/command, desc: it is in layer 1}
-            - &specfile {pkg: github.com/drm-cluster/drm/internal/specfile, desc: it is in layer 1}
-        3-kinds: # resource kinds and sinks
-          list-mode: strict
-          files: ["${base-path}/{resources,sink}/**", "${base-path}/internal/{expr,notice,stream,tokens}/**", "!$test"]
-          allow: [
-            $gostd, *cluster, *events, *internal, *lease, *resources, *state, github.com/drm-cluster/drm/sink$,
-            &nearest github.com/drm-cluster/drm/nearest$, code.dny.dev/ssrf$, github.com/expr-lang/expr,
-            github.com/golang-jwt/jwt/v5$, github.com/gomodule/redigo/redis$, github.com/gorilla/websocket$,
-            github.com/icholy/digest$, github.com/nats-io, golang.org/x]
-          deny:
-            - *command
-            - *specfile
-            - &dev {pkg: github.com/drm-cluster/drm/internal/dev, desc: it is in layer 2}
-            - &diagnose {pkg: github.com/drm-cluster/drm/internal/diagnose, desc: it is in layer 2}
-            - &metrics {pkg: github.com/drm-cluster/drm/internal/metrics, desc: it is in layer 2}
-            - &node {pkg: github.com/drm-cluster/drm/internal/node, desc: it is in layer 2}
-            - &schedule {pkg: github.com/drm-cluster/drm/internal/schedule, desc: it is in layer 2}
-            - &server {pkg: github.com/drm-cluster/drm/internal/server, desc: it is in layer 2}
-            - &supervise {pkg: github.com/drm-cluster/drm/internal/supervise, desc: it is in layer 2}
-        4-control: # operations, and the one report of a resource
-          list-mode: strict
-          files: ["${base-path}/internal/{control,history}/**", "!$test"]
-          allow: [$gostd, *cluster, *events, *internal, *lease, *nearest, *state]
-          deny: [
-            *command, *specfile, *dev, *diagnose, *metrics, *node, *schedule, *server, *supervise,
-            &expr {pkg: github.com/drm-cluster/drm/internal/expr, desc: it is in layer 3},
-            &notice {pkg: github.com/drm-cluster/drm/internal/notice, desc: it is in layer 3},
-            &stream {pkg: github.com/drm-cluster/drm/internal/stream, desc: it is in layer 3},
-            &tokens {pkg: github.com/drm-cluster/drm/internal/tokens, desc: it is in layer 3}]
-        5-store: # etcd
+            $gostd, &cluster github.com/drm-cluster/drm/cluster$, &base github.com/drm-cluster/drm/internal/base/,
+            &xxhash github.com/cespare/xxhash/v2$, golang.org/x]
+        5-store:
           list-mode: strict
           files: ["${base-path}/{events,lease,state}/**", "!$test"]
           allow: [
-            $gostd, *cluster, *internal, *lease, github.com/cespare/xxhash/v2$, go.etcd.io/etcd/api/v3,
-            go.etcd.io/etcd/client, go.uber.org/zap$, golang.org/x/sys, google.golang.org/grpc]
+            $gostd, *cluster, *base, &lease github.com/drm-cluster/drm/lease$,
+            *xxhash, go.etcd.io/etcd/api/v3, go.etcd.io/etcd/client, go.uber.org/zap$, golang.org/x/sys, google.golang.org/grpc]
+        4-control:
+          list-mode: strict
+          files: ["${base-path}/internal/control/**", "!$test"]
+          allow: [
+            $gostd, *cluster, *base, *lease, &control github.com/drm-cluster/drm/internal/control,
+            &events github.com/drm-cluster/drm/events$, &state github.com/drm-cluster/drm/state$, &nearest github.com/drm-cluster/drm/nearest$]
+        3-feeds:
+          list-mode: strict
+          files: ["${base-path}/{resources,sink,internal/feed}/**", "!$test"]
+          allow: [
+            $gostd, *cluster, *base, *lease, *events, *state, *nearest, *control, &feed github.com/drm-cluster/drm/internal/feed/,
+            github.com/drm-cluster/drm/resources, github.com/drm-cluster/drm/sink$,
+            code.dny.dev/ssrf$, github.com/expr-lang/expr, github.com/golang-jwt/jwt/v5$, github.com/gomodule/redigo/redis$,
+            github.com/gorilla/websocket$, github.com/icholy/digest$, github.com/nats-io, golang.org/x]
+        2-node:
+          list-mode: strict
+          files: ["${base-path}/{measure,internal/node}/**", "!$test"]
+          allow: [
+            $gostd, *cluster, *base, *lease, *events, *state, *control, *feed, github.com/drm-cluster/drm/resources,
+            github.com/drm-cluster/drm/internal/node,
+            github.com/netresearch/go-cron$, github.com/prometheus, go.etcd.io/etcd/client, golang.org/x/sys, google.golang.org/grpc/grpclog$]
+        1-library:
+          list-mode: strict
+          files: ["${base-path}/*.go", "${base-path}/{api,drmtest,examples,kinds,metrics}/**", "!$test"]
+          allow: [$gostd, &drm github.com/drm-cluster/drm, github.com/prometheus, go.etcd.io/etcd/client/v3$, golang.org/x]
           deny: [
-            *command, *specfile, *dev, *diagnose, *metrics, *node, *schedule, *server, *supervise,
-            *expr, *notice, *stream, *tokens,
-            {pkg: github.com/drm-cluster/drm/internal/control, desc: it is in layer 4},
-            {pkg: github.com/drm-cluster/drm/internal/history, desc: it is in layer 4}]
-        6-protocol: # cluster, the small helpers, and any new package until another layer names it
+            &test {pkg: github.com/drm-cluster/drm/test, desc: it is for tests},
+            {pkg: github.com/drm-cluster/drm/internal/cli, desc: it is for the command line}]
+        1-cli:
+          list-mode: strict
+          files: ["${base-path}/{cmd,internal/cli}/**", "!$test"]
+          allow: [
+            $gostd, *drm, github.com/gorilla/websocket$, github.com/prometheus, github.com/spf13, github.com/standard-webhooks,
+            go.etcd.io/etcd, go.uber.org/zap$, go.yaml.in/yaml/v3$, golang.org/x]
+          deny: [*test]
+        no-layer: # a new folder needs a layer
           list-mode: strict
           files:
             - "${base-path}/*/**"
-            - "!${base-path}/{api,cmd,drmtest,events,examples,kinds,lease,measure,metrics,resources,sink,state,test}/**"
-            - "!${base-path}/internal/{command,specfile,dev,diagnose,metrics,node,schedule,server,supervise}/**"
-            - "!${base-path}/internal/{expr,notice,stream,tokens,control,history}/**"
-            - "!$test"
-          allow: [
-            $gostd, *cluster, github.com/drm-cluster/drm/internal/callback$, github.com/drm-cluster/drm/internal/memo$,
-            github.com/drm-cluster/drm/internal/scan$, github.com/drm-cluster/drm/internal/text$,
-            github.com/drm-cluster/drm/internal/times$, github.com/cespare/xxhash/v2$, go.yaml.in/yaml/v3$, golang.org/x,
-            google.golang.org/grpc/grpclog$]
+            - "!${base-path}/{api,cluster,cmd,drmtest,events,examples,kinds,lease,measure,metrics,nearest,resources,sink,state,test}/**"
+            - "!${base-path}/internal/{base,cli,control,feed,node}/**"
+          allow: [$gostd]
         pure-plan: # no clock, randomness or I/O, so that the same view gives every node the same plan
           list-mode: strict
           files: ["${base-path}/cluster/plan*.go", "!$test"]
@@ -157,7 +136,7 @@ linters:
         path: ^resources/post/
         text: golang.org/x/net/http2
       - linters: [forbidigo]
-        path-except: ^(cmd/|internal/server/|internal/dev/|[^/]*$)
+        path-except: ^(cmd/|internal/node/server/|internal/cli/dev/|[^/]*$)
       - linters: [forbidigo]
         path: _test\.go
       - linters: [staticcheck] # deprecated names are still tested

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/callback"
+	"github.com/drm-cluster/drm/internal/base/callback"
+	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node"
-	"github.com/drm-cluster/drm/internal/text"
 	"github.com/drm-cluster/drm/state"
 )
 

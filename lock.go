@@ -8,7 +8,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	scheduling "github.com/drm-cluster/drm/internal/schedule"
+	scheduling "github.com/drm-cluster/drm/internal/node/schedule"
 )
 
 // ErrLocked means that a lock is already held. Test for it with [errors.Is]; the error's text names the holder.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/node"
-	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/internal/node/server"
 	"github.com/drm-cluster/drm/lease"
 )
 

@@ -4,7 +4,7 @@ import (
 	"log/slog"
 	"sync"
 
-	"github.com/drm-cluster/drm/internal/logs"
+	"github.com/drm-cluster/drm/internal/node/logs"
 )
 
 // Supervise cuts the failover after a crash of the program from seconds to milliseconds. Call it first in main. It is

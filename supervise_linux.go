@@ -10,8 +10,8 @@ import (
 	"syscall"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/logs"
-	"github.com/drm-cluster/drm/internal/supervise"
+	"github.com/drm-cluster/drm/internal/node/logs"
+	"github.com/drm-cluster/drm/internal/node/supervise"
 	"github.com/drm-cluster/drm/lease"
 )
 

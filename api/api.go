@@ -13,8 +13,8 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/server"
-	"github.com/drm-cluster/drm/internal/server/deliveries"
+	"github.com/drm-cluster/drm/internal/node/server"
+	"github.com/drm-cluster/drm/internal/node/server/deliveries"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources/webhook"
 )

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/callback"
+	"github.com/drm-cluster/drm/internal/base/callback"
 )
 
 // Runner.Check is user code: it may panic, be slow or never return. The loop therefore queues checks, goroutines run

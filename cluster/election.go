@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // An etcd leader that was paused for longer than a TTL finds all leases expired when it resumes, and may revoke them

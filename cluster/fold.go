@@ -13,7 +13,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/internal/base/text"
 )
 
 // foldContext carries the context in which one record is folded, that is, applied to the view.

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/internal/base/text"
 )
 
 // hold is one claim on a lease of this term, together with its runner and status. Event handlers only record facts in a

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // A lock is a queue of keys, and the oldest key holds it (lockqueue.go). Each attempt to take a lock puts its key on a

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // LocksRoot is the prefix of all lock keys. Each holder and waiter has a key turns/<name>/<random>, and the key that

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/memo"
-	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // Config configures a node. Self.ID, Store, Runners and Clock are required.
@@ -120,7 +120,7 @@ func orDefault(d *time.Duration, standard time.Duration) {
 // loop.
 type Loop struct {
 	cfg     Config
-	claims  memo.JSON[ClaimValue]
+	claims  scan.Memo[ClaimValue]
 	stats   atomic.Pointer[Stats]
 	reads   atomic.Pointer[[]string] // storage formats that all nodes can read; nil while this node is not registered
 	queries chan func()

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/callback"
+	"github.com/drm-cluster/drm/internal/base/callback"
 )
 
 const (

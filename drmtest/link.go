@@ -11,7 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
-	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/lease"
 )
 

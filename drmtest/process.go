@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // process is the node.Sandbox of one node. Go can't kill a goroutine, so a killed process abandons the user's

@@ -11,8 +11,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/drm-cluster/drm/internal/scan"
-	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/internal/base/text"
 )
 
 // MaxBytes is the largest size of an event as stored in etcd, which accepts requests of 1.5 MiB.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // GapError reports that events between two positions, inclusive, were deleted or overwritten before they were read.

@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm"
-	"github.com/drm-cluster/drm/internal/certs"
+	"github.com/drm-cluster/drm/internal/base/certs"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/test/certtest"

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // errAbandoned ends a stream that was silent for too long.

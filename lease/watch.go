@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // maxRefusals is how many consecutive refusals of a listing or watch make Follow fail. With the backoff, that leaves an

@@ -12,8 +12,8 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/metrics"
-	"github.com/drm-cluster/drm/internal/rates"
+	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/internal/node/metrics"
 	"github.com/drm-cluster/drm/test/long"
 )
 

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/metrics"
+	"github.com/drm-cluster/drm/internal/node/metrics"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -112,7 +112,7 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-// Every event type and reason of package cluster must be listed in internal/metrics. An unlisted event would have no
+// Every event type and reason of package cluster must be listed in internal/node/metrics. An unlisted event would have no
 // series until it first occurs, and an unlisted reason would be counted as "other".
 func TestEveryEventTypeAndReasonIsListed(t *testing.T) {
 	declared := map[string][]string{} // by the constant's name prefix or type

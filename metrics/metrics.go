@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"github.com/drm-cluster/drm/internal/metrics"
+	"github.com/drm-cluster/drm/internal/node/metrics"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -46,7 +46,7 @@ func Add(node *metrics.Metrics, kinds []string) *Metrics {
 	return &Metrics{Metrics: node, kinds: kinds, resources: newResourceMetrics(promauto.With(node.Registry()), kinds)}
 }
 
-// Aliases for the helpers of internal/metrics.
+// Aliases for the helpers of internal/node/metrics.
 var (
 	knownLabel    = metrics.KnownLabel
 	newCounter    = metrics.NewCounter

@@ -21,7 +21,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/internal/node/server"
 )
 
 // newTestMetrics returns the metrics of a new node whose gauges read stats.

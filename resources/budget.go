@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/limit"
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 // ConnectLimit is the "connect_limit" field of a spec. It limits the rate and the number of connections that the whole

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/footprint"
-	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // Cause returns why work under ctx must stop, or nil if it may continue. Unlike context.Cause, it also checks the trust

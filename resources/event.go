@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/scan"
+	"github.com/drm-cluster/drm/internal/base/scan"
 )
 
 // CloudEvent is an event in the JSON format of CloudEvents 1.0 (structured mode).

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/scan"
+	"github.com/drm-cluster/drm/internal/base/scan"
 )
 
 // Any text is encoded as encoding/json encodes it.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"reflect"
 
-	"github.com/drm-cluster/drm/internal/expr"
+	"github.com/drm-cluster/drm/internal/feed/expr"
 )
 
 // Expression is a spec field written in the language of expr-lang.org. It may refer to the fields of E by their "expr"

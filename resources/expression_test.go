@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/expr"
+	"github.com/drm-cluster/drm/internal/feed/expr"
 )
 
 // exprEnv is the environment of the expressions in these tests.

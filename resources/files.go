@@ -15,7 +15,7 @@ import (
 	"sync"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/mask"
+	"github.com/drm-cluster/drm/internal/base/mask"
 )
 
 // filePolicy restricts the files that specs can name: secrets, certificates, keys and CAs. The author of a spec can

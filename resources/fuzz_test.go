@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/internal/base/text"
 )
 
 // Decode terminates on any input, accepts nothing that encoding/json or cluster.ReadShared rejects, and reports only

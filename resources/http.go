@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/net/idna"
 
-	"github.com/drm-cluster/drm/internal/mask"
+	"github.com/drm-cluster/drm/internal/base/mask"
 )
 
 // Headers holds the HTTP headers of a spec. Each value may be a secret.

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/drm-cluster/drm/internal/expr"
-	"github.com/drm-cluster/drm/internal/scan"
+	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/internal/feed/expr"
 )
 
 // ParseJSON parses one JSON value. Numbers become int or float64. A number that fits neither, such as an ID above 2^63,

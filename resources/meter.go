@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/rates"
+	"github.com/drm-cluster/drm/internal/feed/rates"
 )
 
 // Meter holds the callbacks through which resources and sinks report metrics. Any callback may be nil, and the zero

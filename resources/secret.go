@@ -12,8 +12,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/drm-cluster/drm/internal/mask"
-	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/internal/base/text"
 )
 
 const maxSecretBytes = 64 << 10

@@ -16,7 +16,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/nearest"
 )
 

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"weak"
 
-	"github.com/drm-cluster/drm/internal/certs"
+	"github.com/drm-cluster/drm/internal/base/certs"
 )
 
 // TLS is the "tls" field of a spec. It is comparable, and equal values give equal configurations.

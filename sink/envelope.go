@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/scan"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/resources"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/pool"
+	"github.com/drm-cluster/drm/internal/base/pool"
 	"github.com/drm-cluster/drm/resources"
 )
 

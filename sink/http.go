@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/tokens"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )

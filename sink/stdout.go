@@ -7,7 +7,7 @@ import (
 	"io"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/callback"
+	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/resources"
 )
 

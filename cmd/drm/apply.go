@@ -13,10 +13,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/drm-cluster/drm/internal/callback"
+	"github.com/drm-cluster/drm/internal/base/callback"
+	"github.com/drm-cluster/drm/internal/cli/specfile"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/specfile"
-	"github.com/drm-cluster/drm/internal/term"
 )
 
 func newApply(p process) *cobra.Command {
@@ -146,22 +146,22 @@ func (a *applyCommand) confirmPrune(ctx context.Context) error {
 	if a.dryRun || a.hasMaxRemoval || !control.ExceedsMaxRemoval(a.plan.Removals, a.plan.Owned, 0.5) {
 		return nil
 	}
-	terminal := term.Terminal(a.stdin)
-	if terminal == nil && slices.Contains(a.files, "-") && term.Terminal(a.stderr) != nil {
-		terminal, _ = os.Open("/dev/tty") // nil without a controlling terminal
-		defer terminal.Close()
+	tty := terminal.File(a.stdin)
+	if tty == nil && slices.Contains(a.files, "-") && terminal.File(a.stderr) != nil {
+		tty, _ = os.Open("/dev/tty") // nil without a controlling terminal
+		defer tty.Close()
 	}
-	if terminal == nil {
+	if tty == nil {
 		return nil
 	}
 	for _, c := range a.plan.Changes {
 		if c.Action == control.Removed {
-			fmt.Fprintln(a.stderr, " ", term.Sanitize(c.String()))
+			fmt.Fprintln(a.stderr, " ", terminal.Sanitize(c.String()))
 		}
 	}
 	fmt.Fprintf(a.stderr, "Remove these %d of %d resources? [y/N] ", a.plan.Removals, a.plan.Owned)
 	return callback.Await(ctx, "the confirmation", func() error {
-		reply, _ := bufio.NewReader(terminal).ReadString('\n') // a read error counts as no
+		reply, _ := bufio.NewReader(tty).ReadString('\n') // a read error counts as no
 		if !slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(reply))) {
 			return errors.New("the prune was not confirmed; --max-removal 1 skips the prompt")
 		}
@@ -213,10 +213,10 @@ func (r applyReport) print(w io.Writer) {
 			c.Action = "stays"
 		}
 		if c.Action != control.Unchanged || c.Note != "" {
-			fmt.Fprintln(w, term.Sanitize(strings.TrimSuffix(fmt.Sprintf("%s %s: %s", c.Key, c.Action, c.Note), ": ")))
+			fmt.Fprintln(w, terminal.Sanitize(strings.TrimSuffix(fmt.Sprintf("%s %s: %s", c.Key, c.Action, c.Note), ": ")))
 		}
 		for _, line := range c.Diff {
-			fmt.Fprintf(w, "  %s\n", term.Truncate(term.Sanitize(line), term.MaxCell))
+			fmt.Fprintf(w, "  %s\n", terminal.Truncate(terminal.Sanitize(line), terminal.MaxCell))
 		}
 	}
 	var counts []string

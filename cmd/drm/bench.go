@@ -13,11 +13,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/dev"
-	"github.com/drm-cluster/drm/internal/diagnose"
-	"github.com/drm-cluster/drm/internal/logs"
+	"github.com/drm-cluster/drm/internal/cli/dev"
+	"github.com/drm-cluster/drm/internal/cli/diagnose"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/node"
-	"github.com/drm-cluster/drm/internal/term"
+	"github.com/drm-cluster/drm/internal/node/logs"
 )
 
 const (
@@ -124,7 +124,7 @@ func (b *benchCommand) printFigures(r *diagnose.BenchResult) error {
 	rows := [][]string{
 		{"puts, etcd's own client", figure(r.PutsPerSecond) + "/s"},
 		{fmt.Sprintf("claims, %d nodes", r.Nodes), fmt.Sprintf("%s/s, %s per put", figure(r.ClaimsPerSecond), figure(r.ClaimsPerSecond/r.PutsPerSecond))},
-		{"takeover from a crashed node", fmt.Sprintf("%s in %s ms", term.Count(r.TakenOver, "resource"), figure(r.TakeoverMS))},
+		{"takeover from a crashed node", fmt.Sprintf("%s in %s ms", terminal.Count(r.TakenOver, "resource"), figure(r.TakeoverMS))},
 		{"bids lost", fmt.Sprint(r.BidsLost)},
 		{"held twice", fmt.Sprint(r.HeldTwice)},
 		{"terms lost", fmt.Sprint(r.TermsLost)},
@@ -143,7 +143,7 @@ func (b *benchCommand) printFigures(r *diagnose.BenchResult) error {
 		times = append(times, []string{line.what, figure(line.P50), figure(line.P99), figure(line.Max)})
 	}
 	for _, w := range r.Warnings {
-		fmt.Fprintf(b.stderr, "drm: %s\n", term.Sanitize(w))
+		fmt.Fprintf(b.stderr, "drm: %s\n", terminal.Sanitize(w))
 	}
 	_, err := fmt.Fprintf(b.stdout, "%s\n%s\n%s\n", b.formatTable(rows), b.formatTable(times), r.TTL.Message)
 	return err

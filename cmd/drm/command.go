@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/schedule"
+	"github.com/drm-cluster/drm/internal/node/schedule"
 	"github.com/drm-cluster/drm/kinds"
 )
 

@@ -12,10 +12,10 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/command"
-	"github.com/drm-cluster/drm/internal/logs"
+	"github.com/drm-cluster/drm/internal/cli/command"
 	"github.com/drm-cluster/drm/internal/node"
-	"github.com/drm-cluster/drm/internal/supervise"
+	"github.com/drm-cluster/drm/internal/node/logs"
+	"github.com/drm-cluster/drm/internal/node/supervise"
 	"github.com/drm-cluster/drm/lease"
 )
 

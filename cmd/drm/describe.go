@@ -16,9 +16,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/history"
-	"github.com/drm-cluster/drm/internal/rates"
-	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/internal/control/history"
+	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/internal/node/server"
 	"github.com/drm-cluster/drm/kinds"
 )
 

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/term"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
 )
@@ -197,7 +197,7 @@ func realign(text string) string {
 			}
 			rows = append(rows, row)
 		}
-		blocks[i] = string(new(term.Grid).Format(rows, 0)) + rest
+		blocks[i] = string(new(terminal.Grid).Format(rows, 0)) + rest
 		if i < len(blocks)-1 {
 			blocks[i] = strings.TrimSuffix(blocks[i], "\n")
 		}

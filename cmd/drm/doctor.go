@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/drm-cluster/drm/internal/diagnose"
-	"github.com/drm-cluster/drm/internal/term"
+	"github.com/drm-cluster/drm/internal/cli/diagnose"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
 )
 
 func newDoctor(p process) *cobra.Command {
@@ -79,7 +79,7 @@ func (o *operator) printFindings(found []diagnose.Finding) error {
 	if o.output == "json" {
 		err = printJSON(o.stdout, found)
 	} else {
-		headline := fmt.Sprintf("drm OK - %s", term.Count(len(found), "check"))
+		headline := fmt.Sprintf("drm OK - %s", terminal.Count(len(found), "check"))
 		if len(failing) > 0 {
 			headline = fmt.Sprintf("drm %s - %s: %s", strings.ToUpper(worst.State.String()), strings.Join(slices.Compact(failing), ", "), worst.Message)
 		}

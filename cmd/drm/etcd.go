@@ -12,8 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/dev"
-	"github.com/drm-cluster/drm/internal/envfile"
+	"github.com/drm-cluster/drm/internal/cli/dev"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -64,7 +63,7 @@ func (s *etcdSettings) etcdConfig(log *slog.Logger) (lease.Config, error) {
 	var file map[string]string
 	if s.envFile != "" {
 		var err error
-		if file, err = envfile.Read(s.envFile); err != nil {
+		if file, err = parseEnvFile(s.envFile); err != nil {
 			return lease.Config{}, fmt.Errorf("read --env-file: %w", err)
 		}
 	}

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/specfile"
-	"github.com/drm-cluster/drm/internal/term"
-	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/internal/base/text"
+	"github.com/drm-cluster/drm/internal/cli/specfile"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -98,7 +98,7 @@ func (o *operator) publishLines(ctx context.Context, template events.Event, inpu
 		case line, more := <-lines:
 			if !more {
 				if failed > 0 {
-					return fmt.Errorf("%s not published; see the errors above", term.Count(failed, "event"))
+					return fmt.Errorf("%s not published; see the errors above", terminal.Count(failed, "event"))
 				}
 				return nil
 			}
@@ -268,5 +268,5 @@ func previewData(data []byte) string {
 	if !utf8.Valid(data) {
 		return fmt.Sprintf("%d bytes", len(data))
 	}
-	return term.Truncate(string(data), 60)
+	return terminal.Truncate(string(data), 60)
 }

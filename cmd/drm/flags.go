@@ -14,8 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/drm-cluster/drm/internal/envfile"
-	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/nearest"
 )
 
@@ -140,7 +139,7 @@ func readEnvFile(flags *pflag.FlagSet, vars map[string]string, known []string) (
 	if path == "" {
 		return nil, nil
 	}
-	file, err := envfile.Read(path)
+	file, err := parseEnvFile(path)
 	if err != nil {
 		return nil, withExitCode(exitConfig, fmt.Errorf("read --env-file: %w", err))
 	}

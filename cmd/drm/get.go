@@ -14,10 +14,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/cli/specfile"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/server"
-	"github.com/drm-cluster/drm/internal/specfile"
-	"github.com/drm-cluster/drm/internal/term"
+	"github.com/drm-cluster/drm/internal/node/server"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/resources/trim"
 )
@@ -278,7 +278,7 @@ func (c *getCommand) export(ctx context.Context, key cluster.Key) error {
 		}
 	}
 	if sensitive != nil {
-		c.warn(fmt.Sprintf("%s may contain unmasked secrets, first %s; check before you commit", term.Count(len(sensitive), "spec"), sensitive[0]))
+		c.warn(fmt.Sprintf("%s may contain unmasked secrets, first %s; check before you commit", terminal.Count(len(sensitive), "spec"), sensitive[0]))
 	}
 	_, err = c.stdout.Write(out)
 	return err
@@ -317,7 +317,7 @@ func (c *getCommand) selectSpecs(ctx context.Context, key cluster.Key) (keys []c
 		}
 	}
 	if omitted > 0 {
-		c.warn("omitted " + term.Count(omitted, "resource") + " managed by a source")
+		c.warn("omitted " + terminal.Count(omitted, "resource") + " managed by a source")
 	}
 	return keys, specs, err
 }
@@ -369,7 +369,7 @@ type getWatcher struct {
 	key        cluster.Key // an empty ID selects all resources
 	comparedAt time.Time
 	shown      map[string]resourceRow
-	grid       term.Grid
+	grid       terminal.Grid
 }
 
 // printChanges compares all with the rows printed so far, and prints those that are new, changed or removed.
@@ -417,7 +417,7 @@ func (w *getWatcher) printChangedRows(changed []resourceRow) error {
 	for _, h := range changed {
 		rows = append(rows, h.cells())
 	}
-	_, err := w.stdout.Write(w.grid.Format(rows, term.Width(w.stdout)))
+	_, err := w.stdout.Write(w.grid.Format(rows, terminal.Width(w.stdout)))
 	return err
 }
 

@@ -16,11 +16,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/history"
-	"github.com/drm-cluster/drm/internal/server"
-	"github.com/drm-cluster/drm/internal/term"
-	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/internal/control/history"
+	"github.com/drm-cluster/drm/internal/node/server"
 )
 
 // historyCommand holds the state of one run of drm history.
@@ -28,7 +28,7 @@ type historyCommand struct {
 	nodeClient
 	caller *server.Caller
 	query  url.Values // query parameters of the history request
-	grid   term.Grid
+	grid   terminal.Grid
 }
 
 func newHistory(p process) *cobra.Command {
@@ -285,7 +285,7 @@ func (c *historyCommand) followHistory(ctx context.Context) error {
 			last[e.ID] = e.Count
 		}
 		if c.output != "json" && len(rows) > 0 {
-			if _, err := c.stdout.Write(c.grid.Format(rows, term.Width(c.stdout))); err != nil {
+			if _, err := c.stdout.Write(c.grid.Format(rows, terminal.Width(c.stdout))); err != nil {
 				return err
 			}
 		}

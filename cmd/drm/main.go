@@ -20,10 +20,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
 
-	"github.com/drm-cluster/drm/internal/build"
-	"github.com/drm-cluster/drm/internal/callback"
-	"github.com/drm-cluster/drm/internal/footprint"
-	"github.com/drm-cluster/drm/internal/term"
+	"github.com/drm-cluster/drm/internal/base/build"
+	"github.com/drm-cluster/drm/internal/base/callback"
+	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
 )
 
 func main() {
@@ -46,7 +46,7 @@ type process struct {
 // promptStdin prompts for the named input if standard input is a terminal, where the command would otherwise seem to
 // hang.
 func (p process) promptStdin(input string) {
-	if term.Terminal(p.stdin) != nil {
+	if terminal.File(p.stdin) != nil {
 		fmt.Fprintf(p.stderr, "drm: enter %s, then press Ctrl-D\n", input)
 	}
 }
@@ -70,7 +70,7 @@ func catchSignals() (signals chan os.Signal, ignored []os.Signal) {
 
 // run executes one command line and returns the exit code of the process.
 func run(p process, args []string) int {
-	p.stdout, p.stderr = term.Escape(p.stdout), term.Escape(p.stderr)
+	p.stdout, p.stderr = terminal.Escape(p.stdout), terminal.Escape(p.stderr)
 	root := newRoot(p)
 	root.SetArgs(args)
 	cmd, err := bindAndExecute(root, p.env)
@@ -181,12 +181,12 @@ func (p process) runInterruptible(f func(context.Context) error) error {
 
 // formatTable formats rows for standard output. If that is a terminal, cells are truncated to fit its width.
 func (p process) formatTable(rows [][]string) []byte {
-	return new(term.Grid).Format(rows, term.Width(p.stdout))
+	return new(terminal.Grid).Format(rows, terminal.Width(p.stdout))
 }
 
 // formatWrappedTable is like formatTable, but wraps the last column instead of truncating it.
 func (p process) formatWrappedTable(rows [][]string) []byte {
-	return (&term.Grid{Prose: true}).Format(rows, term.Width(p.stdout))
+	return (&terminal.Grid{Prose: true}).Format(rows, terminal.Width(p.stdout))
 }
 
 func newVersion(p process) *cobra.Command {

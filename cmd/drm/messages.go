@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/server"
-	"github.com/drm-cluster/drm/internal/term"
-	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/internal/base/text"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
+	"github.com/drm-cluster/drm/internal/node/server"
 	"github.com/drm-cluster/drm/resources/websocket"
 )
 
@@ -208,6 +208,6 @@ func (c *nodeClient) send(ctx context.Context, key cluster.Key, message []byte, 
 	if resp.StatusCode != http.StatusOK {
 		return errors.New(result.Error)
 	}
-	_, err = fmt.Fprintf(c.stdout, "%s: sent by %s under epoch %s\n", key, term.Sanitize(result.Node), term.Sanitize(result.Epoch))
+	_, err = fmt.Fprintf(c.stdout, "%s: sent by %s under epoch %s\n", key, terminal.Sanitize(result.Node), terminal.Sanitize(result.Epoch))
 	return err
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/term"
 )
 
 func newNodes(p process) *cobra.Command {
@@ -129,7 +129,7 @@ func describeFate(f *control.Fate) string {
 		parts = []string{"all unassigned"}
 	}
 	if parts != nil {
-		text = "it held " + term.Count(f.Held, "resource") + ": " + strings.Join(parts, ", ")
+		text = "it held " + terminal.Count(f.Held, "resource") + ": " + strings.Join(parts, ", ")
 	}
 	if !f.Since.IsZero() {
 		text = formatAgo(f.Since) + "; " + text
@@ -174,7 +174,7 @@ func (o *operator) cordon(ctx context.Context, node, reason string, force bool) 
 		msg += ", and its drain is canceled"
 	}
 	if c.Held > 0 {
-		msg += fmt.Sprintf(": it keeps the %s that it holds", term.Count(c.Held, "resource"))
+		msg += fmt.Sprintf(": it keeps the %s that it holds", terminal.Count(c.Held, "resource"))
 	}
 	_, err = fmt.Fprintln(o.stdout, msg)
 	return err
@@ -288,12 +288,12 @@ func (d *drainCommand) run(ctx context.Context) error {
 	case errors.Is(err, control.ErrBound):
 		return fmt.Errorf("%s can't be drained: of its %s, %d can't run on any other node:%s\n"+
 			"Use --force to drain it anyway; those resources keep running there until another node can take them",
-			d.node, term.Count(started.Held, "resource"), len(started.Bound), summarizeByReason(started.Bound))
+			d.node, terminal.Count(started.Held, "resource"), len(started.Bound), summarizeByReason(started.Bound))
 	case err != nil:
 		return suggestForce(err)
 	case !d.wait:
 		_, err := fmt.Fprintf(d.stdout, "%s is being drained of %s; to wait for it, run the same command without --wait=false\n",
-			d.node, term.Count(started.Held, "resource"))
+			d.node, terminal.Count(started.Held, "resource"))
 		return err
 	}
 	return d.awaitCompletion(ctx, started)
@@ -301,10 +301,10 @@ func (d *drainCommand) run(ctx context.Context) error {
 
 // awaitCompletion shows the drain's progress on standard error until the drain completes or ctx ends.
 func (d *drainCommand) awaitCompletion(ctx context.Context, started *control.Drain) error {
-	screen, lastProgress := term.NewScreen(d.stderr), ""
+	screen, lastProgress := terminal.NewScreen(d.stderr), ""
 	screen.Footer = func() []string { return []string{lastProgress} }
 	progress, err := d.control.AwaitDrain(ctx, started, func(p *control.DrainProgress) {
-		text := term.Sanitize(p.String())
+		text := terminal.Sanitize(p.String())
 		if text != lastProgress && !screen.IsTerminal() {
 			screen.Print("%s", text)
 		}
@@ -331,7 +331,7 @@ func summarizeByReason(bound []cluster.PendingInfo) string {
 	}
 	var lines strings.Builder
 	for _, reason := range slices.Sorted(maps.Keys(count)) {
-		fmt.Fprintf(&lines, "\n  %d %s, such as %s: %s", count[reason], reason, example[reason].Key, term.Sanitize(example[reason].Detail))
+		fmt.Fprintf(&lines, "\n  %d %s, such as %s: %s", count[reason], reason, example[reason].Key, terminal.Sanitize(example[reason].Detail))
 	}
 	return lines.String()
 }
@@ -340,7 +340,7 @@ func summarizeByReason(bound []cluster.PendingInfo) string {
 func (d *drainCommand) printResult(p *control.DrainProgress) error {
 	msg := d.node + " is drained: it held nothing"
 	if p.Total() > 0 {
-		msg = fmt.Sprintf("%s is drained of %s: %s", d.node, term.Count(p.Total(), "resource"), p.Elsewhere())
+		msg = fmt.Sprintf("%s is drained of %s: %s", d.node, terminal.Count(p.Total(), "resource"), p.Elsewhere())
 	}
 	if p.StillFailing > 0 {
 		msg += fmt.Sprintf("; already failing before the drain: %d", p.StillFailing)
@@ -428,7 +428,7 @@ func (o *operator) printRebalance(ctx context.Context) error {
 		_, err := fmt.Fprintln(o.stdout, "\nNo moves are planned: the load is balanced within the tolerance.")
 		return err
 	}
-	_, err = fmt.Fprintf(o.stdout, "\nTo move, %s:\n%s", term.Count(len(b.Moves), "resource"), o.formatTable(moveRows(b.Moves)))
+	_, err = fmt.Fprintf(o.stdout, "\nTo move, %s:\n%s", terminal.Count(len(b.Moves), "resource"), o.formatTable(moveRows(b.Moves)))
 	return err
 }
 

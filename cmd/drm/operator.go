@@ -19,11 +19,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/text"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/logs"
-	"github.com/drm-cluster/drm/internal/server"
-	"github.com/drm-cluster/drm/internal/term"
-	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/internal/node/logs"
+	"github.com/drm-cluster/drm/internal/node/server"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/nearest"
@@ -108,7 +108,7 @@ func (o *operator) webhooks() *webhook.Operator { return webhook.NewOperator(o.c
 // warn prints each warning as one line on standard error.
 func (p process) warn(warnings ...string) {
 	for _, w := range warnings {
-		fmt.Fprintf(p.stderr, "drm: %s\n", term.Sanitize(w))
+		fmt.Fprintf(p.stderr, "drm: %s\n", terminal.Sanitize(w))
 	}
 }
 

@@ -14,10 +14,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/text"
+	"github.com/drm-cluster/drm/internal/cli/specfile"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/specfile"
-	"github.com/drm-cluster/drm/internal/term"
-	"github.com/drm-cluster/drm/internal/text"
 )
 
 func newPut(p process) *cobra.Command {
@@ -160,7 +160,7 @@ const errorHeaderPrefix = "# "
 // parsing, so line numbers in errors don't count them.
 func formatErrorHeader(reasons []error) (all []byte) {
 	for _, reason := range reasons {
-		all = append(all, errorHeaderPrefix+term.Sanitize(reason.Error())+"\n"...)
+		all = append(all, errorHeaderPrefix+terminal.Sanitize(reason.Error())+"\n"...)
 	}
 	return all
 }
@@ -180,7 +180,7 @@ func (o *operator) runEditor(file string, content []byte) ([]byte, error) {
 	}
 	program := cmp.Or(o.etcdSettings.env["VISUAL"], o.etcdSettings.env["EDITOR"], "vi")
 	cmd := exec.Command("sh", "-c", program+` "$1"`, "sh", file) // program may include arguments, as in "code --wait"
-	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = o.process.env, o.stdin, term.Raw(o.stdout), term.Raw(o.stderr)
+	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = o.process.env, o.stdin, terminal.Raw(o.stdout), terminal.Raw(o.stderr)
 	if err := cmd.Run(); err != nil {
 		return nil, fmt.Errorf("run the editor %q (set by $VISUAL or $EDITOR): %w", program, err)
 	}
@@ -272,7 +272,7 @@ func newRestart(p process) *cobra.Command {
 			if err != nil {
 				return o.suggestIfMissing(ctx, key, err)
 			}
-			_, err = fmt.Fprintf(o.stdout, "%s is restarted on %s under epoch %d\n", key, term.Sanitize(next.Node), next.Epoch)
+			_, err = fmt.Fprintf(o.stdout, "%s is restarted on %s under epoch %d\n", key, terminal.Sanitize(next.Node), next.Epoch)
 			return err
 		}),
 	}
@@ -357,6 +357,6 @@ func (o *operator) printRetry(r control.Retry) error {
 	default:
 		msg = "is done; to run it again, change its spec, or remove and recreate it"
 	}
-	_, err := fmt.Fprintln(o.stdout, r.Key, term.Sanitize(msg))
+	_, err := fmt.Fprintln(o.stdout, r.Key, terminal.Sanitize(msg))
 	return err
 }

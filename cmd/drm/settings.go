@@ -10,12 +10,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/dev"
-	"github.com/drm-cluster/drm/internal/envfile"
-	"github.com/drm-cluster/drm/internal/metrics"
+	"github.com/drm-cluster/drm/internal/cli/dev"
 	"github.com/drm-cluster/drm/internal/node"
-	"github.com/drm-cluster/drm/internal/page"
-	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/internal/node/metrics"
+	"github.com/drm-cluster/drm/internal/node/page"
+	"github.com/drm-cluster/drm/internal/node/server"
 )
 
 const (
@@ -208,7 +207,7 @@ func (s *settings) reload() (err error) {
 	if s.envFile == "" {
 		return nil
 	}
-	file, err := envfile.Read(s.envFile)
+	file, err := parseEnvFile(s.envFile)
 	if err != nil {
 		return fmt.Errorf("read --env-file: %w", err)
 	}

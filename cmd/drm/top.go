@@ -12,10 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/rates"
-	"github.com/drm-cluster/drm/internal/server"
-	"github.com/drm-cluster/drm/internal/term"
+	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/internal/node/server"
 )
 
 const (
@@ -61,7 +61,7 @@ type nodeRates struct {
 
 // run prints the rates once or, on a terminal, redraws them until ctx ends.
 func (c *topCommand) run(ctx context.Context) error {
-	live := !c.once && c.output != "json" && term.Terminal(c.stdout) != nil
+	live := !c.once && c.output != "json" && terminal.File(c.stdout) != nil
 	for {
 		loads, err := c.fetchRates(ctx)
 		if err != nil {
@@ -94,7 +94,7 @@ func (c *topCommand) fetchRates(ctx context.Context) ([]nodeRates, error) {
 	server.CallEach(ctx, nodes, func(ctx context.Context, i int, n cluster.Node) {
 		resp, err := caller.Rates(ctx, n, cluster.Key{}, "")
 		if err != nil {
-			loads[i] = nodeRates{Node: n.ID, Error: term.Sanitize(err.Error())}
+			loads[i] = nodeRates{Node: n.ID, Error: terminal.Sanitize(err.Error())}
 			return
 		}
 		loads[i] = nodeRates{Node: n.ID, Report: resp}
@@ -120,12 +120,12 @@ func (c *topCommand) formatTables(loads []nodeRates, maxRows int) []byte {
 // redraw overwrites the terminal's content in place. Clearing the screen first would flicker.
 func (c *topCommand) redraw(loads []nodeRates) {
 	maxRows := c.limit
-	if size, err := unix.IoctlGetWinsize(int(term.Terminal(c.stdout).Fd()), unix.TIOCGWINSZ); err == nil && size.Row > 0 {
+	if size, err := unix.IoctlGetWinsize(int(terminal.File(c.stdout).Fd()), unix.TIOCGWINSZ); err == nil && size.Row > 0 {
 		const reservedLines = 6 // title, two headers, two blank lines and the cursor
 		maxRows = max(1, int(size.Row)-reservedLines-len(loads)-1)
 	}
 	text := fmt.Sprintf("%s  drm top, every %v; press Ctrl-C to quit\n\n%s", time.Now().Format(time.TimeOnly), topInterval, c.formatTables(loads, maxRows))
-	fmt.Fprintf(term.Raw(c.stdout), "\x1b[H%s\x1b[J", strings.ReplaceAll(text, "\n", "\x1b[K\n"))
+	fmt.Fprintf(terminal.Raw(c.stdout), "\x1b[H%s\x1b[J", strings.ReplaceAll(text, "\n", "\x1b[K\n"))
 }
 
 // rows returns the rows of the node table and of the table of the maxRows busiest resources.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/drm-cluster/drm/internal/specfile"
+	"github.com/drm-cluster/drm/internal/cli/specfile"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/nearest"
 	"github.com/drm-cluster/drm/resources"

@@ -15,7 +15,7 @@ import (
 
 	"github.com/google/jsonschema-go/jsonschema"
 
-	"github.com/drm-cluster/drm/internal/specfile"
+	"github.com/drm-cluster/drm/internal/cli/specfile"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/test/long"

@@ -14,9 +14,9 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/term"
-	"github.com/drm-cluster/drm/internal/times"
 	"github.com/drm-cluster/drm/resources/webhook"
 	"github.com/drm-cluster/drm/state"
 )
@@ -147,7 +147,7 @@ func (r *deliveriesReport) summaryRows() [][]string {
 	}
 	taken := "read up to " + r.Cursor
 	if r.Backlog != nil {
-		taken += fmt.Sprintf("; %s of %s after that", term.Count(*r.Backlog, "event"), strings.Join(r.Topics, ", "))
+		taken += fmt.Sprintf("; %s of %s after that", terminal.Count(*r.Backlog, "event"), strings.Join(r.Topics, ", "))
 	}
 	rows = append(rows, []string{"log", taken})
 	var counts []string
@@ -185,7 +185,7 @@ func attemptRows(all []webhook.Attempt) [][]string {
 	rows := [][]string{{"ATTEMPT AT", "NUMBER", "BEGAN", "TOOK", "STATUS", "ERROR", "ANSWER"}}
 	for _, a := range all {
 		rows = append(rows, []string{
-			a.Name(), strconv.Itoa(a.Attempt), formatAgo(a.Time), a.Took, formatStatus(a.Status), a.Error, term.Truncate(a.Response, 60),
+			a.Name(), strconv.Itoa(a.Attempt), formatAgo(a.Time), a.Took, formatStatus(a.Status), a.Error, terminal.Truncate(a.Response, 60),
 		})
 	}
 	return rows
@@ -359,7 +359,7 @@ func (a *actionCommand) warnIfDisabled(key cluster.Key, p *webhook.Plan) error {
 	if p.Disabled == nil || a.action != webhook.Replay || a.output == "json" {
 		return nil
 	}
-	_, err := fmt.Fprintf(a.stdout, "nothing will be sent while %s is disabled (%s); enable it with: drm retry %[1]s\n", key, term.Sanitize(p.Disabled.Reason))
+	_, err := fmt.Fprintf(a.stdout, "nothing will be sent while %s is disabled (%s); enable it with: drm retry %[1]s\n", key, terminal.Sanitize(p.Disabled.Reason))
 	return err
 }
 
@@ -382,11 +382,11 @@ func (a *actionCommand) printPreview(p *webhook.Plan) error {
 		return a.print(p, nil)
 	}
 	if p.After != "" {
-		_, err := fmt.Fprintf(a.stdout, "would resend the events after %s: %s\n", p.After, term.Count(p.Again, "event"))
+		_, err := fmt.Fprintf(a.stdout, "would resend the events after %s: %s\n", p.After, terminal.Count(p.Again, "event"))
 		return err
 	}
 	verb := map[webhook.Action]string{webhook.Replay: "send", webhook.Drop: "drop"}[p.Do]
-	if _, err := fmt.Fprintf(a.stdout, "would %s %s\n", verb, term.Count(len(p.Events), "event")); err != nil || len(p.Events) == 0 {
+	if _, err := fmt.Fprintf(a.stdout, "would %s %s\n", verb, terminal.Count(len(p.Events), "event")); err != nil || len(p.Events) == 0 {
 		return err
 	}
 	_, err := a.stdout.Write(a.formatTable(eventRows(p.Events)))
@@ -398,16 +398,16 @@ func (a *actionCommand) printResult(result actionResult) error {
 	if a.output == "json" {
 		return a.print(result, nil)
 	}
-	msg := fmt.Sprintf("%s to be sent now", term.Count(result.Done, "event"))
+	msg := fmt.Sprintf("%s to be sent now", terminal.Count(result.Done, "event"))
 	switch {
 	case result.Disabled != nil && a.action == webhook.Replay:
-		msg = term.Count(max(result.Done, result.Again), "event") + " queued"
+		msg = terminal.Count(max(result.Done, result.Again), "event") + " queued"
 	case result.Until != "":
-		msg = fmt.Sprintf("resending the events after %s, up to %s: %s, subject to the webhook's filters", result.After, result.Until, term.Count(result.Again, "event"))
+		msg = fmt.Sprintf("resending the events after %s, up to %s: %s, subject to the webhook's filters", result.After, result.Until, terminal.Count(result.Again, "event"))
 	case result.After != "":
-		msg = fmt.Sprintf("resending the events after %s: %s, subject to the webhook's filters", result.After, term.Count(result.Again, "event"))
+		msg = fmt.Sprintf("resending the events after %s: %s, subject to the webhook's filters", result.After, terminal.Count(result.Again, "event"))
 	case a.action == webhook.Drop:
-		msg = term.Count(result.Done, "event") + " dropped"
+		msg = terminal.Count(result.Done, "event") + " dropped"
 	}
 	_, err := fmt.Fprintln(a.stdout, msg)
 	return err
@@ -473,7 +473,7 @@ func (o *operator) sendTestEvent(ctx context.Context, key cluster.Key, event web
 		_, err = o.stdout.Write(o.formatWrappedTable(rows))
 	}
 	if err == nil && !result.Delivered {
-		err = errors.New("not delivered: " + term.Sanitize(result.Error))
+		err = errors.New("not delivered: " + terminal.Sanitize(result.Error))
 	}
 	return err
 }

@@ -17,14 +17,14 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/descriptors"
-	"github.com/drm-cluster/drm/internal/diagnose"
-	"github.com/drm-cluster/drm/internal/footprint"
-	"github.com/drm-cluster/drm/internal/logs"
+	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/cli/diagnose"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/node"
-	"github.com/drm-cluster/drm/internal/server"
-	"github.com/drm-cluster/drm/internal/supervise"
-	"github.com/drm-cluster/drm/internal/term"
+	"github.com/drm-cluster/drm/internal/node/descriptors"
+	"github.com/drm-cluster/drm/internal/node/logs"
+	"github.com/drm-cluster/drm/internal/node/server"
+	"github.com/drm-cluster/drm/internal/node/supervise"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -41,7 +41,7 @@ func newWorker(p process) *cobra.Command {
 			if s.guardFD == 0 {
 				return withExitCode(exitUsage, errors.New("drm worker is started by drm run only"))
 			}
-			return runWorker(p, s, func(w *worker) error { return w.openForKinds(term.Raw(p.stdout)) })
+			return runWorker(p, s, func(w *worker) error { return w.openForKinds(terminal.Raw(p.stdout)) })
 		},
 	}
 	s.defineFlags(cmd.Flags())

@@ -1,10 +1,10 @@
 // Package control has every operation on a cluster, and the one report of a resource or node. The command line, the
 // HTTP server and the library call it and only format the results, so they can't disagree.
 //
-//	cmd/drm ─────────┐                       resource.go  the join of view, claim and status; phases
-//	internal/server ─┼─▶ Client ─▶ Store     filter.go    state filters and search
-//	package drm ─────┘                       nodes.go     nodes, including those that are down
-//	                                         mirror.go    reports kept up to date by a watch
+//	cmd/drm ─────┐                       resource.go  the join of view, claim and status; phases
+//	node/server ─┼─▶ Client ─▶ Store     filter.go    state filters and search
+//	package drm ─┘                       nodes.go     nodes, including those that are down
+//	                                     mirror.go    reports kept up to date by a watch
 //
 // Operations (spec.go, retry.go, apply.go, sync.go, drain.go, locks.go, publish.go) return values and print nothing.
 // They need only the store, so they work without a live node. The package links no built-in kind: see Kind.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // ReportRoot is the prefix of the states that handlers have reported, one key for each resource. They are not in

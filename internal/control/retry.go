@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/times"
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // retryEventsTimeout is how long the holder may take to accept the retry of waiting events.

@@ -12,9 +12,9 @@ import (
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/callback"
-	"github.com/drm-cluster/drm/internal/mask"
-	"github.com/drm-cluster/drm/internal/text"
+	"github.com/drm-cluster/drm/internal/base/callback"
+	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/lease"
 )
 

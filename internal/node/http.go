@@ -9,7 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/server"
+	"github.com/drm-cluster/drm/internal/node/server"
 )
 
 // Handler returns the handler of the node's health, metrics, API and page.

@@ -12,8 +12,8 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/logs"
-	"github.com/drm-cluster/drm/internal/schedule"
+	"github.com/drm-cluster/drm/internal/node/logs"
+	"github.com/drm-cluster/drm/internal/node/schedule"
 	"github.com/drm-cluster/drm/lease"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/rates"
+	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 	"github.com/drm-cluster/drm/sink"

@@ -32,7 +32,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/drm-cluster/drm/internal/pool"
+	"github.com/drm-cluster/drm/internal/base/pool"
 	"github.com/drm-cluster/drm/resources"
 )
 

@@ -16,7 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/build"
+	"github.com/drm-cluster/drm/internal/base/build"
 	"github.com/drm-cluster/drm/resources"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/limit"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/resources"
 )
 

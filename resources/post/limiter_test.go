@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/limit"
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 func newCallers(c *connLimiter, n int) []*Places {

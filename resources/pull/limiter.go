@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/drm-cluster/drm/internal/limit"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/resources"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/callback"
+	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"

@@ -21,8 +21,8 @@ import (
 	"golang.org/x/net/publicsuffix"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/rates"
-	"github.com/drm-cluster/drm/internal/tokens"
+	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )

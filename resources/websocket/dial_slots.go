@@ -5,7 +5,7 @@ import (
 	"runtime"
 	"sync"
 
-	"github.com/drm-cluster/drm/internal/limit"
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 // dialSlots is a semaphore that limits how many connection attempts use the CPU concurrently. Any number may wait for

@@ -12,15 +12,15 @@ import (
 	"github.com/gorilla/websocket"
 	"golang.org/x/time/rate"
 
-	"github.com/drm-cluster/drm/internal/sending"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources"
 )
 
 // Errors of Send that mean that nothing was sent.
 var (
-	ErrNotHeld      = sending.ErrNotHeld
-	ErrNotConnected = sending.ErrNotConnected
-	ErrBusy         = sending.ErrBusy
+	ErrNotHeld      = control.ErrNotHeld
+	ErrNotConnected = control.ErrNotConnected
+	ErrBusy         = control.ErrBusy
 )
 
 // sendWaitTimeout limits how long Send waits for send_rate.

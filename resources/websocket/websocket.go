@@ -43,7 +43,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/drm-cluster/drm/internal/notice"
+	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/sink"

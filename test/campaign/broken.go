@@ -25,7 +25,7 @@ type edit struct{ file, from, to string }
 // synchronousLog makes a node write each log line before it goes on. The campaign reads from the logs which writes a
 // node has sent, and a queued line would be lost when the node is killed.
 var synchronousLog = edit{
-	"internal/logs/queue.go", "func (q Queue) Handle(ctx context.Context, r slog.Record) error {\n",
+	"internal/node/logs/queue.go", "func (q Queue) Handle(ctx context.Context, r slog.Record) error {\n",
 	"func (q Queue) Handle(ctx context.Context, r slog.Record) error {\n	if q.next != nil {\n		return q.next.Handle(ctx, r)\n	}\n",
 }
 

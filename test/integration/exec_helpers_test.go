@@ -18,7 +18,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/drm-cluster/drm/internal/supervise"
+	"github.com/drm-cluster/drm/internal/node/supervise"
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 

@@ -147,7 +147,7 @@ func (n apiNode) operations() map[string]apiOperation {
 	n.must(n.node(0).Get(n.ctx, "/v1/openapi.json", &tree))
 	served, err := json.Marshal(inlineStrictly(tree, tree))
 	n.must(err)
-	source, err := os.ReadFile("../../internal/server/openapi.json")
+	source, err := os.ReadFile("../../internal/node/server/openapi.json")
 	n.must(err)
 	var document, unfiltered struct {
 		Servers []struct{ URL string }

@@ -90,11 +90,11 @@ var controlMutants = []mutant{
 	{
 		rule: "A schedule's record is fenced by its lock.", broken: "a former holder records a run",
 		edits: []edit{{"internal/control/locks.go", "{w.record, w.lock}", "{w.record, w.record}"}},
-		in:    "internal/schedule", test: "TestFaultsWhileRecording", output: `without the lock`,
+		in:    "internal/node/schedule", test: "TestFaultsWhileRecording", output: `without the lock`,
 	},
 	{
 		rule: "A precondition holds at the moment of the write.", broken: "the write has no guard",
 		edits: []edit{{"internal/control/spec.go", "op.If = []cluster.Guard{{Path: op.Path, Rev: old.Rev}}", "op.If = nil"}},
-		in:    "internal/server", test: "TestPreconditionIsAtomic", output: `overwrote`,
+		in:    "internal/node/server", test: "TestPreconditionIsAtomic", output: `overwrote`,
 	},
 }

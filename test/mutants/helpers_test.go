@@ -1,30 +1,30 @@
 package mutants
 
-// helpersMutants break the rules of internal/logs, internal/mask, internal/schedule and internal/text.
+// helpersMutants break the rules of internal/node/logs, internal/base/mask, internal/node/schedule and internal/base/text.
 var helpersMutants = []mutant{
 	{
 		rule: "A line that is too long is not kept.", broken: "an oversized line is buffered to its end",
-		edits: []edit{{"internal/text/lines.go", "			line = nil\n", "			line = append(line, part...)\n"}},
-		in:    "internal/text", test: "TestLongLineTakesNoMemory", output: `bytes were taken`,
+		edits: []edit{{"internal/base/text/lines.go", "			line = nil\n", "			line = append(line, part...)\n"}},
+		in:    "internal/base/text", test: "TestLongLineTakesNoMemory", output: `bytes were taken`,
 	},
 	{
 		rule: "The log's queue is bounded.", broken: "the queue keeps every line",
-		edits: []edit{{"internal/logs/queue.go", "len(q.waiting) >= queueLength {", "false {"}},
-		test:  "TestQueueDrops", output: `0 records were dropped`, in: "internal/logs",
+		edits: []edit{{"internal/node/logs/queue.go", "len(q.waiting) >= queueLength {", "false {"}},
+		test:  "TestQueueDrops", output: `0 records were dropped`, in: "internal/node/logs",
 	},
 	{
 		rule: "A scheduled time runs at most once.", broken: "a time that is not recorded runs",
-		edits: []edit{{"internal/schedule/job.go", "if err := write(run); err != nil {", "if err := write(run); false {"}},
-		in:    "internal/schedule", test: "TestFaultsWhileRecording", output: `ran \[00:01|without the lock`,
+		edits: []edit{{"internal/node/schedule/job.go", "if err := write(run); err != nil {", "if err := write(run); false {"}},
+		in:    "internal/node/schedule", test: "TestFaultsWhileRecording", output: `ran \[00:01|without the lock`,
 	},
 	{
 		rule: "A fixed time that daylight saving repeats runs once.", broken: "a repeated hour runs twice",
-		edits: []edit{{"internal/schedule/expression.go", " || beforeJump.After(earliest)", ""}},
-		in:    "internal/schedule", test: "TestNext", output: `want 2025-10-27`,
+		edits: []edit{{"internal/node/schedule/expression.go", " || beforeJump.After(earliest)", ""}},
+		in:    "internal/node/schedule", test: "TestNext", output: `want 2025-10-27`,
 	},
 	{
 		rule: "A key in the path of a url is always masked.", broken: "paths are shown as they are",
-		edits: []edit{{"internal/mask/mask.go", `if part != "" && !harmlessSegment().MatchString(part) {`, "if part == Placeholder {"}},
-		in:    "internal/mask", test: "TestURL", output: `services/T00000000`, short: true,
+		edits: []edit{{"internal/base/mask/mask.go", `if part != "" && !harmlessSegment().MatchString(part) {`, "if part == Placeholder {"}},
+		in:    "internal/base/mask", test: "TestURL", output: `services/T00000000`, short: true,
 	},
 }

@@ -1,20 +1,20 @@
 package mutants
 
-// metricsMutants break the rules of internal/metrics and internal/rates.
+// metricsMutants break the rules of internal/node/metrics and internal/feed/rates.
 var metricsMutants = []mutant{
 	{
 		rule: "A tail is bounded.", broken: "a tap keeps any number of bytes",
-		edits: []edit{{"internal/rates/tap.go", " || t.bytes >= maxTapBytes", ""}},
-		in:    "internal/rates", test: "TestTapIsBounded", output: `want 8 kept`,
+		edits: []edit{{"internal/feed/rates/tap.go", " || t.bytes >= maxTapBytes", ""}},
+		in:    "internal/feed/rates", test: "TestTapIsBounded", output: `want 8 kept`,
 	},
 	{
 		rule: "A stale view is reported.", broken: "a stale node exports cluster gauges",
-		edits: []edit{{"internal/metrics/stats.go", "if s.Stale != nil { //", "if false { //"}},
+		edits: []edit{{"internal/node/metrics/stats.go", "if s.Stale != nil { //", "if false { //"}},
 		test:  "TestGaugesOfAStaleView", output: `is exported`, in: "metrics",
 	},
 	{
 		rule: "A node that is closed exports no metrics.", broken: "a closed node keeps exporting metrics",
-		edits: []edit{{"internal/metrics/export.go", "		e.from.Store(nil)\n", ""}},
+		edits: []edit{{"internal/node/metrics/export.go", "		e.from.Store(nil)\n", ""}},
 		test:  "TestNodesShareARegisterer", output: `nodes are gathered`, in: "test/library",
 	},
 }

@@ -45,7 +45,7 @@ var outageMutants = []mutant{
 	{
 		rule: "The history names the real cause.", broken: "a pause is taken for an outage",
 		edits: []edit{{"inspect.go", "if l.wokeAt > contact {", "if false {"}},
-		test:  "TestAPausedNodeHasSeenNoOutage", output: `etcd_outage`, in: "internal/history",
+		test:  "TestAPausedNodeHasSeenNoOutage", output: `etcd_outage`, in: "internal/control/history",
 	},
 	{
 		rule: "A fenced node resumes by itself.", broken: "the supervisor is notified only after the store has responded",

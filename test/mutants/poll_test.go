@@ -1,6 +1,6 @@
 package mutants
 
-// pollMutants break the rules of internal/stream, resources/httppoll, resources/pull and resources/source.
+// pollMutants break the rules of internal/feed/stream, resources/httppoll, resources/pull and resources/source.
 var pollMutants = []mutant{
 	{
 		rule: "A stream's position advances only when the sink has the events.", broken: "an interrupted delivery counts",
@@ -14,8 +14,8 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "Different events of a stream get different ids.", broken: "a repeated id passes for a replay",
-		edits: []edit{{"internal/stream/event.go", "if !rising && slices", "if false && slices"}},
-		in:    "internal/stream", test: "TestMessageIDsAndGaps", output: `one device`,
+		edits: []edit{{"internal/feed/stream/event.go", "if !rising && slices", "if false && slices"}},
+		in:    "internal/feed/stream", test: "TestMessageIDsAndGaps", output: `one device`,
 	},
 	{
 		rule: "A poll's results are recorded only after the sink has accepted them.", broken: "the record is written first",

@@ -1,6 +1,6 @@
 package mutants
 
-// resourcesMutants break the rules of resources and internal/expr.
+// resourcesMutants break the rules of resources and internal/feed/expr.
 var resourcesMutants = []mutant{
 	{
 		rule: "A gap whose start is unknown reports no start.", broken: "trouble of the run before is not looked at",
@@ -47,7 +47,7 @@ var resourcesMutants = []mutant{
 	},
 	{
 		rule: "An expression always terminates.", broken: "loops cost nothing",
-		edits: []edit{{"internal/expr/cost.go", "charge(&n.Node, func(any) int { return round * elementCost })", "_ = round"}},
+		edits: []edit{{"internal/feed/expr/cost.go", "charge(&n.Node, func(any) int { return round * elementCost })", "_ = round"}},
 		in:    "resources", test: "TestExpressionsEnd", output: `test timed out`,
 	},
 	{

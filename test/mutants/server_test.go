@@ -1,50 +1,50 @@
 package mutants
 
-// serverMutants break the rules of internal/certs and internal/server.
+// serverMutants break the rules of internal/base/certs and internal/node/server.
 var serverMutants = []mutant{
 	{
 		rule: "No certificate of a file is lost silently.", broken: "reading stops at a damaged block",
-		edits: []edit{{"internal/certs/certs.go", "if block == nil {", "if block == nil {\nbreak\n} else if false {"}},
-		in:    "internal/certs", test: "TestDamagedFiles", output: `got <nil>`,
+		edits: []edit{{"internal/base/certs/certs.go", "if block == nil {", "if block == nil {\nbreak\n} else if false {"}},
+		in:    "internal/base/certs", test: "TestDamagedFiles", output: `got <nil>`,
 	},
 	{
 		rule: "Bad certificate files leave the last good certificate in use.", broken: "a failed reload replaces it",
-		edits: []edit{{"internal/certs/reloader.go", "if err == nil {", "if true {"}},
-		in:    "internal/certs", test: "TestReloaderKeepsTheLastGoodValue", output: `the old certificate is not in use`,
+		edits: []edit{{"internal/base/certs/reloader.go", "if err == nil {", "if true {"}},
+		in:    "internal/base/certs", test: "TestReloaderKeepsTheLastGoodValue", output: `the old certificate is not in use`,
 	},
 	{
 		rule: "A stale view is reported.", broken: "the etcd check passes without contact",
-		edits: []edit{{"internal/server/health.go", "etcd = stats.Stale", "_ = stats"}},
-		test:  "TestEveryResponseReportsAStaleView", output: `/readyz`, in: "internal/server",
+		edits: []edit{{"internal/node/server/health.go", "etcd = stats.Stale", "_ = stats"}},
+		test:  "TestEveryResponseReportsAStaleView", output: `/readyz`, in: "internal/node/server",
 	},
 	{
 		rule: "A stale view is reported.", broken: "the stream reports an outage as another event",
-		edits: []edit{{"internal/server/history.go", `s.addEvent("stale", stale)`, `s.addEvent("node", stale)`}},
-		test:  "TestStreamReportsAStaleView", output: `want stale`, in: "internal/server",
+		edits: []edit{{"internal/node/server/history.go", `s.addEvent("stale", stale)`, `s.addEvent("node", stale)`}},
+		test:  "TestStreamReportsAStaleView", output: `want stale`, in: "internal/node/server",
 	},
 	{
 		rule: "No client has the permission put without an access file.", broken: "put is among the default permissions",
-		edits: []edit{{"internal/server/access.go", "permRead | permPublish | permOperate", "permRead | permPublish | permOperate | permPut"}},
-		in:    "internal/server", test: "TestPutPermission", output: `no access file: PUT`,
+		edits: []edit{{"internal/node/server/access.go", "permRead | permPublish | permOperate", "permRead | permPublish | permOperate | permPut"}},
+		in:    "internal/node/server", test: "TestPutPermission", output: `no access file: PUT`,
 	},
 	{
 		rule: "One HTTP permission grants no other.", broken: "every authenticated client has all permissions",
-		edits: []edit{{"internal/server/access.go", "	case client.permissions&route.permission == 0:\n", "	case client.permissions == 0:\n"}},
-		in:    "internal/server", test: "TestPermissionsPerClient", output: `who may "read": POST`, short: true,
+		edits: []edit{{"internal/node/server/access.go", "	case client.permissions&route.permission == 0:\n", "	case client.permissions == 0:\n"}},
+		in:    "internal/node/server", test: "TestPermissionsPerClient", output: `who may "read": POST`, short: true,
 	},
 	{
 		rule: "A forwarding node is trusted without credentials only if it has none.", broken: "any client that names a node is trusted",
-		edits: []edit{{"internal/server/access.go", "!from.Identified && isNodeAddress(ctx, r.RemoteAddr, from, self)", "ctx != nil"}},
-		in:    "internal/server", test: "TestNodesOfAnOldVersion", output: `a node with credentials: 200`,
+		edits: []edit{{"internal/node/server/access.go", "!from.Identified && isNodeAddress(ctx, r.RemoteAddr, from, self)", "ctx != nil"}},
+		in:    "internal/node/server", test: "TestNodesOfAnOldVersion", output: `a node with credentials: 200`,
 	},
 	{
 		rule: "A port with TLS rejects plaintext requests.", broken: "a token in clear is taken",
-		edits: []edit{{"internal/server/access.go", "s.Access.Secure() && r.TLS == nil", "s.Access == nil"}},
-		in:    "internal/server", test: "TestNodesOfAnOldVersion", output: `a token in clear`,
+		edits: []edit{{"internal/node/server/access.go", "s.Access.Secure() && r.TLS == nil", "s.Access == nil"}},
+		in:    "internal/node/server", test: "TestNodesOfAnOldVersion", output: `a token in clear`,
 	},
 	{
 		rule: "A message is forwarded at most once.", broken: "a forwarded message is forwarded again",
-		edits: []edit{{"internal/server/send.go", `&& by == "":`, ":"}},
-		in:    "internal/server", test: "TestSend", output: `too many concurrent send requests`,
+		edits: []edit{{"internal/node/server/send.go", `&& by == "":`, ":"}},
+		in:    "internal/node/server", test: "TestSend", output: `too many concurrent send requests`,
 	},
 }

@@ -1,6 +1,6 @@
 package mutants
 
-// stateMutants break the rules of internal/tokens and state.
+// stateMutants break the rules of internal/feed/tokens and state.
 var stateMutants = []mutant{
 	{
 		rule: "State is written under the epoch of its claim.", broken: "a write is not guarded by it",
@@ -34,22 +34,22 @@ var stateMutants = []mutant{
 	},
 	{
 		rule: "A rotated refresh token is stored before its access token is used.", broken: "a failed write is ignored",
-		edits: []edit{{"internal/tokens/tokens.go", "err != nil && rotated {", "err != nil && false {"}},
-		in:    "internal/tokens", test: "TestRotationSurvivesFailedWrite", output: `got token "access-1"`,
+		edits: []edit{{"internal/feed/tokens/tokens.go", "err != nil && rotated {", "err != nil && false {"}},
+		in:    "internal/feed/tokens", test: "TestRotationSurvivesFailedWrite", output: `got token "access-1"`,
 	},
 	{
 		rule: "A rotated refresh token survives a failed write.", broken: "the write is not retried",
 		edits: []edit{{"state/page.go", "if irreplaceable {", "if false {"}},
-		in:    "internal/tokens", test: "TestRotationSurvivesLostClaim", output: `refresh-0 is spent`,
+		in:    "internal/feed/tokens", test: "TestRotationSurvivesLostClaim", output: `refresh-0 is spent`,
 	},
 	{
 		rule: "A former holder never overwrites its successor's tokens.", broken: "the retry ignores the record's revision",
 		edits: []edit{{"state/page.go", "[]cluster.Guard{unchanged}", `[]cluster.Guard{{Path: "absent"}}`}},
-		in:    "internal/tokens", test: "TestRotationSurvivesLostClaim", output: `overwrote its successor`,
+		in:    "internal/feed/tokens", test: "TestRotationSurvivesLostClaim", output: `overwrote its successor`,
 	},
 	{
 		rule: "A refresh that was sent outlives the stop of the run.", broken: "a refresh ends with its caller",
-		edits: []edit{{"internal/tokens/tokens.go", "context.WithCancelCause(c.held)", "context.WithCancelCause(caller)"}},
-		in:    "internal/tokens", test: "TestStopDoesNotCancelAConnectedRefresh", output: `the refresh was cut off`,
+		edits: []edit{{"internal/feed/tokens/tokens.go", "context.WithCancelCause(c.held)", "context.WithCancelCause(caller)"}},
+		in:    "internal/feed/tokens", test: "TestStopDoesNotCancelAConnectedRefresh", output: `the refresh was cut off`,
 	},
 }

@@ -1,25 +1,25 @@
 package mutants
 
-// superviseMutants break the rules of internal/supervise.
+// superviseMutants break the rules of internal/node/supervise.
 var superviseMutants = []mutant{
 	{
 		rule: "The kernel kills a command at the trust deadline.", broken: "a command has no kill timer",
-		edits: []edit{{"internal/supervise/command_linux.go", "c.timer.setArmed(true)", "c.timer.setArmed(false)"}},
+		edits: []edit{{"internal/node/supervise/command_linux.go", "c.timer.setArmed(true)", "c.timer.setArmed(false)"}},
 		test:  "TestExecBeyondTheTTL/both_frozen", output: `(?i)overlap`, in: "test/integration",
 	},
 	{
 		rule: "The kernel kills a command at the trust deadline.", broken: "a command has no kill pipe",
-		edits: []edit{{"internal/supervise/deadman_linux.go", "unix.F_SETFL, unix.O_ASYNC", "unix.F_SETFL, 0"}},
+		edits: []edit{{"internal/node/supervise/deadman_linux.go", "unix.F_SETFL, unix.O_ASYNC", "unix.F_SETFL, 0"}},
 		test:  "TestExecBeyondTheTTL/both_frozen", output: `(?i)overlap`, in: "test/integration",
 	},
 	{
 		rule: "A claim is released only after all processes of its command have exited.", broken: "a command ignores orphans of unknown owner",
-		edits: []edit{{"internal/supervise/command_linux.go", "owner == nil || owner == r", "owner == r"}},
+		edits: []edit{{"internal/node/supervise/command_linux.go", "owner == nil || owner == r", "owner == r"}},
 		test:  "TestWorkOrphans", output: `anonymous has the events`, in: "test/integration",
 	},
 	{
 		rule: "A gap covers the time without a runner.", broken: "a frozen worker ran until it was killed",
-		edits: []edit{{"internal/supervise/supervisor.go", "		return sinceRenewal\n", "		return sinceExit\n"}},
-		test:  "TestAFrozenWorkerLastRanAtItsLastRenewal", output: `last ran`, in: "internal/supervise",
+		edits: []edit{{"internal/node/supervise/supervisor.go", "		return sinceRenewal\n", "		return sinceExit\n"}},
+		test:  "TestAFrozenWorkerLastRanAtItsLastRenewal", output: `last ran`, in: "internal/node/supervise",
 	},
 }

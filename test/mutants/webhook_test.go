@@ -1,6 +1,6 @@
 package mutants
 
-// webhookMutants break the rules of internal/notice and resources/webhook.
+// webhookMutants break the rules of internal/feed/notice and resources/webhook.
 var webhookMutants = []mutant{
 	{
 		rule: "Before a byte of an event is sent, the intent is stored.", broken: "an event is sent before its intent is stored",
@@ -167,18 +167,18 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An outage has one notice, whichever node holds the resource.", broken: "the stored notice is ignored",
-		edits: []edit{{"internal/notice/notice.go", "r.isNews(o.stored)", "r.isNews(nil)"}},
-		in:    "internal/notice", test: "TestNotices", output: `published "auth_failed auth_failed`,
+		edits: []edit{{"internal/feed/notice/notice.go", "r.isNews(o.stored)", "r.isNews(nil)"}},
+		in:    "internal/feed/notice", test: "TestNotices", output: `published "auth_failed auth_failed`,
 	},
 	{
 		rule: "A notice survives the crash of its node.", broken: "the next holder takes it as published",
-		edits: []edit{{"internal/notice/notice.go", "o.stored = r\n", "o.stored, r.Pending = r, false\n"}},
-		in:    "internal/notice", test: "TestNotices", output: `published "", want`,
+		edits: []edit{{"internal/feed/notice/notice.go", "o.stored = r\n", "o.stored, r.Pending = r, false\n"}},
+		in:    "internal/feed/notice", test: "TestNotices", output: `published "", want`,
 	},
 	{
 		rule: "Only a success is a recovery.", broken: "the state before the first poll counts",
-		edits: []edit{{"internal/notice/watcher.go", "!w.started || ", ""}},
-		in:    "internal/notice", test: "TestNotices", output: `published "auth_failed recovered`,
+		edits: []edit{{"internal/feed/notice/watcher.go", "!w.started || ", ""}},
+		in:    "internal/feed/notice", test: "TestNotices", output: `published "auth_failed recovered`,
 	},
 	{
 		rule: "An operator request is applied once.", broken: "the holder that follows does it again",

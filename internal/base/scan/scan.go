@@ -1,0 +1,265 @@
+// Package scan validates and splits JSON in a single pass, without copying. encoding/json reads each value twice, one
+// byte at a time, which took a sixth of the CPU time of a node that forwards thousands of messages a second.
+//
+// Unusual input (names with escapes, deep nesting) is left to encoding/json, and all results agree with that package.
+// The package also has the few helpers around encoding/json that several layers need.
+package scan
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"unicode/utf8"
+)
+
+// Valid is a faster json.Valid.
+func Valid(b []byte) bool {
+	s := scanner{b: b}
+	end := s.skipValue(s.skipSpace(0))
+	if end == tooDeep {
+		return json.Valid(b)
+	}
+	return end >= 0 && s.skipSpace(end) == len(b)
+}
+
+// IsCompact reports whether b is valid JSON that json.Compact would leave unchanged. It returns false for deeply nested
+// input.
+func IsCompact(b []byte) bool {
+	s := scanner{b: b}
+	return s.skipValue(0) == len(b) && !s.sawSpace
+}
+
+// Members splits a JSON object into its members, whose values are slices of b. ok is false if b is not an object, or if
+// the caller must fall back to json.Unmarshal.
+func Members(b []byte) (members map[string]json.RawMessage, ok bool) {
+	s := scanner{b: b}
+	i := s.skipSpace(0)
+	if i == len(b) || b[i] != '{' {
+		return nil, false
+	}
+	members = make(map[string]json.RawMessage, 8)
+	if i = s.skipSpace(i + 1); i < len(b) && b[i] == '}' {
+		return members, s.skipSpace(i+1) == len(b)
+	}
+	for {
+		start := s.skipName(i)
+		if start < 0 {
+			return nil, false
+		}
+		name, plain := Text(b[i:s.skipString(i+1)])
+		end := s.skipValue(start)
+		if !plain || end < 0 {
+			return nil, false
+		}
+		members[name] = b[start:end:end]
+		if i = s.skipSpace(end); i == len(b) || b[i] != ',' {
+			return members, i < len(b) && b[i] == '}' && s.skipSpace(i+1) == len(b)
+		}
+		i = s.skipSpace(i + 1)
+	}
+}
+
+// Text decodes a JSON string without escapes. ok is false if raw is not a string, or if the caller must fall back to
+// json.Unmarshal.
+func Text(raw []byte) (text string, ok bool) {
+	if n := len(raw); n < 2 || raw[0] != '"' || raw[n-1] != '"' || bytes.IndexByte(raw, '\\') >= 0 || !utf8.Valid(raw) {
+		return "", false
+	}
+	return string(raw[1 : len(raw)-1]), true
+}
+
+// AppendText appends s to b as a JSON string, without escaping HTML characters.
+func AppendText(b []byte, s string) []byte {
+	for i := range len(s) {
+		if c := s[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {
+			escaped := bytes.NewBuffer(b)
+			encoder := json.NewEncoder(escaped)
+			encoder.SetEscapeHTML(false)
+			_ = encoder.Encode(s) // a string always encodes
+			return bytes.TrimSuffix(escaped.Bytes(), []byte("\n"))
+		}
+	}
+	return append(append(append(b, '"'), s...), '"')
+}
+
+// AfterSpace returns the offset of the first byte at or after i that is not whitespace. AfterSpace, AfterText and
+// AfterName are for callers that walk valid JSON themselves.
+func AfterSpace(b []byte, i int) int { return (&scanner{b: b}).skipSpace(i) }
+
+// AfterText returns the offset after the closing quote of the string whose content begins at i.
+func AfterText(b []byte, i int) int { return (&scanner{b: b}).skipString(i) }
+
+// AfterName returns the offset of the value of the member whose name begins at i.
+func AfterName(b []byte, i int) int { return (&scanner{b: b}).skipName(i) }
+
+// scanner walks the JSON in b. Each skip method returns the offset after the token that begins at i, or a negative
+// number if no such token begins there.
+type scanner struct {
+	b        []byte
+	sawSpace bool // whitespace was skipped
+}
+
+// tooDeep is the result of skipValue for a value that is nested too deeply to scan.
+const tooDeep = -2
+
+// skipValue skips any JSON value. It tracks up to 64 levels of nesting in a bit stack instead of recursing.
+func (s *scanner) skipValue(i int) int {
+	const maxDepth = 64
+	b, levels := s.b, 0
+	var objects uint64 // a bit for each level, set for an object; the innermost is the lowest
+	for {
+		if i < 0 || i == len(b) {
+			return -1
+		}
+		switch c := b[i]; c { // a value begins here
+		case '{', '[':
+			if levels == maxDepth {
+				return tooDeep
+			}
+			levels++
+			objects <<= 1
+			if c == '{' {
+				objects |= 1
+			}
+			if i = s.skipSpace(i + 1); i == len(b) || b[i] != c+2 { // c+2 is the closing bracket
+				if c == '{' {
+					i = s.skipName(i)
+				}
+				continue
+			}
+		case '"':
+			i = s.skipString(i + 1)
+		case 't':
+			i = s.skipLiteral(i, "true")
+		case 'f':
+			i = s.skipLiteral(i, "false")
+		case 'n':
+			i = s.skipLiteral(i, "null")
+		default:
+			i = s.skipNumber(i)
+		}
+		for { // a value has ended: close containers until the next value begins
+			if i < 0 || levels == 0 {
+				return i
+			}
+			if i = s.skipSpace(i); i == len(b) {
+				return -1
+			}
+			object := objects&1 == 1
+			if b[i] == ',' {
+				if i = s.skipSpace(i + 1); object {
+					i = s.skipName(i)
+				}
+				break
+			}
+			if object && b[i] != '}' || !object && b[i] != ']' {
+				return -1
+			}
+			levels--
+			objects >>= 1
+			i++
+		}
+	}
+}
+
+func (s *scanner) skipSpace(i int) int {
+	b := s.b
+	for i < len(b) && (b[i] == ' ' || b[i] == '\n' || b[i] == '\t' || b[i] == '\r') {
+		i++
+		s.sawSpace = true
+	}
+	return i
+}
+
+// skipName skips a member's name, its colon and the whitespace around the colon.
+func (s *scanner) skipName(i int) int {
+	if i == len(s.b) || s.b[i] != '"' {
+		return -1
+	}
+	if i = s.skipString(i + 1); i < 0 {
+		return -1
+	}
+	if i = s.skipSpace(i); i == len(s.b) || s.b[i] != ':' {
+		return -1
+	}
+	return s.skipSpace(i + 1)
+}
+
+// skipString skips the rest of a string; i is the offset after its opening quote.
+func (s *scanner) skipString(i int) int {
+	for b := s.b; ; i++ {
+		for i+8 <= len(b) && isPlain(binary.LittleEndian.Uint64(b[i:])) {
+			i += 8
+		}
+		if i >= len(b) {
+			return -1
+		}
+		switch c := b[i]; {
+		case c == '"':
+			return i + 1
+		case c < ' ':
+			return -1
+		case c == '\\':
+			if i++; i == len(b) || bytes.IndexByte([]byte(`"\/bfnrtu`), b[i]) < 0 {
+				return -1
+			}
+			if b[i] == 'u' {
+				if len(b)-i <= 4 || len(bytes.Trim(b[i+1:i+5], "0123456789abcdefABCDEF")) > 0 {
+					return -1
+				}
+				i += 4
+			}
+		}
+	}
+}
+
+// isPlain reports whether none of the eight bytes in word is a quote, a backslash or a control character. It tests all
+// eight in parallel: subtracting from a smaller byte borrows, which sets that byte's high bit.
+func isPlain(word uint64) bool {
+	const ones, highest = 0x0101010101010101, 0x8080808080808080
+	quotes, slashes := word^ones*'"', word^ones*'\\'
+	found := (quotes-ones)&^quotes | (slashes-ones)&^slashes | (word-ones*' ')&^word
+	return found&highest == 0
+}
+
+func (s *scanner) skipLiteral(i int, word string) int {
+	if !bytes.HasPrefix(s.b[i:], []byte(word)) {
+		return -1
+	}
+	return i + len(word)
+}
+
+// skipNumber skips a JSON number.
+func (s *scanner) skipNumber(i int) int {
+	b := s.b
+	if b[i] == '-' {
+		i++
+	}
+	start := i
+	if i = s.skipDigits(i); i < 0 || b[start] == '0' && i > start+1 {
+		return -1
+	}
+	if i < len(b) && b[i] == '.' {
+		if i = s.skipDigits(i + 1); i < 0 {
+			return -1
+		}
+	}
+	if i < len(b) && (b[i] == 'e' || b[i] == 'E') {
+		if i++; i < len(b) && (b[i] == '+' || b[i] == '-') {
+			i++
+		}
+		return s.skipDigits(i)
+	}
+	return i
+}
+
+func (s *scanner) skipDigits(i int) int {
+	start := i
+	for i < len(s.b) && s.b[i] >= '0' && s.b[i] <= '9' {
+		i++
+	}
+	if i == start {
+		return -1
+	}
+	return i
+}

@@ -1,0 +1,227 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/text"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/node"
+	"github.com/drm-cluster/drm/internal/node/supervise"
+)
+
+// exitPermanent is the exit code with which a command reports a permanent failure: EX_CONFIG of sysexits.h.
+const exitPermanent = 78
+
+// Work is the handler of drm work: it runs one process for each resource.
+type Work struct {
+	Argv     []string
+	Node     *node.Node
+	Commands *supervise.Commands
+	// Leaving is closed when the node starts to leave the cluster.
+	Leaving <-chan struct{}
+
+	pacer pacer
+}
+
+// input is the JSON object on a command's standard input.
+type input struct {
+	ID    string          `json:"id"`
+	Epoch int64           `json:"epoch,string"`
+	Spec  json.RawMessage `json:"spec"`
+	Saved json.RawMessage `json:"saved"`
+}
+
+// Hold implements drm.Handler. It runs the command for r, saves the cursors that the command writes, and returns when
+// the command and its descendants have exited.
+func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
+	in := input{ID: r.ID, Epoch: r.Epoch, Spec: text.OrBytes(r.Spec)}
+	if err := r.Load(ctx, cursorName, &in.Saved); err != nil {
+		return err
+	}
+	var p *process
+	start := func() (err error) { p, err = w.start(ctx, r, in); return err }
+	if err := w.pacer.admit(ctx, w.Commands.Contains, start); err != nil {
+		return err
+	}
+	defer p.saves.close()
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	m := &monitor{process: p, report: r.Report}
+	var monitoring sync.WaitGroup
+	monitoring.Go(func() { m.run(running) })
+	saved := make(chan error, 1)
+	go func() { saved <- saveCursors(cluster.RightOf(ctx), r, p.saves, m.recordSave, stop) }()
+	stderr := relayStderr(p.stderr, os.Stderr)
+
+	key := cluster.Key{Kind: r.Kind, ID: r.ID}
+	status := p.Wait(running, func() { w.Node.Reporter().Set(key, r.Epoch, control.StateStopping) })
+	stop()
+	monitoring.Wait()
+	p.saves.finish()
+	p.stderr.finish()
+	lastLine, saveErr := stderr.awaitLastLine(cluster.RightOf(ctx), p.saves.path()), <-saved
+	if errors.Is(saveErr, io.ErrUnexpectedEOF) && (status != 0 || ctx.Err() != nil) {
+		saveErr = nil // the command was stopped in the middle of a write
+	}
+	return cmp.Or(saveErr, w.classifyExit(ctx, status, lastLine))
+}
+
+// process is a running command with the pipes that it writes to.
+type process struct {
+	*supervise.Command
+	saves, stderr *pipe
+}
+
+// start starts the command for r, with in on its standard input and new pipes for $DRM_SAVE and standard error.
+func (w *Work) start(ctx context.Context, r *drm.Resource, in input) (_ *process, err error) {
+	stdin, err := openInput(in)
+	if err != nil {
+		return nil, fmt.Errorf("prepare standard input: %w", err)
+	}
+	defer stdin.Close()
+	p := new(process)
+	p.saves, err = openPipe()
+	if err != nil {
+		return nil, err
+	}
+	p.stderr, err = openPipe()
+	if err != nil {
+		p.saves.close()
+		return nil, err
+	}
+	defer p.stderr.writer.Close()
+	tag := "DRM_RESOURCE=" + r.Kind + "/" + r.ID
+	cmd := newCmd(w.Argv, tag, fmt.Sprint("DRM_EPOCH=", r.Epoch), "DRM_SAVE="+p.saves.path())
+	cmd.Stdin, cmd.Stderr = stdin, p.stderr.writer
+	p.Command, err = w.Commands.Start(cluster.RightOf(ctx), cmd, tag)
+	if err != nil {
+		p.saves.close()
+		p.stderr.close()
+		return nil, cmp.Or(ctx.Err(), newStartError(w.Argv[0], err))
+	}
+	return p, nil
+}
+
+// openInput returns an in-memory file that contains in as one line of JSON. Unlike a pipe, it does not block if the
+// command never reads it.
+func openInput(in input) (*os.File, error) {
+	fd, err := unix.MemfdCreate("drm-resource", unix.MFD_CLOEXEC)
+	if err != nil {
+		return nil, err
+	}
+	file := os.NewFile(uintptr(fd), "standard input")
+	encoder := json.NewEncoder(io.NewOffsetWriter(file, 0))
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(in); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
+// classifyExit converts a command's wait status to the result of Hold. lastLine is appended to the error.
+func (w *Work) classifyExit(ctx context.Context, status syscall.WaitStatus, lastLine string) error {
+	if status == 0 || supervise.ExitCode(status) == 128+int(unix.SIGTERM) {
+		// At system shutdown, drm and the command get SIGTERM together. The work is then neither done nor failed, so
+		// wait briefly for drm's own signal.
+		select {
+		case <-w.Leaving:
+			<-ctx.Done()
+		case <-ctx.Done():
+		case <-time.After(mergeWindow):
+		}
+		if status == 0 || ctx.Err() != nil {
+			return ctx.Err()
+		}
+	}
+	var err error = ExitError(status)
+	if ctx.Err() != nil && status.Signal() == unix.SIGKILL {
+		return errors.New("the command did not exit in time after SIGTERM, and was killed")
+	}
+	if lastLine != "" {
+		err = fmt.Errorf("%w: %s", err, lastLine)
+	}
+	if status.ExitStatus() == exitPermanent {
+		return drm.Permanent(err)
+	}
+	return err
+}
+
+const (
+	monitorInterval = time.Second
+	// floodChecks is how many consecutive checks must find $DRM_SAVE full to report a flood. One large cursor fills the
+	// pipe for less than a second.
+	floodChecks = 3
+)
+
+var errFlood = errors.New("the command writes to $DRM_SAVE faster than drm reads, and its writes block; save less often")
+
+// monitor reports a running command that is suspended, throttled or unable to save its cursor. It is the only caller of
+// Resource.Report.
+type monitor struct {
+	process *process
+	report  func(state string, err error)
+	saveErr atomic.Pointer[error] // result of the latest cursor write
+
+	suspendedBy syscall.Signal
+	fullChecks  int
+}
+
+func (m *monitor) recordSave(err error) { m.saveErr.Store(&err) }
+
+// run checks the command every monitorInterval and reports each change, until ctx ends.
+func (m *monitor) run(ctx context.Context) {
+	var reported string // the text of the error
+	for tick := time.Tick(monitorInterval); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case m.suspendedBy = <-m.process.Suspended():
+		case <-tick:
+			state, err := m.checkProcess()
+			var text string
+			if err != nil {
+				text = err.Error()
+			}
+			if text != reported {
+				reported = text
+				m.report(state, err)
+			}
+		}
+	}
+}
+
+// checkProcess returns the state to report for the command, and an error that describes its problem, if any.
+func (m *monitor) checkProcess() (state string, err error) {
+	if m.suspendedBy != 0 && m.process.WasContinued() {
+		m.suspendedBy = 0
+	}
+	m.fullChecks++
+	if !m.process.saves.isFull() {
+		m.fullChecks = 0
+	}
+	switch saveErr := m.saveErr.Load(); {
+	case m.suspendedBy == syscall.SIGTTIN || m.suspendedBy == syscall.SIGTTOU:
+		return "suspended", errors.New("the command waits for the terminal, which drm work doesn't pass on; run it without prompts")
+	case m.suspendedBy != 0:
+		return "suspended", fmt.Errorf("the command was suspended by signal %d; kill -CONT -%d continues it", m.suspendedBy, m.process.Group())
+	case saveErr != nil && *saveErr != nil:
+		return "running", *saveErr
+	case m.fullChecks >= floodChecks:
+		return "throttled", errFlood
+	}
+	return "running", nil
+}

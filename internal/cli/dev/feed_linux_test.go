@@ -1,0 +1,59 @@
+package dev
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"runtime"
+	"slices"
+	"testing"
+
+	"github.com/gorilla/websocket"
+)
+
+// On a loaded machine the next holder may connect before the old socket's reader has seen the close. That does not
+// count as "connected twice", but two open sockets do.
+func TestFeedDetectsAnUnreadClose(t *testing.T) {
+	t.Parallel()
+	f, err := startFeed("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.close()
+	accepted := make(chan *websocket.Conn, 1)
+	unread := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		conn, _ := new(websocket.Upgrader).Upgrade(w, r, nil)
+		accepted <- conn
+	}))
+	defer unread.Close()
+	var sockets []*feedSocket
+	for epoch := range int64(3) {
+		holder, _, err := websocket.DefaultDialer.Dial("ws://"+unread.Listener.Addr().String(), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = holder.Close() })
+		s := &feedSocket{Conn: <-accepted, id: "till", epoch: epoch}
+		if f.addSocket(s) {
+			sockets = append(sockets, s)
+		}
+		if epoch == 0 {
+			_ = holder.Close()
+			for Established(s.NetConn().(*net.TCPConn)) { // wait until the kernel has seen the close
+				runtime.Gosched()
+			}
+		}
+	}
+	for _, s := range sockets {
+		f.removeSocket(s)
+	}
+	var reported []string
+	for len(f.events) > 0 {
+		e := <-f.events
+		reported = append(reported, fmt.Sprint(e.epoch, e.open))
+	}
+	if want := []string{"0 true", "0 false", "1 true", "2 true", "1 false", "2 false"}; !slices.Equal(reported, want) {
+		t.Errorf("reported epochs, and whether they are open: %q; want %q", reported, want)
+	}
+}

@@ -1,0 +1,381 @@
+// Package diagnose examines a cluster and its etcd. It implements drm doctor, drm bench and drm healthcheck.
+package diagnose
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/control/history"
+	"github.com/drm-cluster/drm/internal/node/server"
+	"github.com/drm-cluster/drm/lease"
+)
+
+// Health is the result of a check. Its value is the exit code of a Nagios plugin, which differs from drm's other exit
+// codes: 2 is not a usage error, and an unreachable etcd gives 2, not 69.
+type Health int
+
+// The results of a check.
+const (
+	OK Health = iota
+	Warning
+	Critical
+	Unknown
+)
+
+var healthNames = []string{"ok", "warning", "critical", "unknown"}
+
+func (h Health) String() string { return healthNames[h] }
+
+// MarshalText encodes h as its name.
+func (h Health) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
+
+// severity ranks results for sorting: OK, Unknown, Warning, Critical. Unknown ranks low because it may be harmless.
+func (h Health) severity() int { return []int{0, 2, 3, 1}[h] }
+
+// Finding is the result of one check.
+type Finding struct {
+	Check   string `json:"check"`
+	State   Health `json:"state"`
+	Message string `json:"says"`
+	Remedy  string `json:"remedy,omitempty"`
+}
+
+// doctor holds the state of one call of Doctor.
+type doctor struct {
+	etcd      *control.Etcd
+	store     *lease.Store
+	newCaller func() (*server.Caller, error)
+	findings  []Finding
+}
+
+// Doctor checks etcd and the nodes, and returns its findings, the worst first. newCaller returns the client for nodes.
+func Doctor(ctx context.Context, cfg lease.Config, newCaller func() (*server.Caller, error)) []Finding {
+	etcd, err := control.Dial(cfg, control.EtcdOptions{})
+	if err != nil {
+		return Misconfigured(err)
+	}
+	defer etcd.Close()
+	o := &doctor{etcd: etcd, store: etcd.Store(), newCaller: newCaller}
+	// This check comes first: an expired certificate explains why etcd is unreachable.
+	o.checkExpiry("certificate", "the etcd client certificate of this command", o.store.CertificateExpiry())
+	if o.checkEtcd(ctx) {
+		o.checkSpace(ctx)
+		o.checkNodes(ctx)
+	}
+	slices.SortStableFunc(o.findings, func(a, b Finding) int { return b.State.severity() - a.State.severity() })
+	return o.findings
+}
+
+// Misconfigured returns the findings for invalid etcd connection settings.
+func Misconfigured(err error) []Finding {
+	return []Finding{{"etcd", Unknown, terminal.Sanitize(err.Error()), "fix the etcd connection settings in the flags, variables or env file"}}
+}
+
+// addFinding records a finding with a formatted message.
+func (d *doctor) addFinding(check string, state Health, remedy, format string, args ...any) {
+	d.findings = append(d.findings, Finding{check, state, terminal.Sanitize(fmt.Sprintf(format, args...)), remedy})
+}
+
+// checkEtcd checks etcd's reachability, version, alarms and permissions. It reports whether the remaining checks can
+// run.
+func (d *doctor) checkEtcd(ctx context.Context) (usable bool) {
+	warnings, err := d.store.Check(ctx)
+	for _, w := range warnings {
+		d.addFinding("etcd", Warning, "", "%s", w) // the warning includes its remedy
+	}
+	switch {
+	case err == nil:
+		d.addFinding("etcd", OK, "", "etcd is reachable, its version is supported, and the user can read and write all keys under %s", d.store.Prefix())
+		return true
+	case errors.Is(err, lease.ErrUnfit):
+		d.addFinding("version", Critical, "upgrade etcd", "%v", err)
+	case errors.Is(err, lease.ErrAlarm):
+		d.addFinding("alarm", Critical, "compact and defragment etcd, or raise its quota, then run: etcdctl alarm disarm", "%v", err)
+	case errors.Is(err, cluster.ErrRefused):
+		d.addFinding("rights", Critical, "etcdctl role grant-permission ROLE readwrite --prefix "+d.store.Prefix(), "%v", err)
+	default:
+		d.addFinding("endpoints", Critical, "start etcd, or set its address with --endpoints", "%v", err)
+		return false
+	}
+	return !errors.Is(err, lease.ErrUnfit)
+}
+
+const (
+	// quotaWarningPercent and quotaCriticalPercent are thresholds for the size of etcd's database file, including its
+	// free pages, relative to the quota. At 100 percent etcd rejects writes.
+	quotaWarningPercent, quotaCriticalPercent = 80, 95
+	// renewalSamples is the number of lease renewals that are timed.
+	renewalSamples = 10
+	// expiryWarningPeriod is how long before its expiry a certificate causes a warning.
+	expiryWarningPeriod = 14 * 24 * time.Hour
+	// filesWarningPercent is the share of its open file limit at which a node causes a warning. Resources cannot use
+	// the last descriptors.
+	filesWarningPercent = 75
+)
+
+// checkSpace checks the size of etcd's database against its quota.
+func (d *doctor) checkSpace(ctx context.Context) {
+	space, err := d.store.Space(ctx)
+	const remedy = "enable compaction in etcd (--auto-compaction-retention), defragment it, or raise --quota-backend-bytes"
+	switch {
+	case err != nil:
+		d.addFinding("quota", Unknown, "allow the user to read the status of etcd's members, or upgrade etcd", "%v", err)
+	case space.Quota == 0:
+		d.addFinding("quota", OK, "", "%d MiB are in use; etcd before 3.6 doesn't report its quota", space.Used>>20)
+	default:
+		state, full := OK, space.File*100/space.Quota
+		if full >= quotaCriticalPercent {
+			state = Critical
+		} else if full >= quotaWarningPercent {
+			state = Warning
+		}
+		d.addFinding("quota", state, remedyIf(state, remedy), "%d %% of etcd's quota is used; %d of %d MiB are in use", full, space.Used>>20, space.Quota>>20)
+	}
+}
+
+// remedyIf returns remedy, or "" if state is OK.
+func remedyIf(state Health, remedy string) string {
+	if state == OK {
+		return ""
+	}
+	return remedy
+}
+
+// slowestRenewal grants a temporary lease, renews it renewalSamples times, and returns the longest latency.
+func (d *doctor) slowestRenewal(ctx context.Context) (slowest time.Duration, err error) {
+	id := cluster.TermID(rand.Uint64N(1 << 47)).Lease(0)
+	if _, err := d.store.Grant(ctx, id, time.Minute); err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, d.store.Revoke(context.WithoutCancel(ctx), id)) }()
+	for range renewalSamples {
+		began := time.Now()
+		if err := d.store.Renew(ctx, []cluster.LeaseID{id}, func(cluster.Ack) {}); err != nil {
+			return 0, err
+		}
+		slowest = max(slowest, time.Since(began))
+	}
+	return slowest, nil
+}
+
+// checkTTL checks that each node's trust window is long enough for the measured renewal latency.
+func (d *doctor) checkTTL(ctx context.Context, nodes []cluster.Node) {
+	slowest, err := d.slowestRenewal(ctx)
+	if err != nil {
+		d.addFinding("ttl", Unknown, "", "renewals can't be measured: %v", err)
+		return
+	}
+	for _, n := range nodes {
+		ttl := time.Duration(n.TTL)
+		need := safetyFactor * (slowest + cluster.RenewEvery(ttl))
+		if window := cluster.TrustWindow(ttl, assumedElectionTimeout, cmp.Or(time.Duration(n.StopBudget), stopBudget)); window < need {
+			d.addFinding("ttl", Warning, fmt.Sprintf("start it with --ttl %v, or find out why etcd is slow (run drm bench for details)", shortestTTL(need, assumedElectionTimeout)),
+				"node %s has a TTL of %v, which tolerates %v without a response from etcd, and a renewal took %v", n.ID, ttl, roundDuration(max(window, 0)), roundDuration(slowest))
+			return
+		}
+	}
+	d.addFinding("ttl", OK, "", "the slowest of %d renewals took %v, which every node's TTL allows for", renewalSamples, roundDuration(slowest))
+}
+
+// checkNodes checks for down nodes and mixed versions, and then runs the TTL check and the checks that call the nodes.
+func (d *doctor) checkNodes(ctx context.Context) {
+	s, err := d.etcd.Snapshot(ctx)
+	if err != nil {
+		d.addFinding("nodes", Unknown, "", "%v", err)
+		return
+	}
+	nodes := control.LiveNodes(s)
+	if len(nodes) == 0 {
+		d.addFinding("nodes", Critical, "start a node with drm run", "no node is running, so no resource runs")
+		return
+	}
+	down, err := d.etcd.DownNodes(ctx, s)
+	switch {
+	case err != nil:
+		d.addFinding("nodes", Unknown, "", "%v", err)
+	case len(down) > 0:
+		var names []string
+		for _, n := range down {
+			names = append(names, n.ID)
+		}
+		d.addFinding("nodes", Warning, "restart them; drm nodes shows where their resources went", "down: %s", strings.Join(names, ", "))
+	default:
+		d.addFinding("nodes", OK, "", "%s", terminal.Count(len(nodes), "node"))
+	}
+	versions := map[string]string{}
+	for _, n := range nodes {
+		versions[n.ID] = n.Version
+	}
+	if d.checkConsistent("versions", "version", "finish the upgrade; mixed versions are compatible in the meantime", versions) {
+		d.addFinding("versions", OK, "", "all nodes run the same version")
+	}
+	d.checkTTL(ctx, nodes)
+	listening := slices.DeleteFunc(slices.Clone(nodes), func(n cluster.Node) bool { return n.Address == "" })
+	if others := len(nodes) - len(listening); others > 0 {
+		d.addFinding("port", OK, "", "%s without an HTTP port: open files, flags and crashes were not checked", terminal.Count(others, "node"))
+	}
+	if len(listening) > 0 {
+		d.checkConditions(ctx, listening, s.Rev())
+	}
+}
+
+// checkConsistent reports whether all nodes have the same value in byNode. If not, it records a warning that lists the
+// nodes by value.
+func (d *doctor) checkConsistent(check, setting, remedy string, byNode map[string]string) (consistent bool) {
+	nodes := map[string][]string{} // by value
+	for _, node := range slices.Sorted(maps.Keys(byNode)) {
+		nodes[byNode[node]] = append(nodes[byNode[node]], node)
+	}
+	if len(nodes) < 2 {
+		return true
+	}
+	var parts []string
+	for _, value := range slices.Sorted(maps.Keys(nodes)) {
+		parts = append(parts, fmt.Sprintf("%q on %s", value, strings.Join(nodes[value], ", ")))
+	}
+	d.addFinding(check, Warning, remedy, "%s is %s", setting, strings.Join(parts, "; "))
+	return false
+}
+
+// checkConditions fetches each node's condition, and checks its port, certificates, crashes and flags. rev is the
+// revision at which nodes were read.
+func (d *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev int64) {
+	caller, err := d.newCaller()
+	if err != nil {
+		d.addFinding("port", Unknown, "", "%v", err)
+		return
+	}
+	conditions, errs := make([]condition, len(nodes)), make([]error, len(nodes))
+	server.CallEach(ctx, nodes, func(ctx context.Context, i int, n cluster.Node) {
+		errs[i] = caller.Read(ctx, n, "/v1/condition", "", &conditions[i])
+	})
+	flags := map[string]map[string]string{} // by flag, then by node
+	for i, n := range nodes {
+		if errs[i] != nil {
+			d.addFinding("port", Warning, "check that the node's address is reachable, and pass --token-file, or --node-cacert and --node-cert, if it requires them",
+				"request to node %s failed: %v", n.ID, errs[i])
+			continue
+		}
+		c := conditions[i]
+		for name, value := range c.Flags {
+			if flags[name] == nil {
+				flags[name] = map[string]string{}
+			}
+			flags[name][n.ID] = value
+		}
+		d.checkPort(n.ID, c)
+		d.checkExpiry("certificate", "the etcd client certificate of node "+n.ID, c.EtcdUntil)
+	}
+	d.checkCrashes(ctx, caller, nodes, conditions, rev)
+	consistent := true
+	for _, name := range slices.Sorted(maps.Keys(flags)) {
+		consistent = d.checkConsistent("flags", "--"+name, "use the same value on all nodes, or a resource's behaviour depends on its holder", flags[name]) && consistent
+	}
+	if consistent && len(flags) > 0 {
+		d.addFinding("flags", OK, "", "all responding nodes have the same flags")
+	}
+}
+
+// checkPort checks a node's open files, and the warnings and certificate of its HTTP port.
+func (d *doctor) checkPort(node string, c condition) {
+	healthy := true
+	if c.Limit > 0 && c.Open*100 >= c.Limit*filesWarningPercent {
+		healthy = false
+		d.addFinding("descriptors", Warning, "raise its limit (ulimit -n, LimitNOFILE=), or add a node", "node %s has %d files open, and its limit is %d", node, c.Open, c.Limit)
+	}
+	for _, w := range c.Warnings {
+		healthy = false
+		d.addFinding("port", Warning, "", "node %s: %s", node, w)
+	}
+	d.checkExpiry("port", "the certificate of node "+node, c.Until)
+	if healthy {
+		d.addFinding("port", OK, "", "node %s responds, and has %d files open of %d", node, c.Open, c.Limit)
+	}
+}
+
+// checkExpiry records a finding about a certificate. A zero expiry means that there is no certificate.
+func (d *doctor) checkExpiry(check, certificate string, expiry time.Time) {
+	const remedy = "renew it and replace its files; no restart is needed"
+	switch left, date := time.Until(expiry), expiry.UTC().Format("2006-01-02 15:04 MST"); {
+	case expiry.IsZero():
+	case left < 0:
+		d.addFinding(check, Critical, remedy, "%s expired on %s", certificate, date)
+	case left < expiryWarningPeriod:
+		d.addFinding(check, Warning, remedy, "%s expires on %s", certificate, date)
+	default:
+		d.addFinding(check, OK, "", "%s is valid until %s", certificate, date)
+	}
+}
+
+// crashLoopThreshold is the number of recent crashes that counts as a crash loop, as in the alert
+// DrmWorkerCrashLooping.
+const crashLoopThreshold = 3
+
+// checkCrashes checks for crash loops. The nodes' in-memory histories have only the crashes that another node has
+// witnessed. Crashes of a sole node, or of all nodes together, are read from etcd's history up to rev.
+func (d *doctor) checkCrashes(ctx context.Context, caller *server.Caller, nodes []cluster.Node, conditions []condition, rev int64) {
+	crashes, began := witnessedCrashes(ctx, caller, nodes)
+	if began.IsZero() {
+		d.addFinding("crashes", Unknown, "", "no node returned its history")
+		return
+	}
+	before := len(d.findings)
+	for i, n := range nodes {
+		uptime := time.Duration(conditions[i].Uptime)
+		if uptime == 0 || time.Since(began) > history.CrashWindow {
+			continue
+		}
+		causes, err := d.etcd.PastCrashes(ctx, n, rev, history.CrashWindow-uptime)
+		if err != nil {
+			d.addFinding("crashes", Unknown, "", "read past crashes of node %s: %v", n.ID, err)
+			break
+		}
+		if len(causes) > len(crashes[n.ID]) {
+			crashes[n.ID] = causes
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(crashes)) {
+		if causes := crashes[id]; len(causes) >= crashLoopThreshold {
+			d.addFinding("crashes", Warning, "read the node's log before each restart, and check its memory limit",
+				"node %s is in a crash loop: %d crashes in %.0f minutes; last cause: %s", id, len(causes), history.CrashWindow.Minutes(), cmp.Or(causes[0], "unknown"))
+		}
+	}
+	if len(d.findings) == before {
+		d.addFinding("crashes", OK, "", "no node is in a crash loop")
+	}
+}
+
+// witnessedCrashes returns the causes of recent crashes by node, latest first, from the longest history that any node
+// has. It also returns when that history began, or the zero time if no node responds.
+func witnessedCrashes(ctx context.Context, caller *server.Caller, nodes []cluster.Node) (map[string][]string, time.Time) {
+	histories := make([]*history.Result, len(nodes))
+	server.CallEach(ctx, nodes, func(ctx context.Context, i int, n cluster.Node) {
+		if h, err := caller.History(ctx, n, url.Values{"since": {history.CrashWindow.String()}, "moves": {"0"}}); err == nil {
+			histories[i] = h
+		}
+	})
+	longest := &history.Result{}
+	for _, h := range histories {
+		if h != nil && (longest.Began.IsZero() || h.Began.Before(longest.Began)) {
+			longest = h
+		}
+	}
+	crashes := map[string][]string{}
+	for _, e := range slices.Backward(longest.Entries) {
+		if e.IsCrash() {
+			crashes[e.Node] = append(crashes[e.Node], e.Why)
+		}
+	}
+	return crashes, longest.Began
+}

@@ -1,0 +1,105 @@
+package specfile
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/drm-cluster/drm/internal/base/text"
+)
+
+// document is one JSON value from a file.
+type document struct {
+	JSON json.RawMessage
+
+	offset    int        // of JSON in source
+	source    []byte     // the JSON file, or the JSON converted from a YAML document
+	positions []position // YAML only: the file position of each value in source, in order
+}
+
+// position maps an offset in converted JSON to a line and column in the YAML file.
+type position struct{ offset, line, column int }
+
+// Locate converts a line and column in d.JSON to those in the file. All count from 1, and columns count characters.
+func (d document) Locate(line, column int) (fileLine, fileColumn int) {
+	rest := []byte(d.JSON)
+	for range line - 1 {
+		_, rest, _ = bytes.Cut(rest, []byte("\n"))
+	}
+	for range column - 1 {
+		_, size := utf8.DecodeRune(rest)
+		rest = rest[size:]
+	}
+	offset := d.offset + len(d.JSON) - len(rest)
+	for _, p := range slices.Backward(d.positions) {
+		if p.offset <= offset {
+			return p.line, p.column
+		}
+	}
+	before := d.source[:offset]
+	return bytes.Count(before, []byte("\n")) + 1, utf8.RuneCount(before[bytes.LastIndexByte(before, '\n')+1:]) + 1
+}
+
+// IsObject reports whether d begins as a JSON object does.
+func (d document) IsObject() bool { return bytes.HasPrefix(bytes.TrimSpace(d.JSON), []byte("{")) }
+
+// documentPart is a member of an object, or an element of a list, which has no name.
+type documentPart struct {
+	Name string
+	document
+}
+
+// Parts returns the members or elements of d in order, including duplicates. Scalars and invalid JSON have none.
+func (d document) Parts() (parts []documentPart) {
+	dec := json.NewDecoder(bytes.NewReader(d.JSON))
+	if _, err := dec.Token(); err != nil || !json.Valid(d.JSON) {
+		return nil
+	}
+	for dec.More() {
+		part := documentPart{document: document{source: d.source, positions: d.positions}}
+		if d.IsObject() {
+			name, _ := dec.Token() // the JSON is valid
+			part.Name, _ = name.(string)
+		}
+		_ = dec.Decode(&part.JSON) // the JSON is valid
+		part.offset = d.offset + int(dec.InputOffset()) - len(part.JSON)
+		parts = append(parts, part)
+	}
+	return parts
+}
+
+// readDocuments returns the documents of a file. Unless isYAML is set, a file that begins with {, [, a // comment or a
+// Markdown fence is JSON. JSON is returned as it is written, also if it is invalid, so that the caller can describe the
+// error.
+func readDocuments(file []byte, isYAML bool) ([]document, error) {
+	clean, err := text.UTF8(file)
+	if err != nil {
+		return nil, fmt.Errorf("it %w", err)
+	}
+	if begin := bytes.TrimSpace(clean); len(begin) == 0 || !isYAML && bytes.ContainsAny(begin[:1], "{[/`") {
+		return splitJSON(clean), nil
+	}
+	return convertFromYAML(clean)
+}
+
+// splitJSON splits a sequence of JSON values. After a syntax error, the rest of the file is the last document.
+func splitJSON(file []byte) (all []document) {
+	for dec, end := json.NewDecoder(bytes.NewReader(file)), 0; ; {
+		var one json.RawMessage
+		switch err := dec.Decode(&one); {
+		case err == nil:
+			end = int(dec.InputOffset())
+			all = append(all, document{JSON: one, offset: end - len(one), source: file})
+		case len(all) == 1 && !(document{JSON: file[end:]}).IsObject():
+			return []document{{JSON: file, source: file}}
+		case errors.Is(err, io.EOF):
+			return all
+		default:
+			return append(all, document{JSON: file[end:], offset: end, source: file})
+		}
+	}
+}

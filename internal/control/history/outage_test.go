@@ -1,0 +1,133 @@
+package history_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/control/history"
+)
+
+// causes returns the causes of the entries since a time, except for rebalancing.
+func causes(n *node, since time.Time) (all []string) {
+	for _, e := range n.Query(history.Query{Since: since}).Entries {
+		if e.What != history.Balanced {
+			all = append(all, strings.TrimSpace(e.What+" "+e.Node))
+		}
+	}
+	return all
+}
+
+func (r *rig) cutAll(off bool) {
+	for _, n := range r.nodes {
+		n.client.Cut(off)
+	}
+}
+
+// An outage is one entry on every node, and its gaps cover it, whether or not the leases have expired meanwhile.
+func TestAnOutageIsOneEntry(t *testing.T) {
+	const length = 82 * time.Second
+	for name, outage := range map[string]func(*rig){
+		"etcd is down":        func(r *rig) { r.memory.ChangeLeader(length); time.Sleep(length) },
+		"etcd is unreachable": func(r *rig) { r.cutAll(true); time.Sleep(length); r.cutAll(false) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, "r1", "r2", "r3", "r4", "r5", "r6")
+				r.start("a")
+				r.start("b")
+				r.start("c")
+				began := time.Now()
+				outage(r)
+				r.settle()
+				for id, n := range r.nodes {
+					if got := causes(n, began); !slices.Equal(got, []string{history.Outage}) {
+						t.Fatalf("%s reports %q", id, lines(n.Query(history.Query{Since: began, Moves: 100})))
+					}
+					e := n.Query(history.Query{Since: began}).Entries[0]
+					if took := e.Until.Sub(e.At); took < length || took > length+10*time.Second || e.Count != 6 {
+						t.Errorf("by %s the outage took %v and stopped %d resources", id, took, e.Count)
+					}
+					if e.Gap == nil && e.UnknownGaps != 6 || e.Gap != nil && e.Gap.Least < length.Milliseconds() {
+						t.Errorf("by %s the gaps are %+v, and %d unknown", id, e.Gap, e.UnknownGaps)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestOngoingOutageIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "r1")
+		a := r.start("a")
+		r.cutAll(true)
+		time.Sleep(time.Hour)
+		r.expect(a, time.Now().Add(-time.Minute), "etcd_outage node a has no contact with etcd")
+		r.cutAll(false)
+	})
+}
+
+func TestANodeThatDoesNotComeBackIsLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "r1", "r2")
+		a := r.start("a")
+		r.start("b")
+		began := time.Now()
+		a.client.Cut(true)
+		r.kill("b", unreported)
+		a.client.Cut(false)
+		r.settle()
+		if got := causes(a, began); !slices.Equal(got, []string{history.Outage, "lost b"}) {
+			t.Errorf("got %q", got)
+		}
+	})
+}
+
+// Only one node is cut off. It reports the outage as its own, and the other node reports it as lost, not as dead.
+func TestOneNodeIsCutOff(t *testing.T) {
+	for _, length := range []time.Duration{4200 * time.Millisecond, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, "r1", "r2")
+			a, b := r.start("a"), r.start("b")
+			began := time.Now()
+			a.client.Cut(true)
+			time.Sleep(length)
+			a.client.Cut(false)
+			r.settle()
+			if got := causes(a, began); !slices.Equal(got, []string{"etcd_outage a"}) {
+				t.Errorf("after %v, a reports %q", length, got)
+			}
+			if got := causes(b, began); !slices.Equal(got, []string{"lost a", "joined a"}) {
+				t.Errorf("after %v, b reports %q", length, got)
+			}
+		})
+	}
+}
+
+func TestUnknownGapIsNotReportedAsShort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "r1")
+		r.start("a")
+		r.kill("a", unreported)
+		entries := r.start("b").Query(history.Query{Moves: 1}).Entries
+		if e := entries[len(entries)-1]; e.What != history.Claimed || e.UnknownGaps != 1 || e.Gap != nil || !e.Moves[0].GapUnknown {
+			t.Errorf("the last entry is %+v", e)
+		}
+	})
+}
+
+func TestAPausedNodeHasSeenNoOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "r1")
+		a := r.start("a")
+		began := time.Now()
+		a.client.Jump(4100 * time.Millisecond)
+		r.settle()
+		if got := causes(a, began); !slices.Equal(got, []string{"lost a", "joined a"}) {
+			t.Errorf("got %q", got)
+		}
+	})
+}

@@ -1,0 +1,153 @@
+package notice
+
+import (
+	"cmp"
+	"context"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/resources"
+)
+
+const (
+	// How long a failure lasts before its notice.
+	authDelay     = 2 * time.Second  // refused credentials, which a renewal may fix immediately
+	repeatedDelay = 10 * time.Second // a retry has failed too
+	singleDelay   = 2 * time.Minute  // no retry has ended yet
+
+	// stableAfter is when an open connection counts as a success. Servers may accept a connection and then reject its
+	// token.
+	stableAfter = 5 * time.Second
+	// minLifetime is when a connection that has ended counts as a success, unless its credentials were rejected.
+	minLifetime = time.Second
+
+	maxReason        = 1 << 10 // bytes
+	stateQuarantined = "quarantined"
+)
+
+// Watcher derives notices from the conditions that a run reports. A nil Watcher does nothing.
+type Watcher struct {
+	outbox *Outbox
+	ctx    context.Context // of the run
+
+	mu        sync.Mutex
+	started   bool        // the initial condition has been reported
+	closed    bool        // Close was called
+	failure   Data        // the latest since the last success, with the time of the first
+	failures  int         // since the last success
+	connected time.Time   // when a connection was opened that doesn't count as a success yet
+	timer     *time.Timer // for the next notice
+}
+
+// Watch replaces c.Report with a function that also feeds the returned Watcher, which the caller must close. ctx is the
+// context of the run. The run's first condition is ignored: it precedes the first attempt. Watch returns nil as Open
+// does.
+func (n *Notifier) Watch(ctx context.Context, c *cluster.Claim, s Spec) *Watcher {
+	outbox := n.Open(c, s)
+	if outbox == nil {
+		return nil
+	}
+	w, report := &Watcher{outbox: outbox, ctx: ctx}, c.Report
+	if c.Past != nil {
+		w.failures = c.Past.Attempts
+	}
+	c.Report = func(condition cluster.Condition) {
+		report(condition)
+		w.observeCondition(condition)
+	}
+	return w
+}
+
+// observeCondition records a reported condition as a success or a failure, and schedules the next notice.
+func (w *Watcher) observeCondition(c cluster.Condition) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.started || w.closed || resources.Ended(w.ctx) {
+		w.started = true
+		return
+	}
+	switch {
+	case c.State == resources.StateWaiting, c.State == resources.StateConnecting:
+		return
+	case c.State == "ready", c.State == "partial", c.State == "behind": // a poll has succeeded
+		w.recordSuccess(c.State)
+	case c.Err != nil:
+		w.recordFailure(c.State, c.Err)
+	case c.State == resources.StateConnected:
+		w.connected = cmp.Or(w.connected, time.Now())
+	}
+	w.scheduleNotice()
+}
+
+// recordSuccess ends the current failure, and queues a Recovered notice.
+func (w *Watcher) recordSuccess(state string) {
+	w.failure, w.failures, w.connected = Data{}, 0, time.Time{}
+	w.outbox.Add(Recovered, Data{State: state})
+}
+
+// recordFailure counts a failure. A connection that has lasted minLifetime first counts as a success, unless its
+// credentials were rejected.
+func (w *Watcher) recordFailure(state string, err error) {
+	rejected := state == resources.StateAuthFailed || state == stateQuarantined
+	if !rejected && !w.connected.IsZero() && time.Since(w.connected) >= minLifetime {
+		w.recordSuccess(resources.StateConnected)
+	}
+	reason := mask.Text(err.Error()) // a server's error message may quote the token
+	reason = strings.ToValidUTF8(reason[:min(len(reason), maxReason)], "")
+	w.failure = Data{State: state, Since: cmp.Or(w.failure.Since, time.Now().UTC()), Reason: reason}
+	w.failures++
+	w.connected = time.Time{}
+}
+
+// scheduleNotice queues the notice that is due, or sets the timer for it. The caller holds the lock.
+func (w *Watcher) scheduleNotice() {
+	if w.timer != nil {
+		w.timer.Stop()
+		w.timer = nil
+	}
+	typ, due := Failing, w.failure.Since.Add(singleDelay)
+	switch {
+	case w.closed || resources.Ended(w.ctx):
+		return
+	case !w.connected.IsZero():
+		typ, due = Recovered, w.connected.Add(stableAfter)
+	case w.failure.Since.IsZero():
+		return
+	case w.failure.State == resources.StateAuthFailed:
+		typ, due = AuthFailed, w.failure.Since.Add(authDelay)
+	case w.failures > 1:
+		due = w.failure.Since.Add(repeatedDelay)
+	}
+	switch wait := time.Until(due); {
+	case wait > 0:
+		w.timer = time.AfterFunc(wait, func() {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.scheduleNotice()
+		})
+	case typ == Recovered:
+		w.recordSuccess(resources.StateConnected)
+	default:
+		w.outbox.Add(typ, w.failure)
+	}
+}
+
+// Close ends the Watcher. err is the result of the run. A permanent error is published before Close returns, so a crash
+// can't leave a resource quarantined without its notice.
+func (w *Watcher) Close(err error) {
+	if w == nil {
+		return
+	}
+	w.mu.Lock()
+	if cluster.IsPermanent(err) {
+		w.recordFailure(stateQuarantined, err)
+		w.outbox.Add(Failing, w.failure)
+	}
+	w.closed = true
+	w.scheduleNotice()
+	w.mu.Unlock()
+	w.outbox.Close(w.ctx)
+}

@@ -1,0 +1,270 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/certs"
+	"github.com/drm-cluster/drm/internal/feed/rates"
+)
+
+// Caller is the HTTP client with which nodes and commands call nodes. It sends its credentials and verifies the nodes'
+// certificates. It is safe for concurrent use.
+type Caller struct {
+	CAFile            string // CAs of the nodes' certificates, in addition to the system's
+	CertFile, KeyFile string // the client certificate, for nodes that request one
+	Token             string
+
+	node      *Access // of the calling node; nil if the caller is not a node
+	transport *http.Transport
+}
+
+// NewCaller returns a Caller with the settings of c.
+func NewCaller(c Caller) *Caller {
+	// No http.ProxyFromEnvironment: a proxy is meant for traffic that leaves the cluster.
+	c.transport = &http.Transport{DialTLSContext: c.dialTLS, MaxIdleConnsPerHost: 1, IdleConnTimeout: time.Second, MaxResponseHeaderBytes: maxResponseBytes}
+	return &c
+}
+
+// Caller returns a Caller with the node's own credentials.
+func (a *Access) Caller() *Caller {
+	if a == nil {
+		a = &Access{}
+	}
+	return NewCaller(Caller{CAFile: a.ClientCAFile, CertFile: a.CertFile, KeyFile: a.KeyFile, node: a})
+}
+
+// DisableCalls makes the callers of a simulated node fail without connecting. A method would be public, through
+// api.Access.
+func DisableCalls(a *Access) { a.offline = true }
+
+// Send sends a message through the node that holds a websocket. by is the ID of the forwarding node, or empty. A
+// *net.OpError with the Op "dial" means that nothing was sent.
+func (c *Caller) Send(ctx context.Context, to cluster.ResourceInfo, contentType string, message []byte, by string) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, to.HolderURL()+"/v1/resources/"+to.Key.String()+"/send", bytes.NewReader(message))
+	if err != nil {
+		return nil, err
+	}
+	if contentType != "" {
+		request.Header.Set("Content-Type", contentType)
+	}
+	if by != "" {
+		request.Header.Set(forwardedByHeader, by)
+	}
+	return c.roundTrip(request, to.Holder)
+}
+
+// Read sends a GET request for path, which may include a query, to a node, and decodes the JSON response into the value
+// into. by is the ID of the forwarding node, or empty.
+func (c *Caller) Read(ctx context.Context, node cluster.Node, path, by string, into any) error {
+	body, err := c.get(ctx, node, path, by)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	if err := json.NewDecoder(body).Decode(into); err != nil {
+		return fmt.Errorf("read the response of node %s at %s: %w", node.ID, node.Address, err)
+	}
+	return nil
+}
+
+// get sends a GET request to a node and returns the response body. A status other than 200 is returned as a *Refusal.
+func (c *Caller) get(ctx context.Context, node cluster.Node, path, by string) (io.ReadCloser, error) {
+	if node.Address == "" {
+		return nil, fmt.Errorf("node %s has published no HTTP address", node.ID)
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, node.URL()+path, nil)
+	if err != nil {
+		return nil, err
+	}
+	if by != "" {
+		request.Header.Set(forwardedByHeader, by)
+	}
+	response, err := c.roundTrip(request, node.ID)
+	if err != nil {
+		return nil, fmt.Errorf("call node %s at %s: %w", node.ID, node.Address, err)
+	}
+	if response.StatusCode == http.StatusOK {
+		return response.Body, nil
+	}
+	defer response.Body.Close()
+	var failure struct {
+		Error string `json:"error"`
+	}
+	if err := json.NewDecoder(io.LimitReader(response.Body, maxResponseBytes)).Decode(&failure); err != nil {
+		return nil, fmt.Errorf("read the response of node %s at %s (%s): %w", node.ID, node.Address, response.Status, err)
+	}
+	return nil, &ResponseError{Node: node.ID, Status: response.StatusCode, Message: failure.Error}
+}
+
+// holderNode returns the holder of a resource, with only the fields that a Caller needs.
+func holderNode(info cluster.ResourceInfo) cluster.Node {
+	return cluster.Node{ID: info.Holder, Address: info.Address, Scheme: info.Scheme}
+}
+
+// ResponseError is an error response of a node.
+type ResponseError struct {
+	Node    string
+	Status  int
+	Message string
+}
+
+func (r *ResponseError) Error() string {
+	return fmt.Sprintf("node %s responded: %s", r.Node, r.Message)
+}
+
+// roundTrip sends request to a node, with the caller's token.
+func (c *Caller) roundTrip(request *http.Request, node string) (*http.Response, error) {
+	request.Host = node // a node always accepts its ID as the host, whatever its address
+	token := c.Token
+	if c.node != nil {
+		token = c.node.nodeToken()
+	}
+	if token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
+	}
+	if c.node != nil && c.node.offline {
+		return nil, errors.New("simulated nodes have no network")
+	}
+	return c.transport.RoundTrip(request)
+}
+
+// dialTLS opens a TLS connection. It reports TLS errors as dial errors, because no request has been sent.
+func (c *Caller) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
+	host, _, err := net.SplitHostPort(addr)
+	if err != nil {
+		return nil, err
+	}
+	config, err := c.tlsConfig(host)
+	if err != nil {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
+	}
+	plain, err := (&net.Dialer{}).DialContext(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	conn := tls.Client(plain, config)
+	if err := conn.HandshakeContext(ctx); err != nil {
+		return nil, errors.Join(&net.OpError{Op: "dial", Net: network, Addr: plain.RemoteAddr(), Err: err}, plain.Close())
+	}
+	return conn, nil
+}
+
+// tlsConfig reads the certificate files and returns the TLS configuration for a connection to host. Nodes often share
+// one certificate that doesn't name their addresses. A node therefore also accepts the names in its own certificate,
+// and any caller those of the non-CA certificates in CAFile.
+func (c *Caller) tlsConfig(host string) (*tls.Config, error) {
+	if c.node != nil && !c.node.Secure() {
+		// TLS is being rolled out and this node has no certificates yet, so it can't verify other nodes. Until now it
+		// has sent everything in plaintext.
+		return &tls.Config{InsecureSkipVerify: true}, nil
+	}
+	names := []string{host}
+	roots, err := x509.SystemCertPool()
+	if err != nil {
+		return nil, fmt.Errorf("read CA certificates: %w", err)
+	}
+	config := &tls.Config{ServerName: host, MinVersion: tls.VersionTLS12}
+	if c.CertFile != "" {
+		own, err := certs.LoadPair(c.CertFile, c.KeyFile)
+		if err != nil {
+			return nil, fmt.Errorf("read certificate: %w", err)
+		}
+		config.Certificates = []tls.Certificate{own}
+		if c.node != nil {
+			roots.AddCert(own.Leaf) // for a self-signed certificate that all nodes share
+			names = append(names, own.Leaf.DNSNames...)
+		}
+	}
+	if c.CAFile != "" {
+		shared, err := certs.ServerNames(c.CAFile)
+		if err := errors.Join(err, certs.AddFile(roots, c.CAFile)); err != nil {
+			return nil, fmt.Errorf("read CA certificates: %w", err)
+		}
+		names = append(names, shared...)
+	}
+	config.InsecureSkipVerify = true // VerifyConnection verifies instead, accepting several names
+	config.VerifyConnection = func(state tls.ConnectionState) error { return verifyChain(state.PeerCertificates, roots, names) }
+	return config, nil
+}
+
+// verifyChain verifies a server's certificate chain as crypto/tls does, but accepts any of names.
+func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, names []string) error {
+	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
+	for _, cert := range chain[1:] {
+		options.Intermediates.AddCert(cert)
+	}
+	if _, err := chain[0].Verify(options); err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(names, func(name string) bool { return chain[0].VerifyHostname(name) == nil }) {
+		return chain[0].VerifyHostname(names[0])
+	}
+	return nil
+}
+
+// CallTimeout is the timeout of the calls that CallEach makes.
+const CallTimeout = 3 * time.Second
+
+// CallEach calls call for all nodes concurrently, with a context that ends after CallTimeout.
+func CallEach(ctx context.Context, nodes []cluster.Node, call func(ctx context.Context, i int, n cluster.Node)) {
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	defer cancel()
+	var calling sync.WaitGroup
+	for i, n := range nodes {
+		calling.Go(func() { call(ctx, i, n) })
+	}
+	calling.Wait()
+}
+
+// LastMessage is the time of a resource's last message, which only its holder knows.
+type LastMessage struct {
+	At      time.Time `json:"last_message,omitzero"`
+	Unknown string    `json:"last_message_error,omitempty"` // the error of the request to the holder
+	None    bool      `json:"-"`                            // the kind has messages, but this run has had none
+}
+
+// ReadLastMessages queries the holders of resources concurrently. It waits only about a second, so that a lost node
+// hardly delays a listing.
+func ReadLastMessages(ctx context.Context, c *Caller, resources []cluster.ResourceInfo) map[cluster.Key]LastMessage {
+	ctx, cancel := context.WithTimeout(ctx, time.Second+time.Duration(len(resources))*50*time.Microsecond)
+	defer cancel()
+	holders, keys := map[string]cluster.Node{}, map[string][]cluster.Key{}
+	for _, r := range resources {
+		holders[r.Holder], keys[r.Holder] = holderNode(r), append(keys[r.Holder], r.Key)
+	}
+	var mu sync.Mutex
+	all := map[cluster.Key]LastMessage{}
+	CallEach(ctx, slices.Collect(maps.Values(holders)), func(ctx context.Context, _ int, n cluster.Node) {
+		var answer rates.Report
+		err := c.Read(ctx, n, "/v1/rates?limit="+strconv.Itoa(maxRates), "", &answer)
+		times := map[string]time.Time{}
+		for _, r := range answer.Resources {
+			times[r.Resource] = r.LastMessage
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		for _, key := range keys[n.ID] {
+			at := times[key.String()]
+			all[key] = LastMessage{At: at, None: at.IsZero() && slices.Contains(answer.MessageKinds, key.Kind)}
+			if err != nil {
+				all[key] = LastMessage{Unknown: err.Error()}
+			}
+		}
+	})
+	return all
+}

@@ -1,0 +1,136 @@
+package server
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/test/certtest"
+)
+
+var errNotHeldForTest = control.ErrNotHeld
+
+// addPeer adds another node to g's view, as the holder of a websocket.
+func (g *securedNode) addPeer(other *securedNode, holds string) {
+	key := cluster.Key{Kind: "websocket", ID: holds}
+	n := other.nodeRecord()
+	g.add(cluster.ResourceInfo{Key: key, Holder: other.id, Address: n.Address, Scheme: n.Scheme})
+	g.info.Self = g.id
+	g.info.Nodes = []cluster.NodeInfo{{ID: g.id, Node: g.nodeRecord()}, {ID: other.id, Node: n}}
+}
+
+// nodeRecord returns the value of the node's key in etcd. Nodes of an older version publish only their address.
+func (g *securedNode) nodeRecord() cluster.Node {
+	n := cluster.Node{ID: g.id, Address: g.addr, Life: cluster.Life{Boot: "this", PIDNS: "this"}}
+	g.access.Describe(&n)
+	return n
+}
+
+// Nodes forward messages with their shared token or their certificates, regardless of the client's credentials.
+func TestNodesAuthenticateEachOther(t *testing.T) {
+	dir := t.TempDir()
+	ca := certtest.New(t, dir)
+	ca.Leaf("drm.svc") // a name that all nodes share, and that is no node's address
+	tokens := AccessOptions{RightsFile: replaceFile(t, filepath.Join(dir, "access"), accessLines)}
+	secured := tokens
+	secured.CertFile, secured.KeyFile = ca.Cert("drm.svc"), ca.Key("drm.svc")
+	certificates := secured
+	certificates.RightsFile, certificates.ClientCAFile = "", ca.Cert("ca")
+	for name, o := range map[string]AccessOptions{"tokens": tokens, "tokens by TLS": secured, "certificates": certificates} {
+		t.Run(name, func(t *testing.T) {
+			a, b := startSecuredNode(t, "node-a", o), startSecuredNode(t, "node-b", o, "feed")
+			a.addPeer(b, "feed")
+			b.addPeer(a, "other")
+			as := clientTLSConfig(t, ca, "")
+			header := []string{"Authorization", "Bearer " + operateToken}
+			if o.RightsFile == "" {
+				as, header = clientTLSConfig(t, ca, "drm.svc"), nil
+			}
+			if status, body := a.request(t, as, "POST", "/v1/resources/websocket/feed/send", header...); status != 200 || !strings.Contains(body, "node-b") {
+				t.Errorf("sent through the other node: %d %s", status, body)
+			}
+			if log := b.log.String(); !strings.Contains(log, "through=node-a") || strings.Contains(log, "by=anonymous") {
+				t.Errorf("the holder says: %s", log)
+			}
+			// A client gains nothing by merely naming a node as the forwarder.
+			if status, _ := b.request(t, clientTLSConfig(t, ca, ""), "POST", "/v1/resources/websocket/feed/send", forwardedByHeader, "node-a"); status != 401 {
+				t.Errorf("a client that claims to be node-a: %d", status)
+			}
+		})
+	}
+}
+
+// During a rolling upgrade, old nodes forward messages without credentials and in plain HTTP. That is allowed only for
+// them, from their own address, and only for sending.
+func TestNodesOfAnOldVersion(t *testing.T) {
+	dir := t.TempDir()
+	ca := certtest.New(t, dir)
+	ca.Leaf("node")
+	b := startSecuredNode(t, "node-b", AccessOptions{
+		CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), RightsFile: replaceFile(t, filepath.Join(dir, "access"), accessLines),
+	}, "feed")
+	old := cluster.Node{ID: "old", Address: "127.0.0.1:1", Life: cluster.Life{Boot: "this", PIDNS: "this"}}
+	see := func(n cluster.Node) {
+		b.info = cluster.ClusterInfo{Self: b.id, Nodes: []cluster.NodeInfo{{ID: b.id, Node: b.nodeRecord()}, {ID: n.ID, Node: n, State: "ready"}}}
+	}
+	b.url = "http://" + b.addr
+	const send = "/v1/resources/websocket/feed/send"
+	see(old)
+	if status, body := b.request(t, nil, "POST", send, forwardedByHeader, "old"); status != 200 {
+		t.Errorf("passed on by an old node: %d %s", status, body)
+	}
+	if !strings.Contains(b.log.String(), `by="node old"`) {
+		t.Errorf("log: %s", b.log)
+	}
+	for name, c := range map[string]struct {
+		path, by string
+		change   func(*cluster.Node)
+	}{
+		"nobody's":                   {send, "", func(*cluster.Node) {}},
+		"of no node":                 {send, "gone", func(*cluster.Node) {}},
+		"something else":             {"/v1/events/orders", "old", func(*cluster.Node) {}},
+		"another address":            {send, "old", func(n *cluster.Node) { n.Address = "192.0.2.1:7376" }},
+		"another machine's loopback": {send, "old", func(n *cluster.Node) { n.Life.Boot = "other" }},
+		"a node with credentials":    {send, "old", func(n *cluster.Node) { n.Identified = true }},
+	} {
+		n := old
+		c.change(&n)
+		see(n)
+		var header []string
+		if c.by != "" {
+			header = []string{forwardedByHeader, c.by}
+		}
+		if status, body := b.request(t, nil, "POST", c.path, header...); status != http.StatusUnauthorized || !strings.Contains(body, "https://") {
+			t.Errorf("%s: %d %s", name, status, body)
+		}
+	}
+	// A token sent in plaintext is exposed to eavesdroppers, so it is rejected.
+	if status, _ := b.request(t, nil, "POST", "/v1/events/orders", "Authorization", "Bearer "+publishToken); status != http.StatusUnauthorized {
+		t.Errorf("a token in clear: %d", status)
+	}
+}
+
+// In Kubernetes no certificate names a node's address. A caller that has the nodes' shared certificate verifies them by
+// its names.
+func TestNodesAreVerifiedByASharedCertificate(t *testing.T) {
+	ca := certtest.New(t, t.TempDir())
+	ca.Leaf("drm.svc")
+	shared, err := tls.LoadX509KeyPair(ca.Cert("drm.svc"), ca.Key("drm.svc"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for file, known := range map[string]bool{"drm.svc": true, "ca": false} {
+		config, err := NewCaller(Caller{CAFile: ca.Cert(file)}).tlsConfig("10.0.0.7")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := config.VerifyConnection(tls.ConnectionState{PeerCertificates: []*x509.Certificate{shared.Leaf}}); (err == nil) != known {
+			t.Errorf("with %s.crt: %v", file, err)
+		}
+	}
+}

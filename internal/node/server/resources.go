@@ -1,0 +1,445 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/feed/rates"
+)
+
+const (
+	defaultPageSize = 500
+	maxPageSize     = 5000
+)
+
+// getCluster handles GET /v1/cluster.
+func (s *server) getCluster(r *http.Request) (any, error) {
+	if _, err := parseQuery(r); err != nil {
+		return nil, err
+	}
+	info, err := s.Cluster.Info(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	// Empty lists are encoded as [], not as null.
+	info.Nodes = append([]cluster.NodeInfo{}, info.Nodes...)
+	info.Examples = append([]cluster.PendingInfo{}, info.Examples...)
+	for i := range info.Examples {
+		info.Examples[i].Hindered(s.storeError())
+	}
+	info.Malformed = append([]cluster.MalformedInfo{}, info.Malformed...)
+	if info.Pending == nil {
+		info.Pending = map[string]cluster.Unheld{}
+	}
+	return clusterResponse{info, info.Rev}, nil
+}
+
+// listResources handles GET /v1/resources. It returns a page of resources, ordered by key.
+func (s *server) listResources(r *http.Request) (any, error) {
+	q, err := parseQuery(r, "kind", "state", "limit", "after")
+	if err != nil {
+		return nil, err
+	}
+	kind, after := q.Get("kind"), cluster.Key{}
+	limit, err := ParseIntParam("limit", q.Get("limit"), defaultPageSize, 1, maxPageSize)
+	if err != nil {
+		return nil, err
+	}
+	if text := q.Get("after"); text != "" {
+		k, id, _ := strings.Cut(text, "/")
+		if after, err = control.ParseKey(k, id); err != nil {
+			return nil, badRequest("after is %q; it must be KIND/ID, such as the field next of the previous page", text)
+		}
+	}
+	if kind != "" {
+		if err := cluster.CheckID(kind); err != nil {
+			return nil, badRequest("kind: %v", err)
+		}
+	}
+	var states []string
+	if q.Get("state") != "" {
+		states = strings.Split(q.Get("state"), ",")
+	}
+	return s.resourcePage(r.Context(), kind, control.NewStateFilter(states...), after, limit)
+}
+
+// resourcePage returns the first limit resources after a key that the filter selects.
+func (s *server) resourcePage(ctx context.Context, kind string, filter control.StateFilter, after cluster.Key, limit int) (pageResponse, error) {
+	page := pageResponse{Stale: s.staleness(), Items: []resourceResponse{}}
+	// One more than the limit shows whether there is a next page.
+	for batch := limit + 1; ; batch = maxPageSize {
+		infos, err := s.Cluster.Resources(ctx, kind, after, batch)
+		if err != nil {
+			return page, err
+		}
+		reports, err := s.Control.Reports(ctx, infos...)
+		if err != nil && page.Stale == nil { // the holders are useful even without phases
+			page.Warnings = []string{"phases are unknown: " + err.Error()}
+		}
+		for _, report := range reports {
+			if !filter.Match(&report) {
+				continue
+			}
+			if len(page.Items) == limit {
+				page.Next = page.Items[limit-1].Key.String()
+				break
+			}
+			page.Items = append(page.Items, s.newResourceResponse(report))
+		}
+		if page.Next != "" || len(infos) < batch {
+			page.Warnings = append(page.Warnings, filter.Warnings()...)
+			return page, nil
+		}
+		after = infos[batch-1].Key
+	}
+}
+
+// getResource serves one resource, with the revision of its spec as the ETag.
+func (s *server) getResource(w http.ResponseWriter, r *http.Request) {
+	s.loopHandler(func(r *http.Request) (any, error) { return s.describeResource(w.Header(), r) })(w, r)
+}
+
+// describeResource returns one resource with its masked spec, and sets the ETag in header. If etcd can't be read, it
+// returns the resource from the view, without the spec.
+func (s *server) describeResource(header http.Header, r *http.Request) (any, error) {
+	key, err := keyWithoutQuery(r)
+	if err != nil {
+		return nil, err
+	}
+	viewRev := s.Cluster.Stats().Rev
+	info, known, err := s.Cluster.Resource(r.Context(), key)
+	if err != nil {
+		return nil, err
+	}
+	var view *cluster.ResourceInfo
+	if known {
+		view = &info
+	}
+	report, spec, err := s.Control.Detail(r.Context(), key, view, viewRev)
+	switch {
+	case errors.Is(err, cluster.ErrNoResource):
+		return nil, s.resourceNotFound(key)
+	case err != nil && !known:
+		return nil, err
+	case err != nil:
+		return detailResponse{resourceResponse: s.newResourceResponse(s.Control.Report(info, nil)), Stale: s.staleness(), SpecError: "etcd was not read: " + err.Error()}, nil
+	}
+	d := detailResponse{resourceResponse: s.newResourceResponse(report), Status: report.Status}
+	if spec.Deleted {
+		d.SpecError = "it has been removed"
+		return d, precondition(r)(0)
+	}
+	d.Spec, d.Redacted, err = redact(spec.Value)
+	if err != nil {
+		d.SpecError = err.Error()
+	}
+	header.Set("ETag", entityTag(spec.Rev))
+	return d, precondition(r)(spec.Rev)
+}
+
+// explainPlacement handles GET /v1/resources/{kind}/{id}/explain, using the plan that all nodes compute.
+func (s *server) explainPlacement(r *http.Request) (any, error) {
+	key, err := keyWithoutQuery(r)
+	if err != nil {
+		return nil, err
+	}
+	snapshot, err := s.Control.Snapshot(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	e, err := s.Control.Explain(r.Context(), snapshot, key)
+	if errors.Is(err, cluster.ErrNoResource) {
+		return nil, s.resourceNotFound(key)
+	} else if err != nil {
+		return nil, err
+	}
+	e.State = e.RunningState()
+	return e, nil
+}
+
+// resourceNotFound returns the 404 error for key, with a hint at the existing resources or kinds.
+func (s *server) resourceNotFound(key cluster.Key) httpError {
+	kinds := slices.Sorted(maps.Keys(s.Cluster.Stats().Resources))
+	hint := "resources of this kind are listed at /v1/resources?kind=" + key.Kind
+	if !slices.Contains(kinds, key.Kind) {
+		hint = "there is no resource of that kind"
+		if len(kinds) > 0 {
+			hint += "; existing kinds: " + strings.Join(kinds[:min(len(kinds), 20)], ", ")
+		}
+	}
+	return httpError{http.StatusNotFound, fmt.Sprintf("no resource %s (no key %s%s); %s",
+		key, s.Prefix, cluster.ResourcePath(key), hint)}
+}
+
+// keyWithoutQuery returns the resource that the path of a request names, for a route without parameters.
+func keyWithoutQuery(r *http.Request) (cluster.Key, error) {
+	if _, err := parseQuery(r); err != nil {
+		return cluster.Key{}, err
+	}
+	return Key(r)
+}
+
+// parseQuery parses the query of r. It rejects unknown and repeated parameters, so that a typo is not silently ignored.
+func parseQuery(r *http.Request, allowed ...string) (url.Values, error) {
+	q, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, badRequest("read query: %v", err)
+	}
+	for _, name := range slices.Sorted(maps.Keys(q)) {
+		switch {
+		case len(allowed) == 0:
+			return nil, badRequest("unknown parameter %q; this route takes none", name)
+		case !slices.Contains(allowed, name):
+			return nil, badRequest("unknown parameter %q; valid parameters: %s", name, strings.Join(allowed, ", "))
+		case len(q[name]) > 1:
+			return nil, badRequest("%s is given %d times; give it once", name, len(q[name]))
+		}
+	}
+	return q, nil
+}
+
+const (
+	// specQueues is how many specs are written at a time. All writes to one resource wait in the same queue, so that
+	// they don't make each other start over.
+	specQueues = 128
+	// specQueueTimeout is how long a write may wait in its queue, and specWriteTimeout how long it may take after that.
+	// Their sum is below writeTimeout.
+	specQueueTimeout = 20 * time.Second
+	specWriteTimeout = 8 * time.Second
+)
+
+// putResource handles PUT of a resource, which creates it or replaces its spec.
+func (s *server) putResource(w http.ResponseWriter, r *http.Request) {
+	spec, err := readSpec(w, r)
+	var result control.PutResult
+	if err == nil {
+		err = s.queueSpecWrite(w, r, func(ctx context.Context, key cluster.Key) (err error) {
+			result, err = s.Control.PutIf(ctx, key, spec, precondition(r))
+			return err
+		})
+	}
+	if err != nil {
+		s.writeError(w, err)
+		return
+	}
+	status := http.StatusOK
+	if result.Action == control.Added {
+		status = http.StatusCreated // without Location, which then is the request's URL
+	}
+	w.Header().Set("ETag", entityTag(result.Rev))
+	s.writeJSON(w, status, result)
+}
+
+// deleteResource handles DELETE of a resource, which also removes its saved values.
+func (s *server) deleteResource(w http.ResponseWriter, r *http.Request) {
+	err := s.queueSpecWrite(w, r, func(ctx context.Context, key cluster.Key) error {
+		err := s.Control.RemoveIf(ctx, key, precondition(r))
+		if errors.Is(err, cluster.ErrNoResource) {
+			return s.resourceNotFound(key)
+		}
+		return err
+	})
+	if err != nil {
+		s.writeError(w, err)
+		return
+	}
+	w.WriteHeader(http.StatusNoContent)
+}
+
+// queueSpecWrite waits in the queue of the resource that r names, and then calls write. It returns a 429 error if the
+// wait times out.
+func (s *server) queueSpecWrite(w http.ResponseWriter, r *http.Request, write func(context.Context, cluster.Key) error) error {
+	key, err := keyWithoutQuery(r)
+	if err != nil {
+		return err
+	}
+	queue := s.specWrites[crc32.ChecksumIEEE([]byte(key.String()))%specQueues]
+	waiting, stop := context.WithTimeout(r.Context(), specQueueTimeout)
+	defer stop()
+	if acquireSlot(waiting, queue) != nil {
+		w.Header().Set("Retry-After", "1")
+		return httpError{http.StatusTooManyRequests, "too many writes are waiting for etcd; nothing was changed, try again"}
+	}
+	defer func() { <-queue }()
+	ctx, cancel := context.WithTimeout(r.Context(), specWriteTimeout)
+	defer cancel()
+	return write(ctx, key)
+}
+
+// readSpec reads the body of a PUT. It ignores Content-Type, which curl -d sets to that of a form.
+func readSpec(w http.ResponseWriter, r *http.Request) ([]byte, error) {
+	if encoding := r.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
+		return nil, httpError{http.StatusUnsupportedMediaType, fmt.Sprintf("the body is encoded as %s; send it uncompressed", encoding)}
+	}
+	spec, err := io.ReadAll(http.MaxBytesReader(w, r.Body, control.MaxSpec))
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		return nil, httpError{http.StatusRequestEntityTooLarge, fmt.Sprintf("the spec is larger than %d bytes", control.MaxSpec)}
+	} else if err != nil {
+		return nil, badRequest("read the body: %v", err)
+	}
+	return spec, nil
+}
+
+// An entity tag, and the value of If-Match or If-None-Match (RFC 9110, 8.8.3 and 13.1).
+var (
+	tagPattern     = regexp.MustCompile(`(W/)?"[^"]*"`)
+	tagListPattern = regexp.MustCompile(`^(\*|[ \t,]*(` + tagPattern.String() + `[ \t]*(,[ \t,]*|$))*)$`)
+)
+
+// entityTag returns the ETag of a spec's revision.
+func entityTag(rev int64) string { return fmt.Sprintf(`"%d"`, rev) }
+
+// precondition returns the If-Match and If-None-Match of a request, evaluated in the order of RFC 9110, 13.2.2. A
+// malformed header fails: ignoring it would make a conditional write unconditional.
+func precondition(r *http.Request) control.Precondition {
+	return func(rev int64) error {
+		tag, state := entityTag(rev), "the resource doesn't exist"
+		if rev != 0 {
+			state = "the resource exists, and its ETag is " + tag
+		}
+		for _, name := range []string{"If-Match", "If-None-Match"} {
+			list, negated := strings.Join(r.Header.Values(name), ","), name == "If-None-Match"
+			tags := tagPattern.FindAllString(list, -1)
+			matches := rev != 0 && (list == "*" || slices.Contains(tags, tag) || negated && slices.Contains(tags, "W/"+tag))
+			switch {
+			case r.Header.Values(name) == nil:
+			case !tagListPattern.MatchString(list):
+				return httpError{http.StatusPreconditionFailed, name + ` must be * or ETags in double quotes, such as "48190"`}
+			case negated && matches && (r.Method == http.MethodGet || r.Method == http.MethodHead):
+				return httpError{http.StatusNotModified, state} // net/http drops the body
+			case matches == negated:
+				return httpError{http.StatusPreconditionFailed, name + " failed: " + state}
+			}
+		}
+		return nil
+	}
+}
+
+// retryTimeout limits a retry request, which may wait for the holder of a webhook.
+const retryTimeout = 15 * time.Second
+
+// retryResource retries a failed resource, whichever node holds it.
+func (s *server) retryResource(r *http.Request) (any, error) {
+	key, err := keyWithoutQuery(r)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), retryTimeout)
+	defer cancel()
+	return s.Control.Retry(ctx, key)
+}
+
+// restartResource restarts a resource, whichever node holds it.
+func (s *server) restartResource(r *http.Request) (any, error) {
+	key, err := keyWithoutQuery(r)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), control.RestartTimeout)
+	defer cancel()
+	next, err := s.Control.Restart(ctx, key)
+	if errors.Is(err, control.ErrNotRestartable) {
+		err = httpError{http.StatusConflict, err.Error()}
+	}
+	return next, err
+}
+
+// The default and the greatest number of resources that GET /v1/rates lists.
+const defaultRates, maxRates = 1000, 1_000_000
+
+// activityRoutes returns the routes about the activity of running resources.
+func (s *server) activityRoutes() []route {
+	return []route{
+		{"GET", "/v1/rates", "messages, deliveries and errors per second, and backlogs, of this node's resources or of any one resource; ?resource= ?limit=", s.serveRates, permRead},
+		{"GET", "/v1/resources/{kind}/{id}/tail", "a stream of a resource's messages, from whichever node holds it (text/event-stream)", s.tailHandler(), permOperate},
+		{"POST", "/v1/resources/{kind}/{id}/restart", "stop a resource gracefully and start it again", s.jsonHandler(s.restartResource), permOperate},
+	}
+}
+
+// serveRates handles GET /v1/rates.
+func (s *server) serveRates(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
+	defer cancel()
+	result, err := s.fetchRates(ctx, r)
+	if err != nil {
+		s.writeError(w, err)
+		return
+	}
+	s.writeJSON(w, http.StatusOK, result)
+}
+
+// fetchRates returns the per-second rates of this node's resources or, with ?resource=, of one resource. It forwards
+// the request if another node holds that resource.
+func (s *server) fetchRates(ctx context.Context, r *http.Request) (*rates.Report, error) {
+	q, err := parseQuery(r, "resource", "limit")
+	if err != nil {
+		return nil, err
+	}
+	limit, err := ParseIntParam("limit", q.Get("limit"), defaultRates, 1, maxRates)
+	if err != nil {
+		return nil, err
+	}
+	if s.Rates == nil {
+		return nil, httpError{http.StatusNotFound, "this node doesn't measure rates"}
+	}
+	if !q.Has("resource") {
+		result := s.Rates.Snapshot(limit)
+		return &result, nil
+	}
+	kind, id, _ := strings.Cut(q.Get("resource"), "/")
+	key, err := control.ParseKey(kind, id)
+	if err != nil {
+		return nil, badRequest("resource is %q; it must be KIND/ID: %v", q.Get("resource"), err)
+	}
+	info, known, err := s.findResource(ctx, key)
+	switch {
+	case err != nil:
+		return nil, err
+	case !known:
+		return nil, s.resourceNotFound(key)
+	case info.Holder == s.Node:
+		result := s.Rates.Of(key)
+		return &result, nil
+	case r.Header.Get(forwardedByHeader) != "":
+		return nil, httpError{http.StatusConflict, fmt.Sprintf("%s has moved; try again", key)}
+	case info.Holder == "":
+		return nil, httpError{http.StatusServiceUnavailable, fmt.Sprintf("no node is running %s; see GET /v1/resources/%s for the reason", key, key)}
+	}
+	result, err := s.peers.Rates(ctx, holderNode(info), key, s.Node)
+	if err != nil {
+		return nil, httpError{http.StatusBadGateway, err.Error()}
+	}
+	return result, nil
+}
+
+// findResource queries the loop for one resource, and reports whether the view has it.
+func (s *server) findResource(ctx context.Context, key cluster.Key) (cluster.ResourceInfo, bool, error) {
+	if err := s.acquireLoopSlot(ctx); err != nil {
+		return cluster.ResourceInfo{}, false, err
+	}
+	defer s.releaseLoopSlot()
+	return s.Cluster.Resource(ctx, key)
+}
+
+// Rates fetches the per-second rates of a node's resources, or of one resource if key is not zero. by is the ID of the
+// forwarding node, or empty.
+func (c *Caller) Rates(ctx context.Context, node cluster.Node, key cluster.Key, by string) (*rates.Report, error) {
+	path := "/v1/rates"
+	if key != (cluster.Key{}) {
+		path += "?resource=" + url.QueryEscape(key.String())
+	}
+	result := &rates.Report{}
+	return result, c.Read(ctx, node, path, by, result)
+}
