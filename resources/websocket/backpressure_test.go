@@ -9,13 +9,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // blockedStdout returns a standard output that blocks until open is called.
@@ -27,11 +27,10 @@ func blockedStdout(h **testRun) (stdout writerFunc, open func()) {
 	}, sync.OnceFunc(func() { close(closed) })
 }
 
-// flood starts a server that sends one message and, on a signal from more, n-1 others and a ping. It signals ponged
+// flood returns a handler that sends one message and, on a signal from more, n-1 others and a ping. It signals ponged
 // when the ping is answered.
-func flood(t *testing.T, n int, more <-chan struct{}, ponged chan<- struct{}) string {
-	t.Helper()
-	return serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+func flood(n int, more <-chan struct{}, ponged chan<- struct{}) func(*websocket.Conn, *http.Request) {
+	return func(conn *websocket.Conn, _ *http.Request) {
 		conn.SetPongHandler(func(string) error {
 			ponged <- struct{}{}
 			return nil
@@ -44,7 +43,7 @@ func flood(t *testing.T, n int, more <-chan struct{}, ponged chan<- struct{}) st
 		}
 		_ = conn.WriteControl(websocket.PingMessage, nil, noDeadline)
 		_ = readUntilClosed(conn)
-	})
+	}
 }
 
 func closedChan() <-chan struct{} {
@@ -56,7 +55,7 @@ func closedChan() <-chan struct{} {
 // While the sink is blocked, pings are answered and messages are buffered. They then arrive in order.
 func TestSlowSinkDoesNotStopPongs(t *testing.T) {
 	ponged := make(chan struct{}, 1)
-	url := flood(t, 100, closedChan(), ponged)
+	url := serveWebsocket(t, flood(100, closedChan(), ponged))
 	var h *testRun
 	stdout, open := blockedStdout(&h)
 	defer open()
@@ -87,7 +86,7 @@ func TestFullBuffer(t *testing.T) {
 			ponged := make(chan struct{}, 10)
 			taken := make(chan struct{})
 			first := sync.OnceFunc(func() { close(taken) })
-			url := flood(t, 10, taken, ponged)
+			url := serveWebsocket(t, flood(10, taken, ponged))
 			var h *testRun
 			stdout, open := blockedStdout(&h)
 			defer open()
@@ -171,30 +170,25 @@ func heapSize() int {
 
 // Time blocked on a full buffer does not count against the timeout of a handshake step.
 func TestBlockedIsNotLate(t *testing.T) {
-	t.Parallel()
-	long.RetryUntilPass(t, func() error {
-		blocked := make(chan struct{})
-		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+	synctest.Test(t, func(t *testing.T) {
+		dial := serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) {
 			writeTexts(conn, "m0", "m1")
-			<-blocked
+			time.Sleep(100 * time.Millisecond) // so that "ok" is not read together with m1
 			writeTexts(conn, "ok")
 			_ = readUntilClosed(conn)
 		})
 		var h *testRun
 		stdout, open := blockedStdout(&h)
 		defer open()
-		fields := `, "buffer": {"max_messages": 1}, "handshake": [{"expect": "data == 'ok'", "timeout": "300ms"}], "reconnect": {"initial": "1m", "jitter": "none"}`
-		h = startWith(t, url, fields, stdout, nil)
-		eventually(t, "a second message", func() bool { return h.count.messages() == 2 })
-		close(blocked)
-		elapse(400 * time.Millisecond) // the sink's time for one message
+		h = startInMemory(t, dial, `, "buffer": {"max_messages": 1}, "handshake": [{"expect": "data == 'ok'", "timeout": "300ms"}]`, stdout)
+		time.Sleep(time.Second) // the sink's time for one message
+		if n := h.count.messages(); n != 2 {
+			t.Errorf("%d messages were read while the sink was blocked, want 2", n)
+		}
 		open()
-		for {
-			switch c := receive(t, h.conditions, "neither connected nor in trouble"); c.State {
-			case resources.StateConnected:
-				return nil
-			case resources.StateBackingOff:
-				return c.Err
+		for c := (cluster.Condition{}); c.State != resources.StateConnected; {
+			if c = receive(t, h.conditions, "neither connected nor in trouble"); c.State == resources.StateBackingOff {
+				t.Fatalf("%s with %v, want %s", c.State, c.Err, resources.StateConnected)
 			}
 		}
 	})
@@ -203,52 +197,43 @@ func TestBlockedIsNotLate(t *testing.T) {
 // Nor does a connection count as dead if the reader was blocked for longer than ping.timeout in the middle of a
 // message.
 func TestBlockedIsNotSilent(t *testing.T) {
-	t.Parallel()
-	large := strings.Repeat("m", 1<<20)
-	long.RetryUntilPass(t, func() error {
-		connections := make(chan struct{}, 10)
-		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
-			connections <- struct{}{}
-			writeTexts(conn, "m0", "m1", large, "m3")
+	synctest.Test(t, func(t *testing.T) {
+		large := strings.Repeat("m", 1<<20)
+		dial := serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) {
+			writeTexts(conn, "m0", "m1", large, "m3") // the start of large is read together with m1
 			_ = readUntilClosed(conn)
 		})
 		var h *testRun
 		stdout, open := blockedStdout(&h)
 		defer open()
-		h = startWith(t, url, `, "buffer": {"max_messages": 1}, "ping": {"interval": "100ms", "timeout": "1s"}`, stdout, nil)
+		h = startInMemory(t, dial, `, "buffer": {"max_messages": 1}, "ping": {"interval": "100ms", "timeout": "1s"}`, stdout)
 		h.awaitState(resources.StateSinkBlocked)
-		elapse(1300 * time.Millisecond) // the sink's time for one message, longer than the ping interval plus timeout
+		time.Sleep(1300 * time.Millisecond) // the sink's time for one message, longer than the ping interval plus timeout
 		open()
 		for i, want := range []string{"m0", "m1", large, "m3"} {
 			if got := h.nextEvent()["data"]; got != want {
-				return fmt.Errorf("event %d is %.20v", i, got)
+				t.Fatalf("event %d is %.20v, want %.20s", i, got, want)
 			}
 		}
-		if n := len(connections); n != 1 {
-			return fmt.Errorf("connected %d times", n)
+		if n := h.count.of(h.count.connects, resources.ConnectOK); n != 1 {
+			t.Errorf("connected %d times, want once", n)
 		}
-		return nil
 	})
 }
 
 // A run stops promptly even if its sink hangs forever, and the buffered messages are counted as dropped.
 func TestEndWhileSinkHangs(t *testing.T) {
-	long.RequireBestWithin(t, 100*time.Millisecond, func() time.Duration {
+	synctest.Test(t, func(t *testing.T) {
 		ponged := make(chan struct{}, 1)
-		url := flood(t, 50, closedChan(), ponged)
 		var h *testRun
 		stdout, open := blockedStdout(&h)
 		defer open()
-		h = startWith(t, url, "", stdout, nil)
+		h = startInMemory(t, serveInMemory(t, flood(50, closedChan(), ponged)), "", stdout)
 		receive(t, ponged, "the ping was not answered")
-		begin := time.Now()
-		h.stop(cluster.ErrTrustEnded)
-		_ = h.awaitExit()
-		took := time.Since(begin)
+		_ = h.stopPromptly(cluster.ErrTrustEnded)
 		if n := h.count.of(h.count.dropped, resources.DropStopped); n != 50 {
 			t.Errorf("%d counted as dropped, want 50", n)
 		}
-		return took
 	})
 }
 

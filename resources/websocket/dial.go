@@ -134,12 +134,15 @@ func (s *spec) handshakeTimeoutError() error {
 	return fmt.Errorf("no response within %s (handshake_timeout)", time.Duration(s.HandshakeTimeout))
 }
 
+// dialFunc opens the connection underneath a WebSocket. It has the signature of resources.Guard.Connect.
+type dialFunc func(ctx context.Context, n resources.Network, network, addr string) (net.Conn, error)
+
 // newDialer returns a dialer with the spec's settings. It stores the connection that it opens in r.
 func (sock *socket) newDialer(r *idleConn) *websocket.Dialer {
 	plain := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		var conn net.Conn
 		var err error
-		sock.slots.withoutSlot(ctx, func() { conn, err = sock.guard.Connect(ctx, sock.spec.Network, network, addr) })
+		sock.slots.withoutSlot(ctx, func() { conn, err = sock.dialTCP(ctx, sock.spec.Network, network, addr) })
 		if err != nil {
 			return nil, err
 		}

@@ -172,6 +172,7 @@ type setup struct {
 	book        *state.Book
 	claim       cluster.Claim // overrides for the default claim
 	log         *slog.Logger
+	dial        dialFunc // if not nil, replaces the network
 }
 
 // launch runs a resource until the test ends.
@@ -190,6 +191,9 @@ func launch(t *testing.T, s setup) *testRun {
 	guard := &resources.Guard{AllowLoopback: true}
 	sinks := sink.NewSet(sink.Options{Stdout: s.stdout, Clients: post.NewClients(guard)})
 	h.runner = New(Options{Sinks: sinks, Book: s.book, Log: s.log, Guard: guard, Meter: h.count.meter()})
+	if s.dial != nil {
+		h.runner.dialTCP = s.dial
+	}
 	spec := json.RawMessage(`{"url": "` + s.url + `"` + s.fields + `}`)
 	if s.url == "" {
 		spec = json.RawMessage(s.fields)
@@ -285,6 +289,20 @@ func (h *testRun) awaitExit() error {
 	return err
 }
 
+// stopPromptly ends the run with cause and returns the result of Run. It fails the test if that takes more than 100 ms,
+// so it must be called in a synctest bubble.
+func (h *testRun) stopPromptly(cause error) error {
+	h.t.Helper()
+	const limit = 100 * time.Millisecond
+	begin := time.Now()
+	h.stop(cause)
+	err := h.awaitExit()
+	if took := time.Since(begin); took > limit {
+		h.t.Errorf("Run returned after %s, want at most %s", took, limit)
+	}
+	return err
+}
+
 // receive waits for a value.
 func receive[T any](t *testing.T, from <-chan T, otherwise string) T {
 	t.Helper()
@@ -297,8 +315,8 @@ func receive[T any](t *testing.T, from <-chan T, otherwise string) T {
 	}
 }
 
-// elapse sleeps, for tests that check that nothing happens during some time. The sockets are real, so testing/synctest
-// cannot be used.
+// elapse sleeps, for tests on real sockets that check that nothing happens during some time. A test that a longer sleep
+// would fail must use testing/synctest and serveInMemory instead.
 func elapse(d time.Duration) { <-time.After(d) }
 
 // TestMain runs the tests and then checks for leaked goroutines. In the child process of BenchmarkIdle it runs the

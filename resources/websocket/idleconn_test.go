@@ -18,6 +18,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/gorilla/websocket"
@@ -26,7 +27,6 @@ import (
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
 	"github.com/drm-cluster/drm/test/certtest"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // newOpenConn returns a fencedConn that is past its handshake, and its peer.
@@ -84,22 +84,25 @@ func TestUnsentBytes(t *testing.T) {
 
 // With noWait, a fencedConn returns all data that had arrived when it woke, and then makes no further system call.
 func TestReadingInNoTime(t *testing.T) {
-	long.RetryUntilPass(t, func() error {
-		l, other := newOpenConn(t.Context(), t)
+	synctest.Test(t, func(t *testing.T) {
+		conn, other := newMemoryConns(t)
+		l := newFencedConn(t.Context(), conn, newDialSlots(), 0, nil)
+		defer l.release()
+		l.setDeadline = func() error { return l.SetReadDeadline(time.Now().Add(testTimeout)) }
 		l.pollTimeout, l.drained = noWait, true
 		_, _ = io.WriteString(other, "pong")
 		if err := l.awaitByte(); err != nil {
-			return err
+			t.Fatal(err)
 		}
 		got := make([]byte, 4)
-		if _, err := io.ReadFull(l, got); err != nil {
-			return fmt.Errorf("read %q: %w", got, err)
+		if n, err := io.ReadFull(l, got); err != nil || string(got) != "pong" {
+			t.Fatalf("read %q, %v, want pong", got[:n], err)
 		}
 		_, _ = io.WriteString(other, "more")
+		time.Sleep(2 * memoryLatency) // a read of conn would now succeed
 		if n, err := l.Read(got); !isTimeout(err) {
-			return fmt.Errorf("read on, and got %q", got[:n])
+			t.Errorf("read on and got %q, %v, want a timeout", got[:n], err)
 		}
-		return nil
 	})
 }
 

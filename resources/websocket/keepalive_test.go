@@ -6,13 +6,13 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 var noDeadline time.Time
@@ -31,10 +31,9 @@ func TestNeverPongs(t *testing.T) {
 
 // A server that answers pings but sends no messages stays connected beyond the ping interval and timeout.
 func TestPongsKeepItOpen(t *testing.T) {
-	t.Parallel()
-	long.RetryUntilPass(t, func() error {
+	synctest.Test(t, func(t *testing.T) {
 		pings := make(chan struct{}, 100)
-		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		dial := serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) {
 			answer := conn.PingHandler()
 			conn.SetPingHandler(func(s string) error {
 				pings <- struct{}{}
@@ -42,15 +41,14 @@ func TestPongsKeepItOpen(t *testing.T) {
 			})
 			_ = readUntilClosed(conn)
 		})
-		h := start(t, url, `, "ping": {"interval": "100ms", "timeout": "600ms"}`)
+		h := startInMemory(t, dial, quickPing, nil)
+		h.awaitState(resources.StateConnected)
 		for range 12 { // more than a second in total
 			receive(t, pings, "no ping")
 		}
-		h.awaitState(resources.StateConnected)
 		if len(h.conditions) > 0 {
-			return fmt.Errorf("after it was connected: %v", <-h.conditions)
+			t.Errorf("reported %v, want it to stay connected", <-h.conditions)
 		}
-		return nil
 	})
 }
 
@@ -110,31 +108,32 @@ func TestIdleTimeoutWithMessagePongs(t *testing.T) {
 
 // Time blocked on the sink does not count as silence: idle_timeout starts when reading resumes.
 func TestStalledSinkIsNoSilence(t *testing.T) {
-	t.Parallel()
-	long.RetryUntilPass(t, func() error {
+	synctest.Test(t, func(t *testing.T) {
 		more := make(chan struct{})
-		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		dial := serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) {
 			writeTexts(conn, "a", "b", "c") // one at the sink, one in the buffer, one in the reader
-			<-more
+			select {
+			case <-more:
+			case <-t.Context().Done():
+			}
 			writeTexts(conn, "e")
 			_ = readUntilClosed(conn)
 		})
 		var h *testRun
 		stdout, open := blockedStdout(&h)
 		defer open()
-		h = startWith(t, url, `, "idle_timeout": "500ms", "buffer": {"max_messages": 2}`, stdout, nil)
+		h = startInMemory(t, dial, `, "idle_timeout": "500ms", "buffer": {"max_messages": 2}`, stdout)
 		h.awaitState(resources.StateSinkBlocked)
-		elapse(600 * time.Millisecond)
+		time.Sleep(600 * time.Millisecond)
 		open()
 		for range 3 {
 			h.nextEvent()
 		}
-		elapse(5 * idleDelay)
+		time.Sleep(450 * time.Millisecond) // most of idle_timeout
 		close(more)
 		if e := h.nextEvent(); e["data"] != "e" {
-			return fmt.Errorf("then came %v", e)
+			t.Errorf("then came %v, want the message e", e)
 		}
-		return nil
 	})
 }
 

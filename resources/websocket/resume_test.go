@@ -1,22 +1,24 @@
 package websocket
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/cluster/clustertest"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/statetest"
 )
 
@@ -66,6 +68,47 @@ func (s *stateFixture) storedRecord() string {
 		return ""
 	}
 	return string(records[0].Value)
+}
+
+// memoryState is a stateFixture for a synctest bubble. It adapts the in-memory store to a state book that gets no
+// operator requests.
+type memoryState struct {
+	*clustertest.Client
+	memory *clustertest.Memory
+	book   *state.Book
+}
+
+func newMemoryState(t *testing.T) *memoryState {
+	memory := clustertest.NewMemory(1)
+	s := &memoryState{Client: memory.Client("book"), memory: memory}
+	s.book = state.New(s, state.Options{})
+	var running sync.WaitGroup
+	running.Go(func() { _ = s.book.Run(t.Context()) }) // always returns nil
+	t.Cleanup(running.Wait)
+	return s
+}
+
+// claim assigns the resource to a node.
+func (s *memoryState) claim(node, change string, lastRun time.Time) cluster.Claim {
+	epoch := s.memory.Put(cluster.ClaimPath(cluster.Key{Kind: Kind, ID: "feed"}), `{"node":"`+node+`"}`)
+	return cluster.Claim{Epoch: epoch, Node: node, Change: change, LastRun: lastRun}
+}
+
+func (s *memoryState) Read(ctx context.Context, paths ...string) ([]cluster.Record, error) {
+	answer, err := s.Commit(ctx, []cluster.Op{{Read: paths}})
+	if err != nil {
+		return nil, err
+	}
+	return answer.Results[0].Read, nil
+}
+
+func (s *memoryState) List(_ context.Context, r lease.Range, each func(cluster.Batch) error) error {
+	return each(cluster.Batch{Records: s.memory.List(r.Below), Rev: s.memory.Rev(), Listing: true, Complete: true})
+}
+
+func (*memoryState) FollowRange(ctx context.Context, _ lease.Range, _ chan<- cluster.Batch) error {
+	<-ctx.Done()
+	return ctx.Err()
 }
 
 // gateway is a server with resumable sessions. It sends events on request and retains them for replay.
@@ -329,63 +372,61 @@ func TestMaxAge(t *testing.T) {
 // After a crash, another node resumes a session that was idle for longer than max_age, because the connection was up
 // until the crash.
 func TestQuietSessionOutlivesItsHolder(t *testing.T) {
-	t.Parallel()
-	long.RetryUntilPass(t, func() error {
-		s := newStateFixture(t)
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemoryState(t)
 		asked := make(chan string, 10)
-		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		dial := serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) {
 			asked <- fmt.Sprint(readJSON(t, conn)["op"])
 			writeTexts(conn, `{"session":"s1","s":1}`)
 			_ = readUntilClosed(conn)
 		})
 		fields := resumeFields[:len(resumeFields)-1] + `, "max_age": "1s"}`
-		first := launch(t, setup{url: url, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
+		first := launch(t, setup{url: memoryURL, dial: dial, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
 		first.nextEvent()
-		eventually(t, "something kept", func() bool { return s.storedRecord() != "" })
-		elapse(1100 * time.Millisecond)
+		time.Sleep(2 * time.Second)                               // longer than persist_every and max_age
 		next := s.claim("n2", cluster.ChangeTakeover, time.Now()) // the first holder can no longer write, as after a crash
 		first.stop(cluster.ErrTrustEnded)
 		_ = first.awaitExit()
-		launch(t, setup{url: url, fields: fields, book: s.book, claim: next})
-		return checkResumed(t, asked)
+		launch(t, setup{url: memoryURL, dial: dial, fields: fields, book: s.book, claim: next})
+		checkResumed(t, asked)
 	})
 }
 
-// checkResumed returns an error unless the first connection started a session and the next one resumed it.
-func checkResumed(t *testing.T, asked <-chan string) error {
+// checkResumed fails the test unless the first connection started a session and the next one resumed it.
+func checkResumed(t *testing.T, asked <-chan string) {
 	t.Helper()
 	if first, next := receive(t, asked, "nothing asked"), receive(t, asked, "nothing asked"); first != "identify" || next != "resume" {
-		return fmt.Errorf("asked to %s, then to %s", first, next)
+		t.Errorf("asked to %s, then to %s, want identify, then resume", first, next)
 	}
-	return nil
 }
 
 // An idle session is also resumed if its connection was lost just before the resource moved.
 func TestQuietSessionMovesWhileBackingOff(t *testing.T) {
-	t.Parallel()
-	long.RetryUntilPass(t, func() error {
-		s := newStateFixture(t)
-		asked := make(chan string, 10)
-		hangUp := make(chan struct{})
-		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
-			asked <- fmt.Sprint(readJSON(t, conn)["op"])
-			writeTexts(conn, `{"session":"s1","s":1}`)
-			<-hangUp
+	for name, lastRun := range map[string]func() time.Time{
+		"last run known":   time.Now,
+		"last run unknown": func() time.Time { return time.Time{} }, // only the stored record shows the session's age
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newMemoryState(t)
+				asked := make(chan string, 10)
+				dial := serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) {
+					asked <- fmt.Sprint(readJSON(t, conn)["op"])
+					writeTexts(conn, `{"session":"s1","s":1}`)
+					time.Sleep(2 * time.Second) // longer than persist_every and max_age
+				})
+				fields := strings.Replace(resumeFields[:len(resumeFields)-1], `"100ms"`, `"1m", "jitter": "none"`, 1) + `, "max_age": "1s"}`
+				first := launch(t, setup{url: memoryURL, dial: dial, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
+				trouble := first.awaitState(resources.StateBackingOff)
+				first.stop(cluster.ErrMoving)
+				_ = first.awaitExit()
+				next := s.claim("n2", cluster.ChangeHandOff, lastRun())
+				next.Past = &trouble
+				launch(t, setup{url: memoryURL, dial: dial, fields: fields, book: s.book, claim: next})
+				checkResumed(t, asked)
+			})
 		})
-		fields := strings.Replace(resumeFields[:len(resumeFields)-1], `"100ms"`, `"1m", "jitter": "none"`, 1) + `, "max_age": "1s"}`
-		first := launch(t, setup{url: url, fields: fields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
-		first.nextEvent()
-		eventually(t, "something kept", func() bool { return s.storedRecord() != "" })
-		elapse(1100 * time.Millisecond)
-		close(hangUp)
-		trouble := first.awaitState(resources.StateBackingOff)
-		first.stop(cluster.ErrMoving)
-		_ = first.awaitExit()
-		next := s.claim("n2", cluster.ChangeHandOff, time.Now())
-		next.Past = &trouble
-		launch(t, setup{url: url, fields: fields, book: s.book, claim: next})
-		return checkResumed(t, asked)
-	})
+	}
 }
 
 // Without resume, the sink gets every gap at its place in the sequence.

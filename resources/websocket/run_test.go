@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/gorilla/websocket"
@@ -20,7 +21,6 @@ import (
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
 	"github.com/drm-cluster/drm/test/clocked"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 func cancelledContext(t *testing.T) (context.Context, context.CancelFunc) {
@@ -42,23 +42,19 @@ func TestCausesOfEnd(t *testing.T) {
 		{cluster.ErrClaimLost, 0},
 	} {
 		t.Run(test.cause.Error(), func(t *testing.T) {
-			long.RequireBestWithin(t, 100*time.Millisecond, func() time.Duration {
+			synctest.Test(t, func(t *testing.T) {
 				closed := make(chan error, 1)
-				url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { closed <- readUntilClosed(conn) })
-				h := start(t, url, `, "close_on_handover": 4000`)
+				dial := serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) { closed <- readUntilClosed(conn) })
+				h := startInMemory(t, dial, `, "close_on_handover": 4000`, nil)
 				h.awaitState(resources.StateConnected)
-				begin := time.Now()
-				h.stop(test.cause)
-				err := h.awaitExit()
-				took := time.Since(begin)
+				err := h.stopPromptly(test.cause)
 				if !errors.Is(err, test.cause) {
-					t.Errorf("Run returned %v", err)
+					t.Errorf("Run returned %v, want %v", err, test.cause)
 				}
 				err = receive(t, closed, "the connection stayed open")
 				if test.code == 0 && websocket.IsCloseError(err, allCodes...) || test.code != 0 && !websocket.IsCloseError(err, test.code) {
 					t.Errorf("the server saw %v, want code %d", err, test.code)
 				}
-				return took
 			})
 		})
 	}
@@ -68,30 +64,27 @@ var allCodes = []int{1000, 1001, 1002, 1003, 1005, 1007, 1008, 1009, 1010, 1011,
 
 // A run stops just as promptly during the handshake and during the backoff.
 func TestEndWhileNotConnected(t *testing.T) {
-	stopped := func(h *testRun) time.Duration {
-		begin := time.Now()
-		h.stop(cluster.ErrMoving)
-		_ = h.awaitExit()
-		return time.Since(begin)
-	}
-	long.RequireBestWithin(t, 100*time.Millisecond, func() time.Duration {
-		listener, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer listener.Close()
-		h := start(t, "ws://"+listener.Addr().String(), "")
-		conn, err := listener.Accept() // the client is now in the handshake
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer conn.Close()
-		return stopped(h)
+	t.Run("handshake", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			client, server := newMemoryConns(t)
+			dial := func(context.Context, resources.Network, string, string) (net.Conn, error) { return client, nil }
+			h := startInMemory(t, dial, "", nil)
+			if _, err := server.Read(make([]byte, 1)); err != nil { // the client now waits for the response
+				t.Fatal(err)
+			}
+			_ = h.stopPromptly(cluster.ErrMoving)
+		})
 	})
-	long.RequireBestWithin(t, 100*time.Millisecond, func() time.Duration {
-		h := start(t, "ws://127.0.0.1:1", `, "reconnect": {"initial": "1m", "jitter": "none"}`)
-		h.awaitState(resources.StateBackingOff)
-		return stopped(h)
+	t.Run("backoff", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			dial := func(context.Context, resources.Network, string, string) (net.Conn, error) {
+				return nil, errors.New("connection refused")
+			}
+			h := startInMemory(t, dial, `, "reconnect": {"initial": "1m", "jitter": "none"}`, nil)
+			h.awaitState(resources.StateBackingOff)
+			synctest.Wait()
+			_ = h.stopPromptly(cluster.ErrMoving)
+		})
 	})
 }
 

@@ -9,13 +9,13 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // Send writes text or binary messages on the current connection under the run's epoch, alongside pings and
@@ -81,18 +81,20 @@ func TestSend(t *testing.T) {
 
 // A message that send_rate cannot admit in time is refused immediately.
 func TestSendWithinItsRate(t *testing.T) {
-	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
-	h := start(t, url, `, "send_rate": "1/h"`)
-	h.awaitState(resources.StateConnected)
-	if _, err := h.runner.Send(t.Context(), "feed", []byte("x"), false); err != nil {
-		t.Error(err)
-	}
-	long.RequireBestWithin(t, time.Second, func() time.Duration {
+	synctest.Test(t, func(t *testing.T) {
+		dial := serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) { _ = readUntilClosed(conn) })
+		h := startInMemory(t, dial, `, "send_rate": "1/h"`, nil)
+		h.awaitState(resources.StateConnected)
+		if _, err := h.runner.Send(t.Context(), "feed", []byte("x"), false); err != nil {
+			t.Error(err)
+		}
 		began := time.Now()
 		if _, err := h.runner.Send(t.Context(), "feed", []byte("x"), false); !errors.Is(err, ErrBusy) {
 			t.Errorf("the second message of an hour: %v, want %v", err, ErrBusy)
 		}
-		return time.Since(began)
+		if took := time.Since(began); took != 0 {
+			t.Errorf("refused after %s, want no wait", took)
+		}
 	})
 }
 

@@ -72,7 +72,7 @@ type Runner struct {
 	sinks   *sink.Set
 	book    *state.Book
 	clients *post.Clients
-	guard   *resources.Guard
+	dialTCP dialFunc // Guard.Connect, except in tests that use virtual time
 	budgets *resources.Budgets
 	meter   resources.Meter
 	log     *slog.Logger
@@ -103,7 +103,7 @@ func New(o Options) *Runner {
 		o.Clients = post.NewClients(o.Guard)
 	}
 	r := &Runner{
-		sinks: o.Sinks, book: o.Book, clients: o.Clients, guard: o.Guard, budgets: o.Budgets, meter: o.Meter, log: o.Log,
+		sinks: o.Sinks, book: o.Book, clients: o.Clients, dialTCP: o.Guard.Connect, budgets: o.Budgets, meter: o.Meter, log: o.Log,
 		notifier: o.Notices,
 		slots:    newDialSlots(), gapLimiter: rate.NewLimiter(immediateGapRate, immediateGapRate), sockets: map[string]*socket{},
 	}

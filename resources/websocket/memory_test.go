@@ -1,0 +1,114 @@
+package websocket
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/gorilla/websocket"
+
+	"github.com/drm-cluster/drm/resources"
+)
+
+// This file has an in-memory network for tests that run in a testing/synctest bubble. A goroutine that waits for a real
+// socket would stop the bubble's clock.
+
+const (
+	memoryURL     = "ws://feed.invalid/feed" // never resolved
+	memoryLatency = time.Millisecond         // in each direction
+)
+
+// newMemoryConns returns the two ends of an in-memory connection, which are closed when the test ends. As with TCP, and
+// unlike net.Pipe, a write does not wait for the reader, and one read may return the data of several writes.
+func newMemoryConns(t *testing.T) (client, server net.Conn) {
+	client, clientRelay := net.Pipe()
+	server, serverRelay := net.Pipe()
+	var relays sync.WaitGroup
+	relays.Go(func() { relayBytes(serverRelay, clientRelay) })
+	relays.Go(func() { relayBytes(clientRelay, serverRelay) })
+	t.Cleanup(func() {
+		_, _ = client.Close(), server.Close()
+		relays.Wait()
+	})
+	return client, server
+}
+
+// relayBytes copies src to dst until src ends, and then closes dst. It waits for memoryLatency before each write, and
+// combines all data that has arrived by then.
+func relayBytes(dst, src net.Conn) {
+	defer dst.Close()
+	chunks := make(chan []byte, 1024)
+	go func() {
+		defer close(chunks)
+		for {
+			chunk := make([]byte, 4<<10)
+			n, err := src.Read(chunk)
+			if err != nil {
+				return
+			}
+			chunks <- chunk[:n]
+		}
+	}()
+	for data := range chunks {
+		time.Sleep(memoryLatency)
+		for len(chunks) > 0 {
+			data = append(data, <-chunks...)
+		}
+		_, _ = dst.Write(data) // data for a closed end is discarded
+	}
+}
+
+// memoryListener is a net.Listener that accepts the connections that are sent to conns.
+type memoryListener struct {
+	conns  chan net.Conn
+	closed chan struct{}
+}
+
+func (l memoryListener) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.conns:
+		return conn, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close must be called only once, which http.Server ensures.
+func (l memoryListener) Close() error {
+	close(l.closed)
+	return nil
+}
+
+func (memoryListener) Addr() net.Addr { return &net.TCPAddr{} }
+
+// serveInMemory is serveWebsocket for a synctest bubble. It returns the function that connects to the server.
+func serveInMemory(t *testing.T, f func(*websocket.Conn, *http.Request)) dialFunc {
+	t.Helper()
+	var running sync.WaitGroup
+	upgrade := upgradeHandler(t, f)
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		running.Add(1)
+		defer running.Done()
+		upgrade(w, r)
+	})}
+	listener := memoryListener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	running.Go(func() { _ = server.Serve(listener) })
+	t.Cleanup(func() {
+		_ = server.Shutdown(context.Background()) // waits for all requests except upgraded ones
+		running.Wait()
+	})
+	return func(context.Context, resources.Network, string, string) (net.Conn, error) {
+		client, accepted := newMemoryConns(t)
+		listener.conns <- accepted
+		return client, nil
+	}
+}
+
+// startInMemory is startWith for a synctest bubble. The resource connects through dial.
+func startInMemory(t *testing.T, dial dialFunc, fields string, stdout writerFunc) *testRun {
+	t.Helper()
+	return launch(t, setup{url: memoryURL, dial: dial, fields: fields, stdout: stdout})
+}
