@@ -25,9 +25,10 @@
 //
 // The ledger (ledger.go) is the state in the store. The lane (lane.go, settle.go, persist.go, selection.go,
 // commands.go) is a state machine without I/O, so it can be tested without a network or a clock. The loop (run.go)
-// drives it: the reader fills it from the source, the admission decides whether a request may start, the writer stores
-// intents and outcomes, the sender makes the requests, and the statusReporter makes the state visible. Operator
-// (operator.go) inspects and controls a webhook from outside its run.
+// drives it: the reader fills it from the source, the admission (admission.go, validation.go, startgate.go, pacer.go)
+// decides whether a request may start, the writer stores intents and outcomes, the sender (sender.go, payload.go,
+// outcome.go, probe.go) makes the requests, and the statusReporter makes the state visible. Operator (operator.go)
+// inspects and controls a webhook from outside its run.
 package webhook
 
 import (

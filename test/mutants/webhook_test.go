@@ -57,12 +57,12 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Only failures of the endpoint open the breaker.", broken: "a 404 of a fixed url doesn't count",
-		edits: []edit{{"resources/webhook/admission.go", "\t\tif s.urlTemplate == nil {", "\t\tif s.urlTemplate != nil {"}},
+		edits: []edit{{"resources/webhook/outcome.go", "\t\tif s.urlTemplate == nil {", "\t\tif s.urlTemplate != nil {"}},
 		in:    "resources/webhook", test: "TestBreaker", output: `was sent while the breaker was open`,
 	},
 	{
 		rule: "Only failures of the endpoint open the breaker.", broken: "rejected events count",
-		edits: []edit{{"resources/webhook/admission.go", "if status/100 == 4 || status/100 == 2 {", "if status/100 == 2 {"}},
+		edits: []edit{{"resources/webhook/outcome.go", "if status/100 == 4 || status/100 == 2 {", "if status/100 == 2 {"}},
 		in:    "resources/webhook", test: "TestRejectedEventsLeaveTheBreakerClosed", output: `the breaker is open`,
 	},
 	{
@@ -147,12 +147,12 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Retry-After pauses all requests to the receiver.", broken: "Retry-After delays only one event",
-		edits: []edit{{"resources/webhook/admission.go", "	at = p.pausedUntil\n", "	at = time.Time{}\n"}},
+		edits: []edit{{"resources/webhook/pacer.go", "	at = p.pausedUntil\n", "	at = time.Time{}\n"}},
 		in:    "resources/webhook", test: "TestRetryAfterSlowsTheLane", output: `was sent before the hour was over`,
 	},
 	{
 		rule: "With validation, nothing is sent before the handshake succeeds.", broken: "events are sent after a refused validation",
-		edits: []edit{{"resources/webhook/admission.go", "return false, v.retryAt", "return true, v.retryAt"}},
+		edits: []edit{{"resources/webhook/validation.go", "return false, v.retryAt", "return true, v.retryAt"}},
 		in:    "resources/webhook", test: "TestValidationPrecedesDelivery", output: `came (OPTIONS ){1,2}POST|it shows`,
 	},
 	{
@@ -162,7 +162,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Each webhook begins before any catches up.", broken: "a webhook doesn't wait for those that are starting",
-		edits: []edit{{"resources/webhook/admission.go", "if a.startup.hasAdmitted && now", "if false && now"}},
+		edits: []edit{{"resources/webhook/startgate.go", "if a.startup.hasAdmitted && now", "if false && now"}},
 		in:    "resources/webhook", test: "TestStartingWebhooksGoFirst", output: `while another webhook starts`,
 	},
 	{

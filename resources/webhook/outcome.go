@@ -1,0 +1,101 @@
+package webhook
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/drm-cluster/drm/resources"
+)
+
+// verdict is what the sender knows about the effect of an attempt.
+type verdict int
+
+const (
+	notSent    verdict = iota // the receiver certainly has no complete request
+	delivered                 // the response accepted the event
+	refused                   // the response did not accept the event
+	inDoubt                   // the receiver may have received and processed the event
+	unsendable                // no request can be built for this event until the spec changes
+)
+
+// directive is an instruction from the receiver, in addition to accepting or refusing an event.
+type directive int
+
+const (
+	directiveNone    directive = iota
+	directiveDisable           // send nothing until the spec is put again
+	directiveAbort             // don't retry this event
+)
+
+// outcome is the result of one attempt.
+type outcome struct {
+	verdict    verdict
+	status     int           // 0 if there was no response
+	retryAfter time.Duration // from Retry-After, or 0; at most retry.retry_after_max
+	directive  directive
+	err        error  // why the event was not delivered; contains no secrets and no query
+	body       string // the start of the response, at most log_response_bytes
+	duration   time.Duration
+	hungUp     bool // the receiver closed the connection without a response
+}
+
+// metricLabel returns the result label of the attempt in metrics.
+func (o outcome) metricLabel() string {
+	switch {
+	case o.verdict == inDoubt:
+		return resources.AttemptInDoubt
+	case o.status == 0:
+		return resources.AttemptNotSent
+	case o.status == 429:
+		return resources.Attempt429
+	case o.status/100 == 2:
+		return resources.Attempt2xx
+	case o.status/100 == 4:
+		return resources.Attempt4xx
+	case o.status/100 == 5:
+		return resources.Attempt5xx
+	}
+	return resources.Attempt3xx
+}
+
+// failureCause classifies a failed attempt by whether the endpoint or the event is at fault.
+type failureCause int
+
+const (
+	causeEndpoint failureCause = iota // other events would fail too
+	causeEvent                        // the receiver works, and has rejected this event
+	causeEither
+	causeThrottle // the receiver asks for fewer requests
+)
+
+// classifyFailure returns the cause of a failed attempt.
+func (s *spec) classifyFailure(o outcome) failureCause {
+	switch {
+	case o.verdict == unsendable || o.directive == directiveAbort:
+		return causeEvent
+	case o.verdict != refused && o.status/100 != 2:
+		return causeEndpoint
+	}
+	return s.classifyStatus(o.status)
+}
+
+// classifyStatus returns the cause of a failed attempt by its HTTP status, which is 0 if there was no response.
+func (s *spec) classifyStatus(status int) failureCause {
+	switch status {
+	case http.StatusTooManyRequests:
+		return causeThrottle
+	case http.StatusPaymentRequired, http.StatusForbidden:
+		return causeEither
+	case http.StatusNotFound, http.StatusGone:
+		if s.urlTemplate == nil {
+			return causeEndpoint
+		}
+	case http.StatusUnauthorized, http.StatusMethodNotAllowed, http.StatusProxyAuthRequired, http.StatusRequestTimeout,
+		http.StatusMisdirectedRequest, http.StatusUpgradeRequired:
+		return causeEndpoint
+	}
+	if status/100 == 4 || status/100 == 2 {
+		return causeEvent
+	}
+	return causeEndpoint
+}

@@ -1,0 +1,145 @@
+package webhook
+
+import (
+	"net/http"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// pacer tracks the receiver's health and computes the earliest time for the next request. It combines the rate limit,
+// the receiver's 429 and Retry-After, and the circuit breaker. An open breaker allows one attempt at a time, with a
+// delay after each.
+type pacer struct {
+	limiter *rate.Limiter // optional
+	breaker breakerSpec
+
+	pausedUntil time.Time // the receiver has asked for no request before this time
+	throttledAt time.Time // the first 429 since the last delivery
+
+	failures     int       // failed attempts since the last delivery, whatever their cause
+	failingSince time.Time // the first of those, possibly under an earlier holder
+
+	inOutage         bool // the endpoint has failed, and has neither accepted nor rejected an event since
+	endpointFailures int  // failures of the endpoint in that outage; they open the breaker
+	openUntil        time.Time
+	trialAt          time.Time // when to test the endpoint in an outage, even if no event is due
+}
+
+func newPacer(s *spec) pacer {
+	p := pacer{breaker: s.Breaker}
+	if perSecond := s.RateLimit.Rate.PerSecond(); perSecond > 0 {
+		p.limiter = rate.NewLimiter(rate.Limit(perSecond), s.RateLimit.Burst)
+	}
+	return p
+}
+
+// isOpen reports whether the breaker is open.
+func (p *pacer) isOpen() bool {
+	return p.breaker.Failures > 0 && p.endpointFailures >= p.breaker.Failures
+}
+
+// breakerState returns the breaker's state as metrics name it.
+func (p *pacer) breakerState(now time.Time) string {
+	switch {
+	case !p.isOpen():
+		return resources.BreakerClosed
+	case now.Before(p.openUntil):
+		return resources.BreakerOpen
+	}
+	return resources.BreakerTrying
+}
+
+// nextAllowedAt returns the earliest time for another attempt while active requests are in flight. blocked is true if
+// one of those has to end first.
+func (p *pacer) nextAllowedAt(now time.Time, active int) (at time.Time, blocked bool) {
+	at = p.pausedUntil
+	if p.isOpen() {
+		if active > 0 {
+			return at, true
+		}
+		at = times.Later(at, p.openUntil)
+	}
+	if p.limiter != nil {
+		if missing := 1 - p.limiter.TokensAt(now); missing > 0 {
+			at = times.Later(at, now.Add(time.Duration(missing/float64(p.limiter.Limit())*float64(time.Second))+time.Microsecond))
+		}
+	}
+	return at, false
+}
+
+// recordStart takes a token from the rate limiter for an attempt that starts at now.
+func (p *pacer) recordStart(now time.Time) {
+	if p.limiter != nil {
+		p.limiter.AllowN(now, 1)
+	}
+}
+
+// recordDelivery resets the failure count and closes the breaker.
+func (p *pacer) recordDelivery() {
+	p.failures, p.failingSince, p.throttledAt = 0, time.Time{}, time.Time{}
+	p.inOutage, p.endpointFailures = false, 0
+}
+
+// recordFailure updates the pause, the breaker and the failure count after a failed attempt.
+func (p *pacer) recordFailure(o outcome, cause failureCause, now time.Time) {
+	p.pausedUntil = times.Later(p.pausedUntil, now.Add(o.retryAfter))
+	switch cause {
+	case causeThrottle:
+		if p.throttle(o, now); p.pausedUntil.Sub(p.throttledAt) < time.Duration(p.breaker.OpenFor) {
+			return // throttling counts as a failure only if it lasts
+		}
+	case causeEvent:
+		if o.status != 0 {
+			p.inOutage, p.endpointFailures = false, 0
+		}
+	case causeEndpoint:
+		p.endpointFailures++
+		if o.status == http.StatusUnauthorized {
+			// there are no other credentials, so every event would fail
+			p.endpointFailures = max(p.endpointFailures, p.breaker.Failures)
+		}
+		p.openUntil = now.Add(time.Duration(p.breaker.OpenFor))
+		p.inOutage = true
+	case causeEither:
+		p.inOutage = true
+	}
+	p.failures++
+	if p.failingSince.IsZero() {
+		p.failingSince = now
+	}
+	p.scheduleTrial(now)
+}
+
+// The shortest pauses after a 429 with and without Retry-After.
+const (
+	minRetryAfter    = 50 * time.Millisecond
+	minThrottleDelay = 500 * time.Millisecond
+)
+
+// throttle pauses all requests after a 429. Without Retry-After, the pause is half the time since the first 429.
+func (p *pacer) throttle(o outcome, now time.Time) {
+	if p.throttledAt.IsZero() {
+		p.throttledAt = now
+	}
+	pause := minRetryAfter
+	if o.retryAfter == 0 {
+		pause = min(max(now.Sub(p.throttledAt)/2, minThrottleDelay), maxTrialInterval)
+	}
+	p.pausedUntil = times.Later(p.pausedUntil, now.Add(pause))
+}
+
+// limitInterval lowers the rate limit to one attempt per interval, unless it is already that strict.
+func (p *pacer) limitInterval(interval time.Duration) {
+	if p.limiter == nil || rate.Every(interval) < p.limiter.Limit() {
+		p.limiter = rate.NewLimiter(rate.Every(interval), 1)
+	}
+}
+
+// scheduleTrial sets the time of the next trial, at least breaker.open_for after now.
+func (p *pacer) scheduleTrial(now time.Time) {
+	p.trialAt = now.Add(max(time.Duration(p.breaker.OpenFor), min(now.Sub(p.failingSince)/10, maxTrialInterval)))
+}
