@@ -1,0 +1,223 @@
+package post
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// login holds the settings of the auth type login: a custom request whose response contains a temporary credential,
+// such as a token or a cookie.
+type login struct {
+	Type    string                                      `json:"type"`
+	URL     string                                      `json:"url" holes:"filled"`
+	Secrets resources.Secrets                           `json:"secrets"`
+	Headers resources.Headers                           `json:"headers"`
+	Body    resources.Template[loginEnv]                `json:"body"`  // JSON, or a form
+	Token   resources.Expression[loginResponseEnv, any] `json:"token"` // extracts the credential from the response
+	Header  string                                      `json:"header"`
+	Prefix  string                                      `json:"prefix"` // text before the credential in the header
+	Life    cluster.Duration                            `json:"lifetime" min:"1s" max:"8760h"`
+
+	hasLifetime bool // the spec sets Life
+}
+
+// loginEnv is the environment of the placeholders in a login's body.
+type loginEnv struct {
+	Time time.Time `expr:"time"`
+}
+
+// loginResponseEnv is the environment of a login's token expression.
+type loginResponseEnv struct {
+	Data    any               `expr:"data"`    // the body as JSON; text if it is not JSON
+	Headers map[string]string `expr:"headers"` // names in lower case
+	Cookies string            `expr:"cookies"` // the cookies that the response sets, formatted as a Cookie header
+}
+
+func defaultLogin() *login {
+	return &login{Header: "Authorization", Prefix: "Bearer ", Life: cluster.Duration(time.Hour)}
+}
+
+// check validates the login settings.
+func (l *login) check(n *resources.Network) error {
+	at := Endpoint{URL: l.URL, Secrets: l.Secrets}
+	return errors.Join(
+		at.CheckURL(n, "auth.url", l.URL),
+		resources.Within("auth", l.Secrets.Check()),
+		resources.Within("auth", l.Headers.Check()),
+		l.Body.Check("auth.body", l.Secrets),
+		resources.WrongIf(l.Token.Empty(), "auth.token", `is missing; set an expression that extracts it from the response, such as "data.access_token", or "cookies" with the header Cookie`),
+		resources.WrongIf(!resources.IsToken(l.Header), "auth.header", "must be the name of a header"),
+	)
+}
+
+// refreshPattern matches the names of a refresh token: in a request, in a response and among the secrets.
+const refreshPattern = `refresh(?:[_-]?token)?`
+
+// refreshField matches a refresh token in a form or a query (group 1), or in JSON (group 2).
+var refreshField = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?i)(?:^|[?&])refresh[_-]?token=([^&\s"]+)|"` + refreshPattern + `"\s*:\s*("(?:[^"\\]|\\.)+")`)
+})
+
+// replaceRefreshToken returns the refresh token in a URL or a body, if any, and the text with current in its place.
+func replaceRefreshToken(text, current string) (found, replaced string) {
+	for _, at := range refreshField().FindAllStringSubmatchIndex(text, -1) {
+		start, end, encoded := max(at[2], at[4]), at[1], []byte(url.QueryEscape(current))
+		found, err := url.QueryUnescape(text[start:end])
+		if at[4] >= 0 {
+			err = json.Unmarshal([]byte(text[start:end]), &found)
+			encoded, _ = json.Marshal(current) // a string always encodes
+		}
+		switch _, notFlag := strconv.ParseBool(found); {
+		case err != nil || notFlag == nil: // refresh_token=true requests a refresh token
+		case current == "" || current == found:
+			return found, text
+		default:
+			return found, text[:start] + string(encoded) + text[end:]
+		}
+	}
+	return "", text
+}
+
+// buildRequest returns the login request and the configured refresh token, if there is one. Unless current is empty,
+// the request has it in place of that token. The token is found by the name of its field, or else of its secret.
+func (l *login) buildRequest(current string) (r *request, configured string, err error) {
+	if r, err = l.fillRequest(l.Secrets); err != nil {
+		return nil, "", err
+	}
+	if found, body := replaceRefreshToken(string(r.body), current); found != "" {
+		r.body = []byte(body)
+		return r, found, nil
+	}
+	if found, to := replaceRefreshToken(r.url, current); found != "" {
+		r.url = to
+		return r, found, nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(l.Secrets)) {
+		if found, _ := l.Secrets[name].Written(); refreshName.MatchString(name) {
+			secrets := maps.Clone(l.Secrets)
+			secrets[name] = makeSecret(cmp.Or(current, found))
+			r, err = l.fillRequest(secrets)
+			return r, found, err
+		}
+	}
+	return r, "", nil
+}
+
+// fillRequest builds the login request with the given secrets. Unless the spec sets a Content-Type, it is JSON if the
+// body is valid JSON, and a form otherwise.
+func (l *login) fillRequest(secrets resources.Secrets) (*request, error) {
+	const formType = "application/x-www-form-urlencoded"
+	to, err := secrets.FillURL(l.URL)
+	if err != nil {
+		return nil, err
+	}
+	header, err := l.Headers.Read()
+	if err != nil {
+		return nil, err
+	}
+	contentType, fill := strings.ToLower(header.Get("Content-Type")), l.Body.Fill
+	outline, _ := l.Body.Outline()
+	if strings.HasPrefix(cmp.Or(contentType, formType), formType) && strings.IndexAny(strings.TrimSpace(outline), "{[<") != 0 {
+		fill = l.Body.FillForm
+	}
+	body, err := fill(loginEnv{Time: time.Now()}, secrets)
+	if err != nil {
+		return nil, fmt.Errorf("auth.body: %w", err)
+	}
+	if contentType == "" {
+		header.Set("Content-Type", formType)
+		if json.Valid([]byte(body)) {
+			header.Set("Content-Type", "application/json")
+		}
+	}
+	return &request{method: http.MethodPost, url: to, header: header, body: []byte(body)}, nil
+}
+
+// prepareLogin returns the callback and the configured refresh token with which the token cache logs in.
+func (l *login) prepareLogin(p *Poster) (tokens.Login, error) {
+	_, configured, err := l.buildRequest("")
+	return tokens.Login{
+		RefreshToken: configured,
+		Request: func(ctx context.Context, current string) (tokens.Grant, error) {
+			return l.requestToken(ctx, p, current)
+		},
+	}, err
+}
+
+// requestToken logs in. The grant has the response's refresh token even if auth.token finds nothing.
+func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string) (grant tokens.Grant, err error) {
+	r, _, err := l.buildRequest(refreshToken)
+	if err != nil {
+		return grant, err
+	}
+	r.needsBody = refreshToken != "" || l.Token.Uses("data")
+	answer, err := p.do(ctx, r)
+	if failed, ok := errors.AsType[*Error](err); ok {
+		failed.URL = resources.RedactURL(l.URL) // do knows only the target's secrets
+	}
+	if err != nil {
+		return grant, fmt.Errorf("log in: %w", err)
+	}
+	accepted := answer.Status/100 == 2 || answer.Status == http.StatusFound || answer.Status == http.StatusSeeOther
+	if accepted {
+		if grant = l.readGrant(answer); isUsableToken(grant.AccessToken) {
+			return grant, nil
+		}
+	}
+	secrets := []string{refreshToken, grant.RefreshToken}
+	for _, secret := range l.Secrets {
+		value, _ := secret.Written()
+		secrets = append(secrets, value)
+	}
+	grant.RetryAfter, err = explainFailure("auth.url", r, answer, secrets)
+	if accepted && !errors.Is(err, tokens.ErrRefused) {
+		err = fmt.Errorf("%w, but auth.token finds no string in the response; either the login failed or auth.token is wrong", err)
+	}
+	return grant, err
+}
+
+// readGrant extracts the access token, the refresh token and the lifetime from a login response.
+func (l *login) readGrant(a *Answer) tokens.Grant {
+	fields, limit := parseFields(a.Body), maxLifetime
+	if l.hasLifetime {
+		limit = time.Duration(l.Life)
+	}
+	grant := tokens.Grant{Lifetime: readLifetime(fields, time.Duration(l.Life), limit)}
+	for _, value := range findMembers(fields, refreshName) {
+		text, _ := value.(string)
+		grant.RefreshToken = cmp.Or(grant.RefreshToken, text)
+	}
+	if found, err := l.Token.Eval(loginResponseEnv{resources.ParseData(a.Body), flattenHeader(a.Header), joinCookies(a.Header)}); err == nil {
+		grant.AccessToken, _ = found.(string)
+	}
+	return grant
+}
+
+// joinCookies returns the Cookie header for the cookies that a response sets. A login often deletes or replaces the
+// cookie of the anonymous session, so the last of each name counts, and expired ones are left out.
+func joinCookies(h http.Header) string {
+	var pairs []string
+	for _, c := range (&http.Response{Header: h}).Cookies() {
+		if c.MaxAge > 0 || c.MaxAge == 0 && (c.Expires.IsZero() || c.Expires.After(time.Now())) {
+			pairs = slices.DeleteFunc(pairs, func(pair string) bool { return strings.HasPrefix(pair, c.Name+"=") })
+			pairs = append(pairs, (&http.Cookie{Name: c.Name, Value: c.Value, Quoted: c.Quoted}).String())
+		}
+	}
+	return strings.Join(pairs, "; ")
+}
