@@ -12,12 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"time"
-	"unicode/utf8"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/text"
-	"github.com/drm-cluster/drm/nearest"
 )
 
 // Decode strictly decodes a spec into the struct that into points to. It rejects unknown and duplicate fields, null,
@@ -93,29 +89,6 @@ func decodeSpec(spec []byte, into any) error {
 	return decodeValue(bytes.TrimRight(whole, " \t\r\n"), at, reflect.ValueOf(into).Elem(), "")
 }
 
-// explainSyntaxError describes a JSON syntax error located between read and rest. It recognizes common mistakes, and
-// shows a non-ASCII character in full where encoding/json shows only its first byte.
-func explainSyntaxError(read, rest []byte, err error) string {
-	r, _ := utf8.DecodeRune(rest)
-	switch {
-	case (r == '}' || r == ']') && bytes.HasSuffix(bytes.TrimRight(read, " \t\r\n"), []byte(",")):
-		return fmt.Sprintf("trailing comma before %c; remove it", r)
-	case bytes.HasPrefix(rest, []byte("//")) || bytes.HasPrefix(rest, []byte("/*")):
-		return "comments are not allowed; remove this one"
-	case strings.ContainsRune("“”„‟‘’«»″", r):
-		return fmt.Sprintf("typographic quote %c; replace it with \"", r)
-	case r >= utf8.RuneSelf && strings.HasPrefix(err.Error(), "invalid character"):
-		_, where, _ := strings.Cut(err.Error(), "' ")
-		return fmt.Sprintf("invalid character %q %s", r, where)
-	}
-	return err.Error()
-}
-
-// errorAt returns a *SpecError for the field at path, located at byte offset at.
-func errorAt(at int, path, problem string) error {
-	return &SpecError{offset: at, Field: path, Problem: problem}
-}
-
 // decodeValue decodes raw into v. raw is well-formed JSON that starts at byte offset at of the spec.
 func decodeValue(raw []byte, at int, v reflect.Value, path string) error {
 	if string(raw) == "null" {
@@ -143,16 +116,6 @@ func decodeValue(raw []byte, at int, v reflect.Value, path string) error {
 		}
 		return nil
 	}
-}
-
-// rebaseErrors translates the offsets and field paths in err, which are relative to a nested value, to the whole spec.
-// The value starts at byte offset at and has the given path.
-func rebaseErrors(err error, at int, path string) error {
-	var moved []error
-	for _, m := range flattenErrors(err) {
-		moved = append(moved, &SpecError{offset: at + m.offset, Field: joinPath(path, m.Field), Problem: m.Problem, PassedBefore: m.PassedBefore})
-	}
-	return errors.Join(moved...)
 }
 
 // decodeText decodes raw, which must be a JSON string, with the UnmarshalText method of own.
@@ -348,182 +311,4 @@ func parseBound(t reflect.Type, s string) int64 {
 		panic(fmt.Sprintf("resources: bound %q of a %s field: %v", s, t, err)) // a programming error
 	}
 	return v.Elem().Int()
-}
-
-// describeUnknownField returns the problem text for an unknown key, with a suggestion if a known field is similar.
-func describeUnknownField(key string, known []specField) string {
-	names := make([]string, len(known))
-	for i, f := range known {
-		names[i] = f.name
-	}
-	slices.Sort(names)
-	if key == "kind" && slices.Contains(names, "paused") { // only the top level of a spec has "paused"
-		return "is not a field of a spec; kind and id are the key of the resource, such as websocket/trades"
-	}
-	if near := nearest.Name(key, names); near != "" {
-		return fmt.Sprintf("is not a known field; did you mean %q?", near)
-	}
-	similar := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !strings.Contains(name, key) })
-	if len(key) > 2 && len(similar) > 0 { // such as "timeout" where there are several timeouts
-		return fmt.Sprintf("is not a known field; did you mean %s?", quoteAlternatives(similar))
-	}
-	return "is not a known field; the known fields are " + strings.Join(names, ", ")
-}
-
-// describeJSON describes a JSON value for an error message, such as "a list" or "the number 7".
-func describeJSON(raw []byte) string {
-	switch raw[0] {
-	case '{':
-		return "an object"
-	case '[':
-		return "a list"
-	case '"':
-		return "a string"
-	case 't', 'f':
-		return string(raw)
-	}
-	return "the number " + string(raw)
-}
-
-// describeType describes, for an error message, the JSON that type t accepts.
-func describeType(t reflect.Type) string {
-	switch t {
-	case reflect.TypeFor[cluster.Duration]():
-		return `a duration as a string, such as "10s"`
-	case reflect.TypeFor[Rate]():
-		return `a rate as a string, such as "5/s"`
-	case reflect.TypeFor[Size]():
-		return `a size as a string, such as "1MiB"`
-	case reflect.TypeFor[Secret]():
-		return `a string, {"from_env": …} or {"from_file": …}`
-	}
-	if reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
-		return "a string"
-	}
-	switch t.Kind() {
-	case reflect.Pointer:
-		return describeType(t.Elem())
-	case reflect.Struct, reflect.Map:
-		return "an object"
-	case reflect.Slice:
-		return "a list"
-	case reflect.Bool:
-		return "true or false"
-	case reflect.String:
-		return "a string"
-	case reflect.Float64:
-		return "a number"
-	}
-	return "a whole number"
-}
-
-// suggestValue returns a suffix for an error message that shows raw corrected to type t, or "" if it has no suggestion.
-func suggestValue(raw []byte, t reflect.Type) string {
-	percent, isPercent := strings.CutSuffix(strings.Trim(string(raw), `"`), "%")
-	if n, err := strconv.ParseFloat(percent, 64); isPercent && err == nil && t.Kind() == reflect.Float64 {
-		return fmt.Sprintf(": %v", n/100)
-	}
-	if _, err := strconv.Atoi(string(raw)); err == nil && describeType(t) == "a string" {
-		return fmt.Sprintf(": %q", raw)
-	}
-	return ""
-}
-
-// quoteAlternatives formats words as `"a", "b" or "c"`.
-func quoteAlternatives(words []string) string {
-	quoted := make([]string, len(words))
-	for i, w := range words {
-		quoted[i] = strconv.Quote(w)
-	}
-	if last := len(quoted) - 1; last > 0 {
-		return strings.Join(quoted[:last], ", ") + " or " + quoted[last]
-	}
-	return quoted[0]
-}
-
-// Size is a number of bytes, written as a string such as "512B", "64KiB", "1MiB" or "2GiB".
-type Size int64
-
-var sizeUnits = []struct {
-	name  string
-	bytes int64
-}{{"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"B", 1}}
-
-// UnmarshalText parses an integer followed by a unit.
-func (s *Size) UnmarshalText(b []byte) error {
-	for _, unit := range sizeUnits {
-		digits, ok := strings.CutSuffix(string(b), unit.name)
-		if !ok {
-			continue
-		}
-		if n, err := strconv.ParseInt(digits, 10, 64); err == nil && n >= 0 && n <= 1<<62/unit.bytes {
-			*s = Size(n * unit.bytes)
-			return nil
-		}
-		break
-	}
-	return fmt.Errorf("read size %q: write a whole number with B, KiB, MiB or GiB, such as 1MiB", b)
-}
-
-// MarshalText formats the size with the largest unit that divides it.
-func (s Size) MarshalText() ([]byte, error) {
-	for _, unit := range []int{2, 1, 0} {
-		if u := sizeUnits[unit]; s != 0 && int64(s)%u.bytes == 0 {
-			return fmt.Appendf(nil, "%d%s", int64(s)/u.bytes, u.name), nil
-		}
-	}
-	return fmt.Appendf(nil, "%dB", int64(s)), nil
-}
-
-// Moment is an optional point in time, written in RFC 3339 format. The empty string means unset.
-type Moment time.Time
-
-// UnmarshalText parses an RFC 3339 time or the empty string.
-func (m *Moment) UnmarshalText(b []byte) error {
-	*m = Moment{}
-	if len(b) == 0 {
-		return nil
-	}
-	at, err := time.Parse(time.RFC3339, string(b))
-	if err != nil {
-		return fmt.Errorf("read time %q: write it as 2026-12-31T23:59:59Z", b)
-	}
-	*m = Moment(at)
-	return nil
-}
-
-// Passed reports whether m is set and is before now.
-func (m Moment) Passed(now time.Time) bool { return m != Moment{} && time.Time(m).Before(now) }
-
-// Rate is a rate limit, written as "5/s", "300/5m" or "1000/24h". The zero Rate, written as "", means unlimited.
-type Rate struct {
-	N   int
-	Per time.Duration
-}
-
-// UnmarshalText parses a rate.
-func (r *Rate) UnmarshalText(b []byte) error {
-	*r = Rate{}
-	if len(b) == 0 {
-		return nil
-	}
-	count, per, _ := strings.Cut(string(b), "/")
-	n, err := strconv.Atoi(count)
-	if per != "" && (per[0] < '0' || per[0] > '9') {
-		per = "1" + per
-	}
-	var span cluster.Duration
-	if err != nil || n < 1 || n > 1e6 || span.UnmarshalText([]byte(per)) != nil || span <= 0 {
-		return fmt.Errorf("read rate %q: write a count and a period, such as 5/s or 300/5m", b)
-	}
-	*r = Rate{N: n, Per: time.Duration(span)}
-	return nil
-}
-
-// PerSecond returns the rate per second, or 0 if r is unlimited.
-func (r Rate) PerSecond() float64 {
-	if r.N == 0 {
-		return 0
-	}
-	return float64(r.N) / r.Per.Seconds()
 }

@@ -162,3 +162,18 @@ func findOffset(raw []byte, at int, path, field string) (found int) {
 	}
 	return found
 }
+
+// errorAt returns a *SpecError for the field at path, located at byte offset at.
+func errorAt(at int, path, problem string) error {
+	return &SpecError{offset: at, Field: path, Problem: problem}
+}
+
+// rebaseErrors translates the offsets and field paths in err, which are relative to a nested value, to the whole spec.
+// The value starts at byte offset at and has the given path.
+func rebaseErrors(err error, at int, path string) error {
+	var moved []error
+	for _, m := range flattenErrors(err) {
+		moved = append(moved, &SpecError{offset: at + m.offset, Field: joinPath(path, m.Field), Problem: m.Problem, PassedBefore: m.PassedBefore})
+	}
+	return errors.Join(moved...)
+}
