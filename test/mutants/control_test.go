@@ -64,12 +64,12 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "Get reflects the node's own writes.", broken: "Get doesn't wait for the watch",
-		edits: []edit{{"internal/control/mirror.go", "required := max(k.required.Load(), 1)", "required := int64(1)"}},
+		edits: []edit{{"internal/control/cache.go", "required := max(k.required.Load(), 1)", "required := int64(1)"}},
 		in:    "test/library", test: "TestGetSeesTheNodesOwnWrites", output: `lags behind|no such resource`,
 	},
 	{
 		rule: "A stale status is unknown.", broken: "Watch never becomes stale",
-		edits: []edit{{"internal/control/mirror.go", "silence += feedTick", ""}},
+		edits: []edit{{"internal/control/feed.go", "silence += feedTick", ""}},
 		in:    "drmtest", test: "TestGetAndWatchReportAnOutage", output: `want the phase unknown`,
 	},
 	{
