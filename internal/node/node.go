@@ -2,6 +2,19 @@
 // Package drm, drm run, drmtest and the benchmarks all open their nodes here.
 //
 // The built-in kinds come as an Extension, so this package doesn't link them.
+//
+//	config.go     Config, and the defaults of its durations
+//	node.go       Open, the node's parts, and Close
+//	etcd.go       the check of etcd at startup, outages and free space
+//	id.go         choosing the node's ID
+//	extension.go  registering runners and an Extension
+//	singleton.go  the kind singleton
+//	run.go        Run: the loop and the services beside it
+//	pending.go    logging why a resource is not running
+//	cron.go       scheduled runs
+//	fence.go      reporting deadlines to the supervisor, and exiting when one has passed
+//	http.go       the HTTP handlers
+//	sandbox.go    the hooks for drmtest
 package node
 
 import (
@@ -10,13 +23,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
@@ -31,52 +40,6 @@ import (
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/state"
 )
-
-// DefaultTTL is the TTL of a node that sets none.
-const DefaultTTL = 8 * time.Second
-
-// Config configures a node. Fields without a comment are those of drm.Options.
-type Config struct {
-	// Self is the registration that the node publishes in etcd. Without an ID, the node uses the host name.
-	Self cluster.Node
-
-	// Etcd has the connection settings for etcd.
-	Etcd lease.Config
-	// WaitForEtcd, if set, moves the check of etcd from Open to the background: see Node.AwaitEtcd.
-	WaitForEtcd WaitPolicy
-	// SkipCheck omits the check of etcd, which waits for every member. With WaitForEtcd it does so only if a read
-	// succeeds.
-	SkipCheck bool
-	// Memory is an in-memory store that a test uses instead of Etcd, and Clock is that store's clock.
-	Memory control.Backend
-	Clock  func() cluster.Instant
-	// Sandbox is set by drmtest.
-	Sandbox Sandbox
-
-	TTL, TakeoverSlack, DrainTimeout, StopTimeout time.Duration
-	// StopGrace is passed on as cluster.Config.StopGrace.
-	StopGrace time.Duration
-	// FencedHint is added to the log line before exit code 70.
-	FencedHint string
-	// OutageErrors is passed on as logs.Events.OutageErrors.
-	OutageErrors []error
-
-	Log         *slog.Logger
-	Registerer  prometheus.Registerer
-	Hosts       []string
-	Environment string
-	Access      server.AccessOptions
-	// Dev marks a node of drm dev, whose page has a button that kills a worker.
-	Dev bool
-	// Routes are served in addition to the node's own.
-	Routes []server.Route
-
-	// NewGuard returns a callback that reports lease deadlines to the supervisor, a separate one each time. It is nil
-	// if there is no supervisor.
-	NewGuard func(*slog.Logger) func(cluster.Guarded)
-	// Observe receives every cluster event, and must not block.
-	Observe func(cluster.Event)
-}
 
 // Node is one member of a cluster. All methods may be called concurrently, except Handle and Extend, which come before
 // Run. It has no exported fields, because drm.Node is defined as this type.
@@ -256,34 +219,6 @@ func (n *Node) newLocker() *cluster.Locker {
 	})
 }
 
-// newGuard returns a callback that reports lease deadlines to the supervisor, or nil if there is no supervisor.
-func (n *Node) newGuard() func(cluster.Guarded) {
-	if n.cfg.NewGuard == nil {
-		return nil
-	}
-	return n.cfg.NewGuard(n.log)
-}
-
-// ExitFenced is the exit code of a process whose handlers didn't stop before its lease ran out.
-const ExitFenced = 70
-
-// exitFenced terminates the process because a handler or a lock's function is still running when its lease can no
-// longer be trusted.
-func (n *Node) exitFenced(err error) {
-	if n.Sandbox().Killed() {
-		return
-	}
-	if n.cfg.FencedHint != "" {
-		err = fmt.Errorf("%w; %s", err, n.cfg.FencedHint)
-	}
-	n.log.Error("fenced; ending the process: a function doesn't return, and another process may hold its resource or lock by now", "err", err)
-	n.logQueue.FlushBeforeFencing()
-	if n.cfg.Memory != nil {
-		panic(fmt.Sprintf("drm: node %s: %v", n.ID(), err))
-	}
-	os.Exit(ExitFenced)
-}
-
 // ID returns the node's unique name in the cluster.
 func (n *Node) ID() string { return n.cfg.Self.ID }
 
@@ -334,71 +269,3 @@ func (n *Node) releaseAll() error {
 }
 
 func (n *Node) isClosed() bool { return times.IsClosed(n.closed) }
-
-const (
-	// defaultStopTimeout is also the minimum: the stop timeout is part of the safety margin of a lease.
-	defaultStopTimeout  = time.Second
-	maxStopTimeout      = time.Hour
-	defaultDrainTimeout = 20 * time.Second
-)
-
-// resolveTiming validates the durations of c, fills in their defaults and fits them to StopTimeout.
-func (c *Config) resolveTiming() error {
-	if c.StopTimeout < 0 || c.StopTimeout > maxStopTimeout {
-		return fmt.Errorf("Options.StopTimeout is %v; it must be from 0 to %v", c.StopTimeout, maxStopTimeout)
-	}
-	c.StopTimeout = max(c.StopTimeout, defaultStopTimeout)
-	c.TTL = fitTTL(cmp.Or(c.TTL, DefaultTTL), c.StopTimeout)
-	c.DrainTimeout = cmp.Or(c.DrainTimeout, defaultDrainTimeout+c.StopTimeout-defaultStopTimeout)
-	// TTLForSlack assumes the default stop timeout. Under the same TTL, a longer one leaves at least as much slack.
-	if need := cluster.TTLForSlack(c.TakeoverSlack); need > max(c.TTL, 0) {
-		return fmt.Errorf("Options.TakeoverSlack of %v needs an Options.TTL of %v or more", c.TakeoverSlack, need)
-	}
-	return nil
-}
-
-// fitTTL raises ttl by whole seconds until a node with the given stop timeout tolerates as long an etcd outage as it
-// would under ttl with the default stop timeout. Each extra second of stop costs about two.
-func fitTTL(ttl, stop time.Duration) time.Duration {
-	const election = time.Second // etcd's default; package cluster raises the TTL further for a longer one
-	want := cluster.TrustWindow(ttl, election, defaultStopTimeout)
-	ttl = max(ttl, 0) + 2*(stop-defaultStopTimeout).Truncate(time.Second)
-	return ttl + time.Second*time.Duration(sort.Search(int(maxStopTimeout.Seconds()), func(extra int) bool {
-		return cluster.TrustWindow(ttl+time.Duration(extra)*time.Second, election, stop) >= want
-	}))
-}
-
-// ConfigFromOptions converts a drm.Options. Package drm sets it, so that drmtest shares the conversion although it is
-// not exported.
-var ConfigFromOptions func(options any) (Config, error)
-
-// Sandbox runs the user's functions of a node in drmtest, which has to kill the node without ending the process.
-type Sandbox interface {
-	// Call calls f with a context like ctx. If the node is killed, Call returns immediately and abandons f.
-	Call(ctx context.Context, f func(context.Context) error) error
-	// Checkpoint blocks if ctx belongs to an abandoned function.
-	Checkpoint(ctx context.Context)
-	// Killed reports whether the node was killed.
-	Killed() bool
-}
-
-// noSandbox is the Sandbox of a real process.
-type noSandbox struct{}
-
-func (noSandbox) Call(ctx context.Context, f func(context.Context) error) error { return f(ctx) }
-func (noSandbox) Checkpoint(context.Context)                                    {}
-func (noSandbox) Killed() bool                                                  { return false }
-
-// Sandbox returns the node's Sandbox. Outside drmtest, and for a nil node, it only calls the functions.
-func (n *Node) Sandbox() Sandbox {
-	if n == nil || n.cfg.Sandbox == nil {
-		return noSandbox{}
-	}
-	return n.cfg.Sandbox
-}
-
-// HasHandlers reports whether Run has anything to run.
-func (n *Node) HasHandlers() bool { return len(n.runners) > 0 }
-
-// Abandon unregisters the metrics of a killed node immediately. Its Close may block on an abandoned function.
-func (n *Node) Abandon() { _ = n.releaseAll() } // only closing etcd can fail

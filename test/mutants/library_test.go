@@ -34,12 +34,12 @@ var libraryMutants = []mutant{
 	},
 	{
 		rule: "A singleton is placed only where it is declared.", broken: "Singleton only prefers its label",
-		edits: []edit{{"internal/node/extension.go", `"requires"`, `"prefers"`}},
+		edits: []edit{{"internal/node/singleton.go", `"requires"`, `"prefers"`}},
 		in:    "drmtest", test: "TestSingletonRunsOnlyWhereItIsDeclared", output: `without a declaration`,
 	},
 	{
 		rule: "A shutdown doesn't finish a singleton.", broken: "Singleton is done when it stops with the program",
-		edits: []edit{{"internal/node/extension.go", "\t\t<-ctx.Done()\n", ""}},
+		edits: []edit{{"internal/node/singleton.go", "\t\t<-ctx.Done()\n", ""}},
 		in:    "test/library", test: "TestASingletonThatStopsWithItsProgramIsNotDone", output: `has left a status`,
 	},
 	{
@@ -64,7 +64,7 @@ var libraryMutants = []mutant{
 	},
 	{
 		rule: "A stop timeout doesn't shorten the tolerated outage.", broken: "the TTL ignores the stop budget",
-		edits: []edit{{"internal/node/node.go", "DefaultTTL), c.StopTimeout)", "DefaultTTL), time.Second)"}},
+		edits: []edit{{"internal/node/config.go", "DefaultTTL), c.StopTimeout)", "DefaultTTL), time.Second)"}},
 		in:    "drmtest", test: "TestStopTimeoutCoversSlowFunctions", output: `a short outage has stopped`,
 	},
 	{
