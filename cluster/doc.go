@@ -88,7 +88,9 @@
 //
 //	cluster.go    the stored records and their paths
 //	store.go      the Store interface and request batching
-//	loop.go       Config, the event loop, and the backoff between terms
+//	config.go     Config and its defaults
+//	loop.go       the event loop
+//	backoff.go    the delay between attempts to begin a term
 //	view.go       the view's data structures
 //	fold.go       applying records to the view
 //	plan.go       target selection and quotas; pure functions, without a clock or I/O

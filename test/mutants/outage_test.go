@@ -104,7 +104,7 @@ var outageMutants = []mutant{
 	},
 	{
 		rule: "Retries let an overloaded store recover.", broken: "the delay ignores the store's backlog",
-		edits: []edit{{"loop.go", "if b.failures > 1 {", "if false {"}},
+		edits: []edit{{"backoff.go", "if b.failures > 1 {", "if false {"}},
 		test:  "TestRecoveryOnASlowDisk", output: `not within`,
 	},
 	{
@@ -114,7 +114,7 @@ var outageMutants = []mutant{
 	},
 	{
 		rule: "A backoff lasts no longer than necessary.", broken: "a store that is always slow is never tried",
-		edits: []edit{{"loop.go", "b.tolerance += b.tolerance / 8", "b.tolerance += 0"}},
+		edits: []edit{{"backoff.go", "b.tolerance += b.tolerance / 8", "b.tolerance += 0"}},
 		test:  "TestBackoffEndsOnAStoreThatIsAlwaysSlow", output: `not within`,
 	},
 	{
