@@ -33,7 +33,7 @@
 //
 //	store.go      Open, Close, Grant, Revoke; detection of a restored etcd
 //	keepalive.go  renewal rounds and their streams; how long a lease has not been renewed
-//	election.go   raft terms: noticing an election, and recognizing a deposed leader's acks
+//	election.go   raft terms: noticing an election, recognizing a deposed leader's acks, and the leader's tenure
 //	commit.go     transactions, including those that etcd applies despite a NOSPACE error
 //	read.go       reads of single keys, and their batching
 //	list.go       listings, streamed or in pages

@@ -3,6 +3,7 @@ package lease
 import (
 	"errors"
 	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -74,4 +75,25 @@ func (e *elections) confirmedTerm() uint64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.confirmed
+}
+
+// leaderTenure tracks how long the current etcd leader has been observed.
+type leaderTenure struct {
+	mu    sync.Mutex
+	term  uint64          // the raft term
+	since cluster.Instant // when term was first seen
+}
+
+// observe records the term of a linearizable response, and returns a lower bound on how long the term has lasted. It
+// returns 0 for an older term.
+func (t *leaderTenure) observe(term uint64) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if term > t.term {
+		t.term, t.since = term, Boottime()
+	}
+	if term < t.term {
+		return 0
+	}
+	return Boottime().Sub(t.since)
 }

@@ -424,27 +424,6 @@ func (st *keepaliveStream) isClosed() bool {
 // the term of the queried member. The query is therefore sent between two linearizable reads, which the leader itself
 // confirms. If all three responses come from one member in one term, the leader of that term has served the query.
 
-// leaderTenure tracks how long the current etcd leader has been observed.
-type leaderTenure struct {
-	mu    sync.Mutex
-	term  uint64          // the raft term
-	since cluster.Instant // when term was first seen
-}
-
-// observe records the term of a linearizable response, and returns a lower bound on how long the term has lasted. It
-// returns 0 for an older term.
-func (t *leaderTenure) observe(term uint64) time.Duration {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if term > t.term {
-		t.term, t.since = term, Boottime()
-	}
-	if term < t.term {
-		return 0
-	}
-	return Boottime().Sub(t.since)
-}
-
 // errOtherLeader means that the leader changed during a query.
 var errOtherLeader = errors.New("etcd's leader changed during the request")
 
