@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	scheduling "github.com/drm-cluster/drm/internal/node/schedule"
 )
 
 // ErrLocked means that a lock is already held. Test for it with [errors.Is]; the error's text names the holder.
@@ -98,44 +96,4 @@ func (c lockContext) Err() error {
 		c.cancel(ErrFenced)
 	}
 	return c.Context.Err()
-}
-
-// Cron calls f once for each scheduled time, in one of the processes that call Cron with the same name. due is the
-// scheduled time, in the schedule's time zone. Cron does not need [Node.Run].
-//
-// schedule has one of these forms:
-//
-//	30 2 * * mon-fri                  minute, hour, day, month and weekday, as in crontab
-//	@daily                            also @hourly, @weekly, @monthly and @yearly
-//	@every 90s                        whole seconds, counted from 1970
-//	CRON_TZ=Europe/Berlin 0 9 * * *   in that time zone instead of UTC
-//
-// A time that daylight saving skips runs when the clock jumps, and a time that it repeats runs the first time. A
-// schedule whose hour begins with * follows real time. On machines without a time zone database, import time/tzdata.
-//
-// Each time is recorded in etcd before f is called, so a run that fails, panics or dies with its process is not
-// repeated. Failures are logged, and "drm get locks" shows the last result. If times were missed, because all processes
-// were down or a run took too long, the newest runs immediately and the others never. The very first start of a
-// schedule runs no past time.
-//
-// f runs under the lock name, so runs never overlap. The rules of [Node.Lock] apply to f and its context.
-//
-// Cron continues through failed runs and etcd outages. It returns nil when ctx ends, or [ErrClosed] when the node is
-// closed, in both cases after f has returned. It fails immediately if schedule is invalid or never fires, or if etcd
-// refuses the first requests.
-func (n *Node) Cron(ctx context.Context, name, schedule string, f func(ctx context.Context, due time.Time) error) error {
-	if err := cluster.CheckID(name); err != nil {
-		return fmt.Errorf("cron: name: %w", err)
-	}
-	expression, err := scheduling.Parse(schedule)
-	if err != nil {
-		return fmt.Errorf("cron %s: %w", name, err)
-	}
-	if f == nil {
-		return fmt.Errorf("cron %s: the function is nil", name)
-	}
-	if err := n.core().RunSchedule(ctx, scheduling.Job{Name: name, Expression: expression, Func: f, Lock: n.Lock}); err != nil {
-		return fmt.Errorf("cron %s: %w", name, err)
-	}
-	return nil
 }
