@@ -278,7 +278,7 @@ func (k *Locker) beginTerm(ctx context.Context) (*lockTerm, *lease, error) {
 	cfg := k.termConfig
 	cfg.Guard = k.takeGuard()
 	t := &lockTerm{term: newTerm(&cfg, nil), attempts: 1}
-	t.forLocks, t.lockPath = true, &k.lastPath
+	t.lockPath = &k.lastPath
 	ctx, cancel := context.WithTimeout(ctx, t.timing.ttl)
 	defer cancel()
 	began := time.Now()

@@ -32,10 +32,9 @@ type term struct {
 	// values has the values of Loop.Run's context, for runners; nil in a Locker. It is not the parent of ctx, because
 	// gRPC would send its metadata to the store.
 	values context.Context
-	// forLocks marks the term of a Locker. It has no loop, view or node key, and a lease without a runner is a
-	// waiter's.
-	forLocks bool
-	lockPath *atomic.Pointer[string] // Locker.lastPath, which confirmLeader reads; nil in a node
+	// lockPath is Locker.lastPath, which confirmLeader reads, or nil in a node. The term of a Locker has no loop, view
+	// or node key, and a lease without a runner is a waiter's.
+	lockPath *atomic.Pointer[string]
 
 	leases      atomic.Pointer[[]*lease] // copy-on-write, written by the loop; leases[0] is the node lease
 	index       map[LeaseID]*lease       // the same leases by id; owned by the loop

@@ -176,7 +176,7 @@ func (t *term) renewLoop() {
 		case <-ticker.C:
 		}
 		now := t.cfg.Clock()
-		if t.forLocks {
+		if t.lockPath != nil {
 			rounds.Go(func() { t.confirmLeader(ctx, now) })
 		} else if err := t.checkLiveness(now); err != nil {
 			t.cfg.Observe(Event{Type: Stuck, Time: time.Now(), Term: t.id, Err: err})
@@ -357,7 +357,7 @@ func (t *term) notifySupervisor() {
 	numbers := make([]int, 0, len(t.all()))
 	for _, l := range t.all() {
 		numbers = append(numbers, l.id.number())
-		if (l.runners.Load() > 0 || !l.lost.Load() && !t.forLocks) && (g.Deadline == 0 || l.deadline() < g.Deadline) {
+		if (l.runners.Load() > 0 || !l.lost.Load() && t.lockPath == nil) && (g.Deadline == 0 || l.deadline() < g.Deadline) {
 			g.Deadline = l.deadline()
 		}
 	}
@@ -373,7 +373,7 @@ func (t *term) notifySupervisor() {
 
 // renewedAt returns when the last acknowledged renewal of the node lease was sent, or 0 if there is no such lease.
 func (t *term) renewedAt() Instant {
-	if all := t.all(); len(all) > 0 && !t.forLocks {
+	if all := t.all(); len(all) > 0 && t.lockPath == nil {
 		return all[0].deadline().Add(-t.timing.window)
 	}
 	return 0

@@ -73,7 +73,7 @@ func brokenBuilds() []brokenBuild {
 			check: checkLocks, broken: "a lock is trusted without a confirmation of the leader",
 			edits: []edit{{
 				"cluster/trust.go", "a.SentAt = min(a.SentAt, l.latestAnchor(freshAt, t.timing))\n",
-				"if !t.forLocks {\na.SentAt = min(a.SentAt, l.latestAnchor(freshAt, t.timing))\n}\n",
+				"if t.lockPath == nil {\na.SentAt = min(a.SentAt, l.latestAnchor(freshAt, t.timing))\n}\n",
 			}},
 			faults: []string{"etcd leader starved in a partition"},
 		},

@@ -29,7 +29,7 @@ var lockMutants = []mutant{
 	},
 	{
 		rule: "A waiter has no deadline.", broken: "a frozen waiter is killed",
-		edits: []edit{{"trust.go", "!l.lost.Load() && !t.forLocks)", "!l.lost.Load())"}},
+		edits: []edit{{"trust.go", "!l.lost.Load() && t.lockPath == nil)", "!l.lost.Load())"}},
 		test:  "TestLockDeadline", output: `a deadline for a waiter`,
 	},
 	{
