@@ -19,6 +19,7 @@ import (
 	"code.dny.dev/ssrf"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/httpx"
 )
 
 // Guard is the egress guard, which decides which addresses a node may connect to on behalf of resources. It checks the
@@ -265,11 +266,7 @@ func (n *Network) CheckURL(field, raw string) error {
 	if err != nil {
 		return Wrong(field, "is malformed")
 	}
-	port := u.Port()
-	if port == "" {
-		port = map[string]string{"http": "80", "https": "443"}[u.Scheme]
-	}
-	return errors.Join(n.CheckPort(field, port), urlErr)
+	return errors.Join(n.CheckPort(field, httpx.Port(u)), urlErr)
 }
 
 // CheckPort returns a spec error for field if n.Ports excludes port.
@@ -297,11 +294,7 @@ func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (n
 	if err != nil {
 		return nil, errors.New("parse network.proxy: malformed URL") // Check rejects such a proxy
 	}
-	port := u.Port()
-	if port == "" {
-		port = "80"
-	}
-	conn, err := g.DialerWithin(n).DialContext(ctx, network, ASCIIAddress(net.JoinHostPort(u.Hostname(), port)))
+	conn, err := g.DialerWithin(n).DialContext(ctx, network, ASCIIAddress(net.JoinHostPort(u.Hostname(), httpx.Port(u))))
 	if err != nil {
 		return nil, fmt.Errorf("connect to network.proxy: %w", err)
 	}

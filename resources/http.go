@@ -18,6 +18,7 @@ import (
 	"golang.org/x/net/idna"
 
 	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/internal/feed/httpx"
 )
 
 // Headers holds the HTTP headers of a spec. Each value may be a secret.
@@ -222,11 +223,7 @@ func HostOf(raw string) string {
 	if err != nil {
 		return raw // unreachable: the input has been validated
 	}
-	port := u.Port()
-	if port == "" {
-		port = map[string]string{"ws": "80", "wss": "443", "http": "80", "https": "443"}[u.Scheme]
-	}
-	return net.JoinHostPort(u.Hostname(), port)
+	return net.JoinHostPort(u.Hostname(), httpx.Port(u))
 }
 
 // isInvisible reports whether r is white space or a format character. Such characters are often copied along with a

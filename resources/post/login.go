@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/httpx"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -203,7 +204,7 @@ func (l *login) readGrant(a *Answer) tokens.Grant {
 		text, _ := value.(string)
 		grant.RefreshToken = cmp.Or(grant.RefreshToken, text)
 	}
-	if found, err := l.Token.Eval(loginResponseEnv{resources.ParseData(a.Body), flattenHeader(a.Header), joinCookies(a.Header)}); err == nil {
+	if found, err := l.Token.Eval(loginResponseEnv{resources.ParseData(a.Body), httpx.FlattenHeader(a.Header), joinCookies(a.Header)}); err == nil {
 		grant.AccessToken, _ = found.(string)
 	}
 	return grant

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/httpx"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -81,7 +82,7 @@ func (t *Target) classifyResponse(a *Answer) {
 		return
 	}
 	data := resources.ParseData(a.Body)
-	accepted, err := t.Success.Eval(successEnv{a.Status, flattenHeader(a.Header), string(a.Body), data})
+	accepted, err := t.Success.Eval(successEnv{a.Status, httpx.FlattenHeader(a.Header), string(a.Body), data})
 	switch _, isText := data.(string); {
 	case a.truncated && (t.Success.Uses("body") || t.Success.Uses("data")):
 		accepted, err = false, errors.New("the body is incomplete, or larger than 64 KiB")
@@ -404,12 +405,5 @@ func (p *Poster) resolveRedirect(from *url.URL, location string) (*url.URL, erro
 
 // SameOrigin reports whether two URLs have the same scheme, host and port (RFC 6454).
 func SameOrigin(a, b *url.URL) bool {
-	return a.Scheme == b.Scheme && a.Hostname() == b.Hostname() && effectivePort(a) == effectivePort(b)
-}
-
-func effectivePort(u *url.URL) string {
-	if p := u.Port(); p != "" {
-		return p
-	}
-	return map[string]string{"http": "80", "https": "443"}[u.Scheme]
+	return a.Scheme == b.Scheme && a.Hostname() == b.Hostname() && httpx.Port(a) == httpx.Port(b)
 }

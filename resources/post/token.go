@@ -96,12 +96,3 @@ func hashSettings(auth []byte) string {
 	sorted, _ := json.Marshal(fields) // they were decoded from JSON
 	return fmt.Sprintf("%x", sha256.Sum256(sorted))
 }
-
-// flattenHeader returns headers as expressions see them: names in lower case, values joined by commas.
-func flattenHeader(h http.Header) map[string]string {
-	flat := make(map[string]string, len(h))
-	for name, values := range h {
-		flat[strings.ToLower(name)] = strings.Join(values, ", ")
-	}
-	return flat
-}

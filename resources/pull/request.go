@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/feed/httpx"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
@@ -59,13 +60,7 @@ type Answer struct {
 }
 
 // Headers returns the headers as expressions see them: names in lower case, and repeated values joined by commas.
-func (a *Answer) Headers() map[string]string {
-	all := make(map[string]string, len(a.Header))
-	for name, values := range a.Header {
-		all[strings.ToLower(name)] = strings.Join(values, ", ")
-	}
-	return all
-}
+func (a *Answer) Headers() map[string]string { return httpx.FlattenHeader(a.Header) }
 
 // Trouble is a retryable poll failure. The Loop reports it and backs off.
 type Trouble struct {

@@ -9,12 +9,12 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/feed/httpx"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 )
@@ -183,10 +183,7 @@ func (rs *resumeState) isInvalidatedBy(resp *http.Response, body []byte) bool {
 	if len(rs.values()) == 0 || rs.spec.InvalidWhen.Empty() {
 		return false
 	}
-	refusal := refusalEnv{Status: resp.StatusCode, Headers: map[string]string{}, Data: resources.ParseData(body)}
-	for name, values := range resp.Header {
-		refusal.Headers[strings.ToLower(name)] = strings.Join(values, ", ")
-	}
+	refusal := refusalEnv{Status: resp.StatusCode, Headers: httpx.FlattenHeader(resp.Header), Data: resources.ParseData(body)}
 	invalid, err := rs.spec.InvalidWhen.Eval(refusal)
 	if err != nil {
 		rs.log("resume.invalid_when fails and counts as false", err)
