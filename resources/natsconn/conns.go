@@ -33,6 +33,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/internal/base/pool"
+	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -302,11 +303,8 @@ func (d *dialer) Dial(network, address string) (net.Conn, error) {
 	defer cancel()
 	conn, err := d.plain.DialContext(ctx, network, address)
 	if err != nil {
-		if ctx.Err() != nil {
-			err = context.Cause(ctx)
-		}
-		d.err = err
-		return nil, err
+		d.err = ctxerr.PreferCauseIfEnded(ctx, err)
+		return nil, d.err
 	}
 	d.last = conn
 	d.releases = append(d.releases, context.AfterFunc(d.ctx, func() { _ = conn.Close() }))

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 )
 
 // message is a stored message as the JetStream API returns it.
@@ -40,7 +41,7 @@ func (s *Stream) getMessage(ctx context.Context, nc *nats.Conn, req getRequest) 
 	}
 	reply, err := nc.RequestWithContext(ctx, s.spec.apiPrefix()+"STREAM.MSG.GET."+s.spec.Stream, body)
 	if err != nil {
-		return nil, fmt.Errorf("read message %d of stream %s: %w", req.Seq, s.spec.Stream, preferCause(ctx, err))
+		return nil, fmt.Errorf("read message %d of stream %s: %w", req.Seq, s.spec.Stream, ctxerr.PreferCause(ctx, err))
 	}
 	var resp struct {
 		Message *message            `json:"message"`

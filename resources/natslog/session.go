@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 )
 
 // Payloads of acknowledgements.
@@ -51,7 +51,7 @@ func (s *Stream) lookupStream(ctx context.Context) (*nats.Conn, jetstream.Stream
 	case errors.Is(err, jetstream.ErrStreamNotFound):
 		return nil, nil, fmt.Errorf("read stream %s: no such stream; create it (nats stream add), or fix source.stream", s.spec.Stream)
 	case err != nil:
-		return nil, nil, fmt.Errorf("inspect stream %s: %w", s.spec.Stream, preferCause(ctx, err))
+		return nil, nil, fmt.Errorf("inspect stream %s: %w", s.spec.Stream, ctxerr.PreferCause(ctx, err))
 	}
 	return nc, stream, nil
 }
@@ -200,15 +200,6 @@ func publishAcks(nc *nats.Conn, replies []string, payload []byte) {
 	}
 }
 
-// preferCause returns the cause of ctx if ctx has ended, which is more informative than a bare deadline error, and
-// otherwise err.
-func preferCause(ctx context.Context, err error) error {
-	if cause := resources.Cause(ctx); cause != nil {
-		return cause
-	}
-	return err
-}
-
 // ownerMarker is the description of consumers that drm created. drm updates them to match the spec, and uses all other
 // consumers unchanged.
 const ownerMarker = "made by drm"
@@ -240,7 +231,7 @@ func (s *Stream) ensureConsumer(ctx context.Context, stream jetstream.Stream) (j
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("use consumer %s of stream %s: %w", s.consumer, s.spec.Stream, preferCause(ctx, err))
+		return nil, fmt.Errorf("use consumer %s of stream %s: %w", s.consumer, s.spec.Stream, ctxerr.PreferCause(ctx, err))
 	}
 	s.adoptLimits(c.CachedInfo().Config)
 	return c, nil

@@ -34,6 +34,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
 )
@@ -321,7 +322,7 @@ func (s *Stream) retryDeniedAck(ctx context.Context, nc *nats.Conn) error {
 		return err
 	}
 	if err := nc.FlushWithContext(ctx); err != nil {
-		return fmt.Errorf("acknowledge to stream %s: %w", s.spec.Stream, preferCause(ctx, err))
+		return fmt.Errorf("acknowledge to stream %s: %w", s.spec.Stream, ctxerr.PreferCause(ctx, err))
 	}
 	if err := nc.LastError(); errors.Is(err, nats.ErrPermissionViolation) && strings.Contains(err.Error(), subject) {
 		return fmt.Errorf("read stream %s: the user lacks a required permission: %w", s.spec.Stream, err)

@@ -35,6 +35,7 @@ import (
 
 	"golang.org/x/net/http2"
 
+	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -266,7 +267,7 @@ func (d *dialer) dial(ctx context.Context, addr string, secure bool) (net.Conn, 
 	}
 	raw, err := d.guard.Connect(ctx, d.Network, "tcp", addr)
 	if err != nil {
-		return nil, preferCause(ctx, err)
+		return nil, ctxerr.PreferCauseIfEnded(ctx, err)
 	}
 	s := &socket{Conn: raw}
 	if !secure {
@@ -276,7 +277,7 @@ func (d *dialer) dial(ctx context.Context, addr string, secure bool) (net.Conn, 
 	switch {
 	case err != nil:
 		_ = s.Close()
-		return nil, preferCause(ctx, err)
+		return nil, ctxerr.PreferCauseIfEnded(ctx, err)
 	case conn.ConnectionState().NegotiatedProtocol == "h2":
 		return conn, nil
 	}
@@ -312,14 +313,6 @@ func (d *dialer) findSessions(config *tls.Config) tls.ClientSessionCache {
 		d.sessions, d.identity = tls.NewLRUClientSessionCache(maxSessions), identity
 	}
 	return d.sessions
-}
-
-// preferCause returns the cause of ctx instead of err if ctx has ended, because err would only report "canceled".
-func preferCause(ctx context.Context, err error) error {
-	if ctx.Err() != nil {
-		return resources.Cause(ctx)
-	}
-	return err
 }
 
 // socket is the TCP connection below TLS and HTTP.

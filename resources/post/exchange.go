@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/build"
+	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -134,7 +135,7 @@ func (p *Poster) send(ctx context.Context, r *request) (*http.Response, *exchang
 		}
 		sent := state.sent && !unprocessed && !isCertificateAlert(err)
 		if sent || !unprocessed && !state.reused || try == maxTries {
-			return nil, nil, p.newError(r.url, preferCause(ctx, err), sent)
+			return nil, nil, p.newError(r.url, ctxerr.PreferCauseIfEnded(ctx, err), sent)
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/internal/feed/stream"
@@ -222,7 +223,7 @@ func (x *exchange) run(ctx context.Context) error {
 	if err != nil {
 		failure, ok := errors.AsType[*Trouble](err)
 		if !ok {
-			failure = newTrouble("%w", preferCause(ctx, err))
+			failure = newTrouble("%w", explainInterruption(ctx, err))
 		}
 		if errors.Is(err, tokens.ErrRefused) {
 			failure.State = resources.StateAuthFailed
@@ -276,7 +277,7 @@ func (x *exchange) doRequest(ctx context.Context) error {
 	x.serverTime += time.Since(startedAt)
 	if err := x.openBody(resp); err != nil {
 		x.result = resources.PollFailed
-		return fmt.Errorf("read the response of %s: %w", x.spec.Secrets.RedactURL(x.URL), preferCause(ctx, err))
+		return fmt.Errorf("read the response of %s: %w", x.spec.Secrets.RedactURL(x.URL), explainInterruption(ctx, err))
 	}
 	return nil
 }
@@ -333,10 +334,10 @@ func (x *exchange) openBody(resp *post.Response) (err error) {
 	return err
 }
 
-// preferCause returns the cause of ctx instead of err if err only reports that ctx has ended.
-func preferCause(ctx context.Context, err error) error {
-	if cause := resources.Cause(ctx); cause != nil && errors.Is(err, ctx.Err()) {
-		return fmt.Errorf("poll: %w", cause)
+// explainInterruption returns the cause of ctx instead of err if err only reports that ctx has ended.
+func explainInterruption(ctx context.Context, err error) error {
+	if ended := ctx.Err(); ended != nil && errors.Is(err, ended) {
+		return fmt.Errorf("poll: %w", ctxerr.PreferCause(ctx, err))
 	}
 	return err
 }

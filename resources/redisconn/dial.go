@@ -25,6 +25,7 @@ import (
 
 	"github.com/gomodule/redigo/redis"
 
+	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -76,21 +77,20 @@ func (d *Dialer) connect(ctx context.Context, t *Target, l dialParams) (conn *Co
 	}()
 	plain, err := d.guard.Connect(ctx, t.Network.toGuard(), "tcp", l.addr)
 	if err != nil {
-		return nil, preferCause(ctx, err)
+		return nil, explainDialError(ctx, err)
 	}
 	unbind := context.AfterFunc(ctx, func() { _ = plain.Close() })
 	conn, err = t.handshake(ctx, plain, l)
 	if bound := unbind(); err != nil || !bound {
 		_ = plain.Close()
-		return nil, preferCause(ctx, err)
+		return nil, explainDialError(ctx, err)
 	}
 	return conn, nil
 }
 
-// preferCause returns the cause of ctx if ctx has ended, and otherwise err. An error of the guard, or one that wraps
-// the cause, is returned unchanged.
-func preferCause(ctx context.Context, err error) error {
-	if cause := resources.Cause(ctx); cause != nil && !resources.IsBlocked(err) && !errors.Is(err, cause) {
+// explainDialError is ctxerr.PreferCause, except that it keeps an error of the guard and one that wraps the cause.
+func explainDialError(ctx context.Context, err error) error {
+	if cause := ctxerr.PreferCause(ctx, err); !resources.IsBlocked(err) && !errors.Is(err, cause) {
 		return cause
 	}
 	return err
