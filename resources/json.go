@@ -240,13 +240,11 @@ func endsScalar(c byte) bool {
 
 // EncodeJSON encodes v as one line of JSON, without escaping HTML characters.
 func EncodeJSON(v any) ([]byte, error) {
-	var b bytes.Buffer
-	encoder := json.NewEncoder(&b)
-	encoder.SetEscapeHTML(false)
-	if err := encoder.Encode(v); err != nil {
+	b, err := scan.Append(nil, v)
+	if err != nil {
 		return nil, fmt.Errorf("encode JSON: %w", err)
 	}
-	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
+	return b, nil
 }
 
 // IsJSON is a faster equivalent of json.Valid.

@@ -68,20 +68,6 @@ func Text(raw []byte) (text string, ok bool) {
 	return string(raw[1 : len(raw)-1]), true
 }
 
-// AppendText appends s to b as a JSON string, without escaping HTML characters.
-func AppendText(b []byte, s string) []byte {
-	for i := range len(s) {
-		if c := s[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {
-			escaped := bytes.NewBuffer(b)
-			encoder := json.NewEncoder(escaped)
-			encoder.SetEscapeHTML(false)
-			_ = encoder.Encode(s) // a string always encodes
-			return bytes.TrimSuffix(escaped.Bytes(), []byte("\n"))
-		}
-	}
-	return append(append(append(b, '"'), s...), '"')
-}
-
 // AfterSpace returns the offset of the first byte at or after i that is not whitespace. AfterSpace, AfterText and
 // AfterName are for callers that walk valid JSON themselves.
 func AfterSpace(b []byte, i int) int { return (&scanner{b: b}).skipSpace(i) }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node"
@@ -124,9 +125,7 @@ func openInput(in input) (*os.File, error) {
 		return nil, err
 	}
 	file := os.NewFile(uintptr(fd), "standard input")
-	encoder := json.NewEncoder(io.NewOffsetWriter(file, 0))
-	encoder.SetEscapeHTML(false)
-	if err := encoder.Encode(in); err != nil {
+	if err := scan.NewEncoder(io.NewOffsetWriter(file, 0)).Encode(in); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
 	return file, nil

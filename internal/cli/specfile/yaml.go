@@ -12,6 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/text"
 )
 
@@ -187,9 +188,7 @@ func (w *jsonWriter) writeScalar(n *yaml.Node) error {
 }
 
 func (w *jsonWriter) writeText(s string) error {
-	enc := json.NewEncoder(w)
-	enc.SetEscapeHTML(false)
-	err := enc.Encode(s)
+	err := scan.NewEncoder(w).Encode(s)
 	w.Truncate(w.Len() - 1) // remove the encoder's newline
 	return err
 }

@@ -3,7 +3,6 @@ package server
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/control/history"
@@ -360,9 +360,7 @@ func setStreamHeaders(w http.ResponseWriter) {
 // appendEvent appends a server-sent event whose data is one line of JSON.
 func appendEvent(text *bytes.Buffer, name string, data any) {
 	fmt.Fprintf(text, "event: %s\ndata: ", name)
-	encoder := json.NewEncoder(text) // Encode appends a newline
-	encoder.SetEscapeHTML(false)
-	if err := encoder.Encode(data); err != nil {
+	if err := scan.NewEncoder(text).Encode(data); err != nil { // Encode appends a newline
 		panic(err) // strings, numbers and times always encode
 	}
 	text.WriteByte('\n')

@@ -11,6 +11,7 @@ import (
 	"unicode"
 
 	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/internal/base/scan"
 )
 
 // secretWords mark a field, header or query parameter as secret if its name contains one of them.
@@ -29,7 +30,7 @@ func redact(spec []byte) (json.RawMessage, []string, error) {
 		return nil, nil, fmt.Errorf("the spec is not JSON: %w", err)
 	}
 	var r redactor
-	text, err := encodeJSON(r.redactValue(value, "", false))
+	text, err := scan.Append(nil, r.redactValue(value, "", false))
 	if err != nil {
 		return nil, nil, fmt.Errorf("show spec: %w", err)
 	}
@@ -53,15 +54,6 @@ func decodeJSON(text []byte) (value any, err error) {
 		return nil, errors.New("unexpected data after the value")
 	}
 	return value, nil
-}
-
-// encodeJSON encodes value without HTML escaping or a trailing newline.
-func encodeJSON(value any) ([]byte, error) {
-	var text bytes.Buffer
-	encoder := json.NewEncoder(&text)
-	encoder.SetEscapeHTML(false)
-	err := encoder.Encode(value)
-	return bytes.TrimSpace(text.Bytes()), err
 }
 
 // redactor masks secrets in a decoded JSON value and records their paths.
@@ -118,7 +110,7 @@ func (r *redactor) redactString(s, path string) string {
 			return r.redactText(s, path)
 		}
 		before := len(r.paths)
-		masked, err := encodeJSON(r.redactValue(inner, path, false))
+		masked, err := scan.Append(nil, r.redactValue(inner, path, false))
 		if err != nil || len(r.paths) == before {
 			return s
 		}

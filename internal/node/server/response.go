@@ -11,6 +11,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/control"
 )
 
@@ -54,8 +55,7 @@ func (s *server) writeJSON(w http.ResponseWriter, status int, value any) {
 // writeJSONWithIndent sends value as JSON. An empty indent gives compact output.
 func (s *server) writeJSONWithIndent(w http.ResponseWriter, status int, value any, indent string) {
 	var body bytes.Buffer
-	encoder := json.NewEncoder(&body)
-	encoder.SetEscapeHTML(false)
+	encoder := scan.NewEncoder(&body)
 	encoder.SetIndent("", indent)
 	if err := encoder.Encode(value); err != nil {
 		s.Log.Error("encode response", "err", err)
