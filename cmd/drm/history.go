@@ -38,7 +38,8 @@ func newHistory(p process) *cobra.Command {
 		Use:   "history [KIND/ID | ENTRY]",
 		Short: "Show recent moves and failovers, with their causes and gaps",
 		Long: "Show the cluster's recent history, one entry per cause: how many resources were affected, which\n" +
-			"nodes they moved between, and their median and longest gap (the time that no node ran them).\n\n" +
+			"nodes they moved between, and their median and longest gap (the time that no node ran them).\n" +
+			"If those two are equal, the gap is shown once.\n\n" +
 			"With KIND/ID, show the history of one resource. With an entry number, list all resources of that\n" +
 			"entry. The history is fetched from any live node, so the nodes' --listen addresses must be\n" +
 			"reachable.",
@@ -131,7 +132,7 @@ func (c *historyCommand) printHistory(ctx context.Context) error {
 	return c.print(resp.Entries, c.rows(resp.Entries))
 }
 
-var historyHeader = []string{"TIME", "ENTRY", "WHAT", "RESOURCES", "MAX GAP", "WHY"}
+var historyHeader = []string{"TIME", "ENTRY", "WHAT", "RESOURCES", "GAP (MEDIAN, MAX)", "WHY"}
 
 func (c *historyCommand) rows(entries []history.Entry) [][]string {
 	rows := [][]string{historyHeader}
