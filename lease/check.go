@@ -197,7 +197,7 @@ func (s *Store) checkCompaction(ctx context.Context) (warnings []string, err err
 	if err != nil {
 		return nil, err
 	}
-	return []string{fmt.Sprintf("etcd keeps all of its %d revisions and will run out of space: start it with --auto-compaction-mode=periodic --auto-compaction-retention=1h", rev)}, nil
+	return []string{fmt.Sprintf("etcd keeps all of its %d revisions and will run out of space: start it with --auto-compaction-mode=periodic --auto-compaction-retention=5m", rev)}, nil
 }
 
 // Space is the size of etcd's database, in bytes.

@@ -127,7 +127,7 @@ const (
 // checkSpace checks the size of etcd's database against its quota.
 func (d *doctor) checkSpace(ctx context.Context) {
 	space, err := d.store.Space(ctx)
-	const remedy = "enable compaction in etcd (--auto-compaction-retention), defragment it, or raise --quota-backend-bytes"
+	const remedy = "enable compaction in etcd (--auto-compaction-retention=5m), defragment it, or raise --quota-backend-bytes"
 	switch {
 	case err != nil:
 		d.addFinding("quota", Unknown, "allow the user to read the status of etcd's members, or upgrade etcd", "%v", err)
