@@ -392,7 +392,7 @@ Kill a node to watch failover; %[4]s:
 	worker, supervisor := strconv.Itoa(n.worker), strconv.Itoa(n.supervisor.PID)
 	for _, try := range [][2]string{
 		{"kill -9 " + worker, "its worker crashes: others take over in milliseconds"},
-		{"kill -9 " + supervisor + " " + worker, fmt.Sprintf("like a lost machine: others wait for its lease to expire (%v, --ttl) or for its restart", d.TTL)},
+		{"kill -9 " + supervisor + " " + worker, fmt.Sprintf("like a lost machine: others wait for its restart or until it must have stopped, usually 2/3 of --ttl (%v)", d.TTL)},
 		{"kill " + supervisor, "graceful shutdown: all resources are handed off"},
 		{"kill -STOP " + worker, "its worker hangs: its supervisor kills it before others take over"},
 	} {
