@@ -25,7 +25,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // acceptOne runs handle on the first connection to the returned URL. The test waits for handle before it ends.
@@ -61,11 +60,10 @@ func TestConnectionModes(t *testing.T) {
 		{ExpectContinue, "https", `1 connections, 0 resumed, close false, expect "100-continue"`},
 		{ExpectContinue, "h2", `1 connections, 0 resumed, close false, expect ""`},
 	} {
-		long.RetryUntilPass(t, func() error { // a busy machine may let an idle connection expire
+		synctest.Test(t, func(t *testing.T) { // the clock stops while a goroutine waits for a socket, so no connection expires
 			if got := describeConnections(t, test.mode, test.protocol); got != test.want {
-				return fmt.Errorf("%s over %s: %s; want %s", test.mode, test.protocol, got, test.want)
+				t.Errorf("%s over %s: %s; want %s", test.mode, test.protocol, got, test.want)
 			}
-			return nil
 		})
 	}
 }
@@ -105,11 +103,38 @@ func describeConnections(t *testing.T, mode, protocol string) string {
 	return fmt.Sprintf("%d connections, %d resumed, close %t, expect %q", conns.Load(), resumed.Load(), r.Close, r.Header.Get("Expect"))
 }
 
+// Idle connections are closed sooner than any receiver closes them, so that a reused connection rarely dies.
+func TestConnectionsAreNotKeptLong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, server := net.Pipe()
+		defer server.Close()
+		p := open(t, "http://127.0.0.1:1", `, "connection": "reuse"`, resources.Network{})
+		p.pool.reused.DialContext = func(context.Context, string, string) (net.Conn, error) {
+			s := &socket{Conn: client}
+			return &http1Conn{Conn: s, socket: s}, nil
+		}
+		go func() {
+			if req, err := http.ReadRequest(bufio.NewReader(server)); err == nil {
+				_, _ = io.Copy(io.Discard, req.Body)
+				_, _ = io.WriteString(server, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+			}
+		}()
+		if a, err := p.postHello(t.Context()); err != nil || !a.Accepted {
+			t.Fatalf("got %+v, %v; want the message accepted", a, err)
+		}
+		began := time.Now()
+		_ = server.SetReadDeadline(began.Add(time.Hour))
+		if _, err := server.Read(make([]byte, 1)); !errors.Is(err, io.EOF) || time.Since(began) != time.Second {
+			t.Errorf("the idle connection ended with %v after %v; want EOF after 1s", err, time.Since(began))
+		}
+	})
+}
+
 // A receiver that answers first and reads afterwards gets the whole body, even one that no socket buffer holds.
 func TestEarlyAnswerGetsTheWholeBody(t *testing.T) {
 	body := bytes.Repeat([]byte("a"), 16<<20)
 	for _, mode := range []string{Fresh, Reuse} {
-		long.RetryUntilPass(t, func() error { // on a busy machine the receiver may stall for longer than maxLinger
+		synctest.Test(t, func(t *testing.T) { // the clock stops while a goroutine waits for a socket, so maxLinger never passes
 			read := make(chan int64, 1)
 			url := acceptOne(t, func(conn net.Conn) {
 				defer close(read)
@@ -121,27 +146,61 @@ func TestEarlyAnswerGetsTheWholeBody(t *testing.T) {
 			})
 			a, err := open(t, url, `, "connection": "`+mode+`"`, resources.Network{}).Post(t.Context(), Message{Body: body})
 			if n := <-read; err != nil || !a.Accepted || n != int64(len(body)) {
-				return fmt.Errorf("%s: the receiver read %d of %d bytes: %w", mode, n, len(body), err)
+				t.Errorf("%s: the receiver read %d of %d bytes: %v", mode, n, len(body), err)
 			}
-			return nil
 		})
 	}
 }
 
+// pipeListener accepts in-memory connections, with which virtual time can pass. The embedded listener only provides the
+// address.
+type pipeListener struct {
+	net.Listener
+	conns chan net.Conn
+	once  sync.Once
+}
+
+func (l *pipeListener) Accept() (net.Conn, error) {
+	if conn, ok := <-l.conns; ok {
+		return conn, nil
+	}
+	return nil, net.ErrClosed
+}
+
+func (l *pipeListener) Close() error {
+	l.once.Do(func() { close(l.conns) })
+	return l.Listener.Close()
+}
+
 // An HTTP/2 receiver that responds early gets the whole body too, although the rest waits for flow control.
 func TestEarlyAnswerOverHTTP2(t *testing.T) {
-	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.WriteHeader(http.StatusNoContent)
-		_ = http.NewResponseController(w).Flush()
-		_, _ = io.Copy(io.Discard, r.Body)
-	}))
-	s.EnableHTTP2 = true
-	s.StartTLS()
-	t.Cleanup(s.Close)
-	p := open(t, s.URL, `, "tls": {"insecure_skip_verify": true}`, resources.Network{})
-	long.RetryUntilPass(t, func() error {
-		_, err := p.Post(t.Context(), Message{Body: make([]byte, 4<<20)})
-		return err
+	synctest.Test(t, func(t *testing.T) {
+		const size = 8 << 20
+		var read atomic.Int64
+		s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.WriteHeader(http.StatusNoContent)
+			_ = http.NewResponseController(w).Flush()
+			for err := error(nil); err == nil; time.Sleep(maxLinger / 40) { // steadily, but for longer than maxLinger in all
+				var n int64
+				n, err = io.CopyN(io.Discard, r.Body, 64<<10)
+				read.Add(n)
+			}
+		}))
+		client, server := net.Pipe()
+		l := &pipeListener{Listener: s.Listener, conns: make(chan net.Conn, 1)}
+		l.conns <- server
+		s.Listener, s.EnableHTTP2 = l, true
+		s.StartTLS()
+		t.Cleanup(s.Close)
+		p := open(t, s.URL, `, "connection": "reuse"`, resources.Network{})
+		p.pool.reused.DialTLSContext = func(ctx context.Context, _, addr string) (net.Conn, error) {
+			d := &dialer{connSettings: connSettings{TLS: resources.TLS{InsecureSkipVerify: true}}}
+			return d.startTLS(ctx, &socket{Conn: client}, addr)
+		}
+		if a, err := p.Post(t.Context(), Message{Body: make([]byte, size)}); err != nil || !a.Accepted || read.Load() != size {
+			t.Errorf("got %+v, %v, and the receiver read %d bytes; want all %d accepted", a, err, read.Load(), size)
+		}
+		time.Sleep(maxLinger) // lets the handler return
 	})
 }
 

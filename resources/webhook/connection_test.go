@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -13,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/dns/dnsmessage"
@@ -223,7 +223,7 @@ func TestKeptConnectionDies(t *testing.T) {
 		"reuse, without a body":            {`"reuse", "method": "GET"`, readHead, inDoubt, 1, 1},
 	} {
 		for key, fields := range idempotencyHeaders {
-			long.RetryUntilPass(t, func() error { // a busy machine may let the connection expire
+			synctest.Test(t, func(t *testing.T) { // the clock stops while a goroutine waits for a socket, so no connection expires
 				r := newRawServer(t, func(r *rawServer, conn net.Conn) {
 					from, first := bufio.NewReader(conn), r.conns.Load() == 1
 					readAll(r, from, conn)
@@ -232,39 +232,14 @@ func TestKeptConnectionDies(t *testing.T) {
 						test.second(r, from, conn)
 					}
 				})
-				s := senderTo(t, r.url, fields+`, "connection": `+test.fields)
+				s := senderTo(t, r.url, fields+`, "timeout": "5m", "connection": `+test.fields)
 				s.attempt(t.Context(), orderEvent(), 1, 41).expect(t, delivered, "")
 				if o := s.attempt(t.Context(), orderEvent(), 2, 41); o.verdict != test.want || r.posts.Load() != test.posts || r.conns.Load() != test.conns {
-					return fmt.Errorf("%s, %s: verdict %d, %d requests on %d connections; want %d", name, key, o.verdict, r.posts.Load(), r.conns.Load(), test.want)
+					t.Errorf("%s, %s: verdict %d, %d requests on %d connections; want %d", name, key, o.verdict, r.posts.Load(), r.conns.Load(), test.want)
 				}
-				return nil
 			})
 		}
 	}
-}
-
-// Idle connections are closed sooner than any receiver closes them, so that a reused connection rarely dies.
-func TestConnectionsAreNotKeptLong(t *testing.T) {
-	t.Parallel()
-	long.RequireBestWithin(t, 5*time.Second, func() time.Duration {
-		closed := make(chan time.Duration, 1)
-		r := newRawServer(t, func(r *rawServer, conn net.Conn) {
-			if r.readPost(bufio.NewReader(conn)) == nil {
-				_, _ = io.WriteString(conn, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-				begin := time.Now()
-				readUntilClosed(conn)
-				closed <- time.Since(begin)
-			}
-		})
-		senderTo(t, r.url, `, "connection": "reuse"`).try(t.Context()).expect(t, delivered, "")
-		select {
-		case kept := <-closed:
-			return kept
-		case <-time.After(testTimeout):
-			t.Fatal("the connection is never closed")
-			return 0
-		}
-	})
 }
 
 // newHTTP2Server starts an HTTP/2 server that calls respond for each complete request, and counts the requests.
