@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
@@ -132,48 +132,52 @@ func TestNATSTrustEndsDuringABatch(t *testing.T) {
 	}
 }
 
-// A server that stops reading does not delay shutdown: Send returns within the stop budget, including the Buffer's
-// flush timeout. Because the machine may be busy, one of several tries must meet the limit.
+// A server that stops reading does not delay shutdown: Send closes the connection, instead of waiting for the write
+// timeout. TestBindInterruptsABlockedWrite in natsconn checks how soon.
 func TestNATSServerReadsNothing(t *testing.T) {
-	srv := natstest.Start(t)
+	srv := natstest.Start(t, func(o *server.Options) { o.MaxPayload = 32 << 20 })
 	natstest.CreateStream(t, srv.JetStream(t), "FEED", "feed")
 	for _, jetStream := range []bool{false, true} {
-		took := closeFlushTimeout
-		for try := 0; try < 30 && took >= closeFlushTimeout; try++ {
-			took = measureStopDelay(t, srv, jetStream)
-		}
-		if took >= closeFlushTimeout {
-			t.Errorf("jetstream %t: it took %s to stop", jetStream, took)
+		if err := cancelBlockedSend(t, srv, jetStream); !errors.Is(err, net.ErrClosed) {
+			t.Errorf("jetstream %t: the connection ended with %v; want it closed by the sink", jetStream, err)
 		}
 	}
 }
 
-// measureStopDelay sends to a server that does not read, and returns how long Send continued after it was canceled.
-func measureStopDelay(t *testing.T, srv *natstest.Server, jetStream bool) time.Duration {
+// cancelBlockedSend cancels a Send to a server that has stopped reading, and returns why the connection then ended.
+func cancelBlockedSend(t *testing.T, srv *natstest.Server, jetStream bool) error {
 	moved := errors.New("moved")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	r := relayTo(t, strings.TrimPrefix(srv.URL, "nats://"))
 	over := make(chan struct{})
 	defer close(over)
-	var stopped time.Time
 	r.onRequest = func(b []byte) {
-		if ctx.Err() == nil && bytes.Contains(b, []byte("xxx")) {
-			stopped = time.Now()
+		if ctx.Err() == nil && bytes.Contains(b, []byte("xxxxxxxx")) {
 			cancel(moved)
 			<-over
 		}
 	}
 	r.run(t)
-	s := newLocalSet(Options{}).Open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": "nats://%s", "subject": "feed", "jetstream": %t}`, r.Addr(), jetStream)), ignore)
+	s := newLocalSet(Options{}).Open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": "nats://%s", "subject": "feed", "jetstream": %t, "timeout": "5m"}`, r.Addr(), jetStream)), ignore)
 	defer s.Close()
-	messages := sampleMessages(20)
-	for i := range messages {
-		messages[i].Data = bytes.Repeat([]byte("x"), 900_000) // more than the socket buffers hold
+	waiting, stop := context.WithTimeout(t.Context(), testTimeout)
+	defer stop()
+	conn, err := s.target.(*natsTarget).conn.Get(waiting)
+	if err != nil {
+		t.Fatal(err)
 	}
+	closed := conn.StatusChanged(nats.CLOSED)
+	messages := sampleMessages(2)
+	messages[0].Data = bytes.Repeat([]byte("x"), 20<<20) // more than the socket buffers hold
 	if err := s.Send(ctx, messages); !errors.Is(err, moved) {
-		t.Fatalf("Send returned %v", err)
+		t.Fatalf("Send returned %v; want %v", err, moved)
 	}
-	return time.Since(stopped)
+	select {
+	case <-closed:
+	case <-waiting.Done():
+		t.Fatalf("jetstream %t: Send was not over, or the connection still open, after %v", jetStream, testTimeout)
+	}
+	return conn.LastError()
 }
 
 // The shared connection has one subscription for acknowledgements, however many batches are sent.

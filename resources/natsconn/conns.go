@@ -49,7 +49,8 @@ type Options struct {
 
 // Conns is the pool of a node's NATS connections. It is safe for concurrent use.
 type Conns struct {
-	o Options
+	o                Options
+	handshakeTimeout time.Duration // connectTimeout, except in tests
 
 	links pool.Pool[Target, *link]
 }
@@ -62,7 +63,7 @@ func New(o Options) *Conns {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Conns{o: o}
+	return &Conns{o: o, handshakeTimeout: connectTimeout}
 }
 
 // Open returns a reference to the shared connection for t, which must have passed Check. It connects in the background;
@@ -70,7 +71,7 @@ func New(o Options) *Conns {
 func (c *Conns) Open(t Target) *Conn {
 	return &Conn{conns: c, share: c.links.Open(t, func() *link {
 		ctx, cancel := context.WithCancel(context.Background())
-		l := &link{Options: c.o, target: t, cancel: cancel, done: make(chan struct{})}
+		l := &link{Options: c.o, target: t, handshakeTimeout: c.handshakeTimeout, cancel: cancel, done: make(chan struct{})}
 		l.current = linkState{err: errPending, superseded: make(chan struct{})}
 		go l.run(ctx)
 		return l
@@ -171,10 +172,11 @@ var errPending = errors.New("no response yet")
 // link maintains the connection to one target.
 type link struct {
 	Options
-	target   Target
-	refusals refusalListeners
-	cancel   context.CancelFunc
-	done     chan struct{} // closed when run has returned
+	target           Target
+	handshakeTimeout time.Duration
+	refusals         refusalListeners
+	cancel           context.CancelFunc
+	done             chan struct{} // closed when run has returned
 
 	mu      sync.Mutex
 	current linkState
@@ -257,7 +259,7 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 	}
 	o.Name = l.Name
 	o.AllowReconnect, o.IgnoreDiscoveredServers = false, true
-	o.Timeout, o.FlusherTimeout = connectTimeout, writeTimeout
+	o.Timeout, o.FlusherTimeout = l.handshakeTimeout, writeTimeout
 	o.PingInterval, o.MaxPingsOut = pingInterval, maxPingsOut
 	o.ClosedCB = lost
 	o.AsyncErrorCB = func(conn *nats.Conn, _ *nats.Subscription, err error) {

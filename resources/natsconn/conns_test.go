@@ -3,16 +3,19 @@ package natsconn
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
+	"github.com/drm-cluster/drm/internal/base/pool"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/natstest"
@@ -163,26 +166,46 @@ func TestWrongCredentials(t *testing.T) {
 // Close does not wait for an unresponsive server.
 func TestCloseLeavesASilentServer(t *testing.T) {
 	t.Parallel()
-	long.RequireBestWithin(t, connectTimeout/2, func() time.Duration {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close()
-		c := newLocalConns().Open(mustTarget(t, "nats://"+l.Addr().String(), ""))
-		silent, err := l.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer silent.Close()
-		if _, err := silent.Write([]byte("INFO {}\r\n")); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := silent.Read(make([]byte, 1)); err != nil { // the client has sent CONNECT and waits for the reply
-			t.Fatal(err)
-		}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	conns := newLocalConns()
+	conns.handshakeTimeout = time.Hour
+	c := conns.Open(mustTarget(t, "nats://"+l.Addr().String(), ""))
+	silent, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	if _, err := silent.Write([]byte("INFO {}\r\n")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := silent.Read(make([]byte, 1)); err != nil { // the client has sent CONNECT and waits for the reply
+		t.Fatal(err)
+	}
+	hangUp := time.AfterFunc(testTimeout, func() { _ = silent.Close() })
+	c.Close()
+	if !hangUp.Stop() {
+		t.Error("Close returned only when the server had closed the connection")
+	}
+}
+
+// Bind interrupts a blocked write 50 ms after its context ends, which leaves most of the stop budget to the caller.
+func TestBindInterruptsABlockedWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, server := net.Pipe()
+		defer server.Close()
+		c := &Conn{share: &pool.Share[Target, *link]{Value: &link{current: linkState{netConn: client}}}}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		defer c.Bind(ctx)()
 		began := time.Now()
-		c.Close()
-		return time.Since(began)
+		_ = client.SetWriteDeadline(began.Add(writeTimeout))
+		_, err := client.Write([]byte("PUB"))
+		if took, want := time.Since(began), 1050*time.Millisecond; !errors.Is(err, io.ErrClosedPipe) || took != want {
+			t.Errorf("the write ended with %v after %v; want a closed connection after %v", err, took, want)
+		}
 	})
 }
