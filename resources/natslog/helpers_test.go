@@ -31,6 +31,8 @@ type rig struct {
 	js jetstream.JetStream
 	// positions holds the last sequence that each reader has returned.
 	positions map[*Stream]int64
+	// ackWait is the Options.AckWait of the readers that open returns.
+	ackWait time.Duration
 }
 
 func newRig(t *testing.T) *rig {
@@ -41,7 +43,7 @@ func newRig(t *testing.T) *rig {
 }
 
 func newRigOn(t *testing.T, srv *natstest.Server) *rig {
-	return &rig{Server: srv, t: t, js: srv.JetStream(t), positions: map[*Stream]int64{}}
+	return &rig{Server: srv, t: t, js: srv.JetStream(t), positions: map[*Stream]int64{}, ackWait: time.Second}
 }
 
 // open returns a reader configured as on a node, with additional spec fields.
@@ -56,7 +58,7 @@ func (r *rig) open(fields string) *Stream {
 		r.t.Fatal(err)
 	}
 	conns := natsconn.New(natsconn.Options{Guard: &resources.Guard{AllowLoopback: true}})
-	s := Open(spec, Options{Conns: conns, Consumer: "drm-webhook-shop", Room: 1000, AckWait: time.Second})
+	s := Open(spec, Options{Conns: conns, Consumer: "drm-webhook-shop", Room: 1000, AckWait: r.ackWait})
 	r.t.Cleanup(s.Close)
 	return s
 }

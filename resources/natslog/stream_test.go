@@ -12,7 +12,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
@@ -55,23 +54,29 @@ func TestReadsAndAcknowledges(t *testing.T) {
 // their acks. Events that the predecessor settled but could not acknowledge are acknowledged on redelivery.
 func TestTakesOver(t *testing.T) {
 	t.Parallel()
-	long.RequireBestWithin(t, time.Second, func() time.Duration { // the consumer is still waiting for their acks
-		r := newRig(t)
-		first := r.open("")
-		r.seek(first, events.Position{})
-		r.publish("orders.eu", 0, 5)
-		es := r.expectEvents(first, 0, 5)
-		first.Close() // it had recorded e0 and e1 as delivered
-		r.publish("orders.us", 5, 7)
-		second := r.open("")
-		r.seek(second, es[1].At)
-		begin := time.Now()
-		es = r.expectEvents(second, 2, 7)
-		took := time.Since(begin)
-		second.Settled(refs(es))
-		r.awaitAcked(second)
-		return took
-	})
+	r := newRig(t)
+	r.ackWait = time.Hour // a reader that waits for redelivery gets nothing
+	first := r.open("")
+	r.seek(first, events.Position{})
+	r.publish("orders.eu", 0, 5)
+	es := r.expectEvents(first, 0, 5)
+	first.Close() // it had recorded e0 and e1 as delivered
+	for began := time.Now(); r.consumer().NumWaiting > 0; {
+		if time.Since(began) > testTimeout {
+			t.Fatal("the server keeps the pull of a closed reader")
+		}
+	}
+	r.publish("orders.us", 5, 7)
+	second := r.open("")
+	r.seek(second, es[1].At)
+	second.Settled(refs(r.expectEvents(second, 2, 7)))
+
+	config := r.consumer().Config
+	config.AckWait = time.Second // starts the redelivery
+	if _, err := r.js.UpdateConsumer(t.Context(), "ORDERS", config); err != nil {
+		t.Fatal(err)
+	}
+	r.awaitAcked(second)
 }
 
 // A message delivered to another reader, such as a stale holder, is not missed, and the order is preserved.
