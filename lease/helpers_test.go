@@ -144,6 +144,8 @@ type proxy struct {
 	dropResponses  atomic.Bool
 	bytesPerSecond atomic.Int64 // 0 means no limit
 	delay          atomic.Int64 // added to each response, in nanoseconds
+	dropAfter      atomic.Int64 // responses are dropped after this many bytes; 0 means no limit
+	responseBytes  atomic.Int64
 
 	mu   sync.Mutex
 	open []net.Conn
@@ -199,7 +201,8 @@ type throttledConn struct {
 }
 
 func (h throttledConn) Write(b []byte) (int, error) {
-	if h.p.dropResponses.Load() {
+	total, limit := h.p.responseBytes.Add(int64(len(b))), h.p.dropAfter.Load()
+	if h.p.dropResponses.Load() || limit > 0 && total > limit {
 		return len(b), nil
 	}
 	<-time.After(time.Duration(h.p.delay.Load()))

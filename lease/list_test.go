@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -93,26 +94,37 @@ func TestListingResumesOnAnotherMember(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t)
 	direct := open(t, e.Endpoints())
-	const keys = 100
+	const keys, each = 100, 50_000
+	var rev int64
 	for i := range keys {
-		commit(t, direct, cluster.Op{Path: fmt.Sprintf("resources/a/%03d", i), Value: make([]byte, 50_000)})
+		rev = commit(t, direct, cluster.Op{Path: fmt.Sprintf("resources/a/%03d", i), Value: make([]byte, each)}).Rev
 	}
-	long.RequireBestWithin(t, 10*time.Second, func() time.Duration { // gRPC's own ping takes 16 s to notice
-		silent, other := newProxy(t, e.Endpoint), newProxy(t, e.Endpoint)
-		s := open(t, []string{silent.Endpoint, other.Endpoint}, func(c *Config) { c.RequestTimeout = 2 * time.Second })
-		began, n := time.Now(), 0
-		err := s.listKeys(testContext(t), s.controlKeys(), func(b cluster.Batch) error {
-			n += len(b.Records)
-			if !b.Complete {
-				[]*proxy{silent, other}[slices.Index(s.currentMembers(), s.preferred.Load())].dropResponses.Store(true)
-			}
-			return nil
-		})
-		if err != nil || n != keys {
-			t.Errorf("%d of %d records, %v", n, keys, err)
-		}
-		return time.Since(began)
+	silent := newProxy(t, e.Endpoint)
+	silent.dropAfter.Store(keys * each / 2)
+	var s *Store
+	streams, n := 0, 0
+	countStreams := func(ctx context.Context, d *grpc.StreamDesc, conn *grpc.ClientConn, method string, start grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
+		streams++
+		return start(ctx, d, conn, method, o...)
+	}
+	// Only the waits for the silent member's later chunks have a short timeout. Nothing else can end its stream, and a
+	// slow machine can't end the other member's.
+	s = open(t, []string{silent.Endpoint, e.Endpoint}, func(c *Config) {
+		c.RequestTimeout, c.DialTimeout, c.PingEvery, c.TendEvery = time.Hour, time.Hour, time.Hour, time.Hour
+		c.DialOptions = []grpc.DialOption{grpc.WithStreamInterceptor(countStreams)}
+		c.Observe = func(string, time.Duration, error) { s.cfg.RequestTimeout = time.Hour } // called after each wait
 	})
+	s.preferred.Store(s.currentMembers()[0])
+	err := s.List(testContext(t), Range{Below: "resources/", At: rev}, func(b cluster.Batch) error {
+		n += len(b.Records)
+		if streams == 1 {
+			s.cfg.RequestTimeout = 200 * time.Millisecond
+		}
+		return nil
+	})
+	if last := s.preferred.Load().endpoint; err != nil || n != keys || streams != 2 || last != e.Endpoint {
+		t.Errorf("%d records in %d streams, the last from %s: %v; want %d in 2, the last from %s", n, streams, last, err, keys, e.Endpoint)
+	}
 }
 
 // followRange follows a range as follow does the control range.

@@ -3,12 +3,18 @@ package lease
 import (
 	"context"
 	"errors"
+	"net"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -141,54 +147,83 @@ func TestReloadRejectsUnusableSettings(t *testing.T) {
 	commit(t, s, put("claims/a/1"))
 }
 
-// Renewals continue while a member is frozen: without delay if it is the follower that served them, and after an
-// election if it is the leader.
+// One call of Renew gets past a frozen member, whether that is the follower that served the renewals or the leader.
+// TestRenewalDelayWithSilentMembers checks how soon.
 func TestAFrozenMemberDoesNotEndALease(t *testing.T) {
 	t.Parallel()
 	etcd := etcdtest.Processes(t, 3)
-	s := open(t, etcd.Endpoints())
+	s := open(t, etcd.Endpoints(), func(c *Config) { c.PingEvery = time.Hour }) // gRPC never notices the frozen member
 	ids := []cluster.LeaseID{1 << 16, 1<<16 | 1, 1<<16 | 2}
 	for _, id := range ids {
 		grant(t, s, id, time.Hour)
 	}
-	for name, c := range map[string]struct {
-		of     int // the member to freeze, counted from the leader
-		within time.Duration
-	}{"follower": {1, 4 * time.Second}, "leader": {0, 7 * time.Second}} {
-		long.RequireBestWithin(t, c.within, func() time.Duration {
-			frozen := (etcd.Leader() + c.of) % 3
-			s.preferred.Store(s.currentMembers()[frozen])
-			took := renewWhileFrozen(t, s, ids, etcd.Members[frozen])
-			t.Logf("%s frozen: renewed after %v", name, took)
-			return took
-		})
+	for role, afterLeader := range map[string]int{"follower": 1, "leader": 0} {
+		if _, err := renew(t, s, waitLimit, ids...); err != nil {
+			t.Fatal(err)
+		}
+		frozen := (etcd.Leader() + afterLeader) % 3
+		s.preferred.Store(s.currentMembers()[frozen])
+		etcd.Members[frozen].Stop()
+		began := Boottime()
+		acks, err := renew(t, s, waitLimit, ids...)
+		etcd.Members[frozen].Cont()
+		etcd.Members[frozen].WaitReady()
+		for _, id := range ids {
+			if a := acks[id]; err != nil || a.TTL <= 0 || a.SentAt < began {
+				t.Fatalf("%s frozen: lease %v got %+v, %v; want a renewal sent after %v", role, id, a, err, began)
+			}
+		}
 	}
 }
 
-// renewWhileFrozen freezes a member until each lease has been renewed, and returns how long that took.
-func renewWhileFrozen(t *testing.T, s *Store, ids []cluster.LeaseID, m *etcdtest.Member) time.Duration {
-	t.Helper()
-	m.Stop()
-	defer m.WaitReady()
-	defer m.Cont()
-	began, renewed := Boottime(), map[cluster.LeaseID]bool{}
-	eventually(t, "all leases to be renewed", func() bool {
-		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
-		defer cancel()
-		err := s.Renew(ctx, ids, func(a cluster.Ack) {
-			if a.TTL <= 0 {
-				t.Errorf("lease %v is gone", a.Lease)
+// lateLeaseServer ignores the renewals that arrive before respondsFrom, and confirms later ones.
+type lateLeaseServer struct {
+	pb.UnimplementedLeaseServer
+	respondsFrom time.Time
+}
+
+func (s *lateLeaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
+	for {
+		r, err := stream.Recv()
+		if err == nil && !time.Now().Before(s.respondsFrom) {
+			err = stream.Send(&pb.LeaseKeepAliveResponse{Header: &pb.ResponseHeader{RaftTerm: 1}, ID: r.ID, TTL: 3600})
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// A silent follower delays a renewal by the hedge delay. A silent leader silences all members until the election, and
+// then delays it by at most the resend interval, the pause between two attempts, and a hedge delay.
+func TestRenewalDelayWithSilentMembers(t *testing.T) {
+	for role, c := range map[string]struct{ election, within time.Duration }{
+		"follower": {0, 150 * time.Millisecond},
+		"leader":   {2 * time.Second, (2000 + 1000 + 150 + 150) * time.Millisecond},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			endpoints := []string{"127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"}
+			listeners := map[string]*bufconn.Listener{}
+			for i, silence := range []time.Duration{time.Hour, c.election, c.election} {
+				listener, server := bufconn.Listen(1<<16), grpc.NewServer()
+				pb.RegisterLeaseServer(server, &lateLeaseServer{respondsFrom: began.Add(silence)})
+				healthpb.RegisterHealthServer(server, &slowServer{})
+				go func() { _ = server.Serve(listener) }() // Stop ends it
+				t.Cleanup(server.Stop)
+				listeners[endpoints[i]] = listener
 			}
-			if a.SentAt >= began {
-				renewed[a.Lease] = true
+			dial := func(ctx context.Context, address string) (net.Conn, error) {
+				return listeners[address].DialContext(ctx)
+			}
+			s := open(t, endpoints, func(c *Config) { c.DialOptions = []grpc.DialOption{grpc.WithContextDialer(dial)} })
+			s.preferred.Store(s.currentMembers()[0])
+			acks, err := renew(t, s, time.Minute, 1<<16, 1<<16|1)
+			if took := time.Since(began); err != nil || len(acks) != 2 || took > c.within {
+				t.Errorf("%s silent: %d leases renewed after %v: %v; want 2 within %v", role, len(acks), took, err, c.within)
 			}
 		})
-		if err != nil {
-			t.Logf("a round: %v", err)
-		}
-		return len(renewed) == len(ids)
-	})
-	return Boottime().Sub(began)
+	}
 }
 
 // Commit and Follow also fail over from a frozen member. The keepalives determine which member responds.
