@@ -31,31 +31,33 @@ func (w execWorld) deleteLock() {
 	w.must(err)
 }
 
-// A busy machine can miss the half second between SIGTERM and SIGKILL, or the stop budget, so each case may be
-// repeated.
+// A command that loses its lock gets SIGTERM, and then SIGKILL without the grace period. The stop budget is stretched,
+// because its end would kill the command too.
 func TestExecLosesDeletedLock(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
 	for name, c := range map[string]struct {
-		command, stdout string
-		inGrace         bool
+		command, stdout      string
+		exitsOnTERM, inGrace bool
 	}{
-		"command exits with 0": {command: `sh -c 'trap "echo done; exit 0" TERM; echo ready $$; read line'`, stdout: "done"},
-		"command ignores TERM": {command: "probe ready hang", stdout: "terminated"},
+		"command exits with 0": {command: `sh -c 'trap "echo done; exit 0" TERM; echo ready $$; read line'`, stdout: "done", exitsOnTERM: true},
+		"command ignores TERM": {command: "probe ready hang", stdout: "(terminated)?"},
 		"during grace":         {command: "probe ready hang", stdout: "(terminated)?", inGrace: true},
 	} {
 		w.runCase(name, func(w execWorld) {
-			long.RetryUntilPass(w.t, func() error {
-				holder := w.startExec("-- " + c.command)
-				holder.expectProcess("ready")
-				if c.inGrace {
-					holder.sendSignal(syscall.SIGTERM)
-					holder.expect("terminated")
-				}
-				w.deleteLock()
-				return holder.checkExit(70, c.stdout, execLostLine)
-			})
+			w.stretchLimits(stopBudget)
+			if c.exitsOnTERM {
+				w.stretchLimits(shortGrace)
+			}
+			holder := w.startExec("-- " + c.command)
+			holder.expectProcess("ready")
+			if c.inGrace {
+				holder.sendSignal(syscall.SIGTERM)
+				holder.expect("terminated")
+			}
+			w.deleteLock()
+			holder.expectExit(70, c.stdout, execLostLine)
 		})
 	}
 }

@@ -81,10 +81,11 @@ func (w execWorld) startShell(cmd *exec.Cmd, input io.Writer) *execScript {
 	defer stderr.Close()
 	cmd.Dir, cmd.Stderr = w.Dir, stderr
 	cmd.Env = []string{
-		"PATH=" + filepath.Dir(program) + ":" + os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0",
+		"PATH=" + filepath.Dir(w.Program) + ":" + filepath.Dir(program) + ":" + os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0",
 		"DRM_ENDPOINTS=" + w.Client.Endpoints()[0], "DRM_PREFIX=" + w.Prefix,
 		"DRM_TTL=1h", "DRM_GRACE=1h", "DRM_WAIT_FOR_ETCD=" + waitTimeout.String(),
 	}
+	cmd.Env = append(cmd.Env, w.env...)
 	s := &execScript{startSupervised(w.t, cmd), w, input, stderr.Name()}
 	w.t.Cleanup(func() {
 		if s.ProcessState == nil {

@@ -71,19 +71,16 @@ func TestExecPlannedStop(t *testing.T) {
 		waiter.expectTurn()
 	})
 	w.runCase("duplicate TERM", func(w execWorld) {
-		long.RetryUntilPass(w.t, func() error {
-			holder := w.startHolder("")
-			holder.sendSignal(syscall.SIGTERM)
-			holder.expect("terminated")
-			holder.sendSignal(syscall.SIGTERM)
-			holder.sendSignal(syscall.SIGWINCH) // arrives after a forwarded SIGTERM
-			if line := holder.expect(""); line != "window changed" {
-				holder.drainOutput()
-				return fmt.Errorf("the duplicate was not dropped: the command printed %q", line)
-			}
-			fmt.Fprintln(holder.input, "end")
-			return holder.checkExit(0, "read end", "")
-		})
+		w.stretchLimits(mergeWindow)
+		holder := w.startHolder("")
+		holder.sendSignal(syscall.SIGTERM)
+		holder.expect("terminated")
+		holder.sendSignal(syscall.SIGTERM)
+		holder.sendSignal(syscall.SIGWINCH) // arrives after a forwarded SIGTERM
+		if line := holder.expect(""); line != "window changed" {
+			w.t.Fatalf("the duplicate was not dropped: the command printed %q", line)
+		}
+		holder.finishCommand()
 	})
 	w.runCase("suspended command", func(w execWorld) {
 		holder := w.startExec(`-- sh -c 'trap "exit 5" TERM; echo pid $$; kill -STOP $$'`)

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -40,6 +41,9 @@ var parallelism = long.Count(16, 4)
 
 var program string // path of drm, built once
 
+// stretchableDir is the directory of the drm that stretchLimits selects, relative to the directory of program.
+const stretchableDir = "stretchable"
+
 func TestMain(m *testing.M) {
 	os.Exit(runTests(m))
 }
@@ -62,7 +66,7 @@ func runTests(m *testing.M) int {
 	// threads would starve against those of fifty nodes.
 	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), parallelism/2))
 	code := m.Run()
-	if left := fleet.Running(program); len(left) > 0 {
+	if left := append(fleet.Running(program), fleet.Running(filepath.Join(dir, stretchableDir, "drm"))...); len(left) > 0 {
 		fmt.Fprintln(os.Stderr, "processes left behind:", left)
 		return 1
 	}
@@ -79,6 +83,7 @@ type world struct {
 	pingInterval time.Duration // how often each websocket pings
 	redialled    int           // tolerated redials, of nodes whose log can't show the loss
 	excused      int           // overlaps that the test has checked itself
+	env          []string      // further variables for drm exec and drm work
 }
 
 // newWorld returns a world without nodes on the given etcd. It checks the common invariants when the test ends.

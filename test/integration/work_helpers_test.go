@@ -53,7 +53,7 @@ func newWorkWorld(t *testing.T, flags ...string) *workWorld {
 	servertest.FindProgram(t, "flock", "util-linux")
 	etcd := etcdtest.Start(t)
 	w := &workWorld{newWorld(t, etcd.Endpoints(), append([]string{noExpiry, "--grace=1h", "--balance=off"}, flags...)...), etcd}
-	w.Prepare = func(_ string, cmd *exec.Cmd) { cmd.Dir = w.Dir }
+	w.Prepare = func(_ string, cmd *exec.Cmd) { cmd.Dir, cmd.Env = w.Dir, append(cmd.Environ(), w.env...) }
 	t.Cleanup(func() {
 		w.Close()
 		if overlaps := w.readFile("overlaps"); overlaps != "" {

@@ -3,7 +3,6 @@
 package integration
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -44,28 +43,24 @@ func TestWorkPlannedStop(t *testing.T) {
 	w.checkCount("parent", "finished", 1)
 }
 
-// A shutdown sends SIGTERM to every process, and the command may exit with 0 before drm gets its signal. drm allows
-// 250 ms for that, which a busy machine may miss.
+// A shutdown sends SIGTERM to every process, and the command may exit with 0 before drm gets its signal.
 func TestWorkShutdownIsNotDone(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
-	long.RetryUntilPass(t, func() error {
-		w := newWorkWorld(t)
-		defer w.Close()
-		n := w.startNode("n1")
-		w.runScript("a", `record ready; await shutdown-$node`)
-		w.writeFile("shutdown-n1", "")
-		w.awaitNoProcesses("a")
-		n.Worker.Signal(syscall.SIGTERM)
-		n.Supervisor.Signal(syscall.SIGTERM)
-		w.awaitProcessExit(n.Supervisor)
-		if strings.Contains(n.Log(), "reason=done") || n.ExitCode() != 0 {
-			return fmt.Errorf("the resource is done, or the node failed (code %d)", n.ExitCode())
-		}
-		w.startNode("n2")
-		w.awaitEvent("a", "n2", "ready")
-		return nil
-	})
+	w := newWorkWorld(t)
+	w.stretchLimits(mergeWindow)
+	n := w.startNode("n1")
+	w.runScript("a", `record ready; await shutdown-$node`)
+	w.writeFile("shutdown-n1", "")
+	w.awaitNoProcesses("a")
+	n.Worker.Signal(syscall.SIGTERM)
+	n.Supervisor.Signal(syscall.SIGTERM)
+	w.awaitProcessExit(n.Supervisor)
+	if done := strings.Contains(n.Log(), "reason=done"); done || n.ExitCode() != 0 {
+		t.Fatalf("the resource is done: %t, and the exit code is %d; want false and 0", done, n.ExitCode())
+	}
+	w.startNode("n2")
+	w.awaitEvent("a", "n2", "ready")
 }
 
 func TestWorkKillsAfterGrace(t *testing.T) {
@@ -133,31 +128,45 @@ func TestWorkBothProcessesKilled(t *testing.T) {
 	w.awaitNoProcesses("b")
 }
 
-// The command has half a second for SIGTERM, and the worker another to kill it. A busy machine may miss either.
+// A lost claim kills its command without the grace period, and the node survives. The stop budget is stretched, because
+// its end would kill the command too.
 func TestWorkLostClaimCutsGrace(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
-	long.RetryUntilPass(t, func() error {
-		w := newWorkWorld(t)
-		defer w.Close()
-		n := w.startNode("n1")
-		w.startStubbornPair()
-		w.expectDrm(0, "", "cordon", "n1") // so that nothing starts again
-		claims, err := w.Claims(w.ctx)
-		w.must(err)
-		for _, claim := range claims {
-			_, _ = w.Client.Revoke(w.ctx, clientv3.LeaseID(claim.Lease)) // the claims may share a lease
-		}
-		w.awaitNoProcesses("running")
-		w.awaitNoProcesses("stopping")
-		if code, err := n.Leave(w.ctx); err != nil || code != 0 {
-			return errors.Join(err, fmt.Errorf("the node exited with code %d", code))
-		}
-		if len(w.listEvents("running", "term")) == 0 {
-			return errors.New("the command got no SIGTERM before SIGKILL")
-		}
-		return nil
-	})
+	w := newWorkWorld(t)
+	w.stretchLimits(stopBudget)
+	n := w.startNode("n1")
+	w.startStubbornPair()
+	w.revokeClaims()
+	w.awaitNoProcesses("running")
+	w.awaitNoProcesses("stopping")
+	if code, err := n.Leave(w.ctx); err != nil || code != 0 {
+		t.Errorf("the node exited with code %d, %v; want 0", code, err)
+	}
+}
+
+// A command whose claim is lost gets SIGTERM before SIGKILL.
+func TestWorkLostClaimSendsSIGTERM(t *testing.T) {
+	long.SkipUnlessLong(t)
+	t.Parallel()
+	w := newWorkWorld(t)
+	w.stretchLimits(stopBudget, shortGrace)
+	w.startNode("n1")
+	w.runScript("a", `trap 'record term; exit' TERM; idle`)
+	w.revokeClaims()
+	w.awaitNoProcesses("a")
+	w.checkCount("a", "term", 1)
+}
+
+// revokeClaims revokes the lease of every claim. It cordons n1 first, so that nothing starts again.
+func (w *workWorld) revokeClaims() {
+	w.t.Helper()
+	w.expectDrm(0, "", "cordon", "n1")
+	claims, err := w.Claims(w.ctx)
+	w.must(err)
+	for _, claim := range claims {
+		_, _ = w.Client.Revoke(w.ctx, clientv3.LeaseID(claim.Lease)) // the claims may share a lease
+	}
 }
 
 // startStubbornPair starts the resources "running" and "stopping" on n1. The latter is in its grace period.

@@ -1,8 +1,11 @@
 package command
 
 import (
+	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 func TestMonitorReportsFloodsAndFailedSaves(t *testing.T) {
@@ -35,4 +38,20 @@ func TestMonitorReportsFloodsAndFailedSaves(t *testing.T) {
 
 	_, _ = saves.Read(make([]byte, 1<<20))
 	expect("running", nil)
+}
+
+// A command that exits with 0 is done only if drm is not told to stop within the next 250 ms.
+func TestExitShortlyBeforeShutdownIsNotDone(t *testing.T) {
+	for delay, want := range map[time.Duration]error{249 * time.Millisecond: context.Canceled, 251 * time.Millisecond: nil} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			leaving := make(chan struct{})
+			time.AfterFunc(delay, func() { close(leaving) })
+			time.AfterFunc(time.Second, cancel)
+			if err := (&Work{Leaving: leaving}).classifyExit(ctx, 0, ""); !errors.Is(err, want) {
+				t.Errorf("the node leaves %v after the exit: got %v, want %v", delay, err, want)
+			}
+		})
+	}
 }
