@@ -1,7 +1,7 @@
 // Package long controls how much time tests may take.
 //
-// By default, "go test ./..." runs every kind of test in a few minutes. With LONG_TESTS=1, as in CI, each test runs in
-// full.
+// By default, slow tests are skipped or run fewer rounds. With LONG_TESTS=1, each test runs in full. The build tag e2e
+// is independent of that: it adds the tests that are slow to build or that run many processes.
 package long
 
 import (
@@ -45,32 +45,6 @@ func Timeout() time.Duration {
 		return 40 * time.Second
 	}
 	return 3 * time.Minute
-}
-
-// RequireBestWithin fails the test unless do returns a duration within limit in one of 50 attempts. The retries filter
-// out the delays of a busy machine.
-func RequireBestWithin(t *testing.T, limit time.Duration, do func() time.Duration) {
-	t.Helper()
-	best := do()
-	for try := 1; best > limit && try < 50; try++ {
-		best = min(best, do())
-	}
-	if best > limit {
-		t.Errorf("it took %s at best, want %s", best, limit)
-	}
-}
-
-// RetryUntilPass fails the test unless one of 20 attempts returns nil. Use it for tight time limits that a busy machine
-// sometimes misses, whereas a real bug would fail every attempt.
-func RetryUntilPass(t *testing.T, attempt func() error) {
-	t.Helper()
-	var wrong error
-	for range 20 {
-		if wrong = attempt(); wrong == nil {
-			return
-		}
-	}
-	t.Errorf("in each attempt: %v", wrong)
 }
 
 // SetParallelism sets the default of -parallel, so that tests that mostly wait run concurrently even on few CPUs. Call
