@@ -31,7 +31,14 @@
 //     fencing token.
 //   - While etcd is unreachable, all handlers stop within seconds. They start again when etcd is back.
 //
-// Package [github.com/drm-cluster/drm/drmtest] simulates a cluster in a test, and package
-// [github.com/drm-cluster/drm/kinds] adds websockets, webhooks and the other built-in kinds. The repository has a guide
-// in docs/library.md and complete programs in examples/.
+// # Packages to import
+//
+// A program needs at most three of the module's packages:
+//
+//   - This package runs handlers, locks and schedules.
+//   - [github.com/drm-cluster/drm/kinds] adds websockets, webhooks and the other built-in kinds.
+//   - [github.com/drm-cluster/drm/drmtest] simulates a cluster in a test.
+//
+// The other packages are the parts from which these are built. The repository has a guide in docs/library.md and
+// complete programs in examples/.
 package drm
