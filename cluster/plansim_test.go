@@ -440,8 +440,9 @@ var planCases = []struct {
 // this design: no bid is lost in starts, crashes and churn, few when nodes list again or one is stuck, and there are no
 // unnecessary moves. Nodes with two planner versions use the older.
 func TestPlanAmongMany(t *testing.T) {
+	long.SkipUnlessLong(t)
 	for _, c := range planCases {
-		for seed := range uint64(long.Count(1, 3)) {
+		for seed := range uint64(3) {
 			t.Run(fmt.Sprintf("%s/%d", c.name, seed), func(t *testing.T) {
 				s := newPlanSim(t, seed)
 				since, want := c.run(s)

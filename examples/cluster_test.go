@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Package examples_test runs the specs in this directory against servers that imitate the real services, and moves each
 // resource to another node.
 package examples_test

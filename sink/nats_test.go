@@ -1,3 +1,5 @@
+//go:build e2e
+
 package sink
 
 import (
@@ -17,6 +19,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/test/natstest"
 )
 
@@ -442,5 +445,28 @@ func TestPlainNATS(t *testing.T) {
 		if err != nil || m.Subject != "feed.feed" || string(m.Data) != fmt.Sprint("m", i) {
 			t.Fatalf("message %d: %+v (%v)", i, m, err)
 		}
+	}
+}
+
+// Nothing is sent if the claim ended while the sink waited for a connection or checked whether the topic is full.
+func TestEndsWhileWaiting(t *testing.T) {
+	srv := natstest.Start(t)
+	stream := natstest.CreateStream(t, srv.JetStream(t), "FEED", "feed")
+	set := newLocalSet(Options{
+		Full: func(context.Context, string) error { return nil },
+		Publish: func(_ context.Context, es []events.Event) []events.Receipt {
+			t.Error("an event was published")
+			return make([]events.Receipt, len(es))
+		},
+	})
+	for _, spec := range []string{`{"type": "nats", "url": "` + srv.URL + `", "subject": "feed"}`, `{"type": "event", "topic": "feed"}`} {
+		s := set.Open(readSpec(t, spec), ignore)
+		if err := s.Send(&lateExpiryContext{Context: t.Context(), once: true}, sampleMessages(1)); !errors.Is(err, context.Canceled) {
+			t.Errorf("%s: Send returned %v", spec, err)
+		}
+		s.Close()
+	}
+	if info, err := stream.Info(t.Context()); err != nil || info.State.Msgs != 0 {
+		t.Errorf("the stream has %+v (%v)", info, err)
 	}
 }

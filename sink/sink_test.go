@@ -16,14 +16,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/resources/redisconn"
 	"github.com/drm-cluster/drm/test/leaktest"
 	"github.com/drm-cluster/drm/test/long"
-	"github.com/drm-cluster/drm/test/natstest"
 )
 
 // testTimeout is how long a test waits for something that should happen immediately.
@@ -235,29 +233,6 @@ func (l *lateExpiryContext) Err() error {
 	}
 	l.over.Store(l.once)
 	return l.Context.Err()
-}
-
-// Nothing is sent if the claim ended while the sink waited for a connection or checked whether the topic is full.
-func TestEndsWhileWaiting(t *testing.T) {
-	srv := natstest.Start(t)
-	stream := natstest.CreateStream(t, srv.JetStream(t), "FEED", "feed")
-	set := newLocalSet(Options{
-		Full: func(context.Context, string) error { return nil },
-		Publish: func(_ context.Context, es []events.Event) []events.Receipt {
-			t.Error("an event was published")
-			return make([]events.Receipt, len(es))
-		},
-	})
-	for _, spec := range []string{`{"type": "nats", "url": "` + srv.URL + `", "subject": "feed"}`, `{"type": "event", "topic": "feed"}`} {
-		s := set.Open(readSpec(t, spec), ignore)
-		if err := s.Send(&lateExpiryContext{Context: t.Context(), once: true}, sampleMessages(1)); !errors.Is(err, context.Canceled) {
-			t.Errorf("%s: Send returned %v", spec, err)
-		}
-		s.Close()
-	}
-	if info, err := stream.Info(t.Context()); err != nil || info.State.Msgs != 0 {
-		t.Errorf("the stream has %+v (%v)", info, err)
-	}
 }
 
 // An interrupted Send reports how many messages are done. Messages refused earlier are counted and included, so they

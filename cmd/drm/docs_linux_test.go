@@ -1,3 +1,5 @@
+//go:build e2e
+
 package main
 
 import (
@@ -18,8 +20,8 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-// The transcripts in docs/operations.md and testdata/operations.txt match the real output. go test ./cmd/drm -run
-// TestOperations -update regenerates both.
+// The transcripts in docs/operations.md and testdata/operations.txt match the real output. go test -tags e2e ./cmd/drm
+// -run TestOperations -update regenerates both.
 func TestOperations(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
@@ -83,7 +85,7 @@ func (f *transcript) check(t *testing.T) {
 			t.Fatal(err)
 		}
 	} else if f.is != f.want {
-		t.Errorf("%s differs from the output; to update it, run: go test ./cmd/drm -run TestOperations -update\n%s", f.path, f.want)
+		t.Errorf("%s differs from the output; to update it, run: go test -tags e2e ./cmd/drm -run TestOperations -update\n%s", f.path, f.want)
 	}
 }
 

@@ -229,7 +229,7 @@ func (c *campaign) reproHint() string {
 	case c.duration > 0:
 		length = " -campaign " + c.duration.String()
 	}
-	return fmt.Sprintf("again: go test ./test/campaign -run 'TestCampaign$' -v -count=1 -timeout 0 -args%s -campaign.seed %d\nlogs: %s", length, c.seed, c.dir)
+	return fmt.Sprintf("again: go test -tags e2e ./test/campaign -run 'TestCampaign$' -v -count=1 -timeout 0 -args%s -campaign.seed %d\nlogs: %s", length, c.seed, c.dir)
 }
 
 const (

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && e2e
 
 package campaign
 
@@ -75,8 +75,7 @@ func TestCampaign(t *testing.T) {
 }
 
 // Ordinary events close no connection. An overloaded machine fences nodes by itself, so no other test may run
-// meanwhile. The default TTL leaves a margin of only 200 ms, so the quick form doubles the TTL. That form also retries
-// once, because an election may take a second round by chance.
+// meanwhile. The default TTL leaves a margin of only 200 ms, so the quick form doubles the TTL.
 func TestOrdinaryEvents(t *testing.T) {
 	exact := *ordinaryFlag == "exact"
 	if *ordinaryFlag == "" {
@@ -97,12 +96,7 @@ func TestOrdinaryEvents(t *testing.T) {
 			if !exact {
 				t.Parallel()
 			}
-			err := runOrdinaryEvent(t, program, event, ttl)
-			if err != nil && !exact {
-				t.Logf("first attempt: %v", err)
-				err = runOrdinaryEvent(t, program, event, ttl)
-			}
-			if err != nil {
+			if err := runOrdinaryEvent(t, program, event, ttl); err != nil {
 				t.Error(err)
 			}
 		})
@@ -224,6 +218,6 @@ func TestFaultsAreDocumented(t *testing.T) {
 			t.Fatal(err)
 		}
 	} else if string(text) != want {
-		t.Errorf("%s does not match the tables; run: go test ./test/campaign -run Documented -campaign.write", path)
+		t.Errorf("%s does not match the tables; run: go test -tags e2e ./test/campaign -run Documented -campaign.write", path)
 	}
 }

@@ -80,7 +80,7 @@ func faultsPage() string {
 	var text strings.Builder
 	text.WriteString(`# Fault injection
 
-` + "`go test ./test/campaign -args -campaign.deck`" + ` injects each fault once, several at a time, into three etcd members and
+` + "`go test -tags e2e ./test/campaign -args -campaign.deck`" + ` injects each fault once, several at a time, into three etcd members and
 five nodes. It checks from outside that no resource or lock ever has two holders, that epochs only grow, and that healthy
 nodes hold all resources again in time. The limits are for a TTL of ` + ttl.String() + `, with ` + slack.String() + ` of slack for a busy machine.
 

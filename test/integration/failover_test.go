@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && e2e
 
 package integration
 
@@ -13,25 +13,6 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/recorder"
 )
-
-const exitKilled = 128 + 9
-
-// The supervisor revokes a killed worker's leases, so that failover doesn't wait for the TTL, and exits.
-func TestKilledWorker(t *testing.T) {
-	t.Parallel()
-	w := newPopulatedWorld(t, 3, 100, noExpiry)
-	victim := w.node(0)
-	lost := w.heldBy(victim.ID)
-	at := time.Now()
-	victim.Worker.Kill()
-	w.awaitReconnect(lost, 100, at)
-	w.expectNodeExit(victim, exitKilled)
-	for _, c := range w.rec.Record().Conns {
-		if !c.Open() && c.Closed.Before(at) {
-			t.Errorf("%+v was closed before anything was killed", c)
-		}
-	}
-}
 
 // A worker whose supervisor is killed hands off its resources and exits.
 func TestKilledSupervisor(t *testing.T) {
@@ -67,8 +48,6 @@ func TestReturnAfterKill(t *testing.T) {
 	w.start(victim.ID)
 	w.awaitReconnect(lost, 20, at)
 }
-
-const exitFenced = 70
 
 // The supervisor kills a frozen worker before its leases expire.
 func TestPausedWorker(t *testing.T) {

@@ -36,6 +36,12 @@ const (
 	waitTimeout = 3 * time.Minute
 )
 
+// Exit codes of a node.
+const (
+	exitKilled = 128 + 9
+	exitFenced = 70
+)
+
 // parallelism is the number of concurrent tests. Most tests only wait, but those of the long form need more CPU.
 var parallelism = long.Count(16, 4)
 

@@ -1,3 +1,5 @@
+//go:build e2e
+
 // Package natstest runs real NATS servers with JetStream inside the test process. They listen on 127.0.0.1, store their
 // data in t.TempDir, and stop when the test ends.
 package natstest

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 var program string // drm, built once
@@ -23,5 +24,6 @@ func run(m *testing.M) int {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
+	long.SetParallelism(8)
 	return m.Run()
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // releases returns the names of the release directories.
@@ -49,18 +50,22 @@ func runDrm(t *testing.T, args ...string) (code int, output string) {
 	return cmd.ProcessState.ExitCode(), string(out)
 }
 
-// Code that uses the exported Go names of a release still compiles.
+// Code that uses the exported Go names of a release still compiles. "go test ./..." compiles that code anyway.
 func TestGoNames(t *testing.T) {
+	long.SkipUnlessLong(t)
+	t.Parallel()
+	args := []string{"build"}
 	for _, release := range releases(t) {
-		output, err := exec.CommandContext(t.Context(), "go", "build", "./"+release+"/...").CombinedOutput()
-		if err != nil {
-			t.Errorf("%s: %v\n%s", release, err, output)
-		}
+		args = append(args, "./"+release+"/...")
+	}
+	if output, err := exec.CommandContext(t.Context(), "go", args...).CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, output)
 	}
 }
 
 // Each command still has the flags of each release.
 func TestFlags(t *testing.T) {
+	t.Parallel()
 	for _, release := range releases(t) {
 		help := map[string]string{}
 		for _, line := range readLines(t, release, "flags") {
