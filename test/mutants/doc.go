@@ -4,7 +4,8 @@
 // fail, and a pattern for that test's output. Mutants are compiled with "go test -overlay", so the tree is never
 // modified. It is an error if a mutant's text is not found exactly once, which keeps the tables in step with the code.
 //
-//	go test ./test/mutants                  one mutant, or a dozen with LONG_TESTS=1
-//	go test ./test/mutants -mutants.all     all mutants (minutes on two cores)
-//	… -mutants.all -mutants.in sink         the mutants whose tests are in a matching directory
+//	go test -tags e2e ./test/mutants      check that every mutant's text is found
+//	… -mutants.since main                 run the mutants that the changes since a commit concern
+//	… -timeout 0 -mutants.all             run all mutants
+//	… -mutants.all -mutants.in sink       run the mutants whose tests are in a matching directory
 package mutants

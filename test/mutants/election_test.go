@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // electionMutants break the protection against a deposed etcd leader that renews or revokes the leases it knows.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // eventsMutants break the rules of events.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // helpersMutants break the rules of internal/node/logs, internal/base/mask, internal/node/schedule and internal/base/text.

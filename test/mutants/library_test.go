@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // libraryMutants break the rules of drmtest, internal/node and the root package.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 import (
@@ -20,8 +22,9 @@ import (
 )
 
 var (
-	all = flag.Bool("mutants.all", false, "build and run every mutant, not only a handful")
-	in  = flag.String("mutants.in", "", "with -mutants.all: only those whose tests are in directories that match this pattern")
+	all   = flag.Bool("mutants.all", false, "run every mutant")
+	since = flag.String("mutants.since", "", "run the mutants that the changes since this commit concern")
+	in    = flag.String("mutants.in", "", "run only mutants whose tests are in directories that match this pattern")
 )
 
 // mutant is a change to the source that breaks one rule.
@@ -31,8 +34,7 @@ type mutant struct {
 	edits  []edit
 	test   string // the tests that must fail: a pattern for -run
 	output string // a pattern that their output must match
-	short  bool   // also run with LONG_TESTS=1
-	first  bool   // always run
+	short  bool   // with -mutants.since, run after any change to its package, not only to its own files
 	in     string // the directory of the tests; empty for cluster
 }
 
@@ -66,10 +68,14 @@ func mutants() []mutant {
 
 // Each mutant makes the test in its row fail with the expected output.
 func TestMutantsAreCaught(t *testing.T) {
+	var changed changes
+	if *since != "" {
+		changed = listChanges(t, root(t), *since)
+	}
 	for _, m := range mutants() {
 		t.Run(strings.ReplaceAll(m.broken, " ", "_"), func(t *testing.T) {
 			overlay := mutate(t, m)
-			if !*all && !m.first && !(m.short && long.Enabled()) {
+			if !*all && !changed.concern(m) {
 				t.Skip("the edit applies; run with -mutants.all to see it caught")
 			}
 			if !regexp.MustCompile(*in).MatchString(m.testDir()) {
@@ -152,7 +158,7 @@ func (m mutant) breaksEgressGuard() bool {
 func build(t *testing.T, overlay string, m mutant) (program string) {
 	t.Helper()
 	program = filepath.Join(filepath.Dir(overlay), "mutant.test")
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-overlay", overlay, "-o", program, "./"+m.testDir())
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-tags=e2e", "-vet=off", "-ldflags=-s -w", "-overlay", overlay, "-o", program, "./"+m.testDir())
 	cmd.Dir = root(t)
 	cmd.Env = builddir.EnvWithoutRace()
 	if output, err := cmd.CombinedOutput(); err != nil {

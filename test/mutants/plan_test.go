@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // planMutants break rules of the plan. The result is still safe, but wasteful or uneven.

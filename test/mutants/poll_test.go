@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // pollMutants break the rules of internal/feed/stream, resources/httppoll, resources/pull and resources/source.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // postMutants break the rules of resources/post.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // redisMutants break the rules of resources/redis and resources/redisconn.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // resourcesMutants break the rules of resources and internal/feed/expr.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // lockMutants break the rules of locks, which mirror those of claims.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // serverMutants break the rules of internal/base/certs and internal/node/server.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // startMutants break the rules on when a runner may start.

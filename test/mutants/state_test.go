@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // stateMutants break the rules of internal/feed/tokens and state.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // superviseMutants break the rules of internal/node/supervise.

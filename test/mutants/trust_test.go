@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // trustMutants break the rules on how long a node may act on a lease.
@@ -5,7 +7,7 @@ var trustMutants = []mutant{
 	{
 		rule: "Trust is counted from before the request was sent.", broken: "a renewal counts from its answer",
 		edits: []edit{{"trust.go", "raiseInstant(&l.until, a.SentAt.Add(t.window))", "raiseInstant(&l.until, now.Add(t.window))"}},
-		test:  "TestTrustCountsFromTheRequest", output: `with only .* left on lease`, first: true,
+		test:  "TestTrustCountsFromTheRequest", output: `with only .* left on lease`, short: true,
 	},
 	{
 		rule: "Trust is counted from before the request was sent.", broken: "a grant counts from its answer",

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // webhookMutants break the rules of internal/feed/notice and resources/webhook.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package mutants
 
 // websocketMutants break the rules of resources/websocket.
