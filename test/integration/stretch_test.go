@@ -21,7 +21,7 @@ type timeLimit struct{ file, name string }
 var (
 	mergeWindow = timeLimit{"internal/cli/command/program_linux.go", "mergeWindow"}
 	shortGrace  = timeLimit{"internal/node/supervise/command_linux.go", "shortGrace"}
-	stopBudget  = timeLimit{"internal/node/node.go", "defaultStopTimeout"}
+	stopBudget  = timeLimit{"internal/node/config.go", "defaultStopTimeout"}
 )
 
 // stretchLimits makes the world start a drm in which the given limits are ten minutes, longer than any test waits. The
