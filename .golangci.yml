@@ -98,8 +98,8 @@ linters:
           files: ["${base-path}/{measure,internal/node}/**", "!$test"]
           allow: [
             $gostd, *cluster, *base, *lease, *events, *state, *control, *feed, github.com/drm-cluster/drm/resources,
-            github.com/drm-cluster/drm/internal/node,
-            github.com/netresearch/go-cron$, github.com/prometheus, go.etcd.io/etcd/client, golang.org/x/sys, google.golang.org/grpc/grpclog$]
+            github.com/drm-cluster/drm/internal/node, github.com/netresearch/go-cron$, github.com/prometheus,
+            go.etcd.io/etcd/api/v3, go.etcd.io/etcd/client, go.uber.org/zap$, golang.org/x/sys, google.golang.org/grpc/grpclog$]
         1-library:
           list-mode: strict
           files: ["${base-path}/*.go", "${base-path}/{api,drmtest,examples,kinds,metrics}/**", "!$test"]
