@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
@@ -34,7 +35,7 @@ func newRestrictedRig(t *testing.T, publish []string, subscribe string) *rig {
 		}
 	})
 	js := srv.JetStream(t, nats.UserInfo("app", "app"))
-	r := &rig{Server: srv, t: t, js: js, positions: map[*Stream]int64{}}
+	r := &rig{Server: srv, t: t, js: js, positions: map[*Stream]int64{}, ackWait: time.Second}
 	natstest.CreateStream(t, js, "ORDERS", "orders.>")
 	r.publish("orders.eu", 0, 2)
 	return r
