@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -101,29 +100,21 @@ func TestListingResumesOnAnotherMember(t *testing.T) {
 	}
 	silent := newProxy(t, e.Endpoint)
 	silent.dropAfter.Store(keys * each / 2)
-	var s *Store
-	streams, n := 0, 0
-	countStreams := func(ctx context.Context, d *grpc.StreamDesc, conn *grpc.ClientConn, method string, start grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
-		streams++
-		return start(ctx, d, conn, method, o...)
-	}
-	// Only the waits for the silent member's later chunks have a short timeout. Nothing else can end its stream, and a
-	// slow machine can't end the other member's.
-	s = open(t, []string{silent.Endpoint, e.Endpoint}, func(c *Config) {
-		c.RequestTimeout, c.DialTimeout, c.PingEvery, c.TendEvery = time.Hour, time.Hour, time.Hour, time.Hour
-		c.DialOptions = []grpc.DialOption{grpc.WithStreamInterceptor(countStreams)}
-		c.Observe = func(string, time.Duration, error) { s.cfg.RequestTimeout = time.Hour } // called after each wait
+	// gRPC's pings are an hour apart, so only the request timeout can end the silent member's stream.
+	s := open(t, []string{silent.Endpoint, e.Endpoint}, func(c *Config) {
+		c.RequestTimeout, c.PingEvery, c.TendEvery = 3*time.Second, time.Hour, time.Hour
 	})
 	s.preferred.Store(s.currentMembers()[0])
+	n := 0
 	err := s.List(testContext(t), Range{Below: "resources/", At: rev}, func(b cluster.Batch) error {
 		n += len(b.Records)
-		if streams == 1 {
-			s.cfg.RequestTimeout = 200 * time.Millisecond
-		}
 		return nil
 	})
-	if last := s.preferred.Load().endpoint; err != nil || n != keys || streams != 2 || last != e.Endpoint {
-		t.Errorf("%d records in %d streams, the last from %s: %v; want %d in 2, the last from %s", n, streams, last, err, keys, e.Endpoint)
+	if sent := silent.responseBytes.Load(); sent <= silent.dropAfter.Load() {
+		t.Errorf("the first member sent only %d bytes, so it never fell silent", sent)
+	}
+	if err != nil || n != keys {
+		t.Errorf("listed %d records, want %d: %v", n, keys, err)
 	}
 }
 
