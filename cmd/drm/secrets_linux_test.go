@@ -31,7 +31,7 @@ func TestNoOutputShowsASecret(t *testing.T) {
 	t.Parallel()
 	closed := httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(closed.Close)
-	specs := specsWithSecrets(t, strings.TrimPrefix(closed.URL, "http://"))
+	specs := specsWithSecrets(t, strings.TrimPrefix(closed.URL, "http://"), long.Count(8, 1))
 	s := newTestCluster(t)
 	for _, key := range slices.Sorted(maps.Keys(specs)) {
 		if err := s.Put(s.ctx, "resources/"+key, specs[key]); err != nil {
@@ -65,9 +65,9 @@ func TestNoOutputShowsASecret(t *testing.T) {
 	t.Logf("%d specs, %d places looked at", len(specs), len(output))
 }
 
-// specsWithSecrets returns specs by key, each with the canary in a different place: every eighth place, or all of them
-// in long tests. The specs come from the manual, which other tests check to cover every field of every kind and sink.
-func specsWithSecrets(t *testing.T, here string) map[string]string {
+// specsWithSecrets returns specs by key, each with the canary in a different place. It uses every nth place.
+// The specs come from the manual, which other tests check to cover every field of every kind and sink.
+func specsWithSecrets(t *testing.T, here string, n int) map[string]string {
 	t.Helper()
 	_, port, _ := strings.Cut(here, ":")
 	specs := map[string]string{}
@@ -104,7 +104,7 @@ func specsWithSecrets(t *testing.T, here string) map[string]string {
 	}
 	for i, key := range slices.Sorted(maps.Keys(specs)) {
 		// Notices are published to notify.topic, which makes that name part of keys and of delivery reports.
-		if i%long.Count(8, 1) > 0 || strings.Contains(key, ".notify.topic") {
+		if i%n > 0 || strings.Contains(key, ".notify.topic") {
 			delete(specs, key)
 		}
 	}

@@ -43,7 +43,7 @@ const (
 )
 
 // parallelism is the number of concurrent tests. Most tests only wait, but those of the long form need more CPU.
-var parallelism = long.Count(16, 4)
+var parallelism = long.Count(16, long.ForRace(4, 8))
 
 var program string // path of drm, built once
 

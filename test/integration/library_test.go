@@ -33,12 +33,13 @@ type counters struct {
 	logs       []string
 }
 
-func buildCounter(t *testing.T) (program string) {
+// buildCounter builds testdata/counter, if asked to as a module of its own, which recompiles all dependencies.
+func buildCounter(t *testing.T, asModule bool) (program string) {
 	t.Helper()
 	dir := t.TempDir()
 	program = filepath.Join(dir, "counter")
 	build := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", program, "./testdata/counter")
-	if long.Enabled() { // a separate module recompiles all dependencies
+	if asModule {
 		writeModule(t, dir)
 		build.Args = []string{"go", "build", "-mod=mod", "-ldflags=-s -w", "-o", program, "."}
 		build.Dir = dir
@@ -179,7 +180,7 @@ func (c *counters) holderRecord(client *clientv3.Client) (host string) {
 // successor has started.
 func TestAProgramOfTheLibrary(t *testing.T) {
 	t.Parallel()
-	program := buildCounter(t)
+	program := buildCounter(t, long.Enabled())
 	for _, args := range [][]string{nil, {"supervised"}} {
 		t.Run("args "+strings.Join(args, " "), func(t *testing.T) {
 			t.Parallel()

@@ -30,9 +30,6 @@ type monitor struct {
 	targets string // the file_sd file
 }
 
-// shortenSeconds scales down a duration of the rules, to at least three scrape intervals.
-func shortenSeconds(seconds int) int { return max(seconds/long.Count(100, 20), 3) }
-
 const (
 	monitorConfig = `
 global: {scrape_interval: 1s, evaluation_interval: 1s}
@@ -46,7 +43,7 @@ scrape_configs: [{job_name: drm, file_sd_configs: [{files: [targets.json]}]}]
 
 // startMonitor runs Prometheus until the test ends. If Prometheus is not installed, it skips the test, or fails it if
 // CI=true.
-func startMonitor(w *world) *monitor {
+func startMonitor(w *world, rules []byte) *monitor {
 	w.t.Helper()
 	if _, err := exec.LookPath("prometheus"); err != nil {
 		if os.Getenv("CI") == "true" {
@@ -58,7 +55,7 @@ func startMonitor(w *world) *monitor {
 	m := &monitor{w: w, targets: filepath.Join(dir, "targets.json")}
 	config := filepath.Join(dir, "prometheus.yml")
 	w.must(os.WriteFile(config, []byte(monitorConfig), 0o600))
-	w.must(os.WriteFile(filepath.Join(dir, "rules.yml"), shortenedRules(w.t), 0o600))
+	w.must(os.WriteFile(filepath.Join(dir, "rules.yml"), rules, 0o600))
 	log, err := os.Create(filepath.Join(dir, "log"))
 	w.must(err)
 	defer log.Close()
@@ -87,9 +84,10 @@ func startMonitor(w *world) *monitor {
 	return m
 }
 
-// shortenedRules returns the shipped rules with their durations scaled down.
-func shortenedRules(t *testing.T) []byte {
+// shortenedRules returns the shipped rules with their durations divided by divisor, down to three scrape intervals.
+func shortenedRules(t *testing.T, divisor int) []byte {
 	t.Helper()
+	shortenSeconds := func(seconds int) int { return max(seconds/divisor, 3) }
 	rules, err := os.ReadFile("../../deploy/prometheus/rules.yml")
 	if err != nil {
 		t.Fatal(err)
@@ -175,7 +173,7 @@ func (m *monitor) awaitAlert(alert string, want bool) {
 func TestAlertsFireAndEnd(t *testing.T) {
 	t.Parallel()
 	w := newPopulatedWorld(t, 3, 3)
-	m := startMonitor(w)
+	m := startMonitor(w, shortenedRules(t, long.Count(100, 20)))
 	nodes, addresses := map[string]*fleet.Node{}, map[string]string{}
 	for _, n := range w.Nodes() {
 		nodes[n.ID], addresses[n.ID] = n, n.Address

@@ -18,8 +18,6 @@ import (
 // newOutage returns an etcd that the test may stop, with two resources in it, and a fleet without nodes.
 func newOutage(t *testing.T) (*etcdtest.Server, *fleet.Fleet) {
 	t.Helper()
-	long.SkipUnlessLong(t)
-	t.Parallel()
 	program, err := fleet.Build(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -55,6 +53,8 @@ func (b *tab) waitForOutage() {
 }
 
 func TestEtcdStopsWhileThePageIsOpen(t *testing.T) {
+	long.SkipUnlessLong(t)
+	t.Parallel()
 	etcd, nodes := newOutage(t)
 	a, err := nodes.Start(t.Context(), "a")
 	if err != nil {
@@ -79,6 +79,8 @@ func TestEtcdStopsWhileThePageIsOpen(t *testing.T) {
 }
 
 func TestThePageOfANodeThatStartsWithoutEtcd(t *testing.T) {
+	long.SkipUnlessLong(t)
+	t.Parallel()
 	etcd, nodes := newOutage(t)
 	etcd.Stop()
 	address := ports.Take(t, "127.0.0.1")
