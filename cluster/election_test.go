@@ -110,7 +110,7 @@ func TestLockAfterAnIdlePeriodIsRenewed(t *testing.T) {
 		if err := a.Lock(r.t.Context(), "x", returnImmediately); err != nil {
 			r.t.Fatal(err)
 		}
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour + time.Millisecond) // just after a round of renewals, so the first read starts late
 		w.set(func() {
 			w.commit = func(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 				if ops[0].Path == "" {
