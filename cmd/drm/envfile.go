@@ -11,6 +11,8 @@ import (
 	"github.com/drm-cluster/drm/internal/base/text"
 )
 
+// An environment file may use only the syntax on which systemd, Docker and shells agree.
+
 // envPrefixes are the name prefixes of the variables that drm reads.
 var envPrefixes = []string{"DRM_", "ETCDCTL_"}
 
