@@ -39,7 +39,8 @@ func (r *testProcess) awaitAllOpen(t *testing.T) {
 	}
 }
 
-var nodePids = regexp.MustCompile(`^  (node-\d)  http://\S+  +worker (\d+) +supervisor (\d+)$`)
+// nodePids matches a node in the banner. It rejects the pid 0, with which a test would kill its own process group.
+var nodePids = regexp.MustCompile(`^  (node-\d)  http://\S+  +worker ([1-9]\d*) +supervisor ([1-9]\d*)$`)
 
 // pidsOf parses the pids of each node's worker and supervisor from the banner.
 func pidsOf(t *testing.T, banner []string) (workers, supervisors []int) {

@@ -266,6 +266,9 @@ func TestTourOfWebhooks(t *testing.T) {
 	if len(answer.Kvs) != 1 || json.Unmarshal(answer.Kvs[0].Value, &claim) != nil {
 		t.Fatalf("who holds the webhook? %v", answer.Kvs)
 	}
+	if workers[claim.Node] == 0 {
+		t.Fatalf("the banner shows no worker of the holder %q, only %v", claim.Node, workers)
+	}
 	if err := syscall.Kill(workers[claim.Node], syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}

@@ -51,7 +51,6 @@ type Options struct {
 type devCluster struct {
 	Options
 	etcdAddress string
-	startedAt   time.Time
 	screen      *terminal.Screen
 	etcd        *devEtcd
 	control     *control.Etcd
@@ -71,7 +70,7 @@ func Run(o Options, out io.Writer, signals <-chan os.Signal) error {
 	if err != nil {
 		return fmt.Errorf("find this program: %w", err)
 	}
-	d := &devCluster{Options: o, startedAt: time.Now(), screen: terminal.NewScreen(out)}
+	d := &devCluster{Options: o, screen: terminal.NewScreen(out)}
 	if err := d.choosePorts(); err != nil {
 		return err
 	}
@@ -276,6 +275,7 @@ func (d *devCluster) handleExit(e nodeExit) {
 	if !d.stoppingAt.IsZero() {
 		return
 	}
+	d.printBanner()
 	text := "its supervisor has exited"
 	if e.status.Signaled() {
 		text = fmt.Sprintf("its supervisor was ended by a signal (%v)", e.status.Signal())
@@ -287,7 +287,7 @@ func (d *devCluster) handleExit(e nodeExit) {
 	d.board.recordExit(e.node.name, d.Restart)
 }
 
-// handleTick does the periodic work: it restarts nodes that are due, prints the banner, and updates the board.
+// handleTick does the periodic work: it restarts nodes that are due, and updates the board.
 func (d *devCluster) handleTick(now time.Time) error {
 	for _, n := range d.nodes {
 		if n.exited && d.Restart > 0 && d.stoppingAt.IsZero() && now.Sub(n.exitedAt) >= d.Restart {
@@ -296,7 +296,6 @@ func (d *devCluster) handleTick(now time.Time) error {
 			}
 		}
 	}
-	d.printBanner(now.Sub(d.startedAt) > 5*time.Second)
 	d.pollExternalNodes()
 	d.board.handleTick(now)
 	return nil
@@ -322,7 +321,7 @@ func (d *devCluster) handleLine(l nodeLine) {
 		if d.bannerShown {
 			d.screen.Print("%s  %s runs again: supervisor %d, worker %d", timestamp(), l.node.name, l.node.supervisor.PID, l.node.worker)
 		}
-		d.printBanner(false)
+		d.printBanner()
 	case supervise.WorkerEnded:
 		if d.stoppingAt.IsZero() {
 			d.screen.Print("%s  %s: %s", timestamp(), l.node.name, supervise.DescribeExit(l.intField("code")))
@@ -346,9 +345,9 @@ func (d *devCluster) handleLine(l nodeLine) {
 	}
 }
 
-// printBanner prints the banner once, as soon as the pids of all workers are known or force is set.
-func (d *devCluster) printBanner(force bool) {
-	if d.bannerShown || !force && slices.ContainsFunc(d.nodes, func(n *devNode) bool { return n.worker == 0 }) {
+// printBanner prints the banner once, as soon as every node has started its worker or has exited.
+func (d *devCluster) printBanner() {
+	if d.bannerShown || slices.ContainsFunc(d.nodes, func(n *devNode) bool { return n.worker == 0 && !n.exited }) {
 		return
 	}
 	d.bannerShown = true
@@ -390,6 +389,9 @@ To try webhooks, start a receiver; it prints the next steps:
 Kill a node to watch failover; %[4]s:
 `, endpoints, d.feed.address, n.listen, again, programName())
 	worker, supervisor := strconv.Itoa(n.worker), strconv.Itoa(n.supervisor.PID)
+	if n.worker == 0 {
+		worker = "WORKER" // "kill -9 0" would end the user's own process group
+	}
 	for _, try := range [][2]string{
 		{"kill -9 " + worker, "its worker crashes: others take over in milliseconds"},
 		{"kill -9 " + supervisor + " " + worker, fmt.Sprintf("like a lost machine: others wait for its restart or until it must have stopped, usually 2/3 of --ttl (%v)", d.TTL)},
