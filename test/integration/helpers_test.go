@@ -42,8 +42,9 @@ const (
 	exitFenced = 70
 )
 
-// parallelism is the number of concurrent tests. Most tests only wait, but those of the long form need more CPU.
-var parallelism = long.Count(16, long.ForRace(4, 8))
+// parallelism is the number of concurrent tests. Most tests only wait, but the long form and the race detector need
+// more CPU.
+var parallelism = long.Count(long.ForRace(4, 16), 4)
 
 var program string // path of drm, built once
 
