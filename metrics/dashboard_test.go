@@ -15,6 +15,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/scan"
 )
 
 const dashboard = "../deploy/grafana/drm.json"
@@ -131,8 +132,7 @@ func TestDashboard(t *testing.T) {
 		"gridPos": object{"x": 0, "y": d.top - 1, "w": 24, "h": 1},
 	}
 	var whole bytes.Buffer
-	write := json.NewEncoder(&whole)
-	write.SetEscapeHTML(false)
+	write := scan.NewEncoder(&whole)
 	write.SetIndent("", " ")
 	if err := write.Encode(buildDashboard(append(topPanels, rest))); err != nil {
 		t.Fatal(err)
