@@ -140,8 +140,8 @@ linters:
       - linters: [forbidigo]
         path: _test\.go
       - linters: [staticcheck] # deprecated names are still tested
-        path: _test\.go|^test/offered/
-        text: "SA1019: \"?(github.com/drm-cluster/drm/|events|metrics|resources|state|p\\d+\\.)"
+        path: _test\.go
+        text: "SA1019: \"?(github.com/drm-cluster/drm/|events|metrics|resources|state)"
       - linters: [unparam] # test helpers read better with explicit arguments
         path: _test\.go
 

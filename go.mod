@@ -2,6 +2,13 @@ module github.com/drm-cluster/drm
 
 go 1.26.0
 
+// Code for the exported names of each release. TestGoNames in test/offered checks it.
+ignore (
+	./test/offered/698f37b
+	./test/offered/69f4c37
+	./test/offered/fab449e
+)
+
 require (
 	code.dny.dev/ssrf v0.3.0
 	github.com/anishathalye/porcupine v1.3.1

@@ -1,6 +1,6 @@
 // Package offered checks that drm stays compatible with the interfaces and the stored data of each release.
 //
-// Each release has a directory, named after its commit or version:
+// Each release has a directory, named after its commit or version and listed under "ignore" in go.mod:
 //
 //	PACKAGE/surface.go   a Go program that uses every exported name of the release; it must always compile
 //	outside/             flags by command, routes, metrics, exit codes, and the specs of its docs and examples

@@ -2,16 +2,41 @@ package offered
 
 import (
 	"cmp"
+	"go/ast"
 	"go/importer"
+	"go/parser"
 	"go/token"
 	"go/types"
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 )
+
+const module = "github.com/drm-cluster/drm"
+
+// Code that uses the exported Go names of a release still type-checks. Compiling it would take 40 s of CPU time, so
+// go.mod makes "./..." ignore the releases.
+func TestGoNames(t *testing.T) {
+	config := types.Config{Importer: newImporter(t, listPublicPackages(t)), Error: func(err error) { t.Error(err) }}
+	for _, release := range releases(t) {
+		paths, err := filepath.Glob(release + "/*/surface.go")
+		if err != nil || len(paths) == 0 {
+			t.Fatalf("%s has no Go code: %v", release, err)
+		}
+		for _, path := range paths {
+			positions := token.NewFileSet()
+			file, err := parser.ParseFile(positions, path, nil, parser.SkipObjectResolution)
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, _ = config.Check(path, positions, []*ast.File{file}, nil) // config.Error has reported the errors
+		}
+	}
+}
 
 // An exported name must be supported forever, so each one must be added to exported.txt deliberately.
 func TestExportedNamesAreListed(t *testing.T) {
@@ -37,22 +62,31 @@ func TestExportedNamesAreListed(t *testing.T) {
 	}
 }
 
-// exportedNames returns the names that other modules can use, as "package.Name" and "package.Type.Member".
-func exportedNames(t *testing.T) (names []string) {
+// listPublicPackages returns the import paths of the packages that other modules can use.
+func listPublicPackages(t *testing.T) []string {
 	t.Helper()
-	const module = "github.com/drm-cluster/drm"
-	var public []string
-	for _, path := range goList(t, "-f", `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`, module+"/...") {
-		if !strings.Contains(path, "/internal/") && !strings.HasPrefix(path, module+"/test/") {
-			public = append(public, path)
-		}
-	}
+	paths := goList(t, "-f", `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`, module+"/...")
+	return slices.DeleteFunc(paths, func(path string) bool {
+		return strings.Contains(path, "/internal/") || strings.HasPrefix(path, module+"/test/")
+	})
+}
+
+// newImporter returns an importer of the compiled packages at paths, and of their dependencies.
+func newImporter(t *testing.T, paths []string) types.Importer {
+	t.Helper()
 	files := map[string]string{}
-	for _, line := range goList(t, append([]string{"-export", "-deps", "-f", "{{.ImportPath}}={{.Export}}"}, public...)...) {
+	for _, line := range goList(t, append([]string{"-export", "-deps", "-f", "{{.ImportPath}}={{.Export}}"}, paths...)...) {
 		path, file, _ := strings.Cut(line, "=")
 		files[path] = file
 	}
-	compiled := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(files[path]) })
+	return importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(files[path]) })
+}
+
+// exportedNames returns the names that other modules can use, as "package.Name" and "package.Type.Member".
+func exportedNames(t *testing.T) (names []string) {
+	t.Helper()
+	public := listPublicPackages(t)
+	compiled := newImporter(t, public)
 	for _, path := range public {
 		pkg, err := compiled.Import(path)
 		if err != nil {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 // releases returns the names of the release directories.
@@ -50,19 +49,6 @@ func runDrm(t *testing.T, args ...string) (code int, output string) {
 	return cmd.ProcessState.ExitCode(), string(out)
 }
 
-// Code that uses the exported Go names of a release still compiles. "go test ./..." compiles that code anyway.
-func TestGoNames(t *testing.T) {
-	long.SkipUnlessLong(t)
-	t.Parallel()
-	args := []string{"build"}
-	for _, release := range releases(t) {
-		args = append(args, "./"+release+"/...")
-	}
-	if output, err := exec.CommandContext(t.Context(), "go", args...).CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, output)
-	}
-}
-
 // Each command still has the flags of each release.
 func TestFlags(t *testing.T) {
 	t.Parallel()
@@ -86,9 +72,12 @@ func TestExitCodes(t *testing.T) {
 	for _, release := range releases(t) {
 		for _, line := range readLines(t, release, "codes") {
 			want, command, _ := strings.Cut(line, " ")
-			if code, output := runDrm(t, strings.Fields(command)...); strconv.Itoa(code) != want {
-				t.Errorf("%s: drm %s ends with %d, not %s:\n%s", release, command, code, want, output)
-			}
+			t.Run(release+"/"+command, func(t *testing.T) {
+				t.Parallel() // some commands wait for etcd
+				if code, output := runDrm(t, strings.Fields(command)...); strconv.Itoa(code) != want {
+					t.Errorf("drm %s ends with %d, not %s:\n%s", command, code, want, output)
+				}
+			})
 		}
 	}
 }

@@ -26,6 +26,7 @@ import (
 	library "github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // The current version continues from the etcd data of a release's killed nodes, without losing, repeating or misreading
@@ -37,7 +38,13 @@ func TestStoredOpensWhole(t *testing.T) {
 		t.Fatalf("no release is here: %v", err)
 	}
 	for _, archive := range releases {
-		t.Run(filepath.Dir(archive), func(t *testing.T) { checkArchive(t, archive) })
+		t.Run(filepath.Dir(archive), func(t *testing.T) {
+			// Each release waits 10 s for its nodes' leases to expire, one after the other: their specs name the same port.
+			if filepath.Dir(archive) != "69f4c37" { // its data has the most formats
+				long.SkipUnlessLong(t)
+			}
+			checkArchive(t, archive)
+		})
 	}
 }
 
