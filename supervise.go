@@ -16,7 +16,8 @@ import (
 // worker. Package initialisation runs in both processes, so put code that must run once after Supervise. A second call
 // does nothing.
 //
-// Ctrl-C reaches the worker once. A signal that a program sends to both processes, as pkill does, reaches it twice.
+// Ctrl-C reaches the worker once, unless the parent is handling another signal at that moment. A signal that a program
+// sends to both processes, as pkill does, reaches the worker twice.
 //
 // Under go test, under a debugger and on systems other than Linux it only logs that there is no supervisor.
 func Supervise() {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -171,6 +172,7 @@ func testWorkerGetsEachSignalOnce(t *testing.T, program string) {
 		awaitSignalWait(t, p.Process.Pid)
 		interrupt()
 		p.expect("interrupt")
+		awaitSignalWait(t, p.Process.Pid) // SIGWINCH would wake another thread, which would take a pending SIGINT
 		_ = p.Process.Signal(syscall.SIGWINCH)
 		p.expect("window changed")
 	}
@@ -180,22 +182,50 @@ func testWorkerGetsEachSignalOnce(t *testing.T, program string) {
 	}
 }
 
-// awaitSignalWait waits until the main thread of a supervisor sleeps in sigtimedwait, where that can be seen.
+// awaitSignalWait waits until the main thread of a supervisor sleeps in sigtimedwait and its runtime is idle. Otherwise
+// another thread may get the signal, and forwards it whoever sent it.
 func awaitSignalWait(t *testing.T, pid int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
+	var previous []threadState // equal states prove that no thread ran while the others were read
 	for tick := time.Tick(time.Millisecond); ; <-tick {
-		call, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", pid))
-		switch {
-		case err != nil:
-			t.Skipf("the supervisor's system call can't be seen here: %v", err)
-		case strings.HasPrefix(string(call), fmt.Sprint(unix.SYS_RT_SIGTIMEDWAIT, " ")):
-			return
-		case ctx.Err() != nil:
-			t.Fatalf("the supervisor's main thread doesn't wait for signals: %s", call)
+		threads := readThreads(t, pid)
+		isIn := func(call any) bool {
+			return slices.ContainsFunc(threads, func(s threadState) bool { return s.call == fmt.Sprint(call) })
 		}
+		// The runtime's monitor, which interrupts threads to preempt them, calls nanosleep until everything is idle.
+		if slices.Equal(threads, previous) && isIn(unix.SYS_RT_SIGTIMEDWAIT) && !isIn("running") && !isIn(-1) && !isIn(unix.SYS_NANOSLEEP) {
+			return
+		}
+		if ctx.Err() != nil {
+			t.Fatalf("the supervisor's threads are %+v, want one in sigtimedwait and the others idle", threads)
+		}
+		previous = threads
 	}
+}
+
+// threadState is what /proc shows of a thread.
+type threadState struct {
+	call     string // the number of the system call that the thread sleeps in, -1 if it sleeps elsewhere, or "running"
+	switches string // the counts of context switches
+}
+
+func readThreads(t *testing.T, pid int) (threads []threadState) {
+	t.Helper()
+	dirs, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", pid)) // the pattern is well-formed
+	for _, dir := range dirs {
+		call, err := os.ReadFile(dir + "/syscall")
+		if err != nil && filepath.Base(dir) == strconv.Itoa(pid) {
+			t.Skipf("the supervisor's system call can't be seen here: %v", err)
+		}
+		status, _ := os.ReadFile(dir + "/status") // a thread that has ended gets an empty state
+		var s threadState
+		s.call, _, _ = strings.Cut(strings.TrimSpace(string(call)), " ")
+		_, s.switches, _ = strings.Cut(string(status), "voluntary_ctxt_switches:")
+		threads = append(threads, s)
+	}
+	return threads
 }
 
 // contendForALock starts a holder, whose log is blocked, and a waiter. It returns them and the pid of the holder's
