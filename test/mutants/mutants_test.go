@@ -83,11 +83,15 @@ func TestMutantsAreCaught(t *testing.T) {
 			}
 			t.Parallel()
 			program := build(t, overlay, m)
-			output, failed := run(t, program, overlay, m)
+			expected := regexp.MustCompile(m.output)
+			output, failed := run(t, program, overlay, m, "-test.failfast")
+			if failed && !expected.Match(output) { // cases in a map run in random order, so another may have failed first
+				output, failed = run(t, program, overlay, m)
+			}
 			switch {
 			case !failed:
 				t.Errorf("%s\nsurvived: %s\nthough %s passed:\n%s", m.rule, m.broken, m.test, output)
-			case !regexp.MustCompile(m.output).Match(output):
+			case !expected.Match(output):
 				t.Errorf("%s\n%s: it was caught, but not with %q:\n%s", m.rule, m.broken, m.output, truncateOutput(output))
 			}
 		})
@@ -167,12 +171,12 @@ func build(t *testing.T, overlay string, m mutant) (program string) {
 	return program
 }
 
-// run runs the tests that must fail.
-func run(t *testing.T, program, overlay string, m mutant) (output []byte, failed bool) {
+// run runs the tests that must fail, with additional flags.
+func run(t *testing.T, program, overlay string, m mutant, flags ...string) (output []byte, failed bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	args := []string{"-test.failfast", "-test.run", m.test}
+	args := append([]string{"-test.run", m.test}, flags...)
 	if m.testDir() == "cluster" {
 		args = append(args, "-sim.seeds", "60")
 	} else {
