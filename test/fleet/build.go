@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/drm-cluster/drm/test/builddir"
 )
@@ -27,6 +28,22 @@ func Build(dir string, flags ...string) (string, error) {
 		return "", fmt.Errorf("build drm: %w", err)
 	}
 	return build(root, dir, flags)
+}
+
+// BuildAhead is Build for TestMain. It returns a function that tests call for the binary's path: go test ignores the
+// files that are opened before m.Run, and would report a cached result after a change to drm.
+func BuildAhead(dir string, flags ...string) (locate func() string, err error) {
+	root, err := Root()
+	if err != nil {
+		return nil, err
+	}
+	program, err := build(root, dir, flags)
+	return sync.OnceValue(func() string {
+		if err := dependOnSources(root); err != nil {
+			panic(err)
+		}
+		return program
+	}), err
 }
 
 // ErrNoHistory means that the repository lacks a commit, for example in a shallow clone.

@@ -24,7 +24,7 @@ import (
 
 // buildExecProbe builds testdata/execprobe as "probe", in the directory of drm.
 var buildExecProbe = sync.OnceValues(func() ([]byte, error) {
-	probe := filepath.Join(filepath.Dir(program), "probe")
+	probe := filepath.Join(filepath.Dir(locateDrm()), "probe")
 	return exec.Command("go", "build", "-ldflags=-s -w", "-o", probe, "./testdata/execprobe").CombinedOutput()
 })
 
@@ -81,7 +81,7 @@ func (w execWorld) startShell(cmd *exec.Cmd, input io.Writer) *execScript {
 	defer stderr.Close()
 	cmd.Dir, cmd.Stderr = w.Dir, stderr
 	cmd.Env = []string{
-		"PATH=" + filepath.Dir(w.Program) + ":" + filepath.Dir(program) + ":" + os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0",
+		"PATH=" + filepath.Dir(w.Program) + ":" + filepath.Dir(locateDrm()) + ":" + os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0",
 		"DRM_ENDPOINTS=" + w.Client.Endpoints()[0], "DRM_PREFIX=" + w.Prefix,
 		"DRM_TTL=1h", "DRM_GRACE=1h", "DRM_WAIT_FOR_ETCD=" + waitTimeout.String(),
 	}

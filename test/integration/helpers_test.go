@@ -46,9 +46,9 @@ const (
 // more CPU.
 var parallelism = long.Count(long.ForRace(4, 16), 4)
 
-var program string // path of drm, built once
+var locateDrm func() string // returns the path of drm, which is built once
 
-// stretchableDir is the directory of the drm that stretchLimits selects, relative to the directory of program.
+// stretchableDir is the directory of the drm that stretchLimits selects, relative to that of locateDrm.
 const stretchableDir = "stretchable"
 
 func TestMain(m *testing.M) {
@@ -62,7 +62,7 @@ func runTests(m *testing.M) int {
 		return 1
 	}
 	defer os.RemoveAll(dir)
-	if program, err = fleet.Build(dir, long.RaceFlags()...); err != nil {
+	if locateDrm, err = fleet.BuildAhead(dir, long.RaceFlags()...); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
@@ -73,7 +73,7 @@ func runTests(m *testing.M) int {
 	// threads would starve against those of fifty nodes.
 	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), parallelism/2))
 	code := m.Run()
-	if left := append(fleet.Running(program), fleet.Running(filepath.Join(dir, stretchableDir, "drm"))...); len(left) > 0 {
+	if left := append(fleet.Running(locateDrm()), fleet.Running(filepath.Join(dir, stretchableDir, "drm"))...); len(left) > 0 {
 		fmt.Fprintln(os.Stderr, "processes left behind:", left)
 		return 1
 	}
@@ -107,7 +107,7 @@ func newWorld(t *testing.T, endpoints []string, flags ...string) *world {
 	}
 	t.Cleanup(w.rec.Close)
 	w.Fleet, err = fleet.New(fleet.Config{
-		Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, endpoints), Prefix: "/drm/",
+		Program: locateDrm(), Dir: t.TempDir(), Client: etcdtest.Client(t, endpoints), Prefix: "/drm/",
 		Flags: append([]string{"--ttl=" + ttl.String(), fleet.WaitForEtcdFlag}, flags...),
 	})
 	if err != nil {
@@ -420,7 +420,7 @@ func (w *world) expectNodeExit(n *fleet.Node, code int) {
 // runDrm runs a drm command against the world's etcd, and returns its combined output and exit code.
 func (w *world) runDrm(args ...string) (output string, code int) {
 	w.t.Helper()
-	cmd := exec.CommandContext(w.ctx, program, args...)
+	cmd := exec.CommandContext(w.ctx, locateDrm(), args...)
 	cmd.Env = append(cmd.Environ(), "ETCDCTL_ENDPOINTS="+strings.Join(w.Client.Endpoints(), ","))
 	out, err := cmd.CombinedOutput()
 	exit := (*exec.ExitError)(nil)

@@ -20,7 +20,7 @@ import (
 func (w *world) readHistory(args ...string) (entries []history.Entry) {
 	w.t.Helper()
 	args = append([]string{"history", "-o", "json", "--endpoints", strings.Join(w.Client.Endpoints(), ",")}, args...)
-	cmd := exec.CommandContext(w.ctx, program, args...)
+	cmd := exec.CommandContext(w.ctx, locateDrm(), args...)
 	errors := new(strings.Builder)
 	cmd.Stderr = errors
 	out, err := cmd.Output()

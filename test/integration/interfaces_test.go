@@ -118,7 +118,7 @@ func (c *interfaces) call(node int, method, path, body string, into any) (status
 // runJSON runs drm, decodes its standard output and returns its standard error.
 func (c *interfaces) runJSON(into any, args ...string) (stderr string) {
 	c.t.Helper()
-	cmd := exec.CommandContext(c.ctx, program, append(args, "-o", "json", "--endpoints", strings.Join(c.Client.Endpoints(), ","))...)
+	cmd := exec.CommandContext(c.ctx, locateDrm(), append(args, "-o", "json", "--endpoints", strings.Join(c.Client.Endpoints(), ","))...)
 	var output strings.Builder
 	cmd.Stderr = &output
 	out, err := cmd.Output()

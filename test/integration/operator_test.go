@@ -146,7 +146,7 @@ func TestDrainOntoALostMachine(t *testing.T) {
 	w.must(w.Delete(w.ctx, "cordons/n2"))
 	ctx, cancel := context.WithTimeout(w.ctx, waitTimeout)
 	defer cancel()
-	drain := exec.CommandContext(ctx, program, "drain", "n1", "--endpoints="+w.Client.Endpoints()[0])
+	drain := exec.CommandContext(ctx, locateDrm(), "drain", "n1", "--endpoints="+w.Client.Endpoints()[0])
 	progress, err := drain.StderrPipe()
 	w.must(err)
 	w.must(drain.Start())

@@ -57,7 +57,7 @@ func newUnprivilegedWorld(t *testing.T, nodes, resources int) *world {
 	}
 	e, root := startEtcdWithAuth(t)
 	dir := t.TempDir()
-	text, err := os.ReadFile(program)
+	text, err := os.ReadFile(locateDrm())
 	if err != nil {
 		t.Fatal(err)
 	}

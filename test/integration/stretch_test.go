@@ -60,7 +60,7 @@ var buildStretchable = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	dir := filepath.Join(filepath.Dir(program), stretchableDir)
+	dir := filepath.Join(filepath.Dir(locateDrm()), stretchableDir)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return "", err
 	}

@@ -35,7 +35,7 @@ func (w *world) newTail() runningTail {
 // startTail runs drm tail until the test ends.
 func (w *world) startTail(args ...string) (runningTail, *exec.Cmd) {
 	tail := w.newTail()
-	cmd := exec.CommandContext(w.t.Context(), program, append([]string{"tail", "--endpoints", strings.Join(w.Client.Endpoints(), ",")}, args...)...)
+	cmd := exec.CommandContext(w.t.Context(), locateDrm(), append([]string{"tail", "--endpoints", strings.Join(w.Client.Endpoints(), ",")}, args...)...)
 	cmd.Stdout, cmd.Stderr = tail.out, tail.out
 	w.must(cmd.Start())
 	w.t.Cleanup(func() { _ = cmd.Wait() })

@@ -58,7 +58,7 @@ func rollCluster(t *testing.T, release string) {
 	w.populate(nodes, sockets)
 	l := w.startLoad()
 	w.must(w.Put(w.ctx, websocketPath(resourceID(0)), `{"url": 1}`)) // its last good spec keeps running
-	for _, next := range []string{program, before} {
+	for _, next := range []string{locateDrm(), before} {
 		w.Program = next
 		for range nodes {
 			leaver := w.node(len(w.Nodes()) - nodes)

@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-var program string // drm, built once
+var locateDrm func() string // returns the path of drm, which is built once
 
 func TestMain(m *testing.M) { os.Exit(run(m)) }
 
@@ -20,7 +20,7 @@ func run(m *testing.M) int {
 		return 1
 	}
 	defer os.RemoveAll(dir)
-	if program, err = fleet.Build(dir); err != nil {
+	if locateDrm, err = fleet.BuildAhead(dir); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}

@@ -40,7 +40,7 @@ func readLines(t *testing.T, release, file string) []string {
 // runDrm runs drm and returns its exit code and combined output.
 func runDrm(t *testing.T, args ...string) (code int, output string) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), program, args...)
+	cmd := exec.CommandContext(t.Context(), locateDrm(), args...)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0"} // skip the race detector's pause at exit
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState == nil {
@@ -98,7 +98,7 @@ func TestSpecs(t *testing.T) {
 // A node still serves the routes and the metrics of each release.
 func TestRoutesAndMetrics(t *testing.T) {
 	f, err := fleet.New(fleet.Config{
-		Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, etcdtest.Start(t).Endpoints()), Prefix: "/drm/", Flags: []string{fleet.WaitForEtcdFlag},
+		Program: locateDrm(), Dir: t.TempDir(), Client: etcdtest.Client(t, etcdtest.Start(t).Endpoints()), Prefix: "/drm/", Flags: []string{fleet.WaitForEtcdFlag},
 	})
 	if err != nil {
 		t.Fatal(err)

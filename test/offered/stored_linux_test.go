@@ -116,7 +116,7 @@ func restoreCluster(t *testing.T, archive string) *fleet.Fleet {
 	etcd.Start(t)
 	t.Cleanup(etcd.Stop)
 	f, err := fleet.New(fleet.Config{
-		Program: program, Dir: t.TempDir(), Client: etcdtest.Client(t, etcd.Endpoints()), Prefix: "/drm/", Flags: []string{fleet.WaitForEtcdFlag},
+		Program: locateDrm(), Dir: t.TempDir(), Client: etcdtest.Client(t, etcd.Endpoints()), Prefix: "/drm/", Flags: []string{fleet.WaitForEtcdFlag},
 	})
 	if err != nil {
 		t.Fatal(err)
