@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/drm-cluster/drm/test/builddir"
 )
 
 var downloadModules = flag.Bool("modules.download", false, "let go mod tidy download modules that are not in the cache")
@@ -33,6 +35,7 @@ func TestLibraryTestsAddNoModules(t *testing.T) {
 
 func listDependencies(t *testing.T, args ...string) []string {
 	t.Helper()
+	builddir.DependOnSources(".")
 	cmd := exec.CommandContext(t.Context(), "go", append([]string{"list", "-deps"}, args...)...)
 	cmd.Stderr = t.Output()
 	out, err := cmd.Output()

@@ -23,6 +23,7 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/test/builddir"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/ports"
 )
@@ -39,6 +40,7 @@ type program struct {
 func buildProgram(t *testing.T, name string) *program {
 	t.Parallel()
 	p := &program{t: t, binary: filepath.Join(t.TempDir(), name)}
+	builddir.DependOnSources("..")
 	out, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", p.binary, "./"+name).CombinedOutput()
 	if err != nil {
 		t.Fatalf("build %s: %v\n%s", name, err, out)

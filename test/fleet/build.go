@@ -24,9 +24,7 @@ func Build(dir string, flags ...string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if err := dependOnSources(root); err != nil {
-		return "", fmt.Errorf("build drm: %w", err)
-	}
+	builddir.DependOnSources(root)
 	return build(root, dir, flags)
 }
 
@@ -39,9 +37,7 @@ func BuildAhead(dir string, flags ...string) (locate func() string, err error) {
 	}
 	program, err := build(root, dir, flags)
 	return sync.OnceValue(func() string {
-		if err := dependOnSources(root); err != nil {
-			panic(err)
-		}
+		builddir.DependOnSources(root)
 		return program
 	}), err
 }
@@ -109,17 +105,6 @@ func compile(root, program string, flags []string) error {
 		return fmt.Errorf("build drm: %w\n%s", err, out)
 	}
 	return nil
-}
-
-// dependOnSources walks the module, so that any change invalidates the cached result of "go test". That cache tracks
-// the files that a test opens, but not those of a compiler that the test starts.
-func dependOnSources(root string) error {
-	return filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
-		if err == nil && d.IsDir() && d.Name() == ".git" {
-			return filepath.SkipDir
-		}
-		return err
-	})
 }
 
 // Root returns the directory of the module that the working directory is in.

@@ -34,6 +34,7 @@ func newChecker(t *testing.T, dirs []string) *checker {
 	for _, dir := range dirs {
 		args = append(args, "./"+dir)
 	}
+	builddir.DependOnSources(root(t))
 	cmd := exec.CommandContext(t.Context(), "go", args...)
 	cmd.Dir, cmd.Env = root(t), builddir.EnvWithoutRace()
 	list, err := cmd.Output()
