@@ -127,7 +127,8 @@ func TestKilledDevLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-// A worker whose supervisor is killed hands everything off and ends.
+// A worker whose supervisor is killed leaves the cluster and ends. On a busy machine, the 3 s in which drm dev's nodes
+// drain may end before any hand-off, so test/integration checks those.
 func TestOrphanedWorkerExits(t *testing.T) {
 	t.Parallel()
 	r, banner := startDev(t, "--restart", "0")
@@ -137,7 +138,8 @@ func TestOrphanedWorkerExits(t *testing.T) {
 	if err := syscall.Kill(supervisors[killed], syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	r.awaitLines(t, node+`: its supervisor was ended by a signal \(killed\)$`, node+` → node-\d  handoff`)
+	r.awaitLines(t, node+`: its supervisor was ended by a signal \(killed\)$`,
+		node+`  WARN the supervisor has exited; leaving the cluster`, node+` → node-\d  (handoff|takeover)`)
 	awaitExit(t, workers[killed])
 	r.awaitAllOpen(t)
 }
