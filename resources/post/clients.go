@@ -12,7 +12,8 @@
 //   - The server gets a complete request at most once. Post repeats a request only if the server certainly has not
 //     processed it, or has asked for other credentials with a 401.
 //   - An Answer is Accepted only if the whole body was written.
-//   - An Error without Sent means that the server has no complete request. With Sent, the outcome is unknown.
+//   - An Error without Sent means that the server has no complete request, or has answered it with a 401. With Sent,
+//     the outcome is unknown.
 //   - Post follows no redirects. Fetch follows those of a GET if the caller asks for it, under the same rules as the
 //     URL of the spec, and passes no credentials to another origin.
 //   - No byte of a body is written once the context's Err, which may read a clock, is not nil.

@@ -70,6 +70,7 @@ type request struct {
 	body        []byte
 	mode        string // Target.Connection for a delivery, modeFetch, or empty
 	needsBody   bool   // wait for the response body as long as the context allows
+	isRefresh   bool   // the request is a login with a refresh token
 }
 
 // repeatable reports whether net/http may send the request again, even if the server has processed it.

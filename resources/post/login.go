@@ -167,7 +167,8 @@ func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string
 	if err != nil {
 		return grant, err
 	}
-	r.needsBody = refreshToken != "" || l.Token.Uses("data")
+	r.isRefresh = refreshToken != ""
+	r.needsBody = r.isRefresh || l.Token.Uses("data")
 	answer, err := p.do(ctx, r)
 	if failed, ok := errors.AsType[*Error](err); ok {
 		failed.URL = resources.RedactURL(l.URL) // do knows only the target's secrets
@@ -187,7 +188,7 @@ func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string
 		secrets = append(secrets, value)
 	}
 	grant.RetryAfter, err = explainFailure("auth.url", r, answer, secrets)
-	if accepted && !errors.Is(err, tokens.ErrRefused) {
+	if accepted && !tokens.IsRejection(err) {
 		err = fmt.Errorf("%w, but auth.token finds no string in the response; either the login failed or auth.token is wrong", err)
 	}
 	return grant, err

@@ -76,7 +76,7 @@ func (o *oauth2) requestToken(ctx context.Context, p *Poster, secret string) (gr
 	token, _ := fields["access_token"].(string)
 	if answer.Status/100 != 2 || !isUsableToken(token) {
 		grant.RetryAfter, err = explainFailure("auth.token_url", &r, answer, []string{secret})
-		if answer.Status/100 == 2 && !errors.Is(err, tokens.ErrRefused) {
+		if answer.Status/100 == 2 && !tokens.IsRejection(err) {
 			err = fmt.Errorf("%w, without an access_token; is it the right URL?", err)
 		}
 		return grant, err

@@ -153,7 +153,10 @@ func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
 	if err != nil || answer.Accepted || answer.Status != http.StatusUnauthorized || m.Once {
 		return answer, err
 	}
-	renewed, _ := p.buildHeader(ctx, m.Header) // after an error the 401 stands, and the next attempt reports the error
+	renewed, err := p.buildHeader(ctx, m.Header)
+	if err != nil && p.target.Auth.needsToken() { // only the token endpoint can tell whether the account is at fault
+		return nil, p.newError(p.target.URL, fmt.Errorf("the server responded 401: %w", err), false)
+	}
 	for name, values := range renewed {
 		if !slices.Equal(values, header[name]) {
 			return p.deliver(ctx, m, renewed)

@@ -11,11 +11,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/mask"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -23,12 +21,6 @@ var (
 	refreshName = regexp.MustCompile(`(?i)^` + refreshPattern + `$`)
 	expiresName = regexp.MustCompile(`(?i)^expires_?in$`)
 	secretName  = regexp.MustCompile(`(?i)pass|pwd|secret|token|key|assertion`)
-	refusalCode = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`(?i)(invalid|bad|incorrect|unauthorized)[_ ](grant|client|refresh|auth|code|credentials)|revoked|token_expired`)
-	})
-	temporaryCode = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`(?i)temporarily_unavailable|server_error|slow_down|rate.?limit|too.?many.?requests`)
-	})
 )
 
 // parseFields returns the members of a JSON object or the fields of a form.
@@ -78,7 +70,7 @@ func readLifetime(fields map[string]any, fallback, limit time.Duration) time.Dur
 }
 
 // explainFailure returns the error for a response without a token, in the server's words, and its Retry-After. The
-// error matches tokens.ErrRefused unless the failure may be temporary. Some servers refuse with the status 200.
+// error satisfies tokens.IsRejection unless the failure may be temporary. Some servers refuse with the status 200.
 func explainFailure(field string, r *request, a *Answer, secrets []string) (retryAfter time.Duration, err error) {
 	for _, value := range findMembers(parseFields(r.body), secretName) {
 		secrets = append(secrets, fmt.Sprint(value))
@@ -100,12 +92,10 @@ func explainFailure(field string, r *request, a *Answer, secrets []string) (retr
 	}
 	err = fmt.Errorf("%s answered %d %s%s", field, a.Status, http.StatusText(a.Status), words)
 	retryAfter = resources.RetryAfter(a.Header, time.Now(), time.Hour)
-	switch {
-	case a.Status == http.StatusTooManyRequests, a.Status >= http.StatusInternalServerError, retryAfter > 0, temporaryCode().MatchString(words):
-	case a.Status == http.StatusBadRequest, a.Status == http.StatusUnauthorized, a.Status == http.StatusForbidden, refusalCode().MatchString(words):
-		err = fmt.Errorf("%w: %w; renew or correct them in auth", tokens.ErrRefused, err)
+	if a.Status == http.StatusTooManyRequests || a.Status >= http.StatusInternalServerError || retryAfter > 0 || temporaryWords(words) {
+		return retryAfter, err
 	}
-	return retryAfter, err
+	return 0, classifyRefusal(err, r, a, words)
 }
 
 // compileSecrets returns a pattern that matches the secrets, plain or URL-encoded. A secret of up to three bytes

@@ -41,12 +41,22 @@ const (
 	refreshTimeout, stopTimeout = time.Minute, 10 * time.Second
 	// storeTimeout limits one write to the store.
 	storeTimeout = 10 * time.Second
-	// minRefusalDelay and maxRefusalDelay bound the backoff after refused credentials.
+	// minRefusalDelay and maxRefusalDelay bound the backoff after a rejection.
 	minRefusalDelay, maxRefusalDelay = 4 * time.Second, 5 * time.Minute
 )
 
-// ErrRefused matches errors in which a token endpoint has refused the credentials. Kinds report it as auth_failed.
-var ErrRefused = errors.New("the credentials were refused")
+// The rejections of a token endpoint, which an early retry won't fix. An error matches at most one of them.
+var (
+	// ErrRefused matches errors in which the account's credentials were rejected. Kinds report it as auth_failed.
+	ErrRefused = errors.New("the credentials were refused")
+	// ErrMisconfigured matches rejections that say nothing against the account, such as invalid_client or a 404.
+	ErrMisconfigured = errors.New("the token request is misconfigured")
+)
+
+// IsRejection reports whether err matches ErrRefused or ErrMisconfigured.
+func IsRejection(err error) bool {
+	return errors.Is(err, ErrRefused) || errors.Is(err, ErrMisconfigured)
+}
 
 // Login describes how to get an access token.
 type Login struct {
@@ -126,7 +136,7 @@ func (c *Cache) Obtain(ctx context.Context, l Login) (string, error) {
 	grant, rotated, err := c.requestGrant(ctx, l)
 	next := result{token: grant.AccessToken, expires: time.Now().Add(grant.Lifetime - min(expiryMargin, grant.Lifetime/10))}
 	switch {
-	case errors.Is(err, ErrRefused):
+	case IsRejection(err):
 		delay := resources.Backoff{Initial: minRefusalDelay, Max: maxRefusalDelay, Jitter: resources.JitterEqual, Failures: last.refusals}
 		next = result{token: last.token, err: err, expires: time.Now().Add(delay.Next(0)), refusals: last.refusals + 1}
 	case err != nil:

@@ -161,10 +161,11 @@ func TestRequestsPerHour(t *testing.T) {
 		err         error
 		least, most int
 	}{
-		"expiry":      {Grant{AccessToken: "a", Lifetime: 10 * time.Minute}, nil, 7, 7},
-		"short life":  {Grant{AccessToken: "a", Lifetime: 10 * time.Second}, nil, 400, 400},
-		"revoked":     {Grant{}, ErrRefused, 12, 32},
-		"retry-after": {Grant{RetryAfter: time.Minute}, errors.New("429"), 60, 60},
+		"expiry":       {Grant{AccessToken: "a", Lifetime: 10 * time.Minute}, nil, 7, 7},
+		"short life":   {Grant{AccessToken: "a", Lifetime: 10 * time.Second}, nil, 400, 400},
+		"revoked":      {Grant{}, ErrRefused, 12, 32},
+		"wrong client": {Grant{}, ErrMisconfigured, 12, 32},
+		"retry-after":  {Grant{RetryAfter: time.Minute}, errors.New("429"), 60, 60},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c, requests := NewCache(t.Context(), nil, cluster.Claim{}), 0

@@ -1,0 +1,67 @@
+package post
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"regexp"
+	"sync"
+
+	"github.com/drm-cluster/drm/internal/feed/tokens"
+)
+
+// The words with which token endpoints explain a failure: the codes of RFC 6749, section 5.2, and their common variants.
+var (
+	temporaryWords = compileWords(`temporarily_unavailable|server_error|slow_down|rate.?limit|too.?many.?requests`)
+	requestWords   = compileWords(`(unsupported|invalid)[_ ](grant.type|scope|target)`)
+	grantWords     = compileWords(`\binvalid_grant\b`)
+	clientWords    = compileWords(`(invalid|bad|incorrect|unauthorized|unknown|missing|deleted|disabled)[_ ]client|client authentication|client.?(id|secret)\b.{0,20}(invalid|incorrect)`)
+	accountWords   = compileWords(`(invalid|bad|incorrect|unauthorized)[_ ](grant|refresh|auth|code|credentials)|revoked|token_expired`)
+	// tokenWords count only with a status that rejects a request, because a 404 may say "/token not found".
+	tokenWords = compileWords(`token.{0,30}(invalid\b|expired|not.(found|valid|active)|already.used)|(invalid|expired|unknown)[_ ](\w+ )?token|` +
+		`(interaction|login|consent)_required|(user|account).(is )?(disabled|not.found)`)
+)
+
+func compileWords(pattern string) func(string) bool {
+	compiled := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)` + pattern) })
+	return func(text string) bool { return compiled().MatchString(text) }
+}
+
+// classifyRefusal wraps err, which describes the response a to the token request r, in tokens.ErrRefused or
+// tokens.ErrMisconfigured, and adds the remedy. It returns err unchanged if the response is not a rejection.
+//
+// A platform asks its user to link the account again after ErrRefused, so a refresh needs evidence against the account.
+func classifyRefusal(err error, r *request, a *Answer, words string) error {
+	fields := parseFields(r.body)
+	hasClient := r.header.Get("Authorization") != "" || fields["client_id"] != nil || fields["client_secret"] != nil
+	clientIsAccount := !r.isRefresh && fields["grant_type"] != "password"
+	isPage := bytes.Contains(bytes.ToLower(a.Body), []byte("<html")) // of a proxy or a firewall
+	denied := a.Status == http.StatusUnauthorized || a.Status == http.StatusForbidden
+	rejected := denied || a.Status == http.StatusBadRequest || a.Status == http.StatusUnprocessableEntity
+	if isPage {
+		words = ""
+	} else if rejected {
+		words = string(a.Body) // the words are only an excerpt
+	}
+	remedy := "check the URL and the fields of the token request in auth"
+	var refused bool
+	switch {
+	case grantWords(words):
+		refused = true
+	case requestWords(words):
+	case clientWords(words):
+		refused, remedy = clientIsAccount, "correct the client ID and secret in auth; the account need not be linked again"
+	case accountWords(words), rejected && tokenWords(words):
+		refused = true
+	case a.Status < http.StatusBadRequest, a.Status == http.StatusRequestTimeout:
+		return err
+	case r.isRefresh: // if the request names no client, the refresh token is its only credential
+		refused = denied && !hasClient && !isPage
+	default:
+		refused = denied || a.Status == http.StatusBadRequest && !isPage
+	}
+	if refused {
+		return fmt.Errorf("%w: %w; renew or correct them in auth", tokens.ErrRefused, err)
+	}
+	return fmt.Errorf("%w: %w; %s", tokens.ErrMisconfigured, err, remedy)
+}
