@@ -86,14 +86,15 @@ func New(store Store, o Options) *Book {
 	}
 }
 
-// Run commits writes and watches operator requests until ctx ends, and then returns nil. Call it once.
+// Run commits writes and watches operator requests until ctx ends, and then returns nil. If etcd has not stored
+// a rotated refresh token by then, Run keeps trying for up to 10 s. Call it once.
 func (b *Book) Run(ctx context.Context) error {
 	close(b.started)
 	defer close(b.stopped)
 	var following sync.WaitGroup
 	defer following.Wait()
 	following.Go(func() { b.followAsks(ctx) })
-	following.Go(func() { b.sendOutbox(ctx) })
+	following.Go(func() { b.sendOutbox(ctx); b.flushTokens(ctx) })
 	d := &batcher{b: b, done: make(chan struct{}, maxInFlight), timer: time.NewTimer(0)}
 	defer d.timer.Stop()
 	d.run(ctx)

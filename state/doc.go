@@ -6,7 +6,7 @@
 //	runner ─▶ Page.Write ─┘      (concurrent writes share one request)
 //	operator ─▶ Request ─▶ asks/<kind>/<id>/… ─▶ Page.Asked, Page.Answer
 //	ended run ─▶ Page.AskNextHolder ─┘
-//	login ─▶ Page.SaveTokens ─▶ tokens/<kind>/<id>
+//	login ─▶ Page.ProbeTokens, Page.SaveTokens ─▶ tokens/<kind>/<id>
 //
 // Each node has one Book, which batches the writes. Each run of a resource has one Page, through which it reads and
 // writes.

@@ -82,6 +82,9 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	if err != nil {
 		return err
 	}
+	cache := tokens.NewCache(ctx, r.o.Book, c)
+	defer cache.Close()
+	h.loop.UseTokens(cache)
 	defer func() { h.notices.Close(err) }()
 	err = h.loop.Run(h.poll)
 	return err
@@ -116,7 +119,6 @@ func (r *Runner) newReconciler(ctx context.Context, c cluster.Claim) (*reconcile
 	h.claim.Spec, h.claim.Past = nil, nil // no longer needed
 	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
 	h.loop = r.o.Pulls.Loop(ctx, &s.Spec, c, pull.Last{})
-	h.loop.UseTokens(tokens.NewCache(ctx, r.o.Book, c))
 	return h, nil
 }
 

@@ -119,6 +119,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 		Runner: r, ctx: ctx, claim: c, spec: s, source: from, page: page,
 		sender: newSender(s, r.clients, r.agent, r.host), tokens: tokens.NewCache(ctx, r.book, c),
 	}
+	defer sc.tokens.Close()
 	sc.claim.Spec = nil
 	lp := newLoop(sc, sc.sender.poster.UseTokens(sc.tokens).Places())
 	lp.admission.beginStartup(time.Now())

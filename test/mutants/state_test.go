@@ -41,12 +41,12 @@ var stateMutants = []mutant{
 	},
 	{
 		rule: "A rotated refresh token survives a failed write.", broken: "the write is not retried",
-		edits: []edit{{"state/page.go", "if irreplaceable {", "if false {"}},
+		edits: []edit{{"state/tokens.go", "if irreplaceable {", "if false {"}},
 		in:    "internal/feed/tokens", test: "TestRotationSurvivesLostClaim", output: `refresh-0 is spent`,
 	},
 	{
 		rule: "A former holder never overwrites its successor's tokens.", broken: "the retry ignores the record's revision",
-		edits: []edit{{"state/page.go", "[]cluster.Guard{unchanged}", `[]cluster.Guard{{Path: "absent"}}`}},
+		edits: []edit{{"state/tokens.go", "[]cluster.Guard{unchanged}", `[]cluster.Guard{{Path: "absent"}}`}},
 		in:    "internal/feed/tokens", test: "TestRotationSurvivesLostClaim", output: `overwrote its successor`,
 	},
 	{

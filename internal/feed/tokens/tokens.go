@@ -7,25 +7,19 @@
 // The package guarantees:
 //
 //   - Logins with the same configured refresh token share one chain of rotated tokens.
-//   - A refresh token is sent only after a successful read of the store, and never after the run was told to stop.
+//   - A refresh token is sent only if the store has just shown that it would accept the successor, and never after the
+//     run was told to stop.
 //   - A refresh that was sent outlives its caller's timeout and the stop of the run, but not the claim.
 //   - Until a rotated refresh token is stored, its access token is not used and no other token is requested.
 package tokens
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/aes"
-	"crypto/cipher"
-	"crypto/hkdf"
-	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"net/http/httptrace"
-	"slices"
 	"sync"
 	"time"
 
@@ -39,8 +33,8 @@ const (
 	expiryMargin = 30 * time.Second
 	// refreshTimeout limits a refresh request, and stopTimeout its remainder after the run was told to stop.
 	refreshTimeout, stopTimeout = time.Minute, 10 * time.Second
-	// storeTimeout limits one write to the store.
-	storeTimeout = 10 * time.Second
+	// storeTimeout limits one write to the store, and storeRetryDelay separates the attempts of Close.
+	storeTimeout, storeRetryDelay = 10 * time.Second, 250 * time.Millisecond
 	// minRefusalDelay and maxRefusalDelay bound the backoff after a rejection.
 	minRefusalDelay, maxRefusalDelay = 4 * time.Second, 5 * time.Minute
 )
@@ -98,13 +92,31 @@ type Cache struct {
 	results map[string]result // by Login.Secret
 }
 
-// NewCache returns the Cache of the run with the context ctx. It reads nothing yet, and needs no closing. If book is
-// nil, tokens are kept in memory only.
+// NewCache returns the Cache of the run with the context ctx. It reads nothing yet. If book is nil, tokens are kept in
+// memory only. Call Close before the run returns.
 func NewCache(ctx context.Context, book *state.Book, c cluster.Claim) *Cache {
 	if c.Held == nil {
 		c.Held = ctx
 	}
 	return &Cache{run: ctx, held: c.Held, busy: make(chan struct{}, 1), record: record{book: book, key: c.Key, epoch: c.Epoch}}
+}
+
+// Close waits for a refresh in flight. If a rotated refresh token is not stored, Close retries the write for up to
+// stopTimeout, so that the claim is not released to a holder who would send the spent token. It may be called twice.
+func (c *Cache) Close() {
+	c.busy <- struct{}{}
+	defer c.unlock()
+	if !c.record.unsaved {
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.held, stopTimeout)
+	defer cancel()
+	for {
+		err := c.record.save(ctx, false)
+		if err == nil || errors.Is(err, state.ErrFenced) || resources.Wait(ctx, storeRetryDelay) != nil {
+			return // after an error, the Book keeps trying
+		}
+	}
 }
 
 // Lookup returns the valid access token that is in memory for a Login.Secret, or "".
@@ -159,6 +171,9 @@ func (c *Cache) requestGrant(ctx context.Context, l Login) (grant Grant, rotated
 	if l.RefreshToken == "" {
 		grant, err = l.Request(ctx, "")
 		return grant, false, err
+	}
+	if err := c.record.probeWrite(ctx); err != nil {
+		return grant, false, fmt.Errorf("the refresh token is not used while its successor can't be stored: %w", err)
 	}
 	if err := cmp.Or(resources.Cause(c.run), resources.Cause(ctx)); err != nil {
 		return grant, false, err
@@ -255,105 +270,3 @@ func (c *Cache) lock(ctx context.Context) error {
 }
 
 func (c *Cache) unlock() { <-c.busy }
-
-// The types of entries.
-const (
-	accessToken  = "access"
-	refreshToken = "refresh"
-)
-
-// maxEntries limits the entries of each type. Those of replaced secrets stay until they are displaced, because an edit
-// may be reverted, and nodes get a new secret at different times.
-const maxEntries = 32
-
-// entry is one encrypted token.
-type entry struct {
-	Type    string    `json:"type"`
-	ID      []byte    `json:"id"`
-	Sealed  []byte    `json:"sealed"`
-	Expires time.Time `json:"expires,omitzero"`
-}
-
-// record is a resource's key below state.TokensRoot: a JSON list of entries, newest first.
-type record struct {
-	book    *state.Book // nil: nothing is stored
-	key     cluster.Key
-	epoch   int64
-	page    *state.Page // opened on first use
-	entries []entry
-	unsaved bool // entries has a refresh token that the store may lack
-}
-
-// synchronize saves an unsaved refresh token, or else reads the record. The record is read each time, because a former
-// holder may have delivered its last refresh token late, and because the read shows that the store is reachable.
-func (r *record) synchronize(ctx context.Context) error {
-	switch {
-	case r.book == nil:
-		return nil
-	case r.unsaved:
-		return r.save(ctx, false)
-	case r.page == nil:
-		r.page = r.book.Page(cluster.Claim{Key: r.key, Epoch: r.epoch})
-	}
-	value, err := r.page.LoadTokens(ctx)
-	if err != nil || len(value) == 0 {
-		return err
-	}
-	r.entries = nil
-	if json.Unmarshal(value, &r.entries) != nil {
-		return fmt.Errorf("load tokens: the key %s%s is malformed; delete it to start from the configured secret", state.TokensRoot, r.key)
-	}
-	return nil
-}
-
-// save writes the record. rotated means that a refresh token was put since the last call.
-func (r *record) save(ctx context.Context, rotated bool) error {
-	if r.book == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-	value, err := json.Marshal(r.entries)
-	if err == nil {
-		err = r.page.SaveTokens(ctx, value, rotated)
-	}
-	r.unsaved = err != nil && (r.unsaved || rotated)
-	return err
-}
-
-// get returns the token that was put with the secret, or "".
-func (r *record) get(typ, secret string) (token string, expires time.Time) {
-	id, aead := r.deriveKey(typ, secret)
-	for _, e := range r.entries {
-		if plain, err := aead.Open(nil, nil, e.Sealed, id); err == nil {
-			return string(plain), e.Expires
-		}
-	}
-	return "", time.Time{}
-}
-
-// put replaces the token of a secret, or removes it if token is empty. It also drops expired and surplus entries.
-func (r *record) put(typ, secret, token string, expires time.Time) {
-	id, aead := r.deriveKey(typ, secret)
-	count := map[string]int{typ: 1}
-	r.entries = slices.DeleteFunc(r.entries, func(e entry) bool {
-		if bytes.Equal(e.ID, id) || !e.Expires.IsZero() && time.Now().After(e.Expires) {
-			return true
-		}
-		count[e.Type]++
-		return count[e.Type] > maxEntries
-	})
-	if token != "" {
-		r.entries = slices.Insert(r.entries, 0, entry{typ, id, aead.Seal(nil, nil, []byte(token), id), expires.UTC()})
-	}
-}
-
-// deriveKey returns the ID and the cipher of an entry. Both are bound to the resource.
-func (r *record) deriveKey(typ, secret string) (id []byte, aead cipher.AEAD) {
-	const keySize, idSize = 32, 12
-	digest := sha256.Sum256([]byte(secret)) // with inputs of these sizes, none of the calls below can fail
-	derived, _ := hkdf.Key(sha256.New, digest[:], []byte(r.key.String()), "drm tokens/1 "+typ, keySize+idSize)
-	block, _ := aes.NewCipher(derived[:keySize])
-	aead, _ = cipher.NewGCMWithRandomNonce(block)
-	return derived[keySize:], aead
-}

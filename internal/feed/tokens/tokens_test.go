@@ -23,6 +23,7 @@ import (
 // account is a resource and its issuer, which accepts each refresh token once.
 type account struct {
 	*testing.T
+	etcd    *etcdtest.Server
 	store   *lease.Store
 	book    *state.Book
 	key     cluster.Key
@@ -33,8 +34,9 @@ type account struct {
 func newAccount(t *testing.T) *account {
 	t.Helper()
 	t.Parallel()
-	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints()})
-	return &account{T: t, store: store, book: book, key: cluster.Key{Kind: "websocket", ID: "a"}}
+	etcd := etcdtest.Start(t)
+	store, book := statetest.Open(t, lease.Config{Endpoints: etcd.Endpoints()})
+	return &account{T: t, etcd: etcd, store: store, book: book, key: cluster.Key{Kind: "websocket", ID: "a"}}
 }
 
 // startRun claims the resource under a new epoch.

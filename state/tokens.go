@@ -1,0 +1,115 @@
+package state
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/lease"
+)
+
+// TokensRoot is the prefix of the token records, one key for each resource. They are not below state/, where the
+// sources of older releases refuse keys that they don't know.
+const TokensRoot = "tokens/"
+
+// LoadTokens returns the resource's token record, or nil if there is none.
+func (p *Page) LoadTokens(ctx context.Context) ([]byte, error) {
+	path := TokensRoot + p.key.String()
+	queued, isQueued := p.book.outbox.findLast(path) // before the read, because the op leaves the queue when it commits
+	found, err := p.book.store.Read(ctx, path)
+	if err != nil {
+		return nil, fmt.Errorf("load tokens of %s: %w", p.key, err)
+	}
+	record := found[0]
+	if record.Deleted {
+		record = cluster.Record{}
+	}
+	p.tokensRev = record.Rev
+	if isQueued && queued.If[0].Rev == record.Rev {
+		return queued.Value, nil
+	}
+	return record.Value, nil
+}
+
+// probeSize is the size of the value that ProbeTokens offers, which etcd counts against its quota.
+const probeSize = 4 << 10
+
+// ProbeTokens returns the error that SaveTokens would return now, for example because etcd is full, a permission is
+// missing or the claim is lost.
+//
+// It sends a write whose guard never holds, for which etcd still checks its alarms, its quota and the permissions. A
+// real write would change the record's revision, and so cancel the background retry of a former holder.
+func (p *Page) ProbeTokens(ctx context.Context) error {
+	path := TokensRoot + p.key.String()
+	never := cluster.Guard{Path: path, Rev: math.MaxInt64}
+	answer, err := p.book.store.Commit(ctx, []cluster.Op{{If: []cluster.Guard{p.claim, never}, Path: path, Value: make([]byte, probeSize)}})
+	if err != nil {
+		return err
+	}
+	if claim := answer.Results[0].Read[0]; claim.Deleted || claim.Rev != p.claim.Rev {
+		return ErrFenced
+	}
+	return nil
+}
+
+// SaveTokens replaces the token record under the page's epoch. Call LoadTokens first. Unlike Write, it can be called
+// again after any error.
+//
+// If the write fails and irreplaceable is set, the Book retries it in the background, even after the claim is lost.
+// That retry applies only if the record has not changed, so it never overwrites a later write of any holder.
+func (p *Page) SaveTokens(ctx context.Context, value []byte, irreplaceable bool) error {
+	unchanged := cluster.Guard{Path: TokensRoot + p.key.String(), Rev: p.tokensRev}
+	rev, err := p.replaceKey(ctx, unchanged, value)
+	if err == nil {
+		p.tokensRev = rev
+		return nil
+	}
+	if irreplaceable {
+		p.book.o.Log.Error("a new refresh token is only in memory; keep this node running until etcd accepts writes",
+			"kind", p.key.Kind, "resource", p.key.ID, "err", err)
+		p.book.outbox.add(cluster.Op{Path: unchanged.Path, Value: value, If: []cluster.Guard{unchanged}})
+	}
+	return fmt.Errorf("store tokens of %s: %w", p.key, err)
+}
+
+// flushTimeout is how long a Book that was told to stop keeps trying to store token records.
+const flushTimeout = 10 * time.Second
+
+// flushTokens commits the token records that are left in the outbox when ctx has ended. It logs an error for each one
+// that is lost.
+func (b *Book) flushTokens(ctx context.Context) {
+	b.outbox.mu.Lock()
+	left := slices.DeleteFunc(slices.Clone(b.outbox.ops), func(op cluster.Op) bool { return !strings.HasPrefix(op.Path, TokensRoot) })
+	b.outbox.mu.Unlock()
+	if len(left) == 0 {
+		return
+	}
+	b.o.Log.Warn("the node waits for etcd to store new refresh tokens", "tokens", len(left), "timeout", flushTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
+	defer cancel()
+	var reason error
+	for {
+		// Each record has its own request, so that one that etcd refuses doesn't fail the others.
+		left = slices.DeleteFunc(left, func(op cluster.Op) bool {
+			_, err := b.store.Commit(ctx, []cluster.Op{op})
+			if reason == nil || ctx.Err() == nil {
+				reason = cmp.Or(err, reason)
+			}
+			return err == nil
+		})
+		if len(left) == 0 || errors.Is(reason, lease.ErrClosed) || times.Sleep(ctx, maxRetryDelay/4) != nil {
+			break
+		}
+	}
+	for _, op := range left {
+		kind, id, _ := strings.Cut(strings.TrimPrefix(op.Path, TokensRoot), "/")
+		b.o.Log.Error("a new refresh token is lost, because etcd did not store it; link the account again", "kind", kind, "resource", id, "err", reason)
+	}
+}
