@@ -194,13 +194,16 @@ func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string
 	return grant, err
 }
 
-// readGrant extracts the access token, the refresh token and the lifetime from a login response.
+// readGrant extracts the access token, the refresh token and their lifetimes from a login response.
 func (l *login) readGrant(a *Answer) tokens.Grant {
 	fields, limit := parseFields(a.Body), maxLifetime
 	if l.hasLifetime {
 		limit = time.Duration(l.Life)
 	}
-	grant := tokens.Grant{Lifetime: readLifetime(fields, time.Duration(l.Life), limit)}
+	grant := tokens.Grant{
+		Lifetime:        readLifetime(fields, expiresName, time.Duration(l.Life), limit),
+		RefreshLifetime: readLifetime(fields, refreshExpiresName, 0, limit),
+	}
 	for _, value := range findMembers(fields, refreshName) {
 		text, _ := value.(string)
 		grant.RefreshToken = cmp.Or(grant.RefreshToken, text)

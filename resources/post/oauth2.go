@@ -85,5 +85,5 @@ func (o *oauth2) requestToken(ctx context.Context, p *Poster, secret string) (gr
 	if typ := strings.ToLower(fmt.Sprint(fields["token_type"])); slices.Contains([]string{"mac", "dpop", "pop"}, typ) {
 		return grant, fmt.Errorf("auth.token_url gave a token of type %s; drm can only use bearer tokens", typ)
 	}
-	return tokens.Grant{AccessToken: token, Lifetime: readLifetime(fields, defaultLifetime, maxLifetime)}, nil
+	return tokens.Grant{AccessToken: token, Lifetime: readLifetime(fields, expiresName, defaultLifetime, maxLifetime)}, nil
 }

@@ -122,7 +122,10 @@ func (c *Clients) Open(t *Target, n resources.Network, connectTimeout time.Durat
 		target: t, network: n, pool: pool, limiterGate: make(chan struct{}, 1),
 		limiter: sync.OnceValue(func() *connLimiter { return c.findLimiter(pool, resources.HostOf(t.URL)) }),
 	}
-	return p.UseTokens(tokens.NewCache(context.Background(), nil, cluster.Claim{}))
+	if t.Auth.needsToken() {
+		p.tokens = tokens.NewCache(context.Background(), nil, cluster.Claim{})
+	}
+	return p
 }
 
 // Message is a message to deliver.

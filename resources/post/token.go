@@ -23,10 +23,16 @@ const (
 )
 
 // UseTokens makes the Poster share the tokens of a resource's run, and returns the Poster. Call it before the first
-// request. Otherwise the Poster keeps its own tokens, in memory.
+// request. Otherwise the Poster keeps its own tokens, in memory, and refreshes them only on demand.
 func (p *Poster) UseTokens(cache *tokens.Cache) *Poster {
 	if p.target.Auth.needsToken() {
 		p.tokens = cache
+	}
+	if l := p.target.Auth.login; l != nil {
+		cache.KeepFresh(l, func() (tokens.Login, error) {
+			_, prepare := p.pinSecrets()
+			return prepare()
+		})
 	}
 	return p
 }
@@ -46,6 +52,19 @@ func (p *Poster) Answered(ctx context.Context, header http.Header, status int) {
 
 // obtainToken returns a valid token for the current values of the secrets.
 func (p *Poster) obtainToken(ctx context.Context) (string, error) {
+	secret, prepare := p.pinSecrets()
+	if token := p.tokens.Lookup(secret); token != "" {
+		return token, nil
+	}
+	l, err := prepare()
+	if err != nil {
+		return "", err
+	}
+	return p.tokens.Obtain(ctx, l)
+}
+
+// pinSecrets reads the secrets of auth. It returns their tokens.Login.Secret, and a function that builds the login.
+func (p *Poster) pinSecrets() (secret string, _ func() (tokens.Login, error)) {
 	a := &p.target.Auth
 	digest := sha256.New()
 	_, _ = fmt.Fprintf(digest, "%s%q", a.settingsHash, p.target.TLS.CertFile)
@@ -70,17 +89,13 @@ func (p *Poster) obtainToken(ctx context.Context) (string, error) {
 		o.ClientSecret = pin(resources.Secrets{"": o.ClientSecret})[""]
 		prepare = o.prepareLogin
 	}
-	secret := string(digest.Sum(nil))
-	if token := p.tokens.Lookup(secret); token != "" {
-		return token, nil
+	secret = string(digest.Sum(nil))
+	return secret, func() (tokens.Login, error) {
+		l, err := prepare(p)
+		// A client certificate may be the only secret, and the token may be bound to it (RFC 8705).
+		l.Secret, l.Local = secret, p.target.TLS.CertFile != ""
+		return l, err
 	}
-	l, err := prepare(p)
-	if err != nil {
-		return "", err
-	}
-	// A client certificate may be the only secret, and the token may be bound to it (RFC 8705).
-	l.Secret, l.Local = secret, p.target.TLS.CertFile != ""
-	return p.tokens.Obtain(ctx, l)
 }
 
 func makeSecret(value string) resources.Secret {

@@ -18,9 +18,10 @@ import (
 )
 
 var (
-	refreshName = regexp.MustCompile(`(?i)^` + refreshPattern + `$`)
-	expiresName = regexp.MustCompile(`(?i)^expires_?in$`)
-	secretName  = regexp.MustCompile(`(?i)pass|pwd|secret|token|key|assertion`)
+	refreshName        = regexp.MustCompile(`(?i)^` + refreshPattern + `$`)
+	expiresName        = regexp.MustCompile(`(?i)^expires_?in$`)
+	refreshExpiresName = regexp.MustCompile(`(?i)^(x_)?` + refreshPattern + `_?expires_?in$`)
+	secretName         = regexp.MustCompile(`(?i)pass|pwd|secret|token|key|assertion`)
 )
 
 // parseFields returns the members of a JSON object or the fields of a form.
@@ -59,9 +60,10 @@ func findMembers(fields map[string]any, name *regexp.Regexp) (found []any) {
 
 func isUsableToken(token string) bool { return token != "" && resources.IsHeaderValue(token) }
 
-// readLifetime returns the expires_in of a response, at most limit; or fallback if there is no usable one.
-func readLifetime(fields map[string]any, fallback, limit time.Duration) time.Duration {
-	for _, value := range findMembers(fields, expiresName) {
+// readLifetime returns the seconds in a response's member with a matching name, at most limit; or fallback if there is
+// no usable one.
+func readLifetime(fields map[string]any, name *regexp.Regexp, fallback, limit time.Duration) time.Duration {
+	for _, value := range findMembers(fields, name) {
 		if seconds, err := strconv.ParseFloat(fmt.Sprint(value), 64); err == nil && seconds > 0 {
 			return time.Duration(min(seconds, limit.Seconds()) * float64(time.Second))
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // serveAnswers gives the answers, each "STATUS BODY", in order, and then repeats the last.
@@ -71,6 +72,7 @@ func TestLoginsShareChainUntilRefreshSecretChanges(t *testing.T) {
 	s := serveAnswers(t, `200 {"access_token": "a", "refresh_token": "R1"}`)
 	const fields = `"body": "refresh_token=${secret:r}&c=${secret:c}", "secrets": {"r": {"from_env": "REFRESH"}, "c": {"from_env": "CLIENT"}}`
 	cache := tokens.NewCache(t.Context(), nil, cluster.Claim{})
+	defer cache.Close()
 	posters := []*Poster{openLogin(t, s.URL, fields).UseTokens(cache), openLogin(t, s.URL, fields+`, "prefix": ""`).UseTokens(cache)}
 	for _, secrets := range [][2]string{{"R0", "1"}, {"R0", "2"}, {"S0", "2"}} {
 		t.Setenv("REFRESH", secrets[0])
@@ -92,7 +94,9 @@ func TestStopFinishesRefreshAndStartsNone(t *testing.T) {
 		stop()
 		_, _ = fmt.Fprint(w, `{"access_token": "a", "refresh_token": "R1"}`)
 	})
-	p := openLogin(t, s.URL, `"body": "refresh_token=R0"`).UseTokens(tokens.NewCache(run, nil, cluster.Claim{Held: t.Context()}))
+	cache := tokens.NewCache(run, nil, cluster.Claim{Held: t.Context()})
+	defer cache.Close()
+	p := openLogin(t, s.URL, `"body": "refresh_token=R0"`).UseTokens(cache)
 	if err := p.spendToken(run); err != nil {
 		t.Errorf("the refresh was cut off: %v", err)
 	}
@@ -177,6 +181,35 @@ func TestTokenLifetime(t *testing.T) {
 		if got := l.readGrant(&Answer{Body: []byte(`{"expires_in": ` + tc.expiresIn + `}`)}).Lifetime; got != tc.want {
 			t.Errorf("%+v: got %s", tc, got)
 		}
+	}
+}
+
+func TestRefreshTokenLifetime(t *testing.T) {
+	l := openLogin(t, "http://127.0.0.1", `"body": "refresh_token=R0"`).target.Auth.login
+	for member, want := range map[string]time.Duration{
+		`"refresh_expires_in": 1800`:       30 * time.Minute,
+		`"refresh_token_expires_in": "60"`: time.Minute,
+		`"refreshTokenExpiresIn": 1e9`:     24 * time.Hour,
+		`"x_refresh_token_expires_in": 60`: time.Minute,
+		`"refresh_expires_in": 0`:          0,
+		`"expires_in": 60`:                 0,
+	} {
+		if got := l.readGrant(&Answer{Body: []byte("{" + member + "}")}).RefreshLifetime; got != want {
+			t.Errorf("%s: got %s, want %s", member, got, want)
+		}
+	}
+}
+
+// A sink or a webhook may have nothing to send for longer than its refresh token lives.
+func TestIdlePosterRefreshes(t *testing.T) {
+	refreshed, done := context.WithTimeout(t.Context(), long.Timeout())
+	defer done()
+	s := serve(t, func(http.ResponseWriter, *http.Request) { done() })
+	cache := tokens.NewCache(t.Context(), nil, cluster.Claim{})
+	openLogin(t, s.URL, `"body": "refresh_token=R0"`).UseTokens(cache)
+	<-refreshed.Done()
+	if cache.Close(); len(s.headerValues("Content-Type")) == 0 {
+		t.Error("got no refresh in the background")
 	}
 }
 

@@ -32,6 +32,8 @@ type entry struct {
 	ID      []byte    `json:"id"`
 	Sealed  []byte    `json:"sealed"`
 	Expires time.Time `json:"expires,omitzero"`
+	// RefreshAt is when the login of an access token is due for a background refresh.
+	RefreshAt time.Time `json:"refresh_at,omitzero"`
 }
 
 // record is a resource's key below state.TokensRoot: a JSON list of entries, newest first.
@@ -89,19 +91,20 @@ func (r *record) save(ctx context.Context, rotated bool) error {
 	return err
 }
 
-// get returns the token that was put with the secret, or "".
-func (r *record) get(typ, secret string) (token string, expires time.Time) {
+// get returns the token that was put with the secret, or "", and its entry.
+func (r *record) get(typ, secret string) (string, entry) {
 	id, aead := r.deriveKey(typ, secret)
 	for _, e := range r.entries {
 		if plain, err := aead.Open(nil, nil, e.Sealed, id); err == nil {
-			return string(plain), e.Expires
+			return string(plain), e
 		}
 	}
-	return "", time.Time{}
+	return "", entry{}
 }
 
-// put replaces the token of a secret, or removes it if token is empty. It also drops expired and surplus entries.
-func (r *record) put(typ, secret, token string, expires time.Time) {
+// put replaces the token of a secret, or removes it if token is empty. next has the times of the new entry. put also
+// drops expired and surplus entries.
+func (r *record) put(typ, secret, token string, next entry) {
 	id, aead := r.deriveKey(typ, secret)
 	count := map[string]int{typ: 1}
 	r.entries = slices.DeleteFunc(r.entries, func(e entry) bool {
@@ -112,7 +115,8 @@ func (r *record) put(typ, secret, token string, expires time.Time) {
 		return count[e.Type] > maxEntries
 	})
 	if token != "" {
-		r.entries = slices.Insert(r.entries, 0, entry{typ, id, aead.Seal(nil, nil, []byte(token), id), expires.UTC()})
+		next.Type, next.ID, next.Sealed = typ, id, aead.Seal(nil, nil, []byte(token), id)
+		r.entries = slices.Insert(r.entries, 0, next)
 	}
 }
 

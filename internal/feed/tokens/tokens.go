@@ -11,6 +11,7 @@
 //     run was told to stop.
 //   - A refresh that was sent outlives its caller's timeout and the stop of the run, but not the claim.
 //   - Until a rotated refresh token is stored, its access token is not used and no other token is requested.
+//   - A login that was passed to KeepFresh is refreshed before its refresh token expires unused (ahead.go).
 package tokens
 
 import (
@@ -68,14 +69,16 @@ type Login struct {
 type Grant struct {
 	AccessToken, RefreshToken string
 	Lifetime, RetryAfter      time.Duration
+	RefreshLifetime           time.Duration // of the refresh token; 0 if the server doesn't state it
 }
 
 // result is the outcome of a login, which is reused until it expires.
 type result struct {
-	token    string // the previous token if err is set
-	err      error
-	expires  time.Time
-	refusals int // consecutive refusals
+	token     string // the previous token if err is set
+	err       error
+	expires   time.Time
+	refreshAt time.Time // when a background refresh is due; zero for never
+	refusals  int       // consecutive refusals
 }
 
 // isUsable reports whether r has a token that has not expired.
@@ -90,6 +93,8 @@ type Cache struct {
 
 	mu      sync.Mutex
 	results map[string]result // by Login.Secret
+	ahead   *schedule         // nil before KeepFresh and after Close
+	closed  bool
 }
 
 // NewCache returns the Cache of the run with the context ctx. It reads nothing yet. If book is nil, tokens are kept in
@@ -101,9 +106,11 @@ func NewCache(ctx context.Context, book *state.Book, c cluster.Claim) *Cache {
 	return &Cache{run: ctx, held: c.Held, busy: make(chan struct{}, 1), record: record{book: book, key: c.Key, epoch: c.Epoch}}
 }
 
-// Close waits for a refresh in flight. If a rotated refresh token is not stored, Close retries the write for up to
-// stopTimeout, so that the claim is not released to a holder who would send the spent token. It may be called twice.
+// Close ends the background refreshes, and waits for a refresh in flight. If a rotated refresh token is not stored,
+// Close retries the write for up to stopTimeout, so that the claim is not released to a holder who would send the spent
+// token. It may be called twice.
 func (c *Cache) Close() {
+	c.stopSchedule()
 	c.busy <- struct{}{}
 	defer c.unlock()
 	if !c.record.unsaved {
@@ -141,29 +148,55 @@ func (c *Cache) Obtain(ctx context.Context, l Login) (string, error) {
 		return "", err
 	}
 	// A stored token that was invalidated is still there if its deletion has failed.
-	if token, expires := c.record.get(accessToken, l.Secret); time.Now().Before(expires) && token != last.token {
-		c.setResult(l.Secret, result{token: token, expires: expires})
-		return token, nil
-	}
-	grant, rotated, err := c.requestGrant(ctx, l)
-	next := result{token: grant.AccessToken, expires: time.Now().Add(grant.Lifetime - min(expiryMargin, grant.Lifetime/10))}
-	switch {
-	case IsRejection(err):
-		delay := resources.Backoff{Initial: minRefusalDelay, Max: maxRefusalDelay, Jitter: resources.JitterEqual, Failures: last.refusals}
-		next = result{token: last.token, err: err, expires: time.Now().Add(delay.Next(0)), refusals: last.refusals + 1}
-	case err != nil:
-		next = result{token: last.token, err: err, expires: time.Now().Add(grant.RetryAfter), refusals: last.refusals}
-	case !l.Local:
-		c.record.put(accessToken, l.Secret, next.token, next.expires)
-	}
-	if rotated || err == nil && !l.Local {
-		// An access token can be requested again, so it is used even if it can't be stored.
-		if err := c.record.save(c.held, rotated); err != nil && rotated {
-			return "", err
-		}
+	next := c.findStoredResult(l)
+	if !next.isUsable() || next.token == last.token {
+		next = c.requestResult(ctx, l, last)
 	}
 	c.setResult(l.Secret, next)
-	return grant.AccessToken, err
+	if next.err != nil {
+		return "", next.err
+	}
+	return next.token, nil
+}
+
+// findStoredResult returns the record's access token for a login, which may be missing or have expired.
+func (c *Cache) findStoredResult(l Login) result {
+	token, e := c.record.get(accessToken, l.Secret)
+	if token != "" && l.RefreshToken != "" && e.RefreshAt.IsZero() { // an older release has written the record
+		e.RefreshAt = chooseRefreshTime(0, e.Expires)
+	}
+	return result{token: token, expires: e.Expires, refreshAt: e.RefreshAt}
+}
+
+// requestResult logs in, stores the new tokens, and returns the result that follows last.
+func (c *Cache) requestResult(ctx context.Context, l Login, last result) result {
+	grant, rotated, err := c.requestGrant(ctx, l)
+	next := result{token: grant.AccessToken, expires: time.Now().Add(grant.Lifetime - min(expiryMargin, grant.Lifetime/10))}
+	if l.RefreshToken != "" {
+		next.refreshAt = chooseRefreshTime(grant.RefreshLifetime, next.expires)
+	}
+	keepsAccess := err == nil && !l.Local
+	if keepsAccess {
+		c.record.put(accessToken, l.Secret, next.token, entry{Expires: next.expires.UTC(), RefreshAt: next.refreshAt.UTC()})
+	}
+	if rotated || keepsAccess {
+		// An access token can be requested again, so it is used even if it can't be stored.
+		if saveErr := c.record.save(c.held, rotated); saveErr != nil && rotated {
+			err = saveErr
+		}
+	}
+	if err == nil {
+		return next
+	}
+	next = result{token: last.token, err: err, expires: time.Now().Add(grant.RetryAfter), refusals: last.refusals}
+	if IsRejection(err) {
+		delay := resources.Backoff{Initial: minRefusalDelay, Max: maxRefusalDelay, Jitter: resources.JitterEqual, Failures: last.refusals}
+		next.expires, next.refusals = time.Now().Add(delay.Next(0)), last.refusals+1
+	}
+	if l.RefreshToken != "" && !errors.Is(err, ErrRefused) {
+		next.refreshAt = next.expires.Add(resources.Jitter(maxRefusalDelay, 2*maxRefusalDelay)) // in case the caller doesn't retry
+	}
+	return next
 }
 
 // requestGrant calls the token endpoint, and puts a rotated refresh token into the record.
@@ -185,7 +218,7 @@ func (c *Cache) requestGrant(ctx context.Context, l Login) (grant Grant, rotated
 	grant, err = l.Request(ctx, current)
 	rotated = grant.RefreshToken != "" && grant.RefreshToken != current
 	if rotated {
-		c.record.put(refreshToken, l.RefreshToken, grant.RefreshToken, time.Time{})
+		c.record.put(refreshToken, l.RefreshToken, grant.RefreshToken, entry{})
 	}
 	return grant, rotated, err
 }
@@ -221,7 +254,7 @@ func (c *Cache) Invalidate(ctx context.Context, token string) bool {
 		}
 		for _, secret := range secrets {
 			if stored, _ := c.record.get(accessToken, secret); stored == token {
-				c.record.put(accessToken, secret, "", time.Time{})
+				c.record.put(accessToken, secret, "", entry{})
 				_ = c.record.save(c.held, false) // at worst, the next holder has the token rejected once more
 			}
 		}
@@ -235,7 +268,7 @@ func (c *Cache) expireResults(token string) (secrets []string) {
 	defer c.mu.Unlock()
 	for secret, r := range c.results {
 		if r.token == token && r.isUsable() {
-			c.results[secret] = result{token: token, expires: time.Now()}
+			c.results[secret] = result{token: token, expires: time.Now(), refreshAt: r.refreshAt}
 			secrets = append(secrets, secret)
 		}
 	}
@@ -248,15 +281,19 @@ func (c *Cache) findResult(secret string) result {
 	return c.results[secret]
 }
 
-// setResult records a result, and drops those that have long expired, such as the results of replaced secrets.
+// setResult records a result and schedules its refresh. It drops the results that have long expired, such as those of
+// replaced secrets.
 func (c *Cache) setResult(secret string, r result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.results == nil {
 		c.results = map[string]result{}
 	}
-	maps.DeleteFunc(c.results, func(_ string, old result) bool { return time.Since(old.expires) > time.Hour })
+	maps.DeleteFunc(c.results, func(_ string, old result) bool {
+		return time.Since(old.expires) > time.Hour && time.Since(old.refreshAt) > time.Hour
+	})
 	c.results[secret] = r
+	c.scheduleCheck(r.refreshAt)
 }
 
 // lock acquires c.busy, unless ctx ends first.

@@ -187,9 +187,9 @@ func TestRequestsPerHour(t *testing.T) {
 
 func TestAccessTokensDoNotDisplaceRefreshTokens(t *testing.T) {
 	var r record
-	r.put(refreshToken, "configured", "rotated", time.Time{})
+	r.put(refreshToken, "configured", "rotated", entry{})
 	for i := range 2 * maxEntries {
-		r.put(accessToken, fmt.Sprint(i), "a", time.Now().Add(time.Hour))
+		r.put(accessToken, fmt.Sprint(i), "a", entry{Expires: time.Now().Add(time.Hour)})
 	}
 	if got, _ := r.get(refreshToken, "configured"); got != "rotated" || len(r.entries) != maxEntries+1 {
 		t.Errorf("got %q among %d entries", got, len(r.entries))
