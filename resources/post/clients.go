@@ -47,8 +47,11 @@ const (
 	ExpectContinue = "expect_continue" // keep-alive, and the body waits for "100 Continue"
 )
 
-// modeFetch is the connection mode of Fetch.
-const modeFetch = "fetch"
+// The connection modes of Fetch.
+const (
+	modeFetch  = "fetch"  // for a Request that is Finite
+	modeStream = "stream" // for one whose response may be a stream
+)
 
 const (
 	// maxConns limits the concurrent requests to one host with the same settings.
@@ -60,6 +63,10 @@ const (
 	continueTimeout = time.Second
 	// maxHeader limits the headers of a response.
 	maxHeader = 64 << 10
+	// streamWindow is how much an HTTP/2 server may send of a stream that is not being read; Go's default is 4 MiB. It
+	// allows 2.5 MiB/s at a round trip of 100 ms. The window of the connection stays at 1 GiB, so that blocked streams
+	// stall the others only if 4,096 of them share a connection. Servers usually allow 100 to 250.
+	streamWindow = 256 << 10
 )
 
 // connSettings determines how connections are made. Posters with equal settings share a pool.
@@ -87,7 +94,8 @@ type poolKey struct {
 // pool holds the transports for one connSettings value. They are used without an http.Client, which would follow
 // redirects.
 type pool struct {
-	fetches        *http.Transport         // for Fetch; it has no connection limit, because a response may be a stream
+	fetches        *http.Transport         // for modeFetch
+	streams        *http.Transport         // for modeStream; it has no connection limit
 	calls          *http.Transport         // for Ask and logins
 	reused         *http.Transport         // for Reuse
 	http2          *http.Transport         // for Fresh and ExpectContinue, if the server chooses HTTP/2
@@ -110,7 +118,7 @@ func (c *Clients) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range c.pools {
-		for _, t := range []*http.Transport{p.fetches, p.calls, p.reused, p.http2, p.fresh, p.expectContinue} {
+		for _, t := range []*http.Transport{p.fetches, p.streams, p.calls, p.reused, p.http2, p.fresh, p.expectContinue} {
 			t.CloseIdleConnections()
 		}
 	}
@@ -126,13 +134,14 @@ func (c *Clients) findPool(s connSettings) *pool {
 	}
 	d := &dialer{connSettings: s, guard: c.guard}
 	p := &pool{hosts: map[string]*connLimiter{}}
-	for _, t := range []**http.Transport{&p.fetches, &p.calls, &p.reused, &p.http2, &p.fresh, &p.expectContinue} {
+	for _, t := range []**http.Transport{&p.fetches, &p.streams, &p.calls, &p.reused, &p.http2, &p.fresh, &p.expectContinue} {
 		*t = newTransport(d)
 	}
 	p.calls.MaxConnsPerHost = maxConns
-	p.fetches.ReadBufferSize, p.fetches.WriteBufferSize = 2<<10, 1<<10 // each idle stream keeps them
+	p.streams.ReadBufferSize, p.streams.WriteBufferSize = 2<<10, 1<<10 // each idle stream keeps them
 	// Without pings, a silent stream would be reopened on the same dead connection.
 	p.fetches.HTTP2 = &http.HTTP2Config{SendPingTimeout: 20 * time.Second}
+	p.streams.HTTP2 = &http.HTTP2Config{SendPingTimeout: 20 * time.Second, MaxReceiveBufferPerStream: streamWindow}
 	p.http2.DialTLSContext = d.dialHTTP2
 	p.fresh.DialTLSContext, p.fresh.DisableKeepAlives = takeHandoff, true
 	p.fresh.ReadBufferSize, p.fresh.WriteBufferSize = 1<<10, 1<<10 // allocated for each request, and used only for headers
@@ -179,6 +188,8 @@ func (p *pool) roundTrip(mode string, req *http.Request) (*http.Response, error)
 		return p.calls.RoundTrip(req)
 	case modeFetch:
 		return p.fetches.RoundTrip(req)
+	case modeStream:
+		return p.streams.RoundTrip(req)
 	case Reuse:
 		return p.reused.RoundTrip(req)
 	case ExpectContinue:

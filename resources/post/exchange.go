@@ -68,14 +68,14 @@ type request struct {
 	method, url string
 	header      http.Header
 	body        []byte
-	mode        string // Target.Connection for a delivery, modeFetch, or empty
+	mode        string // Target.Connection for a delivery, modeFetch, modeStream, or empty
 	needsBody   bool   // wait for the response body as long as the context allows
 	isRefresh   bool   // the request is a login with a refresh token
 }
 
 // repeatable reports whether net/http may send the request again, even if the server has processed it.
 func (r *request) repeatable() bool {
-	return (r.mode == "" || r.mode == modeFetch) && (r.method == http.MethodGet || r.method == http.MethodOptions)
+	return (r.mode == "" || r.mode == modeFetch || r.mode == modeStream) && (r.method == http.MethodGet || r.method == http.MethodOptions)
 }
 
 // do makes a request and reads the start of the response body.

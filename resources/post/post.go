@@ -266,6 +266,9 @@ type Request struct {
 	Default   http.Header // overridden by Header and by the target's headers
 	Body      []byte      // for a POST
 	Redirects int         // maximum number of redirects to follow for a GET
+	// Finite means that the caller reads the whole body without pausing, so an HTTP/2 server may send 4 MiB ahead
+	// instead of 256 KiB.
+	Finite bool
 }
 
 // Response is a response whose body has not been read yet.
@@ -338,7 +341,10 @@ func (p *Poster) fetchOnce(ctx context.Context, r Request, to *url.URL, trusted 
 	maps.Copy(header, more)
 	var resp *http.Response
 	var stop context.CancelFunc
-	send := request{method: r.Method, url: to.String(), header: header, body: r.Body, mode: modeFetch}
+	send := request{method: r.Method, url: to.String(), header: header, body: r.Body, mode: modeStream}
+	if r.Finite {
+		send.mode = modeFetch
+	}
 	try := func() (int, http.Header, error) {
 		if resp != nil {
 			_ = resp.Body.Close()
