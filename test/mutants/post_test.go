@@ -109,4 +109,24 @@ var postMutants = []mutant{
 		edits: []edit{{"resources/post/sign.go", `[]byte(id+"."+timestamp+".")`, `[]byte(id+".")`}},
 		in:    "resources/post", test: "TestSignatures|TestReferenceVerifies", output: `no matching signature|headers map`,
 	},
+	{
+		rule: "A blocked HTTP/2 stream buffers little.", broken: "a stream has the default window",
+		edits: []edit{{"resources/post/clients.go", ", MaxReceiveBufferPerStream: streamWindow}", "}"}},
+		in:    "resources/post", test: "TestBlockedStreamsBufferLittle", output: `to each blocked stream`,
+	},
+	{
+		rule: "A large poll is not slowed by the window of streams.", broken: "a finite response has the small window",
+		edits: []edit{{"resources/post/post.go", "if r.Finite {", "if false {"}},
+		in:    "resources/post", test: "TestFiniteResponseHasALargeWindow", output: `bytes ahead`,
+	},
+	{
+		rule: "Only the account's own credentials count as refused.", broken: "invalid_client counts against the account",
+		edits: []edit{{"resources/post/token_refusal.go", "refused, remedy = clientIsAccount,", "refused, remedy = clientIsAccount || true,"}},
+		in:    "resources/post", test: "TestOnlyTheAccountsCredentialsAreRefused", output: `invalid_client.*got .*credentials were refused`,
+	},
+	{
+		rule: "Only the account's own credentials count as refused.", broken: "a 401 hides the failed refresh",
+		edits: []edit{{"resources/post/post.go", "if err != nil && p.target.Auth.needsToken() {", "if err != nil && false {"}},
+		in:    "resources/post", test: "TestPostReportsWhyATokenWasNotReplaced", output: `Status:401`,
+	},
 }

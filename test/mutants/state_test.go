@@ -54,4 +54,39 @@ var stateMutants = []mutant{
 		edits: []edit{{"internal/feed/tokens/tokens.go", "context.WithCancelCause(c.held)", "context.WithCancelCause(caller)"}},
 		in:    "internal/feed/tokens", test: "TestStopDoesNotCancelAConnectedRefresh", output: `the refresh was cut off`,
 	},
+	{
+		rule: "A refresh token is spent only if its successor can be stored.", broken: "the store is not probed",
+		edits: []edit{{"internal/feed/tokens/record.go", "return r.page.ProbeTokens(ctx)", "return nil"}},
+		in:    "internal/feed/tokens", test: "TestNoRefresh", output: `1 refresh tokens were spent`,
+	},
+	{
+		rule: "A stop stores an unsaved refresh token.", broken: "Close gives up",
+		edits: []edit{{"internal/feed/tokens/tokens.go", "if !c.record.unsaved {", "if true {"}},
+		in:    "internal/feed/tokens", test: "TestCloseStoresAnUnsavedToken", output: `before the refresh token was stored`,
+	},
+	{
+		rule: "A stop stores an unsaved refresh token.", broken: "the Book drops its outbox",
+		edits: []edit{{"state/book.go", "; b.flushTokens(ctx)", ""}},
+		in:    "internal/feed/tokens", test: "TestStoppingNode", output: `the Book stopped before|the last line`,
+	},
+	{
+		rule: "A refresh token does not expire unused.", broken: "the stated lifetime is ignored",
+		edits: []edit{{"internal/feed/tokens/ahead.go", "if refreshLifetime > 0 {", "if false {"}},
+		in:    "internal/feed/tokens", test: "TestRefreshTokenDoesNotExpireUnused", output: `refreshes in a day`,
+	},
+	{
+		rule: "A refresh token does not expire unused.", broken: "the next holder ignores the schedule",
+		edits: []edit{{"internal/feed/tokens/tokens.go", ", RefreshAt: next.refreshAt.UTC()", ""}},
+		in:    "internal/feed/tokens", test: "TestNextHolderContinuesTheSchedule", output: `the next holder refreshes at`,
+	},
+	{
+		rule: "A failed background refresh leaves the access token in use.", broken: "every failure replaces the token",
+		edits: []edit{{"internal/feed/tokens/ahead.go", "if next.err == nil || errors.Is(next.err, ErrRefused) {", "if true {"}},
+		in:    "internal/feed/tokens", test: "TestFailedBackgroundRefreshKeepsTheAccessToken", output: `want access-1`,
+	},
+	{
+		rule: "A refresh that was sent outlives the stop of the run.", broken: "Close does not wait for it",
+		edits: []edit{{"internal/feed/tokens/tokens.go", "\tc.busy <- struct{}{}\n\tdefer c.unlock()\n\tif !c", "\tif !c"}},
+		in:    "internal/feed/tokens", test: "TestCloseWaitsForABackgroundRefresh", output: `before the refresh had ended`,
+	},
 }
