@@ -25,6 +25,9 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
+// clientSecret is the platform's secret at the cloud.
+const clientSecret = "p+q&r"
+
 // account is a user's account at the cloud, and the platform's record of its messages.
 type account struct {
 	key       cluster.Key
@@ -95,6 +98,14 @@ func (a *account) expireToken() {
 }
 
 func (c *cloud) issueTokens(w http.ResponseWriter, r *http.Request) {
+	switch {
+	case r.FormValue("client_id") == "":
+		http.Error(w, `{"error": "invalid_request", "error_description": "no client authentication mechanism provided"}`, http.StatusBadRequest)
+		return
+	case r.FormValue("client_id") != "CLIENT_ID" || r.FormValue("client_secret") != clientSecret:
+		http.Error(w, `{"error": "invalid_client", "error_description": "client authentication failed"}`, http.StatusUnauthorized)
+		return
+	}
 	token := r.FormValue("refresh_token")
 	id, _, _ := strings.Cut(token, "/")
 	c.mu.Lock()
@@ -279,9 +290,13 @@ func TestLinkedAccounts(t *testing.T) {
 	if err := os.WriteFile(access, []byte("anonymous read\nbackend put "+token), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	env := filepath.Join(t.TempDir(), "env")
+	if err := os.WriteFile(env, []byte("CLIENT_SECRET="+clientSecret), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	c := newCloud(t, accounts)
 	t.Cleanup(func() { c.forEachAccount((*account).disconnect) })
-	w := newPopulatedWorld(t, 3, 0, noExpiry, "--access-file", access, "--log-level=info")
+	w := newPopulatedWorld(t, 3, 0, noExpiry, "--access-file", access, "--env-file", env, "--log-level=info")
 	w.linkAccounts(c, token)
 	if t.Failed() {
 		return
