@@ -1,0 +1,15 @@
+// Package conservation checks from outside that drm accounts for every message, under faults of the source, the sink,
+// the node and etcd. The nodes, etcd, Redis and NATS are real.
+//
+// Each fault gets a cluster of its own, the stage. A stage runs many feeds at once, one for each pair of a source and a
+// sink, and every source sends numbered messages:
+//
+//	start the feeds ──▶ inject the fault, and remove it ──▶ wait until messages arrive again ──▶ judge each feed
+//
+// The judge is a pure function of a feed's record. Each number must have reached the sink, be a dead letter, be still
+// at the source, or lie in a gap. A loss that drm decided must show in the phase, a metric and a notice. Duplicates are
+// always allowed. judge.go says when a gap is no excuse.
+//
+// To add a source, a sink or a fault, add an entry to sourceTypes, sinkTypes or faults. The function findOmission lists
+// the combinations that are not played.
+package conservation
