@@ -1,0 +1,50 @@
+//go:build linux && e2e
+
+package conservation
+
+import (
+	"flag"
+	"os"
+	"regexp"
+	"slices"
+	"testing"
+
+	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/long"
+)
+
+var (
+	allFlag   = flag.Bool("conservation.all", false, "play every pair of a source and a sink under each fault, instead of a sample")
+	pairsFlag = flag.String("conservation.pairs", "", "play the pairs whose name, SOURCE-SINK, matches this regular expression")
+	seedFlag  = flag.Uint64("conservation.seed", 1, "seed of the sample")
+)
+
+func TestMain(m *testing.M) {
+	long.SetParallelism(4)
+	os.Exit(m.Run())
+}
+
+// Every message is accounted for under every fault. -run Conservation/FAULT selects faults.
+func TestConservation(t *testing.T) {
+	selected, err := regexp.Compile(*pairsFlag)
+	must(t, err)
+	program, err := fleet.Build(t.TempDir(), long.RaceFlags()...)
+	must(t, err)
+	sampled := !*allFlag && *pairsFlag == ""
+	if sampled {
+		t.Logf("the sample is that of -conservation.seed=%d", *seedFlag)
+	}
+	for _, f := range faults {
+		t.Run(f.name, func(t *testing.T) {
+			pairs := slices.DeleteFunc(listPairs(f), func(p pair) bool { return !selected.MatchString(p.String()) })
+			if sampled {
+				pairs = samplePairs(f, *seedFlag)
+			}
+			if len(pairs) == 0 {
+				t.Skipf("no pair of this fault matches %q", *pairsFlag)
+			}
+			t.Parallel()
+			startStage(t, program, f, pairs).play()
+		})
+	}
+}

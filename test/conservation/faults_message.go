@@ -1,0 +1,53 @@
+//go:build linux && e2e
+
+package conservation
+
+// burstMessages is the size of an ordinary burst, which default buffers must hold.
+const burstMessages = 3000
+
+// sendBurst sends a burst from every source. A Redis channel, which drm can't slow down, gets a second one while the
+// sinks are down, because a fast sink would hide a buffer that is too small.
+func sendBurst(s *stage) {
+	for _, f := range s.feeds {
+		s.send(f, burstMessages, 0)
+	}
+	s.sendUntilDelivered("after the burst")
+	s.awaitFeeds("the last message at the sink", s.readSinks, func(f *feed) bool { return f.newest == f.countSent() })
+	fix := s.breakSinks(breakableSink.goDown)
+	counts, want := s.readMetrics(), map[*feed]int{}
+	for _, f := range s.feeds {
+		if f.source.name == "redis_channel" {
+			want[f] = counts.countReceived(f) + burstMessages
+			s.send(f, burstMessages, 0)
+		}
+	}
+	s.awaitFeeds("the burst read", func() { counts = s.readMetrics() }, func(f *feed) bool { return counts.countReceived(f) >= want[f] })
+	fix()
+}
+
+// sendBadMessages sends a bad message, good ones, two bad ones in a row, and good ones again.
+func sendBadMessages(s *stage, choosePadding func(*feed) int) {
+	for _, inARow := range []int{1, 2} {
+		for _, f := range s.feeds {
+			s.send(f, inARow, choosePadding(f))
+		}
+		s.sendPaced(5)
+		s.sendUntilDelivered("after bad ones")
+	}
+}
+
+func sendRejectedMessages(s *stage) {
+	sendBadMessages(s, func(f *feed) int { return f.sink.rejectedSize })
+}
+
+// makeRoomForLargeMessages keeps the messages that are too large for an event from filling the buffer.
+func makeRoomForLargeMessages(f *feed) {
+	if f.source.buffered {
+		f.set(object{"buffer": object{"max_bytes": "16MiB"}})
+	}
+}
+
+// addFragileFilter adds a filter that accepts good messages, and fails on bad ones, whose padding is not a number.
+func addFragileFilter(f *feed) { f.set(object{"filter": "int(data.pad ?? 0) == 0"}) }
+
+func sendUnfilterableMessages(s *stage) { sendBadMessages(s, func(*feed) int { return 1 }) }

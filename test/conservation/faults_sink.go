@@ -1,0 +1,73 @@
+//go:build linux && e2e
+
+package conservation
+
+import "strings"
+
+// breakSinks starts a fault in every sink but the event sink, and returns the function that ends them all.
+func (s *stage) breakSinks(inject func(breakableSink) func()) (fix func()) {
+	var fixes []func()
+	for _, k := range s.sinks {
+		if breakable, ok := k.(breakableSink); ok {
+			fixes = append(fixes, inject(breakable))
+		}
+	}
+	return func() {
+		for _, fix := range fixes {
+			fix()
+		}
+	}
+}
+
+// awaitBlocked waits until each feed reports that its sink is blocked, except those that make dead letters instead.
+func (s *stage) awaitBlocked() {
+	s.awaitStatus("state sink_blocked", func(f *feed, got status) bool {
+		return f.sink.answer == "" || got.State == "sink_blocked"
+	})
+}
+
+func rejectAllMessages(s *stage) {
+	fix := s.breakSinks(breakableSink.rejectAll)
+	s.sendPaced(outageMessages)
+	s.awaitStatus("state sink_blocked with the receiver's answer in last_error", func(f *feed, got status) bool {
+		return f.sink.answer == "" || got.State == "sink_blocked" && strings.Contains(got.LastError, f.sink.answer)
+	})
+	s.sendDuring(fix)
+}
+
+func takeSinksDown(s *stage) { blockSinks(s, breakableSink.goDown) }
+
+func hangSinks(s *stage) { blockSinks(s, breakableSink.hang) }
+
+func blockSinks(s *stage, inject func(breakableSink) func()) {
+	var fix func()
+	s.sendDuring(func() { fix = s.breakSinks(inject) })
+	s.sendPaced(outageMessages)
+	s.awaitBlocked()
+	s.sendDuring(fix)
+}
+
+// giveUpEarly makes an attempt time out during the outage, and a sink with dead letters use them.
+func giveUpEarly(f *feed) {
+	setSinkTimeout("1s")(f)
+	f.sinkSpec["retry"].(object)["give_up"] = "1s"
+}
+
+func setSinkTimeout(timeout string) func(*feed) {
+	return func(f *feed) {
+		if f.sinkSpec["type"] != "file" {
+			f.sinkSpec["timeout"] = timeout
+		}
+	}
+}
+
+// shrinkBuffer makes the buffer too small for an outage. A source that can replay keeps the default policy, which
+// blocks, and must lose nothing.
+func shrinkBuffer(f *feed) {
+	buffer := object{"max_messages": outageMessages / 5}
+	if f.source.name == "ws_plain" {
+		buffer["on_full"] = "drop_newest"
+	}
+	f.set(object{"buffer": buffer})
+	setSinkTimeout("1s")(f)
+}

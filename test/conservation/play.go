@@ -1,0 +1,103 @@
+//go:build linux && e2e
+
+package conservation
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+)
+
+// decidedReasons are the reasons in drm_messages_dropped_total for which drm decides to lose a message.
+var decidedReasons = []string{"buffer_full", "expression", "refused", "too_big"}
+
+// play plays the stage's fault, and reports the verdict of each feed as a subtest.
+func (s *stage) play() {
+	if s.warmUp() {
+		s.fault.play(s)
+		s.sendUntilDelivered("after the fault")
+	}
+	// A gap, a status or a notice may follow the last message, so the account is final only when it balances.
+	var verdicts []verdict
+	var problems []string
+	await(func() bool {
+		verdicts, problems = s.judgeFeeds()
+		return len(problems) == 0 && !slices.ContainsFunc(verdicts, func(v verdict) bool { return len(v.problems) > 0 })
+	})
+	for _, problem := range problems {
+		s.t.Error(problem)
+	}
+	for i, f := range s.feeds {
+		s.t.Run(f.id, func(t *testing.T) { s.reportVerdict(t, f, verdicts[i]) })
+	}
+}
+
+// warmUp waits until each feed delivers and has stored its position, and reports whether all do. The account begins
+// afterwards, because nothing promises the messages from before a new resource's first connection.
+func (s *stage) warmUp() bool {
+	s.sendPaced(narrowWindow) // fills the window of a poll
+	ok := s.sendUntilDelivered("before the fault") && s.awaitFeeds("a stored position", func() {}, func(f *feed) bool {
+		return f.source.position == "" || slices.ContainsFunc(s.readKeys("state/"+f.key()+"/").Kvs,
+			func(kv *mvccpb.KeyValue) bool { return bytes.Contains(kv.Value, []byte(f.source.position)) })
+	})
+	for _, f := range s.feeds {
+		f.warmUp = f.countSent()
+	}
+	return ok
+}
+
+// judgeFeeds brings the records up to date. It returns the verdict of each feed, and the problems of the metrics.
+func (s *stage) judgeFeeds() (verdicts []verdict, problems []string) {
+	// The sources are read first, so that a message on its way from a source to a sink is seen at one of them.
+	for _, f := range s.feeds {
+		f.record.sent = f.journal.listMessages()[f.warmUp:]
+		if f.listAtSource != nil {
+			f.record.atSource = f.listAtSource()
+		}
+	}
+	s.readSinks()
+	s.recordEvents(s.deadLetters, (*feed).recordDeadLetter)
+	s.recordEvents(s.notices, (*feed).recordNotice)
+	s.readStatuses()
+	decided := map[string]int{}
+	for _, f := range s.feeds {
+		v := judgeFeed(f.record)
+		verdicts = append(verdicts, v)
+		decided[f.source.kind] += v.decided
+	}
+	counts := s.readMetrics()
+	for kind, n := range decided {
+		if err := judgeDropCount(n, counts.countDropped(kind, decidedReasons...)); err != nil {
+			problems = append(problems, fmt.Sprintf("kind %s: %v", kind, err))
+		}
+	}
+	return verdicts, problems
+}
+
+// reportVerdict fails t if the feed has problems, and then logs the evidence.
+func (s *stage) reportVerdict(t *testing.T, f *feed, v verdict) {
+	t.Log(v)
+	for _, problem := range slices.Concat(f.problems, v.problems) {
+		t.Error(problem)
+	}
+	if !t.Failed() {
+		return
+	}
+	const clock, most = "15:04:05.000", 5
+	if missing := v.numbers[vanished]; len(missing) > 0 {
+		format := func(number int) string { return f.record.sent[number-f.warmUp-1].earliest.UTC().Format(clock) }
+		t.Logf("the messages without a trace were produced from %s to %s", format(missing[0]), format(missing[len(missing)-1]))
+	}
+	for _, g := range f.record.gaps[:min(most, len(f.record.gaps))] {
+		t.Logf("gap from %s to %s: %s", g.From.Format(time.DateOnly+" "+clock), g.To.Format(clock), g.Reason)
+	}
+	for _, n := range s.fleet.Nodes() {
+		lines := slices.DeleteFunc(strings.Split(n.Log(), "\n"), func(l string) bool { return !strings.Contains(l, "resource="+f.id+" ") })
+		t.Logf("the feed's last lines in the log of node %s:\n%s", n.ID, strings.Join(lines[max(0, len(lines)-most):], "\n"))
+	}
+}

@@ -1,0 +1,70 @@
+//go:build linux && e2e
+
+package conservation
+
+import (
+	"fmt"
+	"net/http"
+)
+
+// The number of items that a poll with dedupe lists.
+const (
+	wideWindow   = 4500 // all of a burst, and less than half of dedupe.max
+	narrowWindow = 10   // fewer than the messages of an outage
+)
+
+// openCursorPoll lists the items after the client's cursor, and responds 410 if it no longer has them all.
+func openCursorPoll(s *stage, f *feed) {
+	addPoll(s, f, func(w http.ResponseWriter, r *http.Request) {
+		state := f.journal.read()
+		next := state.oldest
+		if cursor := r.FormValue("after"); cursor != "" {
+			var session int
+			_, err := fmt.Sscanf(cursor, "s%d-%d", &session, &next)
+			if err != nil || session != state.session || next < state.oldest {
+				http.Error(w, "the cursor has expired", http.StatusGone)
+				return
+			}
+		}
+		writeItems(w, state.messages[next:], fmt.Sprintf("s%d-%d", state.session, len(state.messages)))
+	})
+	f.set(object{"cursor": object{"param": "after", "extract": "data.cursor", "invalid_when": "status == 410"}})
+}
+
+// openDedupePoll lists a window of the newest items. A restart loses none of them, but the window slides meanwhile.
+func openDedupePoll(s *stage, f *feed) {
+	window := wideWindow
+	if s.fault.slidesWindow {
+		window = narrowWindow
+	}
+	f.survivesRestarts = true
+	addPoll(s, f, func(w http.ResponseWriter, r *http.Request) {
+		f.journal.keepNewest(window)
+		state := f.journal.read()
+		tag := fmt.Sprintf(`"%d"`, len(state.messages))
+		w.Header().Set("ETag", tag)
+		if r.Header.Get("If-None-Match") == tag {
+			w.WriteHeader(http.StatusNotModified)
+			return
+		}
+		writeItems(w, state.messages[state.oldest:], "")
+	})
+}
+
+// addPoll routes the feed's URL to handler.
+func addPoll(s *stage, f *feed, handler http.HandlerFunc) {
+	s.web.Handle("/"+f.id, handler)
+	f.set(object{
+		"url": "http://" + s.web.address + "/" + f.id, "emit": "items", "items": "data.items", "id": "data.n", "timeout": "5m",
+		"interval": "200ms", "min_interval": "100ms", "backoff": object{"max": "300ms"}, "host_limit": object{"group": f.id},
+	})
+}
+
+func writeItems(w http.ResponseWriter, messages []message, cursor string) {
+	items := make([]payload, len(messages))
+	for i, m := range messages {
+		items[i] = newPayload(m)
+	}
+	w.Header().Set("Content-Type", "application/json")
+	fmt.Fprint(w, encodeJSON(object{"items": items, "cursor": cursor}))
+}
