@@ -290,13 +290,13 @@ func TestLinkedAccounts(t *testing.T) {
 	if err := os.WriteFile(access, []byte("anonymous read\nbackend put "+token), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	env := filepath.Join(t.TempDir(), "env")
-	if err := os.WriteFile(env, []byte("CLIENT_SECRET="+clientSecret), 0o600); err != nil {
+	// The nodes inherit the variable, which no other test reads.
+	if err := os.Setenv("CLIENT_SECRET", clientSecret); err != nil { //nolint:usetesting // t.Setenv panics in a parallel test
 		t.Fatal(err)
 	}
 	c := newCloud(t, accounts)
 	t.Cleanup(func() { c.forEachAccount((*account).disconnect) })
-	w := newPopulatedWorld(t, 3, 0, noExpiry, "--access-file", access, "--env-file", env, "--log-level=info")
+	w := newPopulatedWorld(t, 3, 0, noExpiry, "--access-file", access, "--log-level=info")
 	w.linkAccounts(c, token)
 	if t.Failed() {
 		return
