@@ -129,4 +129,14 @@ var postMutants = []mutant{
 		edits: []edit{{"resources/post/post.go", "if err != nil && p.target.Auth.needsToken() {", "if err != nil && false {"}},
 		in:    "resources/post", test: "TestPostReportsWhyATokenWasNotReplaced", output: `Status:401`,
 	},
+	{
+		rule: "A refresh token does not expire unused.", broken: "an idle poster is not kept fresh",
+		edits: []edit{{"resources/post/token.go", "l := p.target.Auth.login; l != nil {", "l := p.target.Auth.login; false {"}},
+		in:    "resources/post", test: "TestIdlePosterRefreshes", output: `no refresh in the background`,
+	},
+	{
+		rule: "A refresh token does not expire unused.", broken: "its lifetime is not read",
+		edits: []edit{{"resources/post/login.go", "refreshExpiresName, 0, limit)", "expiresName, 0, limit)"}},
+		in:    "resources/post", test: "TestRefreshTokenLifetime", output: `got 0s`,
+	},
 }

@@ -89,4 +89,14 @@ var stateMutants = []mutant{
 		edits: []edit{{"internal/feed/tokens/tokens.go", "\tc.busy <- struct{}{}\n\tdefer c.unlock()\n\tif !c", "\tif !c"}},
 		in:    "internal/feed/tokens", test: "TestCloseWaitsForABackgroundRefresh", output: `before the refresh had ended`,
 	},
+	{
+		rule: "Only a refresh token is used in the background.", broken: "every login is repeated",
+		edits: []edit{{"internal/feed/tokens/ahead.go", "err != nil || l.RefreshToken == \"\" {", "err != nil {"}},
+		in:    "internal/feed/tokens", test: "TestOnlyRefreshTokensAreKeptFresh", output: `ran in the background`,
+	},
+	{
+		rule: "A refused background refresh is reported by the next request.", broken: "the refusal is forgotten",
+		edits: []edit{{"internal/feed/tokens/ahead.go", "if next.err == nil || errors.Is(next.err, ErrRefused) {", "if next.err == nil {"}},
+		in:    "internal/feed/tokens", test: "TestRefusedBackgroundRefreshIsReported", output: `want the refusal`,
+	},
 }
