@@ -124,7 +124,8 @@ func (s *Server) WaitFor(what string, reached func() bool) {
 }
 
 // StartSentinel runs a sentinel until the test ends. It monitors master under name, and considers it down after 200 ms.
-func StartSentinel(t testing.TB, name string, master *Server) *Server {
+// config holds further lines of its configuration file.
+func StartSentinel(t testing.TB, name string, master *Server, config ...string) *Server {
 	t.Helper()
 	host, port, err := net.SplitHostPort(master.Addr)
 	if err != nil {
@@ -133,7 +134,7 @@ func StartSentinel(t testing.TB, name string, master *Server) *Server {
 	path := filepath.Join(t.TempDir(), "sentinel.conf")
 	text := fmt.Sprintf("sentinel monitor %[1]s %[2]s %[3]s 1\nsentinel down-after-milliseconds %[1]s 200\nsentinel failover-timeout %[1]s 1000\n",
 		name, host, port)
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+	if err := os.WriteFile(path, []byte(text+strings.Join(config, "\n")), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return Start(t, path, "--sentinel")
@@ -142,32 +143,13 @@ func StartSentinel(t testing.TB, name string, master *Server) *Server {
 // LastSlot is the last slot of a cluster.
 const LastSlot = 16383
 
-// StartCluster runs a cluster of two nodes until the test ends, each with half of the slots.
-func StartCluster(t testing.TB) (first, second *Server) {
+// StartCluster runs a cluster of two nodes until the test ends, each with half of the slots. args are passed to both.
+func StartCluster(t testing.TB, args ...string) (first, second *Server) {
 	t.Helper()
-	bus := func() string {
-		_, port, err := net.SplitHostPort(ports.Take(t, "127.0.0.1"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return port
-	}
-	secondBus := bus()
-	first = Start(t, "--cluster-enabled", "yes", "--cluster-port", bus())
-	second = Start(t, "--cluster-enabled", "yes", "--cluster-port", secondBus)
+	first, second = startMembers(t, args)
 	first.Do("CLUSTER", "ADDSLOTSRANGE", 0, LastSlot/2)
 	second.Do("CLUSTER", "ADDSLOTSRANGE", LastSlot/2+1, LastSlot)
-	host, port, err := net.SplitHostPort(second.Addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	first.Do("CLUSTER", "MEET", host, port, secondBus)
-	for _, s := range []*Server{first, second} {
-		s.WaitFor("form a cluster", func() bool {
-			info, err := redis.String(s.Do("CLUSTER", "INFO"), nil)
-			return err == nil && strings.Contains(info, "cluster_state:ok") && strings.Contains(info, "cluster_known_nodes:2")
-		})
-	}
+	awaitCluster(first, second)
 	return first, second
 }
 
