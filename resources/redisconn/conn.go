@@ -3,6 +3,7 @@ package redisconn
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -54,19 +55,36 @@ func toReplyError(err error) error {
 // usable. After any other error the connection is broken.
 func (c *Conn) Do(command string, args ...any) (any, error) {
 	reply, err := c.ConnWithTimeout.Do(command, args...)
-	return reply, toReplyError(err)
+	return reply, c.explainError(err)
 }
 
 // Receive returns the next reply or pushed message. Errors are the same as for Do.
 func (c *Conn) Receive() (any, error) {
 	reply, err := c.ConnWithTimeout.Receive()
-	return reply, toReplyError(err)
+	return reply, c.explainError(err)
 }
 
 // ReceiveWithTimeout is like Receive, but overrides the connection's timeout.
 func (c *Conn) ReceiveWithTimeout(d time.Duration) (any, error) {
 	reply, err := c.ConnWithTimeout.ReceiveWithTimeout(d)
-	return reply, toReplyError(err)
+	return reply, c.explainError(err)
+}
+
+// Send buffers a command.
+func (c *Conn) Send(command string, args ...any) error {
+	return c.explainError(c.ConnWithTimeout.Send(command, args...))
+}
+
+// Flush writes the buffered commands.
+func (c *Conn) Flush() error { return c.explainError(c.ConnWithTimeout.Flush()) }
+
+// explainError converts an error reply to a *ReplyError, and replaces any other error with the change of master, if
+// there was one.
+func (c *Conn) explainError(err error) error {
+	if err != nil && c.term != nil && c.term.ctx.Err() != nil && Code(err) == "" {
+		return context.Cause(c.term.ctx)
+	}
+	return toReplyError(err)
 }
 
 // Code returns the first word of an error reply, such as NOPERM, or "" if err is not an error reply.
@@ -348,6 +366,17 @@ type Conn struct {
 
 	Addr string // host:port of the server
 	wire *limitConn
+
+	term    *masterTerm // nil unless the connection was made through sentinels
+	release func()      // if not nil, releases the server's watcher; may be called repeatedly
+}
+
+// Close closes the connection. The last connection to a server also stops its watcher, and waits for it.
+func (c *Conn) Close() error {
+	if c.release != nil {
+		defer c.release()
+	}
+	return c.ConnWithTimeout.Close()
 }
 
 // SetLimits sets the size limits for replies that start after the call.

@@ -6,6 +6,8 @@
 //
 //   - The operator's egress guard checks every address that is dialed, including those from a sentinel or a cluster
 //     redirect.
+//   - A connection made through sentinels fails as soon as they name another master.
+//   - A cluster stays reachable without the member in the URL, once the Dialer has learned the other members.
 //   - Memory is bounded whatever the server sends, because announced lengths are checked before anything is allocated
 //     (see Limits). An oversized string is skipped and read as nil, so one long message does not break a shared
 //     connection.
@@ -19,8 +21,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/gomodule/redigo/redis"
@@ -32,7 +32,8 @@ import (
 // Dialer opens the Redis connections of a node. It is safe for concurrent use.
 type Dialer struct {
 	guard     *resources.Guard
-	sentinels sentinelHistory
+	sentinels registry[*sentinelWatcher]
+	clusters  registry[*clusterWatcher]
 }
 
 // NewDialer returns a Dialer that checks addresses with guard. A nil guard is the strictest.
@@ -44,17 +45,34 @@ func NewDialer(guard *resources.Guard) *Dialer {
 }
 
 // Dial connects to t, which must have passed Check. ioTimeout is the connection's timeout for writing a command and for
-// reading a reply; 0 means none.
+// reading a reply; 0 means none. If the server in the URL is an unreachable member of a cluster, Dial connects to
+// another member. The caller must close the connection, even after it has failed.
 func (d *Dialer) Dial(ctx context.Context, t *Target, ioTimeout time.Duration) (*Conn, error) {
-	if t.Sentinel.Master == "" {
-		return d.DialAt(ctx, t, t.address(), ioTimeout)
+	if t.Sentinel.Master != "" {
+		return d.dialMaster(ctx, t, ioTimeout)
 	}
-	return d.dialMaster(ctx, t, ioTimeout)
+	w := d.clusterWatcherOf(t)
+	conn, err := w.dialAnyMember(ctx, ioTimeout)
+	if err == nil {
+		conn.release = w.retain()
+	}
+	return conn, err
 }
 
-// DialAt is like Dial, but connects to addr (host:port), such as the target of a MOVED redirect.
+// DialAt is like Dial, but connects to the cluster member at addr (host:port), such as the target of a MOVED redirect.
 func (d *Dialer) DialAt(ctx context.Context, t *Target, addr string, ioTimeout time.Duration) (*Conn, error) {
-	return d.connect(ctx, t, dialParams{addr: addr, user: t.user(), password: t.Password, db: t.database(), dialTimeout: time.Duration(t.DialTimeout), ioTimeout: ioTimeout})
+	conn, err := d.connect(ctx, t, t.paramsFor(addr, ioTimeout))
+	if err == nil && t.Sentinel.Master == "" {
+		w := d.clusterWatcherOf(t)
+		w.addMember(addr)
+		conn.release = w.retain()
+	}
+	return conn, err
+}
+
+// paramsFor returns the parameters of a connection to the data server at addr.
+func (t *Target) paramsFor(addr string, ioTimeout time.Duration) dialParams {
+	return dialParams{addr: addr, user: t.user(), password: t.Password, db: t.database(), dialTimeout: time.Duration(t.DialTimeout), ioTimeout: ioTimeout}
 }
 
 // dialParams holds the address, credentials and timeouts of one connection.
@@ -64,6 +82,7 @@ type dialParams struct {
 	db          int
 	dialTimeout time.Duration // for everything up to and including authentication
 	ioTimeout   time.Duration
+	ping        bool // the server must reply to PING; a frozen one still accepts connections
 }
 
 // connect dials l.addr through the guard and performs the handshake, all within l.dialTimeout.
@@ -123,6 +142,11 @@ func (t *Target) handshake(ctx context.Context, plain net.Conn, l dialParams) (*
 			return nil, fmt.Errorf("select database %d: %w", l.db, toReplyError(err))
 		}
 	}
+	if l.ping {
+		if _, err := c.Do("PING"); err != nil && (Code(err) == "" || Code(err) == "LOADING") {
+			return nil, err
+		}
+	}
 	return c, nil
 }
 
@@ -150,126 +174,4 @@ func (c *Conn) authenticate(user, password string) error {
 		return fmt.Errorf("log in: %w", &ReplyError{Code: code, login: true, hint: "check the user in url and the password"})
 	}
 	return toReplyError(err)
-}
-
-// sentinelProbeTimeout is each sentinel's timeout in the first round, so that a dead machine causes little delay. If no
-// master is found, the sentinels that timed out are queried again with the full dial_timeout.
-const sentinelProbeTimeout = 500 * time.Millisecond
-
-// dialMaster queries the sentinels in turn for the master's address and connects to it. It accepts the first address
-// whose server confirms that it is the master, because a sentinel may not know of a failover yet. The sentinel that
-// last succeeded is queried first.
-func (d *Dialer) dialMaster(ctx context.Context, t *Target, ioTimeout time.Duration) (*Conn, error) {
-	var failed error
-	tried := map[string]bool{}
-	limit := time.Duration(t.DialTimeout)
-	addrs := d.sentinels.order(t.Sentinel.Addrs)
-	for _, timeout := range []time.Duration{min(sentinelProbeTimeout, limit), limit} {
-		var slow []string
-		for _, addr := range addrs {
-			start := time.Now()
-			master, err := d.querySentinel(ctx, t, withPort(addr, sentinelPort), timeout)
-			timedOut := err != nil && time.Since(start) >= timeout && timeout < limit
-			if err == nil && !tried[master] {
-				tried[master] = true
-				var conn *Conn
-				if conn, err = d.dialAsMaster(ctx, t, master, ioTimeout); err == nil {
-					d.sentinels.recordSuccess(addr)
-					return conn, nil
-				}
-			}
-			if ctx.Err() != nil {
-				return nil, resources.Cause(ctx)
-			}
-			if timedOut {
-				slow = append(slow, addr)
-			} else {
-				failed = errors.Join(failed, err)
-			}
-		}
-		addrs = slow
-	}
-	return nil, fmt.Errorf("find the master %q by its sentinels: %w", t.Sentinel.Master, failed)
-}
-
-// sentinelHistory records when each sentinel last named the correct master. The zero value is ready to use.
-type sentinelHistory struct {
-	mu          sync.Mutex
-	succeededAt map[string]time.Time
-}
-
-func (h *sentinelHistory) recordSuccess(addr string) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.succeededAt == nil {
-		h.succeededAt = map[string]time.Time{}
-	}
-	h.succeededAt[addr] = time.Now()
-}
-
-// order returns a copy of addrs with the most recently successful sentinel first. The others keep their order.
-func (h *sentinelHistory) order(addrs []string) []string {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	best := 0
-	for i, addr := range addrs {
-		if h.succeededAt[addr].After(h.succeededAt[addrs[best]]) {
-			best = i
-		}
-	}
-	return slices.Insert(slices.Delete(slices.Clone(addrs), best, best+1), 0, addrs[best])
-}
-
-// querySentinel returns the master's address according to the sentinel at addr.
-func (d *Dialer) querySentinel(ctx context.Context, t *Target, addr string, timeout time.Duration) (string, error) {
-	conn, err := d.connect(ctx, t, dialParams{
-		addr: addr, user: t.Sentinel.Username, password: t.Sentinel.Password, dialTimeout: timeout, ioTimeout: timeout,
-	})
-	if err != nil {
-		return "", err
-	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	at, err := parseMasterAddr(conn.Do("SENTINEL", "get-master-addr-by-name", t.Sentinel.Master))
-	if err != nil {
-		return "", fmt.Errorf("query sentinel %s: %w", addr, err)
-	}
-	return at, nil
-}
-
-// parseMasterAddr parses a sentinel's reply into the host:port of the master.
-func parseMasterAddr(reply any, err error) (string, error) {
-	at, err := redis.Strings(reply, err)
-	switch {
-	case errors.Is(err, redis.ErrNil):
-		return "", errors.New("the sentinel knows no such master; see sentinel.master")
-	case err != nil:
-		return "", err
-	case len(at) != 2:
-		return "", fmt.Errorf("the reply has %d values instead of host and port", len(at))
-	}
-	addr, ok := joinAddress(at[0], at[1])
-	if !ok {
-		return "", fmt.Errorf("the reply is %.64q instead of host and port", at)
-	}
-	return addr, nil
-}
-
-// dialAsMaster connects to addr and verifies with ROLE that the server is a master.
-func (d *Dialer) dialAsMaster(ctx context.Context, t *Target, addr string, ioTimeout time.Duration) (*Conn, error) {
-	c, err := d.DialAt(ctx, t, addr, ioTimeout)
-	if err != nil {
-		return nil, err
-	}
-	role, err := redis.Values(c.Do("ROLE"))
-	if err != nil {
-		_ = c.Close()
-		return nil, fmt.Errorf("query the role of %s: %w", c.Addr, err)
-	}
-	var name string
-	if _, err := redis.Scan(role, &name); err != nil || name != "master" {
-		_ = c.Close()
-		return nil, fmt.Errorf("connect to %s: a sentinel named it as the master, but its role is %q", c.Addr, name)
-	}
-	return c, nil
 }

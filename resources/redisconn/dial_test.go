@@ -23,7 +23,11 @@ import (
 
 const ioTimeout = 5 * time.Second
 
-var localDialer = redisconn.NewDialer(&resources.Guard{AllowLoopback: true})
+var localDialer = newLocalDialer()
+
+func newLocalDialer() *redisconn.Dialer {
+	return redisconn.NewDialer(&resources.Guard{AllowLoopback: true})
+}
 
 func mustTarget(t *testing.T, text string) *redisconn.Target {
 	t.Helper()
@@ -239,37 +243,32 @@ func TestSentinelIsBehind(t *testing.T) {
 	}
 }
 
-// An unresponsive sentinel causes little delay, and is not queried again while another one responds.
+// An unresponsive sentinel is not awaited if another one responds. A slow one is awaited if no other responds.
 func TestSentinelIsSilent(t *testing.T) {
 	t.Parallel()
 	master := redistest.Start(t)
 	sentinel := redistest.StartSentinel(t, "main", master)
 	silent, calls := startSilentServer(t)
-	spec := func(addrs ...string) *redisconn.Target {
-		return mustTarget(t, `{"url": "redis:///", "dial_timeout": "5m", "sentinel": {"master": "main", "addrs": ["`+strings.Join(addrs, `", "`)+`"]}}`)
-	}
-	dialer := redisconn.NewDialer(&resources.Guard{AllowLoopback: true})
+	target := mustTarget(t, `{"url": "redis:///", "dial_timeout": "5m", "sentinel": {"master": "main", "addrs": ["`+silent+`", "`+sentinel.Addr+`"]}}`)
 	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 	defer cancel()
-	for range 2 {
-		conn, err := dialer.Dial(ctx, spec(silent, sentinel.Addr), ioTimeout)
-		if err != nil {
-			t.Fatal(err)
-		}
-		conn.Close()
+	conn, err := newLocalDialer().Dial(ctx, target, ioTimeout)
+	if err != nil {
+		t.Fatal(err)
 	}
-	if n := len(calls); n != 1 {
-		t.Errorf("the silent one was asked %d times, want once", n)
+	if err := conn.ConfirmMaster(ctx); err != nil {
+		t.Errorf("confirm the master: %v", err)
 	}
+	conn.Close()
 	<-calls
-	sentinel.Stop() // it responds only after all others have been queried
+	sentinel.Stop() // it responds only after the other has been queried
 	go func() {
 		<-calls
 		_ = sentinel.Process.Cont() // a failure shows in the dial
 	}()
-	conn, err := dialer.Dial(ctx, spec(sentinel.Addr, silent), ioTimeout)
+	conn, err = newLocalDialer().Dial(ctx, target, ioTimeout)
 	if err != nil {
-		t.Fatalf("a slow one is not asked again: %v", err)
+		t.Fatalf("a slow one is not awaited: %v", err)
 	}
 	conn.Close()
 }

@@ -35,8 +35,8 @@ type Target struct {
 	DialTimeout cluster.Duration `json:"dial_timeout" min:"100ms" max:"5m"`
 }
 
-// Sentinel configures master discovery with Redis Sentinel. The sentinels are queried in order, except that the last
-// successful one comes first. They are reached over TLS if the URL's scheme is rediss.
+// Sentinel configures master discovery with Redis Sentinel. All sentinels are watched, and the best-informed one
+// decides. They are reached over TLS if the URL's scheme is rediss.
 type Sentinel struct {
 	Master   string           `json:"master"`
 	Addrs    []string         `json:"addrs"` // host or host:port
