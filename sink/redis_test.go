@@ -186,6 +186,9 @@ func TestRedisPipelinesBatches(t *testing.T) {
 	leaving, leave := context.WithCancel(t.Context())
 	var commands []byte
 	r.onRequest = func(b []byte) {
+		if bytes.Contains(b, []byte("HELLO")) { // the Dialer asks on a connection of its own whether this is a cluster
+			return
+		}
 		if commands = append(commands, b...); bytes.Count(commands, []byte("EXEC")) == senders {
 			leave()
 		}
@@ -218,8 +221,8 @@ func TestRedisPipelinesBatches(t *testing.T) {
 			t.Errorf("stream %d has %d entries (%v)", i, n, err)
 		}
 	}
-	if n := r.calls.Load(); n != 1 {
-		t.Errorf("%d connections", n)
+	if n := r.calls.Load(); n > 2 {
+		t.Errorf("%d connections, want one besides that for HELLO", n)
 	}
 }
 
