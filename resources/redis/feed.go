@@ -28,6 +28,8 @@ type feed struct {
 	backoff resources.Pauses
 	subs    []*subscription
 
+	keyEvents *keyEvents // nil unless a subscription may receive key events
+
 	refusals chan struct{} // signals that at least one subscription was refused
 
 	mu         sync.Mutex        // protects the fields below; only the buffer's mutex may be locked after it

@@ -144,6 +144,9 @@ func (h *hub) awaitComplete(since, deadline time.Time) time.Time {
 		}
 		h.mu.Lock()
 	}
+	if h.link != nil {
+		return limitToConfirmed(h.pingedAt, h.link.conn, 0)
+	}
 	return h.pingedAt
 }
 
@@ -270,6 +273,7 @@ type hubConn struct {
 	// unsubscribing counts the unanswered unsubscribes of each topic. While the count is positive, a subscribe
 	// confirmation for the topic is stale.
 	unsubscribing map[topic]int
+	openedAt      time.Time
 }
 
 // enqueue queues c and wakes the write loop.
@@ -331,7 +335,7 @@ func (h *hub) dial(ctx context.Context) (conn *redisconn.Conn, err error) {
 
 // serve subscribes to all topics on conn and reads until the connection ends.
 func (h *hub) serve(conn *redisconn.Conn) error {
-	l := &hubConn{conn: conn, wake: make(chan struct{}, 1), unsubscribing: map[topic]int{}}
+	l := &hubConn{conn: conn, wake: make(chan struct{}, 1), unsubscribing: map[topic]int{}, openedAt: time.Now()}
 	h.mu.Lock()
 	h.link, h.heardAt = l, time.Now()
 	h.pingedAt = h.heardAt // dial has just pinged
@@ -350,6 +354,7 @@ func (h *hub) serve(conn *redisconn.Conn) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.link = nil
+	h.backdateLoss(l)
 	clear(h.live)
 	return err
 }
@@ -493,7 +498,9 @@ func (h *hub) dispatch(p push, now time.Time) {
 	h.mu.Unlock()
 	i := item{channel: p.channel, pattern: p.pattern, data: p.data}
 	for _, s := range subs {
-		s.feed.handleMessage(i)
+		if s.takesChannel(p.channel) {
+			s.feed.handleMessage(i)
+		}
 	}
 }
 

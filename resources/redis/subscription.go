@@ -22,6 +22,7 @@ type topic struct{ mode, name string }
 type subscription struct {
 	feed *feed
 	topic
+	master string // the cluster master whose key events it receives; empty for any other subscription
 
 	// Used only by the goroutine of Run.
 	hub       *pool.Share[hubKey, *hub] // nil if not registered with a hub
@@ -57,6 +58,7 @@ func (f *feed) runSubscriptions() error {
 	f.subCounts[subPending] = len(f.subs)
 	defer f.unsubscribeAll()
 	f.buffer.ShowTrying(resources.StateConnecting, nil)
+	mastersDue := f.startKeyEvents(before)
 	for {
 		var wake <-chan time.Time
 		if next := f.subscribeDue(time.Now()); !next.IsZero() {
@@ -67,6 +69,8 @@ func (f *feed) runSubscriptions() error {
 			return resources.Cause(f.ctx)
 		case <-f.refusals:
 			f.handleRefusals()
+		case <-mastersDue:
+			f.followMasters()
 		case <-wake:
 		}
 	}
@@ -81,6 +85,9 @@ func (f *feed) unsubscribeAll() {
 		deadline = now // the claim is lost, so further messages could not be delivered
 	}
 	completeUntil := now
+	if k := f.keyEvents; k != nil && k.masters != nil {
+		completeUntil = k.knownAt
+	}
 	for _, s := range f.subs {
 		f.mu.Lock()
 		live, until := s.state == subLive, s.gap.From // the zero time if it never was live
@@ -104,7 +111,7 @@ func (f *feed) subscribeDue(now time.Time) (next time.Time) {
 		switch {
 		case s.hub != nil:
 		case !now.Before(s.retryAt):
-			s.joinHub("")
+			s.joinHub(s.master)
 		case next.IsZero() || s.retryAt.Before(next):
 			next = s.retryAt
 		}
@@ -186,6 +193,9 @@ func (f *feed) reportIfSettled() {
 	c := f.refusal
 	if f.subCounts[subRefused] == 0 {
 		c = cluster.Condition{State: resources.StateConnected}
+		if f.keyEvents != nil {
+			c.Err = f.keyEvents.err
+		}
 	}
 	f.buffer.Show(c)
 }
