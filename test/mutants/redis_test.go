@@ -2,7 +2,7 @@
 
 package mutants
 
-// redisMutants break the rules of resources/redis and resources/redisconn.
+// redisMutants break the rules of resources/redis, resources/redisconn and the redis sink.
 var redisMutants = []mutant{
 	{
 		rule: "A full server loses no element of a list.", broken: "elements are removed by position",
@@ -68,5 +68,65 @@ var redisMutants = []mutant{
 		rule: "No error contains a password.", broken: "the server's error is reported in full",
 		edits: []edit{{"resources/redisconn/dial.go", "&ReplyError{Code: code, login: true", "&ReplyError{Code: code, Text: err.Error(), login: true"}},
 		in:    "resources/redisconn", test: "TestPasswordIsNotRepeated", output: `beginning with: 'hush'`,
+	},
+	{
+		rule: "A connection leaves a master that the sentinels have replaced.", broken: "the connection stays open",
+		edits: []edit{{"resources/redisconn/sentinel.go", "func() { _ = conn.wire.Close() }", "func() {}"}},
+		in:    "resources/redis", test: "TestPlannedFailover", output: `never backing_off|no event|with error`,
+	},
+	{
+		rule: "A lagging sentinel does not lead to the old master.", broken: "every sentinel counts alike",
+		edits: []edit{{"resources/redisconn/sentinel_watcher.go", "cmp.Or(first, second) < 0", "cmp.Or(first, second) < -1"}},
+		in:    "resources/redisconn", test: "TestConfirmMaster", output: `the old master was confirmed`,
+	},
+	{
+		rule: "A master is not confirmed while a replica is being promoted.", broken: "the promotion is not awaited",
+		edits: []edit{{"resources/redisconn/sentinel.go", "c.term.ctx.Err() != nil || !w.isPromoting()", "true"}},
+		in:    "resources/redisconn", test: "TestConfirmMaster", output: `the old master was confirmed`,
+	},
+	{
+		rule: "The sink repeats a batch that it wrote to a replaced master.", broken: "the sentinels are not asked",
+		edits: []edit{{"sink/redis.go", "if len(failed) < len(writes) {", "if len(failed) < 0 {"}},
+		in:    "sink", test: "TestRedisPlannedFailover", output: `the new master has`,
+	},
+	{
+		rule: "A gap covers what was published to a new master before drm learned of it.", broken: "the gap begins at the last message",
+		edits: []edit{{"resources/redis/hub.go", "\th.backdateLoss(l)\n", ""}},
+		in:    "resources/redis", test: "TestGapCoversTheFailover", output: `want it to cover`,
+	},
+	{
+		rule: "A cluster stays usable without the member in url.", broken: "the members are not remembered",
+		edits: []edit{{"resources/redisconn/cluster.go", "w.members = members", "_ = members"}},
+		in:    "resources/redisconn", test: "TestDialFallsBackToAnotherMember", output: `connected to the frozen member`,
+	},
+	{
+		rule: "Key events come from every master, and other messages arrive once.", broken: "every subscription takes every message",
+		edits: []edit{{"resources/redis/keyevents.go", "return k == nil ||", "return true || k == nil ||"}},
+		in:    "resources/redis", test: "TestKeyEventsOfACluster", output: `want (bar|a|plain)`,
+	},
+	{
+		rule: "Key events follow a change of the masters.", broken: "the masters are listed only once",
+		edits: []edit{{"resources/redis/subscription.go", "\t\t\tf.followMasters()\n", ""}},
+		in:    "resources/redis", test: "TestKeyEventsFollowAFailover", output: `no event`,
+	},
+	{
+		rule: "A resource shows that it may miss key events.", broken: "the error is not reported",
+		edits: []edit{{"resources/redis/keyevents.go", "k.err = err", "k.err = nil"}},
+		in:    "resources/redis", test: "TestKeyEventsWithoutPermission", output: `with error <nil>`,
+	},
+	{
+		rule: "A sink without MULTI writes each message once.", broken: "commands that ran count as failed",
+		edits: []edit{{"sink/redis.go", "\t\tt.noTx = isForbidden(err)\n\t\treturn results", "\t\treturn slices.Repeat([]any{err}, len(results))"}},
+		in:    "sink", test: "TestRedisWithoutTransactions", output: `an attempt on the stream failed`,
+	},
+	{
+		rule: "A sink without MULTI repeats only what was refused.", broken: "the whole batch is repeated",
+		edits: []edit{{"sink/redis.go", "if len(left) == len(batch) {", "if len(left) > 0 {"}},
+		in:    "sink", test: "TestRedisResumesABatch", output: `want each message once`,
+	},
+	{
+		rule: "The stream entry of a gap is marked.", broken: "the field is missing",
+		edits: []edit{{"sink/redis.go", "add = append(add, \"gap\", \"true\")", "_ = add"}},
+		in:    "sink", test: "TestRedisMarksGaps", output: `the field gap is`,
 	},
 }
