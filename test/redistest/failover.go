@@ -23,6 +23,7 @@ func StartSentinelGroup(t testing.TB) *SentinelGroup {
 	t.Helper()
 	g := &SentinelGroup{Old: Start(t), New: Start(t)}
 	g.New.Follow(g.Old)
+	g.Old.Do("ACL", "SETUSER", "default", "-slaveof", "-replicaof") // no test depends on when it would be demoted
 	patient := "sentinel down-after-milliseconds main 600000\nsentinel failover-timeout main 600000"
 	g.Leader = StartSentinel(t, "main", g.Old, patient)
 	g.Lagging = StartSentinel(t, "main", g.Old, patient, "sentinel rename-command main PUBLISH none",
@@ -44,8 +45,8 @@ func (g *SentinelGroup) BeginFailover() {
 	})
 }
 
-// FailOver starts a planned failover, and waits until the leader names the new master. The old one keeps its role for
-// about ten more seconds.
+// FailOver starts a planned failover, and waits until the leader names the new master. The old one keeps its role and
+// its connections.
 func (g *SentinelGroup) FailOver() {
 	g.Leader.t.Helper()
 	g.BeginFailover()
