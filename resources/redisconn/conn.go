@@ -368,13 +368,13 @@ type Conn struct {
 	wire *limitConn
 
 	term    *masterTerm // nil unless the connection was made through sentinels
-	release func()      // if not nil, releases the server's watcher; may be called repeatedly
+	release *func()     // if not nil, releases the watcher, once; a pointer keeps Conn comparable
 }
 
 // Close closes the connection. The last connection to a server also stops its watcher, and waits for it.
 func (c *Conn) Close() error {
 	if c.release != nil {
-		defer c.release()
+		defer (*c.release)()
 	}
 	return c.ConnWithTimeout.Close()
 }

@@ -54,7 +54,7 @@ func (d *Dialer) Dial(ctx context.Context, t *Target, ioTimeout time.Duration) (
 	w := d.clusterWatcherOf(t)
 	conn, err := w.dialAnyMember(ctx, ioTimeout)
 	if err == nil {
-		conn.release = w.retain()
+		conn.release = new(w.retain())
 	}
 	return conn, err
 }
@@ -65,7 +65,7 @@ func (d *Dialer) DialAt(ctx context.Context, t *Target, addr string, ioTimeout t
 	if err == nil && t.Sentinel.Master == "" {
 		w := d.clusterWatcherOf(t)
 		w.addMember(addr)
-		conn.release = w.retain()
+		conn.release = new(w.retain())
 	}
 	return conn, err
 }

@@ -104,7 +104,7 @@ func (w *sentinelWatcher) bindToTerm(conn *Conn, namedAt time.Time) error {
 	conn.term = w.terms[conn.Addr]
 	w.mu.Unlock()
 	release, unbind := w.retain(), context.AfterFunc(conn.term.ctx, func() { _ = conn.wire.Close() })
-	conn.release = sync.OnceFunc(func() { unbind(); release() })
+	conn.release = new(sync.OnceFunc(func() { unbind(); release() }))
 	return nil
 }
 
