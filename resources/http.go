@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -135,8 +136,8 @@ func Words(body []byte) string {
 	text := ""
 	switch v := ParseData(body).(type) {
 	case string:
-		if !strings.HasPrefix(strings.TrimSpace(v), "<") { // skip HTML pages
-			text = v
+		if text = v; strings.HasPrefix(strings.TrimSpace(v), "<") {
+			text = findPageTitle(v)
 		}
 	case map[string]any:
 		text = strings.Join(errorDetails(v, 0), ", ")
@@ -150,11 +151,31 @@ func Words(body []byte) string {
 	return text
 }
 
+var pageTitle = regexp.MustCompile(`(?i)<title>\s*([45]\d\d) ([^<]*)</title>`)
+
+// findPageTitle returns the title of a web server's error page, such as nginx's "400 No required SSL certificate was
+// sent", without the status. It returns "" for other pages, and if the title only names the status.
+func findPageTitle(page string) string {
+	match := pageTitle.FindStringSubmatch(page)
+	if match == nil {
+		return ""
+	}
+	status, _ := strconv.Atoi(match[1]) // three digits
+	if strings.EqualFold(strings.TrimSpace(match[2]), http.StatusText(status)) {
+		return ""
+	}
+	return match[2]
+}
+
 // errorDetails returns "name: value" for each string or number in v that errorMembers lists, searching one level of
-// nested objects.
+// nested objects. Of a list it takes the first element.
 func errorDetails(v map[string]any, depth int) (all []string) {
 	for _, name := range errorMembers {
-		switch member := v[name].(type) {
+		member := v[name]
+		if list, ok := member.([]any); ok && len(list) > 0 {
+			member = list[0]
+		}
+		switch member := member.(type) {
 		case nil, bool, []any:
 		case map[string]any:
 			if depth == 0 {
