@@ -62,7 +62,7 @@ const (
 	StateSinkBlocked = "sink_blocked" // open, but the sink is applying backpressure
 	StateBackingOff  = "backing_off"  // waiting before the next attempt
 	StateSilent      = "silent"       // backing off because the peer stopped responding
-	StateAuthFailed  = "auth_failed"  // backing off because the peer rejected the credentials or path
+	StateAuthFailed  = "auth_failed"  // backing off because the peer rejected the resource's credentials
 )
 
 // States returns all connection states.
@@ -79,7 +79,7 @@ const (
 	ConnectFailed    = "failed"    // a network error, TLS error or timeout
 	ConnectBlocked   = "blocked"   // refused by the egress guard
 	ConnectRejected  = "rejected"  // an unexpected response
-	ConnectAuth      = "auth"      // status 401, 403 or 404
+	ConnectAuth      = "auth"      // the credentials were rejected
 	ConnectThrottled = "throttled" // status 429 or 503
 )
 
@@ -93,8 +93,8 @@ const (
 	DropTooBig      = "too_big"      // larger than the spec allows
 	DropInvalidUTF8 = "invalid_utf8" // a text message that is not valid UTF-8
 	DropBufferFull  = "buffer_full"  // the sink is slow and the spec chooses dropping
-	DropRefused     = "refused"      // the sink rejects this message permanently
-	DropExpression  = "expression"   // filter or transform failed on the message
+	DropRefused     = "refused"      // the sink rejects this message, or did not accept it in time
+	DropExpression  = "expression"   // items, filter or transform failed on the message
 	DropStopped     = "stopped"      // still buffered when the resource had to stop
 )
 

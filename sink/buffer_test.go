@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -30,9 +29,7 @@ type gatedStdout struct {
 	trouble []error
 	sent    atomic.Uint64
 	last    cluster.Condition
-
-	refusalLogs int
-	buffer      Buffer[string]
+	buffer  Buffer[string]
 }
 
 func newGatedStdout(t *testing.T, to string, spec BufferSpec) *gatedStdout {
@@ -69,7 +66,7 @@ func (v *gatedStdout) Origin() Message              { return Message{Source: "dr
 func (v *gatedStdout) Missed(resources.Gap) bool    { return true }
 func (v *gatedStdout) Dropped(reason string, n int) { v.dropped[reason] += n }
 func (v *gatedStdout) Sent(seq uint64)              { v.sent.Store(seq) }
-func (v *gatedStdout) Refused(*RefusedError)        { v.refusalLogs++ }
+func (v *gatedStdout) Refused(*RefusedError)        {}
 
 func (v *gatedStdout) Fill(m *Message, s *string) bool {
 	m.Type, m.Data = "drm.test.message", []byte(*s)
@@ -279,46 +276,6 @@ func TestFailingExpressionsAreReported(t *testing.T) {
 	})
 }
 
-// The status reports a sink that refuses every message, but not one that refuses only some. Both are logged, with a
-// rate limit.
-func TestRefusalsAreReported(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		v := &gatedStdout{dropped: map[string]int{}}
-		set := NewSet(Options{Publish: func(_ context.Context, all []events.Event) []events.Receipt {
-			receipts := make([]events.Receipt, len(all))
-			if string(all[0].Data) == `"bad"` {
-				receipts[0].Err = events.ErrInvalid
-			}
-			return receipts
-		}})
-		v.buffer.Open(set, readSpec(t, `{"type": "event", "topic": "t"}`), &BufferSpec{MaxMessages: 9}, cluster.Claim{Held: t.Context()}, v)
-		v.buffer.Show(cluster.Condition{State: resources.StateConnected})
-		for i, step := range []struct {
-			after      time.Duration
-			message    string
-			reported   bool
-			complaints int
-		}{
-			{0, `"bad"`, true, 1},
-			{0, `"good"`, false, 1},
-			{0, `"bad"`, false, 1},
-			{time.Minute, `"bad"`, true, 1},
-			{refusalLogInterval, `"bad"`, true, 2},
-			{0, `"good"`, false, 2},
-		} {
-			time.Sleep(step.after)
-			if err := v.buffer.Push(t.Context(), step.message); err != nil {
-				t.Error(err)
-			}
-			synctest.Wait()
-			if errors.Is(v.last.Err, events.ErrInvalid) != step.reported || v.refusalLogs != step.complaints {
-				t.Errorf("after message %d the status is %v, and %d are logged", i, v.last.Err, v.refusalLogs)
-			}
-		}
-		v.buffer.Close(nil)
-	})
-}
-
 // When a run ends, messages that linger or wait for room are flushed immediately, so the run is complete up to its end.
 func TestQueueIsFlushedAtTheEnd(t *testing.T) {
 	for _, room := range []int{2, 10} {
@@ -386,3 +343,37 @@ func TestNothingIsSentOnceTheClaimIsLost(t *testing.T) {
 type expiredContext struct{ context.Context }
 
 func (expiredContext) Err() error { return cluster.ErrTrustEnded }
+
+// Messages that wait for longer than MaxWait show in the status before any attempt has failed, because the next holder
+// must know after a crash that its gap begins earlier.
+func TestWaitingMessagesAreReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := newGatedStdout(t, `{"type": "stdout", "batch": {"linger": "10s"}}`, BufferSpec{MaxMessages: 10, MaxBytes: 100})
+		defer v.buffer.Close(nil)
+		if err := v.buffer.Push(t.Context(), "x"); err != nil {
+			t.Fatal(err)
+		}
+		expectState := func(want string) {
+			t.Helper()
+			if synctest.Wait(); v.last.State != want {
+				t.Errorf("the state is %s (%v), want %s", v.last.State, v.last.Err, want)
+			}
+		}
+		time.Sleep(v.buffer.MaxWait() - time.Millisecond)
+		expectState(resources.StateConnected)
+		time.Sleep(time.Millisecond)
+		expectState(resources.StateSinkBlocked)
+		close(v.open)
+		expectState(resources.StateConnected)
+	})
+}
+
+// Pass, which old programs use, delivers a gap and items without the queue.
+func TestPass(t *testing.T) {
+	v := newGatedStdout(t, `{"type": "stdout"}`, BufferSpec{})
+	close(v.open)
+	err := v.buffer.Pass(t.Context(), &resources.Gap{Reason: "away"}, []string{"a", "unwanted", "b"})
+	if want := []string{"1 gap away", "2 message a", "3 message b"}; err != nil || !slices.Equal(v.lines, want) {
+		t.Errorf("the sink got %q (%v), want %q", v.lines, err, want)
+	}
+}

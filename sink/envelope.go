@@ -74,7 +74,7 @@ func (c *commonSpec) encode(m Message) (content string, body []byte, err error) 
 		body, err = appendEvents(nil, []Message{m}, '\n')
 		return contentTypeEvent, bytes.TrimSuffix(body, []byte("\n")), err
 	}
-	return resources.ContentOf(m.ContentType, m.Data), m.Data, nil
+	return resources.ContentOf(m.ContentType, m.Data), encodeRaw(m), nil
 }
 
 // appendLines appends one line for each message in the spec's format.
@@ -93,8 +93,8 @@ func (c *commonSpec) appendLines(b []byte, batch []Message) ([]byte, error) {
 func appendRawLines(to []byte, batch []Message) []byte {
 	b := bytes.NewBuffer(to)
 	for _, m := range batch {
-		if json.Compact(b, m.Data) != nil {
-			b.Write(m.Data)
+		if data := encodeRaw(m); json.Compact(b, data) != nil {
+			b.Write(data)
 		}
 		b.WriteByte('\n')
 	}

@@ -128,7 +128,7 @@ func idOf(m Message) string {
 func newEvent(topic string, m Message) events.Event {
 	return events.Event{
 		Topic: topic, ID: idOf(m), Type: m.Type, Source: m.Source, Subject: m.Subject, Time: m.Time,
-		ContentType: resources.ContentOf(m.ContentType, m.Data), Data: m.Data,
+		ContentType: resources.ContentOf(m.ContentType, m.Data), Data: encodeRaw(m), // a webhook may send only the data
 		Extensions: map[string]string{"drmepoch": strconv.FormatInt(m.Epoch, 10), "drmseq": strconv.FormatUint(m.Seq, 10), "drmnode": m.Node},
 	}
 }

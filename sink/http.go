@@ -60,9 +60,9 @@ type httpTarget struct {
 
 func (t *httpTarget) close() {}
 
-// send makes one request. The statuses 400, 413, 415 and 422 concern the content, so they refuse the messages
-// permanently. Every other failure, including redirects and 401 to 404, can be fixed at the receiver and is retried. A
-// batch is accepted or refused as a whole.
+// send makes one request. The statuses 400, 413, 415 and 422 concern the content, so they reject the messages.
+// Every other failure, including redirects and 401 to 404, can be fixed at the receiver and is retried. A batch is
+// accepted or rejected as a whole.
 func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 	if left := time.Until(t.retryAt); left > 0 {
 		failed := t.lastErr
@@ -82,6 +82,9 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 		header.Set("Content-Type", content)
 	}
 	header.Set(resources.FenceHeader, strconv.FormatInt(batch[0].Epoch, 10))
+	if len(batch) == 1 && isGap(batch[0]) {
+		header.Set(gapHeader, "true")
+	}
 	named := batch[0]
 	if len(batch) > 1 { // a retry may batch the messages differently, so the ID names both ends
 		named.ID += "-" + batch[len(batch)-1].ID
@@ -96,6 +99,7 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 	failed := &responseError{
 		target:     resources.RedactURL(t.spec.URL),
 		status:     resp.Status,
+		said:       resources.Said(resp.Body),
 		retryAfter: resources.RetryAfter(resp.Header, time.Now(), time.Hour),
 	}
 	switch resp.Status {
@@ -114,7 +118,7 @@ var bodyPool = sync.Pool{New: func() any { return new([]byte) }}
 // encodeBody returns the content type and request body for batch. It encodes into buffer, which grows as needed.
 func (t *httpTarget) encodeBody(buffer *[]byte, batch []Message) (content string, body []byte, err error) {
 	if t.spec.Format == formatRaw {
-		return resources.ContentOf(batch[0].ContentType, batch[0].Data), batch[0].Data, nil
+		return t.spec.encode(batch[0])
 	}
 	if body, err = appendEvents(append((*buffer)[:0], '['), batch, ','); err != nil {
 		return "", nil, err
@@ -131,16 +135,25 @@ func (t *httpTarget) encodeBody(buffer *[]byte, batch []Message) (content string
 type responseError struct {
 	target     string
 	status     int
+	said       string // see resources.Said
 	retryAfter time.Duration
 }
 
-// Error returns a message with the target and the status.
+// Error returns a message with the target, the status and the receiver's explanation.
 func (e *responseError) Error() string {
 	text := fmt.Sprintf("call %s: the receiver responded %d %s", e.target, e.status, http.StatusText(e.status))
 	if e.status/100 == 2 {
 		text += ", but success is false"
 	}
-	return text
+	return text + e.said
+}
+
+// mayConcernMessage reports whether err is a response that a receiver may give to one message for ever, such as 409 or
+// 500, and not one that says that the receiver is away or busy.
+func mayConcernMessage(err error) bool {
+	failed, ok := errors.AsType[*responseError](err)
+	return ok && failed.retryAfter == 0 && !resources.TooMany(failed.status) &&
+		(failed.status < http.StatusBadGateway || failed.status > http.StatusGatewayTimeout)
 }
 
 // retryAfter returns the delay that the receiver requested with Retry-After, or 0.

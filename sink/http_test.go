@@ -193,6 +193,31 @@ func TestHTTPRefused(t *testing.T) {
 	}
 }
 
+// The error shows the receiver's explanation, and the remedy once a status that may concern one message has repeated.
+func TestHTTPErrorsExplain(t *testing.T) {
+	for _, test := range []struct {
+		status     int
+		body, want string
+	}{
+		{500, `{"detail": [{"msg": "field required"}]}`, "500 Internal Server Error: msg: field required; if the receiver refuses only message 7-1, set sink.on_error to dead_letter or drop"},
+		{503, "<html><head><title>503 Back at noon</title></head>", "503 Service Unavailable: Back at noon"},
+		{502, "<html><head><title>502 Bad Gateway</title></head>", "502 Bad Gateway"},
+	} {
+		rec := receive(t, func(n int, w http.ResponseWriter, _ *http.Request) {
+			if n <= 2 {
+				http.Error(w, test.body, test.status)
+			}
+		})
+		var last error
+		if err := openHTTP(t, rec.URL, "", func(err error) { last = cmp.Or(err, last) }).Send(t.Context(), sampleMessages(1)); err != nil {
+			t.Fatal(err)
+		}
+		if !strings.HasSuffix(fmt.Sprint(last), test.want) {
+			t.Errorf("the error is %q, want it to end with %q", last, test.want)
+		}
+	}
+}
+
 // An unresponsive receiver costs one timeout per attempt. Send blocks meanwhile, and returns when its context ends.
 func TestHTTPTimeoutAndEnd(t *testing.T) {
 	release := make(chan struct{})

@@ -199,6 +199,9 @@ func (t *natsTarget) newMsg(m Message) (*nats.Msg, error) {
 	n.Header.Set("Content-Type", content)
 	n.Header.Set(nats.MsgIdHdr, m.Source+"/"+m.ID)
 	n.Header.Set(resources.FenceHeader, strconv.FormatInt(m.Epoch, 10))
+	if isGap(m) {
+		n.Header.Set(gapHeader, "true")
+	}
 	return n, nil
 }
 

@@ -238,8 +238,7 @@ func (t *redisTarget) command(m Message, body []byte) []any {
 		add = append(add, "MAXLEN", "~", t.spec.MaxLen)
 	}
 	add = append(add, "*", "id", m.Source+"/"+m.ID, "epoch", m.Epoch, "data", body)
-	isGap := strings.HasSuffix(m.Type, ".gap")
-	if isGap {
+	if isGap(m) {
 		add = append(add, "gap", "true")
 	}
 	return add

@@ -14,8 +14,9 @@
 //     reading meanwhile puts a Buffer, bounded by its spec, in front of the sink.
 //   - Delivery is at least once and in order. If a response is lost, the message is resent with the same ID. A receiver
 //     deduplicates by ID, and discards a previous holder's messages by drmepoch.
-//   - Messages that the target refuses permanently, or does not accept within the spec's time limit if it has one, are
-//     counted and handled according to on_error.
+//   - Messages that the target rejects, or does not accept within the spec's time limit if it has one, are counted and
+//     handled according to on_error. A Buffer keeps them while the target rejects everything (rejection.go).
+//   - A gap can be told from data in every format.
 //   - Nothing is sent after ctx has ended. ctx.Err is checked before every attempt, because a paused process may resume
 //     with its claim lost and its timers due.
 //   - Resources with the same target share a connection.
@@ -156,34 +157,67 @@ func (s Sink) Linger(ctx context.Context, waiting int, enough <-chan struct{}) {
 func (s Sink) Close() { s.target.close() }
 
 // Send delivers messages in order and blocks until each is accepted or abandoned. It counts abandoned messages and
-// reports them in a *RefusedError. If ctx ends first, it returns an *EndedError. Send does not retain the messages.
+// reports them in a *RefusedError. If ctx ends first, it returns an *EndedError. Send does not retain the messages, so
+// it abandons whatever the target rejects. A Buffer first finds out whether the target rejects everything.
 func (s Sink) Send(ctx context.Context, messages []Message) error {
-	var refused *RefusedError
+	var refused RefusedError
 	done := 0
 	for batch := range slices.Chunk(messages, s.spec.Batch.Max) {
-		lost, err := s.sendWithRetry(ctx, batch, time.Now())
-		if len(lost) > 0 && s.spec.OnError == errorDeadLetter {
-			lost, err = s.deadLetter(ctx, lost, err)
+		o, err := s.sendBatch(ctx, batch, time.Now())
+		if err != nil {
+			return &EndedError{Done: done, Err: err}
 		}
-		switch {
-		case err != nil && resources.Cause(ctx) != nil:
-			return &EndedError{Done: done, Err: resources.Cause(ctx)}
-		case len(lost) > 0:
-			if refused == nil {
-				refused = &RefusedError{lost: new([]Message)}
-			}
-			refused.Messages += len(lost)
-			*refused.lost = append(*refused.lost, lost...)
-			refused.Err = err
-			s.set.meter.Drop(expandName("{kind}", batch[0]), resources.DropRefused, len(lost))
+		if len(o.rejected) > 0 {
+			refused = RefusedError{Messages: refused.Messages + len(o.rejected), Err: o.reason}
+			s.countAbandoned(batch[0], len(o.rejected))
 		}
 		done += len(batch)
 	}
-	if refused != nil {
-		return refused
+	if refused.Messages > 0 {
+		return &refused
 	}
 	return nil
 }
+
+// outcome is the result of sending one batch.
+type outcome struct {
+	rejected      []Message // neither accepted nor dead letters, in order
+	reason        error     // for the last of rejected
+	deadLetterErr error     // why messages became dead letters; nil if none did
+}
+
+// sendBatch sends a batch until each message is accepted, rejected or, depending on on_error, given up. giveUpFrom is
+// the time from which retry.give_up is measured. The error is the cause of ctx.
+func (s Sink) sendBatch(ctx context.Context, batch []Message, giveUpFrom time.Time) (o outcome, err error) {
+	o.rejected, o.reason = s.sendWithRetry(ctx, batch, giveUpFrom)
+	if failed, reason := o.rejected, o.reason; len(failed) > 0 && s.spec.OnError == errorDeadLetter {
+		o.rejected, o.reason = s.deadLetter(ctx, failed, reason)
+		if len(o.rejected) < len(failed) {
+			o.deadLetterErr = reason
+		}
+	}
+	if o.reason != nil {
+		if err := resources.Cause(ctx); err != nil {
+			return outcome{}, err
+		}
+	}
+	return o, nil
+}
+
+// countAbandoned counts n messages of m's resource as dropped.
+func (s Sink) countAbandoned(m Message, n int) {
+	s.set.meter.Drop(expandName("{kind}", m), resources.DropRefused, n)
+}
+
+// callsProgram reports whether the target is the program's Receive callback.
+func (s Sink) callsProgram() bool {
+	_, ok := s.target.(receiveTarget)
+	return ok
+}
+
+// keepsRejected reports whether a rejected message waits until it is known to be bad. It does not if the user has
+// decided otherwise, with on_error or with a permanent error of Receive.
+func (s Sink) keepsRejected() bool { return s.spec.OnError == errorBlock && !s.callsProgram() }
 
 // sendWithRetry retries batch with backoff until it is accepted or abandoned. It returns the abandoned messages and the
 // reason, or the cause of ctx if that ends. start is the time of the first attempt, from which retry.give_up is
@@ -218,10 +252,13 @@ func (s Sink) sendWithRetry(ctx context.Context, batch []Message, start time.Tim
 		case *partialError:
 			batch, err = e.messages, e.err
 		}
+		if backoff.Failures > 0 && s.spec.OnError == errorBlock && mayConcernMessage(err) {
+			err = fmt.Errorf("%w; if the receiver refuses only message %s, set sink.on_error to dead_letter or drop", err, batch[0].ID)
+		}
 		s.onAttempt(err)
 		delay := max(backoff.Next(0), retryAfter(err))
 		if s.spec.OnError != errorBlock {
-			left := time.Duration(s.spec.Retry.GiveUp) - time.Since(start)
+			left := time.Until(start.Add(time.Duration(s.spec.Retry.GiveUp)))
 			if left <= 0 {
 				return batch, fmt.Errorf("not accepted within %s (retry.give_up): %w", time.Duration(s.spec.Retry.GiveUp), err)
 			}
@@ -297,8 +334,6 @@ func (e *partialError) Error() string { return e.err.Error() }
 type RefusedError struct {
 	Messages int
 	Err      error // the reason for the last of the messages
-
-	lost *[]Message // a pointer keeps the type comparable
 }
 
 // Error returns the number of abandoned messages and the reason.

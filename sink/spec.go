@@ -27,7 +27,7 @@ type targetSpec interface {
 
 // Values of on_error, the policy for messages that the target refuses or does not accept within retry.give_up.
 const (
-	errorBlock      = "block"       // drop refused messages, and retry all others without a time limit
+	errorBlock      = "block"       // drop messages that are known to be bad, and retry all others without a time limit
 	errorDrop       = "drop"        // drop them
 	errorDeadLetter = "dead_letter" // publish them to a topic
 )

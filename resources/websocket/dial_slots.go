@@ -25,35 +25,16 @@ func newDialSlots() *dialSlots {
 	return &dialSlots{free: 4 * cores, reserved: 3 * cores}
 }
 
-// slotTicket is a place in a queue for a slot.
-type slotTicket struct {
-	waiter   *limit.Waiter[struct{}] // nil if a slot was free immediately
-	canceled <-chan struct{}         // the context's Done channel
-}
-
-// wait blocks until the slot is granted or the context ends. It uses almost no stack.
-func (t slotTicket) wait() {
-	if t.waiter != nil {
-		select {
-		case <-t.waiter.Ready():
-		case <-t.canceled:
-		}
-	}
-}
-
-// enqueueNew queues an attempt that has not started. Thousands can wait with such tickets before they allocate any
-// memory.
-func (s *dialSlots) enqueueNew(ctx context.Context) slotTicket { return s.enqueue(ctx, &s.unstarted) }
-
-// admitNew ends the wait for a ticket from enqueueNew and releases its slot.
-func (s *dialSlots) admitNew(t slotTicket) {
-	s.finishWait(t, &s.unstarted)
+// admitNew waits until an attempt that has not started may begin, or ctx ends. Thousands can wait here before they
+// allocate any memory.
+func (s *dialSlots) admitNew(ctx context.Context) {
+	s.acquire(ctx, &s.unstarted)
 	s.release()
 }
 
 // withSlot calls the CPU-bound function f once a slot is acquired or ctx has ended.
 func (s *dialSlots) withSlot(ctx context.Context, f func()) {
-	s.acquire(ctx)
+	s.acquire(ctx, &s.started)
 	defer s.release()
 	f()
 }
@@ -61,42 +42,30 @@ func (s *dialSlots) withSlot(ctx context.Context, f func()) {
 // withoutSlot releases the caller's slot while it calls f, which waits for I/O. It must be called from within withSlot.
 func (s *dialSlots) withoutSlot(ctx context.Context, f func()) {
 	s.release()
-	defer s.acquire(ctx)
+	defer s.acquire(ctx, &s.started)
 	f()
 }
 
-// acquire waits for a slot with the priority of a started attempt, or until ctx ends.
-func (s *dialSlots) acquire(ctx context.Context) {
-	t := s.enqueue(ctx, &s.started)
-	t.wait()
-	s.finishWait(t, &s.started)
-}
-
-// enqueue takes a slot if one is available to queue, and otherwise adds a waiter to queue.
-func (s *dialSlots) enqueue(ctx context.Context, queue *limit.Queue[struct{}]) slotTicket {
+// acquire waits in queue for a slot, or until ctx ends. A canceled caller takes a slot on credit, so that its release
+// balances.
+func (s *dialSlots) acquire(ctx context.Context, queue *limit.Queue[struct{}]) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	if s.free > s.reserved || s.free > 0 && queue == &s.started { // implies that the queue is empty
 		s.free--
-		return slotTicket{}
+		s.mu.Unlock()
+		return
 	}
 	w := limit.NewWaiter(struct{}{})
 	queue.Push(w)
-	return slotTicket{w, ctx.Done()}
-}
-
-// finishWait completes the wait for t. A canceled caller that was not granted a slot takes one on credit, so that its
-// release balances.
-func (s *dialSlots) finishWait(t slotTicket, queue *limit.Queue[struct{}]) {
+	s.mu.Unlock()
 	select {
-	case <-t.canceled:
-	default:
-		return
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if queue.Remove(t.waiter) {
-		s.free--
+	case <-w.Ready():
+	case <-ctx.Done():
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if queue.Remove(w) {
+			s.free--
+		}
 	}
 }
 

@@ -20,9 +20,7 @@ func TestDialSlots(t *testing.T) {
 		began := time.Now()
 		for range all {
 			done.Go(func() {
-				turn := s.enqueueNew(t.Context())
-				turn.wait()
-				s.admitNew(turn)
+				s.admitNew(t.Context())
 				s.withSlot(t.Context(), func() {
 					most.Store(max(most.Load(), begun.Add(1)))
 					defer begun.Add(-1)
@@ -71,18 +69,23 @@ func TestDialSlotsOfCancelledCallers(t *testing.T) {
 
 // The last slots are reserved for started connections.
 func TestDialSlotsThatAreKept(t *testing.T) {
-	s := &dialSlots{free: 2, reserved: 1}
-	first, second := s.enqueueNew(t.Context()), s.enqueueNew(t.Context())
-	if first.waiter != nil || second.waiter == nil {
-		t.Fatal("of two new connections, the second is to wait, and only that")
-	}
-	if begun := s.enqueue(t.Context(), &s.started); begun.waiter != nil {
-		t.Fatal("one that has begun waits, though a slot is kept for it")
-	}
-	if s.release(); len(second.waiter.Ready()) > 0 {
-		t.Error("a new connection got the slot that is kept")
-	}
-	if s.admitNew(first); len(second.waiter.Ready()) == 0 {
-		t.Error("a new connection waits, though all slots are free")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := &dialSlots{free: 2, reserved: 1}
+		s.acquire(t.Context(), &s.unstarted)
+		var admitted atomic.Bool
+		go func() {
+			s.admitNew(t.Context())
+			admitted.Store(true)
+		}()
+		synctest.Wait()
+		s.acquire(t.Context(), &s.started) // deadlocks unless a slot is kept
+		s.release()
+		if synctest.Wait(); admitted.Load() {
+			t.Error("a new connection got the slot that is kept")
+		}
+		s.release()
+		if synctest.Wait(); !admitted.Load() {
+			t.Error("a new connection waits, though all slots are free")
+		}
+	})
 }

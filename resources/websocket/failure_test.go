@@ -5,11 +5,13 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -17,11 +19,11 @@ import (
 func TestPaceOfCloseCodes(t *testing.T) {
 	s := defaults()
 	s.CloseCodes.Fatal = []int{4004, 1011}
-	for code, want := range map[int]retryPolicy{
-		1000: retryBackoff, 1001: retryBackoff, 1005: retryBackoff, 1006: retryBackoff, 1014: retryBackoff, 4000: retryBackoff,
-		1002: retryMax, 1003: retryMax, 1007: retryMax, 1009: retryMax, 1010: retryMax,
-		1008: retrySlow, 1012: retryBackoff, 1013: retrySlow,
-		4004: retryNever, 1011: retryNever,
+	for code, want := range map[int]pipeline.Retry{
+		1000: pipeline.RetryBackoff, 1001: pipeline.RetryBackoff, 1005: pipeline.RetryBackoff, 1006: pipeline.RetryBackoff, 1014: pipeline.RetryBackoff, 4000: pipeline.RetryBackoff,
+		1002: pipeline.RetryMax, 1003: pipeline.RetryMax, 1007: pipeline.RetryMax, 1009: pipeline.RetryMax, 1010: pipeline.RetryMax,
+		1008: pipeline.RetrySlow, 1012: pipeline.RetryBackoff, 1013: pipeline.RetrySlow,
+		4004: pipeline.RetryNever, 1011: pipeline.RetryNever,
 	} {
 		if got := s.closePolicy(code); got != want {
 			t.Errorf("code %d: pace %d, want %d", code, got, want)
@@ -31,21 +33,18 @@ func TestPaceOfCloseCodes(t *testing.T) {
 
 // A server that closes immediately is always retried with a delay, and each attempt is reported.
 func TestClosesAtOnce(t *testing.T) {
-	t.Parallel()
-	opened := make(chan bool, 100)
-	url := serveWebsocket(t, func(*websocket.Conn, *http.Request) { opened <- true })
-	begun := time.Now()
-	h := start(t, url, `, "reconnect": {"initial": "100ms", "max": "200ms"}`)
-	receive(t, opened, "no attempt")
-	for range 7 {
-		h.awaitState(resources.StateConnected)
-		h.awaitState(resources.StateBackingOff)
-		receive(t, opened, "no further attempt")
-	}
-	// the seven delays add up to less than this once in 300,000 runs
-	if took := time.Since(begun); took < 100*time.Millisecond {
-		t.Errorf("seven more attempts took %s", took)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		h := startInMemory(t, serveInMemory(t, func(*websocket.Conn, *http.Request) {}),
+			`, "reconnect": {"initial": "100ms", "max": "200ms", "jitter": "none"}`, nil)
+		begun := time.Now()
+		for range 8 {
+			h.awaitState(resources.StateConnected)
+			h.awaitState(resources.StateBackingOff)
+		}
+		if took, want := time.Since(begun), 1300*time.Millisecond; took < want {
+			t.Errorf("seven more attempts took %s, want at least %s", took, want)
+		}
+	})
 }
 
 // A resource waits for the connect_limit, reports that, and frees its share when its connection ends.
@@ -57,12 +56,6 @@ func TestWaitsForTheConnectLimit(t *testing.T) {
 		h.awaitState(resources.StateWaiting)
 		h.awaitState(resources.StateConnected)
 	}
-}
-
-func closedAfter(worked time.Duration) *failure {
-	cause := newFailure(retryBackoff, "closed")
-	cause.uptime = worked
-	return cause
 }
 
 // A fatal close code ends the run permanently; other codes do not.
@@ -116,7 +109,7 @@ func TestServerCloseCodes(t *testing.T) {
 
 // A connection that ends without a close frame is reported as such, both during a read and while idle.
 func TestEndWithoutACloseFrame(t *testing.T) {
-	for _, after := range []time.Duration{0, 5 * idleDelay} {
+	for _, after := range []time.Duration{0, 5 * minWait} {
 		url := serveWebsocket(t, func(*websocket.Conn, *http.Request) { elapse(after) })
 		start(t, url, `, "reconnect": {"initial": "1m"}`).awaitError(resources.StateBackingOff, "the server closed it without a close frame")
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
 )
@@ -32,7 +33,7 @@ func TestHandshakeAnswers(t *testing.T) {
 		{301, [2]string{"Location", "https://u:p@x.example/new?key=1"}, resources.StateBackingOff, "to https://x.example/new;", resources.ConnectRejected, 30 * time.Second, time.Minute},
 		{401, [2]string{}, resources.StateAuthFailed, "401", resources.ConnectAuth, 5 * time.Second, 10 * time.Second},
 		{403, [2]string{}, resources.StateAuthFailed, "403", resources.ConnectAuth, 5 * time.Second, 10 * time.Second},
-		{404, [2]string{}, resources.StateAuthFailed, "404", resources.ConnectAuth, 5 * time.Second, 10 * time.Second},
+		{404, [2]string{}, resources.StateBackingOff, "404", resources.ConnectRejected, 5 * time.Second, 10 * time.Second},
 		{429, [2]string{"Retry-After", "120"}, resources.StateBackingOff, "429", resources.ConnectThrottled, 2 * time.Minute, 121 * time.Second},
 		{503, [2]string{"Retry-After", "9999999"}, resources.StateBackingOff, "503", resources.ConnectThrottled, time.Hour, time.Hour + time.Second},
 		{503, [2]string{"Retry-After", "soon"}, resources.StateBackingOff, "503", resources.ConnectThrottled, 0, time.Second},
@@ -55,11 +56,11 @@ func TestHandshakeAnswers(t *testing.T) {
 			}
 			s := defaults()
 			pauses := s.Reconnect.Pauses(0)
-			var cause *failure
+			var cause *pipeline.Failure
 			if !errors.As(c.Err, &cause) {
 				t.Fatalf("error is %T", c.Err)
 			}
-			if d := cause.retryDelay(&pauses); d < test.low || d > test.high {
+			if d := cause.NextDelay(&pauses); d < test.low || d > test.high {
 				t.Errorf("waits %s, want %s to %s", d, test.low, test.high)
 			}
 		})

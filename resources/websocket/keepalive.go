@@ -13,6 +13,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -80,7 +81,7 @@ func (s *session) sendPing() time.Duration {
 func (s *session) sendPingMessage() {
 	text, err := s.spec.render(s.spec.Ping.Message, exprEnv{Resume: s.resume.values()}, s.httpClients.lastURLResponse())
 	if err != nil {
-		s.abort(newFailure(retryBackoff, "ping: %w", err))
+		s.abort(newFailure(pipeline.RetryBackoff, "ping: %w", err))
 		return
 	}
 	if s.limiter != nil {
@@ -92,7 +93,7 @@ func (s *session) sendPingMessage() {
 // renew is the callback for max_lifetime. It closes the connection before the server does, and the next one is opened
 // immediately.
 func (s *session) renew() time.Duration {
-	s.disconnect(newFailure(retryNow, "renewed: the connection reached max_lifetime"))
+	s.disconnect(newFailure(pipeline.RetryNow, "renewed: the connection reached max_lifetime"))
 	return 0
 }
 
@@ -149,24 +150,24 @@ func (k *keepalive) sendRequest(ctx context.Context) time.Duration {
 	case cause == nil:
 		if !k.failingSince.IsZero() {
 			k.failingSince = time.Time{}
-			s.buffer.Show(cluster.Condition{State: resources.StateConnected})
+			s.feed.Show(cluster.Condition{State: resources.StateConnected})
 		}
 		return k.nextInterval()
 	case k.failingSince.IsZero():
 		k.failingSince, k.retries = time.Now(), s.spec.Reconnect.Pauses(0)
 	}
 	interval := time.Duration(s.spec.Keepalive.Interval)
-	delay := max(min(k.retries.Next(0), interval), cause.minDelay, time.Millisecond)
-	retry := cause.isTemporary() || cause.status == http.StatusUnauthorized && k.retries.Failures == 1 // with a new token
+	delay := max(min(k.retries.Next(0), interval), cause.MinDelay, time.Millisecond)
+	retry := cause.IsTemporary() || cause.Status == http.StatusUnauthorized && k.retries.Failures == 1 // with a new token
 	if !retry || k.retries.Failures >= minAttempts && time.Since(k.failingSince) >= interval {
-		if cause.status == http.StatusNotFound { // here it refers to the session, not to the credentials
-			cause.state, cause.policy = resources.StateBackingOff, retryBackoff
+		if cause.Status == http.StatusNotFound { // here it refers to the session, not to the credentials
+			cause.State, cause.Retry = resources.StateBackingOff, pipeline.RetryBackoff
 		}
 		s.disconnect(cause)
 		return 0
 	}
-	s.logAt(slog.LevelWarn, "keepalive request failed", "retry_in", delay.Round(time.Millisecond), "err", cause)
-	s.buffer.Show(cluster.Condition{State: resources.StateConnected, Err: cause, Attempts: k.retries.Failures, NextTry: time.Now().Add(delay)})
+	s.feed.Log(slog.LevelWarn, "keepalive request failed", "retry_in", delay.Round(time.Millisecond), "err", cause)
+	s.feed.Show(cluster.Condition{State: resources.StateConnected, Err: cause, Attempts: k.retries.Failures, NextTry: time.Now().Add(delay)})
 	return delay
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
 )
@@ -189,46 +190,28 @@ func TestProtocolViolations(t *testing.T) {
 	}
 }
 
-// The sink gets the messages that pass filter, converted by transform and with the ID from id. A message on which one
-// of them fails is counted.
+// The sink gets the messages that pass filter, converted by transform and with the ID from id. A message on which
+// filter fails is counted and replaced by a gap, and one without an ID gets a generated one.
 func TestFilterTransformID(t *testing.T) {
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		writeTexts(conn, `{"n":1,"id":"a"}`, `{"n":5,"id":7}`, `"other"`, `{"n":6}`, `{"n":9,"id":"b","of":{"x":"t"}}`)
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, `, "filter": "data.n > 4", "transform": "data.n == 9 ? data.of.x : {'double': data.n * 2}", "id": "data.id"`)
-	for _, want := range []string{"7 map[double:10]", "b t"} {
+	for _, want := range []string{"7 map[double:10]", "gap-77-2 map[from:", "77-3 map[double:12]", "b t"} {
 		e := h.nextEvent()
-		if got := fmt.Sprint(e["id"], " ", e["data"]); got != want {
+		if got := fmt.Sprint(e["id"], " ", e["data"]); !strings.HasPrefix(got, want) {
 			t.Errorf("the sink got %s, want %s", got, want)
 		}
 	}
-	if n := h.count.of(h.count.dropped, resources.DropExpression); n != 2 {
-		t.Errorf("%d counted as dropped, want the one that is no object and the one without an id", n)
+	if n := h.count.of(h.count.dropped, resources.DropExpression); n != 1 {
+		t.Errorf("%d counted as dropped, want the one that is no object", n)
 	}
-}
-
-// A filter that fails on every message is shown in the status, with its error, until it succeeds.
-func TestUselessFilterIsShown(t *testing.T) {
-	next := make(chan string)
-	defer close(next)
-	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
-		for text := range next {
-			writeTexts(conn, text)
-		}
-		_ = readUntilClosed(conn)
-	})
-	h := start(t, url, `, "filter": "data.of.price > 1"`)
 	h.awaitState(resources.StateConnected)
-	next <- `{"price": 2}`
-	h.awaitError(resources.StateConnected, "every message is dropped: evaluate filter: cannot fetch price from <nil>")
-	next <- `{"of": {"price": 1}}`
-	if c := h.awaitState(resources.StateConnected); c.Err != nil {
-		t.Errorf("still shown: %v", c.Err)
-	}
+	h.awaitError(resources.StateConnected, "lost a message: evaluate filter")
 }
 
-// If the receiver responds 400 to every message, all are dropped, and the connected resource reports that.
+// If the receiver responds 400 to every message, none is dropped, and the resource reports that.
 func TestSinkRefusalIsReported(t *testing.T) {
 	t.Parallel()
 	to := serveHTTP(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadRequest) })
@@ -237,7 +220,7 @@ func TestSinkRefusalIsReported(t *testing.T) {
 		_ = readUntilClosed(conn)
 	}), `, "sink": {"type": "http", "url": "`+to+`"}`)
 	h.awaitState(resources.StateConnected)
-	h.awaitError(resources.StateConnected, "the sink refuses every message: call "+to+": the receiver responded 400 Bad Request")
+	h.awaitError(resources.StateSinkBlocked, "the sink rejects every message: call "+to+": the receiver responded 400 Bad Request")
 }
 
 // A message of 100,000 fragments with 125-byte pings between them arrives as one message, and each ping is answered
@@ -322,26 +305,19 @@ func TestThousandsOfConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer h.shutdown()
+	defer h.shutdown(nil)
 	before := countDescriptors(t)
 	var pauses time.Duration
 	for range many {
-		u := &run{socket: h}
-		for u.enqueue(); u.ticket != nil || u.session != nil; u.step() {
-			u.wait()
-		}
-		if u.err != nil {
-			t.Fatal(u.err)
-		}
-		pauses += u.delay
+		pauses += h.runConnection().NextDelay(&h.connector.Backoff)
 	}
 	if after := countDescriptors(t); after > before+20 {
 		t.Errorf("%d descriptors after %d connections, %d before", after, many, before)
 	}
-	if mean := pauses / many; mean < 25*time.Second || mean > 35*time.Second || h.backoff.Failures != many {
-		t.Errorf("%d failures counted, with pauses of %s on average", h.backoff.Failures, mean)
+	if mean := pauses / many; mean < 25*time.Second || mean > 35*time.Second || h.connector.Backoff.Failures != many {
+		t.Errorf("%d failures counted, with pauses of %s on average", h.connector.Backoff.Failures, mean)
 	}
-	if pause := closedAfter(time.Minute).retryDelay(h.backoff); pause > time.Second {
+	if pause := (&pipeline.Failure{Uptime: time.Minute}).NextDelay(&h.connector.Backoff); pause > time.Second {
 		t.Errorf("waits %s after a stable minute, want at most 1s", pause)
 	}
 }

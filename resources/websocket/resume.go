@@ -2,10 +2,7 @@ package websocket
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -15,6 +12,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 )
@@ -45,11 +43,12 @@ type resumeState struct {
 
 	mu           sync.Mutex
 	latest       snapshot
-	aliveAt      time.Time  // when the connection was last known to be up
-	delivered    uint64     // the last message that the sink has accepted
-	pending      []snapshot // snapshots of undelivered messages, in order
-	toStore      snapshot   // the newest snapshot that is stored or scheduled for storing
-	writtenCount uint64     // version of the last stored snapshot
+	aliveAt      time.Time                      // when the connection was last known to be up
+	traits       map[string]trait               // of the captured values, by name; see evidence.go
+	settled      uint64                         // see pipeline.Feed.Settled
+	pending      pipeline.Checkpoints[snapshot] // as of messages that are not settled
+	toStore      snapshot                       // the newest snapshot that is stored or scheduled for storing
+	writtenCount uint64                         // version of the last stored snapshot
 	scheduled    bool
 	closed       bool
 	timer        *time.Timer
@@ -59,7 +58,6 @@ type resumeState struct {
 // snapshot holds the captured values as of one message.
 type snapshot struct {
 	version       uint64 // increases with each change, from 1
-	seq           uint64 // sequence number of the message
 	values        map[string]any
 	at            time.Time
 	trustedOrigin string // origin of the URL at which the session began
@@ -69,7 +67,7 @@ func newResumeState(s *resumeSpec, book *state.Book, c cluster.Claim, log func(s
 	if s == nil {
 		return nil
 	}
-	m := &resumeState{spec: s, fingerprint: s.fingerprint(c.Spec), page: book.Page(c), log: log}
+	m := &resumeState{spec: s, fingerprint: s.fingerprint(c.Spec), page: book.Page(c), log: log, traits: map[string]trait{}}
 	m.ctx, m.cancel = context.WithCancel(c.Held)
 	return m
 }
@@ -93,6 +91,7 @@ func (rs *resumeState) load(ctx context.Context) error {
 		if values, ok := v.(map[string]any); ok && err == nil {
 			rs.latest = snapshot{values: values, at: found.At, trustedOrigin: found.Site}
 			rs.toStore, rs.trustedOrigin = rs.latest, found.Site
+			maps.Copy(rs.traits, found.Traits)
 		}
 	}
 	return nil
@@ -157,7 +156,7 @@ func (rs *resumeState) recordDial(to dialTarget, cause *failure) {
 		return
 	}
 	if cause == nil || to.primary {
-		if cause != nil && cause.isTemporary() && rs.failures >= minAttempts {
+		if cause != nil && cause.IsTemporary() && rs.failures >= minAttempts {
 			rs.usePrimaryURL = false // the outage is not limited to resume.url
 		}
 		rs.failures = 0
@@ -165,17 +164,24 @@ func (rs *resumeState) recordDial(to dialTarget, cause *failure) {
 	}
 	rs.failures++
 	switch {
-	case cause.isTemporary() || !rs.spec.InvalidWhen.Empty():
+	case cause.IsTemporary() || !rs.spec.InvalidWhen.Empty():
 		rs.usePrimaryURL = rs.failures >= minAttempts && to.foreign && !hasFixedHost(rs.spec.URL) // a host that the server named may be gone
 		return
-	case cause.status == http.StatusUnauthorized || cause.status == http.StatusForbidden:
+	case cause.Status == http.StatusUnauthorized || cause.Status == http.StatusForbidden:
 		rs.usePrimaryURL = to.foreign || rs.failures >= minAttempts // a new token may help
 	default:
 		rs.usePrimaryURL = true
 	}
-	if cause.policy == retryAuth {
-		cause.policy = retryBackoff // only the primary URL shows whether the credentials are wrong
+	if cause.Retry == pipeline.RetryAuth {
+		cause.Retry = pipeline.RetryBackoff // only the primary URL shows whether the credentials are wrong
 	}
+}
+
+// refusalEnv holds the variables available to resume.invalid_when.
+type refusalEnv struct {
+	Status  int               `expr:"status"`
+	Headers map[string]string `expr:"headers"` // names in lower case
+	Data    any               `expr:"data"`
 }
 
 // isInvalidatedBy reports whether resume.invalid_when is true for a refused handshake.
@@ -191,14 +197,11 @@ func (rs *resumeState) isInvalidatedBy(resp *http.Response, body []byte) bool {
 	return invalid
 }
 
-// capture evaluates resume.capture on a message and reports whether it captured any value. seq is the sequence number
-// of the last buffered message.
-func (rs *resumeState) capture(values exprEnv, seq uint64) bool {
+// evaluate returns the values that resume.capture finds in a message.
+func (rs *resumeState) evaluate(values exprEnv) map[string]any {
 	if rs == nil {
-		return false
+		return nil
 	}
-	rs.mu.Lock()
-	defer rs.mu.Unlock()
 	captured := map[string]any{}
 	for name, x := range rs.spec.Capture {
 		// Ignore errors: an expression for one message type fails on the others.
@@ -206,43 +209,37 @@ func (rs *resumeState) capture(values exprEnv, seq uint64) bool {
 			captured[name] = v
 		}
 	}
-	if len(captured) == 0 {
-		return false
-	}
-	merged := maps.Clone(rs.latest.values)
-	if merged == nil {
-		merged = map[string]any{}
-	}
-	maps.Copy(merged, captured)
-	rs.latest = snapshot{version: rs.latest.version + 1, seq: seq, values: merged, at: time.Now(), trustedOrigin: rs.trustedOrigin}
-	rs.usePrimaryURL = false
-	if seq <= rs.delivered {
-		rs.scheduleWrite(rs.latest)
-		return true
-	}
-	if last := len(rs.pending) - 1; last >= 0 && rs.pending[last].seq == seq {
-		rs.pending[last] = rs.latest
-	} else {
-		rs.pending = append(rs.pending, rs.latest)
-	}
-	return true
+	return captured
 }
 
-// markDelivered records that the sink has accepted all messages up to seq, and schedules storing the snapshot as of
-// that message.
-func (rs *resumeState) markDelivered(seq uint64) {
-	if rs == nil {
+// record adds the values that a message has captured. position is that of the last queued message.
+func (rs *resumeState) record(captured map[string]any, position uint64) {
+	if len(captured) == 0 {
 		return
 	}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	rs.delivered = seq
-	var got snapshot
-	for len(rs.pending) > 0 && rs.pending[0].seq <= seq {
-		got, rs.pending = rs.pending[0], rs.pending[1:]
-	}
-	if got.version > 0 {
-		rs.scheduleWrite(got)
+	merged := make(map[string]any, len(rs.spec.Capture))
+	maps.Copy(merged, rs.latest.values)
+	maps.Copy(merged, captured)
+	rs.latest = snapshot{version: rs.latest.version + 1, values: merged, at: time.Now(), trustedOrigin: rs.trustedOrigin}
+	rs.usePrimaryURL = false
+	rs.pending.Add(position, rs.latest)
+	rs.scheduleSettled()
+}
+
+// markSettled records that all messages up to a position are settled.
+func (rs *resumeState) markSettled(position uint64) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	rs.settled = position
+	rs.scheduleSettled()
+}
+
+// scheduleSettled schedules storing the snapshot as of the last settled message. The caller holds rs.mu.
+func (rs *resumeState) scheduleSettled() {
+	if c, found := rs.pending.TakeSettled(rs.settled); found {
+		rs.scheduleWrite(c)
 	}
 }
 
@@ -258,8 +255,8 @@ func (rs *resumeState) reset() {
 
 // resetLocked is reset for a caller that holds rs.mu.
 func (rs *resumeState) resetLocked() {
-	rs.pending = nil
-	rs.latest = snapshot{version: rs.latest.version + 1, seq: rs.latest.seq, at: time.Now()}
+	rs.pending = pipeline.Checkpoints[snapshot]{}
+	rs.latest = snapshot{version: rs.latest.version + 1, at: time.Now()}
 	rs.scheduleWrite(rs.latest)
 }
 
@@ -271,117 +268,4 @@ func (rs *resumeState) markDisconnected() {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	rs.aliveAt = time.Now()
-}
-
-// resumeRecord is a snapshot as it is stored in etcd.
-type resumeRecord struct {
-	At     time.Time       `json:"at"`
-	Origin string          `json:"origin"` // the spec's fingerprint
-	Site   string          `json:"site"`   // origin of the URL at which the session began
-	Values json.RawMessage `json:"values"`
-}
-
-// originFields are the spec fields on which a session depends. A change to any of them invalidates the captured values.
-var originFields = []string{"url", "url_from", "subprotocols", "headers", "auth", "secrets", "handshake", "subscribe"}
-
-// fingerprint returns a hash of the originFields and of resume.capture. Stored values with a different fingerprint are
-// ignored.
-func (r *resumeSpec) fingerprint(spec []byte) string {
-	fields := map[string]json.RawMessage{}
-	_ = json.Unmarshal(spec, &fields)
-	sum := sha256.New()
-	fmt.Fprintln(sum, r.Capture)
-	for _, name := range originFields {
-		v, _ := resources.ParseJSON(fields[name]) // normalize the formatting
-		text, _ := resources.EncodeJSON(v)
-		fmt.Fprintln(sum, string(text))
-	}
-	return hex.EncodeToString(sum.Sum(nil)[:8])
-}
-
-// scheduleWrite schedules c to be stored, at most once per resume.persist_every. The caller holds rs.mu.
-func (rs *resumeState) scheduleWrite(c snapshot) {
-	rs.toStore = c
-	if rs.scheduled || rs.closed {
-		return
-	}
-	rs.scheduled = true
-	rs.writeWG.Add(1)
-	rs.timer = time.AfterFunc(time.Duration(rs.spec.PersistEvery), rs.persist)
-}
-
-// persist is the timer's callback. It writes rs.toStore, and schedules another write if that has changed meanwhile.
-func (rs *resumeState) persist() {
-	defer rs.writeWG.Done()
-	rs.mu.Lock()
-	c := rs.toStore
-	rs.mu.Unlock()
-	rs.write(c)
-	rs.mu.Lock()
-	defer rs.mu.Unlock()
-	rs.scheduled = false
-	if rs.toStore.version != c.version {
-		rs.scheduleWrite(rs.toStore)
-	}
-}
-
-// write stores c and records its version, or logs the error.
-func (rs *resumeState) write(c snapshot) {
-	err := rs.store(c)
-	if err != nil && rs.ctx.Err() == nil {
-		rs.log("resume state not written", err)
-	}
-	rs.mu.Lock()
-	defer rs.mu.Unlock()
-	if err == nil {
-		rs.writtenCount = c.version
-	}
-}
-
-// store writes c to etcd, or deletes the record if c has no values.
-func (rs *resumeState) store(c snapshot) error {
-	if c.values == nil {
-		return rs.page.Write(rs.ctx, state.Change{Name: resumeRecordName, Delete: true})
-	}
-	values, err := resources.EncodeJSON(c.values)
-	if err != nil {
-		return err
-	}
-	if len(values) > maxResumeSize {
-		return fmt.Errorf("the captured values have %d bytes; the maximum is %d: capture less", len(values), maxResumeSize)
-	}
-	raw, err := resources.EncodeJSON(resumeRecord{At: c.at.UTC(), Origin: rs.fingerprint, Site: c.trustedOrigin, Values: values})
-	if err != nil {
-		return err
-	}
-	return rs.page.Write(rs.ctx, state.Change{Name: resumeRecordName, Value: raw})
-}
-
-// close stores any unwritten snapshot and waits for all writes, for at most finalWriteTimeout. connected indicates that
-// the connection was up until now.
-func (rs *resumeState) close(connected bool) {
-	if rs == nil {
-		return
-	}
-	defer rs.page.Close()
-	defer rs.cancel()
-	defer time.AfterFunc(finalWriteTimeout, rs.cancel).Stop()
-	rs.mu.Lock()
-	rs.closed = true
-	if rs.timer != nil && rs.timer.Stop() {
-		rs.writeWG.Done()
-	}
-	rs.mu.Unlock()
-	rs.writeWG.Wait()
-	if connected {
-		rs.aliveAt = time.Now()
-	}
-	// refresh the timestamp, which the next run compares with max_age
-	older := rs.toStore.values != nil && rs.aliveAt.After(rs.toStore.at)
-	if older {
-		rs.toStore.at = rs.aliveAt
-	}
-	if older || rs.toStore.version != rs.writtenCount {
-		rs.write(rs.toStore)
-	}
 }

@@ -240,8 +240,8 @@ func TestSessionsThatEnd(t *testing.T) {
 	second.nextEvent() // invalid
 	gap := second.nextEvent()
 	from, err := time.Parse(time.RFC3339Nano, fmt.Sprint(gap["data"].(map[string]any)["from"]))
-	if err != nil || gap["type"] != "drm.websocket.gap" || !from.Equal(lost) {
-		t.Errorf("reported %v, want a gap from %s", gap, lost)
+	if want := lost.Add(-2 * time.Second); err != nil || gap["type"] != "drm.websocket.gap" || !from.Equal(want) { // see sink.Buffer.MaxWait
+		t.Errorf("reported %v, want a gap from %s", gap, want)
 	}
 	second.awaitState(resources.StateConnected)
 	second.nextEvent()

@@ -308,6 +308,7 @@ func TestNoAckForLostMessages(t *testing.T) {
 			a.sendUnanswered(`{"id":2}`, `{"id":3}`, `{"id":4}`)
 			first <- 400
 			a.nextRequest() <- 200
+			a.nextRequest() <- 400 // the first again
 			a.expectReplies(kept)
 			a.sendUnanswered(`{"id":5}`)
 			a.nextRequest() <- 200

@@ -1,22 +1,17 @@
 package websocket
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"net"
 	"net/url"
-	"regexp"
 	"slices"
-	"sync/atomic"
 	"time"
-	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/feed/notice"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/sink"
@@ -62,9 +57,7 @@ type spec struct {
 	SendRate  resources.Rate     `json:"send_rate"` // for all outgoing messages together
 	EmitGaps  bool               `json:"emit_gaps"`
 
-	resources.Shape[exprEnv]
-	Items  value     `json:"items"` // splits a message into several events; optional
-	ID     value     `json:"id"`    // the event's ID
+	pipeline.Rules[exprEnv]
 	Sink   sink.Spec `json:"sink"`
 	Binary string    `json:"binary" oneof:"base64"` // encoding of binary messages in an event
 
@@ -192,7 +185,7 @@ func defaults() spec {
 		Ping:                pingSpec{Type: pingControl, Interval: second(20), Timeout: second(20)},
 		Reconnect:           resources.DefaultReconnect(time.Second, time.Minute),
 		ConnectLimit:        resources.DefaultConnectLimit(),
-		Buffer:              sink.BufferSpec{MaxMessages: 1024, MaxBytes: 4 << 20, OnFull: sink.FullBlock},
+		Buffer:              pipeline.DefaultBuffer(sink.FullBlock),
 		CloseCodes:          closeCodes{Slow: []int{1008, 1013}},
 		CloseOnHandover:     1001,
 	}
@@ -455,14 +448,6 @@ func (s *spec) messageLimit() int64 {
 	return int64(s.MaxMessageSize)
 }
 
-// baseURL returns the URL that identifies the resource in logs and limits: url_from.url if set, otherwise url.
-func (sock *socket) baseURL() string {
-	if sock.spec.URLFrom != nil {
-		return sock.spec.URLFrom.URL
-	}
-	return sock.url
-}
-
 // originOf returns the scheme, host and port of a validated URL.
 func originOf(raw string) string {
 	if isSecure(raw) {
@@ -470,74 +455,3 @@ func originOf(raw string) string {
 	}
 	return "ws://" + resources.HostOf(raw)
 }
-
-// specCache parses specs and caches the last few. Thousands of resources often differ only in their url. The rest of
-// the spec is then parsed once and shared, which saves each resource a kilobyte and a third of the time that connecting
-// takes.
-type specCache struct {
-	last  [4]atomic.Pointer[specPattern]
-	count atomic.Uint32
-}
-
-// specPattern is a valid spec with its url cut out.
-type specPattern struct {
-	before, after []byte // the text around the url
-	server        []byte // the url's text up to the start of its path; nil if it has no path
-	spec          *spec
-}
-
-var urlPrefixPattern = regexp.MustCompile(`^"wss?://[\w.:-]+/`)
-
-// maxCachedSpecSize is the size in bytes of the largest spec that is cached.
-const maxCachedSpecSize = 64 << 10
-
-// parse is like readSpec, but returns the url separately. The returned spec may be shared and must not be modified.
-func (c *specCache) parse(raw []byte) (url string, shared *spec, err error) {
-	for i := range c.last {
-		if p := c.last[i].Load(); p != nil && len(raw) <= maxCachedSpecSize {
-			if url, ok := p.match(raw); ok {
-				return url, p.spec, nil
-			}
-		}
-	}
-	shared, err = readSpec(raw)
-	url, shared.URL = shared.URL, ""
-	if err == nil && url != "" && len(raw) <= maxCachedSpecSize {
-		c.store(raw, shared)
-	}
-	return url, shared, err
-}
-
-// store caches a valid spec, provided that the position of its url in raw is unambiguous.
-func (c *specCache) store(raw []byte, shared *spec) {
-	members, ok := scan.Members(raw)
-	if url := members["url"]; ok && bytes.Count(raw, url) == 1 {
-		before, after, _ := bytes.Cut(bytes.Clone(raw), url)
-		c.last[c.count.Add(1)%uint32(len(c.last))].Store(&specPattern{before, after, bytes.Clone(urlPrefixPattern.Find(url)), shared})
-	}
-}
-
-// match reports whether raw is the pattern with a valid url inserted, and returns that url.
-func (p *specPattern) match(raw []byte) (url string, ok bool) {
-	raw, begins := bytes.CutPrefix(raw, p.before)
-	raw, ends := bytes.CutSuffix(raw, p.after)
-	switch {
-	case !begins || !ends:
-		return "", false
-	case p.isSafeURL(raw):
-		return string(raw[1 : len(raw)-1]), true
-	case !utf8.Valid(raw) || json.Unmarshal(raw, &url) != nil:
-		return "", false
-	}
-	return url, p.spec.checkOwnURL(url) == nil
-}
-
-// isSafeURL reports whether a JSON-quoted url is valid without further checks. It must name the pattern's server, and
-// the rest may contain no character that is special to JSON, to secrets or to validation.
-func (p *specPattern) isSafeURL(raw []byte) bool {
-	path, same := bytes.CutPrefix(raw, p.server)
-	path, ends := bytes.CutSuffix(path, []byte(`"`))
-	return p.server != nil && same && ends && len(bytes.TrimLeft(path, safeURLChars)) == 0
-}
-
-const safeURLChars = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/?&=@,._-"

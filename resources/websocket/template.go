@@ -16,6 +16,9 @@ type exprEnv struct {
 	Resume map[string]any `expr:"resume"` // the values from resume.capture
 }
 
+// WithData implements pipeline.Env.
+func (e exprEnv) WithData(item any) exprEnv { return exprEnv{Data: item, Resume: e.Resume} }
+
 // sendEnv holds the variables available to placeholders in outgoing messages. No other environment has the secrets, so
 // they can reach only the server and never the sink.
 type sendEnv struct {

@@ -5,7 +5,9 @@
 //	          │ refused              or resume     │ message                                   ▲
 //	          └────────────────────────────────────┼───────────────────────────────────────────┘
 //	                                               ▼
-//	                                 reply, control, buffer ──▶ sink
+//	                                 reply, control, pipeline ──▶ sink
+//
+// Package pipeline shapes and delivers the messages, and decides when to reconnect.
 //
 // A resource reports these states of package resources: waiting, connecting, connected, sink_blocked, backing_off,
 // silent and auth_failed.
@@ -27,13 +29,13 @@
 //   - While outgoing messages wait for send_rate, the connection is still read and pings are answered. Only a full
 //     buffer with on_full "block" stops reading.
 //   - Memory is bounded by max_message_size or max_decompressed_size for one message, and by buffer for queued
-//     messages. An idle resource costs one goroutine with a minimal stack, a 128-byte read buffer and a timer. Write
-//     buffers and read-ahead buffers are pooled.
+//     messages. An idle resource costs one goroutine, a small read buffer and a timer. Write buffers and read-ahead
+//     buffers are pooled.
 //   - Delivery is at most once from the server to the buffer, and at least once from the buffer to the sink. Messages
 //     still undelivered when Run returns are dropped and counted, and the next run's gap starts before them.
 //   - With resume, another node continues the session. The necessary values are stored under the epoch, as of the last
-//     message that the sink accepted. If a session is not resumed, the sink gets a gap with the time range in which
-//     messages may have been missed.
+//     message that the sink accepted. Unless the server's messages show that it has resumed (evidence.go), the sink
+//     gets a gap with the time range in which messages may have been missed.
 package websocket
 
 import (
@@ -41,9 +43,8 @@ import (
 	"log/slog"
 	"sync"
 
-	"golang.org/x/time/rate"
-
 	"github.com/drm-cluster/drm/internal/feed/notice"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/sink"
@@ -69,20 +70,13 @@ type Options struct {
 
 // Runner runs websocket resources. It implements cluster.Runner.
 type Runner struct {
-	sinks   *sink.Set
-	book    *state.Book
+	kind    pipeline.Kind
 	clients *post.Clients
 	dialTCP dialFunc // Guard.Connect, except in tests that use virtual time
-	budgets *resources.Budgets
-	meter   resources.Meter
-	log     *slog.Logger
 
 	specs        specCache
-	notifier     *notice.Notifier
 	slots        *dialSlots
-	gapLimiter   *rate.Limiter // limits how many gaps are reported immediately
-	starters     sync.Pool     // of *starter
-	writeBuffers sync.Pool     // managed by the library and shared by all connections
+	writeBuffers sync.Pool // managed by the library and shared by all connections
 
 	mu      sync.Mutex
 	sockets map[string]*socket // the running resources by ID
@@ -102,13 +96,10 @@ func New(o Options) *Runner {
 	if o.Clients == nil {
 		o.Clients = post.NewClients(o.Guard)
 	}
-	r := &Runner{
-		sinks: o.Sinks, book: o.Book, clients: o.Clients, dialTCP: o.Guard.Connect, budgets: o.Budgets, meter: o.Meter, log: o.Log,
-		notifier: o.Notices,
-		slots:    newDialSlots(), gapLimiter: rate.NewLimiter(immediateGapRate, immediateGapRate), sockets: map[string]*socket{},
+	return &Runner{
+		kind:    pipeline.Kind{Sinks: o.Sinks, Book: o.Book, Budgets: o.Budgets, Meter: o.Meter, Log: o.Log, Notices: o.Notices},
+		clients: o.Clients, dialTCP: o.Guard.Connect, slots: newDialSlots(), sockets: map[string]*socket{},
 	}
-	r.starters.New = r.newStarter
-	return r
 }
 
 // Check implements cluster.Runner. It validates a spec without accessing files or the network.

@@ -2,7 +2,7 @@
 
 package mutants
 
-// sinkMutants break the rules of sink.
+// sinkMutants break the rules of sink and internal/feed/pipeline.
 var sinkMutants = []mutant{
 	{
 		rule: "A slow sink does not block other resources on a shared connection.", broken: "the connection waits for room",
@@ -31,12 +31,52 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "A dropped message is not acknowledged.", broken: "losses are ignored",
-		edits: []edit{{"sink/buffer.go", "tracker.Lost(first, last)", "_ = tracker"}},
+		edits: []edit{{"sink/delivery.go", "a.Lost(first, last)", "_ = a"}},
 		in:    "resources/websocket", test: "TestNoAckForLostMessages", output: `got 1, want`,
 	},
 	{
 		rule: "A delayed gap is delivered before its run ends.", broken: "closing forgets a gap that waits",
 		edits: []edit{{"sink/buffer.go", "	b.startDelivery()\n	b.closed = true", "	b.closed = true"}},
 		in:    "sink", test: "TestAGapThatMayWait", output: `after the end the sink has \[\]`,
+	},
+	{
+		rule: "A sink that rejects everything loses nothing.", broken: "rejected messages are dropped at once",
+		edits: []edit{{"sink/sink.go", "return s.spec.OnError == errorBlock && !s.callsProgram()", "return false"}},
+		in:    "sink", test: "TestRejections", output: `are lost`,
+	},
+	{
+		rule: "A sink that rejects everything loses nothing.", broken: "an accepted gap counts as proof",
+		edits: []edit{{"sink/rejection.go", "!found && !isGap(m)", "!found"}},
+		in:    "sink", test: "TestRejections", output: `a_gap_proves_nothing`,
+	},
+	{
+		rule: "A rejected message is not settled while it waits.", broken: "the source may forget it",
+		edits: []edit{{"sink/rejection.go", "case len(d.rejected) > 0 && d.Sink.keepsRejected():", "case false:"}},
+		in:    "resources/redis", test: "TestStreamWaitsForARejectingSink", output: `nothing was accepted`,
+	},
+	{
+		rule: "A hanging sink shows before a crash can hide its messages.", broken: "waiting is not reported",
+		edits: []edit{{"sink/condition.go", "case b.lagging:", "case false:"}},
+		in:    "sink", test: "TestWaitingMessagesAreReported", output: `want sink_blocked`,
+	},
+	{
+		rule: "A gap never looks like data.", broken: "a raw gap has no type",
+		edits: []edit{{"sink/gap.go", "if !isGap(m) {", "if true {"}},
+		in:    "sink", test: "TestRawGapIsMarked", output: `want only the second`,
+	},
+	{
+		rule: "A loss that drm decides stays in the status.", broken: "it is not recorded",
+		edits: []edit{{"internal/feed/pipeline/feed.go", "f.recordLoss(1, cause)", "_ = cause"}},
+		in:    "internal/feed/pipeline", test: "TestLossStaysInTheStatus", output: `lost 2 messages`,
+	},
+	{
+		rule: "Different items get different ids.", broken: "a shared id is kept",
+		edits: []edit{{"internal/feed/pipeline/id.go", "hash(first) != hash(n)", "first < 0"}},
+		in:    "internal/feed/pipeline", test: "TestRules", output: `a_shared_id`,
+	},
+	{
+		rule: "Only rejected credentials are auth_failed.", broken: "a 404 is",
+		edits: []edit{{"internal/feed/pipeline/failure.go", "case forbidden, r.Status == http.StatusUnauthorized:", "case r.Status/100 == 4:"}},
+		in:    "internal/feed/pipeline", test: "TestOnlyRejectedCredentialsAreAuthFailed", output: `404: state auth_failed`,
 	},
 }

@@ -6,27 +6,27 @@ package mutants
 var websocketMutants = []mutant{
 	{
 		rule: "Each spec is validated, even if it resembles a cached one.", broken: "the url of an alike spec is not checked",
-		edits: []edit{{"resources/websocket/spec.go", "p.spec.checkOwnURL(url) == nil", "true"}},
+		edits: []edit{{"resources/websocket/spec_cache.go", "p.spec.checkOwnURL(url) == nil", "true"}},
 		in:    "resources/websocket", test: "TestSimilarSpecsAreValidatedSeparately", output: `alone it is`,
 	},
 	{
 		rule: "Each spec is validated, even if it resembles a cached one.", broken: "every url on the same server is taken for good",
-		edits: []edit{{"resources/websocket/spec.go", " && len(bytes.TrimLeft(path, safeURLChars)) == 0", " && path != nil"}},
+		edits: []edit{{"resources/websocket/spec_cache.go", " && len(bytes.TrimLeft(path, safeURLChars)) == 0", " && path != nil"}},
 		in:    "resources/websocket", test: "TestSimilarSpecsAreValidatedSeparately", output: `alone it is`,
 	},
 	{
 		rule: "A session is resumed as of the last message that the sink accepted.", broken: "the position is stored when a message is read",
-		edits: []edit{{"resources/websocket/resume.go", "if seq <= rs.delivered {", "if true {"}},
+		edits: []edit{{"resources/websocket/resume.go", "rs.pending.TakeSettled(rs.settled)", "rs.pending.TakeSettled(rs.settled + 99)"}},
 		in:    "resources/websocket", test: "TestAnotherNodeResumes", output: `asked for .*seq:5`,
 	},
 	{
 		rule: "A session that was not resumed causes a gap.", broken: "asking to resume counts as resumed",
-		edits: []edit{{"resources/websocket/session.go", "s.established, s.resumed = true, true", "s.established, s.resumed, s.gap = true, true, nil"}},
+		edits: []edit{{"resources/websocket/handshake.go", "s.established, s.resumed = true, true", "s.established, s.resumed, s.gap = true, true, nil"}},
 		in:    "resources/websocket", test: "TestSessionsThatEnd", output: `want a gap from`,
 	},
 	{
 		rule: "The connection is read while messages wait for send_rate.", broken: "reading waits for outgoing messages",
-		edits: []edit{{"resources/websocket/send.go", "if s.established {", "if false {"}},
+		edits: []edit{{"resources/websocket/write.go", "if s.established {", "if false {"}},
 		in:    "resources/websocket", test: "TestReadsWhileSubscribing", output: `no pong before the last subscription`,
 	},
 	{
@@ -36,27 +36,42 @@ var websocketMutants = []mutant{
 	},
 	{
 		rule: "A message is acknowledged only after the sink has accepted it.", broken: "a message is acknowledged when it is buffered",
-		edits: []edit{{"resources/websocket/send.go", " && b.items == 0:", ":"}},
+		edits: []edit{{"resources/websocket/reply.go", " && q.items == 0:", ":"}},
 		in:    "resources/websocket", test: "TestAckWaitsForAllItems", output: `got 1, want pong`,
 	},
 	{
 		rule: "No acknowledgement is written without the claim.", broken: "a planned stop does not check the claim",
-		edits: []edit{{"resources/websocket/idleconn.go", ", c.grace != nil && c.grace.held.Err() != nil:", ":"}},
+		edits: []edit{{"resources/websocket/fence.go", ", c.grace != nil && c.grace.held.Err() != nil:", ":"}},
 		in:    "resources/websocket", test: "TestGraceEndsWithTheClaim", output: `written without the claim`,
 	},
 	{
 		rule: "A temporary failure keeps the cursor.", broken: "every failure falls back to the usual url",
-		edits: []edit{{"resources/websocket/resume.go", "case cause.isTemporary() || ", "case "}},
+		edits: []edit{{"resources/websocket/resume.go", "case cause.IsTemporary() || ", "case "}},
 		in:    "resources/websocket", test: "TestCursorAfterRefusals", output: `connected with cursor ""`,
 	},
 	{
 		rule: "Messages on the old connection are delivered until the new one is greeted.", broken: "a greeting that came with the handshake is waited for",
-		edits: []edit{{"resources/websocket/session.go", "s.reader.frames.begun || ", ""}},
+		edits: []edit{{"resources/websocket/replace.go", "if s.greeted {", "if false {"}},
 		in:    "resources/websocket", test: "TestNewConnectionOpensBeforeTheOldCloses", output: `want event 2`,
 	},
 	{
 		rule: "Unsent bytes of a killed process never reach the server.", broken: "the kernel sends the unsent bytes",
-		edits: []edit{{"resources/websocket/idleconn.go", "	c.setLinger(dropUnsent)\n", ""}},
+		edits: []edit{{"resources/websocket/fence.go", "	c.setLinger(dropUnsent)\n", ""}},
 		in:    "resources/websocket", test: "TestUnsentBytes", output: `killed: `,
+	},
+	{
+		rule: "A resume counts only with evidence.", broken: "a new session id counts as a position",
+		edits: []edit{{"resources/websocket/evidence.go", "return t.Steady && !t.Moves", "return false"}},
+		in:    "resources/websocket", test: "TestResumeNeedsEvidence", output: `the sink got 1 2, want 1 gap 2`,
+	},
+	{
+		rule: "A resume counts only with evidence.", broken: "a session id excuses a position that skips",
+		edits: []edit{{"resources/websocket/evidence.go", "case v == discontinued && e.excused != nil:", "case false:"}},
+		in:    "resources/websocket", test: "TestResumeNeedsEvidence", output: `want 1 2 gap 9`,
+	},
+	{
+		rule: "Control rules see the values from before the message.", broken: "they see the captured ones",
+		edits: []edit{{"resources/websocket/session.go", "return s.applyControlRules(m, values)", "return s.applyControlRules(m, exprEnv{values.Data, s.resume.values()})"}},
+		in:    "resources/websocket", test: "TestResumeNeedsEvidence", output: `did not return`,
 	},
 }

@@ -54,6 +54,7 @@ type Data struct {
 	State    string    `json:"state"`
 	Since    time.Time `json:"since"` // when the failure began
 	Reason   string    `json:"reason,omitempty"`
+	Lost     int       `json:"lost,omitempty"` // in a notice of lost messages: their number so far
 
 	// The topic/id, type and data of a dead letter.
 	Event string `json:"event,omitempty"`
@@ -109,7 +110,7 @@ type record struct {
 }
 
 // isNews reports whether r should be published after last, which may be nil. Within one outage, only an escalation is
-// published.
+// published. A loss of messages and an outage don't hide each other.
 func (r *record) isNews(last *record) bool {
 	switch {
 	case last == nil:
@@ -119,7 +120,7 @@ func (r *record) isNews(last *record) bool {
 	case r.Type == Recovered || last.Type == Recovered || last.Type == Disabled:
 		return r.Type != last.Type
 	}
-	return r.needsOperator() && !last.needsOperator()
+	return r.needsOperator() && !last.needsOperator() || (r.Data.Lost > 0) != (last.Data.Lost > 0)
 }
 
 // needsOperator reports whether the failure will not end by itself.
@@ -287,6 +288,9 @@ func (o *Outbox) publishPending() error {
 	id := fmt.Sprintf("%s_%s_%d", o.key.ID, r.Type, r.Data.Since.UnixMilli())
 	if o.key.Kind != "webhook" { // the IDs of webhook notices must match those of older nodes
 		id = o.key.Kind + "_" + id + "_" + r.Data.State
+	}
+	if r.Data.Lost > 0 {
+		id += "_lost"
 	}
 	if err := o.notifier.PublishEvent(o.ctx, NewEvent(o.key, r.Topic, r.Type, id, r.Data)); err != nil {
 		return err

@@ -96,6 +96,10 @@ func (s *scenario) playStep(step string) {
 		s.startRun()
 	case "FATAL":
 		s.watcher.Close(cluster.Permanent(errors.New("closed with code 4004")))
+	case "LOSS":
+		s.watcher.SetLoss(1, errors.New("refused "+token))
+	case "LOSS_ENDS":
+		s.watcher.SetLoss(0, nil)
 	case "FENCE":
 		s.memory.Put(cluster.ClaimPath(key), "{}")
 	case "RECREATE":
@@ -135,6 +139,11 @@ func TestNotices(t *testing.T) {
 		"crash after":       {"ANSWERS_LOST auth_failed 3s CRASH auth_failed 1m", "auth_failed"},
 		"fatal":             {"TOPIC_DOWN connected FATAL", "failing"},
 		"fatal again":       {"FATAL EDIT connected 2s FATAL EDIT connected 6s", "failing recovered"},
+		"loss":              {"connected 1h LOSS 2s ready 1m LOSS 1h", "failing"},
+		"loss ends":         {"ready LOSS 5m LOSS_ENDS 1s", "failing recovered"},
+		"loss in an outage": {"sink_blocked 1h LOSS 1m connected 1m", "failing failing"},
+		"outage after loss": {"connected 1h LOSS 1m backing_off 1h", "failing failing"},
+		"loss at the end":   {"connected 1h LOSS MOVE connected 6s", "failing recovered"},
 		"fenced":            {"1s FENCE auth_failed 1h", ""},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -17,6 +17,8 @@ const (
 	authDelay     = 2 * time.Second  // refused credentials, which a renewal may fix immediately
 	repeatedDelay = 10 * time.Second // a retry has failed too
 	singleDelay   = 2 * time.Minute  // no retry has ended yet
+	// lossDelay is how long a notice of lost messages waits, so that it can give the size of a burst.
+	lossDelay = 1500 * time.Millisecond
 
 	// stableAfter is when an open connection counts as a success. Servers may accept a connection and then reject its
 	// token.
@@ -40,6 +42,9 @@ type Watcher struct {
 	failures  int         // since the last success
 	connected time.Time   // when a connection was opened that doesn't count as a success yet
 	timer     *time.Timer // for the next notice
+	state     string      // the last that was reported
+	loss      Data        // of the recent losses; zero if there are none
+	lossTimer *time.Timer // publishes loss; nil once it has
 }
 
 // Watch replaces c.Report with a function that also feeds the returned Watcher, which the caller must close. ctx is the
@@ -65,6 +70,7 @@ func (n *Notifier) Watch(ctx context.Context, c *cluster.Claim, s Spec) *Watcher
 func (w *Watcher) observeCondition(c cluster.Condition) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.state = c.State
 	if !w.started || w.closed || resources.Ended(w.ctx) {
 		w.started = true
 		return
@@ -82,10 +88,54 @@ func (w *Watcher) observeCondition(c cluster.Condition) {
 	w.scheduleNotice()
 }
 
-// recordSuccess ends the current failure, and queues a Recovered notice.
+// recordSuccess ends the current failure, and queues a Recovered notice unless messages were lost recently.
 func (w *Watcher) recordSuccess(state string) {
 	w.failure, w.failures, w.connected = Data{}, 0, time.Time{}
-	w.outbox.Add(Recovered, Data{State: state})
+	if w.loss.Lost == 0 {
+		w.outbox.Add(Recovered, Data{State: state})
+	}
+}
+
+// SetLoss records how many messages the feed has lost recently, and why. The first loss is published as a Failing
+// notice. The feed has recovered when lost is 0 again and nothing else fails.
+func (w *Watcher) SetLoss(lost int, reason error) {
+	if w == nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch was := w.loss.Lost; {
+	case w.closed:
+	case lost > 0:
+		w.loss = Data{Since: cmp.Or(w.loss.Since, time.Now().UTC()), Reason: formatReason(reason), Lost: lost}
+		if was == 0 {
+			w.lossTimer = time.AfterFunc(lossDelay, func() {
+				w.mu.Lock()
+				defer w.mu.Unlock()
+				w.publishLoss()
+			})
+		}
+	case was > 0:
+		w.loss = Data{}
+		if w.failure.Since.IsZero() && w.connected.IsZero() {
+			w.recordSuccess(w.state)
+		}
+	}
+}
+
+// publishLoss queues the notice of lost messages, if that is still to be done. The caller holds the lock.
+func (w *Watcher) publishLoss() {
+	if w.lossTimer != nil {
+		w.lossTimer.Stop()
+		w.lossTimer, w.loss.State = nil, w.state
+		w.outbox.Add(Failing, w.loss)
+	}
+}
+
+// formatReason returns the text of err for a notice.
+func formatReason(err error) string {
+	reason := mask.Text(err.Error()) // a server's error message may quote the token
+	return strings.ToValidUTF8(reason[:min(len(reason), maxReason)], "")
 }
 
 // recordFailure counts a failure. A connection that has lasted minLifetime first counts as a success, unless its
@@ -95,9 +145,7 @@ func (w *Watcher) recordFailure(state string, err error) {
 	if !rejected && !w.connected.IsZero() && time.Since(w.connected) >= minLifetime {
 		w.recordSuccess(resources.StateConnected)
 	}
-	reason := mask.Text(err.Error()) // a server's error message may quote the token
-	reason = strings.ToValidUTF8(reason[:min(len(reason), maxReason)], "")
-	w.failure = Data{State: state, Since: cmp.Or(w.failure.Since, time.Now().UTC()), Reason: reason}
+	w.failure = Data{State: state, Since: cmp.Or(w.failure.Since, time.Now().UTC()), Reason: formatReason(err)}
 	w.failures++
 	w.connected = time.Time{}
 }
@@ -142,6 +190,7 @@ func (w *Watcher) Close(err error) {
 		return
 	}
 	w.mu.Lock()
+	w.publishLoss()
 	if cluster.IsPermanent(err) {
 		w.recordFailure(stateQuarantined, err)
 		w.outbox.Add(Failing, w.failure)

@@ -1,0 +1,141 @@
+package pipeline
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/feed/tokens"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/redisconn"
+)
+
+// Retry selects the delay before the next connection attempt.
+type Retry int
+
+// The delays, from the spec's reconnect field.
+const (
+	RetryBackoff Retry = iota // growing with each consecutive failure
+	RetryNow                  // none, for a planned renewal
+	RetrySlow                 // 5 to 30 s: the server is restarting, busy, or objects to our behavior
+	RetryMax                  // reconnect.max: an early retry is unlikely to help
+	RetryAuth                 // growing up to reconnect.on_auth_failure
+	RetryNever                // not until the spec changes
+)
+
+// Failure describes why a request, a connection attempt or a connection ended, and how to retry.
+type Failure struct {
+	State    string // the state to report during the delay
+	Retry    Retry
+	MinDelay time.Duration // requested by the server
+	Status   int           // HTTP status of the response, or 0
+	Result   string        // for a connection attempt: one of resources.ConnectResults
+	Uptime   time.Duration // how long the connection was open; 0 if it never was
+	// Renewed means that the rejected credentials have been replaced by different ones.
+	Renewed bool
+	Err     error
+}
+
+// NewFailure returns a Failure in the state backing_off, with a formatted error.
+func NewFailure(retry Retry, format string, args ...any) *Failure {
+	return &Failure{State: resources.StateBackingOff, Retry: retry, Result: resources.ConnectRejected, Err: fmt.Errorf(format, args...)}
+}
+
+// Error returns the text of f.Err.
+func (f *Failure) Error() string { return f.Err.Error() }
+
+// Unwrap returns f.Err.
+func (f *Failure) Unwrap() error { return f.Err }
+
+// IsTemporary reports whether a request got no response, or one that means "try later".
+func (f *Failure) IsTemporary() bool {
+	return f.Status == 0 || f.Status >= http.StatusInternalServerError || resources.TooMany(f.Status) ||
+		f.Status == http.StatusRequestTimeout || f.Status == http.StatusTooEarly
+}
+
+// NextDelay advances backoff and returns the delay before the next attempt.
+func (f *Failure) NextDelay(backoff *resources.Pauses) time.Duration {
+	d := backoff.Next(f.Uptime)
+	switch f.Retry {
+	case RetryNow:
+		backoff.Reset()
+		return 0
+	case RetrySlow:
+		d = max(d, resources.Jitter(5*time.Second, 30*time.Second))
+	case RetryMax:
+		d = backoff.Long()
+	case RetryAuth:
+		d = backoff.Unauthorized()
+	}
+	if d < f.MinDelay { // many clients may have been given the same delay
+		d = f.MinDelay + resources.Jitter(0, backoff.Initial)
+	}
+	return d
+}
+
+// rejectCredentials marks f as a rejection of the resource's own credentials. Nothing else may be auth_failed, because
+// platforms then ask their user to link the account again.
+func (f *Failure) rejectCredentials() {
+	f.State, f.Retry, f.Result = resources.StateAuthFailed, RetryAuth, resources.ConnectAuth
+}
+
+// ClassifyError returns the Failure for an error of the network, the egress guard, a token endpoint or a Redis server.
+func ClassifyError(err error) *Failure {
+	f := &Failure{State: resources.StateBackingOff, Result: resources.ConnectFailed, Err: err}
+	switch code := redisconn.Code(err); {
+	case errors.Is(err, tokens.ErrRefused), redisconn.IsLogin(err), code == "NOPERM":
+		f.rejectCredentials()
+	case errors.Is(err, tokens.ErrMisconfigured):
+		f.Retry, f.Result = RetryAuth, resources.ConnectRejected
+	case resources.IsBlocked(err):
+		f.Retry, f.Result = RetryMax, resources.ConnectBlocked
+	case code == "WRONGTYPE":
+		f.Retry, f.Result = RetryMax, resources.ConnectRejected
+	case code == "LOADING", code == "MASTERDOWN", code == "CLUSTERDOWN", code == "BUSY":
+		f.Result = resources.ConnectThrottled
+	case code != "":
+		f.Result = resources.ConnectRejected
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		f.State = resources.StateSilent
+	}
+	return f
+}
+
+// Response is an HTTP response with an unexpected status.
+type Response struct {
+	Status int
+	Header http.Header
+	Body   []byte        // its beginning
+	Asked  time.Duration // the delay that the headers request
+	// Anonymous means that the request went to another origin and had no credentials, so the spec's may be valid.
+	Anonymous bool
+}
+
+// ClassifyResponse returns the Failure for a response. action describes the request in the error message.
+func ClassifyResponse(action string, r Response) *Failure {
+	f := NewFailure(RetryBackoff, "%s: the server responded %d %s%s", action, r.Status, http.StatusText(r.Status), resources.Said(r.Body))
+	f.Status, f.MinDelay = r.Status, r.Asked
+	forbidden := r.Status == http.StatusForbidden
+	switch location := r.Header.Get("Location"); {
+	case forbidden && r.Asked == 0 && bytes.Contains(bytes.ToLower(r.Body), []byte("rate limit")):
+		f.Result, f.MinDelay = resources.ConnectThrottled, time.Minute // some of GitHub's rate limit responses have no header
+	case resources.TooMany(r.Status), r.Status == http.StatusServiceUnavailable, r.Asked > 0 && r.Status != http.StatusUnauthorized:
+		f.Result = resources.ConnectThrottled
+	case r.Anonymous:
+		f.Err = fmt.Errorf("%w; the request went to this other origin, which does not receive headers and auth; to send them, make it the url", f.Err)
+	case forbidden && strings.HasPrefix(r.Header.Get("Content-Type"), "text/html"): // an API would not explain in HTML
+		f.Retry, f.Err = RetryAuth, fmt.Errorf("%w; that is a web page, so a proxy or firewall may refuse this node's address", f.Err)
+	case forbidden, r.Status == http.StatusUnauthorized:
+		f.rejectCredentials()
+		f.Err = fmt.Errorf("%w; see its url, headers and auth", f.Err)
+	case r.Status == http.StatusNotFound: // a proxy answers that while a service is deployed
+		f.Err = fmt.Errorf("%w; if that lasts, check the url", f.Err)
+	case r.Status/100 == 3 && location != "":
+		f.Retry, f.Err = RetryMax, fmt.Errorf("%w, to %s; put that address into the spec", f.Err, resources.RedactURL(location))
+	}
+	return f
+}

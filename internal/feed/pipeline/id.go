@@ -1,0 +1,97 @@
+package pipeline
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/drm-cluster/drm/resources"
+)
+
+// NilText is the result of string(nil) in an expression.
+const NilText = "<nil>"
+
+// EvaluateID returns the result of a spec's expression "id". It returns "" if the expression is empty, fails or finds
+// nothing. The message is then delivered with a generated id.
+func EvaluateID[E any](x resources.Expression[E, any], env E) (string, error) {
+	if x.Empty() {
+		return "", nil
+	}
+	value, err := x.Eval(env)
+	if err != nil {
+		return "", fmt.Errorf("evaluate id: %w", err)
+	}
+	switch id, ok := FormatScalar(value); {
+	case !ok:
+		return "", errors.New("evaluate id: the result is neither text nor a number")
+	case id != NilText:
+		return id, nil
+	}
+	return "", nil
+}
+
+// FormatScalar converts an expression result to an id, a token or a cursor. nil becomes "". It returns false for a value
+// that is neither text nor a number.
+func FormatScalar(v any) (string, bool) {
+	switch v := v.(type) {
+	case nil:
+		return "", true
+	case string:
+		return v, true
+	case int:
+		return strconv.Itoa(v), true
+	case int64:
+		return strconv.FormatInt(v, 10), true
+	case json.Number:
+		return v.String(), true
+	case map[string]any: // an XML element with attributes
+		content, ok := v["#text"].(string)
+		return content, ok || v["@nil"] == "true"
+	case float64:
+		return strconv.FormatFloat(v, 'f', -1, 64), true
+	}
+	return "", false
+}
+
+// HashValue returns a hash of a parsed value that does not depend on how it was written.
+func HashValue(v any) string {
+	encoded, err := resources.Canonical(v)
+	if err != nil { // only an expression can make such a value, as by dividing by zero
+		encoded = fmt.Append(nil, v)
+	}
+	sum := sha256.Sum256(encoded)
+	return hex.EncodeToString(sum[:16])
+}
+
+// SeparateIDs returns the ids of the items of one response or message, with a suffix on each id that different items
+// share. A receiver that deduplicates would otherwise discard all but one. The status then shows a warning. hash
+// returns the hash of an item. ids is not modified.
+func (f *Feed) SeparateIDs(ids []string, hash func(index int) string) []string {
+	firstAt, shared := make(map[string]int, len(ids)), map[string]bool{}
+	for n, id := range ids {
+		switch first, seen := firstAt[id]; {
+		case !seen:
+			firstAt[id] = n
+		case id != "" && !shared[id] && hash(first) != hash(n):
+			shared[id] = true
+			f.Warn(fmt.Errorf("different items have the id %.80q, so each gets a hash of its content as a suffix; set id to something unique", id))
+		}
+	}
+	if len(shared) == 0 {
+		return ids
+	}
+	ids = slices.Clone(ids)
+	for n, id := range ids {
+		if shared[id] {
+			ids[n] = AddSuffix(id, hash(n))
+		}
+	}
+	return ids
+}
+
+// AddSuffix returns the id of an item with the given hash whose own id is not unique.
+func AddSuffix(id, hash string) string { return id + "-" + hash[:16] }

@@ -1,0 +1,89 @@
+package pipeline
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/sink"
+)
+
+// owner has the methods through which a sink.Buffer calls its Feed. They are not for kinds.
+type owner Feed
+
+var (
+	errBufferFull = errors.New("the sink is too slow, and the buffer is full; repair the sink, or raise buffer.max_bytes and buffer.max_messages")
+	errStopped    = errors.New("the resource had to stop before the sink accepted them")
+)
+
+// Size implements sink.Owner.
+func (o *owner) Size(i *Item) int { return len(i.Data) }
+
+// Since returns the start of the gap for an item that is lost.
+func (o *owner) Since(i *Item) time.Time { return i.Since }
+
+// Origin implements sink.Owner.
+func (o *owner) Origin() sink.Message {
+	return sink.Message{Source: "drm/" + o.key.String(), Epoch: o.epoch, Node: o.node.Value()}
+}
+
+// Fill implements sink.Owner. It skips no item, so the buffer's sequence numbers are the Feed's positions.
+func (o *owner) Fill(m *sink.Message, i *Item) bool {
+	m.ID, m.Type, m.Subject, m.Data, m.ContentType = i.ID, i.Type, i.Subject, i.Data, i.ContentType
+	return true
+}
+
+// Missed implements sink.Owner.
+func (o *owner) Missed(g resources.Gap) bool {
+	o.kind.Meter.Miss(o.key.Kind, g)
+	return o.config.EmitGaps
+}
+
+// Dropped implements sink.Owner.
+func (o *owner) Dropped(reason string, n int) {
+	stopped := reason == resources.DropStopped
+	if n == 0 || stopped && o.config.Buffer == nil {
+		return
+	}
+	o.kind.Meter.Drop(o.key.Kind, reason, n)
+	switch {
+	case !stopped:
+		(*Feed)(o).recordLoss(n, errBufferFull)
+	case !o.config.Replays:
+		(*Feed)(o).recordLoss(n, errStopped)
+	}
+}
+
+// Abandoned accounts for messages that the sink has rejected or not accepted in time. The sink has counted them.
+func (o *owner) Abandoned(refused *sink.RefusedError) {
+	(*Feed)(o).recordLoss(refused.Messages,
+		fmt.Errorf("%w; correct the receiver or transform, or keep such messages with sink.on_error dead_letter", refused.Err))
+}
+
+// DeadLettered shows that messages have gone to the dead-letter topic.
+func (o *owner) DeadLettered(reason error) {
+	(*Feed)(o).Warn(fmt.Errorf("messages went to sink.dead_letter.topic: %w", reason))
+}
+
+// Refused implements sink.Owner. Abandoned has logged the messages.
+func (o *owner) Refused(*sink.RefusedError) {}
+
+// Report implements sink.Owner.
+func (o *owner) Report(c cluster.Condition) {
+	o.Gauge.setBlocked(c.State == resources.StateSinkBlocked)
+	o.status.report(c)
+}
+
+// Sent implements sink.Owner.
+func (o *owner) Sent(position uint64) {
+	o.settled.Store(position)
+	if o.config.OnSettled != nil {
+		o.config.OnSettled(position)
+	}
+	o.config.Acks.markSettled(position)
+}
+
+// Lost discards the acknowledgements of messages that will never reach the sink.
+func (o *owner) Lost(first, last uint64) { o.config.Acks.markLost(first, last) }

@@ -1,0 +1,181 @@
+package pipeline
+
+import (
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/notice"
+)
+
+const (
+	// troubleDuration is how long a loss or a warning stays in the status. It is long enough for a person who has got
+	// the notice to look, and for an alert that is evaluated once a minute.
+	troubleDuration = 5 * time.Minute
+	// refreshInterval is how often the status follows a growing number of lost messages.
+	refreshInterval = time.Second
+)
+
+// status adds recent losses and warnings to the conditions of a run. Buffer.mu is locked before mu.
+type status struct {
+	report  func(cluster.Condition) // passes a condition to notices and setCondition
+	publish func(cluster.Condition) // Claim.Report
+	notices *notice.Watcher
+
+	mu        sync.Mutex
+	condition cluster.Condition // the last one, without the additions
+	trouble   *trouble          // nil while there is nothing to add
+	closed    bool
+}
+
+// trouble holds the additions to a condition.
+type trouble struct {
+	lost          int // messages, since a time of troubleDuration without a loss
+	loss, warning expiringError
+	timer         *time.Timer // calls refresh
+	refreshedAt   time.Time
+}
+
+// expiringError is the latest error of a series, and when it leaves the status.
+type expiringError struct {
+	err   error
+	until time.Time
+}
+
+// Show sets the condition of the source. The state of the sink and recent losses are added to it.
+func (f *Feed) Show(c cluster.Condition) { f.buffer.Show(c) }
+
+// ShowTrying shows that a connection attempt is in progress; see sink.Buffer.ShowTrying.
+func (f *Feed) ShowTrying(state string, reason error) { f.buffer.ShowTrying(state, reason) }
+
+// Warn shows a problem that has lost no message in the status, for troubleDuration. It logs the first of a series.
+func (f *Feed) Warn(problem error) {
+	if f.status.addTrouble(0, problem) {
+		f.Log(slog.LevelWarn, "a feed needs attention", "err", problem)
+	}
+}
+
+// recordLoss shows that n messages were lost in the status, for troubleDuration. It logs the first loss of a series.
+func (f *Feed) recordLoss(n int, cause error) {
+	if f.status.addTrouble(n, cause) {
+		f.Log(slog.LevelWarn, "messages lost", "count", n, "err", cause)
+	}
+}
+
+// addTrouble records a loss of n messages, or a warning if n is 0. It reports whether that is the first of its series.
+func (s *status) addTrouble(n int, err error) (first bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.trouble == nil {
+		s.trouble = &trouble{timer: time.AfterFunc(troubleDuration, s.refreshLater)}
+	}
+	t, now := s.trouble, time.Now()
+	series := &t.warning
+	if n > 0 {
+		series = &t.loss
+	}
+	first, t.lost = series.err == nil, t.lost+n
+	*series = expiringError{err, now.Add(troubleDuration)}
+	if wait := refreshInterval - now.Sub(t.refreshedAt); wait > 0 && !first {
+		t.timer.Reset(wait)
+	} else {
+		s.refresh()
+	}
+	return first
+}
+
+// clearWarning removes warning from the status, if it is still the latest.
+func (s *status) clearWarning(warning error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if t := s.trouble; t != nil && t.warning.err == warning { //nolint:errorlint // the same value, not a wrapper
+		t.warning = expiringError{}
+		s.refresh()
+	}
+}
+
+func (s *status) refreshLater() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.trouble != nil {
+		s.refresh()
+	}
+}
+
+// refresh removes what has expired, publishes the condition, and sets the timer for the next expiry. The caller holds
+// s.mu, and s.trouble is not nil.
+func (s *status) refresh() {
+	t, now := s.trouble, time.Now()
+	t.refreshedAt = now
+	next := time.Duration(0)
+	for _, series := range []*expiringError{&t.loss, &t.warning} {
+		if left := series.until.Sub(now); left <= 0 {
+			*series = expiringError{}
+		} else if next == 0 || left < next {
+			next = left
+		}
+	}
+	if t.loss.err == nil {
+		t.lost = 0
+	}
+	if next == 0 || s.closed {
+		t.timer.Stop()
+		s.trouble = nil
+	} else {
+		t.timer.Reset(next)
+	}
+	if !s.closed {
+		s.notices.SetLoss(t.lost, t.describeLoss())
+		s.publishCondition()
+	}
+}
+
+// describeLoss returns the error that the status shows for lost messages, or nil.
+func (t *trouble) describeLoss() error {
+	if t.loss.err == nil {
+		return nil
+	}
+	if t.lost == 1 {
+		return fmt.Errorf("lost a message: %w", t.loss.err)
+	}
+	return fmt.Errorf("lost %d messages: %w", t.lost, t.loss.err)
+}
+
+// setCondition publishes c with the additions.
+func (s *status) setCondition(c cluster.Condition) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.condition = c
+	s.publishCondition()
+}
+
+// publishCondition passes the condition to the cluster. The current error comes first, because it may be the cause of
+// the others. The caller holds s.mu.
+func (s *status) publishCondition() {
+	c := s.condition
+	if t := s.trouble; t != nil {
+		for _, err := range []error{t.describeLoss(), t.warning.err} {
+			switch {
+			case c.Err == nil:
+				c.Err = err
+			case err != nil:
+				c.Err = fmt.Errorf("%w; %w", c.Err, err)
+			}
+		}
+	}
+	s.publish(c)
+}
+
+// close stops the timer, and publishes the last notices. result is what the run returns.
+func (s *status) close(result error) {
+	s.mu.Lock()
+	if t := s.trouble; t != nil {
+		t.timer.Stop()
+		s.notices.SetLoss(t.lost, t.describeLoss())
+	}
+	s.closed = true
+	s.mu.Unlock()
+	s.notices.Close(result)
+}

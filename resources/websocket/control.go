@@ -1,0 +1,106 @@
+package websocket
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/gorilla/websocket"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// applyControlRules performs the actions of the control rules that match m. An error ends the connection.
+func (s *session) applyControlRules(m received, values exprEnv) error {
+	for i, c := range s.spec.Control {
+		if s.evalCondition(fmt.Sprintf("control[%d].when", i), c.When, values) {
+			if err := s.applyControl(i, c.Do, m); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// applyControl performs the action of control rule i for m. An error ends the connection.
+func (s *session) applyControl(i int, do string, m received) error {
+	switch do {
+	case doResubscribe:
+		s.scheduleResubscribe(fmt.Sprintf("control[%d]", i), m.data)
+		return nil
+	case doFatal:
+		return newFailure(pipeline.RetryNever, "control[%d]: the server sent a message that the spec marks as fatal%s", i, resources.Said(m.data))
+	case doNewToken:
+		s.sendClose(s.spec.CloseOnHandover)
+		return newFailure(pipeline.RetryBackoff, "control[%d]: the server has rejected the token%s", i, resources.Said(m.data)).withVerdict(tokenRejected)
+	case doNewSession:
+		s.resume.reset()
+		s.sendClose(websocket.CloseNormalClosure)
+		return newFailure(pipeline.RetryBackoff, "control[%d]: the server has ended the session%s", i, resources.Said(m.data)).withVerdict(tokenRejected)
+	}
+	if s.canOverlap() {
+		cause := newFailure(pipeline.RetryNow, "control[%d]: the server requested a connection to another url", i)
+		cause.keepOpen = true
+		return cause
+	}
+	s.sendClose(s.spec.CloseOnHandover)
+	cause := newFailure(pipeline.RetryBackoff, "control[%d]: the server requested a reconnect", i)
+	if authWords.Match(m.data) {
+		cause.token = tokenSuspect
+	}
+	return cause
+}
+
+// resubscribeState tracks subscriptions that a control rule resends. They use the same backoff as reconnects. Otherwise
+// a server that refuses a subscription would be flooded with retries, and might ban the client.
+type resubscribeState struct {
+	backoff    resources.Pauses
+	sentAt     time.Time // when the subscriptions were last sent
+	dueAt      time.Time // when to resend them; zero if not scheduled
+	acceptedAt time.Time // when they count as accepted unless the server objects; zero if they already do
+}
+
+// nextAt returns when resubscribeIfDue next has work to do, or the zero time. r may be nil.
+func (r *resubscribeState) nextAt() time.Time {
+	switch {
+	case r == nil:
+		return time.Time{}
+	case r.dueAt.IsZero():
+		return r.acceptedAt
+	}
+	return r.dueAt
+}
+
+// scheduleResubscribe schedules resending the subscriptions, and shows the server's message in the status.
+func (s *session) scheduleResubscribe(field string, message []byte) {
+	if s.resub == nil {
+		s.resub = &resubscribeState{backoff: s.spec.Reconnect.Pauses(0), sentAt: s.openedAt}
+	}
+	r := s.resub
+	if !r.dueAt.IsZero() {
+		return // another response to the same attempt
+	}
+	now := time.Now()
+	r.dueAt = now.Add(r.backoff.Next(now.Sub(r.sentAt)))
+	cause := fmt.Errorf("%s: the subscriptions will be sent again%s", field, resources.Said(message))
+	s.feed.Show(cluster.Condition{State: resources.StateConnected, Err: cause, Attempts: r.backoff.Failures, NextTry: r.dueAt})
+}
+
+// resubscribeIfDue resends the subscriptions when they are due, and clears the error once they count as accepted.
+func (s *session) resubscribeIfDue() error {
+	r := s.resub
+	switch {
+	case r.nextAt().IsZero() || time.Now().Before(r.nextAt()):
+		return nil
+	case r.dueAt.IsZero():
+		r.acceptedAt = time.Time{}
+		s.feed.Show(cluster.Condition{State: resources.StateConnected})
+		return nil
+	}
+	now := time.Now()
+	r.dueAt, r.sentAt = time.Time{}, now
+	r.acceptedAt = times.Later(now.Add(r.backoff.Ceiling()), now.Add(5*time.Second))
+	return s.subscribe()
+}

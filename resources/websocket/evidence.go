@@ -1,0 +1,134 @@
+package websocket
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// A server that has forgotten a session rarely refuses to resume it. It greets the client with a new session, or goes on
+// with its newest messages. So asking to resume proves nothing, and the gap since the last connection stays open until
+// the values that resume.capture finds on the new connection decide:
+//
+//	a session id, the same as before           resumed
+//	a position that continues the last one     resumed; see pipeline.Order
+//	another session id                         gap
+//	a position that restarts or skips          gap, also after the same session id
+//	a position that has no order               gap, unless another value or resume.invalid_when vouches for it
+//
+// The spec doesn't say which value is which. How a value behaves within a connection does.
+
+// trait records how a captured value has behaved.
+type trait struct {
+	pipeline.Order
+	Moves  bool `json:"moves,omitempty"`  // it has changed within a connection
+	Steady bool `json:"steady,omitempty"` // it came without data, or later data has left it unchanged
+}
+
+// isSessionID reports whether the value names a session, and is not a position in it.
+func (t trait) isSessionID() bool { return t.Steady && !t.Moves }
+
+// verdict is what a captured value says about a resume. The highest verdict of a message counts.
+type verdict int
+
+const (
+	noVerdict verdict = iota
+	unordered
+	resumed
+	newSession
+	discontinued
+)
+
+// evidence is what a connection has shown about its resume.
+type evidence struct {
+	awaited  bool           // the server was asked to resume, and has not shown yet whether it does
+	captured []string       // the names of the values that this connection has captured
+	excused  *resources.Gap // the gap that the resume seems to have filled; nil once it is reported
+}
+
+// judgeResume closes or reports the open gap if a message's captured values decide about it. isData means that the
+// message has items for the sink, which the gap must precede.
+func (s *session) judgeResume(captured map[string]any, isData bool) {
+	if s.resume == nil {
+		return
+	}
+	e := &s.evidence
+	v, name := s.resume.observe(captured, isData, &e.captured)
+	asked := s.established || len(s.spec.Resume.Send) == 0 // a greeting precedes resume.send, and can't confirm it
+	switch {
+	case v == discontinued && e.excused != nil:
+		s.gap, e.excused = e.excused, nil
+	case v == noVerdict || !e.awaited:
+		return
+	case v == resumed || v == unordered && !s.spec.Resume.InvalidWhen.Empty():
+		if asked {
+			e.awaited, e.excused, s.gap = false, s.gap, nil
+		}
+		return
+	}
+	e.awaited = false
+	if s.gap != nil {
+		s.gap.Reason += fmt.Sprintf("; the session was not resumed, as far as resume.%s shows: %s", name, map[verdict]string{
+			unordered: "its values have no order", newSession: "it has changed", discontinued: "it does not continue",
+		}[v])
+		s.reportGapIfEnded()
+	}
+}
+
+// observe updates the traits with the values that a message has captured. seen lists the names that the connection has
+// captured before, and is extended. The others are compared with the values from the last connection, and observe
+// returns their verdict and the name that gives it.
+func (rs *resumeState) observe(captured map[string]any, isData bool, seen *[]string) (highest verdict, by string) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	for name := range rs.spec.Capture {
+		t := rs.traits[name]
+		previous, known := formatCaptured(rs.latest.values[name])
+		next, found := formatCaptured(captured[name])
+		switch {
+		case found && !slices.Contains(*seen, name):
+			*seen = append(*seen, name)
+			if v := t.judgeFirst(previous, next); known && v > highest {
+				highest, by = v, name
+			}
+			t.Steady = t.Steady || !isData
+		case found && known && next != previous:
+			t.Moves = true
+			t.Observe(previous, next)
+		case known && isData:
+			t.Steady = true
+		}
+		rs.traits[name] = t
+	}
+	return highest, by
+}
+
+// judgeFirst returns the verdict of the first value of a connection. previous is empty if there was none before.
+func (t *trait) judgeFirst(previous, next string) verdict {
+	switch {
+	case previous == "":
+		return noVerdict
+	case next == previous:
+		return resumed
+	case t.isSessionID():
+		return newSession
+	case t.ObserveResume(previous, next), pipeline.IsRewind(previous, next):
+		return resumed
+	case pipeline.HaveSameForm(previous, next):
+		return discontinued
+	}
+	return unordered
+}
+
+// formatCaptured returns a captured value as text that is the same before and after it was stored. It returns false for
+// nil.
+func formatCaptured(v any) (string, bool) {
+	text, ok := pipeline.FormatScalar(v)
+	if !ok {
+		encoded, _ := resources.Canonical(v) // a value that can't be encoded can't be stored either
+		text = string(encoded)
+	}
+	return text, v != nil
+}

@@ -1,0 +1,194 @@
+package websocket
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/gorilla/websocket"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// closeFrameTimeout is the time for the close frame, after which the connection is closed anyway.
+const closeFrameTimeout = 50 * time.Millisecond
+
+var errFenced = errors.New("this node no longer holds the resource")
+
+// fencedConn is the TCP connection underneath a WebSocket and its TLS. It is closed when the run's context ends, and
+// refuses writes from then on. Every byte passes through Write, including the library's own pongs and close frames, and
+// Write checks ctx.Err each time. That matters after a pause (SIGSTOP, a frozen machine), when timers are due and
+// frames await replies although another node may hold the resource by now.
+type fencedConn struct {
+	net.Conn
+	ctx          context.Context
+	handoverCode int            // close code for a move or a spec change
+	grace        *ackGraceState // nil if the spec has no acknowledgements
+
+	closing    atomic.Bool // lets the close frame pass after ctx has ended
+	unbind     func() bool
+	shutdownWG sync.WaitGroup
+
+	mu            sync.Mutex
+	ws            *websocket.Conn // nil during the handshake
+	finalDeadline *time.Time      // upper bound for read deadlines, or nil
+}
+
+// ackGraceState keeps a fencedConn writable after a planned stop, so that messages that the sink still accepts are
+// acknowledged. The grace period ends with the claim, on release, or after ackGrace.
+type ackGraceState struct {
+	held     context.Context
+	released chan struct{} // capacity 1
+}
+
+// newFencedConn wraps conn so that it is closed when ctx ends. ackCtx is Claim.Held if the spec has acknowledgements, and
+// otherwise nil. The caller must call release when done with the connection.
+func newFencedConn(ctx, ackCtx context.Context, conn net.Conn, code int) *fencedConn {
+	c := &fencedConn{Conn: conn, ctx: ctx, handoverCode: code}
+	if ackCtx != nil {
+		c.grace = &ackGraceState{held: ackCtx, released: make(chan struct{}, 1)}
+	}
+	c.setLinger(dropUnsent)
+	c.shutdownWG.Add(1)
+	c.unbind = context.AfterFunc(ctx, c.shutdown)
+	return c
+}
+
+// SO_LINGER values, which control what the kernel does with unsent bytes on close. dropUnsent is set from the start,
+// because a killed process cannot set it, and its bytes would arrive when another node holds the resource.
+const (
+	dropUnsent = 0
+	sendUnsent = -1
+)
+
+func (c *fencedConn) setLinger(linger int) {
+	if tcp, isTCP := c.Conn.(*net.TCPConn); isTCP {
+		_ = tcp.SetLinger(linger) // fails only if the connection is closed
+	}
+}
+
+// Close implements net.Conn. Unsent data is still transmitted, unless another node may hold the resource by now.
+func (c *fencedConn) Close() error {
+	if _, ok := c.closeCode(); ok {
+		c.setLinger(sendUnsent)
+	}
+	return c.Conn.Close()
+}
+
+// release closes the connection and waits for a concurrent shutdown to finish.
+func (c *fencedConn) release() {
+	if c.grace != nil && len(c.grace.released) == 0 {
+		c.grace.released <- struct{}{}
+	}
+	if c.unbind() {
+		c.shutdownWG.Done()
+	}
+	c.shutdownWG.Wait()
+	_ = c.Close() // may be closed already
+}
+
+// markOpen records that the WebSocket handshake is complete.
+func (c *fencedConn) markOpen(conn *websocket.Conn) {
+	c.mu.Lock()
+	c.ws = conn
+	c.mu.Unlock()
+}
+
+// shutdown closes the connection when ctx ends. It first waits out the ack grace period, if any, and sends a close
+// frame if that is still permitted.
+func (c *fencedConn) shutdown() {
+	defer c.shutdownWG.Done()
+	defer c.Close()
+	c.mu.Lock()
+	conn := c.ws
+	c.mu.Unlock()
+	released := conn != nil && c.inGrace() && c.awaitRelease()
+	if code, ok := c.closeCode(); ok && conn != nil {
+		c.closing.Store(true)
+		_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, ""), time.Now().Add(closeFrameTimeout))
+		if released { // closing with unread input would reset the connection, which can destroy the last acknowledgements
+			_ = c.Conn.SetReadDeadline(time.Now().Add(closeFrameTimeout))
+			_, _ = io.Copy(io.Discard, c.Conn)
+		}
+	}
+}
+
+// inGrace reports whether the run has ended, but acknowledgements may still be written.
+func (c *fencedConn) inGrace() bool {
+	if c.grace == nil || !resources.Ended(c.ctx) {
+		return false
+	}
+	_, ok := c.closeCode()
+	return ok
+}
+
+// awaitRelease interrupts the reader and waits for the end of the grace period. It reports whether release was called.
+func (c *fencedConn) awaitRelease() bool {
+	_ = c.SetReadDeadline(time.Now()) // fails only if the connection is closed
+	select {
+	case <-c.grace.released:
+		return true
+	case <-c.grace.held.Done():
+	case <-time.After(ackGrace + closeFrameTimeout):
+	}
+	return false
+}
+
+// closeCode returns the code for the close frame. ok is false if another node may hold the resource by now, in which
+// case nothing may be sent.
+func (c *fencedConn) closeCode() (code int, ok bool) {
+	switch cause := context.Cause(c.ctx); {
+	case errors.Is(cause, cluster.ErrTrustEnded), errors.Is(cause, cluster.ErrClaimLost), c.grace != nil && c.grace.held.Err() != nil:
+		return 0, false
+	case errors.Is(cause, cluster.ErrMoving), errors.Is(cause, cluster.ErrLeaving), errors.Is(cause, cluster.ErrChanged):
+		return c.handoverCode, true // another run will continue
+	}
+	return websocket.CloseGoingAway, true
+}
+
+// Write implements net.Conn. It returns errFenced once ctx has ended, except for the close frame and during the ack
+// grace period.
+func (c *fencedConn) Write(b []byte) (int, error) {
+	if c.ctx.Err() != nil && !c.closing.Load() && !c.inGrace() {
+		return 0, errFenced
+	}
+	return c.Conn.Write(b)
+}
+
+// SetReadDeadline implements net.Conn. The deadline is capped by finalDeadline, and expires immediately during the ack
+// grace period.
+func (c *fencedConn) SetReadDeadline(t time.Time) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.finalDeadline != nil && (t.IsZero() || t.After(*c.finalDeadline)) {
+		t = *c.finalDeadline
+	}
+	if c.inGrace() {
+		t = time.Now()
+	}
+	return c.Conn.SetReadDeadline(t)
+}
+
+// limitReading sets a final read deadline, unless one is set already.
+func (c *fencedConn) limitReading(within time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.finalDeadline == nil {
+		c.finalDeadline = new(time.Now().Add(within))
+		_ = c.Conn.SetReadDeadline(*c.finalDeadline) // fails only if the connection is closed
+	}
+}
+
+// extendLimit postpones the final read deadline by d, a time during which the reader was blocked.
+func (c *fencedConn) extendLimit(d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.finalDeadline != nil {
+		*c.finalDeadline = c.finalDeadline.Add(d)
+	}
+}

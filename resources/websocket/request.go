@@ -1,0 +1,125 @@
+package websocket
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/post"
+)
+
+// maxResponseSize limits the body of a response to url_from, subscribe_http or keepalive_http.
+const maxResponseSize = 64 << 10
+
+// httpClients holds the clients for the HTTP requests that a spec makes around each connection.
+type httpClients struct {
+	auth      *post.Poster   // provides the handshake's credentials; nil without auth
+	url       *post.Poster   // nil without url_from
+	subscribe []*post.Poster // one for each entry of subscribe_http
+
+	keepalive *post.Poster                 // nil if keepalive_http is absent or shares the poster of url_from
+	used      map[*post.Poster]http.Header // the credentials that each poster last opened a connection with
+
+	urlResponse any    // the last response to url_from, for templates
+	cookies     string // the cookies of that response, for the handshake
+}
+
+// lastURLResponse returns the last response to url_from, or nil. c may be nil.
+func (c *httpClients) lastURLResponse() any {
+	if c == nil {
+		return nil
+	}
+	return c.urlResponse
+}
+
+// newHTTPClients returns the clients that s needs, or nil if it needs none.
+func (r *Runner) newHTTPClients(s *spec, url string, cache *tokens.Cache) *httpClients {
+	if s.URLFrom == nil && s.Auth.Header() == "" && len(s.Requests) == 0 && s.Keepalive == nil {
+		return nil
+	}
+	c := &httpClients{used: map[*post.Poster]http.Header{}}
+	if s.Auth.Header() != "" {
+		self := post.Endpoint{URL: url, Headers: s.Headers, Auth: s.Auth, TLS: s.TLS}
+		c.auth = r.clients.Open(&post.Target{Endpoint: self}, s.Network, 0).UseTokens(cache)
+	}
+	if s.URLFrom != nil {
+		c.url = r.clients.Open(&post.Target{Endpoint: s.URLFrom.Endpoint}, s.Network, 0).UseTokens(cache)
+	}
+	for i := range s.Requests {
+		c.subscribe = append(c.subscribe, r.clients.Open(&post.Target{Endpoint: s.Requests[i].Endpoint}, s.Network, 0).UseTokens(cache))
+	}
+	if k := s.Keepalive; k != nil && (c.url == nil || len(k.Headers) > 0 || k.Auth.Header() != "" || k.TLS != resources.TLS{}) {
+		c.keepalive = r.clients.Open(&post.Target{Endpoint: k.Endpoint}, s.Network, 0).UseTokens(cache)
+	}
+	return c
+}
+
+// httpResult is a successful response to an httpCall.
+type httpResult struct {
+	body     []byte
+	finalURL *url.URL
+	cookies  []*http.Cookie
+}
+
+// callWhileConnecting is callHTTP for a request that is part of connecting. It records the request's credentials for
+// discardTokens.
+func (sock *socket) callWhileConnecting(field string, c *httpCall, poster *post.Poster, values exprEnv) (httpResult, *failure) {
+	result, cause := sock.callHTTP(sock.ctx, field, c, poster, sendEnv{exprEnv: values, URLFrom: sock.httpClients.urlResponse})
+	if cause == nil && c.Auth.Header() != "" {
+		ctx, cancel := resources.WithTimeout(sock.ctx, time.Duration(c.Timeout), nil)
+		defer cancel()
+		sock.httpClients.used[poster], _ = poster.Header(ctx) // the cached token; after an error there is none to discard
+	}
+	return result, cause
+}
+
+// callHTTP makes the request that the given spec field describes, and returns its response. A status outside 2xx is a
+// failure.
+func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster *post.Poster, values sendEnv) (httpResult, *failure) {
+	action, timeout := "request "+field, time.Duration(c.Timeout)
+	ctx, cancel := resources.WithTimeout(ctx, timeout, fmt.Errorf("no response within %s (%s.timeout)", timeout, field))
+	defer cancel()
+	resp, err := sock.sendHTTP(ctx, c, poster, values)
+	if err != nil {
+		return httpResult{}, dialFailure(fmt.Errorf("%s: %w", action, err))
+	}
+	defer resp.Body.Close()
+	if resp.Status < 200 || resp.Status > 299 {
+		return httpResult{}, statusFailure(action, pipeline.Response{Status: resp.Status, Header: resp.Header, Body: resources.ReadRefusal(resp.Body)})
+	}
+	raw, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize+1))
+	switch {
+	case err != nil:
+		return httpResult{}, dialFailure(fmt.Errorf("%s: %w", action, err))
+	case len(raw) > maxResponseSize:
+		return httpResult{}, newFailure(pipeline.RetryMax, "%s: the response has more than %d bytes; is it the right url?", action, maxResponseSize)
+	}
+	return httpResult{raw, resp.URL, (&http.Response{Header: resp.Header}).Cookies()}, nil
+}
+
+// sendHTTP renders the URL and body of c and sends the request.
+func (sock *socket) sendHTTP(ctx context.Context, c *httpCall, poster *post.Poster, values sendEnv) (*post.Response, error) {
+	to, err := fillURL(c.URL, c.urlTemplate, values, c.Secrets)
+	if err != nil {
+		return nil, err
+	}
+	request := post.Request{Method: c.Method, URL: to, Header: http.Header{"Accept": {"application/json"}}}
+	if len(c.Body) > 0 {
+		body, err := sock.spec.render(c.Body, values.exprEnv, values.URLFrom)
+		if err != nil {
+			return nil, fmt.Errorf("body: %w", err)
+		}
+		request.Body = []byte(body)
+		if strings.HasPrefix(body, "{") {
+			request.Header.Set("Content-Type", "application/json")
+		}
+	}
+	return poster.Fetch(ctx, request)
+}

@@ -1,0 +1,130 @@
+package websocket
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/state"
+)
+
+// resumeRecord is a snapshot as it is stored in etcd.
+type resumeRecord struct {
+	At     time.Time        `json:"at"`
+	Origin string           `json:"origin"` // the spec's fingerprint
+	Site   string           `json:"site"`   // origin of the URL at which the session began
+	Values json.RawMessage  `json:"values"`
+	Traits map[string]trait `json:"traits,omitempty"`
+}
+
+// originFields are the spec fields on which a session depends. A change to any of them invalidates the captured values.
+var originFields = []string{"url", "url_from", "subprotocols", "headers", "auth", "secrets", "handshake", "subscribe"}
+
+// fingerprint returns a hash of the originFields and of resume.capture. Stored values with a different fingerprint are
+// ignored.
+func (r *resumeSpec) fingerprint(spec []byte) string {
+	fields := map[string]json.RawMessage{}
+	_ = json.Unmarshal(spec, &fields)
+	sum := sha256.New()
+	fmt.Fprintln(sum, r.Capture)
+	for _, name := range originFields {
+		v, _ := resources.ParseJSON(fields[name]) // normalize the formatting
+		text, _ := resources.EncodeJSON(v)
+		fmt.Fprintln(sum, string(text))
+	}
+	return hex.EncodeToString(sum.Sum(nil)[:8])
+}
+
+// scheduleWrite schedules c to be stored, at most once per resume.persist_every. The caller holds rs.mu.
+func (rs *resumeState) scheduleWrite(c snapshot) {
+	rs.toStore = c
+	if rs.scheduled || rs.closed {
+		return
+	}
+	rs.scheduled = true
+	rs.writeWG.Add(1)
+	rs.timer = time.AfterFunc(time.Duration(rs.spec.PersistEvery), rs.persist)
+}
+
+// persist is the timer's callback. It writes rs.toStore, and schedules another write if that has changed meanwhile.
+func (rs *resumeState) persist() {
+	defer rs.writeWG.Done()
+	rs.mu.Lock()
+	c := rs.toStore
+	rs.mu.Unlock()
+	rs.write(c)
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	rs.scheduled = false
+	if rs.toStore.version != c.version {
+		rs.scheduleWrite(rs.toStore)
+	}
+}
+
+// write stores c and records its version, or logs the error.
+func (rs *resumeState) write(c snapshot) {
+	err := rs.store(c)
+	if err != nil && rs.ctx.Err() == nil {
+		rs.log("resume state not written", err)
+	}
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if err == nil {
+		rs.writtenCount = c.version
+	}
+}
+
+// store writes c to etcd, or deletes the record if c has no values.
+func (rs *resumeState) store(c snapshot) error {
+	if c.values == nil {
+		return rs.page.Write(rs.ctx, state.Change{Name: resumeRecordName, Delete: true})
+	}
+	values, err := resources.EncodeJSON(c.values)
+	if err != nil {
+		return err
+	}
+	if len(values) > maxResumeSize {
+		return fmt.Errorf("the captured values have %d bytes; the maximum is %d: capture less", len(values), maxResumeSize)
+	}
+	rs.mu.Lock()
+	traits := maps.Clone(rs.traits)
+	rs.mu.Unlock()
+	raw, err := resources.EncodeJSON(resumeRecord{At: c.at.UTC(), Origin: rs.fingerprint, Site: c.trustedOrigin, Values: values, Traits: traits})
+	if err != nil {
+		return err
+	}
+	return rs.page.Write(rs.ctx, state.Change{Name: resumeRecordName, Value: raw})
+}
+
+// close stores any unwritten snapshot and waits for all writes, for at most finalWriteTimeout. connected indicates that
+// the connection was up until now.
+func (rs *resumeState) close(connected bool) {
+	if rs == nil {
+		return
+	}
+	defer rs.page.Close()
+	defer rs.cancel()
+	defer time.AfterFunc(finalWriteTimeout, rs.cancel).Stop()
+	rs.mu.Lock()
+	rs.closed = true
+	if rs.timer != nil && rs.timer.Stop() {
+		rs.writeWG.Done()
+	}
+	rs.mu.Unlock()
+	rs.writeWG.Wait()
+	if connected {
+		rs.aliveAt = time.Now()
+	}
+	// refresh the timestamp, which the next run compares with max_age
+	older := rs.toStore.values != nil && rs.aliveAt.After(rs.toStore.at)
+	if older {
+		rs.toStore.at = rs.aliveAt
+	}
+	if older || rs.toStore.version != rs.writtenCount {
+		rs.write(rs.toStore)
+	}
+}

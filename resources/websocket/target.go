@@ -1,0 +1,108 @@
+package websocket
+
+import (
+	"net/http"
+	"net/http/cookiejar"
+	"net/url"
+
+	"golang.org/x/net/publicsuffix"
+
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// dialTarget is the URL for one connection attempt.
+type dialTarget struct {
+	url     string
+	primary bool // from url or url_from, not from resume.url
+	foreign bool // the server supplied it and its origin differs, so it gets no credentials
+}
+
+// baseURL returns the URL that identifies the resource in logs and limits: url_from.url if set, otherwise url.
+func (sock *socket) baseURL() string {
+	if sock.spec.URLFrom != nil {
+		return sock.spec.URLFrom.URL
+	}
+	return sock.url
+}
+
+// resolveTarget returns the URL to dial: resume.url if it applies, otherwise the result of url_from or the spec's url.
+func (sock *socket) resolveTarget() (dialTarget, *failure) {
+	to, err := sock.resume.resumeTarget(sock.spec)
+	if err != nil {
+		sock.resume.usePrimaryURL = true
+		return dialTarget{}, newFailure(pipeline.RetryBackoff, "connect: resume.url: %w", err)
+	}
+	if to.url != "" {
+		return to, nil
+	}
+	to = dialTarget{primary: true}
+	if sock.spec.URLFrom != nil {
+		var cause *failure
+		to.url, cause = sock.fetchURL()
+		if cause != nil {
+			return dialTarget{}, cause
+		}
+	} else {
+		to.url, err = sock.fillOwnURL()
+		if err != nil {
+			return dialTarget{}, dialFailure(err)
+		}
+	}
+	sock.resume.setPrimaryURL(to.url)
+	return to, nil
+}
+
+// fillOwnURL returns the spec's url with its secrets and captured values.
+func (sock *socket) fillOwnURL() (string, error) {
+	if sock.resume == nil {
+		return sock.spec.Secrets.FillURL(sock.url)
+	}
+	return fillURL(sock.url, sock.resume.url, sendEnv{exprEnv: exprEnv{Resume: sock.resume.values()}}, sock.spec.Secrets)
+}
+
+// fetchURL makes the url_from request, and returns the validated URL from its response.
+func (sock *socket) fetchURL() (string, *failure) {
+	from := sock.spec.URLFrom
+	result, cause := sock.callWhileConnecting("url_from", &from.httpCall, sock.httpClients.url, exprEnv{})
+	if cause != nil {
+		return "", cause
+	}
+	raw := result.body
+	response := resources.ParseData(raw)
+	found, err := from.Extract.Eval(responseEnv{Data: response})
+	to, isText := found.(string)
+	switch {
+	case err != nil:
+		return "", newFailure(pipeline.RetryBackoff, "request url_from: extract: %w", err).withVerdict(tokenSuspect)
+	case !isText || to == "":
+		return "", newFailure(pipeline.RetryBackoff, "request url_from: extract found no string in the response; is the response an error, or is url_from.extract wrong?%s",
+			resources.Said(raw)).withVerdict(tokenSuspect)
+	}
+	if err := sock.spec.checkServerURL(to, from.URL); err != nil {
+		return "", newFailure(pipeline.RetryBackoff, "request url_from: %w", err)
+	}
+	sock.httpClients.urlResponse, sock.httpClients.cookies = response, cookiesFor(to, result)
+	return to, nil
+}
+
+// cookiesFor returns the Cookie header for the URL to, with those cookies of result that a browser would send there.
+func cookiesFor(to string, result httpResult) string {
+	u, err := url.Parse(to)
+	if err != nil || len(result.cookies) == 0 {
+		return ""
+	}
+	jar, _ := cookiejar.New(&cookiejar.Options{PublicSuffixList: publicsuffix.List}) // never fails
+	jar.SetCookies(result.finalURL, result.cookies)
+	u.Scheme = map[string]string{"ws": "http", "wss": "https"}[u.Scheme]
+	r := &http.Request{Header: http.Header{}}
+	for _, c := range jar.Cookies(u) {
+		r.AddCookie(c)
+	}
+	return r.Header.Get("Cookie")
+}
+
+// responseEnv holds the variables available to url_from.extract.
+type responseEnv struct {
+	Data any `expr:"data"` // parsed JSON, or the text if it is not JSON
+}

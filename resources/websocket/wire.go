@@ -1,0 +1,98 @@
+package websocket
+
+import (
+	"errors"
+	"sync"
+	"syscall"
+	"time"
+)
+
+const (
+	maxHandshakeSize = 256 << 10 // bytes of the handshake response, including certificates
+	// A read that took at least minWait has waited for the server, so no older data was on its way.
+	minWait = 10 * time.Millisecond
+	// readAhead is the size of the pooled read buffer. A connection holds one only while more data arrives than fits
+	// its own small buffer, so that a fast feed needs few system calls and an idle one little memory.
+	readAhead = 16 << 10
+)
+
+var (
+	errHandshakeTooBig = errors.New("the handshake response is too large")
+
+	chunkPool = sync.Pool{New: func() any { return new([readAhead]byte) }}
+)
+
+// wireConn is the reading side of a fencedConn. It applies the session's deadline to each read, and records how far
+// reading has caught up with the server. Only the reading goroutine uses its fields.
+type wireConn struct {
+	*fencedConn
+	slots       *dialSlots
+	getDeadline func() time.Time // nil during the handshake
+
+	readAt         time.Time // when the last byte was read
+	caughtUpAt     time.Time // when everything that the server had sent was last known to be handled
+	handshakeBytes int32
+	busy           bool             // the last read filled its buffer, so more data is probably waiting
+	chunk          *[readAhead]byte // nil unless ahead is in use
+	ahead          []byte           // read from the socket, not yet returned by Read
+}
+
+// Read implements net.Conn.
+func (c *wireConn) Read(b []byte) (int, error) {
+	switch {
+	case c.getDeadline == nil:
+		return c.readHandshake(b)
+	case c.chunk == nil && (!c.busy || len(b) >= readAhead):
+		return c.readSocket(b)
+	case c.chunk == nil:
+		c.chunk = chunkPool.Get().(*[readAhead]byte)
+		n, err := c.readSocket(c.chunk[:])
+		if c.ahead = c.chunk[:n]; n == 0 {
+			c.releaseChunk()
+			return 0, err
+		}
+	}
+	n := copy(b, c.ahead)
+	if c.ahead = c.ahead[n:]; len(c.ahead) == 0 {
+		c.releaseChunk()
+	}
+	return n, nil
+}
+
+func (c *wireConn) releaseChunk() {
+	chunkPool.Put(c.chunk)
+	c.chunk, c.ahead = nil, nil
+}
+
+// readHandshake reads a part of the handshake response. It enforces maxHandshakeSize, because the library reads headers
+// without a limit.
+func (c *wireConn) readHandshake(b []byte) (n int, err error) {
+	c.slots.withoutSlot(c.ctx, func() { n, err = c.Conn.Read(b) })
+	c.readAt, c.busy = time.Now(), n == len(b)
+	if c.handshakeBytes += int32(n); c.handshakeBytes > maxHandshakeSize {
+		return 0, errHandshakeTooBig
+	}
+	return n, err
+}
+
+// readSocket waits for data until the session's deadline. An error of the kernel, such as a reset, doesn't advance
+// caughtUpAt, because the connection may have been dead since the last byte.
+func (c *wireConn) readSocket(b []byte) (int, error) {
+	if err := c.SetReadDeadline(c.getDeadline()); err != nil {
+		return 0, err
+	}
+	began := time.Now()
+	n, err := c.Conn.Read(b)
+	now := time.Now()
+	switch _, broken := errors.AsType[syscall.Errno](err); {
+	case broken:
+	case now.Sub(began) >= minWait && !(c.busy && n == len(b)):
+		c.caughtUpAt = now
+	case n > 0 && !c.busy:
+		c.caughtUpAt = c.readAt
+	}
+	if n > 0 {
+		c.readAt, c.busy = now, n == len(b)
+	}
+	return n, err
+}

@@ -1,0 +1,71 @@
+package websocket
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gorilla/websocket"
+
+	"github.com/drm-cluster/drm/resources"
+)
+
+// No data is lost or added if messages arrive in parts with pauses.
+func TestPausesBetweenAndWithinMessages(t *testing.T) {
+	t.Parallel()
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		raw := conn.NetConn()
+		for _, part := range []string{"\x81\x01a", "\x81", "\x02", "b", "b", "\x01\x01c", "\x89\x00", "\x80\x01c", "\x82\x00", "\x81\x01d"} {
+			_, _ = raw.Write([]byte(part))
+			elapse(3 * minWait)
+		}
+		_ = readUntilClosed(conn)
+	})
+	h := start(t, url, "")
+	for _, want := range []string{"a", "bb", "cc", "", "d"} {
+		event := h.nextEvent()
+		got, _ := event["data"].(string)
+		if got != want {
+			t.Fatalf("got %q, want %q in %v", got, want, event)
+		}
+	}
+	h.awaitState(resources.StateConnected)
+	if n := h.count.messages(); n != 5 {
+		t.Errorf("%d messages counted, want 5", n)
+	}
+}
+
+// A wireConn reads ahead only while data arrives faster than its caller's buffer takes it, and then holds no buffer. It
+// counts as caught up only after it has had to wait, or has read everything.
+func TestReadingAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		conn, server := newMemoryConns(t)
+		c := &wireConn{fencedConn: newFencedConn(t.Context(), nil, conn, 0), getDeadline: func() time.Time { return time.Time{} }}
+		defer c.release()
+		sent := strings.Repeat("0123456789", 300)
+		go func() {
+			time.Sleep(time.Second)
+			_, _ = io.WriteString(server, sent)
+		}()
+		got := make([]byte, len(sent))
+		var waited time.Time
+		for at := 0; at < len(got); at += 100 {
+			if _, err := io.ReadFull(c, got[at:at+100]); err != nil {
+				t.Fatal(err)
+			}
+			if at == 0 {
+				waited = time.Now()
+			}
+			if want := at > 0 && at < len(got)-100; (c.chunk != nil) != want {
+				t.Fatalf("after %d bytes a buffer is held: %t, want %t", at+100, c.chunk != nil, want)
+			}
+			time.Sleep(time.Second) // a blocked sink
+		}
+		if string(got) != sent || !c.caughtUpAt.Equal(waited) {
+			t.Errorf("read %.30q…, caught up at %s; want the text, and %s", got, c.caughtUpAt, waited)
+		}
+	})
+}

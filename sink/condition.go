@@ -1,0 +1,95 @@
+package sink
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// lagLimit is how long a message may wait for the sink, in addition to batch.linger, before the condition shows it.
+const lagLimit = 2 * time.Second
+
+var errLagging = errors.New("the sink is slow: messages wait for more than " + lagLimit.String() + "; check the receiver, or raise sink.batch.max")
+
+// MaxWait returns how long a message can wait for the sink while the condition shows no error. A crash loses what is
+// queued, so the next run's gap must begin that much earlier.
+func (b *Buffer[T]) MaxWait() time.Duration {
+	return lagLimit + time.Duration(b.Sink.spec.Batch.Linger)
+}
+
+// Show sets the condition of the connection. Errors of the sink or of expressions are reported only while the source
+// works: the state is connected, or that of a successful poll.
+func (b *Buffer[T]) Show(c cluster.Condition) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.connCondition = c
+	b.reportCondition()
+}
+
+// ShowTrying reports that a connection attempt is in progress. reason explains an attempt that is taking long. If
+// reason is nil, the previous error stays visible until the attempt ends.
+func (b *Buffer[T]) ShowTrying(state string, reason error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.connCondition.State, b.connCondition.NextTry = state, time.Time{}
+	if reason != nil {
+		b.connCondition.Err = reason
+	}
+	b.reportCondition()
+}
+
+// recordAttempt records the result of a send attempt and updates the condition.
+func (b *Buffer[T]) recordAttempt(err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if err != nil || b.sendErr != nil {
+		b.sendErr = err
+		b.reportCondition()
+	}
+}
+
+// setRejectionError sets b.rejectionErr and reports the condition. The caller holds b.mu.
+func (b *Buffer[T]) setRejectionError(err error) {
+	if err != nil || b.rejectionErr != nil {
+		b.rejectionErr = err
+		b.reportCondition()
+	}
+}
+
+// setFlag sets b.full or b.lagging, and reports the condition if the flag changed. The caller holds b.mu.
+func (b *Buffer[T]) setFlag(flag *bool, to bool) {
+	if *flag != to {
+		*flag = to
+		b.reportCondition()
+	}
+}
+
+// findSinkError returns why the sink does not take messages as fast as they come, or nil. The caller holds b.mu.
+func (b *Buffer[T]) findSinkError() error {
+	switch err := cmp.Or(b.sendErr, b.rejectionErr); {
+	case err != nil:
+		return err
+	case b.full:
+		return ErrFull
+	case b.lagging:
+		return errLagging
+	}
+	return nil
+}
+
+// reportCondition combines the connection's condition with errors of the sink, the buffer and the expressions, and
+// passes the result to the owner. The caller holds b.mu.
+func (b *Buffer[T]) reportCondition() {
+	c := b.connCondition
+	switch c.State {
+	case resources.StateConnected, "ready", "partial", "behind":
+		c.Err = cmp.Or(c.Err, b.exprDrops.reportedErr)
+		if err := b.findSinkError(); err != nil {
+			c.State, c.Err = resources.StateSinkBlocked, err
+		}
+	}
+	b.owner.Report(c)
+}

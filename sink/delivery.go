@@ -1,0 +1,168 @@
+package sink
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/drm-cluster/drm/resources"
+)
+
+// delivery is the state of a Buffer's delivery goroutine.
+type delivery[T any] struct {
+	*Buffer[T]
+	suspects // see rejection.go
+
+	batch    []element[T] // being sent; nil between batches
+	messages []Message    // made from batch
+	lagTimer *time.Timer  // nil until the first batch
+	lagAt    time.Time    // when the last batch will have waited for MaxWait; guarded by Buffer.mu
+}
+
+// run sends the queue to the sink, in order, until nothing is left or ctx ends.
+func (d *delivery[T]) run(ctx context.Context) {
+	for {
+		var err error
+		switch {
+		case len(d.resend) > 0:
+			err = d.resendBatch(ctx)
+		case len(d.rejected) > 0 && !d.canProbe():
+			err = d.retryRejected(ctx)
+		default:
+			if d.batch = d.takeBatch(ctx); len(d.batch) == 0 {
+				return
+			}
+			err = d.sendBatch(ctx)
+		}
+		if err != nil {
+			d.dropUndelivered()
+			return
+		}
+		d.owner.Sent(d.findSettled())
+		d.clearSuspects()
+	}
+}
+
+// sendBatch offers d.batch to the sink, and frees its room in the buffer.
+func (d *delivery[T]) sendBatch(ctx context.Context) error {
+	d.startLagTimer()
+	defer d.lagTimer.Stop()
+	d.messages = d.appendMessages(slices.Grow(d.messages[:0], len(d.batch)), d.batch)
+	if err := d.offerMessages(ctx, d.messages); err != nil {
+		return err
+	}
+	clear(d.messages)
+	d.releaseBatch(d.batch)
+	d.batch = nil
+	return nil
+}
+
+// startLagTimer arranges for the condition to show when d.batch has waited for longer than MaxWait. Messages of a
+// source that can wait are not late while they are queued, so for them only the time of sending counts.
+func (d *delivery[T]) startLagTimer() {
+	now := time.Now()
+	since := d.batch[0].at
+	if d.spec == nil || since.IsZero() {
+		since = now
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.lagAt = since.Add(d.MaxWait())
+	d.setFlag(&d.lagging, !now.Before(d.lagAt))
+	if d.lagTimer != nil {
+		d.lagTimer.Reset(d.lagAt.Sub(now))
+		return
+	}
+	d.lagTimer = time.AfterFunc(d.lagAt.Sub(now), func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if d.heldCount > 0 && !time.Now().Before(d.lagAt) {
+			d.setFlag(&d.lagging, true)
+		}
+	})
+}
+
+// dropUndelivered gives up on everything that the sink has not accepted, at the end of the run.
+func (d *delivery[T]) dropUndelivered() {
+	waiting := slices.Concat(d.rejected, d.resend)
+	if len(d.batch) > 0 { // the messages of the batch still count against the limits
+		waiting = slices.DeleteFunc(waiting, func(m Message) bool { return m.Seq >= d.batch[0].seq && d.batch[0].seq > 0 })
+	}
+	var since time.Time
+	if len(waiting) > 0 {
+		since = d.places[waiting[0].Seq].since
+	} else if len(d.batch) > 0 {
+		since = d.findStart(&d.batch[0])
+	}
+	d.dropRemaining(len(slices.DeleteFunc(waiting, isGap)), since)
+}
+
+// appendMessages converts the items and gaps of batch into numbered messages and appends them to messages.
+func (b *Buffer[T]) appendMessages(messages []Message, batch []element[T]) []Message {
+	origin := b.owner.Origin()
+	id := append(strconv.AppendInt(make([]byte, 0, 48), origin.Epoch, 10), '-')
+	var m Message // escapes to the heap, so it is declared outside the loop
+	for i := range batch {
+		e := &batch[i]
+		m = origin
+		if e.gap != nil {
+			b.reportLost(b.seq+1, b.seq+e.gap.seqCount)
+			b.seq += e.gap.seqCount
+			e.seq = b.seq
+			if g := e.gap.toReport(); b.owner.Missed(g) {
+				fillGapMessage(&m, g, b.seq)
+				messages = append(messages, m)
+			}
+			continue
+		}
+		m.Time = e.at
+		if b.owner.Fill(&m, &e.item) {
+			b.seq++
+			m.Seq, e.seq = b.seq, b.seq
+			if m.ID == "" {
+				m.ID = string(strconv.AppendUint(id, m.Seq, 10))
+			}
+			messages = append(messages, m)
+		}
+	}
+	return messages
+}
+
+// reportLost passes a range of lost sequence numbers to the owner, if the owner is an accountant.
+func (b *Buffer[T]) reportLost(first, last uint64) {
+	if a, ok := b.owner.(accountant[T]); ok {
+		a.Lost(first, last)
+	}
+}
+
+// refusalLogInterval is the minimum time between two log messages of a resource about refused messages.
+const refusalLogInterval = 10 * time.Minute
+
+// reportAbandoned tells the owner that the sink has abandoned messages. Owner.Refused is called at most once per
+// refusalLogInterval.
+func (b *Buffer[T]) reportAbandoned(refused *RefusedError) {
+	if a, ok := b.owner.(accountant[T]); ok {
+		a.Abandoned(refused)
+	}
+	if b.refusalLoggedAt == nil || time.Since(*b.refusalLoggedAt) >= refusalLogInterval {
+		b.refusalLoggedAt = new(time.Now())
+		b.owner.Refused(refused)
+	}
+}
+
+// sendMessages passes one batch of messages to the sink, and returns those that it has not taken. giveUpFrom is the time
+// from which retry.give_up is measured. The error is the cause of ctx.
+func (d *delivery[T]) sendMessages(ctx context.Context, messages []Message, giveUpFrom time.Time) (rejected []Message, err error) {
+	if len(messages) == 0 {
+		return nil, resources.Cause(ctx)
+	}
+	o, err := d.Sink.sendBatch(ctx, messages, giveUpFrom)
+	if a, ok := d.owner.(accountant[T]); ok && o.deadLetterErr != nil {
+		a.DeadLettered(o.deadLetterErr)
+	}
+	if len(o.rejected) > 0 {
+		d.reason = o.reason
+	}
+	return o.rejected, err
+}

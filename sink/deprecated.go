@@ -1,0 +1,80 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/drm-cluster/drm/resources"
+)
+
+// Pass sends the gap g, if not nil, and items directly to the sink. It returns when the sink has accepted them or ctx
+// ends. Pass is for resources that can read undelivered messages again and so need no queue; they must not use Push or
+// Note.
+//
+// Deprecated: Pass drops whatever the sink rejects, even if that is everything. Open the Buffer without a BufferSpec,
+// and use Push and Flush.
+func (b *Buffer[T]) Pass(ctx context.Context, g *resources.Gap, items []T) error {
+	batch := make([]element[T], 0, len(items)+1)
+	if g != nil {
+		batch = append(batch, element[T]{gap: &gap{Gap: *g, seqCount: 1}})
+	}
+	now := time.Now()
+	for _, item := range items {
+		batch = append(batch, element[T]{item: item, at: now})
+	}
+	messages := b.appendMessages(nil, batch)
+	if len(messages) == 0 {
+		return resources.Cause(ctx)
+	}
+	err := b.Sink.Send(ctx, messages)
+	if refused, ok := errors.AsType[*RefusedError](err); ok {
+		b.reportAbandoned(refused)
+		return nil
+	}
+	return err
+}
+
+// dropStreakDelay is how long every message must have been dropped before Judge reports it.
+const dropStreakDelay = time.Minute
+
+// dropStreak tracks an unbroken series of dropped messages. Buffer.mu protects reportedErr.
+type dropStreak struct {
+	since       *time.Time // start of the series; nil if the last message was not dropped
+	reportedErr error      // error shown in the status, or nil
+}
+
+// streakOrigin is the initial dropStreak.since. It lies far in the past, so that a drop of the very first message is
+// reported immediately.
+var streakOrigin time.Time
+
+// Judge records the result of evaluating the spec's expressions on one message. A non-nil err counts the message as
+// dropped. If the expressions fail on every message, the resource's status reports the error until they succeed again.
+// Judge must not be called concurrently.
+//
+// Deprecated: Judge tells the sink nothing. Use Note for a message that is dropped, and Show for the error.
+func (b *Buffer[T]) Judge(err error) {
+	if err != nil {
+		b.owner.Dropped(resources.DropExpression, 1)
+		err = fmt.Errorf("every message is dropped: %w", err)
+	}
+	streak := &b.exprDrops
+	switch {
+	case err == nil && streak.since == nil:
+		return
+	case err == nil:
+		streak.since = nil
+	case streak.since == nil:
+		streak.since = new(time.Now())
+		return
+	case time.Since(*streak.since) < dropStreakDelay:
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if (err == nil) != (streak.reportedErr == nil) {
+		streak.reportedErr = err
+		b.reportCondition()
+	}
+}
