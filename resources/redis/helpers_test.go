@@ -19,6 +19,7 @@ import (
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
+	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/resources/redisconn"
 	"github.com/drm-cluster/drm/sink"
 	"github.com/drm-cluster/drm/state"
@@ -66,7 +67,7 @@ func (w writerFunc) Write(b []byte) (int, error) {
 func (n *node) newRunner(book *state.Book, stdout writerFunc) *Runner {
 	guard := &resources.Guard{AllowLoopback: true}
 	dialer := redisconn.NewDialer(guard)
-	sinks := sink.NewSet(sink.Options{Stdout: stdout, Redis: dialer, NATS: natsconn.New(natsconn.Options{Guard: guard})})
+	sinks := sink.NewSet(sink.Options{Stdout: stdout, Clients: post.NewClients(guard), Redis: dialer, NATS: natsconn.New(natsconn.Options{Guard: guard})})
 	n.t.Cleanup(func() {
 		if err := sinks.Close(context.Background()); err != nil {
 			n.t.Error(err)

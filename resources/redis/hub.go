@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/redisconn"
 )
@@ -43,12 +44,10 @@ func hubKeyOf(f *feed, addr string) hubKey {
 type hub struct {
 	*Runner
 	hubKey
-	target       redisconn.Target
-	group        string // the connect_limit group
-	stop         context.CancelFunc
-	done         chan struct{} // closed when run has returned
-	backoff      resources.Pauses
-	meteredState string // state in the metrics; used only by the goroutine of run
+	target    redisconn.Target
+	stop      context.CancelFunc
+	done      chan struct{}      // closed when run has returned
+	connector pipeline.Connector // used only by the goroutine of run
 
 	mu         sync.Mutex
 	topics     map[topic][]*subscription // subscribers of each topic; the slices are copied on write
@@ -65,11 +64,13 @@ type hub struct {
 func (r *Runner) newHub(ctx context.Context, key hubKey, s *spec, failures int) *hub {
 	ctx, stop := context.WithCancel(ctx)
 	h := &hub{
-		Runner: r, hubKey: key, target: s.Target, group: s.limitGroup(), stop: stop, done: make(chan struct{}),
+		Runner: r, hubKey: key, target: s.Target, stop: stop, done: make(chan struct{}),
 		topics: map[topic][]*subscription{}, live: map[topic]bool{},
 		condition: cluster.Condition{State: resources.StateConnecting},
 	}
-	h.backoff = h.reconnect.Pauses(failures)
+	h.connector = pipeline.Connector{
+		Kind: &r.kind, Key: cluster.Key{Kind: Kind}, Reporter: h, Gauge: pipeline.NewGauge(&r.kind.Meter, Kind), Backoff: h.reconnect.Pauses(failures),
+	}
 	go h.run(ctx)
 	return h
 }
@@ -173,61 +174,44 @@ func (h *hub) forEachSub(f func(*subscription)) {
 // redirected address connects only once, because after a disconnect the cluster may have moved the slots.
 func (h *hub) run(ctx context.Context) {
 	defer close(h.done)
-	defer h.setMeteredState("")
-	for {
-		cause, uptime := h.connect(ctx)
-		if ctx.Err() != nil {
-			return
-		}
-		if h.hubKey.addr != "" {
-			h.retire(cause.err)
-			<-ctx.Done() // wait for the refused subscriptions to leave
-			return
-		}
-		delay := cause.retryDelay(&h.backoff, uptime)
-		h.logger().Warn("connection lost", "state", cause.state, "retry_in", delay.Round(time.Millisecond), "err", cause.err)
-		h.reportDown(cluster.Condition{
-			State: cause.state, Err: cause.err, Attempts: h.backoff.Failures, NextTry: time.Now().Add(delay),
-		})
-		if resources.Wait(ctx, delay) != nil {
-			return
-		}
+	defer h.connector.Gauge.Set("")
+	if h.hubKey.addr == "" {
+		_ = h.connector.Run(ctx, func() *pipeline.Failure { return h.connect(ctx) }) // the cause of ctx
+	} else if cause := h.connect(ctx); ctx.Err() == nil {
+		h.retire(cause.Err)
+		<-ctx.Done() // wait for the refused subscriptions to leave
 	}
 }
 
-func (h *hub) logger() *slog.Logger {
-	return h.log.With("kind", Kind, "server", h.target.String())
+// Log implements pipeline.Reporter.
+func (h *hub) Log(level slog.Level, message string, args ...any) {
+	h.kind.Log.With("kind", Kind, "server", h.target.String()).Log(context.Background(), level, message, args...)
 }
 
-// setMeteredState moves the connection to state in the metrics. An empty state removes it.
-func (h *hub) setMeteredState(state string) {
-	h.meter.Connection(Kind, h.meteredState, state)
-	h.meteredState = state
-}
-
-// reportDown reports the condition of a lost connection to all current and future subscriptions.
-func (h *hub) reportDown(c cluster.Condition) {
-	h.setMeteredState(c.State)
+// Show implements pipeline.Reporter. It reports a lost connection to all current and future subscriptions. Each counts
+// as connected only when the server has confirmed it.
+func (h *hub) Show(c cluster.Condition) {
+	if c.State == resources.StateConnected {
+		return
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.condition = c
 	h.forEachSub(func(s *subscription) { s.markDown(c, h.heardAt) })
 }
 
-// reportTrying reports a connection attempt to all subscriptions. The previous attempt's error stays visible until this
-// one ends.
-func (h *hub) reportTrying(state string, cause error) {
-	h.setMeteredState(state)
+// ShowTrying implements pipeline.Reporter. The previous attempt's error stays visible until this one ends.
+func (h *hub) ShowTrying(state string, cause error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.condition.State, h.condition.NextTry = state, time.Time{}
-	h.forEachSub(func(s *subscription) { s.feed.buffer.ShowTrying(state, cause) })
+	h.forEachSub(func(s *subscription) { s.feed.out.ShowTrying(state, cause) })
 }
 
 // retire removes the hub from the pool and refuses all current and future subscriptions with cause.
 func (h *hub) retire(cause error) {
 	h.hubs.Retire(h.hubKey, h)
-	h.setMeteredState("")
+	h.connector.Gauge.Set("")
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.retiredErr = cause
@@ -288,29 +272,28 @@ func (h *hubConn) enqueue(c command) {
 	}
 }
 
-// connect waits for the connect_limit, dials, and serves the connection until it ends. It returns the reason and how
-// long the connection was up.
-func (h *hub) connect(ctx context.Context) (*failure, time.Duration) {
-	release, err := h.budgets.Enter(ctx, h.group, h.limit, func(cause error) { h.reportTrying(resources.StateWaiting, cause) })
-	if err != nil {
-		return classifyError(err), 0
+// connect waits for the connect_limit, dials, and serves the connection until it ends. It returns the reason.
+func (h *hub) connect(ctx context.Context) *pipeline.Failure {
+	server := h.target.String()
+	release, cause := h.connector.Admit(ctx, server, h.limit)
+	if cause != nil {
+		return cause
 	}
 	defer release()
-	h.reportTrying(resources.StateConnecting, nil)
 	conn, err := h.dial(ctx)
 	if err != nil {
-		cause := classifyError(err)
-		h.meter.Connect(Kind, cause.result)
-		return cause, 0
+		cause = pipeline.ClassifyError(err)
+		h.connector.CountAttempt(server, cause)
+		return cause
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	h.meter.Connect(Kind, resources.ConnectOK)
-	h.setMeteredState(resources.StateConnected)
-	h.logger().Info("connected", "address", conn.Addr)
+	h.connector.CountAttempt(server, nil)
+	h.connector.ShowConnected("address", conn.Addr)
 	since := time.Now()
-	err = h.serve(conn)
-	return classifyError(fmt.Errorf("connection lost: %w", err)), time.Since(since)
+	cause = pipeline.ClassifyError(fmt.Errorf("connection lost: %w", h.serve(conn)))
+	cause.Uptime = time.Since(since)
+	return cause
 }
 
 // dial connects and checks with a PING that the server accepts commands.
@@ -488,15 +471,15 @@ func (h *hub) markHeard(now time.Time) {
 
 // isLagging reports whether the data being read may be old. While a message waited for room in the buffer, the server
 // may have disconnected; only the reply to a later ping proves otherwise. The caller holds h.mu.
-func (h *hub) isLagging() bool { return h.owner != nil && h.owner.buffer.Waited().After(h.pingedAt) }
+func (h *hub) isLagging() bool { return h.owner != nil && h.owner.out.LastBlocked().After(h.pingedAt) }
 
 // dispatch passes a message to all subscribers of its topic.
 func (h *hub) dispatch(p push, now time.Time) {
 	h.mu.Lock()
 	h.markHeard(now)
 	subs := h.topics[p.topic()]
+	i := item{channel: p.channel, pattern: p.pattern, data: p.data, since: h.heardAt}
 	h.mu.Unlock()
-	i := item{channel: p.channel, pattern: p.pattern, data: p.data}
 	for _, s := range subs {
 		if s.takesChannel(p.channel) {
 			s.feed.handleMessage(i)

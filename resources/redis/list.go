@@ -1,11 +1,12 @@
 package redis
 
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -13,7 +14,6 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/redisconn"
 )
 
 // listReader consumes a list that other programs fill.
@@ -28,7 +28,17 @@ type listReader struct {
 	*feed
 	conn                  *ownConn
 	key, processing, from string
-	avgSize               int // average bytes per element in the last batch; 0 if unknown
+	avgSize               int       // average bytes per element in the last batch; 0 if unknown
+	emptyAt               time.Time // when both lists last had nothing new; zero if they never had
+	// queued holds the first elements of the processing list, which the pipeline has. They outlast one batch only while
+	// the sink rejects them.
+	queued []queuedElement
+}
+
+// queuedElement is an element and its position in the pipeline.
+type queuedElement struct {
+	data     []byte // nil if it is too long
+	position uint64
 }
 
 // runList delivers the elements of the list until the run ends. It then returns undelivered elements to the source
@@ -36,16 +46,17 @@ type listReader struct {
 func (f *feed) runList() error {
 	writeCtx, cancel := f.shutdownContext()
 	defer cancel()
-	f.buffer.ShowTrying(resources.StateConnecting, nil)
+	f.out.ShowTrying(resources.StateConnecting, nil)
 	list := f.spec.List
-	return f.keepConnected(writeCtx, func(s *ownConn) error {
-		q := &listReader{
-			feed: f, conn: s, key: list.Key, from: strings.ToUpper(list.From),
-			processing: cmp.Or(list.Processing, processingKey(list.Key, f.claim.Key.ID)),
-		}
-		err := q.run()
+	r := &listReader{
+		feed: f, key: list.Key, from: strings.ToUpper(list.From),
+		processing: cmp.Or(list.Processing, processingKey(list.Key, f.claim.Key.ID)),
+	}
+	return f.keepConnected(writeCtx, func(c *ownConn) error {
+		r.conn = c
+		err := r.run()
 		if f.ctx.Err() != nil {
-			err = q.requeue()
+			err = r.requeue()
 		}
 		return err
 	})
@@ -70,30 +81,39 @@ func (r *listReader) run() error {
 		if err != nil {
 			return fmt.Errorf("read the processing list: %w", err)
 		}
-		if len(elements) == 0 {
-			continue
-		}
-		if err := r.deliverAndRemove(elements); err != nil {
+		r.queueElements(elements)
+		if err := r.out.Flush(); err != nil {
 			return err
 		}
-		r.buffer.Sink.Linger(r.ctx, len(elements), nil) // let the next batch accumulate
+		if err := r.removeSettled(); err != nil {
+			return err
+		}
+		r.out.Linger(len(elements))
 	}
 	return resources.Cause(r.ctx)
 }
 
+// pollInterval is how often a list is checked while BLMOVE can't be used.
+const pollInterval = 250 * time.Millisecond
+
 // fillProcessing tops up the processing list from the source list. If both are empty, it blocks for up to list.block.
 func (r *listReader) fillProcessing() error {
+	asked := time.Now()
 	lengths, err := redis.Ints(r.doAll([]any{"LLEN", r.processing}, []any{"LLEN", r.key}))
 	if err != nil {
 		return err
 	}
 	r.reportConnected(r.conn)
-	taken, available := lengths[0], lengths[1]
+	taken, available := max(lengths[0]-len(r.queued), 0), lengths[1]
 	if taken+available == 0 {
+		r.emptyAt = asked
+		if len(r.queued) > 0 { // a blocked connection could neither remove them when they are settled, nor requeue them
+			return resources.Wait(r.ctx, pollInterval)
+		}
 		defer context.AfterFunc(r.ctx, func() { _ = r.conn.Close() })()
 		_, err := r.conn.do("BLMOVE", r.key, r.processing, r.from, "RIGHT", time.Duration(r.spec.List.Block).Seconds())
 		if isOutOfMemory(err) {
-			return resources.Wait(r.ctx, fullPollInterval)
+			return resources.Wait(r.ctx, pollInterval)
 		}
 		return err
 	}
@@ -107,18 +127,32 @@ func (r *listReader) fillProcessing() error {
 	if older, err := r.readProcessing(); err != nil || len(older) > 0 {
 		return err // elements in processing come first
 	}
+	if len(r.queued) > 0 {
+		return resources.Wait(r.ctx, pollInterval)
+	}
 	return r.deliverInPlace()
 }
 
 // batchSize returns how many elements the processing list should hold.
 func (r *listReader) batchSize() int { return r.spec.batchSize(r.spec.List.Count, r.avgSize) }
 
-// readProcessing watches the processing list and returns its first elements. An oversized element is returned only on
-// its own.
+// readProcessing watches the processing list and returns its next elements after r.queued. If the list no longer begins
+// with those, it forgets them and starts over. An oversized element is returned only on its own.
 func (r *listReader) readProcessing() (elements [][]byte, err error) {
-	replies, err := r.doAll([]any{"UNWATCH"}, []any{"WATCH", r.processing}, []any{"LRANGE", r.processing, 0, r.batchSize() - 1})
+	first := len(r.queued)
+	commands := [][]any{{"UNWATCH"}, {"WATCH", r.processing}, {"LRANGE", r.processing, first, first + r.batchSize() - 1}}
+	for i := range r.queued { // singly, because the size of a reply is limited
+		commands = append(commands, []any{"LRANGE", r.processing, i, i})
+	}
+	replies, err := r.doAll(commands...)
 	if err != nil {
 		return nil, err
+	}
+	for i, reply := range replies[3:] {
+		if found, _ := redis.ByteSlices(reply, nil); len(found) != 1 || !r.queued[i].matches(found[0], r.isTooLong(found[0])) {
+			r.queued = nil
+			return r.readProcessing()
+		}
 	}
 	list, err := redis.Values(replies[2], nil)
 	size := 0
@@ -136,24 +170,49 @@ func (r *listReader) readProcessing() (elements [][]byte, err error) {
 	return elements, err
 }
 
-func (r *listReader) isTooLong(data []byte) bool {
-	return data == nil || len(data) > int(r.spec.MaxPayload)
+// matches reports whether an element that was read again is e.
+func (e queuedElement) matches(data []byte, tooLong bool) bool {
+	return tooLong == (e.data == nil) && (tooLong || bytes.Equal(data, e.data))
 }
 
-// deliverAndRemove sends elements to the sink and then removes them from the processing list. An oversized element is
-// moved to a separate list and reported as a gap.
-func (r *listReader) deliverAndRemove(elements [][]byte) error {
-	if r.isTooLong(elements[0]) {
-		tooLongKey := r.processing + ":too_long"
-		gap := r.dropTooLong(time.Now())
-		gap.Reason += "; it was moved to the list " + tooLongKey
-		if err := r.buffer.Pass(r.ctx, gap, nil); err != nil {
-			return err
+// tooLongKey returns the name of the list to which oversized elements are moved.
+func (r *listReader) tooLongKey() string { return r.processing + ":too_long" }
+
+// queueElements passes elements of the processing list to the pipeline. An oversized one is reported as a gap.
+func (r *listReader) queueElements(elements [][]byte) {
+	for _, data := range elements {
+		if i := (item{channel: r.key, data: data, since: r.emptyAt}); r.isTooLong(data) {
+			r.dropTooLong(i, "; it was moved to the list "+r.tooLongKey())
+			data = nil
+		} else {
+			r.queueItem(i)
 		}
-		return r.moveWatched(listMove{count: 1, from: r.processing, fromEnd: "LEFT", to: tooLongKey, toEnd: "RIGHT", minSize: int(r.spec.MaxPayload) + 1})
+		r.queued = append(r.queued, queuedElement{data, r.out.Position()})
 	}
-	if err := r.deliverElements(elements); err != nil {
-		return err
+}
+
+// hasSettled reports whether the first queued element can be removed.
+func (r *listReader) hasSettled() bool {
+	return len(r.queued) > 0 && r.out.IsSettled(r.queued[0].position)
+}
+
+// removeSettled removes the first settled elements from the processing list, which must be watched since they were
+// read. It forgets them first: if the removal fails, they are delivered again, and no others are removed in their place.
+func (r *listReader) removeSettled() error {
+	if r.hasSettled() && r.queued[0].data == nil {
+		r.queued = r.queued[1:]
+		return r.moveWatched(listMove{count: 1, from: r.processing, fromEnd: "LEFT", to: r.tooLongKey(), toEnd: "RIGHT", minSize: int(r.spec.MaxPayload) + 1})
+	}
+	var elements [][]byte
+	for r.hasSettled() && r.queued[0].data != nil {
+		elements = append(elements, r.queued[0].data)
+		r.queued = r.queued[1:]
+	}
+	if len(r.queued) == 0 {
+		r.queued = nil // release the data to the garbage collector
+	}
+	if len(elements) == 0 {
+		return nil
 	}
 	if err := r.execWatched([]any{"LTRIM", r.processing, len(elements), -1}); !isOutOfMemory(err) {
 		return err
@@ -161,18 +220,16 @@ func (r *listReader) deliverAndRemove(elements [][]byte) error {
 	return r.removeByValue(r.processing, 1, elements)
 }
 
-// deliverElements sends elements to the sink and returns when it has accepted them.
-func (r *listReader) deliverElements(elements [][]byte) error {
-	items := make([]item, len(elements))
-	for i, data := range elements {
-		r.countMessage(r.key, data)
-		items[i] = item{channel: r.key, data: data}
-	}
-	return r.buffer.Pass(r.ctx, nil, items)
-}
-
-// requeue moves the undelivered elements back to the end of the source list that they came from.
+// requeue removes the settled elements, and moves the others back to the end of the source list that they came from.
 func (r *listReader) requeue() error {
+	for r.hasSettled() {
+		if _, err := r.readProcessing(); err != nil {
+			return err
+		}
+		if err := r.removeSettled(); err != nil {
+			return err
+		}
+	}
 	replies, err := r.doAll([]any{"UNWATCH"}, []any{"WATCH", r.processing}, []any{"LLEN", r.processing})
 	if err != nil {
 		return err
@@ -212,7 +269,7 @@ func (r *listReader) execWatched(commands ...[]any) error {
 	}
 	done, _ := replies[len(replies)-1].([]any)
 	if done == nil {
-		r.logger().Warn("another client changed the processing list: the last elements may be delivered again", "list", r.processing)
+		r.out.Log(slog.LevelWarn, "another client changed the processing list: the last elements may be delivered again", "list", r.processing)
 	}
 	for _, reply := range done {
 		if err, failed := reply.(error); failed {
@@ -237,81 +294,4 @@ func (r *listReader) doAll(commands ...[]any) (replies []any, err error) {
 		replies, failed = append(replies, reply), append(failed, err)
 	}
 	return replies, errors.Join(failed...)
-}
-
-// A server at maxmemory refuses LMOVE, BLMOVE and every command in a transaction, although draining the list would free
-// memory. This file has the substitutes: a script moves elements, and LREM removes them.
-
-// fullPollInterval is how often an empty list is checked while BLMOVE is refused.
-const fullPollInterval = 250 * time.Millisecond
-
-// moveScript executes a move. The LTRIM changes nothing, but a script that has begun to write is exempt from maxmemory.
-// Unlike the flag allow-oom, this works before Redis 7.
-const moveScript = `redis.call('LTRIM', KEYS[1], 0, -1)
-local at = ARGV[1] == 'LEFT' and 0 or -1
-for _ = 1, tonumber(ARGV[3]) do
-  local element = redis.call('LRANGE', KEYS[1], at, at)[1]
-  if not element or #element < tonumber(ARGV[4]) then break end
-  redis.call('LMOVE', KEYS[1], KEYS[2], ARGV[1], ARGV[2])
-end`
-
-// errFull means that the server is at maxmemory and refuses the substitutes too.
-var errFull = errors.New("the server is at maxmemory; to drain the list, allow the user EVAL and LREM")
-
-// isOutOfMemory reports whether the server refused a command or a transaction because of maxmemory.
-func isOutOfMemory(err error) bool {
-	code := redisconn.Code(err)
-	return code == "OOM" || code == "EXECABORT" && strings.Contains(err.Error(), "OOM")
-}
-
-// runSubstitutes is like doAll, but returns errFull if a command is forbidden or disabled.
-func (r *listReader) runSubstitutes(commands ...[]any) ([]any, error) {
-	replies, err := r.doAll(commands...)
-	switch code := redisconn.Code(err); code {
-	case "NOPERM", "ERR", "OOM": // the rest of the error may quote an element
-		return nil, fmt.Errorf("%w (the server replied %s to %s)", errFull, code, commands[0][0])
-	}
-	return replies, err
-}
-
-// moveByScript executes m on a full server.
-func (r *listReader) moveByScript(m listMove) error {
-	_, err := r.runSubstitutes([]any{"EVAL", moveScript, 2, m.from, m.to, m.fromEnd, m.toEnd, m.count, m.minSize})
-	return err
-}
-
-// removeByValue removes one occurrence of each element, searching from the left (direction 1) or the right (-1). Unlike
-// removal by position, it needs no transaction: it can only remove values that the sink has.
-func (r *listReader) removeByValue(list string, direction int, elements [][]byte) error {
-	commands := make([][]any, len(elements))
-	for i, element := range elements {
-		commands[i] = []any{"LREM", list, direction, element}
-	}
-	_, err := r.runSubstitutes(commands...)
-	return err
-}
-
-// deliverInPlace delivers the next element without moving it to processing, for users who may not run scripts. Another
-// worker on the list may take the same element meanwhile.
-func (r *listReader) deliverInPlace() error {
-	at, direction := 0, 1
-	if r.from == "RIGHT" {
-		at, direction = -1, -1
-	}
-	// The LREM only tests the permission. Without it, the element would be delivered again and again.
-	replies, err := r.runSubstitutes([]any{"LREM", r.processing, 1, rand.Text()}, []any{"LRANGE", r.key, at, at})
-	if err != nil {
-		return err
-	}
-	elements, err := redis.ByteSlices(replies[1], nil)
-	switch {
-	case err != nil || len(elements) == 0:
-		return err
-	case r.isTooLong(elements[0]):
-		return errFull
-	}
-	if err := r.deliverElements(elements); err != nil {
-		return err
-	}
-	return r.removeByValue(r.key, direction, elements)
 }

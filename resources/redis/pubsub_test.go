@@ -15,6 +15,7 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
 	"github.com/drm-cluster/drm/test/redistest"
@@ -70,7 +71,7 @@ func TestMessagesBecomeEvents(t *testing.T) {
 	sharded.expectData("shard")
 }
 
-// Expressions see the received message. A message on which they fail is dropped and counted.
+// Expressions see the received message. A message on which they fail is counted, shown, and replaced by a gap.
 func TestExpressions(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -80,26 +81,15 @@ func TestExpressions(t *testing.T) {
 	for _, m := range [][2]string{{"p.a", `{"price": 1}`}, {"p.no", `{"price": 100}`}, {"p.a", `nonsense`}, {"p.a", `{"price": 11}`}} {
 		s.Do("PUBLISH", m[0], m[1])
 	}
+	h.expectGap("evaluate filter")
 	h.expectData("map[of:p.* p:22]")
+	h.awaitError(resources.StateConnected, "lost a message: evaluate filter")
 	if got := n.count.of(n.count.dropped, resources.DropExpression); got != 1 {
 		t.Errorf("%d dropped by an expression, want 1", got)
 	}
 	text := n.hold("text", `{"url": "`+s.URL()+`", "channels": ["c"], "transform": "upper(data)"}`).awaitConnected()
 	s.Do("PUBLISH", "c", "loud")
 	text.expectData("LOUD")
-}
-
-// An expression that fails on every message is shown in the status, with its error, until it succeeds.
-func TestUselessTransformIsShown(t *testing.T) {
-	t.Parallel()
-	s := redistest.Start(t)
-	h := newNode(t, nil).hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], "transform": "upper(data)"}`).awaitConnected()
-	s.Do("PUBLISH", "c", "1")
-	h.awaitError(resources.StateConnected, "every message is dropped: evaluate transform: ")
-	s.Do("PUBLISH", "c", "a")
-	if c := h.awaitState(resources.StateConnected); c.Err != nil {
-		t.Errorf("still shown: %v", c.Err)
-	}
 }
 
 // Two resources share a channel on one connection. When one stops, the other keeps receiving, and the first can
@@ -155,8 +145,8 @@ func TestSubscriptionChurn(t *testing.T) {
 func TestConfirmationOutOfDate(t *testing.T) {
 	t.Parallel()
 	c := topic{modePubsub, "c"}
-	h := &feed{spec: &spec{}, claim: cluster.Claim{Report: func(cluster.Condition) {}}}
-	h.buffer.Open(sink.NewSet(sink.Options{Stdout: io.Discard}), sink.Spec{}, &h.spec.Buffer, cluster.Claim{}, h)
+	kind := &pipeline.Kind{Sinks: sink.NewSet(sink.Options{Stdout: io.Discard})}
+	h := &feed{spec: &spec{}, out: kind.Open(t.Context(), cluster.Claim{Report: func(cluster.Condition) {}}, pipeline.Config{})}
 	after := &subscription{feed: h, topic: c}
 	h.subs, h.subCounts[subPending] = []*subscription{after}, 1
 	u := &hub{topics: map[topic][]*subscription{c: h.subs}, live: map[topic]bool{}}
@@ -196,6 +186,7 @@ func TestTooBig(t *testing.T) {
 		t.Errorf("%d connections were made, want 1", got)
 	}
 	s.Do("CLIENT", "KILL", "TYPE", "pubsub")
+	big.awaitState(resources.StateBackingOff)
 	big.awaitConnected()
 	s.Do("PUBLISH", "c", strings.Repeat("y", 2<<20))
 	big.expectData(strings.Repeat("y", 2<<20))

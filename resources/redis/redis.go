@@ -9,7 +9,7 @@
 //	   └──── buffer of each ◀──────────┘ messages                     ▲                                 │
 //	           └──▶ sink                                              └─────────────────────────────────┘
 //
-// Lists are described in list.go.
+// Lists are described in list.go. Package pipeline shapes and delivers the messages, and decides when to reconnect.
 //
 // A resource reports these states of package resources: waiting, connecting, connected, sink_blocked, backing_off,
 // silent and auth_failed.
@@ -38,6 +38,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/pool"
 	"github.com/drm-cluster/drm/internal/feed/notice"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/redisconn"
 	"github.com/drm-cluster/drm/sink"
@@ -61,13 +62,8 @@ type Options struct {
 
 // Runner runs redis resources. It implements cluster.Runner.
 type Runner struct {
-	sinks    *sink.Set
-	book     *state.Book
-	dialer   *redisconn.Dialer
-	budgets  *resources.Budgets
-	meter    resources.Meter
-	log      *slog.Logger
-	notifier *notice.Notifier
+	kind   pipeline.Kind
+	dialer *redisconn.Dialer
 
 	hubs pool.Pool[hubKey, *hub]
 	// drainTimeout is how long an ending run waits for messages that the server has already sent.
@@ -86,8 +82,8 @@ func New(o Options) *Runner {
 		o.Budgets = resources.NewBudgets(func() int { return 1 }, o.Meter)
 	}
 	return &Runner{
-		sinks: o.Sinks, book: o.Book, dialer: o.Dialer, budgets: o.Budgets, meter: o.Meter, log: o.Log,
-		notifier: o.Notices, drainTimeout: 200 * time.Millisecond,
+		kind:   pipeline.Kind{Sinks: o.Sinks, Book: o.Book, Budgets: o.Budgets, Meter: o.Meter, Log: o.Log, Notices: o.Notices},
+		dialer: o.Dialer, drainTimeout: 200 * time.Millisecond,
 	}
 }
 
@@ -107,8 +103,8 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	if err != nil {
 		return cluster.Permanent(err)
 	}
-	defer r.notifier.Watch(ctx, &f.claim, f.spec.Notify).Close(nil)
-	defer func() { f.buffer.Close(f.completeUntil) }()
+	defer f.out.Close(nil)
+	defer func() { f.out.CloseBuffer(f.completeUntil) }()
 	switch f.spec.Mode {
 	case modeStream:
 		return f.runStream()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/notice"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/redisconn"
 	"github.com/drm-cluster/drm/sink"
@@ -36,7 +37,7 @@ type spec struct {
 	Stream   streamSpec `json:"stream"`   // for mode stream
 	List     listSpec   `json:"list"`     // for mode list
 
-	resources.Shape[exprEnv]
+	pipeline.Rules[exprEnv]
 	EmitGaps bool      `json:"emit_gaps"`
 	Sink     sink.Spec `json:"sink"`
 
@@ -85,7 +86,7 @@ func defaults() spec {
 		Reconnect:       resources.DefaultReconnect(100*time.Millisecond, 30*time.Second),
 		ConnectLimit:    resources.DefaultConnectLimit(),
 		MaxPayload:      1 << 20,
-		Buffer:          sink.BufferSpec{MaxMessages: 1024, MaxBytes: 4 << 20, OnFull: sink.FullDropOldest},
+		Buffer:          pipeline.DefaultBuffer(sink.FullDropOldest),
 	}
 }
 
@@ -198,14 +199,6 @@ func (s *spec) blockTimeout() cluster.Duration {
 // because the excess would be skipped. If avgSize is 0, as for the first read, max_payload is assumed.
 func (s *spec) batchSize(count, avgSize int) int {
 	return min(count, max(1, int(s.Buffer.MaxBytes)/cmp.Or(avgSize, int(s.MaxPayload))))
-}
-
-// limitGroup returns the name of the group that shares the connect_limit. It defaults to the server.
-func (s *spec) limitGroup() string {
-	if s.ConnectLimit.Group != "" {
-		return s.ConnectLimit.Group
-	}
-	return s.Target.String()
 }
 
 // maxNameLen limits the length of channel names, keys and IDs, which max_payload and buffer.max_bytes do not count.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/test/spectest"
 )
 
@@ -87,7 +88,7 @@ func TestReconnectJitter(t *testing.T) {
 		t.Fatal(err)
 	}
 	pauses := s.Reconnect.Pauses(1)
-	if got := classifyError(io.EOF).retryDelay(&pauses, 0); got != 16*time.Second {
+	if got := pipeline.ClassifyError(io.EOF).NextDelay(&pauses); got != 16*time.Second {
 		t.Errorf("the second pause is %s, want 16s", got)
 	}
 }

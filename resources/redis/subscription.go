@@ -7,6 +7,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/pool"
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/redisconn"
 )
@@ -47,7 +48,7 @@ const (
 
 // runSubscriptions subscribes to the spec's channels or patterns, and retries refused ones, until the run ends.
 func (f *feed) runSubscriptions() error {
-	before := resources.GapBefore(f.claim)
+	before := f.out.FindGapBefore(f.claim)
 	for _, name := range f.spec.names() {
 		s := &subscription{feed: f, topic: topic{f.spec.Mode, name}}
 		if before != nil {
@@ -57,7 +58,7 @@ func (f *feed) runSubscriptions() error {
 	}
 	f.subCounts[subPending] = len(f.subs)
 	defer f.unsubscribeAll()
-	f.buffer.ShowTrying(resources.StateConnecting, nil)
+	f.out.ShowTrying(resources.StateConnecting, nil)
 	mastersDue := f.startKeyEvents(before)
 	for {
 		var wake <-chan time.Time
@@ -139,7 +140,9 @@ func (f *feed) handleRefusals() {
 	if len(deferred) == 0 {
 		return
 	}
-	c := f.scheduleRetry(classifyError(cause), uptime)
+	failure := pipeline.ClassifyError(cause)
+	failure.Uptime = uptime
+	c := f.connector.ScheduleRetry("subscription refused", failure)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, s := range deferred {
@@ -168,14 +171,6 @@ func (f *feed) collectRefused() (refused map[*subscription]error, uptime time.Du
 	return refused, uptime
 }
 
-// scheduleRetry logs a failure, advances the backoff, and returns the condition to report, including the time of the
-// next attempt.
-func (f *feed) scheduleRetry(cause *failure, uptime time.Duration) cluster.Condition {
-	delay := cause.retryDelay(&f.backoff, uptime)
-	f.logger().Warn("reading failed", "state", cause.state, "retry_in", delay.Round(time.Millisecond), "err", cause.err)
-	return cluster.Condition{State: cause.state, Err: cause.err, Attempts: f.backoff.Failures, NextTry: time.Now().Add(delay)}
-}
-
 // setState changes the subscription's state and updates the feed's counts. The caller holds feed.mu.
 func (s *subscription) setState(to subState) {
 	s.feed.subCounts[s.state]--
@@ -197,13 +192,13 @@ func (f *feed) reportIfSettled() {
 			c.Err = f.keyEvents.err
 		}
 	}
-	f.buffer.Show(c)
+	f.out.Show(c)
 }
 
-// flushGap passes the pending gap, if any, to the buffer. The caller holds f.mu.
+// flushGap queues the pending gap, if any. The caller holds f.mu.
 func (f *feed) flushGap() {
 	if f.pendingGap.Reason != "" {
-		f.buffer.Note(f.pendingGap)
+		f.out.QueueGap(f.pendingGap)
 		f.pendingGap = resources.Gap{}
 	}
 }
@@ -235,7 +230,7 @@ func (s *subscription) markDown(c cluster.Condition, heardAt time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s.beginGap(c.Err, heardAt)
-	f.buffer.Show(c)
+	f.out.Show(c)
 }
 
 // markRefused records that the server has refused or revoked the subscription, and wakes the goroutine of Run to handle
@@ -268,7 +263,7 @@ func (s *subscription) joinHub(addr string) {
 	s.setState(subPending)
 	f.mu.Unlock()
 	key := hubKeyOf(f, addr)
-	s.hub = f.hubs.Open(key, func() *hub { return f.newHub(context.WithoutCancel(f.ctx), key, f.spec, f.backoff.Failures) })
+	s.hub = f.hubs.Open(key, func() *hub { return f.newHub(context.WithoutCancel(f.ctx), key, f.spec, f.connector.Backoff.Failures) })
 	s.hub.Value.add(s)
 }
 

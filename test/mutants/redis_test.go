@@ -6,7 +6,7 @@ package mutants
 var redisMutants = []mutant{
 	{
 		rule: "A full server loses no element of a list.", broken: "elements are removed by position",
-		edits: []edit{{"resources/redis/list.go", `commands[i] = []any{"LREM", list, direction, element}`, `commands[i], _ = []any{"LPOP", list}, element`}},
+		edits: []edit{{"resources/redis/list_full.go", `commands[i] = []any{"LREM", list, direction, element}`, `commands[i], _ = []any{"LPOP", list}, element`}},
 		in:    "resources/redis", test: "TestFullServerKeepsUndeliveredElements", output: `want 2`,
 	},
 	{
@@ -41,12 +41,12 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "A stream resumes at its start position even if the first holder received nothing.", broken: "the start position is not stored",
-		edits: []edit{{"resources/redis/stream.go", "	c.moveTo(at, added)\n	return c.persist(writeCtx, true)", "	c.moveTo(at, added)\n	c.dirty = false\n	return nil"}},
+		edits: []edit{{"resources/redis/stream.go", "	c.moveTo(at, added)\n	return c.persist(writeCtx, true)", "	c.at, c.added, c.initialized = at, added, true\n	return nil"}},
 		in:    "resources/redis", test: "TestStreamIsReadOn", output: `no event`,
 	},
 	{
 		rule: "A list element is removed only by the holder that delivered it.", broken: "changes by others are not noticed",
-		edits: []edit{{"resources/redis/list.go", `[]any{"WATCH", r.processing}, []any{"LRANGE"`, `[]any{"PING"}, []any{"LRANGE"`}},
+		edits: []edit{{"resources/redis/list.go", `{"WATCH", r.processing}, {"LRANGE"`, `{"PING"}, {"LRANGE"`}},
 		in:    "resources/redis", test: "TestListIsChangedByAnother", output: `no event`,
 	},
 	{
@@ -56,7 +56,7 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "Trimmed entries of a stream are reported.", broken: "a stream that is trimmed counts as whole",
-		edits: []edit{{"resources/redis/stream.go", "case s.first.compare(c.at) > 0 &&", "case s.first.compare(c.at) > 99 &&"}},
+		edits: []edit{{"resources/redis/cursor.go", "case s.first.compare(c.at) > 0 &&", "case s.first.compare(c.at) > 99 &&"}},
 		in:    "resources/redis", test: "TestMissing", output: `want "may have been trimmed"`, short: true,
 	},
 	{

@@ -1,0 +1,135 @@
+package redis
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/redisconn"
+	"github.com/drm-cluster/drm/state"
+)
+
+// ownConn is the unshared connection of a stream or list resource to the server that has its key.
+type ownConn struct {
+	*redisconn.Conn
+	asking     bool   // the key's slot is migrating to this server, so commands need ASKING first
+	reported   bool   // the feed has reported that it is connected
+	askingSent []bool // for each awaited reply, whether a reply to ASKING precedes it
+}
+
+// send pipelines commands. The caller must call receive once for each.
+func (o *ownConn) send(commands ...[]any) error {
+	inTx := false // one ASKING covers a whole transaction
+	for _, c := range commands {
+		needsAsking := o.asking && !inTx
+		if needsAsking {
+			if err := o.Send("ASKING"); err != nil {
+				return err
+			}
+		}
+		name := fmt.Sprint(c[0])
+		if err := o.Send(name, c[1:]...); err != nil {
+			return err
+		}
+		o.askingSent = append(o.askingSent, needsAsking)
+		inTx = name == "MULTI" || inTx && name != "EXEC"
+	}
+	return o.Flush()
+}
+
+// receive returns the reply to the oldest unanswered command.
+func (o *ownConn) receive() (any, error) {
+	askingSent := o.askingSent[0]
+	o.askingSent = o.askingSent[1:]
+	if askingSent {
+		if _, err := o.Receive(); err != nil {
+			return nil, err
+		}
+	}
+	return o.Receive()
+}
+
+// do sends one command and returns its reply.
+func (o *ownConn) do(command ...any) (any, error) {
+	if err := o.send(command); err != nil {
+		return nil, err
+	}
+	return o.receive()
+}
+
+// redirect is the target of a MOVED or ASK reply. The zero value stands for the server in the spec.
+type redirect struct {
+	addr   string
+	asking bool
+}
+
+// keepConnected calls use with one connection after another until the run ends, following redirects and backing off
+// after failures. A connection is closed when connCtx ends, at the latest. keepConnected returns the cause of the run's
+// context, or an error of the state store, which reconnecting cannot fix.
+func (f *feed) keepConnected(connCtx context.Context, use func(*ownConn) error) error {
+	ctx, stop := context.WithCancelCause(f.ctx)
+	defer stop(nil)
+	return f.connector.Run(ctx, func() *pipeline.Failure {
+		cause, to := f.connectOnce(connCtx, redirect{}, use)
+		for redirects := 0; to.addr != "" && redirects < maxRedirects && resources.Cause(f.ctx) == nil; redirects++ {
+			cause, to = f.connectOnce(connCtx, to, use)
+		}
+		if errors.Is(cause, state.ErrFenced) || errors.Is(cause, state.ErrUnsettled) {
+			stop(cause.Err)
+		}
+		return cause
+	})
+}
+
+// connectOnce waits for the connect_limit, dials, and calls use with the connection. It returns why the connection
+// ended, and the redirect that the cluster replied with, if any.
+func (f *feed) connectOnce(connCtx context.Context, at redirect, use func(*ownConn) error) (cause *pipeline.Failure, to redirect) {
+	server := f.spec.Target.String()
+	release, cause := f.connector.Admit(f.ctx, server, f.spec.ConnectLimit)
+	if cause != nil {
+		return cause, to
+	}
+	defer release()
+	timeout := time.Duration(f.spec.blockTimeout() + f.spec.Ping.Timeout)
+	var conn *redisconn.Conn
+	var err error
+	if at.addr == "" {
+		conn, err = f.dialer.Dial(f.ctx, &f.spec.Target, timeout)
+	} else {
+		conn, err = f.dialer.DialAt(f.ctx, &f.spec.Target, at.addr, timeout)
+	}
+	if err != nil {
+		cause = pipeline.ClassifyError(err)
+		f.connector.CountAttempt(server, cause)
+		return cause, to
+	}
+	defer conn.Close()
+	defer context.AfterFunc(connCtx, func() { _ = conn.Close() })()
+	f.connector.CountAttempt(server, nil)
+	conn.SetLimits(f.spec.limits())
+	since := time.Now()
+	err = use(&ownConn{Conn: conn, asking: at.asking})
+	to.addr, to.asking = redisconn.Elsewhere(err, conn.Addr)
+	cause = pipeline.ClassifyError(err)
+	cause.Uptime = time.Since(since)
+	return cause, to
+}
+
+// reportConnected reports and logs the connected state, once per connection.
+func (f *feed) reportConnected(c *ownConn, more ...any) {
+	if !c.reported {
+		c.reported = true
+		f.connector.ShowConnected(append([]any{"address", c.Addr}, more...)...)
+	}
+}
+
+// shutdownContext returns the context for writes that record progress. It outlives the run's context by
+// finalWriteTimeout, so that the next holder need not repeat what the sink has accepted.
+func (f *feed) shutdownContext() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(f.claim.Held)
+	unbind := context.AfterFunc(f.ctx, func() { time.AfterFunc(finalWriteTimeout, cancel) })
+	return ctx, func() { unbind(); cancel() }
+}
