@@ -57,7 +57,7 @@ type dependencies struct {
 func newRunners(e dependencies) map[string]cluster.Runner {
 	notices := &notice.Notifier{Book: e.book, Publish: e.publish, Log: e.log}
 	all := map[string]cluster.Runner{
-		httppoll.Kind: httppoll.New(httppoll.Options{Pulls: e.pulls, Sinks: e.sinks, Book: e.book, Meter: e.meter, Notices: notices}),
+		httppoll.Kind: httppoll.New(httppoll.Options{Pulls: e.pulls, Sinks: e.sinks, Book: e.book, Meter: e.meter, Log: e.log, Notices: notices}),
 		redis.Kind: redis.New(redis.Options{
 			Sinks: e.sinks, Book: e.book, Dialer: e.dialer, Budgets: e.budgets, Meter: e.meter, Log: e.log, Notices: notices,
 		}),

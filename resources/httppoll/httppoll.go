@@ -9,6 +9,8 @@
 //     accepted the messages, in one write fenced by the claim's epoch. If a holder dies in between, its successor finds
 //     the same data and sends it with the same ids.
 //   - A holder that stops cleanly, even in the middle of a list, records the items that the sink has accepted.
+//   - While the sink rejects the last messages, polling goes on and nothing is stored, until a later message shows
+//     whether they are bad.
 //   - An item that the filter rejects is delivered later if the filter then accepts it.
 //   - The cursor advances only after the last page, which may take several polls. A failure before that leaves it
 //     unchanged.
@@ -22,25 +24,22 @@
 //   - A streaming response is kept open and reconnected. Its position advances only when the sink has the events, and
 //     the sink gets a gap event if the server cannot be expected to resume (stream.go).
 //
-// Package pull schedules and sends the requests. In this package, a round is one poll (poll.go), a pager walks through
-// the pages (pagination.go), a page is a parsed response (page.go), the dedupeWindow remembers delivered items
-// (dedupe.go), and the record is the stored state.
+// Package pull schedules and sends the requests, and package pipeline delivers the messages. In this package, a round
+// is one poll (poll.go), a pager walks through the pages (pagination.go), a page is a parsed response (page.go), the
+// dedupeWindow remembers delivered items (dedupe.go), and the record is the stored state (record.go).
 package httppoll
 
 import (
+	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
-	"fmt"
-	"net/url"
-	"strings"
+	"log/slog"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/notice"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/stream"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 	"github.com/drm-cluster/drm/sink"
@@ -56,15 +55,22 @@ type Options struct {
 	Sinks *sink.Set
 	Book  *state.Book
 	Meter resources.Meter
+	Log   *slog.Logger // nil disables logging
 
 	Notices *notice.Notifier // nil: notify has no effect
 }
 
 // Runner runs http_poll resources. It implements cluster.Runner.
-type Runner struct{ o Options }
+type Runner struct {
+	pulls *pull.Set
+	kind  pipeline.Kind
+}
 
 // New returns a Runner.
-func New(o Options) *Runner { return &Runner{o: o} }
+func New(o Options) *Runner {
+	log := cmp.Or(o.Log, slog.New(slog.DiscardHandler))
+	return &Runner{pulls: o.Pulls, kind: pipeline.Kind{Sinks: o.Sinks, Book: o.Book, Meter: o.Meter, Log: log, Notices: o.Notices}}
+}
 
 // Check implements cluster.Runner. It validates a spec without accessing files or the network.
 func (r *Runner) Check(raw json.RawMessage) error {
@@ -87,8 +93,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	if err != nil {
 		return err
 	}
-	defer h.sink.Close()
-	defer func() { h.notices.Close(err) }()
+	defer func() { h.close(err) }()
 	err = h.loop.Run(h.poll)
 	return err
 }
@@ -100,16 +105,22 @@ type poller struct {
 	claim cluster.Claim   // with Spec cleared
 	spec  *spec
 	loop  *pull.Loop
-	sink  sink.Sink
+	feed  *pipeline.Feed
 	store *state.Page
 
-	record    record // the stored record, plus changes that are not yet worth a write
+	// record is the stored record, plus changes that are not yet worth a write or that wait for the sink.
+	record    record
+	recordAt  uint64 // the position in the feed that record has reached
+	unsaved   bool   // record is to be written as soon as recordAt is settled
 	writtenAt time.Time
 	stream    *stream.Stream
 	window    *dedupeWindow
-	seq       uint64 // sequence number of the last message
-	notices   *notice.Watcher
+	unsettled []queuedItem    // added to window once they are settled
+	failed    map[uint64]bool // keys of the items whose failed expression this run has reported
 }
+
+// queuedItem is the key of an item, and its position in the feed.
+type queuedItem struct{ key, position uint64 }
 
 // newPoller decodes the claim's spec, loads the stored state and opens the sink.
 func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (*poller, error) {
@@ -117,7 +128,7 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (*poller, error
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, cluster.Permanent(err)
 	}
-	h := &poller{Runner: r, ctx: ctx, claim: c, spec: s, store: r.o.Book.Page(c)}
+	h := &poller{Runner: r, ctx: ctx, claim: c, spec: s, store: r.kind.Book.Page(c)}
 	h.claim.Spec, h.claim.Past = nil, nil // avoid holding thousands of specs in memory twice
 	records, err := h.store.Load(c.Held)
 	if err != nil {
@@ -126,148 +137,37 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (*poller, error
 	if err := h.loadState(records); err != nil {
 		return nil, err
 	}
-	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
+	h.feed = r.kind.Open(ctx, c, pipeline.Config{
+		Sink: s.Sink, Notify: s.Notify, EmitGaps: s.EmitGaps, Address: slog.String("url", s.Secrets.RedactURL(s.URL)),
+	})
 	h.stream = h.newStream(c)
-	h.loop = r.o.Pulls.StreamLoop(ctx, &s.Spec, c, h.record.Last, h.stream)
-	h.sink = r.o.Sinks.Open(s.Sink, h.loop.SinkTrouble)
-	cache := tokens.NewCache(ctx, r.o.Book, c)
-	h.loop.UseTokens(cache)
-	h.sink.UseTokens(cache)
+	c.Report = h.feed.Show
+	h.loop = r.pulls.StreamLoop(ctx, &s.Spec, c, h.record.Last, h.stream)
+	h.loop.UseTokens(h.feed.Tokens)
 	return h, nil
 }
+
+// close stores what the sink has accepted since the last poll, and closes the feed. result is what the run returns.
+func (p *poller) close(result error) {
+	defer p.feed.Close(result)
+	var completeUntil *time.Time
+	if gap := p.stream.Gap; gap != nil {
+		completeUntil = &gap.From
+	}
+	p.feed.CloseBuffer(completeUntil)
+	ctx, cancel := resources.WithTimeout(p.claim.Held, finalWriteTimeout, nil)
+	defer cancel()
+	if err := p.writeSettled(ctx, nil); err != nil && p.claim.Held.Err() == nil {
+		p.feed.Log(slog.LevelWarn, "progress not written: the last messages will be delivered again", "err", err)
+	}
+}
+
+// finalWriteTimeout limits the last write of a run. It is within the time that a runner has to stop.
+const finalWriteTimeout = 500 * time.Millisecond
 
 // poll performs one poll. It is the callback for pull.Loop.Run.
 func (p *poller) poll(began time.Time) (pull.Outcome, error) {
 	r := p.newRound(began)
 	err := r.run()
 	return pull.Outcome{Err: r.partial, Asked: r.requestedDelay}, err
-}
-
-// record is the state that a poll stores for the next one, which may run on another node.
-type record struct {
-	pull.Last       // with a short interval, not necessarily of the latest poll
-	Spec      int64 `json:"spec"` // revision of the spec that the poll used
-	responseState
-	progress
-	pull.Validators
-	Changes int64        `json:"changes,omitempty"` // number of times the body has changed
-	Cursor  string       `json:"cursor,omitempty"`
-	EventID string       `json:"event_id,omitempty"` // of the last event of a stream
-	Stream  streamRecord `json:"stream,omitzero"`
-	Origin  string       `json:"origin,omitempty"` // see spec.cursorOrigin
-	Hashes  int          `json:"hashes,omitempty"` // see hashVersion
-
-	idProblem error // of the last page with items: a 304 or an empty list does not clear it
-}
-
-// responseState holds hashes of the last request and its response.
-type responseState struct {
-	Asked   string `json:"asked"`             // the request, to which the validators apply
-	Subject string `json:"subject,omitempty"` // the request without its cursor, to which Print and Content apply
-	Print   string `json:"print,omitempty"`   // hash of the body's bytes
-	Content string `json:"content,omitempty"` // hash of the parsed body, independent of formatting
-}
-
-const recordName = "poll"
-
-// lazyWriteInterval is the minimum time since the last write before a minor change gets a write of its own.
-const lazyWriteInterval = 10 * time.Minute
-
-// loadState restores the record and the dedupe window from the previous holder's stored state. It discards the parts
-// that a changed spec invalidates.
-func (p *poller) loadState(records []state.Record) error {
-	p.window = newDedupeWindow(p.spec.Dedupe)
-	p.record = record{Hashes: hashVersion, progress: progress{Skipping: true}} // replaced if a record is stored
-	for _, r := range records {
-		switch {
-		case r.Name == recordName:
-			p.record = record{}
-			if err := json.Unmarshal(r.Value, &p.record); err != nil {
-				return fmt.Errorf("read stored state: %w; delete the key state/%s/%s (items may then be delivered again)", err, p.claim.Key, recordName)
-			}
-		case strings.HasPrefix(r.Name, seenDir):
-			if err := p.window.load(r); err != nil {
-				return err
-			}
-		}
-	}
-	p.record.Skipping = p.record.Skipping && p.spec.SkipExisting
-	if rev := p.claim.SpecRev; p.record.Spec != rev {
-		// The spec was put again. The user expects a poll now, and different headers or credentials may change the
-		// response.
-		p.record.Spec, p.record.Last, p.record.Validators = rev, pull.Last{}, pull.Validators{}
-	}
-	if origin := p.spec.cursorOrigin(); p.record.Origin != origin {
-		p.record.Cursor, p.record.Origin = p.spec.Cursor.Initial, origin
-	}
-	return nil
-}
-
-// cursorOrigin returns a hash of the spec fields that define the cursor. A stored cursor with another origin is
-// discarded.
-func (s *spec) cursorOrigin() string {
-	if s.Cursor.Extract.Empty() {
-		return ""
-	}
-	return shortHash(s.Cursor.Param, s.Cursor.Extract.String(), s.Cursor.Initial)
-}
-
-// setRequest records the first request of a poll, and clears the state that belongs to a different request. A changed
-// cursor invalidates the validators, but not the hashes that detect changed content.
-func (r *record) setRequest(s *spec, q pageRequest) {
-	now, subject := s.hashPollSettings(q.url.String()), s.hashPollSettings(s.URL)
-	if unfilled, err := s.buildRequest(&url.URL{}, requestEnv{}); err == nil && len(s.Query) > 0 {
-		subject = s.hashPollSettings(s.URL + unfilled.url.RawQuery)
-	}
-	if r.Asked != now {
-		if r.Subject != subject && r.Stream.Request == "" { // otherwise newStream decides
-			r.EventID = ""
-		}
-		if r.Subject != subject && !s.SkipExisting {
-			r.Print, r.Content = "", ""
-		}
-		r.Validators = pull.Validators{}
-	}
-	r.Asked, r.Subject = now, subject
-}
-
-// hashPollSettings returns a hash of url and of the spec fields that determine the request and how its response is
-// used.
-func (s *spec) hashPollSettings(url string) string {
-	return shortHash(url, s.Method, s.Body.text, s.Emit, s.Items.String(), s.ID.String(), s.Filter.String(), s.Transform.String(), fmt.Sprint(s.HashIgnore))
-}
-
-// shortHash returns a 64-bit hash of parts, in hexadecimal.
-func shortHash(parts ...string) string {
-	sum := sha256.New()
-	for _, part := range parts {
-		fmt.Fprintf(sum, "%d:%s", len(part), part)
-	}
-	return hex.EncodeToString(sum.Sum(nil)[:8])
-}
-
-// saveRecord records a successful poll, in one write with seen, the changes of the dedupe window. Minor changes are
-// written only if the last write is lazyWriteInterval old.
-func (p *poller) saveRecord(r record, seen []state.Change, now time.Time) error {
-	old := p.record
-	long := time.Duration(p.spec.Interval) >= pull.Long // the next holder must know whether a poll was missed
-	moved := old.EventID != r.EventID || old.Stream != r.Stream
-	urgent := len(seen) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Print != r.Print || old.Changes != r.Changes || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
-	urgent = urgent || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping
-	changed := old.Validators != r.Validators || old.responseState != r.responseState
-	p.record = r
-	if !urgent && (!changed || now.Sub(p.writtenAt) < lazyWriteInterval) {
-		return nil
-	}
-	return p.writeRecord(seen)
-}
-
-// writeRecord stores p.record, in one write with the changes of the window.
-func (p *poller) writeRecord(seen []state.Change) error {
-	value, err := resources.EncodeJSON(p.record)
-	if err != nil {
-		return err
-	}
-	p.writtenAt = time.Now()
-	return p.store.Write(p.claim.Held, append(seen, state.Change{Name: recordName, Value: value})...)
 }

@@ -228,7 +228,7 @@ func TestRun(t *testing.T) {
 // host_limit.rate applies to the whole cluster: a node that sees two nodes uses half of it.
 func TestHostRate(t *testing.T) {
 	rig := newRig(t)
-	rig.o.Pulls = pull.NewSet(pull.Options{
+	rig.pulls = pull.NewSet(pull.Options{
 		Clients: post.NewClients(&resources.Guard{AllowLoopback: true}), Budgets: resources.NewBudgets(func() int { return 2 }, resources.Meter{}),
 	})
 	s := serve(t, respondWith("same"))

@@ -88,6 +88,16 @@ func (r *rig) takeOutput() []string {
 	return got
 }
 
+// shortenGaps replaces each gap in the result of takeOutput with the word "gap".
+func shortenGaps(output []string) []string {
+	for i, message := range output {
+		if strings.HasPrefix(message, "gap-") {
+			output[i] = "gap"
+		}
+	}
+	return output
+}
+
 // state returns the reported condition of a resource.
 func (r *rig) state(id string) cluster.Condition {
 	r.mu.Lock()

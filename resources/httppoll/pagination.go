@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/resources/pull"
@@ -85,7 +86,7 @@ func (r *round) fetchPage(w *pager) (*page, error) {
 		return nil, err
 	}
 	r.requestedDelay = max(r.requestedDelay, a.Asked)
-	if a.Unchanged || a.Streamed {
+	if r.unchanged = a.Unchanged; a.Unchanged || a.Streamed {
 		return nil, nil
 	}
 	if r.spec.Pagination.Type == pagesNone { // with pagination, an unchanged first page proves nothing about the others
@@ -198,7 +199,7 @@ func (s *spec) withParam(q pageRequest, name string, value any) pageRequest {
 	body, had := setMember(q.body, strings.Split(name, "."), value)
 	q.body = body
 	if !had {
-		valueText, _ := scalarText(value)
+		valueText, _ := pipeline.FormatScalar(value)
 		q.url = withQueryParam(q.url, name, valueText)
 	}
 	return q
@@ -336,7 +337,7 @@ func (pg *pager) nextRequest(a *pull.Answer, p *page) (*pageRequest, error) {
 	if pg.spec.isFalse(value) {
 		value = false
 	}
-	nextText, ok := scalarText(value)
+	nextText, ok := pipeline.FormatScalar(value)
 	hasMore, isBool := value.(bool)
 	if !ok && !isBool || hasMore && pages.Type != pagesPage {
 		return nil, errors.New("evaluate pagination.next: the result is neither text nor a number")
@@ -362,7 +363,7 @@ func (r pageRequest) findNumber(param string) int {
 		members, _ := member.(map[string]any)
 		member = members[name]
 	}
-	inBody, _ := scalarText(member)
+	inBody, _ := pipeline.FormatScalar(member)
 	if number, err := strconv.Atoi(cmp.Or(r.url.Query().Get(param), inBody)); err == nil {
 		return number
 	}

@@ -1,14 +1,14 @@
 package httppoll
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/sink"
 )
 
 // batchSize is the number of items that are delivered and then recorded together. It bounds the duplicates after a
@@ -19,19 +19,21 @@ const batchSize = 1000
 type round struct {
 	*poller
 	startedAt      time.Time
+	since          time.Time       // when the last successful poll started, or zero
 	record         record          // to be stored if the poll succeeds
 	known          map[uint64]bool // see dedupeWindow.knownItems
-	messages       []sink.Message  // queued for the sink
-	items          []uint64        // keys of the queued items, added to the window once the sink accepts them
 	refresh        []uint64        // keys to add to the window without delivering them
+	unflushed      int             // items queued since the last delivery
 	listed         int             // listed items that are or will be in the window
 	anchored       bool            // a known item was listed, or none is expected
+	unchanged      bool            // the response was a 304
+	seen           listing         // of this poll
 	requestedDelay time.Duration   // see pull.Answer.Asked
 	partial        error           // why the poll was only partly successful
 }
 
 func (p *poller) newRound(began time.Time) *round {
-	r := &round{poller: p, startedAt: began, record: p.record}
+	r := &round{poller: p, startedAt: began, since: p.record.At, record: p.record}
 	r.record.Last = pull.Last{At: began.UTC().Truncate(time.Second)}
 	return r
 }
@@ -51,6 +53,7 @@ func (r *round) run() error {
 		return err
 	}
 	r.markPartial(r.record.idProblem)
+	r.compareListing()
 	if r.listed > (r.spec.Dedupe.Max+1)/2 {
 		r.markPartial(fmt.Errorf("the server listed %d items; dedupe.max must be twice that, or some are delivered again", r.listed))
 	}
@@ -84,39 +87,58 @@ func (s *spec) wrapTrouble(a *pull.Answer, err error) error {
 // queueMessage applies filter and transform to data, queues the result for the sink, and reports whether it did. raw is
 // the body if the message is a whole body or event, and nil if it is an item.
 func (r *round) queueMessage(p *page, data any, raw []byte, id string) bool {
-	m := sink.Message{
-		ID: id, Source: "drm/" + r.claim.Key.String(), Type: "drm.http_poll.item", Time: time.Now(), Epoch: r.claim.Epoch, Node: r.claim.Node,
-	}
-	if raw != nil {
-		m.Type, m.Data = "drm.http_poll.body", raw
-	}
+	i := pipeline.Item{ID: id, Type: "drm.http_poll.item", Since: r.findCaughtUp()}
 	env := messageEnv{p.itemEnv(data), id}
-	if raw != nil && p.eventID != "" {
-		env.ID = p.eventID
+	if raw != nil {
+		i.Type, i.Data, env.ID = "drm.http_poll.body", raw, cmp.Or(p.eventID, id)
 	}
-	wanted, err := r.spec.Wants(env)
+	wanted, err := pipeline.Shape(&r.spec.Shape, env, p.original, &i)
 	if !wanted && err == nil {
 		return false // not counted, because the item may be listed forever
 	}
-	r.o.Meter.Receive(Kind)
-	r.o.Meter.Rates.Count(r.claim.Key, rates.Messages, 1)
-	switch {
-	case err != nil:
-	case !r.spec.Transform.Empty():
-		err = r.spec.MakeOf(p.original, env, &m.Data, &m.ContentType)
-	case raw == nil:
-		m.Data, err = p.original.Encode(data)
+	r.feed.CountMessage()
+	if err == nil && i.Data == nil {
+		i.Data, err = p.original.Encode(data)
 	}
 	if err != nil {
-		r.o.Meter.Drop(Kind, resources.DropExpression, 1)
-		r.markPartial(fmt.Errorf("%q was dropped: %w", id, err))
+		r.dropMessage(i, raw == nil, err)
 		return false
 	}
-	r.o.Meter.Rates.Record(r.claim.Key, m.Epoch, m.Time, id, m.Data)
-	r.seq++
-	m.Seq = r.seq
-	r.messages = append(r.messages, m)
+	r.feed.RecordMessage(id, i.Data)
+	_ = r.feed.Push(i) // it fails only after the run has ended, which Flush reports
 	return true
+}
+
+// generateID returns the id of the next message, for one that has none of its own.
+func (p *poller) generateID() string { return fmt.Sprintf("%d-%d", p.claim.Epoch, p.feed.Position()+1) }
+
+// findCaughtUp returns the time before which the server had nothing that is new to this poll or connection, or the zero
+// time if that is unknown.
+func (r *round) findCaughtUp() time.Time {
+	switch {
+	case r.stream.Framing != "":
+		return r.stream.CaughtUpAt
+	case r.record.PagesRead > 0:
+		return time.Time{}
+	}
+	return r.since
+}
+
+// dropMessage accounts for a message that an expression has failed on. An item of a poll is evaluated again for as long
+// as it is listed, so it counts only once, and the state says that it is waiting.
+func (r *round) dropMessage(i pipeline.Item, isItem bool, cause error) {
+	if isItem && r.stream.Framing == "" {
+		r.markPartial(fmt.Errorf("%q was dropped: %w", i.ID, cause))
+		key := hashKey(i.ID)
+		if r.failed[key] {
+			return
+		}
+		if r.failed == nil || len(r.failed) >= r.spec.Dedupe.Max {
+			r.failed = map[uint64]bool{}
+		}
+		r.failed[key] = true
+	}
+	r.feed.Drop(resources.DropExpression, cause, i.Since)
 }
 
 // markPartial records why the poll is incomplete. Only the first reason is kept.
@@ -135,38 +157,16 @@ func (r *round) flush() error {
 	return r.deliverAndRecord(rec)
 }
 
-// deliverAndRecord delivers the queued messages, then stores rec and the delivered items. If the run ends before the
-// sink has accepted everything, only the accepted items are stored, provided the claim still holds. The next holder
-// repeats the request and delivers the rest.
+// deliverAndRecord delivers the queued messages, which applies backpressure to polling, and then stores rec and the
+// delivered items. If the run ends before the sink has accepted everything, only the accepted items are stored, provided
+// the claim still holds. The next holder repeats the request and delivers the rest.
 func (r *round) deliverAndRecord(rec record) error {
-	done, stopErr := r.send()
-	now := time.Now()
-	seen := r.window.add(append(r.refresh, r.items[:min(done, len(r.items))]...), now)
-	r.items, r.refresh = r.items[:0], r.refresh[:0]
-	if stopErr != nil {
-		return errors.Join(stopErr, r.store.Write(r.claim.Held, seen...))
+	refresh := r.refresh
+	r.refresh, r.unflushed = nil, 0
+	if err := r.feed.Flush(); err != nil {
+		return errors.Join(err, r.writeSettled(r.claim.Held, refresh))
 	}
-	return r.saveRecord(rec, seen, now)
-}
-
-// send writes the queued messages to the sink and blocks until it accepts them, which applies backpressure to polling.
-// If the run ends first, send returns the number of delivered messages and the cause.
-func (r *round) send() (done int, stopErr error) {
-	if len(r.messages) == 0 {
-		return 0, nil
-	}
-	done = len(r.messages)
-	err := r.sink.Send(r.ctx, r.messages)
-	clear(r.messages) // release the data
-	r.messages = r.messages[:0]
-	var interrupted *sink.EndedError
-	if errors.As(err, &interrupted) {
-		return interrupted.Done, err
-	}
-	if err != nil {
-		r.markPartial(err) // the sink rejected some messages
-	}
-	return done, nil
+	return r.saveRecord(rec, refresh)
 }
 
 // queueContent queues the messages for a page, according to emit.
@@ -178,7 +178,7 @@ func (r *round) queueContent(p *page) error {
 	case r.spec.Emit == emitChanged:
 		return r.queueChange(p)
 	case !p.repeated && !r.isExisting(p):
-		r.queueMessage(p, p.Data, p.body, fmt.Sprintf("%d-%d", r.claim.Epoch, r.seq+1))
+		r.queueMessage(p, p.Data, p.body, r.generateID())
 	}
 	return nil
 }
@@ -226,22 +226,25 @@ func (r *round) queueItems(p *page) error {
 	if r.record.Hashes < hashVersion && r.spec.Format == formatXML {
 		legacy = r.spec.legacyIDs(p)
 	}
+	ids := r.separateIDs(p)
 	for i, item := range p.Items {
-		key := hashKey(r.chooseKey(p, item, p.ids[i]))
+		key := hashKey(r.chooseKey(p, item, ids[i]))
 		needsRefresh, isKnown := r.known[key]
+		r.seen.add(key, isKnown, r.record.Listing)
 		r.anchored = r.anchored || isKnown
 		switch {
 		case isKnown && !needsRefresh:
 		case needsRefresh, r.isExisting(p), legacy != nil && r.isKnown(legacy[i]):
 			r.refresh = append(r.refresh, key)
-		case r.queueMessage(p, item, nil, p.ids[i]):
-			r.items = append(r.items, key)
+		case r.queueMessage(p, item, nil, ids[i]):
+			r.unsettled = append(r.unsettled, queuedItem{key, r.feed.Position()})
+			r.unflushed++
 		default:
 			continue // not remembered: the filter may accept the item later
 		}
 		r.known[key] = false
 		r.listed++
-		if len(r.items)+len(r.refresh) >= batchSize {
+		if r.unflushed+len(r.refresh) >= batchSize {
 			if err := r.flush(); err != nil {
 				return err
 			}
@@ -272,10 +275,13 @@ func (r *round) chooseKey(p *page, item any, id string) string {
 	return id
 }
 
-// loadKnown builds r.known from the dedupe window on first use.
+// loadKnown builds r.known from the dedupe window and the unsettled items, on first use.
 func (r *round) loadKnown() {
 	if r.known == nil {
 		r.known = r.window.knownItems(r.startedAt)
+		for _, i := range r.unsettled {
+			r.known[i.key] = false
+		}
 	}
 }
 
@@ -284,93 +290,4 @@ func (r *round) isKnown(key string) bool {
 	r.loadKnown()
 	_, known := r.known[hashKey(key)]
 	return known
-}
-
-// maxCursor is the longest cursor, in bytes.
-const maxCursor = 64 << 10
-
-// errCursorInvalid marks a response that matches cursor.invalid_when.
-var errCursorInvalid = errors.New("the response matches cursor.invalid_when")
-
-// responseEnv is the environment of cursor.invalid_when.
-type responseEnv struct {
-	Data    any               `expr:"data"`
-	Status  int               `expr:"status"`
-	Headers map[string]string `expr:"headers"`
-}
-
-// extractCursor returns the cursor after a page.
-func (s *spec) extractCursor(p *page) (string, error) {
-	if s.Cursor.Extract.Empty() {
-		return p.Cursor, nil
-	}
-	value, err := p.evaluate(s.Cursor.Extract)
-	switch cursor, ok := scalarText(value); {
-	case err != nil && !p.blank:
-		return "", fmt.Errorf("evaluate cursor.extract: %w", err)
-	case !ok:
-		return "", errors.New("evaluate cursor.extract: the result is neither text nor a number")
-	case len(cursor) > maxCursor:
-		return "", fmt.Errorf("evaluate cursor.extract: the cursor has %d bytes; the limit is %d", len(cursor), maxCursor)
-	case cursor != "":
-		return cursor, nil
-	}
-	return p.Cursor, nil
-}
-
-// checkCursor applies cursor.invalid_when to the result of a request. If the response matches, it returns a
-// *pull.Trouble that wraps errCursorInvalid. Otherwise it returns err.
-func (s *spec) checkCursor(a *pull.Answer, err error) error {
-	failure, failed := errors.AsType[*pull.Trouble](err)
-	if failed {
-		a = failure.Answer
-	}
-	if s.Cursor.InvalidWhen.Empty() || a == nil || a.Unchanged || a.Streamed {
-		return err
-	}
-	p := s.newPage(a)
-	values := responseEnv{Status: a.Status, Headers: p.Headers}
-	if s.Cursor.InvalidWhen.Uses("data") {
-		var malformed error
-		values.Data, malformed = s.parseBody(p)
-		if malformed != nil || failed && resources.IsJSON(p.body) {
-			values.Data = resources.ParseData(p.body) // error responses may be JSON in any format
-		}
-	}
-	if invalid, _ := s.Cursor.InvalidWhen.Eval(values); !invalid { // most responses lack the member with the error code
-		return err
-	}
-	if !failed {
-		return s.wrapTrouble(a, fmt.Errorf("%w%s", errCursorInvalid, resources.Said(p.body)))
-	}
-	failure.Err = fmt.Errorf("%w; %w", failure.Err, errCursorInvalid)
-	return failure
-}
-
-// resetCursor reports a gap, and resets the cursor and the last event id once the sink has accepted the report.
-func (r *round) resetCursor(reason error) error {
-	gap := resources.Gap{To: time.Now(), Reason: reason.Error()}
-	if r.record.PagesRead == 0 {
-		gap.From = r.poller.record.At
-	}
-	r.addGap(gap)
-	r.record.Cursor, r.record.EventID, r.record.Validators = r.spec.Cursor.Initial, "", pull.Validators{}
-	r.record.progress = progress{}
-	return r.deliverAndRecord(r.record)
-}
-
-// addGap counts a gap and, with emit_gaps, queues its event. Call deliverAndRecord before queuing any items, because it
-// matches r.items with r.messages by index.
-func (r *round) addGap(g resources.Gap) {
-	r.o.Meter.Miss(Kind, g)
-	if !r.spec.EmitGaps {
-		return
-	}
-	r.seq++
-	g.From, g.To = g.From.UTC(), g.To.UTC()
-	data, _ := resources.EncodeJSON(g) // two times and a text: never fails
-	r.messages = append(r.messages, sink.Message{
-		ID: fmt.Sprintf("gap-%d-%d", r.claim.Epoch, r.seq), Source: "drm/" + r.claim.Key.String(), Type: "drm.http_poll.gap",
-		Time: g.To, Epoch: r.claim.Epoch, Node: r.claim.Node, Seq: r.seq, Data: data,
-	})
 }

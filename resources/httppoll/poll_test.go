@@ -60,8 +60,8 @@ var itemCases = map[string]struct {
 	"text out of a number": {byID + `, "transform": "string(data.id)"`, []string{`{"list": [{"id": 1}]}`}, []string{`1="1"`}, pull.StateReady, ""},
 	"one unfit among others": {
 		byID + `, "filter": "data.n > 1"`,
-		[]string{`{"list": [{"id": 1, "n": 2}, {"id": 2}, {"id": 3, "n": 3}]}`},
-		[]string{`1={"id":1,"n":2}|3={"id":3,"n":3}`},
+		[]string{`{"list": [{"id": 1, "n": 2}, {"id": 2}, {"id": 3, "n": 3}]}`, `{"list": [{"id": 2}]}`},
+		[]string{`1={"id":1,"n":2}|gap|3={"id":3,"n":3}`, ``},
 		pull.StatePartial, `"2" was dropped: evaluate filter`,
 	},
 	"more than are remembered": {
@@ -80,11 +80,18 @@ var itemCases = map[string]struct {
 	},
 	"a byte order mark": {byID, []string{"\xef\xbb\xbf" + `{"list": [{"id": 1}]}`}, []string{`1={"id":1}`}, pull.StateReady, ""},
 	"an empty body":     {byID, []string{""}, []string{""}, pull.StateReady, ""},
-	"no list":           {byID, []string{`{"list": {"id": 1}}`}, []string{""}, resources.StateBackingOff, "found an object; expected a list"},
-	"no list at all":    {byID, []string{`{"other": 1}`}, []string{""}, resources.StateBackingOff, "found null"},
-	"no JSON":           {byID, []string{`<html>`}, []string{""}, resources.StateBackingOff, "read JSON"},
-	"half of it":        {byID, []string{`{"list": [{"id": 1}`}, []string{""}, resources.StateBackingOff, "unexpected EOF"},
-	"another charset":   {byID, []string{"{\"list\": [{\"id\": \"gr\xfcn\"}]}"}, []string{""}, resources.StateBackingOff, "not UTF-8"},
+	"a single item":     {byID, []string{`{"list": {"id": 1}}`}, []string{`1={"id":1}`}, pull.StateReady, ""},
+	"no list":           {`, "emit": "items"`, []string{`{"id": 1}`}, []string{""}, resources.StateBackingOff, "found an object; expected a list"},
+	"a shared id": {
+		byID,
+		[]string{`{"list": [{"id": 1, "n": 2}, {"id": 1, "n": 1}, {"n": 1, "id": 1}]}`, `{"list": [{"id": 1, "n": 2}]}`, `{"list": [{"id": 1, "n": 3}]}`},
+		[]string{`*={"id":1,"n":2}|*={"id":1,"n":1}`, ``, `*={"id":1,"n":3}`},
+		pull.StateReady, `different items have the id "1"`,
+	},
+	"no list at all":  {byID, []string{`{"other": 1}`}, []string{""}, resources.StateBackingOff, "found null"},
+	"no JSON":         {byID, []string{`<html>`}, []string{""}, resources.StateBackingOff, "read JSON"},
+	"half of it":      {byID, []string{`{"list": [{"id": 1}`}, []string{""}, resources.StateBackingOff, "unexpected EOF"},
+	"another charset": {byID, []string{"{\"list\": [{\"id\": \"gr\xfcn\"}]}"}, []string{""}, resources.StateBackingOff, "not UTF-8"},
 }
 
 // Each item is delivered once, identified by its id or its content, regardless of the other items and their order. A
@@ -100,11 +107,11 @@ func TestItems(t *testing.T) {
 			if err := pollOnce(h); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
-			got := rig.takeOutput()
-			for i := range got {
-				if strings.Contains(test.want[i/len(got)], "*=") { // the id is a hash
-					_, data, _ := strings.Cut(got[i], "=")
-					got[i] = "*=" + data
+			got := shortenGaps(rig.takeOutput())
+			for n := range got {
+				if strings.Contains(test.want[i], "*=") { // the id is a hash
+					_, data, _ := strings.Cut(got[n], "=")
+					got[n] = "*=" + data
 				}
 			}
 			if all := strings.Join(got, "|"); all != test.want[i] {
@@ -296,18 +303,18 @@ func TestFilteredItemsAreReevaluated(t *testing.T) {
 	h := rig.startPoller("a", spec)
 	for i, step := range []struct{ answer, want, wantText string }{
 		{`[{"id": 7, "draft": true}]`, "", ""},
-		{`[{"id": 7, "draft": false, "files": []}]`, "", `"7" was dropped: evaluate transform`},
-		{`[{"id": 7, "draft": false, "files": ["x"]}, {"id": 8, "draft": true, "files": ["y"]}]`, `7="x"`, ""},
-		{`[{"id": 7, "draft": false, "files": ["z"]}, {"id": 8, "draft": true, "files": ["y"]}]`, "", ""},
+		{`[{"id": 7, "draft": false, "files": []}]`, "gap", `"7" was dropped: evaluate transform`},
+		{`[{"id": 7, "draft": false, "files": ["x"]}, {"id": 8, "draft": true, "files": ["y"]}]`, `7="x"`, "lost a message"},
+		{`[{"id": 7, "draft": false, "files": ["z"]}, {"id": 8, "draft": true, "files": ["y"]}]`, "", "lost a message"},
 	} {
 		s.setHandler(respondWith(step.answer))
 		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Join(rig.takeOutput(), " "); got != step.want {
+		if got := strings.Join(shortenGaps(rig.takeOutput()), " "); got != step.want {
 			t.Errorf("step %d brought %s; want %s", i, got, step.want)
 		}
-		rig.expectState("a", map[bool]string{true: pull.StateReady, false: pull.StatePartial}[step.wantText == ""], step.wantText)
+		rig.expectState("a", map[bool]string{true: pull.StatePartial, false: pull.StateReady}[step.want == "gap"], step.wantText)
 	}
 	if err := pollOnce(rig.startPoller("a", strings.Replace(spec, "not data.draft", "true", 1))); err != nil {
 		t.Fatal(err)

@@ -3,26 +3,20 @@ package httppoll
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"net/http"
 	"net/url"
 	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 )
 
-const (
-	// saveInterval limits the writes of a busy stream's position. After a crash, the events since the last write come
-	// again.
-	saveInterval = time.Second
-	// dropWarningDelay is how long every event must have been dropped before the state shows it. It is usual that an
-	// expression fails on some events, which are of another type.
-	dropWarningDelay = time.Minute
-)
+// saveInterval limits the writes of a busy stream's position. After a crash, the events since the last write come again.
+const saveInterval = time.Second
 
 // streamRecord is the stored state of a stream, beside record.EventID.
 type streamRecord struct {
@@ -49,9 +43,12 @@ func (s *spec) checkStreamFields() error {
 	)
 }
 
+// isStream reports whether the spec requires a stream.
+func (s *spec) isStream() bool { return s.Mode == stream.SSE || s.Mode == stream.Lines }
+
 // checkStream validates reconnect and, if the spec requires a stream, rejects the fields that cannot apply to one.
 func (s *spec) checkStream() error {
-	if s.Mode == stream.SSE || s.Mode == stream.Lines {
+	if s.isStream() {
 		return errors.Join(s.Reconnect.Check(), s.checkStreamFields())
 	}
 	return s.Reconnect.Check()
@@ -63,6 +60,7 @@ func (p *poller) newStream(c cluster.Claim) *stream.Stream {
 		p.record.Stream, p.record.EventID = streamRecord{}, ""
 	}
 	s := stream.New(&p.spec.Options, c, p.record.Stream.Framing)
+	s.Gap, s.Gauge = p.feed.FindGapBefore(c), &p.feed.Gauge
 	s.JSONLines, s.Finite = p.spec.Format == formatLines, true
 	return s
 }
@@ -86,9 +84,8 @@ type connection struct {
 	*round
 	url          *url.URL
 	identifier   *stream.Identifier // nil until the stream is open
-	resumed      *resources.Gap     // the gap that the server should fill; reported if the ids show that it did not
-	passed       int                // events of this batch that had no error
-	lastGood     time.Time          // when an event was last passed on or filtered without an error
+	excused      *resources.Gap     // the gap that the server should fill; reported if the ids show that it did not
+	hasPassed    bool               // an event has had no problem with id or cursor.extract
 	unusedFields error              // see checkStreamFields
 
 	mu      sync.Mutex  // excludes the timer's write
@@ -116,37 +113,38 @@ func (c *connection) deliverEvents(events []pull.Event) error {
 	return cmp.Or(c.saveErr, c.commit())
 }
 
-// open delivers the gap before the connection, unless the request has asked the server to resume.
+// open delivers the gap before the connection, unless the request has asked the server to resume. That gap stays open
+// until an event shows whether the server has.
 func (c *connection) open() error {
 	c.record.Stream.Request, c.record.Stream.Framing = c.spec.hashRequest(), c.stream.Framing
 	c.record.progress, c.unusedFields = progress{}, c.spec.checkStreamFields()
 	c.stream.Warning = c.unusedFields
-	var resumes bool
-	c.identifier, resumes = stream.NewIdentifier(&c.record.Stream.IDs, c.stream.LastID)
+	var mayResume bool
+	c.identifier, mayResume = stream.NewIdentifier(&c.record.Stream.IDs, c.stream.LastID, !c.spec.Cursor.InvalidWhen.Empty())
 	if gap := c.stream.Gap; gap != nil {
 		gap.To = time.Now()
-		if resumes {
-			c.resumed = gap
-		} else if c.record.Cursor == c.spec.Cursor.Initial {
-			c.addGap(*gap)
+		switch hasCursor := c.record.Cursor != c.spec.Cursor.Initial; {
+		case mayResume:
+			c.excused = gap
+		case hasCursor:
+			c.stream.Gap = nil
+		default:
+			c.feed.QueueGap(*gap)
+			c.stream.Gap = nil
 		}
 	}
-	err := c.deliverAndRecord(c.record)
-	if err == nil {
-		c.stream.Gap = nil
-	}
-	return err
+	return c.deliverAndRecord(c.record)
 }
 
 // queueEvent queues the messages for an event. It returns a *pull.Trouble if the event ends the stream.
 func (c *connection) queueEvent(e pull.Event) error {
 	id, jumped := c.identifier.Identify(e)
-	if jumped && c.resumed != nil {
-		c.addGap(*c.resumed)
-		c.resumed = nil
-		if err := c.flush(); err != nil {
-			return err
-		}
+	if jumped && c.excused != nil {
+		c.feed.QueueGap(*c.excused)
+		c.excused = nil
+	}
+	if jumped || id != "" {
+		c.stream.Gap = nil
 	}
 	a := &pull.Answer{URL: c.url, Status: http.StatusOK, Body: e.Data}
 	if err := c.spec.checkCursor(a, nil); err != nil {
@@ -156,27 +154,44 @@ func (c *connection) queueEvent(e pull.Event) error {
 	if refused := c.spec.evaluateError(p); refused != nil {
 		return c.spec.wrapTrouble(a, refused)
 	}
-	c.partial = nil
 	switch {
 	case err != nil:
-		c.o.Meter.Drop(Kind, resources.DropExpression, 1)
-		c.markPartial(fmt.Errorf("an event was dropped: %w", err))
+		c.feed.Drop(resources.DropExpression, err, c.stream.CaughtUpAt)
 	case p.ids != nil:
 		if err := c.queueItems(p); err != nil {
 			return err
 		}
-	case id == "":
-		c.queueMessage(p, value, e.Data, fmt.Sprintf("%d-%d", c.claim.Epoch, c.seq+1))
+	case c.spec.Emit == emitChanged && !c.spec.Items.Empty():
+		for i, id := range c.feed.SeparateIDs(c.evaluateIDs(p), func(i int) string { return pipeline.HashValue(p.Items[i]) }) {
+			c.queueMessage(p, p.Items[i], nil, cmp.Or(id, c.generateID()))
+		}
 	default:
+		own, err := pipeline.EvaluateID(c.spec.ID, p.itemEnv(value))
+		c.markPartial(err)
+		if id = cmp.Or(own, id); id == "" {
+			id = c.generateID()
+		}
 		c.queueMessage(p, value, e.Data, id)
 	}
 	cursor, err := c.spec.extractCursor(p)
 	c.record.Cursor = cmp.Or(cursor, c.record.Cursor)
 	c.markPartial(err)
-	if c.partial == nil {
-		c.passed++
+	if c.hasPassed = c.hasPassed || c.partial == nil; c.hasPassed { // it is usual that some events are of another type
+		c.partial = nil
 	}
+	c.stream.Warning, c.partial = cmp.Or(c.partial, c.unusedFields), nil
 	return nil
+}
+
+// evaluateIDs returns the results of "id" for the items of an event that are not deduplicated. A missing one is empty.
+func (c *connection) evaluateIDs(p *page) []string {
+	ids := make([]string, len(p.Items))
+	for i, item := range p.Items {
+		var err error
+		ids[i], err = pipeline.EvaluateID(c.spec.ID, p.itemEnv(item))
+		c.markPartial(err)
+	}
+	return ids
 }
 
 // parseEvent returns an event as a page, and its parsed data. The page has ids if its items are to be deduplicated.
@@ -200,7 +215,7 @@ func (c *connection) parseEvent(a *pull.Answer, e pull.Event) (p *page, value an
 		p.Data, p.fallback = p.Items, value
 	}
 	if err == nil && !s.Items.Empty() {
-		p.Items, err = s.listEventItems(p)
+		p.Items, err = c.listEventItems(p)
 	}
 	serverIDs := c.stream.Framing == stream.SSE && s.ID.Empty() && s.Items.Empty() && len(s.HashIgnore) == 0
 	if err == nil && s.Emit == emitItems && !serverIDs {
@@ -209,56 +224,35 @@ func (c *connection) parseEvent(a *pull.Answer, e pull.Event) (p *page, value an
 	return p, value, err
 }
 
-// listEventItems returns the items of an event. As with a websocket, a value that is not a list is one item.
-func (s *spec) listEventItems(p *page) ([]any, error) {
-	if s.Format == formatXML {
-		return s.listXML(p)
+// listEventItems returns the items of an event.
+func (c *connection) listEventItems(p *page) ([]any, error) {
+	if c.spec.Format == formatXML {
+		return c.spec.listXML(p)
 	}
-	found, err := p.evaluate(s.Items)
-	if err != nil || found == nil {
-		return nil, fmt.Errorf("evaluate items: %w", cmp.Or(err, errors.New("the result is nil")))
-	}
-	if list, ok := resources.List(found); ok {
-		return list, nil
-	}
-	return []any{found}, nil
+	return c.feed.ListItems(p.evaluate(c.spec.Items))
 }
 
 // commit delivers the queued messages, and then stores the position or schedules that.
 func (c *connection) commit() error {
-	dropped := c.partial
-	c.partial = nil
-	defer func() { c.updateWarning(dropped, c.partial) }()
-	old := &c.poller.record
+	old := c.poller.record
 	was, is := old.Stream.IDs, c.record.Stream.IDs
 	// Without its first id on record, a successor could give that id to another event.
-	if len(c.items)+len(c.refresh) > 0 || (was.Highest == "") != (is.Highest == "") {
+	if len(c.unsettled)+len(c.refresh) > 0 || (was.Highest == "") != (is.Highest == "") {
 		if err := c.deliverAndRecord(c.record); err != nil || c.listed < batchSize && time.Since(c.startedAt) < c.window.ttl/4 {
 			return err
 		}
 		c.known, c.listed, c.startedAt = nil, 0, time.Now()
 		return c.forgetOldItems()
 	}
-	if _, ended := c.send(); ended != nil {
-		return ended
+	if err := c.feed.Flush(); err != nil {
+		return err
 	}
-	if c.timer == nil && (was != is || old.EventID != c.record.EventID || old.Cursor != c.record.Cursor) {
+	c.setRecord(c.record)
+	c.unsaved = c.unsaved || was != is || old.EventID != c.record.EventID || old.Cursor != c.record.Cursor
+	if c.unsaved && c.timer == nil {
 		c.timer = time.AfterFunc(saveInterval, func() { _ = c.savePosition() }) // the error stays in saveErr
 	}
-	*old = c.record
 	return nil
-}
-
-// updateWarning sets or clears the stream's warning after a batch. dropped is the error of the batch's last event, and
-// refused is that of the sink.
-func (c *connection) updateWarning(dropped, refused error) {
-	switch problem := cmp.Or(refused, dropped); {
-	case c.passed > 0 && refused == nil:
-		c.lastGood, c.stream.Warning = time.Now(), c.unusedFields
-	case problem != nil && time.Since(c.lastGood) >= dropWarningDelay:
-		c.stream.Warning = problem
-	}
-	c.passed, c.partial = 0, nil
 }
 
 // savePosition makes a scheduled write now.
@@ -267,7 +261,7 @@ func (c *connection) savePosition() error {
 	defer c.mu.Unlock()
 	if c.timer != nil {
 		c.timer.Stop()
-		c.timer, c.saveErr = nil, c.writeRecord(nil)
+		c.timer, c.saveErr = nil, c.writeSettled(c.claim.Held, nil)
 	}
 	return c.saveErr
 }

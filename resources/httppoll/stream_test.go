@@ -89,18 +89,24 @@ func TestStreamConnections(t *testing.T) {
 		fields, first, second  string
 		want, resume, wantText string // the output; the second request's Last-Event-ID and query; the last error
 	}{
-		"resumed": {first: "id: 1\ndata: 1\n\nid: 2\ndata: cut", second: "id: 2\ndata: 2\n\n", want: "1=1 2=2", resume: "1"},
-		"no-ids":  {first: "data: 1\n\n", second: "data: 1\n\n", want: generated + "=1 " + gap + " " + generated + "=1"},
-		"no-gaps": {fields: `, "emit_gaps": false`, first: ":\n", second: "id: 1\ndata: 1\n\n", want: "1=1"},
-		"jumped":  {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "id: 9\ndata: 9\n\n", want: "1=1 2=2 " + gap + " 9=9", resume: "2"},
-		"only-id": {first: "id: 1\ndata: 1\n\nid: 5\n\n", want: "1=1", resume: "5"},
+		"resumed":    {first: "id: 1\ndata: 1\n\nid: 2\ndata: cut", second: "id: 2\ndata: 2\n\n", want: "1=1 2=2", resume: "1"},
+		"no-ids":     {first: "data: 1\n\n", second: "data: 1\n\n", want: generated + "=1 " + gap + " " + generated + "=1"},
+		"no-gaps":    {fields: `, "emit_gaps": false`, first: ":\n", second: "id: 1\ndata: 1\n\n", want: "1=1"},
+		"jumped":     {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "id: 9\ndata: 9\n\n", want: "1=1 2=2 " + gap + " 9=9", resume: "2"},
+		"random-ids": {first: "id: 7f3a\ndata: 1\n\n", second: "id: c0de\ndata: 2\n\n", want: "7f3a=1 " + gap + " c0de=2", resume: "7f3a"},
+		"only-id":    {first: "id: 1\ndata: 1\n\nid: 5\n\n", want: "1=1", resume: "5"},
 		"device": {
 			fields: `, "transform": "event + id"`, first: "id: oven\nevent: a\ndata\n\nid: oven\nevent: b\ndata\n\n",
 			want: `oven="aoven" ` + generated + `="boven" ` + gap, resume: "oven",
 		},
 		"items": {
 			fields: `, "emit": "items", "items": "data.list", "id": "data", "filter": "data != 2"`, first: "id: a\ndata: {\"list\": [1, 2]}\n\n",
-			second: "id: b\ndata: hello\n\nid: c\ndata: {\"list\": [1, 3]}\n\n", want: "1=1 3=3", resume: "a",
+			second: "id: b\ndata: hello\n\nid: c\ndata: {\"list\": [1, 3]}\n\n", want: "1=1 " + gap + " 3=3", resume: "a", wantText: "lost a message",
+		},
+		"own-id": {fields: `, "stream": "sse", "id": "data.id"`, first: "id: 1\ndata: {\"id\":7}\n\nid: 2\ndata: {}\n\n", want: `7={"id":7} 2={}`, resume: "2"},
+		"items-twice": {
+			fields: `, "stream": "sse", "items": "data", "id": "data.id"`, first: "id: 1\ndata: [{\"id\":7}, {}]\n\nid: 2\ndata: {\"id\":7}\n\n",
+			want: `7={"id":7} ` + generated + `={} 7={"id":7}`, resume: "2",
 		},
 		"xml": {fields: `, "format": "xml", "transform": "data.a"`, first: "id: 1\ndata: <a>x</a>\n\n", want: `1="x"`, resume: "1"},
 		"cursor": {
@@ -126,14 +132,33 @@ func TestStreamConnections(t *testing.T) {
 		if last := s.lastRequest(); last.Header.Get("Last-Event-ID")+last.URL.RawQuery != c.resume {
 			t.Errorf("%s: resumed with %s %v", name, last.URL, last.Header)
 		}
-		if c.wantText == "" && strings.Contains(c.second, "id:") {
-			rig.expectState(name, resources.StateWaiting, "")
+		if c.wantText != "overloaded" && strings.Contains(c.second, "id:") {
+			rig.expectState(name, resources.StateWaiting, c.wantText)
 		} else {
 			rig.expectState(name, resources.StateBackingOff, cmp.Or(c.wantText, "closed the stream"))
 		}
 		if next := time.Until(rig.state(name).NextTry); next > 2*time.Second {
 			t.Errorf("%s: reconnects in %s", name, next)
 		}
+	}
+}
+
+// A connection without an event shows nothing about a resume, so the gap that a later one reveals covers both outages.
+func TestGapStaysOpenUntilAnEventDecides(t *testing.T) {
+	rig, s := newRig(t), serve(t, nil)
+	h := rig.startPoller("a", s.spec(t, ""))
+	var firstEnded time.Time
+	for _, text := range []string{"id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", ":\n", "id: 9\ndata: 9\n\n"} {
+		s.setHandler(sendEvents(text))
+		if err := pollOnce(h); err != nil {
+			t.Fatal(err)
+		}
+		firstEnded = cmp.Or(firstEnded, time.Now())
+	}
+	got := rig.takeOutput()
+	var gap resources.Gap
+	if len(got) != 4 || json.Unmarshal([]byte(got[2][strings.Index(got[2], "=")+1:]), &gap) != nil || gap.From.After(firstEnded) {
+		t.Errorf("got %s, want a gap before event 9 that begins by %s", got, firstEnded.UTC())
 	}
 }
 
@@ -214,7 +239,7 @@ func TestStreamStates(t *testing.T) {
 	start("idle", `"idle_timeout": "10ms"`)
 	rig.awaitState("idle", resources.StateSilent)
 	start("misspelt", `"transform": "data.a.b"`)
-	rig.awaitMatch("(?s).*was dropped.*", func() string { return fmt.Sprint(rig.state("misspelt").Err) })
+	rig.awaitMatch("(?s)lost a message: evaluate transform.*", func() string { return fmt.Sprint(rig.state("misspelt").Err) })
 	if err := rig.Check(json.RawMessage(s.spec(t, `, "stream": "sse", "hash_ignore": ["a"]`))); err == nil {
 		t.Error("hash_ignore is accepted for a stream")
 	}

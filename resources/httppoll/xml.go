@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 )
 
 // maxDepth is the deepest nesting of XML elements.
@@ -225,13 +225,10 @@ func (s *spec) listXML(p *page) ([]any, error) {
 
 // toList returns the elements that an XML value stands for: none for a missing or empty element.
 func toList(v any) []any {
-	if list, ok := resources.List(v); ok {
-		return list
-	}
 	if v == nil || v == "" {
 		return []any{}
 	}
-	return []any{v}
+	return pipeline.ToItems(v)
 }
 
 // withListAt returns a copy of v that has a list at a path, unless a parent of that list is missing.

@@ -9,7 +9,6 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-	"time"
 	"unicode/utf16"
 
 	"github.com/drm-cluster/drm/resources"
@@ -181,7 +180,7 @@ func TestLegacyHashes(t *testing.T) {
 		rig.pollData(h)
 		old := h.record
 		old.Hashes, old.Print, old.Content = 0, c.hash, c.hash
-		if err := h.saveRecord(old, h.window.add([]uint64{hashKey(c.hash)}, time.Now()), time.Now()); err != nil {
+		if err := h.saveRecord(old, []uint64{hashKey(c.hash)}); err != nil {
 			t.Fatal(err)
 		}
 		for i, body := range []string{c.body, c.body, strings.Replace(c.body, "é", "e", 1)} {

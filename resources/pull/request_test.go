@@ -226,7 +226,7 @@ func TestRefusedWithoutCredentials(t *testing.T) {
 	p, _ := open(t, s.URL, `, "auth": {"type": "bearer", "token": "good"}`)
 	p.spec.Network.Ports = append(p.spec.Network.Ports, elsewhere.Listener.Addr().(*net.TCPAddr).Port)
 	_, err := p.set.Loop(t.Context(), p.spec, claim("a"), Last{}).Get(t.Context(), s.URL, Validators{})
-	if err == nil || !strings.Contains(err.Error(), elsewhere.URL+"/l: the server responded 401 Unauthorized; the request was redirected") || elsewhere.lastHeader().Get("Authorization") != "" {
+	if err == nil || !strings.Contains(err.Error(), elsewhere.URL+"/l: the server responded 401 Unauthorized; the request went to this other origin") || elsewhere.lastHeader().Get("Authorization") != "" {
 		t.Errorf("%v", err)
 	}
 }

@@ -6,12 +6,15 @@ package mutants
 var pollMutants = []mutant{
 	{
 		rule: "A stream's position advances only when the sink has the events.", broken: "an interrupted delivery counts",
-		edits: []edit{{"resources/httppoll/stream.go", "c.send(); ended != nil {", "c.send(); ended != nil && false {"}},
-		in:    "resources/httppoll", test: "TestStreamPositionWaitsForTheSink", output: `resumes after`,
+		edits: []edit{
+			{"resources/httppoll/stream.go", "c.feed.Flush(); err != nil {", "c.feed.Flush(); err != nil && false {"},
+			{"resources/httppoll/record.go", " && p.recordAt <= settled", ""},
+		},
+		in: "resources/httppoll", test: "TestStreamPositionWaitsForTheSink", output: `resumes after`,
 	},
 	{
 		rule: "A stream that can't be resumed reports a gap.", broken: "every stream counts as resumed",
-		edits: []edit{{"resources/httppoll/stream.go", "if resumes {", "if resumes || true {"}},
+		edits: []edit{{"resources/httppoll/stream.go", "case mayResume:", "case mayResume || true:"}},
 		in:    "resources/httppoll", test: "TestStreamConnections", output: `no-ids`,
 	},
 	{
@@ -20,11 +23,9 @@ var pollMutants = []mutant{
 		in:    "internal/feed/stream", test: "TestMessageIDsAndGaps", output: `one device`,
 	},
 	{
-		rule: "A poll's results are recorded only after the sink has accepted them.", broken: "the record is written first",
-		edits: []edit{{
-			"resources/httppoll/poll.go", "	done, stopErr := r.send()\n", "	done, stopErr := len(r.items), error(nil)\n	defer r.send()\n",
-		}},
-		in: "resources/httppoll", test: "TestEndBetweenSinkAndRecord", output: `the first holder|the receiver got`,
+		rule: "A poll's results are recorded only after the sink has accepted them.", broken: "whatever is queued counts as accepted",
+		edits: []edit{{"resources/httppoll/record.go", "settled := p.feed.Settled()", "settled := p.feed.Position()"}},
+		in:    "resources/httppoll", test: "TestEndBetweenSinkAndRecord", output: `the first holder|the receiver got`,
 	},
 	{
 		rule: "A cursor advances only at the end of a successful poll.", broken: "the cursor advances as soon as it is known",
@@ -43,7 +44,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "Only cursor.invalid_when drops a cursor.", broken: "every refusal drops the cursor",
-		edits: []edit{{"resources/httppoll/poll.go", "; !invalid {", "; !invalid && !failed {"}},
+		edits: []edit{{"resources/httppoll/cursor.go", "; !invalid {", "; !invalid && !failed {"}},
 		in:    "resources/httppoll", test: "TestInvalidCursor", output: `delivered`,
 	},
 	{
@@ -80,5 +81,20 @@ var pollMutants = []mutant{
 		rule: "A source removes at most max_removal in one poll.", broken: "max_removal is ignored",
 		edits: []edit{{"resources/source/plan.go", "(n, own, rc.spec.MaxRemoval)", "(n, own, 1)"}},
 		in:    "resources/source", test: "TestSourceRefusesMassRemoval", output: `there is`,
+	},
+	{
+		rule: "A stored cursor never passes a rejected item.", broken: "the record is stored while items wait",
+		edits: []edit{{"resources/httppoll/record.go", " && p.recordAt <= settled", ""}},
+		in:    "resources/httppoll", test: "TestStoredCursorWaitsForRejectedItems", output: `asked for`,
+	},
+	{
+		rule: "A list that has moved past the last one has a gap.", broken: "lists are not compared",
+		edits: []edit{{"resources/httppoll/poll.go", "r.compareListing()\n", ""}},
+		in:    "resources/httppoll", test: "TestListThatHasMovedOn", output: `want \d gaps`,
+	},
+	{
+		rule: "Event ids without an order are no evidence of a resume.", broken: "any id resumes",
+		edits: []edit{{"internal/feed/stream/event.go", "jumped = !ids.ObserveResume(i.last, e.ID) && !(opaque && i.refuses)", "jumped = !ids.ObserveResume(i.last, e.ID) && !opaque"}},
+		in:    "internal/feed/stream", test: "TestMessageIDsAndGaps", output: `one random id`,
 	},
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -124,11 +125,11 @@ const (
 // IDs describes the ids that a server has sent, and is stored with the resource. The standard lets a server use id for
 // anything: a position, a device's name, or a counter that restarts with each connection.
 type IDs struct {
-	Highest     string            `json:"highest,omitempty"`     // by compareIDs
-	Recent      [recentIDs]uint32 `json:"recent,omitzero"`       // hashes of the last events that raised Highest
-	Consecutive bool              `json:"consecutive,omitempty"` // the last two ids were numbers one apart
-	Repeats     bool              `json:"repeats,omitempty"`     // one connection had an id twice, so ids are not positions
-	Trailing    bool              `json:"trailing,omitempty"`    // the last event had no id of its own
+	pipeline.Order
+	Highest  string            `json:"highest,omitempty"`  // by compareIDs
+	Recent   [recentIDs]uint32 `json:"recent,omitzero"`    // hashes of the last events that raised Highest
+	Repeats  bool              `json:"repeats,omitempty"`  // one connection had an id twice, so ids are not positions
+	Trailing bool              `json:"trailing,omitempty"` // the last event had no id of its own
 }
 
 // UsableID returns id if it can be stored and sent as Last-Event-ID, and otherwise "".
@@ -141,20 +142,22 @@ func UsableID(id string) string {
 
 // Identifier gives the events of one connection their message ids.
 type Identifier struct {
-	ids  *IDs
-	last string   // the id of the previous event, at first the one that the connection resumes after
-	seen []uint64 // hashes of the last ids of this connection
+	ids     *IDs
+	refuses bool     // the server is known to refuse an id that it can't resume after
+	last    string   // the id of the previous event, at first the one that the connection resumes after
+	seen    []uint64 // hashes of the last ids of this connection
 }
 
 // NewIdentifier returns an Identifier that updates ids, for a connection that was requested with lastID. It also
-// reports whether the server can be expected to send the events that were missed.
-func NewIdentifier(ids *IDs, lastID string) (i *Identifier, resumes bool) {
-	return &Identifier{ids: ids, last: lastID}, lastID != "" && !ids.Repeats && !ids.Trailing
+// reports whether the first event can show that the server has resumed. Ids that have no order can't, unless the server
+// refuses one that it has forgotten.
+func NewIdentifier(ids *IDs, lastID string, refuses bool) (i *Identifier, mayResume bool) {
+	return &Identifier{ids: ids, refuses: refuses, last: lastID}, lastID != "" && !ids.Repeats && !ids.Trailing && (refuses || !ids.Unordered)
 }
 
 // Identify returns a message id that differs for different events, and is the same for an event that is replayed. It
 // is the server's id if that is provably new, that id with a hash of the event if it is not, and "" if the server's id
-// doesn't identify the event. jumped reports evidence that the server has not resumed where it was asked to.
+// doesn't identify the event. jumped reports that the event doesn't continue where the server was asked to resume.
 func (i *Identifier) Identify(e Event) (id string, jumped bool) {
 	ids := i.ids
 	ids.Trailing = !e.ownID || UsableID(e.ID) == ""
@@ -168,11 +171,12 @@ func (i *Identifier) Identify(e Event) (id string, jumped bool) {
 	}
 	content := hashEvent(e)
 	replayed := slices.Contains(ids.Recent[:], uint32(content))
-	step, numeric := subtractIDs(e.ID, i.last)
-	if i.seen == nil {
-		jumped = !replayed && (e.ID == i.last || numeric && (step < 1 || step > 1 && ids.Consecutive))
-	} else {
-		ids.Consecutive = numeric && step == 1
+	switch {
+	case i.seen != nil:
+		ids.Observe(i.last, e.ID)
+	case !replayed && i.last != "":
+		opaque := !pipeline.HaveSameForm(i.last, e.ID)
+		jumped = !ids.ObserveResume(i.last, e.ID) && !(opaque && i.refuses)
 	}
 	i.last, i.seen = e.ID, append(i.seen[len(i.seen)/watchIDs:], name)
 	switch {
@@ -187,13 +191,6 @@ func (i *Identifier) Identify(e Event) (id string, jumped bool) {
 
 // compareIDs orders ids by length and then by text, which is the natural order of counters and timestamps.
 func compareIDs(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
-
-// subtractIDs returns a - b, and reports whether both ids are integers.
-func subtractIDs(a, b string) (difference int64, numeric bool) {
-	x, errA := strconv.ParseInt(a, 10, 64)
-	y, errB := strconv.ParseInt(b, 10, 64)
-	return x - y, errA == nil && errB == nil
-}
 
 // hashEvent returns a hash of the event's id, name and data.
 func hashEvent(e Event) uint64 {

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -72,10 +73,13 @@ type Stream struct {
 	// response was complete, so that a slow one is not taken for a stream.
 	JSONLines, Finite bool
 
-	Gap     *resources.Gap // not yet delivered to the sink, and without its end; nil: there is none
-	LastID  string         // the id to resume after, once the events that Read has passed on are delivered
-	Routine bool           // the server has closed the last connection after a new id or a retry field, which is no failure
-	Warning error          // shown while the stream is connected
+	Gap *resources.Gap // not yet delivered to the sink, and without its end; nil: there is none
+	// CaughtUpAt is the time up to which all events that the server sent on this connection have been passed on.
+	CaughtUpAt time.Time
+	Gauge      *pipeline.Gauge // counts the connection in the metrics; optional
+	LastID     string          // the id to resume after, once the events that Read has passed on are delivered
+	Routine    bool            // the server has closed the last connection after a new id or a retry field, which is no failure
+	Warning    error           // shown while the stream is connected
 
 	backoff       resources.Pauses
 	probed        bool          // Framing is a guess about the current response
@@ -87,7 +91,7 @@ type Stream struct {
 
 // New returns the Stream of a run. framing is the Framing that the previous run has stored.
 func New(spec *Options, c cluster.Claim, framing string) *Stream {
-	s := &Stream{Options: spec, Framing: framing, Gap: resources.GapBefore(c), backoff: spec.Reconnect.Pauses(0)}
+	s := &Stream{Options: spec, Framing: framing, backoff: spec.Reconnect.Pauses(0)}
 	switch spec.Mode {
 	case SSE, Lines:
 		s.Framing = spec.Mode
@@ -171,10 +175,10 @@ var (
 func (s *Stream) Read(body io.Reader, limits Limits, abort func(), deliver func([]Event) error) (err error) {
 	p := &parser{sse: s.Framing == SSE, limit: limits.MaxSize, lastID: s.LastID, retry: s.retry}
 	opened, firstID := time.Now(), s.LastID
-	complete := opened // all events that were sent before it are delivered
+	s.CaughtUpAt = opened
 	defer func() {
 		s.retry, s.openFor = p.retry, time.Since(opened)
-		s.recordEnd(err, complete, limits, s.LastID != firstID)
+		s.recordEnd(err, limits, s.LastID != firstID)
 	}()
 	if err := deliver(nil); err != nil {
 		return err
@@ -202,14 +206,14 @@ func (s *Stream) Read(body io.Reader, limits Limits, abort func(), deliver func(
 			return readErr
 		}
 		if !caughtUp.IsZero() && p.line == nil && p.next.Data == nil {
-			complete = caughtUp
+			s.CaughtUpAt = caughtUp
 		}
 	}
 }
 
-// recordEnd records why a connection ended, and opens a gap from complete unless one is open. advanced means that the
+// recordEnd records why a connection ended, and opens a gap unless one is open. advanced means that the
 // connection changed LastID.
-func (s *Stream) recordEnd(reason error, complete time.Time, limits Limits, advanced bool) {
+func (s *Stream) recordEnd(reason error, limits Limits, advanced bool) {
 	closed := errors.Is(reason, ErrClosed)
 	s.maybeFinite = closed && s.probed && s.openFor < limits.Timeout
 	s.Routine = closed && (advanced || s.retry > 0)
@@ -217,19 +221,17 @@ func (s *Stream) recordEnd(reason error, complete time.Time, limits Limits, adva
 		s.backoff.Reset()
 	}
 	if s.Gap == nil {
-		s.Gap = &resources.Gap{From: complete, Reason: fmt.Sprint(reason)}
+		s.Gap = &resources.Gap{From: s.CaughtUpAt, Reason: fmt.Sprint(reason)}
 	}
 }
 
 // NextDelay returns the delay before the next connection, and the number of consecutive failures. asked is the delay
 // that the response headers request. maxRetry limits the server's reconnection time.
-func (s *Stream) NextDelay(authFailed bool, asked, maxRetry time.Duration) (delay time.Duration, failures int) {
-	delay, s.openFor = s.backoff.Next(s.openFor), 0
+func (s *Stream) NextDelay(how pipeline.Retry, asked, maxRetry time.Duration) (delay time.Duration, failures int) {
+	failure := pipeline.Failure{Retry: how, Uptime: s.openFor}
+	delay, s.openFor = failure.NextDelay(&s.backoff), 0
 	retry := min(s.retry, maxRetry)
-	switch {
-	case authFailed:
-		delay = s.backoff.Unauthorized()
-	case retry > 0 && s.backoff.Failures == 1:
+	if how == pipeline.RetryBackoff && retry > 0 && s.backoff.Failures == 1 {
 		delay = 0
 	}
 	asked = max(asked, retry)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 )
 
 var limits = Limits{Timeout: 30 * time.Second, MaxSize: 100}
@@ -79,17 +80,22 @@ func TestMessageIDsAndGaps(t *testing.T) {
 		"inclusive replay":   {"1=a 2=b | 2=b 3=c", "1 2 2 3"},
 		"no replay":          {"1=a 2=b | 7=c", "1 2 ! 7"},
 		"restarting counter": {"1=a 2=b | 1=c 2=d 3=e", "1 2 ! 1# 2# 3"},
-		"unordered ids":      {"m=a c=a | x=a", "m c# x"},
-		"one device":         {"oven=a oven=a | oven=a", "oven ? ! ?"},
-		"one event each":     {"oven=a | oven=b", "oven ! oven#"},
-		"two devices":        {"b=x a=x b=x a=x", "b a# ? ?"},
-		"some ids":           {"7=a =a =a | =a", "7 ? ? ! ?"},
+		"unordered ids":      {"m=a c=a | x=a", "m c# ! x"},
+		"unordered ids, and a server that refuses": {"mm=a cc=a | xx=a", "mm cc# xx"},
+		"unordered numbers":                        {"70=a 20=a 50=a | 90=a", "70 20# 50# ! 90"},
+		"one random id":                            {"5f3a=a | c0de=a", "5f3a ! c0de"},
+		"numbered names":                           {"e9=a | e10=a", "e9 e10"},
+		"rising opaque ids":                        {"az=a by=a cx=a dw=a ev=a fu=a gt=a hs=a ir=a | jq=a", "az by cx dw ev fu gt hs ir jq"},
+		"one device":                               {"oven=a oven=a | oven=a", "oven ? ! ?"},
+		"one event each":                           {"oven=a | oven=b", "oven ! oven#"},
+		"two devices":                              {"b=x a=x b=x a=x", "b a# ? ?"},
+		"some ids":                                 {"7=a =a =a | =a", "7 ? ? ! ?"},
 	} {
 		var ids IDs
 		var got []string
 		last := ""
 		for n, connection := range strings.Split(c.events, "|") {
-			identifier, resumes := NewIdentifier(&ids, last)
+			identifier, resumes := NewIdentifier(&ids, last, strings.HasSuffix(name, "refuses"))
 			for i, event := range strings.Fields(connection) {
 				id, data, _ := strings.Cut(event, "=")
 				if id != "" {
@@ -161,14 +167,14 @@ func TestReconnectFollowsRetry(t *testing.T) {
 	s.backoff.Jitter = "none"
 	for _, text := range []string{"retry: 200\n", "", "retry: -1\nretry: 5s\n"} {
 		_ = s.Read(strings.NewReader(text), limits, func() {}, func([]Event) error { return nil })
-		if delay, _ := s.NextDelay(false, 0, time.Hour); delay < 200*time.Millisecond || delay > 250*time.Millisecond {
+		if delay, _ := s.NextDelay(pipeline.RetryBackoff, 0, time.Hour); delay < 200*time.Millisecond || delay > 250*time.Millisecond {
 			t.Errorf("after %q: %s", text, delay)
 		}
 	}
-	if delay, _ := s.NextDelay(false, 0, time.Hour); delay != 2*time.Second {
+	if delay, _ := s.NextDelay(pipeline.RetryBackoff, 0, time.Hour); delay != 2*time.Second {
 		t.Errorf("after a failed attempt: %s", delay)
 	}
-	if delay, _ := s.NextDelay(false, time.Minute, time.Hour); delay < time.Minute {
+	if delay, _ := s.NextDelay(pipeline.RetryBackoff, time.Minute, time.Hour); delay < time.Minute {
 		t.Errorf("after Retry-After: %s", delay)
 	}
 }

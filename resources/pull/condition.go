@@ -1,0 +1,81 @@
+package pull
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// behindThreshold is the number of consecutive polls that must exceed the interval before StateBehind is reported. The
+// state is also reported when one poll waits that many intervals for host_limit.
+const behindThreshold = 3
+
+// checkPollDuration returns the condition after a successful poll that took the given time: StateReady, or StateBehind
+// with advice if polls cannot keep up with the interval.
+func (l *Loop) checkPollDuration(took time.Duration) cluster.Condition {
+	interval := time.Duration(l.spec.Interval)
+	if took <= interval {
+		l.slowPolls = 0
+		return cluster.Condition{State: StateReady}
+	}
+	l.slowPolls++
+	switch {
+	case l.slowPolls < behindThreshold && l.queueTime < behindThreshold*interval:
+		return cluster.Condition{State: StateReady}
+	case took-l.queueTime <= interval:
+		return l.hostLimitCondition()
+	}
+	return l.behindCondition("each poll and its processing take longer than that; raise interval")
+}
+
+// hostLimitCondition returns the StateBehind condition for polls that host_limit delays.
+func (l *Loop) hostLimitCondition() cluster.Condition {
+	limits := fmt.Sprintf("concurrency is %d", l.spec.HostLimit.Concurrency)
+	if rate := l.spec.HostLimit.Rate; rate != (resources.Rate{}) {
+		limits += fmt.Sprintf(", rate %d in %s", rate.N, rate.Per)
+	}
+	return l.behindCondition(fmt.Sprintf("they are queued for the host %s; raise host_limit (%s), or interval", l.group, limits))
+}
+
+// behindCondition returns a StateBehind condition with the given reason.
+func (l *Loop) behindCondition(reason string) cluster.Condition {
+	return cluster.Condition{State: StateBehind, Err: fmt.Errorf("polls are made less often than every %s, since %s", time.Duration(l.spec.Interval), reason)}
+}
+
+// logAndSetCondition calls setCondition, and logs the error of c if it is new or belongs to a failed attempt.
+func (l *Loop) logAndSetCondition(c cluster.Condition) {
+	if c.Err != nil && (c.Attempts > 0 || l.condition.Err == nil || l.condition.Err.Error() != c.Err.Error()) {
+		l.set.o.Log.Warn("poll", "kind", l.claim.Key.Kind, "resource", l.claim.Key.ID, "epoch", l.claim.Epoch, "url", resources.RedactURL(l.spec.URL),
+			"state", c.State, "next_in", time.Until(l.nextPollAt).Round(time.Millisecond), "err", c.Err)
+	}
+	l.setCondition(c)
+}
+
+// setCondition stores and reports c, unless it repeats the current error-free state.
+func (l *Loop) setCondition(c cluster.Condition) {
+	if c.Err == nil && l.condition.Err == nil && c.State == l.condition.State && l.hasReported {
+		return
+	}
+	l.condition, l.hasReported = c, true
+	l.report(c)
+}
+
+// report publishes c as the resource's condition and updates the connection metrics.
+func (l *Loop) report(c cluster.Condition) {
+	l.countConnection(c.State)
+	l.claim.Report(c)
+}
+
+// SinkTrouble reports the result of an attempt to write to the sink. A sink error takes precedence over any other
+// condition. SinkTrouble is the callback for sink.Set.Open, and must be called only during a poll.
+func (l *Loop) SinkTrouble(err error) {
+	switch {
+	case err != nil:
+		l.report(cluster.Condition{State: resources.StateSinkBlocked, Err: err})
+	case l.sinkBlocked:
+		l.report(l.condition)
+	}
+	l.sinkBlocked = err != nil
+}

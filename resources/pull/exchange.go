@@ -1,0 +1,168 @@
+package pull
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/feed/ctxerr"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/feed/stream"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/post"
+)
+
+// exchange is one request of a Loop, with its response.
+type exchange struct {
+	*Loop
+	Question
+	releaseHost func() // releases the host_limit slot; idempotent
+
+	answer   *Answer
+	result   string    // the label under which the request is counted
+	body     io.Reader // decompressed
+	cleanups []func()  // called after the request is canceled
+}
+
+// run sends the request, reads the response to its end, and records metrics. The error is a *Trouble or an error of
+// Question.Events.
+func (x *exchange) run(ctx context.Context) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer func() {
+		cancel(nil)
+		for _, cleanup := range x.cleanups {
+			cleanup()
+		}
+		x.releaseHost()
+	}()
+	timeout, startedAt := time.Duration(x.spec.Timeout), time.Now()
+	timeoutTimer := time.AfterFunc(timeout, func() { cancel(fmt.Errorf("no complete response within %s (timeout)", timeout)) })
+	var err error
+	resources.Apart(func() { err = x.doRequest(ctx) }) // a goroutine that reads a stream keeps a small stack
+	timeoutTimer.Stop()
+	meter, kind := &x.set.o.Meter, x.claim.Key.Kind
+	meter.Poll(kind, x.result, time.Since(startedAt))
+	if err != nil {
+		failure, ok := errors.AsType[*Trouble](err)
+		if !ok {
+			failure = toTrouble(pipeline.ClassifyError(explainInterruption(ctx, err)))
+		}
+		if x.isStreaming() {
+			meter.Connect(kind, failure.classify().Result)
+		}
+		return failure
+	}
+	if !x.answer.Streamed {
+		return nil
+	}
+	x.releaseHost()
+	meter.Connect(kind, resources.ConnectOK)
+	return x.readStream(x.Question, x.body, func() { cancel(nil) })
+}
+
+// doRequest sends the request and checks the status. It reads the body unless the response is a stream.
+func (x *exchange) doRequest(ctx context.Context) error {
+	// RFC 9110, section 13.1.2: for a method other than GET, a matching validator makes the request fail.
+	if !x.spec.Conditional || x.spec.Method != http.MethodGet || x.isStreaming() {
+		x.Validators = Validators{}
+	}
+	x.result = resources.PollFailed
+	startedAt := time.Now()
+	resp, err := x.fetch(ctx)
+	if err != nil {
+		return err
+	}
+	x.cleanups = append(x.cleanups, func() { _ = resp.Body.Close() })
+	x.answer = &Answer{
+		URL: resp.URL, Status: resp.Status, Header: resp.Header, Validators: parseValidators(resp.Header),
+		Asked: x.spec.requestedDelay(resp.Header, resp.Status, time.Now()),
+	}
+	x.result = resources.PollResult(resp.Status)
+	switch notModified := resp.Status == http.StatusNotModified; {
+	case notModified && x.Validators != Validators{}:
+		x.answer.Unchanged = true
+		return nil
+	case notModified || !resources.HasStatus(x.spec.SuccessStatus, resp.Status):
+		failure := x.rejectStatus(x.answer, resp.Bare, readErrorBody(resp))
+		if resources.TooMany(resp.Status) {
+			x.set.o.Budgets.Rest(resources.HostOf(x.URL), failure.Asked)
+		}
+		return failure
+	case resp.Status == http.StatusNoContent && x.isStreaming():
+		failure := newTrouble("open the stream of %s: the server responded 204 No Content, which asks clients not to reconnect", x.spec.Secrets.RedactURL(x.URL))
+		failure.Asked = max(x.answer.Asked, time.Duration(x.spec.Interval))
+		return failure
+	}
+	x.serverTime += time.Since(startedAt)
+	if err := x.openBody(resp); err != nil {
+		x.result = resources.PollFailed
+		return fmt.Errorf("read the response of %s: %w", x.spec.Secrets.RedactURL(x.URL), explainInterruption(ctx, err))
+	}
+	return nil
+}
+
+// fetch sends the request. It asks for server-sent events only if the last response had them, or if the server responds
+// 406 to a request without Accept. Always asking would turn polling into streaming on servers that offer both.
+func (x *exchange) fetch(ctx context.Context) (*post.Response, error) {
+	r := post.Request{
+		Method: x.spec.Method, URL: x.URL, Body: x.Body, Redirects: maxRedirects,
+		Header: http.Header{"Accept-Encoding": {"gzip"}}, Default: http.Header{"User-Agent": {x.set.o.Agent}},
+		Finite: x.Events == nil || x.stream.Mode == stream.Never || x.stream.Finite && !x.isStreaming(),
+	}
+	r.Header.Set(resources.FenceHeader, strconv.FormatInt(x.claim.Epoch, 10))
+	for name, value := range map[string]string{"Last-Event-ID": x.LastID, "If-None-Match": x.ETag, "If-Modified-Since": x.LastModified} {
+		if value != "" {
+			r.Header.Set(name, value)
+		}
+	}
+	if json.Valid(x.Body) {
+		r.Default.Set("Content-Type", "application/json")
+	}
+	if x.stream.Framing != stream.SSE {
+		resp, err := x.poster.Fetch(ctx, r)
+		if err != nil || resp.Status != http.StatusNotAcceptable || x.Events == nil || x.stream.Mode != stream.Auto || x.spec.Headers.Has("Accept") {
+			return resp, err
+		}
+		_ = resp.Body.Close()
+	}
+	acceptEvents(r.Default)
+	return x.poster.Fetch(ctx, r)
+}
+
+// openBody detects whether a successful response is a stream, and reads the body if it is not.
+func (x *exchange) openBody(resp *post.Response) (err error) {
+	x.body, err = decompressBody(resp)
+	if err != nil {
+		return err
+	}
+	if x.Events != nil {
+		probe, err := x.stream.Detect(resp.Header)
+		if err != nil {
+			return err
+		}
+		if probe {
+			x.releaseHost()
+			body, stop := x.stream.Probe(x.body, x.spec.streamLimits())
+			x.body, x.cleanups = body, append(x.cleanups, stop)
+		}
+		x.answer.Streamed = x.isStreaming()
+	}
+	if !x.answer.Streamed {
+		x.answer.Body, err = x.spec.readBody(x.body)
+		x.stream.Finite = err == nil
+	}
+	return err
+}
+
+// explainInterruption returns the cause of ctx instead of err if err only reports that ctx has ended.
+func explainInterruption(ctx context.Context, err error) error {
+	if ended := ctx.Err(); ended != nil && errors.Is(err, ended) {
+		return fmt.Errorf("poll: %w", ctxerr.PreferCause(ctx, err))
+	}
+	return err
+}

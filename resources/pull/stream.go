@@ -1,0 +1,90 @@
+package pull
+
+import (
+	"cmp"
+	"errors"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/stream"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// Event is a server-sent event, or one line of a stream of JSON Lines.
+type Event = stream.Event
+
+// isStreaming reports whether the responses are streams. The Loop then keeps a connection open and doesn't poll.
+func (l *Loop) isStreaming() bool { return l.stream.Framing != "" }
+
+// deliveryError wraps an error of Question.Events, which Ask returns unchanged.
+type deliveryError struct{ error }
+
+// readStream passes the events of a response to q.Events until the stream ends. It returns nil if the server closed it.
+func (l *Loop) readStream(q Question, body io.Reader, abort func()) error {
+	l.stream.LastID, l.stream.Warning = q.LastID, nil
+	l.setCondition(cluster.Condition{State: resources.StateConnected})
+	err := l.stream.Read(body, l.spec.streamLimits(), abort, func(events []Event) error {
+		var err error
+		resources.Apart(func() { err = q.Events(events) }) // the reading goroutine keeps a small stack
+		if err != nil {
+			return deliveryError{err}
+		}
+		if (l.stream.Warning == nil) != (l.condition.Err == nil) {
+			l.logAndSetCondition(cluster.Condition{State: resources.StateConnected, Err: l.stream.Warning})
+		}
+		return nil
+	})
+	if failed, ok := errors.AsType[deliveryError](err); ok {
+		return failed.error
+	}
+	if errors.Is(err, stream.ErrClosed) {
+		return nil
+	}
+	failure := newTrouble("read the stream of %s: %w", l.spec.Secrets.RedactURL(q.URL), err)
+	if errors.Is(err, stream.ErrSilent) {
+		failure.State = resources.StateSilent
+	}
+	return failure
+}
+
+// scheduleReconnect reports why a stream is not open, and sets the time of the next attempt. failure is nil if the
+// server closed the stream.
+func (l *Loop) scheduleReconnect(failure *Trouble) {
+	routine := failure == nil && l.stream.Routine
+	failure = cmp.Or(failure, newTrouble("%w", stream.ErrClosed))
+	delay, failures := l.stream.NextDelay(failure.classify().Retry, failure.Asked, time.Duration(l.spec.RetryAfterMax))
+	l.nextPollAt = time.Now().Add(delay)
+	if routine {
+		l.setCondition(cluster.Condition{State: resources.StateWaiting, NextTry: l.nextPollAt})
+		return
+	}
+	l.logAndSetCondition(cluster.Condition{State: failure.State, Err: failure, Attempts: failures, NextTry: l.nextPollAt})
+}
+
+// acceptEvents adds the headers with which a browser's EventSource asks for server-sent events.
+func acceptEvents(header http.Header) {
+	header.Set("Accept", stream.MediaType)
+	header.Set("Cache-Control", "no-cache")
+}
+
+// countConnection moves the stream to a state in the connection metrics. The empty state removes it.
+func (l *Loop) countConnection(state string) {
+	switch {
+	case !l.isStreaming():
+		state = ""
+	case state == StateThrottled:
+		state = resources.StateBackingOff
+	}
+	l.stream.Gauge.Set(state)
+}
+
+// closeStream reports until when the stream's events were delivered, which is where the next run's gap begins.
+func (l *Loop) closeStream() {
+	if gap := l.stream.Gap; gap != nil {
+		l.condition.Complete = new(gap.From)
+		l.claim.Report(l.condition)
+	}
+	l.countConnection("")
+}

@@ -1,0 +1,65 @@
+package pull
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// Trouble is a retryable poll failure. The Loop reports it and backs off.
+type Trouble struct {
+	State string        // the state to report
+	Asked time.Duration // see Answer.Asked
+	Err   error
+
+	Answer *Answer // the response, if its status was rejected
+}
+
+// Error returns the message of t.Err.
+func (t *Trouble) Error() string { return t.Err.Error() }
+
+// Unwrap returns t.Err.
+func (t *Trouble) Unwrap() error { return t.Err }
+
+// newTrouble returns a *Trouble with the state backing_off and a formatted error.
+func newTrouble(format string, args ...any) *Trouble {
+	return &Trouble{State: resources.StateBackingOff, Err: fmt.Errorf(format, args...)}
+}
+
+// toTrouble returns the *Trouble for a failure. Unlike a connection, a poll has a state for a requested delay.
+func toTrouble(f *pipeline.Failure) *Trouble {
+	t := &Trouble{State: f.State, Asked: f.MinDelay, Err: f}
+	if f.Result == resources.ConnectThrottled && (f.MinDelay > 0 || resources.TooMany(f.Status)) {
+		t.State = StateThrottled
+	}
+	return t
+}
+
+// classify returns the failure that t was made from. For one that a kind has made, it returns an ordinary failure.
+func (t *Trouble) classify() *pipeline.Failure {
+	if f, ok := errors.AsType[*pipeline.Failure](t.Err); ok {
+		return f
+	}
+	f := pipeline.NewFailure(pipeline.RetryBackoff, "%w", t.Err)
+	if t.State == resources.StateAuthFailed {
+		f.Retry = pipeline.RetryAuth
+	}
+	return f
+}
+
+// rejectStatus returns the *Trouble for a response with an unexpected status. bare means that the request was
+// redirected to another origin and carried no credentials.
+func (l *Loop) rejectStatus(a *Answer, bare bool, body []byte) *Trouble {
+	f := pipeline.ClassifyResponse("poll "+l.spec.Secrets.RedactURL(a.URL.String()),
+		pipeline.Response{Status: a.Status, Header: a.Header, Body: body, Asked: a.Asked, Anonymous: bare})
+	if a.Status == http.StatusNotModified {
+		f.Err = fmt.Errorf("%w, although the request was not conditional", f.Err)
+	}
+	t := toTrouble(f)
+	a.Body, t.Answer = body, a
+	return t
+}
