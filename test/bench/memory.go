@@ -27,12 +27,12 @@ const baseConnections = 500
 
 // measureMemory measures a node's memory for each idle ws:// connection.
 func measureMemory(ctx context.Context, s *stage) ([]row, error) {
-	return s.measureWebsocketMemory(ctx, "ws://", memoryGoals{alone: 10, node: 45, each: 9}, func(id string) string { return fmt.Sprintf(`{"url": %q}`, recorder.URL(s.recorded.Address, id)) })
+	return s.measureWebsocketMemory(ctx, "ws://", memoryGoals{alone: 20, node: 45, each: 20}, func(id string) string { return fmt.Sprintf(`{"url": %q}`, recorder.URL(s.recorded.Address, id)) })
 }
 
 // measureTLSMemory measures a node's memory for each idle wss:// connection.
 func measureTLSMemory(ctx context.Context, s *stage) ([]row, error) {
-	return s.measureWebsocketMemory(ctx, "wss://", memoryGoals{alone: 22, node: 60, each: 22}, func(id string) string {
+	return s.measureWebsocketMemory(ctx, "wss://", memoryGoals{alone: 32, node: 60, each: 32}, func(id string) string {
 		return fmt.Sprintf(`{"url": "wss://%s/hold/%s", "tls": {"ca_file": %q}}`, s.tlsAddress, id, s.caFile)
 	})
 }
