@@ -245,9 +245,7 @@ func (b *Buffer[T]) Close(completeUntil *time.Time) {
 func (b *Buffer[T]) tryPush(ctx context.Context, e *element[T]) (room chan struct{}, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.queue = slices.Grow(b.queue, 1)
-	spare := append(b.queue, *e) //nolint:gocritic // Size makes its argument escape, and this slot is on the heap already
-	size := int64(b.owner.Size(&spare[len(b.queue)].item))
+	size := b.measureItem(e)
 	for !b.closed && !b.hasRoom(size) && ctx.Err() == nil {
 		b.setFlag(&b.full, true)
 		switch {
@@ -258,7 +256,7 @@ func (b *Buffer[T]) tryPush(ctx context.Context, e *element[T]) (room chan struc
 			return b.roomFreed, nil
 		case b.spec.OnFull == FullDropOldest && b.dropOldest():
 		default:
-			b.enqueueGap(b.dropItem(new(*e))) // a copy, so that e does not escape on the usual path
+			b.dropNewest(e)
 			return nil, ErrFull
 		}
 	}
@@ -268,11 +266,20 @@ func (b *Buffer[T]) tryPush(ctx context.Context, e *element[T]) (room chan struc
 	}
 	b.heldCount++
 	b.heldBytes += size
-	b.enqueue(*e)
+	b.enqueue(e)
 	if b.spec != nil {
 		b.startDelivery()
 	}
 	return nil, nil
+}
+
+// measureItem returns the size of the item of e. Owner.Size would make e escape to the heap, so it gets a copy in the
+// queue's next slot. The caller holds b.mu.
+func (b *Buffer[T]) measureItem(e *element[T]) int64 {
+	b.queue = slices.Grow(b.queue, 1)
+	spare := &b.queue[:len(b.queue)+1][len(b.queue)]
+	spare.item = e.item
+	return int64(b.owner.Size(&spare.item))
 }
 
 // hasRoom reports whether a message of the given size fits. An empty buffer accepts any size, because an oversized
@@ -287,8 +294,8 @@ func (b *Buffer[T]) isOverHalfFull() bool {
 }
 
 // enqueue appends e to the queue, and ends the linger if a batch is complete or the buffer is over half full.
-func (b *Buffer[T]) enqueue(e element[T]) {
-	b.queue = append(b.queue, e)
+func (b *Buffer[T]) enqueue(e *element[T]) {
+	b.queue = append(b.queue, *e)
 	if len(b.queue) >= b.Sink.spec.Batch.Max || b.isOverHalfFull() {
 		wakeWaiters(&b.batchReady)
 	}
@@ -319,7 +326,7 @@ func (b *Buffer[T]) enqueueGap(g *gap) {
 		b.queue[last].gap.merge(g)
 		return
 	}
-	b.enqueue(element[T]{gap: g})
+	b.enqueue(&element[T]{gap: g})
 }
 
 // findStart returns when the source may have sent the item of e or, for a gap, the first missing message. It returns
@@ -339,6 +346,9 @@ func (b *Buffer[T]) dropItem(e *element[T]) *gap {
 	b.owner.Dropped(resources.DropBufferFull, 1)
 	return &gap{Gap: resources.Gap{From: b.findStart(e), To: e.at}, dropped: 1, seqCount: 1}
 }
+
+// dropNewest queues a gap in place of e. It passes on a copy, so that e does not escape to the heap.
+func (b *Buffer[T]) dropNewest(e *element[T]) { b.enqueueGap(b.dropItem(new(*e))) }
 
 // dropOldest replaces the oldest queued item and the gaps before it with a single gap. It returns false if no item is
 // queued.

@@ -104,8 +104,8 @@ func (r *round) queueMessage(p *page, data any, raw []byte, id string) bool {
 		r.dropMessage(i, raw == nil, err)
 		return false
 	}
-	r.feed.RecordMessage(id, i.Data)
-	_ = r.feed.Push(i) // it fails only after the run has ended, which Flush reports
+	r.feed.RecordMessage(time.Now(), id, i.Data)
+	_ = r.feed.Push(&i) // it fails only after the run has ended, which Flush reports
 	return true
 }
 

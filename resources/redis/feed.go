@@ -92,19 +92,19 @@ func (f *feed) isTooLong(data []byte) bool { return data == nil || len(data) > i
 // queueItem passes a message to the pipeline, which accounts for it if it is not delivered.
 func (f *feed) queueItem(i item) {
 	f.out.CountMessage()
-	f.out.RecordMessage(i.channel, i.data)
+	f.out.RecordMessage(time.Now(), i.channel, i.data)
 	var env exprEnv
 	if f.spec.NeedsData() {
 		env = exprEnv{Channel: i.channel, Pattern: i.pattern, ID: i.id, Time: time.Now(), Data: resources.ParseData(i.data)}
 	}
 	var items [1]pipeline.Item // enough for most messages
 	whole := pipeline.Item{ID: i.id, Type: "drm.redis.message", Subject: i.channel, Data: i.data, Since: i.since}
-	_, _ = f.out.Queue(f.spec.Apply(f.out, items[:0], whole, env.Data, env))
+	_, _ = f.out.Queue(new(f.spec.Apply(f.out, items[:0], whole, env.Data, env)))
 }
 
 // dropTooLong accounts for a message that exceeds max_payload. note is appended to the reason.
 func (f *feed) dropTooLong(i item, note string) {
 	f.out.CountMessage()
-	f.out.RecordMessage(i.channel, i.data)
+	f.out.RecordMessage(time.Now(), i.channel, i.data)
 	f.out.Drop(resources.DropTooBig, fmt.Errorf("a message was longer than %d bytes (max_payload)%s", f.spec.MaxPayload, note), i.since)
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"log/slog"
 	"strings"
 	"sync"
 	"testing"
@@ -145,7 +146,7 @@ func TestSubscriptionChurn(t *testing.T) {
 func TestConfirmationOutOfDate(t *testing.T) {
 	t.Parallel()
 	c := topic{modePubsub, "c"}
-	kind := &pipeline.Kind{Sinks: sink.NewSet(sink.Options{Stdout: io.Discard})}
+	kind := &pipeline.Kind{Log: slog.New(slog.DiscardHandler), Sinks: sink.NewSet(sink.Options{Stdout: io.Discard})}
 	h := &feed{spec: &spec{}, out: kind.Open(t.Context(), cluster.Claim{Report: func(cluster.Condition) {}}, pipeline.Config{})}
 	after := &subscription{feed: h, topic: c}
 	h.subs, h.subCounts[subPending] = []*subscription{after}, 1

@@ -180,13 +180,13 @@ type queued struct {
 }
 
 // queueItems passes the items of m to the pipeline. It blocks while the buffer is full, if the spec says so.
-func (s *session) queueItems(m received, b pipeline.Batch) (q queued, err error) {
+func (s *session) queueItems(m received, b *pipeline.Batch) (q queued, err error) {
 	q = queued{items: len(b.Items), complete: true}
 	if m.isPong {
 		return q, nil
 	}
 	if m.expectedBy == nil || len(b.Items)+len(b.Failed) > 0 {
-		s.feed.RecordMessage("", m.data)
+		s.feed.RecordMessage(s.heardAt, "", m.data)
 	}
 	begun := time.Now()
 	q.complete, err = s.feed.Queue(b)

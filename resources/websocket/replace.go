@@ -60,7 +60,7 @@ func (s *session) drainAndClose() {
 			return
 		}
 		err = s.step(func() error {
-			q, err := s.queueItems(m, s.makeItems(nil, m, values))
+			q, err := s.queueItems(m, new(s.makeItems(nil, m, values)))
 			if err != nil {
 				return err
 			}

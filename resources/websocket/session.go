@@ -136,7 +136,7 @@ func (s *session) handleMessage(m received, values exprEnv) error {
 	batch := s.makeItems(items[:0], m, values)
 	captured := s.resume.evaluate(values)
 	s.judgeResume(captured, len(batch.Items) > 0)
-	q, err := s.queueItems(m, batch)
+	q, err := s.queueItems(m, &batch)
 	if err != nil || !s.parses {
 		return err
 	}

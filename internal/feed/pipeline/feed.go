@@ -83,6 +83,7 @@ type Feed struct {
 
 	queued, settled atomic.Uint64 // positions
 	problems        problems      // see rules.go
+	blockLoggedAt   *time.Time    // guarded by the buffer's mutex
 }
 
 // Open returns the Feed of a run with the context ctx. The caller must close it.
@@ -119,15 +120,15 @@ func (f *Feed) CountMessage() {
 }
 
 // RecordMessage notes the time of a message, and copies it to clients that tail the resource.
-func (f *Feed) RecordMessage(subject string, data []byte) {
-	f.kind.Meter.Rates.Record(f.key, f.epoch, time.Now(), subject, data)
+func (f *Feed) RecordMessage(at time.Time, subject string, data []byte) {
+	f.kind.Meter.Rates.Record(f.key, f.epoch, at, subject, data)
 }
 
 // Push queues an item. It may block, as buffer.on_full says. It returns sink.ErrFull if the item was dropped, which has
 // been accounted for, and another error if the run has ended.
-func (f *Feed) Push(i Item) error {
+func (f *Feed) Push(i *Item) error {
 	f.queued.Add(1)
-	return f.buffer.Push(f.ctx, i)
+	return f.buffer.Push(f.ctx, *i)
 }
 
 // Drop accounts for a message that drm has decided not to deliver. reason is one of resources.DropReasons, cause names

@@ -70,7 +70,7 @@ func (r *rig) receive(_ context.Context, m sink.Message) error {
 func (r *rig) send(messages ...string) string {
 	for _, text := range messages {
 		value := resources.ParseData([]byte(text))
-		if _, err := r.Queue(r.rules.Apply(r.Feed, nil, Item{Type: "t", Data: []byte(text)}, value, testEnv{value})); err != nil {
+		if _, err := r.Queue(new(r.rules.Apply(r.Feed, nil, Item{Type: "t", Data: []byte(text)}, value, testEnv{value}))); err != nil {
 			r.t.Fatal(err)
 		}
 		synctest.Wait()
@@ -152,7 +152,7 @@ func TestDefaultBufferHoldsABurst(t *testing.T) {
 		r := newRig(t, `{}`, cluster.Claim{})
 		r.mu.Lock()
 		for range 30_000 {
-			_ = r.Push(Item{Data: []byte(`{"key": "session:123456"}`)})
+			_ = r.Push(&Item{Data: []byte(`{"key": "session:123456"}`)})
 		}
 		r.mu.Unlock()
 		if synctest.Wait(); len(r.received) != 30_000 {

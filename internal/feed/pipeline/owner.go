@@ -3,6 +3,7 @@ package pipeline
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -70,9 +71,14 @@ func (o *owner) DeadLettered(reason error) {
 // Refused implements sink.Owner. Abandoned has logged the messages.
 func (o *owner) Refused(*sink.RefusedError) {}
 
-// Report implements sink.Owner.
+// Report implements sink.Owner. It logs a blocked sink at most once per troubleDuration.
 func (o *owner) Report(c cluster.Condition) {
-	o.Gauge.setBlocked(c.State == resources.StateSinkBlocked)
+	blocked := c.State == resources.StateSinkBlocked
+	if blocked && (o.blockLoggedAt == nil || time.Since(*o.blockLoggedAt) >= troubleDuration) {
+		o.blockLoggedAt = new(time.Now())
+		(*Feed)(o).Log(slog.LevelWarn, "the sink is blocked", "err", c.Err)
+	}
+	o.Gauge.setBlocked(blocked)
 	o.status.report(c)
 }
 

@@ -149,13 +149,13 @@ func ToItems(value any) []any {
 
 // Queue queues the items of a message, and accounts for those that have failed. It reports whether nothing was lost.
 // The error is sink.ErrFull if buffer.on_full asks for a disconnect, and any other means that the run has ended.
-func (f *Feed) Queue(b Batch) (complete bool, err error) {
+func (f *Feed) Queue(b *Batch) (complete bool, err error) {
 	for _, err := range b.Failed {
 		f.Drop(resources.DropExpression, err, b.since)
 	}
 	complete = len(b.Failed) == 0
-	for _, i := range b.Items {
-		switch err := f.Push(i); {
+	for n := range b.Items {
+		switch err := f.Push(&b.Items[n]); {
 		case errors.Is(err, sink.ErrFull) && f.config.Buffer.OnFull != sink.FullDisconnect:
 			complete = false
 		case err != nil:
