@@ -9,6 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -34,7 +35,7 @@ type Owner[T any] interface {
 	Origin() Message                   // returns the Source, Epoch and Node common to all messages
 	Fill(*Message, *T) bool            // completes the message from the item; false skips the item
 	Missed(resources.Gap) bool         // is notified of a gap; false hides the gap from the sink
-	Dropped(reason string, number int) // must only count: the Buffer may be locked
+	Dropped(reason string, number int) // must not block: the Buffer may be locked
 	Refused(*RefusedError)             // logs messages that the sink refused; calls are rate limited
 	Report(cluster.Condition)          // must only publish the resource's condition: the Buffer is locked
 	Sent(seq uint64)                   // is notified that all messages up to seq are delivered or abandoned
@@ -183,6 +184,9 @@ func (b *Buffer[T]) Flush() error {
 	if b.cancelDelivery != nil && (len(b.queue) > 0 || !b.wantsMore) {
 		flushed := make(chan struct{})
 		b.flushed = flushed
+		if b.findSinkError() != nil {
+			b.reportCondition()
+		}
 		b.mu.Unlock()
 		<-flushed
 		b.mu.Lock()
@@ -420,12 +424,16 @@ func (b *Buffer[T]) releaseBatch(batch []element[T]) {
 	wakeWaiters(&b.roomFreed)
 }
 
-// dropRemaining drops the queue and marks the Buffer closed. It is called when the claim is lost or closeFlushTimeout
-// has expired. rejected is the number of undelivered messages outside the limits, and since is when the first
-// undelivered message may have been sent.
-func (b *Buffer[T]) dropRemaining(rejected int, since time.Time) {
+// dropRemaining drops batch and the queue, and marks the Buffer closed. It is called when the claim is lost or
+// closeFlushTimeout has expired. rejected is the number of further undelivered messages, and since is their start.
+func (b *Buffer[T]) dropRemaining(batch []element[T], rejected int, since time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	for _, elements := range [][]element[T]{batch, b.queue} {
+		for i := range elements { // a gap may begin before the messages that precede it
+			since = times.Earlier(since, b.findStart(&elements[i]))
+		}
+	}
 	b.lostSince = &since
 	b.owner.Dropped(resources.DropStopped, rejected+int(b.heldCount))
 	b.heldCount, b.heldBytes, b.closed = 0, 0, true

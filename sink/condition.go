@@ -3,6 +3,7 @@ package sink
 import (
 	"cmp"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -21,7 +22,7 @@ func (b *Buffer[T]) MaxWait() time.Duration {
 }
 
 // Show sets the condition of the connection. Errors of the sink or of expressions are reported only while the source
-// works: the state is connected, or that of a successful poll.
+// works: the state is connected or that of a successful poll, or the source waits in [Buffer.Flush].
 func (b *Buffer[T]) Show(c cluster.Condition) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -84,8 +85,8 @@ func (b *Buffer[T]) findSinkError() error {
 // passes the result to the owner. The caller holds b.mu.
 func (b *Buffer[T]) reportCondition() {
 	c := b.connCondition
-	switch c.State {
-	case resources.StateConnected, "ready", "partial", "behind":
+	// A source that waits in Flush works, although it may report that only afterwards.
+	if b.flushed != nil || slices.Contains([]string{resources.StateConnected, "ready", "partial", "behind"}, c.State) {
 		c.Err = cmp.Or(c.Err, b.exprDrops.reportedErr)
 		if err := b.findSinkError(); err != nil {
 			c.State, c.Err = resources.StateSinkBlocked, err

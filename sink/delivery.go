@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -85,17 +86,14 @@ func (d *delivery[T]) startLagTimer() {
 
 // dropUndelivered gives up on everything that the sink has not accepted, at the end of the run.
 func (d *delivery[T]) dropUndelivered() {
-	waiting := slices.Concat(d.rejected, d.resend)
-	if len(d.batch) > 0 { // the messages of the batch still count against the limits
-		waiting = slices.DeleteFunc(waiting, func(m Message) bool { return m.Seq >= d.batch[0].seq && d.batch[0].seq > 0 })
+	since, outside := time.Now(), 0
+	for _, m := range slices.Concat(d.rejected, d.resend) {
+		since = times.Earlier(since, d.places[m.Seq].since)
+		if inBatch := len(d.batch) > 0 && m.Seq >= d.batch[0].seq; !inBatch && !isGap(m) {
+			outside++
+		}
 	}
-	var since time.Time
-	if len(waiting) > 0 {
-		since = d.places[waiting[0].Seq].since
-	} else if len(d.batch) > 0 {
-		since = d.findStart(&d.batch[0])
-	}
-	d.dropRemaining(len(slices.DeleteFunc(waiting, isGap)), since)
+	d.dropRemaining(d.batch, outside, since)
 }
 
 // appendMessages converts the items and gaps of batch into numbered messages and appends them to messages.

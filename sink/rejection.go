@@ -24,8 +24,9 @@ const (
 	// firstProbes is how many rejected messages may wait before the first delay. The number doubles with each delay, up
 	// to maxProbes. A run of 100 bad messages is passed after three delays, and a run of 256 blocks the feed.
 	firstProbes, maxProbes = 16, 256
-	// maxProbeBytes limits the rejected messages of a Buffer that has no limits of its own.
-	maxProbeBytes = 16 << 20
+	// The rejected messages may take probeBytesFactor times buffer.max_bytes, so that a few that are too large for the
+	// sink don't block the feed. maxProbeBytes applies to a Buffer that has no limits.
+	probeBytesFactor, maxProbeBytes = 4, 16 << 20
 )
 
 // suspects holds the messages that the sink has rejected since it last accepted one.
@@ -52,7 +53,14 @@ func (d *delivery[T]) offerMessages(ctx context.Context, messages []Message) err
 		return err
 	}
 	d.recordPlaces(rejected)
-	d.rejected = append(d.rejected, rejected...)
+	for _, m := range rejected {
+		// A receiver may reject all gaps, and those of a quiet feed must not use up the room for probes.
+		if last := len(d.rejected) - 1; last >= 0 && isGap(m) && isGap(d.rejected[last]) {
+			d.rejected[last] = d.replaceWithGap([]Message{d.rejected[last], m})
+		} else {
+			d.rejected = append(d.rejected, m)
+		}
+	}
 	accepted := findLastAccepted(messages, rejected)
 	if !d.Sink.keepsRejected() {
 		return d.abandonMessages(ctx, d.rejected, accepted > 0)
@@ -104,33 +112,44 @@ func (d *delivery[T]) recordPlaces(rejected []Message) {
 	}
 }
 
-// abandonMessages counts messages as lost, and sends one gap in their place, under the last of their numbers.
-// sinkWorks means that the sink has just accepted another message.
-func (d *delivery[T]) abandonMessages(ctx context.Context, messages []Message, sinkWorks bool) error {
-	if len(messages) == 0 {
-		return nil
-	}
-	last := messages[len(messages)-1]
-	covering, lost := gap{Gap: resources.Gap{From: last.Time}}, 0
+// replaceWithGap returns one gap that covers rejected messages and gaps, under the last of their numbers, and gives it
+// their place.
+func (d *delivery[T]) replaceWithGap(messages []Message) Message {
+	last, firstSeq := messages[len(messages)-1], d.places[messages[0].Seq].firstSeq
+	covering := gap{Gap: resources.Gap{From: last.Time}}
 	for _, m := range messages {
-		next := resources.Gap{From: d.places[m.Seq].since, To: m.Time}
+		next := resources.Gap{From: d.places[m.Seq].since, To: m.Time, Reason: fmt.Sprintf("the sink did not accept message %s: %v", m.ID, d.reason)}
 		if isGap(m) {
 			next = parseGap(m)
-		} else {
-			next.Reason = fmt.Sprintf("the sink did not accept message %s: %v", m.ID, d.reason)
-			d.reportLost(m.Seq, m.Seq)
-			lost++
 		}
 		covering.merge(&gap{Gap: next})
 		delete(d.places, m.Seq)
 	}
-	g, m := covering.toReport(), d.owner.Origin()
-	fillGapMessage(&m, g, last.Seq)
-	d.rejected, d.places[m.Seq] = []Message{m}, place{firstSeq: m.Seq, since: g.From}
+	m := d.owner.Origin()
+	fillGapMessage(&m, covering.toReport(), last.Seq)
+	d.places[m.Seq] = place{firstSeq: firstSeq, since: covering.From}
+	return m
+}
+
+// abandonMessages counts messages as lost, and sends one gap in their place. sinkWorks means that the sink has just
+// accepted another message.
+func (d *delivery[T]) abandonMessages(ctx context.Context, messages []Message, sinkWorks bool) error {
+	if len(messages) == 0 {
+		return nil
+	}
+	lost := 0
+	for _, m := range messages {
+		if !isGap(m) {
+			d.reportLost(m.Seq, m.Seq)
+			lost++
+		}
+	}
+	covering := d.replaceWithGap(messages)
+	d.rejected = []Message{covering}
 	if lost > 0 {
-		d.Sink.countAbandoned(last, lost)
+		d.Sink.countAbandoned(covering, lost)
 		d.reportAbandoned(&RefusedError{Messages: lost, Err: d.reason})
-		if !d.owner.Missed(g) {
+		if !d.owner.Missed(parseGap(covering)) {
 			d.rejected = nil
 			return nil
 		}
@@ -157,7 +176,7 @@ func (d *delivery[T]) sendOwedGap(ctx context.Context, sinkWorks bool) error {
 func (d *delivery[T]) hasProbeRoom() bool {
 	size, limit := 0, maxProbeBytes
 	if d.spec != nil {
-		limit = int(d.spec.MaxBytes)
+		limit = probeBytesFactor * int(d.spec.MaxBytes)
 	}
 	for _, m := range d.rejected {
 		size += len(m.Data)
@@ -263,11 +282,11 @@ func (d *delivery[T]) explainRejection() error {
 		"or set sink.on_error to dead_letter or drop", d.reason)
 }
 
-// findSettled returns the sequence number up to which all messages are delivered or abandoned. A gap that is owed for
-// abandoned messages does not delay that, because the user has chosen to go on without the sink.
+// findSettled returns the sequence number up to which all messages are delivered, or abandoned and covered by a gap that
+// the sink has.
 func (d *delivery[T]) findSettled() uint64 {
 	switch {
-	case len(d.rejected) > 0 && d.Sink.keepsRejected():
+	case len(d.rejected) > 0:
 		return d.places[d.rejected[0].Seq].firstSeq - 1
 	case len(d.resend) > 0:
 		return d.places[d.resend[0].Seq].firstSeq - 1

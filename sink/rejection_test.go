@@ -100,6 +100,8 @@ func TestRejections(t *testing.T) {
 		"a gap is kept too":        {"", "BROKEN GAP 1h REPAIRED 1m", "gap", 0, 1, ""},
 		"gaps are rejected":        {"", "NO_GAPS GAP 1h", "", 0, 0, "emit_gaps"},
 		"gaps are rejected, later": {"", "NO_GAPS GAP 1s a 1s bad 1s b", "a b", 1, 4, ""},
+		"many gaps are rejected":   {"", "NO_GAPS " + strings.Repeat("GAP 1s ", 300) + "a", "a", 0, 301, ""},
+		"drop, the gap waits":      {drop, "a BROKEN b 1s c 1h", "a", 2, 1, "does not accept a gap"},
 		"drop":                     {drop, "bad 1s a", "gap a", 1, 2, ""},
 		"drop, broken":             {drop, "BROKEN a 1s b 1h REPAIRED 1m", "gap", 2, 2, ""},
 		"drop, down":               {drop, "DOWN a 1h b 1h REPAIRED 1m", "gap", 2, 2, ""},
@@ -171,6 +173,37 @@ func TestRejectedMessagesAtTheEnd(t *testing.T) {
 		p.buffer.Close(&now)
 		if n := p.dropped[resources.DropStopped]; n != 2 || !p.last.Complete.Equal(first) || time.Since(now) != 0 {
 			t.Errorf("closed after %s with %d dropped, complete until %s; want 0s, 2 and %s", time.Since(now), n, p.last.Complete, first)
+		}
+	})
+}
+
+// A gap that is still queued when the run ends may begin before the messages in front of it.
+func TestQueuedGapAtTheEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPickySink(t, "", &BufferSpec{MaxMessages: 10, MaxBytes: 100})
+		for step := range strings.FieldsSeq("DOWN welcome 1s") {
+			p.playStep(t, step)
+		}
+		outage := time.Now().Add(-time.Hour)
+		p.buffer.Note(resources.Gap{From: outage, To: time.Now(), Reason: "away"})
+		p.buffer.Close(new(time.Now()))
+		if !p.last.Complete.Equal(outage) {
+			t.Errorf("complete until %s, want %s", p.last.Complete, outage)
+		}
+	})
+}
+
+// A source that waits for the sink works, so the sink's error replaces the one that the source last reported.
+func TestFlushShowsABlockedSink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPickySink(t, "", nil)
+		defer p.buffer.Close(nil)
+		p.buffer.Show(cluster.Condition{State: resources.StateAuthFailed, Err: errors.New("401")})
+		p.playStep(t, "DOWN")
+		p.playStep(t, "a")
+		go func() { _ = p.buffer.Flush() }()
+		if synctest.Wait(); p.last.State != resources.StateSinkBlocked {
+			t.Errorf("the state is %s (%v), want %s", p.last.State, p.last.Err, resources.StateSinkBlocked)
 		}
 	})
 }

@@ -51,7 +51,7 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "A rejected message is not settled while it waits.", broken: "the source may forget it",
-		edits: []edit{{"sink/rejection.go", "case len(d.rejected) > 0 && d.Sink.keepsRejected():", "case false:"}},
+		edits: []edit{{"sink/rejection.go", "case len(d.rejected) > 0:", "case false:"}},
 		in:    "resources/redis", test: "TestStreamWaitsForARejectingSink", output: `nothing was accepted`,
 	},
 	{
