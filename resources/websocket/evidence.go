@@ -1,8 +1,9 @@
 package websocket
 
 import (
-	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
@@ -14,9 +15,10 @@ import (
 //
 //	a session id, the same as before           resumed
 //	a position that continues the last one     resumed; see pipeline.Order
-//	another session id                         gap
+//	another session id                         gap, also after a position that continues
 //	a position that restarts or skips          gap, also after the same session id
 //	a position that has no order               gap, unless another value or resume.invalid_when vouches for it
+//	no value, although data arrives            gap after evidenceTimeout
 //
 // The spec doesn't say which value is which. How a value behaves within a connection does.
 
@@ -37,8 +39,8 @@ const (
 	noVerdict verdict = iota
 	unordered
 	resumed
-	newSession
 	discontinued
+	newSession
 )
 
 // evidence is what a connection has shown about its resume.
@@ -46,6 +48,26 @@ type evidence struct {
 	awaited  bool           // the server was asked to resume, and has not shown yet whether it does
 	captured []string       // the names of the values that this connection has captured
 	excused  *resources.Gap // the gap that the resume seems to have filled; nil once it is reported
+	// overlaps means that the previous connection is still open. Positions then say nothing, because either connection
+	// may have the next message.
+	overlaps bool
+}
+
+// evidenceTimeout is how long after connecting data may arrive without a captured value before the gap is reported.
+const evidenceTimeout = 30 * time.Second
+
+// verdictReasons explains the verdicts that cause a gap.
+var verdictReasons = map[verdict]string{
+	noVerdict: "no message has had a value for resume.capture", unordered: "the values of resume.%s have no order",
+	discontinued: "resume.%s does not continue", newSession: "resume.%s has changed",
+}
+
+// awaitEvidence prepares judging the resume of a new connection. resuming means that it asks the server to resume.
+func (s *session) awaitEvidence(resuming bool) {
+	s.evidence.awaited = resuming
+	if old := s.oldSession; old != nil && s.gap == nil {
+		s.evidence = evidence{overlaps: true, excused: &resources.Gap{From: old.findCaughtUp(), Reason: "the server requested a connection to another url"}}
+	}
 }
 
 // judgeResume closes or reports the open gap if a message's captured values decide about it. isData means that the
@@ -58,9 +80,9 @@ func (s *session) judgeResume(captured map[string]any, isData bool) {
 	v, name := s.resume.observe(captured, isData, &e.captured)
 	asked := s.established || len(s.spec.Resume.Send) == 0 // a greeting precedes resume.send, and can't confirm it
 	switch {
-	case v == discontinued && e.excused != nil:
+	case e.excused != nil && (v == newSession || v == discontinued && !e.overlaps):
 		s.gap, e.excused = e.excused, nil
-	case v == noVerdict || !e.awaited:
+	case !e.awaited, v == noVerdict && (!isData || time.Since(s.openedAt) < evidenceTimeout):
 		return
 	case v == resumed || v == unordered && !s.spec.Resume.InvalidWhen.Empty():
 		if asked {
@@ -70,9 +92,7 @@ func (s *session) judgeResume(captured map[string]any, isData bool) {
 	}
 	e.awaited = false
 	if s.gap != nil {
-		s.gap.Reason += fmt.Sprintf("; the session was not resumed, as far as resume.%s shows: %s", name, map[verdict]string{
-			unordered: "its values have no order", newSession: "it has changed", discontinued: "it does not continue",
-		}[v])
+		s.gap.Reason += "; the session may not have been resumed: " + strings.Replace(verdictReasons[v], "%s", name, 1)
 		s.reportGapIfEnded()
 	}
 }
@@ -108,10 +128,10 @@ func (rs *resumeState) observe(captured map[string]any, isData bool, seen *[]str
 // judgeFirst returns the verdict of the first value of a connection. previous is empty if there was none before.
 func (t *trait) judgeFirst(previous, next string) verdict {
 	switch {
-	case previous == "":
-		return noVerdict
-	case next == previous:
+	case next == previous && previous != "":
 		return resumed
+	case previous == "", strings.Contains(next, "://"): // a server may name another address at any time
+		return noVerdict
 	case t.isSessionID():
 		return newSession
 	case t.ObserveResume(previous, next), pipeline.IsRewind(previous, next):

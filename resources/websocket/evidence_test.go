@@ -1,15 +1,21 @@
 package websocket
 
 import (
+	"fmt"
+	"io"
 	"net/http"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/sink"
 )
 
 // A resume counts only if the captured values show it. Each script has the messages of two connections: x=id is a
@@ -22,6 +28,7 @@ func TestResumeNeedsEvidence(t *testing.T) {
 		"a new session":                {script: "x=a 1 2 | x=b 3", want: "1 2 gap 3"},
 		"a new numbered session":       {script: "x=17 1 | x=18 2", want: "1 gap 2"},
 		"a new session after a move":   {script: "x=17 1 MOVE x=18 2", want: "1 gap 2"},
+		"a new session after data":     {script: "x=a 1 2 | 3 x=b 4", want: "1 2 3 gap 4"},
 		"a restart":                    {script: "5 6 | 1", want: "5 6 gap 1"},
 		"a jump":                       {script: "x=a 1 2 | x=a 9", want: "1 2 gap 9"},
 		"a jump after a move":          {script: "1 2 MOVE 9", want: "1 2 gap 9"},
@@ -64,7 +71,7 @@ func TestResumeNeedsEvidence(t *testing.T) {
 				data, isData := h.nextEvent()["data"].(string)
 				got = append(got, map[bool]string{true: data, false: "gap"}[isData])
 				if !strings.HasPrefix(test.want, strings.Join(got, " ")) {
-					t.Fatalf("the sink got %s, want %s", got, test.want)
+					t.Fatalf("the sink got %s, want %s", strings.Join(got, " "), test.want)
 				}
 			}
 			if test.fields == control && !cluster.IsPermanent(h.awaitExit()) {
@@ -72,4 +79,50 @@ func TestResumeNeedsEvidence(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A connection that replaces an open one has no gap, unless it greets with another session.
+func TestOverlappingConnectionWithANewSession(t *testing.T) {
+	t.Parallel()
+	var connections atomic.Int32
+	url := serveWebsocket(t, func(conn *websocket.Conn, r *http.Request) {
+		n := connections.Add(1)
+		writeTexts(conn, fmt.Sprintf(`{"session": "s%d"}`, max(n, 2)), fmt.Sprintf(`{"at": %d}`, n*10))
+		if n < 3 {
+			writeTexts(conn, fmt.Sprintf(`{"next": "ws://%s/?n=%d"}`, r.Host, n))
+		}
+		_ = readUntilClosed(conn)
+	})
+	s := newStateFixture(t)
+	h := launch(t, setup{url: url, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{}), fields: `,
+		"resume": {"capture": {"session": "data.session", "url": "data.next"}, "url": "${resume.url}"},
+		"control": [{"when": "data.next != nil", "do": "reconnect"}], "filter": "data.at != nil", "id": "data.at"`})
+	for _, want := range []string{"10", "20", "gap-", "30"} {
+		if e := h.nextEvent(); !strings.HasPrefix(fmt.Sprint(e["id"]), want) {
+			t.Fatalf("the sink got %v, want %s", e, want)
+		}
+	}
+}
+
+// Data without a captured value shows nothing about a resume, so the gap is reported in the end.
+func TestResumeWithoutAVerdict(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		kind := &pipeline.Kind{Sinks: sink.NewSet(sink.Options{Stdout: io.Discard})}
+		feed := kind.Open(t.Context(), cluster.Claim{Held: t.Context(), Report: func(cluster.Condition) {}}, pipeline.Config{})
+		resume := &resumeSpec{}
+		s := &session{openedAt: time.Now(), established: true, socket: &socket{
+			spec: &spec{Resume: resume}, resume: &resumeState{spec: resume}, feed: feed, gap: &resources.Gap{},
+		}}
+		s.awaitEvidence(true)
+		for _, step := range []struct {
+			after  time.Duration
+			isData bool
+			gaps   uint64
+		}{{evidenceTimeout / 2, true, 0}, {time.Hour, false, 0}, {0, true, 1}} {
+			time.Sleep(step.after)
+			if s.judgeResume(nil, step.isData); feed.Position() != step.gaps {
+				t.Errorf("%d gaps after %s, want %d", feed.Position(), time.Since(s.openedAt), step.gaps)
+			}
+		}
+	})
 }

@@ -15,7 +15,7 @@ import (
 // afterwards.
 func (s *session) establish() error {
 	resuming := s.resume.willResume(s.spec) // evaluate now, because the handshake may capture values
-	s.evidence.awaited = resuming
+	s.awaitEvidence(resuming)
 	var greeting any
 	for i := range s.spec.Handshake {
 		step := &s.spec.Handshake[i]

@@ -1,6 +1,7 @@
 package websocket
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -91,6 +92,9 @@ func (s *session) readAll(r io.Reader) ([]byte, error) {
 			return nil, websocket.ErrReadLimit
 		case errors.Is(err, io.EOF):
 			s.sizeHint = min(max(len(data), 63), 4<<10)
+			if cap(data) > 4*s.sizeHint && cap(data) > 2*len(data) { // the buffer counts only the length
+				data = bytes.Clone(data)
+			}
 			return data, nil
 		case err != nil:
 			return nil, err

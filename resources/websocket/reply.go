@@ -101,7 +101,7 @@ func (s *session) sendReplies(values exprEnv, q queued) error {
 		var err error
 		switch r := &s.spec.Reply[i]; {
 		case !s.evalCondition("reply.when", r.When, values):
-		case r.After == afterRead, r.After == afterAuto && q.items == 0:
+		case r.After == afterRead, r.After == afterAuto && q.items == 0 && q.complete:
 			err = s.sendTemplate(r.Send, values)
 		case q.complete:
 			err = s.queueAck(r.Send, values, q.items)

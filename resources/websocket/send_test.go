@@ -317,6 +317,10 @@ func TestNoAckForLostMessages(t *testing.T) {
 	}
 }
 
+func TestNoAckAfterAFailedExpression(t *testing.T) {
+	startAckTest(t, ackAndPong+`, "transform": "data.a.b"`).sendUnanswered(`{"id":1}`)
+}
+
 func TestAckStaysOnItsConnection(t *testing.T) {
 	a := startAckTest(t, ackAndPong)
 	a.sendUnanswered(`{"id":1}`)

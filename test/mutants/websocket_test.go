@@ -36,7 +36,7 @@ var websocketMutants = []mutant{
 	},
 	{
 		rule: "A message is acknowledged only after the sink has accepted it.", broken: "a message is acknowledged when it is buffered",
-		edits: []edit{{"resources/websocket/reply.go", " && q.items == 0:", ":"}},
+		edits: []edit{{"resources/websocket/reply.go", " && q.items == 0 && q.complete:", ":"}},
 		in:    "resources/websocket", test: "TestAckWaitsForAllItems", output: `got 1, want pong`,
 	},
 	{
@@ -50,8 +50,8 @@ var websocketMutants = []mutant{
 		in:    "resources/websocket", test: "TestCursorAfterRefusals", output: `connected with cursor ""`,
 	},
 	{
-		rule: "Messages on the old connection are delivered until the new one is greeted.", broken: "a greeting that came with the handshake is waited for",
-		edits: []edit{{"resources/websocket/replace.go", "if s.greeted {", "if false {"}},
+		rule: "Messages on the old connection are delivered until the new one is greeted.", broken: "the old connection is not read",
+		edits: []edit{{"resources/websocket/replace.go", "s.transport.limitReading(greetingTimeout)", "s.transport.limitReading(-1)"}},
 		in:    "resources/websocket", test: "TestNewConnectionOpensBeforeTheOldCloses", output: `want event 2`,
 	},
 	{
@@ -62,11 +62,11 @@ var websocketMutants = []mutant{
 	{
 		rule: "A resume counts only with evidence.", broken: "a new session id counts as a position",
 		edits: []edit{{"resources/websocket/evidence.go", "return t.Steady && !t.Moves", "return false"}},
-		in:    "resources/websocket", test: "TestResumeNeedsEvidence", output: `the sink got 1 2, want 1 gap 2`,
+		in:    "resources/websocket", test: "TestResumeNeedsEvidence/a_new", output: `want 1 (2 )?(3 )?gap`,
 	},
 	{
 		rule: "A resume counts only with evidence.", broken: "a session id excuses a position that skips",
-		edits: []edit{{"resources/websocket/evidence.go", "case v == discontinued && e.excused != nil:", "case false:"}},
+		edits: []edit{{"resources/websocket/evidence.go", " || v == discontinued && !e.overlaps)", ")"}},
 		in:    "resources/websocket", test: "TestResumeNeedsEvidence", output: `want 1 2 gap 9`,
 	},
 	{
