@@ -32,8 +32,14 @@ type listReader struct {
 	emptyAt               time.Time // when both lists last had nothing new; zero if they never had
 	// queued holds the first elements of the processing list, which the pipeline has. They outlast one batch only while
 	// the sink rejects them.
-	queued []queuedElement
+	queued      []queuedElement
+	queuedBytes int
+	unwatched   int // the first elements of queued, which were read before the current WATCH
 }
+
+// maxQueued limits listReader.queued, as does four times buffer.max_bytes. Elements that the filter excludes wait there
+// too if they follow a rejected one.
+const maxQueued = 10_000
 
 // queuedElement is an element and its position in the pipeline.
 type queuedElement struct {
@@ -74,6 +80,10 @@ func processingKey(key, id string) string {
 // run delivers elements until the run ends or the connection fails.
 func (r *listReader) run() error {
 	for r.ctx.Err() == nil {
+		if !r.hasSettled() && (len(r.queued) >= maxQueued || r.queuedBytes >= 4*int(r.spec.Buffer.MaxBytes)) {
+			_ = resources.Wait(r.ctx, pollInterval) // the loop checks the context
+			continue
+		}
 		if err := r.fillProcessing(); err != nil {
 			return fmt.Errorf("move elements to the processing list: %w", err)
 		}
@@ -104,7 +114,10 @@ func (r *listReader) fillProcessing() error {
 		return err
 	}
 	r.reportConnected(r.conn)
-	taken, available := max(lengths[0]-len(r.queued), 0), lengths[1]
+	if lengths[0] < len(r.queued) { // another client has removed elements
+		r.forgetQueued(len(r.queued))
+	}
+	taken, available := lengths[0]-len(r.queued), lengths[1]
 	if taken+available == 0 {
 		r.emptyAt = asked
 		if len(r.queued) > 0 { // a blocked connection could neither remove them when they are settled, nor requeue them
@@ -136,23 +149,14 @@ func (r *listReader) fillProcessing() error {
 // batchSize returns how many elements the processing list should hold.
 func (r *listReader) batchSize() int { return r.spec.batchSize(r.spec.List.Count, r.avgSize) }
 
-// readProcessing watches the processing list and returns its next elements after r.queued. If the list no longer begins
-// with those, it forgets them and starts over. An oversized element is returned only on its own.
+// readProcessing watches the processing list and returns its next elements after r.queued. An oversized element is
+// returned only on its own.
 func (r *listReader) readProcessing() (elements [][]byte, err error) {
-	first := len(r.queued)
-	commands := [][]any{{"UNWATCH"}, {"WATCH", r.processing}, {"LRANGE", r.processing, first, first + r.batchSize() - 1}}
-	for i := range r.queued { // singly, because the size of a reply is limited
-		commands = append(commands, []any{"LRANGE", r.processing, i, i})
-	}
-	replies, err := r.doAll(commands...)
+	r.unwatched = len(r.queued)
+	last := r.unwatched + r.batchSize() - 1
+	replies, err := r.doAll([]any{"UNWATCH"}, []any{"WATCH", r.processing}, []any{"LRANGE", r.processing, r.unwatched, last})
 	if err != nil {
 		return nil, err
-	}
-	for i, reply := range replies[3:] {
-		if found, _ := redis.ByteSlices(reply, nil); len(found) != 1 || !r.queued[i].matches(found[0], r.isTooLong(found[0])) {
-			r.queued = nil
-			return r.readProcessing()
-		}
 	}
 	list, err := redis.Values(replies[2], nil)
 	size := 0
@@ -170,9 +174,33 @@ func (r *listReader) readProcessing() (elements [][]byte, err error) {
 	return elements, err
 }
 
-// matches reports whether an element that was read again is e.
-func (e queuedElement) matches(data []byte, tooLong bool) bool {
-	return tooLong == (e.data == nil) && (tooLong || bytes.Equal(data, e.data))
+// confirmQueued reports whether the processing list still begins with the first n queued elements. It reads those that
+// WATCH does not cover again, singly, because the size of a reply is limited.
+func (r *listReader) confirmQueued(n int) (bool, error) {
+	commands := make([][]any, min(n, r.unwatched))
+	if len(commands) == 0 {
+		return true, nil
+	}
+	for i := range commands {
+		commands[i] = []any{"LRANGE", r.processing, i, i}
+	}
+	replies, err := r.doAll(commands...)
+	for i, reply := range replies {
+		found, _ := redis.ByteSlices(reply, nil)
+		if want := r.queued[i].data; len(found) != 1 || r.isTooLong(found[0]) != (want == nil) || want != nil && !bytes.Equal(found[0], want) {
+			return false, err
+		}
+	}
+	return err == nil, err
+}
+
+// forgetQueued removes the first n elements from r.queued, and returns their data.
+func (r *listReader) forgetQueued(n int) (elements [][]byte) {
+	for _, e := range r.queued[:n] {
+		elements, r.queuedBytes = append(elements, e.data), r.queuedBytes-len(e.data)
+	}
+	r.queued = slices.Delete(r.queued, 0, n)
+	return elements
 }
 
 // tooLongKey returns the name of the list to which oversized elements are moved.
@@ -187,7 +215,7 @@ func (r *listReader) queueElements(elements [][]byte) {
 		} else {
 			r.queueItem(i)
 		}
-		r.queued = append(r.queued, queuedElement{data, r.out.Position()})
+		r.queued, r.queuedBytes = append(r.queued, queuedElement{data, r.out.Position()}), r.queuedBytes+len(data)
 	}
 }
 
@@ -196,23 +224,24 @@ func (r *listReader) hasSettled() bool {
 	return len(r.queued) > 0 && r.out.IsSettled(r.queued[0].position)
 }
 
-// removeSettled removes the first settled elements from the processing list, which must be watched since they were
-// read. It forgets them first: if the removal fails, they are delivered again, and no others are removed in their place.
+// removeSettled removes the first settled elements from the processing list, which must be watched. An oversized one is
+// moved on its own. removeSettled forgets them first: if the removal fails, they are delivered again, and no others are
+// removed in their place. If the list has changed, it forgets all.
 func (r *listReader) removeSettled() error {
-	if r.hasSettled() && r.queued[0].data == nil {
-		r.queued = r.queued[1:]
-		return r.moveWatched(listMove{count: 1, from: r.processing, fromEnd: "LEFT", to: r.tooLongKey(), toEnd: "RIGHT", minSize: int(r.spec.MaxPayload) + 1})
-	}
-	var elements [][]byte
-	for r.hasSettled() && r.queued[0].data != nil {
-		elements = append(elements, r.queued[0].data)
-		r.queued = r.queued[1:]
-	}
-	if len(r.queued) == 0 {
-		r.queued = nil // release the data to the garbage collector
-	}
-	if len(elements) == 0 {
+	if !r.hasSettled() {
 		return nil
+	}
+	n, settled, tooLong := 1, r.out.Settled(), r.queued[0].data == nil
+	for !tooLong && n < len(r.queued) && r.queued[n].position <= settled && r.queued[n].data != nil {
+		n++
+	}
+	if same, err := r.confirmQueued(n); !same {
+		r.forgetQueued(len(r.queued))
+		return err
+	}
+	elements := r.forgetQueued(n)
+	if tooLong {
+		return r.moveWatched(listMove{count: 1, from: r.processing, fromEnd: "LEFT", to: r.tooLongKey(), toEnd: "RIGHT", minSize: int(r.spec.MaxPayload) + 1})
 	}
 	if err := r.execWatched([]any{"LTRIM", r.processing, len(elements), -1}); !isOutOfMemory(err) {
 		return err

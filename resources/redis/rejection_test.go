@@ -71,6 +71,17 @@ func TestListWaitsForARejectingSink(t *testing.T) {
 	awaitList(s, "{jobs}:drm:q")
 }
 
+// An element that replaces a rejected one in the processing list is not removed in its place.
+func TestListChangesWhileAnElementWaits(t *testing.T) {
+	t.Parallel()
+	s, n, r := redistest.Start(t), newNode(t, nil), newPickyReceiver(t)
+	s.Do("RPUSH", "jobs", "bad")
+	runList(n, s, `"key": "jobs"`, r.field).awaitState(resources.StateSinkBlocked)
+	s.Do("LSET", "{jobs}:drm:q", 0, "other")
+	s.Do("RPUSH", "jobs", "1")
+	r.expect(t, "1", "gap", "other")
+}
+
 // The stored cursor of a stream stays before the entries that the sink rejects.
 func TestStreamWaitsForARejectingSink(t *testing.T) {
 	t.Parallel()

@@ -45,7 +45,7 @@ func (f *feed) readStream(writeCtx context.Context, c *cursor, conn *ownConn) er
 			return err
 		}
 		if len(r.entries) > 0 {
-			if err := conn.ConfirmMaster(f.ctx); err != nil && f.ctx.Err() == nil {
+			if err := conn.ConfirmMaster(f.ctx); err != nil {
 				c.moveTo(r.from, r.added) // a new master may have other entries with lower IDs
 				return err
 			}

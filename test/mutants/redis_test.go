@@ -46,7 +46,7 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "A list element is removed only by the holder that delivered it.", broken: "changes by others are not noticed",
-		edits: []edit{{"resources/redis/list.go", `{"WATCH", r.processing}, {"LRANGE"`, `{"PING"}, {"LRANGE"`}},
+		edits: []edit{{"resources/redis/list.go", `[]any{"WATCH", r.processing}, []any{"LRANGE"`, `[]any{"PING"}, []any{"LRANGE"`}},
 		in:    "resources/redis", test: "TestListIsChangedByAnother", output: `no event`,
 	},
 	{
