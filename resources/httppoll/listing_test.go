@@ -19,6 +19,7 @@ func TestListThatHasMovedOn(t *testing.T) {
 		"sliding":       {size: 5, newest: []int{5, 7, 11}},
 		"overtaken":     {size: 5, newest: []int{5, 7, 12, 13, 30}, gaps: 2},
 		"after-a-move":  {size: 5, newest: []int{5, 7, 0, 20}, gaps: 1},
+		"quiet-before":  {size: 5, newest: []int{5, 5, 0, 20}, gaps: 1},
 		"consumed":      {size: 5, newest: []int{5, 10, 15}},
 		"short":         {size: 2, newest: []int{2, 3, 9}},
 		"filtered":      {fields: `, "filter": "data.id == 4"`, size: 5, newest: []int{5, 7, 11, 15}},
@@ -29,6 +30,7 @@ func TestListThatHasMovedOn(t *testing.T) {
 		h := rig.startPoller(name, spec)
 		for _, newest := range test.newest {
 			if newest == 0 {
+				h.close(nil)
 				h = rig.startPoller(name, spec)
 				continue
 			}

@@ -131,6 +131,7 @@ func (p *poller) saveRecord(r record, refresh []uint64) error {
 	urgent := len(refresh)+len(p.unsettled) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Print != r.Print || old.Changes != r.Changes || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
 	urgent = urgent || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping
 	changed := old.Validators != r.Validators || old.responseState != r.responseState
+	p.saveAtEnd = p.saveAtEnd || old.Listing.Overlaps != r.Listing.Overlaps && r.Listing.Count >= minListing
 	p.setRecord(r)
 	p.unsaved = p.unsaved || urgent || changed && time.Since(p.writtenAt) >= lazyWriteInterval
 	return p.writeSettled(p.claim.Held, refresh)
@@ -146,6 +147,7 @@ func (p *poller) writeSettled(ctx context.Context, refresh []uint64) error {
 	for len(p.unsettled) > 0 && p.unsettled[0].position <= settled {
 		refresh, p.unsettled = append(refresh, p.unsettled[0].key), p.unsettled[1:]
 	}
+	p.unsettled = p.unsettled[max(0, len(p.unsettled)-max(p.spec.Dedupe.Max, batchSize)):] // the window would forget them too
 	if len(p.unsettled) == 0 {
 		p.unsettled = nil // thousands of resources wait for their next poll
 	}
@@ -156,7 +158,8 @@ func (p *poller) writeSettled(ctx context.Context, refresh []uint64) error {
 		if err != nil {
 			return err
 		}
-		changes, p.unsaved, p.writtenAt = append(changes, state.Change{Name: recordName, Value: value}), false, time.Now()
+		changes = append(changes, state.Change{Name: recordName, Value: value})
+		p.unsaved, p.saveAtEnd, p.writtenAt = false, false, time.Now()
 	}
 	if len(changes) == 0 {
 		return nil

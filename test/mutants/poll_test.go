@@ -23,9 +23,12 @@ var pollMutants = []mutant{
 		in:    "internal/feed/stream", test: "TestMessageIDsAndGaps", output: `one device`,
 	},
 	{
-		rule: "A poll's results are recorded only after the sink has accepted them.", broken: "whatever is queued counts as accepted",
-		edits: []edit{{"resources/httppoll/record.go", "settled := p.feed.Settled()", "settled := p.feed.Position()"}},
-		in:    "resources/httppoll", test: "TestEndBetweenSinkAndRecord", output: `the first holder|the receiver got`,
+		rule: "A poll's results are recorded only after the sink has accepted them.", broken: "the record is written first",
+		edits: []edit{
+			{"resources/httppoll/record.go", "settled := p.feed.Settled()", "settled := p.feed.Position()"},
+			{"resources/httppoll/poll.go", "if err := r.feed.Flush(); err", "if err := cmp.Or(r.saveRecord(rec, nil), r.feed.Flush()); err"},
+		},
+		in: "resources/httppoll", test: "TestEndBetweenSinkAndRecord", output: `the first holder|the receiver got`,
 	},
 	{
 		rule: "A cursor advances only at the end of a successful poll.", broken: "the cursor advances as soon as it is known",
