@@ -90,7 +90,7 @@ func New(store Store, o Options) *Book {
 func (b *Book) Logger() *slog.Logger { return b.o.Log }
 
 // Run commits writes and watches operator requests until ctx ends, and then returns nil. If etcd has not stored
-// a rotated refresh token by then, Run keeps trying for up to 10 s. Call it once.
+// a rotated refresh token by then, Run keeps trying for up to 3 s. Call it once.
 func (b *Book) Run(ctx context.Context) error {
 	close(b.started)
 	defer close(b.stopped)

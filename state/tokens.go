@@ -79,11 +79,12 @@ func (p *Page) SaveTokens(ctx context.Context, value []byte, irreplaceable bool)
 	return fmt.Errorf("store tokens of %s: %w", p.key, err)
 }
 
-// flushTimeout is how long a Book that was told to stop keeps trying to store token records.
-const flushTimeout = 10 * time.Second
+// flushTimeout is how long a Book that was told to stop keeps trying to store token records. Service managers kill a
+// node after 30 s, of which the drain may have taken 20.
+const flushTimeout = 3 * time.Second
 
-// flushTokens commits the token records that are left in the outbox when ctx has ended. It logs an error for each one
-// that is lost.
+// flushTokens commits the token records that are left in the outbox when ctx has ended. It names their resources before
+// it waits, in case the process is killed, and logs an error for each record that is lost.
 func (b *Book) flushTokens(ctx context.Context) {
 	b.outbox.mu.Lock()
 	left := slices.DeleteFunc(slices.Clone(b.outbox.ops), func(op cluster.Op) bool { return !strings.HasPrefix(op.Path, TokensRoot) })
@@ -91,7 +92,11 @@ func (b *Book) flushTokens(ctx context.Context) {
 	if len(left) == 0 {
 		return
 	}
-	b.o.Log.Warn("the node waits for etcd to store new refresh tokens", "tokens", len(left), "timeout", flushTimeout)
+	for _, op := range left {
+		kind, id, _ := strings.Cut(strings.TrimPrefix(op.Path, TokensRoot), "/")
+		b.o.Log.Warn("the node waits for etcd to store a new refresh token, without which the account must be linked again",
+			"kind", kind, "resource", id, "timeout", flushTimeout)
+	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 	defer cancel()
 	var reason error
