@@ -11,6 +11,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/internal/node/logs"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -129,7 +130,7 @@ func (n *Node) runWithServices(ctx context.Context, loop *cluster.Loop, services
 			}
 		})
 	}
-	err := loop.Run(loopCtx)
+	err := loop.Run(tokens.WithDrain(loopCtx))
 	select {
 	case serviceErr := <-failed:
 		return errors.Join(serviceErr, err)

@@ -94,6 +94,7 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 	c.Report = f.status.setCondition
 	f.status.notices = k.Notices.Watch(ctx, &c, config.Notify)
 	f.status.report = c.Report
+	f.Tokens.OnCheck = f.status.setRefreshError
 	if config.Buffer == nil {
 		c.Held = ctx
 	}

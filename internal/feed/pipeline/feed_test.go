@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
 )
@@ -46,7 +47,11 @@ func newRig(t *testing.T, rules string, c cluster.Claim) *rig {
 	meter := resources.Meter{Dropped: func(_, reason string, n int) { r.dropped[reason] += n }}
 	kind := &Kind{Meter: meter, Log: slog.New(slog.DiscardHandler), Sinks: sink.NewSet(sink.Options{Meter: meter, Receive: r.receive})}
 	c.Key, c.Epoch, c.Held = cluster.Key{Kind: "test", ID: "a"}, 7, t.Context()
-	c.Report = func(c cluster.Condition) { r.condition = c }
+	c.Report = func(c cluster.Condition) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.condition = c
+	}
 	r.Feed = kind.Open(t.Context(), c, Config{EmitGaps: true, Buffer: new(DefaultBuffer(sink.FullDropOldest))})
 	r.Show(cluster.Condition{State: resources.StateConnected})
 	t.Cleanup(func() {
@@ -91,6 +96,8 @@ func (r *rig) send(messages ...string) string {
 func (r *rig) expectError(text string) {
 	r.t.Helper()
 	synctest.Wait()
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if err := r.condition.Err; (err == nil) != (text == "") || !strings.Contains(fmt.Sprint(err), text) {
 		r.t.Errorf("the status has the error %v, want %q", err, text)
 	}
@@ -185,5 +192,32 @@ func TestCheckpointsAreBounded(t *testing.T) {
 		if got, found := c.TakeSettled(step.settled); got != step.want || !found {
 			t.Errorf("with %d settled the checkpoint is %d (%t), want %d", step.settled, got, found, step.want)
 		}
+	}
+}
+
+// A failed background refresh stays in the status until a refresh succeeds: a retry, or one on demand after a refusal.
+func TestStatusShowsAFailedRefresh(t *testing.T) {
+	for _, failure := range []error{errors.New("503"), tokens.ErrRefused} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, `{}`, cluster.Claim{})
+			repairedAt := time.Now().Add(time.Hour)
+			login := tokens.Login{Secret: "s", RefreshToken: "r", Request: func(context.Context, string) (tokens.Grant, error) {
+				if time.Now().Before(repairedAt) {
+					return tokens.Grant{}, failure
+				}
+				return tokens.Grant{AccessToken: "a", Lifetime: 24 * time.Hour}, nil
+			}}
+			r.Tokens.KeepFresh(t, func() (tokens.Login, error) { return login, nil })
+			time.Sleep(time.Hour - time.Second)
+			r.expectError("a background refresh of the token has failed: " + failure.Error())
+			time.Sleep(10 * time.Minute)
+			if errors.Is(failure, tokens.ErrRefused) {
+				if _, err := r.Tokens.Obtain(t.Context(), login); err != nil {
+					t.Fatal(err)
+				}
+			}
+			time.Sleep(time.Second)
+			r.expectError("")
+		})
 	}
 }

@@ -24,10 +24,11 @@ type status struct {
 	publish func(cluster.Condition) // Claim.Report
 	notices *notice.Watcher
 
-	mu        sync.Mutex
-	condition cluster.Condition // the last one, without the additions
-	trouble   *trouble          // nil while there is nothing to add
-	closed    bool
+	mu         sync.Mutex
+	condition  cluster.Condition // the last one, without the additions
+	trouble    *trouble          // nil while there is nothing to add
+	refreshErr error             // of the background refresh of a token; it doesn't expire
+	closed     bool
 }
 
 // trouble holds the additions to a condition.
@@ -151,18 +152,30 @@ func (s *status) setCondition(c cluster.Condition) {
 	s.publishCondition()
 }
 
+// setRefreshError shows err until the next call. nil removes it.
+func (s *status) setRefreshError(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil || s.refreshErr != nil {
+		s.refreshErr = err
+		s.publishCondition()
+	}
+}
+
 // publishCondition passes the condition to the cluster. The current error comes first, because it may be the cause of
 // the others. The caller holds s.mu.
 func (s *status) publishCondition() {
 	c := s.condition
+	var loss, warning error
 	if t := s.trouble; t != nil {
-		for _, err := range []error{t.describeLoss(), t.warning.err} {
-			switch {
-			case c.Err == nil:
-				c.Err = err
-			case err != nil:
-				c.Err = fmt.Errorf("%w; %w", c.Err, err)
-			}
+		loss, warning = t.describeLoss(), t.warning.err
+	}
+	for _, err := range []error{loss, warning, s.refreshErr} {
+		switch {
+		case c.Err == nil:
+			c.Err = err
+		case err != nil:
+			c.Err = fmt.Errorf("%w; %w", c.Err, err)
 		}
 	}
 	s.publish(c)

@@ -1,19 +1,22 @@
 package tokens
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/resources"
 )
 
 const (
 	// minAheadDelay is the least time before a background refresh, and the first delay after a failed one.
 	minAheadDelay = time.Second
-	// firstCheckSpacing spreads the first checks of runs that start together: those of 600 runs over a minute.
-	firstCheckSpacing = 100 * time.Millisecond
+	// firstCheckSpacing spreads the first checks of runs that start together, over at most maxFirstCheckSpread.
+	firstCheckSpacing, maxFirstCheckSpread = 100 * time.Millisecond, time.Minute
 )
 
 // openSchedules counts the schedules of this process that are not closed.
@@ -25,13 +28,24 @@ type schedule struct {
 	logins   []keptLogin
 	timer    *time.Timer
 	at       time.Time // when the timer fires; zero if it is not running
+	earliest time.Time // no check runs before, because a former holder's last write may still arrive
 	failures int       // consecutive checks that have failed
+	warned   bool      // the last check has reported an error
 }
 
 // keptLogin holds the arguments of KeepFresh.
 type keptLogin struct {
 	id      any
 	prepare func() (Login, error)
+}
+
+// drainKey is the context key of a channel that is closed when the node begins to leave.
+type drainKey struct{}
+
+// WithDrain returns ctx with a value that the runs of a node inherit. Once ctx has ended, their caches start no
+// background refresh, because the drain's deadline would cancel it and lose the new refresh token.
+func WithDrain(ctx context.Context) context.Context {
+	return context.WithValue(ctx, drainKey{}, ctx.Done())
 }
 
 // KeepFresh refreshes a login in the background until Close, if it has a refresh token, even if Obtain is never called.
@@ -43,7 +57,7 @@ func (c *Cache) KeepFresh(id any, prepare func() (Login, error)) {
 		return
 	}
 	if c.ahead == nil {
-		c.ahead = &schedule{}
+		c.ahead = &schedule{earliest: time.Now().Add(minAheadDelay)}
 		openSchedules.Add(1)
 	}
 	for _, kept := range c.ahead.logins {
@@ -52,7 +66,7 @@ func (c *Cache) KeepFresh(id any, prepare func() (Login, error)) {
 		}
 	}
 	c.ahead.logins = append(c.ahead.logins, keptLogin{id, prepare})
-	c.scheduleCheck(time.Now().Add(minAheadDelay + resources.Jitter(0, time.Duration(openSchedules.Load())*firstCheckSpacing)))
+	c.scheduleCheck(c.ahead.earliest.Add(resources.Jitter(0, min(time.Duration(openSchedules.Load())*firstCheckSpacing, maxFirstCheckSpread))))
 }
 
 // chooseRefreshTime returns when to refresh after a grant whose access token is replaced at expires. That is at 40 to
@@ -66,16 +80,17 @@ func chooseRefreshTime(refreshLifetime time.Duration, expires time.Time) time.Ti
 	return time.Now().Add(max(minAheadDelay, resources.Jitter(latest/5*4, latest)))
 }
 
-// scheduleCheck makes checkLogins run no later than at, unless that is zero. The caller holds c.mu.
+// scheduleCheck makes checkLogins run by at or schedule.earliest, whichever is later, unless at is zero. The caller
+// holds c.mu.
 func (c *Cache) scheduleCheck(at time.Time) {
 	s := c.ahead
 	if s == nil || at.IsZero() || !s.at.IsZero() && !at.Before(s.at) {
 		return
 	}
-	if s.at = at; s.timer == nil {
-		s.timer = time.AfterFunc(time.Until(at), c.checkLogins)
+	if s.at = times.Later(at, s.earliest); s.timer == nil {
+		s.timer = time.AfterFunc(time.Until(s.at), c.checkLogins)
 	} else {
-		s.timer.Reset(time.Until(at))
+		s.timer.Reset(time.Until(s.at))
 	}
 }
 
@@ -98,7 +113,7 @@ func (c *Cache) checkLogins() {
 	defer c.unlock()
 	c.mu.Lock()
 	s := c.ahead
-	if s == nil {
+	if drain, _ := c.run.Value(drainKey{}).(<-chan struct{}); s == nil || times.IsClosed(drain) {
 		c.mu.Unlock()
 		return
 	}
@@ -107,11 +122,13 @@ func (c *Cache) checkLogins() {
 	s.at = time.Time{}
 	c.mu.Unlock()
 	var retryAt time.Time
+	var failure error
 	for _, kept := range logins {
 		notBefore, err := c.refreshIfDue(kept.prepare)
 		if err == nil || resources.Ended(c.run) {
 			continue
 		}
+		failure = cmp.Or(failure, fmt.Errorf("a background refresh of the token has failed: %w", err))
 		if book := c.record.book; book != nil {
 			book.Logger().Warn("a background refresh of the token has failed", "kind", c.record.key.Kind, "resource", c.record.key.ID, "err", err)
 		}
@@ -119,8 +136,12 @@ func (c *Cache) checkLogins() {
 			retryAt = time.Now().Add(max(backoff.Next(0), time.Until(notBefore), time.Until(retryAt)))
 		}
 	}
+	if c.OnCheck != nil && !resources.Ended(c.run) {
+		c.OnCheck(failure)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	s.warned = failure != nil
 	if s.failures = backoff.Failures; retryAt.IsZero() {
 		s.failures = 0
 	}
@@ -140,6 +161,9 @@ func (c *Cache) refreshIfDue(prepare func() (Login, error)) (notBefore time.Time
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.scheduleCheck(last.refreshAt)
+		if c.ahead != nil && c.ahead.warned {
+			return last.refreshAt, last.err // the warning stays until the login succeeds
+		}
 		return notBefore, nil
 	}
 	ctx, cancel := resources.WithTimeout(c.run, refreshTimeout, context.DeadlineExceeded)

@@ -182,3 +182,39 @@ func TestNextHolderContinuesTheSchedule(t *testing.T) {
 		t.Errorf("without refresh_at, the next refresh is at %s, after %d; want a time, after 2", next, a.issued)
 	}
 }
+
+func TestNoBackgroundRefreshDuringADrain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node, drain := context.WithCancel(t.Context())
+		i := &issuer{grant: Grant{Lifetime: time.Hour}}
+		c := NewCache(context.WithoutCancel(WithDrain(node)), nil, cluster.Claim{})
+		defer c.Close()
+		c.KeepFresh(i, i.prepareLogin)
+		before := i.answerFor(2*time.Minute, nil)
+		drain()
+		if after := i.answerFor(2*time.Hour, nil); before != 1 || after != 0 {
+			t.Errorf("%d refreshes before the drain and %d during it, want 1 and 0", before, after)
+		}
+	})
+}
+
+func TestFirstCheckIsNeitherEarlyNorLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const others = 1_000_000
+		openSchedules.Add(others)
+		defer openSchedules.Add(-others)
+		for _, overdue := range []bool{false, true} {
+			i := &issuer{grant: Grant{Lifetime: time.Hour}}
+			c := NewCache(t.Context(), nil, cluster.Claim{})
+			c.KeepFresh(i, i.prepareLogin)
+			if overdue { // as Obtain does with the token of a former holder
+				c.setResult("s", result{token: "a", expires: time.Now().Add(time.Hour), refreshAt: time.Now().Add(-time.Hour)})
+			}
+			early := i.answerFor(minAheadDelay-time.Millisecond, nil)
+			if due := i.answerFor(time.Minute+time.Second, nil); early != 0 || due != 1 {
+				t.Errorf("overdue %v: %d refreshes at the start and %d in the next minute, want 0 and 1", overdue, early, due)
+			}
+			c.Close()
+		}
+	})
+}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -102,6 +103,18 @@ func TestCloseStoresAnUnsavedToken(t *testing.T) {
 	}
 }
 
+func TestCloseGivesUpBeforeTheStopCountsAsStuck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		book := state.New(nil, state.Options{}) // never runs, so no write succeeds
+		c := NewCache(t.Context(), book, cluster.Claim{})
+		c.record.page, c.record.unsaved = book.Page(cluster.Claim{}), true
+		began := time.Now()
+		if c.Close(); time.Since(began) >= 5*time.Second {
+			t.Errorf("Close took %s, want less than 5s", time.Since(began))
+		}
+	})
+}
+
 func TestStoppingNodeStoresAnUnsavedToken(t *testing.T) {
 	a := newAccount(t)
 	stop := a.runBook(state.Options{}, func(line string) {
@@ -121,6 +134,9 @@ func TestStoppingNodeReportsALostToken(t *testing.T) {
 	var last string
 	stop := a.runBook(state.Options{}, func(line string) {
 		if strings.Contains(line, "waits for etcd") {
+			if !strings.Contains(line, "kind=websocket resource=a") { // the node may be killed during the wait
+				t.Errorf("the line before the wait is %q; want it to name the resource", line)
+			}
 			_ = a.store.Close() // ends the wait early
 		} else if strings.Contains(line, "refresh token") {
 			last = line

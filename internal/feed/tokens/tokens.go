@@ -36,6 +36,8 @@ const (
 	refreshTimeout, stopTimeout = time.Minute, 10 * time.Second
 	// storeTimeout limits one write to the store, and storeRetryDelay separates the attempts of Close.
 	storeTimeout, storeRetryDelay = 10 * time.Second, 250 * time.Millisecond
+	// closeTimeout limits the attempts of Close. By default, a stop counts as stuck after 5 s.
+	closeTimeout = 3 * time.Second
 	// minRefusalDelay and maxRefusalDelay bound the backoff after a rejection.
 	minRefusalDelay, maxRefusalDelay = 4 * time.Second, 5 * time.Minute
 )
@@ -86,6 +88,10 @@ func (r result) isUsable() bool { return r.err == nil && time.Now().Before(r.exp
 
 // Cache holds the tokens of one run. It may be used concurrently.
 type Cache struct {
+	// OnCheck, if set before KeepFresh, is called after each background check: with the error of a failed refresh, or
+	// with nil once the logins succeed again. It is not called after Close has returned.
+	OnCheck func(error)
+
 	run, held context.Context
 
 	busy   chan struct{} // a lock for record and for token requests
@@ -107,8 +113,8 @@ func NewCache(ctx context.Context, book *state.Book, c cluster.Claim) *Cache {
 }
 
 // Close ends the background refreshes, and waits for a refresh in flight. If a rotated refresh token is not stored,
-// Close retries the write for up to stopTimeout, so that the claim is not released to a holder who would send the spent
-// token. It may be called twice.
+// Close retries the write for up to closeTimeout, so that the claim is not released to a holder who would send the
+// spent token. It may be called twice.
 func (c *Cache) Close() {
 	c.stopSchedule()
 	c.busy <- struct{}{}
@@ -116,7 +122,7 @@ func (c *Cache) Close() {
 	if !c.record.unsaved {
 		return
 	}
-	ctx, cancel := context.WithTimeout(c.held, stopTimeout)
+	ctx, cancel := context.WithTimeout(c.held, closeTimeout)
 	defer cancel()
 	for {
 		err := c.record.save(ctx, false)
@@ -294,6 +300,9 @@ func (c *Cache) setResult(secret string, r result) {
 	})
 	c.results[secret] = r
 	c.scheduleCheck(r.refreshAt)
+	if c.ahead != nil && c.ahead.warned && r.err == nil && !r.refreshAt.IsZero() {
+		c.scheduleCheck(time.Now()) // withdraws the warning
+	}
 }
 
 // lock acquires c.busy, unless ctx ends first.
