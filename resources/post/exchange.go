@@ -71,6 +71,7 @@ type request struct {
 	mode        string // Target.Connection for a delivery, modeFetch, modeStream, or empty
 	needsBody   bool   // wait for the response body as long as the context allows
 	isRefresh   bool   // the request is a login with a refresh token
+	hasClient   bool   // the request is a refresh that also identifies a client
 }
 
 // repeatable reports whether net/http may send the request again, even if the server has processed it.

@@ -168,6 +168,7 @@ func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string
 		return grant, err
 	}
 	r.isRefresh = refreshToken != ""
+	r.hasClient = r.isRefresh && (p.target.TLS.CertFile != "" || r.namesClient())
 	r.needsBody = r.isRefresh || l.Token.Uses("data")
 	answer, err := p.do(ctx, r)
 	if failed, ok := errors.AsType[*Error](err); ok {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
+	"strings"
 	"sync"
 
 	"github.com/drm-cluster/drm/internal/feed/tokens"
@@ -13,14 +14,33 @@ import (
 // The words with which token endpoints explain a failure: the codes of RFC 6749, section 5.2, and their common variants.
 var (
 	temporaryWords = compileWords(`temporarily_unavailable|server_error|slow_down|rate.?limit|too.?many.?requests`)
-	requestWords   = compileWords(`(unsupported|invalid)[_ ](grant.type|scope|target)`)
+	requestWords   = compileWords(`(unsupported|invalid)[_ ](grant.type|scope|target)|missing authentication token`)
 	grantWords     = compileWords(`\binvalid_grant\b`)
 	clientWords    = compileWords(`(invalid|bad|incorrect|unauthorized|unknown|missing|deleted|disabled)[_ ]client|client authentication|client.?(id|secret)\b.{0,20}(invalid|incorrect)`)
 	accountWords   = compileWords(`(invalid|bad|incorrect|unauthorized)[_ ](grant|refresh|auth|code|credentials)|revoked|token_expired`)
 	// tokenWords count only with a status that rejects a request, because a 404 may say "/token not found".
 	tokenWords = compileWords(`token.{0,30}(invalid\b|expired|not.(found|valid|active)|already.used)|(invalid|expired|unknown)[_ ](\w+ )?token|` +
 		`(interaction|login|consent)_required|(user|account).(is )?(disabled|not.found)`)
+	// refreshWords and refreshStateWords replace accountWords and tokenWords where those could mean the client's credentials.
+	refreshWords      = compileWords(`(invalid|bad|incorrect|unauthorized|expired|unknown|revoked)[_ ](grant|refresh)`)
+	refreshStateWords = compileWords(`(refresh.?token|\bgrant\b).{0,30}(invalid\b|expired|revoked|not.(found|valid|active)|already.used)|` +
+		`(interaction|login|consent)_required|user.(is |has )?(disabled|not.found|revoked)`)
+
+	// clientName matches the names of the fields that identify a client.
+	clientName = regexp.MustCompile(`(?i)client|app.?id|secret|key|assertion`)
 )
+
+// namesClient reports whether the body, the query or a header of r may identify a client. The name of a header with a
+// secret can be anything, so only the ordinary headers don't count.
+func (r *request) namesClient() bool {
+	for name := range r.header {
+		if name != "Content-Type" && name != "User-Agent" && !strings.HasPrefix(name, "Accept") {
+			return true
+		}
+	}
+	_, query, _ := strings.Cut(r.url, "?")
+	return findMembers(parseFields(r.body), clientName) != nil || findMembers(parseFields([]byte(query)), clientName) != nil
+}
 
 func compileWords(pattern string) func(string) bool {
 	compiled := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)` + pattern) })
@@ -32,9 +52,7 @@ func compileWords(pattern string) func(string) bool {
 //
 // A platform asks its user to link the account again after ErrRefused, so a refresh needs evidence against the account.
 func classifyRefusal(err error, r *request, a *Answer, words string) error {
-	fields := parseFields(r.body)
-	hasClient := r.header.Get("Authorization") != "" || fields["client_id"] != nil || fields["client_secret"] != nil
-	clientIsAccount := !r.isRefresh && fields["grant_type"] != "password"
+	clientIsAccount := !r.isRefresh && parseFields(r.body)["grant_type"] != "password"
 	isPage := bytes.Contains(bytes.ToLower(a.Body), []byte("<html")) // of a proxy or a firewall
 	denied := a.Status == http.StatusUnauthorized || a.Status == http.StatusForbidden
 	rejected := denied || a.Status == http.StatusBadRequest || a.Status == http.StatusUnprocessableEntity
@@ -51,12 +69,14 @@ func classifyRefusal(err error, r *request, a *Answer, words string) error {
 	case requestWords(words):
 	case clientWords(words):
 		refused, remedy = clientIsAccount, "correct the client ID and secret in auth; the account need not be linked again"
-	case accountWords(words), rejected && tokenWords(words):
+	case r.isRefresh && (refreshWords(words) || rejected && refreshStateWords(words)):
 		refused = true
+	case accountWords(words), rejected && tokenWords(words):
+		refused, remedy = !r.hasClient, "check the client's credentials in auth; if they are right, link the account again"
 	case a.Status < http.StatusBadRequest, a.Status == http.StatusRequestTimeout:
 		return err
 	case r.isRefresh: // if the request names no client, the refresh token is its only credential
-		refused = denied && !hasClient && !isPage
+		refused = denied && !r.hasClient && !isPage
 	default:
 		refused = denied || a.Status == http.StatusBadRequest && !isPage
 	}

@@ -34,6 +34,15 @@ func TestOnlyTheAccountsCredentialsAreRefused(t *testing.T) {
 		{refresh, `400 {"path": "/token", "error": "invalid_request"}`, misconfigured},
 		{refresh, `404 {"message": "Route POST:/token not found"}`, misconfigured},
 		{refresh, `401 {"error": "access_denied"}`, misconfigured},
+		{refresh, `401 {"error": "unauthorized", "error_description": "Bad credentials"}`, misconfigured},
+		{refresh, `401 {"message": "Invalid authorization header"}`, misconfigured},
+		{refresh, `403 {"message": "The security token included in the request is invalid"}`, misconfigured},
+		{refresh, `403 {"message": "The API key was revoked"}`, misconfigured},
+		{refresh, `404 {"message": "Route POST:/refresh_token not found"}`, misconfigured},
+		{refresh, `200 {"error": "bad_refresh_token"}`, refused},
+		{refresh, `400 {"message": "The user has revoked access"}`, refused},
+		{noClient, `401 {"message": "Bad credentials"}`, refused},
+		{noClient, `403 {"message": "Missing Authentication Token"}`, misconfigured},
 		{refresh, `405`, misconfigured},
 		{refresh, `408`, nil},
 		{noClient, `401`, refused},
@@ -57,6 +66,30 @@ func TestOnlyTheAccountsCredentialsAreRefused(t *testing.T) {
 		if err == nil || errors.Is(err, refused) != errors.Is(tc.want, refused) || errors.Is(err, misconfigured) != errors.Is(tc.want, misconfigured) {
 			t.Errorf("%s, answered with %s: got %v, want %v", tc.body, tc.answer, err, tc.want)
 		}
+	}
+}
+
+// An unexplained 403 says nothing against the account if the request identifies a client in any way.
+func TestRefreshNamesAClient(t *testing.T) {
+	const body = `"body": "refresh_token=R0"`
+	for _, tc := range []struct {
+		query, fields string
+		want          error
+	}{
+		{"", `"body": "{\"refreshToken\": \"R0\", \"app\": {\"clientId\": \"a\"}}"`, tokens.ErrMisconfigured},
+		{"", `"body": "refresh_token=R0&client_assertion=a"`, tokens.ErrMisconfigured},
+		{"?client_id=a", body, tokens.ErrMisconfigured},
+		{"", body + `, "headers": {"X-API-Key": "a"}`, tokens.ErrMisconfigured},
+		{"?v=2", body + `, "headers": {"Accept": "text/plain", "User-Agent": "a"}`, tokens.ErrRefused},
+	} {
+		if err := openLogin(t, serveAnswers(t, "403").URL+tc.query, tc.fields).spendToken(t.Context()); !errors.Is(err, tc.want) {
+			t.Errorf("%s %s: got %v, want %v", tc.query, tc.fields, err, tc.want)
+		}
+	}
+	p := openLogin(t, serveAnswers(t, "403").URL, body)
+	p.target.TLS.CertFile = "client.pem" // the connection pool has been chosen, so the file is not read
+	if err := p.spendToken(t.Context()); !errors.Is(err, tokens.ErrMisconfigured) {
+		t.Errorf("with a client certificate: got %v, want %v", err, tokens.ErrMisconfigured)
 	}
 }
 
