@@ -74,12 +74,19 @@ func TestRedisResumesABatch(t *testing.T) {
 		}
 	}
 	r.run(t)
-	s := openRedis(t, newLocalSet(Options{}), r.Addr().String(), `"stream": "a", "format": "raw"`, func(error) {
-		server.Do("CONFIG", "SET", "maxmemory", "0")
+	var refusal error
+	s := openRedis(t, newLocalSet(Options{}), r.Addr().String(), `"stream": "a", "format": "raw"`, func(err error) {
+		if err != nil {
+			refusal = err
+			server.Do("CONFIG", "SET", "maxmemory", "0")
+		}
 	})
 	messages := sampleMessages(5)
 	send(t, s, messages[:1])
 	send(t, s, messages[1:])
+	if !strings.Contains(fmt.Sprint(refusal), "OOM") {
+		t.Errorf("the last failed attempt ended with %v, want a refusal with OOM", refusal)
+	}
 	if got := readField(t, server, "a", "data"); !slices.Equal(got, listData(messages)) {
 		t.Errorf("the stream has %v, want each message once", got)
 	}
@@ -89,7 +96,8 @@ func TestRedisResumesABatch(t *testing.T) {
 func TestRedisPlannedFailover(t *testing.T) {
 	t.Parallel()
 	g := redistest.StartSentinelGroup(t)
-	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "redis", "stream": "a", "format": "raw", `+g.Fields()+`}`), ignore)
+	fields := g.Fields() + `, "dial_timeout": "5m"` // also bounds the waits for a sentinel and for the promotion
+	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "redis", "stream": "a", "format": "raw", `+fields+`}`), ignore)
 	defer s.Close()
 	send(t, s, sampleMessages(1))
 	g.BeginFailover()

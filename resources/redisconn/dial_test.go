@@ -243,7 +243,7 @@ func TestSentinelIsBehind(t *testing.T) {
 	}
 }
 
-// An unresponsive sentinel is not awaited if another one responds. A slow one is awaited if no other responds.
+// Dial does not await an unresponsive sentinel if another one responds. It awaits a slow one if no other responds.
 func TestSentinelIsSilent(t *testing.T) {
 	t.Parallel()
 	master := redistest.Start(t)
@@ -255,9 +255,6 @@ func TestSentinelIsSilent(t *testing.T) {
 	conn, err := newLocalDialer().Dial(ctx, target, ioTimeout)
 	if err != nil {
 		t.Fatal(err)
-	}
-	if err := conn.ConfirmMaster(ctx); err != nil {
-		t.Errorf("confirm the master: %v", err)
 	}
 	conn.Close()
 	<-calls

@@ -31,7 +31,7 @@ func (d *Dialer) dialMaster(ctx context.Context, t *Target, ioTimeout time.Durat
 	waitCtx, cancel := context.WithTimeout(ctx, time.Duration(t.DialTimeout))
 	defer cancel()
 	since := time.Now()
-	w.askSentinels(waitCtx, since, true)
+	w.askSentinels(waitCtx, since)
 	var tried []string
 	var failed error
 	for {
@@ -117,7 +117,7 @@ func (c *Conn) ConfirmMaster(ctx context.Context) error {
 	}
 	w := c.term.watcher
 	defer w.retain()() // another goroutine may close c
-	w.askSentinels(ctx, time.Now(), false)
+	w.askConnectedSentinels(ctx)
 	w.waitUntil(ctx, func() bool { return c.term.ctx.Err() != nil || !w.isPromoting() })
 	return cmp.Or(context.Cause(c.term.ctx), resources.Cause(ctx))
 }

@@ -58,7 +58,8 @@ func TestConfirmMaster(t *testing.T) {
 	t.Parallel()
 	g := redistest.StartSentinelGroup(t)
 	d := newLocalDialer()
-	conn := mustDial(t, d, g.Fields())
+	fields := g.Fields() + `, "dial_timeout": "5m"` // also bounds the waits for a sentinel and for the promotion
+	conn := mustDial(t, d, fields)
 	if err := conn.ConfirmMaster(t.Context()); err != nil {
 		t.Errorf("before the failover: %v", err)
 	}
@@ -66,7 +67,7 @@ func TestConfirmMaster(t *testing.T) {
 	if err := conn.ConfirmMaster(t.Context()); err == nil {
 		t.Fatal("the old master was confirmed during the failover, want an error")
 	}
-	conn = mustDial(t, d, g.Fields())
+	conn = mustDial(t, d, fields)
 	g.Leader.Kill()
 	g.Lagging.Kill()
 	if err := conn.ConfirmMaster(t.Context()); err != nil {

@@ -10,13 +10,14 @@ import (
 )
 
 const (
-	// slowSentinelTimeout is how long a sentinel is awaited if another one has answered. A sentinel that exceeds it is
+	// slowSentinelTimeout is how long a dial awaits a sentinel if another one has answered. A sentinel that exceeds it is
 	// not awaited again until it has answered in time, so a dead machine causes one delay.
 	slowSentinelTimeout = 500 * time.Millisecond
 	// answerTTL is how long the last answer of an unreachable sentinel counts. It outlasts the ten seconds for which a
 	// replaced master keeps its role.
 	answerTTL = 30 * time.Second
-	// maxPromotionWait limits the wait for a failover to name the new master, which takes about a second.
+	// maxPromotionWait limits the wait for a failover to name the new master, which takes about a second. A
+	// longer dial_timeout replaces it.
 	maxPromotionWait = 5 * time.Second
 )
 
@@ -144,29 +145,43 @@ func (v *sentinelView) lagsBehind(other *sentinelView) bool {
 
 // isPromoting reports whether a sentinel is promoting a replica that it does not name yet. The caller holds w.mu.
 func (w *sentinelWatcher) isPromoting() bool {
-	return slices.ContainsFunc(w.views, func(v *sentinelView) bool { return v.promoting && time.Since(v.promotingSince) < maxPromotionWait })
+	limit := max(maxPromotionWait, w.timeout)
+	return slices.ContainsFunc(w.views, func(v *sentinelView) bool { return v.promoting && time.Since(v.promotingSince) < limit })
 }
 
 // askSentinels requests queries that begin after since, and waits until all have finished, or until one has succeeded
-// and the rest are slow. Sentinels whose last query failed are asked only if askFailed is set.
-func (w *sentinelWatcher) askSentinels(ctx context.Context, since time.Time, askFailed bool) {
-	w.mu.Lock()
-	asked := slices.DeleteFunc(slices.Clone(w.views), func(v *sentinelView) bool { return v.err != nil && !askFailed })
-	w.mu.Unlock()
-	for _, v := range asked {
+// and the rest are slow.
+func (w *sentinelWatcher) askSentinels(ctx context.Context, since time.Time) {
+	for _, v := range w.views {
 		v.requestQuery()
 	}
 	defer time.AfterFunc(slowSentinelTimeout, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		for _, v := range asked {
+		for _, v := range w.views {
 			v.slow = v.slow || v.askedAt.Before(since)
 		}
 		w.signalChange()
 	}).Stop()
 	w.waitUntil(ctx, func() bool {
-		answered := slices.ContainsFunc(asked, func(v *sentinelView) bool { return !v.answeredAt.Before(since) })
-		return !slices.ContainsFunc(asked, func(v *sentinelView) bool { return v.askedAt.Before(since) && !(answered && v.slow) })
+		answered := slices.ContainsFunc(w.views, func(v *sentinelView) bool { return !v.answeredAt.Before(since) })
+		return !slices.ContainsFunc(w.views, func(v *sentinelView) bool { return v.askedAt.Before(since) && !(answered && v.slow) })
+	})
+}
+
+// askConnectedSentinels requests a query of each sentinel whose last one has not failed, and waits until each has
+// answered or failed. It awaits slow sentinels too, because only the leader of a failover may know of it.
+func (w *sentinelWatcher) askConnectedSentinels(ctx context.Context) {
+	since := time.Now()
+	w.mu.Lock()
+	for _, v := range w.views {
+		if v.err == nil {
+			v.requestQuery()
+		}
+	}
+	w.mu.Unlock()
+	w.waitUntil(ctx, func() bool {
+		return !slices.ContainsFunc(w.views, func(v *sentinelView) bool { return v.err == nil && v.askedAt.Before(since) })
 	})
 }
 
