@@ -116,6 +116,9 @@ func (w *clusterWatcher) findMasters(ctx context.Context, keepConn bool) ([]stri
 	ttl := mastersTTL
 	if w.standalone = masters == nil && (err == nil || w.standalone); w.standalone {
 		ttl, err = standaloneTTL, nil
+		w.mu.Lock()
+		w.members = nil // of a cluster that the server has left
+		w.mu.Unlock()
 	} else if Code(err) != "" {
 		ttl = refusalTTL
 	}

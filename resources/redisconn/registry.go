@@ -31,11 +31,12 @@ func (r *registry[W]) findWatcher(t *Target, create func(l *lifetime) W) W {
 		r.watchers = map[watcherKey]W{}
 	}
 	if _, found := r.watchers[key]; !found {
-		r.watchers[key] = create(&lifetime{expiry: time.AfterFunc(idleWatcherTTL, func() {
+		// A removed watcher may still get users, and so expire again. By then, key may belong to its successor.
+		r.watchers[key] = create(&lifetime{expiry: time.AfterFunc(idleWatcherTTL, sync.OnceFunc(func() {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			delete(r.watchers, key)
-		})})
+		}))})
 	}
 	return r.watchers[key]
 }
