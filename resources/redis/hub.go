@@ -205,7 +205,11 @@ func (h *hub) ShowTrying(state string, cause error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.condition.State, h.condition.NextTry = state, time.Time{}
-	h.forEachSub(func(s *subscription) { s.feed.out.ShowTrying(state, cause) })
+	h.forEachSub(func(s *subscription) {
+		if s.master == "" {
+			s.feed.out.ShowTrying(state, cause)
+		}
+	})
 }
 
 // retire removes the hub from the pool and refuses all current and future subscriptions with cause.
@@ -406,7 +410,7 @@ func (h *hub) readLoop(l *hubConn) error {
 		case refused:
 			err = h.handleErrorReply(l, err, now)
 		case isPush && p.isMessage():
-			h.dispatch(p, now)
+			h.dispatch(p, l.conn.Addr, now)
 		default:
 			err = h.handleReply(l, p, now)
 		}
@@ -473,15 +477,15 @@ func (h *hub) markHeard(now time.Time) {
 // may have disconnected; only the reply to a later ping proves otherwise. The caller holds h.mu.
 func (h *hub) isLagging() bool { return h.owner != nil && h.owner.out.LastBlocked().After(h.pingedAt) }
 
-// dispatch passes a message to all subscribers of its topic.
-func (h *hub) dispatch(p push, now time.Time) {
+// dispatch passes a message from the server at addr to all subscribers of its topic.
+func (h *hub) dispatch(p push, addr string, now time.Time) {
 	h.mu.Lock()
 	h.markHeard(now)
 	subs := h.topics[p.topic()]
 	i := item{channel: p.channel, pattern: p.pattern, data: p.data, since: h.heardAt}
 	h.mu.Unlock()
 	for _, s := range subs {
-		if s.takesChannel(p.channel) {
+		if s.takesChannel(p.channel, addr) {
 			s.feed.handleMessage(i)
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/times"
@@ -14,7 +13,8 @@ import (
 
 // A cluster forwards ordinary messages to all members, but each member announces only the events of its own keys. So a
 // topic that can carry key events has an additional subscription on each master. Those take only key events, and the
-// topic's first subscription takes only the rest.
+// topic's first subscription takes the rest. While a master has never been reached, the first subscription also takes
+// key events, because that master may be its own server under another address.
 
 // mastersPollInterval is how often a resource with key events asks the Dialer for the masters.
 const mastersPollInterval = time.Second
@@ -32,8 +32,7 @@ type keyEvents struct {
 	startedAt time.Time
 	knownAt   time.Time // when masters was last known to be right
 
-	perMaster atomic.Bool // key events come from the subscriptions on the masters
-	err       error       // why the masters are unknown; protected by feed.mu
+	err error // why the masters are unknown; protected by feed.mu
 }
 
 // mayCarryKeyEvents reports whether t can match a channel of key events. It assumes that a character class matches.
@@ -58,10 +57,34 @@ func isKeyEvent(channel string) bool {
 	return slices.ContainsFunc(keyEventPrefixes, func(prefix string) bool { return strings.HasPrefix(channel, prefix) })
 }
 
-// takesChannel reports whether s delivers the messages of channel, or leaves them to another subscription.
-func (s *subscription) takesChannel(channel string) bool {
-	k := s.feed.keyEvents
-	return k == nil || !k.perMaster.Load() || isKeyEvent(channel) == (s.master != "")
+// takesChannel reports whether s delivers the messages of channel from the server at addr, or leaves them to another
+// subscription.
+func (s *subscription) takesChannel(channel, addr string) bool {
+	f := s.feed
+	if f.keyEvents == nil || s.master != "" || !isKeyEvent(channel) {
+		return s.master == "" || isKeyEvent(channel)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	var reached, unreached bool
+	for _, other := range f.subs {
+		if other.master != "" && other.topic == s.topic {
+			if other.wasLive && other.master == addr {
+				return false
+			}
+			reached, unreached = reached || other.wasLive, unreached || !other.wasLive
+		}
+	}
+	return unreached || !reached
+}
+
+// markMasterFailed records why the subscription on a master has failed, and opens its gap if it has none. The caller
+// holds feed.mu.
+func (s *subscription) markMasterFailed(cause error) {
+	s.warning = fmt.Errorf("key events of the Redis Cluster's master %s may be missing: %w", s.master, cause)
+	if s.gap.Reason == "" {
+		s.gap = resources.Gap{From: s.feed.keyEvents.startedAt, Reason: cause.Error()}
+	}
 }
 
 // startKeyEvents adds the subscriptions on the masters, with the gap before the run, if the resource may receive key
@@ -84,8 +107,15 @@ func (f *feed) startKeyEvents(before *resources.Gap) <-chan time.Time {
 	return time.Tick(mastersPollInterval)
 }
 
-// followMasters adapts the subscriptions to the current masters, and reports a gap if they have changed.
+// followMasters adapts the subscriptions to the current masters, and reports a gap if they have changed. It does
+// nothing while the other subscriptions are down, so that the server sees only their attempts, which back off.
 func (f *feed) followMasters() {
+	f.mu.Lock()
+	connected := slices.ContainsFunc(f.subs, func(s *subscription) bool { return s.master == "" && s.state == subLive })
+	f.mu.Unlock()
+	if !connected {
+		return
+	}
 	k := f.keyEvents
 	f.updateMasters(resources.Gap{From: times.Later(k.startedAt, k.knownAt.Add(-failoverLag)), Reason: errMastersChanged.Error()})
 }
@@ -118,7 +148,6 @@ func (f *feed) updateMasters(gap resources.Gap) {
 	}
 	f.mu.Unlock()
 	k.masters = masters
-	k.perMaster.Store(masters != nil)
 	for _, s := range slices.Clone(f.subs) {
 		if s.master != "" && !slices.Contains(masters, s.master) {
 			s.dropFormerMaster(gap.From)

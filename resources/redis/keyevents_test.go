@@ -3,10 +3,13 @@
 package redis
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/test/ports"
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
@@ -78,4 +81,43 @@ func TestKeyEventsWithoutPermission(t *testing.T) {
 	h.awaitError(resources.StateConnected, "key events of a Redis Cluster may be missing")
 	first.Do("SET", "bar", "")
 	h.expectData("bar")
+}
+
+// A master that can't be reached at its announced address is a warning. The events of the member in url arrive once,
+// whether that master is the member itself or another one.
+func TestKeyEventsWithAnUnreachableMaster(t *testing.T) {
+	t.Parallel()
+	first, second := redistest.StartCluster(t, "--notify-keyspace-events", "E$")
+	closed := ports.Take(t, "127.0.0.1")
+	_, port, _ := strings.Cut(closed, ":")
+	first.Do("CONFIG", "SET", "cluster-announce-port", port)
+	for key, member := range map[string]*redistest.Server{"bar": first, "a": second} {
+		member.WaitFor("announce the port", func() bool { return strings.Contains(fmt.Sprintf("%s", member.Do("CLUSTER", "NODES")), closed) })
+		h := newNode(t, nil).hold("x", `{"url": "`+member.URL()+`", "mode": "pattern", "patterns": ["*"], `+fastReconnect+`}`)
+		h.awaitError(resources.StateConnected, "key events of the Redis Cluster's master "+closed)
+		for range 2 { // a duplicate would precede the next message on its connection
+			member.Do("SET", key, "")
+			h.expectData(key)
+			member.Do("PUBLISH", "news", "plain")
+			h.expectData("plain")
+		}
+		if c := receive(t, h.conditions, "no retry"); c.State != resources.StateConnected {
+			t.Errorf("the state during a retry is %s, want connected", c.State)
+		}
+		h.stop()
+	}
+}
+
+func TestMastersAreNotQueriedWhileDisconnected(t *testing.T) {
+	t.Parallel()
+	spec, err := readSpec([]byte(`{"url": "` + redistest.Start(t).URL() + `", "channels": ["__keyevent@0__:set"]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for state, want := range map[subState]bool{subPending: false, subRefused: false, subLive: true} {
+		f := &feed{Runner: newNode(t, nil).runner, ctx: t.Context(), spec: spec, keyEvents: &keyEvents{}, subs: []*subscription{{state: state}}}
+		if f.followMasters(); f.keyEvents.knownAt.IsZero() == want {
+			t.Errorf("in state %d, the masters were queried: %v, want %v", state, !want, want)
+		}
+	}
 }

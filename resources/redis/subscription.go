@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -34,6 +35,8 @@ type subscription struct {
 	state      subState
 	gap        resources.Gap // the open gap while not live; none if Reason is empty
 	refusedErr error         // the server's refusal, until the goroutine of Run collects it
+	warning    error         // why the subscription on a master has failed; nil once it is live
+	wasLive    bool
 }
 
 // subState is the state of a subscription.
@@ -124,7 +127,7 @@ func (f *feed) subscribeDue(now time.Time) (next time.Time) {
 // other error. The other subscriptions continue meanwhile.
 func (f *feed) handleRefusals() {
 	var deferred []*subscription
-	var cause error
+	var cause, masterCause error
 	refused, uptime := f.collectRefused()
 	for s, err := range refused {
 		from := s.hub.Value.serverAddr()
@@ -135,21 +138,28 @@ func (f *feed) handleRefusals() {
 			continue
 		}
 		s.redirects = 0
-		deferred, cause = append(deferred, s), err
+		if deferred = append(deferred, s); s.master == "" {
+			cause = err
+		} else {
+			masterCause = err
+		}
 	}
 	if len(deferred) == 0 {
 		return
 	}
-	failure := pipeline.ClassifyError(cause)
+	failure := pipeline.ClassifyError(cmp.Or(cause, masterCause))
 	failure.Uptime = uptime
 	c := f.connector.ScheduleRetry("subscription refused", failure)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, s := range deferred {
 		s.retryAt = c.NextTry
-		s.setState(subRefused)
+		if s.setState(subRefused); s.master == "" {
+			f.refusal = c
+		} else {
+			s.markMasterFailed(refused[s])
+		}
 	}
-	f.refusal = c
 	f.reportIfSettled()
 }
 
@@ -185,12 +195,16 @@ func (f *feed) reportIfSettled() {
 		return
 	}
 	f.flushGap()
-	c := f.refusal
-	if f.subCounts[subRefused] == 0 {
-		c = cluster.Condition{State: resources.StateConnected}
-		if f.keyEvents != nil {
-			c.Err = f.keyEvents.err
+	c := cluster.Condition{State: resources.StateConnected}
+	if f.keyEvents != nil {
+		c.Err = f.keyEvents.err
+	}
+	for _, s := range f.subs {
+		if s.state == subRefused && s.master == "" {
+			c = f.refusal
+			break
 		}
+		c.Err = cmp.Or(c.Err, s.warning)
 	}
 	f.out.Show(c)
 }
@@ -211,6 +225,7 @@ func (s *subscription) markLive(now time.Time) {
 	if s.state == subLive {
 		return
 	}
+	s.warning, s.wasLive = nil, true
 	if s.setState(subLive); s.gap.Reason != "" {
 		if f.pendingGap.Reason == "" || s.gap.From.Before(f.pendingGap.From) {
 			f.pendingGap = s.gap
@@ -223,14 +238,15 @@ func (s *subscription) markLive(now time.Time) {
 	f.reportIfSettled()
 }
 
-// markDown records that the connection is down and reports the condition c. heardAt is when the server was last heard
-// from.
+// markDown records that the connection is down and reports the condition c unless the subscription is on a master.
+// heardAt is when the server was last heard from.
 func (s *subscription) markDown(c cluster.Condition, heardAt time.Time) {
 	f := s.feed
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	s.beginGap(c.Err, heardAt)
-	f.out.Show(c)
+	if s.beginGap(c.Err, heardAt); s.master == "" {
+		f.out.Show(c)
+	}
 }
 
 // markRefused records that the server has refused or revoked the subscription, and wakes the goroutine of Run to handle
@@ -260,7 +276,9 @@ func (s *subscription) beginGap(cause error, heardAt time.Time) {
 func (s *subscription) joinHub(addr string) {
 	f := s.feed
 	f.mu.Lock()
-	s.setState(subPending)
+	if s.warning == nil { // the retries on a failed master must not delay the reports of the others
+		s.setState(subPending)
+	}
 	f.mu.Unlock()
 	key := hubKeyOf(f, addr)
 	s.hub = f.hubs.Open(key, func() *hub { return f.newHub(context.WithoutCancel(f.ctx), key, f.spec, f.connector.Backoff.Failures) })

@@ -85,6 +85,11 @@ var redisMutants = []mutant{
 		in:    "resources/redisconn", test: "TestConfirmMaster", output: `the old master was confirmed`,
 	},
 	{
+		rule: "A master is confirmed only after every connected sentinel has answered.", broken: "a slow sentinel is skipped",
+		edits: []edit{{"resources/redisconn/sentinel.go", "w.askConnectedSentinels(ctx)", "w.askSentinels(ctx, time.Now())"}},
+		in:    "resources/redisconn", test: "TestConfirmationAwaitsASlowSentinel", output: `before the leader had answered`,
+	},
+	{
 		rule: "The sink repeats a batch that it wrote to a replaced master.", broken: "the sentinels are not asked",
 		edits: []edit{{"sink/redis.go", "if len(failed) < len(writes) {", "if len(failed) < 0 {"}},
 		in:    "sink", test: "TestRedisPlannedFailover", output: `the new master has`,
@@ -101,7 +106,7 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "Key events come from every master, and other messages arrive once.", broken: "every subscription takes every message",
-		edits: []edit{{"resources/redis/keyevents.go", "return k == nil ||", "return true || k == nil ||"}},
+		edits: []edit{{"resources/redis/keyevents.go", "\tf := s.feed\n\tif f.keyEvents == nil ||", "\tf := s.feed\n\tif f != nil {\n\t\treturn true\n\t}\n\tif f.keyEvents == nil ||"}},
 		in:    "resources/redis", test: "TestKeyEventsOfACluster", output: `want (bar|a|plain)`,
 	},
 	{
