@@ -355,7 +355,10 @@ func TestWaitingMessagesAreReported(t *testing.T) {
 		}
 		expectState := func(want string) {
 			t.Helper()
-			if synctest.Wait(); v.last.State != want {
+			synctest.Wait()
+			v.mu.Lock()
+			defer v.mu.Unlock()
+			if v.last.State != want {
 				t.Errorf("the state is %s (%v), want %s", v.last.State, v.last.Err, want)
 			}
 		}
