@@ -13,6 +13,7 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/drmtest"
+	"github.com/drm-cluster/drm/internal/feed/drain"
 )
 
 func mustSucceed(t *testing.T, err error) {
@@ -207,6 +208,30 @@ func TestSavedBytesRoundTrip(t *testing.T) {
 		mustSucceed(t, errors.Join(r.Save(ctx, "v", map[string]int{"a": 1}), r.Load(ctx, "v", &object)))
 		if word != "YWJj" || string(object) != `{"a":1}` {
 			t.Errorf("loaded %q and %q", word, object)
+		}
+	})
+}
+
+// Background refreshes of tokens rely on this signal.
+func TestRunsLearnOfADrain(t *testing.T) {
+	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
+		draining := make(chan bool, 2)
+		node := c.Start("a", func(n *drm.Node) {
+			n.HandleFunc("job", func(ctx context.Context, _ *drm.Resource) error {
+				<-ctx.Done()
+				draining <- drain.HasBegun(ctx)
+				return nil
+			})
+		})
+		for _, id := range []string{"removed", "drained"} {
+			c.Put("job", id, `{}`)
+			c.Await("job", id)
+		}
+		c.Remove("job", "removed")
+		atRemoval := <-draining
+		node.Drain()
+		if atDrain := <-draining; atRemoval || !atDrain {
+			t.Errorf("HasBegun is %v at a removal and %v at a drain, want false and true", atRemoval, atDrain)
 		}
 	})
 }

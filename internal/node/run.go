@@ -11,7 +11,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
+	"github.com/drm-cluster/drm/internal/feed/drain"
 	"github.com/drm-cluster/drm/internal/node/logs"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -114,8 +114,8 @@ func (n *Node) services(pending *pendingLogger) []func(context.Context) error {
 
 // runWithServices runs the loop, and the services until the loop has returned. A service's error makes the node leave.
 func (n *Node) runWithServices(ctx context.Context, loop *cluster.Loop, services []func(context.Context) error) error {
-	loopCtx, drain := context.WithCancel(ctx)
-	defer drain()
+	loopCtx, leave := context.WithCancel(ctx)
+	defer leave()
 	serving, stopServices := context.WithCancel(context.WithoutCancel(ctx))
 	var group sync.WaitGroup
 	defer group.Wait()
@@ -126,11 +126,11 @@ func (n *Node) runWithServices(ctx context.Context, loop *cluster.Loop, services
 			if err := f(serving); err != nil && serving.Err() == nil {
 				n.log.Error("a background task of the node failed; leaving the cluster", "err", err)
 				failed <- err
-				drain()
+				leave()
 			}
 		})
 	}
-	err := loop.Run(tokens.WithDrain(loopCtx))
+	err := loop.Run(drain.MarkContext(loopCtx))
 	select {
 	case serviceErr := <-failed:
 		return errors.Join(serviceErr, err)

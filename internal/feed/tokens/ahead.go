@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/feed/drain"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -37,15 +38,6 @@ type schedule struct {
 type keptLogin struct {
 	id      any
 	prepare func() (Login, error)
-}
-
-// drainKey is the context key of a channel that is closed when the node begins to leave.
-type drainKey struct{}
-
-// WithDrain returns ctx with a value that the runs of a node inherit. Once ctx has ended, their caches start no
-// background refresh, because the drain's deadline would cancel it and lose the new refresh token.
-func WithDrain(ctx context.Context) context.Context {
-	return context.WithValue(ctx, drainKey{}, ctx.Done())
 }
 
 // KeepFresh refreshes a login in the background until Close, if it has a refresh token, even if Obtain is never called.
@@ -113,7 +105,7 @@ func (c *Cache) checkLogins() {
 	defer c.unlock()
 	c.mu.Lock()
 	s := c.ahead
-	if drain, _ := c.run.Value(drainKey{}).(<-chan struct{}); s == nil || times.IsClosed(drain) {
+	if s == nil || drain.HasBegun(c.run) { // the drain's deadline would cancel a refresh, and lose the new refresh token
 		c.mu.Unlock()
 		return
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/drain"
 	"github.com/drm-cluster/drm/state"
 	"github.com/drm-cluster/drm/test/statetest"
 )
@@ -185,13 +186,13 @@ func TestNextHolderContinuesTheSchedule(t *testing.T) {
 
 func TestNoBackgroundRefreshDuringADrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		node, drain := context.WithCancel(t.Context())
+		node, leave := context.WithCancel(t.Context())
 		i := &issuer{grant: Grant{Lifetime: time.Hour}}
-		c := NewCache(context.WithoutCancel(WithDrain(node)), nil, cluster.Claim{})
+		c := NewCache(context.WithoutCancel(drain.MarkContext(node)), nil, cluster.Claim{})
 		defer c.Close()
 		c.KeepFresh(i, i.prepareLogin)
 		before := i.answerFor(2*time.Minute, nil)
-		drain()
+		leave()
 		if after := i.answerFor(2*time.Hour, nil); before != 1 || after != 0 {
 			t.Errorf("%d refreshes before the drain and %d during it, want 1 and 0", before, after)
 		}
