@@ -59,7 +59,7 @@ func (s *sharedConn) send(ctx context.Context, spec *redisSpec, commands [][]any
 		s.close()
 	}
 	if s.pipeline == nil {
-		conn, err := s.dial(ctx, spec)
+		conn, err := s.dialer.DialAt(ctx, &spec.Target, s.addr, time.Duration(spec.Timeout))
 		if err != nil {
 			return nil, err
 		}
@@ -83,13 +83,6 @@ func (s *sharedConn) send(ctx context.Context, spec *redisSpec, commands [][]any
 		return nil, cause
 	}
 	return c, err
-}
-
-func (s *sharedConn) dial(ctx context.Context, spec *redisSpec) (*redisconn.Conn, error) {
-	if s.addr == "" {
-		return s.dialer.Dial(ctx, &spec.Target, time.Duration(spec.Timeout))
-	}
-	return s.dialer.DialAt(ctx, &spec.Target, s.addr, time.Duration(spec.Timeout))
 }
 
 // writeCommands writes commands to conn and flushes it.

@@ -276,38 +276,19 @@ func (h *hubConn) enqueue(c command) {
 	}
 }
 
-// connect waits for the connect_limit, dials, and serves the connection until it ends. It returns the reason.
+// connect serves a new connection until it ends, and returns the reason.
 func (h *hub) connect(ctx context.Context) *pipeline.Failure {
-	server := h.target.String()
-	release, cause := h.connector.Admit(ctx, server, h.limit)
-	if cause != nil {
-		return cause
-	}
-	defer release()
-	conn, err := h.dial(ctx)
-	if err != nil {
-		cause = pipeline.ClassifyError(err)
-		h.connector.CountAttempt(server, cause)
-		return cause
-	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	h.connector.CountAttempt(server, nil)
-	h.connector.ShowConnected("address", conn.Addr)
-	since := time.Now()
-	cause = pipeline.ClassifyError(fmt.Errorf("connection lost: %w", h.serve(conn)))
-	cause.Uptime = time.Since(since)
-	return cause
+	dial := func() (*redisconn.Conn, error) { return h.dial(ctx) }
+	return runConnection(ctx, &h.connector, h.target.String(), h.limit, dial, func(conn *redisconn.Conn) error {
+		defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+		h.connector.ShowConnected("address", conn.Addr)
+		return fmt.Errorf("connection lost: %w", h.serve(conn))
+	})
 }
 
 // dial connects and checks with a PING that the server accepts commands.
-func (h *hub) dial(ctx context.Context) (conn *redisconn.Conn, err error) {
-	timeout := time.Duration(h.ping.Timeout)
-	if h.hubKey.addr == "" {
-		conn, err = h.dialer.Dial(ctx, &h.target, timeout)
-	} else {
-		conn, err = h.dialer.DialAt(ctx, &h.target, h.hubKey.addr, timeout)
-	}
+func (h *hub) dial(ctx context.Context) (*redisconn.Conn, error) {
+	conn, err := h.dialer.DialAt(ctx, &h.target, h.hubKey.addr, time.Duration(h.ping.Timeout))
 	if err != nil {
 		return nil, err
 	}

@@ -84,37 +84,19 @@ func (f *feed) keepConnected(connCtx context.Context, use func(*ownConn) error) 
 	})
 }
 
-// connectOnce waits for the connect_limit, dials, and calls use with the connection. It returns why the connection
-// ended, and the redirect that the cluster replied with, if any.
+// connectOnce calls use with a new connection. It returns why the connection ended, and the redirect that the cluster
+// replied with, if any.
 func (f *feed) connectOnce(connCtx context.Context, at redirect, use func(*ownConn) error) (cause *pipeline.Failure, to redirect) {
-	server := f.spec.Target.String()
-	release, cause := f.connector.Admit(f.ctx, server, f.spec.ConnectLimit)
-	if cause != nil {
-		return cause, to
+	dial := func() (*redisconn.Conn, error) {
+		return f.dialer.DialAt(f.ctx, &f.spec.Target, at.addr, time.Duration(f.spec.blockTimeout()+f.spec.Ping.Timeout))
 	}
-	defer release()
-	timeout := time.Duration(f.spec.blockTimeout() + f.spec.Ping.Timeout)
-	var conn *redisconn.Conn
-	var err error
-	if at.addr == "" {
-		conn, err = f.dialer.Dial(f.ctx, &f.spec.Target, timeout)
-	} else {
-		conn, err = f.dialer.DialAt(f.ctx, &f.spec.Target, at.addr, timeout)
-	}
-	if err != nil {
-		cause = pipeline.ClassifyError(err)
-		f.connector.CountAttempt(server, cause)
-		return cause, to
-	}
-	defer conn.Close()
-	defer context.AfterFunc(connCtx, func() { _ = conn.Close() })()
-	f.connector.CountAttempt(server, nil)
-	conn.SetLimits(f.spec.limits())
-	since := time.Now()
-	err = use(&ownConn{Conn: conn, asking: at.asking})
-	to.addr, to.asking = redisconn.Elsewhere(err, conn.Addr)
-	cause = pipeline.ClassifyError(err)
-	cause.Uptime = time.Since(since)
+	cause = runConnection(f.ctx, &f.connector, f.spec.Target.String(), f.spec.ConnectLimit, dial, func(conn *redisconn.Conn) error {
+		defer context.AfterFunc(connCtx, func() { _ = conn.Close() })()
+		conn.SetLimits(f.spec.limits())
+		err := use(&ownConn{Conn: conn, asking: at.asking})
+		to.addr, to.asking = redisconn.Elsewhere(err, conn.Addr)
+		return err
+	})
 	return cause, to
 }
 

@@ -113,3 +113,27 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	}
 	return f.runSubscriptions()
 }
+
+// runConnection waits until limit admits a connection to server, calls dial, and passes the connection to use. It counts
+// the attempt, closes the connection, and returns why that has ended or could not be made.
+func runConnection(ctx context.Context, c *pipeline.Connector, server string, limit resources.ConnectLimit,
+	dial func() (*redisconn.Conn, error), use func(*redisconn.Conn) error,
+) *pipeline.Failure {
+	release, cause := c.Admit(ctx, server, limit)
+	if cause != nil {
+		return cause
+	}
+	defer release()
+	conn, err := dial()
+	if err != nil {
+		cause = pipeline.ClassifyError(err)
+		c.CountAttempt(server, cause)
+		return cause
+	}
+	defer conn.Close()
+	c.CountAttempt(server, nil)
+	since := time.Now()
+	cause = pipeline.ClassifyError(use(conn))
+	cause.Uptime = time.Since(since)
+	return cause
+}

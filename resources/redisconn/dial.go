@@ -60,7 +60,11 @@ func (d *Dialer) Dial(ctx context.Context, t *Target, ioTimeout time.Duration) (
 }
 
 // DialAt is like Dial, but connects to the cluster member at addr (host:port), such as the target of a MOVED redirect.
+// If addr is empty, DialAt calls Dial.
 func (d *Dialer) DialAt(ctx context.Context, t *Target, addr string, ioTimeout time.Duration) (*Conn, error) {
+	if addr == "" {
+		return d.Dial(ctx, t, ioTimeout)
+	}
 	conn, err := d.connect(ctx, t, t.paramsFor(addr, ioTimeout))
 	if err == nil && t.Sentinel.Master == "" {
 		w := d.clusterWatcherOf(t)
