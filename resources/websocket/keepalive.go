@@ -160,8 +160,8 @@ func (k *keepalive) sendRequest(ctx context.Context) time.Duration {
 	delay := max(min(k.retries.Next(0), interval), cause.MinDelay, time.Millisecond)
 	retry := cause.IsTemporary() || cause.Status == http.StatusUnauthorized && k.retries.Failures == 1 // with a new token
 	if !retry || k.retries.Failures >= minAttempts && time.Since(k.failingSince) >= interval {
-		if cause.Status == http.StatusNotFound { // here it refers to the session, not to the credentials
-			cause.State, cause.Retry = resources.StateBackingOff, pipeline.RetryBackoff
+		if cause.Status == http.StatusNotFound { // here it refers to the session, so on_auth_failure does not apply
+			cause.Retry = pipeline.RetryBackoff
 		}
 		s.disconnect(cause)
 		return 0

@@ -57,13 +57,10 @@ func (f *Failure) IsTemporary() bool {
 		f.Status == http.StatusRequestTimeout || f.Status == http.StatusTooEarly
 }
 
-// NextDelay advances backoff and returns the delay before the next attempt.
+// NextDelay advances backoff and returns the delay before the next attempt. f.Retry is not RetryNow or RetryNever.
 func (f *Failure) NextDelay(backoff *resources.Pauses) time.Duration {
 	d := backoff.Next(f.Uptime)
 	switch f.Retry {
-	case RetryNow:
-		backoff.Reset()
-		return 0
 	case RetrySlow:
 		d = max(d, resources.Jitter(5*time.Second, 30*time.Second))
 	case RetryMax:
