@@ -32,7 +32,7 @@ func measureMemory(ctx context.Context, s *stage) ([]row, error) {
 
 // measureTLSMemory measures a node's memory for each idle wss:// connection.
 func measureTLSMemory(ctx context.Context, s *stage) ([]row, error) {
-	return s.measureWebsocketMemory(ctx, "wss://", memoryGoals{alone: 32, node: 60, each: 32}, func(id string) string {
+	return s.measureWebsocketMemory(ctx, "wss://", memoryGoals{alone: 22, node: 60, each: 22}, func(id string) string {
 		return fmt.Sprintf(`{"url": "wss://%s/hold/%s", "tls": {"ca_file": %q}}`, s.tlsAddress, id, s.caFile)
 	})
 }
