@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// clockSkew is how long before a gap's start a receiver is told to backfill.
+// clockSkew is the margin before a gap's start that the manual asks receivers to backfill too.
 const clockSkew = time.Second
 
 // message is one numbered message of a source.

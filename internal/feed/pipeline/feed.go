@@ -103,8 +103,8 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 	return f
 }
 
-// CloseBuffer gives the sink a last moment for the queued messages; see sink.Buffer.Close for completeUntil. The kind
-// may then acknowledge and store what is settled.
+// CloseBuffer flushes the queue for a limited time; see sink.Buffer.Close for completeUntil. Afterwards the kind may
+// acknowledge the messages up to Settled, and store that position.
 func (f *Feed) CloseBuffer(completeUntil *time.Time) { f.buffer.Close(completeUntil) }
 
 // Close ends the feed, after CloseBuffer. result is what the run returns.
@@ -182,7 +182,7 @@ func (f *Feed) FindGapBefore(c cluster.Claim) *resources.Gap {
 	return g
 }
 
-// Flush delivers what is queued, for a source that can wait. Afterwards everything is settled, unless the sink has
+// Flush delivers the queued messages of a source that can wait. Settled then equals Position, unless the sink has
 // rejected the last messages. The source should then read on without storing its position, because only a later message
 // can show whether they are bad or the sink is. The error is the cause of the run's end.
 func (f *Feed) Flush() error { return f.buffer.Flush() }

@@ -11,8 +11,8 @@ import (
 const trustedRises = 8
 
 // Order records how a source's positions, such as event ids or sequence numbers, have followed each other within
-// connections. A server that has forgotten a client rarely says so. Order tells whether the first position after a
-// reconnect is evidence that the server has resumed. It is stored with the position.
+// connections. Most servers report no error if they can't resume, so the first position after a reconnect is
+// checked against the Order instead. The Order is stored with the position.
 type Order struct {
 	Rises       int  `json:"rises,omitempty"`       // in a row, up to trustedRises
 	Unordered   bool `json:"unordered,omitempty"`   // a position was below its predecessor, less than trustedRises ago
