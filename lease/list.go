@@ -36,6 +36,7 @@ type keyRange struct {
 	keysOnly       bool          // omit values from listings
 	few            bool          // one request usually returns all keys
 	at             int64         // the revision to list; 0 means the current one
+	after          int64         // if not 0, the watch starts after this revision, and there is no listing
 	freshInterval  time.Duration // how often the watch is proven to be up to date
 	relistInterval time.Duration // how often the range is relisted in the background
 }
@@ -89,6 +90,38 @@ func (s *Store) List(ctx context.Context, r Range, each func(cluster.Batch) erro
 		return fmt.Errorf("list keys at revision %d: %w", r.At, ErrForgotten)
 	}
 	return err
+}
+
+// ListChanges calls each, in order, with every put and deletion of a key below a prefix after the revision after, which
+// must not be 0. It returns the revision reached, which covers every write that was committed before the call, or
+// ErrForgotten. While etcd is unavailable, it retries until ctx ends.
+func (s *Store) ListChanges(ctx context.Context, below string, after int64, each func(cluster.Record)) (rev int64, err error) {
+	era, err := s.restore.currentEra()
+	if err != nil {
+		return 0, s.wrapError("list changes of "+below, err)
+	}
+	keys := s.rangeKeys(Range{Below: below})
+	keys.after = after
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	batches := make(chan cluster.Batch)
+	go func() {
+		defer close(batches)
+		err = s.followKeys(ctx, era, keys, batches)
+	}()
+	for b := range batches {
+		for _, rec := range b.Records {
+			each(rec)
+		}
+		if b.Fresh != 0 {
+			rev = b.Rev
+			cancel()
+		}
+	}
+	if rev != 0 {
+		return rev, nil
+	}
+	return 0, fmt.Errorf("list changes of %s after revision %d: %w", below, after, err)
 }
 
 // Count returns the number of keys in a range, and etcd's revision. It costs far less than a listing.

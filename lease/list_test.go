@@ -271,3 +271,32 @@ func TestARangeDoesNotHideThatTheStoreWasRestored(t *testing.T) {
 		t.Errorf("the restored store was listed as %+v; want nothing", received)
 	}
 }
+
+// ListChanges reports puts and deletions that no listing shows, also if the first member is down.
+func TestListChanges(t *testing.T) {
+	t.Parallel()
+	e, down := etcdtest.Start(t), etcdtest.Start(t)
+	down.Stop()
+	s, ctx := open(t, []string{down.Endpoint, e.Endpoint}), testContext(t)
+	after := commit(t, s, put("resources/a/old")).Rev
+	commit(t, s, put("resources/a/1"))
+	commit(t, s, cluster.Op{Path: "resources/a/1", Delete: true})
+	last := commit(t, s, put("status/a/1")).Rev
+	s.preferred.Store(s.currentMembers()[0])
+	var got []string
+	record := func(r cluster.Record) { got = append(got, fmt.Sprint(r.Path, " ", r.Deleted)) }
+	for _, from := range []int64{after, last} {
+		if rev, err := s.ListChanges(ctx, "resources/", from, record); rev != last || err != nil {
+			t.Errorf("from revision %d it reached %d, %v; want %d", from, rev, err, last)
+		}
+	}
+	if want := []string{"resources/a/1 false", "resources/a/1 true"}; !slices.Equal(got, want) {
+		t.Errorf("the changes are %q; want %q", got, want)
+	}
+	if _, err := etcdtest.Client(t, e.Endpoints()).Compact(ctx, last); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.ListChanges(ctx, "resources/", after, record); !errors.Is(err, ErrForgotten) {
+		t.Errorf("after a compaction: %v; want %v", err, ErrForgotten)
+	}
+}

@@ -68,7 +68,7 @@ func (s *Store) Follow(ctx context.Context, out chan<- cluster.Batch) error {
 func (s *Store) followKeys(ctx context.Context, era *era, keys keyRange, out chan<- cluster.Batch) error {
 	ctx, cancel := s.withStoreCancel(ctx)
 	defer cancel()
-	f := &follower{s: s, keys: keys, out: out, era: era, member: s.preferred.Load(), silenceTimeout: minSilenceTimeout}
+	f := &follower{s: s, keys: keys, out: out, era: era, rev: keys.after, member: s.preferred.Load(), silenceTimeout: minSilenceTimeout}
 	f.scheduleRelist()
 	wait, refusals := minRestartDelay, 0
 	for {
@@ -76,6 +76,9 @@ func (s *Store) followKeys(ctx context.Context, era *era, keys keyRange, out cha
 		err := f.listAndWatch(ctx)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
+		}
+		if keys.after != 0 && errors.Is(err, rpctypes.ErrCompacted) {
+			return ErrForgotten
 		}
 		reason := restartReason(err)
 		s.cfg.Notice(reason)

@@ -50,6 +50,11 @@ var leaseMutants = []mutant{
 		test:  "TestJudge", output: `perhaps a clone`, in: "lease",
 	},
 	{
+		rule: "ListChanges reports that changes were compacted.", broken: "a listing replaces the compacted changes",
+		edits: []edit{{"lease/watch.go", "keys.after != 0 && ", "false && "}},
+		in:    "lease", test: "TestListChanges", output: `after a compaction`,
+	},
+	{
 		rule: "Each read in a batch gets its own keys.", broken: "joint reads all get the first answer",
 		edits: []edit{{"lease/read.go", "Responses[from:]", "Responses[0:]"}},
 		in:    "lease", test: "TestReadsThatWaitShareARequest", output: `is read as`,
