@@ -7,7 +7,6 @@ import (
 	"hash/maphash"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
@@ -17,9 +16,8 @@ import (
 
 // orphan describes the keys that remain of a removed resource.
 type orphan struct {
-	firstSeenAt cluster.Instant // when they were first found in this state
-	newestRev   int64           // the revision of the last write
-	singleKeys  []cluster.Guard // the keys below singleRoots, with their revisions
+	newestRev  int64           // the revision of the last write
+	singleKeys []cluster.Guard // the keys below singleRoots, with their revisions
 }
 
 // singleRoots are the prefixes below which a resource has at most one key.
@@ -28,33 +26,57 @@ var singleRoots = []string{cluster.StatusRoot, control.ReportRoot, control.Appli
 // maxOrphans limits the orphans that are tracked at a time.
 const maxOrphans = 10_000
 
+// orphansPerCheck is how many orphans a sweep deletes before it looks again for resources that were put meanwhile.
+const orphansPerCheck = 100
+
+// specRoot is the prefix of all specs.
+const specRoot = "resources/"
+
 // sweepOrphans deletes the keys of removed resources that have been unchanged for the grace period.
-func (t *trimmer) sweepOrphans(ctx context.Context, now cluster.Instant) error {
+func (t *trimmer) sweepOrphans(ctx context.Context) error {
 	found, err := t.findOrphans(ctx)
 	if err != nil {
 		return fmt.Errorf("list the keys of removed resources: %w", err)
 	}
+	if err := t.forgetRecreated(ctx); err != nil {
+		return err
+	}
+	t.advanceAge() // after both reads, so that no grace period starts before its removal
+	starts := graceStarts{}
+	var due []cluster.Key
 	for k, l := range found {
-		l.firstSeenAt = now
-		if before, known := t.orphans[k]; known && before.newestRev == l.newestRev {
-			l.firstSeenAt = before.firstSeenAt
+		name := digestName(k.String())
+		start, known := t.orphans[name]
+		if !known || l.newestRev > start.Rev {
+			start = ageMarker{At: t.ages.Counted, Rev: l.newestRev}
 		}
-		if now.Sub(l.firstSeenAt) >= time.Duration(t.spec.Grace) {
-			if err := t.deleteOrphan(ctx, k, l); err != nil {
-				return fmt.Errorf("delete the keys of the removed resource %s: %w", k, err)
-			}
-			delete(found, k)
+		if starts[name] = start; t.isDue(start) {
+			due = append(due, k)
 		}
 	}
-	t.orphans = found
+	t.orphans = starts
+	for i, k := range due {
+		if i > 0 && i%orphansPerCheck == 0 {
+			if err := t.forgetRecreated(ctx); err != nil {
+				return err
+			}
+		}
+		name := digestName(k.String())
+		if _, stillDue := t.orphans[name]; !stillDue {
+			continue
+		}
+		if err := t.deleteOrphan(ctx, k, found[k]); err != nil {
+			return fmt.Errorf("delete the keys of the removed resource %s: %w", k, err)
+		}
+		delete(t.orphans, name)
+	}
 	return nil
 }
 
 // findOrphans lists the keys that belong to resources without a spec.
 func (t *trimmer) findOrphans(ctx context.Context) (map[cluster.Key]*orphan, error) {
-	const specs = "resources/"
 	existing := newBloomFilter()
-	err := forEachRecord(ctx, t.store, lease.Range{Below: specs, KeysOnly: true}, func(rec cluster.Record) { existing.add(rec.Path[len(specs):]) })
+	err := forEachRecord(ctx, t.store, lease.Range{Below: specRoot, KeysOnly: true}, func(rec cluster.Record) { existing.add(rec.Path[len(specRoot):]) })
 	if err != nil {
 		return nil, err
 	}

@@ -5,8 +5,13 @@ package trim
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
 // expectState checks the keys that are stored for resources.
@@ -15,7 +20,9 @@ func (r *rig) expectState(want ...string) {
 	var got []string
 	for _, below := range []string{"applied/", "asks/", "state/", "status-reports/", "status/", "tokens/"} {
 		for _, name := range r.listKeys(below) {
-			got = append(got, below+name)
+			if !strings.HasPrefix(name, Key.String()) {
+				got = append(got, below+name)
+			}
 		}
 	}
 	if !slices.Equal(got, want) {
@@ -33,7 +40,6 @@ func TestStateOfARemovedResourceIsDeletedAfterItsGrace(t *testing.T) {
 	r.put("applied/webhook/gone", "{}", "status-reports/webhook/gone", "{}", "tokens/webhook/gone", "[]", "tokens/webhook/here", "[]")
 	r.put("status/webhook/held", "{}", "claims/webhook/held", "{}")
 	h := r.hold(graceSpec)
-	h.sweptAt = r.now.Add(-time.Hour)
 	before := []string{
 		"applied/webhook/gone", "asks/webhook/gone/1", "asks/webhook/here/1",
 		"state/webhook/gone/cursor", "state/webhook/gone2/cursor", "state/webhook/here/cursor",
@@ -54,7 +60,6 @@ func TestGraceBeginsWithTheLastWrite(t *testing.T) {
 	r := newRig(t)
 	r.put("state/webhook/w/cursor", "1")
 	h := r.hold(graceSpec)
-	h.sweptAt = r.now.Add(-time.Hour)
 	r.advance(0, h)
 	r.put("state/webhook/w/cursor", "2")
 	r.advance(9*time.Minute, h)
@@ -96,4 +101,93 @@ func TestManyKeysOfARemovedResourceAreDeleted(t *testing.T) {
 	h := r.hold(`{"grace":"0s"}`)
 	r.advance(0, h)
 	r.expectState()
+}
+
+// moveTo starts a run on a node whose clock shows now, and runs its first round. The previous run gets no chance to
+// save anything, as in a crash.
+func (r *rig) moveTo(now time.Duration) *trimmer {
+	r.t.Helper()
+	r.now = cluster.Instant(0).Add(now)
+	h := r.hold(graceSpec)
+	r.advance(0, h)
+	return h
+}
+
+// The grace period is the sum of the times that the holders have measured, whatever their clocks show.
+func TestGraceAccumulatesAcrossHolders(t *testing.T) {
+	r := newRig(t)
+	r.put("tokens/http_poll/p", "[]", "state/http_poll/p/cursor", "1")
+	for _, clock := range []time.Duration{time.Hour, 1000 * time.Hour, time.Second} {
+		r.advance(3*time.Minute, r.moveTo(clock))
+	}
+	h := r.moveTo(5000 * time.Hour)
+	r.advance(59*time.Second, h)
+	r.expectState("state/http_poll/p/cursor", "tokens/http_poll/p")
+	r.advance(time.Second, h)
+	r.expectState()
+	if names := r.listKeys(cluster.StatePath(Key, orphansName)); len(names) > 0 {
+		t.Error("the list of orphans is still stored; want it deleted with the last orphan")
+	}
+}
+
+// Holders that crash before their second round still contribute to the grace period.
+func TestGraceIsSavedBetweenRounds(t *testing.T) {
+	r := newRig(t)
+	r.runner.clock = lease.Boottime
+	r.put("tokens/http_poll/p", "[]")
+	const spec = `{"grace":"1h","every":"1h"}`
+	reported, end := r.run(Key, spec)
+	<-reported
+	select {
+	case <-etcdtest.ContextUntilPut(t, r.e.Endpoints(), "/drm/"+cluster.StatePath(Key, agesName)).Done():
+	case <-r.ctx.Done():
+		t.Fatal("the holder has saved nothing since its first round")
+	}
+	if h := r.hold(spec); time.Duration(h.ages.Counted) < time.Second {
+		t.Errorf("the next holder starts at %v; want at least 1s", time.Duration(h.ages.Counted))
+	}
+	_ = end(nil)
+}
+
+// A resource that is put and removed again gets a new grace period, even if it wrote nothing and no sweep saw its spec.
+func TestSecondRemovalRestartsTheGrace(t *testing.T) {
+	for name, next := range map[string]func(r *rig, h *trimmer, rev int64) *trimmer{
+		"same holder": func(_ *rig, h *trimmer, _ int64) *trimmer { return h },
+		"next holder": func(r *rig, _ *trimmer, _ int64) *trimmer { return r.moveTo(time.Hour) },
+		"compacted history": func(r *rig, _ *trimmer, rev int64) *trimmer {
+			if _, err := etcdtest.Client(r.t, r.e.Endpoints()).Compact(r.ctx, rev); err != nil {
+				r.t.Fatal(err)
+			}
+			return r.moveTo(time.Hour)
+		},
+		"older release": func(r *rig, _ *trimmer, _ int64) *trimmer {
+			r.put(cluster.StatePath(Key, agesName), `{"counted":"5h","marks":[]}`)
+			return r.moveTo(time.Hour)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			r.put("tokens/http_poll/p", "[]")
+			h := r.moveTo(time.Hour)
+			r.advance(9*time.Minute, h)
+			r.put("resources/http_poll/p", "{}")
+			r.put("resources/http_poll/p", "")
+			h = next(r, h, r.put("other", "1"))
+			r.advance(time.Minute, h)
+			r.advance(8*time.Minute, h)
+			r.expectState("tokens/http_poll/p")
+			r.advance(10*time.Minute, h)
+			r.expectState()
+		})
+	}
+}
+
+// Changes of other specs don't prolong the grace period.
+func TestOtherRemovalsKeepTheGrace(t *testing.T) {
+	r := newRig(t)
+	r.put("tokens/http_poll/p", "[]", "tokens/http_poll/p2", "[]", "resources/http_poll/p2", "{}")
+	r.advance(9*time.Minute, r.moveTo(time.Hour))
+	r.put("resources/http_poll/p2", "")
+	r.advance(time.Minute, r.moveTo(time.Hour))
+	r.expectState("tokens/http_poll/p2")
 }

@@ -13,7 +13,8 @@
 //   - No wall clock is used. An event's age is the time that holders of this resource have measured on monotonic clocks
 //     since it was stored. It may therefore be retained longer than necessary, but is never deleted early.
 //   - Every deletion is fenced by the holder's epoch, and applies only if the key is unchanged since the decision.
-//   - The keys of a removed resource are deleted after a grace period, unless it is put again.
+//   - The keys of a removed resource are deleted after a grace period, unless it is put again. The period is measured
+//     like an event's age, so it continues under the next holder.
 //   - A log of any length is scanned in constant memory, and an empty log costs a periodic read and no write.
 //     BenchmarkPass measures the time and memory of a pass over 1,000,000 events.
 package trim
@@ -24,6 +25,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"sort"
 	"time"
 
@@ -100,8 +102,9 @@ type trimmer struct {
 	trimmedRev int64 // all expired events up to this revision are deleted
 	hasOverdue bool  // some events are past retention, and retained only because a webhook needs them
 	lossErr    error // describes the needed events that the last pass deleted, if any
-	orphans    map[cluster.Key]*orphan
-	sweptAt    cluster.Instant // when orphans was last updated
+
+	orphans, savedOrphans graceStarts     // now, and as last stored
+	startedAt, sweptAt    cluster.Instant // when this run and its last sweep began
 }
 
 // Run implements cluster.Runner. It trims until ctx ends. It returns a permanent error if the spec is invalid.
@@ -132,23 +135,27 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 		if more {
 			continue
 		}
-		select {
-		case <-every.C:
-		case <-ctx.Done():
+		if err := h.awaitRound(ctx, every.C); err != nil {
+			return errors.Join(err, h.saveAges())
 		}
 	}
 }
 
-// newTrimmer returns the state for a new run, with the ageIndex that the previous holder stored.
+// newTrimmer returns the state for a new run, with the ageIndex and graceStarts that the previous holder stored.
 func (r *Runner) newTrimmer(s *spec, c cluster.Claim) (*trimmer, error) {
+	now := r.clock()
 	h := &trimmer{
-		Runner: r, claim: c, spec: s, page: r.book.Page(c), perPass: maxEventsPerPass, countedAt: r.clock(), orphans: map[cluster.Key]*orphan{},
+		Runner: r, claim: c, spec: s, page: r.book.Page(c), perPass: maxEventsPerPass,
+		countedAt: now, startedAt: now, sweptAt: now.Add(-time.Duration(s.Grace)),
 	}
 	records, err := h.page.Load(c.Held)
 	if err != nil {
 		return nil, err
 	}
 	for _, rec := range records {
+		if rec.Name == orphansName && json.Unmarshal(rec.Value, &h.savedOrphans) != nil {
+			h.savedOrphans = nil // the grace periods start again
+		}
 		if rec.Name != agesName {
 			continue
 		}
@@ -158,20 +165,23 @@ func (r *Runner) newTrimmer(s *spec, c cluster.Claim) (*trimmer, error) {
 		h.ages.dropMarkersAbove(rec.Rev)
 	}
 	h.savedAge = h.ages.Counted
+	if h.ages.SpecsRev != 0 {
+		h.orphans = maps.Clone(h.savedOrphans)
+	}
 	return h, nil
 }
 
 // agesName is the name of the ageIndex in the resource's state.
 const agesName = "ages"
 
-// runRound updates the ageIndex, runs a pass if events may be due, and sweeps orphans every half grace period. more
-// reports that the next round should follow immediately.
+// runRound updates the ageIndex, runs a pass if events may be due, and tends the orphans. more reports that the next
+// round should follow immediately.
 func (t *trimmer) runRound(ctx context.Context) (more bool, err error) {
 	n, rev, err := t.store.Count(ctx, lease.Range{Below: events.Root})
 	if err != nil {
 		return false, fmt.Errorf("count events: %w", err)
 	}
-	now := t.advanceAge()
+	t.advanceAge()
 	if n > 0 && t.ages.addMarker(rev, t.spec) {
 		// A full store refuses this write but accepts deletions, which are what it needs.
 		if err := t.saveAges(); err != nil && !errors.Is(err, cluster.ErrRefused) {
@@ -183,9 +193,8 @@ func (t *trimmer) runRound(ctx context.Context) (more bool, err error) {
 			return false, err
 		}
 	}
-	if !more && now.Sub(t.sweptAt) >= time.Duration(t.spec.Grace)/2 {
-		t.sweptAt = now
-		err = t.sweepOrphans(ctx, now)
+	if !more {
+		err = t.tendOrphans(ctx)
 	}
 	return more, err
 }
@@ -198,20 +207,30 @@ func (t *trimmer) advanceAge() cluster.Instant {
 	return now
 }
 
-// saveAges stores the ageIndex for the next holder, if it has markers and has advanced since it was last stored.
+// saveAges stores the ageIndex and the graceStarts for the next holder, in one write. It does nothing if they are
+// empty or unchanged.
 func (t *trimmer) saveAges() error {
 	t.advanceAge()
-	if len(t.ages.Marks) == 0 || t.savedAge == t.ages.Counted || t.claim.Held.Err() != nil {
+	sameOrphans := maps.Equal(t.orphans, t.savedOrphans)
+	if sameOrphans && (len(t.ages.Marks)+len(t.orphans) == 0 || t.savedAge == t.ages.Counted) || t.claim.Held.Err() != nil {
 		return nil
 	}
 	value, err := json.Marshal(t.ages)
 	if err != nil {
 		return fmt.Errorf("encode the ages of events: %w", err)
 	}
-	if err := t.page.Write(t.claim.Held, state.Change{Name: agesName, Value: value}); err != nil {
+	changes := []state.Change{{Name: agesName, Value: value}}
+	if !sameOrphans {
+		change, err := t.orphans.encodeChange()
+		if err != nil {
+			return fmt.Errorf("encode the grace periods: %w", err)
+		}
+		changes = append(changes, change)
+	}
+	if err := t.page.Write(t.claim.Held, changes...); err != nil {
 		return err
 	}
-	t.savedAge = t.ages.Counted
+	t.savedAge, t.savedOrphans = t.ages.Counted, maps.Clone(t.orphans)
 	return nil
 }
 
@@ -296,6 +315,9 @@ func parseSpec(raw []byte) (*spec, error) {
 type ageIndex struct {
 	Counted cluster.Duration `json:"counted"`
 	Marks   []ageMarker      `json:"marks"` // oldest first
+	// SpecsRev is the revision up to which the graceStarts account for changes of specs. They are void if it is 0, as
+	// after a write by an older release.
+	SpecsRev int64 `json:"specs_rev,string,omitempty"`
 }
 
 // ageMarker records that the store was at revision Rev when the accumulated time was At.
@@ -343,9 +365,12 @@ func (a *ageIndex) revOlderThan(age time.Duration) int64 {
 	return a.Marks[n-1].Rev
 }
 
-// dropMarkersAbove removes the markers above a revision. They come from another store, from which these keys were
-// restored.
+// dropMarkersAbove removes the markers above a revision, and a SpecsRev above it. They come from another store, from
+// which these keys were restored.
 func (a *ageIndex) dropMarkersAbove(above int64) {
 	n := sort.Search(len(a.Marks), func(i int) bool { return a.Marks[i].Rev > above })
 	a.Marks = a.Marks[:n]
+	if a.SpecsRev > above {
+		a.SpecsRev = 0
+	}
 }

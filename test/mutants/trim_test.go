@@ -43,6 +43,26 @@ var trimMutants = []mutant{
 		in:    "resources/trim", test: "TestRecreatedResourceKeepsItsKeys", output: `kept`,
 	},
 	{
+		rule: "A grace period continues under the next holder.", broken: "each holder starts the grace period again",
+		edits: []edit{{"resources/trim/trim.go", "h.orphans = maps.Clone(h.savedOrphans)", "h.orphans = nil"}},
+		in:    "resources/trim", test: "TestGraceAccumulatesAcrossHolders", output: `kept \["state`,
+	},
+	{
+		rule: "A holder that crashes between rounds has saved its part of a grace period.", broken: "grace periods are saved only in rounds",
+		edits: []edit{{"resources/trim/grace.go", "case <-tend:\n", "case <-tend:\n			continue\n"}},
+		in:    "resources/trim", test: "TestGraceIsSavedBetweenRounds", output: `has saved nothing`,
+	},
+	{
+		rule: "Each removal starts a full grace period.", broken: "changes of specs are ignored",
+		edits: []edit{{"resources/trim/grace.go", "delete(t.orphans, digestName(rec.Path[len(specRoot):]))", "_ = rec"}},
+		in:    "resources/trim", test: "TestSecondRemovalRestartsTheGrace", output: `kept \[\]`,
+	},
+	{
+		rule: "A grace period starts again if its history is unknown.", broken: "compacted changes count as no changes",
+		edits: []edit{{"resources/trim/grace.go", "		clear(t.orphans)\n", ""}},
+		in:    "resources/trim", test: "TestSecondRemovalRestartsTheGrace", output: `kept \[\]`,
+	},
+	{
 		rule: "Beyond max_events, consumed events are deleted first.", broken: "needed and passed events are deleted by age alone",
 		edits: []edit{{"resources/trim/pass.go", "	case v.consumed:\n		p.consumed.Add(v)\n", ""}},
 		in:    "resources/trim", test: "TestMaxEventsDeletesPassedThenOldestEvents", output: `want map\[passed`,
