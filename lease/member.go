@@ -25,6 +25,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/times"
 )
 
@@ -325,11 +326,36 @@ func (s *Store) monitorEtcd() {
 	}
 }
 
-// listMembers reads etcd's member list linearizably.
+// listMembers reads etcd's member list linearizably, and records it for MemberURLs.
 func (s *Store) listMembers(ctx context.Context) (*pb.MemberListResponse, error) {
-	return hedge(ctx, s, "check", slowHedgeDelay, func(ctx context.Context, m *member) (*pb.MemberListResponse, error) {
+	answer, err := hedge(ctx, s, "check", slowHedgeDelay, func(ctx context.Context, m *member) (*pb.MemberListResponse, error) {
 		return m.listMembers(ctx, true)
 	})
+	if err == nil {
+		s.lastList.Store(&memberList{answer.Members, Boottime()})
+	}
+	return answer, err
+}
+
+// memberList is etcd's member list, and the time at which it was received.
+type memberList struct {
+	members []*pb.Member
+	at      cluster.Instant
+}
+
+// MemberURLs returns the client and peer URLs of all members that etcd lists, including learners and members that have
+// not started. It sends a request only if the last list is older than twice Config.TendEvery. If that request fails, it
+// returns the error together with the URLs of the last list.
+func (s *Store) MemberURLs(ctx context.Context) (urls []string, err error) {
+	if last := s.lastList.Load(); last == nil || Boottime().Sub(last.at) >= 2*s.cfg.TendEvery {
+		_, err = s.listMembers(ctx)
+	}
+	if last := s.lastList.Load(); last != nil {
+		for _, m := range last.members {
+			urls = slices.Concat(urls, m.ClientURLs, m.PeerURLs)
+		}
+	}
+	return urls, s.wrapError("list etcd's members", err)
 }
 
 // identifyMembers updates the member ID and cluster ID of each member, and returns the members that respond.

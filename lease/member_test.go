@@ -77,6 +77,18 @@ func TestStoreFollowsMembershipChanges(t *testing.T) {
 	commit(t, s, put("claims/a/2"))
 }
 
+// MemberURLs sends no request while the last member list is recent.
+func TestMemberURLsReuseTheLastList(t *testing.T) {
+	t.Parallel()
+	e := etcdtest.Start(t)
+	s := open(t, e.Endpoints(), func(c *Config) { c.TendEvery = time.Hour })
+	eventually(t, "the first poll", func() bool { return s.lastList.Load() != nil })
+	e.Stop()
+	if urls, err := s.MemberURLs(testContext(t)); err != nil || len(urls) != 2 {
+		t.Errorf("the URLs are %q, %v; want a client and a peer URL from the last poll", urls, err)
+	}
+}
+
 // The address that a member advertises may be unusable from here.
 func TestUnreachableAdvertisedAddressIsSkipped(t *testing.T) {
 	for _, c := range []struct {

@@ -30,9 +30,10 @@ type Store struct {
 	reconnects reconnectSignal
 
 	members     atomic.Pointer[[]*member]
-	membersMu   sync.Mutex             // serializes changes of members
-	wakeMonitor chan struct{}          // makes monitorEtcd poll immediately
-	preferred   atomic.Pointer[member] // the member that responded last
+	membersMu   sync.Mutex                 // serializes changes of members
+	wakeMonitor chan struct{}              // makes monitorEtcd poll immediately
+	preferred   atomic.Pointer[member]     // the member that responded last
+	lastList    atomic.Pointer[memberList] // nil before the first listing
 
 	rounds atomic.Int64 // number of renewal rounds started
 	minTTL atomic.Int64 // the shortest TTL renewed, in nanoseconds; 0 before the first renewal
