@@ -114,7 +114,7 @@ func (o Options) newExtension(env node.Env) node.Extension {
 	all := newRunners(e)
 	ext.Runners, ext.Send = all, all[websocket.Kind].(*websocket.Runner).Send
 	ext.Observers = append(ext.Observers, ext.Rates.Observe, burst.Observe)
-	ext.Services = append(ext.Services, ext.Rates.Run, burst.Run)
+	ext.Services = append(ext.Services, ext.Rates.Run, burst.Run, func(context.Context) error { e.etcd.startRefresh(); return nil })
 	if o.Receive != nil {
 		check := newReceiveCheck(env)
 		ext.Labels = map[string]string{cluster.ReceiveLabel: "true"}
@@ -126,6 +126,7 @@ func (o Options) newExtension(env node.Env) node.Extension {
 		}
 	}
 	ext.Close = func() {
+		defer e.etcd.close()
 		e.clients.Close()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
@@ -156,15 +157,16 @@ func (o Options) newDependencies(env node.Env, meter resources.Meter, topicFull 
 	} else if files.Limit > 0 {
 		env.Log.Info("the open file limit bounds the connections of resources", "connections", files.Resources, "limit", files.Limit)
 	}
+	etcd := newEtcdAddresses(env.Etcd, env.Log)
 	guard := &resources.Guard{
-		AllowLoopback: o.AllowLoopback, AllowPrivate: o.AllowPrivate, StoreNow: (&etcdAddresses{store: env.Etcd, log: env.Log}).current,
+		AllowLoopback: o.AllowLoopback, AllowPrivate: o.AllowPrivate, StoreNow: etcd.current,
 		Descriptors: files.Resources, Meter: meter,
 	}
 	e := dependencies{
 		origin: webhookOrigin(env.Etcd), userAgent: "drm/" + env.Version, store: env.Etcd, topics: env.Topics, book: env.Book, guard: guard,
 		budgets: resources.NewBudgets(func() int { return env.Stats().Working }, meter),
 		clients: post.NewClients(guard), dialer: redisconn.NewDialer(guard),
-		meter: meter, log: slog.New(logs.Limit(env.Log.Handler())), allRunners: env.Runners,
+		meter: meter, log: slog.New(logs.Limit(env.Log.Handler())), allRunners: env.Runners, etcd: etcd,
 	}
 	if env.Etcd != nil {
 		e.publish = env.Publish

@@ -6,13 +6,8 @@ import (
 	"encoding/json"
 	"log/slog"
 	"maps"
-	"net"
-	"net/netip"
-	"net/url"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
@@ -41,6 +36,7 @@ type dependencies struct {
 	topics     *events.Log
 	book       *state.Book
 	guard      *resources.Guard
+	etcd       *etcdAddresses
 	budgets    *resources.Budgets
 	clients    *post.Clients
 	nats       *natsconn.Conns
@@ -111,56 +107,4 @@ func webhookOrigin(store *lease.Store) string {
 		return "drm"
 	}
 	return cmp.Or(strings.ReplaceAll(strings.Trim(store.Prefix(), "/"), "/", "."), "drm")
-}
-
-// etcdAddresses caches the IP addresses of etcd's members, which the egress guard blocks.
-type etcdAddresses struct {
-	store *lease.Store // nil with the in-memory store
-	log   *slog.Logger
-
-	mu        sync.Mutex
-	endpoints []string // the endpoints that resolved belongs to
-	resolved  []netip.AddrPort
-}
-
-// current returns the members' addresses. It resolves them again when the endpoints have changed.
-func (a *etcdAddresses) current() []netip.AddrPort {
-	if a.store == nil {
-		return nil
-	}
-	endpoints := a.store.Endpoints()
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if !slices.Equal(endpoints, a.endpoints) {
-		a.endpoints, a.resolved = endpoints, resolveEndpoints(endpoints, a.log)
-	}
-	return a.resolved
-}
-
-// resolveEndpoints looks up the addresses of etcd endpoints. It logs names that don't resolve, and skips them.
-func resolveEndpoints(endpoints []string, log *slog.Logger) []netip.AddrPort {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-	defer cancel()
-	var all []netip.AddrPort
-	for _, endpoint := range endpoints {
-		if !strings.Contains(endpoint, "://") {
-			endpoint = "http://" + endpoint
-		}
-		u, err := url.Parse(endpoint)
-		if err != nil {
-			continue // the store refuses such an endpoint
-		}
-		port, err := net.DefaultResolver.LookupPort(ctx, "tcp", u.Port())
-		if err != nil {
-			continue
-		}
-		ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", u.Hostname())
-		if err != nil {
-			log.Warn("the egress guard can't resolve an etcd endpoint, so it doesn't block that address", "endpoint", u.Host, "err", err)
-		}
-		for _, ip := range ips {
-			all = append(all, netip.AddrPortFrom(ip, uint16(port)))
-		}
-	}
-	return all
 }

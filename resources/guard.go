@@ -175,18 +175,12 @@ func (g *Guard) blockReason(to netip.AddrPort) string {
 
 // isStore reports whether addr and port reach drm's own store.
 func (g *Guard) isStore(addr netip.Addr, port uint16) bool {
-	stores := g.Store
-	if g.StoreNow != nil {
-		stores = append(slices.Clone(stores), g.StoreNow()...)
-	}
-	for _, s := range stores {
-		own := s.Addr().Unmap()
+	isMatch := func(s netip.AddrPort) bool {
+		own := effectiveAddr(s.Addr())
 		local := own.IsLoopback() || own.IsUnspecified()
-		if s.Port() == port && (own == addr || local && (addr.IsLoopback() || addr.IsUnspecified())) {
-			return true
-		}
+		return s.Port() == port && (own == addr || local && (addr.IsLoopback() || addr.IsUnspecified()))
 	}
-	return false
+	return slices.ContainsFunc(g.Store, isMatch) || g.StoreNow != nil && slices.ContainsFunc(g.StoreNow(), isMatch)
 }
 
 func inAnyPrefix(addr netip.Addr, ranges []netip.Prefix) bool {

@@ -59,7 +59,7 @@ func mutants() []mutant {
 	return slices.Concat(
 		electionMutants, limboMutants, outageMutants, planMutants, lockMutants, containMutants,
 		startMutants, stopMutants, trustMutants, writeMutants,
-		controlMutants, engineMutants, eventsMutants, helpersMutants, historyMutants, leaseMutants,
+		controlMutants, engineMutants, eventsMutants, helpersMutants, historyMutants, kindsMutants, leaseMutants,
 		libraryMutants, metricsMutants, pollMutants, postMutants, redisMutants, resourcesMutants,
 		serverMutants, sinkMutants, stateMutants, superviseMutants, trimMutants, webhookMutants,
 		websocketMutants,
@@ -155,7 +155,7 @@ func (m mutant) testDir() string { return cmp.Or(m.in, "cluster") }
 // breaksEgressGuard reports whether a mutant breaks the guard that limits where specs may connect. Such a mutant runs
 // only without a network, so that a mistake in its tests can't reach another machine.
 func (m mutant) breaksEgressGuard() bool {
-	return slices.ContainsFunc(m.edits, func(e edit) bool { return e.file == "resources/guard.go" })
+	return slices.ContainsFunc(m.edits, func(e edit) bool { return e.file == "resources/guard.go" || e.file == "kinds/etcd_addresses.go" })
 }
 
 // build compiles a mutant's tests with an overlay.

@@ -1,0 +1,62 @@
+//go:build e2e
+
+package mutants
+
+// kindsMutants break the rules by which the egress guard learns etcd's addresses.
+var kindsMutants = []mutant{
+	{
+		rule: "The peer URLs of etcd's members are blocked.", broken: "only client URLs are listed",
+		edits: []edit{{"lease/member.go", "m.ClientURLs, m.PeerURLs", "m.ClientURLs"}},
+		in:    "kinds", test: "TestAllListedMembersAreBlocked", output: `want it blocked as etcd: true`,
+	},
+	{
+		rule: "The endpoints are blocked without a member list.", broken: "only listed URLs are blocked",
+		edits: []edit{{"kinds/etcd_addresses.go", "append(store.Endpoints(), listed...)", "listed"}},
+		in:    "kinds", test: "TestAllListedMembersAreBlocked", output: `want it blocked as etcd: true`,
+	},
+	{
+		rule: "A failed listing keeps the last member list.", broken: "an error hides the last member list",
+		edits: []edit{{"lease/member.go", "last != nil {", "last != nil && err == nil {"}},
+		in:    "kinds", test: "TestAllListedMembersAreBlocked", output: `want it blocked as etcd: true`,
+	},
+	{
+		rule: "A recent member list is reused.", broken: "each call lists the members",
+		edits: []edit{{"lease/member.go", ">= 2*s.cfg.TendEvery", ">= 0"}},
+		in:    "lease", test: "TestMemberURLsReuseTheLastList", output: `from the last poll`,
+	},
+	{
+		rule: "The first dial waits for the member list.", broken: "the first refresh has the short wait",
+		edits: []edit{{"kinds/etcd_addresses.go", "if a.ready != nil {", "if true {"}},
+		in:    "kinds", test: "TestFirstDialWaitsForTheMemberList", output: `want it blocked as etcd: true`,
+	},
+	{
+		rule: "Later dials wait only briefly for a lookup.", broken: "dials wait for every lookup",
+		edits: []edit{{"kinds/etcd_addresses.go", "if a.ready != nil {", "if false {"}},
+		in:    "kinds", test: "TestEtcdNamesAreResolvedAgain", output: `two dials waited`,
+	},
+	{
+		rule: "The names of etcd's members are resolved again.", broken: "names are resolved once",
+		edits: []edit{{"kinds/etcd_addresses.go", "time.Since(a.refreshedAt) < addressMaxAge", "a.ready != nil"}},
+		in:    "kinds", test: "TestEtcdNamesAreResolvedAgain", output: `want it blocked as etcd: true`,
+	},
+	{
+		rule: "A failed lookup keeps the name's addresses.", broken: "a failed lookup clears them",
+		edits: []edit{{"kinds/etcd_addresses.go", "; result.err == nil {", "; true {"}},
+		in:    "kinds", test: "TestEtcdNamesAreResolvedAgain", output: `want it blocked as etcd: true`,
+	},
+	{
+		rule: "A failing lookup is logged once.", broken: "each failure is logged",
+		edits: []edit{{"kinds/etcd_addresses.go", "!a.failing[subject] && ", ""}},
+		in:    "kinds", test: "TestEtcdNamesAreResolvedAgain", output: `want once`,
+	},
+	{
+		rule: "A member on this machine is blocked on all of its addresses.", broken: "only the advertised address is blocked",
+		edits: []edit{{"kinds/etcd_addresses.go", "slices.Concat(ips, a.own)", "slices.Concat(ips)"}},
+		in:    "kinds", test: "TestAddressesOfEtcdURLs", output: `want it blocked as etcd: true`,
+	},
+	{
+		rule: "A member whose name resolves through NAT64 is blocked.", broken: "the store's addresses keep their NAT64 form",
+		edits: []edit{{"resources/guard.go", "effectiveAddr(s.Addr())", "s.Addr().Unmap()"}},
+		in:    "kinds", test: "TestAddressesOfEtcdURLs", output: `want it blocked as etcd: true`,
+	},
+}
