@@ -4,8 +4,10 @@ package trim
 
 import (
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -190,4 +192,25 @@ func TestOtherRemovalsKeepTheGrace(t *testing.T) {
 	r.put("resources/http_poll/p2", "")
 	r.advance(time.Minute, r.moveTo(time.Hour))
 	r.expectState("tokens/http_poll/p2")
+}
+
+// A long sweep notices the resources that are put and removed again while it deletes others.
+func TestRemovalDuringASweepRestartsTheGrace(t *testing.T) {
+	r := newRig(t)
+	var tokens, specs, removals []string
+	for i := range orphansPerCheck + 5 {
+		tokens = append(tokens, fmt.Sprint("tokens/http_poll/", i), "[]")
+		specs = append(specs, fmt.Sprint("resources/http_poll/", i), "{}")
+		removals = append(removals, fmt.Sprint("resources/http_poll/", i), "")
+	}
+	r.put(tokens...)
+	h := r.moveTo(time.Hour)
+	recreate := sync.OnceFunc(func() { r.put(specs...); r.put(removals...) })
+	r.runner.logger = slog.New(slog.NewTextHandler(r.log, &slog.HandlerOptions{
+		ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr { recreate(); return a }, // when the first deletion is logged
+	}))
+	r.advance(10*time.Minute, h)
+	if left := r.listKeys("tokens/"); len(left) < 5 {
+		t.Errorf("%d tokens are left; want at least 5", len(left))
+	}
 }

@@ -63,6 +63,11 @@ var trimMutants = []mutant{
 		in:    "resources/trim", test: "TestSecondRemovalRestartsTheGrace", output: `kept \[\]`,
 	},
 	{
+		rule: "A long sweep reads the changes of specs again.", broken: "a sweep reads them once",
+		edits: []edit{{"resources/trim/leftover.go", "i > 0 && i%orphansPerCheck == 0", "i < 0"}},
+		in:    "resources/trim", test: "TestRemovalDuringASweepRestartsTheGrace", output: `tokens are left`,
+	},
+	{
 		rule: "Beyond max_events, consumed events are deleted first.", broken: "needed and passed events are deleted by age alone",
 		edits: []edit{{"resources/trim/pass.go", "	case v.consumed:\n		p.consumed.Add(v)\n", ""}},
 		in:    "resources/trim", test: "TestMaxEventsDeletesPassedThenOldestEvents", output: `want map\[passed`,
