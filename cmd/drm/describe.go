@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/control/history"
 	"github.com/drm-cluster/drm/internal/feed/rates"
@@ -97,7 +98,7 @@ func (c *nodeClient) readKeys(ctx context.Context, key cluster.Key, d *descripti
 			continue
 		}
 		var unreadable error
-		d.Spec, unreadable = server.Redact(r.Value)
+		d.Spec, _, unreadable = mask.Spec(r.Value)
 		if unreadable != nil {
 			d.Unknown = append(d.Unknown, unreadable.Error())
 		}

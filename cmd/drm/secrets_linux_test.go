@@ -93,7 +93,7 @@ func specsWithSecrets(t *testing.T, here string, n int) map[string]string {
 		{"type": "api_key", "header": "X-Key", "value": canary},
 		{
 			"type": "oauth2_client_credentials", "token_url": "http://" + here + "/" + canary,
-			"client_id": canary, "client_secret": canary,
+			"client_id": "shop", "client_secret": canary,
 		},
 	} {
 		raw, err := json.Marshal(feed("auth", auth))

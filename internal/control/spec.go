@@ -185,12 +185,13 @@ func (c *Client) PutIf(ctx context.Context, key cluster.Key, spec []byte, precon
 	if c.cfg.Kind(key.Kind).Check == nil {
 		result.Warnings = []string{"this node doesn't run the kind " + key.Kind + ", so the spec was not checked for that kind"}
 	}
-	spec, invalid := c.checkSubmitted(ctx, key, spec)
 	var err error
 	result.Rev, err = c.updateSpec(ctx, key, func(old cluster.Record) (*cluster.Op, error) {
-		switch err := precondition(old.Rev); {
-		case err != nil:
+		if err := precondition(old.Rev); err != nil {
 			return nil, err
+		}
+		spec, invalid := c.checkSubmitted(ctx, key, spec, old.Value)
+		switch {
 		case invalid != nil:
 			return nil, invalid
 		case old.Rev == 0:
@@ -206,8 +207,9 @@ func (c *Client) PutIf(ctx context.Context, key cluster.Key, spec []byte, precon
 	return result, err
 }
 
-// checkSubmitted checks a spec that comes from outside this program, and returns it in UTF-8.
-func (c *Client) checkSubmitted(ctx context.Context, key cluster.Key, spec []byte) ([]byte, *InvalidSpecError) {
+// checkSubmitted checks a spec that comes from outside this program. It returns the spec in UTF-8, and with the values
+// of stored that the client was shown as masks and has left unchanged.
+func (c *Client) checkSubmitted(ctx context.Context, key cluster.Key, spec, stored []byte) ([]byte, *InvalidSpecError) {
 	spec, err := text.UTF8(spec)
 	if err != nil {
 		return nil, newInvalidSpecError(fmt.Errorf("the spec %w", err))
@@ -215,6 +217,7 @@ func (c *Client) checkSubmitted(ctx context.Context, key cluster.Key, spec []byt
 	if !bytes.HasPrefix(bytes.TrimSpace(spec), []byte("{")) {
 		return nil, newInvalidSpecError(errors.New(`the spec must be a JSON object, such as {"url": …}`))
 	}
+	spec = mask.Restore(spec, stored)
 	if field := mask.Find(spec); field != "" {
 		return nil, &InvalidSpecError{[]Mistake{{Field: field, Message: field + " " + mask.Problem}}}
 	}

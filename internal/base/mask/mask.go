@@ -1,17 +1,12 @@
-// Package mask redacts possible secrets in logs, API responses and command output.
+// Package mask keeps secrets out of logs, API responses and command output.
 //
-// A secret can't be recognised reliably, so the package shows only text that looks harmless: the parts of a URL that
-// consist of short words, and text without long runs of letters and digits. The unmasked spec is in etcd.
+// Values removes secrets that are known. All else is a heuristic, because a secret can't be recognised reliably: Spec
+// goes by names and by the look of values, and URL and Text by the look alone. The unmasked spec is in etcd.
 package mask
 
 import (
-	"bytes"
-	"encoding/json"
-	"fmt"
-	"maps"
 	"net/url"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 	"unicode"
@@ -77,88 +72,4 @@ func File(path string) string {
 // compileLazily compiles a pattern on first use, which keeps the cost out of every program's start-up.
 func compileLazily(pattern string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
-}
-
-// Problem completes an error message that begins with the field that Find returned.
-const Problem = "contains " + Placeholder + ", the mask that drm shows in place of a possible secret; write the real value " +
-	`(drm get -o yaml exports it). If you do mean these letters, write \u0078xxxx in JSON`
-
-// masked matches Placeholder where masking leaves it: in place of a whole token, or of a part of a URL.
-var masked = compileLazily(`(^|[^\w+/=-])` + Placeholder + `($|[^\w+/=-])|[/=]` + Placeholder + `($|[/@&?#"])`)
-
-// Find returns the first field of a JSON spec whose value contains a mask, such as "url" or "subscribe[0].key", or ""
-// if there is none.
-func Find(spec []byte) (field string) {
-	var value any
-	decoder := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(spec, []byte("\ufeff"))))
-	decoder.UseNumber()
-	if !bytes.Contains(spec, []byte(Placeholder)) || decoder.Decode(&value) != nil {
-		return ""
-	}
-	field, _ = findMask(value)
-	return strings.TrimPrefix(field, ".")
-}
-
-// findMask returns the path of the first string in a decoded JSON value that contains a mask.
-func findMask(value any) (path string, found bool) {
-	switch value := value.(type) {
-	case string:
-		return "", masked().MatchString(value)
-	case []any:
-		for i, element := range value {
-			if path, found := findMask(element); found {
-				return fmt.Sprintf("[%d]%s", i, path), true
-			}
-		}
-	case map[string]any:
-		for _, name := range slices.Sorted(maps.Keys(value)) {
-			if path, found := findMask(value[name]); found {
-				return "." + name + path, true
-			}
-		}
-	}
-	return "", false
-}
-
-const wordPattern = `(\d{0,4}([a-z]{1,14}|[A-Z]{1,10})|[a-z]{0,14}([A-Z][a-z]{2,13}){1,3}|[a-z]{1,14}\d{1,3}|\d{1,5})`
-
-var (
-	// words matches symbols and settings, such as BTC-USD, btcusdt@depth20@100ms and 10.
-	words           = compileLazily(`^!?` + wordPattern + `([._@,:/-]` + wordPattern + `)*$`)
-	secretParameter = compileLazily(`(?i)key|tok|secret|pass|pw|auth|sig|code|cred|sess|ticket|jwt|access|appid|^(.|sid|pin|otp)$`)
-)
-
-// SpecURL masks the credentials, the fragment, the query values and the possible keys in the path of a URL. With
-// showWords, path segments and query values that consist of short words stay, unless a parameter's name suggests a
-// secret.
-func SpecURL(raw string, showWords bool) string {
-	u, err := url.Parse(raw)
-	if err != nil {
-		return Placeholder
-	}
-	if u.User != nil {
-		u.User = url.User(Placeholder)
-	}
-	segments := strings.Split(u.Path, "/")
-	for i, segment := range segments {
-		if !showWords || !words().MatchString(segment) {
-			segments[i] = Path(segment)
-		}
-	}
-	u.Path = strings.Join(segments, "/") // String ignores a RawPath that no longer matches
-	pairs := strings.Split(u.RawQuery, "&")
-	for i, pair := range pairs {
-		name, value, _ := strings.Cut(pair, "=")
-		plain, _ := url.QueryUnescape(value) // "" after an error, which is not a word
-		if value == "" {
-			pairs[i] = Text(pair)
-		} else if !showWords || secretParameter().MatchString(name) || !words().MatchString(plain) {
-			pairs[i] = name + "=" + Placeholder
-		}
-	}
-	u.RawQuery = strings.Join(pairs, "&")
-	if u.Fragment != "" {
-		u.Fragment, u.RawFragment = Placeholder, ""
-	}
-	return u.String()
 }

@@ -33,6 +33,7 @@ func Equivalent(kind string, stored, wanted []byte) bool {
 func Difference(kind string, oldSpec, newSpec []byte) (lines []string) {
 	before, oldOrder := flatten(kind, oldSpec)
 	after, newOrder := flatten(kind, newSpec)
+	shownBefore, shownAfter := flattenMasked(kind, oldSpec), flattenMasked(kind, newSpec)
 	all := maps.Clone(before)
 	maps.Copy(all, after)
 	for _, path := range slices.Sorted(maps.Keys(all)) {
@@ -41,7 +42,7 @@ func Difference(kind string, oldSpec, newSpec []byte) (lines []string) {
 		if had && has && old == now {
 			continue
 		}
-		old, now = maskValue(path, old), maskValue(path, now)
+		old, now = shownBefore[path], shownAfter[path]
 		if had && has && old == now {
 			lines = append(lines, fmt.Sprintf("~ %s: %s (the change is masked)", path, now))
 			continue
@@ -60,6 +61,13 @@ func Difference(kind string, oldSpec, newSpec []byte) (lines []string) {
 		}
 	}
 	return lines
+}
+
+// flattenMasked returns the values of flatten with secrets masked, for terminals and the logs of CI.
+func flattenMasked(kind string, spec []byte) map[string]string {
+	masked, _, _ := mask.Spec(spec) // nil if the spec is not JSON, which flatten reports
+	values, _ := flatten(kind, masked)
+	return values
 }
 
 // flatten returns the scalar values of a spec as JSON, and the member names of the objects in messages, both by path.
@@ -94,22 +102,6 @@ func flatten(kind string, spec []byte) (values map[string]string, order map[stri
 	return values, order
 }
 
-var secretField = regexp.MustCompile(`(?i)password|passphrase|secret|token($|[^_]|_[^u])|seed|creds|cookie|authorization|api.?key|auth\..*value`)
-
-// maskValue returns the JSON value at path with any secret masked, for display on terminals and in CI logs.
-func maskValue(path, value string) string {
-	var text string
-	switch {
-	case json.Unmarshal([]byte(value), &text) != nil || strings.HasSuffix(path, ".from_env") || strings.HasSuffix(path, ".from_file"):
-		return value
-	case secretField.MatchString(path):
-		return mask.Placeholder
-	case strings.Contains(text, "://") && !strings.Contains(text, " "):
-		return `"` + mask.SpecURL(text, true) + `"`
-	}
-	return mask.Text(value)
-}
-
 // Canonical returns a spec in canonical JSON, so that equal values have equal bytes. It returns invalid JSON unchanged.
 func Canonical(spec []byte) []byte {
 	if v, err := resources.ParseExact(spec); err == nil {
@@ -125,10 +117,7 @@ func Export(key cluster.Key, spec []byte) (exported []byte, hasSecret bool, err 
 	if spec, err = text.UTF8(spec); err != nil || !json.Valid(spec) {
 		return nil, false, fmt.Errorf("export %s: its spec is not JSON; fix it with drm edit, or remove it", key)
 	}
-	values, _ := flatten(key.Kind, spec)
-	for path, value := range values {
-		hasSecret = hasSecret || !strings.Contains(value, "${") && strings.Contains(maskValue(path, value), mask.Placeholder)
-	}
+	_, secrets, _ := mask.Spec(spec)
 	wrapped := fmt.Appendf(nil, `{"kind":%q,"id":%q,"spec":%s}`, key.Kind, key.ID, spec)
 	exported, err = convertToYAML(wrapped, false)
 	if back, _ := readDocuments(exported, true); len(back) == 1 {
@@ -136,5 +125,5 @@ func Export(key cluster.Key, spec []byte) (exported []byte, hasSecret bool, err 
 			exported, err = convertToYAML(wrapped, true)
 		}
 	}
-	return exported, hasSecret, err
+	return exported, len(secrets) > 0, err
 }

@@ -15,7 +15,7 @@ func TestDifference(t *testing.T) {
 	was := `{"url":"wss://a.example/ws?key=1","auth":{"type":"bearer","token":"hunter2"},"n":1.0,"topics":["a"],"id":12345678901234567890}`
 	is := `{"id":12345678901234567891, "n":1, "url":"wss://a.example/ws?key=2","auth":{"type":"bearer","token":"hunter3"},"topics":["a","b"],"weight":2}`
 	want := []string{
-		"~ auth.token: xxxxx (the change is masked)", "- id: 12345678901234567890", "+ id: 12345678901234567891", `+ topics[1]: "b"`,
+		`~ auth.token: "xxxxx" (the change is masked)`, "- id: 12345678901234567890", "+ id: 12345678901234567891", `+ topics[1]: "b"`,
 		`~ url: "wss://a.example/ws?key=xxxxx" (the change is masked)`, "+ weight: 2",
 	}
 	if got := Difference("websocket", []byte(was), []byte(is)); !slices.Equal(got, want) {
@@ -31,7 +31,7 @@ func TestSame(t *testing.T) {
 		{"http_poll", `"body":{"a":0.1}`, `"body":{"a":0.10}`, "+ body.a: 0.10"},
 		{"custom", `"a":5`, `"a":5.0`, "+ a: 5.0"},
 		{"websocket", url, `"url":"wss://a/ws/BTC-USD/btcusdt@depth20@100ms?depth=10"`, "/ws/BTC-USD/btcusdt@depth20@100ms?depth=10"},
-		{"websocket", url, `"url":"wss://u:p@a/T024BE7LD?token=abc&id=9f8e7d6c"`, "wss://xxxxx@a/xxxxx?token=xxxxx&id=xxxxx"},
+		{"websocket", url, `"url":"wss://u:p@a/T024BE7LD?token=abc&id=9f8e7d6c"`, "wss://u:xxxxx@a/xxxxx?token=xxxxx&id=xxxxx"},
 	} {
 		was, is := []byte("{"+c.was+"}"), []byte("{"+c.is+"}")
 		diff := strings.Join(Difference(c.kind, was, is), "\n")

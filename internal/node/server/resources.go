@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 )
@@ -141,7 +142,7 @@ func (s *server) describeResource(header http.Header, r *http.Request) (any, err
 		d.SpecError = "it has been removed"
 		return d, precondition(r)(0)
 	}
-	d.Spec, d.Redacted, err = redact(spec.Value)
+	d.Spec, d.Redacted, err = mask.Spec(spec.Value)
 	if err != nil {
 		d.SpecError = err.Error()
 	}

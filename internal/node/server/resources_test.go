@@ -207,49 +207,6 @@ func TestResourceUnknownWithoutStore(t *testing.T) {
 	}
 }
 
-// Secrets in a spec are masked, and everything else is preserved.
-func TestRedact(t *testing.T) {
-	for _, c := range []struct{ name, spec, want, places string }{
-		{"nothing to hide", `{"url":"ws://h:1/p","weight":12345678901234567890}`, `{"url":"ws://h:1/p","weight":12345678901234567890}`, ""},
-		{
-			"header", `{"headers":{"Authorization":"Bearer abc","X-Env":"prod"}}`,
-			`{"headers":{"Authorization":"xxxxx","X-Env":"prod"}}`, "headers.Authorization",
-		},
-		{
-			"spelt otherwise", `{"headers":{"X-Api-Key":"1"},"apiKey":2,"access_token":"t"}`,
-			`{"access_token":"xxxxx","apiKey":"xxxxx","headers":{"X-Api-Key":"xxxxx"}}`, "access_token apiKey headers.X-Api-Key",
-		},
-		{"reference", `{"headers":{"Authorization":{"from_env":"TOKEN"}}}`, `{"headers":{"Authorization":{"from_env":"TOKEN"}}}`, ""},
-		{
-			"not quite a reference", `{"token":{"from_env":"TOKEN","value":"abc"}}`,
-			`{"token":{"from_env":"xxxxx","value":"xxxxx"}}`, "token.from_env token.value",
-		},
-		{"all below", `{"auth":{"user":"u","more":[1,true,""]}}`, `{"auth":{"more":["xxxxx",true,""],"user":"xxxxx"}}`, "auth.more[0] auth.user"},
-		{"url", `{"url":"wss://u:p@h/p?token=abc&v=2&flag#x"}`, `{"url":"wss://xxxxx@h/p?token=xxxxx&v=xxxxx&flag#xxxxx"}`, "url"},
-		{"key in a path", `{"url":"https://h/services/T0/B0/k3y"}`, `{"url":"https://h/services/xxxxx/xxxxx/xxxxx"}`, "url"},
-		{"token in a text", `{"subscribe":["LOGIN sk_live_4eC39HqLyjWDarjt now"]}`, `{"subscribe":["LOGIN xxxxx now"]}`, "subscribe[0]"},
-		{"url that can't be read", `{"url":"wss://u:p@h:port/"}`, `{"url":"xxxxx"}`, "url"},
-		{
-			"JSON to be sent", `{"subscribe":["{\"op\":\"login\",\"token\":\"abc\"}","ping","{broken"]}`,
-			`{"subscribe":["{\"op\":\"login\",\"token\":\"xxxxx\"}","ping","{broken"]}`, "subscribe[0].token",
-		},
-		{"JSON to be sent, harmless, as written", `{"subscribe":["{\"op\" : 1}"]}`, `{"subscribe":["{\"op\" : 1}"]}`, ""},
-		{"markup", `{"a":"<&>"}`, `{"a":"<&>"}`, ""},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			got, places, err := redact([]byte(c.spec))
-			if err != nil || string(got) != c.want || strings.Join(places, " ") != c.places {
-				t.Errorf("%v\ngot  %s at %q\nwant %s at %q", err, got, places, c.want, c.places)
-			}
-		})
-	}
-	for _, bad := range []string{"", "{}{}", "nil", "{ttl:60}"} {
-		if _, _, err := redact([]byte(bad)); err == nil {
-			t.Errorf("%q passes for JSON", bad)
-		}
-	}
-}
-
 // A list includes errors from any holder, for more resources than fit into one request to the store.
 func TestPagesIncludeErrors(t *testing.T) {
 	n := newNode()

@@ -1,0 +1,176 @@
+package mask
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/internal/base/text"
+)
+
+// maxFields limits the fields that Spec names.
+const maxFields = 100
+
+// Spec returns a JSON spec with its secrets masked, and the paths of the first masked fields. Every byte outside those
+// fields is unchanged.
+//
+// Spec masks the value of a secret's name (names.go), also inside a URL, form, XML document, frame or connection string
+// (embedded.go), and any value that looks like a key. It shows references, placeholders and expressions.
+func Spec(spec []byte) (masked json.RawMessage, fields []string, err error) {
+	if spec, err = normalizeSpec(spec); err != nil {
+		return nil, nil, err
+	}
+	var m masker
+	return m.maskJSON(spec, &place{}), m.fields, nil
+}
+
+// normalizeSpec returns a spec as valid JSON in UTF-8.
+func normalizeSpec(spec []byte) ([]byte, error) {
+	if clean, err := text.UTF8(spec); err == nil {
+		spec = clean
+	}
+	if spec = bytes.ToValidUTF8(spec, []byte("\uFFFD")); !scan.Valid(spec) {
+		return nil, fmt.Errorf("the spec is not JSON: %w", json.Unmarshal(spec, new(json.RawMessage)))
+	}
+	return spec, nil
+}
+
+// Reference is the place of a secret: {"from_env": Name}, or {"from_file": Name} if IsFile is set.
+type Reference struct {
+	Name   string
+	IsFile bool
+}
+
+// ListSecrets returns the values that Spec would mask in a spec, a URL or a message, and the references in it.
+func ListSecrets(content string) (values []string, references []Reference) {
+	var m masker
+	m.maskString(content, &place{})
+	return m.values, m.references
+}
+
+// masker masks one document, and records what it has found.
+type masker struct {
+	onlyCertain bool // leave the values that may be harmless
+
+	fields     []string
+	values     []string
+	references []Reference
+}
+
+// maskJSON masks the strings and numbers of the valid JSON in doc, which is at root.
+func (m *masker) maskJSON(doc []byte, root *place) []byte {
+	return rewriteJSON(doc, root, func(at *place, value []byte) []byte {
+		plain := string(value[:1])
+		switch {
+		case plain == `"`:
+			plain = decodeString(value)
+		case strings.Contains("-0123456789", plain) && at.secrecy == secret:
+			plain = string(value)
+		default:
+			return nil
+		}
+		if masked := m.maskString(plain, at); masked != plain {
+			return scan.AppendText(nil, masked)
+		}
+		return nil
+	})
+}
+
+// maskString masks the value at a place, which may itself be JSON, such as a message to send.
+func (m *masker) maskString(value string, at *place) string {
+	var spans []span
+	switch start := strings.TrimSpace(value); {
+	case start == "" || at.name == "client_id": // RFC 6749, section 2.2: it looks like a key, but is public
+	case at.name == "from_env" || at.name == "from_file":
+		m.references = append(m.references, Reference{value, at.name == "from_file"})
+		if File(value) != value { // a secret in place of its name
+			spans = []span{{0, len(value), false}}
+		}
+	case (start[0] == '{' || start[0] == '[') && at.secrecy != secret && scan.Valid([]byte(value)):
+		return string(m.maskJSON([]byte(value), at))
+	default:
+		spans = findSecrets(value, at.secrecy, at.parent != nil && at.parent.name == "query")
+	}
+	if m.onlyCertain {
+		spans = slices.DeleteFunc(spans, func(s span) bool { return !s.certain })
+	}
+	for _, s := range spans {
+		m.values = append(m.values, value[s.start:s.end])
+	}
+	if len(spans) > 0 && len(m.fields) < maxFields {
+		m.fields = append(m.fields, at.formatPath())
+	}
+	return replaceSpans(value, spans)
+}
+
+// Restore returns spec with the masks replaced by what they stand for in stored, so that a client can put back what it
+// has read. That applies to each string, and each whole list, that is still as Spec shows it: in a changed list, a mask
+// could stand for any element. The value of a secret's name stays masked, or a client could have it sent elsewhere.
+func Restore(spec, stored []byte) []byte {
+	stored, err := normalizeSpec(stored)
+	if err != nil || !bytes.Contains(spec, []byte(Placeholder)) || !scan.Valid(spec) {
+		return spec
+	}
+	shown := indexFields(new(masker).maskJSON(stored, &place{}))
+	restored := indexFields((&masker{onlyCertain: true}).maskJSON(stored, &place{}))
+	return rewriteJSON(spec, &place{}, func(at *place, value []byte) []byte {
+		if isField(at, value) && bytes.Contains(value, []byte(Placeholder)) && isSameJSON(value, shown[at.id]) {
+			return restored[at.id]
+		}
+		return nil
+	})
+}
+
+// isField reports whether a value is a scalar or a list that is outside all lists.
+func isField(at *place, value []byte) bool { return !at.inList && value[0] != '{' }
+
+// indexFields returns the values of a document for which isField is true, by place.id.
+func indexFields(doc []byte) map[uint64][]byte {
+	fields := map[uint64][]byte{}
+	rewriteJSON(doc, &place{}, func(at *place, value []byte) []byte {
+		if isField(at, value) {
+			fields[at.id] = value
+		}
+		return nil
+	})
+	return fields
+}
+
+// isSameJSON reports whether a and b are the same JSON value, with the same digits.
+func isSameJSON(a, b []byte) bool {
+	var values [2]any
+	for i, doc := range [][]byte{a, b} {
+		decoder := json.NewDecoder(bytes.NewReader(doc))
+		if decoder.UseNumber(); decoder.Decode(&values[i]) != nil {
+			return false
+		}
+	}
+	return reflect.DeepEqual(values[0], values[1])
+}
+
+// Problem completes an error message that begins with the field that Find returned.
+const Problem = "contains " + Placeholder + ", the mask that drm shows in place of a possible secret; write the real value " +
+	`(drm get -o yaml exports it). If you do mean these letters, write \u0078xxxx in JSON`
+
+// masked matches Placeholder where masking leaves it: in place of a whole token or value, or of a part of a URL.
+var masked = compileLazily(`(^|[^\w+/-])` + Placeholder + `($|[^\w+/=-])|[/=]` + Placeholder + `($|[/@&?#;"'<>\\\s])`)
+
+// Find returns the first field of a JSON spec whose value contains a mask, such as "url" or "subscribe[0].key", or ""
+// if there is none.
+func Find(spec []byte) (field string) {
+	spec = bytes.TrimPrefix(spec, []byte("\ufeff"))
+	if !bytes.Contains(spec, []byte(Placeholder)) || !scan.Valid(spec) {
+		return ""
+	}
+	rewriteJSON(spec, &place{}, func(at *place, value []byte) []byte {
+		if field == "" && value[0] == '"' && bytes.Contains(value, []byte(Placeholder)) && masked().MatchString(decodeString(value)) {
+			field = at.formatPath()
+		}
+		return nil
+	})
+	return field
+}
