@@ -14,6 +14,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/base/text"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
 )
 
 const maxSecretBytes = 64 << 10
@@ -87,6 +88,7 @@ func (s Secret) Read() (string, error) {
 		if v == "" {
 			return "", fmt.Errorf("read secret: variable %s is empty on this node", mask.Text(s.env))
 		}
+		secrets.RecordRead(mask.Reference{Name: s.env}, v)
 		return v, nil
 	case s.file != "":
 		return readSecretFile(s.file)
@@ -111,6 +113,7 @@ func readSecretFile(path string) (string, error) {
 	if value == "" {
 		return "", fmt.Errorf("read secret: %s is empty", mask.File(path))
 	}
+	secrets.RecordRead(mask.Reference{Name: path, IsFile: true}, value)
 	return value, nil
 }
 

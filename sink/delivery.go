@@ -109,7 +109,7 @@ func (b *Buffer[T]) appendMessages(messages []Message, batch []element[T]) []Mes
 			b.seq += e.gap.seqCount
 			e.seq = b.seq
 			if g := e.gap.toReport(); b.owner.Missed(g) {
-				fillGapMessage(&m, g, b.seq)
+				b.Sink.fillGapMessage(&m, g, b.seq)
 				messages = append(messages, m)
 			}
 			continue

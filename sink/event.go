@@ -136,10 +136,10 @@ func newEvent(topic string, m Message) events.Event {
 // deadLetter publishes abandoned messages to the dead-letter topic, with reason in the drmerror extension. It retries
 // until etcd has stored them or ctx ends, and returns the messages that can never be published.
 func (s Sink) deadLetter(ctx context.Context, lost []Message, reason error) ([]Message, error) {
-	all := make([]events.Event, len(lost))
+	all, shown := make([]events.Event, len(lost)), s.secrets.Hide(reason.Error())
 	for i, m := range lost {
 		all[i] = newEvent(s.spec.DeadLetter.Topic, m)
-		all[i].Extensions["drmerror"] = reason.Error()
+		all[i].Extensions["drmerror"] = shown
 	}
 	backoff := s.spec.backoff()
 	for resources.Cause(ctx) == nil {

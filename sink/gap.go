@@ -51,7 +51,8 @@ func (g *gap) toReport() resources.Gap {
 }
 
 // fillGapMessage turns m into the message that notifies a receiver of the gap g.
-func fillGapMessage(m *Message, g resources.Gap, seq uint64) {
+func (s Sink) fillGapMessage(m *Message, g resources.Gap, seq uint64) {
+	g.Reason = s.secrets.Hide(g.Reason)
 	m.ID = fmt.Sprintf("gap-%d-%d", m.Epoch, seq)
 	m.Type = expandName("drm.{kind}.gap", *m)
 	m.Time = g.To

@@ -10,7 +10,7 @@ import (
 // In the format raw a gap names its type, and a request with one has a header that no data has.
 func TestRawGapIsMarked(t *testing.T) {
 	messages := sampleMessages(2)
-	fillGapMessage(&messages[1], resources.Gap{To: time.Unix(1, 0).UTC(), Reason: "away"}, 2)
+	Sink{}.fillGapMessage(&messages[1], resources.Gap{To: time.Unix(1, 0).UTC(), Reason: "away"}, 2)
 	const want = `{"type":"drm.websocket.gap","source":"drm/websocket/feed","to":"1970-01-01T00:00:01Z","reason":"away"}`
 	rec := receive(t, ok)
 	if err := openHTTP(t, rec.URL, `, "format": "raw"`, ignore).Send(t.Context(), messages); err != nil {

@@ -40,8 +40,10 @@ func (h *httpSpec) open(set *Set) target {
 	return &httpTarget{poster: set.clients.Open(&h.Target, h.Network, 0), spec: h}
 }
 
-// UseTokens makes an http sink share the token cache of its resource's run. Call it before Send.
-func (s Sink) UseTokens(cache *tokens.Cache) {
+// UseTokens makes the sink share the tokens of its resource's run, and keep the run's secrets out of gaps and dead
+// letters. Call it before Send.
+func (s *Sink) UseTokens(cache *tokens.Cache) {
+	s.secrets = cache.Secrets
 	if p, ok := s.target.(*httpTarget); ok {
 		p.poster.UseTokens(cache)
 	}

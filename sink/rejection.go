@@ -126,7 +126,7 @@ func (d *delivery[T]) replaceWithGap(messages []Message) Message {
 		delete(d.places, m.Seq)
 	}
 	m := d.owner.Origin()
-	fillGapMessage(&m, covering.toReport(), last.Seq)
+	d.Sink.fillGapMessage(&m, covering.toReport(), last.Seq)
 	d.places[m.Seq] = place{firstSeq: firstSeq, since: covering.From}
 	return m
 }

@@ -35,6 +35,7 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/pool"
 	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
 	"github.com/drm-cluster/drm/resources/post"
@@ -135,6 +136,7 @@ type Sink struct {
 	spec      *commonSpec
 	target    target
 	onAttempt func(error)
+	secrets   *secrets.Set // nil without UseTokens
 }
 
 // Linger waits up to batch.linger for a batch to fill. It returns early when enough is closed or ctx ends. It returns

@@ -56,7 +56,7 @@ func newTestCluster(t *testing.T) *testCluster {
 	s.Fleet, err = fleet.New(fleet.Config{
 		Program: program, Dir: t.TempDir(), Client: s.etcd, Prefix: "/drm/",
 		Flags:   []string{"--ttl=1m", fleet.WaitForEtcdFlag}, // no lease may expire because the machine is loaded
-		Prepare: func(_ string, cmd *exec.Cmd) { cmd.Env = append(cmd.Env, beDRM+"=1") },
+		Prepare: func(_ string, cmd *exec.Cmd) { cmd.Env = append(cmd.Env, beDRM+"=1", canaryVariable+"="+sentSecret) },
 	})
 	if err != nil {
 		t.Fatal(err)

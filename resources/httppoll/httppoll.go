@@ -86,16 +86,15 @@ func (r *Runner) Opens(state string) bool {
 // Run implements cluster.Runner. It polls until ctx ends. It returns a permanent error for an invalid spec, and an
 // ordinary error if the stored state cannot be read or written. Failures of the server or the sink are reported and
 // retried.
-func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
+func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 	var h *poller
-	var err error
 	resources.Apart(func() { h, err = r.newPoller(ctx, c) })
 	if err != nil {
 		return err
 	}
-	defer func() { h.close(err) }()
-	err = h.loop.Run(h.poll)
-	return err
+	defer func() { err = h.feed.Close(err) }()
+	defer h.close()
+	return h.loop.Run(h.poll)
 }
 
 // poller holds the state of one resource during one run. Its methods are called by one goroutine at a time.
@@ -148,9 +147,8 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (*poller, error
 	return h, nil
 }
 
-// close stores what the sink has accepted since the last poll, and closes the feed. result is what the run returns.
-func (p *poller) close(result error) {
-	defer p.feed.Close(result)
+// close closes the feed's buffer, and stores what the sink has accepted since the last poll.
+func (p *poller) close() {
 	var completeUntil *time.Time
 	if gap := p.stream.Gap; gap != nil {
 		completeUntil = &gap.From

@@ -30,7 +30,7 @@ func TestListThatHasMovedOn(t *testing.T) {
 		h := rig.startPoller(name, spec)
 		for _, newest := range test.newest {
 			if newest == 0 {
-				h.close(nil)
+				h.close()
 				h = rig.startPoller(name, spec)
 				continue
 			}

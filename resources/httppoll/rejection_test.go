@@ -45,13 +45,13 @@ func TestStoredCursorWaitsForRejectedItems(t *testing.T) {
 	first := rig.startPoller("a", spec)
 	poll(first)
 	rig.expectState("a", resources.StateSinkBlocked, "422 Unprocessable Entity: no such customer")
-	first.close(nil)
+	first.close()
 
 	second := rig.startPoller("a", spec)
 	poll(second)
 	poll(second)
 	rig.expectState("a", pull.StateReady, "lost a message")
-	second.close(nil)
+	second.close()
 	if got, want := source.queries(), []string{"/l?after=0", "/l?after=0", "/l?after=2"}; !slices.Equal(got, want) {
 		t.Errorf("asked for %s, want %s", got, want)
 	}

@@ -34,6 +34,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/pool"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -175,6 +176,7 @@ type link struct {
 	target           Target
 	handshakeTimeout time.Duration
 	refusals         refusalListeners
+	secrets          secrets.Set // those that were sent
 	cancel           context.CancelFunc
 	done             chan struct{} // closed when run has returned
 
@@ -216,6 +218,7 @@ func (l *link) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+		err = l.secrets.HideError(err)
 		l.setState(linkState{err: err})
 		delay := backoff.Next(uptime)
 		l.Log.Warn("no connection to NATS; trying again", "url", l.target.URL, "in", delay.Round(time.Millisecond), "err", err)
@@ -263,12 +266,12 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 	o.PingInterval, o.MaxPingsOut = pingInterval, maxPingsOut
 	o.ClosedCB = lost
 	o.AsyncErrorCB = func(conn *nats.Conn, _ *nats.Subscription, err error) {
-		l.Log.Warn("NATS reported an error", "url", l.target.URL, "err", err)
+		l.Log.Warn("NATS reported an error", "url", l.target.URL, "err", l.secrets.HideError(err))
 		if subject := l.refusals.notify(err); strings.HasPrefix(subject, inboxPrefix) {
 			conn.Close() // the client subscribes to its inbox only once, and gets no replies without it
 		}
 	}
-	if err := l.target.Auth.apply(&o); err != nil {
+	if err := l.target.Auth.apply(&o, &l.secrets); err != nil {
 		return nil, nil, err
 	}
 	config, err := l.target.TLS.Config("") // the client sets the server name for each server itself

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -117,12 +118,13 @@ func (a *Auth) UnmarshalJSON(b []byte) error {
 	return errors.Join(errs...)
 }
 
-// apply reads the secret and sets the credentials in o. Its errors contain no secrets.
-func (a *Auth) apply(o *nats.Options) error {
+// apply reads the secret, adds it to sent, and sets the credentials in o. Its errors contain no secrets.
+func (a *Auth) apply(o *nats.Options, sent *secrets.Set) error {
 	secret, err := a.secret.Read()
 	if err != nil {
 		return fmt.Errorf("authenticate: %w", err)
 	}
+	sent.Add("auth", secret)
 	switch a.kind {
 	case authPassword:
 		o.User, o.Password = a.username, secret

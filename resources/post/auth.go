@@ -175,7 +175,9 @@ func (p *Poster) setAuthHeader(ctx context.Context, h http.Header) error {
 		value, err = a.basic.Password.Read()
 		value = "Basic " + base64.StdEncoding.EncodeToString([]byte(a.basic.Username+":"+value))
 	case a.needsToken():
-		value, err = p.obtainToken(ctx)
+		if value, err = p.obtainToken(ctx); err == nil {
+			p.tokens.Secrets.Add(a.settingsHash, value)
+		}
 		value = a.tokenPrefix() + value
 	default:
 		return nil

@@ -168,6 +168,9 @@ func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string
 		return grant, err
 	}
 	r.isRefresh = refreshToken != ""
+	if r.isRefresh {
+		p.tokens.Secrets.Add([2]string{p.target.Auth.settingsHash, "refresh"}, refreshToken)
+	}
 	r.hasClient = r.isRefresh && (p.target.TLS.CertFile != "" || r.namesClient())
 	r.needsBody = r.isRefresh || l.Token.Uses("data")
 	answer, err := p.do(ctx, r)

@@ -1,7 +1,6 @@
 package post
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -21,7 +20,6 @@ var (
 	refreshName        = regexp.MustCompile(`(?i)^` + refreshPattern + `$`)
 	expiresName        = regexp.MustCompile(`(?i)^expires_?in$`)
 	refreshExpiresName = regexp.MustCompile(`(?i)^(x_)?` + refreshPattern + `_?expires_?in$`)
-	secretName         = regexp.MustCompile(`(?i)pass|pwd|secret|token|key|assertion`)
 )
 
 // parseFields returns the members of a JSON object or the fields of a form.
@@ -73,61 +71,27 @@ func readLifetime(fields map[string]any, name *regexp.Regexp, fallback, limit ti
 
 // explainFailure returns the error for a response without a token, in the server's words, and its Retry-After. The
 // error satisfies tokens.IsRejection unless the failure may be temporary. Some servers refuse with the status 200.
+//
+// The words show neither the given secrets nor others of the request. They also show nothing that looks like a token,
+// because the response may contain a new one.
 func explainFailure(field string, r *request, a *Answer, secrets []string) (retryAfter time.Duration, err error) {
-	for _, value := range findMembers(parseFields(r.body), secretName) {
-		secrets = append(secrets, fmt.Sprint(value))
-	}
+	inBody, _ := mask.ListSecrets(string(r.body))
+	secrets = append(secrets, inBody...)
 	for name, values := range r.header {
 		if name != "Content-Type" && name != "Accept" {
-			_, credentials, _ := strings.Cut(values[0], " ")
-			secrets = append(secrets, values[0], credentials)
+			secrets = append(secrets, values...)
 		}
 	}
-	slices.SortFunc(secrets, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
-	quote := func(data any) string {
-		redacted, _ := json.Marshal(redactSecrets(data, compileSecrets(secrets))) // it was decoded from JSON or text
-		return resources.Said(redacted)
-	}
-	words := quote(parseFields(a.Body))
+	fields, _ := resources.EncodeJSON(parseFields(a.Body)) // they were decoded from JSON or text
+	words := resources.Said(fields)
 	if words == "" && a.Status >= http.StatusBadRequest { // with another status, plain text may be the token
-		words = quote(resources.ParseData(a.Body))
+		words = resources.Said(a.Body)
 	}
+	words = mask.Text(mask.Values(words, secrets))
 	err = fmt.Errorf("%s answered %d %s%s", field, a.Status, http.StatusText(a.Status), words)
 	retryAfter = resources.RetryAfter(a.Header, time.Now(), time.Hour)
 	if a.Status == http.StatusTooManyRequests || a.Status >= http.StatusInternalServerError || retryAfter > 0 || temporaryWords(words) {
 		return retryAfter, err
 	}
 	return 0, classifyRefusal(err, r, a, words)
-}
-
-// compileSecrets returns a pattern that matches the secrets, plain or URL-encoded. A secret of up to three bytes
-// matches only as a whole word, or it would garble every message.
-func compileSecrets(secrets []string) *regexp.Regexp {
-	patterns := []string{regexp.QuoteMeta(mask.Placeholder)}
-	for _, secret := range secrets {
-		pattern := regexp.QuoteMeta(string([]rune(secret))) + "|" + regexp.QuoteMeta(url.QueryEscape(secret))
-		if len(secret) > 3 {
-			patterns = append(patterns, pattern)
-		} else if secret != "" {
-			patterns = append(patterns, `\b(?:`+pattern+`)\b`)
-		}
-	}
-	compiled, err := regexp.Compile(strings.Join(patterns, "|"))
-	if err != nil {
-		return regexp.MustCompile(`.+`) // the secrets are too large for a pattern
-	}
-	return compiled
-}
-
-// redactSecrets masks the secrets, and anything that looks like a token, in the strings of data.
-func redactSecrets(data any, secrets *regexp.Regexp) any {
-	switch data := data.(type) {
-	case string:
-		return mask.Text(secrets.ReplaceAllLiteralString(data, mask.Placeholder))
-	case map[string]any:
-		for name, value := range data {
-			data[name] = redactSecrets(value, secrets)
-		}
-	}
-	return data
 }

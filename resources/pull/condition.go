@@ -46,6 +46,7 @@ func (l *Loop) behindCondition(reason string) cluster.Condition {
 
 // logAndSetCondition calls setCondition, and logs the error of c if it is new or belongs to a failed attempt.
 func (l *Loop) logAndSetCondition(c cluster.Condition) {
+	c.Err = l.secrets.HideError(c.Err)
 	if c.Err != nil && (c.Attempts > 0 || l.condition.Err == nil || l.condition.Err.Error() != c.Err.Error()) {
 		l.set.o.Log.Warn("poll", "kind", l.claim.Key.Kind, "resource", l.claim.Key.ID, "epoch", l.claim.Epoch, "url", resources.RedactURL(l.spec.URL),
 			"state", c.State, "next_in", time.Until(l.nextPollAt).Round(time.Millisecond), "err", c.Err)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
@@ -21,6 +22,7 @@ type Loop struct {
 	claim      cluster.Claim   // with Spec cleared
 	spec       *Spec
 	poster     *post.Poster
+	secrets    *secrets.Set
 	group      string // the host_limit group
 	schedule   *schedule
 	nextPollAt time.Time
@@ -70,8 +72,11 @@ func (s *Set) StreamLoop(ctx context.Context, spec *Spec, c cluster.Claim, last 
 	return l
 }
 
-// UseTokens makes the polls share the tokens of the run. Call it before the first poll.
-func (l *Loop) UseTokens(cache *tokens.Cache) { l.poster.UseTokens(cache) }
+// UseTokens makes the polls share the tokens and secrets of the run. Call it before the first poll.
+func (l *Loop) UseTokens(cache *tokens.Cache) {
+	l.poster.UseTokens(cache)
+	l.secrets = cache.Secrets
+}
 
 // Run calls poll on schedule. It returns the cause when the context ends, or the first error of poll that is not a
 // *Trouble. Each poll runs on a temporary goroutine, so that idle loops keep small stacks.
@@ -101,7 +106,7 @@ func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 	case l.ctx.Err() != nil:
 		return resources.Cause(l.ctx)
 	case err != nil && !failed:
-		return err
+		return l.secrets.HideError(err)
 	case l.isStreaming():
 		l.scheduleReconnect(failure)
 		return nil

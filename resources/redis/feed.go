@@ -41,12 +41,12 @@ func (r *Runner) newFeed(ctx context.Context, c cluster.Claim) (*feed, error) {
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, err
 	}
-	c.Spec = nil // already parsed; do not keep thousands of specs in memory twice
 	config := pipeline.Config{Sink: spec.Sink, Notify: spec.Notify, EmitGaps: spec.EmitGaps, Address: slog.String("server", spec.Target.String())}
 	if !spec.isPullMode() {
 		config.Buffer = &spec.Buffer
 	}
 	f := &feed{Runner: r, ctx: ctx, spec: spec, claim: c, out: r.kind.Open(ctx, c, config), refusals: make(chan struct{}, 1)}
+	f.claim.Spec = nil // already parsed
 	f.connector = f.out.NewConnector(&spec.Reconnect, c.Past)
 	return f, nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/redisconn"
 )
@@ -45,6 +46,7 @@ type hub struct {
 	*Runner
 	hubKey
 	target    redisconn.Target
+	secrets   *secrets.Set // of the first subscriber, whose passwords all others share
 	stop      context.CancelFunc
 	done      chan struct{}      // closed when run has returned
 	connector pipeline.Connector // used only by the goroutine of run
@@ -60,16 +62,17 @@ type hub struct {
 	pingedAt   time.Time        // when the last answered ping was sent
 }
 
-// newHub creates a hub and starts its connection loop. failures is the initial failure count of its backoff.
-func (r *Runner) newHub(ctx context.Context, key hubKey, s *spec, failures int) *hub {
-	ctx, stop := context.WithCancel(ctx)
+// newHub creates a hub and starts its connection loop, which continues the feed's backoff and may outlive the feed.
+func (f *feed) newHub(key hubKey) *hub {
+	ctx, stop := context.WithCancel(context.WithoutCancel(f.ctx))
 	h := &hub{
-		Runner: r, hubKey: key, target: s.Target, stop: stop, done: make(chan struct{}),
+		Runner: f.Runner, hubKey: key, target: f.spec.Target, secrets: f.out.Tokens.Secrets, stop: stop, done: make(chan struct{}),
 		topics: map[topic][]*subscription{}, live: map[topic]bool{},
 		condition: cluster.Condition{State: resources.StateConnecting},
 	}
 	h.connector = pipeline.Connector{
-		Kind: &r.kind, Key: cluster.Key{Kind: Kind}, Reporter: h, Gauge: pipeline.NewGauge(&r.kind.Meter, Kind), Backoff: h.reconnect.Pauses(failures),
+		Kind: &f.kind, Key: cluster.Key{Kind: Kind}, Reporter: h, Gauge: pipeline.NewGauge(&f.kind.Meter, Kind),
+		Backoff: h.reconnect.Pauses(f.connector.Backoff.Failures),
 	}
 	go h.run(ctx)
 	return h
@@ -185,7 +188,7 @@ func (h *hub) run(ctx context.Context) {
 
 // Log implements pipeline.Reporter.
 func (h *hub) Log(level slog.Level, message string, args ...any) {
-	h.kind.Log.With("kind", Kind, "server", h.target.String()).Log(context.Background(), level, message, args...)
+	h.kind.Log.With("kind", Kind, "server", h.target.String()).Log(context.Background(), level, message, h.secrets.HideArgs(args)...)
 }
 
 // Show implements pipeline.Reporter. It reports a lost connection to all current and future subscriptions. Each counts

@@ -98,12 +98,12 @@ func (r *Runner) Opens(state string) bool { return resources.IsOpen(state) }
 
 // Run implements cluster.Runner. It reads the channels, stream or list until ctx ends. It returns a permanent error if
 // the spec is invalid. Errors of the server or the sink are reported and retried.
-func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
+func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 	f, err := r.newFeed(ctx, c)
 	if err != nil {
 		return cluster.Permanent(err)
 	}
-	defer f.out.Close(nil)
+	defer func() { err = f.out.Close(err) }()
 	defer func() { f.out.CloseBuffer(f.completeUntil) }()
 	switch f.spec.Mode {
 	case modeStream:

@@ -2,7 +2,6 @@ package redis
 
 import (
 	"cmp"
-	"context"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -281,7 +280,7 @@ func (s *subscription) joinHub(addr string) {
 	}
 	f.mu.Unlock()
 	key := hubKeyOf(f, addr)
-	s.hub = f.hubs.Open(key, func() *hub { return f.newHub(context.WithoutCancel(f.ctx), key, f.spec, f.connector.Backoff.Failures) })
+	s.hub = f.hubs.Open(key, func() *hub { return f.newHub(key) })
 	s.hub.Value.add(s)
 }
 

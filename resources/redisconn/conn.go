@@ -351,11 +351,14 @@ var errNotRedis = errors.New("the server does not speak redis (RESP2) as expecte
 // protocolError returns the error for data that is not RESP2. It quotes the first bytes, which often identify the peer.
 func protocolError(line []byte) error {
 	const shown = 40
-	hint := ""
+	hint, start := "", string(line)
+	if len(line) > shown {
+		start = start[:shown] + "…"
+	}
 	if line[0] == 0x15 { // a TLS alert
 		hint = "; does it require TLS (rediss://)?"
 	}
-	return fmt.Errorf("%w: it sent %q%s", errNotRedis, line[:min(len(line), shown)], hint)
+	return fmt.Errorf("%w: it sent %q%s", errNotRedis, start, hint)
 }
 
 // Conn is an authenticated connection. One goroutine may call Send and Flush while another calls Receive. Close may be

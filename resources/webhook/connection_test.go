@@ -21,6 +21,7 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/test/certtest"
@@ -186,7 +187,7 @@ func TestObfuscatedAddresses(t *testing.T) {
 			continue
 		}
 		clients := post.NewClients(nil)
-		o := newSender(spec, clients, "drm/test", "drm.example").try(t.Context())
+		o := newSender(spec, clients, tokens.NewCache(t.Context(), nil, cluster.Claim{}), "drm/test", "drm.example").try(t.Context())
 		var unknown *net.DNSError
 		if o.verdict != notSent || !resources.IsBlocked(o.err) && !errors.As(o.err, &unknown) {
 			t.Errorf("%s: %d, %v", host, o.verdict, o.err)

@@ -21,6 +21,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
@@ -58,7 +59,7 @@ func senderTo(t *testing.T, to, fields string) *sender {
 	}
 	clients := post.NewClients(&resources.Guard{AllowLoopback: true})
 	t.Cleanup(clients.Close)
-	return newSender(spec, clients, "drm/test", "drm.example")
+	return newSender(spec, clients, tokens.NewCache(t.Context(), nil, cluster.Claim{}), "drm/test", "drm.example")
 }
 
 // receiver is an HTTP server that records its requests.

@@ -34,7 +34,7 @@ type outcome struct {
 	retryAfter time.Duration // from Retry-After, or 0; at most retry.retry_after_max
 	directive  directive
 	err        error  // why the event was not delivered; contains no secrets and no query
-	body       string // the start of the response, at most log_response_bytes
+	body       string // the start of the response to a failed attempt or a test
 	duration   time.Duration
 	hungUp     bool // the receiver closed the connection without a response
 }

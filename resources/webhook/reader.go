@@ -93,6 +93,7 @@ func (r *reader) hasBacklog() bool {
 // closed.
 func (r *reader) handleResult(res readResult) error {
 	r.busy, r.hasRead = false, true
+	res.err = r.tokens.Secrets.HideError(res.err)
 	switch {
 	case r.lane.needsSeek || res.err != nil && resources.Cause(r.ctx) != nil:
 		return nil // the events will be read again

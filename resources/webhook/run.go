@@ -238,7 +238,7 @@ func (lp *loop) probe(d *delivery) {
 			lp.results <- attemptResult{delivery: d, isProbe: true, unsentErr: err}
 			return
 		}
-		lp.results <- attemptResult{delivery: d, isProbe: true, probeResult: result, outcome: outcome{err: err}}
+		lp.results <- attemptResult{delivery: d, isProbe: true, probeResult: result, outcome: outcome{err: lp.tokens.Secrets.HideError(err)}}
 	})
 }
 

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
@@ -32,15 +34,16 @@ const headerDirective = "Webhook-Delivery"
 type sender struct {
 	spec       *spec
 	poster     *post.Poster
+	secrets    *secrets.Set
 	agent      string // the User-Agent: drm/VERSION
 	origin     string // the host name sent as WebHook-Request-Origin
 	timeoutErr error  // the error of a request that exceeds the spec's timeout
 }
 
-func newSender(s *spec, clients *post.Clients, agent, origin string) *sender {
-	poster := clients.Open(&s.Target, s.Network, time.Duration(s.ConnectTimeout))
+func newSender(s *spec, clients *post.Clients, cache *tokens.Cache, agent, origin string) *sender {
+	poster := clients.Open(&s.Target, s.Network, time.Duration(s.ConnectTimeout)).UseTokens(cache)
 	timeoutErr := fmt.Errorf("no answer within %s (timeout)", time.Duration(s.Timeout))
-	return &sender{spec: s, poster: poster, agent: agent, origin: origin, timeoutErr: timeoutErr}
+	return &sender{spec: s, poster: poster, secrets: cache.Secrets, agent: agent, origin: origin, timeoutErr: timeoutErr}
 }
 
 // attempt makes the n-th request for an event, counted from 1, and classifies the result; n is 0 for a test event. It
@@ -49,7 +52,7 @@ func (s *sender) attempt(ctx context.Context, e events.Event, n int, epoch int64
 	begin := time.Now()
 	o := s.send(ctx, e, n, epoch)
 	o.duration = time.Since(begin)
-	o.err = truncateError(o.err)
+	o.err = truncateError(s.secrets.HideError(o.err))
 	return o
 }
 
@@ -88,7 +91,11 @@ func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64) o
 	case err != nil:
 		return outcome{verdict: notSent, err: err}
 	}
-	return s.classifyResponse(response)
+	o := s.classifyResponse(response)
+	if o.err != nil || n == 0 {
+		o.body = s.excerptBody(response.Body)
+	}
+	return o
 }
 
 // withTimeout returns a context that ends after the spec's timeout for one request.
@@ -106,7 +113,7 @@ func (s *sender) setCommonHeaders(h http.Header, trace string, epoch int64) {
 
 // classifyResponse converts the receiver's response to an outcome.
 func (s *sender) classifyResponse(a *post.Answer) outcome {
-	o := outcome{status: a.Status, verdict: delivered, body: bodyExcerpt(a.Body, s.spec.LogResponseBytes)}
+	o := outcome{status: a.Status, verdict: delivered}
 	switch strings.ToLower(strings.TrimSpace(a.Header.Get(headerDirective))) {
 	case "disable":
 		o.directive = directiveDisable
@@ -141,9 +148,13 @@ func (s *sender) classifyResponse(a *post.Answer) outcome {
 // the widely used 524.
 func isGatewayTimeout(status int) bool { return status == http.StatusGatewayTimeout || status == 524 }
 
-// bodyExcerpt returns the first limit bytes of b as valid UTF-8.
-func bodyExcerpt(b []byte, limit int) string {
-	return strings.ToValidUTF8(string(b[:min(len(b), limit)]), "\uFFFD")
+// excerptBody returns the first log_response_bytes of a response as valid UTF-8, without secrets.
+func (s *sender) excerptBody(body []byte) string {
+	limit, cut := s.spec.LogResponseBytes, ""
+	if len(body) > limit {
+		body, cut = body[:limit], "…" // so that Hide looks for the start of a secret there
+	}
+	return strings.ToValidUTF8(strings.TrimSuffix(s.secrets.Hide(string(body)+cut), cut), "\uFFFD")
 }
 
 // newTraceparent returns a W3C Trace Context traceparent for one request. It is a new span in the trace of parent, or

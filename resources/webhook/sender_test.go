@@ -465,16 +465,22 @@ func TestKeptAnswer(t *testing.T) {
 		w.Header().Set("Content-Encoding", "gzip")
 		_, _ = w.Write(bomb.Bytes())
 	})
-	o := senderTo(t, rec.URL, "").try(t.Context())
+	sendTest := func(url, fields string) outcome { return senderTo(t, url, fields).attempt(t.Context(), orderEvent(), 0, 41) }
+	o := sendTest(rec.URL, "")
 	if o.expect(t, delivered, ""); len(o.body) > 3*2048 || !strings.HasPrefix(o.body, "\x1f\uFFFD") {
 		t.Errorf("%d bytes: %.20q", len(o.body), o.body)
 	}
 	rec = newReceiver(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "no such customer") })
-	if o := senderTo(t, rec.URL, `, "log_response_bytes": 7`).try(t.Context()); o.body != "no such" {
+	if o := sendTest(rec.URL, `, "log_response_bytes": 7`); o.body != "no such" {
 		t.Errorf("kept %q", o.body)
 	}
-	if o := senderTo(t, rec.URL, `, "log_response_bytes": 0`).try(t.Context()); o.body != "" {
+	if o := sendTest(rec.URL, `, "log_response_bytes": 0`); o.body != "" {
 		t.Errorf("kept %q", o.body)
+	}
+	s := senderTo(t, rec.URL, `, "log_response_bytes": 14`)
+	s.secrets.Add("token", "customer")
+	if o := s.attempt(t.Context(), orderEvent(), 0, 41); o.body != "no such xxxxx" {
+		t.Errorf("kept %q, want the beginning of a secret masked", o.body)
 	}
 }
 

@@ -265,7 +265,7 @@ func (sc *scope) postCopy(e events.Event) {
 		if err == nil {
 			return
 		}
-		sc.runLogger().Warn("a copy of a dead letter was not accepted", "to", resources.RedactURL(target.URL), "err", err)
+		sc.runLogger().Warn("a copy of a dead letter was not accepted", "to", resources.RedactURL(target.URL), "err", sc.tokens.Secrets.HideError(err))
 		if resources.Wait(sc.ctx, backoff.Next(0)) != nil {
 			return
 		}

@@ -34,7 +34,7 @@ func (a *admission) checkValidation(now time.Time) (passed bool, wake time.Time)
 	v.pending = true
 	a.group.Go(func() {
 		interval, err := a.sender.validate(a.claim.Held, a.claim.Epoch)
-		a.grants <- grant{kind: validated, interval: interval, err: err}
+		a.grants <- grant{kind: validated, interval: interval, err: a.sender.secrets.HideError(err)}
 	})
 	return false, time.Time{}
 }

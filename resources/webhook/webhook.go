@@ -115,25 +115,23 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	defer page.Close()
 	from := r.openSource(s, c)
 	defer from.Close()
-	sc := &scope{
-		Runner: r, ctx: ctx, claim: c, spec: s, source: from, page: page,
-		sender: newSender(s, r.clients, r.agent, r.host), tokens: tokens.NewCache(ctx, r.book, c),
-	}
-	defer sc.tokens.Close()
+	cache := tokens.NewCache(ctx, r.book, c)
+	defer cache.Close()
+	sc := &scope{Runner: r, ctx: ctx, claim: c, spec: s, source: from, page: page, sender: newSender(s, r.clients, cache, r.agent, r.host), tokens: cache}
 	sc.claim.Spec = nil
-	lp := newLoop(sc, sc.sender.poster.UseTokens(sc.tokens).Places())
+	lp := newLoop(sc, sc.sender.poster.Places())
 	lp.admission.beginStartup(time.Now())
 	defer lp.admission.finishStartup()
 	if c.Past != nil && c.Past.State == stateMissed {
 		lp.status.gapErr = c.Past.Err
 	}
 	if err := lp.resume(); err != nil {
-		return err
+		return cache.Secrets.HideError(err)
 	}
 	lp.status.notices = r.notifier.Open(&c, s.Notify)
 	defer lp.status.notices.Close(ctx)
 	lp.status.notifyDisabled() // the last holder may have died before its notice
-	return lp.run()
+	return cache.Secrets.HideError(lp.run())
 }
 
 // resume restores the lane from the ledger, and sets the position in the log at which the webhook continues.

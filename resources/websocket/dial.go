@@ -41,6 +41,12 @@ func (sock *socket) dial() (conn *websocket.Conn, transport *wireConn, cause *fa
 	if err != nil {
 		return nil, nil, dialFailure(err)
 	}
+	if sock.httpClients != nil { // the server may quote them when the connection ends, long after they were replaced
+		sock.feed.Tokens.Secrets.Add("handshake", header.Get(sock.spec.Auth.Header()), header.Get("Cookie"))
+	}
+	if to.url != sock.url {
+		sock.feed.Tokens.Secrets.AddFrom("url", to.url)
+	}
 	var resp *http.Response
 	sock.slots.withSlot(sock.ctx, func() { conn, resp, err = sock.newDialer(&opened).DialContext(sock.ctx, to.url, header) })
 	switch {

@@ -79,7 +79,7 @@ func (s *session) sendPing() time.Duration {
 // sendPingMessage sends ping.message. The message counts against send_rate but does not wait for it, because a ping
 // must be on time.
 func (s *session) sendPingMessage() {
-	text, err := s.spec.render(s.spec.Ping.Message, exprEnv{Resume: s.resume.values()}, s.httpClients.lastURLResponse())
+	text, err := s.renderMessage(s.spec.Ping.Message, exprEnv{Resume: s.resume.values()}, s.httpClients.lastURLResponse())
 	if err != nil {
 		s.abort(newFailure(pipeline.RetryBackoff, "ping: %w", err))
 		return

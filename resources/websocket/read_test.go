@@ -305,7 +305,8 @@ func TestThousandsOfConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer h.shutdown(nil)
+	defer h.feed.Close(nil) //nolint:errcheck // it returns its argument
+	defer h.shutdown()
 	before := countDescriptors(t)
 	var pauses time.Duration
 	for range many {

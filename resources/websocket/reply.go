@@ -115,7 +115,7 @@ func (s *session) sendReplies(values exprEnv, q queued) error {
 
 // queueAck queues the acknowledgement of the message whose items were queued last.
 func (s *session) queueAck(t template, values exprEnv, items int) error {
-	text, err := s.spec.render(t, values, s.httpClients.lastURLResponse())
+	text, err := s.renderMessage(t, values, s.httpClients.lastURLResponse())
 	if err != nil {
 		return newFailure(pipeline.RetryBackoff, "send: %w", err)
 	}

@@ -110,9 +110,12 @@ func (sock *socket) sendHTTP(ctx context.Context, c *httpCall, poster *post.Post
 	if err != nil {
 		return nil, err
 	}
+	if c.urlTemplate != nil {
+		sock.feed.Tokens.Secrets.AddFrom(c, to)
+	}
 	request := post.Request{Method: c.Method, URL: to, Header: http.Header{"Accept": {"application/json"}}}
 	if len(c.Body) > 0 {
-		body, err := sock.spec.render(c.Body, values.exprEnv, values.URLFrom)
+		body, err := sock.renderMessage(c.Body, values.exprEnv, values.URLFrom)
 		if err != nil {
 			return nil, fmt.Errorf("body: %w", err)
 		}

@@ -24,7 +24,8 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 	if err != nil {
 		return cluster.Permanent(err)
 	}
-	defer func() { sock.shutdown(err) }()
+	defer func() { err = sock.feed.Close(err) }()
+	defer sock.shutdown()
 	return sock.connector.Run(ctx, sock.runConnection)
 }
 
@@ -154,10 +155,8 @@ func (sock *socket) openSession() (*session, *failure) {
 	return s, nil
 }
 
-// shutdown closes the sessions, flushes the buffer, the acknowledgements and the resume state, and closes the feed.
-// result is what the run returns.
-func (sock *socket) shutdown(result error) {
-	defer sock.feed.Close(result)
+// shutdown closes the sessions, and flushes the buffer, the acknowledgements and the resume state.
+func (sock *socket) shutdown() {
 	if sock.oldSession != nil {
 		sock.oldSession.close()
 	}

@@ -69,6 +69,7 @@ func (sock *socket) fetchURL() (string, *failure) {
 		return "", cause
 	}
 	raw := result.body
+	sock.feed.Tokens.Secrets.AddFrom("url_from", string(raw))
 	response := resources.ParseData(raw)
 	found, err := from.Extract.Eval(responseEnv{Data: response})
 	to, isText := found.(string)

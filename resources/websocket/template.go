@@ -62,6 +62,15 @@ func (s *spec) render(t template, values exprEnv, urlResponse any) (string, erro
 	return t.Fill(all, s.Secrets)
 }
 
+// renderMessage is spec.render, and adds what t computes from secrets, such as a JWT, to the secrets of the run.
+func (sock *socket) renderMessage(t template, values exprEnv, urlResponse any) (string, error) {
+	text, err := sock.spec.render(t, values, urlResponse)
+	if len(sock.spec.Secrets) > 0 && t.Uses("secret") {
+		sock.feed.Tokens.Secrets.AddFrom(&t[0], text)
+	}
+	return text, err
+}
+
 // prepareFor sets the time, and reads the secrets that the expressions of t use.
 func (e *sendEnv) prepareFor(t template, secrets resources.Secrets) error {
 	e.Time = time.Now()

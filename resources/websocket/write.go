@@ -45,7 +45,7 @@ func (l *sendLimiter) nextDelay() time.Duration {
 // sendTemplate renders t and queues the message for sending under send_rate. It returns an error if the backlog is too
 // large.
 func (s *session) sendTemplate(t template, values exprEnv) error {
-	text, err := s.spec.render(t, values, s.httpClients.lastURLResponse())
+	text, err := s.renderMessage(t, values, s.httpClients.lastURLResponse())
 	if err != nil {
 		return newFailure(pipeline.RetryBackoff, "send: %w", err)
 	}

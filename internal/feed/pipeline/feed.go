@@ -90,7 +90,7 @@ type Feed struct {
 func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 	f := &Feed{kind: k, ctx: ctx, config: config, key: c.Key, epoch: c.Epoch, node: unique.Make(c.Node), Tokens: tokens.NewCache(ctx, k.Book, c)}
 	f.Gauge.meter, f.Gauge.kind = &k.Meter, c.Key.Kind
-	f.status.publish = c.Report
+	f.status.publish, f.status.secrets = c.Report, f.Tokens.Secrets
 	c.Report = f.status.setCondition
 	f.status.notices = k.Notices.Watch(ctx, &c, config.Notify)
 	f.status.report = c.Report
@@ -107,11 +107,13 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 // acknowledge the messages up to Settled, and store that position.
 func (f *Feed) CloseBuffer(completeUntil *time.Time) { f.buffer.Close(completeUntil) }
 
-// Close ends the feed, after CloseBuffer. result is what the run returns.
-func (f *Feed) Close(result error) {
+// Close ends the feed, after CloseBuffer. It takes the result of the run, and returns it without secrets.
+func (f *Feed) Close(result error) error {
 	f.Gauge.Set("")
 	f.Tokens.Close()
+	result = f.Tokens.Secrets.HideError(result)
 	f.status.close(result)
+	return result
 }
 
 // CountMessage counts a message from the source.
@@ -202,13 +204,14 @@ func (f *Feed) Settled() uint64 { return f.settled.Load() }
 // IsSettled reports whether the source may forget everything up to a position.
 func (f *Feed) IsSettled(position uint64) bool { return position <= f.Settled() }
 
-// Log logs a message with the resource's attributes. A logger for each resource would cost several hundred bytes.
+// Log logs a message with the resource's attributes, and hides secrets in errors. A logger for each resource would cost
+// several hundred bytes.
 func (f *Feed) Log(level slog.Level, message string, args ...any) {
 	if !f.kind.Log.Enabled(f.ctx, level) {
 		return
 	}
 	r := slog.NewRecord(time.Now(), level, message, 0) // Logger.Log would walk the stack only to find this line
 	r.AddAttrs(slog.String("kind", f.key.Kind), slog.String("resource", f.key.ID), slog.Int64("epoch", f.epoch), f.config.Address)
-	r.Add(args...)
+	r.Add(f.Tokens.Secrets.HideArgs(args)...)
 	_ = f.kind.Log.Handler().Handle(f.ctx, r) // there is nowhere to report the error
 }

@@ -73,6 +73,7 @@ func (o *owner) Refused(*sink.RefusedError) {}
 
 // Report implements sink.Owner. It logs a blocked sink at most once per troubleDuration.
 func (o *owner) Report(c cluster.Condition) {
+	c.Err = o.Tokens.Secrets.HideError(c.Err)
 	blocked := c.State == resources.StateSinkBlocked
 	if blocked && (o.blockLoggedAt == nil || time.Since(*o.blockLoggedAt) >= troubleDuration) {
 		o.blockLoggedAt = new(time.Now())

@@ -8,6 +8,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/notice"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
 )
 
 const (
@@ -23,6 +24,7 @@ type status struct {
 	report  func(cluster.Condition) // passes a condition to notices and setCondition
 	publish func(cluster.Condition) // Claim.Report
 	notices *notice.Watcher
+	secrets *secrets.Set
 
 	mu         sync.Mutex
 	condition  cluster.Condition // the last one, without the additions
@@ -128,20 +130,21 @@ func (s *status) refresh() {
 		t.timer.Reset(next)
 	}
 	if !s.closed {
-		s.notices.SetLoss(t.lost, t.describeLoss())
+		s.notices.SetLoss(t.lost, s.describeLoss())
 		s.publishCondition()
 	}
 }
 
-// describeLoss returns the error that the status shows for lost messages, or nil.
-func (t *trouble) describeLoss() error {
-	if t.loss.err == nil {
+// describeLoss returns the error that the status shows for lost messages, or nil. The caller holds s.mu.
+func (s *status) describeLoss() error {
+	switch t := s.trouble; {
+	case t == nil || t.loss.err == nil:
 		return nil
+	case t.lost == 1:
+		return fmt.Errorf("lost a message: %w", s.secrets.HideError(t.loss.err))
+	default:
+		return fmt.Errorf("lost %d messages: %w", t.lost, s.secrets.HideError(t.loss.err))
 	}
-	if t.lost == 1 {
-		return fmt.Errorf("lost a message: %w", t.loss.err)
-	}
-	return fmt.Errorf("lost %d messages: %w", t.lost, t.loss.err)
 }
 
 // setCondition publishes c with the additions.
@@ -166,11 +169,11 @@ func (s *status) setRefreshError(err error) {
 // the others. The caller holds s.mu.
 func (s *status) publishCondition() {
 	c := s.condition
-	var loss, warning error
-	if t := s.trouble; t != nil {
-		loss, warning = t.describeLoss(), t.warning.err
+	var warning error
+	if s.trouble != nil {
+		warning = s.secrets.HideError(s.trouble.warning.err)
 	}
-	for _, err := range []error{loss, warning, s.refreshErr} {
+	for _, err := range []error{s.describeLoss(), warning, s.refreshErr} {
 		switch {
 		case c.Err == nil:
 			c.Err = err
@@ -186,7 +189,7 @@ func (s *status) close(result error) {
 	s.mu.Lock()
 	if t := s.trouble; t != nil {
 		t.timer.Stop()
-		s.notices.SetLoss(t.lost, t.describeLoss())
+		s.notices.SetLoss(t.lost, s.describeLoss())
 	}
 	s.closed = true
 	s.mu.Unlock()

@@ -120,6 +120,7 @@ func (c *Cache) checkLogins() {
 		if err == nil || resources.Ended(c.run) {
 			continue
 		}
+		err = c.Secrets.HideError(err)
 		failure = cmp.Or(failure, fmt.Errorf("a background refresh of the token has failed: %w", err))
 		if book := c.record.book; book != nil {
 			book.Logger().Warn("a background refresh of the token has failed", "kind", c.record.key.Kind, "resource", c.record.key.ID, "err", err)

@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 )
@@ -91,6 +92,8 @@ type Cache struct {
 	// OnCheck, if set before KeepFresh, is called after each background check: with the error of a failed refresh, or
 	// with nil once the logins succeed again. It is not called after Close has returned.
 	OnCheck func(error)
+	// Secrets are those of the run. The users of the Cache add the tokens that they send.
+	Secrets *secrets.Set
 
 	run, held context.Context
 
@@ -109,7 +112,9 @@ func NewCache(ctx context.Context, book *state.Book, c cluster.Claim) *Cache {
 	if c.Held == nil {
 		c.Held = ctx
 	}
-	return &Cache{run: ctx, held: c.Held, busy: make(chan struct{}, 1), record: record{book: book, key: c.Key, epoch: c.Epoch}}
+	return &Cache{
+		Secrets: secrets.NewSet(c.Spec), run: ctx, held: c.Held, busy: make(chan struct{}, 1), record: record{book: book, key: c.Key, epoch: c.Epoch},
+	}
 }
 
 // Close ends the background refreshes, and waits for a refresh in flight. If a rotated refresh token is not stored,

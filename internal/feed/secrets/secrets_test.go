@@ -1,0 +1,36 @@
+package secrets
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"testing"
+
+	"github.com/drm-cluster/drm/internal/base/mask"
+)
+
+func TestSetHidesTheSecretsOfItsRun(t *testing.T) {
+	file := mask.Reference{Name: t.TempDir(), IsFile: true}
+	s := NewSet(fmt.Appendf(nil, `{"url": "ws://h/?token=literal&page=first", "a": {"from_file": %q}, "b": {"from_env": "UNREAD"}}`, file.Name))
+	t.Setenv("UNREAD", "unread")
+	RecordRead(mask.Reference{Name: "OTHER"}, "another")
+	for _, value := range []string{"forgotten", "rotated", "previous", "current", "current"} {
+		RecordRead(file, value)
+	}
+	s.Add("token", "issued")
+	s.AddFrom("url", "ws://h/?ticket=single&page=second")
+	const text = "literal first unread another forgotten rotated previous current issued single second"
+	if got, want := s.Hide(text), "xxxxx first unread another forgotten xxxxx xxxxx xxxxx xxxxx xxxxx second"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestHideErrorKeepsTheChain(t *testing.T) {
+	s := NewSet([]byte(`{"password": "horse"}`))
+	if err := s.HideError(fmt.Errorf("horse: %w", io.EOF)); err.Error() != "xxxxx: EOF" || !errors.Is(err, io.EOF) {
+		t.Errorf("got %q, want the password masked and io.EOF wrapped", err)
+	}
+	if err := s.HideError(io.EOF); err != io.EOF { //nolint:errorlint // the same value, not a wrapper
+		t.Errorf("got %#v, want io.EOF itself", err)
+	}
+}
