@@ -46,14 +46,19 @@ func Values(text string, secrets []string) string {
 	return replaceSpans(text, m.spans)
 }
 
-// listForms returns a secret and what a server may make of it: the credentials of "Bearer TOKEN", the values of cookies,
-// the decoded text, and the text with single spaces.
+// listForms returns a secret and what a server may make of it: the credentials in an Authorization header, the values
+// of cookies, the decoded text, and the text with single spaces.
 func listForms(secret string) []string {
 	words := strings.Fields(secret)
 	decoded, _ := url.QueryUnescape(secret) // "" after an error
 	forms := []string{secret, decoded, strings.Join(words, " ")}
 	if len(words) == 2 {
 		forms = append(forms, words[1])
+	}
+	if encoded, isBasic := strings.CutPrefix(secret, "Basic "); isBasic {
+		pair, _ := base64.StdEncoding.DecodeString(encoded) // nothing after an error
+		_, password, _ := strings.Cut(string(pair), ":")
+		forms = append(forms, password)
 	}
 	for _, word := range words {
 		if _, value, _ := strings.Cut(strings.TrimSuffix(word, ";"), "="); len(value) >= minInWord {
