@@ -5,9 +5,21 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"net/url"
+	"strings"
 
 	"github.com/drm-cluster/drm"
 )
+
+func ExampleCheckID() {
+	id := "auth0|123"
+	fmt.Println(drm.CheckID(id))
+	id = strings.ReplaceAll(url.QueryEscape(id), "%", "=")
+	fmt.Println(id, drm.CheckID(id))
+	// Output:
+	// read id "auth0|123": '|' is not allowed; use letters, digits and . _ - ~ : @ + =
+	// auth0=7C123 <nil>
+}
 
 type Account struct {
 	Token string `json:"token"`

@@ -18,9 +18,9 @@ import (
 // handler, and an identical one changes nothing. Put works without Run. If this node has a handler for the kind, the
 // handler validates the spec first.
 //
-// kind and id have 1 to 256 characters: letters, digits and . _ - ~ : @ + =. A string, []byte or json.RawMessage is
-// taken as JSON, nil is an empty object, and any other spec is encoded with encoding/json. The result must be an object
-// of at most 1 MiB.
+// kind and id must pass [CheckID]. A string, []byte or json.RawMessage is taken as JSON, nil is an empty object, and
+// any other spec is encoded with encoding/json. The result must be an object of at most 1,532 KiB, nested at most 256
+// levels deep.
 //
 // drm itself reads four top-level fields of every spec, and a change of the last three doesn't restart the handler.
 // Give your own fields other names, or nest them.
@@ -40,6 +40,13 @@ func (n *Node) Put(ctx context.Context, kind, id string, spec any) error {
 	}
 	return n.core().Control().PutIfChanged(ctx, key, text)
 }
+
+// CheckID returns an error unless id can name a resource or a kind: it has 1 to 256 ASCII letters, digits and
+// . _ - ~ : @ + =, and is not "." or "..". Use it to leave out a bad ID before [Node.Sync], which would reject the whole
+// list. To use other IDs, such as "auth0|123", encode them reversibly:
+//
+//	id = strings.ReplaceAll(url.QueryEscape(id), "%", "=") // auth0=7C123
+func CheckID(id string) error { return cluster.CheckID(id) }
 
 // Sync makes the resources of a kind exactly those in specs, which maps IDs to specs as [Node.Put] takes them. It
 // creates and updates resources in batches, and then removes all others of the kind, whoever created them. An empty map

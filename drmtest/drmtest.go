@@ -151,7 +151,7 @@ func openNode(o drm.Options, l *link) (*node.Node, error) {
 }
 
 // Put creates a resource or replaces its spec, directly in the store, even while that is stopped. It fails the test if
-// kind or id is invalid, or if spec is not JSON or larger than 1 MiB. No handler checks the spec first, so a test can
+// kind or id is invalid, or if spec is not JSON or too large for etcd. No handler checks the spec first, so a test can
 // store one that the nodes will refuse.
 func (c *Cluster) Put(kind, id, spec string) {
 	c.t.Helper()

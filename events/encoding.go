@@ -24,6 +24,9 @@ func encodeEvent(e Event) ([]byte, error) {
 	if len(e.Data) > MaxBytes { // checked first: the encoding could be several times as large
 		return nil, tooLargeError(len(e.Data))
 	}
+	if err := scan.CheckDepth(e.Data); err != nil && isJSON(e.ContentType) && json.Valid(e.Data) {
+		return nil, fmt.Errorf("%w: its data %w", ErrInvalid, err)
+	}
 	b := []byte(`{"specversion":"1.0"`)
 	for _, a := range []struct{ name, value string }{
 		{"id", e.OwnID},

@@ -24,7 +24,8 @@ import (
 
 // Errors that publishers can test for, in addition to cluster.ErrRefused.
 var (
-	// ErrInvalid means that the event's topic, id or attributes are invalid.
+	// ErrInvalid means that the event's topic, id or attributes are invalid, or that its JSON data is nested more than
+	// 256 levels deep.
 	ErrInvalid = errors.New("the event is invalid")
 	// ErrTooLarge means that the event is larger than MaxBytes.
 	ErrTooLarge = errors.New("the event is too large")

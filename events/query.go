@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -155,9 +156,10 @@ func (e Event) MarshalJSON() ([]byte, error) {
 	if e.OwnID == e.ID {
 		out.OwnID = ""
 	}
-	switch {
+	const maxDepth = 10_000 // of encoding/json; the event adds a level to its data
+	switch depth, _ := scan.Measure(e.Data); {
 	case len(e.Data) == 0:
-	case isJSON(e.ContentType) && json.Valid(e.Data):
+	case isJSON(e.ContentType) && depth < maxDepth && json.Valid(e.Data):
 		out.Data = json.RawMessage(e.Data)
 	case utf8.Valid(e.Data):
 		out.Data = string(e.Data)

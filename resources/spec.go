@@ -63,7 +63,7 @@ func Decode(spec []byte, into any, checks ...func() error) error {
 	return &Mistakes{errs}
 }
 
-// maxSpecBytes is the size limit of a spec. By default etcd accepts requests of up to 1.5 MiB.
+// maxSpecBytes is the most that etcd accepts by default, and so the size limit of a stored spec. drm writes a little less.
 const maxSpecBytes = 3 << 19
 
 // decodeSpec checks the size, encoding and JSON syntax of spec, and then decodes it into the struct at into.

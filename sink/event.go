@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -140,6 +141,9 @@ func (s Sink) deadLetter(ctx context.Context, lost []Message, reason error) ([]M
 	for i, m := range lost {
 		all[i] = newEvent(s.spec.DeadLetter.Topic, m)
 		all[i].Extensions["drmerror"] = shown
+		if scan.CheckDepth(m.Data) != nil && resources.IsJSON(m.Data) { // the log would refuse it as JSON
+			all[i].ContentType = resources.ContentText
+		}
 	}
 	backoff := s.spec.backoff()
 	for resources.Cause(ctx) == nil {

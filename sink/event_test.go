@@ -126,6 +126,22 @@ func TestTooLargeForAnEvent(t *testing.T) {
 	}
 }
 
+// A message that is nested too deeply for an event becomes a dead letter, as text.
+func TestTooDeepForAnEvent(t *testing.T) {
+	log := openEventLog(t)
+	spec := readSpec(t, `{"type": "event", "topic": "all", "on_error": "dead_letter", "dead_letter": {"topic": "lost"}}`)
+	s := NewSet(Options{Publish: events.NewPublisher(log.store).Publish}).Open(spec, ignore)
+	defer s.Close()
+	messages := sampleMessages(1)
+	messages[0].Data, messages[0].ContentType = []byte(strings.Repeat("[", 300)+strings.Repeat("]", 300)), ""
+	if err := s.Send(t.Context(), messages); err != nil {
+		t.Fatalf("Send returned %v, want a dead letter", err)
+	}
+	if found := log.all("lost", 1)[0]; string(found.Data) != string(messages[0].Data) || !strings.Contains(found.Extensions["drmerror"], "300 levels") {
+		t.Errorf("found %.20s… with the reason %q, want the message and its depth", found.Data, found.Extensions["drmerror"])
+	}
+}
+
 // Every valid resource name expands to a valid topic.
 func TestTopicOfAnyResource(t *testing.T) {
 	log := openEventLog(t)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/control/history"
 	"github.com/drm-cluster/drm/internal/feed/rates"
@@ -151,7 +152,7 @@ func (d *description) print(to process) error {
 	var out bytes.Buffer
 	if d.Spec != nil {
 		out.WriteString("\nSPEC\n")
-		_ = json.Indent(&out, d.Spec, "", "  ") // cannot fail: the spec was just encoded
+		out.Write(scan.Indent(bytes.TrimSpace(d.Spec)))
 		out.WriteString("\n")
 	}
 	if d.Rates != nil {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -124,13 +123,11 @@ func (o *operator) print(data any, rows [][]string) error {
 
 // printJSON writes data as indented JSON, with terminal control characters escaped.
 func printJSON(w io.Writer, data any) error {
-	var encoded bytes.Buffer
-	encoder := scan.NewEncoder(&encoded)
-	encoder.SetIndent("", "  ")
-	if err := encoder.Encode(data); err != nil {
+	encoded, err := scan.Append(nil, data)
+	if err != nil {
 		return err
 	}
-	_, err := io.WriteString(w, text.EscapeControls(encoded.String(), '\n'))
+	_, err = io.WriteString(w, text.EscapeControls(string(scan.Indent(encoded))+"\n", '\n'))
 	return err
 }
 

@@ -9,11 +9,13 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/cli/specfile"
 	"github.com/drm-cluster/drm/internal/cli/terminal"
@@ -147,11 +149,10 @@ func indentSpec(spec []byte) []byte {
 	if clean, err := text.UTF8(spec); err == nil {
 		spec = clean
 	}
-	var buf bytes.Buffer
-	if bytes.ContainsRune(bytes.TrimSpace(spec), '\n') || json.Indent(&buf, spec, "", "  ") != nil {
+	if bytes.ContainsRune(bytes.TrimSpace(spec), '\n') || !json.Valid(spec) {
 		return spec
 	}
-	return append(bytes.TrimSpace(buf.Bytes()), '\n')
+	return slices.Concat(bytes.TrimSpace(scan.Indent(spec)), []byte("\n"))
 }
 
 const errorHeaderPrefix = "# "

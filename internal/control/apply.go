@@ -146,7 +146,7 @@ func nextBatch(changes []Change) (n int, ops []cluster.Op) {
 		for _, op := range change.ops {
 			size, leased = size+len(op.Value), op.Lease != 0
 		}
-		full := size > maxSpec/2 || len(ops)+len(change.ops) > cluster.MaxCommit/2 // each op has two guards
+		full := size > MaxSpec/3 || len(ops)+len(change.ops) > cluster.MaxCommit/2 // each op has two guards
 		if i > 0 && (full || leased || (change.New == nil) != (changes[0].New == nil)) {
 			return i, ops
 		}

@@ -11,8 +11,8 @@
 //	                                     store.go     the Store interface, and reads in batches
 //	                                     etcd.go      a Client with its own connection
 //
-// Operations (spec.go, retry.go, apply.go, sync.go, drain.go, locks.go, publish.go) return values and print nothing.
-// They need only the store, so they work without a live node. The package links no built-in kind: see Kind.
+// Operations (spec.go, pause.go, retry.go, apply.go, sync.go, drain.go, locks.go, publish.go) return values and print
+// nothing. They need only the store, so they work without a live node. The package links no built-in kind: see Kind.
 package control
 
 import (

@@ -14,12 +14,21 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/lease"
 )
 
-// maxSpec is the size limit of a spec, in bytes. etcd's limit for a request is 1.5 MiB.
-const maxSpec = 1 << 20
+// MaxSpec is the size limit of a new spec, in bytes. etcd accepts 1.5 MiB per request, including keys and conditions.
+const MaxSpec = 1532 << 10
+
+// CheckLimits returns an error if a new spec is too large or too deeply nested. The error continues "the spec".
+func CheckLimits(spec []byte) error {
+	if len(spec) > MaxSpec {
+		return fmt.Errorf("is too large for etcd: %d bytes, and the limit is %d", len(spec), MaxSpec)
+	}
+	return scan.CheckDepth(spec)
+}
 
 // SavedDir is the directory, below a resource's state, of the values that a handler saves.
 const SavedDir = "saved/"
@@ -54,10 +63,10 @@ func (c *Client) putSpec(ctx context.Context, key cluster.Key, spec []byte, ifCh
 	return nil
 }
 
-// checkSpec validates a spec: its size, the shared fields, and the kind's own fields if this program has the kind.
+// checkSpec validates a spec: its limits, the shared fields, and the kind's own fields if this program has the kind.
 func (c *Client) checkSpec(ctx context.Context, kind string, spec []byte) error {
-	if len(spec) > maxSpec {
-		return fmt.Errorf("its spec has %d bytes; the limit is %d", len(spec), maxSpec)
+	if err := CheckLimits(spec); err != nil {
+		return fmt.Errorf("the spec %w", err)
 	}
 	if _, err := cluster.ReadShared(spec); err != nil {
 		return err
@@ -162,9 +171,6 @@ func (c *Client) CreatedAfter(ctx context.Context, key cluster.Key, rev int64) (
 	}
 	return spec.Created > rev, err
 }
-
-// MaxSpec is the size limit of a spec, in bytes.
-const MaxSpec = maxSpec
 
 // Precondition returns an error if a resource must not be changed. rev is the revision of its spec, or 0 if the
 // resource doesn't exist.
@@ -313,105 +319,4 @@ func newInvalidSpecError(err error) *InvalidSpecError {
 		invalid.Mistakes = append(invalid.Mistakes, m)
 	}
 	return invalid
-}
-
-// SetPaused pauses or resumes a resource, and reports whether that changed it. The rest of the spec stays as written,
-// even if another client edits it concurrently.
-func (c *Client) SetPaused(ctx context.Context, key cluster.Key, paused bool) (changed bool, err error) {
-	for !changed {
-		old, err := c.Spec(ctx, key)
-		if err != nil {
-			return false, err
-		}
-		shared, err := cluster.ReadShared(old.Value)
-		if err == nil && shared.Paused == paused {
-			return false, nil
-		}
-		var spec []byte
-		if err == nil {
-			spec, err = withPaused(old.Value, paused)
-		}
-		if err != nil {
-			return false, fmt.Errorf("%s can't be %s: %w", key, map[bool]string{true: "paused", false: "resumed"}[paused], err)
-		}
-		if changed, err = c.Replace(ctx, old, spec); err != nil {
-			return false, err
-		}
-	}
-	return true, nil
-}
-
-// withPaused sets or removes the "paused" member of a spec and leaves all other bytes unchanged. Pausing and then
-// resuming a spec without that member restores the original bytes.
-func withPaused(spec []byte, paused bool) ([]byte, error) {
-	spec, err := text.UTF8(spec)
-	if err != nil {
-		return nil, fmt.Errorf("the spec %w", err)
-	}
-	first, at, end := true, 0, 0 // the range of the member, including its name
-	dec := json.NewDecoder(bytes.NewReader(spec))
-	if _, err := dec.Token(); err != nil {
-		return nil, err
-	}
-	begin := int(dec.InputOffset())
-	for dec.More() {
-		from := int(dec.InputOffset())
-		name, err := dec.Token()
-		if err != nil {
-			return nil, err
-		}
-		var value json.RawMessage
-		if err := dec.Decode(&value); err != nil {
-			return nil, err
-		}
-		if name == "paused" {
-			first, at, end = from == begin, from+bytes.IndexByte(spec[from:], '"'), int(dec.InputOffset())
-			if paused {
-				return replaceRange(spec, end-len(value), end, "true"), nil
-			}
-			break
-		}
-	}
-	if paused {
-		member := `"paused":true`
-		if bytes.TrimLeft(spec[begin:], " \t\r\n")[0] != '}' {
-			member += ","
-		}
-		return replaceRange(spec, begin, begin, member), nil
-	}
-	if end == 0 {
-		return spec, nil
-	}
-	return withoutMember(spec, at, end, first), nil
-}
-
-// setPause is withPaused for any stored value: one that is not a JSON object is returned as it is.
-func setPause(spec []byte, paused bool) []byte {
-	if clean, err := text.UTF8(spec); err == nil && json.Valid(clean) && bytes.TrimSpace(clean)[0] == '{' {
-		spec, _ = withPaused(clean, paused) // it fails only for invalid JSON
-	}
-	return spec
-}
-
-func isPaused(spec []byte) bool {
-	shared, err := cluster.ReadShared(spec)
-	return err == nil && shared.Paused
-}
-
-// withoutMember removes the member in spec[at:end], with its whitespace and the comma after it, or else the comma
-// before it.
-func withoutMember(spec []byte, at, end int, first bool) []byte {
-	head := bytes.TrimRight(spec[:at], " \t\r\n")
-	space := spec[len(head):at]
-	if rest := bytes.TrimLeft(spec[end:], " \t\r\n"); rest[0] == ',' {
-		return append(bytes.Clone(spec[:at]), bytes.TrimPrefix(rest[1:], space)...)
-	}
-	if !first {
-		head = head[:len(head)-1]
-	}
-	return append(bytes.Clone(head), spec[end:]...)
-}
-
-func replaceRange(spec []byte, from, to int, with string) []byte {
-	return append(append(bytes.Clone(spec[:from]), with...), spec[to:]...)
 }

@@ -37,6 +37,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/text"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
@@ -308,9 +309,6 @@ func (s *spec) check(kinds []string) error {
 	)
 }
 
-// maxSpecBytes is the size limit of a listed spec. By default etcd accepts requests of up to 1.5 MiB.
-const maxSpecBytes = 1 << 20
-
 // desiredSpec is the spec that the list gives a resource, or the reason why its entry is invalid.
 type desiredSpec struct {
 	spec []byte
@@ -457,8 +455,8 @@ func (s *spec) parseEntry(raw json.RawMessage) (id string, spec []byte, err erro
 			err = fmt.Errorf("evaluate spec: %w", err)
 		}
 	}
-	if err == nil && len(spec) > maxSpecBytes {
-		err = fmt.Errorf("the spec has %d bytes; the limit is %d", len(spec), maxSpecBytes)
+	if exceeded := control.CheckLimits(spec); err == nil && exceeded != nil {
+		err = fmt.Errorf("the spec %w", exceeded)
 	}
 	return id, spec, err
 }

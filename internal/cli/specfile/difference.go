@@ -70,13 +70,20 @@ func flattenMasked(kind string, spec []byte) map[string]string {
 	return values
 }
 
+// maxPathBytes is the length of a path below which flatten treats everything as one value. Otherwise the paths would
+// grow with the square of a spec.
+const maxPathBytes = 200
+
 // flatten returns the scalar values of a spec as JSON, and the member names of the objects in messages, both by path.
 func flatten(kind string, spec []byte) (values map[string]string, order map[string][]string) {
 	values, order = map[string]string{}, map[string][]string{}
 	var add func(path string, doc document, verbatim bool)
 	add = func(path string, doc document, verbatim bool) {
 		verbatim = verbatim || messageField.MatchString(path)
-		parts := doc.Parts()
+		var parts []documentPart
+		if len(path) < maxPathBytes {
+			parts = doc.Parts()
+		}
 		for i, part := range parts {
 			inner := fmt.Sprintf("%s[%d]", path, i)
 			if doc.IsObject() {

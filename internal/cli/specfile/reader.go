@@ -76,10 +76,7 @@ func (r Result) String() string {
 	return out.String()
 }
 
-const (
-	maxFileBytes = 64 << 20
-	maxSpecBytes = 1532 << 10 // etcd accepts 1.5 MiB per request, including keys and conditions
-)
+const maxFileBytes = 64 << 20
 
 // Read reads a whole file, or the standard input for "-". More than 64 MiB is an error.
 func Read(file string, stdin io.Reader) ([]byte, error) {
@@ -138,12 +135,12 @@ func (r Result) asError() error { return errors.New(strings.TrimSpace(r.String()
 // checkSpec returns the errors in a spec, with their positions in its file. For a custom kind it checks only the fields
 // that all kinds share.
 func checkSpec(kind string, spec document) []*resources.SpecError {
-	var err error
+	err := control.CheckLimits(spec.JSON)
 	switch field := mask.Find(spec.JSON); {
 	case field != "":
 		return specErrorAt(spec, field, mask.Problem)
-	case len(spec.JSON) > maxSpecBytes:
-		return specErrorAt(spec, "", fmt.Sprintf("is too large for etcd: %d bytes, and the limit is %d", len(spec.JSON), maxSpecBytes))
+	case err != nil:
+		return specErrorAt(spec, "", err.Error())
 	case isBuiltIn(kind):
 		err = kinds.Check(kind, spec.JSON)
 	default:

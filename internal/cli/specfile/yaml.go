@@ -200,13 +200,24 @@ func convertToYAML(value []byte, exact bool) ([]byte, error) {
 	var out bytes.Buffer
 	enc := yaml.NewEncoder(&out)
 	enc.SetIndent(2)
-	err := errors.Join(enc.Encode(toNode(document{JSON: bytes.TrimSpace(value)}, exact)), enc.Close())
+	err := errors.Join(enc.Encode(toNode(document{JSON: bytes.TrimSpace(value)}, 0, exact)), enc.Close())
 	return []byte(text.EscapeControls(out.String(), '\n')), err
 }
 
-// toNode converts d to a YAML node. A value that would not survive the round trip is written as a string with jsonTag.
-func toNode(d document, exact bool) *yaml.Node {
+// maxIndentedDepth is the depth from which objects and lists stay JSON. Indentation grows with the square of the depth.
+const maxIndentedDepth = 16
+
+// toNode converts d, which is at the given depth, to a YAML node. A value that would not survive the round trip is
+// written as a string with jsonTag.
+func toNode(d document, depth int, exact bool) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode, Value: string(d.JSON)}
+	if depth == maxIndentedDepth && bytes.ContainsAny(d.JSON[:1], "{[") {
+		var compact bytes.Buffer
+		_ = json.Compact(&compact, d.JSON) // the JSON is valid
+		n = stringNode(compact.String())
+		n.Tag = jsonTag
+		return n
+	}
 	switch d.JSON[0] {
 	case '{':
 		n.Kind = yaml.MappingNode
@@ -229,7 +240,7 @@ func toNode(d document, exact bool) *yaml.Node {
 		if n.Kind == yaml.MappingNode {
 			n.Content = append(n.Content, stringNode(part.Name))
 		}
-		n.Content = append(n.Content, toNode(part.document, exact))
+		n.Content = append(n.Content, toNode(part.document, depth+1, exact))
 	}
 	return n
 }

@@ -60,7 +60,7 @@ func (s *server) serveBoard(w http.ResponseWriter, r *http.Request) {
 		s.writeError(w, err)
 		return
 	}
-	s.writeJSONWithIndent(w, http.StatusOK, response, "")
+	s.writeFormattedJSON(w, http.StatusOK, response, func(compact []byte) []byte { return compact })
 }
 
 // buildBoard builds the board of the resources that match searchText, or of all if it is empty. If the cluster has more

@@ -49,24 +49,21 @@ func (s *server) writeError(w http.ResponseWriter, err error) {
 
 // writeJSON sends value as JSON. It indents the output, which is often read with curl.
 func (s *server) writeJSON(w http.ResponseWriter, status int, value any) {
-	s.writeJSONWithIndent(w, status, value, "  ")
+	s.writeFormattedJSON(w, status, value, scan.Indent)
 }
 
-// writeJSONWithIndent sends value as JSON. An empty indent gives compact output.
-func (s *server) writeJSONWithIndent(w http.ResponseWriter, status int, value any, indent string) {
-	var body bytes.Buffer
-	encoder := scan.NewEncoder(&body)
-	encoder.SetIndent("", indent)
-	if err := encoder.Encode(value); err != nil {
+// writeFormattedJSON sends value as the JSON that format makes of its compact encoding.
+func (s *server) writeFormattedJSON(w http.ResponseWriter, status int, value any, format func([]byte) []byte) {
+	body, err := scan.Append(nil, value)
+	if err != nil {
 		s.Log.Error("encode response", "err", err)
-		status = http.StatusInternalServerError
-		body.Reset()
-		body.WriteString(`{"error": "this node can't encode its response; see its log"}` + "\n")
+		status, body = http.StatusInternalServerError, []byte(`{"error":"this node can't encode its response; see its log"}`)
 	}
+	body = append(format(body), '\n')
 	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Content-Length", strconv.Itoa(body.Len())) // so that a flush completes the response
+	w.Header().Set("Content-Length", strconv.Itoa(len(body))) // so that a flush completes the response
 	w.WriteHeader(status)
-	w.Write(body.Bytes()) //nolint:errcheck // fails only if the client is gone
+	w.Write(body) //nolint:errcheck // fails only if the client is gone
 }
 
 // methodNotAllowed returns a handler that responds with 405 and lists the served methods.

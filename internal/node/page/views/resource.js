@@ -217,12 +217,17 @@ function renderRecentErrors(events) {
   );
 }
 
+// Indentation grows with the square of the depth, so a deeper spec is shown on one line.
+const maxIndentedDepth = 16;
+const isShallow = (value, depth) =>
+  typeof value !== 'object' || !value || (depth > 0 && Object.values(value).every(v => isShallow(v, depth - 1)));
+
 // renderSpec shows the spec, in which the API has replaced each secret with xxxxx.
 function renderSpec(details) {
   if (!details.value) return renderSection('Spec', renderLoading(details));
   const {spec, spec_error} = details.value;
   if (!spec) return renderSection('Spec', renderNote(capitalize(spec_error ?? '')));
-  const parts = JSON.stringify(spec, null, 2)
+  const parts = JSON.stringify(spec, null, isShallow(spec, maxIndentedDepth) ? 2 : 0)
     .split(/(xxxxx)/)
     .map(part => (part === 'xxxxx' ? el('mark', {title: 'masked secret; etcdctl shows the value'}, part) : part));
   return renderSection('Spec', el('pre', {tabindex: 0, role: 'region', 'aria-label': 'spec'}, parts));
