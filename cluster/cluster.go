@@ -103,6 +103,9 @@ type Node struct {
 	NoBalance bool `json:"no_balance,omitempty"`
 	// Identified reports whether the node has credentials for the HTTP listeners of other nodes.
 	Identified bool `json:"identified,omitempty"`
+	// Access is "restricted" if the node's HTTP listener authenticates clients, or else "read_only" if it rejects all
+	// writes. It is empty if the listener admits every client, and for older releases.
+	Access string `json:"access,omitempty"`
 	// Silence is how long this node's leases must have gone unrenewed before other nodes may take over its resources.
 	// If it is 0, they wait for the leases to expire.
 	Silence Duration `json:"silence,omitempty"`

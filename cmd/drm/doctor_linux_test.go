@@ -267,6 +267,15 @@ func TestDoctorsUsage(t *testing.T) {
 	}
 }
 
+func TestDoctorFindsNodesThatCannotForward(t *testing.T) {
+	t.Parallel()
+	s := newTestCluster(t)
+	s.start("a --access-file="+writeTempFile(t, "access", "anonymous read\nnodes operate token-of-all-nodes"),
+		"b --access-file="+writeTempFile(t, "access", "anonymous read"), "c --read-only")
+	_, of := callDoctor(t, s.env)
+	expectFinding(t, of("forwarding"), diagnose.Warning, "that they forward: b, c")
+}
+
 func (s *testCluster) startNode(id string, flags ...string) *fleet.Node {
 	s.t.Helper()
 	n, err := s.Start(s.ctx, id, flags...)

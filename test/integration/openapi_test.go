@@ -44,6 +44,8 @@ func apiCalls(socketSpec, receiverURL string) []apiCall {
 		{"tailResource", socket + "/tail", "", 200},
 		{"restartResource", socket + "/restart", "", 200},
 		{"restartResource", "/v1/resources/job/pending/restart", "", 409},
+		{"pauseResource", "/v1/resources/job/pending/pause", "", 200},
+		{"resumeResource", "/v1/resources/job/pending/resume", "", 200},
 		{"testWebhook", hook + "/test", `{"type": "order.paid", "data": {}}`, 200},
 		{"publishEvents", "/v1/events/orders", `{"n": 1}`, 201},
 		{"publishEvents", "/v1/events/orders", `{"n": 1}`, 200},
@@ -66,6 +68,7 @@ func apiCalls(socketSpec, receiverURL string) []apiCall {
 type apiOperation struct {
 	method, path string
 	OperationID  string
+	Description  string
 	Permission   string `json:"x-permission"`
 	Parameters   []struct{ Name, In string }
 	RequestBody  apiBody
@@ -208,7 +211,7 @@ func inlineStrictly(root, value any) any {
 // checkRefusals checks that no other permission is admitted, and that the node knows the documented query parameters.
 func (n apiNode) checkRefusals(op apiOperation, path string) {
 	for _, p := range apiPermissions {
-		if op.Permission != "" && p != op.Permission {
+		if op.Permission != "" && p != op.Permission && !strings.Contains(op.Description, "The permission "+p+" is enough too.") {
 			if answer, _ := n.send(op.method, path, "", p); answer.StatusCode != http.StatusForbidden {
 				n.t.Errorf("%s with the permission %s: %s", op.OperationID, p, answer.Status)
 			}

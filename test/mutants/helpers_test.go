@@ -2,7 +2,7 @@
 
 package mutants
 
-// helpersMutants break the rules of internal/node/logs, internal/base/mask, internal/node/schedule and internal/base/text.
+// helpersMutants break the rules of internal/node/logs, internal/node/schedule, internal/feed/secrets and internal/base.
 var helpersMutants = []mutant{
 	{
 		rule: "A line that is too long is not kept.", broken: "an oversized line is buffered to its end",
@@ -28,5 +28,20 @@ var helpersMutants = []mutant{
 		rule: "A key in the path of a url is always masked.", broken: "paths are shown as they are",
 		edits: []edit{{"internal/base/mask/mask.go", `if part != "" && !harmlessSegment().MatchString(part) {`, "if part == Placeholder {"}},
 		in:    "internal/base/mask", test: "TestURL", output: `services/T00000000`, short: true,
+	},
+	{
+		rule: "A secret that a server repeats is not shown.", broken: "the text of servers is left as it is",
+		edits: []edit{{"internal/feed/secrets/secrets.go", "	return mask.Values(text, s.listValues())", "	return text"}},
+		in:    "cmd/drm", test: "TestNoOutputShowsAnEchoedSecret", output: `the log shows a secret`,
+	},
+	{
+		rule: "A PUT never restores the value of a secret's name.", broken: "every mask is restored",
+		edits: []edit{{"internal/base/mask/spec.go", "return !s.certain })", "return true })"}},
+		in:    "internal/base/mask", test: "TestRestore", output: `a secret's name`,
+	},
+	{
+		rule: "Output is linear in the size of the data.", broken: "deep data is indented",
+		edits: []edit{{"internal/base/scan/depth.go", "added > int64(len(b))+freeIndentation", "added < 0"}},
+		in:    "internal/base/scan", test: "TestIndentIsLinear", output: `want them unchanged`,
 	},
 }

@@ -31,17 +31,37 @@ var serverMutants = []mutant{
 	},
 	{
 		rule: "One HTTP permission grants no other.", broken: "every authenticated client has all permissions",
-		edits: []edit{{"internal/node/server/access.go", "	case client.permissions&route.permission == 0:\n", "	case client.permissions == 0:\n"}},
+		edits: []edit{{"internal/node/server/authorize.go", "	case client.permissions&route.permission == 0:\n", "	case client.permissions == 0:\n"}},
 		in:    "internal/node/server", test: "TestPermissionsPerClient", output: `who may "read": POST`, short: true,
 	},
 	{
 		rule: "A forwarding node is trusted without credentials only if it has none.", broken: "any client that names a node is trusted",
-		edits: []edit{{"internal/node/server/access.go", "!from.Identified && isNodeAddress(ctx, r.RemoteAddr, from, self)", "ctx != nil"}},
+		edits: []edit{{"internal/node/server/authorize.go", "forwardsForAnybody(from.Node) && isNodeAddress(ctx, r.RemoteAddr, from, self)", "ctx != nil"}},
 		in:    "internal/node/server", test: "TestNodesOfAnOldVersion", output: `a node with credentials: 200`,
 	},
 	{
+		rule: "A node without credentials is trusted only if it admits every client.", broken: "a read-only or restricted node is trusted",
+		edits: []edit{{"internal/node/server/authorize.go", `n.Access == "" && `, ""}},
+		in:    "internal/node/server", test: "TestNodesWithoutCredentials", output: `in the name of a node that is restricted: got 200`,
+	},
+	{
+		rule: "Every write is in the audit log.", broken: "a write that reaches no route is not logged",
+		edits: []edit{{"internal/node/server/audit.go", "		client, _ := s.Access.authenticate(withTLS(r)) // anonymous after an error\n		w.by = client.name\n", "		return\n"}},
+		in:    "internal/node/server", test: "TestRejectedWritesAreLogged", output: `want one line`,
+	},
+	{
+		rule: "A comment in the access file is no token.", broken: "only whole lines are comments",
+		edits: []edit{{"internal/node/server/access_file.go", "; comment >= 0 {", "; comment == 0 {"}},
+		in:    "internal/node/server", test: "TestAccessFileAsPeopleWriteIt", output: `by-its-certificate" gives the entries`,
+	},
+	{
+		rule: "A removed resource is not found.", broken: "a view that lags still shows it",
+		edits: []edit{{"internal/node/server/resources.go", ", err == nil && spec.Deleted:", ":"}},
+		in:    "internal/node/server", test: "TestRemovedResourceIsNotFound", output: `want 404`,
+	},
+	{
 		rule: "A port with TLS rejects plaintext requests.", broken: "a token in clear is taken",
-		edits: []edit{{"internal/node/server/access.go", "s.Access.Secure() && r.TLS == nil", "s.Access == nil"}},
+		edits: []edit{{"internal/node/server/authorize.go", "s.Access.Secure() && r.TLS == nil", "s.Access == nil"}},
 		in:    "internal/node/server", test: "TestNodesOfAnOldVersion", output: `a token in clear`,
 	},
 	{

@@ -225,6 +225,10 @@ func (d *doctor) checkNodes(ctx context.Context) {
 	if others := len(nodes) - len(listening); others > 0 {
 		d.addFinding("port", OK, "", "%s without an HTTP port: open files, flags and crashes were not checked", terminal.Count(others, "node"))
 	}
+	if ids := server.FindUnidentified(listening); ids != nil {
+		d.addFinding("forwarding", Warning, server.CredentialsRemedy+"; that works at once, and this warning ends when they restart",
+			"started without credentials for other nodes, which reject the messages and queries that they forward: %s", strings.Join(ids, ", "))
+	}
 	if len(listening) > 0 {
 		d.checkConditions(ctx, listening, s.Rev())
 	}

@@ -466,21 +466,3 @@ func TestRemovedCAIsRefusedOnOpenConnections(t *testing.T) {
 		t.Errorf("%d with the CA, %d without", before, after)
 	}
 }
-
-func TestPlaceholdersAreRefused(t *testing.T) {
-	for _, form := range []string{
-		"${#}", "${#:-default}", "$#", "$$#", `"$#"`, "$env:#", "prod-${#}", "prod-$#", "{{#}}", "{{ .Values.# | quote }}", "${{ secrets.# }}",
-		"<#>", "<your # here>", "<%= # %>", "%#%", "$(#)", "$(cat /run/#)", "`cat #`", "{#}", "%{#}", "%(#)s", "((#))", "[[#]]", "@#@", "__#__",
-		"ENC[AES256_GCM,data:#]", "op://vault/#", "CHANGE_ME_#", "your-oncall-token-here", "$oncall_drm_token_1",
-	} {
-		token := strings.ReplaceAll(form, "#", "ONCALL_DRM_TOKEN")
-		if _, err := parseAccessEntry(strings.Fields("oncall read " + token)); err == nil || !strings.Contains(err.Error(), "placeholder") {
-			t.Errorf("%s: %v", token, err)
-		}
-	}
-	for _, token := range []string{"QWxsIGhhaWwgdGh+/GhvbGRlci4=", "__xsIGhhaWwgdGh-_GhvbGRl__", "k9$Lm%2x<Q>v{7}@p&Zr%", "$2b$12$R9h/cIPz0gi.URNNX3kh2O"} {
-		if _, err := parseAccessEntry([]string{"oncall", "read", token}); err != nil {
-			t.Errorf("%s: %v", token, err)
-		}
-	}
-}

@@ -108,7 +108,15 @@ func (c *Caller) get(ctx context.Context, node cluster.Node, path, by string) (i
 	if err := json.NewDecoder(io.LimitReader(response.Body, maxResponseBytes)).Decode(&failure); err != nil {
 		return nil, fmt.Errorf("read the response of node %s at %s (%s): %w", node.ID, node.Address, response.Status, err)
 	}
+	if c.node != nil && isDenial(response.StatusCode) {
+		failure.Error += "; that concerns the credentials of the forwarding node: " + CredentialsRemedy
+	}
 	return nil, &ResponseError{Node: node.ID, Status: response.StatusCode, Message: failure.Error}
+}
+
+// isDenial reports whether a status rejects the caller's credentials.
+func isDenial(status int) bool {
+	return status == http.StatusUnauthorized || status == http.StatusForbidden
 }
 
 // holderNode returns the holder of a resource, with only the fields that a Caller needs.

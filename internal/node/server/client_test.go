@@ -26,7 +26,7 @@ func (g *securedNode) addPeer(other *securedNode, holds string) {
 
 // nodeRecord returns the value of the node's key in etcd. Nodes of an older version publish only their address.
 func (g *securedNode) nodeRecord() cluster.Node {
-	n := cluster.Node{ID: g.id, Address: g.addr, Life: cluster.Life{Boot: "this", PIDNS: "this"}}
+	n := cluster.Node{ID: g.id, Address: g.addr, Kinds: []string{"websocket"}, Life: cluster.Life{Boot: "this", PIDNS: "this"}}
 	g.access.Describe(&n)
 	return n
 }
@@ -74,7 +74,7 @@ func TestNodesOfAnOldVersion(t *testing.T) {
 	b := startSecuredNode(t, "node-b", AccessOptions{
 		CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), RightsFile: replaceFile(t, filepath.Join(dir, "access"), accessLines),
 	}, "feed")
-	old := cluster.Node{ID: "old", Address: "127.0.0.1:1", Life: cluster.Life{Boot: "this", PIDNS: "this"}}
+	old := cluster.Node{ID: "old", Address: "127.0.0.1:1", Kinds: []string{"websocket"}, Life: cluster.Life{Boot: "this", PIDNS: "this"}}
 	see := func(n cluster.Node) {
 		b.info = cluster.ClusterInfo{Self: b.id, Nodes: []cluster.NodeInfo{{ID: b.id, Node: b.nodeRecord()}, {ID: n.ID, Node: n, State: "ready"}}}
 	}
@@ -97,6 +97,7 @@ func TestNodesOfAnOldVersion(t *testing.T) {
 		"another address":            {send, "old", func(n *cluster.Node) { n.Address = "192.0.2.1:7376" }},
 		"another machine's loopback": {send, "old", func(n *cluster.Node) { n.Life.Boot = "other" }},
 		"a node with credentials":    {send, "old", func(n *cluster.Node) { n.Identified = true }},
+		"a node that can't send":     {send, "old", func(n *cluster.Node) { n.Kinds = []string{"job"} }},
 	} {
 		n := old
 		c.change(&n)
@@ -112,6 +113,37 @@ func TestNodesOfAnOldVersion(t *testing.T) {
 	// A token sent in plaintext is exposed to eavesdroppers, so it is rejected.
 	if status, _ := b.request(t, nil, "POST", "/v1/events/orders", "Authorization", "Bearer "+publishToken); status != http.StatusUnauthorized {
 		t.Errorf("a token in clear: %d", status)
+	}
+}
+
+// A node without credentials for other nodes is trusted only if it admits every client itself. Otherwise its errors
+// say what to configure.
+func TestNodesWithoutCredentials(t *testing.T) {
+	const send = "/v1/resources/websocket/feed/send"
+	restricted := AccessOptions{RightsFile: replaceFile(t, filepath.Join(t.TempDir(), "access"), "oncall read,operate "+operateToken)}
+	for _, c := range []struct {
+		name            string
+		options         AccessOptions
+		named, forwards int // the status for a client that names the node, and for one that sends through it
+	}{
+		{"open", AccessOptions{}, 200, 200},
+		{"restricted", restricted, 401, 503},
+		{"read-only", AccessOptions{ReadOnly: true}, 401, 403},
+	} {
+		holder, other := startSecuredNode(t, "holder", restricted, "feed"), startSecuredNode(t, "other", c.options)
+		holder.addPeer(other, "none")
+		other.addPeer(holder, "feed")
+		if status, body := holder.request(t, nil, "POST", send, forwardedByHeader, "other"); status != c.named {
+			t.Errorf("in the name of a node that is %s: got %d %s, want %d", c.name, status, body, c.named)
+		}
+		status, body := other.request(t, nil, "POST", send, "Authorization", "Bearer "+operateToken)
+		if status != c.forwards || status == 503 && !strings.Contains(body, "nodes operate TOKEN") {
+			t.Errorf("through a node that is %s: got %d %s, want %d", c.name, status, body, c.forwards)
+		}
+		err := other.access.Caller().Read(t.Context(), holder.nodeRecord(), "/v1/cluster", "other", new(any))
+		if err == nil || !strings.Contains(err.Error(), "nodes operate TOKEN") {
+			t.Errorf("a query of a node that is %s: got %v, want the remedy", c.name, err)
+		}
 	}
 }
 

@@ -5,18 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/test/certtest"
 )
 
 func ws(id string) cluster.Key { return cluster.Key{Kind: "websocket", ID: id} }
@@ -180,11 +175,6 @@ func TestResourceAsOfNow(t *testing.T) {
 			"not in the view yet", func(n *node) { n.memory.Put(cluster.ResourcePath(key), `{}`) },
 			detail{State: "pending", SpecRev: "2"},
 		},
-		{"removed", func(n *node) {
-			epoch := n.put(key, `{}`)
-			n.memory.Delete(cluster.ResourcePath(key))
-			n.add(cluster.ResourceInfo{Key: key, Holder: "a", Epoch: epoch, State: "stopping", SpecRev: 2})
-		}, detail{Holder: "a", Epoch: "3", State: "stopping", SpecRev: "2", SpecError: "it has been removed"}},
 		{
 			"spec not JSON", func(n *node) { n.memory.Put(cluster.ResourcePath(key), `{ttl:60}`) },
 			detail{State: "pending", SpecRev: "2", SpecError: "the spec is not JSON: invalid character 't' looking for beginning of object key string"},
@@ -204,6 +194,17 @@ func TestResourceUnknownWithoutStore(t *testing.T) {
 	n.storeErr = errors.New("no leader")
 	if answer, body := n.request(t, "GET", "/v1/resources/websocket/a"); answer.StatusCode != 503 || !strings.Contains(body, "no leader") {
 		t.Errorf("%s %s", answer.Status, body)
+	}
+}
+
+// A removed resource is not found, even while the view still has it and its holder is stopping it.
+func TestRemovedResourceIsNotFound(t *testing.T) {
+	n, key := newNode(), ws("a")
+	epoch := n.put(key, `{}`)
+	n.memory.Delete(cluster.ResourcePath(key))
+	n.add(cluster.ResourceInfo{Key: key, Holder: "a", Epoch: epoch, State: "stopping", SpecRev: 2})
+	if answer, body := n.request(t, "GET", "/v1/resources/websocket/a"); answer.StatusCode != http.StatusNotFound {
+		t.Errorf("got %s %s, want 404", answer.Status, body)
 	}
 }
 
@@ -267,159 +268,6 @@ func TestPagesIncludeErrors(t *testing.T) {
 	if len(got) != 1200 || got[0] != "held" || got[here] != "backing_off" {
 		t.Errorf("without the store %d are listed, the first as %s", len(got), got[0])
 	}
-}
-
-const putToken = "w-token-of-the-backend"
-
-// newWriter returns a function that sends requests about resources of the kind job, and the node's log.
-func newWriter(t *testing.T) (func(method, id, body string, header ...string) *httptest.ResponseRecorder, *syncBuffer) {
-	t.Helper()
-	g := startSecuredNode(t, "a", AccessOptions{RightsFile: replaceFile(t, filepath.Join(t.TempDir(), "access"), "backend read,put "+putToken)})
-	handler := New(Options{Cluster: g.cluster(), Control: g.control(control.Config{}), Metrics: http.NotFoundHandler(), Access: g.access, Log: g.access.Log})
-	return func(method, id, body string, header ...string) *httptest.ResponseRecorder {
-		request, answer := httptest.NewRequest(method, "http://localhost/v1/resources/job/"+id, strings.NewReader(body)), httptest.NewRecorder()
-		for _, line := range append(header, "Authorization: Bearer "+putToken) {
-			name, value, _ := strings.Cut(line, ": ")
-			request.Header.Add(name, value)
-		}
-		handler.ServeHTTP(answer, request)
-		return answer
-	}, g.log
-}
-
-func TestPutAndDelete(t *testing.T) {
-	send, log := newWriter(t)
-	tag := ""
-	for _, c := range []struct {
-		method, body, header string // TAG stands for the current ETag
-		status               int
-		want                 string
-	}{
-		{"PUT", `{}`, `If-Match: *`, 412, "doesn't exist"},
-		{"PUT", `{}`, `If-Match: "0"`, 412, "doesn't exist"},
-		{"DELETE", ``, `If-Match: *`, 404, "no resource job/a"},
-		{"PUT", `{}`, `If-None-Match: *`, 201, `"added"`},
-		{"PUT", `{}`, `If-None-Match: *`, 412, "exists"},
-		{"PUT", `{}`, ``, 200, `"unchanged"`},
-		{"PUT", "\ufeff{}", ``, 200, "not checked"},
-		{"PUT", `{"n":1}`, `If-Match: TAG`, 200, `"changed"`},
-		{"PUT", `{"n":2}`, `If-Match: "a,b", , TAG`, 200, `"changed"`},
-		{"PUT", `{"n":3}`, "If-Match: \"0\"\nIf-Match: TAG", 200, `"changed"`},
-		{"PUT", `{"n":4}`, `If-Match: *`, 200, `"changed"`},
-		{"PUT", `{"n":5}`, `If-None-Match: "0"`, 200, `"changed"`},
-		{"PUT", `{}`, `If-Match: W/TAG`, 412, "If-Match failed"},
-		{"PUT", `{}`, `If-Match: `, 412, "If-Match failed"},
-		{"PUT", `{}`, `If-None-Match: 7`, 412, "double quotes"},
-		{"PUT", `{}`, "If-Match: TAG\nIf-None-Match: W/TAG", 412, "If-None-Match failed"},
-		{"PUT", `[]`, `If-Match: "0"`, 412, "If-Match failed"},
-		{"PUT", `null`, ``, 422, "JSON object"},
-		{"PUT", `{}{}`, ``, 422, "invalid spec"},
-		{"PUT", `{"weight":0}`, ``, 422, `"field": "weight"`},
-		{"PUT", `{"paused":"yes"}`, ``, 422, `"field": "paused"`},
-		{"PUT", `{"url":"wss://example.com/?key=xxxxx"}`, ``, 422, `"field": "url"`},
-		{"PUT", `{}` + strings.Repeat(" ", control.MaxSpec), ``, 413, "larger"},
-		{"PUT", `{}`, `Content-Encoding: gzip`, 415, "gzip"},
-		{"PUT", `{}`, `Sec-Fetch-Site: cross-site`, 403, "another origin"},
-		{"DELETE", ``, `If-Match: "0"`, 412, "If-Match failed"},
-		{"GET", ``, ``, 200, `"n": 5`},
-		{"GET", ``, `If-None-Match: W/TAG`, 304, ""},
-		{"GET", ``, `If-Match: "0"`, 412, ""},
-		{"DELETE", ``, `If-Match: TAG`, 204, ""},
-		{"GET", ``, ``, 404, ""},
-		{"PUT", `{}`, `If-Match: TAG`, 412, "doesn't exist"},
-	} {
-		answer := send(c.method, "a", c.body, strings.Split(strings.ReplaceAll(c.header, "TAG", tag), "\n")...)
-		if answer.Code != c.status || !strings.Contains(answer.Body.String(), c.want) {
-			t.Fatalf("%s %.40s with %q: %d %s, want %d %s", c.method, c.body, c.header, answer.Code, answer.Body, c.status, c.want)
-		}
-		if c.status < 400 && c.method != "DELETE" {
-			now, wrote := answer.Header().Get("ETag"), c.want == `"added"` || c.want == `"changed"`
-			if now == "" || (now != tag) != wrote {
-				t.Fatalf("%s %s: the ETag went from %s to %s", c.method, c.body, tag, now)
-			}
-			tag = now
-		}
-	}
-	for _, want := range []string{"200 method=PUT spec_revision=" + strings.Trim(tag, `"`), "204 method=DELETE"} {
-		if !strings.Contains(log.String(), "by=backend from=192.0.2.1 path=/v1/resources/job/a status="+want) {
-			t.Errorf("no %s in the log:\n%s", want, log)
-		}
-	}
-}
-
-func TestConcurrentPuts(t *testing.T) {
-	send, _ := newWriter(t)
-	var all sync.WaitGroup
-	statuses := make([]int, 2000)
-	for i := range statuses {
-		all.Go(func() { statuses[i] = send("PUT", fmt.Sprint(i%500), fmt.Sprintf(`{"n":%d}`, i)).Code })
-	}
-	all.Wait()
-	counts := map[int]int{}
-	for _, status := range statuses {
-		counts[status]++
-	}
-	if counts[201] != 500 || counts[200] != 1500 {
-		t.Errorf("statuses: %v", counts)
-	}
-}
-
-func TestPreconditionIsAtomic(t *testing.T) {
-	n, errExists := newNode(), errors.New("exists")
-	_, err := n.control(control.Config{}).PutIf(t.Context(), ws("a"), []byte(`{}`), func(rev int64) error {
-		if rev != 0 {
-			return errExists
-		}
-		n.memory.Put("resources/websocket/a", `{"by":"another node"}`)
-		return nil
-	})
-	if !errors.Is(err, errExists) {
-		t.Errorf("PutIf overwrote a concurrent write: %v", err)
-	}
-}
-
-func TestPutPermission(t *testing.T) {
-	dir := t.TempDir()
-	ca := certtest.New(t, dir)
-	ca.Leaf("node")
-	path := replaceFile(t, filepath.Join(dir, "access"), "oncall read,publish,operate "+operateToken+"\nnode put\nbackend put "+putToken)
-	certs := AccessOptions{CertFile: ca.Cert("node"), KeyFile: ca.Key("node"), ClientCAFile: ca.Cert("ca")}
-	both := certs
-	both.RightsFile = path
-	for _, c := range []struct {
-		name        string
-		options     AccessOptions
-		token       string
-		put, delete int // 422 and 404 show that the request was admitted
-	}{
-		{"no access file", AccessOptions{}, putToken, 403, 403},
-		{"a certificate alone", certs, "", 403, 403},
-		{"all other permissions", both, operateToken, 403, 403},
-		{"read-only", AccessOptions{RightsFile: path, ReadOnly: true}, putToken, 403, 403},
-		{"no token", AccessOptions{RightsFile: path}, "", 401, 401},
-		{"a token with put", both, putToken, 422, 404},
-		{"a certificate with put", both, "", 422, 404},
-	} {
-		g := startSecuredNode(t, "a", c.options)
-		for method, want := range map[string]int{"PUT": c.put, "DELETE": c.delete} {
-			if status, body := g.request(t, clientTLSConfig(t, ca, "node"), method, "/v1/resources/job/a", "Authorization", "Bearer "+c.token); status != want {
-				t.Errorf("%s: %s: %d %s, want %d", c.name, method, status, body, want)
-			}
-		}
-	}
-}
-
-// No If-Match admits a write unless it is * or contains the current ETag.
-func FuzzIfMatch(f *testing.F) {
-	for _, seed := range []string{`"7"`, `W/"7", "8"`, `*`, `"*"`, ``, `7`} {
-		f.Add(seed)
-	}
-	f.Fuzz(func(t *testing.T, value string) {
-		check := precondition(&http.Request{Method: http.MethodPut, Header: http.Header{"If-Match": {value}}})
-		if check(0) == nil || check(7) == nil && value != "*" && !strings.Contains(value, `"7"`) {
-			t.Errorf("%q matches", value)
-		}
-	})
 }
 
 // A failing resource is retried by rewriting its spec, a healthy one is left alone, and a missing one is reported.

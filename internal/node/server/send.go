@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -128,6 +129,11 @@ func (s *server) forwardMessage(ctx context.Context, w http.ResponseWriter, r *h
 	}
 	if err != nil {
 		s.writeError(w, httpError{http.StatusBadGateway, fmt.Sprintf("node %s did not respond; the message may have been sent: %v", info.Holder, err)})
+		return
+	}
+	if isDenial(response.StatusCode) && !bytes.Contains(body, []byte(readOnlyMessage)) { // the client's credentials are fine
+		s.writeError(w, httpError{http.StatusServiceUnavailable, fmt.Sprintf("node %s holds %s, and responded %s to node %s; %s, or send to node %[1]s directly",
+			info.Holder, m.key, response.Status, s.Node, CredentialsRemedy)})
 		return
 	}
 	for _, name := range []string{"Content-Type", "Retry-After"} {

@@ -125,8 +125,8 @@ func newServer(o Options) *server {
 	return s
 }
 
-// newHandler returns the handler of routes, wrapped in authorization, cross-origin protection, the host check and
-// security headers.
+// newHandler returns the handler of routes, wrapped in authorization, cross-origin protection, the host check,
+// security headers and the audit log.
 func (s *server) newHandler(routes []route) http.Handler {
 	s.served = routes
 	mux := http.NewServeMux()
@@ -148,7 +148,7 @@ func (s *server) newHandler(routes []route) http.Handler {
 	// A page of another origin must not write through the browser of a user who can reach this node.
 	crossOrigin := http.NewCrossOriginProtection()
 	crossOrigin.SetDenyHandler(http.HandlerFunc(s.denyCrossOrigin))
-	return withSecurityHeaders(newHostCheck(append([]string{s.Node}, s.AllowedHosts...), crossOrigin.Handler(s.markStale(mux))))
+	return s.withAuditLog(withSecurityHeaders(newHostCheck(append([]string{s.Node}, s.AllowedHosts...), crossOrigin.Handler(s.markStale(mux)))))
 }
 
 type server struct {
@@ -173,7 +173,7 @@ type route struct {
 	path       string // a pattern of http.ServeMux
 	summary    string
 	serve      http.HandlerFunc
-	permission permissions // the required permission; permNone means public
+	permission permissions // any one of these is required; permNone means public
 }
 
 // routes returns all routes that the options enable.
@@ -197,6 +197,8 @@ func (s *server) routes() []route {
 		{"PUT", "/v1/resources/{kind}/{id}", "create a resource or replace its spec; If-Match, If-None-Match", s.putResource, permPut},
 		{"DELETE", "/v1/resources/{kind}/{id}", "remove a resource; If-Match", s.deleteResource, permPut},
 		{"POST", "/v1/resources/{kind}/{id}/retry", "retry a failing or failed resource now", s.jsonHandler(s.retryResource), permOperate},
+		{"POST", "/v1/resources/{kind}/{id}/pause", "stop a resource, and keep its spec and state; If-Match", s.pauseHandler(true), permOperate | permPut},
+		{"POST", "/v1/resources/{kind}/{id}/resume", "run a paused resource again; If-Match", s.pauseHandler(false), permOperate | permPut},
 		{"GET", "/v1/events/{topic}", "the last events of a topic, or those after a position; ?after= ?limit=", s.serveEvents, permRead},
 		{"POST", "/v1/events/{topic}", "publish an event, or a batch of CloudEvents; responds once etcd has stored it", s.servePublish, permPublish},
 		{"GET", "/v1/resources/{kind}/{id}/explain", "explain a resource's placement, node by node", s.loopHandler(s.explainPlacement), permRead},

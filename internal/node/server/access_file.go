@@ -1,0 +1,160 @@
+package server
+
+import (
+	"crypto/sha256"
+	"crypto/subtle"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"unicode"
+
+	"github.com/drm-cluster/drm/internal/base/text"
+)
+
+// Names with a special meaning in the access file.
+const (
+	anonymousName = "anonymous" // clients without credentials
+	nodesName     = "nodes"     // its token authenticates nodes to each other
+)
+
+// accessEntry is one line of the access file. Without a token, it applies to the client certificate with that name.
+type accessEntry struct {
+	name        string
+	permissions permissions
+	token       string
+	digest      [sha256.Size]byte // SHA-256 of token
+}
+
+// minTokenLength is the minimum length of a token: 16 base64 characters are 96 bits.
+const minTokenLength = 16
+
+// placeholder matches a token that a shell, a template or a person should have replaced. Most forms must span the whole
+// token, so that generated passwords with punctuation stay valid.
+var placeholder = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(strings.Join([]string{
+		`\$\{[\w.:/-]{3}.*\}|\$\{\w+\}|\$\([\w./ -]+\)|\{\{.*\}\}`,       // anywhere: ${X}, $(cmd), {{ x }}
+		`\$[A-Z][A-Z_]{4}|%[A-Z][A-Z_]{3,}%|<([a-z_-]{5,}|[A-Z_-]{5,})>`, // anywhere: $TOKEN, %TOKEN%, <token>
+		`^["']?(\$+(env:)?[A-Za-z_]\w*|\$+[{(].*[})]|\x60.*\x60|<.*>|[#%]?\{.*\}#?|\(\(.*\)\)|\[.*\]|%\(\w+\)s|%+[\w.-]+%+|@+[\w.-]+@+|__[A-Z0-9_]+__)["']?$`,
+		`^["']?(ENC\[|op://|vault:|ref\+\w+://)`, // unresolved references of secret managers
+		`(?i:(change|replace)[_-]?me|replace[_-]with|token[_-](goes[_-])?here)`,
+	}, "|"))
+})
+
+// accessList is the parsed access file.
+type accessList []accessEntry
+
+// readAccessFile parses a file of lines such as "shop publish TOKEN". A word that begins with # starts a comment.
+func readAccessFile(path string, log *slog.Logger) (accessList, error) {
+	raw, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	clean, err := text.UTF8(raw)
+	if err != nil {
+		return nil, fmt.Errorf("%s %w", path, err)
+	}
+	var all accessList
+	for n, line := range strings.Split(string(clean), "\n") {
+		words := strings.Fields(line)
+		if comment := slices.IndexFunc(words, isCommentStart); comment >= 0 {
+			if comment == 2 && len(words) == 3 && len(words[2]) >= minTokenLength {
+				log.Warn("a line of the access file has a comment in place of a token; a token can't begin with #", "file", path, "line", n+1)
+			}
+			words = words[:comment]
+		}
+		if len(words) == 0 || words[0][0] == '#' {
+			continue
+		}
+		e, err := parseAccessEntry(words)
+		if err == nil && slices.ContainsFunc(all, func(o accessEntry) bool { return o.token == e.token && (e.token != "" || o.name == e.name) }) {
+			err = errors.New("an earlier line has the same token, or the same name and no token either")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s, line %d: %w", path, n+1, err)
+		}
+		all = append(all, e)
+	}
+	return all, nil
+}
+
+// isCommentStart reports whether a word begins a comment. #{TOKEN}# is a placeholder, which must be reported.
+func isCommentStart(word string) bool { return word[0] == '#' && !strings.HasPrefix(word, "#{") }
+
+// isInvisible reports whether r can't be seen in an editor. Such characters are often copied along with a token.
+func isInvisible(r rune) bool {
+	return !unicode.IsPrint(r) || unicode.In(r, unicode.Other_Default_Ignorable_Code_Point, unicode.Variation_Selector)
+}
+
+// quotedWord matches a word in quotes, which may be followed by a comma or semicolon, or with a typographic quote.
+var quotedWord = regexp.MustCompile("^[\"'`].*[\"'`][,;]?$|[\\p{Pi}\\p{Pf}„‚]")
+
+// parseAccessEntry parses the words of one line. Errors quote none of them, because any word may be a token.
+func parseAccessEntry(words []string) (e accessEntry, err error) {
+	if len(words) > 2 && placeholder().MatchString(strings.Join(words[2:], " ")) {
+		return e, errors.New("its token is an unfilled placeholder, and nothing is expanded in this file; write the token itself: openssl rand -base64 24 makes one")
+	}
+	if len(words) < 2 || len(words) > 3 {
+		return e, fmt.Errorf("it has %d words; write NAME PERMISSIONS TOKEN, or NAME PERMISSIONS for a client certificate", len(words))
+	}
+	if err := checkCredential(words); err != nil {
+		return e, err
+	}
+	e.name = words[0]
+	e.permissions, err = parsePermissions(words[1])
+	if err != nil || len(words) == 2 {
+		return e, err
+	}
+	if e.name == nodesName {
+		e.permissions |= permRead // nodes query each other, and each knows the whole cluster anyway
+	}
+	e.token = words[2]
+	e.digest = sha256.Sum256([]byte(e.token))
+	switch {
+	case e.name == anonymousName:
+		return e, errors.New("the name anonymous takes no token; remove the token")
+	case len(e.token) < minTokenLength:
+		return e, fmt.Errorf("its token is shorter than %d characters; openssl rand -base64 24 makes one", minTokenLength)
+	}
+	return e, nil
+}
+
+// checkCredential returns an error if the word that identifies a client, which is the token or else the name, has
+// characters that its author can't have meant.
+func checkCredential(words []string) error {
+	role, word := "name", words[0]
+	if len(words) == 3 {
+		role, word = "token", words[2]
+	}
+	if at := strings.IndexFunc(word, isInvisible); at >= 0 {
+		return fmt.Errorf("its %s contains the invisible character %U; remove it", role, []rune(word[at:])[0])
+	}
+	if quotedWord.MatchString(word) {
+		return fmt.Errorf("its %s is in quotes, which would be a part of it; remove them", role)
+	}
+	return nil
+}
+
+// findByToken returns the entry with the given token. It compares in constant time.
+func (l accessList) findByToken(token string) (found accessEntry, ok bool) {
+	digest := sha256.Sum256([]byte(token))
+	for _, e := range l {
+		if subtle.ConstantTimeCompare(digest[:], e.digest[:]) == 1 && e.token != "" {
+			found, ok = e, true
+		}
+	}
+	return found, ok
+}
+
+// findByName returns the first entry without a token whose name is one of names.
+func (l accessList) findByName(names ...string) (accessEntry, bool) {
+	i := slices.IndexFunc(l, func(e accessEntry) bool { return e.token == "" && slices.Contains(names, e.name) })
+	if i < 0 {
+		return accessEntry{}, false
+	}
+	return l[i], true
+}
