@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 	"github.com/drm-cluster/drm/state"
@@ -217,9 +218,9 @@ func TestBadLists(t *testing.T) {
 		`{"url": "wss://x.example/1"}`:              `"entry 3": the entry has no id`,
 		`{"id": 1.5, "url": "wss://x.example/1"}`:   `"entry 3": the entry has no id`,
 		`7`: `"entry 3": the entry is not an object`,
-		`{"id": "x", "urll": "wss://x.example/1"}`:                        `"x": read spec: line 1, column 2: urll is not a known field`,
-		`{"id": "b", "url": "wss://x.example/2"}`:                         `"b": the id is listed twice`,
-		`{"id": "x", "url": "` + strings.Repeat("u", maxSpecBytes) + `"}`: `"x": the spec has`,
+		`{"id": "x", "urll": "wss://x.example/1"}`:                           `"x": read spec: line 1, column 2: urll is not a known field`,
+		`{"id": "b", "url": "wss://x.example/2"}`:                            `"b": the id is listed twice`,
+		`{"id": "x", "url": "` + strings.Repeat("u", control.MaxSpec) + `"}`: `"x": the spec is too large`,
 	} {
 		s.setHandler(respondWith(`{"data": [{"id": "a", "url": "wss://x.example/1"}, {"id": "b", "url": "wss://x.example/1"}, ` + entry + `]}`))
 		h.pollOnce(t)

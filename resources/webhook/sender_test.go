@@ -465,7 +465,9 @@ func TestKeptAnswer(t *testing.T) {
 		w.Header().Set("Content-Encoding", "gzip")
 		_, _ = w.Write(bomb.Bytes())
 	})
-	sendTest := func(url, fields string) outcome { return senderTo(t, url, fields).attempt(t.Context(), orderEvent(), 0, 41) }
+	sendTest := func(url, fields string) outcome {
+		return senderTo(t, url, fields).attempt(t.Context(), orderEvent(), 0, 41)
+	}
 	o := sendTest(rec.URL, "")
 	if o.expect(t, delivered, ""); len(o.body) > 3*2048 || !strings.HasPrefix(o.body, "\x1f\uFFFD") {
 		t.Errorf("%d bytes: %.20q", len(o.body), o.body)

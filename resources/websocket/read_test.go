@@ -305,7 +305,7 @@ func TestThousandsOfConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer h.feed.Close(nil) //nolint:errcheck // it returns its argument
+	defer h.feed.Close(nil)
 	defer h.shutdown()
 	before := countDescriptors(t)
 	var pauses time.Duration

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"html"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -22,12 +23,16 @@ const (
 // then perhaps in a server's JSON.
 const maxEncodings = 3
 
+// maxText is how much of a text Values keeps. Its decodings take many times its size, and logs show only 4 KiB.
+const maxText = 8 << 10
+
 // ellipsis marks where a text was cut off.
 const ellipsis = "…"
 
 // Values replaces each occurrence of the secrets in text with Placeholder. It also finds a secret in another letter
 // case, cut off, and in any combination of URL encoding, base64, backslash escapes and HTML entities. Encoders disagree
-// on what to escape, so Values decodes the text instead of encoding the secrets.
+// on what to escape, so Values decodes the text instead of encoding the secrets. If there are secrets,
+// it shortens a long text.
 func Values(text string, secrets []string) string {
 	m := matcher{parts: map[string]bool{}, starts: map[string]bool{}}
 	for _, secret := range secrets {
@@ -37,6 +42,9 @@ func Values(text string, secrets []string) string {
 	}
 	if len(m.starts) == 0 {
 		return text
+	}
+	if len(text) > maxText {
+		text = strings.ToValidUTF8(text[:maxText], "") + ellipsis
 	}
 	whole := view{text: []byte(text), origins: make([]origin, len(text))}
 	for i := range whole.origins {
@@ -65,7 +73,7 @@ func listForms(secret string) []string {
 			forms = append(forms, value)
 		}
 	}
-	return forms
+	return slices.Compact(forms)
 }
 
 // foldText returns text with ASCII letters in lower case, and with the space that "+" stands for in a form.

@@ -49,6 +49,7 @@ func TestValues(t *testing.T) {
 		{key, "ends in b4a39281736455.", "ends in xxxxx."},
 		{key, "bad key k9f8e7d…; see auth", "bad key xxxxx…; see auth"},
 		{key, "request 0123456789abcdef0123 of k9f8 failed", "request 0123456789abcdef0123 of k9f8 failed"},
+		{key, strings.Repeat(" ", maxText-6) + key, strings.Repeat(" ", maxText-6) + "xxxxx…"},
 		{"Bearer hunter2", "hunter2 is unknown", "xxxxx is unknown"},
 		{"Basic Ym9iOmh1bnRlcjI=", "bob has not the password hunter2", "bob has not the password xxxxx"},
 		{"lang=en; sid=a1b2c3d4", "no session a1b2c3d4 in en", "no session xxxxx in en"},
