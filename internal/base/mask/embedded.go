@@ -243,8 +243,8 @@ func (f *finder) findInURLs() (rest []byte) {
 }
 
 var (
-	keyRun = compileLazily(`[\w+/-]{8,}`)
-	keyEnd = compileLazily(`[^\w+/=-]`) // after the padding of base64
+	keyRun         = compileLazily(`[\w+/-]{8,}`)
+	keyWithPadding = compileLazily(`^[\w+/=-]+`)
 	// alternating matches letters and digits that alternate more often than in words such as sha256sum and 27DEC24.
 	alternating = compileLazily(`[A-Za-z]\d+[A-Za-z]+\d|\d[A-Za-z]+\d+[A-Za-z]`)
 )
@@ -255,7 +255,7 @@ func (f *finder) findKeys(text []byte) {
 	for _, at := range keyRun().FindAllIndex(text, -1) {
 		word := f.text[at[0]:at[1]]
 		if at[0] >= end && strings.ContainsFunc(word, unicode.IsDigit) && !isPlain(word) && (Text(word) != word || alternating().MatchString(word)) {
-			end = f.findEnd(at[1], keyEnd())
+			end = at[0] + len(keyWithPadding().FindString(f.text[at[0]:]))
 			f.spans = append(f.spans, span{at[0], end, false})
 		}
 	}

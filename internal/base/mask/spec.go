@@ -2,6 +2,7 @@ package mask
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"reflect"
@@ -156,8 +157,8 @@ func isSameJSON(a, b []byte) bool {
 const Problem = "contains " + Placeholder + ", the mask that drm shows in place of a possible secret; write the real value " +
 	`(drm get -o yaml exports it). If you do mean these letters, write \u0078xxxx in JSON`
 
-// masked matches Placeholder where masking leaves it: in place of a whole token or value, or of a part of a URL.
-var masked = compileLazily(`(^|[^\w+/-])` + Placeholder + `($|[^\w+/=-])|[/=]` + Placeholder + `($|[/@&?#;"'<>\\\s])`)
+// masked matches Placeholder where masking leaves it: as a whole word, but not as the host in wss://xxxxx.example.
+var masked = compileLazily(`(^|[^\w+/-])` + Placeholder + `($|[^\w+-])|/` + Placeholder + `($|[^\w+.-])`)
 
 // Find returns the first field of a JSON spec whose value contains a mask, such as "url" or "subscribe[0].key", or ""
 // if there is none.
@@ -167,8 +168,11 @@ func Find(spec []byte) (field string) {
 		return ""
 	}
 	rewriteJSON(spec, &place{}, func(at *place, value []byte) []byte {
-		if field == "" && value[0] == '"' && bytes.Contains(value, []byte(Placeholder)) && masked().MatchString(decodeString(value)) {
-			field = at.formatPath()
+		if field != "" || value[0] != '"' || !bytes.Contains(value, []byte(Placeholder)) {
+			return nil
+		}
+		if text := decodeString(value); masked().MatchString(text) || Find([]byte(text)) != "" { // in JSON, \n may precede a mask
+			field = cmp.Or(at.formatPath(), `""`)
 		}
 		return nil
 	})

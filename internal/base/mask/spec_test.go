@@ -139,6 +139,8 @@ func TestFind(t *testing.T) {
 		`{"headers":{"A":"Bearer xxxxx.xxxxx"}}`:    "headers.A",
 		`{"subscribe":[1e999,{"key":"xxxxx"}]}`:     "subscribe[1].key",
 		`{"body":"{\"token\":\"xxxxx\"}"}`:          "body",
+		`{"a":"[\"one\\nxxxxx\"]"}`:                 "a",
+		`{"url":"ws://xxxxx:${secret:p}@h"}`:        "url",
 		`{"dsn":"user=sa;password=xxxxx;a=b"}`:      "dsn",
 		`{"url":"wss://xxxxx.example/xxxxxx"}`:      "",
 		`{"a":"sk_xxxxx","b":"xxxxx-1","xxxxx":""}`: "",
