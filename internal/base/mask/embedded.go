@@ -48,19 +48,36 @@ func findSecrets(text string, of secrecy, isParameter bool) []span {
 	}
 	f.findPairs()
 	f.findElements()
+	for _, at := range labelledValue().FindAllStringSubmatchIndex(f.bare, -1) {
+		name := skipUnmatched(at[2:])
+		value := skipUnmatched(name[2:])
+		f.judgeValue(value[0], value[1], classifyName(f.bare[name[0]:name[1]]), false)
+	}
 	for _, at := range passwordPlaces().FindAllStringSubmatchIndex(f.bare, -1) {
-		for at = at[2:]; at[0] < 0; {
-			at = at[2:]
-		}
-		f.judgeValue(at[0], at[1], secret, false)
+		value := skipUnmatched(at[2:])
+		f.judgeValue(value[0], value[1], secret, false)
 	}
 	f.findKeys(f.findInURLs())
 	return f.spans
 }
 
+// skipUnmatched returns the positions of groups from the first one on that took part in a match.
+func skipUnmatched(groups []int) []int {
+	for groups[0] < 0 {
+		groups = groups[2:]
+	}
+	return groups
+}
+
+// labelledValue has a group for a name and one for its value, where the name is itself a value: in an XML element with
+// the attribute name, in a multipart form, and in XML-RPC.
+var labelledValue = compileLazily(`(?i)\b(?:name|key)=["']([^"'<>]+)["'](?:\s+value=["']([^"']*)|\s*>([^<]+)|\r?\n\r?\n([^\r\n]+))|` +
+	`<name>([^<]+)</name>\s*<value>(?:<string>)?([^<]+)`)
+
 // passwordPlaces has a group for each password that its position identifies: in a MySQL or Oracle connection string, in
-// the login of IRC or Redis, and on a command line.
-var passwordPlaces = compileLazily(`^[\w.-]+:([^/].*)@(?:\w+\(|/)|^jdbc:oracle:\w+:\w+/(.+)@|(?m:^)(?:PASS|AUTH) ([^\r\n]+)|--(?:password|token) (\S+)`)
+// the login of IRC, Redis or FIX, and on a command line.
+var passwordPlaces = compileLazily(`^[\w.-]+:([^/].*)@(?:\w+\(|/)|^jdbc:oracle:\w+:\w+/(.+)@|` +
+	`(?m:^)(?:PASS|AUTH) ([^\r\n]+)|[\x01|]554=([^\x01|]+)|--(?:password|token) (\S+)`)
 
 // blank stands for the bytes that a search is to skip.
 const blank = "*"
@@ -92,7 +109,7 @@ var expression = compileLazily(`^(data|cookies|true|false|null|nil)$|(^|[\s(!])(
 // strictly than other values, because many services take their key as one.
 func (f *finder) judgeValue(start, end int, of secrecy, isParameter bool) {
 	value := f.bare[start:end]
-	if value == "" || of == harmless && !isParameter || expression().MatchString(value) {
+	if strings.TrimSpace(value) == "" || of == harmless && !isParameter || expression().MatchString(value) {
 		return
 	}
 	isLiteral := value == f.text[start:end]
@@ -101,21 +118,26 @@ func (f *finder) judgeValue(start, end int, of secrecy, isParameter bool) {
 			of = suspect
 		}
 	}
-	if isLiteral && (of == secret || of == suspect && isParameter) || !isPlain(value) {
+	if isLiteral && (of >= likely || of == suspect && isParameter) || !isPlain(value) {
 		f.spans = append(f.spans, span{start, end, of == secret})
 	}
 }
 
 const (
-	plainWord = `[a-z]{1,15}|[A-Z]{1,12}|[a-z]{1,3}[A-Z]{2,10}|[a-z]{0,14}([A-Z][a-z]{2,13}){0,4}([A-Z][a-z])?`
+	plainWord = `v\d(alpha|beta)|k8s|[a-z]{1,15}|[A-Z]{1,12}|[a-z]{1,3}[A-Z]{2,10}|[a-z]{0,14}([A-Z][a-z]{2,13}){0,4}([A-Z][a-z])?`
 	plainRun  = `(\d{1,20}|\d{0,4}(` + plainWord + `)\d{0,4})`
 )
 
-var plainText = compileLazily(`^` + plainRun + `([^A-Za-z0-9]` + plainRun + `)*$`)
+var (
+	plainText = compileLazily(`^` + plainRun + `([^A-Za-z0-9]` + plainRun + `)*$`)
+	uuidStart = compileLazily(`(?i)[0-9a-f]{8}(-[0-9a-f]{4}){3}-`) // its short groups may all pass for words
+)
 
 // isPlain reports whether text consists of words, numbers and punctuation, as BTC-USD, btcusdt@depth20@100ms and
 // 2026-01-31T12:00:00Z do.
-func isPlain(text string) bool { return plainText().MatchString(text) }
+func isPlain(text string) bool {
+	return plainText().MatchString(text) && !uuidStart().MatchString(text)
+}
 
 var (
 	// pairStart matches a name (group 1), the quote that may close it (2), "=" or ":" (3), and the following space.
@@ -124,7 +146,7 @@ var (
 	parameterEnd = compileLazily(`[&;\s"'<#]`)
 	formValueEnd = compileLazily(`[&\r\n]`)
 	settingEnd   = compileLazily(`([&;]\s*(\w+ )?|\s+)[\w.%\[\]-]+=|[\r\n]`)
-	memberEnd    = compileLazily(`[,}\r\n]`)
+	memberEnd    = compileLazily(`[,})\r\n]`)
 	lineEnd      = compileLazily(`[\r\n]`)
 	openingQuote = compileLazily(`^\\{0,7}["']`)
 )
@@ -132,7 +154,7 @@ var (
 // hasSecretName reports whether text has a pair with the name of a secret, as JSON in an encoded parameter may.
 func hasSecretName(text string) bool {
 	return slices.ContainsFunc(pairStart().FindAllStringSubmatch(text, -1), func(pair []string) bool {
-		return classifyName(pair[1]) == secret && pair[2]+pair[3] != ":"
+		return classifyName(pair[1]) >= likely && pair[2]+pair[3] != ":"
 	})
 }
 
@@ -143,7 +165,8 @@ func (f *finder) findPairs() {
 	isFrame := strings.Contains(f.bare, "\n")
 	for _, at := range pairStart().FindAllStringSubmatchIndex(f.bare, -1) {
 		name, before, start := f.bare[at[2]:at[3]], f.bare[:at[0]], at[1]
-		of, isEquals, rest := classifyName(name), f.bare[at[6]] == '=', f.bare[start:]
+		of, rest := classifyName(name), f.bare[start:]
+		isEquals, isQuotedName, isSpaced := f.bare[at[6]] == '=', at[5] > at[4], start > at[7]
 		if at[0] < judged || rest == "" || rest[0] == '=' || rest[0] == '&' || strings.Contains(name, ".") && expression().MatchString(name) {
 			continue
 		}
@@ -164,13 +187,14 @@ func (f *finder) findPairs() {
 			judged = f.findQuote(start, "}")
 		case isEquals:
 			judged = f.findEnd(start, settingEnd())
-		case (before == "" || strings.HasSuffix(before, "\n")) && (isFrame || start > at[7]):
+		case (before == "" || strings.HasSuffix(before, "\n")) && (isFrame || isSpaced):
 			judged = f.findEnd(start, lineEnd())
-		case (at[5] > at[4] || start > at[7]) && rest[0] != '{' && rest[0] != '[':
-			judged, of = f.findEnd(start, memberEnd()), suspect // a number, or a variable in an expression
-			isEquals = true
-		default: // a name such as the Redis key auth:events
+		case !isQuotedName && !isSpaced: // a name such as the Redis key auth:events
 			continue
+		case strings.ContainsAny(rest[:1], "{[$") || strings.HasSuffix(before, "$"): // an object, a list, or a variable of GraphQL
+			continue
+		default: // a number, or a variable of an expression
+			judged, of = f.findEnd(start, memberEnd()), min(of, likely)
 		}
 		f.judgeValue(start, judged, of, isEquals)
 	}

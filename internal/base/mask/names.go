@@ -11,7 +11,8 @@ type secrecy int
 
 const (
 	harmless secrecy = iota
-	suspect          // the name is used for secrets and for other values, as "key" is
+	suspect          // the name is often used for other values, as "key" is; its value is shown if that is plain
+	likely           // the name is sometimes used for other values, as "token" is
 	secret
 )
 
@@ -19,16 +20,19 @@ const (
 var (
 	// secretParts may be anywhere in a name, whose case and punctuation are ignored: X-Api-Key, api_key, apiKey.
 	secretParts = []string{
-		"passw", "passphrase", "passcode", "pwd", "secret", "token", "apikey", "accesskey", "privatekey", "credential",
+		"passw", "passphrase", "passcode", "pwd", "secret", "apikey", "accesskey", "privatekey", "credential",
 		"authoriz", "authoris", "authentication", "authkey", "authcode", "cookie", "signature", "bearer", "assertion",
+		"accesstoken", "refreshtoken", "authtoken", "apitoken",
 	}
 	// secretWords must be a whole word of a name, or they would match "author" and "passive".
 	secretWords = []string{"auth", "oauth", "pass", "pw", "creds", "jwt", "otp", "pin", "psk", "sig"}
 	// suspectEndings are at the end of a name.
 	suspectEndings = []string{"key", "keys", "seed", "session", "sessionid", "sid", "ticket", "appid"}
+	// ordinaryPrefixes begin the name of a token or key that is no secret: max_tokens, sort_key.
+	ordinaryPrefixes = []string{"max", "min", "page", "next", "sort", "group", "partition", "routing", "cache", "public"}
 	// descriptiveWords end a name that says something about a secret: token_url, on_auth_failure.
 	descriptiveWords = []string{
-		"url", "uri", "endpoint", "file", "path", "name", "type", "method", "mode", "version", "header", "param", "field",
+		"url", "uri", "endpoint", "file", "path", "env", "name", "type", "method", "mode", "version", "header", "param", "field",
 		"timeout", "interval", "lifetime", "ttl", "failure",
 	}
 	// authSettings are the members of an "auth" object that are no secrets. All others are.
@@ -48,6 +52,9 @@ func classifyName(name string) secrecy {
 	case slices.ContainsFunc(secretParts, func(part string) bool { return strings.Contains(letters, part) }),
 		slices.ContainsFunc(words, func(word string) bool { return slices.Contains(secretWords, word) }):
 		return secret
+	case slices.Contains(ordinaryPrefixes, words[0]):
+	case strings.Contains(letters, "token"), strings.HasSuffix(letters, "pass"):
+		return likely
 	case slices.ContainsFunc(suspectEndings, func(ending string) bool { return strings.HasSuffix(letters, ending) }):
 		return suspect
 	}

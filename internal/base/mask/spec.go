@@ -69,7 +69,8 @@ func (m *masker) maskJSON(doc []byte, root *place) []byte {
 		switch {
 		case plain == `"`:
 			plain = decodeString(value)
-		case strings.Contains("-0123456789", plain) && at.secrecy == secret:
+			at.noteLabel(plain)
+		case strings.Contains("-0123456789", plain) && at.secrecy >= likely:
 			plain = string(value)
 		default:
 			return nil
@@ -91,7 +92,7 @@ func (m *masker) maskString(value string, at *place) string {
 		if File(value) != value { // a secret in place of its name
 			spans = []span{{0, len(value), false}}
 		}
-	case (start[0] == '{' || start[0] == '[') && at.secrecy != secret && scan.Valid([]byte(value)):
+	case (start[0] == '{' || start[0] == '[') && at.secrecy < likely && scan.Valid([]byte(value)):
 		return string(m.maskJSON([]byte(value), at))
 	default:
 		spans = findSecrets(value, at.secrecy, at.parent != nil && at.parent.name == "query")

@@ -23,6 +23,8 @@ var shownSpecs = []string{
 		`"body":"grant_type=refresh_token&refresh_token=${secret:refresh}&client_id=shop"},"url_from":{"auth":{"token":"cookies"}}}`,
 	`{"subscribe":[{"token":"${jwt({\"sub\": {\"a\": 1}}, secret.key)}"},"CONNECT\nlogin:bob\npasscode:${secret:p}\n\n\u0000","<Login><Password>${secret:p}</Password></Login>"]}`,
 	`{"filter":"data.token == 'BTC' && (data.auth ? data.pass : false)","transform":"{token: data.token, auth: true, sum: data.sha256sum}"}`,
+	`{"url":"https://h/v1beta1/k8s-sigs?sort_key=created&max_tokens=1000","query":{"pageToken":"start"},"password_env":"PGPASS"}`,
+	`{"a":"query($token: String!, $key: ID) { pool(token: $token, key: $key) { id } }","env":[{"name":"USER","value":"bob"}],"args":["-v","bob"]}`,
 	`{"key":"auth:events","stream":"user:token:1","url":"redis://default@auth:6379/0","author":"bob","passive":"yes"}`,
 	`{"signing":{"value":"t={timestamp},sig={signature}","keys":[{"secret":{"from_env":"KEY"},"not_after":"2027-01-01T00:00:00Z"}]}}`,
 }
@@ -42,6 +44,10 @@ func TestSpecShowsWhatIsNoSecret(t *testing.T) {
 
 // maskedSpecs have their secrets between « and ».
 var maskedSpecs = map[string]string{
+	`{"url":"https://h/ping/«550e8400-e299-41d4-a716-446655440000»"}`:                                                           "url",
+	`{"env":[{"name":"DB_PASSWORD","value":"«Summer24!»"}],"args":["--password","«Summer24!»","shop"],"dbpass":"«word»"}`:       "env[0].value args[1] dbpass",
+	`{"a":"<p name=\"pwd\" value=\"«word»\"/><p name='pwd'>«word»</p><name>pwd</name><value><string>«word»</string></value>"}`:  "a",
+	`{"a":"Content-Disposition: form-data; name=\"password\"\r\n\r\n«word»\r\n--end","b":"35=A|553=bob|554=«word»|10=1"}`:       "a b",
 	`{"headers":{"X-Env":"prod","Authorization":"«Bearer abc»","X-Api-Key":"«1»"},"access_token":"«t»"}`:                        "headers.Authorization headers.X-Api-Key access_token",
 	`{"subscribe":[{"op":"login","user":"bob","pwd":"«horse»","userPass":"«horse»"}]}`:                                          "subscribe[0].pwd subscribe[0].userPass",
 	`{"auth":{"type":"api_key","value":"«word»","more":["«a»",true,""]}}`:                                                       "auth.value auth.more[0]",
@@ -49,7 +55,7 @@ var maskedSpecs = map[string]string{
 	`{"auth":{"username":"«sk_live_4eC39HqLyjWDarjt»"},"token":{"from_env":"«4eC39HqLyjWDarjtT1zd»"}}`:                          "auth.username token.from_env",
 	`{"query":{"key":"«word»","a":"«q7Zx»"},"key":"«Tr0ub!4dor»","args":["«q7Zx9Lm2»"]}`:                                        "query.key query.a key args[0]",
 	`{"url":"wss://u:«p@w»@h/p?token=«abc»&v=2&key=«word»&id=«9f8e7d6c»&«9f8e7d6c5b»"}`:                                         "url",
-	`{"url":"https://«k3y»@h/services/«T024BE7LD»/«bot1:AAHdqTcvCH1v»/in"}`:                                                     "url",
+	`{"url":"https://«k3y9z»@h/services/«T024BE7LD»/«bot1:AAHdqTcvCH1v»/in"}`:                                                   "url",
 	`{"body":"user=bob&password=«Tr0ub%214dor; x»&next=1"}`:                                                                     "body",
 	`{"body":"password=«horse battery»&data=«%7B%22pwd%22%3A%22horse%22%7D»"}`:                                                  "body",
 	`{"body":"<a:Auth><User>bob</User><a:Password Type=\"text\">\n «Tr0ub!4dor#3»\n</a:Password></a:Auth>"}`:                    "body",
@@ -61,7 +67,7 @@ var maskedSpecs = map[string]string{
 	`{"a":"jdbc:sqlserver://db:1433;user=sa;password=«horse»;encrypt=true","b":"Server=db;Pwd={«a;b=c»};User Id=sa"}`:           "a b",
 	`{"a":"host=db password=«horse battery» dbname=shop","b":"Password=«horse»;User Id=sa"}`:                                    "a b",
 	`{"a":"bob:«h@rse»@tcp(db:3306)/shop","b":"jdbc:oracle:thin:scott/«tiger»@db:1521/x","c":"postgres://bob:«a/b#c»@db/shop"}`: "a b c",
-	`{"url":"https://h/?sig=${hmac_sha256('«4eC39HqLyjWDarjt»', 'a')}","token":"«k3y${secret:a}»"}`:                             "url token",
+	`{"url":"https://h/?sig=${hmac_sha256('«4eC39HqLyjWDarjt»', 'a')}","token":"«k3y9z${secret:a}»"}`:                           "url token",
 }
 
 // splitCase returns the spec of a key of maskedSpecs, as it is written and as it is shown.
@@ -112,9 +118,10 @@ func TestSpecNamesFewFields(t *testing.T) {
 
 func TestRestore(t *testing.T) {
 	const a, b = "550e8400-e29b-41d4-a716-446655440000", "6ba7b810-9dad-11d1-80b4-00c04fd430c8"
-	stored := fmt.Sprintf(`{"url":"https://h/%s/in","ids":[%[1]q,%q],"auth":{"token":"word"}}`, a, b)
+	stored := fmt.Sprintf(`{"url":"https://h/%s/in","ids":[%[1]q,%q],"auth":{"token":"word"},"sub":{"tokens":[7],"token":"USDC"}}`, a, b)
 	for _, c := range []struct{ name, put, want string }{
 		{"unchanged", `{"n": 1, "ids": ["xxxxx", "xxxxx"], "url": "https:\/\/h\/xxxxx\/in"}`, fmt.Sprintf(`{"n": 1, "ids": [%q,%q], "url": "https://h/%[1]s/in"}`, a, b)},
+		{"a name that may be harmless", `{"sub":{"tokens":["xxxxx"],"token":"xxxxx"}}`, `{"sub":{"tokens":[7],"token":"USDC"}}`},
 		{"another host", `{"url":"https://other/xxxxx/in"}`, ""},
 		{"another field", `{"sink":{"url":"https://h/xxxxx/in"}}`, ""},
 		{"a changed list", `{"ids":["xxxxx"]}`, ""},

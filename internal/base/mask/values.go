@@ -54,12 +54,14 @@ func Values(text string, secrets []string) string {
 	return replaceSpans(text, m.spans)
 }
 
+var nonASCII = compileLazily(`[^\x00-\x7f]+`)
+
 // listForms returns a secret and what a server may make of it: the credentials in an Authorization header, the values
-// of cookies, the decoded text, and the text with single spaces.
+// of cookies, the decoded text, the text with single spaces, and what remains of it in another charset.
 func listForms(secret string) []string {
 	words := strings.Fields(secret)
 	decoded, _ := url.QueryUnescape(secret) // "" after an error
-	forms := []string{secret, decoded, strings.Join(words, " ")}
+	forms := []string{secret, decoded, strings.Join(words, " "), nonASCII().ReplaceAllString(secret, "\uFFFD")}
 	if len(words) == 2 {
 		forms = append(forms, words[1])
 	}

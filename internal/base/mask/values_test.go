@@ -55,6 +55,7 @@ func TestValues(t *testing.T) {
 		{"lang=en; sid=a1b2c3d4", "no session a1b2c3d4 in en", "no session xxxxx in en"},
 		{"a%21b%26c", "password a!b&c", "password xxxxx"},
 		{"horse\n  staple", "password horse staple", "password xxxxx"},
+		{"Q0PyNä8Npd5", "bad key Q0PyN\uFFFD8Npd5", "bad key xxxxx"},
 		{"pass", "password pass", "password xxxxx"},
 		{"1", "127.0.0.1 responded 401", "127.0.0.1 responded 401"},
 		{"", "nothing", "nothing"},

@@ -19,6 +19,7 @@ type place struct {
 	id      uint64 // a hash of the names from the root, which is cheaper than a path in a deep document
 	inList  bool   // the value is an element of a list, or is inside one
 	secrecy secrecy
+	label   secrecy // of the next value inside this one, as in {"name": "password", "value": …} and ["--password", …]
 }
 
 var placeSeed = maphash.MakeSeed()
@@ -32,8 +33,10 @@ func (p *place) enterMember(name string) *place {
 	member := &place{parent: p, name: name, index: -1, id: maphash.Comparable(placeSeed, step{p.id, name}), inList: p.inList}
 	switch isAuth := p.name == "auth" && p.parent.secrecy != secret; {
 	case isAuth && slices.Contains(authSettings, name):
-	case p.secrecy == secret:
-		member.secrecy = secret
+	case p.secrecy >= likely:
+		member.secrecy = max(p.secrecy, classifyName(name))
+	case strings.EqualFold(name, "value"):
+		member.secrecy = p.label
 	default:
 		member.secrecy = classifyName(name)
 	}
@@ -42,7 +45,17 @@ func (p *place) enterMember(name string) *place {
 
 // enterElement returns the place of an element of the list at p.
 func (p *place) enterElement(index int) *place {
-	return &place{parent: p, index: index, inList: true, secrecy: p.secrecy}
+	element := &place{parent: p, index: index, inList: true, secrecy: max(p.secrecy, p.label)}
+	p.label = harmless
+	return element
+}
+
+// noteLabel records the string at p if it is the name of a following value.
+func (p *place) noteLabel(text string) {
+	isFlag := p.index >= 0 && strings.HasPrefix(text, "-") && !strings.Contains(text, "=")
+	if p.parent != nil && (isFlag || strings.EqualFold(p.name, "name") || strings.EqualFold(p.name, "key")) {
+		p.parent.label = classifyName(text)
+	}
 }
 
 // maxPathBytes limits the length of a path, because the paths of all values would grow with the square of a document.
