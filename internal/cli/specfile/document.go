@@ -9,6 +9,7 @@ import (
 	"slices"
 	"unicode/utf8"
 
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/text"
 )
 
@@ -55,10 +56,11 @@ type documentPart struct {
 
 // Parts returns the members or elements of d in order, including duplicates. Scalars and invalid JSON have none.
 func (d document) Parts() (parts []documentPart) {
-	dec := json.NewDecoder(bytes.NewReader(d.JSON))
-	if _, err := dec.Token(); err != nil || !json.Valid(d.JSON) {
+	if start := bytes.TrimSpace(d.JSON); !scan.Valid(d.JSON) || start[0] != '{' && start[0] != '[' {
 		return nil
 	}
+	dec := json.NewDecoder(bytes.NewReader(d.JSON))
+	_, _ = dec.Token() // the opening bracket
 	for dec.More() {
 		part := documentPart{document: document{source: d.source, positions: d.positions}}
 		if d.IsObject() {
