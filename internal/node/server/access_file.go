@@ -41,6 +41,7 @@ var placeholder = sync.OnceValue(func() *regexp.Regexp {
 		`\$[A-Z][A-Z_]{4}|%[A-Z][A-Z_]{3,}%|<([a-z_-]{5,}|[A-Z_-]{5,})>`, // anywhere: $TOKEN, %TOKEN%, <token>
 		`^["']?(\$+(env:)?[A-Za-z_]\w*|\$+[{(].*[})]|\x60.*\x60|<.*>|[#%]?\{.*\}#?|\(\(.*\)\)|\[.*\]|%\(\w+\)s|%+[\w.-]+%+|@+[\w.-]+@+|__[A-Z0-9_]+__)["']?$`,
 		`^["']?(ENC\[|op://|vault:|ref\+\w+://)`, // unresolved references of secret managers
+		`^/(run|etc|var|home|opt|mnt)/`,          // the path of a file with the token
 		`(?i:(change|replace)[_-]?me|replace[_-]with|token[_-](goes[_-])?here)`,
 	}, "|"))
 })

@@ -44,7 +44,7 @@ func TestPlaceholdersAreRefused(t *testing.T) {
 	for _, form := range []string{
 		"${#}", "${#:-default}", "$#", "$$#", `"$#"`, "$env:#", "prod-${#}", "prod-$#", "{{#}}", "{{ .Values.# | quote }}", "${{ secrets.# }}",
 		"<#>", "<your # here>", "<%= # %>", "%#%", "$(#)", "$(cat /run/#)", "`cat #`", "{#}", "%{#}", "%(#)s", "((#))", "[[#]]", "@#@", "__#__",
-		"ENC[AES256_GCM,data:#]", "op://vault/#", "CHANGE_ME_#", "your-oncall-token-here", "$oncall_drm_token_1",
+		"ENC[AES256_GCM,data:#]", "op://vault/#", "/run/secrets/#", "CHANGE_ME_#", "your-oncall-token-here", "$oncall_drm_token_1",
 	} {
 		token := strings.ReplaceAll(form, "#", "ONCALL_DRM_TOKEN")
 		if _, err := parseAccessEntry(strings.Fields("oncall read " + token)); err == nil || !strings.Contains(err.Error(), "placeholder") {

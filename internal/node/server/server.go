@@ -287,7 +287,7 @@ func Query(r *http.Request, allowed ...string) (url.Values, error) { return pars
 func Key(r *http.Request) (cluster.Key, error) {
 	key, err := control.ParseKey(r.PathValue("kind"), r.PathValue("id"))
 	if err != nil {
-		return key, badRequest("%v", err)
+		return key, badRequest("%v; to make an id of other text, URL-encode it and write = for each %%", err)
 	}
 	return key, nil
 }
