@@ -37,6 +37,7 @@ func TestDocumentation(t *testing.T) {
 		delete(documented, heading)
 		example := strings.NewReplacer("{kind}/{id}/retry", "websocket/ticker/retry", "{kind}/{id}/explain", "websocket/ticker/explain", "{node}", "a", "{kind}/{id}/send", "websocket/ticker/send",
 			"{kind}/{id}/tail", "websocket/ticker/tail", "{kind}/{id}/restart", "websocket/ticker/restart",
+			"{kind}/{id}/pause", "websocket/ticker/pause", "{kind}/{id}/resume", "websocket/ticker/resume",
 			"{kind}/{id}/", "webhook/shop/", "history/{id}", "history/48100", "{kind}", "websocket", "{id}", "ticker",
 			"{topic}", "orders", "{event...}", "orders/o-2").Replace(path)
 		switch {

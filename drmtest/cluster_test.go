@@ -123,7 +123,7 @@ func TestSizeLimits(t *testing.T) {
 		if err := r.Save(ctx, "n", megabyte[2:]); err != nil {
 			t.Errorf("Save of 1 MiB returned %v", err)
 		}
-		for id, spec := range map[string]string{"large": `{"x":"` + megabyte + `"}`, "a/b": `{}`, "": `{}`, megabyte[:1000]: `{}`} {
+		for id, spec := range map[string]string{"large": `{"x":"` + strings.Repeat("x", 1532<<10) + `"}`, "a/b": `{}`, "": `{}`, megabyte[:1000]: `{}`} {
 			recorder := &fatalRecorder{TB: t}
 			drmtest.New(recorder).Put("job", id, spec)
 			if err := a.Put(ctx, "job", id, []byte(spec)); err == nil || recorder.message == "" {

@@ -147,7 +147,7 @@ func TestInvalidSyncWritesNothing(t *testing.T) {
 	mustSync(t, node, map[string]any{"old": nil})
 	for id, spec := range map[string]any{
 		"": nil, "x/y": nil, "text": "plain", "list": []int{}, "channel": make(chan int), "heavy": `{"weight":5000}`,
-		"refused": tenantSpec{"gold"}, "huge": map[string]string{"a": strings.Repeat("a", 1<<20)},
+		"refused": tenantSpec{"gold"}, "huge": map[string]string{"a": strings.Repeat("a", 1532<<10)},
 	} {
 		if err := node.Sync(timeoutContext(t), "tenant", map[string]any{"a": nil, id: spec}); err == nil || !strings.Contains(err.Error(), `"`+id+`"`) {
 			t.Errorf("Sync with %q: %v", id, err)
