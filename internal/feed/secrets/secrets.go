@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/internal/base/text"
 )
 
 // generations is how many values of one secret are remembered. A server may quote a value that has just been replaced.
@@ -75,7 +76,7 @@ func (s *Set) AddFrom(key any, text string) {
 func (s *Set) listValues() []string {
 	s.mu.Lock()
 	if s.spec != nil {
-		s.literals, s.references = mask.ListSecrets(string(s.spec))
+		s.literals, s.references = mask.ListSecrets(string(text.OrBytes(s.spec)))
 		s.spec = nil
 	}
 	s.mu.Unlock()

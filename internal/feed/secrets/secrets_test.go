@@ -25,6 +25,15 @@ func TestSetHidesTheSecretsOfItsRun(t *testing.T) {
 	}
 }
 
+// A spec that etcdctl has stored may begin with a byte order mark.
+func TestSetReadsASpecWithAByteOrderMark(t *testing.T) {
+	RecordRead(mask.Reference{Name: "MARKED"}, "horse")
+	s := NewSet([]byte("\ufeff" + `{"headers": {"A": {"from_env": "MARKED"}}}`))
+	if got, want := s.Hide("bad key horse"), "bad key xxxxx"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestHideErrorKeepsTheChain(t *testing.T) {
 	s := NewSet([]byte(`{"password": "horse"}`))
 	if err := s.HideError(fmt.Errorf("horse: %w", io.EOF)); err.Error() != "xxxxx: EOF" || !errors.Is(err, io.EOF) {
