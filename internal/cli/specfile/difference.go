@@ -33,7 +33,10 @@ func Equivalent(kind string, stored, wanted []byte) bool {
 func Difference(kind string, oldSpec, newSpec []byte) (lines []string) {
 	before, oldOrder := flatten(kind, oldSpec)
 	after, newOrder := flatten(kind, newSpec)
-	shownBefore, shownAfter := flattenMasked(kind, oldSpec), flattenMasked(kind, newSpec)
+	var shownBefore, shownAfter map[string]string
+	if !maps.Equal(before, after) { // drm apply compares every spec, and most are unchanged
+		shownBefore, shownAfter = flattenMasked(kind, oldSpec), flattenMasked(kind, newSpec)
+	}
 	all := maps.Clone(before)
 	maps.Copy(all, after)
 	for _, path := range slices.Sorted(maps.Keys(all)) {
