@@ -81,27 +81,16 @@ func TestNoOutputShowsAnEchoedSecret(t *testing.T) {
 	for _, command := range []string{"get", "get -o json", "history", "describe http_poll/bearer", "deliveries webhook/bearer -o json"} {
 		awaitEcho("drm "+command, func() string { _, out, errs := callDRM(s.env, strings.Fields(command)...); return out + errs })
 	}
-	output["the test of a webhook"] = postTestEvent(t, "http://"+s.Nodes()[0].Address+"/v1/resources/webhook/basic/test")
+	_, tested := s.callAPI("POST", "/v1/resources/webhook/basic/test", "{}")
+	if output["the test of a webhook"] = tested; !strings.Contains(tested, echoMark) {
+		t.Errorf("the test event got %s, want an echo", tested)
+	}
 	for _, where := range slices.Sorted(maps.Keys(output)) {
 		if at := findCanary(output[where]); at >= 0 {
 			t.Errorf("%s shows a secret: …%s…", where, output[where][max(at-150, 0):min(at+40, len(output[where]))])
 		}
 	}
 	t.Logf("%d specs, %d places looked at", len(specs), len(output))
-}
-
-func postTestEvent(t *testing.T, url string) string {
-	t.Helper()
-	answer, err := http.Post(url, "application/json", strings.NewReader("{}")) //nolint:noctx // on this machine
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer answer.Body.Close()
-	body, _ := io.ReadAll(answer.Body)
-	if !strings.Contains(string(body), echoMark) {
-		t.Errorf("the test event got %s, want an echo", body)
-	}
-	return string(body)
 }
 
 // findCanary returns the position of canaryWord in text, as it is or in base64 at any offset; or -1.
