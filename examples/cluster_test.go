@@ -98,6 +98,7 @@ func (w *testCluster) startNode(id string) {
 	ctx, leave := context.WithCancel(context.Background())
 	opened, err := drm.Open(ctx, drm.Options{
 		Endpoints: w.etcd.Endpoints(), ID: id, DrainTimeout: waitTimeout, Log: slog.New(slog.DiscardHandler), TTL: time.Minute,
+		NoBalance: true, // or the example may move by itself, away from a node that also holds the trim resource
 	})
 	if err != nil {
 		w.t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -167,9 +168,11 @@ func TestDiscord(t *testing.T) {
 		t.Errorf("asked for %v", ask)
 	}
 	last := 0.0
-	follow := func(to float64) (node string) {
+	// follow checks that no event is missing until the given nodes have received 20 new ones. It returns the last one's
+	// node. A drained node's events may still be queued.
+	follow := func(nodes ...string) (node string) {
 		t.Helper()
-		for last < to {
+		for count := 0; count < 20; {
 			var event map[string]any
 			event, node = w.nextEvent()
 			data, _ := event["data"].(map[string]any)
@@ -177,16 +180,19 @@ func TestDiscord(t *testing.T) {
 			if isGap(event) || seq > last+1 {
 				t.Fatalf("after event %v came %v", last, event)
 			}
+			if seq > last && slices.Contains(nodes, node) {
+				count++
+			}
 			last = max(last, seq) // a repeated event is identical
 		}
 		return node
 	}
-	follow(20)
+	holder := follow("a", "b")
 	s.cuts <- 4000
 	if ask := receive(t, s.received, "nothing asked"); ask["op"] != 6.0 {
 		t.Errorf("after a cut asked for %v", ask)
 	}
-	holder := follow(last + 20)
+	follow(holder)
 	for len(s.ends) > 0 {
 		<-s.ends
 	}
@@ -197,9 +203,7 @@ func TestDiscord(t *testing.T) {
 	if ask := receive(t, s.received, "nothing asked"); ask["op"] != 6.0 {
 		t.Errorf("after a move asked for %v", ask)
 	}
-	if now := follow(last + 20); now == holder {
-		t.Errorf("still held by %s", now)
-	}
+	follow(otherNode(holder))
 	d.mu.Lock()
 	d.sessions++ // the server has forgotten the session
 	d.mu.Unlock()
