@@ -85,7 +85,8 @@ func (sock *socket) newDialer(opened **wireConn) *websocket.Dialer {
 		if err != nil {
 			return nil, err
 		}
-		*opened = &wireConn{fencedConn: newFencedConn(sock.ctx, sock.ackCtx, conn, sock.spec.CloseOnHandover), slots: sock.slots}
+		fenced := newFencedConn(sock.ctx, sock.held, conn, sock.spec.CloseOnHandover, sock.acks != nil)
+		*opened = &wireConn{fencedConn: fenced, slots: sock.slots}
 		return *opened, nil
 	}
 	secure := func(ctx context.Context, network, addr string) (net.Conn, error) {

@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/gorilla/websocket"
@@ -15,22 +14,31 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// closeFrameTimeout is the time for the close frame, after which the connection is closed anyway.
-const closeFrameTimeout = 50 * time.Millisecond
+// Time limits for a connection whose run has ended.
+const (
+	// closeFrameTimeout is the time for the close frame, after which the connection is closed anyway. It must also cover
+	// the time that a busy node waits for a CPU.
+	closeFrameTimeout = 250 * time.Millisecond
+	// lastReadTimeout is how long the server's last bytes are still read.
+	lastReadTimeout = 50 * time.Millisecond
+)
 
 var errFenced = errors.New("this node no longer holds the resource")
 
 // fencedConn is the TCP connection underneath a WebSocket and its TLS. It is closed when the run's context ends, and
-// refuses writes from then on. Every byte passes through Write, including the library's own pongs and close frames, and
-// Write checks ctx.Err each time. That matters after a pause (SIGSTOP, a frozen machine), when timers are due and
-// frames await replies although another node may hold the resource by now.
+// refuses writes once another node may hold the resource. Every byte passes through Write, including the library's own
+// pongs and close frames, and Write checks the clock each time. That matters after a pause (SIGSTOP, a frozen machine),
+// when timers are due and frames await replies although another node may hold the resource by now.
 type fencedConn struct {
 	net.Conn
-	ctx          context.Context
-	handoverCode int            // close code for a move or a spec change
-	grace        *ackGraceState // nil if the spec has no acknowledgements
+	ctx, held    context.Context // the run's context, and Claim.Held
+	handoverCode int             // close code for a move or a spec change
 
-	closing    atomic.Bool // lets the close frame pass after ctx has ended
+	// released is nil if the spec has no acknowledgements. Otherwise the connection stays open for a grace period after
+	// a planned stop, so that messages that the sink still accepts are acknowledged. The grace period ends with the
+	// claim, after ackGrace, or when release sends to this channel.
+	released chan struct{}
+
 	unbind     func() bool
 	shutdownWG sync.WaitGroup
 
@@ -39,19 +47,12 @@ type fencedConn struct {
 	finalDeadline *time.Time      // upper bound for read deadlines, or nil
 }
 
-// ackGraceState keeps a fencedConn writable after a planned stop, so that messages that the sink still accepts are
-// acknowledged. The grace period ends with the claim, on release, or after ackGrace.
-type ackGraceState struct {
-	held     context.Context
-	released chan struct{} // capacity 1
-}
-
-// newFencedConn wraps conn so that it is closed when ctx ends. ackCtx is Claim.Held if the spec has acknowledgements, and
-// otherwise nil. The caller must call release when done with the connection.
-func newFencedConn(ctx, ackCtx context.Context, conn net.Conn, code int) *fencedConn {
-	c := &fencedConn{Conn: conn, ctx: ctx, handoverCode: code}
-	if ackCtx != nil {
-		c.grace = &ackGraceState{held: ackCtx, released: make(chan struct{}, 1)}
+// newFencedConn wraps conn so that it is closed when ctx ends. held is Claim.Held, and hasAcks tells whether the spec has
+// acknowledgements. The caller must call release when done with the connection.
+func newFencedConn(ctx, held context.Context, conn net.Conn, handoverCode int, hasAcks bool) *fencedConn {
+	c := &fencedConn{Conn: conn, ctx: ctx, held: held, handoverCode: handoverCode}
+	if hasAcks {
+		c.released = make(chan struct{}, 1)
 	}
 	c.setLinger(dropUnsent)
 	c.shutdownWG.Add(1)
@@ -82,8 +83,8 @@ func (c *fencedConn) Close() error {
 
 // release closes the connection and waits for a concurrent shutdown to finish.
 func (c *fencedConn) release() {
-	if c.grace != nil && len(c.grace.released) == 0 {
-		c.grace.released <- struct{}{}
+	if c.released != nil && len(c.released) == 0 {
+		c.released <- struct{}{}
 	}
 	if c.unbind() {
 		c.shutdownWG.Done()
@@ -109,32 +110,35 @@ func (c *fencedConn) shutdown() {
 	c.mu.Unlock()
 	released := conn != nil && c.inGrace() && c.awaitRelease()
 	if code, ok := c.closeCode(); ok && conn != nil {
-		c.closing.Store(true)
+		defer context.AfterFunc(c.held, func() { _ = c.Close() })() // interrupts a blocked write
 		_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, ""), time.Now().Add(closeFrameTimeout))
 		if released { // closing with unread input would reset the connection, which can destroy the last acknowledgements
-			_ = c.Conn.SetReadDeadline(time.Now().Add(closeFrameTimeout))
+			_ = c.Conn.SetReadDeadline(time.Now().Add(lastReadTimeout))
 			_, _ = io.Copy(io.Discard, c.Conn)
 		}
 	}
 }
 
-// inGrace reports whether the run has ended, but acknowledgements may still be written.
-func (c *fencedConn) inGrace() bool {
-	if c.grace == nil || !resources.Ended(c.ctx) {
+// isStopping reports whether the run has ended, but this node still holds the resource.
+func (c *fencedConn) isStopping() bool {
+	if !resources.Ended(c.ctx) {
 		return false
 	}
 	_, ok := c.closeCode()
 	return ok
 }
 
+// inGrace reports whether the run has ended, but the connection stays open for acknowledgements.
+func (c *fencedConn) inGrace() bool { return c.released != nil && c.isStopping() }
+
 // awaitRelease interrupts the reader and waits for the end of the grace period. It reports whether release was called.
 func (c *fencedConn) awaitRelease() bool {
 	_ = c.SetReadDeadline(time.Now()) // fails only if the connection is closed
 	select {
-	case <-c.grace.released:
+	case <-c.released:
 		return true
-	case <-c.grace.held.Done():
-	case <-time.After(ackGrace + closeFrameTimeout):
+	case <-c.held.Done():
+	case <-time.After(ackGrace + lastReadTimeout):
 	}
 	return false
 }
@@ -143,7 +147,7 @@ func (c *fencedConn) awaitRelease() bool {
 // case nothing may be sent.
 func (c *fencedConn) closeCode() (code int, ok bool) {
 	switch cause := context.Cause(c.ctx); {
-	case errors.Is(cause, cluster.ErrTrustEnded), errors.Is(cause, cluster.ErrClaimLost), c.grace != nil && c.grace.held.Err() != nil:
+	case errors.Is(cause, cluster.ErrTrustEnded), errors.Is(cause, cluster.ErrClaimLost), c.held.Err() != nil:
 		return 0, false
 	case errors.Is(cause, cluster.ErrMoving), errors.Is(cause, cluster.ErrLeaving), errors.Is(cause, cluster.ErrChanged):
 		return c.handoverCode, true // another run will continue
@@ -151,10 +155,10 @@ func (c *fencedConn) closeCode() (code int, ok bool) {
 	return websocket.CloseGoingAway, true
 }
 
-// Write implements net.Conn. It returns errFenced once ctx has ended, except for the close frame and during the ack
-// grace period.
+// Write implements net.Conn. It returns errFenced once another node may hold the resource. During a planned stop it
+// must not refuse a reply or a pong, because the WebSocket library and TLS write no close frame after an error.
 func (c *fencedConn) Write(b []byte) (int, error) {
-	if c.ctx.Err() != nil && !c.closing.Load() && !c.inGrace() {
+	if c.ctx.Err() != nil && !c.isStopping() {
 		return 0, errFenced
 	}
 	return c.Conn.Write(b)

@@ -5,11 +5,16 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/http"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/gorilla/websocket"
+
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/resources"
 )
 
 // newOpenConn returns a fencedConn that is past its handshake, and its peer.
@@ -24,7 +29,7 @@ func newOpenConn(ctx context.Context, t *testing.T) (*fencedConn, net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := newFencedConn(ctx, nil, conn, 0)
+	l := newFencedConn(ctx, t.Context(), conn, 0, false)
 	t.Cleanup(l.release)
 	other, err := listener.Accept()
 	if err != nil {
@@ -61,5 +66,57 @@ func TestUnsentBytes(t *testing.T) {
 			t.Errorf("%s: %d of %d bytes came, then %v", name, came, written, err)
 		}
 		end(nil)
+	}
+}
+
+// slowConn delays each write, as a starved process or a full send buffer does.
+type slowConn struct {
+	net.Conn
+	delay time.Duration
+}
+
+func (c slowConn) Write(b []byte) (int, error) {
+	time.Sleep(c.delay)
+	return c.Conn.Write(b)
+}
+
+// The server gets the close frame of a hand-off also from a busy node, but not after the claim has ended.
+func TestCloseFrameOfHandOff(t *testing.T) {
+	errRevoked := errors.New("the lease no longer exists")
+	for name, test := range map[string]struct {
+		delay time.Duration // of each write
+		end   func(*testRun, *session)
+		code  int
+	}{
+		"write after the stop": {0, func(h *testRun, s *session) {
+			s.transport.mu.Lock() // delays shutdown
+			defer s.transport.mu.Unlock()
+			h.stop(cluster.ErrMoving)
+			_ = s.conn.WriteMessage(websocket.TextMessage, []byte("reply"))
+		}, 4000},
+		"slow write": {200 * time.Millisecond, func(h *testRun, _ *session) { h.stop(cluster.ErrMoving) }, 4000},
+		"claim lost during the write": {20 * time.Millisecond, func(h *testRun, _ *session) {
+			h.stop(cluster.ErrMoving)
+			synctest.Wait()
+			h.lose(cluster.ErrClaimLost)
+		}, websocket.CloseAbnormalClosure},
+		"lease revoked": {0, func(h *testRun, _ *session) { h.lose(errRevoked) }, websocket.CloseAbnormalClosure},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				closed := make(chan error, 1)
+				dial := serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) { closed <- readUntilClosed(conn) })
+				h := startInMemory(t, func(ctx context.Context, n resources.Network, network, addr string) (net.Conn, error) {
+					conn, err := dial(ctx, n, network, addr)
+					return slowConn{conn, test.delay}, err
+				}, `, "close_on_handover": 4000`, nil)
+				h.awaitState(resources.StateConnected)
+				synctest.Wait()
+				test.end(h, h.runner.sockets["feed"].live.Load())
+				if err := receive(t, closed, "the connection stayed open"); !websocket.IsCloseError(err, test.code) {
+					t.Errorf("the server saw %v, want code %d", err, test.code)
+				}
+			})
+		})
 	}
 }

@@ -91,6 +91,7 @@ type testRun struct {
 	t          *testing.T
 	runner     *Runner
 	stop       context.CancelCauseFunc
+	lose       context.CancelCauseFunc // ends Claim.Held, and the run with it
 	conditions chan cluster.Condition
 	lines      chan map[string]any // events written to standard output
 	result     chan error
@@ -203,6 +204,7 @@ func launch(t *testing.T, s setup) *testRun {
 	}
 	held, lose := context.WithCancelCause(t.Context())
 	ctx, stop := context.WithCancelCause(held)
+	h.lose = lose
 	h.stop = func(cause error) {
 		if errors.Is(cause, cluster.ErrTrustEnded) || errors.Is(cause, cluster.ErrClaimLost) {
 			lose(cause)
@@ -222,7 +224,7 @@ func launch(t *testing.T, s setup) *testRun {
 		select {
 		case err := <-h.result:
 			if err == nil {
-				t.Error("Run returned nil though the work response is too large")
+				t.Error("Run returned nil, although a websocket never finishes")
 			}
 		case <-time.After(testTimeout):
 			t.Error("Run did not return")

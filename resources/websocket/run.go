@@ -34,6 +34,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 type socket struct {
 	*Runner
 	ctx       context.Context
+	held      context.Context // Claim.Held, which permits writes during a planned stop
 	url       string
 	spec      *spec // without the url; may be shared with other resources
 	key       cluster.Key
@@ -41,13 +42,12 @@ type socket struct {
 	feed      *pipeline.Feed
 	connector pipeline.Connector
 
-	httpClients   *httpClients    // nil if the spec has neither auth nor HTTP requests
-	resume        *resumeState    // nil without resume
-	limiter       *sendLimiter    // nil without send_rate
-	acks          *pipeline.Acks  // nil if no reply waits for the sink
-	ackCtx        context.Context // Claim.Held, which permits acknowledgements during a planned stop; nil if acks is
-	wasConnected  bool            // the connection was up when the run ended
-	noCompression bool            // do not offer compression, because the server mishandled it
+	httpClients   *httpClients   // nil if the spec has neither auth nor HTTP requests
+	resume        *resumeState   // nil without resume
+	limiter       *sendLimiter   // nil without send_rate
+	acks          *pipeline.Acks // nil if no reply waits for the sink
+	wasConnected  bool           // the connection was up when the run ended
+	noCompression bool           // do not offer compression, because the server mishandled it
 
 	stepMu sync.Mutex     // see session.step
 	gap    *resources.Gap // the open gap, not yet reported to the sink, or nil
@@ -62,13 +62,11 @@ func (r *Runner) newSocket(ctx context.Context, c cluster.Claim) (*socket, error
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, err
 	}
-	sock := &socket{Runner: r, ctx: ctx, url: url, spec: spec, key: c.Key, epoch: c.Epoch}
+	sock := &socket{Runner: r, ctx: ctx, held: cmp.Or(c.Held, context.Background()), url: url, spec: spec, key: c.Key, epoch: c.Epoch}
 	if spec.SendRate != (resources.Rate{}) {
 		sock.limiter = &sendLimiter{Limiter: rate.NewLimiter(rate.Limit(spec.SendRate.PerSecond()), 1)}
 	}
-	if sock.acks = spec.newAcks(sock.limiter); sock.acks != nil {
-		sock.ackCtx = c.Held
-	}
+	sock.acks = spec.newAcks(sock.limiter)
 	config := pipeline.Config{
 		Sink: spec.Sink, Notify: spec.Notify, EmitGaps: spec.EmitGaps, Buffer: &spec.Buffer, Acks: sock.acks,
 		Replays: spec.Resume != nil || sock.acks != nil, Address: slog.Any("url", sock),
@@ -172,6 +170,6 @@ func (sock *socket) shutdown() {
 	}
 	deadline := time.Now().Add(ackGrace)
 	sock.feed.CloseBuffer(&completeUntil)
-	sock.acks.Drain(sock.ackCtx, time.Until(deadline))
+	sock.acks.Drain(sock.held, time.Until(deadline))
 	sock.resume.close(sock.wasConnected)
 }

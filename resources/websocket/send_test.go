@@ -363,7 +363,7 @@ func TestGraceEndsWithTheClaim(t *testing.T) {
 	held, lose := context.WithCancel(t.Context())
 	ctx, stop := context.WithCancelCause(held)
 	conn, _ := newOpenConn(t.Context(), t)
-	l := &fencedConn{Conn: conn, ctx: ctx, grace: &ackGraceState{held: held}}
+	l := &fencedConn{Conn: conn, ctx: ctx, held: held}
 	stop(cluster.ErrMoving)
 	if _, err := l.Write([]byte("ack")); err != nil {
 		t.Error(err)

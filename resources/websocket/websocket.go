@@ -16,14 +16,14 @@
 //
 //   - The epoch is sent as a fencing token with every handshake, in the header drm-fence, and with every message to the
 //     sink.
-//   - When a run's context ends, its connection is closed within 50 ms. It sends a close frame, or nothing at all if
-//     another node may hold the resource by now. Run returns when the sink has accepted the buffered messages, or after
-//     half a second.
-//   - Nothing is sent to the server once the context's Err is not nil, nor to the sink once Claim.Held.Err is not nil.
-//     Err is checked before each write, so a context whose Err reads the clock fences a process that was paused.
+//   - When a run's context ends, its connection is closed immediately. It first sends a close frame, which may take up
+//     to 250 ms, or nothing at all if another node may hold the resource by now. Run returns when the sink has accepted
+//     the buffered messages, or after half a second.
+//   - Nothing is sent to the server or the sink once Claim.Held.Err is not nil. The contexts are checked before each
+//     write, so contexts whose Err reads the clock fence a process that was paused.
 //   - A message is acknowledged only when the sink has accepted all its items, and only on the connection that it
-//     arrived on. For this, a spec with acknowledgements is an exception to the previous two points: after a planned
-//     stop its connection stays writable, under Claim.Held, until the buffer is closed.
+//     arrived on. For this, the connection of a spec with acknowledgements stays open after a planned stop, until the
+//     buffer is closed.
 //   - A silent server is detected within ping.interval + ping.timeout of the last byte, and within idle_timeout of the
 //     last message.
 //   - While outgoing messages wait for send_rate, the connection is still read and pings are answered. Only a full

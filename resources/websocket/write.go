@@ -116,7 +116,7 @@ func (s *session) recordWriteError(action string, err error) {
 	s.writeFailure.CompareAndSwap(nil, cause)
 	within := readAfterWriteErrorTimeout
 	if s.ctx.Err() != nil {
-		within = closeFrameTimeout
+		within = lastReadTimeout
 	}
 	s.transport.limitReading(within)
 }

@@ -41,7 +41,7 @@ var websocketMutants = []mutant{
 	},
 	{
 		rule: "No acknowledgement is written without the claim.", broken: "a planned stop does not check the claim",
-		edits: []edit{{"resources/websocket/fence.go", ", c.grace != nil && c.grace.held.Err() != nil:", ":"}},
+		edits: []edit{{"resources/websocket/fence.go", ", c.held.Err() != nil:", ":"}},
 		in:    "resources/websocket", test: "TestGraceEndsWithTheClaim", output: `written without the claim`,
 	},
 	{
