@@ -92,7 +92,9 @@ func isInvisible(r rune) bool {
 }
 
 // quotedWord matches a word in quotes, which may be followed by a comma or semicolon, or with a typographic quote.
-var quotedWord = regexp.MustCompile("^[\"'`].*[\"'`][,;]?$|[\\p{Pi}\\p{Pf}„‚]")
+var quotedWord = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile("^[\"'`].*[\"'`][,;]?$|[\\p{Pi}\\p{Pf}„‚]")
+})
 
 // parseAccessEntry parses the words of one line. Errors quote none of them, because any word may be a token.
 func parseAccessEntry(words []string) (e accessEntry, err error) {
@@ -134,7 +136,7 @@ func checkCredential(words []string) error {
 	if at := strings.IndexFunc(word, isInvisible); at >= 0 {
 		return fmt.Errorf("its %s contains the invisible character %U; remove it", role, []rune(word[at:])[0])
 	}
-	if quotedWord.MatchString(word) {
+	if quotedWord().MatchString(word) {
 		return fmt.Errorf("its %s is in quotes, which would be a part of it; remove them", role)
 	}
 	return nil
