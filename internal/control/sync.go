@@ -1,16 +1,14 @@
 package control
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
-	"reflect"
 	"slices"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -109,7 +107,7 @@ func planSyncChange(key cluster.Key, spec []byte, stored, mark cluster.Record) C
 	} else if pausedByHand {
 		change.New = setPause(spec, true)
 	}
-	if spec != nil && stored.Lease == 0 && sameSpec(stored.Value, change.New) {
+	if spec != nil && stored.Lease == 0 && scan.Equal(stored.Value, change.New) {
 		return change
 	}
 	guards := []cluster.Guard{{Path: cluster.ResourcePath(key), Rev: stored.Rev}}
@@ -118,17 +116,6 @@ func planSyncChange(key cluster.Key, spec []byte, stored, mark cluster.Record) C
 		change.ops = append(change.ops, cluster.Op{If: guards, Path: AppliedRoot + key.String(), Value: []byte(syncMark), Delete: !pauses})
 	}
 	return change
-}
-
-// sameSpec reports whether two specs differ only in whitespace, escapes and the order of members.
-func sameSpec(a, b []byte) bool {
-	decode := func(spec []byte) (value any) {
-		decoder := json.NewDecoder(bytes.NewReader(spec))
-		decoder.UseNumber()
-		_ = decoder.Decode(&value) // the spec is valid JSON
-		return value
-	}
-	return bytes.Equal(a, b) || json.Valid(a) && json.Valid(b) && reflect.DeepEqual(decode(a), decode(b))
 }
 
 // commitChanges commits all changes, and reports whether a concurrent write has prevented any.

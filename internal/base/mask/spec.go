@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -31,10 +30,7 @@ func Spec(spec []byte) (masked json.RawMessage, fields []string, err error) {
 
 // normalizeSpec returns a spec as valid JSON in UTF-8.
 func normalizeSpec(spec []byte) ([]byte, error) {
-	if clean, err := text.UTF8(spec); err == nil {
-		spec = clean
-	}
-	if spec = bytes.ToValidUTF8(spec, []byte("\uFFFD")); !scan.Valid(spec) {
+	if spec = bytes.ToValidUTF8(text.OrBytes(spec), []byte("\uFFFD")); !scan.Valid(spec) {
 		return nil, fmt.Errorf("the spec is not JSON: %w", json.Unmarshal(spec, new(json.RawMessage)))
 	}
 	return spec, nil
@@ -113,14 +109,17 @@ func (m *masker) maskString(value string, at *place) string {
 // has read. That applies to each string, and each whole list, that is still as Spec shows it: in a changed list, a mask
 // could stand for any element. The value of a secret's name stays masked, or a client could have it sent elsewhere.
 func Restore(spec, stored []byte) []byte {
+	if !bytes.Contains(spec, []byte(Placeholder)) || !scan.Valid(spec) {
+		return spec
+	}
 	stored, err := normalizeSpec(stored)
-	if err != nil || !bytes.Contains(spec, []byte(Placeholder)) || !scan.Valid(spec) {
+	if err != nil {
 		return spec
 	}
 	shown := indexFields(new(masker).maskJSON(stored, &place{}))
 	restored := indexFields((&masker{onlyCertain: true}).maskJSON(stored, &place{}))
 	return rewriteJSON(spec, &place{}, func(at *place, value []byte) []byte {
-		if isField(at, value) && bytes.Contains(value, []byte(Placeholder)) && isSameJSON(value, shown[at.id]) {
+		if isField(at, value) && bytes.Contains(value, []byte(Placeholder)) && scan.Equal(value, shown[at.id]) {
 			return restored[at.id]
 		}
 		return nil
@@ -140,18 +139,6 @@ func indexFields(doc []byte) map[uint64][]byte {
 		return nil
 	})
 	return fields
-}
-
-// isSameJSON reports whether a and b are the same JSON value, with the same digits.
-func isSameJSON(a, b []byte) bool {
-	var values [2]any
-	for i, doc := range [][]byte{a, b} {
-		decoder := json.NewDecoder(bytes.NewReader(doc))
-		if decoder.UseNumber(); decoder.Decode(&values[i]) != nil {
-			return false
-		}
-	}
-	return reflect.DeepEqual(values[0], values[1])
 }
 
 // Problem completes an error message that begins with the field that Find returned.

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/drm-cluster/drm/internal/base/scan"
 )
 
 // shownSpecs have no secret, or only references to secrets.
@@ -182,7 +184,7 @@ func FuzzSpec(f *testing.F) {
 			if fields != nil && Find(shown) == "" {
 				t.Fatalf("%s is shown as %s, in which Find sees no mask", spec, shown)
 			}
-			if back := Restore(shown, spec); Find(back) == "" && !isSameJSON(back, spec) {
+			if back := Restore(shown, spec); Find(back) == "" && !scan.Equal(back, spec) {
 				t.Fatalf("%s is put back as %s", spec, back)
 			}
 		}
