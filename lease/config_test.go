@@ -126,9 +126,9 @@ func TestTLSWithClientCertificates(t *testing.T) {
 	if _, err := stranger.Check(testContext(t)); err == nil {
 		t.Error("a client without a certificate was let in")
 	}
-	suspicious := open(t, e.Endpoints(), func(c *Config) { c.ServerName = "etcd.example" }, quick)
+	suspicious := open(t, e.Endpoints(), withCertificate(a, "node"), func(c *Config) { c.ServerName = "etcd.example" }, quick)
 	_, err := suspicious.Check(testContext(t))
-	wantErrorContains(t, err, "certificate", "reach etcd")
+	wantErrorContains(t, err, "certificate", "etcd.example", "reach etcd")
 }
 
 // All certificates and the CA are replaced without a signal, and the next connection uses the new files. While the

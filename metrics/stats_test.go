@@ -26,7 +26,8 @@ func busyStats() cluster.Stats {
 }
 
 func TestGauges(t *testing.T) {
-	m := newTestMetrics(busyStats())
+	stats := busyStats()
+	m := newTestMetrics(stats)
 	expectSeries(t, m, map[string]float64{
 		`drm_resources{kind="websocket",state="connected"}`:             4,
 		`drm_resources{kind="websocket",state="dreaming"}`:              1,
@@ -59,8 +60,8 @@ func TestGauges(t *testing.T) {
 			t.Errorf("a resource of kind %s has been in trouble for %v s, want %v hours", kind, age, hours)
 		}
 	}
-	if trust := got[`drm_lease_trust_seconds`]; trust <= 3 || trust > 4 {
-		t.Errorf("trust is %v s, want a little less than 4", trust)
+	if trust, least := got[`drm_lease_trust_seconds`], 4-time.Since(stats.At).Seconds(); trust < least || trust >= 4 {
+		t.Errorf("trust is %v s, want at least %v and less than 4", trust, least)
 	}
 	if at := got[`drm_stats_timestamp_seconds`]; time.Since(time.UnixMilli(int64(at*1000))).Abs() > time.Minute {
 		t.Errorf("stats are as of %v, want now", at)

@@ -147,7 +147,8 @@ func TestCertificates(t *testing.T) {
 	}
 	ca := `, "tls": {"ca_file": "` + a.Cert("ca") + `", "server_name": `
 	for _, test := range []struct{ url, fields, wantText string }{
-		{serve("hooks.example", false), "", "certificate signed by unknown authority; see tls.ca_file"},
+		// Loading the system's certificates can take seconds with the race detector.
+		{serve("hooks.example", false), `, "connect_timeout": "1m", "timeout": "5m"`, "certificate signed by unknown authority; see tls.ca_file"},
 		{serve("hooks.example", false), ca + `"other.example"}`, "not other.example; see url and tls.server_name"},
 		{serve("late.example", false), ca + `"late.example"}`, "certificate has expired"},
 		{serve("hooks.example", false), `, "tls": {"ca_file": "/nowhere"}`, "read tls.ca_file: open /nowhere"},
