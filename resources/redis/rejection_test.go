@@ -90,6 +90,7 @@ func TestStreamWaitsForARejectingSink(t *testing.T) {
 	h := w.runStream("").awaitConnected()
 	w.add("1-0", "a")
 	r.expect(t, "a")
+	w.awaitCursor("1-0") // the last write of a run may be too late on a busy machine
 	r.broken.Store(true)
 	w.add("2-0", "b")
 	h.awaitState(resources.StateSinkBlocked)

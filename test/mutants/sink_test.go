@@ -52,7 +52,7 @@ var sinkMutants = []mutant{
 	{
 		rule: "A rejected message is not settled while it waits.", broken: "the source may forget it",
 		edits: []edit{{"sink/rejection.go", "case len(d.rejected) > 0:", "case false:"}},
-		in:    "resources/redis", test: "TestStreamWaitsForARejectingSink", output: `nothing was accepted`,
+		in:    "sink", test: "TestSourceWaitsForABrokenSink", output: `read, [1-9]\d* settled`,
 	},
 	{
 		rule: "A hanging sink shows before a crash can hide its messages.", broken: "waiting is not reported",
