@@ -172,19 +172,19 @@ func TestDiscord(t *testing.T) {
 	// node. A drained node's events may still be queued.
 	follow := func(nodes ...string) (node string) {
 		t.Helper()
-		for count := 0; count < 20; {
-			var event map[string]any
-			event, node = w.nextEvent()
+		count := 0
+		_, node = w.awaitEvent(fmt.Sprint("20th event of the nodes ", nodes), func(event map[string]any) bool {
 			data, _ := event["data"].(map[string]any)
 			seq, _ := data["seq"].(float64)
 			if isGap(event) || seq > last+1 {
 				t.Fatalf("after event %v came %v", last, event)
 			}
-			if seq > last && slices.Contains(nodes, node) {
+			if seq > last && slices.Contains(nodes, fmt.Sprint(event["drmnode"])) {
 				count++
 			}
 			last = max(last, seq) // a repeated event is identical
-		}
+			return count == 20
+		})
 		return node
 	}
 	holder := follow("a", "b")
