@@ -47,8 +47,8 @@ type fencedConn struct {
 	finalDeadline *time.Time      // upper bound for read deadlines, or nil
 }
 
-// newFencedConn wraps conn so that it is closed when ctx ends. held is Claim.Held, and hasAcks tells whether the spec has
-// acknowledgements. The caller must call release when done with the connection.
+// newFencedConn returns a connection that is closed when ctx ends, and that accepts writes only while held lasts. If
+// hasAcks is true, the connection gets a grace period for acknowledgements. The caller must call release.
 func newFencedConn(ctx, held context.Context, conn net.Conn, handoverCode int, hasAcks bool) *fencedConn {
 	c := &fencedConn{Conn: conn, ctx: ctx, held: held, handoverCode: handoverCode}
 	if hasAcks {

@@ -62,7 +62,7 @@ func (r *Runner) newSocket(ctx context.Context, c cluster.Claim) (*socket, error
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, err
 	}
-	sock := &socket{Runner: r, ctx: ctx, held: cmp.Or(c.Held, context.Background()), url: url, spec: spec, key: c.Key, epoch: c.Epoch}
+	sock := &socket{Runner: r, ctx: ctx, held: c.Held, url: url, spec: spec, key: c.Key, epoch: c.Epoch}
 	if spec.SendRate != (resources.Rate{}) {
 		sock.limiter = &sendLimiter{Limiter: rate.NewLimiter(rate.Limit(spec.SendRate.PerSecond()), 1)}
 	}

@@ -16,9 +16,9 @@
 //
 //   - The epoch is sent as a fencing token with every handshake, in the header drm-fence, and with every message to the
 //     sink.
-//   - When a run's context ends, its connection is closed immediately. It first sends a close frame, which may take up
-//     to 250 ms, or nothing at all if another node may hold the resource by now. Run returns when the sink has accepted
-//     the buffered messages, or after half a second.
+//   - When a run's context ends, its connection is closed within 250 ms. It sends a close frame, or nothing at all if
+//     another node may hold the resource by now. Run returns when the sink has accepted the buffered messages, or after
+//     half a second.
 //   - Nothing is sent to the server or the sink once Claim.Held.Err is not nil. The contexts are checked before each
 //     write, so contexts whose Err reads the clock fence a process that was paused.
 //   - A message is acknowledged only when the sink has accepted all its items, and only on the connection that it
