@@ -7,25 +7,22 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"strconv"
-	"strings"
 	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
-	"github.com/drm-cluster/drm/internal/feed/expr"
 )
 
 // ParseJSON parses one JSON value. Numbers become int or float64. A number that fits neither, such as an ID above 2^63,
 // stays a json.Number with all its digits.
 func ParseJSON(data []byte) (any, error) {
 	v, err := ParseExact(data)
-	return expr.ToFloats(v), err
+	return scan.ToFloats(v), err
 }
 
 // ParseExact parses one JSON value for use in expressions. Integers that fit become int. Every other number stays a
 // json.Number, which keeps its digits when an expression passes it through, and acts as a float64 in arithmetic and
 // comparisons.
-func ParseExact(data []byte) (any, error) { return expr.ParseExact(data) }
+func ParseExact(data []byte) (any, error) { return scan.ParseExact(data) }
 
 // ParseData returns the value that expressions see as data: the result of ParseExact, or a string if data is not JSON.
 func ParseData(data []byte) any {
@@ -38,47 +35,7 @@ func ParseData(data []byte) any {
 
 // Canonical encodes a value from ParseExact so that equal values give equal bytes, however they were written. Object
 // members are sorted, and numbers are formatted as float64 unless that would lose digits.
-func Canonical(v any) ([]byte, error) { return EncodeJSON(shortenNumbers(v)) }
-
-// shortenNumbers returns a copy of v in which every json.Number that a float64 preserves is replaced by that float64.
-func shortenNumbers(v any) any {
-	switch v := v.(type) {
-	case json.Number:
-		if f, ok := expr.ToFloat(v).(float64); ok && sameNumber(string(v), strconv.FormatFloat(f, 'e', -1, 64)) {
-			return f
-		}
-	case []any:
-		list := make([]any, len(v))
-		for i := range v {
-			list[i] = shortenNumbers(v[i])
-		}
-		return list
-	case map[string]any:
-		members := make(map[string]any, len(v))
-		for name := range v {
-			members[name] = shortenNumbers(v[name])
-		}
-		return members
-	}
-	return v
-}
-
-// sameNumber reports whether two JSON numbers are exactly equal.
-func sameNumber(a, b string) bool {
-	digitsA, exponentA := splitScientific(a)
-	digitsB, exponentB := splitScientific(b)
-	return digitsA == digitsB && (digitsA == "" || exponentA == exponentB && a[0] == '-' == (b[0] == '-'))
-}
-
-// splitScientific returns the significant digits of a JSON number and the decimal exponent of the first of them.
-func splitScientific(number string) (digits string, exponent int) {
-	mantissa, power, _ := strings.Cut(strings.ToLower(strings.TrimPrefix(number, "-")), "e")
-	whole, fraction, _ := strings.Cut(mantissa, ".")
-	exponent, _ = strconv.Atoi(power) // an exponent that is out of range matches no float64 anyway
-	digits = strings.TrimLeft(whole+fraction, "0")
-	exponent += len(digits) - len(fraction)
-	return strings.TrimRight(digits, "0"), exponent
-}
+func Canonical(v any) ([]byte, error) { return EncodeJSON(scan.ShortenNumbers(v)) }
 
 // Original pairs a JSON document with its parsed value. When an expression passes an object or list of that value
 // through, Original encodes it from the source bytes, without white space. This preserves member order, the digits of

@@ -14,6 +14,8 @@ import (
 	"github.com/expr-lang/expr/file"
 	"github.com/expr-lang/expr/vm"
 	"github.com/expr-lang/expr/vm/runtime"
+
+	"github.com/drm-cluster/drm/internal/base/scan"
 )
 
 // The limits of one evaluation, and costs in bytes. A step takes at most about 100 ns and 64 bytes of memory.
@@ -193,7 +195,7 @@ func charge(node *ast.Node, cost func(any) int) {
 // coerceNumber wraps node so that a json.Number value is converted for arithmetic.
 func coerceNumber(node *ast.Node) {
 	if !isConstant(*node) {
-		replaceWithCall(node, func(args ...any) (any, uint, error) { return ToFloat(args[0]), 1, nil }, *node)
+		replaceWithCall(node, func(args ...any) (any, uint, error) { return scan.ToFloat(args[0]), 1, nil }, *node)
 	}
 }
 
@@ -208,7 +210,7 @@ func chargeComparison(node *ast.Node, cost func(any) int) {
 		case took > maxSteps:
 			return nil, took, ErrTooManySteps
 		default:
-			return ToFloats(args[0]), took, nil
+			return scan.ToFloats(args[0]), took, nil
 		}
 	}, *node)
 }
