@@ -52,8 +52,8 @@ func CheckID(id string) error { return cluster.CheckID(id) }
 // creates and updates resources in batches, and then removes all others of the kind, whoever created them. An empty map
 // removes them all, so don't call Sync if reading your list has failed. Sync works without Run.
 //
-// Unchanged resources are not written. A paused resource gets its new spec and stays paused, unless Sync itself paused
-// it with "paused": true.
+// Unchanged resources are not written; white space and the order of top-level fields don't count. A paused resource
+// gets its new spec and stays paused, unless Sync itself paused it with "paused": true.
 //
 // If an ID or spec is invalid, Sync writes nothing and the error names it. After any other error some batches may have
 // been written; call Sync again. Several processes may sync the same list concurrently. If their lists can differ, call

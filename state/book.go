@@ -86,6 +86,9 @@ func New(store Store, o Options) *Book {
 	}
 }
 
+// Store returns the store of the Book, for reading keys outside the state of a resource.
+func (b *Book) Store() Store { return b.store }
+
 // Logger returns Options.Log, or a logger that discards everything.
 func (b *Book) Logger() *slog.Logger { return b.o.Log }
 

@@ -17,11 +17,12 @@ type Edit struct {
 	// Spec is the new spec. If it is nil, the resource is removed if Remove is set, and otherwise left unchanged.
 	Spec   []byte
 	Remove bool
-	Record Change // the change to the page's state
+	Record Change     // the change to the page's state
+	Also   cluster.Op // a further write, if it has a Path; its guards are replaced
 }
 
-// maxEdits is the maximum number of edits in one request. Each takes two ops.
-const maxEdits = cluster.MaxCommit / 2
+// maxEdits is the maximum number of edits in one request. Each takes up to three ops.
+const maxEdits = cluster.MaxCommit / 3
 
 // Edit applies each edit independently, and reports which were applied: all but those whose resource has changed. After
 // an error, the outcome of the edits beyond len(applied) is unknown, and the caller must reload. It returns ErrFenced
@@ -64,6 +65,10 @@ func (p *Page) commitEdits(ctx context.Context, edits []Edit) (applied []bool, e
 		if e.Spec != nil || e.Remove {
 			ops = append(ops, cluster.Op{If: guards, Path: path, Value: e.Spec, Delete: e.Remove})
 		}
+		if e.Also.Path != "" {
+			e.Also.If = guards
+			ops = append(ops, e.Also)
+		}
 	}
 	answer, err := p.book.store.Commit(ctx, ops)
 	if err != nil {
@@ -84,6 +89,8 @@ func (p *Page) commitEdits(ctx context.Context, edits []Edit) (applied []bool, e
 }
 
 // Resources calls each for every resource of a kind whose ID begins with prefix. It reads in pages.
+//
+// Deprecated: List the specs with Book.Store.
 func (p *Page) Resources(ctx context.Context, kind, prefix string, each func(k cluster.Key, spec []byte, rev int64)) error {
 	below := cluster.ResourcePath(cluster.Key{Kind: kind})
 	err := p.book.store.List(ctx, lease.Range{Below: below + prefix}, func(b cluster.Batch) error {

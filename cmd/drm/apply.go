@@ -21,7 +21,6 @@ import (
 
 func newApply(p process) *cobra.Command {
 	a := &applyCommand{operator: newOperator(p), reader: specfile.Reader{Stdin: p.stdin}, plan: &control.Plan{}}
-	a.Canonical, a.Same = specfile.Canonical, specfile.Equivalent
 	cmd := &cobra.Command{
 		Use:   "apply -f DIR|FILE|-",
 		Short: "Create, update and prune resources from files",

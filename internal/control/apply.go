@@ -1,22 +1,18 @@
 package control
 
 import (
-	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
 )
 
-// AppliedRoot is the prefix under which Apply records the owner and spec digest of each resource. Nodes don't read it.
+// AppliedRoot is the prefix under which Apply records the owner and spec digest of each resource. Nodes don't watch it.
 const AppliedRoot = "applied/"
 
 // appliedMark is the value of a key below AppliedRoot.
@@ -40,52 +36,6 @@ type ApplyOptions struct {
 	MaxRemoval float64                // see ExceedsMaxRemoval
 	Force      bool                   // also take over resources that another client has created or changed
 	Skipped    map[cluster.Key]string // unread files that are named after a resource, which must not be pruned
-	// Canonical returns the same bytes for all ways to write a spec. Stored digests depend on it.
-	Canonical func(spec []byte) []byte
-	// Same reports whether a stored spec need not be replaced.
-	Same func(kind string, stored, wanted []byte) bool
-}
-
-// Action is the effect of Apply on one resource.
-type Action string
-
-// The actions.
-const (
-	Added     Action = "added"
-	Changed   Action = "changed"
-	Removed   Action = "removed"
-	Unchanged Action = "unchanged"
-	Adopted   Action = "adopted" // the spec is the same, and now belongs to the owner
-	Differs   Action = "differs" // another client's spec conflicts with the wanted one
-	Kept      Action = "kept"    // it is no longer wanted, but is not pruned
-)
-
-// Change is the part of a Plan for one resource.
-type Change struct {
-	cluster.Key
-	Action   Action `json:"action"` // "" if only the marker of a removed resource is deleted
-	Note     string `json:"note,omitempty"`
-	Old, New []byte `json:"-"` // the specs; Old is set only if they differ
-	Done     bool   `json:"-"` // Apply has carried it out
-
-	ops []cluster.Op
-	rev int64 // the revision at which the spec was written or deleted
-}
-
-// addOp adds a write that happens only if the resource is still as in s.
-func (c *Change) addOp(s appliedState, op cluster.Op) {
-	op.If = []cluster.Guard{guardUnchanged(s.spec), guardUnchanged(s.mark)}
-	c.ops = append(c.ops, op)
-}
-
-func (c *Change) writesSpec() bool { return c.Action == Added || c.Action == Changed }
-
-// guardUnchanged returns a transaction condition that holds while a key is as in r.
-func guardUnchanged(r cluster.Record) cluster.Guard {
-	if r.Deleted {
-		return cluster.Guard{Path: r.Path}
-	}
-	return cluster.Guard{Path: r.Path, Rev: r.Rev}
 }
 
 var errRaced = errors.New("another client changed it during the apply, so it was left unchanged; check it and apply again")
@@ -116,150 +66,6 @@ func (c *Client) Apply(ctx context.Context, p *Plan) error {
 	return nil
 }
 
-// commitBatch commits as many changes as fit into one transaction, records the result in each, and returns their
-// number.
-func (c *Client) commitBatch(ctx context.Context, changes []Change) (n int, err error) {
-	n, ops := nextBatch(changes)
-	var answer cluster.Answer
-	if len(ops) > 0 {
-		if answer, err = c.cfg.Store.Commit(ctx, ops); err != nil {
-			return 0, fmt.Errorf("stopped at %s; later changes may be missing: %w", changes[0].Key, err)
-		}
-	}
-	for i := range n {
-		change := &changes[i]
-		change.Done = len(change.ops) == 0 || answer.Results[0].Done
-		answer.Results = answer.Results[len(change.ops):]
-		if change.Done && (change.writesSpec() || change.Action == Removed) {
-			change.rev = answer.Rev
-		}
-	}
-	return n, nil
-}
-
-// nextBatch returns how many changes fit into one transaction, and their ops. Removals never share one with writes,
-// and a spec on a lease begins a new one.
-func nextBatch(changes []Change) (n int, ops []cluster.Op) {
-	size := 0
-	for i, change := range changes {
-		leased := false
-		for _, op := range change.ops {
-			size, leased = size+len(op.Value), op.Lease != 0
-		}
-		full := size > MaxSpec/3 || len(ops)+len(change.ops) > cluster.MaxCommit/2 // each op has two guards
-		if i > 0 && (full || leased || (change.New == nil) != (changes[0].New == nil)) {
-			return i, ops
-		}
-		ops = append(ops, change.ops...)
-	}
-	return len(changes), ops
-}
-
-// acceptDelay is how long a resource must run without trouble for its spec to count as accepted. A holder records
-// failures once a second, and starts a new run, under a new epoch, within two seconds.
-const acceptDelay = 3 * time.Second
-
-// Wait selects the resources that AwaitApplied waits for.
-type Wait struct {
-	Timeout time.Duration // 0: none
-	Healthy bool          // all wanted resources, not only the unchecked ones
-}
-
-// isUnchecked reports whether ch writes a spec of a custom kind, which only its nodes can check. Trouble then counts as
-// their refusal, whereas other resources have until the timeout to recover.
-func (c *Client) isUnchecked(ch Change) bool {
-	return ch.writesSpec() && c.cfg.Kind(ch.Kind).Check == nil
-}
-
-// selectAwaited returns the changes of a plan that AwaitApplied waits for.
-func (c *Client) selectAwaited(p *Plan, w Wait) []Change {
-	return slices.DeleteFunc(slices.Clone(p.Changes), func(ch Change) bool {
-		return w.Timeout <= 0 || ch.New == nil || isPaused(ch.New) || !w.Healthy && !c.isUnchecked(ch)
-	})
-}
-
-// PredictWait returns the errors of AwaitApplied that a dry run can foresee: those for kinds that no node runs.
-func (c *Client) PredictWait(ctx context.Context, p *Plan, w Wait) error {
-	changes := c.selectAwaited(p, w)
-	if len(changes) == 0 {
-		return nil
-	}
-	served, err := c.servedKinds(ctx)
-	problems := []error{err}
-	for _, ch := range changes {
-		if err == nil && !served[ch.Kind] {
-			problems = append(problems, fmt.Errorf("%s: it would be pending: no node runs its kind; --wait 0 accepts that", ch.Key))
-		}
-	}
-	return errors.Join(problems...)
-}
-
-// servedKinds returns the kinds that at least one node runs.
-func (c *Client) servedKinds(ctx context.Context) (map[string]bool, error) {
-	s, err := c.Snapshot(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("read nodes: %w", err)
-	}
-	served := map[string]bool{}
-	for _, node := range s.Cluster().Nodes {
-		for _, kind := range node.Kinds {
-			served[kind] = true
-		}
-	}
-	return served, nil
-}
-
-// AwaitApplied waits for the resources of an applied plan to run. It returns an error for each that is in trouble or
-// has no holder at the end.
-func (c *Client) AwaitApplied(ctx context.Context, p *Plan, w Wait) error {
-	changes := c.selectAwaited(p, w)
-	if len(changes) == 0 {
-		return nil
-	}
-	var nextCheck time.Time
-	var problems []error
-	began, healthySince := time.Now(), time.Time{}
-	epochs := make([]int64, len(changes))
-	err := c.Watch(ctx, func(s *cluster.Snapshot) bool {
-		if time.Now().Before(nextCheck) || slices.ContainsFunc(changes, func(ch Change) bool { return ch.rev > s.Rev() }) {
-			return true
-		}
-		defer func() { nextCheck = time.Now().Add(200 * time.Millisecond) }() // a check reads every status
-		infos := make([]cluster.ResourceInfo, len(changes))
-		for i, ch := range changes {
-			infos[i], _ = s.Resource(ch.Key)
-			infos[i].Key = ch.Key
-		}
-		reports, err := c.Reports(ctx, infos...)
-		if problems = nil; err != nil {
-			problems = []error{err}
-			return false
-		}
-		pending := false
-		for i, r := range reports {
-			if epochs[i] != r.Epoch {
-				epochs[i], healthySince = r.Epoch, time.Time{}
-			}
-			ofOldSpec := r.Pending == nil && r.Status != nil && r.Status.SpecRev != 0 && r.Status.SpecRev < changes[i].rev
-			if r.Reason() != "" && !r.Paused && r.Phase != Done && !ofOldSpec {
-				problems = append(problems, fmt.Errorf("%s: it was applied, but is %s: %s", r.Key, r.State, r.Reason()))
-				pending = pending || r.Pending != nil || !c.isUnchecked(changes[i])
-			}
-		}
-		if len(problems) > 0 {
-			healthySince = time.Time{}
-		} else if healthySince.IsZero() {
-			healthySince = time.Now()
-		}
-		decided := len(problems) > 0 && !pending || !healthySince.IsZero() && time.Since(healthySince) >= acceptDelay
-		if w.Healthy && problems == nil { // a short timeout must not pass a resource that had no time to fail
-			return !decided && time.Since(began) < w.Timeout+acceptDelay
-		}
-		return !decided && time.Since(began) < w.Timeout
-	})
-	return errors.Join(append(problems, err)...)
-}
-
 // Plan has the changes that make the cluster match a set of files.
 type Plan struct {
 	Changes  []Change // writes, then removals
@@ -280,10 +86,8 @@ type planner struct {
 
 // appliedState is the stored spec of a resource together with its ownership marker.
 type appliedState struct {
-	spec, mark   cluster.Record
-	appliedMark       // zero if there is no marker, or if the resource was created again since
-	ours         bool // the spec is as the owner applied it, apart from "paused"
-	pausedByHand bool
+	spec, mark  cluster.Record
+	appliedMark // zero if there is no marker, or if the resource was created again since
 }
 
 // PlanApply compares the cluster with wanted and writes nothing. After an error the plan must not be applied; its
@@ -301,7 +105,7 @@ func (c *Client) PlanApply(ctx context.Context, wanted []Wanted, o ApplyOptions)
 	if err != nil {
 		return &p.Plan, err
 	}
-	if slices.ContainsFunc(stored, func(s appliedState) bool { return !s.spec.Deleted && !s.ours }) {
+	if slices.ContainsFunc(stored, func(s appliedState) bool { return !s.spec.Deleted && (s.Owner != o.Owner || s.mark.Rev != s.spec.Rev) }) {
 		p.sources, err = c.SourceOwners(ctx)
 		if err != nil && !errors.Is(err, cluster.ErrRefused) {
 			return &p.Plan, err
@@ -351,7 +155,7 @@ func (p *planner) checkKinds(ctx context.Context, wanted []Wanted, stored []appl
 	return errors.Join(errs...)
 }
 
-// readApplied reads the specs and markers of keys, and counts those that belong to the owner in p.Owned.
+// readApplied reads the specs and markers of keys.
 func (p *planner) readApplied(ctx context.Context, keys []cluster.Key) ([]appliedState, error) {
 	var paths []string
 	for _, k := range keys {
@@ -365,66 +169,51 @@ func (p *planner) readApplied(ctx context.Context, keys []cluster.Key) ([]applie
 	for i := range all {
 		s := &all[i]
 		s.spec, s.mark = found[2*i], found[2*i+1]
-		if s.spec.Deleted {
-			continue
-		}
-		if s.spec.Created <= s.mark.Rev {
+		if !s.spec.Deleted && s.spec.Created <= s.mark.Rev {
 			_ = json.Unmarshal(s.mark.Value, &s.appliedMark) // an unreadable marker counts as none
-		}
-		exact := s.Digest == p.digest(s.spec.Value)
-		s.pausedByHand = !exact && isPaused(s.spec.Value)
-		s.ours = s.Owner == p.Owner && (exact || p.matchesButForPause(s.spec.Value, s.Digest))
-		if s.ours {
-			p.Owned++
 		}
 	}
 	return all, nil
 }
 
-// digest returns the hash of a spec's canonical form, as stored in its marker.
-func (p *planner) digest(spec []byte) string {
-	sum := sha256.Sum256(p.Canonical(spec))
-	return hex.EncodeToString(sum[:16])
-}
-
-// matchesButForPause reports whether spec had the given digest before it was paused or resumed.
-func (p *planner) matchesButForPause(spec []byte, digest string) bool {
-	bare := setPause(spec, false)
-	paused := setPause(bare, true) // with "paused" as its first member
-	return digest == p.digest(bare) || digest == p.digest(paused) ||
-		digest == p.digest(bytes.Replace(paused, []byte("true"), []byte("false"), 1))
+// planChange returns the Manager's decision for a resource, and the change that carries it out. listed is nil if the
+// resource is not in the files. planChange counts the owner's resources in p.Owned.
+func (p *planner) planChange(key cluster.Key, listed []byte, s appliedState) (Change, Decision) {
+	stored := Stored{Spec: s.spec, Claimed: p.otherOwner(key, s) != "", Check: p.cfg.Kind(key.Kind).Check}
+	if s.Owner == p.Owner && s.Digest != "" {
+		stored.Mark = Mark{s.Digest, s.mark.Rev}
+	}
+	d := Manager{Force: p.Force}.Decide(key, listed, stored)
+	if d.Ours {
+		p.Owned++
+	}
+	var mark cluster.Op
+	if d.SetsMark {
+		mark.Path, mark.Delete = s.mark.Path, d.Digest == ""
+	}
+	if d.Digest != "" {
+		mark.Value, _ = json.Marshal(appliedMark{p.Owner, d.Digest}) // strings always encode
+	}
+	change := Change{Key: key, Action: d.Action, New: d.Spec}
+	change.addOps(d, s.spec.Lease, mark, guardUnchanged(s.spec), guardUnchanged(s.mark))
+	return change, d
 }
 
 // planWrite returns the change that turns the stored resource s into w. It returns an error if another client has
 // changed the resource and Force is not set.
 func (p *planner) planWrite(w Wanted, s appliedState) (Change, error) {
-	change := Change{Key: w.Key, Action: Unchanged, New: w.Spec}
-	if s.pausedByHand && !isPaused(w.Spec) {
-		change.New, change.Note = setPause(w.Spec, true), "it stays paused until drm resume"
+	change, d := p.planChange(w.Key, w.Spec, s)
+	if d.PausedByHand && !isPaused(w.Spec) {
+		change.Note = "it stays paused until drm resume"
 	}
-	same := bytes.Equal(s.spec.Value, change.New) ||
-		isPaused(s.spec.Value) == isPaused(change.New) && p.Same(w.Kind, setPause(s.spec.Value, false), setPause(w.Spec, false))
-	mark, mayChange := appliedMark{p.Owner, p.digest(w.Spec)}, s.ours || p.Force
-	switch other := p.otherOwner(w.Key, s); {
-	case s.spec.Deleted:
-		change.Action = Added
-	case !same && !mayChange:
-		change.Action, change.Old = Differs, s.spec.Value
+	switch {
+	case d.Action == Differs:
+		change.Old = s.spec.Value
 		return change, fmt.Errorf("%s: another client has created or changed it; update the file, or overwrite the resource with --force", w.Key)
-	case !same:
-		change.Action, change.Old = Changed, s.spec.Value
-	case !mayChange && other != "":
-		change.Note = "not adopted, so never pruned: it belongs to " + other + "; --force adopts it"
-		return change, nil
-	case !s.ours:
-		change.Action = Adopted
-	case mark == s.appliedMark:
-		return change, nil
-	}
-	value, _ := json.Marshal(mark) // strings always encode
-	change.addOp(s, cluster.Op{Path: s.mark.Path, Value: value})
-	if !same {
-		change.addOp(s, cluster.Op{Path: s.spec.Path, Value: change.New, Lease: s.spec.Lease})
+	case d.Action == Changed:
+		change.Old = s.spec.Value
+	case d.Action == Unchanged && !d.Ours:
+		change.Note = "not adopted, so never pruned: it belongs to " + p.otherOwner(w.Key, s) + "; --force adopts it"
 	}
 	return change, nil
 }
@@ -458,22 +247,19 @@ func (p *planner) planPrune(ctx context.Context, wanted []cluster.Key) error {
 	stored, err := p.readApplied(ctx, keys)
 	errs := []error{err}
 	for i, s := range stored {
-		change := Change{Key: keys[i], Action: Kept}
-		change.addOp(s, cluster.Op{Path: s.mark.Path, Delete: true})
+		change, d := p.planChange(keys[i], nil, s)
 		switch file := p.Skipped[change.Key]; {
-		case s.spec.Deleted:
-			change.Action = ""
-		case !s.ours:
+		case d.Action == "":
+		case !d.Ours:
 			change.Note = "it is no longer in the files, but another client has changed it since the last apply"
-		case s.pausedByHand:
-			change.Note, change.ops = "not pruned while it is paused by hand; drm remove removes it", nil
+		case d.Action == Kept:
+			change.Note = "not pruned while it is paused by hand; drm remove removes it"
 		case len(p.unserved) > 0:
-			change.Note, change.ops = fmt.Sprintf("not pruned while no node runs the kind %q", p.unserved[0]), nil
+			change = Change{Key: keys[i], Action: Kept, Note: fmt.Sprintf("not pruned while no node runs the kind %q", p.unserved[0])}
 		case file != "":
+			change = Change{Key: keys[i], Action: Kept}
 			errs = append(errs, fmt.Errorf("%s would be removed because %s is skipped; rename or delete the file, or use drm remove", change.Key, file))
 		default:
-			change.Action = Removed
-			change.addOp(s, cluster.Op{Path: s.spec.Path, Delete: true})
 			p.Removals++
 		}
 		p.Changes = append(p.Changes, change)
@@ -483,11 +269,6 @@ func (p *planner) planPrune(ctx context.Context, wanted []cluster.Key) error {
 			"list them with --dry-run --max-removal 1", p.Removals, p.Owned, p.MaxRemoval))
 	}
 	return errors.Join(errs...)
-}
-
-// ExceedsMaxRemoval reports whether removals is more than the fraction limit of the resources owned before the change.
-func ExceedsMaxRemoval(removals, owned int, limit float64) bool {
-	return owned > 0 && float64(min(removals, owned))/float64(owned) > limit
 }
 
 // SourceOwnedDir is the directory, below a source's state, that has a key KIND/ID for each resource that it manages.

@@ -1,10 +1,10 @@
 package control
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -18,7 +18,7 @@ func TestApplyKeepsConcurrentChanges(t *testing.T) {
 		c := New(Config{Store: store, Kind: func(string) Kind { return Kind{Check: func(json.RawMessage) error { return nil }} }})
 		plan := func(key cluster.Key) *Plan {
 			p, err := c.PlanApply(t.Context(), []Wanted{{Key: key, Spec: []byte(`{"ours":1}`)}}, ApplyOptions{
-				Force: true, Prune: true, MaxRemoval: 1, Canonical: bytes.Clone, Same: func(string, []byte, []byte) bool { return false },
+				Force: true, Prune: true, MaxRemoval: 1,
 			})
 			if err != nil {
 				t.Fatal(err)
@@ -51,4 +51,22 @@ func TestExceedsMaxRemoval(t *testing.T) {
 
 func (s *memoryStore) List(_ context.Context, r lease.Range, each func(cluster.Batch) error) error {
 	return each(cluster.Batch{Records: s.memory.List(r.Below)})
+}
+
+// refusingStore refuses every request that writes a prune mark, as etcd does when it is full.
+type refusingStore struct{ *memoryStore }
+
+func (s refusingStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+	if slices.ContainsFunc(ops, func(op cluster.Op) bool { return op.Path == "applied/webhook/a/pruned" }) {
+		return cluster.Answer{}, cluster.ErrRefused
+	}
+	return s.memoryStore.Commit(ctx, ops)
+}
+
+func TestPruneWithoutPermissionForItsMark(t *testing.T) {
+	store := refusingStore{newMemoryStore()}
+	store.memory.Put("resources/webhook/a", "{}")
+	if err := New(Config{Store: store}).Sync(t.Context(), "webhook", nil); err != nil || store.value("resources/webhook/a") != "" {
+		t.Errorf("the error is %v and the spec %q; want neither", err, store.value("resources/webhook/a"))
+	}
 }

@@ -9,6 +9,10 @@
 //	                                     cache.go     Get, answered from a Mirror
 //	                                     keys.go      parsing and listing keys
 //	                                     store.go     the Store interface, and reads in batches
+//	                                     same.go      whether two specs are the same
+//	                                     manager.go   what apply, Sync and a source do with a resource
+//	                                     change.go    their writes, in batches
+//	                                     origin.go    whether a resource was pruned and put back
 //	                                     etcd.go      a Client with its own connection
 //
 // Operations (spec.go, pause.go, retry.go, apply.go, sync.go, drain.go, locks.go, publish.go) return values and print

@@ -43,7 +43,7 @@ func (c *Client) PutIfChanged(ctx context.Context, key cluster.Key, spec []byte)
 	return c.putSpec(ctx, key, spec, true)
 }
 
-// putSpec validates and writes a spec. With ifChanged, it skips the write if the stored spec is identical.
+// putSpec validates and writes a spec. With ifChanged, it skips the write if the spec is stored already.
 func (c *Client) putSpec(ctx context.Context, key cluster.Key, spec []byte, ifChanged bool) error {
 	if err := c.checkSpec(ctx, key.Kind, spec); err != nil {
 		return fmt.Errorf("put %s: %w", key, err)
@@ -53,7 +53,7 @@ func (c *Client) putSpec(ctx context.Context, key cluster.Key, spec []byte, ifCh
 		case errors.Is(err, cluster.ErrNoResource), errors.Is(err, cluster.ErrRefused): // a user may be allowed only to write
 		case err != nil:
 			return fmt.Errorf("put: %w", err)
-		case old.Lease == 0 && bytes.Equal(old.Value, spec):
+		case c.isStored(key.Kind, old, spec):
 			return nil
 		}
 	}
@@ -61,6 +61,11 @@ func (c *Client) putSpec(ctx context.Context, key cluster.Key, spec []byte, ifCh
 		return fmt.Errorf("put %s: %w", key, err)
 	}
 	return nil
+}
+
+// isStored reports whether old is the same as spec, and doesn't vanish with a lease.
+func (c *Client) isStored(kind string, old cluster.Record, spec []byte) bool {
+	return old.Lease == 0 && IsSameSpec(kind, old.Value, spec, c.cfg.Kind(kind).Check)
 }
 
 // checkSpec validates a spec: its limits, the shared fields, and the kind's own fields if this program has the kind.
@@ -202,7 +207,7 @@ func (c *Client) PutIf(ctx context.Context, key cluster.Key, spec []byte, precon
 			return nil, invalid
 		case old.Rev == 0:
 			result.Action = Added
-		case bytes.Equal(old.Value, spec) && old.Lease == 0:
+		case c.isStored(key.Kind, old, spec):
 			result.Action = Unchanged
 			return nil, nil
 		default:

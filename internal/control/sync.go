@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -77,13 +76,13 @@ func (c *Client) planSync(ctx context.Context, kind string, specs map[string][]b
 		return nil, nil, fmt.Errorf("read pauses: %w", err)
 	}
 	for _, id := range slices.Sorted(maps.Keys(specs)) {
-		if change := planSyncChange(cluster.Key{Kind: kind, ID: id}, specs[id], stored[id], marks[id]); change.ops != nil {
+		if change := c.planSyncChange(cluster.Key{Kind: kind, ID: id}, specs[id], stored[id], marks[id]); change.ops != nil {
 			writes = append(writes, change)
 		}
 		delete(stored, id)
 	}
 	for _, id := range slices.Sorted(maps.Keys(stored)) {
-		removals = append(removals, planSyncChange(cluster.Key{Kind: kind, ID: id}, nil, stored[id], marks[id]))
+		removals = append(removals, c.planSyncChange(cluster.Key{Kind: kind, ID: id}, nil, stored[id], marks[id]))
 	}
 	return writes, removals, nil
 }
@@ -99,22 +98,24 @@ func (c *Client) listByID(ctx context.Context, root, kind string) (map[string]cl
 }
 
 // planSyncChange returns the change from stored to spec, which is nil for a removal. Absent records are zero.
-func planSyncChange(key cluster.Key, spec []byte, stored, mark cluster.Record) Change {
-	change, marked := Change{Key: key, Action: Changed, New: spec}, string(mark.Value) == syncMark
-	pausedByHand := isPaused(stored.Value) && (!marked || mark.Rev != stored.Rev)
-	if spec == nil {
-		change.Action = Removed
-	} else if pausedByHand {
-		change.New = setPause(spec, true)
+func (c *Client) planSyncChange(key cluster.Key, spec []byte, stored, mark cluster.Record) Change {
+	found, marked := Stored{Spec: stored, Check: c.cfg.Kind(key.Kind).Check}, string(mark.Value) == syncMark
+	if marked && mark.Rev == stored.Rev {
+		found.Mark = Mark{digestSpec(stored.Value), mark.Rev}
 	}
-	if spec != nil && stored.Lease == 0 && scan.Equal(stored.Value, change.New) {
+	d := Manager{Exclusive: true}.Decide(key, spec, found)
+	if d.Action == Unchanged && stored.Lease != 0 { // it would vanish with the lease
+		d.Action = Changed
+	}
+	change := Change{Key: key, Action: d.Action, New: d.Spec}
+	if d.Action == Unchanged {
 		return change
 	}
-	guards := []cluster.Guard{{Path: cluster.ResourcePath(key), Rev: stored.Rev}}
-	change.ops = []cluster.Op{{If: guards, Path: cluster.ResourcePath(key), Value: change.New, Delete: spec == nil}}
-	if pauses := isPaused(spec) && !pausedByHand; pauses || marked {
-		change.ops = append(change.ops, cluster.Op{If: guards, Path: AppliedRoot + key.String(), Value: []byte(syncMark), Delete: !pauses})
+	var write cluster.Op
+	if pauses := isPaused(spec) && !d.PausedByHand; pauses || marked {
+		write = cluster.Op{Path: AppliedRoot + key.String(), Value: []byte(syncMark), Delete: !pauses}
 	}
+	change.addOps(d, 0, write, cluster.Guard{Path: cluster.ResourcePath(key), Rev: stored.Rev})
 	return change
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,7 +15,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -26,38 +27,14 @@ const (
 // digest is a truncated SHA-256 hash.
 type digest [16]byte
 
-// canonicalDigest returns a hash of spec that ignores JSON formatting, which differs between the programs that put
-// specs. It is a hundred times slower than digestOf, so use it only when the bytes have changed.
-func canonicalDigest(spec []byte) digest {
-	if v, err := resources.ParseJSON(spec); err == nil {
-		if written, err := resources.EncodeJSON(v); err == nil {
-			spec = written
-		}
-	}
-	return digestOf(spec)
-}
-
 func digestOf(text []byte) digest {
 	sum := sha256.Sum256(text)
 	return digest(sum[:16])
 }
 
-// storedResource describes a resource that exists in the store.
-type storedResource struct {
-	rev        int64
-	rawDigest  digest // digestOf the stored spec
-	specDigest digest // its canonicalDigest; zero if the source has no record of the resource
-}
-
-// ownerRecord records that the source has put a resource, and with which spec.
-type ownerRecord struct {
-	rev        int64 // equals the resource's revision until it is put again, because both are written together
-	specDigest digest
-}
-
 // ownership is the stored state of a source.
 type ownership struct {
-	owned map[cluster.Key]ownerRecord
+	owned map[cluster.Key]control.Mark // the owner records
 	// countAtRefusal is the number of resources that the source owned when it refused a removal, or 0 if no removal is
 	// being refused.
 	countAtRefusal int
@@ -69,7 +46,7 @@ func (rc *reconciler) loadOwnership() (r ownership, err error) {
 	if err != nil {
 		return r, err
 	}
-	r.owned = make(map[cluster.Key]ownerRecord, len(found))
+	r.owned = make(map[cluster.Key]control.Mark, len(found))
 	for _, f := range found {
 		if f.Name == beforeName {
 			r.countAtRefusal, err = strconv.Atoi(string(f.Value))
@@ -91,47 +68,42 @@ func (o *ownership) addRecord(f state.Record) error {
 	if !ok || err != nil || len(sum) != len(digest{}) {
 		return errors.New("malformed owner record")
 	}
-	o.owned[cluster.Key{Kind: kind, ID: id}] = ownerRecord{f.Rev, digest(sum)}
+	o.owned[cluster.Key{Kind: kind, ID: id}] = control.Mark{Digest: string(f.Value), Rev: f.Rev}
 	return nil
 }
 
-// loadResources returns the existing resources with the spec's kind and prefix. If the source owns other resources from
-// an earlier spec, it also returns all resources of their kinds.
-func (rc *reconciler) loadResources(owned map[cluster.Key]ownerRecord) (map[cluster.Key]storedResource, error) {
-	wholeKinds := map[string]bool{} // kinds to read regardless of the prefix
+// listResources calls visit for the existing resources with the spec's kind and prefix. If the source owns other
+// resources from an earlier spec, it also visits all resources of their kinds.
+func (rc *reconciler) listResources(owned map[cluster.Key]control.Mark, visit func(cluster.Key, cluster.Record)) error {
+	prefixes := map[string]string{rc.spec.Kind: rc.spec.Prefix} // by kind
 	for k := range owned {
 		if k.Kind != rc.spec.Kind || !strings.HasPrefix(k.ID, rc.spec.Prefix) {
-			wholeKinds[k.Kind] = true
+			prefixes[k.Kind] = ""
 		}
 	}
-	existing := map[cluster.Key]storedResource{}
-	visit := func(k cluster.Key, spec []byte, rev int64) {
-		f := storedResource{rev: rev, rawDigest: digestOf(spec)}
-		switch rec, recorded := owned[k]; {
-		case rec.rev == rev:
-			f.specDigest = rec.specDigest
-		case recorded:
-			f.specDigest = canonicalDigest(spec)
-		}
-		existing[k] = f
-	}
-	for kind := range wholeKinds {
-		if err := rc.page.Resources(rc.ctx, kind, "", visit); err != nil {
-			return nil, err
+	for kind, prefix := range prefixes {
+		root := cluster.ResourcePath(cluster.Key{Kind: kind})
+		err := rc.o.Book.Store().List(rc.ctx, lease.Range{Below: root + prefix}, func(b cluster.Batch) error {
+			for _, r := range b.Records {
+				visit(cluster.Key{Kind: kind, ID: r.Path[len(root):]}, r)
+			}
+			return nil
+		})
+		if err != nil {
+			return fmt.Errorf("list the resources of the kind %s: %w", kind, err)
 		}
 	}
-	if wholeKinds[rc.spec.Kind] {
-		return existing, nil
-	}
-	return existing, rc.page.Resources(rc.ctx, rc.spec.Kind, rc.spec.Prefix, visit)
+	return nil
 }
 
 // plan lists the edits that make the store match the list, and the problems that prevent others.
 type plan struct {
 	add, update, remove []state.Edit
-	forget              []state.Edit // deletes the records of resources that the source no longer owns
+	record              []state.Edit // changes only the owner records
 	problems            []problem
-	countAtRefusal      int // to be stored as ownership.countAtRefusal
+	owned               int  // the number of resources that the source owns before the edits
+	countAtRefusal      int  // to be stored as ownership.countAtRefusal
+	awaitsResume        bool // a resource is to be removed once it is no longer paused
 }
 
 var errForeign = errors.New("not owned by this source: the resource was put or changed by someone else, and is left unchanged")
@@ -147,52 +119,66 @@ func (rc *reconciler) checkSpec(kind string, spec []byte) error {
 	return callback.Await(ctx, "Check", func() error { return rc.o.Check(kind, spec) })
 }
 
-// makePlan computes the edits from the list, the existing resources and the ownership records. It writes nothing.
-func (rc *reconciler) makePlan(desired *desiredSet, existing map[cluster.Key]storedResource, owner ownership) plan {
-	p := plan{problems: desired.invalidIDs}
-	for k, w := range desired.specs {
-		current, exists := existing[k]
-		rec, recorded := owner.owned[k]
-		want := current.specDigest
-		if digestOf(w.spec) != current.rawDigest {
-			want = canonicalDigest(w.spec)
-		}
-		switch {
-		case w.err != nil:
-			p.problems = append(p.problems, problem{k, w.err})
-		case exists && (!recorded || rec.specDigest != current.specDigest):
-			p.problems = append(p.problems, problem{k, errForeign})
-		case exists && want == current.specDigest:
-		default:
-			if err := rc.checkSpec(k.Kind, w.spec); err != nil {
-				p.problems = append(p.problems, problem{k, err})
-				continue
-			}
-			edit := state.Edit{Key: k, Rev: current.rev, Spec: w.spec, Record: recordChange(k, want)}
-			if exists {
-				p.update = append(p.update, edit)
-			} else {
-				p.add = append(p.add, edit)
-			}
+// makePlan computes the edits from the list, the existing resources and the ownership records. It writes nothing, and
+// keeps no stored spec in memory.
+func (rc *reconciler) makePlan(desired *desiredSet, owner ownership) (*plan, error) {
+	p := &plan{problems: desired.invalidIDs}
+	planned := make(map[cluster.Key]bool, len(desired.specs))
+	check := func(spec json.RawMessage) error { return rc.checkSpec(rc.spec.Kind, spec) }
+	planOnce := func(k cluster.Key, spec cluster.Record) {
+		listed, isListed := desired.specs[k]
+		mark, recorded := owner.owned[k]
+		if (isListed || recorded) && !planned[k] {
+			planned[k] = true
+			p.addResource(k, listed, control.Stored{Spec: spec, Mark: mark, Claimed: !recorded, Check: check})
 		}
 	}
-	own := 0
-	for k, rec := range owner.owned {
-		current, exists := existing[k]
-		ours := exists && rec.specDigest == current.specDigest
-		if ours {
-			own++
-		}
-		if _, isListed := desired.specs[k]; isListed {
-			continue
-		}
-		edit := state.Edit{Key: k, Rev: current.rev, Remove: ours, Record: state.Change{Name: recordName(k), Delete: true}}
-		if ours {
-			p.remove = append(p.remove, edit)
-		} else {
-			p.forget = append(p.forget, edit)
-		}
+	if err := rc.listResources(owner.owned, planOnce); err != nil {
+		return nil, err
 	}
+	for k := range desired.specs {
+		planOnce(k, cluster.Record{})
+	}
+	for k := range owner.owned {
+		planOnce(k, cluster.Record{})
+	}
+	p.limitRemovals(desired, owner, rc.spec.MaxRemoval)
+	return p, nil
+}
+
+// addResource adds the edit or the problem of one resource to the plan. listed is zero if the resource is not listed.
+func (p *plan) addResource(k cluster.Key, listed desiredSpec, s control.Stored) {
+	d := control.Manager{}.Decide(k, listed.spec, s)
+	if d.Ours {
+		p.owned++
+	}
+	edit := state.Edit{Key: k, Rev: s.Spec.Rev, Record: state.Change{Name: ownedDir + k.String(), Value: []byte(d.Digest), Delete: d.Digest == ""}}
+	err := listed.err
+	if err == nil && (d.Action == control.Added || d.Action == control.Changed) {
+		edit.Spec, err = d.Spec, s.Check(listed.spec)
+	}
+	switch {
+	case err != nil:
+		p.problems = append(p.problems, problem{k, err})
+	case d.Action == control.Differs, d.Action == control.Unchanged && !d.Ours:
+		p.problems = append(p.problems, problem{k, errForeign})
+	case d.Action == control.Added:
+		p.add = append(p.add, edit)
+	case d.Action == control.Changed:
+		p.update = append(p.update, edit)
+	case d.Action == control.Removed:
+		edit.Remove, edit.Also = true, d.PruneMark
+		p.remove = append(p.remove, edit)
+	case d.SetsMark:
+		p.record = append(p.record, edit)
+	case d.Action == control.Kept:
+		p.awaitsResume = true
+	}
+}
+
+// limitRemovals replaces the removals of the plan with a problem if the list can't be trusted with them.
+func (p *plan) limitRemovals(desired *desiredSet, owner ownership, maxRemoval float64) {
+	own := p.owned
 	if owner.countAtRefusal > 0 { // resources put since then must not make the refused removal look small
 		own = min(own, owner.countAtRefusal)
 	}
@@ -200,20 +186,12 @@ func (rc *reconciler) makePlan(desired *desiredSet, existing map[cluster.Key]sto
 	switch n := len(p.remove); {
 	case n > 0 && desired.hasMissingID:
 		refusal = fmt.Errorf("%d resources of this source are no longer listed; they are kept while an entry has no id, because it could be any of them", n)
-	case control.ExceedsMaxRemoval(n, own, rc.spec.MaxRemoval):
+	case control.ExceedsMaxRemoval(n, own, maxRemoval):
 		refusal = fmt.Errorf("%d resources of this source are no longer listed, which exceeds max_removal (%g) "+
-			"of its %d resources; they are kept. To remove them, raise max_removal", n, rc.spec.MaxRemoval, own)
+			"of its %d resources; they are kept. To remove them, raise max_removal", n, maxRemoval, own)
 	}
 	if refusal != nil {
 		p.problems = append(p.problems, problem{err: refusal})
 		p.remove, p.countAtRefusal = nil, own
 	}
-	return p
-}
-
-func recordName(k cluster.Key) string { return ownedDir + k.String() }
-
-// recordChange returns the write that records ownership of k with the given spec digest.
-func recordChange(k cluster.Key, sum digest) state.Change {
-	return state.Change{Name: recordName(k), Value: []byte(hex.EncodeToString(sum[:]))}
 }

@@ -7,10 +7,10 @@
 //
 // The package guarantees:
 //   - Each resource that a source puts has an owner record, a hash of its spec, which is written and deleted in the
-//     same transaction as the resource. The source owns a resource while its spec matches the record. A crash therefore
-//     never orphans a resource or takes over someone else's.
+//     same transaction as the resource. A crash therefore never orphans a resource or takes over someone else's.
+//     control.Manager decides from the record whether the source still owns the resource.
 //   - A source never changes a resource that it does not own, whether it existed before or was edited since. The
-//     conflict is reported.
+//     conflict is reported. A pause is no edit.
 //   - A source removes at most max_removal of its resources in one poll, because an empty list is more often a fault
 //     than intended. It reports the refused removal and applies all other changes. Adding resources later does not let
 //     the refused removal through.
@@ -148,17 +148,17 @@ func (rc *reconciler) poll(began time.Time) (pull.Outcome, error) {
 		return pull.Outcome{}, rc.newTrouble("poll "+resources.RedactURL(rc.spec.URL), err)
 	}
 	rc.validators, rc.sum, rc.reconciledAt = a.Validators, digestOf(a.Body), time.Time{}
-	problems, err := rc.reconcile(listed)
+	p, err := rc.reconcile(listed)
 	switch {
 	case errors.Is(err, state.ErrFenced):
 		return pull.Outcome{}, err
 	case err != nil: // the next poll finds out which writes succeeded
 		return pull.Outcome{}, rc.newTrouble("apply the list", err)
 	}
-	if !slices.ContainsFunc(problems, func(p problem) bool { return errors.Is(p.err, errConflict) }) {
+	if !p.awaitsResume && !slices.ContainsFunc(p.problems, func(p problem) bool { return errors.Is(p.err, errConflict) }) {
 		rc.reconciledAt = began
 	}
-	rc.outcome = pull.Outcome{Err: summarizeProblems(problems, listed.moreInvalidIDs), Asked: a.Asked}
+	rc.outcome = pull.Outcome{Err: summarizeProblems(p.problems, listed.moreInvalidIDs), Asked: a.Asked}
 	return rc.outcome, nil
 }
 
@@ -167,18 +167,17 @@ func (rc *reconciler) newTrouble(action string, err error) error {
 	return &pull.Trouble{State: resources.StateBackingOff, Asked: rc.outcome.Asked, Err: fmt.Errorf("%s: %w", action, err)}
 }
 
-// reconcile plans and applies the edits for the desired set, and returns the problems that prevented others. A resource
-// that is modified concurrently is left for the next poll.
-func (rc *reconciler) reconcile(desired *desiredSet) (problems []problem, err error) {
+// reconcile plans and applies the edits for the desired set, and returns the plan with the problems that prevented
+// others. A resource that is modified concurrently is left for the next poll.
+func (rc *reconciler) reconcile(desired *desiredSet) (*plan, error) {
 	owner, err := rc.loadOwnership()
 	if err != nil {
 		return nil, err
 	}
-	existing, err := rc.loadResources(owner.owned)
+	p, err := rc.makePlan(desired, owner)
 	if err != nil {
 		return nil, err
 	}
-	p := rc.makePlan(desired, existing, owner)
 	if p.countAtRefusal != owner.countAtRefusal { // must be stored before anything is added
 		change := state.Change{Name: beforeName, Value: []byte(strconv.Itoa(p.countAtRefusal)), Delete: p.countAtRefusal == 0}
 		if err := rc.page.Write(rc.claim.Held, change); err != nil {
@@ -189,7 +188,7 @@ func (rc *reconciler) reconcile(desired *desiredSet) (problems []problem, err er
 		name  string
 		edits []state.Edit
 	}{
-		{resources.SourceAdded, p.add}, {resources.SourceUpdated, p.update}, {resources.SourceRemoved, p.remove}, {"", p.forget},
+		{resources.SourceAdded, p.add}, {resources.SourceUpdated, p.update}, {resources.SourceRemoved, p.remove}, {"", p.record},
 	} {
 		applied, err := rc.page.Edit(rc.ctx, c.edits)
 		done := 0
@@ -206,7 +205,7 @@ func (rc *reconciler) reconcile(desired *desiredSet) (problems []problem, err er
 		}
 	}
 	rc.o.Meter.Source(resources.SourceRefused, len(p.problems)+desired.moreInvalidIDs)
-	return p.problems, nil
+	return p, nil
 }
 
 var errConflict = errors.New("the resource was modified concurrently; the next poll retries")
@@ -420,7 +419,7 @@ func (d *desiredSet) add(s *spec, entry json.RawMessage) {
 	}
 	k := cluster.Key{Kind: s.Kind, ID: id}
 	desired := desiredSpec{spec: spec, err: err}
-	if before, twice := d.specs[k]; twice && (err != nil || before.err != nil || canonicalDigest(before.spec) != canonicalDigest(spec)) {
+	if before, twice := d.specs[k]; twice && (err != nil || before.err != nil || !control.IsSameSpec(s.Kind, before.spec, spec, nil)) {
 		desired = desiredSpec{err: errors.New("the id is listed twice, with different specs")}
 	}
 	d.specs[k] = desired

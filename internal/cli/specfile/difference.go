@@ -2,31 +2,18 @@ package specfile
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/base/text"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/kinds"
-	"github.com/drm-cluster/drm/resources"
 )
-
-// messageField matches the fields of built-in kinds whose JSON is sent as it is written, apart from white space.
-var messageField = regexp.MustCompile(`(^|\.)(subscribe|send|message|body|query\..+|resume\.url)$`)
-
-// Equivalent reports whether two specs make a resource send the same bytes. White space never counts. Member order and
-// the notation of numbers and strings count inside messages, and everywhere for a custom kind, whose handler gets the
-// text.
-func Equivalent(kind string, stored, wanted []byte) bool {
-	return bytes.Equal(stored, wanted) || bytes.Equal(Canonical(stored), Canonical(wanted)) &&
-		Difference(kind, stored, wanted) == nil && (!isBuiltIn(kind) || kinds.Check(kind, stored) == nil)
-}
 
 // Difference returns a line for each value that was removed, added or changed between oldSpec and newSpec, with secrets
 // masked.
@@ -60,7 +47,7 @@ func Difference(kind string, oldSpec, newSpec []byte) (lines []string) {
 	for _, path := range slices.Sorted(maps.Keys(oldOrder)) {
 		old, now := oldOrder[path], newOrder[path]
 		if !slices.Equal(old, now) && slices.Equal(slices.Sorted(slices.Values(old)), slices.Sorted(slices.Values(now))) {
-			lines = append(lines, fmt.Sprintf("~ %s: the member order is now %s", cmp.Or(path, "spec"), mask.Text(strings.Join(now, ", "))))
+			lines = append(lines, fmt.Sprintf("~ %s: the member order is now %s", path, mask.Text(strings.Join(now, ", "))))
 		}
 	}
 	return lines
@@ -73,18 +60,14 @@ func flattenMasked(kind string, spec []byte) map[string]string {
 	return values
 }
 
-// maxPathBytes is the length of a path below which flatten treats everything as one value. Otherwise the paths would
-// grow with the square of a spec.
-const maxPathBytes = 200
-
 // flatten returns the scalar values of a spec as JSON, and the member names of the objects in messages, both by path.
 func flatten(kind string, spec []byte) (values map[string]string, order map[string][]string) {
 	values, order = map[string]string{}, map[string][]string{}
 	var add func(path string, doc document, verbatim bool)
 	add = func(path string, doc document, verbatim bool) {
-		verbatim = verbatim || messageField.MatchString(path)
+		verbatim = verbatim || control.IsVerbatim(kind, path)
 		var parts []documentPart
-		if len(path) < maxPathBytes {
+		if len(path) < control.MaxPathBytes {
 			parts = doc.Parts()
 		}
 		for i, part := range parts {
@@ -99,7 +82,7 @@ func flatten(kind string, spec []byte) (values map[string]string, order map[stri
 		}
 		if parts == nil && path != "" {
 			if !verbatim {
-				doc.JSON = Canonical(doc.JSON)
+				doc.JSON = control.Canonical(doc.JSON)
 			}
 			values[path] = string(doc.JSON)
 		}
@@ -108,18 +91,8 @@ func flatten(kind string, spec []byte) (values map[string]string, order map[stri
 	if json.Compact(&compact, spec) != nil {
 		values["spec"] = "(invalid JSON)"
 	}
-	add("", document{JSON: compact.Bytes()}, !isBuiltIn(kind))
+	add("", document{JSON: compact.Bytes()}, false)
 	return values, order
-}
-
-// Canonical returns a spec in canonical JSON, so that equal values have equal bytes. It returns invalid JSON unchanged.
-func Canonical(spec []byte) []byte {
-	if v, err := resources.ParseExact(spec); err == nil {
-		if written, err := resources.Canonical(v); err == nil {
-			return written
-		}
-	}
-	return spec
 }
 
 // Export returns a YAML document that drm apply finds unchanged, and reports whether it seems to contain a secret.
@@ -131,7 +104,8 @@ func Export(key cluster.Key, spec []byte) (exported []byte, hasSecret bool, err 
 	wrapped := fmt.Appendf(nil, `{"kind":%q,"id":%q,"spec":%s}`, key.Kind, key.ID, spec)
 	exported, err = convertToYAML(wrapped, false)
 	if back, _ := readDocuments(exported, true); len(back) == 1 {
-		if _, read, _ := unwrapDocument(back[0]); !Equivalent(key.Kind, spec, read.JSON) || mask.Find(read.JSON) != "" {
+		check := func(spec json.RawMessage) error { return kinds.Check(key.Kind, spec) }
+		if _, read, _ := unwrapDocument(back[0]); !control.IsSameSpec(key.Kind, spec, read.JSON, check) || mask.Find(read.JSON) != "" {
 			exported, err = convertToYAML(wrapped, true)
 		}
 	}

@@ -37,8 +37,6 @@ type Result struct {
 	named bool // the document names its kind and id
 }
 
-func isBuiltIn(kind string) bool { return slices.Contains(kinds.Names(), kind) }
-
 // toSpecErrors returns the spec errors in err, in text order. Any other error becomes one spec error without a
 // position.
 func toSpecErrors(err error) []*resources.SpecError {
@@ -102,7 +100,7 @@ func KindOf(file string) string {
 		for _, cut := range []string{".", "-"} {
 			name, _, _ = strings.Cut(name, cut)
 		}
-		if isBuiltIn(name) {
+		if control.IsBuiltIn(name) {
 			return name
 		}
 	}
@@ -141,7 +139,7 @@ func checkSpec(kind string, spec document) []*resources.SpecError {
 		return specErrorAt(spec, field, mask.Problem)
 	case err != nil:
 		return specErrorAt(spec, "", err.Error())
-	case isBuiltIn(kind):
+	case control.IsBuiltIn(kind):
 		err = kinds.Check(kind, spec.JSON)
 	default:
 		_, err = cluster.ReadShared(spec.JSON)
@@ -358,7 +356,7 @@ func (r *Reader) checkDocument(v *Result, doc document, only, standalone bool) [
 		}
 		r.seen[key] = v.File
 	}
-	if !isBuiltIn(key.Kind) {
+	if !control.IsBuiltIn(key.Kind) {
 		v.Note = "but only the nodes that run the custom kind " + key.Kind + " can check its fields"
 		if near := nearest.Name(key.Kind, kinds.Names()); near != "" {
 			v.Note += "; did you mean " + near + "?"
@@ -368,7 +366,7 @@ func (r *Reader) checkDocument(v *Result, doc document, only, standalone bool) [
 }
 
 func (r *Reader) isKind(name string) bool {
-	return isBuiltIn(name) || slices.Contains(r.CustomKinds, name)
+	return control.IsBuiltIn(name) || slices.Contains(r.CustomKinds, name)
 }
 
 // guessKind returns the kind of a standalone spec, or "". r.Kind takes precedence, then the directory as in drm apply,
