@@ -37,6 +37,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/account"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/stream"
@@ -115,6 +116,7 @@ type poller struct {
 	writtenAt time.Time
 	stream    *stream.Stream
 	window    *dedupeWindow
+	disowned  *dedupeWindow   // of another account, until dropDisowned
 	unsettled []queuedItem    // added to window once they are settled
 	failed    map[uint64]bool // keys of the items whose failed expression this run has reported
 }
@@ -134,7 +136,7 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (*poller, error
 	if err != nil {
 		return nil, err
 	}
-	if err := h.loadState(records); err != nil {
+	if err := h.loadState(records, account.NewStamp(c)); err != nil {
 		return nil, err
 	}
 	h.feed = r.kind.Open(ctx, c, pipeline.Config{

@@ -7,9 +7,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/feed/account"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 	"github.com/drm-cluster/drm/state"
@@ -30,6 +32,8 @@ type record struct {
 	Listing listing      `json:"listing,omitzero"`
 	Hashes  int          `json:"hashes,omitempty"` // see hashVersion
 
+	Account account.Stamp `json:"account,omitzero"`
+
 	idProblem error // of the last page with items: a 304 or an empty list does not clear it
 }
 
@@ -47,10 +51,10 @@ const recordName = "poll"
 const lazyWriteInterval = 10 * time.Minute
 
 // loadState restores the record and the dedupe window from the previous holder's stored state. It discards the parts
-// that a changed spec invalidates.
-func (p *poller) loadState(records []state.Record) error {
-	p.window = newDedupeWindow(p.spec.Dedupe)
-	p.record = record{Hashes: hashVersion, progress: progress{Skipping: true}} // replaced if a record is stored
+// that a changed spec invalidates, and everything if the state is of another account than stamp.
+func (p *poller) loadState(records []state.Record, stamp account.Stamp) error {
+	empty := record{Hashes: hashVersion, progress: progress{Skipping: true}, Account: stamp}
+	p.window, p.record = newDedupeWindow(p.spec.Dedupe), empty
 	for _, r := range records {
 		switch {
 		case r.Name == recordName:
@@ -64,6 +68,15 @@ func (p *poller) loadState(records []state.Record) error {
 			}
 		}
 	}
+	switch disowned, err := stamp.Disowns(p.claim.Held, p.kind.Book, p.claim.Key, p.record.Account); {
+	case err != nil:
+		return err
+	case disowned:
+		empty.Changes = p.record.Changes // it is part of message ids
+		p.disowned, p.window, p.record = p.window, newDedupeWindow(p.spec.Dedupe), empty
+	case p.record.Account != stamp:
+		p.record.Account, p.unsaved = stamp, true
+	}
 	p.record.Skipping = p.record.Skipping && p.spec.SkipExisting
 	if rev := p.claim.SpecRev; p.record.Spec != rev {
 		// The spec was put again. The user expects a poll now, and different headers or credentials may change the
@@ -73,6 +86,27 @@ func (p *poller) loadState(records []state.Record) error {
 	if origin := p.spec.cursorOrigin(); p.record.Origin != origin {
 		p.record.Cursor, p.record.Origin = p.spec.Cursor.Initial, origin
 	}
+	return nil
+}
+
+// dropDisowned deletes the dedupe window of another account, if loadState has found one, and queues the gap for it. It is
+// called when the server has answered, so that the gap covers everything before this account's first position, and a
+// spec that never works destroys nothing.
+func (p *poller) dropDisowned() error {
+	if p.disowned == nil {
+		return nil
+	}
+	var deletions []state.Change
+	for _, s := range p.disowned.segments {
+		deletions = append(deletions, state.Change{Name: s.key(), Delete: true})
+	}
+	for batch := range slices.Chunk(deletions, state.MaxChanges) {
+		if err := p.store.Write(p.claim.Held, batch...); err != nil {
+			return err
+		}
+	}
+	p.feed.QueueGap(resources.Gap{To: time.Now(), Reason: account.Changed})
+	p.disowned, p.stream.Gap = nil, nil
 	return nil
 }
 

@@ -56,11 +56,15 @@ func (s *spec) checkStream() error {
 
 // newStream returns the stream state of a run whose record is loaded.
 func (p *poller) newStream(c cluster.Claim) *stream.Stream {
-	if old := p.record.Stream.Request; old != "" && old != p.spec.hashRequest() {
+	old := p.record.Stream.Request
+	if old != "" && old != p.spec.hashRequest() {
 		p.record.Stream, p.record.EventID = streamRecord{}, ""
 	}
 	s := stream.New(&p.spec.Options, c, p.record.Stream.Framing)
 	s.Gap, s.Gauge = p.feed.FindGapBefore(c), &p.feed.Gauge
+	if s.Gap == nil && old != "" {
+		s.Gap = pipeline.NewRemovalGap()
+	}
 	s.JSONLines, s.Finite = p.spec.Format == formatLines, true
 	return s
 }
@@ -75,6 +79,7 @@ func (r *round) request(q pageRequest) (*pull.Answer, error) {
 	})
 	if err == nil && !a.Streamed {
 		r.record.Stream, r.stream.Gap = streamRecord{}, nil
+		err = r.dropDisowned()
 	}
 	return a, cmp.Or(c.savePosition(), err)
 }
@@ -116,6 +121,9 @@ func (c *connection) deliverEvents(events []pull.Event) error {
 // open delivers the gap before the connection, unless the request has asked the server to resume. That gap stays open
 // until an event shows whether the server has.
 func (c *connection) open() error {
+	if err := c.dropDisowned(); err != nil {
+		return err
+	}
 	c.record.Stream.Request, c.record.Stream.Framing = c.spec.hashRequest(), c.stream.Framing
 	c.record.progress, c.unusedFields = progress{}, c.spec.checkStreamFields()
 	c.stream.Warning = c.unusedFields

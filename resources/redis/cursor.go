@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/account"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
@@ -27,6 +29,8 @@ type cursorRecord struct {
 	Key    string `json:"key"`
 	ID     string `json:"id"`
 	Passed int64  `json:"passed"`
+
+	Account account.Stamp `json:"account,omitzero"`
 }
 
 // unknownCount stands for an entry count that is not known. Servers before Redis 7 do not count added entries.
@@ -36,6 +40,8 @@ const unknownCount = -1
 // Only the goroutine of Run uses it.
 type cursor struct {
 	key         string
+	account     account.Stamp
+	disowned    bool // the stored cursor was of another account
 	page        *state.Page
 	out         *pipeline.Feed
 	at          entryID
@@ -54,8 +60,9 @@ type streamPlace struct {
 	added int64
 }
 
-// load reads the cursor that a previous holder stored. If there is none, c stays uninitialized.
-func (c *cursor) load(ctx context.Context) error {
+// load reads the cursor that a previous holder stored. If there is none for this stream and account, c stays
+// uninitialized.
+func (c *cursor) load(ctx context.Context, book *state.Book, resource cluster.Key) error {
 	records, err := c.page.Load(ctx)
 	if err != nil {
 		return err
@@ -68,11 +75,16 @@ func (c *cursor) load(ctx context.Context) error {
 		if err := json.Unmarshal(r.Value, &k); err != nil {
 			return fmt.Errorf("read cursor: %w", err)
 		}
-		if k.Key == c.key {
-			c.at, err = parseEntryID(k.ID)
-			c.initialized, c.added = err == nil, k.Passed
+		c.disowned, err = c.account.Disowns(ctx, book, resource, k.Account)
+		if err != nil || c.disowned || k.Key != c.key {
 			return err
 		}
+		c.at, err = parseEntryID(k.ID)
+		c.initialized, c.added = err == nil, k.Passed
+		if k.Account != c.account {
+			c.unwritten = &streamPlace{c.at, c.added}
+		}
+		return err
 	}
 	return nil
 }
@@ -98,7 +110,7 @@ func (c *cursor) persist(ctx context.Context, force bool) error {
 	if c.unwritten == nil || !force && time.Since(c.writtenAt) < cursorFlushInterval {
 		return nil
 	}
-	value, err := json.Marshal(cursorRecord{c.key, c.unwritten.at.String(), c.unwritten.added})
+	value, err := json.Marshal(cursorRecord{c.key, c.unwritten.at.String(), c.unwritten.added, c.account})
 	if err != nil {
 		return err
 	}

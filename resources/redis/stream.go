@@ -7,17 +7,18 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/feed/account"
 	"github.com/drm-cluster/drm/resources"
 )
 
 // runStream reads the stream from the stored cursor until the run ends. It returns the cause of the run's context, or
 // an error of the state store, which reconnecting cannot fix.
-func (f *feed) runStream() error {
+func (f *feed) runStream(stamp account.Stamp) error {
 	page := f.kind.Book.Page(f.claim)
 	defer page.Close()
 	f.out.ShowTrying(resources.StateConnecting, nil)
-	c := &cursor{key: f.spec.Stream.Key, page: page, out: f.out, added: unknownCount}
-	if err := c.load(f.ctx); err != nil {
+	c := &cursor{key: f.spec.Stream.Key, account: stamp, page: page, out: f.out, added: unknownCount}
+	if err := c.load(f.ctx, f.kind.Book, f.claim.Key); err != nil {
 		return cmp.Or(resources.Cause(f.ctx), err)
 	}
 	writeCtx, cancel := f.shutdownContext()
@@ -72,6 +73,12 @@ func (f *feed) initCursor(writeCtx context.Context, c *cursor, conn *ownConn) er
 	}
 	if err != nil {
 		return fmt.Errorf("find the end of the stream: %w", err)
+	}
+	if c.disowned {
+		f.out.QueueGap(resources.Gap{To: time.Now(), Reason: account.Changed})
+		if err := f.out.Flush(); err != nil {
+			return err
+		}
 	}
 	c.moveTo(at, added)
 	return c.persist(writeCtx, true)

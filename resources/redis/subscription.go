@@ -50,7 +50,8 @@ const (
 
 // runSubscriptions subscribes to the spec's channels or patterns, and retries refused ones, until the run ends.
 func (f *feed) runSubscriptions() error {
-	before := f.out.FindGapBefore(f.claim)
+	var before *resources.Gap
+	resources.Apart(func() { before = f.out.FindGapBefore(f.claim) }) // a request to etcd needs a large stack
 	for _, name := range f.spec.names() {
 		s := &subscription{feed: f, topic: topic{f.spec.Mode, name}}
 		if before != nil {

@@ -1,6 +1,7 @@
 package websocket
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/feed/account"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
@@ -30,7 +32,8 @@ const (
 // *resumeState, on which the methods used by socket and session may be called.
 type resumeState struct {
 	spec          *resumeSpec
-	fingerprint   string   // see resumeSpec.fingerprint
+	fingerprint   string // see resumeSpec.fingerprint
+	account       account.Stamp
 	url           template // the spec's url, if it uses captured values
 	page          *state.Page
 	ctx           context.Context // for writes to the store
@@ -67,34 +70,49 @@ func newResumeState(s *resumeSpec, book *state.Book, c cluster.Claim, log func(s
 	if s == nil {
 		return nil
 	}
-	m := &resumeState{spec: s, fingerprint: s.fingerprint(c.Spec), page: book.Page(c), log: log, traits: map[string]trait{}}
+	m := &resumeState{spec: s, fingerprint: s.fingerprint(c.Spec), account: account.NewStamp(c), page: book.Page(c), log: log, traits: map[string]trait{}}
 	m.ctx, m.cancel = context.WithCancel(c.Held)
 	return m
 }
 
-// load reads the values that the previous holder stored. After one success it does nothing.
-func (rs *resumeState) load(ctx context.Context) error {
+// loadSession reads the values that the previous holder stored. After one success it does nothing. Values show that the
+// resource has run before, so there is a gap unless the server resumes, even if the resource is new.
+func (sock *socket) loadSession() error {
+	rs := sock.resume
 	if rs == nil || rs.loaded {
 		return nil
 	}
-	records, err := rs.page.Load(ctx)
+	records, err := rs.page.Load(sock.ctx)
 	if err != nil {
 		return err
 	}
-	rs.loaded = true
 	for _, r := range records {
 		var found resumeRecord
-		if r.Name != resumeRecordName || json.Unmarshal(r.Value, &found) != nil || found.Origin != rs.fingerprint {
+		if r.Name != resumeRecordName || json.Unmarshal(r.Value, &found) != nil {
 			continue
 		}
-		v, err := resources.ParseJSON(found.Values)
-		if values, ok := v.(map[string]any); ok && err == nil {
-			rs.latest = snapshot{values: values, at: found.At, trustedOrigin: found.Site}
-			rs.toStore, rs.trustedOrigin = rs.latest, found.Site
-			maps.Copy(rs.traits, found.Traits)
+		sock.gap = cmp.Or(sock.gap, pipeline.NewRemovalGap())
+		switch disowned, err := rs.account.Disowns(sock.ctx, sock.kind.Book, sock.key, found.Account); {
+		case err != nil:
+			return err
+		case disowned:
+			sock.gap = &resources.Gap{Reason: account.Changed}
+		case found.Origin == rs.fingerprint:
+			rs.restore(found)
 		}
 	}
+	rs.loaded = true
 	return nil
+}
+
+// restore continues the session of a stored record.
+func (rs *resumeState) restore(found resumeRecord) {
+	v, err := resources.ParseJSON(found.Values)
+	if values, ok := v.(map[string]any); ok && err == nil {
+		rs.latest = snapshot{values: values, at: found.At, trustedOrigin: found.Site}
+		rs.toStore, rs.trustedOrigin = rs.latest, found.Site
+		maps.Copy(rs.traits, found.Traits)
+	}
 }
 
 // expire discards the values if they are older than resume.max_age. It is called before each connection, because values

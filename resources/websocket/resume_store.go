@@ -8,6 +8,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/feed/account"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 )
@@ -19,6 +20,8 @@ type resumeRecord struct {
 	Site   string           `json:"site"`   // origin of the URL at which the session began
 	Values json.RawMessage  `json:"values"`
 	Traits map[string]trait `json:"traits,omitempty"`
+
+	Account account.Stamp `json:"account,omitzero"`
 }
 
 // originFields are the spec fields on which a session depends. A change to any of them invalidates the captured values.
@@ -93,7 +96,9 @@ func (rs *resumeState) store(c snapshot) error {
 	rs.mu.Lock()
 	traits := maps.Clone(rs.traits)
 	rs.mu.Unlock()
-	raw, err := resources.EncodeJSON(resumeRecord{At: c.at.UTC(), Origin: rs.fingerprint, Site: c.trustedOrigin, Values: values, Traits: traits})
+	raw, err := resources.EncodeJSON(resumeRecord{
+		At: c.at.UTC(), Origin: rs.fingerprint, Site: c.trustedOrigin, Values: values, Traits: traits, Account: rs.account,
+	})
 	if err != nil {
 		return err
 	}

@@ -80,8 +80,8 @@ func (r *Runner) newSocket(ctx context.Context, c cluster.Claim) (*socket, error
 	sock.connector = sock.feed.NewConnector(&spec.Reconnect, c.Past)
 	sock.httpClients = r.newHTTPClients(spec, url, sock.feed.Tokens)
 	sock.gap = sock.feed.FindGapBefore(c)
-	if sock.resume != nil && sock.gap != nil {
-		sock.resume.aliveAt = resources.GapBefore(c).From // the previous run was connected until then
+	if before := resources.GapBefore(c); sock.resume != nil && before != nil {
+		sock.resume.aliveAt = before.From // the previous run was connected until then
 	}
 	r.register(sock)
 	return sock, nil
@@ -121,7 +121,7 @@ func (sock *socket) runConnection() *pipeline.Failure {
 
 // openSession loads the resume state, waits for the connect_limit, and returns an established session.
 func (sock *socket) openSession() (*session, *failure) {
-	if err := sock.resume.load(sock.ctx); err != nil {
+	if err := sock.loadSession(); err != nil {
 		return nil, newFailure(pipeline.RetryBackoff, "connect: %w", err)
 	}
 	sock.resume.expire()

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
@@ -175,13 +176,27 @@ func (f *Feed) ReportGap(g resources.Gap) {
 }
 
 // FindGapBefore returns the gap between the previous run and this one, or nil; see resources.GapBefore. After a crash
-// the gap also covers the messages that the previous run may have had in its buffer.
+// the gap also covers the messages that the previous run may have had in its buffer. For a new resource, FindGapBefore
+// asks etcd whether it was pruned and put back.
 func (f *Feed) FindGapBefore(c cluster.Claim) *resources.Gap {
 	g := resources.GapBefore(c)
-	if g != nil && c.Change == cluster.ChangeTakeover && !g.From.IsZero() {
+	switch {
+	case c.Change == cluster.ChangeNew && f.kind.Book != nil:
+		if origin, err := control.ReadOrigin(f.ctx, f.kind.Book.Store(), f.key); err != nil {
+			return &resources.Gap{Reason: "the resource may have been removed and put again; etcd could not be asked"}
+		} else if origin.Pruned != 0 {
+			return NewRemovalGap()
+		}
+	case c.Change == cluster.ChangeTakeover && !g.From.IsZero():
 		g.From = g.From.Add(-f.buffer.MaxWait())
 	}
 	return g
+}
+
+// NewRemovalGap returns the gap before the first run of a resource that was removed and put again, as its stored state
+// may show. The start is unknown, because the removed resource may not have been connected.
+func NewRemovalGap() *resources.Gap {
+	return &resources.Gap{Reason: "the resource was removed and put again"}
 }
 
 // Flush delivers the queued messages of a source that can wait. Settled then equals Position, unless the sink has
