@@ -53,6 +53,11 @@ func List(ctx context.Context, store *lease.Store, topics []string, each func(Li
 	return nil
 }
 
+// List is the function List on the store of l.
+func (l *Log) List(ctx context.Context, topics []string, each func(Listed) error) error {
+	return List(ctx, l.store, topics, each)
+}
+
 // Read returns a listed event; the error is ErrGone if it was deleted or overwritten since.
 func Read(ctx context.Context, store *lease.Store, l Listed) (Event, error) {
 	found, err := store.Read(ctx, l.Path)

@@ -165,7 +165,7 @@ func newDeliveryMetrics(with promauto.Factory) deliveryMetrics {
 		breakers: with.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "drm_breaker_state", Help: "Webhooks by circuit breaker state; open allows no attempts, and trying allows one at a time.",
 		}, []string{"state"}),
-		gaps: newCounter(with, "drm_event_gaps_total", "Times that events were deleted before a webhook delivered them."),
+		gaps: newCounter(with, "drm_event_gaps_total", "Times that events were deleted before a webhook delivered them, or skipped because it was removed and put again."),
 		trimmed: newCounters(with, "drm_events_trimmed_total",
 			"Events deleted from the log. Any reason other than passed means that they were still needed.", "reason", resources.TrimReasons()),
 	}

@@ -135,7 +135,8 @@ func (c *deliveriesCommand) printEvent(ctx context.Context, key cluster.Key, nam
 	return err
 }
 
-// summaryRows returns label and value rows for the webhook's state, its cursor and its event counts.
+// summaryRows returns label and value rows for the webhook's state, its cursor, its event counts and the events
+// that it has skipped.
 func (r *deliveriesReport) summaryRows() [][]string {
 	where := r.State
 	if r.Holder != "" {
@@ -154,7 +155,15 @@ func (r *deliveriesReport) summaryRows() [][]string {
 	for _, state := range webhook.States() {
 		counts = append(counts, fmt.Sprintf("%d %s", r.Counts[state], strings.ReplaceAll(string(state), "_", " ")))
 	}
-	return append(rows, []string{"events", strings.Join(counts, ", ")})
+	rows = append(rows, []string{"events", strings.Join(counts, ", ")})
+	for _, s := range r.Skipped {
+		what := "events"
+		if s.Events > 0 {
+			what = terminal.Count(s.Events, "event")
+		}
+		rows = append(rows, []string{"skipped", fmt.Sprintf("%s, %s: %s", what, formatAgo(s.Since), s.Reason)}, []string{"to send", s.Replay})
+	}
+	return rows
 }
 
 // eventRows returns a table with one row for each event.

@@ -175,6 +175,7 @@ func (l *lane) rewind(after events.Position, until *events.Position) error {
 		return fmt.Errorf("replay events after %s: the webhook has consumed the log only up to %s, and has delivered nothing later", after, taken)
 	}
 	masks, catchingUp := l.replayMasks(after, until), taken != l.position && l.replay == nil
+	l.history.removeSkips(after, until)
 	l.replay = nil
 	if until != nil && until.Compare(taken) < 0 && !catchingUp {
 		l.replay = &replayRange{*until, taken}

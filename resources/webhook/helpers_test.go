@@ -121,6 +121,7 @@ type rig struct {
 	t      *testing.T
 	ctx    context.Context
 	client *clientv3.Client
+	store  *lease.Store
 	runner *Runner
 	gaps   chan struct{} // receives once for each gap counted
 }
@@ -130,7 +131,7 @@ func newRig(t *testing.T, endpoints []string) *rig {
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	t.Cleanup(cancel)
 	store, book := statetest.Open(t, lease.Config{Endpoints: endpoints, RequestTimeout: 2 * time.Second, FreshEvery: 100 * time.Millisecond})
-	r := &rig{t: t, ctx: ctx, client: etcdtest.Client(t, endpoints), gaps: make(chan struct{}, 9)}
+	r := &rig{t: t, ctx: ctx, store: store, client: etcdtest.Client(t, endpoints), gaps: make(chan struct{}, 9)}
 	log := events.Open(store, events.Options{Memory: 1 << 20})
 	clients := post.NewClients(&resources.Guard{AllowLoopback: true})
 	r.runner = New(Options{

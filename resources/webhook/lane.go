@@ -92,6 +92,7 @@ type lane struct {
 
 	specRev int64 // the revision of the spec
 	epoch   int64
+	account string // see cursor.Account
 	onFate  func(fate string, d *delivery)
 }
 

@@ -49,6 +49,8 @@ type cursor struct {
 	Source string          `json:"source,omitempty"` // the log that At refers to; "" for the cluster's topics
 	At     events.Position `json:"at"`
 	Spec   int64           `json:"spec,string,omitempty"` // the revision of the spec that was in use
+	// Account is the hash of the receiver's URL and credentials; see account.Stamp. Older releases omit it.
+	Account string `json:"account,omitempty"`
 	// Epoch is that of the run that wrote the cursor. Older releases omit it, and don't maintain selections and notes.
 	Epoch int64 `json:"epoch,string,omitempty"`
 	// Behind is the read position while the webhook catches up on an added topic. Older releases continue from At.

@@ -37,23 +37,26 @@ func NewOperator(store *lease.Store) *Operator { return &Operator{store} }
 // Look returns the state of a webhook's deliveries. The error is cluster.ErrNoResource if the webhook has neither a
 // spec nor a ledger.
 func (o *Operator) Look(ctx context.Context, id string) (Deliveries, error) {
-	d, err := o.loadDeliveries(ctx, id)
-	if err != nil {
+	l, err := o.loadLedger(ctx, id)
+	d := newDeliveries(l)
+	if d.Skipped = l.history.listSkips(id); err != nil || len(d.Topics) == 0 {
 		return d, err
 	}
-	if len(d.Topics) > 0 {
-		d.Backlog = new(int)
-	}
-	err = events.List(ctx, o.store, d.Topics, func(l events.Listed) error {
-		if l.At.Compare(d.position) > 0 {
+	d.Backlog = new(int)
+	err = events.List(ctx, o.store, d.Topics, func(e events.Listed) error {
+		if e.At.Compare(d.position) > 0 {
 			*d.Backlog++
+		}
+		if i := l.history.findSkip(e.At); i >= 0 && l.notes[e.Ref()].State == "" {
+			d.Skipped[i].Events++
 		}
 		return nil
 	})
+	d.Skipped = slices.DeleteFunc(d.Skipped, func(r SkippedRange) bool { return r.Events == 0 })
 	return d, err
 }
 
-// loadDeliveries is like Look, but does not count the backlog.
+// loadDeliveries is like Look, but without the backlog and the skipped ranges.
 func (o *Operator) loadDeliveries(ctx context.Context, id string) (Deliveries, error) {
 	l, err := o.loadLedger(ctx, id)
 	return newDeliveries(l), err
@@ -161,6 +164,8 @@ type Deliveries struct {
 	Attempts []Attempt  `json:"attempts"`        // the most recent, newest first
 	Aside    []Aside    `json:"aside,omitempty"` // the most recent, newest last
 
+	Skipped []SkippedRange `json:"skipped,omitempty"` // until they are replayed or have left the log
+
 	position events.Position
 }
 
@@ -175,7 +180,7 @@ type Delivery struct {
 	Reason   string    `json:"reason,omitempty"`
 }
 
-// newDeliveries converts a ledger to Deliveries. It does not set Backlog.
+// newDeliveries converts a ledger to Deliveries. It does not set Backlog and Skipped.
 func newDeliveries(l ledger) Deliveries {
 	d := Deliveries{Topics: []string{}, Counts: map[State]int{}, Events: []Delivery{}, Attempts: []Attempt{}}
 	sending := map[string]bool{}
@@ -260,7 +265,7 @@ const (
 	Pending   State = "pending" // the webhook has not reached it yet
 	Delivered State = "delivered"
 	Dropped   State = "dropped" // by an operator, by in_doubt, or as an old dead letter
-	Skipped   State = "skipped" // excluded by start, topics, event_types or filter
+	Skipped   State = "skipped" // excluded by start, topics, event_types or filter, or in a SkippedRange
 	Unknown   State = "unknown" // settled, but older than the recorded history
 )
 
@@ -281,7 +286,7 @@ func (o *Operator) Find(ctx context.Context, id, name string) (Fate, error) {
 	d := newDeliveries(l)
 	found, err := findByName(name, d.Events, func(e Delivery) string { return e.Event })
 	if err == nil && found == nil {
-		found, err = o.findSettledFate(ctx, l, d.Topics, name)
+		found, err = o.findSettledFate(ctx, id, l, d.Topics, name)
 	}
 	if err != nil {
 		return Fate{}, err
@@ -290,7 +295,7 @@ func (o *Operator) Find(ctx context.Context, id, name string) (Fate, error) {
 }
 
 // findSettledFate returns the fate of an event that is not being sent, waiting, in doubt or dead.
-func (o *Operator) findSettledFate(ctx context.Context, l ledger, topics []string, name string) (*Delivery, error) {
+func (o *Operator) findSettledFate(ctx context.Context, id string, l ledger, topics []string, name string) (*Delivery, error) {
 	if l.history != nil {
 		for _, s := range l.history.Selections {
 			topics = append(topics, subtract(s.Topics, topics)...)
@@ -314,7 +319,7 @@ func (o *Operator) findSettledFate(ctx context.Context, l ledger, topics []strin
 	case err != nil:
 		return nil, err
 	case e != nil:
-		return l.deriveFate(*e, func() (events.Event, error) { return events.Read(ctx, o.store, *e) })
+		return l.deriveFate(id, *e, func() (events.Event, error) { return events.Read(ctx, o.store, *e) })
 	}
 	ref, err := findByName(name, slices.Sorted(maps.Keys(l.notes)), func(ref string) string { return ref })
 	switch {
@@ -335,10 +340,14 @@ func (n note) toDelivery(ref string) *Delivery {
 
 // deriveFate returns the fate of an event that is in the log and has no entry in the ledger. Such an event was
 // delivered if a selection includes it and no note overrides that. read loads the event.
-func (l ledger) deriveFate(e events.Listed, read func() (events.Event, error)) (*Delivery, error) {
+func (l ledger) deriveFate(id string, e events.Listed, read func() (events.Event, error)) (*Delivery, error) {
 	ref, ahead := e.Ref(), l.cursor == nil || e.At.Compare(l.cursor.At) > 0
 	if n, ok := l.notes[ref]; ok && l.history != nil {
 		return n.toDelivery(ref), nil
+	}
+	if i := l.history.findSkip(e.At); i >= 0 && matchAny(l.cursor.Topics, e.Topic) {
+		s := l.history.Skips[i]
+		return &Delivery{Event: ref, State: Skipped, Since: s.Since, Reason: s.explain(id)}, nil
 	}
 	if !ahead && (l.history == nil || e.At.Compare(l.history.Forgotten) <= 0) {
 		return &Delivery{Event: ref, State: Unknown, Reason: "the event is settled, but older than the record of delivered and dropped events"}, nil

@@ -60,7 +60,7 @@ func lastChangePerName(changes []state.Change) (last []state.Change) {
 // buildCursor returns the cursor for the lane's present state, with an intent for each active attempt.
 func (l *lane) buildCursor() cursor {
 	c := cursor{
-		Topics: l.spec.Topics, Source: l.spec.Source.identity(), At: l.position, Spec: l.specRev, Epoch: l.epoch,
+		Topics: l.spec.Topics, Source: l.spec.Source.identity(), At: l.position, Spec: l.specRev, Account: l.account, Epoch: l.epoch,
 		Taken: l.recentDeliveries, Answers: l.askResults, Aside: l.asides, FailingSince: l.pacer.failingSince, Disabled: l.disabled,
 	}
 	switch furthest := l.furthestPosition(); {
@@ -150,7 +150,7 @@ func (l *lane) restoreCursor(found ledger) (specChanged bool) {
 	if specChanged {
 		l.pacer.failingSince = time.Time{}
 	}
-	l.cursorDirty = len(c.Flight) > 0 || specChanged
+	l.cursorDirty = len(c.Flight) > 0 || specChanged || c.Account != l.account
 	return specChanged
 }
 
@@ -176,7 +176,7 @@ func (l *lane) restoreHistory(found ledger) {
 // resetHistory discards all selections and notes, and starts again with first. The change is written with the next
 // cursor.
 func (l *lane) resetHistory(forgotten events.Position, first selection) {
-	l.history, l.historyChanged = history{forgotten, []selection{first}}, true
+	l.history, l.historyChanged = history{Forgotten: forgotten, Selections: []selection{first}}, true
 	for _, ref := range l.notes.refs {
 		l.queueDelete(ref, notesDir)
 	}

@@ -515,49 +515,6 @@ func TestUnauthorized(t *testing.T) {
 	}
 }
 
-// A webhook that is removed and created again with "start": "now" skips its backlog, and its waiting events become dead
-// letters. A webhook that is only edited, or has "start": "oldest", continues where it was.
-func TestRecreatedWebhookSkipsItsBacklog(t *testing.T) {
-	for name, c := range map[string]struct {
-		removed    bool
-		start      string
-		startsOver bool
-	}{"removed": {true, "now", true}, "changed": {false, "now", false}, "removed, from the oldest": {true, "oldest", false}} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			r := newRig(t, etcdtest.Start(t).Endpoints())
-			var well atomic.Bool
-			rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) {
-				if !well.Load() {
-					w.WriteHeader(http.StatusServiceUnavailable)
-				}
-			})
-			spec := fmt.Sprintf(`, "start": %q, "breaker": {"failures": 0}, "retry": {"schedule": ["1h"]}`, c.start)
-			first := r.hold("w", rec.URL, spec)
-			r.publish(0, 3)
-			r.awaitLedger("w", "three that wait", func(found map[string]string, _ cursor) bool { return len(idsIn(found, waitingDir)) == 3 })
-			first.stop()
-			_ = first.wait()
-			if c.removed {
-				if _, err := r.client.Delete(r.ctx, "/drm/"+cluster.ResourcePath(first.claim.Key)); err != nil {
-					t.Fatal(err)
-				}
-			}
-			r.publish(3, 2) // while the webhook has no holder
-			well.Store(true)
-			before := len(rec.counts())
-			r.hold("w", rec.URL, spec)
-			r.publish(5, 1)
-			r.awaitSettled("w", 5)
-			found, _ := r.ledger("w")
-			taken, dead := len(rec.counts())-before, len(idsIn(found, deadDir))
-			if c.startsOver && (taken != 1 || dead != 3) || !c.startsOver && (taken != 3 || dead != 0) {
-				t.Errorf("%d more events came and %d are dead", taken, dead)
-			}
-		})
-	}
-}
-
 // A replay of a range resends only that range, even if another holder takes over in the middle.
 func TestAPartOfTheLogIsReplayed(t *testing.T) {
 	t.Parallel()

@@ -39,7 +39,8 @@ type history struct {
 	// Forgotten is the position up to which the record is incomplete: an older release has held the webhook, or a
 	// limit was reached.
 	Forgotten  events.Position `json:"forgotten,omitzero"`
-	Selections []selection     `json:"selections"` // oldest first
+	Selections []selection     `json:"selections"`      // oldest first
+	Skips      []skip          `json:"skips,omitempty"` // oldest first
 }
 
 const (

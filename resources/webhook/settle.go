@@ -4,7 +4,6 @@ import (
 	"container/heap"
 	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"net/http"
 	"slices"
@@ -295,17 +294,6 @@ func (r *retrySpec) delayAfter(attempt int) time.Duration {
 	spread := time.Duration(r.Jitter * float64(step))
 	return resources.Jitter(step-spread, step+spread)
 }
-
-// deadLetterAll makes dead letters of all events that are waiting or in doubt. It is called if the webhook was removed
-// and created again with "start": "now".
-func (l *lane) deadLetterAll(now time.Time) {
-	for _, ref := range slices.Sorted(maps.Keys(l.unsettled)) {
-		l.deadLetter(l.unsettled[ref], outcome{err: errRecreated}, `"start" is "now"`, now)
-	}
-	l.due = nil
-}
-
-var errRecreated = errors.New("the webhook was removed and put again")
 
 // popTrial removes and returns the waiting delivery that is due first, if a trial is due, and otherwise returns nil. A
 // trial does not use up an attempt of retry.schedule.

@@ -22,7 +22,7 @@ import (
 const (
 	stateReady    = "ready"
 	stateFailing  = "failing"  // the last attempt failed, or nothing can be sent
-	stateMissed   = "missed"   // events were deleted before they were delivered, and nothing has been delivered since
+	stateMissed   = "missed"   // events were deleted or skipped undelivered, and nothing has been delivered since
 	stateInDoubt  = "in_doubt" // an operator must decide about deliveries that may have reached the receiver
 	stateDisabled = "disabled" // nothing is sent until the spec is put again
 )

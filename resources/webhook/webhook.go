@@ -24,8 +24,8 @@
 // knows which. It can deduplicate by the header webhook-id, which is the same in every attempt.
 //
 // The ledger (ledger.go) is the state in the store. The lane (lane.go, settle.go, persist.go, selection.go,
-// commands.go) is a state machine without I/O, so it can be tested without a network or a clock. The loop (run.go)
-// drives it: the reader fills it from the source, the admission (admission.go, validation.go, startgate.go, pacer.go)
+// commands.go) is a state machine without I/O, so it can be tested without a network or a clock. The loop (run.go,
+// resume.go) drives it: the reader fills it from the source, the admission (admission.go, validation.go, startgate.go, pacer.go)
 // decides whether a request may start, the writer stores intents and outcomes, the sender (sender.go, payload.go,
 // outcome.go, probe.go) makes the requests, and the statusReporter makes the state visible. Operator (operator.go)
 // inspects and controls a webhook from outside its run.
@@ -39,6 +39,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/feed/account"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
@@ -120,6 +121,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	sc := &scope{Runner: r, ctx: ctx, claim: c, spec: s, source: from, page: page, sender: newSender(s, r.clients, cache, r.agent, r.host), tokens: cache}
 	sc.claim.Spec = nil
 	lp := newLoop(sc, sc.sender.poster.Places())
+	lp.lane.account = account.NewStamp(c).Hash
 	lp.admission.beginStartup(time.Now())
 	defer lp.admission.finishStartup()
 	if c.Past != nil && c.Past.State == stateMissed {
@@ -132,50 +134,4 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	defer lp.status.notices.Close(ctx)
 	lp.status.notifyDisabled() // the last holder may have died before its notice
 	return cache.Secrets.HideError(lp.run())
-}
-
-// resume restores the lane from the ledger, and sets the position in the log at which the webhook continues.
-func (lp *loop) resume() error {
-	ctx, s := lp.claim.Held, lp.spec
-	records, err := lp.page.Load(ctx)
-	if err != nil {
-		return err
-	}
-	found, err := parseLedger(records)
-	if err != nil {
-		return err
-	}
-	lp.lane.restore(found, time.Now())
-	if recreated, err := lp.wasRecreated(lp.claim, found.cursor); err != nil {
-		return err
-	} else if recreated && s.Start == startNow {
-		lp.runLogger().Warn("the webhook was removed and put again, and starts with new events; earlier events are not sent",
-			"after", found.cursor.At.String(), "waited", len(lp.lane.unsettled))
-		lp.lane.deadLetterAll(time.Now())
-		found.cursor = nil
-	}
-	var at events.Position
-	if c := found.cursor; c != nil && c.Source == s.Source.identity() {
-		if at, err = lp.findTopicsAdded(ctx, c.Topics, c.Spec); err == nil {
-			lp.lane.adoptSpec(at)
-		}
-		return err
-	}
-	if s.Start == startNow {
-		at, err = lp.source.Origin(ctx)
-	}
-	lp.lane.startLog(at)
-	if found.cursor == nil && len(records) > 0 {
-		lp.lane.history.forget(at) // the earlier webhook of this name may have delivered the events before
-	}
-	return err
-}
-
-// wasRecreated reports whether the webhook was removed and created again since the cursor last was written.
-func (r *Runner) wasRecreated(c cluster.Claim, last *cursor) (bool, error) {
-	if last == nil || last.Spec == 0 || last.Spec >= c.SpecRev {
-		return false, nil
-	}
-	created, err := r.log.Origin(c.Held, c.Key)
-	return created.Rev > last.Spec, err
 }

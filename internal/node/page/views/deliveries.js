@@ -34,7 +34,7 @@ export function renderDeliveries(webhook, path) {
     webhook.state,
   );
   if (!response.value) return renderSection(title, renderLoading(response));
-  const {events, backlog} = response.value;
+  const {events, backlog, skipped = []} = response.value;
   const counts = {...response.value.counts, backlog};
   return renderSection(
     title,
@@ -44,8 +44,14 @@ export function renderDeliveries(webhook, path) {
       Object.keys(stageNotes).map(stage => renderStage(stage, counts[stage] ?? 0)),
     ),
     Object.keys(listTitles).map(stage => renderEvents(webhook, stage, events, counts[stage])),
-    !events.length && renderNote('No events need attention.'),
+    skipped.map(renderSkipped),
+    !events.length && !skipped.length && renderNote('No events need attention.'),
   );
+}
+
+function renderSkipped({events, since, reason, replay}) {
+  const what = events ? pluralize(events, 'event') : 'Events';
+  return renderNote(`${what} skipped ${formatAge(now() - Date.parse(since))}: ${reason}. To send: `, el('code', {}, replay));
 }
 
 function renderStage(stage, count) {

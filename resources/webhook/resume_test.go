@@ -1,0 +1,177 @@
+//go:build e2e
+
+package webhook
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/test/etcdtest"
+)
+
+// removeWebhook removes the webhook w as an operator does, or else as a list does.
+func (r *rig) removeWebhook(pruned bool) {
+	r.t.Helper()
+	c := control.New(control.Config{Store: control.NewStore(r.store, lease.Boottime)})
+	var err error
+	if pruned {
+		err = c.Sync(r.ctx, Kind, nil)
+	} else {
+		err = c.Remove(r.ctx, cluster.Key{Kind: Kind, ID: "w"})
+	}
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// A webhook stops with three events waiting, and two more are published before it is put again. It continues if it was
+// edited or pruned, or has "start": "oldest". After a removal, "start": "now" skips the two and makes dead letters of
+// the three. Another account never gets the cursor.
+func TestWebhookThatIsPutAgain(t *testing.T) {
+	const other = `, "headers": {"Token": "other"}`
+	for name, c := range map[string]struct {
+		steps, start, changes string
+		sent, dead, skipped   int
+	}{
+		"edited":                          {steps: "", start: "now", changes: other, sent: 6},
+		"pruned":                          {steps: "prune", start: "now", sent: 6},
+		"pruned and changed":              {steps: "prune", start: "now", changes: `, "timeout": "9s"`, sent: 6},
+		"pruned twice":                    {steps: "prune put prune", start: "now", sent: 6},
+		"pruned, and removed after a run": {steps: "prune run remove", start: "now", sent: 1, dead: 3, skipped: 2},
+		"removed":                         {steps: "remove", start: "now", sent: 1, dead: 3, skipped: 2},
+		"removed, from the oldest":        {steps: "remove", start: "oldest", sent: 6},
+		"another account":                 {steps: "prune", start: "now", changes: other, sent: 1, dead: 3, skipped: 2},
+		"another account, oldest":         {steps: "remove", start: "oldest", changes: other, sent: 7},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t, etcdtest.Start(t).Endpoints())
+			var refuses atomic.Bool
+			var accepted atomic.Int64
+			rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) {
+				if refuses.Load() {
+					w.WriteHeader(http.StatusServiceUnavailable)
+				} else {
+					accepted.Add(1)
+				}
+			})
+			spec := fmt.Sprintf(`, "start": %q, "concurrency": 1, "breaker": {"failures": 0}, "retry": {"schedule": ["1h", "1h", "1h"]}`, c.start)
+			stopWhenWaiting := func(h *holder) {
+				r.awaitLedger("w", "three that wait", func(found map[string]string, c cursor) bool {
+					return len(idsIn(found, waitingDir)) == 3 && c.Epoch == h.claim.Epoch
+				})
+				h.stop()
+				_ = h.wait()
+			}
+			first := r.hold("w", rec.URL, spec)
+			r.publish(0, 1)
+			r.awaitSettled("w", 0)
+			refuses.Store(true)
+			r.publish(1, 3)
+			stopWhenWaiting(first)
+			for step := range strings.FieldsSeq(c.steps) {
+				switch step {
+				case "put":
+					r.put(cluster.ResourcePath(first.claim.Key), string(first.claim.Spec))
+				case "run":
+					stopWhenWaiting(r.hold("w", rec.URL, spec))
+				default:
+					r.removeWebhook(step == "prune")
+				}
+			}
+			r.publish(4, 2)
+			refuses.Store(false)
+			accepted.Store(0)
+			r.hold("w", rec.URL, spec+c.changes)
+			r.publish(6, 1)
+			r.awaitSettled("w", 6)
+			d, err := NewOperator(r.store).Look(r.ctx, "w")
+			skipped := 0
+			for _, s := range d.Skipped {
+				skipped += s.Events
+			}
+			if sent := int(accepted.Load()); err != nil || sent != c.sent || d.Counts[Dead] != c.dead || skipped != c.skipped || len(r.gaps) != min(c.skipped, 1) {
+				t.Errorf("%d events were sent, %d are dead and %d skipped, with %d gaps and the error %v; want %d, %d and %d",
+					sent, d.Counts[Dead], skipped, len(r.gaps), err, c.sent, c.dead, c.skipped)
+			}
+		})
+	}
+}
+
+// A webhook that is pruned before it has run starts where it was first created.
+func TestWebhookThatIsPrunedBeforeItRuns(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	rec := newReceiver(t, respondStatus(http.StatusOK))
+	r.publish(0, 1)
+	r.put("resources/webhook/w", "{}")
+	r.publish(1, 1)
+	r.removeWebhook(true)
+	r.hold("w", rec.URL, `, "start": "now"`)
+	r.publish(2, 1)
+	r.awaitSettled("w", 2)
+	if got := rec.counts(); len(got) != 2 || got[eventID(1)] != 1 {
+		t.Errorf("the receiver has %v; want the last two events", got)
+	}
+}
+
+// Skipped events are shown with the command that sends them, until they are replayed. A removal during which nothing is
+// published skips nothing, and keeps the earlier range.
+func TestSkippedEventsAreShownUntilTheyAreReplayed(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	rec, operator := newReceiver(t, respondStatus(http.StatusOK)), NewOperator(r.store)
+	h := r.hold("w", rec.URL, `, "start": "now"`)
+	r.publish(0, 1)
+	r.awaitSettled("w", 0)
+	var status error
+	for _, published := range []int{3, 0} {
+		h.stop()
+		_ = h.wait()
+		r.removeWebhook(false)
+		r.publish(1, published)
+		if h = r.hold("w", rec.URL, `, "start": "now"`); published > 0 {
+			status = h.awaitState(stateMissed)
+		}
+		r.awaitLedger("w", "a cursor of this run", func(_ map[string]string, c cursor) bool { return c.Epoch == h.claim.Epoch })
+	}
+	expect := func(events int) SkippedRange {
+		t.Helper()
+		d, err := operator.Look(r.ctx, "w")
+		if err != nil || len(d.Skipped) != min(events, 1) || events > 0 && d.Skipped[0].Events != events {
+			t.Fatalf("the skipped ranges are %+v, with the error %v; want %d events", d.Skipped, err, events)
+		}
+		return append(d.Skipped, SkippedRange{})[0]
+	}
+	skipped := expect(3)
+	fate, err := operator.Find(r.ctx, "w", eventID(2))
+	command := "drm replay webhook/w --since " + skipped.After + " --until " + skipped.Until
+	if err != nil || fate.State != Skipped || skipped.Replay != command || !strings.HasSuffix(fate.Reason, command) || !strings.HasSuffix(status.Error(), command) {
+		t.Errorf("the event is %+v (%v), the range %+v and the status %v; want each to name %s", fate, err, skipped, status, command)
+	}
+	_, _, middle, _ := events.ParseRef(fate.Event)
+	for _, left := range []int{2, 0} { // first the last event, then what the range says
+		after, _ := events.ParsePosition(skipped.After)
+		until, _ := events.ParsePosition(skipped.Until)
+		if left > 0 {
+			after = middle
+		}
+		if _, err := operator.Carry(r.ctx, &Plan{id: "w", asks: []Ask{{Do: Replay, After: &after, Until: &until}}}); err != nil {
+			t.Fatal(err)
+		}
+		r.awaitLedger("w", "the replay", func(_ map[string]string, c cursor) bool { return len(rec.counts()) == 4-left && len(c.Flight) == 0 })
+		skipped = expect(left)
+	}
+	for i := range 4 {
+		if fate, err := operator.Find(r.ctx, "w", eventID(i)); rec.counts()[eventID(i)] != 1 || err != nil || fate.State == Skipped {
+			t.Errorf("event %d came %d times, and is %s (%v); want it once", i, rec.counts()[eventID(i)], fate.State, err)
+		}
+	}
+}
