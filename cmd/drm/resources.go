@@ -197,8 +197,10 @@ func newRemove(p process) *cobra.Command {
 		Short:   "Delete resources",
 		Long: "Delete resources. Their holders stop them, and values that a program has saved for them are deleted.\n\n" +
 			"The state of built-in kinds, such as cursors and undelivered events, is deleted after the grace\n" +
-			"period of trim/topics, ten minutes by default. A resource that is recreated before then resumes\n" +
-			"where it stopped. To retain all state, use drm pause instead.\n\n" +
+			"period of trim/topics, ten minutes by default. A resource that is put again before then, with the\n" +
+			"same URL and credentials, resumes where it stopped. Only a webhook with \"start\": \"now\" skips the\n" +
+			"events published meanwhile; drm deliveries shows how to send them. To retain all state, use\n" +
+			"drm pause instead.\n\n" +
 			"An error for one resource does not stop the others.",
 		Example: "  drm remove websocket/trades webhook/shop",
 		Args:    cobra.MinimumNArgs(1),

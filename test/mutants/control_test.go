@@ -11,7 +11,7 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "Apply prunes only after every write has succeeded.", broken: "removals share a transaction with writes",
-		edits: []edit{{"internal/control/apply.go", " || (change.New == nil) != (changes[0].New == nil)", ""}},
+		edits: []edit{{"internal/control/change.go", " || (change.New == nil) != (changes[0].New == nil)", ""}},
 		in:    "internal/control", test: "TestApplyKeepsConcurrentChanges", output: `pruned after a failed write`,
 	},
 	{
@@ -51,7 +51,7 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "Sync never overwrites a pause.", broken: "Sync writes without guards",
-		edits: []edit{{"internal/control/sync.go", "{{Path: cluster.ResourcePath(key), Rev: stored.Rev}}", "{}"}},
+		edits: []edit{{"internal/control/sync.go", ", cluster.Guard{Path: cluster.ResourcePath(key), Rev: stored.Rev})", ")"}},
 		in:    "test/library", test: "TestSyncKeepsPauses", output: `etcd has`,
 	},
 	{
@@ -86,7 +86,7 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "Put of the same spec writes nothing.", broken: "Put always writes",
-		edits: []edit{{"internal/control/spec.go", "case old.Lease == 0 &&", "case false &&"}},
+		edits: []edit{{"internal/control/spec.go", "return old.Lease == 0 &&", "return false &&"}},
 		test:  "TestPutOfTheSameSpec", output: `it was run 3 times`, in: "drmtest",
 	},
 	{
@@ -98,5 +98,25 @@ var controlMutants = []mutant{
 		rule: "A precondition holds at the moment of the write.", broken: "the write has no guard",
 		edits: []edit{{"internal/control/spec.go", "op.If = []cluster.Guard{{Path: op.Path, Rev: old.Rev}}", "op.If = nil"}},
 		in:    "internal/node/server", test: "TestPreconditionIsAtomic", output: `overwrote`,
+	},
+	{
+		rule: "A pause is no edit.", broken: "a paused resource is no longer ours",
+		edits: []edit{{"internal/control/manager.go", " || s.isMarked() && hasDigestButForPause(spec, digest)", ""}},
+		in:    "resources/source", test: "TestManagersAgree", output: `source: after pause`,
+	},
+	{
+		rule: "A resource is removed once it is resumed and no longer listed.", broken: "a source waits for its list to change",
+		edits: []edit{{"resources/source/source.go", "!p.awaitsResume && ", ""}},
+		in:    "resources/source", test: "TestManagersAgree", output: `source: after pause, unlist, resume`,
+	},
+	{
+		rule: "Stored digests stay valid.", broken: "the digests of older sources are unknown",
+		edits: []edit{{"internal/control/same.go", " || digest == hashText(encodeNumbers(spec, scan.ToFloats))", ""}},
+		in:    "resources/source", test: "TestOlderOwnerRecord", output: `no longer listed`,
+	},
+	{
+		rule: "A prune needs no permission for its mark.", broken: "a refused prune mark stops the prune",
+		edits: []edit{{"internal/control/change.go", "errors.Is(err, cluster.ErrRefused) && slices", "errors.Is(err, errRaced) && slices"}},
+		in:    "internal/control", test: "TestPruneWithoutPermissionForItsMark", output: `want neither`,
 	},
 }

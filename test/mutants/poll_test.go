@@ -77,12 +77,12 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A source never changes a resource that it does not own.", broken: "a source owns resources that a user has changed",
-		edits: []edit{{"resources/source/plan.go", "(!recorded || rec.specDigest != current.specDigest)", "(!recorded || rec.specDigest == digest{})"}},
+		edits: []edit{{"internal/control/manager.go", "exact := s.isMarked() && hasDigest(spec, digest)", "exact := s.isMarked()"}},
 		in:    "resources/source", test: "TestSourceTouchesNothingElse", output: `changed by hand`,
 	},
 	{
 		rule: "A source removes at most max_removal in one poll.", broken: "max_removal is ignored",
-		edits: []edit{{"resources/source/plan.go", "(n, own, rc.spec.MaxRemoval)", "(n, own, 1)"}},
+		edits: []edit{{"resources/source/plan.go", "(n, own, maxRemoval)", "(n, own, 1)"}},
 		in:    "resources/source", test: "TestSourceRefusesMassRemoval", output: `there is`,
 	},
 	{
@@ -99,5 +99,15 @@ var pollMutants = []mutant{
 		rule: "Event ids without an order are no evidence of a resume.", broken: "any id resumes",
 		edits: []edit{{"internal/feed/stream/event.go", "jumped = !ids.ObserveResume(i.last, e.ID) && !(opaque && i.refuses)", "jumped = !ids.ObserveResume(i.last, e.ID) && !opaque"}},
 		in:    "internal/feed/stream", test: "TestMessageIDsAndGaps", output: `one random id`,
+	},
+	{
+		rule: "Another account never inherits a position.", broken: "a position passes to another account",
+		edits: []edit{{"internal/feed/account/account.go", "stored.Hash == \"\" ||", "stored.Hash != \"\" ||"}},
+		in:    "kinds", test: "TestFeedsThatArePutBack", output: `for another account`,
+	},
+	{
+		rule: "A feed that is pruned and put back reports a gap if it can't replay.", broken: "a pruned feed counts as new",
+		edits: []edit{{"internal/feed/pipeline/feed.go", "origin.Pruned != 0", "origin.Pruned < 0"}},
+		in:    "kinds", test: "TestFeedsThatArePutBack", output: `pruned: got`,
 	},
 }

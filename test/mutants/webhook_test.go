@@ -232,4 +232,19 @@ var webhookMutants = []mutant{
 		edits: []edit{{"resources/webhook/ledger.go", "e.Refs = append(e.Refs, f.Event)", "_ = f"}},
 		in:    "resources/trim", test: "TestLedgerEventsAreKeptUntilMaxRetention", output: `there are the events`,
 	},
+	{
+		rule: "A webhook that is pruned and put back continues.", broken: "a prune counts as a removal",
+		edits: []edit{{"resources/webhook/resume.go", " && origin.Pruned < last.Spec", ""}},
+		in:    "resources/webhook", test: "TestWebhookThatIsPutAgain", output: `1 events were sent`,
+	},
+	{
+		rule: "A webhook that is pruned and put back continues.", broken: "a webhook that never ran starts at its return",
+		edits: []edit{{"resources/webhook/resume.go", "origin.PrunedCreated != 0 &&", "false &&"}},
+		in:    "resources/webhook", test: "TestWebhookThatIsPrunedBeforeItRuns", output: `want the last two`,
+	},
+	{
+		rule: "Skipped events are shown until they are replayed.", broken: "a replay leaves the skipped range",
+		edits: []edit{{"resources/webhook/commands.go", "\tl.history.removeSkips(after, until)\n", ""}},
+		in:    "resources/webhook", test: "TestSkippedEventsAreShownUntilTheyAreReplayed", output: `the skipped ranges are`,
+	},
 }
