@@ -34,8 +34,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/net/http2"
-
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -61,6 +59,9 @@ const (
 	idleTimeout = time.Second
 	// continueTimeout is how long a body waits for "100 Continue" before it is sent anyway.
 	continueTimeout = time.Second
+	// pingAfter is the silence after which the HTTP/2 connection of a poll or a stream is pinged, and closed if 15 s
+	// bring no reply. Deliveries send no such pings, because closing would leave those of a stalled server in doubt.
+	pingAfter = 20 * time.Second
 	// maxHeader limits the headers of a response.
 	maxHeader = 64 << 10
 	// streamWindow is how much an HTTP/2 server may send of a stream that is not being read; Go's default is 4 MiB. It
@@ -94,13 +95,13 @@ type poolKey struct {
 // pool holds the transports for one connSettings value. They are used without an http.Client, which would follow
 // redirects.
 type pool struct {
-	fetches        *http.Transport         // for modeFetch
-	streams        *http.Transport         // for modeStream; it has no connection limit
-	calls          *http.Transport         // for Ask and logins
-	reused         *http.Transport         // for Reuse
-	http2          *http.Transport         // for Fresh and ExpectContinue, if the server chooses HTTP/2
-	fresh          *http.Transport         // for Fresh over HTTP/1.1
-	expectContinue *http.Transport         // for ExpectContinue over HTTP/1.1
+	fetches        *transport              // for modeFetch
+	streams        *transport              // for modeStream; it has no connection limit
+	calls          *transport              // for Ask and logins
+	reused         *transport              // for Reuse
+	http2          *transport              // for Fresh and ExpectContinue, if the server chooses HTTP/2
+	fresh          *transport              // for Fresh over HTTP/1.1
+	expectContinue *transport              // for ExpectContinue over HTTP/1.1
 	hosts          map[string]*connLimiter // by host:port; guarded by Clients.mu
 }
 
@@ -118,7 +119,7 @@ func (c *Clients) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range c.pools {
-		for _, t := range []*http.Transport{p.fetches, p.streams, p.calls, p.reused, p.http2, p.fresh, p.expectContinue} {
+		for _, t := range []*transport{p.fetches, p.streams, p.calls, p.reused, p.http2, p.fresh, p.expectContinue} {
 			t.CloseIdleConnections()
 		}
 	}
@@ -133,19 +134,24 @@ func (c *Clients) findPool(s connSettings) *pool {
 		return p
 	}
 	d := &dialer{connSettings: s, guard: c.guard}
-	p := &pool{hosts: map[string]*connLimiter{}}
-	for _, t := range []**http.Transport{&p.fetches, &p.streams, &p.calls, &p.reused, &p.http2, &p.fresh, &p.expectContinue} {
-		*t = newTransport(d)
+	p := &pool{
+		fetches: newTransport(d, func(t *http.Transport) { t.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingAfter} }),
+		streams: newTransport(d, func(t *http.Transport) {
+			t.ReadBufferSize, t.WriteBufferSize = 2<<10, 1<<10 // each idle stream keeps them
+			t.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingAfter, MaxReceiveBufferPerStream: streamWindow}
+		}),
+		calls:  newTransport(d, func(t *http.Transport) { t.MaxConnsPerHost = maxConns }),
+		reused: newTransport(d, func(*http.Transport) {}),
+		http2:  newTransport(d, func(t *http.Transport) { t.DialTLSContext = d.dialHTTP2 }),
+		fresh: newTransport(d, func(t *http.Transport) {
+			t.DialTLSContext, t.DisableKeepAlives = takeHandoff, true
+			t.ReadBufferSize, t.WriteBufferSize = 1<<10, 1<<10 // allocated for each request, and used only for headers
+		}),
+		expectContinue: newTransport(d, func(t *http.Transport) {
+			t.DialTLSContext, t.ExpectContinueTimeout = takeHandoff, continueTimeout
+		}),
+		hosts: map[string]*connLimiter{},
 	}
-	p.calls.MaxConnsPerHost = maxConns
-	p.streams.ReadBufferSize, p.streams.WriteBufferSize = 2<<10, 1<<10 // each idle stream keeps them
-	// Without pings, a silent stream would be reopened on the same dead connection.
-	p.fetches.HTTP2 = &http.HTTP2Config{SendPingTimeout: 20 * time.Second}
-	p.streams.HTTP2 = &http.HTTP2Config{SendPingTimeout: 20 * time.Second, MaxReceiveBufferPerStream: streamWindow}
-	p.http2.DialTLSContext = d.dialHTTP2
-	p.fresh.DialTLSContext, p.fresh.DisableKeepAlives = takeHandoff, true
-	p.fresh.ReadBufferSize, p.fresh.WriteBufferSize = 1<<10, 1<<10 // allocated for each request, and used only for headers
-	p.expectContinue.DialTLSContext, p.expectContinue.ExpectContinueTimeout = takeHandoff, continueTimeout
 	c.pools[key] = p
 	return p
 }
@@ -158,22 +164,6 @@ func (c *Clients) findLimiter(p *pool, host string) *connLimiter {
 		p.hosts[host] = &connLimiter{}
 	}
 	return p.hosts[host]
-}
-
-// newTransport returns a transport for HTTP/1.1 and HTTP/2 that connects through d.
-func newTransport(d *dialer) *http.Transport {
-	t := &http.Transport{
-		DialContext:            d.dialPlain,
-		DialTLSContext:         d.dialTLS,
-		MaxIdleConnsPerHost:    maxConns,
-		IdleConnTimeout:        idleTimeout,
-		MaxResponseHeaderBytes: maxHeader,
-		DisableCompression:     true, // callers decompress, because they bound the result
-	}
-	// The HTTP/2 client in Go 1.26 repeats a request after PROTOCOL_ERROR, although the server may have processed it.
-	// The clients of x/net and of Go 1.27 repeat only what RFC 9113, section 8.7, allows.
-	_, _ = http2.ConfigureTransports(t) // it fails only if called twice
-	return t
 }
 
 // roundTrip passes a request to the transport for a connection mode; the empty mode is for Ask and logins.
@@ -330,8 +320,15 @@ func (d *dialer) findSessions(config *tls.Config) tls.ClientSessionCache {
 // socket is the TCP connection below TLS and HTTP.
 type socket struct {
 	net.Conn
-	broken atomic.Bool // a write has failed
-	linger atomic.Bool // the server is about to close the connection
+	broken atomic.Bool   // a write has failed
+	linger atomic.Bool   // the server is about to close the connection
+	reads  atomic.Uint64 // the number of reads that have returned
+}
+
+// Read implements io.Reader, and counts the reads.
+func (s *socket) Read(b []byte) (int, error) {
+	defer s.reads.Add(1)
+	return s.Conn.Read(b)
 }
 
 // Write implements io.Writer, and leaves it to the reader to report a broken connection. After a failed write, net/http

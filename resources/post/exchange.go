@@ -96,6 +96,7 @@ func (p *Poster) do(ctx context.Context, r *request) (*Answer, error) {
 			defer time.AfterFunc(maxLinger, x.end).Stop()
 		}
 		a.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBody+1))
+		x.retireIfInterrupted(err)
 		a.Body, a.truncated = a.Body[:min(len(a.Body), maxResponseBody)], err != nil || len(a.Body) > maxResponseBody
 	}
 	x.mu.Lock()
@@ -124,6 +125,7 @@ func (p *Poster) send(ctx context.Context, r *request) (*http.Response, *exchang
 				return resp, x, nil
 			}
 		}
+		x.retireIfInterrupted(err)
 		x.end()
 		state := x.snapshot()
 		unprocessed := state.resend && !state.http1
@@ -188,6 +190,7 @@ type exchange struct {
 
 	handoff  atomic.Pointer[net.Conn] // see dialHTTP2
 	writeEnd chan struct{}            // closed when no more of the request will be written
+	watch    connWatch
 
 	mu sync.Mutex
 	progress
@@ -250,6 +253,14 @@ func (x *exchange) end() {
 	x.cancel()
 }
 
+// retireIfInterrupted retires an HTTP/2 connection if err has ended a wait for the server after the caller gave up, as
+// at a timeout. net/http closes an HTTP/1.1 connection in that case.
+func (x *exchange) retireIfInterrupted(err error) {
+	if err != nil && !errors.Is(err, io.EOF) && resources.Ended(x.ctx) {
+		x.watch.retireConn()
+	}
+}
+
 // cancelRepeat cancels the request if net/http looks for a second connection to send it again. It does so for a request
 // without a body, for which it doesn't call refuseResend.
 func (x *exchange) cancelRepeat(string) {
@@ -268,6 +279,8 @@ func (x *exchange) attachConn(info httptrace.GotConnInfo) {
 	if http1 {
 		conn.exchange.Store(x)
 		conn.headers, conn.inBody = conn.headers[:0], false
+	} else if secure, ok := info.Conn.(*tls.Conn); ok {
+		x.watch.startTimer(secure)
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -340,7 +340,7 @@ func (p *Poster) fetchOnce(ctx context.Context, r Request, to *url.URL, trusted 
 	maps.Copy(header, r.Default)
 	maps.Copy(header, more)
 	var resp *http.Response
-	var stop context.CancelFunc
+	var last *exchange
 	send := request{method: r.Method, url: to.String(), header: header, body: r.Body, mode: modeStream}
 	if r.Finite {
 		send.mode = modeFetch
@@ -348,13 +348,13 @@ func (p *Poster) fetchOnce(ctx context.Context, r Request, to *url.URL, trusted 
 	try := func() (int, http.Header, error) {
 		if resp != nil {
 			_ = resp.Body.Close()
-			stop()
+			last.end()
 		}
 		next, x, err := p.send(ctx, &send)
 		if err != nil {
 			return 0, nil, err
 		}
-		resp, stop = next, x.end
+		resp, last = next, x
 		return resp.StatusCode, resp.Header, nil
 	}
 	var err error
@@ -371,21 +371,28 @@ func (p *Poster) fetchOnce(ctx context.Context, r Request, to *url.URL, trusted 
 	}
 	if resp.StatusCode == http.StatusSwitchingProtocols {
 		_ = resp.Body.Close()
-		stop()
+		last.end()
 		return nil, p.newError(to.String(), errors.New("unexpected response 101 Switching Protocols"), true)
 	}
-	return &Response{Status: resp.StatusCode, Header: resp.Header, Body: &cancelingBody{resp.Body, stop}, URL: to, Bare: !trusted}, nil
+	return &Response{Status: resp.StatusCode, Header: resp.Header, Body: &cancelingBody{resp.Body, last}, URL: to, Bare: !trusted}, nil
 }
 
 // cancelingBody is a response body whose Close also cancels the request.
 type cancelingBody struct {
 	io.ReadCloser
-	stop context.CancelFunc
+	exchange *exchange
+}
+
+// Read implements io.Reader, and retires an HTTP/2 connection on which the caller has given up waiting.
+func (b *cancelingBody) Read(to []byte) (int, error) {
+	n, err := b.ReadCloser.Read(to)
+	b.exchange.retireIfInterrupted(err)
+	return n, err
 }
 
 // Close implements io.Closer. It does not wait for the rest of the body.
 func (b *cancelingBody) Close() error {
-	b.stop()
+	b.exchange.end()
 	return b.ReadCloser.Close()
 }
 

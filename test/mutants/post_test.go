@@ -26,7 +26,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A request is sent at most once.", broken: "the HTTP/2 client of Go 1.26 repeats one after PROTOCOL_ERROR",
-		edits: []edit{{"resources/post/clients.go", "_, _ = http2.ConfigureTransports(t)", "t.ForceAttemptHTTP2 = http2.NextProtoTLS != \"\""}},
+		edits: []edit{{"resources/post/transport.go", "_, _ = http2.ConfigureTransports(t)", "t.ForceAttemptHTTP2 = http2.NextProtoTLS != \"\""}},
 		in:    "resources/webhook", test: "TestHTTP2Once", output: `PROTOCOL_ERROR`,
 	},
 	{
@@ -138,5 +138,15 @@ var postMutants = []mutant{
 		rule: "A refresh token does not expire unused.", broken: "its lifetime is not read",
 		edits: []edit{{"resources/post/login.go", "refreshExpiresName, 0, limit)", "expiresName, 0, limit)"}},
 		in:    "resources/post", test: "TestRefreshTokenLifetime", output: `got 0s`,
+	},
+	{
+		rule: "A dead HTTP2 connection gets no more requests.", broken: "a timeout does not retire it",
+		edits: []edit{{"resources/post/exchange.go", "\t\tx.watch.retireConn()\n", ""}},
+		in:    "resources/post", test: "TestTimeoutRetiresHTTP2Conn", output: `the request after a timeout failed`,
+	},
+	{
+		rule: "A dead HTTP2 connection gets no more requests.", broken: "silence does not retire it",
+		edits: []edit{{"resources/post/transport.go", "s.reads.Load() == reads", "s.reads.Load() < reads"}},
+		in:    "resources/post", test: "TestSilenceRetiresHTTP2Conn", output: `the request after the silence failed`,
 	},
 }
