@@ -228,6 +228,8 @@ func classifyNATSError(err error) error {
 		return &refusalError{err: fmt.Errorf("the message exceeds the server's limit (max_payload): %w", err)}
 	case errors.As(err, &apiErr) && apiErr.ErrorCode == errCodeTooLarge:
 		return &refusalError{err: fmt.Errorf("the message exceeds the stream's limit (max_msg_size): %w", err)}
+	case errors.Is(err, nats.ErrHeadersNotSupported):
+		return fmt.Errorf("%w; use NATS 2.2 or later, without no_header_support", err)
 	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, jetstream.ErrNoStreamResponse):
 		return errors.New(`no stream stores this subject; create one, or set "jetstream": false`)
 	}

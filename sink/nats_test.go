@@ -470,3 +470,16 @@ func TestEndsWhileWaiting(t *testing.T) {
 		t.Errorf("the stream has %+v (%v)", info, err)
 	}
 }
+
+// A server without headers, such as any before NATS 2.2, is reported with the remedy.
+func TestNATSWithoutHeaders(t *testing.T) {
+	t.Parallel()
+	srv := natstest.Start(t, func(o *server.Options) { o.NoHeaderSupport, o.JetStream = true, false })
+	ctx, stop := context.WithCancelCause(t.Context())
+	defer stop(nil)
+	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "feed"}`), func(err error) { stop(err) })
+	defer s.Close()
+	if err := s.Send(ctx, sampleMessages(3)); err == nil || !strings.Contains(fmt.Sprint(context.Cause(ctx)), "use NATS 2.2 or later") {
+		t.Errorf("got %v, reported as %v; want the oldest version named", err, context.Cause(ctx))
+	}
+}

@@ -71,7 +71,7 @@ func (s *Stream) openSession(ctx context.Context) error {
 	}
 	c, err := s.ensureConsumer(ctx, stream)
 	if err != nil {
-		return err
+		return s.spec.explainOldServer(err, nc.ConnectedServerVersion())
 	}
 	at := c.CachedInfo().Delivered
 	known := s.last
@@ -91,6 +91,16 @@ func (s *Stream) openSession(ctx context.Context) error {
 		return nats.ErrConnectionClosed
 	}
 	return nil
+}
+
+// explainOldServer adds the remedy to err if a server of the given version is too old to create the spec's consumer.
+// Before 2.9, such a server does not respond at all.
+func (s *Spec) explainOldServer(err error, version string) error {
+	var minor int
+	if _, scanErr := fmt.Sscanf(version, "2.%d", &minor); scanErr != nil || minor >= 10 || minor == 9 && len(s.Subjects) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w; upgrade the server from NATS %s: drm needs 2.9, or 2.10 with source.subjects", err, version)
 }
 
 // receive starts a pull if none is running, waits for a message, and appends all available ones to s.received.
