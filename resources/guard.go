@@ -3,7 +3,6 @@ package resources
 import (
 	"bufio"
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -214,7 +213,8 @@ type Network struct {
 	AllowCIDRs []netip.Prefix `json:"allow_cidrs"` // if not empty, only these addresses are allowed
 	DenyCIDRs  []netip.Prefix `json:"deny_cidrs"`  // these addresses are refused
 	Ports      []int          `json:"ports"`       // if not empty, only these ports are allowed
-	// Proxy is an HTTP proxy, http://[user@]host:port, through which every connection is tunneled with CONNECT.
+	// Proxy is an HTTP proxy, http://[user@]host:port, which forwards the requests for http URLs. Every other
+	// connection is tunneled through it with CONNECT.
 	Proxy         string `json:"proxy"`
 	ProxyPassword Secret `json:"proxy_password"`
 }
@@ -278,7 +278,8 @@ func (n *Network) excludes(addr netip.Addr) bool {
 const maxProxyHeader = 64 << 10
 
 // Connect opens a TCP connection to addr (host:port), subject to the guard and to n. If n has a proxy, Connect tunnels
-// through it, and the checks apply to the proxy's address. Canceling ctx aborts the attempt.
+// through it, and the checks apply to the proxy's address; addr is then refused only if it is an IP address that no flag
+// allows. Canceling ctx aborts the attempt.
 func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (net.Conn, error) {
 	addr = ASCIIAddress(addr)
 	if n.Proxy == "" {
@@ -288,9 +289,19 @@ func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (n
 	if err != nil {
 		return nil, errors.New("parse network.proxy: malformed URL") // Check rejects such a proxy
 	}
+	if err := g.checkProxyTarget(addr); err != nil {
+		return nil, err
+	}
+	tunnel := network != httpx.NoTunnel
+	if !tunnel {
+		network = "tcp"
+	}
 	conn, err := g.DialerWithin(n).DialContext(ctx, network, ASCIIAddress(net.JoinHostPort(u.Hostname(), httpx.Port(u))))
 	if err != nil {
 		return nil, fmt.Errorf("connect to network.proxy: %w", err)
+	}
+	if !tunnel {
+		return conn, nil
 	}
 	if err := openTunnel(ctx, conn, u.User, n.ProxyPassword, addr); err != nil {
 		_ = conn.Close()
@@ -299,18 +310,28 @@ func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (n
 	return conn, nil
 }
 
+// checkProxyTarget returns an error if addr, which a proxy is to reach, is an IP address that no flag allows. The proxy
+// resolves names, and has its own loopback and private networks, so those are left to its access rules.
+func (g *Guard) checkProxyTarget(addr string) error {
+	to, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return nil //nolint:nilerr // addr has a name
+	}
+	if reason := g.blockReason(to); reason != "" && reason != BlockLoopback && reason != BlockPrivate {
+		g.Meter.Block(reason)
+		return &BlockedError{Address: addr, Reason: reason}
+	}
+	return nil
+}
+
 // openTunnel sends a CONNECT request for addr to the proxy on conn (RFC 9110, section 9.3.6) and checks the response.
 // It authenticates if user is not nil.
 func openTunnel(ctx context.Context, conn net.Conn, user *url.Userinfo, password Secret, addr string) error {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 	req := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: addr}, Host: addr, Header: http.Header{}}
-	if user != nil {
-		plainPassword, err := password.Read()
-		if err != nil {
-			return fmt.Errorf("tunnel through network.proxy: %w", err)
-		}
-		req.Header.Set("Proxy-Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(user.Username()+":"+plainPassword)))
+	if err := httpx.SetProxyAuthorization(req.Header, user, password.Read); err != nil {
+		return fmt.Errorf("tunnel through network.proxy: %w", err)
 	}
 	if err := req.Write(conn); err != nil {
 		return fmt.Errorf("tunnel through network.proxy: %w", err)
@@ -323,10 +344,8 @@ func openTunnel(ctx context.Context, conn net.Conn, user *url.Userinfo, password
 	}
 	_ = resp.Body.Close()
 	switch {
-	case resp.StatusCode == http.StatusProxyAuthRequired:
-		return errors.New("tunnel through network.proxy: status 407; check the user in network.proxy, and proxy_password")
 	case resp.StatusCode != http.StatusOK:
-		return fmt.Errorf("tunnel through network.proxy: status %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
+		return fmt.Errorf("tunnel through network.proxy: %w", httpx.ProxyStatusError(resp.StatusCode))
 	case reader.Buffered() > 0:
 		return errors.New("tunnel through network.proxy: unexpected data after the response")
 	case !stop():

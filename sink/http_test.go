@@ -334,7 +334,7 @@ func TestHTTPThroughAProxy(t *testing.T) {
 	if err := s.Send(ctx, sampleMessages(1)); err == nil || reported == nil || !strings.Contains(reported.Error(), "network.proxy: status 407") {
 		t.Errorf("%v, %v", err, reported)
 	}
-	if r := through.requests[0]; r.Method != http.MethodConnect || r.Host != "feed.invalid:80" {
-		t.Errorf("the proxy got %s %s", r.Method, r.Host)
+	if r := through.requests[0]; r.Method != http.MethodPost || r.RequestURI != "http://feed.invalid/x" {
+		t.Errorf("the proxy got %s %s", r.Method, r.RequestURI)
 	}
 }

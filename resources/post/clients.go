@@ -10,10 +10,11 @@
 //   - Every request is an ordinary one, made by net/http, with a User-Agent. The package only observes how much of the
 //     request was written (exchange.go).
 //   - The server gets a complete request at most once. Post repeats a request only if the server certainly has not
-//     processed it, or has asked for other credentials with a 401.
+//     processed it, or has asked for other credentials with a 401, or if a refusal may be that of a proxy which allows
+//     only tunnels (proxy.go).
 //   - An Answer is Accepted only if the whole body was written.
-//   - An Error without Sent means that the server has no complete request, or has answered it with a 401. With Sent,
-//     the outcome is unknown.
+//   - An Error without Sent means that the server has no complete request, or has refused it in one of those ways.
+//     With Sent, the outcome is unknown.
 //   - Post follows no redirects. Fetch follows those of a GET if the caller asks for it, under the same rules as the
 //     URL of the spec, and passes no credentials to another origin.
 //   - No byte of a body is written once the context's Err, which may read a clock, is not nil.
@@ -35,6 +36,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
+	"github.com/drm-cluster/drm/internal/feed/httpx"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -75,6 +77,7 @@ type connSettings struct {
 	TLS            resources.TLS
 	Network        resources.Network
 	ConnectTimeout time.Duration // from the name look-up to the end of the TLS handshake; 0: until the context ends
+	Forward        bool          // connections end at the proxy, which forwards their requests; otherwise a proxy is asked for tunnels
 }
 
 // Clients holds the connection pools of a node, one for each combination of TLS, network and timeout settings. It is
@@ -95,6 +98,7 @@ type poolKey struct {
 // pool holds the transports for one connSettings value. They are used without an http.Client, which would follow
 // redirects.
 type pool struct {
+	*dialer
 	fetches        *transport              // for modeFetch
 	streams        *transport              // for modeStream; it has no connection limit
 	calls          *transport              // for Ask and logins
@@ -103,6 +107,7 @@ type pool struct {
 	fresh          *transport              // for Fresh over HTTP/1.1
 	expectContinue *transport              // for ExpectContinue over HTTP/1.1
 	hosts          map[string]*connLimiter // by host:port; guarded by Clients.mu
+	tunneled       sync.Map                // by host:port, whether http URLs need a tunnel; see Poster.sendPlain
 }
 
 // NewClients returns Clients whose connections are checked by guard. A nil guard is the strictest. Call Close after
@@ -135,6 +140,7 @@ func (c *Clients) findPool(s connSettings) *pool {
 	}
 	d := &dialer{connSettings: s, guard: c.guard}
 	p := &pool{
+		dialer:  d,
 		fetches: newTransport(d, func(t *http.Transport) { t.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingAfter} }),
 		streams: newTransport(d, func(t *http.Transport) {
 			t.ReadBufferSize, t.WriteBufferSize = 2<<10, 1<<10 // each idle stream keeps them
@@ -267,7 +273,11 @@ func (d *dialer) dial(ctx context.Context, addr string, secure bool) (net.Conn, 
 			cancel(fmt.Errorf("no connection within %s (connect_timeout)", d.ConnectTimeout))
 		}).Stop()
 	}
-	raw, err := d.guard.Connect(ctx, d.Network, "tcp", addr)
+	network := "tcp"
+	if d.Forward {
+		network = httpx.NoTunnel
+	}
+	raw, err := d.guard.Connect(ctx, d.Network, network, addr)
 	if err != nil {
 		return nil, ctxerr.PreferCauseIfEnded(ctx, err)
 	}

@@ -12,6 +12,7 @@ import (
 	"net/http/httptrace"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -70,6 +71,7 @@ type request struct {
 	body        []byte
 	mode        string // Target.Connection for a delivery, modeFetch, modeStream, or empty
 	needsBody   bool   // wait for the response body as long as the context allows
+	once        bool   // Message.Once
 	isRefresh   bool   // the request is a login with a refresh token
 	hasClient   bool   // the request is a refresh that also identifies a client
 }
@@ -107,21 +109,32 @@ func (p *Poster) do(ctx context.Context, r *request) (*Answer, error) {
 }
 
 // send makes a request and returns when the status is known. The caller closes the response body and ends the exchange.
-//
-// A request is tried on another connection only if the server certainly has not processed it: a kept connection ended
-// before the request was written, or an HTTP/2 server sent GOAWAY or REFUSED_STREAM.
 func (p *Poster) send(ctx context.Context, r *request) (*http.Response, *exchange, error) {
 	if r.header["User-Agent"] == nil {
 		r.header["User-Agent"] = userAgent
 	}
+	if p.forwarding != nil && strings.HasPrefix(strings.ToLower(r.url), "http:") {
+		return p.sendPlain(ctx, r)
+	}
+	return p.sendOn(ctx, p.pool, r)
+}
+
+// sendOn is send on the connections of one pool.
+//
+// A request is tried on another connection only if the server certainly has not processed it: a kept connection ended
+// before the request was written, or an HTTP/2 server sent GOAWAY or REFUSED_STREAM.
+func (p *Poster) sendOn(ctx context.Context, pool *pool, r *request) (*http.Response, *exchange, error) {
 	for try := 1; ; try++ {
 		if err := resources.Cause(ctx); err != nil {
 			return nil, nil, p.newError(r.url, err, false)
 		}
 		x, req, err := newExchange(ctx, r)
 		if err == nil {
+			if pool.Forward {
+				useAbsoluteForm(req.URL)
+			}
 			var resp *http.Response
-			if resp, err = p.pool.roundTrip(r.mode, req); err == nil {
+			if resp, err = pool.roundTrip(r.mode, req); err == nil {
 				return resp, x, nil
 			}
 		}
@@ -251,6 +264,12 @@ func (x *exchange) end() {
 	x.closed = true
 	x.mu.Unlock()
 	x.cancel()
+}
+
+// discard ends the exchange without reading the body of its response.
+func (x *exchange) discard(resp *http.Response) {
+	_ = resp.Body.Close()
+	x.end()
 }
 
 // retireIfInterrupted retires an HTTP/2 connection if err has ended a wait for the server after the caller gave up, as

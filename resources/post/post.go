@@ -106,6 +106,7 @@ type Poster struct {
 	target      *Target
 	network     resources.Network
 	pool        *pool
+	forwarding  *pool               // for requests that the proxy forwards; nil without a proxy
 	limiter     func() *connLimiter // of the target's host
 	limiterGate chan struct{}       // semaphore: one request at a time may wait for the limiter
 	tokens      *tokens.Cache       // nil if auth needs no token
@@ -117,10 +118,15 @@ type Poster struct {
 
 // Open returns a Poster for t. It does not connect.
 func (c *Clients) Open(t *Target, n resources.Network, connectTimeout time.Duration) *Poster {
-	pool := c.findPool(connSettings{TLS: t.TLS, Network: n, ConnectTimeout: connectTimeout})
+	settings := connSettings{TLS: t.TLS, Network: n, ConnectTimeout: connectTimeout}
+	pool := c.findPool(settings)
 	p := &Poster{
 		target: t, network: n, pool: pool, limiterGate: make(chan struct{}, 1),
 		limiter: sync.OnceValue(func() *connLimiter { return c.findLimiter(pool, resources.HostOf(t.URL)) }),
+	}
+	if n.Proxy != "" {
+		settings.Forward = true
+		p.forwarding = c.findPool(settings)
 	}
 	if t.Auth.needsToken() {
 		p.tokens = tokens.NewCache(context.Background(), nil, cluster.Claim{})
@@ -135,7 +141,7 @@ type Message struct {
 	Header http.Header
 	Body   []byte // not read after Post has returned
 	Placed bool   // the caller has reserved one of its Places for the message
-	Once   bool   // a 401 is final, even if there are new credentials
+	Once   bool   // the message is not repeated after a refusal, such as a 401 when there are new credentials
 }
 
 // Post delivers a message and returns the response, whatever its status, or an *Error. It adds the target's headers,
@@ -171,7 +177,7 @@ func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
 // deliver signs a message, sends it with header, and classifies the response.
 func (p *Poster) deliver(ctx context.Context, m Message, header http.Header) (*Answer, error) {
 	t := p.target
-	r := request{method: cmp.Or(t.Method, http.MethodPost), header: header, body: m.Body, mode: cmp.Or(t.Connection, Reuse)}
+	r := request{method: cmp.Or(t.Method, http.MethodPost), header: header, body: m.Body, mode: cmp.Or(t.Connection, Reuse), once: m.Once}
 	var err error
 	r.url, err = t.Secrets.FillURL(cmp.Or(m.URL, t.URL))
 	if err == nil {
@@ -347,8 +353,7 @@ func (p *Poster) fetchOnce(ctx context.Context, r Request, to *url.URL, trusted 
 	}
 	try := func() (int, http.Header, error) {
 		if resp != nil {
-			_ = resp.Body.Close()
-			last.end()
+			last.discard(resp)
 		}
 		next, x, err := p.send(ctx, &send)
 		if err != nil {
@@ -370,8 +375,7 @@ func (p *Poster) fetchOnce(ctx context.Context, r Request, to *url.URL, trusted 
 		p.Answered(ctx, header, resp.StatusCode)
 	}
 	if resp.StatusCode == http.StatusSwitchingProtocols {
-		_ = resp.Body.Close()
-		last.end()
+		last.discard(resp)
 		return nil, p.newError(to.String(), errors.New("unexpected response 101 Switching Protocols"), true)
 	}
 	return &Response{Status: resp.StatusCode, Header: resp.Header, Body: &cancelingBody{resp.Body, last}, URL: to, Bare: !trusted}, nil

@@ -149,4 +149,14 @@ var postMutants = []mutant{
 		edits: []edit{{"resources/post/transport.go", "s.reads.Load() == reads", "s.reads.Load() < reads"}},
 		in:    "resources/post", test: "TestSilenceRetiresHTTP2Conn", output: `the request after the silence failed`,
 	},
+	{
+		rule: "Only the proxy gets its credentials.", broken: "they stay in a request that is repeated in a tunnel",
+		edits: []edit{{"resources/post/proxy.go", "r.header.Clone()", "r.header"}},
+		in:    "resources/post", test: "TestProxyThatOnlyTunnels", output: `the server got the proxy's credentials`,
+	},
+	{
+		rule: "A request is sent at most once.", broken: "a response that squid has lost leaves no doubt",
+		edits: []edit{{"resources/post/proxy.go", "sent && x.snapshot().sent", "false"}},
+		in:    "resources/post", test: "TestProxyErrors", output: `sent true`,
+	},
 }
