@@ -75,6 +75,7 @@ var setups = []setup{
 	{"apache-node", startNodeReceiver, startApache, false, []mode{fresh, reuse}},
 	{"haproxy-python", startPython, startHAProxy, false, []mode{fresh, reuse, httpSink}},
 	{"haproxy-node", startNodeReceiver, startHAProxy, false, []mode{fresh, reuse}},
+	{"squid-node", startNodeReceiver, startSquid, false, []mode{fresh, reuse, expectContinue, httpSink}},
 	{"node", startNodeReceiver, nil, false, []mode{fresh, reuse, expectContinue}},
 	{"node-gateway", startNodeReceiver, startNodeGateway, false, []mode{fresh, reuse, httpSink}},
 	{"python", startPython, nil, false, []mode{fresh, reuse}},
@@ -91,10 +92,17 @@ func TestRealReceivers(t *testing.T) {
 			testSetup(t, s, setup)
 		})
 	}
-	t.Run("python-answer-first-without-body", func(t *testing.T) {
-		t.Parallel()
-		testAnswerWithoutBody(t, s)
-	})
+	for name, test := range map[string]func(*testing.T, *sender){
+		"python-answer-first-without-body": testAnswerWithoutBody,
+		"nginx-http2-forgotten":            testForgottenConnection,
+		"squid-errors":                     testSquidErrors,
+		"squid-cache":                      testSquidCache,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, s)
+		})
+	}
 }
 
 func testSetup(t *testing.T, s *sender, setup setup) {

@@ -20,6 +20,9 @@ type chain struct {
 	nginx   servertest.Nginx     // set if drm connects to nginx
 	caFile  string               // set if drm connects with TLS
 	proto   string               // the protocol that drm is expected to use
+
+	address      string // replaces the address of the front server in the URL
+	forwardProxy string // the network.proxy
 }
 
 // starter starts a server and adds it to the front of a chain.
@@ -28,11 +31,19 @@ type starter func(t *testing.T, c *chain)
 func (c *chain) receiver() *servertest.Server { return c.servers[0] }
 func (c *chain) front() *servertest.Server    { return c.servers[len(c.servers)-1] }
 
+// findAddress returns the host and port of the chain's URL.
+func (c *chain) findAddress() string {
+	if c.address != "" {
+		return c.address
+	}
+	return c.front().Address
+}
+
 func (c *chain) url() string {
 	if c.caFile != "" {
-		return "https://" + c.front().Address
+		return "https://" + c.findAddress()
 	}
-	return "http://" + c.front().Address
+	return "http://" + c.findAddress()
 }
 
 // logEntry is one request in a server's log. Apache, HAProxy and nginx log only Path, Proto and Status.

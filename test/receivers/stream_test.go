@@ -47,7 +47,7 @@ func (s *stream) addEvent() (id, body string) {
 
 // buildTarget returns the spec fields that webhooks and http sinks have in common.
 func (s *stream) buildTarget() object {
-	target := object{"url": s.chain.url() + "/" + s.id, "timeout": "5m"}
+	target := object{"url": s.chain.url() + "/" + s.id, "timeout": "5m", "network": object{"proxy": s.chain.forwardProxy}}
 	if s.chain.caFile != "" {
 		target["tls"] = object{"ca_file": s.chain.caFile}
 	}
@@ -58,10 +58,10 @@ func (s *stream) buildTarget() object {
 // breaker is off, so that an event that cannot be delivered soon becomes a dead letter and fails the test.
 func (s *stream) createWebhook(fields object) {
 	s.t.Helper()
-	spec, port := s.buildTarget(), netip.MustParseAddrPort(s.chain.front().Address).Port()
+	spec, port := s.buildTarget(), netip.MustParseAddrPort(s.chain.findAddress()).Port()
 	maps.Copy(spec, object{
 		"topics": []string{s.id}, "start": "oldest", "payload": "raw", "connect_timeout": "5m",
-		"network": object{"allow_http": true, "ports": []uint16{port}},
+		"network": object{"allow_http": true, "ports": []uint16{port}, "proxy": s.chain.forwardProxy},
 		"retry":   object{"schedule": slices.Repeat([]string{"100ms"}, 9)},
 		"breaker": object{"failures": 0},
 	})
