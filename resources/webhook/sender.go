@@ -124,7 +124,7 @@ func (s *sender) classifyResponse(a *post.Answer) outcome {
 		return o
 	}
 	o.verdict = refused
-	if isGatewayTimeout(a.Status) || a.Unclear != nil {
+	if resources.HasStatus(s.spec.InDoubtStatus, a.Status) || a.Unclear != nil {
 		o.verdict = inDoubt
 	}
 	o.retryAfter = resources.RetryAfter(a.Header, time.Now(), time.Duration(s.spec.Retry.RetryAfterMax))
@@ -143,10 +143,6 @@ func (s *sender) classifyResponse(a *post.Answer) outcome {
 	}
 	return o
 }
-
-// isGatewayTimeout reports whether status means that a gateway forwarded the event and got no response in time: 504, or
-// the widely used 524.
-func isGatewayTimeout(status int) bool { return status == http.StatusGatewayTimeout || status == 524 }
 
 // excerptBody returns the first log_response_bytes of a response as valid UTF-8, without secrets.
 func (s *sender) excerptBody(body []byte) string {

@@ -59,6 +59,8 @@ func TestVerdicts(t *testing.T) {
 		{"504", respondStatus(504), "", outcome{verdict: inDoubt, status: 504}},
 		{"524", respondStatus(524), "", outcome{verdict: inDoubt, status: 524}},
 		{"502", respondStatus(502), "", outcome{verdict: refused, status: 502}},
+		{"502 in in_doubt_status", respondStatus(502), `, "in_doubt_status": ["502"]`, outcome{verdict: inDoubt, status: 502}},
+		{"504 not in in_doubt_status", respondStatus(504), `, "in_doubt_status": []`, outcome{verdict: refused, status: 504}},
 		{"304", respondStatus(304), "", outcome{verdict: refused, status: 304}},
 		{"404", respondStatus(404), "", outcome{verdict: refused, status: 404}},
 		{"410", respondStatus(410), "", outcome{verdict: refused, status: 410, directive: directiveDisable}},

@@ -115,7 +115,7 @@ func (l *lane) explainDoubt(o outcome) string {
 	case l.spec.Connection == post.ExpectContinue:
 		return o.err.Error() + "; the receiver hung up despite connection: expect_continue; in_doubt: probe would ask it"
 	}
-	return o.err.Error() + "; the receiver hung up: connection: expect_continue avoids such doubt, and in_doubt: probe resolves it"
+	return o.err.Error() + "; the receiver hung up: connection: expect_continue reduces such doubt, and in_doubt: probe resolves it"
 }
 
 // maxProbes is the number of inconclusive probes after which an event is left to an operator.

@@ -53,16 +53,17 @@ type spec struct {
 	Headers     map[string]headerValue      `json:"headers"`
 	urlTemplate resources.Template[exprEnv] // nil if the url is the same for every event
 
-	Topics      []string                           `json:"topics"`      // names or globs
-	Source      sourceSpec                         `json:"source"`      // instead of Topics
-	EventTypes  []string                           `json:"event_types"` // globs; empty matches any type
-	Payload     string                             `json:"payload" oneof:"standard raw form cloudevents cloudevents-binary"`
-	Delivery    string                             `json:"delivery" oneof:"once effectively_once at_least_once"`
-	InDoubt     string                             `json:"in_doubt" oneof:"hold retry drop probe"`
-	Probe       probeSpec                          `json:"probe"`
-	Ordering    string                             `json:"ordering" oneof:"none key strict"`
-	OrderingKey resources.Expression[exprEnv, any] `json:"ordering_key"`
-	Start       string                             `json:"start" oneof:"now oldest"`
+	Topics        []string                           `json:"topics"`      // names or globs
+	Source        sourceSpec                         `json:"source"`      // instead of Topics
+	EventTypes    []string                           `json:"event_types"` // globs; empty matches any type
+	Payload       string                             `json:"payload" oneof:"standard raw form cloudevents cloudevents-binary"`
+	Delivery      string                             `json:"delivery" oneof:"once effectively_once at_least_once"`
+	InDoubt       string                             `json:"in_doubt" oneof:"hold retry drop probe"`
+	InDoubtStatus []resources.Statuses               `json:"in_doubt_status"` // responses after which the receiver may have the event
+	Probe         probeSpec                          `json:"probe"`
+	Ordering      string                             `json:"ordering" oneof:"none key strict"`
+	OrderingKey   resources.Expression[exprEnv, any] `json:"ordering_key"`
+	Start         string                             `json:"start" oneof:"now oldest"`
 	// the handshake before the first event
 	Validate string `json:"validate" oneof:"none options"`
 
@@ -145,6 +146,7 @@ func defaultSpec() spec {
 		Payload:          payloadStandard,
 		Delivery:         modeEffectively,
 		InDoubt:          doubtHold,
+		InDoubtStatus:    resources.StatusesOf("504", "524"), // a gateway has forwarded the event, and timed out
 		Probe:            probeSpec{Seen: []int{200, 204}, Unseen: []int{404}},
 		Ordering:         orderNone,
 		Start:            startNow,
@@ -194,6 +196,7 @@ func (s *spec) check() error {
 		s.Network.Check(),
 		s.Source.check(),
 		s.checkNotices(),
+		s.checkInDoubtStatus(),
 		resources.WrongIf(len(s.Topics) > 0 && s.Source.jetstream != nil, "source", "is set together with topics; use only one of them"),
 		resources.WrongIf(len(s.Topics) == 0 && s.Source.jetstream == nil, "topics", `is missing; list the topics to deliver, such as ["orders", "billing.*"]`),
 		resources.WrongIf(s.Ordering == orderKey && s.OrderingKey.Empty(), "ordering_key",
@@ -221,6 +224,23 @@ func (s *spec) check() error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// checkInDoubtStatus rejects statuses that have another meaning. A 2xx is left to success, and the others are refusals
+// on which drm acts: it reloads credentials, disables the webhook or slows down.
+func (s *spec) checkInDoubtStatus() error {
+	for status := http.StatusOK; status < http.StatusMultipleChoices; status++ {
+		if resources.HasStatus(s.InDoubtStatus, status) {
+			return resources.Wrong("in_doubt_status", fmt.Sprintf("includes %d; use success to decide which 2xx responses count as delivered", status))
+		}
+	}
+	for _, status := range []int{http.StatusUnauthorized, http.StatusForbidden, http.StatusGone, http.StatusTooManyRequests} {
+		if resources.HasStatus(s.InDoubtStatus, status) {
+			return resources.Wrong("in_doubt_status", fmt.Sprintf(
+				`includes %d, which always means that the event was refused; list a gateway's statuses, such as ["502", "504", "524"]`, status))
+		}
+	}
+	return nil
 }
 
 // checkProbe validates probe.url, which is required if in_doubt is "probe" and not allowed otherwise.

@@ -44,6 +44,8 @@ func TestSpec(t *testing.T) {
 		`{` + url + `, "transform": "{"}`:                                              `transform is invalid`,
 		`{` + url + `, "payload": "xml"}`:                                              `payload is "xml"; it must be "standard", "raw", "form", "cloudevents" or "cloudevents-binary"`,
 		`{` + url + `, "delivery": "exactly_once"}`:                                    `must be "once", "effectively_once" or "at_least_once"`,
+		`{` + url + `, "in_doubt_status": ["502", "202"]}`:                             `in_doubt_status includes 202; use success`,
+		`{` + url + `, "in_doubt_status": ["4xx"]}`:                                    `in_doubt_status includes 401, which always means that the event was refused`,
 		`{` + url + `, "in_doubt": "probe"}`:                                           `probe.url has no {id}`,
 		`{` + url + `, "probe": {"url": "https://x.example/{id}"}}`:                    `in_doubt is not "probe"`,
 		`{` + url + `, "in_doubt": "probe", "probe": {"url": "ftp://x.example/{id}"}}`: `probe.url has the scheme "ftp"`,

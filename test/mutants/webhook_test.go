@@ -214,8 +214,13 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A gateway's time-out is in doubt.", broken: "a gateway's timeout counts as a refusal",
-		edits: []edit{{"resources/webhook/sender.go", "isGatewayTimeout(a.Status) ||", "isGatewayTimeout(-a.Status) ||"}},
+		edits: []edit{{"resources/webhook/spec.go", `StatusesOf("504", "524")`, `StatusesOf("524")`}},
 		in:    "resources/webhook", test: "TestVerdicts", output: `504`,
+	},
+	{
+		rule: "A webhook names the statuses that mean doubt.", broken: "in_doubt_status is ignored",
+		edits: []edit{{"resources/webhook/sender.go", "s.spec.InDoubtStatus,", "defaultSpec().InDoubtStatus,"}},
+		in:    "resources/webhook", test: "TestVerdicts", output: `502.in.in_doubt_status`,
 	},
 	{
 		rule: "Events that a webhook has not consumed are retained, even if it has never run.", broken: "a webhook that never ran starts at the end of the log",
