@@ -36,7 +36,7 @@ type delivery struct {
 	dir            string          // the ledger directory of its entry, or "" if it has none
 	dueAt          time.Time       // the time of the next attempt or probe
 	probes         int             // the number of inconclusive probes
-	failedAt       time.Time       // when the last attempt failed
+	failedAt       time.Time       // when the last attempt or probe failed
 	scheduledAt    time.Time       // the regular due time, during an attempt that doesn't count
 	expedited      bool            // its retry was moved forward once, after an outage
 	rejected       bool            // its entry records that the receiver rejected it
@@ -46,6 +46,9 @@ type delivery struct {
 
 // needsProbe reports whether the request for d is a probe instead of an attempt, because d is in doubt.
 func (d *delivery) needsProbe() bool { return d.dir == doubtDir }
+
+// needsOperator reports whether d is in doubt, and no probe will resolve that.
+func (d *delivery) needsOperator() bool { return d.dir == doubtDir && d.dueAt.IsZero() }
 
 // lane is the state machine for the deliveries of one webhook. It decides which event is next, what follows from each
 // outcome, and what to write to the ledger. It does no I/O and reads no clock, and leaves it to admission whether a
@@ -295,7 +298,7 @@ func (l *lane) isFirstOfKey(d *delivery) bool {
 // schedule adds d to the due heap for an attempt or a probe, at d.dueAt or now, whichever is later. A delivery in doubt
 // without a due time is left for an operator.
 func (l *lane) schedule(d *delivery, now time.Time) {
-	if d.dir == doubtDir && d.dueAt.IsZero() {
+	if d.needsOperator() {
 		return
 	}
 	d.dueAt = times.Later(d.dueAt, now)

@@ -183,6 +183,7 @@ func (lp *loop) advance(now time.Time) (wake time.Time) {
 	for _, at := range []time.Time{lp.lane.cursorFlushAt(), lp.lane.expireDeadLetters(now), lp.reader.retryAt, lp.status.notifyFailing(now)} {
 		wake = earlier(wake, at)
 	}
+	lp.status.notifyBlocked()
 	lp.status.recordEvictions()
 	if lp.spec.Source.jetstream == nil {
 		lp.lane.expireNotes(lp.log.IsGone)

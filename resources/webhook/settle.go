@@ -100,7 +100,7 @@ func (l *lane) handleInDoubt(d *delivery, o outcome, now time.Time) {
 		l.schedule(d, now)
 		l.onFate(resources.FateInDoubt, d)
 	default:
-		d.dueAt = time.Time{}
+		d.dueAt, d.failedAt = time.Time{}, now
 		l.putEntry(d, doubtDir, entry{Since: now, Status: o.status, Reason: l.explainDoubt(o)})
 		l.onFate(resources.FateInDoubt, d)
 	}
@@ -134,7 +134,7 @@ func (l *lane) finishProbe(d *delivery, result probeResult, err error, now time.
 		l.retryOrDeadLetter(d, outcome{err: errUnseen}, now)
 	default:
 		e := entry{Since: now, Reason: fmt.Sprintf("query the receiver for the event: %v", err)}
-		d.dueAt = time.Time{}
+		d.dueAt, d.failedAt = time.Time{}, now
 		d.probes++
 		if d.probes < maxProbes {
 			d.dueAt = now.Add(min(time.Second<<d.probes, 5*time.Minute))

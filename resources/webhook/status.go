@@ -39,6 +39,8 @@ type statusReporter struct {
 	gapErr     error  // why events were missed; set until the next delivery
 	numEvicted int    // dead letters deleted under dead_letter.max since there was last room for more
 
+	blocker blocker // as of the last call of notifyBlocked
+
 	notifiedFailing  bool
 	notifiedDisabled bool
 	unauthorized     bool // the last attempt got 401 or 403, or its login was refused
@@ -111,6 +113,8 @@ func (s *statusReporter) report(stalled error, hostDelayed bool) {
 		c = cluster.Condition{State: stateMissed}
 	case s.gapErr != nil:
 		c = cluster.Condition{State: stateMissed, Err: s.gapErr}
+	case s.blocker.delivery != nil:
+		c = cluster.Condition{State: stateInDoubt, Err: fmt.Errorf("deliver: %d in doubt in all: see drm deliveries %s", l.numInDoubt, s.claim.Key)}
 	case l.numInDoubt > 0:
 		c = cluster.Condition{State: stateInDoubt, Err: fmt.Errorf("deliver: %d in doubt: the receiver may have them; see drm deliveries %s, then run drm replay or drm drop",
 			l.numInDoubt, s.claim.Key)}
@@ -135,8 +139,12 @@ func (s *statusReporter) addWarnings(err error) error {
 		if err == nil {
 			err = errors.New("deliver: " + warning)
 		} else {
-			err = fmt.Errorf("deliver: %s; %s", warning, strings.TrimPrefix(err.Error(), "deliver: "))
+			// %.0w wraps err without repeating its text
+			err = fmt.Errorf("deliver: %s; %s%.0w", warning, strings.TrimPrefix(err.Error(), "deliver: "), err)
 		}
+	}
+	if s.blocker.delivery != nil {
+		add(s.blocker.reason)
 	}
 	if s.lane.isFull() {
 		add("new events stay in the log, because too many are waiting or in doubt")
@@ -168,9 +176,17 @@ func (s *statusReporter) notifyTransition(wasFailing bool, since time.Time, o ou
 	case s.notifiedFailing || !since.IsZero() && now.Sub(since) >= time.Duration(s.spec.Breaker.OpenFor):
 		s.notifiedFailing = false
 		s.runLogger().Info("the webhook has recovered", "since", since)
-		s.notices.Add(notice.Recovered, notice.Data{State: stateReady, Since: since})
+		s.notifyRecovered(since)
 	default: // an earlier run may have published a failure
-		s.notices.Add(notice.Recovered, notice.Data{State: stateReady})
+		s.notifyRecovered(time.Time{})
+	}
+}
+
+// notifyRecovered queues a recovery notice, unless an event still blocks others. since is zero if the notice only ends
+// an earlier one.
+func (s *statusReporter) notifyRecovered(since time.Time) {
+	if s.blocker.delivery == nil {
+		s.notices.Add(notice.Recovered, notice.Data{State: stateReady, Since: since})
 	}
 }
 

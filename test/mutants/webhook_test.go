@@ -173,6 +173,16 @@ var webhookMutants = []mutant{
 		in:    "internal/feed/notice", test: "TestNotices", output: `published "auth_failed auth_failed`,
 	},
 	{
+		rule: "An event that blocks others has a notice.", broken: "a blocked key is silent",
+		edits: []edit{{"resources/webhook/blocker.go", "l.spec.Ordering != orderNone && d.key != d.ref", "false"}},
+		in:    "resources/webhook", test: "TestEventsThatBlockOthers", output: `want a blocker: true`,
+	},
+	{
+		rule: "A webhook has not recovered while a key is blocked.", broken: "another key's delivery ends the notice",
+		edits: []edit{{"resources/webhook/status.go", "if s.blocker.delivery == nil {", "if true {"}},
+		in:    "resources/webhook", test: "TestBlockedKeysAreReported", output: `published "recovered`,
+	},
+	{
 		rule: "A notice survives the crash of its node.", broken: "the next holder takes it as published",
 		edits: []edit{{"internal/feed/notice/notice.go", "o.stored = r\n", "o.stored, r.Pending = r, false\n"}},
 		in:    "internal/feed/notice", test: "TestNotices", output: `published "", want`,

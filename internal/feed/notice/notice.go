@@ -44,6 +44,7 @@ const (
 	Failing    = "failing"
 	AuthFailed = "auth_failed"
 	Disabled   = "disabled"
+	Blocked    = "blocked" // an event holds up later ones until an operator acts
 	Recovered  = "recovered"
 	DeadLetter = "dead_letter"
 )
@@ -56,7 +57,7 @@ type Data struct {
 	Reason   string    `json:"reason,omitempty"`
 	Lost     int       `json:"lost,omitempty"` // in a notice of lost messages: their number so far
 
-	// The topic/id, type and data of a dead letter.
+	// The topic/id, type and data of a dead letter. A Blocked notice has only the topic/id of its event.
 	Event string `json:"event,omitempty"`
 	Type  string `json:"type,omitempty"`
 	Data  any    `json:"data,omitempty"`
@@ -110,14 +111,14 @@ type record struct {
 }
 
 // isNews reports whether r should be published after last, which may be nil. Within one outage, only an escalation is
-// published. A loss of messages and an outage don't hide each other.
+// published. A loss of messages, a blocking event and an outage don't hide each other.
 func (r *record) isNews(last *record) bool {
 	switch {
 	case last == nil:
 		return true
-	case r.Type == Disabled:
-		return last.Type != Disabled || !last.Data.Since.Equal(r.Data.Since)
-	case r.Type == Recovered || last.Type == Recovered || last.Type == Disabled:
+	case r.Type == Disabled || r.Type == Blocked:
+		return last.Type != r.Type || !last.Data.Since.Equal(r.Data.Since) || last.Data.Event != r.Data.Event
+	case r.Type == Recovered || last.Type == Recovered || last.Type == Disabled || last.Type == Blocked:
 		return r.Type != last.Type
 	}
 	return r.needsOperator() && !last.needsOperator() || (r.Data.Lost > 0) != (last.Data.Lost > 0)
@@ -291,6 +292,9 @@ func (o *Outbox) publishPending() error {
 	}
 	if r.Data.Lost > 0 {
 		id += "_lost"
+	}
+	if r.Type == Blocked { // a crash leaves several events in doubt at the same time
+		id += "_" + r.Data.Event
 	}
 	if err := o.notifier.PublishEvent(o.ctx, NewEvent(o.key, r.Topic, r.Type, id, r.Data)); err != nil {
 		return err
