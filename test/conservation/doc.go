@@ -7,8 +7,11 @@
 //	start the feeds ──▶ inject the fault, and remove it ──▶ wait until messages arrive again ──▶ judge each feed
 //
 // The judge is a pure function of a feed's record. Each number must have reached the sink, be a dead letter, be still
-// at the source, or lie in a gap. A loss that drm decided must show in the phase, a metric and a notice. Duplicates are
-// always allowed. judge.go says when a gap is no excuse.
+// at the source, or lie in a gap. A loss that drm decided must show in the phase, a metric and a notice. A sink may get
+// duplicates. judge.go says when a gap is no excuse.
+//
+// A webhook is a feed too: its topic is the source, and its receiver the sink. An operator resolves its events in doubt,
+// so every good event must arrive. judge_webhook.go also forbids duplicates, disorder and untrue reports.
 //
 // To add a source, a sink or a fault, add an entry to sourceTypes, sinkTypes or faults. The function findOmission lists
 // the combinations that are not played.

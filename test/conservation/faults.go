@@ -32,12 +32,27 @@ var faults = []*fault{
 	{name: "kill", play: killWorker},
 	{name: "edit", play: editSpecs},
 	{name: "pause", slidesWindow: true, play: pauseFeeds},
+	{name: "prune", slidesWindow: true, play: pruneFeeds},
+	{name: "dead_connection", adjustSpec: setSinkTimeout("2s"), play: forgetConnections},
+	{name: "gateway_before_work", adjustSpec: doubtBadGateway, play: killApplication(diesBeforeWork)},
+	{name: "gateway_after_work", adjustSpec: doubtBadGateway, play: killApplication(diesAfterWork)},
 	{name: "etcd_full", play: fillEtcd},
 }
 
 // findOmission returns why a pair is not played under a fault, or "" if it is played.
 func findOmission(f *fault, p pair) string {
+	if p.source.isWebhook() != p.sink.receiver {
+		return "a webhook has a receiver instead of a sink"
+	}
 	switch f.name {
+	case "dead_connection":
+		if p.sink.name != "receiver_http2" {
+			return "only HTTP/2 sends further requests on a connection that has not responded"
+		}
+	case "gateway_before_work", "gateway_after_work":
+		if !p.source.isWebhook() {
+			return "only webhooks have events in doubt"
+		}
 	case "sink_rejects_some":
 		if p.sink.rejectedSize == 0 {
 			return "Redis and files accept any single message"
@@ -54,6 +69,11 @@ func findOmission(f *fault, p pair) string {
 	case "source_loses_log", "source_forgets_session":
 		if p.source.name == "redis_list" {
 			return "a list has no position, so no reader can know of elements that the server lost"
+		}
+		fallthrough
+	case "source_restarts":
+		if p.source.isWebhook() {
+			return "the source of a webhook is etcd, which restarts in etcd_away"
 		}
 	}
 	return ""

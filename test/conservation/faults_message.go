@@ -12,7 +12,7 @@ func sendBurst(s *stage) {
 		s.send(f, burstMessages, 0)
 	}
 	s.sendUntilDelivered("after the burst")
-	s.awaitFeeds("the last message at the sink", s.readSinks, func(f *feed) bool { return f.newest == f.countSent() })
+	s.awaitFeeds("the last message at the sink", s.resolveDoubts, func(f *feed) bool { return f.newest == f.countSent() })
 	fix := s.breakSinks(breakableSink.goDown)
 	counts, want := s.readMetrics(), map[*feed]int{}
 	for _, f := range s.feeds {

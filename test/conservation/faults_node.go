@@ -3,9 +3,10 @@
 package conservation
 
 import (
-	"net/http"
+	"os/exec"
 	"strings"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
@@ -49,17 +50,7 @@ func (s *stage) moveFeeds(to *fleet.Node, endRuns func()) {
 }
 
 // requestDrain asks the holder to hand off its resources, and doesn't wait for that.
-func (s *stage) requestDrain() {
-	url := "http://" + s.node.Address + "/v1/nodes/" + s.node.ID + "/drain"
-	request, err := http.NewRequestWithContext(newTimeoutContext(s.t), http.MethodPost, url, strings.NewReader("{}"))
-	must(s.t, err)
-	response, err := http.DefaultClient.Do(request)
-	must(s.t, err)
-	defer response.Body.Close()
-	if response.StatusCode/100 != 2 {
-		s.t.Fatalf("drain node %s: want success, got %s", s.node.ID, response.Status)
-	}
-}
+func (s *stage) requestDrain() { must(s.t, s.post("/v1/nodes/"+s.node.ID+"/drain", object{})) }
 
 // editSpecs adds a filter that excludes nothing. The edit restarts each feed, and changes nothing about its source.
 func editSpecs(s *stage) {
@@ -81,4 +72,35 @@ func pauseFeeds(s *stage) {
 	})
 	s.sendPaced(outageMessages)
 	s.putSpecs(object{"paused": false})
+}
+
+// pruneFeeds plays a bad commit that is reverted: drm apply prunes all feeds, and later puts them back.
+func pruneFeeds(s *stage) {
+	s.applySpecs(s.feeds)
+	s.sendDuring(func() {
+		s.applySpecs(nil)
+		var claims map[cluster.Key]fleet.Claim
+		s.awaitFeeds("no claim", func() {
+			var err error
+			claims, err = s.fleet.Claims(newTimeoutContext(s.t))
+			must(s.t, err)
+		}, func(f *feed) bool { return claims[cluster.Key{Kind: f.source.kind, ID: f.id}].Node == "" })
+	})
+	s.sendPaced(outageMessages)
+	s.applySpecs(s.feeds)
+}
+
+// applySpecs runs drm apply --prune with the specs of feeds. It adds a paused resource, because the input can't be
+// empty.
+func (s *stage) applySpecs(feeds []*feed) {
+	documents := []string{`{"kind": "webhook", "id": "kept", "spec": {"url": "http://127.0.0.1/", "topics": ["none"], "paused": true}}`}
+	for _, f := range feeds {
+		documents = append(documents, encodeJSON(object{"kind": f.source.kind, "id": f.id, "spec": f.spec}))
+	}
+	apply := exec.CommandContext(newTimeoutContext(s.t), s.fleet.Program, "apply", "-f", "-", "--prune", "--wait=0",
+		"--endpoints="+strings.Join(s.etcd.Endpoints(), ","), "--prefix="+s.fleet.Prefix)
+	apply.Stdin = strings.NewReader("---\n" + strings.Join(documents, "\n---\n"))
+	if output, err := apply.CombinedOutput(); err != nil {
+		s.t.Fatalf("drm apply: want success, got %v: %s", err, output)
+	}
 }

@@ -50,7 +50,9 @@ func blockSinks(s *stage, inject func(breakableSink) func()) {
 // giveUpEarly makes an attempt time out during the outage, and a sink with dead letters use them.
 func giveUpEarly(f *feed) {
 	setSinkTimeout("1s")(f)
-	f.sinkSpec["retry"].(object)["give_up"] = "1s"
+	if !f.source.isWebhook() {
+		f.sinkSpec["retry"].(object)["give_up"] = "1s"
+	}
 }
 
 func setSinkTimeout(timeout string) func(*feed) {

@@ -28,6 +28,7 @@ type feed struct {
 	warmUp   int    // the number of messages before the fault; the first of them may precede the first connection
 	newest   int    // the highest number delivered
 	record   record // sent and atSource are those of the last judgement
+	blocker  string // the topic/id in a webhook's last blocked notice
 	problems []string
 }
 
@@ -51,8 +52,9 @@ type cloudEvent struct {
 	Source, Type string
 	Data         struct {
 		gap
-		N    json.Number // a string in the entry of a Redis stream
-		Lost int
+		N     json.Number // a string in the entry of a Redis stream
+		Lost  int
+		Event string
 	}
 }
 
@@ -65,6 +67,9 @@ func (f *feed) recordDelivery(e cloudEvent) error {
 	number, err := f.readNumber(e)
 	if err == nil {
 		f.record.delivered[number], f.newest = true, max(f.newest, number)
+		if w := f.record.webhook; w != nil {
+			w.arrivals = append(w.arrivals, number)
+		}
 	}
 	return err
 }
@@ -83,8 +88,11 @@ func (f *feed) recordDeadLetter(e cloudEvent) error {
 }
 
 func (f *feed) recordNotice(e cloudEvent) error {
-	if e.Type == "drm."+f.source.kind+".failing" {
+	switch e.Type {
+	case "drm." + f.source.kind + ".failing":
 		f.record.noticedLost += e.Data.Lost
+	case "drm.webhook.blocked":
+		f.blocker = e.Data.Event
 	}
 	return nil
 }

@@ -59,6 +59,8 @@ type record struct {
 
 	status      status
 	noticedLost int // the sum of "lost" in the feed's failing notices
+
+	webhook *webhookRecord // nil unless the feed is a webhook
 }
 
 // outcome is the way in which a message ended.
@@ -79,7 +81,7 @@ const (
 // violations has the failure message for each outcome that violates the accounting.
 var violations = [outcomes]string{
 	vanished:       "want them delivered, dead letters or in a gap; got no trace of them",
-	needlesslyLost: "want them delivered, because nothing forced their loss; got only a gap",
+	needlesslyLost: "want them delivered, because nothing forced their loss; got only a gap or a report of the loss",
 	leftWaiting:    "want them delivered or, if bad, dead letters or in a gap; got them still at the source",
 }
 
@@ -105,6 +107,9 @@ func judgeFeed(r record) verdict {
 			v.problems = append(v.problems, fmt.Sprintf("messages %s: %s", formatRanges(v.numbers[o]), violation))
 		}
 	}
+	if r.webhook != nil {
+		v.problems = append(v.problems, r.webhook.findProblems()...)
+	}
 	if v.decided > 0 && !r.status.showsLoss() {
 		v.problems = append(v.problems, fmt.Sprintf(`drm dropped %d: want phase troubled and "lost" in last_error; got %s and %q`,
 			v.decided, r.status.Phase, r.status.LastError))
@@ -124,6 +129,8 @@ func (r record) findOutcome(m message) outcome {
 		return delivered
 	case r.deadLetters[m.number]:
 		return deadLetter
+	case r.webhook != nil:
+		return r.webhook.findOutcome(m)
 	case (m.isBad() || !r.lossless && (!r.replays || m.forgotten)) && covered():
 		return inGap
 	case r.atSource[m.number] && (r.lossless || m.isBad()):

@@ -3,9 +3,12 @@
 package conservation
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/drm-cluster/drm/resources/webhook"
 )
 
 var noon = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
@@ -92,6 +95,32 @@ func TestJudgeRequiresADecidedLossToShow(t *testing.T) {
 		c.r.gaps = gapAtNoon
 		got := judgeFeed(c.r).problems
 		if c.want == "" && len(got) > 0 || c.want != "" && (len(got) != 1 || !strings.Contains(got[0], c.want)) {
+			t.Errorf("%s: want a problem with %q, got %q", name, c.want, got)
+		}
+	}
+}
+
+func TestJudgeChecksWebhooks(t *testing.T) {
+	type states = map[int]webhook.State
+	for name, c := range map[string]struct {
+		w    webhookRecord
+		want string // part of the first problem; empty for none
+	}{
+		"delivered":            {webhookRecord{arrivals: []int{2, 1}, states: states{1: webhook.Delivered}}, ""},
+		"dead":                 {webhookRecord{states: states{1: webhook.Dead}}, "report of the loss"},
+		"no trace":             {webhookRecord{}, "no trace"},
+		"skipped":              {webhookRecord{states: states{1: webhook.Skipped}}, "report of the loss"},
+		"left in doubt":        {webhookRecord{states: states{1: webhook.InDoubt}}, "still at the source"},
+		"falsely delivered":    {webhookRecord{states: states{1: webhook.Delivered}}, "no trace"},
+		"falsely dead":         {webhookRecord{arrivals: []int{1}, states: states{1: webhook.Dead}}, "got dead"},
+		"twice":                {webhookRecord{arrivals: []int{1, 1}}, "at most once"},
+		"replayed":             {webhookRecord{arrivals: []int{1, 3, 1}, replays: map[int]int{1: 1}, keys: 2}, ""},
+		"overtaken":            {webhookRecord{arrivals: []int{3, 1}, keys: 2}, "in order"},
+		"another key is first": {webhookRecord{arrivals: []int{2, 1}, keys: 2}, ""},
+	} {
+		r := record{sent: []message{goodMessage}, delivered: map[int]bool{1: slices.Contains(c.w.arrivals, 1)}, webhook: &c.w}
+		got := judgeFeed(r).problems
+		if (c.want == "") != (len(got) == 0) || len(got) > 0 && !strings.Contains(got[0], c.want) {
 			t.Errorf("%s: want a problem with %q, got %q", name, c.want, got)
 		}
 	}

@@ -53,11 +53,15 @@ func (s *stage) warmUp() bool {
 
 // judgeFeeds brings the records up to date. It returns the verdict of each feed, and the problems of the metrics.
 func (s *stage) judgeFeeds() (verdicts []verdict, problems []string) {
+	s.resolveDoubts()
 	// The sources are read first, so that a message on its way from a source to a sink is seen at one of them.
 	for _, f := range s.feeds {
 		f.record.sent = f.journal.listMessages()[f.warmUp:]
 		if f.listAtSource != nil {
 			f.record.atSource = f.listAtSource()
+		}
+		if f.source.isWebhook() {
+			s.readFates(f)
 		}
 	}
 	s.readSinks()

@@ -9,7 +9,9 @@ type sinkType struct {
 	rejectedSize int
 	// answer is part of the sink's error while it rejects everything. It is empty if drm doesn't wait for the sink then.
 	answer string
-	start  func(s *stage) sink
+	// receiver means that the sink is the receiver of webhooks, and takes no other source.
+	receiver bool
+	start    func(s *stage) sink
 }
 
 var sinkTypes = []*sinkType{
@@ -19,6 +21,8 @@ var sinkTypes = []*sinkType{
 	{name: "nats", rejectedSize: natsMaxSize, answer: "exceeds", start: startNATSSink},
 	{name: "file", answer: "directory", start: startFileSink},
 	{name: "event", rejectedSize: eventMaxSize, start: startEventSink},
+	{name: "receiver", rejectedSize: 1, receiver: true, start: startHTTPSink},
+	{name: "receiver_http2", rejectedSize: 1, receiver: true, start: startHTTP2Sink},
 }
 
 // sink is the receiver that all feeds of a stage with the same sinkType share.

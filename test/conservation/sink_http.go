@@ -7,6 +7,8 @@ import (
 	"io"
 	"net/http"
 	"sync"
+
+	"github.com/drm-cluster/drm/test/certtest"
 )
 
 // httpAnswer is the body with which the http sink rejects everything.
@@ -20,15 +22,29 @@ type httpSink struct {
 	mu        sync.Mutex
 	events    [][]byte
 	rejecting bool
+	gateway   gatewayFault
 	hangEnded chan struct{} // nil until the sink hangs
 }
 
-func startHTTPSink(s *stage) sink { return newHTTPSink(s, false) }
+// gatewayFault says when the application behind a gateway dies, so that the response is 502.
+type gatewayFault int
 
-func startDeadLetterSink(s *stage) sink { return newHTTPSink(s, true) }
+const (
+	neverDies gatewayFault = iota
+	diesBeforeWork
+	diesAfterWork
+)
 
-func newHTTPSink(s *stage, deadLetters bool) *httpSink {
-	h := &httpSink{server: startWebServer(s.t), deadLetters: deadLetters}
+func startHTTPSink(s *stage) sink { return newHTTPSink(startWebServer(s.t, nil), false) }
+
+func startDeadLetterSink(s *stage) sink { return newHTTPSink(startWebServer(s.t, nil), true) }
+
+func startHTTP2Sink(s *stage) sink {
+	return newHTTPSink(startWebServer(s.t, certtest.New(s.t, s.t.TempDir())), false)
+}
+
+func newHTTPSink(server *webServer, deadLetters bool) *httpSink {
+	h := &httpSink{server: server, deadLetters: deadLetters}
 	h.server.HandleFunc("POST /", h.receiveEvent)
 	return h
 }
@@ -53,13 +69,21 @@ func (h *httpSink) receiveEvent(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, httpAnswer, http.StatusBadRequest)
 	case bytes.Contains(body, []byte(`"pad":`)):
 		http.Error(w, "unknown field", http.StatusUnprocessableEntity)
+	case h.gateway == diesBeforeWork:
+		w.WriteHeader(http.StatusBadGateway)
 	default:
 		h.events = append(h.events, body)
+		if h.gateway == diesAfterWork {
+			w.WriteHeader(http.StatusBadGateway)
+		}
 	}
 }
 
 func (h *httpSink) makeSpec(string) object {
 	spec := object{"type": "http", "url": "http://" + h.server.address + "/"}
+	if ca := h.server.ca; ca != nil {
+		spec["url"], spec["tls"] = "https://"+h.server.address+"/", object{"ca_file": ca.Cert("ca")}
+	}
 	if h.deadLetters {
 		spec["on_error"], spec["dead_letter"] = "dead_letter", object{"topic": deadLetterTopic}
 	}
@@ -82,6 +106,12 @@ func (h *httpSink) setRejecting(rejecting bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.rejecting = rejecting
+}
+
+func (h *httpSink) setGateway(fault gatewayFault) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.gateway = fault
 }
 
 func (h *httpSink) goDown() func() {

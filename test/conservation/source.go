@@ -5,6 +5,8 @@ package conservation
 import (
 	"encoding/json"
 	"strings"
+
+	"github.com/drm-cluster/drm/resources/webhook"
 )
 
 // sourceType is a way in which drm gets messages.
@@ -31,7 +33,11 @@ var sourceTypes = []*sourceType{
 	{name: "redis_channel", kind: "redis", buffered: true, open: openRedisChannel},
 	{name: "redis_stream", kind: "redis", replays: true, open: openRedisStream},
 	{name: "redis_list", kind: "redis", replays: true, open: openRedisList},
+	{name: "webhook", kind: webhook.Kind, replays: true, open: openWebhook},
+	{name: "webhook_ordered", kind: webhook.Kind, replays: true, open: openOrderedWebhook},
 }
+
+func (t *sourceType) isWebhook() bool { return t.kind == webhook.Kind }
 
 // quickReconnect is the reconnect field of every source.
 var quickReconnect = object{"initial": "100ms", "max": "300ms"}

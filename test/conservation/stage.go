@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -45,7 +46,7 @@ type stage struct {
 func startStage(t *testing.T, program string, fault *fault, pairs []pair) *stage {
 	s := &stage{
 		t: t, fault: fault, etcd: etcdtest.Start(t), sinkDir: filepath.Join(t.TempDir(), "sink"),
-		web: startWebServer(t), redis: startRedisSource(t), sinks: map[*sinkType]sink{},
+		web: startWebServer(t, nil), redis: startRedisSource(t), sinks: map[*sinkType]sink{},
 	}
 	s.deadLetters, s.notices = &topic{stage: s, name: deadLetterTopic}, &topic{stage: s, name: noticeTopic}
 	must(t, os.Mkdir(s.sinkDir, 0o755))
@@ -64,6 +65,7 @@ func startStage(t *testing.T, program string, fault *fault, pairs []pair) *stage
 	t.Cleanup(s.fleet.Close)
 	s.node = s.startNode("first")
 	s.putSpecs(nil)
+	s.startPublishers()
 	return s
 }
 
@@ -100,6 +102,19 @@ func (s *stage) readKeys(path string, options ...clientv3.OpOption) *clientv3.Ge
 	response, err := s.fleet.Client.Get(newTimeoutContext(s.t), s.fleet.Prefix+path, append(options, clientv3.WithPrefix())...)
 	must(s.t, err)
 	return response
+}
+
+// post sends a request to the holder's HTTP API, and returns an error unless it succeeds.
+func (s *stage) post(path string, body object) error {
+	request, err := http.NewRequestWithContext(newTimeoutContext(s.t), http.MethodPost, "http://"+s.node.Address+path, strings.NewReader(encodeJSON(body)))
+	must(s.t, err)
+	response, err := http.DefaultClient.Do(request)
+	must(s.t, err)
+	defer response.Body.Close()
+	if response.StatusCode/100 != 2 {
+		return fmt.Errorf("POST %s: want success, got %s", path, response.Status)
+	}
+	return nil
 }
 
 // readStatuses updates the status of each feed from the holder's HTTP API.

@@ -59,14 +59,15 @@ func (s *stage) sendDuring(transition func()) {
 }
 
 // sendUntilDelivered makes each source produce messages until one of them has reached the sink. One message is not
-// enough, because a source that can't replay loses it if drm is not connected.
+// enough, because a source that can't replay loses it if drm is not connected. Meanwhile, an operator
+// resolves the events that are in doubt.
 func (s *stage) sendUntilDelivered(when string) bool {
 	before := map[*feed]int{}
 	for _, f := range s.feeds {
 		before[f] = f.countSent()
 		s.send(f, 1, 0)
 	}
-	return s.awaitFeeds("a new message at the sink "+when, s.readSinks, func(f *feed) bool {
+	return s.awaitFeeds("a new message at the sink "+when, s.resolveDoubts, func(f *feed) bool {
 		if f.newest <= before[f] {
 			s.send(f, 1, 0)
 		}
