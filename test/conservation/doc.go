@@ -10,8 +10,8 @@
 // at the source, or lie in a gap. A loss that drm decided must show in the phase, a metric and a notice. A sink may get
 // duplicates. judge.go says when a gap is no excuse.
 //
-// A webhook is a feed too: its topic is the source, and its receiver the sink. An operator resolves its events in doubt,
-// so every good event must arrive. judge_webhook.go also forbids duplicates, disorder and untrue reports.
+// A webhook is a feed too: its topic is the source, and its receiver the sink. An operator resolves its events in
+// doubt, so every good event must arrive. judge_webhook.go also forbids duplicates, disorder and untrue reports.
 //
 // To add a source, a sink or a fault, add an entry to sourceTypes, sinkTypes or faults. The function findOmission lists
 // the combinations that are not played.

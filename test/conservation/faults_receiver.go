@@ -4,11 +4,7 @@ package conservation
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
-
-	"github.com/drm-cluster/drm/resources/webhook"
 )
 
 // forgetConnections makes the receiver's connections silent while they are in use. The requests in flight are in doubt,
@@ -51,10 +47,7 @@ func killApplication(when gatewayFault) func(*stage) {
 		}
 		setGateways(when)
 		s.sendPaced(1)
-		s.awaitFeeds("an event in doubt", s.readSinks, func(f *feed) bool {
-			states, _ := s.readDeliveries(f)
-			return slices.Contains(slices.Collect(maps.Values(states)), webhook.InDoubt)
-		})
+		s.awaitFeeds("an event in doubt", s.readSinks, s.hasDoubts)
 		setGateways(neverDies)
 		s.sendPaced(3 * orderingKeys)
 		s.awaitStatus("the blocking event in a notice and in last_error", func(f *feed, got status) bool {

@@ -25,9 +25,10 @@ func openWebhook(_ *stage, f *feed) {
 	delete(f.spec, "sink")
 	delete(f.sinkSpec, "type")
 	f.set(f.sinkSpec)
+	schedule := []string{"200ms", "500ms", "1s", "1s", "1s", "2s", "5s", "20s", "1m"}
 	f.set(object{
 		"topics": []string{f.id}, "payload": "cloudevents", "timeout": "10m", "concurrency": webhookConcurrency,
-		"retry":   object{"schedule": slices.Repeat([]string{"300ms"}, 100), "on_status": []string{"400", "5xx"}},
+		"retry":   object{"schedule": schedule, "on_status": []string{"400", "5xx"}},
 		"breaker": object{"open_for": "300ms"},
 	})
 	f.sinkSpec = f.spec
@@ -115,11 +116,19 @@ func (s *stage) readFates(f *feed) {
 	f.record.webhook.states = states
 }
 
+// hasDoubts reports whether a webhook has events in doubt. It asks etcd, because polling the API slows the node down.
+func (s *stage) hasDoubts(f *feed) bool {
+	return s.readKeys("state/"+f.key()+"/doubt/", clientv3.WithCountOnly()).Count > 0
+}
+
 // resolveDoubts reads the sinks, and then acts as the manual tells an operator to: it drops each event in doubt that
 // has arrived, and replays any other.
 func (s *stage) resolveDoubts() {
 	s.readSinks()
 	for _, f := range s.listWebhooks() {
+		if !s.hasDoubts(f) {
+			continue
+		}
 		states, _ := s.readDeliveries(f)
 		for number, state := range states {
 			if state != webhook.InDoubt {
