@@ -123,8 +123,15 @@ func (s *Stream) Origin(ctx context.Context) (events.Position, error) {
 	if info.Config.Retention == jetstream.WorkQueuePolicy {
 		return events.Position{}, fmt.Errorf(`start reading stream %s: it is a work queue, which contains only unprocessed messages; set start to "oldest"`, s.spec.Stream)
 	}
-	return events.Position{Rev: int64(info.State.LastSeq)}, nil
+	if info.State.LastSeq == 0 {
+		return events.Position{}, nil
+	}
+	return events.Position{Rev: int64(info.State.LastSeq), Name: afterAllNames}, nil
 }
+
+// afterAllNames sorts after the name of every event. Without it, a position would be before the message with its
+// sequence number, which an existing consumer may still deliver.
+const afterAllNames = "~"
 
 // Seek makes Next continue after the given position. The zero Position precedes all messages.
 func (s *Stream) Seek(after events.Position) {

@@ -31,6 +31,8 @@ type streamFixture struct {
 	js   jetstream.JetStream
 	key  cluster.Key
 
+	specRev int64 // of the next run
+
 	mu     sync.Mutex
 	posts  map[string]int
 	posted chan struct{}
@@ -91,7 +93,7 @@ func (s *streamFixture) run(to, more string) (end, lose func()) {
 	var running sync.WaitGroup
 	running.Go(func() {
 		err := s.runner.Run(ctx, cluster.Claim{
-			Key: s.key, Spec: []byte(spec), Epoch: epoch, Held: held, Report: func(c cluster.Condition) { s.conditions <- c },
+			Key: s.key, Spec: []byte(spec), SpecRev: s.specRev, Epoch: epoch, Held: held, Report: func(c cluster.Condition) { s.conditions <- c },
 		})
 		if !errors.Is(err, context.Canceled) {
 			s.t.Errorf("run: %v", err)
@@ -153,6 +155,40 @@ func TestDeliversAStream(t *testing.T) {
 	}
 	if len(posts) != len(ids) {
 		t.Errorf("POSTs of %v", posts)
+	}
+}
+
+// The range that a recreated webhook shows as skipped has exactly the messages that it has not sent.
+func TestSkippedRangeOfAStream(t *testing.T) {
+	t.Parallel()
+	s := newStreamFixture(t)
+	r := newReceiver(t, func(_ http.ResponseWriter, req *http.Request) { s.recordPost(req) })
+	for i, missed := range [][]string{nil, {"e1", "e2"}} {
+		s.commit(cluster.Op{Path: cluster.ResourcePath(s.key), Delete: true})
+		s.publish(missed...)
+		s.specRev = s.commit(cluster.Op{Path: cluster.ResourcePath(s.key), Value: []byte("{}")})
+		end, _ := s.run(r.URL, "")
+		s.awaitLedger("begins", 0, func(l ledger) bool { return l.cursor.Spec == s.specRev })
+		s.publish(fmt.Sprint("e", 3*i))
+		s.awaitPosts(1)
+		s.awaitLedger("delivered", 0, func(l ledger) bool { return l.cursor.At.Rev == int64(3*i+1) && len(l.cursor.Flight) == 0 })
+		if i == 0 {
+			end()
+		}
+	}
+	operator := NewOperator(s.store)
+	d, err := operator.Look(s.ctx, "w")
+	if err != nil || len(d.Skipped) != 1 {
+		t.Fatalf("the skipped ranges are %+v, with the error %v; want one", d.Skipped, err)
+	}
+	after, _ := events.ParsePosition(d.Skipped[0].After)
+	until, _ := events.ParsePosition(d.Skipped[0].Until)
+	if _, err := operator.Carry(s.ctx, &Plan{id: "w", asks: []Ask{{Do: Replay, After: &after, Until: &until}}}); err != nil {
+		t.Fatal(err)
+	}
+	s.publish("e4")
+	if posts := s.awaitPosts(3); fmt.Sprint(posts) != "map[e0:1 e1:1 e2:1 e3:1 e4:1]" {
+		t.Errorf("the receiver has %v; want each event once", posts)
 	}
 }
 

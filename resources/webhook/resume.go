@@ -90,26 +90,30 @@ func (lp *loop) startAgain(last *cursor, reason error) error {
 	}
 	l.history.forget(last.At)
 	l.history.Skips = skips
-	s := skip{After: last.readingAt(), Until: l.position, Since: now.UTC(), Reason: reason.Error()}
-	n, err := lp.countSkipped(s, last.Topics)
-	if n > 0 {
-		l.history.setSkips(append(skips, s))
+	s, err := lp.findSkipped(last)
+	if s != nil {
+		s.Since, s.Reason = now.UTC(), reason.Error()
+		l.history.setSkips(append(skips, *s))
 		lp.status.recordGap(fmt.Errorf("events were not sent, because %s", s.explain(lp.claim.Key.ID)))
 	}
 	return err
 }
 
-// countSkipped returns the number of events in the range of s that both the spec and the removed webhook, with the
-// topics old, would have read. For a stream it is an upper limit.
-func (lp *loop) countSkipped(s skip, old []string) (n int, err error) {
+// findSkipped returns the range between the cursor last and the lane's position, or nil if it has no event that both the
+// removed webhook and this one would have read.
+func (lp *loop) findSkipped(last *cursor) (found *skip, err error) {
+	s := &skip{After: last.readingAt(), Until: lp.lane.position}
 	if lp.spec.Source.jetstream != nil {
-		return int(s.Until.Rev - s.After.Rev), nil
+		if s.Until.Rev <= s.After.Rev {
+			return nil, nil
+		}
+		return s, nil
 	}
 	err = lp.log.List(lp.claim.Held, lp.spec.Topics, func(e events.Listed) error {
-		if s.contains(e.At) && matchAny(old, e.Topic) {
-			n++
+		if s.contains(e.At) && matchAny(last.Topics, e.Topic) {
+			found = s
 		}
 		return nil
 	})
-	return n, err
+	return found, err
 }
