@@ -25,10 +25,10 @@
 //
 // The ledger (ledger.go) is the state in the store. The lane (lane.go, settle.go, persist.go, selection.go,
 // commands.go) is a state machine without I/O, so it can be tested without a network or a clock. The loop (run.go,
-// resume.go) drives it: the reader fills it from the source, the admission (admission.go, validation.go, startgate.go, pacer.go)
-// decides whether a request may start, the writer stores intents and outcomes, the sender (sender.go, payload.go,
-// outcome.go, probe.go) makes the requests, and the statusReporter (status.go, blocker.go) makes the state visible.
-// Operator (operator.go) inspects and controls a webhook from outside its run.
+// resume.go) drives it: the reader fills it from the source, the admission (admission.go, validation.go, startgate.go,
+// pacer.go) decides whether a request may start, the writer stores intents and outcomes, the sender (sender.go,
+// payload.go, outcome.go, probe.go) makes the requests, and the statusReporter (status.go, blocker.go) makes the state
+// visible. Operator (operator.go, skip.go) inspects and controls a webhook from outside its run.
 package webhook
 
 import (
@@ -133,5 +133,5 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	lp.status.notices = r.notifier.Open(&c, s.Notify)
 	defer lp.status.notices.Close(ctx)
 	lp.status.notifyDisabled() // the last holder may have died before its notice
-	return cache.Secrets.HideError(lp.run())
+	return cache.Secrets.HideResult(ctx, lp.run())
 }

@@ -112,7 +112,7 @@ func (f *Feed) CloseBuffer(completeUntil *time.Time) { f.buffer.Close(completeUn
 func (f *Feed) Close(result error) error {
 	f.Gauge.Set("")
 	f.Tokens.Close()
-	result = f.Tokens.Secrets.HideError(result)
+	result = f.Tokens.Secrets.HideResult(f.ctx, result)
 	f.status.close(result)
 	return result
 }

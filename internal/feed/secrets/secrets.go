@@ -7,6 +7,7 @@
 package secrets
 
 import (
+	"context"
 	"slices"
 	"sync"
 
@@ -112,6 +113,15 @@ func (s *Set) HideError(err error) error {
 		return &hiddenError{hidden, err}
 	}
 	return err
+}
+
+// HideResult is HideError for the result of a run with the context ctx. It doesn't parse the spec for a result that only
+// says why the run was stopped: at 0.1 ms each, 10,000 runs that are fenced together would use up their second to stop.
+func (s *Set) HideResult(ctx context.Context, result error) error {
+	if cause := context.Cause(ctx); cause != nil && result != nil && result.Error() == cause.Error() {
+		return result
+	}
+	return s.HideError(result)
 }
 
 type hiddenError struct {

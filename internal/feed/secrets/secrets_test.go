@@ -1,6 +1,7 @@
 package secrets
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -41,5 +42,17 @@ func TestHideErrorKeepsTheChain(t *testing.T) {
 	}
 	if err := s.HideError(io.EOF); err != io.EOF { //nolint:errorlint // the same value, not a wrapper
 		t.Errorf("got %#v, want io.EOF itself", err)
+	}
+}
+
+func TestHideResultParsesNothingForAStop(t *testing.T) {
+	s := NewSet([]byte(`{"password": "horse"}`))
+	ctx, stop := context.WithCancelCause(t.Context())
+	stop(io.EOF)
+	if err := s.HideResult(ctx, io.EOF); !errors.Is(err, io.EOF) || s.spec == nil {
+		t.Errorf("got %v, and the spec is parsed: %v; want io.EOF without parsing", err, s.spec == nil)
+	}
+	if err := s.HideResult(ctx, fmt.Errorf("horse: %w", io.EOF)); err.Error() != "xxxxx: EOF" {
+		t.Errorf("got %q, want the password masked", err)
 	}
 }
