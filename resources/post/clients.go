@@ -108,6 +108,7 @@ type pool struct {
 	expectContinue *transport              // for ExpectContinue over HTTP/1.1
 	hosts          map[string]*connLimiter // by host:port; guarded by Clients.mu
 	tunneled       sync.Map                // by host:port, whether http URLs need a tunnel; see Poster.sendPlain
+	tunnelDenied   sync.Map                // the host:port to which the proxy has refused a tunnel
 }
 
 // NewClients returns Clients whose connections are checked by guard. A nil guard is the strictest. Call Close after

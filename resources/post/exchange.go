@@ -71,6 +71,7 @@ type request struct {
 	body        []byte
 	mode        string // Target.Connection for a delivery, modeFetch, modeStream, or empty
 	needsBody   bool   // wait for the response body as long as the context allows
+	isMessage   bool   // the request is made by Post
 	once        bool   // Message.Once
 	isRefresh   bool   // the request is a login with a refresh token
 	hasClient   bool   // the request is a refresh that also identifies a client

@@ -177,7 +177,7 @@ func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
 // deliver signs a message, sends it with header, and classifies the response.
 func (p *Poster) deliver(ctx context.Context, m Message, header http.Header) (*Answer, error) {
 	t := p.target
-	r := request{method: cmp.Or(t.Method, http.MethodPost), header: header, body: m.Body, mode: cmp.Or(t.Connection, Reuse), once: m.Once}
+	r := request{method: cmp.Or(t.Method, http.MethodPost), header: header, body: m.Body, mode: cmp.Or(t.Connection, Reuse), isMessage: true, once: m.Once}
 	var err error
 	r.url, err = t.Secrets.FillURL(cmp.Or(m.URL, t.URL))
 	if err == nil {

@@ -17,11 +17,13 @@ import (
 //
 // Some proxies allow only CONNECT. So until the proxy has forwarded a request to a server, a response that may be its
 // refusal makes sendPlain try a tunnel, which is then used for all requests to that server. The refusal may also be the
-// server's, so a request that must not be repeated tries the tunnel first.
+// server's, so a request that must not be repeated tries the tunnel first. So does a message that the proxy might repeat.
 func (p *Poster) sendPlain(ctx context.Context, r *request) (*http.Response, *exchange, error) {
 	server := resources.HostOf(r.url)
 	tunneled, decided := p.pool.tunneled.Load(server)
-	if tunneled == true || !decided && r.once && p.switchToTunnel(ctx, server) == nil {
+	_, denied := p.pool.tunnelDenied.Load(server)
+	prefersTunnel := !decided && r.once || !denied && r.mayBeRepeatedByProxy()
+	if tunneled == true || prefersTunnel && p.switchToTunnel(ctx, server) == nil {
 		return p.sendOn(ctx, p.pool, r)
 	}
 	mayTunnel := !decided && !r.once
@@ -53,6 +55,12 @@ func (p *Poster) sendPlain(ctx context.Context, r *request) (*http.Response, *ex
 	return resp, x, nil
 }
 
+// mayBeRepeatedByProxy reports whether r is a message that a proxy may send again if the server closes the connection.
+// RFC 9112, section 9.3.1, allows that for idempotent methods, and squid does it unless there is a body.
+func (r *request) mayBeRepeatedByProxy() bool {
+	return r.isMessage && len(r.body) == 0 && r.method != http.MethodPost && r.method != http.MethodPatch
+}
+
 // forward sends r to the proxy, with the proxy's credentials. It leaves r unchanged, so that they never enter a tunnel.
 func (p *Poster) forward(ctx context.Context, r *request) (*http.Response, *exchange, error) {
 	forwarded := *r
@@ -80,6 +88,9 @@ func useAbsoluteForm(u *url.URL) {
 // switchToTunnel makes the requests to server use tunnels, if the proxy opens one now.
 func (p *Poster) switchToTunnel(ctx context.Context, server string) error {
 	conn, err := p.pool.guard.Connect(ctx, p.network, "tcp", server)
+	if status, ok := errors.AsType[httpx.ProxyStatusError](err); ok && slices.Contains(refusalStatuses, int(status)) {
+		p.pool.tunnelDenied.Store(server, true)
+	}
 	if err != nil {
 		return err
 	}
@@ -91,7 +102,7 @@ func (p *Poster) switchToTunnel(ctx context.Context, server string) error {
 // squidErrorHeader names the error in a response that squid has made itself.
 const squidErrorHeader = "X-Squid-Error"
 
-// refusalStatuses are the statuses with which proxies that allow only CONNECT refuse other requests.
+// refusalStatuses are the statuses with which proxies refuse a method, such as CONNECT or all others.
 var refusalStatuses = []int{http.StatusBadRequest, http.StatusForbidden, http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusNotImplemented}
 
 // mayBeProxyRefusal reports whether resp may mean that the proxy does not forward requests. A proxy must add Via to the

@@ -153,6 +153,24 @@ func TestProxyThatOnlyTunnels(t *testing.T) {
 	}
 }
 
+// A message that a proxy might repeat goes through a tunnel, even to a server to which the proxy has forwarded. A
+// proxy that denies the tunnel is asked only once.
+func TestMessageWithoutABodyPrefersATunnel(t *testing.T) {
+	for toConnect, want := range map[string]int{established: 0, formatResponse(http.StatusForbidden): 2} {
+		through := startProxy(t, toConnect, formatResponse(http.StatusOK))
+		p := open(t, serve(t, respondOK).URL, "", through.network)
+		p.target.Method = http.MethodPut
+		for _, body := range []string{"hello", "", ""} {
+			if a, err := p.Post(t.Context(), Message{Body: []byte(body)}); err != nil || !a.Accepted {
+				t.Fatalf("got %+v, %v; want the message accepted", a, err)
+			}
+		}
+		if got := through.listRequests(); strings.Count(got, "PUT") != 1+want || want > 0 && strings.Count(got, "CONNECT") != 1 {
+			t.Errorf("the proxy got %s; want %d messages without a body forwarded, after at most one denied tunnel", got, want)
+		}
+	}
+}
+
 func TestProxyThatHangsUpGetsTunnels(t *testing.T) {
 	p := open(t, serve(t, respondOK).URL, "", startProxy(t, established, "").network)
 	_, first := p.postHello(t.Context())
