@@ -49,7 +49,7 @@ type cursor struct {
 	Source string          `json:"source,omitempty"` // the log that At refers to; "" for the cluster's topics
 	At     events.Position `json:"at"`
 	Spec   int64           `json:"spec,string,omitempty"` // the revision of the spec that was in use
-	// Account is the hash of the receiver's URL and credentials; see account.Stamp. Older releases omit it.
+	// Account is the hash of the receiver's URL and credentials; see control.Stamp. Older releases omit it.
 	Account string `json:"account,omitempty"`
 	// Epoch is that of the run that wrote the cursor. Older releases omit it, and don't maintain selections and notes.
 	Epoch int64 `json:"epoch,string,omitempty"`
@@ -71,6 +71,14 @@ type cursor struct {
 func (c *cursor) readingAt() events.Position {
 	if c.Behind != nil {
 		return *c.Behind
+	}
+	return c.At
+}
+
+// furthest returns the position up to which the log has been consumed, before any replay.
+func (c *cursor) furthest() events.Position {
+	if c.Rerun != nil {
+		return c.Rerun.Taken
 	}
 	return c.At
 }

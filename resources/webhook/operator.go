@@ -166,7 +166,7 @@ type Deliveries struct {
 
 	Skipped []SkippedRange `json:"skipped,omitempty"` // until they are replayed or have left the log
 
-	position events.Position
+	position, furthest events.Position // they differ during the replay of a range
 }
 
 // Delivery describes the delivery of one event.
@@ -206,7 +206,7 @@ func newDeliveries(l ledger) Deliveries {
 	}
 	if c := l.cursor; c != nil {
 		d.Topics, d.position, d.FailingSince, d.Disabled = append(d.Topics, c.Topics...), c.At, c.FailingSince, c.Disabled
-		d.Attempts, d.Aside = append(d.Attempts, c.Taken...), c.Aside
+		d.Attempts, d.Aside, d.furthest = append(d.Attempts, c.Taken...), c.Aside, c.furthest()
 	}
 	d.Cursor = d.position.String()
 	slices.SortFunc(d.Events, func(a, b Delivery) int { return cmp.Compare(a.Event, b.Event) })
@@ -418,7 +418,7 @@ type Plan struct {
 	Do     Action     `json:"do"`
 	Events []Delivery `json:"events"` // the events to replay or drop; those already delivered have no State
 	// After and Until are set instead of Events for the replay of a range. Again is the number of events of the
-	// webhook's topics in that range, up to the cursor.
+	// webhook's topics in that range, up to the cursor. For a stream, it is the difference of the sequence numbers.
 	After string `json:"after,omitempty"`
 	Until string `json:"until,omitempty"`
 	Again int    `json:"again,omitempty"`
@@ -475,7 +475,7 @@ func (o *Operator) planRange(ctx context.Context, p *Plan, d Deliveries, c Choic
 	if c.After == nil {
 		c.After = &events.Position{}
 	}
-	last := d.position
+	last := d.furthest
 	if c.Until != nil {
 		if !events.AllRead(ctx, o.store) {
 			return fmt.Errorf("%w: a node runs an older release, which would replay to the end of the log; upgrade it first, or name events", ErrWrong)
@@ -486,6 +486,10 @@ func (o *Operator) planRange(ctx context.Context, p *Plan, d Deliveries, c Choic
 		}
 	}
 	p.After, p.asks = c.After.String(), []Ask{{Do: p.Do, After: c.After, Until: c.Until}}
+	if len(d.Topics) == 0 {
+		p.Again = int(max(0, last.Rev-c.After.Rev))
+		return nil
+	}
 	err := events.List(ctx, o.store, d.Topics, func(l events.Listed) error {
 		if l.At.Compare(*c.After) > 0 && l.At.Compare(last) <= 0 {
 			p.Again++
