@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
 )
@@ -62,17 +61,19 @@ func guardUnchanged(r cluster.Record) cluster.Guard {
 	return cluster.Guard{Path: r.Path, Rev: r.Rev}
 }
 
-func isPruneMark(op cluster.Op) bool {
-	root, key := splitPath(op.Path)
-	return root == AppliedRoot && strings.HasSuffix(key.ID, pruneMarkSuffix)
-}
-
 // commitBatch commits as many changes as fit into one transaction, records the result in each, and returns their
 // number. If etcd refuses their prune marks, it commits the removals alone, which then count as explicit.
 func (c *Client) commitBatch(ctx context.Context, changes []Change) (n int, err error) {
 	n, ops := nextBatch(changes)
 	var answer cluster.Answer
 	if len(ops) > 0 {
+		all := make([]*cluster.Op, len(ops))
+		for i := range ops {
+			all[i] = &ops[i]
+		}
+		if err := LinkPruneMarks(ctx, c.readPaths, all); err != nil {
+			return 0, fmt.Errorf("stopped at %s: %w", changes[0].Key, err)
+		}
 		answer, err = c.cfg.Store.Commit(ctx, ops)
 		if errors.Is(err, cluster.ErrRefused) && slices.ContainsFunc(ops, isPruneMark) { // by a full etcd, or for lack of permission
 			for i := range n {

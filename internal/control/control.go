@@ -13,6 +13,7 @@
 //	                                     manager.go   what apply, Sync and a source do with a resource
 //	                                     change.go    their writes, in batches
 //	                                     origin.go    whether a resource was pruned and put back
+//	                                     account.go   whether a stored position is of another account
 //	                                     etcd.go      a Client with its own connection
 //
 // Operations (spec.go, pause.go, retry.go, apply.go, sync.go, drain.go, locks.go, publish.go) return values and print

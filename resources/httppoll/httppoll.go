@@ -37,7 +37,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/account"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/stream"
@@ -136,7 +136,7 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (*poller, error
 	if err != nil {
 		return nil, err
 	}
-	if err := h.loadState(records, account.NewStamp(c)); err != nil {
+	if err := h.loadState(records, control.NewStamp(c)); err != nil {
 		return nil, err
 	}
 	h.feed = r.kind.Open(ctx, c, pipeline.Config{

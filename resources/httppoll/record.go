@@ -11,7 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/feed/account"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 	"github.com/drm-cluster/drm/state"
@@ -32,7 +33,7 @@ type record struct {
 	Listing listing      `json:"listing,omitzero"`
 	Hashes  int          `json:"hashes,omitempty"` // see hashVersion
 
-	Account account.Stamp `json:"account,omitzero"`
+	Account control.Stamp `json:"account,omitzero"`
 
 	idProblem error // of the last page with items: a 304 or an empty list does not clear it
 }
@@ -52,7 +53,7 @@ const lazyWriteInterval = 10 * time.Minute
 
 // loadState restores the record and the dedupe window from the previous holder's stored state. It discards the parts
 // that a changed spec invalidates, and everything if the state is of another account than stamp.
-func (p *poller) loadState(records []state.Record, stamp account.Stamp) error {
+func (p *poller) loadState(records []state.Record, stamp control.Stamp) error {
 	empty := record{Hashes: hashVersion, progress: progress{Skipping: true}, Account: stamp}
 	p.window, p.record = newDedupeWindow(p.spec.Dedupe), empty
 	for _, r := range records {
@@ -105,7 +106,7 @@ func (p *poller) dropDisowned() error {
 			return err
 		}
 	}
-	p.feed.QueueGap(resources.Gap{To: time.Now(), Reason: account.Changed})
+	p.feed.QueueGap(resources.Gap{To: time.Now(), Reason: pipeline.OtherAccount})
 	p.disowned, p.stream.Gap = nil, nil
 	return nil
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/account"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
@@ -30,7 +30,7 @@ type cursorRecord struct {
 	ID     string `json:"id"`
 	Passed int64  `json:"passed"`
 
-	Account account.Stamp `json:"account,omitzero"`
+	Account control.Stamp `json:"account,omitzero"`
 }
 
 // unknownCount stands for an entry count that is not known. Servers before Redis 7 do not count added entries.
@@ -40,7 +40,7 @@ const unknownCount = -1
 // Only the goroutine of Run uses it.
 type cursor struct {
 	key         string
-	account     account.Stamp
+	account     control.Stamp
 	disowned    bool // the stored cursor was of another account
 	page        *state.Page
 	out         *pipeline.Feed

@@ -37,7 +37,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/pool"
-	"github.com/drm-cluster/drm/internal/feed/account"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
@@ -108,7 +108,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 	defer func() { f.out.CloseBuffer(f.completeUntil) }()
 	switch f.spec.Mode {
 	case modeStream:
-		return f.runStream(account.NewStamp(c))
+		return f.runStream(control.NewStamp(c))
 	case modeList:
 		return f.runList()
 	}

@@ -7,13 +7,14 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/feed/account"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
 
 // runStream reads the stream from the stored cursor until the run ends. It returns the cause of the run's context, or
 // an error of the state store, which reconnecting cannot fix.
-func (f *feed) runStream(stamp account.Stamp) error {
+func (f *feed) runStream(stamp control.Stamp) error {
 	page := f.kind.Book.Page(f.claim)
 	defer page.Close()
 	f.out.ShowTrying(resources.StateConnecting, nil)
@@ -75,7 +76,7 @@ func (f *feed) initCursor(writeCtx context.Context, c *cursor, conn *ownConn) er
 		return fmt.Errorf("find the end of the stream: %w", err)
 	}
 	if c.disowned {
-		f.out.QueueGap(resources.Gap{To: time.Now(), Reason: account.Changed})
+		f.out.QueueGap(resources.Gap{To: time.Now(), Reason: pipeline.OtherAccount})
 		if err := f.out.Flush(); err != nil {
 			return err
 		}

@@ -143,7 +143,11 @@ func (rc *reconciler) makePlan(desired *desiredSet, owner ownership) (*plan, err
 		planOnce(k, cluster.Record{})
 	}
 	p.limitRemovals(desired, owner, rc.spec.MaxRemoval)
-	return p, nil
+	marks := make([]*cluster.Op, len(p.remove))
+	for i := range p.remove {
+		marks[i] = &p.remove[i].Also
+	}
+	return p, control.LinkPruneMarks(rc.ctx, rc.o.Book.Store().Read, marks)
 }
 
 // addResource adds the edit or the problem of one resource to the plan. listed is zero if the resource is not listed.

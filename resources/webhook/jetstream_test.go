@@ -176,16 +176,11 @@ func TestSkippedRangeOfAStream(t *testing.T) {
 			end()
 		}
 	}
-	operator := NewOperator(s.store)
-	d, err := operator.Look(s.ctx, "w")
+	d, err := NewOperator(s.store).Look(s.ctx, "w")
 	if err != nil || len(d.Skipped) != 1 {
 		t.Fatalf("the skipped ranges are %+v, with the error %v; want one", d.Skipped, err)
 	}
-	after, _ := events.ParsePosition(d.Skipped[0].After)
-	until, _ := events.ParsePosition(d.Skipped[0].Until)
-	if _, err := operator.Carry(s.ctx, &Plan{id: "w", asks: []Ask{{Do: Replay, After: &after, Until: &until}}}); err != nil {
-		t.Fatal(err)
-	}
+	replayPositions(s.ctx, t, s.store, d.Skipped[0].After, d.Skipped[0].Until)
 	s.publish("e4")
 	if posts := s.awaitPosts(3); fmt.Sprint(posts) != "map[e0:1 e1:1 e2:1 e3:1 e4:1]" {
 		t.Errorf("the receiver has %v; want each event once", posts)

@@ -35,13 +35,22 @@ func (lp *loop) resume() error {
 			return err
 		}
 	}
-	if last == nil {
-		return lp.startFirst(origin, len(records) > 0)
+	if last == nil && origin.Mark.Created != 0 && lp.spec.Start == startNow && lp.spec.Source.jetstream == nil { // it was pruned before it ran
+		last = &cursor{Topics: lp.spec.Topics, At: events.Position{Rev: origin.Mark.Created}, Spec: origin.Mark.Created}
+		lp.lane.startLog(last.At)
 	}
-	switch recreated := origin.IsRecreated(last.Spec, lp.claim.SpecRev); {
-	case recreated && last.Account != "" && last.Account != lp.lane.account:
+	if last == nil {
+		err := lp.startAtSpec()
+		if len(records) > 0 {
+			lp.lane.history.forget(lp.lane.position) // the earlier webhook of this name may have delivered the events before
+		}
+		return err
+	}
+	stored, current := control.Stamp{Account: last.Account, SpecRev: last.Spec}, control.Stamp{Account: lp.lane.account, SpecRev: lp.claim.SpecRev}
+	switch {
+	case origin.IsOtherAccount(stored, current):
 		return lp.startAgain(last, errOtherAccount)
-	case recreated && origin.Pruned < last.Spec && lp.spec.Start == startNow:
+	case origin.IsRecreated(stored, current) && !origin.IsPruned(stored) && lp.spec.Start == startNow:
 		return lp.startAgain(last, errRecreated)
 	case last.Source != lp.spec.Source.identity():
 		return lp.startAtSpec()
@@ -63,19 +72,6 @@ func (lp *loop) startAtSpec() (err error) {
 	return err
 }
 
-// startFirst starts a webhook that has no cursor. hasLedger means that other entries of an earlier webhook remain.
-func (lp *loop) startFirst(origin control.Origin, hasLedger bool) error {
-	if origin.PrunedCreated != 0 && lp.spec.Start == startNow && lp.spec.Source.jetstream == nil { // it was pruned before it ran
-		lp.lane.startLog(events.Position{Rev: origin.PrunedCreated})
-	} else if err := lp.startAtSpec(); err != nil {
-		return err
-	}
-	if hasLedger {
-		lp.lane.history.forget(lp.lane.position) // the earlier webhook may have delivered the events before
-	}
-	return nil
-}
-
 // startAgain starts a webhook without the cursor last of a removed one. The events that were waiting or in doubt become
 // dead letters, and those between the cursor and the start are recorded and reported as skipped.
 func (lp *loop) startAgain(last *cursor, reason error) error {
@@ -88,31 +84,32 @@ func (lp *loop) startAgain(last *cursor, reason error) error {
 	if err := lp.startAtSpec(); err != nil || lp.spec.Start != startNow || last.Source != lp.spec.Source.identity() {
 		return err
 	}
-	l.history.forget(last.At)
-	l.history.Skips = skips
-	s, err := lp.findSkipped(last)
-	if s != nil {
-		s.Since, s.Reason = now.UTC(), reason.Error()
-		l.history.setSkips(append(skips, *s))
-		lp.status.recordGap(fmt.Errorf("events were not sent, because %s", s.explain(lp.claim.Key.ID)))
+	l.history.forget(last.furthest())
+	unread := []skip{{After: last.readingAt(), Until: l.position}}
+	if r := last.Rerun; r != nil { // the events between the end of the replay and Taken have been sent
+		unread = []skip{{After: last.At, Until: r.Until}, {After: r.Taken, Until: l.position}}
 	}
-	return err
+	for _, s := range unread {
+		if found, err := lp.hasEvents(s, last.Topics); err != nil {
+			return err
+		} else if found {
+			s.Since, s.Reason = now.UTC(), reason.Error()
+			skips = append(skips, s)
+			lp.status.recordGap(fmt.Errorf("events were not sent, because %s", s.explain(lp.claim.Key.ID)))
+		}
+	}
+	l.history.setSkips(skips)
+	return nil
 }
 
-// findSkipped returns the range between the cursor last and the lane's position, or nil if it has no event that both the
-// removed webhook and this one would have read.
-func (lp *loop) findSkipped(last *cursor) (found *skip, err error) {
-	s := &skip{After: last.readingAt(), Until: lp.lane.position}
+// hasEvents reports whether the range of s has an event that both this webhook and a removed one with the topics old
+// would have read.
+func (lp *loop) hasEvents(s skip, old []string) (found bool, err error) {
 	if lp.spec.Source.jetstream != nil {
-		if s.Until.Rev <= s.After.Rev {
-			return nil, nil
-		}
-		return s, nil
+		return s.After.Rev < s.Until.Rev, nil
 	}
 	err = lp.log.List(lp.claim.Held, lp.spec.Topics, func(e events.Listed) error {
-		if s.contains(e.At) && matchAny(last.Topics, e.Topic) {
-			found = s
-		}
+		found = found || s.contains(e.At) && matchAny(old, e.Topic)
 		return nil
 	})
 	return found, err

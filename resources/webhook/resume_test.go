@@ -3,6 +3,7 @@
 package webhook
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/statetest"
 )
 
 // removeWebhook removes the webhook w as an operator does, or else as a list does.
@@ -40,15 +42,17 @@ func TestWebhookThatIsPutAgain(t *testing.T) {
 		steps, start, changes string
 		sent, dead, skipped   int
 	}{
-		"edited":                          {steps: "", start: "now", changes: other, sent: 6},
-		"pruned":                          {steps: "prune", start: "now", sent: 6},
-		"pruned and changed":              {steps: "prune", start: "now", changes: `, "timeout": "9s"`, sent: 6},
-		"pruned twice":                    {steps: "prune put prune", start: "now", sent: 6},
-		"pruned, and removed after a run": {steps: "prune run remove", start: "now", sent: 1, dead: 3, skipped: 2},
-		"removed":                         {steps: "remove", start: "now", sent: 1, dead: 3, skipped: 2},
-		"removed, from the oldest":        {steps: "remove", start: "oldest", sent: 6},
-		"another account":                 {steps: "prune", start: "now", changes: other, sent: 1, dead: 3, skipped: 2},
-		"another account, oldest":         {steps: "remove", start: "oldest", changes: other, sent: 7},
+		"edited":                           {steps: "", start: "now", changes: other, sent: 6},
+		"pruned":                           {steps: "prune", start: "now", sent: 6},
+		"pruned and changed":               {steps: "prune", start: "now", changes: `, "timeout": "9s"`, sent: 6},
+		"pruned twice":                     {steps: "prune put prune", start: "now", sent: 6},
+		"edited without a run, and pruned": {steps: "edit prune", start: "now", changes: other, sent: 6},
+		"pruned, and replaced twice":       {steps: "prune edit prune", start: "now", changes: other, sent: 1, dead: 3, skipped: 2},
+		"pruned, and removed after a run":  {steps: "prune run remove", start: "now", sent: 1, dead: 3, skipped: 2},
+		"removed":                          {steps: "remove", start: "now", sent: 1, dead: 3, skipped: 2},
+		"removed, from the oldest":         {steps: "remove", start: "oldest", sent: 6},
+		"another account":                  {steps: "prune", start: "now", changes: other, sent: 1, dead: 3, skipped: 2},
+		"another account, oldest":          {steps: "remove", start: "oldest", changes: other, sent: 7},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -80,6 +84,8 @@ func TestWebhookThatIsPutAgain(t *testing.T) {
 				switch step {
 				case "put":
 					r.put(cluster.ResourcePath(first.claim.Key), string(first.claim.Spec))
+				case "edit":
+					r.put(cluster.ResourcePath(first.claim.Key), strings.TrimSuffix(string(first.claim.Spec), "}")+other+"}")
 				case "run":
 					stopWhenWaiting(r.hold("w", rec.URL, spec))
 				default:
@@ -105,20 +111,81 @@ func TestWebhookThatIsPutAgain(t *testing.T) {
 	}
 }
 
-// A webhook that is pruned before it has run starts where it was first created.
+// A webhook that is pruned before it has run, however often, starts where it was first created. Another account doesn't.
 func TestWebhookThatIsPrunedBeforeItRuns(t *testing.T) {
-	t.Parallel()
-	r := newRig(t, etcdtest.Start(t).Endpoints())
-	rec := newReceiver(t, respondStatus(http.StatusOK))
-	r.publish(0, 1)
-	r.put("resources/webhook/w", "{}")
-	r.publish(1, 1)
-	r.removeWebhook(true)
-	r.hold("w", rec.URL, `, "start": "now"`)
-	r.publish(2, 1)
-	r.awaitSettled("w", 2)
-	if got := rec.counts(); len(got) != 2 || got[eventID(1)] != 1 {
-		t.Errorf("the receiver has %v; want the last two events", got)
+	for path, want := range map[string]struct{ sent, skipped int }{"": {3, 0}, "/other": {1, 1}} {
+		t.Run(path, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t, etcdtest.Start(t).Endpoints())
+			rec := newReceiver(t, respondStatus(http.StatusOK))
+			r.publish(0, 1)
+			for i := range 2 {
+				r.put("resources/webhook/w", fmt.Sprintf(`{"url": %q}`, rec.URL))
+				r.publish(1+i, 1)
+				r.removeWebhook(true)
+			}
+			r.hold("w", rec.URL+path, `, "start": "now"`)
+			r.publish(3, 1)
+			r.awaitSettled("w", 3)
+			if got := rec.counts(); len(got) != want.sent || len(r.gaps) != want.skipped {
+				t.Errorf("the receiver has %v, and %d ranges were skipped; want the last %d events and %d", got, len(r.gaps), want.sent, want.skipped)
+			}
+		})
+	}
+}
+
+// replayPositions replays a range of the log as drm replay does.
+func replayPositions(ctx context.Context, t testing.TB, store *lease.Store, since, until string) {
+	t.Helper()
+	statetest.Put(t, store, cluster.NodePath("n"), `{"reads": ["`+events.Form+`"]}`)
+	after, _ := events.ParsePosition(since)
+	last, _ := events.ParsePosition(until)
+	operator := NewOperator(store)
+	plan, err := operator.Plan(ctx, "w", Replay, Choice{After: &after, Until: &last})
+	if err == nil {
+		_, err = operator.Carry(ctx, plan)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// The webhook is in the middle of a replay of the events 0 and 1, and has sent 2 and 3. It can be asked for 3 as well.
+// If it is removed instead, it has skipped only 1, and what is published meanwhile.
+func TestDuringTheReplayOfARange(t *testing.T) {
+	for _, removed := range []bool{false, true} {
+		t.Run(fmt.Sprint("removed=", removed), func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t, etcdtest.Start(t).Endpoints())
+			rec, operator := newReceiver(t, respondStatus(http.StatusOK)), NewOperator(r.store)
+			h := r.hold("w", rec.URL, `, "start": "now"`)
+			r.publish(0, 4)
+			r.awaitSettled("w", 3)
+			h.stop()
+			_ = h.wait()
+			var at [4]events.Position
+			for i := range at {
+				fate, _ := operator.Find(r.ctx, "w", eventID(i))
+				_, _, at[i], _ = events.ParseRef(fate.Event)
+			}
+			_, c := r.ledger("w")
+			c.At, c.Rerun = at[0], &replayRange{Until: at[1], Taken: at[3]}
+			r.put("state/webhook/w/cursor", string(mustMarshal(c)))
+			if !removed {
+				if plan, err := operator.Plan(r.ctx, "w", Replay, Choice{After: &at[2]}); err != nil || plan.Again != 1 {
+					t.Errorf("the plan is %+v, with the error %v; want one event", plan, err)
+				}
+				return
+			}
+			r.removeWebhook(false)
+			r.publish(4, 2)
+			r.hold("w", rec.URL, `, "start": "now"`)
+			r.publish(6, 1)
+			r.awaitSettled("w", 6)
+			if d, err := operator.Look(r.ctx, "w"); err != nil || len(d.Skipped) != 2 || d.Skipped[0].Events != 1 || d.Skipped[1].Events != 2 {
+				t.Errorf("the skipped ranges are %+v, with the error %v; want one event and two", d.Skipped, err)
+			}
+		})
 	}
 }
 
@@ -158,14 +225,10 @@ func TestSkippedEventsAreShownUntilTheyAreReplayed(t *testing.T) {
 	}
 	_, _, middle, _ := events.ParseRef(fate.Event)
 	for _, left := range []int{2, 0} { // first the last event, then what the range says
-		after, _ := events.ParsePosition(skipped.After)
-		until, _ := events.ParsePosition(skipped.Until)
 		if left > 0 {
-			after = middle
+			skipped.After = middle.String()
 		}
-		if _, err := operator.Carry(r.ctx, &Plan{id: "w", asks: []Ask{{Do: Replay, After: &after, Until: &until}}}); err != nil {
-			t.Fatal(err)
-		}
+		replayPositions(r.ctx, t, r.store, skipped.After, skipped.Until)
 		r.awaitLedger("w", "the replay", func(_ map[string]string, c cursor) bool { return len(rec.counts()) == 4-left && len(c.Flight) == 0 })
 		skipped = expect(left)
 	}

@@ -39,7 +39,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/feed/account"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
@@ -121,7 +121,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	sc := &scope{Runner: r, ctx: ctx, claim: c, spec: s, source: from, page: page, sender: newSender(s, r.clients, cache, r.agent, r.host), tokens: cache}
 	sc.claim.Spec = nil
 	lp := newLoop(sc, sc.sender.poster.Places())
-	lp.lane.account = account.NewStamp(c).Hash
+	lp.lane.account = control.HashAccount(c.Spec)
 	lp.admission.beginStartup(time.Now())
 	defer lp.admission.finishStartup()
 	if c.Past != nil && c.Past.State == stateMissed {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/internal/feed/account"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
@@ -33,7 +33,7 @@ const (
 type resumeState struct {
 	spec          *resumeSpec
 	fingerprint   string // see resumeSpec.fingerprint
-	account       account.Stamp
+	account       control.Stamp
 	url           template // the spec's url, if it uses captured values
 	page          *state.Page
 	ctx           context.Context // for writes to the store
@@ -70,7 +70,7 @@ func newResumeState(s *resumeSpec, book *state.Book, c cluster.Claim, log func(s
 	if s == nil {
 		return nil
 	}
-	m := &resumeState{spec: s, fingerprint: s.fingerprint(c.Spec), account: account.NewStamp(c), page: book.Page(c), log: log, traits: map[string]trait{}}
+	m := &resumeState{spec: s, fingerprint: s.fingerprint(c.Spec), account: control.NewStamp(c), page: book.Page(c), log: log, traits: map[string]trait{}}
 	m.ctx, m.cancel = context.WithCancel(c.Held)
 	return m
 }
@@ -96,7 +96,7 @@ func (sock *socket) loadSession() error {
 		case err != nil:
 			return err
 		case disowned:
-			sock.gap = &resources.Gap{Reason: account.Changed}
+			sock.gap = &resources.Gap{Reason: pipeline.OtherAccount}
 		case found.Origin == rs.fingerprint:
 			rs.restore(found)
 		}

@@ -8,7 +8,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/feed/account"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 )
@@ -21,7 +21,7 @@ type resumeRecord struct {
 	Values json.RawMessage  `json:"values"`
 	Traits map[string]trait `json:"traits,omitempty"`
 
-	Account account.Stamp `json:"account,omitzero"`
+	Account control.Stamp `json:"account,omitzero"`
 }
 
 // originFields are the spec fields on which a session depends. A change to any of them invalidates the captured values.

@@ -102,7 +102,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "Another account never inherits a position.", broken: "a position passes to another account",
-		edits: []edit{{"internal/feed/account/account.go", "stored.Hash == \"\" ||", "stored.Hash != \"\" ||"}},
+		edits: []edit{{"internal/control/account.go", `stored.Account == "" ||`, `stored.Account != "" ||`}},
 		in:    "kinds", test: "TestFeedsThatArePutBack", output: `for another account`,
 	},
 	{

@@ -249,13 +249,13 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A webhook that is pruned and put back continues.", broken: "a prune counts as a removal",
-		edits: []edit{{"resources/webhook/resume.go", " && origin.Pruned < last.Spec", ""}},
+		edits: []edit{{"resources/webhook/resume.go", " && !origin.IsPruned(stored)", ""}},
 		in:    "resources/webhook", test: "TestWebhookThatIsPutAgain", output: `1 events were sent`,
 	},
 	{
 		rule: "A webhook that is pruned and put back continues.", broken: "a webhook that never ran starts at its return",
-		edits: []edit{{"resources/webhook/resume.go", "origin.PrunedCreated != 0 &&", "false &&"}},
-		in:    "resources/webhook", test: "TestWebhookThatIsPrunedBeforeItRuns", output: `want the last two`,
+		edits: []edit{{"resources/webhook/resume.go", "origin.Mark.Created != 0 &&", "false &&"}},
+		in:    "resources/webhook", test: "TestWebhookThatIsPrunedBeforeItRuns", output: `want the last 3`,
 	},
 	{
 		rule: "Skipped events are shown until they are replayed.", broken: "a replay leaves the skipped range",

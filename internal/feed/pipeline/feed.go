@@ -199,6 +199,9 @@ func NewRemovalGap() *resources.Gap {
 	return &resources.Gap{Reason: "the resource was removed and put again"}
 }
 
+// OtherAccount is the reason of the gap for a position that a control.Stamp has disowned.
+const OtherAccount = "the resource was removed and put again with another URL or other credentials, so its position was discarded"
+
 // Flush delivers the queued messages of a source that can wait. Settled then equals Position, unless the sink has
 // rejected the last messages. The source should then read on without storing its position, because only a later message
 // can show whether they are bad or the sink is. The error is the cause of the run's end.
