@@ -159,4 +159,9 @@ var postMutants = []mutant{
 		edits: []edit{{"resources/post/proxy.go", "sent && x.snapshot().sent", "false"}},
 		in:    "resources/post", test: "TestProxyErrors", output: `sent true`,
 	},
+	{
+		rule: "A message that a proxy might repeat goes through a tunnel.", broken: "a message without a body is forwarded",
+		edits: []edit{{"resources/post/proxy.go", "return r.isMessage &&", "return false &&"}},
+		in:    "resources/post", test: "TestMessageWithoutABodyPrefersATunnel", output: `the proxy got`,
+	},
 }

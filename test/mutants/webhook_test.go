@@ -262,4 +262,14 @@ var webhookMutants = []mutant{
 		edits: []edit{{"resources/webhook/commands.go", "\tl.history.removeSkips(after, until)\n", ""}},
 		in:    "resources/webhook", test: "TestSkippedEventsAreShownUntilTheyAreReplayed", output: `the skipped ranges are`,
 	},
+	{
+		rule: "A replay of a range leaves the rest of the log consumed.", broken: "the cursor of a replay counts as the furthest",
+		edits: []edit{{"resources/webhook/ledger.go", "return c.Rerun.Taken", "return c.At"}},
+		in:    "resources/webhook", test: "TestDuringTheReplayOfARange", output: `want one event`,
+	},
+	{
+		rule: "A webhook that is pruned and put back continues.", broken: "a second prune forgets the first",
+		edits: []edit{{"internal/control/origin.go", "ops[i].Value = old.Value", "_ = ops[i]"}},
+		in:    "resources/webhook", test: "TestWebhookThatIsPrunedBeforeItRuns", output: `want the last 3`,
+	},
 }
