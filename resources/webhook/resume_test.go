@@ -33,6 +33,15 @@ func (r *rig) removeWebhook(pruned bool) {
 	}
 }
 
+// stopWhenThreeWait stops the run once it has written a cursor, and three events are waiting.
+func (h *holder) stopWhenThreeWait() {
+	h.r.awaitLedger("w", "three that wait", func(found map[string]string, c cursor) bool {
+		return len(idsIn(found, waitingDir)) == 3 && c.Epoch == h.claim.Epoch
+	})
+	h.stop()
+	_ = h.wait()
+}
+
 // A webhook stops with three events waiting, and two more are published before it is put again. It continues if it was
 // edited or pruned, or has "start": "oldest". After a removal, "start": "now" skips the two and makes dead letters of
 // the three. Another account never gets the cursor.
@@ -67,19 +76,12 @@ func TestWebhookThatIsPutAgain(t *testing.T) {
 				}
 			})
 			spec := fmt.Sprintf(`, "start": %q, "concurrency": 1, "breaker": {"failures": 0}, "retry": {"schedule": ["1h", "1h", "1h"]}`, c.start)
-			stopWhenWaiting := func(h *holder) {
-				r.awaitLedger("w", "three that wait", func(found map[string]string, c cursor) bool {
-					return len(idsIn(found, waitingDir)) == 3 && c.Epoch == h.claim.Epoch
-				})
-				h.stop()
-				_ = h.wait()
-			}
 			first := r.hold("w", rec.URL, spec)
 			r.publish(0, 1)
 			r.awaitSettled("w", 0)
 			refuses.Store(true)
 			r.publish(1, 3)
-			stopWhenWaiting(first)
+			first.stopWhenThreeWait()
 			for step := range strings.FieldsSeq(c.steps) {
 				switch step {
 				case "put":
@@ -87,7 +89,7 @@ func TestWebhookThatIsPutAgain(t *testing.T) {
 				case "edit":
 					r.put(cluster.ResourcePath(first.claim.Key), strings.TrimSuffix(string(first.claim.Spec), "}")+other+"}")
 				case "run":
-					stopWhenWaiting(r.hold("w", rec.URL, spec))
+					r.hold("w", rec.URL, spec).stopWhenThreeWait()
 				default:
 					r.removeWebhook(step == "prune")
 				}
