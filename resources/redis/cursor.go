@@ -19,9 +19,6 @@ const (
 	// cursorFlushInterval is the minimum time between two writes of a cursor. After a crash, the entries delivered
 	// since the last write are delivered again.
 	cursorFlushInterval = time.Second
-	// finalWriteTimeout limits the last write of a run. It is well above etcd's usual few milliseconds, and within the
-	// stop budget.
-	finalWriteTimeout = 500 * time.Millisecond
 )
 
 // cursorRecord is a cursor as it is stored in etcd. A record whose Key names another stream is ignored.

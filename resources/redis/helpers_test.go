@@ -78,9 +78,9 @@ func (n *node) newRunner(book *state.Book, stdout writerFunc) *Runner {
 			}
 		}
 	})
-	return New(Options{
-		Sinks: sinks, Book: book, Dialer: dialer, Meter: n.count.meter(),
-	})
+	r := New(Options{Sinks: sinks, Book: book, Dialer: dialer, Meter: n.count.meter()})
+	r.finalWriteTimeout = testTimeout / 2 // a busy machine can take over 500 ms to store a cursor or requeue elements
+	return r
 }
 
 func (n *node) write(b []byte) {

@@ -112,6 +112,6 @@ func (f *feed) reportConnected(c *ownConn, more ...any) {
 // finalWriteTimeout, so that the next holder need not repeat what the sink has accepted.
 func (f *feed) shutdownContext() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(f.claim.Held)
-	unbind := context.AfterFunc(f.ctx, func() { time.AfterFunc(finalWriteTimeout, cancel) })
+	unbind := context.AfterFunc(f.ctx, func() { time.AfterFunc(f.finalWriteTimeout, cancel) })
 	return ctx, func() { unbind(); cancel() }
 }
