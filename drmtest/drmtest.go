@@ -51,8 +51,9 @@ const (
 type Cluster struct {
 	t            testing.TB
 	memory       *clustertest.Memory
-	restartStore atomic.Pointer[func()] // nil while the store runs
-	nodes        map[string]*Node       // the latest with each ID
+	restartStore atomic.Pointer[func()]        // nil while the store runs
+	written      atomic.Pointer[chan struct{}] // closed and replaced after each write of a link
+	nodes        map[string]*Node              // the latest with each ID
 	started      []*Node
 }
 
@@ -65,6 +66,7 @@ func Run(t *testing.T, f func(t *testing.T, c *Cluster)) {
 // New returns a cluster without nodes. It must be called inside a synctest bubble. Most tests use [Run] instead.
 func New(t testing.TB) *Cluster {
 	c := &Cluster{t: t, memory: clustertest.NewMemory(1), nodes: map[string]*Node{}}
+	c.written.Store(new(make(chan struct{})))
 	t.Cleanup(func() {
 		// The bubble's clock stops after this clean-up. Calls on the test's own goroutines first need time to return.
 		defer time.Sleep(time.Second)

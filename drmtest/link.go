@@ -20,6 +20,9 @@ const (
 	requestTimeout = 5 * time.Second
 	// pollInterval is how soon a link notices that the store is reachable again, or that a followed range has changed.
 	pollInterval = 50 * time.Millisecond
+	// idlePollInterval is how often a followed range is listed while it has no key on a lease, and no link writes. It
+	// lets a test of a daily schedule simulate weeks.
+	idlePollInterval = 5 * time.Second
 )
 
 // link is a node's connection to the store, and its clock. Both block while the node is paused.
@@ -143,6 +146,9 @@ func (l *link) Revoke(ctx context.Context, id cluster.LeaseID) error {
 func (l *link) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.Answer, err error) {
 	err = l.sendRequest(ctx, func(ctx context.Context) error {
 		answer, err = l.client.Commit(ctx, ops)
+		if slices.ContainsFunc(ops, func(op cluster.Op) bool { return op.Path != "" }) {
+			l.cluster.notifyWrite()
+		}
 		return err
 	})
 	return answer, err
@@ -191,6 +197,7 @@ func (l *link) FollowRange(ctx context.Context, r lease.Range, out chan<- cluste
 		return nil
 	}
 	for {
+		written := *l.cluster.written.Load()
 		if l.cluster.memory.Rev() != last.Rev || l.process.Killed() {
 			if err := l.List(ctx, r, deliver); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 				return err
@@ -199,8 +206,19 @@ func (l *link) FollowRange(ctx context.Context, r lease.Range, out chan<- cluste
 		if err := times.Sleep(ctx, pollInterval); err != nil {
 			return err
 		}
+		if l.cluster.memory.Rev() == last.Rev && !slices.ContainsFunc(last.Records, func(r cluster.Record) bool { return r.Lease != 0 }) {
+			select {
+			case <-written:
+			case <-time.After(idlePollInterval):
+			case <-l.process.killed:
+			case <-ctx.Done():
+			}
+		}
 	}
 }
+
+// notifyWrite wakes the calls of FollowRange that are idle.
+func (c *Cluster) notifyWrite() { close(*c.written.Swap(new(make(chan struct{})))) }
 
 // diffListings returns the puts and deletions between two listings of a range.
 func diffListings(before, after cluster.Batch) (changes []cluster.Record) {
