@@ -84,7 +84,8 @@ linters:
           files: ["${base-path}/internal/control/**", "!$test"]
           allow: [
             $gostd, *cluster, *base, *lease, &control github.com/drm-cluster/drm/internal/control,
-            &events github.com/drm-cluster/drm/events$, &state github.com/drm-cluster/drm/state$, &nearest github.com/drm-cluster/drm/nearest$]
+            &events github.com/drm-cluster/drm/events$, &state github.com/drm-cluster/drm/state$, &nearest github.com/drm-cluster/drm/nearest$,
+            github.com/netresearch/go-cron$]
         3-feeds:
           list-mode: strict
           files: ["${base-path}/{resources,sink,internal/feed}/**", "!$test"]
@@ -98,7 +99,7 @@ linters:
           files: ["${base-path}/{measure,internal/node}/**", "!$test"]
           allow: [
             $gostd, *cluster, *base, *lease, *events, *state, *control, *feed, github.com/drm-cluster/drm/resources,
-            github.com/drm-cluster/drm/internal/node, github.com/netresearch/go-cron$, github.com/prometheus,
+            github.com/drm-cluster/drm/internal/node, github.com/prometheus,
             go.etcd.io/etcd/api/v3, go.etcd.io/etcd/client, go.uber.org/zap$, golang.org/x/sys, google.golang.org/grpc/grpclog$]
         1-library:
           list-mode: strict

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	scheduling "github.com/drm-cluster/drm/internal/node/schedule"
+	"github.com/drm-cluster/drm/internal/control/cron"
 )
 
 // Cron calls f once for each scheduled time, in one of the processes that call Cron with the same name. due is the
@@ -23,11 +23,13 @@ import (
 // schedule whose hour begins with * follows real time. On machines without a time zone database, import time/tzdata.
 //
 // Each time is recorded in etcd before f is called, so a run that fails, panics or dies with its process is not
-// repeated. Failures are logged, and "drm get locks" shows the last result. If times were missed, because all processes
-// were down or a run took too long, the newest runs immediately and the others never. The very first start of a
-// schedule runs no past time.
+// repeated. Failures are logged, and [Node.Schedules] reports the last runs. If times were missed, because all processes
+// were down or a run took too long, the newest runs immediately and the others are recorded as missed. A new schedule,
+// or a new expression, runs no past time.
 //
-// f runs under the lock name, so runs never overlap. The rules of [Node.Lock] apply to f and its context.
+// f runs under the lock name, so runs never overlap. The rules of [Node.Lock] apply to f and its context, except that
+// the context outlasts ctx by [Options.FinishTimeout]. If f stops early, it should return the context's error, so that
+// the run is recorded as interrupted.
 //
 // Cron continues through failed runs and etcd outages. It returns nil when ctx ends, or [ErrClosed] when the node is
 // closed, in both cases after f has returned. It fails immediately if schedule is invalid or never fires, or if etcd
@@ -36,14 +38,17 @@ func (n *Node) Cron(ctx context.Context, name, schedule string, f func(ctx conte
 	if err := cluster.CheckID(name); err != nil {
 		return fmt.Errorf("cron: name: %w", err)
 	}
-	expression, err := scheduling.Parse(schedule)
+	expression, err := cron.Parse(schedule)
 	if err != nil {
 		return fmt.Errorf("cron %s: %w", name, err)
 	}
 	if f == nil {
 		return fmt.Errorf("cron %s: the function is nil", name)
 	}
-	if err := n.core().RunSchedule(ctx, scheduling.Job{Name: name, Expression: expression, Func: f, Lock: n.Lock}); err != nil {
+	job := n.core().NewJob(name)
+	job.Expression, job.Lock = expression, n.Lock
+	job.Func = func(ctx context.Context, due time.Time) (*int, error) { return nil, f(ctx, due) }
+	if err := n.core().RunSchedule(ctx, job); err != nil {
 		return fmt.Errorf("cron %s: %w", name, err)
 	}
 	return nil

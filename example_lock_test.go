@@ -6,6 +6,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/drm-cluster/drm"
@@ -29,9 +30,9 @@ func ExampleNode_TryLock() {
 }
 
 func ExampleNode_Cron() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	node, err := drm.Open(ctx, drm.Options{})
+	node, err := drm.Open(ctx, drm.Options{FinishTimeout: 10 * time.Minute}) // a deploy lets the run end
 	if err != nil {
 		log.Fatal(err)
 	}

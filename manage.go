@@ -134,7 +134,7 @@ func (n *Node) Publish(ctx context.Context, all ...events.Event) ([]events.Recei
 	return receipts, nil
 }
 
-// ErrNotFound is matched by the errors of [Node.Get] and [Node.Retry] if the resource doesn't exist.
+// ErrNotFound is matched by the error about a resource or a schedule that doesn't exist.
 var ErrNotFound = cluster.ErrNoResource
 
 // Status describes a resource: its spec, its holder and its health.

@@ -69,6 +69,9 @@ type Options struct {
 	// DrainTimeout limits the hand-over of resources when the context of Run ends; default 19 s plus StopTimeout.
 	// Handlers that remain after it still have StopTimeout to return, but can no longer Save.
 	DrainTimeout time.Duration
+	// FinishTimeout is how long a run of Cron may continue after the context of Cron has ended, so that a deploy doesn't
+	// interrupt it. By default the run is cancelled immediately. Losing the lock, and Close, cancel it regardless.
+	FinishTimeout time.Duration
 
 	// Log receives the node's log lines; default: slog.Default(). Its handler is called from a separate goroutine, so a
 	// blocked log delays nothing: lines are dropped and counted instead.
@@ -158,7 +161,7 @@ func (o *Options) nodeConfig() (node.Config, error) {
 			NoBalance: o.NoBalance, Address: o.Address,
 		},
 		Etcd: etcd, TTL: o.TTL, TakeoverSlack: o.TakeoverSlack, DrainTimeout: o.DrainTimeout,
-		StopTimeout: o.StopTimeout, FencedHint: "return sooner when the context ends, or raise Options.StopTimeout",
+		FinishTimeout: o.FinishTimeout, StopTimeout: o.StopTimeout, FencedHint: "return sooner when the context ends, or raise Options.StopTimeout",
 		OutageErrors: []error{ErrFenced, ErrUnknownOutcome},
 
 		Log: o.Log, Registerer: o.Registerer, Hosts: o.Hosts, Environment: o.Environment,

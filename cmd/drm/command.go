@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/node/schedule"
+	"github.com/drm-cluster/drm/internal/control/cron"
 	"github.com/drm-cluster/drm/kinds"
 )
 
@@ -69,9 +69,11 @@ type execSettings struct {
 	commandSettings
 	node           string
 	ttl, onceIn    time.Duration
+	finishTimeout  time.Duration
+	skipExitCode   int
 	wait, etcdWait waitLimit
 	cron           string
-	schedule       *schedule.Expression
+	schedule       *cron.Expression
 }
 
 const execHelp = `Run a command while holding the distributed lock NAME. The lock is released when the command and all
@@ -81,9 +83,10 @@ terminated before another machine can start it. Linux only.
 Arguments, environment, streams, terminal and signals pass through, and no shell is involved.
 DRM_EPOCH is a fencing token. SIGTERM starts the grace period, and a second SIGTERM cuts it short.
 
-With --once-in, only the first caller in a period runs the command; the others exit with 0.
+With --once-in, only the first caller in a period runs the command; the others exit with
+--skip-exit-code and print nothing, so put pipes and redirections inside the command.
 With --cron, drm keeps running, and runs the command on one machine at each scheduled time. That time
-is in DRM_SCHEDULED.
+is in DRM_SCHEDULED. drm get schedules shows the runs of both.
 
 The exit code is the command's, or 128+n after signal n, except:
    69  etcd is unreachable
@@ -100,7 +103,7 @@ func newExec(p process) *cobra.Command {
 		Long:  execHelp,
 		Example: "  drm exec migrate -- ./migrate.sh                    # wait for the lock, then run\n" +
 			"  drm exec backup --once-in 5m -- ./backup.sh         # in the crontab of every machine\n" +
-			"  drm exec report --cron '0 9 * * 1' -- ./report.py   # without a cron daemon",
+			"  drm exec report --cron '0 9 * * 1' --finish-timeout 10m -- ./report.py",
 		Annotations: map[string]string{daemonAnnotation: "true"},
 		RunE: func(*cobra.Command, []string) error {
 			if err := s.complete(); err != nil {
@@ -115,11 +118,13 @@ func newExec(p process) *cobra.Command {
 	f.Var(&s.wait, "wait", "how long to wait for the lock; 0 tries once, and is the default with --once-in; with --cron, how late a run may start")
 	f.DurationVar(&s.onceIn, "once-in", 0, "run only if no machine has started NAME within this period; choose more than the clock skew and less than half the job's interval")
 	f.StringVar(&s.cron, "cron", "", "schedule: five crontab fields, @daily or @every 90s; in UTC unless prefixed with CRON_TZ=ZONE")
+	f.DurationVar(&s.finishTimeout, "finish-timeout", 0, "with --cron, how long a run may continue after SIGTERM before it is stopped; a second SIGTERM ends that time")
+	f.IntVar(&s.skipExitCode, "skip-exit-code", 0, "with --once-in, the exit code of the callers that don't run the command")
 	f.StringVar(&s.node, "node", "", "name of this lock holder in drm get and in errors (default: the host name)")
 	f.DurationVar(&s.ttl, "ttl", 0, "lease TTL: how long a lost machine keeps the lock; the command survives an etcd outage of half that (default 8s; 30s with --cron or --once-in)")
 	f.Var(&s.etcdWait, "wait-for-etcd", waitForEtcdUsage)
 	f.StringVar(&s.envFile, envFileFlag, "", "file with DRM_ and ETCDCTL_ variables, which the command does not inherit")
-	for _, name := range []string{"once-in", "cron"} {
+	for _, name := range []string{"once-in", "cron", "finish-timeout", "skip-exit-code"} {
 		_ = f.SetAnnotation(name, unboundFlag, []string{"a drm exec inside the command would inherit the variable"})
 	}
 	return cmd
@@ -127,9 +132,17 @@ func newExec(p process) *cobra.Command {
 
 // complete validates the flags and fills in their defaults.
 func (s *execSettings) complete() (err error) {
-	once, cron := s.flags.Changed("once-in"), s.flags.Changed("cron")
+	once, scheduled := s.flags.Changed("once-in"), s.flags.Changed("cron")
 	switch {
-	case once && cron:
+	case s.flags.Changed("finish-timeout") && !scheduled:
+		return errors.New("--finish-timeout requires --cron")
+	case s.flags.Changed("skip-exit-code") && !once:
+		return errors.New("--skip-exit-code requires --once-in")
+	case s.finishTimeout < 0:
+		return fmt.Errorf("--finish-timeout is %v; it must not be negative", s.finishTimeout)
+	case s.skipExitCode < 0 || s.skipExitCode > 255:
+		return fmt.Errorf("--skip-exit-code is %d; it must be from 0 to 255", s.skipExitCode)
+	case once && scheduled:
 		return errors.New("give --once-in or --cron, not both")
 	case once && s.onceIn < time.Second:
 		return fmt.Errorf("--once-in is %v; it must be at least 1s", s.onceIn)
@@ -137,16 +150,16 @@ func (s *execSettings) complete() (err error) {
 		return fmt.Errorf("--wait is %v; it must not be negative", &s.wait)
 	case once && !s.flags.Changed("wait"):
 		s.wait = 0
-	case cron:
-		s.schedule, err = schedule.Parse(s.cron)
+	case scheduled:
+		s.schedule, err = cron.Parse(s.cron)
 		if err != nil {
 			return fmt.Errorf("--cron: %w", err)
 		}
 	}
-	if !cron && s.flags.Changed("wait") && !s.flags.Changed("wait-for-etcd") {
+	if !scheduled && s.flags.Changed("wait") && !s.flags.Changed("wait-for-etcd") {
 		s.etcdWait = s.wait
 	}
-	if once || cron {
+	if once || scheduled {
 		s.ttl = cmp.Or(s.ttl, scheduledTTL)
 	}
 	s.node, err = resolveNodeID(s.node, "")

@@ -70,7 +70,7 @@ func runExecWorker(p process, s *execSettings, guard *supervise.Pipe, gone <-cha
 		return withExitCode(exitError, err)
 	}
 	e := &command.Exec{
-		Name: s.name, Argv: s.argv, Wait: time.Duration(s.wait), OnceIn: s.onceIn, Schedule: s.schedule,
+		Name: s.name, Argv: s.argv, Wait: time.Duration(s.wait), OnceIn: s.onceIn, Schedule: s.schedule, FinishTimeout: s.finishTimeout,
 		Commands: commands, Ignored: p.ignored, Warn: p.printLine,
 	}
 	e.CatchSignals(p.signals, gone)
@@ -88,7 +88,11 @@ func runExecWorker(p process, s *execSettings, guard *supervise.Pipe, gone <-cha
 		return withExitCode(exitConfig, err)
 	}
 	defer n.Close()
-	return classifyExecError(e.Run(n), cfg)
+	err = e.Run(n)
+	if errors.Is(err, command.ErrNotChosen) {
+		return &codedError{code: s.skipExitCode}
+	}
+	return classifyExecError(err, cfg)
 }
 
 // classifyExecError maps an error of command.Exec to an exit code. The command's own exit status is passed on without a

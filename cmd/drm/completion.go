@@ -22,7 +22,9 @@ var argCompleters = []struct {
 	commands []string
 	names    func(ctx context.Context, o *operator, typed string) ([]string, error)
 }{
-	{[]string{"get", "explain", "describe", "history", "edit", "remove", "pause", "resume", "retry", "restart", "tail", "send", "deliveries", "replay", "drop"}, resourceNames},
+	{[]string{"get", "describe", "remove", "pause", "resume"}, resourceAndScheduleNames},
+	{[]string{"explain", "history", "edit", "retry", "restart", "tail", "send", "deliveries", "replay", "drop"}, resourceNames},
+	{[]string{"trigger"}, scheduleNames},
 	{[]string{"cordon", "uncordon", "drain"}, nodeNames},
 	{[]string{"publish", "events"}, topicNames},
 }
@@ -113,6 +115,23 @@ func resourceNames(ctx context.Context, o *operator, typed string) ([]string, er
 		}
 	}
 	return slices.Compact(names), err
+}
+
+// scheduleNames returns "schedule/" if there are any or, once typed contains a slash, the schedules.
+func scheduleNames(ctx context.Context, o *operator, typed string) ([]string, error) {
+	names, err := o.control.ScheduleNames(ctx)
+	for i, name := range names {
+		if names[i] = "schedule/"; strings.Contains(typed, "/") {
+			names[i] += name
+		}
+	}
+	return slices.Compact(names), err
+}
+
+func resourceAndScheduleNames(ctx context.Context, o *operator, typed string) ([]string, error) {
+	schedules, _ := scheduleNames(ctx, o, typed) // a role may cover only resources
+	resources, err := resourceNames(ctx, o, typed)
+	return append(resources, schedules...), err
 }
 
 func nodeNames(ctx context.Context, o *operator, _ string) ([]string, error) {

@@ -32,15 +32,16 @@ func newDescribe(p process) *cobra.Command {
 		Long: "Show the details of a resource: the output of drm explain, its spec with secrets masked, its message\n" +
 			"rates, its recent history including errors, and its etcd keys.\n\n" +
 			"Rates and history are fetched from nodes at their advertised addresses. If no node responds, the\n" +
-			"rest is still shown.",
-		Example: "  drm describe webhook/shop",
+			"rest is still shown.\n\n" +
+			"For schedule/NAME, show the schedule's next time, processes and last 20 runs.",
+		Example: "  drm describe webhook/shop\n  drm describe schedule/backup",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			key, err := o.parseKey(args[0])
 			if err != nil {
 				return err
 			}
-			return o.withEtcd(func(ctx context.Context) error { return o.describe(ctx, key) })
+			return o.withEtcd(func(ctx context.Context) error { return o.dispatchKey(o.describe, o.describeSchedule)(ctx, key) })
 		},
 	}
 	o.operator.defineFlags(cmd.Flags())

@@ -41,8 +41,8 @@ func newGet(p process) *cobra.Command {
 			"holder doesn't respond.\n\n" +
 			"Keys that are not valid resource names, such as resources/websocket/a/b, are listed in full as\n" +
 			"malformed. The system resource trim/topics is listed only on request, or if it has a problem.\n\n" +
-			"Held locks, with holder and waiters, and schedules, with their last run, follow in separate tables.\n" +
-			"drm get locks and drm get lock/NAME show only those.",
+			"Held locks, with holder and waiters, and schedules, with their next time and last run, follow in\n" +
+			"separate tables. drm get locks shows only those two, and drm get schedules only the second.",
 		Example: "  drm get websocket --label zone=eu-1\n  drm get --state troubled -w\n  drm get -o json | jq '.[] | select(.phase != \"running\")'",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -55,23 +55,7 @@ func newGet(p process) *cobra.Command {
 				return withExitCode(exitUsage, fmt.Errorf("invalid resource name %q; use KIND or KIND/ID", args[0]))
 			}
 			o.kind, o.filter = key.Kind, control.NewStateFilter(o.states...)
-			return o.withEtcd(func(ctx context.Context) error {
-				switch locks, err := o.selectsLocks(ctx); {
-				case err != nil:
-					return err
-				case o.output == "yaml" && (locks || watch):
-					return withExitCode(exitUsage, errors.New("-o yaml exports specs; use -o json for locks and with --watch"))
-				case o.output == "yaml":
-					return o.export(ctx, key)
-				case locks:
-					return o.getLocks(ctx, key.ID, watch)
-				case watch:
-					return o.watchResources(ctx, key)
-				case one:
-					return o.getOne(ctx, key)
-				}
-				return o.getAll(ctx)
-			})
+			return o.withEtcd(func(ctx context.Context) error { return o.get(ctx, key, watch) })
 		},
 	}
 	o.defineFlags(cmd.Flags())
@@ -83,6 +67,29 @@ func newGet(p process) *cobra.Command {
 	_ = cmd.Flags().SetAnnotation(labelFlag, unboundFlag, []string{"DRM_LABEL has the labels of a node"})
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and print each change")
 	return cmd
+}
+
+// get prints what key selects. Its kind and its ID may be empty.
+func (c *getCommand) get(ctx context.Context, key cluster.Key, watch bool) error {
+	locks, lockErr := c.isPseudoKind(ctx, key.Kind, "lock")
+	schedules, scheduleErr := c.isSchedule(ctx, key.Kind)
+	switch err := cmp.Or(lockErr, scheduleErr); {
+	case err != nil:
+		return err
+	case schedules:
+		return c.getSchedules(ctx, key.ID, watch)
+	case c.output == "yaml" && (locks || watch):
+		return withExitCode(exitUsage, errors.New("-o yaml exports specs; use -o json for locks and with --watch"))
+	case c.output == "yaml":
+		return c.export(ctx, key)
+	case locks:
+		return c.getLocks(ctx, key.ID, watch)
+	case watch:
+		return c.watchResources(ctx, key)
+	case key.ID != "":
+		return c.getOne(ctx, key)
+	}
+	return c.getAll(ctx)
 }
 
 // resourceRow is a row of drm get: a resource or a malformed key.

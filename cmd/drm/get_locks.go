@@ -1,115 +1,92 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
 )
-
-// selectsLocks reports whether the argument of drm get refers to locks. A resource kind of the same name takes
-// precedence.
-func (c *getCommand) selectsLocks(ctx context.Context) (bool, error) {
-	if c.kind != "lock" && c.kind != "locks" {
-		return false, nil
-	}
-	exists, err := c.control.HasKind(ctx, c.kind)
-	return !exists && err == nil, err
-}
 
 // getLocks prints the named lock, or all locks if name is empty.
 func (c *getCommand) getLocks(ctx context.Context, name string, watch bool) error {
 	if watch || c.states != nil || c.labels != nil {
 		return withExitCode(exitUsage, errors.New("--watch, --state and --label are for resources, not for locks"))
 	}
-	locks, err := c.control.LockReports(ctx, c.prefix)
+	locks, schedules, err := c.control.ListLocksAndSchedules(ctx)
 	if err != nil {
 		return err
 	}
-	locks = slices.DeleteFunc(locks, func(l control.LockReport) bool { return name != "" && l.Name != name })
-	if len(locks) == 0 && name != "" {
-		return fmt.Errorf("lock %s is not held", name)
+	if name != "" {
+		locks = slices.DeleteFunc(locks, func(l control.Lock) bool { return l.Name != name })
+		schedules = slices.DeleteFunc(schedules, func(s control.Schedule) bool { return s.Name != name })
+		if len(locks)+len(schedules) == 0 {
+			return fmt.Errorf("lock %s is not held", name)
+		}
 	}
 	if c.output == "json" {
-		return printJSON(c.stdout, locks)
+		return printJSON(c.stdout, control.JoinLocks(locks, schedules))
 	}
-	_, err = c.stdout.Write(c.formatLocks(locks))
+	_, err = c.stdout.Write(c.formatLocks(locks, schedules))
 	return err
 }
 
-// appendLocks prints the locks and schedules, if there are any, below the table of all resources.
+// appendLocks prints the locks and schedules, if there are any, below the table of all resources. With --state, it
+// prints the schedules in those phases.
 func (c *getCommand) appendLocks(ctx context.Context) error {
-	if c.kind != "" || c.output == "json" || c.states != nil || c.labels != nil {
+	if c.kind != "" || c.output == "json" || c.labels != nil {
 		return nil
 	}
-	locks, err := c.control.LockReports(ctx, c.prefix)
+	locks, schedules, err := c.control.ListLocksAndSchedules(ctx)
+	if c.states != nil {
+		locks, schedules = nil, c.filterSchedules(schedules)
+	}
 	switch {
 	case errors.Is(err, cluster.ErrRefused): // the role may only read resources
 		return nil
-	case len(locks) == 0:
+	case err != nil || len(locks)+len(schedules) == 0:
 		return err
 	}
-	_, err = fmt.Fprintf(c.stdout, "\n%s", c.formatLocks(locks))
+	_, err = fmt.Fprintf(c.stdout, "\n%s", c.formatLocks(locks, schedules))
 	return err
 }
 
 // formatLocks returns a table of the held locks and a table of the schedules.
-func (c *getCommand) formatLocks(locks []control.LockReport) []byte {
-	held, schedules := lockRows(locks), scheduleRows(locks)
+func (c *getCommand) formatLocks(locks []control.Lock, schedules []control.Schedule) []byte {
 	switch {
-	case len(schedules) == 1:
-		return c.formatTable(held)
-	case len(held) == 1:
-		return c.formatWrappedTable(schedules)
+	case len(schedules) == 0:
+		return c.formatTable(lockRows(locks))
+	case len(locks) == 0:
+		return c.formatWrappedTable(scheduleRows(schedules))
 	}
-	return fmt.Appendf(nil, "%s\n%s", c.formatTable(held), c.formatWrappedTable(schedules))
+	return fmt.Appendf(nil, "%s\n%s", c.formatTable(lockRows(locks)), c.formatWrappedTable(scheduleRows(schedules)))
 }
 
-// scheduleRows returns a table of the schedules among locks, with the last run of each.
-func scheduleRows(locks []control.LockReport) [][]string {
-	rows := [][]string{{"SCHEDULE", "EXPRESSION", "LAST-RUN", "NODE", "RESULT"}}
-	for _, l := range locks {
-		s := l.Schedule
-		if s == nil {
-			continue
-		}
-		due, result := "", "no run yet"
-		if s.Result != "" {
-			due, result = s.Due.Format(time.RFC3339), strings.TrimSuffix(string(s.Result)+": "+s.Error, ": ")
-		}
-		rows = append(rows, []string{l.Name, s.Expression, due, s.Node, cmp.Or(l.Warning, result)})
+// abridgeNames lists the first five names, and counts the others.
+func abridgeNames(names []string) string {
+	const shown = 5
+	if len(names) > shown {
+		names = append(names[:shown:shown], fmt.Sprintf("and %d more", len(names)-shown))
 	}
-	return rows
+	return strings.Join(names, ", ")
 }
-
-// maxShownWaiters is the number of waiters that a row lists by name.
-const maxShownWaiters = 5
 
 // lockRows returns a table of the held locks, with holder and waiters.
-func lockRows(locks []control.LockReport) [][]string {
+func lockRows(locks []control.Lock) [][]string {
 	rows := [][]string{{"LOCK", "HOLDER", "ASKED", "WAITERS"}}
 	for _, l := range locks {
-		if l.Holder == nil {
-			continue
-		}
 		var waiters []string
-		for _, w := range l.Waiters[:min(len(l.Waiters), maxShownWaiters)] {
+		for _, w := range l.Waiters {
 			waiters = append(waiters, w.Node)
-		}
-		if more := len(l.Waiters) - maxShownWaiters; more > 0 {
-			waiters = append(waiters, fmt.Sprintf("and %d more", more))
 		}
 		asked := ""
 		if !l.Holder.Asked.IsZero() {
 			asked = formatAgo(l.Holder.Asked)
 		}
-		rows = append(rows, []string{l.Name, l.Holder.Node, asked, strings.Join(waiters, ", ")})
+		rows = append(rows, []string{l.Name, l.Holder.Node, asked, abridgeNames(waiters)})
 	}
 	return rows
 }

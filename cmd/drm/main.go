@@ -143,7 +143,8 @@ func newRoot(p process) *cobra.Command {
 	addGroup(root, "Running nodes:", newRun(p), newHealthcheck(p), newDoctor(p), newBench(p))
 	addGroup(root, "Running your own commands:", newExec(p), newWork(p))
 	addGroup(root, "Resources:", newGet(p), newExplain(p), newDescribe(p), newHistory(p), newTop(p), newTail(p),
-		newApply(p), newPut(p), newEdit(p), newRemove(p), newPause(p), newResume(p), newRetry(p), newRestart(p), newSend(p))
+		newApply(p), newPut(p), newEdit(p), newRemove(p), newPause(p), newResume(p), newRetry(p), newRestart(p),
+		newTrigger(p), newSend(p))
 	addGroup(root, "Nodes:", newNodes(p), newCordon(p), newUncordon(p), newDrain(p), newRebalance(p))
 	addGroup(root, "Events and webhooks:", newPublish(p), newEvents(p), newDeliveries(p), newReplay(p), newDrop(p), newTest(p))
 	root.AddCommand(newWorker(p), newEtcd(p), newFeed(p), newMan(p), newVersion(p))

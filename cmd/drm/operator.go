@@ -222,6 +222,8 @@ func (o *operator) unknownResourceError(s *cluster.Snapshot, key cluster.Key) er
 	const maxCandidates = 10_000 // bounds the search for a similar name
 	if id := nearest.Name(key.ID, ids[kind][:min(len(ids[kind]), maxCandidates)]); id != "" {
 		hint = fmt.Sprintf("; did you mean %s/%s?", kind, id)
+	} else if key.Kind == "schedule" {
+		hint = "; for a schedule, use drm describe or drm trigger"
 	}
 	return fmt.Errorf("no resource %s (no key %s%s)%s", key, o.prefix, path, hint)
 }

@@ -194,17 +194,18 @@ func newRemove(p process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "remove KIND/ID...",
 		Aliases: []string{"delete"},
-		Short:   "Delete resources",
+		Short:   "Delete resources or schedules",
 		Long: "Delete resources. Their holders stop them, and values that a program has saved for them are deleted.\n\n" +
 			"The state of built-in kinds, such as cursors and undelivered events, is deleted after the grace\n" +
 			"period of trim/topics, ten minutes by default. A resource that is put again before then, with the\n" +
 			"same URL and credentials, resumes where it stopped. Only a webhook with \"start\": \"now\" skips the\n" +
 			"events published meanwhile; drm deliveries shows how to send them. To retain all state, use\n" +
 			"drm pause instead.\n\n" +
+			"For schedule/NAME, delete the schedule and its runs. Its processes must have stopped.\n\n" +
 			"An error for one resource does not stop the others.",
 		Example: "  drm remove websocket/trades webhook/shop",
 		Args:    cobra.MinimumNArgs(1),
-		RunE:    o.forEachKey(o.remove),
+		RunE:    o.forEachKey(o.dispatchKey(o.remove, o.removeSchedule)),
 	}
 	o.defineFlags(cmd.Flags())
 	return cmd
@@ -222,13 +223,14 @@ func newPause(p process) *cobra.Command {
 	o := newOperator(p)
 	cmd := &cobra.Command{
 		Use:   "pause KIND/ID...",
-		Short: "Stop resources until they are resumed",
+		Short: "Stop resources or schedules until they are resumed",
 		Long: "Stop resources until drm resume. Their stored state is retained, including cursors and a webhook's\n" +
 			"undelivered events. The command sets \"paused\" in each spec, and leaves the rest of it as written. An\n" +
-			"error for one resource does not stop the others.",
-		Example: "  drm pause webhook/shop",
+			"error for one resource does not stop the others.\n\n" +
+			"For schedule/NAME, a run in progress continues, and the times that pass during the pause never run.",
+		Example: "  drm pause webhook/shop schedule/backup",
 		Args:    cobra.MinimumNArgs(1),
-		RunE:    o.forEachKey(func(ctx context.Context, key cluster.Key) error { return o.setPaused(ctx, key, true) }),
+		RunE:    o.forEachKey(o.newPauser(true)),
 	}
 	o.defineFlags(cmd.Flags())
 	return cmd
@@ -238,25 +240,38 @@ func newResume(p process) *cobra.Command {
 	o := newOperator(p)
 	cmd := &cobra.Command{
 		Use:   "resume KIND/ID...",
-		Short: "Resume paused resources",
+		Short: "Resume paused resources or schedules",
 		Args:  cobra.MinimumNArgs(1),
-		RunE:  o.forEachKey(func(ctx context.Context, key cluster.Key) error { return o.setPaused(ctx, key, false) }),
+		RunE:  o.forEachKey(o.newPauser(false)),
 	}
 	o.defineFlags(cmd.Flags())
 	return cmd
 }
 
-// setPaused pauses or resumes a resource, and prints whether that changed anything.
-func (o *operator) setPaused(ctx context.Context, key cluster.Key, paused bool) error {
-	changed, err := o.control.SetPaused(ctx, key, paused)
-	if err != nil {
-		return o.suggestIfMissing(ctx, key, err)
-	}
+// newPauser returns a function that pauses or resumes a resource or a schedule.
+func (o *operator) newPauser(paused bool) func(context.Context, cluster.Key) error {
+	return o.dispatchKey(func(ctx context.Context, key cluster.Key) error {
+		changed, err := o.control.SetPaused(ctx, key, paused)
+		if err != nil {
+			return o.suggestIfMissing(ctx, key, err)
+		}
+		return o.printPause(key, paused, changed)
+	}, func(ctx context.Context, key cluster.Key) error {
+		changed, err := o.control.PauseSchedule(ctx, key.ID, paused)
+		if err != nil {
+			return err
+		}
+		return o.printPause(key, paused, changed)
+	})
+}
+
+// printPause prints whether pausing or resuming has changed anything.
+func (o *operator) printPause(key cluster.Key, paused, changed bool) error {
 	msg := map[bool]string{true: "is paused", false: "is resumed"}
 	if !changed {
 		msg = map[bool]string{true: "was already paused", false: "was not paused"}
 	}
-	_, err = fmt.Fprintln(o.stdout, key, msg[paused])
+	_, err := fmt.Fprintln(o.stdout, key, msg[paused])
 	return err
 }
 

@@ -16,11 +16,15 @@
 //	                                     account.go   whether a stored position is of another account
 //	                                     etcd.go      a Client with its own connection
 //
-// Operations (spec.go, pause.go, retry.go, apply.go, sync.go, drain.go, locks.go, publish.go) return values and print
-// nothing. They need only the store, so they work without a live node. The package links no built-in kind: see Kind.
+// Schedules have a stored record (schedule_record.go) and one report (schedule_report.go).
+//
+// Operations (spec.go, pause.go, retry.go, apply.go, sync.go, drain.go, locks.go, once.go, schedule.go, publish.go)
+// return values and print nothing. They need only the store, so they work without a live node. The package links no
+// built-in kind: see Kind.
 package control
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 
@@ -39,6 +43,8 @@ type Kind struct {
 // Config configures a Client. Only Store is required.
 type Config struct {
 	Store Store
+	// Prefix is that of the cluster's keys, for advice that names a key; default /drm/.
+	Prefix string
 	// Kind returns a kind by name, or the zero Kind if this program doesn't have it.
 	Kind func(name string) Kind
 	// StoreError returns why the store refuses writes although it answers, such as an alarm.
@@ -63,6 +69,7 @@ func New(cfg Config) *Client {
 	if cfg.StoreError == nil {
 		cfg.StoreError = func() error { return nil }
 	}
+	cfg.Prefix = cmp.Or(cfg.Prefix, "/drm/")
 	cache := newCache()
 	cfg.Store = cachedStore{cfg.Store, cache}
 	return &Client{cfg, cache}

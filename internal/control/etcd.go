@@ -42,7 +42,7 @@ func Dial(cfg lease.Config, o EtcdOptions) (*Etcd, error) {
 		}
 		return alarm
 	})}
-	client := Config{Store: NewStore(store, lease.Boottime), StoreError: e.alarm, Publish: events.NewPublisher(store).Publish}
+	client := Config{Store: NewStore(store, lease.Boottime), Prefix: store.Prefix(), StoreError: e.alarm, Publish: events.NewPublisher(store).Publish}
 	if o.Kind != nil {
 		client.Kind = func(name string) Kind { return o.Kind(store, name) }
 	}

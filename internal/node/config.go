@@ -36,7 +36,7 @@ type Config struct {
 	// Sandbox is set by drmtest.
 	Sandbox Sandbox
 
-	TTL, TakeoverSlack, DrainTimeout, StopTimeout time.Duration
+	TTL, TakeoverSlack, DrainTimeout, StopTimeout, FinishTimeout time.Duration
 	// StopGrace is passed on as cluster.Config.StopGrace.
 	StopGrace time.Duration
 	// FencedHint is added to the log line before exit code 70.

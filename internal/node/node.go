@@ -36,6 +36,7 @@ import (
 	"github.com/drm-cluster/drm/internal/node/logs"
 	"github.com/drm-cluster/drm/internal/node/metrics"
 	"github.com/drm-cluster/drm/internal/node/page"
+	"github.com/drm-cluster/drm/internal/node/schedule"
 	"github.com/drm-cluster/drm/internal/node/server"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/state"
@@ -65,6 +66,7 @@ type Node struct {
 	reporter  *control.Reporter
 	history   *history.History
 	locker    *cluster.Locker
+	presence  *schedule.Presence
 
 	runners    map[string]cluster.Runner
 	singletons singletons
@@ -76,10 +78,10 @@ type Node struct {
 
 	loop    atomic.Pointer[cluster.Loop]
 	running atomic.Bool
-	runDone sync.WaitGroup
-	closing sync.Mutex    // held to close closed, and to begin Run
-	closed  chan struct{} // closed by Close
-	cleanup []func()      // called by Close
+	tasks   sync.WaitGroup // Run and RunSchedule
+	closing sync.Mutex     // held to close closed, and to add a task
+	closed  chan struct{}  // closed by Close
+	cleanup []func()       // called by Close
 }
 
 // Open connects to the store. ctx bounds only that. Close the node when it is no longer needed.
@@ -135,13 +137,13 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	if n.cfg.Sandbox != nil {
 		server.DisableCalls(n.access)
 	}
-	n.locker = n.newLocker()
+	n.locker, n.presence = n.newLocker(), schedule.NewPresence(n.store, n.cfg.TTL)
 	n.book = state.New(n.store, state.Options{Wrote: n.metrics.Wrote, Opened: n.ensureTrim, Restart: n.restartResource, Log: n.log})
 	n.history = history.New(n.store, n.access.Caller().WholeHistory)
 	operations := control.Config{Store: control.NewStore(n.store, n.clock), Kind: n.controlKind, Publish: n.publishEvents, TopicFull: n.topicFull}
 	if n.etcd != nil {
 		n.topics, n.publisher = events.Open(n.etcd, events.Options{Log: n.log}), events.NewPublisher(n.etcd)
-		operations.StoreError = n.etcd.Trouble
+		operations.Prefix, operations.StoreError = n.etcd.Prefix(), n.etcd.Trouble
 	}
 	n.api, n.reporter = control.New(operations), control.NewReporter(operations.Store)
 	n.control = n.api.WithCheck(n.AwaitEtcd).WithConfig(n.configureLibraryClient)
@@ -249,12 +251,23 @@ func (n *Node) Close() error {
 	}
 	n.closing.Unlock()
 	n.locker.Close()
-	n.runDone.Wait()
+	n.tasks.Wait()
 	if !first {
 		return nil
 	}
 	defer n.logQueue.Flush()
 	return n.releaseAll()
+}
+
+// addTask makes Close wait for tasks.Done. It returns false if the node is closed.
+func (n *Node) addTask() bool {
+	n.closing.Lock()
+	defer n.closing.Unlock()
+	if n.isClosed() {
+		return false
+	}
+	n.tasks.Add(1)
+	return true
 }
 
 // releaseAll runs the clean-up functions and closes the connection to etcd.

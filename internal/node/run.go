@@ -22,10 +22,13 @@ func (n *Node) Run(ctx context.Context) error {
 	if len(n.runners) == 0 {
 		return errors.New("run node: it has no handler; call Handle first, or kinds.Add")
 	}
-	if err := n.markRunning(); err != nil {
-		return fmt.Errorf("run node: %w", err)
+	if !n.addTask() {
+		return fmt.Errorf("run node: %w", lease.ErrClosed)
 	}
-	defer n.runDone.Done()
+	defer n.tasks.Done()
+	if n.running.Swap(true) {
+		return errors.New("run node: Run was already called; open a new node")
+	}
 	defer n.logQueue.Flush()
 	n.metrics.Know(slices.Collect(maps.Keys(n.runners)), nil)
 	n.metrics.Collect(n.stats)
@@ -49,20 +52,6 @@ func (n *Node) Run(ctx context.Context) error {
 		defer n.extension.Close()
 	}
 	return n.runWithServices(ctx, loop, n.services(pending))
-}
-
-// markRunning records that Run has begun. It returns an error if the node is closed or Run was called before.
-func (n *Node) markRunning() error {
-	n.closing.Lock()
-	defer n.closing.Unlock()
-	if n.isClosed() {
-		return lease.ErrClosed
-	}
-	if n.running.Swap(true) {
-		return errors.New("Run was already called; open a new node")
-	}
-	n.runDone.Add(1)
-	return nil
 }
 
 // newLoop creates the node's event loop. The loop's events also go to the given observers.

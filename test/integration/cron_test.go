@@ -88,7 +88,7 @@ func TestSchedulesAreListed(t *testing.T) {
 			cancel()
 			return result
 		}))
-		expect("get lock/report", `report +@yearly +\d+-01-01T00:00:00Z +web +`+want)
+		expect("get lock/report", `report +@yearly .* \d+-01-01T00:00:00Z +web +`+want)
 	}
 	w.must(w.Put(w.ctx, "schedules/crashed", `{"due":"2020-01-01T00:00:00Z","epoch":"1","result":"running"}`))
 	expect("get lock/crashed -o json", `"result": "interrupted"`)

@@ -3,12 +3,14 @@
 package integration
 
 import (
+	"encoding/json"
 	"syscall"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/test/long"
 )
 
@@ -26,6 +28,16 @@ func (w execWorld) readGrantedTTL(path string) time.Duration {
 	return time.Duration(lease.GrantedTTL) * time.Second
 }
 
+// readSchedule returns the report of the schedule "job".
+func (w execWorld) readSchedule() (s control.Schedule) {
+	w.t.Helper()
+	out, _ := w.runDrm("describe", "schedule/job", "-o", "json", "--prefix", w.Prefix)
+	if err := json.Unmarshal([]byte(out), &s); err != nil {
+		w.t.Fatalf("drm describe: %v\n%s", err, out)
+	}
+	return s
+}
+
 func TestExecOnceIn(t *testing.T) {
 	t.Parallel()
 	w := newExecWorld(t)
@@ -35,7 +47,8 @@ func TestExecOnceIn(t *testing.T) {
 		if got := w.readGrantedTTL(execOnceMark); got != 2*time.Hour {
 			w.t.Errorf("the mark lasts %v, want 2h", got)
 		}
-		w.awaitListing(`job +once in 2h.* web`)
+		w.awaitListing(`job +once in 2h.* web +succeeded`)
+		w.startExec("--once-in 2h --skip-exit-code 99 -- echo ran").expectExit(99, "", "")
 		if malformed := w.clusterInfo(w.start("n1")).Malformed; len(malformed) > 0 {
 			w.t.Errorf("a node reports malformed keys: %v", malformed)
 		}
@@ -44,6 +57,14 @@ func TestExecOnceIn(t *testing.T) {
 		w.startExec("--once-in 1h -- ./missing").expectExit(127, "", "drm: .*") // leaves the run to another machine
 		w.startExec("--once-in 1h -- false").expectExit(1, "", "")
 		w.startExec("--once-in 1h -- echo ran").expectExit(0, "", "")
+		w.must(w.Delete(w.ctx, execOnceMark))
+		w.awaitListing(`job +once in 1h.* troubled .* failed: exit code 1`)
+	})
+	w.runCase("paused and removed", func(w execWorld) {
+		w.startExec("--once-in 1h --skip-exit-code 99 -- echo ran").expectExit(0, "ran", "")
+		w.must(w.Delete(w.ctx, execOnceMark))
+		w.startScript(`drm pause schedule/job; drm exec job --once-in 1h --skip-exit-code 99 -- echo ran; echo code $?
+			drm remove schedule/job; drm exec job --once-in 1h -- echo ran`).expectExit(0, ".* is paused\ncode 99\n.* is removed\nran", "")
 	})
 }
 
@@ -51,6 +72,9 @@ func testExecRunOutlastsThePeriod(w execWorld) {
 	holder := w.startHolder("--node first --once-in " + ttl.String())
 	w.awaitDeleted(execOnceMark)
 	w.startExec("--once-in 1h -- echo ran").expectExit(75, "", "drm: not started.* first")
+	if s := w.readSchedule(); len(s.Runs) != 2 || s.Runs[0].Result != control.RunSkipped || s.Runs[1].Result != control.RunRunning {
+		w.t.Errorf("the runs are %+v, want one that is skipped because the other is running", s.Runs)
+	}
 	w.startExec("--once-in 1h -- echo ran").expectExit(0, "", "")
 	w.must(w.Delete(w.ctx, execOnceMark))
 	waiter := w.startExec("--once-in 1h --wait 1h -- probe ready")
@@ -100,10 +124,10 @@ func TestExecCronObeysTheRecord(t *testing.T) {
 		"first start":   {listing: `job +@every 240000h`},
 		"one time due":  {`{"due":"2000-01-01T00:00:00Z"}`, "--wait 240000h", execRareDue + " +web +succeeded", execRareDue, ""},
 		"two times due": {old, "", execRareDue + " +web +succeeded", execRareDue, `.* missed=1 .*`},
-		"too late":      {old, "--wait 10m", execRareDue + " +web +skipped", "", `.*too late.*`},
+		"too late":      {old, "--wait 10m", execRareDue + " was skipped", "", `(?s).*too late.*`},
 		"record ahead":  {`{"due":"2999-01-01T00:00:00Z"}`, "", `ahead.*schedules/job`, "", `.*ahead.*delete.*schedules/job.*`},
 		"other expression": {
-			`{"due":"` + execRareDue + `","expression":"@daily"}`, "", `job +@daily`, "", `.*expression differs.*@daily.*`,
+			`{"due":"2000-01-01T00:00:00Z","expression":"@yearly"}`, "", `job +@every 240000h .*no run yet.* was missed`, "", `.*expression has changed.*`,
 		},
 	} {
 		w.runCase(name, func(w execWorld) {
@@ -141,11 +165,13 @@ func TestExecCronAfterABadRun(t *testing.T) {
 	})
 	w.runCase("stopped", func(w execWorld) {
 		w.recordDueRun()
-		machine := w.startHolder(execRareCron + "--grace 0")
+		machine := w.startHolder(execRareCron)
 		w.awaitListing(execRareDue + " +web +running")
 		machine.sendSignal(syscall.SIGTERM)
-		machine.expectExit(0, "(terminated)?", "")
-		w.awaitListing("web +interrupted")
+		machine.expect("terminated")
+		machine.sendInput("end\n") // the command exits with 0, as many do after SIGTERM
+		machine.expectExit(0, "read end", "(?s).*was interrupted.*"+execRareDue[:10]+".*")
+		w.awaitListing("web +interrupted: stopped by the shutdown")
 	})
 	w.runCase("crashed", func(w execWorld) {
 		w.recordDueRun()
@@ -160,12 +186,44 @@ func TestExecCronAfterABadRun(t *testing.T) {
 	})
 }
 
+func TestExecCronFinishesItsRun(t *testing.T) {
+	t.Parallel()
+	w := newExecWorld(t)
+	const stopped = "(?s).*once the scheduled run has ended.*was interrupted.*"
+	shutDown := func(w execWorld, timeout string) *execScript {
+		w.recordDueRun()
+		machine := w.startHolder(execRareCron + "--finish-timeout " + timeout)
+		machine.sendSignal(syscall.SIGTERM)
+		machine.awaitStderr("once the scheduled run has ended")
+		return machine
+	}
+	w.runCase("in time", func(w execWorld) {
+		machine := shutDown(w, "1h")
+		machine.sendInput("end\n")
+		machine.expectExit(0, "read end", ".*once the scheduled run has ended.*")
+		w.awaitListing("web +succeeded")
+	})
+	w.runCase("too late", func(w execWorld) {
+		machine := shutDown(w, "1ms")
+		machine.expect("terminated")
+		machine.sendInput("end\n")
+		machine.expectExit(0, "read end", stopped)
+	})
+	w.runCase("lock lost", func(w execWorld) {
+		machine := shutDown(w, "1h")
+		_, err := w.Client.Delete(w.ctx, w.Prefix+"turns/job/", clientv3.WithPrefix())
+		w.must(err)
+		machine.expectExit(0, "(terminated)?", stopped)
+		w.awaitListing("web +interrupted: stopped: lost the lock")
+	})
+}
+
 func TestExecScheduledRunsDefaultToALongerTTL(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
-	w.recordDueRun()
 	for _, flags := range []string{"--once-in 1h ", execRareCron} {
+		w.recordDueRun()
 		holder := w.startScript("unset DRM_TTL; exec drm exec job " + flags + "-- probe ready read")
 		holder.expectProcess("ready")
 		if got := w.readGrantedTTL("turns/job/"); got != 30*time.Second {
@@ -173,6 +231,7 @@ func TestExecScheduledRunsDefaultToALongerTTL(t *testing.T) {
 		}
 		holder.sendSignal(syscall.SIGTERM)
 		holder.expect("terminated")
-		holder.finishCommand()
+		holder.sendInput("end\n")
+		holder.expectExit(0, "read end", "(?s).*")
 	}
 }

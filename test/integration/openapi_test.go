@@ -55,6 +55,14 @@ func apiCalls(socketSpec, receiverURL string) []apiCall {
 		{"listDeliveries", hook + "/deliveries", "", 200},
 		{"replayEvents", hook + "/replay", `{"since": "1h", "dry_run": true}`, 200},
 		{"dropEvents", hook + "/drop", `{"all": "dead"}`, 200},
+		{"getSchedule", "/v1/schedules/busy", "", 200},
+		{"getSchedule", "/v1/schedules/missing", "", 404},
+		{"pauseSchedule", "/v1/schedules/busy/pause", "", 200},
+		{"resumeSchedule", "/v1/schedules/busy/resume", "", 200},
+		{"triggerSchedule", "/v1/schedules/busy/trigger", "", 200},
+		{"triggerSchedule", "/v1/schedules/unused/trigger", "", 409},
+		{"removeSchedule", "/v1/schedules/busy", "", 409},
+		{"removeSchedule", "/v1/schedules/unused", "", 204},
 		{"getHistoryEntry", "/v1/history/ENTRY", "", 200},
 		{"drainNode", "/v1/nodes/n1/drain", `{"dry_run": true, "force": true}`, 200},
 		{"drainNode", "/v1/nodes/n1/drain", "", 409},
@@ -101,6 +109,10 @@ func TestOpenAPI(t *testing.T) {
 	receiver := httptest.NewServer(http.NotFoundHandler())
 	defer receiver.Close()
 
+	for _, name := range []string{"busy", "unused"} {
+		w.must(w.Put(w.ctx, "schedules/"+name, `{"expression":"@daily","due":"2020-01-01T00:00:00Z","node":"a","epoch":"7","result":"failed"}`))
+	}
+	w.must(w.Put(w.ctx, "schedules-processes/busy/1", `{"node":"a","expression":"@daily"}`))
 	operations := n.operations()
 	var history struct{ Entries []struct{ ID string } }
 	w.eventually("the history has begun", func() (bool, string) {

@@ -16,7 +16,7 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "A period of --once-in has one run.", broken: "a command is skipped after a lost answer",
-		edits: []edit{{"internal/control/locks.go", " || answer.Results[0].Read[0].Lease == op.Lease", ""}},
+		edits: []edit{{"internal/control/once.go", " || answer.Results[0].Read[0].Lease == op.Lease", ""}},
 		test:  "TestMarkOnceHasOneWinnerPerPeriod", output: `first is false`, in: "internal/control",
 	},
 	{
@@ -43,11 +43,6 @@ var controlMutants = []mutant{
 		rule: "Every interface of a node honours its backlog limit.", broken: "Publish ignores the backlog limit",
 		edits: []edit{{"internal/control/publish.go", "= c.CheckTopicRoom(ctx, e.Topic)", "= nil"}},
 		in:    "test/integration", test: "TestInterfacesPublishAlike", output: `HTTP refuses`,
-	},
-	{
-		rule: "A schedule's record is fenced by its lock.", broken: "a replaced lease counts as a lost lock",
-		edits: []edit{{"internal/control/locks.go", "		return w.Write(ctx, s)\n", "		return ErrScheduleConflict\n"}},
-		in:    "test/library", test: "TestKeysMoveToNewLeases", output: `was recorded as`,
 	},
 	{
 		rule: "Sync never overwrites a pause.", broken: "Sync writes without guards",
@@ -91,7 +86,7 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "A schedule's record is fenced by its lock.", broken: "a former holder records a run",
-		edits: []edit{{"internal/control/locks.go", "{w.record, w.lock}", "{w.record, w.record}"}},
+		edits: []edit{{"internal/control/schedule.go", "op.If = append(op.If, lock)", "_ = lock"}},
 		in:    "internal/node/schedule", test: "TestFaultsWhileRecording", output: `without the lock`,
 	},
 	{

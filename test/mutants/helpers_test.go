@@ -2,7 +2,7 @@
 
 package mutants
 
-// helpersMutants break the rules of internal/node/logs, internal/node/schedule, internal/feed/secrets and internal/base.
+// helpersMutants break the rules of internal/node/logs, internal/feed/secrets and internal/base.
 var helpersMutants = []mutant{
 	{
 		rule: "A line that is too long is not kept.", broken: "an oversized line is buffered to its end",
@@ -13,16 +13,6 @@ var helpersMutants = []mutant{
 		rule: "The log's queue is bounded.", broken: "the queue keeps every line",
 		edits: []edit{{"internal/node/logs/queue.go", "len(q.waiting) >= queueLength {", "false {"}},
 		test:  "TestQueueDrops", output: `0 records were dropped`, in: "internal/node/logs",
-	},
-	{
-		rule: "A scheduled time runs at most once.", broken: "a time that is not recorded runs",
-		edits: []edit{{"internal/node/schedule/job.go", "if err := write(run); err != nil {", "if err := write(run); false {"}},
-		in:    "internal/node/schedule", test: "TestFaultsWhileRecording", output: `ran \[00:01|without the lock`,
-	},
-	{
-		rule: "A fixed time that daylight saving repeats runs once.", broken: "a repeated hour runs twice",
-		edits: []edit{{"internal/node/schedule/expression.go", " || beforeJump.After(earliest)", ""}},
-		in:    "internal/node/schedule", test: "TestNext", output: `want 2025-10-27`,
 	},
 	{
 		rule: "A key in the path of a url is always masked.", broken: "paths are shown as they are",

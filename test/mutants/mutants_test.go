@@ -59,7 +59,7 @@ func mutants() []mutant {
 	return slices.Concat(
 		electionMutants, limboMutants, outageMutants, planMutants, lockMutants, containMutants,
 		startMutants, stopMutants, trustMutants, writeMutants,
-		controlMutants, engineMutants, eventsMutants, helpersMutants, historyMutants, kindsMutants, leaseMutants,
+		controlMutants, engineMutants, eventsMutants, helpersMutants, scheduleMutants, historyMutants, kindsMutants, leaseMutants,
 		libraryMutants, metricsMutants, pollMutants, postMutants, redisMutants, resourcesMutants,
 		serverMutants, sinkMutants, stateMutants, superviseMutants, trimMutants, webhookMutants,
 		websocketMutants,

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control/cron"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/node/schedule"
 	"github.com/drm-cluster/drm/internal/node/supervise"
@@ -22,6 +24,10 @@ import (
 
 // ErrWaitExpired means that Exec.Wait has expired and the command was not started.
 var ErrWaitExpired = errors.New("--wait has expired")
+
+// ErrNotChosen means that the command was not started because another caller has run it in the period of Exec.OnceIn,
+// or its schedule is paused.
+var ErrNotChosen = errors.New("this caller doesn't run the command")
 
 // SignalError means that a signal interrupted the wait, and the command was not started.
 type SignalError syscall.Signal
@@ -43,7 +49,9 @@ type Exec struct {
 	Wait time.Duration
 	// At most one of OnceIn and Schedule is set.
 	OnceIn   time.Duration
-	Schedule *schedule.Expression
+	Schedule *cron.Expression
+	// FinishTimeout is how long a scheduled run may continue after SIGTERM before its grace period begins.
+	FinishTimeout time.Duration
 
 	Commands *supervise.Commands
 	// Ignored lists the signals that were ignored when drm started, as under nohup. The command ignores them too.
@@ -59,8 +67,9 @@ type Exec struct {
 	stopping   context.Context // canceled when the grace period begins
 	stop       context.CancelFunc
 
-	mu      sync.Mutex // serializes signal handling with command starts
-	running *supervise.Command
+	mu        sync.Mutex // serializes signal handling with command starts
+	running   *supervise.Command
+	finishing bool // a SIGTERM has begun FinishTimeout
 }
 
 // CatchSignals handles signals until the process exits, starting with those already in the channel. It must be called
@@ -80,14 +89,16 @@ func (e *Exec) CatchSignals(signals chan os.Signal, supervisorGone <-chan struct
 			case <-supervisorGone:
 				supervisorGone = nil
 				e.Commands.CutGrace()
+				e.stop()
 				e.handleSignal(syscall.SIGTERM)
 			}
 		}
 	}()
 }
 
-// handleSignal refuses SIGTSTP, starts the grace period on the first SIGTERM and cuts it short on the second. It
-// forwards all other signals, and the second SIGTERM, to the running command.
+// handleSignal refuses SIGTSTP, starts the grace period on the first SIGTERM and cuts it short on the second. With
+// FinishTimeout, one more SIGTERM comes before those, which starts that timeout. handleSignal forwards all other signals,
+// and the last SIGTERM, to the running command.
 func (e *Exec) handleSignal(s syscall.Signal) {
 	if s == syscall.SIGTSTP {
 		if e.terminal.job > 1 {
@@ -102,6 +113,11 @@ func (e *Exec) handleSignal(s syscall.Signal) {
 		e.cancelWait(SignalError(s))
 	}
 	if s == syscall.SIGTERM {
+		if e.FinishTimeout > 0 && !e.finishing {
+			e.finishing = true
+			time.AfterFunc(e.FinishTimeout, e.stop)
+			return
+		}
 		if e.stopping.Err() == nil {
 			e.stop() // Command.Wait sends the signal
 			return
@@ -114,32 +130,56 @@ func (e *Exec) handleSignal(s syscall.Signal) {
 }
 
 // Run runs the command under a lock of node n. The error matches drm.ErrFenced if the lock was lost. Otherwise it may
-// be an ExitError, *StartError, SignalError, drm.ErrLocked, ErrWaitExpired, or an etcd error.
+// be an ExitError, *StartError, SignalError, drm.ErrLocked, ErrWaitExpired, ErrNotChosen, or an etcd error.
 func (e *Exec) Run(n *node.Node) error {
 	e.node = n
 	if e.Schedule != nil {
-		return n.RunSchedule(e.waiting, schedule.Job{
-			Name: e.Name, Expression: e.Schedule, MaxDelay: cmp.Or(e.Wait, time.Second), Func: e.runScheduled, Lock: (*drm.Node)(n).Lock,
-		})
+		job := n.NewJob(e.Name)
+		job.Expression, job.MaxDelay, job.FinishTimeout = e.Schedule, cmp.Or(e.Wait, time.Second), e.FinishTimeout
+		job.Func, job.Lock = e.runScheduled, (*drm.Node)(n).Lock
+		return n.RunSchedule(e.waiting, job)
 	}
-	began := time.Now()
+	deadline := time.Now().Add(e.Wait)
 	if err := n.AwaitEtcd(e.waiting); err != nil {
 		return err
 	}
 	if e.OnceIn > 0 {
-		if first, err := n.MarkOnce(e.waiting, e.Name, e.OnceIn); !first {
-			return cmp.Or(context.Cause(e.waiting), err)
-		}
+		return e.runOnce(deadline)
 	}
-	return e.runLocked(e.Wait - time.Since(began))
+	_, err := e.runLocked(deadline, func(ctx context.Context) error { return e.runCommand(ctx) })
+	return err
 }
 
-// runLocked waits up to wait for the lock, and runs the command once.
-func (e *Exec) runLocked(wait time.Duration) (err error) {
-	locks, called := (*drm.Node)(e.node), false
+// runOnce runs the command if this is the first caller in the period, and records the run.
+func (e *Exec) runOnce(deadline time.Time) error {
+	if first, err := e.node.MarkOnce(e.waiting, e.Name, e.OnceIn); !first {
+		return cmp.Or(context.Cause(e.waiting), err, ErrNotChosen)
+	}
+	var result error
+	job := e.node.NewJob(e.Name)
+	job.Log = slog.New(slog.DiscardHandler) // the exit code tells the result, and cron mails every line
+	job.Func = func(ctx context.Context, _ time.Time) (*int, error) {
+		result = e.runCommand(ctx)
+		return e.describeRun(result)
+	}
+	called, err := e.runLocked(deadline, func(ctx context.Context) error {
+		if !job.RunOnce(ctx, e.OnceIn) {
+			return ErrNotChosen
+		}
+		return result
+	})
+	if !called {
+		job.SkipOnce(context.Background(), e.OnceIn, err)
+	}
+	return err
+}
+
+// runLocked waits for the lock until deadline, and calls f once.
+func (e *Exec) runLocked(deadline time.Time, f func(context.Context) error) (called bool, err error) {
+	locks, wait := (*drm.Node)(e.node), time.Until(deadline)
 	run := func(ctx context.Context, _ int64) error {
 		called = true
-		return e.runCommand(ctx)
+		return f(ctx)
 	}
 	decided := func() bool {
 		return called || e.waiting.Err() != nil || errors.Is(err, drm.ErrLocked) || errors.Is(err, cluster.ErrRefused)
@@ -149,7 +189,7 @@ func (e *Exec) runLocked(wait time.Duration) (err error) {
 		defer cancel()
 		// If the wait was too short for etcd to respond, fall through to TryLock, as if there were no wait.
 		if err = locks.Lock(ctx, e.Name, run); decided() || wait >= time.Second {
-			return err
+			return called, err
 		}
 	}
 	for range maxLockAttempts {
@@ -157,19 +197,32 @@ func (e *Exec) runLocked(wait time.Duration) (err error) {
 			break
 		}
 	}
-	return err
+	return called, err
 }
 
 // runScheduled runs the command for the scheduled time due. Ctrl-C during the run stops the schedule.
-func (e *Exec) runScheduled(ctx context.Context, due time.Time) error {
-	err := e.runCommand(ctx, "DRM_SCHEDULED="+due.Format(time.RFC3339))
+func (e *Exec) runScheduled(ctx context.Context, due time.Time) (exitCode *int, err error) {
+	err = e.runCommand(ctx, "DRM_SCHEDULED="+due.Format(time.RFC3339))
 	if errors.Is(err, ExitError(syscall.SIGINT)) && e.terminal.InForeground() { // Ctrl-C, while the run had the terminal
 		e.cancelWait(SignalError(syscall.SIGINT))
 	}
-	if err != nil && e.waiting.Err() != nil {
-		return ctx.Err() // recorded as interrupted
+	return e.describeRun(err)
+}
+
+// describeRun converts the result of runCommand to that of a schedule.Job's Func. A command that drm has stopped counts
+// as interrupted even if it exits with 0, as many do on SIGTERM.
+func (e *Exec) describeRun(err error) (exitCode *int, _ error) {
+	if exit, exited := errors.AsType[ExitError](err); exited || err == nil {
+		exitCode = new(supervise.ExitCode(syscall.WaitStatus(exit)))
 	}
-	return err
+	if lost, ok := errors.AsType[*LostError](err); ok {
+		return nil, fmt.Errorf("%w: %w", schedule.ErrStopped, lost)
+	}
+	cause := context.Cause(e.waiting)
+	if e.stopping.Err() != nil || err != nil && cause != nil && (exitCode == nil || cause != SignalError(syscall.SIGTERM)) { //nolint:errorlint // it is not wrapped
+		return exitCode, fmt.Errorf("%w by the shutdown of its process", schedule.ErrStopped)
+	}
+	return exitCode, err
 }
 
 // runCommand runs the command, and returns when it and all of its descendants have exited. ctx is used only to find the

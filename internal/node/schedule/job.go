@@ -1,204 +1,278 @@
 // Package schedule runs a function once for each time of a cron expression, in one of several processes.
 //
-// Every process takes a turn at start and at each scheduled time:
+// Every process announces itself (presence.go), and watches the schedule's record and the clock (job.go). When a time is
+// due, or an operator has triggered a run, the processes compete for a turn (turn.go):
 //
-//	take the lock ─▶ read the record ─▶ record the newest time, if it is later ─▶ run ─▶ record the result
+//	take the lock ─▶ record the newest time, unless another process has ─▶ run ─▶ record the result
 //
-// A time is recorded before it runs, so it never runs twice. The lock keeps runs from overlapping.
+// A time is recorded before it runs, so it never runs twice, and the same write records the older times that never will.
+// The lock keeps runs from overlapping. Nobody queues for it during a run, because a process that freezes in the queue
+// would block the schedule until its lease expires.
 package schedule
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/callback"
-	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/control/cron"
 	"github.com/drm-cluster/drm/lease"
 )
 
 const (
-	requestTimeout = 2 * time.Second // of one write
+	requestTimeout = 2 * time.Second // of one read or update of the record
 	retryPause     = 250 * time.Millisecond
-	maxTurnPause   = 8 * time.Second // between turns that fail
-	recheckAfter   = time.Minute     // for a record with a warning, so that its deletion is noticed before the next time
-	maxErrorBytes  = 500
+	maxRetryPause  = 8 * time.Second
+	// lockPollInterval is how often a standby checks that the run in progress still has its lock.
+	lockPollInterval = 2 * time.Second
+	// recheckInterval is how often the record is read although the watch has reported nothing.
+	recheckInterval = time.Minute
 )
 
 // Job is one process's part in a schedule.
 type Job struct {
 	Name       string
-	Expression *Expression
+	Expression *cron.Expression
 	// MaxDelay, if positive, is how late a run may begin. A later one is skipped.
 	MaxDelay time.Duration
-	// Func is called for each run. Control.EnclosingLock finds the run's lock and epoch in ctx.
-	Func func(ctx context.Context, due time.Time) error
+	// FinishTimeout is how long the context of Func outlasts that of Run.
+	FinishTimeout time.Duration
+	// Func is called for each run. Control.EnclosingLock finds the run's lock and epoch in ctx. exitCode is nil unless
+	// a command has run.
+	Func func(ctx context.Context, due time.Time) (exitCode *int, err error)
 	// Lock is drm.Node.Lock, of the node that the fields below describe.
 	Lock func(ctx context.Context, name string, f func(context.Context, int64) error) error
 
-	Node, Prefix string
-	Control      *control.Client
-	Log          *slog.Logger
-	Closed       <-chan struct{}
-	Now          func() time.Time // the wall clock
+	Node     string
+	Control  *control.Client
+	Presence *Presence
+	Log      *slog.Logger
+	Closed   <-chan struct{}
+	Now      func() time.Time // the wall clock
 
-	checked         time.Time // when the record was last compared with the clock
-	warning         string    // about the record at that time
-	otherExpression string    // the last one that was warned about
+	changed    chan int64   // has the revision of the record's latest change, until that is received
+	unrecorded *control.Run // a result that has not reached the store
+
+	warning, otherExpression string // the last ones that were logged
 }
 
-// Run takes turns until ctx ends, and then returns nil. It returns an error if the node is closed, the caller already
-// holds the lock, or the store refuses a request before any turn has succeeded.
+// Run runs the schedule until ctx ends, and then returns nil. It returns an error if the node is closed, the caller
+// already holds the lock, or the store refuses the first requests.
 func (j *Job) Run(ctx context.Context) error {
-	started, pause := false, retryPause
-	for {
-		err := j.Lock(ctx, j.Name, j.takeTurn)
+	if j.Control.EnclosingLock(ctx, j.Name) != nil {
+		return j.Lock(ctx, j.Name, nil) // it fails, with advice about nested locks
+	}
+	j.changed = make(chan int64, 1)
+	err := j.repeat(ctx, func(ctx context.Context) (done bool, err error) { return true, j.introduce(ctx) }, true)
+	if err != nil || ctx.Err() != nil {
+		return err
+	}
+	var background sync.WaitGroup
+	defer background.Wait()
+	present, leave := context.WithCancel(context.WithoutCancel(ctx)) // the process has the schedule until its last run ends
+	defer leave()
+	announcement := j.Presence.announce(ctx, j.Name, control.Process{Node: j.Node, Expression: j.Expression.String()}, j.Log)
+	background.Go(func() { announcement.maintain(present) })
+	background.Go(func() { j.watchRecord(present) })
+	defer func() { _ = j.recordResult(present) }() // without it, the run counts as interrupted
+	return j.repeat(ctx, func(ctx context.Context) (done bool, err error) { return false, j.advance(ctx) }, false)
+}
+
+// repeat calls step until that is done or ctx ends, and backs off after errors. It fails if the node is closed, and if
+// starting is set and the store refuses a request.
+func (j *Job) repeat(ctx context.Context, step func(context.Context) (done bool, err error), starting bool) error {
+	for pause := retryPause; ; {
+		done, err := step(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return nil
 		case times.IsClosed(j.Closed):
 			return lease.ErrClosed
-		case err == nil:
-			started, pause = true, retryPause
-			j.awaitNextTurn(ctx)
-		case errors.Is(err, cluster.ErrLocked), !started && errors.Is(err, cluster.ErrRefused):
+		case err == nil && done, starting && errors.Is(err, cluster.ErrRefused):
 			return err
+		case err == nil:
+			pause = retryPause
 		default:
 			if pause == retryPause {
 				j.Log.Warn("the schedule's lock or record is unavailable; retrying", "err", err)
 			}
 			j.sleep(ctx, pause)
-			pause = min(2*pause, maxTurnPause)
+			pause = min(2*pause, maxRetryPause)
 		}
 	}
 }
 
-// sleep waits for d. It returns false as soon as ctx ends or the node is closed.
+// sleep waits for d. It returns false as soon as the record changes, ctx ends or the node is closed.
 func (j *Job) sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
 		return true
+	case <-j.changed:
 	case <-ctx.Done():
 	case <-j.Closed:
 	}
 	return false
 }
 
-// awaitNextTurn returns at the next scheduled time, or when the clock was set back. It reads the clock every second,
-// because timers notice neither a suspend nor a clock that is set.
-func (j *Job) awaitNextTurn(ctx context.Context) {
-	next := j.Expression.Next(j.checked)
-	if recheck := j.checked.Add(recheckAfter); next.IsZero() || j.warning != "" && recheck.Before(next) {
-		next = recheck
+// readClock returns the wall clock in whole seconds, as scheduled times are.
+func (j *Job) readClock() time.Time { return j.Now().UTC().Truncate(time.Second) }
+
+// update calls Control.UpdateSchedule with a timeout.
+func (j *Job) update(ctx context.Context, epoch int64, change control.ScheduleChange) (*control.ScheduleRecord, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	return j.Control.UpdateSchedule(ctx, j.Name, epoch, change)
+}
+
+// introduce makes this process's expression the recorded one. A new expression counts from now.
+func (j *Job) introduce(ctx context.Context) error {
+	if _, err := j.Control.FindLock(ctx, j.Name, 0); errors.Is(err, cluster.ErrRefused) { // don't find that out at the first run
+		return err
+	}
+	var missed cron.Span
+	_, err := j.update(ctx, 0, func(s *control.ScheduleRecord, processes []control.Process) error {
+		now, own := j.readClock(), j.Expression.String()
+		j.logWarning(s, now)
+		switch missed = (cron.Span{}); {
+		case s.Since.IsZero():
+			s.Since = now
+		case s.Expression != own && s.Expression != "":
+			set, _ := s.Times(processes) // the times of an invalid expression are unknown
+			missed = s.Miss(set, now, "the expression was changed before the time was run")
+			s.Since = times.Later(s.Since, now)
+		}
+		s.Expression = own
+		return nil
+	})
+	if err == nil {
+		j.logMissed("the expression has changed, so times of the previous one are not run", missed)
+	}
+	return err
+}
+
+// advance reads the record, and then takes a turn or waits for a reason to read it again.
+func (j *Job) advance(ctx context.Context) error {
+	if err := j.recordResult(ctx); err != nil {
+		return err
+	}
+	s, err := j.update(ctx, 0, j.adoptExpression)
+	if err != nil {
+		return err
+	}
+	if s.Since.IsZero() { // the record was deleted or damaged
+		return j.introduce(ctx)
+	}
+	now := j.readClock()
+	j.logWarning(s, now)
+	if running := s.Running(); running != nil {
+		if err := j.awaitRun(ctx, running.Epoch); !errors.Is(err, control.ErrLockLost) {
+			return err
+		}
+	} else if !j.isDue(s, now) && s.TriggeredAt.IsZero() {
+		j.awaitTime(ctx, s, now)
+		return nil
+	}
+	return j.compete(ctx, s.Rev)
+}
+
+// adoptExpression records this process's expression if it is that of the newest process, as after a rollback. The
+// expression has been in force all along, so no time is skipped. adoptExpression logs a newer, different one.
+func (j *Job) adoptExpression(s *control.ScheduleRecord, processes []control.Process) error {
+	if len(processes) == 0 || s.Since.IsZero() {
+		return nil
+	}
+	switch own, newest := j.Expression.String(), processes[len(processes)-1].Expression; {
+	case newest == own && !(s.Older && s.Running() != nil):
+		s.Expression = own
+	case newest != own && newest != j.otherExpression:
+		j.Log.Warn("the schedule's expression differs from that of a newer process, and the times of both run; use the same in all processes",
+			"expression", own, "newer", newest)
+		j.otherExpression = newest
+	}
+	return nil
+}
+
+// isDue reports whether this process's expression has a time to run.
+func (j *Job) isDue(s *control.ScheduleRecord, now time.Time) bool {
+	return !s.Paused && !s.Since.IsZero() && cron.Set{j.Expression}.IsDue(s.Covered(), now)
+}
+
+// awaitRun waits while another process runs the schedule under epoch. It returns nil when the record changes, and
+// control.ErrLockLost when the lock is gone.
+func (j *Job) awaitRun(ctx context.Context, epoch int64) error {
+	for {
+		request, cancel := context.WithTimeout(ctx, requestTimeout)
+		lock, err := j.Control.FindLock(request, j.Name, epoch)
+		cancel()
+		if err != nil || lock.Path == "" {
+			return cmp.Or(err, control.ErrLockLost)
+		}
+		if !j.sleep(ctx, lockPollInterval) {
+			return nil
+		}
+	}
+}
+
+// awaitTime returns at the next scheduled time, when the record changes, or when the clock was set back to before
+// checked. It reads the clock every second, because timers notice neither a suspend nor a clock that is set.
+func (j *Job) awaitTime(ctx context.Context, s *control.ScheduleRecord, checked time.Time) {
+	until := checked.Add(recheckInterval)
+	if next := j.Expression.Next(s.Covered()); !next.IsZero() && !s.Paused {
+		until = times.Earlier(until, next)
 	}
 	for {
 		now := j.Now()
-		if !now.Before(next) || now.Before(j.checked) || !j.sleep(ctx, min(next.Sub(now), time.Second)) {
+		if !now.Before(until) || now.Before(checked) || !j.sleep(ctx, min(until.Sub(now), time.Second)) {
 			return
 		}
 	}
 }
 
-// takeTurn runs the newest scheduled time unless it is recorded. The caller holds the lock.
-func (j *Job) takeTurn(ctx context.Context, epoch int64) error {
-	lock := j.Control.EnclosingLock(ctx, j.Name)
-	if lock == nil { // drmtest has killed the node
-		return lease.ErrClosed
-	}
-	last, writer, err := j.Control.OpenSchedule(ctx, j.Name, epoch)
-	if err != nil {
-		return err
-	}
-	write := func(s control.Schedule) error { return writeRecord(ctx, lock.Held, writer, s) }
-	j.checked = j.Now().UTC().Truncate(time.Second)
-	j.logWarnings(last)
-	if last.Due.IsZero() {
-		return write(control.Schedule{Expression: j.Expression.text, Due: j.checked})
-	}
-	if last.Result == control.RunRunning {
-		j.Log.Warn("a scheduled run was interrupted and is not repeated", "due", last.Due, "holder", last.Node)
-		last.Result = control.RunInterrupted
-		if err := write(last); err != nil {
-			return err
+// watchRecord reports the changes of the record in j.changed until ctx ends.
+func (j *Job) watchRecord(ctx context.Context) {
+	path, batches := control.SchedulePath(j.Name), make(chan cluster.Batch)
+	go func() {
+		defer close(batches)
+		for ctx.Err() == nil {
+			_ = j.Presence.store.FollowRange(ctx, lease.Range{Below: path, Few: true}, batches) // reads of the record report the cause
+			_ = times.Sleep(ctx, maxRetryPause)                                                 // the loop checks ctx
+		}
+	}()
+	for b := range batches {
+		for _, r := range b.Records {
+			if r.Path == path {
+				select {
+				case <-j.changed:
+				default:
+				}
+				j.changed <- r.Rev
+			}
 		}
 	}
-	if !j.Expression.isDue(last.Due, j.checked) {
-		return nil
-	}
-	due, missed := j.Expression.findNewest(last.Due, j.checked)
-	run := control.Schedule{Expression: j.Expression.text, Due: due.UTC(), Node: j.Node, Epoch: epoch, Result: control.RunRunning}
-	if late := j.Now().Sub(due).Round(time.Millisecond); j.MaxDelay > 0 && late > j.MaxDelay {
-		j.Log.Warn("a scheduled run is too late and is skipped", "due", due, "late", late, "missed", missed+1)
-		run.Result, run.Error = control.RunSkipped, late.String()+" late"
-		return write(run)
-	}
-	if err := write(run); err != nil {
-		return err
-	}
-	if ctx.Err() != nil { // the run has not begun, so leave it to another process
-		return write(last)
-	}
-	j.logMissed(due, missed)
-	run.Result, run.Error = j.callFunc(ctx, due)
-	run.Ended = j.Now().UTC().Truncate(time.Millisecond)
-	return write(run)
 }
 
-// logWarnings logs each problem with the record once.
-func (j *Job) logWarnings(last control.Schedule) {
-	warning := last.Warning(j.Prefix, j.Name, j.checked)
+// logWarning logs each problem with the record once.
+func (j *Job) logWarning(s *control.ScheduleRecord, now time.Time) {
+	warning := s.Warning(j.Control.ScheduleKey(j.Name), now)
 	if warning != "" && warning != j.warning {
 		j.Log.Warn(warning)
 	}
 	j.warning = warning
-	if other := last.Expression; other != "" && other != j.Expression.text && other != j.otherExpression {
-		j.Log.Warn("the schedule's expression differs from the recorded one; use the same in all processes",
-			"expression", j.Expression.text, "recorded", other)
-		j.otherExpression = other
-	}
 }
 
-func (j *Job) logMissed(due time.Time, missed int) {
-	count := slog.Int("missed", missed)
-	if missed == maxCounted {
-		count = slog.String("missed", fmt.Sprint(missed, "+"))
+func (j *Job) logMissed(message string, missed cron.Span) {
+	count := slog.Int("missed", missed.Count)
+	if missed.Count == cron.MaxCounted {
+		count = slog.String("missed", fmt.Sprint(missed.Count, "+"))
 	}
-	if missed > 0 {
-		j.Log.Warn("scheduled times were missed; running only the newest", count, "due", due)
+	if missed.Count > 0 {
+		j.Log.Warn(message, count, "first", missed.First, "last", missed.Last)
 	}
-}
-
-// callFunc calls Func, logs a failure, and returns the result and error text for the record.
-func (j *Job) callFunc(ctx context.Context, due time.Time) (control.RunResult, string) {
-	err := callback.Call(j.Name, func() error { return j.Func(ctx, due) })
-	switch {
-	case err == nil:
-		return control.RunSucceeded, ""
-	case ctx.Err() != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx))):
-		return control.RunInterrupted, ""
-	}
-	j.Log.Error("a scheduled run failed and is not repeated", "due", due, "err", err)
-	line, _, _ := strings.Cut(mask.Text(err.Error()), "\n")
-	return control.RunFailed, strings.ToValidUTF8(line[:min(len(line), maxErrorBytes)], "")
-}
-
-// writeRecord repeats a write until its outcome is known. It makes one attempt even if ctx has ended, so that a
-// shutdown is recorded. It returns immediately when held ends, because a function that outlives its lock ends the
-// process.
-func writeRecord(ctx, held context.Context, w *control.ScheduleWriter, s control.Schedule) error {
-	for held.Err() == nil {
-		request, cancel := context.WithTimeout(held, requestTimeout)
-		err := w.Write(request, s)
-		cancel()
-		if err == nil || errors.Is(err, control.ErrScheduleConflict) || errors.Is(err, cluster.ErrRefused) || times.Sleep(ctx, retryPause) != nil {
-			return err
-		}
-	}
-	return context.Cause(held)
 }

@@ -3,30 +3,34 @@ package schedule
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+	_ "time/tzdata"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/control/cron"
 	"github.com/drm-cluster/drm/lease"
 )
 
 // rig runs one process's jobs on a store in memory, with a clock that can be set. It starts at midnight. Package
 // drmtest has the tests with several processes and real locks.
 type rig struct {
-	control.Store
-	t        *testing.T
-	memory   *clustertest.Memory
-	skew     atomic.Int64
-	maxDelay time.Duration
-	log      strings.Builder
-	stop     context.CancelFunc
-	onRecord func(commit func()) error // replaces the next write that begins a run
+	control.Backend // without watches, so the job notices changes only when it reads the record
+	t               *testing.T
+	memory          *clustertest.Memory
+	skew            atomic.Int64
+	maxDelay        time.Duration
+	refuses         string // the prefix of the paths that can't be written
+	log             strings.Builder
+	stop            context.CancelFunc
+	onRecord        func(commit func()) error // replaces the next write that begins a run
 }
 
 func playJob(t *testing.T, f func(*rig)) {
@@ -37,8 +41,19 @@ func (r *rig) List(_ context.Context, keys lease.Range, each func(cluster.Batch)
 	return each(cluster.Batch{Records: r.memory.List(keys.Below)})
 }
 
+func (r *rig) FollowRange(context.Context, lease.Range, chan<- cluster.Batch) error {
+	return cluster.ErrRefused
+}
+
+func (r *rig) Grant(ctx context.Context, id cluster.LeaseID, ttl time.Duration) (time.Duration, error) {
+	return r.memory.Client("a").Grant(ctx, id, ttl)
+}
+
 func (r *rig) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.Answer, err error) {
 	commit := func() { answer, err = r.memory.Client("a").Commit(ctx, ops) }
+	if r.refuses != "" && strings.HasPrefix(ops[0].Path, r.refuses) {
+		return answer, cluster.ErrRefused
+	}
 	if hook := r.onRecord; hook != nil && strings.Contains(string(ops[0].Value), "running") {
 		r.onRecord = nil
 		injected := hook(commit)
@@ -54,17 +69,21 @@ const lockKey, recordKey = "turns/x/key", "schedules/x"
 func (r *rig) expectRuns(expression string, d time.Duration, want string) {
 	r.t.Helper()
 	var runs []string
-	client := control.New(control.Config{Store: r})
+	client := control.New(control.Config{Store: control.NewStore(r, r.memory.Now)})
+	parsed, err := cron.Parse(expression)
+	if err != nil {
+		r.t.Fatal(err)
+	}
 	job := Job{
-		Name: "x", Expression: mustParse(r.t, expression), Prefix: "/drm/", Control: client, Log: slog.New(slog.NewTextHandler(&r.log, nil)),
-		MaxDelay: r.maxDelay,
-		Now:      func() time.Time { return time.Now().Add(time.Duration(r.skew.Load())) },
-		Func: func(_ context.Context, due time.Time) error {
+		Name: "x", Expression: parsed, Control: client, Log: slog.New(slog.NewTextHandler(&r.log, nil)),
+		MaxDelay: r.maxDelay, Presence: NewPresence(r, 100*time.Hour),
+		Now: func() time.Time { return time.Now().Add(time.Duration(r.skew.Load())) },
+		Func: func(_ context.Context, due time.Time) (*int, error) {
 			if _, held := r.memory.Get(lockKey); !held {
 				r.t.Error("a run began without the lock")
 			}
 			runs = append(runs, due.Format("15:04"))
-			return nil
+			return nil, nil
 		},
 		Lock: func(ctx context.Context, name string, f func(context.Context, int64) error) error {
 			r.memory.Put(lockKey, "{}")
@@ -100,13 +119,48 @@ func TestRestarts(t *testing.T) {
 		r.expectRuns("@hourly", time.Second, "05:00")
 		r.expectLoggedOnce("missed=3 ")
 		r.expectRuns("0 * * * *", 2*time.Hour, "06:00 07:00")
-		r.expectLoggedOnce("recorded=@hourly")
 		r.memory.Put(recordKey, "garbage")
 		r.expectRuns("@hourly", time.Hour, "08:00")
 		r.expectLoggedOnce("unreadable")
 		r.memory.Put(recordKey, `{"due":"1600-01-01T00:00:00Z"}`)
 		r.expectRuns("* * * * *", time.Second, "08:30")
 		r.expectLoggedOnce("missed=100000+")
+	})
+}
+
+// expectHistory compares the results in the record, newest first, with want.
+func (r *rig) expectHistory(want string) {
+	r.t.Helper()
+	s, err := control.New(control.Config{Store: control.NewStore(r, r.memory.Now)}).Schedule(r.t.Context(), "x")
+	var got []string
+	for _, run := range s.Runs {
+		got = append(got, fmt.Sprintf("%s %s×%d", run.Due.Format("15:04"), run.Result, max(run.Times, 1)))
+	}
+	if strings.Join(got, ", ") != want || err != nil {
+		r.t.Errorf("the history is %q, want %q; error: %v", got, want, err)
+	}
+}
+
+func TestNewExpressionCountsFromItsFirstStart(t *testing.T) {
+	playJob(t, func(r *rig) {
+		r.expectRuns("0 8 * * *", 12*time.Hour, "08:00")
+		r.expectRuns("0 9 * * *", time.Hour, "")
+		r.expectRuns("0 8 * * *", time.Hour, "")
+		time.Sleep(22 * time.Hour)
+		r.expectRuns("0 9 * * *", time.Hour, "")
+		r.expectLoggedOnce("the expression has changed")
+		time.Sleep(22 * time.Hour)
+		r.expectRuns("0 9 * * *", time.Hour, "09:00")
+		r.expectHistory("09:00 succeeded×1, 08:00 missed×1, 08:00 succeeded×1")
+	})
+}
+
+// A role from before processes announced themselves covers only locks and records.
+func TestScheduleRunsWithoutPresence(t *testing.T) {
+	playJob(t, func(r *rig) {
+		r.refuses = "schedules-processes/"
+		r.expectRuns("@hourly", 90*time.Minute, "01:00")
+		r.expectLoggedOnce("etcd refuses this process's key")
 	})
 }
 
@@ -120,6 +174,7 @@ func TestLateRunsAreSkipped(t *testing.T) {
 		r.expectRuns("@hourly", time.Minute, "")
 		r.expectRuns("@hourly", time.Hour, "03:00")
 		r.expectLoggedOnce("is skipped")
+		r.expectHistory("03:00 succeeded×1, 02:00 skipped×1, 01:00 succeeded×1")
 	})
 }
 

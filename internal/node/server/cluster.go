@@ -96,14 +96,16 @@ func (s *server) killWorker(w http.ResponseWriter, r *http.Request) {
 }
 
 type locksResponse struct {
-	Items []control.Lock `json:"items"`
+	Items     []control.Lock     `json:"items"`
+	Schedules []control.Schedule `json:"schedules,omitempty"`
 }
 
-// listLocks handles GET /v1/locks. It returns every held lock with its holder and waiters.
+// listLocks handles GET /v1/locks. It returns every held lock with its holder and waiters, and the schedules, as
+// drm get locks does.
 func (s *server) listLocks(r *http.Request) (any, error) {
 	if _, err := parseQuery(r); err != nil {
 		return nil, err
 	}
-	locks, err := s.Control.Locks(r.Context())
-	return locksResponse{locks}, err
+	locks, schedules, err := s.Control.ListLocksAndSchedules(r.Context())
+	return locksResponse{locks, schedules}, err
 }

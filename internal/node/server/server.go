@@ -33,7 +33,7 @@ import (
 type Options struct {
 	Cluster Cluster
 	Control *control.Client
-	// Without lists the paths of routes that are not served.
+	// Without lists the paths of routes that are not served, nor those below them.
 	Without []string
 	// ReadTopic reads the events of a topic: events.Look on the node's store.
 	ReadTopic func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error)
@@ -205,9 +205,9 @@ func (s *server) routes() []route {
 		{"POST", "/v1/nodes/{node}/cordon", "stop assigning resources to a node; it keeps those that it holds", s.loopHandler(s.cordonNode), permOperate},
 		{"POST", "/v1/nodes/{node}/drain", "move all resources off a node, or preview where they would go", s.loopHandler(s.drainNode), permOperate},
 		{"POST", "/v1/nodes/{node}/uncordon", "end a node's cordon or drain", s.loopHandler(s.uncordonNode), permOperate},
-		{"GET", "/v1/locks", "the locks that are held, each with its holder and waiters", s.loopHandler(s.listLocks), permRead},
+		{"GET", "/v1/locks", "the locks that are held, each with its holder and waiters, and the schedules", s.loopHandler(s.listLocks), permRead},
 	}
-	routes = append(routes, s.activityRoutes()...)
+	routes = slices.Concat(routes, s.scheduleRoutes(), s.activityRoutes())
 	if s.Dev {
 		routes = append(routes, route{"POST", "/v1/nodes/{node}/kill", "kill a node's worker, to try out failover", s.killWorker, permOperate})
 	}
@@ -223,7 +223,9 @@ func (s *server) routes() []route {
 		}
 		routes = append(routes, route{method, r.Path, r.Description, s.jsonHandler(r.Answer), needs})
 	}
-	return slices.DeleteFunc(routes, func(r route) bool { return slices.Contains(s.Without, r.path) })
+	return slices.DeleteFunc(routes, func(r route) bool {
+		return slices.ContainsFunc(s.Without, func(path string) bool { return strings.HasPrefix(r.path+"/", path+"/") })
+	})
 }
 
 // loopHandler returns a handler that calls handle with a loop slot and queryTimeout, and sends its result or error as

@@ -1,4 +1,4 @@
-package schedule
+package cron
 
 import (
 	"strings"
@@ -78,8 +78,8 @@ func FuzzExpression(f *testing.F) {
 		}
 		last := time.Unix(int64(start), 0)
 		now := e.Next(last).Add(time.Duration(seconds) * time.Second)
-		due, _ := e.findNewest(last, now)
-		if !due.After(last) || due.After(now) || e.isDue(due, now) {
+		due := Set{e}.FindNewest(last, now)
+		if !due.After(last) || due.After(now) || (Set{e}).IsDue(due, now) {
 			t.Errorf("%q: %v is not the newest time between %v and %v", text, due, last, now)
 		}
 	})

@@ -1,4 +1,5 @@
-package schedule
+// Package cron parses the expressions of schedules, and finds their times.
+package cron
 
 import (
 	"errors"
@@ -7,15 +8,12 @@ import (
 	"strings"
 	"time"
 
-	cron "github.com/netresearch/go-cron"
+	gocron "github.com/netresearch/go-cron"
 
 	"github.com/drm-cluster/drm/internal/base/times"
 )
 
-const (
-	searchYears = 40      // the longest gap between two 29ths of February on the same weekday
-	maxCounted  = 100_000 // missed times
-)
+const searchYears = 40 // the longest gap between two 29ths of February on the same weekday
 
 var errNeverFires = errors.New("it never fires")
 
@@ -25,7 +23,7 @@ type Expression struct {
 	zone     *time.Location
 	interval int64 // of @every, in seconds
 	// fields matches wall-clock readings, written as UTC, because the parser has other rules for daylight saving.
-	fields    *cron.SpecSchedule
+	fields    *gocron.SpecSchedule
 	fixedHour bool
 }
 
@@ -66,14 +64,14 @@ func (e *Expression) parseWords(words []string) (err error) {
 		return nil
 	case len(words) == 1 && words[0][0] == '@':
 		e.fixedHour = words[0] != "@hourly"
-		return e.parseFields(words, cron.Descriptor)
+		return e.parseFields(words, gocron.Descriptor)
 	case len(words) != 5:
 		return errors.New("want five fields (minute hour day month weekday), a name such as @daily, or @every DURATION")
 	}
 	e.fixedHour = words[1][0] != '*'
-	options := cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow
+	options := gocron.Minute | gocron.Hour | gocron.Dom | gocron.Month | gocron.Dow
 	if words[2][0] != '*' && words[4][0] != '*' { // as in crontab, */2 doesn't count as a restriction
-		options |= cron.DowOrDom
+		options |= gocron.DowOrDom
 	}
 	// Crontabs often have a step as long as its field, such as */60, which the parser refuses.
 	for i, field := range []struct{ first, size int }{{0, 60}, {0, 24}, {1, 31}, {1, 12}} {
@@ -85,17 +83,23 @@ func (e *Expression) parseWords(words []string) (err error) {
 }
 
 // parseFields parses cron fields or a descriptor such as @daily into e.fields.
-func (e *Expression) parseFields(words []string, options cron.ParseOption) error {
-	parsed, err := cron.MustNewParser(options).WithMaxSearchYears(searchYears).Parse("TZ=UTC " + strings.Join(words, " "))
+func (e *Expression) parseFields(words []string, options gocron.ParseOption) error {
+	parsed, err := gocron.MustNewParser(options).WithMaxSearchYears(searchYears).Parse("TZ=UTC " + strings.Join(words, " "))
 	if err != nil {
 		return err
 	}
-	e.fields, _ = parsed.(*cron.SpecSchedule)
+	e.fields, _ = parsed.(*gocron.SpecSchedule)
 	if e.fields == nil || e.fields.Minute == 0 { // @manual, or an empty list that Next would search minute by minute
 		return errNeverFires
 	}
 	return nil
 }
+
+// String returns the expression with single spaces between its words.
+func (e *Expression) String() string { return e.text }
+
+// Zone returns the time zone of the expression.
+func (e *Expression) Zone() *time.Location { return e.zone }
 
 // Next returns the first scheduled time after t, in the expression's zone, or the zero time if there is none.
 func (e *Expression) Next(t time.Time) time.Time {
@@ -133,28 +137,4 @@ func (e *Expression) Next(t time.Time) time.Time {
 func zoneOffset(t time.Time) time.Duration {
 	_, seconds := t.Zone()
 	return time.Duration(seconds) * time.Second
-}
-
-// isDue reports whether there is a scheduled time in (last, now].
-func (e *Expression) isDue(last, now time.Time) bool {
-	next := e.Next(last)
-	return !next.IsZero() && !next.After(now)
-}
-
-// findNewest returns the newest scheduled time in (last, now], which must exist, and the number of older ones, up to
-// maxCounted. It bisects, because last may be any number of runs ago.
-func (e *Expression) findNewest(last, now time.Time) (due time.Time, missed int) {
-	before := last
-	for now.Sub(before) > time.Second {
-		if middle := before.Add(now.Sub(before) / 2); e.isDue(middle, now) {
-			before = middle
-		} else {
-			now = middle
-		}
-	}
-	due = e.Next(before)
-	for t := e.Next(last); t.Before(due) && missed < maxCounted; t = e.Next(t) {
-		missed++
-	}
-	return due, missed
 }

@@ -1,0 +1,216 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
+	"github.com/drm-cluster/drm/internal/control"
+)
+
+// isSchedule reports whether the KIND of an argument refers to schedules. A resource kind of the same name takes
+// precedence.
+func (o *operator) isSchedule(ctx context.Context, kind string) (bool, error) {
+	return o.isPseudoKind(ctx, kind, "schedule")
+}
+
+// isPseudoKind reports whether kind is word or its plural, and no resource has that kind.
+func (o *operator) isPseudoKind(ctx context.Context, kind, word string) (bool, error) {
+	if kind != word && kind != word+"s" {
+		return false, nil
+	}
+	exists, err := o.control.HasKind(ctx, kind)
+	return !exists && err == nil, err
+}
+
+// dispatchKey returns a function that calls forSchedule for an argument schedule/NAME, and forResource for any other.
+func (o *operator) dispatchKey(forResource, forSchedule func(context.Context, cluster.Key) error) func(context.Context, cluster.Key) error {
+	return func(ctx context.Context, key cluster.Key) error {
+		switch isSchedule, err := o.isSchedule(ctx, key.Kind); {
+		case err != nil:
+			return err
+		case isSchedule:
+			return o.suggestSchedule(ctx, key.ID, forSchedule(ctx, key))
+		}
+		return forResource(ctx, key)
+	}
+}
+
+// suggestSchedule adds a similar name to the error about a schedule that doesn't exist. It returns other errors
+// unchanged.
+func (o *operator) suggestSchedule(ctx context.Context, name string, err error) error {
+	if !errors.Is(err, cluster.ErrNoResource) {
+		return err
+	}
+	names, _ := o.control.ScheduleNames(ctx) // the suggestion is optional
+	return fmt.Errorf("%w%s", err, didYouMean(name, names))
+}
+
+func newTrigger(p process) *cobra.Command {
+	o := newOperator(p)
+	cmd := &cobra.Command{
+		Use:   "trigger schedule/NAME...",
+		Short: "Run schedules once, now",
+		Long: "Make one process of each schedule run its job now, even if the schedule is paused. The process runs\n" +
+			"the command or function that it was started with. drm trigger doesn't wait for the run; drm describe\n" +
+			"shows its result.\n\n" +
+			"It fails if the job is already running, or if no process has the schedule.",
+		Example: "  drm trigger schedule/backup",
+		Args:    cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			for _, arg := range args {
+				if kind, _, _ := strings.Cut(arg, "/"); kind != "schedule" && kind != "schedules" {
+					return withExitCode(exitUsage, fmt.Errorf("expected schedule/NAME, not %q; drm get schedules lists them", arg))
+				}
+			}
+			return o.forEachKey(o.triggerSchedule)(cmd, args)
+		},
+	}
+	o.defineFlags(cmd.Flags())
+	return cmd
+}
+
+func (o *operator) triggerSchedule(ctx context.Context, key cluster.Key) error {
+	if err := o.control.TriggerSchedule(ctx, key.ID); err != nil {
+		return o.suggestSchedule(ctx, key.ID, err)
+	}
+	_, err := fmt.Fprintf(o.stdout, "%s is triggered; see drm describe %[1]s\n", key)
+	return err
+}
+
+func (o *operator) removeSchedule(ctx context.Context, key cluster.Key) error {
+	if err := o.control.RemoveSchedule(ctx, key.ID); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintf(o.stdout, "%s is removed\n", key)
+	return err
+}
+
+// getSchedules prints the named schedule, or all schedules if name is empty.
+func (c *getCommand) getSchedules(ctx context.Context, name string, watch bool) error {
+	if watch || c.labels != nil || c.output == "yaml" {
+		return withExitCode(exitUsage, errors.New("--watch, --label and -o yaml are for resources, not for schedules"))
+	}
+	var schedules []control.Schedule
+	var err error
+	if name == "" {
+		schedules, err = c.control.Schedules(ctx)
+	} else {
+		schedules = make([]control.Schedule, 1)
+		schedules[0], err = c.control.Schedule(ctx, name)
+	}
+	if err != nil {
+		return c.suggestSchedule(ctx, name, err)
+	}
+	if len(schedules) == 0 {
+		c.warn("no schedules found; start one with drm exec NAME --cron EXPRESSION -- COMMAND")
+	}
+	if schedules = c.filterSchedules(schedules); c.output == "json" {
+		return printJSON(c.stdout, schedules)
+	}
+	_, err = c.stdout.Write(c.formatWrappedTable(scheduleRows(schedules)))
+	return err
+}
+
+// filterSchedules returns the schedules whose phase --state selects.
+func (c *getCommand) filterSchedules(all []control.Schedule) []control.Schedule {
+	return slices.DeleteFunc(all, func(s control.Schedule) bool {
+		return c.states != nil && !slices.ContainsFunc(c.states, func(word string) bool { return strings.EqualFold(word, string(s.Phase)) })
+	})
+}
+
+// scheduleRows returns a table of schedules, with the last run of each and its problems.
+func scheduleRows(schedules []control.Schedule) [][]string {
+	rows := [][]string{{"SCHEDULE", "EXPRESSION", "PHASE", "NEXT", "PROCESSES", "LAST-RUN", "NODE", "RESULT"}}
+	for _, s := range schedules {
+		run, result := control.Run{}, "no run yet"
+		if last := s.FindLastRun(); last != nil {
+			run, result = last.Run, last.Outcome()
+		}
+		reasons := s.Reasons
+		if run.HasFailed() && slices.Contains(s.Problems, control.ProblemFailed) { // the first reason would repeat the result
+			reasons = reasons[1:]
+		}
+		rows = append(rows, []string{
+			s.Name, s.Expression, string(s.Phase), formatUTC(s.Next), abridgeNames(s.ListNodes()), formatUTC(run.Due), run.Node,
+			strings.Join(append([]string{result}, reasons...), "; "),
+		})
+	}
+	return rows
+}
+
+// formatUTC returns t in RFC 3339, or "" for the zero time.
+func formatUTC(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return t.UTC().Format(time.RFC3339)
+}
+
+// describeSchedule prints the whole report of a schedule.
+func (o *operator) describeSchedule(ctx context.Context, key cluster.Key) error {
+	s, err := o.control.Schedule(ctx, key.ID)
+	if err != nil {
+		return err
+	}
+	if o.output == "json" {
+		return printJSON(o.stdout, s)
+	}
+	var processes []string
+	for _, p := range s.Processes {
+		processes = append(processes, strings.TrimSuffix(p.Node+" ("+p.Expression+")", " ("+s.Expression+")"))
+	}
+	var out bytes.Buffer
+	for _, line := range [][2]string{
+		{"Schedule", s.Name},
+		{"Expression", s.Expression},
+		{"Phase", string(s.Phase)},
+		{"Reason", s.Reason},
+		{"Next", formatUTC(s.Next)},
+		{"Triggered", formatUTC(s.TriggeredAt)},
+		{"Processes", cmp.Or(strings.Join(processes, ", "), "none")},
+		{"Last success", cmp.Or(formatUTC(s.LastSuccess), "none")},
+		{"Failures", formatInt(s.Failures)},
+	} {
+		if line[1] != "" {
+			fmt.Fprintf(&out, "%-14s%s\n", line[0]+":", terminal.Sanitize(line[1]))
+		}
+	}
+	if len(s.Runs) > 0 {
+		fmt.Fprintf(&out, "\n%s", o.formatWrappedTable(runRows(s.Runs)))
+	}
+	_, err = out.WriteTo(o.stdout)
+	return err
+}
+
+// runRows returns a table of the history of a schedule.
+func runRows(runs []control.RunReport) [][]string {
+	rows := [][]string{{"DUE", "NODE", "STARTED", "DURATION", "EXIT", "RESULT"}}
+	for _, run := range runs {
+		due, duration, exit, result := formatUTC(run.Due), "", "", run.Outcome()
+		if run.Triggered {
+			due = "triggered"
+		}
+		if run.DurationMS != nil {
+			duration = run.Duration().String()
+		}
+		if run.ExitCode != nil {
+			exit = strconv.Itoa(*run.ExitCode)
+		}
+		if run.Times > 1 {
+			result += fmt.Sprintf(" (%d times from %s)", run.Times, formatUTC(run.First))
+		}
+		rows = append(rows, []string{due, run.Node, formatUTC(run.Started), duration, exit, result})
+	}
+	return rows
+}

@@ -1,0 +1,263 @@
+package schedule
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/callback"
+	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/control/cron"
+	"github.com/drm-cluster/drm/lease"
+)
+
+const maxErrorBytes = 500
+
+// ErrStopped marks the error of a Func that was stopped before its end. The run is recorded as interrupted.
+var ErrStopped = errors.New("stopped")
+
+// errShutdown is the cause of a run's context after FinishTimeout.
+var errShutdown = fmt.Errorf("%w: Options.FinishTimeout has passed", context.Canceled)
+
+// compete queues for the lock and takes a turn. It leaves the queue when ctx ends, or when the record changes after
+// revision rev, which usually means that another process has begun the run.
+func (j *Job) compete(ctx context.Context, rev int64) error {
+	parent := ctx
+	if j.FinishTimeout > 0 {
+		parent = context.WithoutCancel(ctx)
+	}
+	locked, cancel := context.WithCancelCause(parent)
+	defer cancel(nil)
+	var queueing sync.WaitGroup
+	left := false
+	queued, dequeue := context.WithCancel(ctx)
+	queueing.Go(func() {
+		if left = j.awaitChange(queued, rev) || ctx.Err() != nil; left {
+			cancel(nil)
+		}
+	})
+	err := j.Lock(locked, j.Name, func(run context.Context, epoch int64) error {
+		dequeue()
+		if queueing.Wait(); left {
+			return nil
+		}
+		return j.takeTurn(ctx, run, epoch, cancel)
+	})
+	dequeue()
+	if queueing.Wait(); left {
+		return nil
+	}
+	return err
+}
+
+// awaitChange reports whether the record changes after revision rev, before ctx ends.
+func (j *Job) awaitChange(ctx context.Context, rev int64) bool {
+	for {
+		select {
+		case changed := <-j.changed:
+			if changed > rev {
+				return true
+			}
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// turn is what the holder of the lock has recorded.
+type turn struct {
+	run         *control.Run // nil: there is nothing to run
+	interrupted *control.Run // of an earlier holder
+	missed      cron.Span
+	late        time.Duration // of the newest time, if that was skipped
+}
+
+// takeTurn records what is due and runs it. ctx is that of Run. locked is that of the lock, and cancel ends it.
+func (j *Job) takeTurn(ctx, locked context.Context, epoch int64, cancel context.CancelCauseFunc) error {
+	lock := j.Control.EnclosingLock(locked, j.Name)
+	if lock == nil { // drmtest has killed the node
+		return lease.ErrClosed
+	}
+	var t turn
+	err := j.updateUntilKnown(ctx, lock.Held, epoch, func(s *control.ScheduleRecord, processes []control.Process) error {
+		if running := s.Running(); running == nil || running.Epoch != epoch {
+			t = j.planTurn(s, processes, epoch)
+		} else { // an earlier request has recorded the run
+			t.run = new(*running)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	j.logTurn(t)
+	if t.run == nil {
+		return nil
+	}
+	if ctx.Err() != nil {
+		return j.withdraw(ctx, lock.Held, *t.run)
+	}
+	ended := make(chan struct{})
+	var stopping sync.WaitGroup
+	stopping.Go(func() { j.limitRun(ctx, t.run.Due, ended, cancel) })
+	j.execute(locked, lock.Held, *t.run)
+	close(ended)
+	stopping.Wait()
+	return j.recordUnderLock(ctx, lock.Held)
+}
+
+// planTurn changes the record for the holder of the lock with the given epoch: it ends an earlier holder's run, records
+// the times that are not run, and begins the run of the newest time or of a trigger.
+func (j *Job) planTurn(s *control.ScheduleRecord, processes []control.Process, epoch int64) (t turn) {
+	t.interrupted = s.Interrupt()
+	now := j.Now().UTC().Truncate(time.Millisecond)
+	all, _ := s.Times(append(processes, control.Process{Expression: j.Expression.String()})) // own times are always known
+	const reason = "no process was free to run it before the next time"
+	run := control.Run{Node: j.Node, Epoch: epoch, Started: now}
+	if j.isDue(s, now) {
+		run.Due = cron.Set{j.Expression}.FindNewest(s.Covered(), now).UTC()
+		t.missed = s.Miss(all, run.Due.Add(-time.Second), reason)
+		late := now.Sub(run.Due)
+		if j.MaxDelay <= 0 || late <= j.MaxDelay {
+			s.BeginRun(run)
+			t.run = new(s.Runs[0])
+			return t
+		}
+		t.late = late
+		s.Skip(cron.Span{First: run.Due, Last: run.Due, Count: 1}, control.Run{Node: j.Node, Result: control.RunSkipped, Error: late.String() + " late"})
+	}
+	if !s.TriggeredAt.IsZero() {
+		s.Miss(all, now, reason)
+		run.Due, run.Triggered = times.Later(now, s.Covered()), true
+		s.BeginRun(run)
+		t.run = new(s.Runs[0])
+	}
+	return t
+}
+
+func (j *Job) logTurn(t turn) {
+	if t.interrupted != nil {
+		j.Log.Warn("a scheduled run was interrupted and is not repeated", "due", t.interrupted.Due, "holder", t.interrupted.Node)
+	}
+	j.logMissed("scheduled times were missed; only the newest can run", t.missed)
+	if t.late > 0 {
+		j.Log.Warn("a scheduled run is too late and is skipped", "late", t.late)
+	}
+}
+
+// withdraw leaves a run that is recorded but has not begun to another process.
+func (j *Job) withdraw(ctx, held context.Context, run control.Run) error {
+	return j.updateUntilKnown(ctx, held, run.Epoch, func(s *control.ScheduleRecord, _ []control.Process) error {
+		if !s.Withdraw(run) {
+			run.Result, run.Error = control.RunInterrupted, "its process was shut down before it began"
+			s.EndRun(run)
+		}
+		return nil
+	})
+}
+
+// limitRun cancels a run FinishTimeout after ctx has ended, unless ended is closed first.
+func (j *Job) limitRun(ctx context.Context, due time.Time, ended <-chan struct{}, cancel context.CancelCauseFunc) {
+	select {
+	case <-ended:
+	case <-ctx.Done():
+	}
+	if ctx.Err() == nil || j.FinishTimeout > 0 && times.IsClosed(ended) {
+		return
+	}
+	if j.FinishTimeout <= 0 {
+		j.Log.Warn("shutting down during a scheduled run; set a finish timeout to let it end", "due", due)
+		return
+	}
+	j.Log.Warn("shutting down once the scheduled run has ended", "due", due, "timeout", j.FinishTimeout)
+	select {
+	case <-ended:
+	case <-time.After(j.FinishTimeout):
+		cancel(errShutdown)
+	}
+}
+
+// execute calls Func for a run that is recorded, logs a bad result, and keeps the result for recordResult.
+func (j *Job) execute(ctx, held context.Context, run control.Run) {
+	due := run.Due
+	if j.Expression != nil {
+		due = due.Truncate(time.Second).In(j.Expression.Zone())
+	}
+	err := callback.Call(j.Name, func() (err error) {
+		run.ExitCode, err = j.Func(ctx, due)
+		return err
+	})
+	run.Ended, j.unrecorded = j.Now().UTC().Truncate(time.Millisecond), &run
+	switch cause := context.Cause(ctx); {
+	case errors.Is(err, ErrStopped):
+		run.Result, run.Error = control.RunInterrupted, summarize(err)
+	case held.Err() != nil && !times.IsClosed(j.Closed):
+		run.Result, run.Error = control.RunInterrupted, "stopped by the loss of its lock"
+	case err == nil && cause != nil:
+		run.Result, run.Error = control.RunSucceeded, "it returned nil after a shutdown had cancelled it"
+	case err == nil:
+		run.Result = control.RunSucceeded
+	case cause != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, cause)):
+		run.Result, run.Error = control.RunInterrupted, "stopped by the shutdown of its process"
+	default:
+		run.Result, run.Error = control.RunFailed, summarize(err)
+		j.Log.Error("a scheduled run failed and is not repeated", "due", due, "err", err)
+	}
+	if run.Result == control.RunInterrupted {
+		j.Log.Error("a scheduled run was interrupted and is not repeated", "due", due, "reason", run.Error)
+	}
+}
+
+// summarize returns the beginning of the first line of err, with secrets masked.
+func summarize(err error) string {
+	line, _, _ := strings.Cut(mask.Text(err.Error()), "\n")
+	return strings.ToValidUTF8(line[:min(len(line), maxErrorBytes)], "")
+}
+
+// endRun is the change that stores the result of the last run.
+func (j *Job) endRun(s *control.ScheduleRecord, _ []control.Process) error {
+	s.EndRun(*j.unrecorded)
+	return nil
+}
+
+// recordUnderLock stores the result of the last run before the lock is released, so that no other process takes the run
+// for interrupted.
+func (j *Job) recordUnderLock(ctx, held context.Context) error {
+	err := j.updateUntilKnown(ctx, held, 0, j.endRun)
+	if err == nil {
+		j.unrecorded = nil
+	}
+	return err
+}
+
+// recordResult stores the result of the last run if recordUnderLock could not, as after an outage. It needs no lock,
+// because it changes only the run's own entry.
+func (j *Job) recordResult(ctx context.Context) error {
+	if j.unrecorded == nil {
+		return nil
+	}
+	_, err := j.update(ctx, 0, j.endRun)
+	if err == nil {
+		j.unrecorded = nil
+	}
+	return err
+}
+
+// updateUntilKnown repeats an update until its outcome is known. It makes one attempt even if ctx has ended, so that a
+// shutdown is recorded. It returns immediately when held ends, because a function that outlives its lock ends the
+// process.
+func (j *Job) updateUntilKnown(ctx, held context.Context, epoch int64, change control.ScheduleChange) error {
+	for held.Err() == nil {
+		_, err := j.update(held, epoch, change)
+		if err == nil || errors.Is(err, control.ErrLockLost) || errors.Is(err, cluster.ErrRefused) || times.Sleep(ctx, retryPause) != nil {
+			return err
+		}
+	}
+	return context.Cause(held)
+}
