@@ -65,6 +65,9 @@ func (n *Node) Handler() http.Handler { return n.core().Handler() }
 
 // Probes returns an HTTP handler for only the health checks and metrics, for a port on which the API must not be
 // exposed.
+//
+// A node with handlers is ready once Run has joined the cluster. A node without any, as for Cron or Lock alone, is
+// ready while etcd answers. Therefore register handlers before serving Probes or Handler.
 func (n *Node) Probes() http.Handler { return n.core().Probes() }
 
 // Serve serves Handler on ln as drm run does, with TLS if Options.Access has a certificate. When ctx ends, it gives

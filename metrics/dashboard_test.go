@@ -14,7 +14,6 @@ import (
 
 	dto "github.com/prometheus/client_model/go"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/scan"
 )
 
@@ -90,6 +89,12 @@ var overview = []struct {
 	{"Claim conflicts", "Fraction of bids that another node won.", []string{
 		`sum(rate(drm_bids_total{result="lost"}[5m])) / sum(rate(drm_bids_total[5m]))`,
 	}},
+	{"Troubled schedules", "The problems of each schedule. drm describe schedule/NAME shows the reason.", []string{
+		`max by (schedule, problem) (drm_cluster_schedule_problem) > 0`,
+	}},
+	{"Time since a schedule succeeded", "Time since the last successful run of each schedule ended.", []string{
+		`time() - max by (schedule) (drm_cluster_schedule_last_success_timestamp_seconds > 0)`,
+	}},
 }
 
 // The queries in the manual's tables are valid.
@@ -118,7 +123,7 @@ func TestDashboard(t *testing.T) {
 	}
 	topPanels := d.all
 	d.all, d.top = nil, d.bottom()+1
-	all := scrapeFamilies(t, newTestMetrics(cluster.Stats{}))
+	all := scrapeFamilies(t, newMetricsWithSchedule())
 	for _, name := range metricNames(all) {
 		expr, unit := buildQuery(name, all[name])
 		d.add(strings.TrimPrefix(name, "drm_"), all[name].GetHelp(), unit, expr)
@@ -179,6 +184,8 @@ func buildQuery(name string, f *dto.MetricFamily) (expr, unit string) {
 		by = append(by, l.GetName())
 	}
 	switch {
+	case f.GetType() == dto.MetricType_COUNTER && strings.HasPrefix(name, "drm_cluster_"):
+		return fmt.Sprintf("max by (%s) (increase(%s[$__rate_interval]))", strings.Join(by, ", "), name), "short"
 	case f.GetType() == dto.MetricType_COUNTER:
 		return fmt.Sprintf("sum by (%s) (rate(%s[$__rate_interval]))", strings.Join(by, ", "), name), "cps"
 	case f.GetType() == dto.MetricType_HISTOGRAM:

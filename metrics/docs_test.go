@@ -27,7 +27,7 @@ const (
 
 // A metric's suffix determines its type.
 func TestTypesFollowFromNames(t *testing.T) {
-	all := scrapeFamilies(t, newTestMetrics(cluster.Stats{}))
+	all := scrapeFamilies(t, newMetricsWithSchedule())
 	for _, name := range metricNames(all) {
 		want := dto.MetricType_GAUGE
 		if strings.HasSuffix(name, "_total") {
@@ -43,7 +43,7 @@ func TestTypesFollowFromNames(t *testing.T) {
 
 // The manual, the rules and the dashboard name only existing metrics. An alert on a missing metric would never fire.
 func TestNamesExist(t *testing.T) {
-	m := newTestMetrics(cluster.Stats{})
+	m := newMetricsWithSchedule()
 	observe := metrics.CollectResources(m.Registry(), []string{"*/*"}, &rates.Rates{MessageKinds: []string{"websocket"}})
 	observe(cluster.Event{Type: cluster.Started, Key: cluster.Key{Kind: "websocket", ID: "trades"}})
 	exist := scrapeFamilies(t, m)

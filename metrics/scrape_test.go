@@ -32,6 +32,16 @@ func newTestMetrics(stats cluster.Stats) *Metrics {
 	return m
 }
 
+// newMetricsWithSchedule returns the metrics of a new node in a cluster with one schedule, which has run.
+func newMetricsWithSchedule() *Metrics {
+	m := newTestMetrics(cluster.Stats{})
+	run := control.RunReport{Run: control.Run{Result: control.RunSucceeded}, DurationMS: new(int64(1500))}
+	m.CollectSchedules(func() ([]control.Schedule, bool) {
+		return []control.Schedule{{Name: "backup", Runs: []control.RunReport{run}}}, true
+	})
+	return m
+}
+
 // scrape fetches the metrics over HTTP, as Prometheus does.
 func scrape(t *testing.T, m *Metrics) []byte {
 	t.Helper()
@@ -118,7 +128,7 @@ func expectSeries(t *testing.T, m *Metrics, expected map[string]float64) {
 func TestScrapeIsClean(t *testing.T) {
 	busy := newTestMetrics(busyStats())
 	exerciseAll(busy)
-	for name, m := range map[string]*Metrics{"fresh": newTestMetrics(cluster.Stats{}), "busy": busy} {
+	for name, m := range map[string]*Metrics{"fresh": newTestMetrics(cluster.Stats{}), "busy": busy, "schedule": newMetricsWithSchedule()} {
 		t.Run(name, func(t *testing.T) {
 			body := scrape(t, m)
 			problems, err := promlint.New(bytes.NewReader(body)).Lint()

@@ -103,6 +103,23 @@ func (n *Node) AwaitEtcd(ctx context.Context) error {
 	}
 }
 
+// probeTimeout bounds each request to etcd that a probe or a scrape makes. It is below one second, which is Kubernetes'
+// default timeout for a probe, and the shortest that is usual for a scrape.
+const probeTimeout = 700 * time.Millisecond
+
+var errNoAnswer = fmt.Errorf("etcd has not answered within %v; check that it is reachable and has a leader", probeTimeout)
+
+// checkOpen returns an error unless etcd has passed the startup check and the node is still open. It doesn't block.
+func (n *Node) checkOpen() error {
+	switch {
+	case n.isClosed():
+		return errors.New("the node is closed")
+	case !times.IsClosed(n.checked):
+		return errors.New("the node is waiting for etcd; see its log")
+	}
+	return n.checkErr
+}
+
 // configureLibraryClient makes a client wait for etcd before it publishes, and end its watches when the node is closed.
 func (n *Node) configureLibraryClient(cfg *control.Config) {
 	cfg.Store = closableStore{cfg.Store, n}

@@ -34,12 +34,23 @@ func (n *Node) serverOptions() server.Options {
 	o := server.Options{
 		Cluster: server.Cluster{
 			Stats: n.stats,
-			Info:  n.clusterInfo,
+			Info: func(ctx context.Context) (cluster.ClusterInfo, error) {
+				if !n.handles.Load() {
+					return n.snapshots.readCluster(ctx)
+				}
+				return n.clusterInfo(ctx)
+			},
 			Resource: func(ctx context.Context, key cluster.Key) (info cluster.ResourceInfo, known bool, err error) {
+				if !n.handles.Load() {
+					return n.snapshots.readResource(ctx, key)
+				}
 				err = n.queryLoop(func(l *cluster.Loop) error { info, known, err = l.Resource(ctx, key); return err })
 				return info, known, err
 			},
 			Resources: func(ctx context.Context, kind string, after cluster.Key, limit int) (page []cluster.ResourceInfo, err error) {
+				if !n.handles.Load() {
+					return n.snapshots.readResources(ctx, kind, after, limit)
+				}
 				err = n.queryLoop(func(l *cluster.Loop) error { page, err = l.Resources(ctx, kind, after, limit); return err })
 				return page, err
 			},
@@ -48,7 +59,7 @@ func (n *Node) serverOptions() server.Options {
 				return found, rev, err
 			},
 		},
-		Control: n.api, History: n.history, Metrics: n.metrics.Handler(),
+		Control: n.api, History: n.history, Metrics: n.metrics.Handler(), HasHandlers: n.handles.Load, ProbeStore: n.probeStore,
 		ExtraRoutes: slices.Concat(n.extension.Routes, n.cfg.Routes), Send: n.extension.Send, Rates: n.extension.Rates,
 		Node: n.ID(), Version: n.cfg.Self.Version, Prefix: n.cfg.Etcd.Prefix, Environment: n.environment, Dev: n.cfg.Dev,
 		AllowedHosts: n.cfg.Hosts, Access: n.access, Log: n.log,
@@ -60,6 +71,20 @@ func (n *Node) serverOptions() server.Options {
 		}
 	}
 	return o
+}
+
+// probeStore returns an error unless the node is open and a linearizable read, which needs a quorum, succeeds in time.
+func (n *Node) probeStore(ctx context.Context) error {
+	if err := n.checkOpen(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	_, err := n.store.Read(ctx, cluster.UsedPath)
+	if err != nil && ctx.Err() != nil {
+		return errNoAnswer
+	}
+	return err
 }
 
 // clusterInfo returns the loop's view of the cluster, or an empty, stale one while the node waits for etcd.

@@ -14,6 +14,8 @@
 //	cron.go       scheduled runs
 //	fence.go      reporting deadlines to the supervisor, and exiting when one has passed
 //	http.go       the HTTP handlers
+//	snapshot.go   the view of the cluster that a node without handlers serves
+//	scrape.go     reading the schedules for the metrics
 //	sandbox.go    the hooks for drmtest
 package node
 
@@ -67,6 +69,7 @@ type Node struct {
 	history   *history.History
 	locker    *cluster.Locker
 	presence  *schedule.Presence
+	snapshots *snapshotView
 
 	runners    map[string]cluster.Runner
 	singletons singletons
@@ -147,6 +150,8 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	}
 	n.api, n.reporter = control.New(operations), control.NewReporter(operations.Store)
 	n.control = n.api.WithCheck(n.AwaitEtcd).WithConfig(n.configureLibraryClient)
+	n.snapshots = newSnapshotView(n.api, n.ID())
+	n.metrics.CollectSchedules(newScheduleReader(n).readSchedules)
 	if n.cfg.Registerer != nil {
 		unregister, err := n.metrics.Export(n.cfg.Registerer)
 		if err != nil {

@@ -15,6 +15,11 @@ var metricsMutants = []mutant{
 		test:  "TestGaugesOfAStaleView", output: `is exported`, in: "metrics",
 	},
 	{
+		rule: "A scrape reports no outdated schedule.", broken: "a failed read keeps the previous result",
+		edits: []edit{{"internal/node/scrape.go", "schedules, err == nil, time.Now()", "schedules, r.known || err == nil, time.Now()"}},
+		test:  "TestScrapeOmitsSchedulesWithoutTheStore", output: `want nothing`, in: "drmtest",
+	},
+	{
 		rule: "A node that is closed exports no metrics.", broken: "a closed node keeps exporting metrics",
 		edits: []edit{{"internal/node/metrics/export.go", "		e.from.Store(nil)\n", ""}},
 		test:  "TestNodesShareARegisterer", output: `nodes are gathered`, in: "test/library",

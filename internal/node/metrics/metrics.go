@@ -3,8 +3,8 @@
 //
 // Counters and histograms are updated by cluster events (Observe), etcd requests (Request, WatchRestart), state writes
 // (Wrote) and log lines (CountLogs). Gauges are read at scrape time (Collect). Except in CollectResources, no series is
-// per resource, and every label but crashed_node has a fixed set of values; any other value is counted as "other".
-// Series with known labels start at 0, so that Prometheus sees their first increase.
+// per resource, and every label but crashed_node and schedule has a fixed set of values; any other value is counted as
+// "other". Series with known labels start at 0, so that Prometheus sees their first increase.
 //
 // Metrics named drm_cluster_* describe the whole cluster and are the same on every node: aggregate them with max, not
 // sum. All others describe only this node.

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,8 +37,13 @@ func (s *server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 }
 
 // serveReadiness handles the readiness probe. A node is ready if it has a term with trusted leases, has made its first
-// plan, is not leaving, and can use etcd.
+// plan, is not leaving, and can use etcd. A node without handlers never has a term, and needs only etcd.
 func (s *server) serveReadiness(w http.ResponseWriter, r *http.Request) {
+	if !s.HasHandlers() {
+		err := s.ProbeStore(r.Context())
+		s.writeChecks(w, r, []healthCheck{{"etcd", cmp.Or(s.storeError(), err)}})
+		return
+	}
 	loop := s.checkLoop(r.Context())
 	stats := s.Cluster.Stats()
 	checks := []healthCheck{{"loop", loop}, {"term", checkTerm(stats)}, {"trust", checkTrust(stats)}, {"plan", checkPlan(stats)}, {"stays", checkNotLeaving(stats)}}

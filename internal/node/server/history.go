@@ -28,8 +28,8 @@ func (s *server) historyHandler(handle func(*http.Request) (any, error)) http.Ha
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 		defer cancel()
-		if s.History == nil {
-			s.writeError(w, errNoHistory)
+		if err := s.checkHistory(); err != nil {
+			s.writeError(w, err)
 			return
 		}
 		if err := acquireSlot(ctx, s.historySlots); err != nil {
@@ -39,6 +39,17 @@ func (s *server) historyHandler(handle func(*http.Request) (any, error)) http.Ha
 		defer func() { <-s.historySlots }()
 		s.jsonHandler(handle)(w, r.WithContext(ctx))
 	}
+}
+
+// checkHistory returns an error if the node has no history, and so no stream of changes. The web page then polls.
+func (s *server) checkHistory() error {
+	switch {
+	case !s.HasHandlers():
+		return httpError{http.StatusServiceUnavailable, "this process has no handlers, so it doesn't follow the cluster's changes; try a node that runs resources"}
+	case s.History == nil:
+		return errNoHistory
+	}
+	return nil
 }
 
 // getHistory handles GET /v1/history. With ?at=, which a starting node uses to copy the history, it waits until the
@@ -199,8 +210,8 @@ type changeStream struct {
 // behind gets a reset event.
 func (s *server) serveChanges(w http.ResponseWriter, r *http.Request) {
 	q, err := parseQuery(r, "after")
-	if err == nil && s.History == nil {
-		err = errNoHistory
+	if err == nil {
+		err = s.checkHistory()
 	}
 	after := q.Get("after")
 	if last := r.Header.Get("Last-Event-ID"); last != "" {

@@ -167,7 +167,7 @@ func (s *server) explainPlacement(r *http.Request) (any, error) {
 func (s *server) resourceNotFound(key cluster.Key) httpError {
 	kinds := slices.Sorted(maps.Keys(s.Cluster.Stats().Resources))
 	hint := "resources of this kind are listed at /v1/resources?kind=" + key.Kind
-	if !slices.Contains(kinds, key.Kind) {
+	if s.HasHandlers() && !slices.Contains(kinds, key.Kind) { // without handlers, the stats are empty
 		hint = "there is no resource of that kind"
 		if len(kinds) > 0 {
 			hint += "; existing kinds: " + strings.Join(kinds[:min(len(kinds), 20)], ", ")

@@ -45,6 +45,11 @@ type Options struct {
 	Rates *rates.Rates
 	// Trouble returns an error, with advice, while the store is reachable but unusable, and nil otherwise.
 	Trouble func() error
+	// HasHandlers reports whether the node has any handler; if nil, it has. A node without one doesn't join the
+	// cluster and has no history. It is ready while ProbeStore returns nil.
+	HasHandlers func() bool
+	ProbeStore  func(context.Context) error
+
 	History *history.History // if nil, there is no history and no change stream
 	Metrics http.Handler
 	Node    string // the node's ID, which is also an allowed host name
@@ -111,6 +116,9 @@ func newServer(o Options) *server {
 	}
 	if s.Log == nil {
 		s.Log = slog.New(slog.DiscardHandler)
+	}
+	if s.HasHandlers == nil {
+		s.HasHandlers = func() bool { return true }
 	}
 	if s.Prefix == "" {
 		s.Prefix = "/drm/"
@@ -184,7 +192,7 @@ func (s *server) routes() []route {
 		{"GET", "/healthz", "liveness: 200 while the node itself works, whether or not etcd does; ?verbose lists each check", s.serveLiveness, permNone},
 		{"GET", "/livez", "the same, under its Kubernetes name", s.serveLiveness, permNone},
 		{"GET", "/-/healthy", "the same, under its Prometheus name", s.serveLiveness, permNone},
-		{"GET", "/readyz", "readiness: 200 once the node holds a trusted lease and has made its first plan; ?verbose lists each check", s.serveReadiness, permNone},
+		{"GET", "/readyz", "readiness: 200 once the node holds a trusted lease and has made its first plan, or without handlers while etcd answers; ?verbose lists each check", s.serveReadiness, permNone},
 		{"GET", "/-/ready", "the same, under its Prometheus name", s.serveReadiness, permNone},
 		{"GET", "/v1/openapi.json", "this API as an OpenAPI 3.1 document", s.jsonHandler(s.getOpenAPI), permRead},
 		{"GET", "/v1/cluster", "the nodes, their load, and why resources are unassigned", s.loopHandler(s.getCluster), permRead},

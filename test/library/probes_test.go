@@ -1,0 +1,64 @@
+//go:build e2e
+
+package library_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/test/etcdtest"
+)
+
+// awaitResponse repeats a GET until the response has the status and satisfies matches.
+func awaitResponse(t *testing.T, handler http.Handler, path string, status int, matches func(body string) bool) {
+	t.Helper()
+	ticker := time.NewTicker(20 * time.Millisecond)
+	defer ticker.Stop()
+	for ctx := timeoutContext(t); ; {
+		answer := httptest.NewRecorder()
+		handler.ServeHTTP(answer, httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost"+path, nil))
+		if answer.Code == status && matches(answer.Body.String()) {
+			return
+		}
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			t.Fatalf("GET %s: got %d, want %d and another body than:\n%s", path, answer.Code, status, answer.Body)
+		}
+	}
+}
+
+func TestProbesWithoutHandlersFollowEtcd(t *testing.T) {
+	etcd, registry := etcdtest.Start(t), prometheus.NewRegistry()
+	client := etcdtest.Client(t, etcd.Endpoints())
+	for _, name := range []string{"bad", "no-label-\xff"} {
+		if _, err := client.Put(t.Context(), "/drm/schedules/"+name, "unreadable"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	etcd.Stop()
+	node, log := openLogged(t, drm.Options{Endpoints: etcd.Endpoints(), WaitForEtcd: true, Registerer: registry})
+	scraped := promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
+	has := func(text string) func(string) bool {
+		return func(body string) bool { return strings.Contains(body, text) }
+	}
+	lacksSchedules := func(body string) bool { return !strings.Contains(body, "drm_cluster_schedule") }
+	awaitResponse(t, node.Probes(), "/readyz", http.StatusServiceUnavailable, has("waiting for etcd"))
+	awaitResponse(t, scraped, "/", http.StatusOK, lacksSchedules)
+
+	etcd.Start(t)
+	awaitResponse(t, node.Probes(), "/readyz", http.StatusOK, has("ok"))
+	awaitResponse(t, scraped, "/", http.StatusOK, has(`drm_cluster_schedule_problem{problem="record",schedule="bad"} 1`))
+
+	etcd.Stop()
+	awaitResponse(t, node.Probes(), "/readyz", http.StatusServiceUnavailable, has("[-] etcd: "))
+	awaitResponse(t, scraped, "/", http.StatusOK, lacksSchedules)
+	log.awaitLine(t, "level=WARN", "the metrics omit the schedules")
+}
