@@ -218,6 +218,50 @@ groups:
           description: "For the reasons buffer_full and refused, check the sink (drm_sink_errors_total, drm_sink_send_duration_seconds)."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmmessagesdropped
 
+      - alert: DrmScheduleFailed
+        # The counter covers a failure that a success follows before the next scrape. It is the same on all nodes, so it
+        # is compared across them: increase() would miss a failure while the nodes are replaced. last_over_time bridges
+        # scrapes that lack the schedules.
+        expr: |
+          (
+            max by (job, schedule) (last_over_time(drm_cluster_schedule_problem{problem="failed"}[2m])) == 1
+            or max by (job, schedule) (last_over_time(drm_cluster_schedule_failures_total[2m]))
+              > min by (job, schedule) (min_over_time(drm_cluster_schedule_failures_total[15m]))
+          ) unless on (job, schedule) last_over_time(drm_cluster_schedule_paused[2m]) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "A run of the schedule {{ $labels.schedule }} has failed."
+          description: "\"drm describe schedule/{{ $labels.schedule }}\" shows the run and its error. drm does not repeat it; \"drm trigger\" does."
+          runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmschedulefailed
+
+      - alert: DrmScheduleNotRunning
+        # 20 steps of 15 s are five minutes, which is longer than a deploy takes. Unlike with "for", they need not be
+        # consecutive: the problem of a frequent job may end with each run, and come back.
+        expr: |
+          count_over_time((max by (job, schedule) (drm_cluster_schedule_problem{problem!="failed"}) == 1)[15m:15s]) > 20
+            and on (job, schedule) max_over_time(drm_cluster_schedule_problem{problem!="failed"}[5m]) == 1
+            unless on (job, schedule) last_over_time(drm_cluster_schedule_paused[2m]) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The schedule {{ $labels.schedule }} is not running on time."
+          description: "A run is overdue, was missed or hangs, or no process has the schedule. \"drm describe schedule/{{ $labels.schedule }}\" shows the reason."
+          runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmschedulenotrunning
+
+      - alert: DrmSchedulesUnknown
+        # Covers programs with only Cron, for which DrmEtcdUnreachable has no metric, and an etcd that is merely slow.
+        # The ALERTS term keeps the alert firing after the first hour.
+        expr: |
+          group by (job) (last_over_time(drm_cluster_schedules[1h]) > 0 or ALERTS{alertname="DrmSchedulesUnknown"})
+            and on (job) drm_node_info
+            unless on (job) drm_cluster_schedules
+            unless on (job) ALERTS{alertname="DrmEtcdUnreachable"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "No node can read the schedules, so failed and missing runs would go unnoticed."
+          description: "Usually etcd is unreachable or slow. Run \"drm doctor\"."
+          runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmschedulesunknown
+
       - alert: DrmEventsLost
         expr: sum by (job, reason) (increase(drm_events_trimmed_total{reason!="passed"}[1h])) > 0
         labels: {severity: warning}

@@ -492,3 +492,119 @@ tests:
       - {<<: *expired, eval_time: 6m}
       - {eval_time: 9m, alertname: DrmEtcdCertificateExpiring, exp_alerts: []}
       - {eval_time: 9m, alertname: DrmEtcdCertificateCritical, exp_alerts: []}
+
+  - name: a nightly job fails, a frequent one fails once while the node is replaced, and others are paused, old or recreated
+    interval: 1m
+    input_series:
+      - {series: 'drm_cluster_schedule_problem{job="drm",instance="a",schedule="nightly",problem="failed"}', values: "0x9 1x19 stale 1x18 0x20"}
+      - {series: 'drm_cluster_schedule_problem{job="drm",instance="b",schedule="nightly",problem="failed"}', values: "0x9 1x19 stale 1x18 0x20"}
+      - {series: 'drm_cluster_schedule_failures_total{job="drm",instance="a",schedule="nightly"}', values: "0x9 1x60"}
+      - {series: 'drm_cluster_schedule_failures_total{job="drm",instance="a",schedule="frequent"}', values: "4x8 stale"}
+      - {series: 'drm_cluster_schedule_failures_total{job="drm",instance="c",schedule="frequent"}', values: "_x10 5x60"}
+      - {series: 'drm_cluster_schedule_problem{job="drm",instance="c",schedule="frequent",problem="failed"}', values: "_x10 0x60"}
+      - {series: 'drm_cluster_schedule_failures_total{job="drm",instance="a",schedule="paused"}', values: "0x8 1x60"}
+      - {series: 'drm_cluster_schedule_paused{job="drm",instance="a",schedule="paused"}', values: "0x8 1x60"}
+      - {series: 'drm_cluster_schedule_paused{job="drm",instance="a",schedule="nightly"}', values: "0x70"}
+      - {series: 'drm_cluster_schedule_failures_total{job="drm",instance="a",schedule="old"}', values: "7x70"}
+      - {series: 'drm_cluster_schedule_failures_total{job="drm",instance="a",schedule="recreated"}', values: "7x9 0x60"}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: DrmScheduleFailed, exp_alerts: []}
+      - eval_time: 12m
+        alertname: DrmScheduleFailed
+        exp_alerts:
+          - &nightly
+            exp_labels: {severity: warning, job: drm, schedule: nightly}
+            exp_annotations:
+              summary: "A run of the schedule nightly has failed."
+              description: "\"drm describe schedule/nightly\" shows the run and its error. drm does not repeat it; \"drm trigger\" does."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmschedulefailed
+          - &frequent
+            exp_labels: {severity: warning, job: drm, schedule: frequent}
+            exp_annotations:
+              summary: "A run of the schedule frequent has failed."
+              description: "\"drm describe schedule/frequent\" shows the run and its error. drm does not repeat it; \"drm trigger\" does."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmschedulefailed
+      - {eval_time: 22m, alertname: DrmScheduleFailed, exp_alerts: [*nightly, *frequent]}
+      - {eval_time: 30m, alertname: DrmScheduleFailed, exp_alerts: [*nightly]}
+      - {eval_time: 49m, alertname: DrmScheduleFailed, exp_alerts: [*nightly]}
+      - {eval_time: 51m, alertname: DrmScheduleFailed, exp_alerts: []}
+      - {eval_time: 30m, alertname: DrmScheduleNotRunning, exp_alerts: []}
+
+  - name: a schedule has each problem in turn, one flaps, one is paused, and one is deployed twice
+    interval: 1m
+    input_series:
+      - {series: 'drm_cluster_schedule_problem{job="drm",instance="a",schedule="gone",problem="no_process"}', values: "0x9 1x2 0x60"}
+      - {series: 'drm_cluster_schedule_problem{job="drm",instance="b",schedule="gone",problem="no_process"}', values: "0x9 1x2 0x60"}
+      - {series: 'drm_cluster_schedule_problem{job="drm",instance="a",schedule="gone",problem="overdue"}', values: "0x12 1x6 0x60"}
+      - {series: 'drm_cluster_schedule_problem{job="drm",instance="a",schedule="gone",problem="missed"}', values: "0x19 1x9 0x60"}
+      - {series: 'drm_cluster_schedule_problem{job="drm",instance="a",schedule="gone",problem="record"}', values: "0x29 1x9 0x60"}
+      - {series: 'drm_cluster_schedule_problem{job="drm",instance="a",schedule="flaps",problem="overrun"}', values: "0x9 1 1 0 1 1 0 1 1 0 1 1 0 1 1 0 1 1 0 1 1 0 1 1 0 1 1 0 1 1 0 0x30"}
+      - {series: 'drm_cluster_schedule_problem{job="drm",instance="a",schedule="deployed",problem="no_process"}', values: "0x9 1 1 0x4 1 1 0x60"}
+      - {series: 'drm_cluster_schedule_problem{job="drm",instance="b",schedule="deployed",problem="no_process"}', values: "0x9 1 1 0x4 1 1 0x60"}
+      - {series: 'drm_cluster_schedule_problem{job="drm",instance="a",schedule="paused",problem="no_process"}', values: "0x4 1x8 0x60"}
+      - {series: 'drm_cluster_schedule_paused{job="drm",instance="a",schedule="paused"}', values: "0x13 1x60"}
+      - {series: 'drm_cluster_schedule_paused{job="drm",instance="a",schedule="gone"}', values: "0x70"}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: DrmScheduleNotRunning, exp_alerts: []}
+      - eval_time: 13m
+        alertname: DrmScheduleNotRunning
+        exp_alerts:
+          - &paused
+            exp_labels: {severity: critical, job: drm, schedule: paused}
+            exp_annotations:
+              summary: "The schedule paused is not running on time."
+              description: "A run is overdue, was missed or hangs, or no process has the schedule. \"drm describe schedule/paused\" shows the reason."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmschedulenotrunning
+      - eval_time: 16m
+        alertname: DrmScheduleNotRunning
+        exp_alerts:
+          - &absent
+            exp_labels: {severity: critical, job: drm, schedule: gone}
+            exp_annotations:
+              summary: "The schedule gone is not running on time."
+              description: "A run is overdue, was missed or hangs, or no process has the schedule. \"drm describe schedule/gone\" shows the reason."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmschedulenotrunning
+      - eval_time: 19m
+        alertname: DrmScheduleNotRunning
+        exp_alerts:
+          - *absent
+          - &flaps
+            exp_labels: {severity: critical, job: drm, schedule: flaps}
+            exp_annotations:
+              summary: "The schedule flaps is not running on time."
+              description: "A run is overdue, was missed or hangs, or no process has the schedule. \"drm describe schedule/flaps\" shows the reason."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmschedulenotrunning
+      - {eval_time: 21m, alertname: DrmScheduleNotRunning, exp_alerts: [*absent, *flaps]}
+      - {eval_time: 29m, alertname: DrmScheduleNotRunning, exp_alerts: [*absent, *flaps]}
+      - {eval_time: 39m, alertname: DrmScheduleNotRunning, exp_alerts: [*absent, *flaps]}
+      - {eval_time: 45m, alertname: DrmScheduleNotRunning, exp_alerts: []}
+      - {eval_time: 19m, alertname: DrmScheduleFailed, exp_alerts: []}
+
+  - name: the schedules are unknown for hours, unless there are none, one node knows them, or another alert fires
+    interval: 1m
+    input_series:
+      - {series: 'drm_cluster_schedules{job="drm",instance="a"}', values: "2x9 stale _x119 2x10"}
+      - {series: 'drm_node_info{job="drm",instance="a"}', values: "1x140"}
+      - {series: 'drm_cluster_schedules{job="none",instance="a"}', values: "2x4 0x4 stale"}
+      - {series: 'drm_node_info{job="none",instance="a"}', values: "1x140"}
+      - {series: 'drm_cluster_schedules{job="one",instance="a"}', values: "2x9 stale"}
+      - {series: 'drm_cluster_schedules{job="one",instance="b"}', values: "2x140"}
+      - {series: 'drm_node_info{job="one",instance="a"}', values: "1x140"}
+      - {series: 'drm_cluster_schedules{job="etcd",instance="a"}', values: "2x9 stale"}
+      - {series: 'drm_node_info{job="etcd",instance="a"}', values: "1x140"}
+      - {series: 'drm_view_stale_seconds{job="etcd",instance="a"}', values: "0x9 30+60x130"}
+      - {series: 'drm_cluster_schedules{job="gone",instance="a"}', values: "2x9 stale"}
+      - {series: 'drm_node_info{job="gone",instance="a"}', values: "1x9 stale"}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: DrmSchedulesUnknown, exp_alerts: []}
+      - eval_time: 16m
+        alertname: DrmSchedulesUnknown
+        exp_alerts:
+          - &unknown
+            exp_labels: {severity: warning, job: drm}
+            exp_annotations:
+              summary: "No node can read the schedules, so failed and missing runs would go unnoticed."
+              description: "Usually etcd is unreachable or slow. Run \"drm doctor\"."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmschedulesunknown
+      - {eval_time: 2h, alertname: DrmSchedulesUnknown, exp_alerts: [*unknown]}
+      - {eval_time: 2h12m, alertname: DrmSchedulesUnknown, exp_alerts: []}
