@@ -20,12 +20,14 @@ func newDoctor(p process) *cobra.Command {
 	o := &nodeClient{operator: newOperator(p)}
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Check etcd and the nodes for problems, and suggest fixes",
+		Short: "Check etcd, nodes and schedules for problems, and suggest fixes",
 		Long: "Check a cluster for problems, and print a remedy for each:\n" +
-			"  etcd    endpoints, permissions, versions, compaction, quota, and renewal latency against the TTL\n" +
-			"  nodes   mismatched versions and flags, open files, access control of the HTTP port, and crash\n" +
-			"          loops (3 crashes in 20 minutes)\n" +
-			"  TLS     certificates that expire within 14 days, including this command's etcd client certificate\n\n" +
+			"  etcd       endpoints, permissions, versions, compaction, quota, and renewal latency against TTLs\n" +
+			"  nodes      mismatched versions and flags, open files, access control of the HTTP port, and crash\n" +
+			"             loops (3 crashes in 20 minutes)\n" +
+			"  schedules  failed, missed, overdue and overlong runs, and schedules that no process has\n" +
+			"  TLS        certificates that expire within 14 days, including this command's own for etcd\n\n" +
+			"A cluster without a running node is critical, unless it has schedules and no resources.\n\n" +
 			"Exit codes follow the convention of Nagios and Icinga plugins: 0 ok, 1 warning, 2 critical, 3\n" +
 			"unknown. Unlike other commands, it exits with 2 if etcd is unreachable, and with 3 after a usage\n" +
 			"error. Its only write to etcd is a temporary lease.",

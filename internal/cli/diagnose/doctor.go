@@ -59,7 +59,8 @@ type doctor struct {
 	findings  []Finding
 }
 
-// Doctor checks etcd and the nodes, and returns its findings, the worst first. newCaller returns the client for nodes.
+// Doctor checks etcd, the nodes and the schedules, and returns its findings, the worst first. newCaller returns the
+// client for nodes.
 func Doctor(ctx context.Context, cfg lease.Config, newCaller func() (*server.Caller, error)) []Finding {
 	etcd, err := control.Dial(cfg, control.EtcdOptions{})
 	if err != nil {
@@ -71,7 +72,7 @@ func Doctor(ctx context.Context, cfg lease.Config, newCaller func() (*server.Cal
 	o.checkExpiry("certificate", "the etcd client certificate of this command", o.store.CertificateExpiry())
 	if o.checkEtcd(ctx) {
 		o.checkSpace(ctx)
-		o.checkNodes(ctx)
+		o.checkNodes(ctx, o.checkSchedules(ctx))
 	}
 	slices.SortStableFunc(o.findings, func(a, b Finding) int { return b.State.severity() - a.State.severity() })
 	return o.findings
@@ -189,15 +190,20 @@ func (d *doctor) checkTTL(ctx context.Context, nodes []cluster.Node) {
 }
 
 // checkNodes checks for down nodes and mixed versions, and then runs the TTL check and the checks that call the nodes.
-func (d *doctor) checkNodes(ctx context.Context) {
+// A cluster that has schedules and no resources needs no node.
+func (d *doctor) checkNodes(ctx context.Context, hasSchedules bool) {
 	s, err := d.etcd.Snapshot(ctx)
 	if err != nil {
 		d.addFinding("nodes", Unknown, "", "%v", err)
 		return
 	}
 	nodes := control.LiveNodes(s)
-	if len(nodes) == 0 {
+	if len(nodes) == 0 && (!hasSchedules || s.Cluster().Resources > 0) {
 		d.addFinding("nodes", Critical, "start a node with drm run", "no node is running, so no resource runs")
+		return
+	}
+	if len(nodes) == 0 {
+		d.addFinding("nodes", OK, "", "no node is running, and none is needed: the cluster has schedules and no resources")
 		return
 	}
 	down, err := d.etcd.DownNodes(ctx, s)
