@@ -39,7 +39,7 @@ func TestDocumentation(t *testing.T) {
 			"{kind}/{id}/tail", "websocket/ticker/tail", "{kind}/{id}/restart", "websocket/ticker/restart",
 			"{kind}/{id}/pause", "websocket/ticker/pause", "{kind}/{id}/resume", "websocket/ticker/resume",
 			"{kind}/{id}/", "webhook/shop/", "history/{id}", "history/48100", "{kind}", "websocket", "{id}", "ticker",
-			"{topic}", "orders", "{event...}", "orders/o-2").Replace(path)
+			"{topic}", "orders", "{name}", "backup", "{event...}", "orders/o-2").Replace(path)
 		switch {
 		case !found:
 			t.Errorf("docs/api.md has no heading with `%s`", heading)
