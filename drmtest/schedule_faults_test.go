@@ -140,13 +140,13 @@ func (s *scheduleTrial) must(err error) {
 	}
 }
 
-// wait lets up to limit pass, and reads the report. Every other wait ends within milliseconds after a full minute, when
-// the processes compete.
+// wait lets up to limit pass, and reads the report. Every other wait ends at a full minute, so that the next fault
+// races with the start of a run.
 func (s *scheduleTrial) wait(limit time.Duration) {
 	time.Sleep(time.Duration(s.random.Int64N(int64(limit))))
 	s.readReport()
 	if s.random.IntN(2) == 0 {
-		time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute + time.Duration(s.random.IntN(30))*time.Millisecond)))
+		time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute)))
 	}
 }
 

@@ -177,12 +177,18 @@ func TestFrozenStandbyDoesNotDelayRuns(t *testing.T) {
 		processes, begun := map[string]*cronProcess{}, make(chan string, 100)
 		for id, other := range map[string]string{"a": "b", "b": "a"} {
 			processes[id] = startCron(t, c, drm.Options{ID: id, TTL: 10 * time.Minute}, "* * * * *", func(ctx context.Context, due time.Time) error {
-				if late := time.Since(due); late > time.Second {
+				if late := time.Since(due); late > 2*time.Second {
 					t.Errorf("the run of %v began %v late", due, late)
 				}
 				begun <- other
 				return work(ctx, 30*time.Second)
 			})
+		}
+		// Another holder delays the first run, so that both processes queue for the lock.
+		if err := c.Start("operator", nil).Lock(t.Context(), "x", func(ctx context.Context, _ int64) error {
+			return work(ctx, time.Until(time.Now().Truncate(time.Minute).Add(time.Minute+time.Second)))
+		}); err != nil {
+			t.Fatal(err)
 		}
 		standby := processes[<-begun]
 		time.Sleep(time.Second)
