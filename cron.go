@@ -15,8 +15,10 @@ import (
 // schedule has one of these forms:
 //
 //	30 2 * * mon-fri                  minute, hour, day, month and weekday, as in crontab
-//	@daily                            also @hourly, @weekly, @monthly and @yearly
-//	@every 90s                        whole seconds, counted from 1970
+//	0 0 L * *                         the last day of the month
+//	0 9 * * mon#2,friL                the second Monday and the last Friday of the month; also 1#2,5L
+//	@daily                            also @hourly, @weekly, @monthly and @yearly, in upper or lower case
+//	@every 90s                        whole seconds, counted from 1970; also 1d12h, where a day is 24 hours
 //	CRON_TZ=Europe/Berlin 0 9 * * *   in that time zone instead of UTC
 //
 // A time that daylight saving skips runs when the clock jumps, and a time that it repeats runs the first time. A

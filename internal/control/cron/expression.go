@@ -15,7 +15,11 @@ import (
 
 const searchYears = 40 // the longest gap between two 29ths of February on the same weekday
 
-var errNeverFires = errors.New("it never fires")
+// aliases has the fields for which each name stands.
+var aliases = map[string]string{
+	"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@weekly": "0 0 * * 0",
+	"@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *",
+}
 
 // Expression is a parsed schedule. All its times are whole seconds.
 type Expression struct {
@@ -27,13 +31,13 @@ type Expression struct {
 	fixedHour bool
 }
 
-// Parse parses an expression as drm.Node.Cron documents it.
+// Parse parses an expression as drm.Node.Cron documents it. An error names the wrong part, and what is allowed there.
 func Parse(text string) (*Expression, error) {
 	words := strings.Fields(text)
 	e := &Expression{text: strings.Join(words, " "), zone: time.UTC}
 	err := e.parseWords(words)
 	if err == nil && e.Next(time.Now()).IsZero() {
-		err = errNeverFires
+		err = errors.New("it never fires, because no date has that day, month and weekday")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("schedule %q: %w", text, err)
@@ -50,47 +54,56 @@ func (e *Expression) parseWords(words []string) (err error) {
 		}
 		e.zone, err = time.LoadLocation(name)
 		if err != nil {
-			return fmt.Errorf("%w; check the name, and that tzdata is installed", err)
+			return fmt.Errorf("unknown time zone %q; use a name such as Europe/Berlin, and check that tzdata is installed", name)
 		}
 		words = words[1:]
 	}
 	switch {
-	case len(words) == 2 && words[0] == "@every":
-		interval, err := time.ParseDuration(words[1])
-		if err != nil || interval <= 0 || interval%time.Second != 0 {
-			return errors.New("@every needs a positive duration in whole seconds, such as 90s or 36h")
-		}
-		e.interval = int64(interval / time.Second)
-		return nil
+	case len(words) > 0 && strings.EqualFold(words[0], "@every"):
+		return e.parseInterval(strings.Join(words[1:], " "))
 	case len(words) == 1 && words[0][0] == '@':
-		e.fixedHour = words[0] != "@hourly"
-		return e.parseFields(words, gocron.Descriptor)
-	case len(words) != 5:
+		alias, known := aliases[strings.ToLower(words[0])]
+		if !known {
+			return fmt.Errorf("unknown name %q; use @hourly, @daily, @weekly, @monthly, @yearly or @every DURATION", words[0])
+		}
+		return e.parseFields(strings.Fields(alias))
+	case len(words) == 6 || len(words) == 7:
+		return errors.New("want five fields (minute hour day month weekday), without seconds, a year or a command; for seconds, use @every 30s")
+	case len(words) != len(crontabFields):
 		return errors.New("want five fields (minute hour day month weekday), a name such as @daily, or @every DURATION")
 	}
-	e.fixedHour = words[1][0] != '*'
-	options := gocron.Minute | gocron.Hour | gocron.Dom | gocron.Month | gocron.Dow
-	if words[2][0] != '*' && words[4][0] != '*' { // as in crontab, */2 doesn't count as a restriction
-		options |= gocron.DowOrDom
-	}
-	// Crontabs often have a step as long as its field, such as */60, which the parser refuses.
-	for i, field := range []struct{ first, size int }{{0, 60}, {0, 24}, {1, 31}, {1, 12}} {
-		if words[i] == "*/"+strconv.Itoa(field.size) {
-			words[i] = strconv.Itoa(field.first)
-		}
-	}
-	return e.parseFields(words, options)
+	return e.parseFields(words)
 }
 
-// parseFields parses cron fields or a descriptor such as @daily into e.fields.
-func (e *Expression) parseFields(words []string, options gocron.ParseOption) error {
-	parsed, err := gocron.MustNewParser(options).WithMaxSearchYears(searchYears).Parse("TZ=UTC " + strings.Join(words, " "))
-	if err != nil {
-		return err
+// parseInterval sets e.interval from the duration of @every, which may begin with days of 24 hours.
+func (e *Expression) parseInterval(text string) error {
+	if count, rest, found := strings.Cut(text, "d"); found {
+		if days, err := strconv.ParseUint(count, 10, 32); err == nil {
+			text = fmt.Sprintf("%dh%s", 24*days, rest)
+		}
 	}
-	e.fields, _ = parsed.(*gocron.SpecSchedule)
-	if e.fields == nil || e.fields.Minute == 0 { // @manual, or an empty list that Next would search minute by minute
-		return errNeverFires
+	interval, err := time.ParseDuration(text)
+	if err != nil || interval <= 0 || interval%time.Second != 0 {
+		return errors.New("@every needs one positive duration in whole seconds, with the units d, h, m and s, such as 90s or 1d12h")
+	}
+	e.interval = int64(interval / time.Second)
+	return nil
+}
+
+// parseFields sets e.fields and e.fixedHour from the five fields of a crontab line.
+func (e *Expression) parseFields(words []string) (err error) {
+	e.fixedHour = words[hourField][0] != '*'
+	options := gocron.DomL | gocron.DowNth | gocron.DowLast
+	if words[dayField][0] != '*' && words[weekdayField][0] != '*' { // as in crontab, */2 doesn't count as a restriction
+		options |= gocron.DowOrDom
+	}
+	for i, word := range words {
+		if words[i], err = translateField(i, word); err != nil {
+			return err
+		}
+	}
+	if e.fields = compileFields(words, options); e.fields == nil { // each item is valid, so only the length remains
+		return errors.New("the fields are too long; use ranges and steps to stay below 1,000 characters")
 	}
 	return nil
 }
