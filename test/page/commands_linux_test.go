@@ -3,6 +3,7 @@
 package page
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -10,6 +11,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -50,6 +53,24 @@ func (s shell) run(line, want string) string {
 	return string(out)
 }
 
+// start runs a command in the background until stop is called or the test ends.
+func (s shell) start(line string) (stop func()) {
+	s.t.Helper()
+	ctx, cancel := context.WithCancel(s.t.Context())
+	cmd := exec.CommandContext(ctx, "sh", "-c", "exec "+line)
+	cmd.Env, cmd.WaitDelay = s.env, timeout
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	if err := cmd.Start(); err != nil {
+		s.t.Fatal(err)
+	}
+	stop = sync.OnceFunc(func() {
+		cancel()
+		_ = cmd.Wait() // it reports the cancellation
+	})
+	s.t.Cleanup(stop)
+	return stop
+}
+
 // Every command that the page offers for copying works.
 func TestOfferedCommands(t *testing.T) {
 	long.SkipUnlessLong(t)
@@ -62,7 +83,7 @@ func TestOfferedCommands(t *testing.T) {
 			t.Errorf("%s has a command of its own; move it to commands.js, and run it here", name)
 		}
 	}
-	untested := evaluate[[]string](b, `import('./commands.js').then(Object.keys)`)
+	untested := evaluate[[]string](b, `import('./commands.js').then(cli => Object.keys(cli).filter(name => name !== 'startSchedule'))`)
 	offered := func(call, want string) {
 		t.Helper()
 		untested = slices.DeleteFunc(untested, func(name string) bool { return strings.HasPrefix(call, name+"(") })
@@ -112,9 +133,26 @@ func TestOfferedCommands(t *testing.T) {
 	offered(`retry('webhook/shop')`, "webhook/shop is")
 	offered(`restart('webhook/shop')`, "webhook/shop is restarted")
 	offered(`tail('webhook/shop') + ' || true'`, "authentication required")
+	checkScheduleCommands(b, sh, offered)
 	if len(untested) > 0 {
 		t.Errorf("commands that no test runs: %v", untested)
 	}
+}
+
+// checkScheduleCommands starts the schedule that the page suggests, and passes the other commands about it to offered.
+func checkScheduleCommands(b *tab, sh shell, offered func(call, want string)) {
+	b.t.Helper()
+	stop := sh.start(evaluate[string](b, `import('./commands.js').then(cli => cli.startSchedule())`))
+	b.waitForSchedule("hello", "s.processes.length")
+	offered(`schedules()`, "@every 10s")
+	offered(`pauseSchedule('hello')`, "schedule/hello is paused")
+	offered(`describeSchedule('hello')`, "paused")
+	b.waitForSchedule("hello", "s.runs.every(run => run.result !== 'running')")
+	offered(`triggerSchedule('hello')`, "schedule/hello is triggered")
+	offered(`resumeSchedule('hello')`, "schedule/hello is resumed")
+	stop()
+	b.waitForSchedule("hello", "!s.processes.length")
+	offered(`removeSchedule('hello')`, "schedule/hello is removed")
 }
 
 // The page's search, the node's, and the command that the page offers for a search find the same resources.

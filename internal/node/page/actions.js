@@ -1,5 +1,5 @@
 // The handlers of all buttons.
-import {nodePath, request, resourcePath} from './api.js';
+import {nodePath, request, resourcePath, schedulePath} from './api.js';
 import * as commands from './commands.js';
 import {loadAllMoves} from './data.js';
 import {confirmAction, runAction, showShortcuts} from './dialogs.js';
@@ -34,6 +34,10 @@ export const actions = {
   uncordon: ({node}) => runAction(() => request(nodePath(node) + '/uncordon', {})),
   drain: ({node}) => runAction(() => confirmDrain(node)),
   kill: ({node}) => runAction(() => request(nodePath(node) + '/kill', {})),
+  triggerSchedule: ({name}) => confirmTrigger(name),
+  pauseSchedule: ({name}) => confirmPause(name),
+  resumeSchedule: ({name}) => runAction(() => request(schedulePath(name) + '/resume', {})),
+  removeSchedule: ({name}) => confirmRemove(name),
 };
 
 export function applyTheme() {
@@ -101,6 +105,40 @@ async function confirmSettle(verb, key, selection) {
     button: capitalize(verb),
     action: () => request(path, selection),
     command: () => commands.settle(verb, key, {all: selection.all, event: selection.events?.[0]}),
+  });
+}
+
+function confirmTrigger(name) {
+  confirmAction({
+    title: `Run ${name} now`,
+    content: el('p', {}, 'One process runs the job once, even if the schedule is paused.'),
+    button: 'Run now',
+    action: () => request(schedulePath(name) + '/trigger', {}),
+    command: () => commands.triggerSchedule(name),
+  });
+}
+
+function confirmPause(name) {
+  confirmAction({
+    title: `Pause ${name}`,
+    content: el('p', {}, 'A run in progress continues. Times that pass during the pause are not run later.'),
+    button: 'Pause',
+    action: () => request(schedulePath(name) + '/pause', {}),
+    command: () => commands.pauseSchedule(name),
+  });
+}
+
+function confirmRemove(name) {
+  confirmAction({
+    title: `Remove ${name}`,
+    content: el('p', {}, 'The schedule and the history of its runs are deleted. Stop its processes first.'),
+    button: 'Remove',
+    confirmName: name,
+    async action() {
+      await request(schedulePath(name), null, 'DELETE');
+      location.hash = '#/schedules';
+    },
+    command: () => commands.removeSchedule(name),
   });
 }
 

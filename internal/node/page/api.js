@@ -9,16 +9,19 @@ export const served = document.documentElement.dataset;
 export const root = location.origin + location.pathname.replace(/[^/]*$/, '');
 
 export const mayOperate = () => served.may.split(',').includes('operate');
+export const mayPut = () => served.may.split(',').includes('put');
 
 export const nodePath = id => `v1/nodes/${encodeURIComponent(id)}`;
 export const resourcePath = key => `v1/resources/${key.split('/').map(encodeURIComponent).join('/')}`;
+export const schedulePath = name => `v1/schedules/${encodeURIComponent(name)}`;
 
-// request sends a GET, or a POST if there is a body, and returns the decoded response. If the node refuses the request,
-// it throws the node's error message.
-export async function request(path, body) {
+// request sends a request, by default a GET or, with a body, a POST, and returns the decoded response. If the node
+// refuses the request, it throws the node's error message.
+export async function request(path, body, method = body ? 'POST' : 'GET') {
   const response = await fetch(root + path, {
     signal: AbortSignal.timeout(30 * second),
-    ...(body && {method: 'POST', body: JSON.stringify(body)}),
+    method,
+    ...(body && {body: JSON.stringify(body)}),
   });
   const value = await response.json().catch(() => ({error: `${response.status} ${response.statusText}`}));
   if (!response.ok) throw new Error(value.error);
@@ -27,9 +30,10 @@ export async function request(path, body) {
 
 const cache = new Map();
 
-// readCached returns the latest response for path as {value, error, fetchedAt}, without waiting. Until the first
-// response arrives there is neither a value nor an error. If the response is older than maxAge or belongs to another
-// version, readCached refreshes it in the background and then calls cluster.onChange.
+// readCached returns the latest response for path as {value, error, fetchedAt, receivedAt}, without waiting. Until the
+// first response arrives there is neither a value nor an error. An error leaves the previous value, whose time is
+// receivedAt. If the response is older than maxAge or belongs to another version, readCached refreshes it in the
+// background and then calls cluster.onChange.
 export function readCached(cluster, path, maxAge, version) {
   if (!cache.has(path)) cache.set(path, {fetchedAt: 0});
   const entry = cache.get(path);
@@ -38,7 +42,7 @@ export function readCached(cluster, path, maxAge, version) {
     Object.assign(entry, {loading: true, version});
     request(path)
       .then(
-        value => Object.assign(entry, {value, error: null}),
+        value => Object.assign(entry, {value, error: null, receivedAt: Date.now()}),
         error => (entry.error = error.message),
       )
       .finally(() => {

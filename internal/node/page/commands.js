@@ -17,6 +17,14 @@ export const cordon = (node, reason) => drm('cordon', node, ...reasonFlag(reason
 export const uncordon = node => drm('uncordon', node);
 export const drain = (node, reason, force) => drm('drain', node, force && '--force', ...reasonFlag(reason));
 
+export const schedules = () => drm('get', 'schedules');
+export const startSchedule = () => drm('exec', 'hello', '--cron', '@every 10s', '--', 'date');
+export const describeSchedule = name => drm('describe', `schedule/${name}`);
+export const triggerSchedule = name => drm('trigger', `schedule/${name}`);
+export const pauseSchedule = name => drm('pause', `schedule/${name}`);
+export const resumeSchedule = name => drm('resume', `schedule/${name}`);
+export const removeSchedule = name => drm('remove', `schedule/${name}`);
+
 // settle replays or drops one event, or all events in the state all.
 export const settle = (verb, key, {all, event}) => drm(verb, key, all ? '--all-' + all.replace('in_', '') : event);
 

@@ -20,11 +20,10 @@ export const renderSignInLink = () =>
 
 export const renderMarker = tone => el('i', {class: 'mark ' + tone, 'aria-hidden': 'true'});
 
-// renderTime shows local time, followed by UTC for comparison with logs.
-export const renderTime = time => [
-  formatTime(time),
-  differsFromUTC(time) && el('small', {class: 'utc'}, formatUTC(time)),
-];
+// renderUTC follows a local time that differs from UTC, for comparison with logs.
+export const renderUTC = time => differsFromUTC(time) && el('small', {class: 'utc'}, formatUTC(time));
+
+export const renderTime = time => [formatTime(time), renderUTC(time)];
 
 export const renderNote = (...content) => el('p', {class: 'soft'}, content);
 

@@ -75,6 +75,7 @@ const shortcutHelp = {
   b: 'board',
   t: 'timeline',
   l: 'list',
+  s: 'schedules',
   'j k': 'next and previous event or row',
   p: 'pause',
   c: 'copy the command line',

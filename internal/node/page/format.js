@@ -20,6 +20,13 @@ export function formatTime(time, withSeconds = true) {
   return new Date(time).toLocaleTimeString('en-GB', options);
 }
 
+// formatDateTime returns the local date and time, such as "30 Dec 14:05:00", with the year unless that is this one.
+export function formatDateTime(time) {
+  const date = new Date(time);
+  const year = date.getFullYear() === new Date().getFullYear() ? undefined : 'numeric';
+  return `${date.toLocaleDateString('en-GB', {day: 'numeric', month: 'short', year})} ${formatTime(time)}`;
+}
+
 export const formatUTC = time => new Date(time).toISOString().slice(11, 19) + ' UTC';
 export const differsFromUTC = time => new Date(time).getTimezoneOffset() !== 0;
 

@@ -10,6 +10,7 @@ export function createCluster() {
     history: [], // events, oldest first
     historyBegan: 0,
     outage: null, // set while the node has no contact with etcd
+    schedules: {}, // see refreshSchedules
   };
 }
 

@@ -47,9 +47,12 @@ type View struct {
 	Total       int
 	Resources   []Row  // in a large cluster, only the troubled and the unassigned ones
 	StateWords  string // the values that a state: search accepts, separated by spaces
+
+	Schedules      []Row  // only the troubled ones
+	SchedulesError string // why the schedules could not be read
 }
 
-// Row is one resource in a View.
+// Row is one resource or schedule in a View.
 type Row struct{ Resource, Phase, State, Holder, Reason string }
 
 // Unassigned returns the number of unassigned resources, excluding paused ones.

@@ -7,6 +7,7 @@ import {isDialogOpen, runAction, shortcutsEnabled} from './dialogs.js';
 import {el, morph, select} from './dom.js';
 import {differsFromUTC, formatTime, formatUTC, pluralize, second} from './format.js';
 import {countResources, findNode, listResources, recountNodes} from './model.js';
+import {refreshSchedules} from './schedules.js';
 import {compareSeverity, compileQuery, isUnassigned} from './search.js';
 import {isRewound, live, now, outdatedSince, rewindTo, scheduleRender, setRenderer, state} from './state.js';
 import {renderHeadline, renderOutage} from './summary.js';
@@ -17,6 +18,7 @@ import {deselectCell, paintGrids, selectCellAtPointer, selectCellByKey} from './
 import {renderList, searchDebounce} from './views/list.js';
 import {renderNode} from './views/node.js';
 import {renderResource} from './views/resource.js';
+import {renderSchedule, renderSchedules} from './views/schedules.js';
 import {renderTimeline} from './views/timeline.js';
 
 const searchBox = select('#q');
@@ -31,11 +33,15 @@ const views = {
     command: () => commands.search(state.query, [...new Set(listResources(state.cluster).map(({kind}) => kind))]),
   },
   resource: {render: renderResource, command: (kind, id) => commands.explain(`${kind}/${id}`)},
+  schedules: {render: renderSchedules, command: commands.schedules},
+  schedule: {render: renderSchedule, command: commands.describeSchedule},
   node: {
     render: renderNode,
     command: id => (findNode(state.cluster, id)?.cordon ? commands.uncordon(id) : commands.drain(id)),
   },
 };
+
+const showsSchedules = view => view === 'schedules' || view === 'schedule';
 
 // parseRoute splits the URL fragment: #/node/a has the name node and the args [a], and #/list?a has the query a.
 function parseRoute() {
@@ -54,11 +60,12 @@ function renderPage() {
     if (document.activeElement !== searchBox) searchBox.value = query;
   }
   const name = views[requested] ? requested : 'board';
+  refreshSchedules(showsSchedules(name));
   const content = live.loaded ? views[name].render(...args) : renderHeadline();
   morph(select('#view'), el('main', {id: 'view', tabindex: -1, 'data-view': name}, renderOutage(), content));
   paintGrids();
   animateMovedCells();
-  updateTitle(name === 'resource' || name === 'node' ? args.at(-1) : name);
+  updateTitle(['resource', 'node', 'schedule'].includes(name) ? args.at(-1) : name);
   updateHeader(name);
   updateFooter(views[name].command(...args));
 }
@@ -86,6 +93,7 @@ function describePauseButton() {
 function updateHeader(view) {
   for (const link of document.querySelectorAll('nav a'))
     link.toggleAttribute('aria-current', link.hash === '#/' + view);
+  select('nav [href="#/schedules"]').hidden = !live.schedules.exist && !showsSchedules(view);
   select('#pause').textContent = describePauseButton();
   select('#pause').setAttribute('aria-pressed', String(Boolean(state.frozenAt)));
   document.documentElement.classList.toggle('past', isRewound());
@@ -144,6 +152,7 @@ const shortcuts = {
   b: () => (location.hash = '#/board'),
   t: () => (location.hash = '#/timeline'),
   l: () => (location.hash = '#/list'),
+  s: () => (location.hash = '#/schedules'),
   j: () => moveFocus(1),
   k: () => moveFocus(-1),
   p: actions.pause,

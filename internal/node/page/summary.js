@@ -17,6 +17,7 @@ import {
   wasOrWere,
 } from './format.js';
 import {countResources, findNode, isNodeFailure, listResources, longestGap} from './model.js';
+import {listTroubledSchedules, readSchedules} from './schedules.js';
 import {isFailing, isUnassigned, toneOf} from './search.js';
 import {isRewound, live, now, outdatedSince, state} from './state.js';
 
@@ -107,18 +108,33 @@ export function renderHeadline() {
   if (showsOutage()) return null;
   const resources = listResources(state.cluster);
   const outdated = outdatedSince();
+  const pastTime = isRewound() ? state.frozenAt : outdated;
   return el(
     'div',
     {class: 'headline'},
     outdated > 0 && renderOutdatedWarning(outdated),
-    el('h1', {'aria-live': 'polite'}, describeHealth(resources, isRewound() ? state.frozenAt : outdated)),
+    el('h1', {'aria-live': 'polite'}, describeHealth(resources, pastTime), describeTroubledSchedules()),
     el(
       'p',
       {},
       describeLastFailure() ??
         (countResources(resources) ? describeQuietPeriod() : ['Create one: ', el('code', {}, put())]),
     ),
+    !pastTime && renderUnknownSchedules(),
   );
+}
+
+function describeTroubledSchedules() {
+  const {length} = listTroubledSchedules();
+  const link = el('a', {href: '#/schedules'}, pluralize(length, 'schedule'));
+  return length > 0 && [' ', link, ` ${isOrAre(length)} troubled.`];
+}
+
+// renderUnknownSchedules returns a warning if there is no current report of the schedules.
+export function renderUnknownSchedules() {
+  const {error} = readSchedules();
+  if (!error) return null;
+  return el('p', {class: 'silent'}, renderMarker('trouble'), `The state of the schedules is unknown: ${error}.`);
 }
 
 function renderOutdatedWarning(since) {

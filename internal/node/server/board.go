@@ -241,7 +241,23 @@ func (s *server) servePage(w http.ResponseWriter, r *http.Request) {
 			v.Resources = append(v.Resources, page.Row{Resource: r.Resource, Phase: string(r.Phase), State: r.State, Holder: r.Holder, Reason: cmp.Or(r.Error, r.Detail)})
 		}
 	}
+	if v.Error == "" && v.Stale == nil {
+		s.addTroubledSchedules(ctx, &v)
+	}
 	s.logResponseError(page.Write(w, v))
+}
+
+// addTroubledSchedules sets v.Schedules, or v.SchedulesError.
+func (s *server) addTroubledSchedules(ctx context.Context, v *page.View) {
+	schedules, err := s.Control.Schedules(ctx)
+	if err != nil {
+		v.SchedulesError = err.Error()
+	}
+	for _, schedule := range schedules {
+		if schedule.Phase == control.Troubled {
+			v.Schedules = append(v.Schedules, page.Row{Resource: "schedule/" + schedule.Name, Reason: schedule.Reason})
+		}
+	}
 }
 
 // logResponseError logs err, if any, when it is too late to report it to the client.

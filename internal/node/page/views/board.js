@@ -1,5 +1,13 @@
 // The board: a column of resources for each node, and a list of the resources that need attention.
-import {describeNodeState, renderMarker, renderNodeLink, renderNote, resourceURL, searchURL} from '../components.js';
+import {
+  describeNodeState,
+  renderMarker,
+  renderNodeLink,
+  renderNote,
+  resourceURL,
+  searchURL,
+  viewURL,
+} from '../components.js';
 import {el} from '../dom.js';
 import {
   capitalize,
@@ -12,6 +20,7 @@ import {
   second,
 } from '../format.js';
 import {computeShare, countResources, isDeparture, listResources} from '../model.js';
+import {listTroubledSchedules} from '../schedules.js';
 import {compileQuery, isFailing, isUnassigned, toneLabels, toneOf} from '../search.js';
 import {now, state} from '../state.js';
 import {renderHeadline, showsOutage} from '../summary.js';
@@ -219,7 +228,7 @@ function renderGridCanvas(node, share, troubled) {
 }
 
 // renderProblems lists the unassigned and the troubled resources by cause, so that 25 connections to a host that is
-// down appear as one problem.
+// down appear as one problem. Troubled schedules follow them.
 function renderProblems(resources) {
   const unassigned = resources.filter(resource => isUnassigned(resource) && now() - resource.since > second);
   const troubled = resources.filter(isFailing);
@@ -232,6 +241,11 @@ function renderProblems(resources) {
     const hint = `${replaceUnderscores(members[0].state)} for ${duration}`;
     return renderProblem(members, cause, hint, `state:troubled ${longestWord}`);
   });
+  const schedules = listTroubledSchedules();
+  const scheduleItems = schedules.slice(0, 8).map(({name, reason}) => {
+    const link = el('a', {href: viewURL('schedule', name)}, renderMarker('trouble'), `schedule/${name}`);
+    return el('li', {}, link, el('p', {}, capitalize(reason) + '.'));
+  });
   const renderList = (title, total, items) =>
     el(
       'div',
@@ -243,7 +257,7 @@ function renderProblems(resources) {
     'aside',
     {class: 'todo', 'aria-label': 'needs attention'},
     renderList('Unassigned', unassigned.length, unassignedItems),
-    renderList('Troubled', troubled.length, troubledItems),
+    renderList('Troubled', troubled.length + schedules.length, [troubledItems, scheduleItems]),
   );
 }
 
