@@ -40,7 +40,7 @@ func (s *commandSettings) defineFlags(cmd *cobra.Command) {
 		}
 		return suggestFlag(cmd, err)
 	})
-	cmd.Flags().DurationVar(&s.grace, "grace", defaultGrace, "time from SIGTERM to SIGKILL in a graceful stop; may exceed --ttl")
+	cmd.Flags().DurationVar(&s.grace, "grace", defaultGrace, "time from SIGTERM to SIGKILL in a graceful stop, and for descendants to finish after the command exits; may exceed --ttl")
 }
 
 // parseArgs parses NAME -- COMMAND [ARG...].
@@ -82,6 +82,7 @@ terminated before another machine can start it. Linux only.
 
 Arguments, environment, streams, terminal and signals pass through, and no shell is involved.
 DRM_EPOCH is a fencing token. SIGTERM starts the grace period, and a second SIGTERM cuts it short.
+Processes that outlive the command get --grace to finish. Then drm stops them, and names them.
 
 With --once-in, only the first caller in a period runs the command; the others exit with
 --skip-exit-code and print nothing, so put pipes and redirections inside the command.
@@ -92,6 +93,7 @@ The exit code is the command's, or 128+n after signal n, except:
    69  etcd is unreachable
    70  the lock was lost, regardless of the command's exit code
    75  the command was not started because --wait expired
+  124  the command exited with 0, but drm stopped a process that outlived it, other than a daemon
   126  the command can't be executed
   127  the command was not found`
 

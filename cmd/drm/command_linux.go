@@ -101,6 +101,7 @@ func classifyExecError(err error, cfg lease.Config) error {
 	var (
 		lost     *command.LostError
 		exit     command.ExitError
+		leftover command.LeftoverError
 		signaled command.SignalError
 		start    *command.StartError
 		coded    *codedError
@@ -112,6 +113,8 @@ func classifyExecError(err error, cfg lease.Config) error {
 		return withExitCode(exitFenced, err)
 	case errors.As(err, &exit):
 		return &codedError{code: supervise.ExitCode(syscall.WaitStatus(exit))}
+	case errors.As(err, &leftover): // its message is already printed
+		return &codedError{code: exitCutOff}
 	case errors.As(err, &signaled):
 		return &codedError{code: 128 + int(signaled)}
 	case errors.As(err, &start) && start.Missing():

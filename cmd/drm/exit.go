@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/internal/node"
 )
 
-// Exit codes. 69 to 78 follow sysexits.h; 126 and 127 follow the shell.
+// Exit codes. 69 to 78 follow sysexits.h; 124 follows timeout(1); 126 and 127 follow the shell.
 const (
 	exitOK          = 0
 	exitError       = 1
@@ -18,6 +18,7 @@ const (
 	exitFenced      = node.ExitFenced
 	exitNotStarted  = 75
 	exitConfig      = 78
+	exitCutOff      = 124
 	exitCannotRun   = 126
 	exitNotFound    = 127
 )
@@ -37,6 +38,7 @@ var exitCodes = []struct {
 	{exitFenced, "Fenced: the node could not renew its leases and did not stop all resources in time, or drm exec lost its lock. Restart."},
 	{exitNotStarted, "drm exec did not start the command because --wait expired."},
 	{exitConfig, "Invalid configuration: a value is out of range, a file is unreadable, or etcd rejects the user or is too old. Restarting won't help."},
+	{exitCutOff, "The command of drm exec exited with 0, but drm had to stop a process that outlived it. Its work may be incomplete."},
 	{exitCannotRun, "The command of drm exec can't be executed."},
 	{exitNotFound, "The command of drm exec was not found."},
 }
@@ -74,7 +76,7 @@ func helpTopics() []*cobra.Command {
 	for _, e := range exitCodes {
 		fmt.Fprintf(codes, "%5d  %s\n", e.code, e.meaning)
 	}
-	fmt.Fprintf(codes, "128+n  %s\n\nOnce its command has run, drm exec exits with the command's code.\nFor systemd: Restart=on-failure and RestartPreventExitStatus=2 78.", signalExitHelp)
+	fmt.Fprintf(codes, "128+n  %s\n\nOtherwise, once its command has run, drm exec exits with the command's code.\nFor systemd: Restart=on-failure and RestartPreventExitStatus=2 78.", signalExitHelp)
 	return []*cobra.Command{
 		{Use: "exit-codes", Short: "Exit codes and their meanings", Long: codes.String()},
 		{Use: "environment", Short: "Environment variables, env files and their precedence", Long: environmentHelp},

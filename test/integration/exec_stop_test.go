@@ -10,7 +10,10 @@ import (
 	"testing"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/servertest"
 )
 
 func TestExecForwardsSignalsToTheGroup(t *testing.T) {
@@ -103,28 +106,104 @@ func TestExecStopsLeftovers(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newExecWorld(t)
-	for name, leftover := range map[string]string{
-		"child":  "probe ready hang &",
-		"daemon": `(env -i "$(command -v probe)" setsid ready hang &);`,
+	for name, c := range map[string]struct {
+		script, message string
+		afterSuccess    int
+	}{
+		"child":  {"probe ready hang &", `drm: stopped a process .*"probe" \(pid \d+\); .* --grace`, 124},
+		"daemon": {`(env -i "$(command -v probe)" setsid ready hang &);`, `drm: stopped a daemon .*"probe" \(pid \d+\)`, 0},
 	} {
-		command := "-- sh -c '" + leftover + " read line; exit 3'"
-		w.runCase(name+" keeps the lock", func(w execWorld) {
+		command := "-- sh -c '" + c.script + " echo pid $$ >&2; read code; exit $code'"
+		w.runCase(name+" keeps the lock until SIGTERM", func(w execWorld) {
 			holder := w.startExec("--node first " + command)
 			probe := holder.expectProcess("ready")
-			holder.sendInput("\n")
+			holder.finishFirstProcess("0")
+			w.startExec("--wait 0 -- probe").expectExit(75, "", "drm: .*first")
+			w.must(probe.Signal(syscall.SIGWINCH))
+			if line := holder.expect(""); line != "window changed" {
+				w.t.Fatalf("the process printed %q within its grace period, want no signal before SIGWINCH", line)
+			}
+			holder.sendSignal(syscall.SIGTERM)
 			holder.expect("terminated")
 			w.startExec("--wait 0 -- probe").expectExit(75, "", "drm: .*first")
 			w.must(probe.Kill())
-			holder.expectExit(3, "", "")
+			holder.expectExit(c.afterSuccess, "", `pid \d+\n`+c.message)
 			w.awaitContenders(0)
 		})
-		w.runCase(name+" is killed", func(w execWorld) {
-			holder := w.startExec("--grace 200ms " + command)
+		for code, want := range map[string]int{"0": c.afterSuccess, "3": 3} {
+			w.runCase(name+" is killed after code "+code, func(w execWorld) {
+				holder := w.startExec("--grace 200ms " + command)
+				holder.expectProcess("ready")
+				waiter := w.startWaiter()
+				holder.finishFirstProcess(code)
+				waiter.expectTurn()
+				holder.expectExit(want, "(terminated)?", `pid \d+\n`+c.message)
+			})
+		}
+	}
+}
+
+// finishFirstProcess sends a line to a command that has printed "pid N" to standard error, and waits until that process
+// is reaped.
+func (s *execScript) finishFirstProcess(line string) {
+	s.t.Helper()
+	s.awaitStderr(`pid \d+\n`)
+	var pid int
+	_, err := fmt.Sscanf(s.readStderr(), "pid %d", &pid)
+	s.w.must(err)
+	s.sendInput(line + "\n")
+	s.w.eventually("the first process is reaped", func() (bool, string) { return syscall.Kill(pid, 0) != nil, "it exists" })
+}
+
+func TestExecLetsDescendantsFinish(t *testing.T) {
+	t.Parallel()
+	w := newExecWorld(t)
+	const command = `-- sh -c 'mkfifo gate; (cat gate; echo whole) & echo pid $$ >&2; read line'`
+	w.runCase("the output is whole", func(w execWorld) {
+		holder := w.startExec(command)
+		holder.finishFirstProcess("")
+		waiter := w.startWaiter()
+		w.startScript(": >gate").expectExit(0, "", "")
+		holder.expectExit(0, "whole", `pid \d+`)
+		waiter.expectTurn()
+	})
+	w.runCase("the lock is lost", func(w execWorld) {
+		holder := w.startExec(command)
+		holder.finishFirstProcess("")
+		_, err := w.Client.Delete(w.ctx, w.Prefix+"turns/job/", clientv3.WithPrefix())
+		w.must(err)
+		holder.expectExit(70, "", `pid \d+\ndrm: lost the lock .*`)
+	})
+	w.runCase("the command is interrupted", func(w execWorld) {
+		holder := w.startExec(`-- sh -c 'mkfifo gate; (echo ready; exec cat gate) & read line'`) // & ignores SIGINT
+		holder.expect("ready")
+		holder.sendSignal(syscall.SIGINT)
+		holder.expectExit(130, "", "drm: stopped a process .*")
+	})
+}
+
+// With --grace 0, any process that drm takes for a leftover is killed immediately.
+func TestExecRunsSetsidToItsEnd(t *testing.T) {
+	t.Parallel()
+	servertest.FindProgram(t, "setsid", "util-linux")
+	w := newExecWorld(t)
+	for _, setsid := range []string{"setsid", "setsid -f", "nice setsid", `sh -c 'exec setsid "$@"' sh`} {
+		w.runCase(setsid, func(w execWorld) {
+			w.startExec("--grace 0 -- "+setsid+" sh -c 'exit 7'").expectExit(7, "", "")
+			holder := w.startExec("--grace 0 -- " + setsid + ` sh -c 'trap : USR1; probe ready read; exit 7'`)
 			holder.expectProcess("ready")
 			waiter := w.startWaiter()
-			holder.sendInput("\n")
+			holder.sendSignal(syscall.SIGUSR1)
+			holder.expect(syscall.SIGUSR1.String())
+			holder.sendInput("end\n")
+			holder.expectExit(7, "read end", "")
 			waiter.expectTurn()
-			holder.expectExit(3, "(terminated)?", "")
+
+			holder = w.startExec("-- " + setsid + " probe ready hang")
+			holder.expectProcess("ready")
+			_, err := w.Client.Delete(w.ctx, w.Prefix+"turns/job/", clientv3.WithPrefix())
+			w.must(err)
+			holder.expectExit(70, "(terminated)?", "drm: lost the lock .*")
 		})
 	}
 }

@@ -75,10 +75,26 @@ func TestWorkKillsAfterGrace(t *testing.T) {
 	if elapsed := time.Since(began); elapsed < time.Second {
 		t.Errorf("the command was killed after %v, within its grace period", elapsed)
 	}
-	w.awaitRow("forks", "done")
-	if w.hasProcesses("forks") {
-		t.Error("the resource is done, but a child of its command lives")
+	if row := w.awaitRow("forks", "quarantined"); !strings.Contains(row, `"bash" (pid `) {
+		t.Errorf("want the name of the process that was stopped:\n%s", row)
 	}
+	if w.hasProcesses("forks") {
+		t.Error("the run has ended, but a child of its command lives")
+	}
+}
+
+func TestWorkLetsDescendantsFinish(t *testing.T) {
+	t.Parallel()
+	servertest.FindProgram(t, "setsid", "util-linux")
+	w := newWorkWorld(t)
+	w.startNode("n1")
+	w.runScript("child", `(record ready; await finish; save '{"n":1}') & exit 0`)
+	w.runScript("setsid", `export node id; export -f record await; exec setsid bash -c 'record ready; await finish; exit 78'`)
+	w.awaitRow("child", "stopping")
+	w.writeFile("finish", "")
+	w.awaitRow("child", "done")
+	w.awaitCursor("child", `{"n":1}`)
+	w.awaitRow("setsid", "exit code 78")
 }
 
 func TestWorkOrphans(t *testing.T) {
@@ -93,8 +109,8 @@ func TestWorkOrphans(t *testing.T) {
 		w.runScript(id, fmt.Sprintf(daemon, prefix))
 		w.awaitEvent(id, "n1", "orphaned")
 	}
-	w.addScript("other", "exit 0")
-	w.awaitRow("other", "done")
+	w.runScript("other", "idle")
+	w.removeResource("other")
 	w.checkCount("anonymous", "term", 1) // it might have belonged to the other command
 	w.checkCount("named", "term", 0)
 	w.removeResource("named")

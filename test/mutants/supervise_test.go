@@ -20,6 +20,11 @@ var superviseMutants = []mutant{
 		test:  "TestWorkOrphans", output: `anonymous has the events`, in: "test/integration",
 	},
 	{
+		rule: "A command whose descendant was cut off has not succeeded.", broken: "every leftover counts as a daemon",
+		edits: []edit{{"internal/node/supervise/leftover_linux.go", "Daemon: !attached", "Daemon: attached || true"}},
+		test:  "TestExecStopsLeftovers", output: `got code 0`, in: "test/integration",
+	},
+	{
 		rule: "A gap covers the time without a runner.", broken: "a frozen worker ran until it was killed",
 		edits: []edit{{"internal/node/supervise/supervisor.go", "		return sinceRenewal\n", "		return sinceExit\n"}},
 		test:  "TestAFrozenWorkerLastRanAtItsLastRenewal", output: `last ran`, in: "internal/node/supervise",

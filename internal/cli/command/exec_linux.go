@@ -130,7 +130,8 @@ func (e *Exec) handleSignal(s syscall.Signal) {
 }
 
 // Run runs the command under a lock of node n. The error matches drm.ErrFenced if the lock was lost. Otherwise it may
-// be an ExitError, *StartError, SignalError, drm.ErrLocked, ErrWaitExpired, ErrNotChosen, or an etcd error.
+// be an ExitError, LeftoverError, *StartError, SignalError, drm.ErrLocked, ErrWaitExpired, ErrNotChosen, or an etcd
+// error.
 func (e *Exec) Run(n *node.Node) error {
 	e.node = n
 	if e.Schedule != nil {
@@ -235,6 +236,7 @@ func (e *Exec) runCommand(ctx context.Context, variables ...string) error {
 		defer e.terminal.Reclaim()
 	}
 	var status syscall.WaitStatus
+	var leftovers LeftoverError
 	c, err := e.start(lock.Held, cmd, epoch)
 	if err == nil {
 		var watcher sync.WaitGroup
@@ -243,12 +245,19 @@ func (e *Exec) runCommand(ctx context.Context, variables ...string) error {
 		status = c.Wait(e.stopping, nil)
 		unwatch()
 		watcher.Wait()
+		leftovers = c.Leftovers()
+	}
+	if lock.Held.Err() != nil {
+		return &LostError{e.Name, context.Cause(lock.Held)}
+	}
+	if len(leftovers) > 0 {
+		e.Warn(leftovers.Error())
 	}
 	switch {
-	case lock.Held.Err() != nil:
-		return &LostError{e.Name, context.Cause(lock.Held)}
 	case status != 0:
 		return ExitError(status)
+	case leftovers.cutsOffWork():
+		return leftovers
 	}
 	return err
 }

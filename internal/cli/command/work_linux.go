@@ -78,7 +78,15 @@ func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
 	if errors.Is(saveErr, io.ErrUnexpectedEOF) && (status != 0 || ctx.Err() != nil) {
 		saveErr = nil // the command was stopped in the middle of a write
 	}
-	return cmp.Or(saveErr, w.classifyExit(ctx, status, lastLine))
+	leftovers := LeftoverError(p.Leftovers())
+	if len(leftovers) > 0 {
+		w.Node.Log().Warn("the command left processes behind", "kind", r.Kind, "resource", r.ID, "err", leftovers)
+	}
+	err := cmp.Or(saveErr, w.classifyExit(ctx, status, lastLine))
+	if err == nil && leftovers.cutsOffWork() {
+		return drm.Permanent(leftovers) // a retry would repeat the finished part, and most likely end the same way
+	}
+	return err
 }
 
 // process is a running command with the pipes that it writes to.

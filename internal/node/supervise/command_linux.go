@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -21,7 +22,7 @@ const (
 	shortGrace = 500 * time.Millisecond
 	// sweepInterval limits how long a stop takes to find an orphan that was adopted without a SIGCHLD.
 	sweepInterval = 100 * time.Millisecond
-	// slowStopThreshold is how long a stop must take before Wait calls onSlowStop.
+	// slowStopThreshold is how long the end of a command must take before Wait calls onSlowStop.
 	slowStopThreshold = time.Second
 )
 
@@ -47,8 +48,8 @@ type Commands struct {
 	groups map[int]*Command // newest live command by process group; an empty group's ID may be reused
 }
 
-// NewCommands returns the Commands of this process. grace is the time from SIGTERM to SIGKILL in a planned stop. log
-// must not block.
+// NewCommands returns the Commands of this process. grace is the time from SIGTERM to SIGKILL in a planned stop, and
+// the time that descendants get to finish after a command's first process has exited. log must not block.
 func NewCommands(grace time.Duration, log *slog.Logger) (_ *Commands, err error) {
 	parentGroup, _ := unix.Getpgid(os.Getppid()) // a parent that has exited needs no protection
 	c := &Commands{
@@ -60,7 +61,7 @@ func NewCommands(grace time.Duration, log *slog.Logger) (_ *Commands, err error)
 	if err != nil {
 		return nil, err
 	}
-	c.reaper, err = newReaper(c.sweep)
+	c.reaper, err = newReaper(c.reapChild, c.sweep)
 	return c, err
 }
 
@@ -88,12 +89,17 @@ type Command struct {
 	held     context.Context
 	tag      string
 	leader   *Child
+	awaited  chan syscall.WaitStatus // the exit of leader, then that of successor; used only by Wait
 	pipe     killPipe
 	done     chan struct{} // closed when all of the command's processes have exited
 
 	// Guarded by reaper.mu.
+	ending     bool           // the first process has exited, or the stop has begun
 	stopSignal syscall.Signal // 0 until the stop begins, then SIGTERM, then SIGKILL
-	terminated map[int]bool   // targets of kill(2) that have been sent SIGTERM
+	sentSignal syscall.Signal // the value of stopSignal in the last sweep
+	successor  *successor     // nil unless the first process was a setsid that has forked
+	leftovers  []Leftover
+	terminated map[int]bool // targets of kill(2) that have been sent SIGTERM
 }
 
 // Start starts cmd, whose streams must be files. held must end when the lock or claim is lost. tag is an entry of
@@ -116,12 +122,15 @@ func (c *Commands) Start(held context.Context, cmd *exec.Cmd, tag string) (_ *Co
 	// Pdeathsig covers the moment before the pipe is armed. It is tied to the calling thread, so no goroutine of this
 	// process may exit while it is locked to its thread.
 	cmd.SysProcAttr.Setpgid, cmd.SysProcAttr.Pdeathsig = true, syscall.SIGKILL
+	if createsOwnGroup(cmd) {
+		cmd.SysProcAttr.Setpgid, cmd.SysProcAttr.Foreground = false, false
+	}
 	if err = c.timer.setArmed(true); err == nil {
 		r.leader, err = c.reaper.startLocked(cmd)
 	}
 	if err == nil {
 		if err = r.pipe.arm(r.leader.PID); err != nil {
-			_ = unix.Kill(-r.leader.PID, unix.SIGKILL)
+			_, _ = unix.Kill(r.leader.PID, unix.SIGKILL), unix.Kill(-r.leader.PID, unix.SIGKILL)
 		}
 		_ = cmd.Process.Release() // signals go to the group
 	}
@@ -129,6 +138,7 @@ func (c *Commands) Start(held context.Context, cmd *exec.Cmd, tag string) (_ *Co
 		r.release()
 		return nil, err
 	}
+	r.awaited = r.leader.Exited
 	c.live[r], c.groups[r.Group()] = true, r
 	return r, nil
 }
@@ -153,12 +163,15 @@ func (cmd *Command) WasContinued() bool {
 	return err != nil || info.Signo != 0
 }
 
-// Signal sends s to the command's process group, if that still exists.
+// Signal sends s to the command's process group and to that of its successor, if they still exist.
 func (cmd *Command) Signal(s syscall.Signal) {
 	cmd.commands.reaper.mu.Lock()
 	defer cmd.commands.reaper.mu.Unlock()
 	if cmd.hasGroup() {
 		_ = unix.Kill(-cmd.Group(), s)
+	}
+	if next := cmd.successor; next != nil && hasChild(unix.P_PGID, next.pid) && !next.reaped {
+		_ = unix.Kill(-next.pid, s)
 	}
 }
 
@@ -169,27 +182,85 @@ func (cmd *Command) hasGroup() bool {
 }
 
 // Wait returns the status of the command's first process, after all of the command's processes have exited. It stops
-// the command when ctx ends, the lock or claim is lost, or the first process exits. onSlowStop, if not nil, is called
-// once the stop has taken a second.
+// the command when ctx ends, the lock or claim is lost, or the grace period has passed since the first process exited.
+// onSlowStop, if not nil, is called if processes remain a second after that exit or the start of the stop.
 func (cmd *Command) Wait(ctx context.Context, onSlowStop func()) syscall.WaitStatus {
-	select {
-	case status := <-cmd.leader.Exited:
-		cmd.stop(onSlowStop)
-		return status
-	case <-ctx.Done():
-	case <-cmd.held.Done():
+	status, exited := cmd.awaitFirst(ctx.Done(), cmd.held.Done())
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	if onSlowStop != nil {
+		watcher.Go(func() {
+			select {
+			case <-cmd.done:
+			case <-time.After(slowStopThreshold):
+				onSlowStop()
+			}
+		})
 	}
-	cmd.stop(onSlowStop)
-	return <-cmd.leader.Exited
+	if exited && !slices.Contains(stopRequests, status.Signal()) {
+		cmd.awaitDescendants(ctx)
+	}
+	cmd.stop()
+	if !exited {
+		status, _ = cmd.awaitFirst(cmd.done, nil)
+	}
+	return status
+}
+
+// stopRequests are the signals with which a user ends a command, as with Ctrl-C. If the first process dies of one, its
+// descendants are stopped without delay.
+var stopRequests = []syscall.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM}
+
+// awaitFirst returns the status of the command's first process, or of its successor if it has one. exited is false if
+// canceled or lost is closed first; awaitFirst may then be called again.
+func (cmd *Command) awaitFirst(canceled, lost <-chan struct{}) (status syscall.WaitStatus, exited bool) {
+	for {
+		select {
+		case status = <-cmd.awaited:
+		default: // an exit takes precedence
+			select {
+			case status = <-cmd.awaited:
+			case <-canceled:
+				return 0, false
+			case <-lost:
+				return 0, false
+			}
+		}
+		next := cmd.successor // final since the first process was reaped
+		if status != 0 || next == nil || cmd.awaited == next.exited {
+			return status, true
+		}
+		cmd.awaited = next.exited
+	}
+}
+
+// awaitDescendants waits, without sending a signal, until all of the command's processes have exited. It returns early
+// after the grace period, or if the command must stop.
+func (cmd *Command) awaitDescendants(ctx context.Context) {
+	c := cmd.commands
+	cmd.setStopSignal(0)
+	for expired, sweep := time.After(c.grace), time.Tick(sweepInterval); ; {
+		select {
+		case <-sweep:
+			c.reaper.wake()
+			continue
+		case <-cmd.done:
+		case <-expired:
+		case <-ctx.Done():
+		case <-cmd.held.Done():
+		case <-c.graceCut:
+		}
+		return
+	}
 }
 
 // stop sends SIGTERM, and SIGKILL after the grace period. It waits without a timeout until all of the command's
 // processes have exited.
-func (cmd *Command) stop(onSlowStop func()) {
+func (cmd *Command) stop() {
 	c := cmd.commands
 	cmd.setStopSignal(unix.SIGTERM)
 	killAt := time.Now().Add(c.grace)
-	kill, slow, sweep := time.After(c.grace), time.After(slowStopThreshold), time.Tick(sweepInterval)
+	kill, sweep := time.After(c.grace), time.Tick(sweepInterval)
 	lost, cut := cmd.held.Done(), c.graceCut
 	shorten := func() {
 		lost, cut = nil, nil
@@ -209,10 +280,6 @@ func (cmd *Command) stop(onSlowStop func()) {
 			survived = time.After(unkillableTimeout)
 		case <-sweep:
 			c.reaper.wake()
-		case <-slow:
-			if onSlowStop != nil {
-				onSlowStop()
-			}
 		case <-survived:
 			c.log.Error("a process of the command can't be killed; its lock or claim is kept until it exits",
 				"command", cmd.tag, "group", cmd.Group(), "hint", "it may run as another user, or hang in the kernel")
@@ -220,11 +287,12 @@ func (cmd *Command) stop(onSlowStop func()) {
 	}
 }
 
-// setStopSignal sets the signal that sweep sends to the command's processes, and triggers a sweep.
+// setStopSignal marks the command as ending, sets the signal that sweep sends to its processes, and triggers a sweep.
+// The signal 0 leaves the processes alone.
 func (cmd *Command) setStopSignal(s syscall.Signal) {
 	f := cmd.commands.reaper
 	f.mu.Lock()
-	cmd.stopSignal = s
+	cmd.ending, cmd.stopSignal = true, s
 	f.mu.Unlock()
 	f.wake()
 }
@@ -235,7 +303,7 @@ func (c *Commands) sweep() {
 	stopping := map[*Command][]int{} // the children that may belong to each stopping command
 	for r := range c.live {
 		switch {
-		case r.stopSignal == 0:
+		case !r.ending:
 		case c.reaper.children[r.Group()] == r.leader:
 			stopping[r] = []int{r.Group()}
 		default:
@@ -255,6 +323,10 @@ func (c *Commands) sweep() {
 		}
 	}
 	for r, children := range stopping {
+		if r.sentSignal != r.stopSignal && r.hasFirstExited() {
+			r.recordLeftovers(children)
+		}
+		r.sentSignal = r.stopSignal
 		for _, pid := range children {
 			r.signalTarget(c.chooseTarget(pid))
 		}
@@ -271,6 +343,12 @@ func (c *Commands) sweep() {
 			close(r.done)
 		}
 	}
+}
+
+// hasFirstExited reports whether the command's first process, and its successor if any, are reaped. The caller must
+// hold reaper.mu.
+func (cmd *Command) hasFirstExited() bool {
+	return cmd.commands.reaper.children[cmd.Group()] != cmd.leader && (cmd.successor == nil || cmd.successor.reaped)
 }
 
 // findOwner returns the command that an orphan belongs to, by its process group or its environment. It returns nil if
@@ -304,6 +382,7 @@ func (c *Commands) chooseTarget(pid int) int {
 // ignored, because the next sweep finds any process that remains.
 func (cmd *Command) signalTarget(target int) {
 	switch {
+	case cmd.stopSignal == 0:
 	case cmd.stopSignal == unix.SIGKILL:
 		_ = unix.Kill(target, unix.SIGKILL)
 	case !cmd.terminated[target]:

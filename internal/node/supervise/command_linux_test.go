@@ -16,7 +16,7 @@ func TestLossCutsGraceToHalfASecond(t *testing.T) {
 			reaper := &Reaper{}
 			cmd := &Command{commands: &Commands{grace: time.Hour, reaper: reaper}, held: held, done: make(chan struct{})}
 			defer close(cmd.done)
-			go cmd.stop(nil)
+			go cmd.stop()
 			expectAfter := func(d time.Duration, want syscall.Signal) {
 				t.Helper()
 				time.Sleep(d)

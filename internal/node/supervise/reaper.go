@@ -20,6 +20,7 @@ type Reaper struct {
 	sigchld   chan os.Signal
 	stop      chan struct{}
 	stopped   chan struct{}
+	reapChild reapFunc
 	afterReap func() // called with mu held after each round of reaping
 
 	mu       sync.Mutex
@@ -29,6 +30,9 @@ type Reaper struct {
 	// log)". They are reaped, but neither killed nor awaited.
 	inherited []int
 }
+
+// reapFunc returns the pid and status of a child that has exited or is suspended, or the pid 0 if there is none.
+type reapFunc func() (pid int, status syscall.WaitStatus, err error)
 
 // Child is a process that a Reaper has started.
 type Child struct {
@@ -41,10 +45,13 @@ type Child struct {
 
 // NewReaper makes this process the parent of its orphaned descendants, and starts reaping. A process may have only one
 // Reaper, because it consumes the exit status of every child.
-func NewReaper() (*Reaper, error) { return newReaper(func() {}) }
+func NewReaper() (*Reaper, error) {
+	reapAny := func() (int, syscall.WaitStatus, error) { return waitChild(anyChild, syscall.WNOHANG|syscall.WUNTRACED) }
+	return newReaper(reapAny, func() {})
+}
 
-// newReaper is NewReaper with a callback that runs after each round of reaping.
-func newReaper(afterReap func()) (*Reaper, error) {
+// newReaper is NewReaper with the function that reaps one child, and a callback that runs after each round of reaping.
+func newReaper(reapChild reapFunc, afterReap func()) (*Reaper, error) {
 	if err := adoptOrphans(); err != nil {
 		return nil, fmt.Errorf("become the parent of orphaned processes: %w", err)
 	}
@@ -52,6 +59,7 @@ func newReaper(afterReap func()) (*Reaper, error) {
 		sigchld:   make(chan os.Signal, 1),
 		stop:      make(chan struct{}),
 		stopped:   make(chan struct{}),
+		reapChild: reapChild,
 		afterReap: afterReap,
 		children:  map[int]*Child{},
 	}
@@ -117,7 +125,7 @@ func (r *Reaper) reapChildren() {
 	defer r.mu.Unlock()
 	defer r.afterReap()
 	for {
-		pid, status, err := waitAny(syscall.WNOHANG | syscall.WUNTRACED)
+		pid, status, err := r.reapChild()
 		if err != nil || pid == 0 {
 			return
 		}
@@ -151,12 +159,12 @@ func (r *Reaper) KillAll() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for ended := 0; ; ended++ {
-		pid, status, err := waitAny(syscall.WNOHANG)
+		pid, status, err := waitChild(anyChild, syscall.WNOHANG)
 		if err == nil && pid == 0 {
 			if !r.killChildren() && len(r.inherited) > 0 {
 				return ended
 			}
-			pid, status, err = waitAny(0)
+			pid, status, err = waitChild(anyChild, 0)
 		}
 		if errors.Is(err, syscall.ECHILD) {
 			return ended
@@ -165,10 +173,12 @@ func (r *Reaper) KillAll() int {
 	}
 }
 
-// waitAny calls wait4 for any child, and retries on EINTR.
-func waitAny(options int) (pid int, status syscall.WaitStatus, err error) {
+const anyChild = -1
+
+// waitChild calls wait4 for a pid or anyChild, and retries on EINTR.
+func waitChild(child, options int) (pid int, status syscall.WaitStatus, err error) {
 	for {
-		pid, err = syscall.Wait4(-1, &status, options, nil)
+		pid, err = syscall.Wait4(child, &status, options, nil)
 		if !errors.Is(err, syscall.EINTR) {
 			return pid, status, err
 		}
