@@ -31,7 +31,7 @@ type Handler interface {
 	// has lost its lease and Hold is late, the process exits with code 70.
 	//
 	// If Hold returns earlier, its result decides the next step:
-	//   - nil: the resource is done until its spec changes.
+	//   - nil: the resource is done until its spec changes or Retry is called.
 	//   - an error from Permanent: the resource is not retried until its spec changes or Retry is called.
 	//   - an error from RetryAfter: the resource is retried after that delay.
 	//   - any other error, or a panic: the resource is retried, with a backoff of up to a minute.
@@ -121,7 +121,7 @@ func (n *Node) HandleFunc(kind string, hold func(ctx context.Context, r *Resourc
 // Put is needed. Call it before Run; it panics as [Node.Handle] does.
 //
 // hold follows the rules of [Handler]. In particular, a worker must not return nil before ctx ends: the singleton is
-// then done, also for processes that start later.
+// then done until it is retried, also for processes that start later.
 //
 // A singleton is the resource with the kind "singleton" and the ID name, so Get, Retry and drm pause work on it. If it
 // is removed while a running process declares it, it starts afresh without its saved values. After deleting the

@@ -96,7 +96,10 @@ func encodeSpec(spec any) (text []byte, err error) {
 
 // Retry makes the holder of a troubled resource try again now, as drm retry does. That ends a backoff, the delay of
 // [RetryAfter] and the effect of [Permanent]. Retry doesn't wait for the attempt, and has no effect on a resource that
-// is healthy, done or invalid. The error matches [ErrNotFound] if the resource doesn't exist. Retry works without Run.
+// is healthy or invalid. The error matches [ErrNotFound] if the resource doesn't exist. Retry works without Run.
+//
+// A resource that is done runs again with its saved values. Retry then waits until the holder has accepted that, and
+// returns an error if there is no holder.
 func (n *Node) Retry(ctx context.Context, kind, id string) error {
 	key, err := control.ParseKey(kind, id)
 	if err != nil {

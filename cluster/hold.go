@@ -47,6 +47,8 @@ type refusal struct {
 	state string // stateInvalid, stateQuarantined or stateDone; "": no refusal
 	rev   int64
 	err   error
+	// revoked is set for stateDone when an operator has asked to run the resource again.
+	revoked bool
 }
 
 // Resource states that the loop sets, as opposed to those that a runner reports.
@@ -57,7 +59,7 @@ const (
 	stateFailed      = "failed"
 	stateQuarantined = "quarantined" // no node can run it until the spec changes
 	stateInvalid     = "invalid"     // the newest spec is invalid; an older one may be running
-	stateDone        = "done"        // the work is finished; it doesn't run again until the spec changes
+	stateDone        = "done"        // the work is finished; it runs again after a new spec or a restart
 	stateHeld        = "held"
 	statePending     = "pending"
 )
@@ -67,7 +69,9 @@ var errUnknownKind = errors.New("this node has no runner for this kind")
 func (h *hold) String() string { return fmt.Sprintf("%s@%d", h.key, h.epoch) }
 
 // refuse blocks the current spec from running until it changes.
-func (h *hold) refuse(state string, err error) { h.refused = refusal{state, h.specRev, err} }
+func (h *hold) refuse(state string, err error) {
+	h.refused = refusal{state: state, rev: h.specRev, err: err}
+}
 
 // isBlocked reports whether the refusal applies to the spec that would be run, and not only to a newer one.
 func (h *hold) isBlocked() bool { return h.refused.state != "" && h.refused.rev == h.specRev }
@@ -167,7 +171,7 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 		case h.spec == nil || h.isBlocked(): // there is no valid spec yet, or the last valid one must not run again
 			h.specRev = rev
 		}
-		h.refused = refusal{stateInvalid, rev, err}
+		h.refused = refusal{state: stateInvalid, rev: rev, err: err}
 		l.emit(Event{Type: Invalid, Key: h.key, Err: err})
 		return
 	}
@@ -305,6 +309,8 @@ func (l *Loop) advanceStopped(h *hold, now Instant) {
 		if l.clearStoredState(h) { // or those keys would outlive the claim; the response marks h dirty
 			l.releaseClaim(h, releaseReason)
 		}
+	case h.refused.revoked:
+		l.eraseOutcome(h)
 	case h.outcomeUnrecorded():
 		l.recordOutcome(h, now)
 	case l.awaitsCheck(h.key):

@@ -281,11 +281,17 @@ func (l *Loop) returnRun(r *run) {
 }
 
 // Restart stops the run of a resource gracefully, if it runs here under an epoch below rev, and starts it again under a
-// new epoch. rev is the revision of the request, so repeating a request has no effect. It blocks as Cluster does.
+// new epoch. A resource that is done runs again. rev is the revision of the request, so repeating a request has no
+// effect. It blocks as Cluster does.
 func (l *Loop) Restart(ctx context.Context, key Key, rev int64) error {
 	return l.query(ctx, func() {
-		if h := l.holds[key]; h != nil && h.run != nil && h.run.epoch < rev {
+		switch h := l.holds[key]; {
+		case h == nil:
+		case h.run != nil && h.run.epoch < rev:
 			h.run.restart = true
+			l.markDirty(h)
+		case h.refused.state == stateDone && h.epoch < rev:
+			h.refused.revoked = true
 			l.markDirty(h)
 		}
 	})

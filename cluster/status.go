@@ -88,10 +88,10 @@ func (h *hold) adoptStatus(rec Record, now Instant) {
 	}
 	switch state {
 	case stateQuarantined:
-		h.refused = refusal{s.State, s.SpecRev, errors.New(s.Error)}
+		h.refused = refusal{state: s.State, rev: s.SpecRev, err: errors.New(s.Error)}
 		return
 	case stateDone:
-		h.refused = refusal{s.State, s.SpecRev, nil}
+		h.refused = refusal{state: s.State, rev: s.SpecRev}
 		return
 	case stateInvalid:
 		if h.warning != nil { // the spec was rejected when it was put, and has never run
@@ -475,7 +475,7 @@ func (l *Loop) writeGuarded(h *hold, op Op, done func()) {
 // ErrNoResource means that a resource doesn't exist.
 var ErrNoResource = errors.New("no such resource")
 
-// Retriable reports whether a retry can help. It can't if the work is done or the spec is invalid.
+// Retriable reports whether Retry can help. It can't if the spec is invalid, or if the work is done: see Loop.Restart.
 func (s *Status) Retriable() bool { return s.State != stateDone && s.State != stateInvalid }
 
 // Retry makes the holder of a failing resource retry it now, by resetting its failure count, backoff and quarantine. It
@@ -564,6 +564,22 @@ func (l *Loop) recordOutcome(h *hold, now Instant) {
 	if !h.stored.writing {
 		l.writeStatus(h, l.buildStatus(h, h.condition(), now), now)
 	}
+}
+
+// eraseOutcome deletes the status record of a resource that is done, and then lets it run under a new epoch. If the run
+// started first and this node died, the next holder would take the interrupted run for done. The response, or that of a
+// write already in flight, marks the hold dirty.
+func (l *Loop) eraseOutcome(h *hold) {
+	if h.stored.writing {
+		return
+	}
+	l.writeGuarded(h, Op{Path: StatusPath(h.key), Delete: true}, func() {
+		h.stored.status = nil
+		if h.refused.revoked { // otherwise a new spec has replaced the refusal
+			h.refused, h.retry, h.gap = refusal{}, &emptyRetryState, gap{}
+			h.spentEpoch = max(h.spentEpoch, h.epoch)
+		}
+	})
 }
 
 // unrecordedOutcomes returns the writes of all outcomes that status/ doesn't show yet.

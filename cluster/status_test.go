@@ -534,6 +534,31 @@ func TestTheSameSpecLeavesAJobDone(t *testing.T) {
 	})
 }
 
+// Each request runs a finished job once more, also on a node that has only inherited it.
+func TestRestartRunsAFinishedJobOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		a := r.start("a", clustertest.Network{}, finishImmediately)
+		time.Sleep(5 * time.Second)
+		for want := 2; want <= 3; want++ {
+			before, _ := r.memory.Get(cluster.ClaimPath(rigKey(0)))
+			for range 2 {
+				if err := a.loop.Restart(t.Context(), rigKey(0), before.Rev+1); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(5 * time.Second)
+			}
+			if runs, s := r.runsOf("r0"), r.status(rigKey(0)); runs != want || s.State != "done" || s.Epoch <= before.Rev {
+				t.Errorf("got %d runs and the status %+v, want %d and done after epoch %d", runs, s, want, before.Rev)
+			}
+			r.end(a)
+			a = r.start("a", clustertest.Network{}, finishImmediately)
+			time.Sleep(5 * time.Second)
+		}
+		r.end(a)
+	})
+}
+
 // A status written by version 698f37b has no hash of the spec.
 func TestAJobThatAnEarlierVersionHasDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

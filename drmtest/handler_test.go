@@ -170,7 +170,7 @@ func TestRetryEndsTheWait(t *testing.T) {
 		c.Put("feed", "x", `{}`)
 		c.Await("feed", "x")
 		refused := errors.New("refused")
-		for _, result := range []error{drm.Permanent(refused), drm.RetryAfter(1<<63-1, refused), nil} {
+		for _, result := range []error{drm.Permanent(refused), drm.RetryAfter(1<<63-1, refused), nil, nil} {
 			select {
 			case results <- result:
 			case <-time.After(time.Second):
@@ -182,6 +182,7 @@ func TestRetryEndsTheWait(t *testing.T) {
 			}
 			mustSucceed(t, client.Retry(t.Context(), "feed", "x"))
 		}
+		results <- nil
 	})
 }
 

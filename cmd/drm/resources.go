@@ -279,10 +279,10 @@ func newRestart(p process) *cobra.Command {
 	o := newOperator(p)
 	cmd := &cobra.Command{
 		Use:   "restart KIND/ID...",
-		Short: "Restart resources, including healthy ones",
+		Short: "Restart resources, including healthy and finished ones",
 		Long: "Stop each resource gracefully and start it again on the same node, under a new epoch. Its cursor and\n" +
 			"saved values are retained. The command returns when the old run has stopped; use drm get to see\n" +
-			"whether the new one connects.",
+			"whether the new one connects. A resource that is done runs again.",
 		Example: "  drm restart websocket/trades",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: o.forEachKey(func(ctx context.Context, key cluster.Key) error {
@@ -309,6 +309,7 @@ func newRetry(p process) *cobra.Command {
 		Short: "Retry failed resources now",
 		Long: "Retry failed or abandoned resources now, without waiting for their backoff, and reset their failure\n" +
 			"counts. The command rewrites the spec unchanged, which you can also do with etcdctl.\n\n" +
+			"A resource that is done runs again with its saved values, but only if you name it: --all skips it.\n" +
 			"Healthy resources are not restarted, but a healthy webhook immediately retries its waiting events.",
 		Example: "  drm retry websocket/btc\n  drm retry --all --kind websocket",
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -368,12 +369,12 @@ func (o *operator) printRetry(r control.Retry) error {
 	case r.Events > 0:
 		msg += fmt.Sprintf("; waiting events retried now: %d", r.Events)
 	case s == nil:
+	case r.WasDone():
+		msg = "is being retried with its saved values; it was done"
 	case r.Retried:
 		msg = fmt.Sprintf("is being retried; it was %s on %s: %s", s.State, s.Node, s.Error)
-	case s.Error != "":
-		msg = "is not retried because its latest spec is invalid; fix the spec: " + s.Error
 	default:
-		msg = "is done; to run it again, change its spec, or remove and recreate it"
+		msg = "is not retried because its latest spec is invalid; fix the spec: " + s.Error
 	}
 	_, err := fmt.Fprintln(o.stdout, r.Key, terminal.Sanitize(msg))
 	return err

@@ -24,9 +24,27 @@ type Retry struct {
 	Events  int         `json:"events,omitempty"` // waiting events that are sent now
 }
 
-// Retry makes a troubled resource try again now. A resource that is not in trouble retries its waiting events, if its
-// kind has any. The error may be cluster.ErrNoResource.
+// Retry makes a troubled resource try again now, and restarts one that is done. Any other resource retries its waiting
+// events, if its kind has any. The error may be cluster.ErrNoResource or ErrNotRestartable.
 func (c *Client) Retry(ctx context.Context, key cluster.Key) (Retry, error) {
+	result, err := c.retryUnlessDone(ctx, key)
+	if err != nil || !result.WasDone() {
+		return result, err
+	}
+	r, _, err := c.Detail(ctx, key, nil, 0)
+	if err != nil || r.Phase != Done && r.Holder != "" { // the status is that of an earlier spec
+		return Retry{Key: key}, err
+	}
+	_, err = c.Restart(ctx, key)
+	result.Retried = err == nil
+	return result, err
+}
+
+// WasDone reports whether the resource had finished its work.
+func (r Retry) WasDone() bool { return r.Status != nil && r.Status.State == stateDone }
+
+// retryUnlessDone is Retry, except that it leaves a resource that is done alone.
+func (c *Client) retryUnlessDone(ctx context.Context, key cluster.Key) (Retry, error) {
 	status, err := cluster.Retry(ctx, c.cfg.Store.Commit, key)
 	if err != nil {
 		return Retry{}, err
@@ -53,7 +71,7 @@ func (c *Client) retryEvents(ctx context.Context, key cluster.Key) (int, error) 
 }
 
 // RetryAll retries every resource that is in trouble, of one kind or of all if kind is empty, and returns those that it
-// retried, also after an error.
+// retried, also after an error. It never repeats work that is done.
 func (c *Client) RetryAll(ctx context.Context, kind string) (retried []Retry, err error) {
 	records, err := c.ListRecords(ctx, kind, false)
 	if err != nil {
@@ -63,7 +81,7 @@ func (c *Client) RetryAll(ctx context.Context, kind string) (retried []Retry, er
 		if !records.statuses[key].Retriable() {
 			continue
 		}
-		result, err := c.Retry(ctx, key)
+		result, err := c.retryUnlessDone(ctx, key)
 		if err != nil && !errors.Is(err, cluster.ErrNoResource) {
 			return retried, err
 		}
@@ -74,8 +92,11 @@ func (c *Client) RetryAll(ctx context.Context, kind string) (retried []Retry, er
 	return retried, nil
 }
 
-// FormRestart is the format name by which a node announces that it supports restart requests.
-const FormRestart = "restart/1"
+// The format names by which a node announces that it supports restart requests.
+const (
+	FormRestart     = "restart/1" // for a resource that runs
+	FormRestartDone = "restart/2" // for a resource that is done
+)
 
 const (
 	// RestartTimeout is how long a run may take to stop, unless it reports StateStopping. It is below the HTTP server's
@@ -90,7 +111,7 @@ const (
 	restartResend = 2 * time.Second
 )
 
-// ErrNotRestartable means that a resource has no run that could be restarted.
+// ErrNotRestartable means that a resource has no holder that could restart it, or no valid spec.
 var ErrNotRestartable = errors.New("can't be restarted")
 
 // Restart identifies the run that follows a restart.
@@ -99,8 +120,8 @@ type Restart struct {
 	Epoch int64  `json:"epoch,string"`
 }
 
-// Restart stops a resource gracefully, as a changed spec does, and returns when it is claimed under a new epoch. The
-// error may be cluster.ErrNoResource or ErrNotRestartable.
+// Restart stops a resource gracefully, as a changed spec does, and returns when it is claimed under a new epoch. A
+// resource that is done runs again. The error may be cluster.ErrNoResource or ErrNotRestartable.
 func (c *Client) Restart(ctx context.Context, key cluster.Key) (Restart, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -116,7 +137,7 @@ func (c *Client) Restart(ctx context.Context, key cluster.Key) (Restart, error) 
 	if err != nil {
 		return Restart{}, err
 	}
-	next, err := c.requestRestart(ctx, key, r.Epoch, timeout)
+	next, err := c.requestRestart(ctx, &r, timeout)
 	if err != nil && ctx.Err() != nil {
 		err = fmt.Errorf("node %s has not confirmed the restart, which may still happen; see drm describe %s", r.Holder, key)
 	}
@@ -126,14 +147,13 @@ func (c *Client) Restart(ctx context.Context, key cluster.Key) (Restart, error) 
 	return next, nil
 }
 
-// checkRestartable returns ErrNotRestartable, with the reason, unless r has a run and a holder that supports restarts.
+// checkRestartable returns ErrNotRestartable, with the reason, unless r has a valid spec and a holder that can restart
+// it.
 func (c *Client) checkRestartable(ctx context.Context, r *Resource) error {
 	refuse := func(reason string) error { return fmt.Errorf("%s %w: %s", r.Key, ErrNotRestartable, reason) }
 	switch {
 	case r.Holder == "":
 		return refuse("no node holds it; see drm explain " + r.Key.String())
-	case r.Phase == Done:
-		return refuse("it is done; to run it again, change its spec")
 	case r.RecordedState == stateInvalid:
 		return refuse("its newest spec is invalid: " + r.Error)
 	}
@@ -141,16 +161,21 @@ func (c *Client) checkRestartable(ctx context.Context, r *Resource) error {
 	if err != nil {
 		return fmt.Errorf("read node %s: %w", r.Holder, err)
 	}
+	form := FormRestart
+	if r.Phase == Done {
+		form = FormRestartDone
+	}
 	var holder cluster.Node
-	if json.Unmarshal(found[0].Value, &holder) == nil && !slices.Contains(holder.Reads, FormRestart) {
+	if json.Unmarshal(found[0].Value, &holder) == nil && !slices.Contains(holder.Reads, form) {
 		return refuse("node " + r.Holder + " runs an older version; use drm pause and drm resume")
 	}
 	return nil
 }
 
-// requestRestart writes a restart request and waits until the claim is newer than epoch. The request affects only a run
-// that is older than itself, so it is harmless if it can't be deleted afterwards.
-func (c *Client) requestRestart(ctx context.Context, key cluster.Key, epoch int64, timeout *time.Timer) (Restart, error) {
+// requestRestart writes a restart request and waits until the claim is newer than that of before. The request affects
+// only a claim that is older than itself, so it is harmless if it can't be deleted afterwards.
+func (c *Client) requestRestart(ctx context.Context, before *Resource, timeout *time.Timer) (Restart, error) {
+	key, epoch := before.Key, before.Epoch
 	claimPath, path := cluster.ClaimPath(key), cluster.AskPath(key, "restart")
 	defer func() {
 		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
@@ -169,6 +194,9 @@ func (c *Client) requestRestart(ctx context.Context, key cluster.Key, epoch int6
 			return Restart{}, err
 		}
 		r, _, err := c.Detail(ctx, key, nil, 0)
+		if before.Phase == Done && r.Status != nil && r.Status.Since.Equal(before.Status.Since) {
+			epoch = max(epoch, r.Epoch) // the resource is still done, and may have moved
+		}
 		if err != nil || r.Epoch > epoch {
 			return Restart{r.Holder, r.Epoch}, err
 		}

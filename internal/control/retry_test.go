@@ -17,7 +17,7 @@ func TestRestartThatDoesNotHappen(t *testing.T) {
 		refused             bool
 	}{
 		"an older holder": {reads: "claim/2", want: "older version", refused: true},
-		"a finished job":  {reads: FormRestart, status: `{"node":"b","state":"done","spec_revision":2}`, want: "it is done", refused: true},
+		"a finished job":  {reads: FormRestart, status: `{"node":"b","state":"done","spec_revision":2}`, want: "older version", refused: true},
 		"a frozen holder": {reads: FormRestart, want: "may still happen"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -49,6 +49,21 @@ func TestRestartWaitsOutAGracePeriod(t *testing.T) {
 		defer time.AfterFunc(2*RestartTimeout, func() { claim() }).Stop()
 		if _, err := New(Config{Store: store}).Restart(t.Context(), keyA); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// A resource that moves while it is done gets a new epoch, but has not run again.
+func TestMoveDoesNotConfirmTheRestartOfAFinishedJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newMemoryStore()
+		rev := store.memory.Put(cluster.ResourcePath(keyA), `{}`)
+		store.memory.Put(cluster.NodePath("b"), `{"reads":["`+FormRestartDone+`"]}`)
+		store.memory.Put(cluster.ClaimPath(keyA), `{"node":"b"}`)
+		store.memory.Put(cluster.StatusPath(keyA), fmt.Sprintf(`{"node":"b","state":"done","spec_revision":%d}`, rev))
+		defer time.AfterFunc(time.Second, func() { store.memory.Put(cluster.ClaimPath(keyA), `{"node":"c"}`) }).Stop()
+		if result, err := New(Config{Store: store}).Retry(t.Context(), keyA); result.Retried || err == nil {
+			t.Errorf("got %+v and %v, want an unconfirmed restart", result, err)
 		}
 	})
 }

@@ -67,7 +67,7 @@ func (s *singletons) Run(ctx context.Context, c cluster.Claim) error {
 		<-ctx.Done()
 	default:
 		s.node.log.Warn("a singleton has returned nil, so it is done and no process will run it again",
-			"kind", singletonKind, "resource", c.Key.ID, "hint", "drm remove restarts it from scratch")
+			"kind", singletonKind, "resource", c.Key.ID, "hint", "drm restart runs it again with its saved values")
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ package integration
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -267,4 +268,31 @@ func TestWorkOperatorCommands(t *testing.T) {
 	w.awaitNoProcesses("a")
 	w.expectDrm(0, "resumed", "resume", "job/a")
 	w.awaitCount("a", "ready", 4)
+}
+
+func TestWorkRunsAFinishedResourceAgain(t *testing.T) {
+	t.Parallel()
+	w := newWorkWorld(t)
+	n := w.startNode("n1", "--listen=127.0.0.1:0")
+	w.addScript("a", `record "input $(cat)"; save "{\"epoch\":$DRM_EPOCH}"`)
+	post := func(action string) {
+		if status, answer := w.post(n, "/v1/resources/job/a/"+action, ""); status != http.StatusOK {
+			t.Fatalf("%s: got status %d and %s, want 200", action, status, answer)
+		}
+	}
+	for i, rerun := range []func(){
+		func() { w.expectDrm(0, "it was done", "retry", "job/a") },
+		func() { w.expectDrm(0, "restarted", "restart", "job/a") },
+		func() { post("retry") },
+		func() { post("restart") },
+	} {
+		w.awaitRow("a", "done")
+		w.expectDrm(0, "no failed resources", "retry", "--all")
+		w.checkCount("a", "start", i+1)
+		rerun()
+		inputs := w.awaitCount("a", "input", i+2)
+		if got, want := inputs[i+1].text, fmt.Sprintf(`"saved":{"epoch":%d}}`, inputs[i].epoch); !strings.HasSuffix(got, want) {
+			t.Errorf("run %d got %s, want %s", i+2, got, want)
+		}
+	}
 }

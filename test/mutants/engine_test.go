@@ -11,8 +11,13 @@ var engineMutants = []mutant{
 	},
 	{
 		rule: "A restart request affects only a run that is older than the request.", broken: "a repeated request restarts the next run",
-		edits: []edit{{"run.go", " && h.run.epoch < rev {", " {"}},
+		edits: []edit{{"run.go", " && h.run.epoch < rev:", ":"}},
 		in:    "cluster", test: "TestRestartIsGracefulAndHappensOnce", output: `2 runs were stopped`,
+	},
+	{
+		rule: "A restart request runs a finished job once.", broken: "a repeated request runs it again",
+		edits: []edit{{"run.go", "stateDone && h.epoch < rev:", "stateDone:"}},
+		in:    "cluster", test: "TestRestartRunsAFinishedJobOnce", output: `got 3 runs`,
 	},
 	{
 		rule: "A removed resource's saved values are forgotten.", broken: "a run continues if its resource is recreated immediately",

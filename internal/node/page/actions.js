@@ -81,7 +81,7 @@ async function retryResource(key) {
 function confirmRestart(key) {
   confirmAction({
     title: `Restart ${key}`,
-    content: el('p', {}, 'The resource stops gracefully and reconnects on the same node.'),
+    content: el('p', {}, 'The resource stops gracefully, unless it is done, and starts again on the same node.'),
     button: 'Restart',
     action: () => request(resourcePath(key) + '/restart', {}),
     command: () => commands.restart(key),

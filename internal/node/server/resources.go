@@ -207,7 +207,7 @@ func parseQuery(r *http.Request, allowed ...string) (url.Values, error) {
 // retryTimeout limits a retry request, which may wait for the holder of a webhook.
 const retryTimeout = 15 * time.Second
 
-// retryResource retries a failed resource, whichever node holds it.
+// retryResource retries a failed or finished resource, whichever node holds it.
 func (s *server) retryResource(r *http.Request) (any, error) {
 	key, err := keyWithoutQuery(r)
 	if err != nil {
@@ -215,7 +215,16 @@ func (s *server) retryResource(r *http.Request) (any, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), retryTimeout)
 	defer cancel()
-	return s.Control.Retry(ctx, key)
+	result, err := s.Control.Retry(ctx, key)
+	return result, markRestartConflict(err)
+}
+
+// markRestartConflict gives control.ErrNotRestartable the status 409, and returns other errors unchanged.
+func markRestartConflict(err error) error {
+	if errors.Is(err, control.ErrNotRestartable) {
+		return httpError{http.StatusConflict, err.Error()}
+	}
+	return err
 }
 
 // restartResource restarts a resource, whichever node holds it.
@@ -227,10 +236,7 @@ func (s *server) restartResource(r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), control.RestartTimeout)
 	defer cancel()
 	next, err := s.Control.Restart(ctx, key)
-	if errors.Is(err, control.ErrNotRestartable) {
-		err = httpError{http.StatusConflict, err.Error()}
-	}
-	return next, err
+	return next, markRestartConflict(err)
 }
 
 // The default and the greatest number of resources that GET /v1/rates lists.

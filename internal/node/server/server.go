@@ -204,7 +204,7 @@ func (s *server) routes() []route {
 		{"GET", "/v1/resources/{kind}/{id}", "one resource: spec, holder, epoch, state, last error", s.getResource, permRead},
 		{"PUT", "/v1/resources/{kind}/{id}", "create a resource or replace its spec; If-Match, If-None-Match", s.putResource, permPut},
 		{"DELETE", "/v1/resources/{kind}/{id}", "remove a resource; If-Match", s.deleteResource, permPut},
-		{"POST", "/v1/resources/{kind}/{id}/retry", "retry a failing or failed resource now", s.jsonHandler(s.retryResource), permOperate},
+		{"POST", "/v1/resources/{kind}/{id}/retry", "retry a failing or failed resource now, or run a finished one again", s.jsonHandler(s.retryResource), permOperate},
 		{"POST", "/v1/resources/{kind}/{id}/pause", "stop a resource, and keep its spec and state; If-Match", s.pauseHandler(true), permOperate | permPut},
 		{"POST", "/v1/resources/{kind}/{id}/resume", "run a paused resource again; If-Match", s.pauseHandler(false), permOperate | permPut},
 		{"GET", "/v1/events/{topic}", "the last events of a topic, or those after a position; ?after= ?limit=", s.serveEvents, permRead},

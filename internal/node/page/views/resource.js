@@ -93,7 +93,7 @@ function renderNotFound(key, id, isLoading) {
 function renderTitle(resource) {
   const {key, kind, holder, since} = resource;
   const tone = toneOf(resource);
-  const mayRestart = resource.phase === 'running' && !state.frozenAt && mayOperate();
+  const mayRestart = ['running', 'done'].includes(resource.phase) && !state.frozenAt && mayOperate();
   return el(
     'div',
     {class: 'headline'},
