@@ -158,5 +158,6 @@ func (w *worker) openForCommands() error {
 	}
 	w.onOrphaned = commands.CutGrace // killing the supervisor is meant to stop the commands too
 	(*drm.Node)(w.member).Handle(w.command.name, &command.Work{Argv: w.command.argv, Node: w.member, Commands: commands, Leaving: w.leaving.Done()})
+	w.member.DeferStart(w.command.name)
 	return nil
 }

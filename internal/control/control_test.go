@@ -46,6 +46,8 @@ func TestPhases(t *testing.T) {
 		{name: "nothing recorded", phase: Running, state: "held"},
 		{name: "a report", report: `{"epoch":7,"state":"syncing"}`, phase: Running, state: "syncing"},
 		{name: "a report of an earlier run", report: `{"epoch":6,"state":"syncing"}`, phase: Running, state: "held"},
+		{name: "a handler's own word", report: `{"epoch":7,"state":"starting"}`, phase: Running, state: "starting"},
+		{name: "a process that waits", report: `{"epoch":7,"state":"starting","waiting":true}`, phase: Pending, state: "starting"},
 		{name: "trouble", status: `{"node":"b","state":"failed","last_error":"no"}`, report: `{"epoch":7,"state":"syncing"}`, phase: Troubled, state: "failed"},
 		{name: "an earlier holder's trouble", status: `{"node":"a","state":"failed","spec_revision":5}`, phase: Running, state: "held"},
 		{name: "an earlier holder's quarantine", status: `{"node":"a","state":"quarantined","spec_revision":5}`, phase: Troubled, state: "quarantined"},

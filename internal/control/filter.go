@@ -44,7 +44,7 @@ func inPhase(p Phase) func(*Resource) bool { return func(r *Resource) bool { ret
 
 // troubleStates are the states that the engine and the built-in kinds record. Other kinds have their own.
 var troubleStates = []string{
-	"failed", stateQuarantined, stateInvalid, StateMalformed, "waiting", "backing_off", "silent", "auth_failed", "sink_blocked",
+	StateStarting, "failed", stateQuarantined, stateInvalid, StateMalformed, "waiting", "backing_off", "silent", "auth_failed", "sink_blocked",
 	"failing", "missed", "in_doubt", "disabled", "partial", "throttled", "behind", "losing",
 }
 

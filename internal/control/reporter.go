@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // ReportRoot is the prefix of the states that handlers have reported, one key for each resource. They are not in
@@ -19,10 +18,13 @@ const ReportRoot = "status-reports/"
 type report struct {
 	Epoch int64  `json:"epoch"`
 	State string `json:"state"`
+	// Waiting is true until the run's process has started. It distinguishes that from a handler's own word "starting".
+	Waiting bool `json:"waiting,omitempty"`
 }
 
 const (
-	// A node writes at most reportCommits requests in each reportInterval, however often its handlers report.
+	// A node writes at most reportCommits requests in each reportInterval, however often its handlers report. Only
+	// the start and end of a run's wait are written sooner, which happens once for each claim.
 	reportInterval = time.Second
 	reportCommits  = 4
 	reportTimeout  = 5 * time.Second
@@ -34,6 +36,7 @@ const (
 type Reporter struct {
 	store Store
 	wake  chan struct{}
+	hurry chan struct{} // ends the pause between two rounds of writes
 
 	mu      sync.Mutex
 	entries map[cluster.Key]*reportEntry
@@ -46,29 +49,41 @@ type reportEntry struct {
 
 // NewReporter returns a Reporter. It writes only while Run is running.
 func NewReporter(store Store) *Reporter {
-	return &Reporter{store: store, wake: make(chan struct{}, 1), entries: map[cluster.Key]*reportEntry{}}
+	return &Reporter{store: store, wake: make(chan struct{}, 1), hurry: make(chan struct{}, 1), entries: map[cluster.Key]*reportEntry{}}
 }
 
 // Set records the state of the run with the given epoch; an empty state deletes it. Set doesn't block.
 func (r *Reporter) Set(key cluster.Key, epoch int64, state string) {
-	wanted := report{epoch, strings.ToValidUTF8(state[:min(len(state), maxReportBytes)], "")}
+	r.setReport(key, report{Epoch: epoch, State: strings.ToValidUTF8(state[:min(len(state), maxReportBytes)], "")})
+}
+
+// SetWaiting records that the run with the given epoch waits to start its process, until the next call of Set. The
+// resource's phase is Pending meanwhile. SetWaiting doesn't block.
+func (r *Reporter) SetWaiting(key cluster.Key, epoch int64) {
+	r.setReport(key, report{Epoch: epoch, State: StateStarting, Waiting: true})
+}
+
+func (r *Reporter) setReport(key cluster.Key, wanted report) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	e := r.entries[key]
 	switch {
-	case e == nil && state == "", e != nil && (e.wanted == wanted || e.wanted.Epoch > epoch):
+	case e == nil && wanted.State == "", e != nil && (e.wanted == wanted || e.wanted.Epoch > wanted.Epoch):
 		return
 	case e == nil:
 		e = &reportEntry{}
 		r.entries[key] = e
 	}
+	if wanted.Waiting || e.wanted.Waiting {
+		sendWakeup(r.hurry)
+	}
 	e.wanted = wanted
-	r.signal()
+	sendWakeup(r.wake)
 }
 
-func (r *Reporter) signal() {
+func sendWakeup(to chan<- struct{}) {
 	select {
-	case r.wake <- struct{}{}:
+	case to <- struct{}{}:
 	default:
 	}
 }
@@ -86,9 +101,13 @@ func (r *Reporter) Run(ctx context.Context) error {
 			more = r.flush(ctx)
 		}
 		if more {
-			r.signal()
+			sendWakeup(r.wake)
 		}
-		_ = times.Sleep(ctx, reportInterval) // the loop checks ctx
+		select {
+		case <-time.After(reportInterval):
+		case <-r.hurry:
+		case <-ctx.Done():
+		}
 	}
 	return nil
 }
@@ -103,7 +122,7 @@ func (r *Reporter) flush(ctx context.Context) (more bool) {
 	defer cancel()
 	answer, err := r.store.Commit(ctx, ops)
 	if err != nil { // the store counts the failure; the next round tries again
-		r.signal()
+		sendWakeup(r.wake)
 		return false
 	}
 	r.mu.Lock()

@@ -18,7 +18,7 @@ type Phase string
 
 // The phases.
 const (
-	Pending  Phase = "pending"  // no live node holds it
+	Pending  Phase = "pending"  // no live node holds it, or its process waits to start
 	Paused   Phase = "paused"   // its spec pauses it, and it has stopped
 	Running  Phase = "running"  // it is held, and no trouble is recorded
 	Troubled Phase = "troubled" // it fails, or its spec is invalid
@@ -30,6 +30,7 @@ const (
 // The values of State that don't come from a kind.
 const (
 	StateHeld      = "held"      // the holder has recorded nothing
+	StateStarting  = "starting"  // the holder has not started the run, or its process, yet
 	StateMalformed = "malformed" // the key can't be a resource
 
 	statePending     = "pending"
@@ -80,6 +81,9 @@ func (c *Client) Report(info cluster.ResourceInfo, records *Records) Resource {
 		r.RecordedState = report.State
 		if r.State == StateHeld {
 			r.State = report.State
+		}
+		if report.Waiting {
+			r.Phase = Pending
 		}
 	}
 	if r.statusApplies() {
@@ -143,9 +147,14 @@ func (r *Resource) Reason() string {
 		return r.Pending.Reason + ": " + r.Pending.Detail
 	case r.SpecRev == 0 && r.State != StateMalformed:
 		return "it was removed, and is about to be stopped"
+	case r.isWaitingToStart() && r.Error == "":
+		return "its process waits for its turn to start"
 	}
 	return r.Error
 }
+
+// isWaitingToStart reports whether the resource has a holder that has not started its process yet.
+func (r *Resource) isWaitingToStart() bool { return r.Phase == Pending && r.Holder != "" }
 
 // Differs reports whether a watcher that has seen r must be shown other, a later report of the same resource.
 func (r *Resource) Differs(other *Resource) bool {

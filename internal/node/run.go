@@ -63,7 +63,7 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 	} else if life, err = lease.Self(); err != nil {
 		n.log.Warn("a crash of this process can't be proven to the next one", "err", err)
 	}
-	observers = slices.Concat(n.extension.Observers, []func(cluster.Event){n.metrics.Observe}, observers, []func(cluster.Event){n.history.Observe})
+	observers = slices.Concat(n.extension.Observers, []func(cluster.Event){n.observeForMetrics}, observers, []func(cluster.Event){n.history.Observe})
 	if n.cfg.Observe != nil {
 		observers = append(observers, n.cfg.Observe)
 	}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/test/fleet"
 	"github.com/drm-cluster/drm/test/long"
 )
@@ -294,5 +295,22 @@ func TestWorkRunsAFinishedResourceAgain(t *testing.T) {
 		if got, want := inputs[i+1].text, fmt.Sprintf(`"saved":{"epoch":%d}}`, inputs[i].epoch); !strings.HasSuffix(got, want) {
 			t.Errorf("run %d got %s, want %s", i+2, got, want)
 		}
+	}
+}
+
+// Only a node whose runs begin as "starting" publishes when their gaps have ended.
+func TestWorkRecordsWhenItsProcessHasStarted(t *testing.T) {
+	t.Parallel()
+	w := newWorkWorld(t)
+	w.startNode("n1")
+	w.runScript("a", "idle")
+	w.startNode("n2")
+	w.expectDrm(0, "n1 is drained", "drain", "n1")
+	w.awaitEvent("a", "n2", "ready")
+	path := w.Prefix + cluster.RunsPath("n2")
+	w.awaitKeys("the gap of job/a", path, func(kv map[string]string) bool { return strings.Contains(kv[path], "job/a") })
+	w.awaitDeleted(control.ReportRoot + "job/a")
+	if row, _ := w.runDrm("get", "job/a"); !strings.Contains(row, " held ") || !strings.Contains(row, " running ") {
+		t.Errorf("want a held and running resource:\n%s", row)
 	}
 }

@@ -59,6 +59,9 @@ func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
 		return err
 	}
 	defer p.saves.close()
+	key := cluster.Key{Kind: r.Kind, ID: r.ID}
+	r.Report("running", nil)                // ends the state "starting"; see Node.DeferStart
+	w.Node.Reporter().Set(key, r.Epoch, "") // a healthy resource needs no stored state
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	m := &monitor{process: p, report: r.Report}
@@ -68,7 +71,6 @@ func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
 	go func() { saved <- saveCursors(cluster.RightOf(ctx), r, p.saves, m.recordSave, stop) }()
 	stderr := relayStderr(p.stderr, os.Stderr)
 
-	key := cluster.Key{Kind: r.Kind, ID: r.ID}
 	status := p.Wait(running, func() { w.Node.Reporter().Set(key, r.Epoch, control.StateStopping) })
 	stop()
 	monitoring.Wait()
@@ -176,8 +178,8 @@ const (
 
 var errFlood = errors.New("the command writes to $DRM_SAVE faster than drm reads, and its writes block; save less often")
 
-// monitor reports a running command that is suspended, throttled or unable to save its cursor. It is the only caller of
-// Resource.Report.
+// monitor reports a running command that is suspended, throttled or unable to save its cursor. While it runs, it is the
+// only caller of Resource.Report.
 type monitor struct {
 	process *process
 	report  func(state string, err error)

@@ -2,6 +2,7 @@ package metrics
 
 import (
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
@@ -115,11 +116,7 @@ func (m *Metrics) Observe(e cluster.Event) {
 		m.events.changes.WithLabelValues(KnownLabel(e.Reason, ChangeReasons)).Inc()
 	case cluster.Started:
 		m.events.starts.WithLabelValues(KnownLabel(e.Key.Kind, m.kinds)).Inc()
-		if e.Gap >= 0 {
-			m.events.gaps.WithLabelValues(KnownLabel(e.Reason, ChangeReasons)).Observe(e.Gap.Seconds())
-		} else if e.Reason == cluster.ChangeTakeover || e.Reason == cluster.ChangeHandOff {
-			m.events.unknownGaps.Inc()
-		}
+		ObserveGap(m, e.Reason, e.Gap)
 	case cluster.Stopped:
 		m.events.stops.WithLabelValues(KnownLabel(e.Reason, stopReasons)).Inc()
 		if e.Gap >= 0 {
@@ -141,3 +138,13 @@ func (m *Metrics) Observe(e cluster.Event) {
 
 // eventLabel is the label value of an event type. The types are constants of package cluster, so they are bounded.
 func eventLabel(t cluster.EventType) string { return strings.ReplaceAll(string(t), " ", "_") }
+
+// ObserveGap records the downtime before a run. change is its Claim.Change. gap is negative if there was no downtime,
+// or its length is unknown. ObserveGap is not a method, because the public package metrics embeds Metrics.
+func ObserveGap(m *Metrics, change string, gap time.Duration) {
+	if gap >= 0 {
+		m.events.gaps.WithLabelValues(KnownLabel(change, ChangeReasons)).Observe(gap.Seconds())
+	} else if change == cluster.ChangeTakeover || change == cluster.ChangeHandOff {
+		m.events.unknownGaps.Inc()
+	}
+}

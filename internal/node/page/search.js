@@ -44,7 +44,7 @@ const stateGroups = new Map(
     running: inPhase('running'),
     done: inPhase('done'),
     unknown: inPhase('unknown'),
-    troubled: ({phase, reason}) => phase === 'troubled' || (phase === 'pending' && reason !== 'waiting'),
+    troubled: ({phase, holder, reason}) => phase === 'troubled' || (phase === 'pending' && !holder && reason !== 'waiting'),
     held: inPhase('running'),
     well: inPhase('running'),
     trouble: resource => resource.phase === 'troubled' && !!resource.holder,

@@ -1,0 +1,57 @@
+package node
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/node/metrics"
+)
+
+// DeferStart makes each run of a registered kind count as starting, and its gap continue, until the run first reports a
+// condition. drm work uses it, because a process waits for its turn to start. Call it before Run.
+func (n *Node) DeferStart(kind string) { n.runners[kind] = &deferredRunner{n.runners[kind], n} }
+
+// deferredRunner is the runner of a kind that was passed to DeferStart.
+type deferredRunner struct {
+	cluster.Runner
+	node *Node
+}
+
+// Opens implements cluster.Opener.
+func (*deferredRunner) Opens(state string) bool { return state != control.StateStarting }
+
+// Run implements cluster.Runner.
+func (r *deferredRunner) Run(ctx context.Context, c cluster.Claim) error {
+	starting, report := cluster.Condition{State: control.StateStarting}, c.Report
+	followsGap := c.Change == cluster.ChangeTakeover || c.Change == cluster.ChangeHandOff
+	if followsGap {
+		starting.Complete = new(c.LastRun) // the gap stays open if the run is stopped while it waits
+	}
+	report(starting)
+	r.node.reporter.SetWaiting(c.Key, c.Epoch)
+	var started sync.Once
+	c.Report = func(condition cluster.Condition) {
+		report(condition)
+		started.Do(func() {
+			gap := time.Duration(-1)
+			if followsGap && !c.LastRun.IsZero() {
+				gap = max(time.Since(c.LastRun), 0)
+			}
+			metrics.ObserveGap(r.node.metrics, c.Change, gap)
+		})
+	}
+	return r.Runner.Run(ctx, c)
+}
+
+// observeForMetrics passes e to the metrics, without the gap that a deferredRunner records when its run has started.
+func (n *Node) observeForMetrics(e cluster.Event) {
+	if e.Type == cluster.Started {
+		if _, deferred := n.runners[e.Key.Kind].(*deferredRunner); deferred {
+			e.Reason, e.Gap = "", -1
+		}
+	}
+	n.metrics.Observe(e)
+}
