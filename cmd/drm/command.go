@@ -29,6 +29,8 @@ type commandSettings struct {
 	name  string // the lock (exec) or the kind (work)
 	argv  []string
 	grace time.Duration
+
+	restartAlways bool // only in drm work
 }
 
 // defineFlags adds --grace and the argument parser to cmd.
@@ -178,6 +180,7 @@ const workHelp = `Run a node that starts one process for each resource of KIND t
   Output   goes to the standard output and standard error of drm
   Stop     SIGTERM, then SIGKILL after --grace; a spec change restarts the process
   Exit     0: done until the spec changes; 78: the spec is invalid; any other code: retry with backoff
+           with --restart-always, every exit is retried; drm restart runs a done resource again
   Cursor   each JSON object written to the pipe $DRM_SAVE replaces "saved" for the next run
 
 A spec never reaches the command line or the environment. The node opens a port only with --listen.`
@@ -206,6 +209,7 @@ func newWork(p process) *cobra.Command {
 	f := cmd.Flags()
 	s.defineFlags(f)
 	s.command.defineFlags(cmd)
+	f.BoolVar(&s.command.restartAlways, "restart-always", false, "restart the command with backoff after every exit, also with code 0 or 78")
 	s.listen, f.Lookup("listen").DefValue = "", ""
 	f.Lookup("listen").Usage += " (default: none)"
 	f.Lookup("node").Usage = "unique node ID; keep it stable across restarts (default: HOST-KIND)"

@@ -157,7 +157,10 @@ func (w *worker) openForCommands() error {
 		w.log.Error("every resource will fail on this node until the command can be run", "err", err)
 	}
 	w.onOrphaned = commands.CutGrace // killing the supervisor is meant to stop the commands too
-	(*drm.Node)(w.member).Handle(w.command.name, &command.Work{Argv: w.command.argv, Node: w.member, Commands: commands, Leaving: w.leaving.Done()})
+	(*drm.Node)(w.member).Handle(w.command.name, &command.Work{
+		Argv: w.command.argv, Node: w.member, Commands: commands, Leaving: w.leaving.Done(),
+		RestartAlways: w.command.restartAlways,
+	})
 	w.member.DeferStart(w.command.name)
 	return nil
 }

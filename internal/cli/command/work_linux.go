@@ -34,6 +34,8 @@ type Work struct {
 	Commands *supervise.Commands
 	// Leaving is closed when the node starts to leave the cluster.
 	Leaving <-chan struct{}
+	// RestartAlways makes every exit of the command a failure that is retried with backoff.
+	RestartAlways bool
 
 	pacer pacer
 }
@@ -152,7 +154,7 @@ func (w *Work) classifyExit(ctx context.Context, status syscall.WaitStatus, last
 		case <-ctx.Done():
 		case <-time.After(mergeWindow):
 		}
-		if status == 0 || ctx.Err() != nil {
+		if status == 0 && !w.RestartAlways || ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
@@ -163,7 +165,7 @@ func (w *Work) classifyExit(ctx context.Context, status syscall.WaitStatus, last
 	if lastLine != "" {
 		err = fmt.Errorf("%w: %s", err, lastLine)
 	}
-	if status.ExitStatus() == exitPermanent {
+	if status.ExitStatus() == exitPermanent && !w.RestartAlways {
 		return drm.Permanent(err)
 	}
 	return err
