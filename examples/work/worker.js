@@ -18,6 +18,7 @@ async function main() {
     fs.writeFileSync(process.env.DRM_SAVE, JSON.stringify({ n }));
     await sleep(1000);
   }
+  process.exitCode = 143; // 0 would mean "done", and nothing would restart the worker after a plain kill
 }
 
 main();

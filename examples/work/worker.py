@@ -21,3 +21,5 @@ while not stopping:
     with open(os.environ["DRM_SAVE"], "w") as cursor:
         json.dump({"n": n}, cursor)
     time.sleep(1)
+
+sys.exit(143)  # 0 would mean "done", and nothing would restart the worker after a plain kill

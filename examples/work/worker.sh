@@ -22,3 +22,4 @@ until $stopping; do
   sleep 1 &
   wait $! || true # SIGTERM ends the wait
 done
+exit 143 # 0 would mean "done", and nothing would restart the worker after a plain kill

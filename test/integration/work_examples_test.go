@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/drm-cluster/drm/test/long"
@@ -35,9 +37,29 @@ func TestWorkExamples(t *testing.T) {
 	moveTo("n4", false, func() { w.must(w.node(2).Freeze(w.ctx)) })
 	for _, id := range ids {
 		w.removeResource(id)
-		w.checkCount(id, "exit 0", 2) // on n1 and n4
+		w.checkCount(id, "exit 143", 2) // on n1 and n4
 	}
 }
+
+func TestWorkExamplesSurviveKill(t *testing.T) {
+	long.SkipUnlessLong(t)
+	t.Parallel()
+	w := newWorkWorld(t)
+	w.startNode("n1")
+	ids := w.addExamples()
+	for _, id := range ids {
+		w.checkCounting(id, w.awaitEvent(id, "n1", "start").epoch, true)
+		pid, err := strconv.Atoi(strings.TrimPrefix(w.awaitEvent(id, "n1", "pid").text, "pid "))
+		w.must(err)
+		w.must(syscall.Kill(pid, syscall.SIGTERM))
+	}
+	for _, id := range ids {
+		w.checkCounting(id, w.awaitCount(id, "start", 2)[1].epoch, true)
+	}
+}
+
+// exampleScript runs an example with the interpreter that is its argument, and records its pid and exit code.
+const exampleScript = `trap : TERM; (record pid $BASHPID; exec %q $id >>$id.out); code=$?; record exit $code; exit $code`
 
 // addExamples creates a resource for each example whose interpreter is installed, and returns the ids.
 func (w *workWorld) addExamples() (ids []string) {
@@ -55,7 +77,7 @@ func (w *workWorld) addExamples() (ids []string) {
 			interpreter = servertest.FindProgram(t, example.interpreter, example.debianPackage)
 		})
 		if interpreter != "" {
-			w.writeFile(example.file+".script", fmt.Sprintf(`trap : TERM; %q $id >>$id.out; record exit $?`, interpreter))
+			w.writeFile(example.file+".script", fmt.Sprintf(exampleScript, interpreter))
 			w.putSpec(example.file, `{"saved":{"n":1000}}`) // must not be taken for the cursor
 			ids = append(ids, example.file)
 		}
