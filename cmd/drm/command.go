@@ -30,7 +30,7 @@ type commandSettings struct {
 	argv  []string
 	grace time.Duration
 
-	restartAlways bool // only in drm work
+	restartAlways, prefixOutput bool // only in drm work
 }
 
 // defineFlags adds --grace and the argument parser to cmd.
@@ -177,7 +177,7 @@ const workHelp = `Run a node that starts one process for each resource of KIND t
 
   Input    one line of JSON on standard input: {"id":"a","epoch":"48102","spec":{...},"saved":null}
            DRM_RESOURCE is KIND/ID, and DRM_EPOCH is a fencing token
-  Output   goes to the standard output and standard error of drm
+  Output   goes to the standard output and standard error of drm; see --prefix-output
   Stop     SIGTERM, then SIGKILL after --grace; a spec change restarts the process
   Exit     0: done until the spec changes; 78: the spec is invalid; any other code: retry with backoff
            with --restart-always, every exit is retried; drm restart runs a done resource again
@@ -210,6 +210,7 @@ func newWork(p process) *cobra.Command {
 	s.defineFlags(f)
 	s.command.defineFlags(cmd)
 	f.BoolVar(&s.command.restartAlways, "restart-always", false, "restart the command with backoff after every exit, also with code 0 or 78")
+	f.BoolVar(&s.command.prefixOutput, "prefix-output", false, "put \"KIND/ID: \" before each line of the command's output, and never mix lines")
 	s.listen, f.Lookup("listen").DefValue = "", ""
 	f.Lookup("listen").Usage += " (default: none)"
 	f.Lookup("node").Usage = "unique node ID; keep it stable across restarts (default: HOST-KIND)"

@@ -159,7 +159,7 @@ func (w *worker) openForCommands() error {
 	w.onOrphaned = commands.CutGrace // killing the supervisor is meant to stop the commands too
 	(*drm.Node)(w.member).Handle(w.command.name, &command.Work{
 		Argv: w.command.argv, Node: w.member, Commands: commands, Leaving: w.leaving.Done(),
-		RestartAlways: w.command.restartAlways,
+		RestartAlways: w.command.restartAlways, PrefixOutput: w.command.prefixOutput, Grace: w.command.grace,
 	})
 	w.member.DeferStart(w.command.name)
 	return nil

@@ -216,12 +216,18 @@ type stderrRelay struct {
 	exception     []byte // the last line that begins with a name such as TypeError
 }
 
-// relayStderr starts a goroutine that copies from to to, and closes from at EOF.
-func relayStderr(from *pipe, to io.Writer) *stderrRelay {
+// relayStderr starts a goroutine that copies from to to, and closes from at EOF. It uses copyLines unless prefix is
+// empty.
+func relayStderr(from *pipe, to io.Writer, prefix string) *stderrRelay {
 	r := &stderrRelay{to: to, done: make(chan struct{})}
 	go func() {
 		defer close(r.done)
 		defer from.close()
+		if prefix != "" {
+			r.to = io.Discard
+			copyLines(to, io.TeeReader(from, r), prefix)
+			return
+		}
 		_, _ = io.Copy(r, from) // Write doesn't fail, and a failed read ends the output
 	}()
 	return r

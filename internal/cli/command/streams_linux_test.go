@@ -72,7 +72,7 @@ func TestRelayKeepsTheLastLine(t *testing.T) {
 		_, _ = p.writer.WriteString(output)
 		p.finish()
 		var copied strings.Builder
-		relay := relayStderr(p, &copied)
+		relay := relayStderr(p, &copied, "")
 		<-relay.done
 		got := relay.awaitLastLine(t.Context(), "/proc/1/fd/9")
 		if !strings.Contains(got, want) || strings.Contains(got, "first") || strings.Contains(got, "hunter2") || len(got) > maxLineBytes {

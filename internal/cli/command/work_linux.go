@@ -36,6 +36,10 @@ type Work struct {
 	Leaving <-chan struct{}
 	// RestartAlways makes every exit of the command a failure that is retried with backoff.
 	RestartAlways bool
+	// PrefixOutput puts the resource's name before each line of the command's standard output and standard error.
+	PrefixOutput bool
+	// Grace is the grace period of Commands.
+	Grace time.Duration
 
 	pacer pacer
 }
@@ -71,13 +75,13 @@ func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
 	monitoring.Go(func() { m.run(running) })
 	saved := make(chan error, 1)
 	go func() { saved <- saveCursors(cluster.RightOf(ctx), r, p.saves, m.recordSave, stop) }()
-	stderr := relayStderr(p.stderr, os.Stderr)
+	stderr, finishOutput := w.relayOutput(ctx, key, p)
 
 	status := p.Wait(running, func() { w.Node.Reporter().Set(key, r.Epoch, control.StateStopping) })
 	stop()
 	monitoring.Wait()
 	p.saves.finish()
-	p.stderr.finish()
+	finishOutput()
 	lastLine, saveErr := stderr.awaitLastLine(cluster.RightOf(ctx), p.saves.path()), <-saved
 	if errors.Is(saveErr, io.ErrUnexpectedEOF) && (status != 0 || ctx.Err() != nil) {
 		saveErr = nil // the command was stopped in the middle of a write
@@ -93,13 +97,36 @@ func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
 	return err
 }
 
+// relayOutput starts copying the output of p. Call finish after p has exited. With PrefixOutput, finish waits until the
+// last line is written, because drm may exit when the run has ended.
+func (w *Work) relayOutput(ctx context.Context, key cluster.Key, p *process) (stderr *stderrRelay, finish func()) {
+	if !w.PrefixOutput {
+		return relayStderr(p.stderr, os.Stderr, ""), p.stderr.finish
+	}
+	prefix := key.String() + ": "
+	stderr, stdoutDone := relayStderr(p.stderr, os.Stderr, prefix), relayStdout(p.stdout, prefix)
+	limited, cancel := limitOutputWait(ctx, cluster.RightOf(ctx), max(w.Grace, stderrTimeout))
+	return stderr, func() {
+		defer cancel()
+		p.stdout.finish()
+		p.stderr.finish()
+		for _, done := range []<-chan struct{}{stdoutDone, stderr.done} {
+			select {
+			case <-done:
+			case <-limited.Done():
+			}
+		}
+	}
+}
+
 // process is a running command with the pipes that it writes to.
 type process struct {
 	*supervise.Command
 	saves, stderr *pipe
+	stdout        *pipe // nil without PrefixOutput
 }
 
-// start starts the command for r, with in on its standard input and new pipes for $DRM_SAVE and standard error.
+// start starts the command for r, with in on its standard input and new pipes for $DRM_SAVE and its output.
 func (w *Work) start(ctx context.Context, r *drm.Resource, in input) (_ *process, err error) {
 	stdin, err := openInput(in)
 	if err != nil {
@@ -107,23 +134,35 @@ func (w *Work) start(ctx context.Context, r *drm.Resource, in input) (_ *process
 	}
 	defer stdin.Close()
 	p := new(process)
+	defer func() {
+		for _, opened := range []*pipe{p.saves, p.stderr, p.stdout} {
+			if err != nil && opened != nil {
+				opened.close()
+			}
+		}
+	}()
 	p.saves, err = openPipe()
 	if err != nil {
 		return nil, err
 	}
 	p.stderr, err = openPipe()
 	if err != nil {
-		p.saves.close()
 		return nil, err
 	}
 	defer p.stderr.writer.Close()
 	tag := "DRM_RESOURCE=" + r.Kind + "/" + r.ID
 	cmd := newCmd(w.Argv, tag, fmt.Sprint("DRM_EPOCH=", r.Epoch), "DRM_SAVE="+p.saves.path())
 	cmd.Stdin, cmd.Stderr = stdin, p.stderr.writer
+	if w.PrefixOutput {
+		p.stdout, err = openPipe()
+		if err != nil {
+			return nil, err
+		}
+		defer p.stdout.writer.Close()
+		cmd.Stdout = p.stdout.writer
+	}
 	p.Command, err = w.Commands.Start(cluster.RightOf(ctx), cmd, tag)
 	if err != nil {
-		p.saves.close()
-		p.stderr.close()
 		return nil, cmp.Or(ctx.Err(), newStartError(w.Argv[0], err))
 	}
 	return p, nil
