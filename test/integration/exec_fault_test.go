@@ -72,7 +72,7 @@ func TestExecWithOneProcessKilled(t *testing.T) {
 		waiter := w.startWaiter()
 		w.must(syscall.Kill(-holder.Process.Pid, syscall.SIGKILL)) // the whole group, like timeout -s KILL
 		waiter.expectTurn()
-		holder.expectExit(137, "(terminated)?", "")
+		holder.expectExit(137, "(terminated)?", `drm: stopped a daemon .*"probe".*`)
 	})
 	w.runCase("worker", func(w execWorld) {
 		holder, worker := w.startTree("", "setsid")
