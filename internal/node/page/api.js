@@ -9,7 +9,6 @@ export const served = document.documentElement.dataset;
 export const root = location.origin + location.pathname.replace(/[^/]*$/, '');
 
 export const mayOperate = () => served.may.split(',').includes('operate');
-export const mayPut = () => served.may.split(',').includes('put');
 
 export const nodePath = id => `v1/nodes/${encodeURIComponent(id)}`;
 export const resourcePath = key => `v1/resources/${key.split('/').map(encodeURIComponent).join('/')}`;

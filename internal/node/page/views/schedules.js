@@ -1,5 +1,5 @@
 // The list of schedules, and the view of one schedule with its last runs.
-import {mayOperate, mayPut} from '../api.js';
+import {mayOperate} from '../api.js';
 import * as commands from '../commands.js';
 import {
   renderMarker,
@@ -136,22 +136,19 @@ export function renderSchedule(name) {
   );
 }
 
-// renderOperations returns a button for each operation that the user may do, and the command for each other one.
+// renderOperations returns a button for each operation, or its command if the user may not operate.
 function renderOperations({name, phase}) {
-  const mayChange = mayOperate() || mayPut();
   const operations = [
-    ['triggerSchedule', 'Run now…', mayOperate()],
-    phase === 'paused' ? ['resumeSchedule', 'Resume', mayChange] : ['pauseSchedule', 'Pause…', mayChange],
-    ['removeSchedule', 'Remove…', mayChange],
+    ['triggerSchedule', 'Run now…'],
+    phase === 'paused' ? ['resumeSchedule', 'Resume'] : ['pauseSchedule', 'Pause…'],
+    ['removeSchedule', 'Remove…'],
   ];
-  return [
-    operations.map(([action, label, isAllowed]) =>
-      isAllowed
-        ? el('button', {'data-do': action, 'data-name': name, class: action === 'removeSchedule' && 'careful'}, label)
-        : el('code', {}, commands[action](name)),
-    ),
-    !mayOperate() && renderSignInLink(),
-  ];
+  if (!mayOperate()) {
+    return [operations.map(([action]) => el('code', {}, commands[action](name))), renderSignInLink()];
+  }
+  return operations.map(([action, label]) =>
+    el('button', {'data-do': action, 'data-name': name, class: action === 'removeSchedule' && 'careful'}, label),
+  );
 }
 
 function renderFacts({expression, next, triggered_at, processes, last_success, failures}) {
