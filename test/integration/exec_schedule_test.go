@@ -163,6 +163,14 @@ func TestExecCronAfterABadRun(t *testing.T) {
 		machine.sendSignal(syscall.SIGTERM)
 		machine.expectExit(0, "", ".*run failed.*")
 	})
+	w.runCase("cut off", func(w execWorld) {
+		w.recordDueRun()
+		w.startExec(execRareCron + "--grace 0 -- sh -c 'tail -f /dev/null &'")
+		w.awaitListing("web +failed: stopped a process that outlived the command")
+		if code := w.readSchedule().Runs[0].ExitCode; code == nil || *code != 0 {
+			w.t.Errorf("the recorded exit code is %v, want the command's own, 0", code)
+		}
+	})
 	w.runCase("stopped", func(w execWorld) {
 		w.recordDueRun()
 		machine := w.startHolder(execRareCron)

@@ -213,14 +213,15 @@ func (e *Exec) runScheduled(ctx context.Context, due time.Time) (exitCode *int, 
 // describeRun converts the result of runCommand to that of a schedule.Job's Func. A command that drm has stopped counts
 // as interrupted even if it exits with 0, as many do on SIGTERM.
 func (e *Exec) describeRun(err error) (exitCode *int, _ error) {
-	if exit, exited := errors.AsType[ExitError](err); exited || err == nil {
-		exitCode = new(supervise.ExitCode(syscall.WaitStatus(exit)))
-	}
 	if lost, ok := errors.AsType[*LostError](err); ok {
 		return nil, fmt.Errorf("%w: %w", schedule.ErrStopped, lost)
 	}
-	cause := context.Cause(e.waiting)
-	if e.stopping.Err() != nil || err != nil && cause != nil && (exitCode == nil || cause != SignalError(syscall.SIGTERM)) { //nolint:errorlint // it is not wrapped
+	if exit, failed := errors.AsType[ExitError](err); failed || err == nil || errors.As(err, new(LeftoverError)) {
+		exitCode = new(supervise.ExitCode(syscall.WaitStatus(exit)))
+	}
+	// A SIGTERM reaches a running command only through e.stopping. The other termination signals are forwarded.
+	undisturbed := e.waiting.Err() == nil || exitCode != nil && errors.Is(context.Cause(e.waiting), SignalError(syscall.SIGTERM))
+	if e.stopping.Err() != nil || err != nil && !undisturbed {
 		return exitCode, fmt.Errorf("%w by the shutdown of its process", schedule.ErrStopped)
 	}
 	return exitCode, err
