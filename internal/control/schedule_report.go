@@ -207,14 +207,18 @@ func (s *Schedule) findProblems(record *ScheduleRecord, allKnown bool, now time.
 	if ended := record.findEntry(func(r Run) bool { return r.HasBegun() && r.Result != RunRunning }); ended != nil && ended.HasFailed() {
 		add(ProblemFailed, "the run of %s %s", format(ended.Due), strings.Replace(ended.Outcome(), "interrupted", "was interrupted", 1))
 	}
-	running := record.Running()
-	if len(record.Runs) > 0 && running == nil && (record.Runs[0].Result == RunSkipped || record.Runs[0].Result == RunMissed) {
-		add(ProblemMissed, "the run of %s was %s", format(record.Runs[0].Due), record.Runs[0].Outcome())
+	running, next := record.Running(), s.Next
+	if len(record.Runs) > 0 && (record.Runs[0].Result == RunSkipped || record.Runs[0].Result == RunMissed) {
+		if newest := record.Runs[0]; running == nil {
+			add(ProblemMissed, "the run of %s was %s", format(newest.Due), newest.Outcome())
+		} else { // for drm exec --once-in, nothing else shows that the next time has come
+			next = newest.First
+		}
 	}
 	isLate := func(t time.Time, by time.Duration) bool { return !t.IsZero() && now.Sub(t) > by }
 	switch {
-	case running != nil && isLate(s.Next, 0):
-		add(ProblemOverrun, "the run of %s is still going on %s, and delays the run of %s", format(running.Due), running.Node, format(s.Next))
+	case running != nil && isLate(next, 0):
+		add(ProblemOverrun, "the run of %s is still going on %s, past the time %s", format(running.Due), running.Node, format(next))
 	case running != nil:
 	case isLate(s.Next, clockTolerance):
 		add(ProblemOverdue, "the run of %s is overdue", format(s.Next))

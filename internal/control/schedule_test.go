@@ -66,6 +66,10 @@ func TestScheduleProblems(t *testing.T) {
 		"older version":            {`{"expression":"@hourly","due":"2000-01-01T00:00:00Z","result":"succeeded"}`, "", 0, "scheduled []"},
 		"older version, overdue":   {`{"expression":"@hourly","due":"1999-12-31T00:00:00Z","result":"failed"}`, "", 0, "troubled [failed overdue]"},
 		"once-in":                  {`{"expression":"once in 1h0m0s","since":"1999-01-01T00:00:00Z","runs":[` + ok + `]}`, "", 600, "scheduled []"},
+		"once-in, hanging": {
+			`{"expression":"once in 1h0m0s","since":"1999-01-01T00:00:00Z","runs":[{"first":"2000-01-01T01:00:00Z","result":"skipped"},` + running + `]}`,
+			"", 61, "troubled [overrun]",
+		},
 		"unknown time zone":        {`{"expression":"CRON_TZ=Mars/Olympus @daily","due":"2000-01-01T00:00:00Z"}`, "", 0, "unknown []"},
 		"unreadable":               {`garbage`, process, 0, "troubled [record]"},
 		"ahead":                    {`{"expression":"@hourly","since":"2001-01-01T00:00:00Z"}`, process, 0, "troubled [record]"},

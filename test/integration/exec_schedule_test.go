@@ -75,6 +75,7 @@ func testExecRunOutlastsThePeriod(w execWorld) {
 	if s := w.readSchedule(); len(s.Runs) != 2 || s.Runs[0].Result != control.RunSkipped || s.Runs[1].Result != control.RunRunning {
 		w.t.Errorf("the runs are %+v, want one that is skipped because the other is running", s.Runs)
 	}
+	w.awaitListing("troubled .* is still going on first")
 	w.startExec("--once-in 1h -- echo ran").expectExit(0, "", "")
 	w.must(w.Delete(w.ctx, execOnceMark))
 	waiter := w.startExec("--once-in 1h --wait 1h -- probe ready")
