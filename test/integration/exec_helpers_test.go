@@ -34,6 +34,11 @@ type execWorld struct{ *world }
 
 func newExecWorld(t *testing.T) execWorld {
 	t.Helper()
+	return newExecWorldOn(t, etcdtest.Start(t).Endpoints())
+}
+
+func newExecWorldOn(t *testing.T, endpoints []string) execWorld {
+	t.Helper()
 	if out, err := buildExecProbe(); err != nil {
 		t.Fatalf("build the probe: %v\n%s", err, out)
 	}
@@ -43,7 +48,7 @@ func newExecWorld(t *testing.T) execWorld {
 			signal.Notify(make(chan os.Signal, 1), s)
 		}
 	}
-	return execWorld{newWorld(t, etcdtest.Start(t).Endpoints())}
+	return execWorld{newWorld(t, endpoints)}
 }
 
 // runCase runs a subtest on the same etcd, with its own key prefix and working directory.

@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
 )
 
@@ -66,6 +67,17 @@ func TestExecOnceIn(t *testing.T) {
 		w.startScript(`drm pause schedule/job; drm exec job --once-in 1h --skip-exit-code 99 -- echo ran; echo code $?
 			drm remove schedule/job; drm exec job --once-in 1h -- echo ran`).expectExit(0, ".* is paused\ncode 99\n.* is removed\nran", "")
 	})
+}
+
+// The exit code is the command's, although the result can't be recorded.
+func TestExecOnceInEndsDuringAnOutage(t *testing.T) {
+	long.SkipUnlessLong(t)
+	t.Parallel()
+	etcd := etcdtest.Start(t)
+	w := newExecWorldOn(t, etcd.Endpoints())
+	holder := w.startHolder("--once-in 1h")
+	etcd.Stop()
+	holder.finishCommand()
 }
 
 func testExecRunOutlastsThePeriod(w execWorld) {

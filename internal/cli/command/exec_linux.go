@@ -156,7 +156,7 @@ func (e *Exec) runOnce(deadline time.Time) error {
 	if first, err := e.node.MarkOnce(e.waiting, e.Name, e.OnceIn); !first {
 		return cmp.Or(context.Cause(e.waiting), err, ErrNotChosen)
 	}
-	var result error
+	result := ErrNotChosen // unless the command runs
 	job := e.node.NewJob(e.Name)
 	job.Log = slog.New(slog.DiscardHandler) // the exit code tells the result, and cron mails every line
 	job.Func = func(ctx context.Context, _ time.Time) (*int, error) {
@@ -164,15 +164,14 @@ func (e *Exec) runOnce(deadline time.Time) error {
 		return e.describeRun(result)
 	}
 	called, err := e.runLocked(deadline, func(ctx context.Context) error {
-		if !job.RunOnce(ctx, e.OnceIn) {
-			return ErrNotChosen
-		}
-		return result
+		job.RunOnce(ctx, e.OnceIn)
+		return nil
 	})
 	if !called {
 		job.SkipOnce(context.Background(), e.OnceIn, err)
+		return err
 	}
-	return err
+	return result // also if the lock was lost after the command, while its result was being recorded
 }
 
 // runLocked waits for the lock until deadline, and calls f once.

@@ -9,18 +9,18 @@ import (
 	"github.com/drm-cluster/drm/internal/control/cron"
 )
 
-// RunOnce calls Func for drm exec --once-in, and records the run. It returns false instead if the schedule is paused.
-// ctx must be that of the job's lock. Expression is not used.
+// RunOnce calls Func for drm exec --once-in, unless the schedule is paused, and records the run. ctx must be that of the
+// job's lock. Expression is not used.
 //
 // The caller has won its period, so no other would run in its place. Func therefore runs even if the record can't be
 // written, as under a role that covers only locks and markers.
-func (j *Job) RunOnce(ctx context.Context, period time.Duration) (ran bool) {
+func (j *Job) RunOnce(ctx context.Context, period time.Duration) {
 	lock, now := j.Control.EnclosingLock(ctx, j.Name), j.Now().UTC().Truncate(time.Millisecond)
 	run := control.Run{Due: now.Truncate(time.Second), Node: j.Node, Epoch: lock.Epoch, Started: now}
 	paused := false
-	unknown, cancel := context.WithTimeout(ctx, requestTimeout)
+	starting, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	_ = j.updateUntilKnown(unknown, lock.Held, lock.Epoch, func(s *control.ScheduleRecord, _ []control.Process) error {
+	_ = j.updateUntilKnown(starting, lock.Held, lock.Epoch, func(s *control.ScheduleRecord, _ []control.Process) error {
 		if running := s.Running(); running != nil && running.Epoch == lock.Epoch { // an earlier request has recorded it
 			return nil
 		}
@@ -34,11 +34,12 @@ func (j *Job) RunOnce(ctx context.Context, period time.Duration) (ran bool) {
 		return nil
 	})
 	if paused {
-		return false
+		return
 	}
 	j.execute(ctx, lock.Held, run)
-	_ = j.recordUnderLock(ctx, lock.Held) // without it, the run counts as interrupted
-	return true
+	ending, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	_ = j.recordUnderLock(ending, lock.Held) // without it, the run counts as interrupted
 }
 
 // SkipOnce records that the caller of drm exec --once-in has won its period, but has not got the lock because of cause.
