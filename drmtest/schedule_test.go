@@ -172,6 +172,20 @@ func TestExpressionOfTheNewestProcessIsShown(t *testing.T) {
 	})
 }
 
+// A process whose lease has expired in an outage is listed again within seconds, whatever its TTL is.
+func TestProcessIsListedAfterAnOutage(t *testing.T) {
+	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
+		operator := c.Start("operator", nil)
+		a := startCron(t, c, drm.Options{ID: "a", TTL: 4 * time.Minute}, "@daily", workFor(0))
+		a.Cut()
+		time.Sleep(4*time.Minute + 30*time.Second)
+		expectSchedule(t, operator, "troubled [no_process] []")
+		a.Connect()
+		time.Sleep(7 * time.Second)
+		expectSchedule(t, operator, "scheduled [] [a]")
+	})
+}
+
 func TestFrozenStandbyDoesNotDelayRuns(t *testing.T) {
 	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
 		processes, begun := map[string]*cronProcess{}, make(chan string, 100)

@@ -27,7 +27,7 @@ import (
 )
 
 const (
-	requestTimeout = 2 * time.Second // of one read or update of the record
+	requestTimeout = 5 * time.Second // of one update of the record, which takes up to four requests
 	retryPause     = 250 * time.Millisecond
 	maxRetryPause  = 8 * time.Second
 	// lockPollInterval is how often a standby checks that the run in progress still has its lock.

@@ -74,6 +74,7 @@ type announcement struct {
 	*Presence
 	log     *slog.Logger
 	put     cluster.Op // its lease is 0 until the key is known to exist
+	failed  bool       // the last refresh should be repeated soon
 	refused bool
 }
 
@@ -87,7 +88,14 @@ func (p *Presence) announce(ctx context.Context, name string, process control.Pr
 
 // maintain keeps the key in the store until ctx ends, and then deletes it.
 func (a *announcement) maintain(ctx context.Context) {
-	for times.Sleep(ctx, a.ttl/4) == nil {
+	for {
+		pause := a.ttl / 4
+		if a.failed {
+			pause = min(pause, time.Second)
+		}
+		if times.Sleep(ctx, pause) != nil {
+			break
+		}
 		a.refresh(ctx)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
@@ -97,21 +105,28 @@ func (a *announcement) maintain(ctx context.Context) {
 	}
 }
 
-// refresh renews the lease, and writes the key unless it is on that lease. It leaves errors to the next call.
+// refresh calls putKey with a timeout. It logs the first refusal, and leaves other errors to the next call.
 func (a *announcement) refresh(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, min(a.ttl/4, requestTimeout))
 	defer cancel()
+	err := a.putKey(ctx)
+	refused := errors.Is(err, cluster.ErrRefused)
+	if refused && !a.refused {
+		a.log.Warn("reports will say that no process has the schedule, because etcd refuses this process's key", "err", err)
+	}
+	a.failed, a.refused = err != nil && !refused, a.refused || refused
+}
+
+// putKey renews the lease, and writes the key unless it is on that lease.
+func (a *announcement) putKey(ctx context.Context) error {
 	id, err := a.renewLease(ctx)
 	if err != nil || id == a.put.Lease {
-		return
+		return err
 	}
 	put := a.put
 	put.Lease = id
-	switch _, err := a.store.Commit(ctx, []cluster.Op{put}); {
-	case err == nil:
+	if _, err = a.store.Commit(ctx, []cluster.Op{put}); err == nil {
 		a.put = put
-	case errors.Is(err, cluster.ErrRefused) && !a.refused:
-		a.refused = true
-		a.log.Warn("reports will say that no process has the schedule, because etcd refuses this process's key", "err", err)
 	}
+	return err
 }
