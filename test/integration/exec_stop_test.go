@@ -110,8 +110,9 @@ func TestExecStopsLeftovers(t *testing.T) {
 		script, message string
 		afterSuccess    int
 	}{
-		"child":  {"probe ready hang &", `drm: stopped a process .*"probe" \(pid \d+\); .* --grace`, 124},
-		"daemon": {`(env -i "$(command -v probe)" setsid ready hang &);`, `drm: stopped a daemon .*"probe" \(pid \d+\)`, 0},
+		"child":                 {"probe ready hang &", `drm: stopped a process .*"probe" \(pid \d+\); .* --grace`, 124},
+		"pipeline under setsid": {`setsid bash -c "true > >(exec probe ready hang)";`, `drm: stopped a process .*"probe".*`, 124},
+		"daemon":                {`(env -i "$(command -v probe)" setsid ready hang &);`, `drm: stopped a daemon .*"probe" \(pid \d+\)`, 0},
 	} {
 		command := "-- sh -c '" + c.script + " echo pid $$ >&2; read code; exit $code'"
 		w.runCase(name+" keeps the lock until SIGTERM", func(w execWorld) {

@@ -88,6 +88,7 @@ type Command struct {
 	commands *Commands
 	held     context.Context
 	tag      string
+	stdin    os.FileInfo // nil if it is unknown
 	leader   *Child
 	awaited  chan syscall.WaitStatus // the exit of leader, then that of successor; used only by Wait
 	pipe     killPipe
@@ -112,6 +113,9 @@ func (c *Commands) Start(held context.Context, cmd *exec.Cmd, tag string) (_ *Co
 		return nil, context.Cause(held)
 	}
 	r := &Command{commands: c, held: held, tag: tag, done: make(chan struct{}), terminated: map[int]bool{}}
+	if file, ok := cmd.Stdin.(*os.File); ok {
+		r.stdin, _ = file.Stat() // a closed standard input is no pipe
+	}
 	r.pipe, err = newKillPipe()
 	if err != nil {
 		return nil, err

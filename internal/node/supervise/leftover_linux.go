@@ -14,7 +14,8 @@ import (
 type Leftover struct {
 	PID  int
 	Name string
-	// Daemon is true if the process has detached itself from the command with a session of its own, as ssh-agent does.
+	// Daemon is true if the process has detached itself from the command with a session of its own, as ssh-agent does,
+	// and is not part of a pipeline.
 	Daemon bool
 }
 
@@ -33,12 +34,19 @@ func (cmd *Command) recordLeftovers(children []int) {
 			continue
 		}
 		session, _ := unix.Getsid(pid)
-		attached := session == ownSession || session == cmd.Group() || cmd.successor != nil && session == cmd.successor.pid
+		attached := session == ownSession || session == cmd.Group() || cmd.successor != nil && session == cmd.successor.pid ||
+			cmd.isInPipeline(pid)
 		cmd.leftovers = append(cmd.leftovers, Leftover{PID: pid, Name: readProcess(pid).name, Daemon: !attached})
 	}
 	if len(children) == 0 && len(cmd.leftovers) == 0 && cmd.hasGroup() { // /proc hides the processes of other users
 		cmd.leftovers = []Leftover{{PID: cmd.Group(), Name: "process group"}}
 	}
+}
+
+// isInPipeline reports whether the standard input of a process is a pipe that the command has created.
+func (cmd *Command) isInPipeline(pid int) bool {
+	input, err := os.Stat(fmt.Sprintf("/proc/%d/fd/0", pid))
+	return err == nil && input.Mode()&os.ModeNamedPipe != 0 && !os.SameFile(input, cmd.stdin)
 }
 
 // process has the fields of /proc/PID/stat that this package uses.
