@@ -107,6 +107,29 @@ func TestDeployDuringARun(t *testing.T) {
 	}
 }
 
+// A process that is finishing its last run waits for etcd while it has the lock. If that is too short, it logs the result.
+func TestDeployDuringAnOutage(t *testing.T) {
+	for outage, want := range map[time.Duration]string{time.Minute: "[no_process] [], 01:00 succeeded", time.Hour: "[failed overdue no_process] [], 01:00 interrupted"} {
+		drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
+			var log strings.Builder
+			o := drm.Options{FinishTimeout: time.Hour, TTL: 10 * time.Minute, Log: slog.New(slog.NewTextHandler(&log, nil))}
+			p := startCron(t, c, o, "@hourly", workFor(10*time.Second))
+			time.Sleep(time.Hour)
+			p.cancel()
+			time.Sleep(time.Second)
+			c.StopStore()
+			time.Sleep(outage)
+			c.StartStore()
+			p.shutDown()
+			time.Sleep(11 * time.Minute)
+			expectSchedule(t, c.Start("operator", nil), "troubled "+want)
+			if logged := strings.Contains(log.String(), "result=succeeded"); logged != (outage == time.Hour) {
+				t.Errorf("after an outage of %v, the log is:\n%s", outage, &log)
+			}
+		})
+	}
+}
+
 func TestScheduleIsOperated(t *testing.T) {
 	drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
 		expect := func(what string, err error, want string) {

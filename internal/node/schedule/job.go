@@ -76,13 +76,17 @@ func (j *Job) Run(ctx context.Context) error {
 	}
 	var background sync.WaitGroup
 	defer background.Wait()
-	present, leave := context.WithCancel(context.WithoutCancel(ctx)) // the process has the schedule until its last run ends
+	ctx, leave := context.WithCancel(ctx)
 	defer leave()
 	announcement := j.Presence.announce(ctx, j.Name, control.Process{Node: j.Node, Expression: j.Expression.String()}, j.Log)
-	background.Go(func() { announcement.maintain(present) })
-	background.Go(func() { j.watchRecord(present) })
-	defer func() { _ = j.recordResult(present) }() // without it, the run counts as interrupted
-	return j.repeat(ctx, func(ctx context.Context) (done bool, err error) { return false, j.advance(ctx) }, false)
+	background.Go(func() { announcement.maintain(ctx) })
+	background.Go(func() { j.watchRecord(ctx) })
+	err = j.repeat(ctx, func(ctx context.Context) (done bool, err error) { return false, j.advance(ctx) }, false)
+	if lost := j.recordResult(context.WithoutCancel(ctx)); lost != nil {
+		j.Log.Error("the result of the last run can't be recorded, so it will be reported as interrupted",
+			"due", j.unrecorded.Due, "result", j.unrecorded.Outcome(), "err", lost)
+	}
+	return err
 }
 
 // repeat calls step until that is done or ctx ends, and backs off after errors. It fails if the node is closed, and if

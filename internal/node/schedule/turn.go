@@ -28,11 +28,7 @@ var errShutdown = fmt.Errorf("%w: Options.FinishTimeout has passed", context.Can
 // compete queues for the lock and takes a turn. It leaves the queue when ctx ends, or when the record changes after
 // revision rev, which usually means that another process has begun the run.
 func (j *Job) compete(ctx context.Context, rev int64) error {
-	parent := ctx
-	if j.FinishTimeout > 0 {
-		parent = context.WithoutCancel(ctx)
-	}
-	locked, cancel := context.WithCancelCause(parent)
+	locked, cancel := j.extendContext(ctx)
 	defer cancel(nil)
 	var queueing sync.WaitGroup
 	left := false
@@ -47,13 +43,26 @@ func (j *Job) compete(ctx context.Context, rev int64) error {
 		if queueing.Wait(); left {
 			return nil
 		}
-		return j.takeTurn(ctx, run, epoch, cancel)
+		return j.takeTurn(ctx, run, epoch)
 	})
 	dequeue()
 	if queueing.Wait(); left {
 		return nil
 	}
 	return err
+}
+
+// extendContext returns a context that ends FinishTimeout after ctx.
+func (j *Job) extendContext(ctx context.Context) (context.Context, context.CancelCauseFunc) {
+	if j.FinishTimeout <= 0 {
+		return context.WithCancelCause(ctx)
+	}
+	extended, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		_ = times.Sleep(extended, j.FinishTimeout) // it ends early only if extended has ended
+		cancel(errShutdown)
+	})
+	return extended, func(cause error) { stop(); cancel(cause) }
 }
 
 // awaitChange reports whether the record changes after revision rev, before ctx ends.
@@ -78,8 +87,9 @@ type turn struct {
 	late        time.Duration // of the newest time, if that was skipped
 }
 
-// takeTurn records what is due and runs it. ctx is that of Run. locked is that of the lock, and cancel ends it.
-func (j *Job) takeTurn(ctx, locked context.Context, epoch int64, cancel context.CancelCauseFunc) error {
+// takeTurn records what is due and runs it. ctx is that of Run. locked is that of the lock, which outlasts
+// ctx by FinishTimeout.
+func (j *Job) takeTurn(ctx, locked context.Context, epoch int64) error {
 	lock := j.Control.EnclosingLock(locked, j.Name)
 	if lock == nil { // drmtest has killed the node
 		return lease.ErrClosed
@@ -103,13 +113,16 @@ func (j *Job) takeTurn(ctx, locked context.Context, epoch int64, cancel context.
 	if ctx.Err() != nil {
 		return j.withdraw(ctx, lock.Held, *t.run)
 	}
-	ended := make(chan struct{})
-	var stopping sync.WaitGroup
-	stopping.Go(func() { j.limitRun(ctx, t.run.Due, ended, cancel) })
+	logged := make(chan struct{})
+	stop := context.AfterFunc(ctx, func() {
+		defer close(logged)
+		j.logShutdown(t.run.Due)
+	})
 	j.execute(locked, lock.Held, *t.run)
-	close(ended)
-	stopping.Wait()
-	return j.recordUnderLock(ctx, lock.Held)
+	if !stop() {
+		<-logged
+	}
+	return j.recordUnderLock(locked, lock.Held)
 }
 
 // planTurn changes the record for the holder of the lock with the given epoch: it ends an earlier holder's run, records
@@ -162,24 +175,11 @@ func (j *Job) withdraw(ctx, held context.Context, run control.Run) error {
 	})
 }
 
-// limitRun cancels a run FinishTimeout after ctx has ended, unless ended is closed first.
-func (j *Job) limitRun(ctx context.Context, due time.Time, ended <-chan struct{}, cancel context.CancelCauseFunc) {
-	select {
-	case <-ended:
-	case <-ctx.Done():
-	}
-	if ctx.Err() == nil || j.FinishTimeout > 0 && times.IsClosed(ended) {
-		return
-	}
-	if j.FinishTimeout <= 0 {
+func (j *Job) logShutdown(due time.Time) {
+	if j.FinishTimeout > 0 {
+		j.Log.Warn("shutting down once the scheduled run has ended", "due", due, "timeout", j.FinishTimeout)
+	} else {
 		j.Log.Warn("shutting down during a scheduled run; set a finish timeout to let it end", "due", due)
-		return
-	}
-	j.Log.Warn("shutting down once the scheduled run has ended", "due", due, "timeout", j.FinishTimeout)
-	select {
-	case <-ended:
-	case <-time.After(j.FinishTimeout):
-		cancel(errShutdown)
 	}
 }
 
