@@ -186,7 +186,11 @@ func TestExpressionOfTheNewestProcessIsShown(t *testing.T) {
 		time.Sleep(25 * time.Minute)
 		b := startCron(t, c, drm.Options{ID: "b"}, "10 * * * *", workFor(time.Minute))
 		expectExpression(expectSchedule(t, a.Node, "running [] [a b], 00:20 running"), "10 * * * *")
-		time.Sleep(70 * time.Minute)
+		time.Sleep(50 * time.Minute)
+		if s := expectSchedule(t, a.Node, "scheduled [] [a b], 01:10 succeeded, 00:20 succeeded"); s.Next.Format("15:04") != "02:10" {
+			t.Errorf("the next time is %v, want 02:10, by the expression that is shown", s.Next)
+		}
+		time.Sleep(20 * time.Minute)
 		b.shutDown()
 		time.Sleep(time.Hour)
 		a.shutDown()

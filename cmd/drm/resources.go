@@ -201,7 +201,8 @@ func newRemove(p process) *cobra.Command {
 			"same URL and credentials, resumes where it stopped. Only a webhook with \"start\": \"now\" skips the\n" +
 			"events published meanwhile; drm deliveries shows how to send them. To retain all state, use\n" +
 			"drm pause instead.\n\n" +
-			"For schedule/NAME, delete the schedule and its runs. Its processes must have stopped.\n\n" +
+			"For schedule/NAME, delete the schedule and its runs. Its processes must have stopped. For a job\n" +
+			"of drm exec --once-in, this also ends the current period.\n\n" +
 			"An error for one resource does not stop the others.",
 		Example: "  drm remove websocket/trades webhook/shop",
 		Args:    cobra.MinimumNArgs(1),

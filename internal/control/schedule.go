@@ -167,10 +167,12 @@ func (c *Client) TriggerSchedule(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	if run := report.FindLastRun(); run != nil && run.Result == RunRunning {
-		return fmt.Errorf("%w trigger schedule %s: it is already running on %s", ErrScheduleState, name, run.Node)
-	}
-	if len(report.Processes) == 0 {
+	switch {
+	case report.last.Result == RunRunning:
+		return fmt.Errorf("%w trigger schedule %s: it is already running on %s", ErrScheduleState, name, report.last.Node)
+	case report.isOnce():
+		return fmt.Errorf("%w trigger schedule %s: only the callers of drm exec --once-in have its command; run that yourself", ErrScheduleState, name)
+	case len(report.Processes) == 0:
 		return fmt.Errorf("%w trigger schedule %s: no process is waiting to run it; start drm exec --cron, or the program that calls Cron",
 			ErrScheduleState, name)
 	}
@@ -185,7 +187,7 @@ func (c *Client) TriggerSchedule(ctx context.Context, name string) error {
 }
 
 // RemoveSchedule deletes the record of a schedule, and ends the current period of drm exec --once-in. It fails with
-// ErrScheduleState while a process has the schedule, because that would create it again, without its pause.
+// ErrScheduleState during a run, and while a process has the schedule, which would create it again without its pause.
 func (c *Client) RemoveSchedule(ctx context.Context, name string) error {
 	report, err := c.Schedule(ctx, name)
 	if err != nil {
@@ -194,6 +196,9 @@ func (c *Client) RemoveSchedule(ctx context.Context, name string) error {
 	if nodes := report.ListNodes(); len(nodes) > 0 {
 		return fmt.Errorf("%w remove schedule %s: it would come back from its processes on %s; stop them first, or pause the schedule",
 			ErrScheduleState, name, strings.Join(nodes, ", "))
+	}
+	if report.last.Result == RunRunning {
+		return fmt.Errorf("%w remove schedule %s: it is running on %s; wait for the run to end", ErrScheduleState, name, report.last.Node)
 	}
 	ops := []cluster.Op{{Path: SchedulePath(name), Delete: true}}
 	if report.isOnce() {

@@ -181,7 +181,7 @@ func (c *Client) reportSchedule(name string, record *ScheduleRecord, processes [
 		s.Phase = Paused
 		return s
 	}
-	set, invalid := record.Times(processes)
+	set, invalid := record.Times(processes[max(len(processes)-1, 0):]) // an older expression may be that of a killed process
 	if !record.Since.IsZero() {
 		s.Next = set.Next(record.Covered()).UTC()
 	}

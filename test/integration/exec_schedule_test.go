@@ -88,6 +88,7 @@ func testExecRunOutlastsThePeriod(w execWorld) {
 		w.t.Errorf("the runs are %+v, want one that is skipped because the other is running", s.Runs)
 	}
 	w.awaitListing("troubled .* is still going on first")
+	w.startScript("drm remove schedule/job").expectExit(1, "", "drm: .*it is running on first.*")
 	w.startExec("--once-in 1h -- echo ran").expectExit(0, "", "")
 	w.must(w.Delete(w.ctx, execOnceMark))
 	waiter := w.startExec("--once-in 1h --wait 1h -- probe ready")
