@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/drm-cluster/drm/internal/base/text"
+	"github.com/drm-cluster/drm/internal/control/cron"
 	"github.com/drm-cluster/drm/nearest"
 )
 
@@ -259,6 +260,28 @@ func (f optionalIntFlag) Set(s string) error {
 	return nil
 }
 
+// longDuration is a flag value that holds a duration, which may have days.
+type longDuration time.Duration
+
+func (d *longDuration) Type() string { return "duration" }
+
+// String returns 0 for a zero duration, so that the help omits it as a default.
+func (d *longDuration) String() string {
+	if *d == 0 {
+		return "0"
+	}
+	return time.Duration(*d).String()
+}
+
+func (d *longDuration) Set(s string) error {
+	parsed, err := cron.ParseDuration(s)
+	if err != nil {
+		return errors.New("it must be a duration with the units d, h, m and s, such as 90s or 1d12h")
+	}
+	*d = longDuration(parsed)
+	return nil
+}
+
 // waitLimit is a flag value that holds a duration or the word forever.
 type waitLimit time.Duration
 
@@ -278,7 +301,7 @@ func (w *waitLimit) Set(s string) error {
 		*w = forever
 		return nil
 	}
-	d, err := time.ParseDuration(s)
+	d, err := cron.ParseDuration(s)
 	if err != nil {
 		return fmt.Errorf("it must be a duration, such as 50s, or forever")
 	}

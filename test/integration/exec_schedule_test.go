@@ -56,10 +56,10 @@ func TestExecOnceIn(t *testing.T) {
 	})
 	w.runCase("failed run", func(w execWorld) {
 		w.startExec("--once-in 1h -- ./missing").expectExit(127, "", "drm: .*") // leaves the run to another machine
-		w.startExec("--once-in 1h -- false").expectExit(1, "", "")
+		w.startExec("--once-in 1d --wait 1d -- false").expectExit(1, "", "")
 		w.startExec("--once-in 1h -- echo ran").expectExit(0, "", "")
 		w.must(w.Delete(w.ctx, execOnceMark))
-		w.awaitListing(`job +once in 1h.* troubled .* failed: exit code 1`)
+		w.awaitListing(`job +once in 24h.* troubled .* failed: exit code 1`)
 	})
 	w.runCase("paused and removed", func(w execWorld) {
 		w.startExec("--once-in 1h --skip-exit-code 99 -- echo ran").expectExit(0, "ran", "")
@@ -179,11 +179,13 @@ func TestExecCronAfterABadRun(t *testing.T) {
 	})
 	w.runCase("cut off", func(w execWorld) {
 		w.recordDueRun()
-		w.startExec(execRareCron + "--grace 0 -- sh -c 'tail -f /dev/null &'")
+		machine := w.startExec(execRareCron + "--grace 0 -- sh -c 'tail -f /dev/null &'")
 		w.awaitListing("web +failed: stopped a process that outlived the command")
 		if code := w.readSchedule().Runs[0].ExitCode; code == nil || *code != 0 {
 			w.t.Errorf("the recorded exit code is %v, want the command's own, 0", code)
 		}
+		machine.sendSignal(syscall.SIGTERM)
+		machine.expectExit(0, "", "(?s).*outlived the command.*")
 	})
 	w.runCase("stopped", func(w execWorld) {
 		w.recordDueRun()
