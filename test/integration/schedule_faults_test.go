@@ -67,10 +67,15 @@ func TestExecCronAccountsForEveryDueTime(t *testing.T) {
 			continue
 		}
 		machine.drainOutput()
+		delete(machines, node)
 		start(fmt.Sprint("node-", step+2), int64(1+step/2%3), []string{"", "--finish-timeout 1h"}[step%2])
 	}
 	w.awaitRun(steps + 1)
 	w.judgeSchedule(edits)
+	for _, machine := range machines {
+		w.must(machine.Process.Kill())
+		machine.drainOutput()
+	}
 }
 
 // readRunLog returns the lines that the commands have logged, each split into event, due time and node.
