@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -57,8 +58,10 @@ type Job struct {
 	Closed   <-chan struct{}
 	Now      func() time.Time // the wall clock
 
-	changed    chan int64   // has the revision of the record's latest change, until that is received
-	unrecorded *control.Run // a result that has not reached the store
+	changed chan int64 // has the revision of the record's latest change, until that is received
+	// unrecorded is a result that has not reached the store. It is atomic because drmtest abandons the turn of a killed
+	// node, which then outlasts Run.
+	unrecorded atomic.Pointer[control.Run]
 
 	warning, otherExpression string // the last ones that were logged
 }
@@ -82,9 +85,10 @@ func (j *Job) Run(ctx context.Context) error {
 	background.Go(func() { announcement.maintain(ctx) })
 	background.Go(func() { j.watchRecord(ctx) })
 	err = j.repeat(ctx, func(ctx context.Context) (done bool, err error) { return false, j.advance(ctx) }, false)
-	if lost := j.recordResult(context.WithoutCancel(ctx)); lost != nil {
+	run := j.unrecorded.Load()
+	if lost := j.recordResult(context.WithoutCancel(ctx)); lost != nil && run != nil {
 		j.Log.Error("the result of the last run can't be recorded, so it will be reported as interrupted",
-			"due", j.unrecorded.Due, "result", j.unrecorded.Outcome(), "err", lost)
+			"due", run.Due, "result", run.Outcome(), "err", lost)
 	}
 	return err
 }

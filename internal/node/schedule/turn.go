@@ -193,7 +193,7 @@ func (j *Job) execute(ctx, held context.Context, run control.Run) {
 		run.ExitCode, err = j.Func(ctx, due)
 		return err
 	})
-	run.Ended, j.unrecorded = j.Now().UTC().Truncate(time.Millisecond), &run
+	run.Ended = j.Now().UTC().Truncate(time.Millisecond)
 	switch cause := context.Cause(ctx); {
 	case errors.Is(err, ErrStopped):
 		run.Result, run.Error = control.RunInterrupted, summarize(err)
@@ -212,6 +212,7 @@ func (j *Job) execute(ctx, held context.Context, run control.Run) {
 	if run.Result == control.RunInterrupted {
 		j.Log.Error("a scheduled run was interrupted and is not repeated", "due", due, "reason", run.Error)
 	}
+	j.unrecorded.Store(&run)
 }
 
 // summarize returns the beginning of the first line of err, with secrets masked.
@@ -222,7 +223,9 @@ func summarize(err error) string {
 
 // endRun is the change that stores the result of the last run.
 func (j *Job) endRun(s *control.ScheduleRecord, _ []control.Process) error {
-	s.EndRun(*j.unrecorded)
+	if run := j.unrecorded.Load(); run != nil {
+		s.EndRun(*run)
+	}
 	return nil
 }
 
@@ -231,7 +234,7 @@ func (j *Job) endRun(s *control.ScheduleRecord, _ []control.Process) error {
 func (j *Job) recordUnderLock(ctx, held context.Context) error {
 	err := j.updateUntilKnown(ctx, held, 0, j.endRun)
 	if err == nil {
-		j.unrecorded = nil
+		j.unrecorded.Store(nil)
 	}
 	return err
 }
@@ -239,12 +242,12 @@ func (j *Job) recordUnderLock(ctx, held context.Context) error {
 // recordResult stores the result of the last run if recordUnderLock could not, as after an outage. It needs no lock,
 // because it changes only the run's own entry.
 func (j *Job) recordResult(ctx context.Context) error {
-	if j.unrecorded == nil {
+	if j.unrecorded.Load() == nil {
 		return nil
 	}
 	_, err := j.update(ctx, 0, j.endRun)
 	if err == nil {
-		j.unrecorded = nil
+		j.unrecorded.Store(nil)
 	}
 	return err
 }
