@@ -10,6 +10,11 @@ var scheduleMutants = []mutant{
 		in:    "internal/node/schedule", test: "TestFaultsWhileRecording", output: `ran \[00:01|without the lock`,
 	},
 	{
+		rule: "A run begins only under its lock.", broken: "a process that was paused starts its run",
+		edits: []edit{{"internal/node/schedule/turn.go", " || locked.Err() != nil {", " {"}},
+		in:    "internal/node/schedule", test: "TestFaultsWhileRecording", output: `ran \[00:01`,
+	},
+	{
 		rule: "A fixed time that daylight saving repeats runs once.", broken: "a repeated hour runs twice",
 		edits: []edit{{"internal/control/cron/expression.go", " || beforeJump.After(earliest)", ""}},
 		in:    "internal/control/cron", test: "TestNext", output: `want 2025-10-27`,

@@ -30,6 +30,7 @@ type rig struct {
 	refuses         string // the prefix of the paths that can't be written
 	log             strings.Builder
 	stop            context.CancelFunc
+	loseLock        context.CancelFunc
 	onRecord        func(commit func()) error // replaces the next write that begins a run
 }
 
@@ -88,7 +89,11 @@ func (r *rig) expectRuns(expression string, d time.Duration, want string) {
 		Lock: func(ctx context.Context, name string, f func(context.Context, int64) error) error {
 			r.memory.Put(lockKey, "{}")
 			defer r.memory.Delete(lockKey)
-			ctx, unmark := client.MarkLocked(ctx, name, &control.HeldLock{Held: r.t.Context()})
+			held, lose := context.WithCancel(r.t.Context())
+			ctx, cancel := context.WithCancel(ctx)
+			r.loseLock = func() { lose(); cancel() }
+			defer r.loseLock()
+			ctx, unmark := client.MarkLocked(ctx, name, &control.HeldLock{Held: held})
 			defer unmark()
 			return f(ctx, r.memory.Rev())
 		},
@@ -212,11 +217,12 @@ func TestFaultsWhileRecording(t *testing.T) {
 		fault              func(r *rig, commit func()) error
 		runs, afterRestart string
 	}{
-		"request lost": {func(*rig, func()) error { return errors.New("no answer") }, "00:01", ""},
-		"answer lost":  {func(_ *rig, commit func()) error { commit(); return errors.New("no answer") }, "00:01", ""},
-		"lock lost":    {func(r *rig, commit func()) error { r.memory.Delete(lockKey); commit(); return nil }, "00:01", ""},
-		"refused":      {func(*rig, func()) error { return cluster.ErrRefused }, "00:01", ""},
-		"shutdown":     {func(r *rig, commit func()) error { r.stop(); commit(); return nil }, "", "00:01"},
+		"request lost":           {func(*rig, func()) error { return errors.New("no answer") }, "00:01", ""},
+		"answer lost":            {func(_ *rig, commit func()) error { commit(); return errors.New("no answer") }, "00:01", ""},
+		"lock lost":              {func(r *rig, commit func()) error { r.memory.Delete(lockKey); commit(); return nil }, "00:01", ""},
+		"refused":                {func(*rig, func()) error { return cluster.ErrRefused }, "00:01", ""},
+		"shutdown":               {func(r *rig, commit func()) error { r.stop(); commit(); return nil }, "", "00:01"},
+		"paused after the write": {func(r *rig, commit func()) error { commit(); r.loseLock(); return nil }, "", ""},
 		"overtaken": {func(r *rig, commit func()) error {
 			r.memory.Put(recordKey, `{"due":"2000-01-01T00:01:00Z"}`)
 			commit()

@@ -110,7 +110,7 @@ func (j *Job) takeTurn(ctx, locked context.Context, epoch int64) error {
 	if t.run == nil {
 		return nil
 	}
-	if ctx.Err() != nil {
+	if ctx.Err() != nil || locked.Err() != nil { // locked checks the clock, in case the process was paused
 		return j.withdraw(ctx, lock.Held, *t.run)
 	}
 	logged := make(chan struct{})
