@@ -16,6 +16,7 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/drmtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // alternating has two expressions without a common time. Minute m belongs to alternating[m%2].
@@ -38,7 +39,7 @@ type scheduleTrial struct {
 // Through kills, deploys, edits, pauses and outages, every due time runs once or is reported as not run.
 func TestEveryDueTimeIsAccountedFor(t *testing.T) {
 	seen := map[string]int{}
-	for seed := range uint64(5) {
+	for seed := range uint64(long.Count(2, 6)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
 				s := &scheduleTrial{
