@@ -58,7 +58,8 @@ type Cluster struct {
 	Resources func(ctx context.Context, kind string, after cluster.Key, limit int) ([]cluster.ResourceInfo, error)
 	Find      func(ctx context.Context, keys []cluster.Key) (found []cluster.ResourceInfo, rev int64, err error)
 	Commit    func(context.Context, []cluster.Op) (cluster.Answer, error)
-	// List reads the keys whose paths begin with below. If it is nil, the board has no phases and locks and schedules are not served.
+	// List reads the keys whose paths begin with below. If it is nil, the board has no phases, and neither locks
+	// nor schedules are served.
 	List func(ctx context.Context, below string, each func(cluster.Record)) error
 	// Look is cluster.Look on the node's store. If it is nil, the explain, cordon, drain and uncordon routes are not
 	// served.

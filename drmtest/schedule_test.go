@@ -107,7 +107,8 @@ func TestDeployDuringARun(t *testing.T) {
 	}
 }
 
-// A process that is finishing its last run waits for etcd while it has the lock. If that is too short, it logs the result.
+// A process that is finishing its last run waits for etcd while it has the lock. If that is too short, it logs the
+// result.
 func TestDeployDuringAnOutage(t *testing.T) {
 	for outage, want := range map[time.Duration]string{time.Minute: "[no_process] [], 01:00 succeeded", time.Hour: "[failed overdue no_process] [], 01:00 interrupted"} {
 		drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {

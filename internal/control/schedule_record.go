@@ -155,7 +155,7 @@ func (s *ScheduleRecord) Covered() time.Time {
 }
 
 // Times returns the times of the schedule: those of its processes' expressions or, without a process, those of the
-// recorded one. It fails if an expression is invalid here, as on a machine without a time zone database.
+// recorded one. It omits an expression that is invalid here, as without a time zone database, and returns its error.
 func (s *ScheduleRecord) Times(processes []Process) (set cron.Set, err error) {
 	var expressions []string
 	for _, p := range processes {

@@ -97,7 +97,7 @@ func (e *Exec) CatchSignals(signals chan os.Signal, supervisorGone <-chan struct
 }
 
 // handleSignal refuses SIGTSTP, starts the grace period on the first SIGTERM and cuts it short on the second. With
-// FinishTimeout, one more SIGTERM comes before those, which starts that timeout. handleSignal forwards all other signals,
+// FinishTimeout, one more SIGTERM comes before those, and starts that timeout. handleSignal forwards all other signals,
 // and the last SIGTERM, to the running command.
 func (e *Exec) handleSignal(s syscall.Signal) {
 	if s == syscall.SIGTSTP {
