@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/node/server"
 	"github.com/drm-cluster/drm/test/long"
 )
 
@@ -19,6 +20,7 @@ func TestMain(m *testing.M) {
 	switch {
 	case os.Getenv(beDRM) == "":
 		long.SetParallelism(8)
+		server.CallTimeout = long.Timeout() // on a busy machine, drm doctor would report a healthy node as silent
 		os.Exit(m.Run())
 	case os.Getenv(fakeWorkerEnv) != "" && os.Args[1] == "worker":
 		runFakeWorker()

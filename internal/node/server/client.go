@@ -225,8 +225,8 @@ func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, names []string
 	return nil
 }
 
-// CallTimeout is the timeout of the calls that CallEach makes.
-const CallTimeout = 3 * time.Second
+// CallTimeout is the timeout of the calls that CallEach makes. Only tests change it, before their first call.
+var CallTimeout = 3 * time.Second
 
 // CallEach calls call for all nodes concurrently, with a context that ends after CallTimeout.
 func CallEach(ctx context.Context, nodes []cluster.Node, call func(ctx context.Context, i int, n cluster.Node)) {
