@@ -67,6 +67,9 @@ func TestReceiveThatPanicsOrRefuses(t *testing.T) {
 	calls := make(chan string, 1000)
 	panicked := false
 	node := runNode(t, drm.Options{Prefix: "/receive/" + rand.Text() + "/"}, kinds.Options{Receive: func(_ context.Context, m kinds.Message) error {
+		if m.Type == "drm.websocket.gap" { // it follows the batch of the refused message, wherever that ends
+			return nil
+		}
 		calls <- string(m.Data)
 		switch {
 		case string(m.Data) == "poison":
