@@ -21,6 +21,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/node/metrics"
 	"github.com/drm-cluster/drm/internal/node/server"
 )
 
@@ -36,7 +37,7 @@ func newTestMetrics(stats cluster.Stats) *Metrics {
 func newMetricsWithSchedule() *Metrics {
 	m := newTestMetrics(cluster.Stats{})
 	run := control.RunReport{Run: control.Run{Result: control.RunSucceeded}, DurationMS: new(int64(1500))}
-	m.CollectSchedules(func() ([]control.Schedule, bool) {
+	metrics.CollectSchedules(m.Metrics, func() ([]control.Schedule, bool) {
 		return []control.Schedule{{Name: "backup", Runs: []control.RunReport{run}}}, true
 	})
 	return m

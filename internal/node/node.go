@@ -151,7 +151,7 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	n.api, n.reporter = control.New(operations), control.NewReporter(operations.Store)
 	n.control = n.api.WithCheck(n.AwaitEtcd).WithConfig(n.configureLibraryClient)
 	n.snapshots = newSnapshotView(n.api, n.ID())
-	n.metrics.CollectSchedules(newScheduleReader(n).readSchedules)
+	metrics.CollectSchedules(n.metrics, newScheduleReader(n).readSchedules)
 	if n.cfg.Registerer != nil {
 		unregister, err := n.metrics.Export(n.cfg.Registerer)
 		if err != nil {

@@ -35,7 +35,8 @@ var (
 
 // CollectSchedules registers the metrics of schedules, which call read at each scrape. read returns false if the
 // schedules are unknown. It may be called concurrently, and delays the scrape for as long as it blocks.
-func (m *Metrics) CollectSchedules(read func() (schedules []control.Schedule, known bool)) {
+// CollectSchedules is not a method, because the public package metrics embeds Metrics.
+func CollectSchedules(m *Metrics, read func() (schedules []control.Schedule, known bool)) {
 	m.registry.MustRegister(scheduleCollector(read))
 }
 
