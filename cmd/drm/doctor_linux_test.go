@@ -36,7 +36,7 @@ func callDoctor(t *testing.T, env []string, args ...string) (code int, of func(c
 	if err := json.Unmarshal([]byte(stdout), &found); err != nil {
 		t.Fatalf("code %d, %v: %s%s", code, err, stdout, stderr)
 	}
-	t.Logf("drm doctor: %+v", found) // one finding often explains why another is missing
+	t.Logf("drm doctor: %+v", found)                   // one finding often explains why another is missing
 	return code, func(check string) diagnose.Finding { // the worst comes first
 		for _, f := range found {
 			if f.Check == check {

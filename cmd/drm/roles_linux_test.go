@@ -100,7 +100,7 @@ func TestRolesOfTheManual(t *testing.T) {
 	node.put("schedules/backup", `{"expression":"@every 240000h","due":"2024-10-04T00:00:00Z"}`)
 	node.put("schedules-processes/backup/1", `{"node":"a","expression":"@every 240000h"}`)
 	arguments := map[string]string{
-		"trigger": "schedule/backup",
+		"trigger":  "schedule/backup",
 		"describe": "webhook/shop", "explain": "webhook/shop", "deliveries": "webhook/shop", "rebalance": "--dry-run", "events": "orders",
 		"apply": "--prune -f " + writeTree(t, map[string]string{"websocket/a.json": `{"url":"ws://127.0.0.1:1/","paused":true}`}),
 		"put":   `custom/a {"v":"old"}`, "edit": "custom/a", "remove": "custom/a", "pause": "custom/kept", "resume": "custom/kept",
