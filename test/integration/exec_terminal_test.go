@@ -76,13 +76,13 @@ func TestExecEndsOnCtrlC(t *testing.T) {
 	t.Parallel()
 	w := newExecWorld(t)
 	for name, c := range map[string]struct {
-		args   string
-		code   int
-		stdout string
+		args           string
+		code           int
+		stdout, stderr string
 	}{
-		"command alone":      {`-- sh -c 'exec cat >&3'`, 0, "code 130"},
-		"calling script too": {`-- cat text fifo >&3`, 130, ""},
-		"schedule":           {execRareCron + `-- cat >&3`, 0, "code 0"},
+		"command alone":      {`-- sh -c 'exec cat >&3'`, 0, "code 130", ""},
+		"calling script too": {`-- cat text fifo >&3`, 130, "", ""},
+		"schedule":           {execRareCron + `-- cat >&3`, 0, "code 0", "(?s).*run was interrupted.*"},
 	} {
 		w.runCase(name, func(w execWorld) {
 			w.recordDueRun()
@@ -90,7 +90,7 @@ func TestExecEndsOnCtrlC(t *testing.T) {
 			shell.sendInput("ready\n")
 			shell.expect("ready")
 			shell.sendInput(execCtrlC)
-			shell.expectExit(c.code, c.stdout, "")
+			shell.expectExit(c.code, c.stdout, c.stderr)
 			w.awaitContenders(0)
 		})
 	}
