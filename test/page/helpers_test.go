@@ -13,7 +13,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -31,15 +30,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/test/browser"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
 )
 
 // timeout bounds every wait. It is generous, because test machines may be busy.
 var timeout = long.Timeout()
-
-// browserNames are the executable names of Chromium and Chrome.
-var browserNames = []string{"chromium", "chromium-browser", "google-chrome", "google-chrome-stable", "chrome"}
 
 // tab is a page in its own browser process.
 type tab struct {
@@ -56,30 +53,8 @@ type tab struct {
 func openTab(t *testing.T, address string, width, height int64, scheme string) *tab {
 	t.Helper()
 	b := &tab{t: t}
-	options := []chromedp.ExecAllocatorOption{
-		chromedp.Headless, chromedp.DisableGPU, chromedp.NoFirstRun, chromedp.StartTimeout(timeout),
-		// The browser must contact only the node.
-		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-background-networking", true),
-		chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-sync", true),
-	}
-	for _, name := range browserNames {
-		if path, err := exec.LookPath(name); err == nil {
-			options = append(options, chromedp.ExecPath(path))
-			break
-		}
-		if name == browserNames[len(browserNames)-1] {
-			t.Skip("no Chromium on PATH: the page is not looked at")
-		}
-	}
-	if os.Geteuid() == 0 {
-		options = append(options, chromedp.NoSandbox) // Chromium's sandbox refuses to run as root
-	}
-	ctx, cancel := chromedp.NewContext(context.Background(), chromedp.WithAllocatorOptions(options...), chromedp.WithListener(b.handleEvent))
-	t.Cleanup(cancel)
+	ctx := browser.Start(t, b.handleEvent)
 	b.ctx = ctx
-	if err := chromedp.Do(ctx); err != nil { // the browser lives as long as the context of its first action
-		t.Fatal(err)
-	}
 	b.do(chromedp.EmulateViewport(width, height))
 	b.must(chromedp.Call(ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
 		Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}, {Name: "prefers-reduced-motion", Value: "reduce"}},
@@ -138,9 +113,7 @@ func (b *tab) handleEvent(event any) {
 // evaluate evaluates a JavaScript expression in the page.
 func evaluate[T any](b *tab, expression string) T {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(b.ctx, timeout)
-	defer cancel()
-	value, err := chromedp.Run(ctx, chromedp.Evaluate[T](expression, chromedp.EvalAwaitPromise))
+	value, err := browser.Evaluate[T](b.ctx, expression)
 	if err != nil {
 		b.t.Fatalf("%s: %v", expression, err)
 	}
@@ -153,9 +126,7 @@ func (b *tab) waitFor(expression string) {
 	look := time.NewTicker(20 * time.Millisecond)
 	defer look.Stop()
 	for late := time.After(timeout); ; {
-		ctx, cancel := context.WithTimeout(b.ctx, timeout)
-		is, err := chromedp.Run(ctx, chromedp.Evaluate[bool]("!!("+expression+")"))
-		cancel()
+		is, err := browser.Evaluate[bool](b.ctx, "!!("+expression+")")
 		if err == nil && is { // an error may be due to a navigation in progress
 			return
 		}

@@ -1,0 +1,2 @@
+// Package browser starts Chromium for the tests that look at the web page. It needs the build tag e2e.
+package browser
