@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && e2e
 
 package campaign
 
@@ -58,18 +58,25 @@ type campaign struct {
 	fleet      *fleet.Fleet
 	nodes      [nodeCount]*fleet.Node // the current process of each node
 	clocks     []clock
-	watch      *claimWatch
+	claims     *keyWatch
+	nodeKeys   *keyWatch
+	polls      *pollServer
+	page       *openPage // nil without a browser
 
 	stopContenders func()
 
-	unreachable map[string]bool         // nodes that are frozen or cut off
-	outages     map[string][]interval   // when each node was unreachable
-	ownOps      map[string][]*operation // the campaign's own operations on claims
-	wrongSince  map[string]time.Time    // when each mismatched resource was last correct
-	checkedAt   time.Time               // time of the last convergence check
-	leaks       leakDetector
-	report      report
-	began       time.Time
+	unreachable  map[string]bool         // nodes that are frozen or cut off
+	outages      map[string][]interval   // when each node was unreachable
+	ownOps       map[string][]*operation // the campaign's own operations on claims
+	wrongSince   map[string]time.Time    // when each mismatched resource was last correct
+	checkedAt    time.Time               // time of the last convergence check
+	clockStepped map[string]bool         // nodes whose wall clocks are wrong
+	etcdFull     bool                    // the alarm NOSPACE is raised
+	compactedAt  int64                   // the revision of the last compaction
+	blackouts    []interval              // when no resource ran
+	leaks        leakDetector
+	report       report
+	began        time.Time
 }
 
 // startCampaign starts the network, etcd, the recorder and the nodes, and waits until all resources are held.
@@ -79,7 +86,8 @@ func startCampaign(t testing.TB, s config) *campaign {
 	t.Cleanup(cancel)
 	c := &campaign{
 		config: s, checker: newChecker(), t: t, ctx: ctx, memberDown: map[int]bool{}, unreachable: map[string]bool{}, outages: map[string][]interval{},
-		ownOps: map[string][]*operation{}, wrongSince: map[string]time.Time{}, report: report{}, began: time.Now(),
+		ownOps: map[string][]*operation{}, wrongSince: map[string]time.Time{}, clockStepped: map[string]bool{},
+		report: report{}, began: time.Now(),
 	}
 	ip := c.setUpNetwork()
 	c.startEtcd()
@@ -92,6 +100,8 @@ func startCampaign(t testing.TB, s config) *campaign {
 	}
 	c.startFleet()
 	c.startContenders()
+	c.startPolls(ip)
+	c.openPage()
 	c.must(c.putResources(c.baseResources(), ""))
 	c.must(c.requireConverged("the start", time.Now(), 0, boundRejoin))
 	c.must(c.leaks.measureLoaded(c))
@@ -157,7 +167,7 @@ func (c *campaign) startEtcd() {
 	}
 }
 
-// startFleet starts the claim watch and the nodes, and measures their base usage.
+// startFleet starts the watches and the nodes, and measures their base usage.
 func (c *campaign) startFleet() {
 	for i := range nodeCount {
 		clock, err := newClock(filepath.Join(c.dir, nodeID(i+1)+".clock"))
@@ -174,8 +184,10 @@ func (c *campaign) startFleet() {
 	c.t.Cleanup(c.fleet.Close)
 	response, err := c.clients[0].Get(c.ctx, "/", clientv3.WithCountOnly())
 	c.must(err)
-	c.watch = watchClaims(c.clients, c.fleet.Prefix, response.Header.Revision+1)
-	c.t.Cleanup(c.watch.close)
+	c.claims = watchKeys(c.clients, c.fleet.Prefix+claimsPrefix, response.Header.Revision+1)
+	c.t.Cleanup(c.claims.close)
+	c.nodeKeys = watchKeys(c.clients, c.fleet.Prefix+cluster.NodePath(""), response.Header.Revision+1)
+	c.t.Cleanup(c.nodeKeys.close)
 	c.must(c.restartNodes())
 	c.must(c.leaks.measureEmpty(c))
 }
@@ -353,7 +365,8 @@ func (c *campaign) openedDuringOutage(conn recorder.Conn) bool {
 }
 
 func (c *campaign) holder(resource string, epoch int64) string {
-	return c.watch.holder(resourceKey(resource).String(), epoch)
+	claim, _ := c.claims.find(resourceKey(resource).String(), epoch)
+	return claim.node
 }
 
 // liveConns returns the connections that are open at both ends, except those of unreachable nodes.

@@ -26,6 +26,7 @@ var (
 	ordinaryFlag = flag.String("campaign.ordinary", "", "run the ordinary events: exact (sequentially, at the default TTL) or quick (in parallel, at twice the TTL)")
 	stallFlag    = flag.Bool("campaign.stall", false, "stall etcd's disks and leave them slow; it needs the machine to itself")
 	writeFlag    = flag.Bool("campaign.write", false, "write docs/internals/faults.md")
+	onlyFlag     = flag.String("campaign.only", "", "inject only these faults, separated by commas")
 	seedFlag     = flag.Uint64("campaign.seed", 0, "seed of the schedule; 0: a fixed seed for the short forms, a random one otherwise")
 )
 
@@ -54,8 +55,11 @@ func TestCampaign(t *testing.T) {
 		// expire. Elections are included to cover both cases.
 		s.only = slices.Concat(machineLossFaults, machineLossFaults, machineLossFaults, []string{"etcd leader killed", "etcd leader frozen"})
 	}
+	if *onlyFlag != "" {
+		s.only = strings.Split(*onlyFlag, ",")
+	}
 	switch {
-	case s.seed == 0 && s.duration == 0 && s.losses == 0 && !*deckFlag:
+	case s.seed == 0 && s.duration == 0 && s.only == nil && !*deckFlag:
 		runCampaign(t, shortConfig, nil).reportViolations()
 		return
 	case s.duration == 0 && s.losses == 0:

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && e2e
 
 package campaign
 
@@ -27,6 +27,7 @@ const (
 	checkLinear    = "operations on claims are linearizable"
 	checkAccount   = "every change is accounted for"
 	checkLogs      = "no node panics or races"
+	checkTruth     = "reports are true"
 )
 
 // violation is one failure of a check.
@@ -202,20 +203,17 @@ func (c *campaign) checkConverged() error {
 func (c *campaign) persistentErrors(wrong map[string]string) error {
 	now := time.Now()
 	maps.DeleteFunc(c.wrongSince, func(id string, _ time.Time) bool { _, still := wrong[id]; return !still })
-	var errs []error
+	var p problems
 	for _, id := range slices.Sorted(maps.Keys(wrong)) {
 		if c.wrongSince[id].IsZero() {
 			c.wrongSince[id] = c.checkedAt
 		}
 		if now.Sub(c.wrongSince[id]) > maxGap {
-			errs = append(errs, fmt.Errorf("%s: %s", id, wrong[id]))
+			p.addf("%s: %s", id, wrong[id])
 		}
 	}
 	c.checkedAt = now
-	if len(errs) > 5 {
-		errs = append(errs[:5], fmt.Errorf("and %d more", len(errs)-5))
-	}
-	return errors.Join(errs...)
+	return p.err()
 }
 
 // healthyClient returns the client of an etcd member that is not down.

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && e2e
 
 package campaign
 
@@ -33,14 +33,13 @@ type fault struct {
 	// plus slack for a busy machine. With blocksWrites it counts from the end of the fault.
 	bound        time.Duration
 	minDuration  time.Duration // the fault lasts this long, and until the cluster converges
-	blocksWrites bool          // no resource can be held during the fault
+	blocksWrites bool          // no resource can be claimed during the fault
 	needs        requirement
 	// startsNodes is set if the fault restarts nodes or makes them begin a new term. dropsClaims is set if it removes
 	// the claims of live holders by hand, which is safe only if no node starts within the next TTL. A round never has
 	// both.
 	startsNodes, dropsClaims bool
-	// alone is set if the fault needs a round for itself, because other faults would keep it from taking effect. Such a
-	// fault must hit etcd.
+	// alone is set if the fault needs a round for itself, because other faults would keep it from taking effect.
 	alone bool
 	// healsLast is set if healing the fault restarts exited nodes, which needs the other faults to have ended.
 	healsLast bool

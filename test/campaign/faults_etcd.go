@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && e2e
 
 package campaign
 
@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -44,6 +45,10 @@ func etcdFaults() []fault {
 		{
 			name: "etcd without a majority", description: "SIGKILL to two of three members, so quorum is lost for longer than the TTL. Nodes must stop all resources within the TTL",
 			target: hitsEtcd, startsNodes: true, bound: boundRejoin, minDuration: ttl + 2*time.Second, blocksWrites: true, inject: killMajority,
+		},
+		{
+			name: "etcd full", description: "the alarm NOSPACE is raised, so etcd rejects writes, for longer than the TTL",
+			target: hitsEtcd, startsNodes: true, bound: boundRejoin, minDuration: ttl + 2*time.Second, blocksWrites: true, inject: fillEtcd,
 		},
 		{
 			name: "etcd's disks slow", description: "every member is limited to 30 disk writes a second, for longer than the TTL",
@@ -171,7 +176,24 @@ func killMajority(c *campaign, _ injection, rng *rand.Rand) (func() error, error
 		c.pollDelay()
 	}
 	c.logf("all resources stopped %v after quorum was lost", time.Since(began).Round(time.Millisecond))
-	return restart, nil
+	stopped := time.Now()
+	return func() error {
+		c.blackouts = append(c.blackouts, interval{stopped, time.Now()})
+		return restart()
+	}, nil
+}
+
+// fillEtcd raises the alarm with which a full etcd rejects writes.
+func fillEtcd(c *campaign, _ injection, _ *rand.Rand) (func() error, error) {
+	setAlarm := func(action pb.AlarmRequest_AlarmAction) error {
+		c.etcdFull = action == pb.AlarmRequest_ACTIVATE
+		_, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*pb.AlarmResponse, error) {
+			request := &pb.AlarmRequest{Action: action, Alarm: pb.AlarmType_NOSPACE, MemberID: c.memberIDs[0]}
+			return pb.NewMaintenanceClient(client.ActiveConnection()).Alarm(ctx, request)
+		})
+		return err
+	}
+	return func() error { return setAlarm(pb.AlarmRequest_DEACTIVATE) }, setAlarm(pb.AlarmRequest_ACTIVATE)
 }
 
 // slowWriteRate is the writes per second of a throttled disk. It is below etcd's recommended minimum of 50, and makes
@@ -312,6 +334,7 @@ func (c *campaign) compactAll(rng *rand.Rand) error {
 		}
 		last = response.Header.Revision
 	}
+	c.compactedAt = last
 	_, err := retry(c, func(ctx context.Context, client *clientv3.Client) (*clientv3.DefragmentResponse, error) {
 		if _, err := client.Compact(ctx, last, clientv3.WithCompactPhysical()); err != nil {
 			c.logf("compact: %v", err) // an earlier attempt may have succeeded, but its response was lost

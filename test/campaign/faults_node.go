@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && e2e
 
 package campaign
 
@@ -8,12 +8,14 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/recorder"
 )
 
 // machineLossFaults names the faults after which the other nodes must detect by themselves that a node's resources are
@@ -58,7 +60,29 @@ func nodeFaults() []fault {
 			name: "node lease revoked", description: "`etcdctl lease revoke` of a node's own lease; the node begins a new term",
 			target: hitsNode, startsNodes: true, bound: 2 * boundImmediate, inject: revokeNodeLease,
 		},
+		{
+			name: "rolling restart", description: "each node in turn gets SIGTERM, is started again, and gets resources back",
+			target: hitsNode, startsNodes: true, alone: true, bound: 2 * boundImmediate, inject: restartAllNodes,
+		},
 	}
+}
+
+// restartAllNodes restarts one node after another, as an upgrade does.
+func restartAllNodes(c *campaign, _ injection, _ *rand.Rand) (func() error, error) {
+	for i := range c.nodes {
+		ctx, cancel := context.WithTimeout(c.ctx, retryTimeout)
+		_, err := c.nodes[i].Leave(ctx)
+		cancel()
+		if err := errors.Join(err, c.restartNodes()); err != nil {
+			return nil, err
+		}
+		id := c.nodes[i].ID
+		isBack := func(conn recorder.Conn) bool { return c.holder(conn.Resource, conn.Epoch) == id }
+		if !c.awaitCondition(boundRejoin*c.boundFactor, func() bool { return slices.ContainsFunc(c.liveConns(), isBack) }) {
+			return nil, fmt.Errorf("node %s has got no resources back", id)
+		}
+	}
+	return nil, nil
 }
 
 // killFault returns an inject function that calls kill on the chosen node. There is nothing to heal: the campaign
@@ -145,6 +169,7 @@ func stepClock(c *campaign, f injection, rng *rand.Rand) (func() error, error) {
 	if off := time.Until(date) - by; err != nil || off.Abs() > slack {
 		return nil, fmt.Errorf("step clock of node %s by %v: it answers at %v: %w", nodeID(f.node), by, date, err)
 	}
+	c.clockStepped[nodeID(f.node)] = true
 	c.logf("the clock of %s is off by %v now", nodeID(f.node), by)
 	return nil, nil
 }

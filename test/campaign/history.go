@@ -1,26 +1,20 @@
-//go:build linux
+//go:build linux && e2e
 
 package campaign
 
 import (
 	"bufio"
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"math"
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/anishathalye/porcupine"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/lease"
 )
 
 // never is the return time of an operation with an unknown outcome, which may take effect at any later time.
@@ -163,129 +157,6 @@ func (l logLine) applyResults(ops []*operation) {
 
 // claimsPrefix is the key prefix of claims, relative to the cluster's prefix.
 const claimsPrefix = "claims/"
-
-// change is one watch event of a claim.
-type change struct {
-	resource string
-	rev      int64
-	lease    cluster.LeaseID // 0 if the claim was deleted
-	node     string
-	version  int64 // etcd's version: the number of puts since the key was created
-	seen     cluster.Instant
-}
-
-// claimWatch watches the claims on all members concurrently. If one member misses a change, because it is frozen,
-// killed or compacted, another reports it.
-type claimWatch struct {
-	cancel context.CancelFunc
-	group  sync.WaitGroup
-
-	mu      sync.Mutex
-	changes map[string]map[int64]change // by resource and revision
-}
-
-// watchClaims watches from revision from until close is called. Each client must be connected to a single member.
-func watchClaims(clients []*clientv3.Client, prefix string, from int64) *claimWatch {
-	ctx, cancel := context.WithCancel(context.Background())
-	w := &claimWatch{cancel: cancel, changes: map[string]map[int64]change{}}
-	for _, client := range clients {
-		w.group.Go(func() { w.follow(ctx, client, prefix+claimsPrefix, from) })
-	}
-	return w
-}
-
-func (w *claimWatch) close() {
-	w.cancel()
-	w.group.Wait()
-}
-
-// follow records the changes that one member reports, and restarts the watch until ctx ends.
-func (w *claimWatch) follow(ctx context.Context, client *clientv3.Client, below string, from int64) {
-	for ctx.Err() == nil {
-		for answer := range client.Watch(ctx, below, clientv3.WithPrefix(), clientv3.WithRev(from)) {
-			seen := lease.Boottime()
-			for _, e := range answer.Events {
-				w.record(changeOf(e, below, seen))
-				from = e.Kv.ModRevision + 1
-			}
-			if errors.Is(answer.Err(), rpctypes.ErrCompacted) {
-				from = max(from, answer.CompactRevision) // other members fill the gap, or accountFor reports it
-			}
-		}
-	}
-}
-
-// changeOf converts a watch event of a key under the prefix below.
-func changeOf(e *clientv3.Event, below string, seen cluster.Instant) change {
-	c := change{
-		resource: strings.TrimPrefix(string(e.Kv.Key), below), rev: e.Kv.ModRevision, lease: cluster.LeaseID(e.Kv.Lease),
-		version: e.Kv.Version, seen: seen,
-	}
-	var value cluster.ClaimValue
-	if e.Type == clientv3.EventTypePut && json.Unmarshal(e.Kv.Value, &value) == nil {
-		c.node = value.Node
-	}
-	return c
-}
-
-func (w *claimWatch) record(c change) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.changes[c.resource] == nil {
-		w.changes[c.resource] = map[int64]change{}
-	}
-	if _, known := w.changes[c.resource][c.rev]; !known {
-		w.changes[c.resource][c.rev] = c
-	}
-}
-
-// holder returns the node that held an epoch of a resource.
-func (w *claimWatch) holder(resource string, epoch int64) string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.changes[resource][epoch].node
-}
-
-// all returns the changes of each resource, sorted by revision.
-func (w *claimWatch) all() map[string][]change {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	all := make(map[string][]change, len(w.changes))
-	for resource, changes := range w.changes {
-		for _, c := range changes {
-			all[resource] = append(all[resource], c)
-		}
-		slices.SortFunc(all[resource], func(a, b change) int { return int(a.rev - b.rev) })
-	}
-	return all
-}
-
-// catchUp lists the claims, and waits until the watch has seen the latest change of each.
-func (w *claimWatch) catchUp(ctx context.Context, client *clientv3.Client, prefix string) error {
-	response, err := client.Get(ctx, prefix+claimsPrefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
-	if err != nil {
-		return fmt.Errorf("list claims: %w", err)
-	}
-	look := time.NewTicker(20 * time.Millisecond)
-	defer look.Stop()
-	for _, kv := range response.Kvs {
-		for resource := strings.TrimPrefix(string(kv.Key), prefix+claimsPrefix); !w.hasChange(resource, kv.ModRevision); {
-			select {
-			case <-look.C:
-			case <-ctx.Done():
-				return fmt.Errorf("watch claims: revision %d of %s was not seen: %w", kv.ModRevision, resource, ctx.Err())
-			}
-		}
-	}
-	return nil
-}
-
-func (w *claimWatch) hasChange(resource string, rev int64) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	_, known := w.changes[resource][rev]
-	return known
-}
 
 // register is the model's state of a claim: its lease and its epoch.
 type register struct {

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && e2e
 
 package campaign
 
@@ -64,7 +64,7 @@ func (c *campaign) finish() {
 	c.checkLockHistory()
 	c.syncWatch()
 	c.fleet.Close()
-	c.watch.close()
+	c.claims.close()
 	r := c.rec.Record()
 	operations := c.checkHistory()
 	c.scanLogs()
@@ -89,7 +89,7 @@ func (c *campaign) syncWatch() {
 	defer cancel()
 	client, err := c.healthyClient()
 	c.must(err)
-	c.must(c.watch.catchUp(ctx, client, c.fleet.Prefix))
+	c.must(c.claims.catchUp(ctx, client))
 }
 
 // checkHistory checks that the operations on claims are linearizable and match etcd's changes. It returns their number.
@@ -101,7 +101,7 @@ func (c *campaign) checkHistory() (operations int) {
 	for _, n := range c.fleet.Nodes() {
 		c.must(all.readLog(n.LogPath(), n.ID))
 	}
-	changes := c.watch.all()
+	changes := c.claims.all()
 	for resource := range changes {
 		all[resource] = slices.Clip(all[resource])
 	}

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && e2e
 
 package campaign
 
@@ -148,6 +148,7 @@ func (c *campaign) runRound(number int, faults []injection) {
 	}
 	what := fmt.Sprintf("round %d (%s)", number, strings.Join(names, "; "))
 	c.logf("%s", what)
+	c.steerPage(faults)
 	heals, err := c.inject(faults)
 	since := time.Now()
 	fatal := slices.ContainsFunc(faults, func(f injection) bool { return f.blocksWrites })
@@ -157,6 +158,7 @@ func (c *campaign) runRound(number int, faults []injection) {
 	}
 	if fatal && err == nil {
 		c.sleepUntil(since, least)
+		c.checkReports("during " + what)
 		last := len(heals) - 1 // the fault that blocks writes was injected last
 		since, least = time.Now(), 0
 		err = errors.Join(err, heals[last]())
@@ -171,6 +173,7 @@ func (c *campaign) runRound(number int, faults []injection) {
 		c.addViolation(checkCalm, fmt.Errorf("%s: not within %v: %w", what, bound, err))
 	} else {
 		c.logf("round %d: converged after %v (bound %v)", number, took.Round(10*time.Millisecond), bound)
+		c.checkReports("at the end of " + what)
 	}
 	c.report.add(faults, took, bound)
 	for _, heal := range heals {
@@ -223,7 +226,8 @@ func boundOf(faults []injection) time.Duration {
 	return most + etcd
 }
 
-// restoreAndCheck restarts exited nodes, waits for the cluster to converge, and checks connections and leaks.
+// restoreAndCheck restarts exited nodes, waits for the cluster to converge, and checks connections, reports and
+// leaks.
 func (c *campaign) restoreAndCheck() {
 	for again := true; again; again = !c.allRunning() { // a supervisor may kill a frozen worker just after it resumes
 		since := time.Now()
@@ -234,16 +238,13 @@ func (c *campaign) restoreAndCheck() {
 		}
 	}
 	c.checkConnections()
+	c.checkReports("with all faults healed")
 	c.leaks.check(c)
 }
 
 // checkConnections checks the recorder's connections for overlaps and epoch order.
 func (c *campaign) checkConnections() {
-	ctx, cancel := context.WithTimeout(c.ctx, retryTimeout)
-	defer cancel()
-	client, err := c.healthyClient()
-	c.must(err)
-	c.must(c.watch.catchUp(ctx, client, c.fleet.Prefix))
+	c.syncWatch()
 	r := c.rec.Record()
 	c.checkOverlaps(r, c.holder)
 	c.checkEpochOrder(r, c.openedDuringOutage)
@@ -318,7 +319,7 @@ func (c *campaign) awaitCondition(limit time.Duration, holds func() bool) bool {
 }
 
 func (c injection) String() string {
-	if c.node != 0 {
+	if c.node != 0 && !c.alone {
 		return c.name + " (" + nodeID(c.node) + ")"
 	}
 	return c.name

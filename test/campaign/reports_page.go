@@ -1,0 +1,190 @@
+//go:build linux && e2e
+
+package campaign
+
+import (
+	"context"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/drm-cluster/drm/test/browser"
+	"github.com/drm-cluster/drm/test/fleet"
+)
+
+// openPage is the web page in a browser that stays open for the whole campaign. It is loaded through a reverse proxy,
+// so it isn't reloaded when its node fails, but continues the change stream at another node.
+type openPage struct {
+	tab context.Context
+
+	mu         sync.Mutex
+	node       *fleet.Node        // the proxy's backend
+	served     context.Context    // ends when the backend changes
+	disconnect context.CancelFunc // ends served
+}
+
+// openPage starts the proxy and the browser, if the machine has one.
+func (c *campaign) openPage() {
+	if browser.Find() == "" {
+		c.logf("NO CHROMIUM ON PATH, so the page is not compared")
+		return
+	}
+	c.page = &openPage{disconnect: func() {}}
+	c.steerPage(nil)
+	url := c.serveHTTP("127.0.0.1", c.page)
+	c.page.tab = browser.Start(c.t, func(any) {})
+	c.must(chromedp.Do(c.page.tab, chromedp.EmulateViewport(1400, 900), chromedp.Navigate(url)))
+}
+
+// ServeHTTP forwards a request to the backend. A failure closes the connection, as a node's failure would.
+func (p *openPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	p.mu.Lock()
+	backend, served := &url.URL{Scheme: "http", Host: p.node.Address}, p.served
+	p.mu.Unlock()
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	defer context.AfterFunc(served, cancel)()
+	proxy := httputil.NewSingleHostReverseProxy(backend)
+	proxy.ErrorLog = log.New(io.Discard, "", 0)
+	proxy.ErrorHandler = func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }
+	proxy.ServeHTTP(w, r.WithContext(ctx))
+}
+
+// steerPage moves the page to another node if its own has failed, or is about to be hit by one of faults.
+func (c *campaign) steerPage(faults []injection) {
+	p := c.page
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	usable := slices.DeleteFunc(slices.Clone(c.nodes[:]), func(n *fleet.Node) bool {
+		isHit := slices.ContainsFunc(faults, func(f injection) bool { return nodeID(f.node) == n.ID })
+		return isHit || !isRunning(n) || c.unreachable[n.ID] || c.clockStepped[n.ID]
+	})
+	if len(usable) > 0 && !slices.Contains(usable, p.node) {
+		p.disconnect()
+		p.node = usable[0]
+		p.served, p.disconnect = context.WithCancel(c.ctx)
+	}
+}
+
+// pageContent is what the page's model has, and what the page shows.
+type pageContent struct {
+	Nodes     []reportedNode
+	Resources []reportedResource
+	History   []struct {
+		reportedEntry
+		Text string
+	}
+	Outage, Alarm bool
+	Problems      []string // the titles in the list of what needs attention
+	Chart         struct {
+		Begin, End, Left, Width float64 // its times in milliseconds, and its extent in pixels
+		Bands                   []struct{ X, Width, Height float64 }
+	}
+}
+
+// readPageScript returns a pageContent.
+const readPageScript = `(async () => {
+  const [{live, renderNow}, {describeEvent}] = await Promise.all([import('./state.js'), import('./summary.js')]);
+  renderNow();
+  const all = selector => [...document.querySelectorAll(selector)];
+  const numbers = (names, read) => Object.fromEntries(names.map(name => [name, Number(read(name))]));
+  const toText = parts => [parts].flat(Infinity).filter(Boolean).map(part => part.textContent ?? part).join('');
+  return {
+    nodes: live.nodes.map(({id, state, held}) => ({id, state, held})),
+    resources: [...live.resources.values()].map(({key, holder, phase}) => ({resource: key, holder, phase})),
+    history: live.history.map(e => ({id: e.id, what: e.type, node: e.node, why: e.note, text: toText(describeEvent(e))})),
+    outage: Boolean(live.outage),
+    alarm: Boolean(live.alarm) && document.body.innerText.includes('NOSPACE'),
+    problems: all('.todo li > a').map(link => link.textContent),
+    chart: {
+      ...numbers(['begin', 'end', 'left', 'width'], name => all('.tracks')[0]?.dataset[name] ?? 0),
+      bands: all('.tracks .band').map(band => numbers(['x', 'width', 'height'], name => band.getAttribute(name))),
+    },
+  };
+})()`
+
+// comparePage checks the page that has been open since the start.
+func (c *campaign) comparePage(t *truth) error {
+	if c.page == nil {
+		return nil
+	}
+	c.steerPage(nil)
+	page, err := browser.Evaluate[pageContent](c.page.tab, readPageScript)
+	if err != nil {
+		return err
+	}
+	p := problems{t.compareResources(page.Resources), t.compareEtcd(page.Outage, page.Alarm)}
+	if t.down {
+		return p.err()
+	}
+	p = append(p, t.compareNodeStates(page.Nodes), t.compareFailovers(page))
+	// Each poll has a cause of its own, and the invalid resources share one.
+	for _, title := range page.Problems {
+		if strings.HasSuffix(title, " http_polls") && !t.full {
+			p.addf("it calls resources of different kinds %q", title)
+		}
+	}
+	for _, blackout := range c.blackouts {
+		if !page.showsBlackout(blackout) {
+			p.addf("its chart has unbroken bands, although nothing ran from %v to %v", blackout.from, blackout.until)
+		}
+	}
+	return p.err()
+}
+
+var failedOver = regexp.MustCompile(`(\d+) (?:resources? )?failed over`)
+
+// compareFailovers checks the page's sentence about each dead node.
+func (t *truth) compareFailovers(page pageContent) error {
+	var p problems
+	for _, e := range page.History {
+		end := t.dead[e.Node]
+		if !e.isCrash() || e.Why == sinceOutage || t.isForgotten(end) || e.ID < end.rev {
+			continue
+		}
+		got := "0"
+		if match := failedOver.FindStringSubmatch(e.Text); match != nil {
+			got = match[1]
+		}
+		if got != strconv.Itoa(end.failedOver) || strings.Contains(e.Text, "held no") != (len(end.held) == 0) {
+			p.addf("it says %q, but %d of %d resources have failed over", e.Text, end.failedOver, len(end.held))
+		}
+	}
+	return p.err()
+}
+
+// showsBlackout reports whether the chart has a place near a period where no node holds resources, or doesn't reach
+// back that far.
+func (page pageContent) showsBlackout(period interval) bool {
+	const (
+		emptyHeight = 1.5 // of the band of a node that holds nothing
+		maxShift    = 48  // the chart moves close events apart by this much
+	)
+	chart := page.Chart
+	toX := func(t time.Time) float64 {
+		return chart.Left + (float64(t.UnixMilli())-chart.Begin)/(chart.End-chart.Begin)*chart.Width
+	}
+	first, last := max(toX(period.from)-maxShift, chart.Left), min(toX(period.until)+maxShift, chart.Left+chart.Width)
+	for x := first; x < last; x++ {
+		isHeld := func(b struct{ X, Width, Height float64 }) bool {
+			return b.X <= x && x <= b.X+b.Width && b.Height > emptyHeight
+		}
+		if !slices.ContainsFunc(chart.Bands, isHeld) {
+			return true
+		}
+	}
+	return toX(period.from) < chart.Left
+}

@@ -1,0 +1,110 @@
+//go:build linux && e2e
+
+package campaign
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/drm-cluster/drm/test/fleet"
+)
+
+// truth is what has really happened, by the campaign's own record: its processes, the connections and deliveries that
+// its servers have seen, and its watches of etcd.
+type truth struct {
+	runners map[string]string // by KIND/ID: the node that does the resource's work now, or "" if none does
+	live    []*fleet.Node     // the nodes that run and are reachable
+	dead    map[string]ending // by ID: the other nodes
+	crashes map[string]int    // by ID: the terms that have ended without a graceful shutdown
+
+	claims      map[string][]change
+	compactedAt int64 // etcd has forgotten the revisions before this one
+	full, down  bool  // etcd rejects writes; etcd has no quorum
+}
+
+// ending is the end of a node's last term.
+type ending struct {
+	rev        int64 // 0 if etcd doesn't show the end yet
+	graceful   bool
+	held       []string // the resources that the node held then
+	failedOver int      // how many of them another node has claimed next
+}
+
+// readTruth returns the campaign's record as it is now.
+func (c *campaign) readTruth() *truth {
+	t := &truth{
+		runners: map[string]string{}, dead: map[string]ending{}, crashes: map[string]int{}, claims: c.claims.all(),
+		compactedAt: c.compactedAt, full: c.etcdFull, down: len(c.memberDown) > memberCount/2,
+	}
+	for _, id := range c.baseResources() {
+		t.runners[resourceKey(id).String()] = ""
+	}
+	for _, name := range invalidResources {
+		t.runners[name] = ""
+	}
+	for _, conn := range c.liveConns() {
+		t.runners[resourceKey(conn.Resource).String()] = c.holder(conn.Resource, conn.Epoch)
+	}
+	keys := c.nodeKeys.all()
+	for _, n := range c.nodes {
+		last := t.readTerms(n.ID, keys[n.ID])
+		t.runners[pollName(n.ID)] = ""
+		if !isRunning(n) || c.unreachable[n.ID] {
+			t.dead[n.ID] = last
+			continue
+		}
+		t.live = append(t.live, n)
+		if c.polls.isDelivering(n.ID) {
+			t.runners[pollName(n.ID)] = n.ID
+		}
+	}
+	return t
+}
+
+// readTerms counts the crashes among the changes of a node's key, and returns the end of its last term.
+func (t *truth) readTerms(node string, changes []change) (last ending) {
+	var live change // the key, while its term lasts
+	for _, c := range changes {
+		isLive := c.lease != 0 && !c.over
+		if live.lease != 0 && (!isLive || c.lease.Term() != live.lease.Term()) {
+			last = t.describeEnd(live, c.rev)
+			if !live.leaving {
+				t.crashes[node]++
+			}
+		}
+		if live = (change{}); isLive {
+			live, last = c, ending{}
+		}
+	}
+	return last
+}
+
+// describeEnd returns the end, at revision rev, of the term in a node's key.
+func (t *truth) describeEnd(key change, rev int64) ending {
+	end := ending{rev: rev, graceful: key.leaving}
+	for resource, changes := range t.claims {
+		after, _ := slices.BinarySearchFunc(changes, rev, func(c change, rev int64) int { return cmp.Compare(c.rev, rev) })
+		if after == 0 || changes[after-1].lease.Term() != key.lease.Term() {
+			continue
+		}
+		end.held = append(end.held, resource)
+		if slices.ContainsFunc(changes[after:], func(c change) bool { return c.node != "" && c.node != key.name }) {
+			end.failedOver++
+		}
+	}
+	return end
+}
+
+// isForgotten reports whether etcd has compacted the revisions that show how a node has ended.
+func (t *truth) isForgotten(end ending) bool { return end.rev <= t.compactedAt }
+
+// countRunning counts the resources of a kind that run on a node.
+func (t *truth) countRunning(kind, node string) (n int) {
+	for resource, runner := range t.runners {
+		if runner == node && strings.HasPrefix(resource, kind+"/") {
+			n++
+		}
+	}
+	return n
+}
