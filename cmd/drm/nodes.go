@@ -31,7 +31,8 @@ func newNodes(p process) *cobra.Command {
 			"  draining   its resources are being moved to other nodes\n" +
 			"  leaving    like draining, and then it exits\n" +
 			"  gone       has exited, but its leases have not expired yet\n" +
-			"  down       has exited and not returned; listed for an hour or more, with where its resources went\n" +
+			"  down       has exited and not returned; listed with where its resources went, until etcd\n" +
+			"             compacts its history; drm history remembers it for a day\n" +
 			"  absent     is not running, and will be cordoned when it starts",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error { return o.withEtcd(o.printNodes) },
@@ -125,6 +126,9 @@ func describeFate(f *control.Fate) string {
 		parts = append(parts, fmt.Sprintf("%d removed", f.Removed))
 	}
 	text := "it held nothing"
+	if f.Unknown {
+		text = "what it held is unknown; see drm history"
+	}
 	if len(f.With) == 0 && f.Removed == 0 && f.Nowhere > 0 {
 		parts = []string{"all unassigned"}
 	}

@@ -38,6 +38,7 @@ type Fate struct {
 	With    map[string]int `json:"with,omitempty"`    // how many of them each node holds now
 	Nowhere int            `json:"nowhere,omitempty"` // how many have no holder
 	Removed int            `json:"removed,omitempty"` // how many were removed
+	Unknown bool           `json:"unknown,omitempty"` // what the node held is unknown, so all numbers are 0
 }
 
 // IsLive reports whether a node of a view is running, as opposed to dead with unexpired leases.
@@ -95,7 +96,7 @@ func (c *Client) DownNodes(ctx context.Context, s *cluster.Snapshot) ([]Node, er
 		if n.Leaving && !empty || !n.Since.IsZero() && time.Since(n.Since) > downRetention {
 			continue
 		}
-		f := &Fate{Since: n.Since, Held: len(n.Held), With: map[string]int{}}
+		f := &Fate{Since: n.Since, Held: len(n.Held), With: map[string]int{}, Unknown: !n.heldKnown}
 		for _, key := range n.Held {
 			switch info, known := s.Resource(key); {
 			case !known:
@@ -120,7 +121,8 @@ func (c *Client) DownNodes(ctx context.Context, s *cluster.Snapshot) ([]Node, er
 type departedNode struct {
 	cluster.Node               // its last registration; Leaving means a graceful shutdown
 	Rev          int64         // the last revision at which it was registered
-	Held         []cluster.Key // the resources that it held at Rev
+	Held         []cluster.Key // the resources that it held when its term ended
+	heldKnown    bool          // Held could be read
 	modRev       int64         // the revision at which its key was written
 	// Since is when another node first took over one of Held, by that node's clock. It is zero if none has, or if the
 	// time is unknown.
@@ -138,9 +140,8 @@ const (
 // first maxNodesWithHeld have Held set.
 func (c *Client) findDeparted(ctx context.Context, now *cluster.Snapshot) ([]departedNode, error) {
 	var found []departedNode
-	for after, back := now.Rev(), int64(1); back <= maxLookback && back < now.Rev(); back *= 2 {
-		at := now.Rev() - back
-		nodes, err := c.nodesAt(ctx, at)
+	for back := int64(1); back <= maxLookback && back < now.Rev(); back *= 2 {
+		nodes, err := c.nodesAt(ctx, now.Rev()-back)
 		if errors.Is(err, lease.ErrForgotten) {
 			break
 		}
@@ -152,13 +153,12 @@ func (c *Client) findDeparted(ctx context.Context, now *cluster.Snapshot) ([]dep
 			if present || slices.ContainsFunc(found, func(f departedNode) bool { return f.ID == n.ID }) {
 				continue
 			}
-			if n, err = c.findLastVersion(ctx, n, after); err == nil {
+			if n, err = c.findLastTerm(ctx, n, now.Rev()+1); err == nil {
 				found = append(found, n)
 			} else if !errors.Is(err, lease.ErrForgotten) { // compacted meanwhile
 				return nil, err
 			}
 		}
-		after = at
 	}
 	slices.SortFunc(found, func(a, b departedNode) int { return strings.Compare(a.ID, b.ID) })
 	for i := range found[:min(len(found), maxNodesWithHeld)] {
@@ -181,27 +181,56 @@ func (c *Client) nodesAt(ctx context.Context, at int64) (nodes []departedNode, e
 	return nodes, err
 }
 
+// findLastTerm is findLastVersion for a node that may have registered again before gone, as when it crashes soon after
+// a restart. It looks for the node 1, 2, 4 and so on revisions after each end.
+func (c *Client) findLastTerm(ctx context.Context, n departedNode, gone int64) (departedNode, error) {
+	n, err := c.findLastVersion(ctx, n, gone)
+	for ahead := int64(2); err == nil && n.Rev+ahead < gone; ahead *= 2 {
+		var again *departedNode
+		if again, err = c.findNodeAt(ctx, n.ID, n.Rev+ahead); again != nil {
+			return c.findLastTerm(ctx, *again, gone)
+		}
+	}
+	return n, err
+}
+
+// findNodeAt returns a node as it was registered at a revision, or nil if it wasn't.
+func (c *Client) findNodeAt(ctx context.Context, id string, at int64) (*departedNode, error) {
+	nodes, err := c.nodesAt(ctx, at)
+	if i := slices.IndexFunc(nodes, func(n departedNode) bool { return n.ID == id }); err == nil && i >= 0 {
+		return &nodes[i], nil
+	}
+	return nil, err
+}
+
 // findLastVersion bisects etcd's history for the last revision at which n was registered, and returns n as it was then.
 // gone is a later revision at which n is known to be absent.
 func (c *Client) findLastVersion(ctx context.Context, n departedNode, gone int64) (departedNode, error) {
 	for n.Rev+1 < gone {
 		at := n.Rev + (gone-n.Rev)/2
-		nodes, err := c.nodesAt(ctx, at)
-		if err != nil {
+		switch found, err := c.findNodeAt(ctx, n.ID, at); {
+		case err != nil:
 			return n, err
-		}
-		if i := slices.IndexFunc(nodes, func(o departedNode) bool { return o.ID == n.ID }); i >= 0 {
-			n = nodes[i]
-		} else {
+		case found != nil:
+			n = *found
+		default:
 			gone = at
 		}
 	}
 	return n, nil
 }
 
-// findHeld sets n.Held and n.Since. The lease of a node's own key ends first, so all its claims still exist at n.Rev.
+// findHeld sets n.Held and n.Since, from the last revision of the node's term. A key that is marked as over remains
+// until its lease expires, while other nodes replace the claims. Otherwise the key goes first, before any claim.
 func (c *Client) findHeld(ctx context.Context, n *departedNode) error {
-	err := c.listRange(ctx, lease.Range{Below: claimRoot, At: n.Rev}, func(r cluster.Record) {
+	live := *n
+	for live.Over != nil {
+		var err error
+		if live, err = c.findKeyVersion(ctx, n.ID, live.modRev-1); err != nil {
+			return err
+		}
+	}
+	err := c.listRange(ctx, lease.Range{Below: claimRoot, At: live.Rev}, func(r cluster.Record) {
 		if place, err := cluster.ParsePath(r.Path); err == nil && r.Lease.Term() == n.Term {
 			n.Held = append(n.Held, place.Key)
 		}
@@ -209,11 +238,13 @@ func (c *Client) findHeld(ctx context.Context, n *departedNode) error {
 	if err != nil {
 		return fmt.Errorf("read the former claims of node %s: %w", n.ID, err)
 	}
-	return c.findTakeover(ctx, n)
+	n.heldKnown = true
+	return c.findTakeover(ctx, n, live.Rev)
 }
 
-// findTakeover sets n.Since to the earliest takeover among the first 100 resources of n.Held.
-func (c *Client) findTakeover(ctx context.Context, n *departedNode) error {
+// findTakeover sets n.Since to the earliest takeover among the first 100 resources of n.Held, which the node held at
+// the revision heldAt.
+func (c *Client) findTakeover(ctx context.Context, n *departedNode, heldAt int64) error {
 	const few = 100
 	var paths []string
 	for _, key := range n.Held[:min(len(n.Held), few)] {
@@ -228,7 +259,7 @@ func (c *Client) findTakeover(ctx context.Context, n *departedNode) error {
 	}
 	for _, r := range claims {
 		var claim cluster.ClaimValue
-		if r.Deleted || r.Rev <= n.Rev || json.Unmarshal(r.Value, &claim) != nil || claim.Since.IsZero() {
+		if r.Deleted || r.Rev <= heldAt || json.Unmarshal(r.Value, &claim) != nil || claim.Lost != n.ID {
 			continue
 		}
 		if n.Since.IsZero() || claim.Since.Before(n.Since) {
@@ -278,12 +309,12 @@ func (c *Client) PastCrashes(ctx context.Context, node cluster.Node, rev int64, 
 func (c *Client) findKeyVersion(ctx context.Context, id string, rev int64) (departedNode, error) {
 	for gone, back := rev+1, int64(1); back <= min(rev, maxLookback); back *= 2 {
 		at := rev + 1 - back
-		nodes, err := c.nodesAt(ctx, at)
+		found, err := c.findNodeAt(ctx, id, at)
 		if err != nil {
 			return departedNode{}, err
 		}
-		if i := slices.IndexFunc(nodes, func(n departedNode) bool { return n.ID == id }); i >= 0 {
-			return c.findLastVersion(ctx, nodes[i], gone)
+		if found != nil {
+			return c.findLastVersion(ctx, *found, gone)
 		}
 		gone = at
 	}

@@ -2,7 +2,6 @@ package control
 
 import (
 	"encoding/json"
-	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -18,6 +17,50 @@ import (
 type testEtcd struct {
 	*testing.T
 	*lease.Store
+	client *clientv3.Client
+}
+
+func startTestEtcd(t *testing.T) testEtcd {
+	t.Helper()
+	endpoints := etcdtest.Start(t).Endpoints()
+	store, err := lease.Open(lease.Config{Endpoints: endpoints})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { store.Close() })
+	return testEtcd{t, store, etcdtest.Client(t, endpoints)}
+}
+
+// revoke ends a term, as the expiry of its leases does.
+func (s testEtcd) revoke(term cluster.TermID) {
+	s.Helper()
+	for n := range 2 {
+		if _, err := s.client.Revoke(s.Context(), clientv3.LeaseID(term.Lease(n))); err != nil {
+			s.Fatal(err)
+		}
+	}
+}
+
+// advance adds n revisions.
+func (s testEtcd) advance(n int) {
+	s.Helper()
+	for range n {
+		if _, err := s.client.Put(s.Context(), "other", ""); err != nil {
+			s.Fatal(err)
+		}
+	}
+}
+
+// compact makes etcd forget all but the last n revisions.
+func (s testEtcd) compact(n int64) {
+	s.Helper()
+	rev, err := s.Revision(s.Context())
+	if err == nil {
+		_, err = s.client.Compact(s.Context(), rev-n, clientv3.WithCompactPhysical())
+	}
+	if err != nil {
+		s.Fatal(err)
+	}
 }
 
 // put puts a key on the n-th lease of a term.
@@ -62,25 +105,14 @@ func (s testEtcd) findDeparted() []departedNode {
 // A departed node is found, with its resources and the time of their failover, until etcd's history is compacted.
 func TestFindDepartedNode(t *testing.T) {
 	t.Parallel()
-	etcd := etcdtest.Start(t)
-	store, err := lease.Open(lease.Config{Endpoints: etcd.Endpoints()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { store.Close() })
-	s := testEtcd{t, store}
+	s := startTestEtcd(t)
 	const dead, left, alive = cluster.TermID(7), cluster.TermID(8), cluster.TermID(9)
 	s.addNode("dead", dead, false, "claims/websocket/x", "claims/websocket/y")
 	s.addNode("left", left, true)
 	s.addNode("alive", alive, false, "claims/websocket/z")
-	for i := range 300 {
-		s.put(fmt.Sprintf("state/websocket/z/%d", i), i, alive, 1)
-	}
-	for _, term := range []cluster.TermID{dead, left} {
-		if err := cluster.RevokeTerm(t.Context(), store, []cluster.LeaseID{term.Lease(0), term.Lease(1)}); err != nil {
-			t.Fatal(err)
-		}
-	}
+	s.advance(300)
+	s.revoke(dead)
+	s.revoke(left)
 	since := time.Date(2026, 12, 24, 3, 0, 0, 0, time.UTC)
 	s.put("claims/websocket/x", cluster.ClaimValue{Node: "alive", Arrival: cluster.Arrival{Since: since, Lost: "dead"}}, alive, 1)
 	found := s.findDeparted()
@@ -91,14 +123,50 @@ func TestFindDepartedNode(t *testing.T) {
 	if n := found[0]; !slices.Equal(n.Held, want) || !n.Since.Equal(since) {
 		t.Errorf("it held %v, which others have since %v; want %v since %v", n.Held, n.Since, want, since)
 	}
-	rev, err := store.Revision(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := etcdtest.Client(t, etcd.Endpoints()).Compact(t.Context(), rev, clientv3.WithCompactPhysical()); err != nil {
-		t.Fatal(err)
-	}
+	s.compact(0)
 	if found := s.findDeparted(); len(found) != 0 {
 		t.Errorf("found %+v in a history that etcd has compacted", found)
+	}
+}
+
+// A supervisor marks the term of its dead worker as over, and the key remains while other nodes replace the claims.
+func TestResourcesOfANodeThatIsMarkedAsOver(t *testing.T) {
+	t.Parallel()
+	s := startTestEtcd(t)
+	const dead, alive = cluster.TermID(7), cluster.TermID(8)
+	s.addNode("alive", alive, false)
+	s.addNode("dead", dead, false, "claims/websocket/x")
+	s.advance(20)
+	if err := cluster.EndTerm(t.Context(), s.Store, cluster.Guarded{Node: "dead", Term: dead}, "it was killed", 0); err != nil {
+		t.Fatal(err)
+	}
+	s.put("claims/websocket/x", cluster.ClaimValue{Node: "alive"}, alive, 1)
+	s.advance(5)
+	if found := s.findDeparted(); len(found) != 1 || len(found[0].Held) != 1 || !found[0].heldKnown {
+		t.Errorf("found %+v; want dead, with websocket/x", found)
+	}
+	s.compact(3)
+	if found := s.findDeparted(); len(found) != 1 || found[0].heldKnown {
+		t.Errorf("after a compaction: found %+v; want dead, with unknown resources", found)
+	}
+}
+
+// A node that is restarted and then dies is reported by its death, long after it.
+func TestDeathSoonAfterARestart(t *testing.T) {
+	t.Parallel()
+	s := startTestEtcd(t)
+	const first, second = cluster.TermID(7), cluster.TermID(8)
+	s.addNode("a", first, true)
+	s.advance(300)
+	s.revoke(first)
+	s.advance(3)
+	s.addNode("a", second, false, "claims/websocket/x")
+	s.advance(5)
+	s.revoke(second)
+	for gone := 0; gone < 250; gone += 10 {
+		if found := s.findDeparted(); len(found) != 1 || found[0].Term != second || len(found[0].Held) != 1 {
+			t.Fatalf("after %d revisions: found %+v; want the second term, with websocket/x", gone, found)
+		}
+		s.advance(10)
 	}
 }
