@@ -195,7 +195,7 @@ func formatFlows(e history.Entry) string {
 	}
 	switch {
 	case len(to) == 0:
-		return strconv.Itoa(e.Count)
+		return strconv.Itoa(cmp.Or(e.Outcome.Stayed, e.Count)) // an older node reports no outcome
 	case e.Node != "" || slices.Equal(from, slices.Repeat([]string{"nowhere"}, len(from))):
 		return fmt.Sprintf("%d → %s", e.Count, summarizeNodes(to))
 	}
@@ -253,7 +253,8 @@ const historyPollInterval = time.Second
 // followHistory prints the existing entries, and then polls for new ones until ctx ends. An entry that changes is
 // printed again.
 func (c *historyCommand) followHistory(ctx context.Context) error {
-	last, shown := map[int64]int{}, map[int64]string{}
+	type rowID struct{ entry, repeat int64 } // the history of one resource can repeat an entry
+	last, shown := map[rowID]int{}, map[rowID]string{}
 	for first := true; ; first = false {
 		resp, err := c.fetchHistory(ctx)
 		if ctx.Err() != nil {
@@ -271,11 +272,13 @@ func (c *historyCommand) followHistory(ctx context.Context) error {
 			entries = resp.Entries
 			c.query.Set("since", "10m")
 		}
+		repeats := map[int64]int64{}
 		for _, e := range entries {
-			row := c.row(e)
+			repeats[e.ID]++
+			id, row := rowID{e.ID, repeats[e.ID]}, c.row(e)
 			line := strings.Join(row, " ")
-			if count, seen := last[e.ID]; (first || seen && count == e.Count) && shown[e.ID] != line {
-				shown[e.ID] = line
+			if count, seen := last[id]; (first || seen && count == e.Count) && shown[id] != line {
+				shown[id] = line
 				rows = append(rows, row)
 				if c.output == "json" {
 					if err := json.NewEncoder(c.stdout).Encode(e); err != nil {
@@ -283,7 +286,7 @@ func (c *historyCommand) followHistory(ctx context.Context) error {
 					}
 				}
 			}
-			last[e.ID] = e.Count
+			last[id] = e.Count
 		}
 		if c.output != "json" && len(rows) > 0 {
 			if _, err := c.stdout.Write(c.grid.Format(rows, terminal.Width(c.stdout))); err != nil {

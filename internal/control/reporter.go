@@ -22,6 +22,12 @@ type report struct {
 	Waiting bool `json:"waiting,omitempty"`
 }
 
+// IsWaitingReport reports whether the value of a key below ReportRoot says that the run's process has not started yet.
+func IsWaitingReport(value []byte) bool {
+	var r report
+	return json.Unmarshal(value, &r) == nil && r.Waiting
+}
+
 const (
 	// A node writes at most reportCommits requests in each reportInterval, however often its handlers report. Only
 	// the start and end of a run's wait are written sooner, which happens once for each claim.

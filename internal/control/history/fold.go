@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
 )
 
 // The values of Entry.What.
@@ -38,6 +39,9 @@ const revocationWindow = 250 * time.Millisecond
 // fold applies one change to the timeline. Changes must arrive in revision order.
 func (tl *timeline) fold(r cluster.Record) {
 	family, rest, _ := strings.Cut(r.Path, "/")
+	if strings.HasPrefix(r.Path, control.ReportRoot) && !tl.foldReport(rest, r) {
+		return
+	}
 	if !tl.isAlreadyRecorded(r) {
 		tl.recordChange(change{rev: r.Rev, path: r.Path})
 	}
@@ -83,6 +87,9 @@ func (tl *timeline) foldNode(id string, r cluster.Record) {
 		default:
 			tl.beginEntry(cause{what: Lost, node: id}, r.Rev) // may become Died in foldClaimDeletion
 		}
+		if !tl.isAlreadyRecorded(r) {
+			tl.openLosses(was, r.Rev)
+		}
 	}
 	if r.Deleted || now.Over != nil {
 		return
@@ -95,6 +102,27 @@ func (tl *timeline) foldNode(id string, r cluster.Record) {
 		tl.beginEntry(cause{what: Joined, node: id}, r.Rev)
 	case now.Leaving && !was.Leaving:
 		tl.beginEntry(cause{what: Left, node: id}, r.Rev)
+	}
+}
+
+// openLosses records that the resources of a node have lost their holder when its term ended. Their claims are replaced
+// or deleted only later.
+func (tl *timeline) openLosses(n node, rev int64) {
+	holder := internName(n.ID)
+	var paths []string
+	for path, r := range tl.resources {
+		if r.holder == holder && r.term == uint32(n.Term) {
+			paths = append(paths, path)
+		}
+	}
+	slices.Sort(paths)
+	c := cause{what: Lost, node: n.ID}
+	if n.Leaving {
+		c.what = Left
+	}
+	for _, path := range paths {
+		tl.recordChange(change{rev: rev, path: "claims/" + path})
+		tl.addMove(tl.latestEntry(c, rev), move{resource: path, from: holder, at: tl.now, rev: rev, gap: noGap}, true)
 	}
 }
 
@@ -141,7 +169,16 @@ func (tl *timeline) foldResource(path string, r cluster.Record) {
 	case was.paused && !now.paused:
 		c.why = "resumed"
 	}
-	tl.addMove(tl.recentEntry(c, r.Rev), move{resource: path, from: was.holder, to: was.holder, at: tl.now, rev: r.Rev, gap: noGap}, true)
+	holder := tl.findHolder(path)
+	tl.addMove(tl.recentEntry(c, r.Rev), move{resource: path, from: holder, to: holder, at: tl.now, rev: r.Rev, gap: noGap}, tl.opensMove(c, path))
+}
+
+// opensMove reports whether the next change of a resource's claim belongs to the cause c, which is about its spec. An
+// edit leaves it to a failover that is still due.
+func (tl *timeline) opensMove(c cause, path string) bool {
+	last, open := tl.openMoves[path]
+	awaitsFailover := open && last.what != Put && last.what != Removed
+	return !awaitsFailover || c.why != "changed"
 }
 
 // isPausedSpec reports whether spec pauses its resource. It decodes only the few specs that contain the word.
@@ -164,7 +201,7 @@ func (tl *timeline) storeResource(path string, r resource) {
 
 // foldClaim applies a change of a claim, and records a move if the holder or its term has changed.
 func (tl *timeline) foldClaim(path string, r cluster.Record) {
-	was := tl.resources[path]
+	was, holder := tl.resources[path], tl.findHolder(path)
 	now := was
 	now.holder, now.term, now.released = nodeName{}, uint32(r.Lease.Term()), false
 	var c cluster.ClaimValue
@@ -184,21 +221,23 @@ func (tl *timeline) foldClaim(path string, r cluster.Record) {
 	if tl.isAlreadyRecorded(r) || stays {
 		return
 	}
-	m := move{resource: path, from: was.holder, to: now.holder, at: tl.now, rev: r.Rev, gap: tl.claimGap(was, c)}
+	m := move{resource: path, from: holder, to: now.holder, at: tl.now, rev: r.Rev, gap: tl.claimGap(was, c)}
 	if !c.Since.IsZero() {
 		m.at = c.Since
 	}
-	switch last, open := tl.openMoves[path]; {
-	case r.Deleted:
+	if r.Deleted {
 		tl.foldClaimDeletion(was, m)
-	case was.holder == nodeName{} && open:
-		tl.completeMove(last, m)
-		delete(tl.openMoves, path)
-	case was.holder == nodeName{}:
-		tl.addMove(tl.recentEntry(cause{what: Claimed}, r.Rev), m, false)
-	default:
-		tl.addMove(tl.handoffEntry(was, c, r.Rev), m, false)
+		return
 	}
+	switch last, open := tl.openMoves[path]; {
+	case holder != nodeName{}:
+		tl.addMove(tl.handoffEntry(was, c, r.Rev), m, false)
+	case open:
+		tl.completeMove(last, m)
+	default:
+		tl.addMove(tl.recentEntry(cause{what: Claimed}, r.Rev), m, false)
+	}
+	delete(tl.openMoves, path)
 }
 
 // claimGap returns the downtime in milliseconds that ends with the claim c, or noGap or unknownGap.
@@ -235,14 +274,15 @@ func (tl *timeline) foldClaimDeletion(was resource, m move) {
 	holder := was.holder.String()
 	last, open := tl.openMoves[m.resource]
 	switch {
+	case m.from == nodeName{}: // openLosses has recorded it
+		if last.what == Lost && last.why == "" && !tl.relisting && tl.now.Sub(last.at) <= revocationWindow {
+			last.what = Died
+			tl.recordChange(change{rev: m.rev, entry: last.entry, move: -1})
+		}
 	case open && (was.released || !was.exists): // it was paused, or removed
 		tl.completeMove(last, m)
 	case tl.hasEnded(was):
-		e := tl.latestEntry(cause{what: Lost, node: holder}, m.rev)
-		if e.what == Lost && e.why == "" && !tl.relisting && tl.now.Sub(e.at) <= revocationWindow {
-			e.what = Died
-		}
-		tl.addMove(e, m, true)
+		tl.addMove(tl.latestEntry(cause{what: Lost, node: holder}, m.rev), m, true)
 	case was.released:
 		tl.addMove(tl.recentEntry(cause{what: Freed, why: "their nodes released them"}, m.rev), m, true)
 	case tl.relisting:
@@ -285,8 +325,8 @@ func (tl *timeline) foldStatus(path string, r cluster.Record) {
 		return
 	}
 	why := s.Trouble()
-	res := tl.resources[path]
-	m := move{resource: path, from: res.holder, to: res.holder, at: tl.now, rev: r.Rev, gap: noGap}
+	res, holder := tl.resources[path], tl.findHolder(path)
+	m := move{resource: path, from: holder, to: holder, at: tl.now, rev: r.Rev, gap: noGap}
 	switch {
 	case why == "":
 		delete(tl.troubled, path)
@@ -305,6 +345,17 @@ func (tl *timeline) foldStatus(path string, r cluster.Record) {
 			tl.addMove(tl.recentEntry(cause{what: Trouble, why: why}, r.Rev), m, false)
 		}
 	}
+}
+
+// foldReport applies a change of a holder's report, and reports whether it begins or ends the wait for a process to
+// start. Only that changes the resource's phase.
+func (tl *timeline) foldReport(path string, r cluster.Record) (changed bool) {
+	was := tl.waiting[path]
+	delete(tl.waiting, path)
+	if control.IsWaitingReport(r.Value) {
+		tl.waiting[path] = true
+	}
+	return tl.waiting[path] != was
 }
 
 // normalizeError replaces the resource's ID in an error text, so that equal errors of different resources share an

@@ -11,6 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -97,7 +98,7 @@ func (q *updateQueue) drain() []update {
 func (h *History) Run(ctx context.Context) error {
 	var following sync.WaitGroup
 	defer following.Wait()
-	for _, below := range []string{cluster.StatusRoot, cluster.RunsRoot} {
+	for _, below := range []string{cluster.StatusRoot, cluster.RunsRoot, control.ReportRoot} {
 		following.Go(func() { h.followAuxRange(ctx, below) })
 	}
 	var aux []update
@@ -205,7 +206,7 @@ func (tl *timeline) applyUpdate(n update) {
 		tl.endOutage()
 	case n.Listing && tl.rev == 0 && n.auxPrefix == "":
 		tl.foldFirstListing(n.Batch)
-	case n.Listing && n.auxPrefix != cluster.RunsRoot:
+	case n.Listing && (n.auxPrefix == "" || n.auxPrefix == cluster.StatusRoot):
 		tl.foldListing(n)
 	case n.auxPrefix != "":
 		for _, r := range n.Records {
@@ -283,7 +284,7 @@ func (tl *timeline) adoptHistory(t *Result) {
 		for i, m := range imported.Moves {
 			e.moves = append(e.moves, m.toInternal())
 			e.rev, e.last = max(e.rev, m.Rev), times.Later(e.last, m.At)
-			if m.Rev < newest[m.Resource] {
+			if m.Rev < newest[m.Resource] || e.what == Trouble || e.what == Recovered || e.what == Put && m.To == "" && !tl.opensMove(e.cause, m.Resource) {
 				continue
 			}
 			newest[m.Resource] = m.Rev
@@ -297,8 +298,7 @@ func (tl *timeline) adoptHistory(t *Result) {
 			}
 		}
 		tl.moves += len(e.moves)
-		tl.entries = append(tl.entries, e)
-		tl.latest[e.groupKey()] = e
+		tl.insertEntry(len(tl.entries), e)
 	}
 }
 

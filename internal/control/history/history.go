@@ -11,6 +11,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -69,6 +70,7 @@ type timeline struct {
 	startTime time.Time // the history is complete since this time
 	startRev  int64     // and since this revision
 	entries   []*entry  // ordered by id
+	nodeEntry int64     // the id of the latest entry about a node
 	moves     int       // total number of moves in entries
 	latest    map[cause]*entry
 	openMoves map[string]moveRef // incomplete moves by resource; see addMove
@@ -77,6 +79,7 @@ type timeline struct {
 	nodes     map[string]node     // the live nodes
 	cordoned  map[string]bool
 	troubled  map[string]failure
+	waiting   map[string]bool // resources whose holders wait to start their processes
 
 	claims            scan.Memo[cluster.ClaimValue]
 	control, statuses listing
@@ -88,7 +91,7 @@ type timeline struct {
 func newTimeline() timeline {
 	return timeline{
 		latest: map[cause]*entry{}, openMoves: map[string]moveRef{}, resources: map[string]resource{}, nodes: map[string]node{},
-		cordoned: map[string]bool{}, troubled: map[string]failure{}, auxRev: map[string]int64{},
+		cordoned: map[string]bool{}, troubled: map[string]failure{}, waiting: map[string]bool{}, auxRev: map[string]int64{},
 	}
 }
 
@@ -176,13 +179,43 @@ type moveRef struct {
 	i int
 }
 
-// beginEntry appends a new entry for the cause c, with rev as its ID.
+// beginEntry adds a new entry for the cause c. Its ID is rev, or the next unused number, because one transaction can
+// have several causes.
 func (tl *timeline) beginEntry(c cause, rev int64) *entry {
 	e := &entry{cause: c, id: rev, rev: rev, at: tl.now, last: tl.now}
-	tl.entries = append(tl.entries, e)
-	tl.latest[c.groupKey()] = e
+	i, _ := tl.findEntry(rev)
+	for ; i < len(tl.entries) && tl.entries[i].id == e.id; i++ {
+		e.id++
+	}
+	tl.insertEntry(i, e)
 	tl.recordChange(change{rev: rev, entry: e, move: -1})
+	if c.node != "" {
+		tl.recordUnassigned(rev)
+	}
 	return e
+}
+
+// recordUnassigned records a change of each resource that has no holder, because the reason depends on the nodes.
+func (tl *timeline) recordUnassigned(rev int64) {
+	for path, r := range tl.resources {
+		if r.holder == (nodeName{}) && !r.paused {
+			tl.recordChange(change{rev: rev, path: "resources/" + path})
+		}
+	}
+}
+
+// findEntry returns the index of the entry with an ID, or where it belongs.
+func (tl *timeline) findEntry(id int64) (i int, found bool) {
+	return slices.BinarySearchFunc(tl.entries, id, func(e *entry, id int64) int { return cmp.Compare(e.id, id) })
+}
+
+// insertEntry inserts e at index i, as the latest entry for its cause.
+func (tl *timeline) insertEntry(i int, e *entry) {
+	tl.entries = slices.Insert(tl.entries, i, e)
+	tl.latest[e.groupKey()] = e
+	if e.node != "" {
+		tl.nodeEntry = max(tl.nodeEntry, e.id)
+	}
 }
 
 // latestEntry returns the latest entry about a node's end or drain, or begins one if none is retained.
@@ -197,12 +230,14 @@ func (tl *timeline) latestEntry(c cause, rev int64) *entry {
 // equal.
 const groupingWindow = 10 * time.Second
 
-// recentEntry returns the latest entry for c if it was updated within groupingWindow, or else begins one.
+// recentEntry returns the latest entry for c if it was updated within groupingWindow and nothing has happened to a node
+// since it began. Otherwise it begins one.
 func (tl *timeline) recentEntry(c cause, rev int64) *entry {
-	if e := tl.latest[c]; e != nil && tl.now.Sub(e.last) <= groupingWindow {
-		return e
+	e := tl.latest[c]
+	if e == nil || tl.now.Sub(e.last) > groupingWindow || e.id < tl.nodeEntry && tl.nodeEntry <= rev {
+		return tl.beginEntry(c, rev)
 	}
-	return tl.beginEntry(c, rev)
+	return e
 }
 
 // addMove adds m to e. If open is set, the next change of the resource's claim may complete the move.
@@ -210,11 +245,18 @@ func (tl *timeline) addMove(e *entry, m move, open bool) {
 	e.moves = append(e.moves, m)
 	e.last, e.rev = tl.now, m.rev
 	tl.moves++
-	delete(tl.openMoves, m.resource)
 	tl.recordChange(change{rev: m.rev, entry: e, move: len(e.moves) - 1})
 	if open {
 		tl.openMoves[m.resource] = moveRef{e, len(e.moves) - 1}
 	}
+}
+
+// findHolder returns the live holder of a resource. The claim of a node that has ended may still exist.
+func (tl *timeline) findHolder(path string) nodeName {
+	if last, open := tl.openMoves[path]; open && last.moves[last.i].to == (nodeName{}) {
+		return nodeName{}
+	}
+	return tl.resources[path].holder
 }
 
 // completeMove replaces an open move with m, keeping its original source node.

@@ -27,6 +27,7 @@ type rig struct {
 	memory *clustertest.Memory
 	nodes  map[string]*node
 	group  sync.WaitGroup
+	pause  time.Duration // how long settle waits
 }
 
 type node struct {
@@ -37,7 +38,7 @@ type node struct {
 }
 
 func newRig(t *testing.T, resources ...string) *rig {
-	r := &rig{t: t, memory: clustertest.NewMemory(1), nodes: map[string]*node{}}
+	r := &rig{t: t, memory: clustertest.NewMemory(1), nodes: map[string]*node{}, pause: 30 * time.Second}
 	for _, id := range resources {
 		r.put(id, `{}`)
 	}
@@ -89,7 +90,7 @@ func (r *rig) start(id string) *node {
 }
 
 // settle waits until no resource moves any more.
-func (r *rig) settle() { time.Sleep(30 * time.Second) }
+func (r *rig) settle() { time.Sleep(r.pause) }
 
 // writeKey writes each value to path, or deletes the key for an empty value, and lets the cluster settle each time.
 func (r *rig) writeKey(path string, values ...string) {
@@ -429,4 +430,117 @@ func TestHistoryYieldsToALargeTakeover(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A resource's history is in the order of its moves, and each rebalancing follows its own cause, however fast nodes
+// restart.
+func TestQuickRestarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "r1", "r2", "r3", "r4")
+		a := r.start("a")
+		r.start("b")
+		began := time.Now()
+		r.pause = 4 * time.Second
+		for range 2 {
+			r.stopGracefully("b")
+			r.start("b")
+		}
+		restart := []string{"left b: r1 b>a, r2 b>a", "joined b", "balanced back to their previous nodes: r1 a>b, r2 a>b"}
+		r.expect(a, began, slices.Repeat(restart, 2)...)
+	})
+}
+
+// An entry collects the moves of one cause for some time, and counts each resource once. The history of one resource
+// still has its moves in their order.
+func TestHistoryOfOneResource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "r1")
+		a := r.start("a")
+		began := time.Now()
+		r.pause = 2 * time.Second
+		r.writeKey("resources/x/r1", `{"paused":true}`, `{}`, `{"paused":true}`)
+		want := []string{"put paused: r1 a>", "put resumed: r1 >a", "put paused: r1 a>"}
+		if got := lines(a.Query(history.Query{Since: began, Resource: "x/r1", Moves: 10})); !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		if e := a.Query(history.Query{Since: began}).Entries[0]; e.Count != 2 || e.Outcome != (history.Outcome{Unassigned: 1}) {
+			t.Errorf("got %d moves and the outcome %+v, want 2 moves of one unassigned resource", e.Count, e.Outcome)
+		}
+	})
+}
+
+// The entry of a dead node has its resources from the moment of its death, and says what has become of them.
+func TestOutcomeOfADeath(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "r1", "r2", "r3", "r4")
+		a := r.start("a")
+		r.start("b")
+		r.writeKey("cordons/a", "x")
+		began := time.Now()
+		now, _, _ := a.Changes(0)
+		expectOutcome := func(when string, want history.Outcome) history.Entry {
+			t.Helper()
+			e := a.Query(history.Query{Since: began}).Entries[0]
+			if e.What != history.Died || e.Outcome != want {
+				t.Fatalf("%s: got %+v, want a death with the outcome %+v", when, e, want)
+			}
+			return e
+		}
+		r.pause = time.Second
+		r.kill("b", fromItsSupervisor)
+		expectOutcome("before its claims expire", history.Outcome{Unassigned: 2})
+		if changes, _, _ := a.Changes(now.Next); len(changes.Resources) != 2 {
+			t.Errorf("the changed resources are %v, want r1 and r2", changes.Resources)
+		}
+
+		r.pause = 30 * time.Second
+		r.writeKey("resources/x/r1", `{"edited":true}`)
+		r.writeKey("resources/x/r2", `{"paused":true}`)
+		r.start("b")
+		flows := expectOutcome("after its return", history.Outcome{Restarted: 1, Unassigned: 1}).Flows
+		if f := flows[len(flows)-1]; f.From != "b" || f.To != "b" || f.Started.Sub(f.Stopped).Round(10*time.Second) != time.Minute {
+			t.Errorf("the flows are %+v, want one from b to b that was stopped for a minute", flows)
+		}
+	})
+}
+
+// The entries of one transaction have different IDs.
+func TestEntriesOfOneTransaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "r1")
+		a := r.start("a")
+		began := time.Now()
+		ops := []cluster.Op{{Path: "resources/x/r1", Value: []byte(`{"edited":true}`)}, {Path: "resources/x/r2", Value: []byte(`{}`)}}
+		if _, err := r.memory.Client("operator").Commit(t.Context(), ops); err != nil {
+			t.Fatal(err)
+		}
+		r.settle()
+		r.expect(a, began, "put changed: r1 a", "put new: r2 >a")
+		for _, e := range a.Query(history.Query{Since: began}).Entries {
+			if found, _ := a.Entry(e.ID, 0, 0); found.Why != e.Why {
+				t.Errorf("the ID %d of the entry %q finds the entry %q", e.ID, e.Why, found.Why)
+			}
+		}
+	})
+}
+
+// The change log has a resource whose phase or reason has changed, even if its spec and its claim are the same.
+func TestChangesOfPhaseAndReason(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "held")
+		r.put("pending", `{"requires":{"node":"c"}}`)
+		a := r.start("a")
+		for _, step := range []struct{ path, value, want string }{
+			{"cordons/a", "x", "[x/pending]"},
+			{"status-reports/x/held", `{"epoch":1,"state":"starting","waiting":true}`, "[x/held]"},
+			{"status-reports/x/held", "", "[x/held]"},
+			{"status-reports/x/held", `{"epoch":1,"state":"syncing"}`, "[]"},
+		} {
+			before, _, _ := a.Changes(0)
+			r.writeKey(step.path, step.value)
+			if changes, _, _ := a.Changes(before.Next); fmt.Sprint(changes.Resources) != step.want {
+				t.Errorf("after %s=%s: the changed resources are %v, want %s", step.path, step.value, changes.Resources, step.want)
+			}
+		}
+	})
 }
