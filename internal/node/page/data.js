@@ -6,6 +6,8 @@ import {
   applyBoard,
   applyEvent,
   applyNode,
+  applyNodes,
+  compareRevisions,
   createCluster,
   createGoneNode,
   findNode,
@@ -54,9 +56,6 @@ export async function loadAllMoves(cluster) {
   for (const entry of entries) applyEvent(cluster, entry);
 }
 
-// Revisions are decimal strings, because they can exceed the precision of a number.
-const compareRevisions = (a, b) => a.length - b.length || (a < b ? -1 : a > b ? 1 : 0);
-
 async function loadCluster(cluster) {
   closeStream(cluster);
   cluster.loading = true;
@@ -68,7 +67,7 @@ async function loadCluster(cluster) {
     ]);
     cluster.nodes = [];
     cluster.self = info.self; // a load balancer may have chosen another node
-    for (const node of info.nodes) applyNode(cluster, node);
+    applyNodes(cluster, info.nodes);
     cluster.isDirect ||= info.nodes.some(servesDirectly);
     cluster.history = parseHistory(history);
     cluster.historyBegan = history ? Date.parse(history.began) : 0;
@@ -192,7 +191,9 @@ function checkConnection(cluster) {
 async function reloadGroups(cluster) {
   cluster.groupsOutdated = false;
   try {
-    applyBoard(cluster, await request('v1/board'));
+    const [info, board] = await Promise.all([request('v1/cluster'), request('v1/board')]);
+    applyNodes(cluster, info.nodes);
+    applyBoard(cluster, board);
     cluster.onChange();
   } catch {
     cluster.groupsOutdated = true;

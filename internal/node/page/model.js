@@ -43,14 +43,19 @@ export const createGoneNode = id => ({
 export function applyNode(cluster, update) {
   const index = cluster.nodes.findIndex(node => node.id === update.id);
   const old = cluster.nodes[index];
-  const endsEarlierTerm = old && update.state === 'gone' && old.state !== 'gone' && update.term !== old.term;
-  if (endsEarlierTerm) return;
   // The API omits empty fields, which must not keep their old values.
   const cleared = {labels: {}, kinds: [], cordon: undefined, draining: undefined, capacity: undefined};
   const cordonedAt = update.cordon && Date.parse(update.cordon.since);
-  const node = {...old, ...cleared, zone: old?.zone ?? '', ...update, cordonedAt};
+  const node = {...(old ?? createGoneNode(update.id)), ...cleared, ...update, cordonedAt};
+  if (node.state === 'gone') Object.assign(node, {held: 0, load: 0});
   if (old) cluster.nodes[index] = node;
   else cluster.nodes.push(node);
+}
+
+// applyNodes applies the nodes of v1/cluster, which may list an ended term of a node beside its current one.
+export function applyNodes(cluster, nodes) {
+  const isLive = node => node.state !== 'gone';
+  for (const node of nodes.toSorted((a, b) => isLive(a) - isLive(b))) applyNode(cluster, node);
 }
 
 export function sortNodes(cluster) {
@@ -136,9 +141,10 @@ export function parseEvent(raw) {
     node: raw.node,
     note: raw.why,
     count: raw.count,
+    outcome: {moved: 0, restarted: 0, unassigned: 0, stayed: 0, ...raw.outcome},
     gap: raw.gap_ms,
     unknownGaps: raw.unknown_gaps ?? 0,
-    flows: raw.flows,
+    flows: raw.flows ?? [],
     moves: raw.moves.map(parseMove),
   };
 }
@@ -147,6 +153,7 @@ function parseMove(raw) {
   return {
     key: raw.resource,
     at: Date.parse(raw.at),
+    stoppedAt: Date.parse(raw.at) - (raw.gap_ms ?? 0),
     from: raw.from ?? null,
     to: raw.to ?? null,
     gap: raw.gap_ms ?? null,
@@ -179,12 +186,12 @@ export const isHealthChange = event => event.type === 'trouble' || event.type ==
 
 export const longestGap = event => event.gap?.most ?? 0;
 
-// listFlows returns how many resources an event moved between each pair of nodes, as {from, to, count}.
-export function listFlows(event) {
-  const groupMoves = () => [...Map.groupBy(event.moves, move => `${move.from}>${move.to}`).values()];
-  const flows = event.flows ?? groupMoves().map(moves => ({from: moves[0].from, to: moves[0].to, count: moves.length}));
-  return flows.filter(flow => flow.from !== flow.to);
-}
+// Revisions are decimal strings, because they can exceed the precision of a number.
+export const compareRevisions = (a, b) => a.length - b.length || (a < b ? -1 : a > b ? 1 : 0);
+
+// listMoves returns the moves of some events, each with its event, in the order in which they happened.
+export const listMoves = events =>
+  events.flatMap(event => event.moves.map(move => ({...move, event}))).sort((a, b) => compareRevisions(a.epoch, b.epoch));
 
 const noHolderDetail = 'no node held it';
 
@@ -205,14 +212,16 @@ export function rewindCluster(cluster, time) {
   for (const event of past.history.filter(event => event.type === 'put' && event.at > time)) {
     for (const move of event.moves) past.resources.delete(move.key);
   }
+  for (const move of listMoves(past.history)) {
+    const resource = past.resources.get(move.key);
+    if (!resource) continue;
+    if (move.at <= time) replayMove(resource, move);
+    else if (move.stoppedAt <= time && !isHealthChange(move.event)) replayMove(resource, {...move, to: null});
+  }
   past.history = past.history.filter(event => event.at <= time);
   for (const event of past.history) {
     const node = event.node && findNode(past, event.node);
     if (node) replayNodeEvent(node, event);
-    for (const move of event.moves) {
-      const resource = past.resources.get(move.key);
-      if (resource && move.at <= time) replayMove(resource, event, move);
-    }
   }
   return past;
 }
@@ -223,7 +232,7 @@ function replayNodeEvent(node, event) {
   node.cordon = cordonState ? {reason: event.note} : null;
 }
 
-function replayMove(resource, event, {at, from, to, gap, gap_unknown, epoch}) {
+function replayMove(resource, {event, at, from, to, gap, gap_unknown, epoch}) {
   if (event.type === 'trouble') {
     Object.assign(resource, {error: event.note, phase: 'troubled', state: 'troubled', since: at});
   } else if (event.type === 'recovered') {

@@ -22,7 +22,7 @@ import {isFailing, isUnassigned, toneOf} from './search.js';
 import {isRewound, live, now, outdatedSince, state} from './state.js';
 
 // describeFailoverTime returns the end of a sentence about a failover, such as " within 20 ms".
-export function describeFailoverTime(event) {
+function describeFailoverTime(event) {
   if (event.unknownGaps) return ' after an unknown time';
   if (!event.gap) return '';
   if (longestGap(event) < 1) return ' immediately';
@@ -36,12 +36,27 @@ function describeDowntime(event) {
   return `, down for ${longestGap(event) < 1 ? '' : 'at most '}${formatDuration(longestGap(event))}`;
 }
 
-const describeFailover = event => `${pluralize(event.count, 'resource')} failed over${describeFailoverTime(event)}`;
+// describeOutcome says what has become of the resources of a node, such as "7 resources failed over within 20 ms; 3 did
+// not start on another node". verb describes those that moved, and time follows those that run again.
+function describeOutcome({outcome: {moved, restarted, unassigned}}, verb, time) {
+  const parts = [
+    [moved, verb + (restarted ? '' : time)],
+    [restarted, 'restarted on the same node' + time],
+    [unassigned, 'did not start on another node'],
+  ];
+  return parts
+    .filter(([count]) => count)
+    .map(([count, what], i) => `${i ? formatCount(count) : pluralize(count, 'resource')} ${what}`)
+    .join('; ');
+}
+
+export const describeFailover = event => describeOutcome(event, 'failed over', describeFailoverTime(event));
+const describeHandoff = event => describeOutcome(event, 'handed off', describeDowntime(event));
 const describeFailure = event => (event.type === 'lost' ? 'was lost' : 'died');
 
 // describeEvent returns one sentence with the event's cause, the resources that it affected, and the longest gap.
 export function describeEvent(event) {
-  const {count} = event;
+  const count = Object.values(event.outcome).reduce((sum, n) => sum + n);
   const node = renderNodeLink(event.node);
   const resources = pluralize(count, 'resource');
   const subject = count === 1 && event.moves[0] ? renderResourceLink(event.moves[0].key) : resources;
@@ -58,16 +73,16 @@ export function describeEvent(event) {
         count ? `: ${resources} stopped${downtime}.` : '.',
       ];
     case 'left':
-      return [node, count ? ` shut down gracefully: ${resources} handed off${downtime}.` : ' shut down gracefully.'];
+      return [node, count ? ` shut down gracefully: ${describeHandoff(event)}.` : ' shut down gracefully.'];
     case 'drained':
       if (findNode(live, event.node)?.state === 'draining' && findNode(state.cluster, event.node)?.held) {
         return [node, ` is draining: ${resources} handed off so far.`];
       }
-      return [node, ` was drained: ${resources} handed off${downtime}.`];
+      return [node, count ? ` was drained: ${describeHandoff(event)}.` : ' was drained.'];
     case 'joined':
-      return [node, count ? ` joined and received ${resources}${downtime}.` : ' joined.'];
+      return [node, ' joined.'];
     case 'uncordoned':
-      return [node, count ? ` was uncordoned and received ${resources}${downtime}.` : ' was uncordoned.'];
+      return [node, ' was uncordoned.'];
     case 'cordoned':
       return [node, ' was cordoned: it receives no new resources.'];
     case 'balanced':

@@ -179,7 +179,7 @@ function describeColumn(node, share, troubled, labelled) {
 
 function renderCells(node, resources, {height, matches}) {
   const free = node.capacity && node.state === 'ready' ? node.capacity - node.load : 0;
-  const emptyText = node.state === 'gone' ? 'No resources: other nodes took over.' : 'No resources.';
+  const emptyText = node.state === 'gone' ? 'Not running.' : 'No resources.';
   return el(
     'div',
     {class: 'stack' + (height > 9 ? ' dense' : ''), style: {'--most': height}},
@@ -269,7 +269,8 @@ function groupByCause(resources, causeOf) {
 function renderProblem(resources, cause, hint, query) {
   const [first] = resources;
   const href = resources.length > 1 ? searchURL(query) : resourceURL(first);
-  const name = resources.length > 1 ? pluralize(resources.length, first.kind) : first.key;
+  const noun = resources.every(({kind}) => kind === first.kind) ? first.kind : 'resource';
+  const name = resources.length > 1 ? pluralize(resources.length, noun) : first.key;
   return el(
     'li',
     {class: toneOf(first)},

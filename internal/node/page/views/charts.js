@@ -3,10 +3,10 @@
 import {describePhase, renderMarker, resourceURL} from '../components.js';
 import {el, select} from '../dom.js';
 import {formatCount, formatDuration, formatTime, minute, second} from '../format.js';
-import {isDeparture, isHealthChange, isUnplanned, listFlows} from '../model.js';
+import {isDeparture, isHealthChange, isNodeFailure, isUnplanned, listMoves} from '../model.js';
 import {toneOf} from '../search.js';
 import {chartEnd, isRewound, state} from '../state.js';
-import {describeFailoverTime} from '../summary.js';
+import {describeFailover} from '../summary.js';
 
 const maxLanes = 40;
 
@@ -24,25 +24,41 @@ function chooseTickInterval(duration, maxTicks) {
 
 const changesMembership = event => isDeparture(event) || event.type === 'joined';
 
-// applyToTallies updates tallies, a map from node ID to {held, up}. A direction of 1 applies the event, -1 undoes it.
-function applyToTallies(tallies, event, direction) {
-  for (const {from, to, count} of listFlows(event)) {
+// listSteps returns the changes that the node chart draws, oldest first, as {at, event, flows, membership}. A step
+// takes no time, so resources that were down for long leave their node in one step and arrive in another.
+function listSteps() {
+  const steps = state.chartCluster.history.flatMap(event => {
+    const flows = event.flows.filter(flow => !flow.stopped && flow.from !== flow.to);
+    const delayed = event.flows.filter(flow => flow.stopped);
+    const stops = delayed.map(({from, count}) => ({from, count}));
+    const membership = changesMembership(event);
+    const first = {at: event.at, event, membership, flows: membership ? [...flows, ...stops] : flows};
+    const stop = {at: Math.max(...delayed.map(flow => Date.parse(flow.stopped))), event, flows: membership ? [] : stops};
+    const starts = Map.groupBy(delayed, flow => Math.ceil(Date.parse(flow.started) / second) * second);
+    const toStart = ([at, group]) => ({at: Math.max(at, stop.at), event, flows: group.map(({to, count}) => ({to, count}))});
+    return [first, stop, ...[...starts].map(toStart)];
+  });
+  return steps.filter(step => step.flows.length || step.membership).sort((a, b) => a.at - b.at);
+}
+
+// applyToTallies updates tallies, a map from node ID to {held, up}. A direction of 1 applies the step, -1 undoes it.
+function applyToTallies(tallies, {event, flows, membership}, direction) {
+  for (const {from, to, count} of flows) {
     if (tallies.has(to)) tallies.get(to).held += direction * count;
     if (tallies.has(from)) tallies.get(from).held -= direction * count;
   }
-  if (tallies.has(event.node) && changesMembership(event)) {
+  if (membership && tallies.has(event.node)) {
     tallies.get(event.node).up = isDeparture(event) ? direction < 0 : direction > 0;
   }
 }
 
 const tallyNode = node => ({held: node.held, up: node.state !== 'gone'});
 
-// tallyNodesAt returns each node's {held, up} at time, by undoing all later events.
+// tallyNodesAt returns each node's {held, up} at time, by undoing all later steps.
 function tallyNodesAt(time) {
-  const {nodes, history} = state.chartCluster;
-  const tallies = new Map(nodes.map(node => [node.id, tallyNode(node)]));
-  for (const event of history.toReversed()) {
-    if (event.at > time) applyToTallies(tallies, event, -1);
+  const tallies = new Map(state.chartCluster.nodes.map(node => [node.id, tallyNode(node)]));
+  for (const step of listSteps().toReversed()) {
+    if (step.at > time) applyToTallies(tallies, step, -1);
   }
   return tallies;
 }
@@ -104,6 +120,7 @@ export function renderNodeChart(minutes, {compact = false} = {}) {
     'svg',
     attributes,
     renderTimeAxis(chart),
+    renderOutages(chart),
     !compact && renderEventLabels(chart, labels),
     bands,
     ribbons,
@@ -121,39 +138,39 @@ export function timeAtPointer(svg, {clientX}) {
   return time < begin || time > end ? null : time;
 }
 
-// spreadEvents returns the x position of each event, and the width that all events get. An event takes milliseconds, so
-// it is drawn wider than it was, and close events are drawn side by side. The width shrinks until each event is near
-// its true position.
-function spreadEvents(chart, events) {
+// spreadSteps returns the x position of each step, and the width that all steps get. A step takes milliseconds, so it
+// is drawn wider than it was, and close steps are drawn side by side. The width shrinks until each step is near its
+// true position.
+function spreadSteps(chart, steps) {
   const margin = 4;
   const maxShift = 48;
   for (let eventWidth = chart.compact ? 18 : chart.narrow ? 16 : 34; ; eventWidth /= 1.5) {
     // Push overlapping events to the right, then push them back from the right edge.
     const positions = [];
-    for (const event of events) {
-      positions.push(Math.max(chart.x(event.at), (positions.at(-1) ?? 0) + eventWidth + margin));
+    for (const step of steps) {
+      positions.push(Math.max(chart.x(step.at), (positions.at(-1) ?? 0) + eventWidth + margin));
     }
     let limit = chart.width - eventWidth;
     for (let i = positions.length - 1; i >= 0; i--) {
       positions[i] = Math.min(positions[i], limit);
       limit = positions[i] - eventWidth - margin;
     }
-    const fits = positions.every((x, i) => Math.abs(x - chart.x(events[i].at)) < maxShift);
+    const fits = positions.every((x, i) => Math.abs(x - chart.x(steps[i].at)) < maxShift);
     if (fits || eventWidth < 5) return {positions, eventWidth};
   }
 }
 
-// traceEvents replays the history from left to right. It returns the lanes' bands between events, the ribbons of each
-// event, and the labels to write above them.
+// traceEvents replays the history from left to right. It returns the lanes' bands between steps, the ribbons of each
+// step, and the labels to write above them. There are no bands before the history begins and while etcd is unreachable,
+// because nothing is known about those times.
 function traceEvents(chart) {
-  const events = state.chartCluster.history
-    .filter(event => event.at > chart.begin && event.type !== 'began' && !isHealthChange(event))
-    .filter(event => listFlows(event).length || changesMembership(event));
-  const {positions, eventWidth} = spreadEvents(chart, events);
+  const {historyBegan, outage} = state.chartCluster;
+  const steps = listSteps().filter(step => step.at > chart.begin);
+  const {positions, eventWidth} = spreadSteps(chart, steps);
   const tallies = tallyNodesAt(chart.begin);
-  const maxHeld = Math.max(1, ...chart.nodes.map(node => node.held)) * 1.3;
+  const maxHeld = Math.max(1, ...[...chart.nodes, ...tallies.values()].map(({held}) => held)) * 1.3;
   const thicknessOf = count => (count / maxHeld) * chart.maxThickness;
-  const bandStarts = new Map(chart.nodes.map(node => [node.id, chart.left]));
+  const bandStarts = new Map(chart.nodes.map(node => [node.id, chart.x(Math.max(chart.begin, historyBegan))]));
   const result = {bands: [], ribbons: [], labels: []};
 
   // endBands draws the current band of some nodes up to x, where their next band starts.
@@ -162,23 +179,35 @@ function traceEvents(chart) {
       const {held, up} = tallies.get(id);
       const start = bandStarts.get(id);
       if (x > start) result.bands.push(renderBand(start, x, chart.y(id), up, Math.max(1.5, thicknessOf(held))));
-      bandStarts.set(id, x);
+      bandStarts.set(id, Math.max(x, start));
     }
   };
   const countHeld = () => new Map([...tallies].map(([id, {held}]) => [id, held]));
 
-  events.forEach((event, i) => {
+  steps.forEach((step, i) => {
     const x = positions[i];
-    const flows = listFlows(event);
-    endBands([...flows.map(flow => flow.from), isDeparture(event) && event.node], x);
+    const {event, flows, membership} = step;
+    endBands([...flows.map(flow => flow.from), membership && isDeparture(event) && event.node], x);
     endBands([...flows.map(flow => flow.to), event.type === 'joined' && event.node], x + eventWidth);
     const before = countHeld();
-    applyToTallies(tallies, event, 1);
-    result.ribbons.push(renderRibbons(chart, event, {x, eventWidth, before, after: countHeld(), thicknessOf}));
-    if (chart.hasLane(event.node) && (eventWidth > 8 || isUnplanned(event))) result.labels.push({event, x});
+    applyToTallies(tallies, step, 1);
+    result.ribbons.push(renderRibbons(chart, step, {x, eventWidth, before, after: countHeld(), thicknessOf}));
+    const isLabelled = step.at === event.at && chart.hasLane(event.node) && (eventWidth > 8 || isUnplanned(event));
+    if (isLabelled) result.labels.push({event, x});
   });
-  endBands([...bandStarts.keys()], chart.width);
+  endBands([...bandStarts.keys()], outage ? chart.x(Date.parse(outage.since)) : chart.width);
   return result;
+}
+
+// renderOutages shades the times at which etcd was unreachable.
+function renderOutages(chart) {
+  return state.chartCluster.history
+    .filter(event => event.type === 'etcd_outage' && !(event.until < chart.begin))
+    .map(({at, until}) => {
+      const x = chart.x(Math.max(at, chart.begin));
+      const width = Math.max(2, chart.x(until || chart.end) - x);
+      return el('rect', {class: 'outage', x, y: chart.top, width, height: chart.height - 20 - chart.top});
+    });
 }
 
 function renderBand(start, end, y, up, thickness) {
@@ -186,9 +215,9 @@ function renderBand(start, end, y, up, thickness) {
   return el('rect', {class: 'band', x: start, y: y - thickness / 2, width: end - start + 0.5, height: thickness});
 }
 
-// renderRibbons draws an event's moves between lanes, and a bar at the end of the lane of a node that departed. before
+// renderRibbons draws a step's moves between lanes, and a bar at the end of the lane of a node that departed. before
 // and after map node IDs to the number of resources held.
-function renderRibbons(chart, event, {x, eventWidth, before, after, thicknessOf}) {
+function renderRibbons(chart, {event, flows, membership}, {x, eventWidth, before, after, thicknessOf}) {
   const {y, hasLane, maxThickness} = chart;
   const offsets = new Map();
   // attach returns the y at which a ribbon meets the band of node id. Ribbons stack inwards from the edge that faces
@@ -201,7 +230,7 @@ function renderRibbons(chart, event, {x, eventWidth, before, after, thicknessOf}
     const fromEdge = offset + thickness / 2 - bandThickness / 2;
     return y(id) + (wholeBand ? fromEdge : -side * fromEdge);
   };
-  const ribbons = listFlows(event)
+  const ribbons = flows
     .filter(flow => hasLane(flow.from) && hasLane(flow.to))
     .sort((a, b) => y(a.from) - y(b.from) || y(a.to) - y(b.to))
     .map(({from, to, count}) => {
@@ -213,6 +242,7 @@ function renderRibbons(chart, event, {x, eventWidth, before, after, thicknessOf}
       return el('path', {class: 'link', 'stroke-width': Math.max(1, Math.min(thickness, eventWidth / 2)), d: path});
     });
   const endBar =
+    membership &&
     isDeparture(event) &&
     hasLane(event.node) &&
     el('rect', {class: 'end', x: x - 3, y: y(event.node) - maxThickness / 2 - 3, width: 4, height: maxThickness + 6});
@@ -229,9 +259,7 @@ function renderEventLabels(chart, labels) {
     .map(({event, x}) => {
       const unplanned = isUnplanned(event);
       let text = `${event.node} ${event.type}`;
-      if (unplanned && event.count && event.gap && !chart.narrow) {
-        text += `, ${formatCount(event.count)} failed over${describeFailoverTime(event)}`;
-      }
+      if (isNodeFailure(event) && event.count && !chart.narrow) text += `, ${describeFailover(event)}`;
       const width = text.length * (unplanned ? 7.2 : 6.6) * chart.fontScale + 12;
       const left = Math.min(x - 3, chart.width - width);
       const row = rows.findIndex(intervals => intervals.every(([start, end]) => left > end || left + width < start));
@@ -312,9 +340,7 @@ export function renderResourceChart(resources, minutes, history, {named = true} 
   const axis = {begin, end, percent: time => Math.max(0, ((time - begin) / (end - begin)) * 100)};
   const narrow = innerWidth < 760;
   const moves = new Map(resources.map(resource => [resource.key, []]));
-  for (const event of history.filter(event => !isHealthChange(event))) {
-    for (const move of event.moves) moves.get(move.key)?.push({...move, event});
-  }
+  for (const move of listMoves(history.filter(event => !isHealthChange(event)))) moves.get(move.key)?.push(move);
   const lanes = resources.map(resource => {
     const link = {href: resourceURL(resource), class: 'id', title: resource.key};
     return el(
@@ -347,7 +373,7 @@ function renderResourceLane(resource, moves, {begin, end, percent}) {
   const place = (left, right) => ({left: left + '%', width: right - left + '%'});
   let pendingGap = ''; // a failover's gap is written in the next segment that is wide enough
   const segments = moves.map((move, i) => {
-    const until = moves[i + 1]?.at ?? end;
+    const until = moves[i + 1]?.stoppedAt ?? end;
     if (until <= begin || !move.to) return null;
     const [left, right] = [percent(move.at), percent(until)];
     const hasGap = move.at > begin && move.gap != null;

@@ -17,7 +17,7 @@ import {
 } from '../components.js';
 import {el} from '../dom.js';
 import {formatCount, formatDuration, formatTime, isOrAre, pluralize} from '../format.js';
-import {computeShare, findNode, isUnplanned, listFlows, longestGap} from '../model.js';
+import {computeShare, findNode, isUnplanned, longestGap} from '../model.js';
 import {compareSeverity, isUnassigned, toneOf} from '../search.js';
 import {isRewound, now, state} from '../state.js';
 import {describeEvent} from '../summary.js';
@@ -95,7 +95,7 @@ function renderActions(node) {
 function renderDrain(node) {
   const {history, resources} = state.cluster;
   const event = history.findLast(({type, node: id}) => type === 'drained' && id === node.id);
-  const flows = event ? listFlows(event).filter(flow => flow.from === node.id && flow.to) : [];
+  const flows = event?.flows.filter(flow => flow.from === node.id && flow.to) ?? [];
   const total = flows.reduce((sum, flow) => sum + flow.count, node.held);
   const unassigned = event?.moves.filter(({key}) => resources.has(key) && isUnassigned(resources.get(key))).length;
   const isDone = !node.held && !unassigned && node.draining;

@@ -25,7 +25,7 @@ import {
   replaceUnderscores,
   second,
 } from '../format.js';
-import {isHealthChange, isUnplanned, parseHistory, parseResource} from '../model.js';
+import {isHealthChange, isUnplanned, listMoves, parseHistory, parseResource} from '../model.js';
 import {toneOf} from '../search.js';
 import {live, now, state} from '../state.js';
 import * as tail from '../tail.js';
@@ -169,19 +169,17 @@ function renderCandidate(node, target) {
 
 // listHolds returns the periods in which a node held the resource, oldest first. Each is the move that began it, with
 // the move's event and the period's end, which is null for the current holder.
-function listHolds(key, events) {
+function listHolds(events) {
   const holds = [];
-  for (const event of events.filter(event => !isHealthChange(event))) {
-    for (const move of event.moves.filter(move => move.key === key)) {
-      if (holds.length) holds.at(-1).end ??= move.at;
-      if (move.to) holds.push({...move, end: null, event});
-    }
+  for (const move of listMoves(events.filter(event => !isHealthChange(event)))) {
+    if (holds.length) holds.at(-1).end ??= move.stoppedAt;
+    if (move.to) holds.push({...move, end: null});
   }
   return holds;
 }
 
 function renderHolders(resource, events) {
-  const rows = listHolds(resource.key, events).reverse().slice(0, 30).map(renderHold);
+  const rows = listHolds(events).reverse().slice(0, 30).map(renderHold);
   if (!rows.length) return renderNote('No holder yet.');
   return [
     renderResourceChart([resource], historyHours * 60, events, {named: false}),
