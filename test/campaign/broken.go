@@ -124,5 +124,20 @@ func brokenBuilds() []brokenBuild {
 			edits:  []edit{{"cluster/run.go", "		defer l.returnRun(r)\n", "		defer l.returnRun(r)\n		if r.epoch%50 == 0 {\n			panic(claim.Key)\n		}\n"}},
 			faults: []string{"ten times the resources"},
 		},
+		{
+			check: checkTruth, broken: "a dead node's resources are read after their failover",
+			edits:  []edit{{"internal/control/nodes.go", "for live.Over != nil {", "for false {"}},
+			faults: []string{"worker killed"},
+		},
+		{
+			check: checkTruth, broken: "an open page ignores that a node is gone",
+			edits:  []edit{{"internal/node/page/data.js", "    applyNode(cluster, node);", "    if (node.state !== 'gone') applyNode(cluster, node);"}},
+			faults: []string{"worker killed"},
+		},
+		{
+			check: checkTruth, broken: "a resource's moves are listed in reverse",
+			edits:  []edit{{"internal/control/history/query.go", "a.moves[a.i].rev, b.moves[b.i].rev", "b.moves[b.i].rev, a.moves[a.i].rev"}},
+			faults: []string{"rolling restart"},
+		},
 	}
 }

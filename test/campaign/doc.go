@@ -25,6 +25,8 @@
 //   - Nothing leaks: the goroutine and descriptor counts of surviving processes stay level.
 //   - Operations on claims are linearizable (porcupine), every acknowledged write is in etcd, and every change in etcd
 //     is explained by a node's log.
+//   - Reports are true: the commands, the API, the metrics and an open web page agree with the evidence (truth.go,
+//     reports.go), both during the faults and after them.
 //
 // Two faults exploit an etcd leader that doesn't know that it is deposed (faults_starved.go, faults_paused.go). They
 // take a round each, and add a holder and a standby whose timing suits them (pair.go), under the first two checks.
@@ -40,5 +42,6 @@
 //	go test -tags e2e ./test/campaign -v -timeout 0 -args -campaign.broken                 each check must catch a planted bug
 //
 // Network and disk faults need root, ip, nft, nsenter, ss and cgroups. If these are missing, the faults are skipped
-// with a warning. Stepping a clock needs cgo, so all of the commands above need a C compiler.
+// with a warning, as is the page without Chromium. Stepping a clock needs cgo, so all of the commands above need a C
+// compiler.
 package campaign

@@ -94,14 +94,29 @@ nodes hold all resources again in time. The limits are for a TTL of ` + ttl.Stri
 		fmt.Fprintf(&text, "| %s | %s | %v%s |\n", f.name, f.description, f.bound, from)
 	}
 	text.WriteString(`
-The starved and the paused leader each take a round for themselves. They add two processes at the default TTL: a holder
-of resources and a lock, and a standby. Both faults verify that they have taken effect. A split vote or an overloaded
-machine can prevent that, which the log reports as ` + "`NO EFFECT`" + ` without failing the test.
+The rolling restart, the starved leader and the paused leader each take a round for themselves. The last two add two
+processes at the default TTL: a holder of resources and a lock, and a standby. Both verify that they have taken effect.
+A split vote or an overloaded machine can prevent that, which the log reports as ` + "`NO EFFECT`" + ` without failing the test.
 `)
 	text.WriteString("\n`-args -campaign 30m`" + ` runs faults in random order for that long, and ` + "`-campaign.losses 50`" + ` until that many machines
-have been lost. ` + "`-campaign.broken`" + ` [plants a bug](../../test/campaign/broken.go) for each check, which the check must
-detect. ` + "`-run DiskStall -args -campaign.stall`" + ` stalls etcd's disks until all nodes have stopped their resources, and
-requires that they recover while the disks stay slow.
+have been lost. ` + "`-campaign.only 'etcd full,worker killed'`" + ` selects faults. ` + "`-campaign.broken`" + `
+[plants a bug](../../test/campaign/broken.go) for each check, which the check must detect.
+` + "`-run DiskStall -args -campaign.stall`" + ` stalls etcd's disks until all nodes have stopped their resources, and requires
+that they recover while the disks stay slow.
+
+## Reports
+
+During each round's faults and after them, the campaign compares drm's reports with its own record of processes,
+connections, deliveries and keys. A report may differ for at most ` + reportDelay.String() + `. It may say that it doesn't know only while etcd
+is full or has no quorum.
+
+| interface | must be true |
+| --- | --- |
+| ` + "`drm get`, `/v1/board`" + ` | exactly the resources that work are running, on the right nodes; outages and alarms |
+| ` + "`drm nodes`" + ` | the live nodes; what each dead node held, and where that is now |
+| ` + "`drm history`, `/v1/history`" + ` | every holder of each resource, in order; no crash is invented or missing |
+| metrics | the numbers of working and unassigned resources, and of nodes; outages and alarms |
+| a page that stays open in Chromium | its nodes and resources; how many failed over; a total outage breaks the chart |
 
 ## Ordinary events
 

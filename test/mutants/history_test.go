@@ -2,7 +2,7 @@
 
 package mutants
 
-// historyMutants break the rules of internal/control/history.
+// historyMutants break the rules of internal/control/history, and of the reports of departed nodes.
 var historyMutants = []mutant{
 	{
 		rule: "Every crash of a node is counted.", broken: "a node that dies with its supervisor is not",
@@ -28,5 +28,45 @@ var historyMutants = []mutant{
 		rule: "The history names the real cause.", broken: "an unknown gap is reported as no gap",
 		edits: []edit{{"internal/control/history/fold.go", "case c.GapUnknown || skipped:", "case skipped:"}},
 		test:  "TestUnknownGapIsNotReportedAsShort", output: `the last entry`, in: "internal/control/history",
+	},
+	{
+		rule: "Reports are true.", broken: "a rebalancing joins that of an earlier restart",
+		edits: []edit{{"internal/control/history/history.go", " || e.id < tl.nodeEntry && tl.nodeEntry <= rev", ""}},
+		test:  "TestQuickRestarts", output: `r1 a>b, r1 a>b`, in: "internal/control/history",
+	},
+	{
+		rule: "Reports are true.", broken: "a resource's moves are in the order of their entries",
+		edits: []edit{{"internal/control/history/query.go", "cmp.Compare(a.moves[a.i].rev, b.moves[b.i].rev)", "cmp.Compare(a.id, b.id)"}},
+		test:  "TestHistoryOfOneResource", output: `want`, in: "internal/control/history",
+	},
+	{
+		rule: "Reports are true.", broken: "a dead node holds its resources until its claims expire",
+		edits: []edit{{"internal/control/history/fold.go", "tl.openLosses(was, r.Rev)", "_ = was"}},
+		test:  "TestOutcomeOfADeath", output: `before its claims expire`, in: "internal/control/history",
+	},
+	{
+		rule: "Reports are true.", broken: "entries share an ID",
+		edits: []edit{{"internal/control/history/history.go", "\t\te.id++\n", ""}},
+		test:  "TestEntriesOfOneTransaction", output: `finds the entry`, in: "internal/control/history",
+	},
+	{
+		rule: "Reports are true.", broken: "an open page keeps an outdated reason",
+		edits: []edit{{"internal/control/history/history.go", "tl.recordUnassigned(rev)", "_ = rev"}},
+		test:  "TestChangesOfPhaseAndReason", output: `x/pending`, in: "internal/control/history",
+	},
+	{
+		rule: "Reports are true.", broken: "an open page misses that a process has started",
+		edits: []edit{{"internal/control/history/fold.go", "return tl.waiting[path] != was", "return tl.waiting[path] && !was"}},
+		test:  "TestChangesOfPhaseAndReason", output: `x/held`, in: "internal/control/history",
+	},
+	{
+		rule: "Reports are true.", broken: "a dead node's resources are read after their failover",
+		edits: []edit{{"internal/control/nodes.go", "for live.Over != nil {", "for false {"}},
+		test:  "TestResourcesOfANodeThatIsMarkedAsOver", output: `want dead`, in: "internal/control",
+	},
+	{
+		rule: "Reports are true.", broken: "a dead node is reported by an earlier term",
+		edits: []edit{{"internal/control/nodes.go", "again != nil {", "again != nil && false {"}},
+		test:  "TestDeathSoonAfterARestart", output: `second term`, in: "internal/control",
 	},
 }
