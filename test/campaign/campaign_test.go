@@ -67,8 +67,8 @@ func TestCampaign(t *testing.T) {
 	case s.seed == 0:
 		s.seed = rand.Uint64N(1_000_000) + 1
 	}
-	if s.losses > 0 {
-		runCampaign(t, s, nil).reportViolations() // no clock is stepped
+	if s.only != nil && !slices.Contains(s.only, "wall clock stepped") {
+		runCampaign(t, s, nil).reportViolations() // that needs no C compiler
 		return
 	}
 	clock, err := steppableClock()
