@@ -1,0 +1,158 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/cli/terminal"
+	"github.com/drm-cluster/drm/internal/control"
+)
+
+func newDrain(p process) *cobra.Command {
+	d := &drainCommand{operator: newOperator(p)}
+	cmd := &cobra.Command{
+		Use:   "drain NODE",
+		Short: "Move all resources off a node, and cordon it",
+		Long: "Move all resources from a node to other nodes, and cordon it until drm uncordon. The node keeps\n" +
+			"running. With --force, resources that no other node can take stay on it until one can.\n\n" +
+			"The command returns when all of these hold:\n" +
+			"  - the node has confirmed that it requests no more resources and holds no claim;\n" +
+			"  - each of its resources is claimed by another live node, or was removed;\n" +
+			"  - for 2 s, the new holders have renewed their leases and reported no errors for those\n" +
+			"    resources. Resources that were already failing are exempt.\n\n" +
+			"An interrupt or --deadline stops the wait, but not the drain. Run the same command again to see its\n" +
+			"progress.",
+		Example: "  drm drain a --reason 'new kernel' --deadline 5m && ssh a reboot",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			if d.deadline < 0 {
+				return withExitCode(exitUsage, fmt.Errorf("--deadline is %v; it must not be negative", d.deadline))
+			}
+			d.node = args[0]
+			return d.withEtcd(d.run)
+		},
+	}
+	f := cmd.Flags()
+	d.defineFlags(f)
+	f.StringVar(&d.reason, "reason", "", "reason to record, shown by drm nodes")
+	f.BoolVar(&d.wait, "wait", true, "wait for the drain to complete")
+	f.DurationVar(&d.deadline, "deadline", 0, "maximum time to wait; on timeout, lists the remaining resources and exits with 1 (default: no limit)")
+	f.BoolVar(&d.force, "force", false, "drain even if no other node can take some resources, or the node is not running")
+	return cmd
+}
+
+// drainCommand holds the flags and the argument of drm drain.
+type drainCommand struct {
+	*operator
+	node, reason string
+	wait, force  bool
+	deadline     time.Duration
+}
+
+var errDeadline = errors.New("the deadline has passed")
+
+// run starts the drain and, with --wait, waits for it to complete.
+func (d *drainCommand) run(ctx context.Context) error {
+	if d.deadline > 0 {
+		// Don't use a context deadline: it is propagated to etcd, which would end the watch slightly early.
+		deadlineCtx, cancel := context.WithCancelCause(ctx)
+		timer := time.AfterFunc(d.deadline, func() { cancel(errDeadline) })
+		defer timer.Stop()
+		defer cancel(nil)
+		ctx = deadlineCtx
+	}
+	if err := checkNodeID(d.node); err != nil {
+		return err
+	}
+	started, err := d.control.Drain(ctx, d.node, control.DrainOptions{Reason: d.reason, Force: d.force})
+	switch {
+	case errors.Is(err, control.ErrBound):
+		return fmt.Errorf("%s can't be drained: of its %s, %d can't run on any other node:%s\n"+
+			"Use --force to drain it anyway; those resources keep running there until another node can take them",
+			d.node, terminal.Count(started.Held, "resource"), len(started.Bound), summarizeByReason(started.Bound))
+	case err != nil:
+		return suggestForce(err)
+	case !d.wait:
+		_, err := fmt.Fprintf(d.stdout, "%s is being drained of %s; to wait for it, run the same command without --wait=false\n",
+			d.node, terminal.Count(started.Held, "resource"))
+		return err
+	}
+	return d.awaitCompletion(ctx, started)
+}
+
+// awaitCompletion shows the drain's progress on standard error until the drain completes or ctx ends.
+func (d *drainCommand) awaitCompletion(ctx context.Context, started *control.Drain) error {
+	screen, lastProgress := terminal.NewScreen(d.stderr), ""
+	screen.Footer = func() []string { return []string{lastProgress} }
+	progress, err := d.control.AwaitDrain(ctx, started, func(p *control.DrainProgress) {
+		text := terminal.Sanitize(p.String())
+		if text != lastProgress && !screen.IsTerminal() {
+			screen.Print("%s", text)
+		}
+		lastProgress = text
+		screen.Refresh()
+	})
+	screen.DetachFooter()
+	switch {
+	case err == nil:
+		return d.printResult(progress)
+	case ctx.Err() != nil:
+		return d.reportIncomplete(ctx, progress.Left, lastProgress)
+	}
+	return err
+}
+
+// summarizeByReason groups resources that no other node can take by reason. It returns one line for each reason, with a
+// count and an example.
+func summarizeByReason(bound []cluster.PendingInfo) string {
+	count, example := map[string]int{}, map[string]cluster.PendingInfo{}
+	for _, p := range slices.Backward(bound) {
+		count[p.Reason]++
+		example[p.Reason] = p
+	}
+	var lines strings.Builder
+	for _, reason := range slices.Sorted(maps.Keys(count)) {
+		fmt.Fprintf(&lines, "\n  %d %s, such as %s: %s", count[reason], reason, example[reason].Key, terminal.Sanitize(example[reason].Detail))
+	}
+	return lines.String()
+}
+
+// printResult prints where the resources of a completed drain have gone.
+func (d *drainCommand) printResult(p *control.DrainProgress) error {
+	msg := d.node + " is drained: it held nothing"
+	if p.Total() > 0 {
+		msg = fmt.Sprintf("%s is drained of %s: %s", d.node, terminal.Count(p.Total(), "resource"), p.Elsewhere())
+	}
+	if p.StillFailing > 0 {
+		msg += fmt.Sprintf("; already failing before the drain: %d", p.StillFailing)
+	}
+	_, err := fmt.Fprintln(d.stdout, msg)
+	return err
+}
+
+// reportIncomplete prints the remaining resources after an interrupt or --deadline, and returns the error to exit with.
+// The drain itself continues.
+func (d *drainCommand) reportIncomplete(ctx context.Context, left map[cluster.Key]string, lastProgress string) error {
+	why := "interrupted"
+	if errors.Is(context.Cause(ctx), errDeadline) {
+		why = fmt.Sprintf("not done within %v", d.deadline)
+	}
+	rows := [][]string{{"LEFT", "WHY"}}
+	for _, key := range slices.SortedFunc(maps.Keys(left), cluster.Key.Compare) {
+		rows = append(rows, []string{key.String(), left[key]})
+	}
+	if len(rows) > 1 {
+		if _, err := d.stdout.Write(d.formatTable(rows)); err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("%s: %s\nThe drain continues: run the same command to see its progress, or drm uncordon %s to cancel it", why, lastProgress, d.node)
+}
