@@ -28,6 +28,8 @@ func newDrain(p process) *cobra.Command {
 			"  - each of its resources is claimed by another live node, or was removed;\n" +
 			"  - for 2 s, the new holders have renewed their leases and reported no errors for those\n" +
 			"    resources. Resources that were already failing are exempt.\n\n" +
+			"A feed whose sink is blocked loses its buffered messages when it moves. The command warns of such\n" +
+			"feeds; run it with --dry-run to find them first.\n\n" +
 			"An interrupt or --deadline stops the wait, but not the drain. Run the same command again to see its\n" +
 			"progress.",
 		Example: "  drm drain a --reason 'new kernel' --deadline 5m && ssh a reboot",
@@ -46,6 +48,7 @@ func newDrain(p process) *cobra.Command {
 	f.BoolVar(&d.wait, "wait", true, "wait for the drain to complete")
 	f.DurationVar(&d.deadline, "deadline", 0, "maximum time to wait; on timeout, lists the remaining resources and exits with 1 (default: no limit)")
 	f.BoolVar(&d.force, "force", false, "drain even if no other node can take some resources, or the node is not running")
+	f.BoolVar(&d.dryRun, "dry-run", false, "only show where the resources would go, and which would lose buffered messages")
 	return cmd
 }
 
@@ -54,6 +57,7 @@ type drainCommand struct {
 	*operator
 	node, reason string
 	wait, force  bool
+	dryRun       bool
 	deadline     time.Duration
 }
 
@@ -72,7 +76,7 @@ func (d *drainCommand) run(ctx context.Context) error {
 	if err := checkNodeID(d.node); err != nil {
 		return err
 	}
-	started, err := d.control.Drain(ctx, d.node, control.DrainOptions{Reason: d.reason, Force: d.force})
+	started, err := d.control.Drain(ctx, d.node, control.DrainOptions{Reason: d.reason, Force: d.force, DryRun: d.dryRun})
 	switch {
 	case errors.Is(err, control.ErrBound):
 		return fmt.Errorf("%s can't be drained: of its %s, %d can't run on any other node:%s\n"+
@@ -80,12 +84,48 @@ func (d *drainCommand) run(ctx context.Context) error {
 			d.node, terminal.Count(started.Held, "resource"), len(started.Bound), summarizeByReason(started.Bound))
 	case err != nil:
 		return suggestForce(err)
+	}
+	d.warnOfDiscards(started.Discards)
+	switch {
+	case d.dryRun:
+		return d.printPlan(started)
 	case !d.wait:
 		_, err := fmt.Fprintf(d.stdout, "%s is being drained of %s; to wait for it, run the same command without --wait=false\n",
 			d.node, terminal.Count(started.Held, "resource"))
 		return err
 	}
 	return d.awaitCompletion(ctx, started)
+}
+
+// warnOfDiscards names the feeds that lose their buffered messages, and the remedy, on standard error.
+func (d *drainCommand) warnOfDiscards(feeds []control.BlockedFeed) {
+	if len(feeds) == 0 {
+		return
+	}
+	verb, remedy := "discards", "Unless the server replays those messages, backfill them from the gap event that each sink gets once it works"
+	if d.dryRun {
+		verb, remedy = "would discard", "To keep those messages, repair the sinks and wait until drm get no longer shows sink_blocked"
+	}
+	d.warn(fmt.Sprintf("the drain %s the buffered messages of %s whose sink is blocked:", verb, terminal.Count(len(feeds), "feed")))
+	for _, feed := range feeds {
+		fmt.Fprintf(d.stderr, "  %s: %s\n", feed.Key, terminal.Sanitize(feed.Error))
+	}
+	fmt.Fprintln(d.stderr, remedy)
+}
+
+// printPlan prints where a drain would move the resources, and which of them can't move.
+func (d *drainCommand) printPlan(plan *control.Drain) error {
+	msg := fmt.Sprintf("%s would be drained of %s", d.node, terminal.Count(plan.Held-len(plan.Bound), "resource"))
+	separator := ":"
+	for _, node := range slices.Sorted(maps.Keys(plan.To)) {
+		msg += fmt.Sprintf("%s %d to %s", separator, plan.To[node], node)
+		separator = ","
+	}
+	if len(plan.Bound) > 0 {
+		msg += fmt.Sprintf("\nThe drain needs --force, because %d can't run on any other node:%s", len(plan.Bound), summarizeByReason(plan.Bound))
+	}
+	_, err := fmt.Fprintln(d.stdout, msg)
+	return err
 }
 
 // awaitCompletion shows the drain's progress on standard error until the drain completes or ctx ends.

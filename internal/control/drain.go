@@ -107,6 +107,8 @@ type DrainOptions struct {
 type Drain struct {
 	Cordon
 	cluster.Rehearsal
+	// Discards lists the moving feeds whose sink is blocked, by key. A hand-off drops their buffered messages.
+	Discards []BlockedFeed `json:"discards"`
 
 	rev      int64 // the revision of the cordon
 	progress DrainProgress
@@ -126,10 +128,7 @@ func (c *Client) Drain(ctx context.Context, node string, o DrainOptions) (*Drain
 		return nil, err
 	}
 	d := &Drain{Cordon: cordon, Rehearsal: s.Rehearse(node), progress: DrainProgress{node: node, held: map[cluster.Key]bool{}}}
-	switch {
-	case o.DryRun:
-		return d, nil
-	case len(d.Bound) > 0 && !o.Force && (d.Before == nil || !d.Before.Drain):
+	if !o.DryRun && len(d.Bound) > 0 && !o.Force && (d.Before == nil || !d.Before.Drain) {
 		return d, ErrBound
 	}
 	d.progress.trackHeld(s)
@@ -137,8 +136,50 @@ func (c *Client) Drain(ctx context.Context, node string, o DrainOptions) (*Drain
 	if err != nil {
 		return nil, err
 	}
-	d.rev, err = c.putCordon(ctx, &d.Cordon, o.Reason, true)
+	d.Discards, err = c.findDiscards(ctx, d)
+	if err == nil && !o.DryRun {
+		d.rev, err = c.putCordon(ctx, &d.Cordon, o.Reason, true)
+	}
 	return d, err
+}
+
+// BlockedFeed is a feed whose messages wait in its holder's memory, because its sink doesn't accept them.
+type BlockedFeed struct {
+	cluster.Key
+	Error string `json:"last_error"`
+}
+
+// findDiscards returns the value of d.Discards, from the statuses before the drain.
+func (c *Client) findDiscards(ctx context.Context, d *Drain) ([]BlockedFeed, error) {
+	moving := maps.Clone(d.progress.before)
+	for _, b := range d.Bound {
+		delete(moving, b.Key)
+	}
+	var paths []string
+	for _, key := range slices.SortedFunc(maps.Keys(moving), cluster.Key.Compare) {
+		if status := moving[key]; status.State == stateSinkBlocked && status.Node == d.Node {
+			paths = append(paths, cluster.ResourcePath(key))
+		}
+	}
+	specs, err := c.readPaths(ctx, paths...)
+	if err != nil {
+		return nil, fmt.Errorf("read the specs of blocked feeds: %w", err)
+	}
+	feeds := []BlockedFeed{}
+	for _, spec := range specs {
+		if _, key := splitPath(spec.Path); !canSourceWait(key.Kind, spec.Value) {
+			feeds = append(feeds, BlockedFeed{key, moving[key].Error})
+		}
+	}
+	return feeds, nil
+}
+
+// canSourceWait reports whether a feed leaves its messages at the source while its sink is blocked, so that the next
+// holder reads them.
+func canSourceWait(kind string, spec []byte) bool {
+	var fields struct{ Mode string }
+	_ = json.Unmarshal(spec, &fields) // a spec without a mode has a buffer
+	return kind == "http_poll" || kind == "redis" && (fields.Mode == "stream" || fields.Mode == "list")
 }
 
 // AwaitDrain waits until the node holds nothing, and the new holders have renewed their leases and recorded no new

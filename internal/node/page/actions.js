@@ -159,7 +159,11 @@ async function confirmDrain(node) {
   const force = plan.bound?.length > 0;
   confirmAction({
     title: `Drain ${node}`,
-    content: [el('p', {}, describeDrain(plan)), force && el('p', {class: 'warn'}, describeImmovable(plan.bound))],
+    content: [
+      el('p', {}, describeDrain(plan)),
+      force && el('p', {class: 'warn'}, describeImmovable(plan.bound)),
+      plan.discards?.length > 0 && el('p', {class: 'warn'}, describeDiscards(plan.discards)),
+    ],
     asksReason: true,
     confirmName: node,
     action: reason => request(path, {reason, force}),
@@ -173,6 +177,14 @@ function describeDrain({held, to}) {
   return [
     `${pluralize(held, 'resource')} will move: ${targets.join(', ')}. `,
     'Each stops here before it starts on another node.',
+  ];
+}
+
+function describeDiscards(feeds) {
+  const examples = feeds.slice(0, 3).map(({kind, id}) => `${kind}/${id}`);
+  return [
+    `${pluralize(feeds.length, 'feed')} with a blocked sink will lose buffered messages: ${examples.join(', ')}. `,
+    'To keep them, repair the sinks first.',
   ];
 }
 
