@@ -430,6 +430,28 @@ func TestASharedFailureCausesNoTrials(t *testing.T) {
 	})
 }
 
+// A node without a resource of a provider can't know that the provider is down, so it is tried until it has failed too.
+// Only failing resources move, each at most twice, and the end of the outage moves none back.
+func TestAProviderOutageIsTriedOnANodeWithoutItsResources(t *testing.T) {
+	playMoves(t, func(m *moveRig) {
+		m.failOn("abc")
+		down := append(m.heldBy("a", 6), m.heldBy("b", 6)...)
+		m.putAll(down, `{"url":"wss://down/"}`)
+		tried := m.movesAfter(10 * time.Minute)
+		m.failOn("")
+		if n := m.movesAfter(3 * time.Minute); tried == 0 || n != tried {
+			t.Errorf("%d moves during the outage and %d after it; want some, and none", tried, n-tried)
+		}
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		for key, times := range m.moved {
+			if !slices.Contains(down, key) || times > 2 {
+				t.Errorf("%s was moved %d times; want at most two moves, and only of %v", key, times, down)
+			}
+		}
+	})
+}
+
 // The other nodes fail with the same error text, but for another host.
 func TestTrialsDisplaceNoHealthyResource(t *testing.T) {
 	playMoves(t, func(m *moveRig) {
