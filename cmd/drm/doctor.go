@@ -125,6 +125,7 @@ func newHealthcheck(p process) *cobra.Command {
 	f.StringVar(&url, "url", "", "the node's base URL; overrides --listen, for example for HTTPS")
 	f.BoolVar(&ready, "ready", false, "check readiness instead of liveness")
 	f.DurationVar(&timeout, "timeout", 3*time.Second, "timeout for the request")
+	f.String(envFileFlag, "", "the node's --env-file, which may have its DRM_LISTEN")
 	return cmd
 }
 

@@ -3,6 +3,8 @@ package main
 import (
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -16,6 +18,10 @@ func TestHealthcheck(t *testing.T) {
 	server := httptest.NewServer(mux)
 	defer server.Close()
 	_, port, _ := strings.Cut(strings.TrimPrefix(server.URL, "http://"), ":")
+	envFile := filepath.Join(t.TempDir(), "drm.env")
+	if err := os.WriteFile(envFile, []byte("DRM_ENDPOINTS=127.0.0.1:1\nDRM_LISTEN=0.0.0.0:"+port), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	for _, test := range []struct {
 		name     string
 		env      string
@@ -26,6 +32,7 @@ func TestHealthcheck(t *testing.T) {
 		{"alive", "", []string{"--url", server.URL + "/"}, exitOK, "ok\n"},
 		{"not ready", "", []string{"--url", server.URL, "--ready"}, exitError, "node is unhealthy: 503 Service Unavailable: not ready: no term"},
 		{"where the node listens", "DRM_LISTEN=0.0.0.0:" + port, nil, exitOK, "ok\n"},
+		{"in the node's env file", "", []string{"--env-file", envFile}, exitOK, "ok\n"},
 		{"on every address", "", []string{"--listen", ":" + port}, exitOK, "ok\n"},
 		{"no port", "", []string{"--listen", "here"}, exitError, "read --listen"},
 	} {

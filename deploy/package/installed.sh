@@ -10,4 +10,5 @@ if [ -d /run/systemd/system ]; then
 fi
 if [ -z "$2" ] && [ "$1" != 2 ]; then # first install: dpkg passes the old version, rpm the number of versions
   echo 'drm: set DRM_ENDPOINTS in /etc/drm/drm.env, then run: systemctl enable --now drm'
+  echo 'drm: commands need that file too, as in: drm doctor --env-file /etc/drm/drm.env'
 fi
