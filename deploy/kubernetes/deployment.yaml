@@ -62,12 +62,12 @@ spec:
             - {name: DRM_SECRET_DIR, value: /etc/drm/secrets}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            # The Service's host names. drm rejects requests for other names; IP addresses are always allowed.
-            - {name: DRM_ALLOW_HOST, value: "drm,drm.$(POD_NAMESPACE),.svc,.svc.cluster.local"}
+            # The Services' host names. drm rejects requests for other names; IP addresses are always allowed.
+            - {name: DRM_ALLOW_HOST, value: "drm,drm.$(POD_NAMESPACE),drm-page,drm-page.$(POD_NAMESPACE),.svc,.svc.cluster.local"}
             - {name: DRM_LOG_FORMAT, value: json}
             - {name: DRM_ENDPOINTS, value: "etcd-0.etcd:2379,etcd-1.etcd:2379,etcd-2.etcd:2379"}
-            # drm and etcd start at the same time. Keep this below the startupProbe's limit.
-            - {name: DRM_WAIT_FOR_ETCD, value: 50s}
+            # A pod that starts without etcd shows the outage on its page, and then joins without a restart backoff.
+            - {name: DRM_WAIT_FOR_ETCD, value: forever}
             # Uncomment to let resources connect to private addresses, and allow those in network.yaml too.
             #- {name: DRM_EGRESS_ALLOW_PRIVATE, value: "true"}
           ports:

@@ -11,6 +11,7 @@ resources:
   - network.yaml
   - etcd.yaml # to use your own etcd, remove this line and edit deployment.yaml and network.yaml
   # Optional; see docs/kubernetes.md.
+  #- backup.yaml
   #- monitor.yaml
   #- sidecar.yaml
   #- sync.yaml

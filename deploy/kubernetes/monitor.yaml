@@ -2,7 +2,8 @@
 #
 #	kubectl apply -f deploy/kubernetes/monitor.yaml
 #
-# Each node is scraped individually. To install the alerts of deploy/prometheus/rules.yml as a PrometheusRule:
+# Each node is scraped individually, at its metrics port, which needs no token or TLS even with secured/.
+# To install the alerts of deploy/prometheus/rules.yml as a PrometheusRule:
 #
 #	{ printf 'apiVersion: monitoring.coreos.com/v1\nkind: PrometheusRule\nmetadata: {name: drm}\nspec:\n'
 #	  sed 's/^/  /' deploy/prometheus/rules.yml; } | kubectl apply -f -

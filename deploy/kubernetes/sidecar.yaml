@@ -81,6 +81,11 @@ spec:
       containers:
         - name: app
           image: app:latest
+          # Pod Security "restricted" needs this of every container. The image must have a numeric user other than 0.
+          securityContext:
+            runAsNonRoot: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
           ports:
             - {name: http, containerPort: 8080}
           readinessProbe:

@@ -32,6 +32,11 @@ func podsOf(all object) map[string]pod {
 
 func (p pod) env(name string) string { return text(named(list(p.container, "env"), name), "value") }
 
+// etcdSetting returns a setting of the pod's etcd client, which is drm or etcdctl.
+func (p pod) etcdSetting(name string) string {
+	return cmp.Or(p.env("DRM_"+name), p.env("ETCDCTL_"+name))
+}
+
 // port resolves the name of a port. It returns a number, or an unknown name, unchanged.
 func (p pod) port(name string) string {
 	return cmp.Or(text(named(list(p.container, "ports"), name), "containerPort"), name)
@@ -135,7 +140,7 @@ func TestEachSelectorFindsOneWorkload(t *testing.T) {
 						}
 					}
 				}
-				if !slices.Equal(found, []string{path.Base(id)}) {
+				if !slices.Equal(found, []string{strings.TrimSuffix(path.Base(id), "-page")}) {
 					t.Errorf("%s selects the pods of %v with %v", id, found, selector)
 				}
 			}
@@ -156,10 +161,10 @@ func TestPodsReachEtcdAndEachOther(t *testing.T) {
 			hosts = append(hosts, fmt.Sprintf("etcd-%d.%s", i, service))
 		}
 		for _, p := range pods {
-			urls := p.env("DRM_ENDPOINTS") + "," + etcd.env("ETCD_ADVERTISE_CLIENT_URLS") // nodes also use what members publish
+			urls := p.etcdSetting("ENDPOINTS") + "," + etcd.env("ETCD_ADVERTISE_CLIENT_URLS") // nodes also use what members publish
 			if p.id == etcd.id {
 				urls = p.env("ETCD_INITIAL_CLUSTER") + "," + p.env("ETCD_INITIAL_ADVERTISE_PEER_URLS")
-			} else if etcd.env("ETCD_CLIENT_CERT_AUTH") == "true" && (p.env("DRM_CERT") == "" || p.env("DRM_KEY") == "" || p.env("DRM_CACERT") == "") {
+			} else if etcd.env("ETCD_CLIENT_CERT_AUTH") == "true" && (p.etcdSetting("CERT") == "" || p.etcdSetting("KEY") == "" || p.etcdSetting("CACERT") == "") {
 				t.Errorf("%s lacks certificates for etcd", p.id)
 			}
 			for url := range strings.SplitSeq(urls, ",") {
@@ -175,6 +180,25 @@ func TestPodsReachEtcdAndEachOther(t *testing.T) {
 		}
 		if isAllowed(all, pod{}, etcd, etcd.port("client")) || isAllowed(all, nodes, etcd, etcd.port("peer")) {
 			t.Error("etcd's NetworkPolicy admits too many pods")
+		}
+	})
+}
+
+// While etcd is down no node is ready. The page's Service must keep its endpoints then, and that of the API must not.
+func TestThePageOutlastsEtcd(t *testing.T) {
+	forEachVariant(t, func(t *testing.T, dir string) {
+		all := render(t, dir)
+		nodes := podsOf(all)["Deployment/drm"]
+		for service, want := range map[string]string{"drm": "", "drm-page": "true"} {
+			if got := text(all["Service/"+service], "spec.publishNotReadyAddresses"); got != want {
+				t.Errorf("publishNotReadyAddresses of %s is %q, want %q", service, got, want)
+			}
+			if hosts := nodes.env("DRM_ALLOW_HOST"); !slices.Contains(strings.Split(hosts, ","), service) {
+				t.Errorf("the nodes allow the hosts %s, want %s too", hosts, service)
+			}
+		}
+		if wait, probe := nodes.env("DRM_WAIT_FOR_ETCD"), text(nodes.container, "readinessProbe.httpGet.path"); wait != "forever" || probe != "/readyz" {
+			t.Errorf("the nodes wait %q for etcd and have the readiness probe %q, want forever and /readyz", wait, probe)
 		}
 	})
 }

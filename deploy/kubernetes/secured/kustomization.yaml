@@ -11,6 +11,7 @@ apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 # A patch with a target is skipped if that object is not deployed.
 patches:
+  - {path: backup.yaml, target: {kind: CronJob, name: etcd-backup}}
   - {path: deployment.yaml, target: {kind: Deployment, name: drm}}
   - {path: etcd.yaml, target: {kind: StatefulSet, name: etcd}}
   - {path: sidecar.yaml, target: {kind: Deployment, labelSelector: drm/sidecar=true}}
