@@ -70,6 +70,21 @@ func TestDrainWarnsOfBufferedMessages(t *testing.T) {
 		}
 	}
 
+	w.expectLosses(want)
+	close(r.fixed)
+	w.awaitReceiver(r, "a gap for websocket/blocked", func() bool {
+		for name, bodies := range r.bodies {
+			if strings.HasPrefix(name, "/refused/socket") && strings.Contains(fmt.Sprint(bodies), "drm.websocket.gap") {
+				return true
+			}
+		}
+		return false
+	})
+}
+
+// expectLosses waits until n1 has handed off all resources but one, and checks which feeds it has logged a loss for.
+func (w *world) expectLosses(want []string) {
+	w.t.Helper()
 	w.eventually("only websocket/bound is left on n1", func() (bool, string) {
 		held, err := w.CountClaims(w.ctx)
 		w.must(err)
@@ -84,15 +99,6 @@ func TestDrainWarnsOfBufferedMessages(t *testing.T) {
 		return len(lost) >= len(want), fmt.Sprint(lost)
 	})
 	if slices.Sort(lost); !slices.Equal(lost, want) {
-		t.Errorf("the warning named %v, but %v lost messages", want, lost)
+		w.t.Errorf("the warning named %v, but %v lost messages", want, lost)
 	}
-	close(r.fixed)
-	w.awaitReceiver(r, "a gap for websocket/blocked", func() bool {
-		for name, bodies := range r.bodies {
-			if strings.HasPrefix(name, "/refused/socket") && strings.Contains(fmt.Sprint(bodies), "drm.websocket.gap") {
-				return true
-			}
-		}
-		return false
-	})
 }
