@@ -230,11 +230,11 @@ func (s *Store) Trouble() error {
 	return s.alarm.current()
 }
 
-// Alarm queries etcd for an active alarm, and returns it with advice. It returns nil if there is none or the query
-// fails.
+// Alarm queries etcd for an active alarm, and returns it with advice. It returns nil if there is none. If the query
+// fails, it returns the last known alarm.
 func (s *Store) Alarm(ctx context.Context) error {
-	_, alarm := s.queryAlarm(ctx, true)
-	return alarm
+	s.refreshAlarm(ctx)
+	return s.alarm.current()
 }
 
 // alarmState is the last known alarm of etcd.
@@ -282,11 +282,12 @@ func (a *alarmState) raisedCount() int {
 
 // alarmFromError returns an ErrAlarm with consequences and advice if err indicates an alarm, and nil otherwise.
 func (s *Store) alarmFromError(err error) error {
+	const format = "%w: %s: %w: resources that must write, such as polls and webhooks, stop, and nothing fails over; %s"
 	switch {
 	case errors.Is(err, rpctypes.ErrNoSpace):
-		return fmt.Errorf("%w: NOSPACE: %w: every claimed resource stays held, but no other can be claimed and no event published; %s", ErrAlarm, rpctypes.ErrNoSpace, s.adviceFor(err))
+		return fmt.Errorf(format, ErrAlarm, "NOSPACE", rpctypes.ErrNoSpace, s.adviceFor(err))
 	case errors.Is(err, rpctypes.ErrCorrupt):
-		return fmt.Errorf("%w: CORRUPT: %w: every claimed resource stays held, but there is no failover, and no resource can be claimed or event published; %s", ErrAlarm, rpctypes.ErrCorrupt, s.adviceFor(err))
+		return fmt.Errorf(format, ErrAlarm, "CORRUPT", rpctypes.ErrCorrupt, s.adviceFor(err))
 	}
 	return nil
 }
@@ -301,8 +302,7 @@ func (s *Store) recordAlarm(alarm error) {
 // refreshAlarm queries etcd, and records that an alarm has been raised or cleared.
 func (s *Store) refreshAlarm(ctx context.Context) {
 	raised := s.alarm.raisedCount()
-	// probe with a write only to see whether a known alarm has ended
-	known, alarm := s.queryAlarm(ctx, s.alarm.current() != nil)
+	known, alarm := s.queryAlarm(ctx)
 	switch {
 	case alarm != nil:
 		s.recordAlarm(alarm)
@@ -312,17 +312,18 @@ func (s *Store) refreshAlarm(ctx context.Context) {
 }
 
 // queryAlarm reads the alarm from one member's status; all members have the same alarms. If only root may read the
-// status and mayProbe is set, it uses probeWrite, which costs a consensus round. known is false if the state could not
-// be determined.
-func (s *Store) queryAlarm(ctx context.Context, mayProbe bool) (known bool, alarm error) {
+// status, it uses probeWrite, which costs a consensus round: a process that writes nothing must learn of an alarm too.
+// known is false if the state could not be determined.
+func (s *Store) queryAlarm(ctx context.Context) (known bool, alarm error) {
 	status, err := hedge(ctx, s, "check", slowHedgeDelay, func(ctx context.Context, m *member) (*pb.StatusResponse, error) { return m.fetchStatus(ctx) })
 	switch {
 	case err == nil:
 		return true, s.alarmFromError(alarmFromStatus(status))
-	case errors.Is(err, rpctypes.ErrPermissionDenied) && mayProbe:
+	case errors.Is(err, rpctypes.ErrPermissionDenied):
 		err := s.probeWrite(ctx)
 		alarm := s.alarmFromError(err)
-		return err == nil || alarm != nil, alarm
+		// etcd checks its alarms before the permission to write
+		return err == nil || alarm != nil || errors.Is(err, rpctypes.ErrPermissionDenied), alarm
 	}
 	return false, nil
 }

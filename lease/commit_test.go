@@ -237,7 +237,7 @@ func TestAlarmIsReportedWhileActive(t *testing.T) {
 	for _, alarm := range []pb.AlarmType{pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT} {
 		e.SetAlarm(t, pb.AlarmRequest_ACTIVATE, alarm)
 		eventually(t, "the alarm to be known", func() bool { return s.Trouble() != nil })
-		wantErrorContains(t, s.Trouble(), alarm.String(), "stays held")
+		wantErrorContains(t, s.Trouble(), alarm.String(), "runbooks.md#drmetcdalarm")
 		if _, err := s.Commit(testContext(t), []cluster.Op{put("claims/a/1")}); !errors.Is(err, ErrAlarm) || !errors.Is(err, cluster.ErrRefused) {
 			t.Errorf("%v: commit: %v; want it refused for the alarm", alarm, err)
 		}

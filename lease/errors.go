@@ -118,13 +118,16 @@ func (s *Store) wrapError(op string, err error) error {
 	return fmt.Errorf("%s: %w: %w", op, cluster.ErrRefused, err)
 }
 
+// alarmRunbook ends every error about an alarm.
+const alarmRunbook = "https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdalarm"
+
 // adviceFor returns what an operator can do about an error of etcd, or "" if there is no advice.
 func (s *Store) adviceFor(err error) string {
 	switch {
 	case errors.Is(err, rpctypes.ErrNoSpace):
-		return "compact and defragment etcd, raise --quota-backend-bytes if necessary, then run: etcdctl alarm disarm"
+		return "free space before you run etcdctl alarm disarm; see " + alarmRunbook
 	case errors.Is(err, rpctypes.ErrCorrupt):
-		return "etcd's members have inconsistent data: see etcd's guide to data corruption before anything else"
+		return "etcd's members have inconsistent data: before anything else, see " + alarmRunbook
 	case errors.Is(err, rpctypes.ErrPermissionDenied):
 		return s.adviseOnPermission(err)
 	case errors.Is(err, rpctypes.ErrAuthFailed):

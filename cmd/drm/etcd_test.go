@@ -50,7 +50,7 @@ func TestUnusableEtcd(t *testing.T) {
 		wantText       []string
 	}{
 		{"too old", "http://" + listener.Addr().String(), exitConfig, []string{"3.4.30 is too old", "upgrade"}},
-		{"no space", full.Endpoint, exitUnreachable, []string{"NOSPACE", "defragment", "etcdctl alarm disarm"}},
+		{"no space", full.Endpoint, exitUnreachable, []string{"NOSPACE", "runbooks.md#drmetcdalarm", "etcdctl alarm disarm"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			code, _, output := callDRM(nil, "run", "--endpoints", test.endpoint)

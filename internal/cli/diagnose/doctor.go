@@ -102,7 +102,7 @@ func (d *doctor) checkEtcd(ctx context.Context) (usable bool) {
 	case errors.Is(err, lease.ErrUnfit):
 		d.addFinding("version", Critical, "upgrade etcd", "%v", err)
 	case errors.Is(err, lease.ErrAlarm):
-		d.addFinding("alarm", Critical, "compact and defragment etcd, or raise its quota, then run: etcdctl alarm disarm", "%v", err)
+		d.addFinding("alarm", Critical, "follow the runbook of DrmEtcdAlarm", "%v", err)
 	case errors.Is(err, cluster.ErrRefused):
 		d.addFinding("rights", Critical, "etcdctl role grant-permission ROLE readwrite --prefix "+d.store.Prefix(), "%v", err)
 	default:
