@@ -149,7 +149,8 @@ type Status struct {
 	Since    time.Time // when the holder got the resource, by the holder's clock; zero if unknown
 	Epoch    int64     // the holder's Resource.Epoch
 	// Phase is "pending", "paused", "running", "troubled" or "done", as in drm get and the HTTP API. After four seconds
-	// without contact to etcd, Get and Watch report held resources as "unknown", with their last known holder.
+	// without contact to etcd, Get and Watch report held resources as "unknown", with their last known holder. While
+	// etcd has raised an alarm, the resources of other nodes are "unknown" too.
 	Phase string
 	// State is the state that the handler has passed to Report, a word such as "failed" while the resource is troubled,
 	// or "running". Without a holder it is "paused" or "pending".

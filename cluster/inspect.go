@@ -195,6 +195,9 @@ type ResourceInfo struct {
 	State   string       `json:"state"`
 	Error   string       `json:"last_error,omitempty"`
 	Pending *PendingInfo `json:"pending,omitempty"`
+	// ErrorSince is Status.Since of a resource that fails on this node, even if the status could not be written. It is
+	// zero for the first second of a failure.
+	ErrorSince time.Time `json:"-"`
 }
 
 // HolderURL returns the base URL of the holder's HTTP server.
@@ -638,9 +641,9 @@ func (l *Loop) describeResource(s *slot) ResourceInfo {
 		c := h.condition()
 		info.State = c.State
 		if c.Err != nil {
-			info.Error = c.Err.Error()
+			info.Error, info.ErrorSince = c.Err.Error(), h.retry.since
 		} else if h.warning != nil {
-			info.Error = specWarningPrefix + h.warning.Error()
+			info.Error, info.ErrorSince = specWarningPrefix+h.warning.Error(), h.retry.since
 		}
 	}
 	return info

@@ -40,6 +40,7 @@ func newMetricsWithSchedule() *Metrics {
 	metrics.CollectSchedules(m.Metrics, func() ([]control.Schedule, bool) {
 		return []control.Schedule{{Name: "backup", Runs: []control.RunReport{run}}}, true
 	})
+	metrics.CollectAlarm(m.Metrics, func() string { return "" })
 	return m
 }
 

@@ -267,6 +267,8 @@ func (e *explanation) summaryRows() [][]string {
 	}
 	if e.Status != nil {
 		rows = append(rows, statusRows(e.Status, e.ResourceInfo)...)
+	} else if e.Error != "" {
+		rows = append(rows, []string{"reason", e.Error})
 	}
 	if len(e.Requires) > 0 {
 		rows = append(rows, []string{"requires", formatLabels(e.Requires)})

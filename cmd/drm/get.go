@@ -172,7 +172,7 @@ func (c *getCommand) selectRows(s *cluster.Snapshot, reports []control.Resource)
 	all := []resourceRow{}
 	for _, r := range reports {
 		h := resourceRow{Resource: r}
-		if c.matchesFilters(s, h) && (c.kind != "" || r.Key != trim.Key || r.Reason() != "") {
+		if c.matchesFilters(s, h) && (c.kind != "" || r.Key != trim.Key || r.Reason() != "" && r.Phase != control.Unknown) {
 			all = append(all, h)
 		}
 	}

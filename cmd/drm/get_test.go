@@ -1,12 +1,22 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
+	"context"
+	"io"
+	"log/slog"
+	"os"
 	"strings"
 	"testing"
+	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // drm get and drm validate report the same error for a spec that nodes cannot place.
@@ -83,4 +93,46 @@ func TestGetOfAnUnknownKind(t *testing.T) {
 			t.Errorf("drm get %s: code %d, want %d; want it to say %q; it said:\n%s%s", test.kind, code, test.code, test.wantText, stdout, stderr)
 		}
 	}
+}
+
+// drm get --watch learns of an alarm that begins after its start, and of the end.
+func TestGetWatchFollowsAnAlarm(t *testing.T) {
+	t.Parallel()
+	etcd := etcdtest.Start(t)
+	holder, err := drm.Open(t.Context(), drm.Options{Endpoints: etcd.Endpoints(), TTL: time.Minute, Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	holder.HandleFunc("job", func(ctx context.Context, _ *drm.Resource) error { <-ctx.Done(); return nil })
+	ended, signals := make(chan struct{}, 2), make(chan os.Signal, 1)
+	if err := holder.Put(t.Context(), "job", "x", nil); err != nil {
+		t.Fatal(err)
+	}
+	read, write := io.Pipe()
+	go func() { _ = holder.Run(t.Context()); ended <- struct{}{} }()
+	go func() {
+		run(process{env: etcdEnv(etcd.Endpoint), stdout: write, stderr: io.Discard, signals: signals}, []string{"get", "job", "-w"})
+		write.Close()
+		ended <- struct{}{}
+	}()
+	t.Cleanup(func() { signals <- os.Interrupt; read.Close(); <-ended; <-ended; holder.Close() })
+	defer time.AfterFunc(long.Timeout(), func() { read.Close() }).Stop()
+	lines := bufio.NewScanner(read)
+	awaitRow := func(state string) {
+		t.Helper()
+		for lines.Scan() {
+			if strings.Fields(lines.Text())[1] == state {
+				return
+			}
+		}
+		t.Fatalf("drm get --watch has printed no row with the state %s", state)
+	}
+	awaitRow("held")
+	etcd.SetAlarm(t, pb.AlarmRequest_ACTIVATE, pb.AlarmType_NOSPACE)
+	awaitRow("unknown")
+	if _, out, _ := callDRM(etcdEnv(etcd.Endpoint), "explain", "job/x"); !strings.Contains(out, "unknown") || !strings.Contains(out, "NOSPACE") {
+		t.Errorf("drm explain prints\n%s\nwant the phase unknown, and the alarm as the reason", out)
+	}
+	etcd.SetAlarm(t, pb.AlarmRequest_DEACTIVATE, pb.AlarmType_NOSPACE)
+	awaitRow("held")
 }

@@ -124,7 +124,11 @@ func (c *topCommand) redraw(loads []nodeRates) {
 		const reservedLines = 6 // title, two headers, two blank lines and the cursor
 		maxRows = max(1, int(size.Row)-reservedLines-len(loads)-1)
 	}
-	text := fmt.Sprintf("%s  drm top, every %v; press Ctrl-C to quit\n\n%s", time.Now().Format(time.TimeOnly), topInterval, c.formatTables(loads, maxRows))
+	alarm := c.control.Alarm() // the redraw overwrites the warning
+	if alarm != "" {
+		alarm = "etcd has raised the alarm " + alarm + "; see drm doctor"
+	}
+	text := fmt.Sprintf("%s  drm top, every %v; press Ctrl-C to quit\n%s\n%s", time.Now().Format(time.TimeOnly), topInterval, alarm, c.formatTables(loads, maxRows))
 	fmt.Fprintf(terminal.Raw(c.stdout), "\x1b[H%s\x1b[J", strings.ReplaceAll(text, "\n", "\x1b[K\n"))
 }
 

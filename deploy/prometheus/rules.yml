@@ -94,6 +94,14 @@ groups:
           description: "Compact and defragment etcd, lower the retention of trim/topics, or raise --quota-backend-bytes."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdnearlyfull
 
+      - alert: DrmEtcdAlarm
+        expr: max by (job, alarm) (drm_etcd_alarm) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "etcd has raised the alarm {{ $labels.alarm }} and rejects writes."
+          description: "Polls, webhooks, schedules and failover have stopped. Follow the runbook: a wrong defragmentation stops all resources."
+          runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdalarm
+
       - alert: DrmResourcesUnowned
         # The threshold is well above a normal failover, and above the wait after a claim was "deleted" by hand.
         expr: max by (job, reason) (drm_cluster_resources_unowned_oldest_seconds{reason!~"paused|invalid"}) > 60

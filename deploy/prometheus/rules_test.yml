@@ -241,6 +241,25 @@ tests:
               description: "Nodes stop all resources without etcd, and resume automatically when it is back. Run \"etcdctl endpoint health\", and check the network to etcd."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdunreachable
 
+  - name: one node learns of an alarm, then the other, and it ends
+    interval: 1m
+    input_series:
+      - {series: 'drm_etcd_alarm{job="drm",instance="a",alarm="NOSPACE"}', values: "0 1 1 0"}
+      - {series: 'drm_etcd_alarm{job="drm",instance="b",alarm="NOSPACE"}', values: "0 0 1 0"}
+      - {series: 'drm_etcd_alarm{job="drm",instance="a",alarm="CORRUPT"}', values: "0x3"}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: DrmEtcdAlarm}
+      - eval_time: 1m
+        alertname: DrmEtcdAlarm
+        exp_alerts: &alarm
+          - exp_labels: {severity: critical, job: drm, alarm: NOSPACE}
+            exp_annotations:
+              summary: "etcd has raised the alarm NOSPACE and rejects writes."
+              description: "Polls, webhooks, schedules and failover have stopped. Follow the runbook: a wrong defragmentation stops all resources."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdalarm
+      - {eval_time: 2m, alertname: DrmEtcdAlarm, exp_alerts: *alarm}
+      - {eval_time: 3m, alertname: DrmEtcdAlarm}
+
   - name: a loop is stuck, another has not begun
     interval: 15s
     input_series:

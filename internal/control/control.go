@@ -4,6 +4,7 @@
 //	cmd/drm ─────┐                       resource.go  the join of view, claim and status; phases
 //	node/server ─┼─▶ Client ─▶ Store     filter.go    state filters and search
 //	package drm ─┘                       nodes.go     nodes, including those that are down
+//	                                     alarm.go     the name and the text of an alarm of etcd
 //	                                     mirror.go    reports kept up to date by a watch
 //	                                     feed.go      the watch behind a Mirror
 //	                                     cache.go     Get, answered from a Mirror
@@ -49,6 +50,9 @@ type Config struct {
 	Kind func(name string) Kind
 	// StoreError returns why the store refuses writes although it answers, such as an alarm.
 	StoreError func() error
+	// ReadOwn returns a resource as this process's node sees it, or false unless that node holds it. It may be nil, and
+	// is called only during an alarm.
+	ReadOwn func(cluster.ResourceInfo) (cluster.ResourceInfo, bool)
 	// Publish is the Publish method of an *events.Publisher.
 	Publish func(context.Context, []events.Event) []events.Receipt
 	// TopicFull returns an error while a topic takes no more events.

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"io/fs"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -16,14 +18,21 @@ import (
 type Etcd struct {
 	*Client
 	store *lease.Store
-	alarm func() error
+
+	alarm       func() error // the first call queries etcd, and starts the poller
+	lastAlarm   atomic.Pointer[error]
+	poller      sync.WaitGroup
+	stopPolling context.CancelFunc
 }
+
+// alarmPollInterval is how often a command that keeps running, such as drm get --watch, queries etcd's alarms.
+const alarmPollInterval = 2 * time.Second
 
 // EtcdOptions are the optional settings of Dial.
 type EtcdOptions struct {
 	// Kind is Config.Kind; it gets the connection too.
 	Kind func(store *lease.Store, name string) Kind
-	// OnAlarm is called once if etcd is found to have raised an alarm.
+	// OnAlarm is called once for each alarm that etcd is found to have raised, possibly on another goroutine.
 	OnAlarm func(error)
 }
 
@@ -33,15 +42,20 @@ func Dial(cfg lease.Config, o EtcdOptions) (*Etcd, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Etcd{store: store, alarm: sync.OnceValue(func() error {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		defer cancel()
-		alarm := store.Alarm(ctx)
-		if alarm != nil && o.OnAlarm != nil {
-			o.OnAlarm(alarm)
-		}
-		return alarm
-	})}
+	ctx, cancel := context.WithCancel(context.Background())
+	e := &Etcd{store: store, stopPolling: cancel}
+	startPolling := sync.OnceFunc(func() {
+		e.refreshAlarm(ctx, o.OnAlarm)
+		e.poller.Go(func() {
+			for times.Sleep(ctx, alarmPollInterval) == nil {
+				e.refreshAlarm(ctx, o.OnAlarm)
+			}
+		})
+	})
+	e.alarm = func() error {
+		startPolling()
+		return *e.lastAlarm.Load()
+	}
 	client := Config{Store: NewStore(store, lease.Boottime), Prefix: store.Prefix(), StoreError: e.alarm, Publish: events.NewPublisher(store).Publish}
 	if o.Kind != nil {
 		client.Kind = func(name string) Kind { return o.Kind(store, name) }
@@ -50,8 +64,22 @@ func Dial(cfg lease.Config, o EtcdOptions) (*Etcd, error) {
 	return e, nil
 }
 
+// refreshAlarm queries etcd for an alarm, and passes a new one to onAlarm, which may be nil.
+func (e *Etcd) refreshAlarm(ctx context.Context, onAlarm func(error)) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	alarm := e.store.Alarm(ctx)
+	if last := e.lastAlarm.Swap(&alarm); alarm != nil && (last == nil || *last == nil) && onAlarm != nil {
+		onAlarm(alarm)
+	}
+}
+
 // Close closes the connection.
-func (e *Etcd) Close() error { return e.store.Close() }
+func (e *Etcd) Close() error {
+	e.stopPolling()
+	e.poller.Wait()
+	return e.store.Close()
+}
 
 // Store returns the connection, for operations that belong to a kind.
 func (e *Etcd) Store() *lease.Store { return e.store }

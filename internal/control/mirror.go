@@ -35,6 +35,9 @@ type Mirror struct {
 	nodesChanged bool // since the last scan
 	hasPending   bool // an entry's reason may change without a change of its records
 	scannedAt    time.Time
+
+	alarm       string    // as of the last step
+	refreshedAt time.Time // of all entries, during an alarm
 }
 
 // table has the records of one range.
@@ -98,6 +101,7 @@ func (m *Mirror) update(ctx context.Context, step Step) (listed bool) {
 	}
 	m.Snapshot, m.Stale, m.Changed = step.snapshot, step.stale, nil
 	m.markUnheld()
+	m.markForAlarm()
 	for _, key := range slices.SortedFunc(maps.Keys(m.dirty), cluster.Key.Compare) {
 		m.refreshEntry(ctx, key)
 	}
@@ -169,6 +173,16 @@ func (m *Mirror) markUnheld() {
 	}
 }
 
+// markForAlarm marks all resources when an alarm begins or ends, and repeatedly in between, because the reports of this
+// node's own resources then change without a write. The interval is a second, and a tenth more for each thousand.
+func (m *Mirror) markForAlarm() {
+	alarm, interval := m.client.Alarm(), time.Second+time.Duration(len(m.entries)/1000)*100*time.Millisecond
+	if alarm != m.alarm || alarm != "" && time.Since(m.refreshedAt) >= interval {
+		m.alarm, m.refreshedAt = alarm, time.Now()
+		m.markAll()
+	}
+}
+
 // refreshEntry makes a new entry for a resource, and adds it to Changed if it differs from the old one.
 func (m *Mirror) refreshEntry(ctx context.Context, key cluster.Key) {
 	spec, exists := m.tables[controlRange].records[cluster.ResourcePath(key)]
@@ -184,7 +198,7 @@ func (m *Mirror) refreshEntry(ctx context.Context, key cluster.Key) {
 	}
 	e := &Entry{Resource: m.client.Report(info, m.decodeRecords(key)), Spec: spec}
 	switch {
-	case e.Phase == Unknown:
+	case e.Phase == Unknown && e.Error == "": // else an alarm is the reason
 		e.State, e.Error = string(Unknown), errStale.Error()
 	case e.Phase == Pending:
 		m.hasPending = true

@@ -13,7 +13,7 @@ import (
 )
 
 // Phase summarises a resource in one word. It is derived only from the store, so every interface and every node reports
-// the same phase.
+// the same phase. The exception is an alarm, during which holders can't write: only the holder then knows the phase.
 type Phase string
 
 // The phases.
@@ -23,7 +23,7 @@ const (
 	Running  Phase = "running"  // it is held, and no trouble is recorded
 	Troubled Phase = "troubled" // it fails, or its spec is invalid
 	Done     Phase = "done"     // its work is finished
-	// Unknown stands in for the phase of a held resource while the store can't be read.
+	// Unknown stands in for the phase of a held resource while the store can't be read, or its holder can't write.
 	Unknown Phase = "unknown"
 )
 
@@ -66,19 +66,60 @@ func (c *Client) Report(info cluster.ResourceInfo, records *Records) Resource {
 	if records != nil {
 		r.Status = records.statuses[info.Key]
 	}
-	switch {
-	case info.Pending != nil || info.Holder == "":
+	if info.Pending != nil || info.Holder == "" {
 		r.markUnheld(c.cfg.StoreError)
-		return r
-	case records == nil:
-		r.Epoch, r.Phase = info.Epoch, Unknown
 		return r
 	}
 	r.Epoch = info.Epoch
-	if claim, ok := records.claims[info.Key]; ok && claim.epoch == info.Epoch {
-		r.applyClaim(claim.ClaimValue)
+	if records != nil {
+		if claim, ok := records.claims[info.Key]; ok && claim.epoch == info.Epoch {
+			r.applyClaim(claim.ClaimValue)
+		}
 	}
-	if report := records.reports[info.Key]; report.Epoch == info.Epoch && report.State != "" {
+	switch alarm := c.Alarm(); {
+	case alarm != "" && !r.hasFinalStatus():
+		if r.State == StateHeld && c.cfg.ReadOwn != nil {
+			if own, held := c.cfg.ReadOwn(info); held {
+				r.State, r.Error, r.ErrorSince = own.State, own.Error, own.ErrorSince
+			}
+		}
+		r.applyAlarm(alarm)
+	case records == nil:
+		r.Phase = Unknown
+	default:
+		r.applyRecords(records.reports[info.Key])
+	}
+	return r
+}
+
+// hasFinalStatus reports whether Status stays true until the spec is put again.
+func (r *Resource) hasFinalStatus() bool {
+	return r.statusApplies() && r.Status.SpecRev == r.SpecRev &&
+		(r.Status.State == stateDone || r.Status.State == stateQuarantined || r.Status.State == stateInvalid)
+}
+
+// applyAlarm sets the phase of a held resource while its holder can't write. The records may then lack a failure, or
+// show one that has ended, so only the holder's own State and Error count.
+func (r *Resource) applyAlarm(alarm string) {
+	switch {
+	case r.Error != "":
+		r.Phase, r.RecordedState = Troubled, r.State
+	case r.State == stateDone:
+		r.Phase, r.RecordedState = Done, r.State
+	case r.State == StateStarting || r.State == StateStopping:
+		r.Phase, r.Error = Unknown, describeAlarm(alarm)+", so it may be unable to start or move"
+	case r.State == StateHeld || r.State == string(Unknown):
+		r.Phase, r.State, r.Error = Unknown, string(Unknown), describeAlarm(alarm)+", so only its holder knows whether it works"
+		if r.statusApplies() {
+			r.Error += "; last recorded: " + r.Status.Trouble()
+		}
+	}
+	r.Status = nil
+}
+
+// applyRecords sets the phase and state of a held resource from its stored report and status.
+func (r *Resource) applyRecords(report report) {
+	if report.Epoch == r.Epoch && report.State != "" {
 		r.RecordedState = report.State
 		if r.State == StateHeld {
 			r.State = report.State
@@ -90,7 +131,6 @@ func (c *Client) Report(info cluster.ResourceInfo, records *Records) Resource {
 	if r.statusApplies() {
 		r.applyStatus()
 	}
-	return r
 }
 
 // markUnheld completes the report of a resource that no live node holds. The claim of a dead node may still exist.
@@ -132,7 +172,7 @@ func (r *Resource) statusApplies() bool {
 
 // applyStatus sets the phase, state and error from the resource's stored status.
 func (r *Resource) applyStatus() {
-	r.Phase, r.RecordedState = Troubled, r.Status.State
+	r.Phase, r.RecordedState, r.ErrorSince = Troubled, r.Status.State, r.Status.Since
 	if r.Status.State == stateDone {
 		r.Phase = Done
 	}

@@ -186,9 +186,15 @@ func (c *Client) reportSchedule(name string, record *ScheduleRecord, processes [
 		s.Next = set.Next(record.Covered()).UTC()
 	}
 	s.findProblems(record, allKnown, now)
+	alarm := c.Alarm()
+	if alarm != "" {
+		s.Reasons = append(s.Reasons, describeAlarm(alarm)+", so no run can begin, and no result can be recorded")
+	}
 	switch {
 	case len(s.Problems) > 0:
 		s.Phase = Troubled
+	case alarm != "":
+		s.Phase = Unknown
 	case record.Running() != nil:
 		s.Phase = Running
 	case invalid != nil:

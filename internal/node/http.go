@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
@@ -92,6 +93,18 @@ func (n *Node) clusterInfo(ctx context.Context) (cluster.ClusterInfo, error) {
 	info := cluster.ClusterInfo{Self: n.ID(), Stale: n.stats().Stale}
 	err := n.queryLoop(func(l *cluster.Loop) (err error) { info, err = l.Cluster(ctx); return err })
 	return info, err
+}
+
+// readOwnResource implements control.Config.ReadOwn.
+func (n *Node) readOwnResource(info cluster.ResourceInfo) (own cluster.ResourceInfo, held bool) {
+	loop := n.loop.Load()
+	if loop == nil || info.Holder != n.ID() || time.Since(loop.Stats().At) > probeTimeout { // an ended loop doesn't answer
+		return own, false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
+	defer cancel()
+	own, known, err := loop.Resource(ctx, info.Key)
+	return own, err == nil && known && own.Epoch == info.Epoch && own.Pending == nil
 }
 
 // queryLoop calls f with the loop. While the node waits for etcd at startup, it returns nil without calling f, so

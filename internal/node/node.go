@@ -146,11 +146,12 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	operations := control.Config{Store: control.NewStore(n.store, n.clock), Kind: n.controlKind, Publish: n.publishEvents, TopicFull: n.topicFull}
 	if n.etcd != nil {
 		n.topics, n.publisher = events.Open(n.etcd, events.Options{Log: n.log}), events.NewPublisher(n.etcd)
-		operations.Prefix, operations.StoreError = n.etcd.Prefix(), n.etcd.Trouble
+		operations.Prefix, operations.StoreError, operations.ReadOwn = n.etcd.Prefix(), n.etcd.Trouble, n.readOwnResource
 	}
 	n.api, n.reporter = control.New(operations), control.NewReporter(operations.Store)
 	n.control = n.api.WithCheck(n.AwaitEtcd).WithConfig(n.configureLibraryClient)
 	n.snapshots = newSnapshotView(n.api, n.ID())
+	metrics.CollectAlarm(n.metrics, n.api.Alarm)
 	metrics.CollectSchedules(n.metrics, newScheduleReader(n).readSchedules)
 	if n.cfg.Registerer != nil {
 		unregister, err := n.metrics.Export(n.cfg.Registerer)

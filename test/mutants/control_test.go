@@ -21,7 +21,7 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "A handler's report is visible everywhere.", broken: "a report of an earlier run counts",
-		edits: []edit{{"internal/control/resource.go", "report.Epoch == info.Epoch && ", ""}},
+		edits: []edit{{"internal/control/resource.go", "report.Epoch == r.Epoch && ", ""}},
 		in:    "internal/control", test: "TestPhases", output: `an earlier run`,
 	},
 	{
@@ -31,8 +31,13 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "A phase that can't be known is unknown.", broken: "an unknown phase is reported as running",
-		edits: []edit{{"internal/control/resource.go", "info.Epoch, Unknown", "info.Epoch, Running"}},
+		edits: []edit{{"internal/control/resource.go", "r.Phase = Unknown", "r.Phase = Running"}},
 		in:    "internal/control", test: "TestPhases", output: `without records`,
+	},
+	{
+		rule: "A phase that can't be known is unknown.", broken: "the records count during an alarm",
+		edits: []edit{{"internal/control/resource.go", `alarm != "" && !r.hasFinalStatus()`, `alarm == "none"`}},
+		in:    "internal/control", test: "TestPhasesDuringAnAlarm", output: `another node's`,
 	},
 	{
 		rule: "A dead node is no holder.", broken: "a dead node's claim counts as newer than the view",

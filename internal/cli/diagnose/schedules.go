@@ -53,13 +53,16 @@ func (d *doctor) addScheduleFindings(state Health, schedules []control.Schedule)
 				"%s: %s", s.Phase, terminal.Count(len(schedules)-i, "more schedule"))
 			return
 		}
-		d.addFinding("schedules", state, terminal.Sanitize(suggestRemedy(s)), "schedule %s: %s", s.Name, s.Reason)
+		d.addFinding("schedules", state, terminal.Sanitize(d.suggestRemedy(s)), "schedule %s: %s", s.Name, s.Reason)
 	}
 }
 
 // suggestRemedy returns the remedy for a schedule that is troubled or unknown. Of several problems it takes the last,
 // because the problems with past runs come first, and no run can be repeated until the others are solved.
-func suggestRemedy(s control.Schedule) string {
+func (d *doctor) suggestRemedy(s control.Schedule) string {
+	if d.etcd.Alarm() != "" {
+		return "end etcd's alarm first"
+	}
 	if len(s.Problems) == 0 {
 		return "run this command with the version and the time zone database of the schedule's processes"
 	}

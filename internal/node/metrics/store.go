@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -88,6 +89,16 @@ func (m *Metrics) Space(used, file, quota int64) {
 	m.store.usedBytes.Set(float64(used))
 	m.store.fileBytes.Set(float64(file))
 	m.store.quotaBytes.Set(float64(quota))
+}
+
+// CollectAlarm registers drm_etcd_alarm. readAlarm returns the name of etcd's alarm or "", and must not block.
+func CollectAlarm(m *Metrics, readAlarm func() string) {
+	for _, name := range control.Alarms {
+		promauto.With(m.registry).NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "drm_etcd_alarm", Help: "1 while etcd has raised the alarm and rejects writes, else 0.",
+			ConstLabels: prometheus.Labels{"alarm": name},
+		}, func() float64 { return boolToFloat(readAlarm() == name) })
+	}
 }
 
 // stateMetrics are the metrics of the state that holders store in etcd.
