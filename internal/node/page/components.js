@@ -54,4 +54,17 @@ export function describePhase({holder, phase, state}) {
   return holder && ![phase, 'held', 'running'].includes(state) ? `${phase}: ${replaceUnderscores(state)}` : phase;
 }
 
+const maxRepeatedReason = 120; // characters, as in page.go
+
+// abridgeReasons returns each resource's reason, or a reference to an earlier resource that has the same long reason.
+export function abridgeReasons(resources) {
+  const first = new Map();
+  return resources.map(({key, error, detail}) => {
+    const reason = error ?? detail ?? '';
+    if (first.has(reason)) return `same as ${first.get(reason)}`;
+    if (reason.length > maxRepeatedReason) first.set(reason, key);
+    return reason;
+  });
+}
+
 export const describeNodeState = node => node.state + (node.cordon?.reason ? `: ${node.cordon.reason}` : '');

@@ -32,6 +32,7 @@ export function watchCluster(onChange) {
     ...createCluster(),
     onChange,
     self: served.node, // the ID of the node that serves the data
+    alarm: '', // the name of the alarm that etcd has raised
     loaded: false,
     lastContact: 0,
     failingSince: 0,
@@ -72,6 +73,7 @@ async function loadCluster(cluster) {
     cluster.history = parseHistory(history);
     cluster.historyBegan = history ? Date.parse(history.began) : 0;
     cluster.outage = info.stale ?? board.stale ?? null;
+    cluster.alarm = board.alarm ?? '';
     for (const event of cluster.history) {
       if (event.node && !findNode(cluster, event.node)) cluster.nodes.push(createGoneNode(event.node));
     }
@@ -118,6 +120,7 @@ const streamHandlers = {
   },
   now(cluster, heartbeat) {
     cluster.revision = heartbeat.revision ?? cluster.revision;
+    if ((heartbeat.alarm ?? '') !== cluster.alarm) loadCluster(cluster); // it changed while there was no stream
   },
 };
 
@@ -205,8 +208,8 @@ async function reloadGroups(cluster) {
 async function pollOutage(cluster) {
   cluster.loading = true;
   try {
-    const {stale} = await request('v1/cluster');
-    if (stale?.stopped !== cluster.outage.stopped) return await loadCluster(cluster);
+    const {stale, alarm = ''} = await request('v1/cluster');
+    if (stale?.stopped !== cluster.outage.stopped || alarm !== cluster.alarm) return await loadCluster(cluster);
     recordContact(cluster);
   } catch (error) {
     recordFailure(cluster, error.message);

@@ -43,6 +43,7 @@ type View struct {
 	Dev         bool           // the node belongs to drm dev
 	Error       string         // why the cluster's state could not be read
 	Stale       *cluster.Stale // nil while the node has contact with etcd
+	Alarm       string         // the name of etcd's alarm, if any
 	Nodes       []cluster.NodeInfo
 	Total       int
 	Resources   []Row  // in a large cluster, only the troubled and the unassigned ones
@@ -54,6 +55,22 @@ type View struct {
 
 // Row is one resource or schedule in a View.
 type Row struct{ Resource, Phase, State, Holder, Reason string }
+
+// maxRepeatedReason is the length of the longest reason that a table repeats, as in components.js.
+const maxRepeatedReason = 120
+
+// Rows returns Resources, in which a long reason that an earlier row has is replaced by a reference to that row.
+func (v View) Rows() []Row {
+	rows, first := slices.Clone(v.Resources), map[string]string{}
+	for i, r := range rows {
+		if name, seen := first[r.Reason]; seen {
+			rows[i].Reason = "same as " + name
+		} else if len(r.Reason) > maxRepeatedReason {
+			first[r.Reason] = r.Resource
+		}
+	}
+	return rows
+}
 
 // Unassigned returns the number of unassigned resources, excluding paused ones.
 func (v View) Unassigned() (n int) {

@@ -1,5 +1,6 @@
 // The entry point: routes the URL fragment to a view, renders the page, and handles input.
 import {actions, applyTheme} from './actions.js';
+import {updateAlarmBanner} from './alarm.js';
 import {served} from './api.js';
 import * as commands from './commands.js';
 import {resourceURL, searchURL, viewURL} from './components.js';
@@ -67,6 +68,7 @@ function renderPage() {
   animateMovedCells();
   updateTitle(['resource', 'node', 'schedule'].includes(name) ? args.at(-1) : name);
   updateHeader(name);
+  updateAlarmBanner();
   updateFooter(views[name].command(...args));
 }
 
@@ -80,7 +82,7 @@ function updateTitle(subject) {
   const warning = describeConnection();
   const unassigned = countResources(listResources(state.cluster).filter(isUnassigned));
   const badge = unassigned && !warning ? `(${unassigned}) ` : '';
-  document.title = [warning, badge + subject, served.environment, 'drm'].filter(Boolean).join(' · ');
+  document.title = [warning || live.alarm, badge + subject, served.environment, 'drm'].filter(Boolean).join(' · ');
 }
 
 function describePauseButton() {

@@ -30,6 +30,7 @@ const (
 type boardResponse struct {
 	Rev       int64           `json:"revision,string"`
 	Stale     *cluster.Stale  `json:"stale,omitempty"`
+	Alarm     string          `json:"alarm,omitempty"`
 	Matches   int             `json:"matches"` // number of resources that match the search, or of all
 	Resources []boardResource `json:"resources"`
 	Counts    []boardCount    `json:"counts,omitempty"` // set when there are too many resources to list
@@ -71,7 +72,7 @@ func (s *server) buildBoard(ctx context.Context, limit int, searchText string) (
 	if err != nil {
 		return nil, err
 	}
-	board := &boardResponse{Rev: before.Rev, Stale: before.Stale, Resources: []boardResource{}, cluster: before}
+	board := &boardResponse{Rev: before.Rev, Stale: before.Stale, Alarm: s.Control.Alarm(), Resources: []boardResource{}, cluster: before}
 	if s.Environment.Name != "" {
 		board.Environment = &s.Environment
 	}
@@ -84,29 +85,23 @@ func (s *server) buildBoard(ctx context.Context, limit int, searchText string) (
 	}
 	search := control.NewSearch(searchText, before.Nodes)
 	counts := map[boardCount]int{}
-	for after, more := (cluster.Key{}), true; more; {
-		batch, err := s.fetchResourcePage(ctx, after)
-		if err != nil {
-			return nil, err
+	err = s.visitResources(ctx, func(info cluster.ResourceInfo) {
+		report := s.Control.Report(info, records)
+		if !search.Match(&report) {
+			return
 		}
-		for _, info := range batch {
-			report := s.Control.Report(info, records)
-			if !search.Match(&report) {
-				continue
-			}
-			resource := s.newBoardResource(report)
-			board.Matches++
-			highlighted := searchText != "" || report.Phase == control.Troubled || report.Phase == control.Pending
-			if before.Resources <= limit || highlighted && len(board.Resources) < maxBoardHighlights {
-				board.Resources = append(board.Resources, resource)
-			}
-			if before.Resources > limit {
-				counts[boardCount{resource.Holder, info.Kind, resource.State, resource.Phase, resource.Reason, resource.Error != "", 0}]++
-			}
+		resource := s.newBoardResource(report)
+		board.Matches++
+		highlighted := searchText != "" || report.Phase == control.Troubled || report.Phase == control.Pending
+		if before.Resources <= limit || highlighted && len(board.Resources) < maxBoardHighlights {
+			board.Resources = append(board.Resources, resource)
 		}
-		if more = len(batch) == maxPageSize; more {
-			after = batch[maxPageSize-1].Key
+		if before.Resources > limit {
+			counts[boardCount{resource.Holder, info.Kind, resource.State, resource.Phase, resource.Reason, resource.Error != "", 0}]++
 		}
+	})
+	if err != nil {
+		return nil, err
 	}
 	board.Warnings = search.Warnings()
 	for c, n := range counts {
@@ -126,6 +121,20 @@ func (s *server) fetchClusterInfo(ctx context.Context) (cluster.ClusterInfo, err
 	}
 	defer s.releaseLoopSlot()
 	return s.Cluster.Info(ctx)
+}
+
+// visitResources calls visit for each resource in the node's view, in key order.
+func (s *server) visitResources(ctx context.Context, visit func(cluster.ResourceInfo)) error {
+	for after := (cluster.Key{}); ; {
+		batch, err := s.fetchResourcePage(ctx, after)
+		for _, info := range batch {
+			visit(info)
+		}
+		if err != nil || len(batch) < maxPageSize {
+			return err
+		}
+		after = batch[maxPageSize-1].Key
+	}
 }
 
 // fetchResourcePage queries the loop for up to maxPageSize resources after the key after.
@@ -154,7 +163,7 @@ type boardResource struct {
 	Error      string    `json:"error,omitempty"`        // set while it is failing
 	Troubled   time.Time `json:"error_since,omitzero"`   // when it began to fail
 	Reason     string    `json:"reason,omitempty"`       // why it is unassigned: one of cluster's Unheld constants
-	Detail     string    `json:"detail,omitempty"`       // Reason as a sentence
+	Detail     string    `json:"detail,omitempty"`       // Reason as a sentence, or why the phase is unknown
 	Epoch      int64     `json:"epoch,omitempty,string"` // the epoch of its claim
 	Removed    bool      `json:"removed,omitempty"`      // only in the stream
 }
@@ -175,15 +184,18 @@ type boardCount struct {
 func (s *server) newBoardResource(r control.Resource) boardResource {
 	short := boardResource{
 		Resource: r.Key.String(), Holder: r.Holder, Phase: r.Phase, State: r.RunningState(), RecordedState: r.RecordedState,
-		Since: r.Since, From: r.From, Error: r.Error, Epoch: r.Epoch,
+		Since: r.Since, From: r.From, Error: control.AbridgeAlarm(r.Error), Epoch: r.Epoch,
 	}
 	if r.Weight != 1 {
 		short.Weight = r.Weight
 	}
-	if p := r.Pending; p != nil {
-		short.Since, short.Reason, short.Detail = p.Since, p.Reason, p.Detail
-	} else if r.Phase == control.Troubled {
-		short.Troubled = r.Status.Since
+	switch p := r.Pending; {
+	case p != nil:
+		short.Since, short.Reason, short.Detail = p.Since, p.Reason, control.AbridgeAlarm(p.Detail)
+	case r.Phase == control.Troubled:
+		short.Troubled = cmp.Or(r.ErrorSince, time.Now())
+	case r.Phase == control.Unknown && s.Control.Alarm() != "":
+		short.Detail, short.Error = short.Error, ""
 	}
 	if r.Claim != nil {
 		short.GapUnknown = r.Claim.GapUnknown
@@ -229,7 +241,7 @@ func (s *server) servePage(w http.ResponseWriter, r *http.Request) {
 	}
 	v := page.View{
 		Node: s.Node, Environment: s.Environment, May: client.permissions.String(), Known: client.name != anonymousName || !s.Access.Asks(), Dev: s.Dev,
-		StateWords: strings.Join(control.StateWords(), " "), MayTail: mayTail,
+		StateWords: strings.Join(control.StateWords(), " "), MayTail: mayTail, Alarm: s.Control.Alarm(),
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 	defer cancel()

@@ -203,6 +203,7 @@ type changeStream struct {
 	buffer    bytes.Buffer   // events that are not flushed yet
 	sentAt    time.Time      // time of the last flush
 	lastStale *cluster.Stale // the staleness last reported to the client
+	alarm     alarmScan
 }
 
 // serveChanges handles GET /v1/changes. Each client receives, at its own pace, the current state of the objects that
@@ -236,7 +237,7 @@ func (s *server) serveChanges(w http.ResponseWriter, r *http.Request) {
 	setStreamHeaders(w)
 	ctx, cancel := untilClosing(r.Context())
 	defer cancel()
-	_ = (&changeStream{server: s, w: w}).run(ctx, after != "", rev) // a disconnected client reconnects by itself
+	_ = (&changeStream{server: s, w: w, alarm: alarmScan{name: s.Control.Alarm()}}).run(ctx, after != "", rev) // a disconnected client reconnects by itself
 }
 
 // run sends changes until ctx ends or a write fails. If resumed is set it starts after the revision after, and
@@ -252,9 +253,12 @@ func (s *changeStream) run(ctx context.Context, resumed bool, after int64) error
 	for {
 		changes, all, more := s.History.Changes(at)
 		stale := s.staleness()
-		if !known || !all || s.lastStale != nil && stale == nil {
+		if alarm := s.Control.Alarm(); alarm != s.alarm.name || !known || !all || s.lastStale != nil && stale == nil {
 			s.addEvent("reset", struct{}{})
-		} else if err := s.addCurrentState(ctx, changes.Nodes, changes.Resources, changes.Rev); err != nil {
+			s.alarm = alarmScan{name: alarm}
+		} else if unrecorded, err := s.findUnrecordedChanges(ctx); err != nil {
+			return err
+		} else if err := s.addCurrentState(ctx, changes.Nodes, append(unrecorded, changes.Resources...), changes.Rev); err != nil {
 			return err
 		} else {
 			for _, entry := range changes.Entries {
@@ -294,7 +298,8 @@ func (s *changeStream) flushAt(rev int64) error {
 		Time  time.Time      `json:"time"`
 		Rev   int64          `json:"revision,string"`
 		Stale *cluster.Stale `json:"stale,omitempty"`
-	}{time.Now().UTC(), rev, s.lastStale})
+		Alarm string         `json:"alarm,omitempty"`
+	}{time.Now().UTC(), rev, s.lastStale, s.alarm.name})
 	s.sentAt = time.Now()
 	return flushEvents(s.w, &s.buffer)
 }

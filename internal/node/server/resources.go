@@ -41,7 +41,7 @@ func (s *server) getCluster(r *http.Request) (any, error) {
 	if info.Pending == nil {
 		info.Pending = map[string]cluster.Unheld{}
 	}
-	return clusterResponse{info, info.Rev}, nil
+	return clusterResponse{info, info.Rev, s.Control.Alarm()}, nil
 }
 
 // listResources handles GET /v1/resources. It returns a page of resources, ordered by key.

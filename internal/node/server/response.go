@@ -136,7 +136,8 @@ type invalidSpecResponse struct {
 
 type clusterResponse struct {
 	cluster.ClusterInfo
-	Rev int64 `json:"revision,string"`
+	Rev   int64  `json:"revision,string"`
+	Alarm string `json:"alarm,omitempty"`
 }
 
 type resourceResponse struct {

@@ -1,6 +1,7 @@
 // The list: search results as a table.
 import {readCached} from '../api.js';
 import {
+  abridgeReasons,
   describePhase,
   renderLoading,
   renderMarker,
@@ -78,13 +79,14 @@ function renderSearchHint() {
 
 function renderResults(resources) {
   if (resources.length) {
-    return renderTable({columns: ['resource', 'phase', 'holder', 'since', 'reason'], rows: resources.map(renderRow)});
+    const rows = abridgeReasons(resources).map((reason, i) => renderRow(resources[i], reason));
+    return renderTable({columns: ['resource', 'phase', 'holder', 'since', 'reason'], rows});
   }
   if (state.cluster.groups && !state.query) return el('p', {}, 'Search to see other resources.');
   return el('p', {}, 'No matches. A word matches any part of an ID, and all words must match.');
 }
 
-function renderRow(resource) {
+function renderRow(resource, reason) {
   return el(
     'tr',
     {'data-key': resource.key},
@@ -92,6 +94,6 @@ function renderRow(resource) {
     el('td', {}, renderMarker(toneOf(resource)), describePhase(resource)),
     el('td', {}, resource.holder ? renderNodeLink(resource.holder) : '–'),
     el('td', {}, formatDuration(now() - resource.since)),
-    el('td', {class: 'soft'}, resource.error ?? resource.detail ?? ''),
+    el('td', {class: 'soft'}, reason),
   );
 }

@@ -52,6 +52,7 @@ export function renderResource(kind, id) {
     {class: 'page'},
     renderTitle(resource),
     resource.error && renderError(resource, details.value?.status),
+    resource.phase === 'unknown' && resource.detail && renderNote(capitalize(resource.detail), '.'),
     el(
       'div',
       {class: 'columns'},
