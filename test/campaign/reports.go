@@ -111,7 +111,7 @@ func (t *truth) compareResources(reports []reportedResource) error {
 		case r.Phase == "running" && r.Holder == runner && runner != "":
 		case r.Phase == "running":
 			p.addf("%s is reported as running on %q, but it runs on %s", name, r.Holder, cmp.Or(runner, "no node"))
-		case t.full || t.down:
+		case t.full || t.down, r.Phase == "troubled" && r.Holder == runner && t.hasJustFailed(name):
 		case runner != "" || r.Phase == "unknown":
 			p.addf("%s is reported as %s, but it runs on %s", name, r.Phase, cmp.Or(runner, "no node"))
 		case r.Holder != "" && t.dead[r.Holder].rev != 0:

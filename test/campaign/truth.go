@@ -6,7 +6,9 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
@@ -98,6 +100,17 @@ func (t *truth) describeEnd(key change, rev int64) ending {
 
 // isForgotten reports whether etcd has compacted the revisions that show how a node has ended.
 func (t *truth) isForgotten(end ending) bool { return end.rev <= t.compactedAt }
+
+// hasJustFailed reports whether a poll's holder has restarted it within about a minute. A resource stays troubled for a
+// minute after its run has failed.
+func (t *truth) hasJustFailed(resource string) bool {
+	claims := t.claims[resource]
+	if !strings.HasPrefix(resource, pollName("")) || len(claims) == 0 {
+		return false
+	}
+	last := claims[len(claims)-1]
+	return last.version > 1 && lease.Boottime().Sub(last.seen) < time.Minute+slack
+}
 
 // countRunning counts the resources of a kind that run on a node.
 func (t *truth) countRunning(kind, node string) (n int) {
