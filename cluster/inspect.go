@@ -217,6 +217,8 @@ type Status struct {
 	SpecRev  int64     `json:"spec_revision,omitempty"` // revision of the spec that this status refers to
 	// SpecHash identifies the content of the spec under which the resource is done; empty in other states.
 	SpecHash string `json:"spec_hash,omitempty"`
+	// Rejected is the error of the newest spec while the last valid one is in use. State may then be that of the runner.
+	Rejected string `json:"rejected,omitempty"`
 	// Tried lists the nodes on which the resource has failed repeatedly, in order.
 	Tried []string `json:"tried,omitempty"`
 	// NotHere means that the nodes in Tried can never run the resource, but another node may.
@@ -229,6 +231,13 @@ type Status struct {
 
 // Trouble returns the error text or, if there is none, the warning.
 func (s *Status) Trouble() string {
+	if s.Rejected != "" {
+		trouble := "the newest spec was rejected, and the last valid one is in use: " + s.Rejected
+		if s.Error != "" && s.Error != s.Rejected {
+			trouble += "; also " + s.State + ": " + s.Error
+		}
+		return trouble
+	}
 	if s.Error == "" && s.Warning != "" {
 		return specWarningPrefix + s.Warning
 	}

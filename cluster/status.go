@@ -388,6 +388,9 @@ func (l *Loop) buildStatus(h *hold, c Condition, now Instant) *Status {
 		Since: t.since, SpecRev: h.specRev, Tried: t.tried, NotHere: IsNotHere(c.Err), delay: t.delay, retryAt: t.retryAt,
 	}
 	s.Error, s.Warning = truncateError(c.Err), truncateError(h.warning)
+	if h.refused.state == stateInvalid && !h.isBlocked() {
+		s.Rejected = truncateError(h.refused.err)
+	}
 	switch {
 	case h.refused.state == stateDone:
 		s.SpecRev, s.SpecHash = h.refused.rev, hashWork(h.spec)
@@ -408,10 +411,10 @@ func truncateError(err error) string {
 	return strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
 }
 
-// mustWriteNow reports whether s differs from last in its node or its number of tried nodes. Such a change bypasses the
-// write interval.
+// mustWriteNow reports whether s differs from last in its node, its number of tried nodes or its rejected spec. Such a
+// change bypasses the write interval.
 func (s *Status) mustWriteNow(last *Status) bool {
-	return s.Node != last.Node || len(s.Tried) != len(last.Tried)
+	return s.Node != last.Node || len(s.Tried) != len(last.Tried) || s.Rejected != last.Rejected
 }
 
 // sameAs reports whether s has the same content as last, ignoring times and the epoch.
