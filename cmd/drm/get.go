@@ -62,7 +62,7 @@ func newGet(p process) *cobra.Command {
 	o.credentials.defineFlags(cmd.Flags())
 	o.output = "table"
 	cmd.Flags().VarP(oneOf(&o.output, "table", "json", "yaml"), "output", "o", "output format: table, json or yaml; yaml exports the unmasked specs for drm apply")
-	cmd.Flags().Var(&o.states, "state", "filter by phases or states, case-insensitive; troubled includes resources that no node can hold")
+	cmd.Flags().Var(&o.states, "state", "filter by phases or states, such as troubled or invalid; -WORD excludes; troubled includes resources that no node can hold")
 	cmd.Flags().VarP(&o.labels, labelFlag, "l", "filter by the holder's labels, including node and zone; unassigned resources match by their required labels")
 	_ = cmd.Flags().SetAnnotation(labelFlag, unboundFlag, []string{"DRM_LABEL has the labels of a node"})
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and print each change")
@@ -214,7 +214,12 @@ func (c *getCommand) getOne(ctx context.Context, key cluster.Key) error {
 	if err != nil {
 		return err
 	}
-	return c.printRows(ctx, []resourceRow{{Resource: h}})
+	rows := []resourceRow{}
+	if c.filter.Match(&h) {
+		rows = append(rows, resourceRow{Resource: h})
+	}
+	c.warn(c.filter.Warnings()...)
+	return c.printRows(ctx, rows)
 }
 
 // printRows fetches the time of the last message from each holder, and prints the rows.

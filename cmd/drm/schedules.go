@@ -115,6 +115,7 @@ func (c *getCommand) getSchedules(ctx context.Context, name string, watch bool) 
 	if len(schedules) == 0 {
 		c.warn("no schedules found; start one with drm exec NAME --cron EXPRESSION -- COMMAND")
 	}
+	c.warn(c.filter.Warnings()...)
 	if schedules = c.filterSchedules(schedules); c.output == "json" {
 		return printJSON(c.stdout, schedules)
 	}
@@ -124,9 +125,7 @@ func (c *getCommand) getSchedules(ctx context.Context, name string, watch bool) 
 
 // filterSchedules returns the schedules whose phase --state selects.
 func (c *getCommand) filterSchedules(all []control.Schedule) []control.Schedule {
-	return slices.DeleteFunc(all, func(s control.Schedule) bool {
-		return c.states != nil && !slices.ContainsFunc(c.states, func(word string) bool { return strings.EqualFold(word, string(s.Phase)) })
-	})
+	return slices.DeleteFunc(all, func(s control.Schedule) bool { return !c.filter.MatchSchedule(&s) })
 }
 
 // scheduleRows returns a table of schedules, with the last run of each and its problems.

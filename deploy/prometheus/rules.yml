@@ -175,7 +175,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} specs of kind {{ $labels.kind }} were rejected. The last valid specs stay in effect."
-          description: "GET /v1/resources?kind={{ $labels.kind }} lists the resources with state invalid, and their errors."
+          description: "drm get {{ $labels.kind }} --state invalid lists the resources and their errors."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drminvalidspecs
 
       - alert: DrmUnreadableResources

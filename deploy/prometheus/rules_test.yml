@@ -295,7 +295,7 @@ tests:
           - exp_labels: {severity: warning, job: drm, kind: websocket}
             exp_annotations:
               summary: "3 specs of kind websocket were rejected. The last valid specs stay in effect."
-              description: "GET /v1/resources?kind=websocket lists the resources with state invalid, and their errors."
+              description: "drm get websocket --state invalid lists the resources and their errors."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drminvalidspecs
 
   - name: a node is ailing

@@ -15,72 +15,109 @@ import (
 // recentMoveWindow is how long after a move the filter word "moving" selects a resource.
 const recentMoveWindow = 30 * time.Second
 
-// stateGroups are the filter words that select by more than State: the phases, and the words that earlier releases had
-// in drm get and on the page. The page's script has the same table, and a test compares the two.
+// stateGroups are the filter words that select by more than the recorded state. docs/operations.md lists them. The
+// page's script has the same table, and a test compares the two.
 var stateGroups = map[string]func(*Resource) bool{
-	"pending": inPhase(Pending),
-	"paused":  inPhase(Paused),
-	"running": inPhase(Running),
-	"done":    inPhase(Done),
-	"unknown": inPhase(Unknown),
+	"pending":    inPhase(Pending),
+	"paused":     inPhase(Paused),
+	"running":    inPhase(Running),
+	"done":       inPhase(Done),
+	"unknown":    inPhase(Unknown),
+	stateInvalid: hasInvalidSpec,
 	// Monitoring that uses this word must also see a resource that no node can hold.
 	"troubled": func(r *Resource) bool {
 		return r.Phase == Troubled || r.Phase == Pending && r.Pending != nil && r.Pending.Reason != cluster.UnheldWaiting
 	},
-
-	StateHeld: inPhase(Running),
-	"well":    inPhase(Running),
-	"trouble": func(r *Resource) bool { return r.Phase == Troubled && r.Holder != "" },
-	"nobody":  func(r *Resource) bool { return r.Pending != nil && r.Phase != Paused },
+	"nobody": func(r *Resource) bool { return r.Pending != nil && r.Phase != Paused },
 	"moving": func(r *Resource) bool {
 		return r.Phase == Running && r.From != "" && time.Since(r.Since) < recentMoveWindow
 	},
-	"over": func(r *Resource) bool { // not retried until an operator acts
-		return slices.Contains([]string{stateQuarantined, stateInvalid, "disabled", "auth_failed"}, r.RecordedState)
+	"over": func(r *Resource) bool { // held, and not retried until an operator acts
+		return r.Phase == Troubled && r.State == stateInvalid ||
+			slices.Contains([]string{stateQuarantined, stateInvalid, "disabled", "auth_failed"}, r.RecordedState)
 	},
+}
+
+// stateSynonyms maps words of earlier releases to the phases that they stand for.
+var stateSynonyms = map[string]string{StateHeld: "running", "well": "running", "trouble": "troubled"}
+
+// hasInvalidSpec reports whether the newest spec of r was rejected, or its spec or key can't be read. It covers what the
+// metrics drm_invalid_specs and drm_cluster_resources_unowned{reason="invalid"} count.
+func hasInvalidSpec(r *Resource) bool {
+	return r.State == stateInvalid || r.RecordedState == stateInvalid || r.State == StateMalformed ||
+		r.Pending != nil && r.Pending.Reason == cluster.UnheldInvalid
 }
 
 func inPhase(p Phase) func(*Resource) bool { return func(r *Resource) bool { return r.Phase == p } }
 
 // troubleStates are the states that the engine and the built-in kinds record. Other kinds have their own.
 var troubleStates = []string{
-	StateStarting, "failed", stateQuarantined, stateInvalid, StateMalformed, "waiting", "backing_off", "silent", "auth_failed", "sink_blocked",
+	StateStarting, "failed", stateQuarantined, StateMalformed, "waiting", "backing_off", "silent", "auth_failed", "sink_blocked",
 	"failing", "missed", "in_doubt", "disabled", "partial", "throttled", "behind", "losing",
 }
 
 // StateWords returns the words that a StateFilter knows without seeing a resource, sorted.
 func StateWords() []string {
-	return slices.Sorted(slices.Values(slices.AppendSeq(slices.Clone(troubleStates), maps.Keys(stateGroups))))
+	words := slices.AppendSeq(slices.Clone(troubleStates), maps.Keys(stateGroups))
+	return slices.Sorted(slices.Values(slices.AppendSeq(words, maps.Keys(stateSynonyms))))
 }
 
 // StateFilter selects resources by phase or recorded state, in any letter case. It is for one goroutine.
 type StateFilter struct {
-	matched map[string]bool // by word: whether a resource has matched it
+	included, excluded []string
+	matched            map[string]bool // by word: whether a resource has matched it
 }
 
-// NewStateFilter returns a filter for resources that match any of words. Without words it selects all.
+// NewStateFilter returns a filter for resources that match any of words. A word that begins with a hyphen excludes its
+// matches instead. If no word includes resources, the filter starts from all.
 func NewStateFilter(words ...string) StateFilter {
-	f := StateFilter{map[string]bool{}}
+	f := StateFilter{matched: map[string]bool{}}
 	for _, word := range words {
-		f.matched[strings.ToLower(strings.TrimSpace(word))] = false
+		word, excludes := strings.CutPrefix(strings.ToLower(strings.TrimSpace(word)), "-")
+		word = cmp.Or(stateSynonyms[word], word)
+		f.matched[word] = false
+		if excludes {
+			f.excluded = append(f.excluded, word)
+		} else {
+			f.included = append(f.included, word)
+		}
 	}
 	return f
 }
 
 // Match reports whether the filter selects r.
 func (f StateFilter) Match(r *Resource) bool {
-	match := len(f.matched) == 0
-	for word := range f.matched {
-		if group := stateGroups[word]; group != nil && group(r) || group == nil && word != "" && strings.EqualFold(word, r.RecordedState) {
-			f.matched[word], match = true, true
+	return f.matchWords(func(word string) bool {
+		if group := stateGroups[word]; group != nil {
+			return group(r)
 		}
+		return word != "" && strings.EqualFold(word, r.RecordedState)
+	})
+}
+
+// MatchSchedule reports whether the filter selects s, by its phase.
+func (f StateFilter) MatchSchedule(s *Schedule) bool {
+	return f.matchWords(func(word string) bool { return word == string(s.Phase) })
+}
+
+// matchWords reports whether the filter selects an item to which the words apply for which applies returns true. It
+// tries every word, for the warnings.
+func (f StateFilter) matchWords(applies func(word string) bool) bool {
+	matchAny := func(words []string) (match bool) {
+		for _, word := range words {
+			if applies(word) {
+				f.matched[word], match = true, true
+			}
+		}
+		return match
 	}
-	return match
+	included, excluded := matchAny(f.included), matchAny(f.excluded)
+	return (included || len(f.included) == 0) && !excluded
 }
 
 // Warnings returns a warning for each word that is not known and has matched no resource so far.
 func (f StateFilter) Warnings() (warnings []string) {
-	known := StateWords()
+	known := append(StateWords(), string(Scheduled))
 	for _, word := range slices.Sorted(maps.Keys(f.matched)) {
 		if f.matched[word] || slices.Contains(known, word) {
 			continue

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 )
@@ -47,31 +48,34 @@ func exampleResources() map[string]*Resource {
 func TestSearch(t *testing.T) {
 	nodes := []cluster.NodeInfo{{ID: "Fra-1", Node: cluster.Node{Zone: "fra"}}, {ID: "ams-1", Node: cluster.Node{Zone: "ams"}}}
 	for query, want := range map[string]string{
-		"":                      "done ill nowhere over paused reported waiting well",
-		"trades":                "well",
-		"answered":              "ill over",
-		"answered gone":         "over",
-		"fra-1":                 "well",
-		"node:ams-1":            "ill over",
-		"node:nobody":           "nowhere paused waiting",
-		"zone:ams kind:webhook": "over",
-		"kind:websocket":        "nowhere well",
-		"id:sh":                 "ill over",
-		"zone=us":               "nowhere",
-		"state:pending":         "nowhere waiting",
-		"state:paused":          "paused",
-		"STATE:Running":         "reported well",
-		"state:troubled":        "ill nowhere over",
-		"phase:done,paused":     "done paused",
-		"state:held":            "reported well",
-		"state:trouble":         "ill over",
-		"state:over":            "over",
-		"state:nobody":          "nowhere waiting",
-		"state:backing_off":     "ill",
-		"state:syncing":         "reported",
-		"state:quarantined":     "",
-		"state:connected":       `warning: unknown state "connected"`, // only the holder knows that word
-		"state:runnnig":         `warning: unknown state "runnnig"`,
+		"":                               "done ill nowhere over paused reported waiting well",
+		"trades":                         "well",
+		"answered":                       "ill over",
+		"answered gone":                  "over",
+		"fra-1":                          "well",
+		"node:ams-1":                     "ill over",
+		"node:nobody":                    "nowhere paused waiting",
+		"zone:ams kind:webhook":          "over",
+		"kind:websocket":                 "nowhere well",
+		"id:sh":                          "ill over",
+		"zone=us":                        "nowhere",
+		"state:pending":                  "nowhere waiting",
+		"state:paused":                   "paused",
+		"STATE:Running":                  "reported well",
+		"state:troubled":                 "ill nowhere over",
+		"phase:done,paused":              "done paused",
+		"state:held":                     "reported well",
+		"state:trouble":                  "ill nowhere over",
+		"state:trouble,-nobody":          "ill over",
+		"state:-running,-done,-troubled": "paused waiting",
+		"state:paused,-runnnig":          `paused warning: unknown state "runnnig"`,
+		"state:over":                     "over",
+		"state:nobody":                   "nowhere waiting",
+		"state:backing_off":              "ill",
+		"state:syncing":                  "reported",
+		"state:quarantined":              "",
+		"state:connected":                `warning: unknown state "connected"`, // only the holder knows that word
+		"state:runnnig":                  `warning: unknown state "runnnig"`,
 	} {
 		search := NewSearch(query, nodes)
 		var found []string
@@ -86,6 +90,56 @@ func TestSearch(t *testing.T) {
 		}
 		if slices.Sort(found); strings.Join(found, " ") != want {
 			t.Errorf("%q finds %q, want %q", query, found, want)
+		}
+	}
+}
+
+// Each word selects what docs/operations.md says, also among resources with invalid specs. A new word needs a row.
+func TestStateWords(t *testing.T) {
+	all := exampleResources()
+	for name, status := range map[string]string{
+		"new":     `{"node":"a","state":"invalid","last_error":"no url"}`,
+		"updated": `{"node":"a","state":"connected","last_error":"no url","rejected":"no url"}`,
+		"both":    `{"node":"a","state":"silent","last_error":"no pong","rejected":"no url"}`,
+		"older":   `{"node":"a","state":"connected","last_error":"no url"}`, // as 69f4c37 records an invalid update
+	} {
+		key, records := cluster.Key{Kind: "websocket", ID: name}, newRecords()
+		records.add(cluster.Record{Path: cluster.StatusPath(key), Value: []byte(status)})
+		all[name] = new(New(Config{}).Report(cluster.ResourceInfo{Key: key, SpecRev: 1, Holder: "a", Epoch: 2, State: StateHeld}, records))
+	}
+	all["unreadable"] = new(New(Config{}).Report(cluster.ResourceInfo{Pending: &cluster.PendingInfo{Reason: cluster.UnheldInvalid}}, nil))
+	all["key"] = new(Malformed(cluster.MalformedInfo{}))
+	all["unread"] = new(New(Config{}).Report(cluster.ResourceInfo{Holder: "a"}, nil))
+	all["well"].From, all["well"].Since = "a", time.Now().Add(time.Hour)
+	const troubled = "both ill key new nowhere older over unreadable updated"
+	wants := map[string]string{
+		"pending": "nowhere waiting", "paused": "paused", "done": "done", "unknown": "unread",
+		"running": "reported well", "well": "reported well", "held": "reported well", "moving": "well",
+		"troubled": troubled, "trouble": troubled, "nobody": "nowhere unreadable waiting",
+		"invalid": "both key new unreadable updated", "over": "both new over updated",
+		"malformed": "key", "silent": "both", "backing_off": "ill", "disabled": "over",
+	}
+	for _, word := range StateWords() {
+		want, listed := wants[word]
+		if !listed && !slices.Contains(troubleStates, word) {
+			t.Errorf("%s has no row in this test", word)
+		}
+		var found []string
+		for name, r := range all {
+			if NewStateFilter(word).Match(r) {
+				found = append(found, name)
+			}
+		}
+		if slices.Sort(found); strings.Join(found, " ") != want {
+			t.Errorf("%s selects %q, want %q", word, found, want)
+		}
+	}
+	if r := all["both"]; r.State != stateInvalid || !strings.HasSuffix(r.Reason(), "in use: no url; also silent: no pong") {
+		t.Errorf("a failing resource with an invalid update is %s: %s; want invalid, with both errors", r.State, r.Reason())
+	}
+	for words, want := range map[string]bool{"Trouble": true, "-paused": true, "-trouble": false, "running": false} {
+		if got := NewStateFilter(words).MatchSchedule(&Schedule{Phase: Troubled}); got != want {
+			t.Errorf("%s selects a troubled schedule: %v, want %v", words, got, want)
 		}
 	}
 }

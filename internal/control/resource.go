@@ -179,6 +179,9 @@ func (r *Resource) applyStatus() {
 	if r.Error == "" { // else this node is the holder, and its own error is newer
 		r.State, r.Error = r.Status.State, r.Status.Trouble()
 	}
+	if r.Status.Rejected != "" {
+		r.State, r.Error = stateInvalid, r.Status.Trouble()
+	}
 }
 
 // Reason returns why the resource is not simply running, or "".

@@ -206,7 +206,17 @@ var situations = []struct {
 	{"nobodys/kind", `{}`, "pending", "pending", false},
 	{"webhook/idle", `{"url":"http://127.0.0.1:1/","topics":["none"]}`, "running", "", true},
 	{"websocket/invalid", `{"url":"none"}`, "troubled", "invalid", true},
+	{"webhook/updated", `{"url":"none"}`, "troubled", "invalid", true},
+	{"job/garbled", `{`, "troubled", "invalid", true},
+	{"websocket/both", `{"url":"none"}`, "troubled", "invalid", true},
 	{"webhook/crashed", `{"url":"http://127.0.0.1:1/","topics":["none"],"requires":{"node":"doomed"}}`, "pending", "pending", false},
+}
+
+// specsBeforeUpdate are the valid specs that some of the situations run first, with the phases that they reach.
+var specsBeforeUpdate = map[string]struct{ spec, phase string }{
+	"webhook/updated": {`{"url":"http://127.0.0.1:1/","topics":["none"]}`, "running"},
+	"job/garbled":     {`{}`, "running"},
+	"websocket/both":  {`{"url":"ws://127.0.0.1:1/"}`, "troubled"},
 }
 
 // Every interface, on every node, reports the same phase and holder, and selects the same resources by the same words.
@@ -221,6 +231,10 @@ func TestInterfacesAgree(t *testing.T) {
 	doomed.Worker.Kill()
 	c.expectDrm(0, "uncordoned", "uncordon", "a")
 	c.expectDrm(0, "uncordoned", "uncordon", "b")
+	for name, before := range specsBeforeUpdate {
+		c.must(c.Put(c.ctx, "resources/"+name, before.spec))
+		c.await(name, before.phase)
+	}
 	for _, s := range situations {
 		c.must(c.Put(c.ctx, "resources/"+s.name, s.spec))
 	}
@@ -236,17 +250,23 @@ func TestInterfacesAgree(t *testing.T) {
 			return true, ""
 		})
 	}
+	const troubled = "job/complaining job/failing job/garbled job/given-up job/unplaced job/unreadable nobodys/kind " +
+		"webhook/crashed webhook/updated websocket/both websocket/invalid"
 	for word, want := range map[string]string{
-		"running":     "job/reporting job/well webhook/idle",
-		"HELD":        "job/reporting job/well webhook/idle",
-		"Paused":      "job/paused",
-		"done":        "job/done",
-		"pending":     "job/unplaced nobodys/kind webhook/crashed",
-		"troubled":    "job/complaining job/failing job/given-up job/unplaced job/unreadable nobodys/kind webhook/crashed websocket/invalid",
-		"syncing":     "job/reporting",
-		"quarantined": "job/given-up",
-		"disabled":    "",
-		"runnnig":     "warning",
+		"running":         "job/reporting job/well webhook/idle",
+		"HELD":            "job/reporting job/well webhook/idle",
+		"Paused":          "job/paused",
+		"done":            "job/done",
+		"pending":         "job/unplaced nobodys/kind webhook/crashed",
+		"troubled":        troubled,
+		"trouble":         troubled,
+		"invalid":         "job/garbled job/unreadable webhook/updated websocket/both websocket/invalid",
+		"invalid,-nobody": "job/garbled webhook/updated websocket/both websocket/invalid",
+		"backing_off":     "websocket/both",
+		"syncing":         "job/reporting",
+		"quarantined":     "job/given-up",
+		"disabled":        "",
+		"runnnig":         "warning",
 	} {
 		c.eventually("all filters agree on "+word, func() (bool, string) {
 			for from, got := range c.filterResults(word) {

@@ -141,7 +141,7 @@ func (w *world) awaitInvalidSpec(id, word string, first int) int {
 			if a.Status != nil {
 				trouble += a.Status.Error
 			}
-			if !strings.Contains(trouble, word) {
+			if a.State != "invalid" || !strings.Contains(trouble, word) {
 				return false, fmt.Sprintf("%+v", a)
 			}
 			if w.node(i).ID == a.Holder {

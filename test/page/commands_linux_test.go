@@ -166,7 +166,8 @@ func TestSearchesAgree(t *testing.T) {
 		evaluate[any](b, fmt.Sprintf(`location.hash = '#/list?%s'`, query))
 		b.waitFor(fmt.Sprintf(`document.querySelector('q')?.textContent === %q && document.querySelector('tbody td')?.textContent.startsWith(%q)`, query, phase))
 	}
-	queries := []string{"kind:web", "kind:redis", "id:trades", "Shop", "node:nobody", "kind:websocket state:Running", "state:done,paused", "phase:pending"}
+	queries := []string{"kind:web", "kind:redis", "id:trades", "Shop", "node:nobody", "kind:websocket state:Running", "state:done,paused", "phase:pending",
+		"state:troubled,-nobody,-over", "state:-running"}
 	for _, word := range control.StateWords() {
 		if word != "failed" && word != "moving" { // these come and go during the test
 			queries = append(queries, "state:"+word)
@@ -188,6 +189,15 @@ func TestSearchesAgree(t *testing.T) {
 		if !slices.Equal(page, node) || !slices.Equal(page, command) {
 			t.Fatalf("%s: the page finds %v, the node %v, the command %v", query, page, node, command)
 		}
+	}
+	// The search behind each count of the legend and the summary finds the resources that are counted.
+	wrong := evaluate[[]string](b, `Promise.all([import('./search.js'), import('./state.js')]).then(([s, {state}]) => {
+		const counted = Object.keys(s.toneLabels).map(tone => [s.toneQueries[tone], r => s.toneOf(r) === tone]);
+		return [...counted, [s.failingQuery, s.isFailing]].flatMap(([query, counts]) =>
+			[...state.cluster.resources.values()].filter(r => !counts(r) === s.compileQuery(query)(r)).map(r => query + ' ' + r.key));
+	})`)
+	if len(wrong) > 0 {
+		t.Errorf("these searches disagree with their counts about these resources: %q", wrong)
 	}
 	evaluate[any](b, `location.hash = '#/list?state:runnnig'`)
 	b.waitForText("Unknown state “runnnig”")

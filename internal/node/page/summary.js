@@ -18,7 +18,7 @@ import {
 } from './format.js';
 import {countResources, findNode, isNodeFailure, listResources, longestGap} from './model.js';
 import {listTroubledSchedules, readSchedules} from './schedules.js';
-import {isFailing, isUnassigned, toneOf} from './search.js';
+import {failingQuery, isFailing, isUnassigned, toneOf} from './search.js';
 import {isRewound, live, now, outdatedSince, state} from './state.js';
 
 // describeFailoverTime returns the end of a sentence about a failover, such as " within 20 ms".
@@ -183,7 +183,7 @@ function describeHealth(resources, pastTime) {
   return [
     pastTime ? `At ${formatTime(pastTime)}, ` : '',
     pastTime || unassigned ? assignment : capitalize(assignment),
-    troubled > 0 && [', ', renderCount(troubled, 'state:trouble'), ` ${verb(troubled)} troubled`],
+    troubled > 0 && [', ', renderCount(troubled, failingQuery), ` ${verb(troubled)} troubled`],
     '.',
   ];
 }

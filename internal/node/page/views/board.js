@@ -21,7 +21,7 @@ import {
 } from '../format.js';
 import {computeShare, countResources, isDeparture, listResources} from '../model.js';
 import {listTroubledSchedules} from '../schedules.js';
-import {compileQuery, isFailing, isUnassigned, toneLabels, toneOf} from '../search.js';
+import {compileQuery, failingQuery, isFailing, isUnassigned, toneLabels, toneOf, toneQueries} from '../search.js';
 import {now, state} from '../state.js';
 import {renderHeadline, showsOutage} from '../summary.js';
 import {renderNodeChart} from './charts.js';
@@ -90,7 +90,7 @@ function renderLegend(resources, {labelled, matches}) {
     .map(([tone, label]) => {
       const link = el(
         'a',
-        {href: searchURL('state:' + tone)},
+        {href: searchURL(toneQueries[tone])},
         renderMarker(tone),
         label,
         ' ',
@@ -239,7 +239,7 @@ function renderProblems(resources) {
     const duration = formatDuration(now() - Math.min(...members.map(resource => resource.since)));
     const longestWord = cause.split(' ').sort((a, b) => b.length - a.length)[0];
     const hint = `${replaceUnderscores(members[0].state)} for ${duration}`;
-    return renderProblem(members, cause, hint, `state:troubled ${longestWord}`);
+    return renderProblem(members, cause, hint, `${failingQuery} ${longestWord}`);
   });
   const schedules = listTroubledSchedules();
   const scheduleItems = schedules.slice(0, 8).map(({name, reason}) => {
