@@ -232,9 +232,9 @@ type Status struct {
 // Trouble returns the error text or, if there is none, the warning.
 func (s *Status) Trouble() string {
 	if s.Rejected != "" {
-		trouble := "the newest spec was rejected, and the last valid one is in use: " + s.Rejected
+		trouble := s.Rejected + "; the last valid spec is in use"
 		if s.Error != "" && s.Error != s.Rejected {
-			trouble += "; also " + s.State + ": " + s.Error
+			trouble += ", and is " + s.State + ": " + s.Error
 		}
 		return trouble
 	}

@@ -134,7 +134,7 @@ func TestStateWords(t *testing.T) {
 			t.Errorf("%s selects %q, want %q", word, found, want)
 		}
 	}
-	if r := all["both"]; r.State != stateInvalid || !strings.HasSuffix(r.Reason(), "in use: no url; also silent: no pong") {
+	if r := all["both"]; r.State != stateInvalid || r.Reason() != "no url; the last valid spec is in use, and is silent: no pong" {
 		t.Errorf("a failing resource with an invalid update is %s: %s; want invalid, with both errors", r.State, r.Reason())
 	}
 	for words, want := range map[string]bool{"Trouble": true, "-paused": true, "-trouble": false, "running": false} {
