@@ -4,6 +4,7 @@ package main
 
 import (
 	"fmt"
+	"net"
 	"os"
 	"regexp"
 	"strconv"
@@ -142,4 +143,22 @@ func TestOrphanedWorkerExits(t *testing.T) {
 		node+`  WARN the supervisor has exited; leaving the cluster`, node+` → node-\d  (handoff|takeover)`)
 	awaitExit(t, workers[killed])
 	r.awaitAllOpen(t)
+}
+
+// --feed-listen sets the address of the feed, and is named if that address is in use.
+func TestDevFeedAddress(t *testing.T) {
+	t.Parallel()
+	busy, err := net.Listen("tcp", "127.0.0.2:0") // other tests take their ports on 127.0.0.1
+	if err != nil {
+		t.Fatal(err)
+	}
+	address := busy.Addr().String()
+	code, _, stderr := callDRM(nil, "dev", "--etcd-listen", "127.0.0.1:0", "--listen", "127.0.0.1:0", "--feed-listen", address)
+	if code != exitError || !strings.Contains(stderr, address+": address already in use") || !strings.Contains(stderr, "--feed-listen") {
+		t.Errorf("code %d: %s; want an error that names the address and the flag", code, stderr)
+	}
+	busy.Close()
+	if _, banner := startDev(t, "--nodes", "1", "--feed-listen", address); !strings.Contains(strings.Join(banner, "\n"), "ws://"+address+" ") {
+		t.Errorf("want the feed at %s; the banner is:\n%s", address, strings.Join(banner, "\n"))
+	}
 }

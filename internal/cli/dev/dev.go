@@ -4,6 +4,7 @@ package dev
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -42,6 +43,7 @@ type Options struct {
 	Nodes              int
 	DataDir            string
 	EtcdListen, Listen string
+	FeedListen         string // empty: DefaultFeedAddress if it is free, else a free port
 	Demo               bool
 	Restart, TTL       time.Duration
 	LogLevel           string
@@ -51,6 +53,7 @@ type Options struct {
 type devCluster struct {
 	Options
 	etcdAddress string
+	feedAddress string
 	screen      *terminal.Screen
 	etcd        *devEtcd
 	control     *control.Etcd
@@ -85,10 +88,7 @@ func Run(o Options, out io.Writer, signals <-chan os.Signal) error {
 		return err
 	}
 	defer d.control.Close()
-	d.feed, err = startFeed(feedAddress)
-	if err != nil { // the port is in use, so take a free one
-		d.feed, err = startFeed("127.0.0.1:0")
-	}
+	d.feed, err = startFeed(d.feedAddress)
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,8 @@ func Run(o Options, out io.Writer, signals <-chan os.Signal) error {
 	return d.run(signals)
 }
 
-// choosePorts picks the addresses of etcd and the nodes, and checks that all are available before anything is started.
+// choosePorts picks the addresses of etcd, the nodes and the feed, and checks that all are available before anything is
+// started.
 func (d *devCluster) choosePorts() error {
 	var held []net.Listener // kept open until the end, so that no port is chosen twice
 	defer func() {
@@ -114,7 +115,7 @@ func (d *devCluster) choosePorts() error {
 		for _, other := range held {
 			if other.Addr().String() == address {
 				return "", fmt.Errorf("%s would be used twice: the nodes use consecutive ports starting at --listen; "+
-					"set --etcd-listen to a port outside that range", address)
+					"give --etcd-listen and --feed-listen different ports outside that range", address)
 			}
 		}
 		listener, err := tryListen(address, flag)
@@ -139,7 +140,11 @@ func (d *devCluster) choosePorts() error {
 		}
 		d.nodes = append(d.nodes, &devNode{name: fmt.Sprintf("node-%d", i+1), listen: address})
 	}
-	return nil
+	d.feedAddress, err = reserve(cmp.Or(d.FeedListen, DefaultFeedAddress), "feed-listen")
+	if err != nil && d.FeedListen == "" {
+		d.feedAddress, err = reserve("127.0.0.1:0", "feed-listen")
+	}
+	return err
 }
 
 // nthPort returns address with n added to its port. Port 0, which means any free port, is not changed.

@@ -42,8 +42,8 @@ type feedSocket struct {
 // isClosed reports whether the kernel has seen the end of the connection, even if the reader has not.
 func (s *feedSocket) isClosed() bool { return !Established(s.NetConn().(*net.TCPConn)) }
 
-// feedAddress is the preferred address of the feed in drm dev. The README's examples use it.
-const feedAddress = "127.0.0.1:7375"
+// DefaultFeedAddress is the preferred address of the feed in drm dev. The README's examples use it.
+const DefaultFeedAddress = "127.0.0.1:7375"
 
 // feedEvent reports that a resource's connection was opened or closed.
 type feedEvent struct {
