@@ -62,8 +62,7 @@ func newApply(p process) *cobra.Command {
 	}
 	f := cmd.Flags()
 	a.defineFlags(f)
-	a.output = "text"
-	f.VarP(oneOf(&a.output, "text", "json"), "output", "o", "output format: text or json")
+	a.defineOutputFlag(f)
 	_ = f.SetAnnotation("output", unboundFlag, []string{"a DRM_OUTPUT that is set for other commands must not break apply"})
 	f.StringArrayVarP(&a.files, "file", "f", nil, "spec file or directory, or - for standard input; may be repeated")
 	f.BoolVar(&a.dryRun, "dry-run", false, "validate and print the changes without writing them")
@@ -127,7 +126,7 @@ func (a *applyCommand) run(ctx context.Context, wanted []control.Wanted) (err er
 	} else if !a.dryRun {
 		err = a.control.Apply(ctx, a.plan)
 	}
-	if a.output == "text" {
+	if a.output != "json" {
 		a.buildReport(nil).print(a.stdout)
 	}
 	switch {

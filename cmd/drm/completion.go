@@ -31,7 +31,7 @@ var argCompleters = []struct {
 
 // registerCompletions sets up shell completion for the arguments and flag values of all commands.
 func registerCompletions(root *cobra.Command, p process) {
-	flagValues := map[string][]string{"kind": kinds.Names(), "state": control.StateWords()}
+	flagValues := map[string][]string{"kind": kinds.Names(), "state": control.StateWords(), "output": outputFormats}
 	for _, cmd := range root.Commands() {
 		for _, n := range argCompleters {
 			if slices.Contains(n.commands, cmd.Name()) {

@@ -197,14 +197,11 @@ func (o *operator) publish(ctx context.Context, es []events.Event) []error {
 	return failed
 }
 
-// maxEvents is the largest --limit of drm events.
-const maxEvents = 10_000
-
 func newEvents(p process) *cobra.Command {
 	var (
 		o     = newOperator(p)
 		after string
-		limit int
+		limit limitFlag
 	)
 	cmd := &cobra.Command{
 		Use:   "events TOPIC",
@@ -217,9 +214,6 @@ func newEvents(p process) *cobra.Command {
 			if err := events.CheckTopic(args[0]); err != nil {
 				return withExitCode(exitUsage, err)
 			}
-			if limit < 1 || limit > maxEvents {
-				return withExitCode(exitUsage, fmt.Errorf("--limit is %d; it must be from 1 to %d", limit, maxEvents))
-			}
 			var from *events.Position
 			if cmd.Flags().Changed("after") {
 				at, err := events.ParsePosition(after)
@@ -228,13 +222,13 @@ func newEvents(p process) *cobra.Command {
 				}
 				from = &at
 			}
-			return o.withEtcd(func(ctx context.Context) error { return o.printEvents(ctx, args[0], from, limit) })
+			return o.withEtcd(func(ctx context.Context) error { return o.printEvents(ctx, args[0], from, limit.n) })
 		},
 	}
 	o.defineFlags(cmd.Flags())
 	o.defineOutputFlag(cmd.Flags())
 	cmd.Flags().StringVar(&after, "after", "", "start after this position, as printed by drm publish; 0 for the oldest event (default: the latest events)")
-	cmd.Flags().IntVar(&limit, "limit", 20, "maximum number of events to show")
+	limit.define(cmd.Flags(), 20, "events to show")
 	return cmd
 }
 

@@ -105,13 +105,14 @@ func TestEvents(t *testing.T) {
 		"orders --limit 1 -o json":          {`"id": "c"`, `"data": 3`},
 		"nothing":                           {"POSITION"},
 		"nothing -o json":                   {"[]"},
-		"orders --limit 0":                  {"--limit is 0"},
+		"orders --limit 0":                  {"/orders/a", "/orders/c"},
+		"orders --limit all -o yaml":        {"---\n- ", "  id: a\n", "  id: c\n"},
 		"orders --after x":                  {"write it as a position"},
 		"or/ders":                           {"its topic is"},
 		"orders --after 1000000000 -o json": {"[]"},
 	} {
 		want := exitOK
-		if strings.Contains(args, "limit 0") || strings.Contains(args, "after x") || strings.Contains(args, "/") {
+		if strings.Contains(args, "after x") || strings.Contains(args, "/") {
 			want = exitUsage
 		}
 		code, stdout, stderr := callDRM(env, append([]string{"events"}, strings.Fields(args)...)...)

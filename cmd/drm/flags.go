@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/drm-cluster/drm/internal/base/text"
-	"github.com/drm-cluster/drm/internal/control/cron"
+	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/nearest"
 )
 
@@ -274,7 +274,7 @@ func (d *longDuration) String() string {
 }
 
 func (d *longDuration) Set(s string) error {
-	parsed, err := cron.ParseDuration(s)
+	parsed, err := times.ParseDuration(s)
 	if err != nil {
 		return errors.New("it must be a duration with the units d, h, m and s, such as 90s or 1d12h")
 	}
@@ -301,7 +301,7 @@ func (w *waitLimit) Set(s string) error {
 		*w = forever
 		return nil
 	}
-	d, err := cron.ParseDuration(s)
+	d, err := times.ParseDuration(s)
 	if err != nil {
 		return fmt.Errorf("it must be a duration, such as 50s, or forever")
 	}

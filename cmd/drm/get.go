@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -42,7 +41,8 @@ func newGet(p process) *cobra.Command {
 			"Keys that are not valid resource names, such as resources/websocket/a/b, are listed in full as\n" +
 			"malformed. The system resource trim/topics is listed only on request, or if it has a problem.\n\n" +
 			"Held locks, with holder and waiters, and schedules, with their next time and last run, follow in\n" +
-			"separate tables. drm get locks shows only those two, and drm get schedules only the second.",
+			"separate tables. drm get locks shows only those two, and drm get schedules only the second.\n\n" +
+			"For resources, and without --watch, -o yaml exports the unmasked specs for drm apply.",
 		Example: "  drm get websocket --label zone=eu-1\n  drm get --state troubled -w\n  drm get -o json | jq '.[] | select(.phase != \"running\")'",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -60,12 +60,11 @@ func newGet(p process) *cobra.Command {
 	}
 	o.defineFlags(cmd.Flags())
 	o.credentials.defineFlags(cmd.Flags())
-	o.output = "table"
-	cmd.Flags().VarP(oneOf(&o.output, "table", "json", "yaml"), "output", "o", "output format: table, json or yaml; yaml exports the unmasked specs for drm apply")
+	o.defineOutputFlag(cmd.Flags())
 	cmd.Flags().Var(&o.states, "state", "filter by phases or states, such as troubled or invalid; -WORD excludes; troubled includes resources that no node can hold")
 	cmd.Flags().VarP(&o.labels, labelFlag, "l", "filter by the holder's labels, including node and zone; unassigned resources match by their required labels")
 	_ = cmd.Flags().SetAnnotation(labelFlag, unboundFlag, []string{"DRM_LABEL has the labels of a node"})
-	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and print each change")
+	defineWatchFlag(cmd.Flags(), &watch)
 	return cmd
 }
 
@@ -78,14 +77,12 @@ func (c *getCommand) get(ctx context.Context, key cluster.Key, watch bool) error
 		return err
 	case schedules:
 		return c.getSchedules(ctx, key.ID, watch)
-	case c.output == "yaml" && (locks || watch):
-		return withExitCode(exitUsage, errors.New("-o yaml exports specs; use -o json for locks and with --watch"))
-	case c.output == "yaml":
-		return c.export(ctx, key)
 	case locks:
 		return c.getLocks(ctx, key.ID, watch)
 	case watch:
 		return c.watchResources(ctx, key)
+	case c.printsYAML():
+		return c.export(ctx, key)
 	case key.ID != "":
 		return c.getOne(ctx, key)
 	}

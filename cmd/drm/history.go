@@ -33,7 +33,7 @@ type historyCommand struct {
 
 func newHistory(p process) *cobra.Command {
 	o := &historyCommand{nodeClient: nodeClient{operator: newOperator(p)}}
-	since, node, follow := "", "", false
+	since, node, follow := timeFlag{text: "1h"}, "", false
 	cmd := &cobra.Command{
 		Use:   "history [KIND/ID | ENTRY]",
 		Short: "Show recent moves and failovers, with their causes and gaps",
@@ -46,7 +46,7 @@ func newHistory(p process) *cobra.Command {
 		Example: "  drm history --since 10m\n  drm history websocket/trades\n  drm history --node ams-1 -f",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			o.query = url.Values{"since": {since}, "node": {node}, "moves": {"0"}}
+			o.query = url.Values{"since": {since.formatParam()}, "node": {node}, "moves": {"0"}}
 			entry := ""
 			if len(args) == 1 {
 				if _, err := strconv.ParseInt(args[0], 10, 64); err == nil {
@@ -79,10 +79,12 @@ func newHistory(p process) *cobra.Command {
 	o.operator.defineFlags(cmd.Flags())
 	o.defineOutputFlag(cmd.Flags())
 	o.nodeCredentials.defineFlags(cmd.Flags())
-	cmd.Flags().StringVar(&since, "since", "1h", "show entries since this time, or within this duration")
+	since.define(cmd.Flags(), "since", "show entries since")
 	cmd.Flags().StringVar(&node, "node", "", "show only entries about this node, including moves to and from it")
 	_ = cmd.Flags().SetAnnotation("node", unboundFlag, []string{"DRM_NODE is the name of a node that is run"})
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep running and print new entries")
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "the same as --watch")
+	defineWatchFlag(cmd.Flags(), &follow)
+	_ = cmd.Flags().SetAnnotation("watch", unboundFlag, []string{"a DRM_WATCH that is set for drm get must not block history"})
 	return cmd
 }
 

@@ -41,6 +41,7 @@ type process struct {
 	stdout, stderr io.Writer
 	signals        chan os.Signal
 	ignored        []os.Signal // signals that were ignored when the process started
+	output         string      // table or json, as --output selects
 }
 
 // promptStdin prompts for the named input if standard input is a terminal, where the command would otherwise seem to
@@ -72,8 +73,7 @@ func catchSignals() (signals chan os.Signal, ignored []os.Signal) {
 func run(p process, args []string) int {
 	p.stdout, p.stderr = terminal.Escape(p.stdout), terminal.Escape(p.stderr)
 	root := newRoot(p)
-	root.SetArgs(args)
-	cmd, err := bindAndExecute(root, p.env)
+	cmd, err := execute(root, args, p.env)
 	var e *codedError
 	switch {
 	case err == nil:
@@ -92,6 +92,20 @@ func run(p process, args []string) int {
 		p.printError(cmd, e.err)
 	}
 	return e.code
+}
+
+// execute executes root with args, and returns the command that they name.
+func execute(root *cobra.Command, args, env []string) (*cobra.Command, error) {
+	if len(args) > 0 {
+		if err := checkForeignCommand(args[0]); err != nil {
+			return root, err
+		}
+		if args[0] == "--version" {
+			args = append([]string{"version"}, args[1:]...)
+		}
+	}
+	root.SetArgs(args)
+	return bindAndExecute(root, env)
 }
 
 // daemonAnnotation marks the commands that must exit even if their standard error is blocked.
@@ -191,21 +205,20 @@ func (p process) formatWrappedTable(rows [][]string) []byte {
 }
 
 func newVersion(p process) *cobra.Command {
-	output := "text"
 	cmd := &cobra.Command{
 		Use:   "version",
-		Short: "Print version information",
+		Short: "Print version information, as --version does",
 		Args:  cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			b := build.Current()
-			if output == "json" {
+			if p.output == "json" {
 				return withExitCode(exitError, json.NewEncoder(p.stdout).Encode(b))
 			}
 			_, err := fmt.Fprintf(p.stdout, "drm %s\nrevision %s\n%s %s\n", b.Version, b.Source(), b.Go, b.Platform)
 			return withExitCode(exitError, err)
 		},
 	}
-	cmd.Flags().VarP(oneOf(&output, "text", "json"), "output", "o", "output format: text or json")
+	p.defineOutputFlag(cmd.Flags())
 	return cmd
 }
 

@@ -67,6 +67,12 @@ func TestCommandLine(t *testing.T) {
 	}{
 		{"help", "", "", exitOK, "Additional help topics:"},
 		{"a misspelt command", "rnu", "", exitUsage, "Did you mean this?\n\trun"},
+		{"list", "list websocket", "", exitUsage, "Did you mean this?\n\tget\n\nRun"},
+		{"rm", "rm websocket/a", "", exitUsage, "Did you mean this?\n\tremove\n\nRun"},
+		{"--version", "--version", "", exitOK, "\nrevision "},
+		{"--version as YAML", "--version -o yaml", "", exitOK, "\ngo: go1."},
+		{"the last format", "version -o yaml -o json", "", exitOK, `"go":"go1.`},
+		{"the feed on etcd's port", "dev --listen 127.0.0.1:0 --etcd-listen 127.0.0.1:64003 --feed-listen 127.0.0.1:64003", "", exitError, "--feed-listen different ports"},
 		{"a misspelt flag", "run --endpoint x", "", exitUsage, "unknown flag: --endpoint; did you mean --endpoints?"},
 		{"a flag like no other", "run --xyzzy", "", exitUsage, "unknown flag: --xyzzy\n"},
 		{"an argument too many", "run here", "", exitUsage, "unknown command \"here\""},

@@ -18,6 +18,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/cli/terminal"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node/server"
 	"github.com/drm-cluster/drm/resources/websocket"
 )
@@ -25,7 +26,8 @@ import (
 // tailCommand holds the state of one run of drm tail.
 type tailCommand struct {
 	nodeClient
-	limit, printed uint
+	limit   limitFlag
+	printed int
 }
 
 var errLimitReached = errors.New("--limit is reached")
@@ -57,7 +59,7 @@ func newTail(p process) *cobra.Command {
 	o.operator.defineFlags(cmd.Flags())
 	o.defineOutputFlag(cmd.Flags())
 	o.nodeCredentials.defineFlags(cmd.Flags())
-	cmd.Flags().UintVar(&o.limit, "limit", 0, "exit after this many messages (default: run until Ctrl-C)")
+	o.limit.define(cmd.Flags(), control.NoLimit, "messages to print before exiting")
 	return cmd
 }
 
@@ -112,7 +114,7 @@ func (c *tailCommand) printTailEvents(events []server.TailEvent) error {
 			c.warn(fmt.Sprintf("the message above is truncated to %d of %d bytes", shown, e.Size))
 		}
 		c.printed++
-		if c.printed == c.limit {
+		if c.printed == c.limit.n {
 			return errLimitReached
 		}
 	}

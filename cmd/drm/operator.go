@@ -36,7 +36,6 @@ type operator struct {
 	etcdSettings
 	process
 	control *control.Etcd // set by withEtcd
-	output  string        // the value of --output
 }
 
 func newOperator(p process) *operator {
@@ -47,12 +46,6 @@ func newOperator(p process) *operator {
 func (o *operator) defineFlags(f *pflag.FlagSet) {
 	o.etcdSettings.defineFlags(f)
 	f.StringVar(&o.envFile, envFileFlag, "", "file with DRM_ and ETCDCTL_ variables")
-}
-
-// defineOutputFlag adds --output with the formats table and json.
-func (o *operator) defineOutputFlag(f *pflag.FlagSet) {
-	o.output = "table"
-	f.VarP(oneOf(&o.output, "table", "json"), "output", "o", "output format: table or json")
 }
 
 // withEtcd connects to etcd, calls f with a context that SIGINT or SIGTERM cancels, and gives f's error an exit code

@@ -23,27 +23,40 @@ import (
 )
 
 func newPut(p process) *cobra.Command {
-	o := newOperator(p)
+	o, file := newOperator(p), ""
 	cmd := &cobra.Command{
-		Use:   "put KIND/ID [SPEC]",
+		Use:   "put KIND/ID [SPEC | -f FILE]",
 		Short: "Create a resource or replace its spec",
 		Long: "Create a resource, or replace its spec unconditionally. SPEC is JSON or YAML; without it, the spec\n" +
-			"is read from standard input. Specs of built-in kinds are validated first, as by drm validate.",
-		Example: "  drm put websocket/trades '{\"url\":\"wss://stream.example.com/ws\"}'\n  drm put websocket/trades < trades.yaml",
-		Args:    cobra.RangeArgs(1, 2),
+			"is read from --file or standard input. Specs of built-in kinds are validated first, as by\n" +
+			"drm validate.",
+		Example: "  drm put websocket/trades '{\"url\":\"wss://stream.example.com/ws\"}'\n  drm put websocket/trades -f trades.yaml",
+		Args: func(cmd *cobra.Command, args []string) error {
+			switch hasFile := cmd.Flags().Changed("file"); {
+			case hasFile && len(args) == 0:
+				return errors.New("name the resource as KIND/ID, or use drm apply -f, which takes names from the files")
+			case hasFile && len(args) > 1:
+				return errors.New("give SPEC or --file, not both")
+			}
+			return cobra.RangeArgs(1, 2)(cmd, args)
+		},
 		RunE: func(_ *cobra.Command, args []string) error {
 			key, err := o.parseKey(args[0])
 			if err != nil {
 				return err
 			}
-			text := []byte(strings.Join(args[1:], ""))
+			source, text := key.String(), []byte(strings.Join(args[1:], ""))
 			if len(args) == 1 {
-				p.promptStdin("the spec")
-				if text, err = specfile.Read("-", p.stdin); err != nil {
+				if file == "-" {
+					p.promptStdin("the spec")
+				} else {
+					source = file
+				}
+				if text, err = specfile.Read(file, p.stdin); err != nil {
 					return withExitCode(exitError, fmt.Errorf("read spec: %w", err))
 				}
 			}
-			spec, wrong := specfile.Check(key.Kind, key.String(), text)
+			spec, wrong := specfile.Check(key.Kind, source, text)
 			if wrong != nil {
 				return withExitCode(exitError, errors.Join(wrong...))
 			}
@@ -57,6 +70,8 @@ func newPut(p process) *cobra.Command {
 		},
 	}
 	o.defineFlags(cmd.Flags())
+	cmd.Flags().StringVarP(&file, "file", "f", "-", "file with the spec, or - for standard input")
+	_ = cmd.Flags().SetAnnotation("file", unboundFlag, []string{"a DRM_FILE that is set for drm apply must not replace the spec"})
 	return cmd
 }
 

@@ -1,6 +1,9 @@
 package main
 
-import "testing"
+import (
+	"os"
+	"testing"
+)
 
 func TestPutPauseRemove(t *testing.T) {
 	d := newTestCLI(t)
@@ -24,4 +27,24 @@ func TestPutPauseRemove(t *testing.T) {
 	d.expectRun("", exitError, "websocket/a is removed\ndrm: no resource ticker/eth", "remove", "ticker/eth", "/drm/resources/websocket/a")
 	d.expectValue(a, "")
 	d.expectRun("", exitOK, "ticker/btc is removed", "delete", "ticker/btc")
+}
+
+func TestPutFromAFile(t *testing.T) {
+	t.Parallel()
+	d, file := newTestCLI(t), t.TempDir()+"/spec.yaml"
+	if err := os.WriteFile(file, []byte("symbol: BTC\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	d.env = append(d.env, "DRM_FILE="+file) // meant for drm apply
+	for want, flags := range map[string][]string{"BTC": {"-f", file}, "ETH": {"-f", "-"}, "SOL": nil} {
+		input := map[string]string{"ETH": "symbol: ETH", "SOL": "symbol: SOL"}[want]
+		d.expectRun(input, exitOK, "is put", append([]string{"put", "ticker/a"}, flags...)...)
+		d.expectValue("resources/ticker/a", `{"symbol":"`+want+`"}`)
+	}
+	d.expectRun("", exitError, file+":1:1: symbol is not a known field", "put", "websocket/a", "-f", file)
+	d.expectRun("", exitError, "no such file", "put", "ticker/a", "-f", file+"x")
+	d.expectRun("", exitUsage, "not both", "put", "ticker/a", "{}", "-f", file)
+	d.expectRun("", exitUsage, "drm apply -f", "put", "-f", file)
+	d.expectRun("", exitOK, "ticker/a", "get", "ticker/a", "--state", "pending")
+	d.expectRun("", exitOK, "[]", "get", "ticker/a", "--state", "invalid", "-o", "json")
 }

@@ -98,8 +98,8 @@ func (o *operator) removeSchedule(ctx context.Context, key cluster.Key) error {
 
 // getSchedules prints the named schedule, or all schedules if name is empty.
 func (c *getCommand) getSchedules(ctx context.Context, name string, watch bool) error {
-	if watch || c.labels != nil || c.output == "yaml" {
-		return withExitCode(exitUsage, errors.New("--watch, --label and -o yaml are for resources, not for schedules"))
+	if watch || c.labels != nil {
+		return withExitCode(exitUsage, errors.New("--watch and --label are for resources, not for schedules"))
 	}
 	var schedules []control.Schedule
 	var err error

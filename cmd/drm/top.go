@@ -27,7 +27,7 @@ const (
 type topCommand struct {
 	nodeClient
 	once  bool
-	limit int
+	limit limitFlag
 }
 
 func newTop(p process) *cobra.Command {
@@ -48,7 +48,7 @@ func newTop(p process) *cobra.Command {
 	o.defineOutputFlag(cmd.Flags())
 	o.nodeCredentials.defineFlags(cmd.Flags())
 	cmd.Flags().BoolVarP(&o.once, "once", "1", false, "print once and exit; implied if the output is not a terminal")
-	cmd.Flags().IntVar(&o.limit, "limit", 20, "maximum number of resources to show")
+	o.limit.define(cmd.Flags(), 20, "resources in the table (0 shows only nodes)")
 	return cmd
 }
 
@@ -107,7 +107,11 @@ func (c *topCommand) printRates(loads []nodeRates) error {
 	if c.output == "json" {
 		return printJSON(c.stdout, loads)
 	}
-	_, err := c.stdout.Write(c.formatTables(loads, c.limit))
+	maxRows := c.limit.n
+	if c.limit.wasZero { // as released
+		maxRows = 0
+	}
+	_, err := c.stdout.Write(c.formatTables(loads, maxRows))
 	return err
 }
 
@@ -119,7 +123,7 @@ func (c *topCommand) formatTables(loads []nodeRates, maxRows int) []byte {
 
 // redraw overwrites the terminal's content in place. Clearing the screen first would flicker.
 func (c *topCommand) redraw(loads []nodeRates) {
-	maxRows := c.limit
+	maxRows := c.limit.n
 	if size, err := unix.IoctlGetWinsize(int(terminal.File(c.stdout).Fd()), unix.TIOCGWINSZ); err == nil && size.Row > 0 {
 		const reservedLines = 6 // title, two headers, two blank lines and the cursor
 		maxRows = max(1, int(size.Row)-reservedLines-len(loads)-1)

@@ -19,7 +19,7 @@ import (
 )
 
 func newValidate(p process) *cobra.Command {
-	reader, output := specfile.Reader{Stdin: p.stdin, Offline: true}, "text"
+	reader := specfile.Reader{Stdin: p.stdin, Offline: true}
 	cmd := &cobra.Command{
 		Use:   "validate DIR|FILE|-...",
 		Short: "Validate spec files without a cluster",
@@ -47,11 +47,11 @@ func newValidate(p process) *cobra.Command {
 				if !v.Valid {
 					wrong++
 				}
-				if output == "text" {
+				if p.output != "json" {
 					fmt.Fprint(p.stdout, v)
 				}
 			}
-			if output == "json" {
+			if p.output == "json" {
 				if err := printJSON(p.stdout, all); err != nil {
 					return withExitCode(exitError, err)
 				}
@@ -64,7 +64,7 @@ func newValidate(p process) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&reader.Kind, "kind", "", "kind of the specs: "+strings.Join(kinds.Names(), ", "))
 	cmd.Flags().Var((*listFlag)(&reader.CustomKinds), "custom-kinds", "directory names to treat as custom kinds")
-	cmd.Flags().VarP(oneOf(&output, "text", "json"), "output", "o", "output format: text or json")
+	p.defineOutputFlag(cmd.Flags())
 	return cmd
 }
 

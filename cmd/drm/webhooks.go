@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
@@ -25,8 +24,8 @@ import (
 type deliveriesCommand struct {
 	*operator
 	states []webhook.State
-	since  time.Duration
-	limit  int
+	since  timeFlag
+	limit  limitFlag
 }
 
 func newDeliveries(p process) *cobra.Command {
@@ -54,7 +53,7 @@ func newDeliveries(p process) *cobra.Command {
 			switch {
 			case len(args) == 1:
 				return v.withEtcd(func(ctx context.Context) error { return v.printDeliveries(ctx, key) })
-			case len(v.states) > 0 || v.since > 0:
+			case len(v.states) > 0 || !v.startTime().IsZero():
 				return withExitCode(exitUsage, errors.New("specify either an EVENT or filter flags, not both"))
 			}
 			return v.withEtcd(func(ctx context.Context) error { return v.printEvent(ctx, key, args[1]) })
@@ -66,9 +65,17 @@ func newDeliveries(p process) *cobra.Command {
 	for _, s := range webhook.States() {
 		chosen[s] = f.Bool(strings.ReplaceAll(string(s), "_", "-"), false, "show only events that are "+strings.ReplaceAll(string(s), "_", " "))
 	}
-	f.DurationVar(&v.since, "since", 0, "show only activity within this duration, such as 1h (default: all)")
-	f.IntVar(&v.limit, "limit", 100, "maximum number of events to show; 0 for all")
+	v.since.define(f, "since", "show only activity since")
+	v.limit.define(f, 100, "events to show")
 	return cmd
+}
+
+// startTime returns the time of --since, or the zero time to show everything. A duration of 0 shows everything.
+func (c *deliveriesCommand) startTime() time.Time {
+	if ago, err := times.ParseDuration(c.since.text); err == nil && ago <= 0 {
+		return time.Time{}
+	}
+	return c.since.time()
 }
 
 // deliveriesReport is the output of drm deliveries: a webhook and its recorded deliveries.
@@ -88,12 +95,8 @@ func (c *deliveriesCommand) printDeliveries(ctx context.Context, key cluster.Key
 	if err != nil {
 		return err
 	}
-	var since time.Time
-	if c.since > 0 {
-		since = time.Now().Add(-c.since)
-	}
 	all := deliveriesReport{Resource: h, Deliveries: d}
-	all.Left = all.Narrow(c.states, since, c.limit)
+	all.Left = all.Narrow(c.states, c.startTime(), c.limit.n)
 	if c.output == "json" {
 		return c.print(all, nil)
 	}
@@ -102,7 +105,7 @@ func (c *deliveriesCommand) printDeliveries(ctx context.Context, key cluster.Key
 		_, err = fmt.Fprintf(c.stdout, "\n%s", c.formatTable(eventRows(all.Events)))
 	}
 	if err == nil && all.Left > 0 {
-		_, err = fmt.Fprintf(c.stdout, "… and %d more; --limit 0 shows all\n", all.Left)
+		_, err = fmt.Fprintf(c.stdout, "… and %d more; --limit all shows them\n", all.Left)
 	}
 	if err == nil && len(all.Attempts) > 0 {
 		_, err = fmt.Fprintf(c.stdout, "\n%s", c.formatTable(attemptRows(all.Attempts)))
@@ -213,7 +216,7 @@ type actionCommand struct {
 	*operator
 	action               webhook.Action
 	doubt, dead, waiting bool
-	since, until         string
+	since, until         timeFlag
 	dryRun               bool
 	timeout              time.Duration
 }
@@ -239,8 +242,9 @@ func newReplay(p process) *cobra.Command {
 		RunE:    d.run,
 	}
 	d.defineActionFlags(cmd)
-	cmd.Flags().StringVar(&d.since, "since", "", "select events published since this duration ago, time, or position as printed by drm publish")
-	cmd.Flags().StringVar(&d.until, "until", "", "select only events published before this duration ago or time, or up to this position")
+	d.since.takesPosition, d.until.takesPosition = true, true
+	d.since.define(cmd.Flags(), "since", "select events published since")
+	d.until.define(cmd.Flags(), "until", "select only events published up to")
 	return cmd
 }
 
@@ -295,7 +299,7 @@ func (a *actionCommand) run(_ *cobra.Command, args []string) error {
 // parseSelection returns the events that the arguments and flags select. Exactly one way of selecting must be used.
 func (a *actionCommand) parseSelection(names []string) (c webhook.Choice, err error) {
 	c.Events = names
-	selectors := min(len(names), 1) + min(len(a.since)+len(a.until), 1)
+	selectors := min(len(names), 1) + min(len(a.since.text)+len(a.until.text), 1)
 	for state, all := range map[webhook.State]bool{webhook.InDoubt: a.doubt, webhook.Dead: a.dead, webhook.Waiting: a.waiting} {
 		if all {
 			c.All = state
@@ -305,26 +309,8 @@ func (a *actionCommand) parseSelection(names []string) (c webhook.Choice, err er
 	if selectors != 1 {
 		return c, errors.New("select events in exactly one way: by name, as drm deliveries shows them, or with --all-doubt, --all-dead, --all-waiting or (replay only) --since")
 	}
-	c.Since, c.After, err = parseLogBound("--since", a.since)
-	if err == nil {
-		c.Before, c.Until, err = parseLogBound("--until", a.until)
-	}
-	return c, err
-}
-
-// parseLogBound parses the value of --since or --until: a time, a duration before now, or a log position.
-func parseLogBound(flag, text string) (t time.Time, at *events.Position, err error) {
-	if text == "" {
-		return t, nil, nil
-	}
-	if t, ok := times.Parse(text); ok {
-		return t, nil, nil
-	}
-	position, err := events.ParsePosition(text)
-	if err != nil {
-		return t, nil, fmt.Errorf("%s is %q; use a duration (1h), a time (2026-11-24T08:00:00Z) or a position (1041)", flag, text)
-	}
-	return t, &position, nil
+	c.Since, c.After, c.Before, c.Until = a.since.time(), a.since.position, a.until.time(), a.until.position
+	return c, nil
 }
 
 // actionResult is the output of drm replay and drm drop.

@@ -3,6 +3,9 @@ package times
 
 import (
 	"context"
+	"fmt"
+	"strconv"
+	"strings"
 	"time"
 )
 
@@ -48,11 +51,21 @@ func Earlier(a, b time.Time) time.Time {
 	return b
 }
 
-// Parse parses an RFC 3339 time, or a duration such as 5m, which means that long ago.
+// Parse parses an RFC 3339 time, or a duration such as 5m or 2d, which means that long ago.
 func Parse(text string) (time.Time, bool) {
-	if ago, err := time.ParseDuration(text); err == nil {
+	if ago, err := ParseDuration(text); err == nil {
 		return time.Now().Add(-ago), true
 	}
 	t, err := time.Parse(time.RFC3339, text)
 	return t, err == nil
+}
+
+// ParseDuration is time.ParseDuration for a text that may begin with days of 24 hours, as in 1d12h.
+func ParseDuration(text string) (time.Duration, error) {
+	if count, rest, found := strings.Cut(text, "d"); found {
+		if days, err := strconv.ParseUint(count, 10, 32); err == nil {
+			text = fmt.Sprintf("%dh%s", 24*days, rest)
+		}
+	}
+	return time.ParseDuration(text)
 }

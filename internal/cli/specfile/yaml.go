@@ -204,6 +204,9 @@ func convertToYAML(value []byte, exact bool) ([]byte, error) {
 	return []byte(text.EscapeControls(out.String(), '\n')), err
 }
 
+// FormatYAML converts valid JSON to YAML that is safe for terminals.
+func FormatYAML(value []byte) ([]byte, error) { return convertToYAML(value, false) }
+
 // maxIndentedDepth is the depth from which objects and lists stay JSON. Indentation grows with the square of the depth.
 const maxIndentedDepth = 16
 

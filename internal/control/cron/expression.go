@@ -4,7 +4,6 @@ package cron
 import (
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
@@ -75,19 +74,9 @@ func (e *Expression) parseWords(words []string) (err error) {
 	return e.parseFields(words)
 }
 
-// ParseDuration is time.ParseDuration for a text that may begin with days of 24 hours, as in 1d12h.
-func ParseDuration(text string) (time.Duration, error) {
-	if count, rest, found := strings.Cut(text, "d"); found {
-		if days, err := strconv.ParseUint(count, 10, 32); err == nil {
-			text = fmt.Sprintf("%dh%s", 24*days, rest)
-		}
-	}
-	return time.ParseDuration(text)
-}
-
 // parseInterval sets e.interval from the duration of @every.
 func (e *Expression) parseInterval(text string) error {
-	interval, err := ParseDuration(text)
+	interval, err := times.ParseDuration(text)
 	if err != nil || interval <= 0 || interval%time.Second != 0 {
 		return errors.New("@every needs one positive duration in whole seconds, with the units d, h, m and s, such as 90s or 1d12h")
 	}

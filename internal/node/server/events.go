@@ -306,7 +306,7 @@ func (s *server) listEvents(r *http.Request) (*eventsResponse, error) {
 	if err := events.CheckTopic(topic); err != nil {
 		return nil, badRequest("%v", err)
 	}
-	limit, err := ParseIntParam("limit", q.Get("limit"), defaultEventLimit, 1, maxEventLimit)
+	limit, err := ParseLimitParam(q, defaultEventLimit, maxEventLimit)
 	if err != nil {
 		return nil, err
 	}

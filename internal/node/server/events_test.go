@@ -290,7 +290,7 @@ func TestATopicIsShown(t *testing.T) {
 		t.Errorf("a topic without events: %d %v", status, ids)
 	}
 	for query, wantText := range map[string]string{
-		"orders?limit=0": "limit", "orders?limit=1001": "from 1 to 1000", "orders?after=x": "write it as a position", "orders?before=1": "before", "or~ders": "its topic is",
+		"orders?limit=some": "a number or all", "orders?after=x": "write it as a position", "orders?before=1": "before", "or~ders": "its topic is",
 	} {
 		if status, message, _, _ := d.get(query); status != http.StatusBadRequest || !strings.Contains(message, wantText) {
 			t.Errorf("%s: %d %s; want 400 and %q", query, status, message, wantText)

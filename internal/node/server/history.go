@@ -68,7 +68,7 @@ func (s *server) getHistory(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	filter.Moves, err = ParseIntParam("moves", q.Get("moves"), defaultMoves, 0, maxMoves)
+	filter.Moves, err = parseIntParam("moves", q.Get("moves"), defaultMoves, 0, maxMoves)
 	if err != nil {
 		return nil, err
 	}
@@ -133,11 +133,11 @@ func (s *server) getHistoryEntry(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	after, err := ParseIntParam("after", q.Get("after"), 0, 0, maxMoves)
+	after, err := parseIntParam("after", q.Get("after"), 0, 0, maxMoves)
 	if err != nil {
 		return nil, err
 	}
-	limit, err := ParseIntParam("limit", q.Get("limit"), maxPageSize, 1, maxPageSize)
+	limit, err := ParseLimitParam(q, maxPageSize, maxPageSize)
 	if err != nil {
 		return nil, err
 	}
@@ -152,14 +152,28 @@ func (s *server) getHistoryEntry(r *http.Request) (any, error) {
 func ParseTimeParam(name, text string) (time.Time, error) {
 	at, ok := times.Parse(text)
 	if !ok && text != "" {
-		return at, badRequest("%s is %q; write how long ago (10m) or a time (2026-11-24T08:00:00Z)", name, text)
+		return at, badRequest("%s is %q; write how long ago (10m, 2d) or a time (2026-11-24T08:00:00Z)", name, text)
 	}
 	return at, nil
 }
 
-// ParseIntParam parses the parameter name as an integer from lowest to highest. It returns fallback for an empty text,
+// ParseLimitParam parses the parameter limit, which takes the values of the flag --limit, and lowers it to highest. It
+// returns fallback if the parameter is empty, and a 400 error if it is invalid.
+func ParseLimitParam(q url.Values, fallback, highest int) (int, error) {
+	text := q.Get("limit")
+	if text == "" {
+		return fallback, nil
+	}
+	n, err := control.ParseLimit(text)
+	if err != nil {
+		return 0, badRequest("limit is %q; %v", text, err)
+	}
+	return min(n, highest), nil
+}
+
+// parseIntParam parses the parameter name as an integer from lowest to highest. It returns fallback for an empty text,
 // and a 400 error for an invalid one.
-func ParseIntParam(name, text string, fallback, lowest, highest int) (int, error) {
+func parseIntParam(name, text string, fallback, lowest, highest int) (int, error) {
 	if text == "" {
 		return fallback, nil
 	}

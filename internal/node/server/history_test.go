@@ -94,7 +94,7 @@ func TestHistory(t *testing.T) {
 	}
 	for path, status := range map[string]int{
 		"/v1/history?since=yesterday": 400, "/v1/history?moves=-1": 400, "/v1/history?at=x": 400, "/v1/history?sinec=1m": 400,
-		"/v1/history/999999": 404, "/v1/history/x": 400, "/v1/history/1?limit=0": 400,
+		"/v1/history/999999": 404, "/v1/history/x": 400, "/v1/history/1?limit=some": 400,
 	} {
 		if answer, body := n.request(t, "GET", path); answer.StatusCode != status {
 			t.Errorf("%s: %s %s", path, answer.Status, body)

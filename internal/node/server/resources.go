@@ -51,7 +51,7 @@ func (s *server) listResources(r *http.Request) (any, error) {
 		return nil, err
 	}
 	kind, after := q.Get("kind"), cluster.Key{}
-	limit, err := ParseIntParam("limit", q.Get("limit"), defaultPageSize, 1, maxPageSize)
+	limit, err := ParseLimitParam(q, defaultPageSize, maxPageSize)
 	if err != nil {
 		return nil, err
 	}
@@ -270,7 +270,7 @@ func (s *server) fetchRates(ctx context.Context, r *http.Request) (*rates.Report
 	if err != nil {
 		return nil, err
 	}
-	limit, err := ParseIntParam("limit", q.Get("limit"), defaultRates, 1, maxRates)
+	limit, err := ParseLimitParam(q, defaultRates, maxRates)
 	if err != nil {
 		return nil, err
 	}

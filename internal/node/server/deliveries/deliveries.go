@@ -136,7 +136,7 @@ func (h *handlers) listDeliveries(r *http.Request, id string) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	limit, err := server.ParseIntParam("limit", q.Get("limit"), defaultLimit, 1, maxLimit)
+	limit, err := server.ParseLimitParam(q, defaultLimit, maxLimit)
 	if err != nil {
 		return nil, err
 	}
