@@ -106,7 +106,7 @@ func TestEvents(t *testing.T) {
 		"nothing":                           {"POSITION"},
 		"nothing -o json":                   {"[]"},
 		"orders --limit 0":                  {"/orders/a", "/orders/c"},
-		"orders --limit all -o yaml":        {"---\n- ", "  id: a\n", "  id: c\n"},
+		"orders --limit all -o yaml":        {"---\n- id: a\n", "- id: c\n"},
 		"orders --after x":                  {"write it as a position"},
 		"or/ders":                           {"its topic is"},
 		"orders --after 1000000000 -o json": {"[]"},

@@ -212,13 +212,6 @@ var situations = []struct {
 	{"webhook/crashed", `{"url":"http://127.0.0.1:1/","topics":["none"],"requires":{"node":"doomed"}}`, "pending", "pending", false},
 }
 
-// specsBeforeUpdate are the valid specs that some of the situations run first, with the phases that they reach.
-var specsBeforeUpdate = map[string]struct{ spec, phase string }{
-	"webhook/updated": {`{"url":"http://127.0.0.1:1/","topics":["none"]}`, "running"},
-	"job/garbled":     {`{}`, "running"},
-	"websocket/both":  {`{"url":"ws://127.0.0.1:1/"}`, "troubled"},
-}
-
 // Every interface, on every node, reports the same phase and holder, and selects the same resources by the same words.
 func TestInterfacesAgree(t *testing.T) {
 	c := newInterfaces(t)
@@ -231,7 +224,12 @@ func TestInterfacesAgree(t *testing.T) {
 	doomed.Worker.Kill()
 	c.expectDrm(0, "uncordoned", "uncordon", "a")
 	c.expectDrm(0, "uncordoned", "uncordon", "b")
-	for name, before := range specsBeforeUpdate {
+	// These run a valid spec before they get that of their situation. The websocket fails with a 404.
+	for name, before := range map[string]struct{ spec, phase string }{
+		"webhook/updated": {fmt.Sprintf(`{"url":%q,"topics":["none"]}`, c.urls[0]), "running"},
+		"job/garbled":     {`{}`, "running"},
+		"websocket/both":  {fmt.Sprintf(`{"url":"ws%s/none"}`, strings.TrimPrefix(c.urls[0], "http")), "troubled"},
+	} {
 		c.must(c.Put(c.ctx, "resources/"+name, before.spec))
 		c.await(name, before.phase)
 	}
