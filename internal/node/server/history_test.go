@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strings"
 	"sync"
 	"testing"
@@ -185,4 +186,13 @@ func TestChanges(t *testing.T) {
 	old := n.openChanges(t, server, "0")
 	defer old.close()
 	old.expect("reset {}")
+}
+
+// The parameter limit takes the values of the flag --limit, and never exceeds the maximum of its route.
+func TestLimitParam(t *testing.T) {
+	for text, want := range map[string]int{"": 20, "7": 7, "101": 100, "0": 100, "-1": 100, "all": 100} {
+		if got, err := ParseLimitParam(url.Values{"limit": {text}}, 20, 100); got != want || err != nil {
+			t.Errorf("limit=%s is %d, %v; want %d", text, got, err, want)
+		}
+	}
 }

@@ -174,7 +174,6 @@ func TestErrors(t *testing.T) {
 		{"id that can't be", "GET", "/v1/resources/websocket/a%20b", 400, "is not allowed"},
 		{"id with a slash", "GET", "/v1/resources/websocket/a%2Fb", 400, "is not allowed"},
 		{"kind that can't be", "GET", "/v1/resources?kind=a%2Fb", 400, "kind:"},
-		{"limit no number", "GET", "/v1/resources?limit=all", 400, "from 1 to 5000"},
 		{"limit not a number", "GET", "/v1/resources?limit=some", 400, "a number or all"},
 		{"after no key", "GET", "/v1/resources?after=r1", 400, "KIND/ID"},
 		{"parameter misspelt", "GET", "/v1/resources?kinds=redis", 400, "valid parameters: kind, state, limit, after"},
