@@ -25,7 +25,7 @@ func TestCompletion(t *testing.T) {
 		"drain |":                       "ams-1 fra-1",
 		"publish o|":                    "orders",
 		"get --prefix /y/ |":            "",
-		"get -o |":                      "table json yaml",
+		"get -o |":                      "table text json yaml",
 		"get --state back|":             "backing_off",
 		"validate --kind re|":           "redis",
 		"schema webs|":                  "websocket",

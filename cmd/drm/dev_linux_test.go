@@ -153,7 +153,15 @@ func TestDevFeedAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	address := busy.Addr().String()
-	code, _, stderr := callDRM(nil, "dev", "--etcd-listen", "127.0.0.1:0", "--listen", "127.0.0.1:0", "--feed-listen", address)
+	cmd := newDRMCmd([]string{"TMPDIR=" + t.TempDir()}, "dev", "--etcd-listen", "127.0.0.1:0", "--listen", "127.0.0.1:0", "--feed-listen", address)
+	var output strings.Builder
+	cmd.Stderr = &output
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer time.AfterFunc(testTimeout, func() { _ = cmd.Process.Kill() }).Stop() // a cluster that has started never exits
+	_ = cmd.Wait()
+	code, stderr := cmd.ProcessState.ExitCode(), output.String()
 	if code != exitError || !strings.Contains(stderr, address+": address already in use") || !strings.Contains(stderr, "--feed-listen") {
 		t.Errorf("code %d: %s; want an error that names the address and the flag", code, stderr)
 	}

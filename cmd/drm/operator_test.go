@@ -20,7 +20,7 @@ func TestOperatorsCommandLines(t *testing.T) {
 		{"explain a/b/c", exitUsage, `'/' is not allowed`},
 		{"get websocket/", exitUsage, "invalid resource name"},
 		{"rebalance", exitUsage, "--dry-run"},
-		{"get -o toml", exitUsage, "one of table, json"},
+		{"get -o toml", exitUsage, "one of table, text, json, yaml"},
 		{"nodes --prefix /drm", exitConfig, "must end in /"},
 		{"nodes --endpoints 127.0.0.1:1", exitUnreachable, "reached at 127.0.0.1:1"},
 		{"nodes --env-file /nowhere", exitConfig, "read --env-file: open /nowhere"},

@@ -166,8 +166,10 @@ func TestSearchesAgree(t *testing.T) {
 		evaluate[any](b, fmt.Sprintf(`location.hash = '#/list?%s'`, query))
 		b.waitFor(fmt.Sprintf(`document.querySelector('q')?.textContent === %q && document.querySelector('tbody td')?.textContent.startsWith(%q)`, query, phase))
 	}
-	queries := []string{"kind:web", "kind:redis", "id:trades", "Shop", "node:nobody", "kind:websocket state:Running", "state:done,paused", "phase:pending",
-		"state:troubled,-nobody,-over", "state:-running"}
+	queries := []string{
+		"kind:web", "kind:redis", "id:trades", "Shop", "node:nobody", "kind:websocket state:Running", "state:done,paused", "phase:pending",
+		"state:troubled,-nobody,-over", "state:-running",
+	}
 	for _, word := range control.StateWords() {
 		if word != "failed" && word != "moving" { // these come and go during the test
 			queries = append(queries, "state:"+word)
