@@ -52,17 +52,16 @@ func (s *Store) Check(ctx context.Context) (warnings []string, err error) {
 	for _, e := range unreachable {
 		warnings = append(warnings, fmt.Sprintf("one endpoint is unavailable: %v", e))
 	}
+	// A user who may only read gets this warning too.
+	w, historyErr := s.checkCompaction(ctx)
+	warnings = append(warnings, w...)
 	if err := s.checkAccess(ctx); err != nil {
 		if alarm := s.alarmFromError(err); alarm != nil {
 			return warnings, fmt.Errorf("use prefix %s: %w", s.cfg.Prefix, alarm)
 		}
 		return warnings, s.wrapError(fmt.Sprintf("use prefix %s", s.cfg.Prefix), err)
 	}
-	w, err := s.checkCompaction(ctx)
-	if err != nil {
-		return warnings, s.wrapError("read history", err)
-	}
-	return append(warnings, w...), nil
+	return warnings, s.wrapError("read history", historyErr)
 }
 
 // memberStatus is the result of a status request to one member.

@@ -27,7 +27,8 @@ func newDoctor(p process) *cobra.Command {
 			"             loops (3 crashes in 20 minutes)\n" +
 			"  schedules  failed, missed, overdue and overlong runs, and schedules that no process has\n" +
 			"  TLS        certificates that expire within 14 days, including this command's own for etcd\n\n" +
-			"A cluster without a running node is critical, unless it has schedules and no resources.\n\n" +
+			"A cluster without a running node is critical, unless it has schedules and no resources. Read\n" +
+			"permission in etcd is enough for every check except that of the nodes' write permission.\n\n" +
 			"Exit codes follow the convention of Nagios and Icinga plugins: 0 ok, 1 warning, 2 critical, 3\n" +
 			"unknown. Unlike other commands, it exits with 2 if etcd is unreachable, and with 3 after a usage\n" +
 			"error. Its only write to etcd is a temporary lease.",

@@ -256,6 +256,8 @@ func TestDoctorOfEtcd(t *testing.T) {
 		}
 	}
 	_, of = callDoctor(t, env, "--user", "eve:pass")
+	expectFinding(t, of("rights"), diagnose.OK, "not checked")
+	_, of = callDoctor(t, env, "--user", "eve:pass", "--prefix", "/other/")
 	expectFinding(t, of("rights"), diagnose.Critical, "permission denied")
 }
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"math/rand/v2"
 	"net/url"
@@ -103,6 +104,9 @@ func (d *doctor) checkEtcd(ctx context.Context) (usable bool) {
 		d.addFinding("version", Critical, "upgrade etcd", "%v", err)
 	case errors.Is(err, lease.ErrAlarm):
 		d.addFinding("alarm", Critical, "follow the runbook of DrmEtcdAlarm", "%v", err)
+	case errors.Is(err, fs.ErrPermission) && d.canReadPrefix(ctx):
+		d.addFinding("etcd", OK, "", "etcd is reachable, its version is supported, and the user can read all keys under %s", d.store.Prefix())
+		d.addFinding("rights", OK, "", "not checked: nodes must write all keys under %s, which this user may not; to check that, use a node's credentials", d.store.Prefix())
 	case errors.Is(err, cluster.ErrRefused):
 		d.addFinding("rights", Critical, "etcdctl role grant-permission ROLE readwrite --prefix "+d.store.Prefix(), "%v", err)
 	default:
@@ -110,6 +114,12 @@ func (d *doctor) checkEtcd(ctx context.Context) (usable bool) {
 		return false
 	}
 	return !errors.Is(err, lease.ErrUnfit)
+}
+
+// canReadPrefix reports whether the user may read all of the cluster's keys, which is enough for the other checks.
+func (d *doctor) canReadPrefix(ctx context.Context) bool {
+	_, _, err := d.store.Count(ctx, lease.Range{})
+	return err == nil
 }
 
 const (
@@ -128,7 +138,7 @@ const (
 // checkSpace checks the size of etcd's database against its quota.
 func (d *doctor) checkSpace(ctx context.Context) {
 	space, err := d.store.Space(ctx)
-	const remedy = "enable compaction in etcd (--auto-compaction-retention=5m), defragment it, or raise --quota-backend-bytes"
+	const remedy = "enable compaction in etcd (--auto-compaction-retention=5m), defragment one member at a time as in docs/etcd.md, or raise --quota-backend-bytes"
 	switch {
 	case err != nil:
 		d.addFinding("quota", Unknown, "allow the user to read the status of etcd's members, or upgrade etcd", "%v", err)
