@@ -17,13 +17,12 @@ import (
 	"syscall"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/pkg/v3/proxy"
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
 	"github.com/drm-cluster/drm/measure"
-	"github.com/drm-cluster/drm/test/builddir"
+	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/ports"
 )
 
@@ -53,11 +52,9 @@ func (s *stage) newExecWrapper() wrapper {
 
 // findEtcdWrappers returns drm exec and etcdctl lock, in that order, with the same TTL and otherwise their defaults.
 func (s *stage) findEtcdWrappers(ctx context.Context) ([]wrapper, error) {
-	etcdctl, err := exec.LookPath("etcdctl")
+	etcdctl, err := etcdtest.FindEtcdctl(ctx)
 	if err != nil {
-		if etcdctl, err = buildEtcdctl(ctx); err != nil {
-			return nil, err
-		}
+		return nil, err
 	}
 	return []wrapper{
 		s.newExecWrapper(),
@@ -65,27 +62,6 @@ func (s *stage) findEtcdWrappers(ctx context.Context) ([]wrapper, error) {
 			return []string{"lock", lock, "--endpoints=" + endpoint, fmt.Sprintf("--ttl=%.0f", s.b.ttl.Seconds()), "--"}
 		}},
 	}, nil
-}
-
-// buildEtcdctl builds and caches the etcdctl that matches drm's etcd client. It uses a module of its own, because
-// go install refuses the replace directives in etcdctl's go.mod.
-func buildEtcdctl(ctx context.Context) (string, error) {
-	dir, unlock, err := builddir.Lock("etcdctl-" + version.Version)
-	if err != nil {
-		return "", err
-	}
-	defer unlock()
-	program := filepath.Join(dir, "etcdctl")
-	if _, err := os.Stat(program); err == nil {
-		return program, nil
-	}
-	build := exec.CommandContext(ctx, "sh", "-c", `rm -f go.mod && go mod init build && go get "$0@v$1" && go build -o etcdctl "$0"`,
-		"go.etcd.io/etcd/etcdctl/v3", version.Version)
-	build.Dir = dir
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build etcdctl, which is not on PATH: %w\n%s", err, out)
-	}
-	return program, nil
 }
 
 // measureExec times "true" under a free lock. The wrappers take turns, so that other load affects both alike.

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/test/ports"
@@ -153,7 +154,7 @@ func (m *Member) Reconfigure(flags ...string) {
 	m.WaitReady()
 }
 
-// WaitReady waits until the member serves a linearizable read.
+// WaitReady waits until the member serves a linearizable read, or asks for a login.
 func (m *Member) WaitReady() {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
@@ -163,7 +164,7 @@ func (m *Member) WaitReady() {
 		once, stop := context.WithTimeout(ctx, time.Second)
 		_, err := client.Get(once, "etcdtest", clientv3.WithCountOnly())
 		stop()
-		if err == nil {
+		if err == nil || errors.Is(err, rpctypes.ErrUserEmpty) {
 			return
 		}
 		if ctx.Err() != nil {
