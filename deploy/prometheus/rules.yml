@@ -91,7 +91,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "etcd is {{ $value | humanizePercentage }} full. A full etcd prevents failover."
-          description: "Compact and defragment etcd, lower the retention of trim/topics, or raise --quota-backend-bytes."
+          description: "Compact etcd and defragment one member at a time, lower the retention of trim/topics, or raise --quota-backend-bytes."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdnearlyfull
 
       - alert: DrmEtcdAlarm
@@ -275,7 +275,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize }} events were deleted in the last hour before every webhook had delivered them ({{ $labels.reason }})."
-          description: "\"drm get webhook\" shows which webhooks are behind. Fix or remove them, or raise that limit in the resource trim/topics."
+          description: "\"drm top\" shows which webhooks are behind. Fix or remove them, or raise that limit in the resource trim/topics."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmeventslost
 
       - alert: DrmDeliveriesInDoubt

@@ -86,7 +86,7 @@ tests:
           - exp_labels: {severity: warning, job: drm}
             exp_annotations:
               summary: "etcd is 85% full. A full etcd prevents failover."
-              description: "Compact and defragment etcd, lower the retention of trim/topics, or raise --quota-backend-bytes."
+              description: "Compact etcd and defragment one member at a time, lower the retention of trim/topics, or raise --quota-backend-bytes."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdnearlyfull
       - {eval_time: 21m, alertname: DrmEtcdNearlyFull, exp_alerts: []}
       - eval_time: 29m
@@ -95,7 +95,7 @@ tests:
           - exp_labels: {severity: warning, job: drm}
             exp_annotations:
               summary: "etcd is 97% full. A full etcd prevents failover."
-              description: "Compact and defragment etcd, lower the retention of trim/topics, or raise --quota-backend-bytes."
+              description: "Compact etcd and defragment one member at a time, lower the retention of trim/topics, or raise --quota-backend-bytes."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdnearlyfull
       - {eval_time: 37m, alertname: DrmEtcdNearlyFull, exp_alerts: []}
 
@@ -357,7 +357,7 @@ tests:
           - exp_labels: {severity: warning, job: drm, reason: max_events}
             exp_annotations:
               summary: "3 events were deleted in the last hour before every webhook had delivered them (max_events)."
-              description: "\"drm get webhook\" shows which webhooks are behind. Fix or remove them, or raise that limit in the resource trim/topics."
+              description: "\"drm top\" shows which webhooks are behind. Fix or remove them, or raise that limit in the resource trim/topics."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmeventslost
       - eval_time: 5m
         alertname: DrmViewDiffers
