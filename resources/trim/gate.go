@@ -82,7 +82,7 @@ func (g *Gate) Full(ctx context.Context, topic string) error {
 	if !g.isBacklogged(s, topic) {
 		return nil
 	}
-	return fmt.Errorf("no webhook keeps up with topic %s: each has a backlog of more than %d events; retry later, and see drm get webhook for the backlogs",
+	return fmt.Errorf("no webhook keeps up with topic %s: each has a backlog of more than %d events; retry later, and see drm top for the backlogs",
 		topic, g.maxBacklog)
 }
 

@@ -34,8 +34,10 @@ const (
 	monitorConfig = `
 global: {scrape_interval: 1s, evaluation_interval: 1s}
 rule_files: [rules.yml]
-scrape_configs: [{job_name: drm, file_sd_configs: [{files: [targets.json]}]}]
+scrape_configs:
+  - {job_name: drm, authorization: {credentials: ` + scrapeToken + `}, file_sd_configs: [{files: [targets.json]}]}
 `
+	scrapeToken = "the-token-of-prometheus"
 	// lifeline runs Prometheus and kills it when the script's standard input is closed, so that it never outlives the
 	// test process.
 	lifeline = `"$@" </dev/null & cat >/dev/null; kill -9 $!; wait $!`
