@@ -295,10 +295,10 @@ var outageSituations = []situation{
 		section: "DrmNoTerm", adapt: []string{"[1m]", "[3s]"},
 		cause: func(s *site) {
 			s.must(s.Put(s.ctx, "schedules/backup", `{"expression":"@every 240000h","due":"2024-10-04T00:00:00Z"}`))
-			// On a busy machine, a node may stop its resources too slowly, and be killed. This one has none to stop.
-			s.must(s.Put(s.ctx, "cordons/n5", "spare"))
-			s.startScraped("n5")
-			s.awaitQuery("drm_cluster_schedules > 0", time.Now())
+			// On a busy machine, a fenced node may take over a second to stop, and be killed. This one has its --grace.
+			_, err := s.LaunchWork("n5", "job", []string{"true"}, "--listen="+s.addresses["n5"], "--ttl=40s", "--grace=8s")
+			s.must(err)
+			s.awaitQuery(`drm_cluster_schedules > 0 and drm_lease_trust_seconds{instance="n5"} > 0`, time.Now())
 			s.etcd.Members[1].Kill()
 			s.etcd.Members[2].Kill()
 		},
@@ -313,13 +313,11 @@ var outageSituations = []situation{
 		after:   func(s *site) { s.awaitLog("the metrics omit the schedules") },
 	},
 	{
-		section: "DrmNodeFenced",
+		section: "DrmNodeFenced", adapt: []string{"drm_fenced_total", `drm_fenced_total{instance="n5"}`},
 		after: func(s *site) {
 			s.etcd.Members[1].Restart()
 			s.etcd.Members[2].Restart()
-			s.etcd.Members[0].WaitReady()
-			s.must(s.Delete(s.ctx, "cordons/n5"))
-			s.awaitAllHeld(4)
+			s.awaitQuery(`drm_lease_trust_seconds{instance="n5"} > 0`, time.Now())
 		},
 	},
 	{
