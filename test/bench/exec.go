@@ -52,7 +52,7 @@ func (s *stage) newExecWrapper() wrapper {
 
 // findEtcdWrappers returns drm exec and etcdctl lock, in that order, with the same TTL and otherwise their defaults.
 func (s *stage) findEtcdWrappers(ctx context.Context) ([]wrapper, error) {
-	etcdctl, err := etcdtest.FindEtcdctl(ctx)
+	etcdctl, err := etcdtest.FindTool(ctx, "etcdctl")
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/manual"
 )
 
 const (
@@ -60,7 +61,7 @@ func (s *site) freeHistory() {
 	// With a member down, defragmenting another would cost the quorum.
 	down := s.etcd.Members[(s.findLeader()+1)%3]
 	down.Kill()
-	s.expectShell("root", findBlocks(s.t, "etcd.md", "Defragmentation", 1)[0]+"test $? -ne 0 -a ! -e defragmented", 0, "")
+	s.expectShell("root", manual.ReadBlocks(s.t, "etcd.md", "Defragmentation", 1)[0]+"test $? -ne 0 -a ! -e defragmented", 0, "")
 	down.Restart()
 	down.WaitReady()
 	s.freeSpace(true)
@@ -70,7 +71,7 @@ func (s *site) raiseQuotaAndTrim() {
 	s.fillWithEvents()
 	s.freeSpace(false)
 	s.expectShell("root", `drm put trim/topics '{"max_events":1}'`, 69, "NOSPACE")
-	steps := findBlocks(s.t, "etcd.md", "When live events fill the quota", 3)
+	steps := manual.ReadBlocks(s.t, "etcd.md", "When live events fill the quota", 3)
 	leader := s.findLeader()
 	for i := range 3 {
 		s.expectShell("root", steps[0], 0, "NOSPACE")
@@ -84,7 +85,7 @@ func (s *site) raiseQuotaAndTrim() {
 
 func (s *site) deleteTopic() {
 	resume := s.fillWithEvents()
-	step := findBlocks(s.t, "etcd.md", "When live events fill the quota", 3)[2]
+	step := manual.ReadBlocks(s.t, "etcd.md", "When live events fill the quota", 3)[2]
 	s.expectShell("root", strings.ReplaceAll(step, "TOPIC", "orders"), 0, `(?m)^\d{2,}$`)
 	s.freeSpace(true)
 	resume()
@@ -111,7 +112,7 @@ func (s *site) fillWithEvents() (resume func()) {
 // ends the alarm only then, as the section says.
 func (s *site) freeSpace(wantFreed bool) {
 	s.t.Helper()
-	steps := findBlocks(s.t, "etcd.md", "Free space (NOSPACE)", 3)
+	steps := manual.ReadBlocks(s.t, "etcd.md", "Free space (NOSPACE)", 3)
 	s.expectShell("root", steps[0], 0, "compacted revision")
 	s.defragment()
 	s.expectShell("root", steps[1], 0, "DB SIZE")
@@ -131,7 +132,7 @@ func (s *site) freeSpace(wantFreed bool) {
 // follower.
 func (s *site) defragment() {
 	s.t.Helper()
-	s.expectShell("root", findBlocks(s.t, "etcd.md", "Defragmentation", 1)[0], 0, "All members are defragmented")
+	s.expectShell("root", manual.ReadBlocks(s.t, "etcd.md", "Defragmentation", 1)[0], 0, "All members are defragmented")
 	output, _ := s.runShell("root", "sort defragmented; rm defragmented")
 	var want []string
 	for _, endpoint := range s.etcd.Endpoints() {

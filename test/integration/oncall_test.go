@@ -23,6 +23,7 @@ import (
 
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/manual"
 	"github.com/drm-cluster/drm/test/ports"
 )
 
@@ -57,7 +58,7 @@ func newSite(t *testing.T, members int, etcdFlags ...string) *site {
 	s.world = newWorld(t, s.etcd.Endpoints(), "--user=drm:pass", "--access-file="+access)
 	s.must(os.WriteFile(access, []byte(accessFile), 0o600))
 	var err error
-	s.etcdctl, err = etcdtest.FindEtcdctl(s.ctx)
+	s.etcdctl, err = etcdtest.FindTool(s.ctx, "etcdctl")
 	s.must(err)
 	for i := range 5 {
 		s.addresses[nodeID(i)] = ports.Take(t, "127.0.0.1")
@@ -69,13 +70,13 @@ func newSite(t *testing.T, members int, etcdFlags ...string) *site {
 // enableAuth creates the roles of docs/etcd.md, turns authentication on, and logs the world's client in as root.
 func (s *site) enableAuth() {
 	check := func(_ any, err error) { s.t.Helper(); s.must(err) }
-	manual := readManual(s.t, "etcd.md") + "\netcdctl role add root"
-	for _, role := range regexp.MustCompile(`(?m)^etcdctl role add (\S+)`).FindAllStringSubmatch(manual, -1) {
+	page := manual.ReadPage(s.t, "etcd.md") + "\netcdctl role add root"
+	for _, role := range regexp.MustCompile(`(?m)^etcdctl role add (\S+)`).FindAllStringSubmatch(page, -1) {
 		check(s.Client.RoleAdd(s.ctx, role[1]))
 		check(s.Client.UserAdd(s.ctx, role[1], "pass"))
 		check(s.Client.UserGrantRole(s.ctx, role[1], role[1]))
 	}
-	for _, g := range regexp.MustCompile(`(?m)^etcdctl role grant-permission (\S+) (\w+) --prefix (\S+)`).FindAllStringSubmatch(manual, -1) {
+	for _, g := range regexp.MustCompile(`(?m)^etcdctl role grant-permission (\S+) (\w+) --prefix (\S+)`).FindAllStringSubmatch(page, -1) {
 		mode, err := clientv3.StrToPermissionType(g[2])
 		s.must(err)
 		check(s.Client.RoleGrantPermission(s.ctx, g[1], g[3], clientv3.GetPrefixRangeEnd(g[3]), mode))
@@ -188,41 +189,4 @@ func (s *site) fillEtcd(keyOf func(i int) string, enough func() bool) {
 		}
 		s.must(err)
 	}
-}
-
-// readManual returns a page of docs/.
-func readManual(t *testing.T, page string) string {
-	t.Helper()
-	text, err := os.ReadFile("../../docs/" + page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
-}
-
-// readSections returns the text below each heading of a page of docs/.
-func readSections(t *testing.T, page string) map[string]string {
-	t.Helper()
-	sections := map[string]string{}
-	for _, section := range regexp.MustCompile(`(?m)^#+ `).Split(readManual(t, page), -1)[1:] {
-		heading, text, _ := strings.Cut(section, "\n")
-		sections[heading] = text
-	}
-	return sections
-}
-
-// shellBlock matches a fenced block of commands.
-var shellBlock = regexp.MustCompile("(?s)```sh\n(.*?)```")
-
-// findBlocks returns the fenced blocks of commands in a section, which must have n of them.
-func findBlocks(t *testing.T, page, heading string, n int) []string {
-	t.Helper()
-	var blocks []string
-	for _, found := range shellBlock.FindAllStringSubmatch(readSections(t, page)[heading], -1) {
-		blocks = append(blocks, found[1])
-	}
-	if len(blocks) != n {
-		t.Fatalf("%q in %s has %d blocks of commands, and the test runs %d", heading, page, len(blocks), n)
-	}
-	return blocks
 }

@@ -18,6 +18,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/manual"
 )
 
 // stage is a cluster on which situations follow each other. Each begins with what the previous one has left.
@@ -55,12 +56,12 @@ var isCommand = regexp.MustCompile(`^((sudo )?(drm|etcdctl|etcdutl|curl|openssl)
 
 // findCommands returns the distinct commands in a section's inline code and blocks, sorted.
 func findCommands(section string) (commands []string) {
-	for _, block := range shellBlock.FindAllStringSubmatch(section, -1) {
+	for _, block := range manual.FencedBlock.FindAllStringSubmatch(section, -1) {
 		for line := range strings.Lines(block[1]) {
 			commands = append(commands, strings.TrimSpace(line))
 		}
 	}
-	for _, code := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(shellBlock.ReplaceAllString(section, ""), -1) {
+	for _, code := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(manual.FencedBlock.ReplaceAllString(section, ""), -1) {
 		if text := strings.Join(strings.Fields(code[1]), " "); isCommand.MatchString(text) {
 			commands = append(commands, text)
 		}
@@ -96,7 +97,7 @@ func readAlerts(t *testing.T) map[string]string {
 // Every alert has a situation in stages, and every command of docs/runbooks.md a step.
 func TestRunbooksAreCovered(t *testing.T) {
 	t.Parallel()
-	sections, tested := readSections(t, "runbooks.md"), map[string][]string{}
+	sections, tested := manual.ReadSections(t, "runbooks.md"), map[string][]string{}
 	for _, stage := range stages {
 		for _, situation := range stage.situations {
 			commands := append([]string{}, tested[situation.section]...)

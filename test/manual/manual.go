@@ -13,25 +13,35 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
-var (
-	heading     = regexp.MustCompile(`(?m)^#+ `)
-	fencedBlock = regexp.MustCompile("(?ms)^```\\w*\n(.*?)^```")
-)
+// FencedBlock matches a fenced block, also in a list. Its group is the block's text.
+var FencedBlock = regexp.MustCompile("(?ms)^ *```\\w*\n(.*?)^ *```")
 
-// ReadBlocks returns the fenced blocks below a heading of a page, and fails the test unless there are n. The test's
-// package must be a directory of test/.
-func ReadBlocks(t testing.TB, page, title string, n int) (blocks []string) {
+// ReadPage returns a page of docs/. The test's package must be a directory of test/.
+func ReadPage(t testing.TB, page string) string {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/" + page)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, section := range heading.Split(string(text), -1) {
-		if strings.HasPrefix(section, title+"\n") {
-			for _, found := range fencedBlock.FindAllStringSubmatch(section, -1) {
-				blocks = append(blocks, found[1])
-			}
-		}
+	return string(text)
+}
+
+// ReadSections returns the text below each heading of a page.
+func ReadSections(t testing.TB, page string) map[string]string {
+	t.Helper()
+	sections := map[string]string{}
+	for _, section := range regexp.MustCompile(`(?m)^#+ `).Split(ReadPage(t, page), -1)[1:] {
+		heading, text, _ := strings.Cut(section, "\n")
+		sections[heading] = text
+	}
+	return sections
+}
+
+// ReadBlocks returns the fenced blocks below a heading of a page, and fails the test unless there are n.
+func ReadBlocks(t testing.TB, page, title string, n int) (blocks []string) {
+	t.Helper()
+	for _, found := range FencedBlock.FindAllStringSubmatch(ReadSections(t, page)[title], -1) {
+		blocks = append(blocks, found[1])
 	}
 	if len(blocks) != n {
 		t.Fatalf("%q in %s has %d blocks, want %d", title, page, len(blocks), n)
