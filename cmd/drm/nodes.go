@@ -68,8 +68,8 @@ func nodeReason(n control.Node) string {
 		return restrictionReason(n.NodeInfo)
 	}
 	why := describeFate(n.Down)
-	if c := restrictionReason(n.NodeInfo); c != "" {
-		why += "; cordoned: " + c
+	if n.Cordon != nil {
+		why += "; cordoned: " + restrictionReason(n.NodeInfo)
 	}
 	return why
 }

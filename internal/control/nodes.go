@@ -65,6 +65,8 @@ func (c *Client) Nodes(ctx context.Context, s *cluster.Snapshot) ([]Node, error)
 	if err != nil {
 		return nil, err
 	}
+	// A node that is down may also be in the view as gone, until its leases expire.
+	nodes = slices.DeleteFunc(nodes, func(n Node) bool { return slices.ContainsFunc(down, func(d Node) bool { return d.ID == n.ID }) })
 	nodes = append(nodes, down...)
 	cordons := s.Cordons()
 	for i, n := range nodes {
