@@ -183,7 +183,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} resources are unassigned because their spec or key cannot be parsed."
+          summary: "{{ $value }} resources are unassigned because their specs cannot be parsed."
           description: "GET /v1/cluster lists the resources and their errors."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmunreadableresources
 

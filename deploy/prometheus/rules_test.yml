@@ -172,7 +172,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm}
             exp_annotations:
-              summary: "2 resources are unassigned because their spec or key cannot be parsed."
+              summary: "2 resources are unassigned because their specs cannot be parsed."
               description: "GET /v1/cluster lists the resources and their errors."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmunreadableresources
 

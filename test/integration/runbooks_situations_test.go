@@ -264,7 +264,10 @@ var nodeSituations = []situation{
 			s.putResources(4, 12)
 		},
 		steps: []step{{command: "drm nodes", want: `n4 +ailing .*resources fail here`}},
-		after: func(s *site) { s.crash("n4") },
+		after: func(s *site) {
+			s.crash("n4")
+			s.expectShell(onCallRole, "drm nodes | grep ^n4", 0, `^n4 +down .*it held [^;]*\n$`) // one row, and no cordon
+		},
 	},
 	{
 		section: "DrmAllNodesGone",
@@ -361,6 +364,7 @@ var fullSituations = []situation{
 		},
 		steps: []step{{command: "drm doctor", code: 2, want: `^drm CRITICAL - alarm.*NOSPACE`}},
 	},
+	{section: "DrmEtcdAlarm", steps: []step{{command: "etcdctl alarm list", want: `alarm:NOSPACE`}}},
 	{
 		section: "DrmNoTerm", adapt: []string{"[1m]", "[3s]"},
 		cause: func(s *site) {
