@@ -104,6 +104,9 @@ type Access struct {
 	CertFile, KeyFile string
 	// ClientCAFile has the CAs of client certificates and of the other nodes (--listen-client-ca).
 	ClientCAFile string
+	// NodeCAFile has further CAs of the other nodes (--node-cacert). A node also trusts the CAs in its CertFile, and its
+	// issuer in a ca.crt beside that file.
+	NodeCAFile string
 	// ReadOnly refuses all writes over HTTP (--read-only).
 	ReadOnly bool
 }
@@ -165,7 +168,7 @@ func (o *Options) nodeConfig() (node.Config, error) {
 		OutageErrors: []error{ErrFenced, ErrUnknownOutcome},
 
 		Log: o.Log, Registerer: o.Registerer, Hosts: o.Hosts, Environment: o.Environment,
-		Access: server.AccessOptions{RightsFile: a.File, CertFile: a.CertFile, KeyFile: a.KeyFile, ClientCAFile: a.ClientCAFile, ReadOnly: a.ReadOnly},
+		Access: server.AccessOptions{RightsFile: a.File, CertFile: a.CertFile, KeyFile: a.KeyFile, ClientCAFile: a.ClientCAFile, NodeCAFile: a.NodeCAFile, ReadOnly: a.ReadOnly},
 	}
 	if o.WaitForEtcd {
 		cfg.WaitForEtcd = node.WaitWhileUnreachable(etcd.Endpoints)

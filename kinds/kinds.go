@@ -120,9 +120,12 @@ func (o Options) newExtension(env node.Env) node.Extension {
 		ext.Labels = map[string]string{cluster.ReceiveLabel: "true"}
 		ext.Observers, ext.Services = append(ext.Observers, check.observe), append(ext.Services, check.run)
 	}
+	trackRun, trackStop, readCertificates := resources.TrackCertificates()
+	ext.Observers, ext.Certificates = append(ext.Observers, trackStop), readCertificates
 	ext.BeforeRun = func(c cluster.Claim) {
 		if all[c.Key.Kind] != nil {
 			resources.TellFiles(c, e.log)
+			trackRun(c)
 		}
 	}
 	ext.Close = func() {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -12,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/certs"
 )
 
 // largeHistory is the revision from which an etcd that has never compacted is considered misconfigured, not just new.
@@ -47,6 +49,9 @@ func (s *Store) Check(ctx context.Context) (warnings []string, err error) {
 		warnings = append(warnings, w...)
 	}
 	if len(unreachable) == len(statuses) {
+		if slices.ContainsFunc(s.currentMembers(), func(m *member) bool { return m.tls.recentRefusal() != nil }) {
+			return warnings, &shortError{"reach etcd: " + errors.Join(unreachable...).Error(), append(unreachable, certs.ErrRefused)}
+		}
 		return warnings, fmt.Errorf("reach etcd: %w; check the address and the scheme (http or https)", errors.Join(unreachable...))
 	}
 	for _, e := range unreachable {
@@ -220,9 +225,13 @@ func (s *Store) Space(ctx context.Context) (Space, error) {
 	return Space{status.GetDbSizeInUse(), status.GetDbSize(), status.GetDbSizeQuota()}, s.wrapError("read etcd's database size", err)
 }
 
-// Trouble returns an error, with advice, if etcd is reachable but unusable because of an alarm or a refused login.
-// Otherwise it returns nil. It doesn't block: an alarm is known once a request has hit it, or within Config.TendEvery.
+// Trouble returns an error, with advice, if etcd is reachable but unusable because of an alarm, a refused login or a
+// certificate. Otherwise it returns nil. It doesn't block: an alarm is known once a request has hit it, or within
+// Config.TendEvery.
 func (s *Store) Trouble() error {
+	if err := s.findCertificateOutage(); err != nil {
+		return err
+	}
 	if err := s.account.loginError(); err != nil {
 		return fmt.Errorf("etcd refuses the login: %w; %s", err, s.adviceFor(err))
 	}

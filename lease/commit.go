@@ -180,11 +180,19 @@ func (s *Store) sendTxn(ctx context.Context, request *pb.TxnRequest) (*pb.TxnRes
 // errNotSent means that a request was not sent because its member is not connected.
 var errNotSent = errors.New("no connection")
 
+// explainNotSent returns errNotSent for m, with the reason if that is a certificate.
+func (m *member) explainNotSent() error {
+	if refusal := m.tls.recentRefusal(); refusal != nil {
+		return fmt.Errorf("%w to %w", errNotSent, refusal)
+	}
+	return fmt.Errorf("%w to %s", errNotSent, m.endpoint)
+}
+
 // sendTxnTo sends a transaction to one member, and checks the response for signs of a restore. It returns errNotSent if
 // the member is not connected.
 func (s *Store) sendTxnTo(ctx context.Context, m *member, request *pb.TxnRequest) (*pb.TxnResponse, error) {
 	if !m.requests.awaitConnected(ctx) {
-		return nil, fmt.Errorf("%w to %s", errNotSent, m.endpoint)
+		return nil, m.explainNotSent()
 	}
 	var response *pb.TxnResponse
 	before, err := s.restore.checkpoint()

@@ -18,7 +18,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
@@ -34,6 +33,7 @@ import (
 // used because it keeps sending to a frozen member.
 type member struct {
 	endpoint   string
+	tls        *memberTLS // nil without TLS
 	login      *tokenSource
 	configured atomic.Bool // listed in Config.Endpoints, not just discovered
 
@@ -46,25 +46,26 @@ type member struct {
 }
 
 // newMember returns a member that is not connected yet. restored is called when one of its channels works again.
-func newMember(cfg Config, endpoint string, tls credentials.TransportCredentials, as *account, restored func()) (*member, error) {
+func newMember(cfg Config, endpoint string, tls *memberTLS, as *account, restored func()) (*member, error) {
 	to, err := cfg.parseEndpoint(endpoint)
 	if err != nil {
 		return nil, err
 	}
-	if !to.secure {
-		tls = insecure.NewCredentials()
+	transport := insecure.NewCredentials()
+	if to.secure {
+		transport = tls
 	}
 	// By default, gRPC would wait up to two minutes before it redials a dead member.
 	retry := backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 2 * time.Second}
 	options := []grpc.DialOption{
-		grpc.WithTransportCredentials(tls),
+		grpc.WithTransportCredentials(transport),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: retry, MinConnectTimeout: cfg.DialTimeout}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: cfg.PingEvery, Timeout: cfg.PingTimeout}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<31 - 1)),
 		grpc.WithDisableServiceConfig(),
 	}
 	options = append(options, cfg.DialOptions...)
-	m := &member{endpoint: endpoint}
+	m := &member{endpoint: endpoint, tls: tls}
 	dial := func() (*grpc.ClientConn, error) { return grpc.NewClient("dns:///"+to.address, options...) }
 	for c, redial := range map[**channel]time.Duration{&m.keepalives: keepaliveRedialDelay, &m.watches: defaultRedialDelay, &m.requests: defaultRedialDelay} {
 		*c, err = newChannel(dial, redial, restored)
@@ -306,12 +307,16 @@ func (s *Store) monitorEtcd() {
 	ticker := time.NewTicker(s.cfg.TendEvery)
 	defer ticker.Stop()
 	var listed []*pb.Member
-	for {
+	for handshakeAt := time.Now(); ; {
 		select {
 		case <-s.ctx.Done():
 			return
 		case <-ticker.C:
 		case <-s.wakeMonitor:
+		}
+		if s.tls != nil && time.Since(handshakeAt) >= handshakeInterval {
+			handshakeAt = time.Now()
+			s.repeatHandshakes(s.ctx)
 		}
 		s.refreshAlarm(s.ctx)
 		answer, err := s.listMembers(s.ctx)

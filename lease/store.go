@@ -11,7 +11,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/credentials"
 
 	"github.com/drm-cluster/drm/cluster"
 )
@@ -79,9 +78,9 @@ func Open(cfg Config) (*Store, error) {
 
 // newMember returns a member for endpoint that uses the store's credentials.
 func (s *Store) newMember(endpoint string) (*member, error) {
-	var tls credentials.TransportCredentials
+	var tls *memberTLS
 	if s.tls != nil {
-		tls = s.tls
+		tls = &memberTLS{reloadingCredentials: s.tls, endpoint: endpoint, log: s.cfg.Log}
 	}
 	return newMember(s.cfg, endpoint, tls, s.account, s.reconnects.notify)
 }

@@ -227,7 +227,7 @@ func (f *follower) watch(ctx context.Context) error {
 		return f.s.wrapError("watch", err)
 	}
 	if !m.watches.awaitConnected(limited) {
-		return fmt.Errorf("watch: %w to %s", errNotSent, m.endpoint)
+		return fmt.Errorf("watch: %w", m.explainNotSent())
 	}
 	remote, err := pb.NewWatchClient(m.watches).Watch(withRequestMetadata(ctx, token))
 	if err != nil {

@@ -65,8 +65,8 @@ var overview = []struct {
 	{"Recent crashes", "Crashes of each node in the last 20 minutes.", []string{
 		`max by (crashed_node) (drm_cluster_recent_crashes)`,
 	}},
-	{"etcd client certificate expiry", "Time until each node's certificate expires.", []string{
-		`(drm_etcd_client_certificate_expiry_timestamp_seconds > 0) - time()`,
+	{"Certificate expiry", "Time until the first certificate expires, by use.", []string{
+		`min by (use) (drm_certificate_expiry_timestamp_seconds) - time()`,
 	}},
 	{"etcd latency (p99)", "Latency of etcd requests, by operation.", []string{
 		`histogram_quantile(0.99, sum by (le, op) (rate(drm_etcd_request_duration_seconds_bucket[5m])))`,

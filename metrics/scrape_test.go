@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/certs"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node/metrics"
 	"github.com/drm-cluster/drm/internal/node/server"
@@ -41,6 +42,7 @@ func newMetricsWithSchedule() *Metrics {
 		return []control.Schedule{{Name: "backup", Runs: []control.RunReport{run}}}, true
 	})
 	metrics.CollectAlarm(m.Metrics, func() string { return "" })
+	metrics.CollectCertificates(m.Metrics, func() []certs.Expiry { return []certs.Expiry{{Use: certs.UseListen}} })
 	return m
 }
 

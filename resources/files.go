@@ -164,7 +164,7 @@ func TellFiles(c cluster.Claim, log *slog.Logger) {
 	if c.Past != nil || !filePolicy.isUnrestricted() { // a failing resource was logged on its first run
 		return
 	}
-	if named := filesInSpec(c.Spec); len(named) > 0 {
+	if named := filesInSpec(c.Spec, "from_file", "ca_file", "cert_file", "key_file"); len(named) > 0 {
 		log.Warn("a spec reads files on this node; restrict the allowed directories with --secret-dir",
 			"kind", c.Key.Kind, "resource", c.Key.ID, "files", mask.File(strings.Join(named, ", ")))
 	}
@@ -176,8 +176,8 @@ func (r *fileRules) isUnrestricted() bool {
 	return len(r.allowedDirs) == 0
 }
 
-// filesInSpec returns the sorted paths of all files that spec names, at any depth.
-func filesInSpec(spec json.RawMessage) []string {
+// filesInSpec returns the sorted paths of the files that spec names in the given fields, at any depth.
+func filesInSpec(spec json.RawMessage, fields ...string) []string {
 	if !bytes.Contains(spec, []byte("_file")) { // fast path: most specs name no file
 		return nil
 	}
@@ -192,7 +192,7 @@ func filesInSpec(spec json.RawMessage) []string {
 		case map[string]any:
 			for name, inner := range value {
 				path, isText := inner.(string)
-				if isText && path != "" && slices.Contains([]string{"from_file", "ca_file", "cert_file", "key_file"}, name) {
+				if isText && path != "" && slices.Contains(fields, name) {
 					found = append(found, path)
 				}
 				walk(inner)

@@ -26,7 +26,8 @@ func newDoctor(p process) *cobra.Command {
 			"  nodes      mismatched versions and flags, open files, access control of the HTTP port, and crash\n" +
 			"             loops (3 crashes in 20 minutes)\n" +
 			"  schedules  failed, missed, overdue and overlong runs, and schedules that no process has\n" +
-			"  TLS        certificates that expire within 14 days, including this command's own for etcd\n\n" +
+			"  peers      calls from node to node, and history that a node could not fetch at its start\n" +
+			"  TLS        certificates and CAs that expire within 14 days: of nodes, etcd, specs and this command\n\n" +
 			"A cluster without a running node is critical, unless it has schedules and no resources. Read\n" +
 			"permission in etcd is enough for every check except that of the nodes' write permission.\n\n" +
 			"Exit codes follow the convention of Nagios and Icinga plugins: 0 ok, 1 warning, 2 critical, 3\n" +

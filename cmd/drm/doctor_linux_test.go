@@ -330,7 +330,7 @@ func TestDoctorAndMetricsFindExpiringCertificates(t *testing.T) {
 	t.Parallel()
 	ca := certtest.New(t, t.TempDir())
 	soon, late := time.Now().Add(48*time.Hour), time.Now().Add(90*24*time.Hour)
-	ca.Leaf("etcd")
+	ca.LeafUntil("etcd", late)
 	ca.LeafUntil("node", soon)
 	ca.LeafUntil("doctor", late)
 	s := newTestCluster(t)

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/certs"
 	"github.com/drm-cluster/drm/internal/cli/dev"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/lease"
@@ -127,7 +128,7 @@ func classifyConnectError(ctx context.Context, err error, cfg lease.Config) erro
 		return nil
 	case ctx.Err() != nil:
 		return withExitCode(exitError, errors.New("interrupted before etcd responded"))
-	case errors.Is(err, lease.ErrAlarm):
+	case errors.Is(err, lease.ErrAlarm), errors.Is(err, certs.ErrRefused): // the endpoints are right
 		return withExitCode(exitUnreachable, err)
 	case errors.Is(err, lease.ErrUnfit), errors.Is(err, cluster.ErrRefused):
 		return withExitCode(exitConfig, err)

@@ -248,7 +248,7 @@ func inDocker() bool {
 var perNodeFlags = map[string]bool{
 	"node": true, "zone": true, labelFlag: true, "capacity": true, "weight": true, "listen": true, "advertise": true, "metrics-listen": true,
 	"debug-listen": true, "allow-host": true, "endpoints": true, "user": true, "password": true, "cacert": true, "cert": true, "key": true, "log-level": true, "log-format": true,
-	envFileFlag: true, "listen-cert": true, "listen-key": true, "access-file": true, "prefix": true, "grace": true,
+	envFileFlag: true, "listen-cert": true, "listen-key": true, "node-cacert": true, "access-file": true, "prefix": true, "grace": true,
 }
 
 // sharedFlags returns the values of the flags that should be equal on all nodes. drm doctor compares them.
@@ -274,6 +274,7 @@ func (s *httpSettings) defineFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.CertFile, "listen-cert", "", "server certificate file for --listen; enables TLS")
 	f.StringVar(&s.KeyFile, "listen-key", "", "private key file for --listen-cert")
 	f.StringVar(&s.ClientCAFile, "listen-client-ca", "", "CA file for verifying client certificates and other nodes (mutual TLS)")
+	f.StringVar(&s.NodeCAFile, "node-cacert", "", "CA file for verifying other nodes, in addition to the system's CAs and the issuer of --listen-cert, in that file or in ca.crt beside it")
 	f.StringVar(&s.probeListen, "metrics-listen", "", "additional address that serves only health checks and metrics, without authentication (default: none)")
 	f.StringVar(&s.advertise, "advertise", "", "host or host:port at which other nodes and clients reach --listen (default: the --listen address, with the host name for a wildcard)")
 	f.BoolVar(&s.ReadOnly, "read-only", false, "reject all writes over HTTP: specs, events, messages, retries and replays")

@@ -121,7 +121,6 @@ func (w *worker) openNode(newGuard func(*slog.Logger) func(cluster.Guarded), sto
 	}
 	cfg.TendEvery = memberPollInterval
 	warnings := func() []string { return w.member.AccessWarnings(w.listener.Addr()) }
-	etcdExpiry := func() time.Time { return w.member.Etcd().CertificateExpiry() }
 	w.member, err = node.Open(context.Background(), node.Config{
 		Self: cluster.Node{
 			ID: w.node, Zone: w.zone, Labels: w.labels, Capacity: w.capacity, Weight: w.weight, NoBalance: w.balance == "off", Address: w.advertisedAddress(),
@@ -129,7 +128,7 @@ func (w *worker) openNode(newGuard func(*slog.Logger) func(cluster.Guarded), sto
 		Etcd: cfg, WaitForEtcd: newWaitPolicy(cfg, w.etcdWait),
 		TTL: w.ttl, TakeoverSlack: w.effectiveSlack(), DrainTimeout: w.drainTimeout, StopGrace: stopGrace,
 		Log: slog.New(w.handler), Hosts: w.hosts, Environment: w.environment, Access: w.AccessOptions, Dev: w.dev,
-		Routes:   []server.Route{diagnose.ConditionRoute(w.sharedFlags, warnings, w.AccessOptions, etcdExpiry)},
+		Routes:   []server.Route{diagnose.ConditionRoute(w.sharedFlags, warnings, func() *node.Node { return w.member })},
 		NewGuard: newGuard,
 		Observe:  w.gc.Observe,
 	})

@@ -81,6 +81,24 @@ groups:
           description: "With an expired certificate the node stops all resources when it has to reconnect. Replace the files now."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdcertificatecritical
 
+      - alert: DrmCertificateExpiring
+        # The two alerts above cover the client certificate for etcd.
+        expr: 86400 <= drm_certificate_expiry_timestamp_seconds{use!="etcd_client"} - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} with the use {{ $labels.use }} expires in {{ $value | humanizeDuration }}."
+          description: "Run drm doctor, which names the certificate, and renew it. No restart is needed."
+          runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmcertificateexpiring
+
+      - alert: DrmCertificateCritical
+        expr: drm_certificate_expiry_timestamp_seconds{use!="etcd_client"} - time() < 86400
+        labels: {severity: critical}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} with the use {{ $labels.use }} expires within a day, or has expired."
+          description: "New connections fail once it has expired. Run drm doctor, which names the certificate, and renew it now."
+          runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmcertificatecritical
+
       - alert: DrmEtcdNearlyFull
         # drm rejects new events at 90 %, and a full etcd rejects claims. etcd's quota also counts free space in the
         # database file, which matters only close to the quota. etcd before 3.6 does not report its quota.

@@ -512,6 +512,34 @@ tests:
       - {eval_time: 9m, alertname: DrmEtcdCertificateExpiring, exp_alerts: []}
       - {eval_time: 9m, alertname: DrmEtcdCertificateCritical, exp_alerts: []}
 
+  - name: the certificates of the port and of etcd are renewed, one too late; the client certificate has its own alerts
+    interval: 1m
+    input_series:
+      - {series: 'drm_certificate_expiry_timestamp_seconds{job="drm",instance="a",use="listen"}', values: "864360x7 7776000x2"}
+      - {series: 'drm_certificate_expiry_timestamp_seconds{job="drm",instance="a",use="etcd_server"}', values: "180x7 7776000x2"}
+      - {series: 'drm_certificate_expiry_timestamp_seconds{job="drm",instance="a",use="etcd_ca"}', values: "7776000x10"}
+      - {series: 'drm_certificate_expiry_timestamp_seconds{job="drm",instance="a",use="etcd_client"}', values: "864360x10"}
+      - {series: 'drm_certificate_expiry_timestamp_seconds{job="drm",instance="b",use="etcd_client"}', values: "180x10"}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: DrmCertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drm, instance: a, use: listen}
+            exp_annotations:
+              summary: "A certificate of a with the use listen expires in 10d 0h 0m 0s."
+              description: "Run drm doctor, which names the certificate, and renew it. No restart is needed."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmcertificateexpiring
+      - eval_time: 6m
+        alertname: DrmCertificateCritical
+        exp_alerts:
+          - exp_labels: {severity: critical, job: drm, instance: a, use: etcd_server}
+            exp_annotations:
+              summary: "A certificate of a with the use etcd_server expires within a day, or has expired."
+              description: "New connections fail once it has expired. Run drm doctor, which names the certificate, and renew it now."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmcertificatecritical
+      - {eval_time: 9m, alertname: DrmCertificateExpiring, exp_alerts: []}
+      - {eval_time: 9m, alertname: DrmCertificateCritical, exp_alerts: []}
+
   - name: a nightly job fails, a frequent one fails once while the node is replaced, and others are paused, old or recreated
     interval: 1m
     input_series:

@@ -11,6 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/certs"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node/logs"
@@ -27,6 +28,9 @@ func WaitWhileUnreachable(endpoints []string) WaitPolicy {
 	return func(err error) (bool, error) {
 		if errors.Is(err, lease.ErrUnfit) || errors.Is(err, lease.ErrAlarm) || errors.Is(err, cluster.ErrRefused) {
 			return errors.Is(err, lease.ErrAlarm), err
+		}
+		if errors.Is(err, certs.ErrRefused) {
+			return false, err
 		}
 		badTLS := strings.Contains(err.Error(), ": tls: ") // gRPC keeps only the text of a handshake error
 		return !badTLS, fmt.Errorf("etcd can't be reached at %s; start it, or name its members in Options.Endpoints or ETCDCTL_ENDPOINTS: %w",
@@ -168,7 +172,7 @@ func (n *Node) trackOutage(took time.Duration, err error) {
 // isLoginRefused reports whether etcd is reachable but refuses the node's credentials.
 func (n *Node) isLoginRefused() bool {
 	err := n.etcd.Trouble()
-	return err != nil && !errors.Is(err, lease.ErrAlarm)
+	return err != nil && !errors.Is(err, lease.ErrAlarm) && !errors.Is(err, certs.ErrRefused)
 }
 
 // spacePollInterval is how often a node reads etcd's database size. The database takes minutes to fill at the fastest.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/certs"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/internal/node/metrics"
@@ -52,6 +53,8 @@ type Extension struct {
 	Services []func(context.Context) error
 	// BeforeRun is cluster.Config.Begin.
 	BeforeRun func(cluster.Claim)
+	// Certificates returns the expiries of the certificates that the running resources use.
+	Certificates func() []certs.Expiry
 	// Close is called when the node has left and no runner remains.
 	Close func()
 

@@ -14,6 +14,7 @@
 //	cron.go       scheduled runs
 //	fence.go      reporting deadlines to the supervisor, and exiting when one has passed
 //	http.go       the HTTP handlers
+//	condition.go  the node's certificates, and whether it can call other nodes
 //	snapshot.go   the view of the cluster that a node without handlers serves
 //	scrape.go     reading the schedules for the metrics
 //	sandbox.go    the hooks for drmtest
@@ -79,6 +80,8 @@ type Node struct {
 	checkErr error         // the result of that check
 	handles  atomic.Bool   // Handle was called
 
+	historyFailure atomic.Pointer[HistoryFailure]
+
 	loop    atomic.Pointer[cluster.Loop]
 	running atomic.Bool
 	tasks   sync.WaitGroup // Run and RunSchedule
@@ -142,7 +145,7 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	}
 	n.locker, n.presence = n.newLocker(), schedule.NewPresence(n.store, n.cfg.TTL)
 	n.book = state.New(n.store, state.Options{Wrote: n.metrics.Wrote, Opened: n.ensureTrim, Restart: n.restartResource, Log: n.log})
-	n.history = history.New(n.store, n.access.Caller().WholeHistory)
+	n.history = history.New(n.store, n.fetchHistory)
 	operations := control.Config{Store: control.NewStore(n.store, n.clock), Kind: n.controlKind, Publish: n.publishEvents, TopicFull: n.topicFull}
 	if n.etcd != nil {
 		n.topics, n.publisher = events.Open(n.etcd, events.Options{Log: n.log}), events.NewPublisher(n.etcd)
@@ -153,6 +156,7 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	n.snapshots = newSnapshotView(n.api, n.ID())
 	metrics.CollectAlarm(n.metrics, n.api.Alarm)
 	metrics.CollectSchedules(n.metrics, newScheduleReader(n).readSchedules)
+	metrics.CollectCertificates(n.metrics, n.Certificates)
 	if n.cfg.Registerer != nil {
 		unregister, err := n.metrics.Export(n.cfg.Registerer)
 		if err != nil {

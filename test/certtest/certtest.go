@@ -29,9 +29,15 @@ type Authority struct {
 // there.
 func New(t testing.TB, dir string) *Authority {
 	t.Helper()
+	return NewUntil(t, dir, time.Now().AddDate(1, 0, 0))
+}
+
+// NewUntil is like New, but the CA expires at end instead of in a year.
+func NewUntil(t testing.TB, dir string, end time.Time) *Authority {
+	t.Helper()
 	a := &Authority{t: t, dir: dir}
 	a.cert, a.key = a.issue("ca", &x509.Certificate{
-		NotAfter: time.Now().Add(time.Hour),
+		NotAfter: end,
 		Subject:  pkix.Name{CommonName: "test authority"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	})
 	return a
@@ -51,6 +57,15 @@ func (a *Authority) LeafUntil(name string, end time.Time) {
 		NotAfter: end,
 		Subject:  pkix.Name{CommonName: name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, DNSNames: []string{name},
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+	})
+}
+
+// ServerLeaf writes NAME.crt and NAME.key, valid for a year, only for a server, and only at the given host names.
+func (a *Authority) ServerLeaf(name string, hosts ...string) {
+	a.t.Helper()
+	a.issue(name, &x509.Certificate{
+		NotAfter: time.Now().AddDate(1, 0, 0), Subject: pkix.Name{CommonName: name}, DNSNames: hosts,
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	})
 }
 

@@ -15,6 +15,16 @@ var serverMutants = []mutant{
 		in:    "internal/base/certs", test: "TestReloaderKeepsTheLastGoodValue", output: `the old certificate is not in use`,
 	},
 	{
+		rule: "A node sends its token only to a server that it has verified.", broken: "any CA in a ca.crt beside the certificate is trusted",
+		edits: []edit{{"internal/node/server/trust.go", "c.CheckSignatureFrom(ca) == nil", "c != nil"}},
+		in:    "internal/node/server", test: "TestNodesSendNothingToStrangers", output: `a stranger got a request`,
+	},
+	{
+		rule: "Nodes can call each other during a renewal.", broken: "the previous certificate is forgotten",
+		edits: []edit{{"internal/node/server/trust.go", "> renewalGrace {", ">= 0 {"}},
+		in:    "internal/node/server", test: "TestNodesCallEachOtherDuringARenewal", output: `with only a renewed`,
+	},
+	{
 		rule: "A stale view is reported.", broken: "the etcd check passes without contact",
 		edits: []edit{{"internal/node/server/health.go", "etcd = stats.Stale", "_ = stats"}},
 		test:  "TestEveryResponseReportsAStaleView", output: `/readyz`, in: "internal/node/server",

@@ -15,6 +15,9 @@ import (
 	"strings"
 )
 
+// ErrRefused matches the errors of connections that failed because one side refused the other's certificate.
+var ErrRefused = errors.New("a certificate was refused")
+
 var (
 	// toASCII removes byte order marks and the zero bytes of UTF-16: each part of a file may have its own encoding.
 	toASCII  = strings.NewReplacer("\x00", "", "\ufeff", "", "\xff\xfe", "", "\xfe\xff", "", "\r", "\n")
@@ -47,8 +50,8 @@ func decode(data []byte) (blocks []*pem.Block, err error) {
 	return blocks, nil
 }
 
-// parseCertificates returns the certificates in data, at least one. Errors name file.
-func parseCertificates(file string, data []byte) (all []*x509.Certificate, err error) {
+// Parse returns the certificates in data, at least one. Errors name file.
+func Parse(file string, data []byte) (all []*x509.Certificate, err error) {
 	blocks, err := decode(data)
 	if err != nil {
 		return nil, fmt.Errorf("%s %w", file, err)
@@ -126,7 +129,7 @@ func AddFile(to *x509.CertPool, file string) error {
 
 // AddPEM is AddFile for data that has been read from file.
 func AddPEM(to *x509.CertPool, file string, data []byte) error {
-	all, err := parseCertificates(file, data)
+	all, err := Parse(file, data)
 	for _, cert := range all {
 		// Unlike AddCert, this keeps only the DER until the certificate is needed.
 		to.AppendCertsFromPEM(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}))
@@ -134,17 +137,21 @@ func AddPEM(to *x509.CertPool, file string, data []byte) error {
 	return err
 }
 
-// ServerNames returns the DNS names of those certificates in a file that are not CAs.
-func ServerNames(file string) (names []string, err error) {
+// ReadFile returns the certificates in a file, at least one.
+func ReadFile(file string) ([]*x509.Certificate, error) {
 	data, err := os.ReadFile(file)
 	if err != nil {
 		return nil, err
 	}
-	all, _ := parseCertificates(file, data) // Add reports the error
-	for _, cert := range all {
-		if !cert.IsCA {
-			names = append(names, cert.DNSNames...)
+	return Parse(file, data)
+}
+
+// ParseChain returns the valid certificates of pair, the leaf first.
+func ParseChain(pair tls.Certificate) (chain []*x509.Certificate) {
+	for _, der := range pair.Certificate {
+		if cert, err := x509.ParseCertificate(der); err == nil {
+			chain = append(chain, cert)
 		}
 	}
-	return names, nil
+	return chain
 }

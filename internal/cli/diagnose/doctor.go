@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/certs"
 	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/control/history"
@@ -69,12 +70,11 @@ func Doctor(ctx context.Context, cfg lease.Config, newCaller func() (*server.Cal
 	}
 	defer etcd.Close()
 	o := &doctor{etcd: etcd, store: etcd.Store(), newCaller: newCaller}
-	// This check comes first: an expired certificate explains why etcd is unreachable.
-	o.checkExpiry("certificate", "the etcd client certificate of this command", o.store.CertificateExpiry())
 	if o.checkEtcd(ctx) {
 		o.checkSpace(ctx)
 		o.checkNodes(ctx, o.checkSchedules(ctx))
 	}
+	o.checkOwnCertificates() // also without etcd: an expired certificate explains why it is unreachable
 	slices.SortStableFunc(o.findings, func(a, b Finding) int { return b.State.severity() - a.State.severity() })
 	return o.findings
 }
@@ -109,6 +109,9 @@ func (d *doctor) checkEtcd(ctx context.Context) (usable bool) {
 		d.addFinding("rights", OK, "", "not checked: nodes must write all keys under %s, which this user may not; to check that, use a node's credentials", d.store.Prefix())
 	case errors.Is(err, cluster.ErrRefused):
 		d.addFinding("rights", Critical, "etcdctl role grant-permission ROLE readwrite --prefix "+d.store.Prefix(), "%v", err)
+	case errors.Is(err, certs.ErrRefused):
+		d.addFinding("certificate", Critical, "replace the files that are at fault; no restart is needed", "%v", err)
+		return false
 	default:
 		d.addFinding("endpoints", Critical, "start etcd, or set its address with --endpoints", "%v", err)
 		return false
@@ -128,8 +131,6 @@ const (
 	quotaWarningPercent, quotaCriticalPercent = 80, 95
 	// renewalSamples is the number of lease renewals that are timed.
 	renewalSamples = 10
-	// expiryWarningPeriod is how long before its expiry a certificate causes a warning.
-	expiryWarningPeriod = 14 * 24 * time.Hour
 	// filesWarningPercent is the share of its open file limit at which a node causes a warning. Resources cannot use
 	// the last descriptors.
 	filesWarningPercent = 75
@@ -278,7 +279,7 @@ func (d *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev 
 	}
 	conditions, errs := make([]condition, len(nodes)), make([]error, len(nodes))
 	server.CallEach(ctx, nodes, func(ctx context.Context, i int, n cluster.Node) {
-		errs[i] = caller.Read(ctx, n, "/v1/condition", "", &conditions[i])
+		conditions[i], errs[i] = fetchCondition(ctx, caller, n)
 	})
 	flags := map[string]map[string]string{} // by flag, then by node
 	for i, n := range nodes {
@@ -295,8 +296,10 @@ func (d *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev 
 			flags[name][n.ID] = value
 		}
 		d.checkPort(n.ID, c)
-		d.checkExpiry("certificate", "the etcd client certificate of node "+n.ID, c.EtcdUntil)
 	}
+	d.checkNodeCertificates(nodes, conditions)
+	d.checkPeers(nodes, conditions)
+	d.checkHistories(nodes, conditions)
 	d.checkCrashes(ctx, caller, nodes, conditions, rev)
 	consistent := true
 	for _, name := range slices.Sorted(maps.Keys(flags)) {
@@ -307,7 +310,7 @@ func (d *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev 
 	}
 }
 
-// checkPort checks a node's open files, and the warnings and certificate of its HTTP port.
+// checkPort checks a node's open files, and the warnings of its HTTP port.
 func (d *doctor) checkPort(node string, c condition) {
 	healthy := true
 	if c.Limit > 0 && c.Open*100 >= c.Limit*filesWarningPercent {
@@ -318,23 +321,8 @@ func (d *doctor) checkPort(node string, c condition) {
 		healthy = false
 		d.addFinding("port", Warning, "", "node %s: %s", node, w)
 	}
-	d.checkExpiry("port", "the certificate of node "+node, c.Until)
 	if healthy {
 		d.addFinding("port", OK, "", "node %s responds, and has %d files open of %d", node, c.Open, c.Limit)
-	}
-}
-
-// checkExpiry records a finding about a certificate. A zero expiry means that there is no certificate.
-func (d *doctor) checkExpiry(check, certificate string, expiry time.Time) {
-	const remedy = "renew it and replace its files; no restart is needed"
-	switch left, date := time.Until(expiry), expiry.UTC().Format("2006-01-02 15:04 MST"); {
-	case expiry.IsZero():
-	case left < 0:
-		d.addFinding(check, Critical, remedy, "%s expired on %s", certificate, date)
-	case left < expiryWarningPeriod:
-		d.addFinding(check, Warning, remedy, "%s expires on %s", certificate, date)
-	default:
-		d.addFinding(check, OK, "", "%s is valid until %s", certificate, date)
 	}
 }
 

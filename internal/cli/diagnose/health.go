@@ -13,6 +13,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/certs"
+	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/node/descriptors"
 	"github.com/drm-cluster/drm/internal/node/server"
 )
@@ -29,28 +30,59 @@ type condition struct {
 	EtcdUntil time.Time `json:"etcd_certificate_until,omitzero"`
 	// Uptime is how long the worker has been running.
 	Uptime cluster.Duration `json:"uptime"`
+
+	Certificates   []certs.Expiry       `json:"certificates,omitempty"`
+	Peers          []server.PeerCheck   `json:"peers,omitempty"` // only with ?peers_timeout_ms=
+	HistoryFailure *node.HistoryFailure `json:"history_failure,omitempty"`
 }
 
+// maxPeersTimeout is the longest time that a request may allow for a node's calls to other nodes.
+const maxPeersTimeout = 30 * time.Second
+
 // ConditionRoute returns the route from which Doctor reads a node's condition. flags returns the flags that should be
-// equal on all nodes, and warnings the warnings about the HTTP port. access names the port's certificate. etcdExpiry
-// returns when the node's client certificate for etcd expires.
-func ConditionRoute(flags func() map[string]string, warnings func() []string, access server.AccessOptions, etcdExpiry func() time.Time) server.Route {
+// equal on all nodes, warnings the warnings about the HTTP port, and self the node.
+func ConditionRoute(flags func() map[string]string, warnings func() []string, self func() *node.Node) server.Route {
 	started := time.Now()
 	return server.Route{
-		Path: "/v1/condition", Description: "the node's flags, open files and HTTP port warnings, for drm doctor",
+		Path: "/v1/condition", Description: "the node's flags, open files, certificates and HTTP port warnings, for drm doctor; ?peers_timeout_ms=",
 		Answer: func(r *http.Request) (any, error) {
-			if _, err := server.Query(r); err != nil {
+			q, err := server.Query(r, "peers_timeout_ms")
+			if err != nil {
 				return nil, err
 			}
-			c := readCondition(flags(), warnings(), access)
-			c.EtcdUntil, c.Uptime = etcdExpiry(), cluster.Duration(time.Since(started))
+			timeout, err := server.ParseIntParam("peers_timeout_ms", q.Get("peers_timeout_ms"), 0, 1, int(maxPeersTimeout.Milliseconds()))
+			if err != nil {
+				return nil, err
+			}
+			n, c := self(), readCondition(flags(), warnings())
+			c.Uptime, c.Certificates, c.HistoryFailure = cluster.Duration(time.Since(started)), n.Certificates(), n.HistoryFailure()
+			for _, e := range c.Certificates {
+				switch e.Use {
+				case certs.UseListen:
+					c.Until = e.At
+				case certs.UseEtcdClient:
+					c.EtcdUntil = e.At
+				}
+			}
+			if timeout > 0 {
+				c.Peers = n.CheckPeers(r.Context(), time.Duration(timeout)*time.Millisecond)
+			}
 			return c, nil
 		},
 	}
 }
 
-// readCondition builds a condition with the process's open file count and the expiry of the port's certificate.
-func readCondition(flags map[string]string, warnings []string, access server.AccessOptions) condition {
+// fetchCondition fetches the condition of n, and lets n call other nodes for two thirds of server.CallTimeout.
+func fetchCondition(ctx context.Context, caller *server.Caller, n cluster.Node) (c condition, err error) {
+	err = caller.Read(ctx, n, fmt.Sprint("/v1/condition?peers_timeout_ms=", min(server.CallTimeout*2/3, maxPeersTimeout).Milliseconds()), "", &c)
+	if response, ok := errors.AsType[*server.ResponseError](err); ok && response.Status == http.StatusBadRequest { // an older version
+		err = caller.Read(ctx, n, "/v1/condition", "", &c)
+	}
+	return c, err
+}
+
+// readCondition builds a condition with the process's open file count.
+func readCondition(flags map[string]string, warnings []string) condition {
 	c := condition{Flags: flags, Warnings: append([]string{}, warnings...)}
 	files, _ := descriptors.Read() // after an error, no limit is reported
 	c.Limit = files.Limit
@@ -58,11 +90,6 @@ func readCondition(flags map[string]string, warnings []string, access server.Acc
 	c.Open = len(open)
 	if errors.Is(err, syscall.EMFILE) {
 		c.Open = c.Limit // no descriptor is left for reading the directory
-	}
-	if access.CertFile != "" {
-		if own, err := certs.LoadPair(access.CertFile, access.KeyFile); err == nil {
-			c.Until = own.Leaf.NotAfter
-		}
 	}
 	return c
 }

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -20,6 +19,7 @@ import (
 type AccessOptions struct {
 	CertFile, KeyFile string // the port's certificate and key; if empty, the port uses plain HTTP
 	ClientCAFile      string // CAs of client certificates and of other nodes' server certificates
+	NodeCAFile        string // further CAs of other nodes' server certificates
 	// RightsFile is the access file, with lines of the form NAME PERMISSIONS TOKEN. Without it, a client certificate
 	// grants every permission but put. If ClientCAFile is empty too, every client has those permissions.
 	RightsFile string
@@ -31,8 +31,8 @@ type AccessOptions struct {
 // use. A nil *Access grants every client every permission but put.
 type Access struct {
 	AccessOptions
-	accessFile *certs.Reloader[accessList]  // nil without RightsFile
-	certs      *certs.Reloader[*tls.Config] // nil for plain HTTP
+	accessFile *certs.Reloader[accessList] // nil without RightsFile
+	certs      *certs.Reloader[*portTLS]   // nil for plain HTTP
 
 	offline bool // set by DisableCalls
 }
@@ -51,11 +51,8 @@ func OpenAccess(o AccessOptions) (*Access, error) {
 	a := &Access{AccessOptions: o}
 	var err error
 	if o.CertFile != "" {
-		files := []string{o.CertFile, o.KeyFile}
-		if o.ClientCAFile != "" {
-			files = append(files, o.ClientCAFile)
-		}
-		a.certs, err = certs.NewReloader(a.loadTLSConfig, files...)
+		files := []string{o.CertFile, o.KeyFile, issuerFile(o.CertFile), o.ClientCAFile, o.NodeCAFile}
+		a.certs, err = certs.NewReloader(a.loadPortTLS, slices.DeleteFunc(files, func(path string) bool { return path == "" })...)
 		if err != nil {
 			return nil, err
 		}
@@ -93,36 +90,6 @@ func (a *Access) loadAccessFile() (accessList, error) {
 	}
 	time.Sleep(rewriteGrace)
 	return readAccessFile(a.RightsFile, a.Log)
-}
-
-// loadTLSConfig builds the port's TLS configuration from the certificate, key and client CA files.
-func (a *Access) loadTLSConfig() (*tls.Config, error) {
-	pair, err := certs.LoadPair(a.CertFile, a.KeyFile)
-	if err != nil {
-		return nil, fmt.Errorf("read certificate of the HTTP port: %w", err)
-	}
-	config := &tls.Config{
-		Certificates: []tls.Certificate{pair},
-		MinVersion:   tls.VersionTLS12,
-		NextProtos:   []string{"http/1.1"},
-		// A resumed session would still be accepted after its CA was removed.
-		SessionTicketsDisabled: true,
-	}
-	if a.ClientCAFile != "" {
-		// A client without a certificate may still send a token or call the health endpoints.
-		config.ClientAuth = tls.VerifyClientCertIfGiven
-		config.ClientCAs, err = readCAPool(a.ClientCAFile)
-	}
-	return config, err
-}
-
-// readCAPool returns a pool of the CA certificates in a file.
-func readCAPool(path string) (*x509.CertPool, error) {
-	pool := x509.NewCertPool()
-	if err := certs.AddFile(pool, path); err != nil {
-		return nil, fmt.Errorf("read CA certificates: %w", err)
-	}
-	return pool, nil
 }
 
 // Secure reports whether the port uses TLS.
@@ -253,7 +220,7 @@ func (a *Access) hasTrustedCertificate(r *http.Request) bool {
 		if a.ClientCAFile == "" || r.Context().Value(connKey{}) == nil {
 			return true
 		}
-		roots := refresh(a.certs, a.Log).ClientCAs
+		roots := refresh(a.certs, a.Log).server.ClientCAs
 		_, err := chain[len(chain)-1].Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
 		return err == nil
 	})

@@ -2,9 +2,9 @@ package server
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -45,7 +45,7 @@ func (a *Access) Caller() *Caller {
 	if a == nil {
 		a = &Access{}
 	}
-	return NewCaller(Caller{CAFile: a.ClientCAFile, CertFile: a.CertFile, KeyFile: a.KeyFile, node: a})
+	return NewCaller(Caller{CAFile: a.NodeCAFile, node: a})
 }
 
 // DisableCalls makes the callers of a simulated node fail without connecting. A method would be public, through
@@ -109,10 +109,13 @@ func (c *Caller) get(ctx context.Context, node cluster.Node, path, by string) (i
 		return nil, fmt.Errorf("read the response of node %s at %s (%s): %w", node.ID, node.Address, response.Status, err)
 	}
 	if c.node != nil && isDenial(response.StatusCode) {
-		failure.Error += "; that concerns the credentials of the forwarding node: " + CredentialsRemedy
+		failure.Error += forwarderHint
 	}
 	return nil, &ResponseError{Node: node.ID, Status: response.StatusCode, Message: failure.Error}
 }
+
+// forwarderHint is appended to the error of a node that has denied another node's request.
+const forwarderHint = "; that concerns the credentials of the forwarding node: " + CredentialsRemedy
 
 // isDenial reports whether a status rejects the caller's credentials.
 func isDenial(status int) bool {
@@ -151,78 +154,64 @@ func (c *Caller) roundTrip(request *http.Request, node string) (*http.Response, 
 	return c.transport.RoundTrip(request)
 }
 
-// dialTLS opens a TLS connection. It reports TLS errors as dial errors, because no request has been sent.
+// dialTLS opens a TLS connection with the first of tlsConfigs that verifies the node. It reports TLS errors as dial
+// errors, because no request has been sent.
 func (c *Caller) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
 	}
-	config, err := c.tlsConfig(host)
+	configs, err := c.tlsConfigs(host)
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
 	}
-	plain, err := (&net.Dialer{}).DialContext(ctx, network, addr)
-	if err != nil {
-		return nil, err
+	var first error
+	for _, config := range configs {
+		conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, network, addr)
+		if err == nil {
+			return conn, nil
+		}
+		first = cmp.Or(first, err)
+		if _, unverified := errors.AsType[*tls.CertificateVerificationError](err); !unverified {
+			break
+		}
 	}
-	conn := tls.Client(plain, config)
-	if err := conn.HandshakeContext(ctx); err != nil {
-		return nil, errors.Join(&net.OpError{Op: "dial", Net: network, Addr: plain.RemoteAddr(), Err: err}, plain.Close())
+	if failed, ok := errors.AsType[*net.OpError](first); ok && failed.Op == "dial" {
+		return nil, first
 	}
-	return conn, nil
+	return nil, &net.OpError{Op: "dial", Net: network, Err: first}
 }
 
-// tlsConfig reads the certificate files and returns the TLS configuration for a connection to host. Nodes often share
-// one certificate that doesn't name their addresses. A node therefore also accepts the names in its own certificate,
-// and any caller those of the non-CA certificates in CAFile.
-func (c *Caller) tlsConfig(host string) (*tls.Config, error) {
-	if c.node != nil && !c.node.Secure() {
+// tlsConfigs returns the TLS configurations to try for a connection to host. The first is for a node that is in step
+// with the caller, the second for one that has been renewed first, and a third for one that has not been renewed yet.
+func (c *Caller) tlsConfigs(host string) ([]*tls.Config, error) {
+	var current clientTLS
+	var previous *portTLS
+	switch {
+	case c.node.Secure():
+		port := refresh(c.node.certs, c.node.Log)
+		current, previous = port.client, port.findPrevious()
+	case c.node != nil && c.CAFile == "":
 		// TLS is being rolled out and this node has no certificates yet, so it can't verify other nodes. Until now it
 		// has sent everything in plaintext.
-		return &tls.Config{InsecureSkipVerify: true}, nil
-	}
-	names := []string{host}
-	roots, err := x509.SystemCertPool()
-	if err != nil {
-		return nil, fmt.Errorf("read CA certificates: %w", err)
-	}
-	config := &tls.Config{ServerName: host, MinVersion: tls.VersionTLS12}
-	if c.CertFile != "" {
-		own, err := certs.LoadPair(c.CertFile, c.KeyFile)
-		if err != nil {
-			return nil, fmt.Errorf("read certificate: %w", err)
+		return []*tls.Config{{InsecureSkipVerify: true}}, nil
+	default:
+		if _, err := current.trustFile(c.CAFile); err != nil {
+			return nil, err
 		}
-		config.Certificates = []tls.Certificate{own}
-		if c.node != nil {
-			roots.AddCert(own.Leaf) // for a self-signed certificate that all nodes share
-			names = append(names, own.Leaf.DNSNames...)
+		if c.CertFile != "" {
+			own, err := certs.LoadPair(c.CertFile, c.KeyFile)
+			if err != nil {
+				return nil, fmt.Errorf("read certificate: %w", err)
+			}
+			current.own = []tls.Certificate{own}
 		}
 	}
-	if c.CAFile != "" {
-		shared, err := certs.ServerNames(c.CAFile)
-		if err := errors.Join(err, certs.AddFile(roots, c.CAFile)); err != nil {
-			return nil, fmt.Errorf("read CA certificates: %w", err)
-		}
-		names = append(names, shared...)
+	configs := []*tls.Config{current.configFor(host), current.configFor(host, "http/1.1", previousProtocol)}
+	if previous != nil {
+		configs = append(configs, previous.client.configFor(host))
 	}
-	config.InsecureSkipVerify = true // VerifyConnection verifies instead, accepting several names
-	config.VerifyConnection = func(state tls.ConnectionState) error { return verifyChain(state.PeerCertificates, roots, names) }
-	return config, nil
-}
-
-// verifyChain verifies a server's certificate chain as crypto/tls does, but accepts any of names.
-func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, names []string) error {
-	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
-	for _, cert := range chain[1:] {
-		options.Intermediates.AddCert(cert)
-	}
-	if _, err := chain[0].Verify(options); err != nil {
-		return err
-	}
-	if !slices.ContainsFunc(names, func(name string) bool { return chain[0].VerifyHostname(name) == nil }) {
-		return chain[0].VerifyHostname(names[0])
-	}
-	return nil
+	return configs, nil
 }
 
 // CallTimeout is the timeout of the calls that CallEach makes. Only tests change it, before their first call.
@@ -230,7 +219,12 @@ var CallTimeout = 3 * time.Second
 
 // CallEach calls call for all nodes concurrently, with a context that ends after CallTimeout.
 func CallEach(ctx context.Context, nodes []cluster.Node, call func(ctx context.Context, i int, n cluster.Node)) {
-	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	callEachWithin(ctx, CallTimeout, nodes, call)
+}
+
+// callEachWithin is CallEach with another timeout.
+func callEachWithin(ctx context.Context, timeout time.Duration, nodes []cluster.Node, call func(ctx context.Context, i int, n cluster.Node)) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var calling sync.WaitGroup
 	for i, n := range nodes {

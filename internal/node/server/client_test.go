@@ -157,11 +157,11 @@ func TestNodesAreVerifiedByASharedCertificate(t *testing.T) {
 		t.Fatal(err)
 	}
 	for file, known := range map[string]bool{"drm.svc": true, "ca": false} {
-		config, err := NewCaller(Caller{CAFile: ca.Cert(file)}).tlsConfig("10.0.0.7")
+		configs, err := NewCaller(Caller{CAFile: ca.Cert(file)}).tlsConfigs("10.0.0.7")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := config.VerifyConnection(tls.ConnectionState{PeerCertificates: []*x509.Certificate{shared.Leaf}}); (err == nil) != known {
+		if err := configs[0].VerifyConnection(tls.ConnectionState{PeerCertificates: []*x509.Certificate{shared.Leaf}}); (err == nil) != known {
 			t.Errorf("with %s.crt: %v", file, err)
 		}
 	}

@@ -127,7 +127,9 @@ func (a *Access) Listen(ln net.Listener) net.Listener {
 	if !a.Secure() {
 		return ln
 	}
-	config := &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return refresh(a.certs, a.Log), nil }}
+	config := &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		return refresh(a.certs, a.Log).configFor(hello), nil
+	}}
 	return &sniffingListener{ln, config}
 }
 

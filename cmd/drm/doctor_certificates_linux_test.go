@@ -1,0 +1,136 @@
+//go:build e2e
+
+package main
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/cli/diagnose"
+	"github.com/drm-cluster/drm/test/certtest"
+	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/ports"
+)
+
+// awaitPage waits until the page at url contains text, whatever its status.
+func (s *testCluster) awaitPage(url, text string) {
+	s.t.Helper()
+	for body := []byte{}; !strings.Contains(string(body), text); {
+		if times.Sleep(s.ctx, 20*time.Millisecond) != nil {
+			s.t.Fatalf("%s has %s, want %q", url, body, text)
+		}
+		if response, err := http.Get(url); err == nil {
+			body, _ = io.ReadAll(response.Body)
+			response.Body.Close()
+		}
+	}
+}
+
+// awaitLog waits until the node's log contains text.
+func (s *testCluster) awaitLog(n *fleet.Node, text string) {
+	s.t.Helper()
+	for !strings.Contains(n.Log(), text) {
+		if times.Sleep(s.ctx, 20*time.Millisecond) != nil {
+			s.t.Fatalf("the log of %s lacks %q:\n%s", n.ID, text, n.Tail())
+		}
+	}
+}
+
+// Nodes with certificates from one CA call each other. A node from another CA can't, and says that it has no history.
+func TestDoctorFindsNodesThatCannotCallEachOther(t *testing.T) {
+	t.Parallel()
+	s := newTestCluster(t)
+	ca, other := certtest.New(t, t.TempDir()), certtest.New(t, t.TempDir())
+	access := writeTempFile(t, "access", "nodes operate token-of-all-nodes")
+	start := func(id string, ca *certtest.Authority) *fleet.Node {
+		ca.LeafUntil(id, time.Now().AddDate(0, 3, 0))
+		n := s.startNode(id, "--access-file="+access, "--listen-cert="+ca.Cert(id), "--listen-key="+ca.Key(id))
+		s.awaitPage("http://"+n.Address+"/readyz", "ok\n")
+		return n
+	}
+	first, firstErr := os.ReadFile(ca.Cert("ca"))
+	second, secondErr := os.ReadFile(other.Cert("ca"))
+	if err := errors.Join(firstErr, secondErr); err != nil {
+		t.Fatal(err)
+	}
+	flags := []string{"--token=token-of-all-nodes", "--node-cacert=" + writeTempFile(t, "cas", string(first)+string(second))}
+	start("a", ca)
+	start("b", ca)
+	_, of := callDoctor(t, s.env, flags...)
+	expectFinding(t, of("peers"), diagnose.OK, "the nodes reach each other")
+
+	s.awaitLog(start("c", other), "fetching the history failed")
+	_, of = callDoctor(t, s.env, flags...)
+	expectFinding(t, of("peers"), diagnose.Warning, "unknown authority")
+	expectFinding(t, of("history"), diagnose.Warning, "node c has no history from before")
+}
+
+func TestEveryCertificateHasAMetricAndACheck(t *testing.T) {
+	t.Parallel()
+	s := newTestCluster(t)
+	inDays := func(days int) time.Time { return time.Now().AddDate(0, 0, days).Truncate(time.Second) }
+	ends := map[string]time.Time{
+		"etcd_client": inDays(1), "etcd_server": inDays(2), "etcd_ca": inDays(3), "listen": inDays(4), "node_ca": inDays(5), "client_ca": inDays(6), "spec": inDays(7),
+	}
+	newCA := func(use string) *certtest.Authority { return certtest.NewUntil(t, t.TempDir(), ends[use]) }
+	etcd, port := newCA("etcd_ca"), certtest.New(t, t.TempDir())
+	etcd.LeafUntil("client", ends["etcd_client"])
+	etcd.LeafUntil("server", ends["etcd_server"])
+	port.LeafUntil("a", ends["listen"])
+	probes := ports.Take(t, "127.0.0.1")
+	n := s.startNode("a", "--endpoints="+terminateTLS(t, s.etcd.Endpoints()[0], etcd.Server("server")), "--metrics-listen="+probes,
+		"--cacert="+etcd.Cert("ca"), "--cert="+etcd.Cert("client"), "--key="+etcd.Key("client"), "--listen-cert="+port.Cert("a"), "--listen-key="+port.Key("a"),
+		"--node-cacert="+newCA("node_ca").Cert("ca"), "--listen-client-ca="+newCA("client_ca").Cert("ca"), "--access-file="+writeTempFile(t, "access", "anonymous read"))
+	defer n.KillBoth() // the forwarder waits for its connections
+	s.put("websocket", "feed", `, "tls": {"ca_file": "`+newCA("spec").Cert("ca")+`"}`)
+	s.awaitConnections(1)
+
+	n.Address = probes
+	figures, err := n.Metrics(s.ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, stdout, _ := callDRM(s.env, "doctor", "-o", "json", "--node-cacert="+port.Cert("ca"))
+	for use, end := range ends {
+		if got := figures[`drm_certificate_expiry_timestamp_seconds{use="`+use+`"}`]; int64(got) != end.Unix() {
+			t.Errorf("the metric of %s is %.0f, want %d", use, got, end.Unix())
+		}
+		if want := "node a expires on " + end.UTC().Format("2006-01-02 15:04"); !strings.Contains(stdout, want) {
+			t.Errorf("of %s, drm doctor doesn't say %q: %s", use, want, stdout)
+		}
+	}
+}
+
+// A node that waits for etcd, and one that has lost its connections, name the certificate in /readyz and the log.
+func TestCertificateOutageIsNamed(t *testing.T) {
+	t.Parallel()
+	ca := certtest.New(t, t.TempDir())
+	ca.Leaf("etcd")
+	ca.LeafUntil("node", time.Now().Add(-time.Hour))
+	etcd := etcdtest.Start(t, "--cert-file="+ca.Cert("etcd"), "--key-file="+ca.Key("etcd"), "--trusted-ca-file="+ca.Cert("ca"), "--client-cert-auth")
+	s, address := newTestCluster(t), ports.Take(t, "127.0.0.1")
+	n, err := s.Launch("a", "--listen="+address, "--endpoints="+etcd.Endpoint, "--cacert="+ca.Cert("ca"), "--cert="+ca.Cert("node"), "--key="+ca.Key("node"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantReason := func(reason string) {
+		t.Helper()
+		s.awaitPage("http://"+address+"/readyz", reason)
+		s.awaitLog(n, reason)
+	}
+	wantReason("etcd rejects the client certificate, which expired on")
+	ca.Leaf("node")
+	s.awaitPage("http://"+address+"/readyz", "ok\n")
+
+	etcd.Stop()
+	ca.LeafUntil("etcd", time.Now().Add(-time.Hour))
+	etcd.Start(t)
+	wantReason("etcd's certificate is not accepted: tls: failed to verify certificate: x509: certificate has expired")
+}
