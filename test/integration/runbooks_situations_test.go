@@ -37,6 +37,14 @@ var resourceSituations = []situation{
 		steps: []step{{command: "etcdctl alarm list", want: `^$`}},
 	},
 	{
+		section: "DrmCertificateExpiring", cause: func(s *site) { s.putWithCertificate("soon", 7*24*time.Hour) },
+		steps: []step{{command: "drm doctor", code: 1, want: `certificate in a spec on node n\d expires on .*soon\.crt, CN=soon`}},
+	},
+	{
+		section: "DrmCertificateCritical", cause: func(s *site) { s.putWithCertificate("old", -time.Minute) },
+		steps: []step{{command: "drm doctor", code: 2, want: `certificate in a spec on node n\d expired on .*old\.crt, CN=old`}},
+	},
+	{
 		section: "DrmResourcesUnowned", adapt: []string{"> 60", "> 1"}, fill: []string{"KIND/ID", "websocket/far"},
 		cause: func(s *site) { s.putSpec("websocket/far", s.spec("far", `, "requires": {"zone": "mars"}`)) },
 		steps: []step{{command: "drm explain KIND/ID", want: `(?s)reason +requires.*n1 .*zone.*n2 .*zone`}},
@@ -454,4 +462,11 @@ func (s *site) startWithCertificates(validityByNode map[string]time.Duration) {
 		ca.LeafUntil(id, time.Now().Add(validity))
 		s.launch(id, "--listen="+s.addresses[id], "--endpoints="+secure, "--cacert="+ca.Cert("ca"), "--cert="+ca.Cert(id), "--key="+ca.Key(id))
 	}
+}
+
+// putWithCertificate puts a poll whose client certificate expires after validity.
+func (s *site) putWithCertificate(id string, validity time.Duration) {
+	ca, url := certtest.New(s.t, s.t.TempDir()), s.serve(func(http.ResponseWriter, *http.Request) {})
+	ca.LeafUntil(id, time.Now().Add(validity))
+	s.putSpec("http_poll/"+id, fmt.Sprintf(`{"url": %q, "tls": {"cert_file": %q, "key_file": %q}}`, url, ca.Cert(id), ca.Key(id)))
 }

@@ -7,10 +7,8 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/cli/terminal"
+	"github.com/drm-cluster/drm/internal/control/history"
 )
-
-// historyRetention is how long nodes keep their history, and so how long a lost history is missed.
-const historyRetention = 24 * time.Hour
 
 // checkPeers checks the calls that the nodes have just made to each other. It records one finding for each called node
 // and remedy.
@@ -47,7 +45,7 @@ func (d *doctor) checkPeers(nodes []cluster.Node, conditions []condition) {
 func (d *doctor) checkHistories(nodes []cluster.Node, conditions []condition) {
 	for i, c := range conditions {
 		f := c.HistoryFailure
-		if f == nil || time.Since(f.At) > historyRetention {
+		if f == nil || time.Since(f.At) > history.Retention {
 			continue
 		}
 		state := OK

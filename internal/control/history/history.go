@@ -26,7 +26,7 @@ import (
 
 // The limits of the retained history, which keep it within a few megabytes.
 const (
-	retention  = 24 * time.Hour
+	Retention  = 24 * time.Hour
 	maxEntries = 10_000
 	maxMoves   = 100_000
 )
@@ -281,12 +281,12 @@ func (tl *timeline) correctGap(at moveRef, gap int32, rev int64) {
 	tl.recordChange(change{rev: rev, entry: at.entry, move: at.i})
 }
 
-// trim drops the oldest entries while they exceed retention, maxEntries or maxMoves. It always keeps the newest entry.
+// trim drops the oldest entries while they exceed Retention, maxEntries or maxMoves. It always keeps the newest entry.
 func (tl *timeline) trim() {
 	n := 0
 	for ; n < len(tl.entries)-1; n++ {
 		e := tl.entries[n]
-		if len(tl.entries)-n <= maxEntries && tl.moves <= maxMoves && tl.now.Sub(e.last) < retention {
+		if len(tl.entries)-n <= maxEntries && tl.moves <= maxMoves && tl.now.Sub(e.last) < Retention {
 			break
 		}
 		tl.moves -= len(e.moves)
