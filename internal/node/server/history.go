@@ -68,7 +68,7 @@ func (s *server) getHistory(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	filter.Moves, err = parseIntParam("moves", q.Get("moves"), defaultMoves, 0, maxMoves)
+	filter.Moves, err = ParseIntParam("moves", q.Get("moves"), defaultMoves, 0, maxMoves)
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +133,7 @@ func (s *server) getHistoryEntry(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	after, err := parseIntParam("after", q.Get("after"), 0, 0, maxMoves)
+	after, err := ParseIntParam("after", q.Get("after"), 0, 0, maxMoves)
 	if err != nil {
 		return nil, err
 	}
@@ -171,9 +171,9 @@ func ParseLimitParam(q url.Values, fallback, highest int) (int, error) {
 	return min(n, highest), nil
 }
 
-// parseIntParam parses the parameter name as an integer from lowest to highest. It returns fallback for an empty text,
+// ParseIntParam parses the parameter name as an integer from lowest to highest. It returns fallback for an empty text,
 // and a 400 error for an invalid one.
-func parseIntParam(name, text string, fallback, lowest, highest int) (int, error) {
+func ParseIntParam(name, text string, fallback, lowest, highest int) (int, error) {
 	if text == "" {
 		return fallback, nil
 	}
