@@ -30,7 +30,7 @@ var (
 	seedFlag     = flag.Uint64("campaign.seed", 0, "seed of the schedule; 0: a fixed seed for the short forms, a random one otherwise")
 )
 
-// shortSeed schedules all faults in eight rounds, which is the minimum.
+// shortSeed schedules all faults in ten rounds, which is the minimum.
 const shortSeed = 2
 
 // shortConfig is the default campaign: one quick round with a node fault and an etcd fault. It steps no clock, so it

@@ -102,6 +102,10 @@ func (h *History) Entry(id int64, after, limit int) (Entry, bool) {
 func (r *Result) addEntries(q Query, entries ...*entry) {
 	var ofResource []moveRef
 	for _, e := range entries {
+		if q.Resource == "" && q.Node == "" {
+			r.Entries = append(r.Entries, e.export(e.moves, q.Moves))
+			continue
+		}
 		var moves []move
 		for i, m := range e.moves {
 			switch {
@@ -112,7 +116,7 @@ func (r *Result) addEntries(q Query, entries ...*entry) {
 				moves = append(moves, m)
 			}
 		}
-		if q.Resource == "" && (moves != nil || q.Node == "" || q.Node == e.node) {
+		if q.Resource == "" && (moves != nil || q.Node == e.node) {
 			r.Entries = append(r.Entries, e.export(moves, q.Moves))
 		}
 	}

@@ -191,7 +191,9 @@ export const compareRevisions = (a, b) => a.length - b.length || (a < b ? -1 : a
 
 // listMoves returns the moves of some events, each with its event, in the order in which they happened.
 export const listMoves = events =>
-  events.flatMap(event => event.moves.map(move => ({...move, event}))).sort((a, b) => compareRevisions(a.epoch, b.epoch));
+  events
+    .flatMap(event => event.moves.map(move => ({...move, event})))
+    .sort((a, b) => compareRevisions(a.epoch, b.epoch));
 
 const noHolderDetail = 'no node held it';
 

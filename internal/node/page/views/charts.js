@@ -27,18 +27,28 @@ const changesMembership = event => isDeparture(event) || event.type === 'joined'
 // listSteps returns the changes that the node chart draws, oldest first, as {at, event, flows, membership}. A step
 // takes no time, so resources that were down for long leave their node in one step and arrive in another.
 function listSteps() {
-  const steps = state.chartCluster.history.flatMap(event => {
-    const flows = event.flows.filter(flow => !flow.stopped && flow.from !== flow.to);
-    const delayed = event.flows.filter(flow => flow.stopped);
-    const stops = delayed.map(({from, count}) => ({from, count}));
-    const membership = changesMembership(event);
-    const first = {at: event.at, event, membership, flows: membership ? [...flows, ...stops] : flows};
-    const stop = {at: Math.max(...delayed.map(flow => Date.parse(flow.stopped))), event, flows: membership ? [] : stops};
-    const starts = Map.groupBy(delayed, flow => Math.ceil(Date.parse(flow.started) / second) * second);
-    const toStart = ([at, group]) => ({at: Math.max(at, stop.at), event, flows: group.map(({to, count}) => ({to, count}))});
-    return [first, stop, ...[...starts].map(toStart)];
-  });
-  return steps.filter(step => step.flows.length || step.membership).sort((a, b) => a.at - b.at);
+  return state.chartCluster.history
+    .flatMap(splitEvent)
+    .filter(step => step.flows.length || step.membership)
+    .sort((a, b) => a.at - b.at);
+}
+
+// splitEvent returns the steps of an event, some of which may be empty.
+function splitEvent(event) {
+  const membership = changesMembership(event);
+  const prompt = event.flows.filter(flow => !flow.stopped && flow.from !== flow.to);
+  const delayed = event.flows.filter(flow => flow.stopped);
+  const stops = delayed.map(({from, count}) => ({from, count}));
+  const stoppedAt = Math.max(event.at, ...delayed.map(flow => Date.parse(flow.stopped)));
+  const bySecond = Map.groupBy(delayed, flow => Math.ceil(Date.parse(flow.started) / second) * second);
+  const starts = [...bySecond].map(([at, flows]) => ({
+    at: Math.max(at, stoppedAt),
+    event,
+    flows: flows.map(({to, count}) => ({to, count})),
+  }));
+  // The resources of a node that departs stop with it.
+  if (membership) return [{at: event.at, event, membership, flows: [...prompt, ...stops]}, ...starts];
+  return [{at: event.at, event, flows: prompt}, {at: stoppedAt, event, flows: stops}, ...starts];
 }
 
 // applyToTallies updates tallies, a map from node ID to {held, up}. A direction of 1 applies the step, -1 undoes it.
