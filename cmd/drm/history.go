@@ -148,7 +148,10 @@ func (c *historyCommand) rows(entries []history.Entry) [][]string {
 func (c *historyCommand) row(e history.Entry) []string {
 	at, moved := e.At, formatFlows(e)
 	if c.query.Has("resource") && len(e.Moves) > 0 {
-		at, moved = e.Moves[0].At, formatMove(e.Moves[0])
+		at, moved = e.TimeOf(e.Moves[0]), formatMove(e.Moves[0])
+	}
+	if e.What == history.Alarm && !e.Until.IsZero() {
+		e.Why += ", until " + e.Until.Local().Format(time.TimeOnly)
 	}
 	return []string{at.Local().Format(time.TimeOnly), strconv.FormatInt(e.ID, 10), strings.TrimSpace(e.Node + " " + e.What), moved, formatEntryGap(e), e.Why}
 }

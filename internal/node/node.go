@@ -145,7 +145,6 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	}
 	n.locker, n.presence = n.newLocker(), schedule.NewPresence(n.store, n.cfg.TTL)
 	n.book = state.New(n.store, state.Options{Wrote: n.metrics.Wrote, Opened: n.ensureTrim, Restart: n.restartResource, Log: n.log})
-	n.history = history.New(n.store, n.fetchHistory)
 	operations := control.Config{Store: control.NewStore(n.store, n.clock), Kind: n.controlKind, Publish: n.publishEvents, TopicFull: n.topicFull}
 	if n.etcd != nil {
 		n.topics, n.publisher = events.Open(n.etcd, events.Options{Log: n.log}), events.NewPublisher(n.etcd)
@@ -153,6 +152,7 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	}
 	n.api, n.reporter = control.New(operations), control.NewReporter(operations.Store)
 	n.control = n.api.WithCheck(n.AwaitEtcd).WithConfig(n.configureLibraryClient)
+	n.history = history.New(n.store, n.fetchHistory, n.api.Alarm)
 	n.snapshots = newSnapshotView(n.api, n.ID())
 	metrics.CollectAlarm(n.metrics, n.api.Alarm)
 	metrics.CollectSchedules(n.metrics, newScheduleReader(n).readSchedules)

@@ -16,7 +16,7 @@ var historyMutants = []mutant{
 	},
 	{
 		rule: "The history names the real cause.", broken: "an outage is reported only when it begins",
-		edits: []edit{{"internal/control/history/query.go", "ongoing := e.what == Outage && e.until.IsZero()", "ongoing := false"}},
+		edits: []edit{{"internal/control/history/query.go", "!e.isOngoing()", "true"}},
 		test:  "TestOngoingOutageIsReported", output: `want`, in: "internal/control/history",
 	},
 	{
@@ -41,7 +41,7 @@ var historyMutants = []mutant{
 	},
 	{
 		rule: "Reports are true.", broken: "a dead node holds its resources until its claims expire",
-		edits: []edit{{"internal/control/history/fold.go", "tl.openLosses(was, r.Rev)", "_ = was"}},
+		edits: []edit{{"internal/control/history/fold.go", "tl.openLosses(was, now.Over, r.Rev)", "_ = was"}},
 		test:  "TestOutcomeOfADeath", output: `before its claims expire`, in: "internal/control/history",
 	},
 	{

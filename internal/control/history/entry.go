@@ -12,7 +12,7 @@ import (
 type Entry struct {
 	ID          int64     `json:"id,string"` // the revision at which it began, or the next unused number
 	At          time.Time `json:"at"`
-	Until       time.Time `json:"until,omitzero"` // the end of an outage
+	Until       time.Time `json:"until,omitzero"` // the end of an outage or an alarm
 	What        string    `json:"what"`           // the type of event: Joined, Died and so on
 	Node        string    `json:"node,omitempty"`
 	Why         string    `json:"why,omitempty"` // the reason, as text for people
@@ -166,4 +166,16 @@ func (m move) export() Move {
 		exported.Gap = new(int64(m.gap))
 	}
 	return exported
+}
+
+// TimeOf returns the time that belongs beside the cause of one of e's moves. After the end of a node or an outage, that
+// is when the resource stopped; the move's own time is when it started again.
+func (e Entry) TimeOf(m Move) time.Time {
+	switch {
+	case e.Node == "" && e.What != Outage:
+		return m.At
+	case m.Gap != nil:
+		return m.At.Add(-time.Duration(*m.Gap) * time.Millisecond)
+	}
+	return e.At
 }

@@ -19,6 +19,7 @@ const (
 	Died       = "died"        // a node's process exited, and that was proven
 	Lost       = "lost"        // a node's leases expired, or it abandoned them
 	Outage     = "etcd_outage" // this node had no contact with etcd
+	Alarm      = "etcd_alarm"  // etcd rejected writes
 	Left       = "left"        // a node handed off its resources and exited
 	Drained    = "drained"     // an operator drained a node
 	Cordoned   = "cordoned"    // an operator cordoned a node
@@ -88,7 +89,7 @@ func (tl *timeline) foldNode(id string, r cluster.Record) {
 			tl.beginEntry(cause{what: Lost, node: id}, r.Rev) // may become Died in foldClaimDeletion
 		}
 		if !tl.isAlreadyRecorded(r) {
-			tl.openLosses(was, r.Rev)
+			tl.openLosses(was, now.Over, r.Rev)
 		}
 	}
 	if r.Deleted || now.Over != nil {
@@ -106,8 +107,8 @@ func (tl *timeline) foldNode(id string, r cluster.Record) {
 }
 
 // openLosses records that the resources of a node have lost their holder when its term ended. Their claims are replaced
-// or deleted only later.
-func (tl *timeline) openLosses(n node, rev int64) {
+// or deleted only later. over is the record of that end, or nil.
+func (tl *timeline) openLosses(n node, over *cluster.Over, rev int64) {
 	holder := internName(n.ID)
 	var paths []string
 	for path, r := range tl.resources {
@@ -120,9 +121,16 @@ func (tl *timeline) openLosses(n node, rev int64) {
 	if n.Leaving {
 		c.what = Left
 	}
-	for _, path := range paths {
-		tl.recordChange(change{rev: rev, path: "claims/" + path})
-		tl.addMove(tl.latestEntry(c, rev), move{resource: path, from: holder, at: tl.now, rev: rev, gap: noGap}, true)
+	m := move{from: holder, at: tl.now, rev: rev, gap: noGap}
+	if over != nil {
+		m.at = m.at.Add(-time.Duration(over.Silent))
+	}
+	if tl.relisting || tl.outage != nil && tl.outage.isOngoing() {
+		m.gap = unknownGap // this node is catching up, so it doesn't know when the term ended
+	}
+	for _, m.resource = range paths {
+		tl.recordChange(change{rev: rev, path: "claims/" + m.resource})
+		tl.addMove(tl.latestEntry(c, rev), m, true)
 	}
 }
 

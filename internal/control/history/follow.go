@@ -186,6 +186,9 @@ func (h *History) handleUpdate(ctx context.Context, n update) {
 		}
 		h.ready = true
 	}
+	if h.ready {
+		h.recordAlarm(h.readAlarm()) // etcd reports progress every second, also during an alarm
+	}
 	h.trim()
 	close(h.changed)
 	h.changed = make(chan struct{})

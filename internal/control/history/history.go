@@ -33,10 +33,11 @@ const (
 
 // History is one node's record of the cluster's history. It is safe for concurrent use.
 type History struct {
-	store  Store
-	fetch  FetchFunc
-	queue  updateQueue
-	demand chan struct{} // signalled when a reader waits for queued updates
+	store     Store
+	fetch     FetchFunc
+	readAlarm func() string
+	queue     updateQueue
+	demand    chan struct{} // signalled when a reader waits for queued updates
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced after each update
@@ -51,10 +52,12 @@ type Store interface {
 // FetchFunc fetches the complete history of another node, once that has reached rev.
 type FetchFunc func(ctx context.Context, other cluster.Node, rev int64) (*Result, error)
 
-// New returns an empty History. ask may be nil, in which case the history begins when this node starts.
-func New(store Store, ask FetchFunc) *History {
+// New returns an empty History. ask may be nil, in which case the history begins when this node starts. readAlarm
+// returns the name of etcd's alarm or "", and must not block.
+func New(store Store, ask FetchFunc, readAlarm func() string) *History {
 	return &History{
-		store: store, fetch: ask, queue: updateQueue{wake: make(chan struct{}, 1)}, demand: make(chan struct{}, 1),
+		store: store, fetch: ask, readAlarm: readAlarm,
+		queue: updateQueue{wake: make(chan struct{}, 1)}, demand: make(chan struct{}, 1),
 		changed: make(chan struct{}), timeline: newTimeline(),
 	}
 }
@@ -84,6 +87,7 @@ type timeline struct {
 	claims            scan.Memo[cluster.ClaimValue]
 	control, statuses listing
 	relisting         bool    // the records being folded come from a listing: their times and order are unknown
+	alarm             *entry  // the latest
 	outage            *outage // the latest, until its aftermath is over
 	changeLog
 }
@@ -143,9 +147,12 @@ type entry struct {
 	cause
 	id, rev  int64 // revisions of its first and last change
 	at, last time.Time
-	until    time.Time // the end of an outage
+	until    time.Time // the end of an outage or an alarm
 	moves    []move
 }
+
+// isOngoing reports whether e is an outage or an alarm that has not ended.
+func (e *entry) isOngoing() bool { return (e.what == Outage || e.what == Alarm) && e.until.IsZero() }
 
 // groupKey returns the key of c in timeline.latest. Died, Lost and Left share a key, because how a node ended becomes
 // clear only later. The operator's reason for a drain is ignored.
@@ -216,6 +223,9 @@ func (tl *timeline) insertEntry(i int, e *entry) {
 	if e.node != "" {
 		tl.nodeEntry = max(tl.nodeEntry, e.id)
 	}
+	if e.what == Alarm {
+		tl.alarm = e
+	}
 }
 
 // latestEntry returns the latest entry about a node's end or drain, or begins one if none is retained.
@@ -259,9 +269,14 @@ func (tl *timeline) findHolder(path string) nodeName {
 	return tl.resources[path].holder
 }
 
-// completeMove replaces an open move with m, keeping its original source node.
+// completeMove replaces an open move with m, keeping its original source node. A holder that has started since the move
+// began doesn't know the gap, but the history does if it has seen the exact end of the previous holder.
 func (tl *timeline) completeMove(at moveRef, m move) {
-	m.from = at.moves[at.i].from
+	open := at.moves[at.i]
+	m.from = open.from
+	if m.gap == unknownGap && open.gap == noGap && (at.what == Died || at.what == Left) && !tl.relisting {
+		m.gap = gapMillis(cluster.Duration(tl.now.Sub(open.at)))
+	}
 	at.moves[at.i] = m
 	at.last, at.rev = tl.now, m.rev
 	tl.recordChange(change{rev: m.rev, entry: at.entry, move: at.i})

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -28,6 +29,7 @@ type rig struct {
 	nodes  map[string]*node
 	group  sync.WaitGroup
 	pause  time.Duration // how long settle waits
+	alarm  atomic.Pointer[string]
 }
 
 type node struct {
@@ -39,6 +41,7 @@ type node struct {
 
 func newRig(t *testing.T, resources ...string) *rig {
 	r := &rig{t: t, memory: clustertest.NewMemory(1), nodes: map[string]*node{}, pause: 30 * time.Second}
+	r.alarm.Store(new(""))
 	for _, id := range resources {
 		r.put(id, `{}`)
 	}
@@ -66,7 +69,7 @@ func (r *rig) start(id string) *node {
 			return overHTTP(r.t, o.Query(history.Query{Moves: 1000})), nil
 		}
 		return nil, errors.New("it says nothing")
-	})
+	}, func() string { return *r.alarm.Load() })
 	loop, err := cluster.New(cluster.Config{
 		Self: cluster.Node{ID: id, Address: "its address"}, Store: n.WrapStore(n.client), Clock: n.client.Clock, Abort: n.abort,
 		Runners: map[string]cluster.Runner{"x": runner{}}, Observe: n.Observe,
@@ -497,7 +500,12 @@ func TestOutcomeOfADeath(t *testing.T) {
 		r.writeKey("resources/x/r1", `{"edited":true}`)
 		r.writeKey("resources/x/r2", `{"paused":true}`)
 		r.start("b")
-		flows := expectOutcome("after its return", history.Outcome{Restarted: 1, Unassigned: 1}).Flows
+		expectOutcome("after its return", history.Outcome{Restarted: 1, Unassigned: 1})
+		e := a.Query(history.Query{Since: began, Moves: 1}).Entries[0]
+		if m := e.Moves[0]; m.Gap == nil || e.TimeOf(m).Sub(began).Abs() > time.Second {
+			t.Errorf("the move is %+v, want a gap that begins at %v, although the new holder can't know that", m, began)
+		}
+		flows := e.Flows
 		if f := flows[len(flows)-1]; f.From != "b" || f.To != "b" || f.Started.Sub(f.Stopped).Round(10*time.Second) != time.Minute {
 			t.Errorf("the flows are %+v, want one from b to b that was stopped for a minute", flows)
 		}

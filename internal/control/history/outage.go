@@ -28,16 +28,40 @@ func (h *History) Observe(e cluster.Event) {
 	}
 }
 
-// beginOutage begins the entry of an outage. An outage has no revision, so its ID is the current revision or the next
-// unused ID.
-func (tl *timeline) beginOutage(stale *cluster.Stale) {
-	tl.closeOutage()
+// beginLocalEntry begins an entry that this node has observed, and that has no revision. Its ID is the current revision,
+// or follows all others.
+func (tl *timeline) beginLocalEntry(c cause) *entry {
 	id := max(tl.rev, tl.startRev+1)
 	if n := len(tl.entries); n > 0 {
 		id = max(id, tl.entries[n-1].id+1)
 	}
+	return tl.beginEntry(c, id)
+}
+
+// endLocalEntry ends an outage or an alarm.
+func (tl *timeline) endLocalEntry(e *entry) {
+	e.until, e.last = tl.now, tl.now
+	tl.recordChange(change{rev: tl.rev + 1, entry: e, move: -1})
+}
+
+// recordAlarm begins or ends the entry of an alarm. name is the current alarm of etcd, or "".
+func (tl *timeline) recordAlarm(name string) {
+	if e := tl.alarm; e != nil && e.isOngoing() {
+		if e.why == name {
+			return
+		}
+		tl.endLocalEntry(e)
+	}
+	if name != "" {
+		tl.beginLocalEntry(cause{what: Alarm, why: name})
+	}
+}
+
+// beginOutage begins the entry of an outage.
+func (tl *timeline) beginOutage(stale *cluster.Stale) {
+	tl.closeOutage()
 	o := &outage{observer: stale.Node, terms: map[string]cluster.TermID{}, down: map[string]bool{}}
-	o.entry = tl.beginEntry(cause{what: Outage, why: fmt.Sprintf("node %s has no contact with etcd", stale.Node)}, id)
+	o.entry = tl.beginLocalEntry(cause{what: Outage, why: fmt.Sprintf("node %s has no contact with etcd", stale.Node)})
 	o.at = stale.Since
 	for id, n := range tl.nodes {
 		o.terms[id], o.aftermath = n.Term, max(o.aftermath, 2*time.Duration(n.TTL))
@@ -51,9 +75,8 @@ func (tl *timeline) endOutage() {
 	if o == nil || !o.until.IsZero() {
 		return
 	}
-	o.until, o.last = tl.now, tl.now
+	tl.endLocalEntry(o.entry)
 	o.why = fmt.Sprintf("node %s had no contact with etcd for %v", o.observer, o.until.Sub(o.at).Round(100*time.Millisecond))
-	tl.recordChange(change{rev: tl.rev + 1, entry: o.entry, move: -1})
 }
 
 // explains reports whether a node's term has ended because of the outage.

@@ -131,3 +131,24 @@ func TestAPausedNodeHasSeenNoOutage(t *testing.T) {
 		}
 	})
 }
+
+// An alarm is one entry, which a node that starts meanwhile continues.
+func TestAnAlarmIsOneEntry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		a := r.start("a")
+		began := time.Now()
+		r.alarm.Store(new("NOSPACE"))
+		r.settle()
+		r.expect(a, time.Now(), "etcd_alarm NOSPACE")
+		b := r.start("b")
+		r.alarm.Store(new(""))
+		r.settle()
+		for _, n := range []*node{a, b} {
+			r.expect(n, began, "etcd_alarm NOSPACE", "joined b")
+			if e := n.Query(history.Query{Since: began}).Entries[0]; e.Until.Sub(e.At).Round(10*time.Second) != time.Minute {
+				t.Errorf("the alarm lasts from %v until %v, want a minute", e.At, e.Until)
+			}
+		}
+	})
+}

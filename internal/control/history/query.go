@@ -48,8 +48,7 @@ func (h *History) Query(q Query) *Result {
 		result.addEntries(q, h.initialEntry())
 	}
 	result.addEntries(q, slices.DeleteFunc(slices.Clone(h.entries), func(e *entry) bool {
-		ongoing := e.what == Outage && e.until.IsZero()
-		return !q.overlaps(e.at, e.last) && (!ongoing || !q.overlaps(e.at, time.Now()))
+		return !q.overlaps(e.at, e.last) && (!e.isOngoing() || !q.overlaps(e.at, time.Now()))
 	})...)
 	return result
 }

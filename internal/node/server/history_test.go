@@ -32,7 +32,7 @@ func (m emptyRangeStore) FollowRange(ctx context.Context, _ lease.Range, out cha
 
 // startHistory records the history of the node's store until the test ends.
 func (n *node) startHistory(t *testing.T) {
-	n.past = history.New(emptyRangeStore{n.memory}, nil)
+	n.past = history.New(emptyRangeStore{n.memory}, nil, func() string { return "" })
 	ctx, cancel := context.WithCancel(context.Background())
 	var following sync.WaitGroup
 	t.Cleanup(func() { cancel(); following.Wait() })
@@ -57,7 +57,7 @@ func (n *node) startHistory(t *testing.T) {
 
 func TestHistory(t *testing.T) {
 	n := newNode()
-	n.past = history.New(emptyRangeStore{n.memory}, nil)
+	n.past = history.New(emptyRangeStore{n.memory}, nil, func() string { return "" })
 	if answer, body := n.request(t, "GET", "/v1/history"); answer.StatusCode != http.StatusServiceUnavailable {
 		t.Errorf("before anything is known: %s %s", answer.Status, body)
 	}
