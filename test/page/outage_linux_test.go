@@ -74,7 +74,7 @@ func TestEtcdStopsWhileThePageIsOpen(t *testing.T) {
 
 	etcd.Start(t)
 	b.waitForText("All 2 resources are assigned")
-	b.waitFor(`/etcd was unreachable for .*2 resources stopped, down for at most \d+ (s|min)/.test(document.body.innerText)`)
+	b.waitFor(`/etcd was unreachable for .*2 resources stopped, and restarted within \d+ (s|min)/.test(document.body.innerText)`)
 	b.saveScreenshot("after-outage")
 }
 

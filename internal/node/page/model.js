@@ -153,7 +153,6 @@ function parseMove(raw) {
   return {
     key: raw.resource,
     at: Date.parse(raw.at),
-    stoppedAt: Date.parse(raw.at) - (raw.gap_ms ?? 0),
     from: raw.from ?? null,
     to: raw.to ?? null,
     gap: raw.gap_ms ?? null,
@@ -179,7 +178,8 @@ export function applyEvent(cluster, raw) {
 
 export const isNodeFailure = event => event.type === 'died' || event.type === 'lost';
 export const isDeparture = event => isNodeFailure(event) || event.type === 'left';
-export const isUnplanned = event => isNodeFailure(event) || event.type === 'etcd_outage' || event.type === 'trouble';
+export const isEtcdFailure = event => event.type === 'etcd_outage' || event.type === 'etcd_alarm';
+export const isUnplanned = event => isNodeFailure(event) || isEtcdFailure(event) || event.type === 'trouble';
 
 // isHealthChange reports whether an event's moves record a change of state rather than a change of holder.
 export const isHealthChange = event => event.type === 'trouble' || event.type === 'recovered';
@@ -189,11 +189,14 @@ export const longestGap = event => event.gap?.most ?? 0;
 // Revisions are decimal strings, because they can exceed the precision of a number.
 export const compareRevisions = (a, b) => a.length - b.length || (a < b ? -1 : a > b ? 1 : 0);
 
-// listMoves returns the moves of some events, each with its event, in the order in which they happened.
-export const listMoves = events =>
-  events
-    .flatMap(event => event.moves.map(move => ({...move, event})))
+// listMoves returns the moves of some events, in the order in which they happened. Each has its event, and the time at
+// which its resource stopped on the previous holder.
+export function listMoves(events) {
+  const findStop = (move, event) => (move.gap_unknown ? Math.min(move.at, event.at) : move.at - (move.gap ?? 0));
+  return events
+    .flatMap(event => event.moves.map(move => ({...move, event, stoppedAt: findStop(move, event)})))
     .sort((a, b) => compareRevisions(a.epoch, b.epoch));
+}
 
 const noHolderDetail = 'no node held it';
 

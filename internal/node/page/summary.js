@@ -16,7 +16,7 @@ import {
   replaceUnderscores,
   wasOrWere,
 } from './format.js';
-import {countResources, findNode, isNodeFailure, listResources, longestGap} from './model.js';
+import {countResources, findNode, isEtcdFailure, isNodeFailure, listResources, longestGap} from './model.js';
 import {listTroubledSchedules, readSchedules} from './schedules.js';
 import {failingQuery, isFailing, isUnassigned, toneOf} from './search.js';
 import {isRewound, live, now, outdatedSince, state} from './state.js';
@@ -50,7 +50,7 @@ function describeOutcome({outcome: {moved, restarted, unassigned}}, verb, time) 
     .join('; ');
 }
 
-export const describeFailover = event => describeOutcome(event, 'failed over', describeFailoverTime(event));
+const describeFailover = event => describeOutcome(event, 'failed over', describeFailoverTime(event));
 const describeHandoff = event => describeOutcome(event, 'handed off', describeDowntime(event));
 const describeFailure = event => (event.type === 'lost' ? 'was lost' : 'died');
 
@@ -60,7 +60,7 @@ export function describeEvent(event) {
   const node = renderNodeLink(event.node);
   const resources = pluralize(count, 'resource');
   const subject = count === 1 && event.moves[0] ? renderResourceLink(event.moves[0].key) : resources;
-  const downtime = describeDowntime(event);
+  const [downtime, time] = [describeDowntime(event), describeFailoverTime(event)];
   switch (event.type) {
     case 'began':
       return ['The history begins here, with ', resources, ' assigned.'];
@@ -70,8 +70,11 @@ export function describeEvent(event) {
     case 'etcd_outage':
       return [
         event.until ? `etcd was unreachable for ${formatDuration(event.until - event.at)}` : 'etcd is unreachable',
-        count ? `: ${resources} stopped${downtime}.` : '.',
+        count ? `: ${resources} stopped${time && `, and restarted${time}`}.` : '.',
       ];
+    case 'etcd_alarm':
+      if (!event.until) return ['etcd rejects writes.'];
+      return [`etcd rejected writes for ${formatDuration(event.until - event.at)}.`];
     case 'left':
       return [node, count ? ` shut down gracefully: ${describeHandoff(event)}.` : ' shut down gracefully.'];
     case 'drained':
@@ -188,11 +191,11 @@ function describeHealth(resources, pastTime) {
   ];
 }
 
-// describeLastFailure describes the latest node failure or etcd outage. It returns null if the history has neither.
+// describeLastFailure describes the latest failure of a node or of etcd. It returns null if the history has neither.
 function describeLastFailure() {
   const {history} = state.cluster;
   const failure = history.findLast(isNodeFailure);
-  const outage = history.findLast(event => event.type === 'etcd_outage');
+  const outage = history.findLast(isEtcdFailure);
   if (outage && (!failure || outage.at >= failure.at)) return [`At ${formatTime(outage.at)}, `, describeEvent(outage)];
   if (!failure) return null;
   const rejoin = history.find(event => event.at > failure.at && event.node === failure.node && event.type === 'joined');

@@ -3,10 +3,9 @@
 import {describePhase, renderMarker, resourceURL} from '../components.js';
 import {el, select} from '../dom.js';
 import {formatCount, formatDuration, formatTime, minute, second} from '../format.js';
-import {isDeparture, isHealthChange, isNodeFailure, isUnplanned, listMoves} from '../model.js';
+import {isDeparture, isEtcdFailure, isHealthChange, isUnplanned, listMoves} from '../model.js';
 import {toneOf} from '../search.js';
 import {chartEnd, isRewound, state} from '../state.js';
-import {describeFailover} from '../summary.js';
 
 const maxLanes = 40;
 
@@ -39,16 +38,15 @@ function splitEvent(event) {
   const prompt = event.flows.filter(flow => !flow.stopped && flow.from !== flow.to);
   const delayed = event.flows.filter(flow => flow.stopped);
   const stops = delayed.map(({from, count}) => ({from, count}));
-  const stoppedAt = Math.max(event.at, ...delayed.map(flow => Date.parse(flow.stopped)));
+  const lastStop = Math.max(0, ...delayed.map(flow => Date.parse(flow.stopped)));
+  const stoppedAt = membership ? Math.min(lastStop, event.at) : lastStop; // no later than their node
   const bySecond = Map.groupBy(delayed, flow => Math.ceil(Date.parse(flow.started) / second) * second);
   const starts = [...bySecond].map(([at, flows]) => ({
     at: Math.max(at, stoppedAt),
     event,
     flows: flows.map(({to, count}) => ({to, count})),
   }));
-  // The resources of a node that departs stop with it.
-  if (membership) return [{at: event.at, event, membership, flows: [...prompt, ...stops]}, ...starts];
-  return [{at: event.at, event, flows: prompt}, {at: stoppedAt, event, flows: stops}, ...starts];
+  return [{at: stoppedAt, event, flows: stops}, {at: event.at, event, membership, flows: prompt}, ...starts];
 }
 
 // applyToTallies updates tallies, a map from node ID to {held, up}. A direction of 1 applies the step, -1 undoes it.
@@ -153,7 +151,7 @@ export function timeAtPointer(svg, {clientX}) {
 // true position.
 function spreadSteps(chart, steps) {
   const margin = 4;
-  const maxShift = 48;
+  const maxShift = 20;
   for (let eventWidth = chart.compact ? 18 : chart.narrow ? 16 : 34; ; eventWidth /= 1.5) {
     // Push overlapping events to the right, then push them back from the right edge.
     const positions = [];
@@ -202,17 +200,17 @@ function traceEvents(chart) {
     const before = countHeld();
     applyToTallies(tallies, step, 1);
     result.ribbons.push(renderRibbons(chart, step, {x, eventWidth, before, after: countHeld(), thicknessOf}));
-    const isLabelled = step.at === event.at && chart.hasLane(event.node) && (eventWidth > 8 || isUnplanned(event));
+    const isLabelled = 'membership' in step && chart.hasLane(event.node) && (eventWidth > 8 || isUnplanned(event));
     if (isLabelled) result.labels.push({event, x});
   });
   endBands([...bandStarts.keys()], outage ? chart.x(Date.parse(outage.since)) : chart.width);
   return result;
 }
 
-// renderOutages shades the times at which etcd was unreachable.
+// renderOutages shades the times at which etcd was unreachable or rejected writes.
 function renderOutages(chart) {
   return state.chartCluster.history
-    .filter(event => event.type === 'etcd_outage' && !(event.until < chart.begin))
+    .filter(event => isEtcdFailure(event) && !(event.until < chart.begin))
     .map(({at, until}) => {
       const x = chart.x(Math.max(at, chart.begin));
       const width = Math.max(2, chart.x(until || chart.end) - x);
@@ -269,7 +267,8 @@ function renderEventLabels(chart, labels) {
     .map(({event, x}) => {
       const unplanned = isUnplanned(event);
       let text = `${event.node} ${event.type}`;
-      if (isNodeFailure(event) && event.count && !chart.narrow) text += `, ${describeFailover(event)}`;
+      const {moved} = event.outcome;
+      if (unplanned && moved && !chart.narrow) text += `, ${formatCount(moved)} failed over`;
       const width = text.length * (unplanned ? 7.2 : 6.6) * chart.fontScale + 12;
       const left = Math.min(x - 3, chart.width - width);
       const row = rows.findIndex(intervals => intervals.every(([start, end]) => left > end || left + width < start));
@@ -381,16 +380,13 @@ export function renderResourceChart(resources, minutes, history, {named = true} 
 
 function renderResourceLane(resource, moves, {begin, end, percent}) {
   const place = (left, right) => ({left: left + '%', width: right - left + '%'});
-  let pendingGap = ''; // a failover's gap is written in the next segment that is wide enough
   const segments = moves.map((move, i) => {
     const until = moves[i + 1]?.stoppedAt ?? end;
     if (until <= begin || !move.to) return null;
     const [left, right] = [percent(move.at), percent(until)];
     const hasGap = move.at > begin && move.gap != null;
     const unplanned = isUnplanned(move.event);
-    if (hasGap && unplanned) pendingGap = formatDuration(move.gap);
-    const label = right - left > 8 && [pendingGap && el('b', {}, pendingGap, ' gap, '), move.to];
-    if (label) pendingGap = '';
+    const label = right - left > 8 && [hasGap && unplanned && el('b', {}, formatDuration(move.gap), ' gap, '), move.to];
     const shade = state.cluster.nodes.findIndex(node => node.id === move.to) % 3;
     const segment = el('span', {class: 'seg n' + shade, style: place(left, right)}, label);
     if (!hasGap) return segment;
@@ -403,7 +399,8 @@ function renderResourceLane(resource, moves, {begin, end, percent}) {
     'div',
     {class: 'track'},
     segments,
-    !resource.holder && el('span', {class: 'seg none', style: place(0, 100)}, reason),
+    !resource.holder &&
+      el('span', {class: 'seg none', style: place(percent(resource.since), 100), title: reason}, reason),
     resource.error && el('i', {class: 'ill', style: place(percent(resource.since), 100), title: resource.error}),
   );
 }
