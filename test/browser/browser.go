@@ -25,7 +25,7 @@ func Find() string {
 
 // Start starts a browser until the test ends, and returns the context of its tab. It skips the test if there is no
 // browser. listener receives the tab's events.
-func Start(t testing.TB, listener func(event any)) context.Context {
+func Start(t testing.TB, listener func(event any), more ...chromedp.ExecAllocatorOption) context.Context {
 	t.Helper()
 	path := Find()
 	if path == "" {
@@ -40,7 +40,7 @@ func Start(t testing.TB, listener func(event any)) context.Context {
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox) // Chromium's sandbox refuses to run as root
 	}
-	ctx, cancel := chromedp.NewContext(context.Background(), chromedp.WithAllocatorOptions(options...), chromedp.WithListener(listener))
+	ctx, cancel := chromedp.NewContext(context.Background(), chromedp.WithAllocatorOptions(append(options, more...)...), chromedp.WithListener(listener))
 	t.Cleanup(cancel)
 	if err := chromedp.Do(ctx); err != nil { // the browser lives as long as the context of its first action
 		t.Fatal(err)

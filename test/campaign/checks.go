@@ -151,6 +151,7 @@ func (c *campaign) awaitConverged(since time.Time, least, bound time.Duration) (
 	clear(c.wrongSince)
 	c.checkedAt = since
 	for {
+		c.restartLastNodes()
 		trouble := c.checkConverged()
 		now := time.Since(since)
 		if trouble != nil {

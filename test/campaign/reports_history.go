@@ -37,6 +37,9 @@ func (c *campaign) compareHistories(t *truth) error {
 		}
 		began := history.Entries[0].ID
 		p := problems{t.compareCrashes(history.Entries)}
+		if t.full && !slices.ContainsFunc(history.Entries, func(e reportedEntry) bool { return e.What == "etcd_alarm" }) {
+			p.addf("no entry has the alarm")
+		}
 		for _, resource := range slices.Sorted(maps.Keys(t.runners)) {
 			history.Entries = nil
 			if err := n.Get(c.ctx, "/v1/history?resource="+resource, &history); err != nil {

@@ -9,11 +9,13 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"os/exec"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/chromedp/chromedp"
@@ -42,8 +44,14 @@ func (c *campaign) openPage() {
 	c.page = &openPage{disconnect: func() {}}
 	c.steerPage(nil)
 	url := c.serveHTTP("127.0.0.1", c.page)
-	c.page.tab = browser.Start(c.t, func(any) {})
+	c.page.tab = browser.Start(c.t, func(any) {}, chromedp.ModifyCmdFunc(lowerPriority))
 	c.must(chromedp.Do(c.page.tab, chromedp.EmulateViewport(1400, 900), chromedp.Navigate(url)))
+}
+
+// lowerPriority makes the browser yield to the nodes, which are fenced if they get too little CPU time.
+func lowerPriority(cmd *exec.Cmd) {
+	nice := exec.Command("nice", append([]string{"-n", "19", cmd.Path}, cmd.Args[1:]...)...)
+	cmd.Path, cmd.Args, cmd.SysProcAttr = nice.Path, nice.Args, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 }
 
 // ServeHTTP forwards a request to the backend. A failure closes the connection, as a node's failure would.
@@ -171,7 +179,7 @@ func (t *truth) compareFailovers(page pageContent) error {
 func (page pageContent) showsBlackout(period interval) bool {
 	const (
 		emptyHeight = 1.5 // of the band of a node that holds nothing
-		maxShift    = 48  // the chart moves close events apart by this much
+		maxShift    = 20  // the chart moves close events apart by this much
 	)
 	chart := page.Chart
 	toX := func(t time.Time) float64 {

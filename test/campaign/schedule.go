@@ -267,12 +267,21 @@ func (c *campaign) restartNodes() error {
 	return nil
 }
 
+// restartLastNodes restarts the exited nodes in the middle of a round if no other could hold a resource. On a busy
+// machine, supervisors may kill all workers that a fault has spared.
+func (c *campaign) restartLastNodes() {
+	if !slices.ContainsFunc(c.nodes[:], func(n *fleet.Node) bool { return isRunning(n) && !c.unreachable[n.ID] }) {
+		c.logf("NO NODE IS LEFT, so those that have exited are started again")
+		c.must(c.restartNodes())
+	}
+}
+
 // restartNode starts the node with index i unless it is running. It first waits for both of its old processes to exit.
 func (c *campaign) restartNode(i int) error {
 	ctx, cancel := context.WithTimeout(c.ctx, retryTimeout)
 	defer cancel()
 	if n := c.nodes[i]; n != nil {
-		if isRunning(n) {
+		if isRunning(n) || c.unreachable[n.ID] {
 			return nil
 		}
 		for _, p := range []*fleet.Process{n.Supervisor, n.Worker} {
