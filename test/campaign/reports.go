@@ -167,27 +167,34 @@ type reportedNode struct {
 	}
 }
 
-// compareNodeStates checks that exactly the live nodes are reported as ready, with the number of their resources.
+// compareNodeStates checks that exactly the live nodes are reported as such, with the number of their resources. The
+// claims of removed resources, which remain while etcd is full, may count or not.
 func (t *truth) compareNodeStates(reports []reportedNode) error {
-	got, want := map[string]int{}, map[string]int{}
+	var p problems
+	var got, want []string
 	for _, n := range reports {
-		if !slices.Contains([]string{"gone", "down"}, n.State) {
-			got[n.ID] = n.Held
+		if n.State == "gone" || n.State == "down" {
+			continue
+		}
+		got = append(got, n.ID)
+		claims, removed := 0, 0
+		for resource, changes := range t.claims {
+			if changes[len(changes)-1].node == n.ID {
+				claims++
+				removed += strings.Count(resource, churnPrefix)
+			}
+		}
+		if n.Held > claims || n.Held < claims-removed {
+			p.addf("%s is reported with %d resources, but it has %d", n.ID, n.Held, claims)
 		}
 	}
 	for _, n := range t.live {
-		want[n.ID] = 0
+		want = append(want, n.ID)
 	}
-	for _, changes := range t.claims {
-		holder := changes[len(changes)-1].node
-		if _, live := want[holder]; live {
-			want[holder]++
-		}
+	if slices.Sort(got); !slices.Equal(got, want) {
+		p.addf("the live nodes are reported as %v, want %v", got, want)
 	}
-	if !maps.Equal(got, want) {
-		return fmt.Errorf("the live nodes and the numbers of their resources are %v, want %v", got, want)
-	}
-	return nil
+	return p.err()
 }
 
 // compareNodes checks drm nodes, which must say what each dead node held and where that is now.
@@ -239,11 +246,12 @@ func (c *campaign) compareMetrics(t *truth) error {
 			return total
 		}
 		p := problems{t.compareEtcd(sum("drm_view_stale_seconds") > 0, sum("drm_etcd_alarm{") > 0)}
-		for _, kind := range []string{"websocket", "http_poll"} {
-			held, troubled := sum(`drm_resources{kind="`+kind), sum(`drm_troubled_resources{kind="`+kind)
-			if want := t.countRunning(kind, n.ID); held-troubled > want || held < want {
-				p.addf("it holds %d of the kind %s, and %d are troubled; but %d work", held, kind, troubled, want)
-			}
+		if got, want := sum(`drm_resources{kind="websocket",state="connected"`), t.countRunning("websocket", n.ID); got != want {
+			p.addf("it counts %d connected websockets, want %d", got, want)
+		}
+		held, troubled := sum(`drm_resources{kind="http_poll"`), sum(`drm_troubled_resources{kind="http_poll"`)
+		if want := t.countRunning("http_poll", n.ID); held-troubled > want || held < want {
+			p.addf("it counts %d polls, of which %d are troubled; but %d work", held, troubled, want)
 		}
 		nodes, unowned := sum("drm_cluster_nodes{"), sum("drm_cluster_resources_unowned{")
 		wantNodes, wantUnowned := len(t.live), t.countRunning("websocket", "")+t.countRunning("http_poll", "")
