@@ -69,4 +69,19 @@ var historyMutants = []mutant{
 		edits: []edit{{"internal/control/nodes.go", "again != nil {", "again != nil && false {"}},
 		test:  "TestDeathSoonAfterARestart", output: `second term`, in: "internal/control",
 	},
+	{
+		rule: "Reports are true.", broken: "an unseen end counts as a crash",
+		edits: []edit{{"internal/control/history/fold.go", "case tl.relisting: // it may", "case false: // it may"}},
+		test:  "TestAnUnseenEndIsNoCrash", output: `want no crash`, in: "internal/control/history",
+	},
+	{
+		rule: "Reports are true.", broken: "an alarm of etcd never ends",
+		edits: []edit{{"internal/control/history/outage.go", "tl.endLocalEntry(e)", "_ = e"}},
+		test:  "TestAnAlarmIsOneEntry", output: `want a minute`, in: "internal/control/history",
+	},
+	{
+		rule: "Reports are true.", broken: "a gap that only the history knows is unknown",
+		edits: []edit{{"internal/control/history/history.go", "m.gap == unknownGap && open.gap == noGap", "false && open.gap == noGap"}},
+		test:  "TestOutcomeOfADeath", output: `want a gap`, in: "internal/control/history",
+	},
 }

@@ -85,6 +85,8 @@ func (tl *timeline) foldNode(id string, r cluster.Record) {
 			tl.absorbEnd(id)
 		case now.Over != nil:
 			tl.beginEntry(cause{Lost, id, now.Over.Reason}, r.Rev)
+		case tl.relisting: // it may have shut down gracefully, so this is no crash
+			tl.beginEntry(cause{Lost, id, "it ended while this node was not following etcd"}, r.Rev)
 		default:
 			tl.beginEntry(cause{what: Lost, node: id}, r.Rev) // may become Died in foldClaimDeletion
 		}
@@ -296,7 +298,7 @@ func (tl *timeline) foldClaimDeletion(was resource, m move) {
 	case tl.relisting:
 		tl.addMove(tl.recentEntry(cause{what: Freed, why: "their claims ended while this node was not following etcd"}, m.rev), m, true)
 	default:
-		tl.addMove(tl.recentEntry(cause{what: Freed, why: "their claims were deleted by hand"}, m.rev), m, true)
+		tl.addMove(tl.recentEntry(cause{what: Freed, why: "their claims were deleted by hand, or by a deposed leader of etcd"}, m.rev), m, true)
 	}
 }
 

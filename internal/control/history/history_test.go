@@ -266,7 +266,7 @@ func TestCauses(t *testing.T) {
 			"put changed: r1 b", "trouble its r1 is refused: r1 b", "balanced they failed on their previous nodes: r1 b>a",
 			"put changed: r1 a", "recovered its r1 is refused: r1 a",
 		}},
-		"a claim is deleted": {func(r *rig) { r.writeKey("claims/x/r1", "") }, []string{"freed their claims were deleted by hand: r1 b"}},
+		"a claim is deleted": {func(r *rig) { r.writeKey("claims/x/r1", "") }, []string{"freed their claims were deleted by hand, or by a deposed leader of etcd: r1 b"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster/clustertest"
 	"github.com/drm-cluster/drm/internal/control/history"
 )
 
@@ -149,6 +150,24 @@ func TestAnAlarmIsOneEntry(t *testing.T) {
 			if e := n.Query(history.Query{Since: began}).Entries[0]; e.Until.Sub(e.At).Round(10*time.Second) != time.Minute {
 				t.Errorf("the alarm lasts from %v until %v, want a minute", e.At, e.Until)
 			}
+		}
+	})
+}
+
+// A node whose watch has missed that another shut down doesn't know how that one ended, and reports no crash.
+func TestAnUnseenEndIsNoCrash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "r1", "r2")
+		a := r.start("a")
+		r.start("b")
+		a.client.Adjust(func(net *clustertest.Network) { net.StallWatch = true })
+		r.pause = time.Second // too short for an outage
+		r.stopGracefully("b")
+		r.memory.Compact()
+		a.client.Adjust(func(net *clustertest.Network) { net.StallWatch = false })
+		r.settle()
+		if crashes := a.RecentCrashes(); crashes["b"] != 0 {
+			t.Errorf("got the crashes %v and the history %q, want no crash of b", crashes, causes(a, time.Time{}))
 		}
 	})
 }
