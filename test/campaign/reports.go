@@ -63,7 +63,7 @@ func (c *campaign) readCommand(args ...string) ([]byte, error) {
 			endpoints = append(endpoints, m.Endpoint)
 		}
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, attemptTimeout)
+	ctx, cancel := context.WithTimeout(c.ctx, retryTimeout) // drm nodes makes dozens of reads, and etcd may be slow
 	defer cancel()
 	cmd := exec.CommandContext(ctx, c.program, append(args, "--endpoints="+strings.Join(endpoints, ","))...)
 	var stderr bytes.Buffer

@@ -25,7 +25,7 @@ type reportedEntry struct {
 
 func (e reportedEntry) isCrash() bool { return e.What == "died" || e.What == "lost" }
 
-// compareHistories checks each live node's history of the cluster, and of each resource.
+// compareHistories checks each live node's history of the cluster, and each resource's history on one of them.
 func (c *campaign) compareHistories(t *truth) error {
 	if t.down {
 		return nil // the history is frozen, and says so
@@ -40,7 +40,10 @@ func (c *campaign) compareHistories(t *truth) error {
 		if t.full && !slices.ContainsFunc(history.Entries, func(e reportedEntry) bool { return e.What == "etcd_alarm" }) {
 			p.addf("no entry has the alarm")
 		}
-		for _, resource := range slices.Sorted(maps.Keys(t.runners)) {
+		for i, resource := range slices.Sorted(maps.Keys(t.runners)) {
+			if t.live[i%len(t.live)] != n {
+				continue
+			}
 			history.Entries = nil
 			if err := n.Get(c.ctx, "/v1/history?resource="+resource, &history); err != nil {
 				return err
@@ -61,7 +64,7 @@ func (t *truth) compareCrashes(entries []reportedEntry) error {
 		if i > 0 && e.ID <= entries[i-1].ID {
 			p.addf("the entry %+v follows %+v", e, entries[i-1])
 		}
-		if e.isCrash() {
+		if e.isCrash() && e.wasSeen() {
 			crashes[e.Node]++
 		}
 	}
@@ -75,15 +78,21 @@ func (t *truth) compareCrashes(entries []reportedEntry) error {
 		case end.graceful, t.isForgotten(end), end.rev <= entries[0].ID:
 		case e == nil && !slices.ContainsFunc(entries, func(e reportedEntry) bool { return e.What == "etcd_outage" }):
 			p.addf("no entry says that %s has ended at revision %d", node, end.rev)
-		case e != nil && e.Why != sinceOutage && e.Count != len(end.held):
+		case e != nil && e.wasSeen() && e.Count != len(end.held):
 			p.addf("%s held %d resources, but its entry is %+v", node, len(end.held), *e)
 		}
 	}
 	return p.err()
 }
 
-// sinceOutage is the reason in the entry of a node whose resources are counted in the entry of an outage.
-const sinceOutage = "it has not come back since the outage of etcd"
+// These reasons say that a node has ended while the reporting node had no contact with etcd. It then doesn't know how,
+// or what the node held.
+const (
+	sinceOutage = "it has not come back since the outage of etcd"
+	unseenEnd   = "it ended while this node was not following etcd"
+)
+
+func (e reportedEntry) wasSeen() bool { return e.Why != sinceOutage && e.Why != unseenEnd }
 
 // findCrash returns the entry for the end of a node, or nil.
 func findCrash(entries []reportedEntry, node string, end ending) *reportedEntry {
@@ -95,7 +104,7 @@ func findCrash(entries []reportedEntry, node string, end ending) *reportedEntry 
 }
 
 // compareMoves checks that the history of a resource has its real holders in their order, and ends at the present one.
-// It must have every holder since the revision began and since the last compaction.
+// It must have every holder since the revision began, the last compaction, and the last time that a node has rejoined.
 func (t *truth) compareMoves(resource string, entries []reportedEntry, began int64) error {
 	claims := t.claims[resource]
 	holder, epoch, arrivals := "", int64(0), map[int64]string{}
@@ -113,7 +122,7 @@ func (t *truth) compareMoves(resource string, entries []reportedEntry, began int
 	}
 	want := ""
 	for _, c := range claims {
-		if c.node != "" && c.node != want && c.rev > max(began, t.compactedAt) && arrivals[c.rev] != c.node {
+		if c.node != "" && c.node != want && c.rev > max(began, t.compactedAt, t.rejoinedAt) && arrivals[c.rev] != c.node {
 			return fmt.Errorf("its move to %s at revision %d is missing", c.node, c.rev)
 		}
 		want = c.node

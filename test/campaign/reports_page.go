@@ -160,7 +160,7 @@ func (t *truth) compareFailovers(page pageContent) error {
 	var p problems
 	for _, e := range page.History {
 		end := t.dead[e.Node]
-		if !e.isCrash() || e.Why == sinceOutage || t.isForgotten(end) || e.ID < end.rev {
+		if !e.isCrash() || !e.wasSeen() || t.isForgotten(end) || e.ID < end.rev {
 			continue
 		}
 		got := "0"

@@ -22,6 +22,7 @@ type truth struct {
 
 	claims      map[string][]change
 	compactedAt int64 // etcd has forgotten the revisions before this one
+	rejoinedAt  int64 // a process has begun a further term at this revision, and may have missed earlier ones
 	full, down  bool  // etcd rejects writes; etcd has no quorum
 }
 
@@ -64,9 +65,9 @@ func (c *campaign) readTruth() *truth {
 	return t
 }
 
-// readTerms counts the crashes among the changes of a node's key, and returns the end of its last term.
+// readTerms records the crashes and rejoins among the changes of a node's key, and returns the end of its last term.
 func (t *truth) readTerms(node string, changes []change) (last ending) {
-	var live change // the key, while its term lasts
+	var live, latest change // the key while its term lasts, and when it last did
 	for _, c := range changes {
 		isLive := c.lease != 0 && !c.over
 		if live.lease != 0 && (!isLive || c.lease.Term() != live.lease.Term()) {
@@ -75,9 +76,13 @@ func (t *truth) readTerms(node string, changes []change) (last ending) {
 				t.crashes[node]++
 			}
 		}
-		if live = (change{}); isLive {
-			live, last = c, ending{}
+		if live = (change{}); !isLive {
+			continue
 		}
+		if c.process == latest.process && c.lease.Term() != latest.lease.Term() {
+			t.rejoinedAt = max(t.rejoinedAt, c.rev)
+		}
+		live, latest, last = c, c, ending{}
 	}
 	return last
 }
