@@ -58,7 +58,9 @@ func applyEdits(edits ...edit) ([]replacement, error) {
 	return all, nil
 }
 
-func brokenBuilds() []brokenBuild {
+func brokenBuilds() []brokenBuild { return append(listBrokenEngines(), listBrokenReports()...) }
+
+func listBrokenEngines() []brokenBuild {
 	forAMinute := edit{"cluster/trust.go", "a.SentAt.Add(t.window))", "a.SentAt.Add(t.window+time.Minute))"}
 	return []brokenBuild{
 		{
@@ -124,6 +126,11 @@ func brokenBuilds() []brokenBuild {
 			edits:  []edit{{"cluster/run.go", "		defer l.returnRun(r)\n", "		defer l.returnRun(r)\n		if r.epoch%50 == 0 {\n			panic(claim.Key)\n		}\n"}},
 			faults: []string{"ten times the resources"},
 		},
+	}
+}
+
+func listBrokenReports() []brokenBuild {
+	return []brokenBuild{
 		{
 			check: checkTruth, broken: "a dead node's resources are read after their failover",
 			edits:  []edit{{"internal/control/nodes.go", "for live.Over != nil {", "for false {"}},
