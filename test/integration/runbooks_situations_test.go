@@ -52,7 +52,7 @@ var resourceSituations = []situation{
 	{
 		section: "DrmInvalidSpecs",
 		cause:   func(s *site) { s.putSpec("websocket/r0", s.spec("r0", `, "colour": "red"`)) },
-		steps:   []step{{command: "drm get --state invalid", want: `websocket/r0 .*colour`}},
+		steps:   []step{{command: "drm get --state invalid", want: `websocket/r0 .*colour`, before: awaitTrouble("websocket/r0")}},
 	},
 	{
 		section: "DrmUnreadableResources", fill: []string{"KEY", "/drm/resources/websocket/broken"},
@@ -151,7 +151,10 @@ var webhookSituations = []situation{
 	{
 		section: "DrmWebhookDisabled", fill: []string{"ID", "gone"},
 		cause: func(s *site) { s.putWebhookTo("gone", http.StatusGone, `, "retry": {"schedule": ["1s", "1s", "1s"]}`) },
-		steps: []step{{command: "drm retry webhook/ID", want: `webhook/gone`, before: fixReceiver}},
+		steps: []step{{command: "drm retry webhook/ID", want: `webhook/gone`, before: func(s *site) {
+			awaitTrouble("webhook/gone")(s)
+			fixReceiver(s)
+		}}},
 		after: awaitDeliveries("gone", nothingLeft),
 	},
 	{
