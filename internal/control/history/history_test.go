@@ -93,7 +93,10 @@ func (r *rig) start(id string) *node {
 }
 
 // settle waits until no resource moves any more.
-func (r *rig) settle() { time.Sleep(r.pause) }
+func (r *rig) settle() {
+	time.Sleep(r.pause)
+	synctest.Wait() // the nodes have read r.nodes
+}
 
 // writeKey writes each value to path, or deletes the key for an empty value, and lets the cluster settle each time.
 func (r *rig) writeKey(path string, values ...string) {
