@@ -77,7 +77,7 @@ func (s *site) raiseQuotaAndTrim() {
 		s.expectShell("root", steps[0], 0, "NOSPACE")
 		s.etcd.Members[(leader+1+i)%3].Reconfigure(fmt.Sprint("--quota-backend-bytes=", 2*smallQuota))
 	}
-	s.expectShell("root", "set -e\n"+strings.ReplaceAll(steps[1], "COUNT", "5"), 0, `"Count" : \d{2,}`)
+	s.expectShell("root", "set -e; KEEP=5\n"+steps[1], 0, `"Count" : \d{2,}`)
 	s.awaitOutput("etcdctl get --prefix /drm/topics/ --count-only -w fields", `"Count" : 5\n`)
 	s.awaitLog("events were deleted that not every webhook has delivered")
 	s.freeSpace(true)

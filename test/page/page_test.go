@@ -191,17 +191,20 @@ func TestMissingResourceIsNotRequestedInALoop(t *testing.T) {
 	}
 }
 
-// At a past time, only a resource that had no holder then shows the reason for that.
+// At a past time, only a resource that had no holder then shows the reason for that, as during a failover's gap.
 func TestPastReasonIsOnlyForUnassignedResources(t *testing.T) {
 	t.Parallel()
 	b := openTab(t, newTestCluster(t).start(drm.Options{ID: "a"}).url, 1200, 900, "light")
 	got := evaluate[string](b, `import('./model.js').then(({rewindCluster}) => {
-		const resources = new Map(['held', 'released'].map(key => [key, {key}]));
-		const moves = [{key: 'held', at: 1, to: 'a'}, {key: 'released', at: 1, to: 'a'}, {key: 'released', at: 2, from: 'a'}];
+		const resources = new Map(['held', 'released', 'moving'].map(key => [key, {key}]));
+		const moves = [
+			{key: 'released', at: 2, from: 'a', epoch: '10'}, {key: 'moving', at: 5, gap: 3, from: 'a', to: 'b', epoch: '11'},
+			...[...resources.keys()].map(key => ({key, at: 1, to: 'a', epoch: '9'})),
+		];
 		const past = rewindCluster({nodes: [], resources, history: [{type: 'put', at: 1, moves}]}, 3);
 		return [...past.resources.values()].map(r => r.key + ': ' + (r.detail ?? '')).join('; ');
 	})`)
-	if want := "held: ; released: no node held it"; got != want {
+	if want := "held: ; released: no node held it; moving: no node held it"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
