@@ -9,7 +9,7 @@ import (
 // node noticed, because consumers backfill from that time. The sources, best first:
 //
 //   - the claim, if the holder handed it off or released it;
-//   - the record in the holder's key that its term has ended (Over.Silent);
+//   - the record in the holder's key that its term has ended (Over.Silent), if this node saw it being written;
 //   - the holder's key itself, which proves a renewal within the last TTL (recordLivePeers);
 //   - this node's view from its previous term (inheritLosses).
 //

@@ -183,6 +183,25 @@ func TestGapAfterARestartOfAllNodes(t *testing.T) {
 	})
 }
 
+// A node that starts some seconds after a crash finds the supervisor's record, which doesn't say when it was written.
+func TestGapAfterACrashThatNoNodeSaw(t *testing.T) {
+	playGaps(t, func(g *gapRig) {
+		cut(true, g.join("a")...)
+		key, _ := g.memory.Get(cluster.NodePath("a"))
+		crashed := time.Now()
+		if err := cluster.EndTerm(t.Context(), g.memory.Client("supervisor"), cluster.Guarded{Node: "a", Term: key.Lease.Term()}, "it was killed", 0); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * time.Second)
+		g.join("b")
+		for _, s := range g.firstStartsAfter(crashed, gapResources) {
+			if s.change != cluster.ChangeTakeover || s.lastRun.After(crashed) {
+				t.Errorf("a run came as %q, with a gap from %v after the crash; want a takeover whose gap covers it", s.change, s.lastRun.Sub(crashed))
+			}
+		}
+	})
+}
+
 // The response to a bid is lost, and its claim appears after the bid was forgotten.
 func TestGapOfAnAdoptedClaim(t *testing.T) {
 	playGaps(t, func(g *gapRig) {

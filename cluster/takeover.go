@@ -40,9 +40,17 @@ func (v *view) onTermOver(n Node, rev int64, st foldContext) {
 			delete(v.ended.terms, term)
 		}
 	}
-	past := endedTerm{&loss{n.ID, st.now.Add(-time.Duration(n.Over.Silent))}, n.Over.Leases, st.now}
+	p, lastAliveAt := v.terms[n.Term], st.now.Add(-time.Duration(n.Over.Silent))
+	// A listing doesn't show how old the record is. Only one that the node wrote itself is recent, because the node
+	// revokes its leases next.
+	if st.listRev != 0 && n.Over.Reason == "" {
+		lastAliveAt = 0
+		if p != nil {
+			lastAliveAt = p.lastAliveAt
+		}
+	}
+	past := endedTerm{&loss{n.ID, lastAliveAt}, n.Over.Leases, st.now}
 	v.ended.terms[n.Term], v.ended.keys[n.ID] = past, rev
-	p := v.terms[n.Term]
 	if p == nil {
 		return
 	}
