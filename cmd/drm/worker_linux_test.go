@@ -42,6 +42,7 @@ func TestPortIsGuarded(t *testing.T) {
 	if code, output := send("DRM_TOKEN=hush-hush-hush-hush"); code != exitOK || !strings.Contains(output, "sent by a") {
 		t.Errorf("with it: %d %s", code, output)
 	}
+	s.awaitLog(s.Nodes()[0], `msg="http write" node=a by=oncall`) // the log is written asynchronously
 	log := s.Nodes()[0].Log()
 	at := regexp.MustCompile(`without authentication" node=a at=(\S+)`).FindStringSubmatch(log)
 	if at == nil {
@@ -55,7 +56,7 @@ func TestPortIsGuarded(t *testing.T) {
 	if body, err := io.ReadAll(answer.Body); err != nil || !strings.Contains(string(body), "drm_cluster_resources") {
 		t.Errorf("metrics: %v %s", err, body)
 	}
-	if !strings.Contains(log, `msg="http write" node=a by=oncall`) || strings.Contains(log, "hush") {
+	if strings.Contains(log, "hush") {
 		t.Errorf("the log says:\n%s", log)
 	}
 	for deadline := time.Now().Add(time.Minute); ; {
