@@ -4,15 +4,12 @@ package dev
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"maps"
-	"net"
 	"os"
 	"os/exec"
 	"slices"
@@ -53,7 +50,6 @@ type Options struct {
 type devCluster struct {
 	Options
 	etcdAddress string
-	feedAddress string
 	screen      *terminal.Screen
 	etcd        *devEtcd
 	control     *control.Etcd
@@ -73,9 +69,14 @@ func Run(o Options, out io.Writer, signals <-chan os.Signal) error {
 	if err != nil {
 		return fmt.Errorf("find this program: %w", err)
 	}
-	d := &devCluster{Options: o, screen: terminal.NewScreen(out)}
-	if err := d.choosePorts(); err != nil {
+	ports, err := choosePorts(o)
+	if err != nil {
 		return err
+	}
+	defer ports.close()
+	d := &devCluster{Options: o, etcdAddress: ports.etcd, screen: terminal.NewScreen(out)}
+	for i, address := range ports.nodes {
+		d.nodes = append(d.nodes, &devNode{name: fmt.Sprintf("node-%d", i+1), listen: address})
 	}
 	d.etcd, err = startEtcd(d.etcdAddress, d.DataDir)
 	if err != nil {
@@ -88,10 +89,7 @@ func Run(o Options, out io.Writer, signals <-chan os.Signal) error {
 		return err
 	}
 	defer d.control.Close()
-	d.feed, err = startFeed(d.feedAddress)
-	if err != nil {
-		return err
-	}
+	d.feed = startFeed(ports.feed)
 	defer d.feed.close()
 	d.board = newBoard(d.screen, d.feed, d.nodeNames(), d.pids)
 	d.launcher, err = newLauncher(program, d.nodeFlags())
@@ -100,81 +98,6 @@ func Run(o Options, out io.Writer, signals <-chan os.Signal) error {
 	}
 	defer d.launcher.close()
 	return d.run(signals)
-}
-
-// choosePorts picks the addresses of etcd, the nodes and the feed, and checks that all are available before anything is
-// started.
-func (d *devCluster) choosePorts() error {
-	var held []net.Listener // kept open until the end, so that no port is chosen twice
-	defer func() {
-		for _, listener := range held {
-			_ = listener.Close()
-		}
-	}()
-	reserve := func(address, flag string) (string, error) {
-		for _, other := range held {
-			if other.Addr().String() == address {
-				return "", fmt.Errorf("%s would be used twice: the nodes use consecutive ports starting at --listen; "+
-					"give --etcd-listen and --feed-listen different ports outside that range", address)
-			}
-		}
-		listener, err := tryListen(address, flag)
-		if err != nil {
-			return "", err
-		}
-		held = append(held, listener)
-		return listener.Addr().String(), nil
-	}
-	address, err := reserve(d.EtcdListen, "etcd-listen")
-	if err != nil {
-		return err
-	}
-	d.etcdAddress = address
-	for i := range d.Nodes {
-		address, err := nthPort(d.Listen, i)
-		if err != nil {
-			return err
-		}
-		if address, err = reserve(address, "listen"); err != nil {
-			return err
-		}
-		d.nodes = append(d.nodes, &devNode{name: fmt.Sprintf("node-%d", i+1), listen: address})
-	}
-	d.feedAddress, err = reserve(cmp.Or(d.FeedListen, DefaultFeedAddress), "feed-listen")
-	if err != nil && d.FeedListen == "" {
-		d.feedAddress, err = reserve("127.0.0.1:0", "feed-listen")
-	}
-	return err
-}
-
-// nthPort returns address with n added to its port. Port 0, which means any free port, is not changed.
-func nthPort(address string, n int) (string, error) {
-	host, text, err := net.SplitHostPort(address)
-	if err != nil {
-		return "", fmt.Errorf("--listen: %w; write host:port, such as %s", err, DefaultListen)
-	}
-	port, err := strconv.Atoi(text)
-	if err != nil || port < 0 || port+n > 65535 {
-		return "", fmt.Errorf("--listen: invalid port %s; it must be a number, and the last node's port must be at most 65535", text)
-	}
-	if port != 0 {
-		port += n
-	}
-	return net.JoinHostPort(host, strconv.Itoa(port)), nil
-}
-
-// tryListen listens on address. Its error advises changing the named flag.
-func tryListen(address, flag string) (net.Listener, error) {
-	listener, err := net.Listen("tcp", address)
-	if err == nil {
-		return listener, nil
-	}
-	var system syscall.Errno
-	if errors.As(err, &system) {
-		err = system // the wrapping error only repeats the address
-	}
-	return nil, fmt.Errorf("%s: %w; stop the process that uses it, or choose another address with --%s (port 0 picks a free port)",
-		address, err, flag)
 }
 
 func (d *devCluster) nodeNames() []string {

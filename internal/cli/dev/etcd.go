@@ -108,7 +108,12 @@ func ServeEtcd(in io.Reader, out io.Writer) error {
 		return fmt.Errorf("find a free port: %w", err)
 	}
 	address := l.Addr().String()
-	l.Close()
+	unpin, err := pinPort(l)
+	_ = l.Close()
+	if err != nil {
+		return err
+	}
+	defer unpin()
 	e, err := startEtcd(address, "")
 	if err != nil {
 		return err

@@ -53,12 +53,8 @@ type feedEvent struct {
 	at    time.Time
 }
 
-// startFeed starts a feed on the address listen. The caller must call close.
-func startFeed(listen string) (*feed, error) {
-	listener, err := net.Listen("tcp", listen)
-	if err != nil {
-		return nil, fmt.Errorf("start feed: %w", err)
-	}
+// startFeed starts a feed on a listener. The caller must call close.
+func startFeed(listener net.Listener) *feed {
 	f := &feed{
 		address: listener.Addr().String(),
 		events:  make(chan feedEvent, 64),
@@ -71,7 +67,7 @@ func startFeed(listen string) (*feed, error) {
 	f.server.Handler = mux
 	f.group.Go(func() { _ = f.server.Serve(listener) })
 	f.group.Go(f.sendTicks)
-	return f, nil
+	return f
 }
 
 // close closes all connections and waits for all goroutines.
@@ -197,10 +193,11 @@ func (f *feed) forEachSocket(do func(*feedSocket)) {
 
 // ServeFeed runs a feed until ctx ends, and prints a line for each connection that opens or closes.
 func ServeFeed(ctx context.Context, out io.Writer, listen string) error {
-	f, err := startFeed(listen)
+	listener, err := tryListen(listen, "listen", nil)
 	if err != nil {
-		return fmt.Errorf("%w; choose another address with --listen", err)
+		return err
 	}
+	f := startFeed(listener)
 	defer f.close()
 	fmt.Fprintf(out, "serving ws://%s/NAME\n", f.address)
 	for {

@@ -16,10 +16,11 @@ import (
 // count as "connected twice", but two open sockets do.
 func TestFeedDetectsAnUnreadClose(t *testing.T) {
 	t.Parallel()
-	f, err := startFeed("127.0.0.1:0")
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+	f := startFeed(listener)
 	defer f.close()
 	accepted := make(chan *websocket.Conn, 1)
 	unread := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -6,7 +6,6 @@ import (
 	"encoding/base64"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -101,9 +100,9 @@ func startReceiver(listen, secret string, status int) (*receiver, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read --secret: %w; expected whsec_ followed by base64", err)
 	}
-	listener, err := net.Listen("tcp", listen)
+	listener, err := tryListen(listen, "listen", nil)
 	if err != nil {
-		return nil, fmt.Errorf("receive webhooks: %w; choose another address with --listen", err)
+		return nil, err
 	}
 	r := &receiver{
 		address: listener.Addr().String(), posts: make(chan receivedPost, 64), status: status, verifier: verify,
