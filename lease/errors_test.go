@@ -5,21 +5,17 @@ package lease
 import (
 	"context"
 	"errors"
-	"net"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/drm-cluster/drm/test/ports"
 )
 
 // The error for an unreachable etcd names the address once, and omits gRPC's wrapping.
 func TestUnreachableErrorsAreShort(t *testing.T) {
 	t.Parallel()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	address := listener.Addr().String()
-	listener.Close()
+	address := ports.Take(t, "127.0.0.1")
 	s := open(t, []string{address}, func(c *Config) { c.RequestTimeout = time.Second })
 	_, readErr := s.Read(testContext(t), "claims/a/1")
 	_, revisionErr := s.Revision(testContext(t))
