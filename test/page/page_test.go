@@ -208,3 +208,22 @@ func TestPastReasonIsOnlyForUnassignedResources(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// The sentence about an outage counts as restarted only the resources that run again.
+func TestOutageSentenceCountsRestarts(t *testing.T) {
+	t.Parallel()
+	b := openTab(t, newTestCluster(t).start(drm.Options{ID: "a"}).url, 1200, 900, "light")
+	for outcome, want := range map[string]string{
+		"unassigned: 3":                         "3 resources stopped.",
+		"moved: 1, restarted: 2":                "3 resources stopped, and restarted within 20 ms.",
+		"moved: 1, restarted: 1, unassigned: 1": "3 resources stopped, and 2 of them restarted within 20 ms.",
+	} {
+		got := evaluate[string](b, `import('./summary.js').then(({describeEvent}) => describeEvent({
+			type: 'etcd_outage', at: 1000, until: 6000, gap: {most: 20}, moves: [],
+			outcome: {moved: 0, restarted: 0, unassigned: 0, `+outcome+`},
+		}).join(''))`)
+		if !strings.HasSuffix(got, ": "+want) {
+			t.Errorf("%s: got %q, want it to end with %q", outcome, got, want)
+		}
+	}
+}

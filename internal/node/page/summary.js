@@ -50,6 +50,13 @@ function describeOutcome({outcome: {moved, restarted, unassigned}}, verb, time) 
     .join('; ');
 }
 
+// describeRestarts returns the end of a sentence about an outage, such as ", and 2 of them restarted within 20 s".
+function describeRestarts(event) {
+  const {moved, restarted, unassigned} = event.outcome;
+  const share = unassigned ? `${formatCount(moved + restarted)} of them ` : '';
+  return moved || restarted ? `, and ${share}restarted${describeFailoverTime(event)}` : '';
+}
+
 const describeFailover = event => describeOutcome(event, 'failed over', describeFailoverTime(event));
 const describeHandoff = event => describeOutcome(event, 'handed off', describeDowntime(event));
 const describeFailure = event => (event.type === 'lost' ? 'was lost' : 'died');
@@ -60,7 +67,7 @@ export function describeEvent(event) {
   const node = renderNodeLink(event.node);
   const resources = pluralize(count, 'resource');
   const subject = count === 1 && event.moves[0] ? renderResourceLink(event.moves[0].key) : resources;
-  const [downtime, time] = [describeDowntime(event), describeFailoverTime(event)];
+  const downtime = describeDowntime(event);
   switch (event.type) {
     case 'began':
       return ['The history begins here, with ', resources, ' assigned.'];
@@ -70,7 +77,7 @@ export function describeEvent(event) {
     case 'etcd_outage':
       return [
         event.until ? `etcd was unreachable for ${formatDuration(event.until - event.at)}` : 'etcd is unreachable',
-        count ? `: ${resources} stopped${time && `, and restarted${time}`}.` : '.',
+        count ? `: ${resources} stopped${describeRestarts(event)}.` : '.',
       ];
     case 'etcd_alarm':
       if (!event.until) return ['etcd rejects writes.'];
