@@ -84,7 +84,7 @@ type limitFlag struct {
 	wasZero bool // NoLimit was written as 0
 }
 
-// define adds --limit with the default n. items names what is counted.
+// define adds the flag --limit to f, with n as its default. Its help text is "maximum number of " followed by items.
 func (l *limitFlag) define(f *pflag.FlagSet, n int, items string) {
 	l.n = n
 	f.Var(l, "limit", "maximum number of "+items+", or all")

@@ -45,8 +45,11 @@ type Fate struct {
 func IsLive(n cluster.NodeInfo) bool { return n.State != nodeGone }
 
 // LiveNodes returns the running nodes, sorted by ID.
-func LiveNodes(s *cluster.Snapshot) (nodes []cluster.Node) {
-	for _, n := range s.Cluster().Nodes {
+func LiveNodes(s *cluster.Snapshot) []cluster.Node { return SelectLive(s.Cluster().Nodes) }
+
+// SelectLive returns the running nodes among those of a view, in the same order.
+func SelectLive(all []cluster.NodeInfo) (nodes []cluster.Node) {
+	for _, n := range all {
 		if IsLive(n) {
 			n.Node.ID = n.ID // the node's key doesn't repeat it
 			nodes = append(nodes, n.Node)

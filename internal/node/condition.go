@@ -29,14 +29,7 @@ func (n *Node) Certificates() []certs.Expiry {
 // CheckPeers calls other nodes with this node's credentials, and returns the results within timeout.
 func (n *Node) CheckPeers(ctx context.Context, timeout time.Duration) []server.PeerCheck {
 	info, _ := n.clusterInfo(ctx) // without a view there is no node to call
-	var nodes []cluster.Node
-	for _, other := range info.Nodes {
-		if control.IsLive(other) {
-			other.Node.ID = other.ID
-			nodes = append(nodes, other.Node)
-		}
-	}
-	return server.CheckPeers(ctx, n.access.Caller(), n.ID(), nodes, timeout)
+	return server.CheckPeers(ctx, n.access.Caller(), n.ID(), control.SelectLive(info.Nodes), timeout)
 }
 
 // HistoryFailure is a failed attempt of a starting node to fetch the history from another node.
