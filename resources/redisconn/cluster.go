@@ -143,8 +143,8 @@ func (w *clusterWatcher) queryMasters(ctx context.Context) (masters []string, er
 	}
 	conn := w.conn
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	hello, err := redis.Values(conn.Do("HELLO", 2))
-	if conn.Err() != nil {
+	hello, _ := redis.Values(conn.Do("HELLO", 2)) // a refusal only leaves the mode unknown
+	if err := conn.Err(); err != nil {
 		return nil, fmt.Errorf("send HELLO to %s: %w", conn.Addr, err)
 	}
 	var server struct {

@@ -2,8 +2,10 @@ package redisconn
 
 import (
 	"bytes"
+	"io"
 	"net"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -16,8 +18,10 @@ type replayConn struct{ readerConn }
 func (replayConn) Write(b []byte) (int, error)      { return len(b), nil }
 func (replayConn) SetWriteDeadline(time.Time) error { return nil }
 
-func newReplayConn(sent []byte) *Conn {
-	from := replayConn{readerConn{Reader: bytes.NewReader(sent)}}
+func newReplayConn(sent []byte) *Conn { return newConnReading(bytes.NewReader(sent)) }
+
+func newConnReading(replies io.Reader) *Conn {
+	from := replayConn{readerConn{Reader: replies}}
 	wire := newLimitConn(from, from)
 	return &Conn{ConnWithTimeout: redis.NewConn(wire, 0, 0).(redis.ConnWithTimeout), wire: wire}
 }
@@ -49,6 +53,27 @@ func FuzzSlots(f *testing.F) {
 			}
 		}
 	})
+}
+
+// closingReader closes a connection while that receives.
+type closingReader struct {
+	io.Reader
+	conn *Conn
+}
+
+func (r *closingReader) Read(b []byte) (int, error) {
+	_ = r.conn.Close()
+	return r.Reader.Read(b)
+}
+
+// A watcher that stops closes its connections at any moment. An interrupted query must not count as an answer, because
+// one that names no master would look like the latest failover.
+func TestInterruptedSentinelQueryFails(t *testing.T) {
+	replies := &closingReader{Reader: strings.NewReader("*2\r\n$12\r\nconfig-epoch\r\n$1\r\n3\r\n")}
+	replies.conn = newConnReading(replies)
+	if a, err := querySentinel(replies.conn, "main", true); err == nil {
+		t.Errorf("got the answer %+v, want an error", a)
+	}
 }
 
 // Any replies to a query of a sentinel yield either an error or a valid address.

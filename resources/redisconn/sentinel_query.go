@@ -103,7 +103,8 @@ func querySentinel(conn *Conn, name string, withState bool) (a sentinelAnswer, e
 		return a, err
 	}
 	if withState {
-		if state, err = redis.StringMap(conn.Receive()); conn.Err() != nil {
+		state, _ = redis.StringMap(conn.Receive()) // a refusal only leaves the state unknown
+		if err := conn.Err(); err != nil {
 			return a, err
 		}
 	}
