@@ -3,13 +3,16 @@
 package main
 
 import (
-	"errors"
 	"io"
 	"net/http"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/cli/diagnose"
@@ -55,21 +58,54 @@ func TestDoctorFindsNodesThatCannotCallEachOther(t *testing.T) {
 		s.awaitPage("http://"+n.Address+"/readyz", "ok\n")
 		return n
 	}
-	first, firstErr := os.ReadFile(ca.Cert("ca"))
-	second, secondErr := os.ReadFile(other.Cert("ca"))
-	if err := errors.Join(firstErr, secondErr); err != nil {
-		t.Fatal(err)
-	}
-	flags := []string{"--token=token-of-all-nodes", "--node-cacert=" + writeTempFile(t, "cas", string(first)+string(second))}
+	flags := []string{"--token=token-of-all-nodes", "--node-cacert=" + joinCAs(t, ca, other)}
 	start("a", ca)
 	start("b", ca)
 	_, of := callDoctor(t, s.env, flags...)
-	expectFinding(t, of("peers"), diagnose.OK, "the nodes reach each other")
+	expectFinding(t, of("peers"), diagnose.OK, "2 calls succeeded")
 
 	s.awaitLog(start("c", other), "fetching the history failed")
 	_, of = callDoctor(t, s.env, flags...)
 	expectFinding(t, of("peers"), diagnose.Warning, "unknown authority")
 	expectFinding(t, of("history"), diagnose.Warning, "node c has no history from before")
+}
+
+// Node a needs the system's CAs to verify b. Node b knows the CA of a, so it never reads them: that would block.
+func TestSystemCAsAreReadOnlyIfNeeded(t *testing.T) {
+	t.Parallel()
+	s := newTestCluster(t)
+	private, public := certtest.New(t, t.TempDir()), certtest.New(t, t.TempDir())
+	systemDirs := map[string]string{"a": t.TempDir(), "b": t.TempDir()}
+	if err := unix.Mkfifo(filepath.Join(systemDirs["b"], "blocking.pem"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	prepare := s.Prepare
+	s.Prepare = func(id string, cmd *exec.Cmd) {
+		prepare(id, cmd)
+		cmd.Env = append(cmd.Env, "SSL_CERT_FILE="+public.Cert("ca"), "SSL_CERT_DIR="+systemDirs[id])
+	}
+	access := writeTempFile(t, "access", "nodes operate token-of-all-nodes")
+	for id, ca := range map[string]*certtest.Authority{"a": private, "b": public} {
+		ca.LeafUntil(id, time.Now().AddDate(0, 3, 0))
+		n := s.startNode(id, "--access-file="+access, "--listen-cert="+ca.Cert(id), "--listen-key="+ca.Key(id), "--node-cacert="+private.Cert("ca"))
+		s.awaitPage("http://"+n.Address+"/readyz", "ok\n")
+	}
+	_, of := callDoctor(t, s.env, "--token=token-of-all-nodes", "--node-cacert="+joinCAs(t, private, public))
+	expectFinding(t, of("peers"), diagnose.OK, "2 calls succeeded")
+}
+
+// joinCAs returns the path of a file with the certificates of the given CAs.
+func joinCAs(t *testing.T, cas ...*certtest.Authority) string {
+	t.Helper()
+	var all []byte
+	for _, ca := range cas {
+		one, err := os.ReadFile(ca.Cert("ca"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, one...)
+	}
+	return writeTempFile(t, "cas", string(all))
 }
 
 func TestEveryCertificateHasAMetricAndACheck(t *testing.T) {

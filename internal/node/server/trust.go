@@ -163,14 +163,10 @@ func (c *clientTLS) configFor(host string, protocols ...string) *tls.Config {
 
 // verifyChain verifies a server's certificate chain as crypto/tls does, but accepts a shared name in place of host.
 func (c *clientTLS) verifyChain(chain []*x509.Certificate, host string) error {
-	roots, err := x509.SystemCertPool()
-	if err != nil {
-		return fmt.Errorf("read CA certificates: %w", err)
-	}
-	leaf := chain[0]
-	if _, err := leaf.Verify(x509.VerifyOptions{Roots: addCertificates(roots, c.anchors), Intermediates: addCertificates(x509.NewCertPool(), chain[1:])}); err != nil {
+	if err := c.verifyIssuer(chain); err != nil {
 		return err
 	}
+	leaf := chain[0]
 	for _, shared := range c.shared {
 		for _, name := range shared.DNSNames {
 			// A company's CA puts localhost into the certificates of all kinds of servers.
@@ -181,6 +177,23 @@ func (c *clientTLS) verifyChain(chain []*x509.Certificate, host string) error {
 		}
 	}
 	return leaf.VerifyHostname(host)
+}
+
+// verifyIssuer verifies that chain leads to one of the anchors or to a CA of the system. It tries the anchors alone
+// first, because the first use of the system's CAs parses hundreds of certificates while the handshake waits.
+func (c *clientTLS) verifyIssuer(chain []*x509.Certificate) error {
+	verify := func(roots *x509.CertPool) error {
+		_, err := chain[0].Verify(x509.VerifyOptions{Roots: addCertificates(roots, c.anchors), Intermediates: addCertificates(x509.NewCertPool(), chain[1:])})
+		return err
+	}
+	if verify(x509.NewCertPool()) == nil {
+		return nil
+	}
+	system, err := x509.SystemCertPool()
+	if err != nil {
+		return fmt.Errorf("read CA certificates: %w", err)
+	}
+	return verify(system)
 }
 
 // addCertificates adds all to pool, and returns pool.
