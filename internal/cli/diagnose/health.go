@@ -36,8 +36,9 @@ type condition struct {
 	HistoryFailure *node.HistoryFailure `json:"history_failure,omitempty"`
 }
 
-// maxPeersTimeout is the longest time that a request may allow for a node's calls to other nodes.
-const maxPeersTimeout = 30 * time.Second
+// maxPeersTimeout is the longest time that a request may allow for a node's calls to other nodes. It is well below
+// the server's write timeout of 30 s, after which the result could not be sent.
+const maxPeersTimeout = 20 * time.Second
 
 // ConditionRoute returns the route from which Doctor reads a node's condition. flags returns the flags that should be
 // equal on all nodes, warnings the warnings about the HTTP port, and self the node.

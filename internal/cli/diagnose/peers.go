@@ -36,7 +36,7 @@ func (d *doctor) checkPeers(nodes []cluster.Node, conditions []condition) {
 			f.node, strings.Join(f.callers, ", "), f.example)
 	}
 	if calls > 0 && len(failures) == 0 {
-		d.addFinding("peers", OK, "", "the nodes reach each other: %s succeeded", terminal.Count(calls, "call"))
+		d.addFinding("peers", OK, "", "all responding nodes reach the others: %s succeeded", terminal.Count(calls, "call"))
 	}
 }
 
