@@ -18,6 +18,7 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 const backendToken = "token-of-the-backend"
@@ -69,6 +70,9 @@ func TestInterfacesShareTheLimitsOfSpecs(t *testing.T) {
 		{`{"a":` + nestLists(255) + "}", ""},
 		{`{"a":` + nestLists(256) + "}", "nested 257 levels deep, and the limit is 256"},
 	} {
+		if len(c.spec) >= control.MaxSpec && long.Race() { // with the race detector, these take 13 s of CPU time
+			continue
+		}
 		id := fmt.Sprintf("%0256d", i) // the longest
 		check := func(through string, failed bool, output string) {
 			if failed != (c.refusal != "") || !strings.Contains(output, c.refusal) {
@@ -91,7 +95,8 @@ func TestInterfacesShareTheLimitsOfSpecs(t *testing.T) {
 func TestDeepDataStaysSmall(t *testing.T) {
 	t.Parallel()
 	s := newTestCluster(t)
-	const depth, events = 9000, 20 // indented, each would have 160 MB
+	const events = 20
+	depth := long.ForRace(1000, 9000) // indented, each value would have 2 or 160 MB
 	spec := `{"paused":true,"a":` + strings.Repeat(`{"pwd":"a","b":`, depth) + "1" + strings.Repeat("}", depth+1)
 	stored := map[string]string{"resources/job/deep": spec, "topics/deep/deepest": nestLists(10_000)}
 	for i := range events - 1 {

@@ -19,7 +19,8 @@ const beDRM = "TEST_BE_DRM"
 func TestMain(m *testing.M) {
 	switch {
 	case os.Getenv(beDRM) == "":
-		long.SetParallelism(8)
+		// With the race detector, three tests keep two cores busy. More would only delay each other past drm's timeouts.
+		long.SetParallelism(long.ForRace(3, 8))
 		server.CallTimeout = long.Timeout() // on a busy machine, drm doctor would report a healthy node as silent
 		os.Exit(m.Run())
 	case os.Getenv(fakeWorkerEnv) != "" && os.Args[1] == "worker":
