@@ -4,6 +4,10 @@ package page
 
 import (
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -52,6 +56,24 @@ func TestViews(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A response that breaks off after its status is a failed request, not data.
+func TestTruncatedResponseIsAFailure(t *testing.T) {
+	t.Parallel()
+	node, err := url.Parse(newTestCluster(t).start(drm.Options{ID: "a"}).url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	routes := http.NewServeMux()
+	routes.Handle("/", httputil.NewSingleHostReverseProxy(node))
+	routes.HandleFunc("/v1/schedules", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", "100")
+		fmt.Fprint(w, `{"items":[`)
+	})
+	proxy := httptest.NewServer(routes)
+	t.Cleanup(proxy.Close)
+	openTab(t, proxy.URL+"/#/schedules", 1440, 900, "light").waitForText("The state of the schedules is unknown")
 }
 
 // Navigating, searching and draining work with the keyboard alone.

@@ -15,16 +15,16 @@ export const resourcePath = key => `v1/resources/${key.split('/').map(encodeURIC
 export const schedulePath = name => `v1/schedules/${encodeURIComponent(name)}`;
 
 // request sends a request, by default a GET or, with a body, a POST, and returns the decoded response. If the node
-// refuses the request, it throws the node's error message.
+// refuses the request, it throws the node's error message. It also throws if the response breaks off.
 export async function request(path, body, method = body ? 'POST' : 'GET') {
   const response = await fetch(root + path, {
     signal: AbortSignal.timeout(30 * second),
     method,
     ...(body && {body: JSON.stringify(body)}),
   });
-  const value = await response.json().catch(() => ({error: `${response.status} ${response.statusText}`}));
-  if (!response.ok) throw new Error(value.error);
-  return value;
+  if (response.ok) return response.status === 204 ? {} : response.json();
+  const {error} = await response.json().catch(() => ({error: `${response.status} ${response.statusText}`}));
+  throw new Error(error);
 }
 
 const cache = new Map();
