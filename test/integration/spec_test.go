@@ -261,7 +261,7 @@ func TestHugeValue(t *testing.T) {
 	w := newWorld(t, etcd.Endpoints())
 	w.Client = etcdtest.Client(t, etcd.Endpoints(), func(c *clientv3.Config) { c.MaxCallSendMsgSize = 8 << 20 })
 	w.populate(2, 5)
-	w.must(w.Put(w.ctx, websocketPath("huge"), `{"url": "`+strings.Repeat("x", 2<<20)+`"}`))
+	w.must(w.Put(w.ctx, websocketPath("huge"), `{"url": "x"`+strings.Repeat(" ", 2<<20)+`}`))
 	w.eventually("it is reported as invalid", func() (bool, string) {
 		a := w.resourceInfo(0, "huge")
 		output := fmt.Sprintf("%+v %+v %+v", a, a.Status, a.Pending)
