@@ -110,7 +110,10 @@ func (s *site) newShell(ctx context.Context, role, script string) *exec.Cmd {
 	cmd.Env = []string{
 		"PATH=" + strings.Join([]string{s.shellDir, filepath.Dir(s.Program), filepath.Dir(s.etcdctl), os.Getenv("PATH")}, ":"),
 		"ETCDCTL_ENDPOINTS=" + strings.Join(s.etcd.Endpoints(), ","), "ETCDCTL_USER=" + role + ":pass", "DRM_TOKEN=" + onCallToken,
-		"GORACE=" + os.Getenv("GORACE"), "ETCDCTL_COMMAND_TIMEOUT=1m", // the default of 5 s is too short for a busy machine
+		"GORACE=" + os.Getenv("GORACE"),
+	}
+	if !strings.Contains(script, "--command-timeout") { // etcdctl refuses the flag together with its variable
+		cmd.Env = append(cmd.Env, "ETCDCTL_COMMAND_TIMEOUT=1m") // the default of 5 s is too short for a busy machine
 	}
 	if role == "root" {
 		cmd.Env = append(cmd.Env, "ETCDCTL_DIAL_TIMEOUT=10s") // on a busy machine, a login may take more than the default of 2 s
