@@ -72,6 +72,7 @@ type campaign struct {
 	checkedAt    time.Time               // time of the last convergence check
 	clockStepped map[string]bool         // nodes whose wall clocks are wrong
 	etcdFull     bool                    // the alarm NOSPACE is raised
+	disksSlow    bool                    // etcd's disks are throttled
 	compactedAt  int64                   // the revision of the last compaction
 	blackouts    []interval              // when no resource ran
 	leaks        leakDetector

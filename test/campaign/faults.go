@@ -108,7 +108,7 @@ that they recover while the disks stay slow.
 
 During each round's faults and after them, the campaign compares drm's reports with its own record of processes,
 connections, deliveries and keys. A report may differ for at most ` + reportDelay.String() + `. It may say that it doesn't know only while etcd
-is full or has no quorum.
+is full or has no quorum. If etcd's slow disks fence a node, the comparison waits until they are fast again.
 
 | interface | must be true |
 | --- | --- |

@@ -210,6 +210,7 @@ func slowDisks(c *campaign, _ injection, _ *rand.Rand) (func() error, error) {
 
 // limitDisks limits every member to a number of writes a second; 0 lifts the limit.
 func (c *campaign) limitDisks(writes int) error {
+	c.disksSlow = writes > 0
 	var errs []error
 	for i, m := range c.etcd.Members {
 		errs = append(errs, c.disks.limitWrites(i, m.PID(), writes))

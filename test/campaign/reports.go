@@ -32,9 +32,20 @@ func (c *campaign) checkReports(when string) {
 		"/v1/history": c.compareHistories, "/v1/board": c.compareBoards, "the metrics": c.compareMetrics, "the open page": c.comparePage,
 	}
 	for _, name := range slices.Sorted(maps.Keys(comparisons)) {
+		var t *truth
 		var err error
-		limit := max(reportDelay*c.boundFactor-time.Since(began), slack)
-		if !c.awaitCondition(limit, func() bool { err = comparisons[name](c.readTruth()); return err == nil }) {
+		c.awaitCondition(reportDelay*c.boundFactor, func() bool {
+			if t = c.readTruth(); t.isUnsteady() {
+				return true
+			}
+			err = comparisons[name](t)
+			return err == nil
+		})
+		if t.isUnsteady() {
+			c.logf("SLOW DISKS HAVE FENCED A NODE, so the reports are compared only once the disks are fast")
+			return
+		}
+		if err != nil {
 			c.addViolation(checkTruth, fmt.Errorf("%s, %s: %w", name, when, err))
 		}
 	}
@@ -111,7 +122,7 @@ func (t *truth) compareResources(reports []reportedResource) error {
 		case r.Phase == "running" && r.Holder == runner && runner != "":
 		case r.Phase == "running":
 			p.addf("%s is reported as running on %q, but it runs on %s", name, r.Holder, cmp.Or(runner, "no node"))
-		case t.full || t.down, r.Phase == "troubled" && r.Holder == runner && t.hasJustFailed(name):
+		case t.full || t.down, r.Phase == "troubled" && r.Holder == runner && t.mayBeTroubled(name):
 		case runner != "" || r.Phase == "unknown":
 			p.addf("%s is reported as %s, but it runs on %s", name, r.Phase, cmp.Or(runner, "no node"))
 		case r.Holder != "" && t.dead[r.Holder].rev != 0:

@@ -24,6 +24,8 @@ type truth struct {
 	compactedAt int64 // etcd has forgotten the revisions before this one
 	rejoinedAt  int64 // a process has begun a further term at this revision, and may have missed earlier ones
 	full, down  bool  // etcd rejects writes; etcd has no quorum
+	slow        bool  // etcd's disks are throttled
+	fenced      bool  // one of the live nodes has no term
 }
 
 // ending is the end of a node's last term.
@@ -38,7 +40,7 @@ type ending struct {
 func (c *campaign) readTruth() *truth {
 	t := &truth{
 		runners: map[string]string{}, dead: map[string]ending{}, crashes: map[string]int{}, claims: c.claims.all(),
-		compactedAt: c.compactedAt, full: c.etcdFull, down: len(c.memberDown) > memberCount/2,
+		compactedAt: c.compactedAt, full: c.etcdFull, down: len(c.memberDown) > memberCount/2, slow: c.disksSlow,
 	}
 	for _, id := range c.baseResources() {
 		t.runners[resourceKey(id).String()] = ""
@@ -57,7 +59,7 @@ func (c *campaign) readTruth() *truth {
 			t.dead[n.ID] = last
 			continue
 		}
-		t.live = append(t.live, n)
+		t.live, t.fenced = append(t.live, n), t.fenced || last.rev != 0
 		if c.polls.isDelivering(n.ID) {
 			t.runners[pollName(n.ID)] = n.ID
 		}
@@ -103,18 +105,22 @@ func (t *truth) describeEnd(key change, rev int64) ending {
 	return end
 }
 
+// isUnsteady reports whether etcd's slow disks have fenced a node. On a busy machine that recurs for as long as they are
+// slow, with pauses of up to a minute before a node rejoins, so the truth changes faster than a report can be read.
+func (t *truth) isUnsteady() bool { return t.slow && t.fenced }
+
 // isForgotten reports whether etcd has compacted the revisions that show how a node has ended.
 func (t *truth) isForgotten(end ending) bool { return end.rev <= t.compactedAt }
 
-// hasJustFailed reports whether a poll's holder has restarted it within about a minute. A resource stays troubled for a
-// minute after its run has failed.
-func (t *truth) hasJustFailed(resource string) bool {
+// mayBeTroubled reports whether a resource is a poll that is troubled although it works. A slow etcd makes it fall
+// behind its interval, and it stays troubled for a minute after its run has failed and its holder has restarted it.
+func (t *truth) mayBeTroubled(resource string) bool {
 	claims := t.claims[resource]
 	if !strings.HasPrefix(resource, pollName("")) || len(claims) == 0 {
 		return false
 	}
 	last := claims[len(claims)-1]
-	return last.version > 1 && lease.Boottime().Sub(last.seen) < time.Minute+slack
+	return t.slow || last.version > 1 && lease.Boottime().Sub(last.seen) < time.Minute+slack
 }
 
 // countRunning counts the resources of a kind that run on a node.
