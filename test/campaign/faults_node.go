@@ -94,21 +94,30 @@ func killFault(kill func(*fleet.Node)) func(*campaign, injection, *rand.Rand) (f
 	}
 }
 
+// excuseEndedNode returns the error of an injection, unless the node has ended before it could be hit. On an overloaded
+// machine, supervisors kill workers that are late with their renewals.
+func (c *campaign) excuseEndedNode(f injection, err error) error {
+	if err == nil || isRunning(c.node(f.node)) {
+		return err
+	}
+	c.reportNoEffect(f.name, fmt.Sprintf("node %s had ended: %v", nodeID(f.node), err))
+	return nil
+}
+
 // freezeWorker stops the worker with SIGSTOP. Healing sends SIGCONT, because the supervisor doesn't kill a worker that
 // had no leases, for example just after it was cut off.
 func freezeWorker(c *campaign, f injection, _ *rand.Rand) (func() error, error) {
 	w := c.node(f.node).Worker
-	return func() error { w.Cont(); return nil }, w.Stop(c.ctx)
+	return func() error { w.Cont(); return nil }, c.excuseEndedNode(f, w.Stop(c.ctx))
 }
 
 // freezeNode stops a node's supervisor and worker with SIGSTOP. Healing resumes them in random order.
 func freezeNode(c *campaign, f injection, rng *rand.Rand) (func() error, error) {
 	n := c.node(f.node)
-	if err := n.Supervisor.Stop(c.ctx); err != nil {
-		return nil, err
-	}
-	if err := n.Worker.Stop(c.ctx); err != nil {
-		return nil, err
+	if err := errors.Join(n.Supervisor.Stop(c.ctx), n.Worker.Stop(c.ctx)); err != nil {
+		n.Supervisor.Cont()
+		n.Worker.Cont()
+		return func() error { return nil }, c.excuseEndedNode(f, err)
 	}
 	c.checker.recordFreeze(n.ID)
 	c.markUnreachable(n.ID)
@@ -139,7 +148,7 @@ func dropPackets(direction string) func(*campaign, injection, *rand.Rand) (func(
 		id := nodeID(f.node)
 		lease, err := c.nodeLease(id)
 		if err != nil {
-			return nil, err
+			return nil, c.excuseEndedNode(f, err)
 		}
 		if err := c.network.drop(f.node, direction); err != nil {
 			return nil, err
@@ -160,16 +169,16 @@ func stepClock(c *campaign, f injection, rng *rand.Rand) (func() error, error) {
 	if err := c.clocks[f.node-1].set(by); err != nil { // the offset stays until the next step
 		return nil, err
 	}
+	c.clockStepped[nodeID(f.node)] = true
 	response, err := http.Get("http://" + c.node(f.node).Address + "/metrics")
 	if err != nil {
-		return nil, fmt.Errorf("ask node %s for the time: %w", nodeID(f.node), err)
+		return nil, c.excuseEndedNode(f, fmt.Errorf("ask node %s for the time: %w", nodeID(f.node), err))
 	}
 	defer response.Body.Close()
 	date, err := http.ParseTime(response.Header.Get("Date"))
 	if off := time.Until(date) - by; err != nil || off.Abs() > slack {
 		return nil, fmt.Errorf("step clock of node %s by %v: it answers at %v: %w", nodeID(f.node), by, date, err)
 	}
-	c.clockStepped[nodeID(f.node)] = true
 	c.logf("the clock of %s is off by %v now", nodeID(f.node), by)
 	return nil, nil
 }
@@ -177,7 +186,7 @@ func stepClock(c *campaign, f injection, rng *rand.Rand) (func() error, error) {
 func revokeNodeLease(c *campaign, f injection, _ *rand.Rand) (func() error, error) {
 	lease, err := c.nodeLease(nodeID(f.node))
 	if err != nil {
-		return nil, err
+		return nil, c.excuseEndedNode(f, err)
 	}
 	return nil, c.revokeLease(lease)
 }

@@ -68,11 +68,12 @@ func (p *openPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	proxy.ServeHTTP(w, r.WithContext(ctx))
 }
 
-// steerPage moves the page to another node if its own has failed, or is about to be hit by one of faults.
-func (c *campaign) steerPage(faults []injection) {
+// steerPage moves the page to another node if its own has failed, or is about to be hit by one of faults. It reports
+// whether the page has a usable node. One with a wrong clock is not, because the chart's times are compared.
+func (c *campaign) steerPage(faults []injection) (served bool) {
 	p := c.page
 	if p == nil {
-		return
+		return false
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -85,6 +86,7 @@ func (c *campaign) steerPage(faults []injection) {
 		p.node = usable[0]
 		p.served, p.disconnect = context.WithCancel(c.ctx)
 	}
+	return len(usable) > 0
 }
 
 // pageContent is what the page's model has, and what the page shows.
@@ -126,10 +128,9 @@ const readPageScript = `(async () => {
 
 // comparePage checks the page that has been open since the start.
 func (c *campaign) comparePage(t *truth) error {
-	if c.page == nil {
+	if !c.steerPage(nil) {
 		return nil
 	}
-	c.steerPage(nil)
 	page, err := browser.Evaluate[pageContent](c.page.tab, readPageScript)
 	if err != nil {
 		return err
