@@ -74,7 +74,7 @@ type campaign struct {
 	etcdFull     bool                    // the alarm NOSPACE is raised
 	disksSlow    bool                    // etcd's disks are throttled
 	compactedAt  int64                   // the revision of the last compaction
-	blackouts    []interval              // when no resource ran
+	blackouts    []interval              // when no resource ran, in this round
 	leaks        leakDetector
 	report       report
 	began        time.Time

@@ -38,6 +38,9 @@ func (c *campaign) checkReports(when string) {
 			if t = c.readTruth(); t.isUnsteady() {
 				return true
 			}
+			if !t.full && !t.down {
+				c.restartLastNodes()
+			}
 			err = comparisons[name](t)
 			return err == nil
 		})

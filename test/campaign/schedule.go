@@ -239,6 +239,7 @@ func (c *campaign) restoreAndCheck() {
 	}
 	c.checkConnections()
 	c.checkReports("with all faults healed")
+	c.blackouts = nil // as later events crowd the chart, it draws a break ever further from its time
 	c.leaks.check(c)
 }
 
