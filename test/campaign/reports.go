@@ -35,11 +35,11 @@ func (c *campaign) checkReports(when string) {
 		var t *truth
 		var err error
 		c.awaitCondition(reportDelay*c.boundFactor, func() bool {
+			if !c.etcdFull && !c.lacksQuorum() {
+				c.restartLastNodes()
+			}
 			if t = c.readTruth(); t.isUnsteady() {
 				return true
-			}
-			if !t.full && !t.down {
-				c.restartLastNodes()
 			}
 			err = comparisons[name](t)
 			return err == nil

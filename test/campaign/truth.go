@@ -40,7 +40,7 @@ type ending struct {
 func (c *campaign) readTruth() *truth {
 	t := &truth{
 		runners: map[string]string{}, dead: map[string]ending{}, crashes: map[string]int{}, claims: c.claims.all(),
-		compactedAt: c.compactedAt, full: c.etcdFull, down: len(c.memberDown) > memberCount/2, slow: c.disksSlow,
+		compactedAt: c.compactedAt, full: c.etcdFull, down: c.lacksQuorum(), slow: c.disksSlow,
 	}
 	for _, id := range c.baseResources() {
 		t.runners[resourceKey(id).String()] = ""
@@ -104,6 +104,9 @@ func (t *truth) describeEnd(key change, rev int64) ending {
 	}
 	return end
 }
+
+// lacksQuorum reports whether most of etcd's members are down.
+func (c *campaign) lacksQuorum() bool { return len(c.memberDown) > memberCount/2 }
 
 // isUnsteady reports whether etcd's slow disks have fenced a node. On a busy machine that recurs for as long as they are
 // slow, with pauses of up to a minute before a node rejoins, so the truth changes faster than a report can be read.
