@@ -1,48 +1,11 @@
 package scan
 
 import (
-	"bytes"
 	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
 )
-
-// ParseExact parses one JSON value. Integers that fit become int, and every other number stays a json.Number.
-func ParseExact(data []byte) (any, error) {
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.UseNumber()
-	var v any
-	if err := dec.Decode(&v); err != nil {
-		return nil, fmt.Errorf("read JSON: %w", err)
-	}
-	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("read JSON: unexpected data after the value")
-	}
-	return convertInts(v), nil
-}
-
-// convertInts replaces, in place, every json.Number in v that fits an int.
-func convertInts(v any) any {
-	switch v := v.(type) {
-	case json.Number:
-		if n, err := strconv.Atoi(v.String()); err == nil {
-			return n
-		}
-	case []any:
-		for i := range v {
-			v[i] = convertInts(v[i])
-		}
-	case map[string]any:
-		for k := range v {
-			v[k] = convertInts(v[k])
-		}
-	}
-	return v
-}
 
 // ToFloat converts a json.Number with a fraction or an exponent to float64, for arithmetic and comparison. It returns
 // other values unchanged. In particular, an integer too large for an int stays a json.Number, because different large

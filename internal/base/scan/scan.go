@@ -1,4 +1,4 @@
-// Package scan validates and splits JSON in a single pass, without copying. encoding/json reads each value twice, one
+// Package scan validates, splits and parses JSON in a single pass. encoding/json reads each value twice, one
 // byte at a time, which took a sixth of the CPU time of a node that forwards thousands of messages a second.
 //
 // Unusual input (names with escapes, deep nesting) is left to encoding/json, and all results agree with that package.
@@ -7,7 +7,6 @@ package scan
 
 import (
 	"bytes"
-	"encoding/binary"
 	"encoding/json"
 	"unicode/utf8"
 )
@@ -38,35 +37,34 @@ func Members(b []byte) (members map[string]json.RawMessage, ok bool) {
 		return nil, false
 	}
 	members = make(map[string]json.RawMessage, 8)
-	if i = s.skipSpace(i + 1); i < len(b) && b[i] == '}' {
-		return members, s.skipSpace(i+1) == len(b)
-	}
-	for {
-		start := s.skipName(i)
-		if start < 0 {
+	i, more := s.skipOpening(i)
+	for more {
+		nameEnd, start := s.splitName(i)
+		end := s.skipValue(start)
+		if end < 0 {
 			return nil, false
 		}
-		name, plain := Text(b[i:s.skipString(i+1)])
-		end := s.skipValue(start)
-		if !plain || end < 0 {
+		name, plain := Text(b[i:nameEnd])
+		if !plain {
 			return nil, false
 		}
 		members[name] = b[start:end:end]
-		if i = s.skipSpace(end); i == len(b) || b[i] != ',' {
-			return members, i < len(b) && b[i] == '}' && s.skipSpace(i+1) == len(b)
-		}
-		i = s.skipSpace(i + 1)
+		i, more = s.skipSeparator(end, '}')
 	}
+	return members, i >= 0 && s.skipSpace(i) == len(b)
 }
 
 // Text decodes a JSON string without escapes. ok is false if raw is not a string, or if the caller must fall back to
 // json.Unmarshal.
 func Text(raw []byte) (text string, ok bool) {
-	if n := len(raw); n < 2 || raw[0] != '"' || raw[n-1] != '"' || bytes.IndexByte(raw, '\\') >= 0 || !utf8.Valid(raw) {
+	if n := len(raw); n < 2 || raw[0] != '"' || raw[n-1] != '"' || !isLiteral(raw) {
 		return "", false
 	}
 	return string(raw[1 : len(raw)-1]), true
 }
+
+// isLiteral reports whether the bytes of a JSON string stand for themselves: they are UTF-8 without an escape.
+func isLiteral(raw []byte) bool { return bytes.IndexByte(raw, '\\') < 0 && utf8.Valid(raw) }
 
 // AfterSpace returns the offset of the first byte at or after i that is not whitespace. AfterSpace, AfterText and
 // AfterName are for callers that walk valid JSON themselves.
@@ -159,24 +157,27 @@ func (s *scanner) skipSpace(i int) int {
 
 // skipName skips a member's name, its colon and the whitespace around the colon.
 func (s *scanner) skipName(i int) int {
+	_, start := s.splitName(i)
+	return start
+}
+
+// splitName returns the offset after the name that begins at i, and the result of skipName.
+func (s *scanner) splitName(i int) (nameEnd, valueStart int) {
 	if i == len(s.b) || s.b[i] != '"' {
-		return -1
+		return -1, -1
 	}
-	if i = s.skipString(i + 1); i < 0 {
-		return -1
+	if nameEnd = s.skipString(i + 1); nameEnd < 0 {
+		return -1, -1
 	}
-	if i = s.skipSpace(i); i == len(s.b) || s.b[i] != ':' {
-		return -1
+	if i = s.skipSpace(nameEnd); i == len(s.b) || s.b[i] != ':' {
+		return -1, -1
 	}
-	return s.skipSpace(i + 1)
+	return nameEnd, s.skipSpace(i + 1)
 }
 
 // skipString skips the rest of a string; i is the offset after its opening quote.
 func (s *scanner) skipString(i int) int {
 	for b := s.b; ; i++ {
-		for i+8 <= len(b) && isPlain(binary.LittleEndian.Uint64(b[i:])) {
-			i += 8
-		}
 		if i >= len(b) {
 			return -1
 		}
@@ -197,15 +198,6 @@ func (s *scanner) skipString(i int) int {
 			}
 		}
 	}
-}
-
-// isPlain reports whether none of the eight bytes in word is a quote, a backslash or a control character. It tests all
-// eight in parallel: subtracting from a smaller byte borrows, which sets that byte's high bit.
-func isPlain(word uint64) bool {
-	const ones, highest = 0x0101010101010101, 0x8080808080808080
-	quotes, slashes := word^ones*'"', word^ones*'\\'
-	found := (quotes-ones)&^quotes | (slashes-ones)&^slashes | (word-ones*' ')&^word
-	return found&highest == 0
 }
 
 func (s *scanner) skipLiteral(i int, word string) int {
