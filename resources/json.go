@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/internal/feed/expr"
 )
 
 // ParseJSON parses one JSON value. Numbers become int or float64. A number that fits neither, such as an ID above 2^63,
@@ -25,13 +26,7 @@ func ParseJSON(data []byte) (any, error) {
 func ParseExact(data []byte) (any, error) { return scan.ParseExact(data) }
 
 // ParseData returns the value that expressions see as data: the result of ParseExact, or a string if data is not JSON.
-func ParseData(data []byte) any {
-	v, err := ParseExact(data)
-	if err != nil {
-		return string(data)
-	}
-	return v
-}
+func ParseData(data []byte) any { return expr.ParseData(data, nil) }
 
 // Canonical encodes a value from ParseExact so that equal values give equal bytes, however they were written. Object
 // members are sorted, and numbers are formatted as float64 unless that would lose digits.
@@ -44,7 +39,8 @@ type Original struct {
 	Raw   []byte // valid JSON
 	Value any    // Raw, parsed
 
-	spans map[containerID]span // where each object and list of Value is in Raw; built on first use
+	indexed bool
+	spans   map[containerID]span // where each object and list inside Value is in Raw; see findSource
 }
 
 // containerID identifies a map or slice within a parsed value.
@@ -57,14 +53,31 @@ type span struct{ from, to int }
 
 // Encode encodes v as JSON, using the source bytes for the objects and lists that come from o.Value. o may be nil.
 func (o *Original) Encode(v any) ([]byte, error) {
-	if o == nil || !isNonEmptyContainer(v) || !isNonEmptyContainer(o.Value) {
+	if o == nil || !isNonEmptyContainer(v) || !isContainer(o.Value) {
 		return EncodeJSON(v)
 	}
-	if o.spans == nil {
+	return o.appendValue(make([]byte, 0, 64), v)
+}
+
+// findSource returns the bytes of Raw from which the object or list v was parsed, or nil if v is another value. It
+// indexes Raw on first use, and only if there are objects or lists inside Value.
+func (o *Original) findSource(v any) []byte {
+	if !isNonEmptyContainer(v) {
+		return nil
+	}
+	id := containerIDOf(v)
+	if id == containerIDOf(o.Value) {
+		return o.Raw
+	}
+	if !o.indexed && hasNesting(o.Value) {
 		o.spans = map[containerID]span{}
 		o.indexSpans(scan.AfterSpace(o.Raw, 0), o.Value)
 	}
-	return o.appendValue(nil, v)
+	o.indexed = true
+	if s, ok := o.spans[id]; ok {
+		return o.Raw[s.from:s.to]
+	}
+	return nil
 }
 
 // Write converts v to message data and returns its content type. A string stays text even if it is valid JSON, so that
@@ -81,6 +94,27 @@ func (o *Original) Write(v any) (data []byte, contentType string, err error) {
 	return []byte(text), ContentBytes, nil
 }
 
+// isContainer reports whether v is an object or a list.
+func isContainer(v any) bool {
+	switch v.(type) {
+	case []any, map[string]any:
+		return true
+	}
+	return false
+}
+
+// hasNesting reports whether v is an object or a list that contains another.
+func hasNesting(v any) bool {
+	members, _ := v.(map[string]any)
+	for _, member := range members {
+		if isContainer(member) {
+			return true
+		}
+	}
+	list, _ := v.([]any)
+	return slices.ContainsFunc(list, isContainer)
+}
+
 // isNonEmptyContainer reports whether v is a non-empty object or list.
 func isNonEmptyContainer(v any) bool {
 	switch v := v.(type) {
@@ -94,12 +128,12 @@ func isNonEmptyContainer(v any) bool {
 
 // appendValue appends the JSON encoding of v to b, copying from Raw where v has a recorded span.
 func (o *Original) appendValue(b []byte, v any) ([]byte, error) {
-	if isNonEmptyContainer(v) {
-		if s, ok := o.spans[containerIDOf(v)]; ok {
-			one := bytes.NewBuffer(b) // compacted to one line
-			err := json.Compact(one, o.Raw[s.from:s.to])
-			return one.Bytes(), err
-		}
+	if source := o.findSource(v); scan.IsCompact(source) {
+		return append(b, source...), nil
+	} else if source != nil {
+		line := bytes.NewBuffer(b)
+		err := json.Compact(line, source)
+		return line.Bytes(), err
 	}
 	var err error
 	switch v := v.(type) {
@@ -116,21 +150,22 @@ func (o *Original) appendValue(b []byte, v any) ([]byte, error) {
 		return append(b, ']'), nil
 	case map[string]any:
 		b = append(b, '{')
-		for i, name := range slices.Sorted(maps.Keys(v)) {
+		names := slices.AppendSeq(make([]string, 0, 16), maps.Keys(v)) // usually on the stack
+		slices.Sort(names)
+		for i, name := range names {
 			if i > 0 {
 				b = append(b, ',')
 			}
-			if b, err = o.appendValue(b, name); err != nil {
-				return nil, err
-			}
-			if b, err = o.appendValue(append(b, ':'), v[name]); err != nil {
+			if b, err = o.appendValue(append(scan.AppendText(b, name), ':'), v[name]); err != nil {
 				return nil, err
 			}
 		}
 		return append(b, '}'), nil
 	}
-	encoded, err := EncodeJSON(v)
-	return append(b, encoded...), err
+	if b, err = scan.Append(b, v); err != nil {
+		return nil, fmt.Errorf("encode JSON: %w", err)
+	}
+	return b, nil
 }
 
 func containerIDOf(v any) containerID {
@@ -151,10 +186,8 @@ func (o *Original) indexSpans(i int, v any) int {
 	case '{':
 		members, _ := v.(map[string]any)
 		for i = scan.AfterSpace(o.Raw, i+1); o.Raw[i] != '}'; {
-			end := scan.AfterText(o.Raw, i+1)
-			var name string
-			_ = json.Unmarshal(o.Raw[i:end], &name) // Raw is valid JSON
-			i = scan.AfterSpace(o.Raw, o.indexSpans(scan.AfterName(o.Raw, i), members[name]))
+			name := scan.Unquote(o.Raw[i:scan.AfterText(o.Raw, i+1)])
+			i = scan.AfterSpace(o.Raw, o.indexSpans(scan.AfterName(o.Raw, i), members[string(name)]))
 			i = o.skipComma(i)
 		}
 	case '[':

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/expr"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -95,7 +96,7 @@ func (f *feed) queueItem(i item) {
 	f.out.RecordMessage(time.Now(), i.channel, i.data)
 	var env exprEnv
 	if f.spec.NeedsData() {
-		env = exprEnv{Channel: i.channel, Pattern: i.pattern, ID: i.id, Time: time.Now(), Data: resources.ParseData(i.data)}
+		env = exprEnv{Channel: i.channel, Pattern: i.pattern, ID: i.id, Time: time.Now(), Data: expr.ParseData(i.data, f.spec.members)}
 	}
 	var items [1]pipeline.Item // enough for most messages
 	whole := pipeline.Item{ID: i.id, Type: "drm.redis.message", Subject: i.channel, Data: i.data, Since: i.since}

@@ -50,6 +50,8 @@ type spec struct {
 	Buffer     sink.BufferSpec `json:"buffer"`
 
 	Notify notice.Spec `json:"notify"`
+
+	members []string // result of ListMembers
 }
 
 type streamSpec struct {
@@ -93,7 +95,9 @@ func defaults() spec {
 // readSpec decodes a spec strictly and validates it.
 func readSpec(raw []byte) (*spec, error) {
 	s := defaults()
-	return &s, resources.Decode(raw, &s, s.Notify.Check, s.Target.Check, s.checkMode, s.check)
+	err := resources.Decode(raw, &s, s.Notify.Check, s.Target.Check, s.checkMode, s.check)
+	s.members = s.ListMembers()
+	return &s, err
 }
 
 // checkMode checks that the spec has the source field that its mode needs and no other, and validates that field.

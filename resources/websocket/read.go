@@ -11,6 +11,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/feed/expr"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -45,7 +46,7 @@ func (s *session) readMessage() (received, exprEnv, error) {
 	}
 	var values exprEnv
 	if s.parses {
-		values = exprEnv{Data: resources.ParseData(data), Resume: s.resume.values()}
+		values = exprEnv{Data: s.parseData(data), Resume: s.resume.values()}
 	}
 	if s.isPong(values) {
 		s.heardAt = before // pongs do not reset idle_timeout
@@ -157,6 +158,31 @@ func (s *session) extendDeadlines(d time.Duration) {
 func (s *spec) needsParsing() bool {
 	return len(s.Handshake)+len(s.Control) > 0 || s.Resume != nil || s.Reply != nil || !s.Ping.Pong.Empty() || !s.Ping.From.Empty() ||
 		s.NeedsData()
+}
+
+// listMembers returns the members of a message that the spec needs after the handshake, or nil for all.
+func (s *spec) listMembers() []string {
+	if s.Reply != nil {
+		return nil // its templates may use any member
+	}
+	others := []string{s.Ping.Pong.String(), s.Ping.From.String()}
+	for _, c := range s.Control {
+		others = append(others, c.When.String())
+	}
+	if s.Resume != nil {
+		for _, capture := range s.Resume.Capture {
+			others = append(others, capture.String())
+		}
+	}
+	return s.ListMembers(others...)
+}
+
+// parseData returns the value that expressions see of a message.
+func (s *session) parseData(data []byte) any {
+	if !s.established {
+		return expr.ParseData(data, nil)
+	}
+	return expr.ParseData(data, s.spec.members)
 }
 
 // makeItems returns the items of a message for the sink, appended to the empty slice to. Of a greeting, only the data

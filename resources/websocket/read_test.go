@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"reflect"
 	"runtime"
 	"slices"
 	"strings"
@@ -330,4 +331,21 @@ func countDescriptors(t *testing.T) int {
 		t.Skip("this system does not list descriptors in /proc")
 	}
 	return len(open)
+}
+
+// Every expression that sees a message after the handshake gets its members.
+func TestParsedMembers(t *testing.T) {
+	for fields, want := range map[string][]string{
+		`"filter": "data.a", "transform": "data.b", "id": "data.c"`:                                                     {"a", "b", "c"},
+		`"items": "data.a", "transform": "data"`:                                                                        {"a"},
+		`"ping": {"type": "message", "message": "p", "pong": "data.a", "interval_from": "data.b"}`:                      {"a", "b"},
+		`"control": [{"when": "data.a", "do": "fatal"}], "resume": {"capture": {"n": "data.b"}, "send": "${resume.n}"}`: {"a", "b"},
+		`"filter": "data.a", "transform": "[data]"`:                                                                     nil,
+		`"reply": {"when": "data.a", "send": "${data.b}"}`:                                                              nil,
+	} {
+		s, err := readSpec([]byte(`{"url": "wss://feed.example.com/", ` + fields + `}`))
+		if err != nil || !reflect.DeepEqual(s.members, want) {
+			t.Errorf("%s: got %#v and error %v, want %#v", fields, s.members, err, want)
+		}
+	}
 }

@@ -83,6 +83,8 @@ type spec struct {
 	CloseOnHandover int        `json:"close_on_handover" min:"1000" max:"4999"`
 
 	Notify notice.Spec `json:"notify"`
+
+	members []string // result of listMembers
 }
 
 type (
@@ -233,6 +235,7 @@ func readSpec(raw []byte) (*spec, error) {
 // check normalizes the spec, and validates its fields and their combinations.
 func (s *spec) check() error {
 	s.normalize()
+	s.members = s.listMembers()
 	return errors.Join(s.checkAddress(), s.Secrets.Check(), s.checkTiming(), s.checkMessages(), s.checkResume(), s.checkCodes(), s.Sink.Check())
 }
 

@@ -72,4 +72,9 @@ var resourcesMutants = []mutant{
 		edits: []edit{{"resources/template.go", "return string(raw[1 : len(raw)-1])", "return text + string(raw[:0])"}},
 		in:    "resources/websocket", test: "TestTemplates", output: `"admin":true,"y":""`,
 	},
+	{
+		rule: "An expression sees every member that it can depend on.", broken: "only named members are parsed",
+		edits: []edit{{"internal/feed/expr/members.go", "uses.count > len(uses.members)", "false"}},
+		in:    "internal/feed/expr", test: "TestNeededMembers", output: `data needs`,
+	},
 }

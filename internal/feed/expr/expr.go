@@ -77,22 +77,6 @@ func (p *Program) Run(env any) (any, error) {
 	return value, nil
 }
 
-// Members returns the members of the given field of the environment that the program refers to.
-func (p *Program) Members(field string) []string {
-	m := memberCollector{field: field}
-	node := p.code.Node()
-	ast.Walk(&node, &m)
-	return m.names
-}
-
-// Uses reports whether the program refers to the given field of the environment.
-func (p *Program) Uses(field string) bool {
-	f := fieldFinder{name: field}
-	node := p.code.Node()
-	ast.Walk(&node, &f)
-	return f.found
-}
-
 // withPosition reformats an error of the expression library, which spans several lines, as one line that ends with the
 // position.
 func withPosition(err error) error {
@@ -171,37 +155,5 @@ type builtinFinder string
 func (f *builtinFinder) Visit(node *ast.Node) {
 	if n, ok := (*node).(*ast.IdentifierNode); ok && *f == "" && slices.Contains(builtin.Names, n.Value) {
 		*f = builtinFinder(n.Value)
-	}
-}
-
-// fieldFinder records whether an expression contains the identifier name.
-type fieldFinder struct {
-	name  string
-	found bool
-}
-
-// Visit implements ast.Visitor.
-func (f *fieldFinder) Visit(node *ast.Node) {
-	if n, ok := (*node).(*ast.IdentifierNode); ok && n.Value == f.name {
-		f.found = true
-	}
-}
-
-// memberCollector collects the names of the members of field that an expression accesses.
-type memberCollector struct {
-	field string
-	names []string
-}
-
-// Visit implements ast.Visitor.
-func (m *memberCollector) Visit(node *ast.Node) {
-	member, _ := (*node).(*ast.MemberNode)
-	if member == nil {
-		return
-	}
-	of, isField := member.Node.(*ast.IdentifierNode)
-	name, isName := member.Property.(*ast.StringNode)
-	if isField && isName && of.Value == m.field {
-		m.names = append(m.names, name.Value)
 	}
 }

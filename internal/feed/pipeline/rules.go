@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/feed/expr"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
 )
@@ -29,6 +30,14 @@ type Rules[E Env[E]] struct {
 // NeedsData reports whether any of the expressions is set, so that messages must be parsed.
 func (r *Rules[E]) NeedsData() bool {
 	return !r.Items.Empty() || !r.Filter.Empty() || !r.Transform.Empty() || !r.ID.Empty()
+}
+
+// ListMembers returns the members of a message that the rules and the other expressions need, for expr.ParseData.
+func (r *Rules[E]) ListMembers(others ...string) []string {
+	if !r.Items.Empty() { // in the remaining rules, data is an item
+		return expr.ListNeededMembers("data", append(others, r.Items.String())...)
+	}
+	return expr.ListNeededMembers("data", append(others, r.Filter.String(), r.Transform.String(), r.ID.String())...)
 }
 
 // Batch holds the items that Rules have made of one message.
