@@ -52,11 +52,15 @@ type accountant[T any] interface {
 	Abandoned(*RefusedError)
 	// DeadLettered is called with the reason when messages have become dead letters.
 	DeadLettered(error)
+	// MayBlock reports whether Owner.Sent may block. If not, Origin, Fill and Sent may be called with the Buffer locked,
+	// and Fill more than once for an item, which it must not skip.
+	MayBlock() bool
 }
 
 // Buffer queues messages between a connection and the sink of one resource, so that reading continues while the sink is
 // slow. A Buffer outlives reconnects. A message counts against the limits until the sink has accepted or rejected it.
-// The delivery goroutine runs only while there is something to deliver, because most resources are idle.
+// The delivery goroutine runs only while there is something to deliver, because most resources are idle. A single
+// message may need none (lone.go).
 //
 // A message that the sink rejects is dropped only once the sink has accepted a later one. Until then it waits, because
 // a sink that rejects everything is broken, and the messages are not.
@@ -67,36 +71,39 @@ type accountant[T any] interface {
 // Messages get their sequence numbers on delivery. Dropped messages and gaps consume numbers too, so a receiver can
 // detect a loss. The gap message gives the time range of the loss.
 type Buffer[T any] struct {
-	Sink    Sink        // the destination; valid from Open to Close
-	spec    *BufferSpec // nil: there is no limit, and only Flush starts a delivery
-	owner   Owner[T]
-	sendCtx context.Context // ends with the claim; nothing may be sent afterwards
+	Sink  Sink        // the destination; valid from Open to Close
+	spec  *BufferSpec // nil: there is no limit, and only Flush starts a delivery
+	owner Owner[T]
+	held  context.Context // ends with the claim; nothing may be sent afterwards
 
-	// Used only by the delivery goroutine.
+	// Used only by the delivery goroutine or, for a lone message, under mu.
 	seq             uint64     // last sequence number
 	refusalLoggedAt *time.Time // last call of Owner.Refused, or nil
 
 	exprDrops dropStreak // see Judge
 
-	mu             sync.Mutex
-	queue          []element[T]
-	heldBytes      int64 // total size of the messages in heldCount
-	heldCount      int32 // messages queued or being sent, excluding gaps
-	closed         bool
-	full           bool              // a message did not fit, and usage has stayed above half since
-	lagging        bool              // the messages being sent have waited for longer than MaxWait
-	wantsMore      bool              // delivery waits for a later message, by which to judge rejected ones
-	roomFreed      chan struct{}     // closed when room is freed; nil if no Push is blocked
-	batchReady     chan struct{}     // closed to end the linger; nil if delivery is not lingering
-	arrived        chan struct{}     // closed to end the delay after a rejection; nil outside that delay
-	flushed        chan struct{}     // closed when Flush can return; nil if none is waiting
-	cancelDelivery func()            // cancels the delivery goroutine; nil if none is running
-	lostSince      *time.Time        // start of the messages dropped at the end of the run, or nil
-	sendErr        error             // error of the last send attempt, or nil
-	rejectionErr   error             // why rejected messages are waiting, or nil
-	blockedAt      *time.Time        // when a Push last waited for room, or nil
-	connCondition  cluster.Condition // condition of the connection, as set by Show
-	deliveryWG     sync.WaitGroup
+	mu            sync.Mutex
+	queue         []element[T]
+	heldBytes     int64 // total size of the messages in heldCount
+	heldCount     int32 // messages queued or being sent, excluding gaps
+	closed        bool
+	delivering    bool              // the delivery goroutine is running
+	full          bool              // a message did not fit, and usage has stayed above half since
+	lagging       bool              // the messages being sent have waited for longer than MaxWait
+	wantsMore     bool              // delivery waits for a later message, by which to judge rejected ones
+	roomFreed     chan struct{}     // closed when room is freed; nil if no Push is blocked
+	batchReady    chan struct{}     // closed to end the linger; nil if delivery is not lingering
+	arrived       chan struct{}     // closed to end the delay after a rejection; nil outside that delay
+	flushed       chan struct{}     // closed when Flush can return; nil if none is waiting
+	lone          *loneMessage[T]   // precedes the queue; nil if there is none
+	sendCtx       context.Context   // ends with held, or when Close gives up; nil until the first message
+	cancelSends   func()            // ends sendCtx
+	lostSince     *time.Time        // start of the messages dropped at the end of the run, or nil
+	sendErr       error             // error of the last send attempt, or nil
+	rejectionErr  error             // why rejected messages are waiting, or nil
+	blockedAt     *time.Time        // when a Push last waited for room, or nil
+	connCondition cluster.Condition // condition of the connection, as set by Show
+	deliveryWG    sync.WaitGroup
 }
 
 // element is an entry of the queue: an item, or a gap that stands for missing items.
@@ -121,7 +128,7 @@ var errClosed = errors.New("the run has ended")
 //
 // spec is nil for a resource whose source can wait. Its Push never blocks, and it calls Flush after each batch.
 func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, owner Owner[T]) {
-	b.spec, b.owner, b.sendCtx = spec, owner, c.Held
+	b.spec, b.owner, b.held = spec, owner, c.Held
 	b.exprDrops.since = &streakOrigin
 	if c.Past != nil && c.Past.Attempts > 0 {
 		b.connCondition.Err, b.connCondition.Attempts = c.Past.Err, c.Past.Attempts
@@ -181,7 +188,7 @@ func (b *Buffer[T]) NoteWithin(g resources.Gap, wait time.Duration) {
 func (b *Buffer[T]) Flush() error {
 	b.mu.Lock()
 	b.startDelivery()
-	if b.cancelDelivery != nil && (len(b.queue) > 0 || !b.wantsMore) {
+	if b.delivering && (len(b.queue) > 0 || !b.wantsMore) {
 		flushed := make(chan struct{})
 		b.flushed = flushed
 		if b.findSinkError() != nil {
@@ -195,7 +202,7 @@ func (b *Buffer[T]) Flush() error {
 	if !b.closed {
 		return nil
 	}
-	if err := resources.Cause(b.sendCtx); err != nil {
+	if err := resources.Cause(b.held); err != nil {
 		return err
 	}
 	return errClosed
@@ -222,12 +229,15 @@ func (b *Buffer[T]) Close(completeUntil *time.Time) {
 	b.closed = true
 	wakeWaiters(&b.batchReady)
 	wakeWaiters(&b.arrived)
-	if b.cancelDelivery != nil {
+	if b.cancelSends != nil {
+		defer b.cancelSends()
+	}
+	if b.delivering {
 		timeout := closeFlushTimeout
 		if b.sendErr != nil {
 			timeout = 0 // the last attempt failed, so do not keep the next holder waiting
 		}
-		defer time.AfterFunc(timeout, b.cancelDelivery).Stop()
+		defer time.AfterFunc(timeout, b.cancelSends).Stop()
 	}
 	b.mu.Unlock()
 	b.deliveryWG.Wait()
@@ -270,6 +280,10 @@ func (b *Buffer[T]) tryPush(ctx context.Context, e *element[T]) (room chan struc
 	}
 	b.heldCount++
 	b.heldBytes += size
+	if group := b.findGroup(); group != nil {
+		b.sendLone(group, e)
+		return nil, nil
+	}
 	b.enqueue(e)
 	if b.spec != nil {
 		b.startDelivery()
@@ -283,7 +297,9 @@ func (b *Buffer[T]) measureItem(e *element[T]) int64 {
 	b.queue = slices.Grow(b.queue, 1)
 	spare := &b.queue[:len(b.queue)+1][len(b.queue)]
 	spare.item = e.item
-	return int64(b.owner.Size(&spare.item))
+	size := b.owner.Size(&spare.item)
+	*spare = element[T]{}
+	return int64(size)
 }
 
 // hasRoom reports whether a message of the given size fits. An empty buffer accepts any size, because an oversized
@@ -305,23 +321,31 @@ func (b *Buffer[T]) enqueue(e *element[T]) {
 	}
 }
 
-// startDelivery starts the delivery goroutine if the queue is not empty, or wakes one that waits for a message. The
+// startDelivery starts the delivery goroutine if a message is undelivered, or wakes one that waits for a message. The
 // caller holds b.mu.
 func (b *Buffer[T]) startDelivery() {
 	switch {
-	case len(b.queue) == 0 || b.closed:
+	case len(b.queue) == 0 && b.lone == nil || b.closed:
 	case b.wantsMore:
 		wakeWaiters(&b.arrived)
-	case b.cancelDelivery == nil:
-		ctx, cancel := resources.WithCancel(b.sendCtx)
-		b.cancelDelivery = cancel
+	case !b.delivering:
+		b.delivering = true
+		ctx := b.openSendContext()
 		b.deliveryWG.Go(func() {
-			defer cancel()
 			footprint.GrowStack()
 			d := delivery[T]{Buffer: b}
 			d.run(ctx)
 		})
 	}
+}
+
+// openSendContext returns b.sendCtx. It is created on first use, because many resources never have a message. The
+// caller holds b.mu.
+func (b *Buffer[T]) openSendContext() context.Context {
+	if b.sendCtx == nil {
+		b.sendCtx, b.cancelSends = resources.WithCancel(b.held)
+	}
+	return b.sendCtx
 }
 
 // enqueueGap queues g, or merges it into the last element if that is a gap.
@@ -404,7 +428,7 @@ func (b *Buffer[T]) takeBatch(ctx context.Context) []element[T] {
 
 // endDelivery records that the delivery goroutine exits. The caller holds b.mu.
 func (b *Buffer[T]) endDelivery() {
-	b.queue, b.cancelDelivery = nil, nil
+	b.queue, b.delivering = nil, false
 	b.setFlag(&b.lagging, false)
 	wakeWaiters(&b.flushed)
 }
@@ -413,13 +437,20 @@ func (b *Buffer[T]) endDelivery() {
 func (b *Buffer[T]) releaseBatch(batch []element[T]) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	count, size := 0, 0
 	for i := range batch {
 		if e := &batch[i]; e.gap == nil {
-			b.heldCount--
-			b.heldBytes -= int64(b.owner.Size(&e.item))
+			count, size = count+1, size+b.owner.Size(&e.item)
 		}
 	}
 	clear(batch) // release the data to the garbage collector
+	b.freeRoom(count, size)
+}
+
+// freeRoom subtracts count messages of the given total size from the buffer's usage. The caller holds b.mu.
+func (b *Buffer[T]) freeRoom(count, size int) {
+	b.heldCount -= int32(count)
+	b.heldBytes -= int64(size)
 	b.setFlag(&b.full, b.full && b.isOverHalfFull())
 	wakeWaiters(&b.roomFreed)
 }

@@ -23,6 +23,7 @@ type delivery[T any] struct {
 
 // run sends the queue to the sink, in order, until nothing is left or ctx ends.
 func (d *delivery[T]) run(ctx context.Context) {
+	d.awaitLone(ctx)
 	for {
 		var err error
 		switch {
@@ -99,7 +100,6 @@ func (d *delivery[T]) dropUndelivered() {
 // appendMessages converts the items and gaps of batch into numbered messages and appends them to messages.
 func (b *Buffer[T]) appendMessages(messages []Message, batch []element[T]) []Message {
 	origin := b.owner.Origin()
-	id := append(strconv.AppendInt(make([]byte, 0, 48), origin.Epoch, 10), '-')
 	var m Message // escapes to the heap, so it is declared outside the loop
 	for i := range batch {
 		e := &batch[i]
@@ -114,17 +114,27 @@ func (b *Buffer[T]) appendMessages(messages []Message, batch []element[T]) []Mes
 			}
 			continue
 		}
-		m.Time = e.at
-		if b.owner.Fill(&m, &e.item) {
+		if b.fillMessage(&m, e) {
 			b.seq++
-			m.Seq, e.seq = b.seq, b.seq
-			if m.ID == "" {
-				m.ID = string(strconv.AppendUint(id, m.Seq, 10))
-			}
 			messages = append(messages, m)
 		}
 	}
 	return messages
+}
+
+// fillMessage completes m, a result of Owner.Origin, from the item of e, and gives both the number after b.seq. It
+// returns false if the owner skips the item.
+func (b *Buffer[T]) fillMessage(m *Message, e *element[T]) bool {
+	m.Time = e.at
+	if !b.owner.Fill(m, &e.item) {
+		return false
+	}
+	m.Seq, e.seq = b.seq+1, b.seq+1
+	if m.ID == "" {
+		epoch := strconv.AppendInt(make([]byte, 0, 48), m.Epoch, 10)
+		m.ID = string(strconv.AppendUint(append(epoch, '-'), m.Seq, 10))
+	}
+	return true
 }
 
 // reportLost passes a range of lost sequence numbers to the owner, if the owner is an accountant.

@@ -12,26 +12,17 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// envelope encodes messages as CloudEvents. The extension attributes carry the claim's epoch (drmepoch), the message's
-// sequence number within the epoch (drmseq) and the holder (drmnode). Both numbers are strings, because a CloudEvents
-// integer has 32 bits and many JSON parsers preserve only 53. Attributes that consecutive messages share are encoded
-// once.
-type envelope struct {
-	last           *Message
-	origin, holder []byte // cached encodings of the attributes before and after "time"
-}
-
-// appendEvent appends m to b as one CloudEvent in JSON.
-func (e *envelope) appendEvent(b []byte, m *Message) ([]byte, error) {
-	if l := e.last; l == nil || l.Source != m.Source || l.Type != m.Type || l.Subject != m.Subject || l.Epoch != m.Epoch {
-		e.origin = appendAttribute(appendAttribute(e.origin[:0], `,"source":`, m.Source), `,"type":`, m.Type)
-		e.origin = append(appendAttribute(e.origin, `,"subject":`, m.Subject), `,"time":"`...)
-		e.holder = append(strconv.AppendInt(append(e.holder[:0], `","drmepoch":"`...), m.Epoch, 10), `","drmseq":"`...)
-		e.last = m
-	}
+// appendEvent appends m to b as one CloudEvent in JSON. The extension attributes carry the claim's epoch (drmepoch), the
+// message's sequence number within the epoch (drmseq) and the holder (drmnode). Both numbers are strings, because a
+// CloudEvents integer has 32 bits and many JSON parsers preserve only 53.
+func appendEvent(b []byte, m *Message) ([]byte, error) {
 	b = appendAttribute(append(b, `{"specversion":"1.0"`...), `,"id":`, m.ID)
-	b = m.Time.UTC().AppendFormat(append(b, e.origin...), time.RFC3339Nano)
-	b = strconv.AppendUint(append(b, e.holder...), m.Seq, 10)
+	b = appendAttribute(b, `,"source":`, m.Source)
+	b = appendAttribute(b, `,"type":`, m.Type)
+	b = appendAttribute(b, `,"subject":`, m.Subject)
+	b = m.Time.UTC().AppendFormat(append(b, `,"time":"`...), time.RFC3339Nano)
+	b = strconv.AppendInt(append(b, `","drmepoch":"`...), m.Epoch, 10)
+	b = strconv.AppendUint(append(b, `","drmseq":"`...), m.Seq, 10)
 	b = appendAttribute(append(b, '"'), `,"drmnode":`, m.Node)
 	return resources.CloudEvent{ContentType: m.ContentType, Data: m.Data}.AppendData(b)
 }
@@ -51,10 +42,9 @@ func appendEvents(b []byte, batch []Message, separator byte) ([]byte, error) {
 		size += len(m.Data) + 400 // enough for the attributes in most cases
 	}
 	b = slices.Grow(b, size)
-	e := envelope{origin: make([]byte, 0, 128), holder: make([]byte, 0, 48)}
 	var err error
 	for i := range batch {
-		if b, err = e.appendEvent(b, &batch[i]); err != nil {
+		if b, err = appendEvent(b, &batch[i]); err != nil {
 			return nil, err
 		}
 		b = append(b, separator)

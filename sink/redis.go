@@ -58,12 +58,13 @@ func (r *redisSpec) open(set *Set) target {
 
 // redisTarget appends messages to a Redis stream or publishes them to a channel.
 type redisTarget struct {
-	set    *Set
-	spec   *redisSpec
-	server redisServer
-	conn   *pool.Share[redisServer, *sharedConn] // nil until opened
-	asking bool                                  // the slot is migrating to server, which requires ASKING first
-	noTx   bool                                  // the server has refused MULTI or EXEC
+	set     *Set
+	spec    *redisSpec
+	server  redisServer
+	conn    *pool.Share[redisServer, *sharedConn] // nil until opened
+	asking  bool                                  // the slot is migrating to server, which requires ASKING first
+	located bool                                  // server has accepted the last batch
+	noTx    bool                                  // the server has refused MULTI or EXEC
 }
 
 // switchServer directs further messages to the cluster member at addr, or to the server in the spec if addr is empty.
@@ -72,12 +73,19 @@ func (t *redisTarget) switchServer(addr string, asking bool) {
 		t.close()
 	}
 	t.server, t.asking = redisServer{t.spec.Place(), addr, t.spec.Timeout}, asking
-	t.conn = t.set.redisConns.Open(t.server, func() *sharedConn {
-		return &sharedConn{dialer: t.set.redis, addr: addr, sendLock: make(chan struct{}, 1)}
-	})
+	t.conn = t.set.redisConns.Open(t.server, func() *sharedConn { return newSharedConn(t.set.redis, addr) })
 }
 
 func (t *redisTarget) close() { t.set.redisConns.Close(t.conn, (*sharedConn).close) }
+
+// findGroup implements groupTarget. A shared write has neither ASKING nor a confirmation by sentinels, and follows no
+// redirect.
+func (t *redisTarget) findGroup() *writeGroup {
+	if t.asking || !t.located || t.spec.Sentinel.Master != "" {
+		return nil
+	}
+	return &t.conn.Value.group
+}
 
 // maxRedirects limits consecutive MOVED and ASK redirects.
 const maxRedirects = 5
@@ -102,6 +110,7 @@ func (t *redisTarget) send(ctx context.Context, batch []Message) error {
 		writes[i] = redisWrite{m, t.command(m, body)}
 	}
 	left, err := t.writeAll(ctx, writes)
+	t.located = err == nil
 	if err == nil {
 		return nil
 	}
@@ -170,11 +179,7 @@ func (t *redisTarget) writeOnce(ctx context.Context, writes []redisWrite, inTx b
 		results = t.unpackTx(p, results)
 	}
 	for i, result := range results {
-		if result == replyQueued { // the transaction of another sink was left open
-			p.unusable.Store(true)
-			result = errors.New("the server queued the command instead of executing it")
-		}
-		if cause, refused := result.(error); refused {
+		if cause := p.checkResult(result); cause != nil {
 			failed, err = append(failed, writes[i]), cmp.Or(err, findError(replies[:first]), cause)
 		}
 	}
@@ -185,9 +190,6 @@ func (t *redisTarget) writeOnce(ctx context.Context, writes []redisWrite, inTx b
 	}
 	return failed, p.conn.Addr, err
 }
-
-// replyQueued is the reply to a command in an open transaction.
-const replyQueued = "QUEUED"
 
 // unpackTx takes the replies from MULTI to EXEC on p, and returns the result of each command between them. It sets
 // t.noTx if MULTI or EXEC is forbidden or disabled.
@@ -233,7 +235,7 @@ func (t *redisTarget) command(m Message, body []byte) []any {
 	if t.spec.Channel != "" {
 		return []any{"PUBLISH", expandName(t.spec.Channel, m), body}
 	}
-	add := []any{"XADD", expandName(t.spec.Stream, m)}
+	add := append(make([]any, 0, 14), "XADD", expandName(t.spec.Stream, m))
 	if t.spec.MaxLen > 0 {
 		add = append(add, "MAXLEN", "~", t.spec.MaxLen)
 	}

@@ -2,6 +2,7 @@ package sink
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -26,17 +27,25 @@ type sharedConn struct {
 	addr     string // same as redisServer.addr
 	sendLock chan struct{}
 	pipeline *pipeline // nil if not connected; guarded by sendLock
+	group    writeGroup
+}
+
+func newSharedConn(dialer *redisconn.Dialer, addr string) *sharedConn {
+	s := &sharedConn{dialer: dialer, addr: addr, sendLock: make(chan struct{}, 1)}
+	s.group.write = s.writeEntries
+	return s
 }
 
 // do sends commands in order and waits for all replies, in which an error reply is an error value. It also returns the
 // pipeline that it used.
 func (s *sharedConn) do(ctx context.Context, spec *redisSpec, commands [][]any) (p *pipeline, replies []any, err error) {
-	pending := &pendingBatch{replies: make([]any, len(commands)), result: make(chan error, 1)}
+	result := make(chan error, 1)
+	pending := &pendingBatch{replies: make([]any, len(commands)), finish: func(err error) { result <- err }}
 	if p, err = s.send(ctx, spec, commands, pending); err != nil {
 		return nil, nil, err
 	}
 	select {
-	case err := <-pending.result:
+	case err := <-result:
 		return p, pending.replies, err
 	case <-ctx.Done():
 		return nil, nil, resources.Cause(ctx)
@@ -56,7 +65,7 @@ func (s *sharedConn) send(ctx context.Context, spec *redisSpec, commands [][]any
 		return nil, cause
 	}
 	if s.pipeline != nil && s.pipeline.unusable.Load() {
-		s.close()
+		s.disconnect()
 	}
 	if s.pipeline == nil {
 		conn, err := s.dialer.DialAt(ctx, &spec.Target, s.addr, time.Duration(spec.Timeout))
@@ -74,15 +83,63 @@ func (s *sharedConn) send(ctx context.Context, spec *redisSpec, commands [][]any
 	case <-ctx.Done():
 		return nil, resources.Cause(ctx)
 	}
-	unbind := context.AfterFunc(ctx, func() { _ = c.conn.Close() }) // nothing may be written after ctx ends
-	err = writeCommands(c.conn, commands)
-	if bound := unbind(); err != nil || !bound {
-		c.abort()
-	}
+	err = c.write(commands, ctx)
 	if cause := resources.Cause(ctx); err != nil && cause != nil {
 		return nil, cause
 	}
 	return c, err
+}
+
+// writeEntries is writeGroup.write. Each message is a single command, which needs no transaction. Connecting is left to
+// send.
+func (s *sharedConn) writeEntries(entries []*groupEntry) {
+	s.sendLock <- struct{}{}
+	defer func() { <-s.sendLock }()
+	p := s.pipeline
+	if p == nil || p.unusable.Load() || len(p.pending) == maxPendingBatches {
+		for _, e := range entries {
+			e.finish(errNotTried)
+		}
+		return
+	}
+	var commands [][]any
+	var contexts []context.Context
+	entries = encodeLive(entries, func(n int, e *groupEntry) error {
+		t := e.target.(*redisTarget)
+		_, body, err := t.spec.encode(e.message)
+		commands, contexts = append(commands[:n], t.command(e.message, body)), append(contexts[:n], e.ctx)
+		return err
+	})
+	if len(entries) == 0 {
+		return
+	}
+	replies := make([]any, len(entries))
+	p.pending <- &pendingBatch{replies: replies, finish: func(err error) {
+		for i, e := range entries {
+			if replies[i] == nil {
+				e.finish(err)
+			} else {
+				e.finish(p.checkResult(replies[i]))
+			}
+		}
+	}}
+	_ = p.write(commands, contexts...) // after an error, the reader fails the entries
+}
+
+// write writes commands. It aborts the pipeline if that fails, or if one of the senders' contexts ends meanwhile,
+// because nothing of that sender may be written afterwards.
+func (p *pipeline) write(commands [][]any, senders ...context.Context) error {
+	unbinds := make([]func() bool, len(senders))
+	for i, ctx := range senders {
+		unbinds[i] = context.AfterFunc(ctx, p.abort)
+	}
+	err := writeCommands(p.conn, commands)
+	for _, unbind := range unbinds {
+		if !unbind() || err != nil {
+			p.abort()
+		}
+	}
+	return err
 }
 
 // writeCommands writes commands to conn and flushes it.
@@ -95,8 +152,16 @@ func writeCommands(conn *redisconn.Conn, commands [][]any) error {
 	return conn.Flush()
 }
 
-// close closes the connection, if any, and waits for its reader. The caller must hold sendLock or be the last user.
+// close disconnects after the last user. A write of the group can't delay it, because the contexts of its entries have
+// ended.
 func (s *sharedConn) close() {
+	s.sendLock <- struct{}{}
+	defer func() { <-s.sendLock }()
+	s.disconnect()
+}
+
+// disconnect closes the connection, if any, and waits for its reader. The caller holds sendLock.
+func (s *sharedConn) disconnect() {
 	if s.pipeline == nil {
 		return
 	}
@@ -117,8 +182,8 @@ type pipeline struct {
 
 // pendingBatch is a group of commands that were sent together and await their replies.
 type pendingBatch struct {
-	replies []any      // one for each command; valid once result has delivered nil
-	result  chan error // buffered, so the reader never blocks
+	replies []any       // one for each command; those that were not read are nil
+	finish  func(error) // called by the reader, with an error if the connection was lost; it does not block
 }
 
 // maxPendingBatches limits the batches that await replies on one connection.
@@ -141,7 +206,7 @@ func (p *pipeline) abort() {
 func (p *pipeline) readLoop() {
 	defer close(p.done)
 	for q := range p.pending {
-		q.result <- p.readReplies(q.replies)
+		q.finish(p.readReplies(q.replies))
 	}
 }
 
@@ -162,4 +227,14 @@ func (p *pipeline) readReplies(replies []any) error {
 		replies[i] = err
 	}
 	return nil
+}
+
+// checkResult returns why the server has not executed a command, given its reply, or nil.
+func (p *pipeline) checkResult(reply any) error {
+	if reply == "QUEUED" { // the transaction of another sink was left open
+		p.unusable.Store(true)
+		return errors.New("the server queued the command instead of executing it")
+	}
+	err, _ := reply.(error)
+	return err
 }

@@ -19,7 +19,8 @@
 //   - A gap can be told from data in every format.
 //   - Nothing is sent after ctx has ended. ctx.Err is checked before every attempt, because a paused process may resume
 //     with its claim lost and its timers due.
-//   - Resources with the same target share a connection.
+//   - Resources with the same target share a connection. On standard output and Redis, slow feeds also share writes
+//     (lone.go).
 package sink
 
 import (
@@ -80,7 +81,7 @@ type Set struct {
 	redis          *redisconn.Dialer
 	dir            string
 	meter          resources.Meter
-	stdout         *lineWriter
+	stdout         *sharedStdout
 	receive        func(context.Context, Message) error
 	files          pool.Pool[string, *sharedFile]
 	redisConns     pool.Pool[redisServer, *sharedConn]
@@ -101,7 +102,7 @@ func NewSet(o Options) *Set {
 		o.Redis = redisconn.NewDialer(nil)
 	}
 	return &Set{
-		clients: o.Clients, publish: o.Publish, checkTopicFull: o.Full, nats: o.NATS, redis: o.Redis, dir: o.Dir, meter: o.Meter, stdout: newLineWriter(o.Stdout), receive: o.Receive,
+		clients: o.Clients, publish: o.Publish, checkTopicFull: o.Full, nats: o.NATS, redis: o.Redis, dir: o.Dir, meter: o.Meter, stdout: newSharedStdout(o.Stdout), receive: o.Receive,
 	}
 }
 
@@ -289,13 +290,14 @@ func (s Sink) bisectBatch(ctx context.Context, batch []Message, start time.Time)
 func (s Sink) attempt(ctx context.Context, batch []Message) error {
 	start := time.Now()
 	err := s.target.send(ctx, batch)
-	s.set.meter.Send(s.spec.Type, time.Since(start), err == nil)
-	s.recordRates(batch, err)
+	s.countAttempt(batch, time.Since(start), err)
 	return err
 }
 
-// recordRates adds the accepted messages and the failure, if any, of one attempt to the resource's rates.
-func (s Sink) recordRates(batch []Message, err error) {
+// countAttempt adds one attempt to the metrics, and its accepted messages and its failure, if any, to the resource's
+// rates.
+func (s Sink) countAttempt(batch []Message, took time.Duration, err error) {
+	s.set.meter.Send(s.spec.Type, took, err == nil)
 	if s.set.meter.Rates == nil {
 		return
 	}

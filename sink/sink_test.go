@@ -74,19 +74,9 @@ func TestEnvelope(t *testing.T) {
 		{"42", resources.ContentText, `"datacontenttype":"text/plain; charset=utf-8","data":"42"}`},
 	} {
 		m.Data, m.ContentType = []byte(test.data), test.content
-		line, err := new(envelope).appendEvent(nil, &m)
+		line, err := appendEvent(nil, &m)
 		if err != nil || string(line) != head+test.want {
 			t.Errorf("%q became %s (%v)", test.data, line, err)
-		}
-	}
-}
-
-func TestMessagesOfABatchKeepTheirOwnAttributes(t *testing.T) {
-	for _, other := range []Message{{Source: "a"}, {Type: "a"}, {Subject: `"`}, {Epoch: 2}, {Node: "a"}} {
-		first, _ := appendEvents(nil, []Message{{}}, '\n')
-		want, _ := appendEvents(first, []Message{other}, '\n')
-		if got, err := appendEvents(nil, []Message{{}, other}, '\n'); err != nil || string(got) != string(want) {
-			t.Errorf("got %s (%v), want %s", got, err, want)
 		}
 	}
 }

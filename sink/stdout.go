@@ -2,12 +2,9 @@ package sink
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 
-	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -28,7 +25,7 @@ func (s *stdoutSpec) open(set *Set) target {
 // stdoutTarget writes each message as one line. Lines of different resources never interleave.
 type stdoutTarget struct {
 	spec   *stdoutSpec
-	writer *lineWriter
+	writer *sharedStdout
 }
 
 // send implements target. It writes the batch with one write.
@@ -48,101 +45,40 @@ func (s *stdoutTarget) send(ctx context.Context, batch []Message) error {
 
 func (s *stdoutTarget) close() {}
 
-// lineWriter serializes writes to w. If a write blocks, as on a pipe without a reader, the lock stays held after the
-// caller has abandoned it. So at most one goroutine is ever blocked, and acquiring the lock waits for that goroutine.
-type lineWriter struct {
-	w       io.Writer
-	lock    chan struct{} // holds one token during a write
-	midLine bool          // the last write stopped in the middle of a line; guarded by lock
+func (s *stdoutTarget) findGroup() *writeGroup { return &s.writer.group }
+
+// sharedStdout is the standard output of all sinks of a node.
+type sharedStdout struct {
+	*lineWriter
+	group writeGroup
+	lines []byte // memory for writeEntries
 }
 
-func newLineWriter(w io.Writer) *lineWriter { return &lineWriter{w: w, lock: make(chan struct{}, 1)} }
-
-func (w *lineWriter) acquire(ctx context.Context) error {
-	select {
-	case w.lock <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return resources.Cause(ctx)
-	}
+func newSharedStdout(w io.Writer) *sharedStdout {
+	s := &sharedStdout{lineWriter: newLineWriter(w)}
+	s.group.write = s.writeEntries
+	return s
 }
 
-func (w *lineWriter) release() { <-w.lock }
-
-// write writes whole lines with a single Write call. It returns when that call returns or ctx ends.
-func (w *lineWriter) write(ctx context.Context, lines []byte) error {
-	if err := w.acquire(ctx); err != nil {
+// writeEntries is writeGroup.write. If the write breaks off, the entries whose lines are complete have succeeded.
+func (s *sharedStdout) writeEntries(entries []*groupEntry) {
+	s.lock <- struct{}{}
+	defer s.release()
+	starts := make([]int, len(entries)+1) // of each entry's line
+	entries = encodeLive(entries, func(n int, e *groupEntry) (err error) {
+		s.lines, err = e.target.(*stdoutTarget).spec.appendLines(s.lines[:starts[n]], []Message{e.message})
+		starts[n+1] = len(s.lines)
 		return err
+	})
+	if len(entries) == 0 {
+		return
 	}
-	if cause := resources.Cause(ctx); cause != nil { // select may have taken the lock although ctx had ended
-		w.release()
-		return cause
-	}
-	done := make(chan error, 1)
-	go func() {
-		defer w.release()
-		if w.midLine {
-			lines = append([]byte("\n"), lines...)
+	written, err := s.writeLocked(s.lines)
+	for n, e := range entries {
+		if starts[n+1] <= written && written < len(s.lines) {
+			e.finish(nil)
+		} else {
+			e.finish(err)
 		}
-		done <- callback.Call("Stdout", func() error {
-			n, err := w.w.Write(lines)
-			if n > 0 {
-				w.midLine = lines[n-1] != '\n'
-			}
-			return err
-		})
-	}()
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return resources.Cause(ctx)
 	}
 }
-
-// receiveSpec is the spec of a sink of type "receive". Package cluster places such a resource only on nodes that have
-// cluster.ReceiveLabel.
-type receiveSpec struct{ commonSpec }
-
-func defaultReceive() *receiveSpec { return &receiveSpec{defaultCommon(resources.SinkReceive, 1000)} }
-
-func (s *receiveSpec) check() error {
-	if s.Format != formatCloudEvents {
-		return resources.Wrong("format", "has no effect on this sink: Receive gets the unchanged data and its metadata")
-	}
-	return nil
-}
-
-func (s *receiveSpec) open(set *Set) target {
-	if set.receive == nil {
-		return receiveTarget(func(context.Context, Message) error { return errNoReceive })
-	}
-	return receiveTarget(set.receive)
-}
-
-var errNoReceive = errors.New("this node has no Receive callback; remove its label " + cluster.ReceiveLabel)
-
-// receiveTarget passes messages to the program's callback, one at a time. After an error or a panic the message is
-// retried. A permanent error refuses the message.
-type receiveTarget func(context.Context, Message) error
-
-// send implements target. It stops at the first message for which the callback fails.
-func (t receiveTarget) send(ctx context.Context, batch []Message) error {
-	for i, m := range batch {
-		err := resources.Cause(ctx)
-		if err == nil {
-			err = callback.Call("Receive", func() error { return t(ctx, m) })
-		}
-		if err == nil {
-			continue
-		}
-		err = fmt.Errorf("receive %s of %s: %w", m.ID, m.Source, err)
-		if cluster.IsPermanent(err) {
-			return &refusalError{messages: batch[i : i+1 : i+1], untried: batch[i+1:], err: err}
-		}
-		return &partialError{messages: batch[i:], err: err}
-	}
-	return nil
-}
-
-func (receiveTarget) close() {}

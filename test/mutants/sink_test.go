@@ -16,12 +16,12 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "A panic in a callback is an error.", broken: "Receive may panic",
-		edits: []edit{{"sink/stdout.go", `callback.Call("Receive", func() error { return t(ctx, m) })`, `errors.Join(t(ctx, m), callback.Call("", func() error { return nil }))`}},
+		edits: []edit{{"sink/receive.go", `callback.Call("Receive", func() error { return t(ctx, m) })`, `errors.Join(t(ctx, m), callback.Call("", func() error { return nil }))`}},
 		test:  "TestReceiveThatPanicsOrRefuses", output: `panic: a bug`, in: "kinds",
 	},
 	{
 		rule: "A permanent error of Receive refuses the message.", broken: "the message comes again",
-		edits: []edit{{"sink/stdout.go", "if cluster.IsPermanent(err) {", "if false {"}},
+		edits: []edit{{"sink/receive.go", "if cluster.IsPermanent(err) {", "if false {"}},
 		test:  "TestReceiveThatPanicsOrRefuses", output: `poison poison`, in: "kinds",
 	},
 	{
@@ -78,5 +78,40 @@ var sinkMutants = []mutant{
 		rule: "Only rejected credentials are auth_failed.", broken: "a 404 is",
 		edits: []edit{{"internal/feed/pipeline/failure.go", "case forbidden, r.Status == http.StatusUnauthorized:", "case r.Status/100 == 4:"}},
 		in:    "internal/feed/pipeline", test: "TestOnlyRejectedCredentialsAreAuthFailed", output: `404: state auth_failed`,
+	},
+	{
+		rule: "Nothing is sent after the trust deadline.", broken: "a shared write is not fenced",
+		edits: []edit{{"sink/group.go", "resources.Cause(e.ctx) == nil", "!resources.Ended(e.ctx)"}},
+		in:    "sink", test: "TestSharedWriteIsFenced", output: `b1;c1;`,
+	},
+	{
+		rule: "A shared write keeps each feed's order.", broken: "a delivery overtakes the lone message",
+		edits: []edit{{"sink/delivery.go", "d.awaitLone(ctx)", ""}},
+		in:    "sink", test: "TestSlowFeedsShareAWriteInOrder", output: `the writes are`,
+	},
+	{
+		rule: "A shared write is bounded.", broken: "it takes the whole queue",
+		edits: []edit{{"sink/group.go", "size > maxGroupBytes", "size < 0"}},
+		in:    "sink", test: "TestSharedWriteIsBounded", output: `the writes are`,
+	},
+	{
+		rule: "A lone message is settled only when the sink has it.", broken: "half a line counts",
+		edits: []edit{{"sink/stdout.go", "starts[n+1] <= written", "starts[n] <= written"}},
+		in:    "sink", test: "TestBrokenSharedWriteIsCompleted", output: `with 1 settled`,
+	},
+	{
+		rule: "A lone message is settled only when the sink has it.", broken: "an error of Redis counts",
+		edits: []edit{{"sink/redis_conn.go", "e.finish(p.checkResult(replies[i]))", "e.finish(nil)"}},
+		in:    "sink", test: "TestRedisLoneMessages", output: `the stream refused has`,
+	},
+	{
+		rule: "A hanging sink shows before a crash can hide its messages.", broken: "a lone message waits unseen",
+		edits: []edit{{"sink/lone.go", "b.lagging || b.lone == l", "b.lagging"}},
+		in:    "sink", test: "TestBlockedSharedWriteIsReported", output: `want sink_blocked`,
+	},
+	{
+		rule: "A slow source does not block other resources on a shared sink.", broken: "the group writes acknowledgements",
+		edits: []edit{{"sink/lone.go", "owner.MayBlock()", "owner == nil"}},
+		in:    "sink", test: "TestBlockedAcknowledgementDelaysNoOtherFeed", output: `with 0 settled`,
 	},
 }

@@ -49,7 +49,8 @@ type Config struct {
 	Replays bool
 	// Address is the attribute that names the source in the log.
 	Address slog.Attr
-	// Acks and OnSettled are told of the sink's progress. Both are optional.
+	// Acks and OnSettled are told of the sink's progress. Both are optional. OnSettled must neither block nor call the
+	// Feed.
 	Acks      *Acks
 	OnSettled func(position uint64)
 }

@@ -92,5 +92,8 @@ func (o *owner) Sent(position uint64) {
 	o.config.Acks.markSettled(position)
 }
 
+// MayBlock reports whether Sent may block, which it does while it writes an acknowledgement.
+func (o *owner) MayBlock() bool { return o.config.Acks != nil }
+
 // Lost discards the acknowledgements of messages that will never reach the sink.
 func (o *owner) Lost(first, last uint64) { o.config.Acks.markLost(first, last) }

@@ -1,0 +1,100 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+)
+
+// A slow feed has one message at a time. A goroutine and a system call for each would cost more than reading it. So a
+// message that finds its Buffer empty joins the target's writeGroup, and no delivery starts:
+//
+//	Push ─▶ writeGroup ─▶ accepted ─▶ settled, by the group's goroutine
+//	             └──────▶ any other result ─▶ back to the head of the queue ─▶ delivery
+//
+// Retries, rejections and losses therefore have one implementation. A delivery that starts meanwhile, for a later
+// message or for Close, first waits for the lone message, which keeps the order.
+
+// A Buffer below these limits sends no lone messages, because a fast feed could fill it within groupInterval.
+const minGroupedMessages, minGroupedBytes = 1000, 1 << 20
+
+// loneMessage is the message that a Buffer has in a writeGroup.
+type loneMessage[T any] struct {
+	groupEntry
+	element  element[T]
+	lagTimer *time.Timer
+	ended    chan struct{} // closed by finishLone; nil unless a delivery is waiting
+}
+
+// findGroup returns the writeGroup for a message that is being pushed, or nil if the message needs a delivery. The
+// caller holds b.mu.
+func (b *Buffer[T]) findGroup() *writeGroup {
+	if b.delivering || b.lone != nil || len(b.queue) > 0 || b.sendErr != nil || b.heldBytes > maxGroupBytes {
+		return nil
+	}
+	if b.spec == nil || b.spec.MaxMessages < minGroupedMessages || b.spec.MaxBytes < minGroupedBytes || b.Sink.spec.Batch.Linger > 0 {
+		return nil
+	}
+	target, shared := b.Sink.target.(groupTarget)
+	if owner, ok := b.owner.(accountant[T]); !shared || !ok || owner.MayBlock() {
+		return nil
+	}
+	return target.findGroup()
+}
+
+// sendLone passes the item of e to group. The caller holds b.mu.
+func (b *Buffer[T]) sendLone(group *writeGroup, e *element[T]) {
+	l := &loneMessage[T]{groupEntry: groupEntry{ctx: b.openSendContext(), target: b.Sink.target, message: b.owner.Origin()}, element: *e}
+	b.fillMessage(&l.message, &l.element)
+	l.finish = func(err error) { b.finishLone(l, err) }
+	l.lagTimer = time.AfterFunc(b.MaxWait(), func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.setFlag(&b.lagging, b.lagging || b.lone == l)
+	})
+	b.lone = l
+	group.add(&l.groupEntry)
+}
+
+// finishLone settles l, or puts it back into the queue if err is not nil. Only the first call for l has an effect.
+func (b *Buffer[T]) finishLone(l *loneMessage[T], err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.lone != l {
+		return
+	}
+	b.lone = nil
+	l.lagTimer.Stop()
+	wakeWaiters(&l.ended)
+	if !errors.Is(err, errNotTried) {
+		b.Sink.countAttempt([]Message{l.message}, time.Since(l.element.at), err)
+	}
+	if err != nil {
+		b.queue = slices.Insert(b.queue, 0, l.element)
+		b.startDelivery()
+		return
+	}
+	b.seq++
+	b.freeRoom(1, b.owner.Size(&l.element.item))
+	b.setFlag(&b.lagging, b.lagging && b.delivering)
+	b.owner.Sent(b.seq)
+}
+
+// awaitLone returns when the Buffer has no lone message. If ctx ends first, the message counts as undelivered.
+func (b *Buffer[T]) awaitLone(ctx context.Context) {
+	b.mu.Lock()
+	l := b.lone
+	if l == nil {
+		b.mu.Unlock()
+		return
+	}
+	ended := make(chan struct{})
+	l.ended = ended
+	b.mu.Unlock()
+	select {
+	case <-ended:
+	case <-ctx.Done():
+		b.finishLone(l, errNotTried)
+	}
+}

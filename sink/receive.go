@@ -1,0 +1,58 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/callback"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// receiveSpec is the spec of a sink of type "receive". Package cluster places such a resource only on nodes that have
+// cluster.ReceiveLabel.
+type receiveSpec struct{ commonSpec }
+
+func defaultReceive() *receiveSpec { return &receiveSpec{defaultCommon(resources.SinkReceive, 1000)} }
+
+func (s *receiveSpec) check() error {
+	if s.Format != formatCloudEvents {
+		return resources.Wrong("format", "has no effect on this sink: Receive gets the unchanged data and its metadata")
+	}
+	return nil
+}
+
+func (s *receiveSpec) open(set *Set) target {
+	if set.receive == nil {
+		return receiveTarget(func(context.Context, Message) error { return errNoReceive })
+	}
+	return receiveTarget(set.receive)
+}
+
+var errNoReceive = errors.New("this node has no Receive callback; remove its label " + cluster.ReceiveLabel)
+
+// receiveTarget passes messages to the program's callback, one at a time. After an error or a panic the message is
+// retried. A permanent error refuses the message.
+type receiveTarget func(context.Context, Message) error
+
+// send implements target. It stops at the first message for which the callback fails.
+func (t receiveTarget) send(ctx context.Context, batch []Message) error {
+	for i, m := range batch {
+		err := resources.Cause(ctx)
+		if err == nil {
+			err = callback.Call("Receive", func() error { return t(ctx, m) })
+		}
+		if err == nil {
+			continue
+		}
+		err = fmt.Errorf("receive %s of %s: %w", m.ID, m.Source, err)
+		if cluster.IsPermanent(err) {
+			return &refusalError{messages: batch[i : i+1 : i+1], untried: batch[i+1:], err: err}
+		}
+		return &partialError{messages: batch[i:], err: err}
+	}
+	return nil
+}
+
+func (receiveTarget) close() {}
