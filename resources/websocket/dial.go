@@ -86,7 +86,7 @@ func (sock *socket) newDialer(opened **wireConn) *websocket.Dialer {
 			return nil, err
 		}
 		fenced := newFencedConn(sock.ctx, sock.held, conn, sock.spec.CloseOnHandover, sock.acks != nil)
-		*opened = &wireConn{fencedConn: fenced, slots: sock.slots}
+		*opened = &wireConn{fencedConn: fenced, socket: newSocketReader(conn), slots: sock.slots}
 		return *opened, nil
 	}
 	secure := func(ctx context.Context, network, addr string) (net.Conn, error) {

@@ -2,6 +2,7 @@ package websocket
 
 import (
 	"errors"
+	"io"
 	"sync"
 	"syscall"
 	"time"
@@ -26,6 +27,7 @@ var (
 // reading has caught up with the server. Only the reading goroutine uses its fields.
 type wireConn struct {
 	*fencedConn
+	socket      io.Reader // see newSocketReader
 	slots       *dialSlots
 	getDeadline func() time.Time // nil during the handshake
 
@@ -82,7 +84,7 @@ func (c *wireConn) readSocket(b []byte) (int, error) {
 		return 0, err
 	}
 	began := time.Now()
-	n, err := c.Conn.Read(b)
+	n, err := c.socket.Read(b)
 	now := time.Now()
 	switch _, broken := errors.AsType[syscall.Errno](err); {
 	case broken:

@@ -43,7 +43,7 @@ func TestPausesBetweenAndWithinMessages(t *testing.T) {
 func TestReadingAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, server := newMemoryConns(t)
-		c := &wireConn{fencedConn: newFencedConn(t.Context(), t.Context(), conn, 0, false), getDeadline: func() time.Time { return time.Time{} }}
+		c := &wireConn{fencedConn: newFencedConn(t.Context(), t.Context(), conn, 0, false), socket: conn, getDeadline: func() time.Time { return time.Time{} }}
 		defer c.release()
 		sent := strings.Repeat("0123456789", 300)
 		go func() {
