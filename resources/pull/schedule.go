@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"math"
+	"math/rand/v2"
 	"net/http"
 	"strconv"
 	"strings"
@@ -17,6 +18,9 @@ import (
 const (
 	// firstPollSpread is the period over which the first polls of new and overdue resources are spread.
 	firstPollSpread = 10 * time.Second
+	// wakeInterval is the distance of the times at which polls start together. Waking an idle process costs more than a
+	// request, and polls that end together share their write to etcd.
+	wakeInterval = 100 * time.Millisecond
 	// Long is the shortest interval or server-requested delay for which a Last is worth storing. The next holder then
 	// makes up for a missed poll and honors the delay.
 	Long = 10 * time.Minute
@@ -82,7 +86,7 @@ func (s *schedule) firstDueAt(now, last time.Time) time.Time {
 	case last.IsZero() || interval >= Long && s.nextTick(last.Add(time.Second)).Before(now): // stored times have whole seconds
 		return now.Add(s.firstDelay)
 	}
-	return s.nextTick(now).Add(s.randomJitter())
+	return s.addJitter(s.nextTick(now))
 }
 
 // afterSuccess resets the backoff and returns the time of the next poll. requested, if not 0, is the delay that the
@@ -90,12 +94,12 @@ func (s *schedule) firstDueAt(now, last time.Time) time.Time {
 func (s *schedule) afterSuccess(began, now time.Time, requested time.Duration) time.Time {
 	s.failures = 0
 	if requested == 0 {
-		return s.nextTick(now).Add(s.randomJitter())
+		return s.addJitter(s.nextTick(now))
 	}
 	// A server may request exactly the interval. This poll's jitter must not turn that into a whole extra interval.
 	earliest := began.Add(requested)
 	slack := max(s.maxJitter(), min(time.Second, time.Duration(s.spec.Interval)/2))
-	at := s.nextTick(times.Later(now, earliest.Add(-slack))).Add(s.randomJitter())
+	at := s.addJitter(s.nextTick(times.Later(now, earliest.Add(-slack))))
 	return times.Later(at, earliest)
 }
 
@@ -124,7 +128,16 @@ func (s *schedule) maxJitter() time.Duration {
 	return time.Duration(s.spec.Jitter * float64(s.spec.Interval))
 }
 
-func (s *schedule) randomJitter() time.Duration { return resources.Jitter(0, s.maxJitter()) }
+// addJitter returns a random time in the maxJitter that begins at tick. The time is a multiple of wakeInterval, or of a
+// shorter step that leaves two to choose from: with 0.2 s of jitter, the tick 7.03 s becomes 7.1 s or 7.2 s.
+func (s *schedule) addJitter(tick time.Time) time.Time {
+	step := min(wakeInterval, s.maxJitter()/2)
+	if step == 0 {
+		return tick
+	}
+	first := tick.Add(step - 1).Truncate(step)
+	return first.Add(time.Duration(rand.Int64N(int64(s.maxJitter()/step))) * step)
+}
 
 // requestedDelay returns the delay that the response headers request, capped at retry_after_max. Malformed, negative
 // and past values are ignored.

@@ -2,7 +2,9 @@ package pull
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -56,6 +58,27 @@ func TestPhaseIsSpreadAndStays(t *testing.T) {
 	}
 	if chi > 100 { // 59 degrees of freedom: 1 in 1,500; the names are the same in each run
 		t.Errorf("χ² is %.0f: %v", chi, at)
+	}
+}
+
+// Polls start together at few times, which are evenly used and lie within each poll's jitter.
+func TestJitterGroupsPolls(t *testing.T) {
+	const n = 10_000
+	for fields, want := range map[string]int{
+		`"interval": "2s"`: 20, `"interval": "1s"`: 20, `"interval": "1s", "align": true`: 2, `"interval": "1s", "align": true, "jitter": 1`: 10,
+	} {
+		spec, starts := newTestSchedule(t, "a", ", "+fields).spec, map[time.Duration]int{}
+		for i := range n {
+			s := newSchedule(spec, claim(fmt.Sprint(i)), noon)
+			at := s.afterSuccess(noon, noon, 0)
+			if delay := at.Sub(s.nextTick(noon)); delay < 0 || delay >= s.maxJitter() {
+				t.Fatalf("%s: a poll is delayed by %s, want less than %s", fields, delay, s.maxJitter())
+			}
+			starts[at.Sub(noon)%time.Duration(spec.Interval)]++
+		}
+		if most := slices.Max(slices.Collect(maps.Values(starts))); len(starts) != want || most > n/want*3/2 {
+			t.Errorf("%s: up to %d polls start at each of %d times, want about %d at each of %d", fields, most, len(starts), n/want, want)
+		}
 	}
 }
 
@@ -163,7 +186,7 @@ func TestBackoff(t *testing.T) {
 func TestRequestedDelayIsHonored(t *testing.T) {
 	p := newTestSchedule(t, "a", "")
 	for range 100 {
-		began := p.nextTick(noon).Add(p.randomJitter())
+		began := p.addJitter(p.nextTick(noon))
 		for _, asked := range []time.Duration{time.Second, time.Minute, 90 * time.Second, time.Hour} {
 			at := p.afterSuccess(began, began.Add(time.Second), asked).Sub(began)
 			if at < asked || at > asked+66*time.Second || asked == time.Minute && at > 66*time.Second {
