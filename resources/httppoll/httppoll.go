@@ -114,6 +114,7 @@ type poller struct {
 	unsaved   bool   // record is to be written as soon as recordAt is settled
 	saveAtEnd bool   // record has a change that is worth a write only when the run ends
 	writtenAt time.Time
+	lastBody  hashedBody // see isRepeat
 	stream    *stream.Stream
 	window    *dedupeWindow
 	disowned  *dedupeWindow   // of another account, until dropDisowned

@@ -11,6 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/pull"
 )
 
 // hashKey returns the 64-bit hash under which an id is remembered.
@@ -105,4 +106,21 @@ func (s *spec) hashBody(p *page) (raw, content string, err error) {
 		raw = content
 	}
 	return raw, content, err
+}
+
+// hashedBody records that a body with certain bytes has a certain content.
+type hashedBody struct {
+	sum         [sha256.Size]byte
+	contentType string // names the charset
+	content     string // see hashBody
+}
+
+// isRepeat reports whether a response can have no effect, because its bytes are known to have the recorded content. That
+// is never so if the spec uses a page for more than its changes, because those expressions also see status and headers.
+func (r *round) isRepeat(a *pull.Answer) bool {
+	s := r.spec
+	if s.Emit != emitChanged || s.Pagination.Type != pagesNone || !s.Items.Empty() || !s.Cursor.Extract.Empty() || !s.Error.Empty() {
+		return false
+	}
+	return r.lastBody == hashedBody{sha256.Sum256(a.Body), a.Header.Get("Content-Type"), r.record.Content}
 }

@@ -79,7 +79,7 @@ func (r *round) readPages() error {
 	}
 }
 
-// fetchPage requests the current page of w. The page is nil if the response was a 304 or a stream.
+// fetchPage requests the current page of w. The page is nil if the response was a 304, a stream or a repeat.
 func (r *round) fetchPage(w *pager) (*page, error) {
 	a, err := r.request(w.current)
 	if err := r.spec.checkCursor(a, err); err != nil {
@@ -91,6 +91,9 @@ func (r *round) fetchPage(w *pager) (*page, error) {
 	}
 	if r.spec.Pagination.Type == pagesNone { // with pagination, an unchanged first page proves nothing about the others
 		r.record.Validators = a.Validators
+	}
+	if r.isRepeat(a) {
+		return nil, nil
 	}
 	p, err := r.spec.parsePage(a, w.number, w.cursor)
 	if err != nil {

@@ -195,8 +195,10 @@ func (r *round) queueChange(p *page) error {
 	if err != nil {
 		return err
 	}
+	r.lastBody = hashedBody{p.sum, p.source.Header.Get("Content-Type"), content}
 	if len(r.spec.HashIgnore) > 0 && r.spec.Format == formatJSON && p.original == nil && !p.blank {
 		r.markPartial(errors.New("hash_ignore has no effect, because the body is not JSON; set format"))
+		r.lastBody = hashedBody{} // the next poll must say so again
 	}
 	same := r.record.Content == content
 	if !same && r.record.Hashes < hashVersion {

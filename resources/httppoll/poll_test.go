@@ -244,6 +244,59 @@ func TestChangedWithoutCursor(t *testing.T) {
 	}
 }
 
+// A repeated body is not parsed again, which would allocate memory for each of its values.
+func TestRepeatedBodyIsNotParsed(t *testing.T) {
+	const values = 100_000
+	rig := newRig(t)
+	s := serve(t, respondWith("["+strings.Repeat(`"ab",`, values)+"0]"))
+	h := rig.startPoller("a", s.spec(t, `, "transform": "len(data)"`))
+	allocations := testing.AllocsPerRun(1, func() {
+		if err := pollOnce(h); err != nil {
+			t.Fatal(err)
+		}
+	})
+	if got := rig.takeOutput(); len(got) != 1 || allocations >= values {
+		t.Errorf("two polls brought %v, the second with %.0f allocations; want one message, and fewer than %d", got, allocations, values)
+	}
+}
+
+// A repeated body still counts if other headers give it another meaning, and a warning about it stays.
+func TestRepeatedBodyWithOtherHeaders(t *testing.T) {
+	rig := newRig(t)
+	for id, test := range map[string]struct {
+		fields, header, value string
+		messages              int
+		state, reason         string
+	}{
+		"charset": {``, "Content-Type", "application/json; charset=koi8-r", 2, "ready", ""},
+		"error":   {`, "error": "headers.problem"`, "Problem", "stale", 1, resources.StateBackingOff, "stale"},
+	} {
+		s := serve(t, nil)
+		h := rig.startPoller(id, s.spec(t, test.fields))
+		for _, header := range []string{"Unused", test.header} {
+			s.setHandler(func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Content-Type", "application/json; charset=iso-8859-1")
+				w.Header().Set(header, test.value)
+				fmt.Fprint(w, "\"\xe4\"")
+			})
+			if err := pollOnce(h); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := rig.takeOutput(); len(got) != test.messages {
+			t.Errorf("%s: the sink got %v, want %d messages", id, got, test.messages)
+		}
+		rig.expectState(id, test.state, test.reason)
+	}
+	h := rig.startPoller("text", serve(t, respondWith("text")).spec(t, `, "hash_ignore": ["at"]`))
+	for range 2 {
+		if err := pollOnce(h); err != nil {
+			t.Fatal(err)
+		}
+		rig.expectState("text", "partial", "hash_ignore has no effect")
+	}
+}
+
 func distinct(ids []string) []string {
 	var list []string
 	seen := map[string]bool{}

@@ -110,4 +110,9 @@ var pollMutants = []mutant{
 		edits: []edit{{"internal/feed/pipeline/feed.go", "origin.Pruned != 0", "origin.Pruned < 0"}},
 		in:    "kinds", test: "TestFeedsThatArePutBack", output: `pruned: got`,
 	},
+	{
+		rule: "A body is skipped only if it can have no effect.", broken: "a repeat hides an error in the headers",
+		edits: []edit{{"resources/httppoll/identity.go", " || !s.Error.Empty()", ""}},
+		in:    "resources/httppoll", test: "TestRepeatedBodyWithOtherHeaders", output: `error is "ready"`,
+	},
 }
