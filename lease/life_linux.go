@@ -6,6 +6,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -15,7 +16,8 @@ import (
 // Boottime returns the time on CLOCK_BOOTTIME, which keeps running during suspend.
 func Boottime() cluster.Instant {
 	var t unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &t); err != nil {
+	// unix.ClockGettime tells the scheduler that the call may block, which wakes the runtime's monitor thread.
+	if _, _, err := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&t)), 0); err != 0 {
 		panic("read CLOCK_BOOTTIME: " + err.Error()) // Linux has had it since 2.6.39.
 	}
 	return cluster.Instant(t.Nano())

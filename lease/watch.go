@@ -268,7 +268,13 @@ func (w *watchSession) run(ctx context.Context, results <-chan watchResult, prob
 				silent.Reset(w.silenceTimeout)
 			}
 			err = w.handleProbe(ctx, p)
+			if len(w.pendingProbes) == 1 {
+				progress.Reset(progressInterval)
+			}
 		case <-progress.C:
+			if w.created && len(w.pendingProbes) == 0 {
+				progress.Stop() // an idle watch must not wake the process
+			}
 			if w.created && len(w.pendingProbes) > 0 {
 				_ = w.remote.Send(progressRequest)
 			}

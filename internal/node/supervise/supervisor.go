@@ -113,9 +113,9 @@ const (
 	// checkInterval limits how late an expired deadline is noticed after the machine was suspended. Go's timers stand
 	// still during a suspend, but the deadline's clock does not.
 	checkInterval = 250 * time.Millisecond
-	// shrinkInterval is how often a supervisor returns unused memory to the system. Startup and each poll of etcd's
-	// members allocate some.
-	shrinkInterval = 10 * time.Second
+	// A supervisor returns unused memory to the system after firstShrinkDelay, and then every shrinkInterval. Startup and
+	// each poll of etcd's members allocate some.
+	firstShrinkDelay, shrinkInterval = 10 * time.Second, time.Minute
 	// forceStopTimeout is how long a worker may take to exit after a second stop request before it is killed.
 	forceStopTimeout = 5 * time.Second
 	// revokeTimeout limits the release of the worker's leases. Leases that remain expire with their TTL.
@@ -192,7 +192,7 @@ func (s *supervisor) awaitExit() syscall.WaitStatus {
 	defer check.Stop()
 	var forceKill <-chan time.Time
 	lifeline := s.Lifeline
-	shrink := time.NewTicker(shrinkInterval)
+	shrink := time.NewTimer(firstShrinkDelay)
 	defer shrink.Stop()
 	for {
 		select {
@@ -215,6 +215,7 @@ func (s *supervisor) awaitExit() syscall.WaitStatus {
 			forceKill = s.forwardSignal(syscall.SIGTERM, s.forwardSignal(syscall.SIGINT, forceKill))
 		case <-shrink.C:
 			footprint.Shrink()
+			shrink.Reset(shrinkInterval)
 		case <-forceKill:
 			s.worker.Signal(syscall.SIGKILL)
 			s.Log.Error("worker did not exit in time; killed it", "worker", s.worker.PID)
