@@ -31,6 +31,7 @@ type bench struct {
 	dir            string
 	program        string
 	earlierProgram string // built from the commit that -beside names
+	peerDir        string // has the peers that installPeers built
 	etcd           []*helper
 	client         *clientv3.Client
 	stageCount     int
@@ -122,8 +123,13 @@ func buildEarlier(commit, below string) (program string, err error) {
 // hasConnectionField reports whether a build accepts "connection" in a webhook's spec. A build without the field always
 // reuses connections.
 func hasConnectionField(ctx context.Context, program string) bool {
-	validate := exec.CommandContext(ctx, program, "validate", "--kind", "webhook", "-")
-	validate.Stdin = strings.NewReader(`{"url": "https://example.com/", "topics": ["t"], "connection": "reuse"}`)
+	return acceptsSpec(ctx, program, "webhook", `{"url": "https://example.com/", "topics": ["t"], "connection": "reuse"}`)
+}
+
+// acceptsSpec reports whether a build finds spec valid.
+func acceptsSpec(ctx context.Context, program, kind, spec string) bool {
+	validate := exec.CommandContext(ctx, program, "validate", "--kind", kind, "-")
+	validate.Stdin = strings.NewReader(spec)
 	return validate.Run() == nil
 }
 
@@ -142,19 +148,31 @@ func (b *bench) measureBothBuilds(ctx context.Context, p part, n int) ([]row, er
 	}
 	rows, err := b.measure(ctx, p, n)
 	for i := range min(len(rows), len(before)) {
-		rows[i].Earlier = &before[i].Value
+		rows[i] = rows[i].withEarlier(before[i].Value)
 	}
 	return rows, err
 }
 
 // measureRounds measures a part p.rounds times, and returns one row for each figure.
 func (b *bench) measureRounds(ctx context.Context, p part, n int) ([]row, error) {
-	var figures [][]row
+	if p.workload != nil {
+		return b.measureWorkload(ctx, p, n)
+	}
+	var rounds [][]row
 	for range max(1, p.rounds) {
 		rows, err := b.measureBothBuilds(ctx, p, n)
 		if err != nil {
 			return nil, err
 		}
+		rounds = append(rounds, rows)
+	}
+	return medianRows(rounds), nil
+}
+
+// medianRows returns one row for each figure. All rounds must list the figures in the same order.
+func medianRows(rounds [][]row) []row {
+	var figures [][]row
+	for _, rows := range rounds {
 		for i, r := range rows {
 			if i == len(figures) {
 				figures = append(figures, nil)
@@ -163,10 +181,10 @@ func (b *bench) measureRounds(ctx context.Context, p part, n int) ([]row, error)
 		}
 	}
 	var rows []row
-	for _, rounds := range figures {
-		rows = append(rows, medianRow(rounds))
+	for _, figure := range figures {
+		rows = append(rows, medianRow(figure))
 	}
-	return rows, nil
+	return rows
 }
 
 // medianRow returns the median of a figure's rounds. If a round misses an exact goal, it returns that round instead.

@@ -26,10 +26,7 @@ const (
 	roleEtcd     = "etcd"
 	roleRecorder = "recorder" // argument: the file to write its CA certificate to
 	roleReceiver = "receiver"
-	roleFeeder   = "feeder"
-	roleReader   = "reader" // argument: the feed's URL
 	roleDialer   = "dialer" // arguments: name prefix, address, count
-	rolePoster   = "poster" // arguments: address, concurrency, count, fresh
 )
 
 // runRole runs this process as the helper that args[0] names, and reports whether args[0] is a role. Helpers are
@@ -56,14 +53,8 @@ func runRole(args []string) bool {
 		s.Close()
 	case roleReceiver:
 		exitOnError(serveReceiver(func(address string) { fmt.Println(address) }, os.Stdin))
-	case roleFeeder:
-		exitOnError(serveFeeder(func(address string) { fmt.Println(address) }, os.Stdin))
-	case roleReader:
-		exitOnError(readFeed(args[1:]))
 	case roleDialer:
 		exitOnError(runDialer(args[1:]))
-	case rolePoster:
-		exitOnError(postInLoop(args[1:]))
 	default:
 		return false
 	}

@@ -6,6 +6,7 @@
 //	go run ./test/bench                  print the figures of the default parts as a table (takes minutes)
 //	go run ./test/bench -list            list the parts
 //	go run ./test/bench -only claims,kill -resources 1000
+//	go run ./test/bench -only many,polls-same
 //	go run ./test/bench -only outage -ttl 140s
 //	go run ./test/bench -beside fab449e  compare with an earlier commit
 //	go run ./test/bench -json            print JSON
@@ -14,6 +15,11 @@
 // Some parts start "drm run" processes, whose websockets connect to a server in a separate process that records every
 // connection (package recorder). Other parts measure claims, plans and etcd with nodes in this process, whose runners
 // only wait (package measure). Each part gets a new etcd process, with fsync enabled.
+//
+// The parts from fast to idle compare drm's CPU time with that of Benthos, River and a Node.js script, which are in the
+// module ./peers. Feeds and polls need node and npm, many-redis also redis-server, and hook-burst and idle need
+// PostgreSQL's server. Run them on an idle machine: load makes messages arrive in bursts, which hides the cost of
+// waking up. Ratios between 0.8 and 1.25 are a tie.
 //
 // The parts on drm exec and drm work need flock and python3. They use the etcdctl on PATH, or else build one.
 //
@@ -68,7 +74,7 @@ func parseFlags() (options, error) {
 	flag.BoolVar(&o.json, "json", false, "print JSON instead of a table")
 	flag.StringVar(&only, "only", "", "comma-separated parts to measure (default: all but outage)")
 	flag.StringVar(&resources, "resources", "", "comma-separated numbers of resources (default: each part's own)")
-	flag.DurationVar(&o.ttl, "ttl", 8*time.Second, "--ttl of the nodes")
+	flag.DurationVar(&o.ttl, "ttl", 8*time.Second, "--ttl of the nodes, except beside peers, where it is "+workloadTTL)
 	flag.StringVar(&o.plot, "plot", "", "directory for SVG charts")
 	flag.StringVar(&o.beside, "beside", "", "a commit whose \"drm run\" is measured too, in the parts that start processes")
 	flag.Parse()
@@ -116,6 +122,9 @@ func run(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, b.close()) }()
+	if b.peerDir, err = installPeers(ctx, o.only); err != nil {
+		return err
+	}
 	var rows []row
 	for _, p := range parts {
 		if !slices.Contains(o.only, p.name) {
@@ -145,7 +154,8 @@ func run(ctx context.Context) (err error) {
 	return printTable(os.Stdout, rows)
 }
 
-// part is one benchmark, as selected by -only. Exactly one of fleet, inProcess, webhooks and scenarios is set.
+// part is one benchmark, as selected by -only. Exactly one of fleet, inProcess, webhooks, workload and scenarios
+// is set.
 type part struct {
 	name, description string
 	sizes             []int  // numbers of resources
@@ -156,6 +166,8 @@ type part struct {
 	fleet     func(context.Context, *stage) ([]row, error)          // uses "drm run" processes and websockets
 	inProcess func(context.Context, *inProcessStage) ([]row, error) // uses in-process nodes with idle runners
 	webhooks  func(context.Context, *webhookStage) ([]row, error)   // uses "drm run" processes and webhooks
+	// compares one "drm run" with its peers
+	workload *workload
 	// like fleet, but run concurrently, each on its own stage and etcd
 	scenarios []func(context.Context, *stage) ([]row, error)
 	// number of etcd members, if the part needs more than one
@@ -182,20 +194,22 @@ var parts = []part{
 	{name: "moves", description: "a node joins and leaves: extra moves, imbalance, hand-off gaps", sizes: []int{10_000}, inProcess: measureMoves},
 	{name: "leader", description: "etcd's leader is killed, of three members: resources stopped", sizes: []int{10_000}, inProcess: measureLeaderLoss, members: 3},
 	{name: "steady", description: "keepalives and writes while idle", sizes: []int{10_000}, inProcess: measureSteadyState},
-	{
-		name: "redis", description: "resources that subscribe to channels of one redis server: connections; messages a second, beside a bare loop", sizes: []int{5_000},
-		fleet: measureRedis,
-	},
-	{
-		name: "flow", description: "messages a second through a websocket to standard output and to an http sink, beside a bare loop", sizes: []int{1},
-		fleet: measureThroughput,
-	},
+	{name: "redis", description: "resources that subscribe to channels of one redis server: connections", sizes: []int{5_000}, fleet: measureRedis},
+	{name: "fast", description: "CPU time per message of a websocket at full speed, beside Benthos and Node.js", sizes: []int{1}, workload: &fastFeed},
+	{name: "fast-shaped", description: "the same with filter and transform", sizes: []int{1}, workload: &fastShapedFeed},
+	{name: "many", description: "CPU time per message of websockets with 10 a second each, beside Benthos and Node.js", sizes: []int{1_000}, workload: &slowFeeds},
+	{name: "many-shaped", description: "the same with filter and transform", sizes: []int{1_000}, workload: &slowShapedFeeds},
+	{name: "many-redis", description: "like many, but to a Redis stream, beside Node.js", sizes: []int{1_000}, workload: &slowFeedsToRedis},
+	{name: "polls-same", description: "CPU time per poll of URLs that never change, every 2 s, beside Benthos and Node.js", sizes: []int{1_000}, workload: &unchangedPolls},
+	{name: "polls-new", description: "the same with URLs that always change", sizes: []int{1_000}, workload: &changedPolls},
+	{name: "hook-burst", description: "CPU time per signed webhook, published in batches of 100, beside River", sizes: []int{1}, workload: &webhookBurst},
+	{name: "idle", description: "share of a core that a node and its etcd use after such bursts, beside River and PostgreSQL", sizes: []int{1}, workload: &idleNode},
 	{name: "memory", description: "memory for each idle websocket, all on one node", sizes: []int{15_000}, fleet: measureMemory},
 	{name: "secure", description: "the same over TLS", sizes: []int{15_000}, fleet: measureTLSMemory},
 	{name: "streams", description: "memory for each idle stream of server-sent events, all on one node", sizes: []int{5_000}, fleet: measureStreamMemory},
 	{name: "elsewhere", description: "memory for each resource that others hold", sizes: []int{100_000}, inProcess: measureViewMemory},
 	{
-		name: "deliveries", description: "webhook deliveries a second, beside a loop of plain POSTs; lag at half of that", sizes: []int{1_000},
+		name: "deliveries", description: "webhook deliveries a second; lag at half of that, whose goal needs -beside fab449e", sizes: []int{1_000},
 		webhooks: measureDeliveries,
 	},
 	{name: "hooks", description: "writes and memory of webhooks for which nothing is published", sizes: []int{10_000}, webhooks: measureIdleWebhooks},

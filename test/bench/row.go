@@ -32,6 +32,8 @@ type row struct {
 	// Column, if set, puts the figure into a separate table, with Cell as its text and What as its row heading.
 	Column string `json:"column,omitempty"`
 	Cell   string `json:"cell,omitempty"`
+
+	earlierIsGoal bool
 }
 
 func secondsRow(what string, n int, d time.Duration) row {
@@ -45,6 +47,18 @@ func valueRow(what string, n int, value float64, unit string) row {
 func (r row) atMost(goal float64) row  { r.Goal, r.Sense = goal, "≤"; return r }
 func (r row) atLeast(goal float64) row { r.Goal, r.Sense = goal, "≥"; return r }
 func (r row) exactly(goal float64) row { r.Goal, r.Sense = goal, "="; return r }
+
+// atMostEarlier makes the figure of the -beside build the goal of r. Without -beside, r has no goal.
+func (r row) atMostEarlier() row { r.earlierIsGoal = true; return r }
+
+// withEarlier adds the figure of the -beside build to r.
+func (r row) withEarlier(value float64) row {
+	r.Earlier = &value
+	if r.earlierIsGoal {
+		return r.atMost(value)
+	}
+	return r
+}
 
 // baselineOf marks r as a baseline, and sets its ratio to drm's figure.
 func (r row) baselineOf(drm row) row {

@@ -131,43 +131,37 @@ func (h *webhookStage) awaitClaims(ctx context.Context) error {
 }
 
 const (
-	// postConcurrency is the number of concurrent requests of the plain POST loop. It equals a node's limit for one
-	// host.
+	// postConcurrency is a node's limit of concurrent requests to one host.
 	postConcurrency = 256
 	// eventsPerWebhook is the size of each webhook's backlog in the throughput measurement.
 	eventsPerWebhook = 50
+	// backlogSettleDelay keeps the work that follows a backlog out of the lag measurement.
+	backlogSettleDelay = 5 * time.Second
 )
 
 // measureDeliveries measures both connection modes, each with its own cluster and receiver.
 func measureDeliveries(ctx context.Context, h *webhookStage) ([]row, error) {
-	reuse, err := h.measureMode(ctx, post.Reuse, "a plain keep-alive POST loop", 0.45)
+	reuse, err := h.measureMode(ctx, post.Reuse)
 	if err != nil {
 		return nil, err
 	}
 	h.Fleet.Close()
 	fresh, err := h.b.measureWebhooks(ctx, part{name: "fresh", webhooks: func(ctx context.Context, h *webhookStage) ([]row, error) {
-		return h.measureMode(ctx, post.Fresh, "a plain POST loop with a connection for each request", 0.6)
+		return h.measureMode(ctx, post.Fresh)
 	}}, h.n)
 	return append(reuse, fresh...), err
 }
 
-// measureMode compares one node that delivers a backlog with a plain program that uses connections alike, and measures
-// the delivery lag at half of the node's rate.
-func (h *webhookStage) measureMode(ctx context.Context, mode, baseline string, goal float64) ([]row, error) {
+// measureMode measures the rate at which one node delivers a backlog, and the delivery lag at half of that rate.
+func (h *webhookStage) measureMode(ctx context.Context, mode string) ([]row, error) {
 	h.connection = mode
-	plain, plainUse, err := h.measurePlainLoop(ctx, baseline)
-	if err != nil {
-		return nil, err
-	}
 	own, use, err := h.measureNode(ctx, eventsPerWebhook*h.n)
 	if err != nil {
 		return nil, err
 	}
-	again, againUse, err := h.measurePlainLoop(ctx, baseline) // before and after, since a shared machine's speed drifts
-	if err != nil {
+	if err := sleep(ctx, backlogSettleDelay); err != nil {
 		return nil, err
 	}
-	plain.Value, plainUse.Value = (plain.Value+again.Value)/2, (plainUse.Value+againUse.Value)/2
 	n, err := h.load.publishAtRate(ctx, own.Value/2, h.n, 10*time.Second)
 	if err != nil {
 		return nil, err
@@ -178,10 +172,9 @@ func (h *webhookStage) measureMode(ctx context.Context, mode, baseline string, g
 	}
 	lag := measure.SpreadOf(half.Lags)
 	return []row{
-		own, plain.baselineOf(own), valueRow("  "+mode+" / plain loop", h.n, own.Value/plain.Value, "").atLeast(goal),
-		use, plainUse.baselineOf(use),
-		secondsRow(fmt.Sprintf("  lag from publishing to the POST at half of that rate, %.0f events a second: p50", own.Value/2), h.n, lag.P50),
-		secondsRow("  p99", h.n, lag.P99),
+		own, use,
+		secondsRow(fmt.Sprintf("  lag from publishing to the POST at half of that rate, %.0f events a second: p50", own.Value/2), h.n, lag.P50).atMostEarlier(),
+		secondsRow("  p99", h.n, lag.P99).atMostEarlier(),
 		secondsRow("  longest", h.n, lag.Max),
 	}, nil
 }
@@ -227,24 +220,13 @@ func (h *webhookStage) measureNode(ctx context.Context, posts int) (rate, use ro
 	if err != nil {
 		return rate, use, err
 	}
-	return h.measureRate(ctx, "connection "+h.connection+": deliveries, effectively_once, 1 KiB, one node", "  the node's processor time for each", posts, node.Worker.PID)
-}
-
-// measurePlainLoop runs the plain POST loop with as many requests as the webhooks send, and returns its rate and CPU
-// time per request.
-func (h *webhookStage) measurePlainLoop(ctx context.Context, what string) (rate, use row, err error) {
-	posts := eventsPerWebhook * h.n
-	poster, err := startHelper(rolePoster, h.receiver.address, fmt.Sprint(postConcurrency), fmt.Sprint(posts), fmt.Sprint(h.connection == post.Fresh))
-	if err != nil {
-		return rate, use, err
-	}
-	defer poster.close()
-	return h.measureRate(ctx, what, "  the plain program's processor time for each", posts, poster.cmd.Process.Pid)
+	return h.measureRate(ctx, posts, node.Worker.PID)
 }
 
 // measureRate returns the POST rate of the process pid and its CPU time per POST, and then resets the receiver. It
 // skips the first tenth of the POSTs, to exclude start-up and the claiming of the webhooks.
-func (h *webhookStage) measureRate(ctx context.Context, what, uses string, posts, pid int) (rate, use row, err error) {
+func (h *webhookStage) measureRate(ctx context.Context, posts, pid int) (rate, use row, err error) {
+	what := "connection " + h.connection + ": deliveries, effectively_once, 1 KiB, one node"
 	begun, err := h.receiver.awaitPosts(ctx, posts/10)
 	if err != nil {
 		return rate, use, err
@@ -259,7 +241,8 @@ func (h *webhookStage) measureRate(ctx context.Context, what, uses string, posts
 		return rate, use, fmt.Errorf("%s: %d events came twice", what, all.Twice)
 	}
 	what = fmt.Sprintf("%s; %d in flight at the peak", what, all.Most)
-	return rateRow(what, h.n, done, all.Last.Sub(begun.Last)), valueRow(uses, h.n, float64(used.Microseconds())/float64(done), "µs"), h.receiver.reset(ctx)
+	use = valueRow("  the node's processor time for each", h.n, float64(used.Microseconds())/float64(done), "µs")
+	return rateRow(what, h.n, done, all.Last.Sub(begun.Last)), use, h.receiver.reset(ctx)
 }
 
 // measureIdleWebhooks measures the etcd writes and the memory of webhooks that receive no events.

@@ -15,7 +15,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/events"
@@ -29,7 +28,7 @@ type loader struct {
 	next      int // the number of the next event
 }
 
-// eventData is the payload of each event, and the request body of the plain POST loop.
+// eventData is the payload of each event.
 var eventData = json.RawMessage(`"` + strings.Repeat("x", 1<<10-2) + `"`)
 
 func topic(i int) string { return fmt.Sprintf("t%d", i) }
@@ -102,52 +101,6 @@ func (l *loader) publishAtRate(ctx context.Context, rate float64, topics int, sp
 	}
 	publishing.Wait()
 	return n, err
-}
-
-// postInLoop is the baseline for webhooks, and runs in its own process. It sends POSTs concurrently, reads each
-// response to its end, and records nothing. With FRESH, each request uses a new connection.
-func postInLoop(args []string) error {
-	if len(args) != 4 {
-		return errors.New("post: want ADDRESS AT-ONCE POSTS FRESH")
-	}
-	atOnce, err := strconv.Atoi(args[1])
-	posts, err2 := strconv.Atoi(args[2])
-	fresh, err3 := strconv.ParseBool(args[3])
-	if err := errors.Join(err, err2, err3); err != nil {
-		return fmt.Errorf("post: %w", err)
-	}
-	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: atOnce, DisableKeepAlives: fresh}}
-	var turn atomic.Int64
-	var posting sync.WaitGroup
-	failed := make([]error, atOnce)
-	for who := range atOnce {
-		posting.Go(func() {
-			for n := int(turn.Add(1)); n <= posts && failed[who] == nil; n = int(turn.Add(1)) {
-				failed[who] = postOne(client, receiverClient{args[0]}.url("plain"), strconv.Itoa(n))
-			}
-		})
-	}
-	posting.Wait()
-	return errors.Join(failed...)
-}
-
-// postOne sends one POST, and reads the whole response.
-func postOne(client *http.Client, url, id string) error {
-	request, err := http.NewRequest(http.MethodPost, url, bytes.NewReader(eventData))
-	if err != nil {
-		return err
-	}
-	request.Header.Set("Content-Type", "application/json")
-	request.Header.Set("Webhook-Id", id)
-	response, err := client.Do(request)
-	if err != nil {
-		return err
-	}
-	defer response.Body.Close()
-	if _, err := io.Copy(io.Discard, response.Body); err != nil || response.StatusCode != http.StatusOK {
-		return fmt.Errorf("post: %s, %w", response.Status, err)
-	}
-	return nil
 }
 
 // receiver is the target of the webhooks, and runs in its own process. It accepts and records every POST.
@@ -295,7 +248,7 @@ func (r *receiver) serveStats(w http.ResponseWriter, q *http.Request) {
 	_ = json.NewEncoder(w).Encode(r.stats) // the client may be gone
 }
 
-// receiverClient is the client of a receiver, or of a feeder, in another process.
+// receiverClient is the client of a receiver in another process.
 type receiverClient struct{ address string }
 
 // url returns the URL to which the webhook id delivers.
