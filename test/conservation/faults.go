@@ -55,7 +55,7 @@ func findOmission(f *fault, p pair) string {
 		}
 	case "sink_rejects_some":
 		if p.sink.rejectedSize == 0 {
-			return "Redis and files accept any single message"
+			return "Redis, files and pipes accept any single message"
 		}
 	case "buffer_full":
 		if !p.source.buffered {

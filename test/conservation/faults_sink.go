@@ -57,7 +57,7 @@ func giveUpEarly(f *feed) {
 
 func setSinkTimeout(timeout string) func(*feed) {
 	return func(f *feed) {
-		if f.sinkSpec["type"] != "file" {
+		if to := f.sinkSpec["type"]; to != "file" && to != "stdout" {
 			f.sinkSpec["timeout"] = timeout
 		}
 	}

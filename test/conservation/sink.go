@@ -20,6 +20,7 @@ var sinkTypes = []*sinkType{
 	{name: "redis", answer: "WRONGTYPE", start: startRedisSink},
 	{name: "nats", rejectedSize: natsMaxSize, answer: "exceeds", start: startNATSSink},
 	{name: "file", answer: "directory", start: startFileSink},
+	{name: "stdout", answer: "the sink is slow", start: startStdoutSink},
 	{name: "event", rejectedSize: eventMaxSize, start: startEventSink},
 	{name: "receiver", rejectedSize: 1, receiver: true, start: startHTTPSink},
 	{name: "receiver_http2", rejectedSize: 1, receiver: true, start: startHTTP2Sink},

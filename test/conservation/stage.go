@@ -35,6 +35,7 @@ type stage struct {
 	fleet   *fleet.Fleet
 	node    *fleet.Node // the holder of all feeds
 	sinkDir string
+	stdout  *stdoutSink
 
 	web                  *webServer // serves websockets, event streams and polls
 	redis                *redisSource
@@ -47,6 +48,7 @@ func startStage(t *testing.T, program string, fault *fault, pairs []pair) *stage
 	s := &stage{
 		t: t, fault: fault, etcd: etcdtest.Start(t), sinkDir: filepath.Join(t.TempDir(), "sink"),
 		web: startWebServer(t, nil), redis: startRedisSource(t), sinks: map[*sinkType]sink{},
+		stdout: &stdoutSink{t: t, unread: map[int][]byte{}},
 	}
 	s.deadLetters, s.notices = &topic{stage: s, name: deadLetterTopic}, &topic{stage: s, name: noticeTopic}
 	must(t, os.Mkdir(s.sinkDir, 0o755))
@@ -55,7 +57,7 @@ func startStage(t *testing.T, program string, fault *fault, pairs []pair) *stage
 	}
 	var err error
 	s.fleet, err = fleet.New(fleet.Config{
-		Program: program, Dir: t.ArtifactDir(), Client: etcdtest.Client(t, s.etcd.Endpoints()), Prefix: "/drm/",
+		Program: program, Dir: t.ArtifactDir(), Client: etcdtest.Client(t, s.etcd.Endpoints()), Prefix: "/drm/", Prepare: s.stdout.attachNode,
 		Flags: []string{
 			"--ttl=" + cmp.Or(fault.ttl, "1h"), "--balance=off", "--sink-dir=" + s.sinkDir, "--resource-metrics=*/*",
 			"--log-level=info", fleet.WaitForEtcdFlag,
