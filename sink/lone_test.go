@@ -119,6 +119,14 @@ func TestSlowFeedsShareAWriteInOrder(t *testing.T) {
 	})
 }
 
+func TestBatchOfOneIsNotShared(t *testing.T) {
+	playBlockedWrite(t, func(t *testing.T, out *steppedStdout, a, _, c *slowFeed) {
+		openSlowFeed(t, a.buffer.Sink.set, `{"type": "stdout", "format": "raw", "batch": {"max": 1}}`).push("b1")
+		c.push("c1")
+		out.expectWrites(t, "a1;", "b1;", "c1;")
+	})
+}
+
 func TestSharedWriteIsBounded(t *testing.T) {
 	playBlockedWrite(t, func(t *testing.T, out *steppedStdout, _, b, c *slowFeed) {
 		large := strings.Repeat("b", maxGroupBytes)
