@@ -24,7 +24,7 @@ func TestNeededMembers(t *testing.T) {
 		`data[data.key]`:                  nil,
 		`data.a == 1 && "b" in data`:      nil,
 		`data | len()`:                    nil,
-		`let x = data; x.a`:           nil,
+		`let x = data; x.a`:               nil,
 		`(data ?? {}).a`:                  nil,
 	} {
 		members := ListNeededMembers("data", "", source)
