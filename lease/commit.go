@@ -50,17 +50,19 @@ func (s *Store) Commit(ctx context.Context, ops []cluster.Op) (answer cluster.An
 // guards nearly always hold, and a flat transaction costs etcd less than a nested one for each op. It sends nothing,
 // and returns done == false, if there are too few ops to gain from this or they don't fit into a flat transaction.
 func (s *Store) commitAll(ctx context.Context, ops []cluster.Op) (answer cluster.Answer, done bool, err error) {
-	guards := 0
-	for _, op := range ops {
-		guards += len(op.If)
-	}
 	needsNesting := func(op cluster.Op) bool { return len(op.Read) > 0 || op.Path == "" }
-	if len(ops) < minFlatOps || guards > cluster.MaxCommit || slices.ContainsFunc(ops, needsNesting) {
+	if len(ops) < minFlatOps || slices.ContainsFunc(ops, needsNesting) {
 		return cluster.Answer{}, false, nil
 	}
 	request := &pb.TxnRequest{}
-	for _, op := range ops {
+	for i, op := range ops {
+		if i > 0 && slices.Equal(op.If, ops[i-1].If) {
+			op.If = nil // the transaction already has these guards
+		}
 		s.addOp(request, op)
+		if len(request.Compare) > cluster.MaxCommit {
+			return cluster.Answer{}, false, nil
+		}
 	}
 	response, err := s.sendTxn(ctx, request)
 	if err != nil || !response.Succeeded {
