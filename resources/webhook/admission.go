@@ -70,7 +70,7 @@ func newAdmission(sc *scope, conns *post.Places) *admission {
 }
 
 // admit activates and returns the deliveries of l that may start now. wake is when to call admit again if nothing else
-// happens, or zero for never. The caller must store the intent of a delivery before it sends the event.
+// happens, or zero for never. The caller must pass a delivery to the writer before it sends the event.
 func (a *admission) admit(l *lane, now time.Time) (admitted []*delivery, wake time.Time) {
 	passed, wake := a.checkValidation(now)
 	if !a.yieldToStarting(now) && passed {

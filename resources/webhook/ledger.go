@@ -16,7 +16,7 @@ import (
 // The ledger is the state that the holders of a webhook write below state/webhook/<id>/, each fenced by its epoch, so
 // that the next holder knows the fate of every event. An event is settled or in exactly one of these places:
 //
-//	after cursor.at       not consumed yet
+//	after cursor.at       not consumed yet, or sent ahead of the ledger (ahead.go)
 //	cursor.flight         an attempt may have been sent
 //	waiting/<ref>         it will be retried, or is behind an event with the same ordering key
 //	doubt/<ref>           an attempt may have reached the receiver; a probe or an operator must decide

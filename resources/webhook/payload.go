@@ -58,6 +58,11 @@ func (s *spec) buildRequest(e events.Event) (m post.Message, err error) {
 	return m, s.fillHeaders(m.Header, values)
 }
 
+// lacksTime reports whether e has no time although the receivers of the spec's payload format expect one.
+func (s *spec) lacksTime(e *events.Event) bool {
+	return s.Payload == payloadStandard && e.Time.IsZero()
+}
+
 // encodeBody encodes e in the spec's payload format, and sets the headers of that format in h.
 func (s *spec) encodeBody(e *events.Event, h http.Header) ([]byte, error) {
 	switch s.Payload {

@@ -3,6 +3,7 @@
 package webhook
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"strings"
@@ -110,5 +111,68 @@ func TestUnsentIntentIsReported(t *testing.T) {
 	r.awaitLedger("w", "the event is delivered", func(_ map[string]string, c cursor) bool { return len(c.Taken) > 0 })
 	if last, _ := rec.last(t); rec.counts()[eventID(0)] != 1 || last.Header.Get(headerAttempt) != "1" {
 		t.Errorf("came %v, as attempt %s", rec.counts(), last.Header.Get(headerAttempt))
+	}
+}
+
+// aheadFields make a webhook send the rig's events ahead of the ledger. Those have no time, which "raw" doesn't need.
+const aheadFields = `, "delivery": "at_least_once", "payload": "raw", "retry": {"schedule": ["0s"]}`
+
+// A holder whose writes fail sends a limited number of events without an intent, and the next holder repeats them.
+func TestEventsSentAheadAreRepeated(t *testing.T) {
+	t.Parallel()
+	const n = 2 * maxAhead
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	rec := newReceiver(t, respondStatus(http.StatusOK))
+	before := r.hold("w", rec.URL, aheadFields)
+	r.publish(0, 1)
+	r.awaitSettled("w", 0)
+	r.put(cluster.ClaimPath(before.claim.Key), `{"node":"other"}`)
+	r.publish(1, n)
+	if err := before.wait(); !errors.Is(err, state.ErrFenced) {
+		t.Errorf("ended with %v; want %v", err, state.ErrFenced)
+	}
+	sent := rec.counts()
+	if ahead := len(sent) - 1; ahead < 1 || ahead > maxAhead {
+		t.Errorf("%d events were sent ahead; want 1 to %d", ahead, maxAhead)
+	}
+	r.hold("w", rec.URL, aheadFields)
+	r.awaitSettled("w", n)
+	all := rec.counts()
+	for i := 1; i <= n; i++ {
+		if id := eventID(i); all[id]-sent[id] != 1 {
+			t.Errorf("the next holder sent %s %d times; want 1", id, all[id]-sent[id])
+		}
+	}
+}
+
+// A request that was sent ahead and stays open gets an intent. A stop stores all outcomes, so an edit to another mode
+// repeats nothing.
+func TestEventsSentAheadAreRecorded(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, etcdtest.Start(t).Endpoints())
+	third, answer := context.WithCancel(t.Context())
+	rec := newReceiver(t, func(_ http.ResponseWriter, q *http.Request) {
+		switch q.Header.Get("Webhook-Id") {
+		case eventID(1):
+			<-third.Done()
+		case eventID(2):
+			answer()
+		}
+	})
+	h := r.hold("w", rec.URL, aheadFields)
+	r.publish(0, 1)
+	r.awaitSettled("w", 0)
+	r.publish(1, 1)
+	r.awaitLedger("w", "the open request has an intent", func(_ map[string]string, c cursor) bool { return len(c.Flight) == 1 })
+	r.publish(2, 1)
+	<-third.Done()
+	h.stop()
+	_ = h.wait()
+	r.hold("w", rec.URL, `, "delivery": "once"`)
+	r.publish(3, 1)
+	r.awaitSettled("w", 3)
+	found, _ := r.ledger("w")
+	if n := rec.counts(); n[eventID(1)] != 1 || n[eventID(2)] != 1 || len(idsIn(found, doubtDir)) > 0 {
+		t.Errorf("came %v, and %v are in doubt; want each once, and no doubt", n, idsIn(found, doubtDir))
 	}
 }

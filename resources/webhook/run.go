@@ -113,8 +113,12 @@ func (lp *loop) run() error {
 		} else {
 			lp.writer.prepareStop(now)
 		}
-		if !lp.reader.hasRead && stopping == nil && now.Before(firstWriteAt) {
-			wake = earlier(wake, firstWriteAt)
+		writeAt := lp.writer.deferredUntil()
+		if !lp.reader.hasRead {
+			writeAt = firstWriteAt
+		}
+		if stopping == nil && now.Before(writeAt) {
+			wake = earlier(wake, writeAt)
 		} else {
 			lp.writer.flush(now)
 		}
@@ -174,11 +178,14 @@ func (lp *loop) advance(now time.Time) (wake time.Time) {
 	lp.reader.readAhead(lp.admission.isYielding(), now)
 	wake = earlier(wake, lp.admission.checkStartup(lp.lane, lp.reader.hasBacklog, now))
 	for _, d := range admitted {
-		if d.needsProbe() {
+		switch {
+		case d.needsProbe():
 			lp.probe(d)
-			continue
+		case lp.writer.admitAhead(d, now):
+			lp.send(d)
+		default:
+			lp.writer.addIntent(d)
 		}
-		lp.writer.addIntent(d)
 	}
 	for _, at := range []time.Time{lp.lane.cursorFlushAt(), lp.lane.expireDeadLetters(now), lp.reader.retryAt, lp.status.notifyFailing(now)} {
 		wake = earlier(wake, at)
@@ -201,7 +208,7 @@ func (lp *loop) handleCommit(err error) error {
 	return err
 }
 
-// send makes one attempt on a worker. The intent of d must be stored.
+// send makes one attempt on a worker. The intent of d must be stored, unless admitAhead has accepted d.
 func (lp *loop) send(d *delivery) {
 	lp.workers.run(func() {
 		e, err := lp.loadEvent(d)
@@ -213,8 +220,8 @@ func (lp *loop) send(d *delivery) {
 		case err != nil:
 			lp.results <- attemptResult{delivery: d, unsentErr: err}
 			return
-		case lp.spec.Payload == payloadStandard && e.Time.IsZero():
-			e.Time = d.firstAttemptAt // receivers of this format expect a time
+		case lp.spec.lacksTime(&e):
+			e.Time = d.firstAttemptAt
 		}
 		o := lp.sender.attempt(lp.claim.Held, e, d.attempt, lp.claim.Epoch)
 		lp.meter.Attempt(o.metricLabel(), o.duration)

@@ -61,6 +61,9 @@ func newSimulation(t testing.TB, seed uint64, change func(*spec)) *simulation {
 	for i := range 30 {
 		// Some share a revision, as those of one transaction do.
 		e := events.Event{Topic: "t", ID: fmt.Sprint("e", i), At: events.Position{Rev: int64(10 + i/2), Name: fmt.Sprintf("t/e%02d", i)}}
+		if i%3 > 0 { // only events with a time are sent ahead
+			e.Time = w.now
+		}
 		w.log = append(w.log, e)
 		w.sent[e.Ref()] = &eventTruth{}
 	}
@@ -117,10 +120,13 @@ func (w *simulation) step() {
 	case 2:
 		begun, _ := w.admit()
 		for _, d := range begun {
-			if d.dir == doubtDir {
+			switch {
+			case d.needsProbe():
 				w.inFlight = append(w.inFlight, d) // a probe needs no stored intent
-			} else {
+			case w.lane.needsIntent(d):
 				w.begun = append(w.begun, d)
+			default:
+				w.send(d)
 			}
 		}
 	case 3, 4:
@@ -174,7 +180,7 @@ func (w *simulation) commit() {
 	}
 }
 
-// send starts an attempt whose intent is stored, and checks that the order and the mode allow it.
+// send starts an attempt whose intent is stored or not needed, and checks that the order and the mode allow it.
 func (w *simulation) send(d *delivery) {
 	w.inFlight = append(w.inFlight, d)
 	h := w.sent[d.ref]

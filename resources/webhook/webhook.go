@@ -8,7 +8,7 @@
 //
 //   - Before a byte of an event is sent, the intent to send it is stored in the ledger, fenced by the claim's epoch.
 //     The outcome is stored after the attempt. If a holder dies in between, the event is in doubt for the next holder:
-//     it may or may not have been sent.
+//     it may or may not have been sent. Only at_least_once may send a bounded number of events first (ahead.go).
 //   - An intent is stored only once it has a connection slot, so a node that dies leaves no more events in doubt than
 //     it could send.
 //   - An attempt is in doubt only if the receiver may have the complete request. Otherwise it is retried in every

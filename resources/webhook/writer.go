@@ -21,8 +21,8 @@ const (
 )
 
 // writer stores the lane's changes in the ledger, one transaction at a time on another goroutine. Changes made
-// meanwhile go into the next transaction. The writer holds back each admitted delivery until its intent is stored. Only
-// the loop's goroutine may call its methods.
+// meanwhile go into the next transaction. The writer holds back each admitted delivery until its intent is stored, with
+// the exception in ahead.go. Only the loop's goroutine may call its methods.
 type writer struct {
 	*scope
 	lane     *lane
@@ -32,6 +32,8 @@ type writer struct {
 	pending      batch       // to be stored with the next cursor
 	answers      []state.Ask // handled operator requests, answered once the lane's changes are stored
 	hasNewResult bool        // a request has ended since the last transaction started
+
+	hasStoredIntent bool // a transaction of this run has stored an intent
 
 	busy         bool     // a transaction is in progress
 	writing      batch    // stored by that transaction
@@ -45,6 +47,8 @@ type writer struct {
 type batch struct {
 	intents  []*delivery
 	outcomes []attemptResult
+	numAhead int       // attempts that were started without an intent
+	dueAt    time.Time // when to write, if there are such attempts
 }
 
 func newWriter(sc *scope, l *lane) *writer {
@@ -67,9 +71,9 @@ func (w *writer) addResult(r attemptResult) {
 func (w *writer) addAnswer(a state.Ask) { w.answers = append(w.answers, a) }
 
 // batchDelay returns how long a new result may wait to share a transaction: the last transaction's duration, at most
-// maxBatchDelay. ok is false if there is no new result, or if a transaction is in progress anyway.
+// maxBatchDelay. ok is false if there is no new result, or if a transaction is in progress or deferred anyway.
 func (w *writer) batchDelay() (delay time.Duration, ok bool) {
-	return min(w.lastDuration, maxBatchDelay), w.hasNewResult && !w.busy
+	return min(w.lastDuration, maxBatchDelay), w.hasNewResult && !w.busy && w.pending.numAhead == 0
 }
 
 // prepareStop withdraws the deliveries that were not sent yet, so that the next holder sends them immediately instead
@@ -140,6 +144,7 @@ func (w *writer) finish(err error) (stored []*delivery, _ error) {
 		return nil, fmt.Errorf("store the delivery state: %w", err)
 	}
 	stored = w.writing.intents
+	w.hasStoredIntent = w.hasStoredIntent || len(stored) > 0
 	w.acknowledge(w.settled)
 	w.busy, w.writing, w.settled, w.refusal = false, batch{}, nil, nil
 	if len(w.refusals) > 0 {

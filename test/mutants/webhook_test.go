@@ -15,6 +15,56 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `is sent again in mode|was neither taken nor is it on record`,
 	},
 	{
+		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "every mode sends ahead",
+		edits: []edit{{"resources/webhook/ahead.go", "l.spec.Delivery != modeAtLeast || ", ""}},
+		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `is sent again in mode`,
+	},
+	{
+		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "ordered events are sent ahead",
+		edits: []edit{{"resources/webhook/ahead.go", "l.spec.Ordering != orderNone || ", ""}},
+		in:    "resources/webhook", test: "TestWhichAttemptsAreSentAhead", output: `ordered: sent`,
+	},
+	{
+		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "retries are sent ahead",
+		edits: []edit{{"resources/webhook/ahead.go", " || d.dir != \"\"", ""}},
+		in:    "resources/webhook", test: "TestWhichAttemptsAreSentAhead", output: `retry: sent`,
+	},
+	{
+		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "an event without a time is sent ahead",
+		edits: []edit{{"resources/webhook/ahead.go", " || l.spec.lacksTime(d.event)", ""}},
+		in:    "resources/webhook", test: "TestWhichAttemptsAreSentAhead", output: `no time: sent`,
+	},
+	{
+		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "a run sends ahead before its first intent",
+		edits: []edit{{"resources/webhook/ahead.go", "!w.hasStoredIntent || ", ""}},
+		in:    "resources/webhook", test: "TestWhichAttemptsAreSentAhead", output: `first of a run: sent`,
+	},
+	{
+		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "nothing is sent ahead",
+		edits: []edit{{"resources/webhook/writer.go", "w.hasStoredIntent || len(stored) > 0", "false"}},
+		in:    "resources/webhook", test: "TestEventsSentAheadAreRepeated", output: `0 events were sent ahead`,
+	},
+	{
+		rule: "Sending ahead of the ledger is bounded.", broken: "events are sent ahead while etcd stores nothing",
+		edits: []edit{{"resources/webhook/ahead.go", "stalled := w.busy &&", "stalled := false &&"}},
+		in:    "resources/webhook", test: "TestWhichAttemptsAreSentAhead", output: `etcd is silent: sent`,
+	},
+	{
+		rule: "Sending ahead of the ledger is bounded.", broken: "events sent ahead are forgotten when their write starts",
+		edits: []edit{{"resources/webhook/ahead.go", "w.writing.numAhead+", ""}},
+		in:    "resources/webhook", test: "TestWhichAttemptsAreSentAhead", output: `at the limit: sent`,
+	},
+	{
+		rule: "The ledger catches up with the events that were sent ahead.", broken: "each event sent ahead postpones the write",
+		edits: []edit{{"resources/webhook/ahead.go", "if w.pending.numAhead == 0 {", "if true {"}},
+		in:    "resources/webhook", test: "TestWhichWritesAreDeferred", output: `the write is due after`,
+	},
+	{
+		rule: "The ledger catches up with the events that were sent ahead.", broken: "no timer starts the write after sending ahead",
+		edits: []edit{{"resources/webhook/run.go", "wake = earlier(wake, writeAt)", "_ = writeAt"}},
+		in:    "resources/webhook", test: "TestEventsSentAheadAreRecorded", output: `not within the time|timed out`,
+	},
+	{
 		rule: "An intent that a holder left without an outcome is in doubt.", broken: "an intent without an outcome is resent",
 		edits: []edit{{"resources/webhook/persist.go", "l.handleInDoubt(d, outcome{verdict: inDoubt, err: errOrphaned}, now)", "l.schedule(d, now)"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `is sent again in mode`,

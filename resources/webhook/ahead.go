@@ -1,0 +1,50 @@
+package webhook
+
+import "time"
+
+// In mode at_least_once, the first attempt of an event may be sent ahead of the ledger, without an intent. The event is
+// after the stored cursor until the next write, so the next holder would read and send it again. That write stores the
+// outcome or, if the request is still open, the intent.
+const (
+	// maxAhead limits the events of a webhook that are sent but not in the ledger, all of which a crash repeats. The
+	// write starts at half of that, so that sending can continue meanwhile.
+	maxAhead = 256
+	// aheadInterval is the longest that the write waits, and how long it may then take before sending stops.
+	aheadInterval = 100 * time.Millisecond
+)
+
+// needsIntent reports whether the next holder must know about the attempt of d:
+//
+//   - The other modes must not repeat it.
+//   - With an ordering, only the last event of a key may be repeated: 1 2 2, but not 1 2 1 2.
+//   - An event with a ledger entry must count its attempts and keep to retry.schedule.
+//   - An event without a time gets that of its first attempt, which must be the same in a repeat.
+func (l *lane) needsIntent(d *delivery) bool {
+	return l.spec.Delivery != modeAtLeast || l.spec.Ordering != orderNone || d.dir != "" || l.spec.lacksTime(d.event)
+}
+
+// admitAhead reports whether the admitted delivery d may be sent without an intent, and if so counts it. The first
+// attempt of a run may not: its write stores where a new webhook starts, and counts the attempt of an event that crashes
+// every holder.
+func (w *writer) admitAhead(d *delivery, now time.Time) bool {
+	stalled := w.busy && (w.refusal != nil || now.Sub(w.startedAt) >= aheadInterval)
+	if !w.hasStoredIntent || stalled || w.writing.numAhead+w.pending.numAhead >= maxAhead || w.lane.needsIntent(d) {
+		return false
+	}
+	if w.pending.numAhead == 0 {
+		// All webhooks write at multiples of the interval, so that they share etcd requests.
+		w.pending.dueAt = now.Add(aheadInterval - time.Duration(now.UnixNano())%aheadInterval)
+	}
+	w.pending.numAhead++
+	return true
+}
+
+// deferredUntil returns until when the next transaction may wait for more events that are sent ahead, or zero if it
+// may not wait. Intents, failures and answers to operators never wait.
+func (w *writer) deferredUntil() time.Time {
+	urgent := len(w.pending.intents) > 0 || len(w.lane.changes) > 0 || len(w.answers) > 0 || w.lane.disabled != nil
+	if urgent || w.pending.numAhead == 0 || w.pending.numAhead >= maxAhead/2 {
+		return time.Time{}
+	}
+	return earlier(w.pending.dueAt, w.lane.cursorFlushAt())
+}
