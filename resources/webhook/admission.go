@@ -143,11 +143,8 @@ func (a *admission) admitUpTo(l *lane, conns int, now time.Time) (admitted []*de
 	return admitted, time.Time{}
 }
 
-// granted returns the channel of validation results and host permits, or nil if none is expected. The caller passes
-// each value to accept.
-func (a *admission) granted() <-chan grant {
-	return enableIf(a.validation.pending || a.host.pending, a.grants)
-}
+// granted returns the channel of validation results and host permits. The caller passes each value to accept.
+func (a *admission) granted() <-chan grant { return a.grants }
 
 // accept applies a value received from granted. A failed validation is repeated after breaker.open_for.
 func (a *admission) accept(g grant) {

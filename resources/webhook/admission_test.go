@@ -91,18 +91,18 @@ func TestOutcomesAreBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := defaultSpec()
 		lp := newLoop(&scope{Runner: New(Options{}), spec: &s, claim: cluster.Claim{Held: t.Context()}}, &post.Places{})
-		lp.writer.hasNewResult, lp.writer.lastDuration, lp.workers.busy = true, 10*time.Millisecond, 3
+		lp.writer.hasNewResult, lp.writer.lastDuration, lp.inFlight = true, 10*time.Millisecond, 3
 		end := func(ref string) { lp.results <- attemptResult{delivery: &delivery{ref: ref}, unsentErr: errTest} }
 		time.AfterFunc(4*time.Millisecond, func() { end("a") })
 		began := time.Now()
-		if lp.batchResults(); lp.workers.busy != 2 || time.Since(began) != lp.writer.lastDuration {
-			t.Errorf("%d are under way after %v; want that it has waited %v for them, and taken in one", lp.workers.busy, time.Since(began), lp.writer.lastDuration)
+		if lp.batchResults(); lp.inFlight != 2 || time.Since(began) != lp.writer.lastDuration {
+			t.Errorf("%d are under way after %v; want that it has waited %v for them, and taken in one", lp.inFlight, time.Since(began), lp.writer.lastDuration)
 		}
 		end("b")
 		end("c")
 		began = time.Now()
-		if lp.batchResults(); lp.workers.busy != 0 || time.Since(began) != 0 {
-			t.Errorf("%d are under way after %v; want none, at once", lp.workers.busy, time.Since(began))
+		if lp.batchResults(); lp.inFlight != 0 || time.Since(began) != 0 {
+			t.Errorf("%d are under way after %v; want none, at once", lp.inFlight, time.Since(began))
 		}
 	})
 }

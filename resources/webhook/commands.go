@@ -265,8 +265,7 @@ func (o *Operator) Test(ctx context.Context, id string, e TestEvent) (TestResult
 type testEvents struct {
 	results   chan finishedTest
 	abandoned chan struct{} // closed when the loop no longer receives results
-	inFlight  int
-	finished  int // selects the ledger entry for the next result
+	finished  int           // selects the ledger entry for the next result
 }
 
 // finishedTest is the result of a test event, with the operator request that caused it.
@@ -285,7 +284,6 @@ func (lp *loop) startTest(ask state.Ask, t testAsk) {
 		e.Data = []byte(`{"test":true}`)
 	}
 	timeout, denied := time.Duration(cmp.Or(t.Timeout, lp.spec.Timeout)), lp.admission.admitTest()
-	lp.tests.inFlight++
 	lp.group.Go(func() {
 		ctx, cancel := resources.WithTimeout(lp.ctx, timeout, fmt.Errorf("no answer within %s", timeout))
 		defer cancel()
@@ -308,7 +306,6 @@ func (lp *loop) startTest(ask state.Ask, t testAsk) {
 func (lp *loop) finishTest(t finishedTest) {
 	name := testsDir + strconv.Itoa(lp.tests.finished%maxTestResults)
 	lp.tests.finished++
-	lp.tests.inFlight--
 	lp.lane.changes[name] = append(lp.lane.changes[name], state.Change{Name: name, Value: mustMarshal(t.result)})
 	lp.writer.addAnswer(t.ask)
 }

@@ -3,13 +3,11 @@ package webhook
 import (
 	"encoding/json"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -236,63 +234,6 @@ func mustMarshal(v any) []byte {
 		panic(fmt.Sprintf("webhook: encode %T: %v", v, err))
 	}
 	return b
-}
-
-// encodeCursor is equivalent to mustMarshal, but takes a third of the time. A cursor is written every few events, and
-// makes up most of the bytes written.
-func encodeCursor(c cursor) []byte {
-	flight, taken := c.Flight, c.Taken
-	c.Flight, c.Taken = nil, nil
-	b := mustMarshal(&c)
-	b = append(make([]byte, 0, len(b)+120*len(flight)+150*len(taken)), b[:len(b)-1]...)
-	b = appendList(b, `,"flight":[`, flight)
-	b = appendList(b, `,"taken":[`, taken)
-	return append(b, '}')
-}
-
-// appendList appends a JSON array member that starts with begin. It appends nothing if list is empty.
-func appendList[T interface{ append(b []byte) []byte }](b []byte, begin string, list []T) []byte {
-	if len(list) == 0 {
-		return b
-	}
-	for _, one := range list {
-		b = one.append(append(b, begin...))
-		begin = ","
-	}
-	return append(b, ']')
-}
-
-// append appends the JSON encoding of the intent to b.
-func (i intent) append(b []byte) []byte {
-	b = scan.AppendText(append(b, `{"event":`...), i.Event)
-	b = strconv.AppendInt(append(b, `,"attempt":`...), int64(i.Attempt), 10)
-	if i.Key != "" {
-		b = scan.AppendText(append(b, `,"key":`...), i.Key)
-	}
-	if !i.First.IsZero() {
-		b = appendTime(append(b, `,"first":`...), i.First)
-	}
-	return append(b, '}')
-}
-
-// append appends the JSON encoding of the attempt to b.
-func (a Attempt) append(b []byte) []byte {
-	if a.Error+a.Response != "" {
-		return append(b, mustMarshal(a)...)
-	}
-	b = scan.AppendText(append(b, `{"event":`...), a.Event)
-	b = strconv.AppendInt(append(b, `,"attempt":`...), int64(a.Attempt), 10)
-	b = appendTime(append(b, `,"time":`...), a.Time)
-	b = scan.AppendText(append(b, `,"took":`...), a.Took)
-	if a.Status != 0 {
-		b = strconv.AppendInt(append(b, `,"status":`...), int64(a.Status), 10)
-	}
-	return append(b, '}')
-}
-
-// appendTime appends t to b as a JSON string in RFC 3339 format.
-func appendTime(b []byte, t time.Time) []byte {
-	return append(t.AppendFormat(append(b, '"'), time.RFC3339Nano), '"')
 }
 
 // Need describes the events that a webhook still needs from the log: those of Topics (names or globs) after the

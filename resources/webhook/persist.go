@@ -39,7 +39,7 @@ func (l *lane) nextTransaction(now time.Time) (r transaction) {
 		r.changes = append(r.changes, state.Change{Name: selectionsName, Value: mustMarshal(l.history)})
 	}
 	r.hasCursor, l.historyChanged = true, false
-	r.changes = append(r.changes, state.Change{Name: cursorName, Value: encodeCursor(l.buildCursor())})
+	r.changes = append(r.changes, state.Change{Name: cursorName, Value: mustMarshal(l.buildCursor())})
 	l.cursorDirty, l.numSkipped = false, 0
 	r.settled, l.settled = l.settled, nil
 	return r

@@ -30,7 +30,7 @@ type scope struct {
 	page   *state.Page
 	sender *sender
 	tokens *tokens.Cache
-	group  sync.WaitGroup // the run's goroutines, except the loop and its workers
+	group  sync.WaitGroup // the run's goroutines, except the loop
 }
 
 // runLogger returns a logger with the attributes that identify the run.
@@ -49,8 +49,8 @@ type loop struct {
 	admission *admission
 	status    *statusReporter
 
-	workers    *workerPool        // make attempts and probes
-	results    chan attemptResult // from the workers
+	inFlight   int                // attempts and probes whose results are not handled yet
+	results    chan attemptResult // of attempts and probes
 	tests      testEvents
 	lastAskRev int64 // the revision of the last operator request that was handled
 }
@@ -59,8 +59,8 @@ type loop struct {
 func newLoop(sc *scope, conns *post.Places) *loop {
 	lp := &loop{
 		scope: sc, admission: newAdmission(sc, conns), status: &statusReporter{scope: sc},
-		workers: newWorkerPool(), results: make(chan attemptResult, sc.spec.Concurrency),
-		tests: testEvents{results: make(chan finishedTest), abandoned: make(chan struct{})},
+		results: make(chan attemptResult, sc.spec.Concurrency),
+		tests:   testEvents{results: make(chan finishedTest), abandoned: make(chan struct{})},
 	}
 	lp.lane = newLane(sc.spec, &lp.admission.pacer, sc.claim.SpecRev, sc.claim.Epoch, lp.status.recordFate)
 	lp.status.lane = lp.lane
@@ -90,7 +90,6 @@ func (lp *loop) run() error {
 	defer lp.status.setGauges(gauges{})
 	defer lp.admission.close()
 	defer lp.group.Wait()
-	defer lp.workers.close()
 	defer close(lp.tests.abandoned)
 	lp.reader.seek()
 	defer lp.reader.stop()
@@ -125,14 +124,11 @@ func (lp *loop) run() error {
 		if stopping != nil && lp.lane.isIdle() && !lp.writer.busy {
 			return stopping
 		}
-		if lp.workers.busy == 0 && !lp.writer.busy {
-			lp.workers.stopIdle()
-		}
 		lp.status.report(cmp.Or(lp.writer.err(), lp.admission.validationErr(), lp.reader.err()), lp.admission.isHostDelayed())
 		if !wake.IsZero() {
 			timer.Reset(wake.Sub(now))
 		}
-		if err := lp.awaitInput(enableIf(!wake.IsZero(), timer.C), stopping != nil); err != nil {
+		if err := lp.awaitInput(timer.C, stopping != nil); err != nil {
 			return err
 		}
 	}
@@ -147,10 +143,10 @@ func (lp *loop) awaitInput(timeout <-chan time.Time, stopping bool) error {
 	select {
 	case r := <-lp.reader.results:
 		return lp.reader.handleResult(r)
-	case err := <-enableIf(lp.writer.busy, lp.writer.results):
+	case err := <-lp.writer.results:
 		return lp.handleCommit(err)
-	case lp.writer.refusal = <-enableIf(lp.writer.busy, lp.writer.refusals):
-	case r := <-enableIf(lp.workers.busy > 0, lp.results):
+	case lp.writer.refusal = <-lp.writer.refusals:
+	case r := <-lp.results:
 		lp.handleResult(r)
 		for len(lp.results) > 0 {
 			lp.handleResult(<-lp.results)
@@ -161,7 +157,7 @@ func (lp *loop) awaitInput(timeout <-chan time.Time, stopping bool) error {
 		lp.admission.acceptConns()
 	case <-lp.admission.gateOpened():
 		lp.admission.stopYielding()
-	case t := <-enableIf(lp.tests.inFlight > 0, lp.tests.results):
+	case t := <-lp.tests.results:
 		lp.finishTest(t)
 	case <-lp.page.Asked():
 		lp.handleAsks()
@@ -208,9 +204,18 @@ func (lp *loop) handleCommit(err error) error {
 	return err
 }
 
-// send makes one attempt on a worker. The intent of d must be stored, unless admitAhead has accepted d.
+// startRequest calls request on a new goroutine. request must send one value to lp.results.
+func (lp *loop) startRequest(request func()) {
+	lp.inFlight++
+	lp.group.Go(func() {
+		footprint.GrowStackForRequest()
+		request()
+	})
+}
+
+// send makes one attempt on another goroutine. The intent of d must be stored, unless admitAhead has accepted d.
 func (lp *loop) send(d *delivery) {
-	lp.workers.run(func() {
+	lp.startRequest(func() {
 		e, err := lp.loadEvent(d)
 		eventTime := e.Time
 		switch {
@@ -234,9 +239,9 @@ func (lp *loop) send(d *delivery) {
 	})
 }
 
-// probe queries the receiver, on a worker, whether it has the event of d.
+// probe queries the receiver, on another goroutine, whether it has the event of d.
 func (lp *loop) probe(d *delivery) {
-	lp.workers.run(func() {
+	lp.startRequest(func() {
 		e, err := lp.loadEvent(d)
 		result := probeUnknown
 		switch {
@@ -253,7 +258,7 @@ func (lp *loop) probe(d *delivery) {
 // handleResult passes the result of an attempt or a probe to the lane, and releases the request's permits.
 func (lp *loop) handleResult(r attemptResult) {
 	now := time.Now()
-	lp.workers.markIdle()
+	lp.inFlight--
 	lp.writer.addResult(r)
 	switch {
 	case resources.Ended(lp.claim.Held):
@@ -277,12 +282,12 @@ func (lp *loop) handleResult(r attemptResult) {
 // outcomes together with the next intents. A transaction costs as much as a request.
 func (lp *loop) batchResults() {
 	delay, ok := lp.writer.batchDelay()
-	if !ok || lp.workers.busy == 0 {
+	if !ok || lp.inFlight == 0 {
 		return
 	}
 	timer := time.NewTimer(delay)
 	defer timer.Stop()
-	for lp.workers.busy > 0 {
+	for lp.inFlight > 0 {
 		select {
 		case r := <-lp.results:
 			lp.handleResult(r)
@@ -313,7 +318,7 @@ func (lp *loop) handleAsks() {
 	}
 }
 
-// reportUnrecorded passes the outcomes that are not in the ledger on to the next holder. All workers must have exited.
+// reportUnrecorded passes the outcomes that are not in the ledger on to the next holder. All requests must have ended.
 func (lp *loop) reportUnrecorded() {
 	for len(lp.results) > 0 {
 		lp.writer.addResult(<-lp.results)
@@ -327,58 +332,4 @@ func earlier(a, b time.Time) time.Time {
 		return b
 	}
 	return a
-}
-
-// enableIf returns c if a value is expected on it, and otherwise nil. A select pays for each channel that is not nil;
-// with all channels enabled, it cost more than the rest of the loop.
-func enableIf[T any](expected bool, c <-chan T) <-chan T {
-	if !expected {
-		return nil
-	}
-	return c
-}
-
-// workerPool is the set of goroutines that call the receiver. It reuses them while there is work, because a new
-// goroutine starts with a small stack, which is copied several times during a request. Only one goroutine may call its
-// methods.
-type workerPool struct {
-	work       chan func() // a nil function makes a worker exit
-	size, busy int
-	group      sync.WaitGroup
-}
-
-func newWorkerPool() *workerPool { return &workerPool{work: make(chan func())} }
-
-// run calls f on an idle worker, or on a new one if all are busy. The owner must call markIdle when it learns that f
-// has finished.
-func (p *workerPool) run(f func()) {
-	p.busy++
-	if p.busy <= p.size {
-		p.work <- f
-		return
-	}
-	p.size++
-	p.group.Go(func() {
-		footprint.GrowStackForRequest()
-		for f != nil {
-			f()
-			f = <-p.work
-		}
-	})
-}
-
-// markIdle records that a function passed to run has finished.
-func (p *workerPool) markIdle() { p.busy-- }
-
-// stopIdle makes the idle workers exit.
-func (p *workerPool) stopIdle() {
-	for ; p.size > p.busy; p.size-- {
-		p.work <- nil
-	}
-}
-
-// close makes all workers exit, and waits for them.
-func (p *workerPool) close() {
-	close(p.work)
-	p.group.Wait()
 }
