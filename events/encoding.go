@@ -88,7 +88,7 @@ func appendData(b []byte, e Event) []byte {
 	switch {
 	case e.Data == nil, len(e.Data) == 0 && isJSON(e.ContentType):
 		return b
-	case isJSON(e.ContentType) && json.Valid(e.Data):
+	case isJSON(e.ContentType) && scan.Valid(e.Data):
 		return append(append(b, `,"data":`...), e.Data...)
 	case !isJSON(e.ContentType) && utf8.Valid(e.Data):
 		text, _ := json.Marshal(string(e.Data)) // a string always encodes

@@ -93,18 +93,19 @@ func (p *Publisher) Publish(ctx context.Context, es []Event) []Receipt {
 		drafts = p.precheck(ctx, drafts)
 	}
 	var group []*draft
-	size, writes, last := 0, 0, map[string]string{}
+	size, guards, last := 0, 0, map[string]string{}
 	flush := func() {
 		p.commitDrafts(ctx, group)
-		group, size, writes = nil, 0, 0
+		group, size, guards = nil, 0, 0
 		clear(last)
 	}
 	for _, d := range drafts {
+		// Up to MaxCommit guards, the store can send a flat transaction. A draft has no more operations than guards.
 		// The events of one request share a revision and are ordered by ID, so an ID out of order starts a new request.
-		if writes+d.numOps() > cluster.MaxCommit || size+len(d.value) > maxRequestBytes || d.path <= last[d.topic] || last[d.claimPath] != "" {
+		if guards+len(d.guards()) > cluster.MaxCommit || size+len(d.value) > maxRequestBytes || d.path <= last[d.topic] || last[d.claimPath] != "" {
 			flush()
 		}
-		group, size, writes, last[d.topic] = append(group, d), size+len(d.value), writes+d.numOps(), d.path
+		group, size, guards, last[d.topic] = append(group, d), size+len(d.value), guards+len(d.guards()), d.path
 		if d.claimPath != "" {
 			last[d.claimPath] = d.path
 		}
@@ -142,8 +143,11 @@ func (p *Publisher) commitDrafts(ctx context.Context, group []*draft) {
 		switch {
 		case err == nil:
 			var retry []*draft
-			for i, d := range group {
-				if !d.handleResult(answer.Results[i], answer.Rev) {
+			next := 0
+			for _, d := range group {
+				result := answer.Results[next]
+				next += d.numOps() // before handleResult changes the number
+				if !d.handleResult(result, answer.Rev) {
 					retry = append(retry, d)
 				}
 			}
@@ -261,12 +265,12 @@ func (d *draft) numOps() int {
 	return 1
 }
 
-// draftOps returns the operations that publish group on a lease: first the write of each event, in order, and then the
-// reservations of their ids.
+// draftOps returns the operations that publish group on a lease: the write of each event, followed by the reservation
+// of its id. The store sends the guards of neighbouring operations only once if they are equal.
 func draftOps(group []*draft, leaseID cluster.LeaseID) []cluster.Op {
-	all := make([]cluster.Op, len(group), 2*len(group))
-	for i, d := range group {
-		all[i] = cluster.Op{If: d.guards(), Path: d.path, Value: d.value, Lease: leaseID}
+	all := make([]cluster.Op, 0, 2*len(group))
+	for _, d := range group {
+		all = append(all, cluster.Op{If: d.guards(), Path: d.path, Value: d.value, Lease: leaseID})
 		if d.numOps() > 1 {
 			all = append(all, cluster.Op{If: d.guards(), Path: d.claimPath, Value: []byte(d.topic), Lease: leaseID})
 		}
@@ -297,13 +301,12 @@ func (d *draft) handleResult(result cluster.Result, rev int64) bool {
 // checkExisting examines the current values of the keys in d's guards. It reports whether d is finished, as a duplicate
 // or a conflict. Otherwise it adjusts d for the next write.
 func (d *draft) checkExisting(found []cluster.Record) bool {
-	own := Event{Topic: d.topic}
-	own.decode(d.value)
 	for _, r := range found[:min(len(found), 2)] {
 		if r.Deleted {
 			continue
 		}
-		existing := readEvent(r)
+		existing, own := readEvent(r), Event{Topic: d.topic}
+		own.decode(d.value)
 		if d.claimPath != "" && existing.Source != own.Source {
 			d.useSuffixedID()
 			return false

@@ -297,6 +297,33 @@ func TestOrderSurvivesAnIDConflict(t *testing.T) {
 	}
 }
 
+// An event that another publisher stores between the precheck and the write is a duplicate, and the rest of the request
+// is published.
+func TestDuplicateAfterThePrecheck(t *testing.T) {
+	t.Parallel()
+	const duplicate = 7
+	p := newFormatPublisher(openStore(t, etcdtest.Start(t).Endpoints()))
+	receipts := make([]Receipt, 20)
+	var group []*draft
+	for i := range receipts {
+		e := eventWithID("orders", "", fmt.Sprint(i), i)
+		d, err := newDraft(e, &receipts[i], true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		group = append(group, d)
+		if i == duplicate {
+			p.Publish(testContext(t), []Event{e})
+		}
+	}
+	p.commitDrafts(testContext(t), group)
+	for i, r := range receipts {
+		if r.Err != nil || r.ID != fmt.Sprint(i) || r.Duplicate != (i == duplicate) {
+			t.Errorf("event %d: %+v; want its own id, and only event %d as a duplicate", i, r, duplicate)
+		}
+	}
+}
+
 // The id of an event that was deleted by hand can be used again in its topic, but not in another.
 func TestADeletedEventKeepsItsID(t *testing.T) {
 	t.Parallel()

@@ -30,6 +30,11 @@ var eventsMutants = []mutant{
 		in:    "events", test: "TestAnEventIsPublishedOnce", output: `another event|want`,
 	},
 	{
+		rule: "An event is published once under its id.", broken: "an event gets the result of a reservation",
+		edits: []edit{{"events/publish.go", "next += d.numOps()", "next++"}},
+		in:    "events", test: "TestDuplicateAfterThePrecheck", output: `want its own id`,
+	},
+	{
 		rule: "No two events have one ID.", broken: "another topic's event has it too",
 		edits: []edit{{"events/publish.go", "	case string(found[2].Value) == d.topic:", "	case true:"}},
 		in:    "events", test: "TestNoTwoEventsHaveOneID", output: `event 2`,
