@@ -150,29 +150,33 @@ func TestEventsSentAheadAreRepeated(t *testing.T) {
 func TestEventsSentAheadAreRecorded(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
-	third, answer := context.WithCancel(t.Context())
+	last, answer := context.WithCancel(t.Context())
 	rec := newReceiver(t, func(_ http.ResponseWriter, q *http.Request) {
 		switch q.Header.Get("Webhook-Id") {
-		case eventID(1):
-			<-third.Done()
-		case eventID(2):
+		case eventID(1), eventID(2):
+			<-last.Done()
+		case eventID(3):
 			answer()
 		}
 	})
 	h := r.hold("w", rec.URL, aheadFields)
 	r.publish(0, 1)
 	r.awaitSettled("w", 0)
-	r.publish(1, 1)
-	r.awaitLedger("w", "the open request has an intent", func(_ map[string]string, c cursor) bool { return len(c.Flight) == 1 })
-	r.publish(2, 1)
-	<-third.Done()
+	for open := 1; open <= 2; open++ { // twice, because the timer of the run's start may cause one write
+		r.publish(open, 1)
+		r.awaitLedger("w", "each open request has an intent", func(found map[string]string, c cursor) bool {
+			return len(c.Flight) == open && len(idsIn(found, attemptsDir)) == 0
+		})
+	}
+	r.publish(3, 1)
+	<-last.Done()
 	h.stop()
 	_ = h.wait()
 	r.hold("w", rec.URL, `, "delivery": "once"`)
-	r.publish(3, 1)
-	r.awaitSettled("w", 3)
+	r.publish(4, 1)
+	r.awaitSettled("w", 4)
 	found, _ := r.ledger("w")
-	if n := rec.counts(); n[eventID(1)] != 1 || n[eventID(2)] != 1 || len(idsIn(found, doubtDir)) > 0 {
+	if n := rec.counts(); n[eventID(1)] != 1 || n[eventID(2)] != 1 || n[eventID(3)] != 1 || len(idsIn(found, doubtDir)) > 0 {
 		t.Errorf("came %v, and %v are in doubt; want each once, and no doubt", n, idsIn(found, doubtDir))
 	}
 }
