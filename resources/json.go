@@ -39,7 +39,7 @@ type Original struct {
 	Raw   []byte // valid JSON
 	Value any    // Raw, parsed
 
-	indexed bool
+	indexed bool                 // spans is complete
 	spans   map[containerID]span // where each object and list inside Value is in Raw; see findSource
 }
 

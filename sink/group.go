@@ -59,6 +59,15 @@ func (g *writeGroup) add(e *groupEntry) {
 	}
 }
 
+// remove dequeues e, unless it is being written. Otherwise each run that ends during a blocked write would leave an entry.
+func (g *writeGroup) remove(e *groupEntry) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if n := slices.Index(g.queue, e); n >= 0 {
+		g.queue = slices.Delete(g.queue, n, n+1)
+	}
+}
+
 // flush writes the queue, and runs again after groupInterval unless the queue was empty.
 func (g *writeGroup) flush() {
 	footprint.GrowStack()

@@ -22,6 +22,7 @@ const minGroupedMessages, minGroupedBytes = 1000, 1 << 20
 // loneMessage is the message that a Buffer has in a writeGroup.
 type loneMessage[T any] struct {
 	groupEntry
+	group    *writeGroup
 	element  element[T]
 	lagTimer *time.Timer
 	ended    chan struct{} // closed by finishLone; nil unless a delivery is waiting
@@ -48,7 +49,8 @@ func (b *Buffer[T]) findGroup() *writeGroup {
 
 // sendLone passes the item of e to group. The caller holds b.mu.
 func (b *Buffer[T]) sendLone(group *writeGroup, e *element[T]) {
-	l := &loneMessage[T]{groupEntry: groupEntry{ctx: b.openSendContext(), target: b.Sink.target, message: b.owner.Origin()}, element: *e}
+	l := &loneMessage[T]{group: group, element: *e}
+	l.ctx, l.target, l.message = b.openSendContext(), b.Sink.target, b.owner.Origin()
 	b.fillMessage(&l.message, &l.element)
 	l.finish = func(err error) { b.finishLone(l, err) }
 	l.lagTimer = time.AfterFunc(b.MaxWait(), func() {
@@ -98,6 +100,7 @@ func (b *Buffer[T]) awaitLone(ctx context.Context) {
 	select {
 	case <-ended:
 	case <-ctx.Done():
+		l.group.remove(&l.groupEntry)
 		b.finishLone(l, errNotTried)
 	}
 }

@@ -177,6 +177,9 @@ func TestBlockedSharedWriteIsReported(t *testing.T) {
 		if took := time.Since(began); took != closeFlushTimeout || b.dropped[resources.DropStopped] != 1 || b.last.Complete.Unix() != 1 {
 			t.Errorf("Close took %s, dropped %v, and is complete until %s; want %s, and a gap for one message", took, b.dropped, b.last.Complete, closeFlushTimeout)
 		}
+		if queued := len(b.buffer.Sink.set.stdout.group.queue); queued > 0 {
+			t.Errorf("the group keeps %d messages of a feed that has stopped, want none", queued)
+		}
 		out.expectWrites(t, "a1;")
 		a.expectStatus(t, resources.StateConnected, 1)
 	})
