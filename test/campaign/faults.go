@@ -138,8 +138,8 @@ const conservationSection = `
 ## Conservation of messages
 
 ` + "`go test -tags e2e ./test/conservation`" + ` sends numbered messages from websockets, event streams, polls and Redis to the
-sinks ` + "`http`" + `, ` + "`redis`" + `, ` + "`nats`" + `, ` + "`file`" + ` and ` + "`event`" + `, and numbered events through webhooks to their receivers. Each fault
-runs on its own cluster.
+sinks ` + "`http`" + `, ` + "`redis`" + `, ` + "`nats`" + `, ` + "`file`, `stdout`" + ` and ` + "`event`" + `, and numbered events through webhooks to their receivers.
+Each fault runs on its own cluster.
 
 | place | faults |
 | --- | --- |
