@@ -13,7 +13,9 @@ import (
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
-// pickyReceiver is an HTTP receiver that rejects the data "bad", and everything while it is broken.
+// pickyReceiver is an HTTP receiver that rejects the data "bad", and everything once it is broken. A test
+// replaces a broken receiver instead of repairing it, because a request that a stopped run has abandoned may still
+// reach the handler.
 type pickyReceiver struct {
 	field    string // for the spec
 	broken   atomic.Bool
@@ -61,7 +63,7 @@ func TestListWaitsForARejectingSink(t *testing.T) {
 	h.stop()
 	awaitList(s, "jobs", "1", "2", "3")
 
-	r.broken.Store(false)
+	r = newPickyReceiver(t)
 	s.Do("RPUSH", "jobs", "bad")
 	runList(n, s, `"key": "jobs", "count": 1`, r.field)
 	r.expect(t, "1", "2", "3")
@@ -95,7 +97,9 @@ func TestStreamWaitsForARejectingSink(t *testing.T) {
 	w.add("2-0", "b")
 	h.awaitState(resources.StateSinkBlocked)
 	h.stop()
-	r.broken.Store(false)
+
+	r = newPickyReceiver(t)
+	w.extraFields = `, "transform": "data.v"` + r.field
 	w.runStream("")
 	r.expect(t, "b")
 }
