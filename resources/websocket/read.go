@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -154,10 +155,23 @@ func (s *session) extendDeadlines(d time.Duration) {
 	}
 }
 
+// listProtocolExpressions returns the sources of the expressions that the session itself applies to each message.
+func (s *spec) listProtocolExpressions() []string {
+	sources := []string{s.Ping.Pong.String(), s.Ping.From.String()}
+	for _, c := range s.Control {
+		sources = append(sources, c.When.String())
+	}
+	if s.Resume != nil {
+		for _, capture := range s.Resume.Capture {
+			sources = append(sources, capture.String())
+		}
+	}
+	return slices.DeleteFunc(sources, func(source string) bool { return source == "" })
+}
+
 // needsParsing reports whether any expression of the spec reads the messages.
 func (s *spec) needsParsing() bool {
-	return len(s.Handshake)+len(s.Control) > 0 || s.Resume != nil || s.Reply != nil || !s.Ping.Pong.Empty() || !s.Ping.From.Empty() ||
-		s.NeedsData()
+	return len(s.Handshake) > 0 || s.Reply != nil || s.NeedsData() || len(s.listProtocolExpressions()) > 0
 }
 
 // listMembers returns the members of a message that the spec needs after the handshake, or nil for all.
@@ -165,16 +179,7 @@ func (s *spec) listMembers() []string {
 	if s.Reply != nil {
 		return nil // its templates may use any member
 	}
-	others := []string{s.Ping.Pong.String(), s.Ping.From.String()}
-	for _, c := range s.Control {
-		others = append(others, c.When.String())
-	}
-	if s.Resume != nil {
-		for _, capture := range s.Resume.Capture {
-			others = append(others, capture.String())
-		}
-	}
-	return s.ListMembers(others...)
+	return s.ListMembers(s.listProtocolExpressions()...)
 }
 
 // parseData returns the value that expressions see of a message.
