@@ -25,7 +25,7 @@ var gzipMagic = []byte{0x1f, 0x8b}
 // fails, it returns the original message and an error.
 func (s *spec) inflate(data []byte, text bool) ([]byte, bool, error) {
 	isGzip := bytes.HasPrefix(data, gzipMagic)
-	if text || s.Decompress == inflateNone || s.Decompress == inflateAuto && !(isGzip && s.needsParsing()) {
+	if text || s.Decompress == inflateNone || s.Decompress == inflateAuto && (!isGzip || !s.parses) {
 		return data, text, nil
 	}
 	var from io.Reader

@@ -46,7 +46,7 @@ func (s *session) readMessage() (received, exprEnv, error) {
 		s.logExprError(err)
 	}
 	var values exprEnv
-	if s.parses {
+	if s.spec.parses {
 		values = exprEnv{Data: s.parseData(data), Resume: s.resume.values()}
 	}
 	if s.isPong(values) {

@@ -27,7 +27,6 @@ type session struct {
 	established     bool      // the handshake is done, so sends wait for send_rate without blocking reads
 	resumed         bool      // the server was asked to resume a session
 	greeted         bool      // a message has arrived
-	parses          bool      // cached result of spec.needsParsing
 	exprErrorLogged bool      // an expression error was logged on this connection
 	sizeHint        int       // clamped size of the last message, to size the next buffer
 
@@ -54,7 +53,7 @@ type session struct {
 // newSession returns the session for a connection whose WebSocket handshake is complete.
 func (sock *socket) newSession(conn *websocket.Conn, transport *wireConn) *session {
 	now := time.Now()
-	s := &session{socket: sock, conn: conn, transport: transport, openedAt: now, heardAt: now, waitingSince: now, parses: sock.spec.needsParsing()}
+	s := &session{socket: sock, conn: conn, transport: transport, openedAt: now, heardAt: now, waitingSince: now}
 	transport.getDeadline = s.readDeadline
 	if sock.spec.Resume == nil { // with resume, oversized messages are skipped instead
 		conn.SetReadLimit(int64(sock.spec.MaxMessageSize))
@@ -137,7 +136,7 @@ func (s *session) handleMessage(m received, values exprEnv) error {
 	captured := s.resume.evaluate(values)
 	s.judgeResume(captured, len(batch.Items) > 0)
 	q, err := s.queueItems(m, &batch)
-	if err != nil || !s.parses {
+	if err != nil || !s.spec.parses {
 		return err
 	}
 	s.updatePingInterval(values)

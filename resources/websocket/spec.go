@@ -84,6 +84,7 @@ type spec struct {
 
 	Notify notice.Spec `json:"notify"`
 
+	parses  bool     // result of needsParsing
 	members []string // result of listMembers
 }
 
@@ -235,7 +236,7 @@ func readSpec(raw []byte) (*spec, error) {
 // check normalizes the spec, and validates its fields and their combinations.
 func (s *spec) check() error {
 	s.normalize()
-	s.members = s.listMembers()
+	s.parses, s.members = s.needsParsing(), s.listMembers()
 	return errors.Join(s.checkAddress(), s.Secrets.Check(), s.checkTiming(), s.checkMessages(), s.checkResume(), s.checkCodes(), s.Sink.Check())
 }
 
