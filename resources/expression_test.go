@@ -82,11 +82,11 @@ func TestExpressionsKeepSecrets(t *testing.T) {
 		`data.none[data.key]`:                 "cannot fetch the computed key from <nil> (line 1, column 10 of the expression)",
 		`data.list[data.number]`:              "index out of range (line 1, column 10 of the expression)",
 		`data[1:2]`:                           "slice failed on arguments of type map, int, int (line 1, column 5 of the expression)",
-		`int(type) > 1`:                       "int failed on arguments of type string (line 1, column 1 of the expression)",
-		`true && date(data.key) > now()`:      "date failed on arguments of type string (line 1, column 9 of the expression)",
-		`duration(type) > duration("1s")`:     "duration failed on arguments of type string (line 1, column 1 of the expression)",
-		`fromJSON(type)`:                      "fromJSON failed on arguments of type string (line 1, column 1 of the expression)",
-		`join(data.list, data.key) == ""`:     "join failed on arguments of type array, string (line 1, column 1 of the expression)",
+		`int(type) > 1`:                       "int was given text that is not a whole number; float reads fractions (line 1, column 1 of the expression)",
+		`true && date(data.key) > now()`:      "date does not know the form of the text; add a layout, as in date(text, \"02.01.2006 15:04\") (line 1, column 9 of the expression)",
+		`duration(type) > duration("1s")`:     "duration can't read the text that it was given (line 1, column 1 of the expression)",
+		`fromJSON(type)`:                      "fromJSON can't read the text that it was given (line 1, column 1 of the expression)",
+		`join(data.list, data.key) == ""`:     "join failed on arguments of type array, string; check the type of the list's elements (line 1, column 1 of the expression)",
 		`data.key matches "T" ? data.key : 1`: "invalid operation: bool(string)",
 	} {
 		_, err := compile[bool](t, text).Eval(values)

@@ -23,9 +23,10 @@ const (
 	maxSteps      = 1_000_000
 	maxRegexpSize = 10_000 // total instructions of an expression's compiled regular expressions
 
-	elementCost  = 64       // cost of one list or map element; also the bytes per step
-	timeZoneCost = 64 << 10 // cost of loading a time zone or comparing two
-	writeFactor  = 4        // producing text costs four times as much as reading it
+	elementCost  = 64               // cost of one list or map element; also the bytes per step
+	timeZoneCost = 64 << 10         // cost of loading a time zone or comparing two
+	dateCost     = 16 * elementCost // cost of trying the forms of a date
+	writeFactor  = 4                // producing text costs four times as much as reading it
 )
 
 // ErrTooManySteps is the error of an evaluation that exceeds the step limit.
@@ -150,7 +151,7 @@ func chargeBuiltin(node *ast.Node, n *ast.BuiltinNode) {
 	f := builtin.Builtins[builtin.Index[n.Name]]
 	switch {
 	case !f.Predicate:
-		replaceWithCall(node, meterFunc(n.Name, withExactNumbers(n.Name, builtinFunc(f))), n.Arguments...)
+		replaceWithCall(node, meterFunc(n.Name, adaptBuiltin(f)), n.Arguments...)
 	case len(n.Arguments) == 1: // sum and count loop even without a predicate
 		charge(&n.Arguments[0], shallowCost)
 		if n.Name == "sum" {
@@ -367,10 +368,24 @@ func isResultTooLarge(result, input any) bool {
 		return false
 	}
 	limit := maxCost
-	for _, field := range reflect.ValueOf(input).Fields() {
-		limit += deepCostUpTo(math.MaxInt, field.Interface())
+	for _, field := range reflect.VisibleFields(reflect.TypeOf(input)) {
+		if field.IsExported() {
+			limit += deepCostUpTo(math.MaxInt, reflect.ValueOf(input).FieldByIndex(field.Index).Interface())
+		}
 	}
 	return deepCostUpTo(limit, result) > limit
+}
+
+// adaptBuiltin returns a built-in function with this package's corrections.
+func adaptBuiltin(f *builtin.Function) func(...any) (any, error) {
+	exact := withExactNumbers(f.Name, builtinFunc(f))
+	switch f.Name {
+	case "date":
+		return withKnownZones(exact)
+	case "max", "min":
+		return withTimesAndText(f.Name, exact)
+	}
+	return exact
 }
 
 // builtinFunc returns a built-in function with one signature, whichever of the library's three it implements.
@@ -396,11 +411,7 @@ func meterFunc(name string, f func(...any) (any, error)) meteredFunc {
 		}
 		defer func() {
 			if recover() != nil || err != nil {
-				kinds := make([]string, len(args))
-				for i, arg := range args {
-					kinds[i] = fmt.Sprint(builtin.Type(arg))
-				}
-				result, took, err = nil, 0, fmt.Errorf("%s failed on arguments of type %s", name, strings.Join(kinds, ", "))
+				result, took, err = nil, 0, explainCallError(name, args, err)
 			}
 		}()
 		result, err = f(args...)
@@ -447,7 +458,11 @@ func callCost(name string, args []any) int {
 	case "timezone":
 		sum += timeZoneCost
 	case "date":
-		sum += 16*elementCost + len(args)/3*timeZoneCost // date tries many formats; a third argument names a time zone
+		sum += dateCost + len(args)/3*timeZoneCost // a third argument names a time zone
+	case "max", "min":
+		if stepsFor(sum) <= maxSteps {
+			sum += rankCost(args)
+		}
 	}
 	return sum
 }

@@ -1,0 +1,59 @@
+package expr
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+)
+
+type dataEnv struct {
+	Data any `expr:"data"`
+}
+
+// outerEnv embeds an unexported environment, as those of the kinds do.
+type outerEnv struct {
+	dataEnv
+	Next any `expr:"next"`
+}
+
+// describeResult returns the result of an expression as text, or its error.
+func describeResult(source string, data any) string {
+	p, err := Compile[outerEnv](source, reflect.Interface)
+	if err != nil {
+		return err.Error()
+	}
+	value, err := p.Run(outerEnv{dataEnv: dataEnv{data}})
+	if err != nil {
+		return err.Error()
+	}
+	return fmt.Sprint(value)
+}
+
+func TestLargeInputMayBeTheResult(t *testing.T) {
+	large := strings.Repeat("a", 17<<20)
+	if got := describeResult("data", large); got != large {
+		t.Errorf("got %.100s; want the input", got)
+	}
+}
+
+func TestHintsNameTheRemedy(t *testing.T) {
+	for source, want := range map[string]string{
+		`time.Unix()`:         "unknown name time; this field has data, next, and now() is the present time (",
+		`secret.key`:          "unknown name secret; this field has data, next (",
+		`price`:               "did you mean data.price?",
+		`API_TOKEN`:           `an environment variable is read with {"from_env": "NAME"}`,
+		`data.a != null`:      "did you mean nil?",
+		`hmac_sha265("", "")`: "there is no such function, but there is hmac_sha256",
+		`now.Unix()`:          "did you mean now()?",
+		`lower(data.missing)`: "lower was given nil",
+		`date(data.n)`:        `for Unix seconds write date("1970-01-01") + duration(string(n) + "s")`,
+		`max(now(), now())`:   "as in max([a, b])",
+
+		`date("1970-01-01") + duration(string(data.n) + "s")`: "2026-12-01 10:00:00 +0000 UTC",
+	} {
+		if got := describeResult(source, map[string]any{"n": 1796119200}); !strings.Contains(got, want) {
+			t.Errorf("%s: got %s; want %s", source, got, want)
+		}
+	}
+}
