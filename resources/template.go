@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 )
 
@@ -26,6 +27,7 @@ type segment[E any] struct {
 	expression *Expression[E, any]
 	secret     string
 	mode       fillMode
+	isWhole    bool // the segment is a whole value, in which a time needs no quotes
 }
 
 // fillMode is how the value of a placeholder is encoded.
@@ -116,6 +118,7 @@ func (t *Template[E]) parseJSONString(literal []byte, typed bool) error {
 		if p.expression == nil && p.secret == "" {
 			p.text = escapeJSONString(p.text)
 		}
+		p.isWhole = len(inner) == 1
 		t.add(p)
 	}
 	t.add(segment[E]{text: `"`})
@@ -216,7 +219,11 @@ func (t Template[E]) Check(field string, secrets map[string]Secret) error {
 
 // missingSecret returns the spec error for a placeholder that names an undefined secret.
 func missingSecret(field, placeholder string) error {
-	return Wrong(field, fmt.Sprintf(`uses %s, which is not in "secrets"; add it there, such as {"from_env": "NAME"}`, placeholder))
+	list := "secrets"
+	if strings.HasPrefix(field, "auth.") { // a login has its own
+		list = "auth.secrets"
+	}
+	return Wrong(field, fmt.Sprintf(`uses %s, which is not in %q; add it there, such as {"from_env": "NAME"}`, placeholder, list))
 }
 
 // Uses reports whether any placeholder refers to the given field of E.
@@ -256,6 +263,17 @@ func (t Template[E]) Fill(values E, secrets map[string]Secret) (string, error) {
 	return b.String(), nil
 }
 
+// FillValue is Fill for the value of a query parameter. If that is a single placeholder, nil is empty and a time has no
+// quotes.
+func (t Template[E]) FillValue(values E, secrets map[string]Secret) (string, error) {
+	if len(t) != 1 {
+		return t.Fill(values, secrets)
+	}
+	only := t[0]
+	only.isWhole = true
+	return only.fill(values, secrets)
+}
+
 // fill renders one segment according to its mode.
 func (s segment[E]) fill(values E, secrets map[string]Secret) (string, error) {
 	var value any
@@ -272,9 +290,12 @@ func (s segment[E]) fill(values E, secrets map[string]Secret) (string, error) {
 	default:
 		return s.text, nil
 	}
+	if at, isTime := value.(time.Time); isTime && s.isWhole {
+		value = at.Format(time.RFC3339Nano)
+	}
 	text, isText := value.(string)
 	switch {
-	case isText && s.mode == fillRaw:
+	case s.mode == fillRaw && (isText || value == nil && s.isWhole):
 		return text, nil
 	case isText && s.mode == fillInString:
 		return escapeJSONString(text), nil
@@ -343,16 +364,19 @@ func (t Template[E]) FillHeader(values E) (string, error) {
 }
 
 // FillForm is Fill for a URL-encoded form: it escapes the values of fields, unless they are escaped already. A
-// placeholder that doesn't follow "name=" may stand for whole fields, and is filled in unchanged.
+// placeholder that doesn't follow "name=" may stand for whole fields, and is filled in unchanged. So is an expression
+// that begins another field with a "&" of its own, as in a=1${cursor == "" ? "" : "&b=" + cursor}.
 func (t Template[E]) FillForm(values E, secrets map[string]Secret) (string, error) {
 	form := ""
 	for _, p := range t {
+		p.isWhole = strings.HasSuffix(form, "=")
 		text, err := p.fill(values, secrets)
 		if err != nil {
 			return "", err
 		}
 		inValue := strings.LastIndexByte(form, '=') > strings.LastIndexByte(form, '&')
-		if (p.expression != nil || p.secret != "") && inValue && !isFormEscaped(text) {
+		addsField := !p.isWhole && p.expression != nil && strings.HasPrefix(text, "&") && strings.Contains(p.expression.String(), "&")
+		if (p.expression != nil || p.secret != "") && !addsField && inValue && !isFormEscaped(text) {
 			text = url.QueryEscape(text)
 		}
 		form += text

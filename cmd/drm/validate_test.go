@@ -90,7 +90,7 @@ func TestValidate(t *testing.T) {
 		"websocket/h.json": {"missing", "no such file"},
 		"websocket/l.json": {"\xff\xfe{\x00}\x00", ":1:1: url is missing"},
 		"websocket/m.json": {"{\"x\\u001b[32m\\nb.json: ok\\n\": 1, \"url\": \"wss://a.example\"}", `:1:2: x\u001b[32m\u000ab.json: ok\u000a is not a known field`},
-		"websocket/n.json": {`{"url": "wss://a.example", "headers": {"A": "Bearer ${TOKEN}"}}`, ":1:45: headers.A has a ${…} placeholder, which is not expanded in this field"},
+		"websocket/n.json": {`{"url": "wss://a.example", "headers": {"A": "Bearer ${TOKEN}"}}`, ":1:45: headers.A has a ${…} placeholder that nothing fills in: in ${TOKEN}: unknown name TOKEN; text needs quotes, and an environment variable is read with"},
 		"webhook-o.json":   {`{"url": "https://a.example", "topics": ["a", "or ders"]}`, "topics[1] is not the name of a topic"},
 		"http_poll/p.json": {`{"url": "https://a.example/in ", "headers": {"A": "b\nc"}}`, "headers.A contains a line break"},
 	} {

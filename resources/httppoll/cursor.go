@@ -33,7 +33,7 @@ func (s *spec) extractCursor(p *page) (string, error) {
 	case err != nil && !p.blank:
 		return "", fmt.Errorf("evaluate cursor.extract: %w", err)
 	case !ok:
-		return "", errors.New("evaluate cursor.extract: the result is neither text nor a number")
+		return "", pipeline.RejectResult("cursor.extract", value)
 	case len(cursor) > maxCursor:
 		return "", fmt.Errorf("evaluate cursor.extract: the cursor has %d bytes; the limit is %d", len(cursor), maxCursor)
 	case cursor != "":

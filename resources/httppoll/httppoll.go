@@ -25,8 +25,9 @@
 //     the sink gets a gap event if the server cannot be expected to resume (stream.go).
 //
 // Package pull schedules and sends the requests, and package pipeline delivers the messages. In this package, a round
-// is one poll (poll.go), a pager walks through the pages (pagination.go), a page is a parsed response (page.go), the
-// dedupeWindow remembers delivered items (dedupe.go), and the record is the stored state (record.go).
+// is one poll (poll.go), a pager walks through the pages (pagination.go) and builds their requests (request.go), a page
+// is a parsed response (page.go), the dedupeWindow remembers delivered items (dedupe.go), and the record is the stored
+// state (record.go).
 package httppoll
 
 import (

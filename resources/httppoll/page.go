@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
@@ -23,6 +24,7 @@ type pageEnv struct {
 	Headers map[string]string `expr:"headers"` // names in lower case
 	Page    int               `expr:"page"`    // 1-based
 	Cursor  string            `expr:"cursor"`  // the cursor after the previous page
+	Time    time.Time         `expr:"time"`    // of the first page's request, so that a time window ends no later than any page's
 }
 
 // idEnv is the environment of the expression "id", which computes an item's id.
@@ -71,9 +73,9 @@ func (s *spec) newPage(a *pull.Answer) *page {
 }
 
 // parsePage parses a response. It fails if the body is malformed, or if the expression "error" finds an error in it.
-func (s *spec) parsePage(a *pull.Answer, number int, cursor string) (*page, error) {
+func (s *spec) parsePage(a *pull.Answer, number int, cursor string, requestedAt time.Time) (*page, error) {
 	p := s.newPage(a)
-	p.Page, p.Cursor = number, cursor
+	p.Page, p.Cursor, p.Time = number, cursor, requestedAt
 	if !s.needsParsedBody() && s.Format == formatJSON {
 		return p, nil
 	}

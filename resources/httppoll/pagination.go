@@ -3,17 +3,16 @@ package httppoll
 import (
 	"cmp"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/feed/placeholder"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/resources/pull"
@@ -46,11 +45,7 @@ func (p *page) fingerprint() string {
 
 // readPages begins or continues a pass. The messages of the last page are left for the caller to deliver.
 func (r *round) readPages() error {
-	address, err := r.loop.Address()
-	if err != nil {
-		return err
-	}
-	w, err := r.spec.newPager(address, r.record.Cursor, r.startedAt)
+	w, err := r.spec.newPager(r.record.Cursor, r.startedAt, r.feed.Tokens.Secrets)
 	if err != nil {
 		return err
 	}
@@ -81,7 +76,7 @@ func (r *round) readPages() error {
 
 // fetchPage requests the current page of w. The page is nil if the response was a 304, a stream or a repeat.
 func (r *round) fetchPage(w *pager) (*page, error) {
-	a, err := r.request(w.current)
+	a, err := r.request(w)
 	if err := r.spec.checkCursor(a, err); err != nil {
 		return nil, err
 	}
@@ -95,7 +90,7 @@ func (r *round) fetchPage(w *pager) (*page, error) {
 	if r.isRepeat(a) {
 		return nil, nil
 	}
-	p, err := r.spec.parsePage(a, w.number, w.cursor)
+	p, err := r.spec.parsePage(a, w.number, w.cursor, w.first.values.Time)
 	if err != nil {
 		return nil, r.spec.wrapTrouble(a, err)
 	}
@@ -159,139 +154,33 @@ func (r *round) processPage(p *page, w *pager) (more bool, err error) {
 	return false, nil
 }
 
-// pageRequest is the URL and body of the request for one page.
-type pageRequest struct {
-	url  *url.URL
-	body []byte
-}
-
-// buildRequest renders the spec's query and body templates into a request for u. A parameter that renders empty is
-// omitted.
-func (s *spec) buildRequest(u *url.URL, values requestEnv) (pageRequest, error) {
-	q := pageRequest{url: u}
-	for _, name := range slices.Sorted(maps.Keys(s.Query)) {
-		value, err := s.Query[name].Fill(values, s.Secrets)
-		if err != nil {
-			return pageRequest{}, fmt.Errorf("query.%s: %w", name, err)
-		}
-		if value != "" {
-			q.url = withQueryParam(q.url, name, value)
-		}
-	}
-	var err error
-	q.body, err = s.fillBody(values)
-	return q, err
-}
-
-// fillBody returns the request body with its placeholders filled in.
-func (s *spec) fillBody(values requestEnv) ([]byte, error) {
-	if s.Body.template == nil {
-		return []byte(s.Body.text), nil
-	}
-	text, err := s.Body.template.Fill(values, s.Secrets)
-	if err != nil {
-		return nil, fmt.Errorf("body: %w", err)
-	}
-	return []byte(text), nil
-}
-
-// withParam returns q with one parameter set. If the body is a JSON object, the parameter is set as a member; a.b means
-// member b of a. If the body did not have that member, the parameter is also set in the URL, because no standard
-// defines where servers expect it.
-func (s *spec) withParam(q pageRequest, name string, value any) pageRequest {
-	body, had := setMember(q.body, strings.Split(name, "."), value)
-	q.body = body
-	if !had {
-		valueText, _ := pipeline.FormatScalar(value)
-		q.url = withQueryParam(q.url, name, valueText)
-	}
-	return q
-}
-
-// setMember sets the member at path in a JSON object, and reports whether the member existed. It returns any other body
-// unchanged.
-func setMember(body []byte, path []string, value any) (changed []byte, had bool) {
-	var members map[string]json.RawMessage
-	if json.Unmarshal(body, &members) != nil || members == nil {
-		return body, false
-	}
-	inner, exists := members[path[0]]
-	var err error
-	if len(path) > 1 {
-		if !exists {
-			return body, false
-		}
-		members[path[0]], had = setMember(inner, path[1:], value)
-		if !had {
-			return body, false
-		}
-	} else {
-		members[path[0]], err = resources.EncodeJSON(value)
-		if err != nil {
-			return body, false
-		}
-	}
-	if changed, err = resources.EncodeJSON(members); err != nil {
-		return body, false
-	}
-	return changed, had || exists
-}
-
-// withQueryParam returns a copy of u with one query parameter set. The other parameters keep their exact text, because
-// servers differ in how they parse a query.
-func withQueryParam(u *url.URL, name, value string) *url.URL {
-	others := slices.DeleteFunc(strings.Split(u.RawQuery, "&"), func(part string) bool {
-		key, _, _ := strings.Cut(part, "=")
-		key, err := url.QueryUnescape(key)
-		return part == "" || err == nil && key == name
-	})
-	to := *u
-	to.RawQuery = strings.Join(append(others, url.QueryEscape(name)+"="+url.QueryEscape(value)), "&")
-	return &to
-}
-
 // maxVisited bounds the pages that a pass remembers in order to detect a cycle.
 const maxVisited = 100_000
 
 // pager tracks the position of a pass through the pages.
 type pager struct {
-	spec    *spec
-	address *url.URL   // the spec's URL, with its secrets filled in
-	values  requestEnv // the template values for the first page
-	first   pageRequest
+	spec   *spec
+	hidden *secrets.Set
+	first  pageRequest
 
 	current    pageRequest
 	number     int               // of the current page
 	cursor     string            // the cursor after the pages before the current one
 	limit      int               // the last page of this poll
-	visited    map[uint64]int    // page numbers by pageRequest.hash
+	visited    map[uint64]int    // page numbers by hashRequest
 	prevSum    [sha256.Size]byte // hash of the previous page's body
 	stopReason error             // why the last page cannot be reached
 }
 
 // newPager returns a pager at the first page. The error is a *pull.Trouble.
-func (s *spec) newPager(address, cursor string, began time.Time) (w *pager, err error) {
-	w = &pager{spec: s, values: requestEnv{Cursor: cursor, Page: 1, Time: began}, number: 1, cursor: cursor}
-	w.address, err = url.Parse(address)
+func (s *spec) newPager(cursor string, began time.Time, hidden *secrets.Set) (w *pager, err error) {
+	w = &pager{spec: s, hidden: hidden, number: 1, cursor: cursor}
+	w.first, err = w.buildRequest(requestEnv{Common: placeholder.Common{Time: began}, Cursor: cursor, Page: 1})
 	if err != nil {
-		err = errors.New("parse url: malformed URL") // Check rejects such a URL
-	} else {
-		w.first, err = w.buildRequest(w.values)
+		return nil, &pull.Trouble{State: resources.StateBackingOff, Err: fmt.Errorf("poll: %w", err)}
 	}
-	if err != nil {
-		return nil, &pull.Trouble{State: resources.StateBackingOff, Err: err}
-	}
-	w.current, w.visited = w.first, map[uint64]int{w.first.hash(): 1}
+	w.current, w.visited = w.first, map[uint64]int{w.hashRequest(&w.first): 1}
 	return w, nil
-}
-
-// buildRequest returns the request for values, including the cursor parameter.
-func (pg *pager) buildRequest(values requestEnv) (pageRequest, error) {
-	q, err := pg.spec.buildRequest(pg.address, values)
-	if err == nil && pg.spec.Cursor.Param != "" && values.Cursor != "" {
-		q = pg.spec.withParam(q, pg.spec.Cursor.Param, values.Cursor)
-	}
-	return q, err
 }
 
 // advance moves past the current page p, and reports whether there is another page to request.
@@ -304,11 +193,11 @@ func (pg *pager) advance(p *page) (more bool, err error) {
 	if err != nil || to == nil {
 		return false, err
 	}
-	seenAt := pg.visited[to.hash()]
+	seenAt := pg.visited[pg.hashRequest(to)]
 	// Page numbers never form a cycle, so a server that ignores them is detected by a repeated body.
 	isRepeat := pg.spec.Pagination.Type == pagesPage && p.Page > 1 && p.sum == pg.prevSum
 	switch {
-	case !post.SameOrigin(to.url, pg.address):
+	case !post.SameOrigin(to.url, pg.first.url):
 		pg.stopReason = fmt.Errorf("page %d leads to another origin, %s://%s, where no credentials are sent; the pages there were not read", p.Page, to.url.Scheme, to.url.Host)
 	case seenAt == p.Page && len(p.Items) == 0 && p.sum != pg.prevSum: // some lists end with an empty page that repeats its token
 	case seenAt > 0 && seenAt <= p.Page, isRepeat:
@@ -318,14 +207,20 @@ func (pg *pager) advance(p *page) (more bool, err error) {
 			clear(pg.visited)
 		}
 		pg.current, pg.number, pg.prevSum = *to, p.Page+1, p.sum
-		pg.visited[to.hash()] = pg.number
+		pg.visited[pg.hashRequest(to)] = pg.number
 		return true, nil
 	}
 	return false, nil
 }
 
-// hash returns a hash of the URL and body, for detecting cycles.
-func (r pageRequest) hash() uint64 { return hashKey(r.url.String() + "\n" + string(r.body)) }
+// hashRequest returns a hash of whatever selects the page of q, for detecting cycles. A signature may differ each time.
+func (pg *pager) hashRequest(q *pageRequest) uint64 {
+	if s := pg.spec; q.values.Next != nil && (s.isSigned || s.Headers.Uses("next") || s.Headers.Uses("page")) {
+		token, _ := pipeline.FormatScalar(q.values.Next)
+		return hashKey(token)
+	}
+	return hashKey(q.url.String() + "\n" + string(q.body))
+}
 
 // nextRequest returns the request for the page after p, or nil if p is the last page.
 func (pg *pager) nextRequest(a *pull.Answer, p *page) (*pageRequest, error) {
@@ -343,7 +238,7 @@ func (pg *pager) nextRequest(a *pull.Answer, p *page) (*pageRequest, error) {
 	nextText, ok := pipeline.FormatScalar(value)
 	hasMore, isBool := value.(bool)
 	if !ok && !isBool || hasMore && pages.Type != pagesPage {
-		return nil, errors.New("evaluate pagination.next: the result is neither text nor a number")
+		return nil, pipeline.RejectResult("pagination.next", value)
 	}
 	switch {
 	case pages.Type == pagesLink:
@@ -359,20 +254,6 @@ func (pg *pager) nextRequest(a *pull.Answer, p *page) (*pageRequest, error) {
 	return pg.requestForToken(strconv.Itoa(pg.first.findNumber(pages.Param)+p.Page), p)
 }
 
-// findNumber returns the page number that a parameter has in the URL or the body; 1 if it has none.
-func (r pageRequest) findNumber(param string) int {
-	member := resources.ParseData(r.body)
-	for name := range strings.SplitSeq(param, ".") {
-		members, _ := member.(map[string]any)
-		member = members[name]
-	}
-	inBody, _ := pipeline.FormatScalar(member)
-	if number, err := strconv.Atoi(cmp.Or(r.url.Query().Get(param), inBody)); err == nil {
-		return number
-	}
-	return 1
-}
-
 // requestForLink returns the request for a link relative to the response a, or nil if link is empty.
 func (pg *pager) requestForLink(a *pull.Answer, link string) (*pageRequest, error) {
 	if link == "" {
@@ -386,19 +267,16 @@ func (pg *pager) requestForLink(a *pull.Answer, link string) (*pageRequest, erro
 	if to.Scheme == "http" && to.Host == pg.first.url.Host {
 		to.Scheme = pg.first.url.Scheme // a server behind a TLS-terminating proxy does not know that clients use https
 	}
-	return &pageRequest{to, pg.first.body}, nil
+	return &pageRequest{url: to, body: pg.first.body, values: pg.first.values, isLink: true}, nil
 }
 
 // requestForToken returns the request for the page after prev, which a token or a page number identifies.
 func (pg *pager) requestForToken(token any, prev *page) (*pageRequest, error) {
-	values := pg.values // all pages of a pass use the same cursor
+	values := pg.first.values // all pages of a pass use the same cursor
 	values.Next, values.Page = token, prev.Page+1
 	q, err := pg.buildRequest(values)
 	if err != nil {
 		return nil, err
-	}
-	if pg.spec.Pagination.Param != "" {
-		q = pg.spec.withParam(q, pg.spec.Pagination.Param, token)
 	}
 	return &q, nil
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -123,10 +122,11 @@ func (s *spec) cursorOrigin() string {
 // setRequest records the first request of a poll, and clears the state that belongs to a different request. A changed
 // cursor invalidates the validators, but not the hashes that detect changed content.
 func (r *record) setRequest(s *spec, q pageRequest) {
-	now, subject := s.hashPollSettings(q.url.String()), s.hashPollSettings(s.URL)
-	if unfilled, err := s.buildRequest(&url.URL{}, requestEnv{}); err == nil && len(s.Query) > 0 {
-		subject = s.hashPollSettings(s.URL + unfilled.url.RawQuery)
+	asked := q.url.String()
+	if s.Headers.Uses("cursor") {
+		asked += "\n" + r.Cursor
 	}
+	now, subject := s.hashPollSettings(asked), s.hashPollSettings(s.writtenURL+s.describeQuery())
 	if r.Asked != now {
 		if r.Subject != subject && r.Stream.Request == "" { // otherwise newStream decides
 			r.EventID = ""

@@ -1,17 +1,14 @@
 package httppoll
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/notice"
+	"github.com/drm-cluster/drm/internal/feed/placeholder"
 	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
@@ -41,7 +38,8 @@ type spec struct {
 
 	resources.Shape[messageEnv]
 
-	Body requestBody `json:"body"` // for a POST
+	Headers placeholder.Headers[requestEnv] `json:"headers"`
+	Body    requestBody                     `json:"body"` // for a POST
 	// query parameters to add to the URL
 	Query  map[string]resources.Template[requestEnv] `json:"query"`
 	Format string                                    `json:"format" oneof:"json jsonl xml"` // how the body is parsed
@@ -61,6 +59,10 @@ type spec struct {
 	SkipExisting bool        `json:"skip_existing"` // the first poll delivers nothing
 	EmitGaps     bool        `json:"emit_gaps"`
 	Notify       notice.Spec `json:"notify"`
+
+	writtenURL  string   // URL is its outline
+	urlTemplate template // nil if the URL has no expressions
+	isSigned    bool     // each request needs a time of its own
 }
 
 // dedupeSpec configures how many delivered items are remembered, and for how long.
@@ -87,36 +89,6 @@ type cursorSpec struct {
 	InvalidWhen resources.Expression[responseEnv, bool] `json:"invalid_when"`
 }
 
-// requestBody is the "body" field: a string, or a JSON object or list.
-type requestBody struct {
-	text     string
-	template resources.Template[requestEnv] // nil if text has no placeholders
-}
-
-// UnmarshalJSON decodes a string, an object or a list.
-func (b *requestBody) UnmarshalJSON(raw []byte) error {
-	var template resources.Template[requestEnv]
-	if err := template.UnmarshalJSON(raw); err != nil {
-		return err
-	}
-	var compact bytes.Buffer
-	if json.Unmarshal(raw, &b.text) != nil && json.Compact(&compact, raw) == nil {
-		b.text = compact.String()
-	}
-	if strings.Contains(b.text, "${") {
-		b.template = template
-	}
-	return nil
-}
-
-// requestEnv is the environment of the placeholders in query and body.
-type requestEnv struct {
-	Cursor string    `expr:"cursor"` // the value that cursor.param would send
-	Next   any       `expr:"next"`   // the result of pagination.next for this page; nil on the first
-	Page   int       `expr:"page"`
-	Time   time.Time `expr:"time"` // when the pass started; the same for all its pages
-}
-
 // defaults returns a spec with the defaults of omitted fields.
 func defaults() spec {
 	return spec{
@@ -133,32 +105,7 @@ func defaults() spec {
 // readSpec decodes and validates a spec.
 func readSpec(raw []byte) (*spec, error) {
 	s := defaults()
-	return &s, resources.Decode(raw, &s, s.checkBody, s.Spec.Check, s.checkQuery, s.checkStream, s.Notify.Check, s.check)
-}
-
-// checkBody validates the secrets that the body uses, and copies its text to the embedded pull.Spec.
-func (s *spec) checkBody() error {
-	s.Spec.Body = s.Body.text
-	return s.Body.template.Check("body", s.Secrets)
-}
-
-// checkQuery validates the secrets that the query templates use.
-func (s *spec) checkQuery() error {
-	var errs []error
-	for _, name := range slices.Sorted(maps.Keys(s.Query)) {
-		errs = append(errs, s.Query[name].Check("query."+name, s.Secrets))
-	}
-	return errors.Join(errs...)
-}
-
-// usesPlaceholder reports whether a placeholder in query or body refers to the given field of requestEnv.
-func (s *spec) usesPlaceholder(name string) bool {
-	for _, value := range s.Query {
-		if value.Uses(name) {
-			return true
-		}
-	}
-	return s.Body.template.Uses(name)
+	return &s, resources.Decode(raw, &s, s.checkRequest, s.checkStream, s.Notify.Check, s.check)
 }
 
 // check validates the sink and the combinations of fields.
@@ -183,7 +130,7 @@ func (s *spec) check() error {
 			`is missing; set an expression that returns the next page's token, such as "data.next"`),
 		resources.WrongIf(pages == pagesPage && noNext && !items && s.Items.Empty(), "pagination.next",
 			`is missing, and so is items: one of them is needed to detect the last page`),
-		resources.WrongIf((s.Cursor.Param == "" && !s.usesPlaceholder("cursor")) != s.Cursor.Extract.Empty(), "cursor", "needs both param (or ${cursor} in query or body) and extract, or neither"),
+		resources.WrongIf((s.Cursor.Param == "" && !s.usesPlaceholder("cursor")) != s.Cursor.Extract.Empty(), "cursor", "needs both param (or ${cursor} in url, query, headers or body) and extract, or neither"),
 		resources.WrongIf(s.Cursor.Extract.Empty() && s.Cursor.Initial != "", "cursor.initial", "is given without cursor.extract"),
 	)
 }

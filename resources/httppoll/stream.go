@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"net/http"
-	"net/url"
 	"sync"
 	"time"
 
@@ -27,11 +26,7 @@ type streamRecord struct {
 
 // hashRequest identifies the stream that a spec requests. Edits of other fields keep the stream's position.
 func (s *spec) hashRequest() string {
-	query := ""
-	if q, err := s.buildRequest(&url.URL{}, requestEnv{}); err == nil {
-		query = q.url.RawQuery
-	}
-	return shortHash(s.URL, query, s.Method, s.Body.text)
+	return shortHash(s.writtenURL, s.describeQuery(), s.Method, s.Body.text)
 }
 
 // checkStreamFields returns an error if the spec has fields that can't apply to a stream.
@@ -69,13 +64,14 @@ func (p *poller) newStream(c cluster.Claim) *stream.Stream {
 	return s
 }
 
-// request makes a request. If the response is a stream, it delivers the events until the stream ends.
-func (r *round) request(q pageRequest) (*pull.Answer, error) {
+// request requests the current page of w. If the response is a stream, it delivers the events until the stream ends.
+func (r *round) request(w *pager) (*pull.Answer, error) {
 	sameRequest := r.record.Subject == r.poller.record.Subject
 	r.stream.Finite = r.stream.Finite && sameRequest || r.spec.checkStreamFields() != nil
-	c := &connection{round: r, url: q.url}
+	c := &connection{round: r, pager: w}
 	a, err := r.loop.Ask(r.ctx, pull.Question{
-		URL: q.url.String(), Body: q.body, Validators: r.record.Validators, Events: c.deliverEvents, LastID: stream.UsableID(r.record.EventID),
+		URL: w.current.url.String(), Body: w.current.body, Prepare: w.prepareRequest,
+		Validators: r.record.Validators, Events: c.deliverEvents, LastID: stream.UsableID(r.record.EventID),
 	})
 	if err == nil && !a.Streamed {
 		r.record.Stream, r.stream.Gap = streamRecord{}, nil
@@ -87,7 +83,7 @@ func (r *round) request(q pageRequest) (*pull.Answer, error) {
 // connection delivers the events of one response.
 type connection struct {
 	*round
-	url          *url.URL
+	pager        *pager
 	identifier   *stream.Identifier // nil until the stream is open
 	excused      *resources.Gap     // the gap that the server should fill; reported if the ids show that it did not
 	hasPassed    bool               // an event has had no problem with id or cursor.extract
@@ -154,7 +150,7 @@ func (c *connection) queueEvent(e pull.Event) error {
 	if jumped || id != "" {
 		c.stream.Gap = nil
 	}
-	a := &pull.Answer{URL: c.url, Status: http.StatusOK, Body: e.Data}
+	a := &pull.Answer{URL: c.pager.current.url, Status: http.StatusOK, Body: e.Data}
 	if err := c.spec.checkCursor(a, nil); err != nil {
 		return err
 	}
@@ -206,7 +202,7 @@ func (c *connection) evaluateIDs(p *page) []string {
 func (c *connection) parseEvent(a *pull.Answer, e pull.Event) (p *page, value any, err error) {
 	s := c.spec
 	p = &page{source: a, body: e.Data, Event: e.Name, eventID: e.ID}
-	p.Status, p.Page, p.Cursor = a.Status, 1, c.record.Cursor
+	p.Status, p.Page, p.Cursor, p.Time = a.Status, 1, c.record.Cursor, c.pager.first.values.Time
 	switch {
 	case !s.needsParsedBody():
 		return p, nil, nil

@@ -18,6 +18,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
+	"github.com/drm-cluster/drm/internal/feed/placeholder"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -28,20 +29,20 @@ type login struct {
 	Type    string                                      `json:"type"`
 	URL     string                                      `json:"url" holes:"filled"`
 	Secrets resources.Secrets                           `json:"secrets"`
-	Headers resources.Headers                           `json:"headers"`
+	Headers placeholder.Headers[loginEnv]               `json:"headers"`
 	Body    resources.Template[loginEnv]                `json:"body"`  // JSON, or a form
 	Token   resources.Expression[loginResponseEnv, any] `json:"token"` // extracts the credential from the response
 	Header  string                                      `json:"header"`
 	Prefix  string                                      `json:"prefix"` // text before the credential in the header
 	Life    cluster.Duration                            `json:"lifetime" min:"1s" max:"8760h"`
 
-	hasLifetime bool // the spec sets Life
+	hasLifetime  bool                         // the spec sets Life
+	urlTemplate  resources.Template[loginEnv] // nil if the URL has no expressions; otherwise URL is its outline
+	fixedHeaders resources.Headers            // set by pinSecrets
 }
 
-// loginEnv is the environment of the placeholders in a login's body.
-type loginEnv struct {
-	Time time.Time `expr:"time"`
-}
+// loginEnv is the environment of a login's placeholders.
+type loginEnv = placeholder.Common
 
 // loginResponseEnv is the environment of a login's token expression.
 type loginResponseEnv struct {
@@ -54,14 +55,21 @@ func defaultLogin() *login {
 	return &login{Header: "Authorization", Prefix: "Bearer ", Life: cluster.Duration(time.Hour)}
 }
 
-// check validates the login settings.
+// check compiles the URL, and validates the login settings.
 func (l *login) check(n *resources.Network) error {
-	at := Endpoint{URL: l.URL, Secrets: l.Secrets}
+	outline, t, err := placeholder.ParseURL[loginEnv]("auth.url", l.URL, l.Secrets)
+	if t != nil {
+		l.URL, l.urlTemplate = outline, t
+	}
+	if err == nil {
+		err = (&Endpoint{Secrets: l.Secrets}).CheckURL(n, "auth.url", l.URL)
+	}
 	return errors.Join(
-		at.CheckURL(n, "auth.url", l.URL),
+		err,
 		resources.Within("auth", l.Secrets.Check()),
-		resources.Within("auth", l.Headers.Check()),
-		l.Body.Check("auth.body", l.Secrets),
+		resources.Within("auth", l.Headers.ListFixed().Check()),
+		l.Headers.Check("auth.headers", l.Secrets),
+		placeholder.Check("auth.body", l.Body, l.Secrets),
 		resources.WrongIf(l.Token.Empty(), "auth.token", `is missing; set an expression that extracts it from the response, such as "data.access_token", or "cookies" with the header Cookie`),
 		resources.WrongIf(!resources.IsToken(l.Header), "auth.header", "must be the name of a header"),
 	)
@@ -96,63 +104,67 @@ func replaceRefreshToken(text, current string) (found, replaced string) {
 }
 
 // buildRequest returns the login request and the configured refresh token, if there is one. Unless current is empty,
-// the request has it in place of that token. The token is found by the name of its field, or else of its secret.
-func (l *login) buildRequest(current string) (r *request, configured string, err error) {
-	if r, err = l.fillRequest(l.Secrets); err != nil {
+// the request has it in place of that token. Without a Content-Type in the spec, the body is JSON or else a form.
+func (l *login) buildRequest(p *Poster, current string) (r *request, configured string, err error) {
+	filler := placeholder.Filler[loginEnv]{Values: loginEnv{Time: time.Now()}, Secrets: l.Secrets, Hidden: p.tokens.Secrets}
+	r = &request{method: http.MethodPost}
+	r.header, err = l.fixedHeaders.Read()
+	if err != nil {
 		return nil, "", err
 	}
+	if err := l.fillRequest(r, filler); err != nil {
+		return nil, "", err
+	}
+	if configured, err = l.useRefreshToken(r, &filler, current); err != nil {
+		return nil, "", err
+	}
+	if r.header.Get("Content-Type") == "" {
+		r.header.Set("Content-Type", placeholder.FormType)
+		if json.Valid(r.body) {
+			r.header.Set("Content-Type", "application/json")
+		}
+	}
+	return r, configured, filler.FillHeaders(l.Headers, r.header, r.method, r.url, r.body)
+}
+
+// useRefreshToken puts current, unless it is empty, in place of the refresh token in r, and returns the configured
+// token. The token is found by the name of its field, or else of its secret, which is then replaced in filler.
+func (l *login) useRefreshToken(r *request, filler *placeholder.Filler[loginEnv], current string) (string, error) {
 	if found, body := replaceRefreshToken(string(r.body), current); found != "" {
 		r.body = []byte(body)
-		return r, found, nil
+		return found, nil
 	}
 	if found, to := replaceRefreshToken(r.url, current); found != "" {
 		r.url = to
-		return r, found, nil
+		return found, nil
 	}
 	for _, name := range slices.Sorted(maps.Keys(l.Secrets)) {
 		if found, _ := l.Secrets[name].Written(); refreshName.MatchString(name) {
-			secrets := maps.Clone(l.Secrets)
-			secrets[name] = makeSecret(cmp.Or(current, found))
-			r, err = l.fillRequest(secrets)
-			return r, found, err
+			filler.Secrets = maps.Clone(l.Secrets)
+			filler.Secrets[name] = makeSecret(cmp.Or(current, found))
+			return found, l.fillRequest(r, *filler)
 		}
 	}
-	return r, "", nil
+	return "", nil
 }
 
-// fillRequest builds the login request with the given secrets. Unless the spec sets a Content-Type, it is JSON if the
-// body is valid JSON, and a form otherwise.
-func (l *login) fillRequest(secrets resources.Secrets) (*request, error) {
-	const formType = "application/x-www-form-urlencoded"
-	to, err := secrets.FillURL(l.URL)
+// fillRequest sets the URL and the body of r.
+func (l *login) fillRequest(r *request, filler placeholder.Filler[loginEnv]) error {
+	to, err := filler.FillURL(l.URL, l.urlTemplate)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	header, err := l.Headers.Read()
+	body, err := filler.FillBody(l.Body, cmp.Or(r.header.Get("Content-Type"), placeholder.FormType))
 	if err != nil {
-		return nil, err
+		return fmt.Errorf("auth.body: %w", err)
 	}
-	contentType, fill := strings.ToLower(header.Get("Content-Type")), l.Body.Fill
-	outline, _ := l.Body.Outline()
-	if strings.HasPrefix(cmp.Or(contentType, formType), formType) && strings.IndexAny(strings.TrimSpace(outline), "{[<") != 0 {
-		fill = l.Body.FillForm
-	}
-	body, err := fill(loginEnv{Time: time.Now()}, secrets)
-	if err != nil {
-		return nil, fmt.Errorf("auth.body: %w", err)
-	}
-	if contentType == "" {
-		header.Set("Content-Type", formType)
-		if json.Valid([]byte(body)) {
-			header.Set("Content-Type", "application/json")
-		}
-	}
-	return &request{method: http.MethodPost, url: to, header: header, body: []byte(body)}, nil
+	r.url, r.body = to, []byte(body)
+	return nil
 }
 
 // prepareLogin returns the callback and the configured refresh token with which the token cache logs in.
 func (l *login) prepareLogin(p *Poster) (tokens.Login, error) {
-	_, configured, err := l.buildRequest("")
+	_, configured, err := l.buildRequest(p, "")
 	return tokens.Login{
 		RefreshToken: configured,
 		Request: func(ctx context.Context, current string) (tokens.Grant, error) {
@@ -163,7 +175,7 @@ func (l *login) prepareLogin(p *Poster) (tokens.Login, error) {
 
 // requestToken logs in. The grant has the response's refresh token even if auth.token finds nothing.
 func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string) (grant tokens.Grant, err error) {
-	r, _, err := l.buildRequest(refreshToken)
+	r, _, err := l.buildRequest(p, refreshToken)
 	if err != nil {
 		return grant, err
 	}

@@ -275,6 +275,8 @@ type Request struct {
 	// Finite means that the caller reads the whole body without pausing, so an HTTP/2 server may send 4 MiB ahead
 	// instead of 256 KiB.
 	Finite bool
+	// FillHeader, if not nil, completes the headers for the URL to. Like credentials, it applies only to the target's origin.
+	FillHeader func(h http.Header, to string) error
 }
 
 // Response is a response whose body has not been read yet.
@@ -339,7 +341,10 @@ func (p *Poster) fetchOnce(ctx context.Context, r Request, to *url.URL, trusted 
 	header, more := http.Header{}, r.Header
 	if trusted {
 		var err error
-		if more, err = p.buildHeader(ctx, r.Header); err != nil {
+		if more, err = p.buildHeader(ctx, r.Header); err == nil && r.FillHeader != nil {
+			err = r.FillHeader(more, to.String())
+		}
+		if err != nil {
 			return nil, p.newError(to.String(), err, false)
 		}
 	}

@@ -82,7 +82,12 @@ func (p *Poster) pinSecrets() (secret string, _ func() (tokens.Login, error)) {
 	var prepare func(*Poster) (tokens.Login, error)
 	if a.login != nil {
 		l := *a.login
-		l.Secrets, l.Headers = pin(l.Secrets), pin(l.Headers)
+		l.Secrets, l.fixedHeaders = pin(l.Secrets), pin(l.Headers.ListFixed())
+		for _, name := range slices.Sorted(maps.Keys(l.Headers)) {
+			if source, _ := l.Headers[name].Written.Written(); l.Headers[name].Template != nil {
+				_, _ = fmt.Fprintf(digest, "%q", source)
+			}
+		}
 		prepare = l.prepareLogin
 	} else {
 		o := *a.oauth2

@@ -120,7 +120,12 @@ func (x *exchange) fetch(ctx context.Context) (*post.Response, error) {
 			r.Header.Set(name, value)
 		}
 	}
-	if json.Valid(x.Body) {
+	if x.Prepare != nil {
+		if err := x.Prepare(&r); err != nil {
+			return nil, newTrouble("poll: %w", err)
+		}
+	}
+	if json.Valid(r.Body) {
 		r.Default.Set("Content-Type", "application/json")
 	}
 	if x.stream.Framing != stream.SSE {

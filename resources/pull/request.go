@@ -12,6 +12,7 @@ import (
 	"github.com/drm-cluster/drm/internal/feed/httpx"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/post"
 )
 
 // Validators are the values of a response that make the next request conditional (RFC 9110, section 8.8). They are sent
@@ -62,6 +63,8 @@ type Question struct {
 	// stream is read as an ordinary body.
 	Events func([]Event) error
 	LastID string // sent as Last-Event-ID
+	// Prepare, if not nil, may change the request once the limits have admitted it, as for a signature with the time.
+	Prepare func(*post.Request) error
 }
 
 // Get is like Ask, with the spec's body and without streaming.

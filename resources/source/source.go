@@ -39,6 +39,9 @@ import (
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/notice"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/feed/placeholder"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
@@ -86,6 +89,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	cache := tokens.NewCache(ctx, r.o.Book, c)
 	defer cache.Close()
 	h.loop.UseTokens(cache)
+	h.hidden = cache.Secrets
 	defer func() { h.notices.Close(err) }()
 	err = h.loop.Run(h.poll)
 	return err
@@ -101,6 +105,7 @@ type reconciler struct {
 	page  *state.Page
 
 	notices *notice.Watcher
+	hidden  *secrets.Set
 
 	// The last list and the outcome of reconciling it. reconciledAt is zero if that was incomplete and must be repeated
 	// even for an unchanged list.
@@ -131,11 +136,7 @@ func (rc *reconciler) poll(began time.Time) (pull.Outcome, error) {
 	if settled {
 		v = rc.validators
 	}
-	to, err := rc.loop.Address()
-	if err != nil {
-		return pull.Outcome{}, err
-	}
-	a, err := rc.loop.Get(rc.ctx, to, v)
+	a, err := rc.loop.Ask(rc.ctx, pull.Question{URL: rc.spec.URL, Validators: v, Prepare: rc.prepareRequest})
 	if err != nil {
 		return pull.Outcome{}, err
 	}
@@ -249,6 +250,12 @@ type spec struct {
 	cluster.Shared
 	pull.Spec
 
+	// Headers and Body replace the fields of pull.Spec, because they may have placeholders.
+	Headers placeholder.Headers[placeholder.Common] `json:"headers"`
+	Body    string                                  `json:"body" holes:"filled"`
+
+	urlTemplate, bodyTemplate resources.Template[placeholder.Common] // nil without placeholders
+
 	Kind   string                             `json:"kind"`   // the kind of the listed resources
 	Prefix string                             `json:"prefix"` // prepended to the listed ids
 	Format string                             `json:"format" oneof:"json jsonl"`
@@ -286,7 +293,7 @@ func (r *Runner) readSpec(raw []byte) (*spec, error) {
 	if r.o.Others != nil {
 		kinds = slices.Concat(kinds, r.o.Others())
 	}
-	return &s, resources.Decode(raw, &s, s.Notify.Check, s.Spec.Check, func() error { return s.check(kinds) })
+	return &s, resources.Decode(raw, &s, s.Notify.Check, s.checkRequest, func() error { return s.check(kinds) })
 }
 
 // check validates the source's own fields. kinds are the kinds that it may list.
@@ -473,17 +480,15 @@ func (s *spec) entryID(members map[string]json.RawMessage, e idEnv) (string, err
 			return "", err
 		}
 	}
-	switch value := value.(type) {
-	case string:
-		if value != "" {
-			return value, nil
+	id, _ := pipeline.FormatScalar(value)
+	switch value.(type) {
+	case json.Number, float64:
+		if strings.ContainsAny(id, ".eE") { // its digits depend on who wrote it
+			id = ""
 		}
-	case int:
-		return strconv.Itoa(value), nil
-	case json.Number:
-		if !strings.ContainsAny(value.String(), ".eE") {
-			return value.String(), nil
-		}
+	}
+	if id != "" {
+		return id, nil
 	}
 	return "", errors.New("the entry has no id that is text or a whole number")
 }

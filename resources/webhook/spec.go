@@ -1,7 +1,6 @@
 package webhook
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -11,6 +10,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/feed/notice"
+	"github.com/drm-cluster/drm/internal/feed/placeholder"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
@@ -50,8 +50,8 @@ type spec struct {
 	resources.Shape[exprEnv]
 
 	// Headers replaces the field of post.Target, because its values may be templates.
-	Headers     map[string]headerValue      `json:"headers"`
-	urlTemplate resources.Template[exprEnv] // nil if the url is the same for every event
+	Headers     placeholder.Headers[exprEnv] `json:"headers"`
+	urlTemplate resources.Template[exprEnv]  // nil if the url is the same for every event
 
 	Topics        []string                           `json:"topics"`      // names or globs
 	Source        sourceSpec                         `json:"source"`      // instead of Topics
@@ -266,70 +266,34 @@ type hostSpec struct {
 
 func (h hostSpec) isUnlimited() bool { return h.Rate == resources.Rate{} && h.Concurrency == 0 }
 
-// headerValue is a value in a webhook's headers: a secret, or a template that is filled from each event.
-type headerValue struct {
-	secret   resources.Secret
-	template resources.Template[exprEnv]
-}
-
-// UnmarshalJSON decodes a template if the value has a ${…} placeholder, and otherwise a secret.
-func (v *headerValue) UnmarshalJSON(b []byte) error {
-	*v = headerValue{}
-	var text string
-	err := v.secret.UnmarshalJSON(b)
-	if err == nil || json.Unmarshal(b, &text) != nil || strings.Contains(text, "${secret:") {
-		return err
-	}
-	if err := v.template.UnmarshalText([]byte(text)); err != nil {
-		v.template = nil // a running webhook keeps sending the text literally
-		return resources.Overlooked("", fmt.Sprintf(`has a ${…} that nothing fills in: %v; for a secret write {"from_env": "NAME"}`, err))
-	}
-	return nil
-}
-
 // checkTarget compiles the templates in url and headers, and checks the target. It leaves in s.Target the parts that
 // are the same for every event: the url has an asterisk for each expression, and the headers have no templates.
-func (s *spec) checkTarget() error {
-	if err := s.compileURL(); err != nil {
+func (s *spec) checkTarget() (err error) {
+	s.URL, s.urlTemplate, err = placeholder.ParseURL[exprEnv]("url", s.URL, s.Secrets)
+	if err != nil {
 		return err
 	}
-	s.Target.Headers = resources.Headers{}
+	s.Target.Headers = s.Headers.ListFixed()
+	errs := []error{s.Target.Check(&s.Network, s.reservedHeaders()...)}
 	for name, v := range s.Headers {
-		s.Target.Headers[name] = v.secret
-	}
-	err := s.Target.Check(&s.Network, s.reservedHeaders()...)
-	for name, v := range s.Headers {
-		if v.template != nil {
+		if v.Template != nil {
 			delete(s.Target.Headers, name)
 		}
+		// A template that fails makes its event a dead letter, which an unreadable secret must not.
+		text, _ := v.Written.Written()
+		errs = append(errs, resources.WrongIf(strings.Contains(text, "${secret:"), "headers."+name,
+			`has a ${secret:…} placeholder, which is not expanded in this field; write {"from_env": "NAME"} or {"from_file": "/path"} instead`))
 	}
-	return err
-}
-
-// compileURL compiles the url as a template if it has placeholders. They must not be in the scheme, host or port.
-func (s *spec) compileURL() error {
-	var t resources.Template[exprEnv]
-	if err := t.UnmarshalText([]byte(s.URL)); err != nil {
-		return resources.Wrong("url", fmt.Sprintf("has a ${…} that nothing fills in: %v; for a secret write ${secret:name}", err))
-	}
-	whole, fixed := t.Outline()
-	if whole == fixed {
-		return nil
-	}
-	if _, rest, _ := strings.Cut(fixed, "://"); !strings.ContainsAny(rest, "/?") {
-		return resources.Wrong("url", "has a ${…} before its path: an event can't choose the host")
-	}
-	s.URL, s.urlTemplate = whole, t
-	return nil
+	return errors.Join(errs...)
 }
 
 // fillHeaders sets the headers that depend on the event.
 func (s *spec) fillHeaders(h http.Header, values func() exprEnv) error {
 	for name, v := range s.Headers {
-		if v.template == nil {
+		if v.Template == nil {
 			continue
 		}
-		value, err := v.template.FillHeader(values())
+		value, err := v.Template.FillHeader(values())
 		if err != nil {
 			return fmt.Errorf("set header %s: %w", name, err)
 		}

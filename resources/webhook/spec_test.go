@@ -191,9 +191,9 @@ func TestEventThatDoesNotFitTheRequest(t *testing.T) {
 // A spec can't let an event choose the host. A header that released versions sent literally keeps running.
 func TestTemplatesAreChecked(t *testing.T) {
 	for fields, wantText := range map[string]string{
-		`"url": "https://${data.host}/in"`:                               "an event can't choose the host",
-		`"url": "https://x.example${data.path}"`:                         "an event can't choose the host",
-		`"url": "https://x.example:${data.port}/"`:                       "an event can't choose the host",
+		`"url": "https://${data.host}/in"`:                               "an expression can't choose the host",
+		`"url": "https://x.example${data.path}"`:                         "an expression can't choose the host",
+		`"url": "https://x.example:${data.port}/"`:                       "an expression can't choose the host",
 		`"url": "https://x.example/${nothing}"`:                          "unknown name nothing",
 		`"url": "https://x.example/${id}", "validate": "options"`:        "validate needs a url without",
 		`"url": "https://x.example/", "headers": {"Host": "${id}"}`:      "which a spec cannot set",

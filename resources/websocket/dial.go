@@ -120,7 +120,10 @@ func (sock *socket) buildHeader(to dialTarget) (http.Header, error) {
 		header, err = sock.httpClients.auth.Header(ctx)
 		sock.httpClients.used[sock.httpClients.auth] = header
 	default:
-		header, err = sock.spec.Headers.Read()
+		header, err = sock.spec.Headers.ListFixed().Read()
+	}
+	if err == nil && !to.foreign {
+		err = to.filler.FillHeaders(sock.spec.Headers, header, http.MethodGet, to.url, nil)
 	}
 	if err != nil {
 		return nil, err

@@ -142,8 +142,8 @@ func (k *keepalive) nextInterval() time.Duration {
 // probably expired it ends the connection, since servers may leave such a connection open and silent.
 func (k *keepalive) sendRequest(ctx context.Context) time.Duration {
 	s := k.session
-	values := sendEnv{exprEnv: exprEnv{Data: s.greeting, Resume: s.resume.values()}, URLFrom: k.urlResponse}
-	_, cause := s.callHTTP(ctx, "keepalive_http", &s.spec.Keepalive.httpCall, cmp.Or(s.httpClients.keepalive, s.httpClients.url), values)
+	f := s.newFiller(exprEnv{Data: s.greeting, Resume: s.resume.values()}, k.urlResponse)
+	_, cause := s.callHTTP(ctx, "keepalive_http", &s.spec.Keepalive.httpCall, cmp.Or(s.httpClients.keepalive, s.httpClients.url), f)
 	switch {
 	case ctx.Err() != nil:
 		return 0

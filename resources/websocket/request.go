@@ -46,7 +46,7 @@ func (r *Runner) newHTTPClients(s *spec, url string, cache *tokens.Cache) *httpC
 	}
 	c := &httpClients{used: map[*post.Poster]http.Header{}}
 	if s.Auth.Header() != "" {
-		self := post.Endpoint{URL: url, Headers: s.Headers, Auth: s.Auth, TLS: s.TLS}
+		self := post.Endpoint{URL: url, Headers: s.Headers.ListFixed(), Auth: s.Auth, TLS: s.TLS}
 		c.auth = r.clients.Open(&post.Target{Endpoint: self}, s.Network, 0).UseTokens(cache)
 	}
 	if s.URLFrom != nil {
@@ -71,7 +71,7 @@ type httpResult struct {
 // callWhileConnecting is callHTTP for a request that is part of connecting. It records the request's credentials for
 // discardTokens.
 func (sock *socket) callWhileConnecting(field string, c *httpCall, poster *post.Poster, values exprEnv) (httpResult, *failure) {
-	result, cause := sock.callHTTP(sock.ctx, field, c, poster, sendEnv{exprEnv: values, URLFrom: sock.httpClients.urlResponse})
+	result, cause := sock.callHTTP(sock.ctx, field, c, poster, sock.newFiller(values, sock.httpClients.urlResponse))
 	if cause == nil && c.Auth.Header() != "" {
 		ctx, cancel := resources.WithTimeout(sock.ctx, time.Duration(c.Timeout), nil)
 		defer cancel()
@@ -82,11 +82,11 @@ func (sock *socket) callWhileConnecting(field string, c *httpCall, poster *post.
 
 // callHTTP makes the request that the given spec field describes, and returns its response. A status outside 2xx is a
 // failure.
-func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster *post.Poster, values sendEnv) (httpResult, *failure) {
+func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster *post.Poster, f filler) (httpResult, *failure) {
 	action, timeout := "request "+field, time.Duration(c.Timeout)
 	ctx, cancel := resources.WithTimeout(ctx, timeout, fmt.Errorf("no response within %s (%s.timeout)", timeout, field))
 	defer cancel()
-	resp, err := sock.sendHTTP(ctx, c, poster, values)
+	resp, err := sock.sendHTTP(ctx, c, poster, f)
 	if err != nil {
 		return httpResult{}, dialFailure(fmt.Errorf("%s: %w", action, err))
 	}
@@ -104,9 +104,10 @@ func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, pos
 	return httpResult{raw, resp.URL, (&http.Response{Header: resp.Header}).Cookies()}, nil
 }
 
-// sendHTTP renders the URL and body of c and sends the request.
-func (sock *socket) sendHTTP(ctx context.Context, c *httpCall, poster *post.Poster, values sendEnv) (*post.Response, error) {
-	to, err := fillURL(c.URL, c.urlTemplate, values, c.Secrets)
+// sendHTTP fills in the placeholders of c and sends the request.
+func (sock *socket) sendHTTP(ctx context.Context, c *httpCall, poster *post.Poster, f filler) (*post.Response, error) {
+	f.Secrets = c.Secrets
+	to, err := f.FillURL(c.URL, c.urlTemplate)
 	if err != nil {
 		return nil, err
 	}
@@ -114,8 +115,13 @@ func (sock *socket) sendHTTP(ctx context.Context, c *httpCall, poster *post.Post
 		sock.feed.Tokens.Secrets.AddFrom(c, to)
 	}
 	request := post.Request{Method: c.Method, URL: to, Header: http.Header{"Accept": {"application/json"}}}
+	credentials := c
+	if poster == sock.httpClients.url { // keepalive_http may inherit them
+		credentials = &sock.spec.URLFrom.httpCall
+	}
 	if len(c.Body) > 0 {
-		body, err := sock.renderMessage(c.Body, values.exprEnv, values.URLFrom)
+		f.Secrets = c.bodySecrets
+		body, err := f.FillBody(c.Body, credentials.Headers.ContentType())
 		if err != nil {
 			return nil, fmt.Errorf("body: %w", err)
 		}
@@ -123,6 +129,10 @@ func (sock *socket) sendHTTP(ctx context.Context, c *httpCall, poster *post.Post
 		if strings.HasPrefix(body, "{") {
 			request.Header.Set("Content-Type", "application/json")
 		}
+	}
+	f.Secrets = credentials.Secrets
+	request.FillHeader = func(h http.Header, to string) error {
+		return f.FillHeaders(credentials.Headers, h, c.Method, to, request.Body)
 	}
 	return poster.Fetch(ctx, request)
 }

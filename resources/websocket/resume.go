@@ -15,6 +15,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/feed/placeholder"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 )
@@ -34,7 +35,7 @@ type resumeState struct {
 	spec          *resumeSpec
 	fingerprint   string // see resumeSpec.fingerprint
 	account       control.Stamp
-	url           template // the spec's url, if it uses captured values
+	inHandshake   bool // url or headers use captured values
 	page          *state.Page
 	ctx           context.Context // for writes to the store
 	cancel        context.CancelFunc
@@ -138,26 +139,25 @@ func (rs *resumeState) values() map[string]any {
 	return rs.latest.values
 }
 
-// willResume reports whether a new connection asks the server to resume: through its URL, resume.send, or subscriptions
-// that use captured values. Values used only by pings or handshake steps resume nothing.
+// willResume reports whether a new connection asks the server to resume: through its URL or headers, resume.send, or
+// subscriptions that use captured values. Values used only by pings, url_from or handshake steps resume nothing.
 func (rs *resumeState) willResume(s *spec) bool {
 	return len(rs.values()) > 0 &&
-		(rs.url != nil || len(rs.spec.Send) > 0 || len(rs.spec.URL) > 0 && !rs.usePrimaryURL || slices.ContainsFunc(s.Subscribe, usesResume))
+		(rs.inHandshake || len(rs.spec.Send) > 0 || len(rs.spec.URL) > 0 && !rs.usePrimaryURL || slices.ContainsFunc(s.Subscribe, usesResume))
 }
 
 // resumeTarget returns the rendered resume.url, or a zero dialTarget if the primary URL applies. Credentials go only to
 // the origin named by the spec or its url_from, never to one that a server supplied. So the trusted origin remains the
 // one at which the session began, however often it is resumed elsewhere.
-func (rs *resumeState) resumeTarget(s *spec) (dialTarget, error) {
-	values := rs.values()
-	if len(values) == 0 || rs.usePrimaryURL || len(rs.spec.URL) == 0 {
+func (rs *resumeState) resumeTarget(s *spec, f filler) (dialTarget, error) {
+	if len(f.Values.Resume) == 0 || rs.usePrimaryURL || len(rs.spec.URL) == 0 {
 		return dialTarget{}, nil
 	}
-	to, err := s.render(rs.spec.URL, exprEnv{Resume: values}, nil)
+	to, err := f.FillText(rs.spec.URL)
 	if err != nil {
 		return dialTarget{}, err
 	}
-	return dialTarget{url: to, foreign: originOf(to) != rs.trustedOrigin}, s.checkServerURL(to, rs.trustedOrigin)
+	return dialTarget{url: to, foreign: originOf(to) != rs.trustedOrigin, filler: f}, s.checkServerURL(to, rs.trustedOrigin)
 }
 
 // setPrimaryURL records the origin of the URL at which a new session begins.
@@ -183,7 +183,7 @@ func (rs *resumeState) recordDial(to dialTarget, cause *failure) {
 	rs.failures++
 	switch {
 	case cause.IsTemporary() || !rs.spec.InvalidWhen.Empty():
-		rs.usePrimaryURL = rs.failures >= minAttempts && to.foreign && !hasFixedHost(rs.spec.URL) // a host that the server named may be gone
+		rs.usePrimaryURL = rs.failures >= minAttempts && to.foreign && !placeholder.HasFixedHost(rs.spec.URL) // a host that the server named may be gone
 		return
 	case cause.Status == http.StatusUnauthorized || cause.Status == http.StatusForbidden:
 		rs.usePrimaryURL = to.foreign || rs.failures >= minAttempts // a new token may help

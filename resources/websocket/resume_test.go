@@ -513,7 +513,8 @@ func TestResumeNeedsAResumingMessage(t *testing.T) {
 	t.Parallel()
 	for fields, want := range map[string]int{
 		`"subscribe": ["trades"], "ping": {"type": "message", "message": {"op": 1, "d": "${resume.seq}"}}`: 2,
-		`"subscribe": [{"op": "trades", "since": "${resume.seq}"}]`:                                        0,
+		`"headers": {"Since": "${resume.seq}"}`:                     0,
+		`"subscribe": [{"op": "trades", "since": "${resume.seq}"}]`: 0,
 	} {
 		t.Run(fields, func(t *testing.T) {
 			s := newStateFixture(t)
@@ -596,7 +597,7 @@ func TestURLTemplatesAreValidated(t *testing.T) {
 	for fields, want := range map[string]string{
 		`"url": "wss://${resume.c}/"`:          "can't choose the host",
 		`"url": "wss://x.example/${resume.d}"`: "not in resume.capture",
-		`"url": "wss://x.example/${data.c}"`:   "unknown ${…} placeholder",
+		`"url": "wss://x.example/${data.c}"`:   "no message has arrived before connecting",
 		`"url": "wss://x.example/${TOKEN}"`:    "placeholder",
 		`"url": "wss://x.example/", "keepalive_http": {"url": "https://x.example/${url_from.key}"}`: "keepalive_http.url",
 		`"url": "wss://x.example/", "keepalive_http": {"method": "PUT"}`:                            "keepalive_http.url",

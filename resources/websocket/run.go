@@ -42,6 +42,7 @@ type socket struct {
 	feed      *pipeline.Feed
 	connector pipeline.Connector
 
+	urlTemplate   template       // nil if the url has no expressions; otherwise url is its outline
 	httpClients   *httpClients   // nil if the spec has neither auth nor HTTP requests
 	resume        *resumeState   // nil without resume
 	limiter       *sendLimiter   // nil without send_rate
@@ -72,13 +73,14 @@ func (r *Runner) newSocket(ctx context.Context, c cluster.Claim) (*socket, error
 		Replays: spec.Resume != nil || sock.acks != nil, Address: slog.Any("url", sock),
 	}
 	sock.resume = newResumeState(spec.Resume, r.kind.Book, c, func(msg string, err error) { sock.feed.Log(slog.LevelWarn, msg, "err", err) })
+	sock.url, sock.urlTemplate, _ = spec.compileURL(url, spec.Secrets) // validated with the spec
 	if sock.resume != nil {
-		sock.url, sock.resume.url, _ = spec.compileURL(url, spec.Secrets) // validated with the spec
+		sock.resume.inHandshake = usesResume(sock.urlTemplate) || spec.Headers.Uses("resume")
 		config.OnSettled = sock.resume.markSettled
 	}
 	sock.feed = r.kind.Open(ctx, c, config)
 	sock.connector = sock.feed.NewConnector(&spec.Reconnect, c.Past)
-	sock.httpClients = r.newHTTPClients(spec, url, sock.feed.Tokens)
+	sock.httpClients = r.newHTTPClients(spec, sock.url, sock.feed.Tokens)
 	sock.gap = sock.feed.FindGapBefore(c)
 	if before := resources.GapBefore(c); sock.resume != nil && before != nil {
 		sock.resume.aliveAt = before.From // the previous run was connected until then

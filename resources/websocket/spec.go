@@ -12,6 +12,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/feed/placeholder"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/sink"
@@ -38,14 +39,14 @@ const (
 type spec struct {
 	cluster.Shared
 
-	URL          string            `json:"url" holes:"filled"`
-	URLFrom      *urlFrom          `json:"url_from"`
-	Headers      resources.Headers `json:"headers"`
-	Subprotocols []string          `json:"subprotocols"`
-	Auth         post.Auth         `json:"auth"`
-	TLS          resources.TLS     `json:"tls"`
-	Network      resources.Network `json:"network"`
-	Secrets      resources.Secrets `json:"secrets"` // for ${secret:name} in templates
+	URL          string                       `json:"url" holes:"filled"`
+	URLFrom      *urlFrom                     `json:"url_from"`
+	Headers      placeholder.Headers[sendEnv] `json:"headers"`
+	Subprotocols []string                     `json:"subprotocols"`
+	Auth         post.Auth                    `json:"auth"`
+	TLS          resources.TLS                `json:"tls"`
+	Network      resources.Network            `json:"network"`
+	Secrets      resources.Secrets            `json:"secrets"` // for ${secret:name} in templates
 
 	Handshake []handshakeStep    `json:"handshake"`
 	Requests  []subscribeRequest `json:"subscribe_http"` // made after the handshake, for services that take subscriptions by HTTP
@@ -97,11 +98,13 @@ type (
 type httpCall struct {
 	post.Endpoint
 
-	Method  string           `json:"method" oneof:"GET POST PUT PATCH"`
-	Body    template         `json:"body"`
-	Timeout cluster.Duration `json:"timeout" min:"100ms" max:"5m"`
+	Headers placeholder.Headers[sendEnv] `json:"headers"`
+	Method  string                       `json:"method" oneof:"GET POST PUT PATCH"`
+	Body    template                     `json:"body"`
+	Timeout cluster.Duration             `json:"timeout" min:"100ms" max:"5m"`
 
-	urlTemplate template // nil if the URL has no expressions; otherwise URL is its outline
+	urlTemplate template          // nil if the URL has no expressions; otherwise URL is its outline
+	bodySecrets resources.Secrets // like Secrets, but of two with the same name, the spec's applies
 }
 
 func defaultCall() httpCall {
@@ -240,23 +243,13 @@ func (s *spec) check() error {
 	return errors.Join(s.checkAddress(), s.Secrets.Check(), s.checkTiming(), s.checkMessages(), s.checkResume(), s.checkCodes(), s.Sink.Check())
 }
 
-// normalize removes optional sections that contain only defaults, as in a spec that lists every field. It also passes
-// the spec's secrets on to HTTP requests that have none.
+// normalize removes optional sections that contain only defaults, as in a spec that lists every field.
 func (s *spec) normalize() {
 	if u := s.URLFrom; u != nil && u.URL == "" && u.Extract.Empty() {
 		s.URLFrom = nil
-	} else if u != nil && u.Secrets == nil {
-		u.Secrets = s.Secrets
-	}
-	for i := range s.Requests {
-		if s.Requests[i].Secrets == nil {
-			s.Requests[i].Secrets = s.Secrets
-		}
 	}
 	if k := s.Keepalive; k != nil && k.URL == "" && len(k.Body) == 0 && k.Method == defaultCall().Method {
 		s.Keepalive = nil
-	} else if k != nil && k.Secrets == nil {
-		k.Secrets = s.Secrets
 	}
 	if r := s.Resume; r != nil && len(r.Capture)+len(r.Send)+len(r.URL) == 0 && r.InvalidWhen.Empty() {
 		s.Resume = nil
@@ -282,17 +275,18 @@ func (s *spec) checkAddress() error {
 		own = append(slices.Clip(own), name)
 	}
 	digest := resources.WrongIf(s.Auth.Digest(), "auth.type", `is "digest", which works only for HTTP requests, not for a websocket handshake`)
-	return errors.Join(s.Network.Check(), address, digest, s.Headers.Check(own...), s.Auth.Check(&s.Network), s.TLS.Check())
+	return errors.Join(s.Network.Check(), address, digest, s.Headers.ListFixed().Check(own...), s.checkHeaders(s.Headers, s.Secrets),
+		s.Auth.Check(&s.Network), s.TLS.Check())
 }
 
-// checkOwnURL validates the spec's url, which may have placeholders for secrets and captured values.
+// checkOwnURL validates the spec's url, which may have placeholders.
 func (s *spec) checkOwnURL(raw string) error {
 	raw, t, err := s.compileURL(raw, s.Secrets)
 	if err != nil {
 		return err
 	}
-	if t != nil && !usesResume(t) {
-		return resources.Wrong("url", "has an unknown ${…} placeholder: it supports ${secret:name} and ${resume.name}")
+	if t.Uses("data") && !usesResume(t) {
+		return resources.Wrong("url", "uses data, but no message has arrived before connecting; capture the value, and write ${resume.name}")
 	}
 	plain, err := s.Secrets.CheckURL("url", raw)
 	if err != nil {
@@ -340,16 +334,28 @@ func (u *urlFrom) check(s *spec) error {
 	)
 }
 
-// check compiles the URL of c and validates the request. field is its path in the spec.
-func (c *httpCall) check(s *spec, field string) error {
-	var err error
+// check compiles the URL of c, passes the spec's secrets on to it, and validates it. field is its path in the spec.
+func (c *httpCall) check(s *spec, field string) (err error) {
+	c.Endpoint.Headers = c.Headers.ListFixed()
+	c.Secrets, c.bodySecrets = mergeSecrets(s.Secrets, c.Secrets), mergeSecrets(c.Secrets, s.Secrets)
 	c.URL, c.urlTemplate, err = s.compileURL(c.URL, c.Secrets)
-	return errors.Join(
-		resources.Within(field, err),
-		resources.WrongIf(c.Method == "GET" && len(c.Body) > 0, field+".body", `is set, but method "GET" has no body`),
-		s.checkTemplate(field+".body", c.Body),
-		resources.Within(field, c.Endpoint.Check(&s.Network)),
-	)
+	if err == nil {
+		err = c.Endpoint.Check(&s.Network)
+	}
+	return resources.Within(field, errors.Join(
+		err,
+		resources.WrongIf(c.Method == "GET" && len(c.Body) > 0, "body", `is set, but method "GET" has no body`),
+		placeholder.Check("body", c.Body, c.Secrets), s.checkReferences("body", c.Body),
+		s.checkHeaders(c.Headers, c.Secrets),
+	))
+}
+
+// mergeSecrets returns the secrets of both maps. Those of preferred replace others with the same name.
+func mergeSecrets(others, preferred resources.Secrets) resources.Secrets {
+	merged := resources.Secrets{}
+	maps.Copy(merged, others)
+	maps.Copy(merged, preferred)
+	return merged
 }
 
 // checkTiming validates the combinations of ping settings, timeouts, rates and sizes.

@@ -14,8 +14,9 @@ import (
 // dialTarget is the URL for one connection attempt.
 type dialTarget struct {
 	url     string
-	primary bool // from url or url_from, not from resume.url
-	foreign bool // the server supplied it and its origin differs, so it gets no credentials
+	primary bool   // from url or url_from, not from resume.url
+	foreign bool   // the server supplied it and its origin differs, so it gets no credentials
+	filler  filler // has filled in url, and is to fill in the headers
 }
 
 // baseURL returns the URL that identifies the resource in logs and limits: url_from.url if set, otherwise url.
@@ -28,7 +29,9 @@ func (sock *socket) baseURL() string {
 
 // resolveTarget returns the URL to dial: resume.url if it applies, otherwise the result of url_from or the spec's url.
 func (sock *socket) resolveTarget() (dialTarget, *failure) {
-	to, err := sock.resume.resumeTarget(sock.spec)
+	values := exprEnv{Resume: sock.resume.values()}
+	f := sock.newFiller(values, sock.httpClients.lastURLResponse())
+	to, err := sock.resume.resumeTarget(sock.spec, f)
 	if err != nil {
 		sock.resume.usePrimaryURL = true
 		return dialTarget{}, newFailure(pipeline.RetryBackoff, "connect: resume.url: %w", err)
@@ -36,15 +39,16 @@ func (sock *socket) resolveTarget() (dialTarget, *failure) {
 	if to.url != "" {
 		return to, nil
 	}
-	to = dialTarget{primary: true}
+	to = dialTarget{primary: true, filler: f}
 	if sock.spec.URLFrom != nil {
 		var cause *failure
-		to.url, cause = sock.fetchURL()
+		to.url, cause = sock.fetchURL(values)
 		if cause != nil {
 			return dialTarget{}, cause
 		}
+		to.filler = sock.newFiller(values, sock.httpClients.urlResponse)
 	} else {
-		to.url, err = sock.fillOwnURL()
+		to.url, err = f.FillURL(sock.url, sock.urlTemplate)
 		if err != nil {
 			return dialTarget{}, dialFailure(err)
 		}
@@ -53,18 +57,10 @@ func (sock *socket) resolveTarget() (dialTarget, *failure) {
 	return to, nil
 }
 
-// fillOwnURL returns the spec's url with its secrets and captured values.
-func (sock *socket) fillOwnURL() (string, error) {
-	if sock.resume == nil {
-		return sock.spec.Secrets.FillURL(sock.url)
-	}
-	return fillURL(sock.url, sock.resume.url, sendEnv{exprEnv: exprEnv{Resume: sock.resume.values()}}, sock.spec.Secrets)
-}
-
 // fetchURL makes the url_from request, and returns the validated URL from its response.
-func (sock *socket) fetchURL() (string, *failure) {
+func (sock *socket) fetchURL(values exprEnv) (string, *failure) {
 	from := sock.spec.URLFrom
-	result, cause := sock.callWhileConnecting("url_from", &from.httpCall, sock.httpClients.url, exprEnv{})
+	result, cause := sock.callWhileConnecting("url_from", &from.httpCall, sock.httpClients.url, values)
 	if cause != nil {
 		return "", cause
 	}

@@ -3,10 +3,9 @@ package websocket
 import (
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/feed/placeholder"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -19,13 +18,11 @@ type exprEnv struct {
 // WithData implements pipeline.Env.
 func (e exprEnv) WithData(item any) exprEnv { return exprEnv{Data: item, Resume: e.Resume} }
 
-// sendEnv holds the variables available to placeholders in outgoing messages. No other environment has the secrets, so
-// they can reach only the server and never the sink.
+// sendEnv holds the variables available to placeholders in requests and outgoing messages.
 type sendEnv struct {
 	exprEnv
-	URLFrom any               `expr:"url_from"` // the response to url_from for this connection
-	Secret  map[string]string `expr:"secret"`
-	Time    time.Time         `expr:"time"` // the time of rendering, the same for all placeholders
+	placeholder.Common
+	URLFrom any `expr:"url_from"` // the response to url_from for this connection
 }
 
 // template is an outgoing text with placeholders.
@@ -33,7 +30,16 @@ type template = resources.Template[sendEnv]
 
 // checkTemplate returns an error if t uses a secret or value that the spec does not define.
 func (s *spec) checkTemplate(field string, t template) error {
-	return errors.Join(t.Check(field, s.Secrets), s.checkReferences(field, t))
+	return errors.Join(placeholder.Check(field, t, s.Secrets), s.checkReferences(field, t))
+}
+
+// checkHeaders is checkTemplate for headers, which may use the given secrets.
+func (s *spec) checkHeaders(h placeholder.Headers[sendEnv], secrets resources.Secrets) error {
+	errs := []error{h.Check("headers", secrets)}
+	for name, value := range h {
+		errs = append(errs, s.checkReferences("headers."+name, value.Template))
+	}
+	return errors.Join(errs...)
 }
 
 // checkReferences validates a template's references to resume and url_from.
@@ -53,69 +59,24 @@ func (s *spec) checkReferences(field string, t template) error {
 // usesResume reports whether t has a placeholder for a captured value.
 func usesResume(t template) bool { return len(t.Members("resume")) > 0 }
 
-// render returns the text of t with its placeholders filled. Its errors contain no values.
-func (s *spec) render(t template, values exprEnv, urlResponse any) (string, error) {
-	all := sendEnv{exprEnv: values, URLFrom: urlResponse}
-	if err := all.prepareFor(t, s.Secrets); err != nil {
-		return "", err
+// filler fills in the placeholders of one request or message.
+type filler = placeholder.Filler[sendEnv]
+
+// newFiller returns a filler with the present time and the spec's secrets.
+func (sock *socket) newFiller(values exprEnv, urlResponse any) filler {
+	return filler{
+		Values:  sendEnv{exprEnv: values, Common: placeholder.Common{Time: time.Now()}, URLFrom: urlResponse},
+		Secrets: sock.spec.Secrets, Hidden: sock.feed.Tokens.Secrets,
 	}
-	return t.Fill(all, s.Secrets)
 }
 
-// renderMessage is spec.render, and adds what t computes from secrets, such as a JWT, to the secrets of the run.
+// renderMessage returns the text of t with its placeholders filled in.
 func (sock *socket) renderMessage(t template, values exprEnv, urlResponse any) (string, error) {
-	text, err := sock.spec.render(t, values, urlResponse)
-	if len(sock.spec.Secrets) > 0 && t.Uses("secret") {
-		sock.feed.Tokens.Secrets.AddFrom(&t[0], text)
-	}
-	return text, err
+	return sock.newFiller(values, urlResponse).FillText(t)
 }
 
-// prepareFor sets the time, and reads the secrets that the expressions of t use.
-func (e *sendEnv) prepareFor(t template, secrets resources.Secrets) error {
-	e.Time = time.Now()
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(t.Members("secret")))) {
-		value, err := secrets[name].Read()
-		if err != nil {
-			return fmt.Errorf("fill in secret.%s: %w", name, err)
-		}
-		if e.Secret == nil {
-			e.Secret = map[string]string{}
-		}
-		e.Secret[name] = value
-	}
-	return nil
-}
-
-// compileURL returns the outline and the template of a URL with expressions. Other URLs are returned unchanged.
+// compileURL is placeholder.ParseURL, and also validates the references to resume and url_from.
 func (s *spec) compileURL(raw string, secrets resources.Secrets) (outline string, t template, err error) {
-	if strings.Count(raw, "${") == strings.Count(raw, "${secret:") || t.UnmarshalText([]byte(raw)) != nil {
-		return raw, nil, nil //nolint:nilerr // Secrets.CheckURL reports the placeholders that are left
-	}
-	outline, fixed := t.Outline()
-	if outline == fixed {
-		return raw, nil, nil
-	}
-	return outline, t, errors.Join(t.Check("url", secrets), s.checkReferences("url", t),
-		resources.WrongIf(!hasFixedHost(t), "url", "has a ${…} before its path: an expression can't choose the host"))
-}
-
-// hasFixedHost reports whether the path or query of a URL begins before its first expression.
-func hasFixedHost(t template) bool {
-	outline, fixed := t.Outline()
-	_, rest, _ := strings.Cut(fixed, "://")
-	return outline == fixed || strings.ContainsAny(rest, "/?")
-}
-
-// fillURL returns the URL for the results of compileURL, with escaped values and secrets.
-func fillURL(url string, t template, values sendEnv, secrets resources.Secrets) (_ string, err error) {
-	if t != nil {
-		if err := values.prepareFor(t, secrets); err != nil {
-			return "", err
-		}
-		if url, err = t.FillURL(values); err != nil {
-			return "", err
-		}
-	}
-	return secrets.FillURL(url)
+	outline, t, err = placeholder.ParseURL[sendEnv]("url", raw, secrets)
+	return outline, t, errors.Join(err, s.checkReferences("url", t))
 }

@@ -48,7 +48,7 @@ func TestTemplates(t *testing.T) {
 		if err := whole.checkTemplate("send", x); err != nil {
 			t.Errorf("%s: %v", c.spec, err)
 		}
-		if got, err := whole.render(x, values, nil); err != nil || got != c.want {
+		if got, err := (filler{Values: sendEnv{exprEnv: values}, Secrets: whole.Secrets}).FillText(x); err != nil || got != c.want {
 			t.Errorf("%s gave %s, %v; want %s", c.spec, got, err, c.want)
 		}
 	}
@@ -72,7 +72,7 @@ func TestTemplateErrors(t *testing.T) {
 			err = (&spec{}).checkTemplate("send", x)
 		}
 		if err == nil {
-			_, err = (&spec{}).render(x, exprEnv{Data: map[string]any{"a": map[string]any{}}}, nil)
+			_, err = filler{Values: sendEnv{exprEnv: exprEnv{Data: map[string]any{"a": map[string]any{}}}}}.FillText(x)
 		}
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", text, err, want)

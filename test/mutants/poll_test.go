@@ -36,6 +36,21 @@ var pollMutants = []mutant{
 		in:    "resources/httppoll", test: "TestCursor", output: `step 2`,
 	},
 	{
+		rule: "A signed request has the time at which it is sent.", broken: "a signature has the time of the poll's start",
+		edits: []edit{{"resources/httppoll/request.go", "values.Time = time.Now()", "_ = time.Now()"}},
+		in:    "resources/httppoll", test: "TestEachPageIsSigned", output: `did not increase`,
+	},
+	{
+		rule: "Time windows adjoin.", broken: "the cursor has the time of the response",
+		edits: []edit{{"resources/httppoll/pagination.go", "w.cursor, w.first.values.Time)", "w.cursor, time.Now())"}},
+		in:    "resources/httppoll", test: "TestTimeWindowsAdjoin", output: `want two that adjoin`,
+	},
+	{
+		rule: "An error shows nothing that is computed from a secret.", broken: "a signature in a header is not recorded",
+		edits: []edit{{"internal/feed/placeholder/placeholder.go", "f.Hidden.Add(&t[0], text)", ""}},
+		in:    "internal/feed/placeholder", test: "TestSignaturesAreHidden", output: `want it masked`,
+	},
+	{
 		rule: "A poll goes through each page once.", broken: "a link back is followed",
 		edits: []edit{{"resources/httppoll/pagination.go", "case seenAt > 0 && seenAt <= p.Page, isRepeat:", "case isRepeat:"}},
 		in:    "resources/httppoll", test: "TestPages", output: `link in circles`,

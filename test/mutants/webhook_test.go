@@ -269,7 +269,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An event can't choose the host.", broken: "the spec is not checked for that",
-		edits: []edit{{"resources/webhook/spec.go", "!strings.ContainsAny(rest, \"/?\") {", "rest == \"-\" {"}},
+		edits: []edit{{"internal/feed/placeholder/url.go", "!HasFixedHost(t),", "false,"}},
 		in:    "resources/webhook", test: "TestTemplatesAreChecked", output: `choose the host`,
 	},
 	{

@@ -4,10 +4,11 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/drm-cluster/drm/resources"
 )
@@ -27,32 +28,47 @@ func EvaluateID[E any](x resources.Expression[E, any], env E) (string, error) {
 	}
 	switch id, ok := FormatScalar(value); {
 	case !ok:
-		return "", errors.New("evaluate id: the result is neither text nor a number")
+		return "", RejectResult("id", value)
 	case id != NilText:
 		return id, nil
 	}
 	return "", nil
 }
 
-// FormatScalar converts an expression result to an id, a token or a cursor. nil becomes "". It returns false for a value
-// that is neither text nor a number.
+// RejectResult returns the error for a result of the expression in field that can't be an id, a token or a cursor.
+func RejectResult(field string, result any) error {
+	found := "an object; select one of its members"
+	if _, isList := resources.List(result); isList {
+		found = "a list; select one element, as with last(…) or max(…)"
+	} else if _, isBool := result.(bool); isBool {
+		found = "true or false; write condition ? value : nil"
+	}
+	return fmt.Errorf("evaluate %s: the result is neither text nor a number nor a time, but %s", field, found)
+}
+
+// FormatScalar converts an expression result to an id, a token or a cursor. nil becomes "", and a time RFC 3339, as in
+// JSON. It returns false for any other value that is neither text nor a number.
 func FormatScalar(v any) (string, bool) {
 	switch v := v.(type) {
 	case nil:
 		return "", true
 	case string:
 		return v, true
-	case int:
-		return strconv.Itoa(v), true
-	case int64:
-		return strconv.FormatInt(v, 10), true
+	case time.Time:
+		return v.Format(time.RFC3339Nano), true
 	case json.Number:
 		return v.String(), true
 	case map[string]any: // an XML element with attributes
 		content, ok := v["#text"].(string)
 		return content, ok || v["@nil"] == "true"
-	case float64:
-		return strconv.FormatFloat(v, 'f', -1, 64), true
+	}
+	switch number := reflect.ValueOf(v); {
+	case number.CanInt():
+		return strconv.FormatInt(number.Int(), 10), true
+	case number.CanUint():
+		return strconv.FormatUint(number.Uint(), 10), true
+	case number.CanFloat():
+		return strconv.FormatFloat(number.Float(), 'f', -1, 64), true
 	}
 	return "", false
 }

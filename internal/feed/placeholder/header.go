@@ -1,0 +1,120 @@
+package placeholder
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/drm-cluster/drm/resources"
+)
+
+// Headers is a spec's field "headers" where its values may have placeholders. It shadows the field of post.Endpoint.
+type Headers[E any] map[string]Header[E]
+
+// Header is the value of a header: a secret, or a template.
+type Header[E any] struct {
+	Written  resources.Secret      // for a template, its source
+	Template resources.Template[E] // nil without placeholders
+}
+
+// UnmarshalJSON decodes a template if the value is a string with a placeholder, and otherwise a secret.
+func (h *Header[E]) UnmarshalJSON(b []byte) error {
+	*h = Header[E]{}
+	asSecret := h.Written.UnmarshalJSON(b)
+	var text string
+	if json.Unmarshal(b, &text) != nil {
+		return asSecret
+	}
+	var err error
+	h.Template, err = ParseText[E]("", text)
+	if h.Template != nil {
+		return nil
+	}
+	return cmp.Or(err, asSecret)
+}
+
+// ListFixed returns the headers for post.Endpoint, which checks their names. Templates are empty until FillHeaders.
+func (h Headers[E]) ListFixed() resources.Headers {
+	if len(h) == 0 {
+		return nil
+	}
+	fixed := make(resources.Headers, len(h))
+	for name, value := range h {
+		if fixed[name] = value.Written; value.Template != nil {
+			fixed[name] = resources.Secret{}
+		}
+	}
+	return fixed
+}
+
+// Check returns a spec error for each secret that a template uses and the spec does not define. field is the path of h.
+func (h Headers[E]) Check(field string, defined resources.Secrets) error {
+	var errs []error
+	for name, value := range h {
+		errs = append(errs, value.Template.Check(field+"."+name, defined))
+	}
+	return errors.Join(errs...)
+}
+
+// Uses reports whether a placeholder refers to the given field of E.
+func (h Headers[E]) Uses(field string) bool {
+	for _, value := range h {
+		if value.Template.Uses(field) {
+			return true
+		}
+	}
+	return false
+}
+
+// ContentType returns the Content-Type that is written in the spec, or "".
+func (h Headers[E]) ContentType() string {
+	for name, value := range h {
+		if text, _ := value.Written.Written(); strings.EqualFold(name, "Content-Type") {
+			return text
+		}
+	}
+	return ""
+}
+
+// request holds the parts of a request that services want signed, as they are sent. A spec can't always rebuild them:
+// drm adds cursors and page tokens, and follows links.
+type request struct {
+	Method string `expr:"method"`
+	Path   string `expr:"path"`
+	Query  string `expr:"query"`  // without "?"
+	Target string `expr:"target"` // the path with the query, if there is one
+	Body   string `expr:"body"`
+}
+
+// FillHeaders sets those headers of a request that are templates in h. It removes one whose value is empty.
+func (f Filler[E]) FillHeaders(h Headers[E], into http.Header, method, to string, body []byte) error {
+	if h.Uses("request") {
+		u, err := url.Parse(to)
+		if err != nil {
+			return errors.New("set headers: the URL is malformed") // err quotes the URL
+		}
+		findCommon(&f.Values).Request = request{method, cmp.Or(u.EscapedPath(), "/"), u.RawQuery, u.RequestURI(), string(body)}
+	}
+	for name, header := range h {
+		if header.Template == nil {
+			continue
+		}
+		var value strings.Builder
+		for i := range header.Template {
+			part, err := f.FillParam(header.Template[i : i+1])
+			if err != nil {
+				return fmt.Errorf("set header %s: %w", name, err)
+			}
+			value.WriteString(part)
+		}
+		into.Del(name)
+		if text := strings.TrimSpace(value.String()); text != "" { // a block in YAML ends with a line break
+			into.Set(name, resources.PercentEncode(text, ""))
+		}
+	}
+	return nil
+}
