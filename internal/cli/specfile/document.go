@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"unicode/utf8"
 
@@ -74,6 +75,9 @@ func (d document) Parts() (parts []documentPart) {
 	return parts
 }
 
+// flowMapping matches input that begins with a brace, but is YAML, because its first key has no quotes.
+var flowMapping = regexp.MustCompile(`^\s*\{\s*\w+:\s`)
+
 // readDocuments returns the documents of a file. Unless isYAML is set, a file that begins with {, [, a // comment or a
 // Markdown fence is JSON. JSON is returned as it is written, also if it is invalid, so that the caller can describe the
 // error.
@@ -85,7 +89,7 @@ func readDocuments(file []byte, isYAML bool) ([]document, error) {
 	if begin := bytes.TrimSpace(clean); len(begin) == 0 || !isYAML && bytes.ContainsAny(begin[:1], "{[/`") {
 		return splitJSON(clean), nil
 	}
-	return convertFromYAML(clean)
+	return convertFromYAML(string(clean))
 }
 
 // splitJSON splits a sequence of JSON values. After a syntax error, the rest of the file is the last document.

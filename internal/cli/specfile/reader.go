@@ -110,7 +110,7 @@ func KindOf(file string) string {
 // Check parses and validates the spec of one resource in JSON or YAML. It returns the spec as JSON, and one error for
 // each problem, prefixed with source.
 func Check(kind, source string, content []byte) (spec []byte, errs []error) {
-	all, err := readDocuments(content, false)
+	all, err := readDocuments(content, flowMapping.Match(content))
 	switch {
 	case err != nil:
 		return nil, []error{fmt.Errorf("read spec: %w", err)}
@@ -281,7 +281,8 @@ func (r *Reader) readFile(path string, standalone bool) {
 	content, err := Read(path, r.Stdin)
 	var docs []document
 	if err == nil {
-		docs, err = readDocuments(content, strings.HasPrefix(filepath.Ext(name), ".y"))
+		ext := filepath.Ext(name)
+		docs, err = readDocuments(content, strings.HasPrefix(ext, ".y") || ext != ".json" && flowMapping.Match(content))
 	}
 	switch _, badEncoding := text.UTF8(content); {
 	case badEncoding != nil:

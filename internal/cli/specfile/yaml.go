@@ -27,31 +27,42 @@ const (
 const jsonTag = "!json"
 
 var (
-	lineBreaks    = strings.NewReplacer("\r\n", "\n", "\r", "\n", "\u0085", "\n", "\u2028", "\n", "\u2029", "\n")
-	loneTag       = regexp.MustCompile(`^(&\S+\s+)?!(\s|$|<!>)`)
-	pasteArtifact = regexp.MustCompile("(?m)^ *\t|^```|\u00a0")
-	knownTags     = []string{"!!map", "!!seq", "!!str", "!!int", "!!float", "!!bool", "!!null", "!!timestamp", jsonTag}
+	lineBreaks = strings.NewReplacer("\r\n", "\n", "\r", "\n", "\u0085", "\n", "\u2028", "\n", "\u2029", "\n")
+	loneTag    = regexp.MustCompile(`^(&\S+\s+)?!(\s|$|<!>)`)
+	knownTags  = []string{"!!map", "!!seq", "!!str", "!!int", "!!float", "!!bool", "!!null", "!!timestamp", jsonTag}
 )
 
-// convertFromYAML converts each non-empty YAML document in file to JSON.
-func convertFromYAML(file []byte) (all []document, err error) {
-	tagLines := map[int][]rune{}
-	for i, line := range strings.Split(lineBreaks.Replace(string(file)), "\n") {
-		if strings.Contains(line, "!") {
-			tagLines[i+1] = []rune(line)
+// convertFromYAML converts each non-empty YAML document in file to JSON. Punctuation is masked only in a file that
+// can't be read otherwise.
+func convertFromYAML(file string) ([]document, error) {
+	all, err := convertDocuments(file, file)
+	if err != nil {
+		if masked := maskPunctuation(file); masked != file {
+			return convertDocuments(file, masked)
 		}
 	}
-	for dec, total := yaml.NewDecoder(bytes.NewReader(file)), 0; ; {
+	return all, err
+}
+
+// convertDocuments parses input, which is file or its result of maskPunctuation.
+func convertDocuments(file, input string) (all []document, err error) {
+	lines := map[int][]rune{}
+	for i, line := range strings.Split(lineBreaks.Replace(file), "\n") {
+		if strings.ContainsAny(line, "!,}") {
+			lines[i+1] = []rune(line)
+		}
+	}
+	for dec, total := yaml.NewDecoder(strings.NewReader(input)), 0; ; {
 		var node yaml.Node
 		switch err := dec.Decode(&node); {
 		case errors.Is(err, io.EOF):
 			return all, nil
-		case err != nil && pasteArtifact.Match(file):
-			return nil, fmt.Errorf("%w; the file has indenting tabs, no-break spaces or a Markdown fence (%+q)", err, pasteArtifact.Find(file))
 		case err != nil:
-			return nil, err
+			return nil, explainSyntaxError(input, err)
+		case len(input) > len(file):
+			unmaskValues(&node)
 		}
-		w := jsonWriter{tagLines: tagLines, limit: min(maxDocumentBytes, maxTotalBytes-total)}
+		w := jsonWriter{lines: lines, limit: min(maxDocumentBytes, maxTotalBytes-total)}
 		if err := w.writeNode(node.Content[0]); err != nil {
 			return nil, err
 		}
@@ -67,30 +78,27 @@ type jsonWriter struct {
 	depth, limit int
 	aliasDepth   int
 	positions    []position
-	tagLines     map[int][]rune // the lines that contain a !, by number
+	lines        map[int][]rune // the lines that contain a !, a comma or a }, by number
 }
 
-// beginNode records the position of n, and rejects a tag or anchor that was probably meant as text. The parser silently
+// beginNode records the position of n, and rejects punctuation that was probably meant as text. The parser silently
 // drops a lone !, which would invert the expression "! data.test", so the source line is checked.
 func (w *jsonWriter) beginNode(n *yaml.Node) error {
 	if w.aliasDepth > 0 {
 		return nil // n was checked at its anchor
 	}
 	w.positions = append(w.positions, position{w.Len(), n.Line, n.Column})
-	line := w.tagLines[n.Line]
+	line := w.lines[n.Line]
 	line = line[min(n.Column-1, len(line)):]
-	var misread string
 	switch {
 	case n.Style&yaml.TaggedStyle != 0 && !slices.Contains(knownTags, n.Tag):
-		misread = n.Tag + " as a tag"
+		return misreadError(n, n.Tag+" as a tag")
 	case loneTag.MatchString(string(line[:min(len(line), len(n.Anchor)+80)])):
-		misread = "! as a tag"
+		return misreadError(n, "! as a tag")
 	case n.Anchor != "" && n.Tag == "!!null" && n.Value == "":
-		misread = "& as an anchor"
-	default:
-		return nil
+		return misreadError(n, "& as an anchor")
 	}
-	return fmt.Errorf("yaml: line %d: YAML reads %s, not as text; put the whole value in quotes", n.Line, misread)
+	return w.checkSplitValues(n)
 }
 
 // writeNode writes n as JSON and expands aliases, within the limits on size and depth.
@@ -138,7 +146,7 @@ func (w *jsonWriter) writeObject(n *yaml.Node) error {
 		name := n.Content[i]
 		switch {
 		case name.Kind != yaml.ScalarNode:
-			return fmt.Errorf("yaml: line %d: a mapping key must be a scalar", name.Line)
+			return fmt.Errorf("yaml: line %d: a mapping key must be a scalar; if this is text, put the whole value in quotes", name.Line)
 		case name.ShortTag() == "!!merge":
 			return fmt.Errorf("yaml: line %d: merge keys (<<) are not supported; write the members out", name.Line)
 		case seen[name.Value] != 0:
