@@ -100,6 +100,7 @@ func (d *delivery[T]) dropUndelivered() {
 // appendMessages converts the items and gaps of batch into numbered messages and appends them to messages.
 func (b *Buffer[T]) appendMessages(messages []Message, batch []element[T]) []Message {
 	origin := b.owner.Origin()
+	name := b.Sink.findRequiredName()
 	var m Message // escapes to the heap, so it is declared outside the loop
 	for i := range batch {
 		e := &batch[i]
@@ -116,10 +117,36 @@ func (b *Buffer[T]) appendMessages(messages []Message, batch []element[T]) []Mes
 		}
 		if b.fillMessage(&m, e) {
 			b.seq++
-			messages = append(messages, m)
+			if name == nil || b.replaceNameless(&m, e, name) {
+				messages = append(messages, m)
+			}
 		}
 	}
 	return messages
+}
+
+// findRequiredName returns the target's name if a message can lack a value for it and is then dropped, or else nil.
+func (s Sink) findRequiredName() *nameTemplate {
+	if t, ok := s.target.(namedTarget); ok && t.findName().varies() && s.spec.OnError != errorDeadLetter {
+		return t.findName()
+	}
+	return nil
+}
+
+// replaceNameless turns m, the message of e, into a gap if it lacks a value for name. Unlike a rejected message, it does
+// not wait, because no repair of the sink can help it. The result is false if nothing is left to send.
+func (b *Buffer[T]) replaceNameless(m *Message, e *element[T], name *nameTemplate) bool {
+	_, err := name.expand(*m)
+	if err == nil {
+		return true
+	}
+	b.reportLost(e.seq, e.seq)
+	b.Sink.countAbandoned(*m, 1)
+	b.reportAbandoned(&RefusedError{Messages: 1, Err: err})
+	g := resources.Gap{From: b.findStart(e).UTC(), To: e.at.UTC(), Reason: err.Error()}
+	*m = b.owner.Origin()
+	b.Sink.fillGapMessage(m, g, e.seq)
+	return b.owner.Missed(g)
 }
 
 // fillMessage completes m, a result of Owner.Origin, from the item of e, and gives both the number after b.seq. It

@@ -2,11 +2,12 @@ package sink
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/resources"
@@ -52,10 +53,11 @@ func appendEvents(b []byte, batch []Message, separator byte) ([]byte, error) {
 	return b, nil
 }
 
-// Content types of CloudEvents in structured mode.
+// Content types of CloudEvents in structured mode, and of JSON Lines.
 const (
 	contentTypeEvent = "application/cloudevents+json; charset=utf-8"
 	contentTypeBatch = "application/cloudevents-batch+json; charset=utf-8"
+	contentTypeLines = "application/x-ndjson"
 )
 
 // encode returns the content type and the body of m in the spec's format.
@@ -69,8 +71,11 @@ func (c *commonSpec) encode(m Message) (content string, body []byte, err error) 
 
 // appendLines appends one line for each message in the spec's format.
 func (c *commonSpec) appendLines(b []byte, batch []Message) ([]byte, error) {
-	if c.Format == formatRaw {
+	switch c.Format {
+	case formatRaw:
 		return appendRawLines(b, batch), nil
+	case formatJSONLines:
+		return appendValues(b, batch, '\n'), nil
 	}
 	lines, err := appendEvents(b, batch, '\n')
 	if err != nil {
@@ -91,20 +96,23 @@ func appendRawLines(to []byte, batch []Message) []byte {
 	return b.Bytes()
 }
 
-// expandName replaces the placeholders in a name such as feed.{kind}.{id} with the kind and ID of m's resource.
-func expandName(name string, m Message) string {
-	if !strings.Contains(name, "{") {
-		return name
+// appendValues appends the data of each message as one line of JSON, followed by separator. Data that is not JSON
+// becomes an object, because log stores skip other lines: {"data": "text"}, or {"data_base64": "/w=="}.
+func appendValues(b []byte, batch []Message, separator byte) []byte {
+	for _, m := range batch {
+		switch data := encodeRaw(m); {
+		case !utf8.Valid(data):
+			b = append(base64.StdEncoding.AppendEncode(append(b, `{"data_base64":"`...), data), `"}`...)
+		case scan.IsCompact(data):
+			b = append(b, data...)
+		default:
+			if compact := bytes.NewBuffer(b); json.Compact(compact, data) == nil {
+				b = compact.Bytes()
+			} else {
+				b = append(scan.AppendText(append(b, `{"data":`...), string(data)), '}')
+			}
+		}
+		b = append(b, separator)
 	}
-	kind, id, _ := strings.Cut(strings.TrimPrefix(m.Source, "drm/"), "/")
-	return strings.ReplaceAll(strings.ReplaceAll(name, "{kind}", kind), "{id}", id)
-}
-
-// checkPlaceholders returns an error if name has braces other than the placeholders {kind} and {id}.
-func checkPlaceholders(field, name string) error {
-	rest := strings.NewReplacer("{kind}", "", "{id}", "").Replace(name)
-	if strings.ContainsAny(rest, "{}") {
-		return resources.Wrong(field, "has braces; the only placeholders are {kind} and {id}")
-	}
-	return nil
+	return b
 }

@@ -7,6 +7,8 @@ import (
 	"encoding/base32"
 	"errors"
 	"fmt"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -20,7 +22,7 @@ import (
 type eventSpec struct {
 	remoteSpec
 
-	Topic string `json:"topic"` // may contain {kind} and {id}
+	Topic string `json:"topic" holes:"filled"` // see nameTemplate
 }
 
 func defaultEvent() *eventSpec {
@@ -28,12 +30,9 @@ func defaultEvent() *eventSpec {
 }
 
 func (e *eventSpec) check() error {
-	topic := checkPlaceholders("topic", e.Topic)
-	switch {
-	case e.Topic == "":
+	topic := checkName("topic", e.Topic, func(example string) error { return checkTopic("topic", example) })
+	if e.Topic == "" {
 		topic = resources.Wrong("topic", "is missing; it names the topic to publish to")
-	case topic == nil:
-		topic = checkTopic("topic", expandName(e.Topic, Message{Source: "drm/kind/id"}))
 	}
 	return errors.Join(topic, resources.WrongIf(e.Format == formatRaw, "format", `is "raw", which does not apply to events; remove it`))
 }
@@ -48,25 +47,39 @@ func checkTopic(field, name string) error {
 	return resources.Wrong(field, problem)
 }
 
-func (e *eventSpec) open(set *Set) target { return &eventTarget{set, e} }
+func (e *eventSpec) open(set *Set) target { return &eventTarget{set, e, e.compileName()} }
+
+func (e *eventSpec) compileName() nameTemplate {
+	name, _ := parseName(e.Topic, topicSyntax) // check has reported the error
+	return name
+}
 
 var errNoEvents = errors.New("publish events: this program has no event log")
 
 // eventTarget publishes messages as events, for delivery by webhooks.
 type eventTarget struct {
-	set  *Set
-	spec *eventSpec
+	set   *Set
+	spec  *eventSpec
+	topic nameTemplate
 }
+
+func (t *eventTarget) findName() *nameTemplate { return &t.topic }
 
 func (t *eventTarget) close() {}
 
-// send implements target. It fails while the topic is full, and otherwise publishes the batch as events.
+// send implements target. It fails while one of the topics is full, and otherwise publishes the batch as events.
 func (t *eventTarget) send(ctx context.Context, batch []Message) error {
 	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
 	defer cancel()
+	topics, err := t.topic.expandAll(batch)
+	if err != nil {
+		return err
+	}
 	if t.set.checkTopicFull != nil {
-		if err := t.set.checkTopicFull(ctx, topicOf(t.spec.Topic, batch[0])); err != nil {
-			return err
+		for _, topic := range slices.Compact(slices.Sorted(slices.Values(topics))) {
+			if err := t.set.checkTopicFull(ctx, topic); err != nil {
+				return err
+			}
 		}
 		if err := resources.Cause(ctx); err != nil { // the check may have taken a while
 			return err
@@ -74,14 +87,32 @@ func (t *eventTarget) send(ctx context.Context, batch []Message) error {
 	}
 	all := make([]events.Event, len(batch))
 	for i, m := range batch {
-		all[i] = newEvent(topicOf(t.spec.Topic, m), m)
+		all[i] = newEvent(topics[i], m)
 	}
 	return t.set.publishEvents(ctx, all, batch)
 }
 
 // topicOf expands the placeholders in a topic name. Characters that are valid in resource IDs but not in topics become
 // underscores.
-func topicOf(name string, m Message) string { return events.TopicOf(expandName(name, m)) }
+func topicOf(name string, m Message) string {
+	if name == "" { // the text beside an expression
+		return ""
+	}
+	return events.TopicOf(expandName(name, m))
+}
+
+var (
+	topicSyntax = &nameSyntax{expandText: topicOf, escapeValue: escapeTopicValue, shortenAll: true}
+	// unsafeInTopic matches a character that topics can't have, and text that looks like an escape.
+	unsafeInTopic = regexp.MustCompile(`[^\w.-]|_x[0-9A-F]{2}`)
+)
+
+// escapeTopicValue writes bytes in hexadecimal after _x, because a topic can't have a %: a/b becomes a_x2Fb.
+func escapeTopicValue(value string) string {
+	return unsafeInTopic.ReplaceAllStringFunc(value, func(found string) string {
+		return strings.ReplaceAll(resources.PercentEncode(found, found[:1]), "%", "_x")
+	})
+}
 
 // publishEvents publishes all, where all[i] was made from batch[i]. It returns a *refusalError for events that can
 // never be published: invalid ones, oversized ones, and those whose ID belongs to a different event.

@@ -44,7 +44,7 @@ func (f *fileSpec) check() error {
 		resources.WrongIf(f.Path != "" && (!filepath.IsLocal(example) || filepath.Clean(example) != example || example == "."), "path",
 			fmt.Sprintf("is %q; it must be relative to --sink-dir and stay inside that directory", f.Path)),
 		resources.WrongIf(f.Rotate.Every > 0 && f.Rotate.Every < cluster.Duration(time.Second), "rotate.every", "is below 1s"),
-		checkPlaceholders("path", f.Path),
+		resources.WrongIf(strings.ContainsAny(example, "{}"), "path", "has braces; the only placeholders are {kind} and {id}"),
 	)
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strconv"
 	"sync"
 	"time"
@@ -22,14 +23,25 @@ type httpSpec struct {
 	Network resources.Network `json:"network"`
 }
 
+// defaultDataBatch is the default of batch.max for the formats jsonl and json_array.
+const defaultDataBatch = 1000
+
+// namePlaceholder matches the placeholders that other sinks have in their names.
+var namePlaceholder = regexp.MustCompile(`[^$](\{(kind|id|data\.[^{}]*)\})`)
+
 func defaultHTTP() *httpSpec {
 	return &httpSpec{remoteSpec: defaultRemote(resources.SinkHTTP, 1), Target: post.DefaultTarget()}
 }
 
 func (h *httpSpec) check() error {
+	var unfilled error
+	if found := namePlaceholder.FindStringSubmatch(h.URL); found != nil {
+		unfilled = resources.Overlooked("url", "has "+found[1]+", which is not replaced in a URL; write the value itself, or %7B for a brace")
+	}
 	return errors.Join(
+		unfilled,
 		resources.WrongIf(h.Format == formatRaw && h.Batch.Max > 1, "batch.max",
-			`is above 1, but the format is "raw": only CloudEvents can be batched in one request`),
+			`is above 1, but the format "raw" has one message per request; set format to "jsonl" or "json_array"`),
 		resources.WrongIf(h.Method == http.MethodGet, "method", "is GET, which has no body for the messages"),
 		h.Target.Check(&h.Network),
 		h.Network.Check(),
@@ -49,7 +61,7 @@ func (s *Sink) UseTokens(cache *tokens.Cache) {
 	}
 }
 
-// httpTarget sends messages over HTTP as CloudEvents in structured mode, one message or one batch per request.
+// httpTarget sends messages over HTTP, one message or one batch per request.
 type httpTarget struct {
 	poster *post.Poster
 	spec   *httpSpec
@@ -73,7 +85,7 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 	}
 	buffer := bodyPool.Get().(*[]byte)
 	defer bodyPool.Put(buffer)
-	content, body, err := t.encodeBody(buffer, batch)
+	content, body, err := t.spec.encodeBody(buffer, batch)
 	if err != nil {
 		return &refusalError{err: err}
 	}
@@ -118,15 +130,23 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 var bodyPool = sync.Pool{New: func() any { return new([]byte) }}
 
 // encodeBody returns the content type and request body for batch. It encodes into buffer, which grows as needed.
-func (t *httpTarget) encodeBody(buffer *[]byte, batch []Message) (content string, body []byte, err error) {
-	if t.spec.Format == formatRaw {
-		return t.spec.encode(batch[0])
+func (h *httpSpec) encodeBody(buffer *[]byte, batch []Message) (content string, body []byte, err error) {
+	switch h.Format {
+	case formatRaw:
+		return h.encode(batch[0])
+	case formatJSONLines:
+		*buffer = appendValues((*buffer)[:0], batch, '\n')
+		return contentTypeLines, *buffer, nil
+	case formatJSONArray:
+		body = appendValues(append((*buffer)[:0], '['), batch, ',')
+		body[len(body)-1], *buffer = ']', body
+		return resources.ContentJSON, body, nil
 	}
 	if body, err = appendEvents(append((*buffer)[:0], '['), batch, ','); err != nil {
 		return "", nil, err
 	}
 	*buffer = body
-	if t.spec.Batch.Max == 1 {
+	if h.Batch.Max == 1 {
 		return contentTypeEvent, body[1 : len(body)-1], nil
 	}
 	body[len(body)-1] = ']'

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -336,5 +337,32 @@ func TestHTTPThroughAProxy(t *testing.T) {
 	}
 	if r := through.requests[0]; r.Method != http.MethodPost || r.RequestURI != "http://feed.invalid/x" {
 		t.Errorf("the proxy got %s %s", r.Method, r.RequestURI)
+	}
+}
+
+// Plain data is batched by default, as one JSON value for each message. A rejection loses only the offending message.
+func TestHTTPBatchOfData(t *testing.T) {
+	messages := makeMessages("{\n \"a\": 1.50\r\n}", "two\nlines", "\"\xff\"", "", `[1]`, `{"reason":"r"}`)
+	messages[5].Type = "drm.websocket.gap"
+	values := []string{`{"a":1.50}`, `{"data":"two\nlines"}`, `{"data_base64":"Iv8i"}`, `{"data":""}`, `[1]`, string(encodeRaw(messages[5]))}
+	for format, want := range map[string][]string{
+		"jsonl":      {"application/x-ndjson", strings.Join(values, "\n") + "\n", "1\n2\n", "1\n", "2\n"},
+		"json_array": {"application/json", "[" + strings.Join(values, ",") + "]", "[1,2]", "[1]", "[2]"},
+	} {
+		rec := receive(t, func(n int, w http.ResponseWriter, _ *http.Request) {
+			if n == 2 || n == 3 {
+				w.WriteHeader(http.StatusBadRequest)
+			}
+		})
+		s := openHTTP(t, rec.URL, `, "format": "`+format+`"`, ignore)
+		if err := s.Send(t.Context(), messages); err != nil {
+			t.Fatal(err)
+		}
+		if refused, ok := errors.AsType[*RefusedError](s.Send(t.Context(), makeMessages("1", "2"))); !ok || refused.Messages != 1 {
+			t.Errorf("%s: Send returned %v, want one refused message", format, refused)
+		}
+		if got := append([]string{rec.requests[0].Header.Get("Content-Type")}, rec.bodies...); !slices.Equal(got, want) {
+			t.Errorf("%s: the receiver got %q, want %q", format, got, want)
+		}
 	}
 }

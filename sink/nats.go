@@ -23,8 +23,8 @@ type natsSpec struct {
 	remoteSpec
 	natsconn.Target
 
-	Subject   string `json:"subject"`   // may contain {kind} and {id}
-	JetStream bool   `json:"jetstream"` // a message counts as delivered only when a stream has acknowledged it
+	Subject   string `json:"subject" holes:"filled"` // see nameTemplate
+	JetStream bool   `json:"jetstream"`              // a message counts as delivered only when a stream has acknowledged it
 }
 
 func defaultNATS() *natsSpec {
@@ -32,22 +32,33 @@ func defaultNATS() *natsSpec {
 }
 
 func (n *natsSpec) check() error {
-	example := expandName(n.Subject, Message{Source: "drm/kind/id"})
 	return errors.Join(
 		resources.WrongIf(n.Subject == "", "subject", "is missing; set the NATS subject to publish to, such as feed.{id}"),
-		resources.WrongIf(strings.ContainsAny(example, " \t\r\n*>") || strings.Contains("."+example+".", "..") && example != "", "subject",
-			fmt.Sprintf("is %q; it must be tokens separated by dots, without wildcards", n.Subject)),
-		checkPlaceholders("subject", n.Subject),
+		checkName("subject", n.Subject, func(example string) error {
+			return resources.WrongIf(strings.ContainsAny(example, " \t\r\n*>") || strings.Contains("."+example+".", "..") && example != "", "subject",
+				fmt.Sprintf("is %q; it must be tokens separated by dots, without wildcards", n.Subject))
+		}),
 		n.Target.Check(),
 	)
 }
 
-func (n *natsSpec) open(set *Set) target { return &natsTarget{conn: set.nats.Open(n.Target), spec: n} }
+func (n *natsSpec) open(set *Set) target {
+	return &natsTarget{conn: set.nats.Open(n.Target), spec: n, subject: n.compileName()}
+}
+
+func (n *natsSpec) compileName() nameTemplate {
+	name, _ := parseName(n.Subject, subjectSyntax) // check has reported the error
+	return name
+}
+
+// subjectSyntax makes each value one token, which is no wildcard and does not name a server API such as $JS.
+var subjectSyntax = &nameSyntax{expandText: subjectOf, escapeValue: func(v string) string { return resources.PercentEncode(v, "% .*>$") }}
 
 // natsTarget publishes messages to a NATS subject.
 type natsTarget struct {
-	conn *natsconn.Conn
-	spec *natsSpec
+	conn    *natsconn.Conn
+	spec    *natsSpec
+	subject nameTemplate
 	// chainUnsupported means that the stream may temporarily reject one message of a batch (it is full or has no
 	// leader) and still store later ones. After a temporary failure, sendSingly is set until a batch succeeds. Each
 	// message then waits for the previous acknowledgement, which preserves the order.
@@ -55,18 +66,25 @@ type natsTarget struct {
 	chainConfirmed               bool // the stream has shown that it supports chains
 }
 
+func (t *natsTarget) findName() *nameTemplate { return &t.subject }
+
 func (t *natsTarget) close() { t.conn.Close() }
 
 // send implements target. It publishes the batch as a chain if the stream supports that, and otherwise pipelined, or
-// singly after a failure.
+// singly after a failure. Subjects that vary get no chain, because they may belong to several streams.
 func (t *natsTarget) send(ctx context.Context, batch []Message) error {
+	subjects, err := t.subject.expandAll(batch)
+	if err != nil {
+		return err
+	}
 	defer t.conn.Bind(ctx)()
-	if t.spec.JetStream && !t.chainUnsupported && !t.sendSingly && len(batch) > 1 {
-		stored, err := t.publishChain(ctx, batch)
+	if t.spec.JetStream && !t.chainUnsupported && !t.sendSingly && len(batch) > 1 && !t.subject.varies() {
+		stored, err := t.publishChain(ctx, batch, subjects[0])
 		if err != nil {
-			return fmt.Errorf("publish to NATS subject %s: %w", t.spec.Subject, err)
+			return fmt.Errorf("publish to NATS subject %s: %w", subjects[0], err)
 		}
-		batch, t.sendSingly = batch[stored:], !t.chainUnsupported // send the rest singly, to find the cause
+		batch, subjects = batch[stored:], subjects[stored:]
+		t.sendSingly = !t.chainUnsupported // send the rest singly, to find the cause
 	}
 	chunkSize := max(1, len(batch))
 	if t.sendSingly {
@@ -74,21 +92,26 @@ func (t *natsTarget) send(ctx context.Context, batch []Message) error {
 	}
 	var unsent []Message // messages that were not accepted
 	var refused, failed error
-	for chunk := range slices.Chunk(batch, chunkSize) {
-		if failed != nil {
+	var blocked []string // subjects whose messages must wait
+	allBlocked := false
+	for at := 0; at < len(batch); at += chunkSize {
+		chunk, subjects := batch[at:at+chunkSize], subjects[at:at+chunkSize]
+		if allBlocked || slices.Contains(blocked, subjects[0]) {
 			unsent = append(unsent, chunk...)
 			continue
 		}
-		for i, err := range t.publish(ctx, chunk) {
+		for i, err := range t.publish(ctx, chunk, subjects) {
 			if err == nil {
 				continue
 			}
 			unsent = append(unsent, chunk[i])
 			if r, ok := err.(*refusalError); ok { //nolint:errorlint // it is never wrapped
 				refused = fmt.Errorf("publish message %s: %w", chunk[i].ID, r.err)
-			} else if failed == nil {
-				failed = fmt.Errorf("publish to NATS subject %s: %w", t.spec.Subject, err)
+				continue
 			}
+			failed = cmp.Or(failed, fmt.Errorf("publish to NATS subject %s: %w", subjects[i], err))
+			blocked = append(blocked, subjects[i])
+			allBlocked = !errors.Is(err, errNoStream) && !errors.Is(err, nats.ErrPermissionViolation)
 		}
 	}
 	t.sendSingly = failed != nil
@@ -112,7 +135,7 @@ func (t *natsTarget) awaitClient(ctx context.Context) (jetstream.JetStream, erro
 
 // publish makes one attempt and returns the result for each message. It sends all messages before it waits for the
 // first acknowledgement.
-func (t *natsTarget) publish(ctx context.Context, batch []Message) []error {
+func (t *natsTarget) publish(ctx context.Context, batch []Message, subjects []string) []error {
 	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
 	defer cancel()
 	js, err := t.awaitClient(ctx)
@@ -127,7 +150,7 @@ func (t *natsTarget) publish(ctx context.Context, batch []Message) []error {
 		if results[i] != nil { // the previous messages may have taken long
 			continue
 		}
-		message, err := t.newMsg(m)
+		message, err := t.newMsg(m, subjects[i])
 		switch {
 		case err != nil:
 			err = &refusalError{err: err}
@@ -159,18 +182,18 @@ func (t *natsTarget) publish(ctx context.Context, batch []Message) []error {
 			results[i] = flushErr
 		}
 	}
-	if err := t.permissionError(js.Conn(), before, batch[0]); err != nil {
+	if err := t.permissionError(js.Conn(), before, subjects...); err != nil {
 		return slices.Repeat([]error{err}, len(batch))
 	}
 	return results
 }
 
-// permissionError returns the connection's last error if it differs from before and denies publishing to m's subject.
+// permissionError returns the connection's last error if it differs from before and denies one of the subjects.
 // The server drops such messages without a reply, and reports the violation only on the connection, which is shared.
-func (t *natsTarget) permissionError(conn *nats.Conn, before error, m Message) error {
+func (t *natsTarget) permissionError(conn *nats.Conn, before error, subjects ...string) error {
 	err := conn.LastError()
 	if errors.Is(err, nats.ErrPermissionViolation) && err != before && //nolint:errorlint // each violation is a distinct error value
-		strings.Contains(err.Error(), fmt.Sprintf("Publish to %q", subjectOf(t.spec.Subject, m))) {
+		slices.ContainsFunc(subjects, func(s string) bool { return strings.Contains(err.Error(), fmt.Sprintf("Publish to %q", s)) }) {
 		return fmt.Errorf("%w; see auth", err)
 	}
 	return nil
@@ -189,12 +212,12 @@ func awaitAck(ctx context.Context, ack jetstream.PubAckFuture) error {
 }
 
 // newMsg converts m into a NATS message, with an ID header by which a stream deduplicates.
-func (t *natsTarget) newMsg(m Message) (*nats.Msg, error) {
+func (t *natsTarget) newMsg(m Message, subject string) (*nats.Msg, error) {
 	content, body, err := t.spec.encode(m)
 	if err != nil {
 		return nil, err
 	}
-	n := nats.NewMsg(subjectOf(t.spec.Subject, m))
+	n := nats.NewMsg(subject)
 	n.Data = body
 	n.Header.Set("Content-Type", content)
 	n.Header.Set(nats.MsgIdHdr, m.Source+"/"+m.ID)
@@ -220,6 +243,8 @@ func subjectOf(name string, m Message) string {
 // errCodeTooLarge is JetStream's error code for a message that exceeds the stream's size limit.
 const errCodeTooLarge jetstream.ErrorCode = 10054
 
+var errNoStream = errors.New(`no stream stores this subject; create one, or set "jetstream": false`)
+
 // classifyNATSError adds advice to known errors, and wraps permanent errors about the message in a *refusalError.
 func classifyNATSError(err error) error {
 	var apiErr *jetstream.APIError
@@ -231,7 +256,7 @@ func classifyNATSError(err error) error {
 	case errors.Is(err, nats.ErrHeadersNotSupported):
 		return fmt.Errorf("%w; use NATS 2.2 or later, without no_header_support", err)
 	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, jetstream.ErrNoStreamResponse):
-		return errors.New(`no stream stores this subject; create one, or set "jetstream": false`)
+		return errNoStream
 	}
 	return err
 }
@@ -240,7 +265,7 @@ func classifyNATSError(err error) error {
 // stores each only if it has stored its predecessor. It returns the number of messages stored, or an error if there was
 // no response. It sets t.chainUnsupported if the stream does not support chains. The flow control that NATS has for
 // long chains is not needed, because a chain is at most one batch.
-func (t *natsTarget) publishChain(ctx context.Context, batch []Message) (stored int, err error) {
+func (t *natsTarget) publishChain(ctx context.Context, batch []Message, subject string) (stored int, err error) {
 	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
 	defer cancel()
 	js, err := t.awaitClient(ctx)
@@ -250,7 +275,7 @@ func (t *natsTarget) publishChain(ctx context.Context, batch []Message) (stored 
 	before := js.Conn().LastError()
 	defer func() {
 		if err != nil {
-			err = classifyNATSError(cmp.Or(t.permissionError(js.Conn(), before, batch[0]), err))
+			err = classifyNATSError(cmp.Or(t.permissionError(js.Conn(), before, subject), err))
 		}
 	}()
 	inbox := js.Conn().NewInbox() // the last token of the inbox identifies the chain
@@ -271,7 +296,7 @@ func (t *natsTarget) publishChain(ctx context.Context, batch []Message) (stored 
 		if err := resources.Cause(ctx); err != nil { // the stream discards an unfinished chain
 			return 0, err
 		}
-		message, err := t.newMsg(m)
+		message, err := t.newMsg(m, subject)
 		if err == nil {
 			message.Reply = fmt.Sprintf("%s.%d.fail.%d.%d.$FI", inbox, len(batch), i+1, position)
 			err = js.Conn().PublishMsg(message)

@@ -483,3 +483,21 @@ func TestNATSWithoutHeaders(t *testing.T) {
 		t.Errorf("got %v, reported as %v; want the oldest version named", err, context.Cause(ctx))
 	}
 }
+
+// A batch reaches several streams, which deduplicate it. A subject without a stream holds back only its own messages.
+func TestNATSSubjectsFromMessages(t *testing.T) {
+	t.Parallel()
+	srv := natstest.Start(t)
+	js := srv.JetStream(t)
+	streams := []jetstream.Stream{natstest.CreateStream(t, js, "A", "t.a"), natstest.CreateStream(t, js, "B", "t.b%2E%3E")}
+	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "t.${data}"}`), ignore)
+	defer s.Close()
+	for range 2 { // pipelined, and then singly
+		expectUnsent(t, s, makeMessages("a", "c", "b.>", "a", "c", "b.>"), "t.c: no stream", 2, 5)
+	}
+	for _, stream := range streams {
+		if info, err := stream.Info(t.Context()); err != nil || info.State.Msgs != 2 {
+			t.Errorf("the stream is %+v (%v), want 2 messages", info, err)
+		}
+	}
+}

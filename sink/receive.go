@@ -17,7 +17,7 @@ type receiveSpec struct{ commonSpec }
 func defaultReceive() *receiveSpec { return &receiveSpec{defaultCommon(resources.SinkReceive, 1000)} }
 
 func (s *receiveSpec) check() error {
-	if s.Format != formatCloudEvents {
+	if s.Format == formatRaw {
 		return resources.Wrong("format", "has no effect on this sink: Receive gets the unchanged data and its metadata")
 	}
 	return nil

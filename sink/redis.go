@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -14,14 +15,14 @@ import (
 	"github.com/drm-cluster/drm/resources/redisconn"
 )
 
-// redisSpec is the spec of a sink of type "redis". Exactly one of Stream and Channel is set; either may contain {kind},
-// {id} and a hash tag.
+// redisSpec is the spec of a sink of type "redis". Exactly one of Stream and Channel is set; either is a
+// nameTemplate, and may contain a hash tag.
 type redisSpec struct {
 	remoteSpec
 	redisconn.Target
 
-	Stream  string `json:"stream"`                              // key of the stream to append to
-	Channel string `json:"channel"`                             // channel to publish to
+	Stream  string `json:"stream" holes:"filled"`               // key of the stream to append to
+	Channel string `json:"channel" holes:"filled"`              // channel to publish to
 	MaxLen  int64  `json:"max_len" min:"0" max:"1000000000000"` // approximate length limit of the stream; 0 means none
 }
 
@@ -39,7 +40,14 @@ func (r *redisSpec) check() error {
 	)
 }
 
-// checkTaggedName returns an error if name spells {kind} or {id} in the wrong case. Other braces are allowed, because
+// mistakenTag matches braces that were more likely meant as a placeholder than as a hash tag.
+var mistakenTag = regexp.MustCompile(`(?i)` + strings.Join([]string{
+	`\$\{[^{}]*\}`, // ${NAME}
+	`\{ *(\$?|d[at]+e?|message|msg|item|event|payload|body|json)[.\[][^{}]*\}?`, // {dat.s}, {msg.s}, {.s}, {data.s
+	`\{( +(kind|id) *|subject|type|node|epoch|time|cursor)\}`,                   // names that drm has elsewhere
+}, "|"))
+
+// checkTaggedName returns an error if name has an invalid or misspelled placeholder. Other braces are allowed, because
 // they form a Redis Cluster hash tag.
 func checkTaggedName(field, name string) error {
 	for _, placeholder := range []string{"{kind}", "{id}"} {
@@ -47,11 +55,26 @@ func checkTaggedName(field, name string) error {
 			return resources.Wrong(field, fmt.Sprintf("has %s; write %s", name[at:at+len(placeholder)], placeholder))
 		}
 	}
+	n, err := parseName(name, keySyntax)
+	if err != nil {
+		return resources.Overlooked(field, err.Error())
+	}
+	if found := mistakenTag.FindString(n.omitExpressions()); found != "" {
+		return resources.Overlooked(field, "has "+found+", which is not replaced; "+knownPlaceholders)
+	}
 	return nil
 }
 
+// keySyntax keeps a value from beginning or ending a hash tag.
+var keySyntax = &nameSyntax{expandText: expandName, escapeValue: func(v string) string { return resources.PercentEncode(v, "% {}") }}
+
+func (r *redisSpec) compileName() nameTemplate {
+	name, _ := parseName(cmp.Or(r.Stream, r.Channel), keySyntax) // check has reported the error
+	return name
+}
+
 func (r *redisSpec) open(set *Set) target {
-	t := &redisTarget{set: set, spec: r}
+	t := &redisTarget{set: set, spec: r, name: r.compileName()}
 	t.switchServer("", false)
 	return t
 }
@@ -60,28 +83,44 @@ func (r *redisSpec) open(set *Set) target {
 type redisTarget struct {
 	set     *Set
 	spec    *redisSpec
+	name    nameTemplate
 	server  redisServer
 	conn    *pool.Share[redisServer, *sharedConn] // nil until opened
 	asking  bool                                  // the slot is migrating to server, which requires ASKING first
 	located bool                                  // server has accepted the last batch
 	noTx    bool                                  // the server has refused MULTI or EXEC
+	// visited keeps the connections to other cluster members open, if the name varies.
+	visited []*pool.Share[redisServer, *sharedConn]
 }
+
+func (t *redisTarget) findName() *nameTemplate { return &t.name }
 
 // switchServer directs further messages to the cluster member at addr, or to the server in the spec if addr is empty.
 func (t *redisTarget) switchServer(addr string, asking bool) {
-	if t.conn != nil {
+	switch {
+	case t.conn == nil:
+	case addr == "" || !t.name.varies():
 		t.close()
+	case slices.Contains(t.visited, t.conn):
+		t.set.redisConns.Close(t.conn, (*sharedConn).close)
+	default:
+		t.visited = append(t.visited, t.conn)
 	}
 	t.server, t.asking = redisServer{t.spec.Place(), addr, t.spec.Timeout}, asking
 	t.conn = t.set.redisConns.Open(t.server, func() *sharedConn { return newSharedConn(t.set.redis, addr) })
 }
 
-func (t *redisTarget) close() { t.set.redisConns.Close(t.conn, (*sharedConn).close) }
+func (t *redisTarget) close() {
+	for _, conn := range append(t.visited, t.conn) {
+		t.set.redisConns.Close(conn, (*sharedConn).close)
+	}
+	t.visited = nil
+}
 
 // findGroup implements groupTarget. A shared write has neither ASKING nor a confirmation by sentinels, and follows no
 // redirect.
 func (t *redisTarget) findGroup() *writeGroup {
-	if t.asking || !t.located || t.spec.Sentinel.Master != "" {
+	if t.asking || !t.located || len(t.visited) > 0 || t.spec.Sentinel.Master != "" {
 		return nil
 	}
 	return &t.conn.Value.group
@@ -93,21 +132,34 @@ const maxRedirects = 5
 // redisWrite is a message with the command that delivers it.
 type redisWrite struct {
 	message Message
+	name    string
 	command []any
 }
 
-// send sends a batch as one transaction, so an interrupted attempt has no effect and a retry preserves the order. All
-// messages belong to one resource, and therefore to one key and one cluster member.
+// countSameName returns how many leading writes have the name of the first.
+func countSameName(writes []redisWrite) int {
+	n := 1
+	for n < len(writes) && writes[n].name == writes[0].name {
+		n++
+	}
+	return n
+}
+
+// send sends a batch as one transaction, so an interrupted attempt has no effect and a retry preserves the order.
 func (t *redisTarget) send(ctx context.Context, batch []Message) error {
 	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
 	defer cancel()
+	names, err := t.name.expandAll(batch)
+	if err != nil {
+		return err
+	}
 	writes := make([]redisWrite, len(batch))
 	for i, m := range batch {
 		_, body, err := t.spec.encode(m)
 		if err != nil {
 			return &refusalError{err: err}
 		}
-		writes[i] = redisWrite{m, t.command(m, body)}
+		writes[i] = redisWrite{m, names[i], t.command(m, names[i], body)}
 	}
 	left, err := t.writeAll(ctx, writes)
 	t.located = err == nil
@@ -125,50 +177,72 @@ func (t *redisTarget) send(ctx context.Context, batch []Message) error {
 	for _, w := range left {
 		partial.messages = append(partial.messages, w.message)
 	}
+	sortBySeq(partial.messages)
 	return partial
 }
 
 // writeAll executes writes and follows redirects. After an error, it returns the writes that must be repeated.
-func (t *redisTarget) writeAll(ctx context.Context, writes []redisWrite) (left []redisWrite, err error) {
-	inTx := !t.noTx
+//
+// A server refuses a whole transaction if its keys are in different slots, or if one is forbidden. So after an error
+// reply, each name gets its own transaction. Every cluster member then takes its share in one round trip and redirects
+// the rest, which needs no table of slots.
+func (t *redisTarget) writeAll(ctx context.Context, writes []redisWrite) (left []redisWrite, leftErr error) {
+	inTx, byName := !t.noTx, false
 	for hops := 0; len(writes) > 0; {
 		n := len(writes)
 		if !inTx && t.spec.Stream != "" {
 			n = 1 // in a pipeline, an entry could overtake one that is refused
+		} else if t.asking {
+			n = countSameName(writes) // other keys of the slot may not have moved yet
 		}
-		failed, from, err := t.writeOnce(ctx, writes[:n], inTx)
-		writes = writes[n:]
+		failed, from, err := t.writeOnce(ctx, writes[:n], inTx, byName)
+		writes, t.asking = writes[n:], t.asking && !t.name.varies()
+		if len(failed) < n {
+			hops = 0
+		}
 		if err == nil {
 			continue
 		}
 		writes = append(failed, writes...)
+		code, same := redisconn.Code(err), countSameName(writes)
 		switch addr, asking := redisconn.Elsewhere(err, from); {
+		case code != "" && !byName && same < len(writes):
+			slices.SortStableFunc(writes, func(a, b redisWrite) int { return cmp.Compare(a.name, b.name) })
+			inTx, byName = inTx && !t.noTx, true
 		case addr != "" && hops < maxRedirects:
 			hops++
 			t.switchServer(addr, asking)
 			inTx = inTx && !t.noTx
-		case inTx && (t.noTx || t.spec.Channel != "" && redisconn.Code(err) == "OOM"):
+		case inTx && (t.noTx || t.spec.Channel != "" && code == "OOM"):
 			inTx = false // a server that is out of memory rejects the transaction, but not a plain PUBLISH
+		case code == "WRONGTYPE" || code == "NOPERM": // other names may work
+			leftErr = cmp.Or(leftErr, fmt.Errorf("%s: %w", writes[0].name, err))
+			left, writes, hops = append(left, writes[:same]...), writes[same:], 0
 		default:
-			return writes, err
+			return append(left, writes...), err
 		}
 	}
-	return nil, nil
+	return left, leftErr
 }
 
-// writeOnce sends writes in one round trip, as a transaction if inTx is set. It returns the writes that failed or are
-// in doubt, the server's address and the first reason.
-func (t *redisTarget) writeOnce(ctx context.Context, writes []redisWrite, inTx bool) (failed []redisWrite, from string, err error) {
+// writeOnce sends writes in one round trip. If inTx is set, they form a transaction, or with byName one for each name.
+// It returns the writes that failed or are in doubt, the server's address and the first reason.
+func (t *redisTarget) writeOnce(ctx context.Context, writes []redisWrite, inTx, byName bool) (failed []redisWrite, from string, err error) {
 	var commands [][]any
 	if t.asking {
 		commands = append(commands, []any{"ASKING"})
 	}
 	first := len(commands)
-	for _, w := range writes {
+	bounds := []int{first} // of the transactions in commands
+	for i, w := range writes {
+		if inTx && len(commands) == bounds[len(bounds)-1] {
+			commands = append(commands, []any{"MULTI"})
+		}
 		commands = append(commands, w.command)
-	}
-	if inTx {
-		commands = append(slices.Insert(commands, first, []any{"MULTI"}), []any{"EXEC"})
+		if inTx && (i == len(writes)-1 || byName && writes[i+1].name != w.name) {
+			commands = append(commands, []any{"EXEC"})
+			bounds = append(bounds, len(commands))
+		}
 	}
 	p, replies, err := t.conn.Value.do(ctx, t.spec, commands)
 	if err != nil {
@@ -176,7 +250,10 @@ func (t *redisTarget) writeOnce(ctx context.Context, writes []redisWrite, inTx b
 	}
 	results := replies[first:]
 	if inTx {
-		results = t.unpackTx(p, results)
+		results = nil
+		for i, end := range bounds[1:] {
+			results = append(results, t.unpackTx(p, replies[bounds[i]:end])...)
+		}
 	}
 	for i, result := range results {
 		if cause := p.checkResult(result); cause != nil {
@@ -231,11 +308,11 @@ func findError(replies []any) error {
 
 // command returns the XADD or PUBLISH command for m. A stream entry has the ID and the epoch as separate fields, so
 // that a reader can deduplicate without parsing the data. The entry of a gap also has the field gap.
-func (t *redisTarget) command(m Message, body []byte) []any {
+func (t *redisTarget) command(m Message, name string, body []byte) []any {
 	if t.spec.Channel != "" {
-		return []any{"PUBLISH", expandName(t.spec.Channel, m), body}
+		return []any{"PUBLISH", name, body}
 	}
-	add := append(make([]any, 0, 14), "XADD", expandName(t.spec.Stream, m))
+	add := append(make([]any, 0, 14), "XADD", name)
 	if t.spec.MaxLen > 0 {
 		add = append(add, "MAXLEN", "~", t.spec.MaxLen)
 	}

@@ -106,8 +106,12 @@ func (s *sharedConn) writeEntries(entries []*groupEntry) {
 	var contexts []context.Context
 	entries = encodeLive(entries, func(n int, e *groupEntry) error {
 		t := e.target.(*redisTarget)
+		name, err := t.name.expand(e.message)
+		if err != nil {
+			return err
+		}
 		_, body, err := t.spec.encode(e.message)
-		commands, contexts = append(commands[:n], t.command(e.message, body)), append(contexts[:n], e.ctx)
+		commands, contexts = append(commands[:n], t.command(e.message, name, body)), append(contexts[:n], e.ctx)
 		return err
 	})
 	if len(entries) == 0 {

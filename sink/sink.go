@@ -16,6 +16,7 @@
 //     deduplicates by ID, and discards a previous holder's messages by drmepoch.
 //   - Messages that the target rejects, or does not accept within the spec's time limit if it has one, are counted and
 //     handled according to on_error. A Buffer keeps them while the target rejects everything (rejection.go).
+//   - If the subject, stream, channel or topic comes from the message (name.go), the order holds for each name.
 //   - A gap can be told from data in every format.
 //   - Nothing is sent after ctx has ended. ctx.Err is checked before every attempt, because a paused process may resume
 //     with its claim lost and its timers due.
@@ -245,7 +246,7 @@ func (s Sink) sendWithRetry(ctx context.Context, batch []Message, start time.Tim
 			switch {
 			case len(e.untried) > 0:
 				more, restErr := s.sendWithRetry(ctx, e.untried, start)
-				return slices.Concat(e.messages, more), cmp.Or(restErr, e.err)
+				return sortBySeq(slices.Concat(e.messages, more)), cmp.Or(restErr, e.err)
 			case e.messages != nil:
 				return e.messages, e.err
 			case len(batch) > 1:
@@ -256,7 +257,11 @@ func (s Sink) sendWithRetry(ctx context.Context, batch []Message, start time.Tim
 			batch, err = e.messages, e.err
 		}
 		if backoff.Failures > 0 && s.spec.OnError == errorBlock && mayConcernMessage(err) {
-			err = fmt.Errorf("%w; if the receiver refuses only message %s, set sink.on_error to dead_letter or drop", err, batch[0].ID)
+			suspect := "message " + batch[0].ID
+			if len(batch) > 1 {
+				suspect = "the batch that begins with " + suspect
+			}
+			err = fmt.Errorf("%w; if the receiver refuses only %s, set sink.on_error to dead_letter or drop", err, suspect)
 		}
 		s.onAttempt(err)
 		delay := max(backoff.Next(0), retryAfter(err))
@@ -271,6 +276,12 @@ func (s Sink) sendWithRetry(ctx context.Context, batch []Message, start time.Tim
 			return nil, err
 		}
 	}
+}
+
+// sortBySeq restores the order of messages, and returns them.
+func sortBySeq(messages []Message) []Message {
+	slices.SortStableFunc(messages, func(a, b Message) int { return compareSeq(a, b.Seq) })
+	return messages
 }
 
 // bisectBatch sends the two halves of a batch that was refused as a whole. The recursion through sendWithRetry isolates
@@ -320,7 +331,7 @@ func (s Sink) countAttempt(batch []Message, took time.Duration, err error) {
 // refusalError reports that the target permanently refused some messages of a batch and accepted the others.
 type refusalError struct {
 	messages []Message // the refused messages; nil if the whole batch was refused without naming any
-	untried  []Message // messages after the refused ones, still to be sent
+	untried  []Message // messages that are still to be sent
 	err      error     // the reason for the last of the messages
 }
 

@@ -35,13 +35,15 @@ const (
 // Values of format, the encoding of a message.
 const (
 	formatCloudEvents = "cloudevents"
-	formatRaw         = "raw" // the data unchanged
+	formatRaw         = "raw"        // the data unchanged
+	formatJSONLines   = "jsonl"      // the data as one line of JSON
+	formatJSONArray   = "json_array" // the data of a batch as one JSON array
 )
 
 // commonSpec holds the fields that every sink type has.
 type commonSpec struct {
 	Type   string `json:"type"`
-	Format string `json:"format" oneof:"cloudevents raw"`
+	Format string `json:"format" oneof:"cloudevents raw jsonl json_array"`
 	Batch  struct {
 		Max    int              `json:"max" min:"1" max:"1000"`   // messages per attempt
 		Linger cluster.Duration `json:"linger" min:"0s" max:"1m"` // how long a partial batch waits for more messages
@@ -86,6 +88,19 @@ func (c *commonSpec) check() error {
 		return resources.Wrong("dead_letter.topic", "is missing; it names the topic for dead letters")
 	case topic != "":
 		return checkTopic("dead_letter.topic", topic)
+	}
+	return nil
+}
+
+// checkFormat returns an error if the sink's type does not have its format.
+func (c *commonSpec) checkFormat() error {
+	hasLines := c.Type == resources.SinkStdout || c.Type == resources.SinkFile
+	switch {
+	case c.Type == resources.SinkHTTP:
+	case c.Format == formatJSONArray:
+		return resources.Wrong("format", `is "json_array", which only the sink http has; choose another format`)
+	case c.Format == formatJSONLines && !hasLines:
+		return resources.Wrong("format", `is "jsonl", which only the sinks http, file and stdout have; choose another format`)
 	}
 	return nil
 }
@@ -135,7 +150,7 @@ func (s Spec) Type() string { return s.resolved().shared().Type }
 // Check validates the fields without accessing files or the network.
 func (s *Spec) Check() error {
 	k := s.resolved()
-	return resources.Within("sink", errors.Join(k.shared().check(), k.check()))
+	return resources.Within("sink", errors.Join(k.shared().check(), k.shared().checkFormat(), k.check()))
 }
 
 // SpecTypes returns the sorted names of the sink types, for the schema.
@@ -144,7 +159,8 @@ func (*Spec) SpecTypes() []string { return slices.Sorted(maps.Keys(specDefaults)
 // UnmarshalJSON decodes the spec strictly. The allowed fields depend on "type".
 func (s *Spec) UnmarshalJSON(b []byte) error {
 	var head struct {
-		Type any `json:"type"`
+		Type   any `json:"type"`
+		Format any `json:"format"`
 	}
 	if err := json.Unmarshal(b, &head); err != nil {
 		return resources.Wrong("", `is not an object; use one such as {"type": "stdout"}`)
@@ -158,6 +174,9 @@ func (s *Spec) UnmarshalJSON(b []byte) error {
 		return resources.Wrong("type", fmt.Sprintf("is %q; known types are %s", fmt.Sprint(head.Type), known))
 	}
 	k := specDefaults[name]()
+	if name == resources.SinkHTTP && (head.Format == formatJSONLines || head.Format == formatJSONArray) {
+		k.shared().Batch.Max = defaultDataBatch
+	}
 	s.target = nil
 	err := resources.Decode(b, k)
 	// a spec equal to the default stays the zero Spec, which saves memory

@@ -54,6 +54,8 @@ func TestSpec(t *testing.T) {
 		`{"type": "event"}`:                                                    `sink.topic is missing`,
 		`{"type": "event", "topic": "a b"}`:                                    `sink.topic`,
 		`{"type": "event", "topic": "a", "format": "raw"}`:                     `sink.format is "raw"`,
+		`{"type": "event", "topic": "a", "format": "jsonl"}`:                   `only the sinks http, file and stdout`,
+		`{"type": "file", "path": "a", "format": "json_array"}`:                `only the sink http`,
 		`{"type": "nats", "url": "nats://x"}`:                                  `sink.subject is missing`,
 		`{"type": "nats", "url": "nats://x", "subject": "a.*"}`:                `without wildcards`,
 		`{"type": "nats", "url": "http://x", "subject": "a"}`:                  `sink.url has the scheme`,

@@ -5,6 +5,21 @@ package mutants
 // sinkMutants break the rules of sink and internal/feed/pipeline.
 var sinkMutants = []mutant{
 	{
+		rule: "A message without a value for its name does not wait.", broken: "it waits like a rejected one",
+		edits: []edit{{"sink/delivery.go", "name == nil || b.rep", "true || b.rep"}},
+		in:    "sink", test: "TestNamelessMessage", output: `published to`,
+	},
+	{
+		rule: "A value in a subject is one token.", broken: "dots and wildcards are kept",
+		edits: []edit{{"sink/nats.go", "% .*>$", "% "}},
+		in:    "sink", test: "TestNameFromMessage", output: `becomes`,
+	},
+	{
+		rule: "ASKING is sent only for a key that has moved.", broken: "it covers the other streams of the batch",
+		edits: []edit{{"sink/redis.go", "t.asking && !t.name.varies()", "t.asking"}},
+		in:    "sink", test: "TestRedisClusterStreamsFromMessages", output: `stream .* has`,
+	},
+	{
 		rule: "A slow sink does not block other resources on a shared connection.", broken: "the connection waits for room",
 		edits: []edit{{"sink/buffer.go", "case b.spec.OnFull == FullBlock:", "case true:"}},
 		in:    "resources/redis", test: "TestSlowSinkDrops", output: `test timed out|has not come to that`,
