@@ -45,7 +45,12 @@ func TestRedisClusterStreamsFromMessages(t *testing.T) {
 	done := redistest.MoveSlot(first.Do("CLUSTER", "KEYSLOT", "a"), second, first)
 	second.MoveKey("{a}1", first)
 	send()
-	expectEntries(t, second, "{a}2", "7-3 7-3 7-3")
+	for _, data := range []string{`["a",3]`, `["a",2]`} { // a new key is redirected with ASK, and the next must not follow it
+		if err := s.attempt(t.Context(), makeMessages(data)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	expectEntries(t, second, "{a}2", "7-3 7-3 7-3 7-1")
 	second.MoveKey("{a}2", first)
 	done()
 	expectEntries(t, first, "{a}1", "7-1 7-5 7-1 7-5 7-1 7-5")
