@@ -40,12 +40,9 @@ func (r *redisSpec) check() error {
 	)
 }
 
-// mistakenTag matches braces that were more likely meant as a placeholder than as a hash tag.
-var mistakenTag = regexp.MustCompile(`(?i)` + strings.Join([]string{
-	`\$\{[^{}]*\}`, // ${NAME}
-	`\{ *(\$?|d[at]+e?|message|msg|item|event|payload|body|json)[.\[][^{}]*\}?`, // {dat.s}, {msg.s}, {.s}, {data.s
-	`\{( +(kind|id) *|subject|type|node|epoch|time|cursor)\}`,                   // names that drm has elsewhere
-}, "|"))
+// mistakenTag matches braces that were more likely meant as a placeholder than as a hash tag: ${NAME}, {dat.s}, {msg.s},
+// {.s} and an unclosed {data.s. Any single word is a hash tag, as in earlier releases.
+var mistakenTag = regexp.MustCompile(`(?i)\$\{[^{}]*\}|\{ *(\$?|d[at]+|message|msg|payload|body|json)[.\[][^{}]*\}?`)
 
 // checkTaggedName returns an error if name has an invalid or misspelled placeholder. Other braces are allowed, because
 // they form a Redis Cluster hash tag.

@@ -52,11 +52,11 @@ func TestRedis(t *testing.T) {
 		t.Errorf("the last has %v", fields)
 	}
 	listener := redis.PubSubConn{Conn: conn}
-	if err := listener.Subscribe("feed"); err != nil {
+	if err := listener.Subscribe("feed.m0"); err != nil {
 		t.Fatal(err)
 	}
 	listener.Receive()
-	channel := set.Open(readSpec(t, `{"type": "redis", "channel": "feed", "format": "raw", `+url+`}`), ignore)
+	channel := set.Open(readSpec(t, `{"type": "redis", "channel": "feed.${data}", "format": "raw", `+url+`}`), ignore)
 	defer channel.Close()
 	if err := channel.Send(t.Context(), sampleMessages(1)); err != nil {
 		t.Fatal(err)
