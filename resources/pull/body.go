@@ -1,40 +1,71 @@
 package pull
 
 import (
+	"bufio"
+	"compress/flate"
 	"compress/gzip"
+	"compress/zlib"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// decompressBody returns a reader of the decompressed body. It reads nothing yet.
+// maxEncodings is the longest list in Content-Encoding. Each decompressor takes memory.
+const maxEncodings = 3
+
+// decompressBody returns a reader of the decompressed body. It reads nothing yet. Like a browser, it ignores encodings
+// that name no compression, such as "none" or "utf-8".
 func decompressBody(resp *post.Response) (io.Reader, error) {
-	switch encoding := strings.ToLower(strings.TrimSpace(resp.Header.Get("Content-Encoding"))); encoding {
-	case "", "identity":
-		return resp.Body, nil
-	case "gzip", "x-gzip":
-		return &gzipReader{from: resp.Body}, nil
-	default:
-		return nil, fmt.Errorf("unsupported Content-Encoding %q", encoding)
+	encodings := text.SplitList(strings.ToLower(strings.Join(resp.Header.Values("Content-Encoding"), ",")))
+	if len(encodings) > maxEncodings {
+		return nil, fmt.Errorf("unsupported Content-Encoding: a list of more than %d", maxEncodings)
 	}
+	var body io.Reader = resp.Body
+	for _, encoding := range slices.Backward(encodings) {
+		switch encoding {
+		case "gzip", "x-gzip":
+			body = &decompressor{from: body, open: func(from io.Reader) (io.Reader, error) { return gzip.NewReader(from) }}
+		case "deflate":
+			body = &decompressor{from: body, open: openDeflate}
+		case "br", "zstd", "compress", "x-compress", "dcb", "dcz", "aes128gcm":
+			return nil, fmt.Errorf("unsupported Content-Encoding %q", encoding)
+		}
+	}
+	return body, nil
 }
 
-// gzipReader reads the gzip header at the first Read, because a stream may send it only with its first event.
-type gzipReader struct {
+// openDeflate returns a reader of deflated data, with or without the zlib header that some servers omit.
+func openDeflate(from io.Reader) (io.Reader, error) {
+	buffered := bufio.NewReader(from)
+	switch start, err := buffered.Peek(1); {
+	case err != nil:
+		return nil, err
+	case start[0]&0x0f == 8: // the compression method in RFC 1950
+		return zlib.NewReader(buffered)
+	}
+	return flate.NewReader(buffered), nil
+}
+
+// decompressor calls open at the first Read, because a stream may send the format's header only with its first event.
+type decompressor struct {
 	from io.Reader
-	gzip *gzip.Reader
+	open func(io.Reader) (io.Reader, error) // nil once called
+	err  error                              // of open
 }
 
-func (r *gzipReader) Read(p []byte) (n int, err error) {
-	if r.gzip == nil {
-		r.gzip, err = gzip.NewReader(r.from)
+func (d *decompressor) Read(p []byte) (n int, err error) {
+	if d.open != nil {
+		d.from, d.err = d.open(d.from)
+		d.open = nil
 	}
-	if err == nil {
-		n, err = r.gzip.Read(p)
+	if err = d.err; err == nil {
+		n, err = d.from.Read(p)
 	}
 	if err != nil && err != io.EOF { //nolint:errorlint // readers return io.EOF unwrapped
 		err = fmt.Errorf("decompress: %w", err)

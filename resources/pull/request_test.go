@@ -106,7 +106,7 @@ func TestDefaultHeaders(t *testing.T) {
 
 // A body is read completely or fails, and never beyond max_body after decompression.
 func TestBodies(t *testing.T) {
-	var bomb bytes.Buffer
+	var bomb, small bytes.Buffer
 	z := gzip.NewWriter(&bomb)
 	_, err := z.Write(make([]byte, 8<<20))
 	if err := errors.Join(err, z.Close()); err != nil {
@@ -118,7 +118,6 @@ func TestBodies(t *testing.T) {
 			_, _ = w.Write(body)
 		}
 	}
-	var small bytes.Buffer
 	z.Reset(&small)
 	_, err = z.Write([]byte("hello"))
 	if err := errors.Join(err, z.Close()); err != nil {
@@ -130,6 +129,11 @@ func TestBodies(t *testing.T) {
 	}{
 		"plain":        {send("", []byte("hello")), ""},
 		"compressed":   {send("gzip", small.Bytes()), ""},
+		"no coding":    {send("none", []byte("hello")), ""},
+		"a list":       {send("UTF-8, GZIP", small.Bytes()), ""},
+		"a long list":  {send("gzip,gzip,gzip,gzip", nil), "more than 3"},
+		"zlib":         {send("deflate", []byte("\x78\x9c\xcb\x48\xcd\xc9\xc9\x07\x00\x06\x2c\x02\x15")), ""},
+		"bare deflate": {send("deflate", []byte("\xcb\x48\xcd\xc9\xc9\x07\x00")), ""},
 		"nothing":      {send("gzip", nil), ""},
 		"too large":    {send("", make([]byte, 1025)), "more than 1KiB; see max_body"},
 		"a bomb":       {send("gzip", bomb.Bytes()), "more than 1KiB; see max_body"},
