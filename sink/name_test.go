@@ -86,7 +86,7 @@ func FuzzNames(f *testing.F) {
 func TestMistakenPlaceholders(t *testing.T) {
 	const redis, nats = `"type": "redis", "url": "redis://x", "stream"`, `"type": "nats", "url": "nats://x", "subject"`
 	for _, test := range []struct{ field, names, want string }{
-		{redis, "t.{data.s} t.${data.s} {{data.s}} {user1} {app.v1} {data} {}", "valid"},
+		{redis, "t.{data.s} t.${data.s} {{data.s}} {user1} {node} {event.log} {app.v1} {data} {}", "valid"},
 		{redis, "{dta.s} {Data.s} {msg.s} {{.s}} {data.s {data.} ${ENV} ${id}", "overlooked"},
 		{nats, "t.{data.a.b} t.${data.n>1}.{id}", "valid"},
 		{nats, "t.${id}", "overlooked"},

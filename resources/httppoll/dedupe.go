@@ -108,17 +108,23 @@ func (w *dedupeWindow) evict(now time.Time) (changes []state.Change) {
 
 // openSegment returns the segment for the next item, starting a new one if the last is full or old.
 func (w *dedupeWindow) openSegment(now time.Time) *segment {
-	number := uint64(1)
 	if n := len(w.segments); n > 0 {
 		last := w.segments[n-1]
 		if len(last.items) < segmentCapacity && !w.needsRefresh(last, now) {
 			return last
 		}
-		number = last.number + 1
 	}
-	s := &segment{number: number, createdAt: now.Truncate(time.Second)}
+	s := &segment{number: w.nextNumber(), createdAt: now.Truncate(time.Second)}
 	w.segments = append(w.segments, s)
 	return s
+}
+
+// nextNumber returns the number of the next new segment.
+func (w *dedupeWindow) nextNumber() uint64 {
+	if len(w.segments) == 0 {
+		return 1
+	}
+	return w.segments[len(w.segments)-1].number + 1
 }
 
 // key returns the segment's name in the store. Names sort in the order of their numbers.

@@ -46,6 +46,9 @@ func (s *spec) identifyItems(p *page) error {
 // sharedIDKey returns the key under which the window remembers that different items have had the id with the given key.
 func sharedIDKey(key uint64) uint64 { return ^key }
 
+// skippedKey returns the key of an item that skip_existing has skipped and the filter has rejected; see chooseKey.
+func skippedKey(id, hash string) string { return id + "\x00" + hash }
+
 // separateIDs returns the ids of p's items, with a suffix on those that different items have or have had. The window
 // remembers such an id, because the next response may list only one of its items.
 func (r *round) separateIDs(p *page) []string {
@@ -85,7 +88,7 @@ func (s *spec) hashValue(v any) (string, error) {
 			return "", err
 		}
 		for _, path := range s.HashIgnore {
-			path.removeFrom(v, s.Format == formatXML || s.Format == formatLines && s.Emit != emitItems)
+			path.removeFrom(v, s.Format == formatXML || s.Format != formatJSON && s.Emit != emitItems)
 		}
 	}
 	return pipeline.HashValue(v), nil
@@ -117,10 +120,10 @@ type hashedBody struct {
 
 // isRepeat reports whether a response can have no effect, because its bytes are known to have the recorded content. That
 // is never so if the spec uses a page for more than its changes, because those expressions also see status and headers.
-func (r *round) isRepeat(a *pull.Answer) bool {
+func (r *round) isRepeat(a *pull.Answer, sum [sha256.Size]byte) bool {
 	s := r.spec
 	if s.Emit != emitChanged || s.Pagination.Type != pagesNone || !s.Items.Empty() || !s.Cursor.Extract.Empty() || !s.Error.Empty() {
 		return false
 	}
-	return r.lastBody == hashedBody{sha256.Sum256(a.Body), a.Header.Get("Content-Type"), r.record.Content}
+	return r.lastBody == hashedBody{sum, a.Header.Get("Content-Type"), r.record.Reading}
 }

@@ -2,9 +2,20 @@ package httppoll
 
 import (
 	"bytes"
+	"slices"
 
 	"golang.org/x/net/html/charset"
+
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 )
+
+// Earlier releases read some bodies differently, and so stored other ids and hashes for them. To deliver nothing again,
+// a poll also reads a page by their rules while the stored state has something of theirs.
+//
+// Up to 69f4c37, releases believed the charset of the content type, and read XML as with xmlRules.legacy. They drop the
+// record's OwnFrom and Reading when they write it, so their state is recognised after a rollback too. A higher
+// hashVersion would not do, because 69f4c37 keeps it until a poll is complete. Their keys and their Content stay in
+// place, in case the resource moves back to one of them.
 
 // hashVersion is the version of the rules by which ids and hashes are made. A record without it was written by a
 // release that ignored XML namespaces, guessed encodings as for HTML, and hashed all bodies as JSON or as bytes. The
@@ -18,25 +29,114 @@ func (s *spec) legacySpec() *spec {
 	return &legacy
 }
 
-// legacyIDs returns the earlier ids of the items of an XML page, or nil if the page didn't have the same items then.
-func (s *spec) legacyIDs(p *page) (ids []string) {
-	body := p.source.Body
-	doc, err := decodeXML(body, "")
-	if !bytes.Contains(body[:min(len(body), 100)], []byte("encoding=")) {
-		_, label, _ := charset.DetermineEncoding(body, p.source.Header.Get("Content-Type"))
-		doc, err = convertCharset(body, label)
+// rereadPage returns p as the release 69f4c37 read it, or as its predecessors did if unversioned is set. It returns nil
+// if they could not read p, or certainly read it as today.
+func (s *spec) rereadPage(p *page, unversioned bool) *page {
+	body, contentType := p.source.Body, p.source.Header.Get("Content-Type")
+	old := &page{pageEnv: p.pageEnv, source: p.source, sum: p.sum, Event: p.Event}
+	var err error
+	switch {
+	case s.Format == formatXML:
+		old.Data, err = readLegacyXML(body, contentType, unversioned)
+	case s.Format == formatCSV, dropWrongCharset(body, contentType) == contentType:
+		return nil
+	default:
+		old.body = decodeText(body, contentType)
+		old.Data, err = s.parseBody(old)
 	}
-	old := &page{pageEnv: p.pageEnv}
-	if err == nil {
-		old.Data, err = readXML(doc, groupByLocalName)
-	}
-	if err == nil {
-		old.Items, err = s.listXML(old)
-	}
-	if err != nil || len(old.Items) != len(p.Items) || s.legacySpec().identifyItems(old) != nil {
+	if err != nil && s.Format != formatJSON { // the default format accepts any body
 		return nil
 	}
-	return old.ids
+	return old
+}
+
+// readLegacyXML parses a document for rereadPage.
+func readLegacyXML(body []byte, contentType string, unversioned bool) (any, error) {
+	rules := xmlRules{group: groupByNamespace, legacy: true}
+	doc, err := decodeXML(body, contentType)
+	if unversioned {
+		rules.group = groupByLocalName
+		doc, err = decodeXML(body, "")
+		if !bytes.Contains(body[:min(len(body), 100)], []byte("encoding=")) {
+			_, label, _ := charset.DetermineEncoding(body, contentType)
+			doc, err = convertCharset(body, label)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return readXML(doc, rules)
+}
+
+// hasLegacyContent reports whether an earlier release wrote the record, and would find no change in p.
+func (r *round) hasLegacyContent(p *page) bool {
+	if r.record.Reading != "" || r.record.Print == "" {
+		return false
+	}
+	s, unversioned := r.spec, r.record.Hashes < hashVersion
+	if unversioned {
+		s = s.legacySpec()
+	}
+	return slices.ContainsFunc([]*page{p, s.rereadPage(p, unversioned)}, func(old *page) bool {
+		if old == nil {
+			return false
+		}
+		raw, content, err := s.hashBody(old)
+		return err == nil && (r.record.Content == content || unversioned && r.record.Print == raw)
+	})
+}
+
+// legacyItem is the id and the hash that an earlier release gave to an item.
+type legacyItem struct{ id, hash string }
+
+// listLegacyItems returns the items of p by each of the earlier rules that the dedupe window may have keys of. It omits
+// rules by which the page has another number of items.
+func (r *round) listLegacyItems(p *page) (lists [][]legacyItem) {
+	if segments := r.window.segments; len(segments) == 0 || segments[0].number >= r.record.OwnFrom {
+		return nil
+	}
+	lists = append(lists, r.identifyLegacyItems(r.spec.rereadPage(p, false), r.spec))
+	if r.record.Hashes < hashVersion {
+		lists = append(lists, r.identifyLegacyItems(r.spec.rereadPage(p, true), r.spec.legacySpec()))
+	}
+	return slices.DeleteFunc(lists, func(items []legacyItem) bool { return len(items) != len(p.Items) })
+}
+
+// identifyLegacyItems returns the items of a result of rereadPage, identified by the rules of s, or nil if that fails.
+func (r *round) identifyLegacyItems(old *page, s *spec) (items []legacyItem) {
+	if old == nil {
+		return nil
+	}
+	var err error
+	if old.Items, err = r.spec.listItems(old); err != nil || s.identifyItems(old) != nil {
+		return nil
+	}
+	hashes, shared := map[string]string{}, map[string]bool{}
+	for i, id := range old.ids {
+		hash, _ := s.hashValue(old.Items[i]) // an empty hash matches no key
+		shared[id] = shared[id] || hashes[id] != "" && hashes[id] != hash
+		hashes[id], items = hash, append(items, legacyItem{id, hash})
+	}
+	for i, item := range items { // as in separateIDs, but without its warning and its writes
+		if _, wasShared := r.known[sharedIDKey(hashKey(item.id))]; item.hash != "" && (wasShared || shared[item.id]) {
+			items[i].id = pipeline.AddSuffix(item.id, item.hash)
+		}
+	}
+	return items
+}
+
+// adoptLegacyItem makes the item with the given id known if an earlier release has remembered it as old. Each old key
+// is adopted only once, because "Version <b>1</b>" and "Version <b>2</b>" both had the id "Version".
+func (r *round) adoptLegacyItem(old legacyItem, item any, id string) {
+	oldKey, key := old.id, id
+	if !r.isKnown(oldKey) && r.spec.SkipExisting {
+		hash, _ := r.spec.hashValue(item) // chooseKey handles the error
+		oldKey, key = skippedKey(old.id, old.hash), skippedKey(id, hash)
+	}
+	if adopted := oldKey + "\x00adopted"; r.isKnown(oldKey) && !r.isKnown(key) && !r.isKnown(adopted) {
+		r.known[hashKey(key)], r.known[hashKey(adopted)] = true, false
+		r.refresh = append(r.refresh, hashKey(adopted))
+	}
 }
 
 // groupByLocalName is the earlier form of groupByNamespace, which ignored namespaces.

@@ -65,17 +65,18 @@ func (s *spec) newPage(a *pull.Answer) *page {
 	if s.Format == formatXML {
 		contentType = "" // a converted document would contradict its declaration
 	}
-	p := &page{source: a, body: decodeText(a.Body, contentType), sum: sha256.Sum256(a.Body)}
+	p := &page{source: a, body: decodeText(a.Body, dropWrongCharset(a.Body, contentType))}
 	p.Status, p.Headers = a.Status, a.Headers()
 	inside := bytes.TrimSpace(p.body)
 	p.blank = len(inside) == 0 || string(inside) == "null"
 	return p
 }
 
-// parsePage parses a response. It fails if the body is malformed, or if the expression "error" finds an error in it.
-func (s *spec) parsePage(a *pull.Answer, number int, cursor string, requestedAt time.Time) (*page, error) {
+// parsePage parses the response for the current page of w, whose body has the hash sum. It fails if the body is
+// malformed, or if the expression "error" finds an error in it.
+func (s *spec) parsePage(a *pull.Answer, sum [sha256.Size]byte, w *pager) (*page, error) {
 	p := s.newPage(a)
-	p.Page, p.Cursor, p.Time = number, cursor, requestedAt
+	p.sum, p.Page, p.Cursor, p.Time = sum, w.number, w.cursor, w.first.values.Time
 	if !s.needsParsedBody() && s.Format == formatJSON {
 		return p, nil
 	}
@@ -87,7 +88,7 @@ func (s *spec) parsePage(a *pull.Answer, number int, cursor string, requestedAt 
 	switch listed := s.Emit == emitItems || !s.Items.Empty(); {
 	case p.blank, !listed && s.Format == formatJSON: // the default format accepts any body
 		err = nil
-	case s.Format != formatXML && !utf8.Valid(p.body):
+	case s.Format != formatXML && s.Format != formatCSV && !utf8.Valid(p.body):
 		err = errors.New("read JSON: the body is not UTF-8")
 	case listed && err == nil:
 		p.Items, err = s.listItems(p)
@@ -138,25 +139,33 @@ func (s *spec) evaluateError(p *page) error {
 	return fmt.Errorf("the response reports an error%s", resources.Said(p.body))
 }
 
-// isFalse reports whether v is false, which XML can only write as text.
-func (s *spec) isFalse(v any) bool { return v == false || s.Format == formatXML && v == "false" }
+// isFalse reports whether v is false, which XML and CSV can only write as text.
+func (s *spec) isFalse(v any) bool {
+	return v == false || (s.Format == formatXML || s.Format == formatCSV) && v == "false"
+}
 
 // The values of the "format" field.
 const (
 	formatJSON  = "json"
 	formatLines = "jsonl" // one JSON value per line, parsed as a list
 	formatXML   = "xml"   // including RSS and Atom
+	formatCSV   = "csv"   // parsed as a list of rows
 )
 
-// parseBody returns the body of a page as a value for expressions.
+// parseBody returns the body of a page as a value for expressions. It replaces the body of a table with its JSON.
 func (s *spec) parseBody(p *page) (data any, err error) {
-	raw := p.body
+	raw, contentType := p.body, p.source.Header.Get("Content-Type")
 	switch s.Format {
 	case formatXML:
-		if raw, err = decodeXML(p.source.Body, p.source.Header.Get("Content-Type")); err != nil {
+		if raw, err = decodeXML(p.source.Body, dropWrongCharset(p.source.Body, contentType)); err != nil {
 			return nil, err
 		}
-		return readXML(raw, groupByNamespace)
+		return readXML(raw, xmlRules{group: groupByNamespace, ignored: s.listIgnoredElements()})
+	case formatCSV:
+		if raw, err = convertCSV(p.source.Body, contentType, maxCSVGrowth*int(s.MaxBody)); err != nil {
+			return nil, fmt.Errorf("read CSV: %w", err)
+		}
+		p.body = raw
 	case formatLines:
 		if raw, err = joinLines(raw); err != nil {
 			return nil, err

@@ -87,10 +87,11 @@ func (r *round) fetchPage(w *pager) (*page, error) {
 	if r.spec.Pagination.Type == pagesNone { // with pagination, an unchanged first page proves nothing about the others
 		r.record.Validators = a.Validators
 	}
-	if r.isRepeat(a) {
+	sum := sha256.Sum256(a.Body)
+	if r.isRepeat(a, sum) {
 		return nil, nil
 	}
-	p, err := r.spec.parsePage(a, w.number, w.cursor, w.first.values.Time)
+	p, err := r.spec.parsePage(a, sum, w)
 	if err != nil {
 		return nil, r.spec.wrapTrouble(a, err)
 	}

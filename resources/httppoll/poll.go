@@ -200,16 +200,12 @@ func (r *round) queueChange(p *page) error {
 		r.markPartial(errors.New("hash_ignore has no effect, because the body is not JSON; set format"))
 		r.lastBody = hashedBody{} // the next poll must say so again
 	}
-	same := r.record.Content == content
-	if !same && r.record.Hashes < hashVersion {
-		oldRaw, oldContent, err := r.spec.legacySpec().hashBody(p)
-		same = err == nil && (r.record.Content == oldContent || r.record.Print == oldRaw)
-	}
-	r.record.Content = content
+	same := cmp.Or(r.record.Reading, r.record.Content) == content || r.hasLegacyContent(p)
+	r.record.Reading = content
 	if same {
 		return nil
 	}
-	r.record.Print = raw
+	r.record.Print, r.record.Content = raw, content
 	if !r.isExisting(p) {
 		r.record.Changes++
 		r.queueMessage(p, p.Data, p.body, fmt.Sprintf("%d-%s", r.record.Changes, raw))
@@ -224,19 +220,18 @@ func (r *round) queueItems(p *page) error {
 		r.record.idProblem = p.idProblem
 		r.markPartial(p.idProblem)
 	}
-	var legacy []string
-	if r.record.Hashes < hashVersion && r.spec.Format == formatXML {
-		legacy = r.spec.legacyIDs(p)
-	}
-	ids := r.separateIDs(p)
+	ids, legacy := r.separateIDs(p), r.listLegacyItems(p)
 	for i, item := range p.Items {
+		for _, old := range legacy {
+			r.adoptLegacyItem(old[i], item, ids[i])
+		}
 		key := hashKey(r.chooseKey(p, item, ids[i]))
 		needsRefresh, isKnown := r.known[key]
 		r.seen.add(key, isKnown, r.record.Listing)
 		r.anchored = r.anchored || isKnown
 		switch {
 		case isKnown && !needsRefresh:
-		case needsRefresh, r.isExisting(p), legacy != nil && r.isKnown(legacy[i]):
+		case needsRefresh, r.isExisting(p):
 			r.refresh = append(r.refresh, key)
 		case r.queueMessage(p, item, nil, ids[i]):
 			r.unsettled = append(r.unsettled, queuedItem{key, r.feed.Position()})
@@ -265,7 +260,7 @@ func (r *round) chooseKey(p *page, item any, id string) string {
 	if err != nil {
 		return id
 	}
-	key := id + "\x00" + hash
+	key := skippedKey(id, hash)
 	if r.isKnown(key) {
 		return key
 	}

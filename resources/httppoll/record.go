@@ -32,6 +32,9 @@ type record struct {
 	Listing listing      `json:"listing,omitzero"`
 	Hashes  int          `json:"hashes,omitempty"` // see hashVersion
 
+	// OwnFrom is the first segment of the dedupe window that has no keys of an earlier release; see legacy.go.
+	OwnFrom uint64 `json:"own_from,omitempty"`
+
 	Account control.Stamp `json:"account,omitzero"`
 
 	idProblem error // of the last page with items: a 304 or an empty list does not clear it
@@ -43,6 +46,7 @@ type responseState struct {
 	Subject string `json:"subject,omitempty"` // the request without its cursor, to which Print and Content apply
 	Print   string `json:"print,omitempty"`   // hash of the body's bytes
 	Content string `json:"content,omitempty"` // hash of the parsed body, independent of formatting
+	Reading string `json:"reading,omitempty"` // Content by the current rules; see legacy.go
 }
 
 const recordName = "poll"
@@ -76,6 +80,9 @@ func (p *poller) loadState(records []state.Record, stamp control.Stamp) error {
 		p.disowned, p.window, p.record = p.window, newDedupeWindow(p.spec.Dedupe), empty
 	case p.record.Account != stamp:
 		p.record.Account, p.unsaved = stamp, true
+	}
+	if p.record.OwnFrom == 0 {
+		p.record.OwnFrom = p.window.nextNumber()
 	}
 	p.record.Skipping = p.record.Skipping && p.spec.SkipExisting
 	if rev := p.claim.SpecRev; p.record.Spec != rev {
@@ -135,7 +142,7 @@ func (r *record) setRequest(s *spec, q pageRequest) {
 			r.Listing = listing{}
 		}
 		if r.Subject != subject && !s.SkipExisting {
-			r.Print, r.Content = "", ""
+			r.Print, r.Content, r.Reading = "", "", ""
 		}
 		r.Validators = pull.Validators{}
 	}

@@ -31,21 +31,39 @@ type xmlNode struct {
 	value                           any
 }
 
+// xmlRules are the options of readXML.
+type xmlRules struct {
+	group   func(nodes []xmlNode, namespace string) map[string]any
+	ignored []string // see listIgnoredElements
+	legacy  bool     // as in earlier releases, entities stay unexpanded, and no text includes that of children
+}
+
 // xmlReader converts XML into values for expressions. It matches tags itself: a decoder that is lenient about entities
 // also closes all open elements at a stray end tag, and so cuts the document short.
 type xmlReader struct {
+	xmlRules
 	decoder    *xml.Decoder
 	namespaces map[string]string // by prefix
 	unread     xml.Token         // an end tag that belongs to an outer element
-	group      func(nodes []xmlNode, namespace string) map[string]any
+	text       []byte            // of all elements so far, in the document's order
+}
+
+// newXMLDecoder returns a lenient decoder of a document in UTF-8.
+func newXMLDecoder(doc []byte) *xml.Decoder {
+	decoder := xml.NewDecoder(bytes.NewReader(doc))
+	decoder.Strict, decoder.Entity = false, xml.HTMLEntity
+	decoder.CharsetReader = func(_ string, in io.Reader) (io.Reader, error) { return in, nil }
+	return decoder
 }
 
 // readXML parses a document in UTF-8. An element that has only text becomes that text. Any other becomes the object
-// that group makes of its attributes and children, with its text as "#text".
-func readXML(doc []byte, group func([]xmlNode, string) map[string]any) (any, error) {
-	r := xmlReader{decoder: xml.NewDecoder(bytes.NewReader(bytes.TrimRight(doc, "\x00"))), namespaces: map[string]string{}, group: group}
-	r.decoder.Strict, r.decoder.Entity = false, xml.HTMLEntity
-	r.decoder.CharsetReader = func(_ string, in io.Reader) (io.Reader, error) { return in, nil }
+// that rules.group makes of its attributes and children, with its text as "#text".
+func readXML(doc []byte, rules xmlRules) (any, error) {
+	doc, err := repairXML(doc, rules.legacy)
+	if err != nil {
+		return nil, fmt.Errorf("read XML: %w", err)
+	}
+	r := xmlReader{xmlRules: rules, decoder: newXMLDecoder(doc), namespaces: map[string]string{}}
 	var root xmlNode
 	for {
 		token, err := r.nextToken()
@@ -107,45 +125,61 @@ func (r *xmlReader) readElement(start xml.StartElement, depth int) (element xmlN
 		r.namespaces[prefix] = a.Value
 	}
 	element = xmlNode{prefix: start.Name.Space, name: start.Name.Local, namespace: cmp.Or(r.namespaces[start.Name.Space], start.Name.Space)}
-	nodes, text, err := r.readContent(start.Name, nodes, depth)
+	from := len(r.text)
+	r.separateBlock(element.name)
+	content, err := r.readContent(start.Name, nodes, depth)
+	r.separateBlock(element.name)
+	text := strings.TrimSpace(content.text)
 	element.value = text
-	if len(nodes) > 0 {
-		members := r.group(nodes, element.namespace)
+	if len(content.nodes) > 0 {
+		members := r.group(content.nodes, element.namespace)
+		isClosed := r.unread == nil // an unclosed <br> contains all the text after it
+		if !r.legacy && isClosed && depth <= maxProseDepth && content.isProse(element.name) {
+			text = string(bytes.TrimSpace(r.text[from:]))
+		}
 		if text != "" {
 			members["#text"] = text
 		}
 		element.value = members
 	}
+	if slices.Contains(r.ignored, element.name) {
+		r.text = r.text[:from]
+	}
 	return element, err
 }
 
-// readContent reads up to the end of the element name. It returns nodes with the children appended, and the text.
-func (r *xmlReader) readContent(name xml.Name, nodes []xmlNode, depth int) ([]xmlNode, string, error) {
+// readContent reads up to the end of the element name. It appends the children to nodes.
+func (r *xmlReader) readContent(name xml.Name, nodes []xmlNode, depth int) (xmlContent, error) {
 	var text strings.Builder
+	var hasText, childFollowsText, interrupted bool
 	needsEnd := !slices.Contains(optionalEnd, strings.ToLower(name.Local))
 	for {
 		token, err := r.nextToken()
 		if err != nil {
-			return nil, "", err
+			return xmlContent{}, err
 		}
 		switch token := token.(type) {
 		case xml.CharData:
 			text.Write(token)
+			r.text = append(r.text, token...)
+			if len(bytes.TrimSpace(token)) > 0 {
+				hasText, interrupted = true, childFollowsText
+			}
 		case xml.StartElement:
 			child, err := r.readElement(token, depth+1)
 			if err != nil {
-				return nil, "", err
+				return xmlContent{}, err
 			}
-			nodes = append(nodes, child)
+			nodes, childFollowsText = append(nodes, child), hasText
 			needsEnd = needsEnd || !slices.Contains(textMarkup, strings.ToLower(child.name))
 		case xml.EndElement:
 			if token.Name != name {
 				if needsEnd {
-					return nil, "", r.syntaxError("<%.50s> is closed by </%.50s>", name.Local, token.Name.Local)
+					return xmlContent{}, r.syntaxError("<%.50s> is closed by </%.50s>", name.Local, token.Name.Local)
 				}
 				r.unread = token
 			}
-			return nodes, strings.TrimSpace(text.String()), nil
+			return xmlContent{nodes, text.String(), interrupted}, nil
 		}
 	}
 }

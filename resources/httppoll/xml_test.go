@@ -16,11 +16,11 @@ import (
 )
 
 func parseXML(body, label string) (any, error) {
-	doc, err := decodeXML([]byte(body), "text/xml; charset="+label)
+	doc, err := decodeXML([]byte(body), dropWrongCharset([]byte(body), "text/xml; charset="+label))
 	if err != nil {
 		return nil, err
 	}
-	return readXML(doc, groupByNamespace)
+	return readXML(doc, xmlRules{group: groupByNamespace})
 }
 
 func encodeUTF16(order binary.ByteOrder, text string) string {
@@ -45,6 +45,7 @@ func TestXMLEncodings(t *testing.T) {
 		{declare("latin1") + latin, "utf-8", "é"},
 		{declare("windows-1251") + latin, "latin1", "й"},
 		{latin, "windows-1251", "й"},
+		{doc, "latin1", "é"},
 		{latin, "", "é"},
 		{latin, "utf-8", ""},
 		{"<a>é\xe9</a>", "", ""},
@@ -66,14 +67,15 @@ var xmlCases = map[string]string{
 	`<r><t xmlns="u">1</t><t>2</t></r>`:                        `{"t":"2","{u}t":"1"}`,
 	`<r id="1" x:id="2" xml:lang="en"/>`:                       `{"@id":"1","@lang":"en","@x:id":"2"}`,
 	`<r n=1>&eacute; & &what;<![CDATA[<]]></r><!-- cached -->`: `{"#text":"é & &what;<","@n":"1"}`,
-	`<r><d>a<br>b</d><d>c</d></r><script src="s"></script>`:    `{"d":[{"#text":"a","br":"b"},"c"]}`,
+	`<r><d>a<br>b</d><d>c</d></r><script src="s"></script>`:    `{"d":[{"#text":"a\nb","br":"b"},"c"]}`,
 	`<r><item>1</p></item><item>2</item></r>`:                  "",
 	`<r><item>1<item>2</item></r>`:                             "",
 	`<r><item>1</item><br><item>2</item></r>`:                  "",
 	`<r><item>1</item>`:                                        "",
-	`<r/><r/>`:                                                 "",
-	`<r/></r>`:                                                 "",
-	`text`:                                                     "",
+	`<!DOCTYPE r [<!ENTITY e '"x"'>]><r a="&e;"/>`:             `{"@a":"\"x\""}`,
+	`<r/><r/>`: "",
+	`<r/></r>`: "",
+	`text`:     "",
 }
 
 func TestXMLStructure(t *testing.T) {
@@ -94,8 +96,8 @@ func FuzzXML(f *testing.F) {
 	f.Add([]byte(encodeUTF16(binary.BigEndian, "<a/>")))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		doc, _ := decodeXML(body, "")
-		value, err := readXML(doc, groupByNamespace)
-		if err != nil || bytes.Contains(doc, []byte("script")) {
+		value, err := readXML(doc, xmlRules{group: groupByNamespace})
+		if doc, _ = repairXML(doc, false); err != nil || bytes.Contains(doc, []byte("script")) {
 			return
 		}
 		decoder, tags := xml.NewDecoder(bytes.NewReader(doc)), 0
@@ -135,6 +137,7 @@ func TestOptionsInEveryFormat(t *testing.T) {
 	for i, c := range []struct{ fields, bodies, counts, problem, cursor string }{
 		{inXML + `"hash_ignore": ["l.i.*.t"]`, one + "|" + touch(one) + "|" + two + "|" + touch(two), "1010", "", ""},
 		{inXML + `"hash_ignore": ["l.i.t"]`, one + "|" + touch(one) + "|" + two + "|" + touch(two), "1010", "", ""},
+		{inXML + `"hash_ignore": ["p.b"]`, `<p>up at <b>1</b></p>|<p>up at <b>2</b></p>|<p>down at <b>2</b></p>`, "101", "", ""},
 		{inXML + `"emit": "changed"`, `<a b="1" c="2"/>|<a c="2" b="1"></a><!-- -->|<a>`, "100", "unexpected EOF", ""},
 		{inLines + `"hash_ignore": ["t", "*.u"]`, `{"t":1} {"u":1}|{"t":2} {"u":2}|{"t":2} {"n":1}`, "101", "", ""},
 		{inLines + `"emit": "always"`, `1|1 {`, "10", "value 2", ""},
@@ -179,6 +182,7 @@ func TestLegacyHashes(t *testing.T) {
 		h := rig.startPoller(id, s.spec(t, c.fields))
 		rig.pollData(h)
 		old := h.record
+		old.OwnFrom, old.Reading = 0, ""
 		old.Hashes, old.Print, old.Content = 0, c.hash, c.hash
 		if err := h.saveRecord(old, []uint64{hashKey(c.hash)}); err != nil {
 			t.Fatal(err)

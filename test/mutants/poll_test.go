@@ -42,7 +42,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "Time windows adjoin.", broken: "the cursor has the time of the response",
-		edits: []edit{{"resources/httppoll/pagination.go", "w.cursor, w.first.values.Time)", "w.cursor, time.Now())"}},
+		edits: []edit{{"resources/httppoll/page.go", "w.first.values.Time", "time.Now()"}},
 		in:    "resources/httppoll", test: "TestTimeWindowsAdjoin", output: `want two that adjoin`,
 	},
 	{

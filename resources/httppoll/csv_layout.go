@@ -1,0 +1,163 @@
+package httppoll
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// The layout of a table is detected in its start.
+const (
+	layoutBytes = 64 << 10
+	layoutRows  = 100
+)
+
+// csvDialect describes how the cells of a table are separated.
+type csvDialect struct {
+	delimiter rune
+	spaced    bool // spaces after a delimiter are no part of the value
+}
+
+var (
+	sepLine    = regexp.MustCompile(`^(?i)"?sep=([^"\r\n])"?[,;\t]*([\r\n]|$)`) // Excel's way to name the delimiter
+	quotedCell = regexp.MustCompile(`((?:^|[,;\t|\r\n]) *)"(?:[^"]|"")*(?:"|$)`)
+	numberCell = regexp.MustCompile(`^\s*[-+]?\d[\d.,:/TZ+ -]*$`)                        // or a date
+	periodCell = regexp.MustCompile(`^\s*((19|20)\d\d(-\d\d)?|\d+[-./]\d+[-./]\d+)\s*$`) // may name a column
+)
+
+// detectDialect returns the dialect of doc, and doc as encoding/csv needs it: without sep=, and with LF in its line ends.
+func detectDialect(doc []byte) (_ []byte, d csvDialect, err error) {
+	if at := sepLine.FindSubmatchIndex(doc); at != nil {
+		d.delimiter, doc = bytes.Runes(doc[at[2]:at[3]])[0], doc[at[4]:]
+	}
+	start := quotedCell.ReplaceAllString(string(doc[:min(len(doc), layoutBytes)]), "${1}x")
+	if strings.Count(strings.TrimSuffix(start, "\r"), "\r") > strings.Count(start, "\r\n") {
+		doc = []byte(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(doc)))
+	}
+	lines := slices.DeleteFunc(strings.FieldsFunc(start, func(r rune) bool { return r == '\r' || r == '\n' }), isBlank)
+	if d.delimiter == 0 {
+		d.delimiter, err = chooseDelimiter(lines[:min(len(lines), layoutRows)])
+	}
+	first := slices.IndexFunc(lines, func(line string) bool { return strings.ContainsRune(line, d.delimiter) })
+	d.spaced = first >= 0 && d.delimiter > ' ' && isSpaced(lines[first], d.delimiter)
+	return doc, d, err
+}
+
+// isSpaced reports whether text contains delimiter, and always with a space after it.
+func isSpaced(text string, delimiter rune) bool {
+	n := strings.Count(text, string(delimiter))
+	return n > 0 && n == strings.Count(text, string(delimiter)+" ")
+}
+
+// chooseDelimiter returns the delimiter that splits the most lines in a row, and among equals, into the most cells.
+func chooseDelimiter(lines []string) (rune, error) {
+	best, rival, bestScore, bestCount := ',', rune(0), 0, 0
+	for _, delimiter := range ",;\t|" {
+		score, count := scoreDelimiter(lines, delimiter)
+		switch order := cmp.Or(score-bestScore, count-bestCount); {
+		case order > 0:
+			best, rival, bestScore, bestCount = delimiter, 0, score, count
+		case order == 0 && score > 0:
+			rival = delimiter
+		}
+	}
+	if rival != 0 {
+		return 0, fmt.Errorf("line 1: the delimiter may be %q or %q; quote the values, or add a first line such as sep=%c", best, rival, best)
+	}
+	return best, nil
+}
+
+// scoreDelimiter returns the score of the best run of lines that contain delimiter, and the delimiters in the run's
+// first line. A line scores 3, or 1 if its commas look like those of a sentence. A single line in the middle is no run.
+func scoreDelimiter(lines []string, delimiter rune) (score, count int) {
+	run, first := 0, 0
+	for i, line := range lines {
+		switch {
+		case !strings.ContainsRune(line, delimiter):
+			run, first = 0, i+1
+		case delimiter == ',' && isSpaced(line, delimiter):
+			run++
+		default:
+			run += 3
+		}
+		if run > score && (i > first || i == 0 || i == len(lines)-1) {
+			score, count = run, strings.Count(lines[first], string(delimiter))
+		}
+	}
+	return score, count
+}
+
+// skipComments returns rows without the comments at their start. "# of items,name" above two columns is a header.
+func skipComments(rows []csvRow) []csvRow {
+	isMarked := func(row csvRow) bool { return strings.HasPrefix(row.cells[0]+" ", "# ") }
+	for len(rows) > 1 && isMarked(rows[0]) && (rows[0].filled == 1 || isMarked(rows[1]) || len(rows[0].cells) != len(rows[1].cells)) {
+		rows = rows[1:]
+	}
+	return rows
+}
+
+// findHeader returns the index of the first row that is no title. A title has one value. It may have two, such as
+// "Account:,42", if an empty row separates it from a wider table.
+func findHeader(rows []csvRow) int {
+	rows = rows[:min(len(rows), layoutRows)]
+	if at := slices.IndexFunc(rows, func(row csvRow) bool { return row.filled > 2 }); at > 0 {
+		above := slices.MaxFunc(rows[:at], func(a, b csvRow) int { return a.width - b.width })
+		isTable := at+1 < len(rows) || rows[at].width > above.width+1 // and not a last row with a stray delimiter
+		if rows[at].afterEmpty && rows[at].width > above.width && isTable {
+			return at
+		}
+	}
+	return max(0, slices.IndexFunc(rows, func(row csvRow) bool {
+		return row.filled > 1 || row.width == 2 && len(row.cells) == 2 // a column of row labels often has no name
+	}))
+}
+
+// checkHeader returns an error if there is reason to doubt that rows[at] is the header.
+func checkHeader(rows []csvRow, at int) error {
+	header, below := rows[at], rows[at+1:min(len(rows), at+layoutRows)]
+	isNumbered := strings.Contains(strings.Join(header.cells, ",")+",", ",1,2,3,")
+	for i, name := range header.cells {
+		if numberCell.MatchString(name) && (i == 0 || !isNumbered && !periodCell.MatchString(name)) {
+			return fmt.Errorf("line %d: expected a header, but %.50q is a value, not the name of a column", header.line, name)
+		}
+	}
+	var other csvRow
+	switch {
+	case at > 0 && !header.afterEmpty && header.mayBeData(rows[:at], below):
+		header, other = rows[0], header
+	case len(below) > 0 && header.mayBeTitle(below):
+		other = below[0]
+	default:
+		return nil
+	}
+	return fmt.Errorf("the header may be line %d or line %d; remove any title, name every column, and quote values that contain a delimiter", header.line, other.line)
+}
+
+// hasNumber reports whether a cell of the row is a number or a date, as is rare in a header.
+func (row csvRow) hasNumber() bool { return slices.ContainsFunc(row.cells, numberCell.MatchString) }
+
+// mayBeData reports whether a supposed header may be a row of a single column, such as Doe, John below "Full name".
+func (row csvRow) mayBeData(titles, below []csvRow) bool {
+	first := titles[0].cells
+	isTitle := len(titles) == 1 && len(first) > 1 || len(strings.Fields(first[0])) > 2 // padded by a spreadsheet, or wordy
+	return !isTitle && (len(below) == 0 || row.width < 4 && !slices.ContainsFunc(below, csvRow.hasNumber))
+}
+
+// mayBeTitle reports whether the first row below a supposed header looks like a header too: it has no numbers, and
+// either names columns that have no name yet, or starts a new block.
+func (row csvRow) mayBeTitle(below []csvRow) bool {
+	next := below[0]
+	if next.hasNumber() {
+		return false
+	}
+	for i := 1; i < min(len(row.cells), next.width); i++ {
+		if isBlank(row.cells[i]) && !isBlank(next.cells[i]) {
+			return true
+		}
+	}
+	startsBlock := next.afterEmpty && next.filled >= row.filled && len(below) > 1 && !below[1].afterEmpty
+	return startsBlock && (row.filled == 1 || below[1].hasNumber())
+}
