@@ -1,6 +1,7 @@
 package httppoll
 
 import (
+	"encoding/binary"
 	"fmt"
 	"io"
 	"net/http"
@@ -38,18 +39,31 @@ func TestFormats(t *testing.T) {
 	}
 }
 
-// A body is decoded with the charset of its content type.
+// A body is decoded with the charset of its content type, unless it is UTF-8.
 func TestCharset(t *testing.T) {
 	rig := newRig(t)
-	s := serve(t, func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "application/json; charset=ISO-8859-1")
-		_, _ = io.WriteString(w, "[\"caf\xe9\"]")
-	})
-	if err := pollOnce(rig.startPoller("a", s.spec(t, `, "emit": "items", "id": "data"`))); err != nil {
-		t.Fatal(err)
+	for i, c := range []struct{ format, charset, body, want string }{
+		{"json", "ISO-8859-1", "[\"caf\xe9\"]", `"café"`},
+		{"json", "ISO-8859-1", `["café"]`, `"café"`},
+		{"jsonl", "us-ascii", `"café"`, `"café"`},
+		{"json", "utf-16", `["café"]`, `"café"`},
+		{"json", "utf-16le", encodeUTF16(binary.LittleEndian, `["a"]`), `"a"`},
+		{"json", "iso-2022-jp", "[\"\x1b$B$$\x1b(B\"]", `"い"`},
+		{"csv", "ISO-8859-1", "n\né", `{"n":"é"}`},
+		{"csv", "windows-1251", "n\n\xe9", `{"n":"й"}`},
+	} {
+		s := serve(t, respondInCharset(c.charset, c.body))
+		h := rig.startPoller(fmt.Sprint("case", i), s.spec(t, `, "emit": "items", "format": "`+c.format+`"`))
+		if got := strings.Join(rig.pollData(h), " "); got != c.want {
+			t.Errorf("%q in %s: got %s; want %s", c.body, c.charset, got, c.want)
+		}
 	}
-	if got := strings.Join(rig.takeOutput(), " "); got != `café="café"` {
-		t.Errorf("got %s", got)
+}
+
+func respondInCharset(charset, body string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/plain; charset="+charset)
+		fmt.Fprint(w, body)
 	}
 }
 

@@ -42,7 +42,7 @@ type spec struct {
 	Body    requestBody                     `json:"body"` // for a POST
 	// query parameters to add to the URL
 	Query  map[string]resources.Template[requestEnv] `json:"query"`
-	Format string                                    `json:"format" oneof:"json jsonl xml"` // how the body is parsed
+	Format string                                    `json:"format" oneof:"json jsonl xml csv"` // how the body is parsed
 	// finds an error in a response with a success status
 	Error resources.Expression[pageEnv, any] `json:"error"`
 	Emit  string                             `json:"emit" oneof:"changed always items"`

@@ -13,6 +13,26 @@ var pollMutants = []mutant{
 		in: "resources/httppoll", test: "TestStreamPositionWaitsForTheSink", output: `resumes after`,
 	},
 	{
+		rule: "An upgrade delivers no item again whose text is now read differently.", broken: "the ids of earlier releases are ignored",
+		edits: []edit{{"resources/httppoll/legacy.go", "segments[0].number >= r.record.OwnFrom", "segments[0].number > 0"}},
+		in:    "resources/httppoll", test: "TestUpgradeDeliversNothingAgain", output: `poll 1 delivered`,
+	},
+	{
+		rule: "An id of an earlier release stands for one item.", broken: "it hides every item that would have had it",
+		edits: []edit{{"resources/httppoll/legacy.go", " && !r.isKnown(adopted)", ""}},
+		in:    "resources/httppoll", test: "TestUpgradeDeliversNothingAgain", output: `poll 3 delivered`,
+	},
+	{
+		rule: "The expansion of XML entities is bounded.", broken: "entities cost nothing",
+		edits: []edit{{"resources/httppoll/xml_repair.go", "x.budget -= len(value)", "x.budget -= 0"}},
+		in:    "resources/httppoll", test: "TestEntityLimits", output: `want more than`,
+	},
+	{
+		rule: "A table with an unclear header is an error.", broken: "the header is guessed",
+		edits: []edit{{"resources/httppoll/csv.go", "checkHeader(rows, at); err != nil", "checkHeader(rows, at); false"}},
+		in:    "resources/httppoll", test: "TestCSV", output: `want line 1 or line 2`,
+	},
+	{
 		rule: "A stream that can't be resumed reports a gap.", broken: "every stream counts as resumed",
 		edits: []edit{{"resources/httppoll/stream.go", "case mayResume:", "case mayResume || true:"}},
 		in:    "resources/httppoll", test: "TestStreamConnections", output: `no-ids`,

@@ -1,0 +1,119 @@
+package httppoll
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/csv"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"unicode/utf8"
+)
+
+const twoRows = `[{"n":"é","id":"01"},{"n":"b","id":"2"}]`
+
+// csvCases are tables with their JSON, or with a part of their error.
+var csvCases = [][2]string{
+	{"n,id\né,01\nb,2", twoRows},
+	{"\ufeffn;id\r\n\r\né;01\r\n;\r\nb;2\r\n", twoRows},
+	{"n\tid\r\xe9\t01\rb\t2\r", twoRows},
+	{encodeUTF16(binary.LittleEndian, "\ufeffn\tid\r\né\t01\r\nb\t2"), twoRows},
+	{encodeUTF16(binary.BigEndian, "n|id\né|01\nb|2"), twoRows},
+	{"sep=:\r\nn:id\r\né:01\r\nb:2", twoRows},
+	{"n, id\né, \"01\"\nb, 2", twoRows},
+	{"Sales, March\nn;id\né;01\nb;2", twoRows},
+	{",Sales,,\n,,,\n,n,id,\n,é,01,\n,b,2", twoRows},
+	{"# by a, b, c\nn,id\né,01,\nb,2,", twoRows},
+	{"n,id\né,01\nn,id\nb,2", twoRows},
+	{"List of teams\na,b\nx,y", `[{"a":"x","b":"y"}]`},
+	{"Account:,42\n\nc,2020,2021\nx,1,2", `[{"c":"x","2020":"1","2021":"2"}]`},
+	{"n;price, EUR\na;1,5", `[{"n":"a","price, EUR":"1,5"}]`},
+	{"n,tags\n a ,b;c;d", `[{"n":" a ","tags":"b;c;d"}]`},
+	{"a;b\n1;\"x\nc,d\ne,f\ng,h\"", `[{"a":"1","b":"x\nc,d\ne,f\ng,h"}]`},
+	{"a,b\n5\" disk,\"x,y\"", `[{"a":"5\" disk","b":"x,y"}]`},
+	{"a,,a,a_3\n1,2,3,4", `[{"a":"1","column_2":"2","a_3_3":"3","a_3":"4"}]`},
+	{",a\nx,y", `[{"column_1":"x","a":"y"}]`},
+	{"<A>,<B>\n1,2", `[{"<A>":"1","<B>":"2"}]`},
+	{"# note\nn\na;b\n\"c,d\"", `[{"n":"a;b"},{"n":"c,d"}]`},
+	{"n,id\n", `[]`},
+	{"", `[]`},
+	{"a,b\n1,2\n3", "line 3: the header in line 1 has 2 columns, but this row has 1"},
+	{"sep=,\na,b\n1,2,3", "line 3: the header in line 2 has 2 columns, but this row has 3"},
+	{"a,b\nx,\nDoe,John,", "this row has 3"},
+	{"a,b\n1,\"x\n2,y", "line 2"},
+	{"a,b\n5\",\"x\n2,y", "line 2: the end of a quoted value"},
+	{"a,b;c\n1,2;3", "may be ',' or ';'"},
+	{"x,1\ny,2", "line 1: expected a header"},
+	{"price\n1,5\n2,5", "line 2: expected a header"},
+	{"name\nDoe, John\nRoe, Jane", "line 1 or line 2"},
+	{"tags\nx\na;b;c;d", "line 1 or line 3"},
+	{"By,me,\na,b,c\n1,2,3", "line 1 or line 2"},
+	{"Sales, March\n\nn,id\na,1", "line 1 or line 3"},
+	{"n\né\n\xe9", "line 3 is not UTF-8"},
+	{"<!DOCTYPE html>\n<p>a,b", "HTML"},
+	{`{"error":"busy"}`, "JSON"},
+	{"PK\x03\x04\x14\x00", "binary"},
+	{"Daily limit exceeded", "Daily limit"},
+	{strings.Repeat("n", 2000) + strings.Repeat("\nx", 600), "raise max_body"},
+}
+
+func TestCSV(t *testing.T) {
+	for _, c := range csvCases {
+		got, err := convertCSV([]byte(c[0]), "text/plain; charset=utf-8", 1<<20)
+		if string(got) != c[1] && (err == nil || !strings.Contains(err.Error(), c[1])) {
+			t.Errorf("%.80q: %.200s, %v; want %s", c[0], got, err, c[1])
+		}
+	}
+}
+
+func TestCSVMessages(t *testing.T) {
+	rig := newRig(t)
+	const first, second = `{"n":"é","id":"1"}`, `{"n":"é","id":"2"}`
+	for id, c := range map[string]struct{ fields, want string }{
+		"items":   {`"emit": "items", "id": "data.id"`, first + " " + second},
+		"changed": {`"emit": "changed"`, "[" + first + "] [" + second + "]"},
+		"ignored": {`"hash_ignore": ["id"]`, "[" + first + "]"},
+		"always":  {`"emit": "always", "transform": "int(data[0].id)"`, "1 1 2"},
+	} {
+		s := serve(t, nil)
+		h := rig.startPoller(id, s.spec(t, `, "format": "csv", `+c.fields))
+		var got []string
+		for _, body := range []string{"n,id\né,1", "n;id\r\n\xe9;1", "<html>", "n,id\né,2"} {
+			s.setHandler(respondWith(body))
+			got = append(got, rig.pollData(h)...)
+		}
+		if strings.Join(got, " ") != c.want {
+			t.Errorf("%s: got %v; want %s", id, got, c.want)
+		}
+	}
+	if _, err := readSpec([]byte(`{"url": "https://example.com", "format": "csv", "stream": "lines"}`)); !strings.Contains(fmt.Sprint(err), "csv") {
+		t.Errorf("a stream of CSV: got %v; want an error about the format", err)
+	}
+}
+
+// Any body gives valid JSON or an error, and any text survives as a value of a well-formed table.
+func FuzzCSV(f *testing.F) {
+	for _, c := range csvCases {
+		f.Add(c[0][:min(len(c[0]), 100)])
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		if got, err := convertCSV([]byte(text), "", 1<<24); err == nil && (!json.Valid(got) || !utf8.Valid(got)) {
+			t.Fatalf("%q: got %q; want JSON", text, got)
+		}
+		if !utf8.ValidString(text) || strings.ContainsAny(text, "\x00\r") {
+			return
+		}
+		for _, delimiter := range ",;\t" {
+			var table bytes.Buffer
+			w := csv.NewWriter(&table)
+			w.Comma = delimiter
+			_ = w.WriteAll([][]string{{"a", "b"}, {text, "x"}, {"y", text}})
+			got, err := convertCSV(table.Bytes(), "", 1<<24)
+			var rows []struct{ A, B string }
+			if json.Unmarshal(got, &rows) != nil || len(rows) != 2 || rows[0].A != text || rows[1].B != text {
+				t.Fatalf("%q: got %s, %v; want two rows with %q", &table, got, err, text)
+			}
+		}
+	})
+}
