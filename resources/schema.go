@@ -8,6 +8,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -117,7 +118,7 @@ func (s *schemaBuilder) describeUnmarshaler(reader json.Unmarshaler) map[string]
 	return map[string]any{"anyOf": alternatives}
 }
 
-// describeStruct returns the schema of the struct v, with its tags as constraints and its non-zero scalars as defaults.
+// describeStruct returns the schema of the struct v, with its tags as constraints and its non-zero values as defaults.
 func (s *schemaBuilder) describeStruct(v reflect.Value) map[string]any {
 	members := map[string]any{}
 	for _, f := range specFields(v.Type()) {
@@ -138,12 +139,28 @@ func (s *schemaBuilder) describeStruct(v reflect.Value) map[string]any {
 		if allowed := strings.Fields(f.tag.Get("oneof")); len(allowed) > 0 {
 			member["enum"] = allowed
 		}
-		if kind := member["type"]; kind != nil && kind != "object" && kind != "array" && !value.IsZero() {
-			member["default"] = value.Interface()
+		if kind := member["type"]; kind != nil && kind != "object" && !value.IsZero() {
+			member["default"] = formatDefault(value.Interface())
 		}
 		members[f.name] = member
 	}
 	return map[string]any{"type": "object", "properties": members, "additionalProperties": false}
+}
+
+// formatDefault returns a value whose JSON encoding is the way that a spec writes value.
+func formatDefault(value any) any {
+	statuses, ok := value.([]Statuses)
+	if !ok {
+		return value
+	}
+	texts := make([]string, len(statuses))
+	for i, s := range statuses {
+		texts[i] = strconv.Itoa(s.first)
+		if s.last > s.first {
+			texts[i] = texts[i][:1] + "xx"
+		}
+	}
+	return texts
 }
 
 // EachField calls visit for every field in a result of Schema, with a path such as sink.tls.ca_file. A path may be
