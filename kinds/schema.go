@@ -1,6 +1,7 @@
 package kinds
 
 import (
+	"cmp"
 	"embed"
 	"encoding/json"
 	"fmt"
@@ -39,8 +40,9 @@ func Schema(kind string) (map[string]any, error) {
 	return schema, nil
 }
 
-// fieldFiles has the descriptions of spec fields, for editors and for "drm schema": one file for each kind, and one for
-// the fields that several kinds share. A line "name, name: text" begins an entry, and indented lines continue it.
+// fieldFiles has the descriptions of spec fields, for editors, "drm schema", docs/reference and the OpenAPI document:
+// one file for each kind, and one for the fields that several kinds share. A line "name, name: text" begins an entry,
+// and indented lines continue it. After a change, run: go test ./kinds -run TestDocs -update
 //
 //go:embed fields/*.txt
 var fieldFiles embed.FS
@@ -77,8 +79,7 @@ func parseDescriptions(text string) map[string]string {
 	return all
 }
 
-// addDescriptions sets the description of each field in a JSON Schema. A path without an entry uses the entry of its
-// longest suffix: sink.tls.ca_file falls back to tls.ca_file.
+// addDescriptions sets the description of each field in a JSON Schema.
 func addDescriptions(schema map[string]any, descriptions []map[string]string) {
 	resources.EachField(schema, func(path string, field map[string]any) {
 		text := findDescription(path, descriptions)
@@ -91,13 +92,13 @@ func addDescriptions(schema map[string]any, descriptions []map[string]string) {
 	})
 }
 
-// findDescription returns the entry for a path, or for its longest suffix that has one, or "".
+// findDescription returns the kind's entry for a path, or else the common entry for its longest suffix, or "". So
+// sink.tls.ca_file falls back to tls.ca_file, but sink.headers never to what a kind says about its own headers.
 func findDescription(path string, descriptions []map[string]string) string {
+	own, common := descriptions[0], descriptions[1]
 	for _, suffix := range pathSuffixes(path) {
-		for _, byPath := range descriptions {
-			if text := byPath[suffix]; text != "" {
-				return text
-			}
+		if text := cmp.Or(own[path], common[suffix]); text != "" {
+			return text
 		}
 	}
 	return ""

@@ -31,7 +31,7 @@ func TestEveryFieldHasAMeaning(t *testing.T) {
 				t.Errorf("field %s of a %s has no description", path, kind)
 			}
 			for _, end := range pathSuffixes(path) {
-				if files[0][end] != "" || files[1][end] != "" {
+				if files[0][path] != "" || files[1][end] != "" {
 					delete(unused, end)
 					break
 				}
