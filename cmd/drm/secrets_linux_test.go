@@ -66,7 +66,7 @@ func TestNoOutputShowsASecret(t *testing.T) {
 }
 
 // specsWithSecrets returns specs by key, each with the canary in a different place. It uses every nth place.
-// The specs come from the manual, which other tests check to cover every field of every kind and sink.
+// The specs come from spectest, and other tests check that they cover every field of every kind and sink.
 func specsWithSecrets(t *testing.T, here string, n int) map[string]string {
 	t.Helper()
 	_, port, _ := strings.Cut(here, ":")

@@ -254,7 +254,7 @@ func TestValidationNeverPanics(t *testing.T) {
 	}
 }
 
-// exampleOf returns the complete example on a kind's manual page.
+// exampleOf returns a spec with every field of a kind.
 func exampleOf(t *testing.T, kind string) []byte {
 	t.Helper()
 	return []byte(spectest.Read(t, kind).Examples[0])

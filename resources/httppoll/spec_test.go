@@ -46,7 +46,7 @@ func TestSpecErrors(t *testing.T) {
 	}
 }
 
-// The manual page of this kind lists every field with its default, and every state.
+// The defaults with which the reference is compared are the real ones. The manual has every state.
 func TestDocsShowTheDefaults(t *testing.T) {
 	page := spectest.Read(t, Kind)
 	spectest.CheckDefaults(t, page, readSpec, `{"url": "https://api.example.com/releases", "tls": {"min_version": "1.2"}, "weight": 1}`)

@@ -93,7 +93,7 @@ func TestReconnectJitter(t *testing.T) {
 	}
 }
 
-// The manual's page on this kind shows every field with its default.
+// The defaults with which the reference is compared are the real ones.
 func TestDocsShowTheDefaults(t *testing.T) {
 	spectest.CheckDefaults(t, spectest.Read(t, Kind), readSpec, `{"url": "rediss://user@redis.example.com:6379/0", "password": {"from_env": "REDIS_PASSWORD"},
 		"channels": ["orders"], "sink": {"type": "stdout"}, "tls": {"min_version": "1.2"}, "weight": 1}`)

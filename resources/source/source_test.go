@@ -317,7 +317,7 @@ func TestAListOfSomethingElse(t *testing.T) {
 	runtime.KeepAlive(body)
 }
 
-// The manual page of this kind lists every field with its default. Its states are on the page of http_poll.
+// The defaults with which the reference is compared are the real ones. The page of http_poll has the states.
 func TestDocsShowTheDefaults(t *testing.T) {
 	spectest.CheckDefaults(t, spectest.Read(t, Kind), New(Options{Kinds: []string{"websocket"}}).readSpec,
 		`{"url": "https://devices.example.com/sockets", "kind": "websocket", "tls": {"min_version": "1.2"}, "weight": 1}`)

@@ -137,7 +137,7 @@ func TestBadSpecs(t *testing.T) {
 	}
 }
 
-// The manual page shows every field with its default.
+// The defaults with which the reference is compared are the real ones.
 func TestDocsShowTheDefaults(t *testing.T) {
 	spectest.CheckDefaults(t, spectest.Read(t, Kind), parseSpec, `{"weight": 1}`)
 }

@@ -315,7 +315,7 @@ func TestDataInExpressions(t *testing.T) {
 	}
 }
 
-// The manual page shows every field with its default, and names every header.
+// The defaults with which the reference is compared are the real ones. The manual names every header.
 func TestDocsShowTheDefaults(t *testing.T) {
 	page := spectest.Read(t, Kind)
 	spectest.CheckDefaults(t, page, parseSpec,

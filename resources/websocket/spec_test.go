@@ -121,7 +121,7 @@ func TestSimilarSpecsAreValidatedSeparately(t *testing.T) {
 	}
 }
 
-// The manual's page on this kind shows every field with its default.
+// The defaults with which the reference is compared are the real ones.
 func TestDocsShowTheDefaults(t *testing.T) {
 	page := spectest.Read(t, Kind)
 	spectest.CheckDefaults(t, page, readSpec,

@@ -1,4 +1,5 @@
-// Package spectest checks the documentation of a kind's spec against the type that parses it.
+// Package spectest gives tests specs that have every field, and checks them and the manual against the types that parse
+// them.
 package spectest
 
 import (
@@ -14,8 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-// Page is a documentation page and its JSON examples. If a table refers to another page for some fields, their values
-// from that page are merged into the example before the table.
+// Page is a documentation page, and specs that together have every field of its subject.
 type Page struct {
 	Text     string
 	Examples []string
@@ -24,20 +24,29 @@ type Page struct {
 var (
 	example = regexp.MustCompile("(?s)```json\n(.*?)```")
 	// seeAlsoRow matches a row such as "| `auth`, `tls` | see [common fields](README.md#common-fields) |".
-	seeAlsoRow = regexp.MustCompile("(?m)^\\| (`[^|]*`) \\| see \\[[^]]*\\]\\(([^)#]+)[^)]*\\) \\|$")
+	seeAlsoRow = regexp.MustCompile("(?m)^\\| (`[^|]*`) \\| see \\[[^]]*\\]\\([^)]*\\) \\|$")
 	quoted     = regexp.MustCompile("`(\\w+)`")
 )
 
-// Read reads the page of a kind.
+// Read returns the page of a kind, with the specs in testdata/KIND.json as its examples. The first spells out the
+// defaults.
 func Read(t *testing.T, kind string) Page {
 	t.Helper()
-	return ReadPage(t, filepath.Join(docsDir(t), "kinds", kind+".md"))
+	var specs []json.RawMessage
+	if err := json.Unmarshal([]byte(readFile(t, "test/spectest/testdata/"+kind+".json")), &specs); err != nil {
+		t.Fatal(err)
+	}
+	p := Page{Text: readFile(t, "docs/kinds/"+kind+".md")}
+	for _, spec := range specs {
+		p.Examples = append(p.Examples, string(spec))
+	}
+	return p
 }
 
 // ReadSinks reads the page on sinks. Its first example holds the common fields, and is merged into the others.
 func ReadSinks(t *testing.T) Page {
 	t.Helper()
-	p := ReadPage(t, filepath.Join(docsDir(t), "sinks.md"))
+	p := readPage(t, "docs/sinks.md")
 	shared := parseObject(t, p.Examples[0])
 	p.Examples = p.Examples[1:]
 	for i, text := range p.Examples {
@@ -46,14 +55,11 @@ func ReadSinks(t *testing.T) Page {
 	return p
 }
 
-// ReadPage reads the page at path.
-func ReadPage(t *testing.T, path string) Page {
+// readPage returns a page and its JSON examples. If a table refers to another page for common fields, their defaults
+// are merged into the example before the table.
+func readPage(t *testing.T, path string) Page {
 	t.Helper()
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	p := Page{Text: string(text)}
+	p, common := Page{Text: readFile(t, path)}, parseObject(t, Read(t, "http_poll").Examples[0])
 	found := example.FindAllStringSubmatchIndex(p.Text, -1)
 	for i, at := range found {
 		end := len(p.Text)
@@ -62,11 +68,11 @@ func ReadPage(t *testing.T, path string) Page {
 		}
 		shown := p.Text[at[2]:at[3]]
 		for _, row := range seeAlsoRow.FindAllStringSubmatch(p.Text[at[1]:end], -1) {
-			there, more := parseObject(t, ReadPage(t, filepath.Join(filepath.Dir(path), row[2])).Examples[0]), map[string]any{}
+			more := map[string]any{}
 			for _, name := range quoted.FindAllStringSubmatch(row[1], -1) {
-				value, ok := there[name[1]]
+				value, ok := common[name[1]]
 				if !ok {
-					t.Errorf("%s leaves %s to %s, which doesn't have it", path, name[1], row[2])
+					t.Errorf("%s calls %s a common field, which it isn't", path, name[1])
 				}
 				more[name[1]] = value
 			}
@@ -77,13 +83,18 @@ func ReadPage(t *testing.T, path string) Page {
 	return p
 }
 
-// docsDir returns the path of docs/, relative to the package under test.
-func docsDir(t *testing.T) string {
+// readFile returns the text of a file. path is relative to the module's root.
+func readFile(t *testing.T, path string) string {
 	t.Helper()
 	for dir := ".."; len(dir) < 20; dir += "/.." {
-		if _, err := os.Stat(dir + "/go.mod"); err == nil {
-			return dir + "/docs"
+		if _, err := os.Stat(dir + "/go.mod"); err != nil {
+			continue
 		}
+		text, err := os.ReadFile(filepath.Join(dir, path))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
 	}
 	t.Fatal("there is no go.mod above")
 	return ""
@@ -127,7 +138,7 @@ func CheckDefaults[S any](t *testing.T, p Page, read func([]byte) (*S, error), m
 	}
 	all := cmp.Exporter(func(reflect.Type) bool { return true })
 	if diff := cmp.Diff(want, shown, all, cmpopts.EquateEmpty()); diff != "" {
-		t.Errorf("the page (+) has other defaults than there are (-):\n%s", diff)
+		t.Errorf("test/spectest/testdata (+) has other defaults than there are (-):\n%s", diff)
 	}
 	p.CheckFields(t, reflect.TypeFor[S]())
 }
@@ -137,7 +148,7 @@ func (p Page) CheckFields(t *testing.T, of reflect.Type) {
 	t.Helper()
 	for _, name := range jsonFieldNames(of) {
 		if !strings.Contains(strings.Join(p.Examples, "\n"), `"`+name+`":`) {
-			t.Errorf("no example has %s", name)
+			t.Errorf("no spec in test/spectest/testdata has %s", name)
 		}
 	}
 }
