@@ -2,8 +2,18 @@
 
 package mutants
 
-// kindsMutants break the rules by which the egress guard learns etcd's addresses.
+// kindsMutants break the rules by which the egress guard learns etcd's addresses, and those of the schemas.
 var kindsMutants = []mutant{
+	{
+		rule: "A kind's description applies only to its exact path.", broken: "it also describes nested fields of that name",
+		edits: []edit{{"kinds/schema.go", "own[path]", "own[suffix]"}},
+		in:    "kinds", test: "TestDocsReference", output: `is out of date`,
+	},
+	{
+		rule: "The schemas have the defaults of lists.", broken: "lists have no default",
+		edits: []edit{{"resources/schema.go", `kind != "object" &&`, `kind != "object" && kind != "array" &&`}},
+		in:    "kinds", test: "TestDocsReferenceDefaults", output: `success_status the default ""`,
+	},
 	{
 		rule: "The peer URLs of etcd's members are blocked.", broken: "only client URLs are listed",
 		edits: []edit{{"lease/member.go", "m.ClientURLs, m.PeerURLs", "m.ClientURLs"}},

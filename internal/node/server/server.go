@@ -324,6 +324,7 @@ func (s *server) jsonHandler(handle func(*http.Request) (any, error)) http.Handl
 }
 
 // openAPIDocument describes every route that a node can have. TestOpenAPI (test/integration) compares it with a node.
+// TestDocsOpenAPI (kinds) generates the schemas from AnySpec to the end.
 //
 //go:embed openapi.json
 var openAPIDocument []byte
