@@ -268,7 +268,7 @@ func TestSlack(t *testing.T) {
 	s.requireNoOverlap()
 }
 
-// Home Assistant requires authentication before it sends events.
+// Home Assistant requires authentication before it sends events. The ids of a connection's commands must increase.
 func TestHomeAssistant(t *testing.T) {
 	s := startService(t, acceptAll, func(s *service, l *serviceConn) {
 		l.send(`{"type":"auth_required","ha_version":"2026.11"}`)
@@ -277,13 +277,22 @@ func TestHomeAssistant(t *testing.T) {
 			return
 		}
 		l.send(`{"type":"auth_ok"}`)
-		s.received <- l.nextMessage()
-		l.send(`{"id":1,"type":"result","success":true}`)
+		last := 0.0
+		for range 2 {
+			m := l.nextMessage()
+			id, _ := m["id"].(float64)
+			if id <= last {
+				t.Errorf("after the id %v came %v; want a higher id", last, m)
+			}
+			last = id
+			s.received <- m
+			l.send(`{"id":%.0f,"type":"result","success":true}`, id)
+		}
 		s.stream(l, func(n int) { l.send(`{"id":1,"type":"event","event":{"data":{"entity_id":"light.%d"}}}`, n) })
 	})
 	w := startCluster(t, "websocket/homeassistant.json", "ws://homeassistant:8123", s.url)
 	event, holder := w.nextEvent()
-	if fmt.Sprint(event["data"]) != "map[entity_id:light.0]" {
+	if fmt.Sprint(event["data"]) != "map[data:map[entity_id:light.0]]" {
 		t.Errorf("received %v", event)
 	}
 	if m := receive(t, s.received, "no subscription"); m["type"] != "subscribe_events" {
@@ -294,7 +303,7 @@ func TestHomeAssistant(t *testing.T) {
 	if reported, _ := gap["data"].(map[string]any); reported["from"] == nil || !strings.Contains(fmt.Sprint(reported["reason"]), "moved here") {
 		t.Errorf("told %v", gap)
 	}
-	if event, node := w.nextEvent(); node != otherNode(holder) || fmt.Sprint(event["data"]) != "map[entity_id:light.0]" {
+	if event, node := w.nextEvent(); node != otherNode(holder) || fmt.Sprint(event["data"]) != "map[data:map[entity_id:light.0]]" {
 		t.Errorf("then %s received %v", node, event)
 	}
 	s.requireNoOverlap()
