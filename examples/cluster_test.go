@@ -1,7 +1,7 @@
 //go:build e2e
 
 // Package examples_test runs the specs in this directory against servers that imitate the real services, and moves each
-// resource to another node.
+// resource to another node. It also runs the specs in the manual.
 package examples_test
 
 import (
@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 	os.Setenv("ETCDCTL_COMMAND_TIMEOUT", "1m") // if a node's first read times out, its feed begins with a gap
 	for _, name := range []string{
 		"DISCORD_TOKEN", "SLACK_APP_TOKEN", "HOME_ASSISTANT_TOKEN", "TWITCH_CLIENT_ID", "TWITCH_USER_TOKEN", "OKX_KEY", "OKX_PASSPHRASE", "OKX_SECRET",
-		"COINBASE_KEY_NAME", "GRAPHQL_TOKEN", "PHOENIX_TOKEN", "GITHUB_TOKEN",
+		"COINBASE_KEY_NAME", "GRAPHQL_TOKEN", "PHOENIX_TOKEN", "GITHUB_TOKEN", "MANUAL_SECRET",
 	} {
 		os.Setenv(name, secret)
 	}
@@ -54,6 +54,7 @@ type testCluster struct {
 
 // node is one node of a testCluster.
 type node struct {
+	*drm.Node
 	leave context.CancelFunc
 	ended chan struct{}
 }
@@ -66,20 +67,33 @@ func startCluster(t *testing.T, file string, edits ...string) *testCluster {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := 0; i < len(edits); i += 2 {
-		if !strings.Contains(string(raw), edits[i]) {
-			t.Fatalf("%s has no %s", file, edits[i])
-		}
-	}
-	spec := strings.NewReplacer(edits...).Replace(string(raw))
-	w := &testCluster{t: t, etcd: etcdtest.Start(t), events: make(chan map[string]any, 1000), nodes: map[string]*node{}}
-	w.store = w.open()
+	spec := applyEdits(t, string(raw), edits)
+	w := newCluster(t)
 	w.startNode("a")
 	w.startNode("b")
 	path := cluster.ResourcePath(cluster.Key{Kind: filepath.Dir(file), ID: "example"})
 	if _, err := w.store.Commit(t.Context(), []cluster.Op{{Path: path, Value: []byte(spec)}}); err != nil {
 		t.Fatal(err)
 	}
+	return w
+}
+
+// applyEdits returns spec after edits, which are pairs of old and new text. Each old text must occur.
+func applyEdits(t *testing.T, spec string, edits []string) string {
+	t.Helper()
+	for i := 0; i < len(edits); i += 2 {
+		if !strings.Contains(spec, edits[i]) {
+			t.Fatalf("the spec has no %s:\n%s", edits[i], spec)
+		}
+	}
+	return strings.NewReplacer(edits...).Replace(spec)
+}
+
+// newCluster starts etcd for a cluster without nodes.
+func newCluster(t *testing.T) *testCluster {
+	t.Helper()
+	w := &testCluster{t: t, etcd: etcdtest.Start(t), events: make(chan map[string]any, 1000), nodes: map[string]*node{}}
+	w.store = w.open()
 	return w
 }
 
@@ -105,7 +119,7 @@ func (w *testCluster) startNode(id string) {
 		w.t.Fatal(err)
 	}
 	kinds.Add(opened, kinds.Options{Stdout: w, AllowLoopback: true})
-	n := &node{leave: leave, ended: make(chan struct{})}
+	n := &node{Node: opened, leave: leave, ended: make(chan struct{})}
 	w.nodes[id] = n
 	go func() {
 		defer close(n.ended)
