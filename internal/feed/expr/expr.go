@@ -22,6 +22,8 @@ type Program struct {
 	source string
 	code   *vm.Program
 	result reflect.Kind
+
+	observed func(env any) (any, error) // replaces Run; see Observe
 }
 
 // Compile compiles source, which may refer to the fields of the struct E by their "expr" tags. The expression must
@@ -58,6 +60,9 @@ func Compile[E any](source string, result reflect.Kind) (*Program, error) {
 // Run evaluates the program on env, a value of the type that it was compiled for. It returns ErrTooManySteps if the
 // evaluation, or encoding its result, would exceed the step limit.
 func (p *Program) Run(env any) (any, error) {
+	if p.observed != nil {
+		return p.observed(env)
+	}
 	machine := vm.VM{MemoryBudget: maxSteps}
 	value, err := machine.Run(p.code, env)
 	if err != nil {
