@@ -10,6 +10,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -132,6 +133,9 @@ func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, o
 	b.exprDrops.since = &streakOrigin
 	if c.Past != nil && c.Past.Attempts > 0 {
 		b.connCondition.Err, b.connCondition.Attempts = c.Past.Err, c.Past.Attempts
+	}
+	if run := sample.From(c.Held); run != nil {
+		to = Spec{&sampleSpec{targetSpec: to.resolved(), run: run}}
 	}
 	b.Sink = set.Open(to, b.recordAttempt)
 }

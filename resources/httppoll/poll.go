@@ -229,6 +229,9 @@ func (r *round) queueItems(p *page) error {
 		needsRefresh, isKnown := r.known[key]
 		r.seen.add(key, isKnown, r.record.Listing)
 		r.anchored = r.anchored || isKnown
+		if run := r.kind.Sample; run != nil && isKnown {
+			run.AddData("duplicate", ids[i], item)
+		}
 		switch {
 		case isKnown && !needsRefresh:
 		case needsRefresh, r.isExisting(p):

@@ -143,6 +143,9 @@ func (c *connection) open() error {
 
 // queueEvent queues the messages for an event. It returns a *pull.Trouble if the event ends the stream.
 func (c *connection) queueEvent(e pull.Event) error {
+	if run := c.kind.Sample; run != nil {
+		run.AddData("event", e.ID, e.Data)
+	}
 	id, jumped := c.identifier.Identify(e)
 	if jumped && c.excused != nil {
 		c.feed.QueueGap(*c.excused)

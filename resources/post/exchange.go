@@ -19,6 +19,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/build"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
+	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -113,6 +114,9 @@ func (p *Poster) do(ctx context.Context, r *request) (*Answer, error) {
 func (p *Poster) send(ctx context.Context, r *request) (*http.Response, *exchange, error) {
 	if r.header["User-Agent"] == nil {
 		r.header["User-Agent"] = userAgent
+	}
+	if run := sample.From(ctx); run != nil {
+		return p.sendToSample(ctx, run, r)
 	}
 	if p.forwarding != nil && strings.HasPrefix(strings.ToLower(r.url), "http:") {
 		return p.sendPlain(ctx, r)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -59,6 +60,9 @@ func (p *Poster) obtainToken(ctx context.Context) (string, error) {
 	l, err := prepare()
 	if err != nil {
 		return "", err
+	}
+	if run := sample.From(ctx); run != nil {
+		return p.obtainStandIn(ctx, run, l), nil
 	}
 	return p.tokens.Obtain(ctx, l)
 }

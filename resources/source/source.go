@@ -41,6 +41,7 @@ import (
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/placeholder"
+	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
@@ -178,6 +179,10 @@ func (rc *reconciler) reconcile(desired *desiredSet) (*plan, error) {
 	p, err := rc.makePlan(desired, owner)
 	if err != nil {
 		return nil, err
+	}
+	if run := sample.From(rc.ctx); run != nil {
+		recordPlan(run, p)
+		return p, nil
 	}
 	if p.countAtRefusal != owner.countAtRefusal { // must be stored before anything is added
 		change := state.Change{Name: beforeName, Value: []byte(strconv.Itoa(p.countAtRefusal)), Delete: p.countAtRefusal == 0}

@@ -133,12 +133,7 @@ func (r *reader) routeEvent(e events.Event, now time.Time) {
 		r.runLogger().Warn("a part of an event is ignored", "event", e.Ref(), "reason", e.Aside)
 		r.lane.recordAside(e)
 	}
-	selected, err := r.spec.selects(&e)
-	var key string
-	if err == nil && selected && r.spec.Ordering == orderKey {
-		key, err = r.spec.orderingKeyOf(&e)
-	}
-	switch {
+	switch selected, key, err := r.spec.classifyEvent(&e); {
 	case err != nil:
 		r.lane.deadLetterUnfiltered(e, err, now)
 	case selected:

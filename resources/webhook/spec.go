@@ -334,6 +334,15 @@ func lazyExprEnv(e events.Event) func() exprEnv {
 	}
 }
 
+// classifyEvent reports whether the spec selects e, and returns its ordering key, if events are ordered by key.
+func (s *spec) classifyEvent(e *events.Event) (selected bool, key string, err error) {
+	selected, err = s.selects(e)
+	if err == nil && selected && s.Ordering == orderKey {
+		key, err = s.orderingKeyOf(e)
+	}
+	return selected, key, err
+}
+
 // selects reports whether e passes event_types and filter. An error means that the filter can't be evaluated on this
 // event.
 func (s *spec) selects(e *events.Event) (bool, error) {

@@ -47,6 +47,9 @@ func (sock *socket) dial() (conn *websocket.Conn, transport *wireConn, cause *fa
 	if to.url != sock.url {
 		sock.feed.Tokens.Secrets.AddFrom("url", to.url)
 	}
+	if run := sock.kind.Sample; run != nil {
+		run.AddRequest("connect", to.url, header, sock.spec.Auth.Header(), nil)
+	}
 	var resp *http.Response
 	sock.slots.withSlot(sock.ctx, func() { conn, resp, err = sock.newDialer(&opened).DialContext(sock.ctx, to.url, header) })
 	switch {
@@ -91,8 +94,8 @@ func (sock *socket) newDialer(opened **wireConn) *websocket.Dialer {
 	}
 	secure := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := plain(ctx, network, addr)
-		if err != nil {
-			return nil, err
+		if err != nil || sock.kind.Sample != nil {
+			return conn, err
 		}
 		return sock.spec.TLS.Client(ctx, conn, addr, "http/1.1")
 	}

@@ -159,6 +159,7 @@ func (s *session) evalCondition(field string, x condition, values exprEnv) bool 
 
 // logExprError logs the first expression error of a connection.
 func (s *session) logExprError(err error) {
+	s.kind.Sample.Warn(err)
 	if !s.exprErrorLogged {
 		s.exprErrorLogged = true
 		s.feed.Log(slog.LevelWarn, "an expression fails; further errors on this connection are not logged", "err", err)

@@ -13,6 +13,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
@@ -27,6 +28,7 @@ type Kind struct {
 	Meter   resources.Meter
 	Log     *slog.Logger
 	Notices *notice.Notifier // nil: notify has no effect
+	Sample  *sample.Run      // nil unless a spec is tried on a sample
 
 	gapLimiter atomic.Pointer[rate.Limiter] // see Feed.ReportGap
 }
@@ -90,6 +92,9 @@ type Feed struct {
 
 // Open returns the Feed of a run with the context ctx. The caller must close it.
 func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
+	if k.Sample != nil {
+		config.Buffer = nil // Queue flushes, which keeps the report in order
+	}
 	f := &Feed{kind: k, ctx: ctx, config: config, key: c.Key, epoch: c.Epoch, node: unique.Make(c.Node), Tokens: tokens.NewCache(ctx, k.Book, c)}
 	f.Gauge.meter, f.Gauge.kind = &k.Meter, c.Key.Kind
 	f.status.publish, f.status.secrets = c.Report, f.Tokens.Secrets
@@ -132,6 +137,9 @@ func (f *Feed) RecordMessage(at time.Time, subject string, data []byte) {
 // Push queues an item. It may block, as buffer.on_full says. It returns sink.ErrFull if the item was dropped, which has
 // been accounted for, and another error if the run has ended.
 func (f *Feed) Push(i *Item) error {
+	if run := f.kind.Sample; run != nil {
+		run.AddItem(i.ID, i.Data)
+	}
 	f.queued.Add(1)
 	return f.buffer.Push(f.ctx, *i)
 }

@@ -101,6 +101,7 @@ func (r *Rules[E]) appendItem(f *Feed, b *Batch, i Item, original *resources.Ori
 		return false
 	}
 	id, err := EvaluateID(r.ID, env)
+	f.kind.Sample.Fail(err)
 	if err != nil && !f.problems.idFailed.Swap(true) {
 		f.Log(slog.LevelWarn, "a message gets a generated id; this is logged once", "err", err)
 	}
@@ -170,6 +171,9 @@ func (f *Feed) Queue(b *Batch) (complete bool, err error) {
 		case err != nil:
 			return false, err
 		}
+	}
+	if f.kind.Sample != nil {
+		return complete, f.Flush()
 	}
 	return complete, nil
 }

@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -55,6 +56,9 @@ func (f *Feed) ShowTrying(state string, reason error) { f.buffer.ShowTrying(stat
 
 // Warn shows a problem that has lost no message in the status, for troubleDuration. It logs the first of a series.
 func (f *Feed) Warn(problem error) {
+	if !errors.Is(problem, errNoItems) { // a later message may clear it
+		f.kind.Sample.Warn(problem)
+	}
 	if f.status.addTrouble(0, problem) {
 		f.Log(slog.LevelWarn, "a feed needs attention", "err", problem)
 	}
@@ -62,6 +66,7 @@ func (f *Feed) Warn(problem error) {
 
 // recordLoss shows that n messages were lost in the status, for troubleDuration. It logs the first loss of a series.
 func (f *Feed) recordLoss(n int, cause error) {
+	f.kind.Sample.Fail(cause)
 	if f.status.addTrouble(n, cause) {
 		f.Log(slog.LevelWarn, "messages lost", "count", n, "err", cause)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/feed/drain"
+	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -45,7 +46,7 @@ type keptLogin struct {
 func (c *Cache) KeepFresh(id any, prepare func() (Login, error)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed {
+	if c.closed || sample.From(c.run) != nil {
 		return
 	}
 	if c.ahead == nil {

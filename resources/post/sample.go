@@ -1,0 +1,38 @@
+package post
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/drm-cluster/drm/internal/feed/sample"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
+)
+
+// sendToSample is send for a spec that is tried on a sample. A delivery or a login gets no response, but sample.ErrEnd.
+func (p *Poster) sendToSample(ctx context.Context, run *sample.Run, r *request) (*http.Response, *exchange, error) {
+	stepType := run.RequestType
+	if r.isMessage {
+		stepType = "output"
+	} else if r.mode == "" {
+		stepType = "login"
+	}
+	run.AddRequest(stepType, r.method+" "+r.url, r.header, p.target.Auth.Header(), r.body)
+	if stepType != run.RequestType {
+		return nil, nil, sample.ErrEnd
+	}
+	resp, err := run.Respond()
+	if err != nil {
+		return nil, nil, err
+	}
+	x, _, err := newExchange(ctx, r)
+	return resp, x, err
+}
+
+// obtainStandIn adds the request of a login to the report, once, and returns a stand-in for its token.
+func (p *Poster) obtainStandIn(ctx context.Context, run *sample.Run, l tokens.Login) string {
+	if run.IsFirst("login " + l.Secret) {
+		_, err := p.tokens.Obtain(ctx, l)
+		run.Fail(err)
+	}
+	return sample.StandIn
+}

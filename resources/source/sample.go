@@ -1,0 +1,49 @@
+package source
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/base/build"
+	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/internal/feed/sample"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/post"
+	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/state"
+)
+
+func init() { sample.Register(Kind, runSample) }
+
+// runSample polls once for each sample, in a cluster without resources.
+func runSample(ctx context.Context, run *sample.Run) error {
+	pulls := pull.NewSet(pull.Options{
+		Clients: post.NewClients(nil), Budgets: resources.NewBudgets(func() int { return 1 }, resources.Meter{}), Agent: "drm/" + build.Current().Version,
+	})
+	rc, err := New(Options{Pulls: pulls, Book: run.Book, Kinds: run.Kinds, Check: run.Check}).newReconciler(ctx, run.Claim)
+	if err != nil {
+		return err
+	}
+	run.Observe(rc.spec)
+	rc.spec.HostLimit.Rate = resources.Rate{}
+	for err == nil && len(run.Samples) > 0 {
+		_, err = rc.poll(time.Now())
+	}
+	return err
+}
+
+// recordPlan adds the new resources and the problems of a plan to the report of a sample.
+func recordPlan(run *sample.Run, p *plan) {
+	slices.SortFunc(p.add, func(a, b state.Edit) int { return strings.Compare(a.Key.ID, b.Key.ID) })
+	for _, edit := range p.add {
+		spec, _, _ := mask.Spec(edit.Spec) // it has passed Check
+		run.Add(sample.Step{Type: "resource", Text: edit.Key.String(), Data: string(spec)})
+	}
+	slices.SortStableFunc(p.problems, func(a, b problem) int { return strings.Compare(a.key.ID, b.key.ID) })
+	for _, problem := range p.problems {
+		run.Fail(fmt.Errorf("%s: %w", problem.key.ID, problem.err))
+	}
+}

@@ -1,0 +1,55 @@
+package webhook
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/build"
+	"github.com/drm-cluster/drm/internal/feed/sample"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
+	"github.com/drm-cluster/drm/resources/post"
+)
+
+func init() { sample.Register(Kind, runSample) }
+
+// runSample makes the first attempt for each event of the samples, as if it had been put into the spec's first topic.
+func runSample(ctx context.Context, run *sample.Run) error {
+	messages, err := run.TakeMessages()
+	if err != nil {
+		return err
+	}
+	s, err := parseSpec(run.Claim.Spec)
+	if err != nil {
+		return err
+	}
+	run.Observe(s)
+	cache := tokens.NewCache(ctx, run.Book, run.Claim)
+	defer cache.Close()
+	sender, topic := newSender(s, post.NewClients(nil), cache, "drm/"+build.Current().Version, "drm"), "sample"
+	if len(s.Topics) > 0 {
+		topic = strings.ReplaceAll(s.Topics[0], "*", topic)
+	}
+	for n, message := range messages {
+		e := events.OfMessage(topic, int64(n+1), nil, message)
+		e.Call(cmp.Or(events.IDOf(e.OwnID), fmt.Sprint("sample-", n+1)))
+		e.Time = cmp.Or(e.Time, time.Now())
+		run.Add(sample.Step{Type: "event", ID: e.ID, Text: "type " + e.Type, Data: string(e.Data)})
+		if e.Aside != "" {
+			run.Warn(errors.New("a part of the event is ignored: " + e.Aside))
+		}
+		switch selected, _, err := s.classifyEvent(&e); {
+		case err != nil:
+			run.Fail(err)
+		case selected:
+			run.Fail(sender.send(ctx, e, 1, run.Claim.Epoch).err)
+		case len(s.EventTypes) > 0 && !matchAny(s.EventTypes, e.Type):
+			run.Add(sample.Step{Type: "filtered", Field: "event_types", Text: "none matches " + e.Type})
+		}
+	}
+	return nil
+}

@@ -1,0 +1,143 @@
+package websocket
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/sha1"
+	"encoding/base64"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/feed/sample"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/sink"
+)
+
+func init() { sample.Register(Kind, runSample) }
+
+// runSample connects to a sampleServer, and reconnects for as long as the spec ends the connection.
+func runSample(ctx context.Context, run *sample.Run) error {
+	messages, err := run.TakeMessages()
+	if err != nil {
+		return err
+	}
+	r := New(Options{Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Book: run.Book})
+	r.kind.Sample, run.Fallback = run, []byte("{}")
+	sock, err := r.newSocket(ctx, run.Claim)
+	if err != nil {
+		return err
+	}
+	defer func() { sock.shutdown(); _ = sock.feed.Close(nil) }()
+	server := &sampleServer{run: run, sock: sock, messages: messages}
+	r.dialTCP = server.dial
+	sock.prepareSample(run)
+	for {
+		if from := sock.spec.URLFrom; from != nil && len(run.Samples) == 0 {
+			run.Warn(errors.New("the response to url_from is made up; to try a real one, save it with curl -i and add it as another sample"))
+			run.Unknown = append(run.Unknown, "url_from")
+			run.Fail(from.Extract.UnmarshalText(fmt.Appendf(nil, "'wss://%s/made-up'", resources.HostOf(from.URL))))
+		}
+		left := len(server.messages)
+		switch cause := sock.runConnection(); {
+		case server.ended:
+			return nil
+		case len(server.messages) == left || !strings.HasPrefix(cause.Error(), "control[") || cause.Retry == pipeline.RetryNever:
+			return cause
+		default:
+			sock.closeOldConn(&failure{Failure: *cause})
+		}
+	}
+}
+
+// prepareSample observes the spec's expressions, and turns off whatever would wait or act at a later time.
+func (sock *socket) prepareSample(run *sample.Run) {
+	s := sock.spec
+	run.Observe(s)
+	run.Observe(map[string]any{"url": sock.urlTemplate})
+	s.members = nil // a failing expression is shown with the whole message
+	s.Ping.Type, s.Keepalive, s.MaxLifetime, s.ConnectLimit.Rate = pingNone, nil, 0, resources.Rate{}
+	s.Reconnect.Initial, s.Reconnect.Max, s.Reconnect.Jitter = cluster.Duration(time.Hour), cluster.Duration(time.Hour), resources.JitterNone
+	if sock.limiter != nil {
+		sock.limiter.SetLimit(rate.Inf)
+	}
+}
+
+// sampleServer is a connection whose other end accepts the WebSocket handshake, and sends a message whenever the session
+// has handled the previous one. It needs no goroutine, so each message is followed by its effects in the report.
+type sampleServer struct {
+	net.Conn // unused but for its addresses and deadlines
+	run      *sample.Run
+	sock     *socket
+	messages [][]byte // not sent yet
+
+	request, unread bytes.Buffer
+	open            bool // the WebSocket handshake is done
+	ended           bool // the session has asked for a message after the last
+}
+
+// dial is a dialFunc.
+func (c *sampleServer) dial(context.Context, resources.Network, string, string) (net.Conn, error) {
+	c.Conn, _ = net.Pipe()
+	c.open = false
+	return c, nil
+}
+
+// Write implements net.Conn. It discards frames, because session.write has recorded them.
+func (c *sampleServer) Write(b []byte) (int, error) {
+	if c.open {
+		return len(b), nil
+	}
+	return c.request.Write(b)
+}
+
+// Read implements net.Conn.
+func (c *sampleServer) Read(b []byte) (int, error) {
+	switch session := c.sock.live.Load(); {
+	case c.unread.Len() > 0:
+	case !c.open:
+		if err := c.acceptHandshake(); err != nil {
+			return 0, err
+		}
+	case len(c.messages) > 0:
+		const finalText, longLength = 0x81, 127 // RFC 6455, section 5.2
+		c.run.AddData("message", "", c.messages[0])
+		c.unread.Write(binary.BigEndian.AppendUint64([]byte{finalText, longLength}, uint64(len(c.messages[0]))))
+		c.unread.Write(c.messages[0])
+		c.messages = c.messages[1:]
+	case session == nil:
+		c.ended = true
+		c.run.Warn(errors.New("the sample ends before a message has matched handshake's expect, so nothing is subscribed on this connection"))
+	default:
+		if len(session.spec.Ping.Message) > 0 {
+			c.run.Add(sample.Step{Type: "ping", Text: "when ping.interval has passed"})
+			session.sendPingMessage()
+		}
+		c.ended = session.cause.Load() == nil
+	}
+	return c.unread.Read(b)
+}
+
+// acceptHandshake responds to the request, and selects its first subprotocol (RFC 6455, section 4.2.2).
+func (c *sampleServer) acceptHandshake() error {
+	r, err := http.ReadRequest(bufio.NewReader(&c.request))
+	if err != nil {
+		return err
+	}
+	sum := sha1.Sum([]byte(r.Header.Get("Sec-WebSocket-Key") + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"))
+	protocol, _, _ := strings.Cut(r.Header.Get("Sec-WebSocket-Protocol"), ",")
+	fmt.Fprintf(&c.unread, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"+
+		"Sec-WebSocket-Accept: %s\r\nSec-WebSocket-Protocol: %s\r\n\r\n", base64.StdEncoding.EncodeToString(sum[:]), protocol)
+	c.open = true
+	return nil
+}
