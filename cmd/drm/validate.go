@@ -20,6 +20,7 @@ import (
 
 func newValidate(p process) *cobra.Command {
 	reader := specfile.Reader{Stdin: p.stdin, Offline: true}
+	var samples []string
 	cmd := &cobra.Command{
 		Use:   "validate DIR|FILE|-...",
 		Short: "Validate spec files without a cluster",
@@ -28,18 +29,30 @@ func newValidate(p process) *cobra.Command {
 			"standard input.\n\n" +
 			"A file that is named on the command line may also get its kind from --kind, or from its name up to a\n" +
 			"dot or hyphen, as in redis-stream.json. With -o json, each error has a line, column, field and\n" +
-			"problem.",
+			"problem.\n\n" +
+			"With --sample, run saved data through one spec, and print its requests, items, ids and cursor, and\n" +
+			"what the sink would get. For http_poll and source, the sample is a body or the output of curl -i. For\n" +
+			"websocket, redis and webhook, it has one message or event per line. Nothing is sent or written.\n" +
+			"Secrets need not be set, and are read only to mask them. A failing expression is shown with the\n" +
+			"values that it saw, and the exit code is then 1.",
 		Example: "  drm validate specs/\n  drm validate --kind websocket trades.json\n" +
+			"  curl -siL https://api.example.com/orders | drm validate --sample - http_poll/orders.yaml\n" +
 			"  etcdctl get --print-value-only /drm/resources/websocket/trades | drm validate --kind websocket -",
 		Args: cobra.MinimumNArgs(1),
-		RunE: func(_ *cobra.Command, files []string) error {
+		RunE: func(cmd *cobra.Command, files []string) error {
 			if kind := reader.Kind; kind != "" && !slices.Contains(kinds.Names(), kind) {
 				return withExitCode(exitUsage, unknownKindError(kind))
+			}
+			if i := slices.Index(samples, "-"); i >= 0 && slices.Contains(slices.Concat(files, samples[i+1:]), "-") {
+				return withExitCode(exitUsage, errors.New("standard input can be read only once; give the spec or the sample as a file"))
 			}
 			if slices.Contains(files, "-") {
 				p.promptStdin("the spec")
 			}
 			all, specs, wrong := reader.Read(files), 0, 0
+			if len(samples) > 0 && !slices.ContainsFunc(all, func(v specfile.Result) bool { return !v.Valid }) {
+				return p.trySamples(cmd.Context(), &reader, all, samples)
+			}
 			for _, v := range all {
 				if !v.Skipped {
 					specs++
@@ -64,6 +77,7 @@ func newValidate(p process) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&reader.Kind, "kind", "", "kind of the specs: "+strings.Join(kinds.Names(), ", "))
 	cmd.Flags().Var((*listFlag)(&reader.CustomKinds), "custom-kinds", "directory names to treat as custom kinds")
+	cmd.Flags().StringArrayVar(&samples, "sample", nil, "`file` with a response or messages to run through the spec, or -; repeat it for further responses")
 	p.defineOutputFlag(cmd.Flags())
 	return cmd
 }
