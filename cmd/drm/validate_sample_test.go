@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -62,6 +64,10 @@ const (
 )
 
 var sampleCases = []sampleCase{
+	{
+		name: "csv", kind: "http_poll", not: "warning", spec: pollSpec + "format: csv\nemit: items\nid: data.sku",
+		samples: []string{"sku;name\r\n007;Caf\xe9\r\n"}, want: []string{`item id 007: {"sku":"007","name":"Café"}`},
+	},
 	{
 		name: "pages", kind: "http_poll", not: "warning",
 		spec: pollSpec + "emit: items\nid: data.n\npagination: {type: link}\ncursor: {param: c, extract: last(items).n}\nhost_limit: {rate: 1/h}",
@@ -188,5 +194,21 @@ func TestSampleInManual(t *testing.T) {
 	_, got, _ := c.call(t, "-o", "json")
 	if err := json.Unmarshal([]byte(got), &results); err != nil || len(results) != 1 || results[0].Valid || !strings.Contains(got, `"id": "7"`) {
 		t.Errorf("want an invalid result with item 7, got %s (%v)", got, err)
+	}
+}
+
+// A refresh outlives its caller's context. If that made a sample send it, the user's refresh token would be spent.
+func TestSampleSendsNoRefresh(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Errorf("got %s; want no request", r.URL) }))
+	defer server.Close()
+	endpoint := fmt.Sprintf("url: %s, auth: {type: login, url: %[1]s/token, body: refresh_token=abcdefgh, token: data.token}", server.URL)
+	for kind, fields := range map[string]string{
+		"source":    endpoint + ", kind: websocket",
+		"webhook":   endpoint + ", topics: [t]",
+		"http_poll": endpoint,
+		"websocket": "url: ws://" + server.Listener.Addr().String() + ", sink: {type: http, " + endpoint + "}",
+	} {
+		c := sampleCase{kind: kind, spec: "{" + fields + "}", samples: []string{`{"data": []}`}, want: []string{"login POST", "Bearer xxxxxxxx"}}
+		t.Run(kind, c.check)
 	}
 }

@@ -28,10 +28,11 @@ func (p *Poster) sendToSample(ctx context.Context, run *sample.Run, r *request) 
 	return resp, x, err
 }
 
-// obtainStandIn adds the request of a login to the report, once, and returns a stand-in for its token.
-func (p *Poster) obtainStandIn(ctx context.Context, run *sample.Run, l tokens.Login) string {
+// obtainStandIn adds the request of a login to the report, once, and returns a stand-in for its token. It bypasses the
+// token cache, which sends a refresh with a context of its own.
+func obtainStandIn(ctx context.Context, run *sample.Run, l tokens.Login) string {
 	if run.IsFirst("login " + l.Secret) {
-		_, err := p.tokens.Obtain(ctx, l)
+		_, err := l.Request(ctx, l.RefreshToken)
 		run.Fail(err)
 	}
 	return sample.StandIn

@@ -62,7 +62,7 @@ func (p *Poster) obtainToken(ctx context.Context) (string, error) {
 		return "", err
 	}
 	if run := sample.From(ctx); run != nil {
-		return p.obtainStandIn(ctx, run, l), nil
+		return obtainStandIn(ctx, run, l), nil
 	}
 	return p.tokens.Obtain(ctx, l)
 }
