@@ -81,7 +81,7 @@ func TestValidate(t *testing.T) {
 		"webhook-c.json":   {`{"url": "https://a.example", "topics": ["a"], "filter": "data.n >"}`, "filter"},
 		"websocket/d.json": {`{"url": "wss://a.example", "sink": {"type": "file", "path": "../x"}}`, "sink.path"},
 		"websocket/i.json": {"{\n  \"url\": \"wss://a.example\",\n  \"ping\": {\"type\": \"none\"}}", ":3:20: ping.type is"},
-		"websocket/j.json": {`{"url": "wss://a.example?key=${KEY}", "secrets": {"k": "x"}}`, "url has an unsupported ${…} placeholder"},
+		"websocket/j.json": {`{"url": "wss://a.example?key=${KEY}", "secrets": {"k": "x"}}`, "url has a ${…} placeholder that nothing fills in"},
 		"http_poll/k.json": {`{"url": "https://a.example", "items": "$.items"}`, "JSONPath is not supported; write data.items"},
 		"websocket/e.json": {`{"url": "wss://a.example", "weight": 0}`, "weight is out of range"},
 		"websocket/f.json": {"", "the spec is empty"},

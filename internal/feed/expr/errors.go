@@ -43,8 +43,13 @@ func redactEvalError(err error, text string) error {
 			at.Message = "cannot fetch the computed key" + name[from:]
 		}
 	}
-	if strings.HasPrefix(at.Message, "index out of range") {
+	switch {
+	case strings.HasPrefix(at.Message, "index out of range"):
 		at.Message = "index out of range"
+	case at.Message == "invalid operation: int(string)": // the library takes the name for an index
+		at.Message = "expected an object, but found a list or text; select an element such as [0], or test type(…) == 'map' first"
+	case strings.HasPrefix(at.Message, "reflect.Value.MapIndex"):
+		at.Message = "expected a list, but found an object; select a member by its name, or test type(…) == 'array' first"
 	}
 	return withPosition(at)
 }

@@ -45,6 +45,8 @@ func TestHintsNameTheRemedy(t *testing.T) {
 		`API_TOKEN`:           `an environment variable is read with {"from_env": "NAME"}`,
 		`data.a != null`:      "did you mean nil?",
 		`hmac_sha265("", "")`: "there is no such function, but there is hmac_sha256",
+		`data[2]`:             "expected a list, but found an object",
+		`data.list.id`:        "expected an object, but found a list or text",
 		`now.Unix()`:          "did you mean now()?",
 		`lower(data.missing)`: "lower was given nil",
 		`date(data.n)`:        `for Unix seconds write date("1970-01-01") + duration(string(n) + "s")`,
@@ -52,7 +54,7 @@ func TestHintsNameTheRemedy(t *testing.T) {
 
 		`date("1970-01-01") + duration(string(data.n) + "s")`: "2026-12-01 10:00:00 +0000 UTC",
 	} {
-		if got := describeResult(source, map[string]any{"n": 1796119200}); !strings.Contains(got, want) {
+		if got := describeResult(source, map[string]any{"n": 1796119200, "list": []any{}}); !strings.Contains(got, want) {
 			t.Errorf("%s: got %s; want %s", source, got, want)
 		}
 	}
