@@ -25,6 +25,7 @@ var manualPages = map[string]scenarios{
 	"kinds/trim.md":      trimScenarios,
 	"kinds/webhook.md":   webhookScenarios,
 	"kinds/websocket.md": websocketScenarios,
+	"placeholders.md":    placeholderScenarios,
 }
 
 // Every spec in the manual does what its section says.

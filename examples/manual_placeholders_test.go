@@ -1,0 +1,39 @@
+//go:build e2e
+
+package examples_test
+
+import (
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/pem"
+	"strings"
+
+	"github.com/golang-jwt/jwt/v5"
+)
+
+var placeholderScenarios = scenarios{
+	"Sign a request with an HMAC": func(s *stage) {
+		s.put("http_poll")
+		r := s.expectRequest("GET /v5/fills?limit=100")
+		mac := hmac.New(sha256.New, []byte(secret))
+		mac.Write([]byte(r.Header.Get("API-Time") + "GET/v5/fills?limit=100"))
+		r.expectHeader("API-Key", secret).expectHeader("API-Sign", hex.EncodeToString(mac.Sum(nil))).respond(`{"fills":[{"id":7}]}`)
+		s.expectIDs("7")
+	},
+	"Log in with a JWT (RFC 7523)": func(s *stage) {
+		key, err := rsa.GenerateKey(rand.Reader, 1024)
+		s.must(err)
+		file := s.writeSecret(string(pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})))
+		s.put("http_poll", "/run/secrets/account.pem", file)
+		r := s.expectRequest("POST /token").expectHeader("Content-Type", "application/x-www-form-urlencoded")
+		assertion := strings.TrimPrefix(r.body, "grant_type=urn:ietf:params:oauth:grant-type:jwt-bearer&assertion=")
+		_, err = jwt.Parse(assertion, func(*jwt.Token) (any, error) { return key.Public(), nil }, jwt.WithAudience("reports"), jwt.WithExpirationRequired())
+		s.must(err)
+		r.respond(`{"access_token":"granted"}`)
+		s.expectRequest("GET /reports").expectHeader("Authorization", "Bearer granted")
+	},
+}
