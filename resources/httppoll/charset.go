@@ -69,6 +69,11 @@ func detectUTF16(body []byte) string {
 // isMultibyte reports whether r was decoded from several bytes of valid UTF-8.
 func isMultibyte(r rune) bool { return r >= utf8.RuneSelf && r != utf8.RuneError }
 
+// provesUTF8 is isMultibyte without the rare characters that Windows-1252 forms by accident, as with É® or ß“.
+func provesUTF8(r rune) bool {
+	return isMultibyte(r) && (r < 0x180 || r >= 0x370 && r < 0x700 || r >= 0x800)
+}
+
 // decodeCSV converts a table to UTF-8. One that has no UTF-8 and names no other charset is read as Windows-1252, which
 // Excel writes. A mixture is returned unchanged, with an error.
 func decodeCSV(body []byte, contentType string) ([]byte, error) {
@@ -79,7 +84,7 @@ func decodeCSV(body []byte, contentType string) ([]byte, error) {
 	switch {
 	case utf8.Valid(doc):
 		return doc, nil
-	case !bytes.ContainsFunc(doc, isMultibyte):
+	case !bytes.ContainsFunc(doc, provesUTF8):
 		return convertCharset(doc, "windows-1252")
 	}
 	line := 1 + bytes.Count(doc[:bytes.IndexRune(doc, utf8.RuneError)], []byte("\n"))

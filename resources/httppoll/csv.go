@@ -46,16 +46,26 @@ func convertCSV(body []byte, contentType string, limit int) ([]byte, error) {
 		return nil, err
 	case len(rows) == 0:
 		return []byte("[]"), nil
-	case len(rows) == 1 && (rows[0].width == 1 || dialect.spaced) && bytes.Contains(doc, []byte(" ")) && !strings.Contains(contentType, "csv"):
-		return nil, fmt.Errorf("the body is one line of text, not a table%s", resources.Said(doc))
+	case !strings.Contains(contentType, "csv") && dialect.isMessage(rows):
+		return nil, fmt.Errorf("the body is a message in plain text, not a table%s", resources.Said(doc))
 	}
 	rows = skipComments(rows)
 	at := findHeader(rows)
-	if err := checkHeader(rows, at); err != nil {
+	if err := checkHeader(rows, at, dialect); err != nil {
 		return nil, err
 	}
 	return encodeRows(rows[at], rows[at+1:], limit)
 }
+
+// isMessage reports whether rows are a text such as "Unauthorized", which would pass for a table and move the cursor.
+func (d csvDialect) isMessage(rows []csvRow) bool {
+	if !d.spaced && slices.ContainsFunc(rows, func(row csvRow) bool { return row.width > 1 }) {
+		return false
+	}
+	return len(rows) == 1 || sentenceEnd.MatchString(rows[0].cells[rows[0].width-1])
+}
+
+var sentenceEnd = regexp.MustCompile(` \pL{4,}[.!]$`) // but not "Order no."
 
 // markupStart matches the start of HTML or XML, but not a header such as <DATE>,<OPEN>.
 var markupStart = regexp.MustCompile(`(?is)^<([!?]|html|.*(</|/>))`)

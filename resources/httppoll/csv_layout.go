@@ -24,8 +24,8 @@ type csvDialect struct {
 var (
 	sepLine    = regexp.MustCompile(`^(?i)"?sep=([^"\r\n])"?[,;\t]*([\r\n]|$)`) // Excel's way to name the delimiter
 	quotedCell = regexp.MustCompile(`((?:^|[,;\t|\r\n]) *)"(?:[^"]|"")*(?:"|$)`)
-	numberCell = regexp.MustCompile(`^\s*[-+]?\d[\d.,:/TZ+ -]*$`)                        // or a date
-	periodCell = regexp.MustCompile(`^\s*((19|20)\d\d(-\d\d)?|\d+[-./]\d+[-./]\d+)\s*$`) // may name a column
+	numberCell = regexp.MustCompile(`^\s*[-+]?\d[\d.,:/TZ+ -]*$`)                                  // or a date
+	periodCell = regexp.MustCompile(`^\s*((19|20)\d\d|\d+[-/:]\d+|\d+\+|\d+[-./]\d+[-./]\d+)\s*$`) // may name a column
 )
 
 // detectDialect returns the dialect of doc, and doc as encoding/csv needs it: without sep=, and with LF in its line ends.
@@ -41,8 +41,9 @@ func detectDialect(doc []byte) (_ []byte, d csvDialect, err error) {
 	if d.delimiter == 0 {
 		d.delimiter, err = chooseDelimiter(lines[:min(len(lines), layoutRows)])
 	}
-	first := slices.IndexFunc(lines, func(line string) bool { return strings.ContainsRune(line, d.delimiter) })
-	d.spaced = first >= 0 && d.delimiter > ' ' && isSpaced(lines[first], d.delimiter)
+	lines = slices.DeleteFunc(lines, func(line string) bool { return !strings.ContainsRune(line, d.delimiter) })
+	d.spaced = d.delimiter > ' ' && len(lines) > 0 && isSpaced(lines[0], d.delimiter) && // which may be a title
+		strings.Contains(lines[min(1, len(lines)-1)], string(d.delimiter)+" ")
 	return doc, d, err
 }
 
@@ -92,7 +93,9 @@ func scoreDelimiter(lines []string, delimiter rune) (score, count int) {
 
 // skipComments returns rows without the comments at their start. "# of items,name" above two columns is a header.
 func skipComments(rows []csvRow) []csvRow {
-	isMarked := func(row csvRow) bool { return strings.HasPrefix(row.cells[0]+" ", "# ") }
+	isMarked := func(row csvRow) bool {
+		return strings.HasPrefix(row.cells[0]+" ", "# ") || strings.HasPrefix(row.cells[0], "##")
+	}
 	for len(rows) > 1 && isMarked(rows[0]) && (rows[0].filled == 1 || isMarked(rows[1]) || len(rows[0].cells) != len(rows[1].cells)) {
 		rows = rows[1:]
 	}
@@ -106,7 +109,7 @@ func findHeader(rows []csvRow) int {
 	if at := slices.IndexFunc(rows, func(row csvRow) bool { return row.filled > 2 }); at > 0 {
 		above := slices.MaxFunc(rows[:at], func(a, b csvRow) int { return a.width - b.width })
 		isTable := at+1 < len(rows) || rows[at].width > above.width+1 // and not a last row with a stray delimiter
-		if rows[at].afterEmpty && rows[at].width > above.width && isTable {
+		if rows[at].afterEmpty && rows[at].width > above.width && isTable && !mayBeTable(rows[:at], len(rows)-at) {
 			return at
 		}
 	}
@@ -115,8 +118,24 @@ func findHeader(rows []csvRow) int {
 	}))
 }
 
+// mayBeTable reports whether a block of supposed titles may be the table itself, with a footer of the given number of
+// rows. Titles are few, or have labels such as "Account:".
+func mayBeTable(block []csvRow, footer int) bool {
+	if len(block) < 3 || slices.ContainsFunc(block, csvRow.hasLabel) {
+		return false
+	}
+	lacksNumber := func(row csvRow) bool { return !row.hasNumber() }
+	pairs := slices.DeleteFunc(slices.Clone(block), func(row csvRow) bool { return row.filled < 2 })
+	return len(pairs) > max(footer, 3) || len(pairs) > 2 && lacksNumber(pairs[0]) && !slices.ContainsFunc(pairs[1:], lacksNumber)
+}
+
+// hasLabel reports whether the first cell ends with a colon, and the last does not.
+func (row csvRow) hasLabel() bool {
+	return strings.HasSuffix(row.cells[0], ":") && !strings.HasSuffix(row.cells[row.width-1], ":")
+}
+
 // checkHeader returns an error if there is reason to doubt that rows[at] is the header.
-func checkHeader(rows []csvRow, at int) error {
+func checkHeader(rows []csvRow, at int, d csvDialect) error {
 	header, below := rows[at], rows[at+1:min(len(rows), at+layoutRows)]
 	isNumbered := strings.Contains(strings.Join(header.cells, ",")+",", ",1,2,3,")
 	for i, name := range header.cells {
@@ -126,7 +145,7 @@ func checkHeader(rows []csvRow, at int) error {
 	}
 	var other csvRow
 	switch {
-	case at > 0 && !header.afterEmpty && header.mayBeData(rows[:at], below):
+	case at > 0 && !header.afterEmpty && header.mayBeData(rows[:at], below, d):
 		header, other = rows[0], header
 	case len(below) > 0 && header.mayBeTitle(below):
 		other = below[0]
@@ -140,18 +159,23 @@ func checkHeader(rows []csvRow, at int) error {
 func (row csvRow) hasNumber() bool { return slices.ContainsFunc(row.cells, numberCell.MatchString) }
 
 // mayBeData reports whether a supposed header may be a row of a single column, such as Doe, John below "Full name".
-func (row csvRow) mayBeData(titles, below []csvRow) bool {
+func (row csvRow) mayBeData(titles, below []csvRow, d csvDialect) bool {
 	first := titles[0].cells
-	isTitle := len(titles) == 1 && len(first) > 1 || len(strings.Fields(first[0])) > 2 // padded by a spreadsheet, or wordy
+	words := len(strings.Fields(first[0]))
+	isTitle := len(titles) == 1 && len(first) > 1 || words > 2 || words == 2 && !d.spaced && len(below) > 0 // padded, or wordy
 	return !isTitle && (len(below) == 0 || row.width < 4 && !slices.ContainsFunc(below, csvRow.hasNumber))
 }
 
 // mayBeTitle reports whether the first row below a supposed header looks like a header too: it has no numbers, and
-// either names columns that have no name yet, or starts a new block.
+// follows a label or a sentence, names columns that have no name yet, or starts a new block.
 func (row csvRow) mayBeTitle(below []csvRow) bool {
 	next := below[0]
 	if next.hasNumber() {
 		return false
+	}
+	isSentence := row.width > 1 && next.width > 1 && strings.HasPrefix(row.cells[1], " ") && !strings.HasPrefix(next.cells[1], " ")
+	if row.hasLabel() || isSentence && len(below) > 1 && below[1].hasNumber() {
+		return true
 	}
 	for i := 1; i < min(len(row.cells), next.width); i++ {
 		if isBlank(row.cells[i]) && !isBlank(next.cells[i]) {

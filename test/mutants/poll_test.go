@@ -29,7 +29,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A table with an unclear header is an error.", broken: "the header is guessed",
-		edits: []edit{{"resources/httppoll/csv.go", "checkHeader(rows, at); err != nil", "checkHeader(rows, at); false"}},
+		edits: []edit{{"resources/httppoll/csv.go", "checkHeader(rows, at, dialect); err != nil", "checkHeader(rows, at, dialect); false"}},
 		in:    "resources/httppoll", test: "TestCSV", output: `want line 1 or line 2`,
 	},
 	{
