@@ -376,32 +376,6 @@ func isResultTooLarge(result, input any) bool {
 	return deepCostUpTo(limit, result) > limit
 }
 
-// adaptBuiltin returns a built-in function with this package's corrections.
-func adaptBuiltin(f *builtin.Function) func(...any) (any, error) {
-	exact := withExactNumbers(f.Name, builtinFunc(f))
-	switch f.Name {
-	case "date":
-		return withKnownZones(exact)
-	case "max", "min":
-		return withTimesAndText(f.Name, exact)
-	}
-	return exact
-}
-
-// builtinFunc returns a built-in function with one signature, whichever of the library's three it implements.
-func builtinFunc(f *builtin.Function) func(...any) (any, error) {
-	switch {
-	case f.Fast != nil:
-		return func(args ...any) (any, error) { return f.Fast(args[0]), nil }
-	case f.Safe != nil:
-		return func(args ...any) (any, error) {
-			v, _, err := f.Safe(args...)
-			return v, err
-		}
-	}
-	return f.Func
-}
-
 // meterFunc wraps the named built-in function so that it is charged for its input and output. Errors and panics are
 // replaced by an error without values, because errors appear in logs and in the resource's status.
 func meterFunc(name string, f func(...any) (any, error)) meteredFunc {

@@ -133,6 +133,9 @@ func signJWT(key string, claims, header map[string]any) (string, error) {
 	if method == nil {
 		return "", errors.New("jwt does not support this type of key")
 	}
+	if alg, isSet := header["alg"].(string); isSet && jwt.GetSigningMethod(alg) != nil && alg != method.Alg() {
+		return "", errors.New("the alg of jwt does not fit the key, which signs with " + method.Alg() + "; for a key file in JSON, write fromJSON(key).private_key")
+	}
 	t := jwt.NewWithClaims(method, jwt.MapClaims(claims))
 	maps.Copy(t.Header, header)
 	return t.SignedString(signer)

@@ -19,6 +19,8 @@ func withKnownZones(date func(...any) (any, error)) func(...any) (any, error) {
 		value, err := date(args...)
 		text, _ := args[0].(string)
 		switch {
+		case err != nil && args[0] == "":
+			return nil, hint("date was given empty text; for the first cursor, set cursor.initial")
 		case err != nil && len(args) == 1:
 			return parseDate(text)
 		case err != nil:
@@ -26,6 +28,9 @@ func withKnownZones(date func(...any) (any, error)) func(...any) (any, error) {
 		}
 		t := value.(time.Time)
 		name, offset := t.Zone()
+		if _, isKnown := zoneHours[name]; isKnown && len(args) == 1 && strings.HasSuffix(text, " "+name) {
+			return moveToZone(t.UTC().Add(time.Duration(offset)*time.Second), name) // also on a node whose CST is China's
+		}
 		if name == "" || !strings.Contains(text, name) || offset != 0 && !strings.HasPrefix(name, "GMT") {
 			return t, nil
 		}

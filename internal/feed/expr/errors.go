@@ -47,7 +47,11 @@ func redactEvalError(err error, text string) error {
 	case strings.HasPrefix(at.Message, "index out of range"):
 		at.Message = "index out of range"
 	case at.Message == "invalid operation: int(string)": // the library takes the name for an index
-		at.Message = "expected an object, but found a list or text; select an element such as [0], or test type(…) == 'map' first"
+		at.Message = "expected an object, but found a list or text; select an element with [0], convert with date or fromJSON, or test type(…) first"
+	case strings.HasSuffix(at.Message, "reflect.Value.Len on zero Value"):
+		at.Message = "expected a list, but found nil; check the name of the member, or give a default with ?? []"
+	case strings.HasPrefix(at.Message, "reflect: call of reflect.Value."):
+		at.Message = "expected a list; values(x) makes one of an object's members, and flatten([x]) of one value or several"
 	case strings.HasPrefix(at.Message, "reflect.Value.MapIndex"):
 		at.Message = "expected a list, but found an object; select a member by its name, or test type(…) == 'array' first"
 	}
@@ -122,7 +126,7 @@ func explainCompileError[E any](err error, text string, tree *parser.Tree) error
 }
 
 // namesElsewhere lists names that only some fields have. Whoever writes one in another field rarely means a member of data.
-var namesElsewhere = []string{"time", "secret", "request", "cursor", "next", "page", "items", "headers", "resume", "url_from"}
+var namesElsewhere = []string{"time", "poll_time", "secret", "request", "cursor", "next", "page", "items", "headers", "resume", "url_from"}
 
 // suggestName returns the remedy for an unknown name in an expression that has the given names.
 func suggestName(name string, names []string) string {

@@ -47,6 +47,10 @@ func TestHintsNameTheRemedy(t *testing.T) {
 		`hmac_sha265("", "")`: "there is no such function, but there is hmac_sha256",
 		`data[2]`:             "expected a list, but found an object",
 		`data.list.id`:        "expected an object, but found a list or text",
+		`map(data.typo, #.a)`: "expected a list, but found nil",
+		`map(data, #.a)`:      "values(x) makes one",
+		`date("")`:            "set cursor.initial",
+		`jwt('{"private_key": ""}', {}, {alg: 'RS256'})`: "does not fit the key",
 		`now.Unix()`:          "did you mean now()?",
 		`lower(data.missing)`: "lower was given nil",
 		`date(data.n)`:        `for Unix seconds write date("1970-01-01") + duration(string(n) + "s")`,
@@ -57,5 +61,13 @@ func TestHintsNameTheRemedy(t *testing.T) {
 		if got := describeResult(source, map[string]any{"n": 1796119200, "list": []any{}}); !strings.Contains(got, want) {
 			t.Errorf("%s: got %s; want %s", source, got, want)
 		}
+	}
+}
+
+func TestMembersAreListedByName(t *testing.T) {
+	data := ParseData([]byte(`{"e": 1, "d": 2, "c": 3, "b": 4, "a": 5}`), nil)
+	const want = "[[a b c d e] [5 4 3 2 1] [a 5] true]"
+	if got := describeResult(`[keys(data), values(data), toPairs(data)[0], fromPairs(toPairs(data)).a == 5]`, data); got != want {
+		t.Errorf("got %s; want %s", got, want)
 	}
 }

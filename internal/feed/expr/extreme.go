@@ -13,7 +13,7 @@ import (
 
 // withTimesAndText extends the built-in max or min, which compare only small numbers, to what cursors are made of: long
 // numbers, times, and text that is a number or a date. The result is the element as it is, so that the server gets back
-// what it wrote. Empty text, such as the first cursor, is skipped.
+// what it wrote. Empty text, such as the first cursor, is skipped, and so is nil.
 func withTimesAndText(name string, f func(...any) (any, error)) func(...any) (any, error) {
 	better := map[string]int{"max": 1, "min": -1}[name]
 	return func(args ...any) (best any, _ error) {
@@ -22,11 +22,13 @@ func withTimesAndText(name string, f func(...any) (any, error)) func(...any) (an
 		}
 		var bestRank *big.Rat
 		var hasTimes bool
-		for _, value := range appendElements(nil, args) {
+		values := appendElements(nil, args)
+		if !slices.ContainsFunc(values, func(v any) bool { return v != nil }) {
+			return nil, hint(name + " found nil for all its values; check the name of the member, or give a default with ??")
+		}
+		for _, value := range values {
 			switch rank, isTime := rankValue(value); {
-			case value == "":
-			case value == nil:
-				return nil, hint(name + " found nil among its values; check the name of the member, or give a default with ??")
+			case value == "", value == nil:
 			case rank == nil:
 				return nil, hint(name + " compares numbers and dates, also as text; select a member with map(list, .name), or order other text with sort(list)")
 			case best != nil && isTime != hasTimes:

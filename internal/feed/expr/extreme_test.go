@@ -17,6 +17,7 @@ func TestMaxAndMinCompareByValue(t *testing.T) {
 		{`max(data)`, `["2026-12-01T11:00:00+02:00", "2026-12-01T10:00:00Z", "2026-12-01T10:00:00.50Z"]`, "2026-12-01T10:00:00.50Z"},
 		{`max(data)`, `["Wed, 02 Dec 2026 10:00:00 EST", "Thu, 03 Dec 2026 10:00:00 +0100"]`, "Thu, 03 Dec"},
 		{`max(map(data, date(#))).Unix()`, `["2026-12-01T10:00:00Z", "2026-11-01"]`, "1796119200"},
+		{`max(["7", max(data)])`, `[]`, "7"},
 		{`max(["7", data])`, `[3, 5]`, "7"},
 		{`max(map(data, .typo))`, `[{"id": 1}]`, "max found nil"},
 		{`max(data)`, `[{"id": 1}]`, "max compares numbers and dates"},
