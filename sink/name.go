@@ -23,7 +23,7 @@ var (
 	// innerBraces matches a placeholder or a Redis hash tag. In {{id}}, it matches {id}.
 	innerBraces = regexp.MustCompile(`\$?\{([^{}]*)\}`)
 	// dataUse matches those of innerBraces that hold an expression over the message. {data} is a hash tag.
-	dataUse = regexp.MustCompile(`^\$.*\bdata\b|[{(\s]data(\??\.|\[)`)
+	dataUse = regexp.MustCompile(`^\$.*\bdata\b|[{(\[\s+,!?]-?data(\??\.|\[)`)
 )
 
 // nameTemplate is a subject, stream, channel or topic. Beside {kind} and {id}, it may have expressions over the data

@@ -37,6 +37,7 @@ func TestNameFromMessage(t *testing.T) {
 		{keySyntax, "{data.n}:{data.o.l[0]}:{data.o['a-b']}", "12345678901234567890123:true:1.5"},
 		{keySyntax, "{data.x?.y ?? 'other'}", "other"},
 		{keySyntax, "{data.odd}", "a.b/%7Bid%7D%20*%25%C3%A4"},
+		{keySyntax, "t.{'a'+data.odd[:1]}", "t.aa"},
 		{subjectSyntax, "{data.odd}", "a%2Eb/{id}%20%2A%25%C3%A4"},
 		{topicSyntax, "{data.odd}", "a.b_x2F_x7Bid_x7D_x20_x2A_x25_xC3_xA4"},
 		{topicSyntax, "{data.s}", "BTC_DAI"},
