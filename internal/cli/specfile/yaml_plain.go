@@ -26,6 +26,7 @@ var (
 	}, "|"))
 	maskedKeyIndicator = regexp.MustCompile(`(?m)(^[ :-]*|[{\[,] *)\x{fdd0}\s`)
 	maskInSource       = regexp.MustCompile(`(?i)[\x{fdd0}-\x{fdd7}]|\\u(0000)?fdd[0-7]`)
+	quotedText         = regexp.MustCompile(`"[^"]*"|'[^']*'`)
 	unclosedCall       = regexp.MustCompile(`\w\([^)]*$`)
 )
 
@@ -78,7 +79,7 @@ func (w *jsonWriter) checkSplitValues(parent *yaml.Node) error {
 		case parent.Kind == yaml.SequenceNode && strings.Contains(n.Value, "?") &&
 			len(next) > 1 && next[0] == ',' && next[1] != ' ' && next[1] != ']':
 			return misreadError(n, "the comma as the end of an element")
-		case n.LineComment != "" && unclosedCall.MatchString(n.Value):
+		case n.LineComment != "" && unclosedCall.MatchString(quotedText.ReplaceAllString(n.Value, "")):
 			return misreadError(n, "# as the start of a comment")
 		}
 	}

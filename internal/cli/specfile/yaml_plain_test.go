@@ -26,6 +26,9 @@ func TestUnquotedValues(t *testing.T) {
 			}
 		}
 	}
+	if _, err := convertFromYAML(`filter: data contains "f(" # a comment`); err != nil {
+		t.Errorf("a parenthesis in quotes: %v; want no error", err)
+	}
 }
 
 // An ambiguous value is refused with its own line, wherever it is, and with the remedy.
