@@ -289,7 +289,13 @@ func ASCIIURL(raw string) string {
 
 // RedactURL returns a URL that is safe to display. It removes the credentials, query and fragment, and masks path
 // segments that look like keys.
-func RedactURL(raw string) string { return mask.URL(ASCIIURL(raw)) }
+func RedactURL(raw string) string {
+	raw = ASCIIURL(raw)
+	if u, err := url.Parse(raw); err == nil && strings.Contains(u.RawPath, "%2F") && mask.Path(u.Path) == u.Path {
+		return u.Scheme + "://" + u.Host + u.EscapedPath() // a/b would hide why the server doesn't find a%2Fb
+	}
+	return mask.URL(raw)
+}
 
 // TooMany reports whether an HTTP status means that this client is rate limited: 429, or 418, which some services send
 // before they ban a client.

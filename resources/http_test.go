@@ -94,3 +94,9 @@ func TestRedactURL(t *testing.T) {
 		}
 	}
 }
+
+func TestRedactURLKeepsAnEscapedSlash(t *testing.T) {
+	if got, want := RedactURL("https://a.example/a%2Fb?key=1"), "https://a.example/a%2Fb"; got != want {
+		t.Errorf("got %s; want %s", got, want)
+	}
+}

@@ -167,7 +167,7 @@ func (s Secrets) CheckURL(field, raw string) (string, error) {
 		return "secret", nil
 	})
 	if err == nil && hasPlaceholder(plain) {
-		return "", Wrong(field, "has an unsupported ${…} placeholder; a url accepts only ${secret:name}, for a name defined in secrets")
+		return "", Wrong(field, "has an unsupported ${…} placeholder; write ${secret:name} for an entry of secrets, or %24%7B for a literal ${")
 	}
 	return plain, err
 }

@@ -2,6 +2,7 @@ package resources
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -36,6 +37,7 @@ type fillMode int
 const (
 	fillRaw      fillMode = iota // strings unchanged, other values as JSON
 	fillInString                 // escaped for the inside of a JSON string
+	fillInQuotes                 // like fillInString for strings, and like fillRaw for other values
 	fillJSON                     // as a JSON value
 )
 
@@ -62,7 +64,30 @@ func (t *Template[E]) UnmarshalText(b []byte) error {
 	if strings.Contains(text, "${") && strings.ContainsAny(text[:1], "{[") && json.Valid(b) {
 		return t.parseJSON(b, false)
 	}
-	return t.parseText(text, fillRaw)
+	err := t.parseText(text, fillRaw)
+	t.markQuoted()
+	return err
+}
+
+// markQuoted makes the placeholders within strings escape their text, if t is a JSON object or list only once it is
+// filled in, such as {"n": ${page}, "after": "${cursor}"}. An expression that joins strings with "," stays unescaped.
+func (t Template[E]) markQuoted() {
+	var example strings.Builder
+	var quoted []*segment[E]
+	quotes := 0
+	for i, p := range t {
+		example.WriteString(cmp.Or(p.text, "0"))
+		unescaped := strings.ReplaceAll(p.text, `\\`, "")
+		quotes += strings.Count(unescaped, `"`) - strings.Count(unescaped, `\"`)
+		if quotes%2 == 1 && (p.secret != "" || p.expression != nil && !strings.Contains(p.expression.String(), `","`)) {
+			quoted = append(quoted, &t[i])
+		}
+	}
+	if text := strings.TrimSpace(example.String()); strings.IndexAny(text, "{[") == 0 && json.Valid([]byte(text)) {
+		for _, p := range quoted {
+			p.mode, p.isWhole = fillInQuotes, true
+		}
+	}
 }
 
 // parseJSON appends the segments of a JSON document whose strings may contain placeholders. If typed is true, a string
@@ -297,7 +322,7 @@ func (s segment[E]) fill(values E, secrets map[string]Secret) (string, error) {
 	switch {
 	case s.mode == fillRaw && (isText || value == nil && s.isWhole):
 		return text, nil
-	case isText && s.mode == fillInString:
+	case isText && s.mode != fillJSON:
 		return escapeJSONString(text), nil
 	case value == nil && s.mode == fillInString:
 		return "", fmt.Errorf("fill in ${%s}: the value is nil", s.expression)

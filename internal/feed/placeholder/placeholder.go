@@ -12,6 +12,7 @@ package placeholder
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -38,10 +39,13 @@ func Check[E any](field string, t resources.Template[E], defined resources.Secre
 		resources.WrongIf(len(t.Members("request")) > 0, field, "uses request, which only headers see, because they are filled in last"))
 }
 
+// intended matches a placeholder, or the unclosed start of one, but not a password that happens to contain "${".
+var intended = regexp.MustCompile(`(?s)\$\{(.*\}|(time|secret|cursor|request|jwt|hmac_\w+)\b)`)
+
 // ParseText returns the template in a field that a release took literally, or nil if text has no placeholder. The error
 // lets a running resource go on with the literal text.
 func ParseText[E any](field, text string) (t resources.Template[E], err error) {
-	if _, rest, _ := strings.Cut(text, "${"); !strings.Contains(rest, "}") {
+	if !intended.MatchString(text) {
 		return nil, nil
 	}
 	if err := t.UnmarshalText([]byte(text)); err != nil {

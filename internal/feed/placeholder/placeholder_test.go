@@ -77,6 +77,9 @@ func TestValuesAreEscapedForTheirPlace(t *testing.T) {
 		{FormType, "a=1${value}", "&b=2", "a=1%26b%3D2"},
 		{FormType, "a=1${'&b=' + value}", "2", "a=1&b=2"},
 		{FormType, `{"a": "=${value}", "t": "${time}"}`, `"&`, `{"a":"=\"&","t":"` + at + `"}`},
+		{"application/json", ` {"n": ${1}, "\"": "${value}", "t": "${time}"}`, `a"b`, ` {"n": 1, "\"": "a\"b", "t": "` + at + `"}`},
+		{"application/json", `["${join(value, '","')}", ${1}]`, []any{"a", "b"}, `["a","b", 1]`},
+		{"text/plain", `say "${value}"`, `a"b`, `say "a"b"`},
 		{"application/json", `{"t": ${time}, "v": ${value}}`, nil, `{"t": "` + at + `", "v": null}`},
 	} {
 		if got, err := fillIn(c.place, c.source, c.value, nil); err != nil || got != c.want {
@@ -95,6 +98,7 @@ func TestWrongPlaceholdersAreRefused(t *testing.T) {
 		{"url", "https://a.example/${secret.other}", `not in "secrets"`, false},
 		{"query", "${request.body}", "only headers see", false},
 		{"header", "${secret:other}", `not in "secrets"`, false},
+		{"header", "${time.Unix()", "unclosed", true},
 		{"header", "Bearer ${TOKEN}", "from_env", true},
 		{"header", "${jwt(key, {a: 1})}", "unknown name key", true},
 	} {
@@ -118,5 +122,12 @@ func TestSignaturesAreHidden(t *testing.T) {
 				t.Errorf("%s in %s: an error shows %s (%v); want it masked", signature, place, got, err)
 			}
 		}
+	}
+}
+
+func TestKeyBesideAPlaceholderIsHidden(t *testing.T) {
+	hidden := secrets.NewSet([]byte(`{"headers": {"Authorization": "HMAC k9Xq2LmZ7vT4:${time.Unix()}", "X-Api-Key": "${time}.8f3a9c1d7e5b2a64"}}`))
+	if got := hidden.Hide("refused HMAC k9Xq2LmZ7vT4:1 and 2.8f3a9c1d7e5b2a64"); strings.Contains(got, "k9Xq") || strings.Contains(got, "8f3a") {
+		t.Errorf("an error shows %q; want both keys masked", got)
 	}
 }
