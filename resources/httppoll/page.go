@@ -24,7 +24,10 @@ type pageEnv struct {
 	Headers map[string]string `expr:"headers"` // names in lower case
 	Page    int               `expr:"page"`    // 1-based
 	Cursor  string            `expr:"cursor"`  // the cursor after the previous page
-	Time    time.Time         `expr:"time"`    // of the first page's request, so that a time window ends no later than any page's
+
+	// Both are the time of the first page's request, so that a time window ends no later than any page's.
+	Time     time.Time `expr:"time"`
+	PollTime time.Time `expr:"poll_time"`
 }
 
 // idEnv is the environment of the expression "id", which computes an item's id.
@@ -76,7 +79,8 @@ func (s *spec) newPage(a *pull.Answer) *page {
 // malformed, or if the expression "error" finds an error in it.
 func (s *spec) parsePage(a *pull.Answer, sum [sha256.Size]byte, w *pager) (*page, error) {
 	p := s.newPage(a)
-	p.sum, p.Page, p.Cursor, p.Time = sum, w.number, w.cursor, w.first.values.Time
+	p.sum, p.Page, p.Cursor = sum, w.number, w.cursor
+	p.Time, p.PollTime = w.first.values.Time, w.first.values.PollTime
 	if !s.needsParsedBody() && s.Format == formatJSON {
 		return p, nil
 	}

@@ -176,7 +176,7 @@ type pager struct {
 // newPager returns a pager at the first page. The error is a *pull.Trouble.
 func (s *spec) newPager(cursor string, began time.Time, hidden *secrets.Set) (w *pager, err error) {
 	w = &pager{spec: s, hidden: hidden, number: 1, cursor: cursor}
-	w.first, err = w.buildRequest(requestEnv{Common: placeholder.Common{Time: began}, Cursor: cursor, Page: 1})
+	w.first, err = w.buildRequest(requestEnv{Common: placeholder.Common{Time: began}, PollTime: began, Cursor: cursor, Page: 1})
 	if err != nil {
 		return nil, &pull.Trouble{State: resources.StateBackingOff, Err: fmt.Errorf("poll: %w", err)}
 	}

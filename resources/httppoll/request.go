@@ -27,6 +27,8 @@ type requestEnv struct {
 	Cursor string `expr:"cursor"` // the value that cursor.param would send
 	Next   any    `expr:"next"`   // the result of pagination.next for this page; nil on the first
 	Page   int    `expr:"page"`
+
+	PollTime time.Time `expr:"poll_time"` // the time of the first page, also if the requests are signed
 }
 
 type template = resources.Template[requestEnv]
@@ -65,28 +67,23 @@ func (s *spec) checkRequest() (err error) {
 	for name, value := range s.Query {
 		errs = append(errs, placeholder.Check("query."+name, value, s.Secrets))
 	}
-	s.isSigned = s.Headers.Uses("time") || s.Headers.Uses("request") || s.hasTemplate(isSignature)
-	return errors.Join(errs...)
+	s.isSigned = s.Headers.Uses("time") || s.Headers.Uses("request") ||
+		s.hasPlaceholder(func(t template) bool { return t.Uses("secret") && t.Uses("time") })
+	movesStart := s.isSigned && s.Pagination.Type == pagesPage &&
+		s.hasPlaceholder(func(t template) bool { return t.Uses("cursor") && t.Uses("time") && !t.Uses("secret") })
+	return errors.Join(append(errs, resources.WrongIf(movesStart, "pagination",
+		"would skip items: each signed page has its own time, which moves the start of the list; in the placeholder with cursor, write poll_time for time"))...)
 }
 
-// isSignature reports whether one placeholder of t uses both a secret and the time.
-func isSignature(t template) bool {
-	for one := range slices.Chunk(t, 1) {
-		if one.Uses("secret") && one.Uses("time") {
-			return true
-		}
-	}
-	return false
-}
-
-// hasTemplate reports whether url, body or a value of query satisfies match.
-func (s *spec) hasTemplate(match func(template) bool) bool {
-	return match(s.urlTemplate) || match(s.Body.template) || slices.ContainsFunc(slices.Collect(maps.Values(s.Query)), match)
+// hasPlaceholder reports whether a single placeholder in url, query or body satisfies match.
+func (s *spec) hasPlaceholder(match func(template) bool) bool {
+	all := slices.Concat(slices.AppendSeq([]template{s.urlTemplate, s.Body.template}, maps.Values(s.Query))...)
+	return slices.ContainsFunc(slices.Collect(slices.Chunk(all, 1)), match)
 }
 
 // usesPlaceholder reports whether a placeholder refers to the given field of requestEnv.
 func (s *spec) usesPlaceholder(name string) bool {
-	return s.Headers.Uses(name) || s.hasTemplate(func(t template) bool { return t.Uses(name) })
+	return s.Headers.Uses(name) || s.hasPlaceholder(func(t template) bool { return t.Uses(name) })
 }
 
 // describeQuery returns the query without a cursor, a time or the secrets of expressions. Stored hashes of the result
@@ -161,6 +158,10 @@ func (pg *pager) prepareRequest(r *post.Request) error {
 	values := pg.current.values
 	if pg.spec.isSigned {
 		values.Time = time.Now()
+		if pg.number == 1 {
+			values.PollTime = values.Time
+			pg.first.values = values
+		}
 		q, err := pg.buildRequest(values)
 		if err != nil {
 			return err
@@ -168,9 +169,6 @@ func (pg *pager) prepareRequest(r *post.Request) error {
 		r.Body = q.body
 		if !pg.current.isLink {
 			r.URL = q.url.String()
-		}
-		if pg.number == 1 {
-			pg.first.values.Time = values.Time
 		}
 	}
 	r.FillHeader = func(h http.Header, to string) error {

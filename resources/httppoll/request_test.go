@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 )
@@ -81,9 +82,23 @@ func TestSignatureIsFresh(t *testing.T) {
 
 // All pages of a poll have one window, and the next poll's begins where that one ends.
 func TestTimeWindowsAdjoin(t *testing.T) {
+	const window = `, "query": {"from": "${cursor}", "to": "${%s}", "key": "${secret.key}"}, "cursor": {"initial": "0", "extract": "%s"}`
+	const signed = `, "headers": {"Nonce": "${time}"}`
+	expectAdjoiningWindows(t, fmt.Sprintf(window, "time", "time"))
+	expectAdjoiningWindows(t, fmt.Sprintf(window, "poll_time", "poll_time")+signed)
+	expectAdjoiningWindows(t, fmt.Sprintf(window, "poll_time", "time")+signed)
+
+	_, err := readSpec([]byte(`{"url": "https://a.example/?from=${cursor == '' ? time.Unix() - 60 : cursor}", "cursor": {"extract": "time.Unix()"},
+		"pagination": {"type": "page", "param": "p"}` + listFields + signed + `}`))
+	if err == nil || !strings.Contains(err.Error(), "write poll_time") {
+		t.Errorf("a start that moves with each page: got %v; want a refusal that names poll_time", err)
+	}
+}
+
+func expectAdjoiningWindows(t *testing.T, fields string) {
+	t.Helper()
 	rig, s := newRig(t), serve(t, respondWithTwoPages)
-	h := rig.startPoller("a", s.spec(t, listFields+pagesByToken+
-		`, "query": {"from": "${cursor}", "to": "${time}", "key": "${secret.key}"}, "cursor": {"initial": "0", "extract": "time"}`))
+	h := rig.startPoller("a", s.spec(t, listFields+pagesByToken+fields))
 	rig.expectPoll(h, "1 2")
 	rig.expectPoll(h, "")
 	var got []string

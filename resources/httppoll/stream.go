@@ -206,7 +206,8 @@ func (c *connection) evaluateIDs(p *page) []string {
 func (c *connection) parseEvent(a *pull.Answer, e pull.Event) (p *page, value any, err error) {
 	s := c.spec
 	p = &page{source: a, body: e.Data, Event: e.Name, eventID: e.ID}
-	p.Status, p.Page, p.Cursor, p.Time = a.Status, 1, c.record.Cursor, c.pager.first.values.Time
+	p.Status, p.Page, p.Cursor = a.Status, 1, c.record.Cursor
+	p.Time, p.PollTime = c.pager.first.values.Time, c.pager.first.values.PollTime
 	switch {
 	case !s.needsParsedBody():
 		return p, nil, nil
