@@ -50,7 +50,7 @@ func (t *Template[E]) UnmarshalJSON(b []byte) error {
 	case b[0] == '{' || b[0] == '[':
 		err = t.parseJSON(b, true)
 	case json.Unmarshal(b, &text) != nil:
-		return errors.New("expected a string, an object or a list")
+		return errors.New("expected a string, an object or a list; put the value in quotes")
 	default:
 		err = t.UnmarshalText([]byte(text))
 	}
