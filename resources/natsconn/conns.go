@@ -265,12 +265,7 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 	o.Timeout, o.FlusherTimeout = l.handshakeTimeout, writeTimeout
 	o.PingInterval, o.MaxPingsOut = pingInterval, maxPingsOut
 	o.ClosedCB = lost
-	o.AsyncErrorCB = func(conn *nats.Conn, _ *nats.Subscription, err error) {
-		l.Log.Warn("NATS reported an error", "url", l.target.URL, "err", l.secrets.HideError(err))
-		if subject := l.refusals.notify(err); strings.HasPrefix(subject, inboxPrefix) {
-			conn.Close() // the client subscribes to its inbox only once, and gets no replies without it
-		}
-	}
+	o.AsyncErrorCB = l.handleError
 	if err := l.target.Auth.apply(&o, &l.secrets); err != nil {
 		return nil, nil, err
 	}
@@ -291,6 +286,23 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 		err = d.err // the client's error omits why dialing failed
 	}
 	return nil, nil, addHint(err)
+}
+
+// handleError logs an error of the server, and passes a permission violation to the listeners. It closes a connection
+// whose inbox is refused: the client subscribes to that only once, and gets no replies without it.
+func (l *link) handleError(conn *nats.Conn, _ *nats.Subscription, err error) {
+	l.Log.Warn("NATS reported an error", "url", l.target.URL, "err", l.secrets.HideError(err))
+	_, after, quoted := strings.Cut(err.Error(), `"`)
+	if !quoted || !errors.Is(err, nats.ErrPermissionViolation) {
+		return
+	}
+	subject, _, _ := strings.Cut(after, `"`)
+	if strings.HasPrefix(subject, inboxPrefix) {
+		// A listener that retries at once must not get this connection again, or it would report the close as the cause.
+		l.setState(linkState{netConn: l.snapshot().netConn, err: l.secrets.HideError(addHint(err))})
+		defer conn.Close()
+	}
+	l.refusals.notify(subject, err)
 }
 
 // dialer opens the sockets for one connection attempt, which may try several servers.
@@ -363,18 +375,11 @@ func (r *refusalListeners) add(f func(string, error)) (remove func()) {
 	}
 }
 
-// notify calls the listeners if err is a permission violation, and returns the subject quoted in it. For other errors
-// it returns "".
-func (r *refusalListeners) notify(err error) (subject string) {
-	_, after, quoted := strings.Cut(err.Error(), `"`)
-	if !quoted || !errors.Is(err, nats.ErrPermissionViolation) {
-		return ""
-	}
-	subject, _, _ = strings.Cut(after, `"`)
+// notify calls the listeners for a permission violation.
+func (r *refusalListeners) notify(subject string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, f := range r.listeners {
 		f(subject, err)
 	}
-	return subject
 }
