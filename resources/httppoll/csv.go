@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/resources"
@@ -62,10 +63,10 @@ func (d csvDialect) isMessage(rows []csvRow) bool {
 	if !d.spaced && slices.ContainsFunc(rows, func(row csvRow) bool { return row.width > 1 }) {
 		return false
 	}
-	return len(rows) == 1 || sentenceEnd.MatchString(rows[0].cells[rows[0].width-1])
+	return len(rows) == 1 || sentenceEnd().MatchString(rows[0].cells[rows[0].width-1])
 }
 
-var sentenceEnd = regexp.MustCompile(` \pL{4,}[.!]$`) // but not "Order no."
+var sentenceEnd = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(` \pL{4,}[.!]$`) }) // but not "Order no."
 
 // markupStart matches the start of HTML or XML, but not a header such as <DATE>,<OPEN>.
 var markupStart = regexp.MustCompile(`(?is)^<([!?]|html|.*(</|/>))`)

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
@@ -54,14 +55,14 @@ func appendElements(all []any, v any) []any {
 }
 
 // numberPattern bounds the size of a rank.
-var numberPattern = regexp.MustCompile(`^-?\d{1,64}(\.\d{1,64})?([eE][+-]?\d\d?)?$`)
+var numberPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^-?\d{1,64}(\.\d{1,64})?([eE][+-]?\d\d?)?$`) })
 
 // rankValue returns the exact value of a number, or the Unix time of a date. The rank is nil for anything else.
 func rankValue(v any) (rank *big.Rat, isTime bool) {
 	t, isTime := v.(time.Time)
 	if !isTime {
 		text := fmt.Sprint(v)
-		if numberPattern.MatchString(text) {
+		if numberPattern().MatchString(text) {
 			rank, _ = new(big.Rat).SetString(text)
 			return rank, false
 		}
