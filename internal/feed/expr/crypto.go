@@ -23,9 +23,6 @@ import (
 	"github.com/drm-cluster/drm/internal/base/certs"
 )
 
-// signingFuncs lists the functions that this file adds.
-var signingFuncs = []string{"hmac_sha256", "hmac_sha512", "sha256", "sha512", "jwt"}
-
 // addHashFuncs adds the functions that services require for signing logins and messages:
 //
 //	hmac_sha256(key, text), hmac_sha512(key, text), sha256(text), sha512(text)

@@ -3,12 +3,14 @@ package expr
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/expr-lang/expr/ast"
 	"github.com/expr-lang/expr/builtin"
+	"github.com/expr-lang/expr/conf"
 	"github.com/expr-lang/expr/file"
 	"github.com/expr-lang/expr/parser"
 
@@ -89,8 +91,8 @@ func explainCallError(name string, args []any, err error) error {
 }
 
 // explainCompileError is withPosition for compile errors. It adds a suggestion for a wrong name, since new users often
-// write type for data.type.
-func explainCompileError[E any](err error, text string, tree *parser.Tree) error {
+// write type for data.type. added holds the functions that are not built in.
+func explainCompileError[E any](err error, text string, tree *parser.Tree, added conf.FunctionsTable) error {
 	var at *file.Error
 	if !errors.As(err, &at) {
 		return err
@@ -110,7 +112,7 @@ func explainCompileError[E any](err error, text string, tree *parser.Tree) error
 		at.Message = "JSONPath is not supported; write data" + strings.TrimPrefix(text, "$")
 	case isUnknown && strings.Contains(text, name+"("):
 		at.Message += "; there is no such function"
-		if near := nearest.Name(name, slices.Concat(builtin.Names, signingFuncs)); near != "" {
+		if near := nearest.Name(name, slices.Concat(builtin.Names, slices.Sorted(maps.Keys(added)))); near != "" {
 			at.Message += ", but there is " + near
 		}
 	case isUnknown:
@@ -125,8 +127,8 @@ func explainCompileError[E any](err error, text string, tree *parser.Tree) error
 	return withPosition(err)
 }
 
-// namesElsewhere lists names that only some fields have. Whoever writes one in another field rarely means a member of data.
-var namesElsewhere = []string{"time", "poll_time", "secret", "request", "cursor", "next", "page", "items", "headers", "resume", "url_from"}
+// fieldSpecificNames lists the variables that only some fields have. Hints don't suggest data.NAME for them.
+var fieldSpecificNames = []string{"time", "poll_time", "secret", "request", "cursor", "next", "page", "items", "headers", "resume", "url_from"}
 
 // suggestName returns the remedy for an unknown name in an expression that has the given names.
 func suggestName(name string, names []string) string {
@@ -134,7 +136,7 @@ func suggestName(name string, names []string) string {
 	switch near := nearest.Name(name, names); {
 	case name == "time":
 		return known + ", and now() is the present time"
-	case slices.Contains(namesElsewhere, name):
+	case slices.Contains(fieldSpecificNames, name):
 		return known
 	case near != "":
 		return "did you mean " + near + "?"

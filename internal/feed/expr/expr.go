@@ -42,7 +42,7 @@ func Compile[E any](source string, result reflect.Kind) (*Program, error) {
 	}
 	tree, err := checker.ParseCheck(source, config)
 	if err != nil {
-		return nil, explainCompileError[E](err, source, tree)
+		return nil, explainCompileError[E](err, source, tree, config.Functions)
 	}
 	var rewriter costRewriter
 	ast.Walk(&tree.Node, &rewriter)
