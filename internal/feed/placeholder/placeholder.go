@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -91,7 +92,8 @@ func (f Filler[E]) fill(t resources.Template[E], render func(E, map[string]resou
 		return render(f.Values, f.Secrets)
 	}
 	values, read := f.Values, map[string]string{}
-	for _, name := range names {
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
 		value, err := f.Secrets[name].Read()
 		if err != nil {
 			return "", fmt.Errorf("fill in secret.%s: %w", name, err)
