@@ -350,10 +350,16 @@ func (c *httpCall) check(s *spec, field string) (err error) {
 	))
 }
 
-// mergeSecrets returns the secrets of both maps. Those of preferred replace others with the same name.
+// mergeSecrets returns the secrets of both maps. Those of preferred replace others with the same name. The result
+// may be one of the arguments.
 func mergeSecrets(others, preferred resources.Secrets) resources.Secrets {
-	merged := resources.Secrets{}
-	maps.Copy(merged, others)
+	switch {
+	case len(others) == 0:
+		return preferred
+	case len(preferred) == 0:
+		return others
+	}
+	merged := maps.Clone(others)
 	maps.Copy(merged, preferred)
 	return merged
 }
