@@ -25,7 +25,7 @@ import (
 const oldestRelease = "fab449e"
 
 // releases are the commits that users may upgrade from.
-var releases = []string{oldestRelease, "698f37b", "69f4c37"}
+var releases = []string{oldestRelease, "698f37b", "69f4c37", "0ffba71"}
 
 // A cluster under load is rolled from each release to this version, and back. No resource is held twice, and each
 // version continues from the state that the other stored.

@@ -8,7 +8,8 @@
 //	                     cursors of a poll and of a Redis stream, a source's resources, a cordon, and a last good
 //	                     spec beside an invalid one; since 698f37b also a reserved event ID, a value saved through
 //	                     the library, and resources owned by "drm apply"; since 69f4c37 also an access token, a rotated
-//	                     refresh token, a cursor saved through "drm work", and a schedule's record
+//	                     refresh token, a cursor saved through "drm work", and a schedule's record; since 0ffba71 also
+//	                     the rows seen in a CSV file, and the schedule's pause and history
 //
 // The tests run the current drm against these files. Never edit a release's directory: a failure here means that users'
 // programs or data would break.

@@ -22,7 +22,7 @@ const module = "github.com/drm-cluster/drm"
 // go.mod makes "./..." ignore the releases.
 func TestGoNames(t *testing.T) {
 	config := types.Config{Importer: newImporter(t, listPublicPackages(t)), Error: func(err error) { t.Error(err) }}
-	for _, release := range releases(t) {
+	for _, release := range releases {
 		paths, err := filepath.Glob(release + "/*/surface.go")
 		if err != nil || len(paths) == 0 {
 			t.Fatalf("%s has no Go code: %v", release, err)

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -14,17 +15,12 @@ import (
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
-// releases returns the names of the release directories.
-func releases(t *testing.T) []string {
-	t.Helper()
-	found, err := filepath.Glob("*/outside")
-	if err != nil || len(found) == 0 {
-		t.Fatalf("no release is here: %v", err)
-	}
-	for i, path := range found {
-		found[i] = filepath.Dir(path)
-	}
-	return found
+// releases are the names of the release directories, the oldest first.
+var releases = []string{"fab449e", "698f37b", "69f4c37", "0ffba71"}
+
+// isAtLeast reports whether release is first or a later one.
+func isAtLeast(release, first string) bool {
+	return slices.Index(releases, release) >= slices.Index(releases, first)
 }
 
 // readLines returns the lines of a file in a release's directory "outside".
@@ -52,7 +48,7 @@ func runDrm(t *testing.T, args ...string) (code int, output string) {
 // Each command still has the flags of each release.
 func TestFlags(t *testing.T) {
 	t.Parallel()
-	for _, release := range releases(t) {
+	for _, release := range releases {
 		help := map[string]string{}
 		for _, line := range readLines(t, release, "flags") {
 			command, flag, _ := strings.Cut(line, " ")
@@ -69,7 +65,7 @@ func TestFlags(t *testing.T) {
 // Each failing command still exits with the same code, on which scripts and service managers rely.
 func TestExitCodes(t *testing.T) {
 	t.Parallel()
-	for _, release := range releases(t) {
+	for _, release := range releases {
 		for _, line := range readLines(t, release, "codes") {
 			want, command, _ := strings.Cut(line, " ")
 			t.Run(release+"/"+command, func(t *testing.T) {
@@ -84,7 +80,7 @@ func TestExitCodes(t *testing.T) {
 
 // The specs of each release are still valid.
 func TestSpecs(t *testing.T) {
-	for _, release := range releases(t) {
+	for _, release := range releases {
 		files, err := filepath.Glob(filepath.Join(release, "outside", "specs", "*.json"))
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s has no specs: %v", release, err)
@@ -121,7 +117,7 @@ func TestRoutesAndMetrics(t *testing.T) {
 		name, _, _ := strings.Cut(series, "{")
 		there[strings.TrimSuffix(name, "_bucket")] = true
 	}
-	for _, release := range releases(t) {
+	for _, release := range releases {
 		for _, name := range readLines(t, release, "metrics") {
 			if !there[name] {
 				t.Errorf("%s: the metric %s is gone", release, name)

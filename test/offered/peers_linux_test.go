@@ -15,6 +15,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/test/redistest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // The stored specs name these addresses.
@@ -32,7 +33,6 @@ type peers struct {
 	redis *redistest.Process
 
 	mu          sync.Mutex
-	changed     *sync.Cond
 	added       int                 // items and entries added by addItem
 	delisted    bool                // the source's list no longer has the entry "two"
 	got         map[string][]string // IDs of the events, items and entries, and tokens, by path
@@ -45,21 +45,14 @@ type peers struct {
 func startPeers(t *testing.T) *peers {
 	t.Helper()
 	o := &peers{got: map[string][]string{}, open: map[string]int{}}
-	o.changed = sync.NewCond(&o.mu)
 	serve(t, siteAddress, o.serveSite)
 	serve(t, feedAddress, o.serveFeed)
-	var err error
-	for end := time.Now().Add(waitTimeout); ; {
-		listener := listen(t, redisAddress) // wait for the port, which redis-server would not do
-		_ = listener.Close()
+	wait.UntilState(t, "start Redis", func() (bool, string) {
+		_ = listen(t, redisAddress).Close() // wait for the port, which redis-server would not do
+		var err error
 		o.redis, err = redistest.RunAt(redisAddress, t.TempDir())
-		if err == nil {
-			break
-		}
-		if time.Now().After(end) {
-			t.Fatal(err)
-		}
-	}
+		return err == nil, fmt.Sprint(err)
+	})
 	t.Cleanup(o.redis.Kill)
 	for n := 1; n <= 3; n++ { // the original entries; the stored cursor is past them
 		o.addStreamEntry(t, n)
@@ -75,19 +68,14 @@ func (o *peers) addStreamEntry(t *testing.T, n int) {
 	}
 }
 
-func listen(t *testing.T, address string) net.Listener {
+func listen(t *testing.T, address string) (listener net.Listener) {
 	t.Helper()
-	again := time.NewTicker(50 * time.Millisecond)
-	defer again.Stop()
-	for end := time.Now().Add(waitTimeout); ; <-again.C {
-		listener, err := net.Listen("tcp", address)
-		if err == nil {
-			return listener
-		}
-		if time.Now().After(end) {
-			t.Fatal(err)
-		}
-	}
+	wait.UntilState(t, "listen at "+address, func() (bool, string) {
+		var err error
+		listener, err = net.Listen("tcp", address)
+		return err == nil, fmt.Sprint(err)
+	})
+	return listener
 }
 
 func serve(t *testing.T, address string, handle http.HandlerFunc) {
@@ -99,7 +87,7 @@ func serve(t *testing.T, address string, handle http.HandlerFunc) {
 	t.Cleanup(func() { _ = server.Close(); <-done })
 }
 
-// addItem adds an item to the polled list, and an entry to the stream.
+// addItem adds an item to the polled list and table, and an entry to the stream.
 func (o *peers) addItem(t *testing.T) {
 	t.Helper()
 	o.mu.Lock()
@@ -120,7 +108,6 @@ func (o *peers) delistEntry() {
 func (o *peers) serveSite(w http.ResponseWriter, r *http.Request) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	defer o.changed.Broadcast()
 	w.Header().Set("Content-Type", "application/json")
 	switch {
 	case r.URL.Path == "/items":
@@ -129,6 +116,12 @@ func (o *peers) serveSite(w http.ResponseWriter, r *http.Request) {
 			items[i] = fmt.Sprintf(`{"id": %d, "n": %d}`, i+1, (i+1)*(i+1))
 		}
 		_, _ = io.WriteString(w, "["+strings.Join(items, ",")+"]")
+	case r.URL.Path == "/table":
+		w.Header().Set("Content-Type", "text/csv")
+		fmt.Fprintln(w, "id;n")
+		for id := 1; id <= 5+o.added; id++ {
+			fmt.Fprintf(w, "%d;%d\n", id, id*id)
+		}
 	case r.URL.Path == "/account":
 		token := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
 		o.got[r.URL.Path] = append(o.got[r.URL.Path], token)
@@ -184,7 +177,6 @@ func (o *peers) serveFeed(w http.ResponseWriter, r *http.Request) {
 	count := func(by int) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		defer o.changed.Broadcast()
 		o.open[r.URL.Path] += by
 		if o.open[r.URL.Path] > 1 {
 			o.overlapPath = r.URL.Path
@@ -201,21 +193,11 @@ func (o *peers) serveFeed(w http.ResponseWriter, r *http.Request) {
 // otherwise.
 func (o *peers) waitFor(t *testing.T, otherwise string, come func() bool) {
 	t.Helper()
-	late := false
-	defer time.AfterFunc(waitTimeout, func() {
+	wait.UntilState(t, otherwise, func() (bool, string) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		late = true
-		o.changed.Broadcast()
-	}).Stop()
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for !come() {
-		if late {
-			t.Fatalf("%s; came: %v, open: %v", otherwise, o.got, o.open)
-		}
-		o.changed.Wait()
-	}
+		return come(), fmt.Sprintf("came: %v, open: %v", o.got, o.open)
+	})
 }
 
 // hasReceived reports whether the event or token id has arrived at path. The caller must hold o.mu.

@@ -33,24 +33,20 @@ import (
 // anything.
 func TestStoredOpensWhole(t *testing.T) {
 	t.Parallel()
-	releases, err := filepath.Glob("*/stored.tar.gz")
-	if err != nil || len(releases) == 0 {
-		t.Fatalf("no release is here: %v", err)
-	}
-	for _, archive := range releases {
-		t.Run(filepath.Dir(archive), func(t *testing.T) {
+	for _, release := range releases {
+		t.Run(release, func(t *testing.T) {
 			// Each release waits 10 s for its nodes' leases to expire, one after the other: their specs name the same port.
-			if filepath.Dir(archive) != "69f4c37" { // its data has the most formats
+			if release != releases[len(releases)-1] { // its data has the most formats
 				long.SkipUnlessLong(t)
 			}
-			checkArchive(t, archive)
+			checkArchive(t, release)
 		})
 	}
 }
 
-func checkArchive(t *testing.T, archive string) {
+func checkArchive(t *testing.T, release string) {
 	o := startPeers(t)
-	f := restoreCluster(t, archive)
+	f := restoreCluster(t, filepath.Join(release, "stored.tar.gz"))
 	// The second round arrives after any duplicates that the first could have caused.
 	for _, id := range []string{"o-new", "o-last"} {
 		if err := f.Put(t.Context(), "topics/orders/"+id, `{"type":"order.paid","data":{"n":9}}`); err != nil {
@@ -90,16 +86,19 @@ func checkArchive(t *testing.T, archive string) {
 	if _, output := runCommand(t, f, "nodes"); !strings.Contains(output, "kept back") {
 		t.Errorf("the cordon of n9 is not shown:\n%s", output)
 	}
-	release := filepath.Dir(archive)
-	if release != "fab449e" { // the first release had no taken ids, no library and no "drm apply"
+	if isAtLeast(release, "698f37b") {
 		checkTakenID(t, f)
 		checkSavedValue(t, f)
 		checkAppliedResources(t, f, o)
 	}
-	if release != "fab449e" && release != "698f37b" { // these had no stored tokens, no "drm work" and no schedules
+	if isAtLeast(release, "69f4c37") {
 		checkTokens(t, o)
 		checkWorkCursor(t, f)
 		checkSchedule(t, f)
+	}
+	if isAtLeast(release, "0ffba71") {
+		checkTableRows(t, o)
+		checkPausedSchedule(t, f)
 	}
 	checkSourceOwnership(t, f, o)
 	if o.overlapPath != "" {
@@ -350,6 +349,26 @@ func checkSchedule(t *testing.T, f *fleet.Fleet) {
 	}
 	if want := []lock{{"report", stored}}; !slices.Equal(got, want) {
 		t.Errorf("drm get locks shows %+v, want %+v", got, want)
+	}
+}
+
+// checkTableRows checks that http_poll/table delivers only the rows that are new in its CSV file.
+func checkTableRows(t *testing.T, o *peers) {
+	t.Helper()
+	o.waitFor(t, "the last row of the table did not arrive", func() bool { return o.hasReceived("/sink/table", "7") })
+	if got, want := o.received("/sink/table"), []string{"6", "7"}; !slices.Equal(got, want) {
+		t.Errorf("/sink/table got %v, want %v", got, want)
+	}
+}
+
+// checkPausedSchedule checks that "drm describe" shows the pause and the history of the schedule "report".
+func checkPausedSchedule(t *testing.T, f *fleet.Fleet) {
+	t.Helper()
+	_, output := runCommand(t, f, "describe", "schedule/report")
+	for _, want := range []string{`Phase: +paused`, `Failures: +1`, `\S+Z +38ms +1 +failed: exit code 1`} {
+		if !regexp.MustCompile(want).MatchString(output) {
+			t.Errorf("drm describe schedule/report shows no %q:\n%s", want, output)
+		}
 	}
 }
 
