@@ -228,7 +228,12 @@ func TestALeaseForEachClaim(t *testing.T) {
 		}}
 		s.start("a", withFaultyStore(w), func(cfg *cluster.Config) { cfg.ClaimsPerLease = 1 })
 		time.Sleep(5 * time.Second)
-		s.require(granted.Load() < 20, "%d leases were granted for three claims", granted.Load())
+		// Joining takes four leases. Eight grants then run at a time, and each that ends before the last bid is sent is
+		// followed by another, for the reserve. How many do depends on the order of the goroutines.
+		first := granted.Load()
+		s.require(first <= 4+8+8, "%d leases were granted for three claims, want at most 20", first)
 		s.settle(5 * time.Second)
+		time.Sleep(5 * time.Second)
+		s.require(granted.Load() == first, "%d more leases were granted later, want none", granted.Load()-first)
 	})
 }
