@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -35,9 +36,30 @@ type config struct {
 	only     []string      // the deck's faults, with repeats; empty: each fault once
 	losses   int           // stop after this many machine losses; 0: use duration
 	ttl      time.Duration // of the nodes
-	// boundFactor multiplies every recovery bound. It is 1 only for campaigns that are requested explicitly, on an
-	// otherwise idle machine.
-	boundFactor time.Duration
+	// lenient suits a busy machine: time limits are multiplied by lenientFactor, and a fault may have no effect or be
+	// left out.
+	lenient bool
+}
+
+// shortSeed schedules all faults in ten rounds, which is the minimum.
+const shortSeed = 2
+
+// shortConfig is the default campaign: one quick round with a node fault and an etcd fault. It steps no clock, so it
+// needs no C compiler.
+var shortConfig = config{
+	seed: shortSeed, only: []string{"worker killed", "etcd leader killed"},
+	ttl: 20 * time.Second, lenient: true,
+}
+
+// lenientFactor multiplies the time limits of a lenient campaign.
+const lenientFactor = 10
+
+// scaleLimit returns the time that the campaign allows for one of the documented limits.
+func (s config) scaleLimit(limit time.Duration) time.Duration {
+	if s.lenient {
+		return limit * lenientFactor
+	}
+	return limit
 }
 
 // campaign holds a cluster, its environment, and the observations of it. Call its methods only from the test's
@@ -71,6 +93,7 @@ type campaign struct {
 	wrongSince   map[string]time.Time    // when each mismatched resource was last correct
 	checkedAt    time.Time               // time of the last convergence check
 	clockStepped map[string]bool         // nodes whose wall clocks are wrong
+	ineffective  []string                // the faults of the current round that have had no effect
 	etcdFull     bool                    // the alarm NOSPACE is raised
 	disksSlow    bool                    // etcd's disks are throttled
 	compactedAt  int64                   // the revision of the last compaction
@@ -235,14 +258,20 @@ func (c *campaign) must(err error) {
 
 // reproHint returns the command that repeats this schedule, and the log directory.
 func (c *campaign) reproHint() string {
-	length := ""
+	flags := fmt.Sprint("-campaign.seed ", c.seed)
 	switch {
 	case c.losses > 0:
-		length = fmt.Sprint(" -campaign.losses ", c.losses)
+		flags += fmt.Sprint(" -campaign.losses ", c.losses)
 	case c.duration > 0:
-		length = " -campaign " + c.duration.String()
+		flags += " -campaign " + c.duration.String()
 	}
-	return fmt.Sprintf("again: go test -tags e2e ./test/campaign -run 'TestCampaign$' -v -count=1 -timeout 0 -args%s -campaign.seed %d\nlogs: %s", length, c.seed, c.dir)
+	if c.only != nil {
+		flags += fmt.Sprintf(" -campaign.only %q", strings.Join(c.only, ","))
+	}
+	if c.lenient {
+		flags += " -campaign.lenient"
+	}
+	return fmt.Sprintf("again: go test -tags e2e ./test/campaign -run 'TestCampaign$' -v -count=1 -timeout 0 -args %s\nlogs: %s", flags, c.dir)
 }
 
 const (

@@ -21,6 +21,7 @@ import (
 var (
 	durationFlag = flag.Duration("campaign", 0, "run rounds of faults for this long, instead of one short round")
 	deckFlag     = flag.Bool("campaign.deck", false, "inject every fault once; needs an idle machine")
+	lenientFlag  = flag.Bool("campaign.lenient", false, "for a busy machine: multiply the time limits by ten, and accept faults without effect")
 	lossesFlag   = flag.Int("campaign.losses", 0, "inject machine losses and etcd elections until this many machines have been lost")
 	brokenFlag   = flag.Bool("campaign.broken", false, "build drm with one rule broken at a time, and require that a check notices")
 	ordinaryFlag = flag.String("campaign.ordinary", "", "run the ordinary events: exact (sequentially, at the default TTL) or quick (in parallel, at twice the TTL)")
@@ -29,16 +30,6 @@ var (
 	onlyFlag     = flag.String("campaign.only", "", "inject only these faults, separated by commas")
 	seedFlag     = flag.Uint64("campaign.seed", 0, "seed of the schedule; 0: a fixed seed for the short forms, a random one otherwise")
 )
-
-// shortSeed schedules all faults in ten rounds, which is the minimum.
-const shortSeed = 2
-
-// shortConfig is the default campaign: one quick round with a node fault and an etcd fault. It steps no clock, so it
-// needs no C compiler.
-var shortConfig = config{
-	seed: shortSeed, only: []string{"worker killed", "etcd leader killed"},
-	ttl: 20 * time.Second, boundFactor: 10,
-}
 
 func TestMain(m *testing.M) {
 	if code, ran := runInNetNamespace(); ran {
@@ -49,7 +40,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestCampaign(t *testing.T) {
-	s := config{seed: *seedFlag, duration: *durationFlag, losses: *lossesFlag, ttl: ttl, boundFactor: 1}
+	s := config{seed: *seedFlag, duration: *durationFlag, losses: *lossesFlag, ttl: ttl, lenient: *lenientFlag}
 	if s.losses > 0 {
 		// A lost machine is detected early while etcd's leader is stable, but right after an election its leases must
 		// expire. Elections are included to cover both cases.
@@ -63,7 +54,7 @@ func TestCampaign(t *testing.T) {
 		runCampaign(t, shortConfig, nil).reportViolations()
 		return
 	case s.duration == 0 && s.losses == 0:
-		s.seed, s.boundFactor = cmp.Or(s.seed, shortSeed), shortConfig.boundFactor
+		s.seed = cmp.Or(s.seed, shortSeed)
 	case s.seed == 0:
 		s.seed = rand.Uint64N(1_000_000) + 1
 	}
@@ -113,7 +104,7 @@ func TestRecoveryFromADiskStall(t *testing.T) {
 	if !*stallFlag {
 		t.Skip("needs the machine to itself: -run DiskStall -args -campaign.stall")
 	}
-	c := buildAndStart(t, config{seed: shortSeed, ttl: ttl, boundFactor: 1}, nil)
+	c := buildAndStart(t, config{seed: shortSeed, ttl: ttl}, nil)
 	if c.disks == nil {
 		t.Fatal("this machine can't slow down a disk")
 	}
@@ -192,7 +183,7 @@ func TestBrokenBuildsAreNoticed(t *testing.T) {
 			if !*brokenFlag {
 				t.Skip("its text is there; run with -campaign.broken to see it noticed")
 			}
-			c := runCampaign(t, config{seed: 1, only: b.faults, ttl: ttl, boundFactor: 1}, append(replaced, clock...))
+			c := runCampaign(t, config{seed: 1, only: b.faults, ttl: ttl}, append(replaced, clock...))
 			for _, v := range c.allViolations() {
 				if v.check == b.check {
 					t.Logf("noticed: %v", v.err)

@@ -27,6 +27,7 @@ const (
 	checkLinear    = "operations on claims are linearizable"
 	checkAccount   = "every change is accounted for"
 	checkLogs      = "no node panics or races"
+	checkEffect    = "every fault has an effect"
 	checkTruth     = "reports are true"
 )
 
@@ -131,10 +132,10 @@ const (
 	stablePeriod = time.Second
 )
 
-// requireConverged is awaitConverged with bound scaled by boundFactor. It logs the result, and records a violation if
+// requireConverged is awaitConverged with bound scaled by scaleLimit. It logs the result, and records a violation if
 // the bound is exceeded.
 func (c *campaign) requireConverged(what string, since time.Time, least, bound time.Duration) error {
-	bound *= c.boundFactor
+	bound = c.scaleLimit(bound)
 	took, err := c.awaitConverged(since, least, bound)
 	if err != nil {
 		err = fmt.Errorf("after %s: not within %v: %w", what, bound, err)
@@ -278,17 +279,9 @@ func (s *leakDetector) measureLoaded(c *campaign) error {
 
 // check records a violation if a node's usage stays too high. It retries, because cleanup after a fault takes a while.
 func (s *leakDetector) check(c *campaign) {
-	deadline := time.Now().Add(2 * slack)
-	for {
-		err := s.findLeak(c)
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			c.addViolation(checkLeaks, err)
-			return
-		}
-		c.pollDelay()
+	var err error
+	if !c.awaitCondition(2*slack, func() bool { err = s.findLeak(c); return err == nil }) {
+		c.addViolation(checkLeaks, err)
 	}
 }
 

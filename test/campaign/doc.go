@@ -33,15 +33,15 @@
 //
 // Ordinary etcd events (ordinary.go) run one at a time under a stricter check: no connection may close.
 //
-// Without flags, the test runs one round. The longer forms need an idle machine, because throttled disks stall other
-// writers on the same file system.
+// Without flags, the test runs one round with lenient time limits. The longer forms need an idle machine, because
+// throttled disks stall other writers on the same file system. docs/internals/faults.md says what each form enforces.
 //
-//	go test -tags e2e ./test/campaign -v -args -campaign.deck                              every fault once, as in CI
+//	go test -tags e2e ./test/campaign -v -args -campaign.deck                              every fault once
 //	go test -tags e2e ./test/campaign -v -timeout 0 -args -campaign 30m                    half an hour; prints its seed
 //	go test -tags e2e ./test/campaign -v -timeout 0 -args -campaign 30m -campaign.seed 7   repeat a schedule
 //	go test -tags e2e ./test/campaign -v -timeout 0 -args -campaign.broken                 each check must catch a planted bug
 //
-// Network and disk faults need root, ip, nft, nsenter, ss and cgroups. If these are missing, the faults are skipped
-// with a warning, as is the page without Chromium. Stepping a clock needs cgo, so all of the commands above need a C
-// compiler.
+// Network and disk faults need root, ip, nft, nsenter, ss and cgroups. If these are missing, the test fails, or with
+// -campaign.lenient leaves the faults out. Without Chromium, the page is left out. Stepping a clock needs cgo, so all
+// of the commands above need a C compiler.
 package campaign

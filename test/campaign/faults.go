@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"strconv"
 	"strings"
 	"time"
 
@@ -77,11 +78,21 @@ func allFaults() []fault {
 // faultsPage returns the text of docs/internals/faults.md.
 func faultsPage() string {
 	var text strings.Builder
+	lenientLimits := fmt.Sprint(lenientFactor, " times those on this page")
 	text.WriteString(`# Fault injection
 
-` + "`go test -tags e2e ./test/campaign -args -campaign.deck`" + ` injects each fault once, several at a time, into three etcd members and
-five nodes. It checks from outside that no resource or lock ever has two holders, that epochs only grow, and that healthy
-nodes hold all resources again in time. The limits are for a TTL of ` + ttl.String() + `, with ` + slack.String() + ` of slack for a busy machine.
+The campaign injects faults, several at a time, into three etcd members and five nodes. It checks from outside that no
+resource or lock ever has two holders, that epochs only grow, and that healthy nodes hold all resources again in time.
+All its forms require the first two. They differ in their faults and time limits:
+
+| ` + "`go test -tags e2e ./test/campaign -args`" + ` | faults | time limits | a fault without effect | run by |
+| --- | --- | --- | --- | --- |
+| no flag | ` + strings.Join(shortConfig.only, ", ") + `, at a TTL of ` + shortConfig.ttl.String() + ` | ` + lenientLimits + ` | is logged | ` + "`.ci/run`" + ` |
+| ` + "`-campaign.deck -campaign.lenient`" + ` | each one once | ` + lenientLimits + ` | is logged | ` + "`.ci/run since`" + ` |
+| ` + "`-campaign.deck`" + ` | each one once | those on this page | is played again, and fails the test after ` + strconv.Itoa(maxPlays) + ` plays | ` + "`.ci/run all`" + ` |
+
+The last form needs an idle machine and root, and fails if the machine can't inject a fault. The limits are for a TTL of
+` + ttl.String() + `, and include ` + slack.String() + ` of slack. A round's limit is that of its etcd fault plus the longest of its other faults.
 
 | fault | injection | recovery limit |
 | --- | --- | --- |
@@ -96,10 +107,11 @@ nodes hold all resources again in time. The limits are for a TTL of ` + ttl.Stri
 	text.WriteString(`
 The rolling restart, the starved leader and the paused leader each take a round for themselves. The last two add two
 processes at the default TTL: a holder of resources and a lock, and a standby. Both verify that they have taken effect.
-A split vote or an overloaded machine can prevent that, which the log reports as ` + "`NO EFFECT`" + ` without failing the test.
+A split vote or an overloaded machine can prevent that, which the log reports as ` + "`NO EFFECT`" + `.
 `)
 	text.WriteString("\n`-args -campaign 30m`" + ` runs faults in random order for that long, and ` + "`-campaign.losses 50`" + ` until that many machines
-have been lost. ` + "`-campaign.only 'etcd full,worker killed'`" + ` selects faults. ` + "`-campaign.broken`" + `
+have been lost. ` + "`-campaign.only 'etcd full,worker killed'`" + ` selects faults. These forms enforce the same as
+` + "`-campaign.deck`, and accept `-campaign.lenient`. `-campaign.broken`" + `
 [plants a bug](../../test/campaign/broken.go) for each check, which the check must detect.
 ` + "`-run DiskStall -args -campaign.stall`" + ` stalls etcd's disks until all nodes have stopped their resources, and requires
 that they recover while the disks stay slow.
@@ -107,8 +119,9 @@ that they recover while the disks stay slow.
 ## Reports
 
 During each round's faults and after them, the campaign compares drm's reports with its own record of processes,
-connections, deliveries and keys. A report may differ for at most ` + reportDelay.String() + `. It may say that it doesn't know only while etcd
-is full or has no quorum. If etcd's slow disks fence a node, the comparison waits until they are fast again.
+connections, deliveries and keys. A report may differ for at most ` + reportDelay.String() + `, or ` + (lenientFactor * reportDelay).String() + ` in the lenient forms. It may say
+that it doesn't know only while etcd is full or has no quorum. If etcd's slow disks fence a node, the comparison waits
+until they are fast again.
 
 | interface | must be true |
 | --- | --- |
@@ -121,8 +134,8 @@ is full or has no quorum. If etcd's slow disks fence a node, the comparison wait
 ## Ordinary events
 
 Each event runs on its own cluster, and must not close any connection. These tests need an idle machine.
-` + "`-run Ordinary -args -campaign.ordinary exact`" + ` runs them sequentially at the default TTL of 8 s. CI uses ` + "`quick`" + `,
-which runs them in parallel at 16 s.
+` + "`-run Ordinary -args -campaign.ordinary exact`" + ` runs them sequentially at the default TTL of 8 s. ` + "`.ci/run`" + ` uses
+` + "`quick`" + `, which runs them in parallel at 16 s.
 
 | event | injection |
 | --- | --- |
@@ -189,20 +202,22 @@ func keyFaults() []fault {
 }
 
 // revokeClaimLease revokes the lease of a random claim.
-func revokeClaimLease(c *campaign, _ injection, rng *rand.Rand) (func() error, error) {
+func revokeClaimLease(c *campaign, f injection, rng *rand.Rand) (func() error, error) {
 	claims, err := c.listClaims()
 	if err != nil {
 		return nil, err
 	}
 	victim, ok := claims[resourceKey(resourceID(rng.IntN(resources)))]
 	if !ok {
-		return nil, nil // the resource is between holders
+		c.reportNoEffect(f.name, "the chosen resource was between holders")
+		return nil, nil
 	}
 	return nil, c.revokeLease(victim.Lease)
 }
 
 // deleteClaims deletes five claims, and records the deletions for the history check.
-func deleteClaims(c *campaign, _ injection, rng *rand.Rand) (func() error, error) {
+func deleteClaims(c *campaign, f injection, rng *rand.Rand) (func() error, error) {
+	deleted := false
 	for _, i := range rng.Perm(resources)[:5] {
 		k := resourceKey(resourceID(i))
 		path := c.fleet.Prefix + cluster.ClaimPath(k)
@@ -218,7 +233,11 @@ func deleteClaims(c *campaign, _ injection, rng *rand.Rand) (func() error, error
 			o.returnAt, o.rev = lease.Boottime(), response.Header.Revision
 			o.write = write{cluster.LeaseID(was.Lease), was.ModRevision}
 			c.ownOps[k.String()] = append(c.ownOps[k.String()], o)
+			deleted = true
 		}
+	}
+	if !deleted {
+		c.reportNoEffect(f.name, "the chosen resources were between holders")
 	}
 	return nil, nil
 }

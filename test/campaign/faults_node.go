@@ -78,7 +78,7 @@ func restartAllNodes(c *campaign, _ injection, _ *rand.Rand) (func() error, erro
 		}
 		id := c.nodes[i].ID
 		isBack := func(conn recorder.Conn) bool { return c.holder(conn.Resource, conn.Epoch) == id }
-		if !c.awaitCondition(boundRejoin*c.boundFactor, func() bool { return slices.ContainsFunc(c.liveConns(), isBack) }) {
+		if !c.awaitCondition(c.scaleLimit(boundRejoin), func() bool { return slices.ContainsFunc(c.liveConns(), isBack) }) {
 			return nil, fmt.Errorf("node %s has got no resources back", id)
 		}
 	}

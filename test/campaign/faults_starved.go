@@ -89,7 +89,7 @@ func (s *starvation) run(node int) error {
 	if err := c.network.cutLinks(memberMachine(s.leader), farSide...); err != nil {
 		return err
 	}
-	stopped, bound := began, boundRejoin*c.boundFactor
+	stopped, bound := began, c.scaleLimit(boundRejoin)
 	passedOn := c.awaitCondition(bound, func() bool {
 		if s.electedAt == 0 && c.hasSuccessor(s.leader) {
 			s.electedAt = time.Since(began)

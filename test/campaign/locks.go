@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 )
 
 // buildContender builds testdata/contender into dir, with the flags that drm is built with.
@@ -63,12 +62,9 @@ func (c *campaign) lockEvents() string {
 // checkLockHistory checks that locks are still handed over after all faults, and that no lock ever had two holders.
 func (c *campaign) checkLockHistory() {
 	turns := func() int { return strings.Count(c.lockEvents(), "enter busy ") }
-	before, since := turns(), time.Now()
-	for ; turns() == before; c.pollDelay() {
-		if time.Since(since) > boundRejoin*c.boundFactor {
-			c.addViolation(checkLocks, errors.New("locks are no longer handed over"))
-			break
-		}
+	before := turns()
+	if !c.awaitCondition(c.scaleLimit(boundRejoin), func() bool { return turns() != before }) {
+		c.addViolation(checkLocks, errors.New("locks are no longer handed over"))
 	}
 	c.stopContenders()
 	c.checkOneHolder(checkLocks, "lock", c.readEvents(c.lockEventsPath()))

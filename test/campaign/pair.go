@@ -148,9 +148,9 @@ func (p *pair) readLockLease() clientv3.LeaseID {
 }
 
 // requireRunning records a violation unless all resources run under their current claims within bound, which is scaled
-// by boundFactor.
+// by scaleLimit.
 func (p *pair) requireRunning(bound time.Duration) {
-	began, bound := time.Now(), bound*p.c.boundFactor
+	began, bound := time.Now(), p.c.scaleLimit(bound)
 	var claims []holdEvent
 	if !p.c.awaitCondition(bound, func() bool { claims = p.readClaims(); return len(claims) == pairResources && p.isInside(claims...) }) {
 		p.c.addViolation(checkCalm, fmt.Errorf("%s: after %v, the pair should run %d resources, but has the claims %v and runs %v",

@@ -31,10 +31,11 @@ func (r report) ensureRow(name string) *row {
 }
 
 // reportNoEffect logs and counts that the named fault has not brought about the situation that it is meant to test.
-// That is no violation: a split vote or an overloaded machine can cause it, whatever drm does.
+// A split vote or an overloaded machine can cause that, whatever drm does, so a strict campaign plays the fault again.
 func (c *campaign) reportNoEffect(name, reason string) {
 	c.logf("NO EFFECT: %s: %s", name, reason)
 	c.report.ensureRow(name).ineffective++
+	c.ineffective = append(c.ineffective, name)
 }
 
 // add counts a round for each of its faults, and keeps the slowest.

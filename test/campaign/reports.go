@@ -34,7 +34,7 @@ func (c *campaign) checkReports(when string) {
 	for _, name := range slices.Sorted(maps.Keys(comparisons)) {
 		var t *truth
 		var err error
-		c.awaitCondition(reportDelay*c.boundFactor, func() bool {
+		c.awaitCondition(c.scaleLimit(reportDelay), func() bool {
 			if !c.etcdFull && !c.lacksQuorum() {
 				c.restartLastNodes()
 			}

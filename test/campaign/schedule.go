@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // Limits on one round, so that three etcd members and five nodes must be able to survive it.
@@ -31,12 +32,16 @@ type injection struct {
 // deck is a shuffled list of faults from which rounds are drawn. The same seed gives the same rounds.
 type deck struct {
 	rand      *rand.Rand
-	faults    []fault // all faults that are possible on this machine
-	remaining []fault // not yet drawn since the last shuffle
+	faults    []fault        // all faults that are possible on this machine
+	remaining []fault        // not yet drawn since the last shuffle
+	misses    map[string]int // by name, how often in a row a fault has had no effect
 }
 
+// maxPlays is how often in a row a fault may have no effect before a strict campaign fails.
+const maxPlays = 4
+
 func newDeck(seed uint64, faults []fault) *deck {
-	return &deck{rand: rand.New(rand.NewPCG(seed, seed)), faults: faults}
+	return &deck{rand: rand.New(rand.NewPCG(seed, seed)), faults: faults, misses: map[string]int{}}
 }
 
 // nextRound draws the next round, and reshuffles first if the deck is empty. It takes the first etcd fault, because a
@@ -70,6 +75,22 @@ func (d *deck) nextRound() []injection {
 	return round
 }
 
+// returnIneffective puts the faults of round that are named in ineffective back into the deck. It returns an error for
+// those that have now had no effect maxPlays times in a row.
+func (d *deck) returnIneffective(round []injection, ineffective []string) error {
+	var errs []error
+	for _, f := range round {
+		if !slices.Contains(ineffective, f.name) {
+			delete(d.misses, f.name)
+		} else if d.misses[f.name]++; d.misses[f.name] < maxPlays {
+			d.remaining = append(d.remaining, f.fault)
+		} else {
+			errs = append(errs, fmt.Errorf("%s: no effect in %d rounds; the log has the reasons", f.name, maxPlays))
+		}
+	}
+	return errors.Join(errs...)
+}
+
 // fitsRound reports whether f can be added to round without exceeding what the cluster must survive.
 func fitsRound(f fault, round []injection) bool {
 	nodes := 0
@@ -94,7 +115,13 @@ func (c *campaign) runSchedule() {
 	lost := 0
 	for round, over := 1, false; !over && len(c.allViolations()) == 0; round++ {
 		faults := d.nextRound()
+		c.ineffective = nil
 		c.runRound(round, faults)
+		if !c.lenient {
+			if err := d.returnIneffective(faults, c.ineffective); err != nil {
+				c.addViolation(checkEffect, err)
+			}
+		}
 		for _, f := range faults {
 			if slices.Contains(machineLossFaults, f.name) {
 				lost++
@@ -122,6 +149,9 @@ func (c *campaign) availableFaults() []fault {
 			times = countOf(c.only, f.name)
 		}
 		if times > 0 && (f.needs == needsNetwork && c.network == nil || f.needs == needsDisks && c.disks == nil) {
+			if !c.lenient {
+				c.addViolation(checkEffect, fmt.Errorf("this machine can't inject %q; -campaign.lenient leaves it out", f.name))
+			}
 			c.logf("LEFT OUT: %s", f.name)
 			continue
 		}
@@ -164,7 +194,7 @@ func (c *campaign) runRound(number int, faults []injection) {
 		err = errors.Join(err, heals[last]())
 		heals = heals[:last]
 	}
-	bound := boundOf(faults) * c.boundFactor
+	bound := c.scaleLimit(boundOf(faults))
 	var took time.Duration
 	if err == nil {
 		took, err = c.awaitConverged(since, least, bound)
@@ -320,12 +350,9 @@ func (c *campaign) sleepUntil(since time.Time, d time.Duration) {
 
 // awaitCondition polls holds until it returns true or limit has passed, and reports whether it has returned true.
 func (c *campaign) awaitCondition(limit time.Duration, holds func() bool) bool {
-	for began := time.Now(); !holds(); c.pollDelay() {
-		if time.Since(began) > limit || c.ctx.Err() != nil {
-			return false
-		}
-	}
-	return true
+	ctx, cancel := context.WithTimeout(c.ctx, limit)
+	defer cancel()
+	return wait.Poll(ctx, holds)
 }
 
 func (c injection) String() string {

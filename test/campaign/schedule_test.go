@@ -44,3 +44,31 @@ func TestDeck(t *testing.T) {
 		}
 	}
 }
+
+// A fault without effect is played again, until it has an effect or has had none maxPlays times in a row.
+func TestIneffectiveFaultsArePlayedAgain(t *testing.T) {
+	const name = "etcd leader starved in a partition"
+	for misses := range maxPlays + 1 {
+		d := newDeck(shortSeed, allFaults())
+		plays := map[string]int{}
+		var err error
+		for more := true; more && err == nil; more = len(d.remaining) > 0 {
+			round := d.nextRound()
+			var ineffective []string
+			for _, f := range round {
+				if plays[f.name]++; f.name == name && plays[name] <= misses {
+					ineffective = append(ineffective, name)
+				}
+			}
+			err = d.returnIneffective(round, ineffective)
+		}
+		if want := min(misses+1, maxPlays); plays[name] != want || (err != nil) != (misses == maxPlays) {
+			t.Errorf("after %d plays without effect: got %d plays and error %v, want %d plays, and an error only after %d", misses, plays[name], err, want, maxPlays)
+		}
+		for other, n := range plays {
+			if other != name && n != 1 {
+				t.Errorf("%q was played %d times, want once", other, n)
+			}
+		}
+	}
+}

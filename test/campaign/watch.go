@@ -12,13 +12,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // change is one watch event of a claim, or of a node's key.
@@ -126,18 +126,13 @@ func (w *keyWatch) catchUp(ctx context.Context, client *clientv3.Client) error {
 	if err != nil {
 		return fmt.Errorf("list %s: %w", w.folder, err)
 	}
-	look := time.NewTicker(20 * time.Millisecond)
-	defer look.Stop()
 	for _, kv := range response.Kvs {
-		for {
-			if _, known := w.find(strings.TrimPrefix(string(kv.Key), w.folder), kv.ModRevision); known {
-				break
-			}
-			select {
-			case <-look.C:
-			case <-ctx.Done():
-				return fmt.Errorf("revision %d of %s was not seen: %w", kv.ModRevision, kv.Key, ctx.Err())
-			}
+		isKnown := func() bool {
+			_, known := w.find(strings.TrimPrefix(string(kv.Key), w.folder), kv.ModRevision)
+			return known
+		}
+		if !wait.Poll(ctx, isKnown) {
+			return fmt.Errorf("revision %d of %s was not seen: %w", kv.ModRevision, kv.Key, ctx.Err())
 		}
 	}
 	return nil
