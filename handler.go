@@ -13,6 +13,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/internal/base/text"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/state"
@@ -178,7 +179,7 @@ func (r *runner) callHandler(ctx context.Context, c cluster.Claim) error {
 // deleteSavedIfRemoved deletes the saved values if the resource was removed during this run, even if it was created
 // again. The handler may have saved values while it stopped, which the removing client could not delete.
 func (r *Resource) deleteSavedIfRemoved() error {
-	ctx, cancel := context.WithTimeout(r.held, 500*time.Millisecond)
+	ctx, cancel := context.WithTimeout(r.held, timeouts.FinalWrite.Duration())
 	defer cancel()
 	began := max(r.claim.Epoch, r.claim.SpecRev) // SpecRev alone is too old if the run has the last good spec
 	if removed, err := r.node.Control().CreatedAfter(ctx, r.claim.Key, began); !removed {

@@ -26,6 +26,7 @@ import (
 	"github.com/drm-cluster/drm/test/builddir"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // program is a built example with an etcd of its own.
@@ -75,7 +76,7 @@ func (p *program) start(args ...string) (kill func()) {
 	kill = sync.OnceFunc(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
 	p.t.Cleanup(kill)
 	p.started++
-	awaitCondition(p.t, "the process to join", func() bool {
+	wait.Until(p.t, "the process to join", func() bool {
 		nodes, err := etcd.Get(p.t.Context(), "/drm/"+cluster.NodePath(""), clientv3.WithPrefix())
 		return err == nil && nodes.Count == p.started
 	})
@@ -95,15 +96,6 @@ func (p *program) readEventIDs(tenant string) (ids []int) {
 		}
 	}
 	return ids
-}
-
-func awaitCondition(t *testing.T, name string, holds func() bool) {
-	t.Helper()
-	for tick, end := time.Tick(20*time.Millisecond), time.Now().Add(waitTimeout); !holds(); <-tick {
-		if time.Now().After(end) {
-			t.Fatalf("timed out waiting for %s", name)
-		}
-	}
 }
 
 func startServer(t *testing.T, h http.HandlerFunc) (url string) {
@@ -149,7 +141,7 @@ func TestTenants(t *testing.T) {
 	awaitEvents := func(tenants ...string) {
 		for _, tenant := range tenants {
 			want := len(p.readEventIDs(tenant)) + 5
-			awaitCondition(t, "events of "+tenant, func() bool { return len(p.readEventIDs(tenant)) >= want })
+			wait.Until(t, "events of "+tenant, func() bool { return len(p.readEventIDs(tenant)) >= want })
 		}
 	}
 	kill := p.start(args...)
@@ -158,7 +150,7 @@ func TestTenants(t *testing.T) {
 	for _, broken := range []string{`500 {}`, `200 {"acme": `, `200 null`, `200 {"acme": {"url": ""}}`} {
 		list.Store(broken)
 		want := reads.Load() + 2
-		awaitCondition(t, "a sync", func() bool { return reads.Load() >= want })
+		wait.Until(t, "a sync", func() bool { return reads.Load() >= want })
 		if all, err := p.client.List(t.Context(), "tenant"); len(all) != 2 {
 			t.Fatalf("after the response %s, the tenants are %v, %v", broken, all, err)
 		}
@@ -173,7 +165,7 @@ func TestTenants(t *testing.T) {
 	}
 	list.Store(fmt.Sprintf(`200 {"new": {"url": "%s/new"}}`, events))
 	awaitEvents("new")
-	awaitCondition(t, "the removal of the old tenants", func() bool {
+	wait.Until(t, "the removal of the old tenants", func() bool {
 		all, _ := p.client.List(t.Context(), "tenant")
 		return len(all) == 1
 	})
@@ -243,7 +235,7 @@ func TestDevices(t *testing.T) {
 		t.Fatal(err)
 	}
 	awaitReply := func(via, holder string) {
-		awaitCondition(t, "a reply of "+holder+" via "+via, func() bool {
+		wait.Until(t, "a reply of "+holder+" via "+via, func() bool {
 			code, body := sendCommand(via, "lamp", nil)
 			if code != 0 && code != http.StatusOK && code != http.StatusServiceUnavailable {
 				t.Fatalf("got %d %s", code, body)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // balancer routes new connections to one of several endpoints, as a load balancer or a DNS name does.
@@ -83,7 +84,7 @@ func TestAReplacedConnectionFinishesItsCalls(t *testing.T) {
 	if answer := commit(t, s, put("claims/a/2")); !answer.Results[0].Done {
 		t.Error("the write was not done")
 	}
-	eventually(t, "the connection to be replaced", func() bool { return requests.current() != old })
+	wait.Until(t, "the connection to be replaced", func() bool { return requests.current() != old })
 	select {
 	case <-old.unused:
 	case <-testContext(t).Done():

@@ -18,6 +18,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 func TestCommitEachOpSucceedsOrFailsAlone(t *testing.T) {
@@ -109,7 +110,7 @@ func TestCommitReturnsTheErrorOfItsContext(t *testing.T) {
 		_, err := s.Commit(ctx, []cluster.Op{put("claims/a/2")})
 		end <- err
 	}()
-	eventually(t, "the write", func() bool {
+	wait.Until(t, "the write", func() bool {
 		return !commit(t, direct, cluster.Op{Read: []string{"claims/a/2"}}).Results[0].Read[0].Deleted
 	})
 	cancel()
@@ -131,7 +132,7 @@ func TestCommitWithoutAnAnswerIsUnknownAndNotSentAgain(t *testing.T) {
 		_, err := s.Commit(testContext(t), []cluster.Op{{If: []cluster.Guard{{Path: "claims/a/2"}}, Path: "claims/a/2"}})
 		end <- err
 	}()
-	eventually(t, "the write", func() bool {
+	wait.Until(t, "the write", func() bool {
 		return !commit(t, direct, cluster.Op{Read: []string{"claims/a/2"}}).Results[0].Read[0].Deleted
 	})
 	p.closeConnections()
@@ -236,13 +237,13 @@ func TestAlarmIsReportedWhileActive(t *testing.T) {
 	s := open(t, e.Endpoints(), withMonitoring)
 	for _, alarm := range []pb.AlarmType{pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT} {
 		e.SetAlarm(t, pb.AlarmRequest_ACTIVATE, alarm)
-		eventually(t, "the alarm to be known", func() bool { return s.Trouble() != nil })
+		wait.Until(t, "the alarm to be known", func() bool { return s.Trouble() != nil })
 		wantErrorContains(t, s.Trouble(), alarm.String(), "runbooks.md#drmetcdalarm")
 		if _, err := s.Commit(testContext(t), []cluster.Op{put("claims/a/1")}); !errors.Is(err, ErrAlarm) || !errors.Is(err, cluster.ErrRefused) {
 			t.Errorf("%v: commit: %v; want it refused for the alarm", alarm, err)
 		}
 		e.SetAlarm(t, pb.AlarmRequest_DEACTIVATE, alarm)
-		eventually(t, "the alarm to be over", func() bool { return s.Trouble() == nil })
+		wait.Until(t, "the alarm to be over", func() bool { return s.Trouble() == nil })
 		commit(t, s, put("claims/a/1"))
 	}
 }

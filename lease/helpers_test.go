@@ -22,6 +22,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 func TestMain(m *testing.M) {
@@ -214,29 +215,18 @@ func (h throttledConn) Write(b []byte) (int, error) {
 	return h.Conn.Write(b)
 }
 
-// wait sleeps for d, for an external process that offers no event to wait for.
-func wait(t *testing.T, what string, d time.Duration) {
+// sleepFor sleeps for d, for an external process that offers no event to wait for.
+func sleepFor(t *testing.T, what string, d time.Duration) {
 	t.Helper()
 	if err := times.Sleep(t.Context(), d); err != nil {
 		t.Fatalf("waiting for %s: %v", what, err)
 	}
 }
 
-// eventually polls until holds returns true.
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for late := time.Now().Add(waitLimit); !holds(); {
-		if time.Now().After(late) {
-			t.Fatalf("waiting for %s: not within %v", what, waitLimit)
-		}
-		wait(t, what, time.Millisecond)
-	}
-}
-
 // waitSent waits until a stream has n outstanding requests for a lease, and returns when it saw them.
 func waitSent(t *testing.T, st *keepaliveStream, id cluster.LeaseID, n int) cluster.Instant {
 	t.Helper()
-	eventually(t, "requests to be sent", func() bool {
+	wait.Until(t, "requests to be sent", func() bool {
 		st.mu.Lock()
 		defer st.mu.Unlock()
 		return len(st.sent[id]) >= n
@@ -247,7 +237,7 @@ func waitSent(t *testing.T, st *keepaliveStream, id cluster.LeaseID, n int) clus
 // waitAcks waits until a round has received n acks.
 func waitAcks(t *testing.T, r *renewalRound, n int) (acks []cluster.Ack) {
 	t.Helper()
-	eventually(t, "acks", func() bool {
+	wait.Until(t, "acks", func() bool {
 		more, _ := r.drainAcks()
 		acks = append(acks, more...)
 		return len(acks) >= n

@@ -16,6 +16,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // renew does one round and returns the acks by lease.
@@ -132,7 +133,7 @@ func TestAbandonedStreamIsIgnored(t *testing.T) {
 	if acks, err := renew(t, s, waitLimit, 5<<16); err != nil || acks[5<<16].TTL != 0 {
 		t.Fatalf("the lease that has expired: %v, %v", acks, err)
 	}
-	wait(t, "a response that must not arrive", 100*time.Millisecond)
+	sleepFor(t, "a response that must not arrive", 100*time.Millisecond)
 	if received, _ := late.drainAcks(); len(received) != 0 || !errors.Is(late.lastError(), errAbandoned) {
 		t.Errorf("a response on an abandoned stream was accepted: %v, %v", received, late.lastError())
 	}
@@ -171,7 +172,7 @@ func TestOnlyTheNewestRoundResends(t *testing.T) {
 	var rounds sync.WaitGroup
 	for range 6 {
 		rounds.Go(func() { _ = s.Renew(ctx, []cluster.LeaseID{1 << 16}, func(cluster.Ack) {}) })
-		wait(t, "the next round", 50*time.Millisecond)
+		sleepFor(t, "the next round", 50*time.Millisecond)
 	}
 	rounds.Wait()
 	if n := countRenewals(t, e) - before; n == 0 || n > 15 {
@@ -206,7 +207,7 @@ func stallLease(t *testing.T, e *etcdtest.Server, s *Store, id cluster.LeaseID) 
 	grant(t, s, id, time.Second)
 	s.minTTL.Store(int64(8 * time.Second)) // The short TTL would shorten the delays of later rounds.
 	resume := e.BlockWrites(t)
-	wait(t, "the lease to be due", 1500*time.Millisecond)
+	sleepFor(t, "the lease to be due", 1500*time.Millisecond)
 	return resume
 }
 
@@ -261,7 +262,7 @@ func TestAcksFromAnEarlierTermAreDiscarded(t *testing.T) {
 	grant(t, open(t, current.Endpoints()), id, currentTTL)
 	s := open(t, []string{deposed.Endpoint, current.Endpoint})
 	members := s.currentMembers()
-	eventually(t, "a read from the current leader", func() bool {
+	wait.Until(t, "a read from the current leader", func() bool {
 		_, err := s.confirmLeader(testContext(t), members[1])
 		return err == nil
 	})
@@ -321,7 +322,7 @@ func TestDeposedLeaderIsNotTrusted(t *testing.T) {
 	}
 	for began := Boottime(); Boottime().Sub(began) < 6*time.Second; {
 		renew()
-		wait(t, "the next renewal", 100*time.Millisecond)
+		sleepFor(t, "the next renewal", 100*time.Millisecond)
 	}
 	judge := func(answer cluster.Silence) {
 		if longest := Boottime().Sub(renewed); answer.Leases[0] > longest {
@@ -339,14 +340,14 @@ func TestDeposedLeaderIsNotTrusted(t *testing.T) {
 			waiting <- answer
 		}()
 	}
-	wait(t, "the questions to be sent", 100*time.Millisecond)
+	sleepFor(t, "the questions to be sent", 100*time.Millisecond)
 	etcd.Members[old].Cont()
 	for range questions {
 		if answer := <-waiting; answer.Leases != nil {
 			judge(answer)
 		}
 	}
-	eventually(t, "the woken member answers as of the new leader", func() bool {
+	wait.Until(t, "the woken member answers as of the new leader", func() bool {
 		renew()
 		answer, err := silence()
 		if err != nil {

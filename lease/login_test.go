@@ -19,6 +19,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // A password is changed in etcd and in the settings, in either order, without a missed renewal.
@@ -238,7 +239,7 @@ func TestAnExpiredTokenIsReplaced(t *testing.T) {
 	grant(t, s, 1<<16, 60*time.Second)
 	for i := range 2 {
 		if i == 0 {
-			wait(t, "the token to expire", 2500*time.Millisecond)
+			sleepFor(t, "the token to expire", 2500*time.Millisecond)
 		} else {
 			e.Stop()
 			e.Start(t)
@@ -271,7 +272,7 @@ func TestAFullStoreRefusesAndCheckNamesIt(t *testing.T) {
 	if acks, err := renew(t, s, waitLimit, 1<<16); err != nil || acks[1<<16].TTL == 0 {
 		t.Errorf("renew: %v, %v; a full etcd still renews", acks, err)
 	}
-	eventually(t, "the alarm", func() bool { _, err = s.Check(ctx); return err != nil })
+	wait.Until(t, "the alarm", func() bool { _, err = s.Check(ctx); return err != nil })
 	wantErrorContains(t, err, "NOSPACE", "etcdctl alarm disarm")
 	if !errors.Is(err, ErrAlarm) || errors.Is(err, cluster.ErrRefused) || errors.Is(err, ErrUnfit) {
 		t.Errorf("check: %v; want an alarm", err)

@@ -21,6 +21,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 func withMonitoring(c *Config) { c.TendEvery = 50 * time.Millisecond }
@@ -37,7 +38,7 @@ func TestStoreFollowsMembershipChanges(t *testing.T) {
 	first, second := etcd.Members[0], etcd.Members[1]
 	s := open(t, []string{first.Endpoint}, withMonitoring)
 	grant(t, s, 1<<16, time.Minute)
-	eventually(t, "the other member to be found", func() bool { return usesEndpoint(s, second.Endpoint) })
+	wait.Until(t, "the other member to be found", func() bool { return usesEndpoint(s, second.Endpoint) })
 
 	client, ctx := etcdtest.Client(t, []string{second.Endpoint}), testContext(t)
 	members, err := client.MemberList(ctx)
@@ -46,7 +47,7 @@ func TestStoreFollowsMembershipChanges(t *testing.T) {
 	}
 	for _, m := range members.Members {
 		if slices.Contains(m.ClientURLs, first.Endpoint) {
-			eventually(t, "the first member to be removed", func() bool {
+			wait.Until(t, "the first member to be removed", func() bool {
 				_, err := client.MemberRemove(ctx, m.ID)
 				// removed by an attempt that got no response
 				return err == nil || errors.Is(err, rpctypes.ErrMemberNotFound)
@@ -54,7 +55,7 @@ func TestStoreFollowsMembershipChanges(t *testing.T) {
 		}
 	}
 	first.Kill()
-	eventually(t, "a write to get through after the election", func() bool {
+	wait.Until(t, "a write to get through after the election", func() bool {
 		_, err := s.Commit(testContext(t), []cluster.Op{put("claims/a/1")})
 		return err == nil
 	})
@@ -63,14 +64,14 @@ func TestStoreFollowsMembershipChanges(t *testing.T) {
 	}
 
 	third := etcd.Add(t, false)
-	eventually(t, "the new member to be found", func() bool { return usesEndpoint(s, third.Endpoint) })
+	wait.Until(t, "the new member to be found", func() bool { return usesEndpoint(s, third.Endpoint) })
 	if !usesEndpoint(s, first.Endpoint) {
 		t.Error("an endpoint that the operator has named is asked no more")
 	}
 	if err := s.Reload(Config{Endpoints: []string{third.Endpoint}}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the member that is gone to be forgotten", func() bool { return !usesEndpoint(s, first.Endpoint) })
+	wait.Until(t, "the member that is gone to be forgotten", func() bool { return !usesEndpoint(s, first.Endpoint) })
 	if !usesEndpoint(s, second.Endpoint) {
 		t.Error("a member that etcd lists is asked no more")
 	}
@@ -82,7 +83,7 @@ func TestMemberURLsReuseTheLastList(t *testing.T) {
 	t.Parallel()
 	e := etcdtest.Start(t)
 	s := open(t, e.Endpoints(), func(c *Config) { c.TendEvery = time.Hour })
-	eventually(t, "the first poll", func() bool { return s.lastList.Load() != nil })
+	wait.Until(t, "the first poll", func() bool { return s.lastList.Load() != nil })
 	e.Stop()
 	if urls, err := s.MemberURLs(testContext(t)); err != nil || len(urls) != 2 {
 		t.Errorf("the URLs are %q, %v; want a client and a peer URL from the last poll", urls, err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // holdReads blocks batched reads until release is called.
@@ -27,7 +28,7 @@ func holdReads(s *Store) (release func()) {
 // awaitJoined waits until the open batch has the given number of ranges.
 func awaitJoined(t *testing.T, s *Store, ranges int) {
 	t.Helper()
-	eventually(t, "reads to join", func() bool {
+	wait.Until(t, "reads to join", func() bool {
 		s.readBatcher.mu.Lock()
 		defer s.readBatcher.mu.Unlock()
 		return s.readBatcher.open != nil && len(s.readBatcher.open.ranges) == ranges

@@ -9,6 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/resources"
@@ -114,10 +115,6 @@ type element[T any] struct {
 	gap  *gap
 	seq  uint64 // set on delivery; 0 for an item that the owner has skipped
 }
-
-// closeFlushTimeout limits how long Close waits for the sink to accept the queued messages. The next holder cannot
-// start until then, and a runner has one second to stop.
-const closeFlushTimeout = 500 * time.Millisecond
 
 // ErrFull is returned by Push when it drops the new message because the buffer is full.
 var ErrFull = errors.New("the sink is too slow: the buffer is full (buffer.on_full)")
@@ -237,7 +234,7 @@ func (b *Buffer[T]) Close(completeUntil *time.Time) {
 		defer b.cancelSends()
 	}
 	if b.delivering {
-		timeout := closeFlushTimeout
+		timeout := timeouts.SinkFlush.Duration()
 		if b.sendErr != nil {
 			timeout = 0 // the last attempt failed, so do not keep the next holder waiting
 		}
@@ -460,7 +457,7 @@ func (b *Buffer[T]) freeRoom(count, size int) {
 }
 
 // dropRemaining drops batch and the queue, and marks the Buffer closed. It is called when the claim is lost or
-// closeFlushTimeout has expired. rejected is the number of further undelivered messages, and since is their start.
+// timeouts.SinkFlush has expired. rejected is the number of further undelivered messages, and since is their start.
 func (b *Buffer[T]) dropRemaining(batch []element[T], rejected int, since time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

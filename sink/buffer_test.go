@@ -15,7 +15,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // gatedStdout is a standard output that blocks until it is opened. It is also the Owner of the Buffer that feeds it.
@@ -193,7 +195,7 @@ func TestLargeBatchesStayWhole(t *testing.T) {
 // The owner is notified after each batch. When a run ends, only the remaining messages count as dropped, and only they
 // need a replay.
 func TestOwnerIsNotifiedOfEachBatch(t *testing.T) {
-	t.Parallel()
+	t.Cleanup(timeouts.Unstretch(timeouts.SinkFlush))
 	v := newGatedStdout(t, `{"type": "stdout", "batch": {"max": 1}}`, BufferSpec{MaxMessages: 10, MaxBytes: 100})
 	for i := range 4 {
 		if err := v.buffer.Push(t.Context(), "x"); err != nil {
@@ -205,9 +207,7 @@ func TestOwnerIsNotifiedOfEachBatch(t *testing.T) {
 	}
 	v.open <- struct{}{}
 	v.open <- struct{}{}
-	for begun := time.Now(); v.sent.Load() < 2 && time.Since(begun) < testTimeout; { // wait for the call of Sent
-		runtime.Gosched()
-	}
+	wait.Until(t, "Sent is called for two messages", func() bool { return v.sent.Load() >= 2 })
 	v.buffer.Close(nil)
 	close(v.open)
 	if n := v.dropped[resources.DropStopped]; v.sent.Load() != 2 || n != 2 {
@@ -302,8 +302,8 @@ func TestQueueIsFlushedAtTheEnd(t *testing.T) {
 // If the sink does not accept the queue within the flush timeout, the next run's gap starts at the oldest dropped
 // message. A sink whose last attempt failed gets no time to flush.
 func TestUnflushedMessagesAreReportedAsAGap(t *testing.T) {
-	for to, testTimeout := range map[string]time.Duration{
-		`{"type": "stdout"}`: closeFlushTimeout, // the sink blocks
+	for to, want := range map[string]time.Duration{
+		`{"type": "stdout"}`: 500 * time.Millisecond, // the sink blocks
 		`{"type": "event", "topic": "t", "retry": {"initial": "5m", "max": "5m", "jitter": "none"}}`: 0,
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -318,7 +318,7 @@ func TestUnflushedMessagesAreReportedAsAGap(t *testing.T) {
 			}
 			receivedAt := time.Now()
 			v.buffer.Close(&receivedAt)
-			if took := time.Since(receivedAt); took != testTimeout || v.dropped[resources.DropStopped] != 3 || !v.last.Complete.Equal(oldest) {
+			if took := time.Since(receivedAt); took != want || v.dropped[resources.DropStopped] != 3 || !v.last.Complete.Equal(oldest) {
 				t.Errorf("%s: closed after %s, %v dropped; complete until %s, want %s", to, took, v.dropped, v.last.Complete, oldest)
 			}
 		})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/test/clocked"
 	"github.com/drm-cluster/drm/test/redistest"
@@ -174,8 +175,8 @@ func TestBlockedSharedWriteIsReported(t *testing.T) {
 		b.expectStatus(t, resources.StateSinkBlocked, 0)
 		began := time.Now()
 		b.buffer.Close(&began)
-		if took := time.Since(began); took != closeFlushTimeout || b.dropped[resources.DropStopped] != 1 || b.last.Complete.Unix() != 1 {
-			t.Errorf("Close took %s, dropped %v, and is complete until %s; want %s, and a gap for one message", took, b.dropped, b.last.Complete, closeFlushTimeout)
+		if took := time.Since(began); took != timeouts.SinkFlush.Duration() || b.dropped[resources.DropStopped] != 1 || b.last.Complete.Unix() != 1 {
+			t.Errorf("Close took %s, dropped %v, and is complete until %s; want %s, and a gap for one message", took, b.dropped, b.last.Complete, timeouts.SinkFlush.Duration())
 		}
 		if queued := len(b.buffer.Sink.set.stdout.group.queue); queued > 0 {
 			t.Errorf("the group keeps %d messages of a feed that has stopped, want none", queued)

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
 	"github.com/drm-cluster/drm/resources/post"
@@ -30,6 +31,7 @@ var testTimeout = long.Timeout()
 // TestMain runs the tests and then expects the goroutines of this package to have ended.
 func TestMain(m *testing.M) {
 	long.SetParallelism(8)
+	timeouts.Stretch(timeouts.OfFeeds...)
 	os.Exit(leaktest.Run(m, "sink"))
 }
 

@@ -17,10 +17,10 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/control/history"
 	"github.com/drm-cluster/drm/internal/feed/rates"
-	"github.com/drm-cluster/drm/internal/node/server"
 	"github.com/drm-cluster/drm/kinds"
 )
 
@@ -115,7 +115,7 @@ func (c *nodeClient) queryNodes(ctx context.Context, s *cluster.Snapshot, d *des
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, server.CallTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeouts.NodeCall.Duration())
 	defer cancel()
 	nodes := slices.DeleteFunc(control.LiveNodes(s), func(n cluster.Node) bool { return n.Address == "" })
 	if len(nodes) == 0 {

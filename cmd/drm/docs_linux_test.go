@@ -18,6 +18,7 @@ import (
 	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // The transcripts in docs/operations.md and testdata/operations.txt match the real output. go test -tags e2e ./cmd/drm
@@ -92,7 +93,7 @@ func (f *transcript) check(t *testing.T) {
 // awaitBalanced waits until each node holds its share.
 func (s *testCluster) awaitBalanced() {
 	s.t.Helper()
-	eventually(s.t, "each has its part", func() bool {
+	wait.Until(s.t, "each has its part", func() bool {
 		held, err := s.CountClaims(s.ctx)
 		return err == nil && min(held["a"], held["b"], held["c"]) == 2 && max(held["a"], held["b"], held["c"]) == 3
 	})
@@ -151,7 +152,7 @@ func (s *testCluster) play(transcript string) string {
 		}
 		var code int
 		var stdout, stderr string
-		eventually(s.t, "each holder answers drm get in time", func() bool { // on a busy machine, a second may not be enough
+		wait.Until(s.t, "each holder answers drm get in time", func() bool { // on a busy machine, a second may not be enough
 			code, stdout, stderr = callDRM(s.env, splitWords(command)...)
 			return !strings.Contains(stderr, "LAST-MESSAGE is unknown")
 		})

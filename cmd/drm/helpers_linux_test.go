@@ -23,6 +23,7 @@ import (
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
 	"github.com/drm-cluster/drm/test/recorder"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // testCluster is a cluster of real nodes on a real etcd, with a server that records every connection.
@@ -171,7 +172,7 @@ func (s *testCluster) awaitDelivered() {
 // awaitWebhookState waits until the names of the webhook's stored state and its status record satisfy the predicate.
 func (s *testCluster) awaitWebhookState(what string, so func(names, noted string) bool) {
 	s.t.Helper()
-	eventually(s.t, what, func() bool {
+	wait.Until(s.t, what, func() bool {
 		state, err := s.etcd.Get(s.ctx, "/drm/state/webhook/shop/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
 		if err != nil {
 			s.t.Fatal(err)

@@ -246,17 +246,3 @@ func (r *testProcess) awaitExitCode(t *testing.T) int {
 	}
 	return 0
 }
-
-// eventually polls a condition until it is true, and fails the test on a timeout.
-func eventually(t *testing.T, what string, so func() bool) {
-	t.Helper()
-	look := time.NewTicker(10 * time.Millisecond)
-	defer look.Stop()
-	for timeout := time.After(testTimeout); !so(); {
-		select {
-		case <-look.C:
-		case <-timeout:
-			t.Fatalf("not within %v: %s", testTimeout, what)
-		}
-	}
-}

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/drm-cluster/drm/internal/node/server"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/test/long"
 )
 
@@ -21,7 +21,7 @@ func TestMain(m *testing.M) {
 	case os.Getenv(beDRM) == "":
 		// With the race detector, three tests keep two cores busy. More would only delay each other past drm's timeouts.
 		long.SetParallelism(long.ForRace(3, 8))
-		server.CallTimeout = long.Timeout() // on a busy machine, drm doctor would report a healthy node as silent
+		timeouts.Stretch(timeouts.NodeCall) // on a busy machine, drm doctor would report a healthy node as silent
 		os.Exit(m.Run())
 	case os.Getenv(fakeWorkerEnv) != "" && os.Args[1] == "worker":
 		runFakeWorker()

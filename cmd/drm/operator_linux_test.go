@@ -20,6 +20,7 @@ import (
 	"github.com/drm-cluster/drm/resources/trim"
 	"github.com/drm-cluster/drm/test/fleet"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // When drm drain returns, all connections come from other nodes, and the drained node is still running.
@@ -134,7 +135,7 @@ func TestTop(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range s.Nodes() { // a failing resource moves to another node, so the holders may differ
-		eventually(t, "node "+n.ID+" knows of errors", func() bool {
+		wait.Until(t, "node "+n.ID+" knows of errors", func() bool {
 			var reported rates.Report
 			return n.Get(s.ctx, "/v1/rates?resource=websocket/sick", &reported) == nil && reported.Total.Errors > 0 && reported.Node != ""
 		})
@@ -142,7 +143,7 @@ func TestTop(t *testing.T) {
 	// Each move resets the counts, so a single sample may be zero.
 	rows := regexp.MustCompile(`(?m)^websocket/sick +0 +0 +(0\.\d+|[1-9][0-9.]*) +0 +[ab] +-$`)
 	last := ""
-	eventually(t, "top shows its errors", func() bool {
+	wait.Until(t, "top shows its errors", func() bool {
 		code, stdout, _ := callDRM(s.env, "top")
 		if stdout != last {
 			t.Logf("top shows:\n%s", stdout)
@@ -154,7 +155,7 @@ func TestTop(t *testing.T) {
 		"websocket/sick ", "holds it", `"url": "ws://127.0.0.1:1/?token=xxxxx"`, "MESSAGES/S",
 		"/drm/resources/websocket/sick ", "/drm/claims/websocket/sick ",
 	}
-	eventually(t, fmt.Sprintf("describe has all of %q", parts), func() bool {
+	wait.Until(t, fmt.Sprintf("describe has all of %q", parts), func() bool {
 		code, stdout, _ := callDRM(s.env, "describe", "websocket/sick")
 		if strings.Contains(stdout, "sesame") {
 			t.Fatalf("the secret is shown:\n%s", stdout)

@@ -19,6 +19,7 @@ import (
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 const (
@@ -130,7 +131,7 @@ func TestBothStoppedPastTheDeadline(t *testing.T) {
 	signalledAt := time.Now()
 	worker := pids[len(pids)-1]
 	sendSignal(t, syscall.SIGSTOP, r.Process.Pid, worker)
-	eventually(t, "the deadline passes", func() bool { return time.Since(signalledAt) > 1500*time.Millisecond })
+	wait.Until(t, "the deadline passes", func() bool { return time.Since(signalledAt) > 1500*time.Millisecond })
 	sendSignal(t, syscall.SIGCONT, worker, r.Process.Pid)
 	awaitExit(t, worker)
 	awaitDeletions(t, deletions)

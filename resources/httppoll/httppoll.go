@@ -38,6 +38,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
@@ -159,15 +160,12 @@ func (p *poller) close() {
 	}
 	p.feed.CloseBuffer(completeUntil)
 	p.unsaved = p.unsaved || p.saveAtEnd
-	ctx, cancel := resources.WithTimeout(p.claim.Held, finalWriteTimeout, nil)
+	ctx, cancel := resources.WithTimeout(p.claim.Held, timeouts.FinalWrite.Duration(), nil)
 	defer cancel()
 	if err := p.writeSettled(ctx, nil); err != nil && p.claim.Held.Err() == nil {
 		p.feed.Log(slog.LevelWarn, "progress not written: the last messages will be delivered again", "err", err)
 	}
 }
-
-// finalWriteTimeout limits the last write of a run. It is within the time that a runner has to stop.
-const finalWriteTimeout = 500 * time.Millisecond
 
 // poll performs one poll. It is the callback for pull.Loop.Run.
 func (p *poller) poll(began time.Time) (pull.Outcome, error) {

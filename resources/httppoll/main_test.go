@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
@@ -25,6 +26,7 @@ import (
 
 func TestMain(m *testing.M) {
 	long.SetParallelism(8)
+	timeouts.Stretch(timeouts.OfFeeds...)
 	os.Exit(m.Run())
 }
 

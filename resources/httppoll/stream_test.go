@@ -18,6 +18,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 	"github.com/drm-cluster/drm/test/statetest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // sendEvents answers with a stream that ends after the text.
@@ -58,14 +59,11 @@ func (r *rig) startRun(c cluster.Claim) (stop func()) {
 
 func (r *rig) awaitMatch(pattern string, read func() string) {
 	r.t.Helper()
-	again, late := time.Tick(2*time.Millisecond), time.After(testTimeout)
-	for got := read(); !regexp.MustCompile("^" + pattern + "$").MatchString(got); got = read() {
-		select {
-		case <-again:
-		case <-late:
-			r.t.Fatalf("got %s, want %s", got, pattern)
-		}
-	}
+	want := regexp.MustCompile("^" + pattern + "$")
+	wait.UntilState(r.t, "want "+pattern, func() (bool, string) {
+		got := read()
+		return want.MatchString(got), got
+	})
 }
 
 func (r *rig) awaitState(id, state string) {

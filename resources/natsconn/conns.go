@@ -33,6 +33,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/internal/base/pool"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
@@ -50,8 +51,7 @@ type Options struct {
 
 // Conns is the pool of a node's NATS connections. It is safe for concurrent use.
 type Conns struct {
-	o                Options
-	handshakeTimeout time.Duration // connectTimeout, except in tests
+	o Options
 
 	links pool.Pool[Target, *link]
 }
@@ -64,7 +64,7 @@ func New(o Options) *Conns {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Conns{o: o, handshakeTimeout: connectTimeout}
+	return &Conns{o: o}
 }
 
 // Open returns a reference to the shared connection for t, which must have passed Check. It connects in the background;
@@ -72,7 +72,7 @@ func New(o Options) *Conns {
 func (c *Conns) Open(t Target) *Conn {
 	return &Conn{conns: c, share: c.links.Open(t, func() *link {
 		ctx, cancel := context.WithCancel(context.Background())
-		l := &link{Options: c.o, target: t, handshakeTimeout: c.handshakeTimeout, cancel: cancel, done: make(chan struct{})}
+		l := &link{Options: c.o, target: t, cancel: cancel, done: make(chan struct{})}
 		l.current = linkState{err: errPending, superseded: make(chan struct{})}
 		go l.run(ctx)
 		return l
@@ -152,7 +152,6 @@ func (c *Conn) Close() {
 }
 
 const (
-	connectTimeout     = 5 * time.Second       // per server, once for dialing and once for the handshake
 	writeTimeout       = 10 * time.Second      // for a write that the server does not read
 	publishGracePeriod = 50 * time.Millisecond // how long publishing may continue after its context has ended
 	// The connection is closed after maxPingsOut unanswered pings, sent pingInterval apart.
@@ -173,12 +172,11 @@ var errPending = errors.New("no response yet")
 // link maintains the connection to one target.
 type link struct {
 	Options
-	target           Target
-	handshakeTimeout time.Duration
-	refusals         refusalListeners
-	secrets          secrets.Set // those that were sent
-	cancel           context.CancelFunc
-	done             chan struct{} // closed when run has returned
+	target   Target
+	refusals refusalListeners
+	secrets  secrets.Set // those that were sent
+	cancel   context.CancelFunc
+	done     chan struct{} // closed when run has returned
 
 	mu      sync.Mutex
 	current linkState
@@ -262,7 +260,7 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 	}
 	o.Name = l.Name
 	o.AllowReconnect, o.IgnoreDiscoveredServers = false, true
-	o.Timeout, o.FlusherTimeout = l.handshakeTimeout, writeTimeout
+	o.Timeout, o.FlusherTimeout = timeouts.NATSConnect.Duration(), writeTimeout
 	o.PingInterval, o.MaxPingsOut = pingInterval, maxPingsOut
 	o.ClosedCB = lost
 	o.AsyncErrorCB = l.handleError
@@ -316,7 +314,8 @@ type dialer struct {
 
 // Dial implements nats.CustomDialer. Until release is called, the returned socket is closed when d.ctx ends.
 func (d *dialer) Dial(network, address string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeoutCause(d.ctx, connectTimeout, fmt.Errorf("no connection to %s within %s", address, connectTimeout))
+	timeout := timeouts.NATSConnect.Duration()
+	ctx, cancel := context.WithTimeoutCause(d.ctx, timeout, fmt.Errorf("no connection to %s within %s", address, timeout))
 	defer cancel()
 	conn, err := d.plain.DialContext(ctx, network, address)
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/drm-cluster/drm/internal/base/pool"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/natstest"
@@ -167,14 +168,13 @@ func TestWrongCredentials(t *testing.T) {
 
 // Close does not wait for an unresponsive server.
 func TestCloseLeavesASilentServer(t *testing.T) {
-	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
+	t.Cleanup(timeouts.Stretch(timeouts.NATSConnect))
 	conns := newLocalConns()
-	conns.handshakeTimeout = time.Hour
 	c := conns.Open(mustTarget(t, "nats://"+l.Addr().String(), ""))
 	silent, err := l.Accept()
 	if err != nil {

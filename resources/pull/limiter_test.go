@@ -3,9 +3,11 @@ package pull
 import (
 	"context"
 	"errors"
-	"runtime"
+	"fmt"
 	"sync"
 	"testing"
+
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // A group admits only its capacity, waiters are served in arrival order, and a canceled waiter blocks no other.
@@ -27,7 +29,7 @@ func TestHostLimitIsFIFO(t *testing.T) {
 			t.Errorf("%v", err)
 		}
 	})
-	awaitQueueLen(h, "g", 1)
+	awaitQueueLen(t, h, "g", 1)
 	entered := make(chan int, 2)
 	for i := range 2 {
 		waiting.Go(func() {
@@ -39,7 +41,7 @@ func TestHostLimitIsFIFO(t *testing.T) {
 			entered <- i
 			leave()
 		})
-		awaitQueueLen(h, "g", 2+i)
+		awaitQueueLen(t, h, "g", 2+i)
 	}
 	select {
 	case <-entered:
@@ -60,14 +62,11 @@ func TestHostLimitIsFIFO(t *testing.T) {
 }
 
 // awaitQueueLen blocks until n callers are waiting in group.
-func awaitQueueLen(h *hostLimiter, group string, n int) {
-	for {
+func awaitQueueLen(t *testing.T, h *hostLimiter, group string, n int) {
+	t.Helper()
+	wait.Until(t, fmt.Sprint(n, " requests are queued"), func() bool {
 		h.mu.Lock()
-		have := h.groups[group].queue.Len()
-		h.mu.Unlock()
-		if have == n {
-			return
-		}
-		runtime.Gosched()
-	}
+		defer h.mu.Unlock()
+		return h.groups[group].queue.Len() == n
+	})
 }

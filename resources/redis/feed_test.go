@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/redistest"
@@ -234,15 +235,12 @@ func (h *testRun) stopAndGetComplete() time.Time {
 // is the first undelivered message. If it is disconnected, that is the loss of the connection. If it never connected,
 // it is the zero time.
 func TestStopReportsMissingMessages(t *testing.T) {
-	t.Parallel()
 	s := redistest.Start(t)
 	n := newNode(t, nil)
-	n.runner.drainTimeout = testTimeout // otherwise late messages on a busy machine count as missing
 	spec := `{"url": "` + s.URL() + `", "channels": ["c"], "reconnect": {"initial": "1m", "max": "1m"}, "sink": {"type": "stdout", "batch": {"linger": "1m"}}}`
 	lingers := n.hold("lingers", spec).awaitConnected()
 	cut := n.hold("cut", spec).awaitConnected()
 	v := blockStdout(n)
-	n.runner.drainTimeout = testTimeout
 	hangs := n.hold("hangs", `{"url": "`+s.URL()+`", "channels": ["c"]}`).awaitConnected()
 	begun := time.Now()
 	s.Do("PUBLISH", "c", "1")
@@ -252,6 +250,7 @@ func TestStopReportsMissingMessages(t *testing.T) {
 		t.Errorf("complete until %s, though nothing was missed by %s", until, received)
 	}
 	lingers.expectData("1")
+	t.Cleanup(timeouts.Unstretch(timeouts.SinkFlush))
 	if until := hangs.stopAndGetComplete(); until.Before(begun) || until.After(received) {
 		t.Errorf("complete until %s, though the messages between %s and %s are lost", until, begun, received)
 	}
@@ -276,7 +275,6 @@ func TestStopDeliversInFlightMessages(t *testing.T) {
 		"PING": pong, "SUBSCRIBE": confirmed, "PING 2": "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$4\r\nlast\r\n" + pong,
 	})
 	n := newNode(t, nil)
-	n.runner.drainTimeout = testTimeout
 	h := n.hold("x", `{"url": "redis://`+addr+`", "channels": ["c"]}`).awaitConnected()
 	ended := time.Now()
 	if until := h.stopAndGetComplete(); until.Before(ended) {

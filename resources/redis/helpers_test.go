@@ -16,6 +16,7 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
@@ -36,6 +37,7 @@ var testTimeout = long.Timeout()
 // TestMain runs the tests and then expects every goroutine of this package to end.
 func TestMain(m *testing.M) {
 	long.SetParallelism(8)
+	timeouts.Stretch(timeouts.OfFeeds...)
 	os.Exit(leaktest.Run(m, "resources/redis"))
 }
 
@@ -79,7 +81,6 @@ func (n *node) newRunner(book *state.Book, stdout writerFunc) *Runner {
 		}
 	})
 	r := New(Options{Sinks: sinks, Book: book, Dialer: dialer, Meter: n.count.meter()})
-	r.finalWriteTimeout = testTimeout / 2 // a busy machine can take over 500 ms to store a cursor or requeue elements
 	return r
 }
 

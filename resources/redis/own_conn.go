@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/redisconn"
@@ -109,9 +110,9 @@ func (f *feed) reportConnected(c *ownConn, more ...any) {
 }
 
 // shutdownContext returns the context for writes that record progress. It outlives the run's context by
-// finalWriteTimeout, so that the next holder need not repeat what the sink has accepted.
+// timeouts.FinalWrite, so that the next holder need not repeat what the sink has accepted.
 func (f *feed) shutdownContext() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(f.claim.Held)
-	unbind := context.AfterFunc(f.ctx, func() { time.AfterFunc(f.finalWriteTimeout, cancel) })
+	unbind := context.AfterFunc(f.ctx, func() { time.AfterFunc(timeouts.FinalWrite.Duration(), cancel) })
 	return ctx, func() { unbind(); cancel() }
 }

@@ -67,11 +67,6 @@ type Runner struct {
 	dialer *redisconn.Dialer
 
 	hubs pool.Pool[hubKey, *hub]
-	// drainTimeout is how long an ending run waits for messages that the server has already sent.
-	drainTimeout time.Duration
-	// finalWriteTimeout limits the last write of a run. It is well above the usual few milliseconds of etcd and Redis,
-	// and within the stop budget.
-	finalWriteTimeout time.Duration
 }
 
 // New returns a Runner.
@@ -87,7 +82,7 @@ func New(o Options) *Runner {
 	}
 	return &Runner{
 		kind:   pipeline.Kind{Sinks: o.Sinks, Book: o.Book, Budgets: o.Budgets, Meter: o.Meter, Log: o.Log, Notices: o.Notices},
-		dialer: o.Dialer, drainTimeout: 200 * time.Millisecond, finalWriteTimeout: 500 * time.Millisecond,
+		dialer: o.Dialer,
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/pool"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
@@ -84,7 +85,7 @@ func (f *feed) runSubscriptions() error {
 // message.
 func (f *feed) unsubscribeAll() {
 	now := time.Now()
-	deadline := now.Add(f.drainTimeout)
+	deadline := now.Add(timeouts.SubscriptionDrain.Duration())
 	if f.claim.Held.Err() != nil {
 		deadline = now // the claim is lost, so further messages could not be delivered
 	}

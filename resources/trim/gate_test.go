@@ -18,6 +18,7 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // newGate returns a Gate on a log that has reached a revision, and a counter of its listings.
@@ -63,14 +64,8 @@ func (r *rig) awaitRevision(g *Gate, rev int64) {
 // awaitFull waits until the Gate reports a topic as full, or as not full.
 func (r *rig) awaitFull(g *Gate, topic string, full bool) {
 	r.t.Helper()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for (g.Full(r.ctx, topic) != nil) != full {
-		select {
-		case <-tick.C:
-		case <-r.ctx.Done():
-			r.t.Fatalf("topic %s has the wrong state: full: %v", topic, full)
-		}
+	if !wait.Poll(r.ctx, func() bool { return (g.Full(r.ctx, topic) != nil) == full }) {
+		r.t.Fatalf("topic %s has the wrong state: full: %v", topic, full)
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
@@ -34,6 +35,7 @@ import (
 // TestMain runs the tests and then expects every goroutine of this package and of post to end.
 func TestMain(m *testing.M) {
 	long.SetParallelism(8)
+	timeouts.Stretch(timeouts.OfFeeds...)
 	os.Exit(leaktest.Run(m, "resources/webhook", "resources/post"))
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/drm-cluster/drm/state"
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/natstest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // streamFixture is a nodeFixture whose webhook delivers a JetStream stream.
@@ -105,32 +106,23 @@ func (s *streamFixture) run(to, more string) (end, lose func()) {
 }
 
 // awaitLedger waits until the ledger satisfies ok and the consumer has unacked pending acknowledgements.
-func (s *streamFixture) awaitLedger(what string, unacked int, ok func(ledger) bool) ledger {
+func (s *streamFixture) awaitLedger(what string, unacked int, ok func(ledger) bool) (l ledger) {
 	s.t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
+	wait.UntilState(s.t, what, func() (bool, string) {
 		records, err := state.Load(s.ctx, s.store, s.key)
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		l, err := parseLedger(records)
-		if err != nil {
+		if l, err = parseLedger(records); err != nil {
 			s.t.Fatal(err)
 		}
 		n := -1
 		if c, err := s.js.Consumer(s.ctx, "ORDERS", "drm-webhook-w"); err == nil {
 			n = c.CachedInfo().NumAckPending
 		}
-		if l.cursor != nil && ok(l) && n == unacked {
-			return l
-		}
-		select {
-		case <-tick.C: // the server has no notification for acks
-		case <-s.ctx.Done():
-			s.t.Fatalf("%s: %d acks are missing; the ledger is %+v", what, n, l)
-		}
-	}
+		return l.cursor != nil && ok(l) && n == unacked, fmt.Sprintf("%d acks are missing; the ledger is %+v", n, l)
+	})
+	return l
 }
 
 // New events of a stream are delivered once each, and acknowledged when the outcome is stored.

@@ -11,6 +11,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -36,7 +37,7 @@ type fencedConn struct {
 
 	// released is nil if the spec has no acknowledgements. Otherwise the connection stays open for a grace period after
 	// a planned stop, so that messages that the sink still accepts are acknowledged. The grace period ends with the
-	// claim, after ackGrace, or when release sends to this channel.
+	// claim, after timeouts.SinkFlush, or when release sends to this channel.
 	released chan struct{}
 
 	unbind     func() bool
@@ -138,7 +139,7 @@ func (c *fencedConn) awaitRelease() bool {
 	case <-c.released:
 		return true
 	case <-c.held.Done():
-	case <-time.After(ackGrace + lastReadTimeout):
+	case <-time.After(timeouts.SinkFlush.Duration() + lastReadTimeout):
 	}
 	return false
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/sink"
@@ -329,6 +330,7 @@ func TestMain(m *testing.M) {
 		return
 	}
 	long.SetParallelism(8)
+	timeouts.Stretch(timeouts.OfFeeds...)
 	os.Exit(leaktest.Run(m, "resources", "resources/websocket"))
 }
 

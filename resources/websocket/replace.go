@@ -1,6 +1,10 @@
 package websocket
 
-import "time"
+import (
+	"time"
+
+	"github.com/drm-cluster/drm/internal/base/timeouts"
+)
 
 // Some servers ask a client to connect to another URL, and continue the session there only while the old connection is
 // open. So the old connection stays open until the server has greeted the new one, and its remaining messages are
@@ -51,7 +55,7 @@ func (sock *socket) finishReplacement(s *session) error {
 // drainAndClose delivers the messages that still arrive on a replaced connection, acknowledges them, and closes it.
 func (s *session) drainAndClose() {
 	defer s.close()
-	defer s.acks.AwaitEmpty(s.ctx, ackGrace)
+	defer s.acks.AwaitEmpty(s.ctx, timeouts.SinkFlush.Duration())
 	s.transport.limitReading(greetingTimeout)
 	s.transport.getDeadline = func() time.Time { return time.Now().Add(oldConnQuietTimeout) }
 	for {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"time"
 
 	"github.com/gorilla/websocket"
 
@@ -76,10 +75,6 @@ func (s *spec) isHeartbeat(reply template) bool {
 	return heartbeatWord.MatchString(text) ||
 		!reply.Uses("data") && !ackWord.MatchString(text) && (text == ping || !reply.Uses("resume"))
 }
-
-// ackGrace is how long a connection that drm is closing stays open for pending acknowledgements. It equals the time
-// that sink.Buffer.Close allows the sink.
-const ackGrace = 500 * time.Millisecond
 
 // newAcks returns the queue for the spec's acknowledgements, or nil if no rule waits for the sink. pace may be nil.
 func (s *spec) newAcks(pace *sendLimiter) *pipeline.Acks {

@@ -23,8 +23,6 @@ import (
 const (
 	resumeRecordName = "resume" // name of the record in the state store
 	maxResumeSize    = 16 << 10 // bytes of captured values
-	// finalWriteTimeout limits the last write of a run. It is well within the time that a runner has to stop.
-	finalWriteTimeout = 400 * time.Millisecond
 )
 
 // resumeState holds the values from resume.capture, with which the next connection continues the session. This run

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
@@ -105,15 +106,15 @@ func (rs *resumeState) store(c snapshot) error {
 	return rs.page.Write(rs.ctx, state.Change{Name: resumeRecordName, Value: raw})
 }
 
-// close stores any unwritten snapshot and waits for all writes, for at most finalWriteTimeout. connected indicates that
-// the connection was up until now.
+// close stores any unwritten snapshot and waits for all writes, for at most timeouts.FinalResumeWrite. connected
+// indicates that the connection was up until now.
 func (rs *resumeState) close(connected bool) {
 	if rs == nil {
 		return
 	}
 	defer rs.page.Close()
 	defer rs.cancel()
-	defer time.AfterFunc(finalWriteTimeout, rs.cancel).Stop()
+	defer time.AfterFunc(timeouts.FinalResumeWrite.Duration(), rs.cancel).Stop()
 	rs.mu.Lock()
 	rs.closed = true
 	if rs.timer != nil && rs.timer.Stop() {

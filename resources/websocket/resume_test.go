@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,27 +16,14 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/statetest"
+	"github.com/drm-cluster/drm/test/wait"
 )
-
-// eventually polls until the condition is true.
-func eventually(t *testing.T, what string, so func() bool) {
-	t.Helper()
-	deadline := time.After(testTimeout)
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for !so() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("there never was %s", what)
-		}
-	}
-}
 
 // stateFixture is an etcd with a state book and the claim of one resource.
 type stateFixture struct {
@@ -165,7 +153,7 @@ const resumeFields = `, "reconnect": {"initial": "100ms"}, "subscribe": [{"op": 
 // Another node resumes the session after the last message that the sink accepted. The old holder's buffered messages
 // are resent, nothing is missed, and no gap is reported.
 func TestAnotherNodeResumes(t *testing.T) {
-	t.Parallel()
+	t.Cleanup(timeouts.Unstretch(timeouts.SinkFlush))
 	s := newStateFixture(t)
 	g := &gateway{t: t, asked: make(chan map[string]any, 10), more: make(chan int, 10)}
 	url := serveWebsocket(t, g.serve)
@@ -188,7 +176,7 @@ func TestAnotherNodeResumes(t *testing.T) {
 	}
 	receive(t, lines, "nothing received")
 	g.more <- 2
-	eventually(t, "six messages", func() bool { return first.count.messages() == 6 })
+	wait.Until(t, "six messages", func() bool { return first.count.messages() == 6 })
 	first.stop(cluster.ErrMoving)
 	_ = first.awaitExit()
 	close(stuck)
@@ -225,7 +213,7 @@ func TestSessionsThatEnd(t *testing.T) {
 	})
 	first := launch(t, setup{url: url, fields: resumeFields, book: s.book, claim: s.claim("n1", cluster.ChangeNew, time.Time{})})
 	first.nextEvent()
-	eventually(t, "something kept", func() bool { return s.storedRecord() != "" })
+	wait.Until(t, "something kept", func() bool { return s.storedRecord() != "" })
 	first.stop(cluster.ErrTrustEnded) // as in a crash, nothing more is written
 	_ = first.awaitExit()
 	receive(t, asked, "nothing asked")
@@ -250,7 +238,7 @@ func TestSessionsThatEnd(t *testing.T) {
 
 	stale := resumeFields[:len(resumeFields)-1] + `, "max_age": "1s"}`
 	ended := time.Now()
-	eventually(t, "more than a second", func() bool { return time.Since(ended) > 1100*time.Millisecond })
+	wait.Until(t, "more than a second", func() bool { return time.Since(ended) > 1100*time.Millisecond })
 	launch(t, setup{url: url, fields: stale, book: s.book, claim: s.claim("n3", cluster.ChangeHandOff, ended)})
 	if got := receive(t, asked, "nothing asked"); got != "identify" {
 		t.Errorf("asked to %s after max_age", got)
@@ -545,7 +533,6 @@ func TestCursorAfterRefusals(t *testing.T) {
 		inURL     = `&c=${resume.c ?? ''}`
 		invalid   = `, "invalid_when": "status == 410 && data.error == 'old' && headers['x-why'] == 'age'"`
 	)
-	s := newStateFixture(t)
 	for name, test := range map[string]struct {
 		query, resume string
 		statuses      []int // 0 drops the connection
@@ -559,6 +546,7 @@ func TestCursorAfterRefusals(t *testing.T) {
 		"invalid in url": {inURL, invalid, []int{410}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
+			s := newStateFixture(t) // the record of another case would cause a gap before the first message
 			var dials atomic.Int32
 			cursors := make(chan string, 10)
 			url := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -585,9 +573,14 @@ func TestCursorAfterRefusals(t *testing.T) {
 			if got := receive(t, cursors, "not connected again"); got != test.want {
 				t.Errorf("connected with cursor %q, want %q", got, test.want)
 			}
-			h.nextEvent()
-			if e := h.nextEvent(); (e["type"] == "drm.websocket.gap") != (test.want == "") {
-				t.Errorf("the next event is %v", e)
+			want := []string{"drm.websocket.message", "drm.websocket.message"}
+			if test.want == "" {
+				want = slices.Insert(want, 1, "drm.websocket.gap")
+			}
+			for i, eventType := range want {
+				if e := h.nextEvent(); e["type"] != eventType {
+					t.Fatalf("event %d is %v, want the types %v", i, e, want)
+				}
 			}
 		})
 	}

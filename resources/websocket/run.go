@@ -11,6 +11,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -170,7 +171,7 @@ func (sock *socket) shutdown() {
 	if sock.gap != nil {
 		completeUntil = sock.gap.From
 	}
-	deadline := time.Now().Add(ackGrace)
+	deadline := time.Now().Add(timeouts.SinkFlush.Duration())
 	sock.feed.CloseBuffer(&completeUntil)
 	sock.acks.Drain(sock.held, time.Until(deadline))
 	sock.resume.close(sock.wasConnected)

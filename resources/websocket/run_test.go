@@ -18,9 +18,11 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
 	"github.com/drm-cluster/drm/test/clocked"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 func cancelledContext(t *testing.T) (context.Context, context.CancelFunc) {
@@ -210,25 +212,25 @@ func (h *testRun) completeUntil() time.Time {
 // A run that stops cleanly flushes its lingering batch and reports up to when it is complete. If the sink is blocked,
 // that is the oldest undelivered message.
 func TestMoveReportsEveryLoss(t *testing.T) {
-	t.Parallel()
 	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
 		writeTexts(conn, `{"n":1}`, `{"n":2}`)
 		_ = readUntilClosed(conn)
 	})
 	begun := time.Now()
 	h := start(t, url, `, "sink": {"type": "stdout", "batch": {"linger": "30s"}}`)
-	eventually(t, "two messages", func() bool { return h.count.messages() == 2 })
+	wait.Until(t, "two messages", func() bool { return h.count.messages() == 2 })
 	h.stop(cluster.ErrMoving)
 	if until := h.completeUntil(); until.Before(begun) || len(h.lines) != 2 {
 		t.Errorf("%d of 2 messages came, and it is complete until %s; it began at %s", len(h.lines), until, begun)
 	}
 
+	t.Cleanup(timeouts.Unstretch(timeouts.SinkFlush))
 	begun = time.Now()
 	var full *testRun
 	stdout, open := blockedStdout(&full)
 	defer open()
 	full = startWith(t, url, "", stdout, nil)
-	eventually(t, "two messages", func() bool { return full.count.messages() == 2 })
+	wait.Until(t, "two messages", func() bool { return full.count.messages() == 2 })
 	received := time.Now()
 	full.stop(cluster.ErrMoving)
 	if until := full.completeUntil(); until.Before(begun) || until.After(received) {

@@ -15,6 +15,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -351,7 +352,7 @@ func TestAckDuringPlannedStop(t *testing.T) {
 }
 
 func TestNoAckForMessagesDroppedByAMove(t *testing.T) {
-	t.Parallel()
+	t.Cleanup(timeouts.Unstretch(timeouts.SinkFlush))
 	a := startAckTest(t, ackAndPong+`, "close_on_handover": 4000, "buffer": {"max_messages": 1}`)
 	writeTexts(a.conn, `{"id":1}`, `{"id":2}`)
 	a.awaitState(resources.StateSinkBlocked)

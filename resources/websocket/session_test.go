@@ -19,6 +19,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // readJSON returns the next message as parsed JSON.
@@ -107,7 +108,7 @@ func TestHandshakeThatFails(t *testing.T) {
 					t.Errorf("attempt %d counts as %d, with error %v", i+1, c.Attempts, c.Err)
 				}
 			}
-			eventually(t, test.trouble, func() bool { // on a busy machine, an answered step may time out too
+			wait.Until(t, test.trouble, func() bool { // on a busy machine, an answered step may time out too
 				return strings.Contains(h.awaitState(resources.StateBackingOff).Err.Error(), test.trouble)
 			})
 		})

@@ -7,6 +7,7 @@ import (
 	"github.com/gorilla/websocket"
 	"golang.org/x/time/rate"
 
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -126,7 +127,7 @@ func (s *session) recordWriteError(action string, err error) {
 
 // sendClose sends the pending acknowledgements and a close frame. The caller closes the connection afterwards.
 func (s *session) sendClose(code int) {
-	s.acks.AwaitEmpty(s.ctx, ackGrace)
+	s.acks.AwaitEmpty(s.ctx, timeouts.SinkFlush.Duration())
 	_ = s.conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, ""), time.Now().Add(closeWriteTimeout))
 }
 

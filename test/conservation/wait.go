@@ -5,21 +5,12 @@ package conservation
 import (
 	"fmt"
 	"slices"
-	"time"
+
+	"github.com/drm-cluster/drm/test/wait"
 )
 
-// await polls until reached returns true, and reports whether it did so within the timeout. Files, metrics and the
-// HTTP API announce no changes.
-func await(reached func() bool) bool {
-	ticker := time.NewTicker(100 * time.Millisecond)
-	defer ticker.Stop()
-	for deadline := time.Now().Add(*timeoutFlag); !reached(); <-ticker.C {
-		if time.Now().After(deadline) {
-			return false
-		}
-	}
-	return true
-}
+// await polls until reached returns true, and reports whether it did so within -conservation.timeout.
+func await(reached func() bool) bool { return wait.Within(*timeoutFlag, reached) }
 
 // awaitFeeds waits until reached has been true for each feed, and calls refresh before each round. A feed that times
 // out gets a problem, and the play continues, so that one broken feed doesn't hide the verdicts of the others. The

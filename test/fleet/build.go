@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/test/builddir"
 )
 
@@ -98,7 +99,7 @@ func build(root, dir string, flags []string) (string, error) {
 
 func compile(root, program string, flags []string) error {
 	// Omitting debug information halves the link time, and omitting VCS information avoids relinking.
-	args := slices.Concat([]string{"build", "-ldflags=-s -w", "-buildvcs=false", "-o", program}, flags, []string{"./cmd/drm"})
+	args := slices.Concat([]string{"build", "-ldflags=-s -w " + timeouts.LinkerFlag, "-buildvcs=false", "-o", program}, flags, []string{"./cmd/drm"})
 	cmd := exec.Command("go", args...)
 	cmd.Dir = root
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // requestTimeout bounds a request to a node's HTTP server, including retries. It is generous, because the machine may
@@ -59,31 +61,22 @@ func cutLast(s, sep string) (before, after string, ok bool) {
 }
 
 // getWithRetry returns the response body for path. It retries while the node is overloaded.
-func (n *Node) getWithRetry(ctx context.Context, path string) ([]byte, error) {
+func (n *Node) getWithRetry(ctx context.Context, path string) (body []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	again := time.NewTicker(100 * time.Millisecond)
-	defer again.Stop()
-	for {
-		body, status, err := n.getOnce(ctx, path)
-		switch {
-		case status == http.StatusOK && err == nil:
-			return body, nil
-		case err == nil:
-			err = fmt.Errorf("request to node %s for %s: %d\n%s", n.ID, path, status, body)
-		default:
-			err = fmt.Errorf("request to node %s: %w", n.ID, err)
-		}
-		// the server closes the connection when a response takes too long
-		if status != http.StatusServiceUnavailable && !errors.Is(err, io.EOF) {
-			return nil, err
-		}
-		select {
-		case <-again.C:
-		case <-ctx.Done():
-			return nil, err
-		}
+	var status int
+	wait.Poll(ctx, func() bool {
+		body, status, err = n.getOnce(ctx, path)
+		// The server closes the connection when a response takes too long.
+		return status != http.StatusServiceUnavailable && !errors.Is(err, io.EOF)
+	})
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("request to node %s: %w", n.ID, err)
+	case status != http.StatusOK:
+		return nil, fmt.Errorf("request to node %s for %s: %d\n%s", n.ID, path, status, body)
 	}
+	return body, nil
 }
 
 func (n *Node) getOnce(ctx context.Context, path string) (body []byte, status int, err error) {

@@ -15,6 +15,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // Process is a running process, which need not be our child. It is addressed by a pidfd, so a signal never reaches a
@@ -85,16 +88,12 @@ func (p *Process) Kill() {
 // Stop freezes the process with SIGSTOP, and waits until all its threads have stopped.
 func (p *Process) Stop(ctx context.Context) error {
 	p.Signal(syscall.SIGSTOP)
-	ticker := time.NewTicker(time.Millisecond) // poll: the kernel notifies only the parent
-	defer ticker.Stop()
-	for !p.isStopped() {
-		select {
-		case <-ticker.C:
-		case <-p.ended:
-			return fmt.Errorf("stop process %d: it has ended", p.PID)
-		case <-ctx.Done():
-			return fmt.Errorf("stop process %d: %w", p.PID, ctx.Err())
-		}
+	// The kernel notifies only the parent.
+	if !wait.Poll(ctx, func() bool { return p.isStopped() || times.IsClosed(p.ended) }) {
+		return fmt.Errorf("stop process %d: %w", p.PID, ctx.Err())
+	}
+	if times.IsClosed(p.ended) {
+		return fmt.Errorf("stop process %d: it has ended", p.PID)
 	}
 	return nil
 }

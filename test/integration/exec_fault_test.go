@@ -10,6 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
 )
@@ -31,11 +32,10 @@ func (w execWorld) deleteLock() {
 	w.must(err)
 }
 
-// A command that loses its lock gets SIGTERM, and then SIGKILL without the grace period. The stop budget is stretched,
-// because its end would kill the command too.
+// A command that loses its lock gets SIGTERM, and then SIGKILL without the grace period. It must end within the stop
+// budget, which no test may stretch, so this test is not parallel.
 func TestExecLosesDeletedLock(t *testing.T) {
 	long.SkipUnlessLong(t)
-	t.Parallel()
 	w := newExecWorld(t)
 	for name, c := range map[string]struct {
 		command, stdout      string
@@ -46,9 +46,8 @@ func TestExecLosesDeletedLock(t *testing.T) {
 		"during grace":         {command: "probe ready hang", stdout: "(terminated)?", inGrace: true},
 	} {
 		w.runCase(name, func(w execWorld) {
-			w.stretchLimits(stopBudget)
 			if c.exitsOnTERM {
-				w.stretchLimits(shortGrace)
+				w.stretchLimit(timeouts.ShortGrace)
 			}
 			holder := w.startExec("-- " + c.command)
 			holder.expectProcess("ready")

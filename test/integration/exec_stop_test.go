@@ -12,6 +12,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/servertest"
 )
@@ -74,7 +75,7 @@ func TestExecPlannedStop(t *testing.T) {
 		waiter.expectTurn()
 	})
 	w.runCase("duplicate TERM", func(w execWorld) {
-		w.stretchLimits(mergeWindow)
+		w.stretchLimit(timeouts.SignalMerge)
 		holder := w.startHolder("")
 		holder.sendSignal(syscall.SIGTERM)
 		holder.expect("terminated")

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -20,10 +19,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/recorder"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 const (
@@ -48,9 +49,6 @@ var parallelism = long.Count(long.ForRace(4, 16), 4)
 
 var locateDrm func() string // returns the path of drm, which is built once
 
-// stretchableDir is the directory of the drm that stretchLimits selects, relative to that of locateDrm.
-const stretchableDir = "stretchable"
-
 func TestMain(m *testing.M) {
 	os.Exit(runTests(m))
 }
@@ -73,7 +71,7 @@ func runTests(m *testing.M) int {
 	// threads would starve against those of fifty nodes.
 	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), parallelism/2))
 	code := m.Run()
-	if left := append(fleet.Running(locateDrm()), fleet.Running(filepath.Join(dir, stretchableDir, "drm"))...); len(left) > 0 {
+	if left := fleet.Running(locateDrm()); len(left) > 0 {
 		fmt.Fprintln(os.Stderr, "processes left behind:", left)
 		return 1
 	}
@@ -116,6 +114,9 @@ func newWorld(t *testing.T, endpoints []string, flags ...string) *world {
 	t.Cleanup(w.checkInvariants)
 	return w
 }
+
+// stretchLimit stretches a limit in the processes of drm exec and drm work that the world starts afterwards.
+func (w *world) stretchLimit(l *timeouts.Limit) { w.env = []string{timeouts.FormatEnv(l)} }
 
 // newPopulatedWorld returns a world on a new etcd, in which nodes n1, n2, … hold the resources r0, r1, ….
 func newPopulatedWorld(t *testing.T, nodes, resources int, flags ...string) *world {
@@ -337,25 +338,10 @@ func (w *world) clusterInfo(n *fleet.Node) (info clusterInfo) {
 	return info
 }
 
-// eventually polls cond until it returns true, and fails the test after waitTimeout. Use it for conditions that can't
-// be watched, such as HTTP responses and sums over many keys.
+// eventually is wait.UntilState for the world's test.
 func (w *world) eventually(what string, cond func() (ok bool, now string)) {
 	w.t.Helper()
-	again := time.NewTicker(50 * time.Millisecond)
-	defer again.Stop()
-	deadline := time.NewTimer(waitTimeout)
-	defer deadline.Stop()
-	for {
-		ok, now := cond()
-		if ok {
-			return
-		}
-		select {
-		case <-again.C:
-		case <-deadline.C:
-			w.t.Fatalf("%s: not within %v; now: %s", what, waitTimeout, now)
-		}
-	}
+	wait.UntilState(w.t, what, cond)
 }
 
 // awaitDeleted waits until the key at path, relative to the prefix, doesn't exist.

@@ -21,6 +21,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // counters runs processes of testdata/counter, a program that uses package drm without setting a node ID. The holder
@@ -117,19 +118,14 @@ func (c *counters) start(args ...string) (cmd *exec.Cmd, workerPID int) {
 
 func (c *counters) waitFor(what string, cond func() bool) {
 	c.t.Helper()
-	ticker := time.NewTicker(5 * time.Millisecond)
-	defer ticker.Stop()
-	for late := time.After(waitTimeout); !cond(); {
-		select {
-		case <-ticker.C:
-		case <-late:
-			for _, log := range c.logs {
-				text, _ := os.ReadFile(log)
-				c.t.Logf("%s", text)
-			}
-			c.t.Fatalf("not within %v: %s", waitTimeout, what)
-		}
+	if wait.Within(waitTimeout, cond) {
+		return
 	}
+	for _, log := range c.logs {
+		text, _ := os.ReadFile(log)
+		c.t.Logf("%s", text)
+	}
+	c.t.Fatalf("not within %v: %s", waitTimeout, what)
 }
 
 // epochs returns the epochs written so far.

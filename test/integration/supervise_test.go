@@ -4,7 +4,6 @@ package integration
 
 import (
 	"bufio"
-	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -19,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // supervised is a process of testdata/program.
@@ -186,23 +186,17 @@ func testWorkerGetsEachSignalOnce(t *testing.T, program string) {
 // another thread may get the signal, and forwards it whoever sent it.
 func awaitSignalWait(t *testing.T, pid int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
-	defer cancel()
 	var previous []threadState // equal states prove that no thread ran while the others were read
-	for tick := time.Tick(time.Millisecond); ; <-tick {
+	wait.UntilState(t, "one thread of the supervisor is in sigtimedwait, and the others are idle", func() (bool, string) {
 		threads := readThreads(t, pid)
 		isIn := func(call any) bool {
 			return slices.ContainsFunc(threads, func(s threadState) bool { return s.call == fmt.Sprint(call) })
 		}
-		// The runtime's monitor, which interrupts threads to preempt them, calls nanosleep until everything is idle.
-		if slices.Equal(threads, previous) && isIn(unix.SYS_RT_SIGTIMEDWAIT) && !isIn("running") && !isIn(-1) && !isIn(unix.SYS_NANOSLEEP) {
-			return
-		}
-		if ctx.Err() != nil {
-			t.Fatalf("the supervisor's threads are %+v, want one in sigtimedwait and the others idle", threads)
-		}
+		unchanged := slices.Equal(threads, previous)
 		previous = threads
-	}
+		// The runtime's monitor, which interrupts threads to preempt them, calls nanosleep until everything is idle.
+		return unchanged && isIn(unix.SYS_RT_SIGTIMEDWAIT) && !isIn("running") && !isIn(-1) && !isIn(unix.SYS_NANOSLEEP), fmt.Sprintf("%+v", threads)
+	})
 }
 
 // threadState is what /proc shows of a thread.

@@ -8,11 +8,11 @@ import (
 	"net/url"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/drm-cluster/drm/resources/trim"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // Operators can list, drop and replay events that are in doubt, from the command line and over HTTP. The holder
@@ -141,23 +141,16 @@ func TestPublishersWaitForWebhooks(t *testing.T) {
 		return response
 	}
 	full := func(want bool) (tries int) {
-		tick := time.NewTicker(20 * time.Millisecond)
-		defer tick.Stop()
-		for {
+		wait.Until(t, fmt.Sprint("the topic is full: ", want), func() bool {
 			response := publish()
 			tries++
-			if throttled := response.StatusCode == http.StatusTooManyRequests; throttled == want {
-				if throttled && response.Header.Get("Retry-After") == "" {
-					t.Error("the response has no Retry-After")
-				}
-				return tries
+			throttled := response.StatusCode == http.StatusTooManyRequests
+			if throttled && response.Header.Get("Retry-After") == "" {
+				t.Error("the response has no Retry-After")
 			}
-			select {
-			case <-tick.C:
-			case <-w.ctx.Done():
-				t.Fatalf("after %d tries: full is not %v", tries, want)
-			}
-		}
+			return throttled == want
+		})
+		return tries
 	}
 	if tries := full(true); tries < 4 {
 		t.Errorf("backpressure began at event %d; the backlog limit is 3", tries)

@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/test/fleet"
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/servertest"
@@ -48,7 +49,7 @@ func TestWorkShutdownIsNotDone(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	w := newWorkWorld(t)
-	w.stretchLimits(mergeWindow)
+	w.stretchLimit(timeouts.SignalMerge)
 	n := w.startNode("n1")
 	w.runScript("a", `record ready; await shutdown-$node`)
 	w.writeFile("shutdown-n1", "")
@@ -144,13 +145,11 @@ func TestWorkBothProcessesKilled(t *testing.T) {
 	w.awaitNoProcesses("b")
 }
 
-// A lost claim kills its command without the grace period, and the node survives. The stop budget is stretched, because
-// its end would kill the command too.
+// A lost claim kills its command without the grace period, and the node survives. The command must end within the stop
+// budget, which no test may stretch, so this test is not parallel.
 func TestWorkLostClaimCutsGrace(t *testing.T) {
 	long.SkipUnlessLong(t)
-	t.Parallel()
 	w := newWorkWorld(t)
-	w.stretchLimits(stopBudget)
 	n := w.startNode("n1")
 	w.startStubbornPair()
 	w.revokeClaims()
@@ -161,12 +160,11 @@ func TestWorkLostClaimCutsGrace(t *testing.T) {
 	}
 }
 
-// A command whose claim is lost gets SIGTERM before SIGKILL.
+// A command whose claim is lost gets SIGTERM before SIGKILL. It has only the stop budget, so this test is not parallel.
 func TestWorkLostClaimSendsSIGTERM(t *testing.T) {
 	long.SkipUnlessLong(t)
-	t.Parallel()
 	w := newWorkWorld(t)
-	w.stretchLimits(stopBudget, shortGrace)
+	w.stretchLimit(timeouts.ShortGrace)
 	w.startNode("n1")
 	w.runScript("a", `trap 'record term; exit' TERM; idle`)
 	w.revokeClaims()

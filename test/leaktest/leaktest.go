@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // exitTimeout is how long goroutines may take to exit after the last test.
@@ -23,21 +23,16 @@ func Run(m *testing.M, packages ...string) int {
 	if code != 0 {
 		return code
 	}
-	deadline := time.After(exitTimeout)
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		left := otherStacks()
-		if !slices.ContainsFunc(packages, func(name string) bool { return strings.Contains(left, "drm-cluster/drm/"+name+".") }) {
-			return 0
-		}
-		select {
-		case <-tick.C:
-		case <-deadline:
-			fmt.Fprintln(os.Stderr, "goroutines left:\n"+left)
-			return 1
-		}
+	var left string
+	haveExited := func() bool {
+		left = otherStacks()
+		return !slices.ContainsFunc(packages, func(name string) bool { return strings.Contains(left, "drm-cluster/drm/"+name+".") })
 	}
+	if !wait.Within(exitTimeout, haveExited) {
+		fmt.Fprintln(os.Stderr, "goroutines left:\n"+left)
+		return 1
+	}
+	return 0
 }
 
 // otherStacks returns the stacks of all goroutines except the caller's, which runtime.Stack prints first.

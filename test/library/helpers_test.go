@@ -8,8 +8,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -20,6 +22,7 @@ import (
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 func TestMain(m *testing.M) { os.Exit(etcdtest.Main(m)) }
@@ -39,27 +42,17 @@ func (p *logBuffer) Write(b []byte) (int, error) {
 // awaitLine waits for a line that contains all parts.
 func (p *logBuffer) awaitLine(t *testing.T, parts ...string) {
 	t.Helper()
-	ticker := time.NewTicker(10 * time.Millisecond)
-	defer ticker.Stop()
-	for late := time.After(long.Timeout()); ; {
+	wait.UntilState(t, fmt.Sprintf("a line with %q", parts), func() (bool, string) {
 		p.mu.Lock()
 		text := p.text.String()
 		p.mu.Unlock()
 		for line := range strings.Lines(text) {
-			missing := false
-			for _, part := range parts {
-				missing = missing || !strings.Contains(line, part)
-			}
-			if !missing {
-				return
+			if !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(line, part) }) {
+				return true, text
 			}
 		}
-		select {
-		case <-ticker.C:
-		case <-late:
-			t.Fatalf("no line with %q in\n%s", parts, text)
-		}
-	}
+		return false, text
+	})
 }
 
 // runNode opens a node, lets handle register its handlers, and runs it until the test ends.

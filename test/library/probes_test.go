@@ -3,36 +3,29 @@
 package library_test
 
 import (
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // awaitResponse repeats a GET until the response has the status and satisfies matches.
 func awaitResponse(t *testing.T, handler http.Handler, path string, status int, matches func(body string) bool) {
 	t.Helper()
-	ticker := time.NewTicker(20 * time.Millisecond)
-	defer ticker.Stop()
-	for ctx := timeoutContext(t); ; {
+	ctx := timeoutContext(t)
+	wait.UntilState(t, fmt.Sprintf("GET %s returns %d and the expected body", path, status), func() (bool, string) {
 		answer := httptest.NewRecorder()
 		handler.ServeHTTP(answer, httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost"+path, nil))
-		if answer.Code == status && matches(answer.Body.String()) {
-			return
-		}
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			t.Fatalf("GET %s: got %d, want %d and another body than:\n%s", path, answer.Code, status, answer.Body)
-		}
-	}
+		return answer.Code == status && matches(answer.Body.String()), fmt.Sprint(answer.Code, "\n", answer.Body)
+	})
 }
 
 func TestProbesWithoutHandlersFollowEtcd(t *testing.T) {

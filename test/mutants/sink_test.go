@@ -22,7 +22,7 @@ var sinkMutants = []mutant{
 	{
 		rule: "A slow sink does not block other resources on a shared connection.", broken: "the connection waits for room",
 		edits: []edit{{"sink/buffer.go", "case b.spec.OnFull == FullBlock:", "case true:"}},
-		in:    "resources/redis", test: "TestSlowSinkDrops", output: `test timed out|has not come to that`,
+		in:    "resources/redis", test: "TestSlowSinkDrops", output: `timed out`,
 	},
 	{
 		rule: "Messages dropped at the end of a run lie within the next run's gap.", broken: "the gap begins at the end",

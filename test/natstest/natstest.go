@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 const readyTimeout = 20 * time.Second
@@ -144,7 +145,7 @@ func portOf(t testing.TB, address string) int {
 // CreateReplicatedStream creates a stream with n replicas, retrying until the servers have elected a leader.
 func CreateReplicatedStream(t testing.TB, js jetstream.JetStream, n int, name string, subjects ...string) {
 	t.Helper()
-	eventually(t, "create stream "+name, func(ctx context.Context) error {
+	retryRequest(t, "create stream "+name, func(ctx context.Context) error {
 		_, err := js.CreateOrUpdateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: subjects, Replicas: n})
 		return err
 	})
@@ -153,31 +154,20 @@ func CreateReplicatedStream(t testing.TB, js jetstream.JetStream, n int, name st
 // AwaitStreamLeader waits until a stream has a leader and responds.
 func AwaitStreamLeader(t testing.TB, js jetstream.JetStream, name string) {
 	t.Helper()
-	eventually(t, "read stream "+name, func(ctx context.Context) error {
+	retryRequest(t, "read stream "+name, func(ctx context.Context) error {
 		_, err := js.Stream(ctx, name)
 		return err
 	})
 }
 
-// eventually retries try until it succeeds, or fails the test after readyTimeout. Servers don't announce a new leader,
-// so it must poll.
-func eventually(t testing.TB, what string, try func(context.Context) error) {
+// retryRequest calls try until it succeeds, and gives each call a second. Servers don't announce a new leader, and
+// leave requests unanswered until there is one.
+func retryRequest(t testing.TB, what string, try func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), readyTimeout)
-	defer cancel()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		step, cancel := context.WithTimeout(ctx, time.Second)
-		err := try(step)
-		cancel()
-		if err == nil {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			t.Fatalf("%s: %v", what, err)
-		}
-	}
+	wait.UntilState(t, what, func() (bool, string) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		err := try(ctx)
+		return err == nil, fmt.Sprint(err)
+	})
 }

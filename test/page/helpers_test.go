@@ -33,6 +33,7 @@ import (
 	"github.com/drm-cluster/drm/test/browser"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // timeout bounds every wait. It is generous, because test machines may be busy.
@@ -123,19 +124,14 @@ func evaluate[T any](b *tab, expression string) T {
 // waitFor waits for an expression to be true.
 func (b *tab) waitFor(expression string) {
 	b.t.Helper()
-	look := time.NewTicker(20 * time.Millisecond)
-	defer look.Stop()
-	for late := time.After(timeout); ; {
-		is, err := browser.Evaluate[bool](b.ctx, "!!("+expression+")")
-		if err == nil && is { // an error may be due to a navigation in progress
-			return
-		}
-		select {
-		case <-look.C:
-		case <-late:
-			b.saveScreenshot("failed")
-			b.t.Fatalf("%s is not so (%v); the page says\n%s", expression, err, evaluate[string](b, `document.body.innerText`))
-		}
+	var err error
+	isTrue := func() (is bool) {
+		is, err = browser.Evaluate[bool](b.ctx, "!!("+expression+")")
+		return err == nil && is // an error may be due to a navigation in progress
+	}
+	if !wait.Within(timeout, isTrue) {
+		b.saveScreenshot("failed")
+		b.t.Fatalf("%s is not so (%v); the page says\n%s", expression, err, evaluate[string](b, `document.body.innerText`))
 	}
 }
 
@@ -320,22 +316,13 @@ func newSampleCluster(t *testing.T) *testCluster {
 // waitForClaims waits until exactly n resources are claimed.
 func (c *testCluster) waitForClaims(n int64) {
 	c.t.Helper()
-	look := time.NewTicker(50 * time.Millisecond)
-	defer look.Stop()
-	for late := time.After(timeout); ; {
+	wait.UntilState(c.t, fmt.Sprint(n, " resources are held"), func() (bool, string) {
 		answer, err := c.etcd.Get(c.t.Context(), c.prefix+"claims/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 		if err != nil {
 			c.t.Fatal(err)
 		}
-		if answer.Count == n {
-			return
-		}
-		select {
-		case <-look.C:
-		case <-late:
-			c.t.Fatalf("%d of %d resources are held", answer.Count, n)
-		}
-	}
+		return answer.Count == n, fmt.Sprint(answer.Count)
+	})
 }
 
 // modRevision returns the revision of a key's last write.

@@ -5,14 +5,13 @@ package page
 import (
 	"net/http"
 	"testing"
-	"time"
 
-	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/fleet"
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/ports"
 	"github.com/drm-cluster/drm/test/recorder"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // newOutage returns an etcd that the test may stop, with two resources in it, and a fleet without nodes.
@@ -87,11 +86,7 @@ func TestThePageOfANodeThatStartsWithoutEtcd(t *testing.T) {
 	if _, err := nodes.Launch("a", "--listen="+address); err != nil {
 		t.Fatal(err)
 	}
-	for began := time.Now(); !isAlive(address); {
-		if time.Since(began) > timeout || times.Sleep(t.Context(), 50*time.Millisecond) != nil {
-			t.Fatal("/livez doesn't answer without etcd")
-		}
-	}
+	wait.Until(t, "/livez answers without etcd", func() bool { return isAlive(address) })
 	b := openTab(t, "http://"+address+"/", 1200, 900, "light")
 	b.waitForOutage()
 	b.saveScreenshot("start-without-etcd")

@@ -8,12 +8,12 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/recorder"
 	"github.com/drm-cluster/drm/test/servertest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // startProxy runs nginx with the manual's configuration in front of a node, and returns the URL of the page.
@@ -40,12 +40,10 @@ func TestFeedBehindAProxy(t *testing.T) {
 	t.Cleanup(feed.Close)
 	awaitConnections := func(n int) {
 		t.Helper()
-		for tick, late := time.Tick(50*time.Millisecond), time.Now().Add(timeout); time.Now().Before(late); <-tick {
-			if all := feed.Record().Of("trades"); len(all) == n && all[n-1].Received > 0 {
-				return
-			}
-		}
-		t.Fatalf("no subscription on connection %d", n)
+		wait.Until(t, fmt.Sprint("a subscription on connection ", n), func() bool {
+			all := feed.Record().Of("trades")
+			return len(all) == n && all[n-1].Received > 0
+		})
 	}
 	c.put(map[string]string{"websocket/trades": fmt.Sprintf(`{"url":%q,"subscribe":["hello"]}`, feed.URL("trades"))})
 	awaitConnections(1)

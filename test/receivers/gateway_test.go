@@ -11,6 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/resources/webhook"
 	"github.com/drm-cluster/drm/test/servertest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // An application reads an event and dies before it responds, so nginx responds with 502. By default the event is sent
@@ -36,7 +37,7 @@ func TestApplicationDiesBehindNginx(t *testing.T) {
 			events := newStream(t, s, &chain{servers: []*servertest.Server{nginx.Server}})
 			events.createWebhook(c.fields)
 			events.publishEvents(1)
-			waitUntil(t, "the event has arrived", func() (bool, string) { return arrivals.Load() > 0, "no request" })
+			wait.UntilState(t, "the event has arrived", func() (bool, string) { return arrivals.Load() > 0, "no request" })
 			d := events.waitForIdle(webhook.Sending, webhook.Waiting)
 			if got := int(arrivals.Load()); got != c.arrivals || d.Counts[webhook.InDoubt] != c.inDoubt {
 				t.Errorf("want %d arrivals and %d in doubt; got %d arrivals, %s", c.arrivals, c.inDoubt, got, describeDeliveries(d))

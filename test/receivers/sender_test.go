@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/drm-cluster/drm/resources/webhook"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -89,24 +88,4 @@ func describeDeliveries(d webhook.Deliveries) string {
 		text += fmt.Sprintf(", first: %+v", d.Events[0])
 	}
 	return text
-}
-
-// waitUntil polls condition until it reports true. On timeout the test fails with the state that condition returned
-// last.
-func waitUntil(t *testing.T, goal string, condition func() (ok bool, state string)) {
-	t.Helper()
-	ticker := time.NewTicker(50 * time.Millisecond)
-	defer ticker.Stop()
-	deadline := time.After(long.Timeout())
-	for {
-		ok, state := condition()
-		if ok {
-			return
-		}
-		select {
-		case <-ticker.C:
-		case <-deadline:
-			t.Fatalf("timed out waiting until %s: %s", goal, state)
-		}
-	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/drm-cluster/drm/resources/webhook"
 	"github.com/drm-cluster/drm/test/ports"
 	"github.com/drm-cluster/drm/test/servertest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // squidConfig begins with the access rules of Debian's squid.conf, which allow CONNECT only to port 443.
@@ -85,5 +86,5 @@ func testSquidCache(t *testing.T, s *sender) {
 	c := &chain{}
 	startSquid(t, c)
 	s.putResource(t, "http_poll", "squid-cache", object{"url": feed.URL, "interval": "1s", "splay": false, "network": object{"proxy": c.forwardProxy}})
-	waitUntil(t, "three polls have reached the server", func() (bool, string) { return polls.Load() >= 3, fmt.Sprint(polls.Load()) })
+	wait.UntilState(t, "three polls have reached the server", func() (bool, string) { return polls.Load() >= 3, fmt.Sprint(polls.Load()) })
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/drm-cluster/drm/resources/webhook"
 	"github.com/drm-cluster/drm/test/servertest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // stream is the events that one webhook or sink sends to a chain.
@@ -108,7 +109,7 @@ func (s *stream) reloadUnderLoad(count int) {
 	for range count {
 		before := nginx.CountReloads()
 		nginx.Reload()
-		waitUntil(s.t, "nginx has reloaded", func() (bool, string) {
+		wait.UntilState(s.t, "nginx has reloaded", func() (bool, string) {
 			s.publishEvents(10)
 			return nginx.CountReloads() > before, "the old workers are not shutting down"
 		})
@@ -125,7 +126,7 @@ func (s *stream) readRequests(server *servertest.Server) []logEntry {
 func (s *stream) waitForRequests(count int) {
 	s.t.Helper()
 	for _, server := range s.chain.servers {
-		waitUntil(s.t, server.Name+" has logged the requests", func() (bool, string) {
+		wait.UntilState(s.t, server.Name+" has logged the requests", func() (bool, string) {
 			n := len(s.readRequests(server))
 			return n >= count, fmt.Sprintf("%d of %d", n, count)
 		})
@@ -135,7 +136,7 @@ func (s *stream) waitForRequests(count int) {
 // waitForIdle returns the webhook's delivery records once it has no backlog and no event in one of the busy states.
 func (s *stream) waitForIdle(busy ...webhook.State) (d webhook.Deliveries) {
 	s.t.Helper()
-	waitUntil(s.t, "the webhook is idle", func() (bool, string) {
+	wait.UntilState(s.t, "the webhook is idle", func() (bool, string) {
 		d = s.sender.getDeliveries(s.t, s.id)
 		isBusy := slices.ContainsFunc(busy, func(state webhook.State) bool { return d.Counts[state] > 0 })
 		return d.Backlog != nil && *d.Backlog == 0 && !isBusy, describeDeliveries(d)

@@ -3,7 +3,6 @@ package redistest
 
 import (
 	"bufio"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +18,7 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 const (
@@ -98,23 +98,17 @@ func (p *Process) Restart() error {
 	if err := p.Launch(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
-	defer cancel()
-	again := time.NewTicker(10 * time.Millisecond)
-	defer again.Stop()
-	for {
-		_, err := p.Do("PING")
+	var err error
+	responds := func() bool {
+		_, err = p.Do("PING")
 		var reply redis.Error
-		if err == nil || errors.As(err, &reply) && !strings.HasPrefix(string(reply), "LOADING") {
-			return nil
-		}
-		select {
-		case <-again.C:
-		case <-ctx.Done():
-			log, _ := os.ReadFile(p.log())
-			return fmt.Errorf("start %s: %w\n%s", program, err, log)
-		}
+		return err == nil || errors.As(err, &reply) && !strings.HasPrefix(string(reply), "LOADING")
 	}
+	if !wait.Within(startTimeout, responds) {
+		log, _ := os.ReadFile(p.log())
+		return fmt.Errorf("start %s: %w\n%s", program, err, log)
+	}
+	return nil
 }
 
 func (p *Process) log() string { return filepath.Join(p.dir, "log") }

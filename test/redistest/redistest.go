@@ -8,11 +8,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // Server is a Process that lasts as long as a test.
@@ -108,19 +108,10 @@ func (s *Server) Follow(master *Server) {
 	})
 }
 
-// WaitFor polls reached until it returns true, and fails the test after startTimeout.
+// WaitFor is wait.Until for the server's test.
 func (s *Server) WaitFor(what string, reached func() bool) {
 	s.t.Helper()
-	again := time.NewTicker(10 * time.Millisecond)
-	defer again.Stop()
-	late := time.After(startTimeout)
-	for !reached() {
-		select {
-		case <-again.C:
-		case <-late:
-			s.t.Fatalf("%s: it has not come to that within %s", what, startTimeout)
-		}
-	}
+	wait.Until(s.t, what, reached)
 }
 
 // StartSentinel runs a sentinel until the test ends. It monitors master under name, and considers it down after 200 ms.

@@ -5,15 +5,16 @@
 package servertest
 
 import (
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"syscall"
 	"testing"
-	"time"
 
-	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // lifeline is a shell script that replaces itself with the server, and terminates the server's process group when the
@@ -123,21 +124,13 @@ func (s *Server) readLog(name string) string {
 
 func (s *Server) waitForListener() {
 	s.t.Helper()
-	ticker := time.NewTicker(10 * time.Millisecond)
-	defer ticker.Stop()
-	deadline := time.After(long.Timeout())
-	for {
+	wait.UntilState(s.t, s.Name+" listens", func() (bool, string) {
 		conn, err := net.Dial("tcp", s.Address)
 		if err == nil {
 			_ = conn.Close()
-			return
-		}
-		select {
-		case <-ticker.C:
-		case <-s.exited:
+		} else if times.IsClosed(s.exited) {
 			s.t.Fatalf("%s exited before it listened on %s", s.Name, s.Address)
-		case <-deadline:
-			s.t.Fatalf("wait for %s to listen: %v", s.Name, err)
 		}
-	}
+		return err == nil, fmt.Sprint(err)
+	})
 }

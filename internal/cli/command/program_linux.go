@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 )
 
 // newCmd returns a command with the streams and environment of this process, plus the given variables.
@@ -111,12 +113,9 @@ func (e ExitError) Error() string {
 	return fmt.Sprintf("exit code %d", status.ExitStatus())
 }
 
-// mergeWindow is the period within which several SIGTERMs count as one.
-const mergeWindow = 250 * time.Millisecond
-
-// DedupSIGTERM relays signals until in is closed, and drops each SIGTERM within mergeWindow of the last one. pkill,
-// timeout and systemd signal several of drm's processes, so one request may arrive twice. The duplicate must not cut
-// the grace period short.
+// DedupSIGTERM relays signals until in is closed, and drops each SIGTERM within timeouts.SignalMerge of the last one.
+// pkill, timeout and systemd signal several of drm's processes, so one request may arrive twice. The duplicate must not
+// cut the grace period short.
 func DedupSIGTERM(in <-chan os.Signal) chan os.Signal {
 	out := make(chan os.Signal, cap(in))
 	go func() {
@@ -124,7 +123,7 @@ func DedupSIGTERM(in <-chan os.Signal) chan os.Signal {
 		var last time.Time
 		for s := range in {
 			if s == syscall.SIGTERM {
-				if time.Since(last) < mergeWindow {
+				if time.Since(last) < timeouts.SignalMerge.Duration() {
 					continue
 				}
 				last = time.Now()

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 )
 
 func TestMergeTerms(t *testing.T) {
@@ -17,7 +19,7 @@ func TestMergeTerms(t *testing.T) {
 			for _, s := range []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGTERM, syscall.SIGINT} {
 				in <- s
 			}
-			time.Sleep(mergeWindow)
+			time.Sleep(timeouts.SignalMerge.Duration())
 		}
 		if len(out) != 6 {
 			t.Errorf("%d signals were relayed, want 2 SIGTERMs and 4 SIGINTs", len(out))

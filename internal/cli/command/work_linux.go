@@ -19,6 +19,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/text"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/node/supervise"
@@ -191,7 +192,7 @@ func (w *Work) classifyExit(ctx context.Context, status syscall.WaitStatus, last
 		case <-w.Leaving:
 			<-ctx.Done()
 		case <-ctx.Done():
-		case <-time.After(mergeWindow):
+		case <-time.After(timeouts.SignalMerge.Duration()):
 		}
 		if status == 0 && !w.RestartAlways || ctx.Err() != nil {
 			return ctx.Err()

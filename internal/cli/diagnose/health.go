@@ -13,6 +13,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/certs"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/node/descriptors"
 	"github.com/drm-cluster/drm/internal/node/server"
@@ -73,9 +74,9 @@ func ConditionRoute(flags func() map[string]string, warnings func() []string, se
 	}
 }
 
-// fetchCondition fetches the condition of n, and lets n call other nodes for two thirds of server.CallTimeout.
+// fetchCondition fetches the condition of n, and lets n call other nodes for two thirds of timeouts.NodeCall.
 func fetchCondition(ctx context.Context, caller *server.Caller, n cluster.Node) (c condition, err error) {
-	err = caller.Read(ctx, n, fmt.Sprint("/v1/condition?peers_timeout_ms=", min(server.CallTimeout*2/3, maxPeersTimeout).Milliseconds()), "", &c)
+	err = caller.Read(ctx, n, fmt.Sprint("/v1/condition?peers_timeout_ms=", min(timeouts.NodeCall.Duration()*2/3, maxPeersTimeout).Milliseconds()), "", &c)
 	if response, ok := errors.AsType[*server.ResponseError](err); ok && response.Status == http.StatusBadRequest { // an older version
 		err = caller.Read(ctx, n, "/v1/condition", "", &c)
 	}

@@ -22,6 +22,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 )
@@ -96,9 +97,7 @@ func (n *Notifier) PublishEvent(ctx context.Context, e events.Event) error {
 const (
 	// maxQueued limits the notices of a resource that wait for an unavailable topic. The oldest are dropped.
 	maxQueued = 16
-	// stopTimeout is how long queued notices may delay a run that has to stop.
-	stopTimeout = 500 * time.Millisecond
-	// flushTimeout is how long they may delay a run that ends by itself, after which there may be no other run.
+	// flushTimeout is how long queued notices may delay a run that ends by itself, after which there may be no other run.
 	flushTimeout = time.Minute
 )
 
@@ -204,7 +203,7 @@ func (o *Outbox) Close(ctx context.Context) {
 	case <-ctx.Done():
 	case <-time.After(flushTimeout):
 	}
-	defer time.AfterFunc(stopTimeout, o.cancel).Stop()
+	defer time.AfterFunc(timeouts.NoticeFlush.Duration(), o.cancel).Stop()
 	<-done
 }
 

@@ -16,8 +16,8 @@ import (
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/state"
 	"github.com/drm-cluster/drm/test/etcdtest"
-	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/statetest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // account is a resource and its issuer, which accepts each refresh token once.
@@ -74,17 +74,13 @@ func (a *account) readRecord() string {
 }
 
 func (a *account) awaitKey(path string) {
-	ctx, cancel := context.WithTimeout(a.Context(), long.Timeout())
-	defer cancel()
-	for {
-		found, err := a.store.Read(ctx, path)
+	wait.Until(a, path+" exists", func() bool {
+		found, err := a.store.Read(a.Context(), path)
 		if err != nil {
 			a.Fatal(err)
 		}
-		if !found[0].Deleted {
-			return
-		}
-	}
+		return !found[0].Deleted
+	})
 }
 
 // flushOutbox returns when the book has sent all its background writes, which it sends in order.

@@ -19,6 +19,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/certs"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 )
 
@@ -214,12 +215,9 @@ func (c *Caller) tlsConfigs(host string) ([]*tls.Config, error) {
 	return configs, nil
 }
 
-// CallTimeout is the timeout of the calls that CallEach makes. Only tests change it, before their first call.
-var CallTimeout = 3 * time.Second
-
-// CallEach calls call for all nodes concurrently, with a context that ends after CallTimeout.
+// CallEach calls call for all nodes concurrently, with a context that ends after timeouts.NodeCall.
 func CallEach(ctx context.Context, nodes []cluster.Node, call func(ctx context.Context, i int, n cluster.Node)) {
-	callEachWithin(ctx, CallTimeout, nodes, call)
+	callEachWithin(ctx, timeouts.NodeCall.Duration(), nodes, call)
 }
 
 // callEachWithin is CallEach with another timeout.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // serveForTest serves handler until the test ends, and returns the address.
@@ -114,21 +115,13 @@ func TestServeReportsABrokenListener(t *testing.T) {
 // waitClosed returns once nothing listens at the address any more.
 func waitClosed(t *testing.T, address string) {
 	t.Helper()
-	look := time.NewTicker(5 * time.Millisecond)
-	defer look.Stop()
-	deadline := time.After(long.Timeout())
-	for {
+	wait.Until(t, "nothing listens at "+address, func() bool {
 		conn, err := net.Dial("tcp", address)
-		if err != nil {
-			return
+		if err == nil {
+			conn.Close()
 		}
-		conn.Close()
-		select {
-		case <-look.C:
-		case <-deadline:
-			t.Fatalf("%s still listens", address)
-		}
-	}
+		return err != nil
+	})
 }
 
 // fetch returns the body at url, or the error as text.

@@ -15,11 +15,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 )
 
 const (
-	// shortGrace is the time from SIGTERM to SIGKILL after a command's lock or claim is lost: half of the stop budget.
-	shortGrace = 500 * time.Millisecond
 	// sweepInterval limits how long a stop takes to find an orphan that was adopted without a SIGCHLD.
 	sweepInterval = 100 * time.Millisecond
 	// slowStopThreshold is how long the end of a command must take before Wait calls onSlowStop.
@@ -268,7 +267,7 @@ func (cmd *Command) stop() {
 	lost, cut := cmd.held.Done(), c.graceCut
 	shorten := func() {
 		lost, cut = nil, nil
-		kill = time.After(min(time.Until(killAt), shortGrace))
+		kill = time.After(min(time.Until(killAt), timeouts.ShortGrace.Duration()))
 	}
 	var survived <-chan time.Time
 	for {
