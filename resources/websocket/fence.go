@@ -45,7 +45,8 @@ type fencedConn struct {
 
 	mu            sync.Mutex
 	ws            *websocket.Conn // nil during the handshake
-	finalDeadline *time.Time      // upper bound for read deadlines, or nil
+	readLimit     time.Duration   // see limitReading; 0 if there is none
+	finalDeadline *time.Time      // upper bound for read deadlines; nil until the first read under readLimit
 }
 
 // newFencedConn returns a connection that is closed when ctx ends, and that accepts writes only while held lasts. If
@@ -170,6 +171,9 @@ func (c *fencedConn) Write(b []byte) (int, error) {
 func (c *fencedConn) SetReadDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.readLimit > 0 && c.finalDeadline == nil {
+		c.finalDeadline = new(time.Now().Add(c.readLimit))
+	}
 	if c.finalDeadline != nil && (t.IsZero() || t.After(*c.finalDeadline)) {
 		t = *c.finalDeadline
 	}
@@ -179,13 +183,15 @@ func (c *fencedConn) SetReadDeadline(t time.Time) error {
 	return c.Conn.SetReadDeadline(t)
 }
 
-// limitReading sets a final read deadline, unless one is set already.
+// limitReading ends reading after the given time, unless there is a limit already. That time starts with the next read,
+// because the reader may be busy for longer, and would then miss what the server has already sent. A read that is under
+// way gets the same time.
 func (c *fencedConn) limitReading(within time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.finalDeadline == nil {
-		c.finalDeadline = new(time.Now().Add(within))
-		_ = c.Conn.SetReadDeadline(*c.finalDeadline) // fails only if the connection is closed
+	if c.readLimit == 0 {
+		c.readLimit = within
+		_ = c.Conn.SetReadDeadline(time.Now().Add(within)) // fails only if the connection is closed
 	}
 }
 

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -149,7 +151,7 @@ func TestFatalCodeWhileWriting(t *testing.T) {
 	t.Parallel()
 	for name, fields := range map[string]string{
 		"few":     `, "subscribe": ["a", "b", "c"]`,
-		"many":    `, "subscribe": [` + strings.Repeat(`"`+strings.Repeat("x", 300)+`",`, 5000) + `"x"]`,
+		"many":    `, "subscribe": [` + strings.Repeat(`"${repeat('x', 30000)}",`, 200) + `"x"]`, // more than the kernel buffers
 		"by rate": `, "send_rate": "50/s", "subscribe": ["a", "b", "c", "d", "e"]`,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -165,6 +167,39 @@ func TestFatalCodeWhileWriting(t *testing.T) {
 			}
 		})
 	}
+}
+
+// writeOnceConn fails each write after the first, as a connection does that the server has reset after the handshake.
+type writeOnceConn struct {
+	net.Conn
+	written atomic.Bool
+}
+
+func (c *writeOnceConn) Write(b []byte) (int, error) {
+	if c.written.Swap(true) {
+		return 0, syscall.EPIPE
+	}
+	return c.Conn.Write(b)
+}
+
+// A fatal close code is recognized however long the session is busy between a failed write and its next read.
+func TestFatalCodeLongAfterAFailedWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var dials atomic.Int32
+		dial := serveInMemory(t, func(conn *websocket.Conn, _ *http.Request) {
+			if dials.Add(1) == 1 {
+				time.Sleep(time.Second / 10) // the frame must not arrive together with the response
+			}
+			_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(4004, "bad token"), noDeadline)
+		})
+		h := startInMemory(t, func(ctx context.Context, n resources.Network, network, addr string) (net.Conn, error) {
+			conn, err := dial(ctx, n, network, addr)
+			return &writeOnceConn{Conn: conn}, err
+		}, `, "send_rate": "10/m", "handshake": [{"send": "a"}, {"send": "b"}], "close_codes": {"fatal": [4004]}`, nil)
+		if err := h.awaitExit(); !cluster.IsPermanent(err) || dials.Load() != 1 {
+			t.Errorf("Run returned %v after %d dials, want a permanent error after one", err, dials.Load())
+		}
+	})
 }
 
 // A server that reads a large message slowly and pings meanwhile keeps its connection, because a pong may take up to

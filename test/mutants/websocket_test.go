@@ -74,4 +74,9 @@ var websocketMutants = []mutant{
 		edits: []edit{{"resources/websocket/session.go", "return s.applyControlRules(m, values)", "return s.applyControlRules(m, exprEnv{values.Data, s.resume.values()})"}},
 		in:    "resources/websocket", test: "TestResumeNeedsEvidence", output: `did not return`,
 	},
+	{
+		rule: "The time for reading after a failed write starts with the next read.", broken: "the last read is limited from the failed write",
+		edits: []edit{{"resources/websocket/fence.go", "c.readLimit = within", "c.readLimit, c.finalDeadline = within, new(time.Now().Add(within))"}},
+		in:    "resources/websocket", test: "TestFatalCodeLongAfterAFailedWrite", output: `after 2 dials`,
+	},
 }
