@@ -3,55 +3,104 @@
 package mutants
 
 import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"maps"
 	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 )
 
-// changes are the differences between a commit and the working tree. The zero value concerns no mutant.
-type changes struct {
-	files  []string            // changed, added and removed, relative to the repository root
-	tests  map[string][]string // by directory, the names of the tests in those files
-	tables string              // the source of this package at the commit
-}
+// tablesDir is the directory of this package in the repository.
+const tablesDir = "test/mutants"
 
-var testDeclaration = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz|Example)\w*)\(`)
-
-// listChanges compares the working tree of the repository at dir with a commit.
-func listChanges(t *testing.T, dir, commit string) changes {
+// listEditedMutants returns the names of the mutants in the working tree of the repository at dir whose rows are new or
+// edited since a commit.
+func listEditedMutants(t *testing.T, dir, commit string) map[string]bool {
 	t.Helper()
-	files := runGit(t, dir, "diff", "--name-only", "--no-renames", commit, "--") + runGit(t, dir, "ls-files", "--others", "--exclude-standard")
-	c := changes{files: strings.Fields(files), tests: map[string][]string{}, tables: runGit(t, dir, "grep", "-h", "", commit, "--", "test/mutants")}
-	for _, file := range c.files {
-		source, _ := os.ReadFile(filepath.Join(dir, file)) // a removed file has no tests
-		for _, match := range testDeclaration.FindAllSubmatch(source, -1) {
-			c.tests[path.Dir(file)] = append(c.tests[path.Dir(file)], string(match[1]))
+	var before []string
+	for path := range strings.FieldsSeq(runGit(t, dir, "ls-tree", "--name-only", commit, tablesDir+"/")) {
+		if filepath.Ext(path) == ".go" {
+			before = append(before, runGit(t, dir, "show", commit+":"+path))
 		}
 	}
-	return c
+	old, edited := parseRows(t, before), map[string]bool{}
+	for name, row := range readRows(t, dir) {
+		if !maps.EqualFunc(row, old[name], slices.Equal) {
+			edited[name] = true
+		}
+	}
+	return edited
 }
 
-// concern reports whether m is new, or a file that it edits has changed, or the file of a test that must catch it. For
-// a short mutant, any file in the same directories counts.
-func (c changes) concern(m mutant) bool {
-	if len(c.files) == 0 {
-		return false
+// row has the literals and identifiers in the fields that decide whether a mutant is caught, by the field's name.
+type row map[string][]string
+
+// readRows is parseRows for the working tree of the repository at dir.
+func readRows(t *testing.T, dir string) map[string]row {
+	t.Helper()
+	paths, err := filepath.Glob(filepath.Join(dir, tablesDir, "*.go"))
+	if err != nil {
+		t.Fatal(err)
 	}
-	parent, _, _ := strings.Cut(m.test, "/")
-	if !strings.Contains(c.tables, strconv.Quote(m.broken)) || slices.ContainsFunc(c.tests[m.testDir()], regexp.MustCompile(parent).MatchString) {
-		return true
+	var sources []string
+	for _, path := range paths {
+		sources = append(sources, read(t, path))
 	}
-	return slices.ContainsFunc(c.files, func(file string) bool {
-		return slices.ContainsFunc(m.edits, func(e edit) bool {
-			return file == e.path() || m.short && (path.Dir(file) == path.Dir(e.path()) || path.Dir(file) == m.testDir())
-		})
-	})
+	return parseRows(t, sources)
+}
+
+// parseRows returns the rows of the mutant tables in Go sources, by their field broken.
+func parseRows(t *testing.T, sources []string) map[string]row {
+	t.Helper()
+	rows := map[string]row{}
+	for _, source := range sources {
+		file, err := parser.ParseFile(token.NewFileSet(), "", source, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for node := range ast.Preorder(file) {
+			fields := listFields(node)
+			if len(fields["broken"]) == 1 {
+				rows[fields["broken"][0]] = row{"edits": fields["edits"], "in": fields["in"], "test": fields["test"], "output": fields["output"]}
+			}
+		}
+	}
+	return rows
+}
+
+// listFields returns the literals and identifiers in each named field of node, if that is a composite literal.
+func listFields(node ast.Node) map[string][]string {
+	literal, ok := node.(*ast.CompositeLit)
+	if !ok {
+		return nil
+	}
+	fields := map[string][]string{}
+	for _, element := range literal.Elts {
+		if pair, ok := element.(*ast.KeyValueExpr); ok {
+			fields[strings.Join(listTerms(pair.Key), "")] = listTerms(pair.Value)
+		}
+	}
+	return fields
+}
+
+// listTerms returns the identifiers and the values of the string literals in an expression.
+func listTerms(x ast.Expr) (terms []string) {
+	for node := range ast.Preorder(x) {
+		switch node := node.(type) {
+		case *ast.Ident:
+			terms = append(terms, node.Name)
+		case *ast.BasicLit:
+			text, _ := strconv.Unquote(node.Value) // rows have no other literals
+			terms = append(terms, text)
+		}
+	}
+	return terms
 }
 
 func runGit(t *testing.T, dir string, args ...string) string {
@@ -65,47 +114,48 @@ func runGit(t *testing.T, dir string, args ...string) string {
 	return string(out)
 }
 
-// A change selects the mutants of its file, those of its tests, the short ones of its package, and new ones.
-func TestChangesSelectMutants(t *testing.T) {
-	rows := []mutant{
-		{broken: "a", edits: []edit{{file: "a.go"}}, test: "TestA/case"},
-		{broken: "b", edits: []edit{{file: "b.go"}}, test: "TestX|TestB"},
-		{broken: "short", edits: []edit{{file: "b.go"}}, test: "TestX", short: true},
-		{broken: "elsewhere", edits: []edit{{file: "lease/a.go"}}, test: "TestA", in: "lease"},
-		{broken: "new", edits: []edit{{file: "lease/a.go"}}, test: "TestA", in: "lease"},
-	}
+// A mutant is selected if it is new or its row is edited, and not for its layout, its file or the wording of its rule.
+func TestEditedMutantsAreSelected(t *testing.T) {
+	const table = `package mutants
+var _ = []mutant{
+	{rule: "A.", broken: "a", edits: []edit{{"a.go", "from", "to"}}, test: "TestA", output: overlap},
+	{rule: "B.", broken: "b", edits: []edit{{"b.go", "x", "y"}}, test: "TestB", output: "wrong", in: "lease"},
+}`
 	dir := t.TempDir()
-	write := func(file, text string) {
-		if err := os.MkdirAll(filepath.Join(dir, path.Dir(file)), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		save(t, filepath.Join(dir, file), text)
+	if err := os.MkdirAll(filepath.Join(dir, tablesDir), 0o755); err != nil {
+		t.Fatal(err)
 	}
-	write("test/mutants/table.go", `"a" "b" "short" "elsewhere"`)
-	write("cluster/a.go", "before")
+	save(t, filepath.Join(dir, tablesDir, "old_test.go"), table)
 	runGit(t, dir, "init", "--quiet")
 	runGit(t, dir, "add", ".")
 	runGit(t, dir, "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false", "commit", "--quiet", "--message=before")
-	for _, c := range []struct{ file, text, want string }{
-		{"cluster/a.go", "before", ""},
-		{"README.md", "after", "new"},
-		{"cluster/a.go", "after", "a short new"},
-		{"cluster/a_test.go", "func TestA(t *testing.T) {}", "a short new"},
-		{"cluster/b_test.go", "func TestB(t *testing.T) {}", "b short new"},
-		{"lease/a.go", "after", "elsewhere new"},
+	runGit(t, dir, "mv", tablesDir+"/old_test.go", tablesDir+"/new_test.go")
+	for _, c := range []struct{ from, to, want string }{
+		{`"A."`, `"Another rule."`, ""},
+		{`, test: "TestA"`, ",\n test: `TestA`", ""},
+		{`"to"`, `"other"`, "a"},
+		{`overlap`, `"overlap|other"`, "a"},
+		{`"TestB"`, `"TestA"`, "b"},
+		{`, in: "lease"`, ``, "b"},
+		{`"b"`, `"new"`, "new"},
 	} {
-		write(c.file, c.text)
-		changed := listChanges(t, dir, "HEAD")
-		var got []string
-		for _, m := range rows {
-			if changed.concern(m) {
-				got = append(got, m.broken)
-			}
+		save(t, filepath.Join(dir, tablesDir, "new_test.go"), strings.Replace(table, c.from, c.to, 1))
+		if got := strings.Join(slices.Sorted(maps.Keys(listEditedMutants(t, dir, "HEAD"))), " "); got != c.want {
+			t.Errorf("replacing %s with %s selects %q, want %q", c.from, c.to, got, c.want)
 		}
-		if strings.Join(got, " ") != c.want {
-			t.Errorf("a change to %s selects %q, want %q", c.file, got, c.want)
+	}
+}
+
+// The selection sees every mutant, so no row may be computed or share its name with another.
+func TestEveryMutantHasARow(t *testing.T) {
+	rows := readRows(t, root(t))
+	for _, m := range mutants() {
+		if rows[m.broken] == nil {
+			t.Errorf("%q: want a row with a literal name of its own", m.broken)
 		}
-		runGit(t, dir, "checkout", "--quiet", ".")
-		runGit(t, dir, "clean", "--quiet", "--force", "-d")
+		delete(rows, m.broken)
+	}
+	for name := range rows {
+		t.Errorf("%q is in a table that the function mutants doesn't list", name)
 	}
 }

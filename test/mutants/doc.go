@@ -5,7 +5,7 @@
 // modified. It is an error if a mutant's text is not found exactly once, which keeps the tables in step with the code.
 //
 //	go test -tags e2e ./test/mutants      check that every mutant's text is found
-//	… -mutants.since main                 run the mutants that the changes since a commit concern
+//	… -mutants.since main                 run the mutants that are new or edited since a commit
 //	… -timeout 0 -mutants.all             run all mutants
 //	… -mutants.all -mutants.in sink       run the mutants whose tests are in a matching directory
 package mutants

@@ -17,7 +17,7 @@ var helpersMutants = []mutant{
 	{
 		rule: "A key in the path of a url is always masked.", broken: "paths are shown as they are",
 		edits: []edit{{"internal/base/mask/mask.go", `if part != "" && !harmlessSegment().MatchString(part) {`, "if part == Placeholder {"}},
-		in:    "internal/base/mask", test: "TestURL", output: `services/T00000000`, short: true,
+		in:    "internal/base/mask", test: "TestURL", output: `services/T00000000`,
 	},
 	{
 		rule: "A secret that a server repeats is not shown.", broken: "the text of servers is left as it is",

@@ -23,7 +23,7 @@ import (
 
 var (
 	all   = flag.Bool("mutants.all", false, "run every mutant")
-	since = flag.String("mutants.since", "", "run the mutants that the changes since this commit concern")
+	since = flag.String("mutants.since", "", "run the mutants that are new or edited since this commit")
 	in    = flag.String("mutants.in", "", "run only mutants whose tests are in directories that match this pattern")
 )
 
@@ -34,7 +34,6 @@ type mutant struct {
 	edits  []edit
 	test   string // the tests that must fail: a pattern for -run
 	output string // a pattern that their output must match
-	short  bool   // with -mutants.since, run after any change to its package, not only to its own files
 	in     string // the directory of the tests; empty for cluster
 }
 
@@ -68,14 +67,14 @@ func mutants() []mutant {
 
 // Each mutant makes the test in its row fail with the expected output.
 func TestMutantsAreCaught(t *testing.T) {
-	var changed changes
+	var edited map[string]bool
 	if *since != "" {
-		changed = listChanges(t, root(t), *since)
+		edited = listEditedMutants(t, root(t), *since)
 	}
 	for _, m := range mutants() {
 		t.Run(strings.ReplaceAll(m.broken, " ", "_"), func(t *testing.T) {
 			overlay := mutate(t, m)
-			if !*all && !changed.concern(m) {
+			if !*all && !edited[m.broken] {
 				t.Skip("the edit applies; run with -mutants.all to see it caught")
 			}
 			if !regexp.MustCompile(*in).MatchString(m.testDir()) {

@@ -108,7 +108,7 @@ var pollMutants = []mutant{
 	{
 		rule: "The poll time depends on the name of the resource.", broken: "the poll time depends on the start of the run",
 		edits: []edit{{"resources/pull/schedule.go", "p.phase = time.Duration(name % uint64(interval))", "p.phase = time.Duration(now.UnixNano()) % interval"}},
-		in:    "resources/pull", test: "TestPhaseIsSpreadAndStays", output: `after it moved|χ²`, short: true,
+		in:    "resources/pull", test: "TestPhaseIsSpreadAndStays", output: `after it moved|χ²`,
 	},
 	{
 		rule: "A source never changes a resource that it does not own.", broken: "a source owns resources that a user has changed",

@@ -17,7 +17,7 @@ var postMutants = []mutant{
 	{
 		rule: "A request is sent at most once.", broken: "an unanswered request is resent on another connection",
 		edits: []edit{{"resources/post/exchange.go", "if sent || !unprocessed && !state.reused ||", "if !unprocessed && !state.reused ||"}},
-		in:    "resources/webhook", test: "TestKeptConnectionDies", output: `verdict 1, .* want 3`, short: true,
+		in:    "resources/webhook", test: "TestKeptConnectionDies", output: `verdict 1, .* want 3`,
 	},
 	{
 		rule: "A request is sent at most once.", broken: "net/http repeats one without a body",

@@ -27,7 +27,7 @@ var redisMutants = []mutant{
 	{
 		rule: "A subscription becomes live only on its own confirmation.", broken: "the previous subscription's confirmation counts",
 		edits: []edit{{"resources/redis/hub.go", "if l.unsubscribing[c.topic] == 0 && len(subs) > 0 {", "if len(subs) > 0 {"}},
-		in:    "resources/redis", test: "TestConfirmationOutOfDate", output: `after answer 1 it is live: true`, short: true,
+		in:    "resources/redis", test: "TestConfirmationOutOfDate", output: `after answer 1 it is live: true`,
 	},
 	{
 		rule: "A silent server is noticed.", broken: "reading has no timeout",
@@ -57,7 +57,7 @@ var redisMutants = []mutant{
 	{
 		rule: "Trimmed entries of a stream are reported.", broken: "a stream that is trimmed counts as whole",
 		edits: []edit{{"resources/redis/cursor.go", "case s.first.compare(c.at) > 0 &&", "case s.first.compare(c.at) > 99 &&"}},
-		in:    "resources/redis", test: "TestMissing", output: `want "may have been trimmed"`, short: true,
+		in:    "resources/redis", test: "TestMissing", output: `want "may have been trimmed"`,
 	},
 	{
 		rule: "Lengths that a redis server announces are checked before allocation.", broken: "arrays may have any number of elements",

@@ -12,7 +12,7 @@ var resourcesMutants = []mutant{
 	{
 		rule: "No spec reads the node's own files.", broken: "a file is known by its name alone",
 		edits: []edit{{"resources/files.go", "os.SameFile(protectedInfo, info)", "protectedInfo != nil && name == path"}},
-		in:    "resources", test: "TestSpecsGetNoneOfTheNodesFiles", output: `as a secret: "DRM_PASSWORD=hush"`, short: true,
+		in:    "resources", test: "TestSpecsGetNoneOfTheNodesFiles", output: `as a secret: "DRM_PASSWORD=hush"`,
 	},
 	{
 		rule: "No spec reads /proc, /sys or /dev.", broken: "links are not followed before a name is judged",
@@ -55,7 +55,7 @@ var resourcesMutants = []mutant{
 	{
 		rule: "A connect limit applies to the whole cluster: the rate is divided.", broken: "each node gets the whole rate",
 		edits: []edit{{"resources/budget.go", "lim.Rate.PerSecond()/nodes, float64", "lim.Rate.PerSecond(), float64"}},
-		in:    "resources", test: "TestConnectLimit$", output: `connections in .* are allowed`, short: true,
+		in:    "resources", test: "TestConnectLimit$", output: `connections in .* are allowed`,
 	},
 	{
 		rule: "A connect limit applies to the whole cluster: the burst is divided.", broken: "each node gets the whole burst",

@@ -42,7 +42,7 @@ var serverMutants = []mutant{
 	{
 		rule: "One HTTP permission grants no other.", broken: "every authenticated client has all permissions",
 		edits: []edit{{"internal/node/server/authorize.go", "	case client.permissions&route.permission == 0:\n", "	case client.permissions == 0:\n"}},
-		in:    "internal/node/server", test: "TestPermissionsPerClient", output: `who may "read": POST`, short: true,
+		in:    "internal/node/server", test: "TestPermissionsPerClient", output: `who may "read": POST`,
 	},
 	{
 		rule: "A forwarding node is trusted without credentials only if it has none.", broken: "any client that names a node is trusted",

@@ -29,7 +29,7 @@ var startMutants = []mutant{
 	{
 		rule: "An epoch whose runner has ended never runs again.", broken: "the end of a run spends nothing",
 		edits: []edit{{"run.go", "	h.spentEpoch = max(h.spentEpoch, r.epoch)\n", ""}},
-		test:  "TestSimulation", output: `runs on .* at epoch \d+ after epoch`, short: true,
+		test:  "TestSimulation", output: `runs on .* at epoch \d+ after epoch`,
 	},
 	{
 		rule: "An epoch for which a hand-off was sent never runs again, regardless of the response.", broken: "a hand-off spends nothing",

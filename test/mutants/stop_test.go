@@ -7,7 +7,7 @@ var stopMutants = []mutant{
 	{
 		rule: "Hand-off: runner returned, then the claim is put on the target's lease.", broken: "the claim moves before its runner has returned",
 		edits: []edit{{"hold.go", "		l.stopRun(h, ErrMoving, now)\n", "		l.stopRun(h, ErrMoving, now)\n		l.handOff(h)\n"}},
-		test:  "TestSimulation", output: overlap, short: true,
+		test:  "TestSimulation", output: overlap,
 	},
 	{
 		rule: "Release: runner returned, then the claim is deleted.", broken: "the claim is deleted before its runner has returned",

@@ -7,7 +7,7 @@ var trustMutants = []mutant{
 	{
 		rule: "Trust is counted from before the request was sent.", broken: "a renewal counts from its answer",
 		edits: []edit{{"trust.go", "raiseInstant(&l.until, a.SentAt.Add(t.window))", "raiseInstant(&l.until, now.Add(t.window))"}},
-		test:  "TestTrustCountsFromTheRequest", output: `with only .* left on lease`, short: true,
+		test:  "TestTrustCountsFromTheRequest", output: `with only .* left on lease`,
 	},
 	{
 		rule: "Trust is counted from before the request was sent.", broken: "a grant counts from its answer",
@@ -42,7 +42,7 @@ var trustMutants = []mutant{
 	{
 		rule: "Trust expires on time even if the loop hangs.", broken: "the watchdog ends no trust",
 		edits: []edit{{"trust.go", "				l.lose(ErrTrustEnded)\n", ""}},
-		test:  "TestSimulation", output: `had to exit`, short: true,
+		test:  "TestSimulation", output: `had to exit`,
 	},
 	{
 		rule: "At the deadline the worker exits if any runner has not returned.", broken: "the worker does not exit",

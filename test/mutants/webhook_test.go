@@ -7,7 +7,7 @@ var webhookMutants = []mutant{
 	{
 		rule: "Before a byte of an event is sent, the intent is stored.", broken: "an event is sent before its intent is stored",
 		edits: []edit{{"resources/webhook/run.go", "lp.writer.addIntent(d)", "lp.send(d)"}},
-		in:    "resources/webhook", test: "TestARecordIsAheadOfEachRequest", output: `came, and on record are`, short: true,
+		in:    "resources/webhook", test: "TestARecordIsAheadOfEachRequest", output: `came, and on record are`,
 	},
 	{
 		rule: "Before a byte of an event is sent, the intent is stored.", broken: "the cursor is written without the in-flight events",
@@ -245,7 +245,7 @@ var webhookMutants = []mutant{
 	{
 		rule: "An operator request is applied once.", broken: "the holder that follows does it again",
 		edits: []edit{{"resources/webhook/commands.go", "return a.Rev == ask.Rev })", "return a.Rev < 0 })"}},
-		in:    "resources/webhook", test: "TestOperatorRequestsAreAppliedOnce", output: `the next holder did it again`, short: true,
+		in:    "resources/webhook", test: "TestOperatorRequestsAreAppliedOnce", output: `the next holder did it again`,
 	},
 	{
 		rule: "A spec that is put again enables a webhook that was disabled.", broken: "the webhook stays disabled",

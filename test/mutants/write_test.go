@@ -25,7 +25,7 @@ var writeMutants = []mutant{
 	{
 		rule: "Claim: if the key does not exist, then put.", broken: "a bid has no guard",
 		edits: []edit{{"bid.go", "If: []Guard{{ClaimPath(key), s.staleClaimRev}}, Path: ClaimPath(key)", "Path: ClaimPath(key)"}},
-		test:  "TestSimulation", output: overlap + `|was taken by`, short: true,
+		test:  "TestSimulation", output: overlap + `|was taken by`,
 	},
 	{
 		rule: "Never write a claim without its lease.", broken: "a bid puts without one",
