@@ -6,8 +6,6 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
-  schedule:
-    - cron: "17 2 * * 6"
   workflow_dispatch:
 
 permissions:
@@ -19,8 +17,9 @@ concurrency:
 
 jobs:
   check:
+    if: github.event_name == 'pull_request' || github.event_name == 'push' && github.ref_type == 'branch'
     runs-on: ubuntu-latest
-    timeout-minutes: 240
+    timeout-minutes: 120
     container:
       # The script installs Debian's packages, and the campaign needs root for network namespaces and cgroups.
       image: golang:1.26-bookworm
@@ -40,13 +39,26 @@ jobs:
           key: go-${{ hashFiles('go.sum', '.ci/steps') }}
           restore-keys: go-
       - name: Check a change to main
-        if: github.event_name == 'push' && github.ref_type == 'branch'
+        if: github.event_name == 'push'
         run: .ci/run
       - name: Check a pull request
         if: github.event_name == 'pull_request'
         env:
           BASE: ${{ github.event.pull_request.base.sha }}
         run: .ci/run since "$BASE"
-      - name: Check everything, weekly, on request and for a release
-        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
-        run: .ci/run all
+
+  release:
+    if: github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
+    # The strict campaign needs an idle Debian machine with root and cgroups v1, so it can't use a hosted runner.
+    runs-on: [self-hosted, linux]
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          cache: false
+      - run: .ci/run all
