@@ -86,6 +86,7 @@ func TestSilence(t *testing.T) {
 	n := newNode(t, nil)
 	h := n.hold("x", `{"url": "`+s.URL()+`", "channels": ["c"], "ping": {"interval": "200ms", "timeout": "300ms"}, "dial_timeout": "500ms", `+fastReconnect+`}`).awaitConnected()
 	s.Stop()
+	defer s.Cont() // after a failure, the run could not unsubscribe from a stopped server
 	h.awaitState(resources.StateSilent)
 	s.Cont()
 	h.awaitConnected()

@@ -51,7 +51,7 @@ var websocketMutants = []mutant{
 	},
 	{
 		rule: "Messages on the old connection are delivered until the new one is greeted.", broken: "the old connection is not read",
-		edits: []edit{{"resources/websocket/replace.go", "s.transport.limitReading(greetingTimeout)", "s.transport.limitReading(-1)"}},
+		edits: []edit{{"resources/websocket/replace.go", "s.transport.limitReading(greetingTimeout)", "s.transport.limitReading(time.Nanosecond)"}},
 		in:    "resources/websocket", test: "TestNewConnectionOpensBeforeTheOldCloses", output: `want event 2`,
 	},
 	{
