@@ -19,7 +19,7 @@
 //   - Memory is bounded by max_body per page and, between polls, by 8 bytes for each of dedupe.max items.
 //   - A poll that finds nothing new writes nothing, with four exceptions: the poll time if the interval is ten minutes
 //     or more, a server-requested delay of ten minutes or more, at most every ten minutes an ETag that changes while
-//     the content does not, and, when the holder stops, the first sign that the list overlaps (listing.go).
+//     the content does not, and, once, the first sign that the list overlaps (listing.go).
 //   - A spec that is put again, changed or not, is polled within seconds with an unconditional request.
 //   - A streaming response is kept open and reconnected. Its position advances only when the sink has the events, and
 //     the sink gets a gap event if the server cannot be expected to resume (stream.go).
@@ -114,7 +114,6 @@ type poller struct {
 	record    record
 	recordAt  uint64 // the position in the feed that record has reached
 	unsaved   bool   // record is to be written as soon as recordAt is settled
-	saveAtEnd bool   // record has a change that is worth a write only when the run ends
 	writtenAt time.Time
 	lastBody  hashedBody // see isRepeat
 	stream    *stream.Stream
@@ -159,7 +158,6 @@ func (p *poller) close() {
 		completeUntil = &gap.From
 	}
 	p.feed.CloseBuffer(completeUntil)
-	p.unsaved = p.unsaved || p.saveAtEnd
 	ctx, cancel := resources.WithTimeout(p.claim.Held, timeouts.FinalWrite.Duration(), nil)
 	defer cancel()
 	if err := p.writeSettled(ctx, nil); err != nil && p.claim.Held.Err() == nil {

@@ -48,3 +48,14 @@ func (r *round) compareListing() {
 	now.Overlaps = now.Overlaps || previous.Overlaps
 	r.record.Listing = now
 }
+
+// saveFirstOverlap stores the first sign that the list overlaps, and doesn't wait for the sink. Without that sign, the
+// next holder after a crash would report no gap for a list that has moved on.
+func (r *round) saveFirstOverlap() error {
+	stored, now := &r.poller.record.Listing, r.record.Listing
+	if stored.Overlaps || !now.Overlaps || now.Count < minListing {
+		return nil
+	}
+	stored.Overlaps, r.unsaved = true, true
+	return r.writeSettled(r.claim.Held, nil)
+}

@@ -2,24 +2,31 @@ package httppoll
 
 import (
 	"fmt"
+	"net/http"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 // A list of the newest items that has moved past the last poll's has a gap. Lists that never overlap, short ones, and
 // ones whose known items were all filtered out have none.
 func TestListThatHasMovedOn(t *testing.T) {
+	const move, crash = 0, -1
 	rig := newRig(t)
 	for name, test := range map[string]struct {
 		fields string
 		size   int
-		newest []int // of each poll; 0 moves the resource
+		newest []int // of each poll, or move or crash
 		gaps   int
 	}{
 		"sliding":       {size: 5, newest: []int{5, 7, 11}},
 		"overtaken":     {size: 5, newest: []int{5, 7, 12, 13, 30}, gaps: 2},
-		"after-a-move":  {size: 5, newest: []int{5, 7, 0, 20}, gaps: 1},
-		"quiet-before":  {size: 5, newest: []int{5, 5, 0, 20}, gaps: 1},
+		"after-a-move":  {size: 5, newest: []int{5, 7, move, 20}, gaps: 1},
+		"quiet-before":  {size: 5, newest: []int{5, 5, move, 20}, gaps: 1},
+		"after-a-crash": {size: 5, newest: []int{5, 5, crash, 20}, gaps: 1},
 		"consumed":      {size: 5, newest: []int{5, 10, 15}},
 		"short":         {size: 2, newest: []int{2, 3, 9}},
 		"filtered":      {fields: `, "filter": "data.id == 4"`, size: 5, newest: []int{5, 7, 11, 15}},
@@ -29,16 +36,14 @@ func TestListThatHasMovedOn(t *testing.T) {
 		spec := s.spec(t, `, "emit": "items", "id": "data.id"`+test.fields)
 		h := rig.startPoller(name, spec)
 		for _, newest := range test.newest {
-			if newest == 0 {
+			if newest == move {
 				h.close()
+			}
+			if newest == move || newest == crash {
 				h = rig.startPoller(name, spec)
 				continue
 			}
-			var items []string
-			for id := newest; id > newest-test.size; id-- {
-				items = append(items, fmt.Sprintf(`{"id": %d}`, id))
-			}
-			s.setHandler(respondWith("[" + strings.Join(items, ",") + "]"))
+			s.setHandler(listNewest(newest, test.size))
 			if err := pollOnce(h); err != nil {
 				t.Fatal(err)
 			}
@@ -47,4 +52,40 @@ func TestListThatHasMovedOn(t *testing.T) {
 			t.Errorf("%s: got %s, want %d gaps", name, got, test.gaps)
 		}
 	}
+}
+
+// The first overlap is stored even while the sink holds up the poll that has found it.
+func TestOverlapIsStoredBeforeDelivery(t *testing.T) {
+	rig := newRig(t)
+	s, receiver := serve(t, listNewest(5, 5)), serve(t, status(http.StatusOK))
+	h := rig.startPoller("x", s.spec(t, `, "emit": "items", "id": "data.id", "sink": {"type": "http", "url": "`+receiver.URL+`"}`))
+	defer h.close()
+	if err := pollOnce(h); err != nil {
+		t.Fatal(err)
+	}
+	release, polled := make(chan struct{}), make(chan error, 1)
+	receiver.setHandler(func(http.ResponseWriter, *http.Request) { <-release })
+	s.setHandler(listNewest(6, 5))
+	page := rig.kind.Book.Page(h.claim)
+	go func() { polled <- pollOnce(h) }()
+	defer func() {
+		close(release)
+		if err := <-polled; err != nil {
+			t.Error(err)
+		}
+	}()
+	wait.UntilState(t, "the overlap is stored", func() (bool, string) {
+		records, err := page.Load(t.Context())
+		hasOverlap := func(r state.Record) bool { return strings.Contains(string(r.Value), `"overlaps":true`) }
+		return slices.ContainsFunc(records, hasOverlap), fmt.Sprint(err)
+	})
+}
+
+// listNewest returns a handler that lists size items, with ids that count down from newest.
+func listNewest(newest, size int) http.HandlerFunc {
+	var items []string
+	for id := newest; id > newest-size; id-- {
+		items = append(items, fmt.Sprintf(`{"id": %d}`, id))
+	}
+	return respondWith("[" + strings.Join(items, ",") + "]")
 }

@@ -54,6 +54,9 @@ func (r *round) run() error {
 	}
 	r.markPartial(r.record.idProblem)
 	r.compareListing()
+	if err := r.saveFirstOverlap(); err != nil {
+		return err
+	}
 	if r.listed > (r.spec.Dedupe.Max+1)/2 {
 		r.markPartial(fmt.Errorf("the server listed %d items; dedupe.max must be twice that, or some are delivered again", r.listed))
 	}

@@ -173,7 +173,6 @@ func (p *poller) saveRecord(r record, refresh []uint64) error {
 	urgent := len(refresh)+len(p.unsettled) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Print != r.Print || old.Changes != r.Changes || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
 	urgent = urgent || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping
 	changed := old.Validators != r.Validators || old.responseState != r.responseState
-	p.saveAtEnd = p.saveAtEnd || old.Listing.Overlaps != r.Listing.Overlaps && r.Listing.Count >= minListing
 	p.setRecord(r)
 	p.unsaved = p.unsaved || urgent || changed && time.Since(p.writtenAt) >= lazyWriteInterval
 	return p.writeSettled(p.claim.Held, refresh)
@@ -201,7 +200,7 @@ func (p *poller) writeSettled(ctx context.Context, refresh []uint64) error {
 			return err
 		}
 		changes = append(changes, state.Change{Name: recordName, Value: value})
-		p.unsaved, p.saveAtEnd, p.writtenAt = false, false, time.Now()
+		p.unsaved, p.writtenAt = false, time.Now()
 	}
 	if len(changes) == 0 {
 		return nil

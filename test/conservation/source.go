@@ -15,7 +15,8 @@ type sourceType struct {
 	replays    bool // the source can replay messages, or keeps them until they are taken
 	buffered   bool // drm reads ahead of the sink, into the resource's buffer
 	// position is text that the resource's state in etcd contains once drm has stored a position. Until then, the next
-	// holder can't ask for a replay. It is empty if the source needs no position, or drm stores one before it reads.
+	// holder can neither ask for a replay nor tell that a list has moved on. It is empty if the source needs no
+	// position, or drm stores one before it reads.
 	position string
 	// open creates the feed's source, and completes f.spec, which already has the sink.
 	open func(s *stage, f *feed)
@@ -29,7 +30,7 @@ var sourceTypes = []*sourceType{
 	{name: "sse_ids", kind: "http_poll", replays: true, position: `"event_id"`, open: openNumberedEventStream},
 	{name: "sse_unordered", kind: "http_poll", replays: true, position: `"event_id"`, open: openUnorderedEventStream},
 	{name: "poll_cursor", kind: "http_poll", replays: true, open: openCursorPoll},
-	{name: "poll_dedupe", kind: "http_poll", replays: true, open: openDedupePoll},
+	{name: "poll_dedupe", kind: "http_poll", replays: true, position: `"overlaps"`, open: openDedupePoll},
 	{name: "redis_channel", kind: "redis", buffered: true, open: openRedisChannel},
 	{name: "redis_stream", kind: "redis", replays: true, open: openRedisStream},
 	{name: "redis_list", kind: "redis", replays: true, open: openRedisList},
