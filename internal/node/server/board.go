@@ -78,7 +78,9 @@ func (s *server) buildBoard(ctx context.Context, limit int, searchText string) (
 	}
 	records, err := s.Control.ListRecords(ctx, "", before.Resources <= limit)
 	if err != nil {
-		if s.staleness() == nil && !errors.Is(err, errors.ErrUnsupported) {
+		// The outage may have begun during the read. A client reloads a stale board when the outage is over.
+		board.Stale = cmp.Or(s.staleness(), board.Stale)
+		if board.Stale == nil && !errors.Is(err, errors.ErrUnsupported) {
 			return nil, err
 		}
 		records = nil

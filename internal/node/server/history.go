@@ -266,8 +266,11 @@ func (s *changeStream) run(ctx context.Context, resumed bool, after int64) error
 	defer staleCheck.Stop()
 	for {
 		changes, all, more := s.History.Changes(at)
-		stale := s.staleness()
-		if alarm := s.Control.Alarm(); alarm != s.alarm.name || !known || !all || s.lastStale != nil && stale == nil {
+		recovered := s.lastStale != nil && s.staleness() == nil
+		if recovered {
+			s.lastStale = nil
+		}
+		if alarm := s.Control.Alarm(); alarm != s.alarm.name || !known || !all || recovered {
 			s.addEvent("reset", struct{}{})
 			s.alarm = alarmScan{name: alarm}
 		} else if unrecorded, err := s.findUnrecordedChanges(ctx); err != nil {
@@ -279,10 +282,7 @@ func (s *changeStream) run(ctx context.Context, resumed bool, after int64) error
 				s.addEvent("history", entry)
 			}
 		}
-		if stale != nil && (s.lastStale == nil || *stale != *s.lastStale) {
-			s.addEvent("stale", stale)
-		}
-		s.lastStale = stale
+		s.reportStaleness()
 		if s.buffer.Len() > 0 || time.Since(s.sentAt) > heartbeatInterval-time.Second {
 			if err := s.flushAt(changes.Whole); err != nil {
 				return err
@@ -299,6 +299,17 @@ func (s *changeStream) run(ctx context.Context, resumed bool, after int64) error
 			return context.Cause(ctx)
 		}
 	}
+}
+
+// reportStaleness buffers an event if the view is stale and the client doesn't know that yet. A reset follows when the
+// view is fresh again.
+func (s *changeStream) reportStaleness() (isStale bool) {
+	stale := s.staleness()
+	if stale != nil && (s.lastStale == nil || *stale != *s.lastStale) {
+		s.addEvent("stale", stale)
+		s.lastStale = stale
+	}
+	return stale != nil
 }
 
 // addEvent buffers an event for the next flush.
@@ -345,7 +356,7 @@ func (s *changeStream) addCurrentState(ctx context.Context, nodes []string, reso
 			return err
 		}
 		reports, err := s.Control.Reports(ctx, found...)
-		if err != nil && s.staleness() == nil {
+		if err != nil && !s.reportStaleness() { // the phases are unknown, and only the reset after an outage corrects them
 			return err
 		}
 		exists := map[cluster.Key]bool{}

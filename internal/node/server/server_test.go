@@ -300,3 +300,44 @@ func TestStreamReportsAStaleView(t *testing.T) {
 	n.setStale(nil)
 	stream.expect("reset {}")
 }
+
+// An outage that begins while the stream reads records is reported before the unknown phases, because it may be over
+// before the next flush, and only the reset at its end corrects them.
+func TestStreamReportsAnOutageDuringARead(t *testing.T) {
+	n := newNode()
+	n.startHistory(t)
+	n.storeErr = context.DeadlineExceeded
+	n.add(cluster.ResourceInfo{Key: ws("a"), SpecRev: 1, Holder: "b", State: control.StateHeld, Weight: 1})
+	c := n.cluster()
+	c.Find = func(ctx context.Context, keys []cluster.Key) ([]cluster.ResourceInfo, int64, error) {
+		n.setStale(staleSinceNoon)
+		return n.cluster().Find(ctx, keys)
+	}
+	server := httptest.NewServer(New(Options{Cluster: c, Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), History: n.past}))
+	defer server.Close()
+	stream := n.openChanges(t, server, "")
+	defer stream.close()
+	n.memory.Put("resources/websocket/a", `{}`)
+	if stream.expect("stale {"); t.Failed() {
+		return
+	}
+	stream.expect(`resource {"resource":"websocket/a","holder":"b","phase":"unknown"`)
+	n.setStale(nil)
+	for event := stream.next(); event != "reset {}"; event = stream.next() {
+		if !strings.HasPrefix(event, "history ") {
+			t.Fatalf("got %s, want a reset", event)
+		}
+	}
+}
+
+// A board whose phases are unknown says why, also if the view became stale while the records were read.
+func TestBoardReportsAnOutageDuringARead(t *testing.T) {
+	n := newNode()
+	n.add(cluster.ResourceInfo{Key: ws("a"), SpecRev: 1, Holder: "b", State: control.StateHeld, Weight: 1})
+	n.storeErr, n.stats.Stale = context.DeadlineExceeded, staleSinceNoon
+	var got boardResponse
+	n.get(t, "/v1/board", &got)
+	if got.Stale == nil || got.Resources[0].Phase != control.Unknown {
+		t.Errorf("got %+v, want an unknown phase and its cause", got)
+	}
+}
