@@ -22,9 +22,9 @@ const (
 	// handshakeInterval is how often a store that polls etcd makes a new TLS connection to each member. etcd renews its
 	// certificate without closing connections, so only a new one shows which certificate it has now.
 	handshakeInterval = time.Minute
-	// refusalLifetime is how long a refused handshake explains an outage. A failing channel redials several times
-	// within it, so an older refusal means that the member now fails in another way.
-	refusalLifetime = 5 * maxRedialDelay
+	// refusalLifetime is how long a refused handshake explains an outage. A failing channel redials within it, so an
+	// older refusal means that the member now fails in another way.
+	refusalLifetime = 2 * maxReconnectDelay
 )
 
 // memberTLS are the credentials for one member. They record what the member's last TLS handshake showed, and explain
@@ -172,8 +172,11 @@ func (s *Store) repeatHandshakes(ctx context.Context) {
 	var dialing sync.WaitGroup
 	for _, m := range s.currentMembers() {
 		dialing.Go(func() {
-			if conn, err := m.requests.dial(); err == nil {
-				_, _ = ping(ctx, conn), conn.Close() // a member that is down keeps its last record
+			if m.requests.failing.Load() { // its candidates make handshakes, at the pace that etcd can bear
+				return
+			}
+			if conn, err := m.dial(func() {}); err == nil {
+				_, _ = m.ping(ctx, conn), conn.Close() // a member that is down keeps its last record
 			}
 		})
 	}

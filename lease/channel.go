@@ -2,48 +2,27 @@ package lease
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
-	healthpb "google.golang.org/grpc/health/grpc_health_v1"
-
-	"github.com/drm-cluster/drm/internal/base/times"
 )
 
-const (
-	// checkInterval is how long a call may wait for its response before its connection is checked.
-	checkInterval = 150 * time.Millisecond
-	// pingTimeout limits that check. etcd serves a ping from memory, so a member that is only slow to commit keeps its
-	// connections.
-	pingTimeout = 500 * time.Millisecond
-	// candidateTimeout is how long a new connection has to respond. After a second, TCP would retransmit its first
-	// packet.
-	candidateTimeout = time.Second
+// checkInterval is how long a call may wait for its response before its connection is checked.
+const checkInterval = 150 * time.Millisecond
 
-	// The delays between two new connections. The delay grows with the outage, up to maxRedialDelay.
-	keepaliveRedialDelay = 100 * time.Millisecond
-	defaultRedialDelay   = 500 * time.Millisecond
-	maxRedialDelay       = 2 * time.Second
-)
-
-// channel is a gRPC connection to one endpoint that is replaced when it stops working.
-//
-// gRPC's own recovery takes longer than a lease is trusted. It detects a silent connection after 10 s at the earliest,
-// backs off between dials, and resolves a name once in 30 s. After lost packets, TCP backs off too. A new connection
-// has none of these delays, and a load balancer gives it a working member.
+// channel is a gRPC connection to one endpoint that is replaced when it stops working (redial.go). It sends calls only
+// to the store's cluster, and returns only that cluster's responses (choice.go).
 //
 // The old connection is used until a new one works, so a DNS outage costs nothing. It is closed when its last call
 // has ended: a write that is cut off would have an unknown outcome.
 type channel struct {
-	dial        func() (*grpc.ClientConn, error)
+	member      *member
 	redialDelay time.Duration // the shortest delay between two new connections
-	onReconnect func()        // called when the channel works again after a failed check
 
 	ctx      context.Context // cancelled by close
 	cancel   context.CancelFunc
@@ -55,20 +34,13 @@ type channel struct {
 	conn *connection
 }
 
-// connection is one gRPC connection of a channel.
-type connection struct {
-	*grpc.ClientConn
-	refs   int           // one for each call in flight, plus one while this is the channel's connection
-	unused chan struct{} // closed when refs reaches 0
-}
-
-// newChannel returns a channel with its first connection. restored is called whenever the channel recovers.
-func newChannel(dial func() (*grpc.ClientConn, error), redial time.Duration, restored func()) (*channel, error) {
-	conn, err := dial()
+// newChannel returns a channel with its first connection.
+func newChannel(m *member, redialDelay time.Duration) (*channel, error) {
+	conn, err := m.dial(func() {})
 	if err != nil {
 		return nil, err
 	}
-	c := &channel{dial: dial, redialDelay: redial, onReconnect: restored}
+	c := &channel{member: m, redialDelay: redialDelay}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.setConn(conn)
 	return c, nil
@@ -82,15 +54,14 @@ func (c *channel) close() {
 	c.work.Wait()
 }
 
-// setConn makes conn the channel's connection. The previous connection is closed when its last call ends.
-func (c *channel) setConn(conn *grpc.ClientConn) {
-	next := &connection{ClientConn: conn, refs: 1, unused: make(chan struct{})}
+// setConn makes next the channel's connection. The previous connection is closed when its last call ends.
+func (c *channel) setConn(next *connection) {
 	c.work.Go(func() {
 		select {
 		case <-next.unused:
 		case <-c.ctx.Done():
 		}
-		_ = conn.Close() // fails only if it is closed already
+		_ = next.Close() // fails only if it is closed already
 	})
 	c.mu.Lock()
 	old := c.conn
@@ -127,26 +98,110 @@ func (c *channel) release(conn *connection) {
 
 // Invoke implements grpc.ClientConnInterface.
 func (c *channel) Invoke(ctx context.Context, method string, request, reply any, options ...grpc.CallOption) error {
-	conn := c.acquire()
+	conn, err := c.acquireAdmitted(ctx)
+	if err != nil {
+		return err
+	}
 	defer c.release(conn)
 	defer c.checkWhileWaiting()()
-	err := conn.Invoke(ctx, method, request, reply, options...)
+	err = conn.Invoke(ctx, method, request, reply, options...)
 	if codeOf(err) == codes.Unavailable {
 		c.startCheck()
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return c.checkSender(conn, reply)
 }
 
 // NewStream implements grpc.ClientConnInterface. The caller must cancel ctx when it is done with the stream, and call
 // startCheck when a response is late.
 func (c *channel) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
-	conn := c.acquire()
+	conn, err := c.acquireAdmitted(ctx)
+	if err != nil {
+		return nil, err
+	}
 	context.AfterFunc(ctx, func() { c.release(conn) })
-	return conn.NewStream(ctx, desc, method, options...)
+	stream, err := conn.NewStream(ctx, desc, method, options...)
+	if err != nil {
+		return nil, err
+	}
+	return checkedStream{stream, c, conn}, nil
 }
 
-// awaitConnected waits while the channel is connecting, and reports whether it is connected.
+// checkedStream is a stream whose responses pass through checkSender.
+type checkedStream struct {
+	grpc.ClientStream
+	channel *channel
+	conn    *connection
+}
+
+func (s checkedStream) RecvMsg(response any) error {
+	if err := s.ClientStream.RecvMsg(response); err != nil {
+		return err
+	}
+	return s.channel.checkSender(s.conn, response)
+}
+
+// checkSender returns an error if a response comes from a foreign cluster although conn was admitted. gRPC may have
+// opened a new socket in between, and a proxy may choose a member for each request.
+func (c *channel) checkSender(conn *connection, response any) error {
+	headed, ok := response.(interface{ GetHeader() *pb.ResponseHeader })
+	if !ok || headed.GetHeader().GetClusterId() == 0 {
+		return nil
+	}
+	id := headed.GetHeader().GetClusterId()
+	conn.recordCluster(id)
+	return c.member.checkCluster(id)
+}
+
+// acquireAdmitted is like acquire, but fails unless the connection leads to the store's cluster. A check of the
+// response would be too late: a foreign cluster's "lease not found" has no header.
+func (c *channel) acquireAdmitted(ctx context.Context) (*connection, error) {
+	conn, id, err := c.acquireIdentified(ctx)
+	if err != nil {
+		return nil, markNotSent(ctx, err)
+	}
+	if id != 0 {
+		err = c.member.store.awaitChoice(ctx)
+	}
+	if err == nil {
+		err = c.member.checkCluster(id)
+	}
+	if err != nil {
+		c.release(conn)
+		c.startCheck() // a load balancer may lead a new connection elsewhere
+		return nil, markNotSent(ctx, err)
+	}
+	return conn, nil
+}
+
+// acquireIdentified is like acquire, but waits for the connection and returns the result of connection.identify too.
+func (c *channel) acquireIdentified(ctx context.Context) (conn *connection, id uint64, err error) {
+	if !c.awaitConnected(ctx) && c.current().GetState() == connectivity.Connecting { // in other states, gRPC has the reason
+		return nil, 0, c.member.explainNotSent()
+	}
+	conn = c.acquire()
+	if id, known := conn.knownCluster(); known {
+		return conn, id, nil
+	}
+	defer c.checkWhileWaiting()()
+	if id, err = conn.identify(ctx); err != nil {
+		c.release(conn)
+		c.startCheck()
+		return nil, 0, err
+	}
+	return conn, id, nil
+}
+
+// awaitConnected waits while the channel is connecting, and reports whether it is connected. It gives up after
+// Config.DialTimeout, but the handshake continues for a later call.
 func (c *channel) awaitConnected(ctx context.Context) bool {
+	if c.current().GetState() == connectivity.Ready {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.member.store.cfg.DialTimeout)
+	defer cancel()
 	for {
 		conn := c.current()
 		state := conn.GetState()
@@ -186,117 +241,16 @@ func (c *channel) checkWhileWaiting() (stop func()) {
 	}
 }
 
-// startCheck pings the connection in the background, and replaces it if it doesn't respond. It doesn't block.
+// startCheck runs repairConnection in the background, unless it is running. It doesn't block.
 func (c *channel) startCheck() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ctx.Err() != nil || c.checking.Swap(true) {
 		return
 	}
-	conn := c.conn.ClientConn
+	conn := c.conn
 	c.work.Go(func() {
 		defer c.checking.Store(false)
-		ctx, cancel := context.WithTimeout(c.ctx, pingTimeout)
-		defer cancel()
-		if ping(ctx, conn) == nil {
-			_ = times.Sleep(c.ctx, checkInterval) // limits the pings to a member that is slow
-			return
-		}
-		c.failing.Store(true)
-		working := c.findWorking(conn)
-		if working == nil {
-			return
-		}
-		if working != conn {
-			c.setConn(working)
-		}
-		c.failing.Store(false)
-		c.onReconnect()
+		c.repairConnection(conn)
 	})
-}
-
-// findWorking races the old connection against a series of new ones, and returns the first that responds to a ping. It
-// returns nil if the channel is closed first.
-func (c *channel) findWorking(old *grpc.ClientConn) *grpc.ClientConn {
-	var pings sync.WaitGroup
-	defer pings.Wait()
-	ctx, cancel := context.WithCancel(c.ctx)
-	defer cancel()
-	working := make(chan *grpc.ClientConn)
-	var leaderless atomic.Bool
-	try := func(ctx context.Context, conn *grpc.ClientConn) (won bool) {
-		err := ping(ctx, conn)
-		leaderless.Store(errors.Is(err, rpctypes.ErrNoLeader))
-		if err != nil {
-			return false
-		}
-		select {
-		case working <- conn:
-			return true
-		case <-ctx.Done():
-			return false
-		}
-	}
-	pings.Go(func() {
-		for !try(ctx, old) && times.Sleep(ctx, defaultRedialDelay) == nil {
-		}
-	})
-	for began := time.Now(); ; {
-		pings.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, candidateTimeout)
-			defer cancel()
-			if conn, err := c.dial(); err == nil && !try(ctx, conn) {
-				_ = conn.Close() // no call has used the connection
-			}
-		})
-		pause := max(c.redialDelay, min(time.Since(began)/30, maxRedialDelay))
-		if leaderless.Load() {
-			pause = max(pause, defaultRedialDelay) // a flood of handshakes would only delay the election
-		}
-		select {
-		case conn := <-working:
-			return conn
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return nil
-		}
-	}
-}
-
-// ping returns an error unless conn leads to a member that knows a leader. A refusal counts as a response.
-func ping(ctx context.Context, conn *grpc.ClientConn) error {
-	_, err := healthpb.NewHealthClient(conn).Check(withRequestMetadata(ctx, ""), &healthpb.HealthCheckRequest{})
-	if code := codeOf(err); code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled {
-		return rpctypes.Error(err)
-	}
-	return nil
-}
-
-// reconnectSignal lets retries skip their backoff when a channel works again.
-type reconnectSignal struct {
-	mu     sync.Mutex
-	next   context.Context // cancelled at the next reconnect; nil if there are no waiters
-	cancel context.CancelFunc
-}
-
-// notify cancels the contexts that withCancelOnReconnect has returned.
-func (r *reconnectSignal) notify() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.next != nil {
-		r.cancel()
-		r.next = nil
-	}
-}
-
-// withCancelOnReconnect returns a child of ctx that is also cancelled at the next reconnect.
-func (r *reconnectSignal) withCancelOnReconnect(ctx context.Context) (context.Context, context.CancelFunc) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.next == nil {
-		r.next, r.cancel = context.WithCancel(context.Background())
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	stop := context.AfterFunc(r.next, cancel)
-	return ctx, func() { stop(); cancel() }
 }

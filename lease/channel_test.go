@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/test/bufconn"
 
@@ -113,15 +112,10 @@ func TestAWaitingCallIsCheckedRepeatedly(t *testing.T) {
 		listener, server, slow := bufconn.Listen(1<<16), grpc.NewServer(), &slowServer{}
 		healthpb.RegisterHealthServer(server, slow)
 		go func() { _ = server.Serve(listener) }() // Stop ends it
-		defer server.Stop()
-		c, err := newChannel(func() (*grpc.ClientConn, error) {
-			return grpc.NewClient("passthrough:///slow", grpc.WithTransportCredentials(insecure.NewCredentials()),
-				grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }))
-		}, defaultRedialDelay, func() {})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer c.close()
+		t.Cleanup(server.Stop)
+		c := open(t, []string{"127.0.0.1:1"}, func(c *Config) {
+			c.DialOptions = []grpc.DialOption{grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) })}
+		}).currentMembers()[0].requests
 
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()

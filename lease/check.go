@@ -29,12 +29,15 @@ var (
 )
 
 // Check verifies that drm can work with this etcd. The error describes what must be fixed first, and the warnings what
-// should be fixed. The error matches ErrUnfit, ErrAlarm, or cluster.ErrRefused for missing permissions and the like;
-// any other error means that no member was reachable. Check changes nothing in etcd, and blocks for at most twice the
-// request timeout.
+// should be fixed. The error matches ErrUnfit, ErrAlarm, ErrClustersDiffer, or cluster.ErrRefused for missing
+// permissions and the like; any other error means that no member was reachable. A foreign endpoint beside a majority is
+// logged, and shows in EndpointErrors. Check changes nothing in etcd, and blocks for at most twice the request timeout.
 func (s *Store) Check(ctx context.Context) (warnings []string, err error) {
 	var unreachable []error
-	statuses := s.fetchMemberStatuses(ctx)
+	statuses, err := s.fetchMemberStatuses(ctx)
+	if err != nil {
+		return nil, err
+	}
 	for _, status := range statuses {
 		w, err := checkMember(status)
 		switch {
@@ -55,7 +58,9 @@ func (s *Store) Check(ctx context.Context) (warnings []string, err error) {
 		return warnings, fmt.Errorf("reach etcd: %w; check the address and the scheme (http or https)", errors.Join(unreachable...))
 	}
 	for _, e := range unreachable {
-		warnings = append(warnings, fmt.Sprintf("one endpoint is unavailable: %v", e))
+		if !errors.Is(e, ErrClustersDiffer) {
+			warnings = append(warnings, fmt.Sprintf("one endpoint is unavailable: %v", e))
+		}
 	}
 	// A user who may only read gets this warning too.
 	w, historyErr := s.checkCompaction(ctx)
@@ -77,8 +82,9 @@ type memberStatus struct {
 	isProxy bool // the endpoint is etcd's grpc-proxy
 }
 
-// fetchMemberStatuses requests the status of all members concurrently, and detects proxies.
-func (s *Store) fetchMemberStatuses(ctx context.Context) []memberStatus {
+// fetchMemberStatuses requests the status of all members concurrently, detects proxies, and updates EndpointErrors. Its
+// error is that of a tie between clusters.
+func (s *Store) fetchMemberStatuses(ctx context.Context) ([]memberStatus, error) {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
 	members := s.currentMembers()
@@ -90,7 +96,17 @@ func (s *Store) fetchMemberStatuses(ctx context.Context) []memberStatus {
 		running.Go(func() { statuses[i].isProxy = m.isProxy(ctx) })
 	}
 	running.Wait()
-	return statuses
+	errs := map[string]error{}
+	for _, status := range statuses {
+		if s.choice.id.Load() == 0 && errors.Is(status.err, ErrClustersDiffer) {
+			return nil, status.err
+		}
+		if errs[status.endpoint] = status.err; errors.Is(status.err, rpctypes.ErrPermissionDenied) {
+			errs[status.endpoint] = nil // it reports its status only to root
+		}
+	}
+	s.endpointErrors.Store(&errs)
+	return statuses, nil
 }
 
 // checkMember evaluates a member's status. It returns an error if the member is unusable, and warnings for lesser

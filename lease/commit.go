@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/status"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/times"
@@ -157,7 +158,10 @@ func getOp(key []byte) *pb.RequestOp { return rangeOp(&pb.RangeRequest{Key: key}
 func (s *Store) sendTxn(ctx context.Context, request *pb.TxnRequest) (*pb.TxnResponse, error) {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
-	m := s.preferred.Load()
+	m, err := s.firstMember(ctx)
+	if err != nil {
+		return nil, err
+	}
 	for attempts := 1; ; attempts++ {
 		response, err := s.sendTxnTo(ctx, m, request)
 		if err == nil {
@@ -179,8 +183,17 @@ func (s *Store) sendTxn(ctx context.Context, request *pb.TxnRequest) (*pb.TxnRes
 	}
 }
 
-// errNotSent means that a request was not sent because its member is not connected.
+// errNotSent means that a request was not sent because its member is not connected, or is foreign.
 var errNotSent = errors.New("no connection")
+
+// markNotSent makes err, which has kept a call from being sent, match errNotSent. If ctx has ended, it returns the
+// error that gRPC would return.
+func markNotSent(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return status.FromContextError(ctx.Err()).Err()
+	}
+	return &shortError{err.Error(), []error{err, errNotSent}}
+}
 
 // explainNotSent returns errNotSent for m, with the reason if that is a certificate.
 func (m *member) explainNotSent() error {

@@ -39,8 +39,11 @@ type Config struct {
 	InsecureTransport bool
 
 	User, Password string
+	// RereadLogin, if set, is called when etcd refuses the login. The user and password that it returns replace the
+	// configured ones. It may be called concurrently.
+	RereadLogin func() (user, password string, err error)
 
-	DialTimeout    time.Duration // for one connection attempt; default 2 s
+	DialTimeout    time.Duration // how long a request waits for a connection to one endpoint; default 2 s
 	RequestTimeout time.Duration // for each request, including all its attempts; default 5 s
 	PingEvery      time.Duration // interval of gRPC keepalive pings; default and minimum 10 s
 	PingTimeout    time.Duration // timeout of such a ping; default 6 s

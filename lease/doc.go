@@ -5,13 +5,15 @@
 //   - One endpoint that is frozen, partitioned or down delays a renewal by milliseconds, and any other request by at
 //     most its timeout. The loss of quorum is etcd's own limit.
 //   - A connection that stops responding is replaced, so an endpoint may be a load balancer or a name whose address
-//     changes.
+//     changes. Handshakes back off, so that they don't add to the load of an etcd that is only slow.
 //   - The SentAt of an acknowledged renewal is read before the matching request is sent. Responses are matched by
 //     stream and lease, and those of an abandoned stream are discarded.
 //   - Once a leader has served a linearizable request, no later renewal is acknowledged by one of its predecessors.
 //   - Follow delivers every change once, in revision order, with each revision in one batch. This holds across lost
 //     connections, expired tokens and compaction. Fresh is read before the revision that it vouches for.
 //   - ErrLeaseNotFound and ErrRefused mean that nothing was written. After any other error the outcome is unknown.
+//   - Requests go only to the cluster that most endpoints named at the first request, for as long as any endpoint has
+//     it.
 //   - A restored or replaced etcd is detected at the next linearizable response. Every call then fails with ErrRestored
 //     until Follow is called again.
 //
@@ -31,15 +33,21 @@
 // Commit is sent once. It moves on only from a member that provably applied nothing, such as one that is not connected
 // or has no leader.
 //
-//	store.go      Open, Close, Grant, Revoke; detection of a restored etcd
+//	store.go      Open, Close, Grant, Revoke
 //	keepalive.go  renewal rounds and their streams; how long a lease has not been renewed
 //	election.go   raft terms: noticing an election, recognizing a deposed leader's acks, and the leader's tenure
 //	commit.go     transactions, including those that etcd applies despite a NOSPACE error
 //	read.go       reads of single keys, and their batching
 //	list.go       listings, streamed or in pages
 //	watch.go      Follow: events, freshness, restarts, background relisting
-//	member.go     members, hedged requests, membership changes
-//	channel.go    a connection that is replaced when it stops working
+//	hedge.go      hedged requests
+//	endpoints.go  the list of members: reloading, discovery and health
+//	member.go     one endpoint
+//	channel.go    calls on a connection that is replaced when it stops working
+//	redial.go     when and how fast a connection is replaced
+//	connection.go the sockets of one connection, and the cluster that responds on them
+//	choice.go     the vote among endpoints that belong to different clusters
+//	restore.go    detection of a restored etcd
 //	login.go      credentials and auth tokens
 //	config.go     settings and TLS
 //	check.go      version, permission and alarm checks

@@ -143,7 +143,7 @@ func (s *Store) adviceFor(err error) string {
 }
 
 func adviceOnPassword(user string) string {
-	return fmt.Sprintf("check the password of user %q (ETCDCTL_USER, ETCDCTL_PASSWORD); drm run reads a new one from its --env-file on SIGHUP", user)
+	return fmt.Sprintf("check the password of user %q (ETCDCTL_USER, ETCDCTL_PASSWORD); drm reads a new one from its --env-file without a restart", user)
 }
 
 // deniedError is etcd's "permission denied", which names no key, with the permissions that were found to be missing.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/base/urgency"
 )
 
 // errAbandoned ends a stream that was silent for too long.
@@ -42,6 +43,9 @@ func (s *Store) shortestTTL() time.Duration {
 func (s *Store) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(cluster.Ack)) (err error) {
 	if len(ids) == 0 {
 		return nil
+	}
+	if !urgency.IsLow(ctx) {
+		s.heldAt.Store(int64(Boottime()))
 	}
 	began := time.Now()
 	defer func() { s.cfg.Observe("renew", time.Since(began), err) }()

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -251,13 +252,21 @@ func TestElectionsAreNoticed(t *testing.T) {
 }
 
 // Reads reach the current leader, and renewals a member that is still in an earlier term, as behind a load balancer.
-// Two separate servers play the members, and the TTL in an ack shows which one sent it.
+// Two servers with one cluster ID play the members, and the TTL in an ack shows which one sent it.
 func TestAcksFromAnEarlierTermAreDiscarded(t *testing.T) {
 	t.Parallel()
 	const id, deposedTTL, currentTTL = cluster.LeaseID(1 << 16), 3 * time.Minute, 4 * time.Minute
 	deposed, current := etcdtest.Start(t), etcdtest.Start(t)
+	deposed.Stop()
 	current.Stop()
-	current.Start(t) // it elects itself in a new term
+	current.Dir = t.TempDir()
+	if err := os.CopyFS(current.Dir, os.DirFS(deposed.Dir)); err != nil {
+		t.Fatal(err)
+	}
+	deposed.Start(t)
+	current.Start(t)
+	current.Stop()
+	current.Start(t) // each start elects it in a new term
 	grant(t, open(t, deposed.Endpoints()), id, deposedTTL)
 	grant(t, open(t, current.Endpoints()), id, currentTTL)
 	s := open(t, []string{deposed.Endpoint, current.Endpoint})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -24,6 +25,7 @@ type identity struct{ user, password string }
 type account struct {
 	observe func(op string, took time.Duration, err error)
 	log     *slog.Logger
+	reread  func() (user, password string, err error) // may be nil
 
 	mu         sync.Mutex
 	configured identity  // from the latest settings
@@ -34,7 +36,7 @@ type account struct {
 
 func newAccount(cfg Config) *account {
 	c := identity{cfg.User, cfg.Password}
-	return &account{observe: cfg.Observe, log: cfg.Log, configured: c, accepted: c}
+	return &account{observe: cfg.Observe, log: cfg.Log, reread: cfg.RereadLogin, configured: c, accepted: c}
 }
 
 // setIdentity replaces the configured identity, ends any retry delay, and reports whether the identity has changed.
@@ -64,8 +66,41 @@ func (a *account) candidates() ([]identity, error) {
 }
 
 // logIn requests an auth token from a member. It returns "" if no user is configured or authentication is disabled.
+// After a refusal it rereads the settings, so that a request doesn't fail for a password that has just been replaced.
 func (a *account) logIn(ctx context.Context, auth pb.AuthClient) (token string, err error) {
 	choices, err := a.candidates()
+	if len(choices) == 0 {
+		return "", err
+	}
+	token, err = a.tryIdentities(ctx, auth, choices)
+	if !errors.Is(err, rpctypes.ErrAuthFailed) {
+		return token, err
+	}
+	c, readErr := a.rereadIdentity()
+	if c.user != "" && !slices.Contains(choices, c) {
+		a.setIdentity(c)
+		token, err = a.tryIdentities(ctx, auth, []identity{c})
+	}
+	if errors.Is(err, rpctypes.ErrAuthFailed) {
+		a.recordRefusal(err, readErr)
+	}
+	return token, err
+}
+
+// rereadIdentity returns the identity that the settings have now, or the zero value if they have none or can't be read.
+func (a *account) rereadIdentity() (identity, error) {
+	if a.reread == nil {
+		return identity{}, nil
+	}
+	user, password, err := a.reread()
+	if err != nil {
+		return identity{}, err
+	}
+	return identity{user, password}, nil
+}
+
+// tryIdentities returns the token for the first of choices that etcd accepts.
+func (a *account) tryIdentities(ctx context.Context, auth pb.AuthClient, choices []identity) (token string, err error) {
 	for _, c := range choices {
 		began := time.Now()
 		var answer *pb.AuthenticateResponse
@@ -80,11 +115,8 @@ func (a *account) logIn(ctx context.Context, auth pb.AuthClient) (token string, 
 			return answer.Token, nil
 		}
 		if !errors.Is(err, rpctypes.ErrAuthFailed) {
-			return "", err
+			break
 		}
-	}
-	if len(choices) > 0 {
-		a.recordRefusal(err)
 	}
 	return "", err
 }
@@ -105,12 +137,12 @@ func (a *account) recordSuccess(with identity) {
 }
 
 // recordRefusal records that etcd has refused all candidates, and starts the retry delay. It logs only the first
-// refusal in a row.
-func (a *account) recordRefusal(err error) {
+// refusal in a row, with readErr, the error of rereading the settings.
+func (a *account) recordRefusal(err, readErr error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.refusal == nil {
-		a.log.Error("etcd refuses the login: leases can't be renewed and resources can't be claimed; "+adviceOnPassword(a.configured.user), "err", err)
+		a.log.Error("etcd refuses the login: leases can't be renewed and resources can't be claimed; "+adviceOnPassword(a.configured.user), "err", errors.Join(err, readErr))
 	}
 	a.refusal, a.retryAt = err, time.Now().Add(loginRetryDelay)
 }

@@ -307,3 +307,21 @@ func TestPermissionProbesChangeNothing(t *testing.T) {
 		t.Errorf("the key is gone: %v", err)
 	}
 }
+
+// The request that meets the refusal succeeds with the login that is read again.
+func TestARefusedLoginIsReadAgain(t *testing.T) {
+	t.Parallel()
+	var password atomic.Pointer[string]
+	password.Store(new("still wrong"))
+	s := open(t, startAuthEtcd(t).Endpoints(), withUser("drm", "wrong"), func(c *Config) {
+		c.RereadLogin = func() (string, string, error) { return "drm", *password.Load(), nil }
+	})
+	if _, err := s.Revision(testContext(t)); !errors.Is(err, rpctypes.ErrAuthFailed) || s.Trouble() == nil {
+		t.Errorf("with a wrong password in the settings: %v, and the trouble %v; want both to be a refusal", err, s.Trouble())
+	}
+	password.Store(new("pass"))
+	s.account.setIdentity(identity{"drm", "wrong"}) // ends the delay after the refusal
+	if _, err := s.Revision(testContext(t)); err != nil || s.Trouble() != nil {
+		t.Errorf("with the right password in the settings: %v, and the trouble %v; want neither", err, s.Trouble())
+	}
+}

@@ -5,6 +5,7 @@ package lease
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"strings"
@@ -21,6 +22,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
+	"github.com/drm-cluster/drm/test/ports"
 	"github.com/drm-cluster/drm/test/wait"
 )
 
@@ -145,7 +147,7 @@ func TestAGRPCProxyIsNamed(t *testing.T) {
 		if received := strings.Contains(strings.Join(warnings, " "), "is etcd's grpc-proxy"); err != nil || received != proxied {
 			t.Errorf("%s: %q, %v", endpoint, warnings, err)
 		}
-		if working := s.identifyMembers(testContext(t), s.currentMembers()); len(working) != 1 {
+		if working, _ := s.identifyMembers(testContext(t), s.currentMembers()); len(working) != 1 {
 			t.Errorf("%s is not known to answer", endpoint)
 		}
 	}
@@ -259,5 +261,34 @@ func TestFollowMovesOnFromAFrozenMember(t *testing.T) {
 	t.Logf("reported after %v", time.Since(began))
 	if len(received) != 1 || received[0].Path != "claims/a/2" {
 		t.Errorf("received %+v; want the one change, once", received)
+	}
+}
+
+// A member that died before the store was opened is reported, although the store has never had its endpoint.
+func TestALostMemberIsReported(t *testing.T) {
+	t.Parallel()
+	etcd := etcdtest.Processes(t, 3)
+	leader := etcd.Leader()
+	live, found, lost := etcd.Members[leader], etcd.Members[(leader+1)%3], etcd.Members[(leader+2)%3]
+	lost.Kill()
+	s := open(t, []string{live.Endpoint}, withMonitoring)
+	expect := func(lostIsDown bool) {
+		t.Helper()
+		wait.UntilState(t, "the states of three endpoints", func() (bool, string) {
+			errs := s.EndpointErrors()
+			return len(errs) == 3 && errs[live.Endpoint] == nil && errs[found.Endpoint] == nil && (errs[lost.Endpoint] != nil) == lostIsDown, fmt.Sprint(errs)
+		})
+	}
+	expect(true)
+	lost.Restart()
+	expect(false)
+}
+
+// Advertised addresses of which none works from here, as behind NAT, say nothing about their members.
+func TestUnreachableAdvertisedAddressIsNoLostMember(t *testing.T) {
+	listed := []*pb.Member{{ID: 1, ClientURLs: []string{"http://" + ports.Take(t, "127.0.0.1")}}}
+	s, errs := open(t, []string{"127.0.0.1:1"}), map[string]error{}
+	if s.addListedMembers(testContext(t), listed, s.currentMembers(), errs); len(errs) > 0 {
+		t.Errorf("the errors are %v; want none", errs)
 	}
 }

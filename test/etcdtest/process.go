@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,7 +31,8 @@ type Cluster struct {
 
 // Member is one etcd process. Call its methods only from the test's goroutine.
 type Member struct {
-	Endpoint string // http://127.0.0.1:port
+	Endpoint      string // http://127.0.0.1:port
+	Name, PeerURL string // empty for a proxy
 
 	t       testing.TB
 	args    []string
@@ -76,8 +78,9 @@ func ProcessesOn(t testing.TB, hosts []Host, args ...string) *Cluster {
 	c := &Cluster{}
 	for i, host := range hosts {
 		m := &Member{t: t, Endpoint: "http://" + host.ClientAddress, prepare: host.Prepare, log: filepath.Join(dir, fmt.Sprintf("m%d.log", i))}
+		m.Name, m.PeerURL = fmt.Sprintf("m%d", i), peers[i]
 		m.args = append([]string{
-			fmt.Sprintf("--name=m%d", i), "--data-dir=" + filepath.Join(dir, fmt.Sprintf("m%d", i)),
+			"--name=" + m.Name, "--data-dir=" + filepath.Join(dir, fmt.Sprintf("m%d", i)),
 			"--listen-client-urls=" + m.Endpoint, "--advertise-client-urls=" + m.Endpoint,
 			"--listen-peer-urls=" + peers[i], "--initial-advertise-peer-urls=" + peers[i],
 			"--initial-cluster=" + strings.Join(initial, ","), "--unsafe-no-fsync",
@@ -154,6 +157,25 @@ func (m *Member) Reconfigure(flags ...string) {
 	m.WaitReady()
 }
 
+// StartEmpty starts a process without data at the addresses of a killed member, with additional flags. It runs until
+// the test ends, and leaves the member's data alone. StartEmpty doesn't wait until it is ready.
+func (m *Member) StartEmpty(flags ...string) *Member {
+	m.t.Helper()
+	empty := *m
+	empty.args = slices.Concat(m.args, []string{"--data-dir=" + filepath.Join(m.t.TempDir(), "data")}, flags)
+	empty.Restart()
+	m.t.Cleanup(empty.Kill)
+	return &empty
+}
+
+// StartAlone is like StartEmpty, but starts an etcd of its own, and waits until that is ready.
+func (m *Member) StartAlone() *Member {
+	m.t.Helper()
+	alone := m.StartEmpty("--initial-cluster=" + m.Name + "=" + m.PeerURL)
+	alone.WaitReady()
+	return alone
+}
+
 // WaitReady waits until the member serves a linearizable read, or asks for a login.
 func (m *Member) WaitReady() {
 	m.t.Helper()
@@ -216,7 +238,7 @@ func (c *Cluster) Add(t testing.TB, learner bool) *Member {
 		}
 	}
 	dir := t.TempDir()
-	m := &Member{t: t, Endpoint: "http://" + ports.Take(t, "127.0.0.1"), log: filepath.Join(dir, "log")}
+	m := &Member{t: t, Endpoint: "http://" + ports.Take(t, "127.0.0.1"), Name: name, PeerURL: peer, log: filepath.Join(dir, "log")}
 	m.args = []string{
 		"--name=" + name, "--data-dir=" + filepath.Join(dir, "data"),
 		"--listen-client-urls=" + m.Endpoint, "--advertise-client-urls=" + m.Endpoint,

@@ -16,7 +16,7 @@ var kindsMutants = []mutant{
 	},
 	{
 		rule: "The peer URLs of etcd's members are blocked.", broken: "only client URLs are listed",
-		edits: []edit{{"lease/member.go", "m.ClientURLs, m.PeerURLs", "m.ClientURLs"}},
+		edits: []edit{{"lease/endpoints.go", "m.ClientURLs, m.PeerURLs", "m.ClientURLs"}},
 		in:    "kinds", test: "TestAllListedMembersAreBlocked", output: `want it blocked as etcd: true`,
 	},
 	{
@@ -26,12 +26,12 @@ var kindsMutants = []mutant{
 	},
 	{
 		rule: "A failed listing keeps the last member list.", broken: "an error hides the last member list",
-		edits: []edit{{"lease/member.go", "last != nil {", "last != nil && err == nil {"}},
+		edits: []edit{{"lease/endpoints.go", "last != nil {", "last != nil && err == nil {"}},
 		in:    "kinds", test: "TestAllListedMembersAreBlocked", output: `want it blocked as etcd: true`,
 	},
 	{
 		rule: "A recent member list is reused.", broken: "each call lists the members",
-		edits: []edit{{"lease/member.go", ">= 2*s.cfg.TendEvery", ">= 0"}},
+		edits: []edit{{"lease/endpoints.go", ">= 2*s.cfg.TendEvery", ">= 0"}},
 		in:    "lease", test: "TestMemberURLsReuseTheLastList", output: `from the last poll`,
 	},
 	{

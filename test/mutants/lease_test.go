@@ -6,7 +6,7 @@ package mutants
 var leaseMutants = []mutant{
 	{
 		rule: "A process that is not a node keeps working after a restore.", broken: "a process that has called List fails after a restore",
-		edits: []edit{{"lease/store.go", "	d.followers--\n", ""}},
+		edits: []edit{{"lease/restore.go", "	d.followers--\n", ""}},
 		in:    "test/library", test: "TestLockAfterARestore", output: `after the restore`,
 	},
 	{
@@ -26,7 +26,7 @@ var leaseMutants = []mutant{
 	},
 	{
 		rule: "Ordinary events close nothing.", broken: "a silent connection is kept",
-		edits: []edit{{"lease/channel.go", "			c.setConn(working)\n", "\t\t\t_ = working.Close()\n"}},
+		edits: []edit{{"lease/redial.go", "		c.setConn(working)\n", "\t\t_ = working.Close()\n"}},
 		test:  "TestSilentConnectionsAreReplaced", output: `renew 1 of 1`, in: "lease",
 	},
 	{
@@ -41,7 +41,7 @@ var leaseMutants = []mutant{
 	},
 	{
 		rule: "A process that is not a node keeps working after a restore.", broken: "only Follow accepts a restored etcd",
-		edits: []edit{{"lease/store.go", "	if d.followers == 0 {", "	if false {"}},
+		edits: []edit{{"lease/restore.go", "	if d.followers == 0 {", "	if false {"}},
 		test:  "TestLockAfterARestore", output: `after the restore`, in: "test/library",
 	},
 	{
@@ -73,5 +73,65 @@ var leaseMutants = []mutant{
 		rule: "A new holder finds its predecessor's error status, however many resources have one.", broken: "only the first statuses are read",
 		edits: []edit{{"lease/read.go", "if !span.More {", "if true {"}},
 		in:    "lease", test: "TestStatusesAreFoundAmongMany", output: `is read as`,
+	},
+	{
+		rule: "A slow etcd gets few handshakes.", broken: "handshakes are not counted",
+		edits: []edit{{"lease/redial.go", "m.handshakes.record(m.store.currentPace())", ""}},
+		in:    "lease", test: "TestHandshakesWithAStalledMemberBackOff", output: `handshakes in a stall`,
+	},
+	{
+		rule: "A slow etcd gets few handshakes.", broken: "a handshake is abandoned after a second",
+		edits: []edit{{"lease/redial.go", "if conn.handshakes.Load() == 0 {", "if true {"}},
+		in:    "lease", test: "TestHandshakesWithAStalledMemberBackOff", output: `were abandoned`,
+	},
+	{
+		rule: "A slow etcd gets few handshakes.", broken: "each check begins without a backoff",
+		edits: []edit{{"lease/redial.go", "\tc.failing.Store(true)\n", "\tc.failing.Store(true)\n\tc.member.handshakes.reset()\n"}},
+		in:    "lease", test: "TestHandshakesWithASlowMemberBackOff", output: `with a slow member`,
+	},
+	{
+		rule: "A slow etcd gets few handshakes.", broken: "a schedule that waits redials like a holder",
+		edits: []edit{{"lease/keepalive.go", "if !urgency.IsLow(ctx) {", "if _ = urgency.IsLow; true {"}},
+		in:    "lease", test: "TestHandshakesWithAStalledMemberBackOff", output: `idle process`,
+	},
+	{
+		rule: "Ordinary events close nothing.", broken: "a socket that a proxy closes counts as a handshake",
+		edits: []edit{{"lease/redial.go", "&& !conn.heard.Load() {", "&& false {"}},
+		in:    "lease", test: "TestAttemptsWithoutAHandshakeDoNotBackOff", output: `closed by a proxy`,
+	},
+	{
+		rule: "No process uses a foreign etcd.", broken: "only the responses are checked",
+		edits: []edit{{"lease/channel.go", "\t\terr = c.member.checkCluster(id)\n", "\t\t_ = c.member.checkCluster(id)\n"}},
+		in:    "lease", test: "TestTheClusterOfMostEndpointsIsUsed", output: `lease not found`,
+	},
+	{
+		rule: "No process uses a foreign etcd.", broken: "only the connections are checked",
+		edits: []edit{{"lease/channel.go", "\treturn c.member.checkCluster(id)\n", "\treturn nil\n"}},
+		in:    "lease", test: "TestAForeignResponseIsDiscarded", output: `want a TTL of an hour`,
+	},
+	{
+		rule: "No process uses a foreign etcd.", broken: "a tie is decided by chance",
+		edits: []edit{{"lease/choice.go", "case lead == 0:", "case lead < 0:"}},
+		in:    "lease", test: "TestATieIsRefused", output: `none has a majority`,
+	},
+	{
+		rule: "No process uses a foreign etcd.", broken: "slow endpoints lose the vote",
+		edits: []edit{{"lease/choice.go", "case len(t.slow) > votes:", "case false:"}},
+		in:    "lease", test: "TestASlowMajorityIsNotOutvoted", output: `has chosen the only endpoint`,
+	},
+	{
+		rule: "No process uses a foreign etcd.", broken: "a minority replaces a cluster that is down",
+		edits: []edit{{"lease/choice.go", "2*votes <= t.endpoints ||", "votes == 0 ||"}},
+		in:    "lease", test: "TestAStoreChangesItsClusterOnlyAfterARestore", output: `while most endpoints were down`,
+	},
+	{
+		rule: "No process uses a foreign etcd.", broken: "only one connection to a load balancer is asked",
+		edits: []edit{{"lease/choice.go", "s.fetchBallots(others)", "s.fetchBallots(others[:0])"}},
+		in:    "lease", test: "TestAForeignMemberBehindABalancerIsAvoided", output: `while a connection still had it`,
+	},
+	{
+		rule: "A refused login is read again.", broken: "the new login waits for the next request",
+		edits: []edit{{"lease/login.go", "\t\ttoken, err = a.tryIdentities(ctx, auth, []identity{c})\n", ""}},
+		in:    "lease", test: "TestARefusedLoginIsReadAgain", output: `with the right password`,
 	},
 }

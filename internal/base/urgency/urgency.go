@@ -1,0 +1,13 @@
+// Package urgency marks the lease renewals on which no resource or lock depends. Package lease takes any other renewal
+// as a sign that the process holds something, and then replaces its connections to etcd in a hurry.
+package urgency
+
+import "context"
+
+type lowKey struct{}
+
+// WithLow returns a child of ctx for which IsLow is true.
+func WithLow(ctx context.Context) context.Context { return context.WithValue(ctx, lowKey{}, true) }
+
+// IsLow reports whether ctx derives from a result of WithLow.
+func IsLow(ctx context.Context) bool { return ctx.Value(lowKey{}) != nil }
