@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/callback"
+	"github.com/drm-cluster/drm/internal/base/doubt"
 )
 
 const (
@@ -257,15 +258,28 @@ type storedState struct {
 	wasRead     bool    // the status left by the previous holder has been read
 	hasLastGood bool    // the last valid spec is stored in state/
 	writing     bool
+
+	statusDoubt, lastGoodDoubt doubt.Key // while a key needs a write, the fields above may be wrong about it
+}
+
+// mayHaveStatus reports whether a status record may exist. wasRead stays false if the spec arrived before the status
+// was read.
+func (s *storedState) mayHaveStatus() bool {
+	return s.status != nil || !s.wasRead || s.statusDoubt.NeedsWrite()
+}
+
+// onStatusDeleted records that the status record is gone. An unread one may have had a last valid spec beside it.
+func (s *storedState) onStatusDeleted() {
+	s.status, s.wasRead, s.hasLastGood = nil, true, s.hasLastGood || !s.wasRead
 }
 
 // paths returns the paths of the keys that may exist for the resource in addition to its claim.
 func (s *storedState) paths(key Key) []string {
 	var paths []string
-	if s.status != nil || !s.wasRead {
+	if s.mayHaveStatus() {
 		paths = append(paths, StatusPath(key))
 	}
-	if s.hasLastGood || !s.wasRead {
+	if s.hasLastGood || !s.wasRead || s.lastGoodDoubt.NeedsWrite() {
 		paths = append(paths, StatePath(key, lastGoodName))
 	}
 	return paths
@@ -334,15 +348,16 @@ func (l *Loop) syncStatus(h *hold, now Instant) bool {
 	switch {
 	case n.writing || h.requestPending || h.epoch == 0 || h.run != nil && h.run.stopCause != nil:
 		return false
-	case !unhealthy && (n.status == nil || h.run == nil || n.writtenAt != 0 && since < minStatusInterval):
+	case !unhealthy && (!n.mayHaveStatus() || h.run == nil || n.writtenAt != 0 && since < minStatusInterval):
 		return false
 	case !unhealthy:
 		n.writtenAt = now
-		l.writeGuarded(h, Op{Path: StatusPath(h.key), Delete: true}, func() { n.status = nil })
+		l.writeGuarded(h, Op{Path: StatusPath(h.key), Delete: true}, n.onStatusDeleted)
 		return true
 	}
 	s := l.buildStatus(h, c, now)
-	if n.status != nil && !s.mustWriteNow(n.status) && (s.sameAs(n.status) || n.writtenAt != 0 && since < n.writeInterval()) {
+	if n.status != nil && !s.mustWriteNow(n.status) &&
+		(s.sameAs(n.status) && !n.statusDoubt.NeedsWrite() || n.writtenAt != 0 && since < n.writeInterval()) {
 		return false
 	}
 	if n.status == nil && since >= maxStatusInterval {
@@ -433,7 +448,7 @@ func (l *Loop) clearStoredState(h *hold) bool {
 	}
 	l.writeGuarded(h, Op{Path: paths[0], Delete: true}, func() {
 		if paths[0] == StatusPath(h.key) {
-			n.status, n.wasRead, n.hasLastGood = nil, true, n.hasLastGood || !n.wasRead
+			n.onStatusDeleted()
 		} else {
 			n.hasLastGood = false
 		}
@@ -447,7 +462,7 @@ func (l *Loop) syncLastGood(h *hold) bool {
 	n := &h.stored
 	want := h.refused.state == stateInvalid && h.refused.rev != h.specRev && l.releaseReason(h) == nil
 	switch {
-	case want == n.hasLastGood || l.awaitsCheck(h.key): // a pending verdict may change want
+	case want == n.hasLastGood && !n.lastGoodDoubt.NeedsWrite() || l.awaitsCheck(h.key): // a pending verdict may change want
 		return true
 	case n.writing || h.requestPending:
 	case want:
@@ -458,14 +473,23 @@ func (l *Loop) syncLastGood(h *hold) bool {
 	return false
 }
 
-// writeGuarded queues op with the hold's epoch as its guard, and calls done if the write succeeds.
+// writeGuarded queues op, a write of the hold's status or last valid spec, with the hold's epoch as its guard. It calls
+// done if the write succeeds, and puts the key in doubt if the outcome is unknown.
 func (l *Loop) writeGuarded(h *hold, op Op, done func()) {
+	key := &h.stored.lastGoodDoubt
+	if op.Path == StatusPath(h.key) {
+		key = &h.stored.statusDoubt
+	}
 	h.stored.writing = true
 	op.If = []Guard{{ClaimPath(h.key), h.epoch}}
 	l.enqueue(request{op: op, then: func(res Result, _ Answer, err error) {
 		h.stored.writing = false
 		if res.Done {
+			key.RecordSuccess()
 			done()
+		}
+		if isUnknownOutcome(err) {
+			key.RecordUnknown()
 		}
 		if err != nil {
 			l.retryLater(h)
@@ -554,6 +578,9 @@ func (v *view) firstNodeFor(s *slot) string {
 // outcomeUnrecorded reports whether the hold has an outcome that status/ doesn't show yet.
 func (h *hold) outcomeUnrecorded() bool {
 	r, shown := h.refused, h.stored.status
+	if h.stored.statusDoubt.NeedsWrite() {
+		shown = nil
+	}
 	if t := h.retry; t.delay > 0 && h.run == nil && (shown == nil || shown.retryAt != t.retryAt) {
 		return true
 	}

@@ -65,6 +65,11 @@ var (
 	ErrRestored = errors.New("the store was restored or replaced")
 )
 
+// isUnknownOutcome reports whether a Commit that has returned err may have been applied, or may still be.
+func isUnknownOutcome(err error) bool {
+	return err != nil && !errors.Is(err, ErrRefused) && !errors.Is(err, ErrLeaseNotFound)
+}
+
 // Ack is the response to one renewal. SentAt is a time before the request was sent. A TTL of 0 or less means that the
 // lease no longer exists.
 type Ack struct {

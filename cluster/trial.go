@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/drm-cluster/drm/internal/base/doubt"
 )
 
 // A trial moves a resource that keeps failing on this node, to see whether it works on another. If this node is at
@@ -361,6 +363,7 @@ type failureSet struct {
 	own     map[signature]failureSpan
 	changed bool // own has other signatures than were published
 	writing bool
+	doubt   doubt.Key
 
 	others  map[string][]signature // by node
 	readAt  Instant                // when others was requested
@@ -400,7 +403,7 @@ func (l *Loop) publishFailures(now Instant) {
 			f.changed = true
 		}
 	}
-	if !f.changed || f.writing || !l.registered {
+	if !f.changed && !f.doubt.NeedsWrite() || f.writing || !l.registered {
 		return
 	}
 	all := slices.Sorted(maps.Keys(f.own))
@@ -408,8 +411,13 @@ func (l *Loop) publishFailures(now Instant) {
 	f.changed, f.writing = false, true
 	l.enqueue(request{
 		op: Op{Path: failuresPath(l.cfg.Self.ID), Value: value, Lease: l.nodeLease().id},
-		then: func(res Result, _ Answer, _ error) {
+		then: func(res Result, _ Answer, err error) {
 			f.changed, f.writing = f.changed || !res.Done, false
+			if res.Done {
+				f.doubt.RecordSuccess()
+			} else if isUnknownOutcome(err) {
+				f.doubt.RecordUnknown()
+			}
 		},
 	})
 }

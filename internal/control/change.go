@@ -74,7 +74,7 @@ func (c *Client) commitBatch(ctx context.Context, changes []Change) (n int, err 
 		if err := LinkPruneMarks(ctx, c.readPaths, all); err != nil {
 			return 0, fmt.Errorf("stopped at %s: %w", changes[0].Key, err)
 		}
-		answer, err = c.cfg.Store.Commit(ctx, ops)
+		answer, err = c.commitWrites(ctx, ops...)
 		if errors.Is(err, cluster.ErrRefused) && slices.ContainsFunc(ops, isPruneMark) { // by a full etcd, or for lack of permission
 			for i := range n {
 				changes[i].ops = slices.DeleteFunc(changes[i].ops, isPruneMark)

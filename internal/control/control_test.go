@@ -3,6 +3,7 @@ package control
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -127,6 +128,52 @@ func TestReporter(t *testing.T) {
 		defer r.mu.Unlock()
 		if len(r.entries) > 0 {
 			t.Errorf("%d entries remain", len(r.entries))
+		}
+	})
+}
+
+// A report whose write got no response must not stay, or the resource would be pending for as long as it runs.
+func TestReporterAfterAnUnknownOutcome(t *testing.T) {
+	for fault, network := range map[string]clustertest.Network{
+		"a lost response": {CutAnswers: true},
+		"a late request":  {Request: clustertest.Span{Min: 20 * time.Second, Max: 20 * time.Second}},
+	} {
+		for _, state := range []string{"", "idle"} {
+			synctest.Test(t, func(t *testing.T) {
+				store, path := newMemoryStore(), ReportRoot+keyA.String()
+				store.memory.Put(cluster.ClaimPath(keyA), `{}`)
+				epoch, r := store.memory.Rev(), NewReporter(store)
+				go func() { _ = r.Run(t.Context()) }()
+				r.Set(keyA, epoch, state)
+				time.Sleep(time.Minute)
+				want := store.value(path)
+				store.client.Adjust(func(n *clustertest.Network) { *n = network })
+				r.SetWaiting(keyA, epoch)
+				time.Sleep(time.Second)
+				r.Set(keyA, epoch, state)
+				store.client.Adjust(func(n *clustertest.Network) { *n = clustertest.Network{} })
+				time.Sleep(time.Minute)
+				if got := store.value(path); got != want {
+					t.Errorf("after %s, the report is %q, want %q", fault, got, want)
+				}
+				commits := store.commits.Load()
+				if time.Sleep(time.Minute); store.commits.Load() > commits {
+					t.Errorf("after %s, %d more requests were sent once the report was right, want none", fault, store.commits.Load()-commits)
+				}
+			})
+		}
+	}
+}
+
+func TestACommandSaysThatItsWriteMayHaveTakenEffect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newMemoryStore()
+		store.client.Adjust(func(n *clustertest.Network) { n.CutAnswers = true })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		err := New(Config{Store: store}).Put(ctx, keyA, []byte("{}"))
+		if !strings.Contains(fmt.Sprint(err), "may still have taken effect") || store.value(cluster.ResourcePath(keyA)) == "" {
+			t.Errorf("the error is %v; want it to say that the write, which was applied, may have taken effect", err)
 		}
 	})
 }

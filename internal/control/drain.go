@@ -77,7 +77,7 @@ func (c *Client) putCordon(ctx context.Context, result *Cordon, reason string, d
 	if err != nil {
 		return 0, fmt.Errorf("encode cordon: %w", err)
 	}
-	answer, err := c.cfg.Store.Commit(ctx, []cluster.Op{{Path: cluster.CordonPath(result.Node), Value: value}})
+	answer, err := c.commitWrites(ctx, cluster.Op{Path: cluster.CordonPath(result.Node), Value: value})
 	return answer.Rev, err
 }
 
@@ -92,7 +92,7 @@ func (c *Client) Uncordon(ctx context.Context, node string) (Cordon, error) {
 		return result, err
 	}
 	result.Cordon = nil
-	_, err = c.cfg.Store.Commit(ctx, []cluster.Op{{Path: cluster.CordonPath(node), Delete: true}})
+	_, err = c.commitWrites(ctx, cluster.Op{Path: cluster.CordonPath(node), Delete: true})
 	return result, err
 }
 

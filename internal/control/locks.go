@@ -91,6 +91,12 @@ func (c *Client) FindLock(ctx context.Context, name string, epoch int64) (lock c
 	return lock, nil
 }
 
+// CountContenders returns the number of callers that hold the lock name or wait for it.
+func (c *Client) CountContenders(ctx context.Context, name string) (n int, err error) {
+	err = c.listRange(ctx, lease.Range{Below: cluster.LocksRoot + name + "/", KeysOnly: true, Few: true}, func(cluster.Record) { n++ })
+	return n, err
+}
+
 // ListLocksAndSchedules returns all held locks, and all schedules unless the store denies access to those.
 func (c *Client) ListLocksAndSchedules(ctx context.Context) ([]Lock, []Schedule, error) {
 	schedules, err := c.Schedules(ctx)

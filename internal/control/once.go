@@ -35,18 +35,26 @@ func MarkOnce(ctx context.Context, store cluster.Store, name, node string, perio
 	if err == nil {
 		_, err = store.Grant(ctx, op.Lease, period)
 	}
+	inDoubt := false
 	for err == nil {
 		var answer cluster.Answer
 		answer, err = store.Commit(ctx, []cluster.Op{op})
 		switch {
 		case errors.Is(err, cluster.ErrRefused), errors.Is(err, cluster.ErrLeaseNotFound):
 		case err != nil: // the outcome is unknown; a retry recognises its own marker by the lease
-			err = times.Sleep(ctx, 250*time.Millisecond)
+			inDoubt, err = true, times.Sleep(ctx, 250*time.Millisecond)
 		case answer.Results[0].Done || answer.Results[0].Read[0].Lease == op.Lease:
 			return true, nil
 		default:
 			_ = store.Revoke(ctx, op.Lease) // otherwise it expires
 			return false, nil
+		}
+	}
+	if inDoubt { // the marker of a caller that doesn't run would keep all others from running in this period
+		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		defer cancel()
+		if store.Revoke(cleanup, op.Lease) != nil {
+			err = fmt.Errorf("%w; the key may exist, and then no caller runs the command in this period", err)
 		}
 	}
 	return false, fmt.Errorf("create %s: %w", op.Path, err)

@@ -38,3 +38,24 @@ func TestMarkOnceHasOneWinnerPerPeriod(t *testing.T) {
 		}
 	})
 }
+
+// answersLost commits every request, and fails all of them.
+type answersLost struct{ cluster.Store }
+
+func (s answersLost) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+	_, _ = s.Store.Commit(ctx, ops)
+	return cluster.Answer{}, errors.New("no answer")
+}
+
+// A caller that never learns that it has won must not use up the period.
+func TestMarkOnceWithdrawsAMarkerInDoubt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		memory := clustertest.NewMemory(1)
+		if first, err := MarkOnce(t.Context(), answersLost{memory.Client("a")}, "job", "a", time.Hour); first || err == nil {
+			t.Fatalf("without responses: first is %t, and the error %v; want an error", first, err)
+		}
+		if first, err := MarkOnce(t.Context(), memory.Client("b"), "job", "b", time.Hour); !first || err != nil {
+			t.Errorf("the next caller: first is %t, and the error %v; want it to be the first", first, err)
+		}
+	})
+}

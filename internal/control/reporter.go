@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/doubt"
 )
 
 // ReportRoot is the prefix of the states that handlers have reported, one key for each resource. They are not in
@@ -50,7 +51,9 @@ type Reporter struct {
 
 type reportEntry struct {
 	wanted, stored report // an empty State stands for no key
+	epoch          int64  // of the last report that was sent
 	rev            int64  // of the stored key
+	doubt          doubt.Key
 }
 
 // NewReporter returns a Reporter. It writes only while Run is running.
@@ -127,21 +130,38 @@ func (r *Reporter) flush(ctx context.Context) (more bool) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	answer, err := r.store.Commit(ctx, ops)
-	if err != nil { // the store counts the failure; the next round tries again
-		sendWakeup(r.wake)
-		return false
-	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i, op := range ops {
 		_, key := splitPath(op.Path)
-		e := r.entries[key]
-		e.stored = sent[i] // also if the guard failed: that run is over
-		if answer.Results[i].Done || op.Delete {
-			e.rev = answer.Rev
+		if e := r.entries[key]; err == nil {
+			e.recordResult(sent[i], answer.Results[i], answer.Rev)
+		} else if IsUnknownOutcome(err) {
+			e.doubt.RecordUnknown()
 		}
 	}
-	return true
+	if err != nil { // the store counts the failure; the next round tries again
+		sendWakeup(r.wake)
+	}
+	return err == nil
+}
+
+// recordResult records the result of the write that stores sent, in a request that was committed at rev.
+func (e *reportEntry) recordResult(sent report, result cluster.Result, rev int64) {
+	if !result.Done && sent.State == "" {
+		var found report
+		if key := result.Read[0]; !key.Deleted && json.Unmarshal(key.Value, &found) == nil && found.Epoch <= e.epoch {
+			e.stored, e.rev = found, key.Rev // a write whose response was lost, which the next request deletes
+			return
+		}
+	}
+	e.stored = sent // also if the guard failed: that run is over
+	e.doubt.RecordSuccess()
+	if sent.State == "" {
+		e.rev = 0
+	} else if result.Done {
+		e.rev = rev
+	}
 }
 
 // nextOps returns the writes of one request and the report that each stores, and drops entries that are finished.
@@ -149,20 +169,24 @@ func (r *Reporter) nextOps() (ops []cluster.Op, sent []report) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for key, e := range r.entries {
-		op := cluster.Op{Path: ReportRoot + key.String()}
+		op, absent := cluster.Op{Path: ReportRoot + key.String()}, e.wanted.State == "" && e.rev == 0
+		if !e.doubt.IsSettled() {
+			sendWakeup(r.wake) // for the write that it will need
+		}
 		switch {
 		case len(ops) == cluster.MaxCommit:
 			return ops, sent
-		case e.wanted.State == "" && (e.stored.State == "" || e.rev == 0):
+		case absent && e.doubt.IsSettled():
 			delete(r.entries, key)
 			continue
-		case e.wanted == e.stored:
+		case (absent || e.wanted == e.stored) && !e.doubt.NeedsWrite():
 			continue
 		case e.wanted.State == "": // the next holder's report must survive
 			op.If, op.Delete = []cluster.Guard{{Path: op.Path, Rev: e.rev}}, true
 		default:
 			op.If = []cluster.Guard{{Path: cluster.ClaimPath(key), Rev: e.wanted.Epoch}}
 			op.Value, _ = json.Marshal(e.wanted) // a number and a string always encode
+			e.epoch = e.wanted.Epoch
 		}
 		ops, sent = append(ops, op), append(sent, e.wanted)
 	}

@@ -185,7 +185,7 @@ func (c *Client) requestRestart(ctx context.Context, before *Resource, timeout *
 	for sent := (time.Time{}); ; {
 		if time.Since(sent) >= restartResend {
 			request := cluster.Op{If: []cluster.Guard{{Path: claimPath, Rev: epoch}}, Path: path, Value: []byte(`{"do":"restart"}`)}
-			if _, err := c.cfg.Store.Commit(ctx, []cluster.Op{request}); err != nil {
+			if _, err := c.commitWrites(ctx, request); err != nil {
 				return Restart{}, err
 			}
 			sent = time.Now()

@@ -114,7 +114,7 @@ func (c *Client) UpdateSchedule(ctx context.Context, name string, epoch int64, c
 			}
 			op.If = append(op.If, lock)
 		}
-		answer, err := c.cfg.Store.Commit(ctx, []cluster.Op{op})
+		answer, err := c.commitWrites(ctx, op)
 		if err != nil {
 			return nil, fmt.Errorf("write schedule %s: %w", name, err)
 		}
@@ -204,7 +204,7 @@ func (c *Client) RemoveSchedule(ctx context.Context, name string) error {
 	if report.isOnce() {
 		ops = append(ops, cluster.Op{Path: onceRoot + name, Delete: true})
 	}
-	if _, err := c.cfg.Store.Commit(ctx, ops); err != nil {
+	if _, err := c.commitWrites(ctx, ops...); err != nil {
 		return fmt.Errorf("remove schedule %s: %w", name, err)
 	}
 	return nil

@@ -57,7 +57,7 @@ func (c *Client) putSpec(ctx context.Context, key cluster.Key, spec []byte, ifCh
 			return nil
 		}
 	}
-	if _, err := c.cfg.Store.Commit(ctx, []cluster.Op{{Path: cluster.ResourcePath(key), Value: spec}}); err != nil {
+	if _, err := c.commitWrites(ctx, cluster.Op{Path: cluster.ResourcePath(key), Value: spec}); err != nil {
 		return fmt.Errorf("put %s: %w", key, err)
 	}
 	return nil
@@ -112,9 +112,9 @@ func (c *Client) Specs(ctx context.Context, kind string) (map[cluster.Key][]byte
 
 // Replace writes spec in place of old, on the same lease. It reports false if the spec has changed since old was read.
 func (c *Client) Replace(ctx context.Context, old cluster.Record, spec []byte) (done bool, err error) {
-	answer, err := c.cfg.Store.Commit(ctx, []cluster.Op{{
+	answer, err := c.commitWrites(ctx, cluster.Op{
 		If: []cluster.Guard{{Path: old.Path, Rev: old.Rev}}, Path: old.Path, Value: spec, Lease: old.Lease,
-	}})
+	})
 	if err != nil {
 		_, key := splitPath(old.Path)
 		return false, fmt.Errorf("put %s: %w", key, err)
@@ -131,7 +131,7 @@ func (c *Client) Remove(ctx context.Context, key cluster.Key) error {
 	case found[0].Deleted: // deleting a missing key makes no event, which Get would wait for
 		return cmp.Or(c.DeleteSavedValues(ctx, key, found[0].Rev), notFound(key))
 	}
-	answer, err := c.cfg.Store.Commit(ctx, []cluster.Op{{Path: cluster.ResourcePath(key), Delete: true}})
+	answer, err := c.commitWrites(ctx, cluster.Op{Path: cluster.ResourcePath(key), Delete: true})
 	if err != nil {
 		return fmt.Errorf("remove %s: %w", key, err)
 	}
@@ -266,11 +266,9 @@ func (c *Client) updateSpec(ctx context.Context, key cluster.Key, decide func(ol
 		}
 		op.Path = cluster.ResourcePath(key)
 		op.If = []cluster.Guard{{Path: op.Path, Rev: old.Rev}}
-		switch answer, err := c.cfg.Store.Commit(ctx, []cluster.Op{*op}); {
-		case errors.Is(err, cluster.ErrRefused):
-			return 0, fmt.Errorf("write %s: %w", key, err)
+		switch answer, err := c.commitWrites(ctx, *op); {
 		case err != nil:
-			return 0, fmt.Errorf("write %s: %w; the write may still have taken effect", key, err)
+			return 0, fmt.Errorf("write %s: %w", key, err)
 		case answer.Results[0].Done:
 			return answer.Rev, nil
 		}

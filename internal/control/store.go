@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -70,6 +71,20 @@ func (s checkedStore) WatchRecords(ctx context.Context, callback func(Step) bool
 		return err
 	}
 	return s.Store.WatchRecords(ctx, callback)
+}
+
+// IsUnknownOutcome reports whether a write that has returned err may have been applied, or may still be.
+func IsUnknownOutcome(err error) bool {
+	return err != nil && !errors.Is(err, cluster.ErrRefused) && !errors.Is(err, cluster.ErrLeaseNotFound)
+}
+
+// commitWrites commits the writes of an operator's command. Its error says so if they may have been applied.
+func (c *Client) commitWrites(ctx context.Context, ops ...cluster.Op) (cluster.Answer, error) {
+	answer, err := c.cfg.Store.Commit(ctx, ops)
+	if IsUnknownOutcome(err) {
+		err = fmt.Errorf("%w; the write may still have taken effect", err)
+	}
+	return answer, err
 }
 
 // readPaths returns the record of each path, in order. It takes any number of paths.

@@ -11,14 +11,18 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/statetest"
 )
 
 // expectTrimmed checks the number of deleted events for each reason.
@@ -252,4 +256,28 @@ func heapAlloc() uint64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.HeapAlloc
+}
+
+func TestADeletionWhoseResponseWasLostIsReported(t *testing.T) {
+	r := newRig(t)
+	var loses atomic.Bool
+	loseResponse := func(ctx context.Context, method string, request, reply any, c *grpc.ClientConn, call grpc.UnaryInvoker, options ...grpc.CallOption) error {
+		err := call(ctx, method, request, reply, c, options...)
+		if strings.Contains(fmt.Sprint(request), "request_delete_range") && loses.Swap(false) {
+			return errors.New("no response")
+		}
+		return err
+	}
+	r.runner.store, _ = statetest.Open(t, lease.Config{
+		Endpoints: r.e.Endpoints(), RequestTimeout: 30 * time.Second, DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(loseResponse)},
+	})
+	r.put("resources/webhook/w", `{"url":"https://a.example","topics":["wanted"],"start":"oldest"}`)
+	r.publish("wanted", 1, 3)
+	loses.Store(true)
+	r.advance(0, r.hold(`{"retention":"1h","max_retention":"10h","max_events":1}`))
+	r.expectEvents("wanted/e000003")
+	r.expectTrimmed(map[string]int{resources.TrimMaxEvents: 2})
+	if loses.Load() {
+		t.Error("no response was lost; want that of the deletion")
+	}
 }

@@ -31,6 +31,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
@@ -239,22 +240,38 @@ func (t *trimmer) fence() cluster.Guard {
 	return cluster.Guard{Path: cluster.ClaimPath(t.claim.Key), Rev: t.claim.Epoch}
 }
 
-// commitDeletions commits ops, whose first guard must be the fence, and returns how many were applied. A key that has
-// changed since it was read is not deleted. extra is committed in the same request and not counted.
+// commitDeletions commits ops, whose guards must be the fence and the key's revision, and returns how many were
+// applied. A key that has changed since it was read is not deleted. extra is committed in the same request and not
+// counted.
+//
+// A request without a response is repeated, because the loss of events must not go unreported. If the run ends before
+// the outcome is known, all ops count as applied.
 func (t *trimmer) commitDeletions(ctx context.Context, ops []cluster.Op, extra ...cluster.Op) (done int, err error) {
-	answer, err := t.store.Commit(ctx, append(ops[:len(ops):len(ops)], extra...))
+	all := append(ops[:len(ops):len(ops)], extra...)
+	answer, err := t.store.Commit(ctx, all)
+	repeated := control.IsUnknownOutcome(err)
+	for repeated && err != nil {
+		if resources.Wait(ctx, repeatDelay) != nil {
+			return len(ops), err
+		}
+		answer, err = t.store.Commit(ctx, all)
+	}
 	if err != nil {
 		return 0, err
 	}
 	for _, result := range answer.Results[:len(ops)] {
-		if result.Done {
+		if result.Done || repeated && result.Read[1].Deleted {
 			done++
-		} else if claim := result.Read[0]; claim.Deleted || claim.Rev != t.claim.Epoch {
-			return done, state.ErrFenced
+		}
+		if !result.Done && (result.Read[0].Deleted || result.Read[0].Rev != t.claim.Epoch) {
+			err = state.ErrFenced
 		}
 	}
-	return done, nil
+	return done, err
 }
+
+// repeatDelay is the delay before a deletion without a response is repeated.
+const repeatDelay = time.Second
 
 // The states of the resource.
 const (
