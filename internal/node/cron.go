@@ -13,7 +13,7 @@ import (
 func (n *Node) NewJob(name string) *schedule.Job {
 	return &schedule.Job{
 		Name: name, FinishTimeout: n.cfg.FinishTimeout,
-		Node: n.ID(), Control: n.control, Presence: n.presence, Log: n.log.With("schedule", name), Closed: n.closed, Now: time.Now,
+		Node: n.ID(), Control: n.control, Group: n.schedules, Log: n.log.With("schedule", name), Closed: n.closed, Now: time.Now,
 	}
 }
 

@@ -54,4 +54,24 @@ var scheduleMutants = []mutant{
 		edits: []edit{{"internal/cli/command/exec_linux.go", "if e.stopping.Err() != nil || err != nil", "if err != nil"}},
 		in:    "test/integration", test: "TestExecCronAfterABadRun", output: `was interrupted`,
 	},
+	{
+		rule: "Thousands of schedules finish at the rate that etcd allows.", broken: "the requests of jobs are not bounded",
+		edits: []edit{{"internal/node/schedule/group.go", "maxConcurrent = 32", "maxConcurrent = 3200"}},
+		in:    "internal/node/schedule", test: "TestJobsThatAreDueTogetherFinishAtTheStoresRate", output: `logged problems`,
+	},
+	{
+		rule: "Thousands of schedules finish at the rate that etcd allows.", broken: "a job keeps its slot behind a holder",
+		edits: []edit{{"internal/node/schedule/turn.go", "err == nil && n > 1 {", "err == nil && n > 100 {"}},
+		in:    "internal/node/schedule", test: "TestJobsBehindAHolderDoNotBlockOthers", output: `whose locks are free`,
+	},
+	{
+		rule: "Waiting costs etcd almost nothing.", broken: "every job rechecks once a minute",
+		edits: []edit{{"internal/node/schedule/group.go", "p.jobs.Load())*p.spacing", "p.jobs.Load())"}},
+		in:    "internal/node/schedule", test: "TestWaitingJobsShareAWatchAndRarelyRead", output: `waiting jobs have made`,
+	},
+	{
+		rule: "A role for single schedules still works.", broken: "a denied watch is only retried",
+		edits: []edit{{"internal/node/schedule/watch.go", "\t\t\t\tw.separateWatches(ctx)\n", ""}},
+		in:    "internal/node/schedule", test: "TestADeniedWatchIsReplacedByOneForEachRecord", output: `has not received`,
+	},
 }

@@ -83,4 +83,34 @@ var writeMutants = []mutant{
 		edits: []edit{{"view.go", " || c.bytes+len(spec)+specCacheOverhead > specCacheBytes", ""}},
 		test:  "TestSpecsAreCachedForATakeover", output: `0 specs of \d+ bytes were read`,
 	},
+	{
+		rule: "A write without a response may have been applied.", broken: "a status is believed not to be stored",
+		edits: []edit{{"cluster/status.go", "\t\t\tkey.RecordUnknown()\n", ""}},
+		in:    "cluster", test: "TestAWriteWithAnUnknownOutcomeIsRepeated", output: `arrived after 0s`,
+	},
+	{
+		rule: "A write without a response may have been applied.", broken: "a write that arrives late stays",
+		edits: []edit{{"internal/base/doubt/doubt.go", "\tif k.NeedsWrite() {\n", "\tif true {\n"}},
+		in:    "cluster", test: "TestAWriteWithAnUnknownOutcomeIsRepeated", output: `arrived after 20s`,
+	},
+	{
+		rule: "A write without a response may have been applied.", broken: "a report is believed not to be stored",
+		edits: []edit{{"internal/control/reporter.go", "\t\t\te.doubt.RecordUnknown()\n", "\t\t\t_ = e\n"}},
+		in:    "internal/control", test: "TestReporterAfterAnUnknownOutcome", output: `after a lost response`,
+	},
+	{
+		rule: "A write without a response may have been applied.", broken: "a marker in doubt uses up the period",
+		edits: []edit{{"internal/control/once.go", "if inDoubt {", "if inDoubt && false {"}},
+		in:    "internal/control", test: "TestMarkOnceWithdrawsAMarkerInDoubt", output: `the next caller`,
+	},
+	{
+		rule: "A write without a response may have been applied.", broken: "events that a lost request has deleted are not counted",
+		edits: []edit{{"resources/trim/trim.go", " || repeated && result.Read[1].Deleted", ""}},
+		in:    "resources/trim", test: "TestADeletionWhoseResponseWasLostIsReported", output: `deleted map`,
+	},
+	{
+		rule: "A write without a response may have been applied.", broken: "a late announcement stays on the lease",
+		edits: []edit{{"internal/node/schedule/presence.go", "\t\t\ta.lostAt = time.Now()\n", ""}},
+		in:    "internal/node/schedule", test: "TestAnAnnouncementThatArrivesAfterItsDeletionExpires", output: `the announcements are`,
+	},
 }

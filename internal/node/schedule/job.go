@@ -1,13 +1,13 @@
 // Package schedule runs a function once for each time of a cron expression, in one of several processes.
 //
-// Every process announces itself (presence.go), and watches the schedule's record and the clock (job.go). When a time is
-// due, or an operator has triggered a run, the processes compete for a turn (turn.go):
+// Every process announces itself (presence.go), and watches the schedule's record (watch.go) and the clock (job.go).
+// When a time is due, or an operator has triggered a run, the processes compete for a turn (turn.go):
 //
 //	take the lock ─▶ record the newest time, unless another process has ─▶ run ─▶ record the result
 //
 // A time is recorded before it runs, so it never runs twice, and the same write records the older times that never will.
 // The lock keeps runs from overlapping. Nobody queues for it during a run, because a process that freezes in the queue
-// would block the schedule until its lease expires.
+// would block the schedule until its lease expires. The jobs of a process share a Group, which bounds their requests.
 package schedule
 
 import (
@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/control/cron"
@@ -31,7 +32,8 @@ const (
 	requestTimeout = 5 * time.Second // of one update of the record, which takes up to four requests
 	retryPause     = 250 * time.Millisecond
 	maxRetryPause  = 8 * time.Second
-	// lockPollInterval is how often a standby checks that the run in progress still has its lock.
+	// lockPollInterval is how often a standby checks that the run in progress still has its lock. This interval and the
+	// next are longer in a process with hundreds of jobs; see pollPace.
 	lockPollInterval = 2 * time.Second
 	// recheckInterval is how often the record is read although the watch has reported nothing.
 	recheckInterval = time.Minute
@@ -51,14 +53,14 @@ type Job struct {
 	// Lock is drm.Node.Lock, of the node that the fields below describe.
 	Lock func(ctx context.Context, name string, f func(context.Context, int64) error) error
 
-	Node     string
-	Control  *control.Client
-	Presence *Presence
-	Log      *slog.Logger
-	Closed   <-chan struct{}
-	Now      func() time.Time // the wall clock
+	Node    string
+	Control *control.Client
+	Group   *Group
+	Log     *slog.Logger
+	Closed  <-chan struct{}
+	Now     func() time.Time // the wall clock
 
-	changed chan int64 // has the revision of the record's latest change, until that is received
+	changed <-chan int64 // has the revision of the record's latest change, until that is received
 	// unrecorded is a result that has not reached the store. It is atomic because drmtest abandons the turn of a killed
 	// node, which then outlasts Run.
 	unrecorded atomic.Pointer[control.Run]
@@ -72,7 +74,7 @@ func (j *Job) Run(ctx context.Context) error {
 	if j.Control.EnclosingLock(ctx, j.Name) != nil {
 		return j.Lock(ctx, j.Name, nil) // it fails, with advice about nested locks
 	}
-	j.changed = make(chan int64, 1)
+	defer j.Group.rechecks.join()()
 	err := j.repeat(ctx, func(ctx context.Context) (done bool, err error) { return true, j.introduce(ctx) }, true)
 	if err != nil || ctx.Err() != nil {
 		return err
@@ -81,12 +83,16 @@ func (j *Job) Run(ctx context.Context) error {
 	defer background.Wait()
 	ctx, leave := context.WithCancel(ctx)
 	defer leave()
-	announcement := j.Presence.announce(ctx, j.Name, control.Process{Node: j.Node, Expression: j.Expression.String()}, j.Log)
+	announcement := j.Group.presence.announce(ctx, j.Name, control.Process{Node: j.Node, Expression: j.Expression.String()}, j.Log)
 	background.Go(func() { announcement.maintain(ctx) })
-	background.Go(func() { j.watchRecord(ctx) })
+	var unsubscribe func()
+	j.changed, unsubscribe = j.Group.watch.subscribe(j.Name)
+	defer unsubscribe()
 	err = j.repeat(ctx, func(ctx context.Context) (done bool, err error) { return false, j.advance(ctx) }, false)
 	run := j.unrecorded.Load()
-	if lost := j.recordResult(context.WithoutCancel(ctx)); lost != nil && run != nil {
+	ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout) // includes the wait for a slot
+	defer cancel()
+	if lost := j.recordResult(ending); lost != nil && run != nil {
 		j.Log.Error("the result of the last run can't be recorded, so it will be reported as interrupted",
 			"due", run.Due, "result", run.Outcome(), "err", lost)
 	}
@@ -132,20 +138,31 @@ func (j *Job) sleep(ctx context.Context, d time.Duration) bool {
 // readClock returns the wall clock in whole seconds, as scheduled times are.
 func (j *Job) readClock() time.Time { return j.Now().UTC().Truncate(time.Second) }
 
-// update calls Control.UpdateSchedule with a timeout.
-func (j *Job) update(ctx context.Context, epoch int64, change control.ScheduleChange) (*control.ScheduleRecord, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	return j.Control.UpdateSchedule(ctx, j.Name, epoch, change)
+// update calls Control.UpdateSchedule in one of slots.
+func (j *Job) update(ctx context.Context, slots limit.Slots, epoch int64, change control.ScheduleChange) (s *control.ScheduleRecord, err error) {
+	err = callInSlot(ctx, slots, requestTimeout, func(ctx context.Context) (err error) {
+		s, err = j.Control.UpdateSchedule(ctx, j.Name, epoch, change)
+		return err
+	})
+	return s, err
+}
+
+// findLock calls Control.FindLock for a job without a lock.
+func (j *Job) findLock(ctx context.Context, epoch int64) (lock cluster.Guard, err error) {
+	err = callInSlot(ctx, j.Group.waiting, requestTimeout, func(ctx context.Context) (err error) {
+		lock, err = j.Control.FindLock(ctx, j.Name, epoch)
+		return err
+	})
+	return lock, err
 }
 
 // introduce makes this process's expression the recorded one. A new expression counts from now.
 func (j *Job) introduce(ctx context.Context) error {
-	if _, err := j.Control.FindLock(ctx, j.Name, 0); errors.Is(err, cluster.ErrRefused) { // don't find that out at the first run
+	if _, err := j.findLock(ctx, 0); errors.Is(err, cluster.ErrRefused) { // don't find that out at the first run
 		return err
 	}
 	var missed cron.Span
-	_, err := j.update(ctx, 0, func(s *control.ScheduleRecord, processes []control.Process) error {
+	_, err := j.update(ctx, j.Group.waiting, 0, func(s *control.ScheduleRecord, processes []control.Process) error {
 		now, own := j.readClock(), j.Expression.String()
 		j.logWarning(s, now)
 		switch missed = (cron.Span{}); {
@@ -170,7 +187,7 @@ func (j *Job) advance(ctx context.Context) error {
 	if err := j.recordResult(ctx); err != nil {
 		return err
 	}
-	s, err := j.update(ctx, 0, j.adoptExpression)
+	s, err := j.update(ctx, j.Group.waiting, 0, j.adoptExpression)
 	if err != nil {
 		return err
 	}
@@ -215,14 +232,13 @@ func (j *Job) isDue(s *control.ScheduleRecord, now time.Time) bool {
 // awaitRun waits while another process runs the schedule under epoch. It returns nil when the record changes, and
 // control.ErrLockLost when the lock is gone.
 func (j *Job) awaitRun(ctx context.Context, epoch int64) error {
+	defer j.Group.lockPolls.join()()
 	for {
-		request, cancel := context.WithTimeout(ctx, requestTimeout)
-		lock, err := j.Control.FindLock(request, j.Name, epoch)
-		cancel()
+		lock, err := j.findLock(ctx, epoch)
 		if err != nil || lock.Path == "" {
 			return cmp.Or(err, control.ErrLockLost)
 		}
-		if !j.sleep(ctx, lockPollInterval) {
+		if !j.sleep(ctx, j.Group.lockPolls.currentInterval()) {
 			return nil
 		}
 	}
@@ -231,7 +247,7 @@ func (j *Job) awaitRun(ctx context.Context, epoch int64) error {
 // awaitTime returns at the next scheduled time, when the record changes, or when the clock was set back to before
 // checked. It reads the clock every second, because timers notice neither a suspend nor a clock that is set.
 func (j *Job) awaitTime(ctx context.Context, s *control.ScheduleRecord, checked time.Time) {
-	until := checked.Add(recheckInterval)
+	until := checked.Add(j.Group.rechecks.currentInterval())
 	if next := j.Expression.Next(s.Covered()); !next.IsZero() && !s.Paused {
 		until = times.Earlier(until, next)
 	}
@@ -239,29 +255,6 @@ func (j *Job) awaitTime(ctx context.Context, s *control.ScheduleRecord, checked 
 		now := j.Now()
 		if !now.Before(until) || now.Before(checked) || !j.sleep(ctx, min(until.Sub(now), time.Second)) {
 			return
-		}
-	}
-}
-
-// watchRecord reports the changes of the record in j.changed until ctx ends.
-func (j *Job) watchRecord(ctx context.Context) {
-	path, batches := control.SchedulePath(j.Name), make(chan cluster.Batch)
-	go func() {
-		defer close(batches)
-		for ctx.Err() == nil {
-			_ = j.Presence.store.FollowRange(ctx, lease.Range{Below: path, Few: true}, batches) // reads of the record report the cause
-			_ = times.Sleep(ctx, maxRetryPause)                                                 // the loop checks ctx
-		}
-	}()
-	for b := range batches {
-		for _, r := range b.Records {
-			if r.Path == path {
-				select {
-				case <-j.changed:
-				default:
-				}
-				j.changed <- r.Rev
-			}
 		}
 	}
 }

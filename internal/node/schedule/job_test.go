@@ -77,7 +77,7 @@ func (r *rig) expectRuns(expression string, d time.Duration, want string) {
 	}
 	job := Job{
 		Name: "x", Expression: parsed, Control: client, Log: slog.New(slog.NewTextHandler(&r.log, nil)),
-		MaxDelay: r.maxDelay, Presence: NewPresence(r, 100*time.Hour),
+		MaxDelay: r.maxDelay, Group: NewGroup(r, 100*time.Hour),
 		Now: func() time.Time { return time.Now().Add(time.Duration(r.skew.Load())) },
 		Func: func(_ context.Context, due time.Time) (*int, error) {
 			if _, held := r.memory.Get(lockKey); !held {

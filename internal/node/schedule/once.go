@@ -45,7 +45,7 @@ func (j *Job) RunOnce(ctx context.Context, period time.Duration) {
 // SkipOnce records that the caller of drm exec --once-in has won its period, but has not got the lock because of cause.
 func (j *Job) SkipOnce(ctx context.Context, period time.Duration, cause error) {
 	due := j.readClock()
-	_, _ = j.update(ctx, 0, func(s *control.ScheduleRecord, _ []control.Process) error { // the exit code reports it too
+	_, _ = j.update(ctx, j.Group.waiting, 0, func(s *control.ScheduleRecord, _ []control.Process) error { // the exit code reports it too
 		j.skipOnce(s, period, due, control.Run{Node: j.Node, Result: control.RunSkipped, Error: summarize(cause)})
 		return nil
 	})

@@ -9,28 +9,32 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/doubt"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/base/urgency"
 	"github.com/drm-cluster/drm/internal/control"
 )
 
-// Presence announces the schedules of one process, each with a key. The keys share one lease, which is renewed only
+// presence announces the schedules of one process, each with a key. The keys share one lease, which is renewed only
 // while there are any. No run depends on that lease: it only tells reports which processes are there.
-type Presence struct {
-	store control.Backend
-	ttl   time.Duration
+type presence struct {
+	store   control.Backend
+	ttl     time.Duration
+	writing limit.Slots // for the writes of keys
 
 	busy    chan struct{} // a semaphore that guards the fields below
 	lease   cluster.LeaseID
 	renewed time.Time
 }
 
-// NewPresence returns a Presence whose keys outlast their process by at most ttl. It makes no request.
-func NewPresence(store control.Backend, ttl time.Duration) *Presence {
-	return &Presence{store: store, ttl: ttl, busy: make(chan struct{}, 1)}
+// newPresence returns a presence whose keys outlast their process by at most ttl. It makes no request.
+func newPresence(store control.Backend, ttl time.Duration) *presence {
+	return &presence{store: store, ttl: ttl, writing: limit.NewSlots(maxConcurrent), busy: make(chan struct{}, 1)}
 }
 
 // renewLease returns a lease that was renewed or granted moments ago.
-func (p *Presence) renewLease(ctx context.Context) (cluster.LeaseID, error) {
+func (p *presence) renewLease(ctx context.Context) (cluster.LeaseID, error) {
 	select {
 	case p.busy <- struct{}{}:
 		defer func() { <-p.busy }()
@@ -42,7 +46,7 @@ func (p *Presence) renewLease(ctx context.Context) (cluster.LeaseID, error) {
 		return p.lease, nil
 	}
 	if p.lease != 0 {
-		err := p.store.Renew(ctx, []cluster.LeaseID{p.lease}, func(ack cluster.Ack) {
+		err := p.store.Renew(urgency.WithLow(ctx), []cluster.LeaseID{p.lease}, func(ack cluster.Ack) {
 			if ack.TTL <= 0 {
 				p.lease = 0
 			}
@@ -63,7 +67,7 @@ func (p *Presence) renewLease(ctx context.Context) (cluster.LeaseID, error) {
 }
 
 // abandonLease lets the lease expire with a key that could not be deleted. The other keys move to a new one.
-func (p *Presence) abandonLease() {
+func (p *presence) abandonLease() {
 	p.busy <- struct{}{}
 	p.lease = 0
 	<-p.busy
@@ -71,17 +75,18 @@ func (p *Presence) abandonLease() {
 
 // announcement is the key of one Job.
 type announcement struct {
-	*Presence
+	*presence
 	log     *slog.Logger
 	put     cluster.Op // its lease is 0 until the key is known to exist
+	lostAt  time.Time  // when a write last got no response
 	failed  bool       // the last refresh should be repeated soon
 	refused bool
 }
 
 // announce makes one attempt to create the key of a job. The caller must call maintain.
-func (p *Presence) announce(ctx context.Context, name string, process control.Process, log *slog.Logger) *announcement {
+func (p *presence) announce(ctx context.Context, name string, process control.Process, log *slog.Logger) *announcement {
 	value, _ := json.Marshal(process) // it has only strings
-	a := &announcement{Presence: p, log: log, put: cluster.Op{Path: control.ProcessPath(name, rand.Uint64()), Value: value}}
+	a := &announcement{presence: p, log: log, put: cluster.Op{Path: control.ProcessPath(name, rand.Uint64()), Value: value}}
 	a.refresh(ctx)
 	return a
 }
@@ -100,15 +105,14 @@ func (a *announcement) maintain(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	if _, err := a.store.Commit(ctx, []cluster.Op{{Path: a.put.Path, Delete: true}}); err != nil {
+	err := a.writeKey(ctx, cluster.Op{Path: a.put.Path, Delete: true})
+	if err != nil || time.Since(a.lostAt) < doubt.RequestLifetime { // a put may arrive after the deletion
 		a.abandonLease()
 	}
 }
 
-// refresh calls putKey with a timeout. It logs the first refusal, and leaves other errors to the next call.
+// refresh calls putKey. It logs the first refusal, and leaves other errors to the next call.
 func (a *announcement) refresh(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, min(a.ttl/4, requestTimeout))
-	defer cancel()
 	err := a.putKey(ctx)
 	refused := errors.Is(err, cluster.ErrRefused)
 	if refused && !a.refused {
@@ -119,14 +123,27 @@ func (a *announcement) refresh(ctx context.Context) {
 
 // putKey renews the lease, and writes the key unless it is on that lease.
 func (a *announcement) putKey(ctx context.Context) error {
-	id, err := a.renewLease(ctx)
+	renewing, cancel := context.WithTimeout(ctx, min(a.ttl/4, requestTimeout))
+	defer cancel()
+	id, err := a.renewLease(renewing)
 	if err != nil || id == a.put.Lease {
 		return err
 	}
 	put := a.put
 	put.Lease = id
-	if _, err = a.store.Commit(ctx, []cluster.Op{put}); err == nil {
+	if err = a.writeKey(ctx, put); err == nil {
 		a.put = put
 	}
 	return err
+}
+
+// writeKey waits for a slot and commits op.
+func (a *announcement) writeKey(ctx context.Context, op cluster.Op) error {
+	return callInSlot(ctx, a.writing, requestTimeout, func(ctx context.Context) error {
+		_, err := a.store.Commit(ctx, []cluster.Op{op})
+		if control.IsUnknownOutcome(err) {
+			a.lostAt = time.Now()
+		}
+		return err
+	})
 }

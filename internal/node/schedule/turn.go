@@ -38,18 +38,34 @@ func (j *Job) compete(ctx context.Context, rev int64) error {
 			cancel(nil)
 		}
 	})
-	err := j.Lock(locked, j.Name, func(run context.Context, epoch int64) error {
-		dequeue()
-		if queueing.Wait(); left {
-			return nil
-		}
-		return j.takeTurn(ctx, run, epoch)
-	})
+	release, err := j.Group.locking.Acquire(locked)
+	if err == nil {
+		defer release()
+		queueing.Go(func() { j.releaseWhenQueued(queued, release) })
+		err = j.Lock(locked, j.Name, func(run context.Context, epoch int64) error {
+			dequeue()
+			if queueing.Wait(); left {
+				return nil
+			}
+			return j.takeTurn(ctx, run, epoch, release)
+		})
+	}
 	dequeue()
 	if queueing.Wait(); left {
 		return nil
 	}
 	return err
+}
+
+// releaseWhenQueued calls release, for the job's slot, once its lock has two contenders, or returns when ctx ends. The
+// job then waits for a holder, which may take hours, and no longer for etcd.
+func (j *Job) releaseWhenQueued(ctx context.Context, release func()) {
+	for times.Sleep(ctx, lockPollInterval) == nil {
+		if n, err := j.Control.CountContenders(ctx, j.Name); err == nil && n > 1 {
+			release()
+			return
+		}
+	}
 }
 
 // extendContext returns a context that ends FinishTimeout after ctx.
@@ -88,8 +104,8 @@ type turn struct {
 }
 
 // takeTurn records what is due and runs it. ctx is that of Run. locked is that of the lock, which outlasts
-// ctx by FinishTimeout.
-func (j *Job) takeTurn(ctx, locked context.Context, epoch int64) error {
+// ctx by FinishTimeout. release frees the job's slot for the next turn.
+func (j *Job) takeTurn(ctx, locked context.Context, epoch int64, release func()) error {
 	lock := j.Control.EnclosingLock(locked, j.Name)
 	if lock == nil { // drmtest has killed the node
 		return lease.ErrClosed
@@ -103,6 +119,7 @@ func (j *Job) takeTurn(ctx, locked context.Context, epoch int64) error {
 		}
 		return nil
 	})
+	release()
 	if err != nil {
 		return err
 	}
@@ -245,7 +262,7 @@ func (j *Job) recordResult(ctx context.Context) error {
 	if j.unrecorded.Load() == nil {
 		return nil
 	}
-	_, err := j.update(ctx, 0, j.endRun)
+	_, err := j.update(ctx, j.Group.recording, 0, j.endRun)
 	if err == nil {
 		j.unrecorded.Store(nil)
 	}
@@ -257,7 +274,7 @@ func (j *Job) recordResult(ctx context.Context) error {
 // process.
 func (j *Job) updateUntilKnown(ctx, held context.Context, epoch int64, change control.ScheduleChange) error {
 	for held.Err() == nil {
-		_, err := j.update(held, epoch, change)
+		_, err := j.update(held, j.Group.recording, epoch, change)
 		if err == nil || errors.Is(err, control.ErrLockLost) || errors.Is(err, cluster.ErrRefused) || times.Sleep(ctx, retryPause) != nil {
 			return err
 		}
