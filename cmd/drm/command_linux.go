@@ -36,7 +36,7 @@ func runExec(p process, s *execSettings) error {
 	terminal, interrupts := command.OpenTerminal(os.Getpid()), make(chan os.Signal, 1)
 	signal.Notify(interrupts, syscall.SIGINT)
 	foreground := terminal.InForeground()
-	code, status, err := supervise.Wrap(p.signals, p.ignored, p.printLine)
+	code, status, err := supervise.Wrap(p.signals, p.ignored, p.printLine, s.newLoginSource().readLogin)
 	if foreground {
 		terminal.Reclaim() // a killed worker cannot do this itself
 	}
@@ -88,7 +88,7 @@ func runExecWorker(p process, s *execSettings, guard *supervise.Pipe, gone <-cha
 		return withExitCode(exitConfig, err)
 	}
 	defer n.Close()
-	err = e.Run(n)
+	err = e.Run(n, func(ctx context.Context) error { return awaitRefusedLogin(ctx, n.Etcd().Trouble) })
 	if errors.Is(err, command.ErrNotChosen) {
 		return &codedError{code: s.skipExitCode}
 	}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,17 +60,8 @@ func (s *etcdSettings) defineConnectionFlags(f *pflag.FlagSet) {
 // etcdConfig returns the validated etcd configuration. It starts from etcdctl's variables in the environment and the
 // env file, and overrides them with the flags that are set.
 func (s *etcdSettings) etcdConfig(log *slog.Logger) (lease.Config, error) {
-	var file map[string]string
-	if s.envFile != "" {
-		var err error
-		if file, err = parseEnvFile(s.envFile); err != nil {
-			return lease.Config{}, fmt.Errorf("read --env-file: %w", err)
-		}
-	}
-	cfg, err := lease.FromEnv(func(name string) (string, bool) {
-		value := cmp.Or(s.env[name], file[name])
-		return value, value != ""
-	})
+	source := s.newLoginSource()
+	cfg, err := source.readConfig()
 	if err != nil {
 		return cfg, err
 	}
@@ -86,26 +76,11 @@ func (s *etcdSettings) etcdConfig(log *slog.Logger) (lease.Config, error) {
 	override("cacert", &cfg.CACert, s.cacert)
 	override("cert", &cfg.Cert, s.cert)
 	override("key", &cfg.Key, s.key)
-	s.applyUserFlags(&cfg)
 	if s.flags.Changed("insecure-skip-tls-verify") {
 		cfg.InsecureSkipVerify = s.insecureSkipTLSVerify
 	}
-	cfg.Prefix, cfg.Log = s.prefix, log
+	cfg.Prefix, cfg.Log, cfg.RereadLogin = s.prefix, log, source.readLogin
 	return cfg, cfg.Validate()
-}
-
-// applyUserFlags copies --user and --password into cfg. As in etcdctl, --user may be name:password.
-func (s *etcdSettings) applyUserFlags(cfg *lease.Config) {
-	if s.flags.Changed("user") {
-		name, password, both := strings.Cut(s.user, ":")
-		cfg.User = name
-		if both {
-			cfg.Password = password
-		}
-	}
-	if s.flags.Changed("password") {
-		cfg.Password = s.password
-	}
 }
 
 // newWaitPolicy implements --wait-for-etcd: the node waits up to maxWait for an unreachable etcd. If maxWait is
@@ -128,7 +103,7 @@ func classifyConnectError(ctx context.Context, err error, cfg lease.Config) erro
 		return nil
 	case ctx.Err() != nil:
 		return withExitCode(exitError, errors.New("interrupted before etcd responded"))
-	case errors.Is(err, lease.ErrAlarm), errors.Is(err, certs.ErrRefused): // the endpoints are right
+	case errors.Is(err, lease.ErrAlarm), errors.Is(err, certs.ErrRefused), errors.Is(err, lease.ErrClustersDiffer): // etcd has responded
 		return withExitCode(exitUnreachable, err)
 	case errors.Is(err, lease.ErrUnfit), errors.Is(err, cluster.ErrRefused):
 		return withExitCode(exitConfig, err)

@@ -34,7 +34,7 @@ var exitCodes = []struct {
 	{exitOK, "Success. A node handed off all resources before it exited."},
 	{exitError, "Runtime error, or the request was rejected or timed out. Restarting a node may help."},
 	{exitUsage, "Invalid command line or DRM_ variable. Restarting won't help."},
-	{exitUnreachable, "etcd was unreachable at startup, or rejects writes because of an alarm such as NOSPACE. Restart after a delay."},
+	{exitUnreachable, "etcd was unreachable at startup, has an alarm such as NOSPACE, or keeps refusing the login of a process without a port. Restart after a delay."},
 	{exitFenced, "Fenced: the node could not renew its leases and did not stop all resources in time, or drm exec lost its lock. Restart."},
 	{exitNotStarted, "drm exec did not start the command because --wait expired."},
 	{exitConfig, "Invalid configuration: a value is out of range, a file is unreadable, or etcd rejects the user or is too old. Restarting won't help."},

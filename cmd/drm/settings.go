@@ -198,8 +198,9 @@ func (s *settings) workerArgs() []string {
 	return args
 }
 
-// reloadableFlags are the flags that SIGHUP rereads from the env file.
-var reloadableFlags = []string{"endpoints", "cacert", "cert", "key", "user", "password", logLevelFlag}
+// reloadableFlags are the flags that SIGHUP rereads from the env file. loginSource always reads the user and the
+// password from there.
+var reloadableFlags = []string{"endpoints", "cacert", "cert", "key", logLevelFlag}
 
 // reload rereads reloadableFlags from the env file, except those set on the command line or in the environment. After
 // an error all flags have their previous values.

@@ -157,19 +157,25 @@ func (w *worker) serve(signals <-chan os.Signal, supervisorGone <-chan struct{},
 	if w.debugListen != "" {
 		servers.Go(func() { failed <- server.Debug(serving, w.debugListen) })
 	}
+	refused := make(chan error, 1)
+	if w.listener == nil && w.probeListener == nil {
+		servers.Go(func() { refused <- awaitRefusedLogin(serving, w.member.Etcd().Trouble) })
+	}
 	ended := make(chan error, 1)
 	go func() { ended <- w.member.Run(w.leaving) }()
-	var serverErr error
+	var failure error
 	for stopRequests := 0; ; {
 		select {
 		case err := <-ended:
 			if errors.Is(err, cluster.ErrDuplicate) {
 				err = fmt.Errorf("%w; give this node a different --node", err)
 			}
-			return errors.Join(serverErr, err)
+			return errors.Join(failure, err)
 		case err := <-failed:
 			w.log.Error("an HTTP server has stopped; leaving the cluster", "err", err)
-			serverErr = err
+			failure = err
+			drain()
+		case failure = <-refused:
 			drain()
 		case <-supervisorGone:
 			supervisorGone = nil

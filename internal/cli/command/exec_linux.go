@@ -132,8 +132,31 @@ func (e *Exec) handleSignal(s syscall.Signal) {
 // Run runs the command under a lock of node n. The error matches drm.ErrFenced if the lock was lost. Otherwise it may
 // be an ExitError, LeftoverError, *StartError, SignalError, drm.ErrLocked, ErrWaitExpired, ErrNotChosen, or an etcd
 // error.
-func (e *Exec) Run(n *node.Node) error {
+//
+// awaitFailure runs until its context ends. If it returns an error, no further command starts, and Run returns that
+// error instead of waiting.
+func (e *Exec) Run(n *node.Node, awaitFailure func(context.Context) error) error {
 	e.node = n
+	watching, stop := context.WithCancel(context.Background())
+	failed := make(chan error, 1)
+	go func() {
+		err := awaitFailure(watching)
+		if err != nil {
+			e.cancelWait(err)
+		}
+		failed <- err
+	}()
+	err := e.runInMode()
+	stop()
+	if failure := <-failed; err == nil && e.Schedule != nil { // a schedule ends without an error
+		return failure
+	}
+	return err
+}
+
+// runInMode runs the schedule, or the command once.
+func (e *Exec) runInMode() error {
+	n := e.node
 	if e.Schedule != nil {
 		job := n.NewJob(e.Name)
 		job.Expression, job.MaxDelay, job.FinishTimeout = e.Schedule, cmp.Or(e.Wait, time.Second), e.FinishTimeout

@@ -48,11 +48,11 @@ func superviseProgram(log *slog.Logger) error {
 // worker has its own process group, so that it survives a signal to the caller's group and can stop the command.
 //
 // Wrap forwards the signals that are already in signals, and all WrapperSignals. The worker initially ignores the
-// signals in ignored.
-func Wrap(signals chan os.Signal, ignored []os.Signal, warn func(string)) (code int, status syscall.WaitStatus, err error) {
+// signals in ignored. reread supplies the login when etcd refuses the one that the worker has sent.
+func Wrap(signals chan os.Signal, ignored []os.Signal, warn func(string), reread LoginReader) (code int, status syscall.WaitStatus, err error) {
 	signal.Notify(signals, WrapperSignals()...)
 	restore := IgnoreDuringStart(signals, ignored)
-	s, err := startSelf(Options{Log: slog.New(slog.DiscardHandler), Signals: signals, warn: warn})
+	s, err := startSelf(Options{Log: slog.New(slog.DiscardHandler), Signals: signals, warn: warn, rereadLogin: reread})
 	restore()
 	if err != nil {
 		return 0, 0, err

@@ -55,7 +55,12 @@ type Options struct {
 	forwardOnly bool
 	// warn reports a problem that must be visible even without a log. The default is Log.Error.
 	warn func(string)
+	// rereadLogin, if not nil, serves the connections that the supervisor opens with the worker's configuration.
+	rereadLogin LoginReader
 }
+
+// LoginReader is a lease.Config.RereadLogin.
+type LoginReader = func() (user, password string, err error)
 
 // Run starts cmd as a worker and supervises it. It returns the exit code after the worker and all of its descendants
 // have exited and its leases are released. The worker inherits its pipes as GuardFD and LifelineFD.
@@ -261,7 +266,7 @@ func (s *supervisor) checkDeadlines() time.Duration {
 	left := checkInterval
 	for n, g := range nodes {
 		if g.configComplete && s.Store == nil {
-			s.stores.connect(n, g.etcdConfig, s.Log)
+			s.stores.connect(n, g.etcdConfig, s.Options)
 		}
 		if g.Deadline != 0 {
 			left = min(left, g.Deadline.Sub(s.clock()))
@@ -290,7 +295,7 @@ func (s *supervisor) revokeLeases(n int, g *nodeState, code int, exitedAt time.T
 	ids, store := g.Leases(), s.Store
 	if store == nil {
 		if g.configComplete {
-			s.stores.connect(n, g.etcdConfig, s.Log)
+			s.stores.connect(n, g.etcdConfig, s.Options)
 		}
 		if store = s.stores.get(n); store == nil {
 			s.Log.Warn("the supervisor has no connection to etcd; the worker's leases expire with their TTL", "leases", len(ids))
@@ -320,7 +325,7 @@ type storeSet map[int]*lease.Store
 
 // connect opens the connection for node n from its encoded configuration. It makes only one attempt per node, and logs
 // a failure.
-func (s *storeSet) connect(n int, reach []byte, log *slog.Logger) {
+func (s *storeSet) connect(n int, reach []byte, o Options) {
 	if _, tried := (*s)[n]; tried {
 		return
 	}
@@ -333,12 +338,12 @@ func (s *storeSet) connect(n int, reach []byte, log *slog.Logger) {
 	if err == nil {
 		var cfg lease.Config
 		if cfg, err = r.leaseConfig(); err == nil {
-			cfg.Log = log
+			cfg.Log, cfg.RereadLogin = o.Log, o.rereadLogin
 			(*s)[n], err = lease.Open(cfg)
 		}
 	}
 	if err != nil {
-		log.Warn("failover after a crash will wait for the TTL: the supervisor can't connect to etcd", "err", err)
+		o.Log.Warn("failover after a crash will wait for the TTL: the supervisor can't connect to etcd", "err", err)
 		return
 	}
 	store := (*s)[n]
