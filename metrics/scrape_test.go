@@ -42,6 +42,7 @@ func newMetricsWithSchedule() *Metrics {
 		return []control.Schedule{{Name: "backup", Runs: []control.RunReport{run}}}, true
 	})
 	metrics.CollectAlarm(m.Metrics, func() string { return "" })
+	metrics.CollectEndpoints(m.Metrics, func() map[string]error { return map[string]error{"127.0.0.1:2379": nil} })
 	metrics.CollectCertificates(m.Metrics, func() []certs.Expiry { return []certs.Expiry{{Use: certs.UseListen}} })
 	return m
 }

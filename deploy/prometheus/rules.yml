@@ -120,6 +120,16 @@ groups:
           description: "Polls, webhooks, schedules and failover have stopped. Follow the runbook: a wrong defragmentation stops all resources."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdalarm
 
+      - alert: DrmEtcdMemberLost
+        # Counts the nodes that can use another endpoint. For the others, DrmEtcdUnreachable or DrmNoTerm fires.
+        expr: count by (job, endpoint) (drm_etcd_endpoint_up == 0 and on (job, instance) drm_etcd_endpoint_up == 1)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "etcd's member at {{ $labels.endpoint }} is down or belongs to another cluster, for {{ $value }} of the nodes."
+          description: "The loss of another member may stop all resources. Run drm doctor, and restart or replace the member."
+          runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdmemberlost
+
       - alert: DrmResourcesUnowned
         # The threshold is well above a normal failover, and above the wait after a claim was "deleted" by hand.
         expr: max by (job, reason) (drm_cluster_resources_unowned_oldest_seconds{reason!~"paused|invalid"}) > 60

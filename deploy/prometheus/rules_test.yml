@@ -260,6 +260,25 @@ tests:
       - {eval_time: 2m, alertname: DrmEtcdAlarm, exp_alerts: *alarm}
       - {eval_time: 3m, alertname: DrmEtcdAlarm}
 
+  - name: a member restarts and is then lost, while node b reaches no member
+    interval: 1m
+    input_series:
+      - {series: 'drm_etcd_endpoint_up{job="drm",instance="a",endpoint="etcd-1:2379"}', values: "1x12"}
+      - {series: 'drm_etcd_endpoint_up{job="drm",instance="a",endpoint="etcd-2:2379"}', values: "1 0 0 1 0x7 1"}
+      - {series: 'drm_etcd_endpoint_up{job="drm",instance="b",endpoint="etcd-1:2379"}', values: "0x12"}
+      - {series: 'drm_etcd_endpoint_up{job="drm",instance="b",endpoint="etcd-2:2379"}', values: "0x12"}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: DrmEtcdMemberLost}
+      - eval_time: 10m
+        alertname: DrmEtcdMemberLost
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drm, endpoint: "etcd-2:2379"}
+            exp_annotations:
+              summary: "etcd's member at etcd-2:2379 is down or belongs to another cluster, for 1 of the nodes."
+              description: "The loss of another member may stop all resources. Run drm doctor, and restart or replace the member."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdmemberlost
+      - {eval_time: 12m, alertname: DrmEtcdMemberLost}
+
   - name: a loop is stuck, another has not begun
     interval: 15s
     input_series:

@@ -29,8 +29,8 @@ func WaitWhileUnreachable(endpoints []string) WaitPolicy {
 		if errors.Is(err, lease.ErrUnfit) || errors.Is(err, lease.ErrAlarm) || errors.Is(err, cluster.ErrRefused) {
 			return errors.Is(err, lease.ErrAlarm), err
 		}
-		if errors.Is(err, certs.ErrRefused) {
-			return false, err
+		if errors.Is(err, certs.ErrRefused) || errors.Is(err, lease.ErrClustersDiffer) {
+			return errors.Is(err, lease.ErrClustersDiffer), err // a member that returns breaks the tie
 		}
 		badTLS := strings.Contains(err.Error(), ": tls: ") // gRPC keeps only the text of a handshake error
 		return !badTLS, fmt.Errorf("etcd can't be reached at %s; start it, or name its members in Options.Endpoints or ETCDCTL_ENDPOINTS: %w",
@@ -173,6 +173,14 @@ func (n *Node) trackOutage(took time.Duration, err error) {
 func (n *Node) isLoginRefused() bool {
 	err := n.etcd.Trouble()
 	return err != nil && !errors.Is(err, lease.ErrAlarm) && !errors.Is(err, certs.ErrRefused)
+}
+
+// readEndpointErrors returns lease.Store.EndpointErrors, or nil for a store in memory.
+func (n *Node) readEndpointErrors() map[string]error {
+	if n.etcd == nil {
+		return nil
+	}
+	return n.etcd.EndpointErrors()
 }
 
 // spacePollInterval is how often a node reads etcd's database size. The database takes minutes to fill at the fastest.

@@ -69,7 +69,7 @@ type Node struct {
 	reporter  *control.Reporter
 	history   *history.History
 	locker    *cluster.Locker
-	presence  *schedule.Presence
+	schedules *schedule.Group
 	snapshots *snapshotView
 
 	runners    map[string]cluster.Runner
@@ -143,7 +143,7 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	if n.cfg.Sandbox != nil {
 		server.DisableCalls(n.access)
 	}
-	n.locker, n.presence = n.newLocker(), schedule.NewPresence(n.store, n.cfg.TTL)
+	n.locker, n.schedules = n.newLocker(), schedule.NewGroup(n.store, n.cfg.TTL)
 	n.book = state.New(n.store, state.Options{Wrote: n.metrics.Wrote, Opened: n.ensureTrim, Restart: n.restartResource, Log: n.log})
 	operations := control.Config{Store: control.NewStore(n.store, n.clock), Kind: n.controlKind, Publish: n.publishEvents, TopicFull: n.topicFull}
 	if n.etcd != nil {
@@ -155,6 +155,7 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	n.history = history.New(n.store, n.fetchHistory, n.api.Alarm)
 	n.snapshots = newSnapshotView(n.api, n.ID())
 	metrics.CollectAlarm(n.metrics, n.api.Alarm)
+	metrics.CollectEndpoints(n.metrics, n.readEndpointErrors)
 	metrics.CollectSchedules(n.metrics, newScheduleReader(n).readSchedules)
 	metrics.CollectCertificates(n.metrics, n.Certificates)
 	if n.cfg.Registerer != nil {

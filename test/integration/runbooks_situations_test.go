@@ -26,6 +26,7 @@ var stages = []stage{
 	{name: "webhooks", members: 1, nodeFlags: []string{noExpiry}, situations: append(webhookSituations, scheduleSituations...)},
 	{name: "nodes", members: 1, nodeFlags: []string{noExpiry}, situations: nodeSituations},
 	{name: "outage", members: 3, situations: outageSituations},
+	{name: "member", members: 3, nodeFlags: []string{noExpiry}, situations: memberSituations},
 	{name: "full", members: 1, etcdFlags: smallEtcd, nodeFlags: []string{noExpiry}, situations: fullSituations},
 }
 
@@ -341,6 +342,55 @@ var outageSituations = []situation{
 		},
 	},
 	{section: "DrmEtcdCertificateCritical"},
+}
+
+// findThirdMember is a shell expression for the ID of etcd's third member.
+const findThirdMember = `$(etcdctl member list | grep -F "$(cat peer-url)" | cut -d, -f1)`
+
+var memberSituations = []situation{
+	{
+		section: "DrmEtcdMemberLost", cause: func(s *site) {
+			s.must(os.WriteFile(filepath.Join(s.shellDir, "peer-url"), []byte(s.etcd.Members[2].PeerURL+","), 0o600))
+			s.etcd.Members[2].Kill()
+			s.etcd.Members[0].WaitReady()
+		},
+		steps: []step{{command: "drm doctor", code: 1, want: `^drm WARNING - .*one endpoint is unavailable.*connection refused`}},
+	},
+	{
+		section: "DrmEtcdMemberLost", cause: func(s *site) { s.etcd.Members[2] = s.etcd.Members[2].StartAlone() },
+		fill: []string{"MEMBER_ID", findThirdMember, "MEMBER_NAME", "m2", "PEER_URL", "$(tr -d , <peer-url)"},
+		steps: []step{
+			{command: "drm doctor", code: 2, want: `^drm CRITICAL - cluster: the endpoints belong to different etcd clusters`},
+			{command: "etcdctl member list -w table", role: "root", want: `started +\S +m2 `, before: func(s *site) { s.etcd.Members[2].Kill() }},
+			{command: "etcdctl member remove MEMBER_ID", role: "root", want: `Member +\w+ removed`},
+			{
+				command: "etcdctl member add MEMBER_NAME --learner --peer-urls PEER_URL", role: "root", want: `ETCD_INITIAL_CLUSTER_STATE="existing"`,
+				// etcd adds a member only once the others have been connected for 5 s
+				before: func(s *site) { s.awaitQuery("time() - process_start_time_seconds > 6", s.causedAt) },
+			},
+			{
+				command: "etcdctl member promote NEW_ID", role: "root", want: `Member +\w+ promoted`,
+				fill: []string{"etcdctl member promote NEW_ID", "until etcdctl member promote " + findThirdMember + " 2>/dev/null; do :; done"},
+				before: func(s *site) {
+					s.etcd.Members[2] = s.etcd.Members[2].StartEmpty(s.formatInitialCluster(), "--initial-cluster-state=existing")
+				},
+			},
+			{command: "drm doctor", want: `^drm OK`, before: func(s *site) { s.etcd.Members[2].WaitReady() }},
+		},
+		after: func(s *site) {
+			s.awaitQuery("count(drm_etcd_endpoint_up == 1) == 6", time.Now())
+			s.expectNoChurn(s.causedAt)
+		},
+	},
+}
+
+// formatInitialCluster returns etcd's flag that lists all members.
+func (s *site) formatInitialCluster() string {
+	var members []string
+	for _, m := range s.etcd.Members {
+		members = append(members, m.Name+"="+m.PeerURL)
+	}
+	return "--initial-cluster=" + strings.Join(members, ",")
 }
 
 var fullSituations = []situation{

@@ -96,7 +96,16 @@ func (d *doctor) checkEtcd(ctx context.Context) (usable bool) {
 	for _, w := range warnings {
 		d.addFinding("etcd", Warning, "", "%s", w) // the warning includes its remedy
 	}
+	endpoints := d.store.EndpointErrors()
+	for _, endpoint := range slices.Sorted(maps.Keys(endpoints)) {
+		if err := endpoints[endpoint]; errors.Is(err, lease.ErrClustersDiffer) {
+			d.addFinding("cluster", Critical, "", "%v", err) // the error includes its remedy
+		}
+	}
 	switch {
+	case errors.Is(err, lease.ErrClustersDiffer):
+		d.addFinding("cluster", Critical, "", "%v", err)
+		return false
 	case err == nil:
 		d.addFinding("etcd", OK, "", "etcd is reachable, its version is supported, and the user can read and write all keys under %s", d.store.Prefix())
 		return true

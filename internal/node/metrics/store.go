@@ -101,6 +101,27 @@ func CollectAlarm(m *Metrics, readAlarm func() string) {
 	}
 }
 
+var endpointDesc = newGaugeDesc("drm_etcd_endpoint_up",
+	"1 if the endpoint of etcd works, 0 if it is down, has no leader or belongs to another etcd cluster.", "endpoint")
+
+// CollectEndpoints registers drm_etcd_endpoint_up. read returns lease.Store.EndpointErrors, and must not block.
+func CollectEndpoints(m *Metrics, read func() map[string]error) {
+	m.registry.MustRegister(endpointCollector(read))
+}
+
+// endpointCollector exports the state of each endpoint of etcd.
+type endpointCollector func() map[string]error
+
+// Describe implements prometheus.Collector.
+func (endpointCollector) Describe(ch chan<- *prometheus.Desc) { ch <- endpointDesc }
+
+// Collect implements prometheus.Collector.
+func (c endpointCollector) Collect(ch chan<- prometheus.Metric) {
+	for endpoint, err := range c() {
+		ch <- prometheus.MustNewConstMetric(endpointDesc, prometheus.GaugeValue, boolToFloat(err == nil), endpoint)
+	}
+}
+
 // stateMetrics are the metrics of the state that holders store in etcd.
 type stateMetrics struct {
 	writes *prometheus.HistogramVec
