@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/drm-cluster/drm/test/fleet"
@@ -58,7 +59,9 @@ func applyEdits(edits ...edit) ([]replacement, error) {
 	return all, nil
 }
 
-func brokenBuilds() []brokenBuild { return append(listBrokenEngines(), listBrokenReports()...) }
+func brokenBuilds() []brokenBuild {
+	return slices.Concat(listBrokenEngines(), listBrokenStores(), listBrokenReports())
+}
 
 func listBrokenEngines() []brokenBuild {
 	forAMinute := edit{"cluster/trust.go", "a.SentAt.Add(t.window))", "a.SentAt.Add(t.window+time.Minute))"}
@@ -117,14 +120,27 @@ func listBrokenEngines() []brokenBuild {
 			faults: []string{"compacted behind a watch"},
 		},
 		{
+			check: checkLogs, broken: "some runs panic",
+			edits:  []edit{{"cluster/run.go", "		defer l.returnRun(r)\n", "		defer l.returnRun(r)\n		if r.epoch%50 == 0 {\n			panic(claim.Key)\n		}\n"}},
+			faults: []string{"ten times the resources"},
+		},
+	}
+}
+
+func listBrokenStores() []brokenBuild {
+	return []brokenBuild{
+		{
 			check: checkAccount, broken: "one write in seven is applied but not reported",
 			edits:  []edit{{"lease/commit.go", "	s.cfg.Log.LogAttrs(ctx, slog.LevelDebug, commitSent,", "	if s.commits.Load()%7 == 0 {\n		return func(cluster.Answer, error) {}\n	}\n	s.cfg.Log.LogAttrs(ctx, slog.LevelDebug, commitSent,"}},
 			faults: []string{"compacted behind a watch"},
 		},
 		{
-			check: checkLogs, broken: "some runs panic",
-			edits:  []edit{{"cluster/run.go", "		defer l.returnRun(r)\n", "		defer l.returnRun(r)\n		if r.epoch%50 == 0 {\n			panic(claim.Key)\n		}\n"}},
-			faults: []string{"ten times the resources"},
+			check: checkForeign, broken: "every cluster ID is accepted",
+			edits: []edit{
+				{"lease/choice.go", "if id == 0 || chosen == 0 || id == chosen {", "if true {"},
+				{"lease/choice.go", "		s.preferred.Store(voters[rand.IntN(len(voters))])\n", "		_ = rand.Int\n"},
+			},
+			faults: []string{"etcd member returns as its own cluster"},
 		},
 	}
 }
@@ -135,6 +151,11 @@ func listBrokenReports() []brokenBuild {
 			check: checkTruth, broken: "a dead node's resources are read after their failover",
 			edits:  []edit{{"internal/control/nodes.go", "for live.Over != nil {", "for false {"}},
 			faults: []string{"worker killed"},
+		},
+		{
+			check: checkTruth, broken: "a write without a response counts as not applied",
+			edits:  []edit{{"cluster/status.go", "			key.RecordUnknown()\n", ""}},
+			faults: []string{"responses to writes lost"},
 		},
 		{
 			check: checkTruth, broken: "an open page ignores that a node is gone",

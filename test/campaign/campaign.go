@@ -41,7 +41,7 @@ type config struct {
 	lenient bool
 }
 
-// shortSeed schedules all faults in ten rounds, which is the minimum.
+// shortSeed schedules all faults in twelve rounds, which is the minimum.
 const shortSeed = 2
 
 // shortConfig is the default campaign: one quick round with a node fault and an etcd fault. It steps no clock, so it
@@ -219,7 +219,7 @@ func (c *campaign) startFleet() {
 // prepareNode sets up cmd to run with the node's clock and in its network namespace.
 func (c *campaign) prepareNode(node string, cmd *exec.Cmd) {
 	i := nodeNumber(node)
-	cmd.Env = append(cmd.Env, c.clocks[i-1].envVar())
+	cmd.Env = append(cmd.Env, c.clocks[i-1].envVar(), lossyVariable+"="+c.lossyPath())
 	if c.network != nil {
 		cmd.Args = append(cmd.Args, "--listen="+machineIP(i)+":0")
 		c.network.prepare(i, cmd)

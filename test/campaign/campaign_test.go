@@ -147,7 +147,7 @@ func buildAndStart(t *testing.T, s config, replaced []replacement) *campaign {
 	if err != nil {
 		t.Fatal(err)
 	}
-	log, err := applyEdits(synchronousLog)
+	log, err := applyEdits(append(lossyConnections, synchronousLog)...)
 	if err != nil {
 		t.Fatal(err)
 	}

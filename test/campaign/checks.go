@@ -28,6 +28,7 @@ const (
 	checkAccount   = "every change is accounted for"
 	checkLogs      = "no node panics or races"
 	checkEffect    = "every fault has an effect"
+	checkForeign   = "no process uses a foreign etcd"
 	checkTruth     = "reports are true"
 )
 

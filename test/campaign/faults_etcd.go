@@ -55,6 +55,16 @@ func etcdFaults() []fault {
 			target: hitsEtcd, startsNodes: true, bound: 2 * boundRejoin, minDuration: ttl + 2*time.Second, needs: needsDisks, inject: slowDisks,
 		},
 		{
+			name: "etcd member returns as its own cluster", description: "a follower is killed, and an empty etcd of one member starts at its address. " +
+				"No node, lock holder or new `drm exec` may use it",
+			target: hitsEtcd, startsNodes: true, healsLast: true, bound: boundImmediate, minDuration: ttl + time.Second, inject: startForeignMember,
+		},
+		{
+			name: "responses to writes lost", description: "etcd applies all writes, but the nodes and lock holders get no response to one in four, " +
+				"and none to the statuses of polls that fail briefly",
+			target: hitsEtcd, startsNodes: true, bound: boundExpiry, minDuration: ttl + time.Second, inject: loseResponses,
+		},
+		{
 			name: "compacted behind a watch", description: "the follower with the most watches is frozen while all resources are updated, the history is compacted and another member is defragmented",
 			target: hitsEtcd, bound: 2 * boundImmediate, minDuration: 3 * time.Second, inject: compactBehindWatch,
 		},

@@ -39,9 +39,10 @@ type eventCluster struct {
 	rec    *recorder.Server
 
 	// Fields that ordinaryEvent.prepare may change.
-	endpoints []string // passed to the nodes
-	flags     []string // of the nodes
-	hosts     string   // the nodes' /etc/hosts; empty: the machine's
+	endpoints []string    // passed to the nodes
+	flags     []string    // of the nodes
+	hosts     string      // the nodes' /etc/hosts; empty: the machine's
+	relays    []*cpuRelay // in front of the members
 }
 
 // runOrdinaryEvent runs an event on a new cluster, and returns an error if a connection was closed.
@@ -143,6 +144,11 @@ func ordinaryEvents() []ordinaryEvent {
 			name: "connections refused", description: "all connections to etcd are reset and refused for 3 s, three times",
 			needsNetwork: true,
 			run:          func(s *eventCluster) { s.filterClients("reject with tcp reset", 3*time.Second) },
+		},
+		{
+			name: "stall with expensive handshakes", description: "etcd requires TLS, and each new connection blocks a member for 66 ms, as if sixty nodes shared its core. " +
+				"All members stall for a fifth of the TTL",
+			prepare: (*eventCluster).requireExpensiveTLS, run: (*eventCluster).stallRelays,
 		},
 		{
 			name: "etcd moves to new addresses", description: "each member restarts with the same host name and a new IP address, like a pod",

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"path"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -28,6 +29,8 @@ func pollName(node string) string { return "http_poll/" + node }
 
 // pollServer is the API and the sink of the polls. Each response has a new item.
 type pollServer struct {
+	failing atomic.Bool // makes the API respond with an error
+
 	mu        sync.Mutex
 	items     int
 	delivered map[string]time.Time // by node
@@ -38,6 +41,10 @@ func (s *pollServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.mu.Unlock()
 	if r.Method == http.MethodPost {
 		s.delivered[path.Base(r.URL.Path)] = time.Now()
+		return
+	}
+	if s.failing.Load() {
+		w.WriteHeader(http.StatusInternalServerError)
 		return
 	}
 	s.items++

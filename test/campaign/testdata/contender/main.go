@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/test/campaign/testdata/lossy"
 )
 
 func main() {
@@ -41,6 +42,7 @@ func parseDuration(text string) time.Duration {
 
 // openNode opens a node, and retries until etcd answers.
 func openNode(options drm.Options) *drm.Node {
+	options.Etcd.DialOptions = lossy.DialOptions()
 	for {
 		node, err := drm.Open(context.Background(), options)
 		if err == nil {
