@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -32,21 +33,49 @@ func TestReloadRereadsEtcdSettings(t *testing.T) {
 	}
 	is := func(want string) {
 		t.Helper()
-		if got := strings.Join([]string{s.endpoints.String(), s.user, s.password, s.cacert, s.logLevel}, " "); got != want {
+		if got := strings.Join([]string{s.endpoints.String(), s.cacert, s.logLevel}, " "); got != want {
 			t.Errorf("settings are %q, want %q", got, want)
 		}
 	}
-	is("10.0.0.1:2379 drm old /dev/null info")
+	is("10.0.0.1:2379 /dev/null info")
 	write("DRM_ENDPOINTS=10.0.0.2:2379,10.0.0.3:2379", "DRM_USER=drm", "DRM_PASSWORD=new", "DRM_CACERT=/ca")
 	if err := s.reload(); err != nil {
 		t.Fatal(err)
 	}
-	is("10.0.0.2:2379,10.0.0.3:2379 drm new /dev/null info")
+	is("10.0.0.2:2379,10.0.0.3:2379 /dev/null info")
 	write("DRM_ENDPOINTS=10.0.0.4:2379", "DRM_PASSWORD=newer", "DRM_LOG_LEVEL=loud")
 	if err := s.reload(); err == nil || !strings.Contains(err.Error(), "DRM_LOG_LEVEL") {
 		t.Errorf("a wrong level: %v", err)
 	}
-	is("10.0.0.2:2379,10.0.0.3:2379 drm new /dev/null info")
+	is("10.0.0.2:2379,10.0.0.3:2379 /dev/null info")
+}
+
+// The login is read from the env file as it is now, unless a flag or a variable sets it.
+func TestLoginIsReadAgain(t *testing.T) {
+	path := t.TempDir() + "/env"
+	for _, c := range []struct{ flag, env, file, want string }{
+		{"", "", "DRM_USER=drm\nDRM_PASSWORD=new", "drm:new"},
+		{"", "", "ETCDCTL_USER=drm:new", "drm:new"},
+		{"", "ETCDCTL_USER=drm:old", "DRM_PASSWORD=new", "drm:new"},
+		{"", "DRM_PASSWORD=fixed", "DRM_USER=drm\nDRM_PASSWORD=new", "drm:fixed"},
+		{"--user=other", "", "DRM_USER=drm\nDRM_PASSWORD=new", "other:new"},
+		{"--password=typed", "DRM_PASSWORD=fixed", "DRM_USER=drm:new", "drm:typed"},
+	} {
+		s, flags := &settings{etcdSettings: etcdSettings{env: parseEnv([]string{c.env})}}, pflag.NewFlagSet("", pflag.ContinueOnError)
+		s.defineFlags(flags)
+		err := errors.Join(
+			os.WriteFile(path, []byte("DRM_USER=drm\nDRM_PASSWORD=old"), 0o600),
+			flags.Parse(append(strings.Fields(c.flag), "--env-file", path)),
+			bindFlags(flags, s.env, []string{"DRM_USER", "DRM_PASSWORD"}),
+		)
+		source := s.newLoginSource()
+		if err := errors.Join(err, os.WriteFile(path, []byte(c.file), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		if user, password, err := source.readLogin(); user+":"+password != c.want || err != nil {
+			t.Errorf("with the flag %q, the variable %q and the file %q, the login is %s:%s, want %s; error: %v", c.flag, c.env, c.file, user, password, c.want, err)
+		}
+	}
 }
 
 // drm knows every variable that the deployment manifests use.

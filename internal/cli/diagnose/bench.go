@@ -48,6 +48,11 @@ func (b Bench) Run(ctx context.Context, cfg lease.Config) (*BenchResult, error) 
 	if err != nil {
 		return nil, CheckError{err}
 	}
+	for endpoint, err := range store.EndpointErrors() {
+		if errors.Is(err, lease.ErrClustersDiffer) { // etcd's own client, below, would use it
+			return nil, CheckError{fmt.Errorf("check %s: %w", endpoint, err)}
+		}
+	}
 	client, err := measure.Client(cfg)
 	if err != nil {
 		return nil, ConfigError{err}
