@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/test/fleet"
 )
@@ -116,14 +117,18 @@ func (t *truth) isUnsteady() bool { return t.slow && t.fenced }
 func (t *truth) isForgotten(end ending) bool { return end.rev <= t.compactedAt }
 
 // mayBeTroubled reports whether a resource is a poll that is troubled although it works. A slow etcd makes it fall
-// behind its interval, and it stays troubled for a minute after its run has failed and its holder has restarted it.
+// behind its interval. After its run has failed and its holder has restarted it, it stays troubled until one run has
+// lasted a minute, also across a lost claim.
 func (t *truth) mayBeTroubled(resource string) bool {
-	claims := t.claims[resource]
-	if !strings.HasPrefix(resource, pollName("")) || len(claims) == 0 {
+	if !strings.HasPrefix(resource, pollName("")) {
 		return false
 	}
-	last := claims[len(claims)-1]
-	return t.slow || last.version > 1 && lease.Boottime().Sub(last.seen) < time.Minute+slack
+	failed, last := false, change{}
+	hasRecovered := func(at cluster.Instant) bool { return last.lease != 0 && at.Sub(last.seen) >= time.Minute+slack }
+	for _, c := range t.claims[resource] {
+		failed, last = c.version > 1 || failed && !hasRecovered(c.seen), c
+	}
+	return t.slow || failed && !hasRecovered(lease.Boottime())
 }
 
 // countRunning counts the resources of a kind that run on a node.
