@@ -244,14 +244,14 @@ func (t *trimmer) fence() cluster.Guard {
 // applied. A key that has changed since it was read is not deleted. extra is committed in the same request and not
 // counted.
 //
-// A request without a response is repeated, because the loss of events must not go unreported. If the run ends before
-// the outcome is known, all ops count as applied.
+// A request without a response is repeated, because the loss of events must not go unreported. If the run ends, or etcd
+// refuses the request, before the outcome is known, all ops count as applied.
 func (t *trimmer) commitDeletions(ctx context.Context, ops []cluster.Op, extra ...cluster.Op) (done int, err error) {
 	all := append(ops[:len(ops):len(ops)], extra...)
 	answer, err := t.store.Commit(ctx, all)
 	repeated := control.IsUnknownOutcome(err)
 	for repeated && err != nil {
-		if resources.Wait(ctx, repeatDelay) != nil {
+		if !control.IsUnknownOutcome(err) || resources.Wait(ctx, repeatDelay) != nil {
 			return len(ops), err
 		}
 		answer, err = t.store.Commit(ctx, all)
