@@ -11,6 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
+
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 // connection is one gRPC connection of a channel. gRPC opens a new socket for it when the last one has closed, and
@@ -25,7 +27,7 @@ type connection struct {
 	openSockets atomic.Int64
 	heard       atomic.Bool // the endpoint has sent at least one byte
 
-	identifying chan struct{} // a semaphore, so that concurrent calls share one request of identify
+	identifying limit.Slots // has one slot, so that concurrent calls share one request of identify
 	cluster     atomic.Pointer[socketCluster]
 }
 
@@ -37,7 +39,7 @@ type socketCluster struct {
 
 // newConnection returns a connection that opens its socket at the first call.
 func newConnection(target string, transport credentials.TransportCredentials, options []grpc.DialOption, onHandshake func()) (c *connection, err error) {
-	c = &connection{refs: 1, unused: make(chan struct{}), onHandshake: onHandshake, identifying: make(chan struct{}, 1)}
+	c = &connection{refs: 1, unused: make(chan struct{}), onHandshake: onHandshake, identifying: limit.NewSlots(1)}
 	observed := grpc.WithTransportCredentials(observedTransport{transport, c})
 	c.ClientConn, err = grpc.NewClient(target, append([]grpc.DialOption{observed}, options...)...)
 	return c, err
@@ -49,12 +51,11 @@ func (c *connection) identify(ctx context.Context) (uint64, error) {
 	if id, known := c.knownCluster(); known {
 		return id, nil
 	}
-	select {
-	case c.identifying <- struct{}{}:
-		defer func() { <-c.identifying }()
-	case <-ctx.Done():
-		return 0, ctx.Err()
+	release, err := c.identifying.Acquire(ctx)
+	if err != nil {
+		return 0, err
 	}
+	defer release()
 	if id, known := c.knownCluster(); known {
 		return id, nil
 	}

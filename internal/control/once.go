@@ -3,7 +3,6 @@ package control
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -40,9 +39,9 @@ func MarkOnce(ctx context.Context, store cluster.Store, name, node string, perio
 		var answer cluster.Answer
 		answer, err = store.Commit(ctx, []cluster.Op{op})
 		switch {
-		case errors.Is(err, cluster.ErrRefused), errors.Is(err, cluster.ErrLeaseNotFound):
-		case err != nil: // the outcome is unknown; a retry recognises its own marker by the lease
+		case IsUnknownOutcome(err): // a retry recognises its own marker by the lease
 			inDoubt, err = true, times.Sleep(ctx, 250*time.Millisecond)
+		case err != nil: // a refusal ends the loop
 		case answer.Results[0].Done || answer.Results[0].Read[0].Lease == op.Lease:
 			return true, nil
 		default:

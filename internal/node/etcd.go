@@ -29,8 +29,11 @@ func WaitWhileUnreachable(endpoints []string) WaitPolicy {
 		if errors.Is(err, lease.ErrUnfit) || errors.Is(err, lease.ErrAlarm) || errors.Is(err, cluster.ErrRefused) {
 			return errors.Is(err, lease.ErrAlarm), err
 		}
-		if errors.Is(err, certs.ErrRefused) || errors.Is(err, lease.ErrClustersDiffer) {
-			return errors.Is(err, lease.ErrClustersDiffer), err // a member that returns breaks the tie
+		if errors.Is(err, lease.ErrClustersDiffer) {
+			return true, err // a member that returns breaks the tie
+		}
+		if errors.Is(err, certs.ErrRefused) {
+			return false, err
 		}
 		badTLS := strings.Contains(err.Error(), ": tls: ") // gRPC keeps only the text of a handshake error
 		return !badTLS, fmt.Errorf("etcd can't be reached at %s; start it, or name its members in Options.Endpoints or ETCDCTL_ENDPOINTS: %w",

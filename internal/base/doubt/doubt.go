@@ -8,8 +8,8 @@ package doubt
 
 import "time"
 
-// RequestLifetime is how long after its failure a request is assumed to be able to arrive. etcd abandons a proposal
-// after 7 s, and TCP repeats a lost packet of a 5 s request within as many seconds.
+// RequestLifetime is how long after its failure a request is assumed to be able to arrive. Nothing guarantees that
+// bound; it is six times the default timeout of a request.
 const RequestLifetime = 30 * time.Second
 
 // Key is the doubt about one key. The zero value has none. It is not safe for concurrent use.
