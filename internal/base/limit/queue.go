@@ -1,8 +1,4 @@
-// Package limit provides the FIFO queue of waiters on which drm's rate and concurrency limiters are built. Each limiter
-// has its own policy for when the waiter at the front may proceed.
 package limit
-
-import "slices"
 
 // Queue is a FIFO queue of waiters. The zero value is an empty queue.
 //
@@ -10,12 +6,20 @@ import "slices"
 // waiting calls Remove, which also resolves the race between cancellation and a grant.
 //
 // A Queue has no lock of its own. The mutex that guards the limiter's capacity must guard the queue too.
-type Queue[T any] struct{ waiters []*Waiter[T] }
+//
+// Each operation takes constant time, because tens of thousands of waiters leave together when a node is fenced.
+type Queue[T any] struct {
+	front, back *Waiter[T]
+	length      int
+}
 
 // Waiter is an entry of a Queue. It needs no goroutine, and may be pushed again after it has left the queue.
 type Waiter[T any] struct {
 	Value T // describes the request to the limiter, such as the number of slots wanted
 	ready chan struct{}
+
+	queue      *Queue[T] // nil unless it is queued
+	prev, next *Waiter[T]
 }
 
 // NewWaiter returns a waiter that is not in any queue.
@@ -35,18 +39,22 @@ func (w *Waiter[T]) Notify() {
 }
 
 // Push adds w at the back of the queue.
-func (q *Queue[T]) Push(w *Waiter[T]) { q.waiters = append(q.waiters, w) }
+func (q *Queue[T]) Push(w *Waiter[T]) {
+	w.queue, w.prev = q, q.back
+	if q.back == nil {
+		q.front = w
+	} else {
+		q.back.next = w
+	}
+	q.back = w
+	q.length++
+}
 
 // Len returns the number of waiters.
-func (q *Queue[T]) Len() int { return len(q.waiters) }
+func (q *Queue[T]) Len() int { return q.length }
 
 // Front returns the oldest waiter, or nil if the queue is empty.
-func (q *Queue[T]) Front() *Waiter[T] {
-	if len(q.waiters) == 0 {
-		return nil
-	}
-	return q.waiters[0]
-}
+func (q *Queue[T]) Front() *Waiter[T] { return q.front }
 
 // Grant removes the oldest waiter and notifies it. The queue must not be empty.
 func (q *Queue[T]) Grant() {
@@ -62,14 +70,20 @@ func (q *Queue[T]) Remove(w *Waiter[T]) bool {
 	case <-w.ready:
 	default:
 	}
-	switch i := slices.Index(q.waiters, w); {
-	case i < 0:
+	if w.queue != q {
 		return false
-	case i == 0: // the common case must take constant time: a queue can have thousands of waiters
-		q.waiters[0] = nil
-		q.waiters = q.waiters[1:]
-	default:
-		q.waiters = slices.Delete(q.waiters, i, i+1)
 	}
+	if w.prev == nil {
+		q.front = w.next
+	} else {
+		w.prev.next = w.next
+	}
+	if w.next == nil {
+		q.back = w.prev
+	} else {
+		w.next.prev = w.prev
+	}
+	w.queue, w.prev, w.next = nil, nil, nil
+	q.length--
 	return true
 }

@@ -25,7 +25,7 @@ func TestGrantsFollowArrivalOrder(t *testing.T) {
 			t.Fatal("Remove must succeed exactly once for each waiter")
 		}
 		granted := make(chan int, q.Len())
-		for _, w := range q.waiters {
+		for w := q.Front(); w != nil; w = w.next {
 			go func() {
 				<-w.Ready()
 				granted <- w.Value

@@ -1,0 +1,114 @@
+package limit
+
+import (
+	"context"
+	"net"
+	"runtime"
+	"sync"
+)
+
+// For each core, a Processor has slotsPerCore slots, of which new work may take the first newSlotsPerCore. Work that
+// has begun then rarely waits.
+const slotsPerCore, newSlotsPerCore = 4, 1
+
+// Processor limits how many starts of resources and connections use the CPU at a time. Any number may wait for the
+// network. Go's scheduler has no priorities, so thousands of runnable starts would delay everything else by seconds,
+// even lease renewals.
+//
+// Work that has begun goes before new work, so that it finishes in time, and before further work allocates memory. A
+// caller whose context has ended doesn't wait. The zero value is ready to use.
+type Processor struct {
+	mu           sync.Mutex
+	cores        int
+	used         int // exceeds the slots if canceled callers have continued without one
+	begun, fresh Queue[struct{}]
+}
+
+// Admit waits until new work may begin, or returns the cause of ctx. The work must then do its CPU-bound steps in Run.
+// Admit needs little stack, so that thousands can wait here before they allocate any memory.
+func (p *Processor) Admit(ctx context.Context) error {
+	p.acquire(ctx, &p.fresh)
+	p.release()
+	return context.Cause(ctx)
+}
+
+// Run calls the CPU-bound function f, a step of admitted work, in a slot.
+func (p *Processor) Run(ctx context.Context, f func()) {
+	p.acquire(ctx, &p.begun)
+	defer p.release()
+	f()
+}
+
+// Yield releases the caller's slot while it calls f, which waits for I/O. It must be called from within Run.
+func (p *Processor) Yield(ctx context.Context, f func()) {
+	p.release()
+	defer p.acquire(ctx, &p.begun)
+	f()
+}
+
+// Handshake is Run for a function that makes a TLS handshake. f must use the connection that it is given in place
+// of conn. That connection yields the slot during each read until f has returned, and is an ordinary one afterwards.
+func (p *Processor) Handshake(ctx context.Context, conn net.Conn, f func(net.Conn)) {
+	c := &yieldingConn{Conn: conn, processor: p, ctx: ctx}
+	p.Run(ctx, func() { f(c) })
+	c.ctx = nil
+}
+
+type yieldingConn struct {
+	net.Conn
+	processor *Processor
+	ctx       context.Context // nil after the handshake
+}
+
+// Read implements io.Reader.
+func (c *yieldingConn) Read(b []byte) (n int, err error) {
+	if c.ctx == nil {
+		return c.Conn.Read(b)
+	}
+	c.processor.Yield(c.ctx, func() { n, err = c.Conn.Read(b) })
+	return n, err
+}
+
+// acquire waits in queue for a slot, or until ctx ends. A canceled caller takes a slot on credit, so that its release
+// balances.
+func (p *Processor) acquire(ctx context.Context, queue *Queue[struct{}]) {
+	p.mu.Lock()
+	if p.cores == 0 {
+		p.cores = runtime.GOMAXPROCS(0)
+	}
+	if p.hasSlot(queue) { // implies that the queue is empty
+		p.used++
+		p.mu.Unlock()
+		return
+	}
+	w := NewWaiter(struct{}{})
+	queue.Push(w)
+	p.mu.Unlock()
+	defer Pause(ctx)()
+	select {
+	case <-w.Ready():
+	case <-ctx.Done():
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if queue.Remove(w) {
+			p.used++
+		}
+	}
+}
+
+// hasSlot reports whether a slot is free for the waiters of queue. The caller holds p.mu.
+func (p *Processor) hasSlot(queue *Queue[struct{}]) bool {
+	return p.used < p.cores*newSlotsPerCore || queue == &p.begun && p.used < p.cores*slotsPerCore
+}
+
+// release frees a slot, and grants the free ones.
+func (p *Processor) release() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.used--
+	for _, queue := range [...]*Queue[struct{}]{&p.begun, &p.fresh} {
+		for ; queue.Len() > 0 && p.hasSlot(queue); p.used++ {
+			queue.Grant()
+		}
+	}
+}

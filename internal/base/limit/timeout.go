@@ -1,0 +1,131 @@
+package limit
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/base/times"
+)
+
+// Timeout is a context that ends after a time limit, not counting the time for which its work waits for a turn. It has
+// no deadline, because its end can move:
+//
+//   - The time stands still between Pause and the call of its result.
+//   - During a Turn, the time doesn't run out while the server is still completing attempts that began earlier.
+//
+// Its Err also calls that of the parent, which may check a lease against the clock.
+type Timeout struct {
+	context.Context
+	parent context.Context
+	outer  *Timeout // the nearest one among the ancestors, or nil
+	length time.Duration
+	cause  error
+	cancel context.CancelCauseFunc
+
+	mu       sync.Mutex
+	timer    *time.Timer // nil after Stop
+	endsAt   time.Time
+	pauses   int
+	pausedAt time.Time
+	turn     *Turn // the latest that began under this context or was bound to its parent, or nil
+}
+
+type timeoutKey struct{}
+
+// WithTimeout returns a child of ctx that ends with cause after length. The caller must call Cancel.
+func WithTimeout(ctx context.Context, length time.Duration, cause error) *Timeout {
+	t := &Timeout{parent: ctx, outer: findTimeout(ctx), length: length, cause: cause, endsAt: time.Now().Add(length)}
+	t.Context, t.cancel = context.WithCancelCause(ctx)
+	t.turn, _ = ctx.Value(turnKey{}).(*Turn)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.timer = time.AfterFunc(length, t.expire)
+	return t
+}
+
+func findTimeout(ctx context.Context) *Timeout {
+	t, _ := ctx.Value(timeoutKey{}).(*Timeout)
+	return t
+}
+
+// Value implements context.Context.
+func (t *Timeout) Value(key any) any {
+	if key == (timeoutKey{}) {
+		return t
+	}
+	return t.Context.Value(key)
+}
+
+// Err implements context.Context.
+func (t *Timeout) Err() error { return cmp.Or(t.parent.Err(), t.Context.Err()) }
+
+// Stop removes the time limit, and leaves the context open.
+func (t *Timeout) Stop() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.timer != nil {
+		t.timer.Stop()
+		t.timer, t.turn = nil, nil
+	}
+}
+
+// Cancel ends the context.
+func (t *Timeout) Cancel() {
+	t.Stop()
+	t.cancel(nil)
+}
+
+// expire is the timer's callback. It ends the context, unless the end has moved.
+func (t *Timeout) expire() {
+	extended := t.findTurn().extend(t.length)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch left := time.Until(times.Later(t.endsAt, extended)); {
+	case t.timer == nil || t.pauses > 0:
+	case left > 0:
+		t.timer.Reset(left)
+	default:
+		t.cancel(t.cause)
+	}
+}
+
+// findTurn returns the innermost Turn that is in flight under t or an ancestor, or nil. t may be nil.
+func (t *Timeout) findTurn() *Turn {
+	for ; t != nil; t = t.outer {
+		t.mu.Lock()
+		turn := t.turn
+		t.mu.Unlock()
+		for ; turn != nil; turn = turn.outer {
+			if !turn.ended.Load() {
+				return turn
+			}
+		}
+	}
+	return nil
+}
+
+// Pause stops the time of each Timeout that ctx derives from, until resume is called. Use it for a wait that is bounded
+// in another way, and that says nothing about the server for which the time limit is meant.
+func Pause(ctx context.Context) (resume func()) {
+	innermost := findTimeout(ctx)
+	innermost.addPauses(1)
+	return func() { innermost.addPauses(-1) }
+}
+
+// addPauses begins or ends a pause of t and its ancestors. t may be nil.
+func (t *Timeout) addPauses(n int) {
+	for ; t != nil; t = t.outer {
+		t.mu.Lock()
+		if t.pauses == 0 {
+			t.pausedAt = time.Now()
+		}
+		t.pauses += n
+		if t.pauses == 0 && t.timer != nil {
+			t.endsAt = t.endsAt.Add(time.Since(t.pausedAt))
+			t.timer.Reset(time.Until(t.endsAt))
+		}
+		t.mu.Unlock()
+	}
+}

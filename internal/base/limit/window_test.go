@@ -1,0 +1,246 @@
+package limit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/base/times"
+)
+
+var errLate = errors.New("late")
+
+const timeout = 10 * time.Second
+
+// fakeServer serves rate requests a second, oldest first, and each response takes latency to arrive. With a rate of 0
+// it has no queue.
+type fakeServer struct {
+	rate    int
+	latency time.Duration
+
+	mu       sync.Mutex
+	busyTill time.Time
+	longest  time.Duration // of its queue
+}
+
+func (f *fakeServer) serve(ctx context.Context) error {
+	f.mu.Lock()
+	if f.rate > 0 {
+		f.busyTill = times.Later(f.busyTill, time.Now()).Add(time.Second / time.Duration(f.rate))
+	}
+	queue := max(0, time.Until(f.busyTill))
+	f.longest = max(f.longest, queue)
+	f.mu.Unlock()
+	return times.Sleep(ctx, queue+f.latency)
+}
+
+// try makes one attempt in its turn.
+func try(ctx context.Context, s *Servers, server string, a Attempt, serve func(context.Context) error) error {
+	a.Timeout = timeout
+	turn, err := s.Await(ctx, server, a)
+	if err != nil {
+		return err
+	}
+	turn.Begin(ctx)
+	limited := WithTimeout(turn.Bind(ctx), timeout, errLate)
+	defer limited.Cancel()
+	err = serve(limited)
+	turn.End(err == nil)
+	return err
+}
+
+// tryAll makes n attempts together on each node, and returns the number of each result and the time until the last.
+func tryAll(t *testing.T, n int, a Attempt, serve func(context.Context) error, nodes ...*Servers) (results map[error]int, took time.Duration) {
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	results, began := map[error]int{}, time.Now()
+	for _, s := range nodes {
+		for range n {
+			all.Go(func() {
+				err := try(t.Context(), s, "server", a, serve)
+				mu.Lock()
+				defer mu.Unlock()
+				results[err]++
+			})
+		}
+		synctest.Wait() // the worst case: each node's first attempts are behind all those of the nodes before it
+	}
+	all.Wait()
+	return results, time.Since(began)
+}
+
+func hang(ctx context.Context) error { return times.Sleep(ctx, time.Hour) }
+
+// A slow server stays busy, and gets each attempt once, also from several nodes.
+func TestSlowServerIsNotOverrun(t *testing.T) {
+	for _, test := range []struct{ rate, nodes int }{{1, 1}, {10, 3}, {30, 1}, {30, 3}, {300, 20}} {
+		t.Run(fmt.Sprint(test), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const each = 600
+				f, nodes := &fakeServer{rate: test.rate}, make([]*Servers, test.nodes)
+				for i := range nodes {
+					nodes[i] = &Servers{}
+				}
+				results, took := tryAll(t, each, Attempt{}, f.serve, nodes...)
+				if want := time.Duration(each*test.nodes/test.rate+1) * time.Second; results[nil] != each*test.nodes || took > want {
+					t.Errorf("want only successes within %s, got %v after %s", want, results, took)
+				}
+				if first := time.Duration(initialSize*test.nodes) * time.Second / time.Duration(test.rate); f.longest > max(first+2*maxQueueing, timeout) {
+					t.Errorf("want a queue of about one timeout at most, got %s", f.longest)
+				}
+			})
+		})
+	}
+}
+
+// A distant server needs a few round trips once. The next failover takes one, unless the server has failed since.
+func TestDistantServerIsRemembered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, f := &Servers{}, &fakeServer{latency: 300 * time.Millisecond}
+		check := func(occasion string, roundTrips time.Duration) {
+			t.Helper()
+			if results, took := tryAll(t, 2000, Attempt{}, f.serve, s); results[nil] != 2000 || took != roundTrips*f.latency {
+				t.Errorf("%s: want only successes after %d round trips, got %v after %s", occasion, roundTrips, results, took)
+			}
+		}
+		check("start", 3)
+		check("failover", 1)
+		_ = try(t.Context(), s, "server", Attempt{}, func(context.Context) error { return errors.ErrUnsupported })
+		check("end of an outage", 3)
+	})
+}
+
+// A near server is forgotten when it is idle, because a burst may find it slower.
+func TestNearServerIsForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &Servers{}
+		tryAll(t, 2000, Attempt{}, (&fakeServer{latency: time.Millisecond}).serve, s)
+		if len(s.windows) > 0 {
+			t.Errorf("want no window, got one of size %d", s.windows["server"].size)
+		}
+	})
+}
+
+// A server that drops packets delays no other, gets few attempts, and is reported to all waiters after two timeouts.
+func TestDeadServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &Servers{}
+		time.AfterFunc(time.Second, func() {
+			began := time.Now()
+			if err := try(t.Context(), s, "other", Attempt{}, (&fakeServer{}).serve); err != nil || time.Since(began) > 0 {
+				t.Errorf("want an immediate success at another server, got %v after %s", err, time.Since(began))
+			}
+		})
+		results, took := tryAll(t, 1000, Attempt{}, hang, s)
+		if results[errLate] > 2*initialSize || results[errLate]+results[ErrSkipped] != 1000 || took > 3*timeout {
+			t.Errorf("want few timeouts, and the rest skipped within %s, got %v after %s", 3*timeout, results, took)
+		}
+	})
+}
+
+// Some URLs of a server hang. They time out on time, and the others are neither failed nor held up for long.
+func TestServerThatHangsForSome(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, f := &Servers{}, &fakeServer{latency: 10 * time.Millisecond}
+		var all sync.WaitGroup
+		began := time.Now()
+		for i := range 1000 {
+			serve, want, within := f.serve, error(nil), time.Second
+			if i%4 == 0 {
+				serve, want, within = hang, errLate, timeout+time.Second
+			}
+			all.Go(func() {
+				if err := try(t.Context(), s, "server", Attempt{}, serve); !errors.Is(err, want) || time.Since(began) > within {
+					t.Errorf("attempt %d: want %v within %s, got %v after %s", i, want, within, err, time.Since(began))
+				}
+			})
+			synctest.Wait()
+		}
+		all.Wait()
+	})
+}
+
+// The window opens for a server that holds its responses back, as some event streams and all long polls do.
+func TestServerThatHoldsResponsesBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began, last := time.Now(), make(chan time.Duration, 1000)
+		results, _ := tryAll(t, 1000, Attempt{MayBeHeld: true}, func(ctx context.Context) error {
+			NoteSent(ctx)
+			last <- time.Since(began)
+			defer Pause(ctx)()
+			return times.Sleep(ctx, time.Minute)
+		}, &Servers{})
+		for len(last) > 1 {
+			<-last
+		}
+		if at := <-last; results[nil] != 1000 || at > 5*2*maxQueueing {
+			t.Errorf("want only successes, the last sent after five doublings, got %v and %s", results, at)
+		}
+	})
+}
+
+// Deferred attempts go last. A wait is reported to the observer, counts toward no timeout, and ends with its context.
+func TestWaitingForATurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &Servers{}
+		var held []*Turn
+		for range initialSize {
+			turn, _ := s.Await(t.Context(), "server", Attempt{})
+			held = append(held, turn)
+		}
+		events := make(chan string, 10)
+		canceled, cancel := context.WithCancel(t.Context())
+		for _, name := range []string{"deferred", "canceled", "regular"} {
+			go func() {
+				ctx := WithTimeout(map[bool]context.Context{true: canceled, false: t.Context()}[name == "canceled"], time.Second, errLate)
+				defer ctx.Cancel()
+				waits := 0
+				turn, err := s.Await(WithWaitObserver(ctx, func(bool) { waits++ }), "server", Attempt{Deferred: name == "deferred"})
+				events <- fmt.Sprint(name, " ", waits, " ", err)
+				turn.Cancel()
+			}()
+			time.Sleep(time.Minute)
+		}
+		cancel()
+		synctest.Wait()
+		held[0].Cancel()
+		for _, want := range []string{"canceled 2 context canceled", "regular 2 <nil>", "deferred 2 <nil>"} {
+			if got := <-events; got != want {
+				t.Errorf("want %q, got %q", want, got)
+			}
+		}
+	})
+}
+
+// A Timeout ends on time, plus its pauses, which also stop the timeouts around it.
+func TestTimeoutStandsStillInAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began, outer := time.Now(), WithTimeout(t.Context(), 3*time.Second, errLate)
+		inner := WithTimeout(outer, time.Hour, nil)
+		time.Sleep(time.Second)
+		first, second := Pause(inner), Pause(inner)
+		time.Sleep(time.Minute)
+		first()
+		time.Sleep(time.Minute)
+		second()
+		if <-inner.Done(); !errors.Is(context.Cause(inner), errLate) || time.Since(began) != 2*time.Minute+3*time.Second {
+			t.Errorf("want %v after 2m3s, got %v after %s", errLate, context.Cause(inner), time.Since(began))
+		}
+	})
+}
+
+// Only a timeout is repeated, and not for ever.
+func TestRepeatIfLate(t *testing.T) {
+	for failure, want := range map[error]int{nil: 1, errLate: 1, context.DeadlineExceeded: 1 + maxRepeats} {
+		synctest.Test(t, func(t *testing.T) {
+			calls := 0
+			if err := RepeatIfLate(t.Context(), func() error { calls++; return failure }); !errors.Is(err, failure) || calls != want {
+				t.Errorf("want %v after %d calls, got %v after %d", failure, want, err, calls)
+			}
+		})
+	}
+}
