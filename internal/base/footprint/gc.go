@@ -34,37 +34,27 @@ func Shrink() {
 }
 
 // A worker normally runs with a GC percentage of 50, so that it stays small. At a high allocation rate, as when it
-// delivers thousands of events a second, GC would then take a quarter of its time, so the percentage is raised. While
-// it opens thousands of websockets, the percentage is lowered: garbage between long-lived connections fragments the
-// heap for as long as they stay open.
+// delivers thousands of events a second, GC would then take a quarter of its time, so the percentage is raised.
 const (
 	normalGCPercent = 50
-	denseGCPercent  = 20       // while many new websockets are being opened
 	maxGCPercent    = 400      // the maximum at a high allocation rate
 	busyHeadroom    = 64 << 20 // the garbage, in bytes, to allow at a high allocation rate
 
-	tuneInterval   = 250 * time.Millisecond
-	lowAllocation  = 1 << 20           // bytes per tuneInterval up to which the allocation rate is low
-	denseThreshold = 100               // websockets started per tuneInterval that trigger denseGCPercent
-	densePeriod    = 20 * tuneInterval // how long denseGCPercent then applies
+	tuneInterval  = 250 * time.Millisecond
+	lowAllocation = 1 << 20 // bytes per tuneInterval up to which the allocation rate is low
 )
 
 // GCTuner adjusts the GC percentage of a worker to its workload.
 type GCTuner struct {
-	failover   chan struct{} // signalled when this node is about to get another node's resources
-	started    atomic.Int64  // new websockets since the last adjustment
-	denseUntil time.Time
+	failover chan struct{} // signalled when this node is about to get another node's resources
 }
 
 // NewGCTuner returns a GCTuner. It acts only while Run is running.
 func NewGCTuner() *GCTuner { return &GCTuner{failover: make(chan struct{}, 1)} }
 
-// Observe counts new websockets, and signals Run when a failover begins. It doesn't block.
+// Observe signals Run when a failover begins. It doesn't block.
 func (g *GCTuner) Observe(e cluster.Event) {
-	switch {
-	case e.Type == cluster.Started && e.Reason == cluster.ChangeNew && e.Key.Kind == "websocket":
-		g.started.Add(1)
-	case e.Type == cluster.NodeGone, e.Type == cluster.NodeLeaving:
+	if e.Type == cluster.NodeGone || e.Type == cluster.NodeLeaving {
 		select {
 		case g.failover <- struct{}{}:
 		default:
@@ -91,28 +81,16 @@ func (g *GCTuner) Run(ctx context.Context) {
 		}
 		metrics.Read(read)
 		now := read[0].Value.Uint64()
-		if next := g.nextPercent(failingOver, now-before, read[1].Value.Uint64()); next != percent {
+		allocated := now - before
+		if failingOver { // a failover would be half over before the allocation rate showed it
+			allocated = busyHeadroom
+		}
+		if next := gcPercentFor(allocated, read[1].Value.Uint64()); next != percent {
 			percent = next
 			debug.SetGCPercent(percent)
 		}
 		before = now
 	}
-}
-
-// nextPercent returns the GC percentage for the next interval. allocated is the number of bytes allocated in the last
-// interval, and live is the size of the live heap.
-func (g *GCTuner) nextPercent(failingOver bool, allocated, live uint64) int {
-	if g.started.Swap(0) >= denseThreshold {
-		g.denseUntil = time.Now().Add(densePeriod)
-	}
-	switch {
-	case failingOver: // a failover would be half over before the allocation rate showed it
-		g.denseUntil = time.Time{}
-		return gcPercentFor(busyHeadroom, live)
-	case time.Now().Before(g.denseUntil):
-		return denseGCPercent
-	}
-	return gcPercentFor(allocated, live)
 }
 
 // gcPercentFor returns normalGCPercent at a low allocation rate. At a high rate it returns the percentage that allows
