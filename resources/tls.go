@@ -7,12 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"runtime"
 	"strings"
-	"sync"
-	"weak"
 
 	"github.com/drm-cluster/drm/internal/base/certs"
+	"github.com/drm-cluster/drm/internal/base/pool"
 )
 
 // TLS is the "tls" field of a spec. It is comparable, and equal values give equal configurations.
@@ -73,7 +71,7 @@ func (t TLS) Config(host string, protos ...string) (config *tls.Config, err erro
 	if err != nil {
 		return nil, fmt.Errorf("read tls.cert_file and tls.key_file: %w", err)
 	}
-	return tlsConfigs.get(s)
+	return tlsConfigs.Get(s, s.build)
 }
 
 // maxPEMBytes is the size limit of a PEM file, several times the size of a bundle of all public CAs.
@@ -125,38 +123,7 @@ func (k configKey) build() (*tls.Config, error) {
 }
 
 // tlsConfigs caches the configurations that are in use in this process.
-var tlsConfigs = configCache{entries: map[configKey]weak.Pointer[tls.Config]{}}
-
-// configCache holds weak references to TLS configurations, so that unused ones are garbage collected.
-type configCache struct {
-	mu      sync.Mutex
-	entries map[configKey]weak.Pointer[tls.Config]
-}
-
-// get returns the cached configuration for s, building it if necessary.
-func (c *configCache) get(s configKey) (*tls.Config, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if config := c.entries[s].Value(); config != nil {
-		return config, nil
-	}
-	config, err := s.build()
-	if err != nil {
-		return nil, err
-	}
-	c.entries[s] = weak.Make(config)
-	runtime.AddCleanup(config, c.evict, s)
-	return config, nil
-}
-
-// evict deletes the entry for s after its configuration was garbage collected, unless a new one has replaced it.
-func (c *configCache) evict(s configKey) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.entries[s].Value() == nil {
-		delete(c.entries, s)
-	}
-}
+var tlsConfigs pool.Weak[configKey, tls.Config]
 
 // ExplainTLS adds to a TLS error a hint about which settings to check. It returns other errors unchanged.
 func ExplainTLS(err error) error {

@@ -1,7 +1,6 @@
 package resources
 
 import (
-	"fmt"
 	"runtime"
 	"testing"
 
@@ -38,22 +37,4 @@ func TestConfigsAreShared(t *testing.T) {
 		t.Error("rotated files do not count")
 	}
 	runtime.KeepAlive(first)
-}
-
-// Unused configurations are evicted from the cache.
-func TestConfigsAreForgotten(t *testing.T) {
-	for i := range 100 {
-		if _, err := (TLS{ServerName: fmt.Sprint(i)}).Config(""); err != nil {
-			t.Fatal(err)
-		}
-	}
-	used := func() int {
-		tlsConfigs.mu.Lock()
-		defer tlsConfigs.mu.Unlock()
-		return len(tlsConfigs.entries)
-	}
-	for used() > 50 {
-		runtime.GC()
-		runtime.Gosched()
-	}
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/expr-lang/expr/compiler"
 	"github.com/expr-lang/expr/conf"
 	"github.com/expr-lang/expr/vm"
+
+	"github.com/drm-cluster/drm/internal/base/pool"
 )
 
 // maxSourceBytes is the size limit of an expression's source text.
@@ -28,7 +30,29 @@ type Program struct {
 
 // Compile compiles source, which may refer to the fields of the struct E by their "expr" tags. The expression must
 // evaluate to the kind result, unless that is reflect.Interface. Errors include the position within source.
+//
+// Programs with the same source and types share their code, because the specs of thousands of accounts have the same
+// expressions.
 func Compile[E any](source string, result reflect.Kind) (*Program, error) {
+	key := codeKey{source, reflect.TypeFor[E](), result}
+	code, err := compiled.Get(key, func() (*vm.Program, error) { return compileCode[E](source, result) })
+	if err != nil {
+		return nil, err
+	}
+	return &Program{source: source, code: code, result: result}, nil
+}
+
+// codeKey holds the inputs of compileCode.
+type codeKey struct {
+	source string
+	env    reflect.Type
+	result reflect.Kind
+}
+
+// compiled holds the code that is in use in this process.
+var compiled pool.Weak[codeKey, vm.Program]
+
+func compileCode[E any](source string, result reflect.Kind) (*vm.Program, error) {
 	if len(source) > maxSourceBytes {
 		return nil, fmt.Errorf("the expression has %d bytes; the limit is %d", len(source), maxSourceBytes)
 	}
@@ -54,7 +78,7 @@ func Compile[E any](source string, result reflect.Kind) (*Program, error) {
 		return nil, withPosition(err)
 	}
 	patchMeteredCalls(code)
-	return &Program{source: source, code: code, result: result}, nil
+	return code, nil
 }
 
 // Run evaluates the program on env, a value of the type that it was compiled for. It returns ErrTooManySteps if the

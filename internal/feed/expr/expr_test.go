@@ -71,3 +71,17 @@ func TestMembersAreListedByName(t *testing.T) {
 		t.Errorf("got %s; want %s", got, want)
 	}
 }
+
+// Programs share their code only if their source, environment and result are the same.
+func TestEqualProgramsShareCode(t *testing.T) {
+	first, _ := Compile[dataEnv]("data", reflect.Interface)
+	same, _ := Compile[dataEnv]("data", reflect.Interface)
+	if first == same || first.code != same.code {
+		t.Error("want separate programs, for Observe, with the same code")
+	}
+	otherEnv, _ := Compile[outerEnv]("data", reflect.Interface)
+	otherResult, _ := Compile[dataEnv]("data", reflect.Bool)
+	if otherEnv.code == first.code || otherResult.code == first.code {
+		t.Error("want other code for another environment or result")
+	}
+}
