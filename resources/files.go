@@ -16,6 +16,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/internal/base/scan"
 )
 
 // filePolicy restricts the files that specs can name: secrets, certificates, keys and CAs. The author of a spec can
@@ -176,34 +177,25 @@ func (r *fileRules) isUnrestricted() bool {
 	return len(r.allowedDirs) == 0
 }
 
-// filesInSpec returns the sorted paths of the files that spec names in the given fields, at any depth.
+// filesInSpec returns the sorted paths of the files that spec names in the given fields, at any depth. It is called on
+// the goroutine of a run, and doesn't recurse, so that the stack stays small.
 func filesInSpec(spec json.RawMessage, fields ...string) []string {
-	if !bytes.Contains(spec, []byte("_file")) { // fast path: most specs name no file
-		return nil
-	}
-	var value any
-	if json.Unmarshal(spec, &value) != nil {
+	if !bytes.Contains(spec, []byte("_file")) || !scan.Valid(spec) { // most specs name no file
 		return nil
 	}
 	var found []string
-	var walk func(any)
-	walk = func(value any) {
-		switch value := value.(type) {
-		case map[string]any:
-			for name, inner := range value {
-				path, isText := inner.(string)
-				if isText && path != "" && slices.Contains(fields, name) {
-					found = append(found, path)
-				}
-				walk(inner)
-			}
-		case []any:
-			for _, inner := range value {
-				walk(inner)
+	for i := 0; i < len(spec); i++ {
+		if spec[i] != '"' {
+			continue
+		}
+		end, value := scan.AfterText(spec, i+1), scan.AfterName(spec, i) // value is negative unless the string is a name
+		if value > 0 && spec[value] == '"' && slices.Contains(fields, string(scan.Unquote(spec[i:end]))) {
+			if path := scan.Unquote(spec[value:scan.AfterText(spec, value+1)]); len(path) > 0 {
+				found = append(found, string(path))
 			}
 		}
+		i = end - 1
 	}
-	walk(value)
 	slices.Sort(found)
 	return slices.Compact(found)
 }

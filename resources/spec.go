@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/text"
 )
 
@@ -80,9 +81,9 @@ func decodeSpec(spec []byte, into any) error {
 	if _, err := text.UTF8(spec); errors.As(err, &unread) {
 		return errorAt(unread.At, "", unread.Problem)
 	}
-	var syntax *json.SyntaxError
-	var raw json.RawMessage
-	if err := json.Unmarshal(spec, &raw); errors.As(err, &syntax) {
+	if !scan.Valid(spec) {
+		syntax := &json.SyntaxError{}
+		errors.As(json.Unmarshal(spec, new(json.RawMessage)), &syntax)
 		at := max(0, int(syntax.Offset)-1)
 		return errorAt(at, "", "is not JSON: "+explainSyntaxError(spec[:at], spec[at:], syntax))
 	}
@@ -110,21 +111,24 @@ func decodeValue(raw []byte, at int, v reflect.Value, path string) error {
 		return decodeMap(raw, at, v, path)
 	case reflect.Slice:
 		return decodeSlice(raw, at, v, path)
-	default:
-		if err := json.Unmarshal(raw, v.Addr().Interface()); err != nil {
-			return typeMismatch(raw, at, v.Type(), path)
+	case reflect.String:
+		if raw[0] == '"' && v.Type() != reflect.TypeFor[json.Number]() {
+			v.SetString(string(scan.Unquote(raw)))
+			return nil
 		}
-		return nil
 	}
+	if err := json.Unmarshal(raw, v.Addr().Interface()); err != nil {
+		return typeMismatch(raw, at, v.Type(), path)
+	}
+	return nil
 }
 
 // decodeText decodes raw, which must be a JSON string, with the UnmarshalText method of own.
 func decodeText(raw []byte, at int, own encoding.TextUnmarshaler, t reflect.Type, path string) error {
-	var s string
-	if err := json.Unmarshal(raw, &s); err != nil {
+	if raw[0] != '"' {
 		return typeMismatch(raw, at, t, path)
 	}
-	return rebaseErrors(own.UnmarshalText([]byte(s)), at, path)
+	return rebaseErrors(own.UnmarshalText(scan.Unquote(raw)), at, path)
 }
 
 // typeMismatch returns the error for a JSON value that cannot be decoded into type t.
@@ -192,22 +196,16 @@ func tooManyErrors(errs []error, at int, path string) error {
 
 // forEachElement calls visit for each element of a JSON array and joins the errors. It stops at maxErrors.
 func forEachElement(raw []byte, at int, path string, visit func(path string, raw []byte, at int) error) error {
-	dec := json.NewDecoder(bytes.NewReader(raw))
-	if _, err := dec.Token(); err != nil {
-		return errorAt(at, path, err.Error())
-	}
 	var errs []error
-	for i := 0; dec.More(); i++ {
+	for i, start := 0, scan.AfterComma(raw, 1); raw[start] != ']'; i++ {
 		if len(errs) == maxErrors {
 			return tooManyErrors(errs, at, path)
 		}
-		var item json.RawMessage
-		if err := dec.Decode(&item); err != nil {
-			return errorAt(at, path, err.Error())
-		}
-		if err := visit(path+"["+strconv.Itoa(i)+"]", item, at+int(dec.InputOffset())-len(item)); err != nil {
+		end := scan.AfterValue(raw, start)
+		if err := visit(path+"["+strconv.Itoa(i)+"]", raw[start:end:end], at+start); err != nil {
 			errs = append(errs, err)
 		}
+		start = scan.AfterComma(raw, end)
 	}
 	return errors.Join(errs...)
 }
@@ -215,33 +213,20 @@ func forEachElement(raw []byte, at int, path string, visit func(path string, raw
 // forEachMember calls visit for each member of a JSON object and joins the errors. A duplicate name is an error. It
 // stops at maxErrors.
 func forEachMember(raw []byte, at int, path string, visit func(key string, keyAt int, value []byte, valueAt int) error) error {
-	dec := json.NewDecoder(bytes.NewReader(raw))
-	if _, err := dec.Token(); err != nil {
-		return errorAt(at, path, err.Error())
-	}
 	seen := map[string]bool{}
 	var errs []error
-	for dec.More() {
+	for keyAt := scan.AfterComma(raw, 1); raw[keyAt] != '}'; {
 		if len(errs) == maxErrors {
 			return tooManyErrors(errs, at, path)
 		}
-		gap := raw[dec.InputOffset():]
-		keyAt := at + int(dec.InputOffset()) + bytes.IndexByte(gap, '"')
-		name, err := dec.Token()
-		if err != nil {
-			return errorAt(at, path, err.Error())
-		}
-		var member json.RawMessage
-		if err := dec.Decode(&member); err != nil {
-			return errorAt(at, path, err.Error())
-		}
-		key, _ := name.(string)
+		key, start := string(scan.Unquote(raw[keyAt:scan.AfterText(raw, keyAt+1)])), scan.AfterName(raw, keyAt)
+		end := scan.AfterValue(raw, start)
 		if seen[key] {
-			errs = append(errs, errorAt(keyAt, joinPath(path, key), "is given twice; keep one"))
-		} else if err := visit(key, keyAt, member, at+int(dec.InputOffset())-len(member)); err != nil {
+			errs = append(errs, errorAt(at+keyAt, joinPath(path, key), "is given twice; keep one"))
+		} else if err := visit(key, at+keyAt, raw[start:end:end], at+start); err != nil {
 			errs = append(errs, err)
 		}
-		seen[key] = true
+		seen[key], keyAt = true, scan.AfterComma(raw, end)
 	}
 	return errors.Join(errs...)
 }

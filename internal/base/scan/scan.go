@@ -66,8 +66,8 @@ func Text(raw []byte) (text string, ok bool) {
 // isLiteral reports whether the bytes of a JSON string stand for themselves: they are UTF-8 without an escape.
 func isLiteral(raw []byte) bool { return bytes.IndexByte(raw, '\\') < 0 && utf8.Valid(raw) }
 
-// AfterSpace returns the offset of the first byte at or after i that is not whitespace. AfterSpace, AfterText and
-// AfterName are for callers that walk valid JSON themselves.
+// AfterSpace returns the offset of the first byte at or after i that is not whitespace. AfterSpace and the other
+// After functions are for callers that walk valid JSON themselves.
 func AfterSpace(b []byte, i int) int { return (&scanner{b: b}).skipSpace(i) }
 
 // AfterText returns the offset after the closing quote of the string whose content begins at i.
@@ -75,6 +75,35 @@ func AfterText(b []byte, i int) int { return (&scanner{b: b}).skipString(i) }
 
 // AfterName returns the offset of the value of the member whose name begins at i.
 func AfterName(b []byte, i int) int { return (&scanner{b: b}).skipName(i) }
+
+// AfterValue returns the offset after the value that begins at i, which may be nested to any depth.
+func AfterValue(b []byte, i int) int {
+	s := scanner{b: b}
+	if b[i] != '{' && b[i] != '[' {
+		return s.skipValue(i)
+	}
+	for depth := 0; ; {
+		switch i++; b[i-1] {
+		case '"':
+			i = s.skipString(i)
+		case '{', '[':
+			depth++
+		case '}', ']':
+			if depth--; depth == 0 {
+				return i
+			}
+		}
+	}
+}
+
+// AfterComma returns the offset of the member, the element or the closing bracket that follows the value or the opening
+// bracket that ends at i.
+func AfterComma(b []byte, i int) int {
+	if i = AfterSpace(b, i); b[i] == ',' {
+		return AfterSpace(b, i+1)
+	}
+	return i
+}
 
 // scanner walks the JSON in b. Each skip method returns the offset after the token that begins at i, or a negative
 // number if no such token begins there.

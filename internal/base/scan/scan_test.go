@@ -25,6 +25,9 @@ func FuzzValid(f *testing.F) {
 		if got := Valid(b); got != valid {
 			t.Errorf("%.200q: valid %t, want %t", b, got, valid)
 		}
+		if want := len(bytes.TrimRight(b, " \t\r\n")); valid && AfterValue(b, AfterSpace(b, 0)) != want {
+			t.Errorf("%.200q: want the value to end at %d, got %d", b, want, AfterValue(b, AfterSpace(b, 0)))
+		}
 		var dense bytes.Buffer
 		if IsCompact(b) && (json.Compact(&dense, b) != nil || !bytes.Equal(dense.Bytes(), b)) {
 			t.Errorf("%.200q is dense, and is compacted to %.200q", b, dense.Bytes())
