@@ -2,6 +2,7 @@ package mask
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/hex"
 	"html"
@@ -34,12 +35,7 @@ const ellipsis = "…"
 // on what to escape, so Values decodes the text instead of encoding the secrets. If there are secrets,
 // it shortens a long text.
 func Values(text string, secrets []string) string {
-	m := matcher{parts: map[string]bool{}, starts: map[string]bool{}}
-	for _, secret := range secrets {
-		for _, form := range listForms(secret) {
-			m.addSecret(string(foldText([]byte(form))))
-		}
-	}
+	m := newMatcher(secrets)
 	if len(m.starts) == 0 {
 		return text
 	}
@@ -61,7 +57,10 @@ var nonASCII = compileLazily(`[^\x00-\x7f]+`)
 func listForms(secret string) []string {
 	words := strings.Fields(secret)
 	decoded, _ := url.QueryUnescape(secret) // "" after an error
-	forms := []string{secret, decoded, strings.Join(words, " "), nonASCII().ReplaceAllString(secret, "\uFFFD")}
+	forms := []string{secret, decoded, strings.Join(words, " ")}
+	if strings.ContainsFunc(secret, func(r rune) bool { return r >= utf8.RuneSelf }) {
+		forms = append(forms, nonASCII().ReplaceAllString(secret, "\uFFFD"))
+	}
 	if len(words) == 2 {
 		forms = append(forms, words[1])
 	}
@@ -105,14 +104,32 @@ type matcher struct {
 	spans  []span
 }
 
-func (m *matcher) addSecret(secret string) {
-	if len(secret) < minSecret {
-		return
+// newMatcher returns a matcher for all forms of the secrets. Most forms of a long token are the same or contain each
+// other, and their parts are added only once.
+func newMatcher(secrets []string) *matcher {
+	var forms []string
+	for _, secret := range secrets {
+		for _, form := range listForms(secret) {
+			if len(form) >= minSecret {
+				forms = append(forms, string(foldText([]byte(form))))
+			}
+		}
 	}
-	m.starts[secret[:minSecret]] = true
-	for i, n := 0, min(len(secret), minPart); i+n <= len(secret); i++ {
-		m.parts[secret[i:i+n]] = true
+	m := &matcher{starts: map[string]bool{}}
+	slices.SortFunc(forms, func(a, b string) int { return cmp.Or(len(b)-len(a), strings.Compare(a, b)) })
+	for i, form := range forms {
+		if i == 0 {
+			m.parts = make(map[string]bool, len(form))
+		}
+		m.starts[form[:minSecret]] = true
+		if i > 0 && len(form) >= minPart && strings.Contains(forms[i-1], form) {
+			continue
+		}
+		for i, n := 0, min(len(form), minPart); i+n <= len(form); i++ {
+			m.parts[form[i:i+n]] = true
+		}
 	}
+	return m
 }
 
 // searchView records the secrets in v, and in its decodings up to the given depth.

@@ -10,6 +10,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/base/text"
@@ -20,8 +21,9 @@ const generations = 3
 
 // history holds the latest values of secrets that change, oldest first. The zero value is empty.
 type history[K comparable] struct {
-	mu     sync.Mutex
-	values map[K][][]string
+	mu      sync.Mutex
+	values  map[K][][]string
+	changes atomic.Int64 // of values
 }
 
 // add records values as the latest generation of key, unless they are that already.
@@ -36,6 +38,7 @@ func (h *history[K]) add(key K, values ...string) {
 		h.values = map[K][][]string{}
 	}
 	h.values[key] = append(slices.Clone(known[max(0, len(known)+1-generations):]), slices.Clone(values))
+	h.changes.Add(1)
 }
 
 // referenced holds what this process has read from variables and files. Hide therefore reads no file, and can't be used
@@ -53,8 +56,18 @@ type Set struct {
 	literals   []string
 	references []mask.Reference
 
+	last   atomic.Pointer[hiddenText] // a failing resource shows and logs one error several times in each attempt
 	issued history[any]
 }
+
+// hiddenText is a result of Hide.
+type hiddenText struct {
+	text, hidden string
+	changes      int64 // of all secrets until then, or exempt
+}
+
+// exempt marks a hiddenText that holds whatever the secrets are.
+const exempt = -1
 
 // NewSet returns the Set of a run with the given spec.
 func NewSet(spec []byte) *Set { return &Set{spec: spec} }
@@ -72,6 +85,10 @@ func (s *Set) AddFrom(key any, text string) {
 	values, _ := mask.ListSecrets(text)
 	s.Add(key, values...)
 }
+
+// Exempt lets the next calls of Hide skip text, which must be drm's own words. A failover then needn't parse each spec
+// only for the reason of its gap.
+func (s *Set) Exempt(text string) { s.last.Store(&hiddenText{text, text, exempt}) }
 
 // listValues returns all secrets.
 func (s *Set) listValues() []string {
@@ -100,7 +117,12 @@ func (s *Set) Hide(text string) string {
 	if s == nil || text == "" {
 		return text
 	}
-	return mask.Values(text, s.listValues())
+	changes, last := s.issued.changes.Load()+referenced.changes.Load(), s.last.Load()
+	if last == nil || last.text != text || last.changes != changes && last.changes != exempt {
+		last = &hiddenText{text, mask.Values(text, s.listValues()), changes}
+		s.last.Store(last)
+	}
+	return last.hidden
 }
 
 // HideError returns an error that wraps err, and whose text has passed Hide. That is err itself if it shows no secret.

@@ -56,3 +56,14 @@ func TestHideResultParsesNothingForAStop(t *testing.T) {
 		t.Errorf("got %q, want the password masked", err)
 	}
 }
+
+// A text that was hidden before is checked again once there is a new secret.
+func TestSetHidesARepeatedText(t *testing.T) {
+	const text = "refused issued"
+	s := NewSet([]byte("{}"))
+	before := s.Hide(text)
+	s.Add("token", "issued")
+	if after := s.Hide(text); before != text || after != "refused xxxxx" {
+		t.Errorf("want the token hidden once it is known, got %q and then %q", before, after)
+	}
+}
