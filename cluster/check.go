@@ -14,10 +14,12 @@ import (
 // them, and the verdicts return to the loop as results, like the store's responses.
 
 const (
-	// checkTimeout is how long a resource waits for Check. After that its spec counts as invalid until Check returns.
+	// checkTimeout limits one call of Check, without its wait for a goroutine. After that the spec counts as invalid
+	// until Check returns.
 	checkTimeout = 5 * time.Second
-	// addCheckersInterval is how often the number of goroutines that work on one batch of checks is doubled. Fast
-	// checks share one goroutine, and a slow check delays the rest of its batch by about this long.
+	// addCheckersInterval is how long no check of a batch must have returned for its goroutines to be doubled. Checks
+	// that only compute therefore share one goroutine, however many there are, and one that blocks delays the rest of
+	// its batch by about this long.
 	addCheckersInterval = 10 * time.Millisecond
 )
 
@@ -45,6 +47,7 @@ type checkResult struct {
 // checkQueue holds the spec checks of one term.
 type checkQueue struct {
 	queued  []*specCheck
+	busy    bool                 // a batch has checks that have not begun
 	pending map[Key][]*specCheck // not applied yet, oldest first
 }
 
@@ -62,10 +65,10 @@ func (l *Loop) checkSpec(key Key, spec []byte, apply func(err error)) {
 // awaitsCheck reports whether a verdict on one of the resource's specs is outstanding.
 func (l *Loop) awaitsCheck(key Key) bool { return len(l.checks.pending[key]) > 0 }
 
-// startChecks starts the checks that were queued in this turn, as one batch.
+// startChecks starts the queued checks as one batch, once all checks of the previous batch have begun.
 func (l *Loop) startChecks() {
-	if batch := l.checks.queued; len(batch) > 0 {
-		l.checks.queued = nil
+	if batch := l.checks.queued; len(batch) > 0 && !l.checks.busy {
+		l.checks.queued, l.checks.busy = nil, true
 		ended := l.term.ctx.Done()
 		l.work.Go(func() { l.runChecks(batch, ended) })
 	}
@@ -74,42 +77,54 @@ func (l *Loop) startChecks() {
 // runChecks runs a batch and sends the verdicts to the loop, until all are sent or the term has ended. It doesn't join
 // the goroutines that call Check: one that never returns must not keep the node from leaving.
 func (l *Loop) runChecks(batch []*specCheck, ended <-chan struct{}) {
-	results := make(chan checkResult, len(batch))
-	var next atomic.Int64
+	results := make(chan checkResult, 2*len(batch)) // each check may be overdue first
+	var next, returned atomic.Int64
 	work := func() {
 		for i := next.Add(1) - 1; i < int64(len(batch)); i = next.Add(1) - 1 {
-			results <- checkResult{batch[i], l.callCheck(batch[i].key, batch[i].spec)}
+			c := batch[i]
+			overdue := time.AfterFunc(checkTimeout, func() { results <- checkResult{c, errCheckOverdue} })
+			err := l.callCheck(c.key, c.spec)
+			overdue.Stop()
+			returned.Add(1)
+			results <- checkResult{c, err}
 		}
 	}
 	go work()
-	grow, overdue := time.NewTicker(addCheckersInterval), time.NewTimer(checkTimeout)
-	defer grow.Stop()
-	defer overdue.Stop()
+	tick := time.NewTicker(addCheckersInterval)
+	defer tick.Stop()
 	var ready []checkResult
-	for left, checkers := len(batch), 1; left > 0; {
+	for left, checkers, busy, returnedBefore := len(batch), 1, true, int64(0); left > 0; {
 		select {
 		case r := <-results:
-			ready = append(ready, r)
-			if left--; left > 0 {
+			if ready = append(ready, r); !errors.Is(r.err, errCheckOverdue) {
+				left--
+			}
+			if left > 0 {
 				continue
 			}
-		case <-grow.C:
-			more := min(checkers, len(batch)-int(next.Load()))
-			for range more {
+		case <-tick.C:
+			if n := returned.Load(); n > returnedBefore {
+				returnedBefore = n
+				break
+			}
+			for range min(checkers, len(batch)-int(next.Load())) {
 				checkers++
 				go work()
-			}
-		case <-overdue.C:
-			grow.Reset(tickInterval)
-			for _, c := range batch {
-				ready = append(ready, checkResult{c, errCheckOverdue})
 			}
 		case <-ended:
 			return
 		}
-		if verdicts := ready; len(verdicts) > 0 {
-			ready = nil
-			l.results <- func() { l.applyVerdicts(verdicts) }
+		verdicts, allBegun := ready, busy && next.Load() >= int64(len(batch))
+		if ready = nil; allBegun {
+			busy = false
+		}
+		if len(verdicts) > 0 || allBegun {
+			l.results <- func() {
+				l.checks.busy = l.checks.busy && !allBegun
+				l.applyVerdicts(verdicts)
+			}
+		} else if !busy {
+			tick.Reset(tickInterval) // only checks that block are left
 		}
 	}
 }

@@ -275,3 +275,39 @@ func TestCachedSpecMayBeStale(t *testing.T) {
 		}
 	})
 }
+
+// countingRunner has a Check that needs 4 ms of a single processor, and records how many were in progress at most.
+type countingRunner struct {
+	rigRunner
+	processor   chan struct{}
+	begun, most *atomic.Int64
+}
+
+func (r countingRunner) Check(json.RawMessage) error {
+	r.most.Store(max(r.most.Load(), r.begun.Add(1)))
+	defer r.begun.Add(-1)
+	r.processor <- struct{}{}
+	time.Sleep(4 * time.Millisecond)
+	<-r.processor
+	return nil
+}
+
+// Checks that only compute take turns, and the wait doesn't count toward their timeout.
+func TestManyChecksTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const specs = 2000 // 8 s of work
+		r, most := newRig(t, specs), &atomic.Int64{}
+		a := r.start("a", clustertest.Network{}, func(_ *rigNode, cfg *cluster.Config) {
+			cfg.Runners["x"] = countingRunner{cfg.Runners["x"].(rigRunner), make(chan struct{}, 1), &atomic.Int64{}, most}
+		})
+		for range 20 {
+			if time.Sleep(time.Second); len(r.memory.List(cluster.StatusRoot)) > 0 {
+				t.Fatalf("want no status, got %s", r.memory.List(cluster.StatusRoot)[0].Value)
+			}
+		}
+		if n := r.running("a"); n != specs || most.Load() > 4 {
+			t.Errorf("want %d running after at most 4 checks at a time, got %d after %d", specs, n, most.Load())
+		}
+		r.end(a)
+	})
+}
