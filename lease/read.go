@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -162,87 +161,6 @@ func (s *Store) decodeRecords(response *pb.TxnResponse, paths []string, rev int6
 func (s *Store) readUnbatched(ctx context.Context, ranges []*pb.RequestOp) (*pb.TxnResponse, error) {
 	request := &pb.TxnRequest{Success: ranges}
 	return hedge(ctx, s, "read", slowHedgeDelay, func(ctx context.Context, m *member) (*pb.TxnResponse, error) { return s.sendTxnTo(ctx, m, request) })
-}
-
-// maxReadBatches is the maximum number of read batches in flight. It is above one so that a slow batch doesn't block
-// all reads.
-const maxReadBatches = 2
-
-// readBatcher combines concurrent reads into one request, because a request costs as much as twenty keys in it. After a
-// failover, a thousand resources read their state at the same time.
-type readBatcher struct {
-	inFlight chan struct{} // semaphore with one element for each request in flight
-
-	mu   sync.Mutex
-	open *readBatch // the batch that still accepts reads; nil if there is none
-}
-
-// readBatch is one combined request. The caller that joined it first sends it.
-type readBatch struct {
-	ranges   []*pb.RequestOp
-	done     chan struct{}
-	response *pb.TxnResponse // set before done is closed; nil if the request failed
-}
-
-// join adds ranges to the open batch, and returns the batch and the index of the first added range.
-func (b *readBatcher) join(ranges []*pb.RequestOp) (r *readBatch, from int) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.open == nil || len(b.open.ranges)+len(ranges) > maxReadKeys {
-		b.open = &readBatch{done: make(chan struct{})}
-	}
-	from = len(b.open.ranges)
-	b.open.ranges = append(b.open.ranges, ranges...)
-	return b.open, from
-}
-
-// seal closes r to further reads. A read that joined after the batch was sent could miss a write that its caller knows
-// of.
-func (b *readBatcher) seal(r *readBatch) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.open == r {
-		b.open = nil
-	}
-}
-
-// readBatched is like readUnbatched, but may share its request with concurrent reads. ranges must not be empty. If the
-// shared request fails, each caller retries alone, so that none gets an error for another's missing permission or
-// cancellation.
-func (s *Store) readBatched(ctx context.Context, ranges []*pb.RequestOp) (*pb.TxnResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
-	defer cancel()
-	r, from := s.readBatcher.join(ranges)
-	if from == 0 {
-		if err := s.sendReadBatch(ctx, r); err != nil && (len(r.ranges) == len(ranges) || ctx.Err() != nil) {
-			return nil, err
-		}
-	}
-	select {
-	case <-r.done:
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
-	}
-	if r.response == nil {
-		return s.readUnbatched(ctx, ranges)
-	}
-	return &pb.TxnResponse{Header: r.response.Header, Responses: r.response.Responses[from:][:len(ranges)]}, nil
-}
-
-// sendReadBatch waits for a free slot, seals r and sends it.
-func (s *Store) sendReadBatch(ctx context.Context, r *readBatch) error {
-	defer close(r.done)
-	select {
-	case s.readBatcher.inFlight <- struct{}{}:
-		defer func() { <-s.readBatcher.inFlight }()
-	case <-ctx.Done(): // readUnbatched returns the error
-	}
-	s.readBatcher.seal(r)
-	response, err := s.readUnbatched(ctx, r.ranges)
-	if err == nil {
-		r.response = response
-	}
-	return err
 }
 
 // Revision returns etcd's current revision. Every write committed before the call is at or below it.

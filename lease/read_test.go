@@ -93,3 +93,26 @@ func TestAReadOutlivesTheOneItJoined(t *testing.T) {
 	giveUp()
 	reading.Wait()
 }
+
+// A read that has waited longer than the request timeout is still sent, if etcd has answered another meanwhile. Reads
+// that have timed out together are not repeated one by one.
+func TestReadsTimeOutOnlyIfEtcdMakesNoProgress(t *testing.T) {
+	t.Parallel()
+	s := open(t, etcdtest.Start(t).Endpoints())
+	commit(t, s, put("state/a"))
+	for _, hasProgressed := range []bool{true, false} {
+		queuedAt := time.Now().Add(-2 * s.cfg.RequestTimeout)
+		s.readBatcher.answeredAt = map[bool]time.Time{true: time.Now(), false: queuedAt}[hasProgressed]
+		batch, _ := s.readBatcher.join(s.rangeOps([]string{"state/a"}, 0))
+		joined := make(chan error)
+		go func() {
+			_, err := s.Read(testContext(t), "state/a")
+			joined <- err
+		}()
+		awaitJoined(t, s, 2)
+		_ = s.sendReadBatch(testContext(t), batch, queuedAt) // the joined read gets the same result
+		if err := <-joined; hasProgressed && err != nil || !hasProgressed && !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("with progress %t: want success only with progress, got %v", hasProgressed, err)
+		}
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 // Store is a cluster.Store on etcd. All methods may be called concurrently.
@@ -57,7 +58,7 @@ func Open(cfg Config) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{cfg: cfg.withDefaults(), restore: newRestoreDetector(), wakeMonitor: make(chan struct{}, 1)}
-	s.readBatcher.inFlight = make(chan struct{}, maxReadBatches)
+	s.readBatcher.inFlight = limit.NewSlots(maxReadBatches)
 	s.account = newAccount(s.cfg)
 	s.members.Store(new([]*member))
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
