@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -51,6 +52,7 @@ type Book struct {
 	stopped chan struct{} // closed when Run returns
 	asks    askRegistry
 	outbox  outbox
+	probes  limit.Slots // bounds the queued probes, whose timeout begins with their slot
 }
 
 // Errors of writes while the Book is not running.
@@ -82,7 +84,7 @@ func New(store Store, o Options) *Book {
 	}
 	return &Book{
 		store: store, o: o, writes: make(chan *pendingWrite), started: make(chan struct{}), stopped: make(chan struct{}),
-		asks: newAskRegistry(), outbox: outbox{wake: make(chan struct{}, 1)},
+		asks: newAskRegistry(), outbox: outbox{wake: make(chan struct{}, 1)}, probes: limit.NewSlots(maxInFlight * maxOps / 2),
 	}
 }
 
@@ -105,6 +107,15 @@ func (b *Book) Run(ctx context.Context) error {
 	defer d.timer.Stop()
 	d.run(ctx)
 	return nil
+}
+
+// read reads keys for a Page, and repeats a request that has timed out.
+func (b *Book) read(ctx context.Context, paths ...string) (found []cluster.Record, err error) {
+	err = limit.RepeatIfLate(ctx, func() (err error) {
+		found, err = b.store.Read(ctx, paths...)
+		return err
+	})
+	return found, err
 }
 
 // submit queues w and waits for its result. It returns the new revision of the write's fence key.
@@ -161,114 +172,6 @@ func (b *Book) observeWrite(took time.Duration, err error) {
 	b.o.Wrote(result, took)
 }
 
-const (
-	// maxInFlight is the maximum number of concurrent requests of a Book. It is above one so that a slow request
-	// doesn't block all writes.
-	maxInFlight = 4
-	// batchDelay is how long a write waits for others to batch with, while requests are in flight.
-	batchDelay = 10 * time.Millisecond
-	// maxOps limits the ops in one request, unless a single write has more. Each op has two guards, and up to this many
-	// the store can send a flat transaction, which costs etcd less than nested ones.
-	maxOps = cluster.MaxCommit / 2
-	// maxBytes limits the size of one request, unless a single write is larger. etcd's limit is 1.5 MiB.
-	maxBytes = 1 << 20
-	// minRetryDelay and maxRetryDelay bound the backoff before a request with an unknown outcome is resent.
-	minRetryDelay, maxRetryDelay = 50 * time.Millisecond, time.Second
-)
-
-// batcher groups queued writes into requests. Only the goroutine of Run accesses its fields.
-type batcher struct {
-	b            *Book
-	queue        []*pendingWrite // oldest first
-	ops          int             // number of ops in queue
-	waitingSince time.Time
-	inFlight     int
-	done         chan struct{} // receives a value for each finished request
-	timer        *time.Timer   // fires when the oldest write has waited for batchDelay
-	sending      sync.WaitGroup
-}
-
-// run receives writes and sends them in batches until ctx ends.
-func (d *batcher) run(ctx context.Context) {
-	defer d.close()
-	for {
-		select {
-		case w := <-d.b.writes:
-			d.add(w)
-		case <-d.done:
-			d.inFlight--
-		case <-d.timer.C:
-		case <-ctx.Done():
-			return
-		}
-		for d.isDue() {
-			d.sendBatch(ctx)
-		}
-	}
-}
-
-// close waits for the requests in flight, and fails the queued writes with ErrClosed.
-func (d *batcher) close() {
-	d.sending.Wait()
-	for _, w := range d.queue {
-		w.result <- writeResult{err: ErrClosed}
-	}
-}
-
-// add queues w, and starts the batch timer if the queue was empty.
-func (d *batcher) add(w *pendingWrite) {
-	if len(d.queue) == 0 {
-		d.startBatchTimer()
-	}
-	d.queue = append(d.queue, w)
-	d.ops += len(w.ops)
-}
-
-// startBatchTimer starts the batchDelay of the oldest queued write.
-func (d *batcher) startBatchTimer() {
-	d.waitingSince = time.Now()
-	d.timer.Reset(batchDelay)
-}
-
-// isDue reports whether to send a batch now: a slot is free, and nothing is in flight, the batch is full or batchDelay
-// has passed.
-func (d *batcher) isDue() bool {
-	if len(d.queue) == 0 || d.inFlight == maxInFlight {
-		return false
-	}
-	return d.inFlight == 0 || d.ops >= maxOps || time.Since(d.waitingSince) >= batchDelay
-}
-
-// sendBatch dequeues the writes that fit into one request, and commits them in a new goroutine.
-func (d *batcher) sendBatch(ctx context.Context) {
-	n := countFitting(d.queue)
-	group := d.queue[:n:n]
-	d.queue = d.queue[n:]
-	if len(d.queue) > 0 {
-		d.startBatchTimer()
-	}
-	for _, w := range group {
-		d.ops -= len(w.ops)
-	}
-	d.inFlight++
-	d.sending.Go(func() {
-		d.b.commitWithRetries(ctx, group)
-		d.done <- struct{}{}
-	})
-}
-
-// countFitting returns how many of the first writes fit into one request, at least one.
-func countFitting(writes []*pendingWrite) int {
-	ops, size := 0, 0
-	for i, w := range writes {
-		o, s := w.size()
-		if ops, size = ops+o, size+s; i > 0 && (ops > maxOps || size > maxBytes) {
-			return i
-		}
-	}
-	return len(writes)
-}
-
 // commitWithRetries commits a group of writes, with backoff, until each has a result or its caller has cancelled it.
 // When ctx ends, the remaining writes fail with ErrClosed.
 func (b *Book) commitWithRetries(ctx context.Context, group []*pendingWrite) {
@@ -299,10 +202,15 @@ func (b *Book) commitOnce(ctx context.Context, group []*pendingWrite) (left []*p
 	var ops []cluster.Op
 	var waited []*pendingWrite
 	var first []int // index of the first op of each
+	hasProbe := false
 	for _, w := range group {
-		if w.ctx.Err() == nil {
-			waited, first = append(waited, w), append(first, len(ops))
-			ops = append(ops, w.buildOps()...)
+		if w.ctx.Err() != nil {
+			continue
+		}
+		waited, first = append(waited, w), append(first, len(ops))
+		ops = append(ops, w.buildOps()...)
+		if w.rank == rankProbe && !hasProbe { // one value for each request is enough
+			ops[len(ops)-1].Value, hasProbe = make([]byte, probeSize), true
 		}
 	}
 	if len(waited) == 0 {
@@ -323,9 +231,16 @@ func (b *Book) commitOnce(ctx context.Context, group []*pendingWrite) (left []*p
 		return nil, nil
 	case err != nil:
 		for _, w := range waited {
-			w.retried = true
+			if w.rank == rankProbe {
+				w.result <- writeResult{err: err}
+			} else {
+				w.retried, left = true, append(left, w)
+			}
 		}
-		return waited, fmt.Errorf("commit %d writes: %w", len(waited), err)
+		if left == nil {
+			return nil, nil
+		}
+		return left, fmt.Errorf("commit %d writes: %w", len(waited), err)
 	}
 	for i, w := range waited {
 		if v, ok := w.interpretResult(answer.Results[first[i]], answer.Rev); ok {
@@ -340,6 +255,7 @@ func (b *Book) commitOnce(ctx context.Context, group []*pendingWrite) (left []*p
 // pendingWrite is a write that is queued or in flight. The Book owns it from submit until its result is sent.
 type pendingWrite struct {
 	ctx     context.Context // the caller's context; the write is not retried after it ends
+	rank    rank
 	claim   cluster.Guard
 	fence   cluster.Guard
 	number  int              // sequence number within the page
@@ -405,6 +321,8 @@ func (w *pendingWrite) interpretResult(result cluster.Result, rev int64) (v writ
 	switch {
 	case claim.Deleted || claim.Rev != w.claim.Rev:
 		return w.failure(ErrFenced), true
+	case w.rank == rankProbe:
+		return writeResult{}, true
 	case fence.Rev == w.fence.Rev:
 		return writeResult{fence: fence.Rev}, true // the only op deletes a request, which was withdrawn
 	case w.retried && bytes.Equal(fence.Value, w.fenceMarker()):

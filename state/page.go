@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/urgency"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -73,7 +75,12 @@ func (b *Book) Page(c cluster.Claim) *Page {
 // Load returns the resource's stored records, ordered by name. It also reads the fence's revision, which stays valid
 // because the epoch guard rejects any write of an earlier holder that is still in flight.
 func (p *Page) Load(ctx context.Context) ([]Record, error) {
-	found, fence, err := loadRecords(ctx, p.book.store, p.key)
+	var found []Record
+	var fence int64
+	err := limit.RepeatIfLate(ctx, func() (err error) {
+		found, fence, err = loadRecords(ctx, p.book.store, p.key)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -126,6 +133,9 @@ func (p *Page) write(ctx context.Context, ask *Ask, changes []Change) error {
 	if len(w.ops) == 0 {
 		return nil
 	}
+	if urgency.IsLow(ctx) {
+		w.rank = rankLazy
+	}
 	began := time.Now()
 	fence, err := p.book.submit(ctx, w)
 	p.book.observeWrite(time.Since(began), err)
@@ -159,7 +169,7 @@ func (p *Page) validateChanges(changes []Change) error {
 
 // readFence reads the revision of the fence, for a run that writes without having called Load.
 func (p *Page) readFence(ctx context.Context) error {
-	found, err := p.book.store.Read(ctx, p.fence.Path)
+	found, err := p.book.read(ctx, p.fence.Path)
 	if err != nil {
 		return err
 	}
@@ -174,7 +184,7 @@ func (p *Page) readFence(ctx context.Context) error {
 func (p *Page) newWrite(ask *Ask, changes []Change) *pendingWrite {
 	p.writeCount++
 	w := &pendingWrite{
-		claim: p.claim, fence: p.fence, number: p.writeCount, result: make(chan writeResult, 1),
+		rank: rankRegular, claim: p.claim, fence: p.fence, number: p.writeCount, result: make(chan writeResult, 1),
 		ops: make([]cluster.Op, 0, len(changes)+1),
 	}
 	for _, c := range changes {
@@ -189,11 +199,16 @@ func (p *Page) newWrite(ask *Ask, changes []Change) *pendingWrite {
 }
 
 // replaceKey writes a key outside state/ under the page's epoch, if it has the given revision. It returns the new one.
-func (p *Page) replaceKey(ctx context.Context, key cluster.Guard, value []byte) (int64, error) {
+func (p *Page) replaceKey(ctx context.Context, r rank, key cluster.Guard, value []byte) (int64, error) {
 	began := time.Now()
-	rev, err := p.book.submit(ctx, &pendingWrite{claim: p.claim, fence: key, ops: []cluster.Op{{Path: key.Path, Value: value}}, result: make(chan writeResult, 1)})
+	rev, err := p.book.submit(ctx, p.newReplacement(r, key, cluster.Op{Path: key.Path, Value: value}))
 	p.book.observeWrite(time.Since(began), err)
 	return rev, err
+}
+
+// newReplacement returns a write of op under the page's epoch, whose fence is the key that op writes.
+func (p *Page) newReplacement(r rank, key cluster.Guard, op cluster.Op) *pendingWrite {
+	return &pendingWrite{rank: r, claim: p.claim, fence: key, ops: []cluster.Op{op}, result: make(chan writeResult, 1)}
 }
 
 // NoticesRoot is the prefix of the keys that hold the last notice of each resource. It sorts after resources/,
@@ -203,7 +218,7 @@ const NoticesRoot = "status-notices/"
 // LoadNotice returns the resource's last notice. Value is nil if there is none, or if it is about a removed resource of
 // the same name.
 func (p *Page) LoadNotice(ctx context.Context) (Record, error) {
-	found, err := p.book.store.Read(ctx, NoticesRoot+p.key.String(), cluster.ResourcePath(p.key))
+	found, err := p.book.read(ctx, NoticesRoot+p.key.String(), cluster.ResourcePath(p.key))
 	if err != nil {
 		return Record{}, fmt.Errorf("load notice of %s: %w", p.key, err)
 	}
@@ -220,7 +235,7 @@ func (p *Page) LoadNotice(ctx context.Context) (Record, error) {
 // SaveNotice replaces the notice that has revision rev, under the page's epoch, and returns the new revision. Unlike
 // Write, it can be called again after any error.
 func (p *Page) SaveNotice(ctx context.Context, rev int64, value []byte) (int64, error) {
-	rev, err := p.replaceKey(ctx, cluster.Guard{Path: NoticesRoot + p.key.String(), Rev: rev}, value)
+	rev, err := p.replaceKey(ctx, rankRegular, cluster.Guard{Path: NoticesRoot + p.key.String(), Rev: rev}, value)
 	if err != nil {
 		return 0, fmt.Errorf("store notice of %s: %w", p.key, err)
 	}

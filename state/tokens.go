@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -23,7 +24,7 @@ const TokensRoot = "tokens/"
 func (p *Page) LoadTokens(ctx context.Context) ([]byte, error) {
 	path := TokensRoot + p.key.String()
 	queued, isQueued := p.book.outbox.findLast(path) // before the read, because the op leaves the queue when it commits
-	found, err := p.book.store.Read(ctx, path)
+	found, err := p.book.read(ctx, path)
 	if err != nil {
 		return nil, fmt.Errorf("load tokens of %s: %w", p.key, err)
 	}
@@ -41,22 +42,37 @@ func (p *Page) LoadTokens(ctx context.Context) ([]byte, error) {
 // probeSize is the size of the value that ProbeTokens offers, which etcd counts against its quota.
 const probeSize = 4 << 10
 
+// probeTimeout limits the wait of a probe behind the requests in flight, and its own request.
+const probeTimeout = 10 * time.Second
+
+var errProbeTimeout = fmt.Errorf("etcd has accepted no write within %s: %w", probeTimeout, context.DeadlineExceeded)
+
 // ProbeTokens returns the error that SaveTokens would return now, for example because etcd is full, a permission is
 // missing or the claim is lost.
 //
 // It sends a write whose guard never holds, for which etcd still checks its alarms, its quota and the permissions. A
-// real write would change the record's revision, and so cancel the background retry of a former holder.
+// real write would change the record's revision, and so cancel the background retry of a former holder. The
+// write waits in the Book's queue behind the token records, so its success also shows that the record would be stored
+// promptly.
 func (p *Page) ProbeTokens(ctx context.Context) error {
-	path := TokensRoot + p.key.String()
-	never := cluster.Guard{Path: path, Rev: math.MaxInt64}
-	answer, err := p.book.store.Commit(ctx, []cluster.Op{{If: []cluster.Guard{p.claim, never}, Path: path, Value: make([]byte, probeSize)}})
+	release, err := p.book.probes.Acquire(ctx)
 	if err != nil {
 		return err
 	}
-	if claim := answer.Results[0].Read[0]; claim.Deleted || claim.Rev != p.claim.Rev {
-		return ErrFenced
+	defer release()
+	return limit.RepeatIfLate(ctx, func() error { return p.sendProbe(ctx) })
+}
+
+func (p *Page) sendProbe(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, probeTimeout, errProbeTimeout)
+	defer cancel()
+	never := cluster.Guard{Path: TokensRoot + p.key.String(), Rev: math.MaxInt64}
+	// The read keeps the store from trying a flat transaction first, which this guard would fail.
+	_, err := p.book.submit(ctx, p.newReplacement(rankProbe, never, cluster.Op{Path: never.Path, Read: []string{p.claim.Path}}))
+	if errors.Is(err, ErrUnknownOutcome) {
+		return context.Cause(ctx)
 	}
-	return nil
+	return err
 }
 
 // SaveTokens replaces the token record under the page's epoch. Call LoadTokens first. Unlike Write, it can be called
@@ -66,7 +82,7 @@ func (p *Page) ProbeTokens(ctx context.Context) error {
 // That retry applies only if the record has not changed, so it never overwrites a later write of any holder.
 func (p *Page) SaveTokens(ctx context.Context, value []byte, irreplaceable bool) error {
 	unchanged := cluster.Guard{Path: TokensRoot + p.key.String(), Rev: p.tokensRev}
-	rev, err := p.replaceKey(ctx, unchanged, value)
+	rev, err := p.replaceKey(ctx, rankTokens, unchanged, value)
 	if err == nil {
 		p.tokensRev = rev
 		return nil

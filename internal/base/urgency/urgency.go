@@ -1,5 +1,8 @@
-// Package urgency marks the lease renewals on which no resource or lock depends. Package lease takes any other renewal
-// as a sign that the process holds something, and then replaces its connections to etcd in a hurry.
+// Package urgency marks the requests to etcd that are in no hurry:
+//
+//   - A lease renewal on which no resource or lock depends. Package lease takes any other renewal as a sign that the
+//     process holds something, and then replaces its connections to etcd in a hurry.
+//   - The write of a cursor, which package state may delay briefly so that it shares a request with others.
 package urgency
 
 import "context"

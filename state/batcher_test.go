@@ -1,0 +1,102 @@
+//go:build e2e
+
+package state
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/internal/base/urgency"
+	"github.com/drm-cluster/drm/lease"
+)
+
+// slowStore is the in-memory store with a latency for each write. It has no keys outside its Commit.
+type slowStore struct {
+	Store
+	client  *clustertest.Client
+	latency time.Duration
+
+	mu      sync.Mutex
+	commits int
+}
+
+func (s *slowStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+	s.mu.Lock()
+	s.commits++
+	s.mu.Unlock()
+	time.Sleep(s.latency)
+	return s.client.Commit(ctx, ops)
+}
+
+func (*slowStore) Read(context.Context, ...string) ([]cluster.Record, error) {
+	return []cluster.Record{{Deleted: true}}, nil
+}
+
+func (*slowStore) FollowRange(ctx context.Context, _ lease.Range, _ chan<- cluster.Batch) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// startSlowBook runs a Book on a slowStore, and returns a function that opens the page of a new resource.
+func startSlowBook(t *testing.T, latency time.Duration) (*slowStore, func(id string) *Page) {
+	memory := clustertest.NewMemory(1)
+	s := &slowStore{client: memory.Client("a"), latency: latency}
+	b := New(s, Options{})
+	go func() { _ = b.Run(t.Context()) }()
+	return s, func(id string) *Page {
+		key := cluster.Key{Kind: "websocket", ID: id}
+		return b.Page(cluster.Claim{Key: key, Epoch: memory.Put(cluster.ClaimPath(key), "{}")})
+	}
+}
+
+// Behind a backlog of 20 s, a probe and a token record wait only for the requests in flight.
+func TestTokensGoFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, openPage := startSlowBook(t, time.Second)
+		var backlog sync.WaitGroup
+		for i := range 20 * maxInFlight * maxOps {
+			backlog.Go(func() { _ = openPage(fmt.Sprint(i)).Write(t.Context(), put("cursor", "1")) })
+		}
+		synctest.Wait()
+		page, began := openPage("account"), time.Now()
+		if err := errors.Join(page.ProbeTokens(t.Context()), page.SaveTokens(t.Context(), []byte("[]"), true)); err != nil || time.Since(began) > 4*time.Second {
+			t.Errorf("want the token stored within 4 s, got %v after %s", err, time.Since(began))
+		}
+		backlog.Wait()
+	})
+}
+
+// Probes share requests, and so do lazy writes that come one by one. None of them waits for long.
+func TestWritesShareRequests(t *testing.T) {
+	for name, write := range map[string]func(context.Context, *Page) error{
+		"probe": func(ctx context.Context, p *Page) error { return p.ProbeTokens(ctx) },
+		"lazy":  func(ctx context.Context, p *Page) error { return p.Write(urgency.WithLow(ctx), put("cursor", "1")) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			const writes = 200
+			s, openPage := startSlowBook(t, time.Millisecond)
+			var all sync.WaitGroup
+			for i := range writes {
+				all.Go(func() {
+					began := time.Now()
+					if err := write(t.Context(), openPage(fmt.Sprint(i))); err != nil || time.Since(began) > shareInterval+2*s.latency {
+						t.Errorf("%s: want success within %s, got %v after %s", name, shareInterval, err, time.Since(began))
+					}
+				})
+				if name == "lazy" {
+					time.Sleep(5 * time.Millisecond)
+				}
+			}
+			if all.Wait(); s.commits > writes/8 {
+				t.Errorf("%s: want at most %d requests for %d writes, got %d", name, writes/8, writes, s.commits)
+			}
+		})
+	}
+}
