@@ -35,6 +35,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
 	"github.com/drm-cluster/drm/resources"
@@ -54,8 +55,11 @@ const (
 )
 
 const (
-	// maxConns limits the concurrent requests to one host with the same settings.
-	maxConns = 256
+	// maxConns limits the concurrent requests to one host with the same settings, and firstConns does so until the host
+	// has shown that it keeps up.
+	maxConns, firstConns = 256, 64
+	// maxLogins limits the concurrent logins at one token endpoint. A node that dies loses the refresh tokens of these.
+	maxLogins = 64
 	// idleTimeout is how long an unused connection is kept. Servers keep theirs longer, so they rarely close one just
 	// as it is reused.
 	idleTimeout = time.Second
@@ -83,7 +87,9 @@ type connSettings struct {
 // Clients holds the connection pools of a node, one for each combination of TLS, network and timeout settings. It is
 // safe for concurrent use.
 type Clients struct {
-	guard *resources.Guard
+	guard     *resources.Guard
+	processor limit.Processor // for TLS handshakes
+	logins    limit.Servers   // the token endpoints
 
 	mu    sync.Mutex
 	pools map[poolKey]*pool
@@ -117,7 +123,7 @@ func NewClients(guard *resources.Guard) *Clients {
 	if guard == nil {
 		guard = &resources.Guard{}
 	}
-	return &Clients{guard: guard, pools: map[poolKey]*pool{}}
+	return &Clients{guard: guard, logins: limit.Servers{MaxSize: maxLogins}, pools: map[poolKey]*pool{}}
 }
 
 // Close closes the idle connections.
@@ -139,7 +145,7 @@ func (c *Clients) findPool(s connSettings) *pool {
 	if p := c.pools[key]; p != nil {
 		return p
 	}
-	d := &dialer{connSettings: s, guard: c.guard}
+	d := &dialer{connSettings: s, guard: c.guard, processor: &c.processor}
 	p := &pool{
 		dialer:  d,
 		fetches: newTransport(d, func(t *http.Transport) { t.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingAfter} }),
@@ -168,7 +174,7 @@ func (c *Clients) findLimiter(p *pool, host string) *connLimiter {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if p.hosts[host] == nil {
-		p.hosts[host] = &connLimiter{}
+		p.hosts[host] = newConnLimiter()
 	}
 	return p.hosts[host]
 }
@@ -210,7 +216,8 @@ const maxSessions = 1024
 // dialer makes the connections of one pool.
 type dialer struct {
 	connSettings
-	guard *resources.Guard
+	guard     *resources.Guard
+	processor *limit.Processor
 
 	mu       sync.Mutex
 	sessions tls.ClientSessionCache
@@ -269,10 +276,13 @@ func (d *dialer) dial(ctx context.Context, addr string, secure bool) (net.Conn, 
 			cancel(nil)
 		}
 	})()
+	if secure {
+		_ = d.processor.Admit(ctx) // the dial reports the end of ctx
+	}
 	if d.ConnectTimeout > 0 {
-		defer time.AfterFunc(d.ConnectTimeout, func() {
-			cancel(fmt.Errorf("no connection within %s (connect_timeout)", d.ConnectTimeout))
-		}).Stop()
+		timeout := limit.WithTimeout(ctx, d.ConnectTimeout, connectTimeoutError(d.ConnectTimeout))
+		defer timeout.Cancel()
+		ctx = timeout
 	}
 	network := "tcp"
 	if d.Forward {
@@ -286,7 +296,11 @@ func (d *dialer) dial(ctx context.Context, addr string, secure bool) (net.Conn, 
 	if !secure {
 		return &http1Conn{Conn: s, socket: s}, nil
 	}
-	conn, err := d.startTLS(ctx, s, addr)
+	var conn *tls.Conn
+	d.processor.Handshake(ctx, raw, func(yielding net.Conn) {
+		s.Conn = yielding
+		conn, err = d.startTLS(ctx, s, addr)
+	})
 	switch {
 	case err != nil:
 		_ = s.Close()
@@ -295,6 +309,13 @@ func (d *dialer) dial(ctx context.Context, addr string, secure bool) (net.Conn, 
 		return conn, nil
 	}
 	return &http1Conn{Conn: conn, socket: s}, nil
+}
+
+// connectTimeoutError is the error for an expired connect_timeout of the given length.
+type connectTimeoutError time.Duration
+
+func (e connectTimeoutError) Error() string {
+	return fmt.Sprintf("no connection within %s (connect_timeout)", time.Duration(e))
 }
 
 // startTLS makes the TLS handshake, and resumes an earlier session if it can.

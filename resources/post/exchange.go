@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/build"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/resources"
@@ -70,12 +71,13 @@ type request struct {
 	method, url string
 	header      http.Header
 	body        []byte
-	mode        string // Target.Connection for a delivery, modeFetch, modeStream, or empty
-	needsBody   bool   // wait for the response body as long as the context allows
-	isMessage   bool   // the request is made by Post
-	once        bool   // Message.Once
-	isRefresh   bool   // the request is a login with a refresh token
-	hasClient   bool   // the request is a refresh that also identifies a client
+	mode        string      // Target.Connection for a delivery, modeFetch, modeStream, or empty
+	needsBody   bool        // wait for the response body as long as the context allows
+	isMessage   bool        // the request is made by Post
+	once        bool        // Message.Once
+	isRefresh   bool        // the request is a login with a refresh token
+	hasClient   bool        // the request is a refresh that also identifies a client
+	turn        *limit.Turn // of a message at its receiver
 }
 
 // repeatable reports whether net/http may send the request again, even if the server has processed it.
@@ -379,6 +381,9 @@ func (x *exchange) stopWriting(written bool) {
 	if !x.stopped {
 		x.stopped, x.written = true, written
 		close(x.writeEnd)
+		if written && (x.mode == modeFetch || x.mode == modeStream) {
+			limit.NoteSent(x.ctx)
+		}
 	}
 }
 

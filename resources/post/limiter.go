@@ -20,20 +20,27 @@ const (
 	idleLead  = 50 * time.Millisecond
 )
 
-// connLimiter shares the maxConns connection slots of one host among its callers. The caller that has waited longest is
-// served next and gets all the slots that it requested together, so that the outcomes can be written in one batch.
+// connLimiter shares the connection slots of one host among its callers. The caller that has waited longest is served
+// next and gets all the slots that it requested together, so that the outcomes can be written in one batch.
 type connLimiter struct {
+	window *limit.Window // the number of slots: from firstConns up to maxConns, and fewer if requests queue at the host
+
 	mu       sync.Mutex
 	used     int
 	priority limit.Queue[slotRequest] // new and previously idle callers
 	regular  limit.Queue[slotRequest] // busy callers, which have recently had slots
 }
 
+func newConnLimiter() *connLimiter {
+	return &connLimiter{window: limit.NewWindow(firstConns, maxConns)}
+}
+
 // slotRequest is a request for n connection slots.
 type slotRequest struct {
-	n        int
-	lead     time.Duration // head start over the regular queue; 0 for a request in that queue
-	queuedAt time.Time
+	n          int
+	lead       time.Duration // head start over the regular queue; 0 for a request in that queue
+	queuedAt   time.Time
+	holdsSlots bool // the caller has others already
 }
 
 type slotWaiter = limit.Waiter[slotRequest]
@@ -74,10 +81,23 @@ func (c *connLimiter) release(n int) {
 }
 
 // grantSlots grants requests in order until one does not fit. The caller must hold c.mu.
+//
+// Unless the window is fully open, its last quarter is kept for callers that hold no slot, and is granted one slot at a
+// time. The requests of one webhook, whose URL hangs, then can't fill the window.
 func (c *connLimiter) grantSlots() {
 	for q := c.nextQueue(); q.Len() > 0; q = c.nextQueue() {
+		size := c.window.Size()
+		if shared := size - size/4 - c.used; size < maxConns {
+			if shared <= 0 && q.Front().Value.holdsSlots {
+				q = &c.priority
+			}
+			if q.Len() == 0 {
+				return
+			}
+			q.Front().Value.n = max(1, min(q.Front().Value.n, shared))
+		}
 		n := q.Front().Value.n
-		if c.used+n > maxConns {
+		if c.used+n > size {
 			return
 		}
 		c.used += n
@@ -136,13 +156,13 @@ func newPlaces(c *connLimiter) *Places {
 // Count returns the number of slots held.
 func (p *Places) Count() int { return p.n }
 
-// Ask requests n more slots, 16 at most, and reports whether they were granted immediately. Otherwise the channel of
-// Come receives when they are. Ask does nothing and returns false while an earlier request is pending.
+// Ask requests up to n more slots, 16 at most, and reports whether they were granted immediately. Otherwise the channel
+// of Come receives when they are. Ask does nothing and returns false while an earlier request is pending.
 func (p *Places) Ask(n int) bool {
 	if p.pending {
 		return false
 	}
-	req := slotRequest{n: min(n, maxSlotsPerGrant)}
+	req := slotRequest{n: min(n, maxSlotsPerGrant), holdsSlots: p.n > 0}
 	switch {
 	case p.grantedAt.IsZero():
 		req.lead = firstLead

@@ -31,7 +31,7 @@ func (p *Places) tryCollect() bool {
 
 // A request for several slots is granted as a whole, and a later, smaller request does not overtake it.
 func TestSlotsAreGrantedTogether(t *testing.T) {
-	c := &connLimiter{used: maxConns}
+	c := &connLimiter{window: limit.NewWindow(maxConns, maxConns), used: maxConns}
 	p := newCallers(c, 2)
 	if p[0].Ask(4) || p[1].Ask(1) {
 		t.Fatal("there is more room than connections")
@@ -52,7 +52,7 @@ func TestSlotsAreGrantedTogether(t *testing.T) {
 // A busy caller keeps its slots for a time slice, but yields immediately to a caller that has had none.
 func TestSlotsAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &connLimiter{used: maxConns - 1}
+		c := &connLimiter{window: limit.NewWindow(maxConns, maxConns), used: maxConns - 1}
 		p := newCallers(c, 3)
 		if !p[0].Ask(1) || p[1].Ask(1) {
 			t.Fatal("want one place for the first")
@@ -77,7 +77,7 @@ func TestSlotsAreShared(t *testing.T) {
 // A busy caller is not starved by a stream of new callers.
 func TestBusyCallerIsNotStarved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &connLimiter{used: maxConns - 1}
+		c := &connLimiter{window: limit.NewWindow(maxConns, maxConns), used: maxConns - 1}
 		p := newCallers(c, 3)
 		p[0].Ask(1)
 		p[1].Ask(1)
@@ -93,7 +93,7 @@ func TestBusyCallerIsNotStarved(t *testing.T) {
 
 // Close releases all slots, including those that were granted but not yet counted.
 func TestCloseReleasesAllSlots(t *testing.T) {
-	c := &connLimiter{used: maxConns}
+	c := &connLimiter{window: limit.NewWindow(maxConns, maxConns), used: maxConns}
 	p := newCallers(c, 2)
 	p[0].Ask(1)
 	p[1].Ask(1)
@@ -109,7 +109,7 @@ func TestCloseReleasesAllSlots(t *testing.T) {
 // A Poster with many requests to a saturated host does not delay the first request of another Poster.
 func TestOneOfManyWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &connLimiter{}
+		c := &connLimiter{window: limit.NewWindow(maxConns, maxConns)}
 		limiter := func() *connLimiter { return c }
 		c.enqueue(limit.NewWaiter(slotRequest{n: maxConns}))
 		var order []string
@@ -137,4 +137,21 @@ func TestOneOfManyWaits(t *testing.T) {
 			t.Errorf("they enter as %s", got)
 		}
 	})
+}
+
+// The requests of one caller, which may all hang, leave room for the first request of others.
+func TestOneCallerDoesNotFillTheWindow(t *testing.T) {
+	c := newConnLimiter()
+	p := newCallers(c, 1+firstConns/4)
+	for p[0].Ask(maxSlotsPerGrant) && p[0].Count() < maxConns {
+		continue
+	}
+	for i, other := range p[1:] {
+		if !other.Ask(4) {
+			t.Fatalf("want a slot for caller %d, got none beside the %d of the first", i+1, p[0].Count())
+		}
+	}
+	if newPlaces(c).Ask(1) {
+		t.Errorf("want at most %d slots in use, got %d", firstConns, c.used)
+	}
 }

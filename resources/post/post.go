@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
@@ -110,6 +111,7 @@ type Poster struct {
 	limiter     func() *connLimiter // of the target's host
 	limiterGate chan struct{}       // semaphore: one request at a time may wait for the limiter
 	tokens      *tokens.Cache       // nil if auth needs no token
+	logins      *limit.Servers
 	digest      digestState
 
 	forbiddenAt  atomic.Int64 // Unix time at which a token was last dropped because of a 403
@@ -121,7 +123,7 @@ func (c *Clients) Open(t *Target, n resources.Network, connectTimeout time.Durat
 	settings := connSettings{TLS: t.TLS, Network: n, ConnectTimeout: connectTimeout}
 	pool := c.findPool(settings)
 	p := &Poster{
-		target: t, network: n, pool: pool, limiterGate: make(chan struct{}, 1),
+		target: t, network: n, pool: pool, logins: &c.logins, limiterGate: make(chan struct{}, 1),
 		limiter: sync.OnceValue(func() *connLimiter { return c.findLimiter(pool, resources.HostOf(t.URL)) }),
 	}
 	if n.Proxy != "" {
@@ -189,7 +191,9 @@ func (p *Poster) deliver(ctx context.Context, m Message, header http.Header) (*A
 	if err != nil {
 		return nil, p.newError(t.URL, err, false)
 	}
+	r.turn = p.limiter().window.Track(ctx)
 	a, err := p.doAuthorized(ctx, &r)
+	r.turn.End(false) // unless the receiver has responded
 	if err != nil {
 		return nil, err
 	}
@@ -201,8 +205,9 @@ func (p *Poster) deliver(ctx context.Context, m Message, header http.Header) (*A
 }
 
 // acquireSlot waits for a connection slot of the host. Only one request per Poster is queued at the limiter, so that a
-// Poster with many requests does not starve the others.
+// Poster with many requests does not starve the others. A limit.Timeout stands still meanwhile.
 func (p *Poster) acquireSlot(ctx context.Context) error {
+	defer limit.Pause(ctx)()
 	select {
 	case p.limiterGate <- struct{}{}:
 	case <-ctx.Done():
@@ -255,6 +260,7 @@ func (p *Poster) doAuthorized(ctx context.Context, r *request) (*Answer, error) 
 		if answer, err = p.do(ctx, r); err != nil {
 			return 0, nil, err
 		}
+		r.turn.End(answer.Status < http.StatusBadGateway)
 		return answer.Status, answer.Header, nil
 	})
 	if err != nil {

@@ -84,6 +84,7 @@ func (p *Poster) pinSecrets() (secret string, _ func() (tokens.Login, error)) {
 		return secrets
 	}
 	var prepare func(*Poster) (tokens.Login, error)
+	var endpoint string
 	if a.login != nil {
 		l := *a.login
 		l.Secrets, l.fixedHeaders = pin(l.Secrets), pin(l.Headers.ListFixed())
@@ -92,17 +93,18 @@ func (p *Poster) pinSecrets() (secret string, _ func() (tokens.Login, error)) {
 				_, _ = fmt.Fprintf(digest, "%q", source)
 			}
 		}
-		prepare = l.prepareLogin
+		prepare, endpoint = l.prepareLogin, l.URL
 	} else {
 		o := *a.oauth2
 		o.ClientSecret = pin(resources.Secrets{"": o.ClientSecret})[""]
-		prepare = o.prepareLogin
+		prepare, endpoint = o.prepareLogin, o.TokenURL
 	}
 	secret = string(digest.Sum(nil))
 	return secret, func() (tokens.Login, error) {
 		l, err := prepare(p)
 		// A client certificate may be the only secret, and the token may be bound to it (RFC 8705).
 		l.Secret, l.Local = secret, p.target.TLS.CertFile != ""
+		l.Servers, l.Server = p.logins, resources.HostOf(endpoint)
 		return l, err
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/feed/drain"
 	"github.com/drm-cluster/drm/internal/feed/sample"
@@ -98,7 +99,8 @@ func (c *Cache) stopSchedule() {
 	c.ahead, c.closed = nil, true
 }
 
-// checkLogins refreshes the logins that are due, and schedules the next check. It holds c.busy, for which Close waits.
+// checkLogins refreshes the logins that are due, and schedules the next check. It holds c.busy, for which Close waits,
+// except while a login waits for its turn.
 func (c *Cache) checkLogins() {
 	if c.lock(c.run) != nil {
 		return
@@ -106,7 +108,7 @@ func (c *Cache) checkLogins() {
 	defer c.unlock()
 	c.mu.Lock()
 	s := c.ahead
-	if s == nil || drain.HasBegun(c.run) { // the drain's deadline would cancel a refresh, and lose the new refresh token
+	if c.isStopping() {
 		c.mu.Unlock()
 		return
 	}
@@ -118,6 +120,9 @@ func (c *Cache) checkLogins() {
 	var failure error
 	for _, kept := range logins {
 		notBefore, err := c.refreshIfDue(kept.prepare)
+		if errors.Is(err, errStopping) {
+			return
+		}
 		if err == nil || resources.Ended(c.run) {
 			continue
 		}
@@ -160,6 +165,15 @@ func (c *Cache) refreshIfDue(prepare func() (Login, error)) (notBefore time.Time
 		}
 		return notBefore, nil
 	}
+	turn, wasBusy, err := c.awaitBackgroundTurn(&l)
+	if err != nil {
+		return notBefore, err
+	}
+	if wasBusy || !c.findResult(l.Secret).refreshAt.Equal(last.refreshAt) { // the run has logged in meanwhile
+		turn.Cancel()
+		return c.refreshIfDue(prepare)
+	}
+	defer turn.Cancel()
 	ctx, cancel := resources.WithTimeout(c.run, refreshTimeout, context.DeadlineExceeded)
 	defer cancel()
 	if err := c.record.synchronize(ctx); err != nil {
@@ -167,10 +181,38 @@ func (c *Cache) refreshIfDue(prepare func() (Login, error)) (notBefore time.Time
 	}
 	next := c.findStoredResult(l)
 	if next.token == last.token || !time.Now().Before(next.refreshAt) {
-		next = c.requestResult(ctx, l, last)
+		next = c.requestResult(ctx, l, last, turn)
 	}
 	if next.err == nil || errors.Is(next.err, ErrRefused) {
 		c.setResult(l.Secret, next)
 	}
 	return next.expires, next.err
+}
+
+var errStopping = errors.New("the run or its node is stopping")
+
+// isStopping reports whether no background refresh may start any more. A drain's deadline would cancel the refresh, and
+// lose the new refresh token. The caller holds c.mu.
+func (c *Cache) isStopping() bool { return c.closed || drain.HasBegun(c.run) }
+
+// awaitBackgroundTurn waits for a turn after all other logins, and releases c.busy meanwhile, so that the run's own
+// logins needn't wait as long. If one of them then has c.busy, it cancels the turn, for which that login may be
+// waiting, and reports wasBusy.
+func (c *Cache) awaitBackgroundTurn(l *Login) (turn *limit.Turn, wasBusy bool, err error) {
+	c.unlock()
+	turn, err = l.awaitTurn(c.run, true)
+	select {
+	case c.busy <- struct{}{}:
+	default:
+		turn.Cancel()
+		c.busy <- struct{}{}
+		wasBusy = true
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.isStopping() {
+		turn.Cancel()
+		return nil, false, errStopping
+	}
+	return turn, wasBusy, err
 }

@@ -159,6 +159,8 @@ func TestCloseWaitsForABackgroundRefresh(t *testing.T) {
 // checkRun starts a run that calls no Obtain, makes its first check, and returns the time of its next refresh.
 func (a *account) checkRun() time.Time {
 	c := a.startRun()
+	c.busy <- struct{}{}
+	defer c.unlock()
 	if _, err := c.refreshIfDue(func() (Login, error) { return a.makeLogin("one"), nil }); err != nil {
 		a.Fatal(err)
 	}

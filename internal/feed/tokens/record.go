@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -49,6 +50,7 @@ type record struct {
 // synchronize saves an unsaved refresh token, or else reads the record. The record is read each time, because a former
 // holder may have delivered its last refresh token late.
 func (r *record) synchronize(ctx context.Context) error {
+	defer limit.Pause(ctx)() // the store has its own timeouts
 	switch {
 	case r.book == nil:
 		return nil
@@ -68,11 +70,20 @@ func (r *record) synchronize(ctx context.Context) error {
 	return nil
 }
 
+// dropStored frees the memory of what the next synchronize reads again. It keeps the refresh tokens, in case somebody
+// deletes the key.
+func (r *record) dropStored() {
+	if r.book != nil && !r.unsaved && r.page != nil {
+		r.page, r.entries = nil, slices.DeleteFunc(r.entries, func(e entry) bool { return e.Type == accessToken })
+	}
+}
+
 // probeWrite returns the error that save would return now. Call synchronize first.
 func (r *record) probeWrite(ctx context.Context) error {
 	if r.book == nil {
 		return nil
 	}
+	defer limit.Pause(ctx)()
 	return r.page.ProbeTokens(ctx)
 }
 

@@ -7,8 +7,9 @@
 // The package guarantees:
 //
 //   - Logins with the same configured refresh token share one chain of rotated tokens.
-//   - A refresh token is sent only if the store has just shown that it would accept the successor, and never after the
-//     run was told to stop.
+//   - Logins take turns at their token endpoint, and the caller's limit.Timeout doesn't count that wait.
+//   - A refresh token is sent only in its turn, if the store has just shown that it would accept the successor
+//     promptly, and never after the run was told to stop.
 //   - A refresh that was sent outlives its caller's timeout and the stop of the run, but not the claim.
 //   - Until a rotated refresh token is stored, its access token is not used and no other token is requested.
 //   - A login that was passed to KeepFresh is refreshed before its refresh token expires unused (ahead.go).
@@ -19,12 +20,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http/httptrace"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
@@ -35,6 +37,8 @@ const (
 	expiryMargin = 30 * time.Second
 	// refreshTimeout limits a refresh request, and stopTimeout its remainder after the run was told to stop.
 	refreshTimeout, stopTimeout = time.Minute, 10 * time.Second
+	// turnTimeout is how long a login keeps its turn at a token endpoint that doesn't respond.
+	turnTimeout = 15 * time.Second
 	// storeTimeout limits one write to the store, and storeRetryDelay separates the attempts of Close.
 	storeTimeout, storeRetryDelay = 10 * time.Second, 250 * time.Millisecond
 	// closeTimeout limits the attempts of Close. By default, a stop counts as stuck after 5 s.
@@ -64,8 +68,23 @@ type Login struct {
 	RefreshToken string
 	// Local keeps the access token out of the store.
 	Local bool
+	// Servers has the window of Server, the token endpoint. If it is nil, the login takes no turn.
+	Servers *limit.Servers
+	Server  string
 	// Request calls the token endpoint with the chain's current refresh token.
 	Request func(ctx context.Context, refreshToken string) (Grant, error)
+}
+
+// awaitTurn waits for the login's turn at its token endpoint. The caller must end or cancel the turn, which may be nil.
+func (l *Login) awaitTurn(ctx context.Context, inBackground bool) (*limit.Turn, error) {
+	if l.Servers == nil {
+		return nil, nil //nolint:nilnil // a nil Turn is usable
+	}
+	turn, err := l.Servers.Await(ctx, l.Server, limit.Attempt{Timeout: turnTimeout, Deferred: inBackground})
+	if err != nil {
+		return nil, fmt.Errorf("log in at %s: %w", l.Server, err)
+	}
+	return turn, nil
 }
 
 // Grant is a token endpoint's response. RefreshToken and RetryAfter also count when they come with an error.
@@ -82,6 +101,12 @@ type result struct {
 	expires   time.Time
 	refreshAt time.Time // when a background refresh is due; zero for never
 	refusals  int       // consecutive refusals
+}
+
+// loginResult is the result for a Login.Secret.
+type loginResult struct {
+	secret string
+	result
 }
 
 // isUsable reports whether r has a token that has not expired.
@@ -101,8 +126,8 @@ type Cache struct {
 	record record
 
 	mu      sync.Mutex
-	results map[string]result // by Login.Secret
-	ahead   *schedule         // nil before KeepFresh and after Close
+	results []loginResult // usually one, for which a map would take a kilobyte
+	ahead   *schedule     // nil before KeepFresh and after Close
 	closed  bool
 }
 
@@ -161,13 +186,28 @@ func (c *Cache) Obtain(ctx context.Context, l Login) (string, error) {
 	// A stored token that was invalidated is still there if its deletion has failed.
 	next := c.findStoredResult(l)
 	if !next.isUsable() || next.token == last.token {
-		next = c.requestResult(ctx, l, last)
+		var err error
+		if next, err = c.logIn(ctx, l, last); err != nil {
+			return "", err
+		}
 	}
 	c.setResult(l.Secret, next)
 	if next.err != nil {
 		return "", next.err
 	}
 	return next.token, nil
+}
+
+// logIn calls requestResult in the login's turn. The wait ends with the run, because Close waits for c.busy.
+func (c *Cache) logIn(ctx context.Context, l Login, last result) (result, error) {
+	waiting, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(c.run, func() { cancel(context.Cause(c.run)) })()
+	turn, err := l.awaitTurn(waiting, false)
+	if err != nil {
+		return result{}, err
+	}
+	return c.requestResult(ctx, l, last, turn), nil
 }
 
 // findStoredResult returns the record's access token for a login, which may be missing or have expired.
@@ -179,9 +219,16 @@ func (c *Cache) findStoredResult(l Login) result {
 	return result{token: token, expires: e.Expires, refreshAt: e.RefreshAt}
 }
 
-// requestResult logs in, stores the new tokens, and returns the result that follows last.
-func (c *Cache) requestResult(ctx context.Context, l Login, last result) result {
+// requestResult logs in, stores the new tokens, and returns the result that follows last. It ends turn once the tokens
+// are stored, so that a slow store also reduces the number of refresh tokens that are spent at a time.
+func (c *Cache) requestResult(ctx context.Context, l Login, last result, turn *limit.Turn) result {
+	defer turn.Cancel()
+	if err := c.checkRefresh(ctx, l); err != nil {
+		return newFailedResult(l, last, Grant{}, err)
+	}
+	turn.Begin(ctx)
 	grant, rotated, err := c.requestGrant(ctx, l)
+	defer turn.End(err == nil || IsRejection(err))
 	next := result{token: grant.AccessToken, expires: time.Now().Add(grant.Lifetime - min(expiryMargin, grant.Lifetime/10))}
 	if l.RefreshToken != "" {
 		next.refreshAt = chooseRefreshTime(grant.RefreshLifetime, next.expires)
@@ -191,15 +238,21 @@ func (c *Cache) requestResult(ctx context.Context, l Login, last result) result 
 		c.record.put(accessToken, l.Secret, next.token, entry{Expires: next.expires.UTC(), RefreshAt: next.refreshAt.UTC()})
 	}
 	if rotated || keepsAccess {
+		defer limit.Pause(ctx)()
 		// An access token can be requested again, so it is used even if it can't be stored.
 		if saveErr := c.record.save(c.held, rotated); saveErr != nil && rotated {
 			err = saveErr
 		}
 	}
-	if err == nil {
-		return next
+	if err != nil {
+		return newFailedResult(l, last, grant, err)
 	}
-	next = result{token: last.token, err: err, expires: time.Now().Add(grant.RetryAfter), refusals: last.refusals}
+	return next
+}
+
+// newFailedResult returns the result that follows last after a login has failed.
+func newFailedResult(l Login, last result, grant Grant, err error) result {
+	next := result{token: last.token, err: err, expires: time.Now().Add(grant.RetryAfter), refusals: last.refusals}
 	if IsRejection(err) {
 		delay := resources.Backoff{Initial: minRefusalDelay, Max: maxRefusalDelay, Jitter: resources.JitterEqual, Failures: last.refusals}
 		next.expires, next.refusals = time.Now().Add(delay.Next(0)), last.refusals+1
@@ -210,16 +263,21 @@ func (c *Cache) requestResult(ctx context.Context, l Login, last result) result 
 	return next
 }
 
+// checkRefresh returns an error if the login has a refresh token that must not be spent now.
+func (c *Cache) checkRefresh(ctx context.Context, l Login) error {
+	if l.RefreshToken == "" {
+		return nil
+	}
+	if err := c.record.probeWrite(ctx); err != nil {
+		return fmt.Errorf("the refresh token is not used while its successor can't be stored: %w", err)
+	}
+	return cmp.Or(resources.Cause(c.run), resources.Cause(ctx))
+}
+
 // requestGrant calls the token endpoint, and puts a rotated refresh token into the record.
 func (c *Cache) requestGrant(ctx context.Context, l Login) (grant Grant, rotated bool, err error) {
 	if l.RefreshToken == "" {
 		grant, err = l.Request(ctx, "")
-		return grant, false, err
-	}
-	if err := c.record.probeWrite(ctx); err != nil {
-		return grant, false, fmt.Errorf("the refresh token is not used while its successor can't be stored: %w", err)
-	}
-	if err := cmp.Or(resources.Cause(c.run), resources.Cause(ctx)); err != nil {
 		return grant, false, err
 	}
 	stored, _ := c.record.get(refreshToken, l.RefreshToken)
@@ -277,10 +335,10 @@ func (c *Cache) Invalidate(ctx context.Context, token string) bool {
 func (c *Cache) expireResults(token string) (secrets []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for secret, r := range c.results {
+	for i, r := range c.results {
 		if r.token == token && r.isUsable() {
-			c.results[secret] = result{token: token, expires: time.Now(), refreshAt: r.refreshAt}
-			secrets = append(secrets, secret)
+			c.results[i].result = result{token: token, expires: time.Now(), refreshAt: r.refreshAt}
+			secrets = append(secrets, r.secret)
 		}
 	}
 	return secrets
@@ -289,7 +347,12 @@ func (c *Cache) expireResults(token string) (secrets []string) {
 func (c *Cache) findResult(secret string) result {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.results[secret]
+	for _, r := range c.results {
+		if r.secret == secret {
+			return r.result
+		}
+	}
+	return result{}
 }
 
 // setResult records a result and schedules its refresh. It drops the results that have long expired, such as those of
@@ -297,21 +360,19 @@ func (c *Cache) findResult(secret string) result {
 func (c *Cache) setResult(secret string, r result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.results == nil {
-		c.results = map[string]result{}
-	}
-	maps.DeleteFunc(c.results, func(_ string, old result) bool {
-		return time.Since(old.expires) > time.Hour && time.Since(old.refreshAt) > time.Hour
-	})
-	c.results[secret] = r
+	c.results = append(slices.DeleteFunc(c.results, func(old loginResult) bool {
+		return old.secret == secret || time.Since(old.expires) > time.Hour && time.Since(old.refreshAt) > time.Hour
+	}), loginResult{secret, r})
 	c.scheduleCheck(r.refreshAt)
 	if c.ahead != nil && c.ahead.warned && r.err == nil && !r.refreshAt.IsZero() {
 		c.scheduleCheck(time.Now()) // withdraws the warning
 	}
 }
 
-// lock acquires c.busy, unless ctx ends first.
+// lock acquires c.busy, unless ctx ends first. A limit.Timeout stands still meanwhile, because the holder may be
+// waiting for its turn.
 func (c *Cache) lock(ctx context.Context) error {
+	defer limit.Pause(ctx)()
 	select {
 	case c.busy <- struct{}{}:
 		return nil
@@ -320,4 +381,7 @@ func (c *Cache) lock(ctx context.Context) error {
 	}
 }
 
-func (c *Cache) unlock() { <-c.busy }
+func (c *Cache) unlock() {
+	c.record.dropStored()
+	<-c.busy
+}

@@ -1,0 +1,66 @@
+package tokens
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
+)
+
+// slowEndpoint is a token endpoint that answers ten requests a second, one after another.
+type slowEndpoint struct {
+	servers      limit.Servers
+	worker       chan struct{}
+	queued, most atomic.Int64
+	served       atomic.Int64
+}
+
+func (e *slowEndpoint) prepareLogin() (Login, error) {
+	return Login{Secret: "s", RefreshToken: "r", Servers: &e.servers, Request: func(context.Context, string) (Grant, error) {
+		e.most.Store(max(e.most.Load(), e.queued.Add(1)))
+		defer e.queued.Add(-1)
+		e.worker <- struct{}{}
+		time.Sleep(100 * time.Millisecond)
+		<-e.worker
+		e.served.Add(1)
+		return Grant{AccessToken: "a", RefreshToken: "next", Lifetime: time.Hour}, nil
+	}}, nil
+}
+
+// Background refreshes take turns. A run that needs its token goes before them, also before its own, and its wait
+// counts toward no timeout.
+func TestLoginsTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const accounts, needed = 3000, 200
+		e, caches := &slowEndpoint{worker: make(chan struct{}, 1)}, make([]*Cache, accounts)
+		for i := range caches {
+			caches[i] = NewCache(t.Context(), nil, cluster.Claim{})
+			defer caches[i].Close()
+			caches[i].KeepFresh(e, e.prepareLogin)
+		}
+		time.Sleep(maxFirstCheckSpread + minAheadDelay)
+		var runs sync.WaitGroup
+		began := time.Now()
+		for _, c := range caches[accounts-needed:] {
+			runs.Go(func() {
+				ctx := limit.WithTimeout(t.Context(), 10*time.Second, errors.New("late"))
+				defer ctx.Cancel()
+				l, _ := e.prepareLogin()
+				if _, err := c.Obtain(ctx, l); err != nil || time.Since(began) > 30*time.Second {
+					t.Errorf("want a token before the background refreshes, got %v after %s", err, time.Since(began))
+				}
+			})
+		}
+		runs.Wait()
+		time.Sleep(10 * time.Minute)
+		if e.served.Load() != accounts || e.most.Load() > 100 {
+			t.Errorf("want %d requests, at most 100 at a time, got %d and %d", accounts, e.served.Load(), e.most.Load())
+		}
+	})
+}
