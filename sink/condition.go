@@ -2,18 +2,19 @@ package sink
 
 import (
 	"cmp"
-	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/resources"
 )
 
 // lagLimit is how long a message may wait for the sink, in addition to batch.linger, before the condition shows it.
 const lagLimit = 2 * time.Second
 
-var errLagging = errors.New("the sink is slow: messages wait for more than " + lagLimit.String() + "; check the receiver, or raise sink.batch.max")
+var errLagging = fmt.Errorf("the sink is %w: messages wait for more than %s; check the receiver, or raise sink.batch.max", limit.ErrSlow, lagLimit)
 
 // MaxWait returns how long a message can wait for the sink while the condition shows no error. A crash loses what is
 // queued, so the next run's gap must begin that much earlier.

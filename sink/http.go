@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
@@ -89,8 +90,8 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 	if err != nil {
 		return &refusalError{err: err}
 	}
-	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
-	defer cancel()
+	timeout := limit.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
+	defer timeout.Cancel()
 	header := http.Header{}
 	if !t.spec.Headers.Has("Content-Type") {
 		header.Set("Content-Type", content)
@@ -103,7 +104,7 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 	if len(batch) > 1 { // a retry may batch the messages differently, so the ID names both ends
 		named.ID += "-" + batch[len(batch)-1].ID
 	}
-	resp, err := t.poster.Post(ctx, post.Message{ID: idOf(named), Header: header, Body: body})
+	resp, err := t.poster.Post(timeout, post.Message{ID: idOf(named), Header: header, Body: body})
 	switch {
 	case err != nil || resp.Accepted:
 		return err

@@ -13,9 +13,11 @@ import (
 
 const (
 	seenDir = "seen/"
-	// segmentCapacity is the number of items stored under one key. Adding an item then rewrites at most 4 KiB, however
-	// large the window is, and batchSize items change at most three keys.
+	// segmentCapacity is the most items that are stored under one key, so batchSize items change at most three keys.
 	segmentCapacity = 512
+	// maxRewritten is the number of items from which a stored segment gets no more. A poll that finds one new item then
+	// rewrites 0.5 kB on average, however large the window is.
+	maxRewritten = 128
 )
 
 // dedupeWindow remembers delivered items as 8-byte hashes, in segments that are each one key in the store. New items go
@@ -79,7 +81,11 @@ func (w *dedupeWindow) needsRefresh(s *segment, now time.Time) bool {
 func (w *dedupeWindow) add(items []uint64, now time.Time) (changes []state.Change) {
 	var changed []*segment
 	for _, item := range items {
-		last := w.openSegment(now)
+		capacity := segmentCapacity
+		if len(changed) == 0 {
+			capacity = maxRewritten
+		}
+		last := w.openSegment(capacity, now)
 		last.items = append(last.items, item)
 		w.size++
 		if len(changed) == 0 || changed[len(changed)-1] != last {
@@ -106,11 +112,11 @@ func (w *dedupeWindow) evict(now time.Time) (changes []state.Change) {
 	return changes
 }
 
-// openSegment returns the segment for the next item, starting a new one if the last is full or old.
-func (w *dedupeWindow) openSegment(now time.Time) *segment {
+// openSegment returns the segment for the next item, starting a new one if the last is old or has capacity items.
+func (w *dedupeWindow) openSegment(capacity int, now time.Time) *segment {
 	if n := len(w.segments); n > 0 {
 		last := w.segments[n-1]
-		if len(last.items) < segmentCapacity && !w.needsRefresh(last, now) {
+		if len(last.items) < capacity && !w.needsRefresh(last, now) {
 			return last
 		}
 	}

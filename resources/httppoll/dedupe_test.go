@@ -142,3 +142,17 @@ func TestForeignSegment(t *testing.T) {
 		}
 	}
 }
+
+// A poll that finds one new item writes little, however many the window has.
+func TestOneNewItemWritesLittle(t *testing.T) {
+	const polls = 1000
+	w, written := newDedupeWindow(dedupeSpec{Max: 10_000, TTL: cluster.Duration(time.Hour)}), 0
+	for item := range uint64(polls) {
+		for _, c := range w.add([]uint64{item}, time.Now()) {
+			written += len(c.Value)
+		}
+	}
+	if written/polls > 600 {
+		t.Errorf("want at most 600 bytes for each poll, got %d", written/polls)
+	}
+}

@@ -90,6 +90,9 @@ func (r *Runner) Opens(state string) bool {
 // ordinary error if the stored state cannot be read or written. Failures of the server or the sink are reported and
 // retried.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
+	if err := r.kind.Processor.Admit(ctx); err != nil {
+		return err
+	}
 	var h *poller
 	resources.Apart(func() { h, err = r.newPoller(ctx, c) })
 	if err != nil {
@@ -127,8 +130,9 @@ type poller struct {
 type queuedItem struct{ key, position uint64 }
 
 // newPoller decodes the claim's spec, loads the stored state and opens the sink.
-func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (*poller, error) {
-	s, err := readSpec(c.Spec)
+func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err error) {
+	var s *spec
+	r.kind.Processor.Run(ctx, func() { s, err = readSpec(c.Spec) })
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, cluster.Permanent(err)
 	}

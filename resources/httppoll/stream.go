@@ -259,7 +259,7 @@ func (c *connection) commit() error {
 	c.setRecord(c.record)
 	c.unsaved = c.unsaved || was != is || old.EventID != c.record.EventID || old.Cursor != c.record.Cursor
 	if c.unsaved && c.timer == nil {
-		c.timer = time.AfterFunc(saveInterval, func() { _ = c.savePosition() }) // the error stays in saveErr
+		c.timer = time.AfterFunc(pipeline.AlignWrite(saveInterval), func() { _ = c.savePosition() }) // the error stays in saveErr
 	}
 	return nil
 }

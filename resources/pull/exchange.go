@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/stream"
@@ -21,7 +23,8 @@ import (
 type exchange struct {
 	*Loop
 	Question
-	releaseHost func() // releases the host_limit slot; idempotent
+	releaseHost func()      // releases the host_limit slot; idempotent
+	turn        *limit.Turn // at the server, until the response's headers have arrived
 
 	answer   *Answer
 	result   string    // the label under which the request is counted
@@ -32,37 +35,47 @@ type exchange struct {
 // run sends the request, reads the response to its end, and records metrics. The error is a *Trouble or an error of
 // Question.Events.
 func (x *exchange) run(ctx context.Context) error {
-	ctx, cancel := context.WithCancelCause(ctx)
+	timeout, startedAt := limit.WithTimeout(x.turn.Bind(ctx), time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout)), time.Now()
 	defer func() {
-		cancel(nil)
+		timeout.Cancel()
 		for _, cleanup := range x.cleanups {
 			cleanup()
 		}
 		x.releaseHost()
 	}()
-	timeout, startedAt := time.Duration(x.spec.Timeout), time.Now()
-	timeoutTimer := time.AfterFunc(timeout, func() { cancel(fmt.Errorf("no complete response within %s (timeout)", timeout)) })
 	var err error
-	resources.Apart(func() { err = x.doRequest(ctx) }) // a goroutine that reads a stream keeps a small stack
-	timeoutTimer.Stop()
-	meter, kind := &x.set.o.Meter, x.claim.Key.Kind
-	meter.Poll(kind, x.result, time.Since(startedAt))
+	resources.Apart(func() { err = x.doRequest(timeout) }) // a goroutine that reads a stream keeps a small stack
+	timeout.Stop()
 	if err != nil {
 		failure, ok := errors.AsType[*Trouble](err)
 		if !ok {
-			failure = toTrouble(pipeline.ClassifyError(explainInterruption(ctx, err)))
+			failure = toTrouble(pipeline.ClassifyError(explainInterruption(timeout, err)))
 		}
-		if x.isStreaming() {
-			meter.Connect(kind, failure.classify().Result)
-		}
-		return failure
+		return x.countFailure(time.Since(startedAt), failure)
 	}
+	x.set.o.Meter.Poll(x.claim.Key.Kind, x.result, time.Since(startedAt))
 	if !x.answer.Streamed {
 		return nil
 	}
 	x.releaseHost()
-	meter.Connect(kind, resources.ConnectOK)
-	return x.readStream(x.Question, x.body, func() { cancel(nil) })
+	x.set.o.Meter.Connect(x.claim.Key.Kind, resources.ConnectOK)
+	return x.readStream(x.Question, x.body, timeout.Cancel)
+}
+
+// countFailure records a failed request in the metrics, and returns failure.
+func (x *exchange) countFailure(took time.Duration, failure *Trouble) error {
+	x.set.o.Meter.Poll(x.claim.Key.Kind, x.result, took)
+	if x.isStreaming() {
+		x.set.o.Meter.Connect(x.claim.Key.Kind, failure.classify().Result)
+	}
+	return failure
+}
+
+// timeoutError is the error for an expired timeout of the given length.
+type timeoutError cluster.Duration
+
+func (e timeoutError) Error() string {
+	return fmt.Sprintf("no complete response within %s (timeout)", time.Duration(e))
 }
 
 // doRequest sends the request and checks the status. It reads the body unless the response is a stream.
@@ -73,10 +86,14 @@ func (x *exchange) doRequest(ctx context.Context) error {
 	}
 	x.result = resources.PollFailed
 	startedAt := time.Now()
+	defer x.turn.End(false) // unless the server has served the request
 	resp, err := x.fetch(ctx)
+	x.unanswered = err != nil
 	if err != nil {
 		return err
 	}
+	x.turn.End(!(&pipeline.Failure{Status: resp.Status}).IsTemporary())
+	x.turn = nil // an open stream would keep it in memory
 	x.cleanups = append(x.cleanups, func() { _ = resp.Body.Close() })
 	x.answer = &Answer{
 		URL: resp.URL, Status: resp.Status, Header: resp.Header, Validators: parseValidators(resp.Header),

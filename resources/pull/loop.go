@@ -33,6 +33,7 @@ type Loop struct {
 	condition   cluster.Condition // the reported condition, apart from sink errors
 	sinkBlocked bool              // the last attempt to write to the sink failed
 	hasReported bool              // a condition has been reported since the initial one
+	unanswered  bool              // the last request that was made got no response
 	stream      *stream.Stream
 }
 

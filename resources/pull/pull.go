@@ -10,6 +10,7 @@
 //     spread out.
 //   - A Loop has one request in flight at a time. A node sends at most host_limit.concurrency concurrent requests to a
 //     host, and the cluster stays within host_limit.rate. Poll times that pass meanwhile are skipped, not made up for.
+//   - Requests take turns at each server (limit.Window), and timeout begins with the turn.
 //   - A streaming response releases its host slot, and is reconnected promptly when it ends.
 //   - A delay that the server requests with Retry-After, X-RateLimit-Reset or X-Poll-Interval is honored, up to
 //     retry_after_max. A failing server is polled with exponential backoff.
@@ -27,6 +28,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
@@ -53,8 +55,9 @@ type Options struct {
 
 // Set holds the state that a node's polling resources share, and creates their Loops. It is safe for concurrent use.
 type Set struct {
-	o     Options
-	hosts hostLimiter
+	o       Options
+	hosts   hostLimiter
+	servers limit.Servers
 }
 
 // NewSet returns a Set.

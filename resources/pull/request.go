@@ -1,14 +1,11 @@
 package pull
 
 import (
-	"cmp"
 	"context"
 	"net/http"
 	"net/url"
-	"sync"
 	"time"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/resources"
@@ -83,23 +80,12 @@ func (l *Loop) Address() (string, error) {
 
 // Ask makes a request when the limits admit it. Its error is a *Trouble, an error of q.Events, or the cause of ctx.
 func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
-	host := resources.HostOf(q.URL)
-	if d := l.set.o.Budgets.Resting(host); d > 0 {
-		failure := newTrouble("poll %s: the server has rate limited this node; waiting for the requested delay", l.spec.Secrets.RedactURL(q.URL))
-		failure.State, failure.Asked = StateThrottled, d
-		return nil, failure
+	x := &exchange{Loop: l, Question: q, releaseHost: func() {}}
+	disconnect, err := x.admit(ctx)
+	if err == nil {
+		defer disconnect()
+		err = x.run(ctx)
 	}
-	disconnect, err := l.acquireConnectLimit(ctx, host)
-	if err != nil {
-		return nil, err
-	}
-	defer disconnect()
-	release, err := l.acquireHost(ctx)
-	if err != nil {
-		return nil, err
-	}
-	x := &exchange{Loop: l, Question: q, releaseHost: sync.OnceFunc(release)}
-	err = x.run(ctx)
 	if cause := resources.Cause(ctx); cause != nil {
 		return nil, cause
 	}
@@ -108,47 +94,4 @@ func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
 		return nil, err
 	}
 	return x.answer, nil
-}
-
-// acquireConnectLimit waits until connect_limit admits a request that may open a stream. The caller must call release
-// when the request has ended.
-func (l *Loop) acquireConnectLimit(ctx context.Context, host string) (release func(), err error) {
-	limit, before := l.stream.ConnectLimit, l.condition
-	trying := func(state string, reason error) {
-		l.setCondition(cluster.Condition{State: state, Err: cmp.Or(reason, before.Err), Attempts: before.Attempts})
-	}
-	release, err = l.set.o.Budgets.Enter(ctx, cmp.Or(limit.Group, host), limit, func(reason error) { trying(resources.StateWaiting, reason) })
-	if err == nil && l.isStreaming() {
-		trying(resources.StateConnecting, nil)
-	}
-	return release, err
-}
-
-// acquireHost waits for host_limit.rate and then, except for a stream, for host_limit.concurrency. It reports
-// StateBehind if the wait is long. The caller must call release when the request has ended.
-func (l *Loop) acquireHost(ctx context.Context) (release func(), err error) {
-	began, warned := time.Now(), make(chan struct{})
-	warnTimer := time.AfterFunc(behindThreshold*time.Duration(l.spec.Interval), func() {
-		defer close(warned)
-		if l.condition.Err == nil && !l.isStreaming() {
-			l.logAndSetCondition(l.hostLimitCondition())
-		}
-	})
-	defer func() {
-		if !warnTimer.Stop() {
-			<-warned
-		}
-		l.queueTime += time.Since(began)
-	}()
-	const noBurst = 1 // queued polls must not all start together
-	limit := resources.ConnectLimit{Rate: l.spec.HostLimit.Rate, Burst: noBurst}
-	if _, err := l.set.o.Budgets.Enter(ctx, "poll "+l.group, limit, func(error) {}); err != nil {
-		return nil, err
-	}
-	if l.isStreaming() {
-		return func() {}, nil // some servers send no headers before the first event
-	}
-	queued := time.Now()
-	defer func() { l.set.o.Meter.Throttle(time.Since(queued)) }()
-	return l.set.hosts.acquire(ctx, l.group, l.spec.HostLimit.Concurrency)
 }

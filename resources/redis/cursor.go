@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/urgency"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
@@ -111,7 +112,7 @@ func (c *cursor) persist(ctx context.Context, force bool) error {
 	if err != nil {
 		return err
 	}
-	if err := c.page.Write(ctx, state.Change{Name: cursorName, Value: value}); err != nil {
+	if err := c.page.Write(urgency.WithLow(ctx), state.Change{Name: cursorName, Value: value}); err != nil {
 		return err
 	}
 	c.unwritten, c.writtenAt = nil, time.Now()

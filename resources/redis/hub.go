@@ -281,8 +281,7 @@ func (h *hubConn) enqueue(c command) {
 
 // connect serves a new connection until it ends, and returns the reason.
 func (h *hub) connect(ctx context.Context) *pipeline.Failure {
-	dial := func() (*redisconn.Conn, error) { return h.dial(ctx) }
-	return runConnection(ctx, &h.connector, h.target.String(), h.limit, dial, func(conn *redisconn.Conn) error {
+	return runConnection(ctx, &h.connector, &h.target, h.limit, h.dial, func(conn *redisconn.Conn) error {
 		defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 		h.connector.ShowConnected("address", conn.Addr)
 		return fmt.Errorf("connection lost: %w", h.serve(conn))

@@ -88,10 +88,10 @@ func (f *feed) keepConnected(connCtx context.Context, use func(*ownConn) error) 
 // connectOnce calls use with a new connection. It returns why the connection ended, and the redirect that the cluster
 // replied with, if any.
 func (f *feed) connectOnce(connCtx context.Context, at redirect, use func(*ownConn) error) (cause *pipeline.Failure, to redirect) {
-	dial := func() (*redisconn.Conn, error) {
-		return f.dialer.DialAt(f.ctx, &f.spec.Target, at.addr, time.Duration(f.spec.blockTimeout()+f.spec.Ping.Timeout))
+	dial := func(ctx context.Context) (*redisconn.Conn, error) {
+		return f.dialer.DialAt(ctx, &f.spec.Target, at.addr, time.Duration(f.spec.blockTimeout()+f.spec.Ping.Timeout))
 	}
-	cause = runConnection(f.ctx, &f.connector, f.spec.Target.String(), f.spec.ConnectLimit, dial, func(conn *redisconn.Conn) error {
+	cause = runConnection(f.ctx, &f.connector, &f.spec.Target, f.spec.ConnectLimit, dial, func(conn *redisconn.Conn) error {
 		defer context.AfterFunc(connCtx, func() { _ = conn.Close() })()
 		conn.SetLimits(f.spec.limits())
 		err := use(&ownConn{Conn: conn, asking: at.asking})

@@ -36,6 +36,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/pool"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/notice"
@@ -98,7 +99,11 @@ func (r *Runner) Opens(state string) bool { return resources.IsOpen(state) }
 // Run implements cluster.Runner. It reads the channels, stream or list until ctx ends. It returns a permanent error if
 // the spec is invalid. Errors of the server or the sink are reported and retried.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
-	f, err := r.newFeed(ctx, c)
+	if err := r.kind.Processor.Admit(ctx); err != nil {
+		return err
+	}
+	var f *feed
+	r.kind.Processor.Run(ctx, func() { f, err = r.newFeed(ctx, c) })
 	if err != nil {
 		return cluster.Permanent(err)
 	}
@@ -113,17 +118,18 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 	return f.runSubscriptions()
 }
 
-// runConnection waits until limit admits a connection to server, calls dial, and passes the connection to use. It counts
-// the attempt, closes the connection, and returns why that has ended or could not be made.
-func runConnection(ctx context.Context, c *pipeline.Connector, server string, limit resources.ConnectLimit,
-	dial func() (*redisconn.Conn, error), use func(*redisconn.Conn) error,
+// runConnection waits until connectLimit and the server admit a connection to t, calls dial, and passes the connection
+// to use. It counts the attempt, closes the connection, and returns why that has ended or could not be made.
+func runConnection(ctx context.Context, c *pipeline.Connector, t *redisconn.Target, connectLimit resources.ConnectLimit,
+	dial func(context.Context) (*redisconn.Conn, error), use func(*redisconn.Conn) error,
 ) *pipeline.Failure {
-	release, cause := c.Admit(ctx, server, limit)
+	server := t.String()
+	release, cause := c.Admit(ctx, pipeline.Attempt{Attempt: limit.Attempt{Timeout: time.Duration(t.DialTimeout)}, Server: server, Limit: connectLimit})
 	if cause != nil {
 		return cause
 	}
 	defer release()
-	conn, err := dial()
+	conn, err := dial(c.Bind(ctx))
 	if err != nil {
 		cause = pipeline.ClassifyError(err)
 		c.CountAttempt(server, cause)

@@ -25,6 +25,7 @@ import (
 
 	"github.com/gomodule/redigo/redis"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -32,6 +33,7 @@ import (
 // Dialer opens the Redis connections of a node. It is safe for concurrent use.
 type Dialer struct {
 	guard     *resources.Guard
+	processor limit.Processor // for TLS handshakes
 	sentinels registry[*sentinelWatcher]
 	clusters  registry[*clusterWatcher]
 }
@@ -91,19 +93,26 @@ type dialParams struct {
 
 // connect dials l.addr through the guard and performs the handshake, all within l.dialTimeout.
 func (d *Dialer) connect(ctx context.Context, t *Target, l dialParams) (conn *Conn, err error) {
-	ctx, cancel := resources.WithTimeout(ctx, l.dialTimeout, fmt.Errorf("no response within %s (dial_timeout)", l.dialTimeout))
-	defer cancel()
+	if t.usesTLS() {
+		_ = d.processor.Admit(ctx) // the dial reports the end of ctx
+	}
+	cause := fmt.Errorf("no response within %s (dial_timeout)", l.dialTimeout)
+	timeout := limit.WithTimeout(ctx, l.dialTimeout, cause)
+	defer timeout.Cancel()
+	ctx = timeout
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("connect to %s: %w", l.addr, err)
 		}
 	}()
-	plain, err := d.guard.Connect(ctx, t.Network.toGuard(), "tcp", l.addr)
+	dialing, cancel := resources.WithTimeout(ctx, l.dialTimeout, cause) // net shares a deadline among a name's addresses
+	defer cancel()
+	plain, err := d.guard.Connect(dialing, t.Network.toGuard(), "tcp", l.addr)
 	if err != nil {
-		return nil, explainDialError(ctx, err)
+		return nil, explainDialError(dialing, err)
 	}
 	unbind := context.AfterFunc(ctx, func() { _ = plain.Close() })
-	conn, err = t.handshake(ctx, plain, l)
+	conn, err = d.handshake(ctx, t, plain, l)
 	if bound := unbind(); err != nil || !bound {
 		_ = plain.Close()
 		return nil, explainDialError(ctx, err)
@@ -121,12 +130,12 @@ func explainDialError(ctx context.Context, err error) error {
 
 // handshake starts TLS, authenticates and selects the database. Secrets and files are read for each connection, so
 // rotated ones apply from the next connection.
-func (t *Target) handshake(ctx context.Context, plain net.Conn, l dialParams) (*Conn, error) {
+func (d *Dialer) handshake(ctx context.Context, t *Target, plain net.Conn, l dialParams) (*Conn, error) {
 	password, err := l.password.Read()
 	if err != nil {
 		return nil, err
 	}
-	stream, err := t.startTLS(ctx, plain, l.addr)
+	stream, err := d.startTLS(ctx, t, plain, l.addr)
 	if err != nil {
 		return nil, resources.ExplainTLS(err)
 	}
@@ -155,11 +164,11 @@ func (t *Target) handshake(ctx context.Context, plain net.Conn, l dialParams) (*
 }
 
 // startTLS performs the TLS handshake if the URL requires TLS, and otherwise returns plain.
-func (t *Target) startTLS(ctx context.Context, plain net.Conn, addr string) (net.Conn, error) {
+func (d *Dialer) startTLS(ctx context.Context, t *Target, plain net.Conn, addr string) (conn net.Conn, err error) {
 	if !t.usesTLS() {
 		return plain, nil
 	}
-	conn, err := t.TLS.Client(ctx, plain, addr)
+	d.processor.Handshake(ctx, plain, func(plain net.Conn) { conn, err = t.TLS.Client(ctx, plain, addr) })
 	if cause := resources.Cause(ctx); cause != nil { // a Redis server without TLS waits for the rest of a command
 		return nil, fmt.Errorf("%w, not even to a TLS handshake; does the server speak TLS on that port?", cause)
 	}

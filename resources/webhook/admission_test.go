@@ -18,12 +18,12 @@ import (
 // An intent is stored only once it has a connection slot, because every stored intent is in doubt if the node dies.
 func TestAnIntentWaitsForAConnection(t *testing.T) {
 	t.Parallel()
-	const connections, together = 256, 16 // the slots for one host, and the most that a webhook gets at a time
+	const connections, shared = 64, 48 // the slots for an unknown host, and those among them for busy webhooks
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	var came atomic.Int64
 	full, answer := make(chan struct{}), make(chan struct{})
 	rec := newReceiver(t, func(http.ResponseWriter, *http.Request) {
-		if came.Add(1) == connections-together+1 {
+		if came.Add(1) == shared {
 			close(full)
 		}
 		<-answer
@@ -60,10 +60,11 @@ func TestAnIntentWaitsForAConnection(t *testing.T) {
 // Webhooks that wait for their first connection slot get one each, and use it although others are still waiting.
 func TestEachWebhookBeginsBeforeAnyCatchesUp(t *testing.T) {
 	s := senderTo(t, "http://127.0.0.1:1", "")
-	others := s.poster.Places()
-	for others.Count() < 256 {
-		others.Ask(1)
+	others := []*post.Places{s.poster.Places()}
+	for others[0].Ask(1) {
+		others = slices.Insert(others, 0, s.poster.Places())
 	}
+	others[0].Close() // it has found no slot
 	var loops []*loop
 	for range 3 {
 		lp := newLoop(&scope{spec: s.spec}, s.poster.Places())
@@ -74,7 +75,7 @@ func TestEachWebhookBeginsBeforeAnyCatchesUp(t *testing.T) {
 		loops = append(loops, lp)
 	}
 	for i, lp := range loops {
-		others.Keep(others.Count() - 1)
+		others[i+1].Close()
 		select {
 		case <-lp.admission.connsGranted():
 			lp.admission.acceptConns()

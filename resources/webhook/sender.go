@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
@@ -47,7 +48,8 @@ func newSender(s *spec, clients *post.Clients, cache *tokens.Cache, agent, origi
 }
 
 // attempt makes the n-th request for an event, counted from 1, and classifies the result; n is 0 for a test event. It
-// returns within the spec's timeout, and soon after ctx ends. No byte of the event is sent once ctx.Err is not nil.
+// returns within the spec's timeout (see limit.Timeout), and soon after ctx ends. No byte of the event is sent once
+// ctx.Err is not nil.
 func (s *sender) attempt(ctx context.Context, e events.Event, n int, epoch int64) outcome {
 	begin := time.Now()
 	o := s.send(ctx, e, n, epoch)
@@ -100,7 +102,8 @@ func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64) o
 
 // withTimeout returns a context that ends after the spec's timeout for one request.
 func (s *sender) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	return resources.WithTimeout(ctx, time.Duration(s.spec.Timeout), s.timeoutErr)
+	timeout := limit.WithTimeout(ctx, time.Duration(s.spec.Timeout), s.timeoutErr)
+	return timeout, timeout.Cancel
 }
 
 // setCommonHeaders sets the headers of every request: user agent, fencing token, trace context and origin.

@@ -39,6 +39,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
@@ -80,6 +81,7 @@ type Runner struct {
 
 	clusterLimits *resources.Budgets // for host_limit.rate
 	nodeLimits    *resources.Budgets // for host_limit.concurrency
+	processor     limit.Processor
 	gate          startGate
 	notifier      notice.Notifier
 }
@@ -107,8 +109,12 @@ func (r *Runner) Check(raw json.RawMessage) error {
 
 // Run implements cluster.Runner. It delivers events until ctx ends, and then waits for the requests in flight for as
 // long as the claim is held. It returns a permanent error if the spec is invalid.
-func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
-	s, err := parseSpec(c.Spec)
+func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
+	if err := r.processor.Admit(ctx); err != nil {
+		return err
+	}
+	var s *spec
+	r.processor.Run(ctx, func() { s, err = parseSpec(c.Spec) })
 	if err != nil && !cluster.IsOverlooked(err) {
 		return cluster.Permanent(err)
 	}

@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"os"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/gorilla/websocket"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -50,8 +52,7 @@ func (sock *socket) dial() (conn *websocket.Conn, transport *wireConn, cause *fa
 	if run := sock.kind.Sample; run != nil {
 		run.AddRequest("connect", to.url, header, sock.spec.Auth.Header(), nil)
 	}
-	var resp *http.Response
-	sock.slots.withSlot(sock.ctx, func() { conn, resp, err = sock.newDialer(&opened).DialContext(sock.ctx, to.url, header) })
+	conn, resp, err := sock.shakeHands(to.url, header, &opened)
 	switch {
 	case errors.Is(err, websocket.ErrBadHandshake):
 		return nil, nil, sock.handleRefusal(to, header, resp)
@@ -71,6 +72,20 @@ func (sock *socket) dial() (conn *websocket.Conn, transport *wireConn, cause *fa
 	return conn, opened, nil
 }
 
+// shakeHands makes the connection and its handshakes within handshake_timeout, which starts once the node has CPU time
+// for them. It stores the connection that it opens in opened.
+func (sock *socket) shakeHands(url string, header http.Header, opened **wireConn) (conn *websocket.Conn, resp *http.Response, err error) {
+	sock.kind.Processor.Run(sock.ctx, func() {
+		ctx := limit.WithTimeout(sock.connector.Bind(sock.ctx), time.Duration(sock.spec.HandshakeTimeout), os.ErrDeadlineExceeded)
+		defer ctx.Cancel()
+		conn, resp, err = sock.newDialer(opened).DialContext(ctx, url, header)
+		if *opened != nil && !(*opened).endHandshake() || err != nil && resources.Ended(ctx) {
+			conn, resp, err = nil, nil, context.Cause(ctx)
+		}
+	})
+	return conn, resp, err
+}
+
 // handshakeTimeoutError returns the error for an expired handshake_timeout.
 func (s *spec) handshakeTimeoutError() error {
 	return fmt.Errorf("no response within %s (handshake_timeout)", time.Duration(s.HandshakeTimeout))
@@ -84,12 +99,16 @@ func (sock *socket) newDialer(opened **wireConn) *websocket.Dialer {
 	plain := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		var conn net.Conn
 		var err error
-		sock.slots.withoutSlot(ctx, func() { conn, err = sock.dialTCP(ctx, sock.spec.Network, network, addr) })
+		sock.kind.Processor.Yield(ctx, func() {
+			ctx, cancel := context.WithTimeout(ctx, time.Duration(sock.spec.HandshakeTimeout)) // net shares a deadline among a name's addresses
+			defer cancel()
+			conn, err = sock.dialTCP(ctx, sock.spec.Network, network, addr)
+		})
 		if err != nil {
 			return nil, err
 		}
 		fenced := newFencedConn(sock.ctx, sock.held, conn, sock.spec.CloseOnHandover, sock.acks != nil)
-		*opened = &wireConn{fencedConn: fenced, socket: newSocketReader(conn), slots: sock.slots}
+		*opened = newWireConn(ctx, fenced, &sock.kind.Processor)
 		return *opened, nil
 	}
 	secure := func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -101,8 +120,7 @@ func (sock *socket) newDialer(opened **wireConn) *websocket.Dialer {
 	}
 	return &websocket.Dialer{
 		NetDialContext:    plain,
-		NetDialTLSContext: secure,                                    // the library recognizes wss in any letter case
-		HandshakeTimeout:  time.Duration(sock.spec.HandshakeTimeout), // starts once a dial slot is acquired
+		NetDialTLSContext: secure, // the library recognizes wss in any letter case
 		ReadBufferSize:    readBufferSize,
 		WriteBufferSize:   writeBufferSize,
 		WriteBufferPool:   &sock.writeBuffers,
@@ -118,9 +136,7 @@ func (sock *socket) buildHeader(to dialTarget) (http.Header, error) {
 	switch {
 	case to.foreign:
 	case sock.httpClients != nil && sock.httpClients.auth != nil:
-		ctx, cancel := resources.WithTimeout(sock.ctx, time.Duration(sock.spec.HandshakeTimeout), sock.spec.handshakeTimeoutError())
-		defer cancel()
-		header, err = sock.httpClients.auth.Header(ctx)
+		header, err = sock.readCredentials(sock.ctx)
 		sock.httpClients.used[sock.httpClients.auth] = header
 	default:
 		header, err = sock.spec.Headers.ListFixed().Read()

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
@@ -71,7 +72,7 @@ type httpResult struct {
 // callWhileConnecting is callHTTP for a request that is part of connecting. It records the request's credentials for
 // discardTokens.
 func (sock *socket) callWhileConnecting(field string, c *httpCall, poster *post.Poster, values exprEnv) (httpResult, *failure) {
-	result, cause := sock.callHTTP(sock.ctx, field, c, poster, sock.newFiller(values, sock.httpClients.urlResponse))
+	result, cause := sock.callHTTP(sock.connector.Bind(sock.ctx), field, c, poster, sock.newFiller(values, sock.httpClients.urlResponse))
 	if cause == nil && c.Auth.Header() != "" {
 		ctx, cancel := resources.WithTimeout(sock.ctx, time.Duration(c.Timeout), nil)
 		defer cancel()
@@ -83,10 +84,9 @@ func (sock *socket) callWhileConnecting(field string, c *httpCall, poster *post.
 // callHTTP makes the request that the given spec field describes, and returns its response. A status outside 2xx is a
 // failure.
 func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster *post.Poster, f filler) (httpResult, *failure) {
-	action, timeout := "request "+field, time.Duration(c.Timeout)
-	ctx, cancel := resources.WithTimeout(ctx, timeout, fmt.Errorf("no response within %s (%s.timeout)", timeout, field))
-	defer cancel()
-	resp, err := sock.sendHTTP(ctx, c, poster, f)
+	action, timeout := "request "+field, limit.WithTimeout(ctx, time.Duration(c.Timeout), c.timeoutError(field))
+	defer timeout.Cancel()
+	resp, err := sock.sendHTTP(timeout, c, poster, f)
 	if err != nil {
 		return httpResult{}, dialFailure(fmt.Errorf("%s: %w", action, err))
 	}
@@ -102,6 +102,11 @@ func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, pos
 		return httpResult{}, newFailure(pipeline.RetryMax, "%s: the response has more than %d bytes; is it the right url?", action, maxResponseSize)
 	}
 	return httpResult{raw, resp.URL, (&http.Response{Header: resp.Header}).Cookies()}, nil
+}
+
+// timeoutError returns the error for the expired timeout of the request in the given spec field.
+func (c *httpCall) timeoutError(field string) error {
+	return fmt.Errorf("no response within %s (%s.timeout)", time.Duration(c.Timeout), field)
 }
 
 // sendHTTP fills in the placeholders of c and sends the request.

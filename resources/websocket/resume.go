@@ -144,11 +144,16 @@ func (rs *resumeState) willResume(s *spec) bool {
 		(rs.inHandshake || len(rs.spec.Send) > 0 || len(rs.spec.URL) > 0 && !rs.usePrimaryURL || slices.ContainsFunc(s.Subscribe, usesResume))
 }
 
+// hasOwnURL reports whether the next attempt goes to resume.url.
+func (rs *resumeState) hasOwnURL() bool {
+	return len(rs.values()) > 0 && !rs.usePrimaryURL && len(rs.spec.URL) > 0
+}
+
 // resumeTarget returns the rendered resume.url, or a zero dialTarget if the primary URL applies. Credentials go only to
 // the origin named by the spec or its url_from, never to one that a server supplied. So the trusted origin remains the
 // one at which the session began, however often it is resumed elsewhere.
 func (rs *resumeState) resumeTarget(s *spec, f filler) (dialTarget, error) {
-	if len(f.Values.Resume) == 0 || rs.usePrimaryURL || len(rs.spec.URL) == 0 {
+	if !rs.hasOwnURL() {
 		return dialTarget{}, nil
 	}
 	to, err := f.FillText(rs.spec.URL)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 )
@@ -51,7 +52,7 @@ func (rs *resumeState) scheduleWrite(c snapshot) {
 	}
 	rs.scheduled = true
 	rs.writeWG.Add(1)
-	rs.timer = time.AfterFunc(time.Duration(rs.spec.PersistEvery), rs.persist)
+	rs.timer = time.AfterFunc(pipeline.AlignWrite(time.Duration(rs.spec.PersistEvery)), rs.persist)
 }
 
 // persist is the timer's callback. It writes rs.toStore, and schedules another write if that has changed meanwhile.

@@ -20,6 +20,9 @@ import (
 // spec is invalid, or if the server sends a close code or message that the spec marks as fatal. All other errors are
 // reported and retried.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
+	if err := r.kind.Processor.Admit(ctx); err != nil {
+		return err
+	}
 	var sock *socket
 	resources.Apart(func() { sock, err = r.newSocket(ctx, c) })
 	if err != nil {
@@ -59,7 +62,21 @@ type socket struct {
 }
 
 // newSocket parses the claim's spec, opens the feed, and registers the socket for Send.
-func (r *Runner) newSocket(ctx context.Context, c cluster.Claim) (*socket, error) {
+func (r *Runner) newSocket(ctx context.Context, c cluster.Claim) (sock *socket, err error) {
+	r.kind.Processor.Run(ctx, func() { sock, err = r.buildSocket(ctx, c) })
+	if err != nil {
+		return nil, err
+	}
+	sock.gap = sock.feed.FindGapBefore(c)
+	if before := resources.GapBefore(c); sock.resume != nil && before != nil {
+		sock.resume.aliveAt = before.From // the previous run was connected until then
+	}
+	r.register(sock)
+	return sock, nil
+}
+
+// buildSocket is the part of newSocket that waits for nothing.
+func (r *Runner) buildSocket(ctx context.Context, c cluster.Claim) (*socket, error) {
 	url, spec, err := r.specs.parse(c.Spec)
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, err
@@ -82,11 +99,6 @@ func (r *Runner) newSocket(ctx context.Context, c cluster.Claim) (*socket, error
 	sock.feed = r.kind.Open(ctx, c, config)
 	sock.connector = sock.feed.NewConnector(&spec.Reconnect, c.Past)
 	sock.httpClients = r.newHTTPClients(spec, sock.url, sock.feed.Tokens)
-	sock.gap = sock.feed.FindGapBefore(c)
-	if before := resources.GapBefore(c); sock.resume != nil && before != nil {
-		sock.resume.aliveAt = before.From // the previous run was connected until then
-	}
-	r.register(sock)
 	return sock, nil
 }
 
@@ -98,7 +110,6 @@ func (sock *socket) LogValue() slog.Value {
 // runConnection makes one connection attempt, and reads the connection until it ends. Connecting needs a much larger
 // stack than reading, so it happens on a temporary goroutine.
 func (sock *socket) runConnection() *pipeline.Failure {
-	sock.slots.admitNew(sock.ctx)
 	var s *session
 	var cause *failure
 	resources.Apart(func() {
@@ -122,27 +133,24 @@ func (sock *socket) runConnection() *pipeline.Failure {
 	return &cause.Failure
 }
 
-// openSession loads the resume state, waits for the connect_limit, and returns an established session.
+// openSession loads the resume state, waits for its turn, and returns an established session.
 func (sock *socket) openSession() (*session, *failure) {
 	if err := sock.loadSession(); err != nil {
 		return nil, newFailure(pipeline.RetryBackoff, "connect: %w", err)
 	}
 	sock.resume.expire()
-	host, limit := resources.HostOf(sock.baseURL()), sock.spec.ConnectLimit
-	if sock.resume.willResume(sock.spec) && sock.spec.Resume.Unlimited {
-		limit.Rate = resources.Rate{}
-	}
-	release, refused := sock.connector.Admit(sock.ctx, host, limit)
+	attempt := sock.describeAttempt()
+	release, refused := sock.connector.Admit(sock.ctx, attempt)
 	if refused != nil {
 		return nil, &failure{Failure: *refused}
 	}
 	conn, transport, cause := sock.dial()
 	if cause != nil {
 		release()
-		sock.connector.CountAttempt(host, &cause.Failure)
+		sock.connector.CountAttempt(attempt.Server, &cause.Failure)
 		return nil, cause
 	}
-	sock.connector.CountAttempt(host, nil)
+	sock.connector.CountAttempt(attempt.Server, nil)
 	s := sock.newSession(conn, transport)
 	s.releaseLimit = release
 	if err := s.establish(); err != nil {
@@ -154,6 +162,22 @@ func (sock *socket) openSession() (*session, *failure) {
 	sock.connector.ShowConnected("resumed", s.resumed)
 	s.startAlarms()
 	return s, nil
+}
+
+// describeAttempt returns the limits of the next attempt to connect.
+func (sock *socket) describeAttempt() pipeline.Attempt {
+	a := pipeline.Attempt{Server: resources.HostOf(sock.baseURL()), Limit: sock.spec.ConnectLimit}
+	a.Timeout = time.Duration(sock.spec.HandshakeTimeout)
+	for _, step := range sock.spec.Handshake {
+		a.Timeout = max(a.Timeout, time.Duration(step.Timeout))
+	}
+	if sock.resume.willResume(sock.spec) && sock.spec.Resume.Unlimited {
+		a.Limit.Rate = resources.Rate{}
+	}
+	if sock.httpClients != nil && !sock.resume.hasOwnURL() { // resume.url may need no credentials
+		a.Prepare = sock.logIn
+	}
+	return a
 }
 
 // shutdown closes the sessions, and flushes the buffer, the acknowledgements and the resume state.

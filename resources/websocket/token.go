@@ -1,12 +1,17 @@
 package websocket
 
 import (
+	"context"
+	"fmt"
 	"net/http"
 	"regexp"
 	"slices"
 	"time"
 
 	"github.com/gorilla/websocket"
+
+	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/resources"
 )
 
 // tokenVerdict is what the end of a connection implies for the tokens that opened it, as the equivalent HTTP status.
@@ -48,6 +53,36 @@ func (sock *socket) discardTokens(v tokenVerdict) {
 	for poster, header := range sock.httpClients.used {
 		poster.Answered(sock.ctx, header, int(v))
 	}
+}
+
+// logIn gets the tokens of url_from and of the handshake, so that the attempt finds them in memory. Its error is a
+// *pipeline.Failure.
+func (sock *socket) logIn(ctx context.Context) error {
+	var err error
+	if from := sock.spec.URLFrom; from != nil && from.Auth.Header() != "" {
+		timeout := limit.WithTimeout(ctx, time.Duration(from.Timeout), from.timeoutError("url_from"))
+		defer timeout.Cancel()
+		if _, err = sock.httpClients.url.Header(timeout); err != nil {
+			err = fmt.Errorf("request url_from: %w", err)
+		}
+	}
+	if err == nil && sock.httpClients.auth != nil {
+		_, err = sock.readCredentials(ctx)
+	}
+	if err == nil {
+		return nil
+	}
+	cause := dialFailure(err)
+	sock.resume.recordDial(dialTarget{primary: true}, cause)
+	sock.connector.CountAttempt(resources.HostOf(sock.baseURL()), &cause.Failure)
+	return &cause.Failure
+}
+
+// readCredentials returns the handshake's fixed headers with its credentials, and logs in if that is necessary.
+func (sock *socket) readCredentials(ctx context.Context) (http.Header, error) {
+	timeout := limit.WithTimeout(ctx, time.Duration(sock.spec.HandshakeTimeout), sock.spec.handshakeTimeoutError())
+	defer timeout.Cancel()
+	return sock.httpClients.auth.Header(timeout)
 }
 
 // renewToken gets new credentials after a 401, and records in cause whether they differ from the refused ones.

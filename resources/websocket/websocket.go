@@ -1,7 +1,7 @@
 // Package websocket implements the resource kind that keeps a WebSocket connection to an external server open and sends
 // the received messages to a sink.
 //
-//	slot ──▶ dial ──▶ handshake ──▶ subscribe ──▶ read … ──▶ closed, silent, too big … ──▶ wait (jitter) ──▶ slot
+//	turn ──▶ dial ──▶ handshake ──▶ subscribe ──▶ read … ──▶ closed, silent, too big … ──▶ wait (jitter) ──▶ turn
 //	          │ refused              or resume     │ message                                   ▲
 //	          └────────────────────────────────────┼───────────────────────────────────────────┘
 //	                                               ▼
@@ -75,7 +75,6 @@ type Runner struct {
 	dialTCP dialFunc // Guard.Connect, except in tests that use virtual time
 
 	specs        specCache
-	slots        *dialSlots
 	writeBuffers sync.Pool // managed by the library and shared by all connections
 
 	mu      sync.Mutex
@@ -98,7 +97,7 @@ func New(o Options) *Runner {
 	}
 	return &Runner{
 		kind:    pipeline.Kind{Sinks: o.Sinks, Book: o.Book, Budgets: o.Budgets, Meter: o.Meter, Log: o.Log, Notices: o.Notices},
-		clients: o.Clients, dialTCP: o.Guard.Connect, slots: newDialSlots(), sockets: map[string]*socket{},
+		clients: o.Clients, dialTCP: o.Guard.Connect, sockets: map[string]*socket{},
 	}
 }
 

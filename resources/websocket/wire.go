@@ -1,11 +1,14 @@
 package websocket
 
 import (
+	"context"
 	"errors"
 	"io"
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 const (
@@ -27,22 +30,41 @@ var (
 // reading has caught up with the server. Only the reading goroutine uses its fields.
 type wireConn struct {
 	*fencedConn
-	socket      io.Reader // see newSocketReader
-	slots       *dialSlots
+	socket      io.Reader        // see newSocketReader
+	handshake   *wireHandshake   // nil once the handshake has ended
 	getDeadline func() time.Time // nil during the handshake
 
-	readAt         time.Time // when the last byte was read
-	caughtUpAt     time.Time // when everything that the server had sent was last known to be handled
-	handshakeBytes int32
-	busy           bool             // the last read filled its buffer, so more data is probably waiting
-	chunk          *[readAhead]byte // nil unless ahead is in use
-	ahead          []byte           // read from the socket, not yet returned by Read
+	readAt     time.Time        // when the last byte was read
+	caughtUpAt time.Time        // when everything that the server had sent was last known to be handled
+	busy       bool             // the last read filled its buffer, so more data is probably waiting
+	chunk      *[readAhead]byte // nil unless ahead is in use
+	ahead      []byte           // read from the socket, not yet returned by Read
+}
+
+// wireHandshake is the state of a wireConn during its handshake.
+type wireHandshake struct {
+	ctx       context.Context
+	processor *limit.Processor // in whose Run the handshake is made
+	unbind    func() bool
+	bytes     int
+}
+
+// newWireConn returns a connection whose reads and writes fail when ctx ends before endHandshake is called.
+func newWireConn(ctx context.Context, conn *fencedConn, processor *limit.Processor) *wireConn {
+	unbind := context.AfterFunc(ctx, func() { _ = conn.Conn.SetDeadline(time.Unix(1, 0)) }) // fails only if it is closed
+	return &wireConn{fencedConn: conn, socket: newSocketReader(conn.Conn), handshake: &wireHandshake{ctx: ctx, processor: processor, unbind: unbind}}
+}
+
+// endHandshake reports whether the handshake has ended before its context.
+func (c *wireConn) endHandshake() bool {
+	defer func() { c.handshake = nil }()
+	return c.handshake.unbind()
 }
 
 // Read implements net.Conn.
 func (c *wireConn) Read(b []byte) (int, error) {
 	switch {
-	case c.getDeadline == nil:
+	case c.handshake != nil:
 		return c.readHandshake(b)
 	case c.chunk == nil && (!c.busy || len(b) >= readAhead):
 		return c.readSocket(b)
@@ -69,9 +91,11 @@ func (c *wireConn) releaseChunk() {
 // readHandshake reads a part of the handshake response. It enforces maxHandshakeSize, because the library reads headers
 // without a limit.
 func (c *wireConn) readHandshake(b []byte) (n int, err error) {
-	c.slots.withoutSlot(c.ctx, func() { n, err = c.Conn.Read(b) })
+	h := c.handshake
+	h.processor.Yield(h.ctx, func() { n, err = c.Conn.Read(b) })
 	c.readAt, c.busy = time.Now(), n == len(b)
-	if c.handshakeBytes += int32(n); c.handshakeBytes > maxHandshakeSize {
+	h.bytes += n
+	if h.bytes > maxHandshakeSize {
 		return 0, errHandshakeTooBig
 	}
 	return n, err

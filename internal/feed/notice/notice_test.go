@@ -14,6 +14,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/state"
 )
@@ -112,7 +113,9 @@ func (s *scenario) playStep(step string) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.downUntil, s.loseAnswer = time.Now().Add(20*time.Second), step == "ANSWERS_LOST"
-	case "ready", "connected":
+	case "SLOW":
+		s.claim.Report(cluster.Condition{State: "sink_blocked", Err: limit.ErrSlow})
+	case "ready", "connected", "waiting", "connecting":
 		s.claim.Report(cluster.Condition{State: step})
 	default:
 		s.claim.Report(cluster.Condition{State: step, Err: errors.New("refused " + token)})
@@ -121,30 +124,34 @@ func (s *scenario) playStep(step string) {
 
 func TestNotices(t *testing.T) {
 	for name, test := range map[string]struct{ script, want string }{
-		"healthy":           {"waiting 1h connected 1h MOVE ready 1h", ""},
-		"slow reconnect":    {"connected 1h backing_off 30s connecting connected 1h", ""},
-		"short connections": {strings.Repeat("connected 2s backing_off 3s ", 9), ""},
-		"renewed token":     {"connected 1h auth_failed 1s connected 1h", ""},
-		"outage":            {"silent 1s backing_off 10s", "failing"},
-		"long pause":        {"throttled 3m", "failing"},
-		"flapping":          {strings.Repeat("connected 10ms backing_off 3s ", 9), "failing"},
-		"two outages":       {"sink_blocked 1h connected 6s MOVE connected 6s silent 1h ready 1s", "failing recovered failing recovered"},
-		"worse":             {"backing_off 1h auth_failed 1h backing_off 1h", "failing auth_failed"},
-		"revoked":           {"auth_failed 9s waiting connecting auth_failed MOVE 1h auth_failed 1h CRASH silent 1h FATAL", "auth_failed"},
-		"rejected later":    {strings.Repeat("connected 3s auth_failed 9s ", 3), "auth_failed"},
-		"new credentials":   {"auth_failed 3s EDIT ready 1s CRASH ready 1s", "auth_failed recovered"},
-		"created again":     {"auth_failed 3s RECREATE auth_failed 3s", "auth_failed auth_failed"},
-		"topic down":        {"TOPIC_DOWN auth_failed 3s ready 1m", "auth_failed recovered"},
-		"crash before":      {"TOPIC_DOWN auth_failed 3s CRASH 1m", "auth_failed"},
-		"crash after":       {"ANSWERS_LOST auth_failed 3s CRASH auth_failed 1m", "auth_failed"},
-		"fatal":             {"TOPIC_DOWN connected FATAL", "failing"},
-		"fatal again":       {"FATAL EDIT connected 2s FATAL EDIT connected 6s", "failing recovered"},
-		"loss":              {"connected 1h LOSS 2s ready 1m LOSS 1h", "failing"},
-		"loss ends":         {"ready LOSS 5m LOSS_ENDS 1s", "failing recovered"},
-		"loss in an outage": {"sink_blocked 1h LOSS 1m connected 1m", "failing failing"},
-		"outage after loss": {"connected 1h LOSS 1m backing_off 1h", "failing failing"},
-		"loss at the end":   {"connected 1h LOSS MOVE connected 6s", "failing recovered"},
-		"fenced":            {"1s FENCE auth_failed 1h", ""},
+		"healthy":            {"waiting 1h connected 1h MOVE ready 1h", ""},
+		"slow reconnect":     {"connected 1h backing_off 30s connecting connected 1h", ""},
+		"short connections":  {strings.Repeat("connected 2s backing_off 3s ", 9), ""},
+		"renewed token":      {"connected 1h auth_failed 1s connected 1h", ""},
+		"outage":             {"silent 1s backing_off 10s", "failing"},
+		"long pause":         {"throttled 3m", "failing"},
+		"flapping":           {strings.Repeat("connected 10ms backing_off 3s ", 9), "failing"},
+		"two outages":        {"sink_blocked 1h connected 6s MOVE connected 6s silent 1h ready 1s", "failing recovered failing recovered"},
+		"worse":              {"backing_off 1h auth_failed 1h backing_off 1h", "failing auth_failed"},
+		"revoked":            {"auth_failed 9s waiting connecting auth_failed MOVE 1h auth_failed 1h CRASH silent 1h FATAL", "auth_failed"},
+		"rejected later":     {strings.Repeat("connected 3s auth_failed 9s ", 3), "auth_failed"},
+		"new credentials":    {"auth_failed 3s EDIT ready 1s CRASH ready 1s", "auth_failed recovered"},
+		"created again":      {"auth_failed 3s RECREATE auth_failed 3s", "auth_failed auth_failed"},
+		"topic down":         {"TOPIC_DOWN auth_failed 3s ready 1m", "auth_failed recovered"},
+		"crash before":       {"TOPIC_DOWN auth_failed 3s CRASH 1m", "auth_failed"},
+		"crash after":        {"ANSWERS_LOST auth_failed 3s CRASH auth_failed 1m", "auth_failed"},
+		"fatal":              {"TOPIC_DOWN connected FATAL", "failing"},
+		"fatal again":        {"FATAL EDIT connected 2s FATAL EDIT connected 6s", "failing recovered"},
+		"loss":               {"connected 1h LOSS 2s ready 1m LOSS 1h", "failing"},
+		"loss ends":          {"ready LOSS 5m LOSS_ENDS 1s", "failing recovered"},
+		"loss in an outage":  {"sink_blocked 1h LOSS 1m connected 1m", "failing failing"},
+		"outage after loss":  {"connected 1h LOSS 1m backing_off 1h", "failing failing"},
+		"loss at the end":    {"connected 1h LOSS MOVE connected 6s", "failing recovered"},
+		"long queue":         {"connected 1h backing_off 1s waiting 1h connecting 1s connected 1h", ""},
+		"hung after a queue": {"connected 1h backing_off 1s waiting 1h connecting 3m", "failing"},
+		"slow sink":          {"connected 1h " + strings.Repeat("SLOW 20s SLOW 20s connected 10ms ", 9), ""},
+		"stuck sink":         {"connected 1h SLOW 3m", "failing"},
+		"fenced":             {"1s FENCE auth_failed 1h", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -3,12 +3,15 @@ package notice
 import (
 	"cmp"
 	"context"
+	"errors"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -16,7 +19,7 @@ const (
 	// How long a failure lasts before its notice.
 	authDelay     = 2 * time.Second  // refused credentials, which a renewal may fix immediately
 	repeatedDelay = 10 * time.Second // a retry has failed too
-	singleDelay   = 2 * time.Minute  // no retry has ended yet
+	singleDelay   = 2 * time.Minute  // no retry has ended yet, or the sink is only slow; a wait for a turn starts it again
 	// lossDelay is how long a notice of lost messages waits, so that it can give the size of a burst.
 	lossDelay = 1500 * time.Millisecond
 
@@ -40,6 +43,8 @@ type Watcher struct {
 	closed    bool        // Close was called
 	failure   Data        // the latest since the last success, with the time of the first
 	failures  int         // since the last success
+	onlySlow  bool        // all of them were waits for a slow sink
+	waitedAt  time.Time   // when the last wait for a turn ended
 	connected time.Time   // when a connection was opened that doesn't count as a success yet
 	timer     *time.Timer // for the next notice
 	state     string      // the last that was reported
@@ -70,19 +75,25 @@ func (n *Notifier) Watch(ctx context.Context, c *cluster.Claim, s Spec) *Watcher
 func (w *Watcher) observeCondition(c cluster.Condition) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	wasWaiting := w.state == resources.StateWaiting
 	w.state = c.State
 	if !w.started || w.closed || resources.Ended(w.ctx) {
 		w.started = true
 		return
 	}
+	if wasWaiting {
+		w.waitedAt = time.Now()
+	}
 	switch {
 	case c.State == resources.StateWaiting, c.State == resources.StateConnecting:
-		return
 	case c.State == "ready", c.State == "partial", c.State == "behind": // a poll has succeeded
 		w.recordSuccess(c.State)
 	case c.Err != nil:
 		w.recordFailure(c.State, c.Err)
 	case c.State == resources.StateConnected:
+		if w.onlySlow {
+			w.failure, w.failures, w.onlySlow = Data{}, 0, false
+		}
 		w.connected = cmp.Or(w.connected, time.Now())
 	}
 	w.scheduleNotice()
@@ -90,7 +101,7 @@ func (w *Watcher) observeCondition(c cluster.Condition) {
 
 // recordSuccess ends the current failure, and queues a Recovered notice unless messages were lost recently.
 func (w *Watcher) recordSuccess(state string) {
-	w.failure, w.failures, w.connected = Data{}, 0, time.Time{}
+	w.failure, w.failures, w.onlySlow, w.connected = Data{}, 0, false, time.Time{}
 	if w.loss.Lost == 0 {
 		w.outbox.Add(Recovered, Data{State: state})
 	}
@@ -145,8 +156,12 @@ func (w *Watcher) recordFailure(state string, err error) {
 	if !rejected && !w.connected.IsZero() && time.Since(w.connected) >= minLifetime {
 		w.recordSuccess(resources.StateConnected)
 	}
+	isSlow := errors.Is(err, limit.ErrSlow)
+	w.onlySlow = isSlow && (w.onlySlow || w.failures == 0)
 	w.failure = Data{State: state, Since: cmp.Or(w.failure.Since, time.Now().UTC()), Reason: formatReason(err)}
-	w.failures++
+	if !isSlow {
+		w.failures++
+	}
 	w.connected = time.Time{}
 }
 
@@ -156,7 +171,7 @@ func (w *Watcher) scheduleNotice() {
 		w.timer.Stop()
 		w.timer = nil
 	}
-	typ, due := Failing, w.failure.Since.Add(singleDelay)
+	typ, due := Failing, times.Later(w.failure.Since, w.waitedAt).Add(singleDelay)
 	switch {
 	case w.closed || resources.Ended(w.ctx):
 		return
@@ -168,6 +183,8 @@ func (w *Watcher) scheduleNotice() {
 		typ, due = AuthFailed, w.failure.Since.Add(authDelay)
 	case w.failures > 1:
 		due = w.failure.Since.Add(repeatedDelay)
+	case w.state == resources.StateWaiting:
+		return
 	}
 	switch wait := time.Until(due); {
 	case wait > 0:

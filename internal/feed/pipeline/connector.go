@@ -2,10 +2,12 @@ package pipeline
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -25,7 +27,9 @@ type Connector struct {
 	Gauge    *Gauge
 	Backoff  resources.Pauses
 
-	retriedAuth bool // the last attempt followed a renewal of the credentials
+	turn        *limit.Turn // of the attempt in progress, or nil
+	retriedAuth bool        // the last attempt followed a renewal of the credentials
+	unanswered  bool        // the last attempt that was made got no response
 }
 
 // NewConnector returns the Connector for the feed's own connection. past is Claim.Past, whose backoff it continues.
@@ -43,8 +47,13 @@ func (f *Feed) NewConnector(r *resources.Reconnect, past *cluster.Condition) Con
 // A token may expire early. So rejected credentials that have been renewed get one immediate retry, which is not
 // reported.
 func (c *Connector) Run(ctx context.Context, connect func() *Failure) error {
-	for {
-		f := connect()
+	defer func() { c.turn.Cancel() }() // after a panic
+	for f := (*Failure)(nil); ; {
+		if f != nil {
+			_ = c.Kind.Processor.Admit(ctx) // connect notices the end of ctx
+		}
+		f = connect()
+		c.endTurn(f)
 		if err := resources.Cause(ctx); err != nil {
 			return err
 		}
@@ -79,24 +88,50 @@ func (c *Connector) ScheduleRetry(message string, f *Failure) cluster.Condition 
 	return cluster.Condition{State: f.State, Err: f, Attempts: c.Backoff.Failures, NextTry: time.Now().Add(delay)}
 }
 
-// Admit waits until limit allows a connection to server, which is also the default of the limit's group. It fails
-// immediately while the server has asked this node to wait. The caller must call release when the connection has ended
-// or could not be made.
-func (c *Connector) Admit(ctx context.Context, server string, limit resources.ConnectLimit) (release func(), _ *Failure) {
-	if d := c.Kind.Budgets.Resting(server); d > 0 {
-		f := NewFailure(RetryBackoff, "connect: the server reported too many requests, so this node waits for the time that it requested")
-		f.Result, f.MinDelay = resources.ConnectThrottled, d
+// Admit waits until an attempt may be made; see Attempt, whose Show and Deferred it sets. It fails immediately while
+// the server has asked this node to wait. The attempt's turn lasts until ShowConnected, or until it has failed. The
+// caller must call release when the connection has ended or could not be made.
+func (c *Connector) Admit(ctx context.Context, a Attempt) (release func(), _ *Failure) {
+	c.endTurn(nil) // a redirect has led here
+	if f := c.checkRest(a.Server); f != nil {
 		return nil, f
 	}
-	if limit.Group == "" {
-		limit.Group = server
+	a.Show, a.Deferred = c.showTrying, c.unanswered
+	turn, release, err := a.Await(ctx, c.Kind.Budgets, &c.Kind.Servers)
+	if f, ok := err.(*Failure); ok { //nolint:errorlint // Prepare returns it unwrapped
+		return nil, f
+	} else if err != nil {
+		return nil, ClassifyError(fmt.Errorf("connect: %w", err))
 	}
-	release, err := c.Kind.Budgets.Enter(ctx, limit.Group, limit, func(reason error) { c.showTrying(resources.StateWaiting, reason) })
-	if err != nil {
-		return nil, NewFailure(RetryBackoff, "connect: %w", err)
+	if f := c.checkRest(a.Server); f != nil {
+		turn.Cancel()
+		release()
+		return nil, f
 	}
-	c.showTrying(resources.StateConnecting, nil)
+	c.turn = turn
 	return release, nil
+}
+
+// checkRest returns a Failure while server has asked this node to wait.
+func (c *Connector) checkRest(server string) *Failure {
+	d := c.Kind.Budgets.Resting(server)
+	if d <= 0 {
+		return nil
+	}
+	f := NewFailure(RetryBackoff, "connect: the server reported too many requests, so this node waits for the time that it requested")
+	f.Result, f.MinDelay = resources.ConnectThrottled, d
+	return f
+}
+
+// Bind returns the context for the steps of the admitted attempt; see limit.Turn.Bind.
+func (c *Connector) Bind(ctx context.Context) context.Context { return c.turn.Bind(ctx) }
+
+// endTurn ends the turn of the attempt in progress, if there is one. f is nil for a success.
+func (c *Connector) endTurn(f *Failure) {
+	if c.turn != nil {
+		c.turn.End(f == nil || !f.IsTemporary())
+		c.turn, c.unanswered = nil, f != nil && f.Status == 0
+	}
 }
 
 func (c *Connector) showTrying(state string, reason error) {
@@ -123,6 +158,7 @@ func (c *Connector) CountAttempt(server string, f *Failure) {
 
 // ShowConnected reports that the connection is ready, and logs that with the given attributes.
 func (c *Connector) ShowConnected(args ...any) {
+	c.endTurn(nil)
 	c.Gauge.Set(resources.StateConnected)
 	c.Reporter.Show(cluster.Condition{State: resources.StateConnected})
 	c.Reporter.Log(slog.LevelInfo, "connected", args...)

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/rates"
@@ -29,6 +30,10 @@ type Kind struct {
 	Log     *slog.Logger
 	Notices *notice.Notifier // nil: notify has no effect
 	Sample  *sample.Run      // nil unless a spec is tried on a sample
+
+	// Processor admits runs and reconnects, and Servers their attempts to connect.
+	Processor limit.Processor
+	Servers   limit.Servers
 
 	gapLimiter atomic.Pointer[rate.Limiter] // see Feed.ReportGap
 }
@@ -189,6 +194,9 @@ func (f *Feed) ReportGap(g resources.Gap) {
 // asks etcd whether it was pruned and put back.
 func (f *Feed) FindGapBefore(c cluster.Claim) *resources.Gap {
 	g := resources.GapBefore(c)
+	if g != nil {
+		f.Tokens.Secrets.Exempt(g.Reason)
+	}
 	switch {
 	case c.Change == cluster.ChangeNew && f.kind.Book != nil:
 		if origin, err := control.ReadOrigin(f.ctx, f.kind.Book.Store(), f.key); err != nil {

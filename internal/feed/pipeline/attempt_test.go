@@ -1,0 +1,68 @@
+package pipeline
+
+import (
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// Attempts that a stalled server has held up keep to connect_limit when it recovers. None has an error for waiting.
+func TestConnectLimitHoldsAfterAStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const rate, burst = 20, 5
+		budgets, servers := resources.NewBudgets(func() int { return 1 }, resources.Meter{}), &limit.Servers{}
+		recoversAt, begins := time.Now().Add(20*time.Second), make(chan time.Time, 600)
+		var all sync.WaitGroup
+		for range cap(begins) {
+			all.Go(func() {
+				a := Attempt{
+					Attempt: limit.Attempt{Timeout: time.Minute}, Limit: resources.ConnectLimit{Rate: resources.Rate{N: rate, Per: time.Second}, Burst: burst},
+					Show: func(state string, reason error) {
+						if reason != nil {
+							t.Errorf("want %s without an error, got %v", state, reason)
+						}
+					},
+				}
+				turn, release, err := a.Await(t.Context(), budgets, servers)
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				defer release()
+				begins <- time.Now()
+				time.Sleep(time.Until(recoversAt))
+				turn.End(true)
+			})
+		}
+		all.Wait()
+		perSecond := make([]int, 120)
+		for len(begins) > 0 {
+			perSecond[(<-begins).Sub(recoversAt)/time.Second+20]++
+		}
+		if most := slices.Max(perSecond); most > 2*(rate+burst) {
+			t.Errorf("want at most %d attempts in a second, got %d", 2*(rate+burst), most)
+		}
+	})
+}
+
+// Writes fall on a few instants, and never later than their interval allows.
+func TestAlignWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		instants := map[time.Time]bool{}
+		for range 1000 {
+			time.Sleep(time.Millisecond)
+			delay := AlignWrite(time.Second)
+			if instants[time.Now().Add(delay)] = true; delay > time.Second || delay <= 750*time.Millisecond {
+				t.Fatalf("want a delay above 750ms and up to 1s, got %s", delay)
+			}
+		}
+		if len(instants) > 5 {
+			t.Errorf("want the changes of a second written at 5 instants at most, got %d", len(instants))
+		}
+	})
+}
