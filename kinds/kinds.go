@@ -100,6 +100,7 @@ func (o Options) newExtension(env node.Env) node.Extension {
 	}
 	ext.Rates = rates.New(env.Node, backlogs)
 	ext.Rates.MessageKinds = []string{httppoll.Kind, redis.Kind, webhook.Kind, websocket.Kind}
+	ext.QueuedKinds = ext.Rates.MessageKinds
 	if len(o.ResourceMetrics) > 0 {
 		ext.Observers = append(ext.Observers, nodemetrics.CollectResources(env.Metrics.Registry(), o.ResourceMetrics, ext.Rates))
 	}

@@ -164,7 +164,7 @@ func (o *operator) parseKeyOfKind(arg, kind, ability string) (cluster.Key, error
 
 // readReport returns the current report of one resource.
 func (o *operator) readReport(ctx context.Context, key cluster.Key) (control.Resource, error) {
-	s, err := o.control.Snapshot(ctx)
+	s, err := o.control.SnapshotFor(ctx, key)
 	if err != nil {
 		return control.Resource{}, err
 	}

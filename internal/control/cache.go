@@ -134,7 +134,7 @@ func (c *Client) readEntry(ctx context.Context, key cluster.Key) (*Entry, error)
 	if _, err := c.Spec(ctx, key); err != nil { // far cheaper than a snapshot
 		return nil, err
 	}
-	snapshot, err := c.Snapshot(ctx)
+	snapshot, err := c.SnapshotFor(ctx, key)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", key, err)
 	}

@@ -102,6 +102,15 @@ func (e *Etcd) Snapshot(ctx context.Context) (*cluster.Snapshot, error) {
 	return s, err
 }
 
+// SnapshotFor is Client.SnapshotFor, and checks for an alarm.
+func (e *Etcd) SnapshotFor(ctx context.Context, key cluster.Key) (*cluster.Snapshot, error) {
+	s, err := e.Client.SnapshotFor(ctx, key)
+	if err == nil {
+		_ = e.alarm() // an alarm is reported through OnAlarm
+	}
+	return s, err
+}
+
 // Events returns a part of a topic, as events.Look does.
 func (e *Etcd) Events(ctx context.Context, topic string, after *events.Position, limit int) (events.Excerpt, error) {
 	return events.Look(ctx, e.store, topic, after, limit)

@@ -52,7 +52,7 @@ func inPhase(p Phase) func(*Resource) bool { return func(r *Resource) bool { ret
 
 // troubleStates are the states that the engine and the built-in kinds record. Other kinds have their own.
 var troubleStates = []string{
-	StateStarting, "failed", stateQuarantined, StateMalformed, "waiting", "backing_off", "silent", "auth_failed", "sink_blocked",
+	StateStarting, "failed", stateQuarantined, StateMalformed, StateWaiting, "backing_off", "silent", "auth_failed", "sink_blocked",
 	"failing", "missed", "in_doubt", "disabled", "partial", "throttled", "behind", "losing",
 }
 
@@ -83,6 +83,12 @@ func NewStateFilter(words ...string) StateFilter {
 		}
 	}
 	return f
+}
+
+// NeedsClaims reports whether Match needs the part of a report that comes from the resource's claim.
+func (f StateFilter) NeedsClaims() bool {
+	_, moving := f.matched["moving"]
+	return moving
 }
 
 // Match reports whether the filter selects r.

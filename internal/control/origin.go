@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -78,7 +79,11 @@ func LinkPruneMarks(ctx context.Context, read func(context.Context, ...string) (
 
 // ReadOrigin returns the Origin of a resource.
 func ReadOrigin(ctx context.Context, store state.Store, key cluster.Key) (o Origin, err error) {
-	found, err := store.Read(ctx, cluster.ResourcePath(key), pruneMarkPath(key))
+	var found []cluster.Record
+	err = limit.RepeatIfLate(ctx, func() (err error) {
+		found, err = store.Read(ctx, cluster.ResourcePath(key), pruneMarkPath(key))
+		return err
+	})
 	if err != nil {
 		return o, fmt.Errorf("find out whether %s was removed and put again: %w", key, err)
 	}

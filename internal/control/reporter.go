@@ -19,11 +19,12 @@ const ReportRoot = "status-reports/"
 type report struct {
 	Epoch int64  `json:"epoch"`
 	State string `json:"state"`
-	// Waiting is true until the run's process has started. It distinguishes that from a handler's own word "starting".
+	// Waiting is true until the run's process has started, or while a built-in kind waits for its turn. It
+	// distinguishes that from a handler's own words "starting" and "waiting".
 	Waiting bool `json:"waiting,omitempty"`
 }
 
-// IsWaitingReport reports whether the value of a key below ReportRoot says that the run's process has not started yet.
+// IsWaitingReport reports whether the value of a key below ReportRoot says that the run waits for its turn.
 func IsWaitingReport(value []byte) bool {
 	var r report
 	return json.Unmarshal(value, &r) == nil && r.Waiting
@@ -31,7 +32,7 @@ func IsWaitingReport(value []byte) bool {
 
 const (
 	// A node writes at most reportCommits requests in each reportInterval, however often its handlers report. Only
-	// the start and end of a run's wait are written sooner, which happens once for each claim.
+	// the start and end of a process's wait are written sooner, which happens once for each claim.
 	reportInterval = time.Second
 	reportCommits  = 4
 	reportTimeout  = 5 * time.Second
@@ -72,6 +73,15 @@ func (r *Reporter) SetWaiting(key cluster.Key, epoch int64) {
 	r.setReport(key, report{Epoch: epoch, State: StateStarting, Waiting: true})
 }
 
+// SetQueued is like SetWaiting, for a run of a built-in kind that waits for its turn to start or connect. There may be
+// thousands, so they are not written any sooner than other reports.
+func (r *Reporter) SetQueued(key cluster.Key, epoch int64) {
+	r.setReport(key, report{Epoch: epoch, State: StateWaiting, Waiting: true})
+}
+
+// awaitsProcess reports whether SetWaiting has made r.
+func (r report) awaitsProcess() bool { return r.Waiting && r.State == StateStarting }
+
 func (r *Reporter) setReport(key cluster.Key, wanted report) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -83,7 +93,7 @@ func (r *Reporter) setReport(key cluster.Key, wanted report) {
 		e = &reportEntry{}
 		r.entries[key] = e
 	}
-	if wanted.Waiting || e.wanted.Waiting {
+	if wanted.awaitsProcess() || e.wanted.awaitsProcess() {
 		sendWakeup(r.hurry)
 	}
 	e.wanted = wanted

@@ -18,7 +18,7 @@ type Phase string
 
 // The phases.
 const (
-	Pending  Phase = "pending"  // no live node holds it, or its process waits to start
+	Pending  Phase = "pending"  // no live node holds it, or it waits for its turn to start or connect
 	Paused   Phase = "paused"   // its spec pauses it, and it has stopped
 	Running  Phase = "running"  // it is held, and no trouble is recorded
 	Troubled Phase = "troubled" // it fails, or its spec is invalid
@@ -31,6 +31,7 @@ const (
 const (
 	StateHeld      = "held"      // the holder has recorded nothing
 	StateStarting  = "starting"  // the holder has not started the run, or its process, yet
+	StateWaiting   = "waiting"   // a built-in kind waits for its turn
 	StateMalformed = "malformed" // the key can't be a resource
 
 	statePending     = "pending"
@@ -191,13 +192,15 @@ func (r *Resource) Reason() string {
 		return r.Pending.Reason + ": " + r.Pending.Detail
 	case r.SpecRev == 0 && r.State != StateMalformed:
 		return "it was removed, and is about to be stopped"
+	case r.isWaitingToStart() && r.Error == "" && r.RecordedState == StateWaiting:
+		return "it waits for its turn to connect, behind connect_limit or a busy server, etcd or node"
 	case r.isWaitingToStart() && r.Error == "":
 		return "its process waits for its turn to start"
 	}
 	return r.Error
 }
 
-// isWaitingToStart reports whether the resource has a holder that has not started its process yet.
+// isWaitingToStart reports whether the resource has a holder on which it waits for its turn.
 func (r *Resource) isWaitingToStart() bool { return r.Phase == Pending && r.Holder != "" }
 
 // Differs reports whether a watcher that has seen r must be shown other, a later report of the same resource.

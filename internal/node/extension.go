@@ -41,6 +41,8 @@ type Env struct {
 // Extension has the runners, routes and services that a set of kinds adds to a node. Each field may be empty.
 type Extension struct {
 	Runners map[string]cluster.Runner
+	// QueuedKinds are the kinds among Runners whose runs take turns; see queuedRuns.
+	QueuedKinds []string
 	// RetryEvents is control.Kind.Retry, by kind.
 	RetryEvents map[string]func(ctx context.Context, id string) (int, error)
 	// Labels are added to the node's own.
@@ -79,8 +81,14 @@ func (n *Node) Extend(build func(Env) Extension) {
 		OwnFiles: []string{etcd.Cert, etcd.Key, access.RightsFile, access.CertFile, access.KeyFile},
 		Stats:    n.stats, Cluster: n.clusterInfo, Runners: func() map[string]cluster.Runner { return n.runners }, Publish: n.publishEvents,
 	})
+	queued := newQueuedRuns(n.reporter)
+	extension.Observers, extension.Services = append(extension.Observers, queued.observe), append(extension.Services, queued.run)
 	for _, kind := range slices.Sorted(maps.Keys(extension.Runners)) {
-		n.Handle(kind, extension.Runners[kind])
+		runner := extension.Runners[kind]
+		if slices.Contains(extension.QueuedKinds, kind) {
+			runner = queued.track(runner)
+		}
+		n.Handle(kind, runner)
 	}
 	n.extension = extension
 }

@@ -357,8 +357,8 @@ func (tl *timeline) foldStatus(path string, r cluster.Record) {
 	}
 }
 
-// foldReport applies a change of a holder's report, and reports whether it begins or ends the wait for a process to
-// start. Only that changes the resource's phase.
+// foldReport applies a change of a holder's report, and reports whether it begins or ends a wait for a turn.
+// Only that changes the resource's phase.
 func (tl *timeline) foldReport(path string, r cluster.Record) (changed bool) {
 	was := tl.waiting[path]
 	delete(tl.waiting, path)

@@ -73,16 +73,25 @@ func (s *server) listResources(r *http.Request) (any, error) {
 	return s.resourcePage(r.Context(), kind, control.NewStateFilter(states...), after, limit)
 }
 
-// resourcePage returns the first limit resources after a key that the filter selects.
+// resourcePage returns the first limit resources after a key that the filter selects. If they are not the very next
+// ones, it lists the records of all resources once, and reads the keys only of those that the filter then selects.
+// Healthy resources have no records but their claims, so a search for trouble among them reads almost nothing.
 func (s *server) resourcePage(ctx context.Context, kind string, filter control.StateFilter, after cluster.Key, limit int) (pageResponse, error) {
 	page := pageResponse{Stale: s.staleness(), Items: []resourceResponse{}}
+	var records *control.Records
 	// One more than the limit shows whether there is a next page.
-	for batch := limit + 1; ; batch = maxPageSize {
+	for batch, isFirst := limit+1, true; ; batch, isFirst = maxPageSize, false {
 		infos, err := s.Cluster.Resources(ctx, kind, after, batch)
 		if err != nil {
 			return page, err
 		}
-		reports, err := s.Control.Reports(ctx, infos...)
+		candidates := infos
+		if records != nil {
+			candidates = slices.DeleteFunc(slices.Clone(infos), func(info cluster.ResourceInfo) bool {
+				return !filter.Match(new(s.Control.Report(info, records)))
+			})
+		}
+		reports, err := s.Control.Reports(ctx, candidates...)
 		if err != nil && page.Stale == nil { // the holders are useful even without phases
 			page.Warnings = []string{"phases are unknown: " + err.Error()}
 		}
@@ -101,6 +110,11 @@ func (s *server) resourcePage(ctx context.Context, kind string, filter control.S
 			return page, nil
 		}
 		after = infos[batch-1].Key
+		if isFirst && err == nil {
+			if records, err = s.Control.ListRecords(ctx, kind, filter.NeedsClaims()); err != nil {
+				records = nil // Reports then says that phases are unknown
+			}
+		}
 	}
 }
 

@@ -303,3 +303,19 @@ func TestRetry(t *testing.T) {
 		t.Errorf("a missing resource returned %d", got)
 	}
 }
+
+// A search for trouble doesn't read the keys of each healthy resource.
+func TestSearchAmongManyResources(t *testing.T) {
+	n := newNode()
+	for i := range 10 * maxPageSize {
+		n.add(cluster.ResourceInfo{Key: ws(fmt.Sprint(i)), Holder: "b", Epoch: 1, State: "held", SpecRev: 2})
+	}
+	n.add(cluster.ResourceInfo{Key: ws("a"), Holder: "b", Epoch: 1, State: "held", SpecRev: 2})
+	n.putStatus("b", 1)
+	status, _ := n.memory.Get(cluster.StatusPath(ws("a")))
+	n.records = append(n.records, status)
+	var page struct{ Items []struct{ ID string } }
+	if n.get(t, "/v1/resources?state=troubled", &page); fmt.Sprint(page.Items) != "[{a}]" || n.commits.Load() > 6 {
+		t.Errorf("want the one troubled resource after at most 6 reads of keys, got %v after %d", page.Items, n.commits.Load())
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -32,6 +33,7 @@ type node struct {
 	storeErr  error
 	records   []cluster.Record // returned by List
 	past      *history.History
+	commits   atomic.Int64 // requests to the store
 
 	memory *clustertest.Memory
 	store  *clustertest.Client
@@ -104,6 +106,7 @@ func (s nodeStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer
 	if s.n.storeErr != nil {
 		return cluster.Answer{}, s.n.storeErr
 	}
+	s.n.commits.Add(1)
 	return s.n.store.Commit(ctx, ops)
 }
 
