@@ -148,7 +148,6 @@ const (
 // checkSpace checks the size of etcd's database against its quota.
 func (d *doctor) checkSpace(ctx context.Context) {
 	space, err := d.store.Space(ctx)
-	const remedy = "enable compaction in etcd (--auto-compaction-retention=5m), defragment one member at a time as in docs/etcd.md, or raise --quota-backend-bytes"
 	switch {
 	case err != nil:
 		d.addFinding("quota", Unknown, "allow the user to read the status of etcd's members, or upgrade etcd", "%v", err)
@@ -161,8 +160,22 @@ func (d *doctor) checkSpace(ctx context.Context) {
 		} else if full >= quotaWarningPercent {
 			state = Warning
 		}
-		d.addFinding("quota", state, remedyIf(state, remedy), "%d %% of etcd's quota is used; %d of %d MiB are in use", full, space.Used>>20, space.Quota>>20)
+		d.addFinding("quota", state, d.adviseOnSpace(ctx, state), "%d %% of etcd's quota is used; %d of %d MiB are in use", full, space.Used>>20, space.Quota>>20)
 	}
+}
+
+// adviseOnSpace returns the remedy for a database that is nearly full, or "" if state is OK. It advises compaction only
+// if etcd still has its oldest revisions.
+func (d *doctor) adviseOnSpace(ctx context.Context, state Health) string {
+	const remedy = "defragment one member at a time as in docs/etcd.md, or raise --quota-backend-bytes"
+	if state == OK {
+		return ""
+	}
+	oldest := lease.Range{Below: cluster.NodePath(""), KeysOnly: true, At: 1}
+	if errors.Is(d.store.List(ctx, oldest, func(cluster.Batch) error { return nil }), lease.ErrForgotten) {
+		return "write less (see Sizing in docs/operations.md) or shorten --auto-compaction-retention, " + remedy
+	}
+	return "enable compaction in etcd (--auto-compaction-retention=5m), " + remedy
 }
 
 // remedyIf returns remedy, or "" if state is OK.
