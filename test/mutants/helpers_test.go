@@ -21,7 +21,7 @@ var helpersMutants = []mutant{
 	},
 	{
 		rule: "A secret that a server repeats is not shown.", broken: "the text of servers is left as it is",
-		edits: []edit{{"internal/feed/secrets/secrets.go", "	return mask.Values(text, s.listValues())", "	return text"}},
+		edits: []edit{{"internal/feed/secrets/secrets.go", "	return last.hidden", "	return text"}},
 		in:    "cmd/drm", test: "TestNoOutputShowsAnEchoedSecret", output: `the log shows a secret`,
 	},
 	{

@@ -56,12 +56,12 @@ var leaseMutants = []mutant{
 	},
 	{
 		rule: "Each read in a batch gets its own keys.", broken: "joint reads all get the first answer",
-		edits: []edit{{"lease/read.go", "Responses[from:]", "Responses[0:]"}},
+		edits: []edit{{"lease/read_batch.go", "Responses[from:]", "Responses[0:]"}},
 		in:    "lease", test: "TestReadsThatWaitShareARequest", output: `is read as`,
 	},
 	{
 		rule: "No read fails because another was cancelled.", broken: "joint reads fail together",
-		edits: []edit{{"lease/read.go", "return s.readUnbatched(ctx, ranges)", "return nil, context.Canceled"}},
+		edits: []edit{{"lease/read_batch.go", "return s.readUnbatched(ctx, ranges)", "return nil, context.Canceled"}},
 		in:    "lease", test: "TestAReadOutlivesTheOneItJoined", output: `is read as`,
 	},
 	{

@@ -1,0 +1,102 @@
+//go:build e2e
+
+package mutants
+
+// overloadMutants break the rules by which overload only slows drm down.
+var overloadMutants = []mutant{
+	{
+		rule: "Attempts in flight to a server are limited.", broken: "every attempt gets a turn",
+		edits: []edit{{"internal/base/limit/window.go", "if w.inFlight < w.size { //", "if true { //"}},
+		in:    "internal/base/limit", test: "TestSlowServerIsNotOverrun", output: `want only successes|want a queue`,
+	},
+	{
+		rule: "A window follows its server's latency.", broken: "a slow server's window grows like a fast one's",
+		edits: []edit{{"internal/base/limit/window.go", "min(w.fitSize(t, took), proven, w.maximum)", "min(proven, w.maximum)"}},
+		in:    "internal/base/limit", test: "TestSlowServerIsNotOverrun", output: `want only successes|want a queue`,
+	},
+	{
+		rule: "An attempt doesn't time out in a queue that moves.", broken: "progress extends no timeout",
+		edits: []edit{{"internal/base/limit/turn.go", "return t.findProgress().Add(length / 2)", "return time.Time{}"}},
+		in:    "internal/base/limit", test: "TestSlowServerIsNotOverrun", output: `want only successes`,
+	},
+	{
+		rule: "A distant server fails over in one round trip.", broken: "every idle window is forgotten",
+		edits: []edit{{"internal/base/limit/servers.go", "if w.size <= w.initial {", "if true {"}},
+		in:    "internal/base/limit", test: "TestDistantServerIsRemembered", output: `failover: want`,
+	},
+	{
+		rule: "A dead server is reported to all its resources.", broken: "waiters are never skipped",
+		edits: []edit{{"internal/base/limit/window.go", "if !late || !isSecondRound {", "if !late || isSecondRound || true {"}},
+		in:    "internal/base/limit", test: "TestDeadServer", output: `want few timeouts`,
+	},
+	{
+		rule: "A response that is held back gives up its turn.", broken: "a sent request keeps its turn",
+		edits: []edit{{"internal/base/limit/turn.go", "if t == nil || !t.MayBeHeld {", "if t == nil || t.MayBeHeld {"}},
+		in:    "internal/base/limit", test: "TestServerThatHoldsResponsesBack", output: `five doublings`,
+	},
+	{
+		rule: "A timeout begins with its turn.", broken: "a wait counts toward the timeout",
+		edits: []edit{{"internal/base/limit/window.go", "\tdefer Pause(ctx)()\n", ""}},
+		in:    "internal/base/limit", test: "TestWaitingForATurn", output: `late`,
+	},
+	{
+		rule: "connect_limit holds after a stall.", broken: "delayed attempts are not spread again",
+		edits: []edit{{"internal/feed/pipeline/attempt.go", "if err != nil || a.Limit.Rate ==", "if true || a.Limit.Rate =="}},
+		in:    "internal/feed/pipeline", test: "TestConnectLimitHoldsAfterAStall", output: `attempts in a second`,
+	},
+	{
+		rule: "Background refreshes go last.", broken: "a background refresh goes first",
+		edits: []edit{{"internal/feed/tokens/tokens.go", "Deferred: inBackground}", "Deferred: !inBackground}"}},
+		in:    "internal/feed/tokens", test: "TestLoginsTakeTurns", output: `before the background refreshes`,
+	},
+	{
+		rule: "Token records are stored first.", broken: "a token record waits behind cursors",
+		edits: []edit{{"state/tokens.go", "p.replaceKey(ctx, rankTokens,", "p.replaceKey(ctx, rankRegular,"}},
+		in:    "state", test: "TestTokensGoFirst", output: `want the token stored`,
+	},
+	{
+		rule: "Cursor writes share requests.", broken: "a lazy write is sent at once",
+		edits: []edit{{"state/page.go", "w.rank = rankLazy", "w.rank = rankRegular"}},
+		in:    "state", test: "TestWritesShareRequests", output: `lazy: want at most`,
+	},
+	{
+		rule: "A read doesn't time out in a queue that moves.", broken: "a read's timeout counts from its arrival",
+		edits: []edit{{"lease/read_batch.go", "return b.answeredAt", "return time.Time{}"}},
+		in:    "lease", test: "TestReadsTimeOutOnlyIfEtcdMakesNoProgress", output: `with progress true`,
+	},
+	{
+		rule: "Checks that compute take turns.", broken: "checkers are added although checks return",
+		edits: []edit{{"check.go", "n > returnedBefore {", "n < returnedBefore {"}},
+		test:  "TestManyChecksTakeTurns", output: `want no status|at a time`,
+	},
+	{
+		rule: "A slow sink is no failure.", broken: "each report of a slow sink counts as a failed retry",
+		edits: []edit{{"internal/feed/notice/watcher.go", "isSlow := errors.Is(err, limit.ErrSlow)", "isSlow := errors.Is(nil, limit.ErrSlow)"}},
+		in:    "internal/feed/notice", test: "TestNotices", output: `slow_sink`,
+	},
+	{
+		rule: "A resource that waits says so.", broken: "a long wait is not recorded",
+		edits: []edit{{"internal/node/queued.go", "q.reporter.SetQueued(key, run.epoch)", ""}},
+		in:    "internal/node", test: "TestLongWaitIsRecorded", output: `want "pending waiting`,
+	},
+	{
+		rule: "One caller can't fill a host's window.", broken: "no slots are kept for other callers",
+		edits: []edit{{"resources/post/limiter.go", "size - size/4 - c.used", "size - c.used"}},
+		in:    "resources/post", test: "TestOneCallerDoesNotFillTheWindow", output: `want a slot`,
+	},
+	{
+		rule: "A poll writes little for one new item.", broken: "a segment is rewritten until it is full",
+		edits: []edit{{"resources/httppoll/dedupe.go", "capacity = maxRewritten", "capacity = segmentCapacity"}},
+		in:    "resources/httppoll", test: "TestOneNewItemWritesLittle", output: `want at most 600`,
+	},
+	{
+		rule: "A search reads no keys of healthy resources.", broken: "the records are never listed",
+		edits: []edit{{"internal/node/server/resources.go", "if isFirst && err == nil {", "if isFirst && err != nil {"}},
+		in:    "internal/node/server", test: "TestSearchAmongManyResources", output: `reads of keys`,
+	},
+	{
+		rule: "A new secret is hidden in a repeated text.", broken: "the last result is reused for ever",
+		edits: []edit{{"internal/feed/secrets/secrets.go", "\th.changes.Add(1)\n", ""}},
+		in:    "internal/feed/secrets", test: "TestSetHidesARepeatedText", output: `want the token hidden`,
+	},
+}

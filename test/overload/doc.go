@@ -1,0 +1,16 @@
+//go:build linux && e2e
+
+// Package overload judges the invariant that overload slows drm down, and never collapses it. It runs real nodes with
+// hundreds of accounts, and makes one thing at a time far slower than the work offered.
+//
+//	scenario (scenarios.go): what is slow, and for which kind
+//	   └─▶ stage (stage.go): etcd, three nodes, a provider ─▶ occasions (play.go) ─▶ verdict (judge.go)
+//
+// The occasions are a cold start, a failover, an edit of all specs, and the end of an outage. The judge counts, and
+// times nothing:
+//
+//   - Everything finishes.
+//   - Each service gets at most 1.2 times the requests that were necessary.
+//   - No resource is invalid, fails or is the subject of a notice, except for the outage itself.
+//   - No refresh token and no lease is lost.
+package overload

@@ -1,0 +1,47 @@
+//go:build linux && e2e
+
+package overload
+
+import (
+	"flag"
+	"os"
+	"sync"
+	"testing"
+
+	"github.com/drm-cluster/drm/test/fleet"
+	"github.com/drm-cluster/drm/test/long"
+)
+
+var (
+	allFlag    = flag.Bool("overload.all", false, "play every scenario, instead of a sample")
+	commitFlag = flag.String("overload.commit", "", "judge the drm of this commit, instead of the working tree")
+)
+
+func TestMain(m *testing.M) {
+	long.SetParallelism(8)
+	os.Exit(m.Run())
+}
+
+// Overload slows drm down, and never collapses it. -run Overload/SLOW-KIND selects scenarios.
+func TestOverload(t *testing.T) {
+	build := fleet.Build
+	if *commitFlag != "" {
+		build = func(dir string, flags ...string) (string, error) { return fleet.BuildOf(*commitFlag, dir, flags...) }
+	}
+	program, err := build(t.TempDir())
+	must(t, err)
+	// Each scenario with a slow CPU makes thousands of TLS handshakes. Several at once would slow everything down.
+	var cpuTurn sync.Mutex
+	for _, sc := range scenarios {
+		if sc.sampled || *allFlag {
+			t.Run(sc.String(), func(t *testing.T) {
+				t.Parallel()
+				if sc.slow == slowCPU {
+					cpuTurn.Lock()
+					t.Cleanup(cpuTurn.Unlock)
+				}
+				startStage(t, program, sc).play()
+			})
+		}
+	}
+}
