@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/drm-cluster/drm/test/ports"
+	"github.com/drm-cluster/drm/test/provider"
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
@@ -26,7 +27,9 @@ const (
 	roleEtcd     = "etcd"
 	roleRecorder = "recorder" // argument: the file to write its CA certificate to
 	roleReceiver = "receiver"
-	roleDialer   = "dialer" // arguments: name prefix, address, count
+	roleDialer   = "dialer"   // arguments: name prefix, address, count
+	roleProvider = "provider" // argument: the file to write its CA certificate to
+	roleClient   = "client"   // arguments: see runPlainClient
 )
 
 // runRole runs this process as the helper that args[0] names, and reports whether args[0] is a role. Helpers are
@@ -53,6 +56,13 @@ func runRole(args []string) bool {
 		s.Close()
 	case roleReceiver:
 		exitOnError(serveReceiver(func(address string) { fmt.Println(address) }, os.Stdin))
+	case roleProvider:
+		s, err := provider.Start(provider.Config{CAFile: args[1], Period: messagePeriod})
+		exitOnError(err)
+		fmt.Println(s.Site.Address)
+		_, _ = io.Copy(io.Discard, os.Stdin)
+	case roleClient:
+		exitOnError(runPlainClient(args[1:]))
 	case roleDialer:
 		exitOnError(runDialer(args[1:]))
 	default:

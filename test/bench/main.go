@@ -72,9 +72,9 @@ func parseFlags() (options, error) {
 	var only, resources string
 	flag.BoolVar(&o.list, "list", false, "list the parts and exit")
 	flag.BoolVar(&o.json, "json", false, "print JSON instead of a table")
-	flag.StringVar(&only, "only", "", "comma-separated parts to measure (default: all but outage)")
+	flag.StringVar(&only, "only", "", "comma-separated parts to measure (default: all but the longest; see -list)")
 	flag.StringVar(&resources, "resources", "", "comma-separated numbers of resources (default: each part's own)")
-	flag.DurationVar(&o.ttl, "ttl", 8*time.Second, "--ttl of the nodes, except beside peers, where it is "+workloadTTL)
+	flag.DurationVar(&o.ttl, "ttl", 8*time.Second, "--ttl of the nodes, except for accounts and beside peers, where it is "+workloadTTL)
 	flag.StringVar(&o.plot, "plot", "", "directory for SVG charts")
 	flag.StringVar(&o.beside, "beside", "", "a commit whose \"drm run\" is measured too, in the parts that start processes")
 	flag.Parse()
@@ -184,6 +184,18 @@ var parts = []part{
 		inProcess: measureTakeover,
 	},
 	{name: "kill", description: "kill -9 of a worker: its websockets open elsewhere", sizes: []int{1_000, 10_000}, rounds: 7, fleet: measureKill},
+	{
+		name: "accounts", description: "linked accounts over TLS: cold start and failover, beside a plain client, and memory", sizes: []int{10_000},
+		fleet: measureAccounts,
+	},
+	{
+		name: "accounts-growth", description: "CPU time and memory per linked account, beside a tenth as many; not run by default", sizes: []int{50_000},
+		fleet: measureAccountGrowth, optional: true,
+	},
+	{
+		name: "accounts-outage", description: "linked accounts start, lose a node, and their provider for a minute; not run by default",
+		sizes: []int{100_000}, fleet: measureAccountOutage, optional: true,
+	},
 	{name: "heavy", description: "the same, of a worker that held nearly all", sizes: []int{10_000}, fleet: measureHeavyKill},
 	{name: "lost", description: "kill -9 of worker and supervisor, as when a machine is lost, beside mutexes and elections", sizes: []int{1_000}, fleet: measureMachineLoss},
 	{name: "budget", description: "kill -9 of the worker that held nearly all of a connect_limit group", sizes: []int{1_000}, fleet: measureConnectLimit},
