@@ -59,6 +59,7 @@ func (x *exchange) run(ctx context.Context) error {
 	}
 	x.releaseHost()
 	x.set.o.Meter.Connect(x.claim.Key.Kind, resources.ConnectOK)
+	defer x.set.processor.Continue(ctx)
 	return x.readStream(x.Question, x.body, timeout.Cancel)
 }
 

@@ -55,9 +55,10 @@ type Options struct {
 
 // Set holds the state that a node's polling resources share, and creates their Loops. It is safe for concurrent use.
 type Set struct {
-	o       Options
-	hosts   hostLimiter
-	servers limit.Servers
+	o         Options
+	hosts     hostLimiter
+	servers   limit.Servers
+	processor limit.Processor // for streams that have ended
 }
 
 // NewSet returns a Set.

@@ -140,5 +140,6 @@ func runConnection(ctx context.Context, c *pipeline.Connector, t *redisconn.Targ
 	since := time.Now()
 	cause = pipeline.ClassifyError(use(conn))
 	cause.Uptime = time.Since(since)
+	c.Kind.Processor.Continue(ctx)
 	return cause
 }

@@ -120,7 +120,9 @@ func (sock *socket) runConnection() *pipeline.Failure {
 		}
 	})
 	if cause == nil {
-		cause = s.finish(s.readMessages())
+		err := s.readMessages()
+		sock.kind.Processor.Continue(sock.ctx)
+		cause = s.finish(err)
 	}
 	if resources.Cause(sock.ctx) != nil {
 		sock.wasConnected = cause.Uptime > 0

@@ -32,6 +32,13 @@ func (p *Processor) Admit(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
+// Continue is like Admit for work that has begun. Call it when a connection has ended, because thousands may end
+// together.
+func (p *Processor) Continue(ctx context.Context) {
+	p.acquire(ctx, &p.begun)
+	p.release()
+}
+
 // Run calls the CPU-bound function f, a step of admitted work, in a slot.
 func (p *Processor) Run(ctx context.Context, f func()) {
 	p.acquire(ctx, &p.begun)
@@ -71,7 +78,12 @@ func (c *yieldingConn) Read(b []byte) (n int, err error) {
 
 // acquire waits in queue for a slot, or until ctx ends. A canceled caller takes a slot on credit, so that its release
 // balances.
+//
+// It then lets all runnable goroutines go first. The scheduler prefers a goroutine that another has just woken, so the
+// holders of the slots would otherwise pass the CPU among themselves, while goroutines that the network has woken wait.
 func (p *Processor) acquire(ctx context.Context, queue *Queue[struct{}]) {
+	defer Pause(ctx)()
+	defer runtime.Gosched()
 	p.mu.Lock()
 	if p.cores == 0 {
 		p.cores = runtime.GOMAXPROCS(0)
@@ -84,7 +96,6 @@ func (p *Processor) acquire(ctx context.Context, queue *Queue[struct{}]) {
 	w := NewWaiter(struct{}{})
 	queue.Push(w)
 	p.mu.Unlock()
-	defer Pause(ctx)()
 	select {
 	case <-w.Ready():
 	case <-ctx.Done():

@@ -3,6 +3,7 @@ package limit
 import (
 	"context"
 	"errors"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -86,6 +87,29 @@ func TestProcessorPrefersBegunWork(t *testing.T) {
 		p.release()
 		if err := <-admitted; err != nil {
 			t.Errorf("want the work admitted, got %v", err)
+		}
+	})
+}
+
+// A goroutine without a slot, such as a lease renewal, gets the CPU after a few of the waiting starts.
+func TestProcessorLetsOtherGoroutinesGoFirst(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	synctest.Test(t, func(t *testing.T) {
+		const all, allowed = 1000, 4 * slotsPerCore
+		p := &Processor{cores: 1, used: slotsPerCore}
+		var done atomic.Int64
+		for range all {
+			go p.Run(t.Context(), func() { done.Add(1) })
+		}
+		synctest.Wait()
+		p.release()
+		var most int64
+		for before := done.Load(); before < all; before = done.Load() {
+			runtime.Gosched()
+			most = max(most, done.Load()-before)
+		}
+		if most > allowed {
+			t.Errorf("want at most %d starts between two turns of another goroutine, got %d", allowed, most)
 		}
 	})
 }
