@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // idleGCPercent is the GC percentage (GOGC) of a process that only waits.
@@ -148,16 +149,10 @@ func (b *Burst) Count() { b.changes.Add(1) }
 // Run calls Shrink after each burst until ctx ends, then returns nil.
 func (b *Burst) Run(ctx context.Context) error {
 	const minChanges = 100
-	ticker := time.NewTicker(burstQuietPeriod)
-	defer ticker.Stop()
-	// The counts at the last Shrink and at the last tick. Startup counts as a burst.
+	// The counts at the last Shrink and at the last check. Startup counts as a burst.
 	returned, last := int64(-minChanges), int64(0)
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		}
+	// On an overloaded node, a ticker's late tick is followed by a prompt one, which would look like a quiet period.
+	for times.Sleep(ctx, burstQuietPeriod) == nil {
 		now := b.changes.Load()
 		if now == last && now-returned >= minChanges {
 			Shrink()
@@ -165,4 +160,5 @@ func (b *Burst) Run(ctx context.Context) error {
 		}
 		last = now
 	}
+	return nil
 }
