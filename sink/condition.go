@@ -14,7 +14,7 @@ import (
 // lagLimit is how long a message may wait for the sink, in addition to batch.linger, before the condition shows it.
 const lagLimit = 2 * time.Second
 
-var errLagging = fmt.Errorf("the sink is %w: messages wait for more than %s; check the receiver, or raise sink.batch.max", limit.ErrSlow, lagLimit)
+var errLagging = fmt.Errorf("the sink is %w: messages wait for more than %s; check the receiver and the load of this node, or raise sink.batch.max", limit.ErrSlow, lagLimit)
 
 // MaxWait returns how long a message can wait for the sink while the condition shows no error. A crash loses what is
 // queued, so the next run's gap must begin that much earlier.
