@@ -2,6 +2,7 @@ package lease
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -81,26 +82,26 @@ func (s *Store) readBatched(ctx context.Context, ranges []*pb.RequestOp) (*pb.Tx
 	return &pb.TxnResponse{Header: r.response.Header, Responses: r.response.Responses[from:][:len(ranges)]}, nil
 }
 
-// sendReadBatch waits for a free slot, seals r and sends it. The request timeout counts from queuedAt or from the last
-// success of another batch, so a long queue is no failure while etcd works it off. The wait for the slot is bounded in
-// the same way, because the batches before r have earlier deadlines.
+// sendReadBatch waits for a free slot, seals r and sends it with a whole request timeout. A long queue is no failure
+// while etcd works it off, so r times out unsent only if no batch has succeeded for a request timeout of its wait.
 func (s *Store) sendReadBatch(ctx context.Context, r *readBatch, queuedAt time.Time) error {
 	defer close(r.done)
 	b := &s.readBatcher
 	if release, err := b.inFlight.Acquire(ctx); err == nil { // otherwise readUnbatched returns the error
 		defer release()
 	}
-	deadline := times.Later(queuedAt, b.seal(r)).Add(s.cfg.RequestTimeout)
-	limited, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
-	response, err := s.readUnbatched(limited, r.ranges)
+	if time.Since(times.Later(queuedAt, b.seal(r))) >= s.cfg.RequestTimeout {
+		r.timeout = context.DeadlineExceeded
+		return r.timeout
+	}
+	response, err := s.readUnbatched(ctx, r.ranges)
 	switch {
 	case err == nil:
 		r.response = response
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.answeredAt = time.Now()
-	case ctx.Err() == nil && !time.Now().Before(deadline):
+	case ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded):
 		r.timeout = err
 	}
 	return err

@@ -116,3 +116,17 @@ func TestReadsTimeOutOnlyIfEtcdMakesNoProgress(t *testing.T) {
 		}
 	}
 }
+
+// A read that has waited for most of the request timeout is not sent with the rest of it. Such reads would fill the
+// slots, and none would succeed while etcd is slow.
+func TestAQueuedReadGetsAWholeTimeout(t *testing.T) {
+	t.Parallel()
+	slow := newProxy(t, etcdtest.Start(t).Endpoint)
+	s := open(t, []string{slow.Endpoint}, func(c *Config) { c.RequestTimeout = time.Minute })
+	commit(t, s, put("state/a"))
+	slow.delay.Store(int64(2 * time.Second))
+	batch, _ := s.readBatcher.join(s.rangeOps([]string{"state/a"}, 0))
+	if err := s.sendReadBatch(testContext(t), batch, time.Now().Add(time.Second-time.Minute)); err != nil {
+		t.Errorf("want the read to succeed, got %v", err)
+	}
+}

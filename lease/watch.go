@@ -38,6 +38,10 @@ const (
 	maxSilenceTimeout = time.Minute
 )
 
+// slowProbeFactor is for how many durations of a probe a watch may be silent in any case. If the probes are slow too,
+// etcd or this node is overloaded. A new watch would only add to that, because it must first catch up.
+const slowProbeFactor = 4
+
 // errSilent ends a watch that sends nothing although events or progress are due.
 var errSilent = errors.New("the watch was silent for too long")
 
@@ -50,6 +54,7 @@ type follower struct {
 	rev            int64   // everything up to this revision has been delivered; 0 if a listing is needed
 	member         *member // the member to watch
 	silenceTimeout time.Duration
+	probeTook      time.Duration // the duration of the last probe
 	relistAt       time.Time
 }
 
@@ -194,6 +199,7 @@ type watchResult struct {
 // rev.
 type revisionProbe struct {
 	at       cluster.Instant
+	took     time.Duration
 	rev      int64
 	raftTerm uint64
 	err      error
@@ -211,6 +217,10 @@ type watchSession struct {
 	created       bool
 	pendingProbes []revisionProbe // probes whose revision the watch has not reached, oldest first
 	listing       *relisting
+
+	silent      *time.Timer // fires when the silence may have lasted too long
+	silentSince cluster.Instant
+	nextProbeAt cluster.Instant // when the next probe begins, or has begun
 }
 
 // watch watches the keys on f.member, starting after f.rev, until an error occurs.
@@ -251,8 +261,8 @@ func (f *follower) watch(ctx context.Context) error {
 // run is the session's event loop. It handles watch responses, probes and background listings, and returns errSilent if
 // the watch stays silent while a response is due.
 func (w *watchSession) run(ctx context.Context, results <-chan watchResult, probes <-chan revisionProbe) error {
-	silent := time.NewTimer(w.silenceTimeout)
-	defer silent.Stop()
+	w.silent, w.silentSince, w.nextProbeAt = time.NewTimer(w.silenceTimeout), Boottime(), Boottime()
+	defer w.silent.Stop()
 	progress := time.NewTicker(progressInterval)
 	defer progress.Stop()
 	recheck := time.NewTimer(time.Until(w.relistAt))
@@ -262,11 +272,8 @@ func (w *watchSession) run(ctx context.Context, results <-chan watchResult, prob
 		select {
 		case result := <-results:
 			err = w.handleResponse(ctx, result)
-			silent.Reset(w.silenceTimeout)
+			w.restartSilence()
 		case p := <-probes:
-			if len(w.pendingProbes) == 0 {
-				silent.Reset(w.silenceTimeout)
-			}
 			err = w.handleProbe(ctx, p)
 			if len(w.pendingProbes) == 1 {
 				progress.Reset(progressInterval)
@@ -282,11 +289,8 @@ func (w *watchSession) run(ctx context.Context, results <-chan watchResult, prob
 				w.member.watches.startCheck()
 			}
 			continue
-		case <-silent.C:
-			if !w.created || len(w.pendingProbes) > 0 {
-				return errSilent
-			}
-			continue
+		case <-w.silent.C:
+			err = w.checkSilence()
 		case <-recheck.C:
 			w.startListing(ctx)
 		case page, ok := <-w.listing.pageChannel():
@@ -308,6 +312,24 @@ func (w *watchSession) run(ctx context.Context, results <-chan watchResult, prob
 			return err
 		}
 	}
+}
+
+// restartSilence counts the watch's silence from now.
+func (w *watchSession) restartSilence() {
+	w.silentSince = Boottime()
+	w.silent.Reset(w.silenceTimeout)
+}
+
+// checkSilence is called after silenceTimeout. It returns errSilent if a response is due, unless the probes are slow too.
+func (w *watchSession) checkSilence() error {
+	if w.created && len(w.pendingProbes) == 0 {
+		return nil
+	}
+	if now := Boottime(); now.Sub(w.silentSince) >= min(slowProbeFactor*max(w.probeTook, now.Sub(w.nextProbeAt)), maxSilenceTimeout) {
+		return errSilent
+	}
+	w.silent.Reset(progressInterval)
+	return nil
 }
 
 // handleResponse handles one result of the stream: its creation, events, a progress notification or its end. It
@@ -376,6 +398,10 @@ func (w *watchSession) handleEnd(err error) error {
 // handleProbe delivers a freshness batch if the watch has reached the revision of p. Otherwise it queues p and requests
 // progress. It ignores a failed probe, unless it detected a restore.
 func (w *watchSession) handleProbe(ctx context.Context, p revisionProbe) error {
+	w.probeTook, w.nextProbeAt = p.took, p.at.Add(max(p.took, w.keys.freshInterval))
+	if len(w.pendingProbes) == 0 {
+		w.restartSilence()
+	}
 	switch {
 	case errors.Is(p.err, cluster.ErrRestored):
 		return fmt.Errorf("follow: %w", p.err)
@@ -420,7 +446,7 @@ func (s *Store) runProbes(ctx context.Context, every time.Duration, probes chan<
 		began := time.Now()
 		at := Boottime()
 		header, err := s.readHeader(ctx)
-		p := revisionProbe{at, header.GetRevision(), header.GetRaftTerm(), err}
+		p := revisionProbe{at, time.Since(began), header.GetRevision(), header.GetRaftTerm(), err}
 		select {
 		case probes <- p:
 		case <-ctx.Done():

@@ -218,3 +218,26 @@ func TestFollowListsInTheBackground(t *testing.T) {
 		t.Fatal("nothing was written")
 	}
 }
+
+// A watch is not restarted for its silence while all responses of etcd are as slow.
+func TestFollowOutlastsASlowEtcd(t *testing.T) {
+	t.Parallel()
+	e := etcdtest.Start(t)
+	slow, direct := newProxy(t, e.Endpoint), open(t, e.Endpoints())
+	var restarts atomic.Int64
+	f := follow(t, open(t, []string{slow.Endpoint}, func(c *Config) {
+		c.RequestTimeout, c.Notice = time.Minute, func(reason string) {
+			if reason == "silent" {
+				restarts.Add(1)
+			}
+		}
+	}))
+	f.readToRevision(commit(t, direct, put("claims/a/0")).Rev)
+	slow.delay.Store(int64(minSilenceTimeout * 3 / 2))
+	commit(t, direct, put("state/a")) // outside the range, so that the watch owes a progress notification
+	committed := Boottime()
+	f.readUntil("a fresh batch", func(b cluster.Batch) bool { return b.Fresh > committed || restarts.Load() > 0 })
+	if n := restarts.Load(); n > 0 {
+		t.Errorf("want no restart of the watch, got %d", n)
+	}
+}
