@@ -65,6 +65,26 @@ var overloadMutants = []mutant{
 		in:    "lease", test: "TestReadsTimeOutOnlyIfEtcdMakesNoProgress", output: `with progress true`,
 	},
 	{
+		rule: "A queued read gets a whole timeout.", broken: "a read is sent with the rest of its timeout",
+		edits: []edit{{"lease/read_batch.go", "	response, err := s.readUnbatched(ctx, r.ranges)", "	ctx, cancel := context.WithDeadline(ctx, queuedAt.Add(s.cfg.RequestTimeout))\n	defer cancel()\n	response, err := s.readUnbatched(ctx, r.ranges)"}},
+		in:    "lease", test: "TestAQueuedReadGetsAWholeTimeout", output: `want the read to succeed`,
+	},
+	{
+		rule: "A slow etcd keeps its watches.", broken: "a watch is restarted after a second, however slow etcd is",
+		edits: []edit{{"lease/watch.go", "slowProbeFactor = 4", "slowProbeFactor = 0"}},
+		in:    "lease", test: "TestFollowOutlastsASlowEtcd", output: `want no restart`,
+	},
+	{
+		rule: "A refresh's wait for the CPU is not its caller's time.", broken: "a refresh forgets its caller's timeout",
+		edits: []edit{{"internal/feed/tokens/tokens.go", "limit.Inherit(c.held, caller)", "c.held"}},
+		in:    "internal/feed/tokens", test: "TestARefreshPausesItsCallersTimeout", output: `want a token after the wait`,
+	},
+	{
+		rule: "Renewals never wait behind starts.", broken: "starts pass the CPU among themselves",
+		edits: []edit{{"internal/base/limit/processor.go", "	defer runtime.Gosched()\n", ""}},
+		in:    "internal/base/limit", test: "TestProcessorLetsOtherGoroutinesGoFirst", output: `starts between two turns`,
+	},
+	{
 		rule: "Checks that compute take turns.", broken: "checkers are added although checks return",
 		edits: []edit{{"check.go", "n > returnedBefore {", "n < returnedBefore {"}},
 		test:  "TestManyChecksTakeTurns", output: `want no status|at a time`,

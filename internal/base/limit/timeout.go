@@ -50,6 +50,12 @@ func findTimeout(ctx context.Context) *Timeout {
 	return t
 }
 
+// Inherit returns a child of ctx whose waits for a turn also pause the Timeout of caller, although it doesn't end with
+// that. It is for work that may outlive its caller.
+func Inherit(ctx, caller context.Context) context.Context {
+	return context.WithValue(ctx, timeoutKey{}, findTimeout(caller))
+}
+
 // Value implements context.Context.
 func (t *Timeout) Value(key any) any {
 	if key == (timeoutKey{}) {

@@ -174,8 +174,8 @@ func (c *Cache) refreshIfDue(prepare func() (Login, error)) (notBefore time.Time
 		return c.refreshIfDue(prepare)
 	}
 	defer turn.Cancel()
-	ctx, cancel := resources.WithTimeout(c.run, refreshTimeout, context.DeadlineExceeded)
-	defer cancel()
+	ctx := limit.WithTimeout(c.run, refreshTimeout, context.DeadlineExceeded)
+	defer ctx.Cancel()
 	if err := c.record.synchronize(ctx); err != nil {
 		return notBefore, err
 	}

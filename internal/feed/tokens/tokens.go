@@ -295,7 +295,7 @@ func (c *Cache) requestGrant(ctx context.Context, l Login) (grant Grant, rotated
 // detachContext returns the context for a refresh. It ends with caller or the run only while the request has no
 // connection: after that, the response may hold the only valid refresh token.
 func (c *Cache) detachContext(caller context.Context) (_ context.Context, release func()) {
-	ctx, cancel := context.WithCancelCause(c.held)
+	ctx, cancel := context.WithCancelCause(limit.Inherit(c.held, caller))
 	timeout := time.AfterFunc(refreshTimeout, func() { cancel(fmt.Errorf("no answer within %s", refreshTimeout)) })
 	var first sync.Once // of the connection and the cancellation
 	ignoreCaller := context.AfterFunc(caller, func() { first.Do(func() { cancel(context.Cause(caller)) }) })

@@ -64,3 +64,22 @@ func TestLoginsTakeTurns(t *testing.T) {
 		}
 	})
 }
+
+// A refresh outlives its caller, but its wait for the CPU before it connects still doesn't count toward the caller's
+// timeout.
+func TestARefreshPausesItsCallersTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := NewCache(t.Context(), nil, cluster.Claim{})
+		defer c.Close()
+		ctx := limit.WithTimeout(t.Context(), time.Second, errors.New("late"))
+		defer ctx.Cancel()
+		_, err := c.Obtain(ctx, Login{Secret: "s", RefreshToken: "r", Request: func(ctx context.Context, _ string) (Grant, error) {
+			defer limit.Pause(ctx)()
+			time.Sleep(10 * time.Second)
+			return Grant{AccessToken: "a", Lifetime: time.Hour}, context.Cause(ctx)
+		}})
+		if err != nil {
+			t.Errorf("want a token after the wait, got %v", err)
+		}
+	})
+}
