@@ -13,6 +13,12 @@ const (
 	// maxInFlight is the maximum number of concurrent requests of a Book. It is above one so that a slow request
 	// doesn't block all writes.
 	maxInFlight = 4
+	// slowRequest is the duration of a request after which one fewer is kept in flight. etcd applies writes in order,
+	// and the read that lets a node renew its leases waits for all that are queued there.
+	slowRequest = 500 * time.Millisecond
+	// maxProbes limits the probes in a request while other writes wait. As many token records follow them, which leaves
+	// a third of each request to the others.
+	maxProbes = maxOps / 3
 	// batchDelay is how long a write waits for others to batch with, while requests are in flight.
 	batchDelay = 10 * time.Millisecond
 	// shareInterval is the least time between the previous request and one that has only writes of rankLazy.
@@ -45,8 +51,9 @@ type batcher struct {
 	waitingSince time.Time
 	sentAt       time.Time // of the last request
 	inFlight     int
-	done         chan struct{} // receives a value for each finished request
-	timer        *time.Timer   // fires when the next batch may be due
+	withheld     int                // of the maxInFlight places, because requests were slow
+	done         chan time.Duration // receives the duration of each finished request
+	timer        *time.Timer        // fires when the next batch may be due
 	sending      sync.WaitGroup
 }
 
@@ -57,13 +64,18 @@ func (d *batcher) run(ctx context.Context) {
 		select {
 		case w := <-d.b.writes:
 			d.add(w)
-		case <-d.done:
+		case took := <-d.done:
 			d.inFlight--
+			if took > slowRequest {
+				d.withheld = min(d.withheld+1, maxInFlight-1)
+			} else {
+				d.withheld = max(d.withheld-1, 0)
+			}
 		case <-d.timer.C:
 		case <-ctx.Done():
 			return
 		}
-		for d.ops > 0 && d.inFlight < maxInFlight {
+		for d.ops > 0 && d.inFlight+d.withheld < maxInFlight {
 			if delay := d.findDelay(); delay > 0 {
 				d.timer.Reset(delay)
 				break
@@ -115,8 +127,12 @@ func (d *batcher) findDelay() time.Duration {
 // sendBatch dequeues the writes that fit into one request, and commits them in a new goroutine.
 func (d *batcher) sendBatch(ctx context.Context) {
 	var group []*pendingWrite
-	for _, queue := range d.queues {
-		group = append(group, queue[:min(len(queue), maxOps-len(group))]...)
+	for r, queue := range d.queues {
+		n := min(len(queue), maxOps-len(group))
+		if rank(r) == rankProbe && len(d.queues[rankRegular])+len(d.queues[rankLazy]) > 0 {
+			n = min(n, maxProbes)
+		}
+		group = append(group, queue[:n]...)
 	}
 	group = group[:countFitting(group)]
 	for _, w := range group {
@@ -128,8 +144,9 @@ func (d *batcher) sendBatch(ctx context.Context) {
 	d.waitingSince = d.sentAt
 	d.inFlight++
 	d.sending.Go(func() {
+		began := time.Now()
 		d.b.commitWithRetries(ctx, group)
-		d.done <- struct{}{}
+		d.done <- time.Since(began)
 	})
 }
 

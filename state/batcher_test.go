@@ -23,15 +23,20 @@ type slowStore struct {
 	client  *clustertest.Client
 	latency time.Duration
 
-	mu      sync.Mutex
-	commits int
+	mu       sync.Mutex
+	commits  int
+	inFlight int
 }
 
 func (s *slowStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
 	s.mu.Lock()
 	s.commits++
+	s.inFlight++
 	s.mu.Unlock()
 	time.Sleep(s.latency)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.inFlight--
 	return s.client.Commit(ctx, ops)
 }
 
@@ -99,4 +104,31 @@ func TestWritesShareRequests(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A slow store gets one request at a time, and a steady stream of probes leaves room in it for other writes.
+func TestASlowStoreGetsOneRequestAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, openPage := startSlowBook(t, time.Second)
+		var logins sync.WaitGroup
+		defer logins.Wait()
+		for i := range 50 * maxOps {
+			logins.Go(func() {
+				page := openPage(fmt.Sprint(i))
+				if err := errors.Join(page.ProbeTokens(t.Context()), page.SaveTokens(t.Context(), []byte("[]"), true)); err != nil {
+					t.Errorf("want the token stored, got %v", err)
+				}
+			})
+		}
+		time.Sleep(10*time.Second + time.Millisecond)
+		s.mu.Lock()
+		if s.inFlight != 1 {
+			t.Errorf("want one request in flight, got %d", s.inFlight)
+		}
+		s.mu.Unlock()
+		began := time.Now()
+		if err := openPage("feed").Write(t.Context(), put("cursor", "1")); err != nil || time.Since(began) > 4*time.Second {
+			t.Errorf("want the cursor stored within 4 s, got %v after %s", err, time.Since(began))
+		}
+	})
 }

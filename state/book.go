@@ -84,7 +84,7 @@ func New(store Store, o Options) *Book {
 	}
 	return &Book{
 		store: store, o: o, writes: make(chan *pendingWrite), started: make(chan struct{}), stopped: make(chan struct{}),
-		asks: newAskRegistry(), outbox: outbox{wake: make(chan struct{}, 1)}, probes: limit.NewSlots(maxInFlight * maxOps / 2),
+		asks: newAskRegistry(), outbox: outbox{wake: make(chan struct{}, 1)}, probes: limit.NewSlots(maxOps),
 	}
 }
 
@@ -103,7 +103,7 @@ func (b *Book) Run(ctx context.Context) error {
 	defer following.Wait()
 	following.Go(func() { b.followAsks(ctx) })
 	following.Go(func() { b.sendOutbox(ctx); b.flushTokens(ctx) })
-	d := &batcher{b: b, done: make(chan struct{}, maxInFlight), timer: time.NewTimer(0)}
+	d := &batcher{b: b, done: make(chan time.Duration, maxInFlight), timer: time.NewTimer(0)}
 	defer d.timer.Stop()
 	d.run(ctx)
 	return nil

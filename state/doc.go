@@ -18,5 +18,5 @@
 //   - A delayed copy of a request can't overwrite a later write of the same epoch. Each write is also guarded by the
 //     revision of a fence key, which every retry changes.
 //   - A write is sent immediately if no request is in flight. Otherwise it shares the next request with other writes.
-//   - Token records are sent before all other queued writes.
+//   - Token records are sent before all other queued writes. A slow store gets one request at a time.
 package state
