@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -36,15 +37,18 @@ const (
 	reportInterval = time.Second
 	reportCommits  = 4
 	reportTimeout  = 5 * time.Second
+	// slowReport is the duration of a request from which the store counts as slow.
+	slowReport = 250 * time.Millisecond
 	// maxReportBytes is how much of a state is stored.
 	maxReportBytes = 200
 )
 
 // Reporter stores the states that the handlers of one node report, so that other processes can show them.
 type Reporter struct {
-	store Store
-	wake  chan struct{}
-	hurry chan struct{} // ends the pause between two rounds of writes
+	isSlow atomic.Bool // see IsStoreSlow
+	store  Store
+	wake   chan struct{}
+	hurry  chan struct{} // ends the pause between two rounds of writes
 
 	mu      sync.Mutex
 	entries map[cluster.Key]*reportEntry
@@ -78,6 +82,9 @@ func (r *Reporter) SetWaiting(key cluster.Key, epoch int64) {
 func (r *Reporter) SetQueued(key cluster.Key, epoch int64) {
 	r.setReport(key, report{Epoch: epoch, State: StateWaiting, Waiting: true})
 }
+
+// IsStoreSlow reports whether the last request was slow.
+func (r *Reporter) IsStoreSlow() bool { return r.isSlow.Load() }
 
 // awaitsProcess reports whether SetWaiting has made r.
 func (r report) awaitsProcess() bool { return r.Waiting && r.State == StateStarting }
@@ -139,7 +146,9 @@ func (r *Reporter) flush(ctx context.Context) (more bool) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
+	began := time.Now()
 	answer, err := r.store.Commit(ctx, ops)
+	r.isSlow.Store(time.Since(began) > slowReport)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i, op := range ops {

@@ -17,6 +17,9 @@ const (
 	// maxQueuedReports is how many waits a node records in a second. It leaves half of the Reporter's writes for
 	// deleting the records of runs that have had their turn.
 	maxQueuedReports = 2 * cluster.MaxCommit
+	// minQueuedReports applies instead while the store is slow. The runs may be waiting for it, and their records would
+	// nearly double its load.
+	minQueuedReports = 2
 )
 
 // queuedRuns tracks the runs of built-in kinds that wait for their turn, and records the long waits, so that every
@@ -122,6 +125,9 @@ func (q *queuedRuns) recordLongWaits() bool {
 		return false
 	}
 	left, before := maxQueuedReports, time.Now().Add(-minQueuedTime)
+	if q.reporter.IsStoreSlow() {
+		left = minQueuedReports
+	}
 	for key, run := range q.runs {
 		if left > 0 && !run.since.IsZero() && !run.since.After(before) {
 			q.reporter.SetQueued(key, run.epoch)

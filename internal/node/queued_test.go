@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,10 +17,12 @@ import (
 // commitStore is the in-memory store for a caller that only commits.
 type commitStore struct {
 	control.Store
-	client *clustertest.Client
+	client  *clustertest.Client
+	latency time.Duration
 }
 
 func (s commitStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+	time.Sleep(s.latency)
 	return s.client.Commit(ctx, ops)
 }
 
@@ -53,6 +56,35 @@ func TestLongWaitIsRecorded(t *testing.T) {
 			expect(time.Minute, waiting)
 			end()
 			expect(2*time.Second, running)
+		}
+	})
+}
+
+// A slow store gets few records of waits.
+func TestFewWaitsAreRecordedInASlowStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		memory := clustertest.NewMemory(1)
+		reporter := control.NewReporter(commitStore{client: memory.Client("a"), latency: 500 * time.Millisecond})
+		q := newQueuedRuns(reporter)
+		var services sync.WaitGroup
+		t.Cleanup(services.Wait)
+		services.Go(func() { _ = reporter.Run(t.Context()) })
+		services.Go(func() { _ = q.run(t.Context()) })
+		for i := range 10 * maxQueuedReports {
+			key := cluster.Key{Kind: "websocket", ID: fmt.Sprint(i)}
+			q.begin(key, memory.Put(cluster.ClaimPath(key), "{}"), nil)
+		}
+		time.Sleep(30 * time.Second)
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		recorded := 0
+		for _, run := range q.runs {
+			if run.since.IsZero() {
+				recorded++
+			}
+		}
+		if recorded <= maxQueuedReports || recorded > 2*maxQueuedReports {
+			t.Errorf("want a few records after the first %d, got %d in all", maxQueuedReports, recorded)
 		}
 	})
 }

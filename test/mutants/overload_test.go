@@ -85,6 +85,21 @@ var overloadMutants = []mutant{
 		in:    "internal/base/limit", test: "TestProcessorLetsOtherGoroutinesGoFirst", output: `starts between two turns`,
 	},
 	{
+		rule: "A slow etcd gets fewer writes at a time.", broken: "four requests stay in flight",
+		edits: []edit{{"state/batcher.go", "d.inFlight+d.withheld < maxInFlight", "d.inFlight < maxInFlight"}},
+		in:    "state", test: "TestASlowStoreGetsOneRequestAtATime", output: `want one request in flight`,
+	},
+	{
+		rule: "Logins leave room for other writes.", broken: "probes fill each request",
+		edits: []edit{{"state/batcher.go", "maxProbes = maxOps / 3", "maxProbes = maxOps"}},
+		in:    "state", test: "TestASlowStoreGetsOneRequestAtATime", output: `want the cursor stored`,
+	},
+	{
+		rule: "Waits for a slow etcd don't add to its load.", broken: "every wait is recorded",
+		edits: []edit{{"internal/node/queued.go", "left = minQueuedReports", "left += minQueuedReports"}},
+		in:    "internal/node", test: "TestFewWaitsAreRecordedInASlowStore", output: `want a few records`,
+	},
+	{
 		rule: "Checks that compute take turns.", broken: "checkers are added although checks return",
 		edits: []edit{{"check.go", "n > returnedBefore {", "n < returnedBefore {"}},
 		test:  "TestManyChecksTakeTurns", output: `want no status|at a time`,
