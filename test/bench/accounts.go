@@ -9,15 +9,23 @@ import (
 )
 
 const (
-	// messagePeriod is the time between two messages for one account.
-	messagePeriod = time.Minute
 	// providerOutage is how long the provider refuses the accounts.
 	providerOutage = time.Minute
 )
 
+// traffic is what a connected account does.
+type traffic struct{ messagePeriod, pingInterval time.Duration }
+
+var (
+	usualTraffic = traffic{time.Minute, 20 * time.Second}
+	// With usualTraffic, 100,000 accounts, their providers and etcd would need nearly two cores before any other
+	// starts.
+	lightTraffic = traffic{10 * time.Minute, 200 * time.Second}
+)
+
 // measureAccounts times the cold start of s.n linked accounts and the failover of a third, each beside a plain client.
 func measureAccounts(ctx context.Context, s *stage) ([]row, error) {
-	a, err := startAccountStage(ctx, s, nodes)
+	a, err := startAccountStage(ctx, s, nodes, usualTraffic)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +65,7 @@ func compareWithPlain(what string, n int, took, plain time.Duration, goal float6
 // measureAccountGrowth links a tenth of s.n accounts, and then the rest. It compares the nodes' CPU time until they are
 // connected, and their memory afterwards, for each account.
 func measureAccountGrowth(ctx context.Context, s *stage) ([]row, error) {
-	a, err := startAccountStage(ctx, s, countNodesFor(s.n))
+	a, err := startAccountStage(ctx, s, countNodesFor(s.n), usualTraffic)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +93,7 @@ func measureAccountGrowth(ctx context.Context, s *stage) ([]row, error) {
 
 // measureAccountOutage starts s.n accounts, kills a node, and takes the provider down for providerOutage.
 func measureAccountOutage(ctx context.Context, s *stage) ([]row, error) {
-	a, err := startAccountStage(ctx, s, countNodesFor(s.n)+1)
+	a, err := startAccountStage(ctx, s, countNodesFor(s.n)+1, lightTraffic)
 	if err != nil {
 		return nil, err
 	}

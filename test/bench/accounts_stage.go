@@ -37,6 +37,7 @@ var (
 // websockets with TLS and a cursor.
 type accountStage struct {
 	*stage
+	traffic
 	providers []*providerProcess
 	accounts  int   // linked so far
 	idleRSS   int64 // of all nodes without accounts
@@ -49,8 +50,8 @@ type providerProcess struct {
 }
 
 // startAccountStage starts the providers for s.n accounts, and the nodes. The caller must call closeProviders.
-func startAccountStage(ctx context.Context, s *stage, nodes int) (_ *accountStage, err error) {
-	a := &accountStage{stage: s}
+func startAccountStage(ctx context.Context, s *stage, nodes int, t traffic) (_ *accountStage, err error) {
+	a := &accountStage{stage: s, traffic: t}
 	defer func() {
 		if err != nil {
 			a.closeProviders()
@@ -58,7 +59,7 @@ func startAccountStage(ctx context.Context, s *stage, nodes int) (_ *accountStag
 	}()
 	for i := range (s.n + maxPerProcess - 1) / maxPerProcess {
 		p := &providerProcess{Site: provider.Site{CAFile: filepath.Join(s.Dir, fmt.Sprintf("provider%d.crt", i))}}
-		if p.helper, p.Address, err = startListener(roleProvider, p.CAFile); err != nil {
+		if p.helper, p.Address, err = startListener(roleProvider, p.CAFile, t.messagePeriod.String()); err != nil {
 			return nil, err
 		}
 		a.providers = append(a.providers, p)
@@ -144,7 +145,9 @@ func (a *accountStage) addAccounts(ctx context.Context, n int) (time.Duration, e
 	specs := map[string]string{}
 	for ; a.accounts < n; a.accounts++ {
 		id := fmt.Sprint("account-", a.accounts)
-		text, err := json.Marshal(a.providers[a.accounts%len(a.providers)].NewWebsocket(id, 1))
+		spec := a.providers[a.accounts%len(a.providers)].NewWebsocket(id, 1)
+		spec["ping"] = provider.Spec{"interval": a.pingInterval.String()}
+		text, err := json.Marshal(spec)
 		if err != nil {
 			return 0, err
 		}

@@ -57,7 +57,9 @@ func runRole(args []string) bool {
 	case roleReceiver:
 		exitOnError(serveReceiver(func(address string) { fmt.Println(address) }, os.Stdin))
 	case roleProvider:
-		s, err := provider.Start(provider.Config{CAFile: args[1], Period: messagePeriod})
+		period, err := time.ParseDuration(args[2])
+		exitOnError(err)
+		s, err := provider.Start(provider.Config{CAFile: args[1], Period: period})
 		exitOnError(err)
 		fmt.Println(s.Site.Address)
 		_, _ = io.Copy(io.Discard, os.Stdin)
