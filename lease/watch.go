@@ -320,7 +320,8 @@ func (w *watchSession) restartSilence() {
 	w.silent.Reset(w.silenceTimeout)
 }
 
-// checkSilence is called after silenceTimeout. It returns errSilent if a response is due, unless the probes are slow too.
+// checkSilence is called after silenceTimeout. It returns errSilent if a response is due, unless the probes are slow
+// too.
 func (w *watchSession) checkSilence() error {
 	if w.created && len(w.pendingProbes) == 0 {
 		return nil
