@@ -51,7 +51,7 @@ var stateMutants = []mutant{
 	},
 	{
 		rule: "A refresh that was sent outlives the stop of the run.", broken: "a refresh ends with its caller",
-		edits: []edit{{"internal/feed/tokens/tokens.go", "context.WithCancelCause(c.held)", "context.WithCancelCause(caller)"}},
+		edits: []edit{{"internal/feed/tokens/tokens.go", "context.WithCancelCause(limit.Inherit(c.held, caller))", "context.WithCancelCause(limit.Inherit(caller, caller))"}},
 		in:    "internal/feed/tokens", test: "TestStopDoesNotCancelAConnectedRefresh", output: `the refresh was cut off`,
 	},
 	{
