@@ -106,7 +106,7 @@ func TestWritesShareRequests(t *testing.T) {
 	}
 }
 
-// A slow store gets one request at a time, and a steady stream of probes leaves room in it for other writes.
+// A slow store gets one request at a time, and all tokens are stored nevertheless.
 func TestASlowStoreGetsOneRequestAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, openPage := startSlowBook(t, time.Second)
@@ -122,13 +122,30 @@ func TestASlowStoreGetsOneRequestAtATime(t *testing.T) {
 		}
 		time.Sleep(10*time.Second + time.Millisecond)
 		s.mu.Lock()
+		defer s.mu.Unlock()
 		if s.inFlight != 1 {
 			t.Errorf("want one request in flight, got %d", s.inFlight)
 		}
-		s.mu.Unlock()
+	})
+}
+
+// A cursor shares the next request with the probes, although they could fill it.
+func TestProbesLeaveRoomForOtherWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, openPage := startSlowBook(t, time.Second)
+		var others sync.WaitGroup
+		defer others.Wait()
+		for i := range maxInFlight {
+			others.Go(func() { _ = openPage(fmt.Sprint("feed-", i)).Write(t.Context(), put("cursor", "1")) })
+			time.Sleep(2 * batchDelay)
+		}
+		for i := range maxOps {
+			others.Go(func() { _ = openPage(fmt.Sprint(i)).ProbeTokens(t.Context()) })
+		}
+		synctest.Wait()
 		began := time.Now()
-		if err := openPage("feed").Write(t.Context(), put("cursor", "1")); err != nil || time.Since(began) > 4*time.Second {
-			t.Errorf("want the cursor stored within 4 s, got %v after %s", err, time.Since(began))
+		if err := openPage("feed").Write(t.Context(), put("cursor", "1")); err != nil || time.Since(began) > 2*s.latency {
+			t.Errorf("want the cursor stored within %s, got %v after %s", 2*s.latency, err, time.Since(began))
 		}
 	})
 }

@@ -92,7 +92,7 @@ var overloadMutants = []mutant{
 	{
 		rule: "Logins leave room for other writes.", broken: "probes fill each request",
 		edits: []edit{{"state/batcher.go", "maxProbes = maxOps / 3", "maxProbes = maxOps"}},
-		in:    "state", test: "TestASlowStoreGetsOneRequestAtATime", output: `want the cursor stored`,
+		in:    "state", test: "TestProbesLeaveRoomForOtherWrites", output: `want the cursor stored`,
 	},
 	{
 		rule: "Waits for a slow etcd don't add to its load.", broken: "every wait is recorded",
