@@ -38,6 +38,7 @@ func Shrink() {
 // delivers thousands of events a second, GC would then take a quarter of its time, so the percentage is raised.
 const (
 	normalGCPercent = 50
+	minBusyPercent  = 100      // the minimum at a high allocation rate; below it, a large heap stalls the node's loop
 	maxGCPercent    = 400      // the maximum at a high allocation rate
 	busyHeadroom    = 64 << 20 // the garbage, in bytes, to allow at a high allocation rate
 
@@ -71,6 +72,7 @@ func (g *GCTuner) Run(ctx context.Context) {
 	read := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	metrics.Read(read)
 	before, percent := read[0].Value.Uint64(), normalGCPercent
+	var busyAt time.Time
 	for {
 		failingOver := false
 		select {
@@ -82,11 +84,10 @@ func (g *GCTuner) Run(ctx context.Context) {
 		}
 		metrics.Read(read)
 		now := read[0].Value.Uint64()
-		allocated := now - before
-		if failingOver { // a failover would be half over before the allocation rate showed it
-			allocated = busyHeadroom
+		if failingOver || now-before > lowAllocation { // a failover would be half over before the allocation rate showed it
+			busyAt = time.Now()
 		}
-		if next := gcPercentFor(allocated, read[1].Value.Uint64()); next != percent {
+		if next := gcPercentFor(time.Since(busyAt), read[1].Value.Uint64()); next != percent {
 			percent = next
 			debug.SetGCPercent(percent)
 		}
@@ -94,13 +95,15 @@ func (g *GCTuner) Run(ctx context.Context) {
 	}
 }
 
-// gcPercentFor returns normalGCPercent at a low allocation rate. At a high rate it returns the percentage that allows
-// busyHeadroom bytes of garbage, between normalGCPercent and maxGCPercent.
-func gcPercentFor(allocated, live uint64) int {
-	if allocated <= lowAllocation {
+// gcPercentFor returns the percentage that allows busyHeadroom bytes of garbage, between minBusyPercent and
+// maxGCPercent, or normalGCPercent once the allocation rate has been low for burstQuietPeriod. An earlier return would
+// put the heap above its goal in the middle of a burst, and every goroutine that allocates would wait for the
+// collector.
+func gcPercentFor(quiet time.Duration, live uint64) int {
+	if quiet >= burstQuietPeriod {
 		return normalGCPercent
 	}
-	return int(min(max(busyHeadroom*100/max(live, 1), normalGCPercent), maxGCPercent))
+	return int(min(max(busyHeadroom*100/max(live, 1), minBusyPercent), maxGCPercent))
 }
 
 // WorkerEnv adds the runtime settings of a worker process to env. Settings of the operator take precedence.

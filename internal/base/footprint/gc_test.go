@@ -2,21 +2,24 @@ package footprint
 
 import (
 	"testing"
+	"time"
 )
 
 // The GC percentage rises with the allocation rate, but allows only a bounded amount of garbage.
 func TestGCPercentFollowsTheAllocationRate(t *testing.T) {
 	for _, test := range []struct {
-		allocated, live uint64
-		want            int
+		quiet time.Duration
+		live  uint64
+		want  int
 	}{
-		{lowAllocation, 10 << 20, normalGCPercent},
-		{500 << 20, 10 << 20, maxGCPercent},
-		{500 << 20, 32 << 20, 200},
-		{500 << 20, 1 << 30, normalGCPercent},
+		{burstQuietPeriod, 10 << 20, normalGCPercent},
+		{0, 10 << 20, maxGCPercent},
+		{0, 32 << 20, 200},
+		{0, 1 << 30, minBusyPercent},
+		{tuneInterval, 1 << 30, minBusyPercent},
 	} {
-		if got := gcPercentFor(test.allocated, test.live); got != test.want {
-			t.Errorf("%d MiB a second beside %d: %d %%, want %d", test.allocated>>20, test.live>>20, got, test.want)
+		if got := gcPercentFor(test.quiet, test.live); got != test.want {
+			t.Errorf("%d MiB, %v after a high rate: %d %%, want %d", test.live>>20, test.quiet, got, test.want)
 		}
 	}
 }
