@@ -49,7 +49,7 @@ type Config struct {
 	PingTimeout    time.Duration // timeout of such a ping; default 6 s
 
 	FreshEvery     time.Duration // how often Follow proves that it is up to date; default 700 ms
-	ReconcileEvery time.Duration // how often Follow relists in the background; default 10 min
+	ReconcileEvery time.Duration // how often Follow relists in the background, unless etcd is busy; default 10 min
 	PageSize       int           // keys per page when etcd can't stream a listing; default 50,000
 	// TendEvery is how often the store polls etcd's member list and alarms, so that it can follow when members are
 	// replaced one by one. If it is 0, the store never polls and uses only Endpoints.

@@ -55,6 +55,7 @@ type follower struct {
 	member         *member // the member to watch
 	silenceTimeout time.Duration
 	probeTook      time.Duration // the duration of the last probe
+	slowAt         time.Time     // when a probe last took more than slowProbe
 	relistAt       time.Time
 }
 
@@ -292,7 +293,11 @@ func (w *watchSession) run(ctx context.Context, results <-chan watchResult, prob
 		case <-w.silent.C:
 			err = w.checkSilence()
 		case <-recheck.C:
-			w.startListing(ctx)
+			if delay := w.findRelistDelay(); delay > 0 {
+				recheck.Reset(delay)
+			} else {
+				w.startListing(ctx)
+			}
 		case page, ok := <-w.listing.pageChannel():
 			if ok {
 				w.listing.held = &page
@@ -400,6 +405,9 @@ func (w *watchSession) handleEnd(err error) error {
 // progress. It ignores a failed probe, unless it detected a restore.
 func (w *watchSession) handleProbe(ctx context.Context, p revisionProbe) error {
 	w.probeTook, w.nextProbeAt = p.took, p.at.Add(max(p.took, w.keys.freshInterval))
+	if p.took > slowProbe {
+		w.slowAt = time.Now()
+	}
 	if len(w.pendingProbes) == 0 {
 		w.restartSilence()
 	}
@@ -466,6 +474,23 @@ type relisting struct {
 	err     error              // the listing's error; valid once pages is closed
 	held    *cluster.Batch     // a page that arrived before the watch reached its revision
 	changed map[string]int64   // revision by path of the changes that the watch has delivered meanwhile
+}
+
+const (
+	// slowProbe is the duration of a probe that shows etcd or this node to be too busy for a background listing.
+	slowProbe = 500 * time.Millisecond
+	// maxRelistDelay is by how many intervals a background listing may be postponed.
+	maxRelistDelay = 5
+)
+
+// findRelistDelay returns how long a background listing that is due must wait: until no probe has been slow for a
+// tenth of the interval. Nodes that started together would otherwise list together, and on top of their starts.
+func (f *follower) findRelistDelay() time.Duration {
+	every := f.keys.relistInterval
+	if time.Since(f.slowAt) >= every/10 || time.Since(f.relistAt)/maxRelistDelay >= every {
+		return 0
+	}
+	return every/10 + rand.N(every/5+1)
 }
 
 // startListing starts a background listing of the watched range.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -240,4 +241,32 @@ func TestFollowOutlastsASlowEtcd(t *testing.T) {
 	if n := restarts.Load(); n > 0 {
 		t.Errorf("want no restart of the watch, got %d", n)
 	}
+}
+
+// A background listing waits until etcd has been prompt for a while, but not for ever.
+func TestBackgroundListingWaitsForABusyStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const every = 10 * time.Minute
+		f := &follower{keys: keyRange{relistInterval: every}, relistAt: time.Now()}
+		w := &watchSession{follower: f, silent: time.NewTimer(time.Hour)}
+		for _, step := range []struct {
+			after, probeTook time.Duration
+			waits            bool
+		}{
+			{0, time.Millisecond, false},
+			{time.Second, time.Second, true},
+			{time.Second, time.Millisecond, true},
+			{every / 10, time.Millisecond, false},
+			{time.Second, time.Second, true},
+			{maxRelistDelay * every, time.Second, false},
+		} {
+			time.Sleep(step.after)
+			if err := w.handleProbe(t.Context(), revisionProbe{took: step.probeTook, rev: 1}); err != nil {
+				t.Fatal(err)
+			}
+			if delay := f.findRelistDelay(); delay > 0 != step.waits {
+				t.Errorf("%+v: the listing waits for %v", step, delay)
+			}
+		}
+	})
 }
