@@ -39,8 +39,9 @@ const (
 	refreshTimeout, stopTimeout = time.Minute, 10 * time.Second
 	// turnTimeout is how long a login keeps its turn at a token endpoint that doesn't respond.
 	turnTimeout = 15 * time.Second
-	// storeTimeout limits one write to the store, and storeRetryDelay separates the attempts of Close.
-	storeTimeout, storeRetryDelay = 10 * time.Second, 250 * time.Millisecond
+	// storeTimeout limits one write to the store with its retries, which an overloaded node must not take for a
+	// failure. storeRetryDelay separates the attempts of Close.
+	storeTimeout, storeRetryDelay = 30 * time.Second, 250 * time.Millisecond
 	// closeTimeout limits the attempts of Close. By default, a stop counts as stuck after 5 s.
 	closeTimeout = 3 * time.Second
 	// minRefusalDelay and maxRefusalDelay bound the backoff after a rejection.
