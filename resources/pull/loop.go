@@ -109,11 +109,13 @@ func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 	case err != nil && !failed:
 		return l.secrets.HideError(err)
 	case l.isStreaming():
-		l.scheduleReconnect(failure)
+		l.set.processor.Run(l.ctx, func() { l.scheduleReconnect(failure) })
 		return nil
 	case failed:
 		l.nextPollAt = l.schedule.afterFailure(now, failure.Asked)
-		l.logAndSetCondition(cluster.Condition{State: failure.State, Err: failure, Attempts: l.schedule.failures, NextTry: l.nextPollAt})
+		l.set.processor.Run(l.ctx, func() {
+			l.logAndSetCondition(cluster.Condition{State: failure.State, Err: failure, Attempts: l.schedule.failures, NextTry: l.nextPollAt})
+		})
 		return nil
 	}
 	l.nextPollAt = l.schedule.afterSuccess(began, now, o.Asked)

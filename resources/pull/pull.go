@@ -58,7 +58,7 @@ type Set struct {
 	o         Options
 	hosts     hostLimiter
 	servers   limit.Servers
-	processor limit.Processor // for streams that have ended
+	processor limit.Processor // for streams that have ended, and for masking and reporting failures
 }
 
 // NewSet returns a Set.

@@ -69,9 +69,12 @@ func (c *Connector) Run(ctx context.Context, connect func() *Failure) error {
 			c.Reporter.Log(slog.LevelInfo, "connection renewed", "after", f.Uptime.Round(time.Second))
 			continue
 		}
-		condition := c.ScheduleRetry("connection lost", f)
-		c.Gauge.Set(f.State)
-		c.Reporter.Show(condition)
+		var condition cluster.Condition
+		c.Kind.Processor.Run(ctx, func() { // masking the secrets in an error costs as much as a handshake
+			condition = c.ScheduleRetry("connection lost", f)
+			c.Gauge.Set(f.State)
+			c.Reporter.Show(condition)
+		})
 		if err := resources.Wait(ctx, time.Until(condition.NextTry)); err != nil {
 			return err
 		}
