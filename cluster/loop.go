@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/scan"
 )
 
@@ -76,6 +77,7 @@ type termState struct {
 	probing        bool
 	nextBidAt      Instant
 	scannedAt      Instant  // when scanHolds last visited all holds
+	scanRestUntil  Instant  // see scanRestFactor
 	opening        []*hold  // holds whose run is not open yet (see Opener)
 	opened         []Opened // not published yet
 	openedSentAt   Instant  // when opened was last published, or opening became non-empty
@@ -156,7 +158,7 @@ func (l *Loop) runTerm(ctx context.Context) termEnd {
 		moves: moveQueue{waiting: map[*peer][]*move{}}, out: outbox{queues: map[LeaseID][]request{}},
 		failures: failureSet{own: map[signature]failureSpan{}},
 	}
-	l.term.values = context.WithoutCancel(ctx)
+	l.term.values = limit.WithBrake(context.WithoutCancel(ctx), &l.term.brake)
 	batches := make(chan Batch, 16)
 	in := batches
 	following, unfollow := context.WithCancel(context.Background())

@@ -10,6 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 func slowAnswers() clustertest.Network {
@@ -260,6 +261,69 @@ func TestSuspendEndsASupervisedProcess(t *testing.T) {
 	if exit, _ := runWithSuspend(t, false, 900*time.Millisecond); exit == 0 || exit > 200*time.Millisecond {
 		t.Errorf("exit after %v", exit)
 	}
+}
+
+// A runner's requests wait while the view is late, so that they don't delay the renewals further.
+func TestStartsWaitWhileTheViewIsLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, claims := newRig(t, 1), make(chan cluster.Claim, 1)
+		n := r.start("a", clustertest.Network{}, func(n *rigNode, cfg *cluster.Config) {
+			cfg.TTL, cfg.Runners["x"] = 30*time.Second, suspendRunner{rigRunner{r, n.name}, 0, claims}
+		})
+		defer r.end(n)
+		held := (<-claims).Held
+		timeRequest := func() time.Duration {
+			began := time.Now()
+			_ = limit.RepeatIfLate(held, func() error { return nil })
+			return time.Since(began)
+		}
+		n.Adjust(func(net *clustertest.Network) { net.StallWatch = true })
+		time.AfterFunc(9*time.Second, func() { n.Adjust(func(net *clustertest.Network) { net.StallWatch = false }) })
+		time.Sleep(3 * time.Second)
+		early := timeRequest()
+		time.Sleep(3 * time.Second)
+		if late := timeRequest(); early != 0 || late < 3*time.Second || late > 5*time.Second {
+			t.Errorf("want a wait only after 5 s of a stall, and until its end; got %v after 3 s and %v after 6 s", early, late)
+		}
+	})
+}
+
+// slowError takes the loop as long as the errors of thousands of resources would.
+type slowError struct{}
+
+func (slowError) Error() string {
+	time.Sleep(time.Second)
+	return "slow"
+}
+
+type reportingRunner struct {
+	rigRunner
+	err error
+}
+
+func (r reportingRunner) Run(ctx context.Context, c cluster.Claim) error {
+	c.Report(cluster.Condition{State: "backing_off", Err: r.err})
+	return r.rigRunner.Run(ctx, c)
+}
+
+// A node whose scans take longer than their interval still keeps up with its watch, and keeps its leases.
+func TestSlowScansLeaveTimeForTheWatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		n := r.start("a", clustertest.Network{}, func(n *rigNode, cfg *cluster.Config) {
+			cfg.TTL, cfg.Runners["x"] = 30*time.Second, reportingRunner{rigRunner{r, n.name}, slowError{}}
+			cfg.Observe = func(e cluster.Event) {
+				if e.Type == cluster.Stuck {
+					t.Errorf("want renewals, got %v", e.Err)
+				}
+			}
+		})
+		defer r.end(n)
+		for i := 0; i < 600 && !t.Failed(); i++ {
+			r.memory.Put(cluster.ResourcePath(cluster.Key{Kind: "other", ID: "busy"}), "{}")
+			time.Sleep(200 * time.Millisecond)
+		}
+	})
 }
 
 func TestStaleViewIsReported(t *testing.T) {

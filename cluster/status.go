@@ -238,6 +238,9 @@ const lastGoodName = "spec"
 
 const (
 	holdScanInterval = time.Second // how often scanHolds checks every hold
+	// After a scan, the loop rests from scanning for scanRestFactor times as long as it took, but at most maxScanRest.
+	// On a node with too little CPU, it would otherwise scan after each input, and its view would fall behind for good.
+	scanRestFactor, maxScanRest = 4, 10 * time.Second
 	// maxStatusWrites limits the status keys that a node writes or deletes per scan to one request. If ten thousand
 	// resources fail, the load on the store stays bounded, and recording all of them takes longer.
 	maxStatusWrites = MaxCommit
@@ -303,7 +306,7 @@ func (l *Loop) scanInterval() time.Duration {
 // and checks trials, and adjusts the node's weight.
 func (l *Loop) scanHolds(now Instant) {
 	l.publishStats(now)
-	if now.Sub(l.scannedAt) < l.scanInterval() {
+	if now.Sub(l.scannedAt) < l.scanInterval() || now < l.scanRestUntil {
 		return
 	}
 	l.scannedAt = now
@@ -323,6 +326,8 @@ func (l *Loop) scanHolds(now Instant) {
 	l.publishFailures(now)
 	l.checkTrials(now)
 	l.updateWeight(failing, now)
+	ended := l.cfg.Clock()
+	l.scanRestUntil = ended.Add(min(scanRestFactor*ended.Sub(now), maxScanRest))
 }
 
 // reportStuckRunner emits Stuck once for a cancelled runner that has not returned although its lease is trusted. The

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 // defaultClaimsPerLease is the default of Config.ClaimsPerLease. etcd deletes all keys of a lease in one step that
@@ -43,6 +45,7 @@ type term struct {
 	freshAt     atomic.Int64             // Instant of the last linearizable read; a node's view is complete up to it
 	allReadOver atomic.Bool              // every live node can read FormOver
 
+	brake      limit.Brake    // set by the watchdog; runners find it in values
 	conditions conditionCache // shared by the term's runs
 	guardMu    sync.Mutex     // orders the calls of Config.Guard, so that an old deadline never replaces a newer one
 

@@ -255,8 +255,20 @@ func (t *term) checkLiveness(now Instant) error {
 	return nil
 }
 
+// The bounds of the age at which a view is late. A healthy store proves it fresh within the first, and requests time
+// out after about the second.
+const minLateAge, maxLateAge = time.Second, 5 * time.Second
+
+// setBrake holds back the runners' starts once the view has used a third of livenessTimeout. The rest is left for the
+// work that has begun.
+func (t *term) setBrake(now Instant) {
+	freshAt := t.freshAt.Load()
+	t.brake.Set(now.Sub(Instant(freshAt)) > min(max(t.timing.livenessTimeout/3, minLateAge), maxLateAge), freshAt)
+}
+
 // watchdog ends trust on time even if the loop is stuck, and terminates the process if a runner outlives its deadline.
-// It polls instead of sleeping until a deadline, because timers don't count time spent suspended.
+// It polls instead of sleeping until a deadline, because timers don't count time spent suspended. It also holds back
+// the starts of runners while the view is late.
 func (t *term) watchdog() {
 	ticker := time.NewTicker(min(t.timing.renewInterval/4, watchdogInterval))
 	defer ticker.Stop()
@@ -267,6 +279,7 @@ func (t *term) watchdog() {
 		case <-ticker.C:
 		}
 		now := t.cfg.Clock()
+		t.setBrake(now)
 		for _, l := range t.all() {
 			if !l.lost.Load() && !l.isTrusted(now, t.timing.stop) {
 				l.lose(ErrTrustEnded)

@@ -85,6 +85,31 @@ var overloadMutants = []mutant{
 		in:    "internal/base/limit", test: "TestProcessorLetsOtherGoroutinesGoFirst", output: `starts between two turns`,
 	},
 	{
+		rule: "Starts wait while renewals are at risk.", broken: "a late view applies no brake",
+		edits: []edit{{"trust.go", "t.setBrake(now)", "t.setBrake(0)"}},
+		test:  "TestStartsWaitWhileTheViewIsLate", output: `want a wait`,
+	},
+	{
+		rule: "The loop gets the CPU while renewals are at risk.", broken: "a Processor ignores the brake",
+		edits: []edit{{"internal/base/limit/processor.go", "if p.brake.isApplied() {", "if false {"}},
+		in:    "internal/base/limit", test: "TestBrakeLeavesOneSlot", output: `want three steps in a row`,
+	},
+	{
+		rule: "A wait for this node is not the server's fault.", broken: "a turn expires during a pause",
+		edits: []edit{{"internal/base/limit/turn.go", "t.pauses > 0 && t.sentAt.IsZero()", "t.pauses < 0"}},
+		in:    "internal/base/limit", test: "TestPausedAttemptsDoNotBlameTheServer", output: `want only successes`,
+	},
+	{
+		rule: "Scans leave time for the watch.", broken: "a slow scan follows each input",
+		edits: []edit{{"status.go", "scanRestFactor, maxScanRest = 4,", "scanRestFactor, maxScanRest = 0,"}},
+		test:  "TestSlowScansLeaveTimeForTheWatch", output: `want renewals`,
+	},
+	{
+		rule: "A slow etcd fails no start.", broken: "its timeouts count like those of an outage",
+		edits: []edit{{"internal/base/limit/repeat.go", "progress, repeats = now, 0", "progress = now"}},
+		in:    "internal/base/limit", test: "TestTimeoutsOfASlowStoreAreRepeated", output: `slow: want`,
+	},
+	{
 		rule: "A slow etcd gets fewer writes at a time.", broken: "four requests stay in flight",
 		edits: []edit{{"state/batcher.go", "d.inFlight+d.withheld < maxInFlight", "d.inFlight < maxInFlight"}},
 		in:    "state", test: "TestASlowStoreGetsOneRequestAtATime", output: `want one request in flight`,

@@ -15,12 +15,14 @@ const slotsPerCore, newSlotsPerCore = 4, 1
 // network. Go's scheduler has no priorities, so thousands of runnable starts would delay everything else by seconds,
 // even lease renewals.
 //
-// Work that has begun goes before new work, so that it finishes in time, and before further work allocates memory. A
-// caller whose context has ended doesn't wait. The zero value is ready to use.
+// Work that has begun goes before new work, so that it finishes in time, and before further work allocates memory.
+// While the callers' Brake is applied there is only one slot, because the node's loop gets no more of the CPU than each
+// holder of a slot. A caller whose context has ended doesn't wait. The zero value is ready to use.
 type Processor struct {
 	mu           sync.Mutex
 	cores        int
-	used         int // exceeds the slots if canceled callers have continued without one
+	brake        *Brake // of the latest caller
+	used         int    // exceeds the slots if canceled callers have continued without one
 	begun, fresh Queue[struct{}]
 }
 
@@ -84,11 +86,13 @@ func (c *yieldingConn) Read(b []byte) (n int, err error) {
 func (p *Processor) acquire(ctx context.Context, queue *Queue[struct{}]) {
 	defer Pause(ctx)()
 	defer runtime.Gosched()
+	brake := findBrake(ctx)
 	p.mu.Lock()
+	p.brake = brake
 	if p.cores == 0 {
 		p.cores = runtime.GOMAXPROCS(0)
 	}
-	if p.hasSlot(queue) { // implies that the queue is empty
+	if queue.Len() == 0 && p.hasSlot(queue) {
 		p.used++
 		p.mu.Unlock()
 		return
@@ -109,6 +113,9 @@ func (p *Processor) acquire(ctx context.Context, queue *Queue[struct{}]) {
 
 // hasSlot reports whether a slot is free for the waiters of queue. The caller holds p.mu.
 func (p *Processor) hasSlot(queue *Queue[struct{}]) bool {
+	if p.brake.isApplied() {
+		return p.used < 1
+	}
 	return p.used < p.cores*newSlotsPerCore || queue == &p.begun && p.used < p.cores*slotsPerCore
 }
 

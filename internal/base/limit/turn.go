@@ -34,7 +34,10 @@ type Turn struct {
 	began           time.Time
 	timer           *time.Timer // calls expire; nil before Begin
 	sentAt          time.Time   // see NoteSent; zero before
-	successesBefore int         // Window.successes at Begin
+	pauses          int         // see Pause
+	pausedAt        time.Time
+	endsAt          time.Time // Timeout after began, plus the time of all pauses
+	successesBefore int       // Window.successes at Begin
 	older, newer    *Turn
 	progressAt      time.Time // the last success of the ended turns between older and this one
 }
@@ -58,7 +61,22 @@ func (t *Turn) Begin(ctx context.Context) {
 		t.older.newer = t
 	}
 	w.newest, t.began, t.successesBefore = t, time.Now(), w.successes
-	t.timer = time.AfterFunc(t.Timeout, t.expire)
+	t.endsAt, t.timer = t.began.Add(t.Timeout), time.AfterFunc(t.Timeout, t.expire)
+}
+
+// addPauses begins or ends a pause of t and the turns that it has interrupted. t may be nil.
+func (t *Turn) addPauses(n int) {
+	for ; t != nil; t = t.outer {
+		t.window.mu.Lock()
+		if t.pauses == 0 {
+			t.pausedAt = time.Now()
+		}
+		if t.pauses += n; t.pauses == 0 && t.timer != nil && !t.released {
+			t.endsAt = t.endsAt.Add(time.Since(t.pausedAt))
+			t.timer.Reset(time.Until(t.findExpiry(time.Time{})))
+		}
+		t.window.mu.Unlock()
+	}
 }
 
 type turnKey struct{}
@@ -160,7 +178,7 @@ func NoteSent(ctx context.Context) {
 // findExpiry returns when t loses its place, given the server's last progress. The caller holds Window.mu.
 func (t *Turn) findExpiry(progress time.Time) time.Time {
 	if t.sentAt.IsZero() {
-		return times.Later(t.began.Add(t.Timeout), progress.Add(t.Timeout/2))
+		return times.Later(t.endsAt, progress.Add(t.Timeout/2))
 	}
 	return times.Later(t.sentAt, progress).Add(2 * t.window.findTarget(t))
 }
@@ -171,7 +189,7 @@ func (t *Turn) expire() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch left := time.Until(t.findExpiry(t.findProgress())); {
-	case t.released:
+	case t.released || t.pauses > 0 && t.sentAt.IsZero():
 	case left > 0:
 		t.timer.Reset(left)
 	case t.sentAt.IsZero():

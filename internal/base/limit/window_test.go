@@ -244,3 +244,22 @@ func TestRepeatIfLate(t *testing.T) {
 		})
 	}
 }
+
+// Attempts that wait for this node, such as its CPU, say nothing against their server, however long that takes. A
+// server that hangs after such a wait is still found out.
+func TestPausedAttemptsDoNotBlameTheServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n = 10 * initialSize
+		wait := func(ctx context.Context) error {
+			defer Pause(ctx)()
+			return times.Sleep(ctx, 3*timeout)
+		}
+		if results, _ := tryAll(t, n, Attempt{}, wait, &Servers{}); results[nil] != n {
+			t.Errorf("want only successes, got %v", results)
+		}
+		waitAndHang := func(ctx context.Context) error { return errors.Join(wait(ctx), hang(context.WithoutCancel(ctx))) }
+		if results, _ := tryAll(t, n, Attempt{}, waitAndHang, &Servers{}); results[ErrSkipped] == 0 {
+			t.Errorf("want skipped attempts at a server that hangs, got %v", results)
+		}
+	})
+}

@@ -1,0 +1,63 @@
+package limit
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+// maxBrakeWait limits a wait at a Brake, so that work still advances if the brake is never released, and finds out if
+// etcd is down.
+const maxBrakeWait = 10 * time.Second
+
+// Brake holds back the starts of a node while its view of etcd is late, which puts its lease renewals at risk. The
+// other limits bound one cause of delay each, but the delays of etcd, the CPU and the garbage collector add up. The
+// zero value is released.
+type Brake struct {
+	released atomic.Pointer[chan struct{}] // closed on release; nil while the brake is released
+	progress atomic.Int64                  // see Set
+}
+
+type brakeKey struct{}
+
+// WithBrake returns a child of ctx whose work obeys b, in RepeatIfLate and at a Processor.
+func WithBrake(ctx context.Context, b *Brake) context.Context {
+	return context.WithValue(ctx, brakeKey{}, b)
+}
+
+// findBrake returns the Brake of ctx, or one that is never applied.
+func findBrake(ctx context.Context) *Brake {
+	if b, ok := ctx.Value(brakeKey{}).(*Brake); ok {
+		return b
+	}
+	return &noBrake
+}
+
+var noBrake Brake
+
+// Set applies or releases the brake. progress is any number that changes when the view advances, which tells a slow
+// etcd from one that is down. Only one goroutine may call Set.
+func (b *Brake) Set(applied bool, progress int64) {
+	b.progress.Store(progress)
+	switch released := b.released.Load(); {
+	case applied && released == nil:
+		next := make(chan struct{})
+		b.released.Store(&next)
+	case !applied && released != nil:
+		b.released.Store(nil)
+		close(*released)
+	}
+}
+
+func (b *Brake) isApplied() bool { return b.released.Load() != nil }
+
+// await waits while the brake is applied. It returns early after maxBrakeWait or when ctx ends.
+func (b *Brake) await(ctx context.Context) {
+	if released := b.released.Load(); released != nil {
+		select {
+		case <-*released:
+		case <-time.After(maxBrakeWait):
+		case <-ctx.Done():
+		}
+	}
+}
