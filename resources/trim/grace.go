@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/state"
 )
@@ -58,7 +59,7 @@ func (t *trimmer) awaitRound(ctx context.Context, every <-chan time.Time) error 
 			return nil
 		case <-tend:
 		}
-		if err := t.tendOrphans(ctx); err != nil && ctx.Err() == nil {
+		if err := limit.RepeatIfLate(ctx, func() error { return t.tendOrphans(ctx) }); err != nil && ctx.Err() == nil {
 			return err
 		}
 	}
@@ -73,8 +74,9 @@ func (t *trimmer) tendOrphans(ctx context.Context) (err error) {
 	}
 	switch {
 	case sweep:
-		t.sweptAt = now
-		err = t.sweepOrphans(ctx)
+		if err = t.sweepOrphans(ctx); err == nil {
+			t.sweptAt = now
+		}
 	case len(t.orphans) > 0:
 		err = t.forgetRecreated(ctx)
 	}

@@ -31,6 +31,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
@@ -125,7 +126,11 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	every := time.NewTicker(time.Duration(s.Every))
 	defer every.Stop()
 	for {
-		more, err := h.runRound(ctx)
+		var more bool
+		err := limit.RepeatIfLate(ctx, func() (err error) {
+			more, err = h.runRound(ctx)
+			return err
+		})
 		if stopping := resources.Cause(ctx); stopping != nil {
 			return errors.Join(stopping, h.saveAges())
 		}

@@ -9,14 +9,19 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/test/spectest"
+	"github.com/drm-cluster/drm/test/statetest"
 )
 
 // run runs the resource until end is called, which returns the run's error.
@@ -62,6 +67,31 @@ func TestRunnerTrimsUntilCancelled(t *testing.T) {
 	h := r.hold(`{}`)
 	if counted := time.Duration(h.ages.Counted); counted < time.Second || counted > time.Minute {
 		t.Errorf("it counted %v", counted)
+	}
+}
+
+// A request that a busy etcd lets time out is no failure of the resource.
+func TestARoundThatTimesOutIsRepeated(t *testing.T) {
+	r := newRig(t)
+	var timedOut atomic.Bool
+	timeOut := func(ctx context.Context, method string, request, reply any, c *grpc.ClientConn, call grpc.UnaryInvoker, options ...grpc.CallOption) error {
+		if timedOut.Load() || !strings.Contains(fmt.Sprint(request), "topics/") {
+			return call(ctx, method, request, reply, c, options...)
+		}
+		<-ctx.Done()
+		timedOut.Store(true)
+		return status.FromContextError(ctx.Err()).Err()
+	}
+	r.runner.store, _ = statetest.Open(t, lease.Config{
+		Endpoints: r.e.Endpoints(), RequestTimeout: 2 * time.Second, DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(timeOut)},
+	})
+	ctx, cancel := context.WithCancel(r.ctx)
+	defer cancel()
+	err := r.runner.Run(ctx, cluster.Claim{
+		Key: Key, Spec: []byte("{}"), Epoch: r.put(cluster.ClaimPath(Key), "{}"), Held: r.ctx, Report: func(cluster.Condition) { cancel() },
+	})
+	if !errors.Is(err, context.Canceled) || !timedOut.Load() {
+		t.Errorf("want a round after the timeout (timed out: %t), got %v", timedOut.Load(), err)
 	}
 }
 
