@@ -59,7 +59,8 @@
 // Every FreshEvery, Follow takes t = Boottime() and then reads the revision r linearizably. Every write committed
 // before t is at or below r. When Follow has delivered everything up to r, it sends Fresh t. etcd reports a watch's
 // progress only on request, and never below the watch's start revision. Follow therefore requests progress while it is
-// behind r, on a stream that no other watch shares.
+// behind r, on a stream that no other watch shares. If the read times out, one with a longer timeout runs beside the
+// next.
 //
 // # Not supported
 //

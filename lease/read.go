@@ -177,8 +177,12 @@ func (s *Store) readRevision(ctx context.Context) (int64, error) {
 
 // readHeader returns the header of the cheapest linearizable read.
 func (s *Store) readHeader(ctx context.Context) (*pb.ResponseHeader, error) {
-	answer, err := s.readRange(ctx, "read", &pb.RangeRequest{Key: s.key(cluster.ControlFirst), CountOnly: true})
+	answer, err := s.readRange(ctx, "read", s.newHeaderRequest())
 	return answer.GetHeader(), err
+}
+
+func (s *Store) newHeaderRequest() *pb.RangeRequest {
+	return &pb.RangeRequest{Key: s.key(cluster.ControlFirst), CountOnly: true}
 }
 
 // readRange sends a hedged linearizable read, and checks the response for signs of a restore. op names the request for
@@ -189,18 +193,23 @@ func (s *Store) readRange(ctx context.Context, op string, request *pb.RangeReque
 		delay = slowHedgeDelay
 	}
 	return hedge(ctx, s, op, delay, func(ctx context.Context, m *member) (*pb.RangeResponse, error) {
-		before, err := s.restore.checkpoint()
-		if err != nil {
-			return nil, err
-		}
-		var response *pb.RangeResponse
-		err = m.call(ctx, func(ctx context.Context) (err error) {
-			response, err = pb.NewKVClient(m.requests).Range(ctx, request)
-			return err
-		})
-		if err != nil {
-			return nil, err
-		}
-		return response, s.checkLinearizable(before, response.Header)
+		return s.readRangeFrom(ctx, m, request)
 	})
+}
+
+// readRangeFrom is one attempt of readRange, at m and without a timeout.
+func (s *Store) readRangeFrom(ctx context.Context, m *member, request *pb.RangeRequest) (*pb.RangeResponse, error) {
+	before, err := s.restore.checkpoint()
+	if err != nil {
+		return nil, err
+	}
+	var response *pb.RangeResponse
+	err = m.call(ctx, func(ctx context.Context) (err error) {
+		response, err = pb.NewKVClient(m.requests).Range(ctx, request)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return response, s.checkLinearizable(before, response.Header)
 }

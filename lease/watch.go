@@ -216,6 +216,7 @@ type watchSession struct {
 	remote        pb.Watch_WatchClient
 	token         string
 	created       bool
+	newestProbe   revisionProbe   // that has succeeded
 	pendingProbes []revisionProbe // probes whose revision the watch has not reached, oldest first
 	listing       *relisting
 
@@ -404,6 +405,13 @@ func (w *watchSession) handleEnd(err error) error {
 // handleProbe delivers a freshness batch if the watch has reached the revision of p. Otherwise it queues p and requests
 // progress. It ignores a failed probe, unless it detected a restore.
 func (w *watchSession) handleProbe(ctx context.Context, p revisionProbe) error {
+	if p.at < w.newestProbe.at {
+		return nil // a late probe that another has overtaken
+	}
+	if p.err == nil {
+		p.rev, p.raftTerm = max(p.rev, w.newestProbe.rev), max(p.raftTerm, w.newestProbe.raftTerm) // neither may go back
+		w.newestProbe = p
+	}
 	w.probeTook, w.nextProbeAt = p.took, p.at.Add(max(p.took, w.keys.freshInterval))
 	if p.took > slowProbe {
 		w.slowAt = time.Now()
@@ -450,19 +458,41 @@ func receiveWatch(ctx context.Context, remote pb.Watch_WatchClient, results chan
 }
 
 // runProbes reads the revision immediately and then periodically, and sends each result to probes, until ctx ends.
+//
+// A probe that has timed out is followed by a late probe, which runs beside the next ones and has lateProbeTimeout. An
+// etcd that takes a little longer than the request timeout for every read would otherwise cost all leases, whatever
+// their TTL.
 func (s *Store) runProbes(ctx context.Context, every time.Duration, probes chan<- revisionProbe) {
-	for ctx.Err() == nil {
-		began := time.Now()
-		at := Boottime()
-		header, err := s.readHeader(ctx)
+	var late sync.WaitGroup
+	defer late.Wait()
+	probe := func(read func(context.Context) (*pb.ResponseHeader, error)) revisionProbe {
+		began, at := time.Now(), Boottime()
+		header, err := read(ctx)
 		p := revisionProbe{at, time.Since(began), header.GetRevision(), header.GetRaftTerm(), err}
 		select {
 		case probes <- p:
 		case <-ctx.Done():
-			return
+		}
+		return p
+	}
+	for ctx.Err() == nil {
+		began := time.Now()
+		if errors.Is(probe(s.readHeader).err, context.DeadlineExceeded) {
+			late.Go(func() { probe(s.awaitHeader) })
 		}
 		_ = times.Sleep(ctx, every-time.Since(began)) // the loop checks ctx
 	}
+}
+
+// lateProbeTimeout is the timeout of a late probe; see runProbes.
+const lateProbeTimeout = 30 * time.Second
+
+// awaitHeader is readHeader from the preferred member alone, with lateProbeTimeout.
+func (s *Store) awaitHeader(ctx context.Context) (*pb.ResponseHeader, error) {
+	ctx, cancel := context.WithTimeout(ctx, lateProbeTimeout)
+	defer cancel()
+	answer, err := s.readRangeFrom(ctx, s.preferred.Load(), s.newHeaderRequest())
+	return answer.GetHeader(), err
 }
 
 // relisting is a listing that runs in the background of a watch, to repair lost events. It must not undo what the watch

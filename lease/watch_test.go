@@ -3,6 +3,7 @@
 package lease
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -11,8 +12,10 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
 )
@@ -241,6 +244,27 @@ func TestFollowOutlastsASlowEtcd(t *testing.T) {
 	if n := restarts.Load(); n > 0 {
 		t.Errorf("want no restart of the watch, got %d", n)
 	}
+}
+
+// An etcd that needs longer than the request timeout for each read still proves the watch fresh.
+func TestFollowStaysFreshWhenProbesTimeOut(t *testing.T) {
+	t.Parallel()
+	e := etcdtest.Start(t)
+	const timeout = 2 * time.Second
+	var isSlow atomic.Bool
+	delay := func(ctx context.Context, method string, request, reply any, c *grpc.ClientConn, call grpc.UnaryInvoker, options ...grpc.CallOption) error {
+		if isSlow.Load() {
+			_ = times.Sleep(ctx, timeout*5/4) // call returns the error of ctx
+		}
+		return call(ctx, method, request, reply, c, options...)
+	}
+	f := follow(t, open(t, e.Endpoints(), func(c *Config) {
+		c.RequestTimeout, c.DialOptions = timeout, []grpc.DialOption{grpc.WithUnaryInterceptor(delay)}
+	}))
+	f.readListing()
+	isSlow.Store(true)
+	slowSince := Boottime()
+	f.readUntil("a fresh batch", func(b cluster.Batch) bool { return b.Fresh > slowSince })
 }
 
 // A background listing waits until etcd has been prompt for a while, but not for ever.

@@ -110,6 +110,11 @@ var overloadMutants = []mutant{
 		in:    "internal/base/limit", test: "TestTimeoutsOfASlowStoreAreRepeated", output: `slow: want`,
 	},
 	{
+		rule: "A slow etcd costs no lease.", broken: "each probe has the request timeout",
+		edits: []edit{{"lease/watch.go", "probe(s.awaitHeader)", "probe(s.readHeader)"}},
+		in:    "lease", test: "TestFollowStaysFreshWhenProbesTimeOut", output: `waiting for a fresh batch`,
+	},
+	{
 		rule: "A slow etcd gets fewer writes at a time.", broken: "four requests stay in flight",
 		edits: []edit{{"state/batcher.go", "d.inFlight+d.withheld < maxInFlight", "d.inFlight < maxInFlight"}},
 		in:    "state", test: "TestASlowStoreGetsOneRequestAtATime", output: `want one request in flight`,
