@@ -211,7 +211,7 @@ func (l *lister) streamRemaining(ctx context.Context) error {
 }
 
 // errListStalled ends a listing stream that sends nothing for a whole request timeout.
-var errListStalled = errors.New("the member was silent for too long")
+var errListStalled = fmt.Errorf("the member was silent for too long: %w", context.DeadlineExceeded)
 
 // streamFrom delivers the keys that m streams. etcd chooses the chunk size, about 1.5 MiB, and holds back each chunk
 // until the previous one is received, so neither side has the whole range in memory.
