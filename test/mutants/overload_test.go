@@ -115,6 +115,11 @@ var overloadMutants = []mutant{
 		in:    "lease", test: "TestFollowStaysFreshWhenProbesTimeOut", output: `waiting for a fresh batch`,
 	},
 	{
+		rule: "Notices don't fill etcd's queue.", broken: "each notice has its own request",
+		edits: []edit{{"internal/feed/notice/batch.go", "limit.NewSlots(1)", "limit.NewSlots(1000)"}},
+		in:    "internal/feed/notice", test: "TestConcurrentNoticesShareRequests", output: `one sorted batch at a time`,
+	},
+	{
 		rule: "A slow etcd gets fewer writes at a time.", broken: "four requests stay in flight",
 		edits: []edit{{"state/batcher.go", "d.inFlight+d.withheld < maxInFlight", "d.inFlight < maxInFlight"}},
 		in:    "state", test: "TestASlowStoreGetsOneRequestAtATime", output: `want one request in flight`,

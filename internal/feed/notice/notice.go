@@ -79,6 +79,8 @@ type Notifier struct {
 	Book    *state.Book
 	Publish func(context.Context, []events.Event) []events.Receipt // nil: the node has no topics
 	Log     *slog.Logger
+
+	batcher batcher
 }
 
 var errNoTopics = errors.New("this program has no topics")
@@ -88,7 +90,7 @@ func (n *Notifier) PublishEvent(ctx context.Context, e events.Event) error {
 	if n.Publish == nil {
 		return errNoTopics
 	}
-	if err := n.Publish(ctx, []events.Event{e})[0].Err; !errors.Is(err, events.ErrConflict) {
+	if err := n.publishBatched(ctx, e); !errors.Is(err, events.ErrConflict) {
 		return err
 	}
 	return nil
