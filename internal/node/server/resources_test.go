@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -306,16 +308,23 @@ func TestRetry(t *testing.T) {
 
 // A search for trouble doesn't read the keys of each healthy resource.
 func TestSearchAmongManyResources(t *testing.T) {
-	n := newNode()
-	for i := range 10 * maxPageSize {
-		n.add(cluster.ResourceInfo{Key: ws(fmt.Sprint(i)), Holder: "b", Epoch: 1, State: "held", SpecRev: 2})
-	}
-	n.add(cluster.ResourceInfo{Key: ws("a"), Holder: "b", Epoch: 1, State: "held", SpecRev: 2})
-	n.putStatus("b", 1)
-	status, _ := n.memory.Get(cluster.StatusPath(ws("a")))
-	n.records = append(n.records, status)
-	var page struct{ Items []struct{ ID string } }
-	if n.get(t, "/v1/resources?state=troubled", &page); fmt.Sprint(page.Items) != "[{a}]" || n.commits.Load() > 6 {
-		t.Errorf("want the one troubled resource after at most 6 reads of keys, got %v after %d", page.Items, n.commits.Load())
-	}
+	synctest.Test(t, func(t *testing.T) { // in real time, a busy machine may exceed queryTimeout
+		n := newNode()
+		for i := range 10 * maxPageSize {
+			n.add(cluster.ResourceInfo{Key: ws(fmt.Sprint(i)), Holder: "b", Epoch: 1, State: "held", SpecRev: 2})
+		}
+		n.add(cluster.ResourceInfo{Key: ws("a"), Holder: "b", Epoch: 1, State: "held", SpecRev: 2})
+		n.putStatus("b", 1)
+		status, _ := n.memory.Get(cluster.StatusPath(ws("a")))
+		n.records = append(n.records, status)
+		answer := httptest.NewRecorder()
+		n.handler().ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://127.0.0.1/v1/resources?state=troubled", nil))
+		var page struct{ Items []struct{ ID string } }
+		if err := json.Unmarshal(answer.Body.Bytes(), &page); err != nil || answer.Code != http.StatusOK {
+			t.Fatalf("want a page, got %d: %v\n%s", answer.Code, err, answer.Body)
+		}
+		if fmt.Sprint(page.Items) != "[{a}]" || n.commits.Load() > 6 {
+			t.Errorf("want the one troubled resource after at most 6 reads of keys, got %v after %d", page.Items, n.commits.Load())
+		}
+	})
 }
