@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -159,12 +158,6 @@ func (f *follower) send(ctx context.Context, b cluster.Batch) error {
 	}
 }
 
-// scheduleRelist sets the time of the next background listing, with 10% jitter.
-func (f *follower) scheduleRelist() {
-	every := f.keys.relistInterval
-	f.relistAt = time.Now().Add(every - every/10 + rand.N(every/5+1))
-}
-
 // restartReason returns the reason for a restart of Follow, as one of the fixed values of Config.Notice.
 func restartReason(err error) string {
 	switch {
@@ -193,16 +186,6 @@ var progressRequest = &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRe
 // watchResult is one response of a watch stream, or the error that ended the stream.
 type watchResult struct {
 	response *pb.WatchResponse
-	err      error
-}
-
-// revisionProbe is the result of a linearizable read of the revision. Every write committed before at is at or below
-// rev.
-type revisionProbe struct {
-	at       cluster.Instant
-	took     time.Duration
-	rev      int64
-	raftTerm uint64
 	err      error
 }
 
@@ -402,46 +385,6 @@ func (w *watchSession) handleEnd(err error) error {
 	return w.s.wrapError("watch", w.s.diagnoseRange(w.s.ctx, err, w.keys))
 }
 
-// handleProbe delivers a freshness batch if the watch has reached the revision of p. Otherwise it queues p and requests
-// progress. It ignores a failed probe, unless it detected a restore.
-func (w *watchSession) handleProbe(ctx context.Context, p revisionProbe) error {
-	if p.at < w.newestProbe.at {
-		return nil // a late probe that another has overtaken
-	}
-	if p.err == nil {
-		p.rev, p.raftTerm = max(p.rev, w.newestProbe.rev), max(p.raftTerm, w.newestProbe.raftTerm) // neither may go back
-		w.newestProbe = p
-	}
-	w.probeTook, w.nextProbeAt = p.took, p.at.Add(max(p.took, w.keys.freshInterval))
-	if p.took > slowProbe {
-		w.slowAt = time.Now()
-	}
-	if len(w.pendingProbes) == 0 {
-		w.restartSilence()
-	}
-	switch {
-	case errors.Is(p.err, cluster.ErrRestored):
-		return fmt.Errorf("follow: %w", p.err)
-	case p.err != nil:
-		return nil
-	case p.rev <= w.rev:
-		return w.send(ctx, cluster.Batch{Rev: w.rev, Fresh: p.at, Leader: p.raftTerm})
-	}
-	w.pendingProbes = append(w.pendingProbes, p)
-	if w.created {
-		_ = w.remote.Send(progressRequest)
-	}
-	return nil
-}
-
-// popReachedProbes removes the probes whose revision the watch has reached, and returns the newest, or the zero value.
-func (w *watchSession) popReachedProbes() (newest revisionProbe) {
-	for len(w.pendingProbes) > 0 && w.pendingProbes[0].rev <= w.rev {
-		newest, w.pendingProbes = w.pendingProbes[0], w.pendingProbes[1:]
-	}
-	return newest
-}
-
 // receiveWatch sends the responses of a watch stream to results, until the stream or ctx ends.
 func receiveWatch(ctx context.Context, remote pb.Watch_WatchClient, results chan<- watchResult) {
 	for {
@@ -455,140 +398,4 @@ func receiveWatch(ctx context.Context, remote pb.Watch_WatchClient, results chan
 			return
 		}
 	}
-}
-
-// runProbes reads the revision immediately and then periodically, and sends each result to probes, until ctx ends.
-//
-// A probe that has timed out is followed by a late probe, which runs beside the next ones and has lateProbeTimeout. An
-// etcd that takes a little longer than the request timeout for every read would otherwise cost all leases, whatever
-// their TTL.
-func (s *Store) runProbes(ctx context.Context, every time.Duration, probes chan<- revisionProbe) {
-	var late sync.WaitGroup
-	defer late.Wait()
-	probe := func(read func(context.Context) (*pb.ResponseHeader, error)) revisionProbe {
-		began, at := time.Now(), Boottime()
-		header, err := read(ctx)
-		p := revisionProbe{at, time.Since(began), header.GetRevision(), header.GetRaftTerm(), err}
-		select {
-		case probes <- p:
-		case <-ctx.Done():
-		}
-		return p
-	}
-	for ctx.Err() == nil {
-		began := time.Now()
-		if errors.Is(probe(s.readHeader).err, context.DeadlineExceeded) {
-			late.Go(func() { probe(s.awaitHeader) })
-		}
-		_ = times.Sleep(ctx, every-time.Since(began)) // the loop checks ctx
-	}
-}
-
-// lateProbeTimeout is the timeout of a late probe; see runProbes.
-const lateProbeTimeout = 30 * time.Second
-
-// awaitHeader is readHeader from the preferred member alone, with lateProbeTimeout.
-func (s *Store) awaitHeader(ctx context.Context) (*pb.ResponseHeader, error) {
-	ctx, cancel := context.WithTimeout(ctx, lateProbeTimeout)
-	defer cancel()
-	answer, err := s.readRangeFrom(ctx, s.preferred.Load(), s.newHeaderRequest())
-	return answer.GetHeader(), err
-}
-
-// relisting is a listing that runs in the background of a watch, to repair lost events. It must not undo what the watch
-// has delivered since. Each page is therefore held until the watch has reached its revision, so that a difference is a
-// lost event and not a late one, and keys that the watch has delivered at a later revision are omitted.
-type relisting struct {
-	running sync.WaitGroup
-	pages   chan cluster.Batch // closed at the end
-	err     error              // the listing's error; valid once pages is closed
-	held    *cluster.Batch     // a page that arrived before the watch reached its revision
-	changed map[string]int64   // revision by path of the changes that the watch has delivered meanwhile
-}
-
-const (
-	// slowProbe is the duration of a probe that shows etcd or this node to be too busy for a background listing.
-	slowProbe = 500 * time.Millisecond
-	// maxRelistDelay is by how many intervals a background listing may be postponed.
-	maxRelistDelay = 5
-)
-
-// findRelistDelay returns how long a background listing that is due must wait: until no probe has been slow for a
-// tenth of the interval. Nodes that started together would otherwise list together, and on top of their starts.
-func (f *follower) findRelistDelay() time.Duration {
-	every := f.keys.relistInterval
-	if time.Since(f.slowAt) >= every/10 || time.Since(f.relistAt)/maxRelistDelay >= every {
-		return 0
-	}
-	return every/10 + rand.N(every/5+1)
-}
-
-// startListing starts a background listing of the watched range.
-func (w *watchSession) startListing(ctx context.Context) {
-	w.s.cfg.Notice("reconcile")
-	l := &relisting{pages: make(chan cluster.Batch), changed: map[string]int64{}}
-	l.running.Go(func() {
-		defer close(l.pages)
-		l.err = w.s.listKeys(ctx, w.keys, func(b cluster.Batch) error {
-			select {
-			case l.pages <- b:
-				return nil
-			case <-ctx.Done():
-				return ctx.Err()
-			}
-		})
-	})
-	w.listing = l
-}
-
-// pageChannel returns the channel of the next page, or nil if there is no listing or a page is still held.
-func (l *relisting) pageChannel() <-chan cluster.Batch {
-	if l == nil || l.held != nil {
-		return nil
-	}
-	return l.pages
-}
-
-// recordChanges records the changes that the watch has delivered. l may be nil.
-func (l *relisting) recordChanges(records []cluster.Record) {
-	if l == nil {
-		return
-	}
-	for _, r := range records {
-		l.changed[r.Path] = r.Rev
-	}
-}
-
-// wait waits for the listing's goroutine. l may be nil.
-func (l *relisting) wait() {
-	if l != nil {
-		l.running.Wait()
-	}
-}
-
-// endListing cleans up after a background listing and schedules the next. It logs the listing's error, and returns an
-// error only after a restore.
-func (w *watchSession) endListing() error {
-	w.listing.wait()
-	err := w.listing.err
-	w.listing = nil
-	w.scheduleRelist()
-	if errors.Is(err, cluster.ErrRestored) {
-		return fmt.Errorf("follow: %w", err)
-	}
-	if err != nil {
-		w.s.cfg.Log.Warn("background listing of etcd failed; the watch continues", "err", err)
-	}
-	return nil
-}
-
-// deliverHeldPage delivers the held page of the background listing, once the watch has reached its revision.
-func (w *watchSession) deliverHeldPage(ctx context.Context) error {
-	if w.listing == nil || w.listing.held == nil || w.rev < w.listing.held.Rev {
-		return nil
-	}
-	b := *w.listing.held
-	w.listing.held = nil
-	b.Records = slices.DeleteFunc(b.Records, func(r cluster.Record) bool { return w.listing.changed[r.Path] > b.Rev })
-	return w.send(ctx, b)
 }
