@@ -51,7 +51,7 @@ type dependencies struct {
 
 // newRunners returns the runner of each built-in kind.
 func newRunners(e dependencies) map[string]cluster.Runner {
-	notices := &notice.Notifier{Book: e.book, Publish: e.publish, Log: e.log}
+	notices := notice.NewNotifier(e.book, e.publish, e.log)
 	all := map[string]cluster.Runner{
 		httppoll.Kind: httppoll.New(httppoll.Options{Pulls: e.pulls, Sinks: e.sinks, Book: e.book, Meter: e.meter, Log: e.log, Notices: notices}),
 		redis.Kind: redis.New(redis.Options{

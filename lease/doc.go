@@ -37,9 +37,12 @@
 //	keepalive.go  renewal rounds and their streams; how long a lease has not been renewed
 //	election.go   raft terms: noticing an election, recognizing a deposed leader's acks, and the leader's tenure
 //	commit.go     transactions, including those that etcd applies despite a NOSPACE error
-//	read.go       reads of single keys, and their batching
+//	read.go       reads of single keys
+//	read_batch.go reads that share a request
 //	list.go       listings, streamed or in pages
-//	watch.go      Follow: events, freshness, restarts, background relisting
+//	watch.go      Follow: events and restarts
+//	probe.go      the reads of the revision that prove a watch fresh
+//	relist.go     the background listing that repairs lost events
 //	hedge.go      hedged requests
 //	endpoints.go  the list of members: reloading, discovery and health
 //	member.go     one endpoint

@@ -12,27 +12,35 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/wait"
 )
 
-// holdReads blocks batched reads until release is called.
-func holdReads(s *Store) (release func()) {
+// holdReads blocks batched reads until release is called, which frees one slot.
+func holdReads(t *testing.T, s *Store) (release func()) {
+	held, free := make(chan struct{}), make(chan struct{})
+	t.Cleanup(func() { close(free) })
 	for range maxReadBatches {
-		s.readBatcher.inFlight <- struct{}{}
+		go func() {
+			_, _, _ = s.readBatcher.Submit(t.Context(), []*pb.RequestOp{nil}, func([]*pb.RequestOp) readResult {
+				held <- struct{}{}
+				<-free
+				return readResult{}
+			})
+		}()
+		<-held
 	}
-	return func() { <-s.readBatcher.inFlight }
+	return func() { free <- struct{}{} }
 }
 
 // awaitJoined waits until the open batch has the given number of ranges.
 func awaitJoined(t *testing.T, s *Store, ranges int) {
 	t.Helper()
-	wait.Until(t, "reads to join", func() bool {
-		s.readBatcher.mu.Lock()
-		defer s.readBatcher.mu.Unlock()
-		return s.readBatcher.open != nil && len(s.readBatcher.open.ranges) == ranges
-	})
+	wait.Until(t, "reads to join", func() bool { return s.readBatcher.Len() == ranges })
 }
 
 func expectOwnValue(t *testing.T, s *Store, path string) {
@@ -59,7 +67,7 @@ func TestReadsThatWaitShareARequest(t *testing.T) {
 	for some := range slices.Chunk(puts, cluster.MaxCommit) {
 		commit(t, s, some...)
 	}
-	release := holdReads(s)
+	release := holdReads(t, s)
 	var reading sync.WaitGroup
 	for some := range slices.Chunk(puts, maxReadKeys) {
 		for _, op := range some {
@@ -79,7 +87,7 @@ func TestAReadOutlivesTheOneItJoined(t *testing.T) {
 	t.Parallel()
 	s := open(t, etcdtest.Start(t).Endpoints())
 	commit(t, s, put("state/b"))
-	holdReads(s)
+	holdReads(t, s)
 	ctx, giveUp := context.WithCancel(t.Context())
 	var reading sync.WaitGroup
 	reading.Go(func() {
@@ -101,16 +109,23 @@ func TestReadsTimeOutOnlyIfEtcdMakesNoProgress(t *testing.T) {
 	s := open(t, etcdtest.Start(t).Endpoints())
 	commit(t, s, put("state/a"))
 	for _, hasProgressed := range []bool{true, false} {
-		queuedAt := time.Now().Add(-2 * s.cfg.RequestTimeout)
-		s.readBatcher.answeredAt = map[bool]time.Time{true: time.Now(), false: queuedAt}[hasProgressed]
-		batch, _ := s.readBatcher.join(s.rangeOps([]string{"state/a"}, 0))
+		queuedAt := Boottime().Add(-2 * s.cfg.RequestTimeout)
+		s.readAnsweredAt.Store(int64(map[bool]cluster.Instant{true: Boottime(), false: queuedAt}[hasProgressed]))
+		s.readBatcher = limit.NewBatcher[*pb.RequestOp, readResult](maxReadKeys, maxReadBatches)
+		release := holdReads(t, s)
+		go func() {
+			_, _, _ = s.readBatcher.Submit(t.Context(), s.rangeOps([]string{"state/a"}, 0), func(all []*pb.RequestOp) readResult {
+				return s.sendReadBatch(testContext(t), all, queuedAt)
+			})
+		}()
+		awaitJoined(t, s, 1)
 		joined := make(chan error)
 		go func() {
 			_, err := s.Read(testContext(t), "state/a")
 			joined <- err
 		}()
 		awaitJoined(t, s, 2)
-		_ = s.sendReadBatch(testContext(t), batch, queuedAt) // the joined read gets the same result
+		release()
 		if err := <-joined; hasProgressed && err != nil || !hasProgressed && !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("with progress %t: want success only with progress, got %v", hasProgressed, err)
 		}
@@ -125,8 +140,8 @@ func TestAQueuedReadGetsAWholeTimeout(t *testing.T) {
 	s := open(t, []string{slow.Endpoint}, func(c *Config) { c.RequestTimeout = time.Minute })
 	commit(t, s, put("state/a"))
 	slow.delay.Store(int64(2 * time.Second))
-	batch, _ := s.readBatcher.join(s.rangeOps([]string{"state/a"}, 0))
-	if err := s.sendReadBatch(testContext(t), batch, time.Now().Add(time.Second-time.Minute)); err != nil {
+	queuedAt := Boottime().Add(time.Second - time.Minute)
+	if err := s.sendReadBatch(testContext(t), s.rangeOps([]string{"state/a"}, 0), queuedAt).err; err != nil {
 		t.Errorf("want the read to succeed, got %v", err)
 	}
 }

@@ -26,7 +26,9 @@ type Store struct {
 	alarm        alarmState
 	leaderTenure leaderTenure
 	elections    elections
-	readBatcher  readBatcher
+
+	readBatcher    *limit.Batcher[*pb.RequestOp, readResult]
+	readAnsweredAt atomic.Int64 // the Instant at which a batch of reads last succeeded
 
 	reconnects reconnectSignal
 
@@ -58,7 +60,7 @@ func Open(cfg Config) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{cfg: cfg.withDefaults(), restore: newRestoreDetector(), wakeMonitor: make(chan struct{}, 1)}
-	s.readBatcher.inFlight = limit.NewSlots(maxReadBatches)
+	s.readBatcher = limit.NewBatcher[*pb.RequestOp, readResult](maxReadKeys, maxReadBatches)
 	s.account = newAccount(s.cfg)
 	s.members.Store(new([]*member))
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())

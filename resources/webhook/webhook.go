@@ -83,7 +83,7 @@ type Runner struct {
 	nodeLimits    *resources.Budgets // for host_limit.concurrency
 	processor     limit.Processor
 	gate          startGate
-	notifier      notice.Notifier
+	notifier      *notice.Notifier
 }
 
 // New returns a Runner.
@@ -97,7 +97,7 @@ func New(o Options) *Runner {
 	}
 	return &Runner{
 		clusterLimits: o.Budgets, nodeLimits: resources.NewBudgets(oneNode, o.Meter), log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS,
-		agent: o.Agent, host: o.Host, meter: o.Meter, logger: o.Logger, notifier: notice.Notifier{Book: o.Book, Publish: o.Publish, Log: o.Logger},
+		agent: o.Agent, host: o.Host, meter: o.Meter, logger: o.Logger, notifier: notice.NewNotifier(o.Book, o.Publish, o.Logger),
 	}
 }
 

@@ -61,12 +61,12 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "A read doesn't time out in a queue that moves.", broken: "a read's timeout counts from its arrival",
-		edits: []edit{{"lease/read_batch.go", "return b.answeredAt", "return time.Time{}"}},
+		edits: []edit{{"lease/read_batch.go", "max(queuedAt, cluster.Instant(s.readAnsweredAt.Load()))", "queuedAt"}},
 		in:    "lease", test: "TestReadsTimeOutOnlyIfEtcdMakesNoProgress", output: `with progress true`,
 	},
 	{
 		rule: "A queued read gets a whole timeout.", broken: "a read is sent with the rest of its timeout",
-		edits: []edit{{"lease/read_batch.go", "	response, err := s.readUnbatched(ctx, r.ranges)", "	ctx, cancel := context.WithDeadline(ctx, queuedAt.Add(s.cfg.RequestTimeout))\n	defer cancel()\n	response, err := s.readUnbatched(ctx, r.ranges)"}},
+		edits: []edit{{"lease/read_batch.go", "	response, err := s.readUnbatched(ctx, ranges)", "	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout-Boottime().Sub(queuedAt))\n	defer cancel()\n	response, err := s.readUnbatched(ctx, ranges)"}},
 		in:    "lease", test: "TestAQueuedReadGetsAWholeTimeout", output: `want the read to succeed`,
 	},
 	{
@@ -111,12 +111,12 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "A slow etcd costs no lease.", broken: "each probe has the request timeout",
-		edits: []edit{{"lease/watch.go", "probe(s.awaitHeader)", "probe(s.readHeader)"}},
+		edits: []edit{{"lease/probe.go", "probe(s.awaitHeader)", "probe(s.readHeader)"}},
 		in:    "lease", test: "TestFollowStaysFreshWhenProbesTimeOut", output: `waiting for a fresh batch`,
 	},
 	{
 		rule: "Notices don't fill etcd's queue.", broken: "each notice has its own request",
-		edits: []edit{{"internal/feed/notice/batch.go", "limit.NewSlots(1)", "limit.NewSlots(1000)"}},
+		edits: []edit{{"internal/feed/notice/batch.go", "maxBatchesInFlight = 256, 1", "maxBatchesInFlight = 256, 1000"}},
 		in:    "internal/feed/notice", test: "TestConcurrentNoticesShareRequests", output: `one sorted batch at a time`,
 	},
 	{

@@ -22,6 +22,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
@@ -74,13 +75,18 @@ func NewEvent(key cluster.Key, topic, typ, id string, d Data) events.Event {
 	}
 }
 
-// Notifier holds the dependencies that the notices of a node share.
+// Notifier holds the dependencies that the notices of many resources share.
 type Notifier struct {
 	Book    *state.Book
 	Publish func(context.Context, []events.Event) []events.Receipt // nil: the node has no topics
 	Log     *slog.Logger
 
-	batcher batcher
+	batcher *limit.Batcher[events.Event, batchResult]
+}
+
+// NewNotifier returns a Notifier with the given fields.
+func NewNotifier(book *state.Book, publish func(context.Context, []events.Event) []events.Receipt, log *slog.Logger) *Notifier {
+	return &Notifier{book, publish, log, limit.NewBatcher[events.Event, batchResult](maxBatch, maxBatchesInFlight)}
 }
 
 var errNoTopics = errors.New("this program has no topics")

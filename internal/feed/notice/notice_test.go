@@ -45,7 +45,7 @@ func (memoryStore) FollowRange(ctx context.Context, _ lease.Range, _ chan<- clus
 type scenario struct {
 	t          *testing.T
 	memory     *clustertest.Memory
-	notifier   Notifier
+	notifier   *Notifier
 	claim      cluster.Claim
 	watcher    *Watcher
 	stop, kill context.CancelFunc
@@ -158,7 +158,7 @@ func TestNotices(t *testing.T) {
 				s := &scenario{t: t, memory: clustertest.NewMemory(1)}
 				book := state.New(memoryStore{s.memory.Client("n")}, state.Options{})
 				go func() { _ = book.Run(t.Context()) }()
-				s.notifier = Notifier{Book: book, Publish: s.publish, Log: slog.New(slog.DiscardHandler)}
+				s.notifier = NewNotifier(book, s.publish, slog.New(slog.DiscardHandler))
 				s.memory.Put(cluster.ResourcePath(key), "{}")
 				s.startRun()
 				for step := range strings.FieldsSeq(test.script) {
