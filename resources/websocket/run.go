@@ -11,6 +11,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
@@ -113,6 +114,7 @@ func (sock *socket) runConnection() *pipeline.Failure {
 	var s *session
 	var cause *failure
 	resources.Apart(func() {
+		footprint.GrowStackForRequest()
 		if s, cause = sock.openSession(); cause != nil {
 			sock.closeOldConn(cause)
 		} else if err := cmp.Or(s.runDueTasks(), sock.finishReplacement(s)); err != nil {
