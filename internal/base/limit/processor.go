@@ -81,25 +81,19 @@ func (c *yieldingConn) Read(b []byte) (n int, err error) {
 // acquire waits in queue for a slot, or until ctx ends. A canceled caller takes a slot on credit, so that its release
 // balances.
 //
-// It then lets all runnable goroutines go first. The scheduler prefers a goroutine that another has just woken, so the
-// holders of the slots would otherwise pass the CPU among themselves, while goroutines that the network has woken wait.
+// New work, and work that has waited, then lets all runnable goroutines go first. The scheduler prefers a goroutine that
+// another has just woken, so the holders of the slots would otherwise pass the CPU among themselves, while goroutines
+// that the network has woken wait.
 func (p *Processor) acquire(ctx context.Context, queue *Queue[struct{}]) {
-	defer Pause(ctx)()
-	defer runtime.Gosched()
-	brake := findBrake(ctx)
-	p.mu.Lock()
-	p.brake = brake
-	if p.cores == 0 {
-		p.cores = runtime.GOMAXPROCS(0)
-	}
-	if queue.Len() == 0 && p.hasSlot(queue) {
-		p.used++
-		p.mu.Unlock()
+	w := p.enqueue(findBrake(ctx), queue)
+	if w == nil && queue == &p.begun {
 		return
 	}
-	w := NewWaiter(struct{}{})
-	queue.Push(w)
-	p.mu.Unlock()
+	defer Pause(ctx)()
+	defer runtime.Gosched()
+	if w == nil {
+		return
+	}
 	select {
 	case <-w.Ready():
 	case <-ctx.Done():
@@ -109,6 +103,23 @@ func (p *Processor) acquire(ctx context.Context, queue *Queue[struct{}]) {
 			p.used++
 		}
 	}
+}
+
+// enqueue takes a free slot and returns nil, or else adds a waiter to queue.
+func (p *Processor) enqueue(brake *Brake, queue *Queue[struct{}]) *Waiter[struct{}] {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.brake = brake
+	if p.cores == 0 {
+		p.cores = runtime.GOMAXPROCS(0)
+	}
+	if queue.Len() == 0 && p.hasSlot(queue) {
+		p.used++
+		return nil
+	}
+	w := NewWaiter(struct{}{})
+	queue.Push(w)
+	return w
 }
 
 // hasSlot reports whether a slot is free for the waiters of queue. The caller holds p.mu.
