@@ -26,7 +26,8 @@ type readResult struct {
 // empty.
 //
 // If the shared request fails, each caller retries alone, so that none gets an error for another's missing permission
-// or cancellation. After a timeout they don't, because that would multiply the load on an etcd that is too slow already.
+// or cancellation. After a timeout they don't, because that would multiply the load on an etcd that is too slow
+// already.
 func (s *Store) readBatched(ctx context.Context, ranges []*pb.RequestOp) (*pb.TxnResponse, error) {
 	queuedAt := Boottime()
 	r, from, err := s.readBatcher.Submit(ctx, ranges, func(all []*pb.RequestOp) readResult { return s.sendReadBatch(ctx, all, queuedAt) })

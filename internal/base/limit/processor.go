@@ -81,9 +81,9 @@ func (c *yieldingConn) Read(b []byte) (n int, err error) {
 // acquire waits in queue for a slot, or until ctx ends. A canceled caller takes a slot on credit, so that its release
 // balances.
 //
-// New work, and work that has waited, then lets all runnable goroutines go first. The scheduler prefers a goroutine that
-// another has just woken, so the holders of the slots would otherwise pass the CPU among themselves, while goroutines
-// that the network has woken wait.
+// New work, and work that has waited, then lets all runnable goroutines go first. The scheduler prefers a goroutine
+// that another has just woken, so the holders of the slots would otherwise pass the CPU among themselves, while
+// goroutines that the network has woken wait.
 func (p *Processor) acquire(ctx context.Context, queue *Queue[struct{}]) {
 	w := p.enqueue(findBrake(ctx), queue)
 	if w == nil && queue == &p.begun {
