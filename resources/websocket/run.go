@@ -114,7 +114,6 @@ func (sock *socket) runConnection() *pipeline.Failure {
 	var s *session
 	var cause *failure
 	resources.Apart(func() {
-		footprint.GrowStackForRequest()
 		if s, cause = sock.openSession(); cause != nil {
 			sock.closeOldConn(cause)
 		} else if err := cmp.Or(s.runDueTasks(), sock.finishReplacement(s)); err != nil {
@@ -148,6 +147,7 @@ func (sock *socket) openSession() (*session, *failure) {
 	if refused != nil {
 		return nil, &failure{Failure: *refused}
 	}
+	footprint.GrowStackForRequest() // not earlier, because thousands of attempts may wait above
 	conn, transport, cause := sock.dial()
 	if cause != nil {
 		release()

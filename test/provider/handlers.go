@@ -52,8 +52,7 @@ func (s *Server) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		return // Upgrade has responded
 	}
-	// The default handler gives a pong up after a second, which a process on an overloaded machine may wait for the
-	// CPU.
+	// The default handler drops a pong after one second, but an overloaded machine can stall this process for longer.
 	conn.SetPingHandler(func(data string) error { return conn.WriteControl(websocket.PongMessage, []byte(data), time.Time{}) })
 	seq, _ := strconv.Atoi(r.FormValue("cursor"))
 	var send func()
