@@ -326,7 +326,7 @@ func (w *streamFixture) awaitCursor(id string) {
 	})
 }
 
-// awaitBlockedRead waits until the resource is blocked in XREAD.
+// awaitBlockedRead waits until the resource is blocked in XREAD or BLMOVE.
 func (w *streamFixture) awaitBlockedRead() {
 	w.t.Helper()
 	w.WaitFor("have a reading wait", func() bool {

@@ -71,15 +71,13 @@ type redirect struct {
 // after failures. A connection is closed when connCtx ends, at the latest. keepConnected returns the cause of the run's
 // context, or an error of the state store, which reconnecting cannot fix.
 func (f *feed) keepConnected(connCtx context.Context, use func(*ownConn) error) error {
-	ctx, stop := context.WithCancelCause(f.ctx)
-	defer stop(nil)
-	return f.connector.Run(ctx, func() *pipeline.Failure {
+	return f.connector.Run(f.ctx, func() *pipeline.Failure {
 		cause, to := f.connectOnce(connCtx, redirect{}, use)
 		for redirects := 0; to.addr != "" && redirects < maxRedirects && resources.Cause(f.ctx) == nil; redirects++ {
 			cause, to = f.connectOnce(connCtx, to, use)
 		}
 		if errors.Is(cause, state.ErrFenced) || errors.Is(cause, state.ErrUnsettled) {
-			stop(cause.Err)
+			cause.Retry = pipeline.RetryInNextRun
 		}
 		return cause
 	})

@@ -45,6 +45,11 @@ var redisMutants = []mutant{
 		in:    "resources/redis", test: "TestStreamIsReadOn", output: `no event`,
 	},
 	{
+		rule: "A stop is not reported as a lost connection.", broken: "reconnects watch a derived context",
+		edits: []edit{{"resources/redis/own_conn.go", "return f.connector.Run(f.ctx,", "ctx, stop := context.WithCancel(f.ctx)\ndefer stop()\nreturn f.connector.Run(ctx,"}},
+		in:    "resources/redis", test: "TestStopIsNoLostConnection", output: `want no failure for a stop`,
+	},
+	{
 		rule: "A list element is removed only by the holder that delivered it.", broken: "changes by others are not noticed",
 		edits: []edit{{"resources/redis/list.go", `[]any{"WATCH", r.processing}, []any{"LRANGE"`, `[]any{"PING"}, []any{"LRANGE"`}},
 		in:    "resources/redis", test: "TestListIsChangedByAnother", output: `no event`,

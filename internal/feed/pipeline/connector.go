@@ -42,7 +42,11 @@ func (f *Feed) NewConnector(r *resources.Reconnect, past *cluster.Condition) Con
 }
 
 // Run calls connect again and again, with the delay that each Failure asks for. connect makes one attempt, and returns
-// when its connection has ended. Run returns the cause of ctx, or a permanent error for RetryNever.
+// when its connection has ended. Run returns the cause of ctx, the error of a Failure with RetryInNextRun, or a
+// permanent error for RetryNever.
+//
+// ctx must be the context whose end closes the connection, and not one derived from it. A derived context may end a
+// moment later, and a stop would then be reported as a lost connection.
 //
 // A token may expire early. So rejected credentials that have been renewed get one immediate retry, which is not
 // reported.
@@ -56,6 +60,9 @@ func (c *Connector) Run(ctx context.Context, connect func() *Failure) error {
 		c.endTurn(f)
 		if err := resources.Cause(ctx); err != nil {
 			return err
+		}
+		if f.Retry == RetryInNextRun {
+			return f.Err
 		}
 		if f.Retry == RetryNever {
 			return cluster.Permanent(f)

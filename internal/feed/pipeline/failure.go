@@ -19,12 +19,13 @@ type Retry int
 
 // The delays, from the spec's reconnect field.
 const (
-	RetryBackoff Retry = iota // growing with each consecutive failure
-	RetryNow                  // none, for a planned renewal
-	RetrySlow                 // 5 to 30 s: the server is restarting, busy, or objects to our behavior
-	RetryMax                  // reconnect.max: an early retry is unlikely to help
-	RetryAuth                 // growing up to reconnect.on_auth_failure
-	RetryNever                // not until the spec changes
+	RetryBackoff   Retry = iota // growing with each consecutive failure
+	RetryNow                    // none, for a planned renewal
+	RetrySlow                   // 5 to 30 s: the server is restarting, busy, or objects to our behavior
+	RetryMax                    // reconnect.max: an early retry is unlikely to help
+	RetryAuth                   // growing up to reconnect.on_auth_failure
+	RetryInNextRun              // this run can't go on, as after its claim was fenced
+	RetryNever                  // not until the spec changes
 )
 
 // Failure describes why a request, a connection attempt or a connection ended, and how to retry.
@@ -57,7 +58,8 @@ func (f *Failure) IsTemporary() bool {
 		f.Status == http.StatusRequestTimeout || f.Status == http.StatusTooEarly
 }
 
-// NextDelay advances backoff and returns the delay before the next attempt. f.Retry is not RetryNow or RetryNever.
+// NextDelay advances backoff and returns the delay before the next attempt. f.Retry is not RetryNow,
+// RetryInNextRun or RetryNever.
 func (f *Failure) NextDelay(backoff *resources.Pauses) time.Duration {
 	d := backoff.Next(f.Uptime)
 	switch f.Retry {
