@@ -16,7 +16,7 @@ import (
 var (
 	allFlag   = flag.Bool("conservation.all", false, "play every pair of a source and a sink under each fault, instead of a sample")
 	pairsFlag = flag.String("conservation.pairs", "", "play the pairs whose name, SOURCE-SINK, matches this regular expression")
-	seedFlag  = flag.Uint64("conservation.seed", 1, "seed of the sample")
+	seedFlag  = flag.Uint64("conservation.seed", 1, "seed of the sample, and of the faults that overlap")
 )
 
 func TestMain(m *testing.M) {
@@ -34,7 +34,7 @@ func TestConservation(t *testing.T) {
 	if sampled {
 		t.Logf("the sample is that of -conservation.seed=%d", *seedFlag)
 	}
-	for _, f := range faults {
+	for _, f := range listFaults(*seedFlag) {
 		t.Run(f.name, func(t *testing.T) {
 			pairs := slices.DeleteFunc(listPairs(f), func(p pair) bool { return !selected.MatchString(p.String()) })
 			if sampled {

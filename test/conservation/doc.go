@@ -7,12 +7,13 @@
 //	start the feeds ──▶ inject the fault, and remove it ──▶ wait until messages arrive again ──▶ judge each feed
 //
 // The judge is a pure function of a feed's record. Each number must have reached the sink, be a dead letter, be still
-// at the source, or lie in a gap. A loss that drm decided must show in the phase, a metric and a notice. A sink may get
-// duplicates. judge.go says when a gap is no excuse.
+// at the source, or have a gap in its place. A loss that drm decided must show in the phase, a metric and a notice.
+// judge.go says when a gap is no excuse, and judge_sequence.go checks the order and bounds duplicates. Content and
+// destination are checked on arrival, in feed.go.
 //
 // A webhook is a feed too: its topic is the source, and its receiver the sink. An operator resolves its events in
 // doubt, so every good event must arrive. judge_webhook.go also forbids duplicates, disorder and untrue reports.
 //
-// To add a source, a sink or a fault, add an entry to sourceTypes, sinkTypes or faults. The function findOmission lists
+// To add a source, a sink or a fault, add an entry to sourceTypes, sinkTypes or listFaults. omissions.go has
 // the combinations that are not played.
 package conservation

@@ -2,6 +2,8 @@
 
 package conservation
 
+import "slices"
+
 // fault is something that goes wrong while the sources send.
 type fault struct {
 	name string
@@ -9,72 +11,58 @@ type fault struct {
 	slidesWindow bool   // a poll with dedupe lists fewer items than the fault makes it miss
 	ttl          string // of the nodes; by default so long that a busy machine fences none
 
-	adjustSpec func(*feed)  // if not nil, changes each spec before it is written
-	play       func(*stage) // injects the fault, makes the sources send, and removes the fault
+	omit       func(pair) string // if not nil, returns why a pair is not played, or ""
+	adjustSpec func(*feed)       // if not nil, changes each spec before it is written
+	play       func(*stage)      // injects the fault, makes the sources send, and removes the fault
 }
 
-// faults has the slowest first, because several are played at a time.
-var faults = []*fault{
-	{name: "etcd_away", ttl: "8s", play: stopEtcd},
-	{name: "burst", rules: lossless, play: sendBurst},
-	{name: "drain_hung_sink", adjustSpec: setSinkTimeout("5s"), play: drainWithHungSinks},
-	{name: "kill_hung_sink", slidesWindow: true, adjustSpec: setSinkTimeout("5s"), play: killWithHungSinks},
-	{name: "sink_rejects_all", rules: lossless, play: rejectAllMessages},
-	{name: "sink_rejects_some", rules: lossless, adjustSpec: makeRoomForLargeMessages, play: sendRejectedMessages},
-	{name: "sink_down", rules: lossless, adjustSpec: giveUpEarly, play: takeSinksDown},
-	{name: "sink_hangs", rules: lossless, adjustSpec: setSinkTimeout("1s"), play: hangSinks},
-	{name: "buffer_full", rules: rules{overflows: true}, adjustSpec: shrinkBuffer, play: takeSinksDown},
-	{name: "expression_fails", rules: lossless, adjustSpec: addFragileFilter, play: sendUnfilterableMessages},
-	{name: "source_restarts", play: restartSources(losesNothing)},
-	{name: "source_loses_log", slidesWindow: true, play: restartSources(losesLog)},
-	{name: "source_forgets_session", slidesWindow: true, play: restartSources(losesSession)},
-	{name: "drain", play: drainNode},
-	{name: "kill", play: killWorker},
-	{name: "edit", play: editSpecs},
-	{name: "pause", slidesWindow: true, play: pauseFeeds},
-	{name: "prune", slidesWindow: true, play: pruneFeeds},
-	{name: "dead_connection", adjustSpec: setSinkTimeout("2s"), play: forgetConnections},
-	{name: "gateway_before_work", adjustSpec: doubtBadGateway, play: killApplication(diesBeforeWork)},
-	{name: "gateway_after_work", adjustSpec: doubtBadGateway, play: killApplication(diesAfterWork)},
-	{name: "etcd_full", play: fillEtcd},
-}
+// shortTTL is the TTL for faults in which leases expire.
+const shortTTL = "8s"
 
-// findOmission returns why a pair is not played under a fault, or "" if it is played.
-func findOmission(f *fault, p pair) string {
-	if p.source.isWebhook() != p.sink.receiver {
-		return "a webhook has a receiver instead of a sink"
-	}
-	switch f.name {
-	case "dead_connection":
-		if p.sink.name != "receiver_http2" {
-			return "only HTTP/2 sends further requests on a connection that has not responded"
-		}
-	case "gateway_before_work", "gateway_after_work":
-		if !p.source.isWebhook() {
-			return "only webhooks have events in doubt"
-		}
-	case "sink_rejects_some":
-		if p.sink.rejectedSize == 0 {
-			return "Redis, files and pipes accept any single message"
-		}
-	case "buffer_full":
-		if !p.source.buffered {
-			return "drm reads the source only as fast as the sink accepts"
-		}
-		fallthrough
-	case "sink_rejects_all", "sink_down", "sink_hangs", "drain_hung_sink", "kill_hung_sink":
-		if p.sink.name == "event" {
-			return "the event sink fails when etcd does, in etcd_full and etcd_away"
-		}
-	case "source_loses_log", "source_forgets_session":
-		if p.source.name == "redis_list" {
-			return "a list has no position, so no reader can know of elements that the server lost"
-		}
-		fallthrough
-	case "source_restarts":
-		if p.source.isWebhook() {
-			return "the source of a webhook is etcd, which restarts in etcd_away"
-		}
-	}
-	return ""
+// listFaults returns the faults of a seed. It has the slowest first, because several are played at a time.
+func listFaults(seed uint64) []*fault {
+	return slices.Concat([]*fault{
+		{name: "etcd_away", rules: rules{resends: true}, ttl: shortTTL, play: stopEtcd},
+		interruptRuns(loseMachine),
+		{name: "burst", rules: rules{lossless: true, resends: true}, play: sendBurst},
+	}, chooseOverlaps(seed), []*fault{
+		{
+			name: "sink_rejects_all", rules: rules{lossless: true, rejects: true}, omit: omitUnbreakable,
+			play: rejectAllMessages,
+		},
+		{
+			name: "sink_rejects_some", rules: rules{lossless: true, rejects: true}, omit: omitUnselective,
+			adjustSpec: makeRoomForLargeMessages, play: sendRejectedMessages,
+		},
+		{
+			name: "sink_down", rules: rules{lossless: true, resends: true}, omit: omitUnbreakable,
+			adjustSpec: giveUpEarly, play: takeSinksDown,
+		},
+		{
+			name: "sink_hangs", rules: rules{lossless: true, resends: true}, omit: omitUnbreakable,
+			adjustSpec: setSinkTimeout("1s"), play: hangSinks,
+		},
+		{
+			name: "buffer_full", rules: rules{overflows: true, resends: true}, omit: omitUnbuffered,
+			adjustSpec: shrinkBuffer, play: takeSinksDown,
+		},
+		{
+			name: "sink_drops", rules: rules{drops: true, resends: true, rejects: true}, omit: omitUnlessDropping,
+			adjustSpec: dropEarly, play: takeSinksDown,
+		},
+		{name: "expression_fails", rules: rules{lossless: true}, adjustSpec: addFragileFilter, play: sendUnfilterableMessages},
+		{name: "source_restarts", rules: rules{reconnects: true}, omit: omitWebhooks, play: restartSources(losesNothing)},
+		{name: "source_loses_log", rules: rules{reconnects: true}, slidesWindow: true, omit: omitUnaware, play: restartSources(losesLog)},
+		{name: "source_forgets_session", rules: rules{reconnects: true}, slidesWindow: true, omit: omitUnaware, play: restartSources(losesSession)},
+		interruptRuns(drainNode),
+		interruptRuns(killWorker),
+		interruptRuns(killTwice),
+		interruptRuns(editSpecs),
+		interruptRuns(pauseFeeds),
+		interruptRuns(pruneFeeds),
+		{name: "receiver_connection_dead", omit: omitUnlessHTTP2, adjustSpec: setSinkTimeout("2s"), play: forgetConnections},
+		{name: "gateway_before_work", omit: omitUnlessWebhook, adjustSpec: doubtBadGateway, play: killApplication(diesBeforeWork)},
+		{name: "gateway_after_work", omit: omitUnlessWebhook, adjustSpec: doubtBadGateway, play: killApplication(diesAfterWork)},
+		{name: "etcd_full", rules: rules{resends: true}, play: fillEtcd},
+	})
 }

@@ -2,6 +2,8 @@
 
 package conservation
 
+import "slices"
+
 // burstMessages is the size of an ordinary burst, which default buffers must hold.
 const burstMessages = 3000
 
@@ -9,7 +11,7 @@ const burstMessages = 3000
 // sinks are down, because a fast sink would hide a buffer that is too small.
 func sendBurst(s *stage) {
 	for _, f := range s.feeds {
-		s.send(f, burstMessages, 0)
+		s.send(f, make([]int, burstMessages)...)
 	}
 	s.sendUntilDelivered("after the burst")
 	s.awaitFeeds("the last message at the sink", s.resolveDoubts, func(f *feed) bool { return f.newest == f.countSent() })
@@ -18,18 +20,22 @@ func sendBurst(s *stage) {
 	for _, f := range s.feeds {
 		if f.source.name == "redis_channel" {
 			want[f] = counts.countReceived(f) + burstMessages
-			s.send(f, burstMessages, 0)
+			s.send(f, make([]int, burstMessages)...)
 		}
 	}
 	s.awaitFeeds("the burst read", func() { counts = s.readMetrics() }, func(f *feed) bool { return counts.countReceived(f) >= want[f] })
 	fix()
 }
 
-// sendBadMessages sends a bad message, good ones, two bad ones in a row, and good ones again.
+// sendBadMessages sends a bad message, good ones, then bad and good ones at once, and good ones again.
 func sendBadMessages(s *stage, choosePadding func(*feed) int) {
-	for _, inARow := range []int{1, 2} {
+	for _, isBad := range [][]int{{1}, {0, 1, 1, 0, 1, 0}} {
 		for _, f := range s.feeds {
-			s.send(f, inARow, choosePadding(f))
+			paddings := slices.Clone(isBad)
+			for i := range paddings {
+				paddings[i] *= choosePadding(f)
+			}
+			s.send(f, paddings...)
 		}
 		s.sendPaced(5)
 		s.sendUntilDelivered("after bad ones")
@@ -45,9 +51,12 @@ func makeRoomForLargeMessages(f *feed) {
 	if f.source.buffered {
 		f.set(object{"buffer": object{"max_bytes": "16MiB"}})
 	}
+	if f.source.name == "ws_batches" {
+		f.set(object{"max_message_size": "8MiB"})
+	}
 }
 
 // addFragileFilter adds a filter that accepts good messages, and fails on bad ones, whose padding is not a number.
-func addFragileFilter(f *feed) { f.set(object{"filter": "int(data.pad ?? 0) == 0"}) }
+func addFragileFilter(f *feed) { f.addFilter("int(data.pad ?? 0) == 0") }
 
 func sendUnfilterableMessages(s *stage) { sendBadMessages(s, func(*feed) int { return 1 }) }

@@ -3,69 +3,101 @@
 package conservation
 
 import (
+	"fmt"
 	"os/exec"
+	"slices"
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
-func drainNode(s *stage) { s.moveFeeds(s.startNode("second"), s.requestDrain) }
+// interruption is a fault that ends the runs of all feeds, and lets new ones begin.
+type interruption struct {
+	name       string
+	isPlanned  bool // the runs stop in good order
+	leavesOut  bool // no run exists for longer than the window of a poll lasts
+	ttl        string
+	spareNodes int
+	endRuns    func(*stage)
+}
 
-func killWorker(s *stage) { s.moveFeeds(s.startNode("second"), s.node.Worker.Kill) }
+var (
+	drainNode   = &interruption{name: "drain", isPlanned: true, spareNodes: 1, endRuns: moveFeedsBy((*stage).requestDrain)}
+	killWorker  = &interruption{name: "kill", spareNodes: 1, endRuns: moveFeedsBy((*stage).killHolder)}
+	killTwice   = &interruption{name: "two_kills", spareNodes: 2, endRuns: killTwoHolders}
+	loseMachine = &interruption{name: "machine_lost", leavesOut: true, ttl: shortTTL, spareNodes: 1, endRuns: moveFeedsBy((*stage).loseHolder)}
+	editSpecs   = &interruption{name: "edit", isPlanned: true, endRuns: addNeutralFilter}
+	pauseFeeds  = &interruption{name: "pause", isPlanned: true, leavesOut: true, endRuns: pauseAndResume}
+	pruneFeeds  = &interruption{name: "prune", isPlanned: true, leavesOut: true, endRuns: pruneAndPutBack}
+)
 
-// drainWithHungSinks also checks that the messages that the drained node had buffered count as stopped.
-func drainWithHungSinks(s *stage) {
-	moveWithHungSinks(s, s.requestDrain)
-	counts := s.readMetrics()
-	for _, f := range s.feeds {
-		if f.source.buffered && !f.source.replays && counts.countDropped(f.source.kind, "stopped") == 0 {
-			f.problems = append(f.problems, "want the buffered messages in drm_messages_dropped_total as stopped; got 0")
-		}
+// interruptRuns returns the fault in which nothing but i happens.
+func interruptRuns(i *interruption) *fault {
+	return &fault{name: i.name, slidesWindow: i.leavesOut, ttl: i.ttl, play: func(s *stage) {
+		s.startSpareNodes(i.spareNodes)
+		i.endRuns(s)
+	}}
+}
+
+// startSpareNodes starts nodes that hold nothing, because balancing is off.
+func (s *stage) startSpareNodes(count int) {
+	for n := range count {
+		s.spares = append(s.spares, s.startNode(fmt.Sprint("spare", n+1)))
 	}
 }
 
-func killWithHungSinks(s *stage) { moveWithHungSinks(s, s.node.Worker.Kill) }
-
-// moveWithHungSinks ends the runs while their buffers hold messages that are older than clockSkew.
-func moveWithHungSinks(s *stage, endRuns func()) {
-	second := s.startNode("second")
-	fix := s.breakSinks(breakableSink.hang)
-	s.sendPaced(outageMessages)
-	var counts metrics
-	s.awaitFeeds("buffered messages", func() { counts = s.readMetrics() }, func(f *feed) bool {
-		return !f.source.buffered || counts.countReceived(f) > f.warmUp
-	})
-	s.moveFeeds(second, endRuns)
-	fix()
-}
-
-// moveFeeds calls endRuns while the sources send, and waits until the node to holds all feeds.
-func (s *stage) moveFeeds(to *fleet.Node, endRuns func()) {
-	s.sendDuring(func() {
-		endRuns()
-		s.node = to
-		s.awaitStatus("holder "+to.ID, func(_ *feed, got status) bool { return got.Holder == to.ID })
-	})
+// moveFeedsBy returns a function that calls endRuns while the sources send, and waits until the feeds have moved.
+func moveFeedsBy(endRuns func(*stage)) func(*stage) {
+	return func(s *stage) {
+		s.sendDuring(func() {
+			endRuns(s)
+			s.node, s.spares = s.spares[0], s.spares[1:]
+			s.awaitStatus("holder "+s.node.ID, func(_ *feed, got status) bool { return got.Holder == s.node.ID })
+		})
+	}
 }
 
 // requestDrain asks the holder to hand off its resources, and doesn't wait for that.
 func (s *stage) requestDrain() { must(s.t, s.post("/v1/nodes/"+s.node.ID+"/drain", object{})) }
 
-// editSpecs adds a filter that excludes nothing. The edit restarts each feed, and changes nothing about its source.
-func editSpecs(s *stage) {
+func (s *stage) killHolder() { s.node.Worker.Kill() }
+
+func (s *stage) loseHolder() { s.node.KillBoth() }
+
+// killTwoHolders kills the holder, and then one of the two spare nodes as soon as it has taken over a feed.
+func killTwoHolders(s *stage) {
+	moveFeedsBy(func(s *stage) {
+		s.killHolder()
+		await(func() bool {
+			counts, err := s.fleet.CountClaims(newTimeoutContext(s.t))
+			must(s.t, err)
+			if counts[s.spares[0].ID] == 0 {
+				slices.Reverse(s.spares)
+			}
+			return counts[s.spares[0].ID] > 0
+		})
+		s.node, s.spares = s.spares[0], s.spares[1:]
+		s.killHolder()
+	})(s)
+}
+
+// addNeutralFilter adds a filter that excludes nothing. The edit restarts each feed, and changes nothing about its
+// source.
+func addNeutralFilter(s *stage) {
 	s.readStatuses()
 	epochs := map[*feed]string{}
 	for _, f := range s.feeds {
 		epochs[f] = f.record.status.Epoch
+		f.addFilter("true")
 	}
 	s.sendDuring(func() {
-		s.putSpecs(object{"filter": "true"})
+		s.putSpecs(nil)
 		s.awaitStatus("a new epoch", func(f *feed, got status) bool { return got.Epoch != "" && got.Epoch != epochs[f] })
 	})
 }
 
-func pauseFeeds(s *stage) {
+func pauseAndResume(s *stage) {
 	s.sendDuring(func() {
 		s.putSpecs(object{"paused": true})
 		s.awaitStatus("phase paused", func(_ *feed, got status) bool { return got.Phase == "paused" })
@@ -74,8 +106,8 @@ func pauseFeeds(s *stage) {
 	s.putSpecs(object{"paused": false})
 }
 
-// pruneFeeds plays a bad commit that is reverted: drm apply prunes all feeds, and later puts them back.
-func pruneFeeds(s *stage) {
+// pruneAndPutBack plays a bad commit that is reverted: drm apply prunes all feeds, and later puts them back.
+func pruneAndPutBack(s *stage) {
 	s.applySpecs(s.feeds)
 	s.sendDuring(func() {
 		s.applySpecs(nil)

@@ -4,7 +4,7 @@ package conservation
 
 import "strings"
 
-// breakSinks starts a fault in every sink but the event sink, and returns the function that ends them all.
+// breakSinks starts a fault in every breakableSink, and returns the function that ends them all.
 func (s *stage) breakSinks(inject func(breakableSink) func()) (fix func()) {
 	var fixes []func()
 	for _, k := range s.sinks {
@@ -17,6 +17,22 @@ func (s *stage) breakSinks(inject func(breakableSink) func()) (fix func()) {
 			fix()
 		}
 	}
+}
+
+// breakSinksBy returns an outage's begin.
+func breakSinksBy(inject func(breakableSink) func()) func(*stage) func() {
+	return func(s *stage) func() { return s.breakSinks(inject) }
+}
+
+// slowSinksDown makes the sinks slower than the sources, so that backlogs grow in buffers and sockets.
+func slowSinksDown(s *stage) (fix func()) {
+	setSlow := func(slow bool) {
+		for _, k := range s.sinks {
+			k.(*httpSink).setSlow(slow)
+		}
+	}
+	setSlow(true)
+	return func() { setSlow(false) }
 }
 
 // awaitBlocked waits until each feed reports that its sink is blocked, except those that make dead letters instead.
@@ -53,6 +69,12 @@ func giveUpEarly(f *feed) {
 	if !f.source.isWebhook() {
 		f.sinkSpec["retry"].(object)["give_up"] = "1s"
 	}
+}
+
+// dropEarly makes a sink drop the messages that it can't deliver during the outage.
+func dropEarly(f *feed) {
+	giveUpEarly(f)
+	f.sinkSpec["on_error"] = "drop"
 }
 
 func setSinkTimeout(timeout string) func(*feed) {

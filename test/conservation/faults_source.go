@@ -17,3 +17,9 @@ func restartSources(a amnesia) func(*stage) {
 		s.web.start()
 	}
 }
+
+// cutSourceConnections makes the open connections to the sources silent. New ones work.
+func cutSourceConnections(s *stage) (end func()) {
+	s.web.forgetConnections()
+	return func() {}
+}

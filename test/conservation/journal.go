@@ -39,14 +39,14 @@ func newJournal() *journal {
 	return &journal{acked: map[int]bool{}, changed: make(chan struct{})}
 }
 
-// add produces count messages. If the source is another process, publish passes them to it, and otherwise publish is
-// nil.
-func (j *journal) add(count, padding int, publish func([]message) error) (err error) {
+// add produces a message with each padding. If the source is another process, publish passes them to it, and otherwise
+// publish is nil.
+func (j *journal) add(paddings []int, publish func([]message) error) (err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	added, now := make([]message, count), time.Now()
+	added, now := make([]message, len(paddings)), time.Now()
 	for i := range added {
-		added[i] = message{number: len(j.state.messages) + i + 1, earliest: now, padding: padding}
+		added[i] = message{number: len(j.state.messages) + i + 1, earliest: now, padding: paddings[i]}
 	}
 	if publish != nil {
 		err, now = publish(added), time.Now()

@@ -4,13 +4,15 @@ package conservation
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 )
 
-// clockSkew is the margin before a gap's start that the manual asks receivers to backfill too.
-const clockSkew = time.Second
+// transitTime is the margin before a gap's from that the manual asks receivers to backfill too. There is none after to,
+// because the sources and the nodes have the same clock.
+const transitTime = time.Second
 
 // message is one numbered message of a source.
 type message struct {
@@ -30,17 +32,21 @@ type gap struct {
 	Reason   string
 }
 
-func (g gap) covers(m message) bool {
-	return !m.earliest.After(g.To) && (g.From.IsZero() || !m.latest.Before(g.From.Add(-clockSkew)))
+// includesTimeOf reports whether the times that g states include the time at which m was produced.
+func (g gap) includesTimeOf(m message) bool {
+	return !m.earliest.After(g.To) && (g.From.IsZero() || !m.latest.Before(g.From.Add(-transitTime)))
 }
 
 // rules say what a fault allows.
 type rules struct {
 	lossless  bool // every good message must be delivered, whatever the source
 	overflows bool // only a full buffer can lose a message, so every loss is drm's decision
-}
+	drops     bool // the spec tells drm to give up on messages, whatever the source
 
-var lossless = rules{lossless: true}
+	resends    bool // an attempt to deliver may have an unknown outcome, so a sink may get the same event again
+	rejects    bool // a message that the sink has not accepted, or its gap, may arrive after a later message
+	reconnects bool // a run may connect a second time, and read messages again
+}
 
 // status is a resource as the HTTP API reports it.
 type status struct {
@@ -52,10 +58,12 @@ type status struct {
 type record struct {
 	rules
 	replays bool // the source can replay messages, or keeps them until they are taken
+	expires bool // the source replays only recent messages
+	warmUp  int  // the number of messages before the fault; the first of them may precede the first connection
 	sent    []message
 
 	delivered, deadLetters, atSource map[int]bool // by number
-	gaps                             []gap
+	arrivals                         []arrival    // at the sink and as dead letters; none for a webhook
 
 	status      status
 	noticedLost int // the sum of "lost" in the feed's failing notices
@@ -73,6 +81,7 @@ const (
 	inGap
 	// The remaining outcomes violate the accounting.
 	vanished
+	outsideGapTimes
 	needlesslyLost
 	leftWaiting
 	outcomes // the number of outcomes
@@ -80,9 +89,10 @@ const (
 
 // violations has the failure message for each outcome that violates the accounting.
 var violations = [outcomes]string{
-	vanished:       "want them delivered, dead letters or in a gap; got no trace of them",
-	needlesslyLost: "want them delivered, because nothing forced their loss; got only a gap or a report of the loss",
-	leftWaiting:    "want them delivered or, if bad, dead letters or in a gap; got them still at the source",
+	vanished:        "want them delivered, dead letters, or a gap in their place; got no trace of them",
+	outsideGapTimes: "want the times of the gap in their place to include them; got other times",
+	needlesslyLost:  "want them delivered, because nothing forced their loss; got only a gap or a report of the loss",
+	leftWaiting:     "want them delivered or, if bad, dead letters or in a gap; got them still at the source",
 }
 
 // verdict is the judgement of one feed.
@@ -95,10 +105,11 @@ type verdict struct {
 // judgeFeed accounts for each message of a record, and checks that a loss that drm decided is visible.
 func judgeFeed(r record) verdict {
 	var v verdict
+	seq := newSequence(r.arrivals)
 	for _, m := range r.sent {
-		o := r.findOutcome(m)
+		o := r.findOutcome(m, seq)
 		v.numbers[o] = append(v.numbers[o], m.number)
-		if o != delivered && o != deadLetter && (m.isBad() || r.overflows && o != atSource) {
+		if o != delivered && o != deadLetter && (m.isBad() || (r.overflows || r.drops) && o != atSource) {
 			v.decided++
 		}
 	}
@@ -107,6 +118,7 @@ func judgeFeed(r record) verdict {
 			v.problems = append(v.problems, fmt.Sprintf("messages %s: %s", formatRanges(v.numbers[o]), violation))
 		}
 	}
+	v.problems = append(v.problems, seq.findProblems(r)...)
 	if r.webhook != nil {
 		v.problems = append(v.problems, r.webhook.findProblems()...)
 	}
@@ -122,8 +134,10 @@ func judgeFeed(r record) verdict {
 
 // findOutcome returns how m ended. A gap always excuses a bad message. It excuses a good one only if the fault allows
 // losses, and the source could not have sent the message again.
-func (r record) findOutcome(m message) outcome {
-	covered := func() bool { return slices.ContainsFunc(r.gaps, func(g gap) bool { return g.covers(m) }) }
+func (r record) findOutcome(m message, seq sequence) outcome {
+	covered := func() bool {
+		return slices.ContainsFunc(seq.listGapsAt(m.number), func(g gap) bool { return g.includesTimeOf(m) })
+	}
 	switch {
 	case r.delivered[m.number]:
 		return delivered
@@ -131,7 +145,7 @@ func (r record) findOutcome(m message) outcome {
 		return deadLetter
 	case r.webhook != nil:
 		return r.webhook.findOutcome(m)
-	case (m.isBad() || !r.lossless && (!r.replays || m.forgotten)) && covered():
+	case (m.isBad() || r.drops || !r.lossless && (!r.replays || r.expires || m.forgotten)) && covered():
 		return inGap
 	case r.atSource[m.number] && (r.lossless || m.isBad()):
 		return leftWaiting
@@ -139,6 +153,8 @@ func (r record) findOutcome(m message) outcome {
 		return atSource
 	case covered():
 		return needlesslyLost
+	case len(seq.listGapsAt(m.number)) > 0:
+		return outsideGapTimes
 	}
 	return vanished
 }
@@ -163,6 +179,19 @@ func judgeDropCount(decided, counted int) error {
 func (v verdict) String() string {
 	return fmt.Sprintf("%d delivered, %d dead letters, %d at the source, %d in gaps",
 		len(v.numbers[delivered]), len(v.numbers[deadLetter]), len(v.numbers[atSource]), len(v.numbers[inGap]))
+}
+
+// violators collects the numbers of the messages that break a rule, by failure message.
+type violators map[string][]int
+
+func (v violators) add(violation string, number int) { v[violation] = append(v[violation], number) }
+
+func (v violators) listProblems() (problems []string) {
+	for _, violation := range slices.Sorted(maps.Keys(v)) {
+		slices.Sort(v[violation])
+		problems = append(problems, fmt.Sprintf("messages %s: %s", formatRanges(slices.Compact(v[violation])), violation))
+	}
+	return problems
 }
 
 // formatRanges writes ascending numbers like "1-3, 7", and abbreviates a long list.

@@ -3,10 +3,6 @@
 package conservation
 
 import (
-	"fmt"
-	"maps"
-	"slices"
-
 	"github.com/drm-cluster/drm/resources/webhook"
 )
 
@@ -35,9 +31,9 @@ func (w *webhookRecord) findOutcome(m message) outcome {
 }
 
 // findProblems checks the events that have arrived: each came once, in the order of its key, and drm knows of it.
-func (w *webhookRecord) findProblems() (problems []string) {
+func (w *webhookRecord) findProblems() []string {
 	counts, newest := map[int]int{}, map[int]int{} // by event, and by ordering key
-	violators := map[string][]int{}
+	found := violators{}
 	for _, n := range w.arrivals {
 		counts[n]++
 		violation := ""
@@ -51,15 +47,11 @@ func (w *webhookRecord) findProblems() (problems []string) {
 			violation = "want them reported as delivered or dropped, because they have arrived; got " + string(state)
 		}
 		if violation != "" {
-			violators[violation] = append(violators[violation], n)
+			found.add(violation, n)
 		}
 		if w.keys > 0 {
 			newest[n%w.keys] = max(newest[n%w.keys], n)
 		}
 	}
-	for _, violation := range slices.Sorted(maps.Keys(violators)) {
-		slices.Sort(violators[violation])
-		problems = append(problems, fmt.Sprintf("messages %s: %s", formatRanges(slices.Compact(violators[violation])), violation))
-	}
-	return problems
+	return found.listProblems()
 }

@@ -8,7 +8,7 @@ import (
 )
 
 func TestSampleCoversEverySourceAndSink(t *testing.T) {
-	for _, f := range faults {
+	for _, f := range listFaults(1) {
 		for seed := range uint64(10) {
 			sample := samplePairs(f, seed)
 			if again := samplePairs(f, seed); !slices.Equal(sample, again) {

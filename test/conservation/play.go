@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
 // decidedReasons are the reasons in drm_messages_dropped_total for which drm decides to lose a message.
@@ -37,18 +35,32 @@ func (s *stage) play() {
 	}
 }
 
-// warmUp waits until each feed delivers and has stored its position, and reports whether all do. The account begins
-// afterwards, because nothing promises the messages from before a new resource's first connection.
+// warmUp waits until each feed has delivered all messages and stored its position, and reports whether all have. The
+// account begins afterwards, because nothing promises the messages from before a new resource's first connection.
 func (s *stage) warmUp() bool {
-	s.sendPaced(narrowWindow) // fills the window of a poll
-	ok := s.sendUntilDelivered("before the fault") && s.awaitFeeds("a stored position", func() {}, func(f *feed) bool {
-		return f.source.position == "" || slices.ContainsFunc(s.readKeys("state/"+f.key()+"/").Kvs,
-			func(kv *mvccpb.KeyValue) bool { return bytes.Contains(kv.Value, []byte(f.source.position)) })
-	})
+	ok := s.sendUntilDelivered("before the fault")
+	s.sendPaced(narrowWindow) // fills the window of a poll, and shows the order of positions
+	ok = ok && s.awaitFeeds("all messages delivered, and the position stored", s.resolveDoubts, s.isSettled)
 	for _, f := range s.feeds {
-		f.warmUp = f.countSent()
+		f.record.warmUp = f.countSent()
 	}
 	return ok
+}
+
+// isSettled reports whether the next holder of a feed would continue after the last message.
+func (s *stage) isSettled(f *feed) bool {
+	sent := f.journal.read().messages
+	if f.newest < len(sent) || f.listAtSource != nil && len(f.listAtSource()) > 0 {
+		return false
+	}
+	if f.listPosition == nil {
+		return true
+	}
+	var stored []byte
+	for _, kv := range s.readKeys("state/" + f.key() + "/").Kvs {
+		stored = append(stored, kv.Value...)
+	}
+	return !slices.ContainsFunc(f.listPosition(sent[len(sent)-1]), func(text string) bool { return !bytes.Contains(stored, []byte(text)) })
 }
 
 // judgeFeeds brings the records up to date. It returns the verdict of each feed, and the problems of the metrics.
@@ -56,7 +68,7 @@ func (s *stage) judgeFeeds() (verdicts []verdict, problems []string) {
 	s.resolveDoubts()
 	// The sources are read first, so that a message on its way from a source to a sink is seen at one of them.
 	for _, f := range s.feeds {
-		f.record.sent = f.journal.listMessages()[f.warmUp:]
+		f.record.sent = f.journal.listMessages()[f.record.warmUp:]
 		if f.listAtSource != nil {
 			f.record.atSource = f.listAtSource()
 		}
@@ -93,12 +105,15 @@ func (s *stage) reportVerdict(t *testing.T, f *feed, v verdict) {
 		return
 	}
 	const clock, most = "15:04:05.000", 5
-	if missing := v.numbers[vanished]; len(missing) > 0 {
-		format := func(number int) string { return f.record.sent[number-f.warmUp-1].earliest.UTC().Format(clock) }
-		t.Logf("the messages without a trace were produced from %s to %s", format(missing[0]), format(missing[len(missing)-1]))
+	if missing := slices.Concat(v.numbers[vanished], v.numbers[outsideGapTimes]); len(missing) > 0 {
+		format := func(number int) string { return f.record.sent[number-f.record.warmUp-1].earliest.UTC().Format(clock) }
+		t.Logf("the messages that no gap covers were produced from %s to %s", format(missing[0]), format(missing[len(missing)-1]))
 	}
-	for _, g := range f.record.gaps[:min(most, len(f.record.gaps))] {
-		t.Logf("gap from %s to %s: %s", g.From.Format(time.DateOnly+" "+clock), g.To.Format(clock), g.Reason)
+	seq := newSequence(f.record.arrivals)
+	for _, a := range seq.gaps[:min(most, len(seq.gaps))] {
+		next := slices.IndexFunc(seq.numbers, func(n int) bool { return seq.places[n].compare(a.position) > 0 })
+		t.Logf("gap before %v, from %s to %s: %s", seq.numbers[max(next, 0):next+1],
+			a.gap.From.Format(time.DateOnly+" "+clock), a.gap.To.Format(clock), a.gap.Reason)
 	}
 	for _, n := range s.fleet.Nodes() {
 		lines := slices.DeleteFunc(strings.Split(n.Log(), "\n"), func(l string) bool { return !strings.Contains(l, "resource="+f.id+" ") })

@@ -2,6 +2,8 @@
 
 package conservation
 
+import "strings"
+
 // sinkType is a place to which drm sends messages.
 type sinkType struct {
 	name string
@@ -11,27 +13,60 @@ type sinkType struct {
 	answer string
 	// receiver means that the sink is the receiver of webhooks, and takes no other source.
 	receiver bool
-	start    func(s *stage) sink
+	// unbreakable says why the sink takes no part in the faults of sinks. It is empty if the sink is a breakableSink.
+	unbreakable string
+	// destination is where a feed's events must arrive. {id} stands for the feed, and {data.part} for the message's
+	// part.
+	destination string
+	start       func(s *stage) sink
 }
 
 var sinkTypes = []*sinkType{
-	{name: "http", rejectedSize: 1, answer: httpAnswer, start: startHTTPSink},
-	{name: "http_dead_letter", rejectedSize: 1, start: startDeadLetterSink},
-	{name: "redis", answer: "WRONGTYPE", start: startRedisSink},
-	{name: "nats", rejectedSize: natsMaxSize, answer: "exceeds", start: startNATSSink},
-	{name: "file", answer: "directory", start: startFileSink},
+	{name: "http", rejectedSize: 1, answer: httpAnswer, destination: "{id}", start: startHTTPSink},
+	{name: "http_batches", rejectedSize: 1, answer: httpAnswer, destination: "{id}", start: startBatchSink},
+	{name: "http_dead_letter", rejectedSize: 1, destination: "{id}", start: startDeadLetterSink},
+	{name: "redis", answer: "WRONGTYPE", destination: "{id}", start: startRedisSink("{id}")},
+	{name: "redis_named", answer: "WRONGTYPE", destination: "{id}.{data.part}", start: startRedisSink("{id}.{data.part}")},
+	{name: "nats", rejectedSize: natsMaxSize, answer: "exceeds", destination: "out.{id}", start: startNATSSink},
+	{
+		name: "nats_plain", destination: "out.{id}.{data.part}", start: startPlainNATSSink,
+		unbreakable: "plain NATS acknowledges nothing, so drm can't know what a failing server or subscriber loses",
+	},
+	{name: "file", answer: "directory", destination: "{id}", start: startFileSink},
 	{name: "stdout", answer: "the sink is slow", start: startStdoutSink},
-	{name: "event", rejectedSize: eventMaxSize, start: startEventSink},
-	{name: "receiver", rejectedSize: 1, receiver: true, start: startHTTPSink},
-	{name: "receiver_http2", rejectedSize: 1, receiver: true, start: startHTTP2Sink},
+	{
+		name: "event", rejectedSize: eventMaxSize, destination: "out.{id}", start: startEventSink,
+		unbreakable: "the event sink fails when etcd does, in etcd_full and etcd_away",
+	},
+	{name: "receiver", rejectedSize: 1, receiver: true, destination: "{id}", start: startHTTPSink},
+	{name: "receiver_http2", rejectedSize: 1, receiver: true, destination: "{id}", start: startHTTP2Sink},
+}
+
+// findDestination returns where the event e of the feed with the given id must arrive.
+func (t *sinkType) findDestination(id string, e cloudEvent) string {
+	part := e.Data.Part
+	if e.isGap() {
+		part = "_gap"
+	}
+	return strings.NewReplacer("{id}", id, "{data.part}", part).Replace(t.destination)
+}
+
+// isHTTP reports whether the sink is an httpSink.
+func (t *sinkType) isHTTP() bool { return t.receiver || strings.HasPrefix(t.name, "http") }
+
+// rawEvent is a CloudEvent that a sink has accepted.
+type rawEvent struct {
+	destination string
+	text        []byte
 }
 
 // sink is the receiver that all feeds of a stage with the same sinkType share.
 type sink interface {
 	// makeSpec returns the sink field for the feed with the given id.
 	makeSpec(id string) object
-	// readEvents returns the CloudEvents that have arrived since the last call. It must not be called during a fault.
-	readEvents() [][]byte
+	// readEvents returns the events that have arrived since the last call, in the order of each destination. It must
+	// not be called during a fault.
+	readEvents() []rawEvent
 }
 
 // breakableSink is a sink that can fail on its own. Each method starts a fault, and returns the function that ends it.

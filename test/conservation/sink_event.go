@@ -3,6 +3,11 @@
 package conservation
 
 import (
+	"cmp"
+	"path"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/events"
@@ -16,7 +21,8 @@ const (
 	noticeTopic     = "notices"
 )
 
-// topic reads one of drm's topics from etcd. It is the event sink, and also receives dead letters and notices.
+// topic reads those of drm's topics from etcd that begin with name. It is the event sink, and also receives dead
+// letters and notices.
 type topic struct {
 	stage   *stage
 	name    string
@@ -25,13 +31,14 @@ type topic struct {
 
 func startEventSink(s *stage) sink { return &topic{stage: s, name: "out"} }
 
-func (t *topic) makeSpec(string) object { return object{"type": "event", "topic": t.name} }
+func (t *topic) makeSpec(string) object { return object{"type": "event", "topic": t.name + ".{id}"} }
 
-func (t *topic) readEvents() (values [][]byte) {
-	response := t.stage.readKeys("topics/"+t.name+"/", clientv3.WithMinModRev(t.lastRev+1))
+func (t *topic) readEvents() (read []rawEvent) {
+	response := t.stage.readKeys("topics/"+t.name, clientv3.WithMinModRev(t.lastRev+1))
 	t.lastRev = response.Header.Revision
+	slices.SortStableFunc(response.Kvs, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.ModRevision, b.ModRevision) })
 	for _, kv := range response.Kvs {
-		values = append(values, kv.Value)
+		read = append(read, rawEvent{path.Base(path.Dir(string(kv.Key))), kv.Value})
 	}
-	return values
+	return read
 }

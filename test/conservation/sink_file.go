@@ -29,7 +29,7 @@ func (f *fileSink) makeSpec(id string) object {
 	return object{"type": "file", "path": id}
 }
 
-func (f *fileSink) readEvents() (events [][]byte) {
+func (f *fileSink) readEvents() (events []rawEvent) {
 	for path, offset := range f.offsets {
 		text, err := os.ReadFile(path)
 		if !errors.Is(err, fs.ErrNotExist) {
@@ -38,7 +38,7 @@ func (f *fileSink) readEvents() (events [][]byte) {
 		text = text[:bytes.LastIndexByte(text, '\n')+1] // the last line may be incomplete
 		for line := range bytes.Lines(text[offset:]) {
 			if bytes.HasSuffix(line, []byte("}\n")) { // a killed worker may leave part of a line
-				events = append(events, line)
+				events = append(events, rawEvent{filepath.Base(path), line})
 			}
 		}
 		f.offsets[path] = len(text)

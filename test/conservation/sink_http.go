@@ -4,23 +4,30 @@ package conservation
 
 import (
 	"bytes"
+	"encoding/json"
 	"io"
+	"maps"
 	"net/http"
 	"sync"
 
+	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/test/certtest"
 )
 
 // httpAnswer is the body with which the http sink rejects everything.
 const httpAnswer = "No required SSL certificate was sent"
 
-// httpSink receives one event in each request, and rejects bad messages with 422.
+// slowResponse is how long a slow sink takes for a request, which is longer than the pace of the sources.
+const slowResponse = 3 * pace
+
+// httpSink receives each feed's events at a path of its own, and rejects a request that has a bad message with 422.
 type httpSink struct {
-	server      *webServer
-	deadLetters bool
+	server *webServer
+	fields object // of the spec
 
 	mu        sync.Mutex
-	events    [][]byte
+	events    []rawEvent
+	slow      bool
 	rejecting bool
 	gateway   gatewayFault
 	hangEnded chan struct{} // nil until the sink hangs
@@ -35,16 +42,22 @@ const (
 	diesAfterWork
 )
 
-func startHTTPSink(s *stage) sink { return newHTTPSink(startWebServer(s.t, nil), false) }
+func startHTTPSink(s *stage) sink { return newHTTPSink(startWebServer(s.t, nil), nil) }
 
-func startDeadLetterSink(s *stage) sink { return newHTTPSink(startWebServer(s.t, nil), true) }
-
-func startHTTP2Sink(s *stage) sink {
-	return newHTTPSink(startWebServer(s.t, certtest.New(s.t, s.t.TempDir())), false)
+func startBatchSink(s *stage) sink {
+	return newHTTPSink(startWebServer(s.t, nil), object{"batch": object{"max": 20}})
 }
 
-func newHTTPSink(server *webServer, deadLetters bool) *httpSink {
-	h := &httpSink{server: server, deadLetters: deadLetters}
+func startDeadLetterSink(s *stage) sink {
+	return newHTTPSink(startWebServer(s.t, nil), object{"on_error": "dead_letter", "dead_letter": object{"topic": deadLetterTopic}})
+}
+
+func startHTTP2Sink(s *stage) sink {
+	return newHTTPSink(startWebServer(s.t, certtest.New(s.t, s.t.TempDir())), nil)
+}
+
+func newHTTPSink(server *webServer, fields object) *httpSink {
+	h := &httpSink{server: server, fields: fields}
 	h.server.HandleFunc("POST /", h.receiveEvent)
 	return h
 }
@@ -52,8 +65,11 @@ func newHTTPSink(server *webServer, deadLetters bool) *httpSink {
 func (h *httpSink) receiveEvent(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	h.mu.Lock()
-	hangEnded := h.hangEnded
+	hangEnded, slow := h.hangEnded, h.slow
 	h.mu.Unlock()
+	if slow {
+		_ = times.Sleep(r.Context(), slowResponse) // the context is checked below
+	}
 	if hangEnded != nil {
 		select {
 		case <-hangEnded:
@@ -72,25 +88,29 @@ func (h *httpSink) receiveEvent(w http.ResponseWriter, r *http.Request) {
 	case h.gateway == diesBeforeWork:
 		w.WriteHeader(http.StatusBadGateway)
 	default:
-		h.events = append(h.events, body)
+		batch := []json.RawMessage{body}
+		if bytes.HasPrefix(body, []byte("[")) {
+			_ = json.Unmarshal(bytes.Clone(body), &batch) // if it fails, so does stage.recordEvents
+		}
+		for _, text := range batch {
+			h.events = append(h.events, rawEvent{r.URL.Path[1:], text})
+		}
 		if h.gateway == diesAfterWork {
 			w.WriteHeader(http.StatusBadGateway)
 		}
 	}
 }
 
-func (h *httpSink) makeSpec(string) object {
-	spec := object{"type": "http", "url": "http://" + h.server.address + "/"}
+func (h *httpSink) makeSpec(id string) object {
+	spec := object{"type": "http", "url": "http://" + h.server.address + "/" + id}
 	if ca := h.server.ca; ca != nil {
-		spec["url"], spec["tls"] = "https://"+h.server.address+"/", object{"ca_file": ca.Cert("ca")}
+		spec["url"], spec["tls"] = "https://"+h.server.address+"/"+id, object{"ca_file": ca.Cert("ca")}
 	}
-	if h.deadLetters {
-		spec["on_error"], spec["dead_letter"] = "dead_letter", object{"topic": deadLetterTopic}
-	}
+	maps.Copy(spec, h.fields)
 	return spec
 }
 
-func (h *httpSink) readEvents() (events [][]byte) {
+func (h *httpSink) readEvents() (events []rawEvent) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	events, h.events = h.events, nil
@@ -106,6 +126,12 @@ func (h *httpSink) setRejecting(rejecting bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.rejecting = rejecting
+}
+
+func (h *httpSink) setSlow(slow bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.slow = slow
 }
 
 func (h *httpSink) setGateway(fault gatewayFault) {

@@ -15,7 +15,7 @@ import (
 // natsMaxSize is the stream's max_msg_size, in bytes.
 const natsMaxSize = 4096
 
-// natsSink is a JetStream stream for the subject "out".
+// natsSink is a JetStream stream for the subjects below "out".
 type natsSink struct {
 	t       *testing.T
 	server  *natstest.Server
@@ -32,7 +32,7 @@ func startNATSSink(s *stage) sink {
 
 func (n *natsSink) connect() {
 	n.client = n.server.JetStream(n.t)
-	n.configureStream("out", natsMaxSize)
+	n.configureStream("out.>", natsMaxSize)
 }
 
 func (n *natsSink) configureStream(subject string, maxSize int32) {
@@ -43,10 +43,10 @@ func (n *natsSink) configureStream(subject string, maxSize int32) {
 }
 
 func (n *natsSink) makeSpec(string) object {
-	return object{"type": "nats", "url": n.server.URL, "subject": "out"}
+	return object{"type": "nats", "url": n.server.URL, "subject": "out.{id}"}
 }
 
-func (n *natsSink) readEvents() (events [][]byte) {
+func (n *natsSink) readEvents() (events []rawEvent) {
 	ctx := newTimeoutContext(n.t)
 	info, err := n.stream.Info(ctx)
 	must(n.t, err)
@@ -61,7 +61,7 @@ func (n *natsSink) readEvents() (events [][]byte) {
 	batch, err := consumer.Fetch(int(info.State.LastSeq-n.lastSeq), jetstream.FetchMaxWait(long.Timeout()))
 	must(n.t, err)
 	for m := range batch.Messages() {
-		events = append(events, m.Data())
+		events = append(events, rawEvent{m.Subject(), m.Data()})
 	}
 	must(n.t, batch.Error())
 	must(n.t, n.stream.DeleteConsumer(ctx, consumer.CachedInfo().Name))
@@ -71,8 +71,8 @@ func (n *natsSink) readEvents() (events [][]byte) {
 
 // rejectAll lowers max_msg_size below the size of any event.
 func (n *natsSink) rejectAll() func() {
-	n.configureStream("out", 16)
-	return func() { n.configureStream("out", natsMaxSize) }
+	n.configureStream("out.>", 16)
+	return func() { n.configureStream("out.>", natsMaxSize) }
 }
 
 func (n *natsSink) goDown() func() {
@@ -86,11 +86,11 @@ func (n *natsSink) goDown() func() {
 // hang replaces the stream with a subscriber that never acknowledges. The server runs in this process, so it can't be
 // frozen.
 func (n *natsSink) hang() func() {
-	silent, err := n.client.Conn().Subscribe("out", func(*nats.Msg) {})
+	silent, err := n.client.Conn().Subscribe("out.>", func(*nats.Msg) {})
 	must(n.t, err)
 	n.configureStream("elsewhere", natsMaxSize)
 	return func() {
-		n.configureStream("out", natsMaxSize)
+		n.configureStream("out.>", natsMaxSize)
 		must(n.t, silent.Unsubscribe())
 	}
 }

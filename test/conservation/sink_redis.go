@@ -3,42 +3,61 @@
 package conservation
 
 import (
-	"fmt"
+	"cmp"
 
 	"github.com/drm-cluster/drm/test/redistest"
 )
 
-// redisSink is the stream "out" on a server that keeps what it has acknowledged across a restart.
+// redisSink has streams for each feed, on a server that keeps what it has acknowledged across a restart.
 type redisSink struct {
-	server *redistest.Server
-	lastID string
+	server  *redistest.Server
+	stream  string            // the field of the spec
+	lastIDs map[string]string // by stream
 }
 
-func startRedisSink(s *stage) sink {
-	return &redisSink{server: redistest.Start(s.t, "--save", "", "--appendonly", "yes", "--appendfsync", "no"), lastID: "0"}
+func startRedisSink(stream string) func(*stage) sink {
+	return func(s *stage) sink {
+		server := redistest.Start(s.t, "--save", "", "--appendonly", "yes", "--appendfsync", "no")
+		return &redisSink{server: server, stream: stream, lastIDs: map[string]string{}}
+	}
 }
 
 func (r *redisSink) makeSpec(string) object {
-	return object{"type": "redis", "url": r.server.URL(), "stream": "out"}
+	return object{"type": "redis", "url": r.server.URL(), "stream": r.stream}
 }
 
-func (r *redisSink) readEvents() (events [][]byte) {
-	for _, reply := range r.server.Do("XRANGE", "out", "("+r.lastID, "+").([]any) {
-		entry := reply.([]any)
-		r.lastID = fmt.Sprintf("%s", entry[0])
-		for fields := entry[1].([]any); len(fields) > 0; fields = fields[2:] {
-			if string(fields[0].([]byte)) == "data" {
-				events = append(events, fields[1].([]byte))
+// readEvents reads every key, so that it also finds an event in a stream that no feed should have.
+func (r *redisSink) readEvents() (events []rawEvent) {
+	keys := r.server.Do("KEYS", "*").([]any)
+	if len(keys) == 0 {
+		return nil
+	}
+	args := append([]any{"STREAMS"}, keys...)
+	for _, key := range keys {
+		args = append(args, cmp.Or(r.lastIDs[string(key.([]byte))], "0"))
+	}
+	streams, _ := r.server.Do("XREAD", args...).([]any) // nil if nothing is new
+	for _, stream := range streams {
+		key, entries := string(stream.([]any)[0].([]byte)), stream.([]any)[1].([]any)
+		for _, reply := range entries {
+			entry := reply.([]any)
+			r.lastIDs[key] = string(entry[0].([]byte))
+			for fields := entry[1].([]any); len(fields) > 0; fields = fields[2:] {
+				if string(fields[0].([]byte)) == "data" {
+					events = append(events, rawEvent{key, fields[1].([]byte)})
+				}
 			}
 		}
 	}
 	return events
 }
 
-// rejectAll puts a string in the stream's place.
+// rejectAll puts a string in the place of each stream.
 func (r *redisSink) rejectAll() func() {
-	r.server.Do("EVAL", `redis.call('RENAME', 'out', 'aside'); redis.call('SET', 'out', 'text')`, 0)
-	return func() { r.server.Do("RENAME", "aside", "out") }
+	r.server.Do("EVAL", `for _, k in ipairs(redis.call('KEYS', '*')) do redis.call('RENAME', k, '~' .. k); redis.call('SET', k, 'text') end`, 0)
+	return func() {
+		r.server.Do("EVAL", `for _, k in ipairs(redis.call('KEYS', '~*')) do redis.call('RENAME', k, k:sub(2)) end`, 0)
+	}
 }
 
 func (r *redisSink) goDown() func() {

@@ -67,14 +67,17 @@ func (o *stdoutSink) drainPipe(fd int) {
 	}
 }
 
-func (o *stdoutSink) readEvents() (events [][]byte) {
+func (o *stdoutSink) readEvents() (events []rawEvent) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for fd := range o.unread {
 		o.drainPipe(fd)
 		lines := bytes.Split(o.unread[fd], []byte("\n"))
 		last := len(lines) - 1 // empty or incomplete
-		events, o.unread[fd] = append(events, lines[:last]...), lines[last]
+		for _, line := range lines[:last] {
+			events = append(events, rawEvent{text: line})
+		}
+		o.unread[fd] = lines[last]
 	}
 	return events
 }

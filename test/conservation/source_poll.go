@@ -5,6 +5,8 @@ package conservation
 import (
 	"fmt"
 	"net/http"
+	"strconv"
+	"sync"
 )
 
 // The number of items that a poll with dedupe lists.
@@ -26,9 +28,28 @@ func openCursorPoll(s *stage, f *feed) {
 				return
 			}
 		}
-		writeItems(w, state.messages[next:], fmt.Sprintf("s%d-%d", state.session, len(state.messages)))
+		f.writeItems(w, state.messages[next:], fmt.Sprintf("s%d-%d", state.session, len(state.messages)))
 	})
 	f.set(object{"cursor": object{"param": "after", "extract": "data.cursor", "invalid_when": "status == 410"}})
+	f.listPosition = func(m message) []string { return []string{fmt.Sprintf(`"s0-%d"`, m.number)} }
+}
+
+// openConfirmedPoll lists the items that no request has confirmed. Like Telegram's getUpdates, it takes a cursor as the
+// confirmation of all items before it. A restart loses nothing.
+func openConfirmedPoll(s *stage, f *feed) {
+	var mu sync.Mutex
+	confirmed := 0
+	f.survivesRestarts = true
+	addPoll(s, f, func(w http.ResponseWriter, r *http.Request) {
+		mu.Lock()
+		after, _ := strconv.Atoi(r.FormValue("after"))
+		confirmed = max(confirmed, after)
+		messages := f.journal.read().messages[confirmed:]
+		mu.Unlock()
+		f.writeItems(w, messages, "")
+	})
+	f.set(object{"cursor": object{"param": "after", "extract": "last(items)?.n"}})
+	f.listPosition = func(m message) []string { return []string{fmt.Sprintf(`"cursor":"%d"`, m.number)} }
 }
 
 // openDedupePoll lists a window of the newest items. A restart loses none of them, but the window slides meanwhile.
@@ -38,6 +59,7 @@ func openDedupePoll(s *stage, f *feed) {
 		window = narrowWindow
 	}
 	f.survivesRestarts = true
+	f.listPosition = func(m message) []string { return []string{fmt.Sprintf(`"etag":"\"%d\""`, m.number), `"overlaps":true`} }
 	addPoll(s, f, func(w http.ResponseWriter, r *http.Request) {
 		f.journal.keepNewest(window)
 		state := f.journal.read()
@@ -47,7 +69,7 @@ func openDedupePoll(s *stage, f *feed) {
 			w.WriteHeader(http.StatusNotModified)
 			return
 		}
-		writeItems(w, state.messages[state.oldest:], "")
+		f.writeItems(w, state.messages[state.oldest:], "")
 	})
 }
 
@@ -60,11 +82,7 @@ func addPoll(s *stage, f *feed, handler http.HandlerFunc) {
 	})
 }
 
-func writeItems(w http.ResponseWriter, messages []message, cursor string) {
-	items := make([]payload, len(messages))
-	for i, m := range messages {
-		items[i] = newPayload(m)
-	}
+func (f *feed) writeItems(w http.ResponseWriter, messages []message, cursor string) {
 	w.Header().Set("Content-Type", "application/json")
-	fmt.Fprint(w, encodeJSON(object{"items": items, "cursor": cursor}))
+	fmt.Fprint(w, encodeJSON(object{"items": f.makePayloads(messages), "cursor": cursor}))
 }

@@ -4,6 +4,7 @@ package conservation
 
 import (
 	"encoding/json"
+	"fmt"
 	"testing"
 
 	"github.com/gomodule/redigo/redis"
@@ -67,11 +68,11 @@ func (r *redisSource) addFeed(f *feed, command string, makeArgs func(payload) []
 	f.set(object{"url": r.server.URL(), "reconnect": quickReconnect, "max_payload": "2MiB", "ping": object{"timeout": "1h"}})
 	f.publish = func(messages []message) error {
 		for _, m := range messages[:len(messages)-1] {
-			if err := r.conn.Send(command, makeArgs(newPayload(m))...); err != nil {
+			if err := r.conn.Send(command, makeArgs(f.makePayload(m))...); err != nil {
 				return err
 			}
 		}
-		_, err := r.conn.Do(command, makeArgs(newPayload(messages[len(messages)-1]))...) // returns the first error of all
+		_, err := r.conn.Do(command, makeArgs(f.makePayload(messages[len(messages)-1]))...) // returns the first error of all
 		return err
 	}
 }
@@ -84,11 +85,16 @@ func openRedisChannel(s *stage, f *feed) {
 func openRedisStream(s *stage, f *feed) {
 	s.redis.streams = append(s.redis.streams, f.id)
 	s.redis.addFeed(f, "XADD", func(p payload) []any {
+		args := []any{f.id, "*", "n", p.N, "text", p.Text, "part", p.Part}
 		if p.Pad != "" {
-			return []any{f.id, "*", "n", p.N, "pad", p.Pad}
+			args = append(args, "pad", p.Pad)
 		}
-		return []any{f.id, "*", "n", p.N}
+		return args
 	})
+	f.listPosition = func(message) []string { // the newest entry is that of the message
+		newest := s.redis.do("XREVRANGE", f.id, "+", "-", "COUNT", 1).([]any)[0].([]any)
+		return []string{fmt.Sprintf("%q", newest[0])}
+	}
 	f.set(object{"mode": "stream", "stream": object{"key": f.id}})
 }
 

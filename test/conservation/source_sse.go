@@ -32,6 +32,9 @@ func addEventStream(s *stage, f *feed, makeID func(message, journalState) string
 		session int
 		id      string
 	}
+	if makeID != nil {
+		f.listPosition = func(m message) []string { return []string{fmt.Sprintf(`"event_id":%q`, makeID(m, f.journal.read()))} }
+	}
 	var numbers sync.Map // the number of the message with each sentID
 	s.web.HandleFunc("/"+f.id, func(w http.ResponseWriter, r *http.Request) {
 		state := f.journal.read()
@@ -49,7 +52,7 @@ func addEventStream(s *stage, f *feed, makeID func(message, journalState) string
 					numbers.Store(sentID{state.session, id}, m.number)
 					fmt.Fprintf(w, "id: %s\n", id)
 				}
-				fmt.Fprintf(w, "data: %s\n\n", encodeJSON(newPayload(m)))
+				fmt.Fprintf(w, "data: %s\n\n", encodeJSON(f.makePayload(m)))
 			}
 			return http.NewResponseController(w).Flush()
 		})

@@ -72,7 +72,7 @@ func (s *stage) publishBatch(ctx context.Context, f *feed, batch []message) erro
 	var puts []clientv3.Op
 	for _, m := range batch {
 		id := formatEventID(m.number)
-		event := object{"specversion": "1.0", "id": id, "source": "drm/" + f.key(), "type": "message", "data": newPayload(m)}
+		event := object{"specversion": "1.0", "id": id, "source": "drm/" + f.key(), "type": "message", "data": f.makePayload(m)}
 		puts = append(puts, clientv3.OpPut(s.fleet.Prefix+"topics/"+f.id+"/"+id, encodeJSON(event)))
 	}
 	isNew := clientv3.Compare(clientv3.Version(string(puts[0].KeyBytes())), "=", 0)

@@ -34,6 +34,7 @@ type stage struct {
 	etcd    *etcdtest.Server
 	fleet   *fleet.Fleet
 	node    *fleet.Node // the holder of all feeds
+	spares  []*fleet.Node
 	sinkDir string
 	stdout  *stdoutSink
 
@@ -174,8 +175,8 @@ func (s *stage) recordEvents(from sink, record func(*feed, cloudEvent) error) {
 	for _, f := range s.feeds {
 		feeds[f.key()] = f
 	}
-	for _, text := range from.readEvents() {
-		var e cloudEvent
+	for _, raw := range from.readEvents() {
+		e, text := cloudEvent{destination: raw.destination}, raw.text
 		err := json.Unmarshal(text, &e)
 		f := feeds[strings.TrimPrefix(e.Source, "drm/")]
 		if err != nil || f == nil {

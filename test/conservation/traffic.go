@@ -12,7 +12,7 @@ const (
 	// pace is the interval between the messages of a source.
 	pace = 50 * time.Millisecond
 	// outageMessages are the messages that a source sends during an outage. They take 2.5 s, so a gap that begins at the
-	// wrong end of the outage doesn't cover them within clockSkew.
+	// wrong end of the outage doesn't cover them within transitTime.
 	outageMessages = 50
 
 	// During a transition, such as a hand-off, sources send faster, so that some messages are in flight. They stop
@@ -21,9 +21,9 @@ const (
 	transitionMessages = 200
 )
 
-// send makes the feed's source produce count messages at once. One goroutine at a time may call it.
-func (s *stage) send(f *feed, count, padding int) {
-	if err := f.journal.add(count, padding, f.publish); err != nil {
+// send makes the feed's source produce a message with each padding at once. One goroutine at a time may call it.
+func (s *stage) send(f *feed, paddings ...int) {
+	if err := f.journal.add(paddings, f.publish); err != nil {
 		s.t.Errorf("send to %s: %v", f.id, err)
 	}
 }
@@ -36,7 +36,7 @@ func (s *stage) sendAtPace(ctx context.Context, count int, interval time.Duratio
 	defer ticker.Stop()
 	for range count {
 		for _, f := range s.feeds {
-			s.send(f, 1, 0)
+			s.send(f, 0)
 		}
 		select {
 		case <-ticker.C:
@@ -65,11 +65,11 @@ func (s *stage) sendUntilDelivered(when string) bool {
 	before := map[*feed]int{}
 	for _, f := range s.feeds {
 		before[f] = f.countSent()
-		s.send(f, 1, 0)
+		s.send(f, 0)
 	}
 	return s.awaitFeeds("a new message at the sink "+when, s.resolveDoubts, func(f *feed) bool {
 		if f.newest <= before[f] {
-			s.send(f, 1, 0)
+			s.send(f, 0)
 		}
 		return f.newest > before[f]
 	})
