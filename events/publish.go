@@ -93,9 +93,10 @@ func (p *Publisher) Publish(ctx context.Context, es []Event) []Receipt {
 		drafts = p.precheck(ctx, drafts)
 	}
 	var group []*draft
+	var alarm error
 	size, guards, last := 0, 0, map[string]string{}
 	flush := func() {
-		p.commitDrafts(ctx, group)
+		alarm = p.commitDrafts(ctx, group, alarm)
 		group, size, guards = nil, 0, 0
 		clear(last)
 	}
@@ -133,7 +134,14 @@ func newID() string {
 }
 
 // commitDrafts writes group, whose keys must be distinct, and retries until every draft has its receipt or ctx ends.
-func (p *Publisher) commitDrafts(ctx context.Context, group []*draft) {
+//
+// It returns the error if etcd has refused a draft because of an alarm, as when it is full. Given such an error, it
+// fails all drafts without an attempt: if the alarm ended meanwhile, they would overtake the refused ones.
+func (p *Publisher) commitDrafts(ctx context.Context, group []*draft, alarm error) error {
+	if alarm != nil {
+		failDrafts(group, alarm)
+		return alarm
+	}
 	for wait := minRetryDelay; len(group) > 0; wait = min(2*wait, maxRetryDelay) {
 		leaseID, err := p.leases.acquire(ctx, len(group))
 		var answer cluster.Answer
@@ -151,10 +159,8 @@ func (p *Publisher) commitDrafts(ctx context.Context, group []*draft) {
 					retry = append(retry, d)
 				}
 			}
-			if group = retry; len(group) > 0 {
-				continue // write them again, possibly under other IDs
-			}
-			return
+			group = retry
+			continue // write them again, possibly under other IDs
 		case errors.Is(err, cluster.ErrLeaseNotFound):
 			p.leases.invalidate(leaseID)
 		case isLeaseDenied(err) && p.leases.avoid(leaseID, group[0].topic):
@@ -162,23 +168,30 @@ func (p *Publisher) commitDrafts(ctx context.Context, group []*draft) {
 		case errors.Is(err, cluster.ErrRefused) && len(group) > 1:
 			// etcd refuses a request as a whole. One bad event must not fail the others.
 			for _, d := range group {
-				p.commitDrafts(ctx, []*draft{d})
+				alarm = p.commitDrafts(ctx, []*draft{d}, alarm)
 			}
-			return
+			return alarm
 		case errors.Is(err, fs.ErrPermission) && group[0].numOps() > 1:
 			group[0].skipClaim = true // the permission for the topic is enough to publish
 			continue
 		case errors.Is(err, cluster.ErrRefused) && !group[0].maybeWritten, ctx.Err() != nil:
-			for _, d := range group {
-				d.receipt.Err = fmt.Errorf("publish event %s: %w", d.receipt.ID, err)
+			if failDrafts(group, err); errors.Is(err, lease.ErrAlarm) {
+				return err
 			}
-			return
+			return nil
 		default:
 			for _, d := range group {
 				d.maybeWritten = true
 			}
 		}
 		_ = times.Sleep(ctx, wait)
+	}
+	return nil
+}
+
+func failDrafts(group []*draft, err error) {
+	for _, d := range group {
+		d.receipt.Err = fmt.Errorf("publish event %s: %w", d.receipt.ID, err)
 	}
 }
 

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -129,7 +131,7 @@ func TestLostResponseIsNotReportedAsADuplicate(t *testing.T) {
 		t.Fatal(err)
 	}
 	d.maybeWritten = true
-	p.commitDrafts(testContext(t), []*draft{d})
+	_ = p.commitDrafts(testContext(t), []*draft{d}, nil)
 	if r.Err != nil || r.Duplicate || r.At != (Position{Rev: lostResponse.Rev, Name: "orders/a"}) {
 		t.Errorf("published: %+v; want revision %d and no duplicate", r, lostResponse.Rev)
 	}
@@ -229,6 +231,29 @@ func TestFullStoreIsReported(t *testing.T) {
 	t.Error("50 MB were published to a store of 2 MiB")
 }
 
+// Once a full etcd has refused an event, the later ones of the call fail too, even if there is space again by then.
+func TestEndOfAnAlarmKeepsTheOrder(t *testing.T) {
+	t.Parallel()
+	e := etcdtest.Start(t)
+	s := openStore(t, e.Endpoints(), func(c *lease.Config) {
+		c.Observe = func(op string, _ time.Duration, err error) {
+			if op == "commit" && err != nil {
+				e.SetAlarm(t, pb.AlarmRequest_DEACTIVATE, pb.AlarmType_NOSPACE)
+			}
+		}
+	})
+	p := NewPublisher(s)
+	if err := p.Publish(testContext(t), []Event{{Topic: "other"}})[0].Err; err != nil { // obtains a lease
+		t.Fatal(err)
+	}
+	e.SetAlarm(t, pb.AlarmRequest_ACTIVATE, pb.AlarmType_NOSPACE)
+	for i, r := range p.Publish(testContext(t), []Event{{Topic: "orders", ID: "b"}, {Topic: "orders", ID: "a"}}) { // two requests
+		if !errors.Is(r.Err, lease.ErrAlarm) {
+			t.Errorf("event %d: got %+v, want the alarm", i, r)
+		}
+	}
+}
+
 // newFormatPublisher returns a publisher that assumes that all nodes can read Form.
 func newFormatPublisher(s *lease.Store) *Publisher {
 	p := NewPublisher(s)
@@ -316,7 +341,7 @@ func TestDuplicateAfterThePrecheck(t *testing.T) {
 			p.Publish(testContext(t), []Event{e})
 		}
 	}
-	p.commitDrafts(testContext(t), group)
+	_ = p.commitDrafts(testContext(t), group, nil)
 	for i, r := range receipts {
 		if r.Err != nil || r.ID != fmt.Sprint(i) || r.Duplicate != (i == duplicate) {
 			t.Errorf("event %d: %+v; want its own id, and only event %d as a duplicate", i, r, duplicate)
