@@ -317,8 +317,9 @@ func (l *Loop) sendBids(now Instant) {
 
 // pendingBid describes a bid until its response arrives, because the watch may deliver the claim first.
 type pendingBid struct {
-	change string
-	gap    gap
+	change   string
+	gap      gap
+	complete *time.Time // see loss
 }
 
 // bidValues returns a function that encodes the claim value for a bid made at now. The function caches encodings, since
@@ -360,6 +361,9 @@ func (l *Loop) queueBid(s *slot, value []byte, on *lease, now Instant) {
 	a := pendingBid{change: ChangeNew, gap: l.gapOf(s)}
 	if a.gap != (gap{}) {
 		a.change = ChangeTakeover
+	}
+	if s.lost != nil {
+		a.complete = s.lost.complete
 	}
 	l.pendingBids[key] = a
 	s.bidPending = true

@@ -186,7 +186,7 @@ const (
 type ClaimValue struct {
 	Node    string     `json:"node"`
 	From    string     `json:"from,omitempty"`    // the node that handed the resource off
-	Stopped *time.Time `json:"stopped,omitempty"` // when that node's runner returned, by its wall clock
+	Stopped *time.Time `json:"stopped,omitempty"` // when the previous runner returned, by its node's wall clock
 	// Complete is the time up to which the previous runner had forwarded all input, if it reported one.
 	Complete *time.Time `json:"complete,omitempty"`
 	Origin   string     `json:"origin,omitempty"` // the node that handed it off while leaving, and gets it back first

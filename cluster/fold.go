@@ -275,7 +275,7 @@ func (v *view) foldClaim(k Key, r Record, st foldContext) bool {
 			s.lost = cmp.Or(s.lost, &loss{lastAliveAt: v.freshAt})
 		}
 	case holder == nil && was != nil && !was.isPresent():
-		s.lost = cmp.Or(s.lost, &loss{was.id, was.lastAliveAt})
+		s.lost = cmp.Or(s.lost, &loss{node: was.id, lastAliveAt: was.lastAliveAt})
 	case holder == nil:
 	default:
 		delete(v.notBefore, s)

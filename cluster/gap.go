@@ -1,12 +1,13 @@
 package cluster
 
 import (
+	"cmp"
 	"encoding/json"
 	"time"
 )
 
 // A gap is a resource's downtime. It begins when the last runner stopped or was last known to run, never when another
-// node noticed, because consumers backfill from that time. The sources, best first:
+// node noticed. The sources, best first:
 //
 //   - the claim, if the holder handed it off or released it;
 //   - the record in the holder's key that its term has ended (Over.Silent), if this node saw it being written;
@@ -14,6 +15,10 @@ import (
 //   - this node's view from its previous term (inheritLosses).
 //
 // Without any of them, the next runner gets a gap without a start time.
+//
+// Downtime is for the history and the metrics, and may be an estimate. It doesn't say which messages are missing,
+// because a runner may have been behind or cut off before it stopped. Only the runner knows that, so its
+// Condition.Complete travels beside the gap, and nothing ever stands in for it.
 
 // gap is the time since a hold last had a runner. The zero value means that there is no gap or the resource is new.
 type gap struct {
@@ -36,8 +41,9 @@ func (g gap) length(now Instant) time.Duration {
 
 // loss records how a resource lost its runner. It may be shared, and is never changed.
 type loss struct {
-	node        string  // the lost holder; empty if the claim was released or the holder is unknown
-	lastAliveAt Instant // when the resource was last known to run; 0: unknown
+	node        string     // the lost holder; empty if the claim was released or the holder is unknown
+	lastAliveAt Instant    // when the resource was last known to run; 0: unknown
+	complete    *time.Time // see hold.complete
 }
 
 // unclaimedAtStart is the loss of a resource that had no claim in a view's first listing. It may never have run.
@@ -75,10 +81,10 @@ func (v *view) recordLivePeers(b Batch, now Instant) {
 // releasedLoss returns the loss that a released claim records, nil if it records none.
 func releasedLoss(claim []byte, now Instant) *loss {
 	var c ClaimValue
-	if json.Unmarshal(claim, &c) != nil || c.Complete == nil {
+	if json.Unmarshal(claim, &c) != nil || c.Stopped == nil && c.Complete == nil {
 		return nil
 	}
-	return &loss{lastAliveAt: instantOf(*c.Complete, now)}
+	return &loss{lastAliveAt: instantOf(*cmp.Or(c.Stopped, c.Complete), now), complete: c.Complete}
 }
 
 // lastLoss returns the loss record for a slot from an old view, assuming that its last runner has stopped by now. s may
@@ -89,7 +95,7 @@ func (s *slot) lastLoss() *loss {
 	case s.lost != nil:
 		return s.lost
 	case s.holder != nil:
-		return &loss{s.holder.id, s.holder.lastAliveAt}
+		return &loss{node: s.holder.id, lastAliveAt: s.holder.lastAliveAt}
 	case s.claimRev != 0:
 		return &loss{lastAliveAt: s.unheldSince}
 	}
@@ -121,7 +127,7 @@ func (l *Loop) saveLosses(lastSeen, now Instant) {
 	}
 	for _, h := range l.holds {
 		if h.hasOpenGap() && l.isOwnClaim(h.slot) {
-			h.slot.lost = &loss{l.cfg.Self.ID, min(lastSeen, instantOf(h.lastRun(now), now))}
+			h.slot.lost = &loss{l.cfg.Self.ID, min(lastSeen, instantOf(h.findDowntimeStart(now), now)), h.complete}
 		}
 	}
 }
@@ -139,12 +145,20 @@ func (l *Loop) gapOf(s *slot) gap {
 }
 
 // hasOpenGap reports whether h has a gap that began before its last runner stopped, or that no run has closed yet.
-func (h *hold) hasOpenGap() bool { return h.complete != nil || h.gap != gap{} }
+func (h *hold) hasOpenGap() bool { return h.complete != nil || h.downSince != nil || h.gap != gap{} }
 
 // lastRun returns when the previous run ended, or until when it was complete; the zero time if that is unknown.
 func (h *hold) lastRun(now Instant) time.Time {
 	if h.complete != nil {
 		return *h.complete
+	}
+	return h.findDowntimeStart(now)
+}
+
+// findDowntimeStart returns when the resource was last known to be open, or the zero time if that is unknown.
+func (h *hold) findDowntimeStart(now Instant) time.Time {
+	if h.downSince != nil {
+		return *h.downSince
 	}
 	if gap := h.gap.length(now); gap >= 0 {
 		return time.Now().Add(-gap)
@@ -159,6 +173,10 @@ func (h *hold) lastRun(now Instant) time.Time {
 // that it inherited.
 func (h *hold) stopTimes(now Instant) (stopped, complete *time.Time) {
 	switch {
+	case h.complete == nil && h.downSince != nil && !h.downSince.IsZero():
+		return h.downSince, nil
+	case h.complete == nil && h.downSince != nil:
+		return h.stopped, h.downSince
 	case h.gap == gap{}:
 		return h.stopped, h.complete
 	case h.gap.unknown:

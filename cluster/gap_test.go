@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -27,8 +29,8 @@ type gapRig struct {
 
 // gapStart is the start of one run.
 type gapStart struct {
-	at, lastRun time.Time
-	change      string
+	at, lastRun, complete time.Time
+	change                string
 }
 
 const gapResources = 6
@@ -47,7 +49,7 @@ func (*gapRig) Check(json.RawMessage) error { return nil }
 
 func (g *gapRig) Run(ctx context.Context, c cluster.Claim) error {
 	g.mu.Lock()
-	g.starts[c.Key] = append(g.starts[c.Key], gapStart{time.Now(), c.LastRun, c.Change})
+	g.starts[c.Key] = append(g.starts[c.Key], gapStart{time.Now(), c.LastRun, c.Complete, c.Change})
 	g.mu.Unlock()
 	<-ctx.Done()
 	return nil
@@ -239,7 +241,71 @@ func TestGapAfterAPauseBeginsWhenTheRunWasComplete(t *testing.T) {
 		if last := <-runner.began; !last.Equal(runner.complete) {
 			t.Errorf("the run was complete until %s, and the next run received %s", runner.complete, last)
 		}
+		if _, claim := r.claimOf(rigKey(0)); time.Duration(claim.Gap).Round(10*time.Second) != time.Minute {
+			t.Errorf("the downtime is %s, want the minute of the pause", time.Duration(claim.Gap))
+		}
 		r.end(a)
+	})
+}
+
+// Earlier releases wrote only "complete" into a released claim.
+func TestReleasedClaimOfAnEarlierRelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		runner := &receiver{complete: time.Now(), began: make(chan time.Time, 10)}
+		a := r.start("a", clustertest.Network{}, func(_ *rigNode, c *cluster.Config) {
+			c.Runners, c.Store = map[string]cluster.Runner{"x": runner}, storeWithoutStopTimes{c.Store}
+		})
+		<-runner.began
+		for _, spec := range []string{`{"paused":true}`, `{}`} {
+			time.Sleep(time.Minute)
+			r.memory.Put(cluster.ResourcePath(rigKey(0)), spec)
+		}
+		last := <-runner.began
+		if _, claim := r.claimOf(rigKey(0)); !last.Equal(runner.complete) || time.Duration(claim.Gap).Round(10*time.Second) != 2*time.Minute {
+			t.Errorf("complete until %s, with %s of downtime; want %s and 2m", last, time.Duration(claim.Gap), runner.complete)
+		}
+		r.end(a)
+	})
+}
+
+type storeWithoutStopTimes struct{ cluster.Store }
+
+func (s storeWithoutStopTimes) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+	ops = slices.Clone(ops)
+	for i := range ops {
+		ops[i].Value = regexp.MustCompile(`"stopped":"[^"]*",`).ReplaceAll(ops[i].Value, nil)
+	}
+	return s.Store.Commit(ctx, ops)
+}
+
+// After a crash, LastRun is an estimate. It never becomes a Complete time, also if a run that reports nothing passes it
+// on.
+func TestEstimateIsNeverComplete(t *testing.T) {
+	playGaps(t, func(g *gapRig) {
+		lost := g.join("a")
+		g.join("b", "c")
+		cut(true, lost...)
+		time.Sleep(time.Minute)
+		g.memory.Put(cluster.CordonPath("b"), `{"drain":true}`)
+		time.Sleep(time.Minute)
+		g.mu.Lock()
+		estimates := 0
+		for key, starts := range g.starts {
+			for _, s := range starts {
+				if s.change == cluster.ChangeTakeover && !s.lastRun.IsZero() {
+					estimates++
+				}
+				if !s.complete.IsZero() {
+					g.t.Errorf("%s was complete until %s after a %s, although no run has said so", key, s.complete, s.change)
+				}
+			}
+		}
+		g.mu.Unlock()
+		if estimates == 0 {
+			g.t.Error("no takeover had a LastRun")
+		}
+		cut(false, lost...)
 	})
 }
 
@@ -402,19 +468,22 @@ func TestLastRun(t *testing.T) {
 // receiver is a runner that reports a Complete time some time before it stops.
 type receiver struct {
 	complete time.Time
-	began    chan time.Time // LastRun of each run
+	began    chan time.Time // Claim.Complete of each run
 }
 
 func (*receiver) Check(json.RawMessage) error { return nil }
 
 func (r *receiver) Run(ctx context.Context, c cluster.Claim) error {
-	r.began <- c.LastRun
+	if !c.Complete.IsZero() && !c.Complete.Equal(c.LastRun) {
+		return cluster.Permanent(fmt.Errorf("LastRun is %s, want %s", c.LastRun, c.Complete))
+	}
+	r.began <- c.Complete
 	<-ctx.Done()
 	c.Report(cluster.Condition{State: "connected", Complete: &r.complete})
 	return context.Cause(ctx)
 }
 
-// A runner's Complete time becomes the next run's LastRun, on the same node or another.
+// A runner's Complete time becomes the next run's Complete and LastRun, on the same node or another.
 func TestCompleteTimeBecomesLastRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)

@@ -30,7 +30,8 @@ type hold struct {
 	run           *run
 	gapStartAt    Instant     // start of the gap, until recordOpened has recorded its end; else 0
 	stopped       *time.Time  // when the last run returned, by the wall clock; nil: no run yet
-	complete      *time.Time  // time up to which the last run on any node forwarded all input; nil: until it returned
+	downSince     *time.Time  // start of the gap that no run of this hold has closed by opening; nil: there is none
+	complete      *time.Time  // the Condition.Complete of the last run on any node; nil: none is known
 	nextRequestAt Instant     // no request before this time, because the last one failed
 	retry         *retryState // may be shared: modify it through mutableRetry
 	move          *move       // the queued or begun hand-off; nil: none
@@ -124,7 +125,7 @@ func (l *Loop) onRecord(s *slot, rec Record) {
 func (l *Loop) newHold(s *slot) *hold {
 	h := &hold{key: s.key, slot: s, change: ChangeAdopted, initialClaim: &unreadClaim, retry: &emptyRetryState}
 	if bid, ok := l.pendingBids[s.key]; ok {
-		h.change, h.gap = bid.change, bid.gap
+		h.change, h.gap, h.complete = bid.change, bid.gap, bid.complete
 	}
 	l.holds[s.key] = h
 	return h
@@ -493,7 +494,7 @@ func (l *Loop) rewriteClaim(h *hold) {
 func (l *Loop) releaseClaim(h *hold, why error) {
 	value := ClaimValue{Node: l.cfg.Self.ID, Released: true}
 	if h.hasOpenGap() {
-		value.Complete = new(h.lastRun(l.cfg.Clock()))
+		value.Stopped, value.Complete = new(h.findDowntimeStart(l.cfg.Clock())), h.complete
 	}
 	l.spendEpoch(h, Op{Value: encodeClaim(value), Lease: h.lease.id}, func(rev int64) {
 		h.epoch = rev

@@ -50,6 +50,9 @@ type Claim struct {
 	// instead. After a takeover it is when the run was last known to be active, which may be up to a TTL early. After a
 	// hand-off it is by the previous holder's wall clock. It is zero if unknown.
 	LastRun time.Time
+	// Complete is the Condition.Complete that the previous run reported as it stopped. Unlike LastRun, it is never an
+	// estimate: it is zero after a crash, and if that run reported none.
+	Complete time.Time
 	// Past is the last condition of the previous run, on any node, if that had an error; otherwise it is nil. A runner
 	// with its own backoff should continue from it, so that a move doesn't reset the backoff.
 	Past *Condition
@@ -72,8 +75,8 @@ type Condition struct {
 	Attempts int
 	NextTry  time.Time
 	// Complete is reported, as it stops, by a runner that receives messages. It is the time up to which all input was
-	// forwarded, or the zero time if that is unknown. The next run gets it as Claim.LastRun and can report the gap. Nil
-	// means that the run was complete until it returned.
+	// forwarded, or the zero time if that is unknown. The next run gets it as Claim.Complete and Claim.LastRun, and
+	// can report the gap. With nil, LastRun is when the run returned.
 	Complete *time.Time
 }
 
@@ -229,12 +232,15 @@ func (l *Loop) startRun(h *hold, now Instant) {
 		Change: h.nextRunChange(), LastRun: h.lastRun(now), Past: h.retry.lastCondition, Report: r.reporter(runner),
 		AllRead: l.AllRead,
 	}
+	if h.complete != nil {
+		claim.Complete = *h.complete
+	}
 	_, opens := runner.(Opener)
 	if gap := h.gap.length(now); opens && gap >= 0 {
 		l.trackOpening(h, now.Add(-gap), now)
 	}
 	if opens && h.gap != (gap{}) {
-		h.complete = new(claim.LastRun) // the gap continues if this run ends before it has reported a condition
+		h.downSince = new(h.findDowntimeStart(now)) // the gap continues if this run ends before it has opened
 	}
 	// The goroutine calls the runner directly, without even WaitGroup.Go. Thousands of idle runs have minimal stacks,
 	// and a few bytes decide whether each doubles.
@@ -314,6 +320,9 @@ func (l *Loop) onRunReturned(r *run, now Instant) {
 	h.run = nil
 	h.spentEpoch = max(h.spentEpoch, r.epoch)
 	h.stopped = new(time.Now())
+	if r.openAt.Load() != 0 {
+		h.downSince = nil
+	}
 	cause := r.endCause
 	r.cancel(nil)
 	r.cancelHeld(nil)

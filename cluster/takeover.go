@@ -49,7 +49,7 @@ func (v *view) onTermOver(n Node, rev int64, st foldContext) {
 			lastAliveAt = p.lastAliveAt
 		}
 	}
-	past := endedTerm{&loss{n.ID, lastAliveAt}, n.Over.Leases, st.now}
+	past := endedTerm{&loss{node: n.ID, lastAliveAt: lastAliveAt}, n.Over.Leases, st.now}
 	v.ended.terms[n.Term], v.ended.keys[n.ID] = past, rev
 	if p == nil {
 		return

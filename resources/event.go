@@ -124,11 +124,11 @@ func JSONData(contentType string, data []byte) (resolved, member string, value j
 	return contentType, "data_base64", value, err
 }
 
-// Gap is an interval in which messages may have been missed and will not be sent again. If the spec sets emit_gaps, a
-// streaming kind reports the gap once it receives again, as the data of an event of type drm.<kind>.gap.
+// Gap marks a place in a feed where messages may be missing and will not be sent again. If the spec sets emit_gaps, the
+// sink gets it before the next message, as the data of an event of type drm.<kind>.gap.
 type Gap struct {
-	From   time.Time `json:"from,omitzero"` // start of the gap; zero if unknown
-	To     time.Time `json:"to"`            // end of the gap
+	From   time.Time `json:"from,omitzero"` // nothing that was sent before is missing; zero unless that is proven
+	To     time.Time `json:"to"`            // nothing that was sent afterwards is missing
 	Reason string    `json:"reason"`        // human-readable
 }
 
@@ -143,10 +143,10 @@ func (g Gap) Length() time.Duration {
 // GapBefore returns the gap between the previous run of the resource and this one, with To unset. It returns nil if no
 // previous run is known.
 //
-// A run that stopped cleanly has recorded the start of the gap. If the resource was not connected when its node died,
-// the start is unknown: the resource may have received nothing for a long time, or lost a full buffer.
+// From is the cluster.Condition.Complete that the previous run has reported. So it is zero after a crash, when nobody
+// knows how far behind the run was, or since when its connection was dead.
 func GapBefore(c cluster.Claim) *Gap {
-	gap := &Gap{From: c.LastRun, Reason: "the resource was restarted"}
+	gap := &Gap{From: c.Complete, Reason: "the resource was restarted"}
 	if now := time.Now(); gap.From.After(now) {
 		gap.From = now // the other node's clock is ahead, but its run has ended by now
 	}
@@ -157,9 +157,6 @@ func GapBefore(c cluster.Claim) *Gap {
 		gap.Reason = "the resource has moved here from another node"
 	case cluster.ChangeTakeover:
 		gap.Reason = "the node that held the resource is gone, or has stopped it"
-		if c.Past != nil && c.Past.State != StateConnected {
-			gap.From = time.Time{}
-		}
 	}
 	return gap
 }
