@@ -71,7 +71,7 @@ type accountant[T any] interface {
 // remain undelivered, the next run learns the time at which they begin.
 //
 // Messages get their sequence numbers on delivery. Dropped messages and gaps consume numbers too, so a receiver can
-// detect a loss. The gap message gives the time range of the loss.
+// detect a loss. A gap has the last of the numbers that it stands for.
 type Buffer[T any] struct {
 	Sink  Sink        // the destination; valid from Open to Close
 	spec  *BufferSpec // nil: there is no limit, and only Flush starts a delivery

@@ -16,8 +16,7 @@ const lagLimit = 2 * time.Second
 
 var errLagging = fmt.Errorf("the sink is %w: messages wait for more than %s; check the receiver and the load of this node, or raise sink.batch.max", limit.ErrSlow, lagLimit)
 
-// MaxWait returns how long a message can wait for the sink while the condition shows no error. A crash loses what is
-// queued, so the next run's gap must begin that much earlier.
+// MaxWait returns how long a message can wait for the sink while the condition shows no error.
 func (b *Buffer[T]) MaxWait() time.Duration {
 	return lagLimit + time.Duration(b.Sink.spec.Batch.Linger)
 }

@@ -231,3 +231,28 @@ func TestRedisLoneMessages(t *testing.T) {
 		}
 	}
 }
+
+// Each message of a shared write goes to the stream of its own feed.
+func TestRedisSharedWriteKeepsStreamsApart(t *testing.T) {
+	server, set := redistest.Start(t), newLocalSet(Options{})
+	feeds := map[string]*slowFeed{}
+	for _, stream := range []string{"a", "b", "c"} {
+		f := openSlowFeed(t, set, fmt.Sprintf(`{"type": "redis", "url": %q, "stream": %q, "format": "raw"}`, server.URL(), stream))
+		defer f.buffer.Close(nil)
+		f.push(stream + "1")
+		f.buffer.deliveryWG.Wait()
+		feeds[stream] = f
+	}
+	group := &feeds["a"].buffer.Sink.target.(*redisTarget).conn.Value.group
+	group.running = true // so that all messages are queued before the write
+	for stream, f := range feeds {
+		f.push(stream + "2")
+	}
+	group.flush()
+	for stream, f := range feeds {
+		f.awaitSettled(t, 2)
+		if got, want := strings.Join(readField(t, server, stream, "data"), " "), stream+"1 "+stream+"2"; got != want {
+			t.Errorf("the stream %s has %q, want %q", stream, got, want)
+		}
+	}
+}

@@ -17,6 +17,8 @@ import (
 //	1 rejected, 2 accepted, 1 rejected again ─▶ 1 is bad; it is dropped, and the sink gets a gap
 //	1 rejected, 2 rejected, … delay … 1 accepted ─▶ the sink was broken; 2 is sent again, and nothing is lost
 //
+// The gap for 1 therefore arrives after 2, but has the sequence number of 1.
+//
 // An accepted gap proves nothing, because a receiver may ignore its type. With on_error drop or dead_letter, and with a
 // Receive callback, the user has decided, and no message waits. Only the gap for dropped messages does.
 
@@ -48,7 +50,13 @@ type place struct {
 
 // offerMessages sends messages that follow d.rejected, and judges the rejected ones as far as the result allows.
 func (d *delivery[T]) offerMessages(ctx context.Context, messages []Message) error {
-	rejected, err := d.sendMessages(ctx, messages, time.Now())
+	giveUpFrom := time.Now()
+	if !d.Sink.keepsRejected() { // a gap that is owed goes first, and shares retry.give_up with the messages
+		if err := d.sendOwedGaps(ctx, giveUpFrom, false); err != nil {
+			return err
+		}
+	}
+	rejected, err := d.sendMessages(ctx, messages, giveUpFrom)
 	if err != nil || len(rejected)+len(d.rejected) == 0 {
 		return err
 	}
@@ -131,45 +139,55 @@ func (d *delivery[T]) replaceWithGap(messages []Message) Message {
 	return m
 }
 
-// abandonMessages counts messages as lost, and sends one gap in their place. sinkWorks means that the sink has just
-// accepted another message.
+// abandonMessages counts messages as lost, and sends a gap in place of each unbroken run of them. sinkWorks means that
+// the sink has just accepted another message. If not, the gaps get a single attempt.
 func (d *delivery[T]) abandonMessages(ctx context.Context, messages []Message, sinkWorks bool) error {
-	if len(messages) == 0 {
-		return nil
-	}
+	var owed []Message
 	lost := 0
-	for _, m := range messages {
-		if !isGap(m) {
-			d.reportLost(m.Seq, m.Seq)
-			lost++
+	for len(messages) > 0 {
+		run, lostBefore := messages[:d.countAdjacent(messages)], lost
+		for _, m := range run {
+			if !isGap(m) {
+				d.reportLost(m.Seq, m.Seq)
+				lost++
+			}
 		}
+		if covering := d.replaceWithGap(run); lost == lostBefore || d.owner.Missed(parseGap(covering)) {
+			owed = append(owed, covering)
+		}
+		messages = messages[len(run):]
 	}
-	covering := d.replaceWithGap(messages)
-	d.rejected = []Message{covering}
 	if lost > 0 {
-		d.Sink.countAbandoned(covering, lost)
+		d.Sink.countAbandoned(d.owner.Origin(), lost)
 		d.reportAbandoned(&RefusedError{Messages: lost, Err: d.reason})
-		if !d.owner.Missed(parseGap(covering)) {
-			d.rejected = nil
-			return nil
-		}
 	}
-	return d.sendOwedGap(ctx, sinkWorks)
-}
-
-// sendOwedGap sends the gap that is the only element of d.rejected. The gap stays there if the sink fails, unless the
-// sink is known to work and so rejects gaps as such. A sink that is not known to work gets a single attempt, so that
-// the gap does not delay the messages behind it by retry.give_up.
-func (d *delivery[T]) sendOwedGap(ctx context.Context, sinkWorks bool) error {
 	var giveUpFrom time.Time
-	if sinkWorks {
+	if d.rejected = owed; sinkWorks {
 		giveUpFrom = time.Now()
 	}
-	failed, err := d.sendMessages(ctx, d.rejected, giveUpFrom)
-	if err == nil && (len(failed) == 0 || sinkWorks || d.Sink.callsProgram()) {
-		d.rejected = nil
+	return d.sendOwedGaps(ctx, giveUpFrom, sinkWorks)
+}
+
+// countAdjacent returns how many leading rejected messages have nothing between them in the feed.
+func (d *delivery[T]) countAdjacent(messages []Message) int {
+	n := 1
+	for n < len(messages) && d.places[messages[n].Seq].firstSeq == messages[n-1].Seq+1 {
+		n++
 	}
-	return err
+	return n
+}
+
+// sendOwedGaps sends d.rejected, which has only gaps. They stay there if the sink fails, unless the sink is known to
+// work and so rejects gaps as such. giveUpFrom is as in sendMessages.
+func (d *delivery[T]) sendOwedGaps(ctx context.Context, giveUpFrom time.Time, sinkWorks bool) error {
+	for batch := range slices.Chunk(d.rejected, d.Sink.spec.Batch.Max) {
+		failed, err := d.sendMessages(ctx, batch, giveUpFrom)
+		if err != nil || len(failed) > 0 && !sinkWorks && !d.Sink.callsProgram() {
+			return err
+		}
+		d.rejected = d.rejected[len(batch):]
+	}
+	return nil
 }
 
 // hasProbeRoom reports whether another message may be sent while the rejected ones wait.
@@ -202,7 +220,7 @@ func (d *delivery[T]) retryRejected(ctx context.Context) error {
 		return err
 	}
 	if !d.Sink.keepsRejected() {
-		return d.sendOwedGap(ctx, false)
+		return d.sendOwedGaps(ctx, time.Time{}, false)
 	}
 	all, picks := d.rejected, []int{0}
 	if expired && len(all) > 1 {

@@ -21,7 +21,7 @@ type pickySink struct {
 	*gatedStdout
 	broken, down, rejectsGaps bool // guarded by mu
 	attempts                  int
-	accepted                  []string
+	accepted, gapSeqs         []string
 }
 
 func newPickySink(t *testing.T, fields string, spec *BufferSpec) *pickySink {
@@ -48,7 +48,7 @@ func (p *pickySink) publish(_ context.Context, all []events.Event) []events.Rece
 		case gap && p.rejectsGaps, !gap && strings.HasPrefix(text, "bad"), p.broken:
 			receipts[i].Err = events.ErrInvalid
 		case gap:
-			p.accepted = append(p.accepted, "gap")
+			p.accepted, p.gapSeqs = append(p.accepted, "gap"), append(p.gapSeqs, e.Extensions["drmseq"])
 		default:
 			p.accepted = append(p.accepted, text)
 		}
@@ -104,6 +104,7 @@ func TestRejections(t *testing.T) {
 		"drop, the gap waits":      {drop, "a BROKEN b 1s c 1h", "a", 2, 1, "does not accept a gap"},
 		"drop":                     {drop, "bad 1s a", "gap a", 1, 2, ""},
 		"drop, broken":             {drop, "BROKEN a 1s b 1h REPAIRED 1m", "gap", 2, 2, ""},
+		"drop, the gap goes first": {drop, "DOWN a 1h b 10s REPAIRED 1m", "gap b", 1, 2, ""},
 		"drop, down":               {drop, "DOWN a 1h b 1h REPAIRED 1m", "gap", 2, 2, ""},
 		"dead letters":             {dead, "BROKEN a 1s", "dead:a", 0, 1, ""},
 	} {
@@ -126,6 +127,22 @@ func TestRejections(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// Each unbroken run of bad messages in a batch gets a gap with the number of its last message.
+func TestEachHoleHasItsGap(t *testing.T) {
+	for _, onError := range []string{"block", "drop"} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPickySink(t, `, "on_error": "`+onError+`"`, nil)
+			defer p.buffer.Close(nil)
+			for step := range strings.FieldsSeq("a bad bad b bad c") {
+				p.playStep(t, step)
+			}
+			if err := p.buffer.Flush(); err != nil || strings.Join(p.gapSeqs, " ") != "3 5" {
+				t.Errorf("%s: the gaps have the numbers %s (%v), want 3 and 5", onError, p.gapSeqs, err)
+			}
+		})
 	}
 }
 
