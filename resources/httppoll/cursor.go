@@ -3,7 +3,6 @@ package httppoll
 import (
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
@@ -21,6 +20,7 @@ type responseEnv struct {
 	Data    any               `expr:"data"`
 	Status  int               `expr:"status"`
 	Headers map[string]string `expr:"headers"`
+	Event   string            `expr:"event"` // the name of a server-sent event
 }
 
 // extractCursor returns the cursor after a page.
@@ -42,9 +42,9 @@ func (s *spec) extractCursor(p *page) (string, error) {
 	return p.Cursor, nil
 }
 
-// checkCursor applies cursor.invalid_when to the result of a request. If the response matches, it returns a
-// *pull.Trouble that wraps errCursorInvalid. Otherwise it returns err.
-func (s *spec) checkCursor(a *pull.Answer, err error) error {
+// checkCursor applies cursor.invalid_when to the result of a request, or to the named event of a stream. If the
+// response matches, it returns a *pull.Trouble that wraps errCursorInvalid. Otherwise it returns err.
+func (s *spec) checkCursor(a *pull.Answer, event string, err error) error {
 	failure, failed := errors.AsType[*pull.Trouble](err)
 	if failed {
 		a = failure.Answer
@@ -53,7 +53,7 @@ func (s *spec) checkCursor(a *pull.Answer, err error) error {
 		return err
 	}
 	p := s.newPage(a)
-	values := responseEnv{Status: a.Status, Headers: p.Headers}
+	values := responseEnv{Status: a.Status, Headers: p.Headers, Event: event}
 	if s.Cursor.InvalidWhen.Uses("data") {
 		var malformed error
 		values.Data, malformed = s.parseBody(p)
@@ -71,14 +71,12 @@ func (s *spec) checkCursor(a *pull.Answer, err error) error {
 	return failure
 }
 
-// resetCursor reports a gap, and resets the cursor and the last event id. That is stored once the sink has the gap.
+// resetCursor reports a gap, and resets the cursor and the last event id. That is stored once the sink has the gap. The
+// gap has no start, because the cursor may have been any way behind.
 func (r *round) resetCursor(reason error) error {
-	gap := resources.Gap{To: time.Now(), Reason: reason.Error()}
-	if r.record.PagesRead == 0 {
-		gap.From = r.poller.record.At
-	}
-	r.feed.QueueGap(gap)
+	r.out.feed.EndGap(resources.Gap{Reason: reason.Error()})
 	r.record.Cursor, r.record.EventID, r.record.Validators = r.spec.Cursor.Initial, "", pull.Validators{}
 	r.record.progress = progress{}
-	return r.deliverAndRecord(r.record)
+	r.out.store.backlog.passCursor(r.record.Cursor)
+	return r.out.deliverAndRecord(*r.record)
 }

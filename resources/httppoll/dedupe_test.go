@@ -128,7 +128,7 @@ func TestMoreItemsThanTheDedupeWindow(t *testing.T) {
 	if got := strings.Count(rig.out.String(), "\n"); got != 60_000 {
 		t.Errorf("it brought %d items", got)
 	}
-	records, err := state.Load(t.Context(), rig.store, h.claim.Key)
+	records, err := state.Load(t.Context(), rig.store, rig.keys[h])
 	if err != nil || len(records) > 3 {
 		t.Errorf("%d keys are left in the store, %v", len(records), err)
 	}

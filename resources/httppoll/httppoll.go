@@ -9,8 +9,9 @@
 //     accepted the messages, in one write fenced by the claim's epoch. If a holder dies in between, its successor finds
 //     the same data and sends it with the same ids.
 //   - A holder that stops cleanly, even in the middle of a list, records the items that the sink has accepted.
-//   - While the sink rejects the last messages, polling goes on and nothing is stored, until a later message shows
-//     whether they are bad.
+//   - While the sink rejects the last messages, polling goes on with the cursor from before them, until a later message
+//     shows whether they are bad. If a stop discards messages that the server does not send again, the next run reports
+//     them as lost (backlog.go).
 //   - An item that the filter rejects is delivered later if the filter then accepts it.
 //   - The cursor advances only after the last page, which may take several polls. A failure before that leaves it
 //     unchanged.
@@ -24,10 +25,10 @@
 //   - A streaming response is kept open and reconnected. Its position advances only when the sink has the events, and
 //     the sink gets a gap event if the server cannot be expected to resume (stream.go).
 //
-// Package pull schedules and sends the requests, and package pipeline delivers the messages. In this package, a round
-// is one poll (poll.go), a pager walks through the pages (pagination.go) and builds their requests (request.go), a page
-// is a parsed response (page.go), the dedupeWindow remembers delivered items (dedupe.go), and the record is the stored
-// state (record.go).
+// Package pull schedules and sends the requests, and package pipeline shapes and delivers the messages. An item takes
+// this path, on which a connection (stream.go) has the place of the round for a stream:
+//
+//	round (poll.go) ─▶ pager (pagination.go) ─▶ page (page.go) ─▶ delivery (delivery.go) ─▶ store (store.go)
 package httppoll
 
 import (
@@ -39,7 +40,6 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/stream"
@@ -93,41 +93,26 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 	if err := r.kind.Processor.Admit(ctx); err != nil {
 		return err
 	}
-	var h *poller
-	resources.Apart(func() { h, err = r.newPoller(ctx, c) })
+	var p *poller
+	resources.Apart(func() { p, err = r.newPoller(ctx, c) })
 	if err != nil {
 		return err
 	}
-	defer func() { err = h.feed.Close(err) }()
-	defer h.close()
-	return h.loop.Run(h.poll)
+	defer func() { err = p.feed.Close(err) }()
+	defer p.close()
+	return p.loop.Run(p.poll)
 }
 
 // poller holds the state of one resource during one run. Its methods are called by one goroutine at a time.
 type poller struct {
-	*Runner
-	ctx   context.Context // no new work starts after it ends
-	claim cluster.Claim   // with Spec cleared
-	spec  *spec
-	loop  *pull.Loop
-	feed  *pipeline.Feed
-	store *state.Page
-
-	// record is the stored record, plus changes that are not yet worth a write or that wait for the sink.
-	record    record
-	recordAt  uint64 // the position in the feed that record has reached
-	unsaved   bool   // record is to be written as soon as recordAt is settled
-	writtenAt time.Time
-	lastBody  hashedBody // see isRepeat
-	stream    *stream.Stream
-	window    *dedupeWindow
-	disowned  *dedupeWindow   // of another account, until dropDisowned
-	unsettled []queuedItem    // added to window once they are settled
-	failed    map[uint64]bool // keys of the items whose failed expression this run has reported
+	ctx      context.Context // no new work starts after it ends
+	spec     *spec
+	loop     *pull.Loop
+	stream   *stream.Stream
+	feed     *pipeline.Feed
+	store    *store
+	lastBody hashedBody // see isRepeat
 }
-
-// queuedItem is the key of an item, and its position in the feed.
-type queuedItem struct{ key, position uint64 }
 
 // newPoller decodes the claim's spec, loads the stored state and opens the sink.
 func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err error) {
@@ -136,23 +121,19 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, cluster.Permanent(err)
 	}
-	h := &poller{Runner: r, ctx: ctx, claim: c, spec: s, store: r.kind.Book.Page(c)}
-	h.claim.Spec, h.claim.Past = nil, nil // avoid holding thousands of specs in memory twice
-	records, err := h.store.Load(c.Held)
-	if err != nil {
+	p := &poller{ctx: ctx, spec: s, store: &store{spec: s, page: r.kind.Book.Page(c), held: c.Held}}
+	if err := p.store.load(r.kind.Book, c); err != nil {
 		return nil, err
 	}
-	if err := h.loadState(records, control.NewStamp(c)); err != nil {
-		return nil, err
-	}
-	h.feed = r.kind.Open(ctx, c, pipeline.Config{
-		Sink: s.Sink, Notify: s.Notify, EmitGaps: s.EmitGaps, Address: slog.String("url", s.Secrets.RedactURL(s.URL)),
+	p.feed = r.kind.Open(ctx, c, pipeline.Config{
+		Sink: s.Sink, Notify: s.Notify, EmitGaps: s.EmitGaps, Replays: true, QuotesText: true,
+		Address: slog.String("url", s.Secrets.RedactURL(s.URL)),
 	})
-	h.stream = h.newStream(c)
-	c.Report = h.feed.Show
-	h.loop = r.pulls.StreamLoop(ctx, &s.Spec, c, h.record.Last, h.stream)
-	h.loop.UseTokens(h.feed.Tokens)
-	return h, nil
+	p.store.feed, p.stream = p.feed, p.newStream(c)
+	c.Report = p.feed.Show
+	p.loop = r.pulls.StreamLoop(ctx, &s.Spec, c, p.store.record.Last, p.stream)
+	p.loop.UseTokens(p.feed.Tokens)
+	return p, nil
 }
 
 // close closes the feed's buffer, and stores what the sink has accepted since the last poll.
@@ -162,9 +143,9 @@ func (p *poller) close() {
 		completeUntil = &gap.From
 	}
 	p.feed.CloseBuffer(completeUntil)
-	ctx, cancel := resources.WithTimeout(p.claim.Held, timeouts.FinalWrite.Duration(), nil)
+	ctx, cancel := resources.WithTimeout(p.store.held, timeouts.FinalWrite.Duration(), nil)
 	defer cancel()
-	if err := p.writeSettled(ctx, nil); err != nil && p.claim.Held.Err() == nil {
+	if err := p.store.writeSettled(ctx, nil); err != nil && p.store.held.Err() == nil {
 		p.feed.Log(slog.LevelWarn, "progress not written: the last messages will be delivered again", "err", err)
 	}
 }
@@ -173,5 +154,5 @@ func (p *poller) close() {
 func (p *poller) poll(began time.Time) (pull.Outcome, error) {
 	r := p.newRound(began)
 	err := r.run()
-	return pull.Outcome{Err: r.partial, Asked: r.requestedDelay}, err
+	return pull.Outcome{Err: r.out.partial, Asked: r.requestedDelay}, err
 }

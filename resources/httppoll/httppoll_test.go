@@ -87,8 +87,8 @@ func TestPutAgain(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if waits := time.Until(h.record.Until) > 50*time.Minute; waits != step.moved || h.record.At.IsZero() == step.moved {
-			t.Fatalf("step %d: the last poll is %+v", i, h.record.Last)
+		if waits := time.Until(h.store.record.Until) > 50*time.Minute; waits != step.moved || h.store.record.At.IsZero() == step.moved {
+			t.Fatalf("step %d: the last poll is %+v", i, h.store.record.Last)
 		}
 		if err := pollOnce(h); err != nil {
 			t.Fatal(err)

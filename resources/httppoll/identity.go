@@ -1,13 +1,10 @@
 package httppoll
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
-	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
@@ -20,27 +17,20 @@ func hashKey(id string) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// identifyItems sets p.ids. It also sets p.idProblem if the expression "id" fails or seems to be misspelled.
-func (s *spec) identifyItems(p *page) error {
-	p.ids = make([]string, len(p.Items))
-	found := s.ID.Empty() || len(p.Items) == 0
-	for i, item := range p.Items {
-		id, err := pipeline.EvaluateID(s.ID, p.itemEnv(item))
-		if err != nil && p.idProblem == nil {
-			p.idProblem = fmt.Errorf("%w; the item is identified by its hash", err)
+// identifyItems sets p.ids. An item without an id of its own is identified by its hash.
+func (d *delivery) identifyItems(p *page) error {
+	p.ids = d.spec.IdentifyItems(d.feed, p.makeItemEnv(nil), p.Items)
+	return d.spec.hashNamelessItems(p)
+}
+
+// hashNamelessItems replaces each empty element of p.ids with the hash of its item.
+func (s *spec) hashNamelessItems(p *page) (err error) {
+	for i := 0; i < len(p.ids) && err == nil; i++ {
+		if p.ids[i] == "" {
+			p.ids[i], err = s.hashValue(p.Items[i])
 		}
-		found = found || id != "" && !strings.Contains(id, pipeline.NilText)
-		if id == "" {
-			if id, err = s.hashValue(item); err != nil {
-				return err
-			}
-		}
-		p.ids[i] = id
 	}
-	if !found {
-		p.idProblem = cmp.Or(p.idProblem, fmt.Errorf("evaluate id: %s names a member that no item of page %d has; check the spelling", s.ID, p.Page))
-	}
-	return nil
+	return err
 }
 
 // sharedIDKey returns the key under which the window remembers that different items have had the id with the given key.
@@ -51,27 +41,27 @@ func skippedKey(id, hash string) string { return id + "\x00" + hash }
 
 // separateIDs returns the ids of p's items, with a suffix on those that different items have or have had. The window
 // remembers such an id, because the next response may list only one of its items.
-func (r *round) separateIDs(p *page) []string {
-	if r.spec.ID.Empty() {
+func (d *delivery) separateIDs(p *page) []string {
+	if d.spec.ID.Empty() {
 		return p.ids
 	}
 	hash := func(i int) string {
-		hash, err := r.spec.hashValue(p.Items[i])
+		hash, err := d.spec.hashValue(p.Items[i])
 		if err != nil {
 			return pipeline.HashValue(p.Items[i])
 		}
 		return hash
 	}
-	ids := slices.Clone(r.feed.SeparateIDs(p.ids, hash))
+	ids := slices.Clone(d.feed.SeparateIDs(p.ids, hash))
 	for i, id := range p.ids {
 		key := sharedIDKey(hashKey(id))
-		needsRefresh, wasShared := r.known[key]
+		needsRefresh, wasShared := d.known[key]
 		if !wasShared && ids[i] == id {
 			continue
 		}
 		ids[i] = pipeline.AddSuffix(id, hash(i))
 		if !wasShared || needsRefresh {
-			r.known[key], r.refresh = false, append(r.refresh, key)
+			d.known[key], d.refresh = false, append(d.refresh, key)
 		}
 	}
 	return ids
@@ -125,5 +115,5 @@ func (r *round) isRepeat(a *pull.Answer, sum [sha256.Size]byte) bool {
 	if s.Emit != emitChanged || s.Pagination.Type != pagesNone || !s.Items.Empty() || !s.Cursor.Extract.Empty() || !s.Error.Empty() {
 		return false
 	}
-	return r.lastBody == hashedBody{sum, a.Header.Get("Content-Type"), r.record.Reading}
+	return r.poller.lastBody == hashedBody{sum, a.Header.Get("Content-Type"), r.record.Reading}
 }

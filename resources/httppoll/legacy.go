@@ -33,7 +33,7 @@ func (s *spec) legacySpec() *spec {
 // if they could not read p, or certainly read it as today.
 func (s *spec) rereadPage(p *page, unversioned bool) *page {
 	body, contentType := p.source.Body, p.source.Header.Get("Content-Type")
-	old := &page{pageEnv: p.pageEnv, source: p.source, sum: p.sum, Event: p.Event}
+	old := &page{pageEnv: p.pageEnv, source: p.source, sum: p.sum}
 	var err error
 	switch {
 	case s.Format == formatXML:
@@ -69,11 +69,11 @@ func readLegacyXML(body []byte, contentType string, unversioned bool) (any, erro
 }
 
 // hasLegacyContent reports whether an earlier release wrote the record, and would find no change in p.
-func (r *round) hasLegacyContent(p *page) bool {
-	if r.record.Reading != "" || r.record.Print == "" {
+func (d *delivery) hasLegacyContent(p *page) bool {
+	if d.record.Reading != "" || d.record.Print == "" {
 		return false
 	}
-	s, unversioned := r.spec, r.record.Hashes < hashVersion
+	s, unversioned := d.spec, d.record.Hashes < hashVersion
 	if unversioned {
 		s = s.legacySpec()
 	}
@@ -82,7 +82,7 @@ func (r *round) hasLegacyContent(p *page) bool {
 			return false
 		}
 		raw, content, err := s.hashBody(old)
-		return err == nil && (r.record.Content == content || unversioned && r.record.Print == raw)
+		return err == nil && (d.record.Content == content || unversioned && d.record.Print == raw)
 	})
 }
 
@@ -91,24 +91,31 @@ type legacyItem struct{ id, hash string }
 
 // listLegacyItems returns the items of p by each of the earlier rules that the dedupe window may have keys of. It omits
 // rules by which the page has another number of items.
-func (r *round) listLegacyItems(p *page) (lists [][]legacyItem) {
-	if segments := r.window.segments; len(segments) == 0 || segments[0].number >= r.record.OwnFrom {
+func (d *delivery) listLegacyItems(p *page) (lists [][]legacyItem) {
+	if segments := d.store.window.segments; len(segments) == 0 || segments[0].number >= d.record.OwnFrom {
 		return nil
 	}
-	lists = append(lists, r.identifyLegacyItems(r.spec.rereadPage(p, false), r.spec))
-	if r.record.Hashes < hashVersion {
-		lists = append(lists, r.identifyLegacyItems(r.spec.rereadPage(p, true), r.spec.legacySpec()))
+	lists = append(lists, d.identifyLegacyItems(d.spec.rereadPage(p, false), d.spec))
+	if d.record.Hashes < hashVersion {
+		lists = append(lists, d.identifyLegacyItems(d.spec.rereadPage(p, true), d.spec.legacySpec()))
 	}
 	return slices.DeleteFunc(lists, func(items []legacyItem) bool { return len(items) != len(p.Items) })
 }
 
 // identifyLegacyItems returns the items of a result of rereadPage, identified by the rules of s, or nil if that fails.
-func (r *round) identifyLegacyItems(old *page, s *spec) (items []legacyItem) {
+func (d *delivery) identifyLegacyItems(old *page, s *spec) (items []legacyItem) {
 	if old == nil {
 		return nil
 	}
 	var err error
-	if old.Items, err = r.spec.listItems(old); err != nil || s.identifyItems(old) != nil {
+	if old.Items, err = d.spec.listItems(old); err != nil {
+		return nil
+	}
+	old.ids = make([]string, len(old.Items))
+	for i, item := range old.Items {
+		old.ids[i], _ = pipeline.EvaluateID(s.ID, old.makeItemEnv(item)) // only failures on today's reading concern the user
+	}
+	if s.hashNamelessItems(old) != nil {
 		return nil
 	}
 	hashes, shared := map[string]string{}, map[string]bool{}
@@ -118,7 +125,7 @@ func (r *round) identifyLegacyItems(old *page, s *spec) (items []legacyItem) {
 		hashes[id], items = hash, append(items, legacyItem{id, hash})
 	}
 	for i, item := range items { // as in separateIDs, but without its warning and its writes
-		if _, wasShared := r.known[sharedIDKey(hashKey(item.id))]; item.hash != "" && (wasShared || shared[item.id]) {
+		if _, wasShared := d.known[sharedIDKey(hashKey(item.id))]; item.hash != "" && (wasShared || shared[item.id]) {
 			items[i].id = pipeline.AddSuffix(item.id, item.hash)
 		}
 	}
@@ -127,15 +134,15 @@ func (r *round) identifyLegacyItems(old *page, s *spec) (items []legacyItem) {
 
 // adoptLegacyItem makes the item with the given id known if an earlier release has remembered it as old. Each old key
 // is adopted only once, because "Version <b>1</b>" and "Version <b>2</b>" both had the id "Version".
-func (r *round) adoptLegacyItem(old legacyItem, item any, id string) {
+func (d *delivery) adoptLegacyItem(old legacyItem, item any, id string) {
 	oldKey, key := old.id, id
-	if !r.isKnown(oldKey) && r.spec.SkipExisting {
-		hash, _ := r.spec.hashValue(item) // chooseKey handles the error
+	if !d.isKnown(oldKey) && d.spec.SkipExisting {
+		hash, _ := d.spec.hashValue(item) // chooseKey handles the error
 		oldKey, key = skippedKey(old.id, old.hash), skippedKey(id, hash)
 	}
-	if adopted := oldKey + "\x00adopted"; r.isKnown(oldKey) && !r.isKnown(key) && !r.isKnown(adopted) {
-		r.known[hashKey(key)], r.known[hashKey(adopted)] = true, false
-		r.refresh = append(r.refresh, hashKey(adopted))
+	if adopted := oldKey + "\x00adopted"; d.isKnown(oldKey) && !d.isKnown(key) && !d.isKnown(adopted) {
+		d.known[hashKey(key)], d.known[hashKey(adopted)] = true, false
+		d.refresh = append(d.refresh, hashKey(adopted))
 	}
 }
 

@@ -34,9 +34,9 @@ func TestUpgradeDeliversNothingAgain(t *testing.T) {
 		for key := range slices.Chunk(c.Seen, 8) {
 			keys = append(keys, binary.BigEndian.Uint64(key))
 		}
-		c.Record.Asked, c.Record.Subject = h.record.Asked, h.record.Subject // they cover the server's port
-		c.Record.Listing = listing{Count: len(keys), Overlaps: true}        // new ids must not look like a gap
-		if err := h.saveRecord(c.Record, keys); err != nil {
+		c.Record.Asked, c.Record.Subject = h.store.record.Asked, h.store.record.Subject // they cover the server's port
+		c.Record.Listing = listing{Count: len(keys), Overlaps: true}                    // new ids must not look like a gap
+		if err := h.store.saveRecord(c.Record, keys); err != nil {
 			t.Fatal(err)
 		}
 		for i, body := range []string{c.Body, c.Body, strings.Replace(c.Body, "1", "2", 1)} {
@@ -45,8 +45,8 @@ func TestUpgradeDeliversNothingAgain(t *testing.T) {
 			if got := rig.pollData(h); len(got) != i/2 {
 				t.Errorf("%s: poll %d delivered %v; want %d messages", id, i+1, got, i/2)
 			}
-			if i < 2 && h.record.Content != c.Record.Content {
-				t.Errorf("%s: the content hash is %s; want %s, which a rollback needs", id, h.record.Content, c.Record.Content)
+			if i < 2 && h.store.record.Content != c.Record.Content {
+				t.Errorf("%s: the content hash is %s; want %s, which a rollback needs", id, h.store.record.Content, c.Record.Content)
 			}
 		}
 	}

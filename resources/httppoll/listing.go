@@ -2,7 +2,6 @@ package httppoll
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/drm-cluster/drm/resources"
 )
@@ -14,12 +13,16 @@ const minListing = 5
 // between two polls than the list has room for, some are never listed. All that shows is that the lists of the two polls
 // have nothing in common.
 type listing struct {
-	Count int `json:"count"`
+	Source string `json:"source,omitempty"` // see spec.hashListSource; earlier releases store none
+	Count  int    `json:"count"`
 	// First and Last are keys. One of them is the newest item, whether or not the filter has accepted it.
 	First uint64 `json:"first"`
 	Last  uint64 `json:"last"`
 	// Overlaps means that a poll has listed an item of an earlier one. Some servers return each item only once.
 	Overlaps bool `json:"overlaps,omitempty"`
+	// Interrupted means that a later poll may have delivered pages without finding an overlap, and has not finished.
+	// Known items then don't show that the list still reaches back to this one.
+	Interrupted bool `json:"interrupted,omitempty"`
 }
 
 // add records the next item of the list. previous is the listing of the last poll.
@@ -28,34 +31,62 @@ func (l *listing) add(key uint64, isKnown bool, previous listing) {
 		l.First = key
 	}
 	l.Count, l.Last = l.Count+1, key
-	l.Overlaps = l.Overlaps || previous.Count > 0 && (isKnown || key == previous.First || key == previous.Last)
+	l.Overlaps = l.Overlaps || previous.Count > 0 && (isKnown && !previous.Interrupted || key == previous.First || key == previous.Last)
 }
 
-// compareListing queues a gap if the list has moved past the last poll's, and records the new listing. It does nothing
-// if the request selects the items by a cursor or by time.
-func (r *round) compareListing() {
-	previous, now := r.record.Listing, r.seen
-	switch {
-	case !r.spec.Cursor.Extract.Empty() || r.spec.usesPlaceholder("time") || r.stream.Framing != "":
+// hasListing reports whether polls are compared. They are not if the request selects the items by a cursor or by time.
+func (s *spec) hasListing() bool { return s.Cursor.Extract.Empty() && !s.usesPlaceholder("time") }
+
+// hashListSource identifies the list that a spec reads, and the keys of its items. An edit of filter or transform keeps
+// both.
+func (s *spec) hashListSource() string {
+	return shortHash(s.hashRequest(), s.Emit, s.Items.String(), s.ID.String(), fmt.Sprint(s.HashIgnore))
+}
+
+// compareListing adds the ids of a page to the listing of this poll. Call it before the items are queued, because they
+// hide the gap from the next poll once they are known.
+func (r *round) compareListing(ids []string) {
+	if !r.spec.hasListing() {
 		return
-	case now.Count == 0:
-		r.record.Listing.Overlaps = previous.Overlaps || r.unchanged && previous.Count > 0
-		return
-	case previous.Overlaps && !now.Overlaps && now.Count >= max(previous.Count, minListing):
-		r.feed.QueueGap(resources.Gap{From: r.since, To: time.Now(), Reason: fmt.Sprintf(
+	}
+	for _, id := range ids {
+		key := hashKey(id)
+		_, isKnown := r.out.known[key]
+		r.seen.add(key, isKnown, r.record.Listing)
+	}
+	switch store := r.out.store; {
+	case r.spec.Pagination.Type == pagesNone:
+		r.reportMovedList()
+	case len(ids) > 0 && !r.seen.Overlaps && store.record.Listing.Overlaps && !store.record.Listing.Interrupted:
+		store.record.Listing.Interrupted, store.unsaved = true, true
+	}
+}
+
+// reportMovedList queues a gap if the list has moved past the last poll's. The missing items came after that poll
+// began.
+func (r *round) reportMovedList() {
+	if previous, now := r.record.Listing, r.seen; previous.Overlaps && !now.Overlaps && now.Count >= max(previous.Count, minListing) {
+		r.out.feed.EndGap(resources.Gap{From: r.since, Reason: fmt.Sprintf(
 			"all %d listed items are new, so earlier ones may never have been listed; poll more often, or read more pages", now.Count)})
+	}
+}
+
+// recordListing makes the listing of this poll the last one. It stores the first sign that the list overlaps without
+// waiting for the sink, or the next holder after a crash would report no gap for a list that has moved on.
+func (r *round) recordListing() error {
+	previous, now, store := r.record.Listing, r.seen, r.out.store
+	if now.Count == 0 {
+		now = previous
+		now.Overlaps = r.unchanged && previous.Count > 0
+	}
+	if now.Source = previous.Source; now.Source == "" && now.Count > 0 {
+		now.Source = r.spec.hashListSource()
 	}
 	now.Overlaps = now.Overlaps || previous.Overlaps
 	r.record.Listing = now
-}
-
-// saveFirstOverlap stores the first sign that the list overlaps, and doesn't wait for the sink. Without that sign, the
-// next holder after a crash would report no gap for a list that has moved on.
-func (r *round) saveFirstOverlap() error {
-	stored, now := &r.poller.record.Listing, r.record.Listing
-	if stored.Overlaps || !now.Overlaps || now.Count < minListing {
+	if store.record.Listing.Overlaps || !now.Overlaps || now.Count < minListing {
 		return nil
 	}
-	stored.Overlaps, r.unsaved = true, true
-	return r.writeSettled(r.claim.Held, nil)
+	store.record.Listing.Overlaps, store.unsaved = true, true
+	return store.writeSettled(store.held, nil)
 }

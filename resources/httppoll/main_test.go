@@ -38,6 +38,7 @@ type rig struct {
 	*Runner
 	t     testing.TB
 	store *lease.Store
+	keys  map[*poller]cluster.Key
 
 	mu      sync.Mutex
 	out     bytes.Buffer
@@ -48,7 +49,7 @@ type rig struct {
 func newRig(t testing.TB) *rig {
 	t.Helper()
 	store, book := statetest.Open(t, lease.Config{Endpoints: etcdtest.Start(t).Endpoints(), RequestTimeout: testTimeout})
-	r := &rig{t: t, store: store, dropped: map[string]int{}, shown: map[string]cluster.Condition{}}
+	r := &rig{t: t, store: store, keys: map[*poller]cluster.Key{}, dropped: map[string]int{}, shown: map[string]cluster.Condition{}}
 	meter := resources.Meter{Dropped: func(_, reason string, n int) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -129,6 +130,7 @@ func (r *rig) startPoller(id, spec string) *poller {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+	r.keys[h] = cluster.Key{Kind: Kind, ID: id}
 	return h
 }
 

@@ -24,42 +24,47 @@ type pageEnv struct {
 	Headers map[string]string `expr:"headers"` // names in lower case
 	Page    int               `expr:"page"`    // 1-based
 	Cursor  string            `expr:"cursor"`  // the cursor after the previous page
+	Event   string            `expr:"event"`   // the name of a server-sent event
 
 	// Both are the time of the first page's request, so that a time window ends no later than any page's.
 	Time     time.Time `expr:"time"`
 	PollTime time.Time `expr:"poll_time"`
 }
 
-// idEnv is the environment of the expression "id", which computes an item's id.
-type idEnv struct {
+// itemEnv is the environment of id, filter and transform, for an item or a whole body.
+type itemEnv struct {
 	Data    any               `expr:"data"`
 	Status  int               `expr:"status"`
 	Headers map[string]string `expr:"headers"`
 	Page    int               `expr:"page"`
-	Event   string            `expr:"event"` // the name of a server-sent event
+	Event   string            `expr:"event"`
+	ID      string            `expr:"id"` // the server's id of a whole event, or else that of the message
 }
 
-// messageEnv is the environment of filter and transform, for an item or a whole body.
-type messageEnv struct {
-	idEnv
-	ID string `expr:"id"`
+// WithData implements pipeline.Env.
+func (e itemEnv) WithData(item any) itemEnv {
+	e.Data, e.ID = item, ""
+	return e
+}
+
+// WithID returns a copy for the message with the given id.
+func (e itemEnv) WithID(id string) itemEnv {
+	e.ID = cmp.Or(e.ID, id)
+	return e
 }
 
 // page is one parsed response, or one event of a stream.
 type page struct {
 	pageEnv
 	body  []byte
-	Event string            // the name of a server-sent event
 	blank bool              // the body is empty or null, which some servers use for "nothing new"
 	sum   [sha256.Size]byte // hash of the raw body
 
-	eventID   string // the server's id of a server-sent event, which expressions see as id
-	source    *pull.Answer
-	original  *resources.Original // nil if the body is not JSON
-	fallback  any                 // an alternative interpretation of Data; see listXML
-	ids       []string            // of Items; nil unless emit is "items"
-	idProblem error
-	repeated  bool // the last poll ended with this page
+	source   *pull.Answer
+	original *resources.Original // nil if the body is not JSON
+	fallback any                 // an alternative interpretation of Data; see listXML
+	ids      []string            // of Items; nil unless emit is "items"
+	repeated bool                // the last poll ended with this page
 }
 
 // newPage returns the page of a response, not yet parsed.
@@ -100,10 +105,7 @@ func (s *spec) parsePage(a *pull.Answer, sum [sha256.Size]byte, w *pager) (*page
 			err = fmt.Errorf("read items: %w", err)
 		}
 	}
-	if err = cmp.Or(s.evaluateError(p), err); err == nil && s.Emit == emitItems {
-		err = s.identifyItems(p)
-	}
-	return p, err
+	return p, cmp.Or(s.evaluateError(p), err)
 }
 
 // evaluate evaluates x on the page. If that fails, it tries again with p.fallback as data.
@@ -123,9 +125,9 @@ func (s *spec) needsParsedBody() bool {
 		!s.Pagination.Next.Empty() || !s.Error.Empty() || len(s.HashIgnore) > 0
 }
 
-// itemEnv returns the expression environment for data, which is an item or the body of the page.
-func (p *page) itemEnv(data any) idEnv {
-	return idEnv{Data: data, Status: p.Status, Headers: p.Headers, Page: p.Page, Event: p.Event}
+// makeItemEnv returns the expression environment for data, which is an item or the body of the page.
+func (p *page) makeItemEnv(data any) itemEnv {
+	return itemEnv{Data: data, Status: p.Status, Headers: p.Headers, Page: p.Page, Event: p.Event}
 }
 
 // evaluateError returns the error that the spec's expression "error" finds in a page, or nil.

@@ -13,6 +13,7 @@ import (
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/placeholder"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
+	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/resources/pull"
@@ -45,7 +46,7 @@ func (p *page) fingerprint() string {
 
 // readPages begins or continues a pass. The messages of the last page are left for the caller to deliver.
 func (r *round) readPages() error {
-	w, err := r.spec.newPager(r.record.Cursor, r.startedAt, r.feed.Tokens.Secrets)
+	w, err := r.spec.newPager(r.record.Cursor, r.out.startedAt, r.out.feed.Tokens.Secrets)
 	if err != nil {
 		return err
 	}
@@ -59,7 +60,7 @@ func (r *round) readPages() error {
 	if !r.spec.Cursor.Extract.Empty() {
 		w.limit += read
 	}
-	r.anchored = r.record.PagesRead == 0 || r.spec.Emit != emitItems
+	r.out.anchored = r.record.PagesRead == 0 || r.spec.Emit != emitItems
 	for ; ; mark = nil {
 		p, err := r.fetchPage(w)
 		if mark != nil {
@@ -77,7 +78,7 @@ func (r *round) readPages() error {
 // fetchPage requests the current page of w. The page is nil if the response was a 304, a stream or a repeat.
 func (r *round) fetchPage(w *pager) (*page, error) {
 	a, err := r.request(w)
-	if err := r.spec.checkCursor(a, err); err != nil {
+	if err := r.spec.checkCursor(a, "", err); err != nil {
 		return nil, err
 	}
 	r.requestedDelay = max(r.requestedDelay, a.Asked)
@@ -92,10 +93,33 @@ func (r *round) fetchPage(w *pager) (*page, error) {
 		return nil, nil
 	}
 	p, err := r.spec.parsePage(a, sum, w)
+	if err == nil && r.spec.Emit == emitItems {
+		err = r.out.identifyItems(p)
+	}
 	if err != nil {
 		return nil, r.spec.wrapTrouble(a, err)
 	}
 	return p, nil
+}
+
+// request requests the current page of w. If the response is a stream, it delivers the events until the stream ends.
+func (r *round) request(w *pager) (*pull.Answer, error) {
+	p := r.poller
+	p.stream.Finite = p.stream.Finite && r.record.Subject == p.store.record.Subject || r.spec.checkStreamFields() != nil
+	c := &connection{spec: r.spec, stream: p.stream, out: r.out, pager: w}
+	a, err := p.loop.Ask(p.ctx, pull.Question{
+		URL: w.current.url.String(), Body: w.current.body, Prepare: w.prepareRequest,
+		Validators: r.record.Validators, Events: c.deliverEvents, LastID: stream.UsableID(r.record.EventID),
+	})
+	if closeErr := c.close(); closeErr != nil {
+		return nil, closeErr
+	}
+	if err != nil || a.Streamed {
+		return a, err
+	}
+	r.record.Stream, p.stream.Gap = streamRecord{}, nil
+	p.feed.SetReplays(true) // the next run finds out; see backlog.go
+	return a, p.store.dropDisowned()
 }
 
 // checkBookmark checks the result of fetching a bookmarked page. It drops the bookmark if its token may have expired,
@@ -103,13 +127,13 @@ func (r *round) fetchPage(w *pager) (*page, error) {
 func (r *round) checkBookmark(mark *bookmark, p *page, err error) error {
 	if p != nil {
 		p.repeated = p.fingerprint() == mark.fingerprint
-		if p.repeated || r.spec.Emit != emitItems || slices.ContainsFunc(p.ids, r.isKnown) {
+		if p.repeated || r.spec.Emit != emitItems || slices.ContainsFunc(p.ids, r.out.isKnown) {
 			return nil
 		}
 		err = &pull.Trouble{State: pull.StatePartial, Asked: r.requestedDelay, Err: fmt.Errorf("the items of page %d have changed", p.Page)}
 	}
 	if failure, ok := errors.AsType[*pull.Trouble](err); ok && failure.State != pull.StateThrottled {
-		r.poller.record.bookmark = nil
+		r.out.store.record.bookmark = nil
 		// Not wrapped: an invalid page token is no reason to reset the cursor.
 		failure.Err = errors.New(failure.Error() + "; the next poll begins at the first page")
 	}
@@ -134,20 +158,20 @@ func (r *round) processPage(p *page, w *pager) (more bool, err error) {
 	}
 	switch {
 	case err != nil:
-		return false, cmp.Or(r.flush(), r.spec.wrapTrouble(p.source, err))
+		return false, cmp.Or(r.out.flush(), r.spec.wrapTrouble(p.source, err))
 	case more && !atLimit:
-		return true, r.flush()
+		return true, r.out.flush()
 	case atLimit && hasCursor:
-		r.markPartial(fmt.Errorf("there are more than %d pages (pagination.max_pages); the next poll continues", r.spec.Pagination.MaxPages))
+		r.out.markPartial(fmt.Errorf("there are more than %d pages (pagination.max_pages); the next poll continues", r.spec.Pagination.MaxPages))
 		return false, nil
 	case atLimit:
-		r.markPartial(fmt.Errorf("there are more than %d pages (pagination.max_pages); the rest was not read: raise that, or add a cursor", w.limit))
+		r.out.markPartial(fmt.Errorf("there are more than %d pages (pagination.max_pages); the rest was not read: raise that, or add a cursor", w.limit))
 	case w.stopReason != nil && hasCursor:
-		r.markPartial(fmt.Errorf("%w, so the cursor stays; check pagination", w.stopReason))
+		r.out.markPartial(fmt.Errorf("%w, so the cursor stays; check pagination", w.stopReason))
 		r.record.progress = progress{PagesRead: p.Page}
 		return false, nil
 	}
-	r.markPartial(w.stopReason)
+	r.out.markPartial(w.stopReason)
 	r.record.Cursor, r.record.progress = w.cursor, progress{}
 	if !p.blank || p.Page > 1 {
 		r.record.Hashes = hashVersion

@@ -254,12 +254,12 @@ func TestPagesWithNothingNew(t *testing.T) {
 		if err := pollOnce(h); err != nil {
 			t.Fatal(err)
 		}
-		after, err := state.Load(t.Context(), rig.store, h.claim.Key)
+		after, err := state.Load(t.Context(), rig.store, rig.keys[h])
 		if err != nil || i > 0 && !reflect.DeepEqual(after, before) {
 			t.Errorf("poll %d has written %+v, %v", i, after, err)
 		}
 		before = after
-		h.writtenAt = h.writtenAt.Add(-time.Hour)
+		h.store.writtenAt = h.store.writtenAt.Add(-time.Hour)
 	}
 }
 
@@ -287,8 +287,8 @@ func TestNothingSinceTheCursor(t *testing.T) {
 			if err := pollOnce(h); err != nil {
 				t.Fatal(err)
 			}
-			if got := rig.takeOutput(); len(got) != 0 || h.record.Cursor != "7" {
-				t.Errorf("%s, %s: then came %s, and the cursor is %q", kind, name, got, h.record.Cursor)
+			if got := rig.takeOutput(); len(got) != 0 || h.store.record.Cursor != "7" {
+				t.Errorf("%s, %s: then came %s, and the cursor is %q", kind, name, got, h.store.record.Cursor)
 			}
 			rig.expectState(kind, pull.StateReady, "")
 		}
@@ -372,7 +372,7 @@ func (r *rig) pollData(h *poller) (data []string) {
 func (r *rig) expectPoll(h *poller, want string) {
 	r.t.Helper()
 	if got := strings.Join(r.pollData(h), " "); got != want {
-		r.t.Errorf("%s: delivered %s; want %s (%v)", h.claim.Key.ID, got, want, r.state(h.claim.Key.ID).Err)
+		r.t.Errorf("%s: delivered %s; want %s (%v)", r.keys[h].ID, got, want, r.state(r.keys[h].ID).Err)
 	}
 }
 
@@ -400,7 +400,7 @@ func TestPagesBeyondTheLimit(t *testing.T) {
 			list.set(&list.last, 20)
 			got = append(got, rig.pollData(h)...)
 			rig.expectState(id, pull.StatePartial, "the next poll continues")
-			stored, err := state.Load(t.Context(), rig.store, h.claim.Key)
+			stored, err := state.Load(t.Context(), rig.store, rig.keys[h])
 			if err != nil || slices.ContainsFunc(stored, func(r state.Record) bool { return strings.Contains(string(r.Value), "s3cret") }) {
 				t.Errorf("%s: a token is stored (%v)", id, err)
 			}
@@ -437,8 +437,8 @@ func TestCursorWaitsForUnreachablePages(t *testing.T) {
 	} {
 		s := serve(t, routes(map[string]string{"/l": "</2>; rel=next\n[9]", "/2": c.second}))
 		h := rig.startPoller(id, s.spec(t, `, "emit": "items", "pagination": {"type": "link"}, "cursor": {"param": "c", "extract": "first(items)"}`))
-		if rig.pollData(h); h.record.Cursor != c.cursor {
-			t.Errorf("%s: the cursor is %q; want %q", id, h.record.Cursor, c.cursor)
+		if rig.pollData(h); h.store.record.Cursor != c.cursor {
+			t.Errorf("%s: the cursor is %q; want %q", id, h.store.record.Cursor, c.cursor)
 		}
 	}
 }
@@ -475,7 +475,7 @@ func TestInvalidCursor(t *testing.T) {
 		s.setHandler(status(http.StatusServiceUnavailable))
 		rig.expectPoll(h, "")
 		s.setHandler(rejection)
-		if got := rig.pollData(h); (len(got) == 1 && strings.Contains(got[0], `"from"`)) == (id == "quiet") {
+		if got := rig.pollData(h); (len(got) == 1 && strings.HasPrefix(got[0], `{"to"`)) == (id == "quiet") {
 			t.Errorf("%s: the gaps are %v", id, got)
 		}
 		h = rig.startPoller(id, spec)
@@ -499,7 +499,7 @@ func TestInvalidEventID(t *testing.T) {
 	h := rig.startPoller("a", spec)
 	rig.expectPoll(h, "1")
 	s.setHandler(status(http.StatusGone))
-	if got, id := rig.pollData(h), rig.startPoller("a", spec).record.EventID; len(got) != 1 || id != "" {
+	if got, id := rig.pollData(h), rig.startPoller("a", spec).store.record.EventID; len(got) != 1 || id != "" {
 		t.Errorf("the gaps are %v, and the stored event id is %q", got, id)
 	}
 }

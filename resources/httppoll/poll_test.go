@@ -42,7 +42,7 @@ var itemCases = map[string]struct {
 		byID,
 		[]string{`{"list": [{"a": 1}, {"id": null, "a": 1}, {"a": 1}]}`, `{"list": [{"a": 1}]}`},
 		[]string{`*={"a":1}|*={"id":null,"a":1}`, ``},
-		pull.StatePartial, "check the spelling",
+		pull.StateReady, "check the spelling",
 	},
 	"the body is the list": {`, "emit": "items"`, []string{`["x", 9007199254740993]`, `["x"]`}, []string{`*="x"|*=9007199254740993`, ``}, pull.StateReady, ""},
 	"ignored fields are no change": {

@@ -74,8 +74,8 @@ func TestSignatureIsFresh(t *testing.T) {
 	if _, err := h.poll(time.Now().Add(-time.Hour)); err != nil {
 		t.Fatal(err)
 	}
-	if sent := s.lastRequest().URL.Query().Get("at"); h.record.Cursor != sent {
-		t.Errorf("the cursor is %s; want the time of the request, %s", h.record.Cursor, sent)
+	if sent := s.lastRequest().URL.Query().Get("at"); h.store.record.Cursor != sent {
+		t.Errorf("the cursor is %s; want the time of the request, %s", h.store.record.Cursor, sent)
 	}
 	rig.expectPoll(h, "true") // of the first poll: another signature is no reason to deliver the body again
 }

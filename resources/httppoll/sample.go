@@ -22,7 +22,6 @@ func runSample(ctx context.Context, run *sample.Run) error {
 		Clients: post.NewClients(nil), Budgets: resources.NewBudgets(func() int { return 1 }, resources.Meter{}), Agent: "drm/" + build.Current().Version,
 	})
 	r := New(Options{Pulls: pulls, Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Book: run.Book})
-	r.kind.Sample = run
 	p, err := r.newPoller(ctx, run.Claim)
 	if err != nil {
 		return err
@@ -32,7 +31,7 @@ func runSample(ctx context.Context, run *sample.Run) error {
 	p.spec.HostLimit.Rate, p.spec.ConnectLimit.Rate = resources.Rate{}, resources.Rate{}
 	if p.spec.SkipExisting {
 		run.Warn(errors.New("with skip_existing, a node delivers nothing of its first poll; the sample counts as a later one"))
-		p.record.Skipping = false
+		p.store.record.Skipping = false
 	}
 	if pages := p.spec.Pagination; pages.Type == pagesLink && pages.Next.Empty() && !sample.HasHeaders(run.Samples[0]) {
 		run.Warn(errors.New("pagination follows the Link header, but the sample has no headers; save it with curl -i"))
@@ -40,17 +39,12 @@ func runSample(ctx context.Context, run *sample.Run) error {
 	for run.NextType = "next page"; ; run.RequestType = "next poll" {
 		round := p.newRound(time.Now())
 		err := round.run()
-		run.Fail(round.record.idProblem)
-		if !errors.Is(round.partial, round.record.idProblem) {
-			run.Warn(round.partial)
-		}
-		run.Fail(p.stream.Warning)
-		p.record.idProblem, p.stream.Warning = nil, nil
+		run.Warn(round.out.partial)
 		if err != nil {
 			return err
 		}
-		if p.record.Cursor != "" {
-			run.Add(sample.Step{Type: "cursor", Data: p.record.Cursor})
+		if p.store.record.Cursor != "" {
+			run.Add(sample.Step{Type: "cursor", Data: p.store.record.Cursor})
 		}
 	}
 }

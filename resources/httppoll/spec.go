@@ -8,6 +8,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/notice"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/placeholder"
 	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/resources"
@@ -36,7 +37,7 @@ type spec struct {
 	pull.Spec
 	stream.Options
 
-	resources.Shape[messageEnv]
+	pipeline.ItemRules[itemEnv]
 
 	Headers placeholder.Headers[requestEnv] `json:"headers"`
 	Body    requestBody                     `json:"body"` // for a POST
@@ -48,7 +49,6 @@ type spec struct {
 	Emit  string                             `json:"emit" oneof:"changed always items"`
 	// returns the list of items; if empty, the body is the list
 	Items resources.Expression[pageEnv, any] `json:"items"`
-	ID    resources.Expression[idEnv, any]   `json:"id"` // of an item
 	// members of a body or item whose changes are ignored
 	HashIgnore []jsonPath     `json:"hash_ignore"`
 	Dedupe     dedupeSpec     `json:"dedupe"`
@@ -117,6 +117,7 @@ func (s *spec) check() error {
 		s.Sink.Check(),
 		resources.WrongIf(s.SkipExisting && s.Emit == emitAlways && (s.Cursor.Extract.Empty() || pages != pagesNone), "skip_existing",
 			`is given, but emit "always" cannot distinguish new data without a cursor, or with pagination; set emit to "items"`),
+		resources.WrongIf(s.ID.Uses("id"), "id", "uses the name id, which is its own result; write data.id for a member of the item"),
 		resources.WrongIf(!items && !s.ID.Empty() && !s.isStream(), "id", `is given, but emit is not "items"`),
 		resources.WrongIf(s.Emit == emitChanged && !s.Items.Empty() && !s.isStream(), "items",
 			`is given, but emit is "changed", which compares the whole body; set emit to "items"`),

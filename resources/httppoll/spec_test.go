@@ -13,7 +13,7 @@ import (
 func TestSpecErrors(t *testing.T) {
 	for fields, wantText := range map[string]string{
 		`"id": "data.x"`:                 `id is given, but emit is not "items"`,
-		`"emit": "items", "id": "id"`:    "unknown name id",
+		`"emit": "items", "id": "id"`:    "write data.id",
 		`"items": "data"`:                `set emit to "items"`,
 		`"pagination": {"type": "link"}`: `set emit to "items" or "always"`,
 		`"pagination": {"param": "p"}`:   "pagination.param is given",

@@ -52,11 +52,11 @@ func (s *spec) checkStream() error {
 
 // newStream returns the stream state of a run whose record is loaded.
 func (p *poller) newStream(c cluster.Claim) *stream.Stream {
-	old := p.record.Stream.Request
+	old := p.store.record.Stream.Request
 	if old != "" && old != p.spec.hashRequest() {
-		p.record.Stream, p.record.EventID = streamRecord{}, ""
+		p.store.record.Stream, p.store.record.EventID = streamRecord{}, ""
 	}
-	s := stream.New(&p.spec.Options, c, p.record.Stream.Framing)
+	s := stream.New(&p.spec.Options, p.store.record.Stream.Framing)
 	s.Gap, s.Gauge = p.feed.FindGapBefore(c), &p.feed.Gauge
 	if s.Gap == nil && old != "" {
 		s.Gap = pipeline.NewRemovalGap()
@@ -65,34 +65,24 @@ func (p *poller) newStream(c cluster.Claim) *stream.Stream {
 	return s
 }
 
-// request requests the current page of w. If the response is a stream, it delivers the events until the stream ends.
-func (r *round) request(w *pager) (*pull.Answer, error) {
-	sameRequest := r.record.Subject == r.poller.record.Subject
-	r.stream.Finite = r.stream.Finite && sameRequest || r.spec.checkStreamFields() != nil
-	c := &connection{round: r, pager: w}
-	a, err := r.loop.Ask(r.ctx, pull.Question{
-		URL: w.current.url.String(), Body: w.current.body, Prepare: w.prepareRequest,
-		Validators: r.record.Validators, Events: c.deliverEvents, LastID: stream.UsableID(r.record.EventID),
-	})
-	if err == nil && !a.Streamed {
-		r.record.Stream, r.stream.Gap = streamRecord{}, nil
-		err = r.dropDisowned()
-	}
-	return a, cmp.Or(c.savePosition(), err)
-}
-
-// connection delivers the events of one response.
+// connection delivers the events of one response:
+//
+//	open ─▶ event ─▶ gap, unless its id shows a resume ─▶ items ─▶ sink ─▶ position
 type connection struct {
-	*round
-	pager        *pager
-	identifier   *stream.Identifier // nil until the stream is open
-	excused      *resources.Gap     // the gap that the server should fill; reported if the ids show that it did not
-	hasPassed    bool               // an event has had no problem with id or cursor.extract
-	unusedFields error              // see checkStreamFields
+	spec   *spec
+	stream *stream.Stream
+	out    *delivery
+	pager  *pager
 
-	mu      sync.Mutex  // excludes the timer's write
-	timer   *time.Timer // calls savePosition; nil if the stored position is current
-	saveErr error
+	identifier *stream.Identifier // nil until the stream is open
+	awaited    bool               // the server was asked to resume, and has not shown yet whether it does
+	excused    *resources.Gap     // the gap that the resume seems to have filled; reported if later ids show that it did not
+	hadCursor  bool               // cursor.extract has worked on an event
+
+	mu        sync.Mutex  // excludes the timers
+	gapTimer  *time.Timer // ends the gap of a quiet stream; nil if none is to be ended
+	saveTimer *time.Timer // stores the position; nil if the stored one is current
+	timerErr  error
 }
 
 // deliverEvents is the callback pull.Question.Events. The position advances only when the sink has the events.
@@ -102,60 +92,87 @@ func (c *connection) deliverEvents(events []pull.Event) error {
 	if c.identifier == nil {
 		return c.open()
 	}
-	c.record.EventID = c.stream.LastID
+	record := &c.out.record
+	record.EventID = c.stream.LastID
 	for _, e := range events {
 		if err := c.queueEvent(e); err != nil {
 			if _, ok := errors.AsType[*pull.Trouble](err); !ok {
 				return err
 			}
-			c.record.EventID = stream.UsableID(e.ID)
+			record.EventID = stream.UsableID(e.ID)
 			return cmp.Or(c.commit(), err)
 		}
 	}
-	return cmp.Or(c.saveErr, c.commit())
+	return cmp.Or(c.timerErr, c.commit())
 }
 
-// open delivers the gap before the connection, unless the request has asked the server to resume. That gap stays open
-// until an event shows whether the server has.
+// open prepares the connection. The gap before it stays open until an event arrives, and is closed if the event shows
+// that the server has resumed. A cursor closes it at once.
 func (c *connection) open() error {
-	if err := c.dropDisowned(); err != nil {
+	record, store := &c.out.record, c.out.store
+	if store.disowned != nil {
+		c.stream.Gap = nil // the next line reports one
+	}
+	if err := store.dropDisowned(); err != nil {
 		return err
 	}
-	c.record.Stream.Request, c.record.Stream.Framing = c.spec.hashRequest(), c.stream.Framing
-	c.record.progress, c.unusedFields = progress{}, c.spec.checkStreamFields()
-	c.stream.Warning = c.unusedFields
-	var mayResume bool
-	c.identifier, mayResume = stream.NewIdentifier(&c.record.Stream.IDs, c.stream.LastID, !c.spec.Cursor.InvalidWhen.Empty())
-	if gap := c.stream.Gap; gap != nil {
-		gap.To = time.Now()
-		switch hasCursor := c.record.Cursor != c.spec.Cursor.Initial; {
-		case mayResume:
-			c.excused = gap
-		case hasCursor:
-			c.stream.Gap = nil
-		default:
-			c.feed.QueueGap(*gap)
-			c.stream.Gap = nil
-		}
+	store.backlog.reportVanished(c.out.feed)
+	record.Stream.Request, record.Stream.Framing, record.progress = c.spec.hashRequest(), c.stream.Framing, progress{}
+	c.out.watermark = &c.stream.Watermark
+	c.out.feed.ShowProblem(c.spec.checkStreamFields())
+	c.identifier, c.awaited = stream.NewIdentifier(&record.Stream.IDs, c.stream.LastID, !c.spec.Cursor.InvalidWhen.Empty())
+	hasCursor := record.Cursor != c.spec.Cursor.Initial
+	c.stream.Watermark.Replays = c.stream.Watermark.Replays || record.Cursor != ""
+	switch {
+	case c.awaited, c.stream.Gap == nil:
+	case hasCursor:
+		c.stream.Gap = nil
+	default:
+		c.gapTimer = time.AfterFunc(pipeline.QuietWait, c.endQuietGap)
 	}
-	return c.deliverAndRecord(c.record)
+	return c.out.deliverAndRecord(*record)
+}
+
+// endGap queues the open gap, if there is one.
+func (c *connection) endGap() {
+	if c.stream.Gap != nil {
+		c.out.feed.EndGap(*c.stream.Gap)
+	}
+	c.stream.Gap, c.awaited = nil, false
+}
+
+// endQuietGap is the callback of c.gapTimer.
+func (c *connection) endQuietGap() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.gapTimer != nil && c.stream.Gap != nil {
+		c.endGap()
+		c.timerErr = cmp.Or(c.timerErr, c.out.feed.Flush())
+	}
+}
+
+// identifyEvent returns the id that the server has given to an event, or "", and judges the resume by it.
+func (c *connection) identifyEvent(e pull.Event) string {
+	id, jumped := c.identifier.Identify(e)
+	switch {
+	case jumped:
+		c.stream.Gap, c.excused = cmp.Or(c.excused, c.stream.Gap), nil
+		c.endGap()
+	case c.awaited && id != "":
+		c.excused, c.stream.Gap, c.awaited = c.stream.Gap, nil, false
+	}
+	return id
 }
 
 // queueEvent queues the messages for an event. It returns a *pull.Trouble if the event ends the stream.
 func (c *connection) queueEvent(e pull.Event) error {
-	if run := c.kind.Sample; run != nil {
-		run.AddData("event", e.ID, e.Data)
-	}
-	id, jumped := c.identifier.Identify(e)
-	if jumped && c.excused != nil {
-		c.feed.QueueGap(*c.excused)
-		c.excused = nil
-	}
-	if jumped || id != "" {
-		c.stream.Gap = nil
-	}
+	feed := c.out.feed
+	feed.Observe("event", e.ID, e.Data)
+	feed.CountMessage()
+	feed.RecordMessage(c.stream.Watermark.ReadAt, e.ID, e.Data)
+	id := c.identifyEvent(e)
 	a := &pull.Answer{URL: c.pager.current.url, Status: http.StatusOK, Body: e.Data}
-	if err := c.spec.checkCursor(a, nil); err != nil {
+	if err := c.spec.checkCursor(a, e.Name, nil); err != nil {
 		return err
 	}
 	p, value, err := c.parseEvent(a, e)
@@ -164,49 +181,51 @@ func (c *connection) queueEvent(e pull.Event) error {
 	}
 	switch {
 	case err != nil:
-		c.feed.Drop(resources.DropExpression, err, c.stream.CaughtUpAt)
+		c.endGap()
+		feed.Drop(resources.DropExpression, err, c.stream.Watermark.FindGapStart())
+		err = nil
 	case p.ids != nil:
-		if err := c.queueItems(p); err != nil {
-			return err
-		}
-	case c.spec.Emit == emitChanged && !c.spec.Items.Empty():
-		for i, id := range c.feed.SeparateIDs(c.evaluateIDs(p), func(i int) string { return pipeline.HashValue(p.Items[i]) }) {
-			c.queueMessage(p, p.Items[i], nil, cmp.Or(id, c.generateID()))
-		}
+		c.endGap()
+		err = c.out.queueItems(p, c.out.resolveIDs(p))
 	default:
-		own, err := pipeline.EvaluateID(c.spec.ID, p.itemEnv(value))
-		c.markPartial(err)
-		if id = cmp.Or(own, id); id == "" {
-			id = c.generateID()
+		if batch := c.makeItems(p, e, id, value); !batch.IsEmpty() {
+			c.endGap()
+			_, _ = feed.Queue(&batch) // it fails only after the run has ended, which Flush reports
 		}
-		c.queueMessage(p, value, e.Data, id)
 	}
-	cursor, err := c.spec.extractCursor(p)
-	c.record.Cursor = cmp.Or(cursor, c.record.Cursor)
-	c.markPartial(err)
-	if c.hasPassed = c.hasPassed || c.partial == nil; c.hasPassed { // it is usual that some events are of another type
-		c.partial = nil
+	if err == nil {
+		c.extractCursor(p)
 	}
-	c.stream.Warning, c.partial = cmp.Or(c.partial, c.unusedFields), nil
-	return nil
+	return err
 }
 
-// evaluateIDs returns the results of "id" for the items of an event that are not deduplicated. A missing one is empty.
-func (c *connection) evaluateIDs(p *page) []string {
-	ids := make([]string, len(p.Items))
-	for i, item := range p.Items {
-		var err error
-		ids[i], err = pipeline.EvaluateID(c.spec.ID, p.itemEnv(item))
-		c.markPartial(err)
+// makeItems applies the rules to an event that is not deduplicated. id is the result of identifyEvent.
+func (c *connection) makeItems(p *page, e pull.Event, id string, value any) pipeline.Batch {
+	m, env := pipeline.Item{ID: id, Type: typeBody, Data: e.Data, Since: c.stream.Watermark.FindGapStart()}, p.makeItemEnv(value)
+	if c.spec.Emit == emitChanged && !c.spec.Items.Empty() {
+		m.Type = typeItem
+		return c.spec.ApplyToItems(c.out.feed, nil, m, value, env, p.Items)
 	}
-	return ids
+	env.ID = e.ID
+	return c.spec.ApplyToWhole(c.out.feed, nil, m, value, env)
+}
+
+// extractCursor moves the cursor past an event. It is usual that some events are of another type, so the status shows a
+// failure only until cursor.extract has worked once.
+func (c *connection) extractCursor(p *page) {
+	cursor, err := c.spec.extractCursor(p)
+	c.out.record.Cursor = cmp.Or(cursor, c.out.record.Cursor)
+	if !c.hadCursor {
+		c.hadCursor = err == nil
+		c.out.feed.ShowProblem(cmp.Or(err, c.spec.checkStreamFields()))
+	}
 }
 
 // parseEvent returns an event as a page, and its parsed data. The page has ids if its items are to be deduplicated.
 func (c *connection) parseEvent(a *pull.Answer, e pull.Event) (p *page, value any, err error) {
 	s := c.spec
-	p = &page{source: a, body: e.Data, Event: e.Name, eventID: e.ID}
-	p.Status, p.Page, p.Cursor = a.Status, 1, c.record.Cursor
+	p = &page{source: a, body: e.Data}
+	p.Status, p.Page, p.Cursor, p.Event = a.Status, 1, c.out.record.Cursor, e.Name
 	p.Time, p.PollTime = c.pager.first.values.Time, c.pager.first.values.PollTime
 	switch {
 	case !s.needsParsedBody():
@@ -228,7 +247,7 @@ func (c *connection) parseEvent(a *pull.Answer, e pull.Event) (p *page, value an
 	}
 	serverIDs := c.stream.Framing == stream.SSE && s.ID.Empty() && s.Items.Empty() && len(s.HashIgnore) == 0
 	if err == nil && s.Emit == emitItems && !serverIDs {
-		err = s.identifyItems(p)
+		err = c.out.identifyItems(p)
 	}
 	return p, value, err
 }
@@ -238,39 +257,58 @@ func (c *connection) listEventItems(p *page) ([]any, error) {
 	if c.spec.Format == formatXML {
 		return c.spec.listXML(p)
 	}
-	return c.feed.ListItems(p.evaluate(c.spec.Items))
+	return c.out.feed.ListItems(p.evaluate(c.spec.Items))
 }
 
 // commit delivers the queued messages, and then stores the position or schedules that.
 func (c *connection) commit() error {
-	old := c.poller.record
-	was, is := old.Stream.IDs, c.record.Stream.IDs
+	out, store := c.out, c.out.store
+	old, now := store.record, out.record
+	was, is := old.Stream.IDs, now.Stream.IDs
+	moved := old.EventID != now.EventID || old.Cursor != now.Cursor
+	if moved && !(c.awaited && c.identifier.Continues(now.EventID)) { // the next run would resume from there, and see no gap
+		c.endGap()
+	}
+	out.feed.SetReplays(now.EventID != "" && !is.Repeats && !is.Trailing || now.Cursor != c.spec.Cursor.Initial)
 	// Without its first id on record, a successor could give that id to another event.
-	if len(c.unsettled)+len(c.refresh) > 0 || (was.Highest == "") != (is.Highest == "") {
-		if err := c.deliverAndRecord(c.record); err != nil || c.listed < batchSize && time.Since(c.startedAt) < c.window.ttl/4 {
+	if len(store.unsettled)+len(out.refresh) > 0 || (was.Highest == "") != (is.Highest == "") {
+		if err := out.deliverAndRecord(now); err != nil || out.listed < batchSize && time.Since(out.startedAt) < store.window.ttl/4 {
 			return err
 		}
-		c.known, c.listed, c.startedAt = nil, 0, time.Now()
-		return c.forgetOldItems()
+		out.known, out.listed, out.startedAt = nil, 0, time.Now()
+		return store.forgetOldItems()
 	}
-	if err := c.feed.Flush(); err != nil {
+	if err := out.feed.Flush(); err != nil {
 		return err
 	}
-	c.setRecord(c.record)
-	c.unsaved = c.unsaved || was != is || old.EventID != c.record.EventID || old.Cursor != c.record.Cursor
-	if c.unsaved && c.timer == nil {
-		c.timer = time.AfterFunc(pipeline.AlignWrite(saveInterval), func() { _ = c.savePosition() }) // the error stays in saveErr
+	store.setRecord(now)
+	store.unsaved = store.unsaved || was != is || moved
+	if store.unsaved && c.saveTimer == nil {
+		c.saveTimer = time.AfterFunc(pipeline.AlignWrite(saveInterval), func() {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.savePosition()
+		})
 	}
 	return nil
 }
 
-// savePosition makes a scheduled write now.
-func (c *connection) savePosition() error {
+// savePosition makes a scheduled write now. The caller holds c.mu.
+func (c *connection) savePosition() {
+	if c.saveTimer != nil {
+		c.saveTimer.Stop()
+		c.saveTimer, c.timerErr = nil, cmp.Or(c.timerErr, c.out.store.writeSettled(c.out.store.held, nil))
+	}
+}
+
+// close stops the timers after the response has ended, and stores the position.
+func (c *connection) close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.timer != nil {
-		c.timer.Stop()
-		c.timer, c.saveErr = nil, c.writeSettled(c.claim.Held, nil)
+	if c.gapTimer != nil {
+		c.gapTimer.Stop()
+		c.gapTimer = nil
 	}
-	return c.saveErr
+	c.savePosition()
+	return c.timerErr
 }

@@ -11,10 +11,12 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 	"github.com/drm-cluster/drm/test/statetest"
@@ -81,21 +83,30 @@ func (r *rig) awaitOutput(pattern string) {
 }
 
 func TestStreamConnections(t *testing.T) {
-	const gap, generated = `gap-\S+={"from":[^}]*}`, `\d+-\d+`
+	const gap, generated = `gap-\S+={[^}]*}`, `\d+-\d+`
 	rig := newRig(t)
 	for name, c := range map[string]struct {
 		fields, first, second  string
 		want, resume, wantText string // the output; the second request's Last-Event-ID and query; the last error
 	}{
-		"resumed":    {first: "id: 1\ndata: 1\n\nid: 2\ndata: cut", second: "id: 2\ndata: 2\n\n", want: "1=1 2=2", resume: "1"},
-		"no-ids":     {first: "data: 1\n\n", second: "data: 1\n\n", want: generated + "=1 " + gap + " " + generated + "=1"},
-		"no-gaps":    {fields: `, "emit_gaps": false`, first: ":\n", second: "id: 1\ndata: 1\n\n", want: "1=1"},
-		"jumped":     {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "id: 9\ndata: 9\n\n", want: "1=1 2=2 " + gap + " 9=9", resume: "2"},
-		"random-ids": {first: "id: 7f3a\ndata: 1\n\n", second: "id: c0de\ndata: 2\n\n", want: "7f3a=1 " + gap + " c0de=2", resume: "7f3a"},
-		"only-id":    {first: "id: 1\ndata: 1\n\nid: 5\n\n", want: "1=1", resume: "5"},
+		"resumed":           {first: "id: 1\ndata: 1\n\nid: 2\ndata: cut", second: "id: 2\ndata: 2\n\n", want: "1=1 2=2", resume: "1"},
+		"no-ids":            {first: "data: 1\n\n", second: "data: 1\n\n", want: generated + "=1 " + gap + " " + generated + "=1"},
+		"no-gaps":           {fields: `, "emit_gaps": false`, first: ":\n", second: "id: 1\ndata: 1\n\n", want: "1=1"},
+		"jumped":            {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "id: 9\ndata: 9\n\n", want: "1=1 2=2 " + gap + " 9=9", resume: "2"},
+		"random-ids":        {first: "id: 7f3a\ndata: 1\n\n", second: "id: c0de\ndata: 2\n\n", want: "7f3a=1 " + gap + " c0de=2", resume: "7f3a"},
+		"no-id-first":       {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "data: 8\n\nid: 9\ndata: 9\n\n", want: "1=1 2=2 " + gap + " " + generated + "=8 9=9", resume: "2"},
+		"bare-id-jumps":     {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "id: 9\n\n", want: "1=1 2=2 " + gap, resume: "2"},
+		"bare-id-continues": {first: "id: 1\ndata: 1\n\nid: 2\ndata: 2\n\n", second: "id: 3\n\n", want: "1=1 2=2", resume: "2"},
+		"misspelled-id":     {fields: `, "stream": "sse", "id": "data.di"`, first: "id: 1\ndata: {}\n\n", second: "id: 2\ndata: {}\n\n", want: "1={} 2={}", resume: "1", wantText: "check the spelling"},
+		"event-names": {
+			fields: `, "stream": "sse", "items": "event == 'put' ? data : []", "cursor": {"param": "since", "extract": "event"}, "error": "event == 'cancel' ? 'overloaded' : nil"`,
+			first:  "event: put\ndata: [\"a\"]\n\nevent: mark\ndata: [2]\n\n", second: "event: cancel\ndata: null\n\n",
+			want: generated + `="a"`, resume: "since=mark", wantText: "overloaded",
+		},
+		"only-id": {first: "id: 1\ndata: 1\n\nid: 5\n\n", want: "1=1", resume: "5"},
 		"device": {
 			fields: `, "transform": "event + id"`, first: "id: oven\nevent: a\ndata\n\nid: oven\nevent: b\ndata\n\n",
-			want: `oven="aoven" ` + generated + `="boven" ` + gap, resume: "oven",
+			want: `oven="aoven" ` + generated + `="boven"`, resume: "oven",
 		},
 		"items": {
 			fields: `, "emit": "items", "items": "data.list", "id": "data", "filter": "data != 2"`, first: "id: a\ndata: {\"list\": [1, 2]}\n\n",
@@ -137,6 +148,40 @@ func TestStreamConnections(t *testing.T) {
 		}
 		if next := time.Until(rig.state(name).NextTry); next > 2*time.Second {
 			t.Errorf("%s: reconnects in %s", name, next)
+		}
+	}
+}
+
+// The gap before a stream ends with its first item, or after a wait if none comes. A filtered event counts as a
+// message.
+func TestGapOfAQuietStream(t *testing.T) {
+	t.Parallel()
+	rig, s := newRig(t), serve(t, keepOpen(sendEvents("event: hello\ndata: 1\n\n")))
+	var received atomic.Int32
+	rig.kind.Meter.Received = func(string) { received.Add(1) }
+	c := rig.claim("a", s.spec(t, `, "stream": "sse", "timeout": "1h", "filter": "event != 'hello'"`))
+	c.Change, c.LastRun = cluster.ChangeTakeover, time.Now()
+	rig.startRun(c)
+	var output []string
+	wait.Until(t, "a gap", func() bool {
+		output = rig.takeOutput()
+		return len(output) > 0
+	})
+	var gap resources.Gap
+	_, data, _ := strings.Cut(output[0], "=")
+	if json.Unmarshal([]byte(data), &gap) != nil || !gap.From.IsZero() || gap.To.Sub(c.LastRun) < pipeline.QuietWait || received.Load() != 1 {
+		t.Errorf("got %s after %d messages; want one, and a gap without from that ends %s after %s", output, received.Load(), pipeline.QuietWait, c.LastRun)
+	}
+}
+
+// The events that a stop discards count as lost, unless the server can send them again.
+func TestStopCountsTheEventsOfAStream(t *testing.T) {
+	for events, want := range map[string]int{"data: 1\n\n": 1, "id: 1\ndata: 1\n\n": 0} {
+		rig, s, receiver := newRig(t), serve(t, keepOpen(sendEvents(events))), serve(t, status(http.StatusServiceUnavailable))
+		stop := rig.startRun(rig.claim("a", s.spec(t, fmt.Sprintf(`, "stream": "sse", "sink": {"type": "http", "url": %q}`, receiver.URL))))
+		rig.awaitState("a", resources.StateSinkBlocked)
+		if stop(); rig.dropped[resources.DropStopped] != want {
+			t.Errorf("%q: %v count as dropped, want %d as stopped", events, rig.dropped, want)
 		}
 	}
 }
@@ -200,7 +245,7 @@ func TestStreamPositionWaitsForTheSink(t *testing.T) {
 	if complete := rig.state("a").Complete; complete == nil || complete.After(blocked) {
 		t.Errorf("the next gap begins at %v, and the sink was blocked at %v", complete, blocked)
 	}
-	if id := rig.startPoller("a", s.spec(t, "")).record.EventID; id != "1" {
+	if id := rig.startPoller("a", s.spec(t, "")).store.record.EventID; id != "1" {
 		t.Errorf("the next holder resumes after %q", id)
 	}
 }

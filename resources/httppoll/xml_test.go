@@ -163,8 +163,8 @@ func TestOptionsInEveryFormat(t *testing.T) {
 				rig.expectState(id, pull.StateReady, "")
 			}
 		}
-		if err := rig.state(id).Err; counts != c.counts || h.record.Cursor != c.cursor || !strings.Contains(fmt.Sprint(err), c.problem) {
-			t.Errorf("%s: %s messages, cursor %q, %v; want %s, %q, %s", c.fields, counts, h.record.Cursor, err, c.counts, c.cursor, c.problem)
+		if err := rig.state(id).Err; counts != c.counts || h.store.record.Cursor != c.cursor || !strings.Contains(fmt.Sprint(err), c.problem) {
+			t.Errorf("%s: %s messages, cursor %q, %v; want %s, %q, %s", c.fields, counts, h.store.record.Cursor, err, c.counts, c.cursor, c.problem)
 		}
 	}
 }
@@ -181,10 +181,10 @@ func TestLegacyHashes(t *testing.T) {
 		s := serve(t, respondWith(""))
 		h := rig.startPoller(id, s.spec(t, c.fields))
 		rig.pollData(h)
-		old := h.record
+		old := h.store.record
 		old.OwnFrom, old.Reading = 0, ""
 		old.Hashes, old.Print, old.Content = 0, c.hash, c.hash
-		if err := h.saveRecord(old, []uint64{hashKey(c.hash)}); err != nil {
+		if err := h.store.saveRecord(old, []uint64{hashKey(c.hash)}); err != nil {
 			t.Fatal(err)
 		}
 		for i, body := range []string{c.body, c.body, strings.Replace(c.body, "é", "e", 1)} {

@@ -1,66 +1,32 @@
 package pull
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
 
-// admit waits until connect_limit, host_limit and the server admit the request, and sets x.turn and x.releaseHost. The
-// caller must call run, and disconnect when the request has ended. The error is a *Trouble, or the cause of
-// ctx.
+// admit waits until connect_limit, host_limit and the server admit the request, and sets x.releaseHost. The caller must
+// call run, and disconnect when the request has ended. The error is a *Trouble.
 func (x *exchange) admit(ctx context.Context) (disconnect func(), err error) {
-	host, before := resources.HostOf(x.URL), x.condition
-	if err := x.checkRest(host); err != nil {
-		return nil, err
+	disconnect, f := x.connector.Admit(ctx, pipeline.Attempt{
+		Attempt: limit.Attempt{Timeout: time.Duration(x.spec.Timeout), MayBeHeld: true},
+		Server:  resources.HostOf(x.URL), Limit: x.stream.ConnectLimit, Prepare: x.prepare,
+	})
+	if f == nil {
+		return disconnect, nil
 	}
-	attempt := pipeline.Attempt{
-		Attempt: limit.Attempt{Timeout: time.Duration(x.spec.Timeout), Deferred: x.unanswered, MayBeHeld: true},
-		Server:  host, Limit: x.stream.ConnectLimit, Prepare: x.prepare,
-		Show: func(state string, reason error) {
-			if x.isStreaming() || state == resources.StateWaiting {
-				x.setCondition(cluster.Condition{State: state, Err: cmp.Or(reason, before.Err), Attempts: before.Attempts})
-			}
-		},
+	x.releaseHost()
+	if f.Result == resources.ConnectThrottled || resources.Ended(ctx) { // no attempt was due
+		return nil, toTrouble(f)
 	}
-	x.turn, disconnect, err = attempt.Await(ctx, x.set.o.Budgets, &x.set.servers)
-	if errors.Is(err, limit.ErrSkipped) {
-		err = fmt.Errorf("call %s: %w", x.spec.Secrets.RedactURL(x.URL), err)
-	}
-	if err != nil {
-		x.releaseHost()
-		if cause := resources.Cause(ctx); cause != nil {
-			return nil, cause
-		}
-		x.result = resources.PollFailed
-		return nil, x.countFailure(0, toTrouble(pipeline.ClassifyError(err)))
-	}
-	if err := x.checkRest(host); err != nil {
-		x.turn.Cancel()
-		x.releaseHost()
-		disconnect()
-		return nil, err
-	}
-	return disconnect, nil
-}
-
-// checkRest returns a *Trouble while host has asked this node to wait.
-func (x *exchange) checkRest(host string) error {
-	d := x.set.o.Budgets.Resting(host)
-	if d <= 0 {
-		return nil
-	}
-	failure := newTrouble("poll %s: the server has rate limited this node; waiting for the requested delay", x.spec.Secrets.RedactURL(x.URL))
-	failure.State, failure.Asked = StateThrottled, d
-	return failure
+	x.result = resources.PollFailed
+	return nil, x.countFailure(0, toTrouble(f))
 }
 
 // prepare is pipeline.Attempt.Prepare. It waits for host_limit, and logs in if the request needs a token.
@@ -76,7 +42,7 @@ func (x *exchange) prepare(ctx context.Context) error {
 	timeout := limit.WithTimeout(ctx, time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout))
 	defer timeout.Cancel()
 	if _, err := x.poster.Header(timeout); err != nil {
-		return fmt.Errorf("call %s: %w", x.spec.Secrets.RedactURL(x.URL), err)
+		return pipeline.ClassifyError(fmt.Errorf("call %s: %w", x.spec.Secrets.RedactURL(x.URL), err))
 	}
 	return nil
 }

@@ -1,7 +1,9 @@
 package pull
 
 import (
+	"cmp"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -48,10 +50,31 @@ func (l *Loop) behindCondition(reason string) cluster.Condition {
 func (l *Loop) logAndSetCondition(c cluster.Condition) {
 	c.Err = l.secrets.HideError(c.Err)
 	if c.Err != nil && (c.Attempts > 0 || l.condition.Err == nil || l.condition.Err.Error() != c.Err.Error()) {
-		l.set.o.Log.Warn("poll", "kind", l.claim.Key.Kind, "resource", l.claim.Key.ID, "epoch", l.claim.Epoch, "url", resources.RedactURL(l.spec.URL),
-			"state", c.State, "next_in", time.Until(l.nextPollAt).Round(time.Millisecond), "err", c.Err)
+		nextIn := max(0, time.Until(l.nextPollAt).Round(time.Millisecond)) // a poll may be waiting for host_limit
+		(*reporter)(l).Log(slog.LevelWarn, "poll", "state", c.State, "next_in", nextIn, "err", c.Err)
 	}
 	l.setCondition(c)
+}
+
+// reporter has the methods through which a pipeline.Connector calls its Loop.
+type reporter Loop
+
+// Show implements pipeline.Reporter.
+func (r *reporter) Show(c cluster.Condition) { (*Loop)(r).setCondition(c) }
+
+// ShowTrying implements pipeline.Reporter. A poll shows only that it waits.
+func (r *reporter) ShowTrying(state string, reason error) {
+	if (*Loop)(r).isStreaming() || state == resources.StateWaiting {
+		r.Show(cluster.Condition{State: state, Err: cmp.Or(reason, r.condition.Err), Attempts: r.condition.Attempts})
+	}
+}
+
+// Log implements pipeline.Reporter.
+func (r *reporter) Log(level slog.Level, message string, args ...any) {
+	if log := r.set.o.Log; log.Enabled(r.ctx, level) {
+		names := []any{"kind", r.claim.Key.Kind, "resource", r.claim.Key.ID, "epoch", r.claim.Epoch, "url", resources.RedactURL(r.spec.URL)}
+		log.Log(r.ctx, level, message, append(names, r.secrets.HideArgs(args)...)...)
+	}
 }
 
 // setCondition stores and reports c, unless it repeats the current error-free state.

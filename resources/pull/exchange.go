@@ -23,8 +23,7 @@ import (
 type exchange struct {
 	*Loop
 	Question
-	releaseHost func()      // releases the host_limit slot; idempotent
-	turn        *limit.Turn // at the server, until the response's headers have arrived
+	releaseHost func() // releases the host_limit slot; idempotent
 
 	answer   *Answer
 	result   string    // the label under which the request is counted
@@ -35,7 +34,7 @@ type exchange struct {
 // run sends the request, reads the response to its end, and records metrics. The error is a *Trouble or an error of
 // Question.Events.
 func (x *exchange) run(ctx context.Context) error {
-	timeout, startedAt := limit.WithTimeout(x.turn.Bind(ctx), time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout)), time.Now()
+	timeout, startedAt := limit.WithTimeout(x.connector.Bind(ctx), time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout)), time.Now()
 	defer func() {
 		timeout.Cancel()
 		for _, cleanup := range x.cleanups {
@@ -59,7 +58,7 @@ func (x *exchange) run(ctx context.Context) error {
 	}
 	x.releaseHost()
 	x.set.o.Meter.Connect(x.claim.Key.Kind, resources.ConnectOK)
-	defer x.set.processor.Continue(ctx)
+	defer x.set.kind.Processor.Continue(ctx)
 	return x.readStream(x.Question, x.body, timeout.Cancel)
 }
 
@@ -87,14 +86,12 @@ func (x *exchange) doRequest(ctx context.Context) error {
 	}
 	x.result = resources.PollFailed
 	startedAt := time.Now()
-	defer x.turn.End(false) // unless the server has served the request
+	defer x.connector.EndTurn(&pipeline.Failure{}) // unless a response has ended it
 	resp, err := x.fetch(ctx)
-	x.unanswered = err != nil
 	if err != nil {
 		return err
 	}
-	x.turn.End(!(&pipeline.Failure{Status: resp.Status}).IsTemporary())
-	x.turn = nil // an open stream would keep it in memory
+	x.connector.EndTurn(&pipeline.Failure{Status: resp.Status})
 	x.cleanups = append(x.cleanups, func() { _ = resp.Body.Close() })
 	x.answer = &Answer{
 		URL: resp.URL, Status: resp.Status, Header: resp.Header, Validators: parseValidators(resp.Header),

@@ -29,11 +29,11 @@ type Loop struct {
 	queueTime  time.Duration // spent waiting for host_limit in the current poll
 	// spent waiting for response headers; not counted as slow, because a long poll is held open
 	serverTime  time.Duration
-	slowPolls   int               // consecutive polls that took longer than the interval
-	condition   cluster.Condition // the reported condition, apart from sink errors
-	sinkBlocked bool              // the last attempt to write to the sink failed
-	hasReported bool              // a condition has been reported since the initial one
-	unanswered  bool              // the last request that was made got no response
+	slowPolls   int                // consecutive polls that took longer than the interval
+	condition   cluster.Condition  // the reported condition, apart from sink errors
+	sinkBlocked bool               // the last attempt to write to the sink failed
+	hasReported bool               // a condition has been reported since the initial one
+	connector   pipeline.Connector // admits each request, and decides when a stream is reconnected
 	stream      *stream.Stream
 }
 
@@ -45,7 +45,7 @@ type Outcome struct {
 
 // Loop returns the Loop for a run that starts now. It does not connect. spec must have passed Check.
 func (s *Set) Loop(ctx context.Context, spec *Spec, c cluster.Claim, last Last) *Loop {
-	return s.StreamLoop(ctx, spec, c, last, stream.New(new(stream.Defaults()), cluster.Claim{}, ""))
+	return s.StreamLoop(ctx, spec, c, last, stream.New(new(stream.Defaults()), ""))
 }
 
 // StreamLoop is like Loop, for a built-in kind that configures streams and stores their state.
@@ -56,6 +56,7 @@ func (s *Set) StreamLoop(ctx context.Context, spec *Spec, c cluster.Claim, last 
 		stream: events,
 		poster: s.o.Clients.Open(&post.Target{Endpoint: spec.Endpoint}, spec.Network, 0),
 	}
+	l.connector = pipeline.Connector{Kind: &s.kind, Key: c.Key, Reporter: (*reporter)(l), Backoff: events.Reconnect.Pauses(l.schedule.failures)}
 	if events.Gauge == nil {
 		events.Gauge = pipeline.NewGauge(&s.o.Meter, c.Key.Kind)
 	}
@@ -109,11 +110,11 @@ func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 	case err != nil && !failed:
 		return l.secrets.HideError(err)
 	case l.isStreaming():
-		l.set.processor.Run(l.ctx, func() { l.scheduleReconnect(failure) })
+		l.set.kind.Processor.Run(l.ctx, func() { l.scheduleReconnect(failure) })
 		return nil
 	case failed:
 		l.nextPollAt = l.schedule.afterFailure(now, failure.Asked)
-		l.set.processor.Run(l.ctx, func() {
+		l.set.kind.Processor.Run(l.ctx, func() {
 			l.logAndSetCondition(cluster.Condition{State: failure.State, Err: failure, Attempts: l.schedule.failures, NextTry: l.nextPollAt})
 		})
 		return nil

@@ -11,7 +11,7 @@
 //   - A Loop has one request in flight at a time. A node sends at most host_limit.concurrency concurrent requests to a
 //     host, and the cluster stays within host_limit.rate. Poll times that pass meanwhile are skipped, not made up for.
 //   - Requests take turns at each server (limit.Window), and timeout begins with the turn.
-//   - A streaming response releases its host slot, and is reconnected promptly when it ends.
+//   - A streaming response releases its host slot, and is reconnected like any connection (pipeline.Connector).
 //   - A delay that the server requests with Retry-After, X-RateLimit-Reset or X-Poll-Interval is honored, up to
 //     retry_after_max. A failing server is polled with exponential backoff.
 //   - A body never takes more memory than max_body, even after decompression.
@@ -28,7 +28,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
@@ -55,10 +55,9 @@ type Options struct {
 
 // Set holds the state that a node's polling resources share, and creates their Loops. It is safe for concurrent use.
 type Set struct {
-	o         Options
-	hosts     hostLimiter
-	servers   limit.Servers
-	processor limit.Processor // for streams that have ended, and for masking and reporting failures
+	o     Options
+	hosts hostLimiter
+	kind  pipeline.Kind // for the Loops' Connectors
 }
 
 // NewSet returns a Set.
@@ -66,7 +65,7 @@ func NewSet(o Options) *Set {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Set{o: o, hosts: hostLimiter{groups: map[string]*hostGroup{}}}
+	return &Set{o: o, kind: pipeline.Kind{Budgets: o.Budgets, Meter: o.Meter}, hosts: hostLimiter{groups: map[string]*hostGroup{}}}
 }
 
 // Spec holds the request and schedule fields that all polling kinds share. Start from Defaults.

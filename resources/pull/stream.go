@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -23,16 +23,13 @@ type deliveryError struct{ error }
 
 // readStream passes the events of a response to q.Events until the stream ends. It returns nil if the server closed it.
 func (l *Loop) readStream(q Question, body io.Reader, abort func()) error {
-	l.stream.LastID, l.stream.Warning = q.LastID, nil
-	l.setCondition(cluster.Condition{State: resources.StateConnected})
+	l.stream.LastID = q.LastID
+	l.connector.ShowConnected()
 	err := l.stream.Read(body, l.spec.streamLimits(), abort, func(events []Event) error {
 		var err error
 		resources.Apart(func() { err = q.Events(events) }) // the reading goroutine keeps a small stack
 		if err != nil {
 			return deliveryError{err}
-		}
-		if (l.stream.Warning == nil) != (l.condition.Err == nil) {
-			l.logAndSetCondition(cluster.Condition{State: resources.StateConnected, Err: l.stream.Warning})
 		}
 		return nil
 	})
@@ -52,15 +49,12 @@ func (l *Loop) readStream(q Question, body io.Reader, abort func()) error {
 // scheduleReconnect reports why a stream is not open, and sets the time of the next attempt. failure is nil if the
 // server closed the stream.
 func (l *Loop) scheduleReconnect(failure *Trouble) {
-	routine := failure == nil && l.stream.Routine
 	failure = cmp.Or(failure, newTrouble("%w", stream.ErrClosed))
-	delay, failures := l.stream.NextDelay(failure.classify().Retry, failure.Asked, time.Duration(l.spec.RetryAfterMax))
-	l.nextPollAt = time.Now().Add(delay)
-	if routine {
-		l.setCondition(cluster.Condition{State: resources.StateWaiting, NextTry: l.nextPollAt})
-		return
-	}
-	l.logAndSetCondition(cluster.Condition{State: failure.State, Err: failure, Attempts: failures, NextTry: l.nextPollAt})
+	f := &pipeline.Failure{State: failure.State, Retry: failure.classify().Retry, MinDelay: failure.Asked, Err: failure}
+	l.stream.DescribeEnd(f, time.Duration(l.spec.RetryAfterMax))
+	c := l.connector.ScheduleRetry("connection lost", f)
+	l.nextPollAt, c.Err = c.NextTry, l.secrets.HideError(c.Err)
+	l.setCondition(c)
 }
 
 // acceptEvents adds the headers with which a browser's EventSource asks for server-sent events.

@@ -147,7 +147,7 @@ func (c *cursor) detectGap(s streamInfo) (gap *resources.Gap, from entryID, adde
 		g.Reason = fmt.Sprintf("the stream was deleted and recreated; it was read up to %s", c.at)
 	case s.last == c.at && counted && s.added > c.added: // added and trimmed during the last blocking read
 		g.Reason = fmt.Sprintf("%d entries before %s were removed before they were read", s.added-c.added, c.at)
-		g.From, g.To = time.Time{}, cmp.Or(c.at.time(), g.To)
+		g.From, g.To = time.Time{}, cmp.Or(c.at.findEnd(), g.To)
 	case s.last == c.at: // no new entries
 		return nil, from, added
 	case !s.hasEntries:
@@ -157,7 +157,7 @@ func (c *cursor) detectGap(s streamInfo) (gap *resources.Gap, from entryID, adde
 		return nil, from, added
 	case s.first.compare(c.at) > 0 && (!counted || added != c.added):
 		g.Reason = fmt.Sprintf("entries after %s may have been trimmed before they were read; the oldest remaining entry is %s", c.at, s.first)
-		g.To = cmp.Or(s.first.time(), g.To)
+		g.To = cmp.Or(s.first.findEnd(), g.To)
 	default:
 		return nil, c.at, c.added
 	}

@@ -52,6 +52,14 @@ func (id entryID) time() time.Time {
 	return time.UnixMilli(int64(id.ms))
 }
 
+// findEnd is like time, but returns the end of the millisecond, by which all earlier entries had been added.
+func (id entryID) findEnd() time.Time {
+	if id.time().IsZero() {
+		return time.Time{}
+	}
+	return id.time().Add(time.Millisecond)
+}
+
 // entry is one entry of a stream.
 type entry struct {
 	id       entryID

@@ -43,7 +43,7 @@ func (r *Runner) newFeed(ctx context.Context, c cluster.Claim) (*feed, error) {
 		return nil, err
 	}
 	config := pipeline.Config{Sink: spec.Sink, Notify: spec.Notify, EmitGaps: spec.EmitGaps, Address: slog.String("server", spec.Target.String())}
-	if !spec.isPullMode() {
+	if config.Replays = spec.isPullMode(); !config.Replays {
 		config.Buffer = &spec.Buffer
 	}
 	f := &feed{Runner: r, ctx: ctx, spec: spec, claim: c, out: r.kind.Open(ctx, c, config), refusals: make(chan struct{}, 1)}

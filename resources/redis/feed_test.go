@@ -6,7 +6,6 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -125,34 +124,21 @@ func TestGapOverAMove(t *testing.T) {
 	s := redistest.Start(t)
 	n := newNode(t, nil)
 	last := time.Now().Add(-time.Minute).Round(0)
-	claimed := func(change string, past *cluster.Condition) func(context.Context, *cluster.Claim) context.Context {
+	claimed := func(change string, complete time.Time) func(context.Context, *cluster.Claim) context.Context {
 		return func(ctx context.Context, c *cluster.Claim) context.Context {
-			c.Change, c.LastRun, c.Past = change, last, past
+			c.Change, c.LastRun, c.Complete = change, last, complete
 			return ctx
 		}
 	}
 	spec := `{"url": "` + s.URL() + `", "channels": ["c"]}`
-	moved := n.hold("moved", spec, claimed(cluster.ChangeHandOff, nil))
+	moved := n.hold("moved", spec, claimed(cluster.ChangeHandOff, last))
 	if from, to := moved.expectGap("the resource has moved here"); !from.Equal(last) || time.Since(to) > time.Minute {
 		t.Errorf("the gap goes from %s to %s, want it from %s", from, to, last)
 	}
-	// The previous holder was disconnected, so the start of the gap is unknown.
-	ill := n.hold("ill", spec, claimed(cluster.ChangeTakeover, &cluster.Condition{State: resources.StateBackingOff, Err: errors.New("x"), Attempts: 3}))
-	if from, _ := ill.expectGap("is gone"); !from.IsZero() {
-		t.Errorf("the gap starts at %s, but its start is unknown", from)
+	if from, _ := n.hold("crashed", spec, claimed(cluster.ChangeTakeover, time.Time{})).expectGap("is gone"); !from.IsZero() {
+		t.Errorf("after a crash the gap starts at %s, want no start", from)
 	}
-	blocked := n.hold("blocked", spec, claimed(cluster.ChangeTakeover, &cluster.Condition{State: resources.StateSinkBlocked, Err: errors.New("x")}))
-	if from, _ := blocked.expectGap("is gone"); !from.IsZero() {
-		t.Errorf("the gap goes from %s, though older messages were lost with the buffer", from)
-	}
-	// the error came from the sink or an expression
-	for _, state := range []string{resources.StateSinkBlocked, resources.StateConnected} {
-		h := n.hold(state, spec, claimed(cluster.ChangeHandOff, &cluster.Condition{State: state, Err: errors.New("x")}))
-		if from, _ := h.expectGap("moved here"); !from.Equal(last) {
-			t.Errorf("after %s the gap goes from %s, want %s", state, from, last)
-		}
-	}
-	fresh := n.hold("fresh", spec, claimed(cluster.ChangeNew, nil)).awaitConnected()
+	fresh := n.hold("fresh", spec, claimed(cluster.ChangeNew, time.Time{})).awaitConnected()
 	s.Do("PUBLISH", "c", "1")
 	fresh.expectData("1")
 }
@@ -233,17 +219,17 @@ func (h *testRun) stopAndGetComplete() time.Time {
 }
 
 // A run that stops cleanly flushes its lingering batch and reports up to when it is complete. If the sink hangs, that
-// is the first undelivered message. If it is disconnected, that is the loss of the connection. If it never connected,
-// it is the zero time.
+// is before the first undelivered message. If it is disconnected, that is the loss of the connection. If it never
+// connected, it is the zero time.
 func TestStopReportsMissingMessages(t *testing.T) {
 	s := redistest.Start(t)
 	n := newNode(t, nil)
 	spec := `{"url": "` + s.URL() + `", "channels": ["c"], "reconnect": {"initial": "1m", "max": "1m"}, "sink": {"type": "stdout", "batch": {"linger": "1m"}}}`
+	begun := time.Now()
 	lingers := n.hold("lingers", spec).awaitConnected()
 	cut := n.hold("cut", spec).awaitConnected()
 	v := blockStdout(n)
 	hangs := n.hold("hangs", `{"url": "`+s.URL()+`", "channels": ["c"]}`).awaitConnected()
-	begun := time.Now()
 	s.Do("PUBLISH", "c", "1")
 	receive(t, v.gates, "nothing is written")
 	received := time.Now()

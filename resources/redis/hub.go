@@ -58,7 +58,7 @@ type hub struct {
 	condition  cluster.Condition
 	limits     redisconn.Limits // the highest limits of any subscriber
 	retiredErr error            // if not nil, the reason why the hub accepts no more subscriptions
-	heardAt    time.Time        // when the server was last heard from
+	caughtUpAt time.Time        // where a gap would begin; see pipeline.Watermark
 	pingedAt   time.Time        // when the last answered ping was sent
 }
 
@@ -86,12 +86,12 @@ func (h *hub) add(s *subscription) {
 	subs, known := h.topics[s.topic]
 	switch {
 	case h.retiredErr != nil:
-		s.markRefused(h.retiredErr, h.heardAt)
+		s.markRefused(h.retiredErr, h.caughtUpAt)
 		return
 	case h.live[s.topic]:
 		s.markLive(time.Now())
 	case h.link == nil:
-		s.markDown(h.condition, h.heardAt)
+		s.markDown(h.condition, h.caughtUpAt)
 	}
 	h.topics[s.topic] = append(slices.Clip(subs), s)
 	if !known {
@@ -200,7 +200,7 @@ func (h *hub) Show(c cluster.Condition) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.condition = c
-	h.forEachSub(func(s *subscription) { s.markDown(c, h.heardAt) })
+	h.forEachSub(func(s *subscription) { s.markDown(c, h.caughtUpAt) })
 }
 
 // ShowTrying implements pipeline.Reporter. The previous attempt's error stays visible until this one ends.
@@ -222,7 +222,7 @@ func (h *hub) retire(cause error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.retiredErr = cause
-	h.forEachSub(func(s *subscription) { s.markRefused(cause, h.heardAt) })
+	h.forEachSub(func(s *subscription) { s.markRefused(cause, h.caughtUpAt) })
 	clear(h.topics)
 }
 
@@ -307,8 +307,8 @@ func (h *hub) dial(ctx context.Context) (*redisconn.Conn, error) {
 func (h *hub) serve(conn *redisconn.Conn) error {
 	l := &hubConn{conn: conn, wake: make(chan struct{}, 1), unsubscribing: map[topic]int{}, openedAt: time.Now()}
 	h.mu.Lock()
-	h.link, h.heardAt = l, time.Now()
-	h.pingedAt = h.heardAt // dial has just pinged
+	h.link, h.caughtUpAt = l, time.Now()
+	h.pingedAt = h.caughtUpAt // dial has just pinged
 	conn.SetLimits(h.limits)
 	for topic := range h.topics {
 		l.enqueue(command{verb: verbSubscribe, topic: topic})
@@ -381,19 +381,20 @@ var (
 // readLoop handles messages and replies until the connection fails, and returns the error.
 func (h *hub) readLoop(l *hubConn) error {
 	timeout := time.Duration(h.ping.Interval + h.ping.Timeout)
-	for {
+	for watermark := pipeline.NewWatermark(l.openedAt); ; {
+		began := time.Now()
 		reply, err := l.conn.ReceiveWithTimeout(timeout)
-		refused := redisconn.Code(err) != ""
-		if err != nil && !refused {
-			return err
-		}
-		now := time.Now()
-		p, isPush := parsePush(reply)
-		switch {
+		now, refused := time.Now(), redisconn.Code(err) != ""
+		watermark.RecordRead(began, now, err == nil || refused, false)
+		h.mu.Lock()
+		h.caughtUpAt = watermark.FindGapStart()
+		h.mu.Unlock()
+		switch p, isPush := parsePush(reply); {
 		case refused:
-			err = h.handleErrorReply(l, err, now)
+			err = h.handleErrorReply(l, err)
+		case err != nil:
 		case isPush && p.isMessage():
-			h.dispatch(p, l.conn.Addr, now)
+			h.dispatch(p, l.conn.Addr)
 		default:
 			err = h.handleReply(l, p, now)
 		}
@@ -449,23 +450,15 @@ func (p push) topic() topic {
 	return topic{modePubsub, p.channel}
 }
 
-// markHeard records that the server was alive at now, unless the data being read may be old. The caller holds h.mu.
-func (h *hub) markHeard(now time.Time) {
-	if !h.isLagging() {
-		h.heardAt = now
-	}
-}
-
 // isLagging reports whether the data being read may be old. While a message waited for room in the buffer, the server
 // may have disconnected; only the reply to a later ping proves otherwise. The caller holds h.mu.
 func (h *hub) isLagging() bool { return h.owner != nil && h.owner.out.LastBlocked().After(h.pingedAt) }
 
 // dispatch passes a message from the server at addr to all subscribers of its topic.
-func (h *hub) dispatch(p push, addr string, now time.Time) {
+func (h *hub) dispatch(p push, addr string) {
 	h.mu.Lock()
-	h.markHeard(now)
 	subs := h.topics[p.topic()]
-	i := item{channel: p.channel, pattern: p.pattern, data: p.data, since: h.heardAt}
+	i := item{channel: p.channel, pattern: p.pattern, data: p.data, since: h.caughtUpAt}
 	h.mu.Unlock()
 	for _, s := range subs {
 		if s.takesChannel(p.channel, addr) {
@@ -478,7 +471,6 @@ func (h *hub) dispatch(p push, addr string, now time.Time) {
 func (h *hub) handleReply(l *hubConn, p push, now time.Time) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.markHeard(now)
 	if p.kind == "sunsubscribe" && (len(l.awaited) == 0 || l.awaited[0] != command{verb: verbUnsubscribe, topic: p.topic()}) {
 		h.refuseTopic(p.topic(), errSlotMoved) // unsolicited: the slot has moved to another cluster member
 		return nil
@@ -509,10 +501,9 @@ func (h *hub) handleReply(l *hubConn, p push, now time.Time) error {
 
 // handleErrorReply matches an error reply to the oldest unanswered command. It returns an error only if the connection
 // must be closed.
-func (h *hub) handleErrorReply(l *hubConn, cause error, now time.Time) error {
+func (h *hub) handleErrorReply(l *hubConn, cause error) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.markHeard(now)
 	c, err := l.popAwaited()
 	if err != nil || c.verb == verbPing {
 		return cause
@@ -527,7 +518,7 @@ func (h *hub) handleErrorReply(l *hubConn, cause error, now time.Time) error {
 // affected. The caller holds h.mu.
 func (h *hub) refuseTopic(t topic, cause error) {
 	for _, s := range h.topics[t] {
-		s.markRefused(cause, h.heardAt)
+		s.markRefused(cause, h.caughtUpAt)
 	}
 	delete(h.topics, t)
 	delete(h.live, t)

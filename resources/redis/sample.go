@@ -21,7 +21,6 @@ func runSample(ctx context.Context, run *sample.Run) error {
 		return err
 	}
 	r := New(Options{Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Book: run.Book})
-	r.kind.Sample = run
 	f, err := r.newFeed(ctx, run.Claim)
 	if err != nil {
 		return err

@@ -24,6 +24,8 @@ func limitToConfirmed(t time.Time, conn *redisconn.Conn, lag time.Duration) time
 // backdateLoss makes the gap after the lost connection l cover what may have been published to a new master before.
 // The caller holds h.mu.
 func (h *hub) backdateLoss(l *hubConn) {
-	h.heardAt = times.Later(l.openedAt, limitToConfirmed(h.heardAt, l.conn, failoverLag))
-	h.pingedAt = times.Earlier(h.pingedAt, h.heardAt)
+	if !h.caughtUpAt.IsZero() {
+		h.caughtUpAt = times.Later(l.openedAt, limitToConfirmed(h.caughtUpAt, l.conn, failoverLag))
+	}
+	h.pingedAt = times.Earlier(h.pingedAt, h.caughtUpAt)
 }

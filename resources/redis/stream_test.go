@@ -127,7 +127,7 @@ func TestStreamGaps(t *testing.T) {
 	w.Do("XTRIM", "s", "MAXLEN", "1")
 	h = w.runStream("")
 	from, to := h.expectGap("may have been trimmed before they were read; the oldest remaining entry is " + id(2))
-	if from.UnixMilli() != now-10_000 || to.UnixMilli() != now+2-10_000 {
+	if from.UnixMilli() != now-10_000 || to.UnixMilli() != now+3-10_000 { // the end of the millisecond
 		t.Errorf("the gap goes from %s to %s", from, to)
 	}
 	h.expectEntry(id(2), "b")

@@ -240,23 +240,23 @@ func (s *subscription) markLive(now time.Time) {
 }
 
 // markDown records that the connection is down and reports the condition c unless the subscription is on a master.
-// heardAt is when the server was last heard from.
-func (s *subscription) markDown(c cluster.Condition, heardAt time.Time) {
+// from is the start of the gap.
+func (s *subscription) markDown(c cluster.Condition, from time.Time) {
 	f := s.feed
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if s.beginGap(c.Err, heardAt); s.master == "" {
+	if s.beginGap(c.Err, from); s.master == "" {
 		f.out.Show(c)
 	}
 }
 
 // markRefused records that the server has refused or revoked the subscription, and wakes the goroutine of Run to handle
 // it.
-func (s *subscription) markRefused(err error, heardAt time.Time) {
+func (s *subscription) markRefused(err error, from time.Time) {
 	f := s.feed
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	s.beginGap(err, heardAt)
+	s.beginGap(err, from)
 	s.refusedErr = err
 	select {
 	case f.refusals <- struct{}{}:
@@ -264,10 +264,10 @@ func (s *subscription) markRefused(err error, heardAt time.Time) {
 	}
 }
 
-// beginGap opens a gap at heardAt if the subscription was live. The caller holds feed.mu.
-func (s *subscription) beginGap(cause error, heardAt time.Time) {
+// beginGap opens a gap that begins at from if the subscription was live. The caller holds feed.mu.
+func (s *subscription) beginGap(cause error, from time.Time) {
 	if s.state == subLive {
-		s.gap = resources.Gap{From: heardAt, Reason: cause.Error()}
+		s.gap = resources.Gap{From: from, Reason: cause.Error()}
 		s.setState(subPending)
 	}
 }

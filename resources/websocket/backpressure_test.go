@@ -270,7 +270,7 @@ func TestServerHangsUpWhileBlocked(t *testing.T) {
 		}
 	}
 	gap, _ := h.nextEvent()["data"].(map[string]any)
-	if from, err := time.Parse(time.RFC3339Nano, fmt.Sprint(gap["from"])); err != nil || from.After(gone) {
+	if from, err := time.Parse(time.RFC3339Nano, fmt.Sprint(gap["from"])); gap["from"] != nil && (err != nil || from.After(gone)) || gap["to"] == nil {
 		t.Errorf("the server hung up by %s, and the gap is %v (%v)", gone.UTC(), gap, err)
 	}
 }

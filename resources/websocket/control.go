@@ -85,6 +85,7 @@ func (s *session) scheduleResubscribe(field string, message []byte) {
 	now := time.Now()
 	r.dueAt = now.Add(r.backoff.Next(now.Sub(r.sentAt)))
 	cause := fmt.Errorf("%s: the subscriptions will be sent again%s", field, resources.Said(message))
+	s.openSubscriptionGap(cause)
 	s.feed.Show(cluster.Condition{State: resources.StateConnected, Err: cause, Attempts: r.backoff.Failures, NextTry: r.dueAt})
 }
 

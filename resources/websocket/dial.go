@@ -49,9 +49,6 @@ func (sock *socket) dial() (conn *websocket.Conn, transport *wireConn, cause *fa
 	if to.url != sock.url {
 		sock.feed.Tokens.Secrets.AddFrom("url", to.url)
 	}
-	if run := sock.kind.Sample; run != nil {
-		run.AddRequest("connect", to.url, header, sock.spec.Auth.Header(), nil)
-	}
 	conn, resp, err := sock.shakeHands(to.url, header, &opened)
 	switch {
 	case errors.Is(err, websocket.ErrBadHandshake):
@@ -94,6 +91,11 @@ func (s *spec) handshakeTimeoutError() error {
 // dialFunc opens the connection underneath a WebSocket. It has the signature of resources.Guard.Connect.
 type dialFunc func(ctx context.Context, n resources.Network, network, addr string) (net.Conn, error)
 
+// startTLS is the default of Runner.startTLS.
+func startTLS(ctx context.Context, settings resources.TLS, conn net.Conn, addr string) (net.Conn, error) {
+	return settings.Client(ctx, conn, addr, "http/1.1")
+}
+
 // newDialer returns a dialer with the spec's settings. It stores the connection that it opens in opened.
 func (sock *socket) newDialer(opened **wireConn) *websocket.Dialer {
 	plain := func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -113,10 +115,10 @@ func (sock *socket) newDialer(opened **wireConn) *websocket.Dialer {
 	}
 	secure := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := plain(ctx, network, addr)
-		if err != nil || sock.kind.Sample != nil {
-			return conn, err
+		if err != nil {
+			return nil, err
 		}
-		return sock.spec.TLS.Client(ctx, conn, addr, "http/1.1")
+		return sock.startTLS(ctx, sock.spec.TLS, conn, addr)
 	}
 	return &websocket.Dialer{
 		NetDialContext:    plain,

@@ -3,7 +3,6 @@ package websocket
 import (
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
@@ -18,7 +17,8 @@ import (
 //	another session id                         gap, also after a position that continues
 //	a position that restarts or skips          gap, also after the same session id
 //	a position that has no order               gap, unless another value or resume.invalid_when vouches for it
-//	no value, although data arrives            gap after evidenceTimeout
+//	a sparse position, after more than max_age  the same, because the server may have skipped what it no longer has
+//	no value in the first item                 gap, because a later value would come too late to place it
 //
 // The spec doesn't say which value is which. How a value behaves within a connection does.
 
@@ -37,6 +37,7 @@ type verdict int
 
 const (
 	noVerdict verdict = iota
+	outdated
 	unordered
 	resumed
 	discontinued
@@ -51,38 +52,40 @@ type evidence struct {
 	// overlaps means that the previous connection is still open. Positions then say nothing, because either connection
 	// may have the next message.
 	overlaps bool
+	// outdated means that the values were last known to be the server's newest more than resume.max_age ago.
+	outdated bool
 }
-
-// evidenceTimeout is how long after connecting data may arrive without a captured value before the gap is reported.
-const evidenceTimeout = 30 * time.Second
 
 // verdictReasons explains the verdicts that cause a gap.
 var verdictReasons = map[verdict]string{
-	noVerdict: "no message has had a value for resume.capture", unordered: "the values of resume.%s have no order",
+	noVerdict: "the first message has no value for resume.capture; if it is no data, exclude it with filter",
+	outdated:  "resume.%s may be older than resume.max_age", unordered: "the values of resume.%s have no order",
 	discontinued: "resume.%s does not continue", newSession: "resume.%s has changed",
 }
 
-// awaitEvidence prepares judging the resume of a new connection. resuming means that it asks the server to resume.
-func (s *session) awaitEvidence(resuming bool) {
-	s.evidence.awaited = resuming
+// awaitEvidence prepares judging the resume of a new connection.
+func (s *session) awaitEvidence() {
+	s.gapIsCertain = s.gap != nil && (s.gapIsCertain || !s.resumed)
+	s.evidence = evidence{awaited: s.resumed && !s.gapIsCertain, outdated: s.resumed && s.resume.isOutdated()}
 	if old := s.oldSession; old != nil && s.gap == nil {
-		s.evidence = evidence{overlaps: true, excused: &resources.Gap{From: old.findCaughtUp(), Reason: "the server requested a connection to another url"}}
+		from := old.transport.watermark.FindGapStart()
+		s.evidence = evidence{overlaps: true, excused: &resources.Gap{From: from, Reason: "the server requested a connection to another url"}}
 	}
 }
 
-// judgeResume closes or reports the open gap if a message's captured values decide about it. isData means that the
-// message has items for the sink, which the gap must precede.
+// judgeResume closes the open gap, or makes it certain, if a message's captured values decide about it. isData means
+// that the message has items for the sink, which the gap must precede.
 func (s *session) judgeResume(captured map[string]any, isData bool) {
 	if s.resume == nil {
 		return
 	}
 	e := &s.evidence
-	v, name := s.resume.observe(captured, isData, &e.captured)
+	v, name := s.resume.observe(captured, isData, e)
 	asked := s.established || len(s.spec.Resume.Send) == 0 // a greeting precedes resume.send, and can't confirm it
 	switch {
 	case e.excused != nil && (v == newSession || v == discontinued && !e.overlaps):
 		s.gap, e.excused = e.excused, nil
-	case !e.awaited, v == noVerdict && (!isData || time.Since(s.openedAt) < evidenceTimeout):
+	case !e.awaited, v == noVerdict && (!isData || !s.established):
 		return
 	case v == resumed || v == unordered && !s.spec.Resume.InvalidWhen.Empty():
 		if asked {
@@ -90,17 +93,16 @@ func (s *session) judgeResume(captured map[string]any, isData bool) {
 		}
 		return
 	}
-	e.awaited = false
+	e.awaited, s.gapIsCertain = false, true
 	if s.gap != nil {
 		s.gap.Reason += "; the session may not have been resumed: " + strings.Replace(verdictReasons[v], "%s", name, 1)
-		s.reportGapIfEnded()
 	}
 }
 
-// observe updates the traits with the values that a message has captured. seen lists the names that the connection has
+// observe updates the traits with the values that a message has captured. e lists the names that the connection has
 // captured before, and is extended. The others are compared with the values from the last connection, and observe
 // returns their verdict and the name that gives it.
-func (rs *resumeState) observe(captured map[string]any, isData bool, seen *[]string) (highest verdict, by string) {
+func (rs *resumeState) observe(captured map[string]any, isData bool, e *evidence) (highest verdict, by string) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	for name := range rs.spec.Capture {
@@ -108,9 +110,9 @@ func (rs *resumeState) observe(captured map[string]any, isData bool, seen *[]str
 		previous, known := formatCaptured(rs.latest.values[name])
 		next, found := formatCaptured(captured[name])
 		switch {
-		case found && !slices.Contains(*seen, name):
-			*seen = append(*seen, name)
-			if v := t.judgeFirst(previous, next); known && v > highest {
+		case found && !slices.Contains(e.captured, name):
+			e.captured = append(e.captured, name)
+			if v := t.judgeFirst(previous, next, e.outdated); known && v > highest {
 				highest, by = v, name
 			}
 			t.Steady = t.Steady || !isData
@@ -126,7 +128,7 @@ func (rs *resumeState) observe(captured map[string]any, isData bool, seen *[]str
 }
 
 // judgeFirst returns the verdict of the first value of a connection. previous is empty if there was none before.
-func (t *trait) judgeFirst(previous, next string) verdict {
+func (t *trait) judgeFirst(previous, next string, isOutdated bool) verdict {
 	switch {
 	case next == previous && previous != "":
 		return resumed
@@ -134,7 +136,12 @@ func (t *trait) judgeFirst(previous, next string) verdict {
 		return noVerdict
 	case t.isSessionID():
 		return newSession
-	case t.ObserveResume(previous, next), pipeline.IsRewind(previous, next):
+	case t.ObserveResume(previous, next):
+		if isOutdated && !t.Consecutive {
+			return outdated
+		}
+		return resumed
+	case pipeline.IsRewind(previous, next):
 		return resumed
 	case pipeline.HaveSameForm(previous, next):
 		return discontinued

@@ -99,7 +99,7 @@ func (s *session) classifyError(err error) *failure {
 	case errors.Is(err, websocket.ErrReadLimit):
 		cause := newFailure(pipeline.RetryMax, "received a message of more than %d bytes; see max_message_size and max_decompressed_size",
 			s.spec.messageLimit())
-		s.feed.CountLoss(resources.DropTooBig, cause)
+		s.feed.CountLoss(resources.DropTooBig, 1, cause)
 		return cause
 	case writeFailure != nil:
 		return writeFailure

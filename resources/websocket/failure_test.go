@@ -109,7 +109,7 @@ func TestServerCloseCodes(t *testing.T) {
 
 // A connection that ends without a close frame is reported as such, both during a read and while idle.
 func TestEndWithoutACloseFrame(t *testing.T) {
-	for _, after := range []time.Duration{0, 5 * minWait} {
+	for _, after := range []time.Duration{0, 50 * time.Millisecond} {
 		url := serveWebsocket(t, func(*websocket.Conn, *http.Request) { elapse(after) })
 		start(t, url, `, "reconnect": {"initial": "1m"}`).awaitError(resources.StateBackingOff, "the server closed it without a close frame")
 	}

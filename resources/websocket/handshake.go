@@ -15,7 +15,8 @@ import (
 // afterwards.
 func (s *session) establish() error {
 	resuming := s.resume.willResume(s.spec) // evaluate now, because the handshake may capture values
-	s.awaitEvidence(resuming)
+	s.resumed, s.transport.watermark.Replays = resuming, resuming || s.acks != nil
+	s.awaitEvidence()
 	var greeting any
 	for i := range s.spec.Handshake {
 		step := &s.spec.Handshake[i]
@@ -34,7 +35,7 @@ func (s *session) establish() error {
 	}
 	if resuming && len(s.spec.Resume.Send) > 0 {
 		err := s.sendTemplate(s.spec.Resume.Send, exprEnv{Resume: s.resume.values()})
-		s.established, s.resumed = true, true
+		s.established = true
 		return err
 	}
 	if !resuming {
@@ -42,7 +43,7 @@ func (s *session) establish() error {
 			return err
 		}
 	}
-	s.established, s.resumed = true, resuming
+	s.established = true
 	return s.subscribe()
 }
 

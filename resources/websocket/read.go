@@ -33,8 +33,9 @@ func (s *session) readMessage() (received, exprEnv, error) {
 	if err != nil {
 		return received{}, exprEnv{}, err
 	}
-	s.greeted = true
+	s.greeted, s.transport.inMessage = true, true
 	data, err := s.readAll(reader)
+	s.transport.inMessage = err != nil && !errors.Is(err, errSkipped)
 	if errors.Is(err, errSkipped) {
 		return s.readMessage()
 	}
@@ -56,7 +57,7 @@ func (s *session) readMessage() (received, exprEnv, error) {
 	s.feed.CountMessage()
 	if text && s.spec.ValidateUTF8 && !utf8.Valid(data) {
 		cause := newFailure(pipeline.RetryMax, "received a text message that is not valid UTF-8; set validate_utf8 to false to accept it")
-		s.feed.CountLoss(resources.DropInvalidUTF8, cause)
+		s.feed.CountLoss(resources.DropInvalidUTF8, 1, cause)
 		s.sendClose(websocket.CloseInvalidFramePayloadData)
 		return received{}, exprEnv{}, cause
 	}
@@ -85,7 +86,7 @@ func (s *session) readAll(r io.Reader) ([]byte, error) {
 		}
 		n, err := r.Read(data[len(data):cap(data)])
 		data = data[:len(data)+n]
-		s.heardAt = s.transport.readAt
+		s.heardAt = s.transport.watermark.ReadAt
 		switch {
 		case len(data) > limit && s.spec.Resume != nil:
 			return nil, s.skipMessage(r)
@@ -109,7 +110,7 @@ var errSkipped = errors.New("a message was skipped")
 // skipMessage discards an oversized message and reports a gap. Disconnecting instead would make a resuming server
 // resend it forever.
 func (s *session) skipMessage(r io.Reader) error {
-	since := s.findCaughtUp()
+	since := s.transport.watermark.FindGapStart()
 	if _, err := io.Copy(io.Discard, r); err != nil {
 		return err
 	}
@@ -136,7 +137,7 @@ func (s *session) readDeadline() time.Time {
 	}
 	var deadline time.Time
 	if s.spec.Ping.Type != pingNone {
-		deadline = times.Later(s.transport.readAt, s.waitingSince).Add(s.pingInterval() + time.Duration(s.spec.Ping.Timeout))
+		deadline = times.Later(s.transport.watermark.ReadAt, s.waitingSince).Add(s.pingInterval() + time.Duration(s.spec.Ping.Timeout))
 	}
 	if idle := time.Duration(s.spec.IdleTimeout); idle > 0 {
 		if idleDeadline := times.Later(s.heardAt, s.waitingSince).Add(idle); deadline.IsZero() || idleDeadline.Before(deadline) {
@@ -193,7 +194,7 @@ func (s *session) parseData(data []byte) any {
 // makeItems returns the items of a message for the sink, appended to the empty slice to. Of a greeting, only the data
 // that came with it is delivered.
 func (s *session) makeItems(to []pipeline.Item, m received, values exprEnv) pipeline.Batch {
-	whole := pipeline.Item{Type: "drm.websocket.message", Data: m.data, Since: s.findCaughtUp()}
+	whole := pipeline.Item{Type: "drm.websocket.message", Data: m.data, Since: s.transport.watermark.FindGapStart()}
 	if !m.text {
 		whole.ContentType = resources.ContentBytes
 	}
@@ -220,7 +221,7 @@ func (s *session) queueItems(m received, b *pipeline.Batch) (q queued, err error
 	if m.isPong {
 		return q, nil
 	}
-	if m.expectedBy == nil || len(b.Items)+len(b.Failed) > 0 {
+	if m.expectedBy == nil || !b.IsEmpty() {
 		s.feed.RecordMessage(s.heardAt, "", m.data)
 	}
 	begun := time.Now()

@@ -45,7 +45,7 @@ type resumeState struct {
 
 	mu           sync.Mutex
 	latest       snapshot
-	aliveAt      time.Time                      // when the connection was last known to be up
+	aliveAt      time.Time                      // when the last connection ended
 	traits       map[string]trait               // of the captured values, by name; see evidence.go
 	settled      uint64                         // see pipeline.Feed.Settled
 	pending      pipeline.Checkpoints[snapshot] // as of messages that are not settled
@@ -61,8 +61,9 @@ type resumeState struct {
 type snapshot struct {
 	version       uint64 // increases with each change, from 1
 	values        map[string]any
-	at            time.Time
-	trustedOrigin string // origin of the URL at which the session began
+	at            time.Time // when the message arrived, or the connection ended without a later one
+	caughtUpAt    time.Time // when the values were last proven to be the server's newest
+	trustedOrigin string    // origin of the URL at which the session began
 }
 
 func newResumeState(s *resumeSpec, book *state.Book, c cluster.Claim, log func(string, error)) *resumeState {
@@ -108,7 +109,7 @@ func (sock *socket) loadSession() error {
 func (rs *resumeState) restore(found resumeRecord) {
 	v, err := resources.ParseJSON(found.Values)
 	if values, ok := v.(map[string]any); ok && err == nil {
-		rs.latest = snapshot{values: values, at: found.At, trustedOrigin: found.Site}
+		rs.latest = snapshot{values: values, at: found.At, caughtUpAt: cmp.Or(found.CaughtUp, found.At), trustedOrigin: found.Site}
 		rs.toStore, rs.trustedOrigin = rs.latest, found.Site
 		maps.Copy(rs.traits, found.Traits)
 	}
@@ -125,6 +126,13 @@ func (rs *resumeState) expire() {
 	if rs.latest.values != nil && time.Since(times.Later(rs.latest.at, rs.aliveAt)) > time.Duration(rs.spec.MaxAge) {
 		rs.resetLocked()
 	}
+}
+
+// isOutdated reports whether the server may no longer have the messages after the values, and would not say so.
+func (rs *resumeState) isOutdated() bool {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	return rs.spec.InvalidWhen.Empty() && time.Since(rs.latest.caughtUpAt) > time.Duration(rs.spec.MaxAge)
 }
 
 // values returns the newest captured values, or nil if there are none.
@@ -233,17 +241,18 @@ func (rs *resumeState) evaluate(values exprEnv) map[string]any {
 	return captured
 }
 
-// record adds the values that a message has captured. position is that of the last queued message.
-func (rs *resumeState) record(captured map[string]any, position uint64) {
-	if len(captured) == 0 {
-		return
-	}
+// record adds the values that a message has captured. They are stored once position is settled. caughtUpAt is the
+// result of session.findCaughtUp.
+func (rs *resumeState) record(captured map[string]any, position uint64, caughtUpAt time.Time) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	merged := make(map[string]any, len(rs.spec.Capture))
 	maps.Copy(merged, rs.latest.values)
 	maps.Copy(merged, captured)
-	rs.latest = snapshot{version: rs.latest.version + 1, values: merged, at: time.Now(), trustedOrigin: rs.trustedOrigin}
+	rs.latest = snapshot{
+		version: rs.latest.version + 1, values: merged, at: time.Now(), caughtUpAt: times.Later(rs.latest.caughtUpAt, caughtUpAt),
+		trustedOrigin: rs.trustedOrigin,
+	}
 	rs.usePrimaryURL = false
 	rs.pending.Add(position, rs.latest)
 	rs.scheduleSettled()
@@ -281,12 +290,12 @@ func (rs *resumeState) resetLocked() {
 	rs.scheduleWrite(rs.latest)
 }
 
-// markDisconnected records that the connection was up until now.
-func (rs *resumeState) markDisconnected() {
+// markDisconnected records that the connection was open until now. caughtUpAt is as in record.
+func (rs *resumeState) markDisconnected(caughtUpAt time.Time) {
 	if rs == nil {
 		return
 	}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	rs.aliveAt = time.Now()
+	rs.aliveAt, rs.latest.caughtUpAt = time.Now(), times.Later(rs.latest.caughtUpAt, caughtUpAt)
 }

@@ -17,11 +17,12 @@ import (
 
 // resumeRecord is a snapshot as it is stored in etcd.
 type resumeRecord struct {
-	At     time.Time        `json:"at"`
-	Origin string           `json:"origin"` // the spec's fingerprint
-	Site   string           `json:"site"`   // origin of the URL at which the session began
-	Values json.RawMessage  `json:"values"`
-	Traits map[string]trait `json:"traits,omitempty"`
+	At       time.Time        `json:"at"`
+	CaughtUp time.Time        `json:"caught_up,omitzero"` // earlier releases have only At
+	Origin   string           `json:"origin"`             // the spec's fingerprint
+	Site     string           `json:"site"`               // origin of the URL at which the session began
+	Values   json.RawMessage  `json:"values"`
+	Traits   map[string]trait `json:"traits,omitempty"`
 
 	Account control.Stamp `json:"account,omitzero"`
 }
@@ -99,7 +100,7 @@ func (rs *resumeState) store(c snapshot) error {
 	traits := maps.Clone(rs.traits)
 	rs.mu.Unlock()
 	raw, err := resources.EncodeJSON(resumeRecord{
-		At: c.at.UTC(), Origin: rs.fingerprint, Site: c.trustedOrigin, Values: values, Traits: traits, Account: rs.account,
+		At: c.at.UTC(), CaughtUp: c.caughtUpAt.UTC(), Origin: rs.fingerprint, Site: c.trustedOrigin, Values: values, Traits: traits, Account: rs.account,
 	})
 	if err != nil {
 		return err
@@ -107,9 +108,9 @@ func (rs *resumeState) store(c snapshot) error {
 	return rs.page.Write(rs.ctx, state.Change{Name: resumeRecordName, Value: raw})
 }
 
-// close stores any unwritten snapshot and waits for all writes, for at most timeouts.FinalResumeWrite. connected
-// indicates that the connection was up until now.
-func (rs *resumeState) close(connected bool) {
+// close stores any unwritten snapshot and waits for all writes, for at most timeouts.FinalResumeWrite. allSettled
+// means that the sink has everything that was received.
+func (rs *resumeState) close(allSettled bool) {
 	if rs == nil {
 		return
 	}
@@ -123,13 +124,10 @@ func (rs *resumeState) close(connected bool) {
 	}
 	rs.mu.Unlock()
 	rs.writeWG.Wait()
-	if connected {
-		rs.aliveAt = time.Now()
-	}
-	// refresh the timestamp, which the next run compares with max_age
-	older := rs.toStore.values != nil && rs.aliveAt.After(rs.toStore.at)
+	// Values don't age while nothing follows them. If the sink lacks later messages, they keep their date.
+	older := rs.toStore.values != nil && allSettled && rs.pending.IsEmpty() && rs.aliveAt.After(rs.toStore.at)
 	if older {
-		rs.toStore.at = rs.aliveAt
+		rs.toStore.at, rs.toStore.caughtUpAt = rs.aliveAt, rs.latest.caughtUpAt
 	}
 	if older || rs.toStore.version != rs.writtenCount {
 		rs.write(rs.toStore)

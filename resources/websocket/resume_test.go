@@ -225,14 +225,11 @@ func TestSessionsThatEnd(t *testing.T) {
 			t.Errorf("asked to %s, want %s", got, want)
 		}
 	}
-	second.nextEvent() // invalid
-	gap := second.nextEvent()
-	from, err := time.Parse(time.RFC3339Nano, fmt.Sprint(gap["data"].(map[string]any)["from"]))
-	if want := lost.Add(-2 * time.Second); err != nil || gap["type"] != "drm.websocket.gap" || !from.Equal(want) { // see sink.Buffer.MaxWait
-		t.Errorf("reported %v, want a gap from %s", gap, want)
+	for _, want := range []string{"gap", "message", "gap", "message"} { // the refusal is an item too
+		if e := second.nextEvent(); e["type"] != "drm.websocket."+want || e["data"].(map[string]any)["from"] != nil {
+			t.Errorf("the sink got %v, want a %s without from", e, want)
+		}
 	}
-	second.awaitState(resources.StateConnected)
-	second.nextEvent()
 	second.stop(cluster.ErrMoving)
 	_ = second.awaitExit()
 

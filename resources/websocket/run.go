@@ -52,8 +52,9 @@ type socket struct {
 	resume        *resumeState   // nil without resume
 	limiter       *sendLimiter   // nil without send_rate
 	acks          *pipeline.Acks // nil if no reply waits for the sink
-	wasConnected  bool           // the connection was up when the run ended
 	noCompression bool           // do not offer compression, because the server mishandled it
+
+	gapIsCertain bool // no resume can close gap any more
 
 	stepMu sync.Mutex     // see session.step
 	gap    *resources.Gap // the open gap, not yet reported to the sink, or nil
@@ -69,8 +70,8 @@ func (r *Runner) newSocket(ctx context.Context, c cluster.Claim) (sock *socket, 
 		return nil, err
 	}
 	sock.gap = sock.feed.FindGapBefore(c)
-	if before := resources.GapBefore(c); sock.resume != nil && before != nil {
-		sock.resume.aliveAt = before.From // the previous run was connected until then
+	if sock.resume != nil {
+		sock.resume.aliveAt = c.LastRun // an estimate is enough to try a resume; see evidence.outdated
 	}
 	r.register(sock)
 	return sock, nil
@@ -126,7 +127,6 @@ func (sock *socket) runConnection() *pipeline.Failure {
 		cause = s.finish(err)
 	}
 	if resources.Cause(sock.ctx) != nil {
-		sock.wasConnected = cause.Uptime > 0
 		return &cause.Failure
 	}
 	if cause.Retry == pipeline.RetryNever {
@@ -202,5 +202,5 @@ func (sock *socket) shutdown() {
 	deadline := time.Now().Add(timeouts.SinkFlush.Duration())
 	sock.feed.CloseBuffer(&completeUntil)
 	sock.acks.Drain(sock.held, time.Until(deadline))
-	sock.resume.close(sock.wasConnected)
+	sock.resume.close(sock.feed.IsSettled(sock.feed.Position()))
 }

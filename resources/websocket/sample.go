@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"strings"
@@ -33,14 +34,14 @@ func runSample(ctx context.Context, run *sample.Run) error {
 		return err
 	}
 	r := New(Options{Sinks: sink.NewSet(sink.Options{Stdout: io.Discard}), Book: run.Book})
-	r.kind.Sample, run.Fallback = run, []byte("{}")
+	run.Fallback = []byte("{}")
 	sock, err := r.newSocket(ctx, run.Claim)
 	if err != nil {
 		return err
 	}
 	defer func() { sock.shutdown(); _ = sock.feed.Close(nil) }()
 	server := &sampleServer{run: run, sock: sock, messages: messages}
-	r.dialTCP = server.dial
+	r.dialTCP, r.startTLS = server.dial, server.skipTLS
 	sock.prepareSample(run)
 	for {
 		if from := sock.spec.URLFrom; from != nil && len(run.Samples) == 0 {
@@ -81,24 +82,63 @@ type sampleServer struct {
 	sock     *socket
 	messages [][]byte // not sent yet
 
-	request, unread bytes.Buffer
-	open            bool // the WebSocket handshake is done
-	ended           bool // the session has asked for a message after the last
+	written, unread bytes.Buffer
+	message         []byte // the frames so far of a message from the client
+	scheme          string // of the connection
+	open            bool   // the WebSocket handshake is done
+	ended           bool   // the session has asked for a message after the last
 }
 
 // dial is a dialFunc.
 func (c *sampleServer) dial(context.Context, resources.Network, string, string) (net.Conn, error) {
 	c.Conn, _ = net.Pipe()
-	c.open = false
+	c.open, c.scheme = false, "ws"
+	c.written.Reset()
 	return c, nil
 }
 
-// Write implements net.Conn. It discards frames, because session.write has recorded them.
+// skipTLS is Runner.startTLS.
+func (c *sampleServer) skipTLS(_ context.Context, _ resources.TLS, conn net.Conn, _ string) (net.Conn, error) {
+	c.scheme = "wss"
+	return conn, nil
+}
+
+// Write implements net.Conn. It adds the client's messages to the report.
 func (c *sampleServer) Write(b []byte) (int, error) {
-	if c.open {
-		return len(b), nil
+	c.written.Write(b)
+	for c.open && c.takeFrame() {
 	}
-	return c.request.Write(b)
+	return len(b), nil
+}
+
+// takeFrame removes the first frame from c.written, and reports whether that was complete (RFC 6455, section 5.2).
+func (c *sampleServer) takeFrame() bool {
+	const final, control, shortLength, longLength, maskSize = 0x80, 0x08, 126, 127, 4
+	frame := c.written.Bytes()
+	if len(frame) < 2+maskSize {
+		return false
+	}
+	start, length := 2+maskSize, int(frame[1]&^final)
+	switch { // the library writes a header in one piece
+	case length == shortLength:
+		start, length = start+2, int(binary.BigEndian.Uint16(frame[2:]))
+	case length == longLength:
+		start, length = start+8, int(binary.BigEndian.Uint64(frame[2:]))
+	}
+	if len(frame) < start+length {
+		return false
+	}
+	if frame[0]&control == 0 {
+		for i, b := range frame[start : start+length] {
+			c.message = append(c.message, b^frame[start-maskSize+i%maskSize])
+		}
+		if frame[0]&final != 0 {
+			c.run.AddData("send", "", c.message)
+			c.message = nil
+		}
+	}
+	c.written.Next(start + length)
+	return true
 }
 
 // Read implements net.Conn.
@@ -128,9 +168,10 @@ func (c *sampleServer) Read(b []byte) (int, error) {
 	return c.unread.Read(b)
 }
 
-// acceptHandshake responds to the request, and selects its first subprotocol (RFC 6455, section 4.2.2).
+// acceptHandshake adds the request to the report, responds to it, and selects its first subprotocol (RFC 6455, section
+// 4.2.2).
 func (c *sampleServer) acceptHandshake() error {
-	r, err := http.ReadRequest(bufio.NewReader(&c.request))
+	r, err := http.ReadRequest(bufio.NewReader(&c.written))
 	if err != nil {
 		return err
 	}
@@ -138,6 +179,10 @@ func (c *sampleServer) acceptHandshake() error {
 	protocol, _, _ := strings.Cut(r.Header.Get("Sec-WebSocket-Protocol"), ",")
 	fmt.Fprintf(&c.unread, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"+
 		"Sec-WebSocket-Accept: %s\r\nSec-WebSocket-Protocol: %s\r\n\r\n", base64.StdEncoding.EncodeToString(sum[:]), protocol)
+	maps.DeleteFunc(r.Header, func(name string, values []string) bool { // those of the library
+		return name == "Upgrade" || name == "Connection" || strings.HasPrefix(name, "Sec-Websocket-") || strings.HasPrefix(values[0], "Go-http-client/")
+	})
+	c.run.AddRequest("connect", c.scheme+"://"+r.Host+r.RequestURI, r.Header, c.sock.spec.Auth.Header(), nil)
 	c.open = true
 	return nil
 }

@@ -102,7 +102,7 @@ func TestSendWithinItsRate(t *testing.T) {
 }
 
 // The connection is read while subscriptions wait for send_rate: a ping is answered long before the last one is sent,
-// and messages reach the sink. The gap is reported once all are sent.
+// and messages reach the sink. A gap precedes them.
 func TestReadsWhileSubscribing(t *testing.T) {
 	t.Parallel()
 	const many = 12
@@ -127,10 +127,10 @@ func TestReadsWhileSubscribing(t *testing.T) {
 		_ = readUntilClosed(conn)
 	})
 	h := start(t, url, `, "reconnect": {"initial": "100ms"}, "send_rate": "20/s", "subscribe": [`+strings.Repeat(`"x",`, many-1)+`"x"]`)
-	if e := h.nextEvent(); e["data"] != 0.0 {
-		t.Errorf("the first event is %v, want the answer to the first subscription", e)
+	if e := h.nextEvent(); e["type"] != "drm.websocket.gap" {
+		t.Errorf("the first event is %v, want a gap", e)
 	}
-	for h.nextEvent()["type"] != "drm.websocket.gap" {
+	for h.nextEvent()["data"] != float64(many-1) {
 	}
 }
 

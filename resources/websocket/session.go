@@ -2,16 +2,13 @@ package websocket
 
 import (
 	"fmt"
-	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/gorilla/websocket"
 
-	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
 )
 
 // session is one open connection. The run's goroutine reads messages, replies, and applies control rules. Timers send
@@ -37,6 +34,8 @@ type session struct {
 	evidence       evidence
 	taskTimer      *time.Timer       // calls runTasks; nil until a task has to wait
 	finished       bool              // no task may run any more
+	gapAnnounced   bool              // items have come before all subscriptions were sent, so the sink has a part of the open gap
+	gapEndsAt      *time.Time        // when the open gap ends without a message; nil until all subscriptions are sent
 	resub          *resubscribeState // nil until the first resubscription
 	sendQueue      []string          // messages waiting for send_rate
 	sendQueueBytes int               // total size of sendQueue
@@ -134,13 +133,16 @@ func (s *session) handleMessage(m received, values exprEnv) error {
 	var items [1]pipeline.Item // enough for most messages
 	batch := s.makeItems(items[:0], m, values)
 	captured := s.resume.evaluate(values)
-	s.judgeResume(captured, len(batch.Items) > 0)
+	s.judgeResume(captured, !batch.IsEmpty())
+	if !batch.IsEmpty() {
+		s.reportGapBeforeItems()
+	}
 	q, err := s.queueItems(m, &batch)
 	if err != nil || !s.spec.parses {
 		return err
 	}
 	s.updatePingInterval(values)
-	s.resume.record(captured, s.feed.Position())
+	s.recordCaptured(captured)
 	if err := s.sendReplies(exprEnv{Data: values.Data, Resume: s.resume.values()}, q); err != nil {
 		return err
 	}
@@ -159,25 +161,6 @@ func (s *session) evalCondition(field string, x condition, values exprEnv) bool 
 
 // logExprError logs the first expression error of a connection.
 func (s *session) logExprError(err error) {
-	s.kind.Sample.Warn(err)
-	if !s.exprErrorLogged {
-		s.exprErrorLogged = true
-		s.feed.Log(slog.LevelWarn, "an expression fails; further errors on this connection are not logged", "err", err)
-	}
-}
-
-// findCaughtUp returns the time up to which everything that the server sent on this connection has been handled.
-func (s *session) findCaughtUp() time.Time { return times.Later(s.openedAt, s.transport.caughtUpAt) }
-
-// openGap records from when messages may be missing after the session has ended. That can be long before now, because
-// the server may have disconnected while the reader was blocked on a full buffer.
-func (s *session) openGap(cause *failure) {
-	s.resume.markDisconnected()
-	if s.gap != nil {
-		return // the previous gap is still open, because no resume was confirmed
-	}
-	s.gap = &resources.Gap{From: s.findCaughtUp(), Reason: cause.Error()}
-	if cause.State == resources.StateSilent {
-		s.gap.From = s.heardAt
-	}
+	s.feed.LogProblem("an expression fails; further errors on this connection are not logged", err, s.exprErrorLogged)
+	s.exprErrorLogged = true
 }

@@ -6,7 +6,7 @@ import (
 )
 
 // A session has tasks beside reading: messages that wait for send_rate, subscriptions to send again, and the gap that
-// ends once the subscriptions are sent. They run after each message, and from a timer while the reader waits.
+// ends once they have had time to work. They run after each message, and from a timer while the reader waits.
 
 // step calls f and then runs the tasks that are due, while nothing else handles a message or runs a task.
 func (s *session) step(f func() error) error {
@@ -26,10 +26,9 @@ func (s *session) runTasks() error {
 	if err := errors.Join(s.resubscribeIfDue(), s.flushSends()); err != nil {
 		return err
 	}
-	s.reportGapIfEnded()
-	at := s.resub.nextAt()
-	if len(s.sendQueue) > 0 && (at.IsZero() || s.limiter.reservedAt.Before(at)) {
-		at = s.limiter.reservedAt
+	at := findSoonest(s.endGapIfDue(), s.resub.nextAt())
+	if len(s.sendQueue) > 0 {
+		at = findSoonest(at, s.limiter.reservedAt)
 	}
 	switch {
 	case at.IsZero():
@@ -45,13 +44,12 @@ func (s *session) runTasks() error {
 	return nil
 }
 
-// reportGapIfEnded queues the open gap for the sink once all subscriptions are sent, unless the server may still show
-// that it has resumed.
-func (s *session) reportGapIfEnded() {
-	if s.gap != nil && s.established && !s.evidence.awaited && len(s.sendQueue) == 0 && s.writeFailure.Load() == nil {
-		s.feed.ReportGap(*s.gap)
-		s.gap = nil
+// findSoonest returns the earlier of two times, of which the zero time means never.
+func findSoonest(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
 	}
+	return a
 }
 
 // stopTasks waits for a running task, and prevents further ones.

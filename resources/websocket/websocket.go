@@ -32,15 +32,17 @@
 //     messages. An idle resource costs one goroutine, a small read buffer and a timer. Write buffers and read-ahead
 //     buffers are pooled.
 //   - Delivery is at most once from the server to the buffer, and at least once from the buffer to the sink. Messages
-//     still undelivered when Run returns are dropped and counted, and the next run's gap starts before them.
+//     still undelivered when Run returns are dropped and counted, and the next run's gap stands for them.
 //   - With resume, another node continues the session. The necessary values are stored under the epoch, as of the last
 //     message that the sink accepted. Unless the server's messages show that it has resumed (evidence.go), the sink
-//     gets a gap with the time range in which messages may have been missed.
+//     gets a gap before the next item (gap.go).
 package websocket
 
 import (
+	"context"
 	"encoding/json"
 	"log/slog"
+	"net"
 	"sync"
 
 	"github.com/drm-cluster/drm/internal/feed/notice"
@@ -72,7 +74,9 @@ type Options struct {
 type Runner struct {
 	kind    pipeline.Kind
 	clients *post.Clients
-	dialTCP dialFunc // Guard.Connect, except in tests that use virtual time
+	// A sample replaces both functions. So do tests that use virtual time with dialTCP.
+	dialTCP  dialFunc
+	startTLS func(ctx context.Context, settings resources.TLS, conn net.Conn, addr string) (net.Conn, error)
 
 	specs        specCache
 	writeBuffers sync.Pool // managed by the library and shared by all connections
@@ -97,7 +101,7 @@ func New(o Options) *Runner {
 	}
 	return &Runner{
 		kind:    pipeline.Kind{Sinks: o.Sinks, Book: o.Book, Budgets: o.Budgets, Meter: o.Meter, Log: o.Log, Notices: o.Notices},
-		clients: o.Clients, dialTCP: o.Guard.Connect, sockets: map[string]*socket{},
+		clients: o.Clients, dialTCP: o.Guard.Connect, startTLS: startTLS, sockets: map[string]*socket{},
 	}
 }
 

@@ -5,16 +5,14 @@ import (
 	"errors"
 	"io"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 )
 
 const (
 	maxHandshakeSize = 256 << 10 // bytes of the handshake response, including certificates
-	// A read that took at least minWait has waited for the server, so no older data was on its way.
-	minWait = 10 * time.Millisecond
 	// readAhead is the size of the pooled read buffer. A connection holds one only while more data arrives than fits
 	// its own small buffer, so that a fast feed needs few system calls and an idle one little memory.
 	readAhead = 16 << 10
@@ -34,11 +32,11 @@ type wireConn struct {
 	handshake   *wireHandshake   // nil once the handshake has ended
 	getDeadline func() time.Time // nil during the handshake
 
-	readAt     time.Time        // when the last byte was read
-	caughtUpAt time.Time        // when everything that the server had sent was last known to be handled
-	busy       bool             // the last read filled its buffer, so more data is probably waiting
-	chunk      *[readAhead]byte // nil unless ahead is in use
-	ahead      []byte           // read from the socket, not yet returned by Read
+	watermark pipeline.Watermark
+	inMessage bool             // the session has read only a part of a message
+	busy      bool             // the last read filled its buffer, so more data is probably waiting
+	chunk     *[readAhead]byte // nil unless ahead is in use
+	ahead     []byte           // read from the socket, not yet returned by Read
 }
 
 // wireHandshake is the state of a wireConn during its handshake.
@@ -93,7 +91,7 @@ func (c *wireConn) releaseChunk() {
 func (c *wireConn) readHandshake(b []byte) (n int, err error) {
 	h := c.handshake
 	h.processor.Yield(h.ctx, func() { n, err = c.Conn.Read(b) })
-	c.readAt, c.busy = time.Now(), n == len(b)
+	c.watermark, c.busy = pipeline.NewWatermark(time.Now()), n == len(b)
 	h.bytes += n
 	if h.bytes > maxHandshakeSize {
 		return 0, errHandshakeTooBig
@@ -101,24 +99,16 @@ func (c *wireConn) readHandshake(b []byte) (n int, err error) {
 	return n, err
 }
 
-// readSocket waits for data until the session's deadline. An error of the kernel, such as a reset, doesn't advance
-// caughtUpAt, because the connection may have been dead since the last byte.
+// readSocket waits for data until the session's deadline.
 func (c *wireConn) readSocket(b []byte) (int, error) {
 	if err := c.SetReadDeadline(c.getDeadline()); err != nil {
 		return 0, err
 	}
 	began := time.Now()
 	n, err := c.socket.Read(b)
-	now := time.Now()
-	switch _, broken := errors.AsType[syscall.Errno](err); {
-	case broken:
-	case now.Sub(began) >= minWait && !(c.busy && n == len(b)):
-		c.caughtUpAt = now
-	case n > 0 && !c.busy:
-		c.caughtUpAt = c.readAt
-	}
+	c.watermark.RecordRead(began, time.Now(), n > 0, c.inMessage)
 	if n > 0 {
-		c.readAt, c.busy = now, n == len(b)
+		c.busy = n == len(b)
 	}
 	return n, err
 }

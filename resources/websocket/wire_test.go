@@ -10,6 +10,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -20,7 +21,7 @@ func TestPausesBetweenAndWithinMessages(t *testing.T) {
 		raw := conn.NetConn()
 		for _, part := range []string{"\x81\x01a", "\x81", "\x02", "b", "b", "\x01\x01c", "\x89\x00", "\x80\x01c", "\x82\x00", "\x81\x01d"} {
 			_, _ = raw.Write([]byte(part))
-			elapse(3 * minWait)
+			elapse(30 * time.Millisecond)
 		}
 		_ = readUntilClosed(conn)
 	})
@@ -38,34 +39,32 @@ func TestPausesBetweenAndWithinMessages(t *testing.T) {
 	}
 }
 
-// A wireConn reads ahead only while data arrives faster than its caller's buffer takes it, and then holds no buffer. It
-// counts as caught up only after it has had to wait, or has read everything.
+// A wireConn reads ahead only while data arrives faster than its caller's buffer takes it, and then holds no buffer.
+// While its caller is slow, it is not caught up.
 func TestReadingAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, server := newMemoryConns(t)
 		c := &wireConn{fencedConn: newFencedConn(t.Context(), t.Context(), conn, 0, false), socket: conn, getDeadline: func() time.Time { return time.Time{} }}
 		defer c.release()
+		opened := time.Now()
+		c.watermark = pipeline.NewWatermark(opened)
 		sent := strings.Repeat("0123456789", 300)
 		go func() {
 			time.Sleep(time.Second)
 			_, _ = io.WriteString(server, sent)
 		}()
 		got := make([]byte, len(sent))
-		var waited time.Time
 		for at := 0; at < len(got); at += 100 {
 			if _, err := io.ReadFull(c, got[at:at+100]); err != nil {
 				t.Fatal(err)
-			}
-			if at == 0 {
-				waited = time.Now()
 			}
 			if want := at > 0 && at < len(got)-100; (c.chunk != nil) != want {
 				t.Fatalf("after %d bytes a buffer is held: %t, want %t", at+100, c.chunk != nil, want)
 			}
 			time.Sleep(time.Second) // a blocked sink
 		}
-		if string(got) != sent || !c.caughtUpAt.Equal(waited) {
-			t.Errorf("read %.30q…, caught up at %s; want the text, and %s", got, c.caughtUpAt, waited)
+		if from := c.watermark.FindGapStart(); string(got) != sent || !from.Equal(opened) {
+			t.Errorf("read %.30q…, caught up at %s; want the text, and %s", got, from, opened)
 		}
 	})
 }

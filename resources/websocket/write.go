@@ -90,9 +90,6 @@ func (s *session) flushSends() error {
 
 // write writes one message. After a failure the connection is still read briefly; see recordWriteError.
 func (s *session) write(kind int, data []byte) error {
-	if run := s.kind.Sample; run != nil {
-		run.AddData("send", "", data)
-	}
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 	_ = s.conn.SetWriteDeadline(s.writeDeadline()) // never fails

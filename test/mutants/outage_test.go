@@ -36,7 +36,7 @@ var outageMutants = []mutant{
 	},
 	{
 		rule: "A gap covers the time without a runner.", broken: "a released claim forgets when its run was complete",
-		edits: []edit{{"hold.go", "value.Complete = new(h.lastRun(l.cfg.Clock()))", "_ = value"}},
+		edits: []edit{{"hold.go", "new(h.findDowntimeStart(l.cfg.Clock())), h.complete", "new(h.findDowntimeStart(l.cfg.Clock())), nil"}},
 		test:  "TestGapAfterAPauseBeginsWhenTheRunWasComplete", output: `was complete until`,
 	},
 	{

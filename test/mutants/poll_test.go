@@ -7,19 +7,19 @@ var pollMutants = []mutant{
 	{
 		rule: "A stream's position advances only when the sink has the events.", broken: "an interrupted delivery counts",
 		edits: []edit{
-			{"resources/httppoll/stream.go", "c.feed.Flush(); err != nil {", "c.feed.Flush(); err != nil && false {"},
-			{"resources/httppoll/record.go", " && p.recordAt <= settled", ""},
+			{"resources/httppoll/stream.go", "out.feed.Flush(); err != nil {", "out.feed.Flush(); err != nil && false {"},
+			{"resources/httppoll/store.go", " && s.recordAt <= settled", ""},
 		},
 		in: "resources/httppoll", test: "TestStreamPositionWaitsForTheSink", output: `resumes after`,
 	},
 	{
 		rule: "An upgrade delivers no item again whose text is now read differently.", broken: "the ids of earlier releases are ignored",
-		edits: []edit{{"resources/httppoll/legacy.go", "segments[0].number >= r.record.OwnFrom", "segments[0].number > 0"}},
+		edits: []edit{{"resources/httppoll/legacy.go", "segments[0].number >= d.record.OwnFrom", "segments[0].number > 0"}},
 		in:    "resources/httppoll", test: "TestUpgradeDeliversNothingAgain", output: `poll 1 delivered`,
 	},
 	{
 		rule: "An id of an earlier release stands for one item.", broken: "it hides every item that would have had it",
-		edits: []edit{{"resources/httppoll/legacy.go", " && !r.isKnown(adopted)", ""}},
+		edits: []edit{{"resources/httppoll/legacy.go", " && !d.isKnown(adopted)", ""}},
 		in:    "resources/httppoll", test: "TestUpgradeDeliversNothingAgain", output: `poll 3 delivered`,
 	},
 	{
@@ -34,7 +34,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A stream that can't be resumed reports a gap.", broken: "every stream counts as resumed",
-		edits: []edit{{"resources/httppoll/stream.go", "case mayResume:", "case mayResume || true:"}},
+		edits: []edit{{"resources/httppoll/stream.go", "case hasCursor:", "case hasCursor || true:"}},
 		in:    "resources/httppoll", test: "TestStreamConnections", output: `no-ids`,
 	},
 	{
@@ -45,14 +45,14 @@ var pollMutants = []mutant{
 	{
 		rule: "A poll's results are recorded only after the sink has accepted them.", broken: "the record is written first",
 		edits: []edit{
-			{"resources/httppoll/record.go", "settled := p.feed.Settled()", "settled := p.feed.Position()"},
-			{"resources/httppoll/poll.go", "if err := r.feed.Flush(); err", "if err := cmp.Or(r.saveRecord(rec, nil), r.feed.Flush()); err"},
+			{"resources/httppoll/store.go", "settled := s.feed.Settled()", "settled := s.feed.Position()"},
+			{"resources/httppoll/delivery.go", "if err := d.feed.Flush(); err", "if err := errors.Join(d.store.saveRecord(rec, nil), d.feed.Flush()); err"},
 		},
 		in: "resources/httppoll", test: "TestEndBetweenSinkAndRecord", output: `the first holder|the receiver got`,
 	},
 	{
 		rule: "A cursor advances only at the end of a successful poll.", broken: "the cursor advances as soon as it is known",
-		edits: []edit{{"resources/httppoll/pagination.go", "more, err = w.advance(p)\n", "more, err = w.advance(p)\nr.poller.record.Cursor = w.cursor\n"}},
+		edits: []edit{{"resources/httppoll/pagination.go", "more, err = w.advance(p)\n", "more, err = w.advance(p)\nr.out.store.record.Cursor = w.cursor\n"}},
 		in:    "resources/httppoll", test: "TestCursor", output: `step 2`,
 	},
 	{
@@ -87,7 +87,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "skip_existing skips no new item.", broken: "a resumed first pass skips everything",
-		edits: []edit{{"resources/httppoll/poll.go", " && r.anchored && p.Page > r.record.PagesRead", ""}},
+		edits: []edit{{"resources/httppoll/delivery.go", " && d.anchored && p.Page > d.record.PagesRead", ""}},
 		in:    "resources/httppoll", test: "TestSkipExistingPages", output: `delivered`,
 	},
 	{
@@ -122,12 +122,12 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A stored cursor never passes a rejected item.", broken: "the record is stored while items wait",
-		edits: []edit{{"resources/httppoll/record.go", " && p.recordAt <= settled", ""}},
-		in:    "resources/httppoll", test: "TestStoredCursorWaitsForRejectedItems", output: `asked for`,
+		edits: []edit{{"resources/httppoll/store.go", " && s.recordAt <= settled", ""}},
+		in:    "resources/httppoll", test: "TestRejectedMessagesOfPolls", output: `the sink has`,
 	},
 	{
 		rule: "A list that has moved past the last one has a gap.", broken: "lists are not compared",
-		edits: []edit{{"resources/httppoll/poll.go", "r.compareListing()\n", ""}},
+		edits: []edit{{"resources/httppoll/poll.go", "r.compareListing(ids)\n", ""}},
 		in:    "resources/httppoll", test: "TestListThatHasMovedOn", output: `want \d gaps`,
 	},
 	{
@@ -142,12 +142,42 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A feed that is pruned and put back reports a gap if it can't replay.", broken: "a pruned feed counts as new",
-		edits: []edit{{"internal/feed/pipeline/feed.go", "origin.Pruned != 0", "origin.Pruned < 0"}},
+		edits: []edit{{"internal/feed/pipeline/gap.go", "origin.Pruned != 0", "origin.Pruned < 0"}},
 		in:    "kinds", test: "TestFeedsThatArePutBack", output: `pruned: got`,
 	},
 	{
 		rule: "A body is skipped only if it can have no effect.", broken: "a repeat hides an error in the headers",
 		edits: []edit{{"resources/httppoll/identity.go", " || !s.Error.Empty()", ""}},
 		in:    "resources/httppoll", test: "TestRepeatedBodyWithOtherHeaders", output: `error is "ready"`,
+	},
+	{
+		rule: "A poll sends no cursor that has passed waiting messages.", broken: "the newest cursor is always sent",
+		edits: []edit{{"resources/httppoll/backlog.go", "case held == 0, b.isStuck(held):", "case held >= 0:"}},
+		in:    "resources/httppoll", test: "TestRejectedMessagesOfPolls", output: `an_edit`,
+	},
+	{
+		rule: "One bad item doesn't block a poll.", broken: "a held cursor is never passed",
+		edits: []edit{{"resources/httppoll/backlog.go", "case held == 0, b.isStuck(held):", "case held == 0:"}},
+		in:    "resources/httppoll", test: "TestRejectedMessagesOfPolls", output: `the_end_of_a_full_page`,
+	},
+	{
+		rule: "Messages that a stop has discarded are reported.", broken: "the next run forgets them",
+		edits: []edit{{"resources/httppoll/store.go", "s.backlog.load(r.Value)", "_ = r"}},
+		in:    "resources/httppoll", test: "TestRejectedMessagesOfPolls", output: `listed_only_once`,
+	},
+	{
+		rule: "Delivered items don't hide the gap of a list.", broken: "an interrupted poll's items count as an overlap",
+		edits: []edit{{"resources/httppoll/listing.go", " && !previous.Interrupted", ""}},
+		in:    "resources/httppoll", test: "TestListGapIsNotHiddenByItems", output: `two-pages`,
+	},
+	{
+		rule: "The events that a stop discards are counted.", broken: "every stream counts as replaying",
+		edits: []edit{{"resources/httppoll/stream.go", "out.feed.SetReplays(now", "out.feed.SetReplays(true || now"}},
+		in:    "resources/httppoll", test: "TestStopCountsTheEventsOfAStream", output: `want 1 as stopped`,
+	},
+	{
+		rule: "The gap of a stream lasts until its first item.", broken: "it ends when the stream opens",
+		edits: []edit{{"resources/httppoll/stream.go", "time.AfterFunc(pipeline.QuietWait,", "time.AfterFunc(0,"}},
+		in:    "resources/httppoll", test: "TestGapOfAQuietStream", output: `a gap without from`,
 	},
 }

@@ -16,7 +16,7 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "A forbidden redis channel affects only its own resource.", broken: "an error answer ends the connection",
-		edits: []edit{{"resources/redis/hub.go", "err = h.handleErrorReply(l, err, now)", "_ = h.handleErrorReply"}},
+		edits: []edit{{"resources/redis/hub.go", "err = h.handleErrorReply(l, err)", "_ = h.handleErrorReply"}},
 		in:    "resources/redis", test: "TestOneChannelIsForbidden", output: `connections were made, want 1`,
 	},
 	{

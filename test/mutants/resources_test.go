@@ -5,9 +5,9 @@ package mutants
 // resourcesMutants break the rules of resources and internal/feed/expr.
 var resourcesMutants = []mutant{
 	{
-		rule: "A gap whose start is unknown reports no start.", broken: "trouble of the run before is not looked at",
-		edits: []edit{{"resources/event.go", "if c.Past != nil &&", "if c.Past != nil && c.Past.State == \"\" &&"}},
-		in:    "resources/redis", test: "TestGapOverAMove", output: `but its start is unknown`,
+		rule: "A gap whose start is unknown reports no start.", broken: "an estimate stands in for the start",
+		edits: []edit{{"resources/event.go", "From: c.Complete,", "From: c.LastRun,"}},
+		in:    "resources/redis", test: "TestGapOverAMove", output: `want no start`,
 	},
 	{
 		rule: "No spec reads the node's own files.", broken: "a file is known by its name alone",

@@ -11,7 +11,7 @@ var sampleMutants = []mutant{
 	},
 	{
 		rule: "A sample fails if an expression loses a message.", broken: "losses are not reported",
-		edits: []edit{{"internal/feed/pipeline/status.go", "f.kind.Sample.Fail(cause)", "_ = cause"}},
+		edits: []edit{{"internal/feed/pipeline/status.go", "f.observer.Fail(cause)", "_ = cause"}},
 		in:    "cmd/drm", test: "TestSampleKinds", output: `want exit code 1`,
 	},
 	{

@@ -81,7 +81,7 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "A loss that drm decides stays in the status.", broken: "it is not recorded",
-		edits: []edit{{"internal/feed/pipeline/feed.go", "f.recordLoss(1, cause)", "_ = cause"}},
+		edits: []edit{{"internal/feed/pipeline/feed.go", "f.recordLoss(n, cause)", "_ = cause"}},
 		in:    "internal/feed/pipeline", test: "TestLossStaysInTheStatus", output: `lost 2 messages`,
 	},
 	{
@@ -128,5 +128,25 @@ var sinkMutants = []mutant{
 		rule: "A slow source does not block other resources on a shared sink.", broken: "the group writes acknowledgements",
 		edits: []edit{{"sink/lone.go", "owner.MayBlock()", "owner == nil"}},
 		in:    "sink", test: "TestBlockedAcknowledgementDelaysNoOtherFeed", output: `with 0 settled`,
+	},
+	{
+		rule: "A shared write keeps the streams of its feeds apart.", broken: "every message goes to the first feed's stream",
+		edits: []edit{{"sink/redis_conn.go", "t := e.target.(*redisTarget)", "t := entries[0].target.(*redisTarget)"}},
+		in:    "sink", test: "TestRedisSharedWriteKeepsStreamsApart", output: `the stream \w has`,
+	},
+	{
+		rule: "Each hole has a gap in its place.", broken: "one gap stands for all rejected messages of a batch",
+		edits: []edit{{"sink/rejection.go", ".firstSeq == messages[n-1].Seq+1", ".firstSeq > 0"}},
+		in:    "sink", test: "TestEachHoleHasItsGap", output: `want 3 and 5`,
+	},
+	{
+		rule: "A gap precedes the message after its hole.", broken: "an owed gap follows the next batch",
+		edits: []edit{{"sink/rejection.go", "if !d.Sink.keepsRejected() { // a gap", "if false { // a gap"}},
+		in:    "sink", test: "TestRejections", output: `the_gap_goes_first`,
+	},
+	{
+		rule: "The events of one call keep their order.", broken: "events are written after an alarm has refused earlier ones",
+		edits: []edit{{"events/publish.go", "if alarm != nil {", "if false {"}},
+		in:    "events", test: "TestEndOfAnAlarmKeepsTheOrder", output: `want the alarm`,
 	},
 }

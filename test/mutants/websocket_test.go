@@ -21,8 +21,8 @@ var websocketMutants = []mutant{
 	},
 	{
 		rule: "A session that was not resumed causes a gap.", broken: "asking to resume counts as resumed",
-		edits: []edit{{"resources/websocket/handshake.go", "s.established, s.resumed = true, true", "s.established, s.resumed, s.gap = true, true, nil"}},
-		in:    "resources/websocket", test: "TestSessionsThatEnd", output: `want a gap from`,
+		edits: []edit{{"resources/websocket/handshake.go", "s.established = true\n\t\treturn err", "s.established, s.gap = true, nil\n\t\treturn err"}},
+		in:    "resources/websocket", test: "TestSessionsThatEnd", output: `want a gap without from`,
 	},
 	{
 		rule: "The connection is read while messages wait for send_rate.", broken: "reading waits for outgoing messages",
@@ -78,5 +78,35 @@ var websocketMutants = []mutant{
 		rule: "The time for reading after a failed write starts with the next read.", broken: "the last read is limited from the failed write",
 		edits: []edit{{"resources/websocket/fence.go", "c.readLimit = within", "c.readLimit, c.finalDeadline = within, new(time.Now().Add(within))"}},
 		in:    "resources/websocket", test: "TestFatalCodeLongAfterAFailedWrite", output: `after 2 dials`,
+	},
+	{
+		rule: "A gap lasts until the subscription works.", broken: "it ends when the subscription is written",
+		edits: []edit{{"resources/websocket/gap.go", "time.Now().Add(pipeline.QuietWait)", "time.Now().Add(0*pipeline.QuietWait)"}},
+		in:    "resources/websocket", test: "TestPlaceAndTimesOfGaps", output: `until_the_first_item`,
+	},
+	{
+		rule: "A gap begins when the connection was last alive.", broken: "an interrupted read counts as a sign of life",
+		edits: []edit{{"internal/feed/pipeline/watermark.go", "w.at = previous", "w.at = ended"}},
+		in:    "resources/websocket", test: "TestStopAfterSilence", output: `want 2s`,
+	},
+	{
+		rule: "A later resume doesn't close a gap that is certain.", broken: "every resume closes the open gap",
+		edits: []edit{{"resources/websocket/evidence.go", "s.resumed && !s.gapIsCertain", "s.resumed"}},
+		in:    "resources/websocket", test: "TestPlaceAndTimesOfGaps", output: `wrong_session`,
+	},
+	{
+		rule: "A sparse cursor beyond max_age proves no resume.", broken: "its age is ignored",
+		edits: []edit{{"resources/websocket/evidence.go", "if isOutdated &&", "if false && isOutdated &&"}},
+		in:    "resources/websocket", test: "TestPlaceAndTimesOfGaps", output: `a_sparse_cursor_after_a_dead`,
+	},
+	{
+		rule: "A stop gives an old cursor no new date.", broken: "every stop dates the cursor",
+		edits: []edit{{"resources/websocket/resume_store.go", " && allSettled && rs.pending.IsEmpty()", ""}},
+		in:    "resources/websocket", test: "TestStopHidesNoGapFromTheNextRun", output: `an_old_cursor`,
+	},
+	{
+		rule: "No stored session passes an open gap.", broken: "a new session is stored before its gap",
+		edits: []edit{{"resources/websocket/gap.go", "position++", "_ = position"}},
+		in:    "resources/websocket", test: "TestStopHidesNoGapFromTheNextRun", output: `a_new_session`,
 	},
 }

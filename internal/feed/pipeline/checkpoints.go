@@ -23,13 +23,16 @@ type checkpoint[T any] struct {
 	value    T
 }
 
-// Add records the place after the message at a position of the Feed.
+// Add records the place after the message at a position of the Feed. It replaces those that would be settled no sooner.
 func (c *Checkpoints[T]) Add(position uint64, value T) {
-	if n := len(c.pending); n >= maxCheckpoints || n > 0 && c.pending[n-1].position == position {
+	for n := len(c.pending); n >= maxCheckpoints || n > 0 && c.pending[n-1].position >= position; n-- {
 		c.pending = c.pending[:n-1]
 	}
 	c.pending = append(c.pending, checkpoint[T]{position, value})
 }
+
+// IsEmpty reports whether no checkpoint waits for the sink.
+func (c *Checkpoints[T]) IsEmpty() bool { return len(c.pending) == 0 }
 
 // TakeSettled removes the checkpoints up to the settled position, and returns the newest of them, if there is one.
 func (c *Checkpoints[T]) TakeSettled(settled uint64) (value T, found bool) {

@@ -24,7 +24,7 @@ type Connector struct {
 	Kind     *Kind
 	Key      cluster.Key // without an ID if the connection is shared
 	Reporter Reporter
-	Gauge    *Gauge
+	Gauge    *Gauge // nil if the Reporter counts the connection
 	Backoff  resources.Pauses
 
 	turn        *limit.Turn // of the attempt in progress, or nil
@@ -57,7 +57,7 @@ func (c *Connector) Run(ctx context.Context, connect func() *Failure) error {
 			_ = c.Kind.Processor.Admit(ctx) // connect notices the end of ctx
 		}
 		f = connect()
-		c.endTurn(f)
+		c.EndTurn(f)
 		if err := resources.Cause(ctx); err != nil {
 			return err
 		}
@@ -94,15 +94,18 @@ func (c *Connector) CanRenew() bool { return !c.retriedAuth }
 // ScheduleRetry advances the backoff, logs f under message, and returns the condition to show until the next attempt.
 func (c *Connector) ScheduleRetry(message string, f *Failure) cluster.Condition {
 	delay := f.NextDelay(&c.Backoff)
+	if f.Retry == RetryRoutine {
+		return cluster.Condition{State: resources.StateWaiting, NextTry: time.Now().Add(delay)}
+	}
 	c.Reporter.Log(slog.LevelWarn, message, "state", f.State, "retry_in", delay.Round(time.Millisecond), "err", f.Err)
 	return cluster.Condition{State: f.State, Err: f, Attempts: c.Backoff.Failures, NextTry: time.Now().Add(delay)}
 }
 
 // Admit waits until an attempt may be made; see Attempt, whose Show and Deferred it sets. It fails immediately while
-// the server has asked this node to wait. The attempt's turn lasts until ShowConnected, or until it has failed. The
-// caller must call release when the connection has ended or could not be made.
+// the server has asked this node to wait. The attempt's turn lasts until ShowConnected or EndTurn, or until it has
+// failed. The caller must call release when the connection has ended or could not be made.
 func (c *Connector) Admit(ctx context.Context, a Attempt) (release func(), _ *Failure) {
-	c.endTurn(nil) // a redirect has led here
+	c.EndTurn(nil) // a redirect has led here
 	if f := c.checkRest(a.Server); f != nil {
 		return nil, f
 	}
@@ -136,8 +139,8 @@ func (c *Connector) checkRest(server string) *Failure {
 // Bind returns the context for the steps of the admitted attempt; see limit.Turn.Bind.
 func (c *Connector) Bind(ctx context.Context) context.Context { return c.turn.Bind(ctx) }
 
-// endTurn ends the turn of the attempt in progress, if there is one. f is nil for a success.
-func (c *Connector) endTurn(f *Failure) {
+// EndTurn ends the turn of the attempt in progress, if there is one. f is nil for a success.
+func (c *Connector) EndTurn(f *Failure) {
 	if c.turn != nil {
 		c.turn.End(f == nil || !f.IsTemporary())
 		c.turn, c.unanswered = nil, f != nil && f.Status == 0
@@ -168,7 +171,7 @@ func (c *Connector) CountAttempt(server string, f *Failure) {
 
 // ShowConnected reports that the connection is ready, and logs that with the given attributes.
 func (c *Connector) ShowConnected(args ...any) {
-	c.endTurn(nil)
+	c.EndTurn(nil)
 	c.Gauge.Set(resources.StateConnected)
 	c.Reporter.Show(cluster.Condition{State: resources.StateConnected})
 	c.Reporter.Log(slog.LevelInfo, "connected", args...)

@@ -21,6 +21,7 @@ type Retry int
 const (
 	RetryBackoff   Retry = iota // growing with each consecutive failure
 	RetryNow                    // none, for a planned renewal
+	RetryRoutine                // the first of the backoff, after a server has ended a working connection as it usually does
 	RetrySlow                   // 5 to 30 s: the server is restarting, busy, or objects to our behavior
 	RetryMax                    // reconnect.max: an early retry is unlikely to help
 	RetryAuth                   // growing up to reconnect.on_auth_failure
@@ -33,9 +34,12 @@ type Failure struct {
 	State    string // the state to report during the delay
 	Retry    Retry
 	MinDelay time.Duration // requested by the server
-	Status   int           // HTTP status of the response, or 0
-	Result   string        // for a connection attempt: one of resources.ConnectResults
-	Uptime   time.Duration // how long the connection was open; 0 if it never was
+	// Suggested is the reconnection time that the server has set. It replaces the first delay of the backoff, and is
+	// the minimum of the others.
+	Suggested time.Duration
+	Status    int           // HTTP status of the response, or 0
+	Result    string        // for a connection attempt: one of resources.ConnectResults
+	Uptime    time.Duration // how long the connection was open; 0 if it never was
 	// Renewed means that the rejected credentials have been replaced by different ones.
 	Renewed bool
 	Err     error
@@ -61,8 +65,15 @@ func (f *Failure) IsTemporary() bool {
 // NextDelay advances backoff and returns the delay before the next attempt. f.Retry is not RetryNow,
 // RetryInNextRun or RetryNever.
 func (f *Failure) NextDelay(backoff *resources.Pauses) time.Duration {
+	if f.Retry == RetryRoutine {
+		backoff.Reset()
+	}
 	d := backoff.Next(f.Uptime)
 	switch f.Retry {
+	case RetryBackoff, RetryRoutine:
+		if f.Suggested > 0 && backoff.Failures == 1 {
+			d = 0
+		}
 	case RetrySlow:
 		d = max(d, resources.Jitter(5*time.Second, 30*time.Second))
 	case RetryMax:
@@ -70,6 +81,7 @@ func (f *Failure) NextDelay(backoff *resources.Pauses) time.Duration {
 	case RetryAuth:
 		d = backoff.Unauthorized()
 	}
+	d = max(d, resources.Jitter(f.Suggested, f.Suggested+f.Suggested/4))
 	if d < f.MinDelay { // many clients may have been given the same delay
 		d = f.MinDelay + resources.Jitter(0, backoff.Initial)
 	}

@@ -2,16 +2,14 @@ package pipeline
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
 	"unique"
 
-	"golang.org/x/time/rate"
-
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/internal/feed/sample"
@@ -29,13 +27,10 @@ type Kind struct {
 	Meter   resources.Meter
 	Log     *slog.Logger
 	Notices *notice.Notifier // nil: notify has no effect
-	Sample  *sample.Run      // nil unless a spec is tried on a sample
 
 	// Processor admits runs and reconnects, and Servers their attempts to connect.
 	Processor limit.Processor
 	Servers   limit.Servers
-
-	gapLimiter atomic.Pointer[rate.Limiter] // see Feed.ReportGap
 }
 
 // DefaultBuffer returns the default of a spec's "buffer" field with the given on_full. Bytes are the usual limit. The
@@ -52,8 +47,11 @@ type Config struct {
 	// Buffer is nil if the source can wait. The kind then calls Flush after each batch, and nothing is sent once the
 	// run has ended, because the next run reads it again.
 	Buffer *sink.BufferSpec
-	// Replays means that the source sends unsettled messages again, so that they are not lost when the run ends.
+	// Replays means that the source sends unsettled messages again, so that they are not lost when the run ends. See
+	// also Feed.SetReplays.
 	Replays bool
+	// QuotesText means that an item that is text is delivered as a JSON string.
+	QuotesText bool
 	// Address is the attribute that names the source in the log.
 	Address slog.Attr
 	// Acks and OnSettled are told of the sink's progress. Both are optional. OnSettled must neither block nor call the
@@ -69,8 +67,8 @@ type Item struct {
 	Subject     string
 	Data        []byte
 	ContentType string // detected from Data if empty
-	// Since is the earliest time at which the source may have sent the message, or zero if that is unknown. If the
-	// message is lost, its gap begins then.
+	// Since is a time before which the source has provably not sent the message, or zero. If the message is lost, its
+	// gap begins then. See Watermark.
 	Since time.Time
 }
 
@@ -89,24 +87,31 @@ type Feed struct {
 	node   unique.Handle[string]
 	buffer sink.Buffer[Item]
 	status status
+	// observer is told what the rules make of each message, and of all problems. It is nil unless the spec is tried on
+	// a sample.
+	observer *sample.Run
 
+	replays         atomic.Bool
 	queued, settled atomic.Uint64 // positions
-	problems        problems      // see rules.go
+	findings        findings      // see rules.go
 	blockLoggedAt   *time.Time    // guarded by the buffer's mutex
 }
 
 // Open returns the Feed of a run with the context ctx. The caller must close it.
 func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
-	if k.Sample != nil {
+	observer := sample.From(ctx)
+	if observer != nil {
 		config.Buffer = nil // Queue flushes, which keeps the report in order
 	}
 	f := &Feed{kind: k, ctx: ctx, config: config, key: c.Key, epoch: c.Epoch, node: unique.Make(c.Node), Tokens: tokens.NewCache(ctx, k.Book, c)}
+	f.observer = observer
+	f.SetReplays(config.Replays)
 	f.Gauge.meter, f.Gauge.kind = &k.Meter, c.Key.Kind
 	f.status.publish, f.status.secrets = c.Report, f.Tokens.Secrets
 	c.Report = f.status.setCondition
 	f.status.notices = k.Notices.Watch(ctx, &c, config.Notify)
 	f.status.report = c.Report
-	f.Tokens.OnCheck = f.status.setRefreshError
+	f.Tokens.OnCheck = func(err error) { f.status.setProblem(problemOfRefresh, err) }
 	if config.Buffer == nil {
 		c.Held = ctx
 	}
@@ -115,6 +120,9 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 	return f
 }
 
+// SetReplays changes Config.Replays, for a source that shows only later whether it can replay.
+func (f *Feed) SetReplays(replays bool) { f.replays.Store(replays) }
+
 // CloseBuffer flushes the queue for a limited time; see sink.Buffer.Close for completeUntil. Afterwards the kind may
 // acknowledge the messages up to Settled, and store that position.
 func (f *Feed) CloseBuffer(completeUntil *time.Time) { f.buffer.Close(completeUntil) }
@@ -122,6 +130,7 @@ func (f *Feed) CloseBuffer(completeUntil *time.Time) { f.buffer.Close(completeUn
 // Close ends the feed, after CloseBuffer. It takes the result of the run, and returns it without secrets.
 func (f *Feed) Close(result error) error {
 	f.Gauge.Set("")
+	f.observeProblems()
 	f.Tokens.Close()
 	result = f.Tokens.Secrets.HideResult(f.ctx, result)
 	f.status.close(result)
@@ -139,11 +148,24 @@ func (f *Feed) RecordMessage(at time.Time, subject string, data []byte) {
 	f.kind.Meter.Rates.Record(f.key, f.epoch, at, subject, data)
 }
 
+// Observe adds a step that only the kind sees, such as "duplicate", to the report of a sample. On a node it does
+// nothing.
+func (f *Feed) Observe(step, id string, data any) {
+	if f.observer != nil {
+		f.observer.AddData(step, id, data)
+	}
+}
+
+// GenerateID returns the id that the next queued message gets if it has none.
+func (f *Feed) GenerateID() string { return f.formatID(f.Position() + 1) }
+
+func (f *Feed) formatID(position uint64) string { return fmt.Sprintf("%d-%d", f.epoch, position) }
+
 // Push queues an item. It may block, as buffer.on_full says. It returns sink.ErrFull if the item was dropped, which has
 // been accounted for, and another error if the run has ended.
 func (f *Feed) Push(i *Item) error {
-	if run := f.kind.Sample; run != nil {
-		run.AddItem(i.ID, i.Data)
+	if f.observer != nil {
+		f.observer.AddItem(i.ID, i.Data)
 	}
 	f.queued.Add(1)
 	return f.buffer.Push(f.ctx, *i)
@@ -152,76 +174,19 @@ func (f *Feed) Push(i *Item) error {
 // Drop accounts for a message that drm has decided not to deliver. reason is one of resources.DropReasons, cause names
 // the remedy, and since is as in Item.
 func (f *Feed) Drop(reason string, cause error, since time.Time) {
-	f.CountLoss(reason, cause)
-	f.QueueGap(resources.Gap{From: since, To: time.Now(), Reason: cause.Error()})
+	f.CountLoss(reason, 1, cause)
+	f.EndGap(resources.Gap{From: since, Reason: cause.Error()})
 }
 
-// CountLoss is Drop without the gap, for a loss that ends the connection, whose gap covers it.
-func (f *Feed) CountLoss(reason string, cause error) {
-	f.kind.Meter.Drop(f.key.Kind, reason, 1)
-	f.recordLoss(1, cause)
+// CountLoss is Drop for n messages, whose gap the caller queues.
+func (f *Feed) CountLoss(reason string, n int, cause error) {
+	f.kind.Meter.Drop(f.key.Kind, reason, n)
+	f.recordLoss(n, cause)
 }
-
-// QueueGap queues a gap for the sink.
-func (f *Feed) QueueGap(g resources.Gap) {
-	f.queued.Add(1)
-	f.buffer.Note(g)
-}
-
-// When a node opens thousands of connections, those not yet open have priority, because they are still missing
-// messages. So only some of their gaps are reported immediately. The others go with the next message or after gapDelay.
-const (
-	immediateGapRate = 10 // per second
-	gapDelay         = time.Second
-)
-
-// ReportGap ends the gap before a new connection at the current time, and queues it for the sink.
-func (f *Feed) ReportGap(g resources.Gap) {
-	if f.kind.gapLimiter.Load() == nil {
-		f.kind.gapLimiter.CompareAndSwap(nil, rate.NewLimiter(immediateGapRate, immediateGapRate))
-	}
-	wait := gapDelay
-	if f.kind.gapLimiter.Load().Allow() {
-		wait = 0
-	}
-	g.To = time.Now()
-	f.queued.Add(1)
-	f.buffer.NoteWithin(g, wait)
-}
-
-// FindGapBefore returns the gap between the previous run and this one, or nil; see resources.GapBefore. After a crash
-// the gap also covers the messages that the previous run may have had in its buffer. For a new resource, FindGapBefore
-// asks etcd whether it was pruned and put back.
-func (f *Feed) FindGapBefore(c cluster.Claim) *resources.Gap {
-	g := resources.GapBefore(c)
-	if g != nil {
-		f.Tokens.Secrets.Exempt(g.Reason)
-	}
-	switch {
-	case c.Change == cluster.ChangeNew && f.kind.Book != nil:
-		if origin, err := control.ReadOrigin(f.ctx, f.kind.Book.Store(), f.key); err != nil {
-			return &resources.Gap{Reason: "the resource may have been removed and put again; etcd could not be asked"}
-		} else if origin.Pruned != 0 {
-			return NewRemovalGap()
-		}
-	case c.Change == cluster.ChangeTakeover && !g.From.IsZero():
-		g.From = g.From.Add(-f.buffer.MaxWait())
-	}
-	return g
-}
-
-// NewRemovalGap returns the gap before the first run of a resource that was removed and put again, as its stored state
-// may show. The start is unknown, because the removed resource may not have been connected.
-func NewRemovalGap() *resources.Gap {
-	return &resources.Gap{Reason: "the resource was removed and put again"}
-}
-
-// OtherAccount is the reason of the gap for a position that a control.Stamp has disowned.
-const OtherAccount = "the resource was removed and put again with another URL or other credentials, so its position was discarded"
 
 // Flush delivers the queued messages of a source that can wait. Settled then equals Position, unless the sink has
-// rejected the last messages. The source should then read on without storing its position, because only a later message
-// can show whether they are bad or the sink is. The error is the cause of the run's end.
+// rejected the last messages. Only a later message can show whether they are bad or the sink is, so the source should
+// then read on, without storing its position or confirming it to the server. The error is the cause of the run's end.
 func (f *Feed) Flush() error { return f.buffer.Flush() }
 
 // Linger waits up to sink.batch.linger after a batch of n messages, so that the next batch can accumulate at the source.

@@ -106,17 +106,21 @@ func (r *rig) expectError(text string) {
 func TestRules(t *testing.T) {
 	const list = `{"items": "data.list", "id": "data.id"}`
 	for name, test := range map[string]struct{ rules, messages, want, status string }{
-		"no rules":      {`{}`, `a {"id":1}`, `7-1=a 7-2={"id":1}`, ""},
-		"ids":           {`{"id": "data.id"}`, `{"id":"a"} {"id":1e21} {} {"id":{"k":1}} text`, `a={"id":"a"} 1e21={"id":1e21} 7-3={} 7-4={"id":{"k":1}} 7-5=text`, ""},
-		"items":         {list, `{"list":[{"id":1},{}]} {"list":{"id":2}} {"list":null}`, `1={"id":1} 7-2={} 2={"id":2}`, ""},
-		"a heartbeat":   {list, `{"ping":1} {"list":[]}`, ``, ""},
-		"misspelled":    {list, `{"lst":[1]}`, ``, "items has found nothing"},
-		"equal items":   {list, `{"list":[{"id":1},{"id":1}]}`, `1={"id":1} 1={"id":1}`, ""},
-		"a shared id":   {list, `{"list":[{"id":1,"n":1},{"id":1,"n":2}]}`, `1-[0-9a-f]{16}={"id":1,"n":1} 1-[0-9a-f]{16}={"id":1,"n":2}`, `different items have the id "1"`},
-		"items fails":   {list, `text`, `gap`, "lost a message: evaluate items"},
-		"filter fails":  {`{"filter": "data.n > 1"}`, `{"n":1} {} {"n":2}`, `gap 7-2={"n":2}`, "lost a message: evaluate filter"},
-		"an item fails": {`{"items": "data", "transform": "data.n + 1"}`, `[{"n":1},{}]`, `gap 7-2=2`, "allow for missing members"},
-		"a rejection":   {`{}`, `"poison" a`, `gap 7-2=a`, "lost a message: receive 7-1 of drm/test/a: not that one"},
+		"no rules":                   {`{}`, `a {"id":1}`, `7-1=a 7-2={"id":1}`, ""},
+		"ids":                        {`{"id": "data.id"}`, `{"id":"a"} {"id":1e21} {} {"id":{"k":1}} text`, `a={"id":"a"} 1e21={"id":1e21} 7-3={} 7-4={"id":{"k":1}} 7-5=text`, "without an id of its own"},
+		"a late id":                  {`{"id": "data.id"}`, `{} {"id":1}`, `7-1={} 1={"id":1}`, ""},
+		"a misspelled id":            {`{"id": "data.di"}`, `{"id":1}`, `7-1={"id":1}`, "data.di names a member that no message has had"},
+		"a misspelled part of an id": {`{"items": "data", "id": "'n' + string(data.di)"}`, `[{"id":1}]`, `n<nil>={"id":1}`, "check the spelling"},
+		"no id in a heartbeat":       {`{"id": "data.a.id", "filter": "data.a != nil"}`, `{}`, ``, ""},
+		"items":                      {list, `{"list":[{"id":1},{}]} {"list":{"id":2}} {"list":null}`, `1={"id":1} 7-2={} 2={"id":2}`, ""},
+		"a heartbeat":                {list, `{"ping":1} {"list":[]}`, ``, ""},
+		"misspelled":                 {list, `{"lst":[1]}`, ``, "items has found nothing"},
+		"equal items":                {list, `{"list":[{"id":1},{"id":1}]}`, `1={"id":1} 1={"id":1}`, ""},
+		"a shared id":                {list, `{"list":[{"id":1,"n":1},{"id":1,"n":2}]}`, `1-[0-9a-f]{16}={"id":1,"n":1} 1-[0-9a-f]{16}={"id":1,"n":2}`, `different items have the id "1"`},
+		"items fails":                {list, `text`, `gap`, "lost a message: evaluate items"},
+		"filter fails":               {`{"filter": "data.n > 1"}`, `{"n":1} {} {"n":2}`, `gap 7-2={"n":2}`, "lost a message: evaluate filter"},
+		"an item fails":              {`{"items": "data", "transform": "data.n + 1"}`, `[{"n":1},{},{"n":2}]`, `7-1=2 gap 7-3=3`, "allow for missing members"},
+		"a rejection":                {`{}`, `"poison" a`, `gap 7-2=a`, "lost a message: receive 7-1 of drm/test/a: not that one"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -168,16 +172,19 @@ func TestDefaultBufferHoldsABurst(t *testing.T) {
 	})
 }
 
-// After a crash the gap covers what may have been in the buffer. After a hand-off the last run has said where it begins.
-func TestGapAfterACrashCoversTheBuffer(t *testing.T) {
-	for change, earlier := range map[string]time.Duration{cluster.ChangeTakeover: 2 * time.Second, cluster.ChangeHandOff: 0} {
-		synctest.Test(t, func(t *testing.T) {
-			c := cluster.Claim{Change: change, LastRun: time.Now().Add(-time.Minute)}
-			if got := c.LastRun.Sub(newRig(t, `{}`, c).FindGapBefore(c).From); got != earlier {
-				t.Errorf("%s: the gap begins %s before the end of the last run, want %s", change, got, earlier)
+// The gap before a run begins where the last run has said that it does, and never at an estimate.
+func TestGapBeforeARunHasOnlyAReportedStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		estimate, reported := time.Now().Add(-time.Minute), time.Now().Add(-time.Hour)
+		for _, change := range []string{cluster.ChangeTakeover, cluster.ChangeHandOff, cluster.ChangeRenewed} {
+			for _, want := range []time.Time{{}, reported} {
+				c := cluster.Claim{Change: change, LastRun: estimate, Complete: want}
+				if got := newRig(t, `{}`, c).FindGapBefore(c).From; !got.Equal(want) {
+					t.Errorf("%s: the gap begins at %s, want %s", change, got, want)
+				}
 			}
-		})
-	}
+		}
+	})
 }
 
 func TestCheckpointsAreBounded(t *testing.T) {

@@ -19,8 +19,11 @@ type Gauge struct {
 // NewGauge returns the Gauge of a connection that belongs to no Feed.
 func NewGauge(meter *resources.Meter, kind string) *Gauge { return &Gauge{meter: meter, kind: kind} }
 
-// Set moves the connection to a state. The empty state removes it.
+// Set moves the connection to a state. The empty state removes it. On a nil Gauge it does nothing.
 func (g *Gauge) Set(state string) {
+	if g == nil {
+		return
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.state = state

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/resources"
@@ -33,6 +34,40 @@ func EvaluateID[E any](x resources.Expression[E, any], env E) (string, error) {
 		return id, nil
 	}
 	return "", nil
+}
+
+// IdentifyItems returns the results of "id" for the items of a message with the environment env. An item that has none
+// gets "".
+func (r *ItemRules[E]) IdentifyItems(f *Feed, env E, items []any) []string {
+	ids := make([]string, len(items))
+	for n, item := range items {
+		ids[n] = r.identifyItem(f, env.WithData(item))
+	}
+	if len(items) > 0 {
+		r.checkIDsFound(f)
+	}
+	return ids
+}
+
+// identifyItem returns the result of "id", or "". The status warns of a failure.
+func (r *ItemRules[E]) identifyItem(f *Feed, env E) string {
+	id, err := EvaluateID(r.ID, env)
+	switch {
+	case err != nil:
+		f.findings.id.warned.Store(true) // this warning says more
+		f.observer.Fail(err)
+		f.showWarning(fmt.Errorf("%w; the message is delivered without an id of its own", err))
+	case id != "" && !f.findings.id.found.Load() && !strings.Contains(id, NilText):
+		f.recordFound(&f.findings.id, problemOfID)
+	}
+	return id
+}
+
+// checkIDsFound shows a warning if "id" has had no result so far. Call it after the last item of a message.
+func (r *ItemRules[E]) checkIDsFound(f *Feed) {
+	if !r.ID.Empty() && f.findings.id.needsWarning() {
+		f.showProblem(problemOfID, fmt.Errorf("evaluate id: %s names a member that no message has had so far; check the spelling", r.ID))
+	}
 }
 
 // RejectResult returns the error for a result of the expression in field that can't be an id, a token or a cursor.

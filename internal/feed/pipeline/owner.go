@@ -45,14 +45,14 @@ func (o *owner) Missed(g resources.Gap) bool {
 // Dropped implements sink.Owner.
 func (o *owner) Dropped(reason string, n int) {
 	stopped := reason == resources.DropStopped
-	if n == 0 || stopped && o.config.Buffer == nil {
+	if n == 0 || stopped && o.config.Buffer == nil && o.replays.Load() {
 		return
 	}
 	o.kind.Meter.Drop(o.key.Kind, reason, n)
 	switch {
 	case !stopped:
 		(*Feed)(o).recordLoss(n, errBufferFull)
-	case !o.config.Replays:
+	case !o.replays.Load():
 		(*Feed)(o).recordLoss(n, errStopped)
 	}
 }

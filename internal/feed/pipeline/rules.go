@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -20,11 +19,20 @@ type Env[E any] interface {
 	WithData(item any) E
 }
 
+// identifiedEnv is an Env in which filter and transform see the result of the expression "id".
+type identifiedEnv[E any] interface{ WithID(id string) E }
+
+// ItemRules holds the spec fields that apply to each item. A kind whose expression "items" sees other names than these
+// fields do lists the items itself.
+type ItemRules[E Env[E]] struct {
+	resources.Shape[E]
+	ID resources.Expression[E, any] `json:"id"`
+}
+
 // Rules holds the spec fields that turn a message into items for the sink.
 type Rules[E Env[E]] struct {
-	resources.Shape[E]
+	ItemRules[E]
 	Items resources.Expression[E, any] `json:"items"`
-	ID    resources.Expression[E, any] `json:"id"`
 }
 
 // NeedsData reports whether any of the expressions is set, so that messages must be parsed.
@@ -40,44 +48,60 @@ func (r *Rules[E]) ListMembers(others ...string) []string {
 	return expr.ListNeededMembers("data", append(others, r.Filter.String(), r.Transform.String(), r.ID.String())...)
 }
 
-// Batch holds the items that Rules have made of one message.
+// Batch holds the items that the rules have made of one message.
 type Batch struct {
 	Items  []Item
-	Failed []error   // one for each item that an expression has failed on
-	since  time.Time // of the message
+	failed []failedItem // in order
+	since  time.Time    // of the message
 }
+
+// failedItem is an item that an expression has failed on.
+type failedItem struct {
+	before int // the index in Batch.Items of the next item
+	err    error
+}
+
+// IsEmpty reports whether b gives the sink neither an item nor a gap.
+func (b *Batch) IsEmpty() bool { return len(b.Items)+len(b.failed) == 0 }
 
 // Apply returns the items of the message m, appended to the empty slice to. value is the parsed data of m, and env the
 // environment with that data. Neither is needed unless NeedsData is true.
 func (r *Rules[E]) Apply(f *Feed, to []Item, m Item, value any, env E) Batch {
-	b := Batch{Items: to, since: m.Since}
 	if r.Items.Empty() {
-		r.appendItem(f, &b, m, &resources.Original{Raw: m.Data, Value: value}, env)
-		return b
+		return r.ApplyToWhole(f, to, m, value, env)
 	}
 	list, err := f.ListItems(r.Items.Eval(env))
 	if err != nil {
-		return Batch{Failed: []error{err}, since: m.Since}
+		return Batch{failed: []failedItem{{err: err}}, since: m.Since}
 	}
 	return r.ApplyToItems(f, to, m, value, env, list)
 }
 
-// ApplyToItems is Apply for a message whose items the caller has listed. If m has an ID, the ID of an item defaults to
-// that and its index.
-func (r *Rules[E]) ApplyToItems(f *Feed, to []Item, m Item, value any, env E, list []any) Batch {
+// ApplyToWhole is Rules.Apply for a message that is not split.
+func (r *ItemRules[E]) ApplyToWhole(f *Feed, to []Item, m Item, value any, env E) Batch {
+	b := Batch{Items: to, since: m.Since}
+	if r.appendItem(f, &b, m, value, &resources.Original{Raw: m.Data, Value: value}, env) {
+		r.checkIDsFound(f)
+	}
+	return b
+}
+
+// ApplyToItems is Rules.Apply for a message whose items the caller has listed. If m has an ID, the ID of an item
+// defaults to that and its index.
+func (r *ItemRules[E]) ApplyToItems(f *Feed, to []Item, m Item, value any, env E, list []any) Batch {
 	b, original := Batch{Items: to, since: m.Since}, &resources.Original{Raw: m.Data, Value: value}
 	var kept []any // the values of b.Items
 	for n, value := range list {
-		i := m
+		i := Item{Type: m.Type, Subject: m.Subject, Since: m.Since}
 		if m.ID != "" {
-			i.ID += "-" + strconv.Itoa(n)
+			i.ID = m.ID + "-" + strconv.Itoa(n)
 		}
-		var err error
-		if i.Data, i.ContentType, err = original.Write(value); err != nil {
-			b.Failed = append(b.Failed, fmt.Errorf("evaluate items: %w", err))
-		} else if r.appendItem(f, &b, i, original, env.WithData(value)) {
+		if r.appendItem(f, &b, i, value, original, env.WithData(value)) {
 			kept = append(kept, value)
 		}
+	}
+	if len(kept) > 0 {
+		r.checkIDsFound(f)
 	}
 	if len(kept) > 1 && !r.ID.Empty() {
 		ids := make([]string, len(kept))
@@ -91,60 +115,83 @@ func (r *Rules[E]) ApplyToItems(f *Feed, to []Item, m Item, value any, env E, li
 	return b
 }
 
-// appendItem applies filter, transform and id to i, and reports whether it has appended the result to b.Items.
-func (r *Rules[E]) appendItem(f *Feed, b *Batch, i Item, original *resources.Original, env E) bool {
-	wanted, err := Shape(&r.Shape, env, original, &i)
+// appendItem applies filter, transform and id to i, and reports whether it has appended the result to b.Items. id comes
+// last if it can, because it may fail on the messages that filter excludes.
+func (r *ItemRules[E]) appendItem(f *Feed, b *Batch, i Item, value any, original *resources.Original, env E) bool {
+	_, early := any((*E)(nil)).(identifiedEnv[E]) // a value would be copied to the heap
+	if early = early && (r.Filter.Uses("id") || r.Transform.Uses("id")); early {
+		i.ID = cmp.Or(r.identifyItem(f, env), i.ID, f.formatID(f.Position()+uint64(len(b.Items)+len(b.failed)+1)))
+		env = any(env).(identifiedEnv[E]).WithID(i.ID)
+	}
+	wanted, err := r.ShapeItem(f, &i, value, original, env)
 	if err != nil {
-		b.Failed = append(b.Failed, err)
+		b.failed = append(b.failed, failedItem{len(b.Items), err})
 	}
 	if !wanted {
 		return false
 	}
-	id, err := EvaluateID(r.ID, env)
-	f.kind.Sample.Fail(err)
-	if err != nil && !f.problems.idFailed.Swap(true) {
-		f.Log(slog.LevelWarn, "a message gets a generated id; this is logged once", "err", err)
+	if !early {
+		i.ID = cmp.Or(r.identifyItem(f, env), i.ID)
 	}
-	i.ID = cmp.Or(id, i.ID)
 	b.Items = append(b.Items, i)
 	return true
 }
 
-// Shape applies filter and transform to i, and reports whether i is to be delivered. original is the message that i
-// comes from, or nil. The error names the remedy.
-func Shape[E any](s *resources.Shape[E], env E, original *resources.Original, i *Item) (wanted bool, err error) {
-	if wanted, err = s.Wants(env); wanted {
-		err = s.MakeOf(original, env, &i.Data, &i.ContentType)
+// ShapeItem applies filter and transform to i, and reports whether i is to be delivered. If i has no data then, it gets
+// value, which is a part of original. original may be nil. The error names the remedy.
+func (r *ItemRules[E]) ShapeItem(f *Feed, i *Item, value any, original *resources.Original, env E) (wanted bool, err error) {
+	if wanted, err = r.Wants(env); wanted {
+		err = r.MakeOf(original, env, &i.Data, &i.ContentType)
+	}
+	switch {
+	case err != nil:
+		return false, explainExpression(err)
+	case !wanted || i.Data != nil:
+		return wanted, nil
+	case f.config.QuotesText:
+		i.Data, err = original.Encode(value)
+	default:
+		i.Data, i.ContentType, err = original.Write(value)
 	}
 	if err != nil {
-		return false, explainExpression(err)
+		return false, fmt.Errorf("evaluate items: %w", err)
 	}
-	return wanted, nil
+	return true, nil
 }
 
 func explainExpression(err error) error {
 	return fmt.Errorf("%w; exclude such messages with filter, or use ?. and ?? to allow for missing members", err)
 }
 
-// problems records what a Feed has seen of its expressions.
-type problems struct {
-	idFailed  atomic.Bool // an error of id was logged
-	hadResult atomic.Bool // items has returned something other than nil
+// findings records what the expressions of a Feed have found so far.
+type findings struct{ items, id finding }
+
+// finding says whether an expression has ever had a result. Some messages have none, such as heartbeats. A misspelled
+// member looks the same, so the status warns until a message has had one.
+type finding struct{ found, warned atomic.Bool }
+
+// recordFound records that the expression of the problem t has had a result.
+func (f *Feed) recordFound(x *finding, t problemType) {
+	if !x.found.Load() {
+		x.found.Store(true)
+		f.showProblem(t, nil)
+	}
 }
+
+// needsWarning reports, once, that the expression has had no result so far.
+func (x *finding) needsWarning() bool { return !x.found.Load() && !x.warned.Swap(true) }
 
 var errNoItems = errors.New("items has found nothing in any message so far; check its spelling, or end it with ?? []")
 
-// ListItems returns the items for the result of the expression "items". A message for which that is nil has none, like
-// a heartbeat. A misspelled member looks the same, so the status warns until a message has had another result.
+// ListItems returns the items for the result of the expression "items". A message for which that is nil has none.
 func (f *Feed) ListItems(result any, err error) ([]any, error) {
-	switch hadResult := f.problems.hadResult.Load(); {
+	switch {
 	case err != nil:
 		return nil, explainExpression(fmt.Errorf("evaluate items: %w", err))
-	case result == nil && !hadResult:
-		f.Warn(errNoItems)
-	case !hadResult:
-		f.problems.hadResult.Store(true)
-		f.status.clearWarning(errNoItems)
+	case result != nil:
+		f.recordFound(&f.findings.items, problemOfItems)
+	case f.findings.items.needsWarning():
+		f.showProblem(problemOfItems, errNoItems)
 	}
 	return ToItems(result), nil
 }
@@ -157,14 +204,17 @@ func ToItems(value any) []any {
 	return []any{value}
 }
 
-// Queue queues the items of a message, and accounts for those that have failed. It reports whether nothing was lost.
+// Queue queues the items of a message, and a gap in place of each that has failed. It reports whether nothing was lost.
 // The error is sink.ErrFull if buffer.on_full asks for a disconnect, and any other means that the run has ended.
 func (f *Feed) Queue(b *Batch) (complete bool, err error) {
-	for _, err := range b.Failed {
-		f.Drop(resources.DropExpression, err, b.since)
-	}
-	complete = len(b.Failed) == 0
-	for n := range b.Items {
+	complete, failed := len(b.failed) == 0, b.failed
+	for n := 0; ; n++ {
+		for ; len(failed) > 0 && failed[0].before == n; failed = failed[1:] {
+			f.Drop(resources.DropExpression, failed[0].err, b.since)
+		}
+		if n == len(b.Items) {
+			break
+		}
 		switch err := f.Push(&b.Items[n]); {
 		case errors.Is(err, sink.ErrFull) && f.config.Buffer.OnFull != sink.FullDisconnect:
 			complete = false
@@ -172,7 +222,7 @@ func (f *Feed) Queue(b *Batch) (complete bool, err error) {
 			return false, err
 		}
 	}
-	if f.kind.Sample != nil {
+	if f.observer != nil {
 		return complete, f.Flush()
 	}
 	return complete, nil

@@ -1,7 +1,6 @@
 package pipeline
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -27,12 +26,23 @@ type status struct {
 	notices *notice.Watcher
 	secrets *secrets.Set
 
-	mu         sync.Mutex
-	condition  cluster.Condition // the last one, without the additions
-	trouble    *trouble          // nil while there is nothing to add
-	refreshErr error             // of the background refresh of a token; it doesn't expire
-	closed     bool
+	mu        sync.Mutex
+	condition cluster.Condition    // the last one, without the additions
+	trouble   *trouble             // nil while there is nothing to add
+	problems  *[problemTypes]error // nil until there is one
+	closed    bool
 }
+
+// problemType is a cause of a warning that lasts until it is withdrawn.
+type problemType int
+
+const (
+	problemOfItems   problemType = iota // the expression has found nothing so far
+	problemOfID                         // the same
+	problemOfKind                       // see Feed.ShowProblem
+	problemOfRefresh                    // the background refresh of a token has failed
+	problemTypes
+)
 
 // trouble holds the additions to a condition.
 type trouble struct {
@@ -56,17 +66,45 @@ func (f *Feed) ShowTrying(state string, reason error) { f.buffer.ShowTrying(stat
 
 // Warn shows a problem that has lost no message in the status, for troubleDuration. It logs the first of a series.
 func (f *Feed) Warn(problem error) {
-	if !errors.Is(problem, errNoItems) { // a later message may clear it
-		f.kind.Sample.Warn(problem)
-	}
+	f.observer.Warn(problem)
+	f.showWarning(problem)
+}
+
+func (f *Feed) showWarning(problem error) {
 	if f.status.addTrouble(0, problem) {
 		f.Log(slog.LevelWarn, "a feed needs attention", "err", problem)
 	}
 }
 
+// LogProblem logs a problem that does not belong into the status, unless again says that it is a repetition.
+func (f *Feed) LogProblem(message string, problem error, again bool) {
+	f.observer.Warn(problem)
+	if !again {
+		f.Log(slog.LevelWarn, message, "err", problem)
+	}
+}
+
+// ShowProblem shows a mistake in the spec in the status, until it is called with nil.
+func (f *Feed) ShowProblem(problem error) { f.showProblem(problemOfKind, problem) }
+
+func (f *Feed) showProblem(t problemType, problem error) {
+	if f.status.setProblem(t, problem) {
+		f.Log(slog.LevelWarn, "a feed needs attention", "err", problem)
+	}
+}
+
+// observeProblems reports the problems that have lasted until the end of a sample. Package sample has its own words for
+// problemOfItems.
+func (f *Feed) observeProblems() {
+	if f.observer != nil && f.status.problems != nil {
+		f.observer.Fail(f.status.problems[problemOfID])
+		f.observer.Fail(f.status.problems[problemOfKind])
+	}
+}
+
 // recordLoss shows that n messages were lost in the status, for troubleDuration. It logs the first loss of a series.
 func (f *Feed) recordLoss(n int, cause error) {
-	f.kind.Sample.Fail(cause)
+	f.observer.Fail(cause)
 	if f.status.addTrouble(n, cause) {
 		f.Log(slog.LevelWarn, "messages lost", "count", n, "err", cause)
 	}
@@ -92,16 +130,6 @@ func (s *status) addTrouble(n int, err error) (first bool) {
 		s.refresh()
 	}
 	return first
-}
-
-// clearWarning removes warning from the status, if it is still the latest.
-func (s *status) clearWarning(warning error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if t := s.trouble; t != nil && t.warning.err == warning { //nolint:errorlint // the same value, not a wrapper
-		t.warning = expiringError{}
-		s.refresh()
-	}
 }
 
 func (s *status) refreshLater() {
@@ -160,25 +188,33 @@ func (s *status) setCondition(c cluster.Condition) {
 	s.publishCondition()
 }
 
-// setRefreshError shows err until the next call. nil removes it.
-func (s *status) setRefreshError(err error) {
+// setProblem shows err until the next call for the same type. nil removes it. It reports whether a problem has begun.
+func (s *status) setProblem(t problemType, err error) (begun bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err != nil || s.refreshErr != nil {
-		s.refreshErr = err
-		s.publishCondition()
+	if err == nil && (s.problems == nil || s.problems[t] == nil) {
+		return false
 	}
+	if s.problems == nil {
+		s.problems = new([problemTypes]error)
+	}
+	begun, s.problems[t] = s.problems[t] == nil, s.secrets.HideError(err)
+	s.publishCondition()
+	return begun
 }
 
 // publishCondition passes the condition to the cluster. The current error comes first, because it may be the cause of
 // the others. The caller holds s.mu.
 func (s *status) publishCondition() {
 	c := s.condition
-	var warning error
+	additions := [2 + problemTypes]error{s.describeLoss()}
 	if s.trouble != nil {
-		warning = s.secrets.HideError(s.trouble.warning.err)
+		additions[1] = s.secrets.HideError(s.trouble.warning.err)
 	}
-	for _, err := range []error{s.describeLoss(), warning, s.refreshErr} {
+	if s.problems != nil {
+		copy(additions[2:], s.problems[:])
+	}
+	for _, err := range additions {
 		switch {
 		case c.Err == nil:
 			c.Err = err

@@ -1,9 +1,9 @@
 // Package sample runs a spec on saved responses or messages, for drm validate --sample.
 //
 // A kind runs its ordinary code, and only the ends are replaced: package post passes its requests to Run.Respond,
-// package sink records what it has encoded, and etcd is a store that keeps nothing. They find the Run in their context.
-// The spec's expressions are observed (expressions.go), and its secrets are replaced (secrets.go). Each kind has a file
-// sample.go that registers how it is driven.
+// package sink records what it has encoded, and etcd is a store that keeps nothing. In between, the Run is the observer
+// of a pipeline.Feed. All of them find the Run in their context. The spec's expressions are observed (expressions.go),
+// and its secrets are replaced (secrets.go). Each kind has a file sample.go that registers how it is driven.
 package sample
 
 import (

@@ -189,6 +189,12 @@ func (i *Identifier) Identify(e Event) (id string, jumped bool) {
 	return e.ID, jumped
 }
 
+// Continues reports whether id, which the server has sent without an event, follows the last one without a jump.
+func (i *Identifier) Continues(id string) bool {
+	order := i.ids.Order // only events teach the order
+	return id == i.last || order.ObserveResume(i.last, id) || i.refuses && !pipeline.HaveSameForm(i.last, id)
+}
+
 // compareIDs orders ids by length and then by text, which is the natural order of counters and timestamps.
 func compareIDs(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
 

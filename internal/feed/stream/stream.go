@@ -2,7 +2,7 @@
 //
 //	response ─▶ Stream.Detect ─▶ Stream.Read ─▶ events ─▶ Identifier: message ids
 //	   ▲                              │ closed, lost or silent
-//	   └──── Stream.NextDelay ◀───────┘
+//	   └─── pipeline.Connector ◀──────┘
 //
 // Package pull makes the requests and reports the state. Package httppoll delivers the events and stores the position.
 package stream
@@ -40,8 +40,6 @@ const (
 	probeTime = 3 * time.Second
 	// minRetry is the shortest reconnection time that a server can set.
 	minRetry = 100 * time.Millisecond
-	// A read that took longer than minWait has waited for the server, so no older data was buffered.
-	minWait = 200 * time.Microsecond
 	// The read buffer is small while a stream is idle, and grows while reads fill it.
 	minBuffer, maxBuffer = 512, 64 << 10
 )
@@ -73,15 +71,12 @@ type Stream struct {
 	// response was complete, so that a slow one is not taken for a stream.
 	JSONLines, Finite bool
 
-	Gap *resources.Gap // not yet delivered to the sink, and without its end; nil: there is none
-	// CaughtUpAt is the time up to which all events that the server sent on this connection have been passed on.
-	CaughtUpAt time.Time
-	Gauge      *pipeline.Gauge // counts the connection in the metrics; optional
-	LastID     string          // the id to resume after, once the events that Read has passed on are delivered
-	Routine    bool            // the server has closed the last connection after a new id or a retry field, which is no failure
-	Warning    error           // shown while the stream is connected
+	Gap       *resources.Gap     // not yet delivered to the sink, and without its end; nil: there is none
+	Watermark pipeline.Watermark // of the current connection
+	Gauge     *pipeline.Gauge    // counts the connection in the metrics; optional
+	LastID    string             // the id to resume after, once the events that Read has passed on are delivered
 
-	backoff       resources.Pauses
+	routine       bool          // the server has closed the last connection after a new id or a retry field, which is no failure
 	probed        bool          // Framing is a guess about the current response
 	maybeFinite   bool          // that response ended soon enough to be an ordinary one
 	firstLineHash uint64        // the hash of its first line
@@ -90,16 +85,13 @@ type Stream struct {
 }
 
 // New returns the Stream of a run. framing is the Framing that the previous run has stored.
-func New(spec *Options, c cluster.Claim, framing string) *Stream {
-	s := &Stream{Options: spec, Framing: framing, backoff: spec.Reconnect.Pauses(0)}
+func New(spec *Options, framing string) *Stream {
+	s := &Stream{Options: spec, Framing: framing}
 	switch spec.Mode {
 	case SSE, Lines:
 		s.Framing = spec.Mode
 	case Never:
 		s.Framing = ""
-	}
-	if c.Past != nil {
-		s.backoff.Failures = c.Past.Attempts
 	}
 	return s
 }
@@ -175,7 +167,8 @@ var (
 func (s *Stream) Read(body io.Reader, limits Limits, abort func(), deliver func([]Event) error) (err error) {
 	p := &parser{sse: s.Framing == SSE, limit: limits.MaxSize, lastID: s.LastID, retry: s.retry}
 	opened, firstID := time.Now(), s.LastID
-	s.CaughtUpAt = opened
+	s.Watermark = pipeline.NewWatermark(opened)
+	s.Watermark.Replays = firstID != ""
 	defer func() {
 		s.retry, s.openFor = p.retry, time.Since(opened)
 		s.recordEnd(err, limits, s.LastID != firstID)
@@ -185,7 +178,9 @@ func (s *Stream) Read(body io.Reader, limits Limits, abort func(), deliver func(
 	}
 	in := timedReader{body: body, abort: abort, timeout: limits.Timeout, idleTimeout: time.Duration(s.IdleTimeout)}
 	for {
-		chunk, caughtUp, readErr := in.readChunk()
+		began := time.Now()
+		chunk, readErr := in.readChunk()
+		s.Watermark.RecordRead(began, time.Now(), len(chunk) > 0, p.line != nil || p.next.Data != nil)
 		events, parseErr := p.feed(chunk)
 		if errors.Is(readErr, ErrClosed) && !p.sse && resources.IsJSON(p.line) {
 			events = p.parseLine(events, p.line) // the last line needs no line end
@@ -205,9 +200,6 @@ func (s *Stream) Read(body io.Reader, limits Limits, abort func(), deliver func(
 		if readErr != nil {
 			return readErr
 		}
-		if !caughtUp.IsZero() && p.line == nil && p.next.Data == nil {
-			s.CaughtUpAt = caughtUp
-		}
 	}
 }
 
@@ -216,26 +208,20 @@ func (s *Stream) Read(body io.Reader, limits Limits, abort func(), deliver func(
 func (s *Stream) recordEnd(reason error, limits Limits, advanced bool) {
 	closed := errors.Is(reason, ErrClosed)
 	s.maybeFinite = closed && s.probed && s.openFor < limits.Timeout
-	s.Routine = closed && (advanced || s.retry > 0)
-	if s.Routine {
-		s.backoff.Reset()
-	}
+	s.routine = closed && (advanced || s.retry > 0)
 	if s.Gap == nil {
-		s.Gap = &resources.Gap{From: s.CaughtUpAt, Reason: fmt.Sprint(reason)}
+		s.Gap = &resources.Gap{From: s.Watermark.FindGapStart(), Reason: fmt.Sprint(reason)}
 	}
 }
 
-// NextDelay returns the delay before the next connection, and the number of consecutive failures. asked is the delay
-// that the response headers request. maxRetry limits the server's reconnection time.
-func (s *Stream) NextDelay(how pipeline.Retry, asked, maxRetry time.Duration) (delay time.Duration, failures int) {
-	failure := pipeline.Failure{Retry: how, Uptime: s.openFor}
-	delay, s.openFor = failure.NextDelay(&s.backoff), 0
-	retry := min(s.retry, maxRetry)
-	if how == pipeline.RetryBackoff && retry > 0 && s.backoff.Failures == 1 {
-		delay = 0
+// DescribeEnd adds what the last connection has shown to the failure that has ended it or the attempt after it.
+// maxRetry limits the server's reconnection time.
+func (s *Stream) DescribeEnd(f *pipeline.Failure, maxRetry time.Duration) {
+	f.Uptime, f.Suggested = s.openFor, min(s.retry, maxRetry)
+	if s.routine && errors.Is(f, ErrClosed) {
+		f.Retry = pipeline.RetryRoutine
 	}
-	asked = max(asked, retry)
-	return max(delay, resources.Jitter(asked, asked+asked/4)), s.backoff.Failures
+	s.openFor, s.routine = 0, false
 }
 
 // timedReader reads a body, and aborts the request when the server is silent.
@@ -249,9 +235,8 @@ type timedReader struct {
 	last   int // bytes that the last read returned
 }
 
-// readChunk returns the next bytes, which are valid until the next call. If it had to wait for them, caughtUp is the
-// time when they arrived.
-func (r *timedReader) readChunk() (chunk []byte, caughtUp time.Time, err error) {
+// readChunk returns the next bytes, which are valid until the next call.
+func (r *timedReader) readChunk() (chunk []byte, err error) {
 	if size := min(max(minBuffer, 4*r.last), maxBuffer); size > len(r.buffer) || size < len(r.buffer)/8 {
 		r.buffer = make([]byte, size)
 	}
@@ -261,8 +246,8 @@ func (r *timedReader) readChunk() (chunk []byte, caughtUp time.Time, err error) 
 	}
 	began, timer := time.Now(), time.AfterFunc(limit, r.abort)
 	r.last, err = r.body.Read(r.buffer)
-	now, expired := time.Now(), !timer.Stop()
-	r.idle += now.Sub(began)
+	expired := !timer.Stop()
+	r.idle += time.Since(began)
 	switch {
 	case expired && limit < r.timeout:
 		err = fmt.Errorf("%w: no event for %s (idle_timeout)", ErrSilent, r.idleTimeout)
@@ -272,8 +257,6 @@ func (r *timedReader) readChunk() (chunk []byte, caughtUp time.Time, err error) 
 		err = ErrClosed
 	case err != nil:
 		err = fmt.Errorf("connection lost: %w", err)
-	case now.Sub(began) > minWait:
-		caughtUp = now
 	}
-	return r.buffer[:r.last], caughtUp, err
+	return r.buffer[:r.last], err
 }

@@ -144,17 +144,21 @@ func TestTimeoutsAndTheStartOfAGap(t *testing.T) {
 		"keep-alives":   {parts: comments, want: "2m10s, gap from 1m40s: silent: no data"},
 		"no events":     {parts: comments, idle: 9500 * time.Millisecond, want: "10.5s, gap from 10s: silent: no event"},
 		"half an event": {parts: []string{"data: a\n\n", "data: b\n"}, want: "32s, gap from 1s"},
-		"slow sink":     {parts: []string{"data: a\n\n", "data: b\n\n"}, sink: time.Minute, want: "2m31s, gap from 1s"},
+		"slow sink":     {parts: []string{"data: a\n\n", "data: b\n\n"}, sink: time.Minute, want: "2m31s, no start"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s, began := New(new(Defaults()), cluster.Claim{}, SSE), time.Now()
+			s, began := New(new(Defaults()), SSE), time.Now()
 			s.IdleTimeout = cluster.Duration(c.idle)
 			body, abort := playBody(time.Hour, c.parts...)
 			err := s.Read(body, limits, abort, func(events []Event) error {
 				time.Sleep(c.sink * time.Duration(len(events)))
 				return nil
 			})
-			if got := fmt.Sprintf("%s, gap from %s: %v", time.Since(began), s.Gap.From.Sub(began), err); !strings.HasPrefix(got, c.want) {
+			start := fmt.Sprint("gap from ", s.Gap.From.Sub(began))
+			if s.Gap.From.IsZero() {
+				start = "no start"
+			}
+			if got := fmt.Sprintf("%s, %s: %v", time.Since(began), start, err); !strings.HasPrefix(got, c.want) {
 				t.Errorf("%s: %s; want %s", name, got, c.want)
 			}
 			time.Sleep(2 * time.Hour)
@@ -163,18 +167,24 @@ func TestTimeoutsAndTheStartOfAGap(t *testing.T) {
 }
 
 func TestReconnectFollowsRetry(t *testing.T) {
-	s := New(new(Defaults()), cluster.Claim{}, SSE)
-	s.backoff.Jitter = "none"
+	s := New(new(Defaults()), SSE)
+	backoff := s.Reconnect.Pauses(0)
+	backoff.Jitter = "none"
+	findDelay := func(err error, asked time.Duration) time.Duration {
+		f := &pipeline.Failure{Err: err, MinDelay: asked}
+		s.DescribeEnd(f, time.Hour)
+		return f.NextDelay(&backoff)
+	}
 	for _, text := range []string{"retry: 200\n", "", "retry: -1\nretry: 5s\n"} {
-		_ = s.Read(strings.NewReader(text), limits, func() {}, func([]Event) error { return nil })
-		if delay, _ := s.NextDelay(pipeline.RetryBackoff, 0, time.Hour); delay < 200*time.Millisecond || delay > 250*time.Millisecond {
+		err := s.Read(strings.NewReader(text), limits, func() {}, func([]Event) error { return nil })
+		if delay := findDelay(err, 0); delay < 200*time.Millisecond || delay > 250*time.Millisecond {
 			t.Errorf("after %q: %s", text, delay)
 		}
 	}
-	if delay, _ := s.NextDelay(pipeline.RetryBackoff, 0, time.Hour); delay != 2*time.Second {
+	if delay := findDelay(io.EOF, 0); delay != 2*time.Second {
 		t.Errorf("after a failed attempt: %s", delay)
 	}
-	if delay, _ := s.NextDelay(pipeline.RetryBackoff, time.Minute, time.Hour); delay < time.Minute {
+	if delay := findDelay(io.EOF, time.Minute); delay < time.Minute {
 		t.Errorf("after Retry-After: %s", delay)
 	}
 }
@@ -187,7 +197,7 @@ func TestProbeDistinguishesStreamsFromDownloads(t *testing.T) {
 		"1234 5678 9":       "lines:1234 lines:5678 lines:9",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := New(new(Defaults()), cluster.Claim{}, "")
+			s := New(new(Defaults()), "")
 			var got []string
 			for response := range strings.FieldsSeq(responses) {
 				body, abort := playBody(0, strings.SplitAfter(strings.Join(strings.Split(response, ""), "\n"), "\n")...)

@@ -1,0 +1,124 @@
+package httppoll
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/drm-cluster/drm/resources"
+)
+
+// queue is a server of numbered items, and a receiver that rejects those in bad, or all while it is broken.
+type queue struct {
+	mu                sync.Mutex
+	produced, removed int
+	pageSize          int
+	confirms          bool // a request removes the items before its cursor
+	consumes          bool // a response removes its items
+	bad               string
+	broken            bool
+	accepted          []string
+}
+
+func (q *queue) listItems(w http.ResponseWriter, r *http.Request) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	after, _ := strconv.Atoi(r.FormValue("after"))
+	after = max(after, q.removed)
+	items := []int{}
+	for n := after + 1; n <= min(q.produced, after+q.pageSize); n++ {
+		items = append(items, n)
+	}
+	switch {
+	case q.confirms:
+		q.removed = after
+	case q.consumes:
+		q.removed = after + len(items)
+	}
+	w.Header().Set("ETag", fmt.Sprintf(`"%d-%d"`, after, len(items)))
+	if r.Header.Get("If-None-Match") == w.Header().Get("ETag") {
+		w.WriteHeader(http.StatusNotModified)
+		return
+	}
+	_ = json.NewEncoder(w).Encode(items)
+}
+
+func (q *queue) receiveEvent(w http.ResponseWriter, r *http.Request) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	var e struct{ Data json.RawMessage }
+	switch err := json.NewDecoder(r.Body).Decode(&e); {
+	case err != nil || q.broken || string(e.Data) == q.bad:
+		http.Error(w, "no such customer", http.StatusUnprocessableEntity)
+	case r.Header.Get("drm-gap") != "":
+		q.accepted = append(q.accepted, "gap")
+	default:
+		q.accepted = append(q.accepted, string(e.Data))
+	}
+}
+
+// A script has these steps: a number of new items, POLL, BREAK for the sink, WAIT for stuckAfter, and EDIT or
+// CRASH for a new run with a sink that works.
+func TestRejectedMessagesOfPolls(t *testing.T) {
+	const (
+		items  = `, "emit": "items", "id": "data"`
+		cursor = `, "cursor": {"param": "after", "extract": "last(data)"}`
+	)
+	for name, c := range map[string]struct {
+		queue          *queue
+		fields, script string
+		want           string
+		lost           int // by a stop
+	}{
+		"an edit": {&queue{pageSize: 9, confirms: true}, items + cursor, "1 POLL BREAK 1 POLL POLL 2 POLL WAIT POLL POLL EDIT POLL", "1 2 3 4", 0},
+		"bodies": {
+			&queue{pageSize: 9, confirms: true}, `, "emit": "always", "filter": "len(data) > 0"` + cursor, "BREAK 2 POLL 1 POLL POLL EDIT POLL",
+			"[1,2,3]", 0,
+		},
+		"a later item":            {&queue{pageSize: 9, bad: "2"}, items + cursor, "2 POLL POLL 1 POLL EDIT 1 POLL", "1 3 gap 4", 0},
+		"the end of a full page":  {&queue{pageSize: 2, bad: "2"}, items + cursor, "4 POLL POLL WAIT POLL", "1 3 gap 4", 0},
+		"pages of one":            {&queue{pageSize: 1, bad: "1"}, items + cursor, "2 POLL POLL WAIT POLL", "2 gap", 0},
+		"only one item is passed": {&queue{pageSize: 1, confirms: true}, items + cursor, "BREAK 3 POLL POLL WAIT POLL POLL WAIT POLL EDIT POLL POLL", "gap 2 3", 1},
+		"passed, and a crash":     {&queue{pageSize: 9, confirms: true}, items + cursor, "BREAK 1 POLL POLL WAIT POLL CRASH 1 POLL EDIT POLL", "gap 2", 1},
+		"passed, but still there": {&queue{pageSize: 9}, items + cursor, "BREAK 1 POLL POLL WAIT POLL EDIT POLL", "1", 0},
+		"listed only once":        {&queue{pageSize: 9, consumes: true}, items, "BREAK 2 POLL EDIT 1 POLL EDIT POLL", "gap 3", 2},
+		"listed again":            {&queue{pageSize: 9}, items, "BREAK 2 POLL EDIT 1 POLL", "1 2 3", 0},
+		"an earlier body":         {&queue{pageSize: 9}, "", "BREAK 1 POLL 1 POLL EDIT POLL", "gap [1,2]", 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			rig, q := newRig(t), c.queue
+			spec := serve(t, q.listItems).spec(t, c.fields+fmt.Sprintf(`, "sink": {"type": "http", "url": %q}`, serve(t, q.receiveEvent).URL))
+			h := rig.startPoller("a", spec)
+			for step := range strings.FieldsSeq(c.script) {
+				switch step {
+				case "POLL":
+					if err := pollOnce(h); err != nil {
+						t.Fatal(err)
+					}
+				case "WAIT":
+					h.store.backlog.heldSince = h.store.backlog.heldSince.Add(-stuckAfter)
+				case "EDIT":
+					h.close()
+					h = rig.startPoller("a", spec)
+				case "CRASH":
+					h.feed.CloseBuffer(nil)
+					h = rig.startPoller("a", spec)
+				}
+				added, _ := strconv.Atoi(step)
+				q.mu.Lock()
+				q.produced += added
+				q.broken = step == "BREAK" || q.broken && step != "EDIT" && step != "CRASH"
+				q.mu.Unlock()
+			}
+			h.close()
+			if got, lost := strings.Join(q.accepted, " "), rig.dropped[resources.DropStopped]; got != c.want || lost != c.lost {
+				t.Errorf("the sink has %s, and %d count as lost; want %s and %d", got, lost, c.want, c.lost)
+			}
+		})
+	}
+}

@@ -1,0 +1,195 @@
+package httppoll
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/pull"
+)
+
+// batchSize is the number of items that are delivered and then recorded together. It bounds the duplicates after a
+// crash in the middle of a long list.
+const batchSize = 1000
+
+// The types of the messages.
+const (
+	typeItem = "drm.http_poll.item"
+	typeBody = "drm.http_poll.body"
+)
+
+// delivery passes the new items of one poll or connection to the feed, and then its progress to the store:
+//
+//	page ─▶ ids ─▶ not known ─▶ filter, transform ─▶ feed ─▶ sink ─▶ store
+type delivery struct {
+	spec  *spec
+	feed  *pipeline.Feed
+	store *store
+
+	record    record // to be stored once the sink has the queued messages
+	startedAt time.Time
+	known     map[uint64]bool // see dedupeWindow.knownItems
+	refresh   []uint64        // keys to add to the window without delivering them
+	unflushed int             // items queued since the last delivery
+	listed    int             // listed items that are or will be in the window
+	anchored  bool            // a known item was listed, or none is expected
+	// watermark is that of a stream. It is nil for a poll, which can't know since when the server has had an item.
+	watermark *pipeline.Watermark
+	partial   error // why a poll was only partly successful
+}
+
+// resolveIDs returns the ids under which the items of p are delivered and remembered. Items that an earlier release has
+// delivered under other ids are known afterwards.
+func (d *delivery) resolveIDs(p *page) []string {
+	d.loadKnown()
+	ids := d.separateIDs(p)
+	for _, old := range d.listLegacyItems(p) {
+		for i, item := range p.Items {
+			d.adoptLegacyItem(old[i], item, ids[i])
+		}
+	}
+	return ids
+}
+
+// queueItems queues the items of p that are not in the dedupe window, and flushes after every batchSize items. ids is
+// the result of resolveIDs.
+func (d *delivery) queueItems(p *page, ids []string) error {
+	for i, item := range p.Items {
+		key := hashKey(d.chooseKey(p, item, ids[i]))
+		needsRefresh, isKnown := d.known[key]
+		if isKnown {
+			d.anchored = true
+			d.feed.Observe("duplicate", ids[i], item)
+		}
+		switch {
+		case isKnown && !needsRefresh:
+		case needsRefresh, d.isExisting(p):
+			d.refresh = append(d.refresh, key)
+		case d.queueMessage(p, item, pipeline.Item{ID: ids[i], Type: typeItem}, key):
+			d.store.unsettled = append(d.store.unsettled, queuedItem{key, d.feed.Position()})
+			d.unflushed++
+		default:
+			continue // not remembered: the filter may accept the item later
+		}
+		d.known[key] = false
+		d.listed++
+		if d.unflushed+len(d.refresh) >= batchSize {
+			if err := d.flush(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// queueMessage applies filter and transform to data, which is an item or the body of p. It queues the result as i, and
+// reports whether it did. key identifies the message in the backlog.
+func (d *delivery) queueMessage(p *page, data any, i pipeline.Item, key uint64) bool {
+	wanted, err := d.spec.ShapeItem(d.feed, &i, data, p.original, p.makeItemEnv(data).WithID(i.ID))
+	isPoll := d.watermark == nil
+	if !isPoll {
+		i.Since = d.watermark.FindGapStart()
+	} else if wanted || err != nil { // an item that the filter excludes may be listed forever
+		d.feed.CountMessage()
+	}
+	if err != nil {
+		d.dropMessage(i, err)
+	}
+	if !wanted {
+		return false
+	}
+	_ = d.feed.Push(&i) // it fails only after the run has ended, which Flush reports
+	if isPoll {
+		d.feed.RecordMessage(time.Now(), i.ID, i.Data)
+		mayVanish := d.spec.Cursor.Extract.Empty() && d.spec.Pagination.Type == pagesNone // a list with pages has listing.go
+		d.store.backlog.add(queuedItem{key, d.feed.Position()}, mayVanish)
+	}
+	return true
+}
+
+// dropMessage accounts for a message that an expression has failed on. An item of a poll is evaluated again for as long
+// as it is listed, so it counts only once, and the state says that it is waiting.
+func (d *delivery) dropMessage(i pipeline.Item, cause error) {
+	if i.Type == typeItem && d.watermark == nil {
+		d.markPartial(fmt.Errorf("%q was dropped: %w", i.ID, cause))
+		if !d.store.recordFailure(i.ID) {
+			return
+		}
+	}
+	d.feed.Drop(resources.DropExpression, cause, i.Since)
+}
+
+// markPartial records why the poll is incomplete. Only the first reason is kept.
+func (d *delivery) markPartial(reason error) {
+	if d.partial == nil {
+		d.partial = reason
+	}
+}
+
+// isExisting reports whether unknown content at this point of a page is to be skipped. When the first pass is resumed,
+// such content is new if the page was read before, or if it precedes all known items.
+func (d *delivery) isExisting(p *page) bool {
+	return d.record.Skipping && d.anchored && p.Page > d.record.PagesRead
+}
+
+// chooseKey returns the key under which an item is remembered: normally its id. An existing item that the filter
+// rejects is remembered by its hash, so that it is delivered when the item changes, but not when the filter does.
+func (d *delivery) chooseKey(p *page, item any, id string) string {
+	if !d.spec.SkipExisting || d.isKnown(id) {
+		return id
+	}
+	hash, err := d.spec.hashValue(item)
+	if err != nil {
+		return id
+	}
+	key := skippedKey(id, hash)
+	if d.isKnown(key) {
+		return key
+	}
+	if d.isExisting(p) {
+		if wanted, _ := d.spec.Wants(p.makeItemEnv(item).WithID(id)); !wanted {
+			return key
+		}
+	}
+	return id
+}
+
+// loadKnown builds d.known from the dedupe window and the unsettled items, on first use.
+func (d *delivery) loadKnown() {
+	if d.known == nil {
+		d.known = d.store.window.knownItems(d.startedAt)
+		for _, i := range d.store.unsettled {
+			d.known[i.key] = false
+		}
+	}
+}
+
+// isKnown reports whether key is in the dedupe window or was seen earlier in this poll.
+func (d *delivery) isKnown(key string) bool {
+	d.loadKnown()
+	_, known := d.known[hashKey(key)]
+	return known
+}
+
+// flush delivers the queued messages and records them, in the middle of a poll. The stored cursor does not advance, so
+// after a crash everything since the cursor is requested again.
+func (d *delivery) flush() error {
+	rec := d.store.record
+	rec.responseState, rec.Changes, rec.Validators = d.record.responseState, d.record.Changes, pull.Validators{}
+	rec.progress = d.record.progress
+	return d.deliverAndRecord(rec)
+}
+
+// deliverAndRecord delivers the queued messages, which applies backpressure to polling, and then stores rec and the
+// delivered items. If the run ends before the sink has accepted everything, only the accepted items are stored,
+// provided the claim still holds. The next holder repeats the request and delivers the rest.
+func (d *delivery) deliverAndRecord(rec record) error {
+	refresh := d.refresh
+	d.refresh, d.unflushed = nil, 0
+	if err := d.feed.Flush(); err != nil {
+		return errors.Join(err, d.store.writeSettled(d.store.held, refresh))
+	}
+	return d.store.saveRecord(rec, refresh)
+}

@@ -1,0 +1,183 @@
+package httppoll
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/pull"
+	"github.com/drm-cluster/drm/state"
+)
+
+// lazyWriteInterval is the minimum time since the last write before a minor change gets a write of its own.
+const lazyWriteInterval = 10 * time.Minute
+
+// store holds what a run remembers of its polls and connections, and writes it to etcd as far as the sink has the
+// messages that it has passed.
+type store struct {
+	spec *spec
+	feed *pipeline.Feed // nil during load
+	page *state.Page
+	held context.Context // Claim.Held
+
+	// record is the stored record, plus changes that are not yet worth a write or that wait for the sink.
+	record    record
+	recordAt  uint64 // the position in the feed that record has reached
+	unsaved   bool   // record is to be written as soon as recordAt is settled
+	writtenAt time.Time
+
+	window    *dedupeWindow
+	disowned  *dedupeWindow   // of another account, until dropDisowned
+	unsettled []queuedItem    // added to window once they are settled
+	failed    map[uint64]bool // keys of the items whose failed expression this run has reported
+	backlog   backlog
+}
+
+// queuedItem is the key of an item or a body, and its position in the feed.
+type queuedItem struct{ key, position uint64 }
+
+// load restores the record and the dedupe window from the previous holder's stored state. It discards the parts
+// that a changed spec invalidates, and everything if the state is of another account.
+func (s *store) load(book *state.Book, c cluster.Claim) error {
+	records, err := s.page.Load(s.held)
+	if err != nil {
+		return err
+	}
+	stamp := control.NewStamp(c)
+	empty := record{Hashes: hashVersion, progress: progress{Skipping: true}, Account: stamp}
+	s.window, s.record = newDedupeWindow(s.spec.Dedupe), empty
+	for _, r := range records {
+		switch {
+		case r.Name == recordName:
+			s.record = record{}
+			if err := json.Unmarshal(r.Value, &s.record); err != nil {
+				return fmt.Errorf("read stored state: %w; delete the key state/%s/%s (items may then be delivered again)", err, c.Key, recordName)
+			}
+		case r.Name == backlogName:
+			s.backlog.load(r.Value)
+		case strings.HasPrefix(r.Name, seenDir):
+			if err := s.window.load(r); err != nil {
+				return err
+			}
+		}
+	}
+	switch disowned, err := stamp.Disowns(s.held, book, c.Key, s.record.Account); {
+	case err != nil:
+		return err
+	case disowned:
+		empty.Changes = s.record.Changes // it is part of message ids
+		s.disowned, s.window, s.record = s.window, newDedupeWindow(s.spec.Dedupe), empty
+	case s.record.Account != stamp:
+		s.record.Account, s.unsaved = stamp, true
+	}
+	if s.record.OwnFrom == 0 {
+		s.record.OwnFrom = s.window.nextNumber()
+	}
+	s.record.Skipping = s.record.Skipping && s.spec.SkipExisting
+	if rev := c.SpecRev; s.record.Spec != rev {
+		// The spec was put again. The user expects a poll now, and different headers or credentials may change the
+		// response.
+		s.record.Spec, s.record.Last, s.record.Validators = rev, pull.Last{}, pull.Validators{}
+	}
+	if origin := s.spec.cursorOrigin(); s.record.Origin != origin {
+		s.record.Cursor, s.record.Origin = s.spec.Cursor.Initial, origin
+	}
+	return nil
+}
+
+// dropDisowned deletes the dedupe window of another account, if load has found one, and queues the gap for it. It is
+// called when the server has answered, so that the gap covers everything before this account's first position, and a
+// spec that never works destroys nothing.
+func (s *store) dropDisowned() error {
+	if s.disowned == nil {
+		return nil
+	}
+	var deletions []state.Change
+	for _, segment := range s.disowned.segments {
+		deletions = append(deletions, state.Change{Name: segment.key(), Delete: true})
+	}
+	for batch := range slices.Chunk(deletions, state.MaxChanges) {
+		if err := s.page.Write(s.held, batch...); err != nil {
+			return err
+		}
+	}
+	s.feed.EndGap(resources.Gap{Reason: pipeline.OtherAccount})
+	s.disowned = nil
+	return nil
+}
+
+// saveRecord records a successful poll whose messages are queued, in one write with the settled items and with refresh,
+// further keys for the dedupe window. Minor changes are written only if the last write is lazyWriteInterval old.
+func (s *store) saveRecord(r record, refresh []uint64) error {
+	old := s.record
+	long := time.Duration(s.spec.Interval) >= pull.Long // the next holder must know whether a poll was missed
+	moved := old.EventID != r.EventID || old.Stream != r.Stream
+	urgent := len(refresh)+len(s.unsettled) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Print != r.Print || old.Changes != r.Changes || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
+	urgent = urgent || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping || old.Listing.Interrupted != r.Listing.Interrupted
+	changed := old.Validators != r.Validators || old.responseState != r.responseState
+	s.setRecord(r)
+	s.unsaved = s.unsaved || urgent || changed && time.Since(s.writtenAt) >= lazyWriteInterval
+	return s.writeSettled(s.held, refresh)
+}
+
+// setRecord replaces the record in memory with one that has passed all queued messages.
+func (s *store) setRecord(r record) { s.record, s.recordAt = r, s.feed.Position() }
+
+// writeSettled adds the settled items and refresh to the dedupe window, and stores the changes. It stores an unsaved
+// record in the same write, unless the record has passed messages that are not settled.
+func (s *store) writeSettled(ctx context.Context, refresh []uint64) error {
+	settled := s.feed.Settled()
+	for len(s.unsettled) > 0 && s.unsettled[0].position <= settled {
+		refresh, s.unsettled = append(refresh, s.unsettled[0].key), s.unsettled[1:]
+	}
+	s.unsettled = s.unsettled[max(0, len(s.unsettled)-max(s.spec.Dedupe.Max, batchSize)):] // the window would forget them too
+	if len(s.unsettled) == 0 {
+		s.unsettled = nil // thousands of resources wait for their next poll
+	}
+	changes := s.window.add(refresh, time.Now())
+	changes = append(changes, s.backlog.listChanges(settled)...)
+	withRecord := s.unsaved && s.recordAt <= settled
+	if withRecord {
+		value, err := resources.EncodeJSON(s.record)
+		if err != nil {
+			return err
+		}
+		changes = append(changes, state.Change{Name: recordName, Value: value})
+		s.unsaved, s.writtenAt = false, time.Now()
+	}
+	if len(changes) == 0 {
+		return nil
+	}
+	return s.page.Write(ctx, changes...)
+}
+
+// forgetOldItems deletes the segments of the window that are too old or too many.
+func (s *store) forgetOldItems() error {
+	now := time.Now()
+	for old := s.window.evict(now); len(old) > 0; old = s.window.evict(now) {
+		if err := s.page.Write(s.held, old...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// recordFailure remembers that an expression has failed on the item with the given id, and reports whether that is new.
+func (s *store) recordFailure(id string) (isNew bool) {
+	key := hashKey(id)
+	if s.failed[key] {
+		return false
+	}
+	if s.failed == nil || len(s.failed) >= s.spec.Dedupe.Max {
+		s.failed = map[uint64]bool{}
+	}
+	s.failed[key] = true
+	return true
+}

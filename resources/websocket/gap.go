@@ -1,0 +1,99 @@
+package websocket
+
+import (
+	"time"
+
+	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// A gap opens when a connection or its subscriptions end, and stays open until new ones work:
+//
+//	subscribe ─▶ the first item, or pipeline.QuietWait without one ─▶ gap ─▶ item
+//
+// Items may also arrive while subscriptions still wait for send_rate. The sink then gets the gap twice: before the
+// first item, and QuietWait after the last subscription. A resume that the server confirms closes the gap instead
+// (evidence.go).
+
+// openGap records from when messages may be missing after the session has ended.
+func (s *session) openGap(cause *failure) {
+	from, caughtUpAt := s.transport.watermark.FindGapStart(), s.findCaughtUp()
+	if cause.State == resources.StateSilent { // pongs may have gone on without data
+		from, caughtUpAt = times.Earlier(from, s.heardAt), times.Earlier(caughtUpAt, s.heardAt)
+	}
+	s.resume.markDisconnected(caughtUpAt)
+	if s.gap == nil { // otherwise this connection has never worked
+		s.gap, s.gapIsCertain = &resources.Gap{From: from, Reason: cause.Error()}, false
+	}
+}
+
+// openSubscriptionGap opens a gap on a connection whose server has ended its subscriptions.
+func (s *session) openSubscriptionGap(cause error) {
+	if s.gap == nil {
+		s.gap = &resources.Gap{From: s.transport.watermark.FindGapStart(), Reason: cause.Error()}
+	}
+	s.gapIsCertain, s.evidence.awaited = true, false
+}
+
+// isSubscribed reports whether all subscriptions have been sent.
+func (s *session) isSubscribed() bool {
+	return s.established && len(s.sendQueue) == 0 && (s.resub == nil || s.resub.dueAt.IsZero()) && s.writeFailure.Load() == nil
+}
+
+// reportGapBeforeItems queues the open gap, because items are about to follow. The caller holds s.stepMu.
+func (s *session) reportGapBeforeItems() {
+	switch {
+	case s.gap == nil, s.evidence.awaited, s.gapAnnounced:
+	case s.isSubscribed():
+		s.endGap()
+	case s.established || len(s.spec.Subscribe) == 0: // what precedes the subscriptions is not their data
+		s.feed.EndGap(*s.gap)
+		s.gapAnnounced = true
+	}
+}
+
+// endGapIfDue ends the open gap once the subscriptions have had time to work. It returns when to call it again, or the
+// zero time. The caller holds s.stepMu.
+func (s *session) endGapIfDue() (next time.Time) {
+	if s.gap == nil || s.evidence.awaited || !s.isSubscribed() {
+		s.gapEndsAt = nil
+		return time.Time{}
+	}
+	if s.gapEndsAt == nil {
+		s.gapEndsAt = new(time.Now().Add(pipeline.QuietWait))
+	}
+	if time.Now().Before(*s.gapEndsAt) {
+		return *s.gapEndsAt
+	}
+	s.endGap()
+	return time.Time{}
+}
+
+func (s *session) endGap() {
+	s.feed.EndGap(*s.gap)
+	s.gap, s.gapEndsAt, s.gapAnnounced = nil, nil, false
+}
+
+// recordCaptured adds the values that a message has captured. While a gap is open, they are stored only after whatever
+// is queued next: the next run would resume with them, and know nothing of the gap.
+func (s *session) recordCaptured(captured map[string]any) {
+	if len(captured) == 0 {
+		return
+	}
+	position := s.feed.Position()
+	if s.gap != nil {
+		position++
+	}
+	s.resume.record(captured, position, s.findCaughtUp())
+}
+
+// findCaughtUp returns the last time at which the captured values were the server's newest, or the zero time if this
+// connection doesn't show that.
+func (s *session) findCaughtUp() time.Time {
+	at := s.transport.watermark.LastCaughtUp()
+	if s.resumed && (!at.After(s.openedAt) || s.gap != nil && s.evidence.outdated) {
+		return time.Time{}
+	}
+	return at
+}
