@@ -68,10 +68,9 @@ func (b *backlog) chooseCursor(newest string, settled uint64) string {
 	b.removeSettled(settled)
 	held := len(b.messages) - b.countPassed()
 	switch {
-	case newest == b.cursor:
 	case held == 0, b.isStuck(held):
 		b.passCursor(newest)
-	case b.heldSince.IsZero():
+	case newest != b.cursor && b.heldSince.IsZero():
 		b.heldSince = time.Now()
 	}
 	return b.cursor

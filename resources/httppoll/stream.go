@@ -75,6 +75,7 @@ type connection struct {
 	pager  *pager
 
 	identifier *stream.Identifier // nil until the stream is open
+	gap        *resources.Gap     // before this connection, until it is queued or excused
 	awaited    bool               // the server was asked to resume, and has not shown yet whether it does
 	excused    *resources.Gap     // the gap that the resume seems to have filled; reported if later ids show that it did not
 	hadCursor  bool               // cursor.extract has worked on an event
@@ -110,8 +111,9 @@ func (c *connection) deliverEvents(events []pull.Event) error {
 // that the server has resumed. A cursor closes it at once.
 func (c *connection) open() error {
 	record, store := &c.out.record, c.out.store
+	c.gap, c.stream.Gap = c.stream.Gap, nil
 	if store.disowned != nil {
-		c.stream.Gap = nil // the next line reports one
+		c.gap = nil // dropDisowned reports one
 	}
 	if err := store.dropDisowned(); err != nil {
 		return err
@@ -124,9 +126,9 @@ func (c *connection) open() error {
 	hasCursor := record.Cursor != c.spec.Cursor.Initial
 	c.stream.Watermark.Replays = c.stream.Watermark.Replays || record.Cursor != ""
 	switch {
-	case c.awaited, c.stream.Gap == nil:
+	case c.awaited, c.gap == nil:
 	case hasCursor:
-		c.stream.Gap = nil
+		c.gap = nil
 	default:
 		c.gapTimer = time.AfterFunc(pipeline.QuietWait, c.endQuietGap)
 	}
@@ -135,17 +137,17 @@ func (c *connection) open() error {
 
 // endGap queues the open gap, if there is one.
 func (c *connection) endGap() {
-	if c.stream.Gap != nil {
-		c.out.feed.EndGap(*c.stream.Gap)
+	if c.gap != nil {
+		c.out.feed.EndGap(*c.gap)
 	}
-	c.stream.Gap, c.awaited = nil, false
+	c.gap, c.awaited = nil, false
 }
 
 // endQuietGap is the callback of c.gapTimer.
 func (c *connection) endQuietGap() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.gapTimer != nil && c.stream.Gap != nil {
+	if c.gapTimer != nil && c.gap != nil {
 		c.endGap()
 		c.timerErr = cmp.Or(c.timerErr, c.out.feed.Flush())
 	}
@@ -156,10 +158,10 @@ func (c *connection) identifyEvent(e pull.Event) string {
 	id, jumped := c.identifier.Identify(e)
 	switch {
 	case jumped:
-		c.stream.Gap, c.excused = cmp.Or(c.excused, c.stream.Gap), nil
+		c.gap, c.excused = cmp.Or(c.excused, c.gap), nil
 		c.endGap()
 	case c.awaited && id != "":
-		c.excused, c.stream.Gap, c.awaited = c.stream.Gap, nil, false
+		c.excused, c.gap, c.awaited = c.gap, nil, false
 	}
 	return id
 }
@@ -309,6 +311,7 @@ func (c *connection) close() error {
 		c.gapTimer.Stop()
 		c.gapTimer = nil
 	}
+	c.stream.Gap = cmp.Or(c.gap, c.stream.Gap) // a gap that is still open began before the one that has opened now
 	c.savePosition()
 	return c.timerErr
 }

@@ -137,8 +137,8 @@ func TestSlowSinkBlocks(t *testing.T) {
 		if e["type"] != "drm.redis.gap" {
 			t.Fatalf("got %.200v, want a gap", e)
 		}
-		stated := e["data"].(map[string]any)["from"] // absent if the reader was blocked for long
-		if from, err := time.Parse(time.RFC3339Nano, fmt.Sprint(stated)); stated != nil && (err != nil || from.After(cut)) {
+		from, err := time.Parse(time.RFC3339Nano, fmt.Sprint(e["data"].(map[string]any)["from"]))
+		if err != nil || from.After(cut) {
 			t.Errorf("the server hung up by %s, and the gap is %v (%v)", cut, e["data"], err)
 		}
 		break

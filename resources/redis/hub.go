@@ -58,8 +58,9 @@ type hub struct {
 	condition  cluster.Condition
 	limits     redisconn.Limits // the highest limits of any subscriber
 	retiredErr error            // if not nil, the reason why the hub accepts no more subscriptions
-	caughtUpAt time.Time        // where a gap would begin; see pipeline.Watermark
-	pingedAt   time.Time        // when the last answered ping was sent
+	// pingedAt is when the last answered ping was sent. The server replies after all earlier messages, so a gap begins
+	// then.
+	pingedAt time.Time
 }
 
 // newHub creates a hub and starts its connection loop, which continues the feed's backoff and may outlive the feed.
@@ -86,12 +87,12 @@ func (h *hub) add(s *subscription) {
 	subs, known := h.topics[s.topic]
 	switch {
 	case h.retiredErr != nil:
-		s.markRefused(h.retiredErr, h.caughtUpAt)
+		s.markRefused(h.retiredErr, h.pingedAt)
 		return
 	case h.live[s.topic]:
 		s.markLive(time.Now())
 	case h.link == nil:
-		s.markDown(h.condition, h.caughtUpAt)
+		s.markDown(h.condition, h.pingedAt)
 	}
 	h.topics[s.topic] = append(slices.Clip(subs), s)
 	if !known {
@@ -200,7 +201,7 @@ func (h *hub) Show(c cluster.Condition) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.condition = c
-	h.forEachSub(func(s *subscription) { s.markDown(c, h.caughtUpAt) })
+	h.forEachSub(func(s *subscription) { s.markDown(c, h.pingedAt) })
 }
 
 // ShowTrying implements pipeline.Reporter. The previous attempt's error stays visible until this one ends.
@@ -222,7 +223,7 @@ func (h *hub) retire(cause error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.retiredErr = cause
-	h.forEachSub(func(s *subscription) { s.markRefused(cause, h.caughtUpAt) })
+	h.forEachSub(func(s *subscription) { s.markRefused(cause, h.pingedAt) })
 	clear(h.topics)
 }
 
@@ -307,8 +308,7 @@ func (h *hub) dial(ctx context.Context) (*redisconn.Conn, error) {
 func (h *hub) serve(conn *redisconn.Conn) error {
 	l := &hubConn{conn: conn, wake: make(chan struct{}, 1), unsubscribing: map[topic]int{}, openedAt: time.Now()}
 	h.mu.Lock()
-	h.link, h.caughtUpAt = l, time.Now()
-	h.pingedAt = h.caughtUpAt // dial has just pinged
+	h.link, h.pingedAt = l, l.openedAt // nothing is subscribed yet
 	conn.SetLimits(h.limits)
 	for topic := range h.topics {
 		l.enqueue(command{verb: verbSubscribe, topic: topic})
@@ -381,22 +381,16 @@ var (
 // readLoop handles messages and replies until the connection fails, and returns the error.
 func (h *hub) readLoop(l *hubConn) error {
 	timeout := time.Duration(h.ping.Interval + h.ping.Timeout)
-	for watermark := pipeline.NewWatermark(l.openedAt); ; {
-		began := time.Now()
+	for {
 		reply, err := l.conn.ReceiveWithTimeout(timeout)
-		now, refused := time.Now(), redisconn.Code(err) != ""
-		watermark.RecordRead(began, now, err == nil || refused, false)
-		h.mu.Lock()
-		h.caughtUpAt = watermark.FindGapStart()
-		h.mu.Unlock()
 		switch p, isPush := parsePush(reply); {
-		case refused:
+		case redisconn.Code(err) != "":
 			err = h.handleErrorReply(l, err)
 		case err != nil:
 		case isPush && p.isMessage():
 			h.dispatch(p, l.conn.Addr)
 		default:
-			err = h.handleReply(l, p, now)
+			err = h.handleReply(l, p)
 		}
 		if err != nil {
 			return err
@@ -458,7 +452,7 @@ func (h *hub) isLagging() bool { return h.owner != nil && h.owner.out.LastBlocke
 func (h *hub) dispatch(p push, addr string) {
 	h.mu.Lock()
 	subs := h.topics[p.topic()]
-	i := item{channel: p.channel, pattern: p.pattern, data: p.data, since: h.caughtUpAt}
+	i := item{channel: p.channel, pattern: p.pattern, data: p.data, since: h.pingedAt}
 	h.mu.Unlock()
 	for _, s := range subs {
 		if s.takesChannel(p.channel, addr) {
@@ -468,7 +462,7 @@ func (h *hub) dispatch(p push, addr string) {
 }
 
 // handleReply matches a successful reply to the oldest unanswered command.
-func (h *hub) handleReply(l *hubConn, p push, now time.Time) error {
+func (h *hub) handleReply(l *hubConn, p push) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if p.kind == "sunsubscribe" && (len(l.awaited) == 0 || l.awaited[0] != command{verb: verbUnsubscribe, topic: p.topic()}) {
@@ -492,7 +486,7 @@ func (h *hub) handleReply(l *hubConn, p push, now time.Time) error {
 		if l.unsubscribing[c.topic] == 0 && len(subs) > 0 { // otherwise the subscribers that it was sent for have left
 			h.live[c.topic] = true
 			for _, s := range subs {
-				s.markLive(now)
+				s.markLive(time.Now())
 			}
 		}
 	}
@@ -518,7 +512,7 @@ func (h *hub) handleErrorReply(l *hubConn, cause error) error {
 // affected. The caller holds h.mu.
 func (h *hub) refuseTopic(t topic, cause error) {
 	for _, s := range h.topics[t] {
-		s.markRefused(cause, h.caughtUpAt)
+		s.markRefused(cause, h.pingedAt)
 	}
 	delete(h.topics, t)
 	delete(h.live, t)

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/gomodule/redigo/redis"
 
@@ -157,7 +156,7 @@ func TestConfirmationOutOfDate(t *testing.T) {
 	}
 	l.awaited, l.queue = l.queue, nil
 	for i, kind := range []string{"subscribe", "unsubscribe", "subscribe"} {
-		if err := u.handleReply(l, push{kind: kind, channel: "c"}, time.Now()); err != nil {
+		if err := u.handleReply(l, push{kind: kind, channel: "c"}); err != nil {
 			t.Fatal(err)
 		}
 		if (after.state == subLive) != (i == 2) {

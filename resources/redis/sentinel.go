@@ -24,8 +24,5 @@ func limitToConfirmed(t time.Time, conn *redisconn.Conn, lag time.Duration) time
 // backdateLoss makes the gap after the lost connection l cover what may have been published to a new master before.
 // The caller holds h.mu.
 func (h *hub) backdateLoss(l *hubConn) {
-	if !h.caughtUpAt.IsZero() {
-		h.caughtUpAt = times.Later(l.openedAt, limitToConfirmed(h.caughtUpAt, l.conn, failoverLag))
-	}
-	h.pingedAt = times.Earlier(h.pingedAt, h.caughtUpAt)
+	h.pingedAt = times.Later(l.openedAt, limitToConfirmed(h.pingedAt, l.conn, failoverLag))
 }

@@ -14,9 +14,9 @@ const (
 //
 //	data at 7.0 s, wait, data at 7.2 s, wait, stop at 19 s ─▶ 7.2 s; the connection may have been dead since
 //
-// A reader that was held up also waits between the parts of a backlog. So the time that it has spent away from the
-// connection is its lag, and nothing counts until it has waited for as long. A Watermark is not safe for concurrent
-// use.
+// A reader also waits between the parts of a backlog. So the time that it has spent away from the connection, or on the
+// transfer of a message, is its lag, and nothing counts until it has been idle for as long. A Watermark is not safe for
+// concurrent use.
 type Watermark struct {
 	ReadAt time.Time // when data last arrived
 	// Replays means that the server was asked for earlier messages, whose age the connection does not show.
@@ -32,7 +32,11 @@ func NewWatermark(now time.Time) Watermark { return Watermark{ReadAt: now, at: n
 // RecordRead records a read that lasted from began to ended. inMessage means that a message was incomplete before it.
 func (w *Watermark) RecordRead(began, ended time.Time, gotData, inMessage bool) {
 	waited, previous := ended.Sub(began), w.ReadAt
-	if gotData { // a wait in vain doesn't reduce the lag, because the connection may have died during the backlog
+	switch {
+	case !gotData: // a wait in vain doesn't reduce the lag, because the connection may have died during the backlog
+	case inMessage:
+		w.lag, w.ReadAt = w.lag+ended.Sub(previous), ended
+	default:
 		w.lag, w.ReadAt = max(0, w.lag+began.Sub(previous)-waited), ended
 	}
 	if waited >= minWait && w.lag < minWait && !inMessage {
