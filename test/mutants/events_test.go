@@ -7,7 +7,7 @@ var eventsMutants = []mutant{
 	{
 		rule: "Events deleted before they were read are reported as a gap.", broken: "deleted events are skipped silently",
 		edits: []edit{{"events/feed.go", "if e.deletedRev <= f.ignoreDeletedRev || e.deletedRev == 0 {", "if e.deletedRev >= f.ignoreDeletedRev || e.deletedRev == 0 {"}},
-		in:    "events", test: "TestDeletedUnreadEventIsAGap", output: `want a gap without from`,
+		in:    "events", test: "TestDeletedUnreadEventIsAGap", output: `want a gap from`,
 	},
 	{
 		rule: "A compaction loses nothing: the keys are listed again.", broken: "events deleted meanwhile stay in the index",
