@@ -55,8 +55,10 @@ func chooseOverlaps(seed uint64) (faults []*fault) {
 
 // makeFault returns a fault that ends the runs while they hold or miss messages that are older than transitTime.
 func (o overlap) makeFault() *fault {
+	r := o.rules
+	r.stops = o.isPlanned
 	return &fault{
-		name: o.interruption.name + "-" + o.outage.name, rules: o.rules, slidesWindow: true, ttl: o.ttl, omit: o.omit,
+		name: o.interruption.name + "-" + o.outage.name, rules: r, slidesWindow: true, ttl: o.ttl, omit: o.omit,
 		adjustSpec: setSinkTimeout("5s"),
 		play: func(s *stage) {
 			s.startSpareNodes(o.spareNodes)

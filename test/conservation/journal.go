@@ -12,10 +12,11 @@ import (
 // journal is the log of one source: the truth about what it has produced, and what it can still replay. The message
 // with the number n has the index n-1. A journal is safe for concurrent use.
 type journal struct {
-	mu      sync.Mutex
-	state   journalState
-	acked   map[int]bool
-	changed chan struct{} // closed and replaced when messages are added
+	mu        sync.Mutex
+	state     journalState
+	acked     map[int]bool
+	writtenAt map[int]time.Time // see markWritten
+	changed   chan struct{}     // closed and replaced when messages are added
 }
 
 // journalState is a snapshot of a journal.
@@ -36,7 +37,7 @@ const (
 )
 
 func newJournal() *journal {
-	return &journal{acked: map[int]bool{}, changed: make(chan struct{})}
+	return &journal{acked: map[int]bool{}, writtenAt: map[int]time.Time{}, changed: make(chan struct{})}
 }
 
 // add produces a message with each padding. If the source is another process, publish passes them to it, and otherwise
@@ -96,10 +97,23 @@ func (j *journal) follow(ctx context.Context, next int, write func([]message) er
 		if write(fresh) != nil {
 			return
 		}
+		j.markWritten(fresh)
 		next += len(fresh)
 		select {
 		case <-changed:
 		case <-ctx.Done():
+		}
+	}
+}
+
+// markWritten records when the bad ones of messages were first written. They may be so large that they wait in the
+// server for longer than transitTime, which no client can see.
+func (j *journal) markWritten(messages []message) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, m := range messages {
+		if m.isBad() && j.writtenAt[m.number].IsZero() {
+			j.writtenAt[m.number] = time.Now()
 		}
 	}
 }
@@ -125,10 +139,14 @@ func (j *journal) listUnacknowledged() map[int]bool {
 
 // listMessages returns a copy of all messages, in which those that the source no longer has are marked as forgotten.
 func (j *journal) listMessages() []message {
-	state := j.read()
-	all := slices.Clone(state.messages)
-	for i := range state.oldest {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	all := slices.Clone(j.state.messages)
+	for i := range j.state.oldest {
 		all[i].forgotten = true
+	}
+	for number, at := range j.writtenAt {
+		all[number-1].latest = at
 	}
 	return all
 }

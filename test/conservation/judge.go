@@ -17,7 +17,8 @@ const transitTime = time.Second
 // message is one numbered message of a source.
 type message struct {
 	number int
-	// The source produced the message at some time between these two. They differ if the source is another process.
+	// The source produced the message at some time between these two. They differ if the source is another process,
+	// and for bad messages.
 	earliest, latest time.Time
 	padding          int  // bytes; only a bad message has any
 	forgotten        bool // the source can no longer replay the message
@@ -44,6 +45,7 @@ type rules struct {
 	drops     bool // the spec tells drm to give up on messages, whatever the source
 
 	resends    bool // an attempt to deliver may have an unknown outcome, so a sink may get the same event again
+	stops      bool // a run that stops may close the connection on which it shares writes, with the same effect
 	rejects    bool // a message that the sink has not accepted, or its gap, may arrive after a later message
 	reconnects bool // a run may connect a second time, and read messages again
 }

@@ -13,6 +13,8 @@ type sinkType struct {
 	answer string
 	// receiver means that the sink is the receiver of webhooks, and takes no other source.
 	receiver bool
+	// sharesWrites means that a node writes the messages of several feeds together on one connection.
+	sharesWrites bool
 	// unbreakable says why the sink takes no part in the faults of sinks. It is empty if the sink is a breakableSink.
 	unbreakable string
 	// destination is where a feed's events must arrive. {id} stands for the feed, and {data.part} for the message's
@@ -25,8 +27,8 @@ var sinkTypes = []*sinkType{
 	{name: "http", rejectedSize: 1, answer: httpAnswer, destination: "{id}", start: startHTTPSink},
 	{name: "http_batches", rejectedSize: 1, answer: httpAnswer, destination: "{id}", start: startBatchSink},
 	{name: "http_dead_letter", rejectedSize: 1, destination: "{id}", start: startDeadLetterSink},
-	{name: "redis", answer: "WRONGTYPE", destination: "{id}", start: startRedisSink("{id}")},
-	{name: "redis_named", answer: "WRONGTYPE", destination: "{id}.{data.part}", start: startRedisSink("{id}.{data.part}")},
+	{name: "redis", answer: "WRONGTYPE", sharesWrites: true, destination: "{id}", start: startRedisSink("{id}")},
+	{name: "redis_named", answer: "WRONGTYPE", sharesWrites: true, destination: "{id}.{data.part}", start: startRedisSink("{id}.{data.part}")},
 	{name: "nats", rejectedSize: natsMaxSize, answer: "exceeds", destination: "out.{id}", start: startNATSSink},
 	{
 		name: "nats_plain", destination: "out.{id}.{data.part}", start: startPlainNATSSink,
