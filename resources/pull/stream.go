@@ -24,10 +24,10 @@ type deliveryError struct{ error }
 // readStream passes the events of a response to q.Events until the stream ends. It returns nil if the server closed it.
 func (l *Loop) readStream(q Question, body io.Reader, abort func()) error {
 	l.stream.LastID = q.LastID
-	l.connector.ShowConnected()
+	resources.Apart(func() { l.connector.ShowConnected() }) // the reading goroutine keeps a small stack
 	err := l.stream.Read(body, l.spec.streamLimits(), abort, func(events []Event) error {
 		var err error
-		resources.Apart(func() { err = q.Events(events) }) // the reading goroutine keeps a small stack
+		resources.Apart(func() { err = q.Events(events) })
 		if err != nil {
 			return deliveryError{err}
 		}

@@ -87,11 +87,13 @@ func TestPlaceAndTimesOfGaps(t *testing.T) {
 		"a quiet feed":         {subscribe, []string{first, `{"ack":1} 9s {"n":2}`}, "1 [1s,8s] 2"},
 		"a short connection":   {subscribe, []string{first, `1s CLOSE`, `{"n":2}`}, "1 [1s,8s] 2"},
 		"paced subscriptions": {
-			`, "subscribe": ["a", "b", "c"], "send_rate": "1/1s"`, []string{first, `500ms {"n":2} 2s {"n":3} 5s {"n":4}`},
+			`, "subscribe": ["a", "b", "c"], "send_rate": "1/1s"`,
+			[]string{first, `500ms {"n":2} 2s {"n":3} 5s {"n":4}`},
 			"1 [1s,6.5s] 2 3 [1s,10s] 4",
 		},
 		"a new subscription": {
-			subscribe + `, "control": [{"when": "data.ended != nil", "do": "resubscribe"}]`, []string{`1s {"n":1} 1s {"ended":1} 2s {"n":2}`},
+			subscribe + `, "control": [{"when": "data.ended != nil", "do": "resubscribe"}]`,
+			[]string{`1s {"n":1} 1s {"ended":1} 2s {"n":2}`},
 			"1 [1s,4s] 2",
 		},
 		"a dropped message":     {`, "transform": "{n: data.n + 0}"`, []string{`1s {"n":1} 1s {"n":"x"} 1s {"n":2}`}, "1 [1s,2s] 2"},
@@ -151,11 +153,13 @@ func TestStopHidesNoGapFromTheNextRun(t *testing.T) {
 		wantQuery, output string        // of the next run
 	}{
 		"an old cursor": {
-			[]string{`1s {"n":1,"at":10} {"n":2,"at":20} 2s {"n":3,"at":30}`, `{"n":9,"at":90}`}, 2 * time.Second, 14 * time.Second,
+			[]string{`1s {"n":1,"at":10} {"n":2,"at":20} 2s {"n":3,"at":30}`, `{"n":9,"at":90}`},
+			2 * time.Second, 14 * time.Second,
 			"at=", "[,20s] 9",
 		},
 		"a new session": {
-			[]string{`{"session":"a"} {"n":1,"at":1} 12s CLOSE`, `{"session":"b"}`, `{"session":"b"} {"n":9}`}, time.Hour, 14 * time.Second,
+			[]string{`{"session":"a"} {"n":1,"at":1} 12s CLOSE`, `{"session":"b"}`, `{"session":"b"} {"n":9}`},
+			time.Hour, 14 * time.Second,
 			"at=", "[,20s] 9",
 		},
 	} {
