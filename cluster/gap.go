@@ -173,10 +173,10 @@ func (h *hold) findDowntimeStart(now Instant) time.Time {
 // that it inherited.
 func (h *hold) stopTimes(now Instant) (stopped, complete *time.Time) {
 	switch {
-	case h.complete == nil && h.downSince != nil && !h.downSince.IsZero():
+	case h.complete == nil && h.downSince != nil && !h.downSince.IsZero(): // its runs have neither opened nor reported
 		return h.downSince, nil
 	case h.complete == nil && h.downSince != nil:
-		return h.stopped, h.downSince
+		return h.stopped, new(time.Time) // only a zero Complete keeps the next LastRun unknown
 	case h.gap == gap{}:
 		return h.stopped, h.complete
 	case h.gap.unknown:

@@ -17,7 +17,7 @@ import (
 //	another session id                         gap, also after a position that continues
 //	a position that restarts or skips          gap, also after the same session id
 //	a position that has no order               gap, unless another value or resume.invalid_when vouches for it
-//	a sparse position, after more than max_age  the same, because the server may have skipped what it no longer has
+//	a sparse position after max_age            the same, because the server may have skipped some
 //	no value in the first item                 gap, because a later value would come too late to place it
 //
 // The spec doesn't say which value is which. How a value behaves within a connection does.
