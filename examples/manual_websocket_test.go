@@ -54,6 +54,7 @@ var websocketScenarios = scenarios{
 		c.send(`{"type":"unsubscribed"}`)
 		c.expectMessage(`{"op":"subscribe"}`)
 		c.send(`{"type":"trade"}`)
+		s.expectEvents("type", "drm.websocket.gap")
 		s.expectData(`{"type":"trade"}`)
 		c.send(`{"type":"restarting"}`)
 		c.expectClose()

@@ -212,6 +212,7 @@ func echoWebSocket(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/message" {
 		_ = conn.WriteJSON(map[string]string{"error": echoMark + string(first)})
 	} else {
+		_ = conn.WriteJSON("data") // ends the gap since the last connection
 		_ = conn.WriteMessage(websocket.CloseMessage, websocket.FormatCloseMessage(4000, echoMark+string(first)))
 	}
 	_, _, _ = conn.ReadMessage()

@@ -144,46 +144,8 @@ Each event runs on its own cluster, and must not close any connection. These tes
 	for _, e := range ordinaryEvents() {
 		fmt.Fprintf(&text, "| %s | %s |\n", e.name, e.description)
 	}
-	return text.String() + conservationSection
+	return text.String()
 }
-
-// conservationSection is the part of docs/internals/faults.md about package conservation.
-const conservationSection = `
-## Conservation of messages
-
-` + "`go test -tags e2e ./test/conservation`" + ` sends numbered messages from websockets, event streams, polls and Redis to the
-sinks ` + "`http`" + `, ` + "`redis`" + `, ` + "`nats`" + `, ` + "`file`, `stdout`" + ` and ` + "`event`" + `, and numbered events through webhooks to their receivers.
-Each fault runs on its own cluster.
-
-| place | faults |
-| --- | --- |
-| sink | rejects everything, rejects some messages, is down, hangs |
-| a webhook's receiver | also a dead HTTP/2 connection, and a gateway's 502 before or after the work |
-| messages | a burst of 3,000, a full buffer, a failing expression |
-| source | restarts, loses its log, forgets its session |
-| node | drain and worker kill, each also while the sink hangs; edit; pause; prune and put back |
-| etcd | full, away for longer than the TTL |
-
-Each number must reach the sink, be a dead letter, be still at the source, or lie in a gap. A gap covers the messages
-produced from a second before its ` + "`from`" + ` until its ` + "`to`" + `. It doesn't excuse a message that the source could replay, or a
-good message that is lost to a broken sink or a burst. A loss that drm decides must show in the phase, a metric and a
-notice.
-
-A webhook's event must arrive or, if it is bad, be a dead letter, and ` + "`drm deliveries`" + ` must agree with the receiver. The
-test acts as the operator: it drops an event in doubt that has arrived, and replays any other. Only such a replay
-excuses a duplicate. With ` + "`ordering`" + `, each key's events must arrive in order, and a blocked key must cause a notice.
-
-By default, each fault gets a sample of pairs that includes every source and sink to which the fault applies.
-` + "`-run Conservation/kill`" + ` selects faults, and these flags follow ` + "`-args`" + `:
-
-| flag | effect |
-| --- | --- |
-| ` + "`-conservation.seed 2`" + ` | plays another sample |
-| ` + "`-conservation.all`" + ` | plays every pair of a source and a sink, as ` + "`.ci/run all`" + ` does |
-| ` + "`-conservation.pairs ws_.*-nats`" + ` | plays the matching pairs |
-| ` + "`-conservation.timeout 15s`" + ` | waits less than 3 minutes for a missing message |
-| ` + "`-test.artifacts`" + ` | keeps the nodes' logs |
-`
 
 func keyFaults() []fault {
 	return []fault{
