@@ -93,12 +93,14 @@ func TestKeyEventsWithAnUnreachableMaster(t *testing.T) {
 	first.Do("CONFIG", "SET", "cluster-announce-port", port)
 	for key, member := range map[string]*redistest.Server{"bar": first, "a": second} {
 		member.WaitFor("announce the port", func() bool { return strings.Contains(fmt.Sprintf("%s", member.Do("CLUSTER", "NODES")), closed) })
-		h := newNode(t, nil).hold("x", `{"url": "`+member.URL()+`", "mode": "pattern", "patterns": ["*"], `+fastReconnect+`}`)
+		// The cluster may still be passing on a message that was published at the other member.
+		filter := `"filter": "channel == '` + key + `' || channel startsWith '__'", `
+		h := newNode(t, nil).hold("x", `{"url": "`+member.URL()+`", "mode": "pattern", "patterns": ["*"], `+filter+fastReconnect+`}`)
 		h.awaitError(resources.StateConnected, "key events of the Redis Cluster's master "+closed)
 		for range 2 { // a duplicate would precede the next message on its connection
 			member.Do("SET", key, "")
 			h.expectData(key)
-			member.Do("PUBLISH", "news", "plain")
+			member.Do("PUBLISH", key, "plain")
 			h.expectData("plain")
 		}
 		if c := receive(t, h.conditions, "no retry"); c.State != resources.StateConnected {
