@@ -27,6 +27,9 @@ const (
 	stuckAfter  = 5 * time.Second
 	// holdInterval is the shortest interval of polls that repeat a cursor. A long poll would otherwise return at once.
 	holdInterval = time.Second
+	// maxBacklog is more than a sink keeps waiting. Older messages have been dropped and counted, and wait for their
+	// gap.
+	maxBacklog = 2 * batchSize
 )
 
 var errNotListedAgain = errors.New("the resource had to stop before the sink accepted them, and the server has not sent them again")
@@ -58,14 +61,16 @@ func (b *backlog) load(value []byte) {
 // add records a queued message. mayVanish means that no cursor keeps it at the server.
 func (b *backlog) add(m queuedItem, mayVanish bool) {
 	b.messages, b.queued, b.hasGrown = append(b.messages, m), b.queued+1, !b.heldSince.IsZero()
+	b.messages = b.messages[max(0, len(b.messages)-maxBacklog):]
 	if mayVanish {
 		b.passedAt = m.position
 	}
 }
 
 // chooseCursor returns the cursor for the next request. newest is the one after the last response.
-func (b *backlog) chooseCursor(newest string, settled uint64) string {
-	b.removeSettled(settled)
+func (b *backlog) chooseCursor(newest string, feed *pipeline.Feed) string {
+	b.removeSettled(feed.Settled())
+	b.passedAt = max(b.passedAt, feed.Abandoned()) // with on_error drop, only their gap waits
 	held := len(b.messages) - b.countPassed()
 	switch {
 	case held == 0, b.isStuck(held):

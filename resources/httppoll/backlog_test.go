@@ -1,6 +1,7 @@
 package httppoll
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -19,7 +20,7 @@ type queue struct {
 	pageSize          int
 	confirms          bool // a request removes the items before its cursor
 	consumes          bool // a response removes its items
-	bad               string
+	bad, onError      string
 	broken            bool
 	accepted          []string
 }
@@ -61,7 +62,7 @@ func (q *queue) receiveEvent(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// A script has these steps: a number of new items, POLL, BREAK for the sink, WAIT for stuckAfter, and EDIT or
+// A script has these steps: a number of new items, POLL, BREAK and FIX for the sink, WAIT for stuckAfter, and EDIT or
 // CRASH for a new run with a sink that works.
 func TestRejectedMessagesOfPolls(t *testing.T) {
 	const (
@@ -79,20 +80,22 @@ func TestRejectedMessagesOfPolls(t *testing.T) {
 			&queue{pageSize: 9, confirms: true}, `, "emit": "always", "filter": "len(data) > 0"` + cursor, "BREAK 2 POLL 1 POLL POLL EDIT POLL",
 			"[1,2,3]", 0,
 		},
-		"a later item":            {&queue{pageSize: 9, bad: "2"}, items + cursor, "2 POLL POLL 1 POLL EDIT 1 POLL", "1 3 gap 4", 0},
-		"the end of a full page":  {&queue{pageSize: 2, bad: "2"}, items + cursor, "4 POLL POLL WAIT POLL", "1 3 gap 4", 0},
-		"pages of one":            {&queue{pageSize: 1, bad: "1"}, items + cursor, "2 POLL POLL WAIT POLL", "2 gap", 0},
-		"only one item is passed": {&queue{pageSize: 1, confirms: true}, items + cursor, "BREAK 3 POLL POLL WAIT POLL POLL WAIT POLL EDIT POLL POLL", "gap 2 3", 1},
-		"passed, and a crash":     {&queue{pageSize: 9, confirms: true}, items + cursor, "BREAK 1 POLL POLL WAIT POLL CRASH 1 POLL EDIT POLL", "gap 2", 1},
-		"passed, but still there": {&queue{pageSize: 9}, items + cursor, "BREAK 1 POLL POLL WAIT POLL EDIT POLL", "1", 0},
-		"listed only once":        {&queue{pageSize: 9, consumes: true}, items, "BREAK 2 POLL EDIT 1 POLL EDIT POLL", "gap 3", 2},
-		"listed again":            {&queue{pageSize: 9}, items, "BREAK 2 POLL EDIT 1 POLL", "1 2 3", 0},
-		"an earlier body":         {&queue{pageSize: 9}, "", "BREAK 1 POLL 1 POLL EDIT POLL", "gap [1,2]", 1},
+		"a later item":                    {&queue{pageSize: 9, bad: "2"}, items + cursor, "2 POLL POLL 1 POLL EDIT 1 POLL", "1 3 gap 4", 0},
+		"the end of a full page":          {&queue{pageSize: 2, bad: "2"}, items + cursor, "4 POLL POLL WAIT POLL", "1 3 gap 4", 0},
+		"pages of one":                    {&queue{pageSize: 1, bad: "1"}, items + cursor, "2 POLL POLL WAIT POLL", "2 gap", 0},
+		"only one item is passed":         {&queue{pageSize: 1, confirms: true}, items + cursor, "BREAK 3 POLL POLL WAIT POLL POLL WAIT POLL EDIT POLL POLL", "gap 2 3", 1},
+		"passed, and a crash":             {&queue{pageSize: 9, confirms: true}, items + cursor, "BREAK 1 POLL POLL WAIT POLL CRASH 1 POLL EDIT POLL", "gap 2", 1},
+		"passed, but still there":         {&queue{pageSize: 9}, items + cursor, "BREAK 1 POLL POLL WAIT POLL EDIT POLL", "1", 0},
+		"dropped items hold nothing back": {&queue{pageSize: 2, onError: "drop"}, items + cursor, "BREAK 4 POLL POLL FIX 1 POLL", "gap 5", 0},
+		"listed only once":                {&queue{pageSize: 9, consumes: true}, items, "BREAK 2 POLL EDIT 1 POLL EDIT POLL", "gap 3", 2},
+		"listed again":                    {&queue{pageSize: 9}, items, "BREAK 2 POLL EDIT 1 POLL", "1 2 3", 0},
+		"an earlier body":                 {&queue{pageSize: 9}, "", "BREAK 1 POLL 1 POLL EDIT POLL", "gap [1,2]", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			rig, q := newRig(t), c.queue
-			spec := serve(t, q.listItems).spec(t, c.fields+fmt.Sprintf(`, "sink": {"type": "http", "url": %q}`, serve(t, q.receiveEvent).URL))
+			spec := serve(t, q.listItems).spec(t, c.fields+fmt.Sprintf(`, "sink": {"type": "http", "url": %q, "on_error": %q}`,
+				serve(t, q.receiveEvent).URL, cmp.Or(q.onError, "block")))
 			h := rig.startPoller("a", spec)
 			for step := range strings.FieldsSeq(c.script) {
 				switch step {
@@ -112,7 +115,7 @@ func TestRejectedMessagesOfPolls(t *testing.T) {
 				added, _ := strconv.Atoi(step)
 				q.mu.Lock()
 				q.produced += added
-				q.broken = step == "BREAK" || q.broken && step != "EDIT" && step != "CRASH"
+				q.broken = step == "BREAK" || q.broken && step != "FIX" && step != "EDIT" && step != "CRASH"
 				q.mu.Unlock()
 			}
 			h.close()

@@ -54,7 +54,7 @@ func (r *round) run() error {
 // reports whether a request may be made.
 func (r *round) chooseCursor() (mayAsk bool, err error) {
 	store := r.out.store
-	if cursor := store.backlog.chooseCursor(r.record.Cursor, r.out.feed.Settled()); cursor != r.record.Cursor {
+	if cursor := store.backlog.chooseCursor(r.record.Cursor, r.out.feed); cursor != r.record.Cursor {
 		r.record.Cursor, r.record.Validators, r.requestedDelay = cursor, pull.Validators{}, holdInterval
 		return r.spec.Emit == emitItems, nil // a body would be delivered again
 	}

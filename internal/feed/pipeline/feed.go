@@ -91,10 +91,11 @@ type Feed struct {
 	// a sample.
 	observer *sample.Run
 
-	replays         atomic.Bool
-	queued, settled atomic.Uint64 // positions
-	findings        findings      // see rules.go
-	blockLoggedAt   *time.Time    // guarded by the buffer's mutex
+	replays                    atomic.Bool
+	queued, settled, abandoned atomic.Uint64 // positions
+	lastLost                   uint64        // a position; used only by the buffer's delivery
+	findings                   findings      // see rules.go
+	blockLoggedAt              *time.Time    // guarded by the buffer's mutex
 }
 
 // Open returns the Feed of a run with the context ctx. The caller must close it.
@@ -200,6 +201,10 @@ func (f *Feed) Position() uint64 { return f.queued.Load() }
 
 // Settled returns the position up to which everything is delivered, or is lost and covered by a gap that the sink has.
 func (f *Feed) Settled() uint64 { return f.settled.Load() }
+
+// Abandoned returns the position of the last message that the sink has given up on. It is above Settled while the sink
+// lacks the gap for that message.
+func (f *Feed) Abandoned() uint64 { return f.abandoned.Load() }
 
 // IsSettled reports whether the source may forget everything up to a position.
 func (f *Feed) IsSettled(position uint64) bool { return position <= f.Settled() }

@@ -59,6 +59,7 @@ func (o *owner) Dropped(reason string, n int) {
 
 // Abandoned accounts for messages that the sink has rejected or not accepted in time. The sink has counted them.
 func (o *owner) Abandoned(refused *sink.RefusedError) {
+	o.abandoned.Store(o.lastLost)
 	(*Feed)(o).recordLoss(refused.Messages,
 		fmt.Errorf("%w; correct the receiver or transform, or keep such messages with sink.on_error dead_letter", refused.Err))
 }
@@ -96,4 +97,7 @@ func (o *owner) Sent(position uint64) {
 func (o *owner) MayBlock() bool { return o.config.Acks != nil }
 
 // Lost discards the acknowledgements of messages that will never reach the sink.
-func (o *owner) Lost(first, last uint64) { o.config.Acks.markLost(first, last) }
+func (o *owner) Lost(first, last uint64) {
+	o.lastLost = last
+	o.config.Acks.markLost(first, last)
+}
