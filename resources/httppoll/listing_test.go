@@ -105,7 +105,6 @@ func TestOverlapIsStoredBeforeDelivery(t *testing.T) {
 	release, polled := make(chan struct{}), make(chan error, 1)
 	receiver.setHandler(func(http.ResponseWriter, *http.Request) { <-release })
 	s.setHandler(listNewest(6, 5))
-	page := h.store.page
 	go func() { polled <- pollOnce(h) }()
 	defer func() {
 		close(release)
@@ -114,7 +113,7 @@ func TestOverlapIsStoredBeforeDelivery(t *testing.T) {
 		}
 	}()
 	wait.UntilState(t, "the overlap is stored", func() (bool, string) {
-		records, err := page.Load(t.Context())
+		records, err := state.Load(t.Context(), rig.store, rig.keys[h])
 		hasOverlap := func(r state.Record) bool { return strings.Contains(string(r.Value), `"overlaps":true`) }
 		return slices.ContainsFunc(records, hasOverlap), fmt.Sprint(err)
 	})
