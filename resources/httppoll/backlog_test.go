@@ -28,7 +28,7 @@ type queue struct {
 func (q *queue) listItems(w http.ResponseWriter, r *http.Request) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	after, _ := strconv.Atoi(r.FormValue("after"))
+	after, _ := strconv.Atoi(cmp.Or(r.FormValue("token"), r.FormValue("after")))
 	after = max(after, q.removed)
 	items := []int{}
 	for n := after + 1; n <= min(q.produced, after+q.pageSize); n++ {
@@ -68,6 +68,11 @@ func TestRejectedMessagesOfPolls(t *testing.T) {
 	const (
 		items  = `, "emit": "items", "id": "data"`
 		cursor = `, "cursor": {"param": "after", "extract": "last(data)"}`
+		tokens = `, "pagination": {"type": "cursor", "param": "token", "next": "last(data)"}`
+		// Both send the cursor as the page token.
+		cursorPages      = cursor + `, "pagination": {"type": "cursor", "param": "after", "next": "last(data)"}`
+		placeholderPages = `, "query": {"after": "${next ?? cursor}"}, "cursor": {"extract": "last(data)"}, "pagination": {"type": "cursor", "next": "last(data)"}`
+		failsOn2         = `, "transform": "data == 2 ? data.x : data"`
 	)
 	for name, c := range map[string]struct {
 		queue          *queue
@@ -90,6 +95,16 @@ func TestRejectedMessagesOfPolls(t *testing.T) {
 		"listed only once":                {&queue{pageSize: 9, consumes: true}, items, "BREAK 2 POLL EDIT 1 POLL EDIT POLL", "gap 3", 2},
 		"listed again":                    {&queue{pageSize: 9}, items, "BREAK 2 POLL EDIT 1 POLL", "1 2 3", 0},
 		"an earlier body":                 {&queue{pageSize: 9}, "", "BREAK 1 POLL 1 POLL EDIT POLL", "gap [1,2]", 1},
+
+		"the cursor is the page token": {&queue{pageSize: 2, confirms: true}, items + cursorPages, "BREAK 5 POLL POLL WAIT POLL EDIT POLL", "1 2 3 4 5", 0},
+		"the same with placeholders":   {&queue{pageSize: 2, confirms: true}, items + placeholderPages, "BREAK 5 POLL POLL EDIT POLL", "1 2 3 4 5", 0},
+		"the end of a later page":      {&queue{pageSize: 2, bad: "4"}, items + cursorPages, "7 POLL POLL WAIT POLL", "1 2 3 5 gap 6 7", 0},
+		"a later item on a later page": {&queue{pageSize: 2, bad: "3"}, items + cursorPages, "3 POLL POLL 2 POLL", "1 2 4 gap 5", 0},
+		"a page token that confirms":   {&queue{pageSize: 2, confirms: true}, items + cursor + tokens, "BREAK 3 POLL CRASH 3 POLL EDIT POLL", "gap 4 5 6", 3},
+		"a page token that doesn't":    {&queue{pageSize: 2}, items + cursor + tokens, "BREAK 5 POLL EDIT 1 POLL", "1 2 3 4 5 6", 0},
+		"pages that are listed once":   {&queue{pageSize: 2, consumes: true}, items + tokens, "BREAK 3 POLL EDIT 1 POLL", "gap 4", 3},
+		"listed again on a later page": {&queue{pageSize: 2}, items + tokens, "3 POLL BREAK 2 POLL EDIT 1 POLL", "1 2 3 4 5 6", 0},
+		"the gap of a dropped item":    {&queue{pageSize: 9, confirms: true}, items + cursor + failsOn2, "1 POLL BREAK 1 POLL POLL EDIT 1 POLL", "1 gap 3", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -95,23 +95,23 @@ func (d *delivery) queueMessage(p *page, data any, i pipeline.Item, key uint64) 
 		d.feed.CountMessage()
 	}
 	if err != nil {
-		d.dropMessage(i, err)
+		d.dropMessage(i, key, err)
 	}
 	if !wanted {
 		return false
 	}
+	d.store.leftovers.reportGapBefore(key, d.feed)
 	_ = d.feed.Push(&i) // it fails only after the run has ended, which Flush reports
 	if isPoll {
 		d.feed.RecordMessage(time.Now(), i.ID, i.Data)
-		mayVanish := d.spec.Cursor.Extract.Empty() && d.spec.Pagination.Type == pagesNone // a list with pages has listing.go
-		d.store.backlog.add(queuedItem{key, d.feed.Position()}, mayVanish)
+		d.store.backlog.add(queuedItem{key, d.feed.Position()}, !d.spec.Cursor.Extract.Empty())
 	}
 	return true
 }
 
 // dropMessage accounts for a message that an expression has failed on. An item of a poll is evaluated again for as long
 // as it is listed, so it counts only once, and the state says that it is waiting.
-func (d *delivery) dropMessage(i pipeline.Item, cause error) {
+func (d *delivery) dropMessage(i pipeline.Item, key uint64, cause error) {
 	if i.Type == typeItem && d.watermark == nil {
 		d.markPartial(fmt.Errorf("%q was dropped: %w", i.ID, cause))
 		if !d.store.recordFailure(i.ID) {
@@ -119,6 +119,9 @@ func (d *delivery) dropMessage(i pipeline.Item, cause error) {
 		}
 	}
 	d.feed.Drop(resources.DropExpression, cause, i.Since)
+	if d.watermark == nil { // a stop may discard the gap
+		d.store.backlog.add(queuedItem{key, d.feed.Position()}, false)
+	}
 }
 
 // markPartial records why the poll is incomplete. Only the first reason is kept.

@@ -10,8 +10,8 @@
 //     the same data and sends it with the same ids.
 //   - A holder that stops cleanly, even in the middle of a list, records the items that the sink has accepted.
 //   - While the sink rejects the last messages, polling goes on with the cursor from before them, until a later message
-//     shows whether they are bad. If a stop discards messages that the server does not send again, the next run reports
-//     them as lost (backlog.go).
+//     shows whether they are bad (backlog.go). If a stop discards messages that the server does not send again, the next
+//     run reports them as lost (leftovers.go).
 //   - An item that the filter rejects is delivered later if the filter then accepts it.
 //   - The cursor advances only after the last page, which may take several polls. A failure before that leaves it
 //     unchanged.

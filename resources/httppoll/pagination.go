@@ -118,7 +118,7 @@ func (r *round) request(w *pager) (*pull.Answer, error) {
 		return a, err
 	}
 	r.record.Stream, p.stream.Gap = streamRecord{}, nil
-	p.feed.SetReplays(true) // the next run finds out; see backlog.go
+	p.feed.SetReplays(true) // the next run finds out; see leftovers.go
 	return a, p.store.dropDisowned()
 }
 
@@ -160,7 +160,9 @@ func (r *round) processPage(p *page, w *pager) (more bool, err error) {
 	case err != nil:
 		return false, cmp.Or(r.out.flush(), r.spec.wrapTrouble(p.source, err))
 	case more && !atLimit:
-		return true, r.out.flush()
+		if more, err := r.leavePage(p, w); more || err != nil {
+			return more, err
+		}
 	case atLimit && hasCursor:
 		r.out.markPartial(fmt.Errorf("there are more than %d pages (pagination.max_pages); the next poll continues", r.spec.Pagination.MaxPages))
 		return false, nil
@@ -177,6 +179,25 @@ func (r *round) processPage(p *page, w *pager) (more bool, err error) {
 		r.record.Hashes = hashVersion
 	}
 	return false, nil
+}
+
+// leavePage delivers and records the content of p, and reports whether the next page of w may be requested. If not, the
+// pass ends here, and a later poll makes that request; see backlog.go.
+func (r *round) leavePage(p *page, w *pager) (mayAsk bool, err error) {
+	store := r.out.store
+	if err := r.out.flush(); err != nil {
+		return false, err
+	}
+	switch b := &store.backlog; {
+	case b.countHeld(r.out.feed) == 0:
+		b.passCursor(b.cursor)
+	case !r.record.Skipping && w.isAtCursor():
+		b.cursor = p.Cursor
+		return false, nil
+	default:
+		b.passPage()
+	}
+	return true, store.writeSettled(store.held, nil) // the next run must know what this request passes
 }
 
 // maxVisited bounds the pages that a pass remembers in order to detect a cycle.
@@ -236,6 +257,14 @@ func (pg *pager) advance(p *page) (more bool, err error) {
 		return true, nil
 	}
 	return false, nil
+}
+
+// isAtCursor reports whether the request for the current page is the one with which a new pass would begin.
+func (pg *pager) isAtCursor() bool {
+	values := pg.first.values
+	values.Cursor = pg.cursor
+	first, err := pg.buildRequest(values)
+	return err == nil && pg.hashRequest(&first) == pg.hashRequest(&pg.current)
 }
 
 // hashRequest returns a hash of whatever selects the page of q, for detecting cycles. A signature may differ each time.

@@ -64,7 +64,9 @@ func (r *round) chooseCursor() (mayAsk bool, err error) {
 
 // finish delivers the messages of the last page, and stores the result of the poll.
 func (r *round) finish() error {
-	r.out.store.backlog.reportVanished(r.out.feed) // the response may have had no content
+	if r.record.bookmark == nil { // otherwise the pass continues
+		r.out.store.leftovers.reportLost(r.out.feed)
+	}
 	if r.spec.Pagination.Type != pagesNone {
 		r.reportMovedList() // only the last page can show it
 	}
@@ -96,7 +98,7 @@ func (r *round) queueContent(p *page) error {
 	case p.blank && !r.spec.Cursor.Extract.Empty(): // nothing since the cursor
 	case r.spec.Emit == emitItems:
 		ids := r.out.resolveIDs(p)
-		r.out.store.backlog.reportVanished(r.out.feed, ids...)
+		r.out.store.leftovers.markListed(ids...)
 		r.compareListing(ids)
 		return r.out.queueItems(p, ids)
 	case r.spec.Emit == emitChanged:
@@ -133,6 +135,7 @@ func (r *round) queueChange(p *page) error {
 
 // queueBody queues the body of p, which has the given hash. id is empty if the message has none of its own.
 func (r *round) queueBody(p *page, hash, id string) {
-	r.out.store.backlog.reportVanished(r.out.feed, hash)
+	r.out.store.leftovers.markListed(hash)
+	r.out.store.leftovers.reportGapBefore(hashKey(hash), r.out.feed) // a generated id depends on the position
 	r.out.queueMessage(p, p.Data, pipeline.Item{ID: cmp.Or(id, r.out.feed.GenerateID()), Type: typeBody, Data: p.body}, hashKey(hash))
 }

@@ -38,6 +38,7 @@ type store struct {
 	unsettled []queuedItem    // added to window once they are settled
 	failed    map[uint64]bool // keys of the items whose failed expression this run has reported
 	backlog   backlog
+	leftovers leftovers
 }
 
 // queuedItem is the key of an item or a body, and its position in the feed.
@@ -60,8 +61,8 @@ func (s *store) load(book *state.Book, c cluster.Claim) error {
 			if err := json.Unmarshal(r.Value, &s.record); err != nil {
 				return fmt.Errorf("read stored state: %w; delete the key state/%s/%s (items may then be delivered again)", err, c.Key, recordName)
 			}
-		case r.Name == backlogName:
-			s.backlog.load(r.Value)
+		case r.Name == leftoversName:
+			s.leftovers.load(r.Value)
 		case strings.HasPrefix(r.Name, seenDir):
 			if err := s.window.load(r); err != nil {
 				return err
@@ -142,7 +143,7 @@ func (s *store) writeSettled(ctx context.Context, refresh []uint64) error {
 		s.unsettled = nil // thousands of resources wait for their next poll
 	}
 	changes := s.window.add(refresh, time.Now())
-	changes = append(changes, s.backlog.listChanges(settled)...)
+	changes = append(changes, s.leftovers.listChanges(s.backlog.listKeysAtRisk(settled), settled)...)
 	withRecord := s.unsaved && s.recordAt <= settled
 	if withRecord {
 		value, err := resources.EncodeJSON(s.record)

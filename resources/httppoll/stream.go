@@ -118,7 +118,7 @@ func (c *connection) open() error {
 	if err := store.dropDisowned(); err != nil {
 		return err
 	}
-	store.backlog.reportVanished(c.out.feed)
+	store.leftovers.reportLost(c.out.feed)
 	record.Stream.Request, record.Stream.Framing, record.progress = c.spec.hashRequest(), c.stream.Framing, progress{}
 	c.out.watermark = &c.stream.Watermark
 	c.out.feed.ShowProblem(c.spec.checkStreamFields())

@@ -32,6 +32,7 @@ var sourceTypes = []*sourceType{
 	{name: "sse_unordered", kind: "http_poll", replays: true, open: openUnorderedEventStream},
 	{name: "poll_cursor", kind: "http_poll", replays: true, open: openCursorPoll},
 	{name: "poll_confirmed", kind: "http_poll", replays: true, open: openConfirmedPoll},
+	{name: "poll_paged", kind: "http_poll", replays: true, open: openPagedPoll},
 	{name: "poll_dedupe", kind: "http_poll", replays: true, open: openDedupePoll},
 	{name: "redis_channel", kind: "redis", buffered: true, open: openRedisChannel},
 	{name: "redis_stream", kind: "redis", replays: true, open: openRedisStream},

@@ -52,6 +52,12 @@ func openConfirmedPoll(s *stage, f *feed) {
 	f.listPosition = func(m message) []string { return []string{fmt.Sprintf(`"cursor":"%d"`, m.number)} }
 }
 
+// openPagedPoll is openConfirmedPoll with a spec that sends its cursor as a page token too.
+func openPagedPoll(s *stage, f *feed) {
+	openConfirmedPoll(s, f)
+	f.set(object{"pagination": object{"type": "cursor", "param": "after", "next": "last(items)?.n"}})
+}
+
 // openDedupePoll lists a window of the newest items. A restart loses none of them, but the window slides meanwhile.
 func openDedupePoll(s *stage, f *feed) {
 	window := wideWindow

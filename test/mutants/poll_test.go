@@ -156,13 +156,23 @@ var pollMutants = []mutant{
 		in:    "resources/httppoll", test: "TestRejectedMessagesOfPolls", output: `an_edit`,
 	},
 	{
+		rule: "A poll sends no unsettled cursor as a page token.", broken: "the next page is always requested",
+		edits: []edit{{"resources/httppoll/pagination.go", " && w.isAtCursor():", " && false:"}},
+		in:    "resources/httppoll", test: "TestRejectedMessagesOfPolls", output: `the_cursor_is_the_page_token`,
+	},
+	{
+		rule: "The next run looks for the messages that a page token has passed.", broken: "only a cursor puts them at risk",
+		edits: []edit{{"resources/httppoll/pagination.go", "b.passPage()", ""}},
+		in:    "resources/httppoll", test: "TestRejectedMessagesOfPolls", output: `a_page_token_that_confirms`,
+	},
+	{
 		rule: "One bad item doesn't block a poll.", broken: "a held cursor is never passed",
 		edits: []edit{{"resources/httppoll/backlog.go", "case held == 0, b.isStuck(held):", "case held == 0:"}},
 		in:    "resources/httppoll", test: "TestRejectedMessagesOfPolls", output: `the_end_of_a_full_page`,
 	},
 	{
 		rule: "Messages that a stop has discarded are reported.", broken: "the next run forgets them",
-		edits: []edit{{"resources/httppoll/store.go", "s.backlog.load(r.Value)", "_ = r"}},
+		edits: []edit{{"resources/httppoll/store.go", "s.leftovers.load(r.Value)", "_ = r"}},
 		in:    "resources/httppoll", test: "TestRejectedMessagesOfPolls", output: `listed_only_once`,
 	},
 	{
