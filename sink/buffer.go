@@ -159,27 +159,15 @@ func (b *Buffer[T]) Push(ctx context.Context, item T) error {
 }
 
 // Note queues a gap. A gap always fits, because adjacent gaps are merged.
-func (b *Buffer[T]) Note(g resources.Gap) { b.NoteWithin(g, 0) }
-
-// NoteWithin is like Note, but delays delivery of the gap by up to wait, for a node that has more urgent work. The gap
-// is delivered earlier if a message follows it or the Buffer is closed.
-func (b *Buffer[T]) NoteWithin(g resources.Gap, wait time.Duration) {
+func (b *Buffer[T]) Note(g resources.Gap) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.closed {
 		return
 	}
 	b.enqueueGap(&gap{Gap: g, seqCount: 1})
-	switch {
-	case b.spec == nil:
-	case wait == 0:
+	if b.spec != nil {
 		b.startDelivery()
-	default:
-		time.AfterFunc(wait, func() {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			b.startDelivery()
-		})
 	}
 }
 

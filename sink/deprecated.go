@@ -78,3 +78,25 @@ func (b *Buffer[T]) Judge(err error) {
 		b.reportCondition()
 	}
 }
+
+// NoteWithin is like Note, but delays delivery of the gap by up to wait. The gap is delivered earlier if a message
+// follows it or the Buffer is closed.
+//
+// Deprecated: A gap lasts until messages arrive again. Keep it open until then, and use Note.
+func (b *Buffer[T]) NoteWithin(g resources.Gap, wait time.Duration) {
+	if wait == 0 || b.spec == nil {
+		b.Note(g)
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.closed {
+		return
+	}
+	b.enqueueGap(&gap{Gap: g, seqCount: 1})
+	time.AfterFunc(wait, func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.startDelivery()
+	})
+}
