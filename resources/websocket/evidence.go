@@ -90,6 +90,7 @@ func (s *session) judgeResume(captured map[string]any, isData bool) {
 	case v == resumed || v == unordered && !s.spec.Resume.InvalidWhen.Empty():
 		if asked {
 			e.awaited, e.excused, s.gap = false, s.gap, nil
+			s.resume.inGap = 0
 		}
 		return
 	}

@@ -70,7 +70,12 @@ func (s *session) endGapIfDue() (next time.Time) {
 	return time.Time{}
 }
 
+// endGap queues the open gap. The messages that the last run has left to a resume are then lost.
 func (s *session) endGap() {
+	if rs := s.resume; rs != nil && rs.inGap > 0 {
+		s.feed.ShowDiscardedAsLost(rs.inGap)
+		rs.inGap = 0
+	}
 	s.feed.EndGap(*s.gap)
 	s.gap, s.gapEndsAt, s.gapAnnounced = nil, nil, false
 }

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"regexp"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -188,6 +190,55 @@ func TestStopHidesNoGapFromTheNextRun(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The messages that a stop discards show as lost, once, unless the server resumes before them.
+func TestStopReportsWhatNoResumeBringsBack(t *testing.T) {
+	const fields = `, "resume": {"capture": {"at": "data.at"}, "max_age": "10s"}`
+	for name, c := range map[string]struct {
+		blockAt, stopAt time.Duration // the sink accepts nothing between the two
+		edit, next      string        // further fields of the next run, and the script of its connection
+		want            string        // the losses that the two runs show
+	}{
+		"a resume":                 {2 * time.Second, 5 * time.Second, "", `{"at":3}`, "0 0"},
+		"a later gap":              {2 * time.Second, 5 * time.Second, "", `{"at":3} CLOSE`, "0 0"},
+		"an old cursor":            {2 * time.Second, 14 * time.Second, "", `{"at":9}`, "0 2"},
+		"a server that skips":      {2 * time.Second, 5 * time.Second, "", `{"at":9}`, "0 2"},
+		"an edit of subscriptions": {2 * time.Second, 5 * time.Second, `, "subscribe": ["a"]`, `{"at":9}`, "0 2"},
+		"no settled cursor":        {0, 5 * time.Second, "", `{"at":9}`, "4 0"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Cleanup(timeouts.Unstretch(timeouts.SinkFlush))
+			synctest.Test(t, func(t *testing.T) {
+				s, began := newMemoryState(t), time.Now()
+				dial, _ := serveScripts(t, `1s {"at":1} {"at":2} 2s {"at":3} {"at":4}`, c.next, `{"at":99}`)
+				stdout := func([]byte) {
+					if time.Since(began) >= c.blockAt {
+						time.Sleep(time.Until(began.Add(c.stopAt + time.Second)))
+					}
+				}
+				first := launch(t, setup{url: cursorURL, dial: dial, fields: fields, stdout: stdout, book: s.book, claim: s.claim("n1", "", time.Time{})})
+				time.Sleep(c.stopAt)
+				first.stop(cluster.ErrChanged)
+				time.Sleep(2 * time.Second)
+				next := launch(t, setup{url: cursorURL, dial: dial, fields: fields + c.edit, book: s.book, claim: s.claim("n1", cluster.ChangeRenewed, time.Time{})})
+				time.Sleep(5 * time.Second)
+				if got := fmt.Sprint(first.readShownLoss(), next.readShownLoss()); got != c.want {
+					t.Errorf("the runs show %s messages as lost, want %s", got, c.want)
+				}
+			})
+		})
+	}
+}
+
+// readShownLoss returns the number of lost messages in the last condition so far that has one.
+func (h *testRun) readShownLoss() (lost int) {
+	for len(h.conditions) > 0 {
+		if m := regexp.MustCompile(`lost (\d+) messages: the resource had to stop`).FindStringSubmatch(fmt.Sprint((<-h.conditions).Err)); m != nil {
+			lost, _ = strconv.Atoi(m[1])
+		}
+	}
+	return lost
 }
 
 // Earlier releases stored no caught_up. Their "at" stands for it.

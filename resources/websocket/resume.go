@@ -43,6 +43,9 @@ type resumeState struct {
 	usePrimaryURL bool   // the next attempt skips resume.url
 	trustedOrigin string // origin of the primary URL, the only one that gets credentials
 
+	// inGap is the number of messages that the last run has discarded, while the gap after that run is open.
+	inGap int
+
 	mu           sync.Mutex
 	latest       snapshot
 	aliveAt      time.Time                      // when the last connection ended
@@ -64,6 +67,7 @@ type snapshot struct {
 	at            time.Time // when the message arrived, or the connection ended without a later one
 	caughtUpAt    time.Time // when the values were last proven to be the server's newest
 	trustedOrigin string    // origin of the URL at which the session began
+	discarded     int       // the later messages that a stop has discarded
 }
 
 func newResumeState(s *resumeSpec, book *state.Book, c cluster.Claim, log func(string, error)) *resumeState {
@@ -92,6 +96,9 @@ func (sock *socket) loadSession() error {
 			continue
 		}
 		sock.gap = cmp.Or(sock.gap, pipeline.NewRemovalGap())
+		if sock.acks == nil { // otherwise the server sends them again in any case
+			rs.inGap = found.Discarded
+		}
 		switch disowned, err := rs.account.Disowns(sock.ctx, sock.kind.Book, sock.key, found.Account); {
 		case err != nil:
 			return err
@@ -133,6 +140,16 @@ func (rs *resumeState) isOutdated() bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	return rs.spec.InvalidWhen.Empty() && time.Since(rs.latest.caughtUpAt) > time.Duration(rs.spec.MaxAge)
+}
+
+// hasSettledValues reports whether the next run has values with which to ask for the messages that are not settled.
+func (rs *resumeState) hasSettledValues() bool {
+	if rs == nil {
+		return false
+	}
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	return rs.toStore.values != nil
 }
 
 // values returns the newest captured values, or nil if there are none.

@@ -24,6 +24,9 @@ type resumeRecord struct {
 	Values   json.RawMessage  `json:"values"`
 	Traits   map[string]trait `json:"traits,omitempty"`
 
+	// Discarded counts the later messages that a stop has discarded. They are lost unless the server resumes.
+	Discarded int `json:"discarded,omitempty"`
+
 	Account control.Stamp `json:"account,omitzero"`
 }
 
@@ -100,7 +103,8 @@ func (rs *resumeState) store(c snapshot) error {
 	traits := maps.Clone(rs.traits)
 	rs.mu.Unlock()
 	raw, err := resources.EncodeJSON(resumeRecord{
-		At: c.at.UTC(), CaughtUp: c.caughtUpAt.UTC(), Origin: rs.fingerprint, Site: c.trustedOrigin, Values: values, Traits: traits, Account: rs.account,
+		At: c.at.UTC(), CaughtUp: c.caughtUpAt.UTC(), Origin: rs.fingerprint, Site: c.trustedOrigin, Values: values, Traits: traits,
+		Discarded: c.discarded, Account: rs.account,
 	})
 	if err != nil {
 		return err
@@ -109,8 +113,8 @@ func (rs *resumeState) store(c snapshot) error {
 }
 
 // close stores any unwritten snapshot and waits for all writes, for at most timeouts.FinalResumeWrite. allSettled
-// means that the sink has everything that was received.
-func (rs *resumeState) close(allSettled bool) {
+// means that the sink has everything that was received, and discarded is the result of pipeline.Feed.Discarded.
+func (rs *resumeState) close(allSettled bool, discarded int) {
 	if rs == nil {
 		return
 	}
@@ -129,7 +133,8 @@ func (rs *resumeState) close(allSettled bool) {
 	if older {
 		rs.toStore.at, rs.toStore.caughtUpAt = rs.aliveAt, rs.latest.caughtUpAt
 	}
-	if older || rs.toStore.version != rs.writtenCount {
+	rs.toStore.discarded = discarded + rs.inGap
+	if older || discarded > 0 || rs.toStore.version != rs.writtenCount {
 		rs.write(rs.toStore)
 	}
 }

@@ -200,7 +200,8 @@ func (sock *socket) shutdown() {
 		completeUntil = sock.gap.From
 	}
 	deadline := time.Now().Add(timeouts.SinkFlush.Duration())
+	sock.feed.SetReplays(sock.acks != nil || sock.resume.hasSettledValues())
 	sock.feed.CloseBuffer(&completeUntil)
 	sock.acks.Drain(sock.held, time.Until(deadline))
-	sock.resume.close(sock.feed.IsSettled(sock.feed.Position()))
+	sock.resume.close(sock.feed.IsSettled(sock.feed.Position()), sock.feed.Discarded())
 }

@@ -105,6 +105,11 @@ var websocketMutants = []mutant{
 		in:    "resources/websocket", test: "TestStopHidesNoGapFromTheNextRun", output: `an_old_cursor`,
 	},
 	{
+		rule: "Discarded messages that no resume brings back show as lost.", broken: "the next run ignores their number",
+		edits: []edit{{"resources/websocket/resume.go", "rs.inGap = found.Discarded", ""}},
+		in:    "resources/websocket", test: "TestStopReportsWhatNoResumeBringsBack", output: `an_old_cursor`,
+	},
+	{
 		rule: "No stored session passes an open gap.", broken: "a new session is stored before its gap",
 		edits: []edit{{"resources/websocket/gap.go", "position++", "_ = position"}},
 		in:    "resources/websocket", test: "TestStopHidesNoGapFromTheNextRun", output: `a_new_session`,

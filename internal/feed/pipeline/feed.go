@@ -92,6 +92,7 @@ type Feed struct {
 	observer *sample.Run
 
 	replays                    atomic.Bool
+	discarded                  atomic.Int32
 	queued, settled, abandoned atomic.Uint64 // positions
 	lastLost                   uint64        // a position; used only by the buffer's delivery
 	findings                   findings      // see rules.go
@@ -127,6 +128,13 @@ func (f *Feed) SetReplays(replays bool) { f.replays.Store(replays) }
 // CloseBuffer flushes the queue for a limited time; see sink.Buffer.Close for completeUntil. Afterwards the kind may
 // acknowledge the messages up to Settled, and store that position.
 func (f *Feed) CloseBuffer(completeUntil *time.Time) { f.buffer.Close(completeUntil) }
+
+// Discarded returns the number of buffered messages that CloseBuffer has left to a replay. They are counted in the
+// metrics, but not shown as lost.
+func (f *Feed) Discarded() int { return int(f.discarded.Load()) }
+
+// ShowDiscardedAsLost shows n messages that a stop has discarded in the status and in a notice.
+func (f *Feed) ShowDiscardedAsLost(n int) { f.recordLoss(n, errStopped) }
 
 // Close ends the feed, after CloseBuffer. It takes the result of the run, and returns it without secrets.
 func (f *Feed) Close(result error) error {

@@ -52,8 +52,10 @@ func (o *owner) Dropped(reason string, n int) {
 	switch {
 	case !stopped:
 		(*Feed)(o).recordLoss(n, errBufferFull)
-	case !o.replays.Load():
-		(*Feed)(o).recordLoss(n, errStopped)
+	case o.replays.Load():
+		o.discarded.Add(int32(n))
+	default:
+		(*Feed)(o).ShowDiscardedAsLost(n)
 	}
 }
 
