@@ -27,8 +27,8 @@ var sinkTypes = []*sinkType{
 	{name: "http", rejectedSize: 1, answer: httpAnswer, destination: "{id}", start: startHTTPSink},
 	{name: "http_batches", rejectedSize: 1, answer: httpAnswer, destination: "{id}", start: startBatchSink},
 	{name: "http_dead_letter", rejectedSize: 1, destination: "{id}", start: startDeadLetterSink},
-	{name: "redis", answer: "WRONGTYPE", sharesWrites: true, destination: "{id}", start: startRedisSink("{id}")},
-	{name: "redis_named", answer: "WRONGTYPE", sharesWrites: true, destination: "{id}.{data.part}", start: startRedisSink("{id}.{data.part}")},
+	{name: "redis", answer: "WRONGTYPE", sharesWrites: true, destination: "{id}", start: startRedisSink("")},
+	{name: "redis_named", answer: "WRONGTYPE", sharesWrites: true, destination: "{id}.{data.part}", start: startRedisSink(".{data.part}")},
 	{name: "nats", rejectedSize: natsMaxSize, answer: "exceeds", destination: "out.{id}", start: startNATSSink},
 	{
 		name: "nats_plain", destination: "out.{id}.{data.part}", start: startPlainNATSSink,
@@ -64,7 +64,8 @@ type rawEvent struct {
 
 // sink is the receiver that all feeds of a stage with the same sinkType share.
 type sink interface {
-	// makeSpec returns the sink field for the feed with the given id.
+	// makeSpec returns the sink field for the feed with the given id. The destination has the id as fixed text: with
+	// the placeholder {id}, a message would arrive in the right place even through the sink of another feed.
 	makeSpec(id string) object
 	// readEvents returns the events that have arrived since the last call, in the order of each destination. It must
 	// not be called during a fault.

@@ -31,7 +31,9 @@ type topic struct {
 
 func startEventSink(s *stage) sink { return &topic{stage: s, name: "out"} }
 
-func (t *topic) makeSpec(string) object { return object{"type": "event", "topic": t.name + ".{id}"} }
+func (t *topic) makeSpec(id string) object {
+	return object{"type": "event", "topic": t.name + "." + id}
+}
 
 func (t *topic) readEvents() (read []rawEvent) {
 	response := t.stage.readKeys("topics/"+t.name, clientv3.WithMinModRev(t.lastRev+1))

@@ -42,8 +42,8 @@ func (n *natsSink) configureStream(subject string, maxSize int32) {
 	must(n.t, err)
 }
 
-func (n *natsSink) makeSpec(string) object {
-	return object{"type": "nats", "url": n.server.URL, "subject": "out.{id}"}
+func (n *natsSink) makeSpec(id string) object {
+	return object{"type": "nats", "url": n.server.URL, "subject": "out." + id}
 }
 
 func (n *natsSink) readEvents() (events []rawEvent) {

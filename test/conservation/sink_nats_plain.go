@@ -32,8 +32,8 @@ func startPlainNATSSink(s *stage) sink {
 	return n
 }
 
-func (n *plainNATSSink) makeSpec(string) object {
-	return object{"type": "nats", "url": n.url, "subject": "out.{id}.{data.part}", "jetstream": false}
+func (n *plainNATSSink) makeSpec(id string) object {
+	return object{"type": "nats", "url": n.url, "subject": "out." + id + ".{data.part}", "jetstream": false}
 }
 
 func (n *plainNATSSink) readEvents() (events []rawEvent) {

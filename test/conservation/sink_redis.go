@@ -11,19 +11,19 @@ import (
 // redisSink has streams for each feed, on a server that keeps what it has acknowledged across a restart.
 type redisSink struct {
 	server  *redistest.Server
-	stream  string            // the field of the spec
+	suffix  string            // follows the feed's id in the field stream
 	lastIDs map[string]string // by stream
 }
 
-func startRedisSink(stream string) func(*stage) sink {
+func startRedisSink(suffix string) func(*stage) sink {
 	return func(s *stage) sink {
 		server := redistest.Start(s.t, "--save", "", "--appendonly", "yes", "--appendfsync", "no")
-		return &redisSink{server: server, stream: stream, lastIDs: map[string]string{}}
+		return &redisSink{server: server, suffix: suffix, lastIDs: map[string]string{}}
 	}
 }
 
-func (r *redisSink) makeSpec(string) object {
-	return object{"type": "redis", "url": r.server.URL(), "stream": r.stream}
+func (r *redisSink) makeSpec(id string) object {
+	return object{"type": "redis", "url": r.server.URL(), "stream": id + r.suffix}
 }
 
 // readEvents reads every key, so that it also finds an event in a stream that no feed should have.
