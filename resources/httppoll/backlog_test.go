@@ -62,8 +62,41 @@ func (q *queue) receiveEvent(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// playScript polls q with a spec that has the given fields. It returns the accepted events, and the number of messages
+// that count as lost by a stop.
+//
 // A script has these steps: a number of new items, POLL, BREAK and FIX for the sink, WAIT for stuckAfter, and EDIT or
 // CRASH for a new run with a sink that works.
+func (q *queue) playScript(t *testing.T, fields, script string) (accepted string, lost int) {
+	rig := newRig(t)
+	spec := serve(t, q.listItems).spec(t, fields+fmt.Sprintf(`, "sink": {"type": "http", "url": %q, "on_error": %q}`,
+		serve(t, q.receiveEvent).URL, cmp.Or(q.onError, "block")))
+	h := rig.startPoller("a", spec)
+	for step := range strings.FieldsSeq(script) {
+		switch step {
+		case "POLL":
+			if err := pollOnce(h); err != nil {
+				t.Fatal(err)
+			}
+		case "WAIT":
+			h.store.backlog.heldSince = h.store.backlog.heldSince.Add(-stuckAfter)
+		case "EDIT":
+			h.close()
+			h = rig.startPoller("a", spec)
+		case "CRASH":
+			h.feed.CloseBuffer(nil)
+			h = rig.startPoller("a", spec)
+		}
+		added, _ := strconv.Atoi(step)
+		q.mu.Lock()
+		q.produced += added
+		q.broken = step == "BREAK" || q.broken && step != "FIX" && step != "EDIT" && step != "CRASH"
+		q.mu.Unlock()
+	}
+	h.close()
+	return strings.Join(q.accepted, " "), rig.dropped[resources.DropStopped]
+}
+
 func TestRejectedMessagesOfPolls(t *testing.T) {
 	const (
 		items  = `, "emit": "items", "id": "data"`
@@ -108,33 +141,7 @@ func TestRejectedMessagesOfPolls(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			rig, q := newRig(t), c.queue
-			spec := serve(t, q.listItems).spec(t, c.fields+fmt.Sprintf(`, "sink": {"type": "http", "url": %q, "on_error": %q}`,
-				serve(t, q.receiveEvent).URL, cmp.Or(q.onError, "block")))
-			h := rig.startPoller("a", spec)
-			for step := range strings.FieldsSeq(c.script) {
-				switch step {
-				case "POLL":
-					if err := pollOnce(h); err != nil {
-						t.Fatal(err)
-					}
-				case "WAIT":
-					h.store.backlog.heldSince = h.store.backlog.heldSince.Add(-stuckAfter)
-				case "EDIT":
-					h.close()
-					h = rig.startPoller("a", spec)
-				case "CRASH":
-					h.feed.CloseBuffer(nil)
-					h = rig.startPoller("a", spec)
-				}
-				added, _ := strconv.Atoi(step)
-				q.mu.Lock()
-				q.produced += added
-				q.broken = step == "BREAK" || q.broken && step != "FIX" && step != "EDIT" && step != "CRASH"
-				q.mu.Unlock()
-			}
-			h.close()
-			if got, lost := strings.Join(q.accepted, " "), rig.dropped[resources.DropStopped]; got != c.want || lost != c.lost {
+			if got, lost := c.queue.playScript(t, c.fields, c.script); got != c.want || lost != c.lost {
 				t.Errorf("the sink has %s, and %d count as lost; want %s and %d", got, lost, c.want, c.lost)
 			}
 		})
