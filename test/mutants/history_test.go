@@ -15,6 +15,11 @@ var historyMutants = []mutant{
 		test:  "TestAnOutageIsOneEntry", output: `lost`, in: "internal/control/history",
 	},
 	{
+		rule: "The history names the real cause.", broken: "the last known holder is blamed for an unseen takeover",
+		edits: []edit{{"internal/control/history/fold.go", " && tl.relisting && !tl.hasEnded(was):", " && false:"}},
+		test:  "TestAnUnseenTakeoverBlamesNoLiveNode", output: `no crash of b`, in: "internal/control/history",
+	},
+	{
 		rule: "The history names the real cause.", broken: "an outage is reported only when it begins",
 		edits: []edit{{"internal/control/history/query.go", "!e.isOngoing()", "true"}},
 		test:  "TestOngoingOutageIsReported", output: `want`, in: "internal/control/history",

@@ -279,6 +279,9 @@ func parseClaimNode(claim []byte) string {
 	return ""
 }
 
+// freedUnseen is the cause for claims whose end only a listing shows, while their last known holder is alive.
+var freedUnseen = cause{what: Freed, why: "their claims ended while this node was not following etcd"}
+
 // foldClaimDeletion records that a resource has lost its holder, under the entry for the cause.
 func (tl *timeline) foldClaimDeletion(was resource, m move) {
 	holder := was.holder.String()
@@ -296,7 +299,7 @@ func (tl *timeline) foldClaimDeletion(was resource, m move) {
 	case was.released:
 		tl.addMove(tl.recentEntry(cause{what: Freed, why: "their nodes released them"}, m.rev), m, true)
 	case tl.relisting:
-		tl.addMove(tl.recentEntry(cause{what: Freed, why: "their claims ended while this node was not following etcd"}, m.rev), m, true)
+		tl.addMove(tl.recentEntry(freedUnseen, m.rev), m, true)
 	default:
 		tl.addMove(tl.recentEntry(cause{what: Freed, why: "their claims were deleted by hand, or by a deposed leader of etcd"}, m.rev), m, true)
 	}
@@ -316,6 +319,8 @@ func (tl *timeline) handoffEntry(was resource, c cluster.ClaimValue, rev int64) 
 	from := was.holder.String()
 	last := tl.nodes[from]
 	switch {
+	case c.Cause == cluster.CauseTakeover && tl.relisting && !tl.hasEnded(was): // a holder in between has ended
+		return tl.recentEntry(freedUnseen, rev)
 	case c.Cause == cluster.CauseTakeover, tl.hasEnded(was):
 		return tl.latestEntry(cause{what: Lost, node: from}, rev)
 	case c.Cause == cluster.CauseLeaving, c.Cause == "" && last.Leaving:

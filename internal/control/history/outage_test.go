@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
 	"github.com/drm-cluster/drm/internal/control/history"
 )
@@ -168,6 +169,32 @@ func TestAnUnseenEndIsNoCrash(t *testing.T) {
 		r.settle()
 		if crashes := a.RecentCrashes(); crashes["b"] != 0 {
 			t.Errorf("got the crashes %v and the history %q, want no crash of b", crashes, causes(a, time.Time{}))
+		}
+	})
+}
+
+// A listing shows only the last of the moves that the watch has missed. If that is a takeover, the holder before the
+// missed moves need not be the one that has ended.
+func TestAnUnseenTakeoverBlamesNoLiveNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "r1", "r2")
+		r.start("b")
+		r.writeKey(cluster.CordonPath("a"), `{}`)
+		a := r.start("a")
+		a.client.Cut(true)
+		r.start("c")
+		r.writeKey(cluster.CordonPath("b"), `{"drain":true}`)
+		r.start("d")
+		r.kill("c", fromItsSupervisor)
+		r.memory.Compact()
+		a.client.Cut(false)
+		r.settle()
+		if got := causes(a, time.Time{}); slices.Contains(got, "lost b") || a.RecentCrashes()["b"] != 0 {
+			t.Errorf("got the history %q, want no crash of b", got)
+		}
+		entries := a.Query(history.Query{Resource: "x/r1", Moves: 1}).Entries
+		if last := entries[len(entries)-1]; last.Moves[0].To != "d" {
+			t.Errorf("the last entry of the resource is %+v, want a move to d", last)
 		}
 	})
 }
