@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/drm-cluster/drm/internal/feed/natsdeny"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
 )
@@ -117,7 +118,7 @@ func (t *natsTarget) send(ctx context.Context, batch []Message) error {
 	t.sendSingly = failed != nil
 	switch {
 	case failed != nil:
-		return &partialError{unsent, failed}
+		return &partialError{messages: unsent, err: failed}
 	case refused != nil:
 		return &refusalError{messages: unsent, err: refused}
 	}
@@ -142,7 +143,8 @@ func (t *natsTarget) publish(ctx context.Context, batch []Message, subjects []st
 	if err != nil {
 		return slices.Repeat([]error{err}, len(batch))
 	}
-	before := js.Conn().LastError()
+	denials := natsdeny.Start(t.conn, js.Conn(), subjects...)
+	defer denials.Stop()
 	results := make([]error, len(batch))
 	acks := make([]jetstream.PubAckFuture, len(batch))
 	for i, m := range batch {
@@ -169,7 +171,7 @@ func (t *natsTarget) publish(ctx context.Context, batch []Message, subjects []st
 	var flushErr error
 	if !t.spec.JetStream {
 		// success means that the server has read them; core NATS confirms no more
-		if err := js.Conn().FlushWithContext(ctx); err != nil {
+		if err := denials.Flush(ctx); err != nil {
 			flushErr = cmp.Or(resources.Cause(ctx), err)
 		}
 	}
@@ -181,22 +183,9 @@ func (t *natsTarget) publish(ctx context.Context, batch []Message, subjects []st
 		default:
 			results[i] = flushErr
 		}
-	}
-	if err := t.permissionError(js.Conn(), before, subjects...); err != nil {
-		return slices.Repeat([]error{err}, len(batch))
+		results[i] = cmp.Or(classifyNATSError(denials.FindViolation(subjects[i])), results[i])
 	}
 	return results
-}
-
-// permissionError returns the connection's last error if it differs from before and denies one of the subjects.
-// The server drops such messages without a reply, and reports the violation only on the connection, which is shared.
-func (t *natsTarget) permissionError(conn *nats.Conn, before error, subjects ...string) error {
-	err := conn.LastError()
-	if errors.Is(err, nats.ErrPermissionViolation) && err != before && //nolint:errorlint // each violation is a distinct error value
-		slices.ContainsFunc(subjects, func(s string) bool { return strings.Contains(err.Error(), fmt.Sprintf("Publish to %q", s)) }) {
-		return fmt.Errorf("%w; see auth", err)
-	}
-	return nil
 }
 
 // awaitAck waits for the stream's acknowledgement of a message. It returns nil if the message was stored.
@@ -220,7 +209,11 @@ func (t *natsTarget) newMsg(m Message, subject string) (*nats.Msg, error) {
 	n := nats.NewMsg(subject)
 	n.Data = body
 	n.Header.Set("Content-Type", content)
-	n.Header.Set(nats.MsgIdHdr, m.Source+"/"+m.ID)
+	id := m.Source + "/" + m.ID
+	if t.subject.varies() { // a stream deduplicates across its subjects, and a source may count ids for each
+		id += " " + subject
+	}
+	n.Header.Set(nats.MsgIdHdr, id)
 	n.Header.Set(resources.FenceHeader, strconv.FormatInt(m.Epoch, 10))
 	if isGap(m) {
 		n.Header.Set(gapHeader, "true")
@@ -253,6 +246,8 @@ func classifyNATSError(err error) error {
 		return &refusalError{err: fmt.Errorf("the message exceeds the server's limit (max_payload): %w", err)}
 	case errors.As(err, &apiErr) && apiErr.ErrorCode == errCodeTooLarge:
 		return &refusalError{err: fmt.Errorf("the message exceeds the stream's limit (max_msg_size): %w", err)}
+	case errors.Is(err, nats.ErrPermissionViolation):
+		return fmt.Errorf("%w; see auth", err)
 	case errors.Is(err, nats.ErrHeadersNotSupported):
 		return fmt.Errorf("%w; use NATS 2.2 or later, without no_header_support", err)
 	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, jetstream.ErrNoStreamResponse):
@@ -272,10 +267,11 @@ func (t *natsTarget) publishChain(ctx context.Context, batch []Message, subject 
 	if err != nil {
 		return 0, err
 	}
-	before := js.Conn().LastError()
+	denials := natsdeny.Start(t.conn, js.Conn(), subject)
+	defer denials.Stop()
 	defer func() {
 		if err != nil {
-			err = classifyNATSError(cmp.Or(t.permissionError(js.Conn(), before, subject), err))
+			err = classifyNATSError(cmp.Or(denials.FindViolation(subject), err))
 		}
 	}()
 	inbox := js.Conn().NewInbox() // the last token of the inbox identifies the chain

@@ -501,3 +501,48 @@ func TestNATSSubjectsFromMessages(t *testing.T) {
 		}
 	}
 }
+
+// A stream keeps messages of different subjects that have the same id, and still discards a repeated one.
+func TestOneIDOnTwoSubjects(t *testing.T) {
+	t.Parallel()
+	srv := natstest.Start(t)
+	stream := natstest.CreateStream(t, srv.JetStream(t), "T", "t.>")
+	s := newLocalSet(Options{}).Open(readSpec(t, `{"type": "nats", "url": "`+srv.URL+`", "subject": "t.${data}"}`), ignore)
+	defer s.Close()
+	messages := makeMessages("a", "b", "a")
+	for i := range messages {
+		messages[i].ID = "1"
+	}
+	if err := s.Send(t.Context(), messages); err != nil {
+		t.Fatal(err)
+	}
+	if info, err := stream.Info(t.Context()); err != nil || info.State.Msgs != 2 {
+		t.Errorf("the stream is %+v (%v), want 2 messages", info, err)
+	}
+}
+
+// Each of the sinks that share a connection learns which of its own subjects are denied, even one with a quote.
+func TestPlainNATSDeniesManySinks(t *testing.T) {
+	t.Parallel()
+	srv := natstest.Start(t, func(o *server.Options) {
+		may := &server.Permissions{Publish: &server.SubjectPermission{Allow: []string{"*.open"}}}
+		o.Users = []*server.User{{Username: "drm", Password: "secret", Permissions: may}}
+	})
+	set := newLocalSet(Options{})
+	var senders sync.WaitGroup
+	for i := range 20 {
+		s := set.Open(readSpec(t, fmt.Sprintf(`{"type": "nats", "url": %q, "subject": "f%d.${data}", "jetstream": false,
+			"auth": {"type": "password", "username": "drm", "password": "secret"}}`, srv.URL, i)), ignore)
+		defer s.Close()
+		senders.Go(func() {
+			for round := range 20 { // a new subject each time, so that no earlier violation can stand in
+				err := s.target.send(t.Context(), makeMessages("open", fmt.Sprint(`shut"`, round), "open"))
+				if partial, ok := errors.AsType[*partialError](err); !ok || len(partial.messages) != 1 || partial.messages[0].Seq != 2 {
+					t.Errorf("sink %d returned %v, want only the second message denied", i, err)
+					return
+				}
+			}
+		})
+	}
+	senders.Wait()
+}

@@ -63,7 +63,7 @@ func (s *sampleSpec) recordMessage(m Message) error {
 		e := newEvent(name, m)
 		to, body = fmt.Sprintf("topic %s, event %s of type %s", e.Topic, e.ID, e.Type), e.Data
 	case *natsSpec:
-		msg, err := (&natsTarget{spec: spec}).newMsg(m, name)
+		msg, err := (&natsTarget{spec: spec, subject: s.name}).newMsg(m, name)
 		if err != nil {
 			return err
 		}

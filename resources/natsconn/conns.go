@@ -25,6 +25,7 @@ import (
 	"log/slog"
 	"math"
 	"net"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -290,17 +291,24 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 // whose inbox is refused: the client subscribes to that only once, and gets no replies without it.
 func (l *link) handleError(conn *nats.Conn, _ *nats.Subscription, err error) {
 	l.Log.Warn("NATS reported an error", "url", l.target.URL, "err", l.secrets.HideError(err))
-	_, after, quoted := strings.Cut(err.Error(), `"`)
-	if !quoted || !errors.Is(err, nats.ErrPermissionViolation) {
+	if !errors.Is(err, nats.ErrPermissionViolation) {
 		return
 	}
-	subject, _, _ := strings.Cut(after, `"`)
+	subject := findSubject(err)
 	if strings.HasPrefix(subject, inboxPrefix) {
 		// A listener that retries at once must not get this connection again, or it would report the close as the cause.
 		l.setState(linkState{netConn: l.snapshot().netConn, err: l.secrets.HideError(addHint(err))})
 		defer conn.Close()
 	}
 	l.refusals.notify(subject, err)
+}
+
+// findSubject returns the subject that a permission violation names in Go's quotes, or "".
+func findSubject(violation error) string {
+	_, after, _ := strings.Cut(violation.Error(), `"`)
+	quoted, _ := strconv.QuotedPrefix(`"` + after)
+	subject, _ := strconv.Unquote(quoted)
+	return subject
 }
 
 // dialer opens the sockets for one connection attempt, which may try several servers.

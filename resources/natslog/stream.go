@@ -22,7 +22,6 @@ package natslog
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -35,6 +34,7 @@ import (
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
+	"github.com/drm-cluster/drm/internal/feed/natsdeny"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
 )
@@ -325,13 +325,15 @@ func (s *Stream) retryDeniedAck(ctx context.Context, nc *nats.Conn) error {
 	// violation from the previous one.
 	s.ackRetries++
 	subject := denied[:strings.LastIndexByte(denied, '.')+1] + strconv.Itoa(s.ackRetries)
+	denials := natsdeny.Start(s.conn, nc, subject)
+	defer denials.Stop()
 	if err := nc.Publish(subject, ack); err != nil {
 		return err
 	}
-	if err := nc.FlushWithContext(ctx); err != nil {
+	if err := denials.Flush(ctx); err != nil {
 		return fmt.Errorf("acknowledge to stream %s: %w", s.spec.Stream, ctxerr.PreferCause(ctx, err))
 	}
-	if err := nc.LastError(); errors.Is(err, nats.ErrPermissionViolation) && strings.Contains(err.Error(), subject) {
+	if err := denials.FindViolation(subject); err != nil {
 		return fmt.Errorf("read stream %s: the user lacks a required permission: %w", s.spec.Stream, err)
 	}
 	s.mu.Lock()
