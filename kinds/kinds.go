@@ -56,7 +56,14 @@ type Options struct {
 	// Delivery is at least once: deduplicate by Message.ID. Message.Epoch is a fencing token that increases with each
 	// holder. ctx ends when this node may no longer act for the resource.
 	Receive func(ctx context.Context, m Message) error
-	// Stdout is the output of sinks of type stdout; default os.Stdout. It is not used if Receive is set.
+	// ReceiveBatch takes the place of Receive for a destination that acknowledges many messages at once, such as Kafka
+	// or a database. It gets the waiting messages of one resource, up to the sink's batch.max, and returns nil when all
+	// are stored. It may keep the slice. Add panics if both callbacks are set.
+	//
+	// After an error or a panic, all messages are sent again, in smaller batches. An error from drm.Permanent rejects a
+	// message only once it is alone in its batch.
+	ReceiveBatch func(ctx context.Context, batch []Message) error
+	// Stdout is the output of sinks of type stdout; default os.Stdout. It is not used if a callback is set.
 	Stdout io.Writer
 
 	// AllowPrivate lets resources connect to private networks, and AllowLoopback to this machine.
@@ -78,6 +85,9 @@ type Options struct {
 func Add(n *drm.Node, o Options) {
 	if err := nodemetrics.CheckResourcePatterns(o.ResourceMetrics); err != nil {
 		panic("drm: add kinds: ResourceMetrics: " + err.Error())
+	}
+	if o.Receive != nil && o.ReceiveBatch != nil {
+		panic("drm: add kinds: Receive and ReceiveBatch are both set; set only one")
 	}
 	if o.Stdout == nil {
 		o.Stdout = os.Stdout
@@ -116,7 +126,7 @@ func (o Options) newExtension(env node.Env) node.Extension {
 	ext.Runners, ext.Send = all, all[websocket.Kind].(*websocket.Runner).Send
 	ext.Observers = append(ext.Observers, ext.Rates.Observe, burst.Observe)
 	ext.Services = append(ext.Services, ext.Rates.Run, burst.Run, func(context.Context) error { e.etcd.startRefresh(); return nil })
-	if o.Receive != nil {
+	if o.Receive != nil || o.ReceiveBatch != nil {
 		check := newReceiveCheck(env)
 		ext.Labels = map[string]string{cluster.ReceiveLabel: "true"}
 		ext.Observers, ext.Services = append(ext.Observers, check.observe), append(ext.Services, check.run)
@@ -178,7 +188,7 @@ func (o Options) newDependencies(env node.Env, meter resources.Meter, topicFull 
 	e.nats = natsconn.New(natsconn.Options{Guard: guard, Name: e.userAgent + " " + env.Node, Log: e.log})
 	e.pulls = pull.NewSet(pull.Options{Clients: e.clients, Budgets: e.budgets, Agent: e.userAgent, Meter: meter, Log: e.log})
 	e.sinks = sink.NewSet(sink.Options{
-		Stdout: o.Stdout, Receive: o.Receive, Clients: e.clients, NATS: e.nats, Redis: e.dialer, Dir: o.SinkDir,
+		Stdout: o.Stdout, Receive: o.Receive, ReceiveBatch: o.ReceiveBatch, Clients: e.clients, NATS: e.nats, Redis: e.dialer, Dir: o.SinkDir,
 		Publish: env.Publish, Full: topicFull, Meter: meter,
 	})
 	return e

@@ -445,8 +445,9 @@ func (b *Buffer[T]) freeRoom(count, size int) {
 }
 
 // dropRemaining drops batch and the queue, and marks the Buffer closed. It is called when the claim is lost or
-// timeouts.SinkFlush has expired. rejected is the number of further undelivered messages, and since is their start.
-func (b *Buffer[T]) dropRemaining(batch []element[T], rejected int, since time.Time) {
+// timeouts.SinkFlush has expired. extra is the number of undelivered messages minus b.heldCount, and since is the start
+// of those that are neither in batch nor queued.
+func (b *Buffer[T]) dropRemaining(batch []element[T], extra int, since time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, elements := range [][]element[T]{batch, b.queue} {
@@ -455,7 +456,7 @@ func (b *Buffer[T]) dropRemaining(batch []element[T], rejected int, since time.T
 		}
 	}
 	b.lostSince = &since
-	b.owner.Dropped(resources.DropStopped, rejected+int(b.heldCount))
+	b.owner.Dropped(resources.DropStopped, extra+int(b.heldCount))
 	b.heldCount, b.heldBytes, b.closed = 0, 0, true
 	b.endDelivery()
 	wakeWaiters(&b.roomFreed)

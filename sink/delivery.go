@@ -17,6 +17,7 @@ type delivery[T any] struct {
 
 	batch    []element[T] // being sent; nil between batches
 	messages []Message    // made from batch
+	accepted int          // messages that the sink took from the batch during which the run ended
 	lagTimer *time.Timer  // nil until the first batch
 	lagAt    time.Time    // when the last batch will have waited for MaxWait; guarded by Buffer.mu
 }
@@ -94,7 +95,7 @@ func (d *delivery[T]) dropUndelivered() {
 			outside++
 		}
 	}
-	d.dropRemaining(d.batch, outside, since)
+	d.dropRemaining(d.batch, outside-d.accepted, since)
 }
 
 // appendMessages converts the items and gaps of batch into numbered messages and appends them to messages.
@@ -193,6 +194,7 @@ func (d *delivery[T]) sendMessages(ctx context.Context, messages []Message, give
 		return nil, resources.Cause(ctx)
 	}
 	o, err := d.Sink.sendBatch(ctx, messages, giveUpFrom)
+	d.accepted = o.accepted
 	if a, ok := d.owner.(accountant[T]); ok && o.deadLetterErr != nil {
 		a.DeadLettered(o.deadLetterErr)
 	}

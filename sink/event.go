@@ -186,9 +186,7 @@ func (s Sink) deadLetter(ctx context.Context, lost []Message, reason error) ([]M
 			return r.messages, r.err
 		}
 		s.onAttempt(fmt.Errorf("publish dead letters: %w", err))
-		if err := resources.Wait(ctx, backoff.Next(0)); err != nil {
-			return nil, err
-		}
+		s.awaitRetry(ctx, backoff.Next(0), nil)
 	}
 	return nil, resources.Cause(ctx)
 }

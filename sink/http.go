@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"regexp"
+	"slices"
 	"strconv"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
@@ -71,13 +74,12 @@ type httpTarget struct {
 	// later messages.
 	retryAt time.Time
 	lastErr responseError
+	hungUp  bool // the receiver closed the connection during the last request
 }
 
 func (t *httpTarget) close() {}
 
-// send makes one request. The statuses 400, 413, 415 and 422 concern the content, so they reject the messages.
-// Every other failure, including redirects and 401 to 404, can be fixed at the receiver and is retried. A batch is
-// accepted or rejected as a whole.
+// send makes one request. A batch is accepted or rejected as a whole.
 func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 	if left := time.Until(t.retryAt); left > 0 {
 		failed := t.lastErr
@@ -105,15 +107,31 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 		named.ID += "-" + batch[len(batch)-1].ID
 	}
 	resp, err := t.poster.Post(timeout, post.Message{ID: idOf(named), Header: header, Body: body})
+	hungUpBefore := t.hungUp
+	t.hungUp = isHangUp(err)
 	switch {
+	case t.hungUp && hungUpBefore: // a single lost response is no sign, and the same batch has the same webhook-id
+		return batchError{err}
 	case err != nil || resp.Accepted:
 		return err
-	case resp.Unclear != nil:
-		return fmt.Errorf("call %s: the receiver responded %d: %w", resources.RedactURL(t.spec.URL), resp.Status, resp.Unclear)
 	}
+	return t.classifyResponse(batch, resp)
+}
+
+// isHangUp reports whether the receiver closed the connection without a response, as some do if a body is too large.
+func isHangUp(err error) bool {
+	failed, ok := errors.AsType[*post.Error](err)
+	return ok && (failed.Sent || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF))
+}
+
+// classifyResponse returns the error for a response that has not accepted batch. The statuses 400, 413, 415 and 422
+// concern the content, so they reject the messages. Every other failure, including redirects and 401 to 404, can be
+// fixed at the receiver and is retried.
+func (t *httpTarget) classifyResponse(batch []Message, resp *post.Answer) error {
 	failed := &responseError{
 		target:     resources.RedactURL(t.spec.URL),
 		status:     resp.Status,
+		unclear:    resp.Unclear,
 		said:       resources.Said(resp.Body),
 		retryAfter: resources.RetryAfter(resp.Header, time.Now(), time.Hour),
 	}
@@ -124,7 +142,10 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 		return &refusalError{err: failed}
 	}
 	t.retryAt, t.lastErr = time.Now().Add(failed.retryAfter), *failed
-	return failed
+	if failed.isUnavailable() {
+		return failed
+	}
+	return batchError{failed}
 }
 
 // bodyPool holds buffers for encoded messages. Without it, these buffers are most of a busy feed's garbage.
@@ -158,25 +179,32 @@ func (h *httpSpec) encodeBody(buffer *[]byte, batch []Message) (content string, 
 type responseError struct {
 	target     string
 	status     int
+	unclear    error  // why success could not decide, or nil
 	said       string // see resources.Said
 	retryAfter time.Duration
 }
 
 // Error returns a message with the target, the status and the receiver's explanation.
 func (e *responseError) Error() string {
+	if e.unclear != nil {
+		return fmt.Sprintf("call %s: the receiver responded %d: %v", e.target, e.status, e.unclear)
+	}
 	text := fmt.Sprintf("call %s: the receiver responded %d %s", e.target, e.status, http.StatusText(e.status))
-	if e.status/100 == 2 {
-		text += ", but success is false"
+	switch {
+	case e.status/100 == 2:
+		return text + ", but success is false" + e.said
+	case slices.Contains(mayHaveMessage, e.status):
+		return text + e.said + "; if that means that the receiver has the message, accept the status with sink.success"
 	}
 	return text + e.said
 }
 
-// mayConcernMessage reports whether err is a response that a receiver may give to one message for ever, such as 409 or
-// 500, and not one that says that the receiver is away or busy.
-func mayConcernMessage(err error) bool {
-	failed, ok := errors.AsType[*responseError](err)
-	return ok && failed.retryAfter == 0 && !resources.TooMany(failed.status) &&
-		(failed.status < http.StatusBadGateway || failed.status > http.StatusGatewayTimeout)
+// mayHaveMessage lists the statuses that receivers give to a message that they have stored, now or earlier.
+var mayHaveMessage = []int{http.StatusFound, http.StatusSeeOther, http.StatusNotModified, http.StatusConflict, http.StatusPreconditionFailed}
+
+// isUnavailable reports whether the response says that the receiver is away or busy, whatever the messages are.
+func (e *responseError) isUnavailable() bool {
+	return e.retryAfter > 0 || resources.TooMany(e.status) || e.status == http.StatusBadGateway || e.status == http.StatusServiceUnavailable
 }
 
 // retryAfter returns the delay that the receiver requested with Retry-After, or 0.

@@ -201,6 +201,8 @@ func TestHTTPErrorsExplain(t *testing.T) {
 		body, want string
 	}{
 		{500, `{"detail": [{"msg": "field required"}]}`, "500 Internal Server Error: msg: field required; if the receiver refuses only message 7-1, set sink.on_error to dead_letter or drop"},
+		{409, "exists", "409 Conflict: exists; if that means that the receiver has the message, accept the status with sink.success; " +
+			"if the receiver refuses only message 7-1, set sink.on_error to dead_letter or drop"},
 		{503, "<html><head><title>503 Back at noon</title></head>", "503 Service Unavailable: Back at noon"},
 		{502, "<html><head><title>502 Bad Gateway</title></head>", "502 Bad Gateway"},
 	} {

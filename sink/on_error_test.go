@@ -76,7 +76,7 @@ func TestOnlyOffendingMessagesAreDropped(t *testing.T) {
 	}
 }
 
-// The halves of a refused batch share its time limit. If the first half uses it up, each other part gets one attempt.
+// The halves of a refused batch share its time limit. If the first half uses it up, the others are given up too.
 func TestHalvesShareTheTime(t *testing.T) {
 	attempts := map[string]int{}
 	var rec *receiver
@@ -98,8 +98,8 @@ func TestHalvesShareTheTime(t *testing.T) {
 	if err := s.Send(t.Context(), sampleMessages(4)); !errors.As(err, &refused) || refused.Messages != 4 {
 		t.Errorf("Send returned %v", err)
 	}
-	if attempts["7-2"] != 1 || attempts["7-3"] != 1 || attempts["7-4"] != 1 {
-		t.Errorf("attempts: %v", attempts)
+	if attempts["7-1"] == 0 || len(attempts) != 1 {
+		t.Errorf("the attempts are %v, want some for the first message only", attempts)
 	}
 }
 

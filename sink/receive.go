@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/callback"
@@ -27,7 +28,18 @@ func (s *receiveSpec) open(set *Set) target {
 	if set.receive == nil {
 		return receiveTarget(func(context.Context, Message) error { return errNoReceive })
 	}
-	return receiveTarget(set.receive)
+	return set.receive
+}
+
+// findCallback returns the target for the program's callback, or nil if it has none.
+func (o *Options) findCallback() target {
+	switch {
+	case o.ReceiveBatch != nil:
+		return receiveBatchTarget(o.ReceiveBatch)
+	case o.Receive != nil:
+		return receiveTarget(o.Receive)
+	}
+	return nil
 }
 
 var errNoReceive = errors.New("this node has no Receive callback; remove its label " + cluster.ReceiveLabel)
@@ -50,9 +62,27 @@ func (t receiveTarget) send(ctx context.Context, batch []Message) error {
 		if cluster.IsPermanent(err) {
 			return &refusalError{messages: batch[i : i+1 : i+1], untried: batch[i+1:], err: err}
 		}
-		return &partialError{messages: batch[i:], err: err}
+		return &partialError{messages: batch[i : i+1], untried: batch[i+1:], err: batchError{err}}
 	}
 	return nil
 }
 
 func (receiveTarget) close() {}
+
+// receiveBatchTarget passes whole batches to the program's callback.
+type receiveBatchTarget func(context.Context, []Message) error
+
+// send implements target. The callback gets its own slice, which it may keep or reorder.
+func (t receiveBatchTarget) send(ctx context.Context, batch []Message) error {
+	err := callback.Call("ReceiveBatch", func() error { return t(ctx, slices.Clone(batch)) })
+	if err == nil {
+		return nil
+	}
+	err = fmt.Errorf("receive the batch that begins with %s of %s: %w", batch[0].ID, batch[0].Source, err)
+	if !cluster.IsPermanent(err) {
+		return batchError{err}
+	}
+	return &refusalError{err: err}
+}
+
+func (receiveBatchTarget) close() {}

@@ -276,14 +276,9 @@ func (d *delivery[T]) awaitRetry(ctx context.Context) (expired bool, err error) 
 		backoff := d.backoff // Failures counts only the delays that have expired
 		d.retryAt = time.Now().Add(backoff.Next(0))
 	}
-	timer := time.NewTimer(time.Until(d.retryAt))
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		expired, d.retryAt = true, time.Time{}
+	if expired = d.Sink.awaitRetry(ctx, time.Until(d.retryAt), arrived); expired {
+		d.retryAt = time.Time{}
 		d.backoff.Failures++
-	case <-arrived:
-	case <-ctx.Done():
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -14,6 +14,7 @@
 //     reading meanwhile puts a Buffer, bounded by its spec, in front of the sink.
 //   - Delivery is at least once and in order. If a response is lost, the message is resent with the same ID. A receiver
 //     deduplicates by ID, and discards a previous holder's messages by drmepoch.
+//   - A batch that may have failed because of its size or of one message is sent in smaller parts (retry.go).
 //   - Messages that the target rejects, or does not accept within the spec's time limit if it has one, are counted and
 //     handled according to on_error. A Buffer keeps them while the target rejects everything (rejection.go).
 //   - If the subject, stream, channel or topic comes from the message (name.go), the order holds for each name.
@@ -25,7 +26,6 @@
 package sink
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -64,6 +64,10 @@ type Options struct {
 	// Receive, if set, is called for each message of the sinks of type receive and stdout. After an error or a panic
 	// the message is retried. An error marked with cluster.Permanent refuses the message.
 	Receive func(context.Context, Message) error
+	// ReceiveBatch, if set, is called in place of Receive, with up to batch.max messages. After an error the batch is
+	// retried in smaller parts, and a permanent error refuses only a message that is alone in its batch.
+	ReceiveBatch func(context.Context, []Message) error
+
 	Clients *post.Clients                                 // if nil, created with the strictest egress guard
 	Publish publishFunc                                   // if nil, sinks that publish events return an error
 	Full    func(ctx context.Context, topic string) error // optional; returns an error while the topic is full
@@ -83,7 +87,7 @@ type Set struct {
 	dir            string
 	meter          resources.Meter
 	stdout         *sharedStdout
-	receive        func(context.Context, Message) error
+	receive        target // the program's callback, or nil
 	files          pool.Pool[string, *sharedFile]
 	redisConns     pool.Pool[redisServer, *sharedConn]
 }
@@ -103,7 +107,7 @@ func NewSet(o Options) *Set {
 		o.Redis = redisconn.NewDialer(nil)
 	}
 	return &Set{
-		clients: o.Clients, publish: o.Publish, checkTopicFull: o.Full, nats: o.NATS, redis: o.Redis, dir: o.Dir, meter: o.Meter, stdout: newSharedStdout(o.Stdout), receive: o.Receive,
+		clients: o.Clients, publish: o.Publish, checkTopicFull: o.Full, nats: o.NATS, redis: o.Redis, dir: o.Dir, meter: o.Meter, stdout: newSharedStdout(o.Stdout), receive: o.findCallback(),
 	}
 }
 
@@ -111,7 +115,8 @@ func NewSet(o Options) *Set {
 // the error if the attempt failed and with nil otherwise.
 func (s *Set) Open(spec Spec, onAttempt func(error)) Sink {
 	k := spec.resolved()
-	return Sink{set: s, spec: k.shared(), target: k.open(s), onAttempt: onAttempt}
+	retries := &retryState{limit: batchLimit{size: k.shared().Batch.Max, most: k.shared().Batch.Max}}
+	return Sink{set: s, spec: k.shared(), target: k.open(s), retries: retries, onAttempt: onAttempt}
 }
 
 // Close waits until a write to standard output that is in progress has finished, or until ctx ends.
@@ -126,7 +131,7 @@ func (s *Set) Close(ctx context.Context) error {
 // target is the destination of a Sink. There is one implementation for each sink type.
 type target interface {
 	// send makes one attempt and returns nil if all messages were accepted. A *refusalError or *partialError lists the
-	// messages that were not accepted. After any other error the outcome is unknown, and the whole batch is retried.
+	// messages that were not accepted. After any other error the outcome is unknown, and all messages are retried.
 	send(ctx context.Context, batch []Message) error
 	// close releases the target's connections and files. It is called once, and never concurrently with send.
 	close()
@@ -137,6 +142,7 @@ type Sink struct {
 	set       *Set
 	spec      *commonSpec
 	target    target
+	retries   *retryState
 	onAttempt func(error)
 	secrets   *secrets.Set // nil without UseTokens
 }
@@ -188,12 +194,20 @@ type outcome struct {
 	rejected      []Message // neither accepted nor dead letters, in order
 	reason        error     // for the last of rejected
 	deadLetterErr error     // why messages became dead letters; nil if none did
+	accepted      int       // after an error: the messages that the sink has accepted, without gaps
 }
 
 // sendBatch sends a batch until each message is accepted, rejected or, depending on on_error, given up. giveUpFrom is
-// the time from which retry.give_up is measured. The error is the cause of ctx.
+// the time from which retry.give_up is measured, or zero for a single attempt. The error is the cause of ctx.
 func (s Sink) sendBatch(ctx context.Context, batch []Message, giveUpFrom time.Time) (o outcome, err error) {
-	o.rejected, o.reason = s.sendWithRetry(ctx, batch, giveUpFrom)
+	t := transfer{sink: s, unsent: batch, backoff: s.spec.backoff()}
+	if !giveUpFrom.IsZero() {
+		t.giveUpAt = giveUpFrom.Add(time.Duration(s.spec.Retry.GiveUp))
+	}
+	if err := t.run(ctx); err != nil {
+		return outcome{accepted: countData(batch) - countData(t.unsent) - countData(t.abandoned)}, err
+	}
+	o.rejected, o.reason = sortBySeq(t.abandoned), t.reason
 	if failed, reason := o.rejected, o.reason; len(failed) > 0 && s.spec.OnError == errorDeadLetter {
 		o.rejected, o.reason = s.deadLetter(ctx, failed, reason)
 		if len(o.rejected) < len(failed) {
@@ -202,10 +216,20 @@ func (s Sink) sendBatch(ctx context.Context, batch []Message, giveUpFrom time.Ti
 	}
 	if o.reason != nil {
 		if err := resources.Cause(ctx); err != nil {
-			return outcome{}, err
+			return outcome{accepted: countData(batch) - countData(t.abandoned)}, err
 		}
 	}
 	return o, nil
+}
+
+// countData returns the number of messages that are not gaps.
+func countData(messages []Message) (n int) {
+	for _, m := range messages {
+		if !isGap(m) {
+			n++
+		}
+	}
+	return n
 }
 
 // countAbandoned counts n messages of m's resource as dropped.
@@ -213,88 +237,23 @@ func (s Sink) countAbandoned(m Message, n int) {
 	s.set.meter.Drop(expandName("{kind}", m), resources.DropRefused, n)
 }
 
-// callsProgram reports whether the target is the program's Receive callback.
+// callsProgram reports whether the target is a callback of the program.
 func (s Sink) callsProgram() bool {
-	_, ok := s.target.(receiveTarget)
-	return ok
+	switch s.target.(type) {
+	case receiveTarget, receiveBatchTarget:
+		return true
+	}
+	return false
 }
 
 // keepsRejected reports whether a rejected message waits until it is known to be bad. It does not if the user has
 // decided otherwise, with on_error or with a permanent error of Receive.
 func (s Sink) keepsRejected() bool { return s.spec.OnError == errorBlock && !s.callsProgram() }
 
-// sendWithRetry retries batch with backoff until it is accepted or abandoned. It returns the abandoned messages and the
-// reason, or the cause of ctx if that ends. start is the time of the first attempt, from which retry.give_up is
-// measured.
-func (s Sink) sendWithRetry(ctx context.Context, batch []Message, start time.Time) (lost []Message, err error) {
-	backoff := s.spec.backoff()
-	for {
-		if cause := resources.Cause(ctx); cause != nil {
-			return nil, cause
-		}
-		err := s.attempt(ctx, batch)
-		if err == nil {
-			s.onAttempt(nil)
-			return nil, nil
-		}
-		if cause := resources.Cause(ctx); cause != nil {
-			return nil, cause
-		}
-		switch e := err.(type) { //nolint:errorlint // they are never wrapped
-		case *refusalError:
-			s.onAttempt(nil)
-			switch {
-			case len(e.untried) > 0:
-				more, restErr := s.sendWithRetry(ctx, e.untried, start)
-				return sortBySeq(slices.Concat(e.messages, more)), cmp.Or(restErr, e.err)
-			case e.messages != nil:
-				return e.messages, e.err
-			case len(batch) > 1:
-				return s.bisectBatch(ctx, batch, start)
-			}
-			return batch, e.err
-		case *partialError:
-			batch, err = e.messages, e.err
-		}
-		if backoff.Failures > 0 && s.spec.OnError == errorBlock && mayConcernMessage(err) {
-			suspect := "message " + batch[0].ID
-			if len(batch) > 1 {
-				suspect = "the batch that begins with " + suspect
-			}
-			err = fmt.Errorf("%w; if the receiver refuses only %s, set sink.on_error to dead_letter or drop", err, suspect)
-		}
-		s.onAttempt(err)
-		delay := max(backoff.Next(0), retryAfter(err))
-		if s.spec.OnError != errorBlock {
-			left := time.Until(start.Add(time.Duration(s.spec.Retry.GiveUp)))
-			if left <= 0 {
-				return batch, fmt.Errorf("not accepted within %s (retry.give_up): %w", time.Duration(s.spec.Retry.GiveUp), err)
-			}
-			delay = min(delay, left)
-		}
-		if err := resources.Wait(ctx, delay); err != nil {
-			return nil, err
-		}
-	}
-}
-
 // sortBySeq restores the order of messages, and returns them.
 func sortBySeq(messages []Message) []Message {
 	slices.SortStableFunc(messages, func(a, b Message) int { return compareSeq(a, b.Seq) })
 	return messages
-}
-
-// bisectBatch sends the two halves of a batch that was refused as a whole. The recursion through sendWithRetry isolates
-// the offending messages and delivers all others.
-func (s Sink) bisectBatch(ctx context.Context, batch []Message, start time.Time) (lost []Message, err error) {
-	middle := len(batch) / 2
-	for _, half := range [][]Message{batch[:middle], batch[middle:]} {
-		more, halfErr := s.sendWithRetry(ctx, half, start)
-		if halfErr != nil {
-			lost, err = append(lost, more...), halfErr
-		}
-	}
-	return lost, err
 }
 
 // attempt makes one send attempt and records its metrics.
@@ -322,7 +281,7 @@ func (s Sink) countAttempt(batch []Message, took time.Duration, err error) {
 			accepted = len(batch) - len(e.messages) - len(e.untried)
 		}
 	case *partialError:
-		accepted = len(batch) - len(e.messages)
+		accepted = len(batch) - len(e.messages) - len(e.untried)
 	}
 	s.set.meter.Rates.Count(cluster.Key{Kind: kind, ID: id}, rates.Deliveries, accepted)
 	s.set.meter.Rates.Count(cluster.Key{Kind: kind, ID: id}, rates.Errors, failed)
@@ -339,8 +298,9 @@ func (r *refusalError) Error() string { return r.err.Error() }
 
 // partialError reports that the target accepted only part of a batch. The listed messages must be retried.
 type partialError struct {
-	messages []Message
-	err      error // the reason for the first of the messages
+	messages []Message // those that have failed
+	untried  []Message // those that follow them
+	err      error     // the reason for the first of the messages
 }
 
 func (e *partialError) Error() string { return e.err.Error() }

@@ -118,7 +118,7 @@ func defaultRemote(sink string, batch int) remoteSpec {
 
 // timeoutError returns the error for an attempt that exceeded the timeout.
 func (r *remoteSpec) timeoutError() error {
-	return fmt.Errorf("no response within %s (timeout)", time.Duration(r.Timeout))
+	return batchError{fmt.Errorf("no response within %s (timeout)", time.Duration(r.Timeout))}
 }
 
 // specDefaults maps each sink type to a constructor of its spec with default values.

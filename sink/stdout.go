@@ -17,7 +17,7 @@ func (s *stdoutSpec) check() error { return nil }
 
 func (s *stdoutSpec) open(set *Set) target {
 	if set.receive != nil {
-		return receiveTarget(set.receive)
+		return set.receive
 	}
 	return &stdoutTarget{s, set.stdout}
 }

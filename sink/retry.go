@@ -1,0 +1,218 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// A timeout or the status 500 may be caused by one message, by the size of the batch, or by a sink that is down. Smaller
+// batches help with the first two, and must not add to the load of the third. So the usual retries carry only the first
+// message. Once the sink accepts that, it works, and a batch that fails is halved without a delay:
+//
+//	1–8 fail … delay … 1 accepted, 2–5 accepted, 6–8 fail, 6–7 fail, 6 accepted, 7 fails … delay … 7 fails …
+//
+// If retry.give_up ends before the sink has accepted anything, the first message may be the bad one. The second and
+// the last are then tried before the whole batch is given up.
+
+// skippedRetries is the number of retries that make way for the attempts with the first, second and last message.
+const skippedRetries = 3
+
+// batchError marks a failure that a batch with fewer or other messages may not have.
+type batchError struct{ error }
+
+func (e batchError) Unwrap() error { return e.error }
+
+func mayConcernBatch(err error) bool { return errors.As(err, new(batchError)) }
+
+// retryState is what a Sink keeps from one batch to the next.
+type retryState struct {
+	limit    batchLimit
+	endDelay atomic.Pointer[context.CancelFunc] // ends the latest delay before a retry
+}
+
+// transfer is the state of one batch until each of its messages is accepted or abandoned.
+type transfer struct {
+	sink      Sink
+	unsent    []Message
+	abandoned []Message
+	reason    error // for the last of abandoned
+
+	backoff   resources.Backoff
+	giveUpAt  time.Time // the end of retry.give_up; zero if the batch gets a single attempt
+	failed    bool      // an attempt has failed
+	suspected bool      // the last failure was a batchError
+	workedAt  time.Time // when the sink last accepted a message after a failure, or zero
+	timedOut  int       // single messages that were abandoned after giveUpAt
+}
+
+// run sends t.unsent until nothing is left. The error is the cause of ctx.
+func (t *transfer) run(ctx context.Context) error {
+	for len(t.unsent) > 0 {
+		if err := resources.Cause(ctx); err != nil {
+			return err
+		}
+		n := min(len(t.unsent), t.sink.retries.limit.size)
+		if t.suspected && t.workedAt.IsZero() {
+			n = 1
+		}
+		err := t.sink.attempt(ctx, t.unsent[:n])
+		if err == nil {
+			t.recordSuccess(n)
+			continue
+		}
+		if err := resources.Cause(ctx); err != nil {
+			return err
+		}
+		t.failed = true
+		if refusal, ok := err.(*refusalError); ok { //nolint:errorlint // it is never wrapped
+			t.recordRefusal(n, refusal)
+		} else if delay := t.recordFailure(n, err); delay > 0 {
+			t.sink.awaitRetry(ctx, delay, nil)
+		}
+	}
+	return nil
+}
+
+// recordSuccess removes the first n messages, which the sink has accepted.
+func (t *transfer) recordSuccess(n int) {
+	t.sink.onAttempt(nil)
+	t.sink.retries.limit.recordSuccess(n)
+	switch {
+	case t.failed && (n > 1 || !isGap(t.unsent[0])): // a receiver may ignore gaps
+		t.workedAt = time.Now()
+		t.backoff.Reset()
+	case !t.failed && n < len(t.unsent) && !t.giveUpAt.IsZero(): // the next part has only waited for its turn
+		t.giveUpAt = time.Now().Add(time.Duration(t.sink.spec.Retry.GiveUp))
+	}
+	t.unsent = t.unsent[n:]
+}
+
+// recordRefusal abandons the refused ones of the first n messages. If the sink has not named them, it halves the batch.
+func (t *transfer) recordRefusal(n int, e *refusalError) {
+	t.sink.onAttempt(nil)
+	if e.messages != nil {
+		t.unsent = slices.Concat(e.messages, e.untried, t.unsent[n:])
+		t.abandonFirst(len(e.messages), e.err)
+		return
+	}
+	t.sink.retries.limit.recordFailure(n)
+	if n == 1 {
+		t.abandonFirst(1, e.err)
+	}
+}
+
+// recordFailure handles a failed attempt with the first n messages, and returns the delay before the next one.
+func (t *transfer) recordFailure(n int, err error) time.Duration {
+	affected := len(t.unsent)
+	if e, ok := err.(*partialError); ok { //nolint:errorlint // it is never wrapped
+		t.unsent = slices.Concat(e.messages, e.untried, t.unsent[n:])
+		if len(t.unsent) < affected && mayConcernBatch(e.err) {
+			t.workedAt = time.Now()
+		}
+		n, affected, err = len(e.messages), len(e.messages), e.err
+	}
+	t.suspected = mayConcernBatch(err)
+	t.sink.onAttempt(t.addHint(n, err))
+	if t.suspected {
+		t.sink.retries.limit.recordFailure(n)
+		if n > 1 && !t.workedAt.IsZero() {
+			return 0
+		}
+	}
+	delay := max(t.advanceBackoff(), retryAfter(err))
+	if t.sink.spec.OnError == errorBlock {
+		return delay
+	}
+	deadline := t.giveUpAt
+	if !t.suspected {
+		deadline = t.findLastDeadline()
+	}
+	if left := time.Until(deadline); left > 0 {
+		return min(delay, left)
+	}
+	err = fmt.Errorf("not accepted within %s (retry.give_up): %w", time.Duration(t.sink.spec.Retry.GiveUp), err)
+	if !t.suspected || t.giveUpAt.IsZero() {
+		t.abandonFirst(affected, err)
+	} else if n == 1 {
+		t.abandonSuspect(err)
+	}
+	return 0
+}
+
+// addHint adds the remedy to the error of an attempt with n messages, if one message may be blocking the feed.
+func (t *transfer) addHint(n int, err error) error {
+	if n > 1 || !t.suspected || t.backoff.Failures == 0 || t.sink.spec.OnError != errorBlock || !errors.As(err, new(*responseError)) {
+		return err
+	}
+	return fmt.Errorf("%w; if the receiver refuses only message %s, set sink.on_error to dead_letter or drop", err, t.unsent[0].ID)
+}
+
+// advanceBackoff counts a failure, and returns the delay after it.
+func (t *transfer) advanceBackoff() time.Duration {
+	delay, spec := t.backoff.Next(0), t.sink.spec
+	if t.backoff.Failures == 2 && t.suspected && t.workedAt.IsZero() && spec.OnError != errorBlock && spec.Batch.Max > 1 {
+		for range skippedRetries {
+			delay += t.backoff.Next(0)
+		}
+	}
+	return delay
+}
+
+// findLastDeadline returns when all unsent messages are given up. A sink that has worked gets retry.give_up once more,
+// because a bad message may have used up the time of those behind it.
+func (t *transfer) findLastDeadline() time.Time {
+	if t.workedAt.IsZero() || t.giveUpAt.IsZero() {
+		return t.giveUpAt
+	}
+	return times.Later(t.giveUpAt, t.workedAt).Add(time.Duration(t.sink.spec.Retry.GiveUp))
+}
+
+// abandonSuspect abandons the first message, which has failed alone, and all others if the sink appears to be down.
+func (t *transfer) abandonSuspect(reason error) {
+	t.abandonFirst(1, reason)
+	t.timedOut++
+	switch last := len(t.unsent) - 1; {
+	case last < 0 || t.timedOut == 1 || time.Now().Before(t.findLastDeadline()):
+	case t.timedOut == 2: // bad messages often come in a row
+		t.unsent = slices.Concat(t.unsent[last:], t.unsent[:last])
+	default:
+		t.abandonFirst(len(t.unsent), reason)
+	}
+}
+
+// abandonFirst moves the first n messages of t.unsent to t.abandoned.
+func (t *transfer) abandonFirst(n int, reason error) {
+	t.abandoned, t.unsent, t.reason = append(t.abandoned, t.unsent[:n]...), t.unsent[n:], reason
+}
+
+// awaitRetry waits for delay, and reports whether a retry is due. It is not if ctx ends or interrupt is closed first.
+func (s Sink) awaitRetry(ctx context.Context, delay time.Duration, interrupt <-chan struct{}) (due bool) {
+	wait, end := context.WithTimeout(context.Background(), delay)
+	defer end()
+	s.retries.endDelay.Store(&end)
+	select {
+	case <-wait.Done():
+	case <-interrupt:
+		return false
+	case <-ctx.Done():
+		return false
+	}
+	if t, ok := s.target.(*httpTarget); ok && errors.Is(wait.Err(), context.Canceled) {
+		t.retryAt = time.Time{} // the operator overrules Retry-After
+	}
+	return true
+}
+
+// retryNow ends the delay of awaitRetry. It may be called from any goroutine, and does not block.
+func (r *retryState) retryNow() {
+	if end := r.endDelay.Load(); end != nil {
+		(*end)()
+	}
+}
