@@ -13,10 +13,10 @@ type batchLimit struct {
 	untested   bool // the size has doubled, and no batch of that size has been accepted yet
 }
 
-// recordFailure halves the limit after a batch of n messages has failed.
-func (l *batchLimit) recordFailure(n int) {
+// recordFailure halves the limit after a batch of n messages has failed, to an even size or to least.
+func (l *batchLimit) recordFailure(n, least int) {
 	switch {
-	case n == 1: // the size was not the cause
+	case n <= least: // the size was not the cause
 		l.patience = 0
 		return
 	case l.untested:
@@ -24,10 +24,13 @@ func (l *batchLimit) recordFailure(n int) {
 	default:
 		l.patience = minPatience
 	}
-	l.size, l.successes, l.untested = (n+1)/2, 0, false
+	l.size, l.successes, l.untested = (n+3)/4*2, 0, false
+	if n == 2 {
+		l.size = 1
+	}
 }
 
-// recordSuccess counts an accepted batch of n messages, and doubles the limit when that is due.
+// recordSuccess counts a batch of n messages that was not too large, and doubles the limit when that is due.
 func (l *batchLimit) recordSuccess(n int) {
 	if n < l.size {
 		return

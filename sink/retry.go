@@ -20,6 +20,9 @@ import (
 //
 // If retry.give_up ends before the sink has accepted anything, the first message may be the bad one. The second and
 // the last are then tried before the whole batch is given up.
+//
+// The bulk APIs of OpenSearch and Elasticsearch take pairs of lines, and reject half a pair. So halves have even sizes,
+// and if the sink rejects a message that was only split off to test it, pairs take the place of single messages.
 
 // skippedRetries is the number of retries that make way for the attempts with the first, second and last message.
 const skippedRetries = 3
@@ -44,12 +47,15 @@ type transfer struct {
 	abandoned []Message
 	reason    error // for the last of abandoned
 
+	least    int  // the size of the smallest batch: 1, or 2 for pairs
+	splitOff bool // a batchError has caused smaller batches, and it is not known yet whether the sink takes single messages
+
 	backoff   resources.Backoff
 	giveUpAt  time.Time // the end of retry.give_up; zero if the batch gets a single attempt
 	failed    bool      // an attempt has failed
 	suspected bool      // the last failure was a batchError
 	workedAt  time.Time // when the sink last accepted a message after a failure, or zero
-	timedOut  int       // single messages that were abandoned after giveUpAt
+	timedOut  int       // smallest batches that were abandoned after giveUpAt
 }
 
 // run sends t.unsent until nothing is left. The error is the cause of ctx.
@@ -60,7 +66,7 @@ func (t *transfer) run(ctx context.Context) error {
 		}
 		n := min(len(t.unsent), t.sink.retries.limit.size)
 		if t.suspected && t.workedAt.IsZero() {
-			n = 1
+			n = min(n, t.least)
 		}
 		err := t.sink.attempt(ctx, t.unsent[:n])
 		if err == nil {
@@ -91,21 +97,26 @@ func (t *transfer) recordSuccess(n int) {
 	case !t.failed && n < len(t.unsent) && !t.giveUpAt.IsZero(): // the next part has only waited for its turn
 		t.giveUpAt = time.Now().Add(time.Duration(t.sink.spec.Retry.GiveUp))
 	}
-	t.unsent = t.unsent[n:]
+	t.unsent, t.splitOff = t.unsent[n:], t.splitOff && n > 1
 }
 
 // recordRefusal abandons the refused ones of the first n messages. If the sink has not named them, it halves the batch.
 func (t *transfer) recordRefusal(n int, e *refusalError) {
 	t.sink.onAttempt(nil)
-	if e.messages != nil {
+	switch limit := &t.sink.retries.limit; {
+	case e.messages != nil:
 		t.unsent = slices.Concat(e.messages, e.untried, t.unsent[n:])
 		t.abandonFirst(len(e.messages), e.err)
-		return
+	case n > 1:
+		t.least = 1
+		limit.recordFailure(n, t.least)
+	case t.splitOff:
+		t.least, limit.size = 2, max(limit.size, 2)
+	default:
+		limit.recordSuccess(n)
+		t.abandonFirst(n, e.err)
 	}
-	t.sink.retries.limit.recordFailure(n)
-	if n == 1 {
-		t.abandonFirst(1, e.err)
-	}
+	t.splitOff = false
 }
 
 // recordFailure handles a failed attempt with the first n messages, and returns the delay before the next one.
@@ -121,8 +132,9 @@ func (t *transfer) recordFailure(n int, err error) time.Duration {
 	t.suspected = mayConcernBatch(err)
 	t.sink.onAttempt(t.addHint(n, err))
 	if t.suspected {
-		t.sink.retries.limit.recordFailure(n)
-		if n > 1 && !t.workedAt.IsZero() {
+		t.sink.retries.limit.recordFailure(n, t.least)
+		t.splitOff = t.splitOff || n > t.least
+		if n > t.least && !t.workedAt.IsZero() {
 			return 0
 		}
 	}
@@ -140,15 +152,15 @@ func (t *transfer) recordFailure(n int, err error) time.Duration {
 	err = fmt.Errorf("not accepted within %s (retry.give_up): %w", time.Duration(t.sink.spec.Retry.GiveUp), err)
 	if !t.suspected || t.giveUpAt.IsZero() {
 		t.abandonFirst(affected, err)
-	} else if n == 1 {
-		t.abandonSuspect(err)
+	} else if n <= t.least {
+		t.abandonSuspect(n, err)
 	}
 	return 0
 }
 
 // addHint adds the remedy to the error of an attempt with n messages, if one message may be blocking the feed.
 func (t *transfer) addHint(n int, err error) error {
-	if n > 1 || !t.suspected || t.backoff.Failures == 0 || t.sink.spec.OnError != errorBlock || !errors.As(err, new(*responseError)) {
+	if n > t.least || !t.suspected || t.backoff.Failures == 0 || t.sink.spec.OnError != errorBlock || !errors.As(err, new(*responseError)) {
 		return err
 	}
 	return fmt.Errorf("%w; if the receiver refuses only message %s, set sink.on_error to dead_letter or drop", err, t.unsent[0].ID)
@@ -174,11 +186,11 @@ func (t *transfer) findLastDeadline() time.Time {
 	return times.Later(t.giveUpAt, t.workedAt).Add(time.Duration(t.sink.spec.Retry.GiveUp))
 }
 
-// abandonSuspect abandons the first message, which has failed alone, and all others if the sink appears to be down.
-func (t *transfer) abandonSuspect(reason error) {
-	t.abandonFirst(1, reason)
+// abandonSuspect abandons the first n messages, which have failed alone, and all others if the sink seems down.
+func (t *transfer) abandonSuspect(n int, reason error) {
+	t.abandonFirst(n, reason)
 	t.timedOut++
-	switch last := len(t.unsent) - 1; {
+	switch last := len(t.unsent) - n; {
 	case last < 0 || t.timedOut == 1 || time.Now().Before(t.findLastDeadline()):
 	case t.timedOut == 2: // bad messages often come in a row
 		t.unsent = slices.Concat(t.unsent[last:], t.unsent[:last])

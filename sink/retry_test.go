@@ -105,6 +105,26 @@ func TestBatchesShrinkAndGrow(t *testing.T) {
 	})
 }
 
+// A receiver that takes only whole pairs of lines loses just the bad pairs, after an outage and with a size limit.
+func TestPairsStayTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, begun := &table{accepts: func(batch []Message) bool { return len(batch) < 200 && refuseRows(2, 702, 1500)(batch) }}, time.Now()
+		s := d.open(t, errorDrop)
+		s.target = receiveBatchTarget(func(ctx context.Context, batch []Message) error {
+			switch {
+			case time.Since(begun) < 20*time.Second:
+				return errors.New("timeout")
+			case batch[0].Seq%2 == 0 || len(batch)%2 == 1 || !refuseRows(1201)(batch):
+				return cluster.Permanent(errors.New("malformed action"))
+			}
+			return d.insert(ctx, batch)
+		})
+		if err := s.Send(t.Context(), sampleMessages(3000)); len(d.rows) != 2992 {
+			t.Errorf("%d lines arrived (%v), want all but four pairs", len(d.rows), err)
+		}
+	})
+}
+
 // A stop counts only those messages of a batch as lost that the sink has not accepted.
 func TestStopInTheMiddleOfABatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -200,7 +200,7 @@ type outcome struct {
 // sendBatch sends a batch until each message is accepted, rejected or, depending on on_error, given up. giveUpFrom is
 // the time from which retry.give_up is measured, or zero for a single attempt. The error is the cause of ctx.
 func (s Sink) sendBatch(ctx context.Context, batch []Message, giveUpFrom time.Time) (o outcome, err error) {
-	t := transfer{sink: s, unsent: batch, backoff: s.spec.backoff()}
+	t := transfer{sink: s, unsent: batch, least: 1, backoff: s.spec.backoff()}
 	if !giveUpFrom.IsZero() {
 		t.giveUpAt = giveUpFrom.Add(time.Duration(s.spec.Retry.GiveUp))
 	}
