@@ -20,11 +20,13 @@ func newDoctor(p process) *cobra.Command {
 	o := &nodeClient{operator: newOperator(p)}
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Check etcd, nodes and schedules for problems, and suggest fixes",
+		Short: "Check a cluster for problems, and suggest fixes",
 		Long: "Check a cluster for problems, and print a remedy for each:\n" +
 			"  etcd       endpoints, permissions, versions, compaction, quota, and renewal latency against TTLs\n" +
 			"  nodes      mismatched versions and flags, open files, access control of the HTTP port, and crash\n" +
 			"             loops (3 crashes in 20 minutes)\n" +
+			"  resources  unassigned and invalid ones; troubled ones are counted, and are a warning only if they\n" +
+			"             are many or gather on one node\n" +
 			"  schedules  failed, missed, overdue and overlong runs, and schedules that no process has\n" +
 			"  peers      calls from node to node, and history that a node could not fetch at its start\n" +
 			"  TLS        certificates and CAs that expire within 14 days: of nodes, etcd, specs and this command\n\n" +

@@ -375,3 +375,22 @@ func terminateTLS(t *testing.T, endpoint string, config *tls.Config) string {
 	forwardConnections(t, listener, endpoint, 0)
 	return "https://" + listener.Addr().String()
 }
+
+// Paused resources are no finding. Invalid and unassigned ones are warnings, and critical if nothing has a holder.
+func TestDoctorOfResources(t *testing.T) {
+	t.Parallel()
+	s := newTestCluster(t)
+	s.start("a")
+	s.put("websocket", "resting", `, "paused": true`)
+	if code, of := callDoctor(t, s.env); code != 0 {
+		t.Errorf("code %d with a paused resource, want 0: %+v", code, of("resources"))
+	}
+	s.put("websocket", "broken", ",")
+	s.put("job", "a", "")
+	code, of := callDoctor(t, s.env)
+	expectFinding(t, of("invalid"), diagnose.Warning, "1 invalid spec, such as websocket/broken")
+	expectFinding(t, of("unassigned"), diagnose.Critical, "1 resource without a holder, such as job/a: kind")
+	if code != 2 {
+		t.Errorf("code %d while nothing runs, want 2", code)
+	}
+}

@@ -61,8 +61,8 @@ type doctor struct {
 	findings  []Finding
 }
 
-// Doctor checks etcd, the nodes and the schedules, and returns its findings, the worst first. newCaller returns the
-// client for nodes.
+// Doctor checks etcd, the nodes, the resources and the schedules, and returns its findings, the worst first. newCaller
+// returns the client for nodes.
 func Doctor(ctx context.Context, cfg lease.Config, newCaller func() (*server.Caller, error)) []Finding {
 	etcd, err := control.Dial(cfg, control.EtcdOptions{})
 	if err != nil {
@@ -222,7 +222,7 @@ func (d *doctor) checkTTL(ctx context.Context, nodes []cluster.Node) {
 	d.addFinding("ttl", OK, "", "the slowest of %d renewals took %v, which every node's TTL allows for", renewalSamples, roundDuration(slowest))
 }
 
-// checkNodes checks for down nodes and mixed versions, and then runs the TTL check and the checks that call the nodes.
+// checkNodes checks for down nodes and mixed versions, and then checks the resources and the TTL, and calls the nodes.
 // A cluster that has schedules and no resources needs no node.
 func (d *doctor) checkNodes(ctx context.Context, hasSchedules bool) {
 	s, err := d.etcd.Snapshot(ctx)
@@ -259,6 +259,7 @@ func (d *doctor) checkNodes(ctx context.Context, hasSchedules bool) {
 	if d.checkConsistent("versions", "version", "finish the upgrade; mixed versions are compatible in the meantime", versions) {
 		d.addFinding("versions", OK, "", "all nodes run the same version")
 	}
+	d.checkResources(ctx, s)
 	d.checkTTL(ctx, nodes)
 	listening := slices.DeleteFunc(slices.Clone(nodes), func(n cluster.Node) bool { return n.Address == "" })
 	if others := len(nodes) - len(listening); others > 0 {
