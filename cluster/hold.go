@@ -181,8 +181,12 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 		return
 	}
 	// Putting the spec of a failing resource again requests an immediate retry.
-	_, failing := h.failedAttempts()
-	h.specChanged = h.specChanged || h.run != nil && (failing || !sameWork(h.spec, spec))
+	_, restart := h.failedAttempts()
+	if retry := h.findStall().Retry; retry != nil {
+		retry()
+		restart = false
+	}
+	h.specChanged = h.specChanged || h.run != nil && (restart || !sameWork(h.spec, spec))
 	h.spec, h.specRev = spec, rev
 	h.refused = refusal{}
 	h.retry = &emptyRetryState

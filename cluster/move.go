@@ -547,7 +547,8 @@ func (l *Loop) rebalance(now Instant) {
 		if h == nil || h.requestPending || h.move != nil || h.specRev == 0 {
 			return false
 		}
-		return l.health.stage == 0 || h.condition().Err != nil // an ailing node keeps its healthy resources
+		// an ailing node keeps its healthy resources, and those that a trial would not move
+		return l.health.stage == 0 || h.condition().Err != nil && !h.findStall().Pinned
 	})
 	for _, m := range moves {
 		l.queueMove(move{hold: l.holds[m.slot.key], to: m.to, cause: m.cause, decidedAt: now})

@@ -311,7 +311,7 @@ func playMoves(t *testing.T, scenario func(*moveRig), change ...func(*rigNode, *
 }
 
 func (m *moveRig) join(name string, change ...func(*rigNode, *cluster.Config)) {
-	m.nodes = append(m.nodes, m.start(name, clustertest.Network{}, append(change, func(_ *rigNode, c *cluster.Config) {
+	m.nodes = append(m.nodes, m.start(name, clustertest.Network{}, slices.Insert(change, 0, func(_ *rigNode, c *cluster.Config) {
 		c.Runners, c.Observe = map[string]cluster.Runner{"x": m}, m.observe
 	})...))
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/internal/base/doubt"
+	"github.com/drm-cluster/drm/internal/base/stall"
 )
 
 const (
@@ -140,7 +141,8 @@ func (h *hold) condition() Condition {
 }
 
 // failedAttempts reports whether the hold has an error that another node might not have, and how many attempts have
-// failed on this node. A hold with a refusal doesn't count as failing, because no node can run its spec.
+// failed on this node. A hold with a refusal doesn't count as failing, because no node can run its spec. The
+// unanswered deliveries of a run count by their duration; see package stall.
 func (h *hold) failedAttempts() (attempts int, failing bool) {
 	if h.refused.state != "" {
 		return 0, false
@@ -149,11 +151,19 @@ func (h *hold) failedAttempts() (attempts int, failing bool) {
 	if c.Err != nil && IsNotHere(c.Err) {
 		return attemptsBeforeTrial, true
 	}
+	if unanswered := stall.Find(c.Err).Unanswered; unanswered.HasLasted(stall.TrialAfter) {
+		return attemptsBeforeTrial, true
+	} else if unanswered.HasBegun() {
+		return 1, true
+	}
 	if h.retry.delay > 0 { // the server has responded, so another node would do no better
 		return 0, c.Err != nil
 	}
 	return c.Attempts - h.retry.inheritedAttempts, c.Err != nil
 }
+
+// findStall returns what the hold's run has reported about its deliveries, or the zero value.
+func (h *hold) findStall() stall.Error { return stall.Find(h.condition().Err) }
 
 // cannotRunHere reports whether the hold's error means that only another node can run the resource.
 func (h *hold) cannotRunHere() bool { return IsNotHere(h.condition().Err) }

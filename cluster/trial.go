@@ -13,6 +13,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/drm-cluster/drm/internal/base/doubt"
+	"github.com/drm-cluster/drm/internal/base/stall"
 )
 
 // A trial moves a resource that keeps failing on this node, to see whether it works on another. If this node is at
@@ -94,7 +95,7 @@ func (l *Loop) maybeStartTrial(h *hold, now Instant) {
 	}
 	notHere := h.cannotRunHere()
 	switch {
-	case !notHere && (len(n.Tried) >= maxTrialNodes || len(t.open) >= maxOpenTrials || now < t.nextAt):
+	case !notHere && (len(n.Tried) >= maxTrialNodes || len(t.open) >= maxOpenTrials || now < t.nextAt || h.findStall().Pinned):
 		return
 	case h.stored.writing || h.requestPending || h.move != nil || h.run != nil && h.run.stopCause != nil:
 		return
@@ -120,8 +121,9 @@ func (l *Loop) maybeStartTrial(h *hold, now Instant) {
 	if !notHere {
 		t.interval = max(t.interval, minTrialInterval)
 		t.nextAt = now.Add(t.interval)
-		if l.health.stage > 0 {
-			// the node is known to be ailing, and needs failing resources to detect its recovery
+		if l.health.stage > 0 && !l.cfg.Self.NoBalance && !h.findStall().Unanswered.HasBegun() {
+			// The node is known to be ailing, and needs the failing resources that rebalancing leaves to detect its
+			// recovery. Deliveries can't wait for that, because their buffers grow.
 			t.nextAt = now.Add(maxTrialInterval)
 		}
 	}
@@ -178,7 +180,7 @@ func (l *Loop) checkTrials(now Instant) {
 func (l *Loop) endTrial(t *trial, rec Record) {
 	var s Status
 	healthy := rec.Deleted
-	if !healthy && (json.Unmarshal(rec.Value, &s) != nil || s.Node != t.node || s.Attempts <= t.attempts) {
+	if !healthy && (json.Unmarshal(rec.Value, &s) != nil || s.Node != t.node || s.Attempts <= t.attempts && !slices.Contains(s.Tried, t.node)) {
 		return // the new holder has not recorded a failed attempt yet
 	}
 	all := &l.trials
@@ -329,7 +331,8 @@ const (
 // failuresPath returns the path at which a node publishes its signatures, on its node lease.
 func failuresPath(node string) string { return "trials/" + node }
 
-// signature identifies a failure by the resource's kind, the host of its url, and the constant words of the error.
+// signature identifies a failure by the resource's kind, the host of its url, and the constant words of the error. For
+// unanswered deliveries, the destination replaces the kind and the host, because feeds of all kinds share sinks.
 type signature uint32
 
 // publishedFailures is the value at failuresPath.
@@ -353,9 +356,14 @@ func signatureOf(key Key, spec json.RawMessage, failure string) signature {
 	if found := urlHost.FindStringSubmatch(fields.URL); found != nil {
 		host = found[1]
 	}
+	return hashFailure(key.Kind+" "+host, key, failure)
+}
+
+// hashFailure computes a signature from where a resource's failure occurs, and from its text.
+func hashFailure(place string, key Key, failure string) signature {
 	words := strings.FieldsFunc(variableWord.ReplaceAllString(failure, ""), func(r rune) bool { return r == ':' || !isIDRune(r) })
 	words = slices.DeleteFunc(words, func(word string) bool { return word == key.ID })
-	return signature(xxhash.Sum64String(key.Kind + " " + host + " " + strings.Join(words, " ")))
+	return signature(xxhash.Sum64String(place + " " + strings.Join(words, " ")))
 }
 
 // failureSet holds the signatures of this node's failures, and those last read from other nodes.
@@ -383,7 +391,12 @@ func (l *Loop) recordSignature(h *hold, now Instant) {
 		return
 	}
 	t, f := h.retry, &l.failures
-	if text := truncateError(h.condition().Err); text != t.signedError {
+	err := h.condition().Err
+	switch text, unanswered := truncateError(err), stall.Find(err).Unanswered; {
+	case text == t.signedError:
+	case unanswered.HasBegun():
+		t.signedError, t.signature = text, hashFailure(unanswered.Destination, h.key, unanswered.Cause)
+	default:
 		t.signedError, t.signature = text, signatureOf(h.key, h.spec, text)
 	}
 	span, known := f.own[t.signature]

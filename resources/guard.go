@@ -137,7 +137,7 @@ func (g *Guard) checkDescriptors(socket syscall.RawConn) error {
 		return err
 	}
 	return fmt.Errorf("connect: refused, the %d descriptors that this node has for resources are in use; "+
-		"raise its limit of open files (LimitNOFILE, ulimit -n) or lower its --capacity", g.Descriptors)
+		"raise its limit of open files (LimitNOFILE, ulimit -n) or lower its --capacity%.0w", g.Descriptors, syscall.EMFILE)
 }
 
 // effectiveAddr returns the address that a connection to addr reaches. It extracts the IPv4 address from an IPv4-mapped

@@ -57,6 +57,8 @@ type accountant[T any] interface {
 	// MayBlock reports whether Owner.Sent may block. If not, Origin, Fill and Sent may be called with the Buffer locked,
 	// and Fill more than once for an item, which it must not skip.
 	MayBlock() bool
+	// CanReplay reports whether the source sends undelivered messages again to the next run. It must not block.
+	CanReplay() bool
 }
 
 // Buffer queues messages between a connection and the sink of one resource, so that reading continues while the sink is
@@ -103,6 +105,7 @@ type Buffer[T any] struct {
 	lostSince     *time.Time        // start of the messages dropped at the end of the run, or nil
 	sendErr       error             // error of the last send attempt, or nil
 	rejectionErr  error             // why rejected messages are waiting, or nil
+	outage        *outage           // nil unless the sink has had an error within outageCheckInterval
 	blockedAt     *time.Time        // when a Push last waited for room, or nil
 	connCondition cluster.Condition // condition of the connection, as set by Show
 	deliveryWG    sync.WaitGroup

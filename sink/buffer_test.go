@@ -116,7 +116,7 @@ func TestFullBufferReportsAGap(t *testing.T) {
 		if !slices.Equal(v.lines, want) {
 			t.Errorf("%s: the sink got %q, want %q", policy, v.lines, want)
 		}
-		if !slices.Equal(v.trouble, []error{nil, ErrFull, nil}) {
+		if !slices.EqualFunc(v.trouble, []error{nil, ErrFull, nil}, errors.Is) {
 			t.Errorf("%s: reported %v", policy, v.trouble)
 		}
 	}

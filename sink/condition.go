@@ -48,6 +48,7 @@ func (b *Buffer[T]) recordAttempt(err error) {
 	defer b.mu.Unlock()
 	if err != nil || b.sendErr != nil {
 		b.sendErr = err
+		b.openOutage().recordResult(b.Sink, err)
 		b.reportCondition()
 	}
 }
@@ -73,6 +74,8 @@ func (b *Buffer[T]) findSinkError() error {
 	switch err := cmp.Or(b.sendErr, b.rejectionErr); {
 	case err != nil:
 		return err
+	case b.outage != nil && b.outage.blockedErr != nil && b.lagging:
+		return b.outage.blockedErr
 	case b.full:
 		return ErrFull
 	case b.lagging:
@@ -84,13 +87,15 @@ func (b *Buffer[T]) findSinkError() error {
 // reportCondition combines the connection's condition with errors of the sink, the buffer and the expressions, and
 // passes the result to the owner. The caller holds b.mu.
 func (b *Buffer[T]) reportCondition() {
-	c := b.connCondition
+	c, sinkErr := b.connCondition, b.describeOutage(b.findSinkError())
 	// A source that waits in Flush works, although it may report that only afterwards.
 	if b.flushed != nil || slices.Contains([]string{resources.StateConnected, "ready", "partial", "behind"}, c.State) {
 		c.Err = cmp.Or(c.Err, b.exprDrops.reportedErr)
-		if err := b.findSinkError(); err != nil {
-			c.State, c.Err = resources.StateSinkBlocked, err
+		if sinkErr != nil {
+			c.State, c.Err = resources.StateSinkBlocked, sinkErr
 		}
+	} else if sinkErr != nil {
+		c.Err = b.warnOfBuffer(c.Err)
 	}
 	b.owner.Report(c)
 }

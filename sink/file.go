@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -58,7 +59,7 @@ type fileTarget struct {
 	set  *Set
 	spec *fileSpec
 	path string // empty until the file is opened
-	file *pool.Share[string, *sharedFile]
+	file atomic.Pointer[pool.Share[string, *sharedFile]]
 }
 
 // send implements target. It opens the shared file on first use and appends the batch with one write.
@@ -72,17 +73,25 @@ func (t *fileTarget) send(ctx context.Context, batch []Message) error {
 	}
 	if t.path == "" { // all messages of a sink belong to one resource, so the path never changes
 		t.path = expandName(t.spec.Path, batch[0])
-		t.file = t.set.files.Open(t.path, func() *sharedFile { return newSharedFile(t.set.dir, t.path, t.spec) })
+		t.file.Store(t.set.files.Open(t.path, func() *sharedFile { return newSharedFile(t.set.dir, t.path, t.spec) }))
 	}
-	if err := t.file.Value.write(ctx, lines); err != nil {
+	if err := t.file.Load().Value.write(ctx, lines); err != nil {
 		return fmt.Errorf("write to file %s: %w", t.path, err)
+	}
+	return nil
+}
+
+// checkWrite implements localTarget.
+func (t *fileTarget) checkWrite() error {
+	if file := t.file.Load(); file != nil && file.Value.isBlocked() {
+		return errors.New("write to file: the write is blocked; check the file system of --sink-dir")
 	}
 	return nil
 }
 
 func (t *fileTarget) close() {
 	if t.path != "" {
-		t.set.files.Close(t.file, (*sharedFile).closeIfIdle)
+		t.set.files.Close(t.file.Load(), (*sharedFile).closeIfIdle)
 	}
 }
 

@@ -79,6 +79,14 @@ type httpTarget struct {
 
 func (t *httpTarget) close() {}
 
+// findSilentServer implements remoteTarget.
+func (t *httpTarget) findSilentServer(err error) string {
+	if !errors.As(err, new(*post.Error)) || tokens.IsRejection(err) {
+		return ""
+	}
+	return resources.HostOf(t.spec.URL)
+}
+
 // send makes one request. A batch is accepted or rejected as a whole.
 func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 	if left := time.Until(t.retryAt); left > 0 {

@@ -3,6 +3,8 @@ package sink
 import (
 	"context"
 	"io"
+	"sync/atomic"
+	"time"
 
 	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/resources"
@@ -12,8 +14,9 @@ import (
 // caller has abandoned it. So at most one goroutine is ever blocked, and acquiring the lock waits for that goroutine.
 type lineWriter struct {
 	w       io.Writer
-	lock    chan struct{} // holds one token during a write
-	midLine bool          // the last write stopped in the middle of a line; guarded by lock
+	lock    chan struct{}             // holds one token during a write
+	midLine bool                      // the last write stopped in the middle of a line; guarded by lock
+	begunAt atomic.Pointer[time.Time] // of the write in progress, or nil
 }
 
 func newLineWriter(w io.Writer) *lineWriter { return &lineWriter{w: w, lock: make(chan struct{}, 1)} }
@@ -55,6 +58,8 @@ func (w *lineWriter) write(ctx context.Context, lines []byte) error {
 // writeLocked writes whole lines with a single Write call, after ending a line that has broken off. It returns how many
 // bytes of lines were written. The caller holds the lock.
 func (w *lineWriter) writeLocked(lines []byte) (written int, err error) {
+	w.begunAt.Store(new(time.Now()))
+	defer w.begunAt.Store(nil)
 	all := lines
 	if w.midLine {
 		all = append([]byte("\n"), lines...)
@@ -67,4 +72,13 @@ func (w *lineWriter) writeLocked(lines []byte) (written int, err error) {
 		return err
 	})
 	return written, err
+}
+
+// blockedAfter is the time after which a write counts as blocked, and no longer as slow.
+const blockedAfter = 10 * time.Second
+
+// isBlocked reports whether the write in progress has lasted for blockedAfter.
+func (w *lineWriter) isBlocked() bool {
+	begun := w.begunAt.Load()
+	return begun != nil && time.Since(*begun) >= blockedAfter
 }

@@ -38,6 +38,7 @@ func openSlowFeed(t *testing.T, set *Set, to string) *slowFeed {
 
 func (f *slowFeed) Sent(seq uint64)         { f.sent.Store(seq); f.settled <- seq }
 func (f *slowFeed) MayBlock() bool          { return cap(f.settled) == 0 }
+func (f *slowFeed) CanReplay() bool         { return false }
 func (f *slowFeed) Since(*string) time.Time { return time.Unix(1, 0) }
 func (f *slowFeed) Lost(_, _ uint64)        {}
 func (f *slowFeed) Abandoned(*RefusedError) {}

@@ -71,6 +71,15 @@ func (t *natsTarget) findName() *nameTemplate { return &t.subject }
 
 func (t *natsTarget) close() { t.conn.Close() }
 
+// findSilentServer implements remoteTarget.
+func (t *natsTarget) findSilentServer(err error) string {
+	answers := []error{errNoStream, nats.ErrPermissionViolation, nats.ErrAuthorization, nats.ErrHeadersNotSupported}
+	if errors.As(err, new(*jetstream.APIError)) || slices.ContainsFunc(answers, func(answer error) bool { return errors.Is(err, answer) }) {
+		return ""
+	}
+	return t.spec.URL
+}
+
 // send implements target. It publishes the batch as a chain if the stream supports that, and otherwise pipelined, or
 // singly after a failure. Subjects that vary get no chain, because they may belong to several streams.
 func (t *natsTarget) send(ctx context.Context, batch []Message) error {

@@ -114,6 +114,14 @@ func (t *redisTarget) close() {
 	t.visited = nil
 }
 
+// findSilentServer implements remoteTarget.
+func (t *redisTarget) findSilentServer(err error) string {
+	if redisconn.Code(err) != "" {
+		return ""
+	}
+	return t.spec.Target.String()
+}
+
 // findGroup implements groupTarget. A shared write has neither ASKING nor a confirmation by sentinels, and follows no
 // redirect.
 func (t *redisTarget) findGroup() *writeGroup {

@@ -2,6 +2,7 @@ package sink
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -44,6 +45,14 @@ func (s *stdoutTarget) send(ctx context.Context, batch []Message) error {
 }
 
 func (s *stdoutTarget) close() {}
+
+// checkWrite implements localTarget.
+func (s *stdoutTarget) checkWrite() error {
+	if s.writer.isBlocked() {
+		return errors.New("write to standard output: the write is blocked; check the program that reads this node's output")
+	}
+	return nil
+}
 
 func (s *stdoutTarget) findGroup() *writeGroup { return &s.writer.group }
 

@@ -151,6 +151,7 @@ func (a *admission) accept(g grant) {
 	switch g.kind {
 	case validated:
 		a.validation = validation{passed: g.err == nil, err: g.err, retryAt: time.Now().Add(time.Duration(a.spec.Breaker.OpenFor))}
+		a.pacer.recordAnswer(g.err, time.Now())
 		if g.interval > 0 {
 			a.pacer.limitInterval(g.interval)
 		}

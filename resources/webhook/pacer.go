@@ -1,13 +1,17 @@
 package webhook
 
 import (
+	"errors"
 	"net/http"
 	"time"
 
 	"golang.org/x/time/rate"
 
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/post"
 )
 
 // pacer tracks the receiver's health and computes the earliest time for the next request. It combines the rate limit,
@@ -23,6 +27,9 @@ type pacer struct {
 	failures     int       // failed attempts since the last delivery, whatever their cause
 	failingSince time.Time // the first of those, possibly under an earlier holder
 
+	host       string       // of the receiver
+	unanswered stall.Streak // of this run's requests
+
 	inOutage         bool // the endpoint has failed, and has neither accepted nor rejected an event since
 	endpointFailures int  // failures of the endpoint in that outage; they open the breaker
 	openUntil        time.Time
@@ -30,7 +37,7 @@ type pacer struct {
 }
 
 func newPacer(s *spec) pacer {
-	p := pacer{breaker: s.Breaker}
+	p := pacer{breaker: s.Breaker, host: resources.HostOf(s.URL)}
 	if perSecond := s.RateLimit.Rate.PerSecond(); perSecond > 0 {
 		p.limiter = rate.NewLimiter(rate.Limit(perSecond), s.RateLimit.Burst)
 	}
@@ -78,6 +85,15 @@ func (p *pacer) recordStart(now time.Time) {
 	}
 }
 
+// recordAnswer adds a request that ended with err to the streak of unanswered ones, or ends the streak.
+func (p *pacer) recordAnswer(err error, now time.Time) {
+	if errors.As(err, new(*post.Error)) && !tokens.IsRejection(err) {
+		p.unanswered.Add(p.host, err, now)
+	} else {
+		p.unanswered = stall.Streak{}
+	}
+}
+
 // recordDelivery resets the failure count and closes the breaker.
 func (p *pacer) recordDelivery() {
 	p.failures, p.failingSince, p.throttledAt = 0, time.Time{}, time.Time{}
@@ -112,6 +128,14 @@ func (p *pacer) recordFailure(o outcome, cause failureCause, now time.Time) {
 		p.failingSince = now
 	}
 	p.scheduleTrial(now)
+}
+
+// resumeOutage continues an outage in which an earlier run got no answer, and tests the endpoint immediately. This node
+// may reach it, and the events would otherwise wait for hours of retry.schedule.
+func (p *pacer) resumeOutage(now time.Time) {
+	if !p.failingSince.IsZero() {
+		p.failures, p.inOutage, p.trialAt = 1, true, now
+	}
 }
 
 // The shortest pauses after a 429 with and without Retry-After.

@@ -105,6 +105,9 @@ func (l *lane) restore(found ledger, now time.Time) {
 			}
 			all[ref] = d
 			l.trackUnsettled(d, dir, e.Status)
+			if dir == waitingDir && e.Attempt > 0 && e.Status == 0 && l.lastErr != nil {
+				l.pacer.resumeOutage(now)
+			}
 		}
 	}
 	orphaned := map[string]bool{}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natslog"
 )
@@ -26,9 +27,10 @@ type reader struct {
 	busy       bool // a read is in progress
 	hasRead    bool // a read of this run has returned
 
-	lastErr error     // why the source can't be read at present
-	retryAt time.Time // when to read again after lastErr, or zero
-	backoff resources.Backoff
+	lastErr    error     // why the source can't be read at present
+	retryAt    time.Time // when to read again after lastErr, or zero
+	backoff    resources.Backoff
+	unanswered stall.Streak // of the reads from JetStream
 }
 
 // readResult is the result of one source.Next.
@@ -107,11 +109,14 @@ func (r *reader) handleResult(res readResult) error {
 		return nil
 	case res.err != nil:
 		r.lastErr = res.err
+		if stream := r.spec.Source.jetstream; stream != nil {
+			r.unanswered.Add(stream.URL, res.err, time.Now())
+		}
 		r.retryAt = time.Now().Add(r.backoff.Next(0))
 		r.runLogger().Warn("events can't be read; retrying", "in", time.Until(r.retryAt).Round(time.Millisecond), "err", res.err)
 		return nil
 	}
-	r.lastErr = nil
+	r.lastErr, r.unanswered = nil, stall.Streak{}
 	r.backoff.Reset()
 	for _, e := range res.events {
 		r.routeEvent(e, time.Now())

@@ -12,6 +12,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
@@ -124,7 +125,7 @@ func (lp *loop) run() error {
 		if stopping != nil && lp.lane.isIdle() && !lp.writer.busy {
 			return stopping
 		}
-		lp.status.report(cmp.Or(lp.writer.err(), lp.admission.validationErr(), lp.reader.err()), lp.admission.isHostDelayed())
+		lp.status.report(cmp.Or(lp.writer.err(), lp.admission.validationErr(), lp.reader.err()), lp.admission.isHostDelayed(), lp.describeStall())
 		if !wake.IsZero() {
 			timer.Reset(wake.Sub(now))
 		}
@@ -132,6 +133,16 @@ func (lp *loop) run() error {
 			return err
 		}
 	}
+}
+
+// describeStall returns what the node needs to decide on a trial. A move waits for the requests in flight, so that no
+// event is left in doubt. It is therefore put off while there are any, because unanswered ones last until their timeout.
+func (lp *loop) describeStall() stall.Error {
+	unanswered := cmp.Or(lp.reader.unanswered, lp.lane.pacer.unanswered)
+	if !unanswered.HasBegun() || lp.lane.disabled != nil {
+		return stall.Error{}
+	}
+	return stall.Error{Unanswered: unanswered, Pinned: lp.inFlight > 0}
 }
 
 // awaitInput blocks until a result, a grant, an operator request or the timeout arrives, and handles it.
@@ -260,6 +271,9 @@ func (lp *loop) handleResult(r attemptResult) {
 	now := time.Now()
 	lp.inFlight--
 	lp.writer.addResult(r)
+	if r.unsentErr == nil && r.outcome.verdict != unsendable {
+		lp.lane.pacer.recordAnswer(r.outcome.err, now)
+	}
 	switch {
 	case resources.Ended(lp.claim.Held):
 		// The outcome can't be written to the ledger; reportUnrecorded passes it on.

@@ -381,3 +381,15 @@ func TestUnavailableLogUsesNoAttempts(t *testing.T) {
 		t.Fatalf("the delivered event is in %q; reported as settled: %t", dir, b.acked[ref])
 	}
 }
+
+// The next holder tests a receiver immediately if the last one got no answer, and otherwise keeps to the schedule.
+func TestNextHolderTestsASilentReceiver(t *testing.T) {
+	for want, o := range []outcome{{verdict: refused, status: 503, err: errUnseen}, {verdict: notSent, err: errUnseen}} {
+		b := newLaneFixture(t, sequential)
+		b.finish(b.startReady()[0], o)
+		b.failOver()
+		if refs := b.startReady(); len(refs) != want {
+			t.Errorf("after the status %d the next holder sends %v, want %d events", o.status, refs, want)
+		}
+	}
+}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
@@ -94,7 +95,8 @@ var errHostLimit = errors.New("deliver: waiting for host_limit, which the webhoo
 
 // report updates the gauges, and reports the webhook's condition to the cluster if it has changed. stalled is the error
 // that keeps the run from writing, validating or reading, if any. hostDelayed means that host_limit holds the run up.
-func (s *statusReporter) report(stalled error, hostDelayed bool) {
+// outage comes from loop.describeStall.
+func (s *statusReporter) report(stalled error, hostDelayed bool, outage stall.Error) {
 	s.setGauges(gauges{s.lane.numInDoubt, s.lane.disabled != nil, s.lane.pacer.breakerState(time.Now())})
 	c := cluster.Condition{State: stateReady}
 	switch l := s.lane; {
@@ -126,6 +128,11 @@ func (s *statusReporter) report(stalled error, hostDelayed bool) {
 	summary := c.State
 	if c.Err != nil {
 		summary += c.Err.Error()
+	}
+	if c.Err != nil && outage.Unanswered.HasBegun() {
+		outage.Err = c.Err
+		c.Err = new(outage)
+		summary += fmt.Sprint(outage.Unanswered.HasLasted(stall.TrialAfter), outage.Pinned)
 	}
 	if summary != s.reported {
 		s.reported = summary

@@ -9,11 +9,13 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
@@ -226,4 +228,33 @@ func TestNoticesOfRefusedCredentials(t *testing.T) {
 	_ = h.wait()
 	r.hold("w", newReceiver(t, respondStatus(http.StatusOK)).URL, `, "notify": {"topic": "ops"}`)
 	expect("drm.webhook.recovered")
+}
+
+// A webhook reports requests without an answer to its node, puts off a move while one is in flight, and withdraws the
+// report after any answer.
+func TestUnansweredRequestsAreReported(t *testing.T) {
+	t.Parallel()
+	s, answer := newNodeFixture(t), make(chan struct{})
+	var requests atomic.Int32
+	rec := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) {
+		if requests.Add(1) == 1 {
+			panic(http.ErrAbortHandler)
+		}
+		<-answer
+		w.WriteHeader(http.StatusInternalServerError)
+	})
+	s.publish(0, 1)
+	s.hold(rec, "", nil)
+	if got := stall.Find(s.awaitState(stateFailing).Err); !got.Unanswered.HasBegun() || got.Pinned {
+		t.Fatalf("after a hang-up it reports %+v, want an unanswered request, and a move allowed", got)
+	}
+	s.publish(1, 2)
+	got := stall.Find(s.awaitState(stateFailing).Err)
+	close(answer)
+	if !got.Pinned {
+		t.Errorf("during a request it reports %+v, want a move put off", got)
+	}
+	if got := stall.Find(s.awaitState(stateFailing).Err); got.Unanswered.HasBegun() {
+		t.Errorf("after a 500 it reports %+v, want no unanswered request", got)
+	}
 }
