@@ -41,7 +41,7 @@ type config struct {
 	lenient bool
 }
 
-// shortSeed schedules all faults in twelve rounds, which is the minimum.
+// shortSeed schedules all faults in thirteen rounds, which is the minimum.
 const shortSeed = 2
 
 // shortConfig is the default campaign: one quick round with a node fault and an etcd fault. It steps no clock, so it

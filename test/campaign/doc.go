@@ -41,7 +41,7 @@
 //	go test -tags e2e ./test/campaign -v -timeout 0 -args -campaign 30m -campaign.seed 7   repeat a schedule
 //	go test -tags e2e ./test/campaign -v -timeout 0 -args -campaign.broken                 each check must catch a planted bug
 //
-// Network and disk faults need root, ip, nft, nsenter, ss and cgroups. If these are missing, the test fails, or with
-// -campaign.lenient leaves the faults out. Without Chromium, the page is left out. Stepping a clock needs cgo, so all
-// of the commands above need a C compiler.
+// Network and disk faults need root, ip, nft, nsenter, ss, unshare and cgroups. If these are missing, the test fails,
+// or with -campaign.lenient leaves the faults out. Without Chromium, the page is left out. Stepping a clock needs cgo,
+// so all of the commands above need a C compiler.
 package campaign

@@ -64,6 +64,11 @@ func nodeFaults() []fault {
 			name: "rolling restart", description: "each node in turn gets SIGTERM, is started again, and gets resources back",
 			target: hitsNode, startsNodes: true, alone: true, bound: 2 * boundImmediate, inject: restartAllNodes,
 		},
+		{
+			name: "machines half broken", description: fmt.Sprint("five further nodes have broken DNS, a missing CA, no descriptors, a full disk or a blocked ",
+				"standard output. Within ", boundRescue, ", their feeds must deliver from a healthy node, and their webhooks each event once"),
+			target: hitsNode, alone: true, bound: boundImmediate, needs: needsNetwork, inject: breakMachines,
+		},
 	}
 }
 

@@ -51,7 +51,7 @@ func missingNetworkTools() []string {
 	if os.Geteuid() != 0 {
 		missing = append(missing, "root")
 	}
-	for _, command := range []string{"ip", "nft", "nsenter", "ss"} {
+	for _, command := range []string{"ip", "nft", "nsenter", "ss", "unshare"} {
 		if _, err := exec.LookPath(command); err != nil {
 			missing = append(missing, command)
 		}

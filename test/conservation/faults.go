@@ -22,10 +22,18 @@ const shortTTL = "8s"
 // listFaults returns the faults of a seed. It has the slowest first, because several are played at a time.
 func listFaults(seed uint64) []*fault {
 	return slices.Concat([]*fault{
+		{
+			name: "machine_half_broken", rules: rules{stops: true}, play: unmountOnHolder,
+			omit: omitUnlessSink("the other sinks fail for all nodes alike", "file"),
+		},
+		{
+			name: "sink_down_for_long", rules: rules{lossless: true, resends: true}, adjustSpec: setSinkTimeout("1s"), play: takeSinksDownBesideSpare,
+			omit: omitUnlessSink("a failing file or pipe points to the machine, and the other sinks add nothing", "http_batches", "redis", "nats"),
+		},
 		{name: "etcd_away", rules: rules{resends: true}, ttl: shortTTL, play: stopEtcd},
 		interruptRuns(loseMachine),
 		{name: "burst", rules: rules{lossless: true, resends: true}, play: sendBurst},
-	}, chooseOverlaps(seed), []*fault{
+	}, chooseOverlaps(seed), batchFaults, []*fault{
 		{
 			name: "sink_rejects_all", rules: rules{lossless: true, rejects: true}, omit: omitUnbreakable,
 			play: rejectAllMessages,
@@ -65,4 +73,24 @@ func listFaults(seed uint64) []*fault {
 		{name: "gateway_after_work", omit: omitUnlessWebhook, adjustSpec: doubtBadGateway, play: killApplication(diesAfterWork)},
 		{name: "etcd_full", rules: rules{resends: true}, play: fillEtcd},
 	})
+}
+
+// batchFaults are the faults in which messages can suffer from others in their batch, stream or connection.
+var batchFaults = []*fault{
+	{
+		name: "sink_fails_large_batches", rules: rules{lossless: true, resends: true}, play: failLargeBatches,
+		omit: omitUnlessSink("only this sink can limit its batches", "http_batches"),
+	},
+	{
+		name: "sink_fails_on_some", rules: rules{lossless: true, rejects: true}, omit: omitUnlessDropping, play: failOnBadMessages,
+		adjustSpec: func(f *feed) { dropEarly(f); setSinkTimeout("1m")(f) },
+	},
+	{
+		name: "sink_denies", rules: rules{lossless: true, resends: true, rejects: true}, play: denyPublishing,
+		omit: omitUnlessSink("the other sinks answer each message", "nats_plain"),
+	},
+	{
+		name: "ids_repeat", rules: rules{lossless: true}, omit: omitUnlessSharingIDs, adjustSpec: shareIDs,
+		play: func(s *stage) { s.sendPaced(outageMessages) },
+	},
 }

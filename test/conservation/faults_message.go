@@ -27,9 +27,11 @@ func sendBurst(s *stage) {
 	fix()
 }
 
-// sendBadMessages sends a bad message, good ones, then bad and good ones at once, and good ones again.
-func sendBadMessages(s *stage, choosePadding func(*feed) int) {
-	for _, isBad := range [][]int{{1}, {0, 1, 1, 0, 1, 0}} {
+var usualMix = []int{0, 1, 1, 0, 1, 0}
+
+// sendBadMessages sends a bad message, good ones, then a mix at once, and good ones again. A 1 in mix is a bad one.
+func sendBadMessages(s *stage, mix []int, choosePadding func(*feed) int) {
+	for _, isBad := range [][]int{{1}, mix} {
 		for _, f := range s.feeds {
 			paddings := slices.Clone(isBad)
 			for i := range paddings {
@@ -43,7 +45,7 @@ func sendBadMessages(s *stage, choosePadding func(*feed) int) {
 }
 
 func sendRejectedMessages(s *stage) {
-	sendBadMessages(s, func(f *feed) int { return f.sink.rejectedSize })
+	sendBadMessages(s, usualMix, func(f *feed) int { return f.sink.rejectedSize })
 }
 
 // makeRoomForLargeMessages keeps the messages that are too large for an event from filling the buffer.
@@ -59,4 +61,7 @@ func makeRoomForLargeMessages(f *feed) {
 // addFragileFilter adds a filter that accepts good messages, and fails on bad ones, whose padding is not a number.
 func addFragileFilter(f *feed) { f.addFilter("int(data.pad ?? 0) == 0") }
 
-func sendUnfilterableMessages(s *stage) { sendBadMessages(s, func(*feed) int { return 1 }) }
+func sendUnfilterableMessages(s *stage) { sendBadMessages(s, usualMix, func(*feed) int { return 1 }) }
+
+// shareIDs counts the ids for each part, which changes every three messages.
+func shareIDs(f *feed) { f.set(object{"id": "int(data.n) - (data.part == 'b' ? 3 : 0)"}) }

@@ -2,7 +2,10 @@
 
 package conservation
 
-import "strings"
+import (
+	"bytes"
+	"strings"
+)
 
 // breakSinks starts a fault in every breakableSink, and returns the function that ends them all.
 func (s *stage) breakSinks(inject func(breakableSink) func()) (fix func()) {
@@ -61,6 +64,38 @@ func blockSinks(s *stage, inject func(breakableSink) func()) {
 	s.sendPaced(outageMessages)
 	s.awaitBlocked()
 	s.sendDuring(fix)
+}
+
+// crashSinksOn makes the HTTP sinks answer 500 to the selected requests.
+func (s *stage) crashSinksOn(selects func(body []byte) bool) {
+	for _, k := range s.sinks {
+		h := k.(*httpSink)
+		h.mu.Lock()
+		h.crashesOn = selects
+		h.mu.Unlock()
+	}
+}
+
+// failLargeBatches lets an outage fill the batches of a sink that can't take more than three events.
+func failLargeBatches(s *stage) {
+	s.crashSinksOn(func(body []byte) bool { return bytes.Count(body, []byte(`"drmseq"`)) > 3 })
+	takeSinksDown(s)
+}
+
+func failOnBadMessages(s *stage) {
+	s.crashSinksOn(hasBadMessage)
+	sendBadMessages(s, []int{1, 0, 0, 1, 0, 0}, func(*feed) int { return 1 })
+}
+
+// denyPublishing takes the permission from all feeds of a plain NATS connection.
+func denyPublishing(s *stage) {
+	for _, k := range s.sinks {
+		n := k.(*plainNATSSink)
+		n.denySubjects(s.t, "out.>")
+		s.sendPaced(outageMessages)
+		s.awaitStatus("the violation in last_error", func(_ *feed, got status) bool { return strings.Contains(got.LastError, "Permissions Violation") })
+		n.denySubjects(s.t, "none")
+	}
 }
 
 // giveUpEarly makes an attempt time out during the outage, and a sink with dead letters use them.

@@ -2,7 +2,10 @@
 
 package conservation
 
-import "cmp"
+import (
+	"cmp"
+	"slices"
+)
 
 // findOmission returns why a pair is not played under a fault, or "" if it is played.
 func findOmission(f *fault, p pair) string {
@@ -60,4 +63,13 @@ func omitUnlessWebSource(p pair) string {
 func omitUnaware(p pair) string {
 	return cmp.Or(omitWebhooks(p), omitIf(p.source.name == "redis_list", "a list has no position"),
 		omitIf(p.source.expires, "a sparse cursor shows no jump"))
+}
+
+// omitUnlessSink returns a fault's omit for the named sinks.
+func omitUnlessSink(reason string, names ...string) func(pair) string {
+	return func(p pair) string { return omitIf(!slices.Contains(names, p.sink.name), reason) }
+}
+
+func omitUnlessSharingIDs(p pair) string {
+	return omitIf(p.sink.name != "nats_named" || p.source.replays, "only JetStream deduplicates across names, and a position needs its own ids")
 }

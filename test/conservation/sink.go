@@ -29,13 +29,14 @@ var sinkTypes = []*sinkType{
 	{name: "http_dead_letter", rejectedSize: 1, destination: "{id}", start: startDeadLetterSink},
 	{name: "redis", answer: "WRONGTYPE", sharesWrites: true, destination: "{id}", start: startRedisSink("")},
 	{name: "redis_named", answer: "WRONGTYPE", sharesWrites: true, destination: "{id}.{data.part}", start: startRedisSink(".{data.part}")},
-	{name: "nats", rejectedSize: natsMaxSize, answer: "exceeds", destination: "out.{id}", start: startNATSSink},
+	{name: "nats", rejectedSize: natsMaxSize, answer: "exceeds", destination: "out.{id}", start: startNATSSink("")},
+	{name: "nats_named", rejectedSize: natsMaxSize, answer: "exceeds", destination: "out.{id}.{data.part}", start: startNATSSink(".{data.part}")},
 	{
 		name: "nats_plain", destination: "out.{id}.{data.part}", start: startPlainNATSSink,
 		unbreakable: "plain NATS acknowledges nothing, so drm can't know what a failing server or subscriber loses",
 	},
 	{name: "file", answer: "directory", destination: "{id}", start: startFileSink},
-	{name: "stdout", answer: "the sink is slow", start: startStdoutSink},
+	{name: "stdout", answer: "; check the ", start: startStdoutSink},
 	{
 		name: "event", rejectedSize: eventMaxSize, destination: "out.{id}", start: startEventSink,
 		unbreakable: "the event sink fails when etcd does, in etcd_full and etcd_away",

@@ -30,7 +30,8 @@ type httpSink struct {
 	slow      bool
 	rejecting bool
 	gateway   gatewayFault
-	hangEnded chan struct{} // nil until the sink hangs
+	crashesOn func(body []byte) bool // selects the requests that get a 500; may be nil
+	hangEnded chan struct{}          // nil until the sink hangs
 }
 
 // gatewayFault says when the application behind a gateway dies, so that the response is 502.
@@ -83,7 +84,9 @@ func (h *httpSink) receiveEvent(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	case h.rejecting:
 		http.Error(w, httpAnswer, http.StatusBadRequest)
-	case bytes.Contains(body, []byte(`"pad":`)):
+	case h.crashesOn != nil && h.crashesOn(body):
+		w.WriteHeader(http.StatusInternalServerError)
+	case hasBadMessage(body):
 		http.Error(w, "unknown field", http.StatusUnprocessableEntity)
 	case h.gateway == diesBeforeWork:
 		w.WriteHeader(http.StatusBadGateway)
@@ -100,6 +103,8 @@ func (h *httpSink) receiveEvent(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 }
+
+func hasBadMessage(body []byte) bool { return bytes.Contains(body, []byte(`"pad":`)) }
 
 func (h *httpSink) makeSpec(id string) object {
 	spec := object{"type": "http", "url": "http://" + h.server.address + "/" + id}

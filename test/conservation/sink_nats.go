@@ -22,12 +22,15 @@ type natsSink struct {
 	client  jetstream.JetStream
 	stream  jetstream.Stream
 	lastSeq uint64
+	suffix  string // of each subject
 }
 
-func startNATSSink(s *stage) sink {
-	n := &natsSink{t: s.t, server: natstest.Start(s.t)}
-	n.connect()
-	return n
+func startNATSSink(suffix string) func(*stage) sink {
+	return func(s *stage) sink {
+		n := &natsSink{t: s.t, server: natstest.Start(s.t), suffix: suffix}
+		n.connect()
+		return n
+	}
 }
 
 func (n *natsSink) connect() {
@@ -43,7 +46,7 @@ func (n *natsSink) configureStream(subject string, maxSize int32) {
 }
 
 func (n *natsSink) makeSpec(id string) object {
-	return object{"type": "nats", "url": n.server.URL, "subject": "out." + id}
+	return object{"type": "nats", "url": n.server.URL, "subject": "out." + id + n.suffix}
 }
 
 func (n *natsSink) readEvents() (events []rawEvent) {

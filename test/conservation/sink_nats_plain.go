@@ -4,7 +4,9 @@ package conservation
 
 import (
 	"sync"
+	"testing"
 
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
 	"github.com/drm-cluster/drm/test/natstest"
@@ -12,15 +14,15 @@ import (
 
 // plainNATSSink is a subscriber of the subjects below "out", which come from the message.
 type plainNATSSink struct {
-	url string
+	server *natstest.Server
 
 	mu     sync.Mutex
 	events []rawEvent
 }
 
 func startPlainNATSSink(s *stage) sink {
-	server := natstest.Start(s.t)
-	n, conn := &plainNATSSink{url: server.URL}, server.JetStream(s.t).Conn()
+	n := &plainNATSSink{server: natstest.Start(s.t, configureDenial("none"))}
+	conn := n.server.JetStream(s.t).Conn()
 	subscription, err := conn.Subscribe("out.>", func(m *nats.Msg) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
@@ -33,7 +35,7 @@ func startPlainNATSSink(s *stage) sink {
 }
 
 func (n *plainNATSSink) makeSpec(id string) object {
-	return object{"type": "nats", "url": n.url, "subject": "out." + id + ".{data.part}", "jetstream": false}
+	return object{"type": "nats", "url": n.server.URL, "subject": "out." + id + ".{data.part}", "jetstream": false}
 }
 
 func (n *plainNATSSink) readEvents() (events []rawEvent) {
@@ -41,4 +43,16 @@ func (n *plainNATSSink) readEvents() (events []rawEvent) {
 	defer n.mu.Unlock()
 	events, n.events = n.events, nil
 	return events
+}
+
+// denySubjects replaces the pattern of the subjects to which no client may publish.
+func (n *plainNATSSink) denySubjects(t *testing.T, pattern string) {
+	n.server.Reload(t, configureDenial(pattern))
+}
+
+func configureDenial(pattern string) func(*server.Options) {
+	return func(o *server.Options) {
+		may := &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{pattern}}}
+		o.Users, o.NoAuthUser = []*server.User{{Username: "any", Permissions: may}}, "any"
+	}
 }

@@ -60,7 +60,7 @@ func startStage(t *testing.T, program string, fault *fault, pairs []pair) *stage
 	s.fleet, err = fleet.New(fleet.Config{
 		Program: program, Dir: t.ArtifactDir(), Client: etcdtest.Client(t, s.etcd.Endpoints()), Prefix: "/drm/", Prepare: s.stdout.attachNode,
 		Flags: []string{
-			"--ttl=" + cmp.Or(fault.ttl, "1h"), "--balance=off", "--sink-dir=" + s.sinkDir, "--resource-metrics=*/*",
+			"--ttl=" + cmp.Or(fault.ttl, "1h"), "--balance=off", "--resource-metrics=*/*",
 			"--log-level=info", fleet.WaitForEtcdFlag,
 		},
 	})
@@ -84,8 +84,12 @@ func (s *stage) addFeed(p pair) {
 	s.feeds = append(s.feeds, f)
 }
 
+// findMount returns the link through which a node reaches s.sinkDir.
+func (s *stage) findMount(node string) string { return s.sinkDir + "-of-" + node }
+
 func (s *stage) startNode(id string) *fleet.Node {
-	n, err := s.fleet.Start(newTimeoutContext(s.t), id)
+	must(s.t, os.Symlink(s.sinkDir, s.findMount(id)))
+	n, err := s.fleet.Start(newTimeoutContext(s.t), id, "--sink-dir="+s.findMount(id))
 	must(s.t, err)
 	return n
 }

@@ -33,6 +33,20 @@ var stages = []stage{
 var resourceSituations = []situation{
 	{section: "Troubleshooting and runbooks", steps: []step{{command: "drm doctor", want: `(?s)^drm OK.*rights +not checked.*node n1 responds`}}},
 	{
+		section: "Compare the nodes",
+		cause: func(s *site) {
+			for _, id := range []string{"a", "b", "c"} {
+				s.putSpec("websocket/"+id, `{"url": "ws://127.0.0.1:1/", "requires": {"node": "n2"}}`)
+				awaitTrouble("websocket/" + id)(s)
+			}
+		},
+		steps: []step{
+			{command: "drm doctor", code: 1, want: `^drm WARNING - resources: 3 of \d resources fail on node n2, and 0 of \d on the others`},
+			{command: "drm get --state troubled", want: `websocket/a .* n2 `},
+		},
+		after: func(s *site) { s.expectShell("drm-deployer", "drm remove websocket/a websocket/b websocket/c", 0, "") },
+	},
+	{
 		// Only a bug makes a watch miss a change, so the metric is only shown to exist.
 		section: "DrmViewDiffers", cause: func(*site) {}, adapt: []string{"> 0", "== 0"},
 		steps: []step{{command: "etcdctl alarm list", want: `^$`}},

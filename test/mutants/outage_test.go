@@ -134,4 +134,24 @@ var outageMutants = []mutant{
 		edits: []edit{{"lock.go", "time.Since(began) >= promptLatency", "time.Since(began) >= 0"}},
 		test:  "TestLockCancelledAtOnceCausesNoBackoff", output: `the next Lock took`,
 	},
+	{
+		rule: "No trial moves a resource that has much to lose.", broken: "trials ignore the buffer",
+		edits: []edit{{"cluster/trial.go", " || h.findStall().Pinned", ""}},
+		in:    "cluster", test: "TestUnansweredDeliveriesAreTriedElsewhere", output: `want one each`,
+	},
+	{
+		rule: "An ailing node keeps resources that have much to lose.", broken: "a lower weight ignores the buffer",
+		edits: []edit{{"cluster/move.go", " && !h.findStall().Pinned", ""}},
+		in:    "cluster", test: "TestUnansweredDeliveriesAreTriedElsewhere", output: `want one each`,
+	},
+	{
+		rule: "A sink that fails on all nodes causes no trial.", broken: "the signature has the source's host",
+		edits: []edit{{"cluster/trial.go", "case unanswered.HasBegun():", "case false:"}},
+		in:    "cluster", test: "TestASinkThatIsDownForAllCausesNoTrials", output: `want none`,
+	},
+	{
+		rule: "A retry keeps a feed's buffer.", broken: "a retry restarts a blocked feed",
+		edits: []edit{{"cluster/hold.go", "restart = false", "_ = restart"}},
+		in:    "cluster", test: "TestRetryDoesNotRestartARunWithABuffer", output: `want 1 starts`,
+	},
 }

@@ -149,4 +149,64 @@ var sinkMutants = []mutant{
 		edits: []edit{{"events/publish.go", "if alarm != nil {", "if false {"}},
 		in:    "events", test: "TestEndOfAnAlarmKeepsTheOrder", output: `want the alarm`,
 	},
+	{
+		rule: "A bad message takes no others with it.", broken: "the whole batch is given up",
+		edits: []edit{{"sink/retry.go", "if !t.suspected || t.giveUpAt.IsZero() {", "if true {"}},
+		in:    "sink", test: "TestBadMessagesAreIsolated", output: `want all others`,
+	},
+	{
+		rule: "A sink that is down gets no additional requests.", broken: "the probes replace no retries",
+		edits: []edit{{"sink/retry.go", "skippedRetries = 3", "skippedRetries = 0"}},
+		in:    "sink", test: "TestFailingSinkGetsNoMoreRequests", output: `want at most 10`,
+	},
+	{
+		rule: "Batches grow again after successes.", broken: "the batch limit never doubles",
+		edits: []edit{{"sink/batch_limit.go", "min(2*l.size, l.most)", "l.size"}},
+		in:    "sink", test: "TestBatchesShrinkAndGrow", output: `want batch.max`,
+	},
+	{
+		rule: "A receiver of pairs loses nothing to a smaller batch.", broken: "half a pair counts as rejected",
+		edits: []edit{{"sink/retry.go", "case t.splitOff:", "case false:"}},
+		in:    "sink", test: "TestPairsStayTogether", output: `want all but four`,
+	},
+	{
+		rule: "A stop counts no accepted message as lost.", broken: "a partly accepted batch is lost whole",
+		edits: []edit{{"sink/delivery.go", "outside-d.accepted", "outside"}},
+		in:    "sink", test: "TestStopInTheMiddleOfABatch", output: `want 7 and 3`,
+	},
+	{
+		rule: "A batch stays whole while the sink is away.", broken: "a 503 splits the batch",
+		edits: []edit{{"sink/http.go", "if failed.isUnavailable() {", "if false {"}},
+		in:    "sink", test: "TestWhichHTTPFailuresSplitABatch", output: `want 8`,
+	},
+	{
+		rule: "Equal ids on different subjects are no duplicates.", broken: "the subject is not in the id",
+		edits: []edit{{"sink/nats.go", "id += \" \" + subject", "id += \"\""}},
+		in:    "sink", test: "TestOneIDOnTwoSubjects", output: `want 2 messages`,
+	},
+	{
+		rule: "A denied message never counts as delivered.", broken: "the error callback is not awaited",
+		edits: []edit{{"internal/feed/natsdeny/watch.go", "case known:", "case known || last != nil:"}},
+		in:    "sink", test: "TestPlainNATSDeniesManySinks", output: `want only the second`,
+	},
+	{
+		rule: "A trial risks only a small buffer.", broken: "every blocked feed may move",
+		edits: []edit{{"sink/outage.go", "case !o.unanswered.HasBegun(), ", "case true, "}},
+		in:    "sink", test: "TestWhenAFeedAsksForATrial", output: `want false false false`,
+	},
+	{
+		rule: "A blocked write counts towards a trial.", broken: "a blocked write is only slow",
+		edits: []edit{{"sink/stdout.go", "if s.writer.isBlocked() {", "if false {"}},
+		in:    "sink", test: "TestBlockedOutputAsksForATrial", output: `want a blocked write`,
+	},
+	{
+		rule: "An answer counts towards no trial.", broken: "every HTTP failure is unanswered",
+		edits: []edit{{"sink/http.go", "!errors.As(err, new(*post.Error)) || ", ""}},
+		in:    "sink", test: "TestWhichAttemptsAreUnanswered", output: `want false`,
+	},
+	{
+		rule: "A retry ends the backoff of a sink.", broken: "the delay goes on after a retry",
+		edits: []edit{{"sink/retry.go", "(*end)()", "_ = end"}},
+		in:    "sink", test: "TestRetryKeepsTheBuffer", output: `want 5`,
+	},
 }

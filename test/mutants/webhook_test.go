@@ -322,4 +322,14 @@ var webhookMutants = []mutant{
 		edits: []edit{{"internal/control/origin.go", "ops[i].Value = old.Value", "_ = ops[i]"}},
 		in:    "resources/webhook", test: "TestWebhookThatIsPrunedBeforeItRuns", output: `want the last 3`,
 	},
+	{
+		rule: "Unanswered requests count towards a trial on another node.", broken: "the node learns of no unanswered request",
+		edits: []edit{{"resources/webhook/run.go", "lp.lane.pacer.recordAnswer(r.outcome.err, now)", "_ = now"}},
+		in:    "resources/webhook", test: "TestUnansweredRequestsAreReported", output: `want an unanswered`,
+	},
+	{
+		rule: "The next holder tests a silent receiver.", broken: "a moved webhook waits for its schedule",
+		edits: []edit{{"resources/webhook/persist.go", "l.pacer.resumeOutage(now)", "_ = now"}},
+		in:    "resources/webhook", test: "TestNextHolderTestsASilentReceiver", output: `want 1 events`,
+	},
 }

@@ -65,6 +65,16 @@ func (s *Server) Start(t testing.TB) {
 	}
 }
 
+// Reload changes the options of the running server, which keeps its connections.
+func (s *Server) Reload(t testing.TB, configure func(*server.Options)) {
+	t.Helper()
+	s.Options = s.Options.Clone()
+	configure(s.Options)
+	if err := s.server.ReloadOptions(s.Options); err != nil {
+		t.Fatalf("reload the NATS server: %v", err)
+	}
+}
+
 // Stop shuts the server down gracefully, and waits until it has stopped.
 func (s *Server) Stop() {
 	if s.server != nil {
