@@ -96,7 +96,7 @@ func (l *lane) restore(found ledger, now time.Time) {
 		l.firstAttempt[ref] = e.First
 	}
 	slices.SortStableFunc(l.deadLetters, func(a, b deadLetter) int { return a.since.Compare(b.since) })
-	all := map[string]*delivery{}
+	all, lastFailed := map[string]*delivery{}, entry{}
 	for _, dir := range []string{waitingDir, doubtDir} {
 		for ref, e := range found.entries[dir] {
 			d := &delivery{ref: ref, attempt: e.Attempt, firstAttemptAt: e.First, key: e.Key, dueAt: e.dueAt(now), failedAt: e.Since, orphanEpoch: e.Epoch}
@@ -105,10 +105,13 @@ func (l *lane) restore(found ledger, now time.Time) {
 			}
 			all[ref] = d
 			l.trackUnsettled(d, dir, e.Status)
-			if dir == waitingDir && e.Attempt > 0 && e.Status == 0 && l.lastErr != nil {
-				l.pacer.resumeOutage(now)
+			if dir == waitingDir && e.Attempt > 0 && e.Since.After(lastFailed.Since) {
+				lastFailed = e
 			}
 		}
+	}
+	if lastFailed.Attempt > 0 && lastFailed.Status == 0 && l.lastErr != nil {
+		l.pacer.resumeOutage(now)
 	}
 	orphaned := map[string]bool{}
 	for _, f := range found.orphanedIntents() {
