@@ -13,6 +13,8 @@ type batchLimit struct {
 	untested   bool // the size has doubled, and no batch of that size has been accepted yet
 }
 
+func newBatchLimit(most int) batchLimit { return batchLimit{size: most, most: most} }
+
 // recordFailure halves the limit after a batch of n messages has failed, to an even size or to least.
 func (l *batchLimit) recordFailure(n, least int) {
 	switch {

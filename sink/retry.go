@@ -50,12 +50,13 @@ type transfer struct {
 	least    int  // the size of the smallest batch: 1, or 2 for pairs
 	splitOff bool // a batchError has caused smaller batches, and it is not known yet whether the sink takes single messages
 
-	backoff   resources.Backoff
-	giveUpAt  time.Time // the end of retry.give_up; zero if the batch gets a single attempt
-	failed    bool      // an attempt has failed
-	suspected bool      // the last failure was a batchError
-	workedAt  time.Time // when the sink last accepted a message after a failure, or zero
-	timedOut  int       // smallest batches that were abandoned after giveUpAt
+	backoff     resources.Backoff
+	giveUpAt    time.Time // the end of retry.give_up; zero if the batch gets a single attempt
+	failed      bool      // an attempt has failed
+	suspected   bool      // the last failure was a batchError
+	failedAlone bool      // the first of unsent has had a batchError in the smallest batch
+	workedAt    time.Time // when the sink last accepted a message after a failure, or zero
+	timedOut    int       // smallest batches that were abandoned after giveUpAt
 }
 
 // run sends t.unsent until nothing is left. The error is the cause of ctx.
@@ -90,14 +91,17 @@ func (t *transfer) run(ctx context.Context) error {
 func (t *transfer) recordSuccess(n int) {
 	t.sink.onAttempt(nil)
 	t.sink.retries.limit.recordSuccess(n)
-	switch {
-	case t.failed && (n > 1 || !isGap(t.unsent[0])): // a receiver may ignore gaps
+	if t.failedAlone { // neither its size nor its content was the cause
+		t.sink.retries.limit = newBatchLimit(t.sink.spec.Batch.Max)
+	}
+	if t.failed && (n > 1 || !isGap(t.unsent[0])) { // a receiver may ignore gaps
 		t.workedAt = time.Now()
 		t.backoff.Reset()
-	case !t.failed && n < len(t.unsent) && !t.giveUpAt.IsZero(): // the next part has only waited for its turn
+	}
+	if t.timedOut == 0 && n < len(t.unsent) && !t.giveUpAt.IsZero() { // only bad messages share their time
 		t.giveUpAt = time.Now().Add(time.Duration(t.sink.spec.Retry.GiveUp))
 	}
-	t.unsent, t.splitOff = t.unsent[n:], t.splitOff && n > 1
+	t.unsent, t.splitOff, t.failedAlone = t.unsent[n:], t.splitOff && n > 1, false
 }
 
 // recordRefusal abandons the refused ones of the first n messages. If the sink has not named them, it halves the batch.
@@ -133,7 +137,7 @@ func (t *transfer) recordFailure(n int, err error) time.Duration {
 	t.sink.onAttempt(t.addHint(n, err))
 	if t.suspected {
 		t.sink.retries.limit.recordFailure(n, t.least)
-		t.splitOff = t.splitOff || n > t.least
+		t.splitOff, t.failedAlone = t.splitOff || n > t.least, n <= t.least
 		if n > t.least && !t.workedAt.IsZero() {
 			return 0
 		}
@@ -202,6 +206,7 @@ func (t *transfer) abandonSuspect(n int, reason error) {
 // abandonFirst moves the first n messages of t.unsent to t.abandoned.
 func (t *transfer) abandonFirst(n int, reason error) {
 	t.abandoned, t.unsent, t.reason = append(t.abandoned, t.unsent[:n]...), t.unsent[n:], reason
+	t.failedAlone = false
 }
 
 // awaitRetry waits for delay, and reports whether a retry is due. It is not if ctx ends or interrupt is closed first.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strings"
@@ -59,7 +60,7 @@ func TestBadMessagesAreIsolated(t *testing.T) {
 				if refused, ok := errors.AsType[*RefusedError](err); !ok || refused.Messages != len(bad) || len(d.rows) != 1000-len(bad) {
 					t.Fatalf("bad %v, singly %t: %d rows arrived (%v), want all others", bad, singly, len(d.rows), err)
 				}
-				if took := time.Since(begun); took != time.Minute || !singly && d.requests > 100 {
+				if took := time.Since(begun); took.Truncate(time.Second) != time.Minute || !singly && d.requests > 100 {
 					t.Errorf("bad %v: %d requests in %s, want at most 100 in retry.give_up", bad, d.requests, took)
 				}
 				if !slices.IsSorted(d.rows[1:]) {
@@ -101,6 +102,17 @@ func TestBatchesShrinkAndGrow(t *testing.T) {
 		most = 1000
 		if err := s.Send(t.Context(), messages); err != nil || last != most {
 			t.Errorf("the last batch has %d messages (%v), want batch.max", last, err)
+		}
+	})
+}
+
+// A sink that fails at random, like a balancer with a broken backend, keeps large batches and loses nothing.
+func TestRandomFailuresKeepBatchesLarge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		random := rand.New(rand.NewPCG(1, 1))
+		d := &table{accepts: func([]Message) bool { return random.IntN(2) == 0 }}
+		if err := d.open(t, errorDrop).Send(t.Context(), sampleMessages(20_000)); err != nil || d.requests > 600 {
+			t.Errorf("%d requests, and Send returned %v; want at most 600, and no loss", d.requests, err)
 		}
 	})
 }

@@ -115,7 +115,7 @@ func NewSet(o Options) *Set {
 // the error if the attempt failed and with nil otherwise.
 func (s *Set) Open(spec Spec, onAttempt func(error)) Sink {
 	k := spec.resolved()
-	retries := &retryState{limit: batchLimit{size: k.shared().Batch.Max, most: k.shared().Batch.Max}}
+	retries := &retryState{limit: newBatchLimit(k.shared().Batch.Max)}
 	return Sink{set: s, spec: k.shared(), target: k.open(s), retries: retries, onAttempt: onAttempt}
 }
 

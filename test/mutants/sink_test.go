@@ -165,6 +165,11 @@ var sinkMutants = []mutant{
 		in:    "sink", test: "TestBatchesShrinkAndGrow", output: `want batch.max`,
 	},
 	{
+		rule: "Random failures leave batches large.", broken: "the batch limit stays low after a passing failure",
+		edits: []edit{{"sink/retry.go", "if t.failedAlone {", "if false {"}},
+		in:    "sink", test: "TestRandomFailuresKeepBatchesLarge", output: `want at most 600`,
+	},
+	{
 		rule: "A receiver of pairs loses nothing to a smaller batch.", broken: "half a pair counts as rejected",
 		edits: []edit{{"sink/retry.go", "case t.splitOff:", "case false:"}},
 		in:    "sink", test: "TestPairsStayTogether", output: `want all but four`,
