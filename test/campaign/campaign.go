@@ -82,6 +82,7 @@ type campaign struct {
 	clocks     []clock
 	claims     *keyWatch
 	nodeKeys   *keyWatch
+	specs      *keyWatch
 	polls      *pollServer
 	page       *openPage // nil without a browser
 
@@ -212,6 +213,8 @@ func (c *campaign) startFleet() {
 	c.t.Cleanup(c.claims.close)
 	c.nodeKeys = watchKeys(c.clients, c.fleet.Prefix+cluster.NodePath(""), response.Header.Revision+1)
 	c.t.Cleanup(c.nodeKeys.close)
+	c.specs = watchKeys(c.clients, c.fleet.Prefix+"resources/", response.Header.Revision+1)
+	c.t.Cleanup(c.specs.close)
 	c.must(c.restartNodes())
 	c.must(c.leaks.measureEmpty(c))
 }

@@ -21,12 +21,12 @@ type truth struct {
 	dead    map[string]ending // by ID: the other nodes
 	crashes map[string]int    // by ID: the terms that have ended without a graceful shutdown
 
-	claims      map[string][]change
-	compactedAt int64 // etcd has forgotten the revisions before this one
-	rejoinedAt  int64 // a process has begun a further term at this revision, and may have missed earlier ones
-	full, down  bool  // etcd rejects writes; etcd has no quorum
-	slow        bool  // etcd's disks are throttled
-	fenced      bool  // one of the live nodes has no term
+	claims, specs map[string][]change
+	compactedAt   int64 // etcd has forgotten the revisions before this one
+	rejoinedAt    int64 // a process has begun a further term at this revision, and may have missed earlier ones
+	full, down    bool  // etcd rejects writes; etcd has no quorum
+	slow          bool  // etcd's disks are throttled
+	fenced        bool  // one of the live nodes has no term
 }
 
 // ending is the end of a node's last term.
@@ -41,7 +41,7 @@ type ending struct {
 func (c *campaign) readTruth() *truth {
 	t := &truth{
 		runners: map[string]string{}, dead: map[string]ending{}, crashes: map[string]int{}, claims: c.claims.all(),
-		compactedAt: c.compactedAt, full: c.etcdFull, down: c.lacksQuorum(), slow: c.disksSlow,
+		specs: c.specs.all(), compactedAt: c.compactedAt, full: c.etcdFull, down: c.lacksQuorum(), slow: c.disksSlow,
 	}
 	for _, id := range c.baseResources() {
 		t.runners[resourceKey(id).String()] = ""
@@ -99,11 +99,19 @@ func (t *truth) describeEnd(key change, rev int64) ending {
 			continue
 		}
 		end.held = append(end.held, resource)
-		if slices.ContainsFunc(changes[after:], func(c change) bool { return c.node != "" && c.node != key.name }) {
+		if slices.ContainsFunc(changes[after:], func(c change) bool {
+			return c.node != "" && c.node != key.name && !t.wasRemoved(resource, rev, c.rev)
+		}) {
 			end.failedOver++
 		}
 	}
 	return end
+}
+
+// wasRemoved reports whether a resource was removed between two revisions. A bid that was under way can still claim it,
+// which is no failover.
+func (t *truth) wasRemoved(resource string, after, before int64) bool {
+	return slices.ContainsFunc(t.specs[resource], func(c change) bool { return c.version == 0 && after < c.rev && c.rev < before })
 }
 
 // lacksQuorum reports whether most of etcd's members are down.

@@ -21,7 +21,7 @@ import (
 	"github.com/drm-cluster/drm/test/wait"
 )
 
-// change is one watch event of a claim, or of a node's key.
+// change is one watch event of a claim, a spec or a node's key.
 type change struct {
 	name    string // the key without its folder: KIND/ID, or a node's ID
 	rev     int64
