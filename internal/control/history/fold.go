@@ -127,8 +127,8 @@ func (tl *timeline) openLosses(n node, over *cluster.Over, rev int64) {
 	if over != nil {
 		m.at = m.at.Add(-time.Duration(over.Silent))
 	}
-	if tl.relisting || tl.outage != nil && tl.outage.isOngoing() {
-		m.gap = unknownGap // this node is catching up, so it doesn't know when the term ended
+	if tl.isCatchingUp() {
+		m.gap = unknownGap // this node doesn't know when the term ended
 	}
 	for _, m.resource = range paths {
 		tl.recordChange(change{rev: rev, path: "claims/" + m.resource})
@@ -231,10 +231,7 @@ func (tl *timeline) foldClaim(path string, r cluster.Record) {
 	if tl.isAlreadyRecorded(r) || stays {
 		return
 	}
-	m := move{resource: path, from: holder, to: now.holder, at: tl.now, rev: r.Rev, gap: tl.claimGap(was, c)}
-	if !c.Since.IsZero() {
-		m.at = c.Since
-	}
+	m := move{resource: path, from: holder, to: now.holder, at: tl.findClaimTime(c), rev: r.Rev, gap: tl.claimGap(was, c)}
 	if r.Deleted {
 		tl.foldClaimDeletion(was, m)
 		return
@@ -248,6 +245,22 @@ func (tl *timeline) foldClaim(path string, r cluster.Record) {
 		tl.addMove(tl.recentEntry(cause{what: Claimed}, r.Rev), m, false)
 	}
 	delete(tl.openMoves, path)
+}
+
+// maxClaimAge is the age beyond which a claim that the watch delivers is taken to come from a wrong clock.
+const maxClaimAge = 5 * time.Minute
+
+// findClaimTime returns when c was written. That is the time that it states, unless its writer's clock must be wrong.
+func (tl *timeline) findClaimTime(c cluster.ClaimValue) time.Time {
+	if age := tl.now.Sub(c.Since); c.Since.IsZero() || age < 0 || age > maxClaimAge && !tl.isCatchingUp() {
+		return tl.now
+	}
+	return c.Since
+}
+
+// isCatchingUp reports whether the changes being applied may have happened long ago.
+func (tl *timeline) isCatchingUp() bool {
+	return tl.relisting || tl.outage != nil && tl.outage.isOngoing()
 }
 
 // claimGap returns the downtime in milliseconds that ends with the claim c, or noGap or unknownGap.

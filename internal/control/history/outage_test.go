@@ -198,3 +198,20 @@ func TestAnUnseenTakeoverBlamesNoLiveNode(t *testing.T) {
 		}
 	})
 }
+
+// A holder's wrong clock doesn't shift a move, which would draw the node's resources as running during an outage.
+func TestAMoveIgnoresAWrongClock(t *testing.T) {
+	for offset, want := range map[time.Duration]time.Duration{8 * time.Hour: 0, -8 * time.Hour: 0, -10 * time.Second: -10 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t)
+			a := r.start("a")
+			now := time.Now()
+			r.memory.Put("claims/other/r", `{"node":"b","since":"`+now.Add(offset).Format(time.RFC3339Nano)+`"}`)
+			r.settle()
+			entries := a.Query(history.Query{Since: now, Moves: 1}).Entries
+			if len(entries) == 0 || entries[0].Moves[0].At.Sub(now).Round(time.Second) != want {
+				t.Errorf("a claim dated %v from %v gives %+v, want a move %v from then", offset, now, entries, want)
+			}
+		})
+	}
+}
