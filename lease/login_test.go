@@ -32,6 +32,7 @@ func TestAPasswordIsChangedInEitherOrder(t *testing.T) {
 			grant(t, s, 1<<16, time.Minute)
 			f := follow(t, s)
 			f.readListing()
+			f.readToRevision(commit(t, s, put("claims/a/0")).Rev) // the watch begins after the listing, and needs a valid token
 			steps := []func() error{
 				func() error {
 					root := etcdtest.Client(t, e.Endpoints(), func(c *clientv3.Config) { c.Username, c.Password = "root", "secret" })
