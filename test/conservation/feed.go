@@ -36,6 +36,7 @@ type feed struct {
 
 func newFeed(p pair, to sink, r rules) *feed {
 	f := &feed{pair: p, id: p.String(), journal: newJournal()}
+	r.rejects = r.rejects || r.resends && p.sink.reorders
 	r.resends = r.resends || r.stops && p.sink.sharesWrites
 	f.record = record{
 		rules: r, replays: p.source.replays, expires: p.source.expires, delivered: map[int]bool{}, deadLetters: map[int]bool{},

@@ -15,6 +15,8 @@ type sinkType struct {
 	receiver bool
 	// sharesWrites means that a node writes the messages of several feeds together on one connection.
 	sharesWrites bool
+	// reorders means that a sink that recovers in the middle of a batch stores its end first, as the manual says.
+	reorders bool
 	// unbreakable says why the sink takes no part in the faults of sinks. It is empty if the sink is a breakableSink.
 	unbreakable string
 	// destination is where a feed's events must arrive. {id} stands for the feed, and {data.part} for the message's
@@ -30,7 +32,10 @@ var sinkTypes = []*sinkType{
 	{name: "redis", answer: "WRONGTYPE", sharesWrites: true, destination: "{id}", start: startRedisSink("")},
 	{name: "redis_named", answer: "WRONGTYPE", sharesWrites: true, destination: "{id}.{data.part}", start: startRedisSink(".{data.part}")},
 	{name: "nats", rejectedSize: natsMaxSize, answer: "exceeds", destination: "out.{id}", start: startNATSSink("")},
-	{name: "nats_named", rejectedSize: natsMaxSize, answer: "exceeds", destination: "out.{id}.{data.part}", start: startNATSSink(".{data.part}")},
+	{
+		name: "nats_named", rejectedSize: natsMaxSize, answer: "exceeds", reorders: true, destination: "out.{id}.{data.part}",
+		start: startNATSSink(".{data.part}"),
+	},
 	{
 		name: "nats_plain", destination: "out.{id}.{data.part}", start: startPlainNATSSink,
 		unbreakable: "plain NATS acknowledges nothing, so drm can't know what a failing server or subscriber loses",
