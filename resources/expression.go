@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 
+	"github.com/drm-cluster/drm/internal/base/lazy"
 	"github.com/drm-cluster/drm/internal/feed/expr"
 )
 
@@ -65,7 +66,7 @@ func (x Expression[E, R]) Eval(values E) (R, error) {
 
 // List returns the elements of an expression result that is a slice of any type. It returns false for other values.
 func List(value any) ([]any, bool) {
-	if list, ok := value.([]any); ok {
+	if list, ok := lazy.Open(value).([]any); ok {
 		return list, true
 	}
 	from := reflect.ValueOf(value)

@@ -15,6 +15,7 @@ import (
 	"github.com/expr-lang/expr/vm"
 	"github.com/expr-lang/expr/vm/runtime"
 
+	"github.com/drm-cluster/drm/internal/base/lazy"
 	"github.com/drm-cluster/drm/internal/base/scan"
 )
 
@@ -41,12 +42,16 @@ type meteredFunc = func(args ...any) (any, uint, error)
 // notice that a list which contains the same list twice, thirty levels deep, takes forever to compare or encode.
 // costRewriter therefore charges every potentially slow operation in advance, by the size of its input.
 type costRewriter struct {
-	regexpSize int // instructions of the regular expressions seen so far
+	regexpSize int  // instructions of the regular expressions seen so far
+	isLazy     bool // the environment is a LazyEnv
 	err        *file.Error
 }
 
 // Visit implements ast.Visitor. A node is visited after its children.
 func (c *costRewriter) Visit(node *ast.Node) {
+	if c.isLazy {
+		openOperands(*node)
+	}
 	switch n := (*node).(type) {
 	case *ast.IdentifierNode:
 		if n.Value == "$env" {
@@ -308,28 +313,40 @@ func searchCost(v any) int {
 
 // deepCost returns the cost of v and everything it contains, counting a shared value once per reference. It stops
 // counting above the limit of an evaluation.
-func deepCost(v any) int { return deepCostUpTo(maxSteps*elementCost, v) }
+func deepCost(v any) int {
+	s := costAccumulator{limit: maxSteps * elementCost, opens: true}
+	s.add(v, 0)
+	return s.sum
+}
 
-// deepCostUpTo is like deepCost, but stops counting above limit.
-func deepCostUpTo(limit int, v any) int {
+// storedCost is like deepCost, but stops counting above limit, and counts only the text of a lazy.Value.
+func storedCost(limit int, v any) int {
 	s := costAccumulator{limit: limit}
 	s.add(v, 0)
 	return s.sum
 }
 
 // costAccumulator sums the cost of values until the sum exceeds limit.
-type costAccumulator struct{ sum, limit int }
+type costAccumulator struct {
+	sum, limit int
+	opens      bool // a lazy.Value costs as much as its parsed data
+}
 
 // add adds the cost of v, which is nested depth levels deep, and of its contents.
 func (a *costAccumulator) add(v any, depth int) {
 	if a.sum > a.limit {
 		return
 	}
+	if a.opens {
+		v = lazy.Open(v)
+	}
 	a.sum += elementCost + 8*depth // toJSON indents, and flatten copies once per level
 	switch v := v.(type) {
 	case nil, bool, int, float64:
 	case string, json.Number:
 		a.sum += textCost(v)
+	case lazy.Value:
+		a.sum += len(v.Text())
 	case []any:
 		for _, x := range v {
 			a.add(x, depth+1)
@@ -364,16 +381,19 @@ func (a *costAccumulator) addReflected(v reflect.Value, depth int) {
 // isResultTooLarge reports whether result is so much larger than the struct input that encoding it would take too long.
 func isResultTooLarge(result, input any) bool {
 	const maxCost = maxSteps * elementCost / writeFactor
-	if deepCostUpTo(maxCost, result) <= maxCost {
+	if storedCost(maxCost, result) <= maxCost {
 		return false
 	}
-	limit := maxCost
-	for _, field := range reflect.VisibleFields(reflect.TypeOf(input)) {
-		if field.IsExported() {
-			limit += deepCostUpTo(math.MaxInt, reflect.ValueOf(input).FieldByIndex(field.Index).Interface())
+	exceeds := func(allowed costAccumulator) bool {
+		for _, field := range reflect.VisibleFields(reflect.TypeOf(input)) {
+			if field.IsExported() {
+				allowed.add(reflect.ValueOf(input).FieldByIndex(field.Index).Interface(), 0)
+			}
 		}
+		return storedCost(allowed.sum, result) > allowed.sum
 	}
-	return deepCostUpTo(limit, result) > limit
+	// The first comparison usually suffices, and parses nothing.
+	return exceeds(costAccumulator{sum: maxCost, limit: math.MaxInt}) && exceeds(costAccumulator{sum: maxCost, limit: math.MaxInt, opens: true})
 }
 
 // meterFunc wraps the named built-in function so that it is charged for its input and output. Errors and panics are
@@ -406,6 +426,8 @@ func callCost(name string, args []any) int {
 			sum += deepCost(where)
 		}
 		return sum
+	case "reverse":
+		return shallowCost(args[0])
 	}
 	for _, arg := range args {
 		sum += writeFactor * deepCost(arg)

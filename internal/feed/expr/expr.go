@@ -68,7 +68,8 @@ func compileCode[E any](source string, result reflect.Kind) (*vm.Program, error)
 	if err != nil {
 		return nil, explainCompileError[E](err, source, tree, config.Functions)
 	}
-	var rewriter costRewriter
+	_, isLazy := any(env).(LazyEnv)
+	rewriter := costRewriter{isLazy: isLazy}
 	ast.Walk(&tree.Node, &rewriter)
 	if rewriter.err != nil {
 		return nil, withPosition(rewriter.err.Bind(tree.Source))

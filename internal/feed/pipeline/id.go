@@ -1,8 +1,7 @@
 package pipeline
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"reflect"
@@ -11,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/lazy"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -84,7 +84,7 @@ func RejectResult(field string, result any) error {
 // FormatScalar converts an expression result to an id, a token or a cursor. nil becomes "", and a time RFC 3339, as in
 // JSON. It returns false for any other value that is neither text nor a number.
 func FormatScalar(v any) (string, bool) {
-	switch v := v.(type) {
+	switch v := lazy.Open(v).(type) {
 	case nil:
 		return "", true
 	case string:
@@ -108,26 +108,21 @@ func FormatScalar(v any) (string, bool) {
 	return "", false
 }
 
-// HashValue returns a hash of a parsed value that does not depend on how it was written.
-func HashValue(v any) string {
-	encoded, err := resources.Canonical(v)
-	if err != nil { // only an expression can make such a value, as by dividing by zero
-		encoded = fmt.Append(nil, v)
-	}
-	sum := sha256.Sum256(encoded)
-	return hex.EncodeToString(sum[:16])
-}
-
 // SeparateIDs returns the ids of the items of one response or message, with a suffix on each id that different items
 // share. A receiver that deduplicates would otherwise discard all but one. The status then shows a warning. hash
 // returns the hash of an item. ids is not modified.
 func (f *Feed) SeparateIDs(ids []string, hash func(index int) string) []string {
-	firstAt, shared := make(map[string]int, len(ids)), map[string]bool{}
-	for n, id := range ids {
-		switch first, seen := firstAt[id]; {
-		case !seen:
-			firstAt[id] = n
-		case id != "" && !shared[id] && hash(first) != hash(n):
+	order := make([]int32, len(ids)) // a map by id would take ten times the memory
+	for n := range order {
+		order[n] = int32(n)
+	}
+	slices.SortFunc(order, func(a, b int32) int { return cmp.Or(strings.Compare(ids[a], ids[b]), int(a-b)) })
+	first, shared := 0, map[string]bool{}
+	for at, n := range order {
+		switch id := ids[n]; {
+		case at == 0 || id != ids[first]:
+			first = int(n)
+		case id != "" && !shared[id] && hash(first) != hash(int(n)):
 			shared[id] = true
 			f.Warn(fmt.Errorf("different items have the id %.80q, so each gets a hash of its content as a suffix; set id to something unique", id))
 		}
