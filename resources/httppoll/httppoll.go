@@ -25,10 +25,10 @@
 //   - A streaming response is kept open and reconnected. Its position advances only when the sink has the events, and
 //     the sink gets a gap event if the server cannot be expected to resume (stream.go).
 //
-// Package pull schedules and sends the requests, and package pipeline shapes and delivers the messages. An item takes
-// this path, on which a connection (stream.go) has the place of the round for a stream:
+// Package paging builds the requests, package pull schedules and sends them, and package pipeline shapes and delivers
+// the messages. An item takes this path, on which a connection (stream.go) has the place of the round for a stream:
 //
-//	round (poll.go) ─▶ pager (pagination.go) ─▶ page (page.go) ─▶ delivery (delivery.go) ─▶ store (store.go)
+//	round (poll.go) ─▶ pass (pagination.go) ─▶ page (page.go) ─▶ delivery (delivery.go) ─▶ store (store.go)
 package httppoll
 
 import (

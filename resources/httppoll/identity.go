@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"slices"
 
+	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
@@ -112,7 +113,7 @@ type hashedBody struct {
 // is never so if the spec uses a page for more than its changes, because those expressions also see status and headers.
 func (r *round) isRepeat(a *pull.Answer, sum [sha256.Size]byte) bool {
 	s := r.spec
-	if s.Emit != emitChanged || s.Pagination.Type != pagesNone || !s.Items.Empty() || !s.Cursor.Extract.Empty() || !s.Error.Empty() {
+	if s.Emit != emitChanged || s.Pagination.Type != paging.None || !s.Items.Empty() || !s.Cursor.Extract.Empty() || !s.Error.Empty() {
 		return false
 	}
 	return r.poller.lastBody == hashedBody{sum, a.Header.Get("Content-Type"), r.record.Reading}

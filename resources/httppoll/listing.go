@@ -3,6 +3,7 @@ package httppoll
 import (
 	"fmt"
 
+	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -35,7 +36,7 @@ func (l *listing) add(key uint64, isKnown bool, previous listing) {
 }
 
 // hasListing reports whether polls are compared. They are not if the request selects the items by a cursor or by time.
-func (s *spec) hasListing() bool { return s.Cursor.Extract.Empty() && !s.usesPlaceholder("time") }
+func (s *spec) hasListing() bool { return s.Cursor.Extract.Empty() && !s.requests.Uses("time") }
 
 // hashListSource identifies the list that a spec reads, and the keys of its items. An edit of filter or transform keeps
 // both.
@@ -55,7 +56,7 @@ func (r *round) compareListing(ids []string) {
 		r.seen.add(key, isKnown, r.record.Listing)
 	}
 	switch store := r.out.store; {
-	case r.spec.Pagination.Type == pagesNone:
+	case r.spec.Pagination.Type == paging.None:
 		r.reportMovedList()
 	case len(ids) > 0 && !r.seen.Overlaps && store.record.Listing.Overlaps && !store.record.Listing.Interrupted:
 		store.record.Listing.Interrupted, store.unsaved = true, true

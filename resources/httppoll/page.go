@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
@@ -82,10 +83,10 @@ func (s *spec) newPage(a *pull.Answer) *page {
 
 // parsePage parses the response for the current page of w, whose body has the hash sum. It fails if the body is
 // malformed, or if the expression "error" finds an error in it.
-func (s *spec) parsePage(a *pull.Answer, sum [sha256.Size]byte, w *pager) (*page, error) {
+func (s *spec) parsePage(a *pull.Answer, sum [sha256.Size]byte, w *paging.Pager) (*page, error) {
 	p := s.newPage(a)
-	p.sum, p.Page, p.Cursor = sum, w.number, w.cursor
-	p.Time, p.PollTime = w.first.values.Time, w.first.values.PollTime
+	p.sum, p.Page, p.Cursor = sum, w.Number, w.Cursor
+	p.Time, p.PollTime = w.StartedAt(), w.StartedAt()
 	if !s.needsParsedBody() && s.Format == formatJSON {
 		return p, nil
 	}

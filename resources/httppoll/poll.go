@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
@@ -19,6 +20,7 @@ type round struct {
 	record *record // of out
 
 	since          time.Time     // when the last successful poll started, or zero
+	lastPage       int           // the number of the last page that this poll may request
 	unchanged      bool          // the response was a 304
 	seen           listing       // of this poll
 	requestedDelay time.Duration // see pull.Answer.Asked
@@ -67,7 +69,7 @@ func (r *round) finish() error {
 	if r.record.bookmark == nil { // otherwise the pass continues
 		r.out.store.leftovers.reportLost(r.out.feed)
 	}
-	if r.spec.Pagination.Type != pagesNone {
+	if r.spec.Pagination.Type != paging.None {
 		r.reportMovedList() // only the last page can show it
 	}
 	if err := r.recordListing(); err != nil {

@@ -50,10 +50,9 @@ func (s *spec) cursorOrigin() string {
 	return shortHash(s.Cursor.Param, s.Cursor.Extract.String(), s.Cursor.Initial)
 }
 
-// setRequest records the first request of a poll, and clears the state that belongs to a different request. A changed
-// cursor invalidates the validators, but not the hashes that detect changed content.
-func (r *record) setRequest(s *spec, q pageRequest) {
-	asked := q.url.String()
+// setRequest records the URL of a poll's first request, and clears the state that belongs to a different request. A
+// changed cursor invalidates the validators, but not the hashes that detect changed content.
+func (r *record) setRequest(s *spec, asked string) {
 	if s.Headers.Uses("cursor") {
 		asked += "\n" + r.Cursor
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/build"
+	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
@@ -33,7 +34,7 @@ func runSample(ctx context.Context, run *sample.Run) error {
 		run.Warn(errors.New("with skip_existing, a node delivers nothing of its first poll; the sample counts as a later one"))
 		p.store.record.Skipping = false
 	}
-	if pages := p.spec.Pagination; pages.Type == pagesLink && pages.Next.Empty() && !sample.HasHeaders(run.Samples[0]) {
+	if pages := p.spec.Pagination; pages.Type == paging.ByLink && pages.Next.Empty() && !sample.HasHeaders(run.Samples[0]) {
 		run.Warn(errors.New("pagination follows the Link header, but the sample has no headers; save it with curl -i"))
 	}
 	for run.NextType = "next page"; ; run.RequestType = "next poll" {

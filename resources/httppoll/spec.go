@@ -8,6 +8,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/notice"
+	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/placeholder"
 	"github.com/drm-cluster/drm/internal/feed/stream"
@@ -23,14 +24,6 @@ const (
 	emitItems   = "items"   // each item once
 )
 
-// The values of pagination.type.
-const (
-	pagesNone   = "none"
-	pagesLink   = "link"   // a URL in the Link header (RFC 8288) or from an expression
-	pagesCursor = "cursor" // a token in the response
-	pagesPage   = "page"   // page numbers
-)
-
 // spec is the spec of an http_poll resource. See defaults for omitted fields.
 type spec struct {
 	cluster.Shared
@@ -39,45 +32,35 @@ type spec struct {
 
 	pipeline.ItemRules[itemEnv]
 
-	Headers placeholder.Headers[requestEnv] `json:"headers"`
+	Headers placeholder.Headers[paging.Env] `json:"headers"`
 	Body    requestBody                     `json:"body"` // for a POST
 	// query parameters to add to the URL
-	Query  map[string]resources.Template[requestEnv] `json:"query"`
-	Format string                                    `json:"format" oneof:"json jsonl xml csv"` // how the body is parsed
+	Query  map[string]paging.Template `json:"query"`
+	Format string                     `json:"format" oneof:"json jsonl xml csv"` // how the body is parsed
 	// finds an error in a response with a success status
 	Error resources.Expression[pageEnv, any] `json:"error"`
 	Emit  string                             `json:"emit" oneof:"changed always items"`
 	// returns the list of items; if empty, the body is the list
 	Items resources.Expression[pageEnv, any] `json:"items"`
 	// members of a body or item whose changes are ignored
-	HashIgnore []jsonPath     `json:"hash_ignore"`
-	Dedupe     dedupeSpec     `json:"dedupe"`
-	Pagination paginationSpec `json:"pagination"`
-	Cursor     cursorSpec     `json:"cursor"`
-	Sink       sink.Spec      `json:"sink"`
+	HashIgnore []jsonPath           `json:"hash_ignore"`
+	Dedupe     dedupeSpec           `json:"dedupe"`
+	Pagination paging.Spec[pageEnv] `json:"pagination"`
+	Cursor     cursorSpec           `json:"cursor"`
+	Sink       sink.Spec            `json:"sink"`
 
 	SkipExisting bool        `json:"skip_existing"` // the first poll delivers nothing
 	EmitGaps     bool        `json:"emit_gaps"`
 	Notify       notice.Spec `json:"notify"`
 
-	writtenURL  string   // URL is its outline
-	urlTemplate template // nil if the URL has no expressions
-	isSigned    bool     // each request needs a time of its own
+	writtenURL string // URL is its outline
+	requests   paging.Plan
 }
 
 // dedupeSpec configures how many delivered items are remembered, and for how long.
 type dedupeSpec struct {
 	Max int              `json:"max" min:"1" max:"100000"`
 	TTL cluster.Duration `json:"ttl" min:"1s" max:"8760h"` // since an item was last listed
-}
-
-// paginationSpec configures how the next page is found.
-type paginationSpec struct {
-	Type string `json:"type" oneof:"none link cursor page"`
-	// by Type: the token, the URL, or whether there are more pages; "", null or false ends the list
-	Next     resources.Expression[pageEnv, any] `json:"next"`
-	Param    string                             `json:"param"`
-	MaxPages int                                `json:"max_pages" min:"1" max:"100000"`
 }
 
 // cursorSpec configures the cursor, a value that is sent so that the server omits data it has already returned.
@@ -98,7 +81,7 @@ func defaults() spec {
 		Emit:       emitChanged,
 		EmitGaps:   true,
 		Dedupe:     dedupeSpec{Max: 10_000, TTL: cluster.Duration(24 * time.Hour)},
-		Pagination: paginationSpec{Type: pagesNone, MaxPages: 100},
+		Pagination: paging.Spec[pageEnv]{Type: paging.None, MaxPages: 100},
 	}
 }
 
@@ -111,27 +94,19 @@ func readSpec(raw []byte) (*spec, error) {
 // check validates the sink and the combinations of fields.
 func (s *spec) check() error {
 	items, pages := s.Emit == emitItems, s.Pagination.Type
-	noParam, noNext := pages == pagesNone || pages == pagesLink, s.Pagination.Next.Empty()
-	named := s.usesPlaceholder("next") || s.usesPlaceholder("page")
 	return errors.Join(
 		s.Sink.Check(),
-		resources.WrongIf(s.SkipExisting && s.Emit == emitAlways && (s.Cursor.Extract.Empty() || pages != pagesNone), "skip_existing",
+		resources.WrongIf(s.SkipExisting && s.Emit == emitAlways && (s.Cursor.Extract.Empty() || pages != paging.None), "skip_existing",
 			`is given, but emit "always" cannot distinguish new data without a cursor, or with pagination; set emit to "items"`),
 		resources.WrongIf(s.ID.Uses("id"), "id", "uses the name id, which is its own result; write data.id for a member of the item"),
 		resources.WrongIf(!items && !s.ID.Empty() && !s.isStream(), "id", `is given, but emit is not "items"`),
 		resources.WrongIf(s.Emit == emitChanged && !s.Items.Empty() && !s.isStream(), "items",
 			`is given, but emit is "changed", which compares the whole body; set emit to "items"`),
-		resources.WrongIf(s.Emit == emitChanged && pages != pagesNone, "pagination.type",
+		resources.WrongIf(s.Emit == emitChanged && pages != paging.None, "pagination.type",
 			`is given, but emit is "changed", which compares a single page; set emit to "items" or "always"`),
-		resources.WrongIf(noParam && s.Pagination.Param != "", "pagination.param", fmt.Sprintf("is given, which pagination.type %q does not use", pages)),
-		resources.WrongIf(pages == pagesNone && !noNext, "pagination.next", fmt.Sprintf("is given, which pagination.type %q does not use", pages)),
-		resources.WrongIf(!noParam && s.Pagination.Param == "" && !named, "pagination.param",
-			`is missing; name the query parameter that selects a page, such as "page"`),
-		resources.WrongIf(pages == pagesCursor && noNext, "pagination.next",
-			`is missing; set an expression that returns the next page's token, such as "data.next"`),
-		resources.WrongIf(pages == pagesPage && noNext && !items && s.Items.Empty(), "pagination.next",
+		resources.WrongIf(pages == paging.ByPage && s.Pagination.Next.Empty() && !items && s.Items.Empty(), "pagination.next",
 			`is missing, and so is items: one of them is needed to detect the last page`),
-		resources.WrongIf((s.Cursor.Param == "" && !s.usesPlaceholder("cursor")) != s.Cursor.Extract.Empty(), "cursor", "needs both param (or ${cursor} in url, query, headers or body) and extract, or neither"),
+		resources.WrongIf((s.Cursor.Param == "" && !s.requests.Uses("cursor")) != s.Cursor.Extract.Empty(), "cursor", "needs both param (or ${cursor} in url, query, headers or body) and extract, or neither"),
 		resources.WrongIf(s.Cursor.Extract.Empty() && s.Cursor.Initial != "", "cursor.initial", "is given without cursor.extract"),
 	)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/resources"
@@ -32,7 +33,7 @@ func (s *spec) hashRequest() string {
 // checkStreamFields returns an error if the spec has fields that can't apply to a stream.
 func (s *spec) checkStreamFields() error {
 	return errors.Join(
-		resources.WrongIf(s.Pagination.Type != pagesNone, "pagination", "has no effect on a stream"),
+		resources.WrongIf(s.Pagination.Type != paging.None, "pagination", "has no effect on a stream"),
 		resources.WrongIf(s.Format == formatCSV, "format", `is "csv", which has no effect on a stream`),
 		resources.WrongIf(s.SkipExisting, "skip_existing", "has no effect on a stream"),
 		resources.WrongIf(len(s.HashIgnore) > 0 && s.Emit != emitItems, "hash_ignore", `has no effect on a stream unless emit is "items"`),
@@ -72,7 +73,7 @@ type connection struct {
 	spec   *spec
 	stream *stream.Stream
 	out    *delivery
-	pager  *pager
+	pager  *paging.Pager
 
 	identifier *stream.Identifier // nil until the stream is open
 	gap        *resources.Gap     // before this connection, until it is queued or excused
@@ -173,7 +174,7 @@ func (c *connection) queueEvent(e pull.Event) error {
 	feed.CountMessage()
 	feed.RecordMessage(c.stream.Watermark.ReadAt, e.ID, e.Data)
 	id := c.identifyEvent(e)
-	a := &pull.Answer{URL: c.pager.current.url, Status: http.StatusOK, Body: e.Data}
+	a := &pull.Answer{URL: c.pager.URL(), Status: http.StatusOK, Body: e.Data}
 	if err := c.spec.checkCursor(a, e.Name, nil); err != nil {
 		return err
 	}
@@ -228,7 +229,7 @@ func (c *connection) parseEvent(a *pull.Answer, e pull.Event) (p *page, value an
 	s := c.spec
 	p = &page{source: a, body: e.Data}
 	p.Status, p.Page, p.Cursor, p.Event = a.Status, 1, c.out.record.Cursor, e.Name
-	p.Time, p.PollTime = c.pager.first.values.Time, c.pager.first.values.PollTime
+	p.Time, p.PollTime = c.pager.StartedAt(), c.pager.StartedAt()
 	switch {
 	case !s.needsParsedBody():
 		return p, nil, nil
