@@ -2,10 +2,12 @@ package pull
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
@@ -74,4 +76,15 @@ func (l *Loop) acquireHost(ctx context.Context) (release func(), err error) {
 	queued := time.Now()
 	defer func() { l.set.o.Meter.Throttle(time.Since(queued)) }()
 	return l.set.hosts.acquire(ctx, l.group, l.spec.HostLimit.Concurrency)
+}
+
+// acquireMemory waits until a response of the given size may be read. The timeout stands still meanwhile. Behind stalled
+// responses it gives up, because it keeps a connection and a slot of host_limit.
+func (x *exchange) acquireMemory(ctx context.Context, memory *footprint.Reservation, size int) error {
+	defer limit.Pause(ctx)()
+	err := memory.Acquire(ctx, size, time.Duration(x.spec.Timeout), func() { x.connector.Reporter.ShowTrying(resources.StateWaiting, nil) })
+	if errors.Is(err, footprint.ErrStalled) {
+		return &Trouble{State: resources.StateWaiting, Asked: x.answer.Asked, Err: err}
+	}
+	return err
 }

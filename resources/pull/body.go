@@ -2,15 +2,21 @@ package pull
 
 import (
 	"bufio"
+	"bytes"
+	"cmp"
 	"compress/flate"
 	"compress/gzip"
 	"compress/zlib"
+	"context"
 	"fmt"
 	"io"
+	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/resources/post"
@@ -73,10 +79,35 @@ func (d *decompressor) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// readBody reads a decompressed body, and fails as soon as it exceeds max_body. A few kilobytes of compressed zeros can
-// expand to gigabytes.
-func (s *Spec) readBody(from io.Reader) ([]byte, error) {
-	body, err := io.ReadAll(io.LimitReader(from, int64(s.MaxBody)+1))
+// readBody reads the decompressed body. If ctx has a footprint.Reservation, a large body waits for that.
+func (x *exchange) readBody(ctx context.Context, header http.Header) (body []byte, err error) {
+	memory, maxBody := footprint.FindReservation(ctx), int(x.spec.MaxBody)
+	if memory == nil || maxBody < footprint.LargeBody {
+		return x.spec.readRest(nil, x.body)
+	}
+	length, _ := strconv.Atoi(header.Get("Content-Length"))
+	if length < footprint.LargeBody || header.Get("Content-Encoding") != "" {
+		if body, err = io.ReadAll(io.LimitReader(x.body, footprint.LargeBody)); err != nil || len(body) < footprint.LargeBody {
+			return body, err
+		}
+		length = cmp.Or(x.lastLargeSize, maxBody)
+	}
+	if err := x.acquireMemory(ctx, memory, min(length, maxBody)); err != nil {
+		return nil, err
+	}
+	err = memory.Await(memory.Server, func() (err error) {
+		body, err = x.spec.readRest(body, x.body)
+		return err
+	})
+	x.lastLargeSize = len(body)
+	memory.Resize(len(body))
+	return body, err
+}
+
+// readRest returns a body of which start has been read, and fails as soon as it exceeds max_body. A few kilobytes of
+// compressed zeros can expand to gigabytes.
+func (s *Spec) readRest(start []byte, rest io.Reader) ([]byte, error) {
+	body, err := io.ReadAll(io.LimitReader(io.MultiReader(bytes.NewReader(start), rest), int64(s.MaxBody)+1))
 	switch {
 	case err != nil:
 		return nil, err

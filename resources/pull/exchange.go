@@ -114,7 +114,7 @@ func (x *exchange) doRequest(ctx context.Context) error {
 		return failure
 	}
 	x.serverTime += time.Since(startedAt)
-	if err := x.openBody(resp); err != nil {
+	if err := x.openBody(ctx, resp); err != nil {
 		x.result = resources.PollFailed
 		return fmt.Errorf("read the response of %s: %w", x.spec.Secrets.RedactURL(x.URL), explainInterruption(ctx, err))
 	}
@@ -155,7 +155,7 @@ func (x *exchange) fetch(ctx context.Context) (*post.Response, error) {
 }
 
 // openBody detects whether a successful response is a stream, and reads the body if it is not.
-func (x *exchange) openBody(resp *post.Response) (err error) {
+func (x *exchange) openBody(ctx context.Context, resp *post.Response) (err error) {
 	x.body, err = decompressBody(resp)
 	if err != nil {
 		return err
@@ -173,7 +173,7 @@ func (x *exchange) openBody(resp *post.Response) (err error) {
 		x.answer.Streamed = x.isStreaming()
 	}
 	if !x.answer.Streamed {
-		x.answer.Body, err = x.spec.readBody(x.body)
+		x.answer.Body, err = x.readBody(ctx, resp.Header)
 		x.stream.Finite = err == nil
 	}
 	return err

@@ -35,6 +35,8 @@ type Loop struct {
 	hasReported bool               // a condition has been reported since the initial one
 	connector   pipeline.Connector // admits each request, and decides when a stream is reconnected
 	stream      *stream.Stream
+
+	lastLargeSize int // of a body, as the estimate for the next whose size is not announced
 }
 
 // Outcome is the result of a poll that did not fail.

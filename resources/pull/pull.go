@@ -14,7 +14,8 @@
 //   - A streaming response releases its host slot, and is reconnected like any connection (pipeline.Connector).
 //   - A delay that the server requests with Retry-After, X-RateLimit-Reset or X-Poll-Interval is honored, up to
 //     retry_after_max. A failing server is polled with exponential backoff.
-//   - A body never takes more memory than max_body, even after decompression.
+//   - A body never has more than max_body, even after decompression. Large bodies of the built-in kinds take turns
+//     (footprint.Bodies).
 //   - If polls cannot keep up with the interval, the status reports that and names the setting to change.
 //   - Errors contain no secret and no query of a URL.
 package pull

@@ -40,6 +40,7 @@ const (
 	normalGCPercent = 50
 	minBusyPercent  = 100      // the minimum at a high allocation rate; below it, a large heap stalls the node's loop
 	maxGCPercent    = 400      // the maximum at a high allocation rate
+	bodyGCPercent   = 35       // for a small heap with a large response, whose text is cheap to collect
 	busyHeadroom    = 64 << 20 // the garbage, in bytes, to allow at a high allocation rate
 
 	tuneInterval  = 250 * time.Millisecond
@@ -80,6 +81,7 @@ func (g *GCTuner) Run(ctx context.Context) {
 			return
 		case <-g.failover:
 			failingOver = true
+		case <-ProcessBodies.admitted:
 		case <-time.After(tuneInterval):
 		}
 		metrics.Read(read)
@@ -87,7 +89,12 @@ func (g *GCTuner) Run(ctx context.Context) {
 		if failingOver || now-before > lowAllocation { // a failover would be half over before the allocation rate showed it
 			busyAt = time.Now()
 		}
-		if next := gcPercentFor(time.Since(busyAt), read[1].Value.Uint64()); next != percent {
+		live := read[1].Value.Uint64()
+		next := gcPercentFor(time.Since(busyAt), live)
+		if live < 2*busyHeadroom && ProcessBodies.isInUse() {
+			next = bodyGCPercent
+		}
+		if next != percent {
 			percent = next
 			debug.SetGCPercent(percent)
 		}
