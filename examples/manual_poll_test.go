@@ -24,14 +24,16 @@ var pollScenarios = scenarios{
 	"RSS, Atom and other XML": func(s *stage) {
 		s.put("http_poll")
 		s.expectRequest("GET /feed.xml").respond(`<rss><channel><item><guid>a</guid><title>Hello</title>
-			<pubDate>Tue, 24 Nov 2026 09:15:00 +0100</pubDate></item></channel></rss>`)
-		s.expectData(`{"title":"Hello","published":"2026-11-24T08:15:00Z"}`)
+			<pubDate>Tue, 24 Nov 2026 09:15:00 +0100</pubDate></item><item><guid>b</guid><title>Undated</title></item>
+			<item><guid>c</guid><title>Empty</title><pubDate/></item></channel></rss>`)
+		s.expectData(`{"title":"Hello","published":"2026-11-24T08:15:00Z"}`, `{"title":"Undated","published":null}`, `{"title":"Empty","published":null}`)
 	},
 	"CSV files": func(s *stage) {
 		s.put("http_poll")
 		s.expectRequest("GET /prices.csv").respond("sku,Unit price\n007,1.50\n")
 		s.expectRequest("GET /prices.csv").respond("sku,Unit price\n007,1.50\n008,2\n")
-		s.expectData(`{"sku":"007","price":1.5}`, `{"sku":"008","price":2}`)
+		s.expectRequest("GET /prices.csv").respond("sku,Unit price\n007,1.75\n008,2\n")
+		s.expectData(`{"sku":"007","price":1.5}`, `{"sku":"008","price":2}`, `{"sku":"007","price":1.75}`)
 	},
 	"Next links and the `Link` header": func(s *stage) {
 		s.put("http_poll")
@@ -84,7 +86,8 @@ var pollScenarios = scenarios{
 		s.put("http_poll")
 		s.expectRequest("GET /tickets?filter=updated+ge+2026-01-01T00%3A00%3A00Z&sort=updated").
 			respond(`{"value":[{"id":1,"updated":"2026-02-01"}],"@odata.nextLink":"/more"}`)
-		s.expectRequest("GET /more").respond(`{"value":[{"id":2,"updated":"2026-03-01"}]}`)
+		s.expectRequest("GET /tickets?filter=updated+ge+2026-02-01&sort=updated").
+			respond(`{"value":[{"id":1,"updated":"2026-02-01"},{"id":2,"updated":"2026-03-01"}]}`)
 		s.expectRequest("GET /tickets?filter=updated+ge+2026-03-01&sort=updated").
 			respond(`{"value":[{"id":2,"updated":"2026-03-01"},{"id":1,"updated":"2026-04-01"}]}`)
 		s.expectIDs("1@2026-02-01", "2@2026-03-01", "1@2026-04-01")

@@ -6,56 +6,105 @@ import (
 	"encoding/csv"
 	"errors"
 	"fmt"
-	"io"
 	"regexp"
 	"slices"
 	"strings"
 	"sync"
+	"unicode/utf8"
 
-	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/pull"
 )
 
-// maxCSVGrowth is the largest size of a table as JSON, in multiples of max_body. Each row repeats the header's names.
-const maxCSVGrowth = 16
-
-// csvRow is a row that has at least one value.
-type csvRow struct {
-	cells      []string
-	line       int  // where the row starts
-	filled     int  // cells that have a value
-	width      int  // cells up to the last value
-	afterEmpty bool // the row above is empty
+// csvSpec is the field "csv". Each of its fields replaces a guess.
+type csvSpec struct {
+	Delimiter string   `json:"delimiter"`                       // one character, and a space if one follows it in the file
+	SkipRows  int      `json:"skip_rows" min:"-1" max:"100000"` // lines above the table
+	Columns   []string `json:"columns"`                         // the table has no header
 }
 
-// convertCSV converts a table into a JSON array of at most limit bytes, with an object for each row below the header.
-func convertCSV(body []byte, contentType string, limit int) ([]byte, error) {
-	doc, err := decodeCSV(body, contentType)
+// detectHeader is the default of csv.skip_rows.
+const detectHeader = -1
+
+// check validates the fields for a spec with the given format.
+func (c *csvSpec) check(format string) error {
+	delimiter, size := utf8.DecodeRuneInString(c.Delimiter)
+	isUsable := !strings.ContainsRune("\x00\"\r\n\ufffd", delimiter) && (c.Delimiter[size:] == "" || c.Delimiter[size:] == " " && delimiter > ' ')
+	isSet := c.Delimiter != "" || c.SkipRows != detectHeader || len(c.Columns) > 0
+	return errors.Join(
+		resources.WrongIf(isSet && format != formatCSV, "csv", `is given, but format is not "csv"`),
+		resources.WrongIf(c.Delimiter != "" && !isUsable, "csv.delimiter", `must be one character other than a quote or a line break, such as ";" or "\t"`),
+		resources.WrongIf(!slices.Equal(nameColumns(c.Columns), c.Columns), "csv.columns", "must have different names, none of them empty or with spaces around it"),
+	)
+}
+
+// readTable validates the CSV in a response, and finds its rows. It adds what it has guessed to g.
+func (s *spec) readTable(body []byte, contentType string, g *guesses) (*table, error) {
+	doc, err := s.Charset.decodeCSV(body, contentType, g)
 	if err = cmp.Or(rejectOtherFormats(doc), err); err != nil {
 		return nil, err
 	}
-	doc, dialect, err := detectDialect(doc)
+	file, err := s.CSV.openFile(doc, int(s.MaxBody), g)
 	if err != nil {
 		return nil, err
 	}
-	rows, err := dialect.readRows(doc, false)
+	t, err := s.CSV.findRows(file, contentType)
 	if errors.Is(err, csv.ErrBareQuote) { // such as 5" disk
-		rows, err = dialect.readRows(doc, true)
+		file.lazyQuotes = true
+		t, err = s.CSV.findRows(file, contentType)
 	}
+	if t != nil {
+		t.describeGuesses(&s.CSV, g)
+	}
+	if err == nil && t.jsonSize > s.limitTableSize() {
+		err = fmt.Errorf(`as JSON, the rows take %d MiB, and max_body allows %d; raise max_body, or deliver single rows with emit "items"`,
+			t.jsonSize>>20, s.limitTableSize()>>20)
+	}
+	return t, err
+}
+
+// limitTableSize returns the largest size of a table as JSON, in which each row repeats the names of the columns.
+func (s *spec) limitTableSize() int64 {
+	maxBody := int64(max(s.MaxBody, pull.Defaults().MaxBody))
+	switch {
+	case s.Emit == emitItems: // only time is spent
+		return 64 * maxBody
+	case !s.Transform.Empty(): // the result is usually small
+		return 16 * maxBody
+	}
+	return 2 * maxBody // the table is one message, which the sink copies
+}
+
+// findRows returns the table in a file. After an error, the table may be nil.
+func (c *csvSpec) findRows(file *csvFile, contentType string) (*table, error) {
+	start, err := file.readStart()
 	switch {
 	case err != nil:
 		return nil, err
-	case len(rows) == 0:
-		return []byte("[]"), nil
-	case !strings.Contains(contentType, "csv") && dialect.isMessage(rows):
-		return nil, fmt.Errorf("the body is a message in plain text, not a table%s", resources.Said(doc))
+	case len(start) == 0:
+		return newTable(file, csvRow{}), nil
+	case !strings.Contains(contentType, "csv") && len(c.Columns) != 1 && file.isMessage(start):
+		return nil, fmt.Errorf("the body is a message in plain text, not a table%s; if it is a single column, name that in csv.columns", quoteBody(file.text))
 	}
-	rows = skipComments(rows)
-	at := findHeader(rows)
-	if err := checkHeader(rows, at, dialect); err != nil {
+	header, err := c.chooseHeader(start, file.csvDialect)
+	if err != nil {
 		return nil, err
 	}
-	return encodeRows(rows[at], rows[at+1:], limit)
+	t := newTable(file, header)
+	return t, t.addRows()
+}
+
+// chooseHeader returns the row that names the columns, given the first rows of a file. Its line is 0 for csv.columns.
+func (c *csvSpec) chooseHeader(start []csvRow, d csvDialect) (csvRow, error) {
+	switch n := len(c.Columns); {
+	case n > 0:
+		return csvRow{cells: c.Columns, filled: n, width: n}, nil
+	case c.SkipRows != detectHeader:
+		return start[0], nil
+	}
+	start = skipComments(start)
+	at := findHeader(start)
+	return start[at], checkHeader(start, at, d)
 }
 
 // isMessage reports whether rows are a text such as "Unauthorized", which would pass for a table and move the cursor.
@@ -79,84 +128,9 @@ func rejectOtherFormats(doc []byte) error {
 	case bytes.IndexByte(doc, 0) >= 0:
 		return errors.New("the body is binary, such as a workbook or an archive, not a table in text")
 	case markupStart.Match(doc):
-		return fmt.Errorf("the body is HTML or XML, such as an error or login page, not a table%s", resources.Said(doc))
+		return fmt.Errorf("the body is HTML or XML, such as an error or login page, not a table%s", quoteBody(doc))
 	case len(doc) > 0 && (doc[0] == '{' || doc[0] == '[') && (resources.IsJSON(doc) || resources.IsJSON(firstLine)):
-		return fmt.Errorf("the body is JSON, not a table%s", resources.Said(doc))
+		return fmt.Errorf("the body is JSON, not a table%s", quoteBody(doc))
 	}
 	return nil
-}
-
-// readRows returns the rows of doc that are not empty. With lazyQuotes, values may contain unescaped quotes, but no line
-// breaks, because a quote that is never closed would swallow the rows below it.
-func (d csvDialect) readRows(doc []byte, lazyQuotes bool) (rows []csvRow, err error) {
-	r := csv.NewReader(bytes.NewReader(doc))
-	r.Comma, r.TrimLeadingSpace, r.LazyQuotes, r.FieldsPerRecord = d.delimiter, d.spaced, lazyQuotes, -1
-	for nextLine := 1; ; {
-		cells, err := r.Read()
-		if errors.Is(err, io.EOF) {
-			return rows, nil
-		} else if err != nil {
-			return nil, err
-		}
-		row, breaks := csvRow{cells: cells}, 0
-		row.line, _ = r.FieldPos(0)
-		for i, cell := range cells {
-			if breaks += strings.Count(cell, "\n"); !isBlank(cell) {
-				row.filled, row.width = row.filled+1, i+1
-			}
-		}
-		if lazyQuotes && breaks > 0 {
-			return nil, fmt.Errorf("line %d: the end of a quoted value is unclear, because the table has unescaped quotes", row.line)
-		}
-		if row.filled > 0 {
-			row.afterEmpty, nextLine = row.line > nextLine, row.line+breaks+1
-			rows = append(rows, row)
-		}
-	}
-}
-
-func isBlank(cell string) bool { return strings.TrimSpace(cell) == "" }
-
-// encodeRows returns rows as JSON, with the members in the order of the columns. It omits repetitions of the header, and
-// empty cells of columns without a name.
-func encodeRows(header csvRow, rows []csvRow, limit int) ([]byte, error) {
-	names, out := nameColumns(header.cells), []byte("[")
-	// A surplus empty cell is harmless if every row has it. Otherwise an unquoted delimiter may have shifted the values.
-	isRagged := slices.ContainsFunc(rows, func(row csvRow) bool { return len(row.cells) != len(rows[0].cells) })
-	for _, row := range rows {
-		if len(row.cells) < header.width || row.width > len(names) || isRagged && len(row.cells) > len(names) {
-			return nil, fmt.Errorf("line %d: the header in line %d has %d columns, but this row has %d; look for a missing or unquoted delimiter, or for text around the table",
-				row.line, header.line, len(names), len(row.cells))
-		}
-		if header.filled > 1 && slices.Equal(row.cells, header.cells) {
-			continue
-		}
-		separator := byte('{')
-		for i, cell := range row.cells[:max(row.width, header.width)] {
-			if !isBlank(cell) || !isBlank(header.cells[i]) {
-				out = append(scan.AppendText(append(out, separator), names[i]), ':')
-				out, separator = scan.AppendText(out, cell), ','
-			}
-		}
-		if out = append(out, "},"...); len(out) > limit {
-			return nil, fmt.Errorf("line %d: as JSON, the rows take more than %d times max_body; raise max_body", row.line, maxCSVGrowth)
-		}
-	}
-	return append(bytes.TrimSuffix(out, []byte(",")), ']'), nil
-}
-
-// nameColumns returns a distinct name for each cell of a header. The header a,,a gives a, column_2 and a_3.
-func nameColumns(header []string) []string {
-	names, firstAt := make([]string, len(header)), map[string]int{}
-	for i, cell := range slices.Backward(header) {
-		names[i] = strings.TrimSpace(cell)
-		firstAt[names[i]] = i + 1
-	}
-	for i, name := range names {
-		for name == "" || firstAt[name] != 0 && firstAt[name] != i+1 {
-			name = fmt.Sprintf("%s_%d", cmp.Or(name, "column"), i+1)
-		}
-		names[i] = name
-	}
-	return names
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -28,23 +29,46 @@ var (
 	periodCell = regexp.MustCompile(`^\s*((19|20)\d\d|\d+[-/:]\d+|\d+\+|\d+[-./]\d+[-./]\d+)\s*$`) // may name a column
 )
 
-// detectDialect returns the dialect of doc, and doc as encoding/csv needs it: without sep=, and with LF in its line ends.
-func detectDialect(doc []byte) (_ []byte, d csvDialect, err error) {
+// String returns the dialect as a value of csv.delimiter.
+func (d csvDialect) String() string {
+	if d.spaced {
+		return string(d.delimiter) + " "
+	}
+	return string(d.delimiter)
+}
+
+// cutSepLine returns doc with an empty line in place of sep=, and the delimiter that this names, or 0.
+func cutSepLine(doc []byte) (rest []byte, delimiter rune) {
 	if at := sepLine.FindSubmatchIndex(doc); at != nil {
-		d.delimiter, doc = bytes.Runes(doc[at[2]:at[3]])[0], doc[at[4]:]
+		return doc[at[4]:], bytes.Runes(doc[at[2]:at[3]])[0]
 	}
-	start := quotedCell.ReplaceAllString(string(doc[:min(len(doc), layoutBytes)]), "${1}x")
-	if strings.Count(strings.TrimSuffix(start, "\r"), "\r") > strings.Count(start, "\r\n") {
-		doc = []byte(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(doc)))
+	return doc, 0
+}
+
+// outlineStart returns the start of doc with an x for each quoted value.
+func outlineStart(doc []byte) string {
+	return quotedCell.ReplaceAllString(string(doc[:min(len(doc), layoutBytes)]), "${1}x")
+}
+
+// normalizeLineEnds returns doc with LF in its line ends, as encoding/csv needs it.
+func normalizeLineEnds(doc []byte) []byte {
+	if start := outlineStart(doc); strings.Count(strings.TrimSuffix(start, "\r"), "\r") > strings.Count(start, "\r\n") {
+		return bytes.ReplaceAll(bytes.ReplaceAll(doc, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
 	}
-	lines := slices.DeleteFunc(strings.FieldsFunc(start, func(r rune) bool { return r == '\r' || r == '\n' }), isBlank)
+	return doc
+}
+
+// detectDialect returns the dialect of doc. named is the delimiter that the file names, or 0.
+func detectDialect(doc []byte, named rune) (d csvDialect, err error) {
+	lines := slices.DeleteFunc(strings.FieldsFunc(outlineStart(doc), func(r rune) bool { return r == '\r' || r == '\n' }), isBlank)
+	d.delimiter = named
 	if d.delimiter == 0 {
 		d.delimiter, err = chooseDelimiter(lines[:min(len(lines), layoutRows)])
 	}
 	lines = slices.DeleteFunc(lines, func(line string) bool { return !strings.ContainsRune(line, d.delimiter) })
 	d.spaced = d.delimiter > ' ' && len(lines) > 0 && isSpaced(lines[0], d.delimiter) && // which may be a title
 		strings.Contains(lines[min(1, len(lines)-1)], string(d.delimiter)+" ")
-	return doc, d, err
+	return d, err
 }
 
 // isSpaced reports whether text contains delimiter, and always with a space after it.
@@ -66,7 +90,7 @@ func chooseDelimiter(lines []string) (rune, error) {
 		}
 	}
 	if rival != 0 {
-		return 0, fmt.Errorf("line 1: the delimiter may be %q or %q; quote the values, or add a first line such as sep=%c", best, rival, best)
+		return 0, fmt.Errorf("the delimiter may be %q or %q; set csv.delimiter", best, rival)
 	}
 	return best, nil
 }
@@ -93,13 +117,14 @@ func scoreDelimiter(lines []string, delimiter rune) (score, count int) {
 
 // skipComments returns rows without the comments at their start. "# of items,name" above two columns is a header.
 func skipComments(rows []csvRow) []csvRow {
-	isMarked := func(row csvRow) bool {
-		return strings.HasPrefix(row.cells[0]+" ", "# ") || strings.HasPrefix(row.cells[0], "##")
-	}
-	for len(rows) > 1 && isMarked(rows[0]) && (rows[0].filled == 1 || isMarked(rows[1]) || len(rows[0].cells) != len(rows[1].cells)) {
+	for len(rows) > 1 && rows[0].isComment() && (rows[0].filled == 1 || rows[1].isComment() || len(rows[0].cells) != len(rows[1].cells)) {
 		rows = rows[1:]
 	}
 	return rows
+}
+
+func (row csvRow) isComment() bool {
+	return strings.HasPrefix(row.cells[0]+" ", "# ") || strings.HasPrefix(row.cells[0], "##")
 }
 
 // findHeader returns the index of the first row that is no title. A title has one value. It may have two, such as
@@ -137,11 +162,9 @@ func (row csvRow) hasLabel() bool {
 // checkHeader returns an error if there is reason to doubt that rows[at] is the header.
 func checkHeader(rows []csvRow, at int, d csvDialect) error {
 	header, below := rows[at], rows[at+1:min(len(rows), at+layoutRows)]
-	isNumbered := strings.Contains(strings.Join(header.cells, ",")+",", ",1,2,3,")
-	for i, name := range header.cells {
-		if numberCell.MatchString(name) && (i == 0 || !isNumbered && !periodCell.MatchString(name)) {
-			return fmt.Errorf("line %d: expected a header, but %.50q is a value, not the name of a column", header.line, name)
-		}
+	if value := findValueInHeader(header, below); value != "" {
+		return fmt.Errorf("line %d: expected a header, but %.50q looks like a value; set csv.skip_rows to %d if it is the header, or csv.columns if there is none",
+			header.line, value, header.line-1)
 	}
 	var other csvRow
 	switch {
@@ -152,7 +175,41 @@ func checkHeader(rows []csvRow, at int, d csvDialect) error {
 	default:
 		return nil
 	}
-	return fmt.Errorf("the header may be line %d or line %d; remove any title, name every column, and quote values that contain a delimiter", header.line, other.line)
+	return fmt.Errorf("the header may be line %d or line %d; set csv.skip_rows to %d or %d, and check csv.delimiter", header.line, other.line, header.line-1, other.line-1)
+}
+
+// findValueInHeader returns a cell of a supposed header that is a number, and so no likely name, or "". After the first
+// column, periods such as 2026 are names. So are numbers in sequence, unless they begin this row and the next.
+func findValueInHeader(header csvRow, below []csvRow) string {
+	isNumbered := strings.Contains(strings.Join(header.cells, ",")+",", ",1,2,3,")
+	for i, name := range header.cells {
+		switch {
+		case !numberCell.MatchString(name), i > 0 && (isNumbered || periodCell.MatchString(name)):
+		case header.isInSequence(i) && (i > 0 || len(below) == 0 || !below[0].isInSequence(0)):
+		default:
+			return name
+		}
+	}
+	return ""
+}
+
+// isInSequence reports whether cell i is one of three neighbours that count up, such as 07, 08 and 09.
+func (row csvRow) isInSequence(i int) bool {
+	const minLength = 3
+	length, last := 0, 0
+	for at := max(0, i+1-minLength); at < min(len(row.cells), i+minLength) && length < minLength; at++ {
+		n, err := strconv.Atoi(strings.TrimSpace(row.cells[at]))
+		switch {
+		case err != nil:
+			length = 0
+		case n == last+1:
+			length++
+		default:
+			length = 1
+		}
+		last = n
+	}
+	return length == minLength
 }
 
 // hasNumber reports whether a cell of the row is a number or a date, as is rare in a header.

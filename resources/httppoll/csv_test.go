@@ -6,9 +6,13 @@ import (
 	"encoding/csv"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/drm-cluster/drm/internal/base/lazy"
+	"github.com/drm-cluster/drm/resources"
 )
 
 const twoRows = `[{"n":"é","id":"01"},{"n":"b","id":"2"}]`
@@ -36,6 +40,16 @@ var csvCases = [][2]string{
 	{",a\nx,y", `[{"column_1":"x","a":"y"}]`},
 	{"<A>,<B>\n1,2", `[{"<A>":"1","<B>":"2"}]`},
 	{"# note\nn\na;b\n\"c,d\"", `[{"n":"a;b"},{"n":"c,d"}]`},
+	{"n,id\né,01\nb,2\n\nSource: our office, Oslo, 2026\nEND", twoRows},
+	{"n,id\né,01\nb,2\n2 rows exported\n", twoRows},
+	{"a,b\n1,2\n\nNew York\n3,4", `[{"a":"1","b":"2"},{"a":"New York","b":""},{"a":"3","b":"4"}]`},
+	{"a,b\n1,2\nOhio\nNew York\n", `[{"a":"1","b":"2"},{"a":"Ohio","b":""},{"a":"New York","b":""}]`},
+	{"a,b,c\n1,2,3\n\nTotal,2\n", `[{"a":"1","b":"2","c":"3"},{"a":"Total","b":"2","c":""}]`},
+	{"a,b,c\n1,2\n3,4", `[{"a":"1","b":"2","c":""},{"a":"3","b":"4","c":""}]`},
+	{"day,00,01,02\nx,5,6,7", `[{"day":"x","00":"5","01":"6","02":"7"}]`},
+	{"0,1,2\nx,y,z", `[{"0":"x","1":"y","2":"z"}]`},
+	{"1,2,3\n4,5,6", "line 1: expected a header"},
+	{"x,4,5,6,9\ny,1,1,1,1", `"9" looks like a value`},
 	{"n,id\n", `[]`},
 	{"", `[]`},
 	{"a,b\n1,2\n3", "line 3: the header in line 1 has 2 columns, but this row has 1"},
@@ -55,12 +69,75 @@ var csvCases = [][2]string{
 	{`{"error":"busy"}`, "JSON"},
 	{"PK\x03\x04\x14\x00", "binary"},
 	{"Daily limit exceeded", "Daily limit"},
-	{strings.Repeat("n", 2000) + strings.Repeat("\nx", 600), "raise max_body"},
+	{strings.Repeat("n", 20_000) + strings.Repeat("\nx", 1200), "raise max_body"},
+	{"a,b\n" + strings.Repeat("1,", 600_000), "more than 524288 entries"},
+}
+
+// convertCSV returns the JSON of a table, as a spec with the additional fields reads it.
+func convertCSV(body []byte, contentType, fields string) ([]byte, error) {
+	s, err := readSpec([]byte(`{"url": "https://example.com", "format": "csv"` + fields + `}`))
+	if err != nil {
+		return nil, err
+	}
+	table, err := s.readTable(body, contentType, new(guesses))
+	if err != nil {
+		return nil, err
+	}
+	encoded := table.encodeRows()
+	if parsed := lazy.OpenAll(table.rows); !reflect.DeepEqual(parsed, resources.ParseData(encoded)) {
+		panic(fmt.Sprintf("expressions see %v; want %s, which the sink gets", parsed, encoded))
+	}
+	return encoded, nil
+}
+
+// Each guess can be overruled.
+func TestCSVFields(t *testing.T) {
+	for _, c := range []struct{ fields, body, want string }{
+		{`"charset": "windows-1250"`, "n;p\n1;Dvo\xf8\xe1k", `[{"n":"1","p":"Dvořák"}]`},
+		{`"charset": "Shift_JIS"`, "n,p\n1,\x93\x8c\x8b\x9e", `[{"n":"1","p":"東京"}]`},
+		{`"charset": "cp850"`, "n,p\n1,\x82", `[{"n":"1","p":"é"}]`},
+		{`"charset": "windows-1250"`, "\ufeffn,id\né,01\nb,2", twoRows},
+		{`"charset": "utf-8"`, "n,p\né,\xe9", "[{\"n\":\"é\",\"p\":\"\ufffd\"}]"},
+		{`"charset": "ansi"`, "", `charset is "ansi", which is unknown`},
+		{`"csv": {"delimiter": ";"}`, "a,b;c\n1,2;3", `[{"a,b":"1,2","c":"3"}]`},
+		{`"csv": {"delimiter": ";"}`, "name\nDoe, John", `[{"name":"Doe, John"}]`},
+		{`"csv": {"delimiter": ","}`, "a, b\n1, 2", `[{"a":"1","b":" 2"}]`},
+		{`"csv": {"delimiter": "~ "}`, "n~ id\né~ \"01\"\nb~ 2", twoRows},
+		{`"csv": {"delimiter": "tab"}`, "", "csv.delimiter must be one character"},
+		{`"csv": {"skip_rows": 0}`, "x,1\ny,2", `[{"x":"y","1":"2"}]`},
+		{`"csv": {"skip_rows": 3}`, "\"Sales\" x; a; b\r\rBy,me,too\rn,id\ré,01\rb,2", twoRows},
+		{`"csv": {"skip_rows": 2}`, "x\ny\na,b\n1,2,3", "line 4: the header in line 3"},
+		{`"csv": {"skip_rows": 2}`, "Too many requests\n", "only 1 lines"},
+		{`"csv": {"columns": ["n", "id"]}`, "é,01\nb,2", twoRows},
+		{`"csv": {"columns": ["n", "id"], "skip_rows": 1}`, "x\né,01\nb,2", twoRows},
+		{`"csv": {"columns": ["n", "id"]}`, "n,id\na,1\nNew York\n", `[{"n":"a","id":"1"},{"n":"New York","id":""}]`},
+		{`"csv": {"columns": ["n", "id"]}`, "a,1\nb", "cut short"},
+		{`"csv": {"columns": ["n", "id"]}`, "Unauthorized\n", "not a table"},
+		{`"csv": {"columns": ["n"]}`, "a", `[{"n":"a"}]`},
+		{`"csv": {"columns": ["n", "n"]}`, "", "csv.columns must have different names"},
+	} {
+		got, err := convertCSV([]byte(c.body), "text/plain; charset=iso-8859-1", ", "+c.fields)
+		if string(got) != c.want && (err == nil || !strings.Contains(err.Error(), c.want)) {
+			t.Errorf("%s on %q: got %s, %v; want %s", c.fields, c.body, got, err, c.want)
+		}
+	}
+}
+
+// A download that ends anywhere before the last cell of a row is noticed.
+func TestTruncatedCSV(t *testing.T) {
+	for _, start := range []string{"region,note,n\n", "region,note,n\nOhio,x,1\n", "region,note,n\n\nOhio,x,1\n\nUtah,x,2\n\n"} {
+		const row = `North Dakota,"a, b",`
+		for end := 1; end < len(row); end++ {
+			if got, err := convertCSV([]byte(start+row[:end]), "text/csv", ""); !strings.Contains(fmt.Sprint(err), "cut short") {
+				t.Errorf("%q: got %s, %v; want an error that it is cut short", start+row[:end], got, err)
+			}
+		}
+	}
 }
 
 func TestCSV(t *testing.T) {
 	for _, c := range csvCases {
-		got, err := convertCSV([]byte(c[0]), "text/plain; charset=utf-8", 1<<20)
+		got, err := convertCSV([]byte(c[0]), "text/plain; charset=utf-8", "")
 		if string(got) != c[1] && (err == nil || !strings.Contains(err.Error(), c[1])) {
 			t.Errorf("%.80q: %.200s, %v; want %s", c[0], got, err, c[1])
 		}
@@ -98,7 +175,7 @@ func FuzzCSV(f *testing.F) {
 		f.Add(c[0][:min(len(c[0]), 100)])
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if got, err := convertCSV([]byte(text), "", 1<<24); err == nil && (!json.Valid(got) || !utf8.Valid(got)) {
+		if got, err := convertCSV([]byte(text), "", ""); err == nil && (!json.Valid(got) || !utf8.Valid(got)) {
 			t.Fatalf("%q: got %q; want JSON", text, got)
 		}
 		if !utf8.ValidString(text) || strings.ContainsAny(text, "\x00\r") {
@@ -109,7 +186,7 @@ func FuzzCSV(f *testing.F) {
 			w := csv.NewWriter(&table)
 			w.Comma = delimiter
 			_ = w.WriteAll([][]string{{"a", "b"}, {text, "x"}, {"y", text}})
-			got, err := convertCSV(table.Bytes(), "", 1<<24)
+			got, err := convertCSV(table.Bytes(), "", "")
 			var rows []struct{ A, B string }
 			if json.Unmarshal(got, &rows) != nil || len(rows) != 2 || rows[0].A != text || rows[1].B != text {
 				t.Fatalf("%q: got %s, %v; want two rows with %q", &table, got, err, text)
@@ -134,7 +211,7 @@ func TestCSVLookAlikes(t *testing.T) {
 		"####\n# Feed, updated daily\n####\nid,url,t\n1,u,x": `[{"id":"1","url":"u","t":"x"}]`,
 		"Staff list\nname;team\nAnn;ops":                     `[{"name":"Ann","team":"ops"}]`,
 	} {
-		items, err := convertCSV([]byte(body), "text/plain", 1<<20)
+		items, err := convertCSV([]byte(body), "text/plain", "")
 		if string(items) != want && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: got %s, %v; want %s", body, items, err, want)
 		}

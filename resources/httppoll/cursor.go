@@ -23,6 +23,9 @@ type responseEnv struct {
 	Event   string            `expr:"event"` // the name of a server-sent event
 }
 
+// AllowLazyValues implements expr.LazyEnv.
+func (responseEnv) AllowLazyValues() {}
+
 // extractCursor returns the cursor after a page.
 func (s *spec) extractCursor(p *page) (string, error) {
 	if s.Cursor.Extract.Empty() {
@@ -58,14 +61,14 @@ func (s *spec) checkCursor(a *pull.Answer, event string, err error) error {
 		var malformed error
 		values.Data, malformed = s.parseBody(p)
 		if malformed != nil || failed && resources.IsJSON(p.body) {
-			values.Data = resources.ParseData(p.body) // error responses may be JSON in any format
+			values.Data = s.parseAnyBody(p.body) // error responses may be JSON in any format
 		}
 	}
 	if invalid, _ := s.Cursor.InvalidWhen.Eval(values); !invalid { // most responses lack the member with the error code
 		return err
 	}
 	if !failed {
-		return s.wrapTrouble(a, fmt.Errorf("%w%s", errCursorInvalid, resources.Said(p.body)))
+		return s.wrapTrouble(a, fmt.Errorf("%w%s", errCursorInvalid, quoteBody(p.body)))
 	}
 	failure.Err = fmt.Errorf("%w; %w", failure.Err, errCursorInvalid)
 	return failure

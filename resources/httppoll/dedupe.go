@@ -18,19 +18,26 @@ const (
 	// maxRewritten is the number of items from which a stored segment gets no more. A poll that finds one new item then
 	// rewrites 0.5 kB on average, however large the window is.
 	maxRewritten = 128
+	// maxListed is the number of items of one poll that are remembered. They take 2 MB in etcd, and up to twice that
+	// while they are added again.
+	maxListed = 250_000
 )
 
 // dedupeWindow remembers delivered items as 8-byte hashes, in segments that are each one key in the store. New items go
 // into the last segment, and the first segment is evicted as a whole.
 //
-// An item that is still listed is added again after a quarter of the TTL, or once max/2 newer items follow it. An item
-// is therefore remembered for 1 to 1.5 times the TTL after it was last listed. If a list fills less than half of the
-// window, none of its items is evicted between two polls, however far apart they are.
+// The window has room for max items, and for a long list on top. A segment becomes stale after a quarter of the TTL, or
+// once only max/2 items of room are left before it. A poll adds the items of stale segments again if it lists them, and
+// then evicts only segments that were stale when it began. So no item of the last poll is ever forgotten, and others are
+// remembered for 1 to 1.5 times the TTL after they were last listed, as far as max allows.
 type dedupeWindow struct {
 	max      int
 	ttl      time.Duration
 	segments []*segment
 	size     int // items in all segments
+
+	listRoom int // in addition to max
+	stale    int // the number of segments at the start that evict may remove
 }
 
 // segment is a part of a dedupeWindow that is stored under one key.
@@ -58,18 +65,34 @@ func (w *dedupeWindow) load(r state.Record) error {
 	return nil
 }
 
-// knownItems returns the items in the window. The value is true for an item that must be added again if it is still
-// listed.
-func (w *dedupeWindow) knownItems(now time.Time) map[uint64]bool {
-	known := make(map[uint64]bool, w.size)
+// knownItems begins a poll, and returns the items in the window. The value is true for an item that must be added again
+// if it is still listed. length is the last result of trackLength.
+func (w *dedupeWindow) knownItems(now time.Time, length int) map[uint64]bool {
+	// With an eighth to spare, a list of 80,000 is written again after 15,000 new items, and not after 5,000.
+	w.listRoom, w.stale = length+length/8, 0
+	known := make(map[uint64]bool, min(w.size, w.max+length))
 	behind := w.size
-	for _, s := range w.segments {
+	for i, s := range w.segments {
 		behind -= len(s.items)
+		isStale := behind >= (w.max+1)/2+w.listRoom || w.needsRefresh(s, now)
+		if isStale && w.stale == i {
+			w.stale++
+		}
 		for _, item := range s.items {
-			known[item] = behind >= w.max/2 || w.needsRefresh(s, now)
+			known[item] = isStale
 		}
 	}
 	return known
+}
+
+// trackLength returns the length of the list for which the window needs room, or 0 if max suffices. last is the previous
+// result, and added the number of new items among those listed. The length falls only by that number, so that a response
+// that is empty or short by mistake evicts nothing.
+func (w *dedupeWindow) trackLength(last, listed, added int) int {
+	if length := max(listed, last-added); length > w.max/2 {
+		return length
+	}
+	return 0
 }
 
 // needsRefresh reports whether s is so old that its items must be added again when they are listed.
@@ -98,15 +121,15 @@ func (w *dedupeWindow) add(items []uint64, now time.Time) (changes []state.Chang
 	return changes
 }
 
-// evict removes segments that are too old or exceed max, and returns their deletions, at most as many as fit in one
-// write. Call it only at the end of a poll, when the items that are still listed have been added again.
+// evict removes stale segments that are too old or have no room, and returns their deletions. Call it only at the end
+// of a poll, when the items that are still listed have been added again.
 func (w *dedupeWindow) evict(now time.Time) (changes []state.Change) {
-	for len(w.segments) > 1 && len(changes) < state.MaxChanges {
+	for w.stale > 0 && len(w.segments) > 1 {
 		first := w.segments[0]
-		if w.size-len(first.items) < w.max && now.Sub(first.createdAt) <= w.ttl+w.ttl/2 {
+		if w.size-len(first.items) < w.max+w.listRoom && now.Sub(first.createdAt) <= w.ttl+w.ttl/2 {
 			break
 		}
-		w.segments, w.size = w.segments[1:], w.size-len(first.items)
+		w.segments, w.size, w.stale = w.segments[1:], w.size-len(first.items), w.stale-1
 		changes = append(changes, state.Change{Name: first.key(), Delete: true})
 	}
 	return changes

@@ -5,14 +5,22 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 )
 
-// batchSize is the number of items that are delivered and then recorded together. It bounds the duplicates after a
-// crash in the middle of a long list.
-const batchSize = 1000
+const (
+	// batchSize is the number of items that are delivered and then recorded together. It bounds the duplicates after a
+	// crash in the middle of a long list.
+	batchSize = 1000
+	// batchBytes ends a batch of large items early.
+	batchBytes = 2 << 20
+)
+
+var errTooManyItems = fmt.Errorf("the list has more than %d items, the most that drm remembers, so the rest was not delivered; "+
+	"add a cursor, or select fewer with filter, and the others in another resource", maxListed)
 
 // The types of the messages.
 const (
@@ -24,17 +32,21 @@ const (
 //
 //	page ─▶ ids ─▶ not known ─▶ filter, transform ─▶ feed ─▶ sink ─▶ store
 type delivery struct {
-	spec  *spec
-	feed  *pipeline.Feed
-	store *store
+	spec   *spec
+	feed   *pipeline.Feed
+	store  *store
+	memory *footprint.Reservation
 
-	record    record // to be stored once the sink has the queued messages
-	startedAt time.Time
-	known     map[uint64]bool // see dedupeWindow.knownItems
-	refresh   []uint64        // keys to add to the window without delivering them
-	unflushed int             // items queued since the last delivery
-	listed    int             // listed items that are or will be in the window
-	anchored  bool            // a known item was listed, or none is expected
+	record         record // to be stored once the sink has the queued messages
+	startedAt      time.Time
+	known          map[uint64]bool // see dedupeWindow.knownItems
+	refresh        []uint64        // keys to add to the window without delivering them
+	unflushed      int             // messages and gaps queued since the last delivery
+	unflushedBytes int             // of their data
+	added          int             // items queued in all
+	sharedIDs      int             // listed items whose id is remembered as shared
+	listed         int             // listed items that are or will be in the window
+	anchored       bool            // a known item was listed, or none is expected
 	// watermark is that of a stream. It is nil for a poll, which can't know since when the server has had an item.
 	watermark *pipeline.Watermark
 	partial   error // why a poll was only partly successful
@@ -57,31 +69,40 @@ func (d *delivery) resolveIDs(p *page) []string {
 // the result of resolveIDs.
 func (d *delivery) queueItems(p *page, ids []string) error {
 	for i, item := range p.Items {
-		key := hashKey(d.chooseKey(p, item, ids[i]))
-		needsRefresh, isKnown := d.known[key]
-		if isKnown {
-			d.anchored = true
-			d.feed.Observe("duplicate", ids[i], item)
+		if d.listed >= maxListed && d.watermark == nil && d.spec.Cursor.Extract.Empty() {
+			d.partial, d.record.Validators = errTooManyItems, pull.Validators{} // a 304 would end the report
+			return nil
 		}
-		switch {
-		case isKnown && !needsRefresh:
-		case needsRefresh, d.isExisting(p):
-			d.refresh = append(d.refresh, key)
-		case d.queueMessage(p, item, pipeline.Item{ID: ids[i], Type: typeItem}, key):
-			d.store.unsettled = append(d.store.unsettled, queuedItem{key, d.feed.Position()})
-			d.unflushed++
-		default:
-			continue // not remembered: the filter may accept the item later
-		}
-		d.known[key] = false
-		d.listed++
-		if d.unflushed+len(d.refresh) >= batchSize {
+		d.queueItem(p, item, ids[i])
+		if d.unflushed+len(d.refresh) >= batchSize || d.unflushedBytes >= batchBytes {
 			if err := d.flush(); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// queueItem queues an item of p unless it is known, and remembers that it is listed.
+func (d *delivery) queueItem(p *page, item any, id string) {
+	key := hashKey(d.chooseKey(p, item, id))
+	needsRefresh, isKnown := d.known[key]
+	if isKnown {
+		d.anchored = true
+		d.feed.Observe("duplicate", id, item)
+	}
+	switch {
+	case isKnown && !needsRefresh:
+	case needsRefresh, d.isExisting(p):
+		d.refresh = append(d.refresh, key)
+	case d.queueMessage(p, item, pipeline.Item{ID: id, Type: typeItem}, key):
+		d.store.unsettled = append(d.store.unsettled, queuedItem{key, d.feed.Position()})
+		d.added++
+	default:
+		return // not remembered: the filter may accept the item later
+	}
+	d.known[key] = false
+	d.listed++
 }
 
 // queueMessage applies filter and transform to data, which is an item or the body of p. It queues the result as i, and
@@ -101,6 +122,7 @@ func (d *delivery) queueMessage(p *page, data any, i pipeline.Item, key uint64) 
 		return false
 	}
 	d.store.leftovers.reportGapBefore(key, d.feed)
+	d.unflushed, d.unflushedBytes = d.unflushed+1, d.unflushedBytes+len(i.Data)
 	_ = d.feed.Push(&i) // it fails only after the run has ended, which Flush reports
 	if isPoll {
 		d.feed.RecordMessage(time.Now(), i.ID, i.Data)
@@ -118,6 +140,7 @@ func (d *delivery) dropMessage(i pipeline.Item, key uint64, cause error) {
 			return
 		}
 	}
+	d.unflushed++
 	d.feed.Drop(resources.DropExpression, cause, i.Since)
 	if d.watermark == nil { // a stop may discard the gap
 		d.store.backlog.add(queuedItem{key, d.feed.Position()}, false)
@@ -162,11 +185,19 @@ func (d *delivery) chooseKey(p *page, item any, id string) string {
 // loadKnown builds d.known from the dedupe window and the unsettled items, on first use.
 func (d *delivery) loadKnown() {
 	if d.known == nil {
-		d.known = d.store.window.knownItems(d.startedAt)
+		d.known = d.store.window.knownItems(d.startedAt, d.record.Length)
 		for _, i := range d.store.unsettled {
 			d.known[i.key] = false
 		}
 	}
+}
+
+// recordLength makes room in the dedupe window for the items of a complete poll.
+func (d *delivery) recordLength() {
+	if !d.spec.Cursor.Extract.Empty() { // items before the cursor don't return
+		d.record.Length = 0
+	}
+	d.record.Length = d.store.window.trackLength(d.record.Length, min(d.listed, maxListed)+min(d.sharedIDs, maxListed)/2, d.added)
 }
 
 // isKnown reports whether key is in the dedupe window or was seen earlier in this poll.
@@ -190,8 +221,8 @@ func (d *delivery) flush() error {
 // provided the claim still holds. The next holder repeats the request and delivers the rest.
 func (d *delivery) deliverAndRecord(rec record) error {
 	refresh := d.refresh
-	d.refresh, d.unflushed = nil, 0
-	if err := d.feed.Flush(); err != nil {
+	d.refresh, d.unflushed, d.unflushedBytes = nil, 0, 0
+	if err := d.memory.Await(d.memory.Sink, d.feed.Flush); err != nil {
 		return errors.Join(err, d.store.writeSettled(d.store.held, refresh))
 	}
 	return d.store.saveRecord(rec, refresh)

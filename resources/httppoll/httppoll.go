@@ -17,7 +17,9 @@
 //     unchanged.
 //   - The stored state follows the resource to its next holder, so a 304 stays a 304.
 //   - No request or message is sent once the context's Err is not nil, and a resource never has two requests in flight.
-//   - Memory is bounded by max_body per page and, between polls, by 8 bytes for each of dedupe.max items.
+//   - A page takes a few times its size in memory, because the items of a large one are parsed one after another
+//     (format.go). Between polls, each remembered item takes 8 bytes.
+//   - No item that the last poll has listed is forgotten (dedupe.go).
 //   - A poll that finds nothing new writes nothing, with four exceptions: the poll time if the interval is ten minutes
 //     or more, a server-requested delay of ten minutes or more, at most every ten minutes an ETag that changes while
 //     the content does not, and, once, the first sign that the list overlaps (listing.go).
@@ -39,6 +41,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
@@ -111,7 +115,10 @@ type poller struct {
 	stream   *stream.Stream
 	feed     *pipeline.Feed
 	store    *store
-	lastBody hashedBody // see isRepeat
+	memory   footprint.Reservation // for the current page
+	lastBody hashedBody            // see isRepeat
+
+	hasLoggedGuess bool
 }
 
 // newPoller decodes the claim's spec, loads the stored state and opens the sink.
@@ -130,10 +137,19 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 		Address: slog.String("url", s.Secrets.RedactURL(s.URL)),
 	})
 	p.store.feed, p.stream = p.feed, p.newStream(c)
+	p.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies, Server: resources.HostOf(s.URL), Sink: nameSink(s, c.Spec)}
 	c.Report = p.feed.Show
 	p.loop = r.pulls.StreamLoop(ctx, &s.Spec, c, p.store.record.Last, p.stream)
 	p.loop.UseTokens(p.feed.Tokens)
 	return p, nil
+}
+
+// nameSink returns a name that the sinks of specs share if they are likely to be blocked together. raw is the text of s.
+func nameSink(s *spec, raw []byte) string {
+	fields, _ := scan.Members(raw)
+	fields, _ = scan.Members(fields["sink"])
+	address, _ := scan.Text(fields["url"])
+	return s.Sink.Type() + " " + resources.HostOf(address)
 }
 
 // close closes the feed's buffer, and stores what the sink has accepted since the last poll.

@@ -8,7 +8,6 @@ import (
 
 	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 )
 
@@ -53,14 +52,18 @@ func (d *delivery) separateIDs(p *page) []string {
 		}
 		return hash
 	}
-	ids := slices.Clone(d.feed.SeparateIDs(p.ids, hash))
+	ids := d.feed.SeparateIDs(p.ids, hash)
 	for i, id := range p.ids {
 		key := sharedIDKey(hashKey(id))
 		needsRefresh, wasShared := d.known[key]
 		if !wasShared && ids[i] == id {
 			continue
 		}
+		if &ids[0] == &p.ids[0] { // most lists need no copy
+			ids = slices.Clone(ids)
+		}
 		ids[i] = pipeline.AddSuffix(id, hash(i))
+		d.sharedIDs++
 		if !wasShared || needsRefresh {
 			d.known[key], d.refresh = false, append(d.refresh, key)
 		}
@@ -70,19 +73,10 @@ func (d *delivery) separateIDs(p *page) []string {
 
 // hashValue returns a hash of v without the members that hash_ignore names.
 func (s *spec) hashValue(v any) (string, error) {
-	if len(s.HashIgnore) > 0 {
-		copied, err := resources.EncodeJSON(v)
-		if err == nil {
-			v, err = resources.ParseExact(copied)
-		}
-		if err != nil {
-			return "", err
-		}
-		for _, path := range s.HashIgnore {
-			path.removeFrom(v, s.Format == formatXML || s.Format != formatJSON && s.Emit != emitItems)
-		}
+	if len(s.HashIgnore) == 0 {
+		return pipeline.HashValue(v), nil
 	}
-	return pipeline.HashValue(v), nil
+	return pipeline.HashWithout(v, ignoredMembers{s.HashIgnore, s.Format == formatXML || s.Format != formatJSON && s.Emit != emitItems})
 }
 
 // hashBody returns two hashes of a body: of its bytes, and of its parsed content, by which changes are detected.
@@ -91,7 +85,7 @@ func (s *spec) hashBody(p *page) (raw, content string, err error) {
 	raw = hex.EncodeToString(p.sum[:16])
 	value := p.Data
 	if s.Format == formatJSON {
-		if value, err = resources.ParseExact(p.body); err != nil {
+		if value, err = s.parseJSON(p.body); err != nil {
 			return raw, raw, nil // any text may be polled for changes
 		}
 	}

@@ -37,7 +37,7 @@ func (s *spec) rereadPage(p *page, unversioned bool) *page {
 	var err error
 	switch {
 	case s.Format == formatXML:
-		old.Data, err = readLegacyXML(body, contentType, unversioned)
+		old.Data, err = s.readLegacyXML(body, contentType, unversioned)
 	case s.Format == formatCSV, dropWrongCharset(body, contentType) == contentType:
 		return nil
 	default:
@@ -51,12 +51,12 @@ func (s *spec) rereadPage(p *page, unversioned bool) *page {
 }
 
 // readLegacyXML parses a document for rereadPage.
-func readLegacyXML(body []byte, contentType string, unversioned bool) (any, error) {
-	rules := xmlRules{group: groupByNamespace, legacy: true}
-	doc, err := decodeXML(body, contentType)
+func (s *spec) readLegacyXML(body []byte, contentType string, unversioned bool) (any, error) {
+	rules := xmlRules{group: groupByNamespace, legacy: true, maxBody: int(s.MaxBody)}
+	doc, err := s.Charset.decodeXML(body, contentType, new(guesses))
 	if unversioned {
 		rules.group = groupByLocalName
-		doc, err = decodeXML(body, "")
+		doc, err = s.Charset.decodeXML(body, "", new(guesses))
 		if !bytes.Contains(body[:min(len(body), 100)], []byte("encoding=")) {
 			_, label, _ := charset.DetermineEncoding(body, contentType)
 			doc, err = convertCharset(body, label)

@@ -4,13 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"time"
 	"unicode/utf8"
 
+	"github.com/drm-cluster/drm/internal/base/lazy"
 	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
@@ -32,6 +31,9 @@ type pageEnv struct {
 	PollTime time.Time `expr:"poll_time"`
 }
 
+// AllowLazyValues implements expr.LazyEnv.
+func (pageEnv) AllowLazyValues() {}
+
 // itemEnv is the environment of id, filter and transform, for an item or a whole body.
 type itemEnv struct {
 	Data    any               `expr:"data"`
@@ -41,6 +43,9 @@ type itemEnv struct {
 	Event   string            `expr:"event"`
 	ID      string            `expr:"id"` // the server's id of a whole event, or else that of the message
 }
+
+// AllowLazyValues implements expr.LazyEnv.
+func (itemEnv) AllowLazyValues() {}
 
 // WithData implements pipeline.Env.
 func (e itemEnv) WithData(item any) itemEnv {
@@ -63,18 +68,19 @@ type page struct {
 
 	source   *pull.Answer
 	original *resources.Original // nil if the body is not JSON
-	fallback any                 // an alternative interpretation of Data; see listXML
-	ids      []string            // of Items; nil unless emit is "items"
-	repeated bool                // the last poll ended with this page
+	table    *table              // nil if the body is not CSV
+	guesses  guesses
+	fallback any      // an alternative interpretation of Data; see listXML
+	ids      []string // of Items; nil unless emit is "items"
+	repeated bool     // the last poll ended with this page
 }
 
 // newPage returns the page of a response, not yet parsed.
 func (s *spec) newPage(a *pull.Answer) *page {
-	contentType := a.Header.Get("Content-Type")
-	if s.Format == formatXML {
-		contentType = "" // a converted document would contradict its declaration
+	p := &page{source: a, body: decodeText(a.Body, "")}
+	if s.Format == formatJSON || s.Format == formatLines { // the others have rules of their own
+		p.body = s.Charset.decodeJSON(a.Body, a.Header.Get("Content-Type"), &p.guesses)
 	}
-	p := &page{source: a, body: decodeText(a.Body, dropWrongCharset(a.Body, contentType))}
 	p.Status, p.Headers = a.Status, a.Headers()
 	inside := bytes.TrimSpace(p.body)
 	p.blank = len(inside) == 0 || string(inside) == "null"
@@ -92,14 +98,16 @@ func (s *spec) parsePage(a *pull.Answer, sum [sha256.Size]byte, w *paging.Pager)
 	}
 	var err error
 	p.Data, err = s.parseBody(p)
-	if err != nil {
-		p.Data = resources.ParseData(p.body)
+	if _, isTooLong := errors.AsType[lazy.LengthError](err); isTooLong {
+		return p, err
+	} else if err != nil {
+		p.Data = s.parseAnyBody(p.body)
 	}
 	switch listed := s.Emit == emitItems || !s.Items.Empty(); {
 	case p.blank, !listed && s.Format == formatJSON: // the default format accepts any body
 		err = nil
 	case s.Format != formatXML && s.Format != formatCSV && !utf8.Valid(p.body):
-		err = errors.New("read JSON: the body is not UTF-8")
+		err = errors.New("read JSON: the body is not UTF-8; set charset")
 	case listed && err == nil:
 		p.Items, err = s.listItems(p)
 		if err != nil {
@@ -143,59 +151,10 @@ func (s *spec) evaluateError(p *page) error {
 	if text, ok := pipeline.FormatScalar(result); ok {
 		return fmt.Errorf("the response reports an error: %s", resources.Words([]byte(text)))
 	}
-	return fmt.Errorf("the response reports an error%s", resources.Said(p.body))
+	return fmt.Errorf("the response reports an error%s", quoteBody(p.body))
 }
 
 // isFalse reports whether v is false, which XML and CSV can only write as text.
 func (s *spec) isFalse(v any) bool {
 	return v == false || (s.Format == formatXML || s.Format == formatCSV) && v == "false"
-}
-
-// The values of the "format" field.
-const (
-	formatJSON  = "json"
-	formatLines = "jsonl" // one JSON value per line, parsed as a list
-	formatXML   = "xml"   // including RSS and Atom
-	formatCSV   = "csv"   // parsed as a list of rows
-)
-
-// parseBody returns the body of a page as a value for expressions. It replaces the body of a table with its JSON.
-func (s *spec) parseBody(p *page) (data any, err error) {
-	raw, contentType := p.body, p.source.Header.Get("Content-Type")
-	switch s.Format {
-	case formatXML:
-		if raw, err = decodeXML(p.source.Body, dropWrongCharset(p.source.Body, contentType)); err != nil {
-			return nil, err
-		}
-		return readXML(raw, xmlRules{group: groupByNamespace, ignored: s.listIgnoredElements()})
-	case formatCSV:
-		if raw, err = convertCSV(p.source.Body, contentType, maxCSVGrowth*int(s.MaxBody)); err != nil {
-			return nil, fmt.Errorf("read CSV: %w", err)
-		}
-		p.body = raw
-	case formatLines:
-		if raw, err = joinLines(raw); err != nil {
-			return nil, err
-		}
-	}
-	if data, err = resources.ParseExact(raw); err == nil {
-		p.original = &resources.Original{Raw: raw, Value: data}
-	}
-	return data, err
-}
-
-// joinLines converts JSON Lines into a JSON array.
-func joinLines(body []byte) ([]byte, error) {
-	var lines [][]byte
-	for dec := json.NewDecoder(bytes.NewReader(body)); ; {
-		var line json.RawMessage
-		err := dec.Decode(&line)
-		if errors.Is(err, io.EOF) {
-			return fmt.Appendf(nil, "[%s]", bytes.Join(lines, []byte(","))), nil
-		}
-		if err != nil {
-			return nil, fmt.Errorf("read JSON Lines: value %d: %w", len(lines)+1, err)
-		}
-		lines = append(lines, line)
-	}
 }

@@ -86,6 +86,7 @@ func (r *round) fetchPage(w *paging.Pager) (*page, error) {
 		return nil, nil
 	}
 	p, err := r.spec.parsePage(a, sum, w)
+	r.poller.reportGuesses(p.guesses)
 	if err == nil && r.spec.Emit == emitItems {
 		err = r.out.identifyItems(p)
 	}
@@ -102,7 +103,8 @@ func (r *round) request(w *paging.Pager) (*pull.Answer, error) {
 	c := &connection{spec: r.spec, stream: p.stream, out: r.out, pager: w}
 	q := w.MakeQuestion(r.record.Validators)
 	q.Events, q.LastID = c.deliverEvents, stream.UsableID(r.record.EventID)
-	a, err := p.loop.Ask(p.ctx, q)
+	p.memory.Release() // of the previous page
+	a, err := p.loop.Ask(p.memory.Bind(p.ctx), q)
 	if closeErr := c.close(); closeErr != nil {
 		return nil, closeErr
 	}

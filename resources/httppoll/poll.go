@@ -27,13 +27,14 @@ type round struct {
 }
 
 func (p *poller) newRound(began time.Time) *round {
-	out := &delivery{spec: p.spec, feed: p.feed, store: p.store, record: p.store.record, startedAt: began}
+	out := &delivery{spec: p.spec, feed: p.feed, store: p.store, memory: &p.memory, record: p.store.record, startedAt: began}
 	out.record.Last = pull.Last{At: began.UTC().Truncate(time.Second)}
 	return &round{poller: p, spec: p.spec, out: out, record: &out.record, since: p.store.record.At}
 }
 
 // run performs the poll. The error is a *pull.Trouble if a retry may help.
 func (r *round) run() error {
+	defer r.poller.memory.Release()
 	if mayAsk, err := r.chooseCursor(); !mayAsk {
 		return err
 	}
@@ -75,9 +76,7 @@ func (r *round) finish() error {
 	if err := r.recordListing(); err != nil {
 		return err
 	}
-	if r.out.listed > (r.spec.Dedupe.Max+1)/2 {
-		r.out.markPartial(fmt.Errorf("the server listed %d items; dedupe.max must be twice that, or some are delivered again", r.out.listed))
-	}
+	r.out.recordLength()
 	if r.requestedDelay >= pull.Long {
 		r.record.Until = r.record.At.Add(r.requestedDelay)
 	}
@@ -122,7 +121,8 @@ func (r *round) queueChange(p *page) error {
 		r.out.markPartial(errors.New("hash_ignore has no effect, because the body is not JSON; set format"))
 		r.poller.lastBody = hashedBody{} // the next poll must say so again
 	}
-	same := cmp.Or(r.record.Reading, r.record.Content) == content || r.out.hasLegacyContent(p)
+	// The content of a body that is not parsed is its raw hash. An earlier release may have parsed the same bytes.
+	same := cmp.Or(r.record.Reading, r.record.Content) == content || r.record.Print == content || r.out.hasLegacyContent(p)
 	r.record.Reading = content
 	if same {
 		return nil
@@ -139,5 +139,8 @@ func (r *round) queueChange(p *page) error {
 func (r *round) queueBody(p *page, hash, id string) {
 	r.out.store.leftovers.markListed(hash)
 	r.out.store.leftovers.reportGapBefore(hashKey(hash), r.out.feed) // a generated id depends on the position
+	if p.table != nil && r.spec.Transform.Empty() {
+		p.body = p.table.encodeRows()
+	}
 	r.out.queueMessage(p, p.Data, pipeline.Item{ID: cmp.Or(id, r.out.feed.GenerateID()), Type: typeBody, Data: p.body}, hashKey(hash))
 }

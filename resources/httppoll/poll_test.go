@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/lazy"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
-	"github.com/drm-cluster/drm/test/long"
 )
 
 const byID = `, "emit": "items", "items": "data.list", "id": "data.id"`
@@ -64,11 +64,11 @@ var itemCases = map[string]struct {
 		[]string{`1={"id":1,"n":2}|gap|3={"id":3,"n":3}`, ``},
 		pull.StatePartial, `"2" was dropped: evaluate filter`,
 	},
-	"more than are remembered": {
+	"more than dedupe.max": {
 		byID + `, "dedupe": {"max": 2}`,
-		[]string{`{"list": [{"id": 1}, {"id": 2}, {"id": 3}]}`},
-		[]string{`1={"id":1}|2={"id":2}|3={"id":3}`},
-		pull.StatePartial, "the server listed 3 items; dedupe.max",
+		[]string{`{"list": [{"id": 1}, {"id": 2}, {"id": 3}]}`, `{"list": [{"id": 1}, {"id": 2}, {"id": 3}]}`},
+		[]string{`1={"id":1}|2={"id":2}|3={"id":3}`, ``},
+		pull.StateReady, "",
 	},
 	"null for an empty list": {byID, []string{`{"list": null}`, `{"list": [{"id": 1}]}`}, []string{``, `1={"id":1}`}, pull.StateReady, ""},
 	"null alone":             {`, "emit": "items"`, []string{`null`}, []string{``}, pull.StateReady, ""},
@@ -90,20 +90,26 @@ var itemCases = map[string]struct {
 	},
 	"no list at all":  {byID, []string{`{"other": 1}`}, []string{""}, resources.StateBackingOff, "found null"},
 	"no JSON":         {byID, []string{`<html>`}, []string{""}, resources.StateBackingOff, "read JSON"},
-	"half of it":      {byID, []string{`{"list": [{"id": 1}`}, []string{""}, resources.StateBackingOff, "unexpected EOF"},
+	"half of it":      {byID, []string{`{"list": [{"id": 1}`}, []string{""}, resources.StateBackingOff, "read JSON: unexpected"},
 	"another charset": {byID, []string{"{\"list\": [{\"id\": \"gr\xfcn\"}]}"}, []string{""}, resources.StateBackingOff, "not UTF-8"},
 }
 
 // Each item is delivered once, identified by its id or its content, regardless of the other items and their order. A
 // body that is not a list delivers nothing and is reported.
 func TestItems(t *testing.T) {
+	t.Run("small", func(t *testing.T) { testItems(t, "") })
+	t.Run("large", func(t *testing.T) { testItems(t, strings.Repeat(" ", lazy.MinSize)) })
+}
+
+// testItems plays itemCases with padding after each body.
+func testItems(t *testing.T, padding string) {
 	rig := newRig(t)
 	for name, test := range itemCases {
 		id := strings.NewReplacer(" ", "-", ",", "").Replace(name)
 		s := serve(t, nil)
 		h := rig.startPoller(id, s.spec(t, test.fields))
 		for i, answer := range test.answers {
-			s.setHandler(respondWith(answer))
+			s.setHandler(respondWith(answer + padding))
 			if err := pollOnce(h); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
@@ -122,41 +128,6 @@ func TestItems(t *testing.T) {
 	}
 	if rig.dropped[resources.DropExpression] != 1 {
 		t.Errorf("%v", rig.dropped)
-	}
-}
-
-// A list of a million items is delivered completely, and the delivered items are stored.
-func TestMillionItems(t *testing.T) {
-	long.SkipUnlessLong(t)
-	rig := newRig(t)
-	manyItems := long.ForRace(6_000, 1_000_000)
-	body := "[" + strings.Repeat("1,", manyItems-1) + "2]"
-	s := serve(t, respondWith(body))
-	h := rig.startPoller("million", s.spec(t, `, "emit": "items"`))
-	for i, want := range []int{2, 0} {
-		if err := pollOnce(h); err != nil {
-			t.Fatal(err)
-		}
-		if got := rig.takeOutput(); len(got) != want {
-			t.Errorf("poll %d brought %d items; want %d", i, len(got), want)
-		}
-	}
-	rig.expectState("million", pull.StatePartial, fmt.Sprintf("%d items", manyItems))
-	var list strings.Builder
-	for i := range 2500 {
-		fmt.Fprintf(&list, "%d,", i)
-	}
-	s.setHandler(respondWith("[" + list.String() + "0]"))
-	h = rig.startPoller("many", s.spec(t, `, "emit": "items"`))
-	if err := pollOnce(h); err != nil {
-		t.Fatal(err)
-	}
-	h = rig.startPoller("many", s.spec(t, `, "emit": "items"`)) // a new holder loads the window from the store
-	if err := pollOnce(h); err != nil {
-		t.Fatal(err)
-	}
-	if got := rig.takeOutput(); len(got) != 2500 {
-		t.Errorf("2,500 items came %d times", len(got))
 	}
 }
 

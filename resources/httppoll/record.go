@@ -22,6 +22,7 @@ type record struct {
 	Stream  streamRecord `json:"stream,omitzero"`
 	Origin  string       `json:"origin,omitempty"` // see spec.cursorOrigin
 	Listing listing      `json:"listing,omitzero"`
+	Length  int          `json:"length,omitempty"` // see dedupeWindow.trackLength
 	Hashes  int          `json:"hashes,omitempty"` // see hashVersion
 
 	// OwnFrom is the first segment of the dedupe window that has no keys of an earlier release; see legacy.go.

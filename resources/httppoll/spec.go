@@ -2,8 +2,6 @@ package httppoll
 
 import (
 	"errors"
-	"fmt"
-	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -35,8 +33,10 @@ type spec struct {
 	Headers placeholder.Headers[paging.Env] `json:"headers"`
 	Body    requestBody                     `json:"body"` // for a POST
 	// query parameters to add to the URL
-	Query  map[string]paging.Template `json:"query"`
-	Format string                     `json:"format" oneof:"json jsonl xml csv"` // how the body is parsed
+	Query   map[string]paging.Template `json:"query"`
+	Format  string                     `json:"format" oneof:"json jsonl xml csv"` // how the body is parsed
+	Charset charsetField               `json:"charset"`
+	CSV     csvSpec                    `json:"csv"`
 	// finds an error in a response with a success status
 	Error resources.Expression[pageEnv, any] `json:"error"`
 	Emit  string                             `json:"emit" oneof:"changed always items"`
@@ -78,6 +78,7 @@ func defaults() spec {
 		Spec:       pull.Defaults(),
 		Options:    stream.Defaults(),
 		Format:     formatJSON,
+		CSV:        csvSpec{SkipRows: detectHeader},
 		Emit:       emitChanged,
 		EmitGaps:   true,
 		Dedupe:     dedupeSpec{Max: 10_000, TTL: cluster.Duration(24 * time.Hour)},
@@ -96,6 +97,8 @@ func (s *spec) check() error {
 	items, pages := s.Emit == emitItems, s.Pagination.Type
 	return errors.Join(
 		s.Sink.Check(),
+		s.Charset.check(),
+		s.CSV.check(s.Format),
 		resources.WrongIf(s.SkipExisting && s.Emit == emitAlways && (s.Cursor.Extract.Empty() || pages != paging.None), "skip_existing",
 			`is given, but emit "always" cannot distinguish new data without a cursor, or with pagination; set emit to "items"`),
 		resources.WrongIf(s.ID.Uses("id"), "id", "uses the name id, which is its own result; write data.id for a member of the item"),
@@ -109,47 +112,4 @@ func (s *spec) check() error {
 		resources.WrongIf((s.Cursor.Param == "" && !s.requests.Uses("cursor")) != s.Cursor.Extract.Empty(), "cursor", "needs both param (or ${cursor} in url, query, headers or body) and extract, or neither"),
 		resources.WrongIf(s.Cursor.Extract.Empty() && s.Cursor.Initial != "", "cursor.initial", "is given without cursor.extract"),
 	)
-}
-
-// jsonPath selects members of a JSON value. It is written as names separated by dots, where * matches every member or
-// element.
-type jsonPath []string
-
-// UnmarshalText parses a path.
-func (p *jsonPath) UnmarshalText(b []byte) error {
-	*p = strings.Split(string(b), ".")
-	for _, name := range *p {
-		if name == "" {
-			return fmt.Errorf(`read path %q: write names separated by dots, with * as a wildcard, such as "items.*.updated"`, b)
-		}
-	}
-	return nil
-}
-
-// removeFrom removes the members that the path names from v. With loose, a list and a single element match the same
-// paths, with or without a * for the list.
-func (p jsonPath) removeFrom(v any, loose bool) {
-	each := p[0] == "*" && len(p) > 1
-	switch v := v.(type) {
-	case map[string]any:
-		for name, member := range v {
-			switch {
-			case p[0] != "*" && p[0] != name:
-			case loose && each && p[1] == name && len(p) > 2:
-				p[2:].removeFrom(member, loose)
-			case len(p) == 1, loose && each && p[1] == name:
-				delete(v, name)
-			default:
-				p[1:].removeFrom(member, loose)
-			}
-		}
-	case []any:
-		for _, element := range v {
-			if loose && (!each || len(v) == 1 && p[1] != "*") {
-				p.removeFrom(element, loose)
-			} else if each {
-				p[1:].removeFrom(element, loose)
-			}
-		}
-	}
 }

@@ -104,10 +104,8 @@ func (s *store) dropDisowned() error {
 	for _, segment := range s.disowned.segments {
 		deletions = append(deletions, state.Change{Name: segment.key(), Delete: true})
 	}
-	for batch := range slices.Chunk(deletions, state.MaxChanges) {
-		if err := s.page.Write(s.held, batch...); err != nil {
-			return err
-		}
+	if err := s.writeChanges(s.held, deletions); err != nil {
+		return err
 	}
 	s.feed.EndGap(resources.Gap{Reason: pipeline.OtherAccount})
 	s.disowned = nil
@@ -121,7 +119,7 @@ func (s *store) saveRecord(r record, refresh []uint64) error {
 	long := time.Duration(s.spec.Interval) >= pull.Long // the next holder must know whether a poll was missed
 	moved := old.EventID != r.EventID || old.Stream != r.Stream
 	urgent := len(refresh)+len(s.unsettled) > 0 || moved || long || old.At.IsZero() != r.At.IsZero() || old.Print != r.Print || old.Changes != r.Changes || old.Cursor != r.Cursor || !old.Until.Equal(r.Until)
-	urgent = urgent || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping || old.Listing.Interrupted != r.Listing.Interrupted
+	urgent = urgent || old.Length != r.Length || old.PagesRead != r.PagesRead || old.Skipping != r.Skipping || old.Listing.Interrupted != r.Listing.Interrupted
 	changed := old.Validators != r.Validators || old.responseState != r.responseState
 	s.setRecord(r)
 	s.unsaved = s.unsaved || urgent || changed && time.Since(s.writtenAt) >= lazyWriteInterval
@@ -153,21 +151,22 @@ func (s *store) writeSettled(ctx context.Context, refresh []uint64) error {
 		changes = append(changes, state.Change{Name: recordName, Value: value})
 		s.unsaved, s.writtenAt = false, time.Now()
 	}
-	if len(changes) == 0 {
-		return nil
-	}
-	return s.page.Write(ctx, changes...)
+	return s.writeChanges(ctx, changes)
 }
 
-// forgetOldItems deletes the segments of the window that are too old or too many.
-func (s *store) forgetOldItems() error {
-	now := time.Now()
-	for old := s.window.evict(now); len(old) > 0; old = s.window.evict(now) {
-		if err := s.page.Write(s.held, old...); err != nil {
+// writeChanges stores changes in order, in as few writes as possible.
+func (s *store) writeChanges(ctx context.Context, changes []state.Change) error {
+	for batch := range slices.Chunk(changes, state.MaxChanges) {
+		if err := s.page.Write(ctx, batch...); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// forgetOldItems deletes the segments of the window that are too old or too many.
+func (s *store) forgetOldItems() error {
+	return s.writeChanges(s.held, s.window.evict(time.Now()))
 }
 
 // recordFailure remembers that an expression has failed on the item with the given id, and reports whether that is new.
@@ -176,7 +175,7 @@ func (s *store) recordFailure(id string) (isNew bool) {
 	if s.failed[key] {
 		return false
 	}
-	if s.failed == nil || len(s.failed) >= s.spec.Dedupe.Max {
+	if s.failed == nil || len(s.failed) >= 4*maxListed {
 		s.failed = map[uint64]bool{}
 	}
 	s.failed[key] = true

@@ -35,6 +35,7 @@ func (s *spec) checkStreamFields() error {
 	return errors.Join(
 		resources.WrongIf(s.Pagination.Type != paging.None, "pagination", "has no effect on a stream"),
 		resources.WrongIf(s.Format == formatCSV, "format", `is "csv", which has no effect on a stream`),
+		resources.WrongIf(s.Charset != "", "charset", "has no effect on a stream"),
 		resources.WrongIf(s.SkipExisting, "skip_existing", "has no effect on a stream"),
 		resources.WrongIf(len(s.HashIgnore) > 0 && s.Emit != emitItems, "hash_ignore", `has no effect on a stream unless emit is "items"`),
 	)

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/drm-cluster/drm/internal/base/lazy"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 )
 
@@ -25,16 +26,22 @@ var (
 	textMarkup  = append(strings.Fields("a b code div em font i ol span strong u ul"), optionalEnd...)
 )
 
-// xmlNode is an element, or an attribute with "@" as its marker.
+// xmlNode is an element or an attribute.
 type xmlNode struct {
-	marker, prefix, name, namespace string
-	value                           any
+	*xmlName // repeated elements share one
+
+	value    any
+	from, to uint32 // the range of an element with an end tag in the document; otherwise 0
 }
+
+// xmlName is the name of a node. The marker of an attribute is "@".
+type xmlName struct{ marker, prefix, name, namespace string }
 
 // xmlRules are the options of readXML.
 type xmlRules struct {
 	group   func(nodes []xmlNode, namespace string) map[string]any
 	ignored []string // see listIgnoredElements
+	maxBody int      // see lazy.NewDocument
 	legacy  bool     // as in earlier releases, entities stay unexpanded, and no text includes that of children
 }
 
@@ -44,6 +51,8 @@ type xmlReader struct {
 	xmlRules
 	decoder    *xml.Decoder
 	namespaces map[string]string // by prefix
+	inherited  map[string]string // the namespaces around the text, if that is a part of a document
+	document   *lazy.Document    // nil if all elements are to stay parsed
 	unread     xml.Token         // an end tag that belongs to an outer element
 	text       []byte            // of all elements so far, in the document's order
 }
@@ -64,16 +73,19 @@ func readXML(doc []byte, rules xmlRules) (any, error) {
 		return nil, fmt.Errorf("read XML: %w", err)
 	}
 	r := xmlReader{xmlRules: rules, decoder: newXMLDecoder(doc), namespaces: map[string]string{}}
+	if len(doc) >= lazy.MinSize {
+		r.document = lazy.NewDocument(doc, rules.maxBody)
+	}
 	var root xmlNode
 	for {
 		token, err := r.nextToken()
-		if errors.Is(err, io.EOF) && root.name != "" {
+		if errors.Is(err, io.EOF) && root.xmlName != nil {
 			return map[string]any{root.name: root.value}, nil
 		}
 		switch token := token.(type) {
 		case xml.StartElement:
 			switch {
-			case root.name == "":
+			case root.xmlName == nil:
 				root, err = r.readElement(token, 0)
 			case token.Name.Local == "script": // appended by some hosting services
 				_, err = r.readElement(token, 0)
@@ -106,6 +118,14 @@ func (r *xmlReader) nextToken() (xml.Token, error) {
 	return r.decoder.RawToken()
 }
 
+// findNamespace returns the namespace that a prefix stands for, or "".
+func (r *xmlReader) findNamespace(prefix string) string {
+	if namespace, isDeclared := r.namespaces[prefix]; isDeclared {
+		return namespace
+	}
+	return r.inherited[prefix]
+}
+
 // readElement reads the element that start opens, in the scope of its namespace declarations.
 func (r *xmlReader) readElement(start xml.StartElement, depth int) (element xmlNode, err error) {
 	if depth > maxDepth {
@@ -117,14 +137,14 @@ func (r *xmlReader) readElement(start xml.StartElement, depth int) (element xmlN
 		if prefix == "xmlns" {
 			prefix = ""
 		} else if a.Name.Space != "xmlns" {
-			nodes = append(nodes, xmlNode{marker: "@", prefix: a.Name.Space, name: a.Name.Local, namespace: a.Name.Space, value: a.Value})
+			nodes = append(nodes, xmlNode{xmlName: &xmlName{marker: "@", prefix: a.Name.Space, name: a.Name.Local, namespace: a.Name.Space}, value: a.Value})
 			continue
 		}
-		outer := r.namespaces[prefix]
+		outer := r.findNamespace(prefix)
 		defer func() { r.namespaces[prefix] = outer }()
 		r.namespaces[prefix] = a.Value
 	}
-	element = xmlNode{prefix: start.Name.Space, name: start.Name.Local, namespace: cmp.Or(r.namespaces[start.Name.Space], start.Name.Space)}
+	element.xmlName = &xmlName{prefix: start.Name.Space, name: start.Name.Local, namespace: cmp.Or(r.findNamespace(start.Name.Space), start.Name.Space)}
 	from := len(r.text)
 	r.separateBlock(element.name)
 	content, err := r.readContent(start.Name, nodes, depth)
@@ -153,7 +173,9 @@ func (r *xmlReader) readContent(name xml.Name, nodes []xmlNode, depth int) (xmlC
 	var text strings.Builder
 	var hasText, childFollowsText, interrupted bool
 	needsEnd := !slices.Contains(optionalEnd, strings.ToLower(name.Local))
+	children := xmlChildren{nodes: nodes, from: r.decoder.InputOffset(), depth: depth + 1}
 	for {
+		at := r.decoder.InputOffset()
 		token, err := r.nextToken()
 		if err != nil {
 			return xmlContent{}, err
@@ -167,10 +189,13 @@ func (r *xmlReader) readContent(name xml.Name, nodes []xmlNode, depth int) (xmlC
 			}
 		case xml.StartElement:
 			child, err := r.readElement(token, depth+1)
+			if err == nil {
+				err = r.addChild(&children, child, at)
+			}
 			if err != nil {
 				return xmlContent{}, err
 			}
-			nodes, childFollowsText = append(nodes, child), hasText
+			childFollowsText = hasText
 			needsEnd = needsEnd || !slices.Contains(textMarkup, strings.ToLower(child.name))
 		case xml.EndElement:
 			if token.Name != name {
@@ -179,7 +204,7 @@ func (r *xmlReader) readContent(name xml.Name, nodes []xmlNode, depth int) (xmlC
 				}
 				r.unread = token
 			}
-			return xmlContent{nodes, text.String(), interrupted}, nil
+			return xmlContent{children.nodes, text.String(), interrupted}, nil
 		}
 	}
 }
@@ -273,7 +298,7 @@ func withListAt(v any, names []string) any {
 	if v == "" {
 		return map[string]any{names[0]: withListAt("", names[1:])}
 	}
-	members, ok := v.(map[string]any)
+	members, ok := lazy.Open(v).(map[string]any)
 	if !ok {
 		return v
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 func parseXML(body, label string) (any, error) {
-	doc, err := decodeXML([]byte(body), dropWrongCharset([]byte(body), "text/xml; charset="+label))
+	doc, err := charsetField("").decodeXML([]byte(body), dropWrongCharset([]byte(body), "text/xml; charset="+label), new(guesses))
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func FuzzXML(f *testing.F) {
 	}
 	f.Add([]byte(encodeUTF16(binary.BigEndian, "<a/>")))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		doc, _ := decodeXML(body, "")
+		doc, _ := charsetField("").decodeXML(body, "", new(guesses))
 		value, err := readXML(doc, xmlRules{group: groupByNamespace})
 		if doc, _ = repairXML(doc, false); err != nil || bytes.Contains(doc, []byte("script")) {
 			return

@@ -110,8 +110,11 @@ func Open(data any) any {
 	if parsed := c.parsed[v]; parsed != nil {
 		return parsed
 	}
-	if c.parsed == nil || c.entries > capacity {
-		*c = cache{parsed: map[Value]any{}}
+	if c.parsed == nil {
+		c.parsed = map[Value]any{}
+	} else if c.entries > capacity {
+		clear(c.parsed)
+		c.entries = 0
 	}
 	parsed := v.format.Parse(v)
 	members, _ := parsed.(map[string]any)
@@ -133,19 +136,25 @@ func OpenAll(data any) any {
 		}
 		return list
 	case map[string]any:
-		members := make(map[string]any, len(data))
-		for name := range data {
-			members[name] = OpenAll(data[name])
-		}
-		return members
+		return openMembers(data)
+	case map[any][]any: // the result of groupBy in an expression
+		return openMembers(data)
 	}
 	return data
 }
 
-// hasValues reports whether data is or contains a Value.
+func openMembers[K comparable, V any](members map[K]V) map[K]V {
+	opened := make(map[K]V, len(members))
+	for name := range members {
+		opened[name], _ = OpenAll(members[name]).(V) // nil stays nil
+	}
+	return opened
+}
+
+// hasValues reports whether data may be or contain a Value.
 func hasValues(data any) bool {
 	switch data := data.(type) {
-	case Value:
+	case Value, map[any][]any:
 		return true
 	case []any:
 		return slices.ContainsFunc(data, hasValues)

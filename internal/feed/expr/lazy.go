@@ -18,7 +18,7 @@ type LazyEnv interface{ AllowLazyValues() }
 const stepsPerDocument = maxSteps / 50
 
 // shallowFuncs lists the built-in functions that don't look into the elements or members of their arguments.
-var shallowFuncs = []string{"concat", "first", "get", "keys", "last", "len", "reverse", "take", "type", "values"}
+var shallowFuncs = []string{"concat", "first", "get", "keys", "last", "len", "reverse", "take", "toPairs", "type", "values"}
 
 // openOperands wraps the operands into which n looks, so that they are opened first.
 func openOperands(n ast.Node) {
@@ -50,6 +50,9 @@ func openOperands(n ast.Node) {
 func openArguments(n *ast.BuiltinNode) {
 	if builtin.Builtins[builtin.Index[n.Name]].Predicate {
 		openLevel(&n.Arguments[0])
+		if key, ok := n.Arguments[len(n.Arguments)-1].(*ast.PredicateNode); ok && n.Name == "groupBy" {
+			openLevel(&key.Node) // a lazy.Value would pass for a key
+		}
 		return
 	}
 	for i := range n.Arguments {

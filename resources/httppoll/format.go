@@ -1,0 +1,76 @@
+package httppoll
+
+import (
+	"fmt"
+	"unicode/utf8"
+
+	"github.com/drm-cluster/drm/internal/base/lazy"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// The values of the "format" field.
+const (
+	formatJSON  = "json"
+	formatLines = "jsonl" // one JSON value per line, parsed as a list
+	formatXML   = "xml"   // including RSS and Atom
+	formatCSV   = "csv"   // parsed as a list of rows
+)
+
+// parseBody returns the body of a page as a value for expressions. The rows of a table, and the objects and lists of any
+// large body, are of the type lazy.Value.
+func (s *spec) parseBody(p *page) (data any, err error) {
+	raw, contentType := p.body, p.source.Header.Get("Content-Type")
+	switch s.Format {
+	case formatXML:
+		return s.parseXML(p.source.Body, contentType, &p.guesses)
+	case formatCSV:
+		p.table, err = s.readTable(p.source.Body, contentType, &p.guesses)
+		if err != nil {
+			return nil, fmt.Errorf("read CSV: %w", err)
+		}
+		return p.table.rows, nil
+	case formatLines:
+		if raw, err = lazy.JoinLines(raw); err != nil {
+			return nil, err
+		}
+	}
+	if data, err = s.parseJSON(raw); err == nil {
+		p.original = &resources.Original{Raw: raw, Value: data}
+	}
+	return data, err
+}
+
+func (s *spec) parseJSON(raw []byte) (any, error) {
+	if len(raw) < lazy.MinSize {
+		return resources.ParseExact(raw)
+	}
+	return lazy.ParseJSON(raw, int(s.MaxBody))
+}
+
+func (s *spec) parseXML(body []byte, contentType string, g *guesses) (any, error) {
+	doc, err := s.Charset.decodeXML(body, dropWrongCharset(body, contentType), g)
+	if err != nil {
+		return nil, err
+	}
+	data, err := readXML(doc, xmlRules{group: groupByNamespace, ignored: s.listIgnoredElements(), maxBody: int(s.MaxBody)})
+	if err != nil && !utf8.Valid(doc) {
+		err = fmt.Errorf("%w; the body is not UTF-8, so set charset", err)
+	}
+	return data, err
+}
+
+// parseAnyBody returns the data of a body that is not in the spec's format, such as an error: JSON, or else text.
+func (s *spec) parseAnyBody(body []byte) any {
+	if data, err := s.parseJSON(body); err == nil {
+		return data
+	}
+	return string(body)
+}
+
+// quoteBody is resources.Said for a body of any size. A large one is no message, and is not worth parsing.
+func quoteBody(body []byte) string {
+	if len(body) >= lazy.MinSize {
+		return ""
+	}
+	return resources.Said(body)
+}
