@@ -65,8 +65,20 @@ const (
 
 var sampleCases = []sampleCase{
 	{
-		name: "csv", kind: "http_poll", not: "warning", spec: pollSpec + "format: csv\nemit: items\nid: data.sku",
-		samples: []string{"sku;name\r\n007;Caf\xe9\r\n"}, want: []string{`item id 007: {"sku":"007","name":"Café"}`},
+		name: "csv", kind: "http_poll", spec: pollSpec + "format: csv\nemit: items\nid: data.sku",
+		samples: []string{"Our price list\r\nsku;name;note\r\n007;Caf\xe9\r\n\r\nNo warranty"},
+		want: []string{
+			"warning charset: the body is not UTF-8, so windows-1252 is a guess", `guess csv.delimiter: ";"`, "guess csv.skip_rows: 1",
+			"csv.columns: sku, name, note", "line 3 lack", "from line 5 on", `item id 007: {"sku":"007","name":"Café","note":""}`, "1 item",
+		},
+	},
+	{
+		name: "csv without guesses", kind: "http_poll", not: "guess", samples: []string{"7;\xf8\n"}, want: []string{`{"a":"7","b":"ř"}`},
+		spec: pollSpec + "format: csv\nemit: items\ncharset: cp1250\ncsv: {delimiter: ;, columns: [a, b]}",
+	},
+	{
+		name: "first page of a source", kind: "source", spec: pollSpec + "kind: websocket\npagination: {type: link, next: data.next}",
+		samples: []string{`{"data": [{"id": "x", "url": "wss://localhost/x"}], "next": "/b"}`}, want: []string{"next page GET https://HOST/b", "resource websocket/x"},
 	},
 	{
 		name: "pages", kind: "http_poll", not: "warning",

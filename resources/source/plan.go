@@ -103,7 +103,7 @@ type plan struct {
 	problems            []problem
 	owned               int  // the number of resources that the source owns before the edits
 	countAtRefusal      int  // to be stored as ownership.countAtRefusal
-	awaitsResume        bool // a resource is to be removed once it is no longer paused
+	delaysRemoval       bool // a resource is to be removed once it is no longer paused, or its absence is confirmed
 }
 
 var errForeign = errors.New("not owned by this source: the resource was put or changed by someone else, and is left unchanged")
@@ -121,7 +121,8 @@ func (rc *reconciler) checkSpec(kind string, spec []byte) error {
 
 // makePlan computes the edits from the list, the existing resources and the ownership records. It writes nothing, and
 // keeps no stored spec in memory.
-func (rc *reconciler) makePlan(desired *desiredSet, owner ownership) (*plan, error) {
+func (rc *reconciler) makePlan(list *pass, owner ownership) (*plan, error) {
+	desired := &list.desired
 	p := &plan{problems: desired.invalidIDs}
 	planned := make(map[cluster.Key]bool, len(desired.specs))
 	check := func(spec json.RawMessage) error { return rc.checkSpec(rc.spec.Kind, spec) }
@@ -142,7 +143,13 @@ func (rc *reconciler) makePlan(desired *desiredSet, owner ownership) (*plan, err
 	for k := range owner.owned {
 		planOnce(k, cluster.Record{})
 	}
-	p.limitRemovals(desired, owner, rc.spec.MaxRemoval)
+	if list.unread == nil {
+		p.limitRemovals(desired, owner, rc.spec.MaxRemoval)
+		rc.withholdRemovals(p, desired)
+	} else {
+		p.remove, p.countAtRefusal, rc.absences = nil, owner.countAtRefusal, absences{}
+		p.problems = append(p.problems, problem{err: fmt.Errorf("the list is incomplete, so nothing is removed: %w", list.unread)})
+	}
 	marks := make([]*cluster.Op, len(p.remove))
 	for i := range p.remove {
 		marks[i] = &p.remove[i].Also
@@ -176,7 +183,7 @@ func (p *plan) addResource(k cluster.Key, listed desiredSpec, s control.Stored) 
 	case d.SetsMark:
 		p.record = append(p.record, edit)
 	case d.Action == control.Kept:
-		p.awaitsResume = true
+		p.delaysRemoval = true
 	}
 }
 

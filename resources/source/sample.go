@@ -2,6 +2,7 @@ package source
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/build"
 	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
@@ -18,7 +20,7 @@ import (
 
 func init() { sample.Register(Kind, runSample) }
 
-// runSample polls once for each sample, in a cluster without resources.
+// runSample polls until the samples are used up, in a cluster without resources.
 func runSample(ctx context.Context, run *sample.Run) error {
 	pulls := pull.NewSet(pull.Options{
 		Clients: post.NewClients(nil), Budgets: resources.NewBudgets(func() int { return 1 }, resources.Meter{}), Agent: "drm/" + build.Current().Version,
@@ -29,8 +31,14 @@ func runSample(ctx context.Context, run *sample.Run) error {
 	}
 	run.Observe(rc.spec)
 	rc.spec.HostLimit.Rate = resources.Rate{}
-	for err == nil && len(run.Samples) > 0 {
+	if rc.spec.Pagination.Type != paging.None {
+		run.NextType = "next page"
+	}
+	for ; err == nil && len(run.Samples) > 0; run.RequestType = "request" {
 		_, err = rc.poll(time.Now())
+	}
+	if errors.Is(err, sample.ErrEnd) && rc.interrupted != nil { // the samples have only the first pages
+		_, err = rc.reconcile(rc.interrupted)
 	}
 	return err
 }
@@ -44,6 +52,9 @@ func recordPlan(run *sample.Run, p *plan) {
 	}
 	slices.SortStableFunc(p.problems, func(a, b problem) int { return strings.Compare(a.key.ID, b.key.ID) })
 	for _, problem := range p.problems {
-		run.Fail(fmt.Errorf("%s: %w", problem.key.ID, problem.err))
+		if problem.key.ID != "" {
+			problem.err = fmt.Errorf("%s: %w", problem.key.ID, problem.err)
+		}
+		run.Fail(problem.err)
 	}
 }

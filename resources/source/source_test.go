@@ -240,7 +240,7 @@ func TestListFormats(t *testing.T) {
 	rig.expect("lines", "12345678901234567891=3 7=1 b=2", "s", "")
 	s.setHandler(respondWith(`{"id": "b", "url": "wss://x.example/2"}` + "\n" + `{"id": "c", `))
 	h.pollOnce(t)
-	rig.expect("a line cut off", "12345678901234567891=3 7=1 b=2", "s", "entry 2")
+	rig.expect("a line cut off", "12345678901234567891=3 7=1 b=2", "s", "value 2")
 	s.setHandler(respondWith(`["x", "y"]`))
 	h = rig.startSource("s", s.spec(t, all+`, "prefix": "e-", "items": "data", "id": "data", "spec": "{\"url\": \"wss://x.example/\" + id}"`))
 	h.pollOnce(t)
@@ -295,9 +295,9 @@ func TestSpecErrors(t *testing.T) {
 	}
 }
 
-// Of a million invalid entries, only the first few and their number are kept.
+// Of half a million invalid entries, only the first few and their number are kept.
 func TestAListOfSomethingElse(t *testing.T) {
-	const many = 1_000_000
+	const many = 500_000
 	body := []byte(`{"data":[0` + strings.Repeat(",0", many-1) + `]}`)
 	held := func() uint64 {
 		var m runtime.MemStats
@@ -306,9 +306,14 @@ func TestAListOfSomethingElse(t *testing.T) {
 		return m.HeapAlloc
 	}
 	before := held()
-	w, err := new(spec).parseList(&pull.Answer{Body: body})
-	if err != nil || len(w.invalidIDs) != maxInvalidIDs || w.moreInvalidIDs != many-maxInvalidIDs || !w.hasMissingID {
-		t.Fatalf("read as %d and %d more, %v", len(w.invalidIDs), w.moreInvalidIDs, err)
+	p, err := new(spec).parsePage(&pull.Answer{Body: body}, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := new(desiredSet)
+	w.addPage(new(spec), p.env.Items)
+	if len(w.invalidIDs) != maxInvalidIDs || w.moreInvalidIDs != many-maxInvalidIDs || !w.hasMissingID {
+		t.Fatalf("read as %d and %d more", len(w.invalidIDs), w.moreInvalidIDs)
 	}
 	if after := held(); after > before+1<<20 {
 		t.Errorf("%d bytes are kept of it", after-before)

@@ -1,0 +1,110 @@
+package source
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/paging"
+	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/pull"
+)
+
+const (
+	// maxAttempts is how often a page may fail before the list is begun again, since its token may have expired.
+	maxAttempts = 3
+	// maxListGrowth limits the memory for the entries of all pages, in multiples of max_body.
+	maxListGrowth = 10
+)
+
+// pass is one reading of the list, from its first page to its last. If a page fails, the next poll continues there: a
+// thousand requests in a row rarely all succeed, and may exceed the server's quota.
+type pass struct {
+	pager    *paging.Pager
+	failures int // of the current page
+
+	desired    desiredSet
+	sum        digest          // of the bodies, and of whether they were all
+	validators pull.Validators // of a list without pagination
+	unread     error           // why there may be further pages
+}
+
+// readList returns a finished pass. If mayRepeat is set, it returns nil for a list without pagination that is the same
+// as last time.
+func (rc *reconciler) readList(began time.Time, mayRepeat bool) (list *pass, err error) {
+	list, rc.interrupted, rc.outcome.Asked = rc.interrupted, nil, 0
+	if list == nil {
+		list = &pass{desired: desiredSet{specs: map[cluster.Key]desiredSpec{}}}
+		list.pager, err = rc.spec.requests.Begin("", began, rc.hidden)
+	}
+	for more := true; more && err == nil; {
+		more, err = rc.readPage(list, mayRepeat && rc.spec.Pagination.Type == paging.None)
+	}
+	if failure, ok := errors.AsType[*pull.Trouble](err); ok && list.desired.pages > 0 {
+		if failure.State != pull.StateThrottled {
+			list.failures++
+		}
+		failure.Err = fmt.Errorf("page %d: %w", list.pager.Number, failure.Err)
+		if list.failures < maxAttempts {
+			rc.interrupted = list
+		}
+	}
+	if err != nil || list.desired.pages == 0 {
+		return nil, err
+	}
+	return list, nil
+}
+
+// readPage adds the current page to list, and reports whether another is to be read. mayRepeat is as for readList.
+func (rc *reconciler) readPage(list *pass, mayRepeat bool) (more bool, err error) {
+	defer rc.memory.Release()
+	var v pull.Validators
+	if mayRepeat {
+		v = rc.validators
+	}
+	a, err := rc.loop.Ask(rc.memory.Bind(rc.ctx), list.pager.MakeQuestion(v))
+	if err != nil {
+		return false, err
+	}
+	rc.outcome.Asked = max(rc.outcome.Asked, a.Asked)
+	bodySum := sha256.Sum256(a.Body)
+	sum := digestOf(fmt.Append(nil, list.sum, bodySum, paging.HasNextLink(a)))
+	if a.Unchanged || mayRepeat && sum == rc.sum {
+		return false, nil
+	}
+	if more, err = list.addPage(rc.spec, a, bodySum); err != nil {
+		return false, rc.newTrouble("poll "+resources.RedactURL(rc.spec.URL), err)
+	}
+	list.sum, list.validators, list.failures = sum, a.Validators, 0
+	return more, nil
+}
+
+// addPage adds the entries in a response, whose body has the hash sum, and reports whether another page is to be read.
+// After an error, the pass is unchanged.
+func (l *pass) addPage(s *spec, a *pull.Answer, sum [sha256.Size]byte) (more bool, err error) {
+	p, err := s.parsePage(a, l.pager.Number)
+	if err != nil {
+		return false, err
+	}
+	next, err := s.evaluateNext(p)
+	if err == nil {
+		more, err = l.pager.Advance(paging.Page{Answer: a, Sum: sum, Items: len(p.env.Items), Next: next})
+	}
+	if err != nil {
+		return false, err
+	}
+	l.desired.addPage(s, p.env.Items)
+	switch maxSize := maxListGrowth * int64(max(s.MaxBody, pull.Defaults().MaxBody)); {
+	case l.pager.StopReason != nil:
+		l.unread = fmt.Errorf("%w; check pagination", l.pager.StopReason)
+	case !more:
+		l.unread = s.checkLastPage(p)
+	case p.env.Page >= s.Pagination.MaxPages:
+		l.unread = fmt.Errorf("there are more than %d pages; raise pagination.max_pages", p.env.Page)
+	case l.desired.size > maxSize:
+		l.unread = fmt.Errorf("the entries of %d pages take more than %d MiB; raise max_body to read the rest", p.env.Page, maxSize>>20)
+	}
+	return more && l.unread == nil, nil
+}

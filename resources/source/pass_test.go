@@ -1,0 +1,138 @@
+//go:build e2e
+
+package source
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// pagedList serves entries in pages of two. Each letter of ids is an entry.
+type pagedList struct {
+	mu        sync.Mutex
+	ids       string
+	later     string // replaces ids after the next first page, unless it is empty
+	failing   int    // a page that gets a 500
+	requested []int
+}
+
+func (l *pagedList) serveList(w http.ResponseWriter, r *http.Request) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	page, _ := strconv.Atoi(cmp.Or(r.FormValue("page"), "1"))
+	l.requested = append(l.requested, page)
+	if page == l.failing {
+		w.WriteHeader(http.StatusInternalServerError)
+		return
+	}
+	var entries []any // null on a page after the last
+	for _, id := range l.ids[min(len(l.ids), 2*page-2):min(len(l.ids), 2*page)] {
+		entries = append(entries, map[string]string{"id": string(id), "url": "wss://x.example/1"})
+	}
+	body := map[string]any{"data": entries}
+	if 2*page < len(l.ids) {
+		body["next"] = page + 1
+		if !r.Form.Has("no_link") {
+			w.Header().Set("Link", fmt.Sprintf("<?page=%d>; rel=next", page+1))
+		}
+	}
+	_ = json.NewEncoder(w).Encode(body)
+	l.ids, l.later = cmp.Or(l.later, l.ids), ""
+}
+
+// pagedStep is a poll of a pagedList, with the resources and the part of the error that are expected after it.
+type pagedStep struct {
+	ids, later     string
+	failing        int
+	want, wantText string
+}
+
+// playPages runs a source with the additional fields, and returns the pages that it has requested.
+func playPages(t *testing.T, fields string, steps ...pagedStep) []int {
+	t.Helper()
+	rig, s, l := newRig(t), serve(t, ""), new(pagedList)
+	s.setHandler(l.serveList)
+	h := rig.startSource("s", s.spec(t, `, "max_removal": 1`+fields))
+	for i, step := range steps {
+		l.mu.Lock()
+		l.ids, l.later, l.failing = step.ids, step.later, step.failing
+		l.mu.Unlock()
+		h.pollOnce(t)
+		rig.expect(fmt.Sprintf("poll %d%s", i, fields), strings.Join(strings.Split(step.want, ""), "=1 ")+"=1", "s", step.wantText)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.requested
+}
+
+const byLink = `, "pagination": {"type": "link"}`
+
+// Each type of pagination reads all pages, and the second poll that lacks an entry removes its resource.
+func TestSourceReadsAllPages(t *testing.T) {
+	t.Parallel()
+	for _, fields := range []string{
+		byLink, `, "pagination": {"type": "cursor", "param": "page", "next": "data.next"}`, `, "pagination": {"type": "page"}, "query": {"page": "${page}"}`,
+	} {
+		playPages(t, fields, pagedStep{ids: "abcde", want: "abcde"}, pagedStep{ids: "abcef", want: "abcdef"}, pagedStep{ids: "abcef", want: "abcef"})
+	}
+}
+
+func TestShiftedEntriesStay(t *testing.T) {
+	t.Parallel()
+	movesUp := pagedStep{ids: "cdef", later: "fcde", want: "cdef", wantText: "an entry was on two pages"}
+	playPages(t, byLink,
+		pagedStep{ids: "abcdef", want: "abcdef"},
+		pagedStep{ids: "abcdef", later: "bcdef", want: "abcdef"},  // hides c
+		pagedStep{ids: "bgcdef", later: "gcdef", want: "abcdefg"}, // hides c again
+		pagedStep{ids: "cdefg", want: "abcdefg"},
+		pagedStep{ids: "cdef", want: "abcdefg"},
+		pagedStep{ids: "cdfe", want: "bcdefg"}, // the list keeps changing, and this is the fourth pass without a
+		pagedStep{ids: "cdfe", want: "cdef"},
+		movesUp, movesUp, movesUp, movesUp,
+	)
+}
+
+func TestUnreadPagesPreventRemovals(t *testing.T) {
+	t.Parallel()
+	const noLink = `, "query": {"no_link": "1"}`
+	for fields, wantText := range map[string]string{
+		"":     "the Link header of page 1",
+		noLink: "data.next of page 1",
+		noLink + `, "pagination": {"type": "cursor", "param": "page", "next": "data.nxt"}`: "data.next of page 1",
+		`, "pagination": {"type": "link", "max_pages": 1}`:                                 "raise pagination.max_pages",
+		`, "pagination": {"type": "cursor", "param": "ignored", "next": "data.next"}`:      "leads back",
+	} {
+		moved := pagedStep{ids: "cdab", want: "abcd", wantText: wantText}
+		playPages(t, fields, pagedStep{ids: "ab", want: "ab"}, moved, moved, pagedStep{ids: "cd", want: "cd"})
+	}
+	playPages(t, `, "pagination": {"type": "link", "next": "false"}`, pagedStep{ids: "ab", want: "ab"}, pagedStep{ids: "cdab", want: "cd"})
+}
+
+// A page that fails changes nothing. The next poll continues with it, and begins again after the third failure.
+func TestFailedPageIsContinued(t *testing.T) {
+	t.Parallel()
+	fails := pagedStep{ids: "bcdef", failing: 3, want: "a", wantText: "page 3: "}
+	got := playPages(t, byLink, pagedStep{ids: "a", want: "a"}, fails, fails, fails, fails, pagedStep{ids: "bcdef", want: "abcdef"})
+	if want := []int{1, 1, 2, 3, 3, 3, 1, 2, 3, 3}; !slices.Equal(got, want) {
+		t.Errorf("the pages %v were requested; want %v", got, want)
+	}
+}
+
+func TestPaginationMistakes(t *testing.T) {
+	for fields, want := range map[string]string{
+		`"items": "filter(data.all, .on)", "pagination": {"type": "page", "param": "p"}`: "would end the list",
+		`"query": {"after": "${cursor}"}`:                                                "which a source lacks",
+	} {
+		err := New(Options{Kinds: []string{"websocket"}}).Check([]byte(`{"url": "https://a.example", "kind": "websocket", ` + fields + "}"))
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v; want %s", fields, err, want)
+		}
+	}
+}
