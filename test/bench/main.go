@@ -227,6 +227,7 @@ var parts = []part{
 	{name: "hooks", description: "writes and memory of webhooks for which nothing is published", sizes: []int{10_000}, webhooks: measureIdleWebhooks},
 	{name: "ports", description: "ports that 2,000 deliveries a second on fresh connections hold after two minutes", sizes: []int{100}, webhooks: measurePortUse},
 	{name: "resume", description: "kill -9 of the holder of webhooks with 10,000 undelivered events", sizes: []int{1, 1_000}, webhooks: measureResume},
+	{name: "polls-large", description: "peak memory of polls whose responses have the size max_body", sizes: []int{1, 12}, fleet: measureLargePolls},
 	{name: "polls", description: "resources with one interval are polled evenly over it, also after a worker was killed", sizes: []int{10_000}, fleet: measurePolls},
 	{name: "stall", description: "a put while leases are revoked: all claims on one lease, beside a thousand on each", sizes: []int{100_000}, inProcess: measureStall},
 	{name: "overlap", description: "how long two copies of a command overlap after a fault: drm exec, etcdctl lock, flock", sizes: []int{1}, fleet: measureOverlaps, command: "exec"},

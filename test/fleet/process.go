@@ -117,13 +117,16 @@ func (p *Process) isStopped() bool {
 }
 
 // RSS returns the resident memory of the process in bytes, or 0 if it has exited.
-func (p *Process) RSS() int64 {
-	text, err := os.ReadFile("/proc/" + strconv.Itoa(p.PID) + "/status")
+func (p *Process) RSS() int64 { return ReadMemory(p.PID, "VmRSS") }
+
+// ReadMemory returns a field of /proc/PID/status in bytes, such as VmRSS, or VmHWM for the peak.
+func ReadMemory(pid int, name string) int64 {
+	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/status")
 	if err != nil {
 		return 0
 	}
 	for line := range strings.Lines(string(text)) {
-		if rest, ok := strings.CutPrefix(line, "VmRSS:"); ok {
+		if rest, ok := strings.CutPrefix(line, name+":"); ok {
 			kib, _ := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
 			return kib << 10
 		}

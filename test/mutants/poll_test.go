@@ -2,7 +2,7 @@
 
 package mutants
 
-// pollMutants break the rules of internal/feed/stream, resources/httppoll, resources/pull and resources/source.
+// pollMutants break the rules of resources/httppoll, resources/source, and the packages that only they use.
 var pollMutants = []mutant{
 	{
 		rule: "A stream's position advances only when the sink has the events.", broken: "an interrupted delivery counts",
@@ -29,7 +29,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A table with an unclear header is an error.", broken: "the header is guessed",
-		edits: []edit{{"resources/httppoll/csv.go", "checkHeader(rows, at, dialect); err != nil", "checkHeader(rows, at, dialect); false"}},
+		edits: []edit{{"resources/httppoll/csv.go", "checkHeader(start, at, d)", "nil"}},
 		in:    "resources/httppoll", test: "TestCSV", output: `want line 1 or line 2`,
 	},
 	{
@@ -46,23 +46,23 @@ var pollMutants = []mutant{
 		rule: "A poll's results are recorded only after the sink has accepted them.", broken: "the record is written first",
 		edits: []edit{
 			{"resources/httppoll/store.go", "settled := s.feed.Settled()", "settled := s.feed.Position()"},
-			{"resources/httppoll/delivery.go", "if err := d.feed.Flush(); err", "if err := errors.Join(d.store.saveRecord(rec, nil), d.feed.Flush()); err"},
+			{"resources/httppoll/delivery.go", "if err := d.memory.Await(d.memory.Sink, d.feed.Flush); err", "if err := errors.Join(d.store.saveRecord(rec, nil), d.feed.Flush()); err"},
 		},
 		in: "resources/httppoll", test: "TestEndBetweenSinkAndRecord", output: `the first holder|the receiver got`,
 	},
 	{
 		rule: "A cursor advances only at the end of a successful poll.", broken: "the cursor advances as soon as it is known",
-		edits: []edit{{"resources/httppoll/pagination.go", "more, err = w.advance(p)\n", "more, err = w.advance(p)\nr.out.store.record.Cursor = w.cursor\n"}},
+		edits: []edit{{"resources/httppoll/pagination.go", "more, err = r.spec.advancePager(w, p)\n", "more, err = r.spec.advancePager(w, p)\nr.out.store.record.Cursor = w.Cursor\n"}},
 		in:    "resources/httppoll", test: "TestCursor", output: `step 2`,
 	},
 	{
 		rule: "A signed request has the time at which it is sent.", broken: "a signature has the time of the poll's start",
-		edits: []edit{{"resources/httppoll/request.go", "values.Time = time.Now()", "_ = time.Now()"}},
+		edits: []edit{{"internal/feed/paging/request.go", "values.Time = time.Now()", "_ = time.Now()"}},
 		in:    "resources/httppoll", test: "TestEachPageIsSigned", output: `did not increase`,
 	},
 	{
 		rule: "Time windows adjoin.", broken: "the cursor has the time of the response",
-		edits: []edit{{"resources/httppoll/page.go", "w.first.values.Time", "time.Now()"}},
+		edits: []edit{{"resources/httppoll/page.go", "= w.StartedAt(),", "= time.Now(),"}},
 		in:    "resources/httppoll", test: "TestTimeWindowsAdjoin", output: `want two that adjoin`,
 	},
 	{
@@ -72,12 +72,12 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A poll goes through each page once.", broken: "a link back is followed",
-		edits: []edit{{"resources/httppoll/pagination.go", "case seenAt > 0 && seenAt <= p.Page, isRepeat:", "case isRepeat:"}},
+		edits: []edit{{"internal/feed/paging/pager.go", "case seenAt > 0 && seenAt <= pg.Number, isRepeat:", "case isRepeat:"}},
 		in:    "resources/httppoll", test: "TestPages", output: `link in circles`,
 	},
 	{
 		rule: "A cursor never passes an unread page.", broken: "the cursor advances at max_pages",
-		edits: []edit{{"resources/httppoll/pagination.go", "case atLimit && hasCursor:", "case atLimit && hasCursor:\nr.record.Cursor, r.record.progress = w.cursor, progress{}"}},
+		edits: []edit{{"resources/httppoll/pagination.go", "case atLimit && hasCursor:", "case atLimit && hasCursor:\nr.record.Cursor, r.record.progress = w.Cursor, progress{}"}},
 		in:    "resources/httppoll", test: "TestPagesBeyondTheLimit", output: `delivered`,
 	},
 	{
@@ -157,7 +157,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "A poll sends no unsettled cursor as a page token.", broken: "the next page is always requested",
-		edits: []edit{{"resources/httppoll/pagination.go", " && w.isAtCursor():", " && false:"}},
+		edits: []edit{{"resources/httppoll/pagination.go", " && w.IsAtCursor():", " && false:"}},
 		in:    "resources/httppoll", test: "TestRejectedMessagesOfPolls", output: `the_cursor_is_the_page_token`,
 	},
 	{
@@ -189,5 +189,40 @@ var pollMutants = []mutant{
 		rule: "The gap of a stream lasts until its first item.", broken: "it ends when the stream opens",
 		edits: []edit{{"resources/httppoll/stream.go", "time.AfterFunc(pipeline.QuietWait,", "time.AfterFunc(0,"}},
 		in:    "resources/httppoll", test: "TestGapOfAQuietStream", output: `a gap without from`,
+	},
+	{
+		rule: "No item of the last poll is forgotten.", broken: "the window has only dedupe.max items",
+		edits: []edit{{"resources/httppoll/dedupe.go", "for w.stale > 0 && len", "for len"}},
+		in:    "resources/httppoll", test: "TestListLongerThanDedupeMax", output: `poll 1 delivered`,
+	},
+	{
+		rule: "A short response makes the window forget nothing.", broken: "the window shrinks with the list",
+		edits: []edit{{"resources/httppoll/dedupe.go", "max(listed, last-added)", "listed"}},
+		in:    "resources/httppoll", test: "TestListLongerThanDedupeMax", output: `poll 4 delivered`,
+	},
+	{
+		rule: "A truncated table is an error.", broken: "every short row is padded",
+		edits: []edit{{"resources/httppoll/csv_table.go", " && !t.lengths[n]:", " && false:"}},
+		in:    "resources/httppoll", test: "TestTruncatedCSV", output: `cut short`,
+	},
+	{
+		rule: "A large body is not parsed at once.", broken: "the children of a large element stay parsed",
+		edits: []edit{{"resources/httppoll/xml_lazy.go", "r.document == nil ||", "true ||"}},
+		in:    "resources/httppoll", test: "TestLargeBodyStaysUnparsed", output: `xml: a body`,
+	},
+	{
+		rule: "Large responses take turns.", broken: "a response needs no reservation",
+		edits: []edit{{"resources/pull/body.go", "memory == nil ||", "true ||"}},
+		in:    "resources/httppoll", test: "TestLargeBodyWaitsForMemory", output: `want "waiting"`,
+	},
+	{
+		rule: "A source removes no entry that has moved to another page.", broken: "one pass proves an absence",
+		edits: []edit{{"resources/source/absence.go", "n >= minAbsences", "n >= 1"}},
+		in:    "resources/source", test: "TestShiftedEntriesStay", output: `poll 1`,
+	},
+	{
+		rule: "A source removes nothing while a response names an unread page.", broken: "the spec alone decides where a list ends",
+		edits: []edit{{"resources/source/pass.go", "l.unread = s.checkLastPage(p)", ""}},
+		in:    "resources/source", test: "TestUnreadPagesPreventRemovals", output: `there is c=1 d=1`,
 	},
 }

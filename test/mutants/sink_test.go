@@ -86,7 +86,7 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "Different items get different ids.", broken: "a shared id is kept",
-		edits: []edit{{"internal/feed/pipeline/id.go", "hash(first) != hash(n)", "first < 0"}},
+		edits: []edit{{"internal/feed/pipeline/id.go", "hash(first) != hash(int(n))", "first < 0"}},
 		in:    "internal/feed/pipeline", test: "TestRules", output: `a_shared_id`,
 	},
 	{

@@ -95,7 +95,7 @@ func (u memoryUsage) String() string {
 
 func (n process) readUsage(s *stage) memoryUsage {
 	s.t.Helper()
-	u := memoryUsage{rss: procMemory(n.Worker.PID, "VmRSS"), peak: procMemory(n.Worker.PID, "VmHWM")}
+	u := memoryUsage{rss: fleet.ReadMemory(n.Worker.PID, "VmRSS"), peak: fleet.ReadMemory(n.Worker.PID, "VmHWM")}
 	before, err := n.Metrics(s.ctx)
 	s.must(err)
 	answer, err := http.Get("http://" + n.debug + "/debug/pprof/heap?gc=1") // forces a collection
@@ -147,7 +147,7 @@ func (s *stage) describeEtcdSize() string {
 		status, err := s.client.Status(ctx, m.Endpoint)
 		cancel()
 		s.must(err)
-		text += fmt.Sprintf(" %d MiB of file, %d of memory (%d at most);", status.DbSize>>20, procMemory(m.PID(), "VmRSS")>>20, procMemory(m.PID(), "VmHWM")>>20)
+		text += fmt.Sprintf(" %d MiB of file, %d of memory (%d at most);", status.DbSize>>20, fleet.ReadMemory(m.PID(), "VmRSS")>>20, fleet.ReadMemory(m.PID(), "VmHWM")>>20)
 	}
 	return text
 }

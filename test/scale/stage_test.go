@@ -209,7 +209,7 @@ func (s *stage) readLoad() load {
 	l := load{own: time.Duration(u.Utime.Nano() + u.Stime.Nano())}
 	for _, m := range s.etcd.Members {
 		l.members = append(l.members, fleet.CPUTime(m.PID()))
-		l.rss = append(l.rss, procMemory(m.PID(), "VmRSS"))
+		l.rss = append(l.rss, fleet.ReadMemory(m.PID(), "VmRSS"))
 	}
 	return l
 }
@@ -228,21 +228,6 @@ func (l load) String() string {
 		text += fmt.Sprintf(" %.1f s (%d MiB)", l.members[i].Seconds(), l.rss[i]>>20)
 	}
 	return text
-}
-
-// procMemory returns a field of /proc/PID/status in bytes, such as VmRSS, or VmHWM for the peak.
-func procMemory(pid int, name string) int64 {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0
-	}
-	for line := range strings.Lines(string(text)) {
-		if rest, ok := strings.CutPrefix(line, name+":"); ok {
-			kib, _ := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
-			return kib << 10
-		}
-	}
-	return 0
 }
 
 // traffic is the total that etcd's members have sent.
