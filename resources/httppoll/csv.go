@@ -41,7 +41,7 @@ func (c *csvSpec) check(format string) error {
 // readTable validates the CSV in a response, and finds its rows. It adds what it has guessed to g.
 func (s *spec) readTable(body []byte, contentType string, g *guesses) (*table, error) {
 	doc, err := s.Charset.decodeCSV(body, contentType, g)
-	if err = cmp.Or(rejectOtherFormats(doc), err); err != nil {
+	if err = cmp.Or(rejectOtherFormats(doc, s.Charset != ""), err); err != nil {
 		return nil, err
 	}
 	file, err := s.CSV.openFile(doc, int(s.MaxBody), g)
@@ -121,12 +121,13 @@ var sentenceEnd = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompi
 var markupStart = regexp.MustCompile(`(?is)^<([!?]|html|.*(</|/>))`)
 
 // rejectOtherFormats returns an error for the bodies that servers send in place of a table, often with status 200.
-func rejectOtherFormats(doc []byte) error {
+// isText allows NUL, with which some exports pad their values.
+func rejectOtherFormats(doc []byte, isText bool) error {
 	doc = bytes.TrimSpace(doc)
 	firstLine, _, _ := bytes.Cut(doc, []byte("\n"))
 	switch {
-	case bytes.IndexByte(doc, 0) >= 0:
-		return errors.New("the body is binary, such as a workbook or an archive, not a table in text")
+	case !isText && bytes.IndexByte(doc, 0) >= 0:
+		return errors.New("the body has a NUL, so it seems to be binary, such as a workbook or an archive; if it is text, set charset")
 	case markupStart.Match(doc):
 		return fmt.Errorf("the body is HTML or XML, such as an error or login page, not a table%s", quoteBody(doc))
 	case len(doc) > 0 && (doc[0] == '{' || doc[0] == '[') && (resources.IsJSON(doc) || resources.IsJSON(firstLine)):

@@ -98,6 +98,7 @@ func TestCSVFields(t *testing.T) {
 		{`"charset": "cp850"`, "n,p\n1,\x82", `[{"n":"1","p":"é"}]`},
 		{`"charset": "windows-1250"`, "\ufeffn,id\né,01\nb,2", twoRows},
 		{`"charset": "utf-8"`, "n,p\né,\xe9", "[{\"n\":\"é\",\"p\":\"\ufffd\"}]"},
+		{`"charset": "utf-8"`, "n,p\na\x00,1", `[{"n":"a\u0000","p":"1"}]`},
 		{`"charset": "ansi"`, "", `charset is "ansi", which is unknown`},
 		{`"csv": {"delimiter": ";"}`, "a,b;c\n1,2;3", `[{"a,b":"1,2","c":"3"}]`},
 		{`"csv": {"delimiter": ";"}`, "name\nDoe, John", `[{"name":"Doe, John"}]`},

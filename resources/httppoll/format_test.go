@@ -88,10 +88,11 @@ func TestLargeBodyStaysUnparsed(t *testing.T) {
 	}
 }
 
-// A large response waits for its turn, whether or not its size is announced, and a small one does not.
+// A large response waits for its turn, whether or not its size is announced, and a small one does not. A server that
+// gives up meanwhile is not blamed.
 func TestLargeBodyWaitsForMemory(t *testing.T) {
 	rig, body := newRig(t), strings.Repeat(" ", footprint.LargeBody)+"[2]"
-	for id, length := range map[string][]string{"announced": {strconv.Itoa(len(body))}, "chunked": nil} {
+	for id, length := range map[string][]string{"announced": {strconv.Itoa(len(body))}, "chunked": nil, "closed": {"2000000"}} {
 		s := serve(t, respondWith("[1]"))
 		h := rig.startPoller(id, s.spec(t, `, "emit": "items"`))
 		other := footprint.Reservation{Bodies: h.memory.Bodies, Server: "other"}
@@ -108,7 +109,9 @@ func TestLargeBodyWaitsForMemory(t *testing.T) {
 		wait.Until(t, "the poll to wait or end", func() bool { return rig.state(id).State == resources.StateWaiting || len(done) > 0 })
 		rig.expectState(id, resources.StateWaiting, "")
 		other.Release()
-		if got = append(got, <-done...); !slices.Equal(got, []string{"1", "2"}) {
+		if got = append(got, <-done...); id == "closed" {
+			rig.expectState(id, resources.StateWaiting, "waited for memory")
+		} else if !slices.Equal(got, []string{"1", "2"}) {
 			t.Errorf("%s: got %v; want 1 and 2", id, got)
 		}
 	}

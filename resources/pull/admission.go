@@ -80,11 +80,19 @@ func (l *Loop) acquireHost(ctx context.Context) (release func(), err error) {
 
 // acquireMemory waits until a response of the given size may be read. The timeout stands still meanwhile. Behind stalled
 // responses it gives up, because it keeps a connection and a slot of host_limit.
-func (x *exchange) acquireMemory(ctx context.Context, memory *footprint.Reservation, size int) error {
+func (x *exchange) acquireMemory(ctx context.Context, memory *footprint.Reservation, size int) (hasWaited bool, err error) {
 	defer limit.Pause(ctx)()
-	err := memory.Acquire(ctx, size, time.Duration(x.spec.Timeout), func() { x.connector.Reporter.ShowTrying(resources.StateWaiting, nil) })
+	err = memory.Acquire(ctx, size, time.Duration(x.spec.Timeout), func() {
+		hasWaited = true
+		x.connector.Reporter.ShowTrying(resources.StateWaiting, nil)
+	})
 	if errors.Is(err, footprint.ErrStalled) {
-		return &Trouble{State: resources.StateWaiting, Asked: x.answer.Asked, Err: err}
+		err = x.postponePoll(err)
 	}
-	return err
+	return hasWaited, err
+}
+
+// postponePoll returns the error for a response that was not read, through no fault of the server.
+func (x *exchange) postponePoll(reason error) *Trouble {
+	return &Trouble{State: resources.StateWaiting, Asked: x.answer.Asked, Err: reason}
 }

@@ -8,12 +8,14 @@ import (
 	"compress/gzip"
 	"compress/zlib"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/footprint"
@@ -92,13 +94,17 @@ func (x *exchange) readBody(ctx context.Context, header http.Header) (body []byt
 		}
 		length = cmp.Or(x.lastLargeSize, maxBody)
 	}
-	if err := x.acquireMemory(ctx, memory, min(length, maxBody)); err != nil {
+	hasWaited, err := x.acquireMemory(ctx, memory, min(length, maxBody))
+	if err != nil {
 		return nil, err
 	}
 	err = memory.Await(memory.Server, func() (err error) {
 		body, err = x.spec.readRest(body, x.body)
 		return err
 	})
+	if hasWaited && (errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)) { // as nginx does after 60 s
+		return nil, x.postponePoll(fmt.Errorf("the server closed the connection after the response had waited for memory: %w", err))
+	}
 	x.lastLargeSize = len(body)
 	memory.Resize(len(body))
 	return body, err
