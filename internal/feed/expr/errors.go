@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -97,12 +96,7 @@ func explainCompileError[E any](err error, text string, tree *parser.Tree, added
 	if !errors.As(err, &at) {
 		return err
 	}
-	var names []string
-	for _, f := range reflect.VisibleFields(reflect.TypeFor[E]()) {
-		if name := f.Tag.Get("expr"); name != "" {
-			names = append(names, name)
-		}
-	}
+	names := listNames[E]()
 	var uncalled builtinFinder
 	if strings.Contains(at.Message, "func(") {
 		ast.Walk(&tree.Node, &uncalled)
@@ -125,29 +119,6 @@ func explainCompileError[E any](err error, text string, tree *parser.Tree, added
 		at.Message += "; put times and text into a list, as in max([a, b])"
 	}
 	return withPosition(err)
-}
-
-// fieldSpecificNames lists the variables that only some fields have. Hints don't suggest data.NAME for them.
-var fieldSpecificNames = []string{"time", "poll_time", "secret", "request", "cursor", "next", "page", "items", "headers", "resume", "url_from"}
-
-// suggestName returns the remedy for an unknown name in an expression that has the given names.
-func suggestName(name string, names []string) string {
-	known := "this field has " + strings.Join(names, ", ")
-	switch near := nearest.Name(name, names); {
-	case name == "time":
-		return known + ", and now() is the present time"
-	case slices.Contains(fieldSpecificNames, name):
-		return known
-	case near != "":
-		return "did you mean " + near + "?"
-	case name == "null":
-		return "did you mean nil?"
-	case name == "env", len(name) > 2 && name == strings.ToUpper(name):
-		return `text needs quotes, and an environment variable is read with {"from_env": "NAME"}`
-	case slices.Contains(names, "data"):
-		return "did you mean data." + name + "?"
-	}
-	return known
 }
 
 // builtinFinder records the first built-in function that an expression names without calling it.

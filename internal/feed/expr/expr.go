@@ -11,6 +11,7 @@ import (
 	"github.com/expr-lang/expr/checker"
 	"github.com/expr-lang/expr/compiler"
 	"github.com/expr-lang/expr/conf"
+	"github.com/expr-lang/expr/parser"
 	"github.com/expr-lang/expr/vm"
 
 	"github.com/drm-cluster/drm/internal/base/pool"
@@ -64,7 +65,11 @@ func compileCode[E any](source string, result reflect.Kind) (*vm.Program, error)
 	if result != reflect.Interface {
 		config.Expect, config.ExpectAny = result, true
 	}
-	tree, err := checker.ParseCheck(source, config)
+	tree, err := parser.ParseWithConfig(source, config)
+	if err == nil {
+		ast.Walk(&tree.Node, shadowRenamer(listNames[E]()))
+		_, err = checker.Check(tree, config)
+	}
 	if err != nil {
 		return nil, explainCompileError[E](err, source, tree, config.Functions)
 	}

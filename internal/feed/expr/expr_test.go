@@ -40,7 +40,7 @@ func TestLargeInputMayBeTheResult(t *testing.T) {
 func TestHintsNameTheRemedy(t *testing.T) {
 	for source, want := range map[string]string{
 		`time.Unix()`:         "unknown name time; this field has data, next, and now() is the present time (",
-		`secret.key`:          "unknown name secret; this field has data, next (",
+		`secret.key`:          "unknown name secret; this field has data, next; secret is available only in",
 		`price`:               "did you mean data.price?",
 		`API_TOKEN`:           `an environment variable is read with {"from_env": "NAME"}`,
 		`data.a != null`:      "did you mean nil?",
