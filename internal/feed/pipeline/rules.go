@@ -70,7 +70,8 @@ func (r *Rules[E]) Apply(f *Feed, to []Item, m Item, value any, env E) Batch {
 	if r.Items.Empty() {
 		return r.ApplyToWhole(f, to, m, value, env)
 	}
-	list, err := f.ListItems(r.Items.Eval(env))
+	result, err := r.Items.Eval(env)
+	list, err := f.ListItemsOf(value, result, err)
 	if err != nil {
 		return Batch{failed: []failedItem{{err: err}}, since: m.Since}
 	}
@@ -145,7 +146,7 @@ func (r *ItemRules[E]) ShapeItem(f *Feed, i *Item, value any, original *resource
 	}
 	switch {
 	case err != nil:
-		return false, explainExpression(err)
+		return false, explainExpression(err, value)
 	case !wanted || i.Data != nil:
 		return wanted, nil
 	case f.config.QuotesText:
@@ -157,10 +158,6 @@ func (r *ItemRules[E]) ShapeItem(f *Feed, i *Item, value any, original *resource
 		return false, fmt.Errorf("evaluate items: %w", err)
 	}
 	return true, nil
-}
-
-func explainExpression(err error) error {
-	return fmt.Errorf("%w; exclude such messages with filter, or use ?. and ?? to allow for missing members", err)
 }
 
 // findings records what the expressions of a Feed have found so far.
@@ -185,9 +182,14 @@ var errNoItems = errors.New("items has found nothing in any message so far; chec
 
 // ListItems returns the items for the result of the expression "items". A message for which that is nil has none.
 func (f *Feed) ListItems(result any, err error) ([]any, error) {
+	return f.ListItemsOf(nil, result, err)
+}
+
+// ListItemsOf is ListItems with the parsed data of the message, from which an error takes its remedy.
+func (f *Feed) ListItemsOf(data, result any, err error) ([]any, error) {
 	switch {
 	case err != nil:
-		return nil, explainExpression(fmt.Errorf("evaluate items: %w", err))
+		return nil, explainExpression(fmt.Errorf("evaluate items: %w", err), data)
 	case result != nil:
 		f.recordFound(&f.findings.items, problemOfItems)
 	case f.findings.items.needsWarning():
