@@ -38,6 +38,7 @@ type hold struct {
 	stored        storedState
 
 	specChanged    bool // a newer valid spec is waiting for the run to end
+	retried        bool // an operator's retry is waiting for the next run
 	lastGoodRead   bool // the store was checked for a last valid spec
 	requestPending bool // a request about the claim is in flight
 	dirty          bool // the hold is in termState.dirty
@@ -186,6 +187,7 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 		retry()
 		restart = false
 	}
+	h.retried = h.retried || (restart || h.refused.state == stateQuarantined) && sameWork(h.spec, spec)
 	h.specChanged = h.specChanged || h.run != nil && (restart || !sameWork(h.spec, spec))
 	h.spec, h.specRev = spec, rev
 	h.refused = refusal{}

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/stall"
 )
 
 // Runner runs the resources of one kind. A node calls its methods concurrently, for many resources.
@@ -222,6 +224,9 @@ func (l *Loop) startRun(h *hold, now Instant) {
 	r := &run{hold: h, epoch: h.epoch, term: l.term, lease: h.lease, startedAt: now}
 	held, cancelHeld := context.WithCancelCause(h.lease.ctx)
 	within, cancel := context.WithCancelCause(h.lease.ctx) // a sibling of held, not a child, which would cost 0.3 KB more
+	if h.retried {
+		within, h.retried = stall.MarkRetry(within), false
+	}
 	r.ctx, r.cancel, r.held, r.cancelHeld = heldContext{within, r}, cancel, heldContext{held, r}, cancelHeld
 	r.err = errGoexit // replaced when the runner returns
 	h.run = r

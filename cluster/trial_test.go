@@ -16,18 +16,25 @@ import (
 )
 
 // stallingRunner runs resources whose deliveries get no answer on the nodes that their specs name.
-type stallingRunner struct{ starts, retries atomic.Int32 }
+type stallingRunner struct{ starts, retries, marked atomic.Int32 }
 
 func (*stallingRunner) Check(json.RawMessage) error { return nil }
 
 func (r *stallingRunner) Run(ctx context.Context, c cluster.Claim) error {
 	var spec struct {
-		On     string
-		Pinned bool
+		On         string
+		Pinned     bool
+		Unbuffered bool
 	}
 	_ = json.Unmarshal(c.Spec, &spec) // any other spec is healthy
 	r.starts.Add(1)
 	e := stall.Error{Err: errors.New("no route"), Pinned: spec.Pinned, Retry: func() { r.retries.Add(1) }}
+	if spec.Unbuffered {
+		e.Retry = nil
+	}
+	if stall.IsRetry(ctx) {
+		r.marked.Add(1)
+	}
 	for strings.Contains(spec.On, c.Node) && times.Sleep(ctx, time.Second) == nil {
 		e.Unanswered.Add("sink:443", e.Err, time.Now())
 		c.Report(cluster.Condition{State: "sink_blocked", Err: new(e)})
@@ -80,6 +87,21 @@ func TestRetryDoesNotRestartARunWithABuffer(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			if got, want := r.starts.Load()-before, []int32{1, 1, 2}[i]; got != want || i == 1 && r.retries.Load() != 1 {
 				t.Errorf("put %d: %d starts and %d retries, want %d starts, and a retry for the second put", i+1, got, r.retries.Load(), want)
+			}
+		}
+	})
+}
+
+// Neither an edit, nor the same spec for a healthy resource, is a retry.
+func TestOnlyTheRunAfterARetryIsMarked(t *testing.T) {
+	playStalls(t, func(m *moveRig, r *stallingRunner) {
+		const healthy, failing = `{"on":""}`, `{"on":"a","unbuffered":true}`
+		own := m.heldBy("a", 1)
+		for i, spec := range []string{healthy, healthy, failing, failing, healthy} {
+			m.putAll(own, spec)
+			time.Sleep(3 * time.Second)
+			if got, want := r.marked.Load(), []int32{0, 0, 0, 1, 1}[i]; got != want {
+				t.Errorf("put %d: %d marked runs, want %d", i+1, got, want)
 			}
 		}
 	})

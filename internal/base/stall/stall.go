@@ -3,6 +3,8 @@
 // A feed or a webhook keeps running while its destination fails, so the node sees no failed runs or connection
 // attempts. The run reports an *Error in its condition instead. Only failures without an answer count towards a trial
 // on another node, because any answer shows that this machine reaches the destination.
+//
+// In turn, the node tells a run of an operator's retry: by Error.Retry or, if it starts a new run, by MarkRetry.
 package stall
 
 import (
