@@ -324,7 +324,8 @@ func newRetry(p process) *cobra.Command {
 		Use:   "retry KIND/ID... | --all",
 		Short: "Retry failed resources now",
 		Long: "Retry failed or abandoned resources now, without waiting for their backoff, and reset their failure\n" +
-			"counts. The command rewrites the spec unchanged, which you can also do with etcdctl.\n\n" +
+			"counts. The command rewrites the spec unchanged, which you can also do with etcdctl. A resource that\n" +
+			"logs in drops its access token, and keeps its refresh token.\n\n" +
 			"A feed whose sink is blocked keeps its connection and its buffer. If its source fails too, it is\n" +
 			"restarted, which discards the buffered messages; its error says so.\n\n" +
 			"A resource that is done runs again with its saved values, but only if you name it: --all skips it.\n" +

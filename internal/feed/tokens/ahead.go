@@ -176,7 +176,7 @@ func (c *Cache) refreshIfDue(prepare func() (Login, error)) (notBefore time.Time
 	defer turn.Cancel()
 	ctx := limit.WithTimeout(c.run, refreshTimeout, context.DeadlineExceeded)
 	defer ctx.Cancel()
-	if err := c.record.synchronize(ctx); err != nil {
+	if err := c.synchronizeRecord(ctx); err != nil {
 		return notBefore, err
 	}
 	next := c.findStoredResult(l)

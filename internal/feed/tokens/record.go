@@ -74,8 +74,16 @@ func (r *record) synchronize(ctx context.Context) error {
 // deletes the key.
 func (r *record) dropStored() {
 	if r.book != nil && !r.unsaved && r.page != nil {
-		r.page, r.entries = nil, slices.DeleteFunc(r.entries, func(e entry) bool { return e.Type == accessToken })
+		r.page = nil
+		r.removeAccessTokens()
 	}
+}
+
+// removeAccessTokens removes the entries of all access tokens, and reports whether there were any.
+func (r *record) removeAccessTokens() bool {
+	before := len(r.entries)
+	r.entries = slices.DeleteFunc(r.entries, func(e entry) bool { return e.Type == accessToken })
+	return len(r.entries) < before
 }
 
 // probeWrite returns the error that save would return now. Call synchronize first.

@@ -13,6 +13,7 @@
 //   - A refresh that was sent outlives its caller's timeout and the stop of the run, but not the claim.
 //   - Until a rotated refresh token is stored, its access token is not used and no other token is requested.
 //   - A login that was passed to KeepFresh is refreshed before its refresh token expires unused (ahead.go).
+//   - An operator's retry drops the access tokens, and no refresh token (invalidate.go).
 package tokens
 
 import (
@@ -23,10 +24,12 @@ import (
 	"net/http/httptrace"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
@@ -130,6 +133,8 @@ type Cache struct {
 	results []loginResult // usually one, for which a map would take a kilobyte
 	ahead   *schedule     // nil before KeepFresh and after Close
 	closed  bool
+
+	outdated atomic.Bool // InvalidateAll has not reached the store yet
 }
 
 // NewCache returns the Cache of the run with the context ctx. It reads nothing yet. If book is nil, tokens are kept in
@@ -138,9 +143,13 @@ func NewCache(ctx context.Context, book *state.Book, c cluster.Claim) *Cache {
 	if c.Held == nil {
 		c.Held = ctx
 	}
-	return &Cache{
+	cache := &Cache{
 		Secrets: secrets.NewSet(c.Spec), run: ctx, held: c.Held, busy: make(chan struct{}, 1), record: record{book: book, key: c.Key, epoch: c.Epoch},
 	}
+	if stall.IsRetry(ctx) {
+		cache.InvalidateAll()
+	}
+	return cache
 }
 
 // Close ends the background refreshes, and waits for a refresh in flight. If a rotated refresh token is not stored,
@@ -181,7 +190,7 @@ func (c *Cache) Obtain(ctx context.Context, l Login) (string, error) {
 	if time.Now().Before(last.expires) {
 		return last.token, last.err
 	}
-	if err := c.record.synchronize(ctx); err != nil {
+	if err := c.synchronizeRecord(ctx); err != nil {
 		return "", err
 	}
 	// A stored token that was invalidated is still there if its deletion has failed.
@@ -312,37 +321,6 @@ func (c *Cache) detachContext(caller context.Context) (_ context.Context, releas
 		timeout.Stop()
 		cancel(nil)
 	}
-}
-
-// Invalidate removes an access token from memory and from the store. It reports whether the token was still in use.
-func (c *Cache) Invalidate(ctx context.Context, token string) bool {
-	secrets := c.expireResults(token)
-	if len(secrets) > 0 && c.lock(ctx) == nil {
-		defer c.unlock()
-		if c.record.synchronize(ctx) != nil {
-			return true
-		}
-		for _, secret := range secrets {
-			if stored, _ := c.record.get(accessToken, secret); stored == token {
-				c.record.put(accessToken, secret, "", entry{})
-				_ = c.record.save(c.held, false) // at worst, the next holder has the token rejected once more
-			}
-		}
-	}
-	return len(secrets) > 0
-}
-
-// expireResults marks the results with the token as expired, and returns their Login.Secret.
-func (c *Cache) expireResults(token string) (secrets []string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for i, r := range c.results {
-		if r.token == token && r.isUsable() {
-			c.results[i].result = result{token: token, expires: time.Now(), refreshAt: r.refreshAt}
-			secrets = append(secrets, r.secret)
-		}
-	}
-	return secrets
 }
 
 func (c *Cache) findResult(secret string) result {
