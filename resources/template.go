@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 )
 
 // Template is text with placeholders: ${expression}, or ${secret:name} for an entry of "secrets". "$${" is a literal
@@ -386,37 +385,6 @@ func (t Template[E]) FillURL(values E) (string, error) {
 // FillHeader returns a header's value. In the values filled in, every byte but printable ASCII is percent-encoded.
 func (t Template[E]) FillHeader(values E) (string, error) {
 	return t.fillEscaped(values, func(_, value string) (string, bool) { return PercentEncode(value, ""), true })
-}
-
-// FillForm is Fill for a URL-encoded form: it escapes the values of fields, unless they are escaped already. A
-// placeholder that doesn't follow "name=" may stand for whole fields, and is filled in unchanged. So is an expression
-// that begins another field with a "&" of its own, as in a=1${cursor == "" ? "" : "&b=" + cursor}.
-func (t Template[E]) FillForm(values E, secrets map[string]Secret) (string, error) {
-	form := ""
-	for _, p := range t {
-		p.isWhole = strings.HasSuffix(form, "=")
-		text, err := p.fill(values, secrets)
-		if err != nil {
-			return "", err
-		}
-		inValue := strings.LastIndexByte(form, '=') > strings.LastIndexByte(form, '&')
-		addsField := !p.isWhole && p.expression != nil && strings.HasPrefix(text, "&") && strings.Contains(p.expression.String(), "&")
-		if (p.expression != nil || p.secret != "") && !addsField && inValue && !isFormEscaped(text) {
-			text = url.QueryEscape(text)
-		}
-		form += text
-	}
-	return form, nil
-}
-
-var escapedAlphanumeric = regexp.MustCompile(`(?i)%(3[0-9]|[46][1-9a-f]|[57][0-9a])`)
-
-// isFormEscaped reports whether text looks like the output of a URL encoder: it has a %XX, decodes to UTF-8, and has
-// no "&", no space and no escaped letter or digit.
-func isFormEscaped(text string) bool {
-	plain, err := url.QueryUnescape(text)
-	return err == nil && len(plain) < len(text) && utf8.ValidString(plain) &&
-		!strings.ContainsAny(text, "& ") && !escapedAlphanumeric.MatchString(text)
 }
 
 // fillEscaped renders the template, passing each expression's value and the output so far to escape. escape returns

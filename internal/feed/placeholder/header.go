@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/drm-cluster/drm/resources"
 )
@@ -60,6 +62,16 @@ func (h Headers[E]) Check(field string, defined resources.Secrets) error {
 	return errors.Join(errs...)
 }
 
+// CheckToken returns a spec error for each template that uses token, unless the request has one. field is the path of
+// h.
+func (h Headers[E]) CheckToken(field string, hasToken bool) error {
+	var errs []error
+	for name, value := range h {
+		errs = append(errs, CheckTextToken(field+"."+name, value.Template, hasToken))
+	}
+	return errors.Join(errs...)
+}
+
 // Uses reports whether a placeholder refers to the given field of E.
 func (h Headers[E]) Uses(field string) bool {
 	for _, value := range h {
@@ -88,6 +100,8 @@ type request struct {
 	Query  string `expr:"query"`  // without "?"
 	Target string `expr:"target"` // the path with the query, if there is one
 	Body   string `expr:"body"`
+
+	Time time.Time `expr:"time"` // Common.Time, under a name that no kind uses for another time
 }
 
 // FillHeaders sets those headers of a request that are templates in h. It removes one whose value is empty.
@@ -97,24 +111,39 @@ func (f Filler[E]) FillHeaders(h Headers[E], into http.Header, method, to string
 		if err != nil {
 			return errors.New("set headers: the URL is malformed") // err quotes the URL
 		}
-		findCommon(&f.Values).Request = request{method, cmp.Or(u.EscapedPath(), "/"), u.RawQuery, u.RequestURI(), string(body)}
+		findCommon(&f.Values).Request = request{Method: method, Path: cmp.Or(u.EscapedPath(), "/"), Query: u.RawQuery, Target: u.RequestURI(), Body: string(body)}
 	}
 	for name, header := range h {
 		if header.Template == nil {
 			continue
 		}
-		var value strings.Builder
-		for i := range header.Template {
-			part, err := f.FillParam(header.Template[i : i+1])
-			if err != nil {
-				return fmt.Errorf("set header %s: %w", name, err)
-			}
-			value.WriteString(part)
-		}
-		into.Del(name)
-		if text := strings.TrimSpace(value.String()); text != "" { // a block in YAML ends with a line break
-			into.Set(name, resources.PercentEncode(text, ""))
+		switch value, err := f.fillHeader(header.Template); {
+		case err != nil:
+			return fmt.Errorf("set header %s: %w", name, err)
+		case f.StrictHeaders:
+			into.Set(name, value)
+		case value == "":
+			into.Del(name)
+		default:
+			into.Set(name, resources.PercentEncode(value, ""))
 		}
 	}
 	return nil
+}
+
+// fillHeader returns the value of one header. With StrictHeaders, the results of expressions are percent-encoded.
+func (f Filler[E]) fillHeader(t resources.Template[E]) (string, error) {
+	var value strings.Builder
+	for part := range slices.Chunk(t, 1) {
+		render := resources.Template[E].FillValue
+		if _, fixed := part.Outline(); f.StrictHeaders && fixed == "" { // part is an expression
+			render = ignoreSecrets(resources.Template[E].FillHeader)
+		}
+		text, err := f.fill(part, render)
+		if err != nil {
+			return "", err
+		}
+		value.WriteString(text)
+	}
+	return strings.TrimSpace(value.String()), nil // a block in YAML ends with a line break
 }

@@ -38,7 +38,7 @@ func (f Filler[E]) FillURL(outline string, t resources.Template[E]) (string, err
 		return f.Secrets.FillURL(outline)
 	}
 	// Escaping removes the braces from a value, so it can't become a ${secret:name}.
-	filled, err := f.fill(t, func(values E, _ map[string]resources.Secret) (string, error) { return t.FillURL(values) })
+	filled, err := f.fill(t, ignoreSecrets(resources.Template[E].FillURL))
 	if err != nil {
 		return "", fmt.Errorf("url: %w", err)
 	}
