@@ -15,6 +15,7 @@ import (
 
 	"github.com/icholy/digest"
 
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -74,7 +75,7 @@ func (a *Auth) UnmarshalJSON(b []byte) error {
 	case "api_key":
 		return a.decodeAPIKey(b)
 	case "oauth2_client_credentials":
-		a.oauth2, a.settingsHash = &oauth2{Style: styleBasic}, hashSettings(b)
+		a.oauth2, a.settingsHash = &oauth2{Style: styleBasic, Header: "Authorization"}, hashSettings(b)
 		return resources.Decode(b, a.oauth2)
 	case "login":
 		a.login, a.settingsHash = defaultLogin(), hashSettings(b)
@@ -134,8 +135,13 @@ func (a *Auth) Check(n *resources.Network) error {
 	return nil
 }
 
-// needsToken reports whether a token or a session must be requested first.
-func (a *Auth) needsToken() bool { return a.oauth2 != nil || a.login != nil }
+// checkTokenHeader validates auth.header for the types that request a token.
+func checkTokenHeader(name string) error {
+	return resources.WrongIf(name != "" && !resources.IsToken(name), "auth.header", `must be the name of a header, or "" for none`)
+}
+
+// NeedsToken reports whether a token or a session must be requested first.
+func (a *Auth) NeedsToken() bool { return a.oauth2 != nil || a.login != nil }
 
 // tokenPrefix returns the text before that token in its header.
 func (a *Auth) tokenPrefix() string {
@@ -154,19 +160,20 @@ func (a *Auth) Header() string {
 	switch {
 	case a.header != nil:
 		return a.header.name
-	case a.basic != nil || a.digest != nil || a.oauth2 != nil:
+	case a.basic != nil || a.digest != nil:
 		return "Authorization"
+	case a.oauth2 != nil:
+		return a.oauth2.Header
 	case a.login != nil:
 		return a.login.Header
 	}
 	return ""
 }
 
-// setAuthHeader adds the target's credentials to h. It may read a file or request a token. Errors never include a
-// secret.
-func (p *Poster) setAuthHeader(ctx context.Context, h http.Header) error {
+// setAuthHeader adds the target's credentials to h, and returns its access token, if it has one. It may read a file or
+// request a token. Errors never include a secret.
+func (p *Poster) setAuthHeader(ctx context.Context, h http.Header) (token tokens.Access, err error) {
 	name, value := p.target.Auth.Header(), ""
-	var err error
 	switch a := &p.target.Auth; {
 	case a.header != nil:
 		value, err = a.header.secret.Read()
@@ -174,22 +181,25 @@ func (p *Poster) setAuthHeader(ctx context.Context, h http.Header) error {
 	case a.basic != nil:
 		value, err = a.basic.Password.Read()
 		value = "Basic " + base64.StdEncoding.EncodeToString([]byte(a.basic.Username+":"+value))
-	case a.needsToken():
+	case a.NeedsToken():
 		if value, err = p.obtainToken(ctx); err == nil {
 			p.tokens.Secrets.Add(a.settingsHash, value)
+			token = tokens.Access{Value: value, Client: p.tokens}
 		}
 		value = a.tokenPrefix() + value
 	default:
-		return nil
+		return token, nil
 	}
 	if err != nil {
-		return fmt.Errorf("authenticate: %w", err)
+		return token, fmt.Errorf("authenticate: %w", err)
 	}
 	if !resources.IsHeaderValue(value) {
-		return fmt.Errorf("authenticate: the secret of auth contains a line break or another control character")
+		return token, errors.New("authenticate: the secret of auth contains a line break or another control character")
 	}
-	h.Set(name, value)
-	return nil
+	if name != "" {
+		h.Set(name, value)
+	}
+	return token, nil
 }
 
 // digestState holds the server's latest challenge for digest authentication (RFC 7616). The server sends a challenge in

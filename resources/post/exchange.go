@@ -47,6 +47,8 @@ type Answer struct {
 	Accepted bool
 	// Unclear is set if the status is 2xx but the success expression can't decide. The receiver may have the message.
 	Unclear error
+	// ToLogin reports whether the response redirects to the login page. It is then not Accepted. Only Post sets it.
+	ToLogin bool
 
 	truncated bool // Body is incomplete
 	request   progress

@@ -30,9 +30,9 @@ type login struct {
 	URL     string                                      `json:"url" holes:"filled"`
 	Secrets resources.Secrets                           `json:"secrets"`
 	Headers placeholder.Headers[loginEnv]               `json:"headers"`
-	Body    resources.Template[loginEnv]                `json:"body"`  // JSON, or a form
-	Token   resources.Expression[loginResponseEnv, any] `json:"token"` // extracts the credential from the response
-	Header  string                                      `json:"header"`
+	Body    resources.Template[loginEnv]                `json:"body"`   // JSON, or a form
+	Token   resources.Expression[loginResponseEnv, any] `json:"token"`  // extracts the credential from the response
+	Header  string                                      `json:"header"` // empty: only placeholders carry the credential
 	Prefix  string                                      `json:"prefix"` // text before the credential in the header
 	Life    cluster.Duration                            `json:"lifetime" min:"1s" max:"8760h"`
 
@@ -71,7 +71,10 @@ func (l *login) check(n *resources.Network) error {
 		l.Headers.Check("auth.headers", l.Secrets),
 		placeholder.Check("auth.body", l.Body, l.Secrets),
 		resources.WrongIf(l.Token.Empty(), "auth.token", `is missing; set an expression that extracts it from the response, such as "data.access_token", or "cookies" with the header Cookie`),
-		resources.WrongIf(!resources.IsToken(l.Header), "auth.header", "must be the name of a header"),
+		checkTokenHeader(l.Header),
+		placeholder.CheckToken("auth.url", l.urlTemplate, false),
+		l.Headers.CheckToken("auth.headers", false),
+		placeholder.CheckToken("auth.body", l.Body, false),
 	)
 }
 
@@ -142,10 +145,26 @@ func (l *login) useRefreshToken(r *request, filler *placeholder.Filler[loginEnv]
 		if found, _ := l.Secrets[name].Written(); refreshName.MatchString(name) {
 			filler.Secrets = maps.Clone(l.Secrets)
 			filler.Secrets[name] = makeSecret(cmp.Or(current, found))
-			return found, l.fillRequest(r, *filler)
+			err := l.fillRequest(r, *filler)
+			if current != "" && current != found {
+				r.body = escapeFormValue(r.body, current)
+			}
+			return found, err
 		}
 	}
 	return "", nil
+}
+
+// escapeFormValue escapes the fields of a form that have exactly the given value. A secret that looks escaped is filled
+// in unchanged, which is wrong for one that the server has issued.
+func escapeFormValue(form []byte, value string) []byte {
+	fields := strings.Split(string(form), "&")
+	for i, field := range fields {
+		if name, written, _ := strings.Cut(field, "="); written == value {
+			fields[i] = name + "=" + url.QueryEscape(value)
+		}
+	}
+	return []byte(strings.Join(fields, "&"))
 }
 
 // fillRequest sets the URL and the body of r.
@@ -185,7 +204,7 @@ func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string
 	}
 	r.hasClient = r.isRefresh && (p.target.TLS.CertFile != "" || r.namesClient())
 	r.needsBody = r.isRefresh || l.Token.Uses("data")
-	answer, err := p.do(ctx, r)
+	answer, err := l.sendRequest(ctx, p, r)
 	if failed, ok := errors.AsType[*Error](err); ok {
 		failed.URL = resources.RedactURL(l.URL) // do knows only the target's secrets
 	}
@@ -210,6 +229,43 @@ func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string
 	return grant, err
 }
 
+// maxLoginRedirects limits the redirects that one login follows.
+const maxLoginRedirects = 5
+
+// sendRequest sends the login request, and follows redirects within its origin until auth.token finds a token. It
+// returns the last response, with the cookies of all. A refresh follows none, because its token may be sent only once.
+func (l *login) sendRequest(ctx context.Context, p *Poster, first *request) (*Answer, error) {
+	cookies := cookieChain{hidden: p.tokens.Secrets}
+	var setCookies []string
+	for r, hops := first, 0; ; hops++ {
+		a, err := p.do(ctx, r)
+		if err != nil {
+			return nil, err
+		}
+		from, _ := url.Parse(r.url) // the request has parsed it
+		own := a.Header.Clone()
+		if setCookies = append(setCookies, own["Set-Cookie"]...); setCookies != nil {
+			a.Header["Set-Cookie"] = setCookies
+		}
+		to := findLocation(from, a.Status, a.Header)
+		if to == nil || !SameOrigin(from, to) || r.isRefresh || hops == maxLoginRedirects {
+			return a, nil
+		}
+		next := &request{method: r.method, url: to.String(), header: first.header.Clone(), body: r.body, needsBody: r.needsBody}
+		if a.Status != http.StatusTemporaryRedirect && a.Status != http.StatusPermanentRedirect {
+			// A failed login leads back to its form, which may set the cookie of an anonymous session.
+			if a.Status == http.StatusMovedPermanently || to.Path == from.Path || isUsableToken(l.readGrant(a).AccessToken) {
+				return a, nil
+			}
+			next.method, next.body = http.MethodGet, nil
+			next.header.Del("Content-Type")
+		}
+		cookies.storeCookies(from, own)
+		cookies.addCookies(to, next.header)
+		r = next
+	}
+}
+
 // readGrant extracts the access token, the refresh token and their lifetimes from a login response.
 func (l *login) readGrant(a *Answer) tokens.Grant {
 	fields, limit := parseFields(a.Body), maxLifetime
@@ -228,17 +284,4 @@ func (l *login) readGrant(a *Answer) tokens.Grant {
 		grant.AccessToken, _ = found.(string)
 	}
 	return grant
-}
-
-// joinCookies returns the Cookie header for the cookies that a response sets. A login often deletes or replaces the
-// cookie of the anonymous session, so the last of each name counts, and expired ones are left out.
-func joinCookies(h http.Header) string {
-	var pairs []string
-	for _, c := range (&http.Response{Header: h}).Cookies() {
-		if c.MaxAge > 0 || c.MaxAge == 0 && (c.Expires.IsZero() || c.Expires.After(time.Now())) {
-			pairs = slices.DeleteFunc(pairs, func(pair string) bool { return strings.HasPrefix(pair, c.Name+"=") })
-			pairs = append(pairs, (&http.Cookie{Name: c.Name, Value: c.Value, Quoted: c.Quoted}).String())
-		}
-	}
-	return strings.Join(pairs, "; ")
 }

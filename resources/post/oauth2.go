@@ -29,6 +29,7 @@ type oauth2 struct {
 	Scopes       []string         `json:"scopes"`
 	Audience     string           `json:"audience"` // not in the RFC, but some providers require it
 	Style        string           `json:"style" oneof:"basic body"`
+	Header       string           `json:"header"` // empty: only placeholders carry the token
 }
 
 func (o *oauth2) check(n *resources.Network) error {
@@ -36,6 +37,7 @@ func (o *oauth2) check(n *resources.Network) error {
 		resources.WrongIf(o.ClientID == "", "auth.client_id", "is missing"),
 		resources.WrongIf(o.ClientSecret == resources.Secret{}, "auth.client_secret", "is missing"),
 		n.CheckURL("auth.token_url", o.TokenURL),
+		checkTokenHeader(o.Header),
 	)
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
 	"net/url"
@@ -17,6 +16,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -96,6 +96,17 @@ func (t *Target) classifyResponse(a *Answer) {
 	}
 }
 
+// detectLoginRedirect sets a.ToLogin for the response to a request for the URL asked. A success expression that accepts
+// redirects would lose every message after the end of a session, so it is overruled unless it examines the headers.
+func (t *Target) detectLoginRedirect(asked string, a *Answer) {
+	if !isRedirect(a.Status) || a.Accepted && t.Success.Uses("headers") {
+		return
+	}
+	if from, err := url.Parse(asked); err == nil && t.Auth.isLoginURL(from, findLocation(from, a.Status, a.Header)) {
+		a.ToLogin, a.Accepted = true, false
+	}
+}
+
 // Check validates the target. See Endpoint.Check.
 func (t *Target) Check(n *resources.Network, own ...string) error {
 	own = append(own, headerID, headerTimestamp, headerSignature, t.Signing.headerName())
@@ -110,12 +121,12 @@ type Poster struct {
 	forwarding  *pool               // for requests that the proxy forwards; nil without a proxy
 	limiter     func() *connLimiter // of the target's host
 	limiterGate chan struct{}       // semaphore: one request at a time may wait for the limiter
-	tokens      *tokens.Cache       // nil if auth needs no token
+	tokens      *tokens.Client      // nil if auth needs no token
+	hidden      *secrets.Set        // of the run; nil before UseTokens
 	logins      *limit.Servers
 	digest      digestState
 
-	forbiddenAt  atomic.Int64 // Unix time at which a token was last dropped because of a 403
-	unauthorized atomic.Bool  // the last response of Fetch was a 401
+	unauthorized atomic.Bool // the last response of Fetch was a 401
 }
 
 // Open returns a Poster for t. It does not connect.
@@ -130,8 +141,8 @@ func (c *Clients) Open(t *Target, n resources.Network, connectTimeout time.Durat
 		settings.Forward = true
 		p.forwarding = c.findPool(settings)
 	}
-	if t.Auth.needsToken() {
-		p.tokens = tokens.NewCache(context.Background(), nil, cluster.Claim{})
+	if t.Auth.NeedsToken() {
+		p.tokens = &tokens.Client{Cache: tokens.NewCache(context.Background(), nil, cluster.Claim{})}
 	}
 	return p
 }
@@ -144,6 +155,9 @@ type Message struct {
 	Body   []byte // not read after Post has returned
 	Placed bool   // the caller has reserved one of its Places for the message
 	Once   bool   // the message is not repeated after a refusal, such as a 401 when there are new credentials
+	// Fill, if not nil, completes the headers of each request for the message, and returns its URL. token is the
+	// request's access token, or "".
+	Fill func(h http.Header, token string) (to string, err error)
 }
 
 // Post delivers a message and returns the response, whatever its status, or an *Error. It adds the target's headers,
@@ -156,31 +170,39 @@ func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
 		}
 		defer p.limiter().release(1)
 	}
-	header, err := p.buildHeader(ctx, m.Header)
+	header, token, err := p.buildHeader(ctx, m.Header)
 	if err != nil {
 		return nil, p.newError(p.target.URL, err, false)
 	}
-	answer, err := p.deliver(ctx, m, header)
+	answer, err := p.deliver(ctx, m, header, token)
 	if err != nil || answer.Accepted || answer.Status != http.StatusUnauthorized || m.Once {
 		return answer, err
 	}
-	renewed, err := p.buildHeader(ctx, m.Header)
-	if err != nil && p.target.Auth.needsToken() { // only the token endpoint can tell whether the account is at fault
+	renewed, newToken, err := p.buildHeader(ctx, m.Header)
+	if err != nil && p.target.Auth.NeedsToken() { // only the token endpoint can tell whether the account is at fault
 		return nil, p.newError(p.target.URL, fmt.Errorf("the server responded 401: %w", err), false)
 	}
+	differs := err == nil && newToken != token
 	for name, values := range renewed {
-		if !slices.Equal(values, header[name]) {
-			return p.deliver(ctx, m, renewed)
-		}
+		differs = differs || !slices.Equal(values, header[name])
+	}
+	if differs {
+		return p.deliver(ctx, m, renewed, newToken)
 	}
 	return answer, nil
 }
 
-// deliver signs a message, sends it with header, and classifies the response.
-func (p *Poster) deliver(ctx context.Context, m Message, header http.Header) (*Answer, error) {
+// deliver completes and signs a message, sends it with header, and judges the message and the token by the response.
+func (p *Poster) deliver(ctx context.Context, m Message, header http.Header, token tokens.Access) (*Answer, error) {
 	t := p.target
-	r := request{method: cmp.Or(t.Method, http.MethodPost), header: header, body: m.Body, mode: cmp.Or(t.Connection, Reuse), isMessage: true, once: m.Once}
 	var err error
+	if m.Fill != nil {
+		header = header.Clone() // Post compares the original with new credentials
+		if m.URL, err = m.Fill(header, token.Value); err != nil {
+			return nil, p.newError(t.URL, err, false)
+		}
+	}
+	r := request{method: cmp.Or(t.Method, http.MethodPost), header: header, body: m.Body, mode: cmp.Or(t.Connection, Reuse), isMessage: true, once: m.Once}
 	r.url, err = t.Secrets.FillURL(cmp.Or(m.URL, t.URL))
 	if err == nil {
 		err = t.Signing.sign(header, m.ID, time.Now(), m.Body)
@@ -197,7 +219,16 @@ func (p *Poster) deliver(ctx context.Context, m Message, header http.Header) (*A
 	if err != nil {
 		return nil, err
 	}
-	if t.classifyResponse(a); !a.request.written && (a.Accepted || a.Unclear != nil) {
+	t.classifyResponse(a)
+	t.detectLoginRedirect(r.url, a)
+	switch {
+	case a.Accepted && a.Status < http.StatusBadRequest:
+	case a.ToLogin, a.Status/100 == 2:
+		token.Suspect(ctx)
+	default:
+		token.ReportStatus(ctx, a.Status)
+	}
+	if !a.request.written && (a.Accepted || a.Unclear != nil) {
 		return nil, p.newError(r.url, fmt.Errorf("the server responded %d before the body was sent, so it does not have the message%s",
 			a.Status, map[string]string{ExpectContinue: `; set connection to "fresh" for this receiver`}[r.mode]), a.request.sent)
 	}
@@ -219,7 +250,7 @@ func (p *Poster) acquireSlot(ctx context.Context) error {
 
 // Ask makes one request without a body to another URL of the same spec, with the target's headers and credentials.
 func (p *Poster) Ask(ctx context.Context, method, to string, h http.Header) (*Answer, error) {
-	header, err := p.buildHeader(ctx, h)
+	header, token, err := p.buildHeader(ctx, h)
 	if err != nil {
 		return nil, p.newError(to, err, false)
 	}
@@ -227,32 +258,45 @@ func (p *Poster) Ask(ctx context.Context, method, to string, h http.Header) (*An
 	if err != nil {
 		return nil, p.newError(to, err, false)
 	}
-	return p.doAuthorized(ctx, &request{method: method, url: filled, header: header})
+	a, err := p.doAuthorized(ctx, &request{method: method, url: filled, header: header})
+	if err == nil {
+		token.ReportStatus(ctx, a.Status)
+	}
+	return a, err
 }
 
 // Header returns the target's current headers and credentials, for a request that is sent by other means, such as a
 // WebSocket handshake. It may read files or request a token.
-func (p *Poster) Header(ctx context.Context) (http.Header, error) { return p.buildHeader(ctx, nil) }
+func (p *Poster) Header(ctx context.Context) (http.Header, error) {
+	header, _, err := p.Authorize(ctx)
+	return header, err
+}
 
-// buildHeader returns the target's headers and credentials, with their secrets resolved, overridden by extra.
-func (p *Poster) buildHeader(ctx context.Context, extra http.Header) (http.Header, error) {
+// Authorize is Header for the built-in kinds. It also returns the access token, which may be in no header.
+func (p *Poster) Authorize(ctx context.Context) (http.Header, tokens.Access, error) {
+	return p.buildHeader(ctx, nil)
+}
+
+// buildHeader returns the target's headers and credentials, overridden by extra, and its access token.
+func (p *Poster) buildHeader(ctx context.Context, extra http.Header) (http.Header, tokens.Access, error) {
 	const signatures = 3 // headers that Signing.sign adds
 	header := make(http.Header, len(p.target.Headers)+len(extra)+1+signatures)
 	if len(p.target.Headers) > 0 {
 		own, err := p.target.Headers.Read()
 		if err != nil {
-			return nil, err
+			return nil, tokens.Access{}, err
 		}
 		maps.Copy(header, own)
 	}
-	if err := p.setAuthHeader(ctx, header); err != nil {
-		return nil, err
+	token, err := p.setAuthHeader(ctx, header)
+	if err != nil {
+		return nil, tokens.Access{}, err
 	}
 	maps.Copy(header, extra)
-	return header, nil
+	return header, token, nil
 }
 
-// doAuthorized sends r, with digest authentication if the target uses it, and discards a token that the server rejects.
+// doAuthorized sends r, with digest authentication if the target uses it.
 func (p *Poster) doAuthorized(ctx context.Context, r *request) (*Answer, error) {
 	var answer *Answer
 	err := p.withDigestAuth(r, func() (int, http.Header, error) {
@@ -266,178 +310,5 @@ func (p *Poster) doAuthorized(ctx context.Context, r *request) (*Answer, error) 
 	if err != nil {
 		return nil, err
 	}
-	p.Answered(ctx, r.header, answer.Status)
 	return answer, nil
-}
-
-// Request describes a request for Fetch.
-type Request struct {
-	Method    string
-	URL       string      // the target's headers and credentials are sent only to the target's origin
-	Header    http.Header // overrides the target's headers
-	Default   http.Header // overridden by Header and by the target's headers
-	Body      []byte      // for a POST
-	Redirects int         // maximum number of redirects to follow for a GET
-	// Finite means that the caller reads the whole body without pausing, so an HTTP/2 server may send 4 MiB ahead
-	// instead of 256 KiB.
-	Finite bool
-	// FillHeader, if not nil, completes the headers for the URL to. Like credentials, it applies only to the target's origin.
-	FillHeader func(h http.Header, to string) error
-}
-
-// Response is a response whose body has not been read yet.
-type Response struct {
-	Status int
-	Header http.Header
-	Body   io.ReadCloser // not decompressed; fails when the context of Fetch ends; must be closed
-	URL    *url.URL      // the final URL, after redirects
-	Bare   bool          // the request was sent without the target's headers and credentials
-}
-
-// Fetch sends a request and returns when the response headers have arrived. Any error is an *Error.
-//
-// A redirect that the spec's network settings exclude is an error, and the guard checks every connection. After a
-// redirect to another origin, the target's headers and credentials are no longer sent, even if a later redirect leads
-// back.
-func (p *Poster) Fetch(ctx context.Context, r Request) (*Response, error) {
-	to, err := url.Parse(r.URL)
-	if err != nil {
-		return nil, p.newError(r.URL, err, false)
-	}
-	origin, err := url.Parse(p.target.URL)
-	if err != nil {
-		return nil, p.newError(p.target.URL, err, false)
-	}
-	trusted := true
-	for hops := 0; ; hops++ {
-		trusted = trusted && SameOrigin(to, origin)
-		resp, err := p.fetchOnce(ctx, r, to, trusted)
-		if err == nil && trusted && p.shouldRenewToken(resp.Status) {
-			_ = resp.Body.Close()
-			resp, err = p.fetchOnce(ctx, r, to, trusted)
-			p.unauthorized.Store(err != nil || resp.Status == http.StatusUnauthorized)
-		}
-		if err != nil {
-			return nil, err
-		}
-		next := resp.Header.Get("Location")
-		if r.Method != http.MethodGet || r.Redirects == 0 || !isRedirect(resp.Status) || next == "" {
-			return resp, nil
-		}
-		_ = resp.Body.Close()
-		if hops == r.Redirects {
-			return nil, p.newError(to.String(), fmt.Errorf("redirected more than %d times", r.Redirects), true)
-		}
-		if to, err = p.resolveRedirect(to, next); err != nil {
-			return nil, p.newError(resp.URL.String(), fmt.Errorf("follow redirect: %w", err), true)
-		}
-	}
-}
-
-// shouldRenewToken records a status, and reports whether the request is to be repeated with a new token. A first 401
-// usually means that the token has expired early, not that the credentials are wrong.
-func (p *Poster) shouldRenewToken(status int) bool {
-	refused := status == http.StatusUnauthorized
-	return !p.unauthorized.Swap(refused) && refused && p.target.Auth.needsToken()
-}
-
-// fetchOnce sends r to the URL to, without following redirects. It adds the target's headers and credentials only if
-// trusted is true.
-func (p *Poster) fetchOnce(ctx context.Context, r Request, to *url.URL, trusted bool) (*Response, error) {
-	header, more := http.Header{}, r.Header
-	if trusted {
-		var err error
-		if more, err = p.buildHeader(ctx, r.Header); err == nil && r.FillHeader != nil {
-			err = r.FillHeader(more, to.String())
-		}
-		if err != nil {
-			return nil, p.newError(to.String(), err, false)
-		}
-	}
-	maps.Copy(header, r.Default)
-	maps.Copy(header, more)
-	var resp *http.Response
-	var last *exchange
-	send := request{method: r.Method, url: to.String(), header: header, body: r.Body, mode: modeStream}
-	if r.Finite {
-		send.mode = modeFetch
-	}
-	try := func() (int, http.Header, error) {
-		if resp != nil {
-			last.discard(resp)
-		}
-		next, x, err := p.send(ctx, &send)
-		if err != nil {
-			return 0, nil, err
-		}
-		resp, last = next, x
-		return resp.StatusCode, resp.Header, nil
-	}
-	var err error
-	if trusted {
-		err = p.withDigestAuth(&send, try)
-	} else {
-		_, _, err = try()
-	}
-	if err != nil {
-		return nil, err
-	}
-	if trusted {
-		p.Answered(ctx, header, resp.StatusCode)
-	}
-	if resp.StatusCode == http.StatusSwitchingProtocols {
-		last.discard(resp)
-		return nil, p.newError(to.String(), errors.New("unexpected response 101 Switching Protocols"), true)
-	}
-	return &Response{Status: resp.StatusCode, Header: resp.Header, Body: &cancelingBody{resp.Body, last}, URL: to, Bare: !trusted}, nil
-}
-
-// cancelingBody is a response body whose Close also cancels the request.
-type cancelingBody struct {
-	io.ReadCloser
-	exchange *exchange
-}
-
-// Read implements io.Reader, and retires an HTTP/2 connection on which the caller has given up waiting.
-func (b *cancelingBody) Read(to []byte) (int, error) {
-	n, err := b.ReadCloser.Read(to)
-	b.exchange.retireIfInterrupted(err)
-	return n, err
-}
-
-// Close implements io.Closer. It does not wait for the rest of the body.
-func (b *cancelingBody) Close() error {
-	b.exchange.end()
-	return b.ReadCloser.Close()
-}
-
-// isRedirect reports whether status is a redirect that clients follow. 300 and 304 are not.
-func isRedirect(status int) bool {
-	switch status {
-	case http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
-		return true
-	}
-	return false
-}
-
-// resolveRedirect resolves a Location header against from, and checks the result against the spec's network settings.
-func (p *Poster) resolveRedirect(from *url.URL, location string) (*url.URL, error) {
-	to, err := from.Parse(location)
-	if err != nil {
-		return nil, errors.New("the Location is malformed")
-	}
-	to.Fragment, to.RawFragment = "", ""
-	if from.Scheme == "https" && to.Scheme == "http" && !p.network.AllowHTTP {
-		return nil, errors.New("the Location is not https; to allow unencrypted requests, set network.allow_http to true")
-	}
-	var specErr *resources.SpecError
-	if err := p.network.CheckURL("the Location", to.String()); errors.As(err, &specErr) {
-		return nil, fmt.Errorf("%s %s", specErr.Field, specErr.Problem)
-	}
-	return to, nil
-}
-
-// SameOrigin reports whether two URLs have the same scheme, host and port (RFC 6454).
-func SameOrigin(a, b *url.URL) bool {
-	return a.Scheme == b.Scheme && a.Hostname() == b.Hostname() && httpx.Port(a) == httpx.Port(b)
 }

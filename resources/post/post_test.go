@@ -30,7 +30,7 @@ func allowServers(t *testing.T, servers ...*server) resources.Network {
 	return settings
 }
 
-const secrets = `, "headers": {"X-Secret": "s1"}, "auth": {"type": "bearer", "token": "t1"}`
+const credentials = `, "headers": {"X-Secret": "s1"}, "auth": {"type": "bearer", "token": "t1"}`
 
 // Redirects are followed up to the caller's limit and keep the caller's headers. The target's headers are dropped
 // permanently at the first redirect to another origin.
@@ -47,7 +47,7 @@ func TestFetchFollowsRedirects(t *testing.T) {
 			_, _ = io.WriteString(w, "found")
 		}
 	})
-	p := open(t, home.URL+"/", secrets, allowServers(t, home, other))
+	p := open(t, home.URL+"/", credentials, allowServers(t, home, other))
 	ask := Request{Method: http.MethodGet, URL: home.URL + "/", Header: http.Header{"Accept": {"a/b"}}, Redirects: 3}
 	resp, err := p.Fetch(t.Context(), ask)
 	if err != nil {

@@ -32,6 +32,7 @@ func (p *Poster) sendToSample(ctx context.Context, run *sample.Run, r *request) 
 // token cache, which sends a refresh with a context of its own.
 func obtainStandIn(ctx context.Context, run *sample.Run, l tokens.Login) string {
 	if run.IsFirst("login " + l.Secret) {
+		run.Unknown = append(run.Unknown, "token")
 		_, err := l.Request(ctx, l.RefreshToken)
 		run.Fail(err)
 	}

@@ -16,18 +16,15 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-const (
-	// maxLifetime limits expires_in, which some servers give in milliseconds or as a date.
-	maxLifetime = 24 * time.Hour
-	// forbiddenInterval is the least time between two tokens that are dropped because of a 403.
-	forbiddenInterval = 5 * time.Minute
-)
+// maxLifetime limits expires_in, which some servers give in milliseconds or as a date.
+const maxLifetime = 24 * time.Hour
 
 // UseTokens makes the Poster share the tokens of a resource's run, and returns the Poster. Call it before the first
 // request. Otherwise the Poster keeps its own tokens, in memory, and refreshes them only on demand.
 func (p *Poster) UseTokens(cache *tokens.Cache) *Poster {
-	if p.target.Auth.needsToken() {
-		p.tokens = cache
+	p.hidden = cache.Secrets
+	if p.target.Auth.NeedsToken() {
+		p.tokens = &tokens.Client{Cache: cache}
 	}
 	if l := p.target.Auth.login; l != nil {
 		cache.KeepFresh(l, func() (tokens.Login, error) {
@@ -39,16 +36,11 @@ func (p *Poster) UseTokens(cache *tokens.Cache) *Poster {
 }
 
 // Answered records the status of a request that was made with header. After a 401 its token is not used again, by this
-// or a later holder. A 403 may mean a revoked token or a missing permission, so it drops a token only now and then.
+// or a later holder. A 403 or a temporary redirect may have other causes, so it drops a token only now and then.
 func (p *Poster) Answered(ctx context.Context, header http.Header, status int) {
 	a := &p.target.Auth
-	forbidden := status == http.StatusForbidden && time.Since(time.Unix(p.forbiddenAt.Load(), 0)) >= forbiddenInterval
-	if !a.needsToken() || status != http.StatusUnauthorized && !forbidden {
-		return
-	}
-	if p.tokens.Invalidate(ctx, strings.TrimPrefix(header.Get(a.Header()), a.tokenPrefix())) && forbidden {
-		p.forbiddenAt.Store(time.Now().Unix())
-	}
+	token := tokens.Access{Value: strings.TrimPrefix(header.Get(a.Header()), a.tokenPrefix()), Client: p.tokens}
+	token.ReportStatus(ctx, status)
 }
 
 // obtainToken returns a valid token for the current values of the secrets.

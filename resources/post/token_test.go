@@ -238,3 +238,12 @@ func TestFetchRenewsTheTokenAfterAFirst401(t *testing.T) {
 		resp.Body.Close()
 	}
 }
+
+func TestIssuedRefreshTokenIsEscapedInAForm(t *testing.T) {
+	s := serveAnswers(t, `200 {"access_token": "a", "refresh_token": "R%2F1"}`)
+	p := openLogin(t, s.URL, `"body": "grant=${secret:refresh}&a=b", "secrets": {"refresh": "R%2F0"}`)
+	err := errors.Join(p.spendToken(t.Context()), p.spendToken(t.Context()))
+	if got, want := fmt.Sprint(s.bodies), "[grant=R%2F0&a=b grant=R%252F1&a=b]"; err != nil || got != want {
+		t.Errorf("sent %s, %v; want %s", got, err, want)
+	}
+}

@@ -96,6 +96,11 @@ func New(spec *Options, framing string) *Stream {
 	return s
 }
 
+// ContentTypeError describes a response that came in place of the expected stream, as after the end of a session.
+type ContentTypeError string
+
+func (e ContentTypeError) Error() string { return string(e) }
+
 // Detect sets Framing from the headers of a successful response. It reports whether the response may be a stream of
 // lines, which the caller must then determine with Probe.
 func (s *Stream) Detect(header http.Header) (probe bool, err error) {
@@ -104,12 +109,12 @@ func (s *Stream) Detect(header http.Header) (probe bool, err error) {
 	switch {
 	case s.Mode == Never:
 	case s.Framing != "" && media == "text/html":
-		return false, errors.New("the response is an HTML page, not a stream")
+		return false, ContentTypeError("the response is an HTML page, not a stream")
 	case s.Mode != Auto:
 	case media == MediaType:
 		s.Framing = SSE
 	case s.Framing == SSE:
-		return false, fmt.Errorf(`the content type is %q, not %s as before; to poll it, set stream to "never"`, media, MediaType)
+		return false, ContentTypeError(fmt.Sprintf(`the content type is %q, not %s as before; to poll it, set stream to "never"`, media, MediaType))
 	case s.maybeFinite:
 		return true, nil
 	case s.Framing == "" && !s.Finite && header.Get("Content-Length") == "":

@@ -1,0 +1,65 @@
+package post
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
+	"github.com/drm-cluster/drm/resources"
+)
+
+func TestCookiesLastForOneChainAndOrigin(t *testing.T) {
+	other := serve(t, respondOK)
+	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/next" {
+			http.Redirect(w, r, other.URL, http.StatusFound)
+			return
+		}
+		w.Header()["Set-Cookie"] = []string{"sid=renewed-one; Path=/", "gone=; Max-Age=0", "elsewhere=1; Path=/admin"}
+		http.Redirect(w, r, "/next", http.StatusFound)
+	})
+	cache := tokens.NewCache(t.Context(), nil, cluster.Claim{})
+	p := open(t, s.URL, `, "headers": {"Cookie": "sid=old; own={\"a\"}; gone=1"}`, resources.Network{}).UseTokens(cache)
+	p.fetchText(t.Context())
+	p.fetchText(t.Context())
+	want := slices.Repeat([]string{`sid=old; own={"a"}; gone=1`, `own={"a"}; sid=renewed-one`}, 2)
+	if got := s.headerValues("Cookie"); !slices.Equal(got, want) {
+		t.Errorf("got the cookies %q, want %q", got, want)
+	}
+	if got := other.headerValues("Cookie"); !slices.Equal(got, []string{"", ""}) {
+		t.Errorf("another origin got the cookies %q; want two requests without any", got)
+	}
+	if got := cache.Secrets.Hide("no session renewed-one"); strings.Contains(got, "renewed") {
+		t.Errorf("an error shows %q; want the cookie masked", got)
+	}
+}
+
+func TestLoginFollowsRedirectsUntilItHasAToken(t *testing.T) {
+	other := serve(t, respondOK)
+	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		switch r.Method + " " + r.URL.Path + " " + r.Header.Get("Cookie") {
+		case "POST /start ":
+			w.Header().Set("Set-Cookie", "visit=1")
+			http.Redirect(w, r, "/start", http.StatusTemporaryRedirect)
+		case "POST /start visit=1":
+			http.Redirect(w, r, "/finish", http.StatusFound)
+		case "GET /finish visit=1":
+			w.Header().Set("Set-Cookie", "sid=2")
+			http.Redirect(w, r, "/home", http.StatusFound)
+		default:
+			http.Redirect(w, r, other.URL, http.StatusTemporaryRedirect)
+		}
+	})
+	const fields = `"body": "p=hush", "token": "cookies contains 'sid=' ? cookies : nil", "header": "Cookie", "prefix": ""`
+	h, err := openLogin(t, s.URL+"/start", fields).Header(t.Context())
+	if got, want := h.Get("Cookie")+fmt.Sprint(s.bodies), "visit=1; sid=2[p=hush p=hush ]"; err != nil || got != want {
+		t.Errorf("got the cookies and bodies %s, %v; want %s", got, err, want)
+	}
+	if _, err := openLogin(t, s.URL+"/away", fields).Header(t.Context()); err == nil || len(other.headerValues("")) > 0 {
+		t.Errorf("got %v, and another origin got %q; want an error and no request", err, other.bodies)
+	}
+}
