@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/feed/placeholder"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
@@ -24,7 +26,9 @@ type httpSpec struct {
 	remoteSpec
 	post.Target
 
-	Network resources.Network `json:"network"`
+	// Headers replaces the field of post.Target, because its values may be templates.
+	Headers placeholder.Headers[placeholder.Common] `json:"headers"`
+	Network resources.Network                       `json:"network"`
 }
 
 // defaultDataBatch is the default of batch.max for the formats jsonl and json_array.
@@ -37,9 +41,22 @@ func defaultHTTP() *httpSpec {
 	return &httpSpec{remoteSpec: defaultRemote(resources.SinkHTTP, 1), Target: post.DefaultTarget()}
 }
 
+// splitTarget returns the parts of the target that are the same in every request, and its templates. The error
+// concerns the placeholders in the URL.
+func (h *httpSpec) splitTarget() (post.Target, placeholder.Target[placeholder.Common], error) {
+	templates, err := placeholder.ParseTarget("url", h.URL, h.Headers, h.Secrets, h.Auth.NeedsToken())
+	fixed := h.Target
+	fixed.URL, fixed.Headers = templates.Outline, h.Headers.ListFixed()
+	return fixed, templates, err
+}
+
 func (h *httpSpec) check() error {
+	fixed, _, err := h.splitTarget()
+	if err == nil {
+		err = fixed.Check(&h.Network)
+	}
 	var unfilled error
-	if found := namePlaceholder.FindStringSubmatch(h.URL); found != nil {
+	if found := namePlaceholder.FindStringSubmatch(fixed.URL); found != nil {
 		unfilled = resources.Overlooked("url", "has "+found[1]+", which is not replaced in a URL; write the value itself, or %7B for a brace")
 	}
 	return errors.Join(
@@ -47,28 +64,35 @@ func (h *httpSpec) check() error {
 		resources.WrongIf(h.Format == formatRaw && h.Batch.Max > 1, "batch.max",
 			`is above 1, but the format "raw" has one message per request; set format to "jsonl" or "json_array"`),
 		resources.WrongIf(h.Method == http.MethodGet, "method", "is GET, which has no body for the messages"),
-		h.Target.Check(&h.Network),
+		err,
+		h.Headers.Check("headers", h.Secrets),
+		h.Headers.CheckToken("headers", h.Auth.NeedsToken()),
 		h.Network.Check(),
 	)
 }
 
 func (h *httpSpec) open(set *Set) target {
-	return &httpTarget{poster: set.clients.Open(&h.Target, h.Network, 0), spec: h}
+	fixed, templates, _ := h.splitTarget() // check reports the error
+	return &httpTarget{poster: set.clients.Open(&fixed, h.Network, 0), spec: h, fixed: &fixed, templates: templates}
 }
 
 // UseTokens makes the sink share the tokens of its resource's run, and keep the run's secrets out of gaps and dead
 // letters. Call it before Send.
 func (s *Sink) UseTokens(cache *tokens.Cache) {
-	s.secrets = cache.Secrets
+	s.secrets, s.retries.tokens = cache.Secrets, cache
 	if p, ok := s.target.(*httpTarget); ok {
 		p.poster.UseTokens(cache)
+		p.hidden = cache.Secrets
 	}
 }
 
 // httpTarget sends messages over HTTP, one message or one batch per request.
 type httpTarget struct {
-	poster *post.Poster
-	spec   *httpSpec
+	poster    *post.Poster
+	spec      *httpSpec
+	fixed     *post.Target // see splitTarget
+	templates placeholder.Target[placeholder.Common]
+	hidden    *secrets.Set // of the run; may be nil
 
 	// retryAt is the time before which the receiver wants no requests, according to Retry-After. It also applies to
 	// later messages.
@@ -84,7 +108,7 @@ func (t *httpTarget) findSilentServer(err error) string {
 	if !errors.As(err, new(*post.Error)) || tokens.IsRejection(err) {
 		return ""
 	}
-	return resources.HostOf(t.spec.URL)
+	return resources.HostOf(t.fixed.URL)
 }
 
 // send makes one request. A batch is accepted or rejected as a whole.
@@ -103,7 +127,7 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 	timeout := limit.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
 	defer timeout.Cancel()
 	header := http.Header{}
-	if !t.spec.Headers.Has("Content-Type") {
+	if !t.fixed.Headers.Has("Content-Type") {
 		header.Set("Content-Type", content)
 	}
 	header.Set(resources.FenceHeader, strconv.FormatInt(batch[0].Epoch, 10))
@@ -114,7 +138,7 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 	if len(batch) > 1 { // a retry may batch the messages differently, so the ID names both ends
 		named.ID += "-" + batch[len(batch)-1].ID
 	}
-	resp, err := t.poster.Post(timeout, post.Message{ID: idOf(named), Header: header, Body: body})
+	resp, err := t.poster.Post(timeout, t.newMessage(idOf(named), header, body))
 	hungUpBefore := t.hungUp
 	t.hungUp = isHangUp(err)
 	switch {
@@ -124,6 +148,18 @@ func (t *httpTarget) send(ctx context.Context, batch []Message) error {
 		return err
 	}
 	return t.classifyResponse(batch, resp)
+}
+
+// newMessage returns the message for one request, which fills in the spec's placeholders when it is sent.
+func (t *httpTarget) newMessage(id string, header http.Header, body []byte) post.Message {
+	m := post.Message{ID: id, Header: header, Body: body}
+	if t.templates.JoinTemplates() != nil {
+		m.Fill = func(h http.Header, token string) (string, error) {
+			f := placeholder.Filler[placeholder.Common]{Values: placeholder.Common{Time: time.Now(), Token: token}, Secrets: t.spec.Secrets, Hidden: t.hidden}
+			return f.FillTarget(&t.templates, h, t.spec.Method, body)
+		}
+	}
+	return m
 }
 
 // isHangUp reports whether the receiver closed the connection without a response, as some do if a body is too large.
@@ -137,9 +173,10 @@ func isHangUp(err error) bool {
 // fixed at the receiver and is retried.
 func (t *httpTarget) classifyResponse(batch []Message, resp *post.Answer) error {
 	failed := &responseError{
-		target:     resources.RedactURL(t.spec.URL),
+		target:     resources.RedactURL(t.fixed.URL),
 		status:     resp.Status,
 		unclear:    resp.Unclear,
+		toLogin:    resp.ToLogin,
 		said:       resources.Said(resp.Body),
 		retryAfter: resources.RetryAfter(resp.Header, time.Now(), time.Hour),
 	}
@@ -188,6 +225,7 @@ type responseError struct {
 	target     string
 	status     int
 	unclear    error  // why success could not decide, or nil
+	toLogin    bool   // see post.Answer
 	said       string // see resources.Said
 	retryAfter time.Duration
 }
@@ -201,6 +239,8 @@ func (e *responseError) Error() string {
 	switch {
 	case e.status/100 == 2:
 		return text + ", but success is false" + e.said
+	case e.toLogin:
+		return text + ", to its login page; if that lasts, check sink.auth"
 	case slices.Contains(mayHaveMessage, e.status):
 		return text + e.said + "; if that means that the receiver has the message, accept the status with sink.success"
 	}
@@ -210,9 +250,10 @@ func (e *responseError) Error() string {
 // mayHaveMessage lists the statuses that receivers give to a message that they have stored, now or earlier.
 var mayHaveMessage = []int{http.StatusFound, http.StatusSeeOther, http.StatusNotModified, http.StatusConflict, http.StatusPreconditionFailed}
 
-// isUnavailable reports whether the response says that the receiver is away or busy, whatever the messages are.
+// isUnavailable reports whether the response says that the receiver is away, is busy or wants a login, whatever the
+// messages are.
 func (e *responseError) isUnavailable() bool {
-	return e.retryAfter > 0 || resources.TooMany(e.status) || e.status == http.StatusBadGateway || e.status == http.StatusServiceUnavailable
+	return e.toLogin || e.retryAfter > 0 || resources.TooMany(e.status) || e.status == http.StatusBadGateway || e.status == http.StatusServiceUnavailable
 }
 
 // retryAfter returns the delay that the receiver requested with Retry-After, or 0.

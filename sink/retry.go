@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -38,6 +39,7 @@ func mayConcernBatch(err error) bool { return errors.As(err, new(batchError)) }
 type retryState struct {
 	limit    batchLimit
 	endDelay atomic.Pointer[context.CancelFunc] // ends the latest delay before a retry
+	tokens   *tokens.Cache                      // of the run; nil before Sink.UseTokens
 }
 
 // transfer is the state of one batch until each of its messages is accepted or abandoned.
@@ -227,8 +229,12 @@ func (s Sink) awaitRetry(ctx context.Context, delay time.Duration, interrupt <-c
 	return true
 }
 
-// retryNow ends the delay of awaitRetry. It may be called from any goroutine, and does not block.
+// retryNow drops the run's access tokens, and ends the delay of awaitRetry. It may be called from any goroutine, and
+// does not block.
 func (r *retryState) retryNow() {
+	if r.tokens != nil {
+		r.tokens.InvalidateAll()
+	}
 	if end := r.endDelay.Load(); end != nil {
 		(*end)()
 	}
