@@ -185,7 +185,7 @@ func TestRejectedEventsLeaveTheBreakerClosed(t *testing.T) {
 		b := newLaneFixture(t, func(s *spec) {
 			s.Breaker.Failures = 3
 			if test.templated {
-				s.urlTemplate = resources.Template[exprEnv]{}
+				s.urlVaries = true
 			}
 		})
 		for _, ref := range b.startReady() {

@@ -87,7 +87,7 @@ func (s *spec) classifyStatus(status int) failureCause {
 	case http.StatusPaymentRequired, http.StatusForbidden:
 		return causeEither
 	case http.StatusNotFound, http.StatusGone:
-		if s.urlTemplate == nil {
+		if !s.urlVaries {
 			return causeEndpoint
 		}
 	case http.StatusUnauthorized, http.StatusMethodNotAllowed, http.StatusProxyAuthRequired, http.StatusRequestTimeout,

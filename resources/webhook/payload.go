@@ -15,6 +15,7 @@ import (
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
@@ -28,17 +29,11 @@ const (
 	payloadBinary   = "cloudevents-binary" // CloudEvents 1.0, binary mode: the data unchanged, the attributes in headers
 )
 
-// buildRequest returns the request for an event, which is the same in every attempt. An error concerns only this event,
-// which can't be sent until the spec changes.
-func (s *spec) buildRequest(e events.Event) (m post.Message, err error) {
+// buildRequest returns the request for an event. Its placeholders are filled in when it is sent, and hidden then gets
+// what they compute from secrets. An error concerns only this event, which can't be sent until the spec changes.
+func (s *spec) buildRequest(e events.Event, hidden *secrets.Set) (m post.Message, err error) {
 	m = post.Message{ID: e.ID, Header: http.Header{}, Once: s.Delivery == modeOnce}
 	values := lazyExprEnv(e)
-	if s.urlTemplate != nil {
-		m.URL, err = s.urlTemplate.FillURL(values())
-		if err != nil {
-			return m, fmt.Errorf("build url: %w", err)
-		}
-	}
 	if !s.Transform.Empty() {
 		if err := s.Make(values(), &e.Data, &e.ContentType); err != nil {
 			return m, err
@@ -55,7 +50,13 @@ func (s *spec) buildRequest(e events.Event) (m post.Message, err error) {
 	case s.Target.Headers.Has("Content-Type"):
 		m.Header.Del("Content-Type")
 	}
-	return m, s.fillHeaders(m.Header, values)
+	if body := m.Body; s.deliveries.JoinTemplates() != nil {
+		event := values()
+		m.Fill = func(h http.Header, token string) (string, error) {
+			return s.fillDelivery(s.newFiller(event, token, hidden), h, body)
+		}
+	}
+	return m, nil
 }
 
 // lacksTime reports whether e has no time although the receivers of the spec's payload format expect one.

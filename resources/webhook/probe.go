@@ -27,11 +27,7 @@ func (s *sender) probe(ctx context.Context, e events.Event, epoch int64) (probeR
 	defer cancel()
 	h := http.Header{}
 	s.setCommonHeaders(h, e.Extensions["traceparent"], epoch)
-	if err := s.spec.fillHeaders(h, lazyExprEnv(e)); err != nil {
-		return probeUnknown, fmt.Errorf("probe %s: %w", e.ID, err)
-	}
-	url := strings.ReplaceAll(s.spec.Probe.URL, "{id}", e.ID)
-	response, err := s.poster.Ask(ctx, http.MethodGet, url, h)
+	response, err := s.ask(ctx, http.MethodGet, &s.spec.probes, newExprEnv(&e), h)
 	switch {
 	case err != nil:
 		return probeUnknown, fmt.Errorf("probe %s: %w", e.ID, err)
@@ -41,5 +37,5 @@ func (s *sender) probe(ctx context.Context, e events.Event, epoch int64) (probeR
 		return probeUnseen, nil
 	}
 	return probeUnknown, fmt.Errorf("probe %s: %s answered %d %s, which is neither in probe.seen nor in probe.unseen",
-		e.ID, resources.RedactURL(url), response.Status, http.StatusText(response.Status))
+		e.ID, resources.RedactURL(strings.ReplaceAll(s.spec.Probe.URL, "{id}", e.ID)), response.Status, http.StatusText(response.Status))
 }

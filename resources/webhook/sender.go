@@ -73,7 +73,8 @@ func truncateError(err error) error {
 // send builds and posts the request of an attempt. A transport error is in doubt only if the receiver may have the
 // complete request.
 func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64) outcome {
-	m, err := s.spec.buildRequest(e)
+	signatures := secrets.NewSet(nil) // the run's Set keeps too few for concurrent requests
+	m, err := s.spec.buildRequest(e, signatures)
 	if err != nil {
 		return outcome{verdict: unsendable, err: err}
 	}
@@ -86,6 +87,10 @@ func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64) o
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
 	response, err := s.poster.Post(ctx, m)
+	if bad, ok := errors.AsType[eventError](err); ok {
+		return outcome{verdict: unsendable, err: bad}
+	}
+	err = signatures.HideError(err)
 	var failed *post.Error
 	switch {
 	case errors.As(err, &failed) && failed.Sent:
@@ -95,9 +100,30 @@ func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64) o
 	}
 	o := s.classifyResponse(response)
 	if o.err != nil || n == 0 {
-		o.body = s.excerptBody(response.Body)
+		o.err, o.body = signatures.HideError(o.err), s.excerptBody(response.Body, signatures)
 	}
 	return o
+}
+
+// ask fills in the placeholders of a request without a body, and sends it with the headers h. In the URL, {id} is
+// replaced by the id of the event, if there is one.
+func (s *sender) ask(ctx context.Context, method string, t *target, event exprEnv, h http.Header) (*post.Answer, error) {
+	_, token, err := s.poster.Authorize(ctx)
+	if err != nil {
+		return nil, &post.Error{URL: resources.RedactURL(t.Outline), Err: err}
+	}
+	f := s.spec.newFiller(event, token.Value, s.secrets)
+	to, err := f.FillURL(t.Outline, t.URL)
+	if err != nil {
+		return nil, err
+	}
+	if event.ID != "" {
+		to = strings.ReplaceAll(to, "{id}", event.ID)
+	}
+	if err := f.FillHeaders(t.Headers, h, method, to, nil); err != nil {
+		return nil, err
+	}
+	return s.poster.Ask(ctx, method, to, h)
 }
 
 // withTimeout returns a context that ends after the spec's timeout for one request.
@@ -137,23 +163,25 @@ func (s *sender) classifyResponse(a *post.Answer) outcome {
 		o.err = fmt.Errorf("%w: %w", o.err, a.Unclear)
 	case a.Status/100 == 2:
 		o.err = fmt.Errorf("%w, but success is false", o.err)
+	case a.ToLogin:
+		o.err = fmt.Errorf("%w, to its login page; if that lasts, check auth", o.err)
 	case a.Status/100 == 3 && location != "":
 		o.err = fmt.Errorf("%w, to %s; put the final address into url, or set success if the receiver has done its work",
 			o.err, resources.RedactURL(location))
 	}
-	if a.Status == http.StatusGone && s.spec.Disable.On410 && s.spec.urlTemplate == nil {
+	if a.Status == http.StatusGone && s.spec.Disable.On410 && !s.spec.urlVaries {
 		o.directive = directiveDisable
 	}
 	return o
 }
 
-// excerptBody returns the first log_response_bytes of a response as valid UTF-8, without secrets.
-func (s *sender) excerptBody(body []byte) string {
+// excerptBody returns the first log_response_bytes of a response as valid UTF-8, without secrets and signatures.
+func (s *sender) excerptBody(body []byte, signatures *secrets.Set) string {
 	limit, cut := s.spec.LogResponseBytes, ""
 	if len(body) > limit {
 		body, cut = body[:limit], "…" // so that Hide looks for the start of a secret there
 	}
-	return strings.ToValidUTF8(strings.TrimSuffix(s.secrets.Hide(string(body)+cut), cut), "\uFFFD")
+	return strings.ToValidUTF8(strings.TrimSuffix(signatures.Hide(s.secrets.Hide(string(body)+cut)), cut), "\uFFFD")
 }
 
 // newTraceparent returns a W3C Trace Context traceparent for one request. It is a new span in the trace of parent, or

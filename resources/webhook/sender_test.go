@@ -188,7 +188,7 @@ func TestDeliveriesNameTheirOrigin(t *testing.T) {
 // renderRequest returns the headers and the body of the request for e as text. A leading "Content-Type: " is omitted.
 func renderRequest(t *testing.T, fields string, e events.Event) string {
 	t.Helper()
-	m, err := specWith(t, fields).buildRequest(e)
+	m, err := specWith(t, fields).buildRequest(e, nil)
 	if err != nil {
 		return err.Error()
 	}

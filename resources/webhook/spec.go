@@ -50,8 +50,11 @@ type spec struct {
 	resources.Shape[exprEnv]
 
 	// Headers replaces the field of post.Target, because its values may be templates.
-	Headers     placeholder.Headers[exprEnv] `json:"headers"`
-	urlTemplate resources.Template[exprEnv]  // nil if the url is the same for every event
+	Headers placeholder.Headers[requestEnv] `json:"headers"`
+
+	// The templates for url, probe.url and dead_letter.url. After the checks, those fields hold only outlines.
+	deliveries, probes, copies target
+	urlVaries                  bool // the url depends on the event
 
 	Topics        []string                           `json:"topics"`      // names or globs
 	Source        sourceSpec                         `json:"source"`      // instead of Topics
@@ -204,7 +207,7 @@ func (s *spec) check() error {
 		resources.WrongIf(s.Ordering != orderKey && !s.OrderingKey.Empty(), "ordering_key", `is given, but ordering is not "key"`),
 		resources.WrongIf(s.Method == http.MethodGet && (s.Payload != payloadStandard || !s.Transform.Empty()), "method",
 			"is GET, which sends no body; leave out payload and transform, and put ${…} into url or headers"),
-		resources.WrongIf(s.Validate != validateNone && s.urlTemplate != nil, "validate", "needs a url without ${…} from the event"),
+		resources.WrongIf(s.Validate != validateNone && s.urlVaries, "validate", "needs a url without ${…} from the event"),
 		resources.WrongIf(len(s.Retry.Schedule) > maxPauses, "retry.schedule",
 			fmt.Sprintf("has %d delays; the maximum is %d", len(s.Retry.Schedule), maxPauses)),
 		resources.WrongIf(s.Retry.Jitter < 0 || s.Retry.Jitter > 1, "retry.jitter", "is out of range; it must be from 0 to 1"),
@@ -244,13 +247,17 @@ func (s *spec) checkInDoubtStatus() error {
 }
 
 // checkProbe validates probe.url, which is required if in_doubt is "probe" and not allowed otherwise.
-func (s *spec) checkProbe() error {
+func (s *spec) checkProbe() (err error) {
+	s.probes, err = placeholder.ParseTarget("probe.url", s.Probe.URL, s.Headers, s.Secrets, s.Auth.NeedsToken())
+	s.Probe.URL = s.probes.Outline
 	switch {
+	case err != nil:
+		return err
 	case s.InDoubt != doubtProbe && s.Probe.URL != "":
 		return resources.Wrong("probe.url", `is given, but in_doubt is not "probe"`)
 	case s.InDoubt != doubtProbe:
 		return nil
-	case !strings.Contains(s.Probe.URL, "{id}"):
+	case !strings.Contains(s.Probe.URL, "{id}") && !s.probes.URL.Uses("id"):
 		return resources.Wrong("probe.url", `has no {id}, which stands for the event's id; give it https://host/path/{id}`)
 	}
 	return s.CheckURL(&s.Network, "probe.url", strings.ReplaceAll(s.Probe.URL, "{id}", "id"))
@@ -265,42 +272,6 @@ type hostSpec struct {
 }
 
 func (h hostSpec) isUnlimited() bool { return h.Rate == resources.Rate{} && h.Concurrency == 0 }
-
-// checkTarget compiles the templates in url and headers, and checks the target. It leaves in s.Target the parts that
-// are the same for every event: the url has an asterisk for each expression, and the headers have no templates.
-func (s *spec) checkTarget() (err error) {
-	s.URL, s.urlTemplate, err = placeholder.ParseURL[exprEnv]("url", s.URL, s.Secrets)
-	if err != nil {
-		return err
-	}
-	s.Target.Headers = s.Headers.ListFixed()
-	errs := []error{s.Target.Check(&s.Network, s.reservedHeaders()...)}
-	for name, v := range s.Headers {
-		if v.Template != nil {
-			delete(s.Target.Headers, name)
-		}
-		// A template that fails makes its event a dead letter, which an unreadable secret must not.
-		text, _ := v.Written.Written()
-		errs = append(errs, resources.WrongIf(strings.Contains(text, "${secret:"), "headers."+name,
-			`has a ${secret:…} placeholder, which is not expanded in this field; write {"from_env": "NAME"} or {"from_file": "/path"} instead`))
-	}
-	return errors.Join(errs...)
-}
-
-// fillHeaders sets the headers that depend on the event.
-func (s *spec) fillHeaders(h http.Header, values func() exprEnv) error {
-	for name, v := range s.Headers {
-		if v.Template == nil {
-			continue
-		}
-		value, err := v.Template.FillHeader(values())
-		if err != nil {
-			return fmt.Errorf("set header %s: %w", name, err)
-		}
-		h.Set(name, value)
-	}
-	return nil
-}
 
 // exprEnv holds the variables that the expressions of a spec can use.
 type exprEnv struct {
@@ -384,7 +355,7 @@ func (s *spec) checkNotices() error {
 			resources.WrongIf(own, field, "is one of this webhook's own topics; use a different topic"))
 	}
 	if s.DeadLetter.URL != "" {
-		errs = append(errs, s.CheckURL(&s.Network, "dead_letter.url", s.DeadLetter.URL))
+		errs = append(errs, s.checkCopyURL())
 	}
 	return errors.Join(errs...)
 }

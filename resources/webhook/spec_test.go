@@ -180,7 +180,7 @@ func TestRequestFromTheEvent(t *testing.T) {
 func TestEventThatDoesNotFitTheRequest(t *testing.T) {
 	s := senderTo(t, "http://127.0.0.1:1/orders/${data.id}", `, "payload": "form"`)
 	for data, wantText := range map[string]string{
-		`{"id": ".."}`: "cannot be empty", `{"id": ""}`: "cannot be empty", `{}`: "the value is nil", `[1]`: "fill in ${data.id}",
+		`{"id": ".."}`: "cannot be empty", `{"id": ""}`: "cannot be empty", `{}`: "the value is nil", `[1]`: "needs a JSON object",
 	} {
 		e := orderEvent()
 		e.Data = []byte(data)
@@ -194,6 +194,7 @@ func TestTemplatesAreChecked(t *testing.T) {
 		`"url": "https://${data.host}/in"`:                               "an expression can't choose the host",
 		`"url": "https://x.example${data.path}"`:                         "an expression can't choose the host",
 		`"url": "https://x.example:${data.port}/"`:                       "an expression can't choose the host",
+		`"url": "https://x.example/${token}"`:                            "url uses token",
 		`"url": "https://x.example/${nothing}"`:                          "unknown name nothing",
 		`"url": "https://x.example/${id}", "validate": "options"`:        "validate needs a url without",
 		`"url": "https://x.example/", "headers": {"Host": "${id}"}`:      "which a spec cannot set",
@@ -219,7 +220,10 @@ func FuzzEventStaysInItsPlace(f *testing.F) {
 	f.Fuzz(func(t *testing.T, subject string) {
 		e := orderEvent()
 		e.Subject = strings.ToValidUTF8(subject, "?")
-		m, err := s.buildRequest(e)
+		m, err := s.buildRequest(e, nil)
+		if err == nil {
+			m.URL, err = m.Fill(m.Header, "")
+		}
 		if err != nil {
 			return
 		}

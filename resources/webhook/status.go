@@ -264,13 +264,18 @@ func (sc *scope) copyDeadLetter(d *delivery) {
 	})
 }
 
-// copyTarget returns the target for copies of dead letters. It has the webhook's headers and credentials only if it has
-// the same origin as the webhook's receiver.
-func (s *spec) copyTarget() post.Target {
-	target := post.DefaultTarget()
+// copiesToReceiver reports whether dead_letter.url has the same origin as the webhook's receiver.
+func (s *spec) copiesToReceiver() bool {
 	own, err := url.Parse(s.URL)
 	to, copyErr := url.Parse(s.DeadLetter.URL)
-	if err == nil && copyErr == nil && post.SameOrigin(own, to) {
+	return err == nil && copyErr == nil && post.SameOrigin(own, to)
+}
+
+// copyTarget returns the target for copies of dead letters. It has the webhook's headers and credentials only if
+// copiesToReceiver is true.
+func (s *spec) copyTarget() post.Target {
+	target := post.DefaultTarget()
+	if s.copiesToReceiver() {
 		target.Endpoint = s.Endpoint
 	}
 	target.URL, target.Signing = s.DeadLetter.URL, s.Signing
@@ -283,8 +288,11 @@ func (sc *scope) postCopy(e events.Event) {
 	target := sc.spec.copyTarget()
 	poster := sc.clients.Open(&target, sc.spec.Network, time.Duration(sc.spec.ConnectTimeout)).UseTokens(sc.tokens)
 	header := http.Header{"Content-Type": {"application/json"}, "User-Agent": {sc.agent}}
+	fill := func(h http.Header, token string) (string, error) {
+		return sc.spec.newFiller(exprEnv{}, token, sc.tokens.Secrets).FillTarget(&sc.spec.copies, h, target.Method, e.Data)
+	}
 	for range 10 {
-		err := sc.postOnce(poster, post.Message{ID: e.ID, Header: header.Clone(), Body: e.Data})
+		err := sc.postOnce(poster, post.Message{ID: e.ID, Header: header.Clone(), Body: e.Data, Fill: fill})
 		if err == nil {
 			return
 		}

@@ -82,7 +82,9 @@ func (s *sender) validate(ctx context.Context, epoch int64) (time.Duration, erro
 		return 0, fmt.Errorf("validate receiver: %w", err)
 	}
 	origin := cmp.Or(own.Get(headerOrigin), s.origin)
-	response, err := s.poster.Ask(ctx, http.MethodOptions, s.spec.URL, h)
+	to := s.spec.deliveries
+	to.Headers = s.spec.listEventlessHeaders()
+	response, err := s.ask(ctx, http.MethodOptions, &to, exprEnv{}, h)
 	if err != nil {
 		return 0, fmt.Errorf("validate receiver: %w", err)
 	}

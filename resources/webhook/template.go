@@ -1,0 +1,108 @@
+package webhook
+
+import (
+	"errors"
+	"maps"
+	"net/http"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/feed/placeholder"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// requestEnv holds the variables of the placeholders in a webhook's URLs and headers.
+type requestEnv struct {
+	Time time.Time `expr:"time"` // of the event, as in its expressions; Common.Time is request.time
+	exprEnv
+	placeholder.Common
+}
+
+type (
+	template = resources.Template[requestEnv]
+	target   = placeholder.Target[requestEnv]
+	filler   = placeholder.Filler[requestEnv]
+)
+
+// usesEvent reports whether a placeholder of t refers to a variable of exprEnv.
+func usesEvent(t template) bool {
+	for field := range reflect.TypeFor[exprEnv]().Fields() {
+		if t.Uses(field.Tag.Get("expr")) {
+			return true
+		}
+	}
+	return false
+}
+
+// checkTarget compiles the templates in url and headers, and checks the target. It leaves in s.Target the parts that
+// are the same for every request: the url has an asterisk for each expression, and the headers have no templates.
+func (s *spec) checkTarget() (err error) {
+	s.deliveries, err = placeholder.ParseTarget("url", s.URL, s.Headers, s.Secrets, s.Auth.NeedsToken())
+	s.URL, s.urlVaries = s.deliveries.Outline, usesEvent(s.deliveries.URL)
+	if err != nil {
+		return err
+	}
+	s.Target.Headers = s.Headers.ListFixed()
+	err = s.Target.Check(&s.Network, s.reservedHeaders()...)
+	maps.DeleteFunc(s.Target.Headers, func(name string, _ resources.Secret) bool { return s.Headers[name].Template != nil })
+	return errors.Join(err, s.Headers.Check("headers", s.Secrets), s.Headers.CheckToken("headers", s.Auth.NeedsToken()))
+}
+
+// checkCopyURL compiles and validates dead_letter.url.
+func (s *spec) checkCopyURL() (err error) {
+	const field = "dead_letter.url"
+	s.copies.Outline, s.copies.URL, err = placeholder.ParseURL[requestEnv](field, s.DeadLetter.URL, s.Secrets)
+	if err != nil {
+		return err
+	}
+	s.DeadLetter.URL = s.copies.Outline
+	if s.copiesToReceiver() {
+		s.copies.Headers = s.listEventlessHeaders()
+	}
+	return errors.Join(s.CheckURL(&s.Network, field, s.DeadLetter.URL),
+		placeholder.CheckToken(field, s.copies.URL, s.copiesToReceiver() && s.Auth.NeedsToken()),
+		resources.WrongIf(usesEvent(s.copies.URL), field, "has a ${…} from the event; this field has secret, token and request.time"))
+}
+
+// listEventlessHeaders returns the headers that don't depend on an event, for the requests that have none.
+func (s *spec) listEventlessHeaders() placeholder.Headers[requestEnv] {
+	headers := maps.Clone(s.Headers)
+	maps.DeleteFunc(headers, func(_ string, h placeholder.Header[requestEnv]) bool { return usesEvent(h.Template) })
+	return headers
+}
+
+// newFiller returns the filler for a request that is sent now. hidden gets the values that it computes from secrets.
+func (s *spec) newFiller(event exprEnv, token string, hidden *secrets.Set) filler {
+	return filler{
+		Values:  requestEnv{Time: event.Time, exprEnv: event, Common: placeholder.Common{Time: time.Now(), Token: token}},
+		Secrets: s.Secrets, Hidden: hidden, StrictHeaders: true,
+	}
+}
+
+// eventError marks the failure of a placeholder for which the event is to blame.
+type eventError struct{ error }
+
+// fillDelivery returns the URL of a delivery, and sets the headers that are templates. The error is an eventError only
+// if a placeholder fails on the event. An unreadable secret or a malformed key concerns all events, and must not turn
+// them into dead letters.
+func (s *spec) fillDelivery(f filler, h http.Header, body []byte) (string, error) {
+	to, err := f.FillTarget(&s.deliveries, h, s.Method, body)
+	if err == nil {
+		return to, nil
+	}
+	for part := range slices.Chunk(s.deliveries.JoinTemplates(), 1) {
+		_, otherErr := f.ReadSecrets(part)
+		if !usesEvent(part) {
+			_, otherErr = f.FillParam(part)
+		}
+		if otherErr != nil {
+			return "", otherErr
+		}
+	}
+	if _, err := s.Address(); err != nil { // a URL without expressions has no template
+		return "", err
+	}
+	return "", eventError{err}
+}
