@@ -39,20 +39,20 @@ func (sock *socket) dial() (conn *websocket.Conn, transport *wireConn, cause *fa
 			opened.release()
 		}
 	}()
-	header, err := sock.buildHeader(to)
+	sent, err := sock.buildHeader(to)
 	if err != nil {
 		return nil, nil, dialFailure(err)
 	}
 	if sock.httpClients != nil { // the server may quote them when the connection ends, long after they were replaced
-		sock.feed.Tokens.Secrets.Add("handshake", header.Get(sock.spec.Auth.Header()), header.Get("Cookie"))
+		sock.feed.Tokens.Secrets.Add("handshake", sent.header.Get(sock.spec.Auth.Header()), sent.header.Get("Cookie"), sent.token.Value)
 	}
 	if to.url != sock.url {
 		sock.feed.Tokens.Secrets.AddFrom("url", to.url)
 	}
-	conn, resp, err := sock.shakeHands(to.url, header, &opened)
+	conn, resp, err := sock.shakeHands(to.url, sent.header, &opened)
 	switch {
 	case errors.Is(err, websocket.ErrBadHandshake):
-		return nil, nil, sock.handleRefusal(to, header, resp)
+		return nil, nil, sock.handleRefusal(to, sent, resp)
 	case err != nil && resp != nil: // only the compression is wrong: the library requires no_context_takeover on both sides
 		sock.noCompression = true
 		return nil, nil, newFailure(pipeline.RetryBackoff, "connect: the server uses a compression mode that drm does not support, so the next connection will not use compression; "+
@@ -132,33 +132,32 @@ func (sock *socket) newDialer(opened **wireConn) *websocket.Dialer {
 }
 
 // buildHeader returns the handshake's headers, including the epoch. It reads secrets and fetches a token if necessary.
-func (sock *socket) buildHeader(to dialTarget) (http.Header, error) {
-	header := http.Header{}
-	var err error
+func (sock *socket) buildHeader(to dialTarget) (c credentials, err error) {
 	switch {
 	case to.foreign:
+		c.header = http.Header{}
 	case sock.httpClients != nil && sock.httpClients.auth != nil:
-		header, err = sock.readCredentials(sock.ctx)
-		sock.httpClients.used[sock.httpClients.auth] = header
+		c, err = sock.useCredentials()
+		to.filler.Values.Token = c.token.Value
 	default:
-		header, err = sock.spec.Headers.ListFixed().Read()
+		c.header, err = sock.spec.Headers.ListFixed().Read()
 	}
 	if err == nil && !to.foreign {
-		err = to.filler.FillHeaders(sock.spec.Headers, header, http.MethodGet, to.url, nil)
+		err = to.filler.FillHeaders(sock.spec.Headers, c.header, http.MethodGet, to.url, nil)
 	}
 	if err != nil {
-		return nil, err
+		return c, err
 	}
-	if to.primary && sock.httpClients != nil && sock.httpClients.cookies != "" && header.Get("Cookie") == "" {
-		header.Set("Cookie", sock.httpClients.cookies)
+	if to.primary && sock.httpClients != nil && sock.httpClients.cookies != "" && c.header.Get("Cookie") == "" {
+		c.header.Set("Cookie", sock.httpClients.cookies)
 	}
-	header.Set(resources.FenceHeader, strconv.FormatInt(sock.epoch, 10))
-	return header, nil
+	c.header.Set(resources.FenceHeader, strconv.FormatInt(sock.epoch, 10))
+	return c, nil
 }
 
 // handleRefusal classifies a handshake response that is not a valid upgrade. It also applies the response's side
 // effects on compression, the resume state and tokens.
-func (sock *socket) handleRefusal(to dialTarget, header http.Header, resp *http.Response) *failure {
+func (sock *socket) handleRefusal(to dialTarget, sent credentials, resp *http.Response) *failure {
 	body := resources.ReadRefusal(resp.Body)
 	cause := statusFailure("connect", pipeline.Response{Status: resp.StatusCode, Header: resp.Header, Body: body, Anonymous: to.foreign})
 	if sock.spec.Compression && resp.StatusCode == http.StatusBadRequest {
@@ -177,11 +176,8 @@ func (sock *socket) handleRefusal(to dialTarget, header http.Header, resp *http.
 		sock.gap = cmp.Or(sock.gap, &resources.Gap{})
 		sock.gap.Reason = cause.Error()
 	}
-	if sock.httpClients != nil && sock.httpClients.auth != nil {
-		sock.httpClients.auth.Answered(sock.ctx, header, resp.StatusCode)
-		if cause.Status == http.StatusUnauthorized && !to.foreign && sock.connector.CanRenew() {
-			sock.renewToken(to, header, cause)
-		}
+	if hasAuth(&sock.spec.Auth) && !to.foreign {
+		sock.judgeCredentials(sent, cause)
 	}
 	return cause
 }

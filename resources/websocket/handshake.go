@@ -1,12 +1,15 @@
 package websocket
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"reflect"
 	"slices"
 	"time"
+	"unicode/utf8"
 
+	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -75,7 +78,7 @@ func (s *session) awaitStep(i int, step *handshakeStep) (any, error) {
 	s.stepDeadline = time.Now().Add(timeout)
 	defer func() { s.stepDeadline = time.Time{} }()
 	var exprErr error
-	var verdict tokenVerdict // applies if the step fails
+	var others unexpectedMessages
 	for {
 		m, values, err := s.readMessage()
 		if isTimeout(err) && s.writeFailure.Load() == nil {
@@ -83,10 +86,10 @@ func (s *session) awaitStep(i int, step *handshakeStep) (any, error) {
 			if exprErr != nil {
 				cause.Err = fmt.Errorf("%w; its expression failed: %w", cause.Err, exprErr)
 			}
-			return nil, cause.withVerdict(tokenSuspect)
+			return nil, others.explainFailure(i, cause).withVerdict(tokenSuspect)
 		}
 		if err != nil {
-			return nil, s.classifyError(err).withVerdict(verdict)
+			return nil, others.explainFailure(i, s.classifyError(err))
 		}
 		if m.isPong {
 			if err := s.handleMessage(m, values); err != nil {
@@ -94,10 +97,10 @@ func (s *session) awaitStep(i int, step *handshakeStep) (any, error) {
 			}
 			continue
 		}
-		verdict = tokenSuspect // an unexpected message before a close may be a refusal
 		if !step.Fatal.Empty() {
 			if fatal, err := step.Fatal.Eval(values); err == nil && fatal {
-				return nil, newFailure(pipeline.RetryNever, "handshake[%d]: the server sent a message that matches fatal; see secrets, headers and auth%s", i, resources.Said(m.data))
+				return nil, newFailure(pipeline.RetryNever, "handshake[%d]: the server sent a message that matches fatal; see secrets, headers and auth%s", i,
+					cmp.Or(resources.Said(m.data), quoteMessage(m)))
 			}
 		}
 		expected, err := step.Expect.Eval(values)
@@ -113,7 +116,46 @@ func (s *session) awaitStep(i int, step *handshakeStep) (any, error) {
 		if expected {
 			return values.Data, nil
 		}
+		others.add(m)
 	}
+}
+
+// unexpectedMessages describes the messages that have come in place of the one that a handshake step expects. The
+// server's reason is usually the first or the last of them.
+type unexpectedMessages struct {
+	first, last received
+	count       int
+}
+
+func (u *unexpectedMessages) add(m received) {
+	if u.count == 0 {
+		u.first = m
+	}
+	u.last, u.count = m, u.count+1
+}
+
+// explainFailure returns the failure of a step with the messages quoted. Any of them may be a refusal of the token.
+func (u *unexpectedMessages) explainFailure(step int, cause *failure) *failure {
+	if u.count == 0 {
+		return cause
+	}
+	quoted := quoteMessage(u.first)
+	if u.count > 1 {
+		quoted = fmt.Sprintf(" %d messages, first%s, and last%s", u.count, quoted, quoteMessage(u.last))
+	}
+	explained := *cause
+	explained.Err = fmt.Errorf("%w; in place of handshake[%d].expect, the server sent%s", cause.Err, step, quoted)
+	return explained.withVerdict(tokenSuspect)
+}
+
+// quoteMessage returns ": " and the start of a message on one line. It masks whatever may be a secret, because the
+// server may issue one that the run does not know.
+func quoteMessage(m received) string {
+	if !utf8.Valid(m.data) {
+		return fmt.Sprintf(": %d bytes of binary data", len(m.data))
+	}
+	issued, _ := mask.ListSecrets(string(m.data))
+	return resources.Words([]byte(": " + mask.Values(string(m.data), issued))) // with the colon, JSON and XML count as text
 }
 
 // removeGreeting returns the items of an expected message without the greeting. The greeting is the message itself or,

@@ -221,3 +221,18 @@ func writeHandshake(t *testing.T, w http.ResponseWriter, r *http.Request, rest s
 		base64.StdEncoding.EncodeToString(proof[:]), rest)
 	return conn
 }
+
+func TestFailedHandshakeQuotesTheServer(t *testing.T) {
+	for _, closes := range []bool{false, true} {
+		url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+			for _, message := range []string{`{"op":"denied","why":"not sesame","access_token":"fresh-one"}`, "tick", "<bye/>"} {
+				_ = conn.WriteMessage(websocket.TextMessage, []byte(message))
+			}
+			if !closes {
+				_ = readUntilClosed(conn)
+			}
+		})
+		h := start(t, url, `, "secrets": {"k": "sesame"}, "handshake": [{"expect": "data == 'welcome'", "timeout": "1s"}]`)
+		h.awaitError(resources.StateBackingOff, `the server sent 3 messages, first: {"op":"denied","why":"not xxxxx","access_token":"xxxxx"}, and last: <bye/>`)
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
@@ -25,8 +26,10 @@ type httpClients struct {
 	url       *post.Poster   // nil without url_from
 	subscribe []*post.Poster // one for each entry of subscribe_http
 
-	keepalive *post.Poster                 // nil if keepalive_http is absent or shares the poster of url_from
-	used      map[*post.Poster]http.Header // the credentials that each poster last opened a connection with
+	keepalive *post.Poster // nil if keepalive_http is absent or shares the poster of url_from
+
+	mu   sync.Mutex                     // guards used, which pings write too
+	used map[*post.Poster]tokens.Access // the token of each poster that a connection has last relied on
 
 	urlResponse any    // the last response to url_from, for templates
 	cookies     string // the cookies of that response, for the handshake
@@ -42,11 +45,11 @@ func (c *httpClients) lastURLResponse() any {
 
 // newHTTPClients returns the clients that s needs, or nil if it needs none.
 func (r *Runner) newHTTPClients(s *spec, url string, cache *tokens.Cache) *httpClients {
-	if s.URLFrom == nil && s.Auth.Header() == "" && len(s.Requests) == 0 && s.Keepalive == nil {
+	if s.URLFrom == nil && !hasAuth(&s.Auth) && len(s.Requests) == 0 && s.Keepalive == nil {
 		return nil
 	}
-	c := &httpClients{used: map[*post.Poster]http.Header{}}
-	if s.Auth.Header() != "" {
+	c := &httpClients{used: map[*post.Poster]tokens.Access{}}
+	if hasAuth(&s.Auth) {
 		self := post.Endpoint{URL: url, Headers: s.Headers.ListFixed(), Auth: s.Auth, TLS: s.TLS}
 		c.auth = r.clients.Open(&post.Target{Endpoint: self}, s.Network, 0).UseTokens(cache)
 	}
@@ -56,7 +59,7 @@ func (r *Runner) newHTTPClients(s *spec, url string, cache *tokens.Cache) *httpC
 	for i := range s.Requests {
 		c.subscribe = append(c.subscribe, r.clients.Open(&post.Target{Endpoint: s.Requests[i].Endpoint}, s.Network, 0).UseTokens(cache))
 	}
-	if k := s.Keepalive; k != nil && (c.url == nil || len(k.Headers) > 0 || k.Auth.Header() != "" || k.TLS != resources.TLS{}) {
+	if k := s.Keepalive; k != nil && s.findCredentials(&k.httpCall) == &k.httpCall {
 		c.keepalive = r.clients.Open(&post.Target{Endpoint: k.Endpoint}, s.Network, 0).UseTokens(cache)
 	}
 	return c
@@ -67,16 +70,15 @@ type httpResult struct {
 	body     []byte
 	finalURL *url.URL
 	cookies  []*http.Cookie
+	token    tokens.Access // of the request
 }
 
-// callWhileConnecting is callHTTP for a request that is part of connecting. It records the request's credentials for
+// callWhileConnecting is callHTTP for a request that is part of connecting. It records the request's token for
 // discardTokens.
 func (sock *socket) callWhileConnecting(field string, c *httpCall, poster *post.Poster, values exprEnv) (httpResult, *failure) {
 	result, cause := sock.callHTTP(sock.connector.Bind(sock.ctx), field, c, poster, sock.newFiller(values, sock.httpClients.urlResponse))
-	if cause == nil && c.Auth.Header() != "" {
-		ctx, cancel := resources.WithTimeout(sock.ctx, time.Duration(c.Timeout), nil)
-		defer cancel()
-		sock.httpClients.used[poster], _ = poster.Header(ctx) // the cached token; after an error there is none to discard
+	if cause == nil {
+		sock.httpClients.recordToken(poster, result.token)
 	}
 	return result, cause
 }
@@ -86,7 +88,11 @@ func (sock *socket) callWhileConnecting(field string, c *httpCall, poster *post.
 func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, poster *post.Poster, f filler) (httpResult, *failure) {
 	action, timeout := "request "+field, limit.WithTimeout(ctx, time.Duration(c.Timeout), c.timeoutError(field))
 	defer timeout.Cancel()
-	resp, err := sock.sendHTTP(timeout, c, poster, f)
+	var used tokens.Access
+	resp, err := poster.Fetch(timeout, post.Request{Method: c.Method, URL: c.URL, Fill: func(r *post.Request, token tokens.Access) error {
+		used, f.Values.Token, f.Values.Time = token, token.Value, time.Now()
+		return sock.fillRequest(r, c, f)
+	}})
 	if err != nil {
 		return httpResult{}, dialFailure(fmt.Errorf("%s: %w", action, err))
 	}
@@ -101,7 +107,7 @@ func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, pos
 	case len(raw) > maxResponseSize:
 		return httpResult{}, newFailure(pipeline.RetryMax, "%s: the response has more than %d bytes; is it the right url?", action, maxResponseSize)
 	}
-	return httpResult{raw, resp.URL, (&http.Response{Header: resp.Header}).Cookies()}, nil
+	return httpResult{raw, resp.URL, (&http.Response{Header: resp.Header}).Cookies(), used}, nil
 }
 
 // timeoutError returns the error for the expired timeout of the request in the given spec field.
@@ -109,35 +115,32 @@ func (c *httpCall) timeoutError(field string) error {
 	return fmt.Errorf("no response within %s (%s.timeout)", time.Duration(c.Timeout), field)
 }
 
-// sendHTTP fills in the placeholders of c and sends the request.
-func (sock *socket) sendHTTP(ctx context.Context, c *httpCall, poster *post.Poster, f filler) (*post.Response, error) {
+// fillRequest sets the URL, the headers and the body of r from the templates of c.
+func (sock *socket) fillRequest(r *post.Request, c *httpCall, f filler) error {
 	f.Secrets = c.Secrets
 	to, err := f.FillURL(c.URL, c.urlTemplate)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if c.urlTemplate != nil {
 		sock.feed.Tokens.Secrets.AddFrom(c, to)
 	}
-	request := post.Request{Method: c.Method, URL: to, Header: http.Header{"Accept": {"application/json"}}}
-	credentials := c
-	if poster == sock.httpClients.url { // keepalive_http may inherit them
-		credentials = &sock.spec.URLFrom.httpCall
-	}
+	r.URL, r.Header = to, http.Header{"Accept": {"application/json"}}
+	credentials := sock.spec.findCredentials(c)
 	if len(c.Body) > 0 {
 		f.Secrets = c.bodySecrets
 		body, err := f.FillBody(c.Body, credentials.Headers.ContentType())
 		if err != nil {
-			return nil, fmt.Errorf("body: %w", err)
+			return fmt.Errorf("body: %w", err)
 		}
-		request.Body = []byte(body)
+		r.Body = []byte(body)
 		if strings.HasPrefix(body, "{") {
-			request.Header.Set("Content-Type", "application/json")
+			r.Header.Set("Content-Type", "application/json")
 		}
 	}
 	f.Secrets = credentials.Secrets
-	request.FillHeader = func(h http.Header, to string) error {
-		return f.FillHeaders(credentials.Headers, h, c.Method, to, request.Body)
+	r.FillHeader = func(h http.Header, to string) error {
+		return f.FillHeaders(credentials.Headers, h, c.Method, to, r.Body)
 	}
-	return poster.Fetch(ctx, request)
+	return nil
 }

@@ -1,6 +1,7 @@
 package websocket
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -276,13 +277,13 @@ func (s *spec) checkAddress() error {
 	}
 	digest := resources.WrongIf(s.Auth.Digest(), "auth.type", `is "digest", which works only for HTTP requests, not for a websocket handshake`)
 	return errors.Join(s.Network.Check(), address, digest, s.Headers.ListFixed().Check(own...), s.checkHeaders(s.Headers, s.Secrets),
-		s.Auth.Check(&s.Network), s.TLS.Check())
+		s.Headers.CheckToken("headers", s.Auth.NeedsToken()), s.Auth.Check(&s.Network), s.TLS.Check())
 }
 
 // checkOwnURL validates the spec's url, which may have placeholders.
 func (s *spec) checkOwnURL(raw string) error {
 	raw, t, err := s.compileURL(raw, s.Secrets)
-	if err != nil {
+	if err := cmp.Or(err, placeholder.CheckToken("url", t, s.Auth.NeedsToken())); err != nil {
 		return err
 	}
 	if t.Uses("data") && !usesResume(t) {
@@ -342,13 +343,27 @@ func (c *httpCall) check(s *spec, field string) (err error) {
 	if err == nil {
 		err = c.Endpoint.Check(&s.Network)
 	}
+	hasToken := s.findCredentials(c).Auth.NeedsToken()
 	return resources.Within(field, errors.Join(
 		err,
 		resources.WrongIf(c.Method == "GET" && len(c.Body) > 0, "body", `is set, but method "GET" has no body`),
 		placeholder.Check("body", c.Body, c.Secrets), s.checkReferences("body", c.Body),
 		s.checkHeaders(c.Headers, c.Secrets),
+		placeholder.CheckToken("url", c.urlTemplate, hasToken), placeholder.CheckToken("body", c.Body, hasToken), c.Headers.CheckToken("headers", hasToken),
 	))
 }
+
+// findCredentials returns the request whose headers, auth and tls apply to c. That is c, except that a keepalive_http
+// without any of them has those of url_from.
+func (s *spec) findCredentials(c *httpCall) *httpCall {
+	if s.URLFrom != nil && s.Keepalive != nil && c == &s.Keepalive.httpCall && len(c.Headers) == 0 && !hasAuth(&c.Auth) && c.TLS == (resources.TLS{}) {
+		return &s.URLFrom.httpCall
+	}
+	return c
+}
+
+// hasAuth reports whether a has a type other than "none".
+func hasAuth(a *post.Auth) bool { return *a != post.Auth{} }
 
 // mergeSecrets returns the secrets of both maps. Those of preferred replace others with the same name. The result
 // may be one of the arguments.

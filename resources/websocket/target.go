@@ -30,7 +30,16 @@ func (sock *socket) baseURL() string {
 // resolveTarget returns the URL to dial: resume.url if it applies, otherwise the result of url_from or the spec's url.
 func (sock *socket) resolveTarget() (dialTarget, *failure) {
 	values := exprEnv{Resume: sock.resume.values()}
+	urlTemplate := sock.urlTemplate
+	if sock.resume.hasOwnURL() {
+		urlTemplate = sock.spec.Resume.URL
+	}
+	token, err := sock.obtainTokenFor(urlTemplate)
+	if err != nil {
+		return dialTarget{}, dialFailure(err)
+	}
 	f := sock.newFiller(values, sock.httpClients.lastURLResponse())
+	f.Values.Token = token
 	to, err := sock.resume.resumeTarget(sock.spec, f)
 	if err != nil {
 		sock.resume.usePrimaryURL = true

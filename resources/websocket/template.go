@@ -28,9 +28,9 @@ type sendEnv struct {
 // template is an outgoing text with placeholders.
 type template = resources.Template[sendEnv]
 
-// checkTemplate returns an error if t uses a secret or value that the spec does not define.
+// checkTemplate returns an error if t uses a secret, token or value that the spec does not define.
 func (s *spec) checkTemplate(field string, t template) error {
-	return errors.Join(placeholder.Check(field, t, s.Secrets), s.checkReferences(field, t))
+	return errors.Join(placeholder.Check(field, t, s.Secrets), placeholder.CheckToken(field, t, s.Auth.NeedsToken()), s.checkReferences(field, t))
 }
 
 // checkHeaders is checkTemplate for headers, which may use the given secrets.
@@ -70,9 +70,15 @@ func (sock *socket) newFiller(values exprEnv, urlResponse any) filler {
 	}
 }
 
-// renderMessage returns the text of t with its placeholders filled in.
+// renderMessage returns the text of t with its placeholders filled in. It may log in.
 func (sock *socket) renderMessage(t template, values exprEnv, urlResponse any) (string, error) {
-	return sock.newFiller(values, urlResponse).FillText(t)
+	token, err := sock.obtainTokenFor(t)
+	if err != nil {
+		return "", err
+	}
+	f := sock.newFiller(values, urlResponse)
+	f.Values.Token = token
+	return f.FillText(t)
 }
 
 // compileURL is placeholder.ParseURL, and also validates the references to resume and url_from.

@@ -3,6 +3,7 @@ package websocket
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"regexp"
 	"slices"
@@ -11,7 +12,9 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/post"
 )
 
 // tokenVerdict is what the end of a connection implies for the tokens that opened it, as the equivalent HTTP status.
@@ -20,7 +23,7 @@ type tokenVerdict int
 
 const (
 	tokenRejected tokenVerdict = http.StatusUnauthorized // the tokens are renewed
-	tokenSuspect  tokenVerdict = http.StatusForbidden    // post.Poster limits how often this renews them
+	tokenSuspect  tokenVerdict = http.StatusForbidden    // tokens.Access limits how often this renews them
 )
 
 var authWords = regexp.MustCompile(`(?i)token|auth|credential|jwt`)
@@ -50,16 +53,30 @@ func (sock *socket) discardTokens(v tokenVerdict) {
 	if v == 0 || sock.httpClients == nil {
 		return
 	}
-	for poster, header := range sock.httpClients.used {
-		poster.Answered(sock.ctx, header, int(v))
+	for _, token := range sock.httpClients.listTokens() {
+		token.ReportStatus(sock.ctx, int(v))
 	}
+}
+
+// recordToken notes that the connection relies on a token of poster.
+func (c *httpClients) recordToken(poster *post.Poster, token tokens.Access) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.used[poster] = token
+}
+
+// listTokens returns the last token that was recorded for each poster.
+func (c *httpClients) listTokens() []tokens.Access {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Collect(maps.Values(c.used))
 }
 
 // logIn gets the tokens of url_from and of the handshake, so that the attempt finds them in memory. Its error is a
 // *pipeline.Failure.
 func (sock *socket) logIn(ctx context.Context) error {
 	var err error
-	if from := sock.spec.URLFrom; from != nil && from.Auth.Header() != "" {
+	if from := sock.spec.URLFrom; from != nil && hasAuth(&from.Auth) {
 		timeout := limit.WithTimeout(ctx, time.Duration(from.Timeout), from.timeoutError("url_from"))
 		defer timeout.Cancel()
 		if _, err = sock.httpClients.url.Header(timeout); err != nil {
@@ -78,20 +95,59 @@ func (sock *socket) logIn(ctx context.Context) error {
 	return &cause.Failure
 }
 
-// readCredentials returns the handshake's fixed headers with its credentials, and logs in if that is necessary.
-func (sock *socket) readCredentials(ctx context.Context) (http.Header, error) {
-	timeout := limit.WithTimeout(ctx, time.Duration(sock.spec.HandshakeTimeout), sock.spec.handshakeTimeoutError())
-	defer timeout.Cancel()
-	return sock.httpClients.auth.Header(timeout)
+// credentials holds the headers of a handshake, and the access token of the spec's auth, if that has one.
+type credentials struct {
+	header http.Header
+	token  tokens.Access
 }
 
-// renewToken gets new credentials after a 401, and records in cause whether they differ from the refused ones.
-func (sock *socket) renewToken(to dialTarget, refused http.Header, cause *failure) {
-	header, err := sock.buildHeader(to)
+// readCredentials returns the handshake's fixed headers with its credentials, and logs in if that is necessary.
+func (sock *socket) readCredentials(ctx context.Context) (c credentials, err error) {
+	timeout := limit.WithTimeout(ctx, time.Duration(sock.spec.HandshakeTimeout), sock.spec.handshakeTimeoutError())
+	defer timeout.Cancel()
+	c.header, c.token, err = sock.httpClients.auth.Authorize(timeout)
+	return c, err
+}
+
+// useCredentials is readCredentials for credentials that are about to be sent. It records their token for
+// discardTokens.
+func (sock *socket) useCredentials() (credentials, error) {
+	c, err := sock.readCredentials(sock.ctx)
+	sock.httpClients.recordToken(sock.httpClients.auth, c.token)
+	return c, err
+}
+
+// obtainTokenFor returns a valid token of the spec's auth if t uses it, and otherwise "". A connection may outlive the
+// token that opened it, so each message asks again.
+func (sock *socket) obtainTokenFor(t template) (string, error) {
+	if !sock.spec.Auth.NeedsToken() || !t.Uses("token") {
+		return "", nil
+	}
+	c, err := sock.useCredentials()
+	return c.token.Value, err
+}
+
+// judgeCredentials drops the token of a refused handshake if the status speaks against it. An upgrade follows no
+// redirect and has no content, so either may be a login page. After those and after a 401, judgeCredentials gets new
+// credentials, and records in cause whether they differ from the refused ones.
+func (sock *socket) judgeCredentials(refused credentials, cause *failure) {
+	renew := cause.Status == http.StatusUnauthorized
+	if cause.Status >= http.StatusOK && cause.Status < http.StatusBadRequest {
+		renew = refused.token.Suspect(sock.ctx)
+		if refused.token.Value != "" {
+			cause.Err = fmt.Errorf("%w; if the server asks for a login, check auth instead", cause.Err)
+		}
+	} else {
+		refused.token.ReportStatus(sock.ctx, cause.Status)
+	}
+	if !renew || !sock.connector.CanRenew() {
+		return
+	}
+	renewed, err := sock.useCredentials()
 	if err != nil {
 		*cause = *dialFailure(err)
 		return
 	}
 	name := sock.spec.Auth.Header()
-	cause.Renewed = header.Get(name) != refused.Get(name)
+	cause.Renewed = renewed.token != refused.token || renewed.header.Get(name) != refused.header.Get(name)
 }
