@@ -67,7 +67,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "An error shows nothing that is computed from a secret.", broken: "a signature in a header is not recorded",
-		edits: []edit{{"internal/feed/placeholder/placeholder.go", "f.Hidden.Add(&t[0], text)", ""}},
+		edits: []edit{{"internal/feed/placeholder/filler.go", "return []string{text}", "return nil"}},
 		in:    "internal/feed/placeholder", test: "TestSignaturesAreHidden", output: `want it masked`,
 	},
 	{

@@ -11,7 +11,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A redirect to another origin gets no credentials.", broken: "another origin gets the credentials",
-		edits: []edit{{"resources/post/post.go", "trusted = trusted && SameOrigin(to, origin)", "trusted = trusted || SameOrigin(to, origin)"}},
+		edits: []edit{{"resources/post/fetch.go", "trusted = trusted && SameOrigin(to, c.origin)", "trusted = trusted || SameOrigin(to, c.origin)"}},
 		in:    "resources/post", test: "TestFetchFollowsRedirects", output: `another origin got`,
 	},
 	{
@@ -116,7 +116,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A large poll is not slowed by the window of streams.", broken: "a finite response has the small window",
-		edits: []edit{{"resources/post/post.go", "if r.Finite {", "if false {"}},
+		edits: []edit{{"resources/post/fetch.go", "if r.Finite {", "if false {"}},
 		in:    "resources/post", test: "TestFiniteResponseHasALargeWindow", output: `bytes ahead`,
 	},
 	{
@@ -126,7 +126,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "Only the account's own credentials count as refused.", broken: "a 401 hides the failed refresh",
-		edits: []edit{{"resources/post/post.go", "if err != nil && p.target.Auth.needsToken() {", "if err != nil && false {"}},
+		edits: []edit{{"resources/post/post.go", "if err != nil && p.target.Auth.NeedsToken() {", "if err != nil && false {"}},
 		in:    "resources/post", test: "TestPostReportsWhyATokenWasNotReplaced", output: `Status:401`,
 	},
 	{
@@ -163,5 +163,25 @@ var postMutants = []mutant{
 		rule: "A message that a proxy might repeat goes through a tunnel.", broken: "a message without a body is forwarded",
 		edits: []edit{{"resources/post/proxy.go", "return r.isMessage &&", "return false &&"}},
 		in:    "resources/post", test: "TestMessageWithoutABodyPrefersATunnel", output: `the proxy got`,
+	},
+	{
+		rule: "A login page is never content.", broken: "a redirect to the login is followed",
+		edits: []edit{{"resources/post/fetch.go", "page != nil {", "page != nil && false {"}},
+		in:    "resources/post", test: "TestRedirectToTheLoginRenewsTheSession", output: `after a redirect to`,
+	},
+	{
+		rule: "Suspicion causes few logins.", broken: "every suspected token is dropped",
+		edits: []edit{{"internal/feed/tokens/access.go", "< suspicionInterval ||", "< 0 ||"}},
+		in:    "resources/post", test: "TestLoginsOnSuspicionAreLimited", output: `logins, want 2`,
+	},
+	{
+		rule: "A redirect to another origin gets no credentials.", broken: "all origins share the cookies of a chain",
+		edits: []edit{{"resources/post/cookies.go", "if SameOrigin(jar.origin, u) {", "if true {"}},
+		in:    "resources/post", test: "TestCookiesLastForOneChainAndOrigin", output: `another origin got`,
+	},
+	{
+		rule: "A retry drops the access token.", broken: "a retry reuses the stored token",
+		edits: []edit{{"internal/feed/tokens/invalidate.go", "c.outdated.Store(true)", ""}},
+		in:    "internal/feed/tokens", test: "TestRetryDropsOnlyAccessTokens", output: `want "access-2"`,
 	},
 }

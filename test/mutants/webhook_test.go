@@ -109,7 +109,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "Only failures of the endpoint open the breaker.", broken: "a 404 of a fixed url doesn't count",
-		edits: []edit{{"resources/webhook/outcome.go", "\t\tif s.urlTemplate == nil {", "\t\tif s.urlTemplate != nil {"}},
+		edits: []edit{{"resources/webhook/outcome.go", "\t\tif !s.urlVaries {", "\t\tif s.urlVaries {"}},
 		in:    "resources/webhook", test: "TestBreaker", output: `was sent while the breaker was open`,
 	},
 	{
