@@ -38,6 +38,13 @@ var commonScenarios = scenarios{
 		c.send(`{"events":[{"id":2}]}`)
 		s.expectIDs("1", "2", "2")
 	},
+	"Several JSON messages joined by line breaks": func(s *stage) {
+		s.put("websocket")
+		c := s.expectSocket("/trades")
+		c.send("{\"n\":1}\n{\"n\":2}\n")
+		c.send(`{"n":3}`)
+		s.expectData(`{"n":1}`, `{"n":2}`, `{"n":3}`)
+	},
 	"Secrets": func(s *stage) {
 		s.put("http_poll", "/run/secrets/team", s.writeSecret("blue\n"))
 		s.expectRequest("GET /status?key=hush").expectHeader("Authorization", "Bearer hush").expectHeader("X-Team", "blue").respond("up")

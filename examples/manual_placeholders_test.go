@@ -10,6 +10,7 @@ import (
 	"crypto/x509"
 	"encoding/hex"
 	"encoding/pem"
+	"net/http"
 	"strings"
 
 	"github.com/golang-jwt/jwt/v5"
@@ -23,6 +24,22 @@ var placeholderScenarios = scenarios{
 		mac.Write([]byte(r.Header.Get("API-Time") + "GET/v5/fills?limit=100"))
 		r.expectHeader("API-Key", secret).expectHeader("API-Sign", hex.EncodeToString(mac.Sum(nil))).respond(`{"fills":[{"id":7}]}`)
 		s.expectIDs("7")
+	},
+	"Sign a webhook's URL": func(s *stage) {
+		s.put("webhook")
+		s.publish("alerts", "a1", "alert", "{}")
+		query := s.expectRequest("POST /robot?ts=…").URL.Query()
+		mac := hmac.New(sha256.New, []byte(secret))
+		mac.Write([]byte(query.Get("ts")))
+		s.expectText("the signature", query.Get("sign"), hex.EncodeToString(mac.Sum(nil)))
+	},
+	"Send a login's token in the query or the body": func(s *stage) {
+		s.put("http_poll")
+		s.expectRequest("POST /login").respond(`{"session":"s+1"}`)
+		s.expectRequest("GET /devices?session=s%2B1").expectHeader("Authorization", "").respondStatus(http.StatusUnauthorized)
+		s.expectRequest("POST /login").respond(`{"session":"s2"}`)
+		s.expectRequest("GET /devices?session=s2").respond("up")
+		s.expectData("up")
 	},
 	"Log in with a JWT (RFC 7523)": func(s *stage) {
 		key, err := rsa.GenerateKey(rand.Reader, 1024)
