@@ -16,7 +16,7 @@
 //   - An Error without Sent means that the server has no complete request, or has refused it in one of those ways.
 //     With Sent, the outcome is unknown.
 //   - Post follows no redirects. Fetch follows those of a GET if the caller asks for it, under the same rules as the
-//     URL of the spec, and passes no credentials or cookies to another origin. It never returns the login page to
+//     URL of the spec, and passes no credentials to another origin. It never returns the login page to
 //     which an ended session is redirected, if it can recognize that page (login_page.go).
 //   - No byte of a body is written once the context's Err, which may read a clock, is not nil.
 //   - Time and memory are bounded whatever the server does: by the context, maxResponseBody and maxHeader. The caller

@@ -11,41 +11,42 @@ import (
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 )
 
-// cookieChain holds the cookies that one chain of redirects has set. Each origin has its own jar: unlike in a browser,
-// a cookie reaches no other port or subdomain, because it may renew the session of the spec's credentials.
+// cookieChain holds the cookies that one chain of redirects has set. They follow a browser's rules, except that they
+// reach no other port, where another service may listen.
 type cookieChain struct {
-	hidden *secrets.Set // gets the cookies; may be nil
-	jars   []*originJar
-	pairs  []string // name=value of all cookies so far
+	hidden *secrets.Set        // gets the cookies; may be nil
+	jars   map[string]*portJar // by namePort
+	pairs  []string            // name=value of all cookies so far
 }
 
-// originJar holds the cookies of one origin.
-type originJar struct {
+// portJar holds the cookies of one port.
+type portJar struct {
 	*cookiejar.Jar
-	origin  *url.URL
+
 	deleted []string // names
 }
 
-// findJar returns the jar for the origin of u, or nil.
-func (c *cookieChain) findJar(u *url.URL) *originJar {
-	for _, jar := range c.jars {
-		if SameOrigin(jar.origin, u) {
-			return jar
-		}
+// namePort returns the port of u, or "" for the usual ones, so that cookies outlast a redirect to HTTPS.
+func namePort(u *url.URL) string {
+	if port := u.Port(); port != "80" && port != "443" {
+		return port
 	}
-	return nil
+	return ""
 }
 
 // storeCookies records the cookies that a response from the URL from sets or deletes.
 func (c *cookieChain) storeCookies(from *url.URL, h http.Header) {
-	cookies, jar := (&http.Response{Header: h}).Cookies(), c.findJar(from)
+	cookies, jar := (&http.Response{Header: h}).Cookies(), c.jars[namePort(from)]
 	if len(cookies) == 0 {
 		return
 	}
+	if c.jars == nil {
+		c.jars = map[string]*portJar{}
+	}
 	if jar == nil {
-		jar = &originJar{origin: from}
+		jar = new(portJar)
 		jar.Jar, _ = cookiejar.New(nil) // never fails
-		c.jars = append(c.jars, jar)
+		c.jars[namePort(from)] = jar
 	}
 	jar.SetCookies(from, cookies)
 	for _, cookie := range cookies {
@@ -60,7 +61,7 @@ func (c *cookieChain) storeCookies(from *url.URL, h http.Header) {
 
 // addCookies adds the cookies for the URL to to a request's Cookie header, in place of those with the same names.
 func (c *cookieChain) addCookies(to *url.URL, h http.Header) {
-	jar := c.findJar(to)
+	jar := c.jars[namePort(to)]
 	if jar == nil {
 		return
 	}

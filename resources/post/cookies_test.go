@@ -3,6 +3,7 @@ package post
 import (
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -35,6 +36,17 @@ func TestCookiesLastForOneChainAndOrigin(t *testing.T) {
 	}
 	if got := cache.Secrets.Hide("no session renewed-one"); strings.Contains(got, "renewed") {
 		t.Errorf("an error shows %q; want the cookie masked", got)
+	}
+}
+
+func TestCookiesFollowTheirDomain(t *testing.T) {
+	var chain cookieChain
+	chain.storeCookies(&url.URL{Scheme: "http", Host: "a.example"}, http.Header{"Set-Cookie": {"host=1", "domain=1; Domain=a.example"}})
+	for host, want := range map[string]string{"a.example": "host=1; domain=1", "www.a.example": "domain=1", "b.example": "", "a.example:8443": ""} {
+		h := http.Header{}
+		if chain.addCookies(&url.URL{Scheme: "https", Host: host}, h); h.Get("Cookie") != want {
+			t.Errorf("%s gets the cookies %q; want %q", host, h.Get("Cookie"), want)
+		}
 	}
 }
 

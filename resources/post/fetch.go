@@ -43,7 +43,7 @@ type Response struct {
 //
 // A redirect that the spec's network settings exclude is an error, and the guard checks every connection. After a
 // redirect to another origin, the target's headers and credentials are no longer sent, even if a later redirect leads
-// back. A cookie that a redirect sets is sent to the same origin for the rest of the chain.
+// back. A cookie that a redirect sets is sent for the rest of the chain; see cookieChain.
 //
 // A redirect to the login page is an error. After that or a 401, Fetch starts over once if it may get a new token.
 func (p *Poster) Fetch(ctx context.Context, r Request) (*Response, error) {

@@ -176,7 +176,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A redirect to another origin gets no credentials.", broken: "all origins share the cookies of a chain",
-		edits: []edit{{"resources/post/cookies.go", "if SameOrigin(jar.origin, u) {", "if true {"}},
+		edits: []edit{{"resources/post/cookies.go", `port != "80" &&`, "false &&"}},
 		in:    "resources/post", test: "TestCookiesLastForOneChainAndOrigin", output: `another origin got`,
 	},
 	{
