@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -94,6 +95,7 @@ func TestLocksShareOneConfirmation(t *testing.T) {
 		}
 		release()
 		r.calls.Wait()
+		synctest.Wait() // a round of renewals may have begun at the instant of the release
 		reads.Store(0)
 		time.Sleep(time.Minute)
 		if n := reads.Load(); n > 0 {
