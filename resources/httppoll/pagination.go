@@ -87,7 +87,9 @@ func (r *round) fetchPage(w *paging.Pager) (*page, error) {
 	}
 	p, err := r.spec.parsePage(a, sum, w)
 	r.poller.reportGuesses(p.guesses)
-	if err == nil && r.spec.Emit == emitItems {
+	if err != nil {
+		w.Token.Suspect(r.poller.ctx) // the body may say that the session has ended
+	} else if r.spec.Emit == emitItems {
 		err = r.out.identifyItems(p)
 	}
 	if err != nil {
@@ -105,6 +107,9 @@ func (r *round) request(w *paging.Pager) (*pull.Answer, error) {
 	q.Events, q.LastID = c.deliverEvents, stream.UsableID(r.record.EventID)
 	p.memory.Release() // of the previous page
 	a, err := p.loop.Ask(p.memory.Bind(p.ctx), q)
+	if c.reportsError || errors.As(err, new(stream.ContentTypeError)) {
+		w.Token.Suspect(p.ctx)
+	}
 	if closeErr := c.close(); closeErr != nil {
 		return nil, closeErr
 	}

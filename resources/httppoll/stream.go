@@ -82,6 +82,8 @@ type connection struct {
 	excused    *resources.Gap     // the gap that the resume seems to have filled; reported if later ids show that it did not
 	hadCursor  bool               // cursor.extract has worked on an event
 
+	reportsError bool // an event has matched the expression "error"
+
 	mu        sync.Mutex  // excludes the timers
 	gapTimer  *time.Timer // ends the gap of a quiet stream; nil if none is to be ended
 	saveTimer *time.Timer // stores the position; nil if the stored one is current
@@ -181,6 +183,7 @@ func (c *connection) queueEvent(e pull.Event) error {
 	}
 	p, value, err := c.parseEvent(a, e)
 	if refused := c.spec.evaluateError(p); refused != nil {
+		c.reportsError = true
 		return c.spec.wrapTrouble(a, refused)
 	}
 	switch {
@@ -261,7 +264,8 @@ func (c *connection) listEventItems(p *page) ([]any, error) {
 	if c.spec.Format == formatXML {
 		return c.spec.listXML(p)
 	}
-	return c.out.feed.ListItems(p.evaluate(c.spec.Items))
+	result, err := p.evaluate(c.spec.Items)
+	return c.out.feed.ListItems(p.Data, result, err)
 }
 
 // commit delivers the queued messages, and then stores the position or schedules that.

@@ -11,6 +11,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/post"
 )
 
 // admit waits until connect_limit, host_limit and the server admit the request, and sets x.releaseHost. The caller must
@@ -38,7 +39,7 @@ func (x *exchange) prepare(ctx context.Context) error {
 		return err
 	}
 	x.releaseHost = sync.OnceFunc(release)
-	if x.spec.Auth.Header() == "" || resources.HostOf(x.URL) != resources.HostOf(x.spec.URL) {
+	if x.spec.Auth == (post.Auth{}) || resources.HostOf(x.URL) != resources.HostOf(x.spec.URL) {
 		return nil
 	}
 	timeout := limit.WithTimeout(ctx, time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout))

@@ -75,6 +75,7 @@ func (rc *reconciler) readPage(list *pass, mayRepeat bool) (more bool, err error
 		return false, nil
 	}
 	if more, err = list.addPage(rc.spec, a, bodySum); err != nil {
+		list.pager.Token.Suspect(rc.ctx) // the body may say that the session has ended
 		return false, rc.newTrouble("poll "+resources.RedactURL(rc.spec.URL), err)
 	}
 	list.sum, list.validators, list.failures = sum, a.Validators, 0

@@ -13,6 +13,7 @@ import (
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/placeholder"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/resources/pull"
@@ -23,9 +24,10 @@ const maxVisited = 100_000
 
 // Pager tracks the position of a pass through the pages.
 type Pager struct {
-	Number     int    // of the current page, from 1
-	Cursor     string // the kind's cursor after the pages before the current one; requests keep that of the first page
-	StopReason error  // why the last page cannot be reached
+	Number     int           // of the current page, from 1
+	Cursor     string        // the kind's cursor after the pages before the current one; requests keep that of the first page
+	StopReason error         // why the last page cannot be reached
+	Token      tokens.Access // of the last request
 
 	plan           *Plan
 	hidden         *secrets.Set
@@ -61,7 +63,10 @@ func (pg *Pager) StartedAt() time.Time { return pg.first.values.Time }
 
 // MakeQuestion returns the request for the current page.
 func (pg *Pager) MakeQuestion(v pull.Validators) pull.Question {
-	return pull.Question{URL: pg.current.url.String(), Body: pg.current.body, Prepare: pg.prepareRequest, Validators: v}
+	return pull.Question{URL: pg.current.url.String(), Body: pg.current.body, Validators: v, Prepare: func(r *post.Request) error {
+		r.Fill = pg.fillRequest
+		return nil
+	}}
 }
 
 // SavePosition returns a Pager with which a later poll can read the current page again.
@@ -107,7 +112,7 @@ func (pg *Pager) IsAtCursor() bool {
 
 // hashRequest returns a hash of whatever selects the page of q, for detecting cycles. A signature may differ each time.
 func (pg *Pager) hashRequest(q *request) uint64 {
-	if p := pg.plan; q.values.Next != nil && (p.isSigned || p.Headers.Uses("next") || p.Headers.Uses("page")) {
+	if p := pg.plan; q.values.Next != nil && (p.isSigned || p.usesToken || p.Headers.Uses("next") || p.Headers.Uses("page")) {
 		token, _ := pipeline.FormatScalar(q.values.Next)
 		return xxhash.Sum64String(token)
 	}

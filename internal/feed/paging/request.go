@@ -15,6 +15,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/placeholder"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
@@ -67,9 +68,10 @@ func (pg *Pager) buildRequest(values Env) (q request, err error) {
 	return q, nil
 }
 
-// prepareRequest is the callback pull.Question.Prepare for the current page. It builds a signed request again with the
-// present time: servers refuse a time that they have seen, or that has grown old behind host_limit or a slow sink.
-func (pg *Pager) prepareRequest(r *post.Request) error {
+// fillRequest is the callback post.Request.Fill. It builds the request again with the token, which the pager's own
+// requests lack so that their hashes outlast it. A signed request also gets the present time: servers refuse a time
+// that they have seen, or that has grown old behind host_limit or a slow sink.
+func (pg *Pager) fillRequest(r *post.Request, token tokens.Access) error {
 	values := pg.current.values
 	if pg.plan.isSigned {
 		values.Time = time.Now()
@@ -77,6 +79,9 @@ func (pg *Pager) prepareRequest(r *post.Request) error {
 			values.PollTime = values.Time
 			pg.first.values = values
 		}
+	}
+	pg.Token, values.Token = token, token.Value
+	if pg.plan.isSigned || pg.plan.usesToken {
 		q, err := pg.buildRequest(values)
 		if err != nil {
 			return err

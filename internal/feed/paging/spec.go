@@ -62,6 +62,7 @@ type Plan struct {
 	pageType, param string
 	hasNext         bool // pagination.next is set
 	isSigned        bool // each request needs a time of its own
+	usesToken       bool
 }
 
 // Compile completes p, and validates it and s.
@@ -78,12 +79,18 @@ func (p *Plan) compileRequest() (err error) {
 	if err == nil {
 		err = r.Check()
 	}
-	errs := []error{err, p.Headers.Check("headers", r.Secrets), placeholder.Check("body", p.Body, r.Secrets)}
-	for name, value := range p.Query {
-		errs = append(errs, placeholder.Check("query."+name, value, r.Secrets))
+	hasToken := r.Auth.NeedsToken()
+	errs := []error{
+		err, placeholder.CheckToken("url", p.url, hasToken),
+		p.Headers.Check("headers", r.Secrets), p.Headers.CheckToken("headers", hasToken),
+		placeholder.Check("body", p.Body, r.Secrets), placeholder.CheckTextToken("body", p.Body, hasToken),
 	}
-	p.isSigned = p.Headers.Uses("time") || p.Headers.Uses("request") ||
-		p.hasPlaceholder(func(t Template) bool { return t.Uses("secret") && t.Uses("time") })
+	for name, value := range p.Query {
+		errs = append(errs, placeholder.Check("query."+name, value, r.Secrets), placeholder.CheckToken("query."+name, value, hasToken))
+	}
+	p.usesToken = p.Uses("token")
+	p.isSigned = p.Headers.Uses("time") || p.Uses("request") ||
+		p.hasPlaceholder(func(t Template) bool { return placeholder.UsesCredentials(t) && t.Uses("time") })
 	return errors.Join(errs...)
 }
 
@@ -91,7 +98,7 @@ func (p *Plan) compileRequest() (err error) {
 func (p *Plan) checkPagination() error {
 	needsParam, unused := p.pageType == ByToken || p.pageType == ByPage, fmt.Sprintf("is given, which pagination.type %q does not use", p.pageType)
 	movesStart := p.isSigned && p.pageType == ByPage &&
-		p.hasPlaceholder(func(t Template) bool { return t.Uses("cursor") && t.Uses("time") && !t.Uses("secret") })
+		p.hasPlaceholder(func(t Template) bool { return t.Uses("cursor") && t.Uses("time") && !placeholder.UsesCredentials(t) })
 	return errors.Join(
 		resources.WrongIf(movesStart, "pagination",
 			"would skip items: each signed page has its own time, which moves the start of the list; in the placeholder with cursor, write poll_time for time"),

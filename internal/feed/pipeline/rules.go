@@ -71,7 +71,7 @@ func (r *Rules[E]) Apply(f *Feed, to []Item, m Item, value any, env E) Batch {
 		return r.ApplyToWhole(f, to, m, value, env)
 	}
 	result, err := r.Items.Eval(env)
-	list, err := f.ListItemsOf(value, result, err)
+	list, err := f.ListItems(value, result, err)
 	if err != nil {
 		return Batch{failed: []failedItem{{err: err}}, since: m.Since}
 	}
@@ -181,12 +181,8 @@ func (x *finding) needsWarning() bool { return !x.found.Load() && !x.warned.Swap
 var errNoItems = errors.New("items has found nothing in any message so far; check its spelling, or end it with ?? []")
 
 // ListItems returns the items for the result of the expression "items". A message for which that is nil has none.
-func (f *Feed) ListItems(result any, err error) ([]any, error) {
-	return f.ListItemsOf(nil, result, err)
-}
-
-// ListItemsOf is ListItems with the parsed data of the message, from which an error takes its remedy.
-func (f *Feed) ListItemsOf(data, result any, err error) ([]any, error) {
+// data is the parsed message, from which an error takes its remedy.
+func (f *Feed) ListItems(data, result any, err error) ([]any, error) {
 	switch {
 	case err != nil:
 		return nil, explainExpression(fmt.Errorf("evaluate items: %w", err), data)
