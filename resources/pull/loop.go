@@ -115,6 +115,9 @@ func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 		l.set.kind.Processor.Run(l.ctx, func() { l.scheduleReconnect(failure) })
 		return nil
 	case failed:
+		if failure.Progressed {
+			l.schedule.failures = 0
+		}
 		l.nextPollAt = l.schedule.afterFailure(now, failure.Asked)
 		l.set.kind.Processor.Run(l.ctx, func() {
 			l.logAndSetCondition(cluster.Condition{State: failure.State, Err: failure, Attempts: l.schedule.failures, NextTry: l.nextPollAt})

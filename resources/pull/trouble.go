@@ -17,6 +17,8 @@ type Trouble struct {
 	Err   error
 
 	Answer *Answer // the response, if its status was rejected
+	// Progressed means that the poll got further than the last one, so the backoff starts again.
+	Progressed bool
 }
 
 // Error returns the message of t.Err.

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/cespare/xxhash/v2"
-
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
@@ -21,7 +19,7 @@ type desiredSpec struct {
 	err  error
 
 	page     int    // that lists the entry
-	entrySum uint64 // a hash of the entry
+	entrySum digest // of the entry
 }
 
 // desiredSet is the parsed list: the resources that should exist. Only the first few entries without a usable id are
@@ -68,7 +66,7 @@ func (d *desiredSet) add(s *spec, entry json.RawMessage) {
 		return
 	}
 	k := cluster.Key{Kind: s.Kind, ID: id}
-	desired := desiredSpec{spec: spec, err: err, page: d.pages, entrySum: xxhash.Sum64(entry)}
+	desired := desiredSpec{spec: spec, err: err, page: d.pages, entrySum: digestOf(entry)}
 	before, twice := d.specs[k]
 	if twice && (err != nil || before.err != nil || !control.IsSameSpec(s.Kind, before.spec, spec, nil)) {
 		desired.spec, desired.err = nil, errors.New("the id is listed twice, with different specs")

@@ -39,6 +39,7 @@ func (rc *reconciler) readList(began time.Time, mayRepeat bool) (list *pass, err
 		list = &pass{desired: desiredSet{specs: map[cluster.Key]desiredSpec{}}}
 		list.pager, err = rc.spec.requests.Begin("", began, rc.hidden)
 	}
+	pagesBefore := list.desired.pages
 	for more := true; more && err == nil; {
 		more, err = rc.readPage(list, mayRepeat && rc.spec.Pagination.Type == paging.None)
 	}
@@ -46,6 +47,7 @@ func (rc *reconciler) readList(began time.Time, mayRepeat bool) (list *pass, err
 		if failure.State != pull.StateThrottled {
 			list.failures++
 		}
+		failure.Progressed = pagesBefore > 0 && list.desired.pages > pagesBefore
 		failure.Err = fmt.Errorf("page %d: %w", list.pager.Number, failure.Err)
 		if list.failures < maxAttempts {
 			rc.interrupted = list

@@ -125,6 +125,18 @@ func TestFailedPageIsContinued(t *testing.T) {
 	}
 }
 
+// The backoff grows only while the same page fails, so a long list is read at the rate that a quota allows.
+func TestProgressEndsTheBackoff(t *testing.T) {
+	rig, s := newRig(t), serve(t, "")
+	h := rig.startSource("s", s.spec(t, byLink))
+	for _, step := range []struct{ failing, attempts int }{{2, 1}, {2, 2}, {3, 1}, {4, 1}} {
+		s.setHandler((&pagedList{ids: "abcdefgh", failing: step.failing}).serveList)
+		if h.pollOnce(t); rig.shown["s"].Attempts != step.attempts {
+			t.Errorf("at page %d, %d failures are counted; want %d", step.failing, rig.shown["s"].Attempts, step.attempts)
+		}
+	}
+}
+
 func TestPaginationMistakes(t *testing.T) {
 	for fields, want := range map[string]string{
 		`"items": "filter(data.all, .on)", "pagination": {"type": "page", "param": "p"}`: "would end the list",
