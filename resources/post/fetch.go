@@ -88,13 +88,16 @@ type chain struct {
 // newChain gets the credentials for r, and lets r.Fill complete it.
 func (p *Poster) newChain(ctx context.Context, r Request) (c *chain, err error) {
 	c = &chain{request: r, cookies: cookieChain{hidden: p.hidden}}
-	if c.origin, err = url.Parse(p.target.URL); err != nil {
+	c.origin, err = url.Parse(p.target.URL)
+	if err != nil {
 		return nil, err
 	}
-	if c.first, err = url.Parse(r.URL); err != nil || !SameOrigin(c.first, c.origin) {
+	c.first, err = url.Parse(r.URL)
+	if err != nil || !SameOrigin(c.first, c.origin) {
 		return c, err
 	}
-	if c.credentials, c.token, err = p.Authorize(ctx); err != nil || r.Fill == nil {
+	c.credentials, c.token, err = p.Authorize(ctx)
+	if err != nil || r.Fill == nil {
 		return c, err
 	}
 	if err := r.Fill(&c.request, c.token); err != nil {

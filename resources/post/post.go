@@ -198,7 +198,8 @@ func (p *Poster) deliver(ctx context.Context, m Message, header http.Header, tok
 	var err error
 	if m.Fill != nil {
 		header = header.Clone() // Post compares the original with new credentials
-		if m.URL, err = m.Fill(header, token.Value); err != nil {
+		m.URL, err = m.Fill(header, token.Value)
+		if err != nil {
 			return nil, p.newError(t.URL, err, false)
 		}
 	}

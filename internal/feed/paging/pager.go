@@ -4,11 +4,10 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"net/url"
 	"strconv"
 	"time"
-
-	"github.com/cespare/xxhash/v2"
 
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/placeholder"
@@ -21,6 +20,8 @@ import (
 
 // maxVisited bounds the pages that a pass remembers in order to detect a cycle.
 const maxVisited = 100_000
+
+var requestSeed = maphash.MakeSeed()
 
 // Pager tracks the position of a pass through the pages.
 type Pager struct {
@@ -114,9 +115,9 @@ func (pg *Pager) IsAtCursor() bool {
 func (pg *Pager) hashRequest(q *request) uint64 {
 	if p := pg.plan; q.values.Next != nil && (p.isSigned || p.usesToken || p.Headers.Uses("next") || p.Headers.Uses("page")) {
 		token, _ := pipeline.FormatScalar(q.values.Next)
-		return xxhash.Sum64String(token)
+		return maphash.String(requestSeed, token)
 	}
-	return xxhash.Sum64String(q.url.String() + "\n" + string(q.body))
+	return maphash.String(requestSeed, q.url.String()+"\n"+string(q.body))
 }
 
 // nextRequest returns the request for the page after p, or nil if p is the last page.

@@ -68,7 +68,8 @@ func (f Filler[E]) fill(t resources.Template[E], render renderFunc[E]) (text str
 	values := f.Values
 	common := findCommon(&values)
 	common.Request.Time = common.Time
-	if common.Secret, err = f.ReadSecrets(t); err != nil {
+	common.Secret, err = f.ReadSecrets(t)
+	if err != nil {
 		return "", err
 	}
 	key := &t[0]
