@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -115,6 +116,31 @@ func TestLargeBodyWaitsForMemory(t *testing.T) {
 			t.Errorf("%s: got %v; want 1 and 2", id, got)
 		}
 	}
+}
+
+// JSON Lines without a length may be a stream. drm reads no further to find out than it has memory for.
+func TestProbeWaitsForMemory(t *testing.T) {
+	rig := newRig(t)
+	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, "1\n"+strings.Repeat(strings.Repeat(" ", 1023)+"\n", 2*footprint.LargeBody>>10))
+		<-r.Context().Done()
+	})
+	h := rig.startPoller("a", s.spec(t, `, "format": "jsonl"`))
+	other := footprint.Reservation{Bodies: h.memory.Bodies, Server: "other"}
+	acquire := func() {
+		_ = other.Acquire(t.Context(), 100<<20, time.Hour, func() { t.Error("memory is in use; want none for an open stream") })
+	}
+	acquire()
+	var poll sync.WaitGroup
+	poll.Go(func() { _ = pollOnce(h) })
+	wait.Until(t, "the poll to wait or connect", func() bool { return rig.state("a").State != pull.StateReady })
+	rig.expectState("a", resources.StateWaiting, "")
+	other.Release()
+	wait.Until(t, "the stream", func() bool { return rig.state("a").State == resources.StateConnected })
+	acquire()
+	other.Release()
+	s.CloseClientConnections()
+	poll.Wait()
 }
 
 // The field charset overrules what a response says, in every format.

@@ -1,6 +1,7 @@
 package pull
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -79,18 +80,22 @@ func (l *Loop) acquireHost(ctx context.Context) (release func(), err error) {
 	return l.set.hosts.acquire(ctx, l.group, l.spec.HostLimit.Concurrency)
 }
 
-// acquireMemory waits until a response of the given size may be read. The timeout stands still meanwhile. Behind stalled
-// responses it gives up, because it keeps a connection and a slot of host_limit.
-func (x *exchange) acquireMemory(ctx context.Context, memory *footprint.Reservation, size int) (hasWaited bool, err error) {
+// acquireMemory waits until a large response may be read. size is 0 if it is unknown. The timeout stands still
+// meanwhile. Behind stalled responses the poll gives up, because it keeps a connection and a slot of host_limit.
+func (x *exchange) acquireMemory(ctx context.Context, size int) error {
+	if x.memory == nil {
+		return nil
+	}
 	defer limit.Pause(ctx)()
-	err = memory.Acquire(ctx, size, time.Duration(x.spec.Timeout), func() {
-		hasWaited = true
+	maxBody := int(x.spec.MaxBody)
+	err := x.memory.Acquire(ctx, min(cmp.Or(size, x.lastLargeSize, maxBody), maxBody), time.Duration(x.spec.Timeout), func() {
+		x.waitedForMemory = true
 		x.connector.Reporter.ShowTrying(resources.StateWaiting, nil)
 	})
 	if errors.Is(err, footprint.ErrStalled) {
-		err = x.postponePoll(err)
+		return x.postponePoll(err)
 	}
-	return hasWaited, err
+	return err
 }
 
 // postponePoll returns the error for a response that was not read, through no fault of the server.

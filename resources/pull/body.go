@@ -3,7 +3,6 @@ package pull
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"compress/flate"
 	"compress/gzip"
 	"compress/zlib"
@@ -81,10 +80,9 @@ func (d *decompressor) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// readBody reads the decompressed body. If ctx has a footprint.Reservation, a large body waits for that.
+// readBody reads the decompressed body. A large one waits for x.memory.
 func (x *exchange) readBody(ctx context.Context, header http.Header) (body []byte, err error) {
-	memory, maxBody := footprint.FindReservation(ctx), int(x.spec.MaxBody)
-	if memory == nil || maxBody < footprint.LargeBody {
+	if x.memory == nil || x.spec.MaxBody < footprint.LargeBody {
 		return x.spec.readRest(nil, x.body)
 	}
 	length, _ := strconv.Atoi(header.Get("Content-Length"))
@@ -92,21 +90,20 @@ func (x *exchange) readBody(ctx context.Context, header http.Header) (body []byt
 		if body, err = io.ReadAll(io.LimitReader(x.body, footprint.LargeBody)); err != nil || len(body) < footprint.LargeBody {
 			return body, err
 		}
-		length = cmp.Or(x.lastLargeSize, maxBody)
+		length = 0
 	}
-	hasWaited, err := x.acquireMemory(ctx, memory, min(length, maxBody))
-	if err != nil {
+	if err := x.acquireMemory(ctx, length); err != nil {
 		return nil, err
 	}
-	err = memory.Await(memory.Server, func() (err error) {
+	err = x.memory.Await(x.memory.Server, func() (err error) {
 		body, err = x.spec.readRest(body, x.body)
 		return err
 	})
-	if hasWaited && (errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)) { // as nginx does after 60 s
+	if x.waitedForMemory && (errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)) { // as nginx does after 60 s
 		return nil, x.postponePoll(fmt.Errorf("the server closed the connection after the response had waited for memory: %w", err))
 	}
 	x.lastLargeSize = len(body)
-	memory.Resize(len(body))
+	x.memory.Resize(len(body))
 	return body, err
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
@@ -23,7 +24,9 @@ import (
 type exchange struct {
 	*Loop
 	Question
-	releaseHost func() // releases the host_limit slot; idempotent
+	releaseHost     func()                 // releases the host_limit slot; idempotent
+	memory          *footprint.Reservation // nil if large bodies take no turns
+	waitedForMemory bool
 
 	answer   *Answer
 	result   string    // the label under which the request is counted
@@ -57,6 +60,9 @@ func (x *exchange) run(ctx context.Context) error {
 		return nil
 	}
 	x.releaseHost()
+	if x.memory != nil {
+		x.memory.Release() // a probe may have acquired it
+	}
 	x.set.o.Meter.Connect(x.claim.Key.Kind, resources.ConnectOK)
 	defer x.set.kind.Processor.Continue(ctx)
 	return x.readStream(x.Question, x.body, timeout.Cancel)
@@ -167,7 +173,7 @@ func (x *exchange) openBody(ctx context.Context, resp *post.Response) (err error
 		}
 		if probe {
 			x.releaseHost()
-			body, stop := x.stream.Probe(x.body, x.spec.streamLimits())
+			body, stop := x.stream.Probe(x.body, x.spec.streamLimits(), func() error { return x.acquireMemory(ctx, 0) })
 			x.body, x.cleanups = body, append(x.cleanups, stop)
 		}
 		x.answer.Streamed = x.isStreaming()

@@ -34,8 +34,8 @@ type Bodies struct {
 // ProcessBodies admits the responses of all polls of this process.
 var ProcessBodies = Bodies{admitted: make(chan struct{}, 1)}
 
-// Reservation is one resource's claim to memory for a response. Its methods must not be called concurrently. Except for
-// Acquire, they do nothing unless it is acquired.
+// Reservation is one resource's claim to memory for a response. Its methods must not be called concurrently. Acquire
+// does nothing while it is acquired, and the others do nothing while it is not.
 type Reservation struct {
 	Bodies       *Bodies
 	Server, Sink string // the peers for which the response may have to wait
@@ -63,7 +63,9 @@ func FindReservation(ctx context.Context) *Reservation {
 // Acquire waits until a response of the given size may be handled, and calls onWait first if that is not now. It returns
 // the cause of ctx, or ErrStalled if it finds itself held back when it checks, once in each interval.
 func (r *Reservation) Acquire(ctx context.Context, size int, interval time.Duration, onWait func()) (err error) {
-	r.Release()
+	if r.granted != nil {
+		return nil
+	}
 	b := r.Bodies
 	r.granted, r.waited = make(chan struct{}), 0
 	b.update(func() { r.size, b.waiters = size, append(b.waiters, r) })

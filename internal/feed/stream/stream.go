@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -125,8 +126,9 @@ func (s *Stream) Detect(header http.Header) (probe bool, err error) {
 
 // Probe sets Framing to Lines if a body is still open after a short time. A slow download looks the same, but ends, and
 // the next response begins with the same line; that sets Framing back. Probe returns a reader of the whole body. The
-// caller must call stop after it has cancelled the request.
-func (s *Stream) Probe(body io.Reader, limits Limits) (whole io.Reader, stop func()) {
+// caller must call stop after it has cancelled the request. Before it keeps more than footprint.LargeBody, Probe calls
+// reserve, whose time does not count, and whose error the reader returns.
+func (s *Stream) Probe(body io.Reader, limits Limits, reserve func() error) (whole io.Reader, stop func()) {
 	from, to := net.Pipe() // unlike a response body, it can still be read after a deadline
 	end, done := &errorReader{}, make(chan struct{})
 	go func() {
@@ -134,8 +136,21 @@ func (s *Stream) Probe(body io.Reader, limits Limits) (whole io.Reader, stop fun
 		defer to.Close()
 		_, end.err = io.CopyBuffer(to, body, make([]byte, 4<<10))
 	}()
-	_ = from.SetReadDeadline(time.Now().Add(min(probeTime, limits.Timeout/2))) // it fails only after the body's end
-	head, err := io.ReadAll(io.LimitReader(from, int64(limits.MaxSize)+1))
+	stop = func() {
+		_ = from.Close()
+		<-done
+	}
+	deadline := time.Now().Add(min(probeTime, limits.Timeout/2))
+	_ = from.SetReadDeadline(deadline) // it fails only after the body's end
+	limited := io.LimitReader(from, int64(limits.MaxSize)+1)
+	head, err := io.ReadAll(io.LimitReader(limited, footprint.LargeBody))
+	if left := time.Until(deadline); len(head) == footprint.LargeBody {
+		if err := reserve(); err != nil {
+			return &errorReader{err}, stop
+		}
+		_ = from.SetReadDeadline(time.Now().Add(left))
+		head, err = io.ReadAll(io.MultiReader(bytes.NewReader(head), limited))
+	}
 	_ = from.SetReadDeadline(time.Time{})
 	line, _, _ := bytes.Cut(head, []byte("\n"))
 	start := hashEvent(Event{Data: line})
@@ -144,10 +159,7 @@ func (s *Stream) Probe(body io.Reader, limits Limits) (whole io.Reader, stop fun
 		s.Framing, s.probed = Lines, !s.maybeFinite
 	}
 	s.maybeFinite, s.firstLineHash = false, start
-	return io.MultiReader(bytes.NewReader(head), from, end), func() {
-		_ = from.Close()
-		<-done
-	}
+	return io.MultiReader(bytes.NewReader(head), from, end), stop
 }
 
 // errorReader returns err, or io.EOF if that is nil.
