@@ -10,9 +10,9 @@ import (
 
 // Handling a response takes a few times its size, so large responses take turns, however many polls start together.
 //
-// One that has waited for its server or its sink for maxPatience is stalled, and no longer delays everybody. It still has
-// its memory, so stalled responses hold back those that would wait for the same peer: during an outage of a sink, two
-// tables of 10 MiB are in memory, and not all.
+// A response that has waited for its server or its sink for maxPatience is stalled, and no longer delays all others. It
+// still has its memory, so stalled responses hold back those that would wait for the same peer: during an outage of a
+// sink, two tables of 10 MiB are in memory, and not all.
 const (
 	// LargeBody is the size from which a response needs a Reservation.
 	LargeBody = 1 << 20
