@@ -5,6 +5,7 @@ package scale
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"strings"
@@ -58,7 +59,7 @@ func TestNodeAmongMany(t *testing.T) {
 	each := float64(settled.live-empty.live) / float64(n)
 	t.Logf("a resource held elsewhere: %.0f B of live heap, %.0f B of memory in use, %.0f B at most", each,
 		float64(settled.rss-empty.rss)/float64(n), float64(settled.peak-empty.rss)/float64(n))
-	const most = 800 // bytes; the view and the history need about 500, and the process varies by 1 or 2 MB
+	const most = 800 // bytes; the view and the history need about 500
 	if each > most {
 		t.Errorf("a resource held elsewhere takes %.0f B; %d are the most", each, most)
 	}
@@ -98,13 +99,24 @@ func (n process) readUsage(s *stage) memoryUsage {
 	u := memoryUsage{rss: fleet.ReadMemory(n.Worker.PID, "VmRSS"), peak: fleet.ReadMemory(n.Worker.PID, "VmHWM")}
 	before, err := n.Metrics(s.ctx)
 	s.must(err)
-	answer, err := http.Get("http://" + n.debug + "/debug/pprof/heap?gc=1") // forces a collection
-	s.must(err)
-	_ = answer.Body.Close()
-	after, err := n.Metrics(s.ctx)
-	s.must(err)
-	u.heap, u.live = int64(before["go_memstats_heap_inuse_bytes"]), int64(after["go_memstats_heap_alloc_bytes"])
+	n.collectGarbage(s) // objects in a sync.Pool survive one collection
+	u.heap, u.live = int64(before["go_memstats_heap_inuse_bytes"]), n.collectGarbage(s)
 	return u
+}
+
+// collectGarbage forces a collection, and returns the size of the heap right after it. A later scrape would also count
+// the megabytes that compressing a profile and the metrics takes.
+func (n process) collectGarbage(s *stage) (live int64) {
+	s.t.Helper()
+	answer, err := http.Get("http://" + n.debug + "/debug/pprof/heap?gc=1&debug=1")
+	s.must(err)
+	defer answer.Body.Close()
+	profile, err := io.ReadAll(answer.Body)
+	s.must(err)
+	_, value, _ := strings.Cut(string(profile), "# HeapAlloc = ")
+	_, err = fmt.Sscan(value, &live)
+	s.must(err)
+	return live
 }
 
 // churn deletes and recreates n resources, and returns etcd's revision afterwards.
