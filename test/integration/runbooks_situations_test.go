@@ -303,12 +303,17 @@ var nodeSituations = []situation{
 	{
 		section: "DrmNodeRestarting",
 		cause: func(s *site) {
+			// A restart overwrites the key that says that the last term is over. If the only node crashes again before its
+			// takeover, that term's claims wait for their TTL, which is another situation.
+			awaitTakeover := func() { s.awaitOutput("drm doctor", `12 resources held`) }
 			for range 2 {
 				s.startScraped("n1")
+				awaitTakeover()
 				s.crash("n1")
 			}
 			s.debugAddress = ports.Take(s.t, "127.0.0.1")
 			s.startScraped("n1", "--debug-listen="+s.debugAddress)
+			awaitTakeover()
 		},
 		steps: []step{{command: "drm doctor", code: 1, want: `node n1 is in a crash loop`}},
 	},
