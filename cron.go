@@ -25,9 +25,10 @@ import (
 // schedule whose hour begins with * follows real time. On machines without a time zone database, import time/tzdata.
 //
 // Each time is recorded in etcd before f is called, so a run that fails, panics or dies with its process is not
-// repeated. Failures are logged, and [Node.Schedules] reports the last runs. If times were missed, because all processes
+// repeated. Results are logged, and [Node.Schedules] reports the last runs. If times were missed, because all processes
 // were down or a run took too long, the newest runs immediately and the others are recorded as missed. A new schedule,
-// or a new expression, runs no past time.
+// or a new expression, runs no past time. A process whose ID is cordoned leaves the runs to the others, if there are
+// any.
 //
 // f runs under the lock name, so runs never overlap. The rules of [Node.Lock] apply to f and its context, except that
 // the context outlasts ctx by [Options.FinishTimeout]. If f stops early, it should return the context's error, so that

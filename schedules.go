@@ -24,15 +24,15 @@ type Schedule struct {
 	Next        time.Time
 	Nodes       []string       // the IDs of the live processes that have the schedule
 	LastSuccess time.Time      // when the last successful run ended
-	Runs        []ScheduledRun // the last 20, the newest first
+	Runs        []ScheduledRun // up to 20, the newest first; the last failure stays among them
 }
 
 // ScheduledRun is one run of a schedule, or consecutive times that have no run for the same reason.
 type ScheduledRun struct {
 	// Due is the scheduled time, or the newest of several. For a triggered run, it is the time at which that began.
 	Due time.Time
-	// Result is "running", "succeeded", "failed" or "interrupted" for a run, and "skipped", "missed" or "paused" for
-	// times without one. Error has the reason.
+	// Result is "running", "succeeded", "failed" or "interrupted" for a run, and "skipped", "missed", "paused" or
+	// "waiting" for times without one. Error has the reason.
 	Result, Error string
 	Node          string
 	Started       time.Time
@@ -90,7 +90,8 @@ func (n *Node) ResumeSchedule(ctx context.Context, name string) error {
 }
 
 // TriggerSchedule makes one process run a schedule now, even if it is paused, and doesn't wait for the run. It fails
-// during a run, and if no process has the schedule. The error matches [ErrNotFound] if the schedule doesn't exist.
+// during a run, and if no process has the schedule. A job of drm exec --once-in runs at its next call. The error matches
+// [ErrNotFound] if the schedule doesn't exist.
 func (n *Node) TriggerSchedule(ctx context.Context, name string) error {
 	return n.core().Control().TriggerSchedule(ctx, name)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/drm-cluster/drm/internal/cli/command"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/node/logs"
+	"github.com/drm-cluster/drm/internal/node/schedule"
 	"github.com/drm-cluster/drm/internal/node/supervise"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -29,8 +30,7 @@ func runExec(p process, s *execSettings) error {
 	case guard != nil:
 		return runExecWorker(p, s, guard, gone)
 	}
-	// Check first, so that a machine without the command does not use up a run that another machine could perform.
-	if err := command.Check(s.argv[0]); err != nil {
+	if err := command.Check(s.argv[0]); err != nil && s.onceIn == 0 { // with --once-in, the worker also records the error
 		return classifyExecError(err, lease.Config{})
 	}
 	terminal, interrupts := command.OpenTerminal(os.Getpid()), make(chan os.Signal, 1)
@@ -59,7 +59,7 @@ func runExec(p process, s *execSettings) error {
 func runExecWorker(p process, s *execSettings, guard *supervise.Pipe, gone <-chan struct{}) error {
 	level := slog.LevelError // cron mails every line
 	if s.schedule != nil {
-		level = slog.LevelWarn
+		level = slog.LevelInfo
 	}
 	handler := logs.NewQueue(logs.New(p.stderr, "text", level))
 	defer handler.Flush()
@@ -71,7 +71,7 @@ func runExecWorker(p process, s *execSettings, guard *supervise.Pipe, gone <-cha
 	}
 	e := &command.Exec{
 		Name: s.name, Argv: s.argv, Wait: time.Duration(s.wait), OnceIn: s.onceIn, Schedule: s.schedule, FinishTimeout: s.finishTimeout,
-		Commands: commands, Ignored: p.ignored, Warn: p.printLine,
+		Began: time.Now(), Commands: commands, Ignored: p.ignored, Warn: p.printLine,
 	}
 	e.CatchSignals(p.signals, gone)
 	cfg, err := s.etcdConfig(log)
@@ -89,7 +89,7 @@ func runExecWorker(p process, s *execSettings, guard *supervise.Pipe, gone <-cha
 	}
 	defer n.Close()
 	err = e.Run(n, func(ctx context.Context) error { return awaitRefusedLogin(ctx, n.Etcd().Trouble) })
-	if errors.Is(err, command.ErrNotChosen) {
+	if errors.Is(err, schedule.ErrNotChosen) {
 		return &codedError{code: s.skipExitCode}
 	}
 	return classifyExecError(err, cfg)

@@ -41,7 +41,9 @@ func newDescribe(p process) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return o.withEtcd(func(ctx context.Context) error { return o.dispatchKey(o.describe, o.describeSchedule)(ctx, key) })
+			return o.withEtcd(func(ctx context.Context) error {
+				return o.dispatchKey(o.describe, o.describeSchedule, o.warnOfHidden)(ctx, key)
+			})
 		},
 	}
 	o.operator.defineFlags(cmd.Flags())

@@ -122,7 +122,7 @@ func (s *testCluster) putFailingResource(id string) {
 
 var (
 	snippets  = regexp.MustCompile("(?s)<!-- (shell [^\n]*) -->\n```console\n(.*?)```\n<!-- end -->\n")
-	drainLine = regexp.MustCompile(`(?m)^\w+: (\d+ of \d+ still here|it holds nothing).*\n`)
+	drainLine = regexp.MustCompile(`(?m)^\w+: (\d+ of \d+ still here|it holds no resource).*\n`)
 	loopback  = regexp.MustCompile(`127\.0\.0\.1:\d+`)
 	varying   = []struct {
 		what *regexp.Regexp

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -27,7 +28,11 @@ func newDrain(p process) *cobra.Command {
 			"  - the node has confirmed that it requests no more resources and holds no claim;\n" +
 			"  - each of its resources is claimed by another live node, or was removed;\n" +
 			"  - for 2 s, the new holders have renewed their leases and reported no errors for those\n" +
-			"    resources. Resources that were already failing are exempt.\n\n" +
+			"    resources. Resources that were already failing are exempt;\n" +
+			"  - no scheduled run is in progress under the node's name;\n" +
+			"  - with --deadline and without --force, no lock is held under that name.\n\n" +
+			"The command names what is left on the machine: locks, nodes of drm work, and schedules that no\n" +
+			"other node can run.\n\n" +
 			"A feed whose sink is blocked loses its buffered messages when it moves. The command warns of such\n" +
 			"feeds; run it with --dry-run to find them first.\n\n" +
 			"An interrupt or --deadline stops the wait, but not the drain. Run the same command again to see its\n" +
@@ -46,8 +51,8 @@ func newDrain(p process) *cobra.Command {
 	d.defineFlags(f)
 	f.StringVar(&d.reason, "reason", "", "reason to record, shown by drm nodes")
 	f.BoolVar(&d.wait, "wait", true, "wait for the drain to complete")
-	f.DurationVar(&d.deadline, "deadline", 0, "maximum time to wait; on timeout, lists the remaining resources and exits with 1 (default: no limit)")
-	f.BoolVar(&d.force, "force", false, "drain even if no other node can take some resources, or the node is not running")
+	f.DurationVar(&d.deadline, "deadline", 0, "maximum time to wait; on timeout, lists the remaining resources, runs and locks, and exits with 1 (default: no limit)")
+	f.BoolVar(&d.force, "force", false, "drain even if no other node can take some resources, or the node is not running; don't wait for locks")
 	f.BoolVar(&d.dryRun, "dry-run", false, "only show where the resources would go, and which would lose buffered messages")
 	return cmd
 }
@@ -76,7 +81,9 @@ func (d *drainCommand) run(ctx context.Context) error {
 	if err := checkNodeID(d.node); err != nil {
 		return err
 	}
-	started, err := d.control.Drain(ctx, d.node, control.DrainOptions{Reason: d.reason, Force: d.force, DryRun: d.dryRun})
+	options := control.DrainOptions{Reason: d.reason, Force: d.force, DryRun: d.dryRun, AwaitLocks: d.deadline > 0 && !d.force}
+	options.OwnEpoch, _ = strconv.ParseInt(parseEnv(d.process.env)["DRM_EPOCH"], 10, 64) // set only under drm exec
+	started, err := d.control.Drain(ctx, d.node, options)
 	switch {
 	case errors.Is(err, control.ErrBound):
 		return fmt.Errorf("%s can't be drained: of its %s, %d can't run on any other node:%s\n"+
@@ -86,6 +93,9 @@ func (d *drainCommand) run(ctx context.Context) error {
 		return suggestForce(err)
 	}
 	d.warnOfDiscards(started.Discards)
+	if d.dryRun || !d.wait {
+		d.warnOfOthers(started.Others)
+	}
 	switch {
 	case d.dryRun:
 		return d.printPlan(started)
@@ -111,6 +121,16 @@ func (d *drainCommand) warnOfDiscards(feeds []control.BlockedFeed) {
 		fmt.Fprintf(d.stderr, "  %s: %s\n", feed.Key, terminal.Sanitize(feed.Error))
 	}
 	fmt.Fprintln(d.stderr, remedy)
+}
+
+// warnOfOthers names what the drain leaves on the node's machine, on standard error.
+func (d *drainCommand) warnOfOthers(others []control.Occupant) {
+	if len(others) > 0 {
+		d.warn("a reboot of " + d.node + " would also stop these:")
+	}
+	for _, o := range others {
+		fmt.Fprintf(d.stderr, "  %s\n", terminal.Sanitize(o.Key()+": "+o.Detail))
+	}
 }
 
 // printPlan prints where a drain would move the resources, and which of them can't move.
@@ -141,11 +161,12 @@ func (d *drainCommand) awaitCompletion(ctx context.Context, started *control.Dra
 		screen.Refresh()
 	})
 	screen.DetachFooter()
+	d.warnOfOthers(slices.DeleteFunc(started.Others, func(o control.Occupant) bool { return slices.Contains(progress.Awaited, o) }))
 	switch {
 	case err == nil:
 		return d.printResult(progress)
 	case ctx.Err() != nil:
-		return d.reportIncomplete(ctx, progress.Left, lastProgress)
+		return d.reportIncomplete(ctx, progress, lastProgress)
 	}
 	return err
 }
@@ -167,7 +188,7 @@ func summarizeByReason(bound []cluster.PendingInfo) string {
 
 // printResult prints where the resources of a completed drain have gone.
 func (d *drainCommand) printResult(p *control.DrainProgress) error {
-	msg := d.node + " is drained: it held nothing"
+	msg := d.node + " is drained: it held no resource"
 	if p.Total() > 0 {
 		msg = fmt.Sprintf("%s is drained of %s: %s", d.node, terminal.Count(p.Total(), "resource"), p.Elsewhere())
 	}
@@ -178,16 +199,19 @@ func (d *drainCommand) printResult(p *control.DrainProgress) error {
 	return err
 }
 
-// reportIncomplete prints the remaining resources after an interrupt or --deadline, and returns the error to exit with.
+// reportIncomplete prints what remains after an interrupt or --deadline, and returns the error to exit with.
 // The drain itself continues.
-func (d *drainCommand) reportIncomplete(ctx context.Context, left map[cluster.Key]string, lastProgress string) error {
+func (d *drainCommand) reportIncomplete(ctx context.Context, p *control.DrainProgress, lastProgress string) error {
 	why := "interrupted"
 	if errors.Is(context.Cause(ctx), errDeadline) {
 		why = fmt.Sprintf("not done within %v", d.deadline)
 	}
 	rows := [][]string{{"LEFT", "WHY"}}
-	for _, key := range slices.SortedFunc(maps.Keys(left), cluster.Key.Compare) {
-		rows = append(rows, []string{key.String(), left[key]})
+	for _, key := range slices.SortedFunc(maps.Keys(p.Left), cluster.Key.Compare) {
+		rows = append(rows, []string{key.String(), p.Left[key]})
+	}
+	for _, o := range p.Awaited {
+		rows = append(rows, []string{o.Key(), o.Detail})
 	}
 	if len(rows) > 1 {
 		if _, err := d.stdout.Write(d.formatTable(rows)); err != nil {

@@ -71,7 +71,10 @@ func newGet(p process) *cobra.Command {
 // get prints what key selects. Its kind and its ID may be empty.
 func (c *getCommand) get(ctx context.Context, key cluster.Key, watch bool) error {
 	locks, lockErr := c.isPseudoKind(ctx, key.Kind, "lock")
-	schedules, scheduleErr := c.isSchedule(ctx, key.Kind)
+	schedules, hidden, scheduleErr := c.isSchedule(ctx, key)
+	if hidden != "" {
+		c.warn(hidden)
+	}
 	switch err := cmp.Or(lockErr, scheduleErr); {
 	case err != nil:
 		return err

@@ -151,7 +151,8 @@ func newCordon(p process) *cobra.Command {
 		Use:   "cordon NODE",
 		Short: "Stop assigning resources to a node",
 		Long: "Stop assigning new resources to a node, until drm uncordon. The node keeps the resources that it\n" +
-			"holds. Cordoning a draining node stops the drain. A cordon persists across restarts of the node.",
+			"holds. Cordoning a draining node stops the drain. A cordon persists across restarts of the node.\n\n" +
+			"Scheduled jobs under the node's name leave their runs to other machines, while there are any.",
 		Example: "  drm cordon a --reason 'disk to be replaced'",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {

@@ -221,7 +221,7 @@ func newRemove(p process) *cobra.Command {
 			"An error for one resource does not stop the others.",
 		Example: "  drm remove websocket/trades webhook/shop",
 		Args:    cobra.MinimumNArgs(1),
-		RunE:    o.forEachKey(o.dispatchKey(o.remove, o.removeSchedule)),
+		RunE:    o.forEachKey(o.dispatchKey(o.remove, o.removeSchedule, o.warnOfHidden)),
 	}
 	o.defineFlags(cmd.Flags())
 	return cmd
@@ -278,7 +278,7 @@ func (o *operator) newPauser(paused bool) func(context.Context, cluster.Key) err
 			return err
 		}
 		return o.printPause(key, paused, changed)
-	})
+	}, func(advice string) error { return errors.New("the scheduled job is unchanged: " + advice) })
 }
 
 // printPause prints whether pausing or resuming has changed anything.

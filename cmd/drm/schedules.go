@@ -18,10 +18,23 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 )
 
-// isSchedule reports whether the KIND of an argument refers to schedules. A resource kind of the same name takes
-// precedence.
-func (o *operator) isSchedule(ctx context.Context, kind string) (bool, error) {
-	return o.isPseudoKind(ctx, kind, "schedule")
+// isSchedule reports whether an argument refers to schedules. Its ID may be empty. A resource of the same name takes
+// precedence; if that hides a schedule, hidden says how to name the schedule.
+func (o *operator) isSchedule(ctx context.Context, key cluster.Key) (is bool, hidden string, err error) {
+	other := map[string]string{"schedule": "schedules", "schedules": "schedule"}[key.Kind]
+	if is, err = o.isPseudoKind(ctx, key.Kind, "schedule"); is || err != nil || other == "" || key.ID == "" {
+		return is, "", err
+	}
+	if _, err := o.control.Schedule(ctx, key.ID); errors.Is(err, cluster.ErrNoResource) || errors.Is(err, cluster.ErrRefused) {
+		return false, "", nil
+	} else if err != nil {
+		return false, "", err
+	}
+	stored, err := o.control.StoredKeys(ctx, key)
+	if len(stored) == 0 || stored[0].Path != cluster.ResourcePath(key) {
+		return err == nil, "", err
+	}
+	return false, fmt.Sprintf("%s is a resource; for the scheduled job of that name, write %s/%s", key, other, key.ID), nil
 }
 
 // isPseudoKind reports whether kind is word or its plural, and no resource has that kind.
@@ -34,16 +47,29 @@ func (o *operator) isPseudoKind(ctx context.Context, kind, word string) (bool, e
 }
 
 // dispatchKey returns a function that calls forSchedule for an argument schedule/NAME, and forResource for any other.
-func (o *operator) dispatchKey(forResource, forSchedule func(context.Context, cluster.Key) error) func(context.Context, cluster.Key) error {
+// If a resource hides a schedule, the function then returns the result of onHidden.
+func (o *operator) dispatchKey(
+	forResource, forSchedule func(context.Context, cluster.Key) error, onHidden func(advice string) error,
+) func(context.Context, cluster.Key) error {
 	return func(ctx context.Context, key cluster.Key) error {
-		switch isSchedule, err := o.isSchedule(ctx, key.Kind); {
+		isSchedule, hidden, err := o.isSchedule(ctx, key)
+		switch {
 		case err != nil:
 			return err
 		case isSchedule:
 			return o.suggestSchedule(ctx, key.ID, forSchedule(ctx, key))
 		}
-		return forResource(ctx, key)
+		if err := forResource(ctx, key); err != nil || hidden == "" {
+			return err
+		}
+		return onHidden(hidden)
 	}
+}
+
+// warnOfHidden is the onHidden of a command that succeeds although a resource hides a schedule.
+func (o *operator) warnOfHidden(advice string) error {
+	o.warn(advice)
+	return nil
 }
 
 // suggestSchedule adds a similar name to the error about a schedule that doesn't exist. It returns other errors
@@ -64,7 +90,8 @@ func newTrigger(p process) *cobra.Command {
 		Long: "Make one process of each schedule run its job now, even if the schedule is paused. The process runs\n" +
 			"the command or function that it was started with. drm trigger doesn't wait for the run; drm describe\n" +
 			"shows its result.\n\n" +
-			"It fails if the job is already running, or if no process has the schedule.",
+			"It fails if the job is already running, or if no process has the schedule. A job of\n" +
+			"drm exec --once-in runs at its next call, so trigger it and then run its crontab line.",
 		Example: "  drm trigger schedule/backup",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -84,7 +111,11 @@ func (o *operator) triggerSchedule(ctx context.Context, key cluster.Key) error {
 	if err := o.control.TriggerSchedule(ctx, key.ID); err != nil {
 		return o.suggestSchedule(ctx, key.ID, err)
 	}
-	_, err := fmt.Fprintf(o.stdout, "%s is triggered; see drm describe %[1]s\n", key)
+	next := "see drm describe " + key.String()
+	if s, _ := o.control.Schedule(ctx, key.ID); s.IsOnce() { // the advice is optional
+		next = "it runs at the next call of drm exec --once-in, so run its crontab line now"
+	}
+	_, err := fmt.Fprintf(o.stdout, "%s is triggered; %s\n", key, next)
 	return err
 }
 
@@ -167,7 +198,11 @@ func (o *operator) describeSchedule(ctx context.Context, key cluster.Key) error 
 	}
 	var processes []string
 	for _, p := range s.Processes {
-		processes = append(processes, strings.TrimSuffix(p.Node+" ("+p.Expression+")", " ("+s.Expression+")"))
+		processes = append(processes, strings.TrimSuffix(p.Node+" ("+cmp.Or(p.Error, p.Expression)+")", " ("+s.Expression+")"))
+	}
+	lastFailure := ""
+	if run := s.FindLastFailure(); run != nil {
+		lastFailure = fmt.Sprintf("%s on %s: %s", formatUTC(run.Due), run.Node, cmp.Or(run.Error, string(run.Result)))
 	}
 	var out bytes.Buffer
 	for _, line := range [][2]string{
@@ -179,6 +214,7 @@ func (o *operator) describeSchedule(ctx context.Context, key cluster.Key) error 
 		{"Triggered", formatUTC(s.TriggeredAt)},
 		{"Processes", cmp.Or(strings.Join(processes, ", "), "none")},
 		{"Last success", cmp.Or(formatUTC(s.LastSuccess), "none")},
+		{"Last failure", lastFailure},
 		{"Failures", formatInt(s.Failures)},
 	} {
 		if line[1] != "" {

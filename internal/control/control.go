@@ -4,6 +4,7 @@
 //	cmd/drm ─────┐                       resource.go  the join of view, claim and status; phases
 //	node/server ─┼─▶ Client ─▶ Store     filter.go    state filters and search
 //	package drm ─┘                       nodes.go     nodes, including those that are down
+//	                                     machine.go   what else runs on a node's machine
 //	                                     alarm.go     the name and the text of an alarm of etcd
 //	                                     mirror.go    reports kept up to date by a watch
 //	                                     feed.go      the watch behind a Mirror
@@ -17,11 +18,11 @@
 //	                                     account.go   whether a stored position is of another account
 //	                                     etcd.go      a Client with its own connection
 //
-// Schedules have a stored record (schedule_record.go) and one report (schedule_report.go).
+// Schedules have a stored record (schedule_record.go, once_record.go) and one report (schedule_report.go).
 //
-// Operations (spec.go, pause.go, retry.go, apply.go, sync.go, drain.go, locks.go, once.go, schedule.go, publish.go)
-// return values and print nothing. They need only the store, so they work without a live node. The package links no
-// built-in kind: see Kind.
+// Operations (spec.go, pause.go, retry.go, apply.go, sync.go, cordon.go, drain.go, locks.go, once.go, schedule.go,
+// publish.go) return values and print nothing. They need only the store, so they work without a live node. The package
+// links no built-in kind: see Kind.
 package control
 
 import (

@@ -1,7 +1,6 @@
 package control
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,95 +11,18 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/nearest"
 )
-
-// UnknownNodeError is the error of an operation on a node that is not in the cluster.
-type UnknownNodeError struct {
-	Node  string
-	Nodes []string // the live nodes
-}
-
-func (e *UnknownNodeError) Error() string {
-	if len(e.Nodes) == 0 {
-		return fmt.Sprintf("no node %s; there are no nodes", e.Node)
-	}
-	text := fmt.Sprintf("no node %s; the nodes are %s", e.Node, strings.Join(e.Nodes[:min(len(e.Nodes), 50)], ", "))
-	if suggestion := nearest.Name(e.Node, e.Nodes); suggestion != "" {
-		text += "; did you mean " + suggestion + "?"
-	}
-	return text
-}
-
-// Cordon is the result of Client.Cordon, Uncordon or Drain.
-type Cordon struct {
-	Node   string          `json:"node"`
-	Cordon *cluster.Cordon `json:"cordon"` // nil: the node is not cordoned
-	Held   int             `json:"held"`   // the number of resources that the node holds
-	Before *cluster.Cordon `json:"-"`      // the cordon before the operation
-}
-
-// findCordon returns a node's current cordon and resource count. An unknown node is an error unless force is set.
-func findCordon(s *cluster.Snapshot, node string, force bool) (Cordon, error) {
-	info, exists := s.Node(node)
-	result := Cordon{Node: node, Held: info.Held}
-	if before, cordoned := s.Cordons()[node]; cordoned {
-		result.Before, result.Cordon = &before, &before
-	}
-	if exists || force {
-		return result, nil
-	}
-	unknown := &UnknownNodeError{Node: node}
-	for _, n := range LiveNodes(s) {
-		unknown.Nodes = append(unknown.Nodes, n.ID)
-	}
-	return result, unknown
-}
-
-// Cordon stops new resources from being placed on a node, and ends its drain. With force, the node need not be running.
-func (c *Client) Cordon(ctx context.Context, node, reason string, force bool) (Cordon, error) {
-	s, err := c.Snapshot(ctx)
-	if err != nil {
-		return Cordon{}, err
-	}
-	result, err := findCordon(s, node, force)
-	if err == nil {
-		_, err = c.putCordon(ctx, &result, reason, false)
-	}
-	return result, err
-}
-
-// putCordon writes the node's cordon and returns its revision. Of concurrent writes the last one wins.
-func (c *Client) putCordon(ctx context.Context, result *Cordon, reason string, drain bool) (rev int64, err error) {
-	result.Cordon = new(cmp.Or(result.Before, &cluster.Cordon{}).Mark(reason, drain, time.Now()))
-	value, err := json.Marshal(result.Cordon)
-	if err != nil {
-		return 0, fmt.Errorf("encode cordon: %w", err)
-	}
-	answer, err := c.commitWrites(ctx, cluster.Op{Path: cluster.CordonPath(result.Node), Value: value})
-	return answer.Rev, err
-}
-
-// Uncordon ends a node's cordon or drain. A cordoned node need not be running.
-func (c *Client) Uncordon(ctx context.Context, node string) (Cordon, error) {
-	s, err := c.Snapshot(ctx)
-	if err != nil {
-		return Cordon{}, err
-	}
-	result, err := findCordon(s, node, false)
-	if result.Before == nil {
-		return result, err
-	}
-	result.Cordon = nil
-	_, err = c.commitWrites(ctx, cluster.Op{Path: cluster.CordonPath(node), Delete: true})
-	return result, err
-}
 
 // DrainOptions are the options of Drain.
 type DrainOptions struct {
 	Reason string
 	Force  bool // also if the node is unknown, or no other node can take some resources
 	DryRun bool // only compute where the resources would go
+	// AwaitLocks makes AwaitDrain wait for all locks of the node, and not only for its scheduled runs. A service may hold
+	// its lock for ever.
+	AwaitLocks bool
+	// OwnEpoch is that of a lock under which the caller runs, or 0. The drain ignores that lock.
+	OwnEpoch int64
 }
 
 // Drain is a drain that has begun.
@@ -109,7 +31,10 @@ type Drain struct {
 	cluster.Rehearsal
 	// Discards lists the moving feeds whose sink is blocked, by key. A hand-off drops their buffered messages.
 	Discards []BlockedFeed `json:"discards"`
+	// Others lists what else runs on the node's machine. After AwaitDrain, it has what is left.
+	Others []Occupant `json:"others"`
 
+	options  DrainOptions
 	rev      int64 // the revision of the cordon
 	progress DrainProgress
 }
@@ -123,11 +48,11 @@ func (c *Client) Drain(ctx context.Context, node string, o DrainOptions) (*Drain
 	if err != nil {
 		return nil, err
 	}
-	cordon, err := findCordon(s, node, o.Force)
+	cordon, err := c.findCordon(ctx, s, node, o.Force)
 	if err != nil {
 		return nil, err
 	}
-	d := &Drain{Cordon: cordon, Rehearsal: s.Rehearse(node), progress: DrainProgress{node: node, held: map[cluster.Key]bool{}}}
+	d := &Drain{Cordon: cordon, Rehearsal: s.Rehearse(node), options: o, progress: DrainProgress{node: node, held: map[cluster.Key]bool{}}}
 	if !o.DryRun && len(d.Bound) > 0 && !o.Force && (d.Before == nil || !d.Before.Drain) {
 		return d, ErrBound
 	}
@@ -139,6 +64,9 @@ func (c *Client) Drain(ctx context.Context, node string, o DrainOptions) (*Drain
 	d.Discards, err = c.findDiscards(ctx, d)
 	if err == nil && !o.DryRun {
 		d.rev, err = c.putCordon(ctx, &d.Cordon, o.Reason, true)
+	}
+	if err == nil {
+		err = c.findOthers(ctx, s, d)
 	}
 	return d, err
 }
@@ -182,8 +110,9 @@ func canSourceWait(kind string, spec []byte) bool {
 	return kind == "http_poll" || kind == "redis" && (fields.Mode == "stream" || fields.Mode == "list")
 }
 
-// AwaitDrain waits until the node holds nothing, and the new holders have renewed their leases and recorded no new
-// trouble for settleTime. It calls show with each update, and returns the last progress, also with an error.
+// AwaitDrain waits until the node holds nothing, its scheduled runs have ended, and the new holders have renewed their
+// leases and recorded no new trouble for settleTime. It calls show with each update, and returns the last progress,
+// also with an error.
 func (c *Client) AwaitDrain(ctx context.Context, d *Drain, show func(*DrainProgress)) (*DrainProgress, error) {
 	p := &d.progress
 	var failed error
@@ -202,9 +131,9 @@ func (c *Client) AwaitDrain(ctx context.Context, d *Drain, show func(*DrainProgr
 		}
 		p.update(s, now)
 		done := false
-		if !p.settledAt.IsZero() && now.Sub(p.checkedAt) >= time.Second {
+		if now.Sub(p.checkedAt) >= time.Second || p.settledAt.Equal(now) {
 			p.checkedAt = now
-			if done, failed = c.checkNewHolders(ctx, s, p); failed != nil {
+			if done, failed = c.checkDrained(ctx, s, d); failed != nil {
 				return false
 			}
 		}
@@ -212,6 +141,32 @@ func (c *Client) AwaitDrain(ctx context.Context, d *Drain, show func(*DrainProgr
 		return !done
 	})
 	return p, errors.Join(failed, err)
+}
+
+// checkDrained reports whether the drain is complete. It reads the machine's jobs last, because one may begin at any
+// time.
+func (c *Client) checkDrained(ctx context.Context, s *cluster.Snapshot, d *Drain) (done bool, err error) {
+	p := &d.progress
+	if !p.settledAt.IsZero() {
+		done, err = c.checkNewHolders(ctx, s, p)
+	}
+	if err == nil && (done || len(p.Awaited) > 0) {
+		err = c.findOthers(ctx, s, d)
+	}
+	return done && len(p.Awaited) == 0, err
+}
+
+// findOthers sets d.Others, and those of them for which the drain waits.
+func (c *Client) findOthers(ctx context.Context, s *cluster.Snapshot, d *Drain) error {
+	others, err := c.listOccupants(ctx, s, d.Node, d.options.OwnEpoch)
+	if err != nil {
+		return err
+	}
+	d.Others = others
+	d.progress.Awaited = slices.DeleteFunc(slices.Clone(others), func(o Occupant) bool {
+		return o.Type != OccupantRun && (o.Type != OccupantLock || !d.options.AwaitLocks)
+	})
+	return nil
 }
 
 // checkNewHolders reports whether the new holders have renewed their leases, and recorded no new trouble, for
@@ -264,6 +219,7 @@ type DrainProgress struct {
 	before map[cluster.Key]*Status // the statuses of those that were in trouble before the drain
 
 	Left         map[cluster.Key]string // the resources that have not finished moving, with the reason
+	Awaited      []Occupant             // the runs and locks that have yet to end
 	remaining    int                    // how many the node still holds
 	bound        int                    // how many of remaining no other node can take
 	waiting      int                    // how many have no holder
@@ -359,7 +315,7 @@ func (p *DrainProgress) String() string {
 	node := p.node
 	parts := []string{fmt.Sprintf("%s: %d of %d still here", node, p.remaining, len(p.held))}
 	if len(p.held) == 0 {
-		parts[0] = node + ": it holds nothing"
+		parts[0] = node + ": it holds no resource"
 	}
 	if p.bound > 0 {
 		parts[0] += fmt.Sprintf(" (%d can go nowhere)", p.bound)
@@ -380,6 +336,12 @@ func (p *DrainProgress) String() string {
 		parts = append(parts, fmt.Sprintf("%d in trouble there, such as %s: %s", len(p.Left), example, p.Left[example]))
 	case !p.settledAt.IsZero() && len(p.held) > 0:
 		parts = append(parts, "checking that they run")
+	}
+	if len(p.Awaited) > 0 {
+		parts = append(parts, "waiting for "+p.Awaited[0].Key())
+	}
+	if len(p.Awaited) > 1 {
+		parts[len(parts)-1] += fmt.Sprintf(" and %d more", len(p.Awaited)-1)
 	}
 	return strings.Join(parts, ", ")
 }

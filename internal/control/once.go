@@ -3,58 +3,126 @@ package control
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 const (
 	// onceRoot is the prefix of the markers of drm exec --once-in. Each holds a LastRun. The prefix sorts after the
 	// range that nodes watch, where they would report a marker as malformed.
 	onceRoot = "schedules-once/"
-	// onceTimeout bounds MarkOnce. It outlasts an election in etcd.
-	onceTimeout = 10 * time.Second
 	// oncePrefix begins the expression of a schedule that the callers of drm exec --once-in keep themselves.
 	oncePrefix = "once in "
+	// maxStartJitter is how much later cron may start one call than the next; see Call.isNear.
+	maxStartJitter = 10 * time.Second
 )
 
-// OnceIn returns the expression that is recorded for drm exec --once-in.
-func OnceIn(period time.Duration) string { return oncePrefix + period.String() }
+// Call is one call of drm exec --once-in.
+type Call struct {
+	Node   string
+	Period time.Duration
+	// Due is when the call began, however long it has waited since. Cron starts the calls for one time at the same
+	// reading of each machine's clock, so they have nearly the same Due even if the clocks differ.
+	Due time.Time
+}
 
-// MarkOnce creates the marker for name, and reports whether this call was the first. The marker is on a lease that is
-// never renewed, so only etcd's clock decides when the period is over.
-func MarkOnce(ctx context.Context, store cluster.Store, name, node string, period time.Duration) (first bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, onceTimeout)
-	defer cancel()
-	op := cluster.Op{If: []cluster.Guard{{Path: onceRoot + name}}, Path: onceRoot + name, Lease: cluster.LeaseID(rand.Int64() | 1)}
-	op.Value, err = json.Marshal(LastRun{OnceIn(period), Run{Due: time.Now().UTC().Truncate(time.Second), Node: node, Result: RunClaimed}})
-	if err == nil {
-		_, err = store.Grant(ctx, op.Lease, period)
+func (c Call) expression() string { return oncePrefix + c.Period.String() }
+
+// isNear reports whether t is less than a period from the call. The period is cut by a twentieth, up to maxStartJitter,
+// so that a job with a period of 1m that has begun at 03:00:02 runs again at 03:01:01.
+func (c Call) isNear(t time.Time) bool {
+	return c.Due.Sub(t).Abs() < c.Period-min(c.Period/20, maxStartJitter)
+}
+
+// OnceState is what the store has about the earlier calls of a job.
+//
+// The history in Record has the time of each call that was chosen. Marker has that of the newest, also before it is in
+// the history. Marker is on a lease of one period, because older versions run whenever it is missing.
+type OnceState struct {
+	Marker cluster.Record // its Rev is 0 if it is missing
+	Record *ScheduleRecord
+	// Denied means that the caller's role doesn't cover Record, which is then empty.
+	Denied bool
+}
+
+// ReadOnce returns the marker and the record of a job, at one revision.
+func (c *Client) ReadOnce(ctx context.Context, name string) (state OnceState, err error) {
+	records, err := c.readPaths(ctx, onceRoot+name, SchedulePath(name))
+	if errors.Is(err, cluster.ErrRefused) {
+		records, err = c.readPaths(ctx, onceRoot+name)
+		records, state.Denied = append(records, cluster.Record{}), true
 	}
-	inDoubt := false
-	for err == nil {
-		var answer cluster.Answer
-		answer, err = store.Commit(ctx, []cluster.Op{op})
-		switch {
-		case IsUnknownOutcome(err): // a retry recognises its own marker by the lease
-			inDoubt, err = true, times.Sleep(ctx, 250*time.Millisecond)
-		case err != nil: // a refusal ends the loop
-		case answer.Results[0].Done || answer.Results[0].Read[0].Lease == op.Lease:
-			return true, nil
-		default:
-			_ = store.Revoke(ctx, op.Lease) // otherwise it expires
-			return false, nil
+	if err != nil {
+		return state, fmt.Errorf("read %s: %w", onceRoot+name, err)
+	}
+	state.Marker, state.Record = records[0], decodeSchedule(records[1])
+	if state.Marker.Deleted {
+		state.Marker = cluster.Record{Path: onceRoot + name}
+	}
+	return state, nil
+}
+
+// Verdict says whether a call may run, by its time. It may if neither Taken nor Overtaken is set.
+type Verdict struct {
+	// Taken is the time of a call in the same period that was chosen, or zero.
+	Taken time.Time
+	// Overtaken means that a call of a later period was chosen.
+	Overtaken bool
+	// WrongClock describes a time that is ahead of the caller's clock, or is empty.
+	WrongClock string
+}
+
+// Judge compares a call with the chosen ones. now is the caller's clock.
+//
+// A time that is ahead of now overtakes no call, or one wrong clock would stop the job for good. While clocks are known
+// to disagree, the marker's lease measures the period instead.
+func (o OnceState) Judge(call Call, now time.Time) (v Verdict) {
+	chosen := o.Record.listChosen()
+	if o.Marker.Rev != 0 {
+		var marker Run
+		_ = json.Unmarshal(o.Marker.Value, &marker) // a marker without a time excludes every call
+		if marker.Due.IsZero() || marker.Error != "" || isAhead(marker.Due, now) {
+			v.Taken, v.WrongClock = call.Due, marker.Error
+		}
+		if marker.Started.IsZero() && call.isNear(marker.Due.Add(time.Second)) { // older versions round Due down
+			v.Taken = marker.Due
+		}
+		chosen = slices.Insert(chosen, 0, marker)
+	}
+	for _, other := range slices.Backward(chosen) {
+		ahead := isAhead(other.Due, now)
+		if ahead {
+			v.WrongClock = describeWrongClock(other, "the clock of "+call.Node)
+		}
+		if call.isNear(other.Due) {
+			v.Taken = other.Due
+		} else if other.Due.After(call.Due) && !ahead {
+			v.Overtaken = true
 		}
 	}
-	if inDoubt { // the marker of a caller that doesn't run would keep all others from running in this period
-		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer cancel()
-		if store.Revoke(cleanup, op.Lease) != nil {
-			err = fmt.Errorf("%w; the key may exist, and then no caller runs the command in this period", err)
-		}
+	return v
+}
+
+// ReplaceMarker returns the write by which a call is chosen, unless another one has been since o was read. wrongClock
+// is that of the call's Verdict.
+func (o OnceState) ReplaceMarker(call Call, now time.Time, wrongClock string) (op cluster.Op, err error) {
+	op = cluster.Op{If: []cluster.Guard{{Path: o.Marker.Path, Rev: o.Marker.Rev}}, Path: o.Marker.Path}
+	op.Value, err = json.Marshal(LastRun{call.expression(), Run{Due: call.Due, Node: call.Node, Result: RunClaimed, Error: wrongClock, Started: now}})
+	return op, err
+}
+
+// triggerOnce lets the next call of a job run, although its period has had a run.
+func (c *Client) triggerOnce(ctx context.Context, name string) error {
+	state, err := c.ReadOnce(ctx, name)
+	if err == nil && !state.Record.Since.IsZero() {
+		err = c.recordTrigger(ctx, name)
 	}
-	return false, fmt.Errorf("create %s: %w", op.Path, err)
+	if marker := state.Marker; err == nil && marker.Rev != 0 { // a newer marker is that of a call that is about to run
+		_, err = c.commitWrites(ctx, cluster.Op{If: []cluster.Guard{{Path: marker.Path, Rev: marker.Rev}}, Path: marker.Path, Delete: true})
+	}
+	return err
 }

@@ -37,6 +37,7 @@ func (c *Client) ScheduleKey(name string) string { return c.cfg.Prefix + Schedul
 type Process struct {
 	Node       string `json:"node"`
 	Expression string `json:"expression"`
+	Error      string `json:"error,omitempty"` // why the process can't run the job
 
 	created int64
 }
@@ -162,6 +163,7 @@ func (c *Client) PauseSchedule(ctx context.Context, name string, paused bool) (c
 
 // TriggerSchedule asks the processes of a schedule for one run now, even if it is paused, and doesn't wait for the run.
 // It fails with ErrScheduleState during a run and without a process, so that no run comes at an unexpected time.
+// A job of drm exec --once-in has no process, and runs at its next call.
 func (c *Client) TriggerSchedule(ctx context.Context, name string) error {
 	report, err := c.Schedule(ctx, name)
 	if err != nil {
@@ -170,13 +172,17 @@ func (c *Client) TriggerSchedule(ctx context.Context, name string) error {
 	switch {
 	case report.last.Result == RunRunning:
 		return fmt.Errorf("%w trigger schedule %s: it is already running on %s", ErrScheduleState, name, report.last.Node)
-	case report.isOnce():
-		return fmt.Errorf("%w trigger schedule %s: only the callers of drm exec --once-in have its command; run that yourself", ErrScheduleState, name)
+	case report.IsOnce():
+		return c.triggerOnce(ctx, name)
 	case len(report.Processes) == 0:
 		return fmt.Errorf("%w trigger schedule %s: no process is waiting to run it; start drm exec --cron, or the program that calls Cron",
 			ErrScheduleState, name)
 	}
-	_, err = c.UpdateSchedule(ctx, name, 0, func(s *ScheduleRecord, _ []Process) error {
+	return c.recordTrigger(ctx, name)
+}
+
+func (c *Client) recordTrigger(ctx context.Context, name string) error {
+	_, err := c.UpdateSchedule(ctx, name, 0, func(s *ScheduleRecord, _ []Process) error {
 		if s.Since.IsZero() {
 			return noScheduleError(name)
 		}
@@ -201,7 +207,7 @@ func (c *Client) RemoveSchedule(ctx context.Context, name string) error {
 		return fmt.Errorf("%w remove schedule %s: it is running on %s; wait for the run to end", ErrScheduleState, name, report.last.Node)
 	}
 	ops := []cluster.Op{{Path: SchedulePath(name), Delete: true}}
-	if report.isOnce() {
+	if report.IsOnce() {
 		ops = append(ops, cluster.Op{Path: onceRoot + name, Delete: true})
 	}
 	if _, err := c.commitWrites(ctx, ops...); err != nil {

@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -21,14 +22,15 @@ const (
 	RunSucceeded   RunResult = "succeeded"
 	RunFailed      RunResult = "failed"
 	RunInterrupted RunResult = "interrupted" // stopped by a shutdown, a crash or the loss of the lock
-	RunClaimed     RunResult = "claimed"     // in the marker of MarkOnce; older versions record nothing else
+	RunClaimed     RunResult = "claimed"     // in the marker of drm exec --once-in; older versions record nothing else
 )
 
 // The reasons why a time has no run.
 const (
 	RunSkipped RunResult = "skipped" // it would have begun too late
-	RunMissed  RunResult = "missed"  // a later time or an edit came before any process was free to run it
+	RunMissed  RunResult = "missed"  // a later time or an edit came before any process could run it
 	RunPaused  RunResult = "paused"  // the schedule was paused
+	RunWaiting RunResult = "waiting" // the chosen call of drm exec --once-in has not got the lock
 )
 
 // keptRuns is the number of entries in the history of a schedule.
@@ -37,6 +39,7 @@ const keptRuns = 20
 // Run is an entry in the history of a schedule: one run, or consecutive times that have no run for the same reason.
 type Run struct {
 	// Due is the scheduled time, or the newest of several. For a triggered run, it is the time at which that began.
+	// For drm exec --once-in, it is Call.Due.
 	Due    time.Time `json:"due,omitzero"`
 	Node   string    `json:"node,omitempty"`
 	Epoch  int64     `json:"epoch,string,omitempty"` // of the run's lock
@@ -55,7 +58,7 @@ type Run struct {
 
 // HasBegun reports whether the entry is a run, and not a time without one.
 func (r Run) HasBegun() bool {
-	return r.Result != RunSkipped && r.Result != RunMissed && r.Result != RunPaused
+	return r.Result != RunSkipped && r.Result != RunMissed && r.Result != RunPaused && r.Result != RunWaiting
 }
 
 // HasFailed reports whether the entry is a run that has ended without success.
@@ -84,6 +87,8 @@ type ScheduleRecord struct {
 	// LastSuccess and Failures outlast the entries in Runs.
 	LastSuccess time.Time `json:"last_success,omitzero"`
 	Failures    int64     `json:"failures,omitempty"`
+	// MarkerLease is the lease of the newest marker of drm exec --once-in.
+	MarkerLease int64 `json:"marker_lease,string,omitempty"`
 
 	Rev int64 `json:"-"` // 0 if the record is missing
 	// Older means that an older version wrote the record. Its processes don't announce themselves, and it fails to
@@ -137,6 +142,9 @@ func (s *ScheduleRecord) Running() *Run {
 	return s.findEntry(func(r Run) bool { return r.Result == RunRunning })
 }
 
+// FindNewestRun returns the newest run that has begun, or the zero Run.
+func (s *ScheduleRecord) FindNewestRun() Run { return *cmp.Or(s.findEntry(Run.HasBegun), &Run{}) }
+
 // findEntry returns the newest entry that matches, or nil.
 func (s *ScheduleRecord) findEntry(matches func(Run) bool) *Run {
 	if i := slices.IndexFunc(s.Runs, matches); i >= 0 {
@@ -179,36 +187,47 @@ func (s *ScheduleRecord) Warning(key string, now time.Time) string {
 	switch covered := s.Covered(); {
 	case s.Rev != 0 && covered.IsZero():
 		return "the record " + key + " is unreadable; the schedule starts again without a run"
-	case covered.Sub(now) > clockTolerance:
+	case strings.HasPrefix(s.Expression, oncePrefix):
+		return s.findWrongClock(now)
+	case isAhead(covered, now):
 		return fmt.Sprintf("the record is ahead of this clock, so nothing runs until after %s; check the clocks, then delete the key %s",
 			covered.Format(time.RFC3339), key)
 	}
 	return ""
 }
 
-// addEntry puts an entry at the front of the history, and drops the oldest one if that is full. The newest run stays,
-// however many times are skipped after it.
+// isAhead reports whether t is later than now by more than clocks may differ.
+func isAhead(t, now time.Time) bool { return t.Sub(now) > clockTolerance }
+
+// addEntry puts an entry at the front of the history.
 func (s *ScheduleRecord) addEntry(entry Run) {
 	s.Runs = slices.Insert(s.Runs, 0, entry)
+	s.trimHistory()
+}
+
+// trimHistory drops the oldest entry if there are too many. The newest run and the newest failure stay, however many
+// entries follow them.
+func (s *ScheduleRecord) trimHistory() {
 	if len(s.Runs) <= keptRuns {
 		return
 	}
 	oldest := len(s.Runs) - 1
-	if slices.IndexFunc(s.Runs, Run.HasBegun) == oldest {
+	for oldest == slices.IndexFunc(s.Runs, Run.HasBegun) || oldest == slices.IndexFunc(s.Runs, Run.HasFailed) {
 		oldest--
 	}
 	s.Runs = slices.Delete(s.Runs, oldest, oldest+1)
 }
 
 // Skip records that the times in span have no run, with the Result, Error and Node of why. It extends the newest entry
-// if that has the same result.
+// if that has the same result and, for missed times, the same reason.
 func (s *ScheduleRecord) Skip(span cron.Span, why Run) {
 	if span.Count == 0 {
 		return
 	}
 	why.First, why.Due, why.Times = span.First.UTC(), span.Last.UTC(), span.Count
-	if len(s.Runs) > 0 && s.Runs[0].Result == why.Result && s.Runs[0].Times > 0 {
-		why.First, why.Times = s.Runs[0].First, min(s.Runs[0].Times+why.Times, cron.MaxCounted)
+	if len(s.Runs) > 0 && s.Runs[0].Result == why.Result && s.Runs[0].Times > 0 && (why.Result != RunMissed || s.Runs[0].Error == why.Error) {
+		why.First, why.Due = times.Earlier(why.First, s.Runs[0].First), times.Later(why.Due, s.Runs[0].Due)
+		why.Times = min(s.Runs[0].Times+why.Times, cron.MaxCounted)
 		s.Runs = s.Runs[1:]
 	}
 	s.addEntry(why)

@@ -30,7 +30,7 @@ const (
 	ProblemFailed    Problem = "failed"     // the last run that has ended failed or was interrupted
 	ProblemMissed    Problem = "missed"     // the newest time was skipped or missed
 	ProblemOverdue   Problem = "overdue"    // a time or a trigger is over a minute old, and no run has begun
-	ProblemNoProcess Problem = "no_process" // no live process has the schedule
+	ProblemNoProcess Problem = "no_process" // no live process has the schedule, or none can run it
 	ProblemOverrun   Problem = "overrun"    // the run in progress has outlasted the next time
 	ProblemRecord    Problem = "record"     // the record is unreadable, or ahead of the clock
 )
@@ -81,6 +81,14 @@ func (s *Schedule) FindLastRun() *RunReport {
 	return nil
 }
 
+// FindLastFailure returns the newest run that has failed or was interrupted, or nil.
+func (s *Schedule) FindLastFailure() *RunReport {
+	if i := slices.IndexFunc(s.Runs, RunReport.HasFailed); i >= 0 {
+		return &s.Runs[i]
+	}
+	return nil
+}
+
 // ListNodes returns the names of the schedule's processes.
 func (s *Schedule) ListNodes() (nodes []string) {
 	for _, p := range s.Processes {
@@ -89,7 +97,8 @@ func (s *Schedule) ListNodes() (nodes []string) {
 	return nodes
 }
 
-func (s *Schedule) isOnce() bool { return strings.HasPrefix(s.Expression, oncePrefix) }
+// IsOnce reports whether the schedule is a job of drm exec --once-in.
+func (s *Schedule) IsOnce() bool { return strings.HasPrefix(s.Expression, oncePrefix) }
 
 // Schedules returns the reports of all schedules, sorted by name.
 func (c *Client) Schedules(ctx context.Context) ([]Schedule, error) {
@@ -221,18 +230,26 @@ func (s *Schedule) findProblems(record *ScheduleRecord, allKnown bool, now time.
 			next = newest.First
 		}
 	}
+	if len(record.Runs) > 0 && record.Runs[0].Result == RunWaiting && s.IsOnce() {
+		next = record.Runs[0].Due
+	}
 	isLate := func(t time.Time, by time.Duration) bool { return !t.IsZero() && now.Sub(t) > by }
 	switch {
 	case running != nil && isLate(next, 0):
 		add(ProblemOverrun, "the run of %s is still going on %s, past the time %s", format(running.Due), running.Node, format(next))
 	case running != nil:
-	case isLate(s.Next, clockTolerance):
-		add(ProblemOverdue, "the run of %s is overdue", format(s.Next))
+	case isLate(next, clockTolerance):
+		add(ProblemOverdue, "the run of %s is overdue", format(next))
+	case isLate(s.TriggeredAt, clockTolerance) && s.IsOnce():
+		add(ProblemOverdue, "the run that was triggered at %s waits for a call of drm exec --once-in", format(s.TriggeredAt))
 	case isLate(s.TriggeredAt, clockTolerance):
 		add(ProblemOverdue, "the run that was triggered at %s is overdue", format(s.TriggeredAt))
 	}
-	if allKnown && len(s.Processes) == 0 && running == nil && !s.isOnce() {
+	if allKnown && len(s.Processes) == 0 && running == nil && !s.IsOnce() {
 		add(ProblemNoProcess, "no process has the schedule; start one, or use drm remove schedule/%s", s.Name)
+	}
+	if len(s.Processes) > 0 && !slices.ContainsFunc(s.Processes, func(p Process) bool { return p.Error == "" }) {
+		add(ProblemNoProcess, "no process can run the job; on %s: %s", s.Processes[0].Node, s.Processes[0].Error)
 	}
 	if s.warning != "" {
 		add(ProblemRecord, "%s", s.warning)

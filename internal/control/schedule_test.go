@@ -97,13 +97,24 @@ func TestHistoryKeepsTheLastRunBehindSkippedTimes(t *testing.T) {
 	var s ScheduleRecord
 	for epoch := range int64(30) {
 		s.BeginRun(Run{Epoch: epoch})
-		s.EndRun(Run{Epoch: epoch, Result: RunFailed})
+		s.EndRun(Run{Epoch: epoch, Result: []RunResult{RunFailed, RunSucceeded}[epoch%2]})
 	}
 	for i := range 100 {
 		s.Skip(cron.Span{Count: 1}, Run{Result: []RunResult{RunSkipped, RunPaused}[i%2]})
 	}
-	if last := s.findEntry(Run.HasBegun); len(s.Runs) != 20 || last == nil || last.Epoch != 29 || s.Failures != 30 {
-		t.Errorf("%d entries, %d failures, and the last run is %+v; want 20, 30 and epoch 29", len(s.Runs), s.Failures, last)
+	if last := s.findEntry(Run.HasBegun); len(s.Runs) != 20 || last == nil || last.Epoch != 29 || s.Failures != 15 {
+		t.Errorf("%d entries, %d failures, and the last run is %+v; want 20, 15 and epoch 29", len(s.Runs), s.Failures, last)
+	}
+}
+
+func TestHistoryKeepsTheLastFailure(t *testing.T) {
+	var s ScheduleRecord
+	for epoch := range int64(50) {
+		s.BeginRun(Run{Epoch: epoch})
+		s.EndRun(Run{Epoch: epoch, Result: map[bool]RunResult{true: RunFailed, false: RunSucceeded}[epoch < 5]})
+	}
+	if n := len(s.Runs); n != 20 || s.Runs[n-1].Epoch != 4 || s.Runs[n-2].Epoch != 31 {
+		t.Errorf("the history is %+v; want the last 19 runs, and the failure with epoch 4", s.Runs)
 	}
 }
 

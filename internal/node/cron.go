@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node/schedule"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -28,9 +27,4 @@ func (n *Node) RunSchedule(ctx context.Context, job *schedule.Job) error {
 	defer n.tasks.Done()
 	defer n.logQueue.Flush()
 	return job.Run(ctx)
-}
-
-// MarkOnce calls control.MarkOnce with this node's store and ID.
-func (n *Node) MarkOnce(ctx context.Context, name string, period time.Duration) (first bool, err error) {
-	return control.MarkOnce(ctx, n.store, name, n.ID(), period)
 }

@@ -4,6 +4,8 @@ package integration
 
 import (
 	"encoding/json"
+	"os"
+	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
@@ -15,7 +17,10 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
-const execOnceMark = "schedules-once/job"
+const (
+	execOnceMark    = "schedules-once/job"
+	execSuccessLine = ".*INFO.*a scheduled run succeeded.*"
+)
 
 // readGrantedTTL returns the TTL of the lease of the first key that begins with path.
 func (w execWorld) readGrantedTTL(path string) time.Duration {
@@ -56,10 +61,25 @@ func TestExecOnceIn(t *testing.T) {
 	})
 	w.runCase("failed run", func(w execWorld) {
 		w.startExec("--once-in 1h -- ./missing").expectExit(127, "", "drm: .*") // leaves the run to another machine
+		w.awaitListing(`troubled .* was missed: run ./missing: no such file`)
 		w.startExec("--once-in 1d --wait 1d -- false").expectExit(1, "", "")
 		w.startExec("--once-in 1h -- echo ran").expectExit(0, "", "")
-		w.must(w.Delete(w.ctx, execOnceMark))
 		w.awaitListing(`job +once in 24h.* troubled .* failed: exit code 1`)
+		w.startScript(`drm trigger schedule/job && drm exec job --once-in 1d -- echo ran && drm describe schedule/job`).expectExit(0,
+			`(?s).*run its crontab line now\nran\n.*Phase: +scheduled.*Last failure: [^\n]*exit code 1.*`, "")
+		if runs := w.readSchedule().Runs; len(runs) != 2 {
+			w.t.Errorf("the runs are %+v, want the failure and its repetition", runs)
+		}
+	})
+	w.runCase("resource of the same name", func(w execWorld) {
+		w.startExec("--once-in 1h -- true").expectExit(0, "", "")
+		w.must(w.Put(w.ctx, "resources/schedule/other", "{}"))
+		w.startScript("drm pause schedule/job schedule/other").expectExit(0, "schedule/job is paused\nschedule/other is paused", "")
+		w.must(w.Put(w.ctx, "resources/schedule/job", `{"paused": true}`))
+		w.startScript("drm resume schedule/job").expectExit(1, ".*", "drm: .*the scheduled job is unchanged.* write schedules/job")
+		w.startScript("drm resume schedules/job").expectExit(0, "schedules/job is resumed", "")
+		w.startScript("drm pause schedule/job").expectExit(1, ".*", "drm: .*the scheduled job is unchanged.*")
+		w.startScript("drm remove schedule/job").expectExit(0, "schedule/job is removed", ".* write schedules/job")
 	})
 	w.runCase("paused and removed", func(w execWorld) {
 		w.startExec("--once-in 1h --skip-exit-code 99 -- echo ran").expectExit(0, "ran", "")
@@ -69,13 +89,24 @@ func TestExecOnceIn(t *testing.T) {
 	})
 }
 
+func TestExecOnceInSharesItsPeriodWithTheLastRelease(t *testing.T) {
+	long.SkipUnlessLong(t)
+	t.Parallel()
+	w, released := newExecWorld(t), buildRelease(t, "0ffba71")
+	w.startScript(`old() { `+released+` exec job --once-in 1h -- echo old; }; new() { drm exec job --once-in 1h -- echo new; }
+		again() { drm trigger schedule/job >/dev/null; }
+		old; new; again; new; old; again; old; new`).expectExit(0, "old\nnew\nold", "")
+	w.must(w.Delete(w.ctx, execOnceMark))
+	w.startExec("--once-in 1h -- echo new").expectExit(0, "new", "")
+}
+
 // The exit code is the command's, although the result can't be recorded.
 func TestExecOnceInEndsDuringAnOutage(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()
 	etcd := etcdtest.Start(t)
 	w := newExecWorldOn(t, etcd.Endpoints())
-	holder := w.startHolder("--once-in 1h")
+	holder := w.startHolder("--once-in 1h --ttl 20s")
 	etcd.Stop()
 	holder.finishCommand()
 }
@@ -83,15 +114,15 @@ func TestExecOnceInEndsDuringAnOutage(t *testing.T) {
 func testExecRunOutlastsThePeriod(w execWorld) {
 	holder := w.startHolder("--node first --once-in " + ttl.String())
 	w.awaitDeleted(execOnceMark)
-	w.startExec("--once-in 1h -- echo ran").expectExit(75, "", "drm: not started.* first")
+	w.startExec("--once-in "+ttl.String()+" -- echo ran").expectExit(75, "", "drm: not started.* first")
 	if s := w.readSchedule(); len(s.Runs) != 2 || s.Runs[0].Result != control.RunSkipped || s.Runs[1].Result != control.RunRunning {
 		w.t.Errorf("the runs are %+v, want one that is skipped because the other is running", s.Runs)
 	}
 	w.awaitListing("troubled .* is still going on first")
 	w.startScript("drm remove schedule/job").expectExit(1, "", "drm: .*it is running on first.*")
 	w.startExec("--once-in 1h -- echo ran").expectExit(0, "", "")
-	w.must(w.Delete(w.ctx, execOnceMark))
-	waiter := w.startExec("--once-in 1h --wait 1h -- probe ready")
+	w.awaitDeleted(execOnceMark)
+	waiter := w.startExec("--once-in " + ttl.String() + " --wait 1h -- probe ready")
 	w.awaitContenders(2)
 	holder.finishCommand()
 	waiter.expectTurn()
@@ -136,8 +167,8 @@ func TestExecCronObeysTheRecord(t *testing.T) {
 	const old = `{"due":"1990-01-01T00:00:00Z"}`
 	for name, c := range map[string]struct{ record, flags, listing, stdout, stderr string }{
 		"first start":   {listing: `job +@every 240000h`},
-		"one time due":  {`{"due":"2000-01-01T00:00:00Z"}`, "--wait 240000h", execRareDue + " +web +succeeded", execRareDue, ""},
-		"two times due": {old, "", execRareDue + " +web +succeeded", execRareDue, `.* missed=1 .*`},
+		"one time due":  {`{"due":"2000-01-01T00:00:00Z"}`, "--wait 240000h", execRareDue + " +web +succeeded", execRareDue, execSuccessLine},
+		"two times due": {old, "", execRareDue + " +web +succeeded", execRareDue, `.* missed=1 .*\n` + execSuccessLine},
 		"too late":      {old, "--wait 10m", execRareDue + " was skipped", "", `(?s).*too late.*`},
 		"record ahead":  {`{"due":"2999-01-01T00:00:00Z"}`, "", `ahead.*schedules/job`, "", `.*ahead.*delete.*schedules/job.*`},
 		"other expression": {
@@ -210,6 +241,31 @@ func TestExecCronAfterABadRun(t *testing.T) {
 	})
 }
 
+func TestExecCronLeavesRunsToAMachineWithTheScript(t *testing.T) {
+	long.SkipUnlessLong(t)
+	t.Parallel()
+	w := newExecWorld(t)
+	install := func(node string) { w.must(os.Symlink("/bin/echo", filepath.Join(w.Dir, node))) }
+	start := func(node string) *execScript {
+		install(node)
+		machine := w.startExec(execRareCron + "--node " + node + " -- ./" + node + " ran")
+		w.awaitListing(node)
+		w.must(os.Remove(filepath.Join(w.Dir, node)))
+		return machine
+	}
+	broken, cordoned := start("broken"), start("cordoned")
+	w.expectDrm(0, "", "cordon", "cordoned")
+	w.expectDrm(0, "", "trigger", "schedule/job")
+	w.awaitListing("troubled .* no process can run the job; on broken: run ./broken: no such file")
+	install("cordoned")
+	w.awaitListing("scheduled .* cordoned +succeeded")
+	w.expectDrm(0, "broken (run ./broken: no such file or directory), cordoned\n", "describe", "schedule/job")
+	broken.sendSignal(syscall.SIGTERM)
+	broken.expectExit(0, "", ".*leaves it to the others.*no such file.*")
+	cordoned.sendSignal(syscall.SIGTERM)
+	cordoned.expectExit(0, "ran", "(?s).*can run the job again.*")
+}
+
 func TestExecCronFinishesItsRun(t *testing.T) {
 	t.Parallel()
 	w := newExecWorld(t)
@@ -224,7 +280,7 @@ func TestExecCronFinishesItsRun(t *testing.T) {
 	w.runCase("in time", func(w execWorld) {
 		machine := shutDown(w, "1h")
 		machine.sendInput("end\n")
-		machine.expectExit(0, "read end", ".*once the scheduled run has ended.*")
+		machine.expectExit(0, "read end", ".*once the scheduled run has ended.*\n"+execSuccessLine)
 		w.awaitListing("web +succeeded")
 	})
 	w.runCase("too late", func(w execWorld) {

@@ -40,15 +40,22 @@ func TestRoll(t *testing.T) {
 	}
 }
 
-// rollCluster starts a cluster of release, replaces its nodes one by one with this version, and then rolls them back.
-func rollCluster(t *testing.T, release string) {
-	before, err := fleet.BuildOf(release, t.TempDir(), long.RaceFlags()...)
+// buildRelease returns the path of the program of a release. It skips the test in a clone without that commit.
+func buildRelease(t *testing.T, release string) string {
+	t.Helper()
+	program, err := fleet.BuildOf(release, t.TempDir(), long.RaceFlags()...)
 	if errors.Is(err, fleet.ErrNoHistory) {
 		t.Skip(err)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
+	return program
+}
+
+// rollCluster starts a cluster of release, replaces its nodes one by one with this version, and then rolls them back.
+func rollCluster(t *testing.T, release string) {
+	before := buildRelease(t, release)
 	const sockets, nodes = 60, 3
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	w.Program = before

@@ -16,8 +16,8 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "A period of --once-in has one run.", broken: "a command is skipped after a lost answer",
-		edits: []edit{{"internal/control/once.go", " || answer.Results[0].Read[0].Lease == op.Lease", ""}},
-		test:  "TestMarkOnceHasOneWinnerPerPeriod", output: `first is false`, in: "internal/control",
+		edits: []edit{{"internal/node/schedule/once_marker.go", " || c.lease != 0 && state.Marker.Lease == c.lease", ""}},
+		test:  "TestOnceWithLostAnswers", output: `the call skips`, in: "internal/node/schedule",
 	},
 	{
 		rule: "A handler's report is visible everywhere.", broken: "a report of an earlier run counts",

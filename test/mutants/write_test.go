@@ -100,8 +100,8 @@ var writeMutants = []mutant{
 	},
 	{
 		rule: "A write without a response may have been applied.", broken: "a marker in doubt uses up the period",
-		edits: []edit{{"internal/control/once.go", "if inDoubt {", "if inDoubt && false {"}},
-		in:    "internal/control", test: "TestMarkOnceWithdrawsAMarkerInDoubt", output: `the next caller`,
+		edits: []edit{{"internal/node/schedule/once_marker.go", "if c.lease != 0 && c.job", "if c.lease < 0 && c.job"}},
+		in:    "internal/node/schedule", test: "TestOnceWithLostAnswers", output: `the call skips`,
 	},
 	{
 		rule: "A write without a response may have been applied.", broken: "events that a lost request has deleted are not counted",

@@ -29,8 +29,10 @@ func TestDrainDialogWarnsOfBufferedMessages(t *testing.T) {
 	b := openTab(t, "http://"+a.Address+"/#/resource/websocket/blocked", 1440, 900, "light")
 	b.waitForText("connection refused")
 	must(nodes.Start(t.Context(), "b"))
+	must(nil, nodes.Put(t.Context(), "turns/migrate/key", `{"node": "a"}`))
 	evaluate[string](b, `location.hash = '#/node/a'`)
 	b.waitFor(`document.querySelector('[data-do=drain]')`)
 	evaluate[bool](b, `document.querySelector('[data-do=drain]').click(), true`)
 	b.waitForText("1 feed with a blocked sink will lose buffered messages: websocket/blocked.")
+	b.waitForText("would also stop: lock migrate.")
 }

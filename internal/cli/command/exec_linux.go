@@ -1,11 +1,9 @@
 package command
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -18,16 +16,11 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control/cron"
 	"github.com/drm-cluster/drm/internal/node"
-	"github.com/drm-cluster/drm/internal/node/schedule"
 	"github.com/drm-cluster/drm/internal/node/supervise"
 )
 
 // ErrWaitExpired means that Exec.Wait has expired and the command was not started.
 var ErrWaitExpired = errors.New("--wait has expired")
-
-// ErrNotChosen means that the command was not started because another caller has run it in the period of Exec.OnceIn,
-// or its schedule is paused.
-var ErrNotChosen = errors.New("this caller doesn't run the command")
 
 // SignalError means that a signal interrupted the wait, and the command was not started.
 type SignalError syscall.Signal
@@ -50,6 +43,8 @@ type Exec struct {
 	// At most one of OnceIn and Schedule is set.
 	OnceIn   time.Duration
 	Schedule *cron.Expression
+	// Began is when drm started, which decides the period of OnceIn.
+	Began time.Time
 	// FinishTimeout is how long a scheduled run may continue after SIGTERM before its grace period begins.
 	FinishTimeout time.Duration
 
@@ -130,8 +125,8 @@ func (e *Exec) handleSignal(s syscall.Signal) {
 }
 
 // Run runs the command under a lock of node n. The error matches drm.ErrFenced if the lock was lost. Otherwise it may
-// be an ExitError, LeftoverError, *StartError, SignalError, drm.ErrLocked, ErrWaitExpired, ErrNotChosen, or an etcd
-// error.
+// be an ExitError, LeftoverError, *StartError, SignalError, drm.ErrLocked, ErrWaitExpired, schedule.ErrNotChosen, or an
+// etcd error.
 //
 // awaitFailure runs until its context ends. If it returns an error, no further command starts, and Run returns that
 // error instead of waiting.
@@ -156,53 +151,25 @@ func (e *Exec) Run(n *node.Node, awaitFailure func(context.Context) error) error
 
 // runInMode runs the schedule, or the command once.
 func (e *Exec) runInMode() error {
-	n := e.node
 	if e.Schedule != nil {
-		job := n.NewJob(e.Name)
-		job.Expression, job.MaxDelay, job.FinishTimeout = e.Schedule, cmp.Or(e.Wait, time.Second), e.FinishTimeout
-		job.Func, job.Lock = e.runScheduled, (*drm.Node)(n).Lock
-		return n.RunSchedule(e.waiting, job)
+		return e.runSchedule()
 	}
 	deadline := time.Now().Add(e.Wait)
-	if err := n.AwaitEtcd(e.waiting); err != nil {
-		return err
-	}
 	if e.OnceIn > 0 {
 		return e.runOnce(deadline)
 	}
-	_, err := e.runLocked(deadline, func(ctx context.Context) error { return e.runCommand(ctx) })
-	return err
-}
-
-// runOnce runs the command if this is the first caller in the period, and records the run.
-func (e *Exec) runOnce(deadline time.Time) error {
-	if first, err := e.node.MarkOnce(e.waiting, e.Name, e.OnceIn); !first {
-		return cmp.Or(context.Cause(e.waiting), err, ErrNotChosen)
-	}
-	result := ErrNotChosen // unless the command runs
-	job := e.node.NewJob(e.Name)
-	job.Log = slog.New(slog.DiscardHandler) // the exit code tells the result, and cron mails every line
-	job.Func = func(ctx context.Context, _ time.Time) (*int, error) {
-		result = e.runCommand(ctx)
-		return e.describeRun(result)
-	}
-	called, err := e.runLocked(deadline, func(ctx context.Context) error {
-		job.RunOnce(ctx, e.OnceIn)
-		return nil
-	})
-	if !called {
-		job.SkipOnce(context.Background(), e.OnceIn, err)
+	if err := e.node.AwaitEtcd(e.waiting); err != nil {
 		return err
 	}
-	return result // also if the lock was lost after the command, while its result was being recorded
+	return e.runLocked(deadline, func(ctx context.Context, _ int64) error { return e.runCommand(ctx) })
 }
 
 // runLocked waits for the lock until deadline, and calls f once.
-func (e *Exec) runLocked(deadline time.Time, f func(context.Context) error) (called bool, err error) {
-	locks, wait := (*drm.Node)(e.node), time.Until(deadline)
-	run := func(ctx context.Context, _ int64) error {
+func (e *Exec) runLocked(deadline time.Time, f func(context.Context, int64) error) (err error) {
+	locks, wait, called := (*drm.Node)(e.node), time.Until(deadline), false
+	run := func(ctx context.Context, epoch int64) error {
 		called = true
-		return f(ctx)
+		return f(ctx, epoch)
 	}
 	decided := func() bool {
 		return called || e.waiting.Err() != nil || errors.Is(err, drm.ErrLocked) || errors.Is(err, cluster.ErrRefused)
@@ -212,7 +179,7 @@ func (e *Exec) runLocked(deadline time.Time, f func(context.Context) error) (cal
 		defer cancel()
 		// If the wait was too short for etcd to respond, fall through to TryLock, as if there were no wait.
 		if err = locks.Lock(ctx, e.Name, run); decided() || wait >= time.Second {
-			return called, err
+			return err
 		}
 	}
 	for range maxLockAttempts {
@@ -220,33 +187,7 @@ func (e *Exec) runLocked(deadline time.Time, f func(context.Context) error) (cal
 			break
 		}
 	}
-	return called, err
-}
-
-// runScheduled runs the command for the scheduled time due. Ctrl-C during the run stops the schedule.
-func (e *Exec) runScheduled(ctx context.Context, due time.Time) (exitCode *int, err error) {
-	err = e.runCommand(ctx, "DRM_SCHEDULED="+due.Format(time.RFC3339))
-	if errors.Is(err, ExitError(syscall.SIGINT)) && e.terminal.InForeground() { // Ctrl-C, while the run had the terminal
-		e.cancelWait(SignalError(syscall.SIGINT))
-	}
-	return e.describeRun(err)
-}
-
-// describeRun converts the result of runCommand to that of a schedule.Job's Func. A command that drm has stopped counts
-// as interrupted even if it exits with 0, as many do on SIGTERM.
-func (e *Exec) describeRun(err error) (exitCode *int, _ error) {
-	if lost, ok := errors.AsType[*LostError](err); ok {
-		return nil, fmt.Errorf("%w: %w", schedule.ErrStopped, lost)
-	}
-	if exit, failed := errors.AsType[ExitError](err); failed || err == nil || errors.As(err, new(LeftoverError)) {
-		exitCode = new(supervise.ExitCode(syscall.WaitStatus(exit)))
-	}
-	// A SIGTERM reaches a running command only through e.stopping. The other termination signals are forwarded.
-	undisturbed := e.waiting.Err() == nil || exitCode != nil && errors.Is(context.Cause(e.waiting), SignalError(syscall.SIGTERM))
-	if e.stopping.Err() != nil || err != nil && !undisturbed {
-		return exitCode, fmt.Errorf("%w by the shutdown of its process", schedule.ErrStopped)
-	}
-	return exitCode, err
+	return err
 }
 
 // runCommand runs the command, and returns when it and all of its descendants have exited. ctx is used only to find the

@@ -67,16 +67,26 @@ func (d *doctor) suggestRemedy(s control.Schedule) string {
 		return "run this command with the version and the time zone database of the schedule's processes"
 	}
 	key := "schedule/" + s.Name
+	repeat := "run drm trigger " + key
+	if s.IsOnce() {
+		repeat += " and then the job's crontab line"
+	}
 	switch s.Problems[len(s.Problems)-1] {
 	case control.ProblemFailed:
-		return "read the log of the run's process (drm describe " + key + " names it), fix the cause, and run drm trigger " + key
+		return "read the log of the run's process (drm describe " + key + " names it), fix the cause, and " + repeat
 	case control.ProblemMissed:
-		return "if the run is still needed, run drm trigger " + key
+		return "if the run is still needed, " + repeat
 	case control.ProblemOverdue:
+		if s.IsOnce() {
+			return "unless drm get locks shows a caller that waits, " + repeat
+		}
 		return "check that the schedule's processes are alive and their clocks right, and that drm get locks shows no other holder"
 	case control.ProblemOverrun:
 		return "if the run hangs, stop its process; otherwise give the schedule a longer interval"
 	case control.ProblemNoProcess:
+		if len(s.Processes) > 0 {
+			return "restore the command on one of the machines; drm describe " + key + " lists them"
+		}
 		return "start drm exec --cron, or the program that calls Cron"
 	default:
 		return "compare the clocks of the machines, and see drm describe " + key

@@ -46,7 +46,7 @@ func Parse(text string) (*Expression, error) {
 
 // parseWords sets the time zone, and the interval or the cron fields, from the words of an expression.
 func (e *Expression) parseWords(words []string) (err error) {
-	if strings.HasPrefix(e.text, "CRON_TZ=") || strings.HasPrefix(e.text, "TZ=") {
+	if e.namesZone() {
 		_, name, _ := strings.Cut(words[0], "=")
 		if name == "" || name == "Local" {
 			return errors.New("name a time zone that is the same on all machines, as in CRON_TZ=Europe/Berlin")
@@ -107,6 +107,13 @@ func (e *Expression) String() string { return e.text }
 
 // Zone returns the time zone of the expression.
 func (e *Expression) Zone() *time.Location { return e.zone }
+
+// LacksZone reports whether the times depend on a time zone that the expression doesn't name.
+func (e *Expression) LacksZone() bool { return e.interval == 0 && !e.namesZone() }
+
+func (e *Expression) namesZone() bool {
+	return strings.HasPrefix(e.text, "CRON_TZ=") || strings.HasPrefix(e.text, "TZ=")
+}
 
 // Next returns the first scheduled time after t, in the expression's zone, or the zero time if there is none.
 func (e *Expression) Next(t time.Time) time.Time {

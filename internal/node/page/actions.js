@@ -111,7 +111,10 @@ async function confirmSettle(verb, key, selection) {
 function confirmTrigger(name) {
   confirmAction({
     title: `Run ${name} now`,
-    content: el('p', {}, 'One process runs the job once, even if the schedule is paused.'),
+    content: [
+      el('p', {}, 'One process runs the job once, even if the schedule is paused.'),
+      el('p', {}, 'A job of drm exec --once-in runs at its next call, so run its crontab line afterwards.'),
+    ],
     button: 'Run now',
     action: () => request(schedulePath(name) + '/trigger', {}),
     command: () => commands.triggerSchedule(name),
@@ -163,6 +166,7 @@ async function confirmDrain(node) {
       el('p', {}, describeDrain(plan)),
       force && el('p', {class: 'warn'}, describeImmovable(plan.bound)),
       plan.discards?.length > 0 && el('p', {class: 'warn'}, describeDiscards(plan.discards)),
+      plan.others?.length > 0 && el('p', {class: 'warn'}, describeOthers(plan.others)),
     ],
     asksReason: true,
     confirmName: node,
@@ -178,6 +182,12 @@ function describeDrain({held, to}) {
     `${pluralize(held, 'resource')} will move: ${targets.join(', ')}. `,
     'Each stops here before it starts on another node.',
   ];
+}
+
+function describeOthers(others) {
+  const examples = others.slice(0, 5).map(({type, name}) => `${type} ${name}`);
+  const more = others.length > 5 ? ` and ${formatCount(others.length - 5)} more` : '';
+  return `A reboot of the machine would also stop: ${examples.join(', ')}${more}.`;
 }
 
 function describeDiscards(feeds) {

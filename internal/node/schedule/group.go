@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,6 +17,7 @@ const maxConcurrent = 32
 // bounds on their requests. A job waits for a slot before its timeout begins, so jobs that are due together finish at
 // the rate that etcd allows.
 type Group struct {
+	store    control.Backend
 	presence *presence
 	watch    *recordWatch
 
@@ -26,12 +28,13 @@ type Group struct {
 	recording limit.Slots // for the updates under a lock
 
 	rechecks, lockPolls pollPace
+	cordonsDenied       sync.Once // logs that the role doesn't cover cordons
 }
 
 // NewGroup returns a Group whose announcements outlast their process by at most ttl. It makes no request.
 func NewGroup(store control.Backend, ttl time.Duration) *Group {
 	return &Group{
-		presence: newPresence(store, ttl), watch: newRecordWatch(store),
+		store: store, presence: newPresence(store, ttl), watch: newRecordWatch(store),
 		waiting: limit.NewSlots(maxConcurrent), locking: limit.NewSlots(maxConcurrent), recording: limit.NewSlots(maxConcurrent),
 		rechecks:  pollPace{shortest: recheckInterval, spacing: 100 * time.Millisecond},
 		lockPolls: pollPace{shortest: lockPollInterval, spacing: 20 * time.Millisecond},

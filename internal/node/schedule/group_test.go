@@ -141,7 +141,7 @@ func runJobs(t *testing.T, store *slowStore, n int, expression string) (runs, pr
 	for i := range n {
 		job := &Job{
 			Name: fmt.Sprint("job-", i), Expression: parsed, Control: client, Group: group, Now: time.Now, Lock: lock,
-			Log:  slog.New(slog.NewTextHandler(countingWriter{problems}, nil)),
+			Log:  slog.New(slog.NewTextHandler(countingWriter{problems}, &slog.HandlerOptions{Level: slog.LevelWarn})),
 			Func: func(context.Context, time.Time) (*int, error) { runs.Add(1); return nil, nil },
 		}
 		jobs.Go(func() { _ = job.Run(t.Context()) }) // the count of runs shows an error

@@ -8,13 +8,15 @@
 // A time is recorded before it runs, so it never runs twice, and the same write records the older times that never will.
 // The lock keeps runs from overlapping. Nobody queues for it during a run, because a process that freezes in the queue
 // would block the schedule until its lease expires. The jobs of a process share a Group, which bounds their requests.
+//
+// A process that can't run the job, or whose node is cordoned, leaves the turns to the others (standby.go). The callers
+// of drm exec --once-in share the record and the lock, but bring their own times (once.go).
 package schedule
 
 import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -50,6 +52,8 @@ type Job struct {
 	// Func is called for each run. Control.EnclosingLock finds the run's lock and epoch in ctx. exitCode is nil unless
 	// a command has run.
 	Func func(ctx context.Context, due time.Time) (exitCode *int, err error)
+	// Check, if set, returns an error while Func can't run on this machine. It is called before each run.
+	Check func() error
 	// Lock is drm.Node.Lock, of the node that the fields below describe.
 	Lock func(ctx context.Context, name string, f func(context.Context, int64) error) error
 
@@ -60,7 +64,9 @@ type Job struct {
 	Closed  <-chan struct{}
 	Now     func() time.Time // the wall clock
 
-	changed <-chan int64 // has the revision of the record's latest change, until that is received
+	announcement *announcement
+	obstacles    obstacles
+	changed      <-chan int64 // has the revision of the record's latest change, until that is received
 	// unrecorded is a result that has not reached the store. It is atomic because drmtest abandons the turn of a killed
 	// node, which then outlasts Run.
 	unrecorded atomic.Pointer[control.Run]
@@ -75,6 +81,7 @@ func (j *Job) Run(ctx context.Context) error {
 		return j.Lock(ctx, j.Name, nil) // it fails, with advice about nested locks
 	}
 	defer j.Group.rechecks.join()()
+	j.obstacles.note(notStarted, j.Now(), "no process was running and connected to etcd")
 	err := j.repeat(ctx, func(ctx context.Context) (done bool, err error) { return true, j.introduce(ctx) }, true)
 	if err != nil || ctx.Err() != nil {
 		return err
@@ -83,8 +90,8 @@ func (j *Job) Run(ctx context.Context) error {
 	defer background.Wait()
 	ctx, leave := context.WithCancel(ctx)
 	defer leave()
-	announcement := j.Group.presence.announce(ctx, j.Name, control.Process{Node: j.Node, Expression: j.Expression.String()}, j.Log)
-	background.Go(func() { announcement.maintain(ctx) })
+	j.announcement = j.Group.presence.announce(ctx, j.Name, j.describeProcess(""), j.Log)
+	background.Go(func() { j.announcement.maintain(ctx) })
 	var unsubscribe func()
 	j.changed, unsubscribe = j.Group.watch.subscribe(j.Name)
 	defer unsubscribe()
@@ -98,6 +105,13 @@ func (j *Job) Run(ctx context.Context) error {
 	}
 	return err
 }
+
+// describeProcess returns the announcement of this process. problem is why it can't run the job, or "".
+func (j *Job) describeProcess(problem string) control.Process {
+	return control.Process{Node: j.Node, Expression: j.Expression.String(), Error: problem}
+}
+
+func (j *Job) hasEnded(ctx context.Context) bool { return ctx.Err() != nil || times.IsClosed(j.Closed) }
 
 // repeat calls step until that is done or ctx ends, and backs off after errors. It fails if the node is closed, and if
 // starting is set and the store refuses a request.
@@ -118,6 +132,7 @@ func (j *Job) repeat(ctx context.Context, step func(context.Context) (done bool,
 				j.Log.Warn("the schedule's lock or record is unavailable; retrying", "err", err)
 			}
 			j.sleep(ctx, pause)
+			j.obstacles.note(storeFailed, j.Now(), "etcd was unavailable to "+j.Node)
 			pause = min(2*pause, maxRetryPause)
 		}
 	}
@@ -184,7 +199,7 @@ func (j *Job) introduce(ctx context.Context) error {
 
 // advance reads the record, and then takes a turn or waits for a reason to read it again.
 func (j *Job) advance(ctx context.Context) error {
-	if err := j.recordResult(ctx); err != nil {
+	if err := j.recordResult(ctx); err != nil || !j.awaitRunnable(ctx) {
 		return err
 	}
 	s, err := j.update(ctx, j.Group.waiting, 0, j.adoptExpression)
@@ -204,7 +219,7 @@ func (j *Job) advance(ctx context.Context) error {
 		j.awaitTime(ctx, s, now)
 		return nil
 	}
-	return j.compete(ctx, s.Rev)
+	return j.competeUnlessCordoned(ctx, s.Rev)
 }
 
 // adoptExpression records this process's expression if it is that of the newest process, as after a rollback. The
@@ -266,14 +281,4 @@ func (j *Job) logWarning(s *control.ScheduleRecord, now time.Time) {
 		j.Log.Warn(warning)
 	}
 	j.warning = warning
-}
-
-func (j *Job) logMissed(message string, missed cron.Span) {
-	count := slog.Int("missed", missed.Count)
-	if missed.Count == cron.MaxCounted {
-		count = slog.String("missed", fmt.Sprint(missed.Count, "+"))
-	}
-	if missed.Count > 0 {
-		j.Log.Warn(message, count, "first", missed.First, "last", missed.Last)
-	}
 }

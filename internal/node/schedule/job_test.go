@@ -27,6 +27,7 @@ type rig struct {
 	memory          *clustertest.Memory
 	skew            atomic.Int64
 	maxDelay        time.Duration
+	check           func() error
 	refuses         string // the prefix of the paths that can't be written
 	log             strings.Builder
 	stop            context.CancelFunc
@@ -77,7 +78,7 @@ func (r *rig) expectRuns(expression string, d time.Duration, want string) {
 	}
 	job := Job{
 		Name: "x", Expression: parsed, Control: client, Log: slog.New(slog.NewTextHandler(&r.log, nil)),
-		MaxDelay: r.maxDelay, Group: NewGroup(r, 100*time.Hour),
+		MaxDelay: r.maxDelay, Check: r.check, Group: NewGroup(r, 100*time.Hour),
 		Now: func() time.Time { return time.Now().Add(time.Duration(r.skew.Load())) },
 		Func: func(_ context.Context, due time.Time) (*int, error) {
 			if _, held := r.memory.Get(lockKey); !held {
@@ -117,9 +118,8 @@ func TestRestarts(t *testing.T) {
 	playJob(t, func(r *rig) {
 		r.expectRuns("@hourly", 90*time.Minute, "01:00")
 		r.expectRuns("@hourly", time.Second, "")
-		if r.log.Len() > 0 {
-			r.t.Errorf("logged while all was well:\n%s", &r.log)
-		}
+		r.expectLoggedOnce("a scheduled run succeeded")
+		r.expectLoggedOnce("\n")
 		time.Sleep(4 * time.Hour)
 		r.expectRuns("@hourly", time.Second, "05:00")
 		r.expectLoggedOnce("missed=3 ")
@@ -166,6 +166,26 @@ func TestScheduleRunsWithoutPresence(t *testing.T) {
 		r.refuses = "schedules-processes/"
 		r.expectRuns("@hourly", 90*time.Minute, "01:00")
 		r.expectLoggedOnce("etcd refuses this process's key")
+	})
+}
+
+// The script vanishes while the process waits for the lock at 02:00, and is back at 04:30.
+func TestATimeStaysDueWhileTheJobCannotRun(t *testing.T) {
+	playJob(t, func(r *rig) {
+		began, missing := time.Now(), false
+		r.check = func() error {
+			_, locked := r.memory.Get(lockKey)
+			if missing = (missing || locked && time.Since(began) >= 2*time.Hour) && time.Since(began) < 270*time.Minute; missing {
+				return errors.New("no script")
+			}
+			return nil
+		}
+		r.expectRuns("@hourly", 280*time.Minute, "01:00 04:00")
+		r.expectLoggedOnce("no script")
+		r.expectHistory("04:00 succeeded×1, 03:00 missed×2, 01:00 succeeded×1")
+		if record, _ := r.memory.Get(recordKey); !strings.Contains(string(record.Value), "no process could run it: no script") {
+			r.t.Errorf("the record is %s, want the cause of the missed times", record.Value)
+		}
 	})
 }
 

@@ -11,13 +11,12 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/doubt"
 	"github.com/drm-cluster/drm/internal/base/limit"
-	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/base/urgency"
 	"github.com/drm-cluster/drm/internal/control"
 )
 
 // presence announces the schedules of one process, each with a key. The keys share one lease, which is renewed only
-// while there are any. No run depends on that lease: it only tells reports which processes are there.
+// while there are any. No lock depends on that lease: it tells reports and cordoned nodes which processes are there.
 type presence struct {
 	store   control.Backend
 	ttl     time.Duration
@@ -77,18 +76,34 @@ func (p *presence) abandonLease() {
 type announcement struct {
 	*presence
 	log     *slog.Logger
-	put     cluster.Op // its lease is 0 until the key is known to exist
-	lostAt  time.Time  // when a write last got no response
-	failed  bool       // the last refresh should be repeated soon
+	put     cluster.Op           // its lease is 0 until the key is known to exist
+	changes chan control.Process // has a new value, until maintain receives it
+	lostAt  time.Time            // when a write last got no response
+	failed  bool                 // the last refresh should be repeated soon
 	refused bool
 }
 
 // announce makes one attempt to create the key of a job. The caller must call maintain.
 func (p *presence) announce(ctx context.Context, name string, process control.Process, log *slog.Logger) *announcement {
-	value, _ := json.Marshal(process) // it has only strings
-	a := &announcement{presence: p, log: log, put: cluster.Op{Path: control.ProcessPath(name, rand.Uint64()), Value: value}}
+	a := &announcement{presence: p, log: log, put: cluster.Op{Path: control.ProcessPath(name, rand.Uint64())}, changes: make(chan control.Process, 1)}
+	a.setValue(process)
 	a.refresh(ctx)
 	return a
+}
+
+// setValue makes the next refresh write process.
+func (a *announcement) setValue(process control.Process) {
+	a.put.Value, _ = json.Marshal(process) // it has only strings
+	a.put.Lease = 0
+}
+
+// change makes maintain write process. It doesn't block, and must not be called concurrently.
+func (a *announcement) change(process control.Process) {
+	select {
+	case <-a.changes:
+	default:
+	}
+	a.changes <- process
 }
 
 // maintain keeps the key in the store until ctx ends, and then deletes it.
@@ -98,7 +113,13 @@ func (a *announcement) maintain(ctx context.Context) {
 		if a.failed {
 			pause = min(pause, time.Second)
 		}
-		if times.Sleep(ctx, pause) != nil {
+		select {
+		case process := <-a.changes:
+			a.setValue(process)
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
+		if ctx.Err() != nil {
 			break
 		}
 		a.refresh(ctx)

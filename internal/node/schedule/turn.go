@@ -62,6 +62,7 @@ func (j *Job) compete(ctx context.Context, rev int64) error {
 func (j *Job) releaseWhenQueued(ctx context.Context, release func()) {
 	for times.Sleep(ctx, lockPollInterval) == nil {
 		if n, err := j.Control.CountContenders(ctx, j.Name); err == nil && n > 1 {
+			j.obstacles.note(lockTaken, j.Now(), "another process held its lock")
 			release()
 			return
 		}
@@ -110,6 +111,9 @@ func (j *Job) takeTurn(ctx, locked context.Context, epoch int64, release func())
 	if lock == nil { // drmtest has killed the node
 		return lease.ErrClosed
 	}
+	if err := j.checkCordon(locked, j.Group.recording); err != nil || j.checkFunc() != "" { // the wait may have been long
+		return err
+	}
 	var t turn
 	err := j.updateUntilKnown(ctx, lock.Held, epoch, func(s *control.ScheduleRecord, processes []control.Process) error {
 		if running := s.Running(); running == nil || running.Epoch != epoch {
@@ -148,11 +152,13 @@ func (j *Job) planTurn(s *control.ScheduleRecord, processes []control.Process, e
 	t.interrupted = s.Interrupt()
 	now := j.Now().UTC().Truncate(time.Millisecond)
 	all, _ := s.Times(append(processes, control.Process{Expression: j.Expression.String()})) // own times are always known
-	const reason = "no process was free to run it before the next time"
+	if t.interrupted != nil {
+		j.obstacles.note(lockTaken, now, "an interrupted run held its lock")
+	}
 	run := control.Run{Node: j.Node, Epoch: epoch, Started: now}
 	if j.isDue(s, now) {
 		run.Due = cron.Set{j.Expression}.FindNewest(s.Covered(), now).UTC()
-		t.missed = s.Miss(all, run.Due.Add(-time.Second), reason)
+		t.missed = j.recordMissed(s, all, run.Due.Add(-time.Second))
 		late := now.Sub(run.Due)
 		if j.MaxDelay <= 0 || late <= j.MaxDelay {
 			s.BeginRun(run)
@@ -163,7 +169,7 @@ func (j *Job) planTurn(s *control.ScheduleRecord, processes []control.Process, e
 		s.Skip(cron.Span{First: run.Due, Last: run.Due, Count: 1}, control.Run{Node: j.Node, Result: control.RunSkipped, Error: late.String() + " late"})
 	}
 	if !s.TriggeredAt.IsZero() {
-		s.Miss(all, now, reason)
+		j.recordMissed(s, all, now)
 		run.Due, run.Triggered = times.Later(now, s.Covered()), true
 		s.BeginRun(run)
 		t.run = new(s.Runs[0])
@@ -200,7 +206,7 @@ func (j *Job) logShutdown(due time.Time) {
 	}
 }
 
-// execute calls Func for a run that is recorded, logs a bad result, and keeps the result for recordResult.
+// execute calls Func for a run that is recorded, logs the result, and keeps it for recordResult.
 func (j *Job) execute(ctx, held context.Context, run control.Run) {
 	due := run.Due
 	if j.Expression != nil {
@@ -228,6 +234,9 @@ func (j *Job) execute(ctx, held context.Context, run control.Run) {
 	}
 	if run.Result == control.RunInterrupted {
 		j.Log.Error("a scheduled run was interrupted and is not repeated", "due", due, "reason", run.Error)
+	}
+	if run.Result == control.RunSucceeded {
+		j.Log.Info("a scheduled run succeeded", "due", due, "duration", run.Ended.Sub(run.Started))
 	}
 	j.unrecorded.Store(&run)
 }

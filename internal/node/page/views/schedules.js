@@ -36,11 +36,12 @@ const resultTones = {
   interrupted: 'over',
   missed: 'nobody',
   skipped: 'nobody',
+  waiting: 'nobody',
   paused: 'paused',
 };
 
 const toneOfRun = run => resultTones[run.result] ?? 'unknown';
-const hasBegun = run => !['missed', 'skipped', 'paused'].includes(run.result);
+const hasBegun = run => !['missed', 'skipped', 'paused', 'waiting'].includes(run.result);
 const keyOfRun = run => run.epoch ?? `${run.result} ${run.first ?? run.due}`;
 const renderPhase = ({phase}) => [renderMarker(phaseTones[phase] ?? 'unknown'), phase];
 const renderHeadline = (...content) => el('div', {class: 'headline'}, content);
@@ -151,15 +152,17 @@ function renderOperations({name, phase}) {
   );
 }
 
-function renderFacts({expression, next, triggered_at, processes, last_success, failures}) {
+function renderFacts({expression, next, triggered_at, processes, last_success, failures, runs}) {
   const renderMoment = time => time && [formatDateTime(time), el('small', {class: 'utc'}, describeDistance(time))];
-  const describeProcess = ({node, expression: own}) => (own === expression ? node : `${node} (${own})`);
+  const describeProcess = ({node, expression: own, error}) =>
+    own === expression && !error ? node : `${node} (${error ?? own})`;
   const facts = {
     Expression: el('code', {}, expression),
     Next: renderMoment(next),
     Triggered: renderMoment(triggered_at),
     Processes: processes.length ? el('span', {class: 'id'}, processes.map(describeProcess).join(', ')) : 'none',
     'Last success': renderMoment(last_success) ?? 'none',
+    'Last failure': renderMoment(runs.find(({result}) => ['failed', 'interrupted'].includes(result))?.due),
     Failures: formatCount(failures),
   };
   const items = Object.entries(facts).map(([term, value]) => value && [el('dt', {}, term), el('dd', {}, value)]);
