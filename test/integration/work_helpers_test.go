@@ -43,6 +43,8 @@ const workStubborn = `trap 'record term' TERM; (trap '' TERM; idle) & await neve
 type workWorld struct {
 	*world
 	etcd *etcdtest.Server
+	// reusesEpochs allows several runs under one epoch, as after a clean exit with --restart-always.
+	reusesEpochs bool
 }
 
 // newWorkWorld returns a cluster without nodes. Unless flags override it, no lease or grace period expires, and a
@@ -52,7 +54,7 @@ func newWorkWorld(t *testing.T, flags ...string) *workWorld {
 	servertest.FindProgram(t, "bash", "bash")
 	servertest.FindProgram(t, "flock", "util-linux")
 	etcd := etcdtest.Start(t)
-	w := &workWorld{newWorld(t, etcd.Endpoints(), append([]string{noExpiry, "--grace=1h", "--balance=off"}, flags...)...), etcd}
+	w := &workWorld{newWorld(t, etcd.Endpoints(), append([]string{noExpiry, "--grace=1h", "--balance=off"}, flags...)...), etcd, false}
 	w.Prepare = func(_ string, cmd *exec.Cmd) { cmd.Dir, cmd.Env = w.Dir, append(cmd.Environ(), w.env...) }
 	t.Cleanup(func() {
 		w.Close()
@@ -139,7 +141,7 @@ func (w *workWorld) listEvents(id, prefix string) (events []workEvent) {
 		fields := strings.SplitN(line, " ", 3)
 		epoch, err := strconv.ParseInt(fields[1], 10, 64)
 		w.must(err)
-		if epoch < highest || epoch == highest && fields[2] == "start" {
+		if epoch < highest || epoch == highest && fields[2] == "start" && !w.reusesEpochs {
 			w.t.Fatalf("%s: event %q follows epoch %d", id, line, highest)
 		}
 		highest = epoch

@@ -314,20 +314,3 @@ func TestWorkRecordsWhenItsProcessHasStarted(t *testing.T) {
 		t.Errorf("want a held and running resource:\n%s", row)
 	}
 }
-
-func TestWorkRestartAlways(t *testing.T) {
-	long.SkipUnlessLong(t)
-	t.Parallel()
-	w := newWorkWorld(t, "--restart-always")
-	w.startNode("n1")
-	began, codes := time.Now(), []string{"0", "78"}
-	for _, code := range codes {
-		w.addScript(code, "exit "+code)
-	}
-	for _, code := range codes {
-		w.awaitRow(code, "exit code "+code)
-		if runs, elapsed := len(w.awaitCount(code, "start", 2)), time.Since(began); runs > 5+int(elapsed.Seconds()) {
-			t.Errorf("a command that exits with %s ran %d times in %v, want a backoff", code, runs, elapsed)
-		}
-	}
-}

@@ -92,8 +92,8 @@ var (
 
 // saveCursors saves the JSON objects that it reads from from. Only one write is in flight, and older unsaved values are
 // skipped. It returns when the input has ended and the last object is saved, or when held ends with the claim. It calls
-// onSave with the result of each write, and stop after invalid input.
-func saveCursors(held context.Context, r *drm.Resource, from io.Reader, onSave func(error), stop func()) error {
+// stop after invalid input.
+func saveCursors(held context.Context, w *cursorWriter, from io.Reader, stop func()) error {
 	newest := make(chan json.RawMessage, 1)
 	reading, endReading := context.WithCancel(held)
 	var readErr error
@@ -111,9 +111,8 @@ func saveCursors(held context.Context, r *drm.Resource, from io.Reader, onSave f
 			stop()
 		}
 	}()
-	w := cursorWriter{resource: r, onSave: onSave}
 	for value := range newest {
-		pause := max(minSaveInterval, time.Duration(len(value))*time.Second/saveBytesPerSecond)
+		pause := computeSaveInterval(value)
 		w.save(held, value)
 		for times.Sleep(reading, pause) == nil && w.err != nil && len(newest) == 0 {
 			w.save(held, value)
@@ -125,11 +124,16 @@ func saveCursors(held context.Context, r *drm.Resource, from io.Reader, onSave f
 	return cmp.Or(w.err, readErr)
 }
 
+// computeSaveInterval returns the time from a write of cursor to the next write: 0.1 s for a small one, 16 s for 1 MiB.
+func computeSaveInterval(cursor json.RawMessage) time.Duration {
+	return max(minSaveInterval, time.Duration(len(cursor))*time.Second/saveBytesPerSecond)
+}
+
 // cursorWriter saves cursors, and skips a value that equals the last one saved.
 type cursorWriter struct {
 	resource *drm.Resource
 	onSave   func(error)
-	value    json.RawMessage // value of the last attempt
+	value    json.RawMessage // value of the last attempt, or else the loaded cursor
 	err      error
 }
 

@@ -35,7 +35,8 @@ type Work struct {
 	Commands *supervise.Commands
 	// Leaving is closed when the node starts to leave the cluster.
 	Leaving <-chan struct{}
-	// RestartAlways makes every exit of the command a failure that is retried with backoff.
+	// RestartAlways starts the command again after exit code 0, and makes every other exit a failure that is retried
+	// with backoff.
 	RestartAlways bool
 	// PrefixOutput puts the resource's name before each line of the command's standard output and standard error.
 	PrefixOutput bool
@@ -53,32 +54,67 @@ type input struct {
 	Saved json.RawMessage `json:"saved"`
 }
 
-// Hold implements drm.Handler. It runs the command for r, saves the cursors that the command writes, and returns when
-// the command and its descendants have exited.
+// holding is the state of one call of Hold. With RestartAlways, it spans several runs of the command.
+type holding struct {
+	resource *drm.Resource
+	cursor   cursorWriter
+	status   statusReporter
+	started  bool // the command has started at least once
+}
+
+// runResult describes a run of the command that has ended.
+type runResult struct {
+	duration  time.Duration // from the start until the last descendant has exited
+	endedAt   time.Time
+	lastLine  string // of standard error
+	leftovers LeftoverError
+}
+
+// Hold implements drm.Handler. It runs the command for r: once, or with RestartAlways until a run fails.
 func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
-	in := input{ID: r.ID, Epoch: r.Epoch, Spec: text.OrBytes(r.Spec)}
-	if err := r.Load(ctx, cursorName, &in.Saved); err != nil {
+	h := &holding{resource: r, cursor: cursorWriter{resource: r}, status: statusReporter{report: r.Report}}
+	if err := r.Load(ctx, cursorName, &h.cursor.value); err != nil {
 		return err
 	}
+	if w.RestartAlways {
+		return w.repeatCommand(ctx, h)
+	}
+	run, err := w.runCommand(ctx, h)
+	if err == nil && run.leftovers.cutsOffWork() {
+		return drm.Permanent(run.leftovers) // a retry would repeat the finished part, and most likely end the same way
+	}
+	return err
+}
+
+// runCommand runs the command once, saves the cursors that it writes, and returns when the command and its descendants
+// have exited. The error is nil if the command has exited with 0 by itself, and its last cursor is saved.
+func (w *Work) runCommand(ctx context.Context, h *holding) (runResult, error) {
+	r := h.resource
+	in := input{ID: r.ID, Epoch: r.Epoch, Spec: text.OrBytes(r.Spec), Saved: h.cursor.value}
 	var p *process
 	start := func() (err error) { p, err = w.start(ctx, r, in); return err }
 	if err := w.pacer.admit(ctx, w.Commands.Contains, start); err != nil {
-		return err
+		return runResult{}, err
 	}
 	defer p.saves.close()
 	key := cluster.Key{Kind: r.Kind, ID: r.ID}
-	r.Report("running", nil)                // ends the state "starting"; see Node.DeferStart
+	if !h.started {
+		h.started = true
+		r.Report("running", nil) // ends the state "starting"; see Node.DeferStart
+	}
 	w.Node.Reporter().Set(key, r.Epoch, "") // a healthy resource needs no stored state
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	m := &monitor{process: p, report: r.Report}
+	m := &monitor{process: p, status: &h.status}
+	h.cursor.onSave = m.recordSave
 	var monitoring sync.WaitGroup
 	monitoring.Go(func() { m.run(running) })
 	saved := make(chan error, 1)
-	go func() { saved <- saveCursors(cluster.RightOf(ctx), r, p.saves, m.recordSave, stop) }()
+	go func() { saved <- saveCursors(cluster.RightOf(ctx), &h.cursor, p.saves, stop) }()
 	stderr, finishOutput := w.relayOutput(ctx, key, p)
 
 	status := p.Wait(running, func() { w.Node.Reporter().Set(key, r.Epoch, control.StateStopping) })
+	endedAt := time.Now()
 	stop()
 	monitoring.Wait()
 	p.saves.finish()
@@ -91,11 +127,8 @@ func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
 	if len(leftovers) > 0 {
 		w.Node.Log().Warn("the command left processes behind", "kind", r.Kind, "resource", r.ID, "err", leftovers)
 	}
-	err := cmp.Or(saveErr, w.classifyExit(ctx, status, lastLine))
-	if err == nil && leftovers.cutsOffWork() {
-		return drm.Permanent(leftovers) // a retry would repeat the finished part, and most likely end the same way
-	}
-	return err
+	run := runResult{duration: endedAt.Sub(p.startedAt), endedAt: endedAt, lastLine: lastLine, leftovers: leftovers}
+	return run, cmp.Or(saveErr, w.classifyExit(ctx, status, lastLine))
 }
 
 // relayOutput starts copying the output of p. Call finish after p has exited. With PrefixOutput, finish waits until the
@@ -125,6 +158,7 @@ type process struct {
 	*supervise.Command
 	saves, stderr *pipe
 	stdout        *pipe // nil without PrefixOutput
+	startedAt     time.Time
 }
 
 // start starts the command for r, with in on its standard input and new pipes for $DRM_SAVE and its output.
@@ -134,7 +168,7 @@ func (w *Work) start(ctx context.Context, r *drm.Resource, in input) (_ *process
 		return nil, fmt.Errorf("prepare standard input: %w", err)
 	}
 	defer stdin.Close()
-	p := new(process)
+	p := &process{startedAt: time.Now()}
 	defer func() {
 		for _, opened := range []*pipe{p.saves, p.stderr, p.stdout} {
 			if err != nil && opened != nil {
@@ -183,7 +217,7 @@ func openInput(in input) (*os.File, error) {
 	return file, nil
 }
 
-// classifyExit converts a command's wait status to the result of Hold. lastLine is appended to the error.
+// classifyExit converts a command's wait status to the error of runCommand. lastLine is appended to the error.
 func (w *Work) classifyExit(ctx context.Context, status syscall.WaitStatus, lastLine string) error {
 	if status == 0 || supervise.ExitCode(status) == 128+int(unix.SIGTERM) {
 		// At system shutdown, drm and the command get SIGTERM together. The work is then neither done nor failed, so
@@ -194,21 +228,43 @@ func (w *Work) classifyExit(ctx context.Context, status syscall.WaitStatus, last
 		case <-ctx.Done():
 		case <-time.After(timeouts.SignalMerge.Duration()):
 		}
-		if status == 0 && !w.RestartAlways || ctx.Err() != nil {
+		if status == 0 || ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
-	var err error = ExitError(status)
 	if ctx.Err() != nil && status.Signal() == unix.SIGKILL {
 		return errors.New("the command did not exit in time after SIGTERM, and was killed")
 	}
-	if lastLine != "" {
-		err = fmt.Errorf("%w: %s", err, lastLine)
-	}
+	err := appendLastLine(ExitError(status), lastLine)
 	if status.ExitStatus() == exitPermanent && !w.RestartAlways {
 		return drm.Permanent(err)
 	}
 	return err
+}
+
+// appendLastLine adds the last line of a command's standard error to err, unless the line is empty.
+func appendLastLine(err error, lastLine string) error {
+	if lastLine == "" {
+		return err
+	}
+	return fmt.Errorf("%w: %s", err, lastLine)
+}
+
+// statusReporter reports a resource's state whenever its error changes. It is not safe for concurrent use.
+type statusReporter struct {
+	report   func(state string, err error)
+	reported string // the text of the last error
+}
+
+func (s *statusReporter) update(state string, err error) {
+	var text string
+	if err != nil {
+		text = err.Error()
+	}
+	if text != s.reported {
+		s.reported = text
+		s.report(state, err)
+	}
 }
 
 const (
@@ -224,7 +280,7 @@ var errFlood = errors.New("the command writes to $DRM_SAVE faster than drm reads
 // only caller of Resource.Report.
 type monitor struct {
 	process *process
-	report  func(state string, err error)
+	status  *statusReporter
 	saveErr atomic.Pointer[error] // result of the latest cursor write
 
 	suspendedBy syscall.Signal
@@ -235,22 +291,13 @@ func (m *monitor) recordSave(err error) { m.saveErr.Store(&err) }
 
 // run checks the command every monitorInterval and reports each change, until ctx ends.
 func (m *monitor) run(ctx context.Context) {
-	var reported string // the text of the error
 	for tick := time.Tick(monitorInterval); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case m.suspendedBy = <-m.process.Suspended():
 		case <-tick:
-			state, err := m.checkProcess()
-			var text string
-			if err != nil {
-				text = err.Error()
-			}
-			if text != reported {
-				reported = text
-				m.report(state, err)
-			}
+			m.status.update(m.checkProcess())
 		}
 	}
 }
