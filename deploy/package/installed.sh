@@ -7,6 +7,7 @@ chgrp drm /etc/drm/drm.env /etc/drm/secrets
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
   systemctl try-restart drm # on an upgrade; other nodes take over during the restart
+  # Instances of drm-cron@ keep running, because a restart could interrupt a long run.
 fi
 if [ -z "$2" ] && [ "$1" != 2 ]; then # first install: dpkg passes the old version, rpm the number of versions
   echo 'drm: set DRM_ENDPOINTS in /etc/drm/drm.env, then run: systemctl enable --now drm'

@@ -17,9 +17,11 @@ contents:
   - {src: "${CONTENT}/completions/drm.fish", dst: /usr/share/fish/vendor_completions.d/drm.fish, expand: true}
   - {src: LICENSE, dst: /usr/share/doc/drm/copyright}
   - {src: deploy/systemd/drm.service, dst: /usr/lib/systemd/system/drm.service}
+  - {src: deploy/systemd/drm-cron@.service, dst: /usr/lib/systemd/system/drm-cron@.service}
   # This file may contain passwords. installed.sh sets its group to drm.
   - {src: deploy/systemd/drm.env, dst: /etc/drm/drm.env, type: config|noreplace, file_info: {mode: 0640}}
   - {dst: /etc/drm/secrets, type: dir, file_info: {mode: 0750}}
+  - {dst: /etc/drm/cron, type: dir, file_info: {mode: 0755}}
 scripts:
   postinstall: deploy/package/installed.sh
   preremove: deploy/package/removing.sh

@@ -3,4 +3,6 @@
 set -e
 if [ -d /run/systemd/system ] && { [ "$1" = remove ] || [ "$1" = 0 ]; }; then
   systemctl disable --now drm
+  systemctl disable drm-cron@.service # all instances
+  systemctl stop --no-block 'drm-cron@*.service' # a run may take an hour to finish
 fi
