@@ -244,6 +244,21 @@ var scheduleSituations = []situation{
 			{command: "drm trigger schedule/NAME", fill: []string{"NAME", "skipped"}, want: `schedule/skipped`},
 		},
 	},
+	{
+		section: "Stop a hung run", fill: []string{"NAME", "hung", "PID", "$(cat hung.pid)"},
+		cause: func(s *site) {
+			s.startSchedule("hung", "sleep 1h", "--finish-timeout=1h")
+			s.awaitOutput("drm get schedules", `hung .* running`)
+		},
+		steps: []step{
+			{command: "drm describe schedule/NAME", want: `cron-host .*running`},
+			{command: "drm pause schedule/NAME", want: `paused`},
+			{command: "pgrep -a -o -f '^[^ ]*drm exec NAME '", want: `^\d+ drm exec hung `},
+			{command: "while kill PID; do sleep 1; done", want: `No such process`},
+			{command: "drm resume schedule/NAME", want: `schedule/hung`},
+		},
+		after: func(s *site) { s.awaitOutput("drm describe schedule/hung", "interrupted") },
+	},
 }
 
 var nodeSituations = []situation{
@@ -498,15 +513,18 @@ func (s *site) keepSending(message string) {
 	}()
 }
 
-// startSchedule runs a process of a schedule until stop is called or the test ends. The schedule is due once.
+// startSchedule runs a process of a schedule until stop is called or the test ends. The schedule is due once. The
+// file NAME.pid has the ID of the process.
 func (s *site) startSchedule(name, command string, flags ...string) (stop func()) {
 	s.must(s.Put(s.ctx, "schedules/"+name, `{"due":"2000-01-01T00:00:00Z"}`))
 	script := fmt.Sprintf("exec drm exec %s --node cron-host --cron '@every 240000h' --ttl 1h %s -- %s", name, strings.Join(flags, " "), command)
-	cmd := s.newShell(s.ctx, "drm", script)
+	cmd := s.newShell(s.ctx, "drm", "echo $$ >"+name+".pid; "+script)
 	s.must(cmd.Start())
+	var reaper sync.WaitGroup
+	reaper.Go(func() { _ = cmd.Wait() }) // its exit code is that of the signal
 	stop = sync.OnceFunc(func() {
 		_ = cmd.Process.Signal(syscall.SIGTERM)
-		_ = cmd.Wait() // its exit code is that of the signal
+		reaper.Wait()
 	})
 	s.t.Cleanup(stop)
 	return stop
