@@ -87,7 +87,8 @@ DRM_EPOCH is a fencing token. SIGTERM starts the grace period, and a second SIGT
 Processes that outlive the command get --grace to finish. Then drm stops them, and names them.
 
 With --once-in, only the first caller in a period runs the command; the others exit with
---skip-exit-code and print nothing, so put pipes and redirections inside the command.
+--skip-exit-code and print nothing, so put pipes and redirections inside the command. To repeat a
+run within its period, use drm trigger schedule/NAME, and then call it again.
 With --cron, drm keeps running, and runs the command on one machine at each scheduled time. That time
 is in DRM_SCHEDULED. drm get schedules shows the runs of both.
 
@@ -180,7 +181,8 @@ const workHelp = `Run a node that starts one process for each resource of KIND t
   Output   goes to the standard output and standard error of drm; see --prefix-output
   Stop     SIGTERM, then SIGKILL after --grace; a spec change restarts the process
   Exit     0: done until the spec changes; 78: the spec is invalid; any other code: retry with backoff
-           with --restart-always, every exit is retried; drm restart runs a done resource again
+           with --restart-always, 0 restarts the command after a second, and 78 is retried too
+           drm restart runs a done resource again
   Cursor   each JSON object written to the pipe $DRM_SAVE replaces "saved" for the next run
 
 A spec never reaches the command line or the environment. The node opens a port only with --listen.`
@@ -209,7 +211,7 @@ func newWork(p process) *cobra.Command {
 	f := cmd.Flags()
 	s.defineFlags(f)
 	s.command.defineFlags(cmd)
-	f.BoolVar(&s.command.restartAlways, "restart-always", false, "restart the command with backoff after every exit, also with code 0 or 78")
+	f.BoolVar(&s.command.restartAlways, "restart-always", false, "restart the command after every exit: a second after code 0, and with backoff after any other, also 78")
 	f.BoolVar(&s.command.prefixOutput, "prefix-output", false, "put \"KIND/ID: \" before each line of the command's output, and never mix lines")
 	s.listen, f.Lookup("listen").DefValue = "", ""
 	f.Lookup("listen").Usage += " (default: none)"
