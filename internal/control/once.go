@@ -85,7 +85,7 @@ func (o OnceState) Judge(call Call, now time.Time) (v Verdict) {
 	if o.Marker.Rev != 0 {
 		var marker Run
 		_ = json.Unmarshal(o.Marker.Value, &marker) // a marker without a time excludes every call
-		if marker.Due.IsZero() || marker.Error != "" || isAhead(marker.Due, now) {
+		if marker.Due.IsZero() || o.Marker.Lease != 0 && (marker.Error != "" || isAhead(marker.Due, now)) {
 			v.Taken, v.WrongClock = call.Due, marker.Error
 		}
 		if marker.Started.IsZero() && call.isNear(marker.Due.Add(time.Second)) { // older versions round Due down

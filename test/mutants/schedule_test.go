@@ -47,7 +47,7 @@ var scheduleMutants = []mutant{
 	{
 		rule: "A skipped time doesn't erase a failure.", broken: "skipped times push the last run out",
 		edits: []edit{{"internal/control/schedule_record.go", "oldest == slices.IndexFunc(s.Runs, Run.HasBegun) || ", ""}},
-		in:    "internal/control", test: "TestHistoryKeepsTheLastRun", output: `want 20, 30`,
+		in:    "internal/control", test: "TestHistoryKeepsTheLastRun", output: `want 20, 15`,
 	},
 	{
 		rule: "A run that drm has stopped is no success.", broken: "exit code 0 after SIGTERM counts",

@@ -82,7 +82,7 @@ func (d *doctor) suggestRemedy(s control.Schedule) string {
 		}
 		return "check that the schedule's processes are alive and their clocks right, and that drm get locks shows no other holder"
 	case control.ProblemOverrun:
-		return "if the run hangs, stop its process; otherwise give the schedule a longer interval"
+		return "if the run hangs, send its process SIGTERM every second until it exits; otherwise give the schedule a longer interval"
 	case control.ProblemNoProcess:
 		if len(s.Processes) > 0 {
 			return "restore the command on one of the machines; drm describe " + key + " lists them"

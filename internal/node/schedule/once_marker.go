@@ -31,7 +31,7 @@ var (
 // failed requests for timeout.
 func (c *onceCall) claimPeriod(ctx context.Context, timeout time.Duration) error {
 	for began, pause := time.Now(), retryPause; ; {
-		err := callInSlot(ctx, c.job.Group.locking, requestTimeout, c.tryClaim)
+		err := callInSlot(ctx, c.job.Group.locking, minChoiceTimeout, c.tryClaim)
 		switch {
 		case err == nil:
 			return nil

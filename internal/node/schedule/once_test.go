@@ -182,6 +182,8 @@ func TestOnceOutlivesAWrongClock(t *testing.T) {
 		r.expect(2*time.Hour, testCall{}, "runs")
 		r.expect(2*time.Hour, testCall{}, "runs")
 		r.expectReport("[], 06:00 succeeded, 04:00 succeeded, 02:00 succeeded, 06:00 succeeded")
+		r.memory.Put(markerKey, `{"due":"2999-01-01T00:00:00Z"}`) // a copy of the keys has no leases
+		r.expect(2*time.Hour, testCall{}, "runs and warns")
 	})
 }
 
