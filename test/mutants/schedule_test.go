@@ -110,6 +110,11 @@ var scheduleMutants = []mutant{
 		in:    "internal/node/schedule", test: "TestOnceRecordsItsResultAfterAShortOutage", output: `interrupted`,
 	},
 	{
+		rule: "A run begins on a slow etcd.", broken: "every attempt to record it has the same timeout",
+		edits: []edit{{"internal/node/schedule/turn.go", "min(2*timeout,", "min(timeout,"}},
+		in:    "internal/node/schedule", test: "TestOnceRunsOnASlowStore", output: `the call fails`,
+	},
+	{
 		rule: "A repeated run keeps its time.", broken: "it takes the next period",
 		edits: []edit{{"internal/node/schedule/once_marker.go", "return verdict.Taken,", "return call.Due,"}},
 		in:    "internal/node/schedule", test: "TestOnceRepeatsARunOnRequest", output: `the call skips`,

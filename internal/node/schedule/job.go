@@ -31,9 +31,10 @@ import (
 )
 
 const (
-	requestTimeout = 5 * time.Second // of one update of the record, which takes up to four requests
-	retryPause     = 250 * time.Millisecond
-	maxRetryPause  = 8 * time.Second
+	requestTimeout   = 5 * time.Second    // of one update of the record, which takes up to four requests
+	maxUpdateTimeout = 4 * requestTimeout // of a repeated update under the lock
+	retryPause       = 250 * time.Millisecond
+	maxRetryPause    = 8 * time.Second
 	// lockPollInterval is how often a standby checks that the run in progress still has its lock. This interval and the
 	// next are longer in a process with hundreds of jobs; see pollPace.
 	lockPollInterval = 2 * time.Second
@@ -153,9 +154,16 @@ func (j *Job) sleep(ctx context.Context, d time.Duration) bool {
 // readClock returns the wall clock in whole seconds, as scheduled times are.
 func (j *Job) readClock() time.Time { return j.Now().UTC().Truncate(time.Second) }
 
-// update calls Control.UpdateSchedule in one of slots.
-func (j *Job) update(ctx context.Context, slots limit.Slots, epoch int64, change control.ScheduleChange) (s *control.ScheduleRecord, err error) {
-	err = callInSlot(ctx, slots, requestTimeout, func(ctx context.Context) (err error) {
+// update changes the record without a lock.
+func (j *Job) update(ctx context.Context, slots limit.Slots, change control.ScheduleChange) (*control.ScheduleRecord, error) {
+	return j.updateWithin(ctx, requestTimeout, slots, 0, change)
+}
+
+// updateWithin calls Control.UpdateSchedule in one of slots.
+func (j *Job) updateWithin(
+	ctx context.Context, timeout time.Duration, slots limit.Slots, epoch int64, change control.ScheduleChange,
+) (s *control.ScheduleRecord, err error) {
+	err = callInSlot(ctx, slots, timeout, func(ctx context.Context) (err error) {
 		s, err = j.Control.UpdateSchedule(ctx, j.Name, epoch, change)
 		return err
 	})
@@ -177,7 +185,7 @@ func (j *Job) introduce(ctx context.Context) error {
 		return err
 	}
 	var missed cron.Span
-	_, err := j.update(ctx, j.Group.waiting, 0, func(s *control.ScheduleRecord, processes []control.Process) error {
+	_, err := j.update(ctx, j.Group.waiting, func(s *control.ScheduleRecord, processes []control.Process) error {
 		now, own := j.readClock(), j.Expression.String()
 		j.logWarning(s, now)
 		switch missed = (cron.Span{}); {
@@ -202,7 +210,7 @@ func (j *Job) advance(ctx context.Context) error {
 	if err := j.recordResult(ctx); err != nil || !j.awaitRunnable(ctx) {
 		return err
 	}
-	s, err := j.update(ctx, j.Group.waiting, 0, j.adoptExpression)
+	s, err := j.update(ctx, j.Group.waiting, j.adoptExpression)
 	if err != nil {
 		return err
 	}

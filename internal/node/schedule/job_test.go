@@ -77,7 +77,7 @@ func (r *rig) expectRuns(expression string, d time.Duration, want string) {
 		r.t.Fatal(err)
 	}
 	job := Job{
-		Name: "x", Expression: parsed, Control: client, Log: slog.New(slog.NewTextHandler(&r.log, nil)),
+		Name: "x", Node: "a", Expression: parsed, Control: client, Log: slog.New(slog.NewTextHandler(&r.log, nil)),
 		MaxDelay: r.maxDelay, Check: r.check, Group: NewGroup(r, 100*time.Hour),
 		Now: func() time.Time { return time.Now().Add(time.Duration(r.skew.Load())) },
 		Func: func(_ context.Context, due time.Time) (*int, error) {
@@ -185,6 +185,18 @@ func TestATimeStaysDueWhileTheJobCannotRun(t *testing.T) {
 		r.expectHistory("04:00 succeeded×1, 03:00 missed×2, 01:00 succeeded×1")
 		if record, _ := r.memory.Get(recordKey); !strings.Contains(string(record.Value), "no process could run it: no script") {
 			r.t.Errorf("the record is %s, want the cause of the missed times", record.Value)
+		}
+	})
+}
+
+// No time is due, but a run has lost its lock, which the next holder records.
+func TestCordonedProcessStaysOutOfTheQueue(t *testing.T) {
+	playJob(t, func(r *rig) {
+		r.memory.Put("cordons/a", "new disk")
+		r.memory.Put(control.ProcessPath("x", 1), `{"node":"b","expression":"@hourly"}`)
+		r.memory.Put(recordKey, `{"due":"2000-01-01T00:00:00Z","result":"running","epoch":"1"}`)
+		if r.expectRuns("@hourly", time.Minute, ""); r.loseLock != nil {
+			r.t.Error("the process has taken the lock, want that it leaves the turn to b")
 		}
 	})
 }

@@ -78,7 +78,7 @@ func (j *Job) RunOnce(ctx context.Context, once Once) error {
 
 // MissOnce records that a call can't run because of cause, unless its period has a run. Another call may still run.
 func (j *Job) MissOnce(ctx context.Context, once Once, cause error) error {
-	_, err := j.update(ctx, j.Group.waiting, 0, func(s *control.ScheduleRecord, _ []control.Process) error {
+	_, err := j.update(ctx, j.Group.waiting, func(s *control.ScheduleRecord, _ []control.Process) error {
 		s.MissCall(j.newCall(once), j.Now(), summarize(cause))
 		return nil
 	})
@@ -104,7 +104,7 @@ func (c *onceCall) record(s *control.ScheduleRecord, entry control.Run) (mayRun 
 // recordWithoutLock makes one attempt to store the call's entry, and reports whether that has ended the call. It
 // ignores an error: runUnderLock records the call again, and the exit code reports a call that doesn't get that far.
 func (c *onceCall) recordWithoutLock(ctx context.Context, entry control.Run) (ended bool) {
-	_, err := c.job.update(ctx, c.job.Group.waiting, 0, func(s *control.ScheduleRecord, _ []control.Process) error {
+	_, err := c.job.update(ctx, c.job.Group.waiting, func(s *control.ScheduleRecord, _ []control.Process) error {
 		ended = !c.record(s, entry)
 		return nil
 	})

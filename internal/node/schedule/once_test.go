@@ -88,6 +88,8 @@ func (r *onceRig) expect(pause time.Duration, c testCall, want string) {
 					return err
 				}
 			}
+			ctx, lose := context.WithTimeout(ctx, time.Hour)
+			defer lose()
 			epoch := r.memory.Put(lockKey, "{}")
 			defer r.memory.Delete(lockKey)
 			ctx, unmark := r.client.MarkLocked(ctx, name, &control.HeldLock{Held: ctx, Epoch: epoch})
@@ -244,6 +246,15 @@ func TestOnceRecordsItsResultAfterAShortOutage(t *testing.T) {
 	playOnce(t, func(r *onceRig) {
 		r.expect(0, testCall{run: func() error { r.lostAnswers = 100; return nil }}, "runs")
 		r.lostAnswers = 0
+		r.expectReport("[], 00:00 succeeded")
+	})
+}
+
+// Recording a run takes four requests, which exceed the first timeout here.
+func TestOnceRunsOnASlowStore(t *testing.T) {
+	playOnce(t, func(r *onceRig) {
+		r.cost = 2 * time.Second
+		r.expect(0, testCall{}, "runs")
 		r.expectReport("[], 00:00 succeeded")
 	})
 }

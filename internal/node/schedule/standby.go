@@ -49,7 +49,7 @@ func (j *Job) logRunnable(problem string) {
 	}
 }
 
-// checkCordon returns errStandBy if this node is cordoned, and a process on a node that isn't can run what is due.
+// checkCordon returns errStandBy if this node is cordoned, and a process on a node that isn't can take the turn.
 //
 // Every turn calls it under the lock. drm drain reads the locks after it has written the cordon, so either the turn
 // sees the cordon, or the drain sees the turn.
@@ -63,9 +63,11 @@ func (j *Job) checkCordon(ctx context.Context, slots limit.Slots) error {
 			return err
 		}
 		var able []string
+		now := j.readClock()
+		anyExpression := !s.TriggeredAt.IsZero() || !j.isDue(s, now) // the turn is not for a time of this process
 		for _, p := range processes {
 			set, _ := s.Times([]control.Process{p}) // the times of an invalid expression are unknown
-			if p.Error == "" && (!s.TriggeredAt.IsZero() || set.IsDue(s.Covered(), j.readClock())) {
+			if p.Error == "" && (anyExpression || set.IsDue(s.Covered(), now)) {
 				able = append(able, p.Node)
 			}
 		}

@@ -271,7 +271,7 @@ func (j *Job) recordResult(ctx context.Context) error {
 	if j.unrecorded.Load() == nil {
 		return nil
 	}
-	_, err := j.update(ctx, j.Group.recording, 0, j.endRun)
+	_, err := j.update(ctx, j.Group.recording, j.endRun)
 	if err == nil {
 		j.unrecorded.Store(nil)
 	}
@@ -280,10 +280,10 @@ func (j *Job) recordResult(ctx context.Context) error {
 
 // updateUntilKnown repeats an update until its outcome is known. It makes one attempt even if ctx has ended, so that a
 // shutdown is recorded. It returns immediately when held ends, because a function that outlives its lock ends the
-// process.
+// process. Each attempt gets more time than the last, so that the update finishes on a slow store.
 func (j *Job) updateUntilKnown(ctx, held context.Context, epoch int64, change control.ScheduleChange) error {
-	for held.Err() == nil {
-		_, err := j.update(held, j.Group.recording, epoch, change)
+	for timeout := requestTimeout; held.Err() == nil; timeout = min(2*timeout, maxUpdateTimeout) {
+		_, err := j.updateWithin(held, timeout, j.Group.recording, epoch, change)
 		if err == nil || errors.Is(err, control.ErrLockLost) || errors.Is(err, cluster.ErrRefused) || times.Sleep(ctx, retryPause) != nil {
 			return err
 		}
