@@ -30,8 +30,10 @@ func runExec(p process, s *execSettings) error {
 	case guard != nil:
 		return runExecWorker(p, s, guard, gone)
 	}
-	if err := command.Check(s.argv[0]); err != nil && s.onceIn == 0 { // with --once-in, the worker also records the error
-		return classifyExecError(err, lease.Config{})
+	if s.onceIn == 0 { // with --once-in, the worker checks the command, and records the error
+		if err := command.Check(s.argv[0]); err != nil {
+			return classifyExecError(err, lease.Config{})
+		}
 	}
 	terminal, interrupts := command.OpenTerminal(os.Getpid()), make(chan os.Signal, 1)
 	signal.Notify(interrupts, syscall.SIGINT)

@@ -179,7 +179,7 @@ func (c *Client) checkNewHolders(ctx context.Context, s *cluster.Snapshot, p *Dr
 	if len(p.silent) > 0 {
 		p.settledAt = p.checkedAt
 	}
-	if len(p.held) > 0 && p.checkedAt.Sub(p.settledAt) < settleTime {
+	if len(p.held) > 0 && (p.checkedAt.Sub(p.settledAt) < settleTime || len(p.Awaited) > 0) { // a run may take hours
 		return false, nil
 	}
 	statuses, err := c.Statuses(ctx, slices.Collect(maps.Keys(p.held)))

@@ -49,6 +49,11 @@ type Lock struct {
 	Waiters []Contender `json:"waiters"` // in the order in which they get the lock
 }
 
+// hasContender reports whether node holds the lock or waits for it.
+func (l Lock) hasContender(node string) bool {
+	return l.Holder.Node == node || slices.ContainsFunc(l.Waiters, func(c Contender) bool { return c.Node == node })
+}
+
 // Contender is the holder of a lock, or a waiter.
 type Contender struct {
 	Node  string    `json:"node"`

@@ -72,10 +72,7 @@ func (c *Client) listLocksOf(ctx context.Context, node string, ownEpoch int64) (
 	if err != nil {
 		return nil, err
 	}
-	isHere := func(c Contender) bool { return c.Node == node }
-	locks = slices.DeleteFunc(locks, func(l Lock) bool {
-		return l.Holder.Epoch == ownEpoch || !isHere(l.Holder) && !slices.ContainsFunc(l.Waiters, isHere)
-	})
+	locks = slices.DeleteFunc(locks, func(l Lock) bool { return l.Holder.Epoch == ownEpoch || !l.hasContender(node) })
 	var paths []string
 	for _, l := range locks {
 		paths = append(paths, SchedulePath(l.Name))
@@ -87,11 +84,11 @@ func (c *Client) listLocksOf(ctx context.Context, node string, ownEpoch int64) (
 	occupants := []Occupant{}
 	for i, l := range locks {
 		switch scheduled := !schedules[i].Deleted; {
-		case scheduled && isHere(l.Holder):
+		case scheduled && l.Holder.Node == node:
 			occupants = append(occupants, Occupant{OccupantRun, l.Name, "it is running on " + node})
 		case scheduled:
 			occupants = append(occupants, Occupant{OccupantRun, l.Name, "a run on " + node + " waits for the lock, which " + l.Holder.Node + " holds"})
-		case isHere(l.Holder):
+		case l.Holder.Node == node:
 			occupants = append(occupants, Occupant{OccupantLock, l.Name, "a process on " + node + " holds it"})
 		}
 	}
@@ -122,9 +119,7 @@ func (c *Client) isMachineKnown(ctx context.Context, s *cluster.Snapshot, node s
 	if err != nil && !errors.Is(err, cluster.ErrRefused) {
 		return false, err
 	}
-	hasLock := func(l Lock) bool {
-		return l.Holder.Node == node || slices.ContainsFunc(l.Waiters, func(c Contender) bool { return c.Node == node })
-	}
+	hasLock := func(l Lock) bool { return l.hasContender(node) }
 	hasSchedule := func(s Schedule) bool {
 		return slices.Contains(s.ListNodes(), node) || s.IsOnce() && slices.ContainsFunc(s.Runs, func(r RunReport) bool { return r.Node == node })
 	}

@@ -74,16 +74,13 @@ func (r RunReport) Duration() time.Duration {
 }
 
 // FindLastRun returns the newest run that has begun, or nil.
-func (s *Schedule) FindLastRun() *RunReport {
-	if i := slices.IndexFunc(s.Runs, RunReport.HasBegun); i >= 0 {
-		return &s.Runs[i]
-	}
-	return nil
-}
+func (s *Schedule) FindLastRun() *RunReport { return s.findRun(RunReport.HasBegun) }
 
 // FindLastFailure returns the newest run that has failed or was interrupted, or nil.
-func (s *Schedule) FindLastFailure() *RunReport {
-	if i := slices.IndexFunc(s.Runs, RunReport.HasFailed); i >= 0 {
+func (s *Schedule) FindLastFailure() *RunReport { return s.findRun(RunReport.HasFailed) }
+
+func (s *Schedule) findRun(matches func(RunReport) bool) *RunReport {
+	if i := slices.IndexFunc(s.Runs, matches); i >= 0 {
 		return &s.Runs[i]
 	}
 	return nil
