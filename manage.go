@@ -123,7 +123,10 @@ func (n *Node) Remove(ctx context.Context, kind, id string) error {
 }
 
 // Publish publishes events to topics, for webhooks in any process to deliver. It returns a receipt for each event, and
-// the first error among them.
+// the first error among them. While etcd is unreachable, Publish retries until ctx ends.
+//
+// Give an event an id with [events.Event.SetID] to make publishing it again harmless: while the first is retained, the
+// second is ignored, and its receipt has Duplicate set. Other content under that id fails with events.ErrConflict.
 //
 // With the built-in kinds, an event is refused with events.ErrFull while its topic's backlog exceeds
 // kinds.Options.MaxBacklog, or etcd is nearly full. Publish it again later.

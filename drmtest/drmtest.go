@@ -14,9 +14,11 @@
 // The cluster runs in a [testing/synctest] bubble: use [time.Sleep] to let time pass, and in-memory connections such
 // as [net.Pipe] instead of the network.
 //
-// The methods of [drm.Node] and [drm.Resource] work as on etcd, with the same limits on sizes and IDs. The exception is
-// Publish, which returns an error. Where a real process would exit with code 70, because a function has outlived its
-// lease, the test panics.
+// The methods of [drm.Node] and [drm.Resource] work as on etcd, with the same limits on sizes and IDs. Where a real
+// process would exit with code 70, because a function has outlived its lease, the test panics.
+//
+// [Cluster.Events] returns what the nodes have published. Webhooks need etcd: here their specs are validated, but they
+// deliver nothing, and their status says so.
 package drmtest
 
 import (
@@ -26,6 +28,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -35,6 +38,7 @@ import (
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/lease"
@@ -172,6 +176,20 @@ func (c *Cluster) Put(kind, id, spec string) {
 // Remove removes a resource, directly in the store.
 func (c *Cluster) Remove(kind, id string) {
 	c.memory.Delete(cluster.ResourcePath(cluster.Key{Kind: kind, ID: id}))
+}
+
+// Events returns the events that were published to a topic, oldest first. As in a webhook's topics, * matches any text.
+// Events reads the store directly, even while that is stopped. Unlike on etcd, no event is ever deleted, and no topic
+// is ever full.
+func (c *Cluster) Events(topic string) []events.Event {
+	var found []events.Event
+	for _, record := range c.memory.List(events.Root) {
+		if e := events.FromRecord(record); events.Match(topic, e.Topic) {
+			found = append(found, e)
+		}
+	}
+	slices.SortFunc(found, func(a, b events.Event) int { return a.At.Compare(b.At) })
+	return found
 }
 
 // StopStore begins an outage of etcd. Requests wait for the store, and fail after five seconds. Nodes cancel their

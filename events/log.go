@@ -352,8 +352,8 @@ func listedOf(r cluster.Record) (l Listed, ok bool) {
 	return Listed{Topic: topic, ID: id, At: Position{Rev: r.Rev, Name: topic + "/" + id}, Path: r.Path}, true
 }
 
-// readEvent decodes the event in a record of a topic.
-func readEvent(r cluster.Record) Event {
+// FromRecord decodes the event in a record below Root.
+func FromRecord(r cluster.Record) Event {
 	l, _ := listedOf(r)
 	e := Event{Topic: l.Topic, ID: l.ID, At: l.At}
 	e.decode(r.Value)

@@ -45,17 +45,27 @@ type Receipt struct {
 	Found     Event // with ErrConflict: the existing event, which the caller may recognize as the same
 }
 
+// publisherStore is the part of the store that a Publisher writes events with.
+type publisherStore interface {
+	Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error)
+	Read(ctx context.Context, paths ...string) ([]cluster.Record, error)
+}
+
 // Publisher writes events to the store. It is safe for concurrent use.
 type Publisher struct {
-	store   *lease.Store
-	leases  *leasePool
-	formats *formatCache
+	store   publisherStore
+	leases  *leasePool   // nil in memory
+	formats *formatCache // nil in memory
 }
 
 // NewPublisher returns a Publisher. It needs neither Run nor Close.
 func NewPublisher(store *lease.Store) *Publisher {
 	return &Publisher{store: store, leases: newLeasePool(store), formats: &formatCache{store: store}}
 }
+
+// NewMemoryPublisher returns a Publisher for the store of drmtest. Its events never expire, and always have the format
+// Form, because no older node can join.
+func NewMemoryPublisher(store publisherStore) *Publisher { return &Publisher{store: store} }
 
 // CheckTopic returns an ErrInvalid error if name is not a valid topic name.
 func CheckTopic(name string) error {
@@ -73,14 +83,14 @@ const (
 // Publish writes events, and returns a receipt for each, in order, once etcd has committed them. The events of one call
 // keep their order within a topic. An event that already exists under its ID is a Duplicate, so a caller that doesn't
 // know whether an event was published can publish it again with the same ID. While etcd does not respond, Publish
-// retries until ctx ends.
+// retries until ctx ends or the store is closed.
 //
 // An id set with SetID may already belong to an event of another topic or source. The receipt then has a different ID,
 // which is the same each time.
 func (p *Publisher) Publish(ctx context.Context, es []Event) []Receipt {
 	receipts := make([]Receipt, len(es))
 	drafts := make([]*draft, 0, len(es))
-	useNewFormat := p.formats.allSupport(ctx)
+	useNewFormat := p.formats == nil || p.formats.allSupport(ctx)
 	for i, e := range es {
 		d, err := newDraft(e, &receipts[i], useNewFormat)
 		if err != nil {
@@ -174,7 +184,7 @@ func (p *Publisher) commitDrafts(ctx context.Context, group []*draft, alarm erro
 		case errors.Is(err, fs.ErrPermission) && group[0].numOps() > 1:
 			group[0].skipClaim = true // the permission for the topic is enough to publish
 			continue
-		case errors.Is(err, cluster.ErrRefused) && !group[0].maybeWritten, ctx.Err() != nil:
+		case errors.Is(err, cluster.ErrRefused) && !group[0].maybeWritten, errors.Is(err, lease.ErrClosed), ctx.Err() != nil:
 			if failDrafts(group, err); errors.Is(err, lease.ErrAlarm) {
 				return err
 			}
@@ -318,7 +328,7 @@ func (d *draft) checkExisting(found []cluster.Record) bool {
 		if r.Deleted {
 			continue
 		}
-		existing, own := readEvent(r), Event{Topic: d.topic}
+		existing, own := FromRecord(r), Event{Topic: d.topic}
 		own.decode(d.value)
 		if d.claimPath != "" && existing.Source != own.Source {
 			d.useSuffixedID()

@@ -297,7 +297,7 @@ func TestNoTwoEventsHaveOneID(t *testing.T) {
 	}
 	for _, topic := range []string{"orders", "billing"} {
 		for _, r := range storedEvents(t, s, topic) {
-			if e := readEvent(r); e.OwnID != "1" && e.OwnID != "a/b" || e.Published.IsZero() {
+			if e := FromRecord(r); e.OwnID != "1" && e.OwnID != "a/b" || e.Published.IsZero() {
 				t.Errorf("%s has lost its publisher's id: %+v", r.Path, e)
 			}
 		}

@@ -67,7 +67,7 @@ func Read(ctx context.Context, store *lease.Store, l Listed) (Event, error) {
 	if err != nil {
 		return Event{}, fmt.Errorf("read event %s: %w", l.Ref(), err)
 	}
-	return readEvent(found[0]), nil
+	return FromRecord(found[0]), nil
 }
 
 // Excerpt is a range of a topic's events, in log order, for display. More is set if further events follow.
@@ -129,7 +129,7 @@ func readExcerpt(ctx context.Context, store *lease.Store, listed []Listed) (foun
 			if size += len(r.Value); size > maxExcerptBytes && len(found) > 0 {
 				return found, true, nil
 			}
-			e := readEvent(r)
+			e := FromRecord(r)
 			found = append(found, e)
 		}
 	}
@@ -254,7 +254,7 @@ func (s *timeSearch) firstTime(candidates []Listed, when func(*Event) time.Time)
 		records, err := s.store.Read(s.ctx, paths...)
 		s.err = err
 		for _, r := range records {
-			e := readEvent(r)
+			e := FromRecord(r)
 			if t := when(&e); !r.Deleted && !t.IsZero() {
 				s.foundTime = true
 				return i, t

@@ -45,8 +45,11 @@ func newLeasePool(store *lease.Store) *leasePool {
 	return &leasePool{store: store, idPrefix: xxhash.Sum64String(store.Prefix()) >> 33, now: time.Now, sem: make(chan struct{}, 1)}
 }
 
-// acquire returns a lease for n events.
+// acquire returns a lease for n events. A nil pool returns 0, which is no lease.
 func (p *leasePool) acquire(ctx context.Context, n int) (cluster.LeaseID, error) {
+	if p == nil {
+		return 0, nil
+	}
 	select {
 	case p.sem <- struct{}{}:
 		defer func() { <-p.sem }()

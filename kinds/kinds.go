@@ -123,6 +123,9 @@ func (o Options) newExtension(env node.Env) node.Extension {
 	}
 	e := o.newDependencies(env, meter, ext.TopicFull)
 	all := newRunners(e)
+	if env.Etcd == nil {
+		all[webhook.Kind], all[trim.Kind] = etcdOnlyRunner{all[webhook.Kind]}, etcdOnlyRunner{all[trim.Kind]}
+	}
 	ext.Runners, ext.Send = all, all[websocket.Kind].(*websocket.Runner).Send
 	ext.Observers = append(ext.Observers, ext.Rates.Observe, burst.Observe)
 	ext.Services = append(ext.Services, ext.Rates.Run, burst.Run, func(context.Context) error { e.etcd.startRefresh(); return nil })
@@ -151,7 +154,7 @@ func (o Options) newExtension(env node.Env) node.Extension {
 	return ext
 }
 
-// newTopicExtension returns the part of the extension that needs topics, which the in-memory store lacks.
+// newTopicExtension returns the part of the extension that reads the event log, and so needs etcd.
 func (o Options) newTopicExtension(env node.Env) node.Extension {
 	webhooks, trimmer := webhook.NewOperator(env.Etcd), newTrimCreator(env.Etcd, env.Log)
 	return node.Extension{
@@ -180,10 +183,7 @@ func (o Options) newDependencies(env node.Env, meter resources.Meter, topicFull 
 		origin: webhookOrigin(env.Etcd), userAgent: "drm/" + env.Version, store: env.Etcd, topics: env.Topics, book: env.Book, guard: guard,
 		budgets: resources.NewBudgets(func() int { return env.Stats().Working }, meter),
 		clients: post.NewClients(guard), dialer: redisconn.NewDialer(guard),
-		meter: meter, log: slog.New(logs.Limit(env.Log.Handler())), allRunners: env.Runners, etcd: etcd,
-	}
-	if env.Etcd != nil {
-		e.publish = env.Publish
+		meter: meter, log: slog.New(logs.Limit(env.Log.Handler())), allRunners: env.Runners, etcd: etcd, publish: env.Publish,
 	}
 	e.nats = natsconn.New(natsconn.Options{Guard: guard, Name: e.userAgent + " " + env.Node, Log: e.log})
 	e.pulls = pull.NewSet(pull.Options{Clients: e.clients, Budgets: e.budgets, Agent: e.userAgent, Meter: meter, Log: e.log})

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -139,9 +138,6 @@ func (n *Node) topicFull(ctx context.Context, topic string) error {
 
 // publishEvents publishes events without checking the topics' backlogs, and returns a receipt for each.
 func (n *Node) publishEvents(ctx context.Context, all []events.Event) []events.Receipt {
-	if n.publisher == nil {
-		return slices.Repeat([]events.Receipt{{Err: errors.New("the in-memory store has no topics")}}, len(all))
-	}
 	n.ensureTrim()
 	return n.publisher.Publish(ctx, all)
 }

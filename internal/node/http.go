@@ -63,15 +63,20 @@ func (n *Node) serverOptions() server.Options {
 		Control: n.api, History: n.history, Metrics: n.metrics.Handler(), HasHandlers: n.handles.Load, ProbeStore: n.probeStore,
 		ExtraRoutes: slices.Concat(n.extension.Routes, n.cfg.Routes), Send: n.extension.Send, Rates: n.extension.Rates,
 		Node: n.ID(), Version: n.cfg.Self.Version, Prefix: n.cfg.Etcd.Prefix, Environment: n.environment, Dev: n.cfg.Dev,
-		AllowedHosts: n.cfg.Hosts, Access: n.access, Log: n.log,
+		AllowedHosts: n.cfg.Hosts, Access: n.access, Log: n.log, ReadTopic: n.readTopic,
 	}
 	if n.etcd != nil {
 		o.Trouble = n.etcd.Trouble
-		o.ReadTopic = func(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error) {
-			return events.Look(ctx, n.etcd, topic, after, most)
-		}
 	}
 	return o
+}
+
+// readTopic is server.Options.ReadTopic.
+func (n *Node) readTopic(ctx context.Context, topic string, after *events.Position, most int) (events.Excerpt, error) {
+	if n.etcd == nil {
+		return events.Excerpt{}, errors.New("reading a topic needs etcd; in drmtest, use Cluster.Events")
+	}
+	return events.Look(ctx, n.etcd, topic, after, most)
 }
 
 // probeStore returns an error unless the node is open and a linearizable read, which needs a quorum, succeeds in time.

@@ -60,9 +60,9 @@ type Node struct {
 
 	store     control.Backend
 	clock     func() cluster.Instant
-	etcd      *lease.Store      // nil in memory
-	topics    *events.Log       // nil in memory
-	publisher *events.Publisher // nil in memory
+	etcd      *lease.Store // nil in memory
+	topics    *events.Log  // nil in memory
+	publisher *events.Publisher
 	book      *state.Book
 	control   *control.Client
 	api       *control.Client // for HTTP requests, which don't wait for etcd
@@ -149,6 +149,8 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 	if n.etcd != nil {
 		n.topics, n.publisher = events.Open(n.etcd, events.Options{Log: n.log}), events.NewPublisher(n.etcd)
 		operations.Prefix, operations.StoreError, operations.ReadOwn = n.etcd.Prefix(), n.etcd.Trouble, n.readOwnResource
+	} else {
+		n.publisher = events.NewMemoryPublisher(n.store)
 	}
 	n.api, n.reporter = control.New(operations), control.NewReporter(operations.Store)
 	n.control = n.api.WithCheck(n.AwaitEtcd).WithConfig(n.configureLibraryClient)

@@ -25,6 +25,26 @@ var libraryMutants = []mutant{
 		in:    "test/integration", test: "TestInterfacesRetryAlike", output: `HTTP doesn't retry`,
 	},
 	{
+		rule: "What needs etcd says so in drmtest.", broken: "a webhook panics",
+		edits: []edit{{"kinds/kinds.go", "if env.Etcd == nil {", "if false {"}},
+		in:    "kinds", test: "TestKindsThatNeedEtcdSaySoInMemory", output: `nil pointer`,
+	},
+	{
+		rule: "What needs etcd says so in drmtest.", broken: "reading a topic panics",
+		edits: []edit{{"internal/node/http.go", "if n.etcd == nil {\n\t\treturn events.", "if false {\n\t\treturn events."}},
+		in:    "drmtest", test: "TestReadingATopicOverHTTPNeedsEtcd", output: `nil pointer`,
+	},
+	{
+		rule: "A test reads events in the order of the log.", broken: "they are ordered by key",
+		edits: []edit{{"drmtest/drmtest.go", "return a.At.Compare(b.At)", "return 0"}},
+		in:    "drmtest", test: "TestPublishedEventsCanBeRead", output: `the events of orders are`,
+	},
+	{
+		rule: "Publish ends when its store is closed.", broken: "it retries until its context ends",
+		edits: []edit{{"events/publish.go", " errors.Is(err, lease.ErrClosed),", ""}},
+		in:    "drmtest", test: "TestPublishWaitsForTheStore", output: `want ErrClosed`,
+	},
+	{
 		rule: "A killed node runs no clean-up.", broken: "Kill cancels the contexts",
 		edits: []edit{{"drmtest/process.go", "\t\tp.parkIfAbandoned(c)\n", ""}},
 		in:    "drmtest", test: "TestKillRunsNoCleanup", output: `the handler ran after Kill`,
