@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/drm-cluster/drm"
+	"github.com/drm-cluster/drm/events"
 )
 
 func ExampleCheckID() {
@@ -102,4 +103,18 @@ func ExampleNode_Watch() {
 	// Output:
 	// lamp is paused
 	// lamp was removed
+}
+
+// An event with an id is published once, however often it is repeated.
+func ExampleNode_Publish() {
+	ctx, node := context.Background(), openNode("publisher")
+	defer node.Close()
+	event := events.Event{Topic: "orders", Type: "order.paid", Data: []byte(`{"amount": 12}`)}
+	event.SetID("order-1041")
+	if _, err := node.Publish(ctx, event); err != nil {
+		log.Fatal(err)
+	}
+	receipts, err := node.Publish(ctx, event)
+	fmt.Println(receipts[0].ID, receipts[0].Duplicate, err)
+	// Output: order-1041 true <nil>
 }

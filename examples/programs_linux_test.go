@@ -35,7 +35,6 @@ type program struct {
 	binary, etcd string
 	stdout       *os.File  // of all its processes
 	client       *drm.Node // holds nothing
-	started      int64
 }
 
 func buildProgram(t *testing.T, name string) *program {
@@ -67,6 +66,10 @@ func createAppendFile(t *testing.T) *os.File {
 // start starts a process, waits until it has joined the cluster, and returns a function that kills it with SIGKILL.
 func (p *program) start(args ...string) (kill func()) {
 	etcd := etcdtest.Client(p.t, []string{p.etcd})
+	before, err := etcd.Get(p.t.Context(), "/")
+	if err != nil {
+		p.t.Fatal(err)
+	}
 	cmd := exec.Command(p.binary, args...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = []string{"ETCDCTL_ENDPOINTS=" + p.etcd}, p.stdout, p.t.Output()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -75,10 +78,9 @@ func (p *program) start(args ...string) (kill func()) {
 	}
 	kill = sync.OnceFunc(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
 	p.t.Cleanup(kill)
-	p.started++
 	wait.Until(p.t, "the process to join", func() bool {
-		nodes, err := etcd.Get(p.t.Context(), "/drm/"+cluster.NodePath(""), clientv3.WithPrefix())
-		return err == nil && nodes.Count == p.started
+		nodes, err := etcd.Get(p.t.Context(), "/drm/"+cluster.NodePath(""), clientv3.WithPrefix(), clientv3.WithMinCreateRev(before.Header.Revision+1))
+		return err == nil && len(nodes.Kvs) > 0
 	})
 	return kill
 }
