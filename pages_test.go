@@ -8,12 +8,15 @@ import (
 	"strings"
 	"testing"
 	"unicode"
+	"unicode/utf8"
 )
 
 var (
-	pageLink = regexp.MustCompile(`\]\(([^)\s]+)\)`)
-	heading  = regexp.MustCompile(`(?m)^#+ (.*)$`)
-	fenced   = regexp.MustCompile("(?ms)^```.*?^```")
+	pageLink   = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	heading    = regexp.MustCompile(`(?m)^#+ (.*)$`)
+	htmlAnchor = regexp.MustCompile(`<a id="([^"]+)">`)
+	pagePath   = regexp.MustCompile(`\b(docs/[\w/-]+\.md)(?:#([\w-]+))?`)
+	fenced     = regexp.MustCompile("(?ms)^```.*?^```")
 )
 
 // Every link in a page points to an existing file and heading.
@@ -46,6 +49,82 @@ func TestPageLinksResolve(t *testing.T) {
 	}
 }
 
+// Every page and anchor that a message, a comment or a deployment file names exists.
+func TestPagesNamedInSourcesResolve(t *testing.T) {
+	named := 0
+	err := filepath.WalkDir(".", func(file string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && (d.Name() == ".git" || d.Name() == "node_modules"):
+			return fs.SkipDir
+		case !d.Type().IsRegular() || filepath.Ext(file) == ".md" || strings.HasSuffix(file, "_test.go"):
+			return nil
+		}
+		text, err := os.ReadFile(file)
+		if err != nil || !utf8.Valid(text) { // a picture or a built program
+			return err
+		}
+		for _, path := range pagePath.FindAllStringSubmatch(string(text), -1) {
+			named++
+			expectPage(t, file, path[1], strings.Fields(path[2]))
+		}
+		return nil
+	})
+	if err != nil || named < 50 {
+		t.Fatalf("found %d names of pages, want at least 50: %v", named, err)
+	}
+}
+
+// releasedLinks has the pages and anchors that releases 0.1 to 0.4 print or ship. Installed programs and alert rules
+// link to the main branch, so a section that moves must leave its anchor behind, with a link to the new place.
+var releasedLinks = map[string]string{
+	"docs/api.md":        "",
+	"docs/etcd.md":       "",
+	"docs/kubernetes.md": "",
+	"docs/library.md":    "",
+	"docs/metrics.md":    "",
+	"docs/operations.md": "",
+	"docs/runbooks.md": `
+		drmallnodesgone drmbackloggrows drmcertificatecritical drmcertificateexpiring drmdeadletters
+		drmdeliveriesindoubt drmetcdalarm drmetcdcertificatecritical drmetcdcertificateexpiring drmetcdnearlyfull
+		drmetcdunreachable drmeventslost drmfewernodes drminvalidspecs drmleasetrustlow drmloopstuck
+		drmmessagesdropped drmnodeailing drmnodefenced drmnodegone drmnoderestarting drmnoterm drmreceiverfailing
+		drmresourcefailing drmresourcesunowned drmrunnerfailing drmschedulefailed drmschedulenotrunning
+		drmschedulesunknown drmunownedgrows drmunreadableresources drmviewdiffers drmwebhookdisabled
+		drmworkercrashlooping`,
+	// The manual of 0.4 had these sections on one page.
+	"docs/kinds/README.md": `
+		writing-a-spec output-sinks-and-format-raw delivery-order expressions filter-and-transform items-and-id
+		several-json-messages-joined-by-line-breaks common-idioms common-fields secrets authentication
+		oauth-2-client-credentials log-in-for-a-token-or-a-cookie sessions-that-end-without-a-401
+		many-resources-with-one-account refresh-token-rotation placement network-and-http_proxy
+		connection-rate-limits outages-and-losses slow-servers-and-overload gaps
+		finding-the-neighbours-by-drmepoch-and-drmseq lost-messages notices edge-cases invalid-specs ids-and-limits
+		token-renewal background-refreshes-and-failed-refreshes cookies-and-redirects http-proxies-such-as-squid
+		dead-http2-connections`,
+}
+
+func TestPagesNamedInReleasesResolve(t *testing.T) {
+	for page, anchors := range releasedLinks {
+		expectPage(t, "a release", page, strings.Fields(anchors))
+	}
+}
+
+// expectPage fails the test unless the page that origin names exists, and has the anchors.
+func expectPage(t *testing.T, origin, page string, anchors []string) {
+	t.Helper()
+	if _, err := os.Stat(page); err != nil {
+		t.Errorf("%s names %s: %v", origin, page, err)
+		return
+	}
+	for _, anchor := range anchors {
+		if !strings.Contains(readAnchors(t, page), "\n"+anchor+"\n") {
+			t.Errorf("%s names %s#%s, but the page has no such heading or <a id>", origin, page, anchor)
+		}
+	}
+}
+
 // readProse returns a page without its code blocks.
 func readProse(t *testing.T, page string) string {
 	t.Helper()
@@ -56,7 +135,8 @@ func readProse(t *testing.T, page string) string {
 	return fenced.ReplaceAllString(string(text), "")
 }
 
-// readAnchors returns the link anchors that GitHub gives to the headings of a page, one per line.
+// readAnchors returns the link anchors that GitHub gives to the headings of a page, and those of its <a id> tags, one
+// per line.
 func readAnchors(t *testing.T, page string) string {
 	t.Helper()
 	var all strings.Builder
@@ -71,6 +151,9 @@ func readAnchors(t *testing.T, page string) string {
 			}
 		}
 		all.WriteByte('\n')
+	}
+	for _, tag := range htmlAnchor.FindAllStringSubmatch(readProse(t, page), -1) {
+		all.WriteString(tag[1] + "\n")
 	}
 	return all.String()
 }

@@ -3,6 +3,7 @@
 package examples_test
 
 import (
+	"encoding/json"
 	"net/http"
 )
 
@@ -21,6 +22,9 @@ var commonScenarios = scenarios{
 			c.hangUp()
 		}
 	},
+}
+
+var expressionScenarios = scenarios{
 	"`filter` and `transform`": func(s *stage) {
 		s.put("websocket")
 		c := s.expectSocket("/orders")
@@ -44,6 +48,14 @@ var commonScenarios = scenarios{
 		c.send("{\"n\":1}\n{\"n\":2}\n")
 		c.send(`{"n":3}`)
 		s.expectData(`{"n":1}`, `{"n":2}`, `{"n":3}`)
+	},
+}
+
+var authenticationScenarios = scenarios{
+	"Authentication": func(s *stage) {
+		s.put("http_poll")
+		s.expectRequest("GET /status").expectHeader("Authorization", "Bearer hush").respond("up")
+		s.expectData("up")
 	},
 	"Secrets": func(s *stage) {
 		s.put("http_poll", "/run/secrets/team", s.writeSecret("blue\n"))
@@ -73,5 +85,39 @@ var commonScenarios = scenarios{
 		s.expectRequest("POST /token").expectBody("…&refresh_token=r2").respond(`{"access_token":"t2"}`)
 		s.expectRequest("GET /status").expectHeader("Authorization", "Bearer t2").respond("down")
 		s.expectData("up", "down")
+	},
+}
+
+var gapScenarios = scenarios{
+	"Gaps": func(s *stage) {
+		s.put("websocket")
+		c := s.expectSocket("/trades")
+		c.send(`{"trade":1041}`)
+		s.expectData(`{"trade":1041}`)
+		c.hangUp()
+		s.expectSocket("/trades").send(`{"trade":1057}`)
+		s.expectData(`{"from":"…","to":"…","reason":"…"}`, `{"trade":1057}`)
+	},
+	"Notices": func(s *stage) {
+		webhook := `{"url": "http://` + s.host + `/notices", "topics": ["ops"], "start": "oldest"}`
+		s.must(s.node.Put(s.t.Context(), "webhook", "notices", json.RawMessage(webhook)))
+		s.put("websocket", `"notify"`, `"filter": "data.price > 1", "notify"`)
+		s.expectSocket("/trades").send("text, on which the filter fails")
+		s.expectRequest("POST /notices").expectBody(`…"lost":1…`).respond("")
+	},
+}
+
+var networkScenarios = scenarios{
+	"HTTP proxies, such as squid": func(s *stage) {
+		s.put("http_poll", "api.example.com", s.host, "proxy.example.com:3128", s.host)
+		r := s.expectRequest("GET …/status")
+		s.expectText("the target, which is absolute for a proxy,", r.RequestURI, "http://"+s.host+"/status")
+		r.respond("up")
+		s.expectData("up")
+	},
+	"Connection rate limits": func(s *stage) {
+		s.put("websocket")
+		s.expectSocket("/trades").send(`{"price":1}`)
+		s.expectData(`{"price":1}`)
 	},
 }

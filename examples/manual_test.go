@@ -18,6 +18,9 @@ type scenarios map[string]func(*stage)
 
 // manualPages lists the pages of docs/ whose specs are run. Pages of docs/kinds are checked even if they are missing here.
 var manualPages = map[string]scenarios{
+	"authentication.md":  authenticationScenarios,
+	"expressions.md":     expressionScenarios,
+	"gaps.md":            gapScenarios,
 	"kinds/README.md":    commonScenarios,
 	"kinds/http_poll.md": pollScenarios,
 	"kinds/redis.md":     redisScenarios,
@@ -25,6 +28,7 @@ var manualPages = map[string]scenarios{
 	"kinds/trim.md":      trimScenarios,
 	"kinds/webhook.md":   webhookScenarios,
 	"kinds/websocket.md": websocketScenarios,
+	"networks.md":        networkScenarios,
 	"placeholders.md":    placeholderScenarios,
 }
 
@@ -91,7 +95,7 @@ func readPage(t *testing.T, page string) string {
 
 // Each expression in the table of idioms has the result beside it.
 func TestManualIdioms(t *testing.T) {
-	_, section, _ := strings.Cut(readPage(t, "kinds/README.md"), "# Common idioms\n")
+	_, section, _ := strings.Cut(readPage(t, "expressions.md"), "# Common idioms\n")
 	section, _, _ = strings.Cut(section, "\n#")
 	var expressions, results []string
 	for _, row := range regexp.MustCompile("\\| `(.*)` \\| `(.*)` \\|").FindAllStringSubmatch(section, -1) {
