@@ -129,7 +129,6 @@ var (
 		as   string
 	}{
 		{regexp.MustCompile(`\d[0-9hms]* ago`), "3s ago"},
-		{regexp.MustCompile(`\bdevel\b`), "v0.9.0"},
 		{regexp.MustCompile(`revision \d+`), "revision 48213"},
 		{regexp.MustCompile(`\d\d:\d\d:\d\d  \d+ `), "20:15:04  48100 "},
 		{regexp.MustCompile(`(→ \w+)  +(<1ms|[0-9.]+m?s)`), "$1  3ms"},
