@@ -14,64 +14,64 @@ import (
 // linearizable responses to recognize the acks of a deposed leader.
 type elections struct {
 	mu        sync.Mutex
-	term      uint64
-	noticedAt cluster.Instant // when the term last changed; 0 if it hasn't
+	raftTerm  uint64
+	noticedAt cluster.Instant // when the raft term last changed; 0 if it hasn't
 
-	confirmed   uint64          // the term of the linearizable response whose request was sent last
+	confirmed   uint64          // the raft term of the linearizable response whose request was sent last
 	confirmedAt cluster.Instant // when that request was sent
 }
 
-// observeGrant records the term in which a grant was applied. After a restore, that may be lower than before.
-func (e *elections) observeGrant(term uint64) {
+// observeGrant records the raft term in which a grant was applied. After a restore, that may be lower than before.
+func (e *elections) observeGrant(raftTerm uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.setTerm(term)
+	e.setRaftTerm(raftTerm)
 }
 
-// observeRenewal records the term of a renewal's response, and returns when the last election was noticed. It ignores a
-// lower term, which comes from a member that lags.
-func (e *elections) observeRenewal(term uint64) cluster.Instant {
+// observeRenewal records the raft term of a renewal's response, and returns when the last election was noticed. It
+// ignores a lower raft term, which comes from a member that lags.
+func (e *elections) observeRenewal(raftTerm uint64) cluster.Instant {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.setTerm(max(term, e.term))
+	e.setRaftTerm(max(raftTerm, e.raftTerm))
 	return e.noticedAt
 }
 
-// setTerm stores term, and records the time if it differs from a known term. The caller must hold e.mu.
-func (e *elections) setTerm(term uint64) {
-	if e.term != 0 && e.term != term {
+// setRaftTerm stores raftTerm, and records the time if it differs from a known raft term. The caller must hold e.mu.
+func (e *elections) setRaftTerm(raftTerm uint64) {
+	if e.raftTerm != 0 && e.raftTerm != raftTerm {
 		e.noticedAt = Boottime()
 	}
-	e.term = term
+	e.raftTerm = raftTerm
 }
 
 // Package cluster trusts an ack only while linearizable reads succeed, because a deposed leader serves none. But reads
 // and renewals may reach different members: behind a load balancer, each connection has its own. So an ack is discarded
-// if its term is below that of a linearizable response. A member sets the term before it renews or forwards, so an ack
-// with the current term never comes from an earlier leader.
+// if its raft term is below that of a linearizable response. A member sets the raft term before it renews or forwards,
+// so an ack with the current raft term never comes from an earlier leader.
 
 // errDeposed means that a renewal's response was discarded.
 var errDeposed = errors.New("the etcd member doesn't know the current leader")
 
-// checkLinearizable records the term of a linearizable response to a request that was sent after the checkpoint. It
-// returns cluster.ErrRestored if the response shows a restore.
+// checkLinearizable records the raft term of a linearizable response to a request that was sent after the checkpoint.
+// It returns cluster.ErrRestored if the response shows a restore.
 func (s *Store) checkLinearizable(before checkpoint, h *pb.ResponseHeader) error {
 	s.elections.observeLinearizable(before.at, h.GetRaftTerm())
 	return s.restore.checkResponse(before, h)
 }
 
-// observeLinearizable records the term of a linearizable response to a request that was sent at sentAt. The latest
-// request counts instead of the highest term, because a restore lowers the term.
-func (e *elections) observeLinearizable(sentAt cluster.Instant, term uint64) {
+// observeLinearizable records the raft term of a linearizable response to a request that was sent at sentAt. The latest
+// request counts instead of the highest raft term, because a restore lowers the raft term.
+func (e *elections) observeLinearizable(sentAt cluster.Instant, raftTerm uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if sentAt >= e.confirmedAt {
-		e.confirmed, e.confirmedAt = term, sentAt
+		e.confirmed, e.confirmedAt = raftTerm, sentAt
 	}
 }
 
-// confirmedTerm returns the lowest term in which a renewal that is sent from now on may be acknowledged.
-func (e *elections) confirmedTerm() uint64 {
+// confirmedRaftTerm returns the lowest raft term in which a renewal that is sent from now on may be acknowledged.
+func (e *elections) confirmedRaftTerm() uint64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.confirmed
@@ -79,20 +79,20 @@ func (e *elections) confirmedTerm() uint64 {
 
 // leaderTenure tracks how long the current etcd leader has been observed.
 type leaderTenure struct {
-	mu    sync.Mutex
-	term  uint64          // the raft term
-	since cluster.Instant // when term was first seen
+	mu       sync.Mutex
+	raftTerm uint64
+	since    cluster.Instant // when raftTerm was first seen
 }
 
-// observe records the term of a linearizable response, and returns a lower bound on how long the term has lasted. It
-// returns 0 for an older term.
-func (t *leaderTenure) observe(term uint64) time.Duration {
+// observe records the raft term of a linearizable response, and returns a lower bound on how long the raft term has
+// lasted. It returns 0 for an older raft term.
+func (t *leaderTenure) observe(raftTerm uint64) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if term > t.term {
-		t.term, t.since = term, Boottime()
+	if raftTerm > t.raftTerm {
+		t.raftTerm, t.since = raftTerm, Boottime()
 	}
-	if term < t.term {
+	if raftTerm < t.raftTerm {
 		return 0
 	}
 	return Boottime().Sub(t.since)

@@ -52,7 +52,7 @@ func (s *Store) Renew(ctx context.Context, ids []cluster.LeaseID, ack func(clust
 	ctx, cancel := s.withStoreCancel(ctx)
 	defer cancel()
 	r := newRenewalRound(ids)
-	r.minTerm = s.elections.confirmedTerm()
+	r.minRaftTerm = s.elections.confirmedRaftTerm()
 	n := s.rounds.Add(1)
 	for {
 		attempt, done := s.reconnects.withCancelOnReconnect(ctx)
@@ -168,9 +168,9 @@ func (s *Store) collectAcks(ctx context.Context, r *renewalRound, st *keepaliveS
 // renewalRound is the state of one call of Renew. Only the calling goroutine accesses order and pending; the other
 // fields are shared with the streams.
 type renewalRound struct {
-	order   []cluster.LeaseID
-	pending map[cluster.LeaseID]bool // leases without a response
-	minTerm uint64                   // responses from a lower raft term are discarded; constant once the round is sent
+	order       []cluster.LeaseID
+	pending     map[cluster.LeaseID]bool // leases without a response
+	minRaftTerm uint64                   // responses from a lower raft term are discarded; constant once sent
 
 	wake chan struct{}
 	mu   sync.Mutex
@@ -348,13 +348,13 @@ func (st *keepaliveStream) receive(remote pb.Lease_LeaseKeepAliveClient) error {
 			delete(st.sent, id)
 		}
 		st.mu.Unlock()
-		term := answer.GetHeader().GetRaftTerm()
-		if term < r.round.minTerm {
+		raftTerm := answer.GetHeader().GetRaftTerm()
+		if raftTerm < r.round.minRaftTerm {
 			r.round.recordError(errDeposed) // the renewal stays pending, and goes to the next member
 			continue
 		}
 		r.round.recordAck(st.member, cluster.Ack{
-			Lease: id, SentAt: r.sentAt, TTL: time.Duration(answer.TTL) * time.Second, Elected: st.elections.observeRenewal(term),
+			Lease: id, SentAt: r.sentAt, TTL: time.Duration(answer.TTL) * time.Second, Elected: st.elections.observeRenewal(raftTerm),
 		})
 	}
 }
@@ -425,8 +425,9 @@ func (st *keepaliveStream) isClosed() bool {
 
 // Only etcd's leader knows when a lease was last renewed, and a member forwards the query to the node that it considers
 // the leader. A leader that was deposed while frozen responds as if nothing had happened, and the response header has
-// the term of the queried member. The query is therefore sent between two linearizable reads, which the leader itself
-// confirms. If all three responses come from one member in one term, the leader of that term has served the query.
+// the raft term of the queried member. The query is therefore sent between two linearizable reads, which the leader
+// itself confirms. If all three responses come from one member in one raft term, the leader of that raft term has
+// served the query.
 
 // errOtherLeader means that the leader changed during a query.
 var errOtherLeader = errors.New("etcd's leader changed during the request")
@@ -443,7 +444,7 @@ func (s *Store) Silence(ctx context.Context, ids []cluster.LeaseID) (cluster.Sil
 			return cluster.Silence{}, err
 		}
 		after, err := s.confirmLeader(ctx, m)
-		if err == nil && !sameMemberAndTerm(before, after) {
+		if err == nil && !sameMemberAndRaftTerm(before, after) {
 			err = errOtherLeader
 		}
 		return cluster.Silence{Leases: leases, Led: s.leaderTenure.observe(after.GetRaftTerm())}, err
@@ -451,19 +452,19 @@ func (s *Store) Silence(ctx context.Context, ids []cluster.LeaseID) (cluster.Sil
 	return answer, s.wrapError(fmt.Sprintf("read the last renewal of %d leases", len(ids)), err)
 }
 
-// confirmLeader makes a linearizable read through m and returns its header, which has the term of the confirming
+// confirmLeader makes a linearizable read through m and returns its header, which has the raft term of the confirming
 // leader.
 func (s *Store) confirmLeader(ctx context.Context, m *member) (*pb.ResponseHeader, error) {
 	answer, err := s.sendTxnTo(ctx, m, &pb.TxnRequest{Success: []*pb.RequestOp{getOp(s.key("claims/"))}})
 	return answer.GetHeader(), err
 }
 
-func sameMemberAndTerm(a, b *pb.ResponseHeader) bool {
+func sameMemberAndRaftTerm(a, b *pb.ResponseHeader) bool {
 	return a.GetMemberId() == b.GetMemberId() && a.GetRaftTerm() == b.GetRaftTerm()
 }
 
 // fetchSilence queries the remaining TTL of each lease, and returns minSilenceOf for each. It fails if a response comes
-// from another member or term than before.
+// from another member or raft term than before.
 func (m *member) fetchSilence(ctx context.Context, ids []cluster.LeaseID, before *pb.ResponseHeader) ([]time.Duration, error) {
 	const atOnce = 8
 	silent, errs := make([]time.Duration, len(ids)), make([]error, len(ids))
@@ -476,7 +477,7 @@ func (m *member) fetchSilence(ctx context.Context, ids []cluster.LeaseID, before
 					answer, err = pb.NewLeaseClient(m.requests).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: int64(ids[i])})
 					return err
 				})
-				if errs[i] == nil && !sameMemberAndTerm(before, answer.Header) {
+				if errs[i] == nil && !sameMemberAndRaftTerm(before, answer.Header) {
 					errs[i] = errOtherLeader
 				}
 				silent[i] = minSilenceOf(answer)

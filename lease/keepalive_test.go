@@ -251,8 +251,8 @@ func TestElectionsAreNoticed(t *testing.T) {
 	}
 }
 
-// Reads reach the current leader, and renewals a member that is still in an earlier term, as behind a load balancer.
-// Two servers with one cluster ID play the members, and the TTL in an ack shows which one sent it.
+// Reads reach the current leader, and renewals a member that is still in an earlier raft term, as behind a load
+// balancer. Two servers with one cluster ID play the members, and the TTL in an ack shows which one sent it.
 func TestAcksFromAnEarlierTermAreDiscarded(t *testing.T) {
 	t.Parallel()
 	const id, deposedTTL, currentTTL = cluster.LeaseID(1 << 16), 3 * time.Minute, 4 * time.Minute
@@ -266,7 +266,7 @@ func TestAcksFromAnEarlierTermAreDiscarded(t *testing.T) {
 	deposed.Start(t)
 	current.Start(t)
 	current.Stop()
-	current.Start(t) // each start elects it in a new term
+	current.Start(t) // each start elects it in a new raft term
 	grant(t, open(t, deposed.Endpoints()), id, deposedTTL)
 	grant(t, open(t, current.Endpoints()), id, currentTTL)
 	s := open(t, []string{deposed.Endpoint, current.Endpoint})
@@ -284,17 +284,17 @@ func TestAcksFromAnEarlierTermAreDiscarded(t *testing.T) {
 func TestTheLatestRequestConfirmsTheTerm(t *testing.T) {
 	var e elections
 	for _, step := range []struct {
-		what       string
-		sentAt     cluster.Instant
-		term, want uint64
+		what           string
+		sentAt         cluster.Instant
+		raftTerm, want uint64
 	}{
 		{"the first leader", 10, 5, 5},
 		{"an election", 30, 6, 6},
 		{"a late response", 20, 5, 6},
 		{"a restore", 40, 2, 2},
 	} {
-		if e.observeLinearizable(step.sentAt, step.term); e.confirmedTerm() != step.want {
-			t.Errorf("%s: the confirmed term is %d, want %d", step.what, e.confirmedTerm(), step.want)
+		if e.observeLinearizable(step.sentAt, step.raftTerm); e.confirmedRaftTerm() != step.want {
+			t.Errorf("%s: the confirmed term is %d, want %d", step.what, e.confirmedRaftTerm(), step.want)
 		}
 	}
 }

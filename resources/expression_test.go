@@ -267,7 +267,7 @@ func TestNumbersCompute(t *testing.T) {
 
 // A transform's string result stays text even if it looks like JSON. Other results are encoded as JSON.
 func TestTransformKeepsText(t *testing.T) {
-	type terms struct {
+	type variables struct {
 		Data any `expr:"data"`
 	}
 	for text, want := range map[string]string{
@@ -279,12 +279,12 @@ func TestTransformKeepsText(t *testing.T) {
 		`data.none`:       `application/json: null`,
 		``:                `: as it came`,
 	} {
-		var s Shape[terms]
+		var s Shape[variables]
 		if err := s.Transform.UnmarshalText([]byte(text)); err != nil {
 			t.Fatal(err)
 		}
 		data, contentType := []byte("as it came"), ""
-		err := s.Make(terms{map[string]any{"id": 42, "name": "<a>", "raw": "a\xff"}}, &data, &contentType)
+		err := s.Make(variables{map[string]any{"id": 42, "name": "<a>", "raw": "a\xff"}}, &data, &contentType)
 		if got := contentType + ": " + string(data); err != nil || got != want {
 			t.Errorf("%s gave %s (%v); want %s", text, got, err, want)
 		}

@@ -81,8 +81,8 @@ func (c *Conn) Flush() error { return c.explainError(c.ConnWithTimeout.Flush()) 
 // explainError converts an error reply to a *ReplyError, and replaces any other error with the change of master, if
 // there was one.
 func (c *Conn) explainError(err error) error {
-	if err != nil && c.term != nil && c.term.ctx.Err() != nil && Code(err) == "" {
-		return context.Cause(c.term.ctx)
+	if err != nil && c.tenure != nil && c.tenure.ctx.Err() != nil && Code(err) == "" {
+		return context.Cause(c.tenure.ctx)
 	}
 	return toReplyError(err)
 }
@@ -370,8 +370,8 @@ type Conn struct {
 	Addr string // host:port of the server
 	wire *limitConn
 
-	term    *masterTerm // nil unless the connection was made through sentinels
-	release *func()     // if not nil, releases the watcher, once; a pointer keeps Conn comparable
+	tenure  *masterTenure // nil unless the connection was made through sentinels
+	release *func()       // if not nil, releases the watcher, once; a pointer keeps Conn comparable
 }
 
 // Close closes the connection. The last connection to a server also stops its watcher, and waits for it.

@@ -14,10 +14,10 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// masterTerm is the time during which the sentinels name one server as the master.
-type masterTerm struct {
+// masterTenure is the time during which the sentinels name one server as the master.
+type masterTenure struct {
 	watcher     *sentinelWatcher
-	ctx         context.Context // ends with the term; its cause names the new master
+	ctx         context.Context // ends with the tenure; its cause names the new master
 	end         context.CancelCauseFunc
 	confirmedAt time.Time // see Conn.ConfirmedAt; protected by watcher.mu
 }
@@ -48,7 +48,7 @@ func (d *Dialer) dialMaster(ctx context.Context, t *Target, ioTimeout time.Durat
 		}
 		conn, err := d.dialAsMaster(ctx, t, untried[0], ioTimeout)
 		if err == nil {
-			if err = w.bindToTerm(conn, since); err == nil {
+			if err = w.bindToTenure(conn, since); err == nil {
 				return conn, nil
 			}
 			_ = conn.Close()
@@ -89,21 +89,21 @@ func (w *sentinelWatcher) joinErrors(since time.Time) (err error) {
 	return err
 }
 
-// bindToTerm makes conn fail when the term of its server ends, and keeps the watcher running until conn is closed. The
-// sentinels named the server at namedAt; bindToTerm returns an error if they no longer do.
-func (w *sentinelWatcher) bindToTerm(conn *Conn, namedAt time.Time) error {
+// bindToTenure makes conn fail when the tenure of its server ends, and keeps the watcher running until conn is closed.
+// The sentinels named the server at namedAt; bindToTenure returns an error if they no longer do.
+func (w *sentinelWatcher) bindToTenure(conn *Conn, namedAt time.Time) error {
 	w.mu.Lock()
 	if !slices.Contains(w.rankMasters(), conn.Addr) {
 		w.mu.Unlock()
 		return fmt.Errorf("connect to %s: the sentinels no longer name it as the master", conn.Addr)
 	}
-	if w.terms[conn.Addr] == nil {
+	if w.tenures[conn.Addr] == nil {
 		ctx, end := context.WithCancelCause(context.Background())
-		w.terms[conn.Addr] = &masterTerm{watcher: w, ctx: ctx, end: end, confirmedAt: namedAt}
+		w.tenures[conn.Addr] = &masterTenure{watcher: w, ctx: ctx, end: end, confirmedAt: namedAt}
 	}
-	conn.term = w.terms[conn.Addr]
+	conn.tenure = w.tenures[conn.Addr]
 	w.mu.Unlock()
-	release, unbind := w.retain(), context.AfterFunc(conn.term.ctx, func() { _ = conn.wire.Close() })
+	release, unbind := w.retain(), context.AfterFunc(conn.tenure.ctx, func() { _ = conn.wire.Close() })
 	conn.release = new(sync.OnceFunc(func() { unbind(); release() }))
 	return nil
 }
@@ -112,23 +112,23 @@ func (w *sentinelWatcher) bindToTerm(conn *Conn, namedAt time.Time) error {
 // has begun. After an error, the new master may lack what was last written to this one. ConfirmMaster returns nil if
 // the connection was not made through sentinels, or if none of them can be reached. It is safe for concurrent use.
 func (c *Conn) ConfirmMaster(ctx context.Context) error {
-	if c.term == nil {
+	if c.tenure == nil {
 		return nil
 	}
-	w := c.term.watcher
+	w := c.tenure.watcher
 	defer w.retain()() // another goroutine may close c
 	w.askConnectedSentinels(ctx)
-	w.waitUntil(ctx, func() bool { return c.term.ctx.Err() != nil || !w.isPromoting() })
-	return cmp.Or(context.Cause(c.term.ctx), resources.Cause(ctx))
+	w.waitUntil(ctx, func() bool { return c.tenure.ctx.Err() != nil || !w.isPromoting() })
+	return cmp.Or(context.Cause(c.tenure.ctx), resources.Cause(ctx))
 }
 
 // ConfirmedAt returns when a sentinel last named the server as the master while no failover was known. It returns the
 // zero time if the connection was not made through sentinels. It is safe for concurrent use.
 func (c *Conn) ConfirmedAt() time.Time {
-	if c.term == nil {
+	if c.tenure == nil {
 		return time.Time{}
 	}
-	c.term.watcher.mu.Lock()
-	defer c.term.watcher.mu.Unlock()
-	return c.term.confirmedAt
+	c.tenure.watcher.mu.Lock()
+	defer c.tenure.watcher.mu.Unlock()
+	return c.tenure.confirmedAt
 }

@@ -21,7 +21,7 @@ const (
 	maxPromotionWait = 5 * time.Second
 )
 
-// sentinelWatcher compares the answers of all sentinels of one master, and ends the term of a master that they have
+// sentinelWatcher compares the answers of all sentinels of one master, and ends the tenure of a master that they have
 // replaced. All connections of a Dialer to that master share it.
 type sentinelWatcher struct {
 	*lifetime
@@ -31,8 +31,8 @@ type sentinelWatcher struct {
 	views   []*sentinelView
 
 	mu      sync.Mutex
-	terms   map[string]*masterTerm // by the master's address
-	changed chan struct{}          // closed and replaced when a view changes
+	tenures map[string]*masterTenure // by the master's address
+	changed chan struct{}            // closed and replaced when a view changes
 }
 
 // sentinelView is what is known of one sentinel. sentinelWatcher.mu protects all fields except addr and requests.
@@ -56,7 +56,7 @@ func (d *Dialer) sentinelWatcherOf(t *Target) *sentinelWatcher {
 	return d.sentinels.findWatcher(&shared, func(l *lifetime) *sentinelWatcher {
 		w := &sentinelWatcher{
 			lifetime: l, dialer: d, target: shared, timeout: time.Duration(t.DialTimeout),
-			terms: map[string]*masterTerm{}, changed: make(chan struct{}),
+			tenures: map[string]*masterTenure{}, changed: make(chan struct{}),
 		}
 		for _, addr := range shared.Sentinel.Addrs {
 			w.views = append(w.views, &sentinelView{addr: withPort(addr, sentinelPort), requests: make(chan struct{}, 1)})
@@ -89,7 +89,7 @@ func (v *sentinelView) awaitRequest(ctx context.Context, limit time.Duration) {
 	}
 }
 
-// recordAnswer records the outcome of a query that began at askedAt, and ends the terms of replaced masters.
+// recordAnswer records the outcome of a query that began at askedAt, and ends the tenures of replaced masters.
 func (w *sentinelWatcher) recordAnswer(v *sentinelView, askedAt time.Time, a sentinelAnswer, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -106,13 +106,13 @@ func (w *sentinelWatcher) recordAnswer(v *sentinelView, askedAt time.Time, a sen
 	}
 	v.sentinelAnswer, v.answeredAt = a, askedAt
 	masters := w.rankMasters()
-	for addr, term := range w.terms {
+	for addr, tenure := range w.tenures {
 		switch {
 		case len(masters) > 0 && !slices.Contains(masters, addr):
-			term.end(fmt.Errorf("the master has changed: the sentinels name %s instead of %s", masters[0], addr))
-			delete(w.terms, addr)
+			tenure.end(fmt.Errorf("the master has changed: the sentinels name %s instead of %s", masters[0], addr))
+			delete(w.tenures, addr)
 		case addr == a.master && !w.isPromoting():
-			term.confirmedAt = askedAt
+			tenure.confirmedAt = askedAt
 		}
 	}
 }

@@ -25,8 +25,8 @@ func TestConfirmationAwaitsASlowSentinel(t *testing.T) {
 		w.recordAnswer(leader, time.Now().Add(-2*slowSentinelTimeout), old, nil)
 		w.recordAnswer(failed, time.Now().Add(-time.Second), sentinelAnswer{}, errors.New("refused"))
 		ctx, end := context.WithCancelCause(t.Context())
-		w.terms["old"] = &masterTerm{watcher: w, ctx: ctx, end: end}
-		conn, result := &Conn{term: w.terms["old"]}, make(chan error, 1)
+		w.tenures["old"] = &masterTenure{watcher: w, ctx: ctx, end: end}
+		conn, result := &Conn{tenure: w.tenures["old"]}, make(chan error, 1)
 		go func() { result <- conn.ConfirmMaster(t.Context()) }()
 		synctest.Wait()
 		askedAt := time.Now()

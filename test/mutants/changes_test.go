@@ -83,24 +83,24 @@ func listFields(node ast.Node) map[string][]string {
 	fields := map[string][]string{}
 	for _, element := range literal.Elts {
 		if pair, ok := element.(*ast.KeyValueExpr); ok {
-			fields[strings.Join(listTerms(pair.Key), "")] = listTerms(pair.Value)
+			fields[strings.Join(listOperands(pair.Key), "")] = listOperands(pair.Value)
 		}
 	}
 	return fields
 }
 
-// listTerms returns the identifiers and the values of the string literals in an expression.
-func listTerms(x ast.Expr) (terms []string) {
+// listOperands returns the identifiers and the values of the string literals in an expression.
+func listOperands(x ast.Expr) (operands []string) {
 	for node := range ast.Preorder(x) {
 		switch node := node.(type) {
 		case *ast.Ident:
-			terms = append(terms, node.Name)
+			operands = append(operands, node.Name)
 		case *ast.BasicLit:
 			text, _ := strconv.Unquote(node.Value) // rows have no other literals
-			terms = append(terms, text)
+			operands = append(operands, text)
 		}
 	}
-	return terms
+	return operands
 }
 
 func runGit(t *testing.T, dir string, args ...string) string {

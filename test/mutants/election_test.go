@@ -31,12 +31,12 @@ var electionMutants = []mutant{
 	},
 	{
 		rule: "An ack from an earlier raft term than the last read is discarded.", broken: "any member's ack counts",
-		edits: []edit{{"lease/keepalive.go", "term < r.round.minTerm", "false"}},
+		edits: []edit{{"lease/keepalive.go", "raftTerm < r.round.minRaftTerm", "false"}},
 		in:    "lease", test: "TestAcksFromAnEarlierTermAreDiscarded", output: `want the current leader's TTL`,
 	},
 	{
 		rule: "A restore lowers the confirmed raft term.", broken: "the highest raft term stays confirmed",
-		edits: []edit{{"lease/election.go", "sentAt >= e.confirmedAt", "term >= e.confirmed"}},
+		edits: []edit{{"lease/election.go", "sentAt >= e.confirmedAt", "raftTerm >= e.confirmed"}},
 		in:    "lease", test: "TestTheLatestRequestConfirmsTheTerm", output: `a restore`,
 	},
 	{

@@ -11,7 +11,7 @@ var leaseMutants = []mutant{
 	},
 	{
 		rule: "Only an election replaces leases.", broken: "a member that lags has leases replaced",
-		edits: []edit{{"lease/election.go", "max(term, e.term)", "term"}},
+		edits: []edit{{"lease/election.go", "max(raftTerm, e.raftTerm)", "raftTerm"}},
 		in:    "lease", test: "TestElectionsAreNoticed", output: `a member that lags`,
 	},
 	{

@@ -86,7 +86,7 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "A master is not confirmed while a replica is being promoted.", broken: "the promotion is not awaited",
-		edits: []edit{{"resources/redisconn/sentinel.go", "c.term.ctx.Err() != nil || !w.isPromoting()", "true"}},
+		edits: []edit{{"resources/redisconn/sentinel.go", "c.tenure.ctx.Err() != nil || !w.isPromoting()", "true"}},
 		in:    "resources/redisconn", test: "TestConfirmMaster", output: `the old master was confirmed`,
 	},
 	{
