@@ -195,7 +195,7 @@ func (l *lane) numQueued() int { return len(l.queue) + len(l.due) }
 func (l *lane) activateNext(now time.Time) *delivery {
 	d := l.popNext(now)
 	if d == nil {
-		d = l.popTrial(now)
+		d = l.popEarlyRetry(now)
 	}
 	if d == nil {
 		return nil
@@ -212,17 +212,17 @@ func (l *lane) activateNext(now time.Time) *delivery {
 	return d
 }
 
-// nextDueAt returns when the next scheduled delivery or trial is due, or zero if none is scheduled.
+// nextDueAt returns when the next scheduled delivery or early retry is due, or zero if none is scheduled.
 func (l *lane) nextDueAt() time.Time {
 	if len(l.due) == 0 {
 		return time.Time{}
 	}
-	return earlier(l.due[0].dueAt, l.trialAt())
+	return earlier(l.due[0].dueAt, l.earlyRetryAt())
 }
 
-// hasReady reports whether a new event, a retry, a probe or a trial is ready at now.
+// hasReady reports whether a new event, a retry, a probe or an early retry is ready at now.
 func (l *lane) hasReady(now time.Time) bool {
-	at := l.trialAt()
+	at := l.earlyRetryAt()
 	return l.canDequeue() || len(l.due) > 0 && !l.due[0].dueAt.After(now) || !at.IsZero() && !at.After(now)
 }
 

@@ -33,7 +33,7 @@ type pacer struct {
 	inOutage         bool // the endpoint has failed, and has neither accepted nor rejected an event since
 	endpointFailures int  // failures of the endpoint in that outage; they open the breaker
 	openUntil        time.Time
-	trialAt          time.Time // when to test the endpoint in an outage, even if no event is due
+	earlyRetryAt     time.Time // when to test the endpoint in an outage, even if no event is due
 }
 
 func newPacer(s *spec) pacer {
@@ -127,14 +127,14 @@ func (p *pacer) recordFailure(o outcome, cause failureCause, now time.Time) {
 	if p.failingSince.IsZero() {
 		p.failingSince = now
 	}
-	p.scheduleTrial(now)
+	p.scheduleEarlyRetry(now)
 }
 
 // resumeOutage continues an outage in which an earlier run got no answer, and tests the endpoint immediately. This node
 // may reach it, and the events would otherwise wait for hours of retry.schedule.
 func (p *pacer) resumeOutage(now time.Time) {
 	if !p.failingSince.IsZero() {
-		p.failures, p.inOutage, p.trialAt = 1, true, now
+		p.failures, p.inOutage, p.earlyRetryAt = 1, true, now
 	}
 }
 
@@ -151,7 +151,7 @@ func (p *pacer) throttle(o outcome, now time.Time) {
 	}
 	pause := minRetryAfter
 	if o.retryAfter == 0 {
-		pause = min(max(now.Sub(p.throttledAt)/2, minThrottleDelay), maxTrialInterval)
+		pause = min(max(now.Sub(p.throttledAt)/2, minThrottleDelay), maxEarlyRetryInterval)
 	}
 	p.pausedUntil = times.Later(p.pausedUntil, now.Add(pause))
 }
@@ -163,7 +163,7 @@ func (p *pacer) limitInterval(interval time.Duration) {
 	}
 }
 
-// scheduleTrial sets the time of the next trial, at least breaker.open_for after now.
-func (p *pacer) scheduleTrial(now time.Time) {
-	p.trialAt = now.Add(max(time.Duration(p.breaker.OpenFor), min(now.Sub(p.failingSince)/10, maxTrialInterval)))
+// scheduleEarlyRetry sets the time of the next early retry, at least breaker.open_for after now.
+func (p *pacer) scheduleEarlyRetry(now time.Time) {
+	p.earlyRetryAt = now.Add(max(time.Duration(p.breaker.OpenFor), min(now.Sub(p.failingSince)/10, maxEarlyRetryInterval)))
 }

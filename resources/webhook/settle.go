@@ -146,7 +146,7 @@ func (l *lane) finishProbe(d *delivery, result probeResult, err error, now time.
 }
 
 // retryOrDeadLetter schedules the next attempt for d, or makes d a dead letter if retry.schedule is exhausted. A failed
-// trial does not count.
+// early retry does not count.
 func (l *lane) retryOrDeadLetter(d *delivery, o outcome, now time.Time) {
 	if !d.scheduledAt.IsZero() {
 		l.retryUncounted(d, o, now)
@@ -164,7 +164,8 @@ func (l *lane) scheduleRetry(d *delivery, o outcome, now time.Time) {
 	l.waitUntil(d, o, now.Add(max(l.spec.Retry.delayAfter(d.attempt), o.retryAfter)), now)
 }
 
-// retryUncounted stores d as waiting until d.scheduledAt without counting its attempt, which was a trial or got a 429.
+// retryUncounted stores d as waiting until d.scheduledAt without counting its attempt, which was an early retry or got
+// a 429.
 func (l *lane) retryUncounted(d *delivery, o outcome, now time.Time) {
 	d.attempt--
 	l.waitUntil(d, o, times.Later(d.scheduledAt, now.Add(o.retryAfter)), now)
@@ -295,13 +296,13 @@ func (r *retrySpec) delayAfter(attempt int) time.Duration {
 	return resources.Jitter(step-spread, step+spread)
 }
 
-// popTrial removes and returns the waiting delivery that is due first, if a trial is due, and otherwise returns nil. A
-// trial does not use up an attempt of retry.schedule.
-func (l *lane) popTrial(now time.Time) *delivery {
-	if l.trialAt().IsZero() || l.trialAt().After(now) {
+// popEarlyRetry removes and returns the waiting delivery that is due first, if an early retry is due, and otherwise
+// returns nil. An early retry does not use up an attempt of retry.schedule.
+func (l *lane) popEarlyRetry(now time.Time) *delivery {
+	if l.earlyRetryAt().IsZero() || l.earlyRetryAt().After(now) {
 		return nil
 	}
-	l.pacer.scheduleTrial(now) // even if there is no event for this trial
+	l.pacer.scheduleEarlyRetry(now) // even if there is no event for this early retry
 	first := -1
 	for i, d := range l.due {
 		if d.dir == waitingDir && !d.rejected && (first < 0 || l.due.Less(i, first)) {
@@ -316,12 +317,12 @@ func (l *lane) popTrial(now time.Time) *delivery {
 	return d
 }
 
-// trialAt returns the time of the next trial, or zero if none is needed.
-func (l *lane) trialAt() time.Time {
+// earlyRetryAt returns the time of the next early retry, or zero if none is needed.
+func (l *lane) earlyRetryAt() time.Time {
 	if l.pacer.breaker.Failures == 0 || !l.pacer.inOutage || len(l.due) == 0 {
 		return time.Time{}
 	}
-	return l.pacer.trialAt
+	return l.pacer.earlyRetryAt
 }
 
 // expediteRetries moves the retries of the events that failed in an outage forward to a random time soon after now.
@@ -342,12 +343,12 @@ func (l *lane) expediteRetries(outage *pacer, now time.Time) {
 	heap.Init(&l.due)
 }
 
-// During an outage of the endpoint, one event is periodically sent ahead of its schedule, as a trial, to detect the end
-// of the outage. After that, all events that failed because of the outage are retried soon. Rejected events keep to
-// their schedule.
+// During an outage of the endpoint, one event is periodically sent ahead of its schedule, as an early retry, to detect
+// the end of the outage. After that, all events that failed because of the outage are retried soon. Rejected events
+// keep to their schedule.
 const (
-	// maxTrialInterval caps the interval between trials, which is otherwise a tenth of the outage so far.
-	maxTrialInterval = 5 * time.Minute
+	// maxEarlyRetryInterval caps the interval between early retries, which is otherwise a tenth of the outage so far.
+	maxEarlyRetryInterval = 5 * time.Minute
 	// After an outage, the retries are spread over recoverySpreadPerEvent for each event, up to maxRecoverySpread.
 	recoverySpreadPerEvent = 20 * time.Millisecond
 	maxRecoverySpread      = 30 * time.Second

@@ -243,17 +243,17 @@ func TestReceiverRecovers(t *testing.T) {
 		if early := b.startReady(); len(early) > 0 {
 			t.Fatalf("%v was tried at once", early)
 		}
-		b.now = b.now.Add(maxTrialInterval)
+		b.now = b.now.Add(maxEarlyRetryInterval)
 		tried := b.startReady()
 		if len(tried) != 1 {
 			t.Fatalf("%v was tried; want one", tried)
 		}
 		b.finish(tried[0], away)
 		if dir, e := b.entry(tried[0]); dir != waitingDir || e.Attempt != 1 || e.Next.Before(b.now.Add(time.Hour)) {
-			t.Fatalf("after a trial it is in %q after %d attempts, until %v", dir, e.Attempt, e.Next)
+			t.Fatalf("after an early retry it is in %q after %d attempts, until %v", dir, e.Attempt, e.Next)
 		}
 	}
-	b.now = b.now.Add(maxTrialInterval)
+	b.now = b.now.Add(maxEarlyRetryInterval)
 	b.finish(b.startReady()[0], outcome{verdict: delivered, status: 200})
 	at := map[time.Time]bool{}
 	for _, d := range b.lane.due {
@@ -310,8 +310,8 @@ func TestRetryAtOnce(t *testing.T) {
 	}
 }
 
-// If there is no event for a trial, the loop does not spin.
-func TestNoTrialWithoutAnEvent(t *testing.T) {
+// If there is no event for an early retry, the loop does not spin.
+func TestNoEarlyRetryWithoutAnEvent(t *testing.T) {
 	b := newLaneFixture(t, func(s *spec) { s.InDoubt = doubtProbe })
 	ref := b.startReady()[0]
 	for active := range b.lane.active {
@@ -322,7 +322,7 @@ func TestNoTrialWithoutAnEvent(t *testing.T) {
 	b.lane.queue = nil
 	b.finish(ref, outcome{verdict: inDoubt, err: errTest})
 	b.lane.finishProbe(b.lane.unsettled[ref], probeUnknown, errTest, b.now)
-	b.now = b.lane.pacer.trialAt
+	b.now = b.lane.pacer.earlyRetryAt
 	b.lane.due[0].dueAt = b.now.Add(time.Hour)
 	if _, wake := b.admit(); !wake.After(b.now) {
 		t.Errorf("it is to look again %v from now", wake.Sub(b.now))

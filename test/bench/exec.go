@@ -241,7 +241,7 @@ func listFaults(ttl time.Duration) []fault {
 	}
 }
 
-// measureOverlaps runs every fault with every wrapper. The trials mostly wait, so they run concurrently.
+// measureOverlaps runs every fault with every wrapper. The experiments mostly wait, so they run concurrently.
 func measureOverlaps(ctx context.Context, s *stage) ([]row, error) {
 	wrappers, err := s.findEtcdWrappers(ctx)
 	if err != nil {
@@ -257,7 +257,7 @@ func measureOverlaps(ctx context.Context, s *stage) ([]row, error) {
 	faults := listFaults(s.b.ttl)
 	rows := make([]row, len(faults)*len(wrappers))
 	errs := make([]error, len(rows))
-	var trials sync.WaitGroup
+	var experiments sync.WaitGroup
 	for i := range rows {
 		f, w := faults[i/len(wrappers)], wrappers[i%len(wrappers)]
 		rows[i] = row{What: f.title, Resources: 1, Unit: "s", Column: "`" + w.title + "`", Baseline: w.program != s.Program}
@@ -271,80 +271,80 @@ func measureOverlaps(ctx context.Context, s *stage) ([]row, error) {
 			rows[i].Cell = "does not apply"
 			continue
 		}
-		trials.Go(func() {
-			result, err := s.runTrial(ctx, w, f, fmt.Sprintf("job%d", i))
+		experiments.Go(func() {
+			result, err := s.runExperiment(ctx, w, f, fmt.Sprintf("job%d", i))
 			if err != nil {
 				errs[i] = fmt.Errorf("%s, %s: %w", w.title, f.title, err)
 			}
 			rows[i].Value, rows[i].Cell = result.overlap().Seconds(), result.String()
 		})
 	}
-	trials.Wait()
+	experiments.Wait()
 	return rows, errors.Join(errs...)
 }
 
-// trial holds times since the fault. An event that was not seen has the time watched.
-type trial struct{ firstEnded, secondStarted, watched time.Duration }
+// experiment holds times since the fault. An event that was not seen has the time watched.
+type experiment struct{ firstEnded, secondStarted, watched time.Duration }
 
-func (t trial) overlap() time.Duration { return max(0, t.firstEnded-t.secondStarted) }
+func (x experiment) overlap() time.Duration { return max(0, x.firstEnded-x.secondStarted) }
 
-func (t trial) String() string {
-	start := fmt.Sprintf("second starts at %.1f s", t.secondStarted.Seconds())
-	if t.secondStarted == t.watched {
-		start = fmt.Sprintf("no second within %.0f s", t.watched.Seconds())
+func (x experiment) String() string {
+	start := fmt.Sprintf("second starts at %.1f s", x.secondStarted.Seconds())
+	if x.secondStarted == x.watched {
+		start = fmt.Sprintf("no second within %.0f s", x.watched.Seconds())
 	}
-	switch running := t.firstEnded == t.watched; {
-	case t.overlap() == 0 && running:
+	switch running := x.firstEnded == x.watched; {
+	case x.overlap() == 0 && running:
 		return "no overlap; first keeps running, " + start
-	case t.overlap() == 0:
+	case x.overlap() == 0:
 		return "no overlap; " + start
 	case running:
-		return fmt.Sprintf("**overlap of %.0f s, ongoing**; %s", t.overlap().Seconds(), start)
+		return fmt.Sprintf("**overlap of %.0f s, ongoing**; %s", x.overlap().Seconds(), start)
 	}
-	return fmt.Sprintf("**overlap of %s s**; %s", formatNumber(t.overlap().Seconds()), start)
+	return fmt.Sprintf("**overlap of %s s**; %s", formatNumber(x.overlap().Seconds()), start)
 }
 
-// runTrial starts a holder and a waiter of the lock, injects the fault, and watches both commands for four TTLs.
-func (s *stage) runTrial(ctx context.Context, w wrapper, f fault, lock string) (trial, error) {
+// runExperiment starts a holder and a waiter of the lock, injects the fault, and watches both commands for four TTLs.
+func (s *stage) runExperiment(ctx context.Context, w wrapper, f fault, lock string) (experiment, error) {
 	endpoint, watch := s.Client.Endpoints()[0], 4*s.b.ttl
 	link, linkEndpoint, err := startProxy(endpoint)
 	if err != nil {
-		return trial{}, err
+		return experiment{}, err
 	}
 	defer link.Close()
 	first, err := s.startJob(ctx, w, linkEndpoint, lock, f.trap)
 	if err != nil {
-		return trial{}, err
+		return experiment{}, err
 	}
 	defer first.close()
 	if err := first.awaitStart(ctx); err != nil {
-		return trial{}, err
+		return experiment{}, err
 	}
 	second, err := s.startJob(ctx, w, endpoint, lock, "")
 	if err != nil {
-		return trial{}, err
+		return experiment{}, err
 	}
 	defer second.close()
 	if err := sleep(ctx, s.b.ttl); err != nil { // the waiter queues, and the holder renews its lease
-		return trial{}, err
+		return experiment{}, err
 	}
 	if second.pollStarted() || first.pollEnded() {
-		return trial{}, errors.New("the lock was released before the fault")
+		return experiment{}, errors.New("the lock was released before the fault")
 	}
-	t, began := trial{firstEnded: watch, secondStarted: watch, watched: watch}, time.Now()
+	x, began := experiment{firstEnded: watch, secondStarted: watch, watched: watch}, time.Now()
 	f.inject(first, link)
 	err = pollUntil(ctx, func() (bool, error) {
 		// In this order, an overlap is reported only if the first command was alive after the second had started.
 		now := time.Since(began)
 		if second.pollStarted() {
-			t.secondStarted = min(t.secondStarted, now)
+			x.secondStarted = min(x.secondStarted, now)
 		}
 		if first.pollEnded() {
-			t.firstEnded = min(t.firstEnded, now)
+			x.firstEnded = min(x.firstEnded, now)
 		}
-		return now >= max(t.firstEnded, t.secondStarted), second.checkWrapper()
+		return now >= max(x.firstEnded, x.secondStarted), second.checkWrapper()
 	})
-	return t, err
+	return x, err
 }
 
 // startProxy starts a TCP proxy to the etcd at target.

@@ -138,7 +138,7 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestEveryResendWaits", output: `503: it is sent again after`,
 	},
 	{
-		rule: "Every retry waits for its delay.", broken: "a rejected event is used as a trial",
+		rule: "Every retry waits for its delay.", broken: "a rejected event is used as an early retry",
 		edits: []edit{{"resources/webhook/settle.go", "!d.rejected && (first", "(first"}},
 		in:    "resources/webhook", test: "TestRejectedEventKeepsItsSchedule", output: `was tried`,
 	},
@@ -188,7 +188,7 @@ var webhookMutants = []mutant{
 		in:    "resources/webhook", test: "TestDisplacedDeadLettersAreReported", output: `it shows`,
 	},
 	{
-		rule: "A failing receiver is tested periodically, without using up attempts.", broken: "a trial is an attempt",
+		rule: "A failing receiver is tested periodically, without using up attempts.", broken: "an early retry is an attempt",
 		edits: []edit{{"resources/webhook/settle.go", "	d.attempt--\n	l.waitUntil(", "	l.waitUntil("}},
 		in:    "resources/webhook", test: "TestReceiverRecovers", output: `after \d attempts`,
 	},
