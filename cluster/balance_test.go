@@ -12,7 +12,7 @@ func newLopsidedView(t *testing.T, resources int) (*world, *view, Instant) {
 	for i := range resources {
 		w.claim("a", key(i))
 	}
-	w.feed(v, w.rev, 1, now)
+	w.deliverLog(v, w.rev, 1, now)
 	now = now.Add(time.Minute)
 	v.fold(Batch{Rev: v.rev, Fresh: now}, now, ignore)
 	if v.replanDue(now) {
@@ -29,7 +29,7 @@ func TestBalanceStaysWithinCredit(t *testing.T) {
 	for _, id := range []string{"b", "c"} {
 		w.change(id, func(n *Node) { n.Intake.Quota = 20 })
 	}
-	w.feed(v, w.rev, 1, now)
+	w.deliverLog(v, w.rev, 1, now)
 	moving := map[*slot]bool{}
 	for range 3 {
 		for _, m := range v.planMoves(now, len(moving), func(s *slot) bool { return !moving[s] }) {
@@ -60,7 +60,7 @@ func TestBalanceTakesTheLongestHeld(t *testing.T) {
 	for i := range 6 {
 		w2.handOff(key(i), "a")
 	}
-	w2.feed(v2, w2.rev, 1, now)
+	w2.deliverLog(v2, w2.rev, 1, now)
 	v2.targetsStale = false
 	if moves := v2.planMoves(now.Add(quietPeriod), 0, alwaysMovable); len(moves) > 0 {
 		t.Errorf("%d resources move on that have only just come", len(moves))
@@ -77,7 +77,7 @@ func TestBalanceWaits(t *testing.T) {
 	for i := range 300 {
 		w.claim([]string{"a", "a", "a", "b", "b", "b", "c", "c", "c", "a"}[min(i%9+i/291, 9)], key(i))
 	}
-	w.feed(v, w.rev, 1, now)
+	w.deliverLog(v, w.rev, 1, now)
 	v.targetsStale = false
 	now = now.Add(exactBalancePeriod / 2)
 	if len(v.planMoves(now, 0, alwaysMovable)) == 0 {
@@ -85,7 +85,7 @@ func TestBalanceWaits(t *testing.T) {
 	}
 	clear(v.balance.moving)
 	w.put(ResourcePath(key(300)), spec(1), 0)
-	w.feed(v, w.rev, 1, now)
+	w.deliverLog(v, w.rev, 1, now)
 	if n := len(v.planMoves(now, 0, alwaysMovable)); n > 0 {
 		t.Errorf("%d resources move while others come", n)
 	}
@@ -93,7 +93,7 @@ func TestBalanceWaits(t *testing.T) {
 	for i := range 5 {
 		w.put(ResourcePath(key(90+i)), spec(1), 0)
 	}
-	w.feed(v, w.rev, 1, now)
+	w.deliverLog(v, w.rev, 1, now)
 	if n := len(v.planMoves(now.Add(time.Minute), 0, alwaysMovable)); n > 0 {
 		t.Errorf("%d resources move while others have no holder", n)
 	}
@@ -121,7 +121,7 @@ func TestBalanceInPairs(t *testing.T) {
 	for range 4 {
 		now = now.Add(time.Minute)
 		for _, v := range views {
-			w.feed(v, w.rev, 100, now)
+			w.deliverLog(v, w.rev, 100, now)
 			v.targetsStale = false
 			for _, m := range v.planMoves(now, 0, alwaysMovable) {
 				if !m.to.canRun(m.slot.class) {

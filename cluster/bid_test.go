@@ -13,12 +13,12 @@ func newViewWithBids(t *testing.T, resources int) (*world, *view, Instant) {
 	for _, id := range []string{"a", "b", "c"} {
 		w.join(Node{ID: id})
 	}
-	w.feed(v, w.rev, 1, now)
+	w.deliverLog(v, w.rev, 1, now)
 	now = now.Add(time.Second)
 	for i := range resources {
 		w.put(ResourcePath(key(i)), spec(1), 0)
 	}
-	w.feed(v, w.rev, 1, now)
+	w.deliverLog(v, w.rev, 1, now)
 	return w, v, now
 }
 
@@ -53,7 +53,7 @@ func TestNoBidTwice(t *testing.T) {
 	if again := v.dueBids(now, 100); len(again) > 0 {
 		t.Errorf("%d resources are asked for before the view has reached the answer", len(again))
 	}
-	w.feed(v, w.rev, 1, now)
+	w.deliverLog(v, w.rev, 1, now)
 	v.targetsStale = false // b's claim disagreed with the plan, which is irrelevant here
 	v.bids.settledAt = now
 	if again := v.dueBids(now, 100); len(again) != len(due)-1 {
@@ -84,7 +84,7 @@ func TestJoinsDoNotStarveBids(t *testing.T) {
 	w, v, now := newViewWithBids(t, 3)
 	for i := range 20 {
 		w.join(Node{ID: string(rune('d' + i))})
-		w.feed(v, w.rev, 1, now)
+		w.deliverLog(v, w.rev, 1, now)
 		now = now.Add(100 * time.Millisecond)
 		if v.replanDue(now) {
 			if i < 4 {
@@ -100,9 +100,9 @@ func TestJoinsDoNotStarveBids(t *testing.T) {
 func TestNextBid(t *testing.T) {
 	w, v, now := newViewWithBids(t, 3)
 	w.claim("b", key(0))
-	w.feed(v, w.rev, 1, now)
+	w.deliverLog(v, w.rev, 1, now)
 	w.remove(ClaimPath(key(0)))
-	w.feed(v, w.rev, 1, now)
+	w.deliverLog(v, w.rev, 1, now)
 	for range 100 {
 		next, some := v.nextDue(now)
 		if !some {
@@ -138,7 +138,7 @@ func TestResponsesApplyBeforeTheWatch(t *testing.T) {
 	if s.claimRev != w.rev || s.lease != 0 || s.holder != v.peer("a") {
 		t.Errorf("the watch has brought an older claim, and it is known as of %d on lease %s", s.claimRev, s.lease)
 	}
-	w.feed(v, w.rev, 1, now)
+	w.deliverLog(v, w.rev, 1, now)
 	if len(received) != 1 || received[0] != w.rev || s.holder != nil || len(v.leaseByWatch) != 0 {
 		t.Errorf("received %d; want only %d", received, w.rev)
 	}

@@ -104,7 +104,7 @@ func (c *chaos) expire(p *peer) {
 }
 
 // follow brings c.v up to date.
-func (c *chaos) follow() { c.feed(c.v, c.rev, 1, c.now) }
+func (c *chaos) follow() { c.deliverLog(c.v, c.rev, 1, c.now) }
 
 // advanceClock lets some time pass for the given views.
 func (c *chaos) advanceClock(views ...*view) {
@@ -149,7 +149,7 @@ func TestTargetsDontDependOnBatches(t *testing.T) {
 				c.step()
 				c.follow()
 			}
-			c.feed(other, c.rev, 1+c.rng.IntN(50), c.now)
+			c.deliverLog(other, c.rev, 1+c.rng.IntN(50), c.now)
 			if got, want := targets(other), targets(c.v); !maps.Equal(got, want) {
 				t.Fatalf("seed %d: in lumps %v, one by one %v", seed, got, want)
 			}
@@ -177,8 +177,8 @@ func TestNewcomerAgrees(t *testing.T) {
 		c.listTo(late, 7, c.now)
 		audit(t, late)
 		c.join(Node{ID: "late"})
-		c.feed(c.v, c.rev, 1, c.now)
-		c.feed(late, c.rev, 1, c.now)
+		c.deliverLog(c.v, c.rev, 1, c.now)
+		c.deliverLog(late, c.rev, 1, c.now)
 		// A listing doesn't show cooldowns, but they don't affect targets.
 		c.v.targetsStale, late.targetsStale = true, true
 		c.v.replan(c.now)
@@ -237,7 +237,7 @@ func TestReleasedThenListed(t *testing.T) {
 	lease := v.slots[key(0)].lease
 	from := v.rev
 	w.put(ClaimPath(key(0)), ClaimValue{Node: "a", Released: true}, lease)
-	w.feed(v, from+1, 1, 2)
+	w.deliverLog(v, from+1, 1, 2)
 	if !v.released[v.slots[key(0)]] {
 		t.Fatal("the release was not reported")
 	}
@@ -258,7 +258,7 @@ func TestInvalidNumbers(t *testing.T) {
 		node := strings.Replace(string(w.keys[NodePath("a")].Value), `"weight":1`, `"weight":`+weight, 1)
 		w.commit(Record{Path: NodePath("bad"), Value: []byte(node), Lease: 1 << 40})
 		w.commit(Record{Path: ResourcePath(key(100)), Value: fmt.Appendf(nil, `{"weight": %s}`, weight)})
-		w.feed(v, w.rev, 1, now)
+		w.deliverLog(v, w.rev, 1, now)
 		if v.peer("bad") != nil || len(v.newMalformed) != 2 {
 			t.Errorf("weight %s: node %v; refused are %v", weight, v.peer("bad"), v.newMalformed)
 		}
@@ -289,7 +289,7 @@ func TestOddNodes(t *testing.T) {
 	for i := range 60 {
 		w.put(ResourcePath(key(i)), spec(1), 0)
 	}
-	w.feed(v, w.rev, 1, now)
+	w.deliverLog(v, w.rev, 1, now)
 	now = now.Add(time.Second)
 	v.fold(Batch{Rev: v.rev, Fresh: now}, now, ignore)
 	v.replan(now)

@@ -87,10 +87,10 @@ func (s *scenario) watch(id string) {
 func (s *scenario) sync() {
 	s.t.Helper()
 	want := s.views[""]
-	s.feed(want, s.rev, 1, s.now)
+	s.deliverLog(want, s.rev, 1, s.now)
 	audit(s.t, want)
 	for id, v := range s.views {
-		s.feed(v, s.rev, 1000, s.now)
+		s.deliverLog(v, s.rev, 1000, s.now)
 		if got, want := targets(v), targets(want); !v.targetsStale && !maps.Equal(got, want) {
 			s.t.Errorf("%s plans %v, who looks on plans %v", id, got, want)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// world is a minimal model of the store: a linearizable log of records, from which tests feed views.
+// world is a minimal model of the store: a linearizable log of records, from which tests update views.
 type world struct {
 	rev   int64
 	log   [][]Record // by revision, from 1
@@ -131,8 +131,8 @@ func (w *world) claimsOf(node string) []string {
 	return paths
 }
 
-// feed delivers the log to v up to revision to, with lump revisions per batch.
-func (w *world) feed(v *view, to int64, batchSize int, now Instant) {
+// deliverLog delivers the log to v up to revision to, with batchSize revisions per batch.
+func (w *world) deliverLog(v *view, to int64, batchSize int, now Instant) {
 	for v.rev < to {
 		end := min(v.rev+int64(batchSize), to)
 		b := Batch{Rev: end, Fresh: now}

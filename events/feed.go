@@ -33,8 +33,8 @@ type Feed struct {
 	owner            string // the name in Backlogs; "" to be omitted there
 }
 
-// Subscribe returns a feed of the events after a position. topics are names, or globs in which * matches any text. The
-// zero Position selects all stored events. The caller must close the feed.
+// Subscribe returns a Feed of the events after a position. topics are names, or globs in which * matches any text. The
+// zero Position selects all stored events. The caller must close the Feed.
 func (l *Log) Subscribe(topics []string, after Position) *Feed {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,28 +59,28 @@ func (l *Log) Subscribe(topics []string, after Position) *Feed {
 	return f
 }
 
-// joinIfMatches adds t to the feed's topics if one of the feed's names matches it.
+// joinIfMatches adds t to the Feed's topics if one of the Feed's names matches it.
 func (f *Feed) joinIfMatches(t *topic) {
-	if _, joined := t.feeds[f]; joined {
+	if _, joined := t.subscriptions[f]; joined {
 		return
 	}
 	for _, name := range f.names {
 		if Match(name, t.name) {
 			f.topics = append(f.topics, t)
-			t.feeds[f] = struct{}{}
+			t.subscriptions[f] = struct{}{}
 			return
 		}
 	}
 }
 
-// Close unsubscribes the feed.
+// Close unsubscribes the Feed.
 func (f *Feed) Close() {
 	l := f.log
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.globs, f)
 	for _, t := range f.topics {
-		delete(t.feeds, f)
+		delete(t.subscriptions, f)
 		l.dropTopicIfUnused(t)
 	}
 	f.topics = nil
@@ -121,14 +121,14 @@ func (f *Feed) Next(ctx context.Context, limit int) ([]Event, error) {
 	}
 }
 
-// IsDrained reports whether the log is loaded and the feed has no event to return. It may be called during Next.
+// IsDrained reports whether the log is loaded and the Feed has no event to return. It may be called during Next.
 func (f *Feed) IsDrained() bool {
 	f.log.mu.Lock()
 	defer f.log.mu.Unlock()
 	return f.log.rev > 0 && !slices.ContainsFunc(f.topics, func(t *topic) bool { return t.indexAfter(f.after) < len(t.entries) })
 }
 
-// pickEntries returns up to limit next entries, merged from the feed's topics. If events are missing before them, it
+// pickEntries returns up to limit next entries, merged from the Feed's topics. If events are missing before them, it
 // returns that gap instead.
 func (f *Feed) pickEntries(limit int) (picked []*entry, gap error) {
 	l := f.log
@@ -173,7 +173,7 @@ func (f *Feed) pickEntries(limit int) (picked []*entry, gap error) {
 	return picked, nil
 }
 
-// recordGap extends the feed's pending gap to e, if e was deleted before the feed returned it.
+// recordGap extends the Feed's pending gap to e, if e was deleted before the Feed returned it.
 func (f *Feed) recordGap(e *entry) {
 	if e.deletedRev <= f.ignoreDeletedRev || e.deletedRev == 0 {
 		return
@@ -189,7 +189,7 @@ func (f *Feed) recordGap(e *entry) {
 	}
 }
 
-// advancePast moves the feed past the picked entries. Those that are not in found were deleted meanwhile, and become a
+// advancePast moves the Feed past the picked entries. Those that are not in found were deleted meanwhile, and become a
 // gap.
 func (f *Feed) advancePast(picked []*entry, found []Event) {
 	f.log.mu.Lock()
@@ -215,34 +215,34 @@ func (f *Feed) notify() {
 	}
 }
 
-// Unread returns the number of events that the open feeds have not returned yet. An event counts once for each feed.
+// Unread returns the number of events that the open Feeds have not returned yet. An event counts once for each Feed.
 // The count comes from the local index, and may include deleted events.
 func (l *Log) Unread() (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, t := range l.topics {
-		for f := range t.feeds {
+		for f := range t.subscriptions {
 			n += len(t.entries) - t.indexAfter(f.after)
 		}
 	}
 	return n
 }
 
-// Own sets the name under which Backlogs reports the feed.
+// Own sets the name under which Backlogs reports the Feed.
 func (f *Feed) Own(name string) {
 	f.log.mu.Lock()
 	defer f.log.mu.Unlock()
 	f.owner = name
 }
 
-// Backlogs returns, by the names set with Feed.Own, the number of events that feeds have not returned yet. It counts as
+// Backlogs returns, by the names set with Feed.Own, the number of events that Feeds have not returned yet. It counts as
 // Unread does.
 func (l *Log) Backlogs() map[string]int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	all := map[string]int{}
 	for _, t := range l.topics {
-		for f := range t.feeds {
+		for f := range t.subscriptions {
 			if n := len(t.entries) - t.indexAfter(f.after); n > 0 && f.owner != "" {
 				all[f.owner] += n
 			}

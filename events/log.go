@@ -56,7 +56,7 @@ type Log struct {
 
 	mu          sync.Mutex
 	topics      map[string]*topic
-	globs       map[*Feed]struct{} // feeds with globs, which may match topics created later
+	globs       map[*Feed]struct{} // Feeds with globs, which may match topics created later
 	rev         int64              // the index is complete up to here; 0 before the first listing
 	revChanged  chan struct{}      // closed and replaced when rev advances
 	cached      []*entry           // entries whose values were cached, oldest first
@@ -278,11 +278,11 @@ type entry struct {
 
 // topic is the index of one topic, with its entries in log order.
 type topic struct {
-	name       string
-	entries    []*entry
-	byPath     map[string]*entry // the entries that are not deleted
-	numDeleted int               // how many of entries are deleted
-	feeds      map[*Feed]struct{}
+	name          string
+	entries       []*entry
+	byPath        map[string]*entry // the entries that are not deleted
+	numDeleted    int               // how many of entries are deleted
+	subscriptions map[*Feed]struct{}
 }
 
 // indexAfter returns the index of the first entry after a position.
@@ -308,13 +308,13 @@ func (t *topic) insert(e *entry) {
 	t.byPath[e.path] = e
 }
 
-// compact removes the deleted entries once they are at least half of all, and records a gap in each feed that has not
+// compact removes the deleted entries once they are at least half of all, and records a gap in each Feed that has not
 // reached them.
 func (t *topic) compact() {
 	if t.numDeleted < 64 || 2*t.numDeleted < len(t.entries) {
 		return
 	}
-	for f := range t.feeds {
+	for f := range t.subscriptions {
 		for _, e := range t.entries[t.indexAfter(f.after):] {
 			f.recordGap(e)
 		}
@@ -327,7 +327,7 @@ func (t *topic) compact() {
 func (l *Log) ensureTopic(name string) *topic {
 	t := l.topics[name]
 	if t == nil {
-		t = &topic{name: name, byPath: map[string]*entry{}, feeds: map[*Feed]struct{}{}}
+		t = &topic{name: name, byPath: map[string]*entry{}, subscriptions: map[*Feed]struct{}{}}
 		l.topics[name] = t
 		for f := range l.globs {
 			f.joinIfMatches(t)
@@ -360,7 +360,7 @@ func FromRecord(r cluster.Record) Event {
 	return e
 }
 
-// applyPut adds the event in r to the index, replacing an earlier one under the same key, and wakes the topic's feeds.
+// applyPut adds the event in r to the index, replacing an earlier one under the same key, and wakes the topic's Feeds.
 func (l *Log) applyPut(r cluster.Record) {
 	listed, ok := listedOf(r)
 	if !ok {
@@ -379,7 +379,7 @@ func (l *Log) applyPut(r cluster.Record) {
 	if r.Value != nil {
 		l.cacheValue(e, r.Value)
 	}
-	for f := range t.feeds {
+	for f := range t.subscriptions {
 		f.notify()
 	}
 }
@@ -394,9 +394,9 @@ func (l *Log) applyDelete(path string, rev int64) {
 	}
 }
 
-// dropTopicIfUnused removes a topic that has neither feeds nor events.
+// dropTopicIfUnused removes a topic that has neither Feeds nor events.
 func (l *Log) dropTopicIfUnused(t *topic) {
-	if len(t.feeds)+len(t.byPath) == 0 {
+	if len(t.subscriptions)+len(t.byPath) == 0 {
 		delete(l.topics, t.name)
 	}
 }

@@ -33,8 +33,8 @@ func newDev(p process) *cobra.Command {
 	f.StringVar(&o.DataDir, "data-dir", "", "etcd data directory (default: a temporary directory, removed on exit)")
 	f.StringVar(&o.EtcdListen, "etcd-listen", defaultEndpoints, "etcd's listen address; port 0 picks a free port")
 	f.StringVar(&o.Listen, "listen", defaultListen, "listen address of the first node; the others use the following ports; port 0 picks free ports")
-	f.StringVar(&o.FeedListen, "feed-listen", "", "listen address of the test websocket server; port 0 picks a free port (default: "+
-		dev.DefaultFeedAddress+", or a free port if that is in use)")
+	f.StringVar(&o.DemoListen, "feed-listen", "", "listen address of the test websocket server; port 0 picks a free port (default: "+
+		dev.DefaultDemoAddress+", or a free port if that is in use)")
 	f.BoolVar(&o.Demo, "demo", false, "create 12 websocket resources on a local feed, and show their holders live")
 	f.DurationVar(&o.Restart, "restart", 5*time.Second, "delay before restarting a node that has exited; 0 disables restarts")
 	f.DurationVar(&o.TTL, "ttl", node.DefaultTTL, "lease TTL of the nodes, as in drm run --ttl")
@@ -51,7 +51,7 @@ func newFeed(p process) *cobra.Command {
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return withExitCode(exitError, p.runInterruptible(func(ctx context.Context) error { return dev.ServeFeed(ctx, p.stdout, listen) }))
+			return withExitCode(exitError, p.runInterruptible(func(ctx context.Context) error { return dev.RunDemoServer(ctx, p.stdout, listen) }))
 		},
 	}
 	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:8080", "listen address")

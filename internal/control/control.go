@@ -7,7 +7,7 @@
 //	                                     machine.go   what else runs on a node's machine
 //	                                     alarm.go     the name and the text of an alarm of etcd
 //	                                     mirror.go    reports kept up to date by a watch
-//	                                     feed.go      the watch behind a Mirror
+//	                                     follower.go  the watch behind a Mirror
 //	                                     cache.go     Get, answered from a Mirror
 //	                                     keys.go      parsing and listing keys
 //	                                     store.go     the Store interface, and reads in batches

@@ -59,7 +59,7 @@ func (c *Client) Follow(ctx context.Context, kind string, callback func(*Mirror)
 		if err := m.followStore(ctx, callback); !errors.Is(err, cluster.ErrRestored) {
 			return err
 		}
-		if err := times.Sleep(ctx, feedTick); err != nil {
+		if err := times.Sleep(ctx, followTick); err != nil {
 			return err
 		}
 	}
@@ -72,7 +72,7 @@ func (c *Client) newMirror(kind string) *Mirror {
 // followStore lists and watches the store as Client.Follow describes, but returns cluster.ErrRestored at a restore.
 func (m *Mirror) followStore(ctx context.Context, callback func(*Mirror) (more bool)) error {
 	m.tables = map[string]*table{}
-	for _, root := range feedRoots {
+	for _, root := range followedRoots {
 		m.tables[root] = &table{}
 	}
 	m.markAll()
@@ -93,7 +93,7 @@ func (m *Mirror) update(ctx context.Context, step Step) (listed bool) {
 	for _, b := range step.batches {
 		m.applyBatch(m.tables[b.root], b.Batch)
 	}
-	if slices.ContainsFunc(feedRoots, func(root string) bool { return m.tables[root].records == nil }) {
+	if slices.ContainsFunc(followedRoots, func(root string) bool { return m.tables[root].records == nil }) {
 		return false
 	}
 	if m.Stale != step.stale {

@@ -54,7 +54,7 @@ func (d *delivery) needsOperator() bool { return d.dir == doubtDir && d.dueAt.Is
 // outcome, and what to write to the ledger. It does no I/O and reads no clock, and leaves it to admission whether a
 // request may start. Only one goroutine may use it.
 //
-//	feed ─▶ queue ─▶ active ─▶ settled
+//	read ─▶ queue ─▶ active ─▶ settled
 //	          │       │  ▲
 //	  (behind │       ▼  │ due
 //	  its key)└────▶ waiting ─────▶ dead

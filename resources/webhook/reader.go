@@ -88,7 +88,7 @@ func (r *reader) readAhead(paused bool, now time.Time) {
 // hasBacklog reports whether a read of topics is in progress and will find events.
 func (r *reader) hasBacklog() bool {
 	topics, ok := r.source.(*topicSource)
-	return ok && r.busy && !topics.feed.IsDrained()
+	return ok && r.busy && !topics.subscription.IsDrained()
 }
 
 // handleResult passes the events of a read to the lane, or handles its error. It returns an error only if the source is
@@ -195,9 +195,9 @@ type acker interface {
 // topicSource implements source with the cluster's topics.
 type topicSource struct {
 	*events.Log
-	names []string
-	key   cluster.Key // of the webhook
-	feed  *events.Feed
+	names        []string
+	key          cluster.Key // of the webhook
+	subscription *events.Feed
 }
 
 // Origin implements source. It returns the position at which the webhook was created, so that no event published since
@@ -209,19 +209,19 @@ func (t *topicSource) Origin(ctx context.Context) (events.Position, error) {
 // Seek implements source.
 func (t *topicSource) Seek(after events.Position) {
 	t.Close()
-	t.feed = t.Subscribe(t.names, after)
-	t.feed.Own(t.key.String())
+	t.subscription = t.Subscribe(t.names, after)
+	t.subscription.Own(t.key.String())
 }
 
 // Next implements source.
 func (t *topicSource) Next(ctx context.Context, limit int) ([]events.Event, error) {
-	return t.feed.Next(ctx, limit)
+	return t.subscription.Next(ctx, limit)
 }
 
 // Close implements source.
 func (t *topicSource) Close() {
-	if t.feed != nil {
-		t.feed.Close()
+	if t.subscription != nil {
+		t.subscription.Close()
 	}
 }
 

@@ -116,7 +116,7 @@ func (w *simulation) onFate(fate string, d *delivery) {
 func (w *simulation) step() {
 	switch w.rand.IntN(8) {
 	case 0, 1:
-		w.feed()
+		w.passEvents()
 	case 2:
 		begun, _ := w.admit()
 		for _, d := range begun {
@@ -297,8 +297,8 @@ func (w *simulation) keyOf(ref string) string {
 	return ""
 }
 
-// feed passes the next events of the log to the lane, and sometimes redelivers an unacknowledged one.
-func (w *simulation) feed() {
+// passEvents passes the next events of the log to the lane, and sometimes redelivers an unacknowledged one.
+func (w *simulation) passEvents() {
 	if w.read > 0 && w.rand.IntN(4) == 0 {
 		e := w.log[w.rand.IntN(w.read)]
 		if !w.acked[e.Ref()] && !w.lane.isRedelivery(e) {

@@ -71,7 +71,7 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "A stale status is unknown.", broken: "Watch never becomes stale",
-		edits: []edit{{"internal/control/feed.go", "silence += feedTick", ""}},
+		edits: []edit{{"internal/control/follower.go", "silence += followTick", ""}},
 		in:    "drmtest", test: "TestGetAndWatchReportAnOutage", output: `want the phase unknown`,
 	},
 	{

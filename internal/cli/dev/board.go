@@ -17,11 +17,11 @@ import (
 )
 
 // board shows which node holds each resource of a dev cluster, and the downtime after a crash. It combines two sources:
-// the nodes' logs show who runs a resource, and the feed shows which sockets are really open. Only the goroutine of
-// devCluster.run may use it.
+// the nodes' logs show who runs a resource, and the demo server shows which sockets are really open. Only the goroutine
+// of devCluster.run may use it.
 type board struct {
 	screen         *terminal.Screen
-	feed           *feed
+	demoServer     *demoServer
 	nodes          []string
 	external       []string // nodes that drm dev did not start
 	pids           func(node string) (worker, supervisor int)
@@ -29,7 +29,7 @@ type board struct {
 	resources      map[cluster.Key]*resourceState
 	crashes        []crash
 	moves          []move // recent moves that no crash summary has counted
-	doubleConnects int    // times that the feed saw two sockets for one resource
+	doubleConnects int    // times that the demo server saw two sockets for one resource
 	changedAt      time.Time
 	summaryPrinted bool // since the last change
 	visible        bool // the banner has been printed
@@ -39,12 +39,12 @@ type board struct {
 // resourceState is the board's record of one resource.
 type resourceState struct {
 	key                 cluster.Key
-	tracked             bool // the resource connects to the feed
+	tracked             bool // the resource connects to the demo server
 	node, from          string
 	external            bool // node is an external node
 	epoch, printedEpoch int
 	reason, gap         string
-	sockets             int // number of open connections to the feed
+	sockets             int // number of open connections to the demo server
 	socketEpoch         int
 	openedAt, lostAt    time.Time
 }
@@ -61,8 +61,8 @@ type move struct {
 	closedAt, openedAt time.Time
 }
 
-func newBoard(s *terminal.Screen, f *feed, nodes []string, pids func(node string) (worker, supervisor int)) *board {
-	return &board{screen: s, feed: f, nodes: nodes, pids: pids, restartAt: map[string]time.Time{}, resources: map[cluster.Key]*resourceState{}}
+func newBoard(s *terminal.Screen, d *demoServer, nodes []string, pids func(node string) (worker, supervisor int)) *board {
+	return &board{screen: s, demoServer: d, nodes: nodes, pids: pids, restartAt: map[string]time.Time{}, resources: map[cluster.Key]*resourceState{}}
 }
 
 // show starts displaying the cluster's state in the screen's footer.
@@ -78,7 +78,7 @@ func (b *board) hide() {
 	b.screen.DetachFooter()
 }
 
-// trackSockets records that a resource connects to the feed.
+// trackSockets records that a resource connects to the demo server.
 func (b *board) trackSockets(key cluster.Key) { b.ensureResource(key).tracked = true }
 
 // ensureResource returns the record for key, and creates it if necessary.
@@ -121,8 +121,8 @@ func (b *board) handleStopped(l nodeLine) {
 	b.markChanged()
 }
 
-// handleSocket processes a connection event from the feed, and reports a resource that has two open sockets.
-func (b *board) handleSocket(e feedEvent) {
+// handleSocket processes a connection event from the demo server, and reports a resource that has two open sockets.
+func (b *board) handleSocket(e socketEvent) {
 	h := b.ensureResource(cluster.Key{Kind: websocket.Kind, ID: e.id})
 	if !e.open {
 		h.sockets--
@@ -140,8 +140,8 @@ func (b *board) handleSocket(e feedEvent) {
 	b.printMove(h)
 }
 
-// printMove prints one line for each new claim. For a tracked resource, it waits until the node's log and the feed have
-// both reported the same epoch.
+// printMove prints one line for each new claim. For a tracked resource, it waits until the node's log and the demo
+// server have both reported the same epoch.
 func (b *board) printMove(h *resourceState) {
 	if b.stopping || h.epoch == 0 || h.epoch == h.printedEpoch || h.tracked && h.socketEpoch != h.epoch {
 		return
@@ -185,7 +185,7 @@ func (b *board) markChanged() {
 }
 
 const (
-	// crashWindow is the longest expected time between the launcher and the feed noticing the same crash.
+	// crashWindow is the longest expected time between the launcher and the demo server noticing the same crash.
 	crashWindow = 5 * time.Second
 	// settleDelay is how long the board must be unchanged before a summary is printed.
 	settleDelay = 700 * time.Millisecond
@@ -321,7 +321,7 @@ func (b *board) totals() []string {
 		return nil
 	}
 	return []string{fmt.Sprintf("  %d of %d websockets open, %d messages received, connected twice: %d times",
-		open, followed, b.feed.received.Load(), b.doubleConnects)}
+		open, followed, b.demoServer.received.Load(), b.doubleConnects)}
 }
 
 // pollExternalNodes updates the board with nodes that drm dev did not start, such as a program with a custom kind.

@@ -91,9 +91,9 @@ func TestCrashSummaryCountsTakeovers(t *testing.T) {
 					b.handleStarted(line)
 				}
 				if reason != cluster.ChangeNew {
-					b.handleSocket(feedEvent{id: id, at: time.Now()})
+					b.handleSocket(socketEvent{id: id, at: time.Now()})
 				}
-				b.handleSocket(feedEvent{id: id, epoch: epoch, open: true, at: time.Now()})
+				b.handleSocket(socketEvent{id: id, epoch: epoch, open: true, at: time.Now()})
 				b.handleTick(time.Now().Add(time.Second))
 				if !logFirst {
 					b.handleStarted(line)

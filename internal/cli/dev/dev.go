@@ -40,7 +40,7 @@ type Options struct {
 	Nodes              int
 	DataDir            string
 	EtcdListen, Listen string
-	FeedListen         string // empty: DefaultFeedAddress if it is free, else a free port
+	DemoListen         string // empty: DefaultDemoAddress if it is free, else a free port
 	Demo               bool
 	Restart, TTL       time.Duration
 	LogLevel           string
@@ -53,7 +53,7 @@ type devCluster struct {
 	screen      *terminal.Screen
 	etcd        *devEtcd
 	control     *control.Etcd
-	feed        *feed
+	demoServer  *demoServer
 	board       *board
 	launcher    *launcher
 	nodes       []*devNode
@@ -89,9 +89,9 @@ func Run(o Options, out io.Writer, signals <-chan os.Signal) error {
 		return err
 	}
 	defer d.control.Close()
-	d.feed = startFeed(ports.feed)
-	defer d.feed.close()
-	d.board = newBoard(d.screen, d.feed, d.nodeNames(), d.pids)
+	d.demoServer = startDemoServer(ports.demoServer)
+	defer d.demoServer.close()
+	d.board = newBoard(d.screen, d.demoServer, d.nodeNames(), d.pids)
 	d.launcher, err = newLauncher(program, d.nodeFlags())
 	if err != nil {
 		return err
@@ -150,7 +150,7 @@ func (d *devCluster) run(signals <-chan os.Signal) error {
 			d.handleLine(line)
 		case exit := <-d.launcher.exits:
 			d.handleExit(exit)
-		case e := <-d.feed.events:
+		case e := <-d.demoServer.events:
 			d.board.handleSocket(e)
 		case <-signals: // includes SIGHUP, which means that the terminal was closed
 			d.stopNodes()
@@ -287,7 +287,7 @@ func (d *devCluster) printBanner() {
 	for _, n := range d.nodes {
 		fmt.Fprintf(table, "  %s\thttp://%s\tworker %d\tsupervisor %d\n", n.name, n.listen, n.worker, n.supervisor.PID)
 	}
-	fmt.Fprintf(table, "  feed\tws://%s\t\ta websocket server that sends the time each second\n", d.feed.address)
+	fmt.Fprintf(table, "  feed\tws://%s\t\ta websocket server that sends the time each second\n", d.demoServer.address)
 	_ = table.Flush()
 	text.WriteString(d.hints())
 	d.screen.Print("%s", text)
@@ -315,7 +315,7 @@ To try webhooks, start a receiver; it prints the next steps:
   %[5]s receive
 
 Kill a node to watch failover; %[4]s:
-`, endpoints, d.feed.address, n.listen, again, programName())
+`, endpoints, d.demoServer.address, n.listen, again, programName())
 	worker, supervisor := strconv.Itoa(n.worker), strconv.Itoa(n.supervisor.PID)
 	if n.worker == 0 {
 		worker = "WORKER" // "kill -9 0" would end the user's own process group
@@ -342,13 +342,13 @@ func programName() string {
 // demoResources is the number of resources that --demo creates: few enough to follow on the screen.
 const demoResources = 12
 
-// putDemo creates websocket resources that connect to the feed and post their messages back to it.
+// putDemo creates websocket resources that connect to the demo server and post their messages back to it.
 func (d *devCluster) putDemo() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	for i := range demoResources {
 		key := cluster.Key{Kind: "websocket", ID: fmt.Sprintf("demo-%02d", i+1)}
-		spec := fmt.Sprintf(`{"url":"ws://%[1]s/%[2]s","sink":{"type":"http","url":"http://%[1]s/sink"}}`, d.feed.address, key.ID)
+		spec := fmt.Sprintf(`{"url":"ws://%[1]s/%[2]s","sink":{"type":"http","url":"http://%[1]s/sink"}}`, d.demoServer.address, key.ID)
 		if err := d.control.Put(ctx, key, []byte(spec)); err != nil {
 			return err
 		}

@@ -13,7 +13,7 @@ import (
 func TestBannerNeverSuggestsKillingPidZero(t *testing.T) {
 	var output bytes.Buffer
 	node := &devNode{name: "node-1", supervisor: &supervise.Child{PID: 4710}}
-	d := &devCluster{screen: terminal.NewScreen(&output), etcd: &devEtcd{}, feed: &feed{}, nodes: []*devNode{node}}
+	d := &devCluster{screen: terminal.NewScreen(&output), etcd: &devEtcd{}, demoServer: &demoServer{}, nodes: []*devNode{node}}
 	d.board = newBoard(d.screen, nil, d.nodeNames(), d.pids)
 	if d.printBanner(); output.Len() > 0 {
 		t.Fatalf("want no banner before the worker has started, got:\n%s", &output)

@@ -11,14 +11,14 @@ import (
 
 // ports are the addresses of a dev cluster.
 type ports struct {
-	etcd  string
-	nodes []string
-	feed  net.Listener // stays open, because another dev cluster would take the default address
-	unpin []func()     // see pinPort
+	etcd       string
+	nodes      []string
+	demoServer net.Listener // stays open, because another dev cluster would take the default address
+	unpin      []func()     // see pinPort
 }
 
-// choosePorts picks the addresses of etcd, the nodes and the feed, and checks that all are available before anything is
-// started. The caller must call close.
+// choosePorts picks the addresses of etcd, the nodes and the demo server, and checks that all are available before
+// anything is started. The caller must call close.
 func choosePorts(o Options) (_ *ports, err error) {
 	p := &ports{}
 	var held []net.Listener // kept open until the end, so that no port is chosen twice
@@ -58,9 +58,9 @@ func choosePorts(o Options) (_ *ports, err error) {
 		}
 		p.nodes = append(p.nodes, address)
 	}
-	p.feed, err = tryListen(cmp.Or(o.FeedListen, DefaultFeedAddress), "feed-listen", held)
-	if err != nil && o.FeedListen == "" {
-		p.feed, err = tryListen("127.0.0.1:0", "feed-listen", held)
+	p.demoServer, err = tryListen(cmp.Or(o.DemoListen, DefaultDemoAddress), "feed-listen", held)
+	if err != nil && o.DemoListen == "" {
+		p.demoServer, err = tryListen("127.0.0.1:0", "feed-listen", held)
 	}
 	if err != nil {
 		return nil, err
@@ -70,8 +70,8 @@ func choosePorts(o Options) (_ *ports, err error) {
 
 // close releases the ports.
 func (p *ports) close() {
-	if p.feed != nil {
-		_ = p.feed.Close()
+	if p.demoServer != nil {
+		_ = p.demoServer.Close()
 	}
 	for _, unpin := range p.unpin {
 		unpin()

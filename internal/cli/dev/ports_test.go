@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// chooseFreePorts returns the ports of a cluster with two nodes and the default feed address.
+// chooseFreePorts returns the ports of a cluster with two nodes and the default demo server address.
 func chooseFreePorts(t *testing.T) *ports {
 	t.Helper()
 	p, err := choosePorts(Options{Nodes: 2, EtcdListen: "127.0.0.1:0", Listen: "127.0.0.1:0"})
@@ -17,11 +17,11 @@ func chooseFreePorts(t *testing.T) *ports {
 	return p
 }
 
-// Two clusters that start at the same time can't both choose the feed's default address.
+// Two clusters that start at the same time can't both choose the demo server's default address.
 func TestClustersChooseDifferentFeedAddresses(t *testing.T) {
-	first, second := chooseFreePorts(t).feed.Addr().String(), chooseFreePorts(t).feed.Addr().String()
+	first, second := chooseFreePorts(t).demoServer.Addr().String(), chooseFreePorts(t).demoServer.Addr().String()
 	if first == second {
-		t.Errorf("both feeds are at %s, want different addresses", first)
+		t.Errorf("both demo servers are at %s, want different addresses", first)
 	}
 }
 

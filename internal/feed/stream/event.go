@@ -39,8 +39,9 @@ type parser struct {
 	next    Event  // the event that is being read; its Data has an LF after each line
 }
 
-// feed parses the next bytes and returns the events that they complete, also beside an error. It doesn't keep chunk.
-func (p *parser) feed(chunk []byte) (events []Event, err error) {
+// parseChunk parses the next bytes and returns the events that they complete, also beside an error. It doesn't keep
+// chunk.
+func (p *parser) parseChunk(chunk []byte) (events []Event, err error) {
 	for len(chunk) > 0 {
 		if p.afterCR {
 			chunk, p.afterCR = bytes.TrimPrefix(chunk, []byte("\n")), false

@@ -198,7 +198,7 @@ func (s *Stream) Read(body io.Reader, limits Limits, abort func(), deliver func(
 		began := time.Now()
 		chunk, readErr := in.readChunk()
 		s.Watermark.RecordRead(began, time.Now(), len(chunk) > 0, p.line != nil || p.next.Data != nil)
-		events, parseErr := p.feed(chunk)
+		events, parseErr := p.parseChunk(chunk)
 		if errors.Is(readErr, ErrClosed) && !p.sse && resources.IsJSON(p.line) {
 			events = p.parseLine(events, p.line) // the last line needs no line end
 		}

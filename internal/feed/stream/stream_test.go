@@ -21,7 +21,7 @@ var limits = Limits{Timeout: 30 * time.Second, MaxSize: 100}
 func parseInChunks(text string, size int, sse bool) (all []Event, err error) {
 	p := &parser{sse: sse, limit: limits.MaxSize}
 	for chunk := range slices.Chunk([]byte(text), size) {
-		events, err := p.feed(chunk)
+		events, err := p.parseChunk(chunk)
 		if all = append(all, events...); err != nil {
 			return all, err
 		}

@@ -20,23 +20,23 @@ func TestFeedDetectsAnUnreadClose(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := startFeed(listener)
-	defer f.close()
+	d := startDemoServer(listener)
+	defer d.close()
 	accepted := make(chan *websocket.Conn, 1)
 	unread := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		conn, _ := new(websocket.Upgrader).Upgrade(w, r, nil)
 		accepted <- conn
 	}))
 	defer unread.Close()
-	var sockets []*feedSocket
+	var sockets []*demoSocket
 	for epoch := range int64(3) {
 		holder, _, err := websocket.DefaultDialer.Dial("ws://"+unread.Listener.Addr().String(), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = holder.Close() })
-		s := &feedSocket{Conn: <-accepted, id: "till", epoch: epoch}
-		if f.addSocket(s) {
+		s := &demoSocket{Conn: <-accepted, id: "till", epoch: epoch}
+		if d.addSocket(s) {
 			sockets = append(sockets, s)
 		}
 		if epoch == 0 {
@@ -47,11 +47,11 @@ func TestFeedDetectsAnUnreadClose(t *testing.T) {
 		}
 	}
 	for _, s := range sockets {
-		f.removeSocket(s)
+		d.removeSocket(s)
 	}
 	var reported []string
-	for len(f.events) > 0 {
-		e := <-f.events
+	for len(d.events) > 0 {
+		e := <-d.events
 		reported = append(reported, fmt.Sprint(e.epoch, e.open))
 	}
 	if want := []string{"0 true", "0 false", "1 true", "2 true", "1 false", "2 false"}; !slices.Equal(reported, want) {

@@ -14,14 +14,14 @@ import (
 const (
 	// StaleAfter is how long the store may be silent before a Mirror is stale. It reports progress every second.
 	StaleAfter = 4 * time.Second
-	feedTick   = 250 * time.Millisecond
+	followTick = 250 * time.Millisecond
 
 	// controlRange stands for the range of cluster.Store.Follow where a root is expected.
 	controlRange = ""
 )
 
-// feedRoots are the ranges that reports are made of.
-var feedRoots = []string{controlRange, cluster.StatusRoot, ReportRoot}
+// followedRoots are the ranges that reports are made of.
+var followedRoots = []string{controlRange, cluster.StatusRoot, ReportRoot}
 
 // Step is one call of the callback of Store.WatchRecords.
 type Step struct {
@@ -33,12 +33,12 @@ type Step struct {
 type rootBatch struct {
 	root string
 	cluster.Batch
-	wasStale bool // the feed was stale until this batch
+	wasStale bool // the follower was stale until this batch
 }
 
-// feed is a Backend whose Follow also follows the other feedRoots, and queues the batches of all of them. A Snapshot
-// keeps no values, so cluster.Watch alone doesn't suffice for a report.
-type feed struct {
+// follower is a Backend whose Follow also follows the other followedRoots, and queues the batches of all of them. A
+// Snapshot keeps no values, so cluster.Watch alone doesn't suffice for a report.
+type follower struct {
 	Backend
 
 	mu    sync.Mutex
@@ -49,23 +49,23 @@ type feed struct {
 func (s backendStore) WatchRecords(ctx context.Context, callback func(Step) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // callback may panic
-	f := &feed{Backend: s.Backend}
+	f := &follower{Backend: s.Backend}
 	return cluster.Watch(ctx, f, s.clock, func(snapshot *cluster.Snapshot) bool { return callback(f.nextStep(snapshot)) })
 }
 
 // Follow implements cluster.Store. For a batch of another range and for each tick, it sends an empty batch, so that
 // cluster.Watch calls its callback.
-func (f *feed) Follow(ctx context.Context, out chan<- cluster.Batch) error {
-	var followers sync.WaitGroup
-	defer followers.Wait()
+func (f *follower) Follow(ctx context.Context, out chan<- cluster.Batch) error {
+	var running sync.WaitGroup
+	defer running.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	control, statuses, reports := make(chan cluster.Batch), make(chan cluster.Batch), make(chan cluster.Batch)
-	followers.Go(func() { cancel(f.Backend.Follow(ctx, control)) })
+	running.Go(func() { cancel(f.Backend.Follow(ctx, control)) })
 	// The other ranges start after the first batch, because after a restore they fail until Follow has begun.
 	followOthers := sync.OnceFunc(func() {
-		followers.Go(func() { cancel(f.FollowRange(ctx, lease.Range{Below: cluster.StatusRoot, Few: true}, statuses)) })
-		followers.Go(func() {
+		running.Go(func() { cancel(f.FollowRange(ctx, lease.Range{Below: cluster.StatusRoot, Few: true}, statuses)) })
+		running.Go(func() {
 			if err := f.FollowRange(ctx, lease.Range{Below: ReportRoot, Few: true}, reports); !errors.Is(err, cluster.ErrRefused) {
 				cancel(err)
 				return
@@ -73,7 +73,7 @@ func (f *feed) Follow(ctx context.Context, out chan<- cluster.Batch) error {
 			f.enqueue(ReportRoot, cluster.Batch{Listing: true, Complete: true}) // see loadRoots
 		})
 	})
-	ticker := time.NewTicker(feedTick)
+	ticker := time.NewTicker(followTick)
 	defer ticker.Stop()
 	// Silence is counted in ticks, so that time spent waiting for a slow callback doesn't count.
 	for silence := time.Duration(0); ctx.Err() == nil; {
@@ -88,7 +88,7 @@ func (f *feed) Follow(ctx context.Context, out chan<- cluster.Batch) error {
 		case b := <-reports:
 			f.enqueue(ReportRoot, b)
 		case <-ticker.C:
-			silence += feedTick
+			silence += followTick
 		case <-ctx.Done():
 		}
 		f.mu.Lock()
@@ -103,14 +103,14 @@ func (f *feed) Follow(ctx context.Context, out chan<- cluster.Batch) error {
 }
 
 // enqueue queues a batch of the range root for the next step.
-func (f *feed) enqueue(root string, b cluster.Batch) {
+func (f *follower) enqueue(root string, b cluster.Batch) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.queue = append(f.queue, rootBatch{root, b, f.stale})
 }
 
 // nextStep takes the queued batches up to the first one that snapshot doesn't include yet.
-func (f *feed) nextStep(snapshot *cluster.Snapshot) Step {
+func (f *follower) nextStep(snapshot *cluster.Snapshot) Step {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	n := slices.IndexFunc(f.queue, func(b rootBatch) bool {
