@@ -67,5 +67,5 @@ func isTraced() bool {
 // newLeaseReporter sends etcd's connection settings to the supervisor, and returns a callback that reports lease
 // deadlines to it.
 func newLeaseReporter(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.Guarded) {
-	return supervisorPipe.NewGuard(cfg, roots, log)
+	return supervisorPipe.NewLeaseReporter(cfg, roots, log)
 }

@@ -74,11 +74,11 @@ type Locker struct {
 	// lastPath is the lock key that was written last. The store's user may lack permission to read any other.
 	lastPath atomic.Pointer[string]
 
-	mu          sync.Mutex       // also guards the leases of all terms
-	current     *lockTerm        // that new attempts use; nil: they begin one
-	revoking    map[LeaseID]bool // leases whose release is in progress
-	spareGuards []func(Guarded)
-	backoff     backoff // while current is nil, it belongs to the holder of opening
+	mu             sync.Mutex       // also guards the leases of all terms
+	current        *lockTerm        // that new attempts use; nil: they begin one
+	revoking       map[LeaseID]bool // leases whose release is in progress
+	spareReporters []func(Guarded)
+	backoff        backoff // while current is nil, it belongs to the holder of opening
 }
 
 // lockTerm is a term whose leases carry lock keys. It ends when it is not current and no attempt uses it.
@@ -276,7 +276,7 @@ func (k *Locker) reserveLease() (*lockTerm, LeaseID) {
 // beginTerm begins a term, makes it the current one, and returns it with its first lease.
 func (k *Locker) beginTerm(ctx context.Context) (*lockTerm, *lease, error) {
 	cfg := k.termConfig
-	cfg.Guard = k.takeGuard()
+	cfg.Guard = k.takeReporter()
 	t := &lockTerm{term: newTerm(&cfg, nil), attempts: 1}
 	t.lockPath = &k.lastPath
 	ctx, cancel := context.WithTimeout(ctx, t.timing.ttl)
@@ -298,21 +298,21 @@ func (k *Locker) beginTerm(ctx context.Context) (*lockTerm, *lease, error) {
 	return t, l, nil
 }
 
-// takeGuard returns the callback through which a new term reports its leases and trust deadline to the supervisor.
+// takeReporter returns the callback through which a new term reports its leases and trust deadline to the supervisor.
 // Callbacks are reused, because a supervisor opens a connection for each.
-func (k *Locker) takeGuard() (guard func(Guarded)) {
+func (k *Locker) takeReporter() (reporter func(Guarded)) {
 	k.mu.Lock()
-	if last := len(k.spareGuards) - 1; last >= 0 {
-		guard, k.spareGuards = k.spareGuards[last], k.spareGuards[:last]
+	if last := len(k.spareReporters) - 1; last >= 0 {
+		reporter, k.spareReporters = k.spareReporters[last], k.spareReporters[:last]
 	}
 	k.mu.Unlock()
-	if guard == nil && k.cfg.NewGuard != nil {
-		guard = k.cfg.NewGuard()
+	if reporter == nil && k.cfg.NewGuard != nil {
+		reporter = k.cfg.NewGuard()
 	}
-	if guard == nil {
+	if reporter == nil {
 		return k.termConfig.Guard
 	}
-	return guard
+	return reporter
 }
 
 // startRelease stops renewing a lease on which nothing runs any more, and revokes it in the background. It returns a
@@ -391,7 +391,7 @@ func (k *Locker) endTerm(t *lockTerm) {
 	t.stop()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.spareGuards = append(k.spareGuards, t.cfg.Guard)
+	k.spareReporters = append(k.spareReporters, t.cfg.Guard)
 }
 
 // Close cancels the context of every held lock, waits until all calls of Lock have returned, and then waits for up to a

@@ -180,7 +180,7 @@ func TestLeavingHandsEverythingOff(t *testing.T) {
 		a := s.shutdown("a")
 		err := s.awaitExit(a, 5*time.Second)
 		s.require(err == nil, "it has not left: %v", err)
-		s.require(len(a.guarded.Leases()) == 0, "its supervisor is to revoke %v, which are revoked", a.guarded.Live)
+		s.require(len(a.leaseReport.Leases()) == 0, "its supervisor is to revoke %v, which are revoked", a.leaseReport.Live)
 		handed := len(s.events("a", cluster.HandedOff))
 		s.require(handed == held, "%d of %d were handed off", handed, held)
 		s.settle(longestGap)

@@ -203,10 +203,10 @@ type simNode struct {
 
 	mayExit atomic.Bool // set before a fault that may force the process to exit
 
-	mu      sync.Mutex
-	guarded cluster.Guarded // guarded by mu
-	blocked chan struct{}   // closed when the loop may continue; guarded by mu
-	err     error           // the result of Run; guarded by mu
+	mu          sync.Mutex
+	leaseReport cluster.Guarded // guarded by mu
+	blocked     chan struct{}   // closed when the loop may continue; guarded by mu
+	err         error           // the result of Run; guarded by mu
 }
 
 // start starts a node's process with its own connection.
@@ -229,7 +229,7 @@ func (s *sim) start(name string, change ...func(*cluster.Config)) *simNode {
 		Abort:   aborted,
 		Judge:   s.checkProcess,
 		Observe: func(e cluster.Event) { s.observe(n, e) },
-		Guard:   n.guard,
+		Guard:   n.reportLeases,
 		Exit: func(err error) {
 			s.note("%s exits: %v", n.process.name, err)
 			if !n.mayExit.Load() {
@@ -280,10 +280,10 @@ func (s *sim) observe(n *simNode, e cluster.Event) {
 	}
 }
 
-func (n *simNode) guard(g cluster.Guarded) {
+func (n *simNode) reportLeases(g cluster.Guarded) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.guarded = g
+	n.leaseReport = g
 }
 
 // block makes the node's loop hang at its next event, until unblock is called.
@@ -329,7 +329,7 @@ func (s *sim) crash(name string, supervised bool) {
 		return
 	}
 	n.mu.Lock()
-	g := n.guarded
+	g := n.leaseReport
 	n.mu.Unlock()
 	s.group.Go(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)

@@ -261,10 +261,10 @@ type lockHolder struct {
 // contend makes a process take locks repeatedly until it exits. Half of the processes have a supervisor, which then
 // revokes the leases that it knows of.
 func (s *simLocks) contend(n *simNode) {
-	var guarded sync.Map // *cluster.Guarded, by term
+	var leaseReports sync.Map // *cluster.Guarded, by term
 	locker := cluster.NewLocker(cluster.LockerConfig{
 		Node: n.name, Store: n.client, Follow: pollRange(s.memory, n.client), Clock: n.client.Clock,
-		NewGuard: func() func(cluster.Guarded) { return func(g cluster.Guarded) { guarded.Store(g.Term, g) } },
+		NewGuard: func() func(cluster.Guarded) { return func(g cluster.Guarded) { leaseReports.Store(g.Term, g) } },
 		Exit: func(err error) {
 			if !n.mayExit.Load() {
 				s.checker.report("%s had to exit though its lock's function stops in time: %v", n.process.name, err)
@@ -290,7 +290,7 @@ func (s *simLocks) contend(n *simNode) {
 		if rand.IntN(2) == 0 {
 			ctx, cancel := context.WithTimeout(alive, 3*time.Second)
 			defer cancel()
-			for _, g := range guarded.Range {
+			for _, g := range leaseReports.Range {
 				_ = cluster.EndTerm(ctx, s.memory.Client("lock supervisor of "+n.process.name), g.(cluster.Guarded), "it crashed", 0)
 			}
 		}

@@ -47,7 +47,7 @@ type term struct {
 
 	brake      limit.Brake    // set by the watchdog; runners find it in values
 	conditions conditionCache // shared by the term's runs
-	guardMu    sync.Mutex     // orders the calls of Config.Guard, so that an old deadline never replaces a newer one
+	reportMu   sync.Mutex     // orders the calls of Config.Guard, so that an old deadline never replaces a newer one
 
 	wake         chan struct{} // wakes the loop; capacity 1
 	stopRenewing chan struct{} // closed to stop renewing

@@ -361,8 +361,8 @@ func (g Guarded) After(earlier Guarded) Guarded {
 // runners has no deadline, because nothing can overrun there. A lease that is granted but not yet added to the term
 // carries no keys.
 func (t *term) notifySupervisor() {
-	t.guardMu.Lock()
-	defer t.guardMu.Unlock()
+	t.reportMu.Lock()
+	defer t.reportMu.Unlock()
 	g := Guarded{Term: t.id, Named: int(t.reserved.Load())}
 	if t.allReadOver.Load() {
 		g.Node = t.cfg.Self.ID

@@ -25,12 +25,12 @@ import (
 	"github.com/drm-cluster/drm/test/ports"
 )
 
-// expectBlocked checks whether the guard refuses each address as etcd's. It opens no socket.
+// expectBlocked checks whether the egress guard refuses each address as etcd's. It opens no socket.
 func expectBlocked(t *testing.T, a *etcdAddresses, want bool, addresses ...string) {
 	t.Helper()
-	guard := &resources.Guard{AllowLoopback: true, AllowPrivate: true, StoreNow: a.current}
+	egressGuard := &resources.Guard{AllowLoopback: true, AllowPrivate: true, StoreNow: a.current}
 	for _, address := range addresses {
-		err := guard.Dialer().Control("tcp4", strings.TrimPrefix(address, "http://"), nil)
+		err := egressGuard.Dialer().Control("tcp4", strings.TrimPrefix(address, "http://"), nil)
 		if blocked, ok := errors.AsType[*resources.BlockedError](err); (ok && blocked.Reason == resources.BlockStore) != want {
 			t.Errorf("%s: %v; want it blocked as etcd: %v", address, err, want)
 		}

@@ -175,17 +175,17 @@ func (o Options) newDependencies(env node.Env, meter resources.Meter, topicFull 
 		env.Log.Info("the open file limit bounds the connections of resources", "connections", files.Resources, "limit", files.Limit)
 	}
 	etcd := newEtcdAddresses(env.Etcd, env.Log)
-	guard := &resources.Guard{
+	egressGuard := &resources.Guard{
 		AllowLoopback: o.AllowLoopback, AllowPrivate: o.AllowPrivate, StoreNow: etcd.current,
 		Descriptors: files.Resources, Meter: meter,
 	}
 	e := dependencies{
-		origin: webhookOrigin(env.Etcd), userAgent: "drm/" + env.Version, store: env.Etcd, topics: env.Topics, book: env.Book, guard: guard,
+		origin: webhookOrigin(env.Etcd), userAgent: "drm/" + env.Version, store: env.Etcd, topics: env.Topics, book: env.Book, egressGuard: egressGuard,
 		budgets: resources.NewBudgets(func() int { return env.Stats().Working }, meter),
-		clients: post.NewClients(guard), dialer: redisconn.NewDialer(guard),
+		clients: post.NewClients(egressGuard), dialer: redisconn.NewDialer(egressGuard),
 		meter: meter, log: slog.New(logs.Limit(env.Log.Handler())), allRunners: env.Runners, etcd: etcd, publish: env.Publish,
 	}
-	e.nats = natsconn.New(natsconn.Options{Guard: guard, Name: e.userAgent + " " + env.Node, Log: e.log})
+	e.nats = natsconn.New(natsconn.Options{Guard: egressGuard, Name: e.userAgent + " " + env.Node, Log: e.log})
 	e.pulls = pull.NewSet(pull.Options{Clients: e.clients, Budgets: e.budgets, Agent: e.userAgent, Meter: meter, Log: e.log})
 	e.sinks = sink.NewSet(sink.Options{
 		Stdout: o.Stdout, Receive: o.Receive, ReceiveBatch: o.ReceiveBatch, Clients: e.clients, NATS: e.nats, Redis: e.dialer, Dir: o.SinkDir,

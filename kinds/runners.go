@@ -30,23 +30,23 @@ import (
 
 // dependencies are the parts of a node that its runners share.
 type dependencies struct {
-	origin     string // sent as WebHook-Request-Origin in the validation handshake
-	userAgent  string // the User-Agent header
-	store      *lease.Store
-	topics     *events.Log
-	book       *state.Book
-	guard      *resources.Guard
-	etcd       *etcdAddresses
-	budgets    *resources.Budgets
-	clients    *post.Clients
-	nats       *natsconn.Conns
-	dialer     *redisconn.Dialer
-	pulls      *pull.Set
-	sinks      *sink.Set
-	publish    func(context.Context, []events.Event) []events.Receipt
-	meter      resources.Meter
-	log        *slog.Logger
-	allRunners func() map[string]cluster.Runner // returns all runners of the node, including custom kinds
+	origin      string // sent as WebHook-Request-Origin in the validation handshake
+	userAgent   string // the User-Agent header
+	store       *lease.Store
+	topics      *events.Log
+	book        *state.Book
+	egressGuard *resources.Guard
+	etcd        *etcdAddresses
+	budgets     *resources.Budgets
+	clients     *post.Clients
+	nats        *natsconn.Conns
+	dialer      *redisconn.Dialer
+	pulls       *pull.Set
+	sinks       *sink.Set
+	publish     func(context.Context, []events.Event) []events.Receipt
+	meter       resources.Meter
+	log         *slog.Logger
+	allRunners  func() map[string]cluster.Runner // returns all runners of the node, including custom kinds
 }
 
 // newRunners returns the runner of each built-in kind.
@@ -63,7 +63,7 @@ func newRunners(e dependencies) map[string]cluster.Runner {
 			Budgets: e.budgets, Publish: e.publish,
 		}),
 		websocket.Kind: websocket.New(websocket.Options{
-			Sinks: e.sinks, Book: e.book, Clients: e.clients, Guard: e.guard, Budgets: e.budgets, Meter: e.meter, Log: e.log, Notices: notices,
+			Sinks: e.sinks, Book: e.book, Clients: e.clients, Guard: e.egressGuard, Budgets: e.budgets, Meter: e.meter, Log: e.log, Notices: notices,
 		}),
 	}
 	listable := slices.Sorted(maps.Keys(all)) // a source can create any kind except sources

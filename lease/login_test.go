@@ -283,13 +283,13 @@ func TestAFullStoreRefusesAndCheckNamesIt(t *testing.T) {
 // For a non-root user, a put on a lease checks the permission for each of its keys, so nodes should put few keys on
 // one.
 func TestFewClaimsOnALeaseWhereAuthenticationIsOn(t *testing.T) {
-	guarded, free := startAuthEtcd(t).Endpoints(), etcdtest.Start(t).Endpoints()
+	withAuth, free := startAuthEtcd(t).Endpoints(), etcdtest.Start(t).Endpoints()
 	for name, c := range map[string]struct {
 		endpoints []string
 		as        func(*Config)
 		want      int
 	}{
-		"on": {guarded, withUser("drm", "pass"), cluster.MaxCommit}, "off": {free, withUser("drm", "pass"), 0}, "no user": {free, withUser("", ""), 0},
+		"on": {withAuth, withUser("drm", "pass"), cluster.MaxCommit}, "off": {free, withUser("drm", "pass"), 0}, "no user": {free, withUser("", ""), 0},
 	} {
 		if got := open(t, c.endpoints, c.as).ClaimsPerLease(testContext(t)); got != c.want {
 			t.Errorf("authentication %s: %d claims for each lease, want %d", name, got, c.want)

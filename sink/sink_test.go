@@ -207,8 +207,8 @@ func TestStdoutRecovers(t *testing.T) {
 }
 
 func newLocalSet(o Options) *Set {
-	guard := &resources.Guard{AllowLoopback: true}
-	o.NATS, o.Redis = natsconn.New(natsconn.Options{Guard: guard}), redisconn.NewDialer(guard)
+	egressGuard := &resources.Guard{AllowLoopback: true}
+	o.NATS, o.Redis = natsconn.New(natsconn.Options{Guard: egressGuard}), redisconn.NewDialer(egressGuard)
 	return NewSet(o)
 }
 

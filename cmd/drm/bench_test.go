@@ -134,7 +134,7 @@ func TestBenchRefuses(t *testing.T) {
 	endpoint, client := startEtcdWithForeignKey(t)
 	full := etcdtest.Start(t)
 	full.SetAlarm(t, pb.AlarmRequest_ACTIVATE, pb.AlarmType_NOSPACE)
-	guarded := startReadOnlyEtcd(t)
+	withAuth := startReadOnlyEtcd(t)
 	for _, test := range []struct {
 		name, args string
 		code       int
@@ -149,9 +149,9 @@ func TestBenchRefuses(t *testing.T) {
 		{"a prefix without its end", "--scratch /here", exitConfig, "must end in /"},
 		{"somebody's prefix", "--scratch /drm/", exitConfig, "prefix /drm/ already has 1 keys; set --scratch to an empty prefix"},
 		{"no space", "--endpoints " + full.Endpoint, exitUnreachable, "etcdctl alarm disarm"},
-		{"no permission", "--endpoints " + guarded + " --user reader:pass", exitConfig, "or set --scratch to a prefix that the user can write"},
-		{"a prefix to read only", "--scratch /drm/ --endpoints " + guarded + " --user reader:pass", exitConfig, "permission denied"},
-		{"no user", "--endpoints " + guarded, exitConfig, "etcd requires authentication"},
+		{"no permission", "--endpoints " + withAuth + " --user reader:pass", exitConfig, "or set --scratch to a prefix that the user can write"},
+		{"a prefix to read only", "--scratch /drm/ --endpoints " + withAuth + " --user reader:pass", exitConfig, "permission denied"},
+		{"no user", "--endpoints " + withAuth, exitConfig, "etcd requires authentication"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			env := etcdEnv(endpoint)

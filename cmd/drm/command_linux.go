@@ -23,12 +23,12 @@ import (
 // runExec is the entry point of both processes of drm exec. The supervisor starts the same command line again as its
 // worker.
 func runExec(p process, s *execSettings) error {
-	guard, gone, err := supervise.OpenWorker()
+	reportPipe, gone, err := supervise.OpenWorker()
 	switch {
 	case err != nil:
 		return withExitCode(exitError, err)
-	case guard != nil:
-		return runExecWorker(p, s, guard, gone)
+	case reportPipe != nil:
+		return runExecWorker(p, s, reportPipe, gone)
 	}
 	if s.onceIn == 0 { // with --once-in, the worker checks the command, and records the error
 		if err := command.Check(s.argv[0]); err != nil {
@@ -58,7 +58,7 @@ func runExec(p process, s *execSettings) error {
 }
 
 // runExecWorker acquires the lock and runs the command.
-func runExecWorker(p process, s *execSettings, guard *supervise.Pipe, gone <-chan struct{}) error {
+func runExecWorker(p process, s *execSettings, reportPipe *supervise.Pipe, gone <-chan struct{}) error {
 	level := slog.LevelError // cron mails every line
 	if s.schedule != nil {
 		level = slog.LevelInfo
@@ -84,7 +84,9 @@ func runExecWorker(p process, s *execSettings, guard *supervise.Pipe, gone <-cha
 	n, err := node.Open(context.Background(), node.Config{
 		Self: cluster.Node{ID: s.node}, Etcd: cfg, TTL: s.ttl, Log: log,
 		WaitForEtcd: newWaitPolicy(cfg, s.etcdWait), SkipCheck: true,
-		NewGuard: func(log *slog.Logger) func(cluster.Guarded) { return commands.Guard(guard.NewGuard(cfg, nil, log)) },
+		NewGuard: func(log *slog.Logger) func(cluster.Guarded) {
+			return commands.WrapLeaseReporter(reportPipe.NewLeaseReporter(cfg, nil, log))
+		},
 	})
 	if err != nil {
 		return withExitCode(exitConfig, err)
@@ -139,7 +141,7 @@ const killAndSaveTimeout = 2 * time.Second
 // runWork is the entry point of both processes of drm work.
 func runWork(p process, s *settings) error {
 	p.signals = command.DedupSIGTERM(p.signals)
-	if s.guardFD == 0 {
+	if s.reportFD == 0 {
 		return runSupervisor(p, s)
 	}
 	return runWorker(p, s, (*worker).openForCommands)
@@ -151,8 +153,10 @@ func (w *worker) openForCommands() error {
 	if err != nil {
 		return err
 	}
-	newGuard := func(*slog.Logger) func(cluster.Guarded) { return commands.Guard(w.guard.NewChannel().Report) }
-	if err := w.openNode(newGuard, w.command.grace+killAndSaveTimeout); err != nil {
+	newLeaseReporter := func(*slog.Logger) func(cluster.Guarded) {
+		return commands.WrapLeaseReporter(w.reportPipe.NewChannel().Report)
+	}
+	if err := w.openNode(newLeaseReporter, w.command.grace+killAndSaveTimeout); err != nil {
 		return err
 	}
 	if err := command.Check(w.command.argv[0]); err != nil {

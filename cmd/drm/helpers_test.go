@@ -87,7 +87,7 @@ func runFakeWorker() {
 	}
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM)
-	guard, err := supervise.OpenPipe(supervise.GuardFD)
+	reportPipe, err := supervise.OpenPipe(supervise.ReportFD)
 	if err != nil {
 		panic(err)
 	}
@@ -104,7 +104,7 @@ func runFakeWorker() {
 		fmt.Println(scanner.Text())
 	}
 	fmt.Printf("%d\n%d\n", shell.Process.Pid, os.Getpid())
-	guard.Report(cluster.Guarded{Term: cluster.TermID(term), Named: leases, Live: []cluster.Span{{Last: leases - 1}}, Deadline: lease.Boottime().Add(trust)})
+	reportPipe.Report(cluster.Guarded{Term: cluster.TermID(term), Named: leases, Live: []cluster.Span{{Last: leases - 1}}, Deadline: lease.Boottime().Add(trust)})
 	fmt.Println("ready")
 	for s := range signals {
 		fmt.Println("got", s)

@@ -81,7 +81,7 @@ func (s *settings) newWorkerCmd() (*exec.Cmd, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find this program: %w", err)
 	}
-	flags := append(s.workerArgs(), fmt.Sprintf("--%s=%d", guardFlag, supervise.GuardFD),
+	flags := append(s.workerArgs(), fmt.Sprintf("--%s=%d", reportFDFlag, supervise.ReportFD),
 		fmt.Sprintf("--%s=%d", lifelineFlag, supervise.LifelineFD), fmt.Sprintf("--%s=%t", devFlag, s.dev))
 	cmd := exec.Command(program)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr

@@ -23,7 +23,7 @@ const (
 	// events are deleted.
 	defaultBacklog = 50_000
 
-	guardFlag    = "guard"
+	reportFDFlag = "guard"
 	lifelineFlag = "lifeline"
 	devFlag      = "dev"
 	logLevelFlag = "log-level"
@@ -40,28 +40,28 @@ const (
 type settings struct {
 	etcdSettings
 	httpSettings
-	command             *commandSettings // nil in drm run
-	etcdWait            waitLimit
-	node, zone          string
-	labels              pairsFlag
-	capacity            *int64
-	weight              int64
-	balance             string
-	listen, debugListen string
-	hosts               listFlag
-	ttl, drainTimeout   time.Duration
-	takeover            string
-	takeoverSlack       time.Duration
-	maxBacklog          int
-	egressPrivate       bool
-	sinkDir             string
-	secretDir           listFlag
-	resourceMetrics     listFlag
-	egressLoopback      bool
-	logFormat, logLevel string
-	environment         string
-	dev                 bool // the node belongs to drm dev
-	lifelineFD, guardFD int
+	command              *commandSettings // nil in drm run
+	etcdWait             waitLimit
+	node, zone           string
+	labels               pairsFlag
+	capacity             *int64
+	weight               int64
+	balance              string
+	listen, debugListen  string
+	hosts                listFlag
+	ttl, drainTimeout    time.Duration
+	takeover             string
+	takeoverSlack        time.Duration
+	maxBacklog           int
+	egressPrivate        bool
+	sinkDir              string
+	secretDir            listFlag
+	resourceMetrics      listFlag
+	egressLoopback       bool
+	logFormat, logLevel  string
+	environment          string
+	dev                  bool // the node belongs to drm dev
+	lifelineFD, reportFD int
 }
 
 // Values of --takeover, which sets when other nodes take over from a lost machine.
@@ -112,9 +112,9 @@ func (s *settings) defineFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.envFile, envFileFlag, "", "file with DRM_ and ETCDCTL_ variables; SIGHUP reloads the log level and etcd settings from it")
 
 	f.IntVar(&s.lifelineFD, lifelineFlag, 0, "file descriptor of the pipe from the process that started this one")
-	f.IntVar(&s.guardFD, guardFlag, 0, "file descriptor of the pipe to the supervisor")
+	f.IntVar(&s.reportFD, reportFDFlag, 0, "file descriptor of the pipe to the supervisor")
 	f.BoolVar(&s.dev, devFlag, false, "run as a node of drm dev, whose web page can kill workers")
-	for _, name := range []string{lifelineFlag, guardFlag, devFlag} {
+	for _, name := range []string{lifelineFlag, reportFDFlag, devFlag} {
 		_ = f.MarkHidden(name)
 		_ = f.SetAnnotation(name, internalFlag, []string{"true"})
 	}

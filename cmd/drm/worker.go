@@ -38,7 +38,7 @@ func newWorker(p process) *cobra.Command {
 		Args:        cobra.NoArgs,
 		Annotations: map[string]string{daemonAnnotation: "true"},
 		RunE: func(*cobra.Command, []string) error {
-			if s.guardFD == 0 {
+			if s.reportFD == 0 {
 				return withExitCode(exitUsage, errors.New("drm worker is started by drm run only"))
 			}
 			return runWorker(p, s, func(w *worker) error { return w.openForKinds(terminal.Raw(p.stdout)) })
@@ -51,9 +51,9 @@ func newWorker(p process) *cobra.Command {
 // worker is the state of the process that holds a node's resources.
 type worker struct {
 	*nodeProcess
-	member *node.Node
-	gc     *footprint.GCTuner
-	guard  *supervise.Pipe
+	member     *node.Node
+	gc         *footprint.GCTuner
+	reportPipe *supervise.Pipe
 	listeners
 
 	leaving    context.Context // canceled to make the node leave the cluster
@@ -74,14 +74,14 @@ func runWorker(p process, s *settings, open func(*worker) error) (err error) {
 		return withExitCode(exitError, err)
 	}
 	defer release()
-	guard, err := supervise.OpenPipe(s.guardFD)
+	reportPipe, err := supervise.OpenPipe(s.reportFD)
 	if err != nil {
 		return withExitCode(exitError, err)
 	}
-	guard.Report(cluster.Guarded{}) // signal handlers are installed, so the supervisor may start forwarding
+	reportPipe.Report(cluster.Guarded{}) // signal handlers are installed, so the supervisor may start forwarding
 	leaving, drain := context.WithCancel(context.Background())
 	defer drain()
-	w := &worker{nodeProcess: n, gc: footprint.NewGCTuner(), guard: guard, leaving: leaving, onOrphaned: func() {}}
+	w := &worker{nodeProcess: n, gc: footprint.NewGCTuner(), reportPipe: reportPipe, leaving: leaving, onOrphaned: func() {}}
 	if err := w.openListeners(); err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func runWorker(p process, s *settings, open func(*worker) error) (err error) {
 
 // openForKinds opens the node of drm run, with the built-in kinds.
 func (w *worker) openForKinds(stdout io.Writer) error {
-	if err := w.openNode(func(*slog.Logger) func(cluster.Guarded) { return w.guard.NewChannel().Report }, 0); err != nil {
+	if err := w.openNode(func(*slog.Logger) func(cluster.Guarded) { return w.reportPipe.NewChannel().Report }, 0); err != nil {
 		return err
 	}
 	resources.KeepFiles(w.envFile)
@@ -113,8 +113,8 @@ func (w *worker) openForKinds(stdout io.Writer) error {
 	return nil
 }
 
-// openNode opens the node from the flags. newGuard and stopGrace are passed on to node.Config.
-func (w *worker) openNode(newGuard func(*slog.Logger) func(cluster.Guarded), stopGrace time.Duration) error {
+// openNode opens the node from the flags. newLeaseReporter and stopGrace are passed on to node.Config.
+func (w *worker) openNode(newLeaseReporter func(*slog.Logger) func(cluster.Guarded), stopGrace time.Duration) error {
 	cfg, err := w.etcdConfig(w.log)
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func (w *worker) openNode(newGuard func(*slog.Logger) func(cluster.Guarded), sto
 		TTL: w.ttl, TakeoverSlack: w.effectiveSlack(), DrainTimeout: w.drainTimeout, StopGrace: stopGrace,
 		Log: slog.New(w.handler), Hosts: w.hosts, Environment: w.environment, Access: w.AccessOptions, Dev: w.dev,
 		Routes:   []server.Route{diagnose.ConditionRoute(w.sharedFlags, warnings, func() *node.Node { return w.member })},
-		NewGuard: newGuard,
+		NewGuard: newLeaseReporter,
 		Observe:  w.gc.Observe,
 	})
 	if err == nil {

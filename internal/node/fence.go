@@ -7,8 +7,8 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// newGuard returns a callback that reports lease deadlines to the supervisor, or nil if there is no supervisor.
-func (n *Node) newGuard() func(cluster.Guarded) {
+// newLeaseReporter returns a callback that reports lease deadlines to the supervisor, or nil if there is no supervisor.
+func (n *Node) newLeaseReporter() func(cluster.Guarded) {
 	if n.cfg.NewGuard == nil {
 		return nil
 	}

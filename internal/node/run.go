@@ -81,7 +81,7 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 		Self: self, Store: n.history.WrapStore(n.store), Runners: n.runners, Clock: n.clock,
 		Reads: []string{events.Form, control.FormRestart, control.FormRestartDone},
 		TTL:   n.cfg.TTL, Slack: n.cfg.TakeoverSlack, DrainTimeout: n.cfg.DrainTimeout, Abort: n.closed, Judge: checkLiveness,
-		StopBudget: n.cfg.StopTimeout, ClaimsPerLease: perLease, Guard: n.newGuard(), Exit: n.exitFenced, Begin: n.extension.BeforeRun,
+		StopBudget: n.cfg.StopTimeout, ClaimsPerLease: perLease, Guard: n.newLeaseReporter(), Exit: n.exitFenced, Begin: n.extension.BeforeRun,
 		StopGrace:   n.cfg.StopGrace,
 		OutliveNaps: n.cfg.NewGuard == nil, // a supervisor kills a process that was paused for too long
 		Observe: func(e cluster.Event) {

@@ -88,9 +88,9 @@ type connSettings struct {
 // Clients holds the connection pools of a node, one for each combination of TLS, network and timeout settings. It is
 // safe for concurrent use.
 type Clients struct {
-	guard     *resources.Guard
-	processor limit.Processor // for TLS handshakes
-	logins    limit.Servers   // the token endpoints
+	egressGuard *resources.Guard
+	processor   limit.Processor // for TLS handshakes
+	logins      limit.Servers   // the token endpoints
 
 	mu    sync.Mutex
 	pools map[poolKey]*pool
@@ -118,13 +118,13 @@ type pool struct {
 	tunnelDenied   sync.Map                // the host:port to which the proxy has refused a tunnel
 }
 
-// NewClients returns Clients whose connections are checked by guard. A nil guard is the strictest. Call Close after
-// use.
-func NewClients(guard *resources.Guard) *Clients {
-	if guard == nil {
-		guard = &resources.Guard{}
+// NewClients returns Clients whose connections are checked by egressGuard. A nil egressGuard is the strictest. Call
+// Close after use.
+func NewClients(egressGuard *resources.Guard) *Clients {
+	if egressGuard == nil {
+		egressGuard = &resources.Guard{}
 	}
-	return &Clients{guard: guard, logins: limit.Servers{MaxSize: maxLogins}, pools: map[poolKey]*pool{}}
+	return &Clients{egressGuard: egressGuard, logins: limit.Servers{MaxSize: maxLogins}, pools: map[poolKey]*pool{}}
 }
 
 // Close closes the idle connections.
@@ -146,7 +146,7 @@ func (c *Clients) findPool(s connSettings) *pool {
 	if p := c.pools[key]; p != nil {
 		return p
 	}
-	d := &dialer{connSettings: s, guard: c.guard, processor: &c.processor}
+	d := &dialer{connSettings: s, egressGuard: c.egressGuard, processor: &c.processor}
 	p := &pool{
 		dialer:  d,
 		fetches: newTransport(d, func(t *http.Transport) { t.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingAfter} }),
@@ -217,8 +217,8 @@ const maxSessions = 1024
 // dialer makes the connections of one pool.
 type dialer struct {
 	connSettings
-	guard     *resources.Guard
-	processor *limit.Processor
+	egressGuard *resources.Guard
+	processor   *limit.Processor
 
 	mu       sync.Mutex
 	sessions tls.ClientSessionCache
@@ -289,7 +289,7 @@ func (d *dialer) dial(ctx context.Context, addr string, secure bool) (net.Conn, 
 	if d.Forward {
 		network = httpx.NoTunnel
 	}
-	raw, err := d.guard.Connect(ctx, d.Network, network, addr)
+	raw, err := d.egressGuard.Connect(ctx, d.Network, network, addr)
 	if err != nil {
 		return nil, ctxerr.PreferCauseIfEnded(ctx, err)
 	}

@@ -79,7 +79,7 @@ func (p *Poster) forward(ctx context.Context, r *request) (*http.Response, *exch
 }
 
 // useAbsoluteForm makes net/http write all of u into the request line (RFC 9112, section 3.2.2). Unlike
-// http.Transport.Proxy, it keeps the connections of each server apart, so that the guard sees every server.
+// http.Transport.Proxy, it keeps the connections of each server apart, so that the egress guard sees every server.
 func useAbsoluteForm(u *url.URL) {
 	path, _, _ := strings.Cut(u.RequestURI(), "?")
 	u.Opaque = "//" + resources.ASCIIAddress(u.Host) + path
@@ -87,7 +87,7 @@ func useAbsoluteForm(u *url.URL) {
 
 // switchToTunnel makes the requests to server use tunnels, if the proxy opens one now.
 func (p *Poster) switchToTunnel(ctx context.Context, server string) error {
-	conn, err := p.pool.guard.Connect(ctx, p.network, "tcp", server)
+	conn, err := p.pool.egressGuard.Connect(ctx, p.network, "tcp", server)
 	if status, ok := errors.AsType[httpx.ProxyStatusError](err); ok && slices.Contains(refusalStatuses, int(status)) {
 		p.pool.tunnelDenied.Store(server, true)
 	}

@@ -67,9 +67,9 @@ func (w writerFunc) Write(b []byte) (int, error) {
 }
 
 func (n *node) newRunner(book *state.Book, stdout writerFunc) *Runner {
-	guard := &resources.Guard{AllowLoopback: true}
-	dialer := redisconn.NewDialer(guard)
-	sinks := sink.NewSet(sink.Options{Stdout: stdout, Clients: post.NewClients(guard), Redis: dialer, NATS: natsconn.New(natsconn.Options{Guard: guard})})
+	egressGuard := &resources.Guard{AllowLoopback: true}
+	dialer := redisconn.NewDialer(egressGuard)
+	sinks := sink.NewSet(sink.Options{Stdout: stdout, Clients: post.NewClients(egressGuard), Redis: dialer, NATS: natsconn.New(natsconn.Options{Guard: egressGuard})})
 	n.t.Cleanup(func() {
 		if err := sinks.Close(context.Background()); err != nil {
 			n.t.Error(err)

@@ -73,7 +73,7 @@ func (d *Dialer) Masters(ctx context.Context, t *Target) ([]string, error) {
 // excludesPort reports whether network.ports forbids the port of addr.
 func (t *Target) excludesPort(addr string) bool {
 	_, port, _ := net.SplitHostPort(addr)
-	network := t.Network.toGuard()
+	network := t.Network.toEgressRules()
 	return network.CheckPort("", port) != nil
 }
 

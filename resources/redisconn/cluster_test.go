@@ -15,14 +15,14 @@ func TestDialFallsBackToAnotherMember(t *testing.T) {
 	_, port, _ := strings.Cut(first.Addr, ":")
 	d := newLocalDialer()
 	frozen, dead := `"url": "`+first.URL()+`", "dial_timeout": "2s"`, `"url": "`+first.URL()+`"`
-	guarded := dead + `, "network": {"ports": [` + port + `]}`
+	restricted := dead + `, "network": {"ports": [` + port + `]}`
 	want := slices.Sorted(slices.Values([]string{first.Addr, second.Addr}))
 	for _, fields := range []string{frozen, dead} {
 		if got, err := d.Masters(t.Context(), mustTarget(t, "{"+fields+"}")); !slices.Equal(got, want) {
 			t.Fatalf("the masters are %v (%v), want %v", got, err, want)
 		}
 	}
-	if _, err := d.Masters(t.Context(), mustTarget(t, "{"+guarded+"}")); err == nil || !strings.Contains(err.Error(), "network.ports") {
+	if _, err := d.Masters(t.Context(), mustTarget(t, "{"+restricted+"}")); err == nil || !strings.Contains(err.Error(), "network.ports") {
 		t.Errorf("with a master's port forbidden: error %v, want one that names network.ports", err)
 	}
 	if conn := mustDial(t, d, dead); conn.Addr != first.Addr {
@@ -36,7 +36,7 @@ func TestDialFallsBackToAnotherMember(t *testing.T) {
 	if conn := mustDial(t, d, dead); conn.Addr != second.Addr {
 		t.Errorf("connected to %s, want the other member", conn.Addr)
 	}
-	if _, err := d.Dial(t.Context(), mustTarget(t, "{"+guarded+"}"), ioTimeout); err == nil || !strings.Contains(err.Error(), first.Addr) {
+	if _, err := d.Dial(t.Context(), mustTarget(t, "{"+restricted+"}"), ioTimeout); err == nil || !strings.Contains(err.Error(), first.Addr) {
 		t.Errorf("with the other member forbidden: error %v, want that of the member in url", err)
 	}
 }

@@ -32,18 +32,18 @@ import (
 
 // Dialer opens the Redis connections of a node. It is safe for concurrent use.
 type Dialer struct {
-	guard     *resources.Guard
-	processor limit.Processor // for TLS handshakes
-	sentinels registry[*sentinelWatcher]
-	clusters  registry[*clusterWatcher]
+	egressGuard *resources.Guard
+	processor   limit.Processor // for TLS handshakes
+	sentinels   registry[*sentinelWatcher]
+	clusters    registry[*clusterWatcher]
 }
 
-// NewDialer returns a Dialer that checks addresses with guard. A nil guard is the strictest.
-func NewDialer(guard *resources.Guard) *Dialer {
-	if guard == nil {
-		guard = &resources.Guard{}
+// NewDialer returns a Dialer that checks addresses with egressGuard. A nil egressGuard is the strictest.
+func NewDialer(egressGuard *resources.Guard) *Dialer {
+	if egressGuard == nil {
+		egressGuard = &resources.Guard{}
 	}
-	return &Dialer{guard: guard}
+	return &Dialer{egressGuard: egressGuard}
 }
 
 // Dial connects to t, which must have passed Check. ioTimeout is the connection's timeout for writing a command and for
@@ -91,7 +91,7 @@ type dialParams struct {
 	ping        bool // the server must reply to PING; a frozen one still accepts connections
 }
 
-// connect dials l.addr through the guard and performs the handshake, all within l.dialTimeout.
+// connect dials l.addr through the egress guard and performs the handshake, all within l.dialTimeout.
 func (d *Dialer) connect(ctx context.Context, t *Target, l dialParams) (conn *Conn, err error) {
 	if t.usesTLS() {
 		_ = d.processor.Admit(ctx) // the dial reports the end of ctx
@@ -107,7 +107,7 @@ func (d *Dialer) connect(ctx context.Context, t *Target, l dialParams) (conn *Co
 	}()
 	dialing, cancel := resources.WithTimeout(ctx, l.dialTimeout, cause) // net shares a deadline among a name's addresses
 	defer cancel()
-	plain, err := d.guard.Connect(dialing, t.Network.toGuard(), "tcp", l.addr)
+	plain, err := d.egressGuard.Connect(dialing, t.Network.toEgressRules(), "tcp", l.addr)
 	if err != nil {
 		return nil, explainDialError(dialing, err)
 	}
@@ -120,7 +120,8 @@ func (d *Dialer) connect(ctx context.Context, t *Target, l dialParams) (conn *Co
 	return conn, nil
 }
 
-// explainDialError is ctxerr.PreferCause, except that it keeps an error of the guard and one that wraps the cause.
+// explainDialError is ctxerr.PreferCause, except that it keeps an error of the egress guard and one that wraps the
+// cause.
 func explainDialError(ctx context.Context, err error) error {
 	if cause := ctxerr.PreferCause(ctx, err); !resources.IsBlocked(err) && !errors.Is(err, cause) {
 		return cause

@@ -72,7 +72,7 @@ func (t *Target) Check() error {
 
 // checkNetwork validates the network field and checks that it allows the URL's port.
 func (t *Target) checkNetwork() error {
-	network := t.Network.toGuard()
+	network := t.Network.toEgressRules()
 	if err := network.Check(); err != nil || t.Sentinel.Master != "" {
 		return err
 	}
@@ -201,7 +201,7 @@ func (t *Target) Place() Place {
 	}
 }
 
-// toGuard converts n to the type that the egress guard takes.
-func (n Network) toGuard() resources.Network {
+// toEgressRules converts n to the type that the egress guard takes.
+func (n Network) toEgressRules() resources.Network {
 	return resources.Network(n)
 }

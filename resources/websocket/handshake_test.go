@@ -161,8 +161,8 @@ func TestEndlessHandshake(t *testing.T) {
 func TestEgressGuard(t *testing.T) {
 	for _, host := range []string{"127.0.0.1", "localhost", "[::1]", "0.0.0.0"} {
 		var blocked string
-		guard := &resources.Guard{Meter: resources.Meter{Blocked: func(reason string) { blocked = reason }}}
-		runner := New(Options{Sinks: sink.NewSet(sink.Options{}), Guard: guard})
+		egressGuard := &resources.Guard{Meter: resources.Meter{Blocked: func(reason string) { blocked = reason }}}
+		runner := New(Options{Sinks: sink.NewSet(sink.Options{}), Guard: egressGuard})
 		claim := cluster.Claim{Spec: []byte(`{"url": "ws://` + host + `:1/"}`)}
 		got := make(chan error, 1)
 		claim.Report = func(c cluster.Condition) {

@@ -190,9 +190,9 @@ func launch(t *testing.T, s setup) *testRun {
 	if s.stdout == nil {
 		s.stdout = h.handleLine
 	}
-	guard := &resources.Guard{AllowLoopback: true}
-	sinks := sink.NewSet(sink.Options{Stdout: s.stdout, Clients: post.NewClients(guard)})
-	h.runner = New(Options{Sinks: sinks, Book: s.book, Log: s.log, Guard: guard, Meter: h.count.meter()})
+	egressGuard := &resources.Guard{AllowLoopback: true}
+	sinks := sink.NewSet(sink.Options{Stdout: s.stdout, Clients: post.NewClients(egressGuard)})
+	h.runner = New(Options{Sinks: sinks, Book: s.book, Log: s.log, Guard: egressGuard, Meter: h.count.meter()})
 	if s.dial != nil {
 		h.runner.dialTCP = s.dial
 	}

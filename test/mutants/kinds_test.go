@@ -66,7 +66,7 @@ var kindsMutants = []mutant{
 	},
 	{
 		rule: "A member whose name resolves through NAT64 is blocked.", broken: "the store's addresses keep their NAT64 form",
-		edits: []edit{{"resources/guard.go", "effectiveAddr(s.Addr())", "s.Addr().Unmap()"}},
+		edits: []edit{{"resources/egress_guard.go", "effectiveAddr(s.Addr())", "s.Addr().Unmap()"}},
 		in:    "kinds", test: "TestAddressesOfEtcdURLs", output: `want it blocked as etcd: true`,
 	},
 }

@@ -44,7 +44,7 @@ var resourcesMutants = []mutant{
 	},
 	{
 		rule: "The guard checks the address of every dial.", broken: "the dialer does not ask it",
-		edits: []edit{{"resources/guard.go", "if err := g.checkAddress(network, address, &n); err != nil {", "if err := error(nil); err != nil {"}},
+		edits: []edit{{"resources/egress_guard.go", "if err := g.checkAddress(network, address, &n); err != nil {", "if err := error(nil); err != nil {"}},
 		in:    "resources/webhook", test: "TestGuard", output: `verdict \d, .* want 0, excluded`,
 	},
 	{

@@ -27,9 +27,9 @@ const (
 	startTimeout = time.Minute
 )
 
-// guardScript runs the server and kills it when the script's standard input is closed, so no server outlives the test
-// process.
-const guardScript = `"$@" </dev/null >/dev/null & echo $!; cat >/dev/null; kill -9 $!; wait $!`
+// watchdogScript runs the server and kills it when the script's standard input is closed, so no server outlives the
+// test process.
+const watchdogScript = `"$@" </dev/null >/dev/null & echo $!; cat >/dev/null; kill -9 $!; wait $!`
 
 // Process is a Redis server process. It is not safe for concurrent use.
 type Process struct {
@@ -68,7 +68,7 @@ func (p *Process) Launch() error {
 	if err != nil {
 		return err
 	}
-	args := []string{"-c", guardScript, "sh", program}
+	args := []string{"-c", watchdogScript, "sh", program}
 	args = append(args, p.args...)
 	args = append(args, "--repl-diskless-sync-delay", "0", "--port", port, "--bind", "127.0.0.1", "--dir", p.dir, "--logfile", p.log())
 	p.cmd = exec.Command("sh", args...)

@@ -64,9 +64,9 @@ func NewCommands(grace time.Duration, log *slog.Logger) (_ *Commands, err error)
 	return c, err
 }
 
-// Guard returns a cluster.Config.Guard that passes each trust deadline to the kernel's kill timer, and then calls next.
-// Every lease under which a command runs must report to such a guard.
-func (c *Commands) Guard(next func(cluster.Guarded)) func(cluster.Guarded) {
+// WrapLeaseReporter returns a cluster.Config.Guard that passes each trust deadline to the kernel's kill timer, and then
+// calls next. Every lease under which a command runs must report to such a callback.
+func (c *Commands) WrapLeaseReporter(next func(cluster.Guarded)) func(cluster.Guarded) {
 	setDeadline := c.timer.addDeadline()
 	return func(g cluster.Guarded) {
 		setDeadline(g.Deadline)

@@ -20,7 +20,7 @@ type killTimer struct {
 	id int32
 
 	mu        sync.Mutex
-	deadlines []cluster.Instant // one per guard; 0 if the guard holds no lease
+	deadlines []cluster.Instant // one per lease reporter; 0 if it reports no lease
 	armed     bool
 }
 

@@ -20,8 +20,8 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// guardLine is the JSON encoding of a cluster.Guarded on the pipe from worker to supervisor.
-type guardLine struct {
+// reportLine is the JSON encoding of a cluster.Guarded on the pipe from worker to supervisor.
+type reportLine struct {
 	Of       int             `json:"of,omitempty"` // channel number: which of the worker's nodes
 	Term     cluster.TermID  `json:"term"`
 	Named    int             `json:"named"`
@@ -31,14 +31,14 @@ type guardLine struct {
 	Node     string          `json:"node,omitempty"`
 }
 
-// Pipe is one channel on the worker's end of the guard pipe. Each of the worker's nodes has its own channel.
+// Pipe is one channel on the worker's end of the report pipe. Each of the worker's nodes has its own channel.
 type Pipe struct {
 	conn        syscall.RawConn
 	channel     int
 	lastChannel *atomic.Int32 // highest channel number in use, shared by all channels
 }
 
-// OpenPipe opens the guard pipe that the worker has inherited as descriptor fd.
+// OpenPipe opens the report pipe that the worker has inherited as descriptor fd.
 func OpenPipe(fd int) (*Pipe, error) {
 	if err := syscall.SetNonblock(fd, true); err != nil {
 		return nil, fmt.Errorf("open pipe to the supervisor: %w", err)
@@ -58,7 +58,7 @@ func (p *Pipe) NewChannel() *Pipe { return &Pipe{p.conn, int(p.lastChannel.Add(1
 // is full. That happens only if the supervisor has been stopped for minutes, and the next renewal sends a complete
 // report again. A line is shorter than PIPE_BUF, so it is written atomically.
 func (p *Pipe) Report(g cluster.Guarded) {
-	line, _ := json.Marshal(guardLine{p.channel, g.Term, g.Named, g.Live, g.Deadline, g.Renewed, g.Node})
+	line, _ := json.Marshal(reportLine{p.channel, g.Term, g.Named, g.Live, g.Deadline, g.Renewed, g.Node})
 	line = append(line, '\n')
 	_ = p.conn.Write(func(fd uintptr) bool {
 		_, _ = syscall.Write(int(fd), line)
@@ -102,9 +102,9 @@ func (p *Pipe) SendConfig(r EtcdConfig) error {
 	return nil
 }
 
-// guardReader is the supervisor's end of the guard pipe. It reads on demand and has no goroutine, so that a supervisor
-// that was suspended sees all pending reports before it checks a deadline.
-type guardReader struct {
+// reportReader is the supervisor's end of the report pipe. It reads on demand and has no goroutine, so that a
+// supervisor that was suspended sees all pending reports before it checks a deadline.
+type reportReader struct {
 	conn      syscall.RawConn
 	partial   []byte // start of an incomplete line
 	nodes     map[int]*nodeState
@@ -118,8 +118,8 @@ type nodeState struct {
 	configComplete bool   // all chunks have been received
 }
 
-// newGuardPipe creates the guard pipe. It returns the supervisor's end, and the file for the worker to inherit.
-func newGuardPipe() (*guardReader, *os.File, error) {
+// newReportPipe creates the report pipe. It returns the supervisor's end, and the file for the worker to inherit.
+func newReportPipe() (*reportReader, *os.File, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return nil, nil, fmt.Errorf("open pipe to the worker: %w", err)
@@ -128,12 +128,12 @@ func newGuardPipe() (*guardReader, *os.File, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("open pipe to the worker: %w", err)
 	}
-	return &guardReader{conn: conn, nodes: map[int]*nodeState{}}, w, nil
+	return &reportReader{conn: conn, nodes: map[int]*nodeState{}}, w, nil
 }
 
 // readLatest reads all pending lines without blocking, and returns the state of each node by channel. It ignores an
 // invalid line, so the previous deadline stays in force and eventually expires.
-func (r *guardReader) readLatest() map[int]*nodeState {
+func (r *reportReader) readLatest() map[int]*nodeState {
 	buf := make([]byte, 4096)
 	for {
 		n := 0
@@ -149,7 +149,7 @@ func (r *guardReader) readLatest() map[int]*nodeState {
 }
 
 // consume appends text to the buffer and handles each complete line.
-func (r *guardReader) consume(text []byte) {
+func (r *reportReader) consume(text []byte) {
 	r.partial = append(r.partial, text...)
 	for {
 		line, rest, ok := bytes.Cut(r.partial, []byte("\n"))
@@ -161,9 +161,9 @@ func (r *guardReader) consume(text []byte) {
 	}
 }
 
-// handleLine applies a guardLine or configLine to the state of its node.
-func (r *guardReader) handleLine(line []byte) {
-	var g guardLine
+// handleLine applies a reportLine or configLine to the state of its node.
+func (r *reportReader) handleLine(line []byte) {
+	var g reportLine
 	var chunk configLine
 	if json.Unmarshal(line, &g) != nil || json.Unmarshal(line, &chunk) != nil {
 		return
@@ -193,9 +193,9 @@ type EtcdConfig struct {
 	Roots, Chain, Secret []byte
 }
 
-// NewGuard sends cfg to the supervisor on a new channel, and returns a cluster.Config.Guard that reports on that
-// channel. roots is passed to NewEtcdConfig.
-func (p *Pipe) NewGuard(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.Guarded) {
+// NewLeaseReporter sends cfg to the supervisor on a new channel, and returns a cluster.Config.Guard that reports on
+// that channel. roots is passed to NewEtcdConfig.
+func (p *Pipe) NewLeaseReporter(cfg lease.Config, roots []*x509.Certificate, log *slog.Logger) func(cluster.Guarded) {
 	channel := p.NewChannel()
 	reach, err := NewEtcdConfig(cfg, roots)
 	if err == nil {

@@ -13,10 +13,10 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 )
 
-// guardPipe returns both ends of a guard pipe within this process. The worker's end is opened with OpenPipe.
-func guardPipe(t *testing.T) (*guardReader, *Pipe) {
+// openReportPipe returns both ends of a report pipe within this process. The worker's end is opened with OpenPipe.
+func openReportPipe(t *testing.T) (*reportReader, *Pipe) {
 	t.Helper()
-	reader, end, err := newGuardPipe()
+	reader, end, err := newReportPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,24 +32,24 @@ func guardPipe(t *testing.T) (*guardReader, *Pipe) {
 	return reader, writer
 }
 
-// lastGuarded returns the worker's latest report about its only node.
-func lastGuarded(r *guardReader) cluster.Guarded {
+// lastReport returns the worker's latest report about its only node.
+func lastReport(r *reportReader) cluster.Guarded {
 	if g := r.readLatest()[0]; g != nil {
 		return g.Guarded
 	}
 	return cluster.Guarded{}
 }
 
-func TestGuardPipe(t *testing.T) {
-	reader, writer := guardPipe(t)
-	if got := lastGuarded(reader); !reflect.DeepEqual(got, cluster.Guarded{}) {
+func TestReportPipe(t *testing.T) {
+	reader, writer := openReportPipe(t)
+	if got := lastReport(reader); !reflect.DeepEqual(got, cluster.Guarded{}) {
 		t.Errorf("before anything was said: %+v", got)
 	}
 	want := cluster.Guarded{Term: 1<<47 - 1, Named: 9, Live: []cluster.Span{{First: 0, Last: 3}, {First: 8, Last: 8}}, Deadline: 1<<62 + 1}
 	writer.Report(cluster.Guarded{Term: 1, Named: 1, Deadline: 1})
 	writer.Report(want)
 	for range 2 {
-		if got := lastGuarded(reader); !reflect.DeepEqual(got, want) {
+		if got := lastReport(reader); !reflect.DeepEqual(got, want) {
 			t.Errorf("the worker said %+v, the supervisor understood %+v", want, got)
 		}
 	}
@@ -57,7 +57,7 @@ func TestGuardPipe(t *testing.T) {
 
 // An etcd configuration may exceed PIPE_BUF, and lease reports may be interleaved with its chunks.
 func TestEtcdConfigIsSentOverThePipe(t *testing.T) {
-	reader, writer := guardPipe(t)
+	reader, writer := openReportPipe(t)
 	want := EtcdConfig{Endpoints: []string{"https://etcd:2379"}, Password: "secret", Roots: bytes.Repeat([]byte("root"), 5000)}
 	writer.Report(cluster.Guarded{Term: 7, Named: 1, Deadline: 1})
 	results := make(chan error, 1)
@@ -73,23 +73,23 @@ func TestEtcdConfigIsSentOverThePipe(t *testing.T) {
 	if node := reader.readLatest()[1]; node == nil || !node.configComplete || json.Unmarshal(node.etcdConfig, &got) != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("the supervisor understood %+v", node)
 	}
-	if lastGuarded(reader).Term != 7 {
-		t.Errorf("of the other node it understood %+v", lastGuarded(reader))
+	if lastReport(reader).Term != 7 {
+		t.Errorf("of the other node it understood %+v", lastReport(reader))
 	}
 }
 
 // A suspended supervisor reads nothing. Its worker must not block, and its reports must be readable again once the pipe
 // has room.
-func TestUnreadGuardPipeDoesNotBlock(t *testing.T) {
-	reader, writer := guardPipe(t)
+func TestUnreadReportPipeDoesNotBlock(t *testing.T) {
+	reader, writer := openReportPipe(t)
 	for n := range 10_000 { // five times the pipe's capacity
 		writer.Report(cluster.Guarded{Term: 7, Named: n, Deadline: 1})
 	}
-	if got := lastGuarded(reader); got.Term != 7 || got.Named < 500 {
+	if got := lastReport(reader); got.Term != 7 || got.Named < 500 {
 		t.Errorf("from the reports that fitted into the pipe, the supervisor read %+v", got)
 	}
 	writer.Report(cluster.Guarded{Term: 7, Named: 10_000, Deadline: 2})
-	if got := lastGuarded(reader); got.Named != 10_000 || got.Deadline != 2 {
+	if got := lastReport(reader); got.Named != 10_000 || got.Deadline != 2 {
 		t.Errorf("after there was room again, the supervisor understood %+v", got)
 	}
 }

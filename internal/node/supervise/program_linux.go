@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// workerVariable passes a worker the pid of its supervisor and the descriptors of its guard pipe and lifeline. The
+// workerVariable passes a worker the pid of its supervisor and the descriptors of its report pipe and lifeline. The
 // worker unsets it immediately, and it is valid only in a child of that pid.
 const workerVariable = "SUPERVISED_BY"
 
@@ -77,13 +77,13 @@ func startSelf(o Options) (*supervisor, error) {
 
 // passUnderOwnNumbers lets the worker inherit its pipes under their current descriptor numbers. Fixed numbers would
 // replace descriptors that the program was started with, such as an activated socket.
-func passUnderOwnNumbers(cmd *exec.Cmd, guard, lifeline *os.File) error {
-	for _, f := range []*os.File{guard, lifeline} {
+func passUnderOwnNumbers(cmd *exec.Cmd, reportPipe, lifeline *os.File) error {
+	for _, f := range []*os.File{reportPipe, lifeline} {
 		if _, err := unix.FcntlInt(f.Fd(), unix.F_SETFD, 0); err != nil {
 			return fmt.Errorf("pass a pipe to the worker: %w", err)
 		}
 	}
-	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d %d %d", workerVariable, os.Getpid(), guard.Fd(), lifeline.Fd()))
+	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d %d %d", workerVariable, os.Getpid(), reportPipe.Fd(), lifeline.Fd()))
 	return nil
 }
 
@@ -135,13 +135,13 @@ func runOnMainThread(f func(), attempts int) {
 // supervisor is gone already, or a worker has started this process before it called OpenWorker.
 var ErrNotChild = errors.New("the supervisor is gone")
 
-// OpenWorker returns the guard pipe of a process that Program or Wrap has started, and a channel that is closed when
+// OpenWorker returns the report pipe of a process that Program or Wrap has started, and a channel that is closed when
 // the supervisor exits. In any other process it returns a nil pipe.
-func OpenWorker() (guard *Pipe, gone <-chan struct{}, err error) {
+func OpenWorker() (reportPipe *Pipe, gone <-chan struct{}, err error) {
 	value := os.Getenv(workerVariable)
 	_ = os.Unsetenv(workerVariable)
-	var supervisor, guardFD, lifelineFD int
-	if n, _ := fmt.Sscan(value, &supervisor, &guardFD, &lifelineFD); n != 3 {
+	var supervisor, reportFD, lifelineFD int
+	if n, _ := fmt.Sscan(value, &supervisor, &reportFD, &lifelineFD); n != 3 {
 		return nil, nil, nil
 	}
 	if supervisor != os.Getppid() {
@@ -151,8 +151,8 @@ func OpenWorker() (guard *Pipe, gone <-chan struct{}, err error) {
 	if gone, _, err = OpenLifeline(lifelineFD); err != nil {
 		return nil, nil, err
 	}
-	guard, err = OpenPipe(guardFD)
-	return guard, gone, err
+	reportPipe, err = OpenPipe(reportFD)
+	return reportPipe, gone, err
 }
 
 // adoptIdentity gives the worker the supervisor's process name, in place of "exe", and the sockets and watchdog that

@@ -6,7 +6,7 @@
 //
 //	supervisor ──── starts ────▶ worker
 //	     ▲                          │
-//	     └── guard pipe: the worker's leases, their trust deadline, the etcd configuration
+//	     └── report pipe: the worker's leases, their trust deadline, the etcd configuration
 //	     lifeline: a pipe that closes when the supervisor exits for any reason
 //
 // A worker starts and stops external programs with Commands.
@@ -30,7 +30,7 @@ import (
 
 // Descriptors under which a worker that Run has started inherits its two pipes.
 const (
-	GuardFD    = 3
+	ReportFD   = 3
 	LifelineFD = 4
 )
 
@@ -63,10 +63,10 @@ type Options struct {
 type LoginReader = func() (user, password string, err error)
 
 // Run starts cmd as a worker and supervises it. It returns the exit code after the worker and all of its descendants
-// have exited and its leases are released. The worker inherits its pipes as GuardFD and LifelineFD.
+// have exited and its leases are released. The worker inherits its pipes as ReportFD and LifelineFD.
 func Run(cmd *exec.Cmd, o Options) (code int, err error) {
-	s, err := startWorker(cmd, o, func(cmd *exec.Cmd, guard, lifeline *os.File) error {
-		cmd.ExtraFiles = []*os.File{guard, lifeline}
+	s, err := startWorker(cmd, o, func(cmd *exec.Cmd, reportPipe, lifeline *os.File) error {
+		cmd.ExtraFiles = []*os.File{reportPipe, lifeline}
 		return nil
 	})
 	if err != nil {
@@ -77,7 +77,7 @@ func Run(cmd *exec.Cmd, o Options) (code int, err error) {
 }
 
 // startWorker starts cmd, after passPipes has arranged for it to inherit the worker's ends of both pipes.
-func startWorker(cmd *exec.Cmd, o Options, passPipes func(cmd *exec.Cmd, guard, lifeline *os.File) error) (_ *supervisor, err error) {
+func startWorker(cmd *exec.Cmd, o Options, passPipes func(cmd *exec.Cmd, reportPipe, lifeline *os.File) error) (_ *supervisor, err error) {
 	s := &supervisor{Options: o, clock: lease.Boottime, logQueue: logs.NewQueue(o.Log.Handler())}
 	s.Log = slog.New(s.logQueue)
 	if s.warn == nil {
@@ -90,18 +90,18 @@ func startWorker(cmd *exec.Cmd, o Options, passPipes func(cmd *exec.Cmd, guard, 
 	if err != nil {
 		return nil, err
 	}
-	var guardEnd, lifelineEnd *os.File
-	s.guard, guardEnd, err = newGuardPipe()
+	var reportEnd, lifelineEnd *os.File
+	s.reportPipe, reportEnd, err = newReportPipe()
 	if err != nil {
 		return nil, err
 	}
-	defer guardEnd.Close()
+	defer reportEnd.Close()
 	lifelineEnd, s.lifeline, err = os.Pipe()
 	if err != nil {
 		return nil, fmt.Errorf("open lifeline: %w", err)
 	}
 	defer lifelineEnd.Close()
-	if err := passPipes(cmd, guardEnd, lifelineEnd); err != nil {
+	if err := passPipes(cmd, reportEnd, lifelineEnd); err != nil {
 		return nil, err
 	}
 	s.worker, err = s.reaper.start(cmd, !o.sharesGroup)
@@ -142,13 +142,13 @@ const (
 // When the worker and all of its descendants have exited, it releases the worker's leases.
 type supervisor struct {
 	Options
-	clock    func() cluster.Instant
-	reaper   *Reaper
-	worker   *Child
-	guard    *guardReader
-	stores   storeSet
-	lifeline *os.File   // the write end
-	logQueue logs.Queue // the handler of Log
+	clock      func() cluster.Instant
+	reaper     *Reaper
+	worker     *Child
+	reportPipe *reportReader
+	stores     storeSet
+	lifeline   *os.File   // the write end
+	logQueue   logs.Queue // the handler of Log
 
 	pendingSignals []os.Signal // received before the worker could handle signals
 	stopRequests   int         // signals received, other than SIGHUP
@@ -182,7 +182,7 @@ func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
 	if left > 0 {
 		s.Log.Warn("killed the worker's remaining processes", "processes", left)
 	}
-	for n, g := range s.guard.readLatest() {
+	for n, g := range s.reportPipe.readLatest() {
 		if len(g.Live) > 0 {
 			s.revokeLeases(n, g, code, exitedAt)
 		}
@@ -238,7 +238,7 @@ func (s *supervisor) forwardSignal(sig os.Signal, forceKill <-chan time.Time) <-
 		s.worker.Signal(sig)
 		return nil
 	}
-	if s.guard.readLatest(); s.guard.hasReport {
+	if s.reportPipe.readLatest(); s.reportPipe.hasReport {
 		s.worker.Signal(sig)
 	} else {
 		s.pendingSignals = append(s.pendingSignals, sig)
@@ -256,8 +256,8 @@ func (s *supervisor) forwardSignal(sig os.Signal, forceKill <-chan time.Time) <-
 // checkDeadlines reads the worker's reports and kills the worker if a trust deadline has passed. It also delivers
 // queued signals and opens etcd connections. It returns the delay until the next check.
 func (s *supervisor) checkDeadlines() time.Duration {
-	nodes := s.guard.readLatest()
-	if s.guard.hasReport {
+	nodes := s.reportPipe.readLatest()
+	if s.reportPipe.hasReport {
 		for _, sig := range s.pendingSignals {
 			s.worker.Signal(sig)
 		}

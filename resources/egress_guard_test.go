@@ -114,7 +114,7 @@ func TestReasonsAreDescribed(t *testing.T) {
 // A spec can narrow the allowed addresses, including mapped and NAT64 ones, but cannot widen them.
 func TestNetworkNarrows(t *testing.T) {
 	prefix := func(s string) []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix(s)} }
-	guard := &Guard{AllowPrivate: true}
+	egressGuard := &Guard{AllowPrivate: true}
 	for _, test := range []struct {
 		n       Network
 		address string
@@ -132,8 +132,8 @@ func TestNetworkNarrows(t *testing.T) {
 		{Network{AllowCIDRs: prefix("169.254.0.0/16")}, "169.254.169.254:80", BlockMetadata},
 	} {
 		var got string
-		guard.Meter.Blocked = func(reason string) { got = reason }
-		err := guard.checkAddress("tcp4", test.address, &test.n)
+		egressGuard.Meter.Blocked = func(reason string) { got = reason }
+		err := egressGuard.checkAddress("tcp4", test.address, &test.n)
 		if got != test.want || (err == nil) != (test.want == "") || IsBlocked(err) != (test.want != "") {
 			t.Errorf("%s with %+v: %q, %v, want %q", test.address, test.n, got, err, test.want)
 		}
