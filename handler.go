@@ -163,9 +163,9 @@ func (r *runner) Run(ctx context.Context, c cluster.Claim) error {
 func (r *runner) callHandler(ctx context.Context, c cluster.Claim) error {
 	resource := &Resource{
 		Kind: c.Key.Kind, ID: c.Key.ID, Epoch: c.Epoch, Spec: c.Spec,
-		node: r.node, claim: c, run: ctx, held: c.Held, page: r.node.Book().Page(c), pageLock: make(chan struct{}, 1),
+		node: r.node, claim: c, run: ctx, held: c.Held, runState: r.node.Book().Page(c), stateLock: make(chan struct{}, 1),
 	}
-	defer resource.page.Close()
+	defer resource.runState.Close()
 	defer r.node.Reporter().Set(c.Key, c.Epoch, "")
 	err := callback.Call("Hold", func() error { return r.handler.Hold(ctx, resource) })
 	if cause := context.Cause(ctx); errors.Is(cause, cluster.ErrUnwanted) || errors.Is(cause, cluster.ErrChanged) {

@@ -37,8 +37,8 @@ type Resource struct {
 	node  *node.Node
 	claim cluster.Claim
 
-	page     *state.Page
-	pageLock chan struct{} // a semaphore that guards page
+	runState  *state.Page
+	stateLock chan struct{} // a semaphore that guards runState
 }
 
 // Err returns ErrFenced once this process may no longer act for the resource, and nil before. It checks the clock, so
@@ -78,13 +78,13 @@ func (r *Resource) writeState(ctx context.Context, action string, changes ...sta
 	}
 	ctx, cancel := r.writeContext(ctx)
 	defer cancel()
-	err := r.lockPage(ctx)
+	err := r.lockState(ctx)
 	if err == nil {
 		written := make(chan error, 1)
 		go func() {
-			defer r.unlockPage()
-			// Use r.held, not ctx: an abandoned write may still commit, so the page would refuse all later writes.
-			written <- r.page.Write(r.held, changes...)
+			defer r.unlockState()
+			// Use r.held, not ctx: an abandoned write may still commit, so runState would refuse all later writes.
+			written <- r.runState.Write(r.held, changes...)
 		}()
 		select {
 		case err = <-written:
@@ -123,25 +123,25 @@ func (r *Resource) writeContext(ctx context.Context) (context.Context, context.C
 	return bounded, func() { stop(); release(); cancel(nil) }
 }
 
-// lockPage acquires the lock on r.page. It returns an error if ctx ends first.
-func (r *Resource) lockPage(ctx context.Context) error {
+// lockState acquires the lock on r.runState. It returns an error if ctx ends first.
+func (r *Resource) lockState(ctx context.Context) error {
 	select {
-	case r.pageLock <- struct{}{}:
+	case r.stateLock <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-func (r *Resource) unlockPage() { <-r.pageLock }
+func (r *Resource) unlockState() { <-r.stateLock }
 
 // loadAll reads all records that are stored for the resource.
 func (r *Resource) loadAll(ctx context.Context) ([]state.Record, error) {
-	if err := r.lockPage(ctx); err != nil {
+	if err := r.lockState(ctx); err != nil {
 		return nil, fmt.Errorf("load state of %s/%s: %w", r.Kind, r.ID, err)
 	}
-	defer r.unlockPage()
-	return r.page.Load(ctx)
+	defer r.unlockState()
+	return r.runState.Load(ctx)
 }
 
 // Load reads the value that this or an earlier holder has saved under a name. into must be a pointer. If there is no

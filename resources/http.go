@@ -137,7 +137,7 @@ func Words(body []byte) string {
 	switch v := ParseData(body).(type) {
 	case string:
 		if text = v; strings.HasPrefix(strings.TrimSpace(v), "<") {
-			text = findPageTitle(v)
+			text = findHTMLTitle(v)
 		}
 	case map[string]any:
 		text = strings.Join(errorDetails(v, 0), ", ")
@@ -151,12 +151,12 @@ func Words(body []byte) string {
 	return text
 }
 
-var pageTitle = regexp.MustCompile(`(?i)<title>\s*([45]\d\d) ([^<]*)</title>`)
+var htmlTitle = regexp.MustCompile(`(?i)<title>\s*([45]\d\d) ([^<]*)</title>`)
 
-// findPageTitle returns the title of a web server's error page, such as nginx's "400 No required SSL certificate was
+// findHTMLTitle returns the title of a web server's error page, such as nginx's "400 No required SSL certificate was
 // sent", without the status. It returns "" for other pages, and if the title only names the status.
-func findPageTitle(page string) string {
-	match := pageTitle.FindStringSubmatch(page)
+func findHTMLTitle(markup string) string {
+	match := htmlTitle.FindStringSubmatch(markup)
 	if match == nil {
 		return ""
 	}

@@ -26,15 +26,15 @@ type Ask struct {
 	Rev   int64
 }
 
-// askRegistry holds the pending operator requests of all resources, and the pages to notify of them.
+// askRegistry holds the pending operator requests of all resources, and the Pages to notify of them.
 type askRegistry struct {
-	mu      sync.Mutex
-	pending map[cluster.Key]map[string]Ask
-	pages   map[cluster.Key]*Page
+	mu        sync.Mutex
+	pending   map[cluster.Key]map[string]Ask
+	runStates map[cluster.Key]*Page
 }
 
 func newAskRegistry() askRegistry {
-	return askRegistry{pending: map[cluster.Key]map[string]Ask{}, pages: map[cluster.Key]*Page{}}
+	return askRegistry{pending: map[cluster.Key]map[string]Ask{}, runStates: map[cluster.Key]*Page{}}
 }
 
 // askRoot is the prefix of the keys of operator requests.
@@ -100,7 +100,7 @@ func parseAskPath(path string) (key cluster.Key, name string, ok bool) {
 }
 
 // applyAskRecord applies a record to pending and returns the key of its resource. ok is true if a request was added or
-// changed, so that the resource's page must be woken.
+// changed, so that the resource's Page must be woken.
 func applyAskRecord(pending map[cluster.Key]map[string]Ask, r cluster.Record) (k cluster.Key, ok bool) {
 	k, name, ok := parseAskPath(r.Path)
 	if !ok {
@@ -120,30 +120,30 @@ func applyAskRecord(pending map[cluster.Key]map[string]Ask, r cluster.Record) (k
 	return k, true
 }
 
-// apply applies watch events, and wakes the pages that have new requests.
+// apply applies watch events, and wakes the Pages that have new requests.
 func (a *askRegistry) apply(records []cluster.Record) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, r := range records {
 		if k, ok := applyAskRecord(a.pending, r); ok {
-			a.wakePage(k)
+			a.wakeRun(k)
 		}
 	}
 }
 
-// replace replaces all pending requests with those of a listing, and wakes their pages.
+// replace replaces all pending requests with those of a listing, and wakes their Pages.
 func (a *askRegistry) replace(listed map[cluster.Key]map[string]Ask) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.pending = listed
 	for k := range listed {
-		a.wakePage(k)
+		a.wakeRun(k)
 	}
 }
 
-// wakePage signals the page of the resource k, if there is one. The caller must hold a.mu.
-func (a *askRegistry) wakePage(k cluster.Key) {
-	if p := a.pages[k]; p != nil {
+// wakeRun signals the Page of the resource k, if there is one. The caller must hold a.mu.
+func (a *askRegistry) wakeRun(k cluster.Key) {
+	if p := a.runStates[k]; p != nil {
 		select {
 		case p.asked <- struct{}{}:
 		default:
@@ -156,9 +156,9 @@ func (p *Page) Asked() <-chan struct{} {
 	a := &p.book.asks
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.pages[p.key] = p
+	a.runStates[p.key] = p
 	if len(a.pending[p.key]) > 0 {
-		a.wakePage(p.key)
+		a.wakeRun(p.key)
 	}
 	return p.asked
 }
@@ -184,8 +184,8 @@ func (p *Page) Close() {
 	a := &p.book.asks
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.pages[p.key] == p {
-		delete(a.pages, p.key)
+	if a.runStates[p.key] == p {
+		delete(a.runStates, p.key)
 	}
 }
 
@@ -280,7 +280,7 @@ type outbox struct {
 
 // AskNextHolder queues a request (an Ask) for the resource's next holder. The request needs no claim, so a run that has
 // lost its claim can still pass on what it knows. The Book retries until etcd stores the request or Run ends; it may
-// arrive twice. AskNextHolder doesn't block. Call it at most once for each page.
+// arrive twice. AskNextHolder doesn't block. Call it at most once for each Page.
 func (p *Page) AskNextHolder(value []byte) {
 	p.book.outbox.add(cluster.Op{Path: cluster.AskPath(p.key, fmt.Sprintf("epoch-%d", p.claim.Rev)), Value: value})
 }

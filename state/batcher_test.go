@@ -49,7 +49,7 @@ func (*slowStore) FollowRange(ctx context.Context, _ lease.Range, _ chan<- clust
 	return ctx.Err()
 }
 
-// startSlowBook runs a Book on a slowStore, and returns a function that opens the page of a new resource.
+// startSlowBook runs a Book on a slowStore, and returns a function that opens the Page of a new resource.
 func startSlowBook(t *testing.T, latency time.Duration) (*slowStore, func(id string) *Page) {
 	memory := clustertest.NewMemory(1)
 	s := &slowStore{client: memory.Client("a"), latency: latency}
@@ -64,14 +64,14 @@ func startSlowBook(t *testing.T, latency time.Duration) (*slowStore, func(id str
 // Behind a backlog of 20 s, a probe and a token record wait only for the requests in flight.
 func TestTokensGoFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, openPage := startSlowBook(t, time.Second)
+		_, openRunState := startSlowBook(t, time.Second)
 		var backlog sync.WaitGroup
 		for i := range 20 * maxInFlight * maxOps {
-			backlog.Go(func() { _ = openPage(fmt.Sprint(i)).Write(t.Context(), put("cursor", "1")) })
+			backlog.Go(func() { _ = openRunState(fmt.Sprint(i)).Write(t.Context(), put("cursor", "1")) })
 		}
 		synctest.Wait()
-		page, began := openPage("account"), time.Now()
-		if err := errors.Join(page.ProbeTokens(t.Context()), page.SaveTokens(t.Context(), []byte("[]"), true)); err != nil || time.Since(began) > 4*time.Second {
+		runState, began := openRunState("account"), time.Now()
+		if err := errors.Join(runState.ProbeTokens(t.Context()), runState.SaveTokens(t.Context(), []byte("[]"), true)); err != nil || time.Since(began) > 4*time.Second {
 			t.Errorf("want the token stored within 4 s, got %v after %s", err, time.Since(began))
 		}
 		backlog.Wait()
@@ -86,12 +86,12 @@ func TestWritesShareRequests(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			const writes = 200
-			s, openPage := startSlowBook(t, time.Millisecond)
+			s, openRunState := startSlowBook(t, time.Millisecond)
 			var all sync.WaitGroup
 			for i := range writes {
 				all.Go(func() {
 					began := time.Now()
-					if err := write(t.Context(), openPage(fmt.Sprint(i))); err != nil || time.Since(began) > shareInterval+2*s.latency {
+					if err := write(t.Context(), openRunState(fmt.Sprint(i))); err != nil || time.Since(began) > shareInterval+2*s.latency {
 						t.Errorf("%s: want success within %s, got %v after %s", name, shareInterval, err, time.Since(began))
 					}
 				})
@@ -109,13 +109,13 @@ func TestWritesShareRequests(t *testing.T) {
 // A slow store gets one request at a time, and all tokens are stored nevertheless.
 func TestASlowStoreGetsOneRequestAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, openPage := startSlowBook(t, time.Second)
+		s, openRunState := startSlowBook(t, time.Second)
 		var logins sync.WaitGroup
 		defer logins.Wait()
 		for i := range 50 * maxOps {
 			logins.Go(func() {
-				page := openPage(fmt.Sprint(i))
-				if err := errors.Join(page.ProbeTokens(t.Context()), page.SaveTokens(t.Context(), []byte("[]"), true)); err != nil {
+				runState := openRunState(fmt.Sprint(i))
+				if err := errors.Join(runState.ProbeTokens(t.Context()), runState.SaveTokens(t.Context(), []byte("[]"), true)); err != nil {
 					t.Errorf("want the token stored, got %v", err)
 				}
 			})
@@ -132,19 +132,19 @@ func TestASlowStoreGetsOneRequestAtATime(t *testing.T) {
 // A cursor shares the next request with the probes, although they could fill it.
 func TestProbesLeaveRoomForOtherWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, openPage := startSlowBook(t, time.Second)
+		s, openRunState := startSlowBook(t, time.Second)
 		var others sync.WaitGroup
 		defer others.Wait()
 		for i := range maxInFlight {
-			others.Go(func() { _ = openPage(fmt.Sprint("feed-", i)).Write(t.Context(), put("cursor", "1")) })
+			others.Go(func() { _ = openRunState(fmt.Sprint("feed-", i)).Write(t.Context(), put("cursor", "1")) })
 			time.Sleep(2 * batchDelay)
 		}
 		for i := range maxOps {
-			others.Go(func() { _ = openPage(fmt.Sprint(i)).ProbeTokens(t.Context()) })
+			others.Go(func() { _ = openRunState(fmt.Sprint(i)).ProbeTokens(t.Context()) })
 		}
 		synctest.Wait()
 		began := time.Now()
-		if err := openPage("feed").Write(t.Context(), put("cursor", "1")); err != nil || time.Since(began) > 2*s.latency {
+		if err := openRunState("feed").Write(t.Context(), put("cursor", "1")); err != nil || time.Since(began) > 2*s.latency {
 			t.Errorf("want the cursor stored within %s, got %v after %s", 2*s.latency, err, time.Since(began))
 		}
 	})

@@ -258,7 +258,7 @@ type pendingWrite struct {
 	rank    rank
 	claim   cluster.Guard
 	fence   cluster.Guard
-	number  int              // sequence number within the page
+	number  int              // sequence number within the Page
 	ops     []cluster.Op     // without the claim and fence guards
 	retried bool             // it was sent before, with an unknown outcome
 	result  chan writeResult // capacity 1

@@ -17,9 +17,9 @@ func BenchmarkWrite(b *testing.B) {
 	e := etcdtest.Processes(b, 1)
 	s := open(b, e.Endpoints())
 	book := runBook(b, s, Options{})
-	pages := make([]*Page, resources)
-	for i := range pages {
-		pages[i] = book.Page(claim(b, s, fmt.Sprint(i)))
+	runStates := make([]*Page, resources)
+	for i := range runStates {
+		runStates[i] = book.Page(claim(b, s, fmt.Sprint(i)))
 	}
 	client := etcdtest.Client(b, e.Endpoints())
 	share := func(b *testing.B, among int, do func(who int) error) {
@@ -45,6 +45,6 @@ func BenchmarkWrite(b *testing.B) {
 		})
 	})
 	b.Run("guarded", func(b *testing.B) {
-		share(b, resources, func(who int) error { return pages[who].Write(b.Context(), put("cursor", value)) })
+		share(b, resources, func(who int) error { return runStates[who].Write(b.Context(), put("cursor", value)) })
 	})
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Edit is a change to another resource, made on behalf of the page's resource, together with a change to the page's
-// record of it. Both are written atomically, and only if the page's epoch is current and the resource is still at Rev.
+// Edit is a change to another resource, made on behalf of the Page's resource, together with a change to the Page's
+// record of it. Both are written atomically, and only if the Page's epoch is current and the resource is still at Rev.
 // The records are therefore reliable, and a late or duplicate edit has no effect.
 type Edit struct {
 	Key cluster.Key // the resource to change
@@ -17,7 +17,7 @@ type Edit struct {
 	// Spec is the new spec. If it is nil, the resource is removed if Remove is set, and otherwise left unchanged.
 	Spec   []byte
 	Remove bool
-	Record Change     // the change to the page's state
+	Record Change     // the change to the Page's state
 	Also   cluster.Op // a further write, if it has a Path; its guards are replaced
 }
 
@@ -105,7 +105,7 @@ func (p *Page) Resources(ctx context.Context, kind, prefix string, each func(k c
 	return nil
 }
 
-// ReadSpecAt returns the spec of the page's resource as it was at a revision; its Rev is 0 if there was none. The error
+// ReadSpecAt returns the spec of the Page's resource as it was at a revision; its Rev is 0 if there was none. The error
 // is lease.ErrForgotten if etcd has compacted that revision.
 func (p *Page) ReadSpecAt(ctx context.Context, rev int64) (spec cluster.Record, err error) {
 	path := cluster.ResourcePath(p.key)

@@ -120,7 +120,7 @@ func (p *Page) Write(ctx context.Context, changes ...Change) error {
 	return p.write(ctx, nil, changes)
 }
 
-// write implements Write and, if ask is not nil, Answer. It marks the page unsettled if the outcome is unknown.
+// write implements Write and, if ask is not nil, Answer. It marks the Page unsettled if the outcome is unknown.
 func (p *Page) write(ctx context.Context, ask *Ask, changes []Change) error {
 	err := p.validateChanges(changes)
 	if err == nil && !p.fenceLoaded {
@@ -149,7 +149,7 @@ func (p *Page) write(ctx context.Context, ask *Ask, changes []Change) error {
 	return fmt.Errorf("write state of %s: %w", p.key, err)
 }
 
-// validateChanges returns an error if the page is unsettled, or if changes are too many or have an invalid or duplicate
+// validateChanges returns an error if the Page is unsettled, or if changes are too many or have an invalid or duplicate
 // name.
 func (p *Page) validateChanges(changes []Change) error {
 	if p.unsettled {
@@ -198,7 +198,7 @@ func (p *Page) newWrite(ask *Ask, changes []Change) *pendingWrite {
 	return w
 }
 
-// replaceKey writes a key outside state/ under the page's epoch, if it has the given revision. It returns the new one.
+// replaceKey writes a key outside state/ under the Page's epoch, if it has the given revision. It returns the new one.
 func (p *Page) replaceKey(ctx context.Context, r rank, key cluster.Guard, value []byte) (int64, error) {
 	began := time.Now()
 	rev, err := p.book.submit(ctx, p.newReplacement(r, key, cluster.Op{Path: key.Path, Value: value}))
@@ -206,7 +206,7 @@ func (p *Page) replaceKey(ctx context.Context, r rank, key cluster.Guard, value 
 	return rev, err
 }
 
-// newReplacement returns a write of op under the page's epoch, whose fence is the key that op writes.
+// newReplacement returns a write of op under the Page's epoch, whose fence is the key that op writes.
 func (p *Page) newReplacement(r rank, key cluster.Guard, op cluster.Op) *pendingWrite {
 	return &pendingWrite{rank: r, claim: p.claim, fence: key, ops: []cluster.Op{op}, result: make(chan writeResult, 1)}
 }
@@ -232,7 +232,7 @@ func (p *Page) LoadNotice(ctx context.Context) (Record, error) {
 	return Record{Value: notice.Value, Rev: notice.Rev}, nil
 }
 
-// SaveNotice replaces the notice that has revision rev, under the page's epoch, and returns the new revision. Unlike
+// SaveNotice replaces the notice that has revision rev, under the Page's epoch, and returns the new revision. Unlike
 // Write, it can be called again after any error.
 func (p *Page) SaveNotice(ctx context.Context, rev int64, value []byte) (int64, error) {
 	rev, err := p.replaceKey(ctx, rankRegular, cluster.Guard{Path: NoticesRoot + p.key.String(), Rev: rev}, value)

@@ -191,16 +191,16 @@ func TestWaitingWritesAreBatched(t *testing.T) {
 	})
 	b := runBook(t, s, Options{})
 	const resources, rounds = 300, 5
-	pages := make([]*Page, resources)
-	for i := range pages {
-		pages[i] = b.Page(claim(t, s, fmt.Sprint(i)))
-		if err := pages[i].Write(testContext(t), put("cursor", "0")); err != nil {
+	runStates := make([]*Page, resources)
+	for i := range runStates {
+		runStates[i] = b.Page(claim(t, s, fmt.Sprint(i)))
+		if err := runStates[i].Write(testContext(t), put("cursor", "0")); err != nil {
 			t.Fatal(err)
 		}
 	}
 	commits.Store(0)
 	var writing sync.WaitGroup
-	for i, p := range pages {
+	for i, p := range runStates {
 		writing.Go(func() {
 			for round := range rounds {
 				if err := p.Write(testContext(t), put("cursor", fmt.Sprint(i+round)), put(fmt.Sprint("x/", round), "")); err != nil {
@@ -213,7 +213,7 @@ func TestWaitingWritesAreBatched(t *testing.T) {
 	if n := commits.Load(); n > resources*rounds/5 {
 		t.Errorf("%d requests for %d writes", n, resources*rounds)
 	}
-	for i, p := range pages {
+	for i, p := range runStates {
 		if found := loadState(t, s, p.key); len(found) != rounds+1 || found["cursor"] != fmt.Sprint(i+rounds-1) {
 			t.Errorf("of %s was kept %v", p.key, found)
 		}

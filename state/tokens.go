@@ -75,7 +75,7 @@ func (p *Page) sendProbe(ctx context.Context) error {
 	return err
 }
 
-// SaveTokens replaces the token record under the page's epoch. Call LoadTokens first. Unlike Write, it can be called
+// SaveTokens replaces the token record under the Page's epoch. Call LoadTokens first. Unlike Write, it can be called
 // again after any error.
 //
 // If the write fails and irreplaceable is set, the Book retries it in the background, even after the claim is lost.

@@ -22,8 +22,8 @@ import (
 	"github.com/drm-cluster/drm/test/ports"
 )
 
-// awaitPage waits until the page at url contains text, whatever its status.
-func (s *testCluster) awaitPage(url, text string) {
+// awaitResponse waits until the response from url contains text, whatever its status.
+func (s *testCluster) awaitResponse(url, text string) {
 	s.t.Helper()
 	for body := []byte{}; !strings.Contains(string(body), text); {
 		if times.Sleep(s.ctx, 20*time.Millisecond) != nil {
@@ -55,7 +55,7 @@ func TestDoctorFindsNodesThatCannotCallEachOther(t *testing.T) {
 	start := func(id string, ca *certtest.Authority) *fleet.Node {
 		ca.LeafUntil(id, time.Now().AddDate(0, 3, 0))
 		n := s.startNode(id, "--access-file="+access, "--listen-cert="+ca.Cert(id), "--listen-key="+ca.Key(id))
-		s.awaitPage("http://"+n.Address+"/readyz", "ok\n")
+		s.awaitResponse("http://"+n.Address+"/readyz", "ok\n")
 		return n
 	}
 	flags := []string{"--token=token-of-all-nodes", "--node-cacert=" + joinCAs(t, ca, other)}
@@ -88,7 +88,7 @@ func TestSystemCAsAreReadOnlyIfNeeded(t *testing.T) {
 	for id, ca := range map[string]*certtest.Authority{"a": private, "b": public} {
 		ca.LeafUntil(id, time.Now().AddDate(0, 3, 0))
 		n := s.startNode(id, "--access-file="+access, "--listen-cert="+ca.Cert(id), "--listen-key="+ca.Key(id), "--node-cacert="+private.Cert("ca"))
-		s.awaitPage("http://"+n.Address+"/readyz", "ok\n")
+		s.awaitResponse("http://"+n.Address+"/readyz", "ok\n")
 	}
 	_, of := callDoctor(t, s.env, "--token=token-of-all-nodes", "--node-cacert="+joinCAs(t, private, public))
 	expectFinding(t, of("peers"), diagnose.OK, "2 calls succeeded")
@@ -158,12 +158,12 @@ func TestCertificateOutageIsNamed(t *testing.T) {
 	}
 	wantReason := func(reason string) {
 		t.Helper()
-		s.awaitPage("http://"+address+"/readyz", reason)
+		s.awaitResponse("http://"+address+"/readyz", reason)
 		s.awaitLog(n, reason)
 	}
 	wantReason("etcd rejects the client certificate, which expired on")
 	ca.Leaf("node")
-	s.awaitPage("http://"+address+"/readyz", "ok\n")
+	s.awaitResponse("http://"+address+"/readyz", "ok\n")
 
 	etcd.Stop()
 	ca.LeafUntil("etcd", time.Now().Add(-time.Hour))

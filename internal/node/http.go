@@ -13,7 +13,7 @@ import (
 	"github.com/drm-cluster/drm/internal/node/server"
 )
 
-// Handler returns the handler of the node's health, metrics, API and page.
+// Handler returns the handler of the node's health, metrics, API and web page.
 func (n *Node) Handler() http.Handler { return server.New(n.serverOptions()) }
 
 // Probes returns the handler of health and metrics alone.

@@ -10,7 +10,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 )
 
-// snapshotTimeout bounds the reading of a snapshot, so that the page reports an outage of etcd soon.
+// snapshotTimeout bounds the reading of a snapshot, so that the web page reports an outage of etcd soon.
 const snapshotTimeout = 5 * time.Second
 
 // snapshotView answers the API's queries on a node without handlers, which has no loop and so no view of its own. It

@@ -158,7 +158,7 @@ func TestWindowWithoutLength(t *testing.T) {
 	spec := s.spec(t, `, "emit": "items", "id": "data", "dedupe": {"max": 1500}`)
 	h := rig.startPoller("a", spec)
 	rig.pollData(h)
-	if err := h.store.page.Write(t.Context(), state.Change{Name: recordName, Value: []byte(`{"hashes":2,"own_from":1}`)}); err != nil {
+	if err := h.store.runState.Write(t.Context(), state.Change{Name: recordName, Value: []byte(`{"hashes":2,"own_from":1}`)}); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 3 {

@@ -128,7 +128,7 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, cluster.Permanent(err)
 	}
-	p := &poller{ctx: ctx, spec: s, store: &store{spec: s, page: r.kind.Book.Page(c), held: c.Held}}
+	p := &poller{ctx: ctx, spec: s, store: &store{spec: s, runState: r.kind.Book.Page(c), held: c.Held}}
 	if err := p.store.load(r.kind.Book, c); err != nil {
 		return nil, err
 	}

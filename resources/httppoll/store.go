@@ -22,10 +22,10 @@ const lazyWriteInterval = 10 * time.Minute
 // store holds what a run remembers of its polls and connections, and writes it to etcd as far as the sink has the
 // messages that it has passed.
 type store struct {
-	spec *spec
-	feed *pipeline.Feed // nil during load
-	page *state.Page
-	held context.Context // Claim.Held
+	spec     *spec
+	feed     *pipeline.Feed // nil during load
+	runState *state.Page
+	held     context.Context // Claim.Held
 
 	// record is the stored record, plus changes that are not yet worth a write or that wait for the sink.
 	record    record
@@ -47,7 +47,7 @@ type queuedItem struct{ key, position uint64 }
 // load restores the record and the dedupe window from the previous holder's stored state. It discards the parts
 // that a changed spec invalidates, and everything if the state is of another account.
 func (s *store) load(book *state.Book, c cluster.Claim) error {
-	records, err := s.page.Load(s.held)
+	records, err := s.runState.Load(s.held)
 	if err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (s *store) writeSettled(ctx context.Context, refresh []uint64) error {
 // writeChanges stores changes in order, in as few writes as possible.
 func (s *store) writeChanges(ctx context.Context, changes []state.Change) error {
 	for batch := range slices.Chunk(changes, state.MaxChanges) {
-		if err := s.page.Write(ctx, batch...); err != nil {
+		if err := s.runState.Write(ctx, batch...); err != nil {
 			return err
 		}
 	}

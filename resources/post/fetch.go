@@ -116,9 +116,9 @@ func (p *Poster) followRedirects(ctx context.Context, c *chain) (*Response, erro
 		if err != nil {
 			return nil, err
 		}
-		if page := auth.findLoginPage(c.first, resp); page != nil {
+		if loginPage := auth.findLoginPage(c.first, resp); loginPage != nil {
 			_ = resp.Body.Close()
-			return nil, p.newError(r.URL, loginPageError(p.target.Secrets.RedactURL(page.String())), true)
+			return nil, p.newError(r.URL, loginPageError(p.target.Secrets.RedactURL(loginPage.String())), true)
 		}
 		next := resp.Header.Get("Location")
 		if r.Method != http.MethodGet || r.Redirects == 0 || !isRedirect(resp.Status) || next == "" {

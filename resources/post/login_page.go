@@ -72,23 +72,23 @@ func hasSamePath(a, b *url.URL) bool {
 // isLoginForm reports whether a request for the URL asked has been redirected to another page, which has a password
 // field. It leaves the body of resp to be read from its start.
 func (a *Auth) isLoginForm(asked *url.URL, resp *Response) bool {
-	isSamePage := hasSamePath(asked, resp.URL) && asked.RawQuery == resp.URL.RawQuery
-	if !a.NeedsToken() || isSamePage || resp.Status != http.StatusOK || !strings.Contains(resp.Header.Get("Content-Type"), "html") {
+	isSameURL := hasSamePath(asked, resp.URL) && asked.RawQuery == resp.URL.RawQuery
+	if !a.NeedsToken() || isSameURL || resp.Status != http.StatusOK || !strings.Contains(resp.Header.Get("Content-Type"), "html") {
 		return false
 	}
 	var consumed bytes.Buffer
-	page := io.TeeReader(io.LimitReader(resp.Body, maxLoginPage), &consumed)
+	body := io.TeeReader(io.LimitReader(resp.Body, maxLoginPage), &consumed)
 	resp.Body = struct {
 		io.Reader
 		io.Closer
 	}{io.MultiReader(&consumed, resp.Body), resp.Body}
 	if strings.EqualFold(resp.Header.Get("Content-Encoding"), "gzip") {
 		var err error
-		if page, err = gzip.NewReader(page); err != nil {
+		if body, err = gzip.NewReader(body); err != nil {
 			return false
 		}
 	}
-	return passwordField(readMarkup(page))
+	return passwordField(readMarkup(body))
 }
 
 // readMarkup returns up to maxLoginPage bytes of a body that begins with a tag, and "" for any other. Some servers

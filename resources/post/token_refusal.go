@@ -53,10 +53,10 @@ func compileWords(pattern string) func(string) bool {
 // A platform asks its user to link the account again after ErrRefused, so a refresh needs evidence against the account.
 func classifyRefusal(err error, r *request, a *Answer, words string) error {
 	clientIsAccount := !r.isRefresh && parseFields(r.body)["grant_type"] != "password"
-	isPage := bytes.Contains(bytes.ToLower(a.Body), []byte("<html")) // of a proxy or a firewall
+	isHTML := bytes.Contains(bytes.ToLower(a.Body), []byte("<html")) // of a proxy or a firewall
 	denied := a.Status == http.StatusUnauthorized || a.Status == http.StatusForbidden
 	rejected := denied || a.Status == http.StatusBadRequest || a.Status == http.StatusUnprocessableEntity
-	if isPage {
+	if isHTML {
 		words = ""
 	} else if rejected {
 		words = string(a.Body) // the words are only an excerpt
@@ -76,9 +76,9 @@ func classifyRefusal(err error, r *request, a *Answer, words string) error {
 	case a.Status < http.StatusBadRequest, a.Status == http.StatusRequestTimeout:
 		return err
 	case r.isRefresh: // if the request names no client, the refresh token is its only credential
-		refused = denied && !r.hasClient && !isPage
+		refused = denied && !r.hasClient && !isHTML
 	default:
-		refused = denied || a.Status == http.StatusBadRequest && !isPage
+		refused = denied || a.Status == http.StatusBadRequest && !isHTML
 	}
 	if refused {
 		return fmt.Errorf("%w: %w; renew or correct them in auth", tokens.ErrRefused, err)

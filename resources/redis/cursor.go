@@ -40,7 +40,7 @@ type cursor struct {
 	key         string
 	account     control.Stamp
 	disowned    bool // the stored cursor was of another account
-	page        *state.Page
+	runState    *state.Page
 	out         *pipeline.Feed
 	at          entryID
 	added       int64 // entries ever added up to and including at, or unknownCount
@@ -61,7 +61,7 @@ type streamPlace struct {
 // load reads the cursor that a previous holder stored. If there is none for this stream and account, c stays
 // uninitialized.
 func (c *cursor) load(ctx context.Context, book *state.Book, resource cluster.Key) error {
-	records, err := c.page.Load(ctx)
+	records, err := c.runState.Load(ctx)
 	if err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (c *cursor) persist(ctx context.Context, force bool) error {
 	if err != nil {
 		return err
 	}
-	if err := c.page.Write(urgency.WithLow(ctx), state.Change{Name: cursorName, Value: value}); err != nil {
+	if err := c.runState.Write(urgency.WithLow(ctx), state.Change{Name: cursorName, Value: value}); err != nil {
 		return err
 	}
 	c.unwritten, c.writtenAt = nil, time.Now()

@@ -15,10 +15,10 @@ import (
 // runStream reads the stream from the stored cursor until the run ends. It returns the cause of the run's context, or
 // an error of the state store, which reconnecting cannot fix.
 func (f *feed) runStream(stamp control.Stamp) error {
-	page := f.kind.Book.Page(f.claim)
-	defer page.Close()
+	runState := f.kind.Book.Page(f.claim)
+	defer runState.Close()
 	f.out.ShowTrying(resources.StateConnecting, nil)
-	c := &cursor{key: f.spec.Stream.Key, account: stamp, page: page, out: f.out, added: unknownCount}
+	c := &cursor{key: f.spec.Stream.Key, account: stamp, runState: runState, out: f.out, added: unknownCount}
 	if err := c.load(f.ctx, f.kind.Book, f.claim.Key); err != nil {
 		return cmp.Or(resources.Cause(f.ctx), err)
 	}

@@ -42,7 +42,7 @@ type ownership struct {
 
 // loadOwnership reads the source's stored state.
 func (rc *reconciler) loadOwnership() (r ownership, err error) {
-	found, err := rc.page.Load(rc.ctx)
+	found, err := rc.runState.Load(rc.ctx)
 	if err != nil {
 		return r, err
 	}

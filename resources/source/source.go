@@ -94,11 +94,11 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 // reconciler holds the state of one source during one run. Its methods are called by one goroutine at a time.
 type reconciler struct {
 	*Runner
-	ctx   context.Context
-	claim cluster.Claim // with Spec cleared
-	spec  *spec
-	loop  *pull.Loop
-	page  *state.Page
+	ctx      context.Context
+	claim    cluster.Claim // with Spec cleared
+	spec     *spec
+	loop     *pull.Loop
+	runState *state.Page
 
 	notices *notice.Watcher
 	hidden  *secrets.Set
@@ -121,7 +121,7 @@ func (r *Runner) newReconciler(ctx context.Context, c cluster.Claim) (*reconcile
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, cluster.Permanent(err)
 	}
-	h := &reconciler{Runner: r, ctx: ctx, claim: c, spec: s, page: r.o.Book.Page(c)}
+	h := &reconciler{Runner: r, ctx: ctx, claim: c, spec: s, runState: r.o.Book.Page(c)}
 	h.claim.Spec, h.claim.Past = nil, nil // no longer needed
 	h.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies, Server: resources.HostOf(s.URL)}
 	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
@@ -177,7 +177,7 @@ func (rc *reconciler) reconcile(list *pass) (*plan, error) {
 	}
 	if p.countAtRefusal != owner.countAtRefusal { // must be stored before anything is added
 		change := state.Change{Name: beforeName, Value: []byte(strconv.Itoa(p.countAtRefusal)), Delete: p.countAtRefusal == 0}
-		if err := rc.page.Write(rc.claim.Held, change); err != nil {
+		if err := rc.runState.Write(rc.claim.Held, change); err != nil {
 			return nil, err
 		}
 	}
@@ -187,7 +187,7 @@ func (rc *reconciler) reconcile(list *pass) (*plan, error) {
 	}{
 		{resources.SourceAdded, p.add}, {resources.SourceUpdated, p.update}, {resources.SourceRemoved, p.remove}, {"", p.record},
 	} {
-		applied, err := rc.page.Edit(rc.ctx, c.edits)
+		applied, err := rc.runState.Edit(rc.ctx, c.edits)
 		done := 0
 		for i, ok := range applied {
 			if ok {

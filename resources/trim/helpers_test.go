@@ -108,7 +108,7 @@ func (r *rig) hold(spec string) *trimmer {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	r.t.Cleanup(h.page.Close)
+	r.t.Cleanup(h.runState.Close)
 	return h
 }
 

@@ -92,10 +92,10 @@ func (r *Runner) Check(raw json.RawMessage) error {
 // trimmer is the state of one run. Only the goroutine of Run uses it.
 type trimmer struct {
 	*Runner
-	claim   cluster.Claim
-	spec    *spec
-	page    *state.Page
-	perPass int // maxEventsPerPass, except in tests
+	claim    cluster.Claim
+	spec     *spec
+	runState *state.Page
+	perPass  int // maxEventsPerPass, except in tests
 
 	ages      ageIndex
 	countedAt cluster.Instant  // ages includes the time up to here
@@ -122,7 +122,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	if err != nil {
 		return err
 	}
-	defer h.page.Close()
+	defer h.runState.Close()
 	every := time.NewTicker(time.Duration(s.Every))
 	defer every.Stop()
 	for {
@@ -151,10 +151,10 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 func (r *Runner) newTrimmer(s *spec, c cluster.Claim) (*trimmer, error) {
 	now := r.clock()
 	h := &trimmer{
-		Runner: r, claim: c, spec: s, page: r.book.Page(c), perPass: maxEventsPerPass,
+		Runner: r, claim: c, spec: s, runState: r.book.Page(c), perPass: maxEventsPerPass,
 		countedAt: now, startedAt: now, sweptAt: now.Add(-time.Duration(s.Grace)),
 	}
-	records, err := h.page.Load(c.Held)
+	records, err := h.runState.Load(c.Held)
 	if err != nil {
 		return nil, err
 	}
@@ -233,7 +233,7 @@ func (t *trimmer) saveAges() error {
 		}
 		changes = append(changes, change)
 	}
-	if err := t.page.Write(t.claim.Held, changes...); err != nil {
+	if err := t.runState.Write(t.claim.Held, changes...); err != nil {
 		return err
 	}
 	t.savedAge, t.savedOrphans = t.ages.Counted, maps.Clone(t.orphans)

@@ -19,7 +19,7 @@ var (
 
 // resume restores the lane from the ledger, and sets the position in the log at which the webhook continues.
 func (lp *loop) resume() error {
-	records, err := lp.page.Load(lp.claim.Held)
+	records, err := lp.runState.Load(lp.claim.Held)
 	if err != nil {
 		return err
 	}

@@ -24,14 +24,14 @@ import (
 // may use them.
 type scope struct {
 	*Runner
-	ctx    context.Context // new work may start until it ends
-	claim  cluster.Claim   // started work may continue until claim.Held ends
-	spec   *spec
-	source source
-	page   *state.Page
-	sender *sender
-	tokens *tokens.Cache
-	group  sync.WaitGroup // the run's goroutines, except the loop
+	ctx      context.Context // new work may start until it ends
+	claim    cluster.Claim   // started work may continue until claim.Held ends
+	spec     *spec
+	source   source
+	runState *state.Page
+	sender   *sender
+	tokens   *tokens.Cache
+	group    sync.WaitGroup // the run's goroutines, except the loop
 }
 
 // runLogger returns a logger with the attributes that identify the run.
@@ -170,7 +170,7 @@ func (lp *loop) awaitInput(timeout <-chan time.Time, stopping bool) error {
 		lp.admission.stopYielding()
 	case t := <-lp.tests.results:
 		lp.finishTest(t)
-	case <-lp.page.Asked():
+	case <-lp.runState.Asked():
 		lp.handleAsks()
 	case <-timeout:
 	case <-done:
@@ -316,7 +316,7 @@ func (lp *loop) batchResults() {
 // handleAsks carries out new operator requests, and logs those that fail. Each is answered once its result is stored.
 func (lp *loop) handleAsks() {
 	now := time.Now()
-	for _, a := range lp.page.Pending() {
+	for _, a := range lp.runState.Pending() {
 		if a.Rev <= lp.lastAskRev {
 			continue // already handled; the answer is pending or was just written
 		}

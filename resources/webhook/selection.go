@@ -165,7 +165,7 @@ func (l *lane) replayMasks(after events.Position, until *events.Position) (masks
 func (sc *scope) findTopicsAdded(ctx context.Context, old []string, last int64) (events.Position, error) {
 	added, rev := subtract(sc.spec.Topics, old), sc.claim.SpecRev
 	for len(added) > 0 && sc.spec.Start == startNow {
-		before, err := sc.page.ReadSpecAt(ctx, rev-1)
+		before, err := sc.runState.ReadSpecAt(ctx, rev-1)
 		switch {
 		case errors.Is(err, lease.ErrForgotten):
 			return events.Position{Rev: last}, nil

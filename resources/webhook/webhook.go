@@ -118,13 +118,13 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 	if err != nil && !cluster.IsOverlooked(err) {
 		return cluster.Permanent(err)
 	}
-	page := r.book.Page(c)
-	defer page.Close()
+	runState := r.book.Page(c)
+	defer runState.Close()
 	from := r.openSource(s, c)
 	defer from.Close()
 	cache := tokens.NewCache(ctx, r.book, c)
 	defer cache.Close()
-	sc := &scope{Runner: r, ctx: ctx, claim: c, spec: s, source: from, page: page, sender: newSender(s, r.clients, cache, r.agent, r.host), tokens: cache}
+	sc := &scope{Runner: r, ctx: ctx, claim: c, spec: s, source: from, runState: runState, sender: newSender(s, r.clients, cache, r.agent, r.host), tokens: cache}
 	sc.claim.Spec = nil
 	lp := newLoop(sc, sc.sender.poster.Places())
 	lp.lane.account = control.HashAccount(c.Spec)

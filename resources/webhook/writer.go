@@ -108,10 +108,10 @@ func (w *writer) flush(now time.Time) {
 		answers, w.answers = w.answers, nil
 	}
 	w.group.Go(func() {
-		err := w.retryWhileRefused(func() error { return w.page.Write(w.claim.Held, txn.changes...) })
+		err := w.retryWhileRefused(func() error { return w.runState.Write(w.claim.Held, txn.changes...) })
 		for _, a := range answers {
 			if err == nil {
-				err = w.retryWhileRefused(func() error { return w.page.Answer(w.claim.Held, a) })
+				err = w.retryWhileRefused(func() error { return w.runState.Answer(w.claim.Held, a) })
 			}
 		}
 		w.results <- err
@@ -184,6 +184,6 @@ func (w *writer) reportToNextHolder() {
 		latest[d.ref] = reportedOutcome{Event: d.ref, Result: resultUnsent}
 	}
 	if len(latest) > 0 {
-		w.page.AskNextHolder(mustMarshal(outcomeReport{actionReport, w.claim.Epoch, slices.Collect(maps.Values(latest))}))
+		w.runState.AskNextHolder(mustMarshal(outcomeReport{actionReport, w.claim.Epoch, slices.Collect(maps.Values(latest))}))
 	}
 }

@@ -34,7 +34,7 @@ type resumeState struct {
 	fingerprint   string // see resumeSpec.fingerprint
 	account       control.Stamp
 	inHandshake   bool // url or headers use captured values
-	page          *state.Page
+	runState      *state.Page
 	ctx           context.Context // for writes to the store
 	cancel        context.CancelFunc
 	log           func(string, error)
@@ -74,7 +74,7 @@ func newResumeState(s *resumeSpec, book *state.Book, c cluster.Claim, log func(s
 	if s == nil {
 		return nil
 	}
-	m := &resumeState{spec: s, fingerprint: s.fingerprint(c.Spec), account: control.NewStamp(c), page: book.Page(c), log: log, traits: map[string]trait{}}
+	m := &resumeState{spec: s, fingerprint: s.fingerprint(c.Spec), account: control.NewStamp(c), runState: book.Page(c), log: log, traits: map[string]trait{}}
 	m.ctx, m.cancel = context.WithCancel(c.Held)
 	return m
 }
@@ -86,7 +86,7 @@ func (sock *socket) loadSession() error {
 	if rs == nil || rs.loaded {
 		return nil
 	}
-	records, err := rs.page.Load(sock.ctx)
+	records, err := rs.runState.Load(sock.ctx)
 	if err != nil {
 		return err
 	}

@@ -90,7 +90,7 @@ func (rs *resumeState) write(c snapshot) {
 // store writes c to etcd, or deletes the record if c has no values.
 func (rs *resumeState) store(c snapshot) error {
 	if c.values == nil {
-		return rs.page.Write(rs.ctx, state.Change{Name: resumeRecordName, Delete: true})
+		return rs.runState.Write(rs.ctx, state.Change{Name: resumeRecordName, Delete: true})
 	}
 	values, err := resources.EncodeJSON(c.values)
 	if err != nil {
@@ -109,7 +109,7 @@ func (rs *resumeState) store(c snapshot) error {
 	if err != nil {
 		return err
 	}
-	return rs.page.Write(rs.ctx, state.Change{Name: resumeRecordName, Value: raw})
+	return rs.runState.Write(rs.ctx, state.Change{Name: resumeRecordName, Value: raw})
 }
 
 // close stores any unwritten snapshot and waits for all writes, for at most timeouts.FinalResumeWrite. allSettled
@@ -118,7 +118,7 @@ func (rs *resumeState) close(allSettled bool, discarded int) {
 	if rs == nil {
 		return
 	}
-	defer rs.page.Close()
+	defer rs.runState.Close()
 	defer rs.cancel()
 	defer time.AfterFunc(timeouts.FinalResumeWrite.Duration(), rs.cancel).Stop()
 	rs.mu.Lock()

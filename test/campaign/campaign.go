@@ -84,7 +84,7 @@ type campaign struct {
 	nodeKeys   *keyWatch
 	specs      *keyWatch
 	polls      *pollServer
-	page       *openPage // nil without a browser
+	webPage    *openWebPage // nil without a browser
 
 	stopContenders func()
 
@@ -126,7 +126,7 @@ func startCampaign(t testing.TB, s config) *campaign {
 	c.startFleet()
 	c.startContenders()
 	c.startPolls(ip)
-	c.openPage()
+	c.openWebPage()
 	c.must(c.putResources(c.baseResources(), ""))
 	c.must(c.requireConverged("the start", time.Now(), 0, boundRejoin))
 	c.must(c.leaks.measureLoaded(c))

@@ -25,11 +25,11 @@ const reportDelay = slack + pollSilence
 // checkReports compares all interfaces with the truth, and records a violation for each that still differs after
 // reportDelay. An interface may say that it doesn't know only while etcd is full or has no quorum.
 func (c *campaign) checkReports(when string) {
-	c.steerPage(nil)
+	c.steerWebPage(nil)
 	began := time.Now()
 	comparisons := map[string]func(*truth) error{
 		"drm get": c.compareGet, "drm nodes": c.compareNodes, "drm history": c.compareHistoryCommand,
-		"/v1/history": c.compareHistories, "/v1/board": c.compareBoards, "the metrics": c.compareMetrics, "the open page": c.comparePage,
+		"/v1/history": c.compareHistories, "/v1/board": c.compareBoards, "the metrics": c.compareMetrics, "the open page": c.compareWebPage,
 	}
 	for _, name := range slices.Sorted(maps.Keys(comparisons)) {
 		var t *truth

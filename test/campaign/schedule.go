@@ -178,7 +178,7 @@ func (c *campaign) runRound(number int, faults []injection) {
 	}
 	what := fmt.Sprintf("round %d (%s)", number, strings.Join(names, "; "))
 	c.logf("%s", what)
-	c.steerPage(faults)
+	c.steerWebPage(faults)
 	heals, err := c.inject(faults)
 	since := time.Now()
 	fatal := slices.ContainsFunc(faults, func(f injection) bool { return f.blocksWrites })

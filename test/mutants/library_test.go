@@ -76,7 +76,7 @@ var libraryMutants = []mutant{
 	},
 	{
 		rule: "Save returns when its context ends.", broken: "Save waits for an earlier write",
-		edits: []edit{{"./resource.go", "	err := r.lockPage(ctx)\n	if err == nil {", "	err := r.lockPage(r.held)\n	if err == nil {"}},
+		edits: []edit{{"./resource.go", "	err := r.lockState(ctx)\n	if err == nil {", "	err := r.lockState(r.held)\n	if err == nil {"}},
 		test:  "TestCallsReturnWithTheirContext", output: `call 0 took`, in: "drmtest",
 	},
 	{

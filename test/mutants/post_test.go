@@ -166,7 +166,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "A login page is never content.", broken: "a redirect to the login is followed",
-		edits: []edit{{"resources/post/fetch.go", "page != nil {", "page != nil && false {"}},
+		edits: []edit{{"resources/post/fetch.go", "loginPage != nil {", "loginPage != nil && false {"}},
 		in:    "resources/post", test: "TestRedirectToTheLoginRenewsTheSession", output: `after a redirect to`,
 	},
 	{

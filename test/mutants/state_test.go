@@ -56,7 +56,7 @@ var stateMutants = []mutant{
 	},
 	{
 		rule: "A refresh token is spent only if its successor can be stored.", broken: "the store is not probed",
-		edits: []edit{{"internal/feed/tokens/record.go", "return r.page.ProbeTokens(ctx)", "return nil"}},
+		edits: []edit{{"internal/feed/tokens/record.go", "return r.runState.ProbeTokens(ctx)", "return nil"}},
 		in:    "internal/feed/tokens", test: "TestNoRefresh", output: `1 refresh tokens were spent`,
 	},
 	{

@@ -21,9 +21,9 @@ func TestMonitorReportsFloodsAndFailedSaves(t *testing.T) {
 			t.Fatalf("the state is %s with the error %v, want %s with %v", state, err, wantState, wantErr)
 		}
 	}
-	page := make([]byte, 4096)
+	block := make([]byte, 4096)
 	for !saves.isFull() {
-		_, _ = saves.writer.Write(page)
+		_, _ = saves.writer.Write(block)
 	}
 	for range floodChecks - 1 { // one large cursor
 		expect("running", nil)

@@ -151,10 +151,10 @@ type Outbox struct {
 	done   chan struct{} // closed when the worker returns; nil: there is no worker
 
 	// Owned by the worker.
-	page   *state.Page
-	loaded bool
-	stored *record
-	rev    int64 // of stored
+	runState *state.Page
+	loaded   bool
+	stored   *record
+	rev      int64 // of stored
 }
 
 // Open returns the Outbox of a run, or nil if the spec has no topic or n is nil. The caller must close it.
@@ -166,7 +166,7 @@ func (n *Notifier) Open(c *cluster.Claim, s Spec) *Outbox {
 		n.Log.Warn("notify has no effect", "kind", c.Key.Kind, "resource", c.Key.ID, "err", errNoTopics)
 		return nil
 	}
-	o := &Outbox{notifier: n, key: c.Key, topic: s.Topic, page: n.Book.Page(*c), done: make(chan struct{})}
+	o := &Outbox{notifier: n, key: c.Key, topic: s.Topic, runState: n.Book.Page(*c), done: make(chan struct{})}
 	o.ctx, o.cancel = context.WithCancel(c.Held)
 	go o.drainQueue()
 	return o
@@ -266,7 +266,7 @@ func (o *Outbox) retryStep(step func() error) {
 
 // loadRecord reads the last notice. It ignores one that is malformed or for another topic.
 func (o *Outbox) loadRecord() error {
-	found, err := o.page.LoadNotice(o.ctx)
+	found, err := o.runState.LoadNotice(o.ctx)
 	if r := new(record); json.Unmarshal(found.Value, r) == nil && r.Topic == o.topic {
 		o.stored = r
 	}
@@ -280,7 +280,7 @@ func (o *Outbox) storeRecord(r *record) error {
 	if err != nil {
 		return err
 	}
-	rev, err := o.page.SaveNotice(o.ctx, o.rev, value)
+	rev, err := o.runState.SaveNotice(o.ctx, o.rev, value)
 	if err == nil {
 		o.stored, o.rev = r, rev
 	}

@@ -107,7 +107,7 @@ func TestCloseGivesUpBeforeTheStopCountsAsStuck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		book := state.New(nil, state.Options{}) // never runs, so no write succeeds
 		c := NewCache(t.Context(), book, cluster.Claim{})
-		c.record.page, c.record.unsaved = book.Page(cluster.Claim{}), true
+		c.record.runState, c.record.unsaved = book.Page(cluster.Claim{}), true
 		began := time.Now()
 		if c.Close(); time.Since(began) >= 5*time.Second {
 			t.Errorf("Close took %s, want less than 5s", time.Since(began))

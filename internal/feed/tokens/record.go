@@ -39,12 +39,12 @@ type entry struct {
 
 // record is a resource's key below state.TokensRoot: a JSON list of entries, newest first.
 type record struct {
-	book    *state.Book // nil: nothing is stored
-	key     cluster.Key
-	epoch   int64
-	page    *state.Page // opened on first use
-	entries []entry
-	unsaved bool // entries has a refresh token that the store may lack
+	book     *state.Book // nil: nothing is stored
+	key      cluster.Key
+	epoch    int64
+	runState *state.Page // opened on first use
+	entries  []entry
+	unsaved  bool // entries has a refresh token that the store may lack
 }
 
 // synchronize saves an unsaved refresh token, or else reads the record. The record is read each time, because a former
@@ -56,10 +56,10 @@ func (r *record) synchronize(ctx context.Context) error {
 		return nil
 	case r.unsaved:
 		return r.save(ctx, false)
-	case r.page == nil:
-		r.page = r.book.Page(cluster.Claim{Key: r.key, Epoch: r.epoch})
+	case r.runState == nil:
+		r.runState = r.book.Page(cluster.Claim{Key: r.key, Epoch: r.epoch})
 	}
-	value, err := r.page.LoadTokens(ctx)
+	value, err := r.runState.LoadTokens(ctx)
 	if err != nil || len(value) == 0 {
 		return err
 	}
@@ -73,8 +73,8 @@ func (r *record) synchronize(ctx context.Context) error {
 // dropStored frees the memory of what the next synchronize reads again. It keeps the refresh tokens, in case somebody
 // deletes the key.
 func (r *record) dropStored() {
-	if r.book != nil && !r.unsaved && r.page != nil {
-		r.page = nil
+	if r.book != nil && !r.unsaved && r.runState != nil {
+		r.runState = nil
 		r.removeAccessTokens()
 	}
 }
@@ -92,7 +92,7 @@ func (r *record) probeWrite(ctx context.Context) error {
 		return nil
 	}
 	defer limit.Pause(ctx)()
-	return r.page.ProbeTokens(ctx)
+	return r.runState.ProbeTokens(ctx)
 }
 
 // save writes the record. rotated means that a refresh token was put since the last call.
@@ -104,7 +104,7 @@ func (r *record) save(ctx context.Context, rotated bool) error {
 	defer cancel()
 	value, err := json.Marshal(r.entries)
 	if err == nil {
-		err = r.page.SaveTokens(ctx, value, rotated)
+		err = r.runState.SaveTokens(ctx, value, rotated)
 	}
 	r.unsaved = err != nil && (r.unsaved || rotated)
 	return err

@@ -11,7 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/node/page"
+	"github.com/drm-cluster/drm/internal/node/webpage"
 )
 
 const (
@@ -36,7 +36,7 @@ type boardResponse struct {
 	Counts    []boardCount    `json:"counts,omitempty"` // set when there are too many resources to list
 	Warnings  []string        `json:"warnings,omitempty"`
 
-	Environment *page.Environment `json:"environment,omitempty"`
+	Environment *webpage.Environment `json:"environment,omitempty"`
 
 	cluster cluster.ClusterInfo
 }
@@ -155,7 +155,7 @@ type boardResource struct {
 	Holder        string        `json:"holder,omitempty"`
 	Phase         control.Phase `json:"phase,omitempty"`
 	State         string        `json:"state,omitempty"`
-	RecordedState string        `json:"recorded_state,omitempty"` // for the page's search
+	RecordedState string        `json:"recorded_state,omitempty"` // for the web page's search
 	// when its holder got it, or when it was first seen unassigned
 	Since      time.Time `json:"since,omitzero"`
 	From       string    `json:"from,omitempty"`         // the previous holder
@@ -213,19 +213,19 @@ func (s *server) newBoardResource(r control.Resource) boardResource {
 	return short
 }
 
-// maxPageResources is the largest number of resources that the initial HTML lists in full. The page's script then loads
-// all.
-const maxPageResources = 500
+// maxWebPageResources is the largest number of resources that the initial HTML lists in full. The web page's script
+// then loads all.
+const maxWebPageResources = 500
 
-// signInParam is the query parameter with which the page makes the browser prompt for a token.
+// signInParam is the query parameter with which the web page makes the browser prompt for a token.
 //
 // The token is the password of HTTP Basic authentication, so scripts never see or store it. The browser adds it to the
 // page's requests, including the change stream. The browser also adds it to requests from other origins, which is
 // harmless: they can't read the responses, and http.CrossOriginProtection rejects their writes.
 const signInParam = "sign-in"
 
-// servePage renders the web page, or handles the sign-in redirect.
-func (s *server) servePage(w http.ResponseWriter, r *http.Request) {
+// serveWebPage renders the web page, or handles the sign-in redirect.
+func (s *server) serveWebPage(w http.ResponseWriter, r *http.Request) {
 	client, _ := s.Access.authenticate(r) // the request is already authorized
 	if r.URL.Query().Has(signInParam) {
 		if client.name == anonymousName && s.Access.Asks() {
@@ -241,35 +241,35 @@ func (s *server) servePage(w http.ResponseWriter, r *http.Request) {
 	if s.Access != nil && s.Access.ReadOnly {
 		client.permissions &= permRead
 	}
-	v := page.View{
+	v := webpage.View{
 		Node: s.Node, Environment: s.Environment, May: client.permissions.String(), Known: client.name != anonymousName || !s.Access.Asks(), Dev: s.Dev,
 		StateWords: strings.Join(control.StateWords(), " "), MayTail: mayTail, Alarm: s.Control.Alarm(),
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 	defer cancel()
-	if board, err := s.buildBoard(ctx, maxPageResources, ""); err != nil {
+	if board, err := s.buildBoard(ctx, maxWebPageResources, ""); err != nil {
 		v.Error = err.Error()
 	} else {
 		v.Stale, v.Nodes, v.Total = board.Stale, board.cluster.Nodes, board.cluster.Resources
 		for _, r := range board.Resources {
-			v.Resources = append(v.Resources, page.Row{Resource: r.Resource, Phase: string(r.Phase), State: r.State, Holder: r.Holder, Reason: cmp.Or(r.Error, r.Detail)})
+			v.Resources = append(v.Resources, webpage.Row{Resource: r.Resource, Phase: string(r.Phase), State: r.State, Holder: r.Holder, Reason: cmp.Or(r.Error, r.Detail)})
 		}
 	}
 	if v.Error == "" && v.Stale == nil {
 		s.addTroubledSchedules(ctx, &v)
 	}
-	s.logResponseError(page.Write(w, v))
+	s.logResponseError(webpage.Write(w, v))
 }
 
 // addTroubledSchedules sets v.Schedules, or v.SchedulesError.
-func (s *server) addTroubledSchedules(ctx context.Context, v *page.View) {
+func (s *server) addTroubledSchedules(ctx context.Context, v *webpage.View) {
 	schedules, err := s.Control.Schedules(ctx)
 	if err != nil {
 		v.SchedulesError = err.Error()
 	}
 	for _, schedule := range schedules {
 		if schedule.Phase == control.Troubled {
-			v.Schedules = append(v.Schedules, page.Row{Resource: "schedule/" + schedule.Name, Reason: schedule.Reason})
+			v.Schedules = append(v.Schedules, webpage.Row{Resource: "schedule/" + schedule.Name, Reason: schedule.Reason})
 		}
 	}
 }

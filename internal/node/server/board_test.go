@@ -14,7 +14,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/node/page"
+	"github.com/drm-cluster/drm/internal/node/webpage"
 )
 
 // addRecord adds a key to the store's listing.
@@ -73,8 +73,8 @@ func TestBoardOfMany(t *testing.T) {
 
 const browser = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8"
 
-// visitPage sends a browser's request to a node with the given access file.
-func visitPage(t *testing.T, permissions, path, password string, readOnly bool) *httptest.ResponseRecorder {
+// visitWebPage sends a browser's request to a node with the given access file.
+func visitWebPage(t *testing.T, permissions, path, password string, readOnly bool) *httptest.ResponseRecorder {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "rights")
 	if err := os.WriteFile(file, []byte(permissions), 0o600); err != nil {
@@ -90,7 +90,7 @@ func visitPage(t *testing.T, permissions, path, password string, readOnly bool) 
 		{ID: "c", State: "ready", Node: cluster.Node{Address: "evil; script-src *"}},
 	}}
 	n.add(cluster.ResourceInfo{Key: ws("a"), State: "held", Holder: "b", Error: "<script>alert(1)</script>"})
-	handler := New(Options{Cluster: n.cluster(), Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), Node: "a", Access: access, Environment: page.Environment{Name: "production", Colour: "red"}})
+	handler := New(Options{Cluster: n.cluster(), Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), Node: "a", Access: access, Environment: webpage.Environment{Name: "production", Colour: "red"}})
 	request := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost"+path, nil)
 	request.Header.Set("Accept", browser)
 	if password != "" {
@@ -103,7 +103,7 @@ func visitPage(t *testing.T, permissions, path, password string, readOnly bool) 
 
 func TestPage(t *testing.T) {
 	const permissions = "anonymous read\noncall read,operate 0123456789abcdef\n"
-	seen := visitPage(t, permissions, "/", "", false)
+	seen := visitWebPage(t, permissions, "/", "", false)
 	body, policy := seen.Body.String(), seen.Header().Get("Content-Security-Policy")
 	if !strings.Contains(body, `data-may="read"`) || !strings.Contains(body, "&lt;script&gt;alert(1)") || strings.Contains(body, "<script>alert") {
 		t.Errorf("the page is\n%s", body)
@@ -112,16 +112,16 @@ func TestPage(t *testing.T) {
 		t.Errorf("the policy is %s", policy)
 	}
 	// The sign-in link makes the browser prompt for a token, after which the page offers more actions.
-	if asked := visitPage(t, permissions, "/?sign-in", "", false); asked.Code != http.StatusUnauthorized || !strings.Contains(strings.Join(asked.Header()["Www-Authenticate"], ","), "Basic") {
+	if asked := visitWebPage(t, permissions, "/?sign-in", "", false); asked.Code != http.StatusUnauthorized || !strings.Contains(strings.Join(asked.Header()["Www-Authenticate"], ","), "Basic") {
 		t.Errorf("signing in is answered with %d and %v", asked.Code, asked.Header())
 	}
-	if back := visitPage(t, permissions, "/?sign-in", "0123456789abcdef", false); back.Code != http.StatusSeeOther || back.Header().Get("Location") != "./" {
+	if back := visitWebPage(t, permissions, "/?sign-in", "0123456789abcdef", false); back.Code != http.StatusSeeOther || back.Header().Get("Location") != "./" {
 		t.Errorf("having signed in is answered with %d and %v", back.Code, back.Header())
 	}
-	if known := visitPage(t, permissions, "/", "0123456789abcdef", false).Body.String(); !strings.Contains(known, `data-may="read,operate" data-known`) {
+	if known := visitWebPage(t, permissions, "/", "0123456789abcdef", false).Body.String(); !strings.Contains(known, `data-may="read,operate" data-known`) {
 		t.Errorf("whoever may operate gets\n%.300s", known)
 	}
-	if only := visitPage(t, permissions, "/", "0123456789abcdef", true).Body.String(); !strings.Contains(only, `data-may="read"`) {
+	if only := visitWebPage(t, permissions, "/", "0123456789abcdef", true).Body.String(); !strings.Contains(only, `data-may="read"`) {
 		t.Errorf("of a node that is read-only, whoever may operate gets\n%.300s", only)
 	}
 }
@@ -143,7 +143,7 @@ func TestPageIsForBrowsers(t *testing.T) {
 	if _, body := n.request(t, "GET", "/"); !strings.HasPrefix(body, "drm v1.2.3, node Node-A") {
 		t.Errorf("without a browser's Accept the answer is\n%.200s", body)
 	}
-	for _, name := range append([]string{""}, page.Files...) {
+	for _, name := range append([]string{""}, webpage.Files...) {
 		answer, body := n.request(t, "GET", "/"+name, "Accept", browser)
 		if answer.StatusCode != http.StatusOK {
 			t.Errorf("/%s: %s", name, answer.Status)

@@ -94,7 +94,7 @@ func (s *server) denyCrossOrigin(w http.ResponseWriter, r *http.Request) {
 // Accept.
 func (s *server) serveIndex(w http.ResponseWriter, r *http.Request) {
 	if strings.Contains(r.Header.Get("Accept"), "text/html") && !s.probesOnly {
-		s.servePage(w, r)
+		s.serveWebPage(w, r)
 		return
 	}
 	type endpoint struct {

@@ -38,10 +38,10 @@ func init() {
 		panic(err)
 	}
 	defer file.Close()
-	page, err := syscall.Mmap(int(file.Fd()), 0, 8, syscall.PROT_READ, syscall.MAP_SHARED)
+	mapped, err := syscall.Mmap(int(file.Fd()), 0, 8, syscall.PROT_READ, syscall.MAP_SHARED)
 	if err != nil {
 		panic(err)
 	}
-	C.offset = (*C.longlong)(unsafe.Pointer(&page[0]))
+	C.offset = (*C.longlong)(unsafe.Pointer(&mapped[0]))
 	clockGettime = uintptr(C.stepped_clock_gettime)
 }

@@ -24,9 +24,9 @@ import (
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
-// openPage is the web page in a browser that stays open for the whole campaign. It is loaded through a reverse proxy,
-// so it isn't reloaded when its node fails, but continues the change stream at another node.
-type openPage struct {
+// openWebPage is the web page in a browser that stays open for the whole campaign. It is loaded through a reverse
+// proxy, so it isn't reloaded when its node fails, but continues the change stream at another node.
+type openWebPage struct {
 	tab context.Context
 
 	mu         sync.Mutex
@@ -35,17 +35,17 @@ type openPage struct {
 	disconnect context.CancelFunc // ends served
 }
 
-// openPage starts the proxy and the browser, if the machine has one.
-func (c *campaign) openPage() {
+// openWebPage starts the proxy and the browser, if the machine has one.
+func (c *campaign) openWebPage() {
 	if browser.Find() == "" {
 		c.logf("NO CHROMIUM ON PATH, so the page is not compared")
 		return
 	}
-	c.page = &openPage{disconnect: func() {}}
-	c.steerPage(nil)
-	url := c.serveHTTP("127.0.0.1", c.page)
-	c.page.tab = browser.Start(c.t, func(any) {}, chromedp.ModifyCmdFunc(lowerPriority))
-	c.must(chromedp.Do(c.page.tab, chromedp.EmulateViewport(1400, 900), chromedp.Navigate(url)))
+	c.webPage = &openWebPage{disconnect: func() {}}
+	c.steerWebPage(nil)
+	url := c.serveHTTP("127.0.0.1", c.webPage)
+	c.webPage.tab = browser.Start(c.t, func(any) {}, chromedp.ModifyCmdFunc(lowerPriority))
+	c.must(chromedp.Do(c.webPage.tab, chromedp.EmulateViewport(1400, 900), chromedp.Navigate(url)))
 }
 
 // lowerPriority makes the browser yield to the nodes, which are fenced if they get too little CPU time.
@@ -55,7 +55,7 @@ func lowerPriority(cmd *exec.Cmd) {
 }
 
 // ServeHTTP forwards a request to the backend. A failure closes the connection, as a node's failure would.
-func (p *openPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (p *openWebPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	backend, served := &url.URL{Scheme: "http", Host: p.node.Address}, p.served
 	p.mu.Unlock()
@@ -68,10 +68,10 @@ func (p *openPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	proxy.ServeHTTP(w, r.WithContext(ctx))
 }
 
-// steerPage moves the page to another node if its own has failed, or is about to be hit by one of faults. It reports
+// steerWebPage moves the page to another node if its own has failed, or is about to be hit by one of faults. It reports
 // whether the page has a usable node. One with a wrong clock is not, because the chart's times are compared.
-func (c *campaign) steerPage(faults []injection) (served bool) {
-	p := c.page
+func (c *campaign) steerWebPage(faults []injection) (served bool) {
+	p := c.webPage
 	if p == nil {
 		return false
 	}
@@ -89,8 +89,8 @@ func (c *campaign) steerPage(faults []injection) (served bool) {
 	return len(usable) > 0
 }
 
-// pageContent is what the page's model has, and what the page shows.
-type pageContent struct {
+// webPageContent is what the page's model has, and what the page shows.
+type webPageContent struct {
 	Nodes     []reportedNode
 	Resources []reportedResource
 	History   []struct {
@@ -105,8 +105,8 @@ type pageContent struct {
 	}
 }
 
-// readPageScript returns a pageContent.
-const readPageScript = `(async () => {
+// readWebPageScript returns a webPageContent.
+const readWebPageScript = `(async () => {
   const [{live, renderNow}, {describeEvent}] = await Promise.all([import('./state.js'), import('./summary.js')]);
   renderNow();
   const all = selector => [...document.querySelectorAll(selector)];
@@ -126,28 +126,28 @@ const readPageScript = `(async () => {
   };
 })()`
 
-// comparePage checks the page that has been open since the start.
-func (c *campaign) comparePage(t *truth) error {
-	if !c.steerPage(nil) {
+// compareWebPage checks the page that has been open since the start.
+func (c *campaign) compareWebPage(t *truth) error {
+	if !c.steerWebPage(nil) {
 		return nil
 	}
-	page, err := browser.Evaluate[pageContent](c.page.tab, readPageScript)
+	webPage, err := browser.Evaluate[webPageContent](c.webPage.tab, readWebPageScript)
 	if err != nil {
 		return err
 	}
-	p := problems{t.compareResources(page.Resources), t.compareEtcd(page.Outage, page.Alarm)}
+	p := problems{t.compareResources(webPage.Resources), t.compareEtcd(webPage.Outage, webPage.Alarm)}
 	if t.down {
 		return p.err()
 	}
-	p = append(p, t.compareNodeStates(page.Nodes), t.compareFailovers(page))
+	p = append(p, t.compareNodeStates(webPage.Nodes), t.compareFailovers(webPage))
 	// Each poll has a cause of its own, and the invalid resources share one.
-	for _, title := range page.Problems {
+	for _, title := range webPage.Problems {
 		if strings.HasSuffix(title, " http_polls") && !t.full {
 			p.addf("it calls resources of different kinds %q", title)
 		}
 	}
 	for _, blackout := range c.blackouts {
-		if !page.showsBlackout(blackout) {
+		if !webPage.showsBlackout(blackout) {
 			p.addf("its chart has unbroken bands, although nothing ran from %v to %v", blackout.from, blackout.until)
 		}
 	}
@@ -157,9 +157,9 @@ func (c *campaign) comparePage(t *truth) error {
 var failedOver = regexp.MustCompile(`(\d+) (?:resources? )?failed over`)
 
 // compareFailovers checks the page's sentence about each dead node.
-func (t *truth) compareFailovers(page pageContent) error {
+func (t *truth) compareFailovers(webPage webPageContent) error {
 	var p problems
-	for _, e := range page.History {
+	for _, e := range webPage.History {
 		end := t.dead[e.Node]
 		if !e.isCrash() || !e.wasSeen() || t.isForgotten(end) || e.ID < end.rev {
 			continue
@@ -177,12 +177,12 @@ func (t *truth) compareFailovers(page pageContent) error {
 
 // showsBlackout reports whether the chart has a place near a period where no node holds resources, or doesn't reach
 // back that far.
-func (page pageContent) showsBlackout(period interval) bool {
+func (webPage webPageContent) showsBlackout(period interval) bool {
 	const (
 		emptyHeight = 1.5 // of the band of a node that holds nothing
 		maxShift    = 20  // the chart moves close events apart by this much
 	)
-	chart := page.Chart
+	chart := webPage.Chart
 	toX := func(t time.Time) float64 {
 		return chart.Left + (float64(t.UnixMilli())-chart.Begin)/(chart.End-chart.Begin)*chart.Width
 	}
