@@ -66,7 +66,7 @@ var redisMutants = []mutant{
 	},
 	{
 		rule: "Lengths that a redis server announces are checked before allocation.", broken: "arrays may have any number of elements",
-		edits: []edit{{"resources/redisconn/conn.go", " || n > int64(maxElements-c.elements)", ""}},
+		edits: []edit{{"resources/redisconn/limits.go", " || n > int64(maxElements-c.elements)", ""}},
 		in:    "resources/redisconn", test: "TestWireRefuses", output: `want elements`,
 	},
 	{

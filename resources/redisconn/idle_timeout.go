@@ -1,0 +1,31 @@
+package redisconn
+
+import (
+	"net"
+	"time"
+)
+
+// idleTimeoutConn turns a read deadline into an idle timeout, because a whole reply may take long over a slow link. Any
+// received data extends the deadline.
+type idleTimeoutConn struct {
+	net.Conn
+	timeout time.Duration // 0 means none
+}
+
+// SetReadDeadline implements net.Conn.
+func (c *idleTimeoutConn) SetReadDeadline(t time.Time) error {
+	c.timeout = 0
+	if !t.IsZero() {
+		c.timeout = max(time.Until(t), 1) // 0 would disable the timeout
+	}
+	return c.Conn.SetReadDeadline(t)
+}
+
+// Read implements net.Conn.
+func (c *idleTimeoutConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if n > 0 && c.timeout > 0 {
+		_ = c.Conn.SetReadDeadline(time.Now().Add(c.timeout)) // if this fails, so does the next read
+	}
+	return n, err
+}
