@@ -106,7 +106,7 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "A resource is removed once it is resumed and no longer listed.", broken: "a source waits for its list to change",
-		edits: []edit{{"resources/source/source.go", "!p.delaysRemoval && ", ""}},
+		edits: []edit{{"resources/source/reconciler.go", "!p.delaysRemoval && ", ""}},
 		in:    "resources/source", test: "TestManagersAgree", output: `source: after pause, unlist, resume`,
 	},
 	{
