@@ -282,7 +282,7 @@ func TestLockReturnsWithItsContext(t *testing.T) {
 	}
 }
 
-// A key written by version 698f37b has no time, and its lease outlives the release.
+// A key written by drm 0.2 has no time, and its lease outlives the release.
 func TestLockHeldByAnEarlierVersion(t *testing.T) {
 	playLocks(t, func(r *lockRig) {
 		const path, shared = cluster.LocksRoot + "x/old", cluster.LeaseID(1 << 16)

@@ -559,7 +559,7 @@ func TestRestartRunsAFinishedJobOnce(t *testing.T) {
 	})
 }
 
-// A status written by version 698f37b has no hash of the spec.
+// A status written by release 0.2 has no hash of the spec.
 func TestAJobThatAnEarlierVersionHasDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 0)
@@ -578,7 +578,7 @@ func TestFailingResourceIsRetriedIndefinitely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 0)
 		rev := r.memory.Put(cluster.ResourcePath(rigKey(0)), `{"broken":true}`)
-		r.memory.Put(cluster.StatusPath(rigKey(0)), fmt.Sprintf( // as version 698f37b wrote it
+		r.memory.Put(cluster.StatusPath(rigKey(0)), fmt.Sprintf( // as release 0.2 wrote it
 			`{"node":"old","state":"quarantined","last_error":"given up after it failed 50 times in a row: broken","attempts":50,"spec_revision":%d}`, rev))
 		a := r.start("a", clustertest.Network{})
 		time.Sleep(15 * time.Minute)

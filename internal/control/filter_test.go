@@ -101,7 +101,7 @@ func TestStateWords(t *testing.T) {
 		"new":     `{"node":"a","state":"invalid","last_error":"no url"}`,
 		"updated": `{"node":"a","state":"connected","last_error":"no url","rejected":"no url"}`,
 		"both":    `{"node":"a","state":"silent","last_error":"no pong","rejected":"no url"}`,
-		"older":   `{"node":"a","state":"connected","last_error":"no url"}`, // as 69f4c37 records an invalid update
+		"older":   `{"node":"a","state":"connected","last_error":"no url"}`, // as release 0.3 records an invalid update
 	} {
 		key, records := cluster.Key{Kind: "websocket", ID: name}, newRecords()
 		records.add(cluster.Record{Path: cluster.StatusPath(key), Value: []byte(status)})

@@ -12,9 +12,9 @@ import (
 // Earlier releases read some bodies differently, and so stored other ids and hashes for them. To deliver nothing again,
 // a poll also reads a page by their rules while the stored state has something of theirs.
 //
-// Up to 69f4c37, releases believed the charset of the content type, and read XML as with xmlRules.legacy. They drop the
+// Up to 0.3, releases believed the charset of the content type, and read XML as with xmlRules.legacy. They drop the
 // record's OwnFrom and Reading when they write it, so their state is recognised after a rollback too. A higher
-// hashVersion would not do, because 69f4c37 keeps it until a poll is complete. Their keys and their Content stay in
+// hashVersion would not do, because release 0.3 keeps it until a poll is complete. Their keys and their Content stay in
 // place, in case the resource moves back to one of them.
 
 // hashVersion is the version of the rules by which ids and hashes are made. A record without it was written by a
@@ -29,7 +29,7 @@ func (s *spec) legacySpec() *spec {
 	return &legacy
 }
 
-// rereadPage returns p as the release 69f4c37 read it, or as its predecessors did if unversioned is set. It returns nil
+// rereadPage returns p as release 0.3 read it, or as its predecessors did if unversioned is set. It returns nil
 // if they could not read p, or certainly read it as today.
 func (s *spec) rereadPage(p *page, unversioned bool) *page {
 	body, contentType := p.source.Body, p.source.Header.Get("Content-Type")

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// The file has the records and the keys of the dedupe window that the release 69f4c37 stored after polling each body.
+// The file has the records and the keys of the dedupe window that release 0.3 stored after polling each body.
 func TestUpgradeDeliversNothingAgain(t *testing.T) {
 	var cases map[string]struct {
 		Fields json.RawMessage

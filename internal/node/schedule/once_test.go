@@ -189,7 +189,7 @@ func TestOnceOutlivesAWrongClock(t *testing.T) {
 	})
 }
 
-// The values are those that 0ffba71 writes.
+// The values are those that release 0.4 writes.
 func TestOnceReadsTheKeysOfOlderVersions(t *testing.T) {
 	playOnce(t, func(r *onceRig) {
 		const job, run = `"expression":"once in 1h0m0s",`, `"due":"2000-01-01T00:00:00Z","node":"old",`
