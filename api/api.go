@@ -1,4 +1,5 @@
-// Package api builds a node's HTTP server from its parts, for programs that were written before package drm.
+// Package api is for programs that were written before [github.com/drm-cluster/drm]. It builds a node's HTTP server
+// from its parts.
 //
 // Deprecated: Use drm.Node.Handler, Probes or Serve, with drm.Options.Access and kinds.Add.
 package api

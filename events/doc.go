@@ -1,4 +1,7 @@
-// Package events implements the event log: topics stored in etcd.
+// Package events is for drm's own use, except for [Event], [Receipt] and the errors of
+// [github.com/drm-cluster/drm.Node.Publish], with which programs publish.
+//
+// The package implements the event log: topics stored in etcd.
 //
 //	drm publish, POST /v1/events/<topic>, etcdctl put
 //	      │ Publisher; leases that expire after MaxRetention

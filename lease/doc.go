@@ -1,4 +1,6 @@
-// Package lease implements [cluster.Store] on etcd. It knows nothing of drm's protocol beyond that interface.
+// Package lease is for drm's own use; programs connect to etcd with [github.com/drm-cluster/drm].
+//
+// The package implements [cluster.Store] on etcd. It knows nothing of drm's protocol beyond that interface.
 //
 // # Guarantees
 //

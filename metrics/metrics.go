@@ -1,5 +1,7 @@
-// Package metrics exports the Prometheus metrics of the built-in kinds and sinks (see Metrics.Meter), in addition to
-// the metrics that package drm exports for every node.
+// Package metrics is for drm's own use; programs get these metrics with [github.com/drm-cluster/drm/kinds.Add].
+//
+// The package exports the Prometheus metrics of the built-in kinds and sinks (see Metrics.Meter), in addition to the
+// metrics that package drm exports for every node.
 package metrics
 
 import (

@@ -1,4 +1,6 @@
-// Package nearest suggests the intended name for a misspelt spec field, flag or variable.
+// Package nearest is for drm's own use; programs use [github.com/drm-cluster/drm].
+//
+// The package suggests the intended name for a misspelt spec field, flag or variable.
 package nearest
 
 import "strings"

@@ -1,4 +1,7 @@
-// Package sink delivers the messages that resources receive.
+// Package sink is for drm's own use, except for [Message], which programs receive as
+// [github.com/drm-cluster/drm/kinds.Message].
+//
+// The package delivers the messages that resources receive.
 //
 //	websocket ─┐                        ┌─ stdout: lines, one writer for the process
 //	redis      │                        ├─ file:   lines, rotated, one writer for each file

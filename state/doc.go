@@ -1,4 +1,6 @@
-// Package state stores the data of a resource that must survive a failover, such as a cursor. The holder's epoch is the
+// Package state is for drm's own use; programs store data with [github.com/drm-cluster/drm.Resource.Save].
+//
+// The package stores the data of a resource that must survive a failover, such as a cursor. The holder's epoch is the
 // fencing token of every write.
 //
 //	runner ─▶ Page.Write ─┐                       state/<kind>/<id>/…

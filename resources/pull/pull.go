@@ -1,4 +1,6 @@
-// Package pull polls external HTTP servers while respecting their rate limits. All polling kinds share it.
+// Package pull is for drm's built-in kinds; programs run those with [github.com/drm-cluster/drm/kinds.Add].
+//
+// The package polls external HTTP servers while respecting their rate limits. All polling kinds share it.
 //
 //	Loop ─▶ schedule ─▶ the kind's poll ─▶ Loop.Get: host limit ─▶ conditional request ─▶ unchanged, or body
 //	            ▲                                                          │

@@ -1,4 +1,6 @@
-// Package redis implements the resource kind that reads pub/sub channels, a stream or a list from an external Redis
+// Package redis is for drm's own use; programs run this kind with [github.com/drm-cluster/drm/kinds.Add].
+//
+// The package implements the resource kind that reads pub/sub channels, a stream or a list from an external Redis
 // server and sends the messages to a sink.
 //
 //	pubsub, pattern, sharded                                      stream

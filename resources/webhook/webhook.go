@@ -1,4 +1,6 @@
-// Package webhook implements the kind of resource that calls a URL once for each event of some topics.
+// Package webhook is for drm's own use; programs run this kind with [github.com/drm-cluster/drm/kinds.Add].
+//
+// The package implements the kind of resource that calls a URL once for each event of some topics.
 //
 //	topics ─▶ source ▶ lane ──intent──▶ ledger ──▶ POST ──outcome──▶ lane ──▶ ledger
 //	                   ▲                                             │ waiting, in doubt, dead

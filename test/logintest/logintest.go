@@ -1,4 +1,6 @@
-// Package logintest runs a token endpoint, for tests of what the kinds do when a session ends.
+// Package logintest is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
+//
+// The package runs a token endpoint, for tests of what the kinds do when a session ends.
 package logintest
 
 import (

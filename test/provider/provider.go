@@ -1,5 +1,7 @@
-// Package provider stands in for a company that many accounts connect to, in the overload test and the benchmark. It
-// listens on 127.0.0.1 only, and counts what it sees.
+// Package provider is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
+//
+// The package stands in for a company that many accounts connect to, in the overload test and the benchmark. It listens
+// on 127.0.0.1 only, and counts what it sees.
 //
 //	/token         exchanges the refresh token ID.N, which works once, for an access token and ID.N+1
 //	/ws/ID         a websocket with numbered messages
