@@ -151,7 +151,7 @@ func openNode(o drm.Options, l *link) (*node.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.Etcd, cfg.NewGuard = lease.Config{Endpoints: o.Etcd.Endpoints}, nil
+	cfg.Etcd, cfg.NewLeaseReporter = lease.Config{Endpoints: o.Etcd.Endpoints}, nil
 	cfg.Memory, cfg.Clock, cfg.Sandbox = l, l.clock, l.process
 	return node.Open(context.Background(), cfg)
 }

@@ -22,8 +22,8 @@ import (
 // alternating has two expressions without a common time. Minute m belongs to alternating[m%2].
 var alternating = [2]string{"0-58/2 * * * *", "1-59/2 * * * *"}
 
-// scheduleTrial disturbs the processes of a schedule, and records from outside what is due and what runs.
-type scheduleTrial struct {
+// scheduleExperiment disturbs the processes of a schedule, and records from outside what is due and what runs.
+type scheduleExperiment struct {
 	t         *testing.T
 	cluster   *drmtest.Cluster
 	random    *rand.Rand
@@ -42,7 +42,7 @@ func TestEveryDueTimeIsAccountedFor(t *testing.T) {
 	for seed := range uint64(long.Count(2, 6)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
-				s := &scheduleTrial{
+				s := &scheduleExperiment{
 					t: t, cluster: c, random: rand.New(rand.NewPCG(seed, 1)), operator: c.Start("operator", nil),
 					edits: []time.Time{time.Now()}, ran: map[time.Time]string{}, reported: map[time.Time]string{},
 				}
@@ -64,7 +64,7 @@ func TestEveryDueTimeIsAccountedFor(t *testing.T) {
 }
 
 // start starts process i with the current expression.
-func (s *scheduleTrial) start(i int) {
+func (s *scheduleExperiment) start(i int) {
 	edit := len(s.edits) - 1
 	edited := s.edits[edit]
 	o := drm.Options{FinishTimeout: time.Duration(s.random.IntN(2)) * time.Minute, Log: slog.New(slog.DiscardHandler)}
@@ -84,7 +84,7 @@ func (s *scheduleTrial) start(i int) {
 	})
 }
 
-func (s *scheduleTrial) recordRun(due time.Time, result string) (earlier string) {
+func (s *scheduleExperiment) recordRun(due time.Time, result string) (earlier string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	earlier, s.ran[due.UTC()] = s.ran[due.UTC()], result
@@ -92,7 +92,7 @@ func (s *scheduleTrial) recordRun(due time.Time, result string) (earlier string)
 }
 
 // disturb causes one fault, and ends it.
-func (s *scheduleTrial) disturb() {
+func (s *scheduleExperiment) disturb() {
 	i := s.random.IntN(2)
 	switch s.random.IntN(7) {
 	case 0:
@@ -134,7 +134,7 @@ func (s *scheduleTrial) disturb() {
 	}
 }
 
-func (s *scheduleTrial) must(err error) {
+func (s *scheduleExperiment) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
@@ -143,7 +143,7 @@ func (s *scheduleTrial) must(err error) {
 
 // wait lets up to limit pass, and reads the report. Every other wait ends at a full minute, so that the next fault
 // races with the start of a run.
-func (s *scheduleTrial) wait(limit time.Duration) {
+func (s *scheduleExperiment) wait(limit time.Duration) {
 	time.Sleep(time.Duration(s.random.Int64N(int64(limit))))
 	s.readReport()
 	if s.random.IntN(2) == 0 {
@@ -152,7 +152,7 @@ func (s *scheduleTrial) wait(limit time.Duration) {
 }
 
 // readReport adds the entries of the schedule's history to s.reported.
-func (s *scheduleTrial) readReport() {
+func (s *scheduleExperiment) readReport() {
 	all, err := s.operator.Schedules(s.t.Context())
 	s.must(err)
 	for _, run := range slices.Backward(all[0].Runs) {
@@ -163,7 +163,7 @@ func (s *scheduleTrial) readReport() {
 }
 
 // judge compares the reports with what has happened, and counts the results in seen.
-func (s *scheduleTrial) judge(seen map[string]int) {
+func (s *scheduleExperiment) judge(seen map[string]int) {
 	end := time.Now()
 	time.Sleep(12 * time.Minute) // two of the longest runs
 	s.readReport()

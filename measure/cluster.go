@@ -86,7 +86,7 @@ func (c *Cluster) startNode(self cluster.Node, kind string) error {
 	n.Node, err = node.Open(ctx, node.Config{
 		Self: cluster.Node{ID: self.ID, Zone: self.Zone, Labels: self.Labels, Capacity: self.Capacity, Weight: self.Weight},
 		Etcd: cfg, SkipCheck: true, TTL: c.TTL, DrainTimeout: time.Minute, Log: slog.New(slog.DiscardHandler),
-		NewGuard: func(*slog.Logger) func(cluster.Guarded) { return n.recordLeases }, Observe: c.observe,
+		NewLeaseReporter: func(*slog.Logger) func(cluster.Guarded) { return n.recordLeases }, Observe: c.observe,
 	})
 	if err != nil {
 		stopRun()

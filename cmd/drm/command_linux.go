@@ -84,7 +84,7 @@ func runExecWorker(p process, s *execSettings, reportPipe *supervise.Pipe, gone 
 	n, err := node.Open(context.Background(), node.Config{
 		Self: cluster.Node{ID: s.node}, Etcd: cfg, TTL: s.ttl, Log: log,
 		WaitForEtcd: newWaitPolicy(cfg, s.etcdWait), SkipCheck: true,
-		NewGuard: func(log *slog.Logger) func(cluster.Guarded) {
+		NewLeaseReporter: func(log *slog.Logger) func(cluster.Guarded) {
 			return commands.WrapLeaseReporter(reportPipe.NewLeaseReporter(cfg, nil, log))
 		},
 	})

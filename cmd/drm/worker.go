@@ -128,9 +128,9 @@ func (w *worker) openNode(newLeaseReporter func(*slog.Logger) func(cluster.Guard
 		Etcd: cfg, WaitForEtcd: newWaitPolicy(cfg, w.etcdWait),
 		TTL: w.ttl, TakeoverSlack: w.effectiveSlack(), DrainTimeout: w.drainTimeout, StopGrace: stopGrace,
 		Log: slog.New(w.handler), Hosts: w.hosts, Environment: w.environment, Access: w.AccessOptions, Dev: w.dev,
-		Routes:   []server.Route{diagnose.ConditionRoute(w.sharedFlags, warnings, func() *node.Node { return w.member })},
-		NewGuard: newLeaseReporter,
-		Observe:  w.gc.Observe,
+		Routes:           []server.Route{diagnose.ConditionRoute(w.sharedFlags, warnings, func() *node.Node { return w.member })},
+		NewLeaseReporter: newLeaseReporter,
+		Observe:          w.gc.Observe,
 	})
 	if err == nil {
 		w.log = w.member.Log()

@@ -54,9 +54,9 @@ type Config struct {
 	// Routes are served in addition to the node's own.
 	Routes []server.Route
 
-	// NewGuard returns a callback that reports lease deadlines to the supervisor, a separate one each time. It is nil
-	// if there is no supervisor.
-	NewGuard func(*slog.Logger) func(cluster.Guarded)
+	// NewLeaseReporter returns a callback that reports lease deadlines to the supervisor, a separate one each time. It
+	// is nil if there is no supervisor.
+	NewLeaseReporter func(*slog.Logger) func(cluster.Guarded)
 	// Observe receives every cluster event, and must not block.
 	Observe func(cluster.Event)
 }

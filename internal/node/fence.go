@@ -9,10 +9,10 @@ import (
 
 // newLeaseReporter returns a callback that reports lease deadlines to the supervisor, or nil if there is no supervisor.
 func (n *Node) newLeaseReporter() func(cluster.Guarded) {
-	if n.cfg.NewGuard == nil {
+	if n.cfg.NewLeaseReporter == nil {
 		return nil
 	}
-	return n.cfg.NewGuard(n.log)
+	return n.cfg.NewLeaseReporter(n.log)
 }
 
 // ExitFenced is the exit code of a process whose handlers didn't stop before its lease ran out.

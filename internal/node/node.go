@@ -220,7 +220,7 @@ func withOpenTimeout(ctx context.Context) (context.Context, context.CancelFunc) 
 func (n *Node) newLocker() *cluster.Locker {
 	return cluster.NewLocker(cluster.LockerConfig{
 		Node: n.ID(), Store: n.store, Clock: n.clock, TTL: n.cfg.TTL, Slack: n.cfg.TakeoverSlack, StopBudget: n.cfg.StopTimeout,
-		Exit: n.exitFenced, OutliveNaps: n.cfg.NewGuard == nil, NewGuard: n.newLeaseReporter,
+		Exit: n.exitFenced, OutliveNaps: n.cfg.NewLeaseReporter == nil, NewGuard: n.newLeaseReporter,
 		Follow: func(ctx context.Context, below string, out chan<- cluster.Batch) error {
 			return n.store.FollowRange(ctx, lease.Range{Below: below, Few: true}, out)
 		},

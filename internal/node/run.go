@@ -83,7 +83,7 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 		TTL:   n.cfg.TTL, Slack: n.cfg.TakeoverSlack, DrainTimeout: n.cfg.DrainTimeout, Abort: n.closed, Judge: checkLiveness,
 		StopBudget: n.cfg.StopTimeout, ClaimsPerLease: perLease, Guard: n.newLeaseReporter(), Exit: n.exitFenced, Begin: n.extension.BeforeRun,
 		StopGrace:   n.cfg.StopGrace,
-		OutliveNaps: n.cfg.NewGuard == nil, // a supervisor kills a process that was paused for too long
+		OutliveNaps: n.cfg.NewLeaseReporter == nil, // a supervisor kills a process that was paused for too long
 		Observe: func(e cluster.Event) {
 			for _, observe := range observers {
 				observe(e)
