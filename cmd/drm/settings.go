@@ -13,8 +13,8 @@ import (
 	"github.com/drm-cluster/drm/internal/cli/dev"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/node/metrics"
+	"github.com/drm-cluster/drm/internal/node/page"
 	"github.com/drm-cluster/drm/internal/node/server"
-	"github.com/drm-cluster/drm/internal/node/webpage"
 )
 
 const (
@@ -176,7 +176,7 @@ func (s *settings) complete() (err error) {
 	if err := metrics.CheckResourcePatterns(s.resourceMetrics); err != nil {
 		return fmt.Errorf("--resource-metrics: %w", err)
 	}
-	if _, err := webpage.ParseEnvironment(s.environment); err != nil {
+	if _, err := page.ParseEnvironment(s.environment); err != nil {
 		return fmt.Errorf("--%w", err)
 	}
 	if _, _, err := net.SplitHostPort(s.listen); err != nil && s.servesHTTP() {

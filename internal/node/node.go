@@ -38,9 +38,9 @@ import (
 	"github.com/drm-cluster/drm/internal/control/history"
 	"github.com/drm-cluster/drm/internal/node/logs"
 	"github.com/drm-cluster/drm/internal/node/metrics"
+	"github.com/drm-cluster/drm/internal/node/page"
 	"github.com/drm-cluster/drm/internal/node/schedule"
 	"github.com/drm-cluster/drm/internal/node/server"
-	"github.com/drm-cluster/drm/internal/node/webpage"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/state"
 )
@@ -49,7 +49,7 @@ import (
 // Run. It has no exported fields, because drm.Node is defined as this type.
 type Node struct {
 	cfg         Config
-	environment webpage.Environment
+	environment page.Environment
 	openedAt    time.Time
 
 	log      *slog.Logger
@@ -92,7 +92,7 @@ type Node struct {
 
 // Open connects to the store. ctx bounds only that. Close the node when it is no longer needed.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
-	environment, err := webpage.ParseEnvironment(cfg.Environment)
+	environment, err := page.ParseEnvironment(cfg.Environment)
 	if err != nil {
 		return nil, err
 	}

@@ -159,7 +159,7 @@ func listBrokenReports() []brokenBuild {
 		},
 		{
 			check: checkTruth, broken: "an open page ignores that a node is gone",
-			edits:  []edit{{"internal/node/webpage/data.js", "    applyNode(cluster, node);", "    if (node.state !== 'gone') applyNode(cluster, node);"}},
+			edits:  []edit{{"internal/node/page/data.js", "    applyNode(cluster, node);", "    if (node.state !== 'gone') applyNode(cluster, node);"}},
 			faults: []string{"worker killed"},
 		},
 		{

@@ -20,7 +20,7 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/node/webpage"
+	"github.com/drm-cluster/drm/internal/node/page"
 	"github.com/drm-cluster/drm/test/fleet"
 	"github.com/drm-cluster/drm/test/long"
 )
@@ -77,7 +77,7 @@ func TestOfferedCommands(t *testing.T) {
 	c := newTestCluster(t)
 	spare := c.start(drm.Options{ID: "spare", Capacity: new(int64(0))})
 	b, sh := openTab(t, spare.url, 1200, 900, "light"), newShell(t, c)
-	for _, name := range webpage.Files {
+	for _, name := range page.Files {
 		script := evaluate[string](b, fmt.Sprintf(`fetch(%q).then(r => r.text())`, name))
 		if name != "commands.js" && regexp.MustCompile("[`'\"]drm [a-z$]").MatchString(script) {
 			t.Errorf("%s has a command of its own; move it to commands.js, and run it here", name)

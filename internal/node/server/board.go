@@ -11,7 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/node/webpage"
+	"github.com/drm-cluster/drm/internal/node/page"
 )
 
 const (
@@ -36,7 +36,7 @@ type boardResponse struct {
 	Counts    []boardCount    `json:"counts,omitempty"` // set when there are too many resources to list
 	Warnings  []string        `json:"warnings,omitempty"`
 
-	Environment *webpage.Environment `json:"environment,omitempty"`
+	Environment *page.Environment `json:"environment,omitempty"`
 
 	cluster cluster.ClusterInfo
 }
@@ -241,7 +241,7 @@ func (s *server) serveWebPage(w http.ResponseWriter, r *http.Request) {
 	if s.Access != nil && s.Access.ReadOnly {
 		client.permissions &= permRead
 	}
-	v := webpage.View{
+	v := page.View{
 		Node: s.Node, Environment: s.Environment, May: client.permissions.String(), Known: client.name != anonymousName || !s.Access.Asks(), Dev: s.Dev,
 		StateWords: strings.Join(control.StateWords(), " "), MayTail: mayTail, Alarm: s.Control.Alarm(),
 	}
@@ -252,24 +252,24 @@ func (s *server) serveWebPage(w http.ResponseWriter, r *http.Request) {
 	} else {
 		v.Stale, v.Nodes, v.Total = board.Stale, board.cluster.Nodes, board.cluster.Resources
 		for _, r := range board.Resources {
-			v.Resources = append(v.Resources, webpage.Row{Resource: r.Resource, Phase: string(r.Phase), State: r.State, Holder: r.Holder, Reason: cmp.Or(r.Error, r.Detail)})
+			v.Resources = append(v.Resources, page.Row{Resource: r.Resource, Phase: string(r.Phase), State: r.State, Holder: r.Holder, Reason: cmp.Or(r.Error, r.Detail)})
 		}
 	}
 	if v.Error == "" && v.Stale == nil {
 		s.addTroubledSchedules(ctx, &v)
 	}
-	s.logResponseError(webpage.Write(w, v))
+	s.logResponseError(page.Write(w, v))
 }
 
 // addTroubledSchedules sets v.Schedules, or v.SchedulesError.
-func (s *server) addTroubledSchedules(ctx context.Context, v *webpage.View) {
+func (s *server) addTroubledSchedules(ctx context.Context, v *page.View) {
 	schedules, err := s.Control.Schedules(ctx)
 	if err != nil {
 		v.SchedulesError = err.Error()
 	}
 	for _, schedule := range schedules {
 		if schedule.Phase == control.Troubled {
-			v.Schedules = append(v.Schedules, webpage.Row{Resource: "schedule/" + schedule.Name, Reason: schedule.Reason})
+			v.Schedules = append(v.Schedules, page.Row{Resource: "schedule/" + schedule.Name, Reason: schedule.Reason})
 		}
 	}
 }

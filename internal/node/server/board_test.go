@@ -14,7 +14,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/node/webpage"
+	"github.com/drm-cluster/drm/internal/node/page"
 )
 
 // addRecord adds a key to the store's listing.
@@ -90,7 +90,7 @@ func visitWebPage(t *testing.T, permissions, path, password string, readOnly boo
 		{ID: "c", State: "ready", Node: cluster.Node{Address: "evil; script-src *"}},
 	}}
 	n.add(cluster.ResourceInfo{Key: ws("a"), State: "held", Holder: "b", Error: "<script>alert(1)</script>"})
-	handler := New(Options{Cluster: n.cluster(), Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), Node: "a", Access: access, Environment: webpage.Environment{Name: "production", Colour: "red"}})
+	handler := New(Options{Cluster: n.cluster(), Control: n.control(control.Config{}), Metrics: http.NotFoundHandler(), Node: "a", Access: access, Environment: page.Environment{Name: "production", Colour: "red"}})
 	request := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost"+path, nil)
 	request.Header.Set("Accept", browser)
 	if password != "" {
@@ -143,7 +143,7 @@ func TestPageIsForBrowsers(t *testing.T) {
 	if _, body := n.request(t, "GET", "/"); !strings.HasPrefix(body, "drm v1.2.3, node Node-A") {
 		t.Errorf("without a browser's Accept the answer is\n%.200s", body)
 	}
-	for _, name := range append([]string{""}, webpage.Files...) {
+	for _, name := range append([]string{""}, page.Files...) {
 		answer, body := n.request(t, "GET", "/"+name, "Accept", browser)
 		if answer.StatusCode != http.StatusOK {
 			t.Errorf("/%s: %s", name, answer.Status)

@@ -26,7 +26,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/control/history"
 	"github.com/drm-cluster/drm/internal/feed/rates"
-	"github.com/drm-cluster/drm/internal/node/webpage"
+	"github.com/drm-cluster/drm/internal/node/page"
 )
 
 // Options configures a node's HTTP server. Cluster, Control, Metrics and Node are required.
@@ -56,7 +56,7 @@ type Options struct {
 	Version string // the program's version
 	Prefix  string // prefix of drm's etcd keys, for showing full keys; default /drm/
 	// Environment is the label at the top of the web page.
-	Environment webpage.Environment
+	Environment page.Environment
 	Dev         bool // the node belongs to drm dev
 	// AllowedHosts are additional names that the Host header may have, each with or without a port. A name with a
 	// leading dot matches all its subdomains. localhost and IP addresses are always allowed.
@@ -149,8 +149,8 @@ func (s *server) newHandler(routes []route) http.Handler {
 	mux.HandleFunc("/", s.notFound)
 
 	if !s.probesOnly {
-		for _, name := range webpage.Files {
-			mux.HandleFunc("GET /"+name, func(w http.ResponseWriter, _ *http.Request) { s.logResponseError(webpage.File(w, name)) })
+		for _, name := range page.Files {
+			mux.HandleFunc("GET /"+name, func(w http.ResponseWriter, _ *http.Request) { s.logResponseError(page.File(w, name)) })
 		}
 	}
 	// A page of another origin must not write through the browser of a user who can reach this node.

@@ -1,9 +1,9 @@
-// Package webpage embeds the web page that a node serves to browsers. There is no build step and no external
+// Package page embeds the web page that a node serves to browsers. There is no build step and no external
 // dependency.
 //
 // index.html is a template that shows the cluster as of the request, without JavaScript. page.js, the entry point of
 // the ES modules, replaces that content with live data from the API. Each view is a module in views/.
-package webpage
+package page
 
 import (
 	"bytes"
