@@ -24,7 +24,7 @@ import (
 // oldestRelease is the oldest release from which users may upgrade.
 const oldestRelease = "fab449e"
 
-// releases are the commits that users may upgrade from.
+// releases are the commits of the releases in docs/upgrades.md, from 0.1 on.
 var releases = []string{oldestRelease, "698f37b", "69f4c37", "0ffba71"}
 
 // A cluster under load is rolled from each release to this version, and back. No resource is held twice, and each

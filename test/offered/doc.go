@@ -2,15 +2,15 @@
 //
 // The package checks that drm stays compatible with the interfaces and the stored data of each release.
 //
-// Each release has a directory, named after its commit or version and listed under "ignore" in go.mod:
+// Each release has a directory, named after its commit (see docs/upgrades.md) and listed under "ignore" in go.mod:
 //
 //	PACKAGE/surface.go   a Go program that uses every exported name of the release; it must always compile
 //	outside/             flags by command, routes, metrics, exit codes, and the specs of its docs and examples
 //	stored.tar.gz        the data of an etcd whose drm nodes were killed: delivered, waiting and dead events,
 //	                     cursors of a poll and of a Redis stream, a source's resources, a cordon, and a last good
-//	                     spec beside an invalid one; since 698f37b also a reserved event ID, a value saved through
-//	                     the library, and resources owned by "drm apply"; since 69f4c37 also an access token, a rotated
-//	                     refresh token, a cursor saved through "drm work", and a schedule's record; since 0ffba71 also
+//	                     spec beside an invalid one; since 0.2 also a reserved event ID, a value saved through
+//	                     the library, and resources owned by "drm apply"; since 0.3 also an access token, a rotated
+//	                     refresh token, a cursor saved through "drm work", and a schedule's record; since 0.4 also
 //	                     the rows seen in a CSV file, and the schedule's pause and history
 //
 // The tests run the current drm against these files. Never edit a release's directory: a failure here means that users'
