@@ -53,11 +53,10 @@ func (h exampleHost) expectDump(text string) {
 	h.startScript("gzip -dc shop.sql.gz").expectExit(0, text, "")
 }
 
-// readCrontab returns a script for each job of the crontab in a section that has the given number of blocks. As in
-// cron, an unescaped % ends the command.
-func (h exampleHost) readCrontab(section string, blocks int) (scripts []string) {
+// readCrontab returns a script for each job of the manual's crontab. As in cron, an unescaped % ends the command.
+func (h exampleHost) readCrontab() (scripts []string) {
 	var exports string
-	for line := range strings.Lines(h.localize(manual.ReadBlocks(h.t, "schedules.md", section, blocks)[0])) {
+	for line := range strings.Lines(h.localize(manual.ReadBlocks(h.t, "schedules.md", "Moving a crontab", 2)[0])) {
 		if fields := strings.SplitN(line, " ", 6); len(fields) < 6 {
 			exports += "export " + line
 		} else {
@@ -104,7 +103,7 @@ func findUnitSetting(unit, name string) string {
 func TestManualCrontab(t *testing.T) {
 	t.Parallel()
 	h := newExampleHost(t)
-	jobs := h.readCrontab("Moving a crontab", 2)
+	jobs := h.readCrontab()
 	h.setDump("echo good | tee -a dumps")
 	for range 2 { // machines
 		for _, job := range jobs {
@@ -117,7 +116,7 @@ func TestManualCrontab(t *testing.T) {
 	// Each further run has a name, and so a period, of its own.
 	rename := func(job, name string) string { return strings.Replace(job, "exec backup", "exec "+name, 1) }
 	h.setDump("echo half; echo connection lost >&2; exit 3")
-	h.startScript(rename(h.readCrontab("Crontabs: `--once-in`", 1)[0], "failing")).expectExit(3, "", "connection lost")
+	h.startScript(rename(jobs[0], "failing")).expectExit(3, "", "connection lost")
 	h.expectDump("good")
 
 	// SIGALRM makes timeout expire. It is sent to the leader of pg_dump's group, which must be a child of drm.
@@ -165,7 +164,7 @@ func TestManualStopsAHungRun(t *testing.T) {
 	for mode, start := range map[string]func(name string) *execScript{
 		"unit": h.startCronUnit,
 		"crontab": func(name string) *execScript {
-			return h.startScript(strings.Replace(h.readCrontab("Moving a crontab", 2)[0], "exec backup", "exec "+name, 1))
+			return h.startScript(strings.Replace(h.readCrontab()[0], "exec backup", "exec "+name, 1))
 		},
 	} {
 		name := fmt.Sprint(mode, os.Getpid()) // pgrep sees the whole machine
