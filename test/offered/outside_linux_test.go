@@ -38,6 +38,9 @@ func runDrm(t *testing.T, args ...string) (code int, output string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), locateDrm(), args...)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0"} // skip the race detector's pause at exit
+	if args[0] == "run" {
+		cmd.Env = append(cmd.Env, "DRM_LISTEN=127.0.0.1:0") // drm dev, or a parallel test, may have the default port
+	}
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState == nil {
 		t.Fatal(err)
