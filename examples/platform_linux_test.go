@@ -141,7 +141,7 @@ func TestPlatform(t *testing.T) {
 		callPlatform(t, http.MethodPut, a+"/accounts/"+s.account+"/subscribers/"+s.name, body, http.StatusOK)
 		callPlatform(t, http.MethodPut, a+"/accounts/"+s.account, `{"token": "token-`+s.account+`"}`, http.StatusOK)
 	}
-	callPlatform(t, http.MethodPut, a+"/accounts/acme", `{"token": {"from_env": "HOME"}}`, http.StatusUnprocessableEntity)
+	callPlatform(t, http.MethodPut, a+"/accounts/acme", `{"token": {"from_env": "HOME"}}`, http.StatusBadRequest)
 	awaitAll := func(what string, done func(*subscriber) bool) {
 		for _, s := range subscribers {
 			wait.Until(t, what+" at "+s.account+":"+s.name, func() bool { return done(s) })

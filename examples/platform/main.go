@@ -6,6 +6,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -48,10 +49,10 @@ func run() error {
 	kinds.Add(node, kinds.Options{Receive: p.publishMessage, AllowLoopback: *loopback})
 
 	mux := http.NewServeMux()
-	mux.Handle("PUT /accounts/{account}", serveChange(p.linkAccount))
-	mux.Handle("DELETE /accounts/{account}", serveChange(p.unlinkAccount))
-	mux.Handle("PUT /accounts/{account}/subscribers/{name}", serveChange(p.addSubscriber))
-	mux.Handle("DELETE /accounts/{account}/subscribers/{name}", serveChange(p.removeSubscriber))
+	mux.Handle("PUT /accounts/{account}", p.servePut("websocket", newAccountSpec))
+	mux.Handle("DELETE /accounts/{account}", p.serveDelete("websocket"))
+	mux.Handle("PUT /accounts/{account}/subscribers/{name}", p.servePut("webhook", newSubscriberSpec))
+	mux.Handle("DELETE /accounts/{account}/subscribers/{name}", p.serveDelete("webhook"))
 	mux.Handle("/", node.Probes()) // health checks and metrics
 	server := &http.Server{Addr: *address, Handler: mux, ReadTimeout: 10 * time.Second}
 	go func() { log.Fatal(server.ListenAndServe()) }()
@@ -62,24 +63,19 @@ type platform struct{ node *drm.Node }
 
 type object = map[string]any
 
-// linkAccount makes one copy hold the account's connection. This provider identifies each message by its tick, and
-// replays the messages after a given tick.
-func (p platform) linkAccount(r *http.Request, account string) error {
-	var body struct{ Token string }
-	if err := json.NewDecoder(r.Body).Decode(&body); err != nil {
-		return err
-	}
-	return p.node.Put(r.Context(), "websocket", account, object{
+// form is the body of a PUT. It has only strings, because an object in a spec could name a file or variable of ours.
+type form struct{ Token, URL, Probe, Secret string }
+
+// newAccountSpec describes an account's connection. This provider identifies each message by its tick, and replays
+// the messages after a given tick.
+func newAccountSpec(account string, f form) object {
+	return object{
 		"url":    *provider + "/" + account + "?after=${resume.tick ?? ''}",
-		"auth":   object{"type": "bearer", "token": body.Token},
+		"auth":   object{"type": "bearer", "token": f.Token},
 		"id":     "data.tick",
 		"resume": object{"capture": object{"tick": "data.tick"}, "max_age": "24h"},
 		"sink":   object{"type": "receive"}, // calls publishMessage
-	})
-}
-
-func (p platform) unlinkAccount(r *http.Request, account string) error {
-	return p.node.Remove(r.Context(), "websocket", account)
+	}
 }
 
 // publishMessage publishes a message, or a gap, to its account's topic. After a failover some messages arrive again.
@@ -95,34 +91,47 @@ func (p platform) publishMessage(ctx context.Context, m kinds.Message) error {
 	return err
 }
 
-// addSubscriber makes one copy deliver the account's events to a URL. If that copy dies during a call, the next one
-// asks the subscriber's probe URL whether the event has arrived.
-func (p platform) addSubscriber(r *http.Request, account string) error {
-	var body struct{ URL, Probe, Secret string } // strings, because an object could name a file or variable of ours
-	if err := json.NewDecoder(r.Body).Decode(&body); err != nil {
-		return err
-	}
-	return p.node.Put(r.Context(), "webhook", account+":"+r.PathValue("name"), object{
-		"url":      body.URL,
+// newSubscriberSpec describes a webhook for an account's events. If a copy dies during a call, the next one asks the
+// subscriber's probe URL whether the event has arrived.
+func newSubscriberSpec(account string, f form) object {
+	return object{
+		"url":      f.URL,
 		"topics":   []string{"accounts." + account},
-		"signing":  object{"keys": []object{{"secret": body.Secret}}},
+		"signing":  object{"keys": []object{{"secret": f.Secret}}},
 		"in_doubt": "probe",
-		"probe":    object{"url": body.Probe},
-	})
+		"probe":    object{"url": f.Probe},
+	}
 }
 
-func (p platform) removeSubscriber(r *http.Request, account string) error {
-	return p.node.Remove(r.Context(), "webhook", account+":"+r.PathValue("name"))
-}
-
-// serveChange returns a handler that checks the account's name, calls change, and responds with its error, if any.
-func serveChange(change func(r *http.Request, account string) error) http.HandlerFunc {
+// servePut stores a resource, which one of the copies then runs.
+func (p platform) servePut(kind string, newSpec func(string, form) object) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		account := r.PathValue("account")
-		if events.CheckTopic("accounts."+account) != nil {
-			http.Error(w, "an account's name has up to 119 letters, digits and . _ -", http.StatusBadRequest)
-		} else if err := change(r, account); err != nil {
-			http.Error(w, err.Error(), http.StatusUnprocessableEntity)
+		var f form
+		account, id := r.PathValue("account"), readID(r)
+		err := json.NewDecoder(r.Body).Decode(&f)
+		spec, _ := json.Marshal(newSpec(account, f)) // strings always encode
+		if err := cmp.Or(err, events.CheckTopic("accounts."+account), drm.CheckID(id), kinds.Check(kind, spec)); err != nil {
+			http.Error(w, "invalid request: "+err.Error(), http.StatusBadRequest)
+		} else if err := p.node.Put(r.Context(), kind, id, spec); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		}
 	}
+}
+
+func (p platform) serveDelete(kind string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if drm.CheckID(readID(r)) != nil {
+			http.NotFound(w, r)
+		} else if err := p.node.Remove(r.Context(), kind, readID(r)); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		}
+	}
+}
+
+// readID returns the id of a request's resource: ACCOUNT, or ACCOUNT:NAME for a subscriber.
+func readID(r *http.Request) string {
+	if name := r.PathValue("name"); name != "" {
+		return r.PathValue("account") + ":" + name
+	}
+	return r.PathValue("account")
 }
