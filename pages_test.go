@@ -93,7 +93,7 @@ var releasedLinks = map[string]string{
 		drmresourcefailing drmresourcesunowned drmrunnerfailing drmschedulefailed drmschedulenotrunning
 		drmschedulesunknown drmunownedgrows drmunreadableresources drmviewdiffers drmwebhookdisabled
 		drmworkercrashlooping`,
-	// The manual of 0.4 had these sections on one page.
+	// These sections were once on one page, to which others may have linked.
 	"docs/kinds/README.md": `
 		writing-a-spec output-sinks-and-format-raw delivery-order expressions filter-and-transform items-and-id
 		several-json-messages-joined-by-line-breaks common-idioms common-fields secrets authentication
