@@ -38,11 +38,18 @@ func TestPlannedFailover(t *testing.T) {
 // while the only sentinel in the spec still named the old one.
 func TestGapCoversTheFailover(t *testing.T) {
 	t.Parallel()
-	g := redistest.StartSentinelGroup(t)
-	h := newNode(t, nil).hold("x", `{"url": "redis://", "sentinel": {"master": "main", "addrs": ["`+g.Lagging.Addr+`"]}, "channels": ["c"]}`).awaitConnected()
+	g, n := redistest.StartSentinelGroup(t), newNode(t, nil)
+	server := `"url": "redis://", "sentinel": {"master": "main", "addrs": ["` + g.Lagging.Addr + `"]}, "ping": {"interval": "100ms"}`
+	h := n.hold("x", `{`+server+`, "channels": ["c"]}`).awaitConnected()
 	g.FailOver()
 	missedAt := time.Now()
 	g.New.Do("PUBLISH", "c", "missed")
+	// A gap usually begins at the last answered ping. One that follows this subscription, on the same connection, was
+	// sent after the missed message.
+	n.hold("y", `{`+server+`, "channels": ["d"]}`).awaitConnected()
+	g.Old.WaitFor("a ping", func() bool {
+		return strings.Contains(fmt.Sprintf("%s", g.Old.Do("CLIENT", "LIST", "TYPE", "pubsub")), "cmd=ping")
+	})
 	g.Old.Do("PUBLISH", "c", "late")
 	h.expectData("late")
 	g.Lagging.Do("SENTINEL", "REMOVE", "main")

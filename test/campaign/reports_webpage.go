@@ -143,7 +143,7 @@ func (c *campaign) compareWebPage(t *truth) error {
 	// Each poll has a cause of its own, and the invalid resources share one.
 	for _, title := range webPage.Problems {
 		if strings.HasSuffix(title, " http_polls") && !t.full {
-			p.addf("it calls resources of different kinds %q", title)
+			p.addf("it lists %q under one cause, but each poll has its own", title)
 		}
 	}
 	for _, blackout := range c.blackouts {

@@ -102,7 +102,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "An item of the previous list stays in the dedupe window.", broken: "a listed item is evicted early",
-		edits: []edit{{"resources/httppoll/dedupe.go", "<= w.ttl+w.ttl/2", "<= w.ttl/2"}},
+		edits: []edit{{"resources/httppoll/dedupe.go", "<= w.ttl+w.ttl/2", "<= w.ttl/2"}, {"resources/httppoll/dedupe.go", "for w.stale > 0 && len", "for len"}},
 		in:    "resources/httppoll", test: "TestWindow", output: `is not known`,
 	},
 	{

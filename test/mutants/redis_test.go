@@ -100,7 +100,7 @@ var redisMutants = []mutant{
 		in:    "sink", test: "TestRedisPlannedFailover", output: `the new master has`,
 	},
 	{
-		rule: "A gap covers what was published to a new master before drm learned of it.", broken: "the gap begins at the last message",
+		rule: "A gap covers what was published to a new master before drm learned of it.", broken: "the gap begins at the old master's last pong",
 		edits: []edit{{"resources/redis/hub.go", "\th.backdateLoss(l)\n", ""}},
 		in:    "resources/redis", test: "TestGapCoversTheFailover", output: `want it to cover`,
 	},

@@ -40,7 +40,7 @@ var resourcesMutants = []mutant{
 	{
 		rule: "A context with a timeout still checks the trust deadline.", broken: "a limited context asks its own clock alone",
 		edits: []edit{{"resources/context.go", "cmp.Or(c.parent.Err(), c.Context.Err())", "c.Context.Err()"}},
-		in:    "resources/webhook", test: "TestTrustEndsByTheClock", output: `the body .* arrived`,
+		in:    "resources", test: "TestWithTimeoutReportsTheParentError", output: `<nil>`,
 	},
 	{
 		rule: "The guard checks the address of every dial.", broken: "the dialer does not ask it",

@@ -5,6 +5,11 @@ package mutants
 // serverMutants break the rules of internal/base/certs and internal/node/server.
 var serverMutants = []mutant{
 	{
+		rule: "The change stream says why a resource is unassigned now.", broken: "a reason outlasts a change of the nodes",
+		edits: []edit{{"internal/control/history/history.go", "if r.holder == (nodeName{}) && !r.paused {", "if r.paused && false {"}},
+		in:    "test/library", test: "TestChangeStreamFollowsWhyAResourceIsUnassigned", output: `has no line with.*requires`,
+	},
+	{
 		rule: "No certificate of a file is lost silently.", broken: "reading stops at a damaged block",
 		edits: []edit{{"internal/base/certs/certs.go", "if block == nil {", "if block == nil {\nbreak\n} else if false {"}},
 		in:    "internal/base/certs", test: "TestDamagedFiles", output: `got <nil>`,
