@@ -5,6 +5,11 @@ package mutants
 // historyMutants break the rules of internal/control/history, and of the reports of departed nodes.
 var historyMutants = []mutant{
 	{
+		rule: "The change stream says why a resource is unassigned now.", broken: "a reason outlasts an outage",
+		edits: []edit{{"internal/control/history/fold.go", "tl.recordUnassigned(r.Rev) // as beginEntry would", ""}},
+		in:    "internal/control/history", test: "TestReturnFromAnOutageChangesUnassignedResources", output: `want the unassigned`,
+	},
+	{
 		rule: "Every crash of a node is counted.", broken: "a node that dies with its supervisor is not",
 		edits: []edit{{"internal/control/history/query.go", "e.What == Lost && ", "e.What == Died && "}},
 		in:    "internal/control/history", test: "TestRecentCrashes", output: `want 3 of b`,

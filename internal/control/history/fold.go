@@ -83,6 +83,7 @@ func (tl *timeline) foldNode(id string, r cluster.Record) {
 			tl.beginEntry(cause{Died, id, now.Over.Ended}, r.Rev)
 		case tl.outage.explains(was, now.Over, tl.now):
 			tl.absorbEnd(id)
+			tl.recordUnassigned(r.Rev)
 		case now.Over != nil:
 			tl.beginEntry(cause{Lost, id, now.Over.Reason}, r.Rev)
 		case tl.relisting: // it may have shut down gracefully, so this is no crash
@@ -100,7 +101,9 @@ func (tl *timeline) foldNode(id string, r cluster.Record) {
 	now.ID, now.created = id, r.Created
 	tl.nodes[id] = now
 	switch {
-	case tl.isAlreadyRecorded(r), !exists && tl.outage.absorbJoin(id):
+	case tl.isAlreadyRecorded(r):
+	case !exists && tl.outage.absorbJoin(id):
+		tl.recordUnassigned(r.Rev) // as beginEntry would
 	case !exists:
 		tl.beginEntry(cause{what: Joined, node: id}, r.Rev)
 	case now.Leaving && !was.Leaving:

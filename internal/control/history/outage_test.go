@@ -61,6 +61,24 @@ func TestAnOutageIsOneEntry(t *testing.T) {
 	}
 }
 
+// A node's return from an outage has no entry of its own, but changes why a resource is unassigned.
+func TestReturnFromAnOutageChangesUnassignedResources(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, "r1")
+		r.put("fast", `{"requires": {"disk": "ssd"}}`)
+		a := r.start("a")
+		r.cutAll(true)
+		time.Sleep(time.Minute)
+		r.cutAll(false)
+		r.settle()
+		joined, _ := r.memory.Get(cluster.NodePath("a"))
+		at, _ := a.Since(joined.Created - 1)
+		if changes, _, _ := a.Changes(at); !slices.Contains(changes.Resources, cluster.Key{Kind: "x", ID: "fast"}) {
+			t.Errorf("the changes since the return are %v, want the unassigned resource among them", changes.Resources)
+		}
+	})
+}
+
 func TestOngoingOutageIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, "r1")
