@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -14,8 +13,8 @@ import (
 // them, and the verdicts return to the loop as results, like the store's responses.
 
 const (
-	// checkTimeout limits one call of Check, without its wait for a goroutine. After that the spec counts as invalid
-	// until Check returns.
+	// checkTimeout limits one call of Check, without its wait for a goroutine, as a checkTimer measures it. After that
+	// the spec counts as invalid until Check returns.
 	checkTimeout = 5 * time.Second
 	// addCheckersInterval is how long no check of a batch must have returned for its goroutines to be doubled. Checks
 	// that only compute therefore share one goroutine, however many there are, and one that blocks delays the rest of
@@ -30,7 +29,8 @@ type specCheck struct {
 	key  Key
 	spec []byte
 	// apply is called on the loop with the verdict. If Check is slow, it is called twice: first with errCheckOverdue.
-	apply func(err error)
+	apply    func(err error)
+	returned atomic.Bool // Check has returned
 
 	// Owned by the loop.
 	verdict error
@@ -49,6 +49,30 @@ type checkQueue struct {
 	queued  []*specCheck
 	busy    bool                 // a batch has checks that have not begun
 	pending map[Key][]*specCheck // not applied yet, oldest first
+}
+
+// checkTimer finds the overdue checks of a batch. It counts ticks instead of reading the clock: a process that gets no
+// CPU drops ticks, so that time is not held against a valid spec.
+type checkTimer struct {
+	batch   []*specCheck
+	begun   []int // how many checks had begun at each tick of the last checkTimeout
+	expired int   // how many checks began before those ticks
+}
+
+// countTick counts one addCheckersInterval, after which the first begun checks of the batch have begun. It returns a
+// verdict for each check that has now become overdue.
+func (t *checkTimer) countTick(begun int) (overdue []checkResult) {
+	t.begun = append(t.begun, min(begun, len(t.batch)))
+	if len(t.begun) <= int(checkTimeout/addCheckersInterval) {
+		return nil
+	}
+	for _, c := range t.batch[t.expired:t.begun[0]] {
+		if !c.returned.Load() {
+			overdue = append(overdue, checkResult{c, errCheckOverdue})
+		}
+	}
+	t.expired, t.begun = t.begun[0], t.begun[1:]
+	return overdue
 }
 
 // checkSpec queues a check of spec, which must not change afterwards. The verdicts on one resource's specs are applied
@@ -77,14 +101,13 @@ func (l *Loop) startChecks() {
 // runChecks runs a batch and sends the verdicts to the loop, until all are sent or the term has ended. It doesn't join
 // the goroutines that call Check: one that never returns must not keep the node from leaving.
 func (l *Loop) runChecks(batch []*specCheck, ended <-chan struct{}) {
-	results := make(chan checkResult, 2*len(batch)) // each check may be overdue first
+	results := make(chan checkResult, len(batch))
 	var next, returned atomic.Int64
 	work := func() {
 		for i := next.Add(1) - 1; i < int64(len(batch)); i = next.Add(1) - 1 {
 			c := batch[i]
-			overdue := time.AfterFunc(checkTimeout, func() { results <- checkResult{c, errCheckOverdue} })
 			err := l.callCheck(c.key, c.spec)
-			overdue.Stop()
+			c.returned.Store(true)
 			returned.Add(1)
 			results <- checkResult{c, err}
 		}
@@ -92,17 +115,17 @@ func (l *Loop) runChecks(batch []*specCheck, ended <-chan struct{}) {
 	go work()
 	tick := time.NewTicker(addCheckersInterval)
 	defer tick.Stop()
+	timer := checkTimer{batch: batch}
 	var ready []checkResult
 	for left, checkers, busy, returnedBefore := len(batch), 1, true, int64(0); left > 0; {
 		select {
 		case r := <-results:
-			if ready = append(ready, r); !errors.Is(r.err, errCheckOverdue) {
-				left--
-			}
-			if left > 0 {
+			ready = append(ready, r)
+			if left--; left > 0 {
 				continue
 			}
 		case <-tick.C:
+			ready = append(ready, timer.countTick(int(next.Load()))...)
 			if n := returned.Load(); n > returnedBefore {
 				returnedBefore = n
 				break
@@ -123,8 +146,8 @@ func (l *Loop) runChecks(batch []*specCheck, ended <-chan struct{}) {
 				l.checks.busy = l.checks.busy && !allBegun
 				l.applyVerdicts(verdicts)
 			}
-		} else if !busy {
-			tick.Reset(tickInterval) // only checks that block are left
+		} else if timer.expired == len(batch) {
+			tick.Reset(tickInterval) // only overdue checks are left
 		}
 	}
 }
@@ -143,10 +166,7 @@ func (l *Loop) callCheck(key Key, spec []byte) error {
 func (l *Loop) applyVerdicts(results []checkResult) {
 	for _, r := range results {
 		c := r.check
-		switch {
-		case c.decided && errors.Is(r.err, errCheckOverdue):
-			continue // Check has returned in time
-		case c.applied:
+		if c.applied {
 			c.apply(r.err)
 			continue
 		}

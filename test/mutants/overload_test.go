@@ -140,6 +140,17 @@ var overloadMutants = []mutant{
 		test:  "TestManyChecksTakeTurns", output: `want no status|at a time`,
 	},
 	{
+		rule: "A stall of the node doesn't make a spec invalid.", broken: "the timeout of a check follows the clock",
+		edits: []edit{
+			{"check.go", "	timer := checkTimer{batch: batch}\n", "	timer, counted := checkTimer{batch: batch}, time.Now()\n"},
+			{"check.go", "ready = append(ready, timer.countTick(int(next.Load()))...)", `
+				for ; counted.Before(time.Now()); counted = counted.Add(addCheckersInterval) {
+					ready = append(ready, timer.countTick(int(next.Load()))...)
+				}`},
+		},
+		test: "TestCheckTimeoutExcludesAStall", output: `a check of 4.9s beside a stall`,
+	},
+	{
 		rule: "A slow sink is no failure.", broken: "each report of a slow sink counts as a failed retry",
 		edits: []edit{{"internal/feed/notice/watcher.go", "isSlow := errors.Is(err, limit.ErrSlow)", "isSlow := errors.Is(nil, limit.ErrSlow)"}},
 		in:    "internal/feed/notice", test: "TestNotices", output: `slow_sink`,
