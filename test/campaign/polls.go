@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"path"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,12 +28,13 @@ var invalidResources = []string{"http_poll/invalid", "websocket/invalid"}
 
 func pollName(node string) string { return "http_poll/" + node }
 
-// pollServer is the API and the sink of the polls. Each response has a new item.
+// pollServer is the API and the sink of the polls. Each response has the item after the request's cursor. An API that
+// listed an item only once would lose it whenever a fault interrupts its delivery, and the poll would rightly be
+// troubled.
 type pollServer struct {
 	failing atomic.Bool // makes the API respond with an error
 
 	mu        sync.Mutex
-	items     int
 	delivered map[string]time.Time // by node
 }
 
@@ -47,8 +49,8 @@ func (s *pollServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusInternalServerError)
 		return
 	}
-	s.items++
-	fmt.Fprintf(w, `[{"id": %d}]`, s.items)
+	after, _ := strconv.Atoi(r.FormValue("after")) // the first request has no cursor
+	fmt.Fprintf(w, `[{"id": %d}]`, after+1)
 }
 
 // isDelivering reports whether the sink has recently received an item from the poll of a node.
@@ -66,7 +68,7 @@ func (c *campaign) startPolls(ip string) {
 	for _, n := range c.nodes {
 		specs["resources/"+pollName(n.ID)] = fmt.Sprintf(`{"url": %q, "interval": "1s", "timeout": "2s", "backoff": {"max": "2s"},
 			"emit": "items", "id": "data.id", "dedupe": {"max": 10}, "sink": {"type": "http", "url": %[1]q, "timeout": "2s"},
-			"requires": {"node": %q}}`, url+"/"+n.ID, n.ID)
+			"cursor": {"param": "after", "extract": "data[0].id"}, "requires": {"node": %q}}`, url+"/"+n.ID, n.ID)
 	}
 	for _, name := range invalidResources {
 		specs["resources/"+name] = `{"weight": -1}`
