@@ -2,10 +2,34 @@ package expr
 
 import (
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/expr-lang/expr/builtin"
+	"github.com/expr-lang/expr/conf"
 )
+
+// builtinNames lists the library's functions that expressions may call. A user's module can select a newer library,
+// whose additions would have no cost in callCost, and would invalidate the specs that declare their names with "let".
+var builtinNames = []string{
+	"abs", "all", "any", "bitand", "bitnand", "bitnot", "bitor", "bitshl", "bitshr", "bitushr", "bitxor", "ceil",
+	"concat", "count", "date", "duration", "filter", "find", "findIndex", "findLast", "findLastIndex", "first",
+	"flatten", "float", "floor", "fromBase64", "fromJSON", "fromPairs", "get", "groupBy", "hasPrefix", "hasSuffix",
+	"indexOf", "int", "join", "keys", "last", "lastIndexOf", "len", "lower", "map", "max", "mean", "median", "min",
+	"none", "now", "one", "reduce", "repeat", "replace", "reverse", "round", "sort", "sortBy", "split", "splitAfter",
+	"string", "sum", "take", "timezone", "toBase64", "toJSON", "toPairs", "trim", "trimPrefix", "trimSuffix", "type",
+	"uniq", "upper", "values",
+}
+
+// removeUnlistedBuiltins removes the functions that are not in builtinNames from config.
+func removeUnlistedBuiltins(config *conf.Config) {
+	for name := range config.Builtins {
+		if !slices.Contains(builtinNames, name) {
+			delete(config.Builtins, name)
+			config.Disabled[name] = true
+		}
+	}
+}
 
 // adaptBuiltin returns a built-in function with this package's corrections.
 func adaptBuiltin(f *builtin.Function) func(...any) (any, error) {
@@ -28,7 +52,7 @@ func builtinFunc(f *builtin.Function) func(...any) (any, error) {
 		return func(args ...any) (any, error) { return f.Fast(args[0]), nil }
 	case f.Safe != nil:
 		return func(args ...any) (any, error) {
-			v, _, err := f.Safe(args...)
+			v, _, err := f.Safe(math.MaxInt, args...) // meterFunc has applied the limit
 			return v, err
 		}
 	}

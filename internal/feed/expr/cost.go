@@ -33,12 +33,13 @@ const (
 // ErrTooManySteps is the error of an evaluation that exceeds the step limit.
 var ErrTooManySteps = fmt.Errorf("the expression takes more than %d steps", maxSteps)
 
-// meteredFunc is a function that also returns the number of steps it took. The virtual machine sums the steps.
-type meteredFunc = func(args ...any) (any, uint, error)
+// meteredFunc is a function that also returns the number of steps it took. The virtual machine sums the steps,
+// and passes those that remain as the first argument.
+type meteredFunc = vm.SafeFunction
 
 // costRewriter rewrites a type-checked expression so that it counts its steps.
 //
-// The expression library counts only the elements of new lists. It ignores loop iterations and text, and does not
+// The expression library counts only the memory of new values. It ignores loop iterations and reading, and does not
 // notice that a list which contains the same list twice, thirty levels deep, takes forever to compare or encode.
 // costRewriter therefore charges every potentially slow operation in advance, by the size of its input.
 type costRewriter struct {
@@ -61,7 +62,7 @@ func (c *costRewriter) Visit(node *ast.Node) {
 		round := countNodes(n.Node)
 		charge(&n.Node, func(any) int { return round * elementCost })
 	case *ast.BinaryNode:
-		c.chargeOperator(n)
+		c.chargeOperator(node, n)
 	case *ast.UnaryNode:
 		if n.Operator == "-" || n.Operator == "+" {
 			coerceNumber(&n.Node)
@@ -96,7 +97,7 @@ func (c *costRewriter) reject(n ast.Node, why string) {
 }
 
 // chargeOperator adds the cost of a binary operator. Nothing is charged where a constant operand bounds the work.
-func (c *costRewriter) chargeOperator(n *ast.BinaryNode) {
+func (c *costRewriter) chargeOperator(node *ast.Node, n *ast.BinaryNode) {
 	switch n.Operator {
 	case "startsWith", "endsWith":
 		if !isConstant(n.Left) && !isConstant(n.Right) {
@@ -136,6 +137,7 @@ func (c *costRewriter) chargeOperator(n *ast.BinaryNode) {
 		}
 		coerceNumber(&n.Left)
 		coerceNumber(&n.Right)
+		replaceWithCall(node, addValues, n.Left, n.Right)
 	case "matches":
 		pattern, ok := n.Right.(*ast.StringNode)
 		if !ok {
@@ -195,20 +197,20 @@ func patchMeteredCalls(p *vm.Program) {
 
 // charge wraps node so that evaluating it is charged cost(value) bytes.
 func charge(node *ast.Node, cost func(any) int) {
-	replaceWithCall(node, func(args ...any) (any, uint, error) { return args[0], stepsFor(cost(args[0])), nil }, *node)
+	replaceWithCall(node, func(_ uint, args ...any) (any, uint, error) { return args[0], stepsFor(cost(args[0])), nil }, *node)
 }
 
 // coerceNumber wraps node so that a json.Number value is converted for arithmetic.
 func coerceNumber(node *ast.Node) {
 	if !isConstant(*node) {
-		replaceWithCall(node, func(args ...any) (any, uint, error) { return scan.ToFloat(args[0]), 1, nil }, *node)
+		replaceWithCall(node, func(_ uint, args ...any) (any, uint, error) { return scan.ToFloat(args[0]), 1, nil }, *node)
 	}
 }
 
 // chargeComparison wraps node so that it is charged cost(value) bytes and all numbers in its value are converted for
 // comparison.
 func chargeComparison(node *ast.Node, cost func(any) int) {
-	replaceWithCall(node, func(args ...any) (any, uint, error) {
+	replaceWithCall(node, func(_ uint, args ...any) (any, uint, error) {
 		bytes := cost(args[0])
 		switch took := stepsFor(bytes); {
 		case bytes == 0: // the contents are not inspected
@@ -399,7 +401,7 @@ func isResultTooLarge(result, input any) bool {
 // meterFunc wraps the named built-in function so that it is charged for its input and output. Errors and panics are
 // replaced by an error without values, because errors appear in logs and in the resource's status.
 func meterFunc(name string, f func(...any) (any, error)) meteredFunc {
-	return func(args ...any) (result any, took uint, err error) {
+	return func(_ uint, args ...any) (result any, took uint, err error) {
 		if took = stepsFor(callCost(name, args)); took > maxSteps {
 			return nil, 0, ErrTooManySteps
 		}
@@ -462,6 +464,10 @@ func callCost(name string, args []any) int {
 	}
 	return sum
 }
+
+// addValues implements args[0] + args[1], whose operands have been charged. The library's operator would add a step for
+// each byte of text.
+func addValues(_ uint, args ...any) (any, uint, error) { return runtime.Add(args[0], args[1]), 0, nil }
 
 // sliceValue implements args[0][args[1]:args[2]]. A nil upper bound means the end.
 func sliceValue(args ...any) (any, error) {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -27,6 +28,9 @@ func withPosition(err error) error {
 	return err
 }
 
+// memberOfSequence matches the library's error for a named member of a list, a text or a json.Number.
+var memberOfSequence = regexp.MustCompile(`^cannot fetch .* from (\[\d*\].*|string|json\.Number)$`)
+
 // redactEvalError is withPosition for evaluation errors. It also removes values from the message, because they may be
 // secret and errors are logged.
 func redactEvalError(err error, text string) error {
@@ -47,7 +51,7 @@ func redactEvalError(err error, text string) error {
 	switch {
 	case strings.HasPrefix(at.Message, "index out of range"):
 		at.Message = "index out of range"
-	case at.Message == "invalid operation: int(string)": // the library takes the name for an index
+	case memberOfSequence.MatchString(at.Message):
 		at.Message = "expected an object, but found a list or text; select an element with [0], convert with date or fromJSON, or test type(…) first"
 	case strings.HasSuffix(at.Message, "reflect.Value.Len on zero Value"):
 		at.Message = "expected a list, but found nil; check the name of the member, or give a default with ?? []"
@@ -106,7 +110,7 @@ func explainCompileError[E any](err error, text string, tree *parser.Tree, added
 		at.Message = "JSONPath is not supported; write data" + strings.TrimPrefix(text, "$")
 	case isUnknown && strings.Contains(text, name+"("):
 		at.Message += "; there is no such function"
-		if near := nearest.Name(name, slices.Concat(builtin.Names, slices.Sorted(maps.Keys(added)))); near != "" {
+		if near := nearest.Name(name, slices.Concat(builtinNames, slices.Sorted(maps.Keys(added)))); near != "" {
 			at.Message += ", but there is " + near
 		}
 	case isUnknown:
@@ -126,7 +130,7 @@ type builtinFinder string
 
 // Visit implements ast.Visitor.
 func (f *builtinFinder) Visit(node *ast.Node) {
-	if n, ok := (*node).(*ast.IdentifierNode); ok && *f == "" && slices.Contains(builtin.Names, n.Value) {
+	if n, ok := (*node).(*ast.IdentifierNode); ok && *f == "" && slices.Contains(builtinNames, n.Value) {
 		*f = builtinFinder(n.Value)
 	}
 }

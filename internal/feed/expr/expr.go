@@ -59,6 +59,7 @@ func compileCode[E any](source string, result reflect.Kind) (*vm.Program, error)
 	}
 	var env E
 	config := conf.New(env)
+	removeUnlistedBuiltins(config)
 	addHashFuncs(config)
 	addJWTFunc(config)
 	config.Optimize = false // the optimizer does not understand the nodes that costRewriter inserts

@@ -85,3 +85,21 @@ func TestEqualProgramsShareCode(t *testing.T) {
 		t.Error("want other code for another environment or result")
 	}
 }
+
+// The expressions of released specs keep their results with newer versions of the library.
+func TestLibraryVersionChangesNoResult(t *testing.T) {
+	for source, want := range map[string]string{
+		`len(data + data)`:                          "4194304",
+		`len(map(1..20000, data[:60] + data[:60]))`: "20000",
+		`len(toJSON([data])) > len(data)`:           "true",
+		`len(join([data, data]))`:                   "4194304",
+		`let merge = 1; let log2 = 2; merge + log2`: "3",
+		`merge({a: 1}, {b: 2})`:                     "unknown name merge; there is no such function",
+		`data + 1`:                                  "invalid operation: string + int (line 1, column 6",
+		`[data][0][data[:3]]`:                       "expected an object, but found a list or text",
+	} {
+		if got := describeResult(source, strings.Repeat("a", 2<<20)); !strings.HasPrefix(got, want) {
+			t.Errorf("%s: got %.200s; want %s", source, got, want)
+		}
+	}
+}

@@ -74,7 +74,7 @@ func openLevel(node *ast.Node) {
 	if isConstant(*node) || (*node).Type().Kind() == reflect.Struct {
 		return
 	}
-	replaceWithCall(node, func(args ...any) (any, uint, error) {
+	replaceWithCall(node, func(_ uint, args ...any) (any, uint, error) {
 		v, isLazy := args[0].(lazy.Value)
 		if !isLazy {
 			return args[0], 0, nil
@@ -93,7 +93,7 @@ func openUpToLimit(node *ast.Node, cost func(any) int, open func(any) any) {
 	if isConstant(*node) {
 		return
 	}
-	replaceWithCall(node, func(args ...any) (any, uint, error) {
+	replaceWithCall(node, func(_ uint, args ...any) (any, uint, error) {
 		switch bytes := cost(args[0]); {
 		case bytes == 0:
 			return args[0], 0, nil

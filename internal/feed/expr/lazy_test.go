@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/expr-lang/expr/builtin"
-
 	"github.com/drm-cluster/drm/internal/base/lazy"
 	"github.com/drm-cluster/drm/internal/base/scan"
 )
@@ -43,7 +41,7 @@ const lazyDocument = `{"rows": [{"n": 2.50, "k": "b", "in": [{"z": 1, "a": 2}]},
 
 // An expression has the same result on a lazy document as on a parsed one, or fails on both.
 func FuzzLazyValues(f *testing.F) {
-	for _, name := range builtin.Names {
+	for _, name := range builtinNames {
 		for _, args := range []string{"data.rows", "data.o", "data.ns", "data.ts", "data.pairs", "data.rows, 1", "data.rows, .n", "data.rows, .n > 1", "data.ns, data.ns"} {
 			f.Add(name + "(" + args + ")")
 		}
