@@ -1,6 +1,6 @@
 # The image is one static binary, built beforehand:
 #
-#	CGO_ENABLED=0 go build -trimpath -o dist/drm ./cmd/drm
+#	CGO_ENABLED=0 GOOS=linux go build -trimpath -o dist/drm ./cmd/drm
 #	docker build --tag drm .
 #
 # The image has no shell, user database or certificates. drm embeds root CAs for https:// and wss://. To use your own,

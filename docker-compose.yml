@@ -1,6 +1,6 @@
 # A demo cluster: three etcd members, three drm nodes, and a websocket feed for the nodes to connect to.
 #
-#	CGO_ENABLED=0 go build -trimpath -o dist/drm ./cmd/drm
+#	CGO_ENABLED=0 GOOS=linux go build -trimpath -o dist/drm ./cmd/drm
 #	docker compose up --build --detach --wait
 #
 # Create twelve resources and see which nodes hold them. Any node reports on the whole cluster:
@@ -41,7 +41,7 @@ x-etcd-environment: &etcd-environment
   ETCD_LOG_LEVEL: warn
 
 x-drm: &drm
-  image: drm
+  # Without "image", each service gets a tag of its own. Parallel builds of one tag can fail.
   build: .
   depends_on:
     etcd-1: {condition: service_healthy}
@@ -116,7 +116,6 @@ services:
 
   # The feed sends one message per second on each connection, and logs connects and disconnects.
   feed:
-    image: drm
     build: .
     command: ["feed", "--listen", ":8080"]
     read_only: true
