@@ -36,14 +36,18 @@ func newDrain(p process) *cobra.Command {
 			"A feed whose sink is blocked loses its buffered messages when it moves. The command warns of such\n" +
 			"feeds; run it with --dry-run to find them first.\n\n" +
 			"An interrupt or --deadline stops the wait, but not the drain. Run the same command again to see its\n" +
-			"progress.",
+			"progress.\n\n" +
+			"--until-exit is for a preStop hook in Kubernetes. The cordon then ends with the node's lease: when\n" +
+			"the node exits, or earlier after an outage or election of etcd. NODE defaults to $DRM_NODE.",
 		Example: "  drm drain a --reason 'new kernel' --deadline 5m && ssh a reboot",
-		Args:    cobra.ExactArgs(1),
+		Args: func(cmd *cobra.Command, args []string) error {
+			return cobra.ExactArgs(1)(cmd, d.addDefaultNode(args))
+		},
 		RunE: func(_ *cobra.Command, args []string) error {
 			if d.deadline < 0 {
 				return withExitCode(exitUsage, fmt.Errorf("--deadline is %v; it must not be negative", d.deadline))
 			}
-			d.node = args[0]
+			d.node = d.addDefaultNode(args)[0]
 			return d.withEtcd(d.run)
 		},
 	}
@@ -54,6 +58,8 @@ func newDrain(p process) *cobra.Command {
 	f.DurationVar(&d.deadline, "deadline", 0, "maximum time to wait; on timeout, lists the remaining resources, runs and locks, and exits with 1 (default: no limit)")
 	f.BoolVar(&d.force, "force", false, "drain even if no other node can take some resources, or the node is not running; don't wait for locks")
 	f.BoolVar(&d.dryRun, "dry-run", false, "only show where the resources would go, and which would lose buffered messages")
+	f.BoolVar(&d.untilExit, "until-exit", false, "leave no cordon behind when the node exits, unless it was cordoned before")
+	_ = f.SetAnnotation("until-exit", unboundFlag, []string{"a drain before a reboot would end too early"})
 	return cmd
 }
 
@@ -63,7 +69,17 @@ type drainCommand struct {
 	node, reason string
 	wait, force  bool
 	dryRun       bool
+	untilExit    bool
 	deadline     time.Duration
+}
+
+// addDefaultNode returns args or, if --until-exit has none, the value of DRM_NODE. Kubernetes expands no variables in
+// the command of a hook.
+func (d *drainCommand) addDefaultNode(args []string) []string {
+	if node := d.etcdSettings.env[envName("node")]; len(args) == 0 && d.untilExit && node != "" {
+		return []string{node}
+	}
+	return args
 }
 
 var errDeadline = errors.New("the deadline has passed")
@@ -81,7 +97,9 @@ func (d *drainCommand) run(ctx context.Context) error {
 	if err := checkNodeID(d.node); err != nil {
 		return err
 	}
-	options := control.DrainOptions{Reason: d.reason, Force: d.force, DryRun: d.dryRun, AwaitLocks: d.deadline > 0 && !d.force}
+	options := control.DrainOptions{
+		Reason: d.reason, Force: d.force, DryRun: d.dryRun, UntilExit: d.untilExit, AwaitLocks: d.deadline > 0 && !d.force,
+	}
 	options.OwnEpoch, _ = strconv.ParseInt(parseEnv(d.process.env)["DRM_EPOCH"], 10, 64) // set only under drm exec
 	started, err := d.control.Drain(ctx, d.node, options)
 	switch {

@@ -1,4 +1,4 @@
-# drm as a native sidecar (Kubernetes 1.29 and later). Each pod's drm holds a share of the resources and forwards their
+# drm as a native sidecar (Kubernetes 1.30 and later). Each pod's drm holds a share of the resources and forwards their
 # messages to the application in the same pod. An example resource:
 #
 #	etcdctl put /drm/resources/websocket/ticker '{
@@ -6,8 +6,8 @@
 #	  "requires": {"sidecar": "app"},
 #	  "sink": {"type": "http", "url": "http://127.0.0.1:8080/events"}}'
 #
-# Kubernetes stops the application before drm. In between, drm's requests to the application fail and are retried. drm
-# then hands off its resources to the other pods in the remaining grace period.
+# Kubernetes stops the application before drm, but starts both preStop hooks at once. drm's hook hands the resources off
+# to the other pods, while the application's hook keeps it listening.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -28,8 +28,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # The application's shutdown time plus DRM_DRAIN_TIMEOUT.
-      terminationGracePeriodSeconds: 45
+      # The application's preStop hook and shutdown time, plus DRM_DRAIN_TIMEOUT.
+      terminationGracePeriodSeconds: 50
       securityContext:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
@@ -53,6 +53,10 @@ spec:
             - {name: DRM_EGRESS_ALLOW_LOOPBACK, value: "true"}
           ports:
             - {name: drm, containerPort: 7377}
+          lifecycle:
+            preStop:
+              exec:
+                command: [/drm, drain, --until-exit, --force, --wait=false, --reason=the pod is stopping]
           # The application starts once drm runs; it need not wait for etcd. There is no readinessProbe: it would apply
           # to the whole pod, so an etcd outage would take the application out of service.
           startupProbe:
@@ -81,6 +85,9 @@ spec:
       containers:
         - name: app
           image: app:latest
+          lifecycle:
+            preStop:
+              sleep: {seconds: 5} # must outlast drm's hand-off
           # Pod Security "restricted" needs this of every container. The image must have a numeric user other than 0.
           securityContext:
             runAsNonRoot: true

@@ -65,19 +65,35 @@ func (c *Client) Cordon(ctx context.Context, node, reason string, force bool) (C
 	}
 	result, err := c.findCordon(ctx, s, node, force)
 	if err == nil {
-		_, err = c.putCordon(ctx, &result, reason, false)
+		_, err = c.putCordon(ctx, &result, reason, false, 0)
 	}
 	return result, err
 }
 
-// putCordon writes the node's cordon and returns its revision. Of concurrent writes the last one wins.
-func (c *Client) putCordon(ctx context.Context, result *Cordon, reason string, drain bool) (rev int64, err error) {
+// findCordonLease returns the lease for DrainOptions.UntilExit, which is that of the node's key. An existing cordon
+// keeps its own lease, or none, so that an operator's cordon outlasts the node.
+func (c *Client) findCordonLease(ctx context.Context, node string) (cluster.LeaseID, error) {
+	records, err := c.readPaths(ctx, cluster.CordonPath(node), cluster.NodePath(node))
+	if err != nil {
+		return 0, fmt.Errorf("read the lease of %s: %w", node, err)
+	}
+	for _, r := range records {
+		if !r.Deleted {
+			return r.Lease, nil
+		}
+	}
+	return 0, fmt.Errorf("drain %s until it exits: no such node is running", node)
+}
+
+// putCordon writes the node's cordon, attached to lease unless that is 0, and returns its revision. Of concurrent
+// writes the last one wins.
+func (c *Client) putCordon(ctx context.Context, result *Cordon, reason string, drain bool, lease cluster.LeaseID) (rev int64, err error) {
 	result.Cordon = new(cmp.Or(result.Before, &cluster.Cordon{}).Mark(reason, drain, time.Now()))
 	value, err := json.Marshal(result.Cordon)
 	if err != nil {
 		return 0, fmt.Errorf("encode cordon: %w", err)
 	}
-	answer, err := c.commitWrites(ctx, cluster.Op{Path: cluster.CordonPath(result.Node), Value: value})
+	answer, err := c.commitWrites(ctx, cluster.Op{Path: cluster.CordonPath(result.Node), Value: value, Lease: lease})
 	return answer.Rev, err
 }
 

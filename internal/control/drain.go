@@ -18,6 +18,8 @@ type DrainOptions struct {
 	Reason string
 	Force  bool // also if the node is unknown, or no other node can take some resources
 	DryRun bool // only compute where the resources would go
+	// UntilExit attaches the cordon to the node's lease, so that etcd deletes both together.
+	UntilExit bool
 	// AwaitLocks makes AwaitDrain wait for all locks of the node, and not only for its scheduled runs. A service may hold
 	// its lock for ever.
 	AwaitLocks bool
@@ -62,8 +64,12 @@ func (c *Client) Drain(ctx context.Context, node string, o DrainOptions) (*Drain
 		return nil, err
 	}
 	d.Discards, err = c.findDiscards(ctx, d)
+	var lease cluster.LeaseID
+	if err == nil && o.UntilExit {
+		lease, err = c.findCordonLease(ctx, node)
+	}
 	if err == nil && !o.DryRun {
-		d.rev, err = c.putCordon(ctx, &d.Cordon, o.Reason, true)
+		d.rev, err = c.putCordon(ctx, &d.Cordon, o.Reason, true, lease)
 	}
 	if err == nil {
 		err = c.findOthers(ctx, s, d)
@@ -121,7 +127,7 @@ func (c *Client) AwaitDrain(ctx context.Context, d *Drain, show func(*DrainProgr
 		case s.Rev() < d.rev:
 			return true
 		case !s.Cordons()[d.Node].Drain:
-			failed = fmt.Errorf("drain %s: another client has ended the drain; %s", d.Node, p)
+			failed = fmt.Errorf("drain %s: another client has ended the drain, or it has ended with the node's lease; %s", d.Node, p)
 			return false
 		}
 		now := time.Now()
