@@ -52,6 +52,10 @@ spec:
             - {name: ETCD_ADVERTISE_CLIENT_URLS, value: "http://$(ETCD_NAME).etcd:2379"}
             - name: ETCD_INITIAL_CLUSTER
               value: "etcd-0=http://etcd-0.etcd:2380,etcd-1=http://etcd-1.etcd:2380,etcd-2=http://etcd-2.etcd:2380"
+            # "existing" makes a member without data join the others; see "Replace a member of etcd" in
+            # docs/kubernetes.md. It is in a ConfigMap, because a change here would restart the healthy members.
+            - name: ETCD_INITIAL_CLUSTER_STATE
+              valueFrom: {configMapKeyRef: {name: etcd-cluster, key: state, optional: true}}
             # Without compaction, etcd grows until it rejects writes.
             - {name: ETCD_AUTO_COMPACTION_MODE, value: periodic}
             - {name: ETCD_AUTO_COMPACTION_RETENTION, value: 5m}

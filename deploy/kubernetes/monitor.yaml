@@ -20,6 +20,7 @@ spec:
   endpoints:
     - port: metrics
       interval: 15s
+      honorLabels: true # the operator's label endpoint would replace that of drm_etcd_endpoint_up
       relabelings:
         # One job per cluster, so that alerts distinguish clusters.
         - sourceLabels: [__meta_kubernetes_namespace, __meta_kubernetes_service_name]
@@ -38,6 +39,7 @@ spec:
   podMetricsEndpoints:
     - port: drm
       interval: 15s
+      honorLabels: true # the operator's label endpoint would replace that of drm_etcd_endpoint_up
       relabelings:
         # The same job as above, because sidecars are nodes of the same cluster.
         - sourceLabels: [__meta_kubernetes_namespace]

@@ -210,6 +210,9 @@ func TestEachNodeIsScrapedOnce(t *testing.T) {
 			scrapes := 0
 			scrape := func(endpoint any, port string) {
 				scrapes++
+				if text(endpoint, "honorLabels") != "true" {
+					t.Errorf("%s: want honorLabels, which keeps the label endpoint for DrmEtcdMemberLost; got %v", p.id, endpoint)
+				}
 				checkConnection(t, all, prometheus, p, cmp.Or(text(endpoint, "scheme"), "http"), p.port(port))
 			}
 			for _, monitor := range read(t, dir, "monitor.yaml") {

@@ -18,6 +18,11 @@ spec:
             - {name: ETCD_KEY_FILE, value: /etc/etcd/tls/tls.key}
             - {name: ETCD_TRUSTED_CA_FILE, value: /etc/etcd/tls/ca.crt}
             - {name: ETCD_CLIENT_CERT_AUTH, value: "true"}
+            # For etcdctl in "kubectl exec".
+            - {name: ETCDCTL_ENDPOINTS, value: "https://$(ETCD_NAME).etcd:2379"}
+            - {name: ETCDCTL_CACERT, value: /etc/etcd/tls/ca.crt}
+            - {name: ETCDCTL_CERT, value: /etc/etcd/tls/tls.crt}
+            - {name: ETCDCTL_KEY, value: /etc/etcd/tls/tls.key}
           volumeMounts:
             - {name: tls, mountPath: /etc/etcd/tls, readOnly: true}
       volumes:
