@@ -83,7 +83,7 @@ func (s Secret) Read() (string, error) {
 	case s.env != "":
 		v, ok := os.LookupEnv(s.env)
 		if !ok {
-			return "", fmt.Errorf("read secret: variable %s is not set on this node", mask.Text(s.env))
+			return "", fmt.Errorf("read secret: variable %s is not set on this node; set it in the environment of the process, not in an --env-file", mask.Text(s.env))
 		}
 		if v == "" {
 			return "", fmt.Errorf("read secret: variable %s is empty on this node", mask.Text(s.env))

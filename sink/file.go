@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -76,9 +77,17 @@ func (t *fileTarget) send(ctx context.Context, batch []Message) error {
 		t.file.Store(t.set.files.Open(t.path, func() *sharedFile { return newSharedFile(t.set.dir, t.path, t.spec) }))
 	}
 	if err := t.file.Load().Value.write(ctx, lines); err != nil {
-		return fmt.Errorf("write to file %s: %w", t.path, err)
+		return fmt.Errorf("write to file %s: %w", t.path, explainFileError(err))
 	}
 	return nil
+}
+
+// explainFileError adds the remedy to an error that says that the node can't write to its directory.
+func explainFileError(err error) error {
+	if errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%w; --sink-dir must be writable: under drm.service use /var/lib/drm or add ReadWritePaths=, and in a container mount a volume", err)
+	}
+	return err
 }
 
 // checkWrite implements localTarget.

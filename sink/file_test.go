@@ -257,3 +257,20 @@ func TestFileIsRotatedByTime(t *testing.T) {
 		}
 	})
 }
+
+func TestFileErrorSaysWhereToWrite(t *testing.T) {
+	spec := defaultFile()
+	spec.Path = "a.jsonl"
+	target := spec.open(&Set{dir: filepath.Join(t.TempDir(), "missing")})
+	defer target.close()
+	for err, want := range map[error]bool{
+		target.send(t.Context(), []Message{{ID: "1"}}):       true,
+		explainFileError(&os.PathError{Err: syscall.EROFS}):  true,
+		explainFileError(&os.PathError{Err: syscall.EACCES}): true,
+		explainFileError(&os.PathError{Err: syscall.ENOSPC}): false,
+	} {
+		if got := strings.Contains(fmt.Sprint(err), "/var/lib/drm"); got != want {
+			t.Errorf("%v: names the directory: %t, want %t", err, got, want)
+		}
+	}
+}

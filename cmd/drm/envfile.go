@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"regexp"
 	"slices"
@@ -19,6 +20,9 @@ var envPrefixes = []string{"DRM_", "ETCDCTL_"}
 var (
 	// envAssignment matches a line that sets a variable.
 	envAssignment = regexp.MustCompile(`^(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)=(.*)$`)
+	// otherAssignment matches the start of a line that gives a variable a value. It doesn't match the padded last line
+	// of a key in Base64, which must not be logged as a name.
+	otherAssignment = regexp.MustCompile(`^\s*(?:export\s+)?(\w+)\s*=[\s"']*[^\s"'=]`)
 	// mentionsVariable matches a line that names a drm or etcdctl variable, in any spelling.
 	mentionsVariable = regexp.MustCompile(`(?i)^[^=#]*\b(?:DRM|ETCDCTL)[_-]\w*`)
 	// nestedAssignment matches a value that is itself an assignment, as after Environment= in a systemd unit.
@@ -29,28 +33,44 @@ var (
 	trailingComment = regexp.MustCompile(`^\s*(#.*)?$`)
 )
 
-// parseEnvFile returns the DRM_ and ETCDCTL_ variables in the file at path. It returns an error if systemd, Docker and
-// shells would parse one of them differently, or if an assignment is malformed. Errors never contain a value.
-func parseEnvFile(path string) (map[string]string, error) {
+// parseEnvFile returns the DRM_ and ETCDCTL_ variables in the file at path, and the names of all others. It returns an
+// error if systemd, Docker and shells would parse one of the former differently, or if an assignment is malformed.
+// Errors never contain a value.
+func parseEnvFile(path string) (vars map[string]string, others []string, err error) {
 	raw, err := os.ReadFile(path)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	clean, err := text.UTF8(raw)
 	if err != nil {
-		return nil, fmt.Errorf("%s %w", path, err)
+		return nil, nil, fmt.Errorf("%s %w", path, err)
 	}
-	vars := map[string]string{}
+	vars = map[string]string{}
 	for n, line := range strings.Split(string(clean), "\n") {
 		name, value, err := parseEnvLine(strings.TrimSpace(line))
 		if err != nil {
-			return nil, fmt.Errorf("%s:%d: %w", path, n+1, err)
+			return nil, nil, fmt.Errorf("%s:%d: %w", path, n+1, err)
 		}
 		if value != "" { // an empty variable counts as unset
 			vars[name] = value
+		} else if parts := otherAssignment.FindStringSubmatch(line); name == "" && parts != nil {
+			others = append(others, parts[1])
 		}
 	}
-	return vars, nil
+	return vars, others, nil
+}
+
+// warnOfIgnoredVariables logs the variables of the env file that have no effect: they aren't drm's, and no service
+// manager has put them into the environment. drm doesn't export them, because every spec could then read them.
+func (s *etcdSettings) warnOfIgnoredVariables(log *slog.Logger) {
+	if s.envFile == "" {
+		return
+	}
+	_, others, _ := parseEnvFile(s.envFile) // reading the settings reports an error
+	if ignored := slices.DeleteFunc(others, func(name string) bool { return s.env[name] != "" }); len(ignored) > 0 {
+		log.Warn("the env file sets only DRM_ and ETCDCTL_ variables; others are ignored", "file", s.envFile, "ignored", strings.Join(ignored, ","),
+			"hint", "set them in the environment of the process; with systemd, in the unit's EnvironmentFile, which is /etc/drm/secrets.env for drm.service")
+	}
 }
 
 // parseEnvLine returns the variable that line sets. The name is empty for blank lines, comments and other programs'

@@ -98,7 +98,8 @@ those that drm exec and drm work set for a command (DRM_EPOCH, DRM_RESOURCE, DRM
 
 An --env-file has lines of the form DRM_NAME=value or ETCDCTL_NAME=value, and may use export, quotes
 and comments. Syntax that systemd, Docker and shells parse differently is rejected: an unquoted #, a
-trailing \, and ${…}.`
+trailing \, and ${…}. Other variables in the file are ignored, and a node warns of them: those for a
+spec's from_env or for a command must be in the environment of the process.`
 
 const signalsHelp = `SIGTERM, SIGINT  Shut down gracefully: hand off all resources within --drain-timeout, and exit with 0.
                  A second signal stops all resources immediately and exits.

@@ -140,7 +140,7 @@ func readEnvFile(flags *pflag.FlagSet, vars map[string]string, known []string) (
 	if path == "" {
 		return nil, nil
 	}
-	file, err := parseEnvFile(path)
+	file, _, err := parseEnvFile(path)
 	if err != nil {
 		return nil, withExitCode(exitConfig, fmt.Errorf("read --env-file: %w", err))
 	}

@@ -35,7 +35,7 @@ func (s loginSource) readConfig() (lease.Config, error) {
 	var file map[string]string
 	if s.envFile != "" {
 		var err error
-		if file, err = parseEnvFile(s.envFile); err != nil {
+		if file, _, err = parseEnvFile(s.envFile); err != nil {
 			return lease.Config{}, fmt.Errorf("read --env-file: %w", err)
 		}
 	}

@@ -44,6 +44,7 @@ func runSupervisor(p process, s *settings) error {
 		return err
 	}
 	defer n.handler.Flush()
+	s.warnOfIgnoredVariables(n.log)
 	cfg, err := s.etcdConfig(n.log)
 	if err != nil {
 		return withExitCode(exitConfig, err)
@@ -64,7 +65,8 @@ func runSupervisor(p process, s *settings) error {
 		return withExitCode(exitError, err)
 	}
 	code, err := supervise.Run(cmd, supervise.Options{
-		Log: n.log, Signals: p.signals, Store: store, Reload: func() { n.reload(store) }, Lifeline: gone,
+		Log: n.log, Signals: p.signals, Store: store, Lifeline: gone,
+		Reload: func() { s.warnOfIgnoredVariables(n.log); n.reload(store) },
 	})
 	if err != nil {
 		return withExitCode(exitError, err)

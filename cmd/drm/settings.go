@@ -208,7 +208,7 @@ func (s *settings) reload() (err error) {
 	if s.envFile == "" {
 		return nil
 	}
-	file, err := parseEnvFile(s.envFile)
+	file, _, err := parseEnvFile(s.envFile)
 	if err != nil {
 		return fmt.Errorf("read --env-file: %w", err)
 	}

@@ -2,7 +2,14 @@
 # Runs after the deb or rpm is installed. It doesn't start the service, because etcd is not configured yet.
 set -e
 getent group drm >/dev/null || groupadd --system drm
-getent passwd drm >/dev/null || useradd --system --gid drm --no-create-home --home-dir / --shell /usr/sbin/nologin drm
+# The HOME of the jobs of drm-cron@. It is outside /var/lib/drm, where any spec with a file sink may write.
+home=/var/lib/drm-cron
+getent passwd drm >/dev/null || useradd --system --gid drm --no-create-home --home-dir $home --shell /usr/sbin/nologin drm
+[ -d $home ] || install -d -m 700 -o drm -g drm $home
+# Releases up to 0.5 gave the user the home /, for which systemd sets no HOME. usermod refuses while the user has processes.
+if [ "$(getent passwd drm | cut -d: -f6)" = / ] && ! usermod --home $home drm 2>/dev/null; then
+  echo "drm: to give the jobs of drm-cron@ a HOME, stop them and drm, and run: usermod --home $home drm"
+fi
 chgrp drm /etc/drm/drm.env /etc/drm/secrets
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload

@@ -20,6 +20,7 @@ contents:
   - {src: deploy/systemd/drm-cron@.service, dst: /usr/lib/systemd/system/drm-cron@.service}
   # This file may contain passwords. installed.sh sets its group to drm.
   - {src: deploy/systemd/drm.env, dst: /etc/drm/drm.env, type: config|noreplace, file_info: {mode: 0640}}
+  - {src: deploy/systemd/secrets.env, dst: /etc/drm/secrets.env, type: config|noreplace, file_info: {mode: 0600}}
   - {dst: /etc/drm/secrets, type: dir, file_info: {mode: 0750}}
   - {dst: /etc/drm/cron, type: dir, file_info: {mode: 0755}}
 scripts:

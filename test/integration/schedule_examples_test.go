@@ -72,7 +72,7 @@ func (h exampleHost) startUnit(unit, instance string) *execScript {
 	unit = h.localize(strings.ReplaceAll(unit, "%i", instance))
 	script := "set -af; " + findUnitSetting(unit, "Environment")
 	if file := findUnitSetting(unit, "EnvironmentFile"); file != "" {
-		script += "; . " + file
+		script += "\n. " + strings.TrimPrefix(file, "-")
 	}
 	return h.startScript(script + "; exec " + regexp.MustCompile(`\$\{\w+\}`).ReplaceAllString(findUnitSetting(unit, "ExecStart"), `"$0"`))
 }
