@@ -74,6 +74,20 @@ func (s *Store) Check(ctx context.Context) (warnings []string, err error) {
 	return warnings, s.wrapError("read history", historyErr)
 }
 
+// CheckServer returns the warnings of Check about the first member that responds, such as its version. A version that
+// Check refuses is a warning too. Unlike Check, it needs no permission, and doesn't wait for a member that is down.
+func (s *Store) CheckServer(ctx context.Context) (warnings []string, err error) {
+	return hedge(ctx, s, "check", slowHedgeDelay, func(ctx context.Context, m *member) ([]string, error) {
+		status := memberStatus{endpoint: m.endpoint, isProxy: m.isProxy(ctx)}
+		status.StatusResponse, status.err = m.fetchStatus(ctx)
+		warnings, err := checkMember(status)
+		if errors.Is(err, ErrUnfit) {
+			return append(warnings, fmt.Sprintf("%s: %v", m.endpoint, err)), nil
+		}
+		return warnings, err
+	})
+}
+
 // memberStatus is the result of a status request to one member.
 type memberStatus struct {
 	endpoint string

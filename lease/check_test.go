@@ -8,7 +8,9 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -25,6 +27,25 @@ func TestCheckReportsUnreachableEtcd(t *testing.T) {
 	warnings, err := half.Check(testContext(t))
 	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "127.0.0.1:1") {
 		t.Errorf("one of two: %q, %v; want a warning", warnings, err)
+	}
+}
+
+func TestCheckServerWarnsOfOldVersions(t *testing.T) {
+	t.Parallel()
+	endpoints := []string{"http://127.0.0.1:1", etcdtest.Start(t).Endpoint} // a member that is down is no warning
+	for version, want := range map[string]string{"3.4.23": "too old", "3.5.16": "stale reads", "3.6.13": "quota", "3.7.1": ""} {
+		setVersion := func(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+			err := invoke(ctx, method, request, reply, conn, options...)
+			if status, ok := reply.(*pb.StatusResponse); ok {
+				status.Version = version
+			}
+			return err
+		}
+		s := open(t, endpoints, func(c *Config) { c.DialOptions = []grpc.DialOption{grpc.WithChainUnaryInterceptor(setVersion)} })
+		warnings, err := s.CheckServer(testContext(t))
+		if got := strings.Join(warnings, "\n"); err != nil || !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("etcd %s: got %q, %v; want %q", version, got, err, want)
+		}
 	}
 }
 

@@ -67,6 +67,7 @@ func runExecWorker(p process, s *execSettings, reportPipe *supervise.Pipe, gone 
 	defer handler.Flush()
 	logs.CaptureLibraries(handler)
 	log := slog.New(handler)
+	s.warnOfIgnoredVariables(log)
 	commands, err := supervise.NewCommands(s.grace, log)
 	if err != nil {
 		return withExitCode(exitError, err)
@@ -83,7 +84,7 @@ func runExecWorker(p process, s *execSettings, reportPipe *supervise.Pipe, gone 
 	cfg.TendEvery = memberPollInterval
 	n, err := node.Open(context.Background(), node.Config{
 		Self: cluster.Node{ID: s.node}, Etcd: cfg, TTL: s.ttl, Log: log,
-		WaitForEtcd: newWaitPolicy(cfg, s.etcdWait), SkipCheck: true,
+		WaitForEtcd: newWaitPolicy(cfg, s.etcdWait), SkipCheck: true, WarnOfServer: p.printLine,
 		NewLeaseReporter: func(log *slog.Logger) func(cluster.Guarded) {
 			return commands.WrapLeaseReporter(reportPipe.NewLeaseReporter(cfg, nil, log))
 		},

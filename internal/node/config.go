@@ -30,6 +30,9 @@ type Config struct {
 	// SkipCheck omits the check of etcd, which waits for every member. With WaitForEtcd it does so only if a read
 	// succeeds.
 	SkipCheck bool
+	// WarnOfServer, if not nil, receives each warning of lease.Store.CheckServer before AwaitEtcd returns. It needs
+	// WaitForEtcd.
+	WarnOfServer func(warning string)
 	// Memory is an in-memory store that a test uses instead of Etcd, and Clock is that store's clock.
 	Memory control.Backend
 	Clock  func() cluster.Instant

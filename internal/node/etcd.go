@@ -64,7 +64,18 @@ func (n *Node) startWaiting() {
 	go func() {
 		defer close(n.checked)
 		n.checkErr = n.repeatCheck(ctx)
+		if n.checkErr == nil && n.cfg.WarnOfServer != nil {
+			n.checkServer(ctx)
+		}
 	}()
+}
+
+// checkServer calls Config.WarnOfServer.
+func (n *Node) checkServer(ctx context.Context) {
+	warnings, _ := n.etcd.CheckServer(ctx) // the next request reports an outage or an alarm
+	for _, w := range warnings {
+		n.cfg.WarnOfServer(w)
+	}
 }
 
 // repeatCheck checks etcd every second for as long as Config.WaitForEtcd allows. It logs each distinct error once.

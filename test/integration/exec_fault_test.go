@@ -171,5 +171,17 @@ func testExecCutOff(w execWorld, inGrace bool) {
 	}
 	proxy.Stop()
 	waiter.expectTurn()
-	holder.expectExit(70, "(terminated)?", execLostLine)
+	holder.expectExit(70, "(terminated)?", execProxyLine+"\n"+execLostLine)
+}
+
+const execProxyLine = `drm: \S+ is etcd's grpc-proxy, .*`
+
+// drm exec prints the warnings of lease.Store.CheckServer, although it has no log, and still runs the command.
+func TestExecWarnsOfItsEtcd(t *testing.T) {
+	t.Parallel()
+	w := newExecWorld(t)
+	proxy := etcdtest.Proxy(t, w.Client.Endpoints())
+	for _, flags := range []string{"", "--once-in 1h"} {
+		w.startExec(flags+" --endpoints "+proxy+" -- echo ran").expectExit(0, "ran", execProxyLine)
+	}
 }
