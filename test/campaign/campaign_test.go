@@ -39,6 +39,18 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
+// A machine without cgroups v1 passes the strict form, unless slow disks are selected by name.
+func TestSlowDisksAreOptional(t *testing.T) {
+	c := &campaign{t: t, checker: newChecker(), network: &network{}}
+	if got, want := len(c.availableFaults()), len(allFaults())-1; got != want || len(c.violations) > 0 {
+		t.Errorf("got %d faults and the violations %v, want %d and none", got, c.violations, want)
+	}
+	c.only = []string{"etcd's disks slow"}
+	if c.availableFaults(); len(c.violations) != 1 {
+		t.Errorf("got the violations %v, want one for the selected fault", c.violations)
+	}
+}
+
 func TestCampaign(t *testing.T) {
 	s := config{seed: *seedFlag, duration: *durationFlag, losses: *lossesFlag, ttl: ttl, lenient: *lenientFlag}
 	if s.losses > 0 {

@@ -43,7 +43,7 @@
 //	go test -tags e2e ./test/campaign -v -timeout 0 -args -campaign 30m -campaign.seed 7   repeat a schedule
 //	go test -tags e2e ./test/campaign -v -timeout 0 -args -campaign.broken                 each check must catch a planted bug
 //
-// Network and disk faults need root, ip, nft, nsenter, ss, unshare and cgroups. If these are missing, the test fails,
-// or with -campaign.lenient leaves the faults out. Without Chromium, the page is left out. Stepping a clock needs cgo,
-// so all of the commands above need a C compiler.
+// Network faults need root, ip, nft, nsenter, ss and unshare. If these are missing, the test fails, or with
+// -campaign.lenient leaves the faults out. Slow disks are left out without cgroups v1, and the page without Chromium.
+// Stepping a clock needs cgo, so all of the commands above need a C compiler.
 package campaign

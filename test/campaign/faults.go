@@ -91,8 +91,10 @@ All its forms require the first two. They differ in their faults and time limits
 | ` + "`-campaign.deck -campaign.lenient`" + ` | each one once | ` + lenientLimits + ` | is logged | ` + "`.ci/run since`" + ` |
 | ` + "`-campaign.deck`" + ` | each one once | those on this page | is played again, and fails the test after ` + strconv.Itoa(maxPlays) + ` plays | ` + "`.ci/run all`" + ` |
 
-The last form needs an idle machine, and fails if the machine can't inject a fault: that takes root, and for slow disks
-the controller blkio of cgroups v1. The limits are for a TTL of ` + ttl.String() + `, and include ` + slack.String() + ` of slack. A round's limit is that
+The last form needs an idle machine, and fails if the machine can't inject a fault: that takes root. Slow disks also
+take the controller blkio of cgroups v1. Without it, that fault is left out, as the log and the summary of the checks say.
+
+The limits are for a TTL of ` + ttl.String() + `, and include ` + slack.String() + ` of slack. A round's limit is that
 of its etcd fault plus the longest of its other faults.
 
 | fault | injection | recovery limit |

@@ -102,14 +102,14 @@ func newDisks(dir string, members int) (*disks, error) {
 		return nil, err
 	}
 	const controller = "/sys/fs/cgroup/blkio"
+	if _, err := os.Stat(filepath.Join(controller, throttleFile)); err != nil {
+		return nil, fmt.Errorf("slowing a disk down needs the controller blkio of cgroups v1, with CONFIG_BLK_DEV_THROTTLING: %w", err)
+	}
 	d := &disks{group: filepath.Join(controller, fmt.Sprintf("drm-campaign-%d", os.Getpid())), device: device}
 	for i := range members {
 		if err := os.MkdirAll(d.cgroupOf(i), 0o755); err != nil {
-			return nil, fmt.Errorf("the kernel's controller blkio (of cgroups v1) is needed to slow a disk down: %w", err)
+			return nil, fmt.Errorf("create a cgroup to slow a disk down: %w", err)
 		}
-	}
-	if _, err := os.Stat(filepath.Join(d.cgroupOf(0), throttleFile)); err != nil {
-		return nil, errors.Join(fmt.Errorf("a kernel with CONFIG_BLK_DEV_THROTTLING is needed to slow a disk down: %w", err), d.close())
 	}
 	return d, nil
 }

@@ -149,7 +149,8 @@ func (c *campaign) availableFaults() []fault {
 			times = countOf(c.only, f.name)
 		}
 		if times > 0 && (f.needs == needsNetwork && c.network == nil || f.needs == needsDisks && c.disks == nil) {
-			if !c.lenient {
+			// Few machines can slow a disk down, so that fault is required only if it was selected by name.
+			if !c.lenient && (f.needs != needsDisks || len(c.only) > 0) {
 				c.addViolation(checkEffect, fmt.Errorf("this machine can't inject %q; -campaign.lenient leaves it out", f.name))
 			}
 			c.logf("LEFT OUT: %s", f.name)
