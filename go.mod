@@ -5,6 +5,7 @@ go 1.26.0
 // Code for the exported names of each release. TestGoNames in test/offered checks it.
 ignore (
 	./test/offered/0ffba71
+	./test/offered/447d8bf
 	./test/offered/698f37b
 	./test/offered/69f4c37
 	./test/offered/fab449e

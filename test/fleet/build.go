@@ -46,26 +46,36 @@ func BuildAhead(dir string, flags ...string) (locate func() string, err error) {
 // ErrNoHistory means that the repository lacks a commit, for example in a shallow clone.
 var ErrNoHistory = errors.New("the commit is not in this repository; git fetch --unshallow may bring it")
 
+// Releases are the commits of the releases in docs/upgrades.md, from 0.1 on.
+var Releases = []string{"fab449e", "698f37b", "69f4c37", "0ffba71", "447d8bf"}
+
 // BuildOf is like Build, but uses the sources of an earlier commit.
 func BuildOf(commit, dir string, flags ...string) (string, error) {
-	root, err := Root()
-	if err != nil {
-		return "", err
-	}
-	if exec.Command("git", "-C", root, "cat-file", "-e", commit+"^{commit}").Run() != nil {
-		return "", fmt.Errorf("build drm of %s: %w", commit, ErrNoHistory)
-	}
-	sources, unlock, err := builddir.Lock("drm-" + commit)
+	sources, unlock, err := builddir.Lock("drm-" + commit) // a fixed path, because the build cache is keyed by it
 	if err != nil {
 		return "", err
 	}
 	defer unlock()
-	// The path is fixed because the build cache is keyed by it.
-	unpack := exec.Command("sh", "-c", `git -C "$0" archive "$1" | tar -x -C "$2"`, root, commit, sources)
-	if out, err := unpack.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("unpack drm of %s: %w\n%s", commit, err, out)
+	if err := Unpack(commit, sources); err != nil {
+		return "", err
 	}
 	return build(sources, dir, flags)
+}
+
+// Unpack writes the files of a commit into dir. The error matches ErrNoHistory if the repository lacks the commit.
+func Unpack(commit, dir string) error {
+	root, err := Root()
+	if err != nil {
+		return err
+	}
+	if exec.Command("git", "-C", root, "cat-file", "-e", commit+"^{commit}").Run() != nil {
+		return fmt.Errorf("unpack drm of %s: %w", commit, ErrNoHistory)
+	}
+	unpack := exec.Command("sh", "-c", `git -C "$0" archive "$1" | tar -x -C "$2"`, root, commit, dir)
+	if out, err := unpack.CombinedOutput(); err != nil {
+		return fmt.Errorf("unpack drm of %s: %w\n%s", commit, err, out)
+	}
+	return nil
 }
 
 // build builds drm from the sources at root. Linking takes seconds and several packages test the same binary, so it is

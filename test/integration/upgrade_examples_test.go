@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/test/fleet"
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/manual"
 	"github.com/drm-cluster/drm/test/ports"
@@ -89,7 +90,7 @@ func (h *serviceHost) startCommands(section string, limit time.Duration) *execSc
 func TestManualUpgradeAndRollback(t *testing.T) {
 	t.Parallel()
 	long.SkipUnlessLong(t) // each release is compiled for this test
-	for _, release := range releases {
+	for _, release := range fleet.Releases {
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
 			const sockets = 6
@@ -127,12 +128,12 @@ func TestManualRestartFailsIfTheNodeIsNeverReady(t *testing.T) {
 func TestManualListsTheTestedReleases(t *testing.T) {
 	t.Parallel()
 	table := manual.ReadSections(t, "upgrades.md")["Releases"]
-	for _, release := range releases {
+	for _, release := range fleet.Releases {
 		if !strings.Contains(table, "| `"+release+"` |") {
 			t.Errorf("want a row for %s in upgrades.md, got:\n%s", release, table)
 		}
 	}
-	if rows := strings.Count(table, "` |\n"); rows != len(releases) {
-		t.Errorf("upgrades.md lists %d releases, want the %d that are tested", rows, len(releases))
+	if rows := strings.Count(table, "` |\n"); rows != len(fleet.Releases) {
+		t.Errorf("upgrades.md lists %d releases, want the %d that are tested", rows, len(fleet.Releases))
 	}
 }

@@ -24,15 +24,12 @@ import (
 // oldestRelease is the oldest release from which users may upgrade.
 const oldestRelease = "fab449e"
 
-// releases are the commits of the releases in docs/upgrades.md, from 0.1 on.
-var releases = []string{oldestRelease, "698f37b", "69f4c37", "0ffba71"}
-
 // A cluster under load is rolled from each release to this version, and back. No resource is held twice, and each
 // version continues from the state that the other stored.
 func TestRoll(t *testing.T) {
 	t.Parallel()
 	long.SkipUnlessLong(t) // each release is compiled for this test
-	for _, release := range releases {
+	for _, release := range fleet.Releases {
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
 			rollCluster(t, release)

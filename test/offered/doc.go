@@ -11,8 +11,17 @@
 //	                     spec beside an invalid one; since 0.2 also a reserved event ID, a value saved through
 //	                     the library, and resources owned by "drm apply"; since 0.3 also an access token, a rotated
 //	                     refresh token, a cursor saved through "drm work", and a schedule's record; since 0.4 also
-//	                     the rows seen in a CSV file, and the schedule's pause and history
+//	                     the rows seen in a CSV file, and the schedule's pause and history; since 0.5 also the marker
+//	                     of a job with --once-in
 //
 // The tests run the current drm against these files. Never edit a release's directory: a failure here means that users'
 // programs or data would break.
+//
+// This command records a release. It builds the commit, runs it with redis-server and on the ports 38431 to 38433, and
+// checks the record before it writes the directory:
+//
+//	go test -tags e2e ./test/offered -timeout 30m -run TestRecord -record COMMIT
+//
+// A new exit code needs a command line in testdata/commands. A new stored format needs a step in recordStored, and a
+// check in checkArchive.
 package offered

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package offered
 
 import (
@@ -9,25 +11,23 @@ import (
 	"go/types"
 	"io"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/drm-cluster/drm/test/fleet"
 )
 
 const module = "github.com/drm-cluster/drm"
 
 // Code that uses the exported Go names of a release still type-checks. Compiling it would take 40 s of CPU time, so
 // go.mod makes "./..." ignore the releases.
-func TestGoNames(t *testing.T) {
-	config := types.Config{Importer: newImporter(t, listPublicPackages(t)), Error: func(err error) { t.Error(err) }}
+func TestGoNames(t *testing.T) { checkGoNames(t, fleet.Releases...) }
+
+func checkGoNames(t *testing.T, releases ...string) {
+	config := types.Config{Importer: newImporter(t, ".", listPublicPackages(t, ".")), Error: func(err error) { t.Error(err) }}
 	for _, release := range releases {
-		paths, err := filepath.Glob(release + "/*/surface.go")
-		if err != nil || len(paths) == 0 {
-			t.Fatalf("%s has no Go code: %v", release, err)
-		}
-		for _, path := range paths {
+		for _, path := range listFiles(t, release, "*/surface.go") {
 			positions := token.NewFileSet()
 			file, err := parser.ParseFile(positions, path, nil, parser.SkipObjectResolution)
 			if err != nil {
@@ -62,20 +62,20 @@ func TestExportedNamesAreListed(t *testing.T) {
 	}
 }
 
-// listPublicPackages returns the import paths of the packages that other modules can use.
-func listPublicPackages(t *testing.T) []string {
+// listPublicPackages returns the import paths of the packages that other modules can use. dir is in the module.
+func listPublicPackages(t *testing.T, dir string) []string {
 	t.Helper()
-	paths := goList(t, "-f", `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`, module+"/...")
+	paths := runGo(t, dir, "list", "-f", `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`, module+"/...")
 	return slices.DeleteFunc(paths, func(path string) bool {
 		return strings.Contains(path, "/internal/") || strings.HasPrefix(path, module+"/test/")
 	})
 }
 
 // newImporter returns an importer of the compiled packages at paths, and of their dependencies.
-func newImporter(t *testing.T, paths []string) types.Importer {
+func newImporter(t *testing.T, dir string, paths []string) types.Importer {
 	t.Helper()
 	files := map[string]string{}
-	for _, line := range goList(t, append([]string{"-export", "-deps", "-f", "{{.ImportPath}}={{.Export}}"}, paths...)...) {
+	for _, line := range runGo(t, dir, append([]string{"list", "-export", "-deps", "-f", "{{.ImportPath}}={{.Export}}"}, paths...)...) {
 		path, file, _ := strings.Cut(line, "=")
 		files[path] = file
 	}
@@ -85,14 +85,14 @@ func newImporter(t *testing.T, paths []string) types.Importer {
 // exportedNames returns the names that other modules can use, as "package.Name" and "package.Type.Member".
 func exportedNames(t *testing.T) (names []string) {
 	t.Helper()
-	public := listPublicPackages(t)
-	compiled := newImporter(t, public)
+	public := listPublicPackages(t, ".")
+	compiled := newImporter(t, ".", public)
 	for _, path := range public {
 		pkg, err := compiled.Import(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		prefix := cmp.Or(strings.TrimPrefix(strings.TrimPrefix(path, module), "/"), "drm") + "."
+		prefix := shortenPath(path) + "."
 		for _, name := range pkg.Scope().Names() {
 			object := pkg.Scope().Lookup(name)
 			if !object.Exported() {
@@ -131,11 +131,7 @@ func members(typ types.Type) (names []string) {
 	return slices.DeleteFunc(names, func(name string) bool { return !token.IsExported(name) })
 }
 
-func goList(t *testing.T, args ...string) []string {
-	t.Helper()
-	out, err := exec.CommandContext(t.Context(), "go", append([]string{"list"}, args...)...).Output()
-	if err != nil {
-		t.Fatalf("go list %s: %v", args, err)
-	}
-	return strings.Fields(string(out))
+// shortenPath returns a package's path within the module, and "drm" for the root.
+func shortenPath(path string) string {
+	return cmp.Or(strings.TrimPrefix(strings.TrimPrefix(path, module), "/"), "drm")
 }

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package offered
 
 import (
@@ -15,28 +17,27 @@ import (
 	"github.com/drm-cluster/drm/test/fleet"
 )
 
-// releases are the names of the release directories, the oldest first.
-var releases = []string{"fab449e", "698f37b", "69f4c37", "0ffba71"}
-
-// isAtLeast reports whether release is first or a later one.
+// isAtLeast reports whether release is first or a later one, such as one that is being recorded.
 func isAtLeast(release, first string) bool {
-	return slices.Index(releases, release) >= slices.Index(releases, first)
+	return !slices.Contains(fleet.Releases[:slices.Index(fleet.Releases, first)], release)
 }
 
 // readLines returns the lines of a file in a release's directory "outside".
 func readLines(t *testing.T, release, file string) []string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(release, "outside", file))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return strings.Split(strings.TrimSpace(string(text)), "\n")
+	return strings.Split(strings.TrimSpace(readText(t, filepath.Join(release, "outside", file))), "\n")
 }
 
 // runDrm runs drm and returns its exit code and combined output.
 func runDrm(t *testing.T, args ...string) (code int, output string) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), locateDrm(), args...)
+	return runProgram(t, locateDrm(), args...)
+}
+
+// runProgram is runDrm for the drm at the path program.
+func runProgram(t *testing.T, program string, args ...string) (code int, output string) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), program, args...)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "GORACE=atexit_sleep_ms=0"} // skip the race detector's pause at exit
 	if args[0] == "run" {
 		cmd.Env = append(cmd.Env, "DRM_LISTEN=127.0.0.1:0") // drm dev, or a parallel test, may have the default port
@@ -51,8 +52,12 @@ func runDrm(t *testing.T, args ...string) (code int, output string) {
 // Each command still has the flags of each release.
 func TestFlags(t *testing.T) {
 	t.Parallel()
+	checkFlags(t, fleet.Releases...)
+}
+
+func checkFlags(t *testing.T, releases ...string) {
+	help := map[string]string{}
 	for _, release := range releases {
-		help := map[string]string{}
 		for _, line := range readLines(t, release, "flags") {
 			command, flag, _ := strings.Cut(line, " ")
 			if help[command] == "" {
@@ -68,26 +73,32 @@ func TestFlags(t *testing.T) {
 // Each failing command still exits with the same code, on which scripts and service managers rely.
 func TestExitCodes(t *testing.T) {
 	t.Parallel()
+	checkExitCodes(t, fleet.Releases...)
+}
+
+func checkExitCodes(t *testing.T, releases ...string) {
+	var lines []string
 	for _, release := range releases {
-		for _, line := range readLines(t, release, "codes") {
-			want, command, _ := strings.Cut(line, " ")
-			t.Run(release+"/"+command, func(t *testing.T) {
-				t.Parallel() // some commands wait for etcd
-				if code, output := runDrm(t, strings.Fields(command)...); strconv.Itoa(code) != want {
-					t.Errorf("drm %s ends with %d, not %s:\n%s", command, code, want, output)
-				}
-			})
-		}
+		lines = append(lines, readLines(t, release, "codes")...)
+	}
+	slices.Sort(lines)
+	for _, line := range slices.Compact(lines) {
+		want, command, _ := strings.Cut(line, " ")
+		t.Run(command, func(t *testing.T) {
+			t.Parallel() // some commands wait for etcd
+			if code, output := runDrm(t, strings.Fields(command)...); strconv.Itoa(code) != want {
+				t.Errorf("drm %s ends with %d, not %s:\n%s", command, code, want, output)
+			}
+		})
 	}
 }
 
 // The specs of each release are still valid.
-func TestSpecs(t *testing.T) {
+func TestSpecs(t *testing.T) { checkSpecs(t, fleet.Releases...) }
+
+func checkSpecs(t *testing.T, releases ...string) {
 	for _, release := range releases {
-		files, err := filepath.Glob(filepath.Join(release, "outside", "specs", "*.json"))
-		if err != nil || len(files) == 0 {
-			t.Fatalf("%s has no specs: %v", release, err)
-		}
+		files := listFiles(t, release, "outside/specs/*.json")
 		if code, output := runDrm(t, append([]string{"validate"}, files...)...); code != 0 {
 			t.Errorf("%s:\n%s", release, output)
 		}
@@ -95,14 +106,10 @@ func TestSpecs(t *testing.T) {
 }
 
 // A node still serves the routes and the metrics of each release.
-func TestRoutesAndMetrics(t *testing.T) {
-	f, err := fleet.New(fleet.Config{
-		Program: locateDrm(), Dir: t.TempDir(), Client: etcdtest.Client(t, etcdtest.Start(t).Endpoints()), Prefix: "/drm/", Flags: []string{fleet.WaitForEtcdFlag},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(f.Close)
+func TestRoutesAndMetrics(t *testing.T) { checkRoutesAndMetrics(t, fleet.Releases...) }
+
+func checkRoutesAndMetrics(t *testing.T, releases ...string) {
+	f := newFleet(t, locateDrm(), etcdtest.Start(t))
 	node, err := f.Start(t.Context(), "a")
 	if err != nil {
 		t.Fatal(err)

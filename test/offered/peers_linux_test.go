@@ -1,3 +1,5 @@
+//go:build e2e
+
 package offered
 
 import (
@@ -30,7 +32,9 @@ const waitTimeout = 2 * time.Minute
 
 // peers runs the servers to which the stored resources connect, and records their requests.
 type peers struct {
-	redis *redistest.Process
+	// isRecording selects the time before the archive was made: /hook/wait is down, and the token A0 is valid.
+	isRecording bool
+	redis       *redistest.Process
 
 	mu          sync.Mutex
 	added       int                 // items and entries added by addItem
@@ -42,9 +46,9 @@ type peers struct {
 
 // startPeers starts the servers at their stored addresses. If a port is in use, by another run of this test or by an
 // outgoing connection, it waits.
-func startPeers(t *testing.T) *peers {
+func startPeers(t *testing.T, o *peers) {
 	t.Helper()
-	o := &peers{got: map[string][]string{}, open: map[string]int{}}
+	o.got, o.open = map[string][]string{}, map[string]int{}
 	serve(t, siteAddress, o.serveSite)
 	serve(t, feedAddress, o.serveFeed)
 	wait.UntilState(t, "start Redis", func() (bool, string) {
@@ -57,7 +61,6 @@ func startPeers(t *testing.T) *peers {
 	for n := 1; n <= 3; n++ { // the original entries; the stored cursor is past them
 		o.addStreamEntry(t, n)
 	}
-	return o
 }
 
 // addStreamEntry adds entry n to the Redis stream.
@@ -125,10 +128,14 @@ func (o *peers) serveSite(w http.ResponseWriter, r *http.Request) {
 	case r.URL.Path == "/account":
 		token := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
 		o.got[r.URL.Path] = append(o.got[r.URL.Path], token)
-		if token != "A1" { // the stored access token, A0, is revoked
+		if token != "A1" && !o.isRecording { // the stored access token, A0, is revoked
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 		_, _ = io.WriteString(w, "{}")
+	case r.URL.Path == "/hook/wait" && o.isRecording:
+		w.WriteHeader(http.StatusServiceUnavailable)
+	case r.URL.Path == "/token" && o.isRecording:
+		_, _ = io.WriteString(w, `{"access_token": "A0", "refresh_token": "R1", "expires_in": 3600}`)
 	case r.URL.Path == "/token":
 		o.got[r.URL.Path] = append(o.got[r.URL.Path], r.PostFormValue("refresh_token"))
 		_, _ = io.WriteString(w, `{"access_token": "A1", "refresh_token": "R2", "expires_in": 3600}`)

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package offered
 
 import (
@@ -29,14 +31,24 @@ import (
 	"github.com/drm-cluster/drm/test/long"
 )
 
+// storedWorkCursor is what the command of script/s has saved. A float64 cannot represent the number.
+const storedWorkCursor = `{"n":9007199254740993}`
+
+var (
+	// storedNodes are the IDs of the nodes that were killed.
+	storedNodes = []string{"n0", "n1"}
+	// onceJob has run once before the archive was made, and its period is twenty years.
+	onceJob = []string{"exec", "once", "--once-in", "175200h", "--", "echo", "ran"}
+)
+
 // The current version continues from the etcd data of a release's killed nodes, without losing, repeating or misreading
 // anything.
 func TestStoredOpensWhole(t *testing.T) {
 	t.Parallel()
-	for _, release := range releases {
+	for _, release := range fleet.Releases {
 		t.Run(release, func(t *testing.T) {
 			// Each release waits 10 s for its nodes' leases to expire, one after the other: their specs name the same port.
-			if release != releases[len(releases)-1] { // its data has the most formats
+			if release != fleet.Releases[len(fleet.Releases)-1] { // its data has the most formats
 				long.SkipUnlessLong(t)
 			}
 			checkArchive(t, release)
@@ -45,8 +57,10 @@ func TestStoredOpensWhole(t *testing.T) {
 }
 
 func checkArchive(t *testing.T, release string) {
-	o := startPeers(t)
+	o := &peers{}
+	startPeers(t, o)
 	f := restoreCluster(t, filepath.Join(release, "stored.tar.gz"))
+	o.waitFor(t, "the waiting events are not delivered", func() bool { return len(o.got["/hook/wait"]) >= 5 })
 	// The second round arrives after any duplicates that the first could have caused.
 	for _, id := range []string{"o-new", "o-last"} {
 		if err := f.Put(t.Context(), "topics/orders/"+id, `{"type":"order.paid","data":{"n":9}}`); err != nil {
@@ -100,6 +114,9 @@ func checkArchive(t *testing.T, release string) {
 		checkTableRows(t, o)
 		checkPausedSchedule(t, f)
 	}
+	if isAtLeast(release, "447d8bf") {
+		checkOnceMarker(t, f)
+	}
 	checkSourceOwnership(t, f, o)
 	if o.overlapPath != "" {
 		t.Errorf("%s was held twice", o.overlapPath)
@@ -114,20 +131,14 @@ func restoreCluster(t *testing.T, archive string) *fleet.Fleet {
 	etcd := &etcdtest.Server{Dir: filepath.Join(dir, "etcd")}
 	etcd.Start(t)
 	t.Cleanup(etcd.Stop)
-	f, err := fleet.New(fleet.Config{
-		Program: locateDrm(), Dir: t.TempDir(), Client: etcdtest.Client(t, etcd.Endpoints()), Prefix: "/drm/", Flags: []string{fleet.WaitForEtcdFlag},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(f.Close)
+	f := newFleet(t, locateDrm(), etcd)
 	// By default, a webhook is disabled after failing for 5 days and drops its dead letters after 7 days. The state of
 	// the failing webhook is made less than a day old, so that the result does not depend on the age of the archive.
 	days := int(time.Since(modified) / (24 * time.Hour))
 	shiftDates(t, f, "state/webhook/dead/", days)
 	// The stored access token lasts an hour, and must not have expired.
 	shiftDates(t, f, "tokens/", days+1)
-	for _, id := range []string{"n0", "n1"} { // the IDs of the nodes that were killed
+	for _, id := range storedNodes {
 		if _, err := f.Launch(id); err != nil {
 			t.Fatal(err)
 		}
@@ -173,7 +184,12 @@ func readValues(t *testing.T, f *fleet.Fleet, dir string) map[string]string {
 // runCommand runs a drm command against the etcd of f and returns the exit code and the output.
 func runCommand(t *testing.T, f *fleet.Fleet, args ...string) (code int, output string) {
 	t.Helper()
-	return runDrm(t, append(args, "--endpoints", f.Client.Endpoints()[0])...)
+	return runDrm(t, addEndpoints(f, args)...)
+}
+
+// addEndpoints returns the arguments of a drm command with the endpoint of f's etcd.
+func addEndpoints(f *fleet.Fleet, args []string) []string {
+	return slices.Concat(args[:1], []string{"--endpoints", f.Client.Endpoints()[0]}, args[1:])
 }
 
 // checkDeadLetters checks that "drm deliveries" lists the five stored events as dead letters of webhook/dead.
@@ -269,19 +285,22 @@ func checkAppliedResources(t *testing.T, f *fleet.Fleet, o *peers) {
 	o.waitFor(t, "the applied websockets are not connected", func() bool {
 		return o.open["/filed-1"] == 1 && o.open["/filed-2"] == 1 && o.open["/filed-3"] == 1
 	})
-	dir := t.TempDir()
-	files := fstest.MapFS{}
-	for _, id := range []string{"filed-1", "filed-2"} {
-		files["websocket/"+id+".yaml"] = &fstest.MapFile{Data: []byte("url: ws://" + feedAddress + "/" + id + "\n")}
-	}
-	if err := os.CopyFS(dir, files); err != nil {
-		t.Fatal(err)
-	}
-	code, output := runCommand(t, f, "apply", "--file", dir, "--prune")
+	code, output := runCommand(t, f, "apply", "--file", writeSpecFiles(t, "filed-1", "filed-2"), "--prune")
 	want := []string{"filed-1", "filed-2", "listed-one", "listed-two", "plain"}
 	if got := listKeys(t, f, "resources/websocket/"); code != 0 || !slices.Equal(got, want) {
 		t.Errorf("drm apply --prune exited with %d and left %v, want 0 and %v:\n%s", code, got, want, output)
 	}
+}
+
+// writeSpecFiles returns a new directory for "drm apply", with a websocket for each id.
+func writeSpecFiles(t *testing.T, ids ...string) string {
+	t.Helper()
+	dir, files := t.TempDir(), fstest.MapFS{}
+	for _, id := range ids {
+		files["websocket/"+id+".yaml"] = &fstest.MapFile{Data: []byte("url: ws://" + feedAddress + "/" + id + "\n")}
+	}
+	must(t, os.CopyFS(dir, files))
+	return dir
 }
 
 // checkTokens checks that http_poll/account first uses the stored access token A0. When the server refuses A0, the poll
@@ -303,7 +322,6 @@ func checkTokens(t *testing.T, o *peers) {
 // checkWorkCursor checks that "drm work" gives the command of script/s the cursor that its last run saved.
 func checkWorkCursor(t *testing.T, f *fleet.Fleet) {
 	t.Helper()
-	const want = `{"n":9007199254740993}` // a float64 cannot represent this number
 	path := filepath.Join(t.TempDir(), "input")
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
 		t.Fatal(err)
@@ -325,8 +343,8 @@ func checkWorkCursor(t *testing.T, f *fleet.Fleet) {
 		t.Fatalf("read the input of script/s: %v\n%s", err, node.Tail())
 	}
 	var input struct{ Saved json.RawMessage }
-	if err := json.Unmarshal(line, &input); err != nil || string(input.Saved) != want {
-		t.Errorf("the command of script/s got %q, want the saved cursor %s", line, want)
+	if err := json.Unmarshal(line, &input); err != nil || string(input.Saved) != storedWorkCursor {
+		t.Errorf("the command of script/s got %q, want the saved cursor %s", line, storedWorkCursor)
 	}
 }
 
@@ -347,6 +365,7 @@ func checkSchedule(t *testing.T, f *fleet.Fleet) {
 	if err := json.Unmarshal([]byte(output), &got); err != nil {
 		t.Fatalf("decode locks: %v\n%s", err, output)
 	}
+	got = slices.DeleteFunc(got, func(l lock) bool { return l.Name == onceJob[1] })
 	if want := []lock{{"report", stored}}; !slices.Equal(got, want) {
 		t.Errorf("drm get locks shows %+v, want %+v", got, want)
 	}
@@ -364,11 +383,22 @@ func checkTableRows(t *testing.T, o *peers) {
 // checkPausedSchedule checks that "drm describe" shows the pause and the history of the schedule "report".
 func checkPausedSchedule(t *testing.T, f *fleet.Fleet) {
 	t.Helper()
+	var stored struct{ Started, Ended time.Time }
+	must(t, json.Unmarshal([]byte(readValues(t, f, "schedules/")["report"]), &stored))
+	took := stored.Ended.Sub(stored.Started).Truncate(time.Millisecond).String()
 	_, output := runCommand(t, f, "describe", "schedule/report")
-	for _, want := range []string{`Phase: +paused`, `Failures: +1`, `\S+Z +38ms +1 +failed: exit code 1`} {
+	for _, want := range []string{`Phase: +paused`, `Failures: +1`, `\S+Z +` + took + ` +1 +failed: exit code 1`} {
 		if !regexp.MustCompile(want).MatchString(output) {
 			t.Errorf("drm describe schedule/report shows no %q:\n%s", want, output)
 		}
+	}
+}
+
+// checkOnceMarker checks that onceJob doesn't run again within its period.
+func checkOnceMarker(t *testing.T, f *fleet.Fleet) {
+	t.Helper()
+	if code, output := runCommand(t, f, onceJob...); code != 0 || output != "" {
+		t.Errorf("drm %s exited with %d and printed %q, want 0 and no run", onceJob, code, output)
 	}
 }
 
@@ -394,33 +424,28 @@ func equalUnordered(a, b []string) bool {
 // unpack extracts an archive into dir, and returns the latest modification time of its files.
 func unpack(t *testing.T, archive, dir string) (modified time.Time) {
 	t.Helper()
-	must := func(err error) {
-		if t.Helper(); err != nil {
-			t.Fatal(err)
-		}
-	}
 	file, err := os.Open(archive)
-	must(err)
+	must(t, err)
 	defer file.Close()
 	plain, err := gzip.NewReader(file)
-	must(err)
+	must(t, err)
 	for files := tar.NewReader(plain); ; {
 		header, err := files.Next()
 		if errors.Is(err, io.EOF) {
 			return modified
 		}
-		must(err)
+		must(t, err)
 		if header.ModTime.After(modified) {
 			modified = header.ModTime
 		}
 		path := filepath.Join(dir, filepath.FromSlash(header.Name))
 		if header.FileInfo().IsDir() {
-			must(os.MkdirAll(path, 0o700))
+			must(t, os.MkdirAll(path, 0o700))
 			continue
 		}
 		to, err := os.Create(path)
-		must(err)
+		must(t, err)
 		_, err = io.Copy(to, files)
-		must(errors.Join(err, to.Close()))
+		must(t, errors.Join(err, to.Close()))
 	}
 }
