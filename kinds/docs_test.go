@@ -1,3 +1,5 @@
+//go:build e2e
+
 package kinds
 
 import (
@@ -12,7 +14,7 @@ import (
 
 var update = flag.Bool("update", false, "update the files that are generated from the schemas")
 
-const updateCommand = "go test ./kinds -run TestDocs -update"
+const updateCommand = "go test -tags e2e ./kinds -run TestDocs -update"
 
 // checkGenerated fails the test unless the file at path contains want. With -update, it writes the file instead.
 func checkGenerated(t *testing.T, path, want string) {

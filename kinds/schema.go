@@ -42,7 +42,7 @@ func Schema(kind string) (map[string]any, error) {
 
 // fieldFiles has the descriptions of spec fields, for editors, "drm schema", docs/reference and the OpenAPI document:
 // one file for each kind, and one for the fields that several kinds share. A line "name, name: text" begins an entry,
-// and indented lines continue it. After a change, run: go test ./kinds -run TestDocs -update
+// and indented lines continue it. After a change, run: go test -tags e2e ./kinds -run TestDocs -update
 //
 //go:embed fields/*.txt
 var fieldFiles embed.FS

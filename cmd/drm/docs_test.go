@@ -1,3 +1,5 @@
+//go:build e2e
+
 package main
 
 import (
@@ -15,7 +17,7 @@ import (
 
 var update = flag.Bool("update", false, "update the files that TestDocs checks")
 
-// docs/cli.md lists every command. go test ./cmd/drm -run TestDocs -update regenerates the section between the markers.
+// docs/cli.md lists every command. go test -tags e2e ./cmd/drm -run TestDocs -update regenerates the section between the markers.
 func TestDocs(t *testing.T) {
 	const path = "../../docs/cli.md"
 	text, err := os.ReadFile(path)
@@ -30,7 +32,7 @@ func TestDocs(t *testing.T) {
 		return
 	}
 	if string(text) != want {
-		t.Errorf("%s is out of date; run: go test ./cmd/drm -run TestDocs -update", path)
+		t.Errorf("%s is out of date; run: go test -tags e2e ./cmd/drm -run TestDocs -update", path)
 	}
 }
 
