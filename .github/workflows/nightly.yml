@@ -1,0 +1,35 @@
+# Runs every step of ".ci/run all", each in a job of its own: every night, and by hand or by a tag for a release.
+name: Nightly
+
+on:
+  schedule:
+    - cron: "23 2 * * *"
+  push:
+    tags: ["v*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  list:
+    runs-on: ubuntu-latest
+    timeout-minutes: 5
+    outputs:
+      steps: ${{ steps.list.outputs.steps }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        run: echo "steps=$(.ci/run list | jq --compact-output --raw-input --null-input '[inputs]')" >>"$GITHUB_OUTPUT"
+
+  step:
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        step: ${{ fromJSON(needs.list.outputs.steps) }}
+    uses: ./.github/workflows/run.yml
+    with:
+      arguments: ${{ matrix.step }}
