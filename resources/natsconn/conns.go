@@ -274,7 +274,9 @@ func (l *link) connect(ctx context.Context, lost nats.ConnHandler) (*nats.Conn, 
 	if err != nil {
 		return nil, nil, err
 	}
-	o.TLSConfig, o.Secure = config, l.target.requiresTLS()
+	if l.target.requiresTLS() { // with a TLSConfig, the client refuses a server without TLS
+		o.TLSConfig, o.Secure = config, true
+	}
 	d := &dialer{ctx: ctx, plain: l.Guard.Dialer()}
 	// the dialer resolves names, so that the guard checks the resulting addresses
 	o.SkipHostLookup, o.CustomDialer = true, d
@@ -355,7 +357,7 @@ func addHint(err error) error {
 	case errors.Is(err, nats.ErrPermissionViolation):
 		return fmt.Errorf("the user lacks a required permission: %w", err)
 	case errors.Is(err, nats.ErrSecureConnWanted):
-		return fmt.Errorf("%w; the server does not support TLS: see url", err)
+		return fmt.Errorf("%w; the server does not support TLS: see url", nats.ErrSecureConnWanted) // err names the client's options
 	}
 	return resources.ExplainTLS(err)
 }
