@@ -17,7 +17,8 @@ import (
 
 var update = flag.Bool("update", false, "update the files that TestDocs checks")
 
-// docs/cli.md lists every command. go test -tags e2e ./cmd/drm -run TestDocs -update regenerates the section between the markers.
+// docs/cli.md lists every command. go test -tags e2e ./cmd/drm -run TestDocs -update regenerates the section between
+// the markers.
 func TestDocs(t *testing.T) {
 	const path = "../../docs/cli.md"
 	text, err := os.ReadFile(path)

@@ -6,7 +6,7 @@ getent group drm >/dev/null || groupadd --system drm
 home=/var/lib/drm-cron
 getent passwd drm >/dev/null || useradd --system --gid drm --no-create-home --home-dir $home --shell /usr/sbin/nologin drm
 [ -d $home ] || install -d -m 700 -o drm -g drm $home
-# Releases up to 0.5 gave the user the home /, for which systemd sets no HOME. usermod refuses while the user has processes.
+# Releases up to 0.5 gave the user the home /, for which systemd sets no HOME. usermod refuses a busy user.
 if [ "$(getent passwd drm | cut -d: -f6)" = / ] && ! usermod --home $home drm 2>/dev/null; then
   echo "drm: to give the jobs of drm-cron@ a HOME, stop them and drm, and run: usermod --home $home drm"
 fi

@@ -93,7 +93,6 @@ All its forms require the first two. They differ in their faults and time limits
 
 The last form needs an idle machine, and fails if the machine can't inject a fault: that takes root. Slow disks also
 take the controller blkio of cgroups v1. Without it, that fault is left out, as the log and the summary of the checks say.
-
 The limits are for a TTL of ` + ttl.String() + `, and include ` + slack.String() + ` of slack. A round's limit is that
 of its etcd fault plus the longest of its other faults.
 
