@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/text"
@@ -85,6 +86,9 @@ func decodeSpec(spec []byte, into any) error {
 		syntax := &json.SyntaxError{}
 		errors.As(json.Unmarshal(spec, new(json.RawMessage)), &syntax)
 		at := max(0, int(syntax.Offset)-1)
+		for at > 0 && !utf8.RuneStart(spec[at]) { // Go 1.27 reports the end of a character, and Go 1.26 its first byte
+			at--
+		}
 		return errorAt(at, "", "is not JSON: "+explainSyntaxError(spec[:at], spec[at:], syntax))
 	}
 	return decodeValue(bytes.TrimRight(whole, " \t\r\n"), at, reflect.ValueOf(into).Elem(), "")
