@@ -21,6 +21,8 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - name: Do the step "compose", which the other jobs' container skips
+        run: docker compose config --quiet
       - id: list
         run: echo "steps=$(.ci/run list | jq --compact-output --raw-input --null-input '[inputs]')" >>"$GITHUB_OUTPUT"
 
