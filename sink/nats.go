@@ -209,8 +209,15 @@ func awaitAck(ctx context.Context, ack jetstream.PubAckFuture) error {
 	}
 }
 
+// maxSubjectLen keeps a publish within the default max_control_line of 4,096 bytes, which also counts the reply subject
+// and the sizes. A server doesn't announce that limit, and answers a longer line by closing the shared connection.
+const maxSubjectLen = 4000
+
 // newMsg converts m into a NATS message, with an ID header by which a stream deduplicates.
 func (t *natsTarget) newMsg(m Message, subject string) (*nats.Msg, error) {
+	if len(subject) > maxSubjectLen {
+		return nil, fmt.Errorf("the subject has %d bytes, and the limit is %d; shorten sink.subject", len(subject), maxSubjectLen)
+	}
 	content, body, err := t.spec.encode(m)
 	if err != nil {
 		return nil, err

@@ -546,3 +546,27 @@ func TestPlainNATSDeniesManySinks(t *testing.T) {
 	}
 	senders.Wait()
 }
+
+// A subject for which the server would close the shared connection is rejected. The longest allowed one is accepted.
+func TestSubjectTooLongForNATS(t *testing.T) {
+	t.Parallel()
+	srv := natstest.Start(t)
+	natstest.CreateStream(t, srv.JetStream(t), "LONG", strings.Repeat("x", 4000))
+	for _, jetStream := range []bool{false, true} {
+		for length, want := range map[int]int{4000: 0, 4096: 3} {
+			ctx, cancel := context.WithCancelCause(t.Context())
+			spec := fmt.Sprintf(`{"type": "nats", "url": %q, "subject": %q, "jetstream": %t}`, srv.URL, strings.Repeat("x", length), jetStream)
+			s := newLocalSet(Options{}).Open(readSpec(t, spec), func(err error) {
+				if err != nil {
+					cancel(err)
+				}
+			})
+			refused := &RefusedError{}
+			if err := s.Send(ctx, sampleMessages(3)); err != nil && !errors.As(err, &refused) || refused.Messages != want {
+				t.Errorf("jetstream %t, %d bytes: want %d messages rejected, got %v", jetStream, length, want, err)
+			}
+			s.Close()
+			cancel(nil)
+		}
+	}
+}
