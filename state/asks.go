@@ -322,19 +322,44 @@ func (o *outbox) peek() []cluster.Op {
 	return o.ops[:len(o.ops):len(o.ops)]
 }
 
-// sendOutbox commits the queued ops until ctx ends.
+// postponePath moves the ops for a path to the end of the queue, and keeps their order.
+func (o *outbox) postponePath(path string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	var others, postponed []cluster.Op
+	for _, op := range o.ops {
+		if op.Path == path {
+			postponed = append(postponed, op)
+		} else {
+			others = append(others, op)
+		}
+	}
+	o.ops = slices.Concat(others, postponed)
+}
+
+// sendOutbox commits the queued ops until ctx ends. etcd refuses a request as a whole, so after a refusal the ops take
+// turns, one in each request, until the queue is empty.
 func (b *Book) sendOutbox(ctx context.Context) {
 	o := &b.outbox
+	singly := false
 	for ctx.Err() == nil {
 		ops := o.peek()
 		if len(ops) == 0 {
+			singly = false
 			select {
 			case <-o.wake:
 			case <-ctx.Done():
 			}
 			continue
 		}
+		if singly {
+			ops = ops[:1]
+		}
 		if _, err := b.store.Commit(ctx, ops); err != nil {
+			if errors.Is(err, cluster.ErrRefused) && !errors.Is(err, lease.ErrAlarm) { // an alarm concerns all ops
+				singly = true
+				o.postponePath(ops[0].Path)
+			}
 			_ = times.Sleep(ctx, maxRetryDelay/4) // the node already logs that etcd is down
 			continue
 		}
