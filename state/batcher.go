@@ -89,7 +89,7 @@ func (d *batcher) run(ctx context.Context) {
 func (d *batcher) close() {
 	d.sending.Wait()
 	for _, w := range slices.Concat(d.queues[:]...) {
-		w.result <- writeResult{err: ErrClosed}
+		w.result <- w.failure(ErrClosed)
 	}
 }
 

@@ -119,23 +119,34 @@ func (b *Book) read(ctx context.Context, paths ...string) (found []cluster.Recor
 }
 
 // submit queues w and waits for its result. It returns the new revision of the write's fence key.
+//
+// A write that etcd refuses after an unknown outcome can't fail, because the earlier attempt may have been applied, or
+// may still be. It waits here for its next attempt, where it holds none of the Book's maxInFlight places.
 func (b *Book) submit(ctx context.Context, w *pendingWrite) (fence int64, err error) {
 	w.ctx = ctx
 	if err := b.awaitRun(ctx); err != nil {
 		return 0, err
 	}
-	select {
-	case b.writes <- w:
-	case <-ctx.Done():
-		return 0, context.Cause(ctx)
-	case <-b.stopped:
-		return 0, ErrClosed
-	}
-	select {
-	case v := <-w.result:
-		return v.fence, v.err
-	case <-ctx.Done():
-		return 0, fmt.Errorf("%w: %w", context.Cause(ctx), ErrUnknownOutcome)
+	for first := true; ; first = false {
+		select {
+		case b.writes <- w:
+		case <-ctx.Done():
+			return 0, w.failure(context.Cause(ctx)).err
+		case <-b.stopped:
+			return 0, w.failure(ErrClosed).err
+		}
+		select {
+		case v := <-w.result:
+			if !w.retried || !errors.Is(v.err, cluster.ErrRefused) {
+				return v.fence, v.err
+			}
+			if first && !errors.Is(v.err, lease.ErrAlarm) { // the node logs an alarm
+				b.o.Log.Warn("etcd refuses a write whose outcome is unknown; retrying", "key", w.ops[0].Path, "err", v.err)
+			}
+		case <-ctx.Done():
+			return 0, fmt.Errorf("%w: %w", context.Cause(ctx), ErrUnknownOutcome)
+		}
+		_ = times.Sleep(ctx, maxRetryDelay)
 	}
 }
 
@@ -226,7 +237,7 @@ func (b *Book) commitOnce(ctx context.Context, group []*pendingWrite) (left []*p
 			left, failed = append(left, again...), errors.Join(failed, err)
 		}
 		return left, failed
-	case errors.Is(err, cluster.ErrRefused) && !waited[0].retried:
+	case errors.Is(err, cluster.ErrRefused):
 		waited[0].result <- writeResult{err: err}
 		return nil, nil
 	case err != nil:

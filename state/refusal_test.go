@@ -72,3 +72,36 @@ func TestRefusedOpDoesNotBlockTheOutbox(t *testing.T) {
 		s.expectValue(t, cluster.AskPath(bad.Key, "x"), "1")
 	})
 }
+
+// Writes that are refused after an unknown outcome let others pass. They never fail as refused, which would mean that
+// nothing was written.
+func TestRefusedRetriesDoNotBlockOtherWrites(t *testing.T) {
+	for ending, want := range map[string]error{"repair": nil, "cancel": ErrUnknownOutcome, "stop": ErrUnknownOutcome} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newRefusingStore()
+			b := New(s, Options{})
+			running, stop := context.WithCancel(t.Context())
+			defer stop()
+			go func() { _ = b.Run(running) }()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			s.down.Store(true)
+			results := make(chan error, maxInFlight)
+			for i := range maxInFlight {
+				go func() { results <- b.Page(s.claim(fmt.Sprint("bad", i))).Write(ctx, put("cursor", "1")) }()
+				time.Sleep(time.Second)
+			}
+			s.down.Store(false)
+			time.Sleep(5 * time.Second)
+			if err := b.Page(s.claim("good")).Write(ctx, put("cursor", "1")); err != nil {
+				t.Fatalf("want the healthy write stored, got %v", err)
+			}
+			map[string]func(){"repair": func() { s.repaired.Store(true) }, "cancel": cancel, "stop": stop}[ending]()
+			for range maxInFlight {
+				if err := <-results; !errors.Is(err, want) || errors.Is(err, cluster.ErrRefused) {
+					t.Errorf("after a %s: want %v, got %v", ending, want, err)
+				}
+			}
+		})
+	}
+}
