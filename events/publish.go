@@ -189,6 +189,10 @@ func (p *Publisher) commitDrafts(ctx context.Context, group []*draft, alarm erro
 				return err
 			}
 			return nil
+		case errors.Is(err, cluster.ErrRefused) && !errors.Is(err, lease.ErrAlarm):
+			// Retries would block the later events. err is not wrapped: ErrRefused means that nothing was written.
+			failDrafts(group, fmt.Errorf("the outcome of an attempt is unknown, and its retry failed: %s", err.Error()))
+			return nil
 		default:
 			for _, d := range group {
 				d.maybeWritten = true

@@ -444,3 +444,30 @@ func runConcurrently(b *testing.B, n int, do func() error) {
 	running.Wait()
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "events/s")
 }
+
+// onceSilentStore gives no response to its first commit.
+type onceSilentStore struct {
+	publisherStore
+	called atomic.Bool
+}
+
+func (s *onceSilentStore) Commit(ctx context.Context, ops []cluster.Op) (cluster.Answer, error) {
+	if !s.called.Swap(true) {
+		return cluster.Answer{}, errors.New("no response")
+	}
+	return s.publisherStore.Commit(ctx, ops)
+}
+
+// An event that is refused after an unknown outcome fails alone, and not as refused: it may have been written.
+func TestRefusedRetryFailsAlone(t *testing.T) {
+	t.Parallel()
+	p := NewPublisher(openStore(t, etcdtest.Start(t, fmt.Sprint("--max-request-bytes=", 100<<10)).Endpoints()))
+	p.store = &onceSilentStore{publisherStore: p.store}
+	got := p.Publish(testContext(t), []Event{{Topic: "a", Data: make([]byte, 500<<10)}, {Topic: "b", Data: []byte("1")}})
+	if err := got[0].Err; errors.Is(err, cluster.ErrRefused) || !strings.Contains(fmt.Sprint(err), "max-request-bytes") {
+		t.Errorf("want an unknown outcome with etcd's reason, got %v", err)
+	}
+	if got[1].Err != nil {
+		t.Errorf("want the small event published, got %v", got[1].Err)
+	}
+}
