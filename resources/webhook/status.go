@@ -223,8 +223,8 @@ func (s *statusReporter) notifyFailing(now time.Time) (at time.Time) {
 	return time.Time{}
 }
 
-// recordEvictions logs and counts the dead letters that were deleted under dead_letter.max. The status shows their
-// number until there is room again.
+// recordEvictions counts the dead letters that were deleted under dead_letter.max. The status shows their number until
+// there is room again. Only the first deletion in that time is logged, because errors have no rate limit.
 func (s *statusReporter) recordEvictions() {
 	n, limit := s.lane.numEvicted, s.spec.DeadLetter.Max
 	if len(s.lane.deadLetters) < limit {
@@ -234,8 +234,10 @@ func (s *statusReporter) recordEvictions() {
 		return
 	}
 	s.lane.numEvicted = 0
+	if s.numEvicted == 0 {
+		s.runLogger().Error("dead letters were deleted because dead_letter.max is exceeded", "deleted", n, "max", limit)
+	}
 	s.numEvicted += n
-	s.runLogger().Error("dead letters were deleted because dead_letter.max is exceeded", "deleted", n, "max", limit)
 	s.meter.Gap()
 }
 

@@ -258,3 +258,17 @@ func TestUnansweredRequestsAreReported(t *testing.T) {
 		t.Errorf("after a 500 it reports %+v, want no unanswered request", got)
 	}
 }
+
+// Errors are exempt from the log's rate limit, so a webhook must not log one for each deleted dead letter.
+func TestEvictionsAreLoggedOnce(t *testing.T) {
+	t.Parallel()
+	s, log := newEditFixture(t), &logBuffer{}
+	s.runner.logger = slog.New(slog.NewTextHandler(log, nil))
+	s.edit(`, "retry": {"on_status": []}, "dead_letter": {"max": 1}, "concurrency": 1`)
+	s.emit("t/bad1", "t/bad2", "t/bad3")
+	s.sync("t/bad4")
+	s.stop()
+	if got := strings.Count(log.lines.String(), "dead letters were deleted"); got != 1 {
+		t.Errorf("want 1 line about deleted dead letters, got %d", got)
+	}
+}

@@ -59,6 +59,24 @@ func Level(name string) slog.Level {
 type limitHandler struct {
 	slog.Handler
 	*lineBudget
+	key lineKey // as far as WithAttrs has set it
+}
+
+// repeatsPerSecond is the rate limit for the lines of one resource that have the same message, so that a resource that
+// logs for each event doesn't use up linesPerSecond.
+const repeatsPerSecond = 10
+
+// lineKey identifies the lines that share repeatsPerSecond.
+type lineKey struct{ kind, resource, message string }
+
+// readAttr records a if it names the kind or the resource.
+func (k *lineKey) readAttr(a slog.Attr) {
+	switch a.Key {
+	case "kind":
+		k.kind = a.Value.String()
+	case "resource":
+		k.resource = a.Value.String()
+	}
 }
 
 // lineBudget counts the lines of the current second.
@@ -68,18 +86,27 @@ type lineBudget struct {
 	mu          sync.Mutex // guards the fields below
 	windowStart time.Time
 	lines       int
+	repeats     map[lineKey]int // counts only allowed lines, so it has at most linesPerSecond keys
 	suppressed  int
 }
 
-// Limit returns a handler that passes at most linesPerSecond lines below level error on to another handler.
-func Limit(to slog.Handler) slog.Handler { return limitHandler{to, &lineBudget{root: to}} }
+// Limit returns a handler that passes at most linesPerSecond lines below level error on to another handler, and
+// among them at most repeatsPerSecond with the same resource and message.
+func Limit(to slog.Handler) slog.Handler {
+	return limitHandler{Handler: to, lineBudget: &lineBudget{root: to, repeats: map[lineKey]int{}}}
+}
 
 // Handle implements slog.Handler.
 func (l limitHandler) Handle(ctx context.Context, r slog.Record) error {
 	if l.Enabled(ctx, slog.LevelDebug) || r.Level >= slog.LevelError {
 		return l.Handler.Handle(ctx, r)
 	}
-	allowed, suppressed := l.allowLine(r.Time)
+	key := l.key
+	key.message = r.Message
+	for a := range r.Attrs {
+		key.readAttr(a)
+	}
+	allowed, suppressed := l.allowLine(key, r.Time)
 	if suppressed > 0 {
 		sum := slog.NewRecord(r.Time, slog.LevelWarn, "log lines about single resources were suppressed by the rate limit", 0)
 		sum.AddAttrs(slog.Int("count", suppressed), slog.String("hint", "level debug shows each"))
@@ -95,28 +122,34 @@ func (l limitHandler) Handle(ctx context.Context, r slog.Record) error {
 
 // allowLine counts a line, and reports whether the limit allows it. The first call in a new second also returns how
 // many lines the previous second suppressed.
-func (b *lineBudget) allowLine(now time.Time) (allowed bool, suppressed int) {
+func (b *lineBudget) allowLine(key lineKey, now time.Time) (allowed bool, suppressed int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if now.Sub(b.windowStart) >= time.Second {
 		suppressed, b.windowStart, b.lines, b.suppressed = b.suppressed, now, 0, 0
+		clear(b.repeats)
 	}
-	if b.lines == linesPerSecond {
+	if b.lines == linesPerSecond || key.resource != "" && b.repeats[key] == repeatsPerSecond {
 		b.suppressed++
 		return false, suppressed
 	}
 	b.lines++
+	b.repeats[key]++
 	return true, suppressed
 }
 
 // WithAttrs implements slog.Handler.
 func (l limitHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return limitHandler{l.Handler.WithAttrs(attrs), l.lineBudget}
+	key := l.key
+	for _, a := range attrs {
+		key.readAttr(a)
+	}
+	return limitHandler{l.Handler.WithAttrs(attrs), l.lineBudget, key}
 }
 
 // WithGroup implements slog.Handler.
 func (l limitHandler) WithGroup(name string) slog.Handler {
-	return limitHandler{l.Handler.WithGroup(name), l.lineBudget}
+	return limitHandler{l.Handler.WithGroup(name), l.lineBudget, l.key}
 }
 
 // CaptureLibraries sends to h the lines that net/http and gRPC would write to standard error, where they could block a

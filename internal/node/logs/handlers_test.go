@@ -54,3 +54,27 @@ func TestLogLimit(t *testing.T) {
 		}
 	})
 }
+
+// A resource that logs for each event hides neither the lines of others nor its own other lines.
+func TestOneResourceLeavesRoomInTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var out bytes.Buffer
+		log := slog.New(Limit(New(&out, "text", slog.LevelInfo)))
+		for range 2 {
+			out.Reset()
+			for range linesPerSecond {
+				log.With("kind", "webhook").With("resource", "a").Warn("lost")
+				log.Warn("lost", "kind", "webhook", "resource", "a")
+			}
+			log.Warn("lost", "kind", "webhook", "resource", "b")
+			log.Warn("lost", "kind", "redis", "resource", "a")
+			log.Warn("failing", "kind", "webhook", "resource", "a")
+			for text, want := range map[string]int{"lost kind=webhook resource=a": 10, "resource=b": 1, "redis": 1, "failing": 1} {
+				if got := strings.Count(out.String(), text); got != want {
+					t.Errorf("want %d lines with %q, got %d", want, text, got)
+				}
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
