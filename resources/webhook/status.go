@@ -1,22 +1,18 @@
 package webhook
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
-	"github.com/drm-cluster/drm/resources/post"
 )
 
 // The states of a webhook.
@@ -34,6 +30,7 @@ type statusReporter struct {
 	*scope
 	lane    *lane
 	notices *notice.Outbox
+	copier  *copier // nil until the first dead letter
 
 	reported   string // state and error of the last condition reported
 	gauges     gauges // as last set in the meter
@@ -72,7 +69,10 @@ func (s *statusReporter) recordFate(fate string, d *delivery) {
 	}
 	if fate == resources.FateDead {
 		s.runLogger().Warn("an event became a dead letter", "event", d.ref, "attempts", d.attempt, "err", d.deadReason)
-		s.copyDeadLetter(d)
+		if s.copier == nil {
+			s.copier = newCopier(s.scope)
+		}
+		s.copier.copyDeadLetter(d)
 	}
 }
 
@@ -239,79 +239,4 @@ func (s *statusReporter) recordEvictions() {
 	}
 	s.numEvicted += n
 	s.meter.Gap()
-}
-
-// copyDeadLetter sends a copy of a dead letter to dead_letter.topic and dead_letter.url, if they are set, on another
-// goroutine. The dead letter stays in the ledger.
-func (sc *scope) copyDeadLetter(d *delivery) {
-	s := sc.spec.DeadLetter
-	if s.Topic == "" && s.URL == "" {
-		return
-	}
-	n := notice.Data{State: string(Dead), Since: time.Now().UTC(), Reason: d.deadReason, Event: eventName(d.ref)}
-	ref := d.ref
-	sc.group.Go(func() {
-		if e, err := sc.source.Get(sc.ctx, ref); err == nil {
-			n.Type, n.Data = e.Type, resources.ParseData(e.Data)
-		}
-		e := notice.NewEvent(sc.claim.Key, s.Topic, notice.DeadLetter, sc.claim.Key.ID+"_"+ref, n)
-		if s.Topic != "" {
-			if err := sc.notifier.PublishEvent(sc.ctx, e); err != nil && resources.Cause(sc.ctx) == nil {
-				sc.runLogger().Warn("a notice was not published", "topic", e.Topic, "type", e.Type, "err", err)
-			}
-		}
-		if s.URL != "" {
-			sc.postCopy(e)
-		}
-	})
-}
-
-// copiesToReceiver reports whether dead_letter.url has the same origin as the webhook's receiver.
-func (s *spec) copiesToReceiver() bool {
-	own, err := url.Parse(s.URL)
-	to, copyErr := url.Parse(s.DeadLetter.URL)
-	return err == nil && copyErr == nil && post.SameOrigin(own, to)
-}
-
-// copyTarget returns the target for copies of dead letters. It has the webhook's headers and credentials only if
-// copiesToReceiver is true.
-func (s *spec) copyTarget() post.Target {
-	target := post.DefaultTarget()
-	if s.copiesToReceiver() {
-		target.Endpoint = s.Endpoint
-	}
-	target.URL, target.Signing = s.DeadLetter.URL, s.Signing
-	return target
-}
-
-// postCopy posts a copy of a dead letter to dead_letter.url, with up to ten attempts.
-func (sc *scope) postCopy(e events.Event) {
-	backoff := resources.Backoff{Initial: time.Second, Max: time.Minute}
-	target := sc.spec.copyTarget()
-	poster := sc.clients.Open(&target, sc.spec.Network, time.Duration(sc.spec.ConnectTimeout)).UseTokens(sc.tokens)
-	header := http.Header{"Content-Type": {"application/json"}, "User-Agent": {sc.agent}}
-	fill := func(h http.Header, token string) (string, error) {
-		return sc.spec.newFiller(exprEnv{}, token, sc.tokens.Secrets).FillTarget(&sc.spec.copies, h, target.Method, e.Data)
-	}
-	for range 10 {
-		err := sc.postOnce(poster, post.Message{ID: e.ID, Header: header.Clone(), Body: e.Data, Fill: fill})
-		if err == nil {
-			return
-		}
-		sc.runLogger().Warn("a copy of a dead letter was not accepted", "to", resources.RedactURL(target.URL), "err", sc.tokens.Secrets.HideError(err))
-		if resources.Wait(sc.ctx, backoff.Next(0)) != nil {
-			return
-		}
-	}
-}
-
-// postOnce posts m within the spec's timeout, and returns an error unless the response accepts it.
-func (sc *scope) postOnce(poster *post.Poster, m post.Message) error {
-	ctx, cancel := context.WithTimeout(sc.ctx, time.Duration(sc.spec.Timeout))
-	defer cancel()
-	response, err := poster.Post(ctx, m)
-	if err == nil && !response.Accepted {
-		err = fmt.Errorf("the receiver answered %d", response.Status)
-	}
-	return err
 }
