@@ -278,10 +278,13 @@ func (n *Network) excludes(addr netip.Addr) bool {
 const maxProxyHeader = 64 << 10
 
 // Connect opens a TCP connection to addr (host:port), subject to the guard and to n. If n has a proxy, Connect tunnels
-// through it, and the checks apply to the proxy's address; addr is then refused only if it is an IP address that no flag
-// allows. Canceling ctx aborts the attempt.
+// through it, and the checks apply to the proxy's address; addr is then refused only if it is an IP address that no
+// flag allows. Canceling ctx aborts the attempt.
 func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (net.Conn, error) {
 	addr = ASCIIAddress(addr)
+	if httpx.DialInMemory != nil {
+		return httpx.DialInMemory(ctx, addr)
+	}
 	if n.Proxy == "" {
 		return g.DialerWithin(n).DialContext(ctx, network, addr)
 	}

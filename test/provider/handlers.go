@@ -1,6 +1,7 @@
 package provider
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -44,6 +45,17 @@ func serveDocument(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprint(w, `{"celsius":21.5}`)
 }
 
+// servePoll hands out each document once, as a queue does.
+func (s *Server) servePoll(w http.ResponseWriter, r *http.Request) {
+	s.mu.Lock()
+	s.polls[r.URL.Path]++
+	seq := s.polls[r.URL.Path]
+	s.mu.Unlock()
+	size, _ := strconv.Atoi(r.FormValue("size"))
+	w.Header().Set("Content-Type", "application/json")
+	fmt.Fprintf(w, `{"seq":%d,"padding":"%s"}`, seq, strings.Repeat("x", size))
+}
+
 var upgrader = websocket.Upgrader{ReadBufferSize: 256, WriteBufferSize: 256, WriteBufferPool: &sync.Pool{}}
 
 // serveWebsocket opens a websocket, whose messages continue after the parameter cursor.
@@ -77,15 +89,21 @@ func (f *closerFunc) Close() error {
 	return nil
 }
 
-// serveEvents opens an event stream with one event, and a comment in each second.
+// serveEvents opens an event stream with numbered events. Without a Period, comments keep it alive.
 func (s *Server) serveEvents(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer s.hold(new(closerFunc(cancel)))()
 	last, _ := strconv.Atoi(r.Header.Get("Last-Event-ID"))
 	w.Header().Set("Content-Type", "text/event-stream")
-	fmt.Fprintf(w, "id: %d\ndata: {\"celsius\":21.5}\n\n", last+1)
-	for http.NewResponseController(w).Flush() == nil && times.Sleep(ctx, time.Second) == nil {
-		fmt.Fprint(w, ":\n")
+	for seq := last + 1; ; seq++ {
+		if seq == last+1 || s.Period > 0 {
+			fmt.Fprintf(w, "id: %d\ndata: {\"seq\":%[1]d}\n\n", seq)
+		} else {
+			fmt.Fprint(w, ":\n")
+		}
+		if http.NewResponseController(w).Flush() != nil || times.Sleep(ctx, cmp.Or(s.Period, time.Second)) != nil {
+			return
+		}
 	}
 }
 

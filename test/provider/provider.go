@@ -1,12 +1,12 @@
 // Package provider is for drm's own tests; programs are tested with [github.com/drm-cluster/drm/drmtest].
 //
-// The package stands in for a company that many accounts connect to, in the overload test and the benchmark. It listens
-// on 127.0.0.1 only, and counts what it sees.
+// The package stands in for a company that many accounts connect to, in the overload and isolation tests and the
+// benchmark. It listens on 127.0.0.1 or in memory, and counts what it sees.
 //
 //	/token         exchanges the refresh token ID.N, which works once, for an access token and ID.N+1
 //	/ws/ID         a websocket with numbered messages
 //	/sse/ID        a stream of server-sent events
-//	/poll/ID       a document
+//	/poll/ID       a numbered document, padded to the parameter size
 //	/hook/ID       a webhook's receiver
 //	/sink/ID       an HTTP sink
 //	/counts        Counts, as JSON
@@ -50,8 +50,12 @@ type Config struct {
 	Rate   int     // of the slow service, per second
 	// Latency delays each response, as a long way does.
 	Latency time.Duration
-	// Period is the time between two messages of a websocket. With 0, there is one message, at the start.
+	// Period is the time between two messages of a websocket or an event stream. With 0, there is one, at the start.
 	Period time.Duration
+	// Listener, if set, takes the place of a TCP port.
+	Listener net.Listener
+	// Intercept, if set, gets each request, and passes those to next that it leaves to the provider.
+	Intercept func(w http.ResponseWriter, r *http.Request, next http.Handler)
 }
 
 // Counts describes what a Server has seen since it was started.
@@ -76,19 +80,22 @@ type Server struct {
 	mu       sync.Mutex
 	counts   Counts
 	tokens   map[string]int     // by account: the number of its valid refresh token
+	polls    map[string]int     // by path: the number of its last document
 	open     map[io.Closer]bool // the connections that an outage closes
 	down     bool
 	busyTill time.Time // when the slow service will have served all requests so far
 }
 
 // Start starts a Server. The caller must call Close.
-func Start(cfg Config) (*Server, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return nil, fmt.Errorf("start the provider: %w", err)
+func Start(cfg Config) (_ *Server, err error) {
+	l := cfg.Listener
+	if l == nil {
+		if l, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
+			return nil, fmt.Errorf("start the provider: %w", err)
+		}
 	}
 	s := &Server{
-		Config: cfg, Site: Site{l.Addr().String(), cfg.CAFile}, tokens: map[string]int{}, open: map[io.Closer]bool{},
+		Config: cfg, Site: Site{l.Addr().String(), cfg.CAFile}, tokens: map[string]int{}, polls: map[string]int{}, open: map[io.Closer]bool{},
 		counts: Counts{Attempts: map[Service]int{}, Served: map[Service]int{}},
 	}
 	if cfg.CAFile != "" {
@@ -100,7 +107,7 @@ func Start(cfg Config) (*Server, error) {
 	mux.Handle("/token", s.admit(Tokens, s.serveToken))
 	mux.Handle("/ws/", s.admit(Handshakes, s.serveWebsocket))
 	mux.Handle("/sse/", s.admit(Handshakes, s.serveEvents))
-	mux.Handle("/poll/", s.admit(Handshakes, serveDocument))
+	mux.Handle("/poll/", s.admit(Handshakes, s.servePoll))
 	mux.Handle("/hook/", s.admit(Receiver, serveDocument))
 	mux.Handle("/sink/", s.admit(Sink, serveDocument))
 	mux.HandleFunc("/counts", func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(s.ReadCounts()) })
@@ -108,6 +115,9 @@ func Start(cfg Config) (*Server, error) {
 	mux.HandleFunc("/up", func(http.ResponseWriter, *http.Request) { s.SetDown(false) })
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.web = &http.Server{Handler: mux, ErrorLog: log.New(io.Discard, "", 0)}
+	if cfg.Intercept != nil {
+		s.web.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { cfg.Intercept(w, r, mux) })
+	}
 	s.group.Go(func() { _ = s.web.Serve(l) }) // returns in Close
 	return s, nil
 }
@@ -141,6 +151,13 @@ func (s *Server) SetDown(down bool) {
 	for conn := range closing {
 		_ = conn.Close()
 	}
+}
+
+// Stall lets the slow service do nothing for d, while requests go on joining its queue.
+func (s *Server) Stall(d time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.busyTill = times.Later(s.busyTill, time.Now()).Add(d)
 }
 
 // admit returns a handler that counts the requests for a service, and calls serve when a request has its turn.
