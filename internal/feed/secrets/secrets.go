@@ -51,10 +51,12 @@ func RecordRead(from mask.Reference, value string) { referenced.add(from, value)
 // Set holds the secrets of one run: those that its spec contains or refers to, and those that servers have issued. It
 // may be used concurrently. A nil Set is empty.
 type Set struct {
-	mu         sync.Mutex
-	spec       []byte // until it is parsed, which most runs never need
-	literals   []string
-	references []mask.Reference
+	mu          sync.Mutex
+	spec        []byte
+	isParsed    bool // into literals and references, which most runs never need
+	literals    []string
+	references  []mask.Reference
+	credentials *string // the result of HashCredentials; nil before
 
 	last   atomic.Pointer[hiddenText] // a failing resource shows and logs one error several times in each attempt
 	issued history[any]
@@ -93,9 +95,9 @@ func (s *Set) Exempt(text string) { s.last.Store(&hiddenText{text, text, exempt}
 // listValues returns all secrets.
 func (s *Set) listValues() []string {
 	s.mu.Lock()
-	if s.spec != nil {
+	if !s.isParsed && s.spec != nil {
 		s.literals, s.references = mask.ListSecrets(string(text.OrBytes(s.spec)))
-		s.spec = nil
+		s.isParsed = true
 	}
 	s.mu.Unlock()
 	all := [][]string{s.literals}
@@ -137,8 +139,9 @@ func (s *Set) HideError(err error) error {
 	return err
 }
 
-// HideResult is HideError for the result of a run with the context ctx. It doesn't parse the spec for a result that only
-// says why the run was stopped: at 0.1 ms each, 10,000 runs that are fenced together would use up their second to stop.
+// HideResult is HideError for the result of a run with the context ctx. It doesn't parse the spec for a result that
+// only says why the run was stopped: at 0.1 ms each, 10,000 runs that are fenced together would use up their second to
+// stop.
 func (s *Set) HideResult(ctx context.Context, result error) error {
 	if cause := context.Cause(ctx); cause != nil && result != nil && result.Error() == cause.Error() {
 		return result
