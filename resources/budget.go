@@ -3,7 +3,6 @@ package resources
 import (
 	"context"
 	"errors"
-	"maps"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -44,15 +43,18 @@ func (l ConnectLimit) None() bool { return l.Rate == Rate{} && l.MaxConnections 
 //
 // All methods are safe for concurrent use.
 type Budgets struct {
+	sharedLimits //nolint:unused // implements limit.Owner
+
 	nodes     func() int
 	meter     Meter
 	startedAt time.Time
 
 	mu             sync.Mutex
 	groups         map[string]*tokenBucket
-	cooldowns      map[string]time.Time // by host: when its cooldown ends
-	sweepThreshold int                  // number of groups at which idle ones are deleted
+	sweepThreshold int // number of groups at which idle ones are deleted
 }
+
+type sharedLimits = limit.Shared //nolint:unused // keeps the embedded field unexported
 
 // tokenBucket is the limiter state of one group.
 type tokenBucket struct {
@@ -60,9 +62,10 @@ type tokenBucket struct {
 	updatedAt time.Time // when tokens was computed
 	perSecond float64   // refill rate, from the most recent limit
 	capacity  float64   // maximum of tokens, from the most recent limit
-	queue     limit.Queue[connectRequest]
-	jittered  bool // the current backlog has had its random delay
-	open      int  // open connections that count toward a MaxConnections
+	// queues has the waiters by MaxConnections, because a wait for that may never end. None of them is empty.
+	queues   map[int]*limit.Queue[connectRequest]
+	jittered bool // the current backlog has had its random delay
+	open     int  // open connections that count toward a MaxConnections
 }
 
 // connectRequest is a queued call of Enter. Its waiter is notified when it reaches the front of the queue.
@@ -79,7 +82,7 @@ const recheckInterval = time.Second
 // NewBudgets returns the Budgets of a node that has just started. nodes returns the number of nodes in this node's view
 // and must not block.
 func NewBudgets(nodes func() int, m Meter) *Budgets {
-	return &Budgets{nodes: nodes, meter: m, startedAt: time.Now(), groups: map[string]*tokenBucket{}, cooldowns: map[string]time.Time{}, sweepThreshold: 64}
+	return &Budgets{nodes: nodes, meter: m, startedAt: time.Now(), groups: map[string]*tokenBucket{}, sweepThreshold: 64}
 }
 
 // longWaitThreshold is how long a caller waits before errLongWait is reported.
@@ -143,16 +146,21 @@ func (b *Budgets) enqueue(group string, lim ConnectLimit) *connectWaiter {
 	g := b.groups[group]
 	if g == nil {
 		b.sweepIdleGroups(now)
-		g = &tokenBucket{updatedAt: b.startedAt}
+		g = &tokenBucket{updatedAt: b.startedAt, queues: map[int]*limit.Queue[connectRequest]{}}
 		b.groups[group] = g
 	}
-	if g.queue.Len() == 0 {
+	queue := g.queues[lim.MaxConnections]
+	if queue == nil {
+		queue = &limit.Queue[connectRequest]{}
+		g.queues[lim.MaxConnections] = queue
+	}
+	if queue.Len() == 0 && len(g.queues) == 1 {
 		g.jittered = false
 		g.refill(now, lim, float64(b.nodeCount()), false)
 	}
 	w := limit.NewWaiter(connectRequest{group, lim})
-	g.queue.Push(w)
-	if g.queue.Len() > 1 && !g.jittered {
+	queue.Push(w)
+	if queue.Len() > 1 && !g.jittered {
 		g.jittered = true
 		g.tokens -= rand.Float64()
 	}
@@ -165,7 +173,7 @@ func (b *Budgets) tryGrant(w *connectWaiter) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	g := b.groups[w.Value.group]
-	if g.queue.Front() != w {
+	if g.queues[w.Value.limit.MaxConnections].Front() != w {
 		return time.Hour // w is notified when it reaches the front
 	}
 	nodes := b.nodeCount()
@@ -204,16 +212,19 @@ func (b *tokenBucket) tokensAt(now time.Time) float64 {
 	return min(b.tokens+now.Sub(b.updatedAt).Seconds()*b.perSecond, b.capacity)
 }
 
-// remove takes w out of the queue and wakes the front waiter.
+// remove takes w out of its queue and wakes the front waiters.
 func (b *tokenBucket) remove(w *connectWaiter) {
-	b.queue.Remove(w)
+	queue := b.queues[w.Value.limit.MaxConnections]
+	if queue.Remove(w); queue.Len() == 0 {
+		delete(b.queues, w.Value.limit.MaxConnections)
+	}
 	b.notifyFront()
 }
 
-// notifyFront wakes the front waiter, if there is one, so that it calls tryGrant.
+// notifyFront wakes the front waiter of each queue, so that it calls tryGrant.
 func (b *tokenBucket) notifyFront() {
-	if w := b.queue.Front(); w != nil {
-		w.Notify()
+	for _, queue := range b.queues {
+		queue.Front().Notify()
 	}
 }
 
@@ -240,7 +251,7 @@ func (b *Budgets) sweepIdleGroups(now time.Time) {
 		return
 	}
 	for name, g := range b.groups {
-		if g.queue.Len() == 0 && g.open == 0 && g.tokensAt(now) >= g.capacity {
+		if len(g.queues) == 0 && g.open == 0 && g.tokensAt(now) >= g.capacity {
 			delete(b.groups, name)
 		}
 	}
@@ -250,20 +261,13 @@ func (b *Budgets) sweepIdleGroups(now time.Time) {
 // Rest starts a cooldown of d for host, which all resources on this node should observe. Call it when the host has rate
 // limited one of them: many services ban an address that keeps sending requests.
 func (b *Budgets) Rest(host string, d time.Duration) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	now := time.Now()
-	maps.DeleteFunc(b.cooldowns, func(_ string, until time.Time) bool { return until.Before(now) })
-	if until := now.Add(d); d > 0 && until.After(b.cooldowns[host]) {
-		b.cooldowns[host] = until
-	}
+	limit.FindCooldowns(b).Begin(host, limit.AllAccounts, d)
 }
 
-// Resting returns the remaining cooldown of host, or 0 if there is none.
+// Resting returns the remaining cooldown of host for requests without credentials, or 0 if there is none.
 func (b *Budgets) Resting(host string) time.Duration {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return max(0, time.Until(b.cooldowns[host]))
+	left, _ := limit.FindCooldowns(b).Check(host, "")
+	return left
 }
 
 func (b *Budgets) nodeCount() int { return max(1, b.nodes()) }

@@ -213,3 +213,19 @@ func TestGroupsAreForgotten(t *testing.T) {
 		}
 	})
 }
+
+// A wait for max_connections, which may never end, doesn't hold up the group's resources that have no such limit.
+func TestMaxConnectionsBlocksNoOtherLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &fakeCluster{}
+		b := w.newNode()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		w.connect(ctx, b, 2, ConnectLimit{MaxConnections: 1, Burst: 5})
+		synctest.Wait()
+		w.connect(ctx, b, 10, ConnectLimit{Rate: Rate{1, time.Second}, Burst: 5})
+		if w.running.Wait(); len(w.granted) != 11 {
+			t.Errorf("want 11 connections, got %d", len(w.granted))
+		}
+	})
+}

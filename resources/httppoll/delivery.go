@@ -222,7 +222,7 @@ func (d *delivery) flush() error {
 func (d *delivery) deliverAndRecord(rec record) error {
 	refresh := d.refresh
 	d.refresh, d.unflushed, d.unflushedBytes = nil, 0, 0
-	if err := d.memory.Await(d.memory.Sink, d.feed.Flush); err != nil {
+	if err := d.memory.AwaitSink(d.feed.Flush); err != nil {
 		return errors.Join(err, d.store.writeSettled(d.store.held, refresh))
 	}
 	return d.store.saveRecord(rec, refresh)

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/feed/paging"
@@ -91,15 +90,15 @@ func TestLargeBodyStaysUnparsed(t *testing.T) {
 	}
 }
 
-// A large response waits for its turn, whether or not its size is announced, and a small one does not. A server that
-// gives up meanwhile is not blamed.
+// A large response waits for its turn, whether or not its size is announced, and a small one does not. It has been read
+// by then, so the server may close the connection.
 func TestLargeBodyWaitsForMemory(t *testing.T) {
-	rig, body := newRig(t), strings.Repeat(" ", footprint.LargeBody)+"[2]"
-	for id, length := range map[string][]string{"announced": {strconv.Itoa(len(body))}, "chunked": nil, "closed": {"2000000"}} {
+	rig, body := newRig(t), strings.Repeat(" ", 9*footprint.LargeBody)+"[2]"
+	for id, length := range map[string][]string{"announced": {strconv.Itoa(len(body))}, "chunked": nil} {
 		s := serve(t, respondWith("[1]"))
 		h := rig.startPoller(id, s.spec(t, `, "emit": "items"`))
-		other := footprint.Reservation{Bodies: h.memory.Bodies, Server: "other"}
-		if err := other.Acquire(t.Context(), 100<<20, time.Hour, func() { t.Fatal("memory is in use; want it released after a poll") }); err != nil {
+		other := footprint.Reservation{Bodies: h.memory.Bodies}
+		if err := other.Acquire(t.Context(), 100<<20, func(error) { t.Fatal("memory is in use; want it released after a poll") }); err != nil {
 			t.Fatal(err)
 		}
 		got := rig.pollData(h)
@@ -111,34 +110,31 @@ func TestLargeBodyWaitsForMemory(t *testing.T) {
 		go func() { done <- rig.pollData(h) }()
 		wait.Until(t, "the poll to wait or end", func() bool { return rig.state(id).State == resources.StateWaiting || len(done) > 0 })
 		rig.expectState(id, resources.StateWaiting, "")
+		s.CloseClientConnections()
 		other.Release()
-		if got = append(got, <-done...); id == "closed" {
-			rig.expectState(id, resources.StateWaiting, "waited for memory")
-		} else if !slices.Equal(got, []string{"1", "2"}) {
+		if got = append(got, <-done...); !slices.Equal(got, []string{"1", "2"}) {
 			t.Errorf("%s: got %v; want 1 and 2", id, got)
 		}
 	}
 }
 
-// JSON Lines without a length may be a stream. drm reads no further to find out than it has memory for.
-func TestProbeWaitsForMemory(t *testing.T) {
+// JSON Lines without a length may be a stream. Neither finding that out nor the stream needs a turn.
+func TestProbeNeedsNoTurn(t *testing.T) {
 	rig := newRig(t)
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, "1\n"+strings.Repeat(strings.Repeat(" ", 1023)+"\n", 2*footprint.LargeBody>>10))
 		<-r.Context().Done()
 	})
 	h := rig.startPoller("a", s.spec(t, `, "format": "jsonl"`))
-	other := footprint.Reservation{Bodies: h.memory.Bodies, Server: "other"}
+	other := footprint.Reservation{Bodies: h.memory.Bodies}
 	acquire := func() {
-		_ = other.Acquire(t.Context(), 100<<20, time.Hour, func() { t.Error("memory is in use; want none for an open stream") })
+		_ = other.Acquire(t.Context(), 100<<20, func(error) { t.Error("memory is in use; want none for an open stream") })
 	}
 	acquire()
 	var poll sync.WaitGroup
 	poll.Go(func() { _ = pollOnce(h) })
-	wait.Until(t, "the poll to wait or connect", func() bool { return rig.state("a").State != pull.StateReady })
-	rig.expectState("a", resources.StateWaiting, "")
-	other.Release()
 	wait.Until(t, "the stream", func() bool { return rig.state("a").State == resources.StateConnected })
+	other.Release()
 	acquire()
 	other.Release()
 	s.CloseClientConnections()

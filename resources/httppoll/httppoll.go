@@ -38,12 +38,14 @@ package httppoll
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"log/slog"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/feed/notice"
@@ -96,7 +98,7 @@ func (r *Runner) Opens(state string) bool {
 // ordinary error if the stored state cannot be read or written. Failures of the server or the sink are reported and
 // retried.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
-	if err := r.kind.Processor.Admit(ctx); err != nil {
+	if err := limit.FindProcessor(ctx).Admit(ctx); err != nil {
 		return err
 	}
 	var p *poller
@@ -126,7 +128,7 @@ type poller struct {
 // newPoller decodes the claim's spec, loads the stored state and opens the sink.
 func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err error) {
 	var s *spec
-	r.kind.Processor.Run(ctx, func() { s, err = readSpec(c.Spec) })
+	limit.FindProcessor(ctx).Run(ctx, func() { s, err = readSpec(c.Spec) })
 	if err != nil && !cluster.IsOverlooked(err) {
 		return nil, cluster.Permanent(err)
 	}
@@ -139,19 +141,19 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 		Address: slog.String("url", s.Secrets.RedactURL(s.URL)),
 	})
 	p.store.feed, p.stream = p.feed, p.newStream(c)
-	p.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies, Server: resources.HostOf(s.URL), Sink: nameSink(s, c.Spec)}
+	p.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies, Sink: nameSink(c.Spec)}
 	c.Report = p.feed.Show
 	p.loop = r.pulls.StreamLoop(ctx, &s.Spec, c, p.store.record.Last, p.stream)
 	p.loop.UseTokens(p.feed.Tokens)
 	return p, nil
 }
 
-// nameSink returns a name that the sinks of specs share if they are likely to be blocked together. raw is the text of s.
-func nameSink(s *spec, raw []byte) string {
-	fields, _ := scan.Members(raw)
-	fields, _ = scan.Members(fields["sink"])
-	address, _ := scan.Text(fields["url"])
-	return s.Sink.Type() + " " + resources.HostOf(address)
+// nameSink returns a name that specs share if they have the same sink. Another path or other credentials at the same
+// host may belong to another customer.
+func nameSink(spec []byte) string {
+	fields, _ := scan.Members(spec)
+	sum := sha256.Sum256(fields["sink"])
+	return string(sum[:8])
 }
 
 // close closes the feed's buffer, and stores what the sink has accepted since the last poll.

@@ -59,7 +59,7 @@ const (
 
 const (
 	// maxConns limits the concurrent requests to one host with the same settings, and firstConns does so until the host
-	// has shown that it keeps up.
+	// has shown that it keeps up. Requests that hang come on top; see limit.Window.
 	maxConns, firstConns = 256, 64
 	// maxLogins limits the concurrent logins at one token endpoint. A node that dies loses the refresh tokens of these.
 	maxLogins = 64
@@ -91,8 +91,8 @@ type connSettings struct {
 // safe for concurrent use.
 type Clients struct {
 	egressGuard *resources.Guard
-	processor   limit.Processor // for TLS handshakes
-	logins      limit.Servers   // the token endpoints
+	logins      limit.Servers // the token endpoints
+	asks        limit.Servers // the servers of Poster.Ask
 
 	mu    sync.Mutex
 	pools map[poolKey]*pool
@@ -108,16 +108,16 @@ type poolKey struct {
 // redirects.
 type pool struct {
 	*dialer
-	fetches        *transport              // for modeFetch
-	streams        *transport              // for modeStream; it has no connection limit
-	calls          *transport              // for Ask and logins
-	reused         *transport              // for Reuse
-	http2          *transport              // for Fresh and ExpectContinue, if the server chooses HTTP/2
-	fresh          *transport              // for Fresh over HTTP/1.1
-	expectContinue *transport              // for ExpectContinue over HTTP/1.1
-	hosts          map[string]*connLimiter // by host:port; guarded by Clients.mu
-	tunneled       sync.Map                // by host:port, whether http URLs need a tunnel; see Poster.sendPlain
-	tunnelDenied   sync.Map                // the host:port to which the proxy has refused a tunnel
+	fetches        *transport               // for modeFetch
+	streams        *transport               // for modeStream
+	calls          *transport               // for Ask and logins
+	reused         *transport               // for Reuse
+	http2          *transport               // for Fresh and ExpectContinue, if the server chooses HTTP/2
+	fresh          *transport               // for Fresh over HTTP/1.1
+	expectContinue *transport               // for ExpectContinue over HTTP/1.1
+	hosts          map[string]*hostLimiters // by host:port; guarded by Clients.mu
+	tunneled       sync.Map                 // by host:port, whether http URLs need a tunnel; see Poster.sendPlain
+	tunnelDenied   sync.Map                 // the host:port to which the proxy has refused a tunnel
 }
 
 // NewClients returns Clients whose connections are checked by egressGuard. A nil egressGuard is the strictest. Call
@@ -126,7 +126,7 @@ func NewClients(egressGuard *resources.Guard) *Clients {
 	if egressGuard == nil {
 		egressGuard = &resources.Guard{}
 	}
-	return &Clients{egressGuard: egressGuard, logins: limit.Servers{MaxSize: maxLogins}, pools: map[poolKey]*pool{}}
+	return &Clients{egressGuard: egressGuard, logins: limit.Servers{MaxSize: maxLogins}, asks: limit.Servers{MaxSize: maxConns}, pools: map[poolKey]*pool{}}
 }
 
 // Close closes the idle connections.
@@ -148,7 +148,7 @@ func (c *Clients) findPool(s connSettings) *pool {
 	if p := c.pools[key]; p != nil {
 		return p
 	}
-	d := &dialer{connSettings: s, egressGuard: c.egressGuard, processor: &c.processor}
+	d := &dialer{connSettings: s, egressGuard: c.egressGuard}
 	p := &pool{
 		dialer:  d,
 		fetches: newTransport(d, func(t *http.Transport) { t.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingAfter} }),
@@ -156,7 +156,7 @@ func (c *Clients) findPool(s connSettings) *pool {
 			t.ReadBufferSize, t.WriteBufferSize = 2<<10, 1<<10 // each idle stream keeps them
 			t.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingAfter, MaxReceiveBufferPerStream: streamWindow}
 		}),
-		calls:  newTransport(d, func(t *http.Transport) { t.MaxConnsPerHost = maxConns }),
+		calls:  newTransport(d, func(*http.Transport) {}),
 		reused: newTransport(d, func(*http.Transport) {}),
 		http2:  newTransport(d, func(t *http.Transport) { t.DialTLSContext = d.dialHTTP2 }),
 		fresh: newTransport(d, func(t *http.Transport) {
@@ -166,18 +166,18 @@ func (c *Clients) findPool(s connSettings) *pool {
 		expectContinue: newTransport(d, func(t *http.Transport) {
 			t.DialTLSContext, t.ExpectContinueTimeout = takeHandoff, continueTimeout
 		}),
-		hosts: map[string]*connLimiter{},
+		hosts: map[string]*hostLimiters{},
 	}
 	c.pools[key] = p
 	return p
 }
 
-// findLimiter returns the limiter of concurrent requests to a host.
-func (c *Clients) findLimiter(p *pool, host string) *connLimiter {
+// findLimiters returns the limiters of concurrent requests to a host.
+func (c *Clients) findLimiters(p *pool, host string) *hostLimiters {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if p.hosts[host] == nil {
-		p.hosts[host] = newConnLimiter()
+		p.hosts[host] = newHostLimiters()
 	}
 	return p.hosts[host]
 }
@@ -220,7 +220,6 @@ const maxSessions = 1024
 type dialer struct {
 	connSettings
 	egressGuard *resources.Guard
-	processor   *limit.Processor
 
 	mu       sync.Mutex
 	sessions tls.ClientSessionCache
@@ -279,8 +278,8 @@ func (d *dialer) dial(ctx context.Context, addr string, secure bool) (net.Conn, 
 			cancel(nil)
 		}
 	})()
-	if secure {
-		_ = d.processor.Admit(ctx) // the dial reports the end of ctx
+	if secure && x.mode == modeStream { // other requests belong to work that has begun, and don't queue behind starts
+		_ = limit.FindProcessor(ctx).Admit(ctx) // the dial reports the end of ctx
 	}
 	if d.ConnectTimeout > 0 {
 		timeout := limit.WithTimeout(ctx, d.ConnectTimeout, connectTimeoutError(d.ConnectTimeout))
@@ -300,7 +299,7 @@ func (d *dialer) dial(ctx context.Context, addr string, secure bool) (net.Conn, 
 		return &http1Conn{Conn: s, socket: s}, nil
 	}
 	var conn *tls.Conn
-	d.processor.Handshake(ctx, raw, func(yielding net.Conn) {
+	limit.FindProcessor(ctx).Handshake(ctx, raw, func(yielding net.Conn) {
 		s.Conn = yielding
 		conn, err = d.startTLS(ctx, s, addr)
 	})

@@ -79,7 +79,7 @@ type request struct {
 	once        bool        // Message.Once
 	isRefresh   bool        // the request is a login with a refresh token
 	hasClient   bool        // the request is a refresh that also identifies a client
-	turn        *limit.Turn // of a message at its receiver
+	turn        *limit.Turn // at its server; nil for Fetch, whose caller has it
 }
 
 // repeatable reports whether net/http may send the request again, even if the server has processed it.
@@ -383,9 +383,6 @@ func (x *exchange) stopWriting(written bool) {
 	if !x.stopped {
 		x.stopped, x.written = true, written
 		close(x.writeEnd)
-		if written && (x.mode == modeFetch || x.mode == modeStream) {
-			limit.NoteSent(x.ctx)
-		}
 	}
 }
 

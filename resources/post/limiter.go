@@ -18,21 +18,48 @@ const (
 	// gets idleLead, which is short because a busy caller's events may be delayed by that much.
 	firstLead = time.Second
 	idleLead  = 50 * time.Millisecond
+	// retryLead lets a caller with a single timeout overtake those whose requests keep hanging.
+	retryLead = time.Hour
 )
+
+// chooseLead returns the lead of a caller with the history h, which is usual unless its last request went unanswered.
+func chooseLead(h *limit.History, usual time.Duration) time.Duration {
+	switch h.CountUnanswered() {
+	case 0:
+		return usual
+	case 1:
+		return retryLead
+	}
+	return 0
+}
+
+// hostLimiters has the limiters of one host: one for the callers whose last request went unanswered, and one for all
+// others.
+type hostLimiters struct{ usual, retries connLimiter }
+
+func newHostLimiters() *hostLimiters {
+	h := &hostLimiters{}
+	h.usual.window = limit.NewWindow(firstConns, maxConns, h.usual.grantNewest)
+	h.retries.window = limit.NewRetryWindow(maxConns, h.retries.grantNewest)
+	return h
+}
+
+func (h *hostLimiters) choose(history *limit.History) *connLimiter {
+	if history.CountUnanswered() > 0 {
+		return &h.retries
+	}
+	return &h.usual
+}
 
 // connLimiter shares the connection slots of one host among its callers. The caller that has waited longest is served
 // next and gets all the slots that it requested together, so that the outcomes can be written in one batch.
 type connLimiter struct {
-	window *limit.Window // the number of slots: from firstConns up to maxConns, and fewer if requests queue at the host
+	window *limit.Window // the number of slots
 
 	mu       sync.Mutex
 	used     int
 	priority limit.Queue[slotRequest] // new and previously idle callers
 	regular  limit.Queue[slotRequest] // busy callers, which have recently had slots
-}
-
-func newConnLimiter() *connLimiter {
-	return &connLimiter{window: limit.NewWindow(firstConns, maxConns)}
 }
 
 // slotRequest is a request for n connection slots.
@@ -72,12 +99,49 @@ func (c *connLimiter) cancel(w *slotWaiter) {
 	c.grantSlots()
 }
 
+// markWithoutSlots records that the caller of w is releasing its last slot.
+func (c *connLimiter) markWithoutSlots(w *slotWaiter) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	w.Value.holdsSlots = false
+}
+
 // release frees n slots.
 func (c *connLimiter) release(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.used -= n
 	c.grantSlots()
+}
+
+// take counts n more slots as used, whether or not they are free.
+func (c *connLimiter) take(n int) { c.release(-n) }
+
+// grantNewest follows each review of the window. It gives one slot each to the newest callers that have none.
+func (c *connLimiter) grantNewest(probe bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for ; probe || c.used < c.window.Size(); probe = false {
+		w := findNewestWithoutSlots(&c.priority)
+		if r := findNewestWithoutSlots(&c.regular); w == nil || r != nil && r.Value.queuedAt.After(w.Value.queuedAt) {
+			w = r
+		}
+		if w == nil {
+			break
+		}
+		w.Value.n = 1
+		c.used++
+		c.queueFor(w).GrantTo(w)
+	}
+	c.grantSlots()
+}
+
+func findNewestWithoutSlots(q *limit.Queue[slotRequest]) *slotWaiter {
+	w := q.Back()
+	for w != nil && w.Value.holdsSlots {
+		w = w.Older()
+	}
+	return w
 }
 
 // grantSlots grants requests in order until one does not fit. The caller must hold c.mu.
@@ -92,16 +156,19 @@ func (c *connLimiter) grantSlots() {
 				q = &c.priority
 			}
 			if q.Len() == 0 {
-				return
+				break
 			}
 			q.Front().Value.n = max(1, min(q.Front().Value.n, shared))
 		}
 		n := q.Front().Value.n
 		if c.used+n > size {
-			return
+			break
 		}
 		c.used += n
 		q.Grant()
+	}
+	if c.priority.Len()+c.regular.Len() > 0 {
+		c.window.ScheduleReview()
 	}
 }
 
@@ -116,8 +183,8 @@ func (c *connLimiter) nextQueue() *limit.Queue[slotRequest] {
 }
 
 // acquire blocks until one slot is granted. If ctx ends first, it returns the cause.
-func (c *connLimiter) acquire(ctx context.Context) error {
-	w := limit.NewWaiter(slotRequest{n: 1, lead: firstLead})
+func (c *connLimiter) acquire(ctx context.Context, lead time.Duration) error {
+	w := limit.NewWaiter(slotRequest{n: 1, lead: lead})
 	c.enqueue(w)
 	select {
 	case <-w.Ready():
@@ -128,95 +195,10 @@ func (c *connLimiter) acquire(ctx context.Context) error {
 	}
 }
 
-// shouldYield reports whether a caller that got its slots at grantedAt should release them to waiting callers.
+// shouldYield reports whether a caller that got its slots at grantedAt should release them, to waiting callers or
+// because the window has shrunk.
 func (c *connLimiter) shouldYield(grantedAt time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.priority.Len() > 0 || c.regular.Len() > 0 && time.Since(grantedAt) > timeSlice
-}
-
-// Places holds the connection slots that one caller has reserved for its target. It lets the caller prepare a request
-// only when the request can be sent. A Places must be used by one goroutine only.
-type Places struct {
-	limiter   *connLimiter
-	n         int
-	grantedAt time.Time   // when slots were last granted
-	yieldedAt time.Time   // when slots were last yielded to other callers
-	waiter    *slotWaiter // reused for every request
-	pending   bool        // a request has been made and its slots have not been counted
-}
-
-// Places returns an empty set of connection slots. Close it when no request is in flight any more.
-func (p *Poster) Places() *Places { return newPlaces(p.limiter()) }
-
-func newPlaces(c *connLimiter) *Places {
-	return &Places{limiter: c, waiter: limit.NewWaiter(slotRequest{})}
-}
-
-// Count returns the number of slots held.
-func (p *Places) Count() int { return p.n }
-
-// Ask requests up to n more slots, 16 at most, and reports whether they were granted immediately. Otherwise the channel
-// of Come receives when they are. Ask does nothing and returns false while an earlier request is pending.
-func (p *Places) Ask(n int) bool {
-	if p.pending {
-		return false
-	}
-	req := slotRequest{n: min(n, maxSlotsPerGrant), holdsSlots: p.n > 0}
-	switch {
-	case p.grantedAt.IsZero():
-		req.lead = firstLead
-	case p.n == 0 && time.Since(p.yieldedAt) >= timeSlice:
-		req.lead = idleLead
-	}
-	p.waiter.Value, p.pending = req, true
-	p.limiter.enqueue(p.waiter)
-	select {
-	case <-p.waiter.Ready():
-		p.Came()
-		return true
-	default:
-		return false
-	}
-}
-
-// Come returns a channel that receives when the pending request is granted. The caller must then call Came.
-func (p *Places) Come() <-chan struct{} { return p.waiter.Ready() }
-
-// Came adds the slots of the granted request to those held.
-func (p *Places) Came() {
-	p.n += p.waiter.Value.n
-	p.pending, p.grantedAt = false, time.Now()
-}
-
-// Keep releases all but n slots.
-func (p *Places) Keep(n int) {
-	if p.n <= n {
-		return
-	}
-	p.limiter.release(p.n - n)
-	p.n = n
-}
-
-// Share releases all but n slots if other callers are waiting and are due to be served. Call it after each request.
-func (p *Places) Share(n int) {
-	if p.n > n && p.limiter.shouldYield(p.grantedAt) {
-		p.cancelRequest() // so that the next Ask requests all slots together
-		p.Keep(n)
-		p.yieldedAt = time.Now()
-	}
-}
-
-// Close cancels the pending request and releases all slots.
-func (p *Places) Close() {
-	p.cancelRequest()
-	p.Keep(0)
-}
-
-// cancelRequest withdraws the pending request for slots, if there is one.
-func (p *Places) cancelRequest() {
-	if p.pending {
-		p.limiter.cancel(p.waiter)
-	}
-	p.pending = false
+	return c.priority.Len() > 0 || c.regular.Len() > 0 && time.Since(grantedAt) > timeSlice || c.used > c.window.Size()
 }

@@ -115,16 +115,17 @@ func (t *Target) Check(n *resources.Network, own ...string) error {
 
 // Poster makes requests to one target. It may be used concurrently.
 type Poster struct {
-	target      *Target
-	network     resources.Network
-	pool        *pool
-	forwarding  *pool               // for requests that the proxy forwards; nil without a proxy
-	limiter     func() *connLimiter // of the target's host
-	limiterGate chan struct{}       // semaphore: one request at a time may wait for the limiter
-	tokens      *tokens.Client      // nil if auth needs no token
-	hidden      *secrets.Set        // of the run; nil before UseTokens
-	logins      *limit.Servers
-	digest      digestState
+	target              *Target
+	network             resources.Network
+	pool                *pool
+	forwarding          *pool                // for requests that the proxy forwards; nil without a proxy
+	limiters            func() *hostLimiters // of the target's host
+	limiterGate         chan struct{}        // semaphore: one request at a time may wait for the limiter
+	tokens              *tokens.Client       // nil if auth needs no token
+	hidden              *secrets.Set         // of the run; nil before UseTokens
+	logins, asks        *limit.Servers
+	history, askHistory limit.History // of Post and of Ask
+	digest              digestState
 
 	unauthorized atomic.Bool // the last response of Fetch was a 401
 }
@@ -134,8 +135,8 @@ func (c *Clients) Open(t *Target, n resources.Network, connectTimeout time.Durat
 	settings := connSettings{TLS: t.TLS, Network: n, ConnectTimeout: connectTimeout}
 	pool := c.findPool(settings)
 	p := &Poster{
-		target: t, network: n, pool: pool, logins: &c.logins, limiterGate: make(chan struct{}, 1),
-		limiter: sync.OnceValue(func() *connLimiter { return c.findLimiter(pool, resources.HostOf(t.URL)) }),
+		target: t, network: n, pool: pool, logins: &c.logins, asks: &c.asks, limiterGate: make(chan struct{}, 1),
+		limiters: sync.OnceValue(func() *hostLimiters { return c.findLimiters(pool, resources.HostOf(t.URL)) }),
 	}
 	if n.Proxy != "" {
 		settings.Forward = true
@@ -164,17 +165,21 @@ type Message struct {
 // credentials and signature. The message's headers override the target's. After a 401, Post sends the message once more
 // if it can get different credentials.
 func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
+	limiter := p.limiters().choose(&p.history)
 	if !m.Placed {
-		if err := p.acquireSlot(ctx); err != nil {
+		if err := p.acquireSlot(ctx, limiter); err != nil {
 			return nil, p.newError(p.target.URL, err, false)
 		}
-		defer p.limiter().release(1)
+		defer limiter.release(1)
+	}
+	if p.target.Auth.NeedsToken() {
+		ctx = p.bindSlot(ctx, limiter)
 	}
 	header, token, err := p.buildHeader(ctx, m.Header)
 	if err != nil {
 		return nil, p.newError(p.target.URL, err, false)
 	}
-	answer, err := p.deliver(ctx, m, header, token)
+	answer, err := p.deliver(ctx, limiter, m, header, token)
 	if err != nil || answer.Accepted || answer.Status != http.StatusUnauthorized || m.Once {
 		return answer, err
 	}
@@ -187,13 +192,13 @@ func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
 		differs = differs || !slices.Equal(values, header[name])
 	}
 	if differs {
-		return p.deliver(ctx, m, renewed, newToken)
+		return p.deliver(ctx, limiter, m, renewed, newToken)
 	}
 	return answer, nil
 }
 
 // deliver completes and signs a message, sends it with header, and judges the message and the token by the response.
-func (p *Poster) deliver(ctx context.Context, m Message, header http.Header, token tokens.Access) (*Answer, error) {
+func (p *Poster) deliver(ctx context.Context, limiter *connLimiter, m Message, header http.Header, token tokens.Access) (*Answer, error) {
 	t := p.target
 	var err error
 	if m.Fill != nil {
@@ -214,7 +219,7 @@ func (p *Poster) deliver(ctx context.Context, m Message, header http.Header, tok
 	if err != nil {
 		return nil, p.newError(t.URL, err, false)
 	}
-	r.turn = p.limiter().window.Track(ctx)
+	r.turn = limiter.window.Track(ctx, &p.history)
 	a, err := p.doAuthorized(ctx, &r)
 	r.turn.End(false) // unless the receiver has responded
 	if err != nil {
@@ -238,7 +243,7 @@ func (p *Poster) deliver(ctx context.Context, m Message, header http.Header, tok
 
 // acquireSlot waits for a connection slot of the host. Only one request per Poster is queued at the limiter, so that a
 // Poster with many requests does not starve the others. A limit.Timeout stands still meanwhile.
-func (p *Poster) acquireSlot(ctx context.Context) error {
+func (p *Poster) acquireSlot(ctx context.Context, limiter *connLimiter) error {
 	defer limit.Pause(ctx)()
 	select {
 	case p.limiterGate <- struct{}{}:
@@ -246,8 +251,23 @@ func (p *Poster) acquireSlot(ctx context.Context) error {
 		return resources.Cause(ctx)
 	}
 	defer func() { <-p.limiterGate }()
-	return p.limiter().acquire(ctx)
+	return limiter.acquire(ctx, chooseLead(&p.history, firstLead))
 }
+
+// bindSlot returns the context for a request that gives up its connection slot while it logs in.
+func (p *Poster) bindSlot(ctx context.Context, limiter *connLimiter) context.Context {
+	return limit.WithLender(ctx, func() func() {
+		limiter.release(1)
+		return func() {
+			if p.acquireSlot(ctx, limiter) != nil { // the request reports the end of ctx
+				limiter.take(1)
+			}
+		}
+	})
+}
+
+// askTimeout is the timeout by which a server's window judges a request of Ask.
+const askTimeout = 15 * time.Second
 
 // Ask makes one request without a body to another URL of the same spec, with the target's headers and credentials.
 func (p *Poster) Ask(ctx context.Context, method, to string, h http.Header) (*Answer, error) {
@@ -259,7 +279,13 @@ func (p *Poster) Ask(ctx context.Context, method, to string, h http.Header) (*An
 	if err != nil {
 		return nil, p.newError(to, err, false)
 	}
-	a, err := p.doAuthorized(ctx, &request{method: method, url: filled, header: header})
+	turn, err := p.asks.Await(ctx, resources.HostOf(to), limit.Attempt{Timeout: askTimeout, History: &p.askHistory})
+	if err != nil {
+		return nil, p.newError(to, err, false)
+	}
+	turn.Begin(ctx)
+	a, err := p.doAuthorized(ctx, &request{method: method, url: filled, header: header, turn: turn})
+	turn.End(false) // unless the server has responded
 	if err == nil {
 		token.ReportStatus(ctx, a.Status)
 	}

@@ -1,26 +1,33 @@
 package pull
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"sync"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
 
-// admit waits until connect_limit, host_limit and the server admit the request, and sets x.releaseHost. The caller must
-// call run, and disconnect when the request has ended. The error is a *Trouble.
+// maxContinuousInterval is the longest interval of a poll that is meant to have a request open nearly all the time.
+const maxContinuousInterval = time.Second
+
+// admit waits until there is memory for the response, and connect_limit, host_limit and the server admit the request.
+// It sets x.releaseHost. The caller must call run, and disconnect when the request has ended. The error is a *Trouble,
+// or the cause of ctx.
 func (x *exchange) admit(ctx context.Context) (disconnect func(), err error) {
+	if x.memory != nil {
+		if err := x.memory.AwaitRoom(ctx, x.showWait); err != nil {
+			return nil, err
+		}
+	}
+	isContinuous := !x.isStreaming() && time.Duration(x.spec.Interval) <= maxContinuousInterval
 	disconnect, f := x.connector.Admit(ctx, pipeline.Attempt{
-		Attempt: limit.Attempt{Timeout: time.Duration(x.spec.Timeout), MayBeHeld: true},
-		Server:  resources.HostOf(x.URL), Limit: x.stream.ConnectLimit, Prepare: x.prepare,
+		Attempt: limit.Attempt{Timeout: time.Duration(x.spec.Timeout), Continuous: isContinuous},
+		Server:  resources.HostOf(x.URL), Limit: x.stream.ConnectLimit, Prepare: x.prepare, Retract: func() { x.releaseHost() },
 	})
 	if f == nil {
 		return disconnect, nil
@@ -33,72 +40,53 @@ func (x *exchange) admit(ctx context.Context) (disconnect func(), err error) {
 	return nil, x.countFailure(0, toTrouble(f))
 }
 
-// prepare is pipeline.Attempt.Prepare. It waits for host_limit, and logs in if the request needs a token.
+func (x *exchange) showWait(reason error) {
+	x.connector.Reporter.ShowTrying(resources.StateWaiting, reason)
+}
+
+// prepare is pipeline.Attempt.Prepare. It logs in if the request needs a token, and waits for host_limit.
 func (x *exchange) prepare(ctx context.Context) error {
-	release, err := x.acquireHost(ctx)
-	if err != nil {
-		return err
+	if x.spec.Auth != (post.Auth{}) && resources.HostOf(x.URL) == resources.HostOf(x.spec.URL) {
+		timeout := limit.WithTimeout(ctx, time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout))
+		_, err := x.poster.Header(timeout)
+		if timeout.Cancel(); err != nil {
+			return pipeline.ClassifyError(fmt.Errorf("call %s: %w", x.spec.Secrets.RedactURL(x.URL), err))
+		}
 	}
-	x.releaseHost = sync.OnceFunc(release)
-	if x.spec.Auth == (post.Auth{}) || resources.HostOf(x.URL) != resources.HostOf(x.spec.URL) {
-		return nil
-	}
-	timeout := limit.WithTimeout(ctx, time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout))
-	defer timeout.Cancel()
-	if _, err := x.poster.Header(timeout); err != nil {
-		return pipeline.ClassifyError(fmt.Errorf("call %s: %w", x.spec.Secrets.RedactURL(x.URL), err))
-	}
-	return nil
+	return x.acquireHost(ctx)
 }
 
-// acquireHost waits for host_limit.rate and then, except for a stream, for host_limit.concurrency. It reports
-// StateBehind if the wait is long. The caller must call release when the request has ended.
-func (l *Loop) acquireHost(ctx context.Context) (release func(), err error) {
-	began, warned := time.Now(), make(chan struct{})
-	warnTimer := time.AfterFunc(behindThreshold*time.Duration(l.spec.Interval), func() {
-		defer close(warned)
-		if l.condition.Err == nil && !l.isStreaming() {
-			l.logAndSetCondition(l.hostLimitCondition())
+// acquireHost waits for host_limit, and sets x.releaseHost. It reports StateBehind if the wait is long.
+func (x *exchange) acquireHost(ctx context.Context) error {
+	defer func(began time.Time) { x.queueTime += time.Since(began) }(time.Now())
+	defer times.CallAfter(behindThreshold*time.Duration(x.spec.Interval), func() {
+		if x.condition.Err == nil && !x.isStreaming() {
+			x.logAndSetCondition(x.hostLimitCondition())
 		}
-	})
-	defer func() {
-		if !warnTimer.Stop() {
-			<-warned
-		}
-		l.queueTime += time.Since(began)
-	}()
-	const noBurst = 1 // queued polls must not all start together
-	limit := resources.ConnectLimit{Rate: l.spec.HostLimit.Rate, Burst: noBurst}
-	if _, err := l.set.o.Budgets.Enter(ctx, "poll "+l.group, limit, func(error) {}); err != nil {
-		return nil, err
+	})()
+	hostLimit := pipeline.HostLimit{Group: x.group, Rate: x.spec.HostLimit.Rate}
+	if !x.isStreaming() { // some servers send no headers before the first event
+		hostLimit.Concurrency = x.spec.HostLimit.Concurrency
 	}
-	if l.isStreaming() {
-		return func() {}, nil // some servers send no headers before the first event
-	}
-	queued := time.Now()
-	defer func() { l.set.o.Meter.Throttle(time.Since(queued)) }()
-	return l.set.hosts.acquire(ctx, l.group, l.spec.HostLimit.Concurrency)
-}
-
-// acquireMemory waits until a large response may be read. size is 0 if it is unknown. The timeout stands still
-// meanwhile. Behind stalled responses the poll gives up, because it keeps a connection and a slot of host_limit.
-func (x *exchange) acquireMemory(ctx context.Context, size int) error {
-	if x.memory == nil {
-		return nil
-	}
-	defer limit.Pause(ctx)()
-	maxBody := int(x.spec.MaxBody)
-	err := x.memory.Acquire(ctx, min(cmp.Or(size, x.lastLargeSize, maxBody), maxBody), time.Duration(x.spec.Timeout), func() {
-		x.waitedForMemory = true
-		x.connector.Reporter.ShowTrying(resources.StateWaiting, nil)
-	})
-	if errors.Is(err, footprint.ErrStalled) {
-		return x.postponePoll(err)
+	release, err := hostLimit.Await(ctx, x.set.o.Budgets, &x.set.o.Meter, x.timedOut)
+	if err == nil {
+		x.releaseHost = release
 	}
 	return err
 }
 
-// postponePoll returns the error for a response that was not read, through no fault of the server.
-func (x *exchange) postponePoll(reason error) *Trouble {
-	return &Trouble{State: resources.StateWaiting, Asked: x.answer.Asked, Err: reason}
+// bindHostSlot returns the context for a request that gives up its slot of host_limit if it has to log in again, and
+// that takes over a second. After a quick login it needn't queue again, where its new token could expire.
+func (x *exchange) bindHostSlot(ctx context.Context) context.Context {
+	if !x.spec.Auth.NeedsToken() {
+		return ctx
+	}
+	return limit.WithLender(ctx, func() func() {
+		lend := time.AfterFunc(time.Second, x.releaseHost)
+		return func() {
+			if !lend.Stop() {
+				_ = x.acquireHost(ctx) // the request reports the end of ctx
+			}
+		}
+	})
 }

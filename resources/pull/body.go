@@ -3,21 +3,21 @@ package pull
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/flate"
 	"compress/gzip"
 	"compress/zlib"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/resources/post"
@@ -80,45 +80,45 @@ func (d *decompressor) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// readBody reads the decompressed body. A large one waits for x.memory.
-func (x *exchange) readBody(ctx context.Context, header http.Header) (body []byte, err error) {
-	if x.memory == nil || x.spec.MaxBody < footprint.LargeBody {
-		return x.spec.readRest(nil, x.body)
-	}
+// maxHostWait is how long a response that waits for memory keeps its slot of host_limit. That keeps the first polls of
+// a host, whose size is unknown, from being fetched faster than they are handled.
+const maxHostWait = 5 * time.Second
+
+// readBody reads the decompressed body, and fails as soon as it exceeds max_body: a few kilobytes of compressed zeros
+// can expand to gigabytes. A large body then waits for x.memory, while the timeout stands still.
+func (x *exchange) readBody(ctx context.Context, header http.Header) ([]byte, error) {
+	maxBody := int(x.spec.MaxBody)
+	limited := io.LimitReader(x.body, int64(maxBody)+1)
 	length, _ := strconv.Atoi(header.Get("Content-Length"))
 	if length < footprint.LargeBody || header.Get("Content-Encoding") != "" {
-		if body, err = io.ReadAll(io.LimitReader(x.body, footprint.LargeBody)); err != nil || len(body) < footprint.LargeBody {
-			return body, err
+		start, err := io.ReadAll(io.LimitReader(limited, footprint.LargeBody))
+		if err != nil || len(start) < footprint.LargeBody {
+			return start, cmp.Or(err, x.spec.checkBodySize(len(start)))
 		}
-		length = 0
+		limited, length = io.MultiReader(bytes.NewReader(start), limited), maxBody
 	}
-	if err := x.acquireMemory(ctx, length); err != nil {
+	spooled, length, err := x.memory.Spool(ctx, limited, min(length, maxBody))
+	if err := cmp.Or(err, x.spec.checkBodySize(length)); err != nil {
 		return nil, err
 	}
-	err = x.memory.Await(x.memory.Server, func() (err error) {
-		body, err = x.spec.readRest(body, x.body)
-		return err
-	})
-	if x.waitedForMemory && (errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)) { // as nginx does after 60 s
-		return nil, x.postponePoll(fmt.Errorf("the server closed the connection after the response had waited for memory: %w", err))
+	if x.memory != nil {
+		defer limit.Pause(ctx)()
+		defer time.AfterFunc(maxHostWait, x.releaseHost).Stop()
+		if err := x.memory.Acquire(ctx, length, x.showWait); err != nil {
+			return nil, err
+		}
 	}
-	x.lastLargeSize = len(body)
-	x.memory.Resize(len(body))
+	body := make([]byte, length)
+	_, err = io.ReadFull(spooled, body)
 	return body, err
 }
 
-// readRest returns a body of which start has been read, and fails as soon as it exceeds max_body. A few kilobytes of
-// compressed zeros can expand to gigabytes.
-func (s *Spec) readRest(start []byte, rest io.Reader) ([]byte, error) {
-	body, err := io.ReadAll(io.LimitReader(io.MultiReader(bytes.NewReader(start), rest), int64(s.MaxBody)+1))
-	switch {
-	case err != nil:
-		return nil, err
-	case len(body) > int(s.MaxBody):
-		size, _ := s.MaxBody.MarshalText() // never fails
-		return nil, fmt.Errorf("the body has more than %s; see max_body", size)
+func (s *Spec) checkBodySize(length int) error {
+	if length <= int(s.MaxBody) {
+		return nil
 	}
-	return body, nil
+	size, _ := s.MaxBody.MarshalText() // never fails
+	return fmt.Errorf("the body has more than %s; see max_body", size)
 }
 
 // readErrorBody returns the start of an error response's body. It ignores read errors, because the status is enough.

@@ -24,9 +24,8 @@ import (
 type exchange struct {
 	*Loop
 	Question
-	releaseHost     func()                 // releases the host_limit slot; idempotent
-	memory          *footprint.Reservation // nil if large bodies take no turns
-	waitedForMemory bool
+	releaseHost func()                 // releases the host_limit slot; idempotent
+	memory      *footprint.Reservation // nil if large bodies take no turns
 
 	answer   *Answer
 	result   string    // the label under which the request is counted
@@ -48,6 +47,7 @@ func (x *exchange) run(ctx context.Context) error {
 	var err error
 	resources.Apart(func() { err = x.doRequest(timeout) }) // a goroutine that reads a stream keeps a small stack
 	timeout.Stop()
+	x.timedOut = resources.Ended(timeout)
 	if err != nil {
 		failure, ok := errors.AsType[*Trouble](err)
 		if !ok {
@@ -64,7 +64,7 @@ func (x *exchange) run(ctx context.Context) error {
 		x.memory.Release() // a probe may have acquired it
 	}
 	x.set.o.Meter.Connect(x.claim.Key.Kind, resources.ConnectOK)
-	defer x.set.kind.Processor.Continue(ctx)
+	defer limit.FindProcessor(ctx).Continue(ctx)
 	return x.readStream(x.Question, x.body, timeout.Cancel)
 }
 
@@ -93,7 +93,7 @@ func (x *exchange) doRequest(ctx context.Context) error {
 	x.result = resources.PollFailed
 	startedAt := time.Now()
 	defer x.connector.EndTurn(&pipeline.Failure{}) // unless a response has ended it
-	resp, err := x.fetch(ctx)
+	resp, err := x.fetch(x.bindHostSlot(ctx))
 	if err != nil {
 		return err
 	}
@@ -107,17 +107,17 @@ func (x *exchange) doRequest(ctx context.Context) error {
 	switch notModified := resp.Status == http.StatusNotModified; {
 	case notModified && x.Validators != Validators{}:
 		x.answer.Unchanged = true
-		return nil
 	case notModified || !resources.HasStatus(x.spec.SuccessStatus, resp.Status):
 		failure := x.rejectStatus(x.answer, resp.Bare, readErrorBody(resp))
-		if resources.TooMany(resp.Status) {
-			x.set.o.Budgets.Rest(resources.HostOf(x.URL), failure.Asked)
-		}
+		x.connector.RecordResponse(resources.HostOf(x.URL), failure.classify())
 		return failure
 	case resp.Status == http.StatusNoContent && x.isStreaming():
 		failure := newTrouble("open the stream of %s: the server responded 204 No Content, which asks clients not to reconnect", x.spec.Secrets.RedactURL(x.URL))
 		failure.Asked = max(x.answer.Asked, time.Duration(x.spec.Interval))
 		return failure
+	}
+	if x.connector.RecordResponse(resources.HostOf(x.URL), nil); x.answer.Unchanged {
+		return nil
 	}
 	x.serverTime += time.Since(startedAt)
 	if err := x.openBody(ctx, resp); err != nil {
@@ -173,7 +173,7 @@ func (x *exchange) openBody(ctx context.Context, resp *post.Response) (err error
 		}
 		if probe {
 			x.releaseHost()
-			body, stop := x.stream.Probe(x.body, x.spec.streamLimits(), func() error { return x.acquireMemory(ctx, 0) })
+			body, stop := x.stream.Probe(ctx, x.body, x.spec.streamLimits(), x.memory)
 			x.body, x.cleanups = body, append(x.cleanups, stop)
 		}
 		x.answer.Streamed = x.isStreaming()

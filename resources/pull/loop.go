@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/internal/feed/stream"
@@ -35,8 +36,7 @@ type Loop struct {
 	hasReported bool               // a condition has been reported since the initial one
 	connector   pipeline.Connector // admits each request, and decides when a stream is reconnected
 	stream      *stream.Stream
-
-	lastLargeSize int // of a body, as the estimate for the next whose size is not announced
+	timedOut    bool // the last request has done so
 }
 
 // Outcome is the result of a poll that did not fail.
@@ -79,7 +79,7 @@ func (s *Set) StreamLoop(ctx context.Context, spec *Spec, c cluster.Claim, last 
 // UseTokens makes the polls share the tokens and secrets of the run. Call it before the first poll.
 func (l *Loop) UseTokens(cache *tokens.Cache) {
 	l.poster.UseTokens(cache)
-	l.secrets = cache.Secrets
+	l.secrets, l.connector.Secrets = cache.Secrets, cache.Secrets
 }
 
 // Run calls poll on schedule. It returns the cause when the context ends, or the first error of poll that is not a
@@ -112,14 +112,14 @@ func (l *Loop) Poll(poll func(began time.Time) (Outcome, error)) error {
 	case err != nil && !failed:
 		return l.secrets.HideError(err)
 	case l.isStreaming():
-		l.set.kind.Processor.Run(l.ctx, func() { l.scheduleReconnect(failure) })
+		limit.FindProcessor(l.ctx).Run(l.ctx, func() { l.scheduleReconnect(failure) })
 		return nil
 	case failed:
 		if failure.Progressed {
 			l.schedule.failures = 0
 		}
 		l.nextPollAt = l.schedule.afterFailure(now, failure.Asked)
-		l.set.kind.Processor.Run(l.ctx, func() {
+		limit.FindProcessor(l.ctx).Run(l.ctx, func() {
 			l.logAndSetCondition(cluster.Condition{State: failure.State, Err: failure, Attempts: l.schedule.failures, NextTry: l.nextPollAt})
 		})
 		return nil

@@ -85,7 +85,7 @@ func TestIntervalEdited(t *testing.T) {
 // indefinitely. The state clears when polls are on time again, and one slow response does not set it.
 func TestPollsThatFallBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		set := NewSet(Options{Clients: post.NewClients(nil)})
+		set := NewSet(Options{Clients: post.NewClients(nil), Budgets: resources.NewBudgets(func() int { return 1 }, resources.Meter{})})
 		spec := decodeSpec(t, "https://api.example.com:443/", `, "interval": "2s", "jitter": 0`)
 		var takes atomic.Int64 // the duration of a response
 		var running sync.WaitGroup
@@ -93,9 +93,10 @@ func TestPollsThatFallBehind(t *testing.T) {
 			l := set.Loop(ctx, spec, c, Last{})
 			running.Go(func() {
 				_ = l.Run(func(time.Time) (Outcome, error) {
-					leave, err := l.acquireHost(ctx)
+					x := &exchange{Loop: l}
+					err := x.acquireHost(ctx)
 					if err == nil {
-						defer leave()
+						defer x.releaseHost()
 						err = resources.Wait(ctx, time.Duration(takes.Load()))
 					}
 					return Outcome{}, err
@@ -154,11 +155,12 @@ func TestWaitsForTheRate(t *testing.T) {
 		var last cluster.Condition
 		c.Report = func(c cluster.Condition) { last = c }
 		l := set.Loop(t.Context(), decodeSpec(t, "https://api.example.com:443/", `, "interval": "2s", "host_limit": {"rate": "1/m"}`), c, Last{})
-		leave, err := l.acquireHost(t.Context())
+		x := &exchange{Loop: l}
+		err := x.acquireHost(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		leave()
+		x.releaseHost()
 		if wantText := "raise host_limit (concurrency is 2, rate 1 in 1m0s)"; last.Err == nil || !strings.Contains(last.Err.Error(), wantText) {
 			t.Errorf("%v; want %s", last.Err, wantText)
 		}

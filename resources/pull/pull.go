@@ -17,17 +17,17 @@
 //   - A delay that the server requests with Retry-After, X-RateLimit-Reset or X-Poll-Interval is honored, up to
 //     retry_after_max. A failing server is polled with exponential backoff.
 //   - A body never has more than max_body, even after decompression. Large bodies of the built-in kinds take turns
-//     (footprint.Bodies).
+//     (footprint.Bodies), and none is discarded for lack of memory.
 //   - If polls cannot keep up with the interval, the status reports that and names the setting to change.
 //   - Errors contain no secret and no query of a URL.
 package pull
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
-	"net/url"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -58,9 +58,8 @@ type Options struct {
 
 // Set holds the state that a node's polling resources share, and creates their Loops. It is safe for concurrent use.
 type Set struct {
-	o     Options
-	hosts hostLimiter
-	kind  pipeline.Kind // for the Loops' Connectors
+	o    Options
+	kind pipeline.Kind // for the Loops' Connectors
 }
 
 // NewSet returns a Set.
@@ -68,7 +67,7 @@ func NewSet(o Options) *Set {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Set{o: o, kind: pipeline.Kind{Budgets: o.Budgets, Meter: o.Meter}, hosts: hostLimiter{groups: map[string]*hostGroup{}}}
+	return &Set{o: o, kind: pipeline.Kind{Budgets: o.Budgets, Meter: o.Meter}}
 }
 
 // Spec holds the request and schedule fields that all polling kinds share. Start from Defaults.
@@ -149,12 +148,5 @@ func (s *Spec) Check() error {
 
 // hostGroupName returns the group under which host_limit applies.
 func (s *Spec) hostGroupName() string {
-	if s.HostLimit.Group != "" {
-		return s.HostLimit.Group
-	}
-	u, err := url.Parse(s.URL)
-	if err != nil {
-		return s.URL // Check rejects such a URL
-	}
-	return u.Host
+	return cmp.Or(s.HostLimit.Group, resources.HostOf(s.URL))
 }

@@ -10,10 +10,12 @@ import (
 	"net/http"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/test/long"
 )
 
 // Validators are sent back unchanged, even weak, unquoted or implausible ones, unless they are too long. A 304 means
@@ -232,5 +234,30 @@ func TestRefusedWithoutCredentials(t *testing.T) {
 	_, err := p.set.Loop(t.Context(), p.spec, claim("a"), Last{}).Get(t.Context(), s.URL, Validators{})
 	if err == nil || !strings.Contains(err.Error(), elsewhere.URL+"/l: the server responded 401 Unauthorized; the request went to this other origin") || elsewhere.lastHeader().Get("Authorization") != "" {
 		t.Errorf("%v", err)
+	}
+}
+
+// A poll whose token is refused, and whose next login hangs, leaves its slot of host_limit to others.
+func TestHangingLoginHoldsNoHostSlot(t *testing.T) {
+	var logins atomic.Int64
+	hanging := make(chan struct{})
+	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path == "/refused":
+			w.WriteHeader(http.StatusUnauthorized)
+		case r.URL.Path == "/token" && logins.Add(1) > 1:
+			close(hanging)
+			<-t.Context().Done()
+		}
+		fmt.Fprint(w, `{"token": "mock"}`)
+	})
+	const one = `, "timeout": "1h", "host_limit": {"concurrency": 1}`
+	l, _ := open(t, s.URL, one+fmt.Sprintf(`, "auth": {"type": "login", "url": "%s/token", "token": "data.token"}`, s.URL))
+	go func() { _, _ = l.Get(t.Context(), s.URL+"/refused", Validators{}) }()
+	<-hanging
+	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
+	defer cancel()
+	if _, err := l.set.Loop(ctx, decodeSpec(t, s.URL, one), claim("b"), Last{}).Get(ctx, s.URL, Validators{}); err != nil {
+		t.Errorf("want a response beside the login, got %v", err)
 	}
 }

@@ -101,11 +101,11 @@ func (r *Runner) Opens(state string) bool { return resources.IsOpen(state) }
 // Run implements cluster.Runner. It reads the channels, stream or list until ctx ends. It returns a permanent error if
 // the spec is invalid. Errors of the server or the sink are reported and retried.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
-	if err := r.kind.Processor.Admit(ctx); err != nil {
+	if err := limit.FindProcessor(ctx).Admit(ctx); err != nil {
 		return err
 	}
 	var f *feed
-	r.kind.Processor.Run(ctx, func() { f, err = r.newFeed(ctx, c) })
+	limit.FindProcessor(ctx).Run(ctx, func() { f, err = r.newFeed(ctx, c) })
 	if err != nil {
 		return cluster.Permanent(err)
 	}
@@ -142,6 +142,6 @@ func runConnection(ctx context.Context, c *pipeline.Connector, t *redisconn.Targ
 	since := time.Now()
 	cause = pipeline.ClassifyError(use(conn))
 	cause.Uptime = time.Since(since)
-	c.Kind.Processor.Continue(ctx)
+	limit.FindProcessor(ctx).Continue(ctx)
 	return cause
 }

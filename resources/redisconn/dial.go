@@ -35,7 +35,6 @@ import (
 // Dialer opens the Redis connections of a node. It is safe for concurrent use.
 type Dialer struct {
 	egressGuard *resources.Guard
-	processor   limit.Processor // for TLS handshakes
 	sentinels   registry[*sentinelWatcher]
 	clusters    registry[*clusterWatcher]
 }
@@ -95,9 +94,6 @@ type dialParams struct {
 
 // connect dials l.addr through the egress guard and performs the handshake, all within l.dialTimeout.
 func (d *Dialer) connect(ctx context.Context, t *Target, l dialParams) (conn *Conn, err error) {
-	if t.usesTLS() {
-		_ = d.processor.Admit(ctx) // the dial reports the end of ctx
-	}
 	cause := fmt.Errorf("no response within %s (dial_timeout)", l.dialTimeout)
 	timeout := limit.WithTimeout(ctx, l.dialTimeout, cause)
 	defer timeout.Cancel()
@@ -171,7 +167,7 @@ func (d *Dialer) startTLS(ctx context.Context, t *Target, plain net.Conn, addr s
 	if !t.usesTLS() {
 		return plain, nil
 	}
-	d.processor.Handshake(ctx, plain, func(plain net.Conn) { conn, err = t.TLS.Client(ctx, plain, addr) })
+	limit.FindProcessor(ctx).Handshake(ctx, plain, func(plain net.Conn) { conn, err = t.TLS.Client(ctx, plain, addr) })
 	if cause := resources.Cause(ctx); cause != nil { // a Redis server without TLS waits for the rest of a command
 		return nil, fmt.Errorf("%w, not even to a TLS handshake; does the server speak TLS on that port?", cause)
 	}

@@ -50,7 +50,7 @@ func (r *Runner) newReconciler(ctx context.Context, c cluster.Claim) (*reconcile
 	}
 	h := &reconciler{Runner: r, ctx: ctx, claim: c, spec: s, runState: r.o.Book.Page(c)}
 	h.claim.Spec, h.claim.Past = nil, nil // no longer needed
-	h.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies, Server: resources.HostOf(s.URL)}
+	h.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies}
 	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
 	h.loop = r.o.Pulls.Loop(ctx, &s.Spec, c, pull.Last{})
 	return h, nil

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
@@ -15,8 +17,9 @@ import (
 //  2. The node's start gate: webhooks that have sent nothing yet go first.
 //  3. The spec's concurrency.
 //  4. The pacer: Retry-After, circuit breaker and rate limit.
-//  5. host_limit, which the webhooks of one receiver share.
-//  6. The connection slots for the receiver's host.
+//  5. The login, if the run has no access token.
+//  6. host_limit, which the webhooks and polls of one host share.
+//  7. The connection slots for the receiver's host.
 //
 // The loop calls admit to get the deliveries that may start, and release when a request has ended. admit never blocks.
 // It requests whatever is missing, and the result arrives on granted, connsGranted or gateOpened. Only the loop's
@@ -26,17 +29,19 @@ type admission struct {
 	validation validation
 	startup    startup
 	pacer      pacer
+	login      login
 	host       hostPermits
 	conns      *post.Places
 	shortage   shortage   // what the last admission round ran out of
-	grants     chan grant // results of validation and of host_limit
+	grants     chan grant // results of validation, of logins and of host_limit
 }
 
-// shortage names the shared limit for which a ready delivery is waiting.
+// shortage names what a ready delivery is waiting for.
 type shortage int
 
 const (
 	noShortage shortage = iota
+	needsToken
 	needsHostPermit
 	needsConn
 )
@@ -44,7 +49,7 @@ const (
 // grant is the result of a request that admission has made on another goroutine.
 type grant struct {
 	kind     grantKind
-	err      error         // validated: why the receiver did not pass, or nil
+	err      error         // validated, loggedIn: why that has failed, or nil
 	interval time.Duration // validated: the minimum time between two requests, or 0
 	release  func()        // hostPermitted: returns the permit
 }
@@ -53,12 +58,13 @@ type grantKind int
 
 const (
 	validated     grantKind = iota // the validation handshake has ended
+	loggedIn                       // the login has ended
 	hostPermitted                  // host_limit allows one more request
 	hostDelayed                    // the wait for host_limit is long, and continues
 )
 
-// maxPendingGrants is the most that one request sends: a hostDelayed for each of the two limits, and the permit. The
-// channel buffers that many, so that no goroutine blocks on a run that has ended.
+// maxPendingGrants is the most that can be outstanding: a login, a hostDelayed and a permit. The channel buffers that
+// many, so that no goroutine blocks on a run that has ended.
 const maxPendingGrants = 3
 
 // newAdmission returns the admission of a run that uses the connection slots conns.
@@ -75,6 +81,7 @@ func (a *admission) admit(l *lane, now time.Time) (admitted []*delivery, wake ti
 	passed, wake := a.checkValidation(now)
 	if !a.yieldToStarting(now) && passed {
 		admitted, wake = a.admitWithConns(l, now)
+		a.requestLogin()
 		a.requestHostPermit()
 		a.yieldToStarting(now) // the run may just have admitted its first delivery
 	}
@@ -110,7 +117,7 @@ func (a *admission) connsWanted(l *lane) int {
 }
 
 // admitUpTo admits deliveries until l has none ready, conns of them are active, or another limit is reached. It records
-// in a.shortage whether a host permit or a connection slot was missing. It does no I/O and reads no clock.
+// in a.shortage what was missing. It does no I/O.
 func (a *admission) admitUpTo(l *lane, conns int, now time.Time) (admitted []*delivery, wake time.Time) {
 	a.shortage = noShortage
 	hasHostLimit := !a.spec.HostLimit.isUnlimited()
@@ -121,6 +128,9 @@ func (a *admission) admitUpTo(l *lane, conns int, now time.Time) (admitted []*de
 			return admitted, time.Time{}
 		case allowedAt.After(now):
 			return admitted, allowedAt
+		case a.needsLogin() && l.hasReady(now):
+			a.shortage = needsToken
+			return admitted, time.Time{}
 		case hasHostLimit && a.host.unused == 0 && l.hasReady(now):
 			a.shortage = needsHostPermit
 			return admitted, time.Time{}
@@ -132,6 +142,7 @@ func (a *admission) admitUpTo(l *lane, conns int, now time.Time) (admitted []*de
 		if d == nil {
 			return admitted, l.nextDueAt()
 		}
+		d.loginErr, a.login.err, a.login.ended = a.login.err, nil, false
 		if hasHostLimit {
 			a.host.unused--
 		}
@@ -143,7 +154,7 @@ func (a *admission) admitUpTo(l *lane, conns int, now time.Time) (admitted []*de
 	return admitted, time.Time{}
 }
 
-// granted returns the channel of validation results and host permits. The caller passes each value to accept.
+// granted returns the channel of validation results, logins and host permits. The caller passes each value to accept.
 func (a *admission) granted() <-chan grant { return a.grants }
 
 // accept applies a value received from granted. A failed validation is repeated after breaker.open_for.
@@ -155,6 +166,8 @@ func (a *admission) accept(g grant) {
 		if g.interval > 0 {
 			a.pacer.limitInterval(g.interval)
 		}
+	case loggedIn:
+		a.login = login{ended: true, err: g.err}
 	case hostDelayed:
 		a.host.delayed = true
 	case hostPermitted:
@@ -208,31 +221,23 @@ func (p *hostPermits) releaseOne() {
 	}
 }
 
-// requestHostPermit requests one permit if a delivery is waiting for it. The permit needs a slot under the node's
-// concurrency limit and then a token of the cluster's rate limit.
+// longHostWait is the time after which a wait for host_limit shows in the status.
+const longHostWait = 10 * time.Second
+
+// requestHostPermit requests one permit if a delivery is waiting for it.
 func (a *admission) requestHostPermit() {
 	if a.shortage != needsHostPermit || a.host.pending {
 		return
 	}
 	a.host.pending = true
-	limit := a.spec.HostLimit
-	group := cmp.Or(limit.Group, resources.HostOf(a.spec.URL))
-	onDelay := func(cause error) {
-		if cause != nil {
-			a.grants <- grant{kind: hostDelayed}
-		}
-	}
+	s, isRetry := a.spec.HostLimit, a.pacer.unanswered.HasBegun()
+	limit := pipeline.HostLimit{Group: cmp.Or(s.Group, resources.HostOf(a.spec.URL)), Rate: s.Rate, Concurrency: s.Concurrency}
 	a.group.Go(func() {
-		releaseNode, err := a.nodeLimits.Enter(a.ctx, group, resources.ConnectLimit{MaxConnections: limit.Concurrency, Burst: 1}, onDelay)
-		if err != nil {
-			return
+		stop := times.CallAfter(longHostWait, func() { a.grants <- grant{kind: hostDelayed} })
+		release, err := limit.Await(a.ctx, a.budgets, &a.meter, isRetry)
+		if stop(); err == nil {
+			a.grants <- grant{kind: hostPermitted, release: release}
 		}
-		releaseCluster, err := a.clusterLimits.Enter(a.ctx, group, resources.ConnectLimit{Rate: limit.Rate, Burst: 1}, onDelay)
-		if err != nil {
-			releaseNode()
-			return
-		}
-		a.grants <- grant{kind: hostPermitted, release: func() { releaseCluster(); releaseNode() }}
 	})
 }
 

@@ -18,7 +18,7 @@ import (
 // An intent is stored only once it has a connection slot, because every stored intent is in doubt if the node dies.
 func TestAnIntentWaitsForAConnection(t *testing.T) {
 	t.Parallel()
-	const connections, shared = 64, 48 // the slots for an unknown host, and those among them for busy webhooks
+	const connections, shared = 256, 192 // the most slots of a host, and those among them that busy webhooks always get
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	var came atomic.Int64
 	full, answer := make(chan struct{}), make(chan struct{})
@@ -59,6 +59,10 @@ func TestAnIntentWaitsForAConnection(t *testing.T) {
 
 // Webhooks that wait for their first connection slot get one each, and use it although others are still waiting.
 func TestEachWebhookBeginsBeforeAnyCatchesUp(t *testing.T) {
+	synctest.Test(t, checkEachWebhookBegins) // the window would grow in real time
+}
+
+func checkEachWebhookBegins(t *testing.T) {
 	s := senderTo(t, "http://127.0.0.1:1", "")
 	others := []*post.Places{s.poster.Places()}
 	for others[0].Ask(1) {

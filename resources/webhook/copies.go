@@ -150,7 +150,7 @@ func (c *copier) postOnce(ctx context.Context, e events.Event) error {
 		return err
 	}
 	defer release()
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(c.spec.Timeout))
+	ctx, cancel := c.sender.withTimeout(ctx)
 	defer cancel()
 	header := http.Header{"Content-Type": {"application/json"}, "User-Agent": {c.agent}}
 	fill := func(h http.Header, token string) (string, error) {

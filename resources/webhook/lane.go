@@ -42,6 +42,8 @@ type delivery struct {
 	rejected       bool            // its entry records that the receiver rejected it
 	orphanEpoch    int64           // the epoch of the run that left its last attempt without an outcome, or 0
 	deadReason     string          // why it became a dead letter
+
+	loginErr error // of the login for the current attempt, which then fails without a request
 }
 
 // needsProbe reports whether the request for d is a probe instead of an attempt, because d is in doubt.

@@ -136,7 +136,8 @@ func (lp *loop) run() error {
 }
 
 // describeStall returns what the node needs to decide on a trial. A move waits for the requests in flight, so that no
-// event is left in doubt. It is therefore put off while there are any, because unanswered ones last until their timeout.
+// event is left in doubt. It is therefore put off while there are any, because unanswered ones last until their
+// timeout.
 func (lp *loop) describeStall() stall.Error {
 	unanswered := cmp.Or(lp.reader.unanswered, lp.lane.pacer.unanswered)
 	if !unanswered.HasBegun() || lp.lane.disabled != nil {
@@ -239,7 +240,10 @@ func (lp *loop) send(d *delivery) {
 		case lp.spec.lacksTime(&e):
 			e.Time = d.firstAttemptAt
 		}
-		o := lp.sender.attempt(lp.claim.Held, e, d.attempt, lp.claim.Epoch)
+		o := outcome{verdict: notSent, err: d.loginErr}
+		if d.loginErr == nil {
+			o = lp.sender.attempt(lp.claim.Held, e, d.attempt, lp.claim.Epoch)
+		}
 		lp.meter.Attempt(o.metricLabel(), o.duration)
 		if o.verdict != delivered {
 			lp.meter.Rates.Count(lp.claim.Key, rates.Errors, 1)

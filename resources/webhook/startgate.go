@@ -36,7 +36,7 @@ func (a *admission) checkStartup(l *lane, hasBacklog func() bool, now time.Time)
 	if !a.startup.counted {
 		return time.Time{}
 	}
-	busy := len(l.active) > 0 || a.shortage == needsConn || hasBacklog()
+	busy := len(l.active) > 0 || a.shortage == needsConn || a.shortage == needsToken || hasBacklog()
 	if busy && now.Before(a.startup.yieldDeadline) {
 		return now.Add(firstWriteDelay)
 	}

@@ -28,9 +28,10 @@
 // The ledger (ledger.go) is the state in the store. The lane (lane.go, settle.go, persist.go, selection.go,
 // commands.go) is a state machine without I/O, so it can be tested without a network or a clock. The loop (run.go,
 // resume.go) drives it: the reader fills it from the source, the admission (admission.go, validation.go, startgate.go,
-// pacer.go) decides whether a request may start, the writer stores intents and outcomes, the sender (sender.go,
-// payload.go, template.go, outcome.go, probe.go) makes the requests, and the statusReporter (status.go, blocker.go)
-// makes the state visible. Operator (operator.go, skip.go) inspects and controls a webhook from outside its run.
+// pacer.go, login.go) decides whether a request may start, the writer stores intents and outcomes, the sender
+// (sender.go, payload.go, template.go, outcome.go, probe.go) makes the requests, and the statusReporter (status.go,
+// blocker.go, copies.go) makes the state visible. Operator (operator.go, skip.go) inspects and controls a webhook from
+// outside its run.
 package webhook
 
 import (
@@ -81,11 +82,9 @@ type Runner struct {
 	meter   resources.Meter
 	logger  *slog.Logger
 
-	clusterLimits *resources.Budgets // for host_limit.rate
-	nodeLimits    *resources.Budgets // for host_limit.concurrency
-	processor     limit.Processor
-	gate          startGate
-	notifier      *notice.Notifier
+	budgets  *resources.Budgets // for host_limit
+	gate     startGate
+	notifier *notice.Notifier
 }
 
 // New returns a Runner.
@@ -93,12 +92,11 @@ func New(o Options) *Runner {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	oneNode := func() int { return 1 }
 	if o.Budgets == nil {
-		o.Budgets = resources.NewBudgets(oneNode, o.Meter)
+		o.Budgets = resources.NewBudgets(func() int { return 1 }, o.Meter)
 	}
 	return &Runner{
-		clusterLimits: o.Budgets, nodeLimits: resources.NewBudgets(oneNode, o.Meter), log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS,
+		budgets: o.Budgets, log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS,
 		agent: o.Agent, host: o.Host, meter: o.Meter, logger: o.Logger, notifier: notice.NewNotifier(o.Book, o.Publish, o.Logger),
 	}
 }
@@ -112,11 +110,11 @@ func (r *Runner) Check(raw json.RawMessage) error {
 // Run implements cluster.Runner. It delivers events until ctx ends, and then waits for the requests in flight for as
 // long as the claim is held. It returns a permanent error if the spec is invalid.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
-	if err := r.processor.Admit(ctx); err != nil {
+	if err := limit.FindProcessor(ctx).Admit(ctx); err != nil {
 		return err
 	}
 	var s *spec
-	r.processor.Run(ctx, func() { s, err = parseSpec(c.Spec) })
+	limit.FindProcessor(ctx).Run(ctx, func() { s, err = parseSpec(c.Spec) })
 	if err != nil && !cluster.IsOverlooked(err) {
 		return cluster.Permanent(err)
 	}

@@ -72,7 +72,7 @@ func (sock *socket) dial() (conn *websocket.Conn, transport *wireConn, cause *fa
 // shakeHands makes the connection and its handshakes within handshake_timeout, which starts once the node has CPU time
 // for them. It stores the connection that it opens in opened.
 func (sock *socket) shakeHands(url string, header http.Header, opened **wireConn) (conn *websocket.Conn, resp *http.Response, err error) {
-	sock.kind.Processor.Run(sock.ctx, func() {
+	limit.FindProcessor(sock.ctx).Run(sock.ctx, func() {
 		ctx := limit.WithTimeout(sock.connector.Bind(sock.ctx), time.Duration(sock.spec.HandshakeTimeout), os.ErrDeadlineExceeded)
 		defer ctx.Cancel()
 		conn, resp, err = sock.newDialer(opened).DialContext(ctx, url, header)
@@ -101,7 +101,7 @@ func (sock *socket) newDialer(opened **wireConn) *websocket.Dialer {
 	plain := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		var conn net.Conn
 		var err error
-		sock.kind.Processor.Yield(ctx, func() {
+		limit.FindProcessor(sock.ctx).Yield(ctx, func() {
 			ctx, cancel := context.WithTimeout(ctx, time.Duration(sock.spec.HandshakeTimeout)) // net shares a deadline among a name's addresses
 			defer cancel()
 			conn, err = sock.dialTCP(ctx, sock.spec.Network, network, addr)
@@ -110,7 +110,7 @@ func (sock *socket) newDialer(opened **wireConn) *websocket.Dialer {
 			return nil, err
 		}
 		fenced := newFencedConn(sock.ctx, sock.held, conn, sock.spec.CloseOnHandover, sock.acks != nil)
-		*opened = newWireConn(ctx, fenced, &sock.kind.Processor)
+		*opened = newWireConn(ctx, fenced, limit.FindProcessor(sock.ctx))
 		return *opened, nil
 	}
 	secure := func(ctx context.Context, network, addr string) (net.Conn, error) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
@@ -21,7 +22,7 @@ import (
 // spec is invalid, or if the server sends a close code or message that the spec marks as fatal. All other errors are
 // reported and retried.
 func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
-	if err := r.kind.Processor.Admit(ctx); err != nil {
+	if err := limit.FindProcessor(ctx).Admit(ctx); err != nil {
 		return err
 	}
 	var sock *socket
@@ -65,7 +66,7 @@ type socket struct {
 
 // newSocket parses the claim's spec, opens the feed, and registers the socket for Send.
 func (r *Runner) newSocket(ctx context.Context, c cluster.Claim) (sock *socket, err error) {
-	r.kind.Processor.Run(ctx, func() { sock, err = r.buildSocket(ctx, c) })
+	limit.FindProcessor(ctx).Run(ctx, func() { sock, err = r.buildSocket(ctx, c) })
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +124,7 @@ func (sock *socket) runConnection() *pipeline.Failure {
 	})
 	if cause == nil {
 		err := s.readMessages()
-		sock.kind.Processor.Continue(sock.ctx)
+		limit.FindProcessor(sock.ctx).Continue(sock.ctx)
 		cause = s.finish(err)
 	}
 	if resources.Cause(sock.ctx) != nil {

@@ -143,6 +143,7 @@ func (sock *socket) judgeCredentials(refused credentials, cause *failure) {
 	if !renew || !sock.connector.CanRenew() {
 		return
 	}
+	sock.connector.EndTurn(&cause.Failure) // the login must hold no place at this server
 	renewed, err := sock.useCredentials()
 	if err != nil {
 		*cause = *dialFailure(err)

@@ -6,12 +6,12 @@ package mutants
 var overloadMutants = []mutant{
 	{
 		rule: "Attempts in flight to a server are limited.", broken: "every attempt gets a turn",
-		edits: []edit{{"internal/base/limit/window.go", "if w.inFlight < w.size { //", "if true { //"}},
+		edits: []edit{{"internal/base/limit/servers.go", "g.findQueue() == nil && g.granted < g.window.Size()", "true"}},
 		in:    "internal/base/limit", test: "TestSlowServerIsNotOverrun", output: `want only successes|want a queue`,
 	},
 	{
 		rule: "A window follows its server's latency.", broken: "a slow server's window grows like a fast one's",
-		edits: []edit{{"internal/base/limit/window.go", "min(w.fitSize(t, took), proven, w.maximum)", "min(proven, w.maximum)"}},
+		edits: []edit{{"internal/base/limit/window.go", "w.ceiling = fit(min(t.Timeout, maxTimeout) * 3 / 4)", "w.growTo(maxGrowth * completed)"}},
 		in:    "internal/base/limit", test: "TestSlowServerIsNotOverrun", output: `want only successes|want a queue`,
 	},
 	{
@@ -21,22 +21,22 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "A distant server fails over in one round trip.", broken: "every idle window is forgotten",
-		edits: []edit{{"internal/base/limit/servers.go", "if w.size <= w.initial {", "if true {"}},
+		edits: []edit{{"internal/base/limit/servers.go", " && !g.window.retire()", ""}},
 		in:    "internal/base/limit", test: "TestDistantServerIsRemembered", output: `failover: want`,
 	},
 	{
 		rule: "A dead server is reported to all its resources.", broken: "waiters are never skipped",
-		edits: []edit{{"internal/base/limit/window.go", "if !late || !isSecondRound {", "if !late || isSecondRound || true {"}},
+		edits: []edit{{"internal/base/limit/servers.go", "g.skipWaiters()", ""}},
 		in:    "internal/base/limit", test: "TestDeadServer", output: `want few timeouts`,
 	},
 	{
-		rule: "A response that is held back gives up its turn.", broken: "a sent request keeps its turn",
-		edits: []edit{{"internal/base/limit/turn.go", "if t == nil || !t.MayBeHeld {", "if t == nil || t.MayBeHeld {"}},
-		in:    "internal/base/limit", test: "TestServerThatHoldsResponsesBack", output: `five doublings`,
+		rule: "Timeouts shrink a window.", broken: "a window never shrinks",
+		edits: []edit{{"internal/base/limit/window.go", "w.size = min(w.size, max(size, w.minimum))", ""}},
+		in:    "test/isolation", test: "TestVirtualTime/overloaded", output: `necessary attempts`,
 	},
 	{
 		rule: "A timeout begins with its turn.", broken: "a wait counts toward the timeout",
-		edits: []edit{{"internal/base/limit/window.go", "\tdefer Pause(ctx)()\n", ""}},
+		edits: []edit{{"internal/base/limit/servers.go", "resume := Pause(ctx)", "resume := func() {}"}},
 		in:    "internal/base/limit", test: "TestWaitingForATurn", output: `late`,
 	},
 	{
@@ -95,8 +95,8 @@ var overloadMutants = []mutant{
 		in:    "internal/base/limit", test: "TestBrakeLeavesOneSlot", output: `want three steps in a row`,
 	},
 	{
-		rule: "A wait for this node is not the server's fault.", broken: "a turn expires during a pause",
-		edits: []edit{{"internal/base/limit/turn.go", "t.pauses > 0 && t.sentAt.IsZero()", "t.pauses < 0"}},
+		rule: "A wait for this node is not the server's fault.", broken: "a timeout expires during a pause",
+		edits: []edit{{"internal/base/limit/timeout.go", "t.timer == nil || t.pauses > 0", "t.timer == nil"}},
 		in:    "internal/base/limit", test: "TestPausedAttemptsDoNotBlameTheServer", output: `want only successes`,
 	},
 	{

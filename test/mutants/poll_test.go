@@ -46,7 +46,7 @@ var pollMutants = []mutant{
 		rule: "A poll's results are recorded only after the sink has accepted them.", broken: "the record is written first",
 		edits: []edit{
 			{"resources/httppoll/store.go", "settled := s.feed.Settled()", "settled := s.feed.Position()"},
-			{"resources/httppoll/delivery.go", "if err := d.memory.Await(d.memory.Sink, d.feed.Flush); err", "if err := errors.Join(d.store.saveRecord(rec, nil), d.feed.Flush()); err"},
+			{"resources/httppoll/delivery.go", "if err := d.memory.AwaitSink(d.feed.Flush); err", "if err := errors.Join(d.store.saveRecord(rec, nil), d.feed.Flush()); err"},
 		},
 		in: "resources/httppoll", test: "TestEndBetweenSinkAndRecord", output: `the first holder|the receiver got`,
 	},
@@ -212,7 +212,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "Large responses take turns.", broken: "a response needs no reservation",
-		edits: []edit{{"resources/pull/body.go", "x.memory == nil ||", "true ||"}},
+		edits: []edit{{"resources/pull/body.go", "x.memory != nil {", "false {"}},
 		in:    "resources/httppoll", test: "TestLargeBodyWaitsForMemory", output: `want "waiting"`,
 	},
 	{

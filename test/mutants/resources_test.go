@@ -64,7 +64,7 @@ var resourcesMutants = []mutant{
 	},
 	{
 		rule: "A restarted process does not grant the burst again.", broken: "a new bucket is full",
-		edits: []edit{{"resources/budget.go", "&tokenBucket{updatedAt: b.startedAt}", "&tokenBucket{updatedAt: b.startedAt.Add(-time.Hour)}"}},
+		edits: []edit{{"resources/budget.go", "&tokenBucket{updatedAt: b.startedAt,", "&tokenBucket{updatedAt: b.startedAt.Add(-time.Hour),"}},
 		in:    "resources", test: "TestConnectLimitOfARestart", output: `connections in .* are allowed`,
 	},
 	{

@@ -84,7 +84,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A webhook that stops waits for its requests in flight.", broken: "a stop cancels the requests in flight",
-		edits: []edit{{"resources/webhook/run.go", "o := lp.sender.attempt(lp.claim.Held, e,", "o := lp.sender.attempt(lp.ctx, e,"}},
+		edits: []edit{{"resources/webhook/run.go", "o = lp.sender.attempt(lp.claim.Held, e,", "o = lp.sender.attempt(lp.ctx, e,"}},
 		in:    "resources/webhook", test: "TestAnEditWaitsForTheAnswer", output: `the run ended|on record is`,
 	},
 	{

@@ -6,45 +6,61 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
-// Handling a response takes a few times its size, so large responses take turns, however many polls start together.
-//
-// A response that has waited for its server or its sink for maxPatience is stalled, and no longer delays all others. It
-// still has its memory, so stalled responses hold back those that would wait for the same peer: during an outage of a
-// sink, two tables of 10 MiB are in memory, and not all.
 const (
 	// LargeBody is the size from which a response needs a Reservation.
 	LargeBody = 1 << 20
 	// bodyBudget is the size of the responses that are handled at a time. A larger one is handled alone.
-	bodyBudget  = 12 << 20
-	maxPatience = 5 * time.Second
+	bodyBudget = 12 << 20
+	// A turn lasts while its holder waits for a server or a sink for up to maxWait at a time, and maxPatience in all.
+	maxWait, maxPatience = time.Second, 5 * time.Second
+	// delayPerMiB lets smaller responses overtake a waiting one for that long.
+	delayPerMiB = 5 * time.Second
+	// longWait is the time after which a wait is explained.
+	longWait = 30 * time.Second
 )
 
-// ErrStalled is the error of a Reservation that is held back by stalled ones.
-var ErrStalled = errors.New("there is no memory for another large response while earlier ones wait for the same sink or server")
+var errLongWait = errors.New("waiting for memory: other large responses are being handled, or wait for the same sink")
 
-// Bodies admits large responses. The zero value is ready to use.
+// Bodies lets the large responses of a process take turns, because handling one takes a few times its size. The zero
+// value is ready to use.
+//
+//	last response was large: wait ─▶ request ─▶ download, compressed if it has no turn (spool.go) ─▶ wait ─▶ handling
+//
+// A download never waits, because its server may give up, and may not hand the same data out again.
+//
+// A response whose sink keeps it waiting is stalled, and its turn passes on. It still has its memory, so stalled
+// responses beyond the budget hold back the others for the same sink. They do that for a limited time, since the sink
+// may refuse only them. That time doubles with each further budget, so an outage of an hour costs about ten.
 type Bodies struct {
-	mu               sync.Mutex
-	holders, waiters []*Reservation // in order of arrival
-	admitted         chan struct{}  // wakes the GCTuner; may be nil
+	mu       sync.Mutex
+	holders  []*Reservation
+	waiters  []*Reservation // by dueAt
+	admitted chan struct{}  // wakes the GCTuner; may be nil
 }
 
 // ProcessBodies admits the responses of all polls of this process.
 var ProcessBodies = Bodies{admitted: make(chan struct{}, 1)}
 
-// Reservation is one resource's claim to memory for a response. Its methods must not be called concurrently. Acquire
-// does nothing while it is acquired, and the others do nothing while it is not.
+// Reservation is one resource's claim to memory for a response. Its methods must not be called concurrently.
 type Reservation struct {
-	Bodies       *Bodies
-	Server, Sink string // the peers for which the response may have to wait
+	Bodies *Bodies
+	Sink   string // equal for responses that go to the same place
 
-	granted chan struct{} // nil unless it is acquired or waits
-	waited  time.Duration // for its peers
+	lastSize   int           // of the last response, if that was large
+	inUse      bool          // it may be among the holders or waiters
+	stopExpiry func()        // not nil during a turn for a response that is not complete yet
+	waited     time.Duration // for the sink
+
 	// Bodies.mu guards these.
-	size      int
-	stalledBy string // Server, Sink or ""
+	granted        chan struct{}
+	size           int
+	dueAt          time.Time
+	isStalled      bool
+	holdsBackUntil time.Time
 }
 
 type reservationKey struct{}
@@ -60,69 +76,107 @@ func FindReservation(ctx context.Context) *Reservation {
 	return r
 }
 
-// Acquire waits until a response of the given size may be handled, and calls onWait first if that is not now. It returns
-// the cause of ctx, or ErrStalled if it finds itself held back when it checks, once in each interval.
-func (r *Reservation) Acquire(ctx context.Context, size int, interval time.Duration, onWait func()) (err error) {
-	if r.granted != nil {
+// AwaitRoom is called before a request. If the last response was large, it waits like Acquire for the turn of another
+// such response. That turn ends unless Acquire follows within maxWait.
+func (r *Reservation) AwaitRoom(ctx context.Context, onWait func(reason error)) error {
+	if r.lastSize == 0 {
 		return nil
 	}
-	b := r.Bodies
-	r.granted, r.waited = make(chan struct{}), 0
-	b.update(func() { r.size, b.waiters = size, append(b.waiters, r) })
+	if err := r.Acquire(ctx, r.lastSize, onWait); err != nil {
+		return err
+	}
+	r.lastSize, r.stopExpiry = 0, times.CallAfter(maxWait, r.leave)
+	return nil
+}
+
+// Acquire waits until a response of the given size may be handled, or returns the cause of ctx. If that is not now, it
+// calls onWait with nil, and after a long time with the reason.
+func (r *Reservation) Acquire(ctx context.Context, size int, onWait func(reason error)) error {
+	if r.lastSize = size; r.requestTurn(size) {
+		return nil
+	}
+	onWait(nil)
+	defer times.CallAfter(longWait, func() { onWait(errLongWait) })()
 	select {
 	case <-r.granted:
-	default:
-		onWait()
+		return nil
+	case <-ctx.Done():
+		r.Release()
+		return context.Cause(ctx)
 	}
-	for err == nil {
-		select {
-		case <-r.granted:
-			return nil
-		case <-ctx.Done():
-			err = context.Cause(ctx)
-		case <-time.After(interval):
-			b.update(func() {
-				if b.isHeldBack(r) {
-					err = ErrStalled
-				}
-			})
+}
+
+// requestTurn resizes the turn that r has, or queues r for one. It reports whether r has a turn then.
+func (r *Reservation) requestTurn(size int) bool {
+	r.cancelExpiry()
+	b := r.Bodies
+	r.inUse, r.waited = true, 0
+	b.update(func() {
+		if r.size = size; !slices.Contains(b.holders, r) {
+			r.granted, r.dueAt = make(chan struct{}), time.Now().Add(time.Duration(size>>20)*delayPerMiB)
+			b.waiters = append(b.waiters, r)
+			slices.SortStableFunc(b.waiters, func(x, y *Reservation) int { return x.dueAt.Compare(y.dueAt) })
 		}
-	}
-	r.Release()
-	return err
+	})
+	return r.hasTurn()
 }
 
-// Resize replaces the estimated size with the real one, without waiting.
-func (r *Reservation) Resize(size int) {
-	if r.granted != nil {
-		r.Bodies.update(func() { r.size = size })
+func (r *Reservation) hasTurn() bool {
+	r.Bodies.mu.Lock()
+	defer r.Bodies.mu.Unlock()
+	return slices.Contains(r.Bodies.holders, r)
+}
+
+func (r *Reservation) cancelExpiry() {
+	if r.stopExpiry != nil {
+		r.stopExpiry()
+		r.stopExpiry = nil
 	}
 }
 
-// Await calls wait, which waits for peer. That is r.Server or r.Sink.
-func (r *Reservation) Await(peer string, wait func() error) error {
-	if r.granted == nil {
+// AwaitSink calls wait, which waits for the sink.
+func (r *Reservation) AwaitSink(wait func() error) error {
+	if !r.inUse {
 		return wait()
 	}
-	began, stalledBy := time.Now(), peer
-	timer := time.AfterFunc(maxPatience-r.waited, func() { r.Bodies.update(func() { r.stalledBy = stalledBy }) })
-	err := wait()
-	timer.Stop()
-	r.waited += time.Since(began)
-	r.Bodies.update(func() { r.stalledBy, stalledBy = "", "" }) // the timer may have fired just now
-	return err
+	began, stop := time.Now(), times.CallAfter(min(maxWait, maxPatience-r.waited), r.markStalled)
+	defer func() {
+		stop()
+		r.waited += time.Since(began)
+		r.Bodies.update(func() { r.isStalled, r.holdsBackUntil = false, time.Time{} })
+	}()
+	return wait()
 }
 
-// Release says that the response is no longer in memory.
+// markStalled passes the turn of r on, and holds back the responses for its sink if too many are stalled.
+func (r *Reservation) markStalled() {
+	const maxDoublings = 16
+	b := r.Bodies
+	b.update(func() {
+		r.isStalled = true
+		if stalled := b.sumSizes(func(h *Reservation) bool { return h.isStalled && h.Sink == r.Sink }); stalled > bodyBudget {
+			d := maxPatience << min(stalled/bodyBudget, maxDoublings)
+			r.holdsBackUntil = time.Now().Add(d)
+			time.AfterFunc(d, func() { b.update(func() {}) })
+		}
+	})
+}
+
+// Release says that the response is no longer in memory. It may be called at any time.
 func (r *Reservation) Release() {
-	if r.granted == nil {
-		return
+	if r.inUse {
+		r.cancelExpiry()
+		r.leave()
+		r.inUse = false
 	}
+}
+
+// leave removes r from the holders and the waiters.
+func (r *Reservation) leave() {
 	b, isOwn := r.Bodies, func(other *Reservation) bool { return other == r }
 	b.update(func() {
 		b.holders, b.waiters = slices.DeleteFunc(b.holders, isOwn), slices.DeleteFunc(b.waiters, isOwn)
 	})
-	r.granted = nil
 }
 
 // update calls change with b.mu held, and then admits the waiters that are not held back, until one does not fit.
@@ -130,9 +184,13 @@ func (b *Bodies) update(change func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	change()
+	now := time.Now()
+	isFree := func(r *Reservation) bool {
+		return !slices.ContainsFunc(b.holders, func(h *Reservation) bool { return now.Before(h.holdsBackUntil) && h.Sink == r.Sink })
+	}
 	for {
-		i := slices.IndexFunc(b.waiters, func(r *Reservation) bool { return !b.isHeldBack(r) })
-		if active := b.sumSizes(""); i < 0 || active > 0 && active+b.waiters[i].size > bodyBudget {
+		i := slices.IndexFunc(b.waiters, isFree)
+		if active := b.sumSizes(isActive); i < 0 || active > 0 && active+b.waiters[i].size > bodyBudget {
 			return
 		}
 		r := b.waiters[i]
@@ -145,16 +203,12 @@ func (b *Bodies) update(change func()) {
 	}
 }
 
-// isHeldBack reports whether the responses that r's peers have stalled exceed the budget. The caller holds b.mu.
-func (b *Bodies) isHeldBack(r *Reservation) bool {
-	return b.sumSizes(r.Server) > bodyBudget || r.Sink != "" && b.sumSizes(r.Sink) > bodyBudget
-}
+func isActive(r *Reservation) bool { return !r.isStalled }
 
-// sumSizes returns the size of the responses that a peer has stalled, or for "", of those that are not stalled. No
-// single response exceeds the budget. The caller holds b.mu.
-func (b *Bodies) sumSizes(stalledBy string) (sum int) {
+// sumSizes returns the size of the holders that match. No single response exceeds the budget. The caller holds b.mu.
+func (b *Bodies) sumSizes(matches func(*Reservation) bool) (sum int) {
 	for _, r := range b.holders {
-		if r.stalledBy == stalledBy {
+		if matches(r) {
 			sum += min(r.size, bodyBudget)
 		}
 	}
@@ -165,5 +219,5 @@ func (b *Bodies) sumSizes(stalledBy string) (sum int) {
 func (b *Bodies) isInUse() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.sumSizes("") > 0
+	return b.sumSizes(isActive) > 0
 }

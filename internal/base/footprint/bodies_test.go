@@ -1,11 +1,15 @@
 package footprint
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"runtime"
 	"sync"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 )
@@ -20,18 +24,18 @@ type turns struct {
 // start adds a response that takes work to handle, and then waits for its sink in the given steps.
 func (p *turns) start(ctx context.Context, sink string, work time.Duration, waits ...time.Duration) {
 	result, began := new(string), time.Now()
-	r := &Reservation{Bodies: &p.bodies, Server: "server", Sink: sink}
+	r := &Reservation{Bodies: &p.bodies, Sink: sink}
 	p.got = append(p.got, result)
 	p.polls.Go(func() {
-		err := r.Acquire(ctx, 10<<20, 30*time.Second, func() {})
+		err := r.Acquire(ctx, 10<<20, func(error) {})
 		if *result = time.Since(began).String(); err != nil {
-			*result += fmt.Sprintf(" (stalled: %t)", errors.Is(err, ErrStalled))
+			*result += " (stopped)"
 			return
 		}
 		defer r.Release()
 		time.Sleep(work)
 		for _, d := range waits {
-			_ = r.Await(sink, func() error { time.Sleep(d); return nil })
+			_ = r.AwaitSink(func() error { time.Sleep(d); return nil })
 		}
 	})
 	synctest.Wait()
@@ -58,18 +62,59 @@ func TestLargeBodiesTakeTurns(t *testing.T) {
 		for _, ctx := range []context.Context{t.Context(), stopped, t.Context(), t.Context()} {
 			p.start(ctx, "a", 40*time.Second)
 		}
-		p.expect(t, "0s", "1s (stalled: false)", "40s", "1m20s")
+		p.expect(t, "0s", "1s (stopped)", "40s", "1m20s")
 	})
 }
 
-// A blocked or slow sink keeps two responses in memory, and delays other sinks only briefly.
+// A blocked sink gets further responses ever more rarely, and delays other sinks only briefly.
 func TestStalledBodiesHoldBackOnlyTheirSink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p turns
-		p.start(t.Context(), "blocked", 0, 3*time.Second, time.Hour)
-		p.start(t.Context(), "blocked", 0, time.Hour)
-		p.start(t.Context(), "blocked", 0, time.Hour)
+		for range 5 {
+			p.start(t.Context(), "blocked", 0, time.Hour)
+		}
 		p.start(t.Context(), "healthy", time.Second)
-		p.expect(t, "0s", "5s", "30s (stalled: true)", "10s")
+		p.expect(t, "0s", "1s", "12s", "33s", "1m14s", "2s")
 	})
+}
+
+// A poll that has had a large response waits before its next request, and then delays others for a second at most.
+func TestKnownLargeResponseWaitsBeforeItsRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var p turns
+		r, began := &Reservation{Bodies: &p.bodies}, time.Now()
+		_ = r.Acquire(t.Context(), 10<<20, func(error) {})
+		r.Release()
+		p.start(t.Context(), "a", time.Minute)
+		if err := r.AwaitRoom(t.Context(), func(error) {}); err != nil || time.Since(began) != time.Minute {
+			t.Errorf("want room after a minute, got %v after %s", err, time.Since(began))
+		}
+		p.start(t.Context(), "a", 0)
+		p.expect(t, "0s", "1s")
+	})
+}
+
+// A response without a turn is read at once, whole, and into little memory.
+func TestSpoolWithoutATurn(t *testing.T) {
+	var bodies Bodies
+	_ = (&Reservation{Bodies: &bodies}).Acquire(t.Context(), bodyBudget, func(error) {})
+	var body []byte
+	for i := 0; len(body) < 10<<20; i++ {
+		body = fmt.Appendf(body, `{"id": %d, "state": "delivered"},`, i)
+	}
+	measureHeap := func() int {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int(stats.HeapAlloc)
+	}
+	before := measureHeap()
+	from := io.MultiReader(bytes.NewReader(body), iotest.ErrReader(io.ErrUnexpectedEOF))
+	spooled, length, err := (&Reservation{Bodies: &bodies}).Spool(t.Context(), from, len(body))
+	if used := measureHeap() - before; used > len(body)/2 {
+		t.Errorf("want less than half of %d bytes in memory, got %d", len(body), used)
+	}
+	if got, _ := io.ReadAll(spooled); !bytes.Equal(got, body) || length != len(body) || !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("want the %d bytes and the reader's error, got %d of %d and %v", len(body), len(got), length, err)
+	}
 }

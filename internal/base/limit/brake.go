@@ -2,6 +2,7 @@ package limit
 
 import (
 	"context"
+	"runtime"
 	"sync/atomic"
 	"time"
 )
@@ -18,22 +19,11 @@ type Brake struct {
 	progress atomic.Int64                  // see Set
 }
 
-type brakeKey struct{}
-
-// WithBrake returns a child of ctx whose work obeys b, in RepeatIfLate and at a Processor.
+// WithBrake returns a child of ctx for all work of a node. That work shares a new Processor, and obeys b there and in
+// RepeatIfLate.
 func WithBrake(ctx context.Context, b *Brake) context.Context {
-	return context.WithValue(ctx, brakeKey{}, b)
+	return context.WithValue(ctx, processorKey{}, &Processor{cores: runtime.GOMAXPROCS(0), brake: b})
 }
-
-// findBrake returns the Brake of ctx, or one that is never applied.
-func findBrake(ctx context.Context) *Brake {
-	if b, ok := ctx.Value(brakeKey{}).(*Brake); ok {
-		return b
-	}
-	return &noBrake
-}
-
-var noBrake Brake
 
 // Set applies or releases the brake. progress is any number that changes when the view advances, which tells a slow
 // etcd from one that is down. Only one goroutine may call Set.

@@ -30,10 +30,10 @@ func TestBrakeLeavesOneSlot(t *testing.T) {
 		const steps, braked = 3 + 2*slotsPerCore, 2500 * time.Millisecond
 		var brake Brake
 		var all sync.WaitGroup
-		p, began := &Processor{cores: 2}, time.Now()
+		p, began := &Processor{cores: 2, brake: &brake}, time.Now()
 		brake.Set(true, 0)
 		for range steps {
-			all.Go(func() { p.Run(WithBrake(t.Context(), &brake), func() { time.Sleep(time.Second) }) })
+			all.Go(func() { p.Run(t.Context(), func() { time.Sleep(time.Second) }) })
 		}
 		time.Sleep(braked)
 		brake.Set(false, 0)

@@ -2,6 +2,7 @@ package limit
 
 import (
 	"context"
+	"math"
 	"net"
 	"runtime"
 	"sync"
@@ -13,18 +14,34 @@ const slotsPerCore, newSlotsPerCore = 4, 1
 
 // Processor limits how many starts of resources and connections use the CPU at a time. Any number may wait for the
 // network. Go's scheduler has no priorities, so thousands of runnable starts would delay everything else by seconds,
-// even lease renewals.
+// even lease renewals. A node has one, which all kinds and sinks share; see FindProcessor.
 //
 // Work that has begun goes before new work, so that it finishes in time, and before further work allocates memory.
-// While the callers' Brake is applied there is only one slot, because the node's loop gets no more of the CPU than each
-// holder of a slot. A caller whose context has ended doesn't wait. The zero value is ready to use.
+// While the node's Brake is applied there is only one slot, because the node's loop gets no more of the CPU than each
+// holder of a slot. A caller whose context has ended doesn't wait.
+//
+// The holder of a slot must not ask for another, or wait for work that does, except in Yield.
 type Processor struct {
+	cores int
+	brake *Brake
+
 	mu           sync.Mutex
-	cores        int
-	brake        *Brake // of the latest caller
-	used         int    // exceeds the slots if canceled callers have continued without one
+	used         int // exceeds the slots if canceled callers have continued without one
 	begun, fresh Queue[struct{}]
 }
+
+type processorKey struct{}
+
+// FindProcessor returns the Processor of the node on which the work of ctx runs; see WithBrake. Outside a node, it
+// returns one without a limit.
+func FindProcessor(ctx context.Context) *Processor {
+	if p, ok := ctx.Value(processorKey{}).(*Processor); ok {
+		return p
+	}
+	return unlimited
+}
+
+var unlimited = &Processor{cores: math.MaxInt / slotsPerCore, brake: &Brake{}}
 
 // Admit waits until new work may begin, or returns the cause of ctx. The work must then do its CPU-bound steps in Run.
 // Admit needs little stack, so that thousands can wait here before they allocate any memory.
@@ -85,7 +102,7 @@ func (c *yieldingConn) Read(b []byte) (n int, err error) {
 // that another has just woken, so the holders of the slots would otherwise pass the CPU among themselves, while
 // goroutines that the network has woken wait.
 func (p *Processor) acquire(ctx context.Context, queue *Queue[struct{}]) {
-	w := p.enqueue(findBrake(ctx), queue)
+	w := p.enqueue(queue)
 	if w == nil && queue == &p.begun {
 		return
 	}
@@ -106,13 +123,9 @@ func (p *Processor) acquire(ctx context.Context, queue *Queue[struct{}]) {
 }
 
 // enqueue takes a free slot and returns nil, or else adds a waiter to queue.
-func (p *Processor) enqueue(brake *Brake, queue *Queue[struct{}]) *Waiter[struct{}] {
+func (p *Processor) enqueue(queue *Queue[struct{}]) *Waiter[struct{}] {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.brake = brake
-	if p.cores == 0 {
-		p.cores = runtime.GOMAXPROCS(0)
-	}
 	if queue.Len() == 0 && p.hasSlot(queue) {
 		p.used++
 		return nil

@@ -16,7 +16,7 @@ import (
 func TestProcessorBoundsWorkInProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const all, handshake = 1000, 3 // each handshake waits for the peer this many times
-		p := &Processor{cores: 4}
+		p := &Processor{brake: &Brake{}, cores: 4}
 		var working, begun, most atomic.Int64
 		var done sync.WaitGroup
 		began := time.Now()
@@ -51,7 +51,7 @@ func TestProcessorBoundsWorkInProgress(t *testing.T) {
 // A canceled caller does not wait for a slot, and takes none from others.
 func TestProcessorWithCanceledCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &Processor{cores: 1, used: slotsPerCore}
+		p := &Processor{brake: &Brake{}, cores: 1, used: slotsPerCore}
 		ctx, stop := context.WithCancel(t.Context())
 		var done sync.WaitGroup
 		for range 10 {
@@ -74,7 +74,7 @@ func TestProcessorWithCanceledCallers(t *testing.T) {
 // The last slots are reserved for work that has begun, and a wait for a slot doesn't count toward a timeout.
 func TestProcessorPrefersBegunWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &Processor{cores: 1, used: newSlotsPerCore}
+		p := &Processor{brake: &Brake{}, cores: 1, used: newSlotsPerCore}
 		ctx := WithTimeout(t.Context(), time.Second, errLate)
 		defer ctx.Cancel()
 		admitted := make(chan error, 1)
@@ -96,7 +96,7 @@ func TestProcessorLetsOtherGoroutinesGoFirst(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(t *testing.T) {
 		const all, allowed = 1000, 4 * slotsPerCore
-		p := &Processor{cores: 1, used: slotsPerCore}
+		p := &Processor{brake: &Brake{}, cores: 1, used: slotsPerCore}
 		var done atomic.Int64
 		for range all {
 			go p.Run(t.Context(), func() { done.Add(1) })

@@ -30,6 +30,9 @@ func NewWaiter[T any](value T) *Waiter[T] {
 // Ready returns the channel on which w is notified. Receiving from it does not require the limiter's mutex.
 func (w *Waiter[T]) Ready() <-chan struct{} { return w.ready }
 
+// Older returns the waiter before w in its queue, or nil.
+func (w *Waiter[T]) Older() *Waiter[T] { return w.prev }
+
 // Notify wakes w without removing it from its queue. It never blocks: pending notifications are coalesced into one.
 func (w *Waiter[T]) Notify() {
 	select {
@@ -56,9 +59,14 @@ func (q *Queue[T]) Len() int { return q.length }
 // Front returns the oldest waiter, or nil if the queue is empty.
 func (q *Queue[T]) Front() *Waiter[T] { return q.front }
 
+// Back returns the newest waiter, or nil if the queue is empty.
+func (q *Queue[T]) Back() *Waiter[T] { return q.back }
+
 // Grant removes the oldest waiter and notifies it. The queue must not be empty.
-func (q *Queue[T]) Grant() {
-	w := q.Front()
+func (q *Queue[T]) Grant() { q.GrantTo(q.front) }
+
+// GrantTo is Grant for any waiter of the queue.
+func (q *Queue[T]) GrantTo(w *Waiter[T]) {
 	q.Remove(w)
 	w.Notify()
 }

@@ -19,7 +19,7 @@ const maxRepeats, maxRepeatPause = 3, 16 * time.Second
 // After maxRepeats repetitions, about a minute if etcd is down, it returns the error. The count starts again if the
 // Brake shows that etcd is slow for the whole node, and yet responds.
 func RepeatIfLate(ctx context.Context, request func() error) error {
-	brake := findBrake(ctx)
+	brake := FindProcessor(ctx).brake
 	progress := brake.progress.Load()
 	for repeats, pause := 0, time.Second; ; repeats, pause = repeats+1, min(2*pause, maxRepeatPause) {
 		brake.await(ctx)

@@ -3,75 +3,191 @@ package limit
 import (
 	"cmp"
 	"context"
+	"errors"
+	"math/bits"
 	"sync"
+	"time"
 )
 
 const (
 	// initialSize is the size of the Window of an unknown server. Three nodes that start together then offer a server
-	// with 10 handshakes a second less than ten seconds of work.
+	// with 15 handshakes a second less than ten seconds of work.
 	initialSize = 32
 	// defaultMaxSize is the default of Servers.MaxSize.
 	defaultMaxSize = 4096
-	// maxRate is more attempts a second than a node can make.
-	maxRate = 10_000
+	// continuousSize is the size for Attempt.Continuous: the most that host_limit.concurrency can allow.
+	continuousSize = 10_000
+	// lastRank is the rank of the waiters that go last.
+	lastRank = 7
 )
 
-// Servers has a Window for each server, so that a slow or dead server delays no other. The zero value is ready to use.
+// ErrSkipped is the error of an attempt that was not made, because the server has answered none while it waited for
+// twice its timeout. A dead server would otherwise be reported for only a few resources in each timeout.
+var ErrSkipped = errors.New("not attempted, because this node's other attempts at the server time out or fail")
+
+// ErrSlow matches the errors of a condition in which nothing has failed, and work only waits.
+var ErrSlow = errors.New("slow")
+
+// Servers queues the attempts of one sort that a node makes, such as its logins. Each server has its own Window, so
+// that a slow or dead server delays no other. It has a second one for retries, in which the resources with the fewest
+// unanswered attempts go first. The zero value is ready to use.
 type Servers struct {
 	// MaxSize limits each Window; 0 means the default.
 	MaxSize int
 
-	mu      sync.Mutex
-	windows map[string]*sharedWindow
+	mu    sync.Mutex
+	gates map[gateKey]*gate
 }
 
-type sharedWindow struct {
-	*Window
-	users int // turns that wait or have not ended; guarded by Servers.mu
+type gateKey struct {
+	server                string
+	isRetry, isContinuous bool
 }
 
-// Await waits for a Turn at a server, such as host:port. The timeouts of ctx stand still meanwhile. The error is the
-// cause of ctx, or ErrSkipped.
+// gate is a Window with its waiters. Servers.mu guards it.
+type gate struct {
+	key     gateKey
+	window  *Window
+	granted int                              // turns that have not ended
+	queues  [lastRank + 1]Queue[turnRequest] // by rank
+}
+
+type turnRequest struct {
+	timeout  time.Duration
+	queuedAt time.Time
+	refusal  error // set instead of a grant
+}
+
+// Await waits for a Turn at a server, such as host:port. The timeouts of ctx stand still meanwhile, and its wait
+// observer is called. The error is the cause of ctx, or ErrSkipped.
 func (s *Servers) Await(ctx context.Context, server string, a Attempt) (*Turn, error) {
-	w := s.retain(server)
-	t := &Turn{Attempt: a, window: w.Window, onEnd: func() { s.release(server, w) }}
-	if err := w.await(ctx, t); err != nil {
-		t.onEnd()
-		return nil, err
-	}
-	return t, nil
-}
-
-func (s *Servers) retain(server string) *sharedWindow {
+	rank := min(bits.Len(uint(a.History.CountUnanswered())), lastRank)
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	w := s.windows[server]
-	if w == nil {
-		if s.windows == nil {
-			s.windows = map[string]*sharedWindow{}
+	g := s.findGate(gateKey{server, rank > 0, rank == 0 && a.Continuous})
+	t := &Turn{Attempt: a, window: g.window, onEnd: func(unanswered bool) { s.release(g, unanswered) }}
+	if g.findQueue() == nil && g.granted < g.window.Size() {
+		g.granted++
+		s.mu.Unlock()
+		return t, nil
+	}
+	if a.Deferred {
+		rank = lastRank
+	}
+	w := NewWaiter(turnRequest{timeout: a.Timeout, queuedAt: time.Now()})
+	g.queues[rank].Push(w)
+	g.window.ScheduleReview()
+	s.mu.Unlock()
+
+	defer beginWait(ctx)()
+	select {
+	case <-w.Ready():
+		if w.Value.refusal != nil {
+			a.History.setUnanswered(a.History.CountUnanswered() + 1)
+			return nil, w.Value.refusal
 		}
-		w = &sharedWindow{Window: NewWindow(initialSize, cmp.Or(s.MaxSize, defaultMaxSize))}
-		s.windows[server] = w
+		return t, nil
+	case <-ctx.Done():
 	}
-	w.users++
-	return w
+	s.mu.Lock()
+	isGranted := !g.queues[rank].Remove(w) && w.Value.refusal == nil
+	s.mu.Unlock()
+	if isGranted {
+		t.Cancel()
+	}
+	return nil, context.Cause(ctx)
 }
 
-// release forgets a window that has become idle, unless its server is both fast and distant. A failover would otherwise
-// spend several round trips on finding that out again. At 300 ms, a size of up to 3,000 is kept, and at 3 ms none.
-func (s *Servers) release(server string, w *sharedWindow) {
+type observerKey struct{}
+
+// WithWaitObserver returns a child of ctx. Work under it calls observe when it begins and ends a wait for a server.
+func WithWaitObserver(ctx context.Context, observe func(waiting bool)) context.Context {
+	return context.WithValue(ctx, observerKey{}, observe)
+}
+
+// beginWait pauses the timeouts of ctx, and tells its wait observer.
+func beginWait(ctx context.Context) (end func()) {
+	resume := Pause(ctx)
+	observe, ok := ctx.Value(observerKey{}).(func(bool))
+	if !ok {
+		return resume
+	}
+	observe(true)
+	return func() {
+		observe(false)
+		resume()
+	}
+}
+
+// findGate returns the gate for key, which it creates if necessary. The caller holds s.mu.
+func (s *Servers) findGate(key gateKey) *gate {
+	if g := s.gates[key]; g != nil {
+		return g
+	}
+	g, maximum := &gate{key: key}, cmp.Or(s.MaxSize, defaultMaxSize)
+	onReview := func(probe bool) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		g.grantTurns((*Queue[turnRequest]).Back, probe)
+	}
+	switch {
+	case key.isRetry:
+		g.window = NewRetryWindow(maximum, onReview)
+	case key.isContinuous:
+		g.window = NewWindow(continuousSize, continuousSize, onReview)
+	default:
+		g.window = NewWindow(initialSize, maximum, onReview)
+	}
+	if s.gates == nil {
+		s.gates = map[gateKey]*gate{}
+	}
+	s.gates[key] = g
+	return g
+}
+
+// release passes the place of an ended turn on, and forgets most gates that have become idle.
+func (s *Servers) release(g *gate, unanswered bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	w.users--
-	if w.users > 0 {
-		return
+	g.granted--
+	g.grantTurns((*Queue[turnRequest]).Front, false)
+	if unanswered {
+		g.skipWaiters()
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.fastest > 0 {
-		w.size, w.fastest = min(w.size, int(w.fastest.Seconds()*maxRate)), 0
+	if g.granted == 0 && !g.window.retire() {
+		delete(s.gates, g.key)
 	}
-	if w.size <= w.initial {
-		delete(s.windows, server)
+}
+
+// findQueue returns the first queue that has waiters, or nil.
+func (g *gate) findQueue() *Queue[turnRequest] {
+	for i := range g.queues {
+		if g.queues[i].Len() > 0 {
+			return &g.queues[i]
+		}
+	}
+	return nil
+}
+
+// grantTurns gives the free places to the waiters that choose returns. With probe, it admits at least one.
+func (g *gate) grantTurns(choose func(*Queue[turnRequest]) *Waiter[turnRequest], probe bool) {
+	for queue := g.findQueue(); queue != nil; queue, probe = g.findQueue(), false {
+		if !probe && g.granted >= g.window.Size() {
+			g.window.ScheduleReview()
+			return
+		}
+		g.granted++
+		queue.GrantTo(choose(queue))
+	}
+}
+
+// skipWaiters fails the waiters for which ErrSkipped is due.
+func (g *gate) skipWaiters() {
+	silence := g.window.measureSilence()
+	for i := range g.queues {
+		queue := &g.queues[i]
+		for w := queue.Front(); w != nil && min(silence, time.Since(w.Value.queuedAt)) >= 2*w.Value.timeout; w = queue.Front() {
+			w.Value.refusal = ErrSkipped
+			queue.Grant()
+		}
 	}
 }

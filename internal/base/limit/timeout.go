@@ -112,18 +112,12 @@ func (t *Timeout) findTurn() *Turn {
 	return nil
 }
 
-// Pause stops the time of each Timeout that ctx derives from, and of each Turn that is in flight under them, until
-// resume is called. Use it for a wait that is bounded in another way, and that says nothing about the server for which
-// the time limit is meant.
+// Pause stops the time of each Timeout that ctx derives from, until resume is called. Use it for a wait that is bounded
+// in another way, and that says nothing about the server for which the time limit is meant.
 func Pause(ctx context.Context) (resume func()) {
 	innermost := findTimeout(ctx)
-	turn := innermost.findTurn()
 	innermost.addPauses(1)
-	turn.addPauses(1)
-	return func() {
-		turn.addPauses(-1)
-		innermost.addPauses(-1)
-	}
+	return func() { innermost.addPauses(-1) }
 }
 
 // addPauses begins or ends a pause of t and its ancestors. t may be nil.

@@ -10,36 +10,51 @@ import (
 
 // Attempt describes the work for which a Turn is requested.
 type Attempt struct {
-	// Timeout is the time after which the attempt counts as failed and loses its place, even if it goes on.
+	// Timeout is the time limit of the attempt, which the caller enforces.
 	Timeout time.Duration
-	// Deferred lets all other attempts go first. It is for background work, and for the retry of an attempt that got no
-	// response, because some URLs of a server may hang while the others work.
+	// History is that of the resource at the server, and is updated when the turn ends. It may be nil.
+	History *History
+	// Deferred lets all other attempts go first. It is for background work.
 	Deferred bool
-	// MayBeHeld means that a healthy server may hold its response back, as for a long poll. See NoteSent.
-	MayBeHeld bool
+	// Continuous means that the resource has a request open nearly all the time, as a long poll does. Such attempts have
+	// a window of their own, which is fully open at first.
+	Continuous bool
+}
+
+// History counts how often in a row one resource's attempts at a server have gone unanswered. A quick failure, such as
+// a refused connection, leaves the count as it is. The zero value is ready to use, and safe for concurrent use.
+type History struct{ unanswered atomic.Int32 }
+
+// CountUnanswered returns that count, in which concurrent attempts are one. h may be nil.
+func (h *History) CountUnanswered() int {
+	if h == nil {
+		return 0
+	}
+	return int(h.unanswered.Load())
+}
+
+func (h *History) setUnanswered(n int) {
+	if h != nil {
+		h.unanswered.Store(int32(n))
+	}
 }
 
 // Turn is the place of one attempt in a Window. The caller calls Begin and then End, or Cancel at any time. The methods
 // do nothing on a nil Turn or one that has ended, and are safe for concurrent use.
 type Turn struct {
 	Attempt
-	window  *Window
-	onEnd   func() // may be nil
-	refusal error  // set instead of a grant
-	outer   *Turn  // the turn that this one has interrupted under the same Timeout, as a login interrupts a request
-	ended   atomic.Bool
+	window *Window
+	onEnd  func(unanswered bool) // may be nil
+	outer  *Turn                 // the turn that this one has interrupted under the same Timeout, as a login interrupts a request
+	ended  atomic.Bool
 
 	// Guarded by Window.mu.
-	released        bool
-	began           time.Time
-	timer           *time.Timer // calls expire; nil before Begin
-	sentAt          time.Time   // see NoteSent; zero before
-	pauses          int         // see Pause
-	pausedAt        time.Time
-	endsAt          time.Time // Timeout after began, plus the time of all pauses
-	successesBefore int       // Window.successes at Begin
-	older, newer    *Turn
-	progressAt      time.Time // the last success of the ended turns between older and this one
+	began            time.Time // zero before Begin
+	isPlaceless      bool
+	answersBefore    int // Window.answers at Begin
+	unansweredBefore int // the History at Begin
+	older, newer     *Turn
+	progressAt       time.Time // the last answer to the ended turns between older and this one
 }
 
 // Begin records that the attempt begins now. The Timeout of ctx, if there is one, then follows the server's progress.
@@ -56,27 +71,14 @@ func (t *Turn) Begin(ctx context.Context) {
 	w := t.window
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	t.older = w.newest
+	t.older, t.began, t.answersBefore, t.unansweredBefore = w.newest, time.Now(), w.answers, t.History.CountUnanswered()
 	if t.older != nil {
 		t.older.newer = t
+	} else if !w.reviewDue { // the window was idle
+		w.silentSince, w.fastest = t.began, 0
 	}
-	w.newest, t.began, t.successesBefore = t, time.Now(), w.successes
-	t.endsAt, t.timer = t.began.Add(t.Timeout), time.AfterFunc(t.Timeout, t.expire)
-}
-
-// addPauses begins or ends a pause of t and the turns that it has interrupted. t may be nil.
-func (t *Turn) addPauses(n int) {
-	for ; t != nil; t = t.outer {
-		t.window.mu.Lock()
-		if t.pauses == 0 {
-			t.pausedAt = time.Now()
-		}
-		if t.pauses += n; t.pauses == 0 && t.timer != nil && !t.released {
-			t.endsAt = t.endsAt.Add(time.Since(t.pausedAt))
-			t.timer.Reset(time.Until(t.findExpiry(time.Time{})))
-		}
-		t.window.mu.Unlock()
-	}
+	w.newest = t
+	w.inFlight++
 }
 
 type turnKey struct{}
@@ -88,41 +90,49 @@ func (t *Turn) Bind(ctx context.Context) context.Context { return context.WithVa
 // End ends the turn. served means that the server has done the attempt's work, whatever it has answered. It is false if
 // there was no response, or one that means "try later".
 func (t *Turn) End(served bool) {
-	t.finish(func(w *Window) {
-		switch {
-		case served:
+	t.finish(func() (unanswered bool) {
+		if served {
 			t.progressAt = time.Now()
-			if !t.released || t.sentAt.IsZero() { // a response that was held back says nothing about the server's speed
-				w.recordSuccess(t)
-			}
-		case !t.released:
-			w.recordFailure(t)
+			t.window.recordAnswer(t)
+			t.History.setUnanswered(0)
+		} else if unanswered = t.window.recordFailure(t); unanswered {
+			t.History.setUnanswered(t.unansweredBefore + 1)
 		}
+		return unanswered
 	})
 }
 
-// Cancel ends a turn whose attempt was not made.
-func (t *Turn) Cancel() { t.finish(func(*Window) {}) }
+// Cancel ends a turn that says nothing about its server, because the attempt was not made.
+func (t *Turn) Cancel() { t.finish(func() bool { return false }) }
 
-// finish calls record under the window's lock, and removes t from the window.
-func (t *Turn) finish(record func(*Window)) {
+// finish calls record under the window's lock if t has begun, and removes t from the window.
+func (t *Turn) finish(record func() (unanswered bool)) {
 	if t == nil || t.ended.Swap(true) {
 		return
 	}
-	w := t.window
+	w, unanswered := t.window, false
 	w.mu.Lock()
-	if t.timer != nil {
-		t.timer.Stop()
-		record(w)
+	if !t.began.IsZero() {
+		unanswered = record()
 		t.unlink()
-	}
-	w.release(t)
-	if t.onEnd == nil && w.inFlight == 0 { // otherwise Servers.release does this
-		w.fastest = 0
+		if w.inFlight--; t.isPlaceless {
+			w.placeless--
+		}
+		if w.inFlight == 0 && !w.reviewDue && w.size < w.initial { // the resources that have shrunk it are among the retries now
+			w.size, w.ceiling = w.initial, w.maximum
+		}
 	}
 	w.mu.Unlock()
 	if t.onEnd != nil {
-		t.onEnd()
+		t.onEnd(unanswered)
+	}
+}
+
+// losePlace lets another attempt have the place of t, which is in flight. The caller holds Window.mu.
+func (t *Turn) losePlace() {
+	if !t.isPlaceless {
+		t.isPlaceless = true
+		t.window.placeless++
 	}
 }
 
@@ -157,47 +167,4 @@ func (t *Turn) extend(length time.Duration) time.Time {
 	t.window.mu.Lock()
 	defer t.window.mu.Unlock()
 	return t.findProgress().Add(length / 2)
-}
-
-// NoteSent records that the request of the Turn under ctx has been sent. If the server may hold the response back, the
-// attempt gives up its place once the server has made no progress for twice the target latency, which is 4 s at first.
-// The window then grows by one, so that it doubles in that time if the server holds all responses back.
-func NoteSent(ctx context.Context) {
-	t := findTimeout(ctx).findTurn()
-	if t == nil || !t.MayBeHeld {
-		return
-	}
-	t.window.mu.Lock()
-	defer t.window.mu.Unlock()
-	if t.sentAt.IsZero() && !t.ended.Load() {
-		t.sentAt = time.Now()
-		t.timer.Reset(time.Until(t.findExpiry(time.Time{})))
-	}
-}
-
-// findExpiry returns when t loses its place, given the server's last progress. The caller holds Window.mu.
-func (t *Turn) findExpiry(progress time.Time) time.Time {
-	if t.sentAt.IsZero() {
-		return times.Later(t.endsAt, progress.Add(t.Timeout/2))
-	}
-	return times.Later(t.sentAt, progress).Add(2 * t.window.findTarget(t))
-}
-
-// expire is the timer's callback. It takes the place from an attempt whose time is up.
-func (t *Turn) expire() {
-	w := t.window
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	switch left := time.Until(t.findExpiry(t.findProgress())); {
-	case t.released || t.pauses > 0 && t.sentAt.IsZero():
-	case left > 0:
-		t.timer.Reset(left)
-	case t.sentAt.IsZero():
-		w.recordFailure(t)
-	default:
-		if w.regular.Len()+w.deferred.Len() > 0 {
-			w.size = min(w.size+1, w.maximum)
-		}
-		w.release(t)
-	}
 }

@@ -1,192 +1,193 @@
 package limit
 
 import (
+	"cmp"
 	"context"
-	"errors"
+	"math"
 	"sync"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 const (
-	// minSize is the number of attempts that may always be in flight.
-	minSize = 16
-	// maxQueueing is how long attempts may queue at a server, unless a quarter of their timeout is less.
+	// minSize is the number of attempts that may always be in flight, and minRetries that of a window for retries. A
+	// server that can't complete that many in a timeout never works off the attempts that were given up.
+	minSize, minRetries = 4, 16
+	// maxQueueing is how much slower than the fastest a prompt answer may be, unless a quarter of its timeout is less.
 	maxQueueing = 2 * time.Second
 	// maxGrowth limits a window to this multiple of the attempts that the server has completed in one round trip.
 	maxGrowth = 8
+	// maxTimeout is the longest timeout on which a window relies, because gateways have their own.
+	maxTimeout = time.Minute
+
+	// While attempts wait, a window is reviewed once in each reviewInterval, and grows by reviewGrowth.
+	reviewInterval, reviewGrowth = time.Second / 4, 1.0 / 32
+	// probeInterval separates the attempts that a silent server gets beyond its window.
+	probeInterval = time.Second
 )
 
-// ErrSkipped is the error of an attempt that was not made, because two rounds of attempts before it have timed out or
-// failed late. A dead server would otherwise be reported for only minSize resources in each timeout.
-var ErrSkipped = errors.New("not attempted, because this node's other attempts at the server time out or fail")
-
-// ErrSlow matches the errors of a condition in which nothing has failed, and work only waits.
-var ErrSlow = errors.New("slow")
-
-// Window limits the attempts in flight to one server, so that they queue there for about maxQueueing at most. It is
-// safe for concurrent use.
+// Window decides how many attempts one node may have in flight at one server. Its owner queues the attempts, and admits
+// them by Size. It is safe for concurrent use.
 //
-// The size follows from Little's law. If an attempt takes 1 s, and the server completes 30 in that time, and the
-// fastest has taken 0.1 s, then 30/s × (0.1 s + 2 s) = 63 may be in flight. A server that completes all 63 in 0.3 s,
-// because it is only far away, gets 210/s × (0.3 s + 2 s) = 483 next.
+// A slow answer is no proof of a queue, and a missing one may concern a single account. So the rules are:
+//
+//  1. A prompt answer opens the window by Little's law. If an attempt takes 1 s, the server completes 30 in that time,
+//     and the fastest has taken 0.1 s, then 30/s × (0.1 s + maxQueueing) = 63 may be in flight.
+//  2. While attempts wait, the window grows by an eighth each second. After a slow answer it grows only up to what the
+//     server completes in three quarters of a timeout, and after a timeout not until the next answer.
+//  3. A timeout, or an answer after it, shrinks the window to what the server has completed in that time. That costs a
+//     server that works in parallel nothing. An outage takes the unused places away.
+//  4. An attempt that takes unusually long loses its place once the server has answered a later one. To find that out,
+//     a silent server gets one more attempt each second, which is called a probe.
 type Window struct {
-	initial, maximum int
+	minimum, initial, maximum float64
+	onReview                  func(probe bool)
 
-	mu                sync.Mutex
-	size              int
-	inFlight          int          // turns that are granted and not released
-	regular, deferred Queue[*Turn] // see Attempt.Deferred
-	newest            *Turn        // the end of the list of turns that have begun and not ended
+	mu        sync.Mutex
+	size      float64
+	ceiling   float64 // of rule 2; 0 after a timeout
+	inFlight  int     // turns that have begun and not ended
+	placeless int     // those among them that have lost their place
+	newest    *Turn   // the end of their list
+	reviewDue bool
+	probedAt  time.Time
 
-	successes   int
-	fastest     time.Duration // latency, since the window was last idle or at minSize; 0 if unknown
-	promptAt    time.Time     // when the newest attempt began that has succeeded within its target
-	silentSince time.Time     // when the first attempt failed late since the server last responded; zero if none has
+	answers     int
+	fastest     time.Duration // latency, since the window was last idle; 0 if unknown
+	usual       time.Duration // the moving average of the latency
+	silentSince time.Time     // the last answer, or the end of idleness
+	leadBegan   time.Time     // when the newest attempt began that was answered
 }
 
-// NewWindow returns a Window with the given initial size, which never grows beyond maximum.
-func NewWindow(initial, maximum int) *Window {
-	return &Window{initial: initial, maximum: maximum, size: initial}
+// NewWindow returns a Window with the given initial size, which never grows beyond maximum. onReview is called after
+// each review. It should admit the newest waiters that fit now, and if probe is set, at least one. The oldest waiters
+// have arrived together with the attempts that hang, and are the most likely to hang too.
+func NewWindow(initial, maximum int, onReview func(probe bool)) *Window {
+	size, most := float64(initial), float64(maximum)
+	return &Window{minimum: minSize, initial: size, maximum: most, size: size, ceiling: most, silentSince: time.Now(), onReview: onReview}
 }
 
-// Size returns how many attempts may be in flight.
+// NewRetryWindow is NewWindow for the resources whose last attempt at the server went unanswered; see History. In a
+// window of their own they delay only each other. It begins as after a timeout.
+func NewRetryWindow(maximum int, onReview func(probe bool)) *Window {
+	return &Window{minimum: minRetries, initial: minRetries, maximum: float64(maximum), size: minRetries, silentSince: time.Now(), onReview: onReview}
+}
+
+// Size returns how many attempts may be in flight, including those that have lost their place.
 func (w *Window) Size() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.size
+	return int(w.size) + w.placeless
 }
 
-// Track begins the Turn of an attempt that the caller has admitted itself, by Size. Its timeout is the Timeout of ctx.
-// Without one, Track returns nil.
-func (w *Window) Track(ctx context.Context) *Turn {
+// Track begins the Turn of an attempt that the owner has admitted. Its timeout is the Timeout of ctx. Without one,
+// Track returns nil.
+func (w *Window) Track(ctx context.Context, h *History) *Turn {
 	timeout := findTimeout(ctx)
 	if timeout == nil {
 		return nil
 	}
-	t := &Turn{window: w, Attempt: Attempt{Timeout: timeout.length}}
-	w.mu.Lock()
-	w.inFlight++
-	w.mu.Unlock()
+	t := &Turn{window: w, Attempt: Attempt{Timeout: timeout.length, History: h}}
 	t.Begin(ctx)
 	return t
 }
 
-// await waits until t is granted. If it has to wait, it pauses the timeouts of ctx and calls its wait observer.
-func (w *Window) await(ctx context.Context, t *Turn) error {
-	w.mu.Lock()
-	if w.inFlight < w.size { // implies that the queues are empty
-		w.inFlight++
-		w.mu.Unlock()
-		return nil
-	}
-	queue, waiter := &w.regular, NewWaiter(t)
-	if t.Deferred {
-		queue = &w.deferred
-	}
-	queue.Push(waiter)
-	w.mu.Unlock()
-	defer Pause(ctx)()
-	if observe, ok := ctx.Value(observerKey{}).(func(bool)); ok {
-		observe(true)
-		defer observe(false)
-	}
-	select {
-	case <-waiter.Ready():
-		return t.refusal
-	case <-ctx.Done():
-	}
+// ScheduleReview makes sure that a review follows. The owner calls it whenever it leaves attempts waiting.
+func (w *Window) ScheduleReview() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !queue.Remove(waiter) && t.refusal == nil {
-		w.release(t)
+	if !w.reviewDue {
+		w.reviewDue = true
+		time.AfterFunc(reviewInterval, func() { w.onReview(w.review()) })
 	}
-	return context.Cause(ctx)
 }
 
-type observerKey struct{}
-
-// WithWaitObserver returns a child of ctx. Work under it calls observe when it begins and ends a wait at a Window.
-func WithWaitObserver(ctx context.Context, observe func(waiting bool)) context.Context {
-	return context.WithValue(ctx, observerKey{}, observe)
-}
-
-// release frees the place of t, if it still has one, and grants the free places. The caller holds w.mu.
-func (w *Window) release(t *Turn) {
-	if !t.released {
-		t.released = true
-		w.inFlight--
-	}
-	for _, queue := range [...]*Queue[*Turn]{&w.regular, &w.deferred} {
-		for ; queue.Len() > 0 && w.inFlight < w.size; w.inFlight++ {
-			queue.Grant()
+// review applies rules 2 and 4, and reports whether a probe is due.
+func (w *Window) review() (probe bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.reviewDue = false
+	now, patience := time.Now(), w.findPatience()
+	if now.Sub(w.silentSince) > patience {
+		if w.ceiling > 0 { // the slow answer is outdated
+			w.ceiling = w.maximum
+		}
+		if probe = now.Sub(w.probedAt) >= probeInterval; probe {
+			w.probedAt = now
 		}
 	}
+	w.growTo(min(w.size*(1+reviewGrowth), w.ceiling))
+	for t := w.newest; t != nil; t = t.older {
+		if t.began.Before(w.leadBegan) && now.Sub(t.began) > patience {
+			t.losePlace()
+		}
+	}
+	return probe
 }
 
-// findTarget returns the latency up to which an attempt counts as prompt. That is at most three quarters of its
-// timeout. The caller holds w.mu.
+// growTo and shrinkTo change the size in one direction only, and keep it within its bounds. The caller holds w.mu.
+func (w *Window) growTo(size float64)   { w.size = max(w.size, min(size, w.maximum)) }
+func (w *Window) shrinkTo(size float64) { w.size = min(w.size, max(size, w.minimum)) }
+
+// findPatience returns the time after which an attempt, or a silence, is unusually long. The caller holds w.mu.
+func (w *Window) findPatience() time.Duration { return 2*w.usual + 2*reviewInterval }
+
+// findTarget returns the latency up to which an attempt counts as prompt. The caller holds w.mu.
 func (w *Window) findTarget(t *Turn) time.Duration {
-	return min(w.fastest, t.Timeout/2) + min(maxQueueing, t.Timeout/4)
+	return min(w.fastest+min(maxQueueing, t.Timeout/4), t.Timeout*9/10)
 }
 
-// recordSuccess adapts the size to an attempt that the server has completed now. The caller holds w.mu.
-func (w *Window) recordSuccess(t *Turn) {
+// recordAnswer adapts the size to an attempt that the server has completed now. The caller holds w.mu.
+func (w *Window) recordAnswer(t *Turn) {
 	took := max(time.Since(t.began), time.Microsecond)
-	// At minSize, no queue of this node's making explains the latency.
-	if w.fastest == 0 || took < w.fastest || w.size == minSize {
-		w.fastest = took
-	}
-	w.successes++
-	w.silentSince = time.Time{}
-	if took > w.findTarget(t) {
-		w.shrink(t, took)
-		return
-	}
-	if t.began.After(w.promptAt) {
-		w.promptAt = t.began
-	}
-	proven := maxGrowth * (w.successes - t.successesBefore)
-	if w.size < w.initial || w.inFlight > w.size/2 { // attempts that hang may fill most of the window
-		proven = max(proven, w.size+1)
-	}
-	w.size = max(w.size, min(w.fitSize(t, took), proven, w.maximum))
-}
-
-// fitSize returns the size at which attempts would take their target, at the rate of successes since t began. The
-// caller holds w.mu.
-func (w *Window) fitSize(t *Turn, took time.Duration) int {
-	return int(min(float64(w.successes-t.successesBefore)*float64(w.findTarget(t))/float64(took), float64(w.maximum)))
-}
-
-// shrink adapts the size to an attempt that has taken longer than its target. If a later attempt was prompt, the server
-// has no queue, and is slow only for some requests. The caller holds w.mu.
-func (w *Window) shrink(t *Turn, took time.Duration) {
-	if !w.promptAt.After(t.began) {
-		w.size = max(minSize, min(w.size, w.fitSize(t, took)))
+	w.answers++
+	w.fastest, w.usual = min(cmp.Or(w.fastest, took), took), (7*cmp.Or(w.usual, took)+took)/8
+	w.silentSince, w.leadBegan = time.Now(), times.Later(w.leadBegan, t.began)
+	completed := float64(w.answers - t.answersBefore)
+	fit := func(latency time.Duration) float64 { return math.Ceil(completed * float64(latency) / float64(took)) }
+	switch target := w.findTarget(t); {
+	case took <= target:
+		w.ceiling = w.maximum
+		w.growTo(min(fit(target), maxGrowth*completed))
+	case took <= t.Timeout:
+		w.ceiling = fit(min(t.Timeout, maxTimeout) * 3 / 4)
+	default:
+		w.ceiling = 0
+		w.shrinkTo(fit(t.Timeout))
 	}
 }
 
-// recordFailure adapts the size to an attempt that has failed now, and releases it. When a second round of attempts
-// fails late without any response in between, the waiters fail with ErrSkipped. The caller holds w.mu.
-func (w *Window) recordFailure(t *Turn) {
+// recordFailure adapts the size to an attempt that has failed now, and reports whether that counts as a timeout. A
+// gateway's own timeout may be shorter than the attempt's, so any failure does that has taken longer than an answer,
+// unless the server holds requests on purpose. The caller holds w.mu.
+func (w *Window) recordFailure(t *Turn) (timedOut bool) {
 	took := time.Since(t.began)
-	late, isSecondRound := took > w.findTarget(t), !w.silentSince.IsZero() && !t.began.Before(w.silentSince)
-	if late {
-		w.shrink(t, took)
-	} else { // a server that was down may return slower than it was
-		w.size, w.silentSince = min(w.size, w.initial), time.Time{}
+	if took > t.Timeout*9/10 || !t.Continuous && took > max(w.findTarget(t), w.usual) {
+		w.ceiling = 0
+		w.shrinkTo(float64(w.answers - t.answersBefore))
+		return true
 	}
-	if late && w.silentSince.IsZero() {
-		w.silentSince = time.Now()
+	if time.Since(w.leadBegan) > w.findPatience() { // a server that was down may return slower than it was
+		w.shrinkTo(max(w.initial, float64(w.inFlight-w.placeless)))
 	}
-	w.release(t)
-	if !late || !isSecondRound {
-		return
-	}
-	for _, queue := range [...]*Queue[*Turn]{&w.regular, &w.deferred} {
-		for queue.Len() > 0 {
-			queue.Front().Value.refusal = ErrSkipped
-			queue.Grant()
-		}
-	}
+	return false
+}
+
+// measureSilence returns for how long the server has had attempts, and answered none.
+func (w *Window) measureSilence() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return time.Since(w.silentSince)
+}
+
+// retire adapts the size of a window that has become idle, and reports whether it is worth keeping. That is so if its
+// server is both prompt and distant, because a failover would otherwise spend several round trips on finding that out
+// again. At 300 ms, a size of up to 3,000 is kept, and at 3 ms none.
+func (w *Window) retire() (keep bool) {
+	const maxRate = 10_000 // more attempts a second than a node can make
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.shrinkTo(w.fastest.Seconds() * maxRate)
+	return w.size > w.initial && w.ceiling == w.maximum
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -77,7 +78,7 @@ func hang(ctx context.Context) error { return times.Sleep(ctx, time.Hour) }
 
 // A slow server stays busy, and gets each attempt once, also from several nodes.
 func TestSlowServerIsNotOverrun(t *testing.T) {
-	for _, test := range []struct{ rate, nodes int }{{1, 1}, {10, 3}, {30, 1}, {30, 3}, {300, 20}} {
+	for _, test := range []struct{ rate, nodes int }{{1, 1}, {15, 3}, {30, 1}, {30, 3}, {300, 20}} {
 		t.Run(fmt.Sprint(test), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const each = 600
@@ -89,10 +90,38 @@ func TestSlowServerIsNotOverrun(t *testing.T) {
 				if want := time.Duration(each*test.nodes/test.rate+1) * time.Second; results[nil] != each*test.nodes || took > want {
 					t.Errorf("want only successes within %s, got %v after %s", want, results, took)
 				}
-				if first := time.Duration(initialSize*test.nodes) * time.Second / time.Duration(test.rate); f.longest > max(first+2*maxQueueing, timeout) {
-					t.Errorf("want a queue of about one timeout at most, got %s", f.longest)
+				if first := time.Duration(initialSize*test.nodes) * time.Second / time.Duration(test.rate); f.longest > max(2*first, timeout*3/2) {
+					t.Errorf("want a queue of about one timeout, or twice that of the first attempts, got %s", f.longest)
 				}
 			})
+		})
+	}
+}
+
+// Where the nodes' first attempts are a whole timeout of work, a few time out. A stall wastes a fixed number of
+// attempts.
+func TestServerAtTheLimitDoesNotCollapse(t *testing.T) {
+	for _, stall := range []time.Duration{0, 3 * timeout} {
+		synctest.Test(t, func(t *testing.T) {
+			const nodes, each, rate = 3, 1000, 10
+			f, began := &fakeServer{rate: rate, busyTill: time.Now().Add(stall)}, time.Now()
+			ctx, cancel := context.WithTimeout(t.Context(), stall+nodes*each/rate*time.Second*3/2)
+			defer cancel()
+			var all sync.WaitGroup
+			for range nodes {
+				s := &Servers{}
+				for range each {
+					all.Go(func() {
+						for h := new(History); try(ctx, s, "server", Attempt{History: h}, f.serve) != nil && ctx.Err() == nil; {
+							time.Sleep(time.Second)
+						}
+					})
+				}
+				synctest.Wait()
+			}
+			if all.Wait(); ctx.Err() != nil {
+				t.Errorf("after a stall of %s: want all served with 1.5 times the necessary work, got no end after %s", stall, time.Since(began))
+			}
 		})
 	}
 }
@@ -109,6 +138,7 @@ func TestDistantServerIsRemembered(t *testing.T) {
 		}
 		check("start", 3)
 		check("failover", 1)
+		time.Sleep(time.Minute)
 		_ = try(t.Context(), s, "server", Attempt{}, func(context.Context) error { return errors.ErrUnsupported })
 		check("end of an outage", 3)
 	})
@@ -119,8 +149,8 @@ func TestNearServerIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &Servers{}
 		tryAll(t, 2000, Attempt{}, (&fakeServer{latency: time.Millisecond}).serve, s)
-		if len(s.windows) > 0 {
-			t.Errorf("want no window, got one of size %d", s.windows["server"].size)
+		if len(s.gates) > 0 {
+			t.Errorf("want no window, got %d", len(s.gates))
 		}
 	})
 }
@@ -136,8 +166,8 @@ func TestDeadServer(t *testing.T) {
 			}
 		})
 		results, took := tryAll(t, 1000, Attempt{}, hang, s)
-		if results[errLate] > 2*initialSize || results[errLate]+results[ErrSkipped] != 1000 || took > 3*timeout {
-			t.Errorf("want few timeouts, and the rest skipped within %s, got %v after %s", 3*timeout, results, took)
+		if results[errLate] > 4*initialSize || results[errLate]+results[ErrSkipped] != 1000 || took > 3*timeout+probeInterval {
+			t.Errorf("want few timeouts, and the rest skipped within %s, got %v after %s", 3*timeout+probeInterval, results, took)
 		}
 	})
 }
@@ -149,9 +179,9 @@ func TestServerThatHangsForSome(t *testing.T) {
 		var all sync.WaitGroup
 		began := time.Now()
 		for i := range 1000 {
-			serve, want, within := f.serve, error(nil), time.Second
+			serve, want, within := f.serve, error(nil), 2*time.Second
 			if i%4 == 0 {
-				serve, want, within = hang, errLate, timeout+time.Second
+				serve, want, within = hang, errLate, timeout+2*time.Second
 			}
 			all.Go(func() {
 				if err := try(t.Context(), s, "server", Attempt{}, serve); !errors.Is(err, want) || time.Since(began) > within {
@@ -164,21 +194,91 @@ func TestServerThatHangsForSome(t *testing.T) {
 	})
 }
 
-// The window opens for a server that holds its responses back, as some event streams and all long polls do.
-func TestServerThatHoldsResponsesBack(t *testing.T) {
+// keepTrying lets n resources make one attempt after another until ctx ends, with a pause after each failure.
+func keepTrying(ctx context.Context, s *Servers, n int, a Attempt, serve func(context.Context) error) {
+	for range n {
+		go func(a Attempt) {
+			for a.History = new(History); ctx.Err() == nil; {
+				if try(ctx, s, "server", a, serve) != nil {
+					_ = times.Sleep(ctx, time.Second)
+				}
+			}
+		}(a)
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// A server that is slow but parallel gets all attempts at once, whatever becomes of other resources' attempts.
+func TestSlowIsNotOverloaded(t *testing.T) {
+	for name, other := range map[string]func(context.Context) error{
+		"hanging": hang,
+		"failing": func(ctx context.Context) error {
+			return errors.Join(times.Sleep(ctx, 10*time.Millisecond), errors.ErrUnsupported)
+		},
+		"quick": (&fakeServer{latency: 500 * time.Millisecond}).serve,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			const n = 200
+			var inFlight atomic.Int64
+			s := &Servers{}
+			keepTrying(t.Context(), s, n, Attempt{}, func(ctx context.Context) error {
+				inFlight.Add(1)
+				defer inFlight.Add(-1)
+				return times.Sleep(ctx, timeout*2/3)
+			})
+			keepTrying(t.Context(), s, n, Attempt{}, other)
+			time.Sleep(6 * timeout)
+			for range 30 {
+				if time.Sleep(time.Second); inFlight.Load() < n*9/10 {
+					t.Fatalf("beside %s attempts: want %d in flight, got %d", name, n, inFlight.Load())
+				}
+			}
+		})
+	}
+}
+
+// Long polls all begin at once, also after their server has dropped them.
+func TestContinuousAttemptsDoNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		began, last := time.Now(), make(chan time.Duration, 1000)
-		results, _ := tryAll(t, 1000, Attempt{MayBeHeld: true}, func(ctx context.Context) error {
-			NoteSent(ctx)
-			last <- time.Since(began)
-			defer Pause(ctx)()
-			return times.Sleep(ctx, time.Minute)
-		}, &Servers{})
-		for len(last) > 1 {
-			<-last
+		const n = 1000
+		var begun atomic.Int64
+		keepTrying(t.Context(), &Servers{}, n, Attempt{Continuous: true}, func(ctx context.Context) error {
+			begun.Add(1)
+			return errors.Join(times.Sleep(ctx, timeout/2), errors.ErrUnsupported)
+		})
+		if time.Sleep(timeout/2 + time.Second); begun.Load() != 2*n {
+			t.Errorf("want %d attempts, got %d", 2*n, begun.Load())
 		}
-		if at := <-last; results[nil] != 1000 || at > 5*2*maxQueueing {
-			t.Errorf("want only successes, the last sent after five doublings, got %v and %s", results, at)
+	})
+}
+
+// Resources that keep hanging delay neither the others, nor for long one that has had a single timeout.
+func TestRetriesDelayOnlyEachOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, f, once := &Servers{}, &fakeServer{latency: 10 * time.Millisecond}, &History{}
+		keepTrying(t.Context(), s, 1000, Attempt{}, hang)
+		time.Sleep(10 * timeout)
+		if results, took := tryAll(t, initialSize, Attempt{}, f.serve, s); results[nil] != initialSize || took != f.latency {
+			t.Errorf("want only successes without a wait, got %v after %s", results, took)
+		}
+		tryAll(t, 1, Attempt{History: once}, hang, s)
+		if results, took := tryAll(t, 1, Attempt{History: once}, f.serve, s); results[nil] != 1 || took > 2*probeInterval {
+			t.Errorf("want a first retry to succeed within %s, got %v after %s", 2*probeInterval, results, took)
+		}
+	})
+}
+
+// An attempt that waits for a login leaves its place and its slot to others.
+func TestDetourHoldsNoPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var lent atomic.Int64
+		s := &Servers{MaxSize: initialSize}
+		keepTrying(t.Context(), s, 2*initialSize, Attempt{}, func(ctx context.Context) error {
+			defer BeginDetour(WithLender(ctx, func() func() { lent.Add(1); return func() {} }))()
+			return hang(ctx)
+		})
+		if lent.Load() != 2*initialSize {
+			t.Errorf("want %d attempts at their login, got %d", 2*initialSize, lent.Load())
 		}
 	})
 }
@@ -196,14 +296,14 @@ func TestWaitingForATurn(t *testing.T) {
 		canceled, cancel := context.WithCancel(t.Context())
 		for _, name := range []string{"deferred", "canceled", "regular"} {
 			go func() {
-				ctx := WithTimeout(map[bool]context.Context{true: canceled, false: t.Context()}[name == "canceled"], time.Second, errLate)
+				ctx := WithTimeout(map[bool]context.Context{true: canceled, false: t.Context()}[name == "canceled"], time.Millisecond, errLate)
 				defer ctx.Cancel()
 				waits := 0
 				turn, err := s.Await(WithWaitObserver(ctx, func(bool) { waits++ }), "server", Attempt{Deferred: name == "deferred"})
 				events <- fmt.Sprint(name, " ", waits, " ", err)
 				turn.Cancel()
 			}()
-			time.Sleep(time.Minute)
+			time.Sleep(reviewInterval / 4)
 		}
 		cancel()
 		synctest.Wait()
@@ -257,8 +357,8 @@ func TestPausedAttemptsDoNotBlameTheServer(t *testing.T) {
 		if results, _ := tryAll(t, n, Attempt{}, wait, &Servers{}); results[nil] != n {
 			t.Errorf("want only successes, got %v", results)
 		}
-		waitAndHang := func(ctx context.Context) error { return errors.Join(wait(ctx), hang(context.WithoutCancel(ctx))) }
-		if results, _ := tryAll(t, n, Attempt{}, waitAndHang, &Servers{}); results[ErrSkipped] == 0 {
+		waitAndHang := func(ctx context.Context) error { return errors.Join(wait(ctx), hang(ctx)) }
+		if results, _ := tryAll(t, n, Attempt{}, waitAndHang, &Servers{MaxSize: initialSize}); results[ErrSkipped] == 0 {
 			t.Errorf("want skipped attempts at a server that hangs, got %v", results)
 		}
 	})

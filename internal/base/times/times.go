@@ -69,3 +69,18 @@ func ParseDuration(text string) (time.Duration, error) {
 	}
 	return time.ParseDuration(text)
 }
+
+// CallAfter calls f on another goroutine after d, unless stop is called first. stop waits for a call that has begun, so
+// f may use the state of a caller that only waits meanwhile. stop must be called once.
+func CallAfter(d time.Duration, f func()) (stop func()) {
+	done := make(chan struct{})
+	timer := time.AfterFunc(d, func() {
+		defer close(done)
+		f()
+	})
+	return func() {
+		if !timer.Stop() {
+			<-done
+		}
+	}
+}

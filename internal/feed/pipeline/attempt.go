@@ -11,15 +11,17 @@ import (
 
 // Attempt is a connection or a request that a feed is about to make. It passes these limits in order:
 //
-//	connect_limit ─▶ Prepare: host_limit, login ─▶ the server's window
+//	connect_limit ─▶ Prepare: login, host_limit ─▶ the server's window
 //
 // A login takes its turn at the token endpoint first, so that a slow or dead endpoint fills no place at the server.
 type Attempt struct {
 	limit.Attempt
 	Server string // host:port, which is also the default group of Limit
 	Limit  resources.ConnectLimit
-	// Prepare, if not nil, is called once Limit has admitted the attempt.
+	// Prepare, if not nil, is called once Limit has admitted the attempt. Retract, if not nil, gives back what Prepare
+	// has taken, before the attempt waits for a paused host and begins again.
 	Prepare func(context.Context) error
+	Retract func()
 	// Show is called with the state waiting when a wait begins, and with connecting when it ends. reason is set for a
 	// wait that may never end by itself.
 	Show func(state string, reason error)

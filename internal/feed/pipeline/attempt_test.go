@@ -2,7 +2,9 @@ package pipeline
 
 import (
 	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -42,7 +44,7 @@ func TestConnectLimitHoldsAfterAStall(t *testing.T) {
 		all.Wait()
 		perSecond := make([]int, 120)
 		for len(begins) > 0 {
-			perSecond[(<-begins).Sub(recoversAt)/time.Second+20]++
+			perSecond[((<-begins).Sub(recoversAt)+20*time.Second)/time.Second]++
 		}
 		if most := slices.Max(perSecond); most > 2*(rate+burst) {
 			t.Errorf("want at most %d attempts in a second, got %d", 2*(rate+burst), most)
@@ -63,6 +65,31 @@ func TestAlignWrite(t *testing.T) {
 		}
 		if len(instants) > 5 {
 			t.Errorf("want the changes of a second written at 5 instants at most, got %d", len(instants))
+		}
+	})
+}
+
+// A resource whose retry is skipped still shows why its own attempt has failed.
+func TestSkippedRetryKeepsItsError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newQuotaServer()
+		var all sync.WaitGroup
+		var skipped atomic.Int64
+		for range 200 {
+			all.Go(func() {
+				c := &Connector{Kind: &s.kind, Reporter: s}
+				for range 2 {
+					if _, f := c.Admit(t.Context(), Attempt{Attempt: limit.Attempt{Timeout: time.Second, Continuous: true}}); f == nil {
+						time.Sleep(time.Second)
+						c.EndTurn(NewFailure(RetryBackoff, "no greeting"))
+					} else if strings.HasPrefix(f.Error(), "no greeting; the retry was not attempted") {
+						skipped.Add(1)
+					}
+				}
+			})
+		}
+		if all.Wait(); skipped.Load() < 100 {
+			t.Errorf("want most of 200 retries skipped with their own error, got %d", skipped.Load())
 		}
 	})
 }

@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -26,19 +28,23 @@ type Connector struct {
 	Reporter Reporter
 	Gauge    *Gauge // nil if the Reporter counts the connection
 	Backoff  resources.Pauses
+	Secrets  *secrets.Set // identifies the account; nil for none
 
 	turn        *limit.Turn // of the attempt in progress, or nil
-	retriedAuth bool        // the last attempt followed a renewal of the credentials
-	unanswered  bool        // the last attempt that was made got no response
+	history     limit.History
+	lastErr     error // of the last attempt that was made, if that is known
+	retriedAuth bool  // the last attempt followed a renewal of the credentials
+	hasTried    bool  // Admit was called
+	wasServed   bool  // an attempt has succeeded, and none was throttled since
 }
 
 // NewConnector returns the Connector for the feed's own connection. past is Claim.Past, whose backoff it continues.
 func (f *Feed) NewConnector(r *resources.Reconnect, past *cluster.Condition) Connector {
-	c := Connector{Kind: f.kind, Key: f.key, Reporter: f, Gauge: &f.Gauge, Backoff: r.Pauses(0)}
+	failures := 0
 	if past != nil {
-		c.Backoff.Failures = past.Attempts
+		failures = past.Attempts
 	}
-	return c
+	return Connector{Kind: f.kind, Key: f.key, Reporter: f, Gauge: &f.Gauge, Backoff: r.Pauses(failures), Secrets: f.Tokens.Secrets}
 }
 
 // Run calls connect again and again, with the delay that each Failure asks for. connect makes one attempt, and returns
@@ -54,7 +60,7 @@ func (c *Connector) Run(ctx context.Context, connect func() *Failure) error {
 	defer func() { c.turn.Cancel() }() // after a panic
 	for f := (*Failure)(nil); ; {
 		if f != nil {
-			_ = c.Kind.Processor.Admit(ctx) // connect notices the end of ctx
+			_ = limit.FindProcessor(ctx).Admit(ctx) // connect notices the end of ctx
 		}
 		f = connect()
 		c.EndTurn(f)
@@ -77,7 +83,7 @@ func (c *Connector) Run(ctx context.Context, connect func() *Failure) error {
 			continue
 		}
 		var condition cluster.Condition
-		c.Kind.Processor.Run(ctx, func() { // masking the secrets in an error costs as much as a handshake
+		limit.FindProcessor(ctx).Run(ctx, func() { // masking the secrets in an error costs as much as a handshake
 			condition = c.ScheduleRetry("connection lost", f)
 			c.Gauge.Set(f.State)
 			c.Reporter.Show(condition)
@@ -101,39 +107,40 @@ func (c *Connector) ScheduleRetry(message string, f *Failure) cluster.Condition 
 	return cluster.Condition{State: f.State, Err: f, Attempts: c.Backoff.Failures, NextTry: time.Now().Add(delay)}
 }
 
-// Admit waits until an attempt may be made; see Attempt, whose Show and Deferred it sets. It fails immediately while
-// the server has asked this node to wait. The attempt's turn lasts until ShowConnected or EndTurn, or until it has
+// Admit waits until an attempt may be made; see Attempt, whose Show and History it sets. It fails immediately while
+// the server has asked this account to wait. The attempt's turn lasts until ShowConnected or EndTurn, or until it has
 // failed. The caller must call release when the connection has ended or could not be made.
 func (c *Connector) Admit(ctx context.Context, a Attempt) (release func(), _ *Failure) {
 	c.EndTurn(nil) // a redirect has led here
-	if f := c.checkRest(a.Server); f != nil {
-		return nil, f
+	c.applyRetry(ctx, a.Server)
+	a.Show, a.History = c.showTrying, &c.history
+	f, isPaused := c.checkCooldown(a.Server)
+	for f == nil {
+		var isProbe bool
+		var err error
+		if isPaused {
+			isProbe, err = c.awaitPausedHost(ctx, a.Server)
+		}
+		if err == nil {
+			c.turn, release, err = a.Await(ctx, c.Kind.Budgets, &c.Kind.Servers)
+		}
+		if f, ok := err.(*Failure); ok { //nolint:errorlint // Prepare returns it unwrapped
+			return nil, f
+		} else if errors.Is(err, limit.ErrSkipped) && c.lastErr != nil { // the resource's own error says more
+			return nil, ClassifyError(fmt.Errorf("%s; the retry was %w", c.lastErr.Error(), err))
+		} else if err != nil {
+			return nil, ClassifyError(fmt.Errorf("connect: %w", err))
+		}
+		if f, isPaused = c.checkCooldown(a.Server); f == nil && (isProbe || !isPaused) {
+			return release, nil
+		}
+		c.turn.Cancel()
+		c.turn = nil
+		if release(); a.Retract != nil {
+			a.Retract()
+		}
 	}
-	a.Show, a.Deferred = c.showTrying, c.unanswered
-	turn, release, err := a.Await(ctx, c.Kind.Budgets, &c.Kind.Servers)
-	if f, ok := err.(*Failure); ok { //nolint:errorlint // Prepare returns it unwrapped
-		return nil, f
-	} else if err != nil {
-		return nil, ClassifyError(fmt.Errorf("connect: %w", err))
-	}
-	if f := c.checkRest(a.Server); f != nil {
-		turn.Cancel()
-		release()
-		return nil, f
-	}
-	c.turn = turn
-	return release, nil
-}
-
-// checkRest returns a Failure while server has asked this node to wait.
-func (c *Connector) checkRest(server string) *Failure {
-	d := c.Kind.Budgets.Resting(server)
-	if d <= 0 {
-		return nil
-	}
-	f := NewFailure(RetryBackoff, "connect: the server reported too many requests, so this node waits for the time that it requested")
-	f.Result, f.MinDelay = resources.ConnectThrottled, d
-	return f
+	return nil, f
 }
 
 // Bind returns the context for the steps of the admitted attempt; see limit.Turn.Bind.
@@ -141,9 +148,12 @@ func (c *Connector) Bind(ctx context.Context) context.Context { return c.turn.Bi
 
 // EndTurn ends the turn of the attempt in progress, if there is one. f is nil for a success.
 func (c *Connector) EndTurn(f *Failure) {
-	if c.turn != nil {
-		c.turn.End(f == nil || !f.IsTemporary())
-		c.turn, c.unanswered = nil, f != nil && f.Status == 0
+	if c.turn == nil {
+		return
+	}
+	c.turn.End(f == nil || !f.IsTemporary())
+	if c.turn, c.lastErr = nil, nil; f != nil {
+		c.lastErr = f.Err
 	}
 }
 
@@ -152,9 +162,9 @@ func (c *Connector) showTrying(state string, reason error) {
 	c.Reporter.ShowTrying(state, reason)
 }
 
-// CountAttempt records the result of an attempt to connect to server. f is nil for a success. A response that says that
-// this node makes too many requests delays all its connections to the server.
+// CountAttempt records the result of an attempt to connect to server. f is nil for a success.
 func (c *Connector) CountAttempt(server string, f *Failure) {
+	c.RecordResponse(server, f)
 	if f == nil {
 		c.retriedAuth = false
 		c.Kind.Meter.Connect(c.Key.Kind, resources.ConnectOK)
@@ -163,9 +173,6 @@ func (c *Connector) CountAttempt(server string, f *Failure) {
 	c.Kind.Meter.Connect(c.Key.Kind, f.Result)
 	if c.Key.ID != "" {
 		c.Kind.Meter.Rates.Count(c.Key, rates.Errors, 1)
-	}
-	if resources.TooMany(f.Status) {
-		c.Kind.Budgets.Rest(server, f.MinDelay)
 	}
 }
 

@@ -28,9 +28,7 @@ type Kind struct {
 	Log     *slog.Logger
 	Notices *notice.Notifier // nil: notify has no effect
 
-	// Processor admits runs and reconnects, and Servers their attempts to connect.
-	Processor limit.Processor
-	Servers   limit.Servers
+	Servers limit.Servers // admits the attempts to connect
 }
 
 // DefaultBuffer returns the default of a spec's "buffer" field with the given on_full. Bytes are the usual limit. The
@@ -198,7 +196,8 @@ func (f *Feed) CountLoss(reason string, n int, cause error) {
 // then read on, without storing its position or confirming it to the server. The error is the cause of the run's end.
 func (f *Feed) Flush() error { return f.buffer.Flush() }
 
-// Linger waits up to sink.batch.linger after a batch of n messages, so that the next batch can accumulate at the source.
+// Linger waits up to sink.batch.linger after a batch of n messages, so that the next batch can accumulate at the
+// source.
 func (f *Feed) Linger(n int) { f.buffer.Sink.Linger(f.ctx, n, nil) }
 
 // LastBlocked returns the last time that Push had to wait for room, or the zero time.

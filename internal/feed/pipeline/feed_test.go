@@ -45,7 +45,7 @@ func newRig(t *testing.T, rules string, c cluster.Claim) *rig {
 		t.Fatal(err)
 	}
 	meter := resources.Meter{Dropped: func(_, reason string, n int) { r.dropped[reason] += n }}
-	kind := &Kind{Meter: meter, Log: slog.New(slog.DiscardHandler), Sinks: sink.NewSet(sink.Options{Meter: meter, Receive: r.receive})}
+	kind := &Kind{Budgets: &resources.Budgets{}, Meter: meter, Log: slog.New(slog.DiscardHandler), Sinks: sink.NewSet(sink.Options{Meter: meter, Receive: r.receive})}
 	c.Key, c.Epoch, c.Held = cluster.Key{Kind: "test", ID: "a"}, 7, t.Context()
 	c.Report = func(c cluster.Condition) {
 		r.mu.Lock()

@@ -9,6 +9,7 @@ package stream
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -126,9 +127,9 @@ func (s *Stream) Detect(header http.Header) (probe bool, err error) {
 
 // Probe sets Framing to Lines if a body is still open after a short time. A slow download looks the same, but ends, and
 // the next response begins with the same line; that sets Framing back. Probe returns a reader of the whole body. The
-// caller must call stop after it has cancelled the request. Before it keeps more than footprint.LargeBody, Probe calls
-// reserve, whose time does not count, and whose error the reader returns.
-func (s *Stream) Probe(body io.Reader, limits Limits, reserve func() error) (whole io.Reader, stop func()) {
+// caller must call stop after it has cancelled the request. memory, which may be nil, spools what exceeds
+// footprint.LargeBody.
+func (s *Stream) Probe(ctx context.Context, body io.Reader, limits Limits, memory *footprint.Reservation) (whole io.Reader, stop func()) {
 	from, to := net.Pipe() // unlike a response body, it can still be read after a deadline
 	end, done := &errorReader{}, make(chan struct{})
 	go func() {
@@ -144,12 +145,9 @@ func (s *Stream) Probe(body io.Reader, limits Limits, reserve func() error) (who
 	_ = from.SetReadDeadline(deadline) // it fails only after the body's end
 	limited := io.LimitReader(from, int64(limits.MaxSize)+1)
 	head, err := io.ReadAll(io.LimitReader(limited, footprint.LargeBody))
-	if left := time.Until(deadline); len(head) == footprint.LargeBody {
-		if err := reserve(); err != nil {
-			return &errorReader{err}, stop
-		}
-		_ = from.SetReadDeadline(time.Now().Add(left))
-		head, err = io.ReadAll(io.MultiReader(bytes.NewReader(head), limited))
+	spooled := io.MultiReader()
+	if len(head) == footprint.LargeBody {
+		spooled, _, err = memory.Spool(ctx, limited, limits.MaxSize)
 	}
 	_ = from.SetReadDeadline(time.Time{})
 	line, _, _ := bytes.Cut(head, []byte("\n"))
@@ -159,7 +157,7 @@ func (s *Stream) Probe(body io.Reader, limits Limits, reserve func() error) (who
 		s.Framing, s.probed = Lines, !s.maybeFinite
 	}
 	s.maybeFinite, s.firstLineHash = false, start
-	return io.MultiReader(bytes.NewReader(head), from, end), stop
+	return io.MultiReader(bytes.NewReader(head), spooled, from, end), stop
 }
 
 // errorReader returns err, or io.EOF if that is nil.

@@ -200,7 +200,7 @@ func (c *Cache) isStopping() bool { return c.closed || drain.HasBegun(c.run) }
 // waiting, and reports wasBusy.
 func (c *Cache) awaitBackgroundTurn(l *Login) (turn *limit.Turn, wasBusy bool, err error) {
 	c.unlock()
-	turn, err = l.awaitTurn(c.run, true)
+	turn, err = l.awaitTurn(c.run, &c.history, true)
 	select {
 	case c.busy <- struct{}{}:
 	default:

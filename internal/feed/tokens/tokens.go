@@ -7,7 +7,8 @@
 // The package guarantees:
 //
 //   - Logins with the same configured refresh token share one chain of rotated tokens.
-//   - Logins take turns at their token endpoint, and the caller's limit.Timeout doesn't count that wait.
+//   - Logins take turns at their token endpoint, and the caller's limit.Timeout doesn't count that wait. The caller
+//     has no place at its own server meanwhile.
 //   - A refresh token is sent only in its turn, if the store has just shown that it would accept the successor
 //     promptly, and never after the run was told to stop.
 //   - A refresh that was sent outlives its caller's timeout and the stop of the run, but not the claim.
@@ -40,7 +41,7 @@ const (
 	expiryMargin = 30 * time.Second
 	// refreshTimeout limits a refresh request, and stopTimeout its remainder after the run was told to stop.
 	refreshTimeout, stopTimeout = time.Minute, 10 * time.Second
-	// turnTimeout is how long a login keeps its turn at a token endpoint that doesn't respond.
+	// turnTimeout is the timeout by which the window of a token endpoint judges a login.
 	turnTimeout = 15 * time.Second
 	// storeTimeout limits one write to the store with its retries, which an overloaded node must not take for a
 	// failure. storeRetryDelay separates the attempts of Close.
@@ -80,11 +81,11 @@ type Login struct {
 }
 
 // awaitTurn waits for the login's turn at its token endpoint. The caller must end or cancel the turn, which may be nil.
-func (l *Login) awaitTurn(ctx context.Context, inBackground bool) (*limit.Turn, error) {
+func (l *Login) awaitTurn(ctx context.Context, h *limit.History, inBackground bool) (*limit.Turn, error) {
 	if l.Servers == nil {
 		return nil, nil //nolint:nilnil // a nil Turn is usable
 	}
-	turn, err := l.Servers.Await(ctx, l.Server, limit.Attempt{Timeout: turnTimeout, Deferred: inBackground})
+	turn, err := l.Servers.Await(ctx, l.Server, limit.Attempt{Timeout: turnTimeout, History: h, Deferred: inBackground})
 	if err != nil {
 		return nil, fmt.Errorf("log in at %s: %w", l.Server, err)
 	}
@@ -134,7 +135,8 @@ type Cache struct {
 	ahead   *schedule     // nil before KeepFresh and after Close
 	closed  bool
 
-	outdated atomic.Bool // InvalidateAll has not reached the store yet
+	outdated atomic.Bool   // InvalidateAll has not reached the store yet
+	history  limit.History // of the logins
 }
 
 // NewCache returns the Cache of the run with the context ctx. It reads nothing yet. If book is nil, tokens are kept in
@@ -180,8 +182,16 @@ func (c *Cache) Lookup(secret string) string {
 	return ""
 }
 
+// HasToken reports whether any valid access token is in memory.
+func (c *Cache) HasToken() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.ContainsFunc(c.results, loginResult.isUsable)
+}
+
 // Obtain returns an access token from memory, from the store or from the token endpoint.
 func (c *Cache) Obtain(ctx context.Context, l Login) (string, error) {
+	defer limit.BeginDetour(ctx)()
 	if err := c.lock(ctx); err != nil {
 		return "", err
 	}
@@ -213,7 +223,7 @@ func (c *Cache) logIn(ctx context.Context, l Login, last result) (result, error)
 	waiting, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(c.run, func() { cancel(context.Cause(c.run)) })()
-	turn, err := l.awaitTurn(waiting, false)
+	turn, err := l.awaitTurn(waiting, &c.history, false)
 	if err != nil {
 		return result{}, err
 	}

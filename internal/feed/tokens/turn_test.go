@@ -59,8 +59,8 @@ func TestLoginsTakeTurns(t *testing.T) {
 		}
 		runs.Wait()
 		time.Sleep(10 * time.Minute)
-		if e.served.Load() != accounts || e.most.Load() > 100 {
-			t.Errorf("want %d requests, at most 100 at a time, got %d and %d", accounts, e.served.Load(), e.most.Load())
+		if e.served.Load() != accounts || e.most.Load() > 120 {
+			t.Errorf("want %d requests, at most 120 at a time, got %d and %d", accounts, e.served.Load(), e.most.Load())
 		}
 	})
 }

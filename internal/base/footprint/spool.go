@@ -1,0 +1,66 @@
+package footprint
+
+import (
+	"bytes"
+	"compress/flate"
+	"context"
+	"io"
+	"sync"
+
+	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/times"
+)
+
+// chunkSize is the part of a response that is compressed at a time.
+const chunkSize = 256 << 10
+
+// Spool reads a large response to its end or first error, without waiting for a turn. It returns a reader of what has
+// arrived, and the length of that. maxSize is the most that can arrive. r may be nil.
+//
+// Whatever arrives while r has no turn is kept compressed, which makes a typical list several times smaller.
+func (r *Reservation) Spool(ctx context.Context, from io.Reader, maxSize int) (spooled io.Reader, length int, err error) {
+	if r != nil && r.requestTurn(maxSize) {
+		r.stopExpiry = times.CallAfter(maxWait, r.leave)
+	} else if r != nil {
+		r.Release()
+	}
+	var chunks []io.Reader
+	buffer := bytes.NewBuffer(make([]byte, 0, chunkSize+bytes.MinRead))
+	for n := int64(chunkSize); n == chunkSize && err == nil; length += int(n) {
+		buffer.Reset()
+		if n, err = buffer.ReadFrom(io.LimitReader(from, chunkSize)); r == nil || r.hasTurn() {
+			chunks = append(chunks, bytes.NewReader(bytes.Clone(buffer.Bytes())))
+		} else {
+			limit.FindProcessor(ctx).Run(ctx, func() { chunks = append(chunks, compressChunk(buffer.Bytes())) })
+		}
+	}
+	return io.MultiReader(chunks...), length, err
+}
+
+var compressors = sync.Pool{New: func() any {
+	w, _ := flate.NewWriter(nil, flate.BestSpeed) // the level is valid
+	return w
+}}
+
+// compressedChunk creates its decompressor, which takes 40 KiB, only when it is read.
+type compressedChunk struct {
+	data   []byte
+	reader io.Reader
+}
+
+func compressChunk(data []byte) *compressedChunk {
+	w, out := compressors.Get().(*flate.Writer), &bytes.Buffer{}
+	defer compressors.Put(w)
+	w.Reset(out)
+	_, _ = w.Write(data) // a Buffer doesn't fail
+	_ = w.Close()
+	return &compressedChunk{data: bytes.Clone(out.Bytes())}
+}
+
+// Read implements io.Reader.
+func (c *compressedChunk) Read(p []byte) (int, error) {
+	if c.reader == nil {
+		c.reader = flate.NewReader(bytes.NewReader(c.data))
+	}
+	return c.reader.Read(p)
+}

@@ -1,0 +1,46 @@
+package pipeline
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/drm-cluster/drm/resources"
+)
+
+// Requests that never end take what their own limit allows, and leave the rest to later ones.
+func TestHostLimitIsShared(t *testing.T) {
+	rate := resources.Rate{N: 5, Per: time.Minute}
+	for name, test := range map[string]struct {
+		first, later HostLimit
+		areRetries   bool
+		want         [2]int64
+	}{
+		"same concurrency":  {HostLimit{Concurrency: 2}, HostLimit{Concurrency: 2}, false, [2]int64{2, 0}},
+		"retries":           {HostLimit{Concurrency: 2}, HostLimit{Concurrency: 2}, true, [2]int64{1, 1}},
+		"other concurrency": {HostLimit{Concurrency: 2}, HostLimit{Concurrency: 7}, false, [2]int64{2, 7}},
+		"other group":       {HostLimit{Concurrency: 2}, HostLimit{Group: "g", Concurrency: 2}, false, [2]int64{2, 2}},
+		"same rate":         {HostLimit{Rate: rate}, HostLimit{Rate: rate, Concurrency: 2}, false, [2]int64{4, 0}},
+		"other rate":        {HostLimit{Rate: rate}, HostLimit{Rate: resources.Rate{N: 5, Per: time.Second}}, false, [2]int64{4, 10}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			budgets := resources.NewBudgets(func() int { return 1 }, resources.Meter{})
+			var admitted [2]atomic.Int64
+			for i, l := range []HostLimit{test.first, test.later} {
+				for range 10 {
+					go func() {
+						if _, err := l.Await(t.Context(), budgets, &resources.Meter{}, i == 0 && test.areRetries); err == nil {
+							admitted[i].Add(1)
+						}
+					}()
+				}
+				synctest.Wait()
+			}
+			time.Sleep(time.Minute) // the rate begins after a random part of one request
+			if got := [2]int64{admitted[0].Load(), admitted[1].Load()}; got != test.want {
+				t.Errorf("%s: want %v requests, got %v", name, test.want, got)
+			}
+		})
+	}
+}
