@@ -81,7 +81,7 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "Renewals never wait behind starts.", broken: "starts pass the CPU among themselves",
-		edits: []edit{{"internal/base/limit/processor.go", "	defer runtime.Gosched()\n", ""}},
+		edits: []edit{{"internal/base/limit/processor.go", "defer runtime.Gosched()", "_ = runtime.Gosched"}},
 		in:    "internal/base/limit", test: "TestProcessorLetsOtherGoroutinesGoFirst", output: `starts between two turns`,
 	},
 	{
