@@ -15,6 +15,7 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
@@ -221,7 +222,7 @@ func TestManyShareOneConnection(t *testing.T) {
 	const many = 5000
 	s := redistest.Start(t)
 	n := newNode(t, nil)
-	ctx, stop := context.WithCancel(t.Context())
+	ctx, stop := context.WithCancel(limit.WithBrake(t.Context(), &limit.Brake{})) // the starts take turns, as on a node
 	connected := make(chan struct{}, 10*many)
 	var running sync.WaitGroup
 	for i := range many {
