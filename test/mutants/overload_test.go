@@ -20,6 +20,16 @@ var overloadMutants = []mutant{
 		in:    "internal/base/limit", test: "TestSlowServerIsNotOverrun", output: `want only successes`,
 	},
 	{
+		rule: "A burst may arrive in any order.", broken: "only earlier attempts extend a timeout",
+		edits: []edit{{"internal/base/limit/turn.go", "first.progressAt = now", "t.progressAt = now"}},
+		in:    "internal/base/limit", test: "TestAttemptsArriveInAnyOrder", output: `want a success`,
+	},
+	{
+		rule: "An attempt that hangs times out.", broken: "later attempts extend a timeout",
+		edits: []edit{{"internal/base/limit/turn.go", "-now.Sub(t.began) / 16", "-time.Hour"}},
+		in:    "internal/base/limit", test: "TestLaterAnswersExtendNoTimeout", output: `want a timeout`,
+	},
+	{
 		rule: "A distant server fails over in one round trip.", broken: "every idle window is forgotten",
 		edits: []edit{{"internal/base/limit/servers.go", " && !g.window.retire()", ""}},
 		in:    "internal/base/limit", test: "TestDistantServerIsRemembered", output: `failover: want`,

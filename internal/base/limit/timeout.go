@@ -13,7 +13,8 @@ import (
 // no deadline, because its end can move:
 //
 //   - The time stands still between Pause and the call of its result.
-//   - During a Turn, the time doesn't run out while the server is still completing attempts that began earlier.
+//   - During a Turn, the time doesn't run out while the server is still completing attempts that began earlier, or
+//     at about the same time.
 //
 // Its Err also calls that of the parent, which may check a lease against the clock.
 type Timeout struct {

@@ -54,7 +54,7 @@ type Turn struct {
 	answersBefore    int // Window.answers at Begin
 	unansweredBefore int // the History at Begin
 	older, newer     *Turn
-	progressAt       time.Time // the last answer to the ended turns between older and this one
+	progressAt       time.Time // the last answer that is progress for this turn and all newer ones
 }
 
 // Begin records that the attempt begins now. The Timeout of ctx, if there is one, then follows the server's progress.
@@ -92,7 +92,7 @@ func (t *Turn) Bind(ctx context.Context) context.Context { return context.WithVa
 func (t *Turn) End(served bool) {
 	t.finish(func() (unanswered bool) {
 		if served {
-			t.progressAt = time.Now()
+			t.recordProgress()
 			t.window.recordAnswer(t)
 			t.History.setUnanswered(0)
 		} else if unanswered = t.window.recordFailure(t); unanswered {
@@ -149,8 +149,20 @@ func (t *Turn) unlink() {
 	t.older, t.newer = nil, nil
 }
 
-// findProgress returns when the server last completed an attempt that began before t, or the zero time. The caller
+// recordProgress records the answer to t for the turns that may be behind it in the server's queue. Those include the
+// ones that began just before t, within a sixteenth of its latency, because a burst arrives in any order. The caller
 // holds Window.mu.
+func (t *Turn) recordProgress() {
+	now, first := time.Now(), t
+	earliest := t.began.Add(-now.Sub(t.began) / 16)
+	for first.older != nil && first.older.began.After(earliest) {
+		first = first.older
+	}
+	first.progressAt = now
+}
+
+// findProgress returns when the server last completed an attempt that began before t or together with it, or the zero
+// time. The caller holds Window.mu.
 func (t *Turn) findProgress() (at time.Time) {
 	for ; t != nil; t = t.older {
 		at = times.Later(at, t.progressAt)

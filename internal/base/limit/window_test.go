@@ -98,6 +98,39 @@ func TestSlowServerIsNotOverrun(t *testing.T) {
 	}
 }
 
+// Attempts that begin together reach their server in any order. Those that it serves last are still in its queue, and
+// don't time out.
+func TestAttemptsArriveInAnyOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, f := &Servers{}, &fakeServer{rate: 1}
+		var all sync.WaitGroup
+		for i := range initialSize {
+			all.Go(func() {
+				err := try(t.Context(), s, "server", Attempt{}, func(ctx context.Context) error {
+					time.Sleep(time.Duration(initialSize-i) * 2 * time.Millisecond) // reverses the order
+					return f.serve(ctx)
+				})
+				if err != nil {
+					t.Errorf("attempt %d: want a success, got %v", i, err)
+				}
+			})
+			time.Sleep(time.Millisecond)
+		}
+		all.Wait()
+	})
+}
+
+// Slow answers to later attempts don't put off the timeout of one that hangs.
+func TestLaterAnswersExtendNoTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, f := &Servers{}, &fakeServer{latency: timeout * 3 / 4}
+		time.AfterFunc(time.Second, func() { _ = try(t.Context(), s, "server", Attempt{}, f.serve) })
+		if results, took := tryAll(t, 1, Attempt{}, hang, s); results[errLate] != 1 || took != timeout {
+			t.Errorf("want a timeout after %s, got %v after %s", timeout, results, took)
+		}
+	})
+}
+
 // Where the nodes' first attempts are a whole timeout of work, a few time out. A stall wastes a fixed number of
 // attempts.
 func TestServerAtTheLimitDoesNotCollapse(t *testing.T) {
