@@ -295,6 +295,9 @@ func (l *Loop) advanceRunning(h *hold, mine bool, now Instant) {
 		l.stopRun(h, releaseReason, now)
 	case h.isMoving() && l.leaving:
 		l.stopRun(h, ErrLeaving, now)
+	case h.isMoving() && !l.prepareMove(h):
+		h.move = nil
+		l.markDirty(h)
 	case h.isMoving():
 		l.stopRun(h, ErrMoving, now)
 	case h.specChanged:

@@ -8,6 +8,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/stall"
 )
 
 // Rebalancing only evens out the load. It therefore waits until nothing more urgent is left, and makes as few moves as
@@ -366,11 +368,11 @@ func (v *view) pickMoves(me *peer, flows []flow, limit int, now Instant, creditO
 			break
 		}
 		_, cooling := v.balance.movedAt[s]
-		if _, moving := v.balance.moving[s]; moving || !s.isActive() || !canMove(s) {
+		if _, moving := v.balance.moving[s]; moving || !s.isActive() {
 			continue
 		}
 		f := flowFor(s, flows, credit, cooling, v.balance.excluded[s])
-		if f == nil {
+		if f == nil || !canMove(s) { // canMove comes last, because it may ask the run
 			continue
 		}
 		f.weight -= int64(s.weight)
@@ -547,14 +549,62 @@ func (l *Loop) rebalance(now Instant) {
 		if h == nil || h.requestPending || h.move != nil || h.specRev == 0 {
 			return false
 		}
-		// an ailing node keeps its healthy resources, and those that a trial would not move
-		return l.health.stage == 0 || h.condition().Err != nil && !h.findStall().Pinned
+		_, abandoned := l.view.balance.moving[s] // planMoves then asks only in order to forget the move
+		return abandoned || l.mayRebalance(h, now)
 	})
 	for _, m := range moves {
 		l.queueMove(move{hold: l.holds[m.slot.key], to: m.to, cause: m.cause, decidedAt: now})
 	}
 	if len(moves) > 0 {
 		l.emit(Event{Type: Balanced, Count: len(moves)})
+	}
+}
+
+// mayRebalance reports whether rebalancing may choose h. While a run refuses, exact loads remain the goal, so that a
+// node that joins during a sink's outage gets its share afterwards.
+func (l *Loop) mayRebalance(h *hold, now Instant) bool {
+	// an ailing node keeps its healthy resources, and those that a trial would not move
+	eligible := l.health.stage == 0 || h.condition().Err != nil && !h.findStall().Pinned
+	if !eligible || l.judgeMove(h) != stall.Stay {
+		return eligible
+	}
+	if b := &l.view.balance; now < b.exactUntil {
+		b.exactUntil = now.Add(exactBalancePeriod)
+	}
+	return false
+}
+
+// mustStop reports whether the run of h has to end by an operator's decision: a drain, a shutdown, a removal, a
+// restart, an edit, or required labels that this node lacks.
+func (l *Loop) mustStop(h *hold) bool {
+	me, c := l.view.peer(l.cfg.Self.ID), h.slot.class
+	return l.leaving || me == nil || me.draining || l.releaseReason(h) != nil || h.specChanged || h.run.restart ||
+		c != nil && me.countLabels(c.requires) < len(c.requires)
+}
+
+// judgeMove returns whether h may move now. It asks the run only if the move is optional.
+func (l *Loop) judgeMove(h *hold) stall.Verdict {
+	if h.run == nil || l.mustStop(h) || h.cannotRunHere() {
+		return stall.Move
+	}
+	return h.run.guard.JudgeMove()
+}
+
+// prepareMove reports whether the run of h may be stopped for its move, which may have been queued before its sink
+// failed. It gives the run time for a flush if it needs that.
+func (l *Loop) prepareMove(h *hold) bool {
+	verdict := l.judgeMove(h)
+	if verdict == stall.MoveWhenEmpty {
+		h.run.flushes = true
+		h.run.guard.BeginFlush()
+	}
+	return verdict != stall.Stay
+}
+
+// limitFlush ends the flush for an optional move after stall.MaxFlush, or when an operator is waiting for the run.
+func (l *Loop) limitFlush(h *hold, now Instant) {
+	if r := h.run; r != nil && r.flushes && (now.Sub(r.stopAt) >= stall.MaxFlush || l.mustStop(h)) {
+		r.guard.EndFlush()
 	}
 }
 

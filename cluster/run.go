@@ -158,11 +158,13 @@ type run struct {
 	startedAt  Instant
 	openAt     atomic.Int64 // Instant at which the run opened (see Opener); 0: not yet
 	condition  atomic.Pointer[Condition]
+	guard      stall.Guard
 
 	// Set by the loop.
 	stopCause     error   // why the run was cancelled; nil while it should continue
 	stopAt        Instant // when it was cancelled
 	reportedStuck bool    // the Stuck event was emitted
+	flushes       bool    // it was given time to deliver its buffer for an optional move
 	lost          bool    // the claim is no longer ours
 	restart       bool    // an operator has requested a restart
 
@@ -195,6 +197,9 @@ type fenceKey struct{}
 func (c *heldContext) Value(key any) any {
 	if key == (fenceKey{}) {
 		return &c.run.held
+	}
+	if key == (stall.GuardKey{}) {
+		return &c.run.guard
 	}
 	if value := c.Context.Value(key); value != nil || c.run.term.values == nil {
 		return value

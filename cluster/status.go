@@ -326,6 +326,7 @@ func (l *Loop) scanHolds(now Instant) {
 			failing++
 		}
 		l.recordSignature(h, now)
+		l.limitFlush(h, now)
 		l.reportStuckRunner(h, now)
 		l.syncLastGood(h) // first, because it matters more and a hold has one write in flight at a time
 		if budget > 0 && l.syncStatus(h, now) {
@@ -344,6 +345,9 @@ func (l *Loop) scanHolds(now Instant) {
 // resource can then be neither restarted nor moved. Its move is abandoned, so that other moves need not wait for it.
 func (l *Loop) reportStuckRunner(h *hold, now Instant) {
 	timeout := 5*l.term.timing.stop + l.cfg.StopGrace
+	if h.run != nil && h.run.flushes {
+		timeout += stall.MaxFlush
+	}
 	if h.run == nil || h.run.stopCause == nil || h.run.reportedStuck || now.Sub(h.run.stopAt) < timeout {
 		return
 	}

@@ -115,7 +115,7 @@ func (l *Loop) maybeStartTrial(h *hold, now Instant) {
 		}
 		to = l.view.trialTarget(h.slot, append(sharing, n.Tried...))
 	}
-	if to == nil {
+	if to == nil || l.judgeMove(h) == stall.Stay {
 		return
 	}
 	if !notHere {

@@ -67,8 +67,8 @@ type accountant[T any] interface {
 // A message that the sink rejects is dropped only once the sink has accepted a later one. Until then it waits, because
 // a sink that rejects everything is broken, and the messages are not.
 //
-// When the run ends, Close flushes the queue while the claim is still held, for at most half a second. If messages
-// remain undelivered, the next run learns the time at which they begin.
+// When the run ends, Close flushes the queue while the claim is still held, for at most half a second, or longer for an
+// optional move (move.go). If messages remain undelivered, the next run learns the time at which they begin.
 //
 // Messages get their sequence numbers on delivery. Dropped messages and gaps consume numbers too, so a receiver can
 // detect a loss. A gap has the last of the numbers that it stands for.
@@ -101,6 +101,7 @@ type Buffer[T any] struct {
 	sendErr       error             // error of the last send attempt, or nil
 	rejectionErr  error             // why rejected messages are waiting, or nil
 	outage        *outage           // nil unless the sink has had an error within outageCheckInterval
+	sinkTest      *sinkTest         // see judgeMove; usually nil
 	connCondition cluster.Condition // condition of the connection, as set by Show
 	deliveryWG    sync.WaitGroup
 }
@@ -132,6 +133,7 @@ func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, o
 		to = Spec{&sampleSpec{targetSpec: to.resolved(), run: run}}
 	}
 	b.Sink = set.Open(to, b.recordAttempt)
+	b.guardMoves()
 }
 
 // Note queues a gap. A gap always fits, because adjacent gaps are merged.
@@ -179,6 +181,7 @@ func (b *Buffer[T]) Flush() error {
 // unknown. The next run starts its gap at that time, or earlier if this Buffer dropped messages on closing. Pass nil if
 // the next run detects missing messages by itself.
 func (b *Buffer[T]) Close(completeUntil *time.Time) {
+	b.flushForMove()
 	b.mu.Lock()
 	b.startDelivery()
 	b.closed = true

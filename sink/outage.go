@@ -6,24 +6,13 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"syscall"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/stall"
 )
 
-// A feed whose sink gives no answer is tried on another node, which loses its buffer. If the sink is down for all
-// nodes, that buffer would have survived. Nodes that have the same failure are not tried, but a node without such a feed
-// can't know. So a feed moves only if it has little to lose, or is losing anyway. A buffer counts even if the source
-// can replay it, because that may fail.
-const (
-	// maxRiskedLocally is how many buffered messages a move may lose if the error points to this machine.
-	maxRiskedLocally = 1000
-	// Other errors are more often the sink's. A move then waits for restartAllowance, and may lose maxRisked messages.
-	maxRisked, restartAllowance = 10, 2 * time.Minute
-	// outageCheckInterval is how often a Buffer with a sink error looks for a blocked write, and weighs a move.
-	outageCheckInterval = time.Second
-)
+// outageCheckInterval is how often a Buffer with a sink error looks for a blocked write.
+const outageCheckInterval = time.Second
 
 // remoteTarget is a target on another machine.
 type remoteTarget interface {
@@ -41,10 +30,10 @@ type localTarget interface {
 // outage is the state of a Buffer while it has a sink error. It is guarded by Buffer.mu.
 type outage struct {
 	unanswered stall.Streak
-	local      bool        // the last error points to this machine
 	blockedErr error       // of localTarget.checkWrite
 	timer      *time.Timer // calls checkOutage
 	reported   stall.Error
+	stays      bool // the result of staysOnNode for reported
 }
 
 // openOutage returns b.outage, which it begins if there is none. The caller holds b.mu.
@@ -58,15 +47,15 @@ func (b *Buffer[T]) openOutage() *outage {
 // recordResult adds the result of an attempt of s to the streak of unanswered ones, or ends the streak.
 func (o *outage) recordResult(s Sink, err error) {
 	destination := ""
-	o.local, o.blockedErr = pointsToThisMachine(err), nil
+	o.blockedErr = nil
 	if err != nil {
 		switch t := s.target.(type) {
 		case remoteTarget:
 			destination = t.findSilentServer(err)
 		case localTarget:
-			destination, o.local = s.spec.Type, true
+			destination = s.spec.Type
 		case receiveTarget, receiveBatchTarget:
-			if o.local || errors.As(err, new(net.Error)) {
+			if isUnanswered(err) {
 				destination = s.spec.Type
 			}
 		}
@@ -78,14 +67,11 @@ func (o *outage) recordResult(s Sink, err error) {
 	o.unanswered.Add(destination, err, time.Now())
 }
 
-// pointsToThisMachine reports whether err concerns this machine's resolver, CAs, routes, files or descriptors. A name
-// that does not exist is left out, because the name of a container vanishes while it restarts.
-func pointsToThisMachine(err error) bool {
-	if lookup, ok := errors.AsType[*net.DNSError](err); ok {
-		return !lookup.IsNotFound
-	}
-	return errors.As(err, new(x509.UnknownAuthorityError)) || errors.As(err, new(*fs.PathError)) ||
-		errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENETUNREACH)
+// isUnanswered reports whether the error of a program's callback concerns the network, or this machine's CAs, files or
+// descriptors. A syscall.Errno is a net.Error.
+func isUnanswered(err error) bool {
+	return errors.As(err, new(net.Error)) || errors.As(err, new(x509.UnknownAuthorityError)) ||
+		errors.As(err, new(*fs.PathError))
 }
 
 // checkOutage reports the condition if it has changed without an attempt, and ends the outage with the sink's error.
@@ -101,7 +87,7 @@ func (b *Buffer[T]) checkOutage() {
 		}
 	}
 	becameDue := o.unanswered.HasLasted(stall.TrialAfter) && !o.reported.Unanswered.HasLasted(stall.TrialAfter)
-	if !b.closed && (becameDue || wasBlocked != (o.blockedErr != nil) || o.reported.Pinned != b.isPinned()) {
+	if !b.closed && (becameDue || wasBlocked != (o.blockedErr != nil) || o.stays != b.staysOnNode()) {
 		b.reportCondition()
 	}
 	if b.closed || b.findSinkError() == nil {
@@ -111,19 +97,11 @@ func (b *Buffer[T]) checkOutage() {
 	o.timer.Reset(outageCheckInterval)
 }
 
-// isPinned reports whether the feed has too much to lose for a trial. The caller holds b.mu, and b.outage is not nil.
-func (b *Buffer[T]) isPinned() bool {
-	o, sink := b.outage, b.Sink.spec
-	unread := b.spec == nil || b.full // the source is not being read, which no server tolerates for long
-	switch {
-	case !o.unanswered.HasBegun(), b.spec == nil && b.canReplay(), b.spec != nil && b.heldCount == 0:
-		return false
-	case b.full && b.spec.OnFull != FullBlock, sink.OnError == errorDrop && o.unanswered.HasLasted(time.Duration(sink.Retry.GiveUp)):
-		return false
-	case o.local:
-		return !unread && b.heldCount > maxRiskedLocally
-	}
-	return !o.unanswered.HasLasted(restartAllowance) || !unread && b.heldCount > maxRisked
+// staysOnNode reports whether the sink gives no answer, and the feed refuses a trial. The caller holds b.mu, and
+// b.outage is not nil.
+func (b *Buffer[T]) staysOnNode() bool {
+	backlog := b.describeBacklog()
+	return b.outage.unanswered.HasLasted(stall.TrialAfter) && b.holdsMessages(backlog) && !b.mayDiscard(backlog)
 }
 
 // canReplay reports whether the source sends undelivered messages again to the next run.
@@ -138,7 +116,11 @@ func (b *Buffer[T]) describeOutage(err error) error {
 		return err
 	}
 	o := b.openOutage()
-	o.reported = stall.Error{Err: err, Unanswered: o.unanswered, Pinned: b.isPinned()}
+	o.stays = b.staysOnNode()
+	if o.stays {
+		err = fmt.Errorf("%w; the feed stays on this node: a repair keeps its buffer, and drm drain gives it up", err)
+	}
+	o.reported = stall.Error{Err: err, Unanswered: o.unanswered}
 	if b.spec != nil || !b.canReplay() {
 		o.reported.Retry = b.Sink.retries.retryNow
 	}

@@ -47,55 +47,36 @@ func (v *gatedStdout) readErrorAfter(d time.Duration) error {
 	return v.last.Err
 }
 
-func asksForTrial(err error) bool {
-	s := stall.Find(err)
-	return s.Unanswered.HasLasted(stall.TrialAfter) && !s.Pinned
-}
+func asksForTrial(err error) bool { return stall.Find(err).Unanswered.HasLasted(stall.TrialAfter) }
 
-// A feed asks for a trial if its sink gives no answer, and it has little to lose or is losing anyway.
+// A feed is due for a trial if its sink gives no answer. Package pipeline tests whether it then moves.
 func TestWhenAFeedAsksForATrial(t *testing.T) {
-	refused, noCA := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}, x509.UnknownAuthorityError{}
-	for _, test := range []struct {
-		err      error
-		messages int // the buffer holds 2,000
-		onFull   string
-		want     string // after 10 s, 20 s and 200 s
-	}{
-		{errors.New("no such table"), 1, FullBlock, "false false false"},
-		{noCA, 1000, FullBlock, "false true true"},
-		{noCA, 1001, FullBlock, "false false false"},
-		{noCA, 2001, FullBlock, "false true true"},
-		{syscall.EMFILE, 11, FullBlock, "false true true"},
-		{&net.DNSError{IsTimeout: true}, 11, FullBlock, "false true true"},
-		{&net.DNSError{IsNotFound: true}, 11, FullBlock, "false false false"},
-		{refused, 10, FullBlock, "false false true"},
-		{refused, 11, FullBlock, "false false false"},
-		{refused, 2001, FullBlock, "false false true"},
-		{refused, 2001, FullDropOldest, "false true true"},
+	for err, want := range map[error]string{ // after 10 s and 20 s
+		errors.New("no such table"):                         "false false",
+		x509.UnknownAuthorityError{}:                        "false true",
+		syscall.EMFILE:                                      "false true",
+		&net.DNSError{IsTimeout: true}:                      "false true",
+		&net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}: "false true",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			spec := BufferSpec{MaxMessages: 2000, MaxBytes: 1 << 20, OnFull: test.onFull}
-			v := openFailingFeed(t, `{"max": "1s"}`, spec, test.messages, func() error { return test.err })
-			asks := func(d time.Duration) bool { return asksForTrial(v.readErrorAfter(d)) }
-			if got := fmt.Sprint(asks(10*time.Second), asks(10*time.Second), asks(3*time.Minute)); got != test.want {
-				t.Errorf("%v with %d messages and %s: asks for a trial: %s, want %s", test.err, test.messages, test.onFull, got, test.want)
+			v := openFailingFeed(t, `{"max": "1s"}`, BufferSpec{MaxMessages: 9, MaxBytes: 9}, 1, func() error { return err })
+			asks := func() bool { return asksForTrial(v.readErrorAfter(10 * time.Second)) }
+			if got := fmt.Sprint(asks(), asks()); got != want {
+				t.Errorf("%v: asks for a trial: %s, want %s", err, got, want)
 			}
 		})
 	}
 }
 
-// A blocked write counts as unanswered, although no attempt ends. The request is withdrawn when the buffer has grown.
+// A blocked write counts as unanswered, although no attempt ends.
 func TestBlockedOutputAsksForATrial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := newGatedStdout(t, `{"type": "stdout"}`, BufferSpec{MaxMessages: 2000, MaxBytes: 1 << 20})
 		defer v.buffer.Close(nil)
-		for _, want := range []bool{true, false} {
-			for range maxRiskedLocally {
-				_ = v.buffer.Push(t.Context(), "m") // it has room
-			}
-			if err := v.readErrorAfter(30 * time.Second); asksForTrial(err) != want || !strings.Contains(fmt.Sprint(err), "the write is blocked") {
-				t.Errorf("the error is %+v, want a blocked write, and a trial: %t", stall.Find(err), want)
-			}
+		_ = v.buffer.Push(t.Context(), "m") // it has room
+		err := v.readErrorAfter(30 * time.Second)
+		if !asksForTrial(err) || !strings.Contains(fmt.Sprint(err), "the write is blocked") {
+			t.Errorf("the error is %+v, want a blocked write, and a trial", stall.Find(err))
 		}
 		close(v.open)
 		if err := v.readErrorAfter(time.Millisecond); err != nil {

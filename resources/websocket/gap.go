@@ -49,6 +49,7 @@ func (s *session) reportGapBeforeItems() {
 		s.endGap()
 	case s.established || len(s.spec.Subscribe) == 0: // what precedes the subscriptions is not their data
 		s.feed.EndGap(*s.gap)
+		s.resume.markGap(s.feed.Position())
 		s.gapAnnounced = true
 	}
 }
@@ -77,6 +78,7 @@ func (s *session) endGap() {
 		rs.inGap = 0
 	}
 	s.feed.EndGap(*s.gap)
+	s.resume.markGap(s.feed.Position())
 	s.gap, s.gapEndsAt, s.gapAnnounced = nil, nil, false
 }
 

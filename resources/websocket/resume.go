@@ -51,6 +51,7 @@ type resumeState struct {
 	aliveAt      time.Time                      // when the last connection ended
 	traits       map[string]trait               // of the captured values, by name; see evidence.go
 	settled      uint64                         // see pipeline.Feed.Settled
+	gapAt        uint64                         // the position of the last gap between two connections
 	pending      pipeline.Checkpoints[snapshot] // as of messages that are not settled
 	toStore      snapshot                       // the newest snapshot that is stored or scheduled for storing
 	writtenCount uint64                         // version of the last stored snapshot
@@ -150,6 +151,29 @@ func (rs *resumeState) hasSettledValues() bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	return rs.toStore.values != nil
+}
+
+// canReplay reports whether the next run can be expected to get the unsettled messages again. It must ask for them with
+// a position, which a session id is not, from after the last gap. Half of resume.max_age is left for the move.
+func (rs *resumeState) canReplay(s *spec) bool {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	hasPosition := false
+	for name := range rs.toStore.values {
+		hasPosition = hasPosition || rs.traits[name].Moves
+	}
+	asks := rs.inHandshake || len(rs.spec.Send)+len(rs.spec.URL) > 0 || slices.ContainsFunc(s.Subscribe, usesResume)
+	return asks && hasPosition && rs.gapAt <= rs.settled && time.Since(rs.toStore.at) < time.Duration(rs.spec.MaxAge)/2
+}
+
+// markGap records the position of a gap that no resume has closed.
+func (rs *resumeState) markGap(position uint64) {
+	if rs == nil {
+		return
+	}
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	rs.gapAt = position
 }
 
 // values returns the newest captured values, or nil if there are none.

@@ -98,6 +98,7 @@ func (r *Runner) buildSocket(ctx context.Context, c cluster.Claim) (*socket, err
 	if sock.resume != nil {
 		sock.resume.inHandshake = usesResume(sock.urlTemplate) || spec.Headers.Uses("resume")
 		config.OnSettled = sock.resume.markSettled
+		config.IsReplaySure = func() bool { return sock.acks != nil || sock.resume.canReplay(spec) }
 	}
 	sock.feed = r.kind.Open(ctx, c, config)
 	sock.connector = sock.feed.NewConnector(&spec.Reconnect, c.Past)

@@ -4,6 +4,8 @@
 // attempts. The run reports an *Error in its condition instead. Only failures without an answer count towards a trial
 // on another node, because any answer shows that this machine reaches the destination.
 //
+// A run with buffered messages can refuse a trial, and any other optional move, through its Guard.
+//
 // In turn, the node tells a run of an operator's retry: by Error.Retry or, if it starts a new run, by MarkRetry.
 package stall
 
@@ -20,7 +22,7 @@ const TrialAfter = 15 * time.Second
 type Error struct {
 	Err        error
 	Unanswered Streak
-	// Pinned means that a move would now lose messages, or have to wait for requests.
+	// Pinned means that a move would now have to wait for requests. Buffered messages are protected by a Guard.
 	Pinned bool
 	// Retry, if set, ends the run's backoff without blocking. The node calls it in place of a restart, which would lose
 	// the run's buffer.

@@ -48,6 +48,9 @@ type Config struct {
 	// Replays means that the source sends unsettled messages again, so that they are not lost when the run ends. See
 	// also Feed.SetReplays.
 	Replays bool
+	// IsReplaySure reports whether an optional move may rely on Replays now. It must neither block nor call the Feed. It
+	// is nil if Replays always holds. Otherwise such a move lets even a feed without Buffer deliver after its stop.
+	IsReplaySure func() bool
 	// QuotesText means that an item that is text is delivered as a JSON string.
 	QuotesText bool
 	// Address is the attribute that names the source in the log.
@@ -92,6 +95,8 @@ type Feed struct {
 	replays                    atomic.Bool
 	discarded                  atomic.Int32
 	queued, settled, abandoned atomic.Uint64 // positions
+	overflowedAt               atomic.Uint64 // the first unsettled position when the full buffer last dropped a message
+	readLag                    *readLag      // nil unless the feed has no buffer, and may be unable to replay
 	lastLost                   uint64        // a position; used only by the buffer's delivery
 	findings                   findings      // see rules.go
 	blockLoggedAt              *time.Time    // guarded by the buffer's mutex
@@ -112,7 +117,9 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 	f.status.notices = k.Notices.Watch(ctx, &c, config.Notify)
 	f.status.report = c.Report
 	f.Tokens.OnCheck = func(err error) { f.status.setProblem(problemOfRefresh, err) }
-	if config.Buffer == nil {
+	if config.Buffer == nil && config.IsReplaySure != nil {
+		c.Held, f.readLag = extendForMove(ctx, c.Held), &readLag{}
+	} else if config.Buffer == nil {
 		c.Held = ctx
 	}
 	f.buffer.Open(k.Sinks, config.Sink, config.Buffer, c, (*owner)(f))
@@ -175,6 +182,7 @@ func (f *Feed) Push(i *Item) error {
 		f.observer.AddItem(i.ID, i.Data)
 	}
 	f.queued.Add(1)
+	f.readLag.recordItem(i)
 	return f.buffer.Push(f.ctx, *i)
 }
 
@@ -194,7 +202,11 @@ func (f *Feed) CountLoss(reason string, n int, cause error) {
 // Flush delivers the queued messages of a source that can wait. Settled then equals Position, unless the sink has
 // rejected the last messages. Only a later message can show whether they are bad or the sink is, so the source should
 // then read on, without storing its position or confirming it to the server. The error is the cause of the run's end.
-func (f *Feed) Flush() error { return f.buffer.Flush() }
+func (f *Feed) Flush() error {
+	f.readLag.setFlushing(true)
+	defer f.readLag.setFlushing(false)
+	return f.buffer.Flush()
+}
 
 // Linger waits up to sink.batch.linger after a batch of n messages, so that the next batch can accumulate at the
 // source.

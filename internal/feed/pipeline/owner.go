@@ -51,6 +51,7 @@ func (o *owner) Dropped(reason string, n int) {
 	o.kind.Meter.Drop(o.key.Kind, reason, n)
 	switch {
 	case !stopped:
+		o.overflowedAt.Store(o.settled.Load() + 1)
 		(*Feed)(o).recordLoss(n, errBufferFull)
 	case o.replays.Load():
 		o.discarded.Add(int32(n))
