@@ -138,7 +138,8 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 	}
 	p.feed = r.kind.Open(ctx, c, pipeline.Config{
 		Sink: s.Sink, Notify: s.Notify, EmitGaps: s.EmitGaps, Replays: true, QuotesText: true,
-		Address: slog.String("url", s.Secrets.RedactURL(s.URL)),
+		Address:      slog.String("url", s.Secrets.RedactURL(s.URL)),
+		IsReplaySure: func() bool { return s.isStream() || !s.Cursor.Extract.Empty() },
 	})
 	p.store.feed, p.stream = p.feed, p.newStream(c)
 	p.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies, Sink: nameSink(c.Spec)}

@@ -277,7 +277,9 @@ func (c *connection) commit() error {
 	if moved && !(c.awaited && c.identifier.Continues(now.EventID)) { // the next run would resume from there, and see no gap
 		c.endGap()
 	}
-	out.feed.SetReplays(now.EventID != "" && !is.Repeats && !is.Trailing || now.Cursor != c.spec.Cursor.Initial)
+	// The next run asks for the events after the old position, so the first events of a stream can't be replayed.
+	hadCursor := old.Cursor != "" && now.Cursor != c.spec.Cursor.Initial
+	out.feed.SetReplays(now.EventID != "" && old.EventID != "" && !is.Repeats && !is.Trailing || hadCursor)
 	// Without its first id on record, a successor could give that id to another event.
 	if len(store.unsettled)+len(out.refresh) > 0 || (was.Highest == "") != (is.Highest == "") {
 		if err := out.deliverAndRecord(now); err != nil || out.listed < batchSize && time.Since(out.startedAt) < store.window.ttl/4 {

@@ -176,14 +176,30 @@ func TestGapOfAQuietStream(t *testing.T) {
 	}
 }
 
-// The events that a stop discards count as lost, unless the server can send them again.
+// The events that a stop discards count as lost, unless the next run has an id after which to ask for them.
 func TestStopCountsTheEventsOfAStream(t *testing.T) {
-	for events, want := range map[string]int{"data: 1\n\n": 1, "id: 1\ndata: 1\n\n": 0} {
-		rig, s, receiver := newRig(t), serve(t, keepOpen(sendEvents(events))), serve(t, status(http.StatusServiceUnavailable))
+	for _, c := range []struct {
+		delivered, discarded string
+		want                 int
+	}{{"", "data: 1\n\n", 1}, {"", "id: 1\ndata: 1\n\n", 1}, {"id: 1\ndata: 1\n\n", "id: 2\ndata: 2\n\n", 0}} {
+		var down atomic.Bool
+		rig, receiver := newRig(t), serve(t, func(w http.ResponseWriter, _ *http.Request) {
+			if down.Load() {
+				w.WriteHeader(http.StatusServiceUnavailable)
+			}
+		})
+		s := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			if c.delivered != "" && r.Header.Get("Last-Event-ID") == "" {
+				sendEvents(c.delivered)(w, r)
+				return
+			}
+			down.Store(true)
+			keepOpen(sendEvents(c.discarded))(w, r)
+		})
 		stop := rig.startRun(rig.claim("a", s.spec(t, fmt.Sprintf(`, "stream": "sse", "sink": {"type": "http", "url": %q}`, receiver.URL))))
 		rig.awaitState("a", resources.StateSinkBlocked)
-		if stop(); rig.dropped[resources.DropStopped] != want {
-			t.Errorf("%q: %v count as dropped, want %d as stopped", events, rig.dropped, want)
+		if stop(); rig.dropped[resources.DropStopped] != c.want {
+			t.Errorf("%q: %v count as dropped, want %d as stopped", c.discarded, rig.dropped, c.want)
 		}
 	}
 }
