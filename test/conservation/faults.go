@@ -9,6 +9,7 @@ type fault struct {
 	name string
 	rules
 	slidesWindow bool   // a poll with dedupe lists fewer items than the fault makes it miss
+	balances     bool   // the first node hands feeds to a node that joins
 	ttl          string // of the nodes; by default so long that a busy machine fences none
 
 	omit       func(pair) string // if not nil, returns why a pair is not played, or ""
@@ -28,8 +29,10 @@ func listFaults(seed uint64) []*fault {
 		},
 		{
 			name: "sink_down_for_long", rules: rules{lossless: true, resends: true}, adjustSpec: setSinkTimeout("1s"), play: takeSinksDownBesideSpare,
-			omit: omitUnlessSink("a failing file or pipe points to the machine, and the other sinks add nothing", "http_batches", "redis", "nats"),
+			omit: omitUnlessSink("machine_half_broken has the file, and the others add nothing", "http_batches", "redis", "nats"),
 		},
+		joinDuring(absentSink),
+		joinDuring(rejectingSink),
 		{name: "etcd_away", rules: rules{resends: true}, ttl: shortTTL, play: stopEtcd},
 		interruptRuns(loseMachine),
 		{name: "burst", rules: rules{lossless: true, resends: true}, play: sendBurst},

@@ -40,7 +40,7 @@ func interruptRuns(i *interruption) *fault {
 	}}
 }
 
-// startSpareNodes starts nodes that hold nothing, because balancing is off.
+// startSpareNodes starts nodes that hold nothing, unless the fault balances.
 func (s *stage) startSpareNodes(count int) {
 	for n := range count {
 		s.spares = append(s.spares, s.startNode(fmt.Sprint("spare", n+1)))

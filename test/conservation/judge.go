@@ -63,6 +63,9 @@ type record struct {
 	expires bool // the source replays only recent messages
 	warmUp  int  // the number of messages before the fault; the first of them may precede the first connection
 	sent    []message
+	// protected is the number of the last message that drm has buffered while only joins, trials or a sink's outage
+	// happened. Later ones may fall between the two connections of a move.
+	protected int
 
 	delivered, deadLetters, atSource map[int]bool // by number
 	arrivals                         []arrival    // at the sink and as dead letters; none for a webhook
@@ -147,7 +150,7 @@ func (r record) findOutcome(m message, seq sequence) outcome {
 		return deadLetter
 	case r.webhook != nil:
 		return r.webhook.findOutcome(m)
-	case (m.isBad() || r.drops || !r.lossless && (!r.replays || r.expires || m.forgotten)) && covered():
+	case (m.isBad() || r.drops || r.mayLose(m)) && covered():
 		return inGap
 	case r.atSource[m.number] && (r.lossless || m.isBad()):
 		return leftWaiting
@@ -159,6 +162,11 @@ func (r record) findOutcome(m message, seq sequence) outcome {
 		return outsideGapTimes
 	}
 	return vanished
+}
+
+// mayLose reports whether the fault can force the loss of the good message m.
+func (r record) mayLose(m message) bool {
+	return !r.lossless && m.number > r.protected && (!r.replays || r.expires || m.forgotten)
 }
 
 func (s status) showsLoss() bool {

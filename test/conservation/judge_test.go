@@ -59,6 +59,7 @@ func TestJudgeFindsOutcomes(t *testing.T) {
 		"gap":                            {record{arrivals: gapAtNoon}, goodMessage, inGap},
 		"gap at another time":            {record{arrivals: []arrival{{gap: gap{To: noon.Add(-1)}}}}, goodMessage, outsideGapTimes},
 		"gap, lossless":                  {record{rules: lossless, arrivals: gapAtNoon}, goodMessage, needlesslyLost},
+		"gap, protected":                 {record{protected: 1, arrivals: gapAtNoon}, goodMessage, needlesslyLost},
 		"gap, replayable":                {record{replays: true, arrivals: gapAtNoon}, goodMessage, needlesslyLost},
 		"gap, forgotten":                 {record{replays: true, arrivals: gapAtNoon}, forgottenMessage, inGap},
 		"forgotten without a gap":        {record{replays: true}, forgottenMessage, vanished},

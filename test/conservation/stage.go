@@ -60,7 +60,7 @@ func startStage(t *testing.T, program string, fault *fault, pairs []pair) *stage
 	s.fleet, err = fleet.New(fleet.Config{
 		Program: program, Dir: t.ArtifactDir(), Client: etcdtest.Client(t, s.etcd.Endpoints()), Prefix: "/drm/", Prepare: s.stdout.attachNode,
 		Flags: []string{
-			"--ttl=" + cmp.Or(fault.ttl, "1h"), "--balance=off", "--resource-metrics=*/*",
+			"--ttl=" + cmp.Or(fault.ttl, "1h"), "--resource-metrics=*/*",
 			"--log-level=info", fleet.WaitForEtcdFlag,
 		},
 	})
@@ -89,7 +89,11 @@ func (s *stage) findMount(node string) string { return s.sinkDir + "-of-" + node
 
 func (s *stage) startNode(id string) *fleet.Node {
 	must(s.t, os.Symlink(s.sinkDir, s.findMount(id)))
-	n, err := s.fleet.Start(newTimeoutContext(s.t), id, "--sink-dir="+s.findMount(id))
+	flags := []string{"--sink-dir=" + s.findMount(id)}
+	if !s.fault.balances {
+		flags = append(flags, "--balance=off")
+	}
+	n, err := s.fleet.Start(newTimeoutContext(s.t), id, flags...)
 	must(s.t, err)
 	return n
 }
