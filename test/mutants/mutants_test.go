@@ -57,7 +57,7 @@ const testTimeout = 10 * time.Minute
 func mutants() []mutant {
 	return slices.Concat(
 		electionMutants, limboMutants, outageMutants, planMutants, lockMutants, containMutants,
-		startMutants, stopMutants, trustMutants, writeMutants,
+		moveMutants, startMutants, stopMutants, trustMutants, writeMutants,
 		controlMutants, engineMutants, eventsMutants, helpersMutants, scheduleMutants, historyMutants, kindsMutants, leaseMutants,
 		libraryMutants, metricsMutants, pollMutants, postMutants, redisMutants, resourcesMutants,
 		serverMutants, sinkMutants, stateMutants, superviseMutants, trimMutants, webhookMutants,

@@ -195,11 +195,6 @@ var sinkMutants = []mutant{
 		in:    "sink", test: "TestPlainNATSDeniesManySinks", output: `want only the second`,
 	},
 	{
-		rule: "A trial risks only a small buffer.", broken: "every blocked feed may move",
-		edits: []edit{{"sink/outage.go", "case !o.unanswered.HasBegun(), ", "case true, "}},
-		in:    "sink", test: "TestWhenAFeedAsksForATrial", output: `want false false false`,
-	},
-	{
 		rule: "A blocked write counts towards a trial.", broken: "a blocked write is only slow",
 		edits: []edit{{"sink/stdout.go", "if s.writer.isBlocked() {", "if false {"}},
 		in:    "sink", test: "TestBlockedOutputAsksForATrial", output: `want a blocked write`,
