@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -19,13 +18,12 @@ import (
 //
 //	1–8 fail … delay … 1 accepted, 2–5 accepted, 6–8 fail, 6–7 fail, 6 accepted, 7 fails … delay … 7 fails …
 //
-// If retry.give_up ends before the sink has accepted anything, the first message may be the bad one. The second and
-// the last are then tried before the whole batch is given up.
+// When retry.give_up ends, only the message that has failed alone is given up. search.go handles the others.
 //
 // The bulk APIs of OpenSearch and Elasticsearch take pairs of lines, and reject half a pair. So halves have even sizes,
 // and if the sink rejects a message that was only split off to test it, pairs take the place of single messages.
 
-// skippedRetries is the number of retries that make way for the attempts with the first, second and last message.
+// skippedRetries is the number of retries that make way for the attempts with single messages.
 const skippedRetries = 3
 
 // batchError marks a failure that a batch with fewer or other messages may not have.
@@ -57,8 +55,8 @@ type transfer struct {
 	failed      bool      // an attempt has failed
 	suspected   bool      // the last failure was a batchError
 	failedAlone bool      // the first of unsent has had a batchError in the smallest batch
-	workedAt    time.Time // when the sink last accepted a message after a failure, or zero
-	timedOut    int       // smallest batches that were abandoned after giveUpAt
+	hasWorked   bool      // the sink has accepted a message after a failure
+	search      *search   // nil until a message has failed alone for retry.give_up
 }
 
 // run sends t.unsent until nothing is left. The error is the cause of ctx.
@@ -67,10 +65,7 @@ func (t *transfer) run(ctx context.Context) error {
 		if err := resources.Cause(ctx); err != nil {
 			return err
 		}
-		n := min(len(t.unsent), t.sink.retries.limit.size)
-		if t.suspected && t.workedAt.IsZero() {
-			n = min(n, t.least)
-		}
+		n := t.chooseSize()
 		err := t.sink.attempt(ctx, t.unsent[:n])
 		if err == nil {
 			t.recordSuccess(n)
@@ -89,6 +84,18 @@ func (t *transfer) run(ctx context.Context) error {
 	return nil
 }
 
+// chooseSize returns the number of messages for the next attempt.
+func (t *transfer) chooseSize() int {
+	n := min(len(t.unsent), t.sink.retries.limit.size)
+	switch {
+	case t.suspected && !t.hasWorked, t.search != nil && t.search.offset > 0:
+		return min(n, t.least)
+	case t.search != nil:
+		return countAscending(t.unsent[:n])
+	}
+	return n
+}
+
 // recordSuccess removes the first n messages, which the sink has accepted.
 func (t *transfer) recordSuccess(n int) {
 	t.sink.onAttempt(nil)
@@ -97,13 +104,27 @@ func (t *transfer) recordSuccess(n int) {
 		t.sink.retries.limit = newBatchLimit(t.sink.spec.Batch.Max)
 	}
 	if t.failed && (n > 1 || !isGap(t.unsent[0])) { // a receiver may ignore gaps
-		t.workedAt = time.Now()
+		t.hasWorked = true
 		t.backoff.Reset()
 	}
-	if t.timedOut == 0 && n < len(t.unsent) && !t.giveUpAt.IsZero() { // only bad messages share their time
+	t.unsent, t.splitOff = t.unsent[n:], t.splitOff && n > 1
+	t.recordProgress()
+}
+
+// recordProgress gives the unsent messages a new start, after the sink has accepted those before them.
+func (t *transfer) recordProgress() {
+	t.failedAlone = false
+	t.renewDeadline()
+	if t.search != nil {
+		t.search.beginRound()
+	}
+}
+
+// renewDeadline lets retry.give_up begin now.
+func (t *transfer) renewDeadline() {
+	if len(t.unsent) > 0 && !t.giveUpAt.IsZero() {
 		t.giveUpAt = time.Now().Add(time.Duration(t.sink.spec.Retry.GiveUp))
 	}
-	t.unsent, t.splitOff, t.failedAlone = t.unsent[n:], t.splitOff && n > 1, false
 }
 
 // recordRefusal abandons the refused ones of the first n messages. If the sink has not named them, it halves the batch.
@@ -131,7 +152,9 @@ func (t *transfer) recordFailure(n int, err error) time.Duration {
 	if e, ok := err.(*partialError); ok { //nolint:errorlint // it is never wrapped
 		t.unsent = slices.Concat(e.messages, e.untried, t.unsent[n:])
 		if len(t.unsent) < affected && mayConcernBatch(e.err) {
-			t.workedAt = time.Now()
+			t.hasWorked = true
+			t.backoff.Reset()
+			t.recordProgress()
 		}
 		n, affected, err = len(e.messages), len(e.messages), e.err
 	}
@@ -139,29 +162,32 @@ func (t *transfer) recordFailure(n int, err error) time.Duration {
 	t.sink.onAttempt(t.addHint(n, err))
 	if t.suspected {
 		t.sink.retries.limit.recordFailure(n, t.least)
-		t.splitOff, t.failedAlone = t.splitOff || n > t.least, n <= t.least
-		if n > t.least && !t.workedAt.IsZero() {
+		t.splitOff, t.failedAlone = t.splitOff || n > t.least, t.failedAlone || n <= t.least
+		if n > t.least && (t.hasWorked || t.search != nil) {
 			return 0
 		}
 	}
+	if t.search != nil {
+		return t.continueSearch(n, err)
+	}
 	delay := max(t.advanceBackoff(), retryAfter(err))
-	if t.sink.spec.OnError == errorBlock {
+	switch left := time.Until(t.giveUpAt); {
+	case t.sink.spec.OnError == errorBlock:
 		return delay
-	}
-	deadline := t.giveUpAt
-	if !t.suspected {
-		deadline = t.findLastDeadline()
-	}
-	if left := time.Until(deadline); left > 0 {
+	case left > 0:
 		return min(delay, left)
-	}
-	err = fmt.Errorf("not accepted within %s (retry.give_up): %w", time.Duration(t.sink.spec.Retry.GiveUp), err)
-	if !t.suspected || t.giveUpAt.IsZero() {
-		t.abandonFirst(affected, err)
-	} else if n <= t.least {
-		t.abandonSuspect(n, err)
+	case t.giveUpAt.IsZero(), !t.suspected && !t.failedAlone:
+		t.abandonFirst(affected, t.explainGiveUp(err))
+	case t.failedAlone:
+		t.abandonFirst(min(n, t.least), t.explainGiveUp(err))
+		t.beginSearch()
 	}
 	return 0
+}
+
+// explainGiveUp returns the reason for messages whose last attempt has failed with err.
+func (t *transfer) explainGiveUp(err error) error {
+	return fmt.Errorf("not accepted within %s (retry.give_up): %w", time.Duration(t.sink.spec.Retry.GiveUp), err)
 }
 
 // addHint adds the remedy to the error of an attempt with n messages, if one message may be blocking the feed.
@@ -175,7 +201,7 @@ func (t *transfer) addHint(n int, err error) error {
 // advanceBackoff counts a failure, and returns the delay after it.
 func (t *transfer) advanceBackoff() time.Duration {
 	delay, spec := t.backoff.Next(0), t.sink.spec
-	if t.backoff.Failures == 2 && t.suspected && t.workedAt.IsZero() && spec.OnError != errorBlock && spec.Batch.Max > 1 {
+	if t.backoff.Failures == 2 && t.suspected && !t.hasWorked && spec.OnError != errorBlock && spec.Batch.Max > 1 {
 		for range skippedRetries {
 			delay += t.backoff.Next(0)
 		}
@@ -183,32 +209,13 @@ func (t *transfer) advanceBackoff() time.Duration {
 	return delay
 }
 
-// findLastDeadline returns when all unsent messages are given up. A sink that has worked gets retry.give_up once more,
-// because a bad message may have used up the time of those behind it.
-func (t *transfer) findLastDeadline() time.Time {
-	if t.workedAt.IsZero() || t.giveUpAt.IsZero() {
-		return t.giveUpAt
-	}
-	return times.Later(t.giveUpAt, t.workedAt).Add(time.Duration(t.sink.spec.Retry.GiveUp))
-}
-
-// abandonSuspect abandons the first n messages, which have failed alone, and all others if the sink seems down.
-func (t *transfer) abandonSuspect(n int, reason error) {
-	t.abandonFirst(n, reason)
-	t.timedOut++
-	switch last := len(t.unsent) - n; {
-	case last < 0 || t.timedOut == 1 || time.Now().Before(t.findLastDeadline()):
-	case t.timedOut == 2: // bad messages often come in a row
-		t.unsent = slices.Concat(t.unsent[last:], t.unsent[:last])
-	default:
-		t.abandonFirst(len(t.unsent), reason)
-	}
-}
-
 // abandonFirst moves the first n messages of t.unsent to t.abandoned.
 func (t *transfer) abandonFirst(n int, reason error) {
 	t.abandoned, t.unsent, t.reason = append(t.abandoned, t.unsent[:n]...), t.unsent[n:], reason
 	t.failedAlone = false
+	if s := t.search; s != nil && s.offset >= len(t.unsent) { // the round is back at its first message
+		s.offset = 0
+	}
 }
 
 // awaitRetry waits for delay, and reports whether a retry is due. It is not if ctx ends or interrupt is closed first.

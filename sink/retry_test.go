@@ -48,7 +48,7 @@ func refuseRows(bad ...uint64) func([]Message) bool {
 	}
 }
 
-// Only the bad messages of a batch are given up, wherever they are, and they share one retry.give_up.
+// Only the bad messages of a batch are given up, wherever they are, and all but the first share one retry.give_up.
 func TestBadMessagesAreIsolated(t *testing.T) {
 	for _, bad := range [][]uint64{{1}, {700}, {1000}, {1, 1000}, {1, 2, 3, 4, 5}, {2, 3, 4, 5, 500, 501, 502, 999}} {
 		for _, singly := range []bool{false, true} {
@@ -62,8 +62,9 @@ func TestBadMessagesAreIsolated(t *testing.T) {
 				if refused, ok := errors.AsType[*RefusedError](err); !ok || refused.Messages != len(bad) || len(d.rows) != 1000-len(bad) {
 					t.Fatalf("bad %v, singly %t: %d rows arrived (%v), want all others", bad, singly, len(d.rows), err)
 				}
-				if took := time.Since(begun); took.Truncate(time.Second) != time.Minute || !singly && d.requests > 100 {
-					t.Errorf("bad %v: %d requests in %s, want at most 100 in retry.give_up", bad, d.requests, took)
+				want := time.Duration(min(len(bad), 2)) * time.Minute
+				if took := time.Since(begun); took.Truncate(time.Second) != want || !singly && d.requests > 100 {
+					t.Errorf("bad %v: %d requests in %s, want at most 100 in %s", bad, d.requests, took, want)
 				}
 				if !slices.IsSorted(d.rows[1:]) {
 					t.Errorf("bad %v: the rows begin with %v, want all in order after the first", bad, d.rows[:10])
@@ -73,17 +74,18 @@ func TestBadMessagesAreIsolated(t *testing.T) {
 	}
 }
 
-// A sink that fails every request gets no more of them than the backoff alone would make: ten in the first minute.
+// A sink that fails every request gets no more of them than the backoff alone would make: ten a minute. With drop,
+// the first message has one minute, and the others the second.
 func TestFailingSinkGetsNoMoreRequests(t *testing.T) {
-	for _, onError := range []string{errorBlock, errorDrop} {
+	for onError, minutes := range map[string]int{errorBlock: 1, errorDrop: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			d := &table{accepts: func([]Message) bool { return false }}
-			ctx, cancel := context.WithTimeout(t.Context(), 61*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(minutes)*time.Minute+time.Second)
 			defer cancel()
 			err := d.open(t, onError).Send(ctx, sampleMessages(1000))
 			refused, gaveUp := errors.AsType[*RefusedError](err)
-			if d.requests > 10 || gaveUp != (onError == errorDrop) || gaveUp && refused.Messages != 1000 {
-				t.Errorf("%s: %d requests, and Send returned %v; want at most 10, and all messages dropped or none", onError, d.requests, err)
+			if d.requests > 10*minutes || gaveUp != (onError == errorDrop) || gaveUp && refused.Messages != 1000 {
+				t.Errorf("%s: %d requests, and Send returned %v; want at most 10 a minute, and all messages dropped or none", onError, d.requests, err)
 			}
 		})
 	}

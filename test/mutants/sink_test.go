@@ -151,7 +151,7 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "A bad message takes no others with it.", broken: "the whole batch is given up",
-		edits: []edit{{"sink/retry.go", "if !t.suspected || t.giveUpAt.IsZero() {", "if true {"}},
+		edits: []edit{{"sink/retry.go", "case t.giveUpAt.IsZero(), !t.suspected && !t.failedAlone:", "case true:"}},
 		in:    "sink", test: "TestBadMessagesAreIsolated", output: `want all others`,
 	},
 	{
