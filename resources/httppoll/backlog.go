@@ -12,11 +12,14 @@ import (
 //
 //   - While the sink rejects messages, polls repeat the cursor from before them, and send no later one as a page token.
 //     A later item in such a response shows whether they are bad (see sink.Buffer).
-//   - If that brings nothing new, the response may be full, and one bad message would block the feed. So after
-//     stuckAfter, a poll passes a single message, or the end of a response whose start the sink has accepted.
+//   - If that brings nothing new, the response may be full, and bad messages would block the feed. So a poll passes
+//     them after a wait that grows with their number. They still wait for the sink, and only a stop can lose them.
+//   - A sink that has never accepted a message is probably misconfigured, and the edit that corrects it is a stop. So
+//     for such a sink, a poll passes only single messages, and ever more slowly.
 //   - The next run learns of the unsettled messages that the server may have forgotten (leftovers.go).
 
 const (
+	// stuckAfter is how long one rejected message holds the cursor back; see backlog.isStuck.
 	stuckAfter = 5 * time.Second
 	// holdInterval is the shortest interval of polls that repeat a cursor. A long poll would otherwise return at once.
 	holdInterval = time.Second
@@ -27,12 +30,13 @@ const (
 
 // backlog holds the messages of polls that are not settled. The zero value is empty.
 type backlog struct {
-	messages []unsettledMessage // in order
+	messages      []unsettledMessage // in order
+	sinkHasWorked bool               // the sink has accepted a message in this run, or with the same settings in an earlier one
 
 	// These describe the cursor of the last request.
 	cursor    string
 	queued    int       // the messages since the last page that was settled
-	heldSince time.Time // when it was first repeated, or zero
+	heldSince time.Time // when it was first repeated or last had a new message, or zero
 	hasGrown  bool      // a repeated request has had a new message
 }
 
@@ -50,6 +54,9 @@ func (b *backlog) add(m queuedItem, holdsCursor bool) {
 	b.messages = b.messages[max(0, len(b.messages)-maxBacklog):]
 	if holdsCursor {
 		b.queued, b.hasGrown = b.queued+1, !b.heldSince.IsZero()
+		if b.hasGrown {
+			b.heldSince = time.Now()
+		}
 	}
 }
 
@@ -76,10 +83,21 @@ func (b *backlog) countHeld(feed *pipeline.Feed) (held int) {
 	return held
 }
 
-// isStuck reports whether only a request with the next cursor can judge the held messages, and they are likely to be
-// bad.
+// isStuck reports whether the held messages have waited long enough for a later one, so that a request with the next
+// cursor must judge them.
 func (b *backlog) isStuck(held int) bool {
-	return !b.heldSince.IsZero() && time.Since(b.heldSince) >= stuckAfter && !b.hasGrown && (len(b.messages) == 1 || held < b.queued)
+	waited, passed := time.Since(b.heldSince), len(b.messages)-held
+	switch {
+	case b.heldSince.IsZero():
+		return false
+	case !b.sinkHasWorked:
+		return held == 1 && waited>>passed >= stuckAfter
+	case held < b.queued && !b.hasGrown: // the sink has accepted the start of the response
+		return waited >= stuckAfter
+	case passed > 0 && !b.hasGrown: // a run of bad responses goes on
+		return waited >= time.Duration(held)*holdInterval
+	}
+	return waited >= time.Duration(held)*stuckAfter
 }
 
 // passPage records that the next request is for a page beyond all queued messages.
@@ -98,6 +116,8 @@ func (b *backlog) passCursor(cursor string) {
 }
 
 func (b *backlog) removeSettled(settled uint64) {
+	b.sinkHasWorked = b.sinkHasWorked ||
+		slices.ContainsFunc(b.messages, func(m unsettledMessage) bool { return m.holdsCursor && m.position <= settled })
 	b.messages = slices.DeleteFunc(b.messages, func(m unsettledMessage) bool { return m.position <= settled })
 	if len(b.messages) == 0 {
 		b.messages = nil // thousands of resources wait for their next poll

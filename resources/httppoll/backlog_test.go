@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -55,7 +56,7 @@ func (q *queue) receiveEvent(w http.ResponseWriter, r *http.Request) {
 	defer q.mu.Unlock()
 	var e struct{ Data json.RawMessage }
 	switch err := json.NewDecoder(r.Body).Decode(&e); {
-	case err != nil || q.broken || string(e.Data) == q.bad:
+	case err != nil || q.broken || slices.Contains(strings.Fields(q.bad), string(e.Data)):
 		http.Error(w, "no such customer", http.StatusUnprocessableEntity)
 	case r.Header.Get("drm-gap") != "":
 		q.accepted = append(q.accepted, "gap")
@@ -68,7 +69,7 @@ func (q *queue) receiveEvent(w http.ResponseWriter, r *http.Request) {
 // that count as lost by a stop.
 //
 // A script has these steps: a number of new items, POLL, BREAK and FIX for the sink, WAIT for stuckAfter, and EDIT or
-// CRASH for a new run with a sink that works.
+// CRASH for a new run with a sink that works. RETARGET is an edit of the sink.
 func (q *queue) playScript(t *testing.T, fields, script string) (accepted string, lost int) {
 	rig := newRig(t)
 	spec := serve(t, q.listItems).spec(t, fields+fmt.Sprintf(`, "sink": {"type": "http", "url": %q, "on_error": %q}`,
@@ -82,6 +83,9 @@ func (q *queue) playScript(t *testing.T, fields, script string) (accepted string
 			}
 		case "WAIT":
 			h.store.backlog.heldSince = h.store.backlog.heldSince.Add(-stuckAfter)
+		case "RETARGET":
+			spec = strings.Replace(spec, `"on_error"`, `"method": "PUT", "on_error"`, 1)
+			fallthrough
 		case "EDIT":
 			h.close()
 			h = rig.startPoller("a", spec)
@@ -109,6 +113,7 @@ func TestRejectedMessagesOfPolls(t *testing.T) {
 		placeholderPages = `, "query": {"after": "${next ?? cursor}"}, "cursor": {"extract": "last(data)"}, "pagination": {"type": "cursor", "next": "last(data)"}`
 		failsOn2         = `, "transform": "data == 2 ? data.x : data"`
 	)
+	pass := func(responses int) string { return strings.Repeat(" POLL WAIT WAIT POLL", responses) }
 	for name, c := range map[string]struct {
 		queue          *queue
 		fields, script string
@@ -140,6 +145,17 @@ func TestRejectedMessagesOfPolls(t *testing.T) {
 		"pages that are listed once":   {&queue{pageSize: 2, consumes: true}, items + tokens, "BREAK 3 POLL EDIT 1 POLL", "gap 4", 3},
 		"listed again on a later page": {&queue{pageSize: 2}, items + tokens, "3 POLL BREAK 2 POLL EDIT 1 POLL", "1 2 3 4 5 6", 0},
 		"the gap of a dropped item":    {&queue{pageSize: 9, confirms: true}, items + cursor + failsOn2, "1 POLL BREAK 1 POLL POLL EDIT 1 POLL", "1 gap 3", 1},
+
+		"two bad bodies":               {&queue{pageSize: 1, bad: "[2] [3]"}, cursor, "4 POLL POLL" + pass(2), "[1] [4] gap", 0},
+		"ten bad responses":            {&queue{pageSize: 1, bad: "2 3 4 5 6 7 8 9 10 11", confirms: true}, items + cursor, "12 POLL POLL" + pass(10), "1 12 gap", 0},
+		"the first two are bad":        {&queue{pageSize: 1, bad: "1 2"}, items + cursor, "3 POLL" + pass(2), "3 gap", 0},
+		"whole bad pages":              {&queue{pageSize: 2, bad: "3 4 5 6"}, items + cursorPages, "7 POLL" + pass(2), "1 2 7 gap", 0},
+		"a page that fills up":         {&queue{pageSize: 2, bad: "2 3"}, items + cursor, "1 POLL 1 POLL POLL 2" + pass(1), "1 4 gap", 0},
+		"bad pages and a crash":        {&queue{pageSize: 3, bad: "2 3 4 5 6"}, items + cursor, "7 POLL" + pass(1) + " CRASH POLL" + pass(2), "1 7 gap", 0},
+		"passed pages are still there": {&queue{pageSize: 1}, items + cursor, "1 POLL BREAK 3 POLL" + pass(3) + " EDIT POLL POLL POLL", "1 2 3 4", 0},
+		"passed pages are gone":        {&queue{pageSize: 1, confirms: true}, items + cursor, "1 POLL BREAK 3 POLL" + pass(2) + " EDIT POLL", "1 gap 4", 2},
+		"a sink that breaks":           {&queue{pageSize: 2, confirms: true}, items + cursor, "1 POLL BREAK 4 POLL" + pass(2) + " FIX 1 POLL", "1 2 3 4 5 6", 0},
+		"a new sink that is broken":    {&queue{pageSize: 2, confirms: true}, items + cursor, "1 POLL RETARGET BREAK 2 POLL" + pass(9) + " EDIT POLL", "1 2 3", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -133,6 +133,8 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 		return nil, cluster.Permanent(err)
 	}
 	p := &poller{ctx: ctx, spec: s, store: &store{spec: s, runState: r.kind.Book.Page(c), held: c.Held}}
+	p.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies, Sink: nameSink(c.Spec)}
+	p.store.sinkHash = shortHash(p.memory.Sink, s.Transform.String())
 	if err := p.store.load(r.kind.Book, c); err != nil {
 		return nil, err
 	}
@@ -142,7 +144,6 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 		IsReplaySure: func() bool { return s.isStream() || !s.Cursor.Extract.Empty() },
 	})
 	p.store.feed, p.stream = p.feed, p.newStream(c)
-	p.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies, Sink: nameSink(c.Spec)}
 	c.Report = p.feed.Show
 	p.loop = r.pulls.StreamLoop(ctx, &s.Spec, c, p.store.record.Last, p.stream)
 	p.loop.UseTokens(p.feed.Tokens)

@@ -16,7 +16,7 @@ const leftoversName = "unsettled"
 var errNotListedAgain = errors.New("the resource had to stop before the sink accepted them, and the server has not sent them again")
 
 // leftovers are the unsettled messages of a run that the server may have forgotten. Their keys are stored, and the next
-// run looks for them in its first pass:
+// run looks for them in its first pass or, with a cursor, for as long as its polls list nothing else:
 //
 //	left over 1 2 3, listed 1 2 3 4 ─▶ 1 2 3 4
 //	left over 1 2 3, listed 1 3 4   ─▶ 1 gap 3 4, and one counts as lost
@@ -28,7 +28,7 @@ type leftovers struct {
 	missing   []uint64 // the last run's keys that no page has listed, in order, until their gap is settled
 	preceding []uint64 // the last run's keys on the current page that come before all of missing
 	gapAt     uint64   // the position of the gap for missing; 0 until that is queued
-	counted   bool     // the first pass has ended
+	counted   bool     // reportLost has ended the search
 }
 
 // load restores the keys that the last run has stored.
@@ -68,13 +68,13 @@ func (l *leftovers) reportGap(feed *pipeline.Feed) {
 	}
 }
 
-// reportLost accounts for the messages that are still missing at the end of the first pass.
+// reportLost accounts for the messages that are still missing when no later poll can list them.
 func (l *leftovers) reportLost(feed *pipeline.Feed) {
 	if len(l.missing) > 0 && !l.counted {
 		feed.CountLoss(resources.DropStopped, len(l.missing), errNotListedAgain)
 		l.reportGap(feed)
 	}
-	l.preceding, l.counted = nil, true
+	l.counted = true
 }
 
 // listChanges returns the write that brings the stored keys up to date, if one is needed. own has the keys that this

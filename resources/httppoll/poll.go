@@ -67,9 +67,10 @@ func (r *round) chooseCursor() (mayAsk bool, err error) {
 
 // finish delivers the messages of the last page, and stores the result of the poll.
 func (r *round) finish() error {
-	if r.record.bookmark == nil { // otherwise the pass continues
+	if !r.mayListMoreLeftovers() {
 		r.out.store.leftovers.reportLost(r.out.feed)
 	}
+	r.out.store.leftovers.preceding = nil // the next poll may have no page
 	if r.spec.Pagination.Type != paging.None {
 		r.reportMovedList() // only the last page can show it
 	}
@@ -84,6 +85,14 @@ func (r *round) finish() error {
 		return err
 	}
 	return r.out.store.forgetOldItems()
+}
+
+// mayListMoreLeftovers reports whether the next poll may find messages that the last run has left over: the pass
+// continues, or the cursor is still among those messages.
+func (r *round) mayListMoreLeftovers() bool {
+	store := r.out.store
+	return r.record.bookmark != nil || !r.spec.Cursor.Extract.Empty() && store.leftovers.gapAt == 0 &&
+		(len(store.leftovers.preceding) > 0 || store.backlog.countHeld(r.out.feed) > 0)
 }
 
 // wrapTrouble returns the *pull.Trouble for a response that can't be used.

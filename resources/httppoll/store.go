@@ -19,6 +19,10 @@ import (
 // lazyWriteInterval is the minimum time since the last write before a minor change gets a write of its own.
 const lazyWriteInterval = 10 * time.Minute
 
+// acceptedName is the name in the state store of the store.sinkHash with which a poll with a cursor last delivered a
+// message. It is no part of the record, which is not written while messages wait.
+const acceptedName = "accepted"
+
 // store holds what a run remembers of its polls and connections, and writes it to etcd as far as the sink has the
 // messages that it has passed.
 type store struct {
@@ -39,6 +43,9 @@ type store struct {
 	failed    map[uint64]bool // keys of the items whose failed expression this run has reported
 	backlog   backlog
 	leftovers leftovers
+
+	sinkHash     string // of the spec's sink and transform
+	isSinkStored bool   // acceptedName has sinkHash
 }
 
 // queuedItem is the key of an item or a body, and its position in the feed.
@@ -63,6 +70,8 @@ func (s *store) load(book *state.Book, c cluster.Claim) error {
 			}
 		case r.Name == leftoversName:
 			s.leftovers.load(r.Value)
+		case r.Name == acceptedName && string(r.Value) == s.sinkHash:
+			s.isSinkStored, s.backlog.sinkHasWorked = true, true
 		case strings.HasPrefix(r.Name, seenDir):
 			if err := s.window.load(r); err != nil {
 				return err
@@ -142,6 +151,9 @@ func (s *store) writeSettled(ctx context.Context, refresh []uint64) error {
 	}
 	changes := s.window.add(refresh, time.Now())
 	changes = append(changes, s.leftovers.listChanges(s.backlog.listKeysAtRisk(settled), settled)...)
+	if s.backlog.sinkHasWorked && !s.isSinkStored {
+		changes, s.isSinkStored = append(changes, state.Change{Name: acceptedName, Value: []byte(s.sinkHash)}), true
+	}
 	withRecord := s.unsaved && s.recordAt <= settled
 	if withRecord {
 		value, err := resources.EncodeJSON(s.record)
