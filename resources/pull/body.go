@@ -104,6 +104,9 @@ func (x *exchange) readBody(ctx context.Context, header http.Header) ([]byte, er
 	if x.memory != nil {
 		defer limit.Pause(ctx)()
 		defer time.AfterFunc(maxHostWait, x.releaseHost).Stop()
+		if x.outlastsStop() {
+			ctx = x.claim.Held
+		}
 		if err := x.memory.Acquire(ctx, length, x.showWait); err != nil {
 			return nil, err
 		}
@@ -111,6 +114,12 @@ func (x *exchange) readBody(ctx context.Context, header http.Header) ([]byte, er
 	body := make([]byte, length)
 	_, err = io.ReadFull(spooled, body)
 	return body, err
+}
+
+// outlastsStop reports whether a complete response is kept until Claim.Held ends, although the run has stopped. That of
+// a feed is, because its server may not hand the same data out again.
+func (x *exchange) outlastsStop() bool {
+	return x.memory != nil && x.Events != nil && !x.answer.Streamed
 }
 
 func (s *Spec) checkBodySize(length int) error {

@@ -87,7 +87,7 @@ func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
 		defer disconnect()
 		err = x.run(ctx)
 	}
-	if cause := resources.Cause(ctx); cause != nil {
+	if cause := resources.Cause(ctx); cause != nil && (err != nil || !x.outlastsStop()) {
 		return nil, cause
 	}
 	if err != nil {

@@ -45,6 +45,8 @@ type Config struct {
 	// Buffer is nil if the source can wait. The kind then calls Flush after each batch, and nothing is sent once the
 	// run has ended, because the next run reads it again.
 	Buffer *sink.BufferSpec
+	// HasGrace lets a feed without Buffer deliver what it has read for a short time after the run has ended.
+	HasGrace bool
 	// Replays means that the source sends unsettled messages again, so that they are not lost when the run ends. See
 	// also Feed.SetReplays.
 	Replays bool
@@ -92,6 +94,9 @@ type Feed struct {
 	// a sample.
 	observer *sample.Run
 
+	deliveryCtx context.Context // see DeliveryContext
+	sinkFails   atomic.Bool     // the sink is blocked, and not merely slow
+
 	replays                    atomic.Bool
 	discarded                  atomic.Int32
 	queued, settled, abandoned atomic.Uint64 // positions
@@ -118,10 +123,11 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 	f.status.report = c.Report
 	f.Tokens.OnCheck = func(err error) { f.status.setProblem(problemOfRefresh, err) }
 	if config.Buffer == nil && config.IsReplaySure != nil {
-		c.Held, f.readLag = extendForMove(ctx, c.Held), &readLag{}
+		c.Held, f.readLag = extendForMove(f.extendForGrace(c.Held), c.Held), &readLag{}
 	} else if config.Buffer == nil {
-		c.Held = ctx
+		c.Held = f.extendForGrace(c.Held)
 	}
+	f.deliveryCtx = c.Held
 	f.buffer.Open(k.Sinks, config.Sink, config.Buffer, c, (*owner)(f))
 	f.buffer.Sink.UseTokens(f.Tokens)
 	return f

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/sink"
 )
@@ -77,6 +78,7 @@ func (o *owner) Refused(*sink.RefusedError) {}
 
 // Report implements sink.Owner. It logs a blocked sink at most once per troubleDuration.
 func (o *owner) Report(c cluster.Condition) {
+	o.sinkFails.Store(c.State == resources.StateSinkBlocked && !errors.Is(c.Err, limit.ErrSlow))
 	c.Err = o.Tokens.Secrets.HideError(c.Err)
 	blocked := c.State == resources.StateSinkBlocked
 	if blocked && (o.blockLoggedAt == nil || time.Since(*o.blockLoggedAt) >= troubleDuration) {
