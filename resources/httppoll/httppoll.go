@@ -10,7 +10,8 @@
 //   - Delivery is at least once. The validators, the cursor and the delivered items are stored only after the sink has
 //     accepted the messages, in one write fenced by the claim's epoch. If a holder dies in between, its successor finds
 //     the same data and sends it with the same ids.
-//   - A holder that stops cleanly, even in the middle of a list, records the items that the sink has accepted.
+//   - A holder that stops cleanly, even in the middle of a list, goes on delivering the response that it has for
+//     timeouts.SinkFlush, and records the items that the sink has accepted.
 //   - While the sink rejects the last messages, polling goes on with the cursor from before them, until a later message
 //     shows whether they are bad (backlog.go). If a stop discards messages that the server does not send again, the next
 //     run reports them as lost (leftovers.go).
@@ -18,7 +19,7 @@
 //   - The cursor advances only after the last page, which may take several polls. A failure before that leaves it
 //     unchanged.
 //   - The stored state follows the resource to its next holder, so a 304 stays a 304.
-//   - No request or message is sent once the context's Err is not nil, and a resource never has two requests in flight.
+//   - No request is sent once the context's Err is not nil, and a resource never has two requests in flight.
 //   - A page takes a few times its size in memory, because the items of a large one are parsed one after another
 //     (format.go). Between polls, each remembered item takes 8 bytes.
 //   - No item that the last poll has listed is forgotten (dedupe.go).
@@ -139,12 +140,12 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 		return nil, err
 	}
 	p.feed = r.kind.Open(ctx, c, pipeline.Config{
-		Sink: s.Sink, Notify: s.Notify, EmitGaps: s.EmitGaps, Replays: true, QuotesText: true,
+		Sink: s.Sink, Notify: s.Notify, EmitGaps: s.EmitGaps, Replays: true, QuotesText: true, HasGrace: true,
 		Address:      slog.String("url", s.Secrets.RedactURL(s.URL)),
 		IsReplaySure: func() bool { return s.isStream() || !s.Cursor.Extract.Empty() },
 	})
 	p.store.feed, p.stream = p.feed, p.newStream(c)
-	c.Report = p.feed.Show
+	c.Report, c.Held = p.feed.Show, p.feed.DeliveryContext()
 	p.loop = r.pulls.StreamLoop(ctx, &s.Spec, c, p.store.record.Last, p.stream)
 	p.loop.UseTokens(p.feed.Tokens)
 	return p, nil

@@ -5,6 +5,7 @@ package httppoll
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/lazy"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 )
@@ -283,9 +285,9 @@ func distinct(ids []string) []string {
 }
 
 // A resource that moves during the delivery of a list records what the sink has accepted, and the next holder continues
-// from there. At most the request in flight is repeated, and nothing is lost.
+// from there. At most the request in flight is repeated, and nothing is lost. That request outlasts the grace.
 func TestMoveDuringAList(t *testing.T) {
-	t.Parallel()
+	t.Cleanup(timeouts.Unstretch(timeouts.SinkFlush))
 	rig := newRig(t)
 	var items []string
 	for i := range 50 {
@@ -297,7 +299,9 @@ func TestMoveDuringAList(t *testing.T) {
 	receiver := serve(t, func(_ http.ResponseWriter, r *http.Request) {
 		_, id, _ := strings.Cut(r.Header.Get("Webhook-Id"), "-") // the id starts with the resource
 		if taken = append(taken, id); len(taken) == 40 {
+			_, _ = io.ReadAll(r.Body)
 			move(cluster.ErrMoving)
+			<-r.Context().Done()
 		}
 	})
 	spec := source.spec(t, fmt.Sprintf(`, "emit": "items", "items": "data.l", "id": "data.id", "cursor": {"param": "since", "extract": "data.at"},
