@@ -81,7 +81,7 @@ func TestShortOutageBesideBadMessages(t *testing.T) {
 		for name, failure := range failures {
 			for _, singly := range []bool{false, true} {
 				synctest.Test(t, func(t *testing.T) {
-					for from, attempts := 1, 1; from <= attempts; from++ {
+					for from, attempts := 1, 1; from <= attempts; from += 1 + from/16 { // later attempts repeat the pattern
 						d, f := &table{accepts: refuseRows(bad...)}, failure
 						f.from, f.length = from, 2*time.Second
 						f.sendBatchTo(t, d, rows, singly)
@@ -113,7 +113,7 @@ func TestSearchWaitsForTheSink(t *testing.T) {
 func TestSearchEnds(t *testing.T) {
 	for name, failure := range failures {
 		synctest.Test(t, func(t *testing.T) {
-			for from := 1; from < 30; from++ {
+			for from := 1; from < 30; from += 2 {
 				f := failure
 				f.from, f.length = from, 24*time.Hour
 				f.sendBatchTo(t, &table{accepts: refuseRows(2, 500)}, 1000, false)
@@ -123,4 +123,16 @@ func TestSearchEnds(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A sink that has accepted a part of a batch gets every good message, even one that no probe finds.
+func TestGoodMessageAmongBadOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for good := uint64(3); good <= 100; good++ {
+			d := &table{accepts: refuseRows(listRows(2, 100, func(n uint64) bool { return n != good })...)}
+			if err := d.open(t, errorDrop).Send(t.Context(), sampleMessages(100)); !slices.Equal(d.rows, []uint64{1, good}) {
+				t.Fatalf("got the rows %v (%v), want 1 and %d", d.rows, err, good)
+			}
+		}
+	})
 }

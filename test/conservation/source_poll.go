@@ -28,7 +28,8 @@ func openCursorPoll(s *stage, f *feed) {
 				return
 			}
 		}
-		f.writeItems(w, state.messages[next:], fmt.Sprintf("s%d-%d", state.session, len(state.messages)))
+		page := limitPage(r, state.messages[next:])
+		f.writeItems(w, page, fmt.Sprintf("s%d-%d", state.session, next+len(page)))
 	})
 	f.set(object{"cursor": object{"param": "after", "extract": "data.cursor", "invalid_when": "status == 410"}})
 	f.listPosition = func(m message) []string { return []string{fmt.Sprintf(`"s0-%d"`, m.number)} }
@@ -46,7 +47,7 @@ func openConfirmedPoll(s *stage, f *feed) {
 		confirmed = max(confirmed, after)
 		messages := f.journal.read().messages[confirmed:]
 		mu.Unlock()
-		f.writeItems(w, messages, "")
+		f.writeItems(w, limitPage(r, messages), "")
 	})
 	f.set(object{"cursor": object{"param": "after", "extract": "last(items)?.n"}})
 	f.listPosition = func(m message) []string { return []string{fmt.Sprintf(`"cursor":"%d"`, m.number)} }
@@ -77,6 +78,14 @@ func openDedupePoll(s *stage, f *feed) {
 		}
 		f.writeItems(w, state.messages[state.oldest:], "")
 	})
+}
+
+// limitPage returns as many leading messages as the request's parameter "limit" allows, or all if it has none.
+func limitPage(r *http.Request, messages []message) []message {
+	if limit, err := strconv.Atoi(r.FormValue("limit")); err == nil {
+		return messages[:min(limit, len(messages))]
+	}
+	return messages
 }
 
 // addPoll routes the feed's URL to handler.
