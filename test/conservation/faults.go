@@ -36,7 +36,7 @@ func listFaults(seed uint64) []*fault {
 		{name: "etcd_away", rules: rules{resends: true}, ttl: shortTTL, play: stopEtcd},
 		interruptRuns(loseMachine),
 		{name: "burst", rules: rules{lossless: true, resends: true}, play: sendBurst},
-	}, chooseOverlaps(seed), batchFaults, []*fault{
+	}, chooseOverlaps(seed), badMessageFaults, batchFaults, []*fault{
 		{
 			name: "sink_rejects_all", rules: rules{lossless: true, rejects: true}, omit: omitUnbreakable,
 			play: rejectAllMessages,
