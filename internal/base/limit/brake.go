@@ -22,7 +22,11 @@ type Brake struct {
 // WithBrake returns a child of ctx for all work of a node. That work shares a new Processor, and obeys b there and in
 // RepeatIfLate.
 func WithBrake(ctx context.Context, b *Brake) context.Context {
-	return context.WithValue(ctx, processorKey{}, &Processor{cores: runtime.GOMAXPROCS(0), brake: b})
+	cpu := FindCPU(ctx)
+	if cpu == nil {
+		cpu = NewCPU(nil)
+	}
+	return context.WithValue(ctx, processorKey{}, &Processor{cores: runtime.GOMAXPROCS(0), brake: b, cpu: cpu})
 }
 
 // Set applies or releases the brake. progress is any number that changes when the view advances, which tells a slow
@@ -41,13 +45,24 @@ func (b *Brake) Set(applied bool, progress int64) {
 
 func (b *Brake) isApplied() bool { return b.released.Load() != nil }
 
-// await waits while the brake is applied. It returns early after maxBrakeWait or when ctx ends.
+// await waits while the brake is applied. It returns early when ctx ends, and after maxBrakeWait unless the CPU is
+// overloaded.
 func (b *Brake) await(ctx context.Context) {
-	if released := b.released.Load(); released != nil {
+	released := b.released.Load()
+	if released == nil {
+		return
+	}
+	cpu := FindCPU(ctx)
+	defer cpu.turnstile.pass(ctx, true) // thousands are released together
+	for {
 		select {
 		case <-*released:
-		case <-time.After(maxBrakeWait):
 		case <-ctx.Done():
+		case <-time.After(maxBrakeWait):
+			if cpu.IsOverloaded() {
+				continue
+			}
 		}
+		return
 	}
 }

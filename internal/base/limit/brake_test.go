@@ -71,3 +71,17 @@ func TestTimeoutsOfASlowStoreAreRepeated(t *testing.T) {
 		})
 	}
 }
+
+// On an overloaded node, a request waits for as long as the brake is applied.
+func TestOverloadKeepsRequestsAtTheBrake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var brake Brake
+		brake.Set(true, 0)
+		began := time.Now()
+		cpu := NewCPU(func() uint64 { return uint64(time.Since(began)) })
+		defer time.AfterFunc(time.Hour, func() { brake.Set(false, 0) }).Stop()
+		if _ = RepeatIfLate(WithBrake(cpu.Bind(t.Context()), &brake), func() error { return nil }); time.Since(began) != time.Hour {
+			t.Errorf("want a wait of an hour, got %v", time.Since(began))
+		}
+	})
+}

@@ -3,7 +3,9 @@
 // spend its time on work that was given up.
 //
 //	what is slow            work waits at   bound
-//	the node's CPU          Processor       a few operations for each core
+//	the node's CPU          Processor       a few steps of starts for each core
+//	                        Pacer           the messages of one run for each core
+//	                        CPU             one new connection a second, while those that are open wait
 //	a server                Servers         attempts in flight, which a Window adapts to the server
 //	a server that says so   Cooldowns       no attempts of an account, or single ones for a whole host
 //	the node's renewals     Brake           no starts or logins, and one slot of the Processor, until they have caught up

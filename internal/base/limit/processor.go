@@ -24,6 +24,7 @@ const slotsPerCore, newSlotsPerCore = 4, 1
 type Processor struct {
 	cores int
 	brake *Brake
+	cpu   *CPU // nil outside a node
 
 	mu           sync.Mutex
 	used         int // exceeds the slots if canceled callers have continued without one
@@ -56,6 +57,7 @@ func (p *Processor) Admit(ctx context.Context) error {
 func (p *Processor) Continue(ctx context.Context) {
 	p.acquire(ctx, &p.begun)
 	p.release()
+	PaceStep(ctx)
 }
 
 // Run calls the CPU-bound function f, a step of admitted work, in a slot.

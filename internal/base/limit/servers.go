@@ -83,6 +83,7 @@ func (s *Servers) Await(ctx context.Context, server string, a Attempt) (*Turn, e
 	case <-w.Ready():
 		if w.Value.refusal != nil {
 			a.History.setUnanswered(a.History.CountUnanswered() + 1)
+			PaceStep(ctx) // the whole queue is refused together
 			return nil, w.Value.refusal
 		}
 		return t, nil

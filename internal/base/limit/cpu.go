@@ -1,0 +1,117 @@
+package limit
+
+import (
+	"context"
+	"runtime"
+	"runtime/metrics"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/drm-cluster/drm/internal/base/times"
+)
+
+const (
+	// LongCPUWait is the wait for the CPU from which a node lacks CPU time. A renewal has about eight steps that may each
+	// wait, and four seconds under the default TTL.
+	LongCPUWait = 500 * time.Millisecond
+	// shortageLength is how long one such wait counts.
+	shortageLength = 3 * time.Second
+	// maxReadingAge is the age from which a question about the CPU causes a new reading.
+	maxReadingAge = 100 * time.Millisecond
+	// heldStartInterval is the time between two starts on an overloaded node. They don't stop altogether, because the
+	// cause may be another part of the program, and may never end.
+	heldStartInterval = time.Second
+)
+
+// CPU knows whether a node lacks CPU time, from how long work waits in the process's run queue and for its Pacers. A
+// node has one, across its terms. It is safe for concurrent use. A nil *CPU lacks nothing.
+type CPU struct {
+	turnstile *turnstile
+	countLate func() uint64
+
+	// These times are results of turnstile.readClock.
+	readAt, shortUntil, overloadedUntil atomic.Int64
+
+	reading sync.Mutex
+	late    uint64 // the last result of countLate
+
+	firstHeld chan struct{} // has a token while a start is the first in AwaitStart
+}
+
+// NewCPU returns the CPU of a node. countLate is CountLateGoroutines, or nil for a node in virtual time.
+func NewCPU(countLate func() uint64) *CPU {
+	if countLate == nil {
+		countLate = func() uint64 { return 0 }
+	}
+	return &CPU{
+		turnstile: newTurnstile(runtime.GOMAXPROCS(0)), countLate: countLate, late: countLate(), firstHeld: make(chan struct{}, 1),
+	}
+}
+
+// CountLateGoroutines returns how often a runnable goroutine of this process has waited for LongCPUWait. The runtime
+// measures one wait in eight.
+func CountLateGoroutines() (n uint64) {
+	sample := []metrics.Sample{{Name: "/sched/latencies:seconds"}}
+	metrics.Read(sample)
+	waits := sample[0].Value.Float64Histogram()
+	for i, count := range waits.Counts {
+		if waits.Buckets[i] >= LongCPUWait.Seconds() {
+			n += count
+		}
+	}
+	return n
+}
+
+// Bind returns a child of ctx in which FindCPU finds c, also after WithBrake.
+func (c *CPU) Bind(ctx context.Context) context.Context {
+	return context.WithValue(ctx, processorKey{}, &Processor{cores: unlimited.cores, brake: unlimited.brake, cpu: c})
+}
+
+// FindCPU returns the CPU of the node on which the work of ctx runs, or nil outside a node.
+func FindCPU(ctx context.Context) *CPU { return FindProcessor(ctx).cpu }
+
+// IsShort reports whether any work has just waited long for the CPU, if only the backlogs of busy runs.
+func (c *CPU) IsShort() bool { return c != nil && c.takeReading() < c.shortUntil.Load() }
+
+// IsOverloaded reports whether other work than those backlogs has just waited long, such as deliveries or renewals.
+func (c *CPU) IsOverloaded() bool { return c != nil && c.takeReading() < c.overloadedUntil.Load() }
+
+// takeReading looks for long waits, unless it has just done so, and returns the time. The caller does that itself,
+// because a goroutine for the purpose would be late exactly when it matters.
+func (c *CPU) takeReading() (now int64) {
+	now = int64(c.turnstile.readClock())
+	if now-c.readAt.Load() < int64(maxReadingAge) || !c.reading.TryLock() {
+		return now
+	}
+	defer c.reading.Unlock()
+	late := c.countLate()
+	occasional, busy := c.turnstile.measureWaits()
+	isOverloaded := late > c.late || occasional >= LongCPUWait
+	if isOverloaded {
+		c.overloadedUntil.Store(now + int64(shortageLength))
+	}
+	if isOverloaded || busy >= LongCPUWait {
+		c.shortUntil.Store(now + int64(shortageLength))
+	}
+	c.late = late
+	c.readAt.Store(now)
+	return now
+}
+
+// AwaitStart holds a run back while the node is overloaded, because its connection would add to the load for good. It
+// returns early if ctx ends. isExempt means that the run is the one of its heldStartInterval that may start anyway.
+func (c *CPU) AwaitStart(ctx context.Context) (isExempt bool) {
+	if !c.IsOverloaded() {
+		return false
+	}
+	defer Pause(ctx)()
+	select {
+	case c.firstHeld <- struct{}{}:
+		defer func() { <-c.firstHeld }()
+	case <-ctx.Done():
+		return false
+	}
+	c.turnstile.pass(ctx, false)
+	return c.IsOverloaded() && times.Sleep(ctx, heldStartInterval) == nil
+}

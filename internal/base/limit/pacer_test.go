@@ -1,0 +1,88 @@
+package limit
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// However many runs are busy, only a few of their messages go before a renewal or before the message of a quiet run.
+// The test counts messages, of which a slower machine handles only fewer.
+func TestBusyRunsDelayNoOtherWork(t *testing.T) {
+	const runs, cost, most = 500, timeSlice, 100
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	ctx, cancel := context.WithCancel(NewCPU(nil).Bind(t.Context()))
+	var handled atomic.Int64
+	var running, served sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	served.Add(runs)
+	for range runs {
+		running.Go(func() {
+			pacer := NewPacer(ctx)
+			for n := 1; ctx.Err() == nil; n++ {
+				pacer.Pace(ctx)
+				for began := time.Now(); time.Since(began) < cost; {
+					continue
+				}
+				if handled.Add(1); n == 2 {
+					served.Done()
+				}
+			}
+		})
+	}
+	served.Wait()
+	for name, step := range map[string]func(){"a renewal": runtime.Gosched, "a quiet run": func() { PaceStep(ctx) }} {
+		var overtakers []int64
+		for range 3 {
+			before := handled.Load()
+			step()
+			overtakers = append(overtakers, handled.Load()-before)
+		}
+		if slices.Sort(overtakers); overtakers[1] > most {
+			t.Fatalf("want at most %d messages before each step of %s, got %d", most, name, overtakers)
+		}
+	}
+}
+
+// blockTurnstile takes all places of c's turnstile, and returns the function that hands them on.
+func blockTurnstile(c *CPU) (unblock func()) {
+	t := c.turnstile
+	t.places = 1
+	t.taken.Store(1)
+	return func() { t.handOn(0, &t.occasional, &t.busy) }
+}
+
+// A run that must stop doesn't wait for its turn, and takes no place with it.
+func TestPaceEndsWithItsContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := NewCPU(nil)
+		unblock := blockTurnstile(c)
+		time.Sleep(time.Second)
+		ctx, cancel := context.WithTimeout(c.Bind(t.Context()), time.Minute)
+		defer cancel()
+		began := time.Now()
+		PaceStep(ctx)
+		if unblock(); time.Since(began) != time.Minute || c.turnstile.taken.Load() != 0 {
+			t.Errorf("want a wait of a minute and no place taken, got %v and %d", time.Since(began), c.turnstile.taken.Load())
+		}
+	})
+}
+
+// Each round serves a busy run, even while occasional callers never run out.
+func TestOccasionalCallersStarveNoBusyRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := NewCPU(nil)
+		turnstile, w := c.turnstile, NewWaiter(passage{})
+		turnstile.occasional.Push(NewWaiter(passage{}))
+		turnstile.busy.Push(w)
+		if turnstile.pass(t.Context(), false); len(w.Ready()) != 1 {
+			t.Error("want the new round to serve the busy run, got the occasional caller")
+		}
+	})
+}
