@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 // Deciding when to bid is the only part of planning that depends on a clock. Clock differences can only delay a bid or
@@ -283,19 +285,22 @@ func (v *view) nextDue(now Instant) (Instant, bool) {
 	return next, found
 }
 
-// sendBids queues bids for the resources that this node should claim. It bids more slowly while the view lags.
+// sendBids queues bids for the resources that this node should claim. It bids more slowly while the view lags. While the
+// CPU is overloaded it sends single bids, which is just enough for no other node to find it late and plan again.
 func (l *Loop) sendBids(now Instant) {
-	limit := (l.maxBidCommits()-l.out.bidCommits)*MaxCommit - l.out.queued
-	behind := now.Sub(l.view.freshAt) > l.term.timing.livenessTimeout/2
-	if behind {
-		limit = min(limit, MaxCommit)
-	}
-	if limit <= 0 || now < l.nextBidAt {
+	room := (l.maxBidCommits()-l.out.bidCommits)*MaxCommit - l.out.queued
+	if room <= 0 || now < l.nextBidAt {
 		return
 	}
-	due := l.view.dueBids(now, limit)
+	due := l.view.dueBids(now, room)
 	if len(due) == 0 {
 		return
+	}
+	behind := now.Sub(l.view.freshAt) > l.term.timing.livenessTimeout/2
+	if limit.FindCPU(l.term.values).IsOverloaded() {
+		due, behind = due[:1], true
+	} else if behind {
+		due = due[:min(len(due), MaxCommit)]
 	}
 	l.grantAhead(len(due), now)
 	sent, valueOf := 0, l.bidValues(now)

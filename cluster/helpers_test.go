@@ -16,6 +16,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 // rig is a small cluster for one scenario. Its nodes run the production code on an in-memory store, and their requests
@@ -37,6 +38,7 @@ type rigNode struct {
 	loop  *cluster.Loop
 	leave context.CancelFunc
 	abort chan struct{}
+	cpu   *limit.CPU // may be nil
 
 	refuse  func(op string) error // nil: nothing is refused
 	granted func()                // called before a successful Grant returns
@@ -78,7 +80,7 @@ func (r *rig) start(name string, network clustertest.Network, change ...func(*ri
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	ctx, leave := context.WithCancel(context.Background())
+	ctx, leave := context.WithCancel(n.cpu.Bind(context.Background()))
 	n.loop, n.leave = loop, leave
 	r.group.Go(func() {
 		if err := loop.Run(ctx); err != nil {

@@ -532,7 +532,8 @@ const statsInterval = 250 * time.Millisecond
 
 // publishStats updates the value that Stats returns, every statsInterval and whenever the view's staleness changes.
 func (l *Loop) publishStats(now Instant) {
-	if changed := l.updateStale(now); !changed && now.Sub(l.publishedAt) < statsInterval {
+	changed := l.updateStale(now)
+	if !changed && now.Sub(l.publishedAt) < statsInterval {
 		return
 	}
 	l.publishedAt = now
@@ -540,18 +541,29 @@ func (l *Loop) publishStats(now Instant) {
 	s := Stats{
 		At: time.Now(), Rev: l.view.rev, Stale: l.stale, Planned: l.planned, Leaving: l.leaving,
 		Held: last.Held, Troubled: last.Troubled, TroubledSince: last.TroubledSince, Invalid: last.Invalid,
+		Nodes: last.Nodes, Resources: last.Resources, Unheld: last.Unheld, Working: last.Working,
 	}
 	if l.registered {
 		s.Term, s.Trust, s.Leases = l.term.id, l.term.minRemainingTrust(now), len(l.term.all())
 		s.Part = float64(l.currentWeight()) / float64(l.cfg.Self.Weight)
 	}
+	if changed || !l.isResting(l.countRestUntil, now) {
+		l.countGauges(&s, now)
+	}
+	l.stats.Store(&s)
+}
+
+// countGauges sets the gauges whose cost grows with the number of resources. The loop then rests from counting, as it
+// does from scanning.
+func (l *Loop) countGauges(s *Stats, now Instant) {
+	began := l.cfg.Clock()
 	s.Nodes, s.Resources, s.Unheld = l.view.gauges(now, s.At)
 	s.Working = l.view.countWorking()
 	if len(l.holds) <= fewHolds || now.Sub(l.countedAt) >= l.scanInterval() {
 		l.countedAt = now
-		l.countHolds(&s)
+		l.countHolds(s)
 	}
-	l.stats.Store(&s)
+	l.countRestUntil = l.findRestEnd(began)
 }
 
 // fewHolds is the most holds that are counted each time gauges are published. More are counted once per scanInterval,

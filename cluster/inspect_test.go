@@ -181,3 +181,25 @@ func TestGaugesMatchAFullCount(t *testing.T) {
 		}
 	}
 }
+
+// A loop that needs a second to count its gauges spends most of its time on other work, and still publishes them.
+func TestSlowCountsLeaveTimeForTheWatch(t *testing.T) {
+	const length = time.Minute
+	var now Instant
+	l := &Loop{view: newView("a")}
+	l.stats.Store(&Stats{})
+	l.cfg.Clock = func() Instant { // it is read before and after each count
+		now = now.Add(time.Second)
+		return now
+	}
+	var free time.Duration
+	for ; now.Sub(0) < length; now, free = now.Add(statsInterval), free+statsInterval {
+		before := l.stats.Load()
+		if l.publishStats(now); l.stats.Load() == before || l.Stats().Nodes == nil {
+			t.Fatalf("want gauges at each interval, got %+v", l.Stats())
+		}
+	}
+	if free < length/2 {
+		t.Errorf("want most of %v left for other work, got %v", length, free)
+	}
+}

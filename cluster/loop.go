@@ -78,10 +78,11 @@ type termState struct {
 	nextBidAt      Instant
 	scannedAt      Instant  // when scanHolds last visited all holds
 	scanRestUntil  Instant  // see scanRestFactor
+	countRestUntil Instant  // the same for countGauges
 	opening        []*hold  // holds whose run is not open yet (see Opener)
 	opened         []Opened // not published yet
 	openedSentAt   Instant  // when opened was last published, or opening became non-empty
-	openScanAt     Instant  // when opening was last scanned
+	openRestUntil  Instant  // opening is not scanned before this time
 	sendingOpened  bool
 	openedRetryAt  Instant // opened is not published before this time, because the last write failed
 	trials         trialState

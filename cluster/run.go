@@ -457,14 +457,15 @@ func (l *Loop) recordOpened(h *hold) {
 // publishOpened writes the node's Runs record once all tracked holds have opened, and once a second while some have
 // not.
 func (l *Loop) publishOpened(now Instant) {
-	if now.Sub(l.openScanAt) < tickInterval {
+	if l.isResting(l.openRestUntil, now) {
 		return
 	}
-	l.openScanAt = now
+	began := l.cfg.Clock()
 	l.opening = slices.DeleteFunc(l.opening, func(h *hold) bool {
 		l.recordOpened(h)
 		return h.gapStartAt == 0 || l.holds[h.key] != h
 	})
+	l.openRestUntil = max(now.Add(tickInterval), l.findRestEnd(began))
 	if l.sendingOpened || now < l.openedRetryAt || len(l.opened) == 0 || len(l.opening) > 0 && now.Sub(l.openedSentAt) < holdScanInterval {
 		return
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/internal/base/doubt"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/stall"
 )
 
@@ -316,7 +317,7 @@ func (l *Loop) scanInterval() time.Duration {
 // and checks trials, and adjusts the node's weight.
 func (l *Loop) scanHolds(now Instant) {
 	l.publishStats(now)
-	if now.Sub(l.scannedAt) < l.scanInterval() || now < l.scanRestUntil {
+	if now.Sub(l.scannedAt) < l.scanInterval() || l.isResting(l.scanRestUntil, now) {
 		return
 	}
 	l.scannedAt = now
@@ -337,8 +338,18 @@ func (l *Loop) scanHolds(now Instant) {
 	l.publishFailures(now)
 	l.checkTrials(now)
 	l.updateWeight(failing, now)
+	l.scanRestUntil = l.findRestEnd(now)
+}
+
+// isResting reports whether a scan must wait, because its rest has not ended or the watch needs all of the loop's time.
+func (l *Loop) isResting(restEnd, now Instant) bool {
+	return now < restEnd || l.registered && limit.FindCPU(l.term.values).IsOverloaded() && l.term.isViewLate(l.cfg.Clock())
+}
+
+// findRestEnd returns the end of the rest after a scan that has just ended.
+func (l *Loop) findRestEnd(began Instant) Instant {
 	ended := l.cfg.Clock()
-	l.scanRestUntil = ended.Add(min(scanRestFactor*ended.Sub(now), maxScanRest))
+	return ended.Add(min(scanRestFactor*ended.Sub(began), maxScanRest))
 }
 
 // reportStuckRunner emits Stuck once for a cancelled runner that has not returned although its lease is trusted. The

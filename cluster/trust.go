@@ -259,12 +259,13 @@ func (t *term) checkLiveness(now Instant) error {
 // out after about the second.
 const minLateAge, maxLateAge = time.Second, 5 * time.Second
 
-// setBrake holds back the runners' starts once the view has used a third of livenessTimeout. The rest is left for the
-// work that has begun.
-func (t *term) setBrake(now Instant) {
-	freshAt := t.freshAt.Load()
-	t.brake.Set(now.Sub(Instant(freshAt)) > min(max(t.timing.livenessTimeout/3, minLateAge), maxLateAge), freshAt)
+// isViewLate reports whether the view has used a third of livenessTimeout. The rest is left for the work that has begun.
+func (t *term) isViewLate(now Instant) bool {
+	return now.Sub(Instant(t.freshAt.Load())) > min(max(t.timing.livenessTimeout/3, minLateAge), maxLateAge)
 }
+
+// setBrake holds back the runners' starts while the view is late.
+func (t *term) setBrake(now Instant) { t.brake.Set(t.isViewLate(now), t.freshAt.Load()) }
 
 // watchdog ends trust on time even if the loop is stuck, and terminates the process if a runner outlives its deadline.
 // It polls instead of sleeping until a deadline, because timers don't count time spent suspended. It also holds back
