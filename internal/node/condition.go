@@ -32,6 +32,9 @@ func (n *Node) CheckPeers(ctx context.Context, timeout time.Duration) []server.P
 	return server.CheckPeers(ctx, n.access.Caller(), n.ID(), control.SelectLive(info.Nodes), timeout)
 }
 
+// LackedCPU returns when the node last lacked CPU time, or the zero time if it has not lately.
+func (n *Node) LackedCPU() time.Time { return n.shortage.LastSeen() }
+
 // HistoryFailure is a failed attempt of a starting node to fetch the history from another node.
 type HistoryFailure struct {
 	server.PeerCheck

@@ -5,6 +5,7 @@ import (
 	"os"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/node/logs"
 )
 
 // newLeaseReporter returns a callback that reports lease deadlines to the supervisor, or nil if there is no supervisor.
@@ -24,7 +25,9 @@ func (n *Node) exitFenced(err error) {
 	if n.Sandbox().Killed() {
 		return
 	}
-	if n.cfg.FencedHint != "" {
+	if n.shortage.ExplainDelay() {
+		err = fmt.Errorf("%w; %s", err, logs.LacksCPU)
+	} else if n.cfg.FencedHint != "" {
 		err = fmt.Errorf("%w; %s", err, n.cfg.FencedHint)
 	}
 	n.log.Error("fenced; ending the process: a function doesn't return, and another process may hold its resource or lock by now", "err", err)

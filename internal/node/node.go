@@ -33,6 +33,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/build"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/control/history"
@@ -55,6 +56,8 @@ type Node struct {
 	log      *slog.Logger
 	logQueue logs.Queue // the handler behind log
 	outage   *logs.Outage
+	cpu      *limit.CPU // nil in memory
+	shortage *logs.Shortage
 	metrics  *metrics.Metrics
 	access   *server.Access
 
@@ -133,7 +136,11 @@ func (n *Node) assembleParts(ctx context.Context) (err error) {
 		return err
 	}
 	n.log = n.log.With("node", n.ID())
-	n.outage = logs.NewOutage(n.log)
+	if n.etcd != nil {
+		n.cpu = limit.NewCPU(limit.CountLateGoroutines)
+	}
+	n.shortage = logs.NewShortage(n.log, n.cpu)
+	n.outage = logs.NewOutage(n.log, n.shortage)
 	n.metrics.Name(n.ID())
 	n.cfg.Access.Log = n.log
 	n.access, err = server.OpenAccess(n.cfg.Access)

@@ -97,7 +97,7 @@ func (n *Node) services(pending *pendingLogger) []func(context.Context) error {
 	all := append(slices.Clone(n.extension.Services), pending.run, n.history.Run, n.book.Run, n.reporter.Run,
 		n.control.RunCache, n.singletons.createMissing)
 	if n.etcd != nil {
-		all = append(all, n.topics.Run, n.pollSpace)
+		all = append(all, n.topics.Run, n.pollSpace, n.shortage.Run)
 	}
 	return all
 }
@@ -120,7 +120,7 @@ func (n *Node) runWithServices(ctx context.Context, loop *cluster.Loop, services
 			}
 		})
 	}
-	err := loop.Run(drain.MarkContext(loopCtx))
+	err := loop.Run(n.cpu.Bind(drain.MarkContext(loopCtx)))
 	select {
 	case serviceErr := <-failed:
 		return errors.Join(serviceErr, err)

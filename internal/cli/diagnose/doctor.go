@@ -16,9 +16,11 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/certs"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/control/history"
+	"github.com/drm-cluster/drm/internal/node/logs"
 	"github.com/drm-cluster/drm/internal/node/server"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -292,7 +294,7 @@ func (d *doctor) checkConsistent(check, setting, remedy string, byNode map[strin
 	return false
 }
 
-// checkConditions fetches each node's condition, and checks its port, certificates, crashes and flags. rev is the
+// checkConditions fetches each node's condition, and checks its port, CPU, certificates, crashes and flags. rev is the
 // revision at which nodes were read.
 func (d *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev int64) {
 	caller, err := d.newCaller()
@@ -319,6 +321,10 @@ func (d *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev 
 			flags[name][n.ID] = value
 		}
 		d.checkPort(n.ID, c)
+		if !c.LackedCPU.IsZero() {
+			d.addFinding("cpu", Warning, logs.CPURemedy, "node %s lacks CPU time: at %s, work waited for more than %s",
+				n.ID, c.LackedCPU.UTC().Format("15:04:05 MST"), limit.LongCPUWait)
+		}
 	}
 	d.checkNodeCertificates(nodes, conditions)
 	d.checkPeers(nodes, conditions)

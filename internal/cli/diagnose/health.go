@@ -31,6 +31,8 @@ type condition struct {
 	EtcdUntil time.Time `json:"etcd_certificate_until,omitzero"`
 	// Uptime is how long the worker has been running.
 	Uptime cluster.Duration `json:"uptime"`
+	// LackedCPU is when the node last lacked CPU time, if it has lately.
+	LackedCPU time.Time `json:"lacked_cpu,omitzero"`
 
 	Certificates   []certs.Expiry       `json:"certificates,omitempty"`
 	Peers          []server.PeerCheck   `json:"peers,omitempty"` // only with ?peers_timeout_ms=
@@ -58,6 +60,7 @@ func ConditionRoute(flags func() map[string]string, warnings func() []string, se
 			}
 			n, c := self(), readCondition(flags(), warnings())
 			c.Uptime, c.Certificates, c.HistoryFailure = cluster.Duration(time.Since(started)), n.Certificates(), n.HistoryFailure()
+			c.LackedCPU = n.LackedCPU()
 			for _, e := range c.Certificates {
 				switch e.Use {
 				case certs.UseListen:

@@ -26,7 +26,7 @@ type Events struct {
 	// OutageErrors are the errors that every runner may return in an outage. They are logged at level info.
 	OutageErrors []error
 
-	staleInOutage bool // the last ViewStale was logged as an outage; only the loop uses it
+	staleInOutage bool // the last ViewStale was logged as an outage or a lack of CPU time; only the loop uses it
 
 	mu         sync.Mutex
 	lines      int                       // lines about single resources in this second
@@ -59,6 +59,10 @@ func (l *Events) Observe(e cluster.Event) {
 		}
 		hint = append(hint, slog.Duration("asked", l.ConfiguredTTL), slog.String("hint", hintText))
 	}
+	isLate := e.Type == cluster.Stuck || e.Type == cluster.LostLease || e.Type == cluster.TermEnded && e.Reason == "fenced"
+	if isLate && l.Outage != nil && !l.Outage.Active() && l.Outage.shortage.ExplainDelay() {
+		hint = append(hint, slog.String("hint", LacksCPU))
+	}
 	if l.log.Enabled(context.Background(), level) {
 		l.log.LogAttrs(context.Background(), level, string(e.Type), append(eventAttrs(e), hint...)...)
 	}
@@ -76,7 +80,7 @@ func (l *Events) trackOutage(e cluster.Event) slog.Level {
 		if e.Reason != "paused" {
 			l.Outage.RecordFailure(e.Err)
 		}
-		l.staleInOutage = l.Outage.Active()
+		l.staleInOutage = l.Outage.Active() || l.Outage.shortage.ExplainDelay()
 		quiet = l.staleInOutage
 	case cluster.ViewFresh:
 		l.Outage.RecordAnswer()
@@ -181,7 +185,8 @@ const OutageAfter = 2 * time.Second
 
 // Outage logs one line when etcd becomes unreachable, and one when it is back. Its methods may be called concurrently.
 type Outage struct {
-	log *slog.Logger
+	log      *slog.Logger
+	shortage *Shortage
 
 	mu       sync.Mutex
 	answered time.Time // when etcd last responded
@@ -189,13 +194,16 @@ type Outage struct {
 }
 
 // NewOutage returns an Outage that writes to log, which must not block.
-func NewOutage(log *slog.Logger) *Outage { return &Outage{log: log, answered: time.Now()} }
+func NewOutage(log *slog.Logger, shortage *Shortage) *Outage {
+	return &Outage{log: log, shortage: shortage, answered: time.Now()}
+}
 
-// RecordFailure begins an outage, unless etcd has recently responded to another request.
+// RecordFailure begins an outage, unless etcd has recently responded to another request, or the node may have been
+// too busy to read the response.
 func (o *Outage) RecordFailure(err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !o.active && time.Since(o.answered) >= OutageAfter {
+	if !o.active && time.Since(o.answered) >= OutageAfter && !o.shortage.ExplainDelay() {
 		o.active = true
 		o.log.Warn("etcd is unreachable; resources and locks stop when their leases run out, and the node keeps trying", "err", err.Error())
 	}

@@ -17,6 +17,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"math"
 	"os"
 	"os/exec"
 	"syscall"
@@ -153,6 +154,7 @@ type supervisor struct {
 	pendingSignals []os.Signal // received before the worker could handle signals
 	stopRequests   int         // signals received, other than SIGHUP
 	fenced         bool        // the worker was killed because its deadline had passed
+	activity       activity
 }
 
 // watch waits for the worker to exit, kills its remaining descendants, and releases its leases. It returns the
@@ -263,7 +265,7 @@ func (s *supervisor) checkDeadlines() time.Duration {
 		}
 		s.pendingSignals = nil
 	}
-	left := checkInterval
+	left := time.Duration(math.MaxInt64)
 	for n, g := range nodes {
 		if g.configComplete && s.Store == nil {
 			s.stores.connect(n, g.etcdConfig, s.Options)
@@ -273,13 +275,16 @@ func (s *supervisor) checkDeadlines() time.Duration {
 		}
 	}
 	if left > 0 {
-		return left
+		s.activity.takeSample(s.worker.PID, left)
+		return min(left, checkInterval)
 	}
 	s.worker.Signal(syscall.SIGKILL) // kill before logging, because the log may be blocked too
 	if !s.fenced {
 		s.fenced = true
 		log := s.Log
-		if s.sharesGroup { // a library program
+		if s.activity.lackedCPU() {
+			log = log.With("hint", logs.LacksCPU+", or a function computes without returning; "+logs.CPURemedy)
+		} else if s.sharesGroup { // a library program
 			log = log.With("hint", "it was paused, or a function took longer than Options.StopTimeout to return")
 		}
 		log.Error("worker did not renew its leases in time; killed it", "worker", s.worker.PID, "late", -left)
