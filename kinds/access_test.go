@@ -97,6 +97,7 @@ func TestFilesOfASpecAreLogged(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 	defer cancel()
 	running, leave := context.WithCancel(ctx)
+	resources.AllowFiles() // forgets the directories that other tests have logged
 	log := logWatcher{text: "a spec reads files on this node", found: leave}
 	node, err := drm.Open(ctx, drm.Options{Prefix: "/files/", Log: slog.New(log)})
 	if err != nil {

@@ -28,6 +28,7 @@ type fileRules struct {
 	mu          sync.RWMutex
 	protected   []string
 	allowedDirs []string // empty allows any directory
+	loggedDirs  []string // see TellFiles
 }
 
 // KeepFiles protects files of this process, such as its client key for the store. No spec can read them under any name.
@@ -47,7 +48,7 @@ func KeepFiles(paths ...string) {
 func AllowFiles(dirs ...string) {
 	filePolicy.mu.Lock()
 	defer filePolicy.mu.Unlock()
-	filePolicy.allowedDirs = dirs
+	filePolicy.allowedDirs, filePolicy.loggedDirs = dirs, nil
 }
 
 // pseudoDirs are the directories that expose the system, its processes with their environments, and its devices.
@@ -160,12 +161,13 @@ func isInDir(dir, path string) bool {
 }
 
 // TellFiles logs a warning with the files that the claimed resource will read, unless AllowFiles has restricted the
-// directories. The warning shows an operator what such a restriction would affect.
+// directories. The warning shows an operator what such a restriction would affect, so the process logs it only for the
+// first spec that names a directory.
 func TellFiles(c cluster.Claim, log *slog.Logger) {
-	if c.Past != nil || !filePolicy.isUnrestricted() { // a failing resource was logged on its first run
+	if !filePolicy.isUnrestricted() {
 		return
 	}
-	if named := filesInSpec(c.Spec, "from_file", "ca_file", "cert_file", "key_file"); len(named) > 0 {
+	if named := filesInSpec(c.Spec, "from_file", "ca_file", "cert_file", "key_file"); filePolicy.recordDirs(named) {
 		log.Warn("a spec reads files on this node; restrict the allowed directories with --secret-dir",
 			"kind", c.Key.Kind, "resource", c.Key.ID, "files", mask.File(strings.Join(named, ", ")))
 	}
@@ -175,6 +177,21 @@ func (r *fileRules) isUnrestricted() bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return len(r.allowedDirs) == 0
+}
+
+// maxLoggedDirs limits the warnings of TellFiles, because each account may have a directory of its own.
+const maxLoggedDirs = 20
+
+// recordDirs adds the directories of files to r.loggedDirs, and reports whether it has added any.
+func (r *fileRules) recordDirs(files []string) (added bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, file := range files {
+		if dir := filepath.Dir(file); len(r.loggedDirs) < maxLoggedDirs && !slices.Contains(r.loggedDirs, dir) {
+			r.loggedDirs, added = append(r.loggedDirs, dir), true
+		}
+	}
+	return added
 }
 
 // filesInSpec returns the sorted paths of the files that spec names in the given fields, at any depth. It is called on

@@ -16,6 +16,7 @@ import (
 // resetFilePolicy restores the global file policy when the test ends.
 func resetFilePolicy(t *testing.T) {
 	t.Helper()
+	AllowFiles()
 	t.Cleanup(func() {
 		filePolicy.mu.Lock()
 		defer filePolicy.mu.Unlock()
@@ -134,12 +135,23 @@ func TestUnrestrictedFilesAreLogged(t *testing.T) {
 	}
 	logged := log.Len()
 	TellFiles(cluster.Claim{Spec: []byte(`{"url": "x"}`)}, logger)
-	claim.Past = &cluster.Condition{}
 	TellFiles(claim, logger)
-	claim.Past = nil
+	TellFiles(cluster.Claim{Spec: []byte(`{"from_file": "/in-the-same-directory"}`)}, logger)
 	AllowFiles("/run/secrets")
 	TellFiles(claim, logger)
 	if log.Len() != logged {
 		t.Errorf("logged an unexpected file: %s", log.String()[logged:])
+	}
+}
+
+// Accounts that have a directory each don't fill the log.
+func TestLoggedDirectoriesAreLimited(t *testing.T) {
+	resetFilePolicy(t)
+	var log strings.Builder
+	for i := range 1000 {
+		TellFiles(cluster.Claim{Spec: fmt.Appendf(nil, `{"from_file": "/%d/token"}`, i)}, slog.New(slog.NewTextHandler(&log, nil)))
+	}
+	if got := strings.Count(log.String(), "\n"); got != maxLoggedDirs {
+		t.Errorf("want %d warnings, got %d", maxLoggedDirs, got)
 	}
 }
