@@ -93,7 +93,8 @@ linters:
             $gostd, *cluster, *base, *lease, *events, *state, *nearest, *control, &feed github.com/drm-cluster/drm/internal/feed/,
             github.com/drm-cluster/drm/resources, github.com/drm-cluster/drm/sink$,
             code.dny.dev/ssrf$, github.com/expr-lang/expr, github.com/golang-jwt/jwt/v5$, github.com/gomodule/redigo/redis$,
-            github.com/gorilla/websocket$, github.com/icholy/digest$, github.com/nats-io, golang.org/x]
+            github.com/gorilla/websocket$, github.com/icholy/digest$, github.com/KimMachineGun/automemlimit/memlimit$,
+            github.com/nats-io, golang.org/x]
         2-node:
           list-mode: strict
           files: ["${base-path}/{measure,internal/node}/**", "!$test"]

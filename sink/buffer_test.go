@@ -17,7 +17,9 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/feed/memory"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/test/wait"
 )
@@ -381,4 +383,21 @@ func TestPass(t *testing.T) {
 	if want := []string{"1 gap away", "2 message a", "3 message b"}; err != nil || !slices.Equal(v.lines, want) {
 		t.Errorf("the sink got %q (%v), want %q", v.lines, err, want)
 	}
+}
+
+// Messages that wait on a node without CPU time are blamed on the sink only if they still wait afterwards.
+func TestLackOfCPUIsNotBlamedOnTheSink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v, began := openWithBudget(t, memory.NewBudget(testBudget), FullBlock, brokenTargets["hangs"]), time.Now()
+		v.buffer.held = limit.NewCPU(func() uint64 { return uint64(min(time.Since(began), time.Minute)) }).Bind(t.Context())
+		v.pushMessages(t.Context(), 1)
+		for _, want := range []string{resources.StateConnected, resources.StateSinkBlocked} {
+			time.Sleep(40 * time.Second)
+			v.mu.Lock()
+			if v.last.State != want {
+				t.Errorf("after %v, want the state %s, got %+v", time.Since(began), want, v.last)
+			}
+			v.mu.Unlock()
+		}
+	})
 }

@@ -2,6 +2,7 @@ package sink
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -76,12 +77,21 @@ func (b *Buffer[T]) findSinkError() error {
 		return err
 	case b.outage != nil && b.outage.blockedErr != nil && b.lagging:
 		return b.outage.blockedErr
+	case b.full && b.overBudget:
+		return errOverBudget
 	case b.full:
 		return ErrFull
 	case b.lagging:
 		return errLagging
 	}
 	return nil
+}
+
+// waitsForCPU reports whether the only sign of trouble is that messages pile up, on a node that lacks CPU time. The node
+// says that once, and the feed doesn't blame its sink. The caller holds b.mu.
+func (b *Buffer[T]) waitsForCPU() bool {
+	err := b.findSinkError()
+	return (errors.Is(err, errLagging) || errors.Is(err, ErrFull)) && limit.FindCPU(b.held).IsShort()
 }
 
 // reportCondition combines the connection's condition with errors of the sink, the buffer and the expressions, and

@@ -43,6 +43,7 @@ func (d *delivery[T]) run(ctx context.Context) {
 			return
 		}
 		d.owner.Sent(d.findSettled())
+		d.chargeSuspects()
 		d.clearSuspects()
 	}
 }
@@ -56,6 +57,7 @@ func (d *delivery[T]) sendBatch(ctx context.Context) error {
 		return err
 	}
 	clear(d.messages)
+	d.chargeSuspects() // first, so that the memory of rejected messages is never counted as free
 	d.releaseBatch(d.batch)
 	d.batch = nil
 	return nil

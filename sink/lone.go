@@ -81,7 +81,9 @@ func (b *Buffer[T]) finishLone(l *loneMessage[T], err error) {
 		return
 	}
 	b.seq++
-	b.freeRoom(1, b.owner.Size(&l.element.item))
+	b.subtractItem(&l.element.item)
+	b.freedAt = time.Now()
+	b.announceRoom()
 	b.setFlag(&b.lagging, b.lagging && b.delivering)
 	b.owner.Sent(b.seq)
 }

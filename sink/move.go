@@ -61,7 +61,7 @@ func (b *Buffer[T]) judgeMove() stall.Verdict {
 	case backlog.Unread:
 	case !b.holdsMessages(backlog):
 		return stall.MoveWhenEmpty // a message may arrive before the stop
-	case b.findSinkError() != nil:
+	case b.findSinkError() != nil && !b.waitsForCPU():
 		b.sinkTest = nil
 	case b.sinkTest == nil || time.Now().After(b.sinkTest.deadline) || waiting > b.sinkTest.covers:
 		b.sinkTest = &sinkTest{backlog.Queued, waiting + uint64(b.Sink.spec.Batch.Max), time.Now().Add(sinkTestDuration)}

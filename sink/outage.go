@@ -34,6 +34,7 @@ type outage struct {
 	timer      *time.Timer // calls checkOutage
 	reported   stall.Error
 	stays      bool // the result of staysOnNode for reported
+	isHidden   bool // the result of waitsForCPU at the last report
 }
 
 // openOutage returns b.outage, which it begins if there is none. The caller holds b.mu.
@@ -87,7 +88,8 @@ func (b *Buffer[T]) checkOutage() {
 		}
 	}
 	becameDue := o.unanswered.HasLasted(stall.TrialAfter) && !o.reported.Unanswered.HasLasted(stall.TrialAfter)
-	if !b.closed && (becameDue || wasBlocked != (o.blockedErr != nil) || o.stays != b.staysOnNode()) {
+	hasChanged := wasBlocked != (o.blockedErr != nil) || o.stays != b.staysOnNode() || o.isHidden != b.waitsForCPU()
+	if !b.closed && (becameDue || hasChanged) {
 		b.reportCondition()
 	}
 	if b.closed || b.findSinkError() == nil {
@@ -110,13 +112,16 @@ func (b *Buffer[T]) canReplay() bool {
 	return ok && a.CanReplay()
 }
 
-// describeOutage returns the sink's error as the node needs it to decide on a trial or a retry. The caller holds b.mu.
+// describeOutage returns the sink's error as the node needs it to decide on a trial or a retry, or nil if the sink may
+// not be at fault. The caller holds b.mu.
 func (b *Buffer[T]) describeOutage(err error) error {
 	if err == nil || b.closed {
 		return err
 	}
 	o := b.openOutage()
-	o.stays = b.staysOnNode()
+	if o.stays, o.isHidden = b.staysOnNode(), b.waitsForCPU(); o.isHidden {
+		return nil
+	}
 	if o.stays {
 		err = fmt.Errorf("%w; the feed stays on this node: a repair keeps its buffer, and drm drain gives it up", err)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/callback"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -50,7 +51,9 @@ type receiveTarget func(context.Context, Message) error
 
 // send implements target. It stops at the first message for which the callback fails.
 func (t receiveTarget) send(ctx context.Context, batch []Message) error {
+	pacer := limit.NewPacer(ctx)
 	for i, m := range batch {
+		pacer.Pace(ctx)
 		err := resources.Cause(ctx)
 		if err == nil {
 			err = callback.Call("Receive", func() error { return t(ctx, m) })

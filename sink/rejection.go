@@ -200,7 +200,7 @@ func (d *delivery[T]) hasProbeRoom() bool {
 		size += len(m.Data)
 	}
 	allowed := min(firstProbes<<min(d.backoff.Failures, 8), maxProbes)
-	return len(d.rejected) == 1 || len(d.rejected) < allowed && size < limit
+	return len(d.rejected) == 1 || len(d.rejected) < allowed && size < limit && d.canAffordSuspects()
 }
 
 // canProbe reports whether a queued message can be sent to judge the rejected ones.

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -62,6 +63,7 @@ type transfer struct {
 // run sends t.unsent until nothing is left. The error is the cause of ctx.
 func (t *transfer) run(ctx context.Context) error {
 	for len(t.unsent) > 0 {
+		limit.PaceStep(ctx)
 		if err := resources.Cause(ctx); err != nil {
 			return err
 		}
@@ -130,17 +132,17 @@ func (t *transfer) renewDeadline() {
 // recordRefusal abandons the refused ones of the first n messages. If the sink has not named them, it halves the batch.
 func (t *transfer) recordRefusal(n int, e *refusalError) {
 	t.sink.onAttempt(nil)
-	switch limit := &t.sink.retries.limit; {
+	switch batch := &t.sink.retries.limit; {
 	case e.messages != nil:
 		t.unsent = slices.Concat(e.messages, e.untried, t.unsent[n:])
 		t.abandonFirst(len(e.messages), e.err)
 	case n > 1:
 		t.least = 1
-		limit.recordFailure(n, t.least)
+		batch.recordFailure(n, t.least)
 	case t.splitOff:
-		t.least, limit.size = 2, max(limit.size, 2)
+		t.least, batch.size = 2, max(batch.size, 2)
 	default:
-		limit.recordSuccess(n)
+		batch.recordSuccess(n)
 		t.abandonFirst(n, e.err)
 	}
 	t.splitOff = false

@@ -11,11 +11,17 @@ import (
 
 // usage is how much of its room a Buffer uses. It is guarded by Buffer.mu.
 type usage struct {
-	heldBytes int64         // total size of the messages in heldCount
-	heldCount int32         // messages queued or being sent, excluding gaps
-	full      bool          // a message did not fit, and usage has stayed above half since
-	roomFreed chan struct{} // closed when room is freed; nil if no Push is blocked
-	blockedAt *time.Time    // when a Push last waited for room, or nil
+	heldBytes  int64         // total size of the messages in heldCount
+	heldCount  int32         // messages queued or being sent, excluding gaps
+	full       bool          // a message did not fit, and usage has stayed above half since
+	overBudget bool          // the last message that did not fit was within the spec's limits
+	roomFreed  chan struct{} // closed when room is freed; nil if no Push is blocked
+	blockedAt  *time.Time    // when a Push last waited for room, or nil
+
+	// See budget.go.
+	heldCost, suspectsCost int64     // the memory of the messages in heldCount, and of those that the sink has rejected
+	charge                 int64     // what the Buffer takes from the budget
+	freedAt                time.Time // when the sink last finished a batch, or zero
 }
 
 // Push queues an item. If the buffer is full, Push applies buffer.on_full, and may block. Once ctx, the run's context,
@@ -31,6 +37,7 @@ func (b *Buffer[T]) Push(ctx context.Context, item T) error {
 		}
 		select {
 		case <-room:
+		case <-time.After(budgetCheckInterval):
 		case <-ctx.Done():
 		}
 		b.mu.Lock()
@@ -54,8 +61,9 @@ func (b *Buffer[T]) Waited() time.Time {
 func (b *Buffer[T]) tryPush(ctx context.Context, e *element[T]) (room chan struct{}, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	size := b.measureItem(e)
-	for !b.closed && !b.hasRoom(size) && ctx.Err() == nil {
+	size, cost := b.measureItem(e)
+	for before := b.charge; !b.closed && !b.hasRoom(size, cost, before) && ctx.Err() == nil; {
+		b.overBudget = b.fitsSpec(size)
 		b.setFlag(&b.full, true)
 		switch {
 		case b.spec.OnFull == FullBlock:
@@ -73,8 +81,9 @@ func (b *Buffer[T]) tryPush(ctx context.Context, e *element[T]) (room chan struc
 		b.owner.Dropped(resources.DropStopped, 1)
 		return nil, errClosed
 	}
-	b.heldCount++
-	b.heldBytes += size
+	b.heldCount, b.heldBytes, b.heldCost = b.heldCount+1, b.heldBytes+size, b.heldCost+cost
+	b.updateCharge()
+	b.setFlag(&b.full, b.full && (!b.overBudget || b.isOverHalfFull())) // other buffers may have freed memory
 	if group := b.findGroup(); group != nil {
 		b.sendLone(group, e)
 		return nil, nil
@@ -86,31 +95,45 @@ func (b *Buffer[T]) tryPush(ctx context.Context, e *element[T]) (room chan struc
 	return nil, nil
 }
 
-// measureItem returns the size of the item of e. Owner.Size would make e escape to the heap, so it gets a copy in the
-// queue's next slot. The caller holds b.mu.
-func (b *Buffer[T]) measureItem(e *element[T]) int64 {
+// measureItem returns the size and the cost of the item of e. Owner.Size would make e escape to the heap, so it gets a
+// copy in the queue's next slot. The caller holds b.mu.
+func (b *Buffer[T]) measureItem(e *element[T]) (size, cost int64) {
 	b.queue = slices.Grow(b.queue, 1)
 	spare := &b.queue[:len(b.queue)+1][len(b.queue)]
 	spare.item = e.item
-	size := b.owner.Size(&spare.item)
+	size, cost = int64(b.owner.Size(&spare.item)), b.measureCost(&spare.item)
 	*spare = element[T]{}
-	return int64(size)
+	return size, cost
 }
 
-// hasRoom reports whether a message of the given size fits. An empty buffer accepts any size, because an oversized
-// message would otherwise block forever.
-func (b *Buffer[T]) hasRoom(size int64) bool {
-	return b.spec == nil || b.heldCount == 0 || int(b.heldCount) < b.spec.MaxMessages && b.heldBytes+size <= int64(b.spec.MaxBytes)
+// hasRoom reports whether a message of the given size and cost fits. An empty buffer accepts any, because an oversized
+// message would otherwise block forever. The buffer may keep the charge that it had before the message came, so that
+// drop_oldest drops no more than the message needs.
+func (b *Buffer[T]) hasRoom(size, cost, chargeBefore int64) bool {
+	if b.spec == nil || b.heldCount == 0 {
+		return true
+	}
+	charge := b.findCharge(b.heldCount+1, b.heldCost+cost)
+	return b.fitsSpec(size) && (charge <= chargeBefore || b.fitsBudget(charge))
 }
 
-// isOverHalfFull reports whether more than half of the message or byte limit is in use.
+// fitsSpec reports whether the spec's limits admit another message of the given size.
+func (b *Buffer[T]) fitsSpec(size int64) bool {
+	return int(b.heldCount) < b.spec.MaxMessages && b.heldBytes+size <= int64(b.spec.MaxBytes)
+}
+
+// isOverHalfFull reports whether twice the buffer's messages would exceed a limit of the spec, or the budget.
 func (b *Buffer[T]) isOverHalfFull() bool {
-	return b.spec != nil && (2*int(b.heldCount) > b.spec.MaxMessages || 2*b.heldBytes > int64(b.spec.MaxBytes))
+	return b.spec != nil && (2*int(b.heldCount) > b.spec.MaxMessages || 2*b.heldBytes > int64(b.spec.MaxBytes) || !b.fitsBudget(2*b.charge))
 }
 
 // dropItem counts e as dropped because the buffer is full, and returns the gap that replaces it.
 func (b *Buffer[T]) dropItem(e *element[T]) *gap {
-	b.owner.Dropped(resources.DropBufferFull, 1)
+	if u, ok := b.owner.(budgetUser[T]); ok && b.overBudget {
+		u.DroppedOverBudget(errOverBudget)
+	} else {
+		b.owner.Dropped(resources.DropBufferFull, 1)
+	}
 	return &gap{Gap: resources.Gap{From: b.findStart(e), To: e.at}, dropped: 1, seqCount: 1}
 }
 
@@ -126,8 +149,8 @@ func (b *Buffer[T]) dropOldest() bool {
 		g, found := e.gap, e.gap == nil
 		if found {
 			g = b.dropItem(e)
-			b.heldCount--
-			b.heldBytes -= int64(b.owner.Size(&e.item))
+			b.subtractItem(&e.item)
+			b.updateCharge()
 		}
 		if merged != nil {
 			merged.merge(g)
@@ -147,20 +170,26 @@ func (b *Buffer[T]) dropOldest() bool {
 func (b *Buffer[T]) releaseBatch(batch []element[T]) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	count, size := 0, 0
 	for i := range batch {
 		if e := &batch[i]; e.gap == nil {
-			count, size = count+1, size+b.owner.Size(&e.item)
+			b.subtractItem(&e.item)
 		}
 	}
 	clear(batch) // release the data to the garbage collector
-	b.freeRoom(count, size)
+	b.freedAt = time.Now()
+	b.announceRoom()
 }
 
-// freeRoom subtracts count messages of the given total size from the buffer's usage. The caller holds b.mu.
-func (b *Buffer[T]) freeRoom(count, size int) {
-	b.heldCount -= int32(count)
-	b.heldBytes -= int64(size)
+// subtractItem removes an item from the buffer's usage. The caller holds b.mu, and must then update the charge.
+func (b *Buffer[T]) subtractItem(item *T) {
+	b.heldCount--
+	b.heldBytes -= int64(b.owner.Size(item))
+	b.heldCost -= b.measureCost(item)
+}
+
+// announceRoom passes the room that was freed on to the budget, the condition and Push. The caller holds b.mu.
+func (b *Buffer[T]) announceRoom() {
+	b.updateCharge()
 	b.setFlag(&b.full, b.full && b.isOverHalfFull())
 	wakeWaiters(&b.roomFreed)
 }
@@ -178,7 +207,8 @@ func (b *Buffer[T]) dropRemaining(batch []element[T], extra int, since time.Time
 	}
 	b.lostSince = &since
 	b.owner.Dropped(resources.DropStopped, extra+int(b.heldCount))
-	b.heldCount, b.heldBytes, b.closed = 0, 0, true
+	b.heldCount, b.heldBytes, b.heldCost, b.suspectsCost, b.closed = 0, 0, 0, 0, true
+	b.updateCharge()
 	b.endDelivery()
 	wakeWaiters(&b.roomFreed)
 }

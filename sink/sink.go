@@ -14,7 +14,7 @@
 // Guarantees:
 //
 //   - Send blocks until the target has accepted the messages, which provides backpressure. A resource that must keep
-//     reading meanwhile puts a Buffer, bounded by its spec, in front of the sink.
+//     reading meanwhile puts a Buffer, bounded by its spec and the process's memory (budget.go), in front of the sink.
 //   - Delivery is at least once and in order. If a response is lost, the message is resent with the same ID. A receiver
 //     deduplicates by ID, and discards a previous holder's messages by drmepoch.
 //   - A batch that may have failed because of its size or of one message is sent in smaller parts (retry.go).
@@ -39,6 +39,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/pool"
+	"github.com/drm-cluster/drm/internal/feed/memory"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
@@ -89,6 +90,7 @@ type Set struct {
 	redis          *redisconn.Dialer
 	dir            string
 	meter          resources.Meter
+	budget         *memory.Budget
 	stdout         *sharedStdout
 	receive        target // the program's callback, or nil
 	files          pool.Pool[string, *sharedFile]
@@ -110,7 +112,8 @@ func NewSet(o Options) *Set {
 		o.Redis = redisconn.NewDialer(nil)
 	}
 	return &Set{
-		clients: o.Clients, publish: o.Publish, checkTopicFull: o.Full, nats: o.NATS, redis: o.Redis, dir: o.Dir, meter: o.Meter, stdout: newSharedStdout(o.Stdout), receive: o.findCallback(),
+		clients: o.Clients, publish: o.Publish, checkTopicFull: o.Full, nats: o.NATS, redis: o.Redis, dir: o.Dir, meter: o.Meter,
+		budget: memory.FindProcessBudget(), stdout: newSharedStdout(o.Stdout), receive: o.findCallback(),
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -265,6 +266,22 @@ func TestProbesPathsAndVariablesResolve(t *testing.T) {
 				if path.IsAbs(value.(string)) && !slices.ContainsFunc(list(p.container, "volumeMounts"), isMount) {
 					t.Errorf("%s: no volume is mounted for %s", p.id, value)
 				}
+			}
+		}
+	})
+}
+
+// A node sizes its buffers by GOMEMLIMIT, so that must follow the container's limit.
+func TestNodesKnowTheirMemoryLimit(t *testing.T) {
+	forEachVariant(t, func(t *testing.T, dir string) {
+		for _, p := range podsOf(render(t, dir)) {
+			if !slices.Contains(list(p.container, "args"), "run") {
+				continue
+			}
+			limit, err := strconv.Atoi(strings.TrimSuffix(text(p.container, "resources.limits.memory"), "Mi"))
+			must(t, err)
+			if want, got := fmt.Sprint(limit*9/10, "MiB"), p.env("GOMEMLIMIT"); got != want {
+				t.Errorf("%s: want GOMEMLIMIT=%s, got %q", p.id, want, got)
 			}
 		}
 	})

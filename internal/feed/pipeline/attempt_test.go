@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"sync"
@@ -90,6 +91,31 @@ func TestSkippedRetryKeepsItsError(t *testing.T) {
 		}
 		if all.Wait(); skipped.Load() < 100 {
 			t.Errorf("want most of 200 retries skipped with their own error, got %d", skipped.Load())
+		}
+	})
+}
+
+// An overloaded node holds back the first attempts of runs, also those that were already past their login. They keep no
+// turn meanwhile, so a run that reconnects doesn't wait.
+func TestOverloadHoldsBackOnlyFirstAttempts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, began := newQuotaServer(), time.Now()
+		ctx := limit.NewCPU(func() uint64 { return uint64(time.Since(began)) }).Bind(t.Context())
+		var attempts atomic.Int64
+		connect := func(c *Connector) {
+			logIn := func(context.Context) error { time.Sleep(time.Until(began.Add(time.Second))); return nil }
+			if _, f := c.Admit(ctx, Attempt{Prepare: logIn}); f == nil {
+				attempts.Add(1)
+				c.EndTurn(nil)
+			}
+		}
+		for range 100 {
+			go connect(&Connector{Kind: &s.kind, Reporter: s})
+		}
+		const later = 6500 * time.Millisecond
+		time.Sleep(later)
+		if connect(&Connector{Kind: &s.kind, Reporter: s, hasTried: true}); attempts.Load() != 6 || time.Since(began) != later {
+			t.Errorf("want five first attempts and a reconnect after %v, got %d after %v", later, attempts.Load(), time.Since(began))
 		}
 	})
 }

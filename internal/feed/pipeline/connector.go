@@ -111,13 +111,22 @@ func (c *Connector) ScheduleRetry(message string, f *Failure) cluster.Condition 
 // the server has asked this account to wait. The attempt's turn lasts until ShowConnected or EndTurn, or until it has
 // failed. The caller must call release when the connection has ended or could not be made.
 func (c *Connector) Admit(ctx context.Context, a Attempt) (release func(), _ *Failure) {
-	c.EndTurn(nil) // a redirect has led here
+	c.EndTurn(nil)     // a redirect has led here
+	var cpu *limit.CPU // holds back only the first attempt of a run
+	if !c.hasTried {
+		cpu = limit.FindCPU(ctx)
+	}
 	c.applyRetry(ctx, a.Server)
 	a.Show, a.History = c.showTrying, &c.history
 	f, isPaused := c.checkCooldown(a.Server)
 	for f == nil {
 		var isProbe bool
 		var err error
+		if cpu.IsOverloaded() {
+			if c.showTrying(resources.StateWaiting, nil); cpu.AwaitStart(ctx) || ctx.Err() != nil {
+				cpu = nil
+			}
+		}
 		if isPaused {
 			isProbe, err = c.awaitPausedHost(ctx, a.Server)
 		}
@@ -131,7 +140,7 @@ func (c *Connector) Admit(ctx context.Context, a Attempt) (release func(), _ *Fa
 		} else if err != nil {
 			return nil, ClassifyError(fmt.Errorf("connect: %w", err))
 		}
-		if f, isPaused = c.checkCooldown(a.Server); f == nil && (isProbe || !isPaused) {
+		if f, isPaused = c.checkCooldown(a.Server); f == nil && (isProbe || !isPaused && !cpu.IsOverloaded()) {
 			return release, nil
 		}
 		c.turn.Cancel()

@@ -51,7 +51,7 @@ type Config struct {
 	// also Feed.SetReplays.
 	Replays bool
 	// IsReplaySure reports whether an optional move may rely on Replays now. It must neither block nor call the Feed. It
-	// is nil if Replays always holds. Otherwise such a move lets even a feed without Buffer deliver after its stop.
+	// is nil if Replays always holds. Otherwise the feed needs a Buffer or HasGrace.
 	IsReplaySure func() bool
 	// QuotesText means that an item that is text is delivered as a JSON string.
 	QuotesText bool
@@ -90,6 +90,7 @@ type Feed struct {
 	node   unique.Handle[string]
 	buffer sink.Buffer[Item]
 	status status
+	pacer  limit.Pacer
 	// observer is told what the rules make of each message, and of all problems. It is nil unless the spec is tried on
 	// a sample.
 	observer *sample.Run
@@ -114,7 +115,7 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 		config.Buffer = nil // Queue flushes, which keeps the report in order
 	}
 	f := &Feed{kind: k, ctx: ctx, config: config, key: c.Key, epoch: c.Epoch, node: unique.Make(c.Node), Tokens: tokens.NewCache(ctx, k.Book, c)}
-	f.observer = observer
+	f.observer, f.pacer = observer, limit.NewPacer(ctx)
 	f.SetReplays(config.Replays)
 	f.Gauge.meter, f.Gauge.kind = &k.Meter, c.Key.Kind
 	f.status.publish, f.status.secrets = c.Report, f.Tokens.Secrets
@@ -122,10 +123,10 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 	f.status.notices = k.Notices.Watch(ctx, &c, config.Notify)
 	f.status.report = c.Report
 	f.Tokens.OnCheck = func(err error) { f.status.setProblem(problemOfRefresh, err) }
-	if config.Buffer == nil && config.IsReplaySure != nil {
-		c.Held, f.readLag = extendForMove(f.extendForGrace(c.Held), c.Held), &readLag{}
-	} else if config.Buffer == nil {
-		c.Held = f.extendForGrace(c.Held)
+	if config.Buffer == nil {
+		if c.Held = f.extendForGrace(c.Held); config.IsReplaySure != nil {
+			f.readLag = &readLag{}
+		}
 	}
 	f.deliveryCtx = c.Held
 	f.buffer.Open(k.Sinks, config.Sink, config.Buffer, c, (*owner)(f))
@@ -157,8 +158,9 @@ func (f *Feed) Close(result error) error {
 	return result
 }
 
-// CountMessage counts a message from the source.
+// CountMessage counts a message from the source. On a congested node, it first waits for the feed's turn at the CPU.
 func (f *Feed) CountMessage() {
+	f.pacer.Pace(f.ctx)
 	f.kind.Meter.Receive(f.key.Kind)
 	f.kind.Meter.Rates.Count(f.key, rates.Messages, 1)
 }

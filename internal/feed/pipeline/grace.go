@@ -9,15 +9,16 @@ import (
 )
 
 // extendForGrace returns the context in which a feed without a buffer delivers. With Config.HasGrace, that context
-// outlasts the run as sink.Buffer.Close does: by timeouts.SinkFlush, unless the sink is failing. Close alone would not
-// do, because it takes no further messages, and a long response is queued in parts. held is Claim.Held.
+// outlasts the run as sink.Buffer.Close does: by the flush for an optional move, and by timeouts.SinkFlush unless the
+// sink is failing. Close alone would not do, because it takes no further messages, and a long response is queued in
+// parts. held is Claim.Held.
 func (f *Feed) extendForGrace(held context.Context) context.Context {
 	if !f.config.HasGrace || f.observer != nil {
 		return f.ctx
 	}
 	extended, cancel := resources.WithCancel(held)
 	context.AfterFunc(f.ctx, func() {
-		if f.sinkFails.Load() {
+		if awaitFlushEnd(held); f.sinkFails.Load() {
 			cancel()
 		} else {
 			time.AfterFunc(timeouts.SinkFlush.Duration(), cancel)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/stall"
-	"github.com/drm-cluster/drm/resources"
 )
 
 // DescribeBacklog returns the facts by which the buffer judges an optional move.
@@ -29,34 +28,6 @@ func awaitFlushEnd(held context.Context) {
 		case <-held.Done():
 		}
 	}
-}
-
-// extendForMove returns a context that ends with run or, if the node allows a flush for an optional move, after that.
-// It never outlasts held, which is Claim.Held.
-func extendForMove(run, held context.Context) context.Context {
-	if stall.FindGuard(held) == nil {
-		return run
-	}
-	extended, cancel := context.WithCancelCause(held)
-	context.AfterFunc(run, func() {
-		awaitFlushEnd(held)
-		cancel(resources.Cause(run))
-	})
-	return fencedContext{extended, held}
-}
-
-// fencedContext is derived from held, and keeps the check of the clock that held.Err makes.
-type fencedContext struct {
-	context.Context
-	held context.Context
-}
-
-// Err implements context.Context.
-func (c fencedContext) Err() error {
-	if err := c.held.Err(); err != nil {
-		return err
-	}
-	return c.Context.Err()
 }
 
 const (

@@ -45,8 +45,8 @@ const (
 
 var (
 	plainSocket = Config{Buffer: new(DefaultBuffer(sink.FullBlock))}
-	plainStream = Config{IsReplaySure: func() bool { return true }}
-	plainPoll   = Config{Replays: true, IsReplaySure: func() bool { return false }}
+	plainStream = Config{HasGrace: true, IsReplaySure: func() bool { return true }}
+	plainPoll   = Config{Replays: true, HasGrace: true, IsReplaySure: func() bool { return false }}
 )
 
 // movingFeed is a Feed with a node that wants to move it. It must be used in a synctest bubble.

@@ -16,12 +16,45 @@ import (
 type owner Feed
 
 var (
-	errBufferFull = errors.New("the sink is too slow, and the buffer is full; repair the sink, or raise buffer.max_bytes and buffer.max_messages")
-	errStopped    = errors.New("the resource had to stop before the sink accepted them")
+	errBufferFull     = errors.New("the sink is too slow, and the buffer is full; repair the sink, or raise buffer.max_bytes and buffer.max_messages")
+	errFullWithoutCPU = errors.New("the buffer is full, and the node lacks CPU time; give it more CPU or add nodes, and check the sink")
+	errStopped        = errors.New("the resource had to stop before the sink accepted them")
 )
 
 // Size implements sink.Owner.
 func (o *owner) Size(i *Item) int { return len(i.Data) }
+
+// The memory that a message keeps alive until it is settled: a checkpoint with a map of captured values, and an
+// acknowledgement with a short text.
+const checkpointBytes, ackBytes = 512, 128
+
+// MeasureMemory returns the bytes on the heap that a queued item keeps alive. An eighth is added to its own, because the
+// allocator rounds sizes up.
+func (o *owner) MeasureMemory(i *Item) int {
+	n := cap(i.Data) + len(i.ID) + len(i.Subject)
+	if n += n / 8; o.config.OnSettled != nil {
+		n += checkpointBytes
+	}
+	if o.config.Acks != nil {
+		n += ackBytes
+	}
+	return n
+}
+
+// DroppedOverBudget accounts for a message for which the node had no memory.
+func (o *owner) DroppedOverBudget(cause error) {
+	o.kind.Meter.Drop(o.key.Kind, resources.DropBufferFull, 1)
+	o.recordOverflow(1, cause)
+}
+
+// recordOverflow shows that the full buffer has dropped n messages.
+func (o *owner) recordOverflow(n int, cause error) {
+	o.overflowedAt.Store(o.settled.Load() + 1)
+	if !o.sinkFails.Load() && limit.FindCPU(o.ctx).IsShort() {
+		cause = errFullWithoutCPU
+	}
+	(*Feed)(o).recordLoss(n, cause)
+}
 
 // Since returns the start of the gap for an item that is lost.
 func (o *owner) Since(i *Item) time.Time { return i.Since }
@@ -52,8 +85,7 @@ func (o *owner) Dropped(reason string, n int) {
 	o.kind.Meter.Drop(o.key.Kind, reason, n)
 	switch {
 	case !stopped:
-		o.overflowedAt.Store(o.settled.Load() + 1)
-		(*Feed)(o).recordLoss(n, errBufferFull)
+		o.recordOverflow(n, errBufferFull)
 	case o.replays.Load():
 		o.discarded.Add(int32(n))
 	default:

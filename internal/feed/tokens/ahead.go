@@ -102,6 +102,7 @@ func (c *Cache) stopSchedule() {
 // checkLogins refreshes the logins that are due, and schedules the next check. It holds c.busy, for which Close waits,
 // except while a login waits for its turn.
 func (c *Cache) checkLogins() {
+	limit.PaceStep(c.run)
 	if c.lock(c.run) != nil {
 		return
 	}
