@@ -12,6 +12,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/callback"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/control"
@@ -164,6 +165,7 @@ func (r *runner) callHandler(ctx context.Context, c cluster.Claim) error {
 	resource := &Resource{
 		Kind: c.Key.Kind, ID: c.Key.ID, Epoch: c.Epoch, Spec: c.Spec,
 		node: r.node, claim: c, run: ctx, held: c.Held, runState: r.node.Book().Page(c), stateLock: make(chan struct{}, 1),
+		pacer: limit.NewPacer(ctx),
 	}
 	defer resource.runState.Close()
 	defer r.node.Reporter().Set(c.Key, c.Epoch, "")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/callback"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/state"
@@ -36,6 +37,7 @@ type Resource struct {
 	held  context.Context // ends when this process may no longer act for the resource
 	node  *node.Node
 	claim cluster.Claim
+	pacer limit.Pacer
 
 	runState  *state.Page
 	stateLock chan struct{} // a semaphore that guards runState
@@ -43,7 +45,11 @@ type Resource struct {
 
 // Err returns ErrFenced once this process may no longer act for the resource, and nil before. It checks the clock, so
 // it is correct immediately after the process was paused. Call it right before each write to another system.
+//
+// While the process is short of CPU time, Err first lets lease renewals and other resources run. So a handler that calls
+// it for each message can't starve them.
 func (r *Resource) Err() error {
+	r.pacer.Pace(r.run)
 	defer r.node.Sandbox().Checkpoint(r.run)
 	if r.held == nil || r.held.Err() != nil {
 		return fmt.Errorf("%s/%s: %w", r.Kind, r.ID, ErrFenced)

@@ -57,6 +57,7 @@ func (x *exchange) run(ctx context.Context) error {
 	}
 	x.set.o.Meter.Poll(x.claim.Key.Kind, x.result, time.Since(startedAt))
 	if !x.answer.Streamed {
+		limit.PaceStep(ctx) // before the response is parsed
 		return nil
 	}
 	x.releaseHost()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natslog"
@@ -21,6 +22,7 @@ type reader struct {
 	lane    *lane
 	onGap   func(error) // called when events were deleted before they were read
 	results chan readResult
+	pacer   limit.Pacer
 
 	readCtx    context.Context // of reads since the last seek
 	cancelRead context.CancelFunc
@@ -41,7 +43,7 @@ type readResult struct {
 
 func newReader(sc *scope, l *lane, onGap func(error)) *reader {
 	return &reader{
-		scope: sc, lane: l, onGap: onGap, results: make(chan readResult, 1),
+		scope: sc, lane: l, onGap: onGap, results: make(chan readResult, 1), pacer: limit.NewPacer(sc.ctx),
 		backoff: resources.Backoff{Initial: 100 * time.Millisecond, Max: 30 * time.Second},
 	}
 }
@@ -74,13 +76,13 @@ func (r *reader) readAhead(paused bool, now time.Time) {
 	if !r.lane.wantsEvents() || !r.retryAt.IsZero() || paused {
 		return
 	}
-	limit := 4 * r.spec.Concurrency
+	count := 4 * r.spec.Concurrency
 	if !r.hasRead {
-		limit = 1 // see startGate
+		count = 1 // see startGate
 	}
 	r.busy = true
 	r.group.Go(func() {
-		batch, err := r.source.Next(r.readCtx, limit)
+		batch, err := r.source.Next(r.readCtx, count)
 		r.results <- readResult{batch, err}
 	})
 }
@@ -119,6 +121,7 @@ func (r *reader) handleResult(res readResult) error {
 	r.lastErr, r.unanswered = nil, stall.Streak{}
 	r.backoff.Reset()
 	for _, e := range res.events {
+		r.pacer.Pace(r.ctx)
 		r.routeEvent(e, time.Now())
 	}
 	return nil

@@ -95,7 +95,7 @@ func (s *session) readAll(r io.Reader) ([]byte, error) {
 			return nil, websocket.ErrReadLimit
 		case errors.Is(err, io.EOF):
 			s.sizeHint = min(max(len(data), 63), 4<<10)
-			if cap(data) > 4*s.sizeHint && cap(data) > 2*len(data) { // the buffer counts only the length
+			if cap(data) > 4*s.sizeHint && cap(data) > 2*len(data) { // a buffer would keep the spare capacity alive
 				data = bytes.Clone(data)
 			}
 			return data, nil

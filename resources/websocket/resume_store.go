@@ -8,6 +8,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
@@ -62,6 +63,7 @@ func (rs *resumeState) scheduleWrite(c snapshot) {
 // persist is the timer's callback. It writes rs.toStore, and schedules another write if that has changed meanwhile.
 func (rs *resumeState) persist() {
 	defer rs.writeWG.Done()
+	limit.PaceStep(rs.ctx)
 	rs.mu.Lock()
 	c := rs.toStore
 	rs.mu.Unlock()

@@ -106,9 +106,27 @@ func (c *wireConn) readSocket(b []byte) (int, error) {
 	}
 	began := time.Now()
 	n, err := c.socket.Read(b)
+	if err != nil {
+		n, err = c.readInOvertime(b, n, err)
+	}
 	c.watermark.RecordRead(began, time.Now(), n > 0, c.inMessage)
 	if n > 0 {
 		c.busy = n == len(b)
+	}
+	return n, err
+}
+
+// A read that times out on an overloaded node gets overtime, up to maxOvertimes times.
+const overtime, maxOvertimes = 5 * time.Second, 12
+
+// readInOvertime returns the result of a read, after repeating the read while it times out on an overloaded node. That
+// node's own ping may have been late, and a reconnect would add to its load.
+func (c *wireConn) readInOvertime(b []byte, n int, err error) (int, error) {
+	for range maxOvertimes {
+		if n > 0 || !isTimeout(err) || !limit.FindCPU(c.ctx).IsOverloaded() || c.SetReadDeadline(time.Now().Add(overtime)) != nil {
+			break
+		}
+		n, err = c.socket.Read(b)
 	}
 	return n, err
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -65,6 +66,24 @@ func TestReadingAhead(t *testing.T) {
 		}
 		if from := c.watermark.FindGapStart(); string(got) != sent || !from.Equal(opened) {
 			t.Errorf("read %.30q…, caught up at %s; want the text, and %s", got, from, opened)
+		}
+	})
+}
+
+// An overloaded node waits longer for a pong, but still detects a dead connection.
+func TestOverloadExtendsTheReadDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		conn, server := newMemoryConns(t)
+		began := time.Now()
+		ctx := limit.NewCPU(func() uint64 { return uint64(time.Since(began)) }).Bind(t.Context())
+		c := &wireConn{fencedConn: newFencedConn(ctx, ctx, conn, 0, false), socket: conn, getDeadline: func() time.Time { return time.Now().Add(time.Second) }}
+		defer c.release()
+		defer time.AfterFunc(30*time.Second, func() { _, _ = io.WriteString(server, "x") }).Stop()
+		if _, err := c.Read(make([]byte, 2)); err != nil {
+			t.Fatalf("want the late byte, got %v", err)
+		}
+		if _, err := c.Read(make([]byte, 2)); !isTimeout(err) || time.Since(began) != 91*time.Second {
+			t.Errorf("want a timeout after 91 s, got %v after %v", err, time.Since(began))
 		}
 	})
 }
