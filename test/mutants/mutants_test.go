@@ -62,7 +62,7 @@ func mutants() []mutant {
 		libraryMutants, metricsMutants, pollMutants, postMutants, redisMutants, resourcesMutants,
 		serverMutants, sinkMutants, stateMutants, superviseMutants, trimMutants, webhookMutants,
 		websocketMutants, sampleMutants, overloadMutants, isolationMutants, workMutants,
-		badMessageMutants,
+		badMessageMutants, busyMutants,
 	)
 }
 

@@ -21,7 +21,7 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "A slow sink does not block other resources on a shared connection.", broken: "the connection waits for room",
-		edits: []edit{{"sink/buffer.go", "case b.spec.OnFull == FullBlock:", "case true:"}},
+		edits: []edit{{"sink/room.go", "case b.spec.OnFull == FullBlock:", "case true:"}},
 		in:    "resources/redis", test: "TestSlowSinkDrops", output: `timed out`,
 	},
 	{

@@ -15,4 +15,7 @@
 //   - Each service gets at most 1.2 times the requests that were necessary.
 //   - No resource is invalid, fails or is the subject of a notice, except for the outage itself.
 //   - No refresh token and no lease is lost.
+//
+// Further scenarios flood connections that are already open (flood.go). The node must keep its leases, its connections,
+// its messages and its memory limit, and say that it lacks CPU time.
 package overload

@@ -44,4 +44,16 @@ func TestOverload(t *testing.T) {
 			})
 		}
 	}
+	for _, k := range []*kind{websockets, streams, webhooks} {
+		if k == websockets || *allFlag {
+			t.Run("burst-"+k.name, func(t *testing.T) {
+				t.Parallel()
+				playBurst(t, program, k)
+			})
+		}
+	}
+	t.Run("memory-websockets", func(t *testing.T) {
+		t.Parallel()
+		playMemoryLimit(t, program)
+	})
 }

@@ -1,0 +1,67 @@
+//go:build e2e
+
+package mutants
+
+// busyMutants break the rules by which a busy node keeps its leases and its memory limit.
+var busyMutants = []mutant{
+	{
+		rule: "Messages don't starve renewals.", broken: "no caller waits",
+		edits: []edit{{"internal/base/limit/pacer.go", "since >= timeSlice && t.isCongested(now)", "since < 0"}},
+		in:    "internal/base/limit", test: "TestBusyRunsDelayNoOtherWork", output: `want at most`,
+	},
+	{
+		rule: "A quiet run doesn't wait behind backlogs.", broken: "all callers share a queue",
+		edits: []edit{{"internal/base/limit/pacer.go", "t.pass(ctx, since < roundLength)", "t.pass(ctx, true)"}},
+		in:    "internal/base/limit", test: "TestBusyRunsDelayNoOtherWork", output: `step of a quiet run`,
+	},
+	{
+		rule: "Handlers that call Err starve nothing.", broken: "Err never waits",
+		edits: []edit{{"./resource.go", "r.pacer.Pace(r.run)", ""}},
+		in:    "test/library", test: "TestBusyHandlersStarveNothing", output: `want at most`,
+	},
+	{
+		rule: "Counting leaves time for the watch.", broken: "a slow count follows each input",
+		edits: []edit{{"inspect.go", "changed || !l.isResting(l.countRestUntil, now)", "true"}},
+		test:  "TestSlowCountsLeaveTimeForTheWatch", output: `left for other work`,
+	},
+	{
+		rule: "An overloaded node claims little.", broken: "it bids for whole batches",
+		edits: []edit{{"bid.go", "due, behind = due[:1], true", "behind = true"}},
+		test:  "TestOverloadedNodeClaimsSlowly", output: `want one or two starts`,
+	},
+	{
+		rule: "An overloaded node opens few connections.", broken: "an attempt that is past its login goes on",
+		edits: []edit{{"internal/feed/pipeline/connector.go", "!isPaused && !cpu.IsOverloaded()", "!isPaused"}},
+		in:    "internal/feed/pipeline", test: "TestOverloadHoldsBackOnlyFirstAttempts", output: `want five first attempts`,
+	},
+	{
+		rule: "A lack of CPU time is not blamed on etcd.", broken: "each timeout is an outage",
+		edits: []edit{{"internal/node/logs/events.go", " && !o.shortage.ExplainDelay()", ""}},
+		in:    "internal/node/logs", test: "TestOverloadIsNotBlamedOnEtcd", output: `blame only the CPU`,
+	},
+	{
+		rule: "A slow sink shows once the node has CPU time.", broken: "its error stays hidden",
+		edits: []edit{{"sink/outage.go", " || o.isHidden != b.waitsForCPU()", ""}},
+		in:    "sink", test: "TestLackOfCPUIsNotBlamedOnTheSink", output: `want the state sink_blocked`,
+	},
+	{
+		rule: "An overloaded node keeps its connections.", broken: "a late pong counts as silence",
+		edits: []edit{{"resources/websocket/wire.go", "5 * time.Second, 12", "5 * time.Second, 0"}},
+		in:    "resources/websocket", test: "TestOverloadExtendsTheReadDeadline", output: `want the late byte`,
+	},
+	{
+		rule: "Buffers share a budget.", broken: "only their specs limit them",
+		edits: []edit{{"sink/budget.go", "return charge == 0 ||", "return charge >= 0 ||"}},
+		in:    "sink", test: "TestLargestBuffersAreFullFirst", output: `want a use between`,
+	},
+	{
+		rule: "A feed whose sink works has room.", broken: "it gets only an equal share",
+		edits: []edit{{"sink/budget.go", "return memory.Working", "return memory.Blocked"}},
+		in:    "sink", test: "TestWorkingSinkDrawsOnTheReserve", output: `want no drop`,
+	},
+	{
+		rule: "Rejected messages count against the budget.", broken: "probes ignore it",
+		edits: []edit{{"sink/rejection.go", " && d.canAffordSuspects()", ""}},
+		in:    "sink", test: "TestRejectedMessagesCountAgainstTheBudget", output: `want at most 20`,
+	},
+}
