@@ -27,7 +27,8 @@ func (n *Node) exitFenced(err error) {
 	}
 	if n.shortage.ExplainDelay() {
 		err = fmt.Errorf("%w; %s", err, logs.LacksCPU)
-	} else if n.cfg.FencedHint != "" {
+	}
+	if n.cfg.FencedHint != "" {
 		err = fmt.Errorf("%w; %s", err, n.cfg.FencedHint)
 	}
 	n.log.Error("fenced; ending the process: a function doesn't return, and another process may hold its resource or lock by now", "err", err)

@@ -19,6 +19,11 @@ const (
 	shortageLength = 3 * time.Second
 	// maxReadingAge is the age from which a question about the CPU causes a new reading.
 	maxReadingAge = 100 * time.Millisecond
+	// minLate is how many late goroutines show an overload. A pause of the process makes a few late too.
+	minLate = 4
+	// maxBaselineAge is the age beyond which a baseline is too old to say when goroutines were late. A node that only
+	// takes locks has no regular readings.
+	maxBaselineAge = time.Minute
 	// heldStartInterval is the time between two starts on an overloaded node. They don't stop altogether, because the
 	// cause may be another part of the program, and may never end.
 	heldStartInterval = time.Second
@@ -33,8 +38,9 @@ type CPU struct {
 	// These times are results of turnstile.readClock.
 	readAt, shortUntil, overloadedUntil atomic.Int64
 
-	reading sync.Mutex
-	late    uint64 // the last result of countLate
+	reading    sync.Mutex
+	baseline   uint64 // an earlier result of countLate
+	baselineAt int64
 
 	firstHeld chan struct{} // has a token while a start is the first in AwaitStart
 }
@@ -45,7 +51,8 @@ func NewCPU(countLate func() uint64) *CPU {
 		countLate = func() uint64 { return 0 }
 	}
 	return &CPU{
-		turnstile: newTurnstile(runtime.GOMAXPROCS(0)), countLate: countLate, late: countLate(), firstHeld: make(chan struct{}, 1),
+		turnstile: newTurnstile(runtime.GOMAXPROCS(0)), countLate: countLate, baseline: countLate(),
+		firstHeld: make(chan struct{}, 1),
 	}
 }
 
@@ -85,18 +92,27 @@ func (c *CPU) takeReading() (now int64) {
 		return now
 	}
 	defer c.reading.Unlock()
-	late := c.countLate()
 	occasional, busy := c.turnstile.measureWaits()
-	isOverloaded := late > c.late || occasional >= LongCPUWait
+	isOverloaded := c.findLateGoroutines(now) || occasional >= LongCPUWait
 	if isOverloaded {
 		c.overloadedUntil.Store(now + int64(shortageLength))
 	}
 	if isOverloaded || busy >= LongCPUWait {
 		c.shortUntil.Store(now + int64(shortageLength))
 	}
-	c.late = late
 	c.readAt.Store(now)
 	return now
+}
+
+// findLateGoroutines reports whether minLate more goroutines have been late in the last few seconds. The caller holds
+// c.reading.
+func (c *CPU) findLateGoroutines(now int64) bool {
+	late, age := c.countLate(), time.Duration(now-c.baselineAt)
+	found := late-c.baseline >= minLate
+	if found || age >= shortageLength {
+		c.baseline, c.baselineAt = late, now
+	}
+	return found && age <= maxBaselineAge
 }
 
 // AwaitStart holds a run back while the node is overloaded, because its connection would add to the load for good. It

@@ -70,3 +70,25 @@ func TestLateGoroutinesAreCounted(t *testing.T) {
 		t.Error("want late goroutines, got none")
 	}
 }
+
+// A few late goroutines, as after a pause, show no overload. Nor do those that were late long ago.
+func TestOnlyManyRecentWaitsShowAnOverload(t *testing.T) {
+	for _, test := range []struct {
+		late  uint64
+		every time.Duration
+		want  bool
+	}{{1, time.Second / 2, true}, {minLate - 1, 10 * time.Second, false}, {1000, time.Hour, false}} {
+		synctest.Test(t, func(t *testing.T) {
+			var late uint64
+			c, got := NewCPU(func() uint64 { return late }), false
+			for range 10 {
+				late += test.late
+				time.Sleep(test.every)
+				got = got || c.IsOverloaded()
+			}
+			if got != test.want {
+				t.Errorf("%d late goroutines every %v: want overloaded %t, got %t", test.late, test.every, test.want, got)
+			}
+		})
+	}
+}
