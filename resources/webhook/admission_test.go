@@ -71,7 +71,7 @@ func checkEachWebhookBegins(t *testing.T) {
 	others[0].Close() // it has found no slot
 	var loops []*loop
 	for range 3 {
-		lp := newLoop(&scope{spec: s.spec}, s.poster.Places())
+		lp := newLoop(&scope{ctx: t.Context(), spec: s.spec}, s.poster.Places())
 		for _, ref := range []string{"a", "b", "c", "d"} {
 			lp.lane.queue = append(lp.lane.queue, &delivery{ref: ref})
 		}
@@ -95,7 +95,7 @@ func checkEachWebhookBegins(t *testing.T) {
 func TestOutcomesAreBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := defaultSpec()
-		lp := newLoop(&scope{Runner: New(Options{}), spec: &s, claim: cluster.Claim{Held: t.Context()}}, &post.Places{})
+		lp := newLoop(&scope{ctx: t.Context(), Runner: New(Options{}), spec: &s, claim: cluster.Claim{Held: t.Context()}}, &post.Places{})
 		lp.writer.hasNewResult, lp.writer.lastDuration, lp.inFlight = true, 10*time.Millisecond, 3
 		end := func(ref string) { lp.results <- attemptResult{delivery: &delivery{ref: ref}, unsentErr: errTest} }
 		time.AfterFunc(4*time.Millisecond, func() { end("a") })
@@ -149,7 +149,7 @@ func TestStartingWebhooksGoFirst(t *testing.T) {
 		"maxYield has passed":   func(_ *loop, now *time.Time) { *now = now.Add(maxYield) },
 	} {
 		s, now := senderTo(t, "http://127.0.0.1:1", ""), time.Now()
-		lp := newLoop(&scope{Runner: New(Options{}), spec: s.spec}, s.poster.Places())
+		lp := newLoop(&scope{ctx: t.Context(), Runner: New(Options{}), spec: s.spec}, s.poster.Places())
 		lp.reader.busy, lp.admission.startup.yieldDeadline = true, now.Add(maxYield)
 		lp.gate.enter()
 		for i, ref := range []string{"a", "b"} {
