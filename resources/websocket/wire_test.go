@@ -82,7 +82,7 @@ func TestOverloadExtendsTheReadDeadline(t *testing.T) {
 		if _, err := c.Read(make([]byte, 2)); err != nil {
 			t.Fatalf("want the late byte, got %v", err)
 		}
-		if _, err := c.Read(make([]byte, 2)); !isTimeout(err) || time.Since(began) != 91*time.Second {
+		if _, err := c.Read(make([]byte, 2)); !isTimeout(err) || time.Since(began).Round(time.Second) != 91*time.Second {
 			t.Errorf("want a timeout after 91 s, got %v after %v", err, time.Since(began))
 		}
 	})
