@@ -31,7 +31,8 @@ import (
 
 // A half-broken machine keeps its leases, but can't deliver. Most defects must exist when a process starts, so these
 // machines form a second cluster on the campaign's etcd. Each gets a poll, a websocket and, if its defect concerns
-// requests, a webhook. Then a healthy node joins, with balancing off, and only trials can rescue them.
+// requests, a webhook. Then a healthy node joins, with balancing off, and only trials can rescue them. The websocket
+// overflows a small buffer, because one that loses nothing stays where it is; the conservation test judges that.
 
 const (
 	// boundRescue is how long the resources of a half-broken machine may take to deliver from the healthy node.
@@ -142,7 +143,8 @@ func (r *rescue) startDefective(ctx context.Context, d defect) error {
 	sink := fmt.Sprintf(`"emit_gaps": false, "sink": {"type": %q, "retry": {"max": "2s"}%s}`, d.sink, place)
 	specs := []string{
 		fmt.Sprintf(`"url": %q, "interval": "1s", "backoff": {"max": "2s"}, %s`, r.sourceURL, sink),
-		fmt.Sprintf(`"url": "ws%s", "reconnect": {"max": "2s"}, %s`, strings.TrimPrefix(r.sourceURL, "http"), sink),
+		fmt.Sprintf(`"url": "ws%s", "reconnect": {"max": "2s"}, "buffer": {"max_messages": 5, "on_full": "drop_oldest"}, %s`,
+			strings.TrimPrefix(r.sourceURL, "http"), sink),
 		fmt.Sprintf(`"url": "%s/%s", "topics": [%[2]q], "start": "oldest", "retry": {"schedule": ["1h"]}, "breaker": {"open_for": "2s"}`, r.receiverURL, d.name),
 	}
 	keys := map[string]string{}
