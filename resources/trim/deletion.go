@@ -1,0 +1,49 @@
+package trim
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/resources"
+)
+
+// deleteEvents deletes the events of d and the reservations of their ids. If a webhook still needed them, it logs an
+// error and sets t.lossErr.
+func (t *trimmer) deleteEvents(ctx context.Context, d deletionList) error {
+	deleted := 0
+	defer func() {
+		t.meter.Trim(d.reason, deleted)
+		if d.reason == resources.TrimPassed || deleted == 0 {
+			return
+		}
+		t.lossErr = fmt.Errorf("delete events: %d that not every webhook has delivered, from %s to %s: %s is exceeded",
+			deleted, d.events[0].at, d.events[len(d.events)-1].at, d.reason)
+		t.logger.Error("events were deleted that not every webhook has delivered", "events", deleted, "reason", d.reason,
+			"from", d.events[0].at.String(), "to", d.events[len(d.events)-1].at.String())
+	}()
+	for left := d.events; len(left) > 0; {
+		n := min(len(left), cluster.MaxCommit/2)
+		ops, claims := make([]cluster.Op, n), map[string]cluster.Op{}
+		for i, e := range left[:n] {
+			ops[i] = t.deleteOp(e.path, e.at.Rev)
+			if claim := events.ClaimOn(e.path); claim != "" { // if it exists, it was written at the event's revision
+				claims[claim] = t.deleteOp(claim, e.at.Rev)
+			}
+		}
+		done, err := t.commitDeletions(ctx, ops, slices.Collect(maps.Values(claims))...)
+		if deleted += done; err != nil {
+			return fmt.Errorf("delete events: %w", err)
+		}
+		left = left[n:]
+	}
+	return nil
+}
+
+// deleteOp returns a fenced operation that deletes path if it is still at revision rev.
+func (t *trimmer) deleteOp(path string, rev int64) cluster.Op {
+	return cluster.Op{If: []cluster.Guard{t.fence(), {Path: path, Rev: rev}}, Path: path, Delete: true}
+}
