@@ -90,9 +90,30 @@ var (
 )
 
 // loadConsumers reads the needs of all webhooks, and adds the events that their ledgers refer to to refs, unless that
-// is nil. It reads the state before the specs, so a webhook that is put in between counts as having consumed nothing. A
-// cursor without a spec counts as an inactive webhook, because the webhook may be put again.
+// is nil.
 func loadConsumers(ctx context.Context, store *lease.Store, refs *bloomFilter) (*consumers, error) {
+	c := &consumers{map[string]progress{}, map[string]progress{}}
+	err := forEachWebhook(ctx, store, func(_, _, ref string) {
+		if refs != nil {
+			refs.add(ref)
+		}
+	}, func(_ string, _ []byte, needs []webhook.Need) {
+		for _, n := range needs {
+			c.add(n)
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// forEachWebhook calls onRef with each event that an entry of a ledger refers to, and then onNeeds with each webhook.
+// It reads the state before the specs, so a webhook that is put in between counts as having consumed nothing. A cursor
+// without a spec counts as an inactive webhook, because the webhook may be put again.
+func forEachWebhook(
+	ctx context.Context, store *lease.Store, onRef func(id, entryName, ref string), onNeeds func(id string, spec []byte, needs []webhook.Need),
+) error {
 	cursors := map[string]*webhook.Need{}
 	err := forEachRecord(ctx, store, lease.Range{Below: webhookStateRoot}, func(rec cluster.Record) {
 		id, name, _ := strings.Cut(rec.Path[len(webhookStateRoot):], "/")
@@ -101,30 +122,24 @@ func loadConsumers(ctx context.Context, store *lease.Store, refs *bloomFilter) (
 			cursors[id] = e.Cursor
 		}
 		for _, ref := range e.Refs {
-			if refs != nil {
-				refs.add(ref)
-			}
+			onRef(id, name, ref)
 		}
 	})
 	if err != nil {
-		return nil, fmt.Errorf("read the cursors of webhooks: %w", err)
+		return fmt.Errorf("read the cursors of webhooks: %w", err)
 	}
-	r := &consumers{map[string]progress{}, map[string]progress{}}
 	err = forEachRecord(ctx, store, lease.Range{Below: webhookSpecRoot}, func(rec cluster.Record) {
 		id := rec.Path[len(webhookSpecRoot):]
-		for _, n := range webhook.NeedsOf(rec.Value, rec.Created, cursors[id]) {
-			r.add(n)
-		}
+		onNeeds(id, rec.Value, webhook.NeedsOf(rec.Value, rec.Created, cursors[id]))
 		delete(cursors, id)
 	})
 	if err != nil {
-		return nil, fmt.Errorf("list webhooks: %w", err)
+		return fmt.Errorf("list webhooks: %w", err)
 	}
-	for _, n := range cursors {
-		n.Idle = true
-		r.add(*n)
+	for id, n := range cursors {
+		onNeeds(id, nil, []webhook.Need{{Topics: n.Topics, After: n.After, Idle: true}})
 	}
-	return r, nil
+	return nil
 }
 
 // forEachRecord calls do with every record of a range.

@@ -6,12 +6,12 @@ package mutants
 var trimMutants = []mutant{
 	{
 		rule: "One slow webhook blocks no publisher.", broken: "publishers wait for the slowest",
-		edits: []edit{{"resources/trim/pass.go", "return all.fastestActive, all.hasActive", "return all.slowest, true"}},
+		edits: []edit{{"resources/trim/consumers.go", "return all.fastestActive, all.hasActive", "return all.slowest, true"}},
 		in:    "resources/trim", test: "TestATopicIsFullWhileNoWebhookKeepsUp", output: `no webhook keeps up|has the wrong state`,
 	},
 	{
 		rule: "Events that a webhook has not consumed are retained.", broken: "topics named by globs count for nothing",
-		edits: []edit{{"resources/trim/pass.go", "for glob, other := range c.globs {", "for glob, other := range map[string]progress(nil) {"}},
+		edits: []edit{{"resources/trim/consumers.go", "for glob, other := range c.globs {", "for glob, other := range map[string]progress(nil) {"}},
 		in:    "resources/trim", test: "TestPassedEventsAreDeletedAfterRetention", output: `there are the events`,
 	},
 	{
@@ -29,12 +29,12 @@ var trimMutants = []mutant{
 	},
 	{
 		rule: "Only the holder deletes.", broken: "deletions have no fence",
-		edits: []edit{{"resources/trim/pass.go", "{t.fence(), {Path: path, Rev: rev}}", "{{Path: path, Rev: rev}}"}},
+		edits: []edit{{"resources/trim/deletion.go", "{t.fence(), {Path: path, Rev: rev}}", "{{Path: path, Rev: rev}}"}},
 		in:    "resources/trim", test: "TestAHolderThatWasReplacedDeletesNothing", output: `a holder that was replaced`,
 	},
 	{
 		rule: "A key that has changed since the scan is not deleted.", broken: "deletions go by the key alone",
-		edits: []edit{{"resources/trim/pass.go", "{t.fence(), {Path: path, Rev: rev}}", "{t.fence()}"}},
+		edits: []edit{{"resources/trim/deletion.go", "{t.fence(), {Path: path, Rev: rev}}", "{t.fence()}"}},
 		in:    "resources/trim", test: "TestEventOverwrittenAfterTheScanIsKept", output: `there are the events`,
 	},
 	{
