@@ -35,6 +35,11 @@ var busyMutants = []mutant{
 		in:    "internal/feed/pipeline", test: "TestOverloadHoldsBackOnlyFirstAttempts", output: `want five first attempts`,
 	},
 	{
+		rule: "An overloaded node makes few first logins.", broken: "logins run ahead of the held connections",
+		edits: []edit{{"internal/feed/tokens/tokens.go", "|| !cpu.IsOverloaded() {", "|| cpu != nil {"}},
+		in:    "internal/feed/tokens", test: "TestOverloadHoldsFirstLoginsBack", output: `logins under overload`,
+	},
+	{
 		rule: "A lack of CPU time is not blamed on etcd.", broken: "each timeout is an outage",
 		edits: []edit{{"internal/node/logs/events.go", " && !o.shortage.ExplainDelay()", ""}},
 		in:    "internal/node/logs", test: "TestOverloadIsNotBlamedOnEtcd", output: `blame only the CPU`,

@@ -42,18 +42,31 @@ type CPU struct {
 	baseline   uint64 // an earlier result of countLate
 	baselineAt int64
 
-	firstHeld chan struct{} // has a token while a start is the first in AwaitStart
+	firstHeld [startSteps]chan struct{} // each has a token while a run is the first of its step in AwaitStart
 }
+
+// StartStep is a costly step of a run's start. Each has its own queue, so that a run which has passed one doesn't wait
+// behind those that haven't.
+type StartStep int
+
+// The steps that an overloaded node holds back.
+const (
+	FirstConnection StartStep = iota
+	FirstLogin
+	FirstBackgroundRefresh
+	startSteps
+)
 
 // NewCPU returns the CPU of a node. countLate is CountLateGoroutines, or nil for a node in virtual time.
 func NewCPU(countLate func() uint64) *CPU {
 	if countLate == nil {
 		countLate = func() uint64 { return 0 }
 	}
-	return &CPU{
-		turnstile: newTurnstile(runtime.GOMAXPROCS(0)), countLate: countLate, baseline: countLate(),
-		firstHeld: make(chan struct{}, 1),
+	c := &CPU{turnstile: newTurnstile(runtime.GOMAXPROCS(0)), countLate: countLate, baseline: countLate()}
+	for step := range c.firstHeld {
+		c.firstHeld[step] = make(chan struct{}, 1)
 	}
+	return c
 }
 
 // CountLateGoroutines returns how often a runnable goroutine of this process has waited for LongCPUWait. The runtime
@@ -115,16 +128,16 @@ func (c *CPU) findLateGoroutines(now int64) bool {
 	return found && age <= maxBaselineAge
 }
 
-// AwaitStart holds a run back while the node is overloaded, because its connection would add to the load for good. It
-// returns early if ctx ends. isExempt means that the run is the one of its heldStartInterval that may start anyway.
-func (c *CPU) AwaitStart(ctx context.Context) (isExempt bool) {
+// AwaitStart holds a step back while the node is overloaded, because its run would add to the load for good. It returns
+// early if ctx ends. isExempt means that the run is the one of its heldStartInterval that may take the step anyway.
+func (c *CPU) AwaitStart(ctx context.Context, step StartStep) (isExempt bool) {
 	if !c.IsOverloaded() {
 		return false
 	}
 	defer Pause(ctx)()
 	select {
-	case c.firstHeld <- struct{}{}:
-		defer func() { <-c.firstHeld }()
+	case c.firstHeld[step] <- struct{}{}:
+		defer func() { <-c.firstHeld[step] }()
 	case <-ctx.Done():
 		return false
 	}

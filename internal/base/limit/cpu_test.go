@@ -40,7 +40,7 @@ func TestOverloadHoldsStartsBack(t *testing.T) {
 		var started atomic.Int64
 		for range runs {
 			go func() {
-				c.AwaitStart(t.Context())
+				c.AwaitStart(t.Context(), FirstConnection)
 				started.Add(1)
 			}()
 		}

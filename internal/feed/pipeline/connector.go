@@ -123,7 +123,7 @@ func (c *Connector) Admit(ctx context.Context, a Attempt) (release func(), _ *Fa
 		var isProbe bool
 		var err error
 		if cpu.IsOverloaded() {
-			if c.showTrying(resources.StateWaiting, nil); cpu.AwaitStart(ctx) || ctx.Err() != nil {
+			if c.showTrying(resources.StateWaiting, nil); cpu.AwaitStart(ctx, limit.FirstConnection) || ctx.Err() != nil {
 				cpu = nil
 			}
 		}

@@ -201,7 +201,7 @@ func (c *Cache) isStopping() bool { return c.closed || drain.HasBegun(c.run) }
 // waiting, and reports wasBusy.
 func (c *Cache) awaitBackgroundTurn(l *Login) (turn *limit.Turn, wasBusy bool, err error) {
 	c.unlock()
-	turn, err = l.awaitTurn(c.run, &c.history, true)
+	turn, err = c.awaitTurn(c.run, l, true)
 	select {
 	case c.busy <- struct{}{}:
 	default:

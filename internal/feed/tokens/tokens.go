@@ -80,18 +80,6 @@ type Login struct {
 	Request func(ctx context.Context, refreshToken string) (Grant, error)
 }
 
-// awaitTurn waits for the login's turn at its token endpoint. The caller must end or cancel the turn, which may be nil.
-func (l *Login) awaitTurn(ctx context.Context, h *limit.History, inBackground bool) (*limit.Turn, error) {
-	if l.Servers == nil {
-		return nil, nil //nolint:nilnil // a nil Turn is usable
-	}
-	turn, err := l.Servers.Await(ctx, l.Server, limit.Attempt{Timeout: turnTimeout, History: h, Deferred: inBackground})
-	if err != nil {
-		return nil, fmt.Errorf("log in at %s: %w", l.Server, err)
-	}
-	return turn, nil
-}
-
 // Grant is a token endpoint's response. RefreshToken and RetryAfter also count when they come with an error.
 type Grant struct {
 	AccessToken, RefreshToken string
@@ -223,11 +211,41 @@ func (c *Cache) logIn(ctx context.Context, l Login, last result) (result, error)
 	waiting, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(c.run, func() { cancel(context.Cause(c.run)) })()
-	turn, err := l.awaitTurn(waiting, &c.history, false)
+	turn, err := c.awaitTurn(waiting, &l, false)
 	if err != nil {
 		return result{}, err
 	}
 	return c.requestResult(ctx, l, last, turn), nil
+}
+
+// awaitTurn waits for a login's turn at its token endpoint. The caller must end or cancel the turn, which may be nil.
+//
+// An overloaded node holds the first login of a run back, which costs as much as a connection. The CPU is judged when
+// the turn has come, because thousands may have begun to wait before the overload.
+func (c *Cache) awaitTurn(ctx context.Context, l *Login, inBackground bool) (*limit.Turn, error) {
+	if l.Servers == nil {
+		return nil, nil //nolint:nilnil // a nil Turn is usable
+	}
+	cpu, step := limit.FindCPU(c.run), limit.FirstLogin
+	if inBackground {
+		step = limit.FirstBackgroundRefresh
+	}
+	for isExempt := false; ; isExempt = cpu.AwaitStart(ctx, step) || ctx.Err() != nil {
+		turn, err := l.Servers.Await(ctx, l.Server, limit.Attempt{Timeout: turnTimeout, History: &c.history, Deferred: inBackground})
+		if err != nil {
+			return nil, fmt.Errorf("log in at %s: %w", l.Server, err)
+		}
+		if isExempt || c.hasResults() || !cpu.IsOverloaded() {
+			return turn, nil
+		}
+		turn.Cancel()
+	}
+}
+
+func (c *Cache) hasResults() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.results) > 0
 }
 
 // findStoredResult returns the record's access token for a login, which may be missing or have expired.

@@ -83,3 +83,45 @@ func TestARefreshPausesItsCallersTimeout(t *testing.T) {
 		}
 	})
 }
+
+// An overloaded node makes one first login a second for its runs, and one in the background. A run that has logged in
+// before doesn't wait.
+func TestOverloadHoldsFirstLoginsBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const accounts, seconds = 500, 90
+		var isOverloaded atomic.Bool
+		var late uint64
+		ctx := limit.NewCPU(func() uint64 {
+			if isOverloaded.Load() {
+				late += 100
+			}
+			return late
+		}).Bind(t.Context())
+		e, running := &slowEndpoint{worker: make(chan struct{}, 1)}, NewCache(ctx, nil, cluster.Claim{})
+		defer running.Close()
+		l, _ := e.prepareLogin()
+		_, _ = running.Obtain(ctx, l)
+		isOverloaded.Store(true)
+		for i := range 2 * accounts {
+			c := NewCache(ctx, nil, cluster.Claim{})
+			defer c.Close()
+			if i < accounts {
+				c.KeepFresh(e, e.prepareLogin)
+			} else {
+				go func() { _, _ = c.Obtain(ctx, l) }()
+			}
+		}
+		if time.Sleep(seconds * time.Second); e.served.Load() <= seconds || e.served.Load() > 2*seconds+1 {
+			t.Errorf("want about %d logins under overload, got %d", 2*seconds, e.served.Load())
+		}
+		began, second := time.Now(), l
+		second.Secret = "another"
+		if _, err := running.Obtain(ctx, second); err != nil || time.Since(began) > time.Second {
+			t.Errorf("want a later login at once, got %v after %s", err, time.Since(began))
+		}
+		isOverloaded.Store(false)
+		if time.Sleep(10 * time.Minute); e.served.Load() != 2*accounts+2 {
+			t.Errorf("want all %d logins after the overload, got %d", 2*accounts+2, e.served.Load())
+		}
+	})
+}
