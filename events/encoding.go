@@ -1,6 +1,7 @@
 package events
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -176,6 +177,17 @@ const memberDRM = "_drm"
 type drmMetadata struct {
 	Published time.Time `json:"published"`
 }
+
+// admittedEnd ends the value of an event that backpressure has admitted. It has a fixed place, after the time in
+// memberDRM, so that the index needn't parse each event.
+const admittedEnd = `Z","admitted":true}}`
+
+// markAdmitted adds admittedEnd to a result of encodeEvent that has memberDRM.
+func markAdmitted(value []byte) []byte {
+	return append(bytes.TrimSuffix(value, []byte(`Z"}}`)), admittedEnd...)
+}
+
+func isMarkedAdmitted(value []byte) bool { return bytes.HasSuffix(value, []byte(admittedEnd)) }
 
 // decodeEnvelope fills e from the members of an envelope. It ignores invalid members, and describes them in e.Aside.
 func (e *Event) decodeEnvelope(members map[string]json.RawMessage) {

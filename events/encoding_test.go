@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -137,5 +139,19 @@ func BenchmarkDecode(b *testing.B) {
 	for b.Loop() {
 		e := Event{Topic: "orders"}
 		e.decode(value)
+	}
+}
+
+// The mark of admission changes nothing that readers see, and data can't imitate it.
+func TestAdmissionIsInvisible(t *testing.T) {
+	value, err := encodeEvent(Event{Data: []byte(`{"a":"Z","admitted":true}`), Published: time.Now()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	marked := markAdmitted(slices.Clone(value))
+	var want, got Event
+	want.decode(value)
+	if got.decode(marked); !reflect.DeepEqual(got, want) || isMarkedAdmitted(value) || !isMarkedAdmitted(marked) {
+		t.Errorf("want the same event with a mark, got %s for %s", marked, value)
 	}
 }

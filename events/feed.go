@@ -66,11 +66,20 @@ func (f *Feed) joinIfMatches(t *topic) {
 	}
 	for _, name := range f.names {
 		if Match(name, t.name) {
+			t.subscriptions[f] = len(f.topics)
 			f.topics = append(f.topics, t)
-			t.subscriptions[f] = struct{}{}
 			return
 		}
 	}
+}
+
+// leaveTopic removes t from the Feed's topics.
+func (f *Feed) leaveTopic(t *topic) {
+	i, last := t.subscriptions[f], len(f.topics)-1
+	f.topics[i] = f.topics[last]
+	f.topics[i].subscriptions[f] = i
+	f.topics = slices.Delete(f.topics, last, last+1)
+	delete(t.subscriptions, f)
 }
 
 // Close unsubscribes the Feed.

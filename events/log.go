@@ -62,12 +62,13 @@ type Log struct {
 	cached      []*entry           // entries whose values were cached, oldest first
 	numCached   int                // how many values are cached now
 	cachedBytes int64              // their total size
+	totals      totals
 
 	listed     []cluster.Record // the pages of an incomplete listing
 	listingRev int64
 }
 
-// Open returns a Log. It reads nothing until Run is running and Subscribe or Exceeds has been called.
+// Open returns a Log. It reads nothing until Run is running and Subscribe, Exceeds or Inventory has been called.
 func Open(store *lease.Store, o Options) *Log {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
@@ -158,7 +159,7 @@ func (l *Log) Get(ctx context.Context, ref string) (Event, error) {
 	if err != nil {
 		return Event{}, err
 	}
-	if err := l.awaitRevision(ctx, at.Rev); err != nil {
+	if err := l.awaitRevisionUntil(ctx, at.Rev, time.After(catchUpTimeout)); err != nil {
 		return Event{}, fmt.Errorf("read event %s: %w", ref, err)
 	}
 	l.mu.Lock()
@@ -180,11 +181,13 @@ func (l *Log) Get(ctx context.Context, ref string) (Event, error) {
 	return found[0], nil
 }
 
-// awaitRevision waits until the index is complete up to rev, which another node may have seen first. It fails after
-// catchUpTimeout.
+// awaitRevision waits until the index is complete up to rev, which another node may have seen first.
 func (l *Log) awaitRevision(ctx context.Context, rev int64) error {
-	timeout := time.NewTimer(catchUpTimeout)
-	defer timeout.Stop()
+	return l.awaitRevisionUntil(ctx, rev, nil)
+}
+
+// awaitRevisionUntil is awaitRevision with a timeout.
+func (l *Log) awaitRevisionUntil(ctx context.Context, rev int64, timeout <-chan time.Time) error {
 	for {
 		l.mu.Lock()
 		reached, changed := l.rev >= rev, l.revChanged
@@ -198,7 +201,7 @@ func (l *Log) awaitRevision(ctx context.Context, rev int64) error {
 			return ErrClosed
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-timeout.C:
+		case <-timeout:
 			return fmt.Errorf("this node has not read the log up to revision %d yet", rev)
 		}
 	}
@@ -273,7 +276,9 @@ type entry struct {
 	path       string // of the event's key
 	value      []byte // nil if it must be read from the store
 	isCached   bool   // value is set
-	deletedRev int64  // when the key was, or was seen to be, deleted or overwritten; 0 while it exists
+	isAdmitted bool   // isAdmitted and bytes are those of an inventory.Event
+	bytes      int32
+	deletedRev int64 // when the key was, or was seen to be, deleted or overwritten; 0 while it exists
 }
 
 // topic is the index of one topic, with its entries in log order.
@@ -282,7 +287,7 @@ type topic struct {
 	entries       []*entry
 	byPath        map[string]*entry // the entries that are not deleted
 	numDeleted    int               // how many of entries are deleted
-	subscriptions map[*Feed]struct{}
+	subscriptions map[*Feed]int     // with the index of this topic in Feed.topics
 }
 
 // indexAfter returns the index of the first entry after a position.
@@ -308,26 +313,38 @@ func (t *topic) insert(e *entry) {
 	t.byPath[e.path] = e
 }
 
-// compact removes the deleted entries once they are at least half of all, and records a gap in each Feed that has not
-// reached them.
+// minDeletedEntries is the number of deleted entries from which a topic is compacted.
+const minDeletedEntries = 8
+
+// compact removes the deleted entries once they are at least half of all. It also frees the room of a past burst.
 func (t *topic) compact() {
-	if t.numDeleted < 64 || 2*t.numDeleted < len(t.entries) {
+	if t.numDeleted < minDeletedEntries || 2*t.numDeleted < len(t.entries) {
 		return
 	}
+	t.recordGaps()
+	before, n := t.entries, len(t.byPath)
+	t.entries, t.byPath, t.numDeleted = make([]*entry, 0, n), make(map[string]*entry, n), 0
+	for _, e := range before {
+		if e.deletedRev == 0 {
+			t.insert(e)
+		}
+	}
+}
+
+// recordGaps records a gap in each Feed that has not reached the deleted entries.
+func (t *topic) recordGaps() {
 	for f := range t.subscriptions {
 		for _, e := range t.entries[t.indexAfter(f.after):] {
 			f.recordGap(e)
 		}
 	}
-	t.entries = slices.DeleteFunc(t.entries, func(e *entry) bool { return e.deletedRev != 0 })
-	t.numDeleted = 0
 }
 
 // ensureTopic returns the topic with the given name, and creates it if necessary.
 func (l *Log) ensureTopic(name string) *topic {
 	t := l.topics[name]
 	if t == nil {
-		t = &topic{name: name, byPath: map[string]*entry{}, subscriptions: map[*Feed]struct{}{}}
+		t = &topic{name: name, byPath: map[string]*entry{}, subscriptions: map[*Feed]int{}}
 		l.topics[name] = t
 		for f := range l.globs {
 			f.joinIfMatches(t)
@@ -373,9 +390,11 @@ func (l *Log) applyPut(r cluster.Record) {
 			return
 		}
 		l.markDeleted(t, before, r.Rev)
+		t.compact()
 	}
 	e := &entry{at: listed.At, path: r.Path}
 	t.insert(e)
+	l.totals.add(e, 1)
 	if r.Value != nil {
 		l.cacheValue(e, r.Value)
 	}
@@ -394,14 +413,26 @@ func (l *Log) applyDelete(path string, rev int64) {
 	}
 }
 
-// dropTopicIfUnused removes a topic that has neither Feeds nor events.
+// dropTopicIfUnused removes a topic without events, unless a Feed without globs has it. The other Feeds join the topic
+// again with its next event.
 func (l *Log) dropTopicIfUnused(t *topic) {
-	if len(t.subscriptions)+len(t.byPath) == 0 {
-		delete(l.topics, t.name)
+	if len(t.byPath) > 0 {
+		return
 	}
+	for f := range t.subscriptions {
+		if _, hasGlobs := l.globs[f]; !hasGlobs {
+			return
+		}
+	}
+	t.recordGaps()
+	for f := range t.subscriptions {
+		f.leaveTopic(t)
+	}
+	delete(l.topics, t.name)
 }
 
 func (l *Log) markDeleted(t *topic, e *entry, rev int64) {
+	l.totals.add(e, -1)
 	delete(t.byPath, e.path)
 	e.deletedRev = rev
 	t.numDeleted++
@@ -413,6 +444,7 @@ func (l *Log) cacheValue(e *entry, value []byte) {
 	if e.isCached || e.deletedRev != 0 {
 		return
 	}
+	l.measureEntry(e, value)
 	e.value, e.isCached = value, true
 	l.cachedBytes += int64(len(value))
 	l.numCached++
@@ -447,6 +479,7 @@ func (l *Log) applyListing(listed []cluster.Record, rev int64) {
 			}
 		}
 		t.compact()
+		l.dropTopicIfUnused(t)
 	}
 	slices.SortFunc(listed, func(a, b cluster.Record) int { return cmp.Compare(a.Rev, b.Rev) })
 	for _, r := range listed {

@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/inventory"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -207,5 +208,57 @@ func BenchmarkLog(b *testing.B) {
 			b.Fatal(err)
 		}
 		read += len(es)
+	}
+}
+
+// A Feed with a glob keeps no topic whose events are gone. It still reports their loss, and finds later events.
+func TestGlobFeedForgetsEmptyTopics(t *testing.T) {
+	r := newRig(t, Options{}).run()
+	f := r.Subscribe([]string{"named", "c*"}, Position{})
+	defer f.Close()
+	r.publish("c1/1", "1", "c2/1", "1", "c3/1", "1", "named/1", "1")
+	r.next(f, 4)
+	unread := r.publish("c2/2", "1")
+	r.del("", clientv3.WithPrefix())
+	if err := r.Inventory().CatchUp(r.ctx); err != nil {
+		t.Fatal(err)
+	}
+	r.mu.Lock()
+	if len(r.topics)+len(f.topics) > 0 {
+		t.Errorf("want no topics, got %d in the log and %d in the feed", len(r.topics), len(f.topics))
+	}
+	r.mu.Unlock()
+	r.publish("c1/2", "1", "named/2", "1")
+	var gap *GapError
+	if _, err := f.Next(r.ctx, 1); !errors.As(err, &gap) || gap.From.Rev != unread {
+		t.Fatalf("got %v; want a gap at %d", err, unread)
+	}
+	r.expectNames(r.next(f, 2), "c1/2", "named/2")
+}
+
+// The inventory counts listed, watched, overwritten and deleted events exactly.
+func TestInventoryCountsEachEvent(t *testing.T) {
+	const n = 2*eventsPerLock + 1
+	r := newRig(t, Options{Memory: 1}).run()
+	r.publishMany("a", n, "12345")
+	index := r.Inventory()
+	expect := func(want totals) {
+		t.Helper()
+		err := index.CatchUp(r.ctx)
+		var got totals
+		if got.events, got.bytes, got.unmeasured = index.CountTotal(); got != want || err != nil {
+			t.Errorf("want %+v, got %+v, %v", want, got, err)
+		}
+	}
+	expect(totals{n, 0, n})
+	r.publish("a/e000000", "1")
+	r.del("a/e000001")
+	expect(totals{n - 1, 1 + inventory.Overhead, n - 2})
+	if err := index.Measure(r.ctx); err != nil {
+		t.Fatal(err)
+	}
+	expect(totals{n - 1, 1 + 5*(n-2) + (n-1)*inventory.Overhead, 0})
+	if got := slices.Collect(index.ListEvents("a")); len(got) != n-1 || got[0].Name != "a/e000002" {
+		t.Errorf("want %d events from a/e000002, got %d", n-1, len(got))
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/inventory"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -96,6 +97,9 @@ func (p *Publisher) Publish(ctx context.Context, es []Event) []Receipt {
 		if err != nil {
 			receipts[i].Err = err
 			continue
+		}
+		if useNewFormat && inventory.IsAdmitted(ctx) {
+			d.value = markAdmitted(d.value)
 		}
 		drafts = append(drafts, d)
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/inventory"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -89,7 +90,7 @@ func (t *eventTarget) send(ctx context.Context, batch []Message) error {
 	for i, m := range batch {
 		all[i] = newEvent(topics[i], m)
 	}
-	return t.set.publishEvents(ctx, all, batch)
+	return t.set.publishEvents(inventory.WithAdmission(ctx, t.set.checkTopicFull != nil), all, batch)
 }
 
 // topicOf expands the placeholders in a topic name. Characters that are valid in resource IDs but not in topics become

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/inventory"
 )
 
 // CheckTopicRoom returns an error that matches events.ErrFull while a topic takes no more events.
@@ -36,7 +37,7 @@ func (c *Client) Publish(ctx context.Context, all []events.Event) []events.Recei
 			admitted = append(admitted, e)
 		}
 	}
-	published := c.cfg.Publish(ctx, admitted)
+	published := c.cfg.Publish(inventory.WithAdmission(ctx, c.cfg.TopicFull != nil), admitted)
 	for i := range receipts {
 		if receipts[i].Err == nil {
 			receipts[i], published = published[0], published[1:]

@@ -10,6 +10,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/certs"
+	"github.com/drm-cluster/drm/internal/base/inventory"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/internal/node/metrics"
@@ -139,5 +140,8 @@ func (n *Node) topicFull(ctx context.Context, topic string) error {
 // publishEvents publishes events without checking the topics' backlogs, and returns a receipt for each.
 func (n *Node) publishEvents(ctx context.Context, all []events.Event) []events.Receipt {
 	n.ensureTrim()
+	if n.extension.TopicFull == nil { // topicFull has checked nothing
+		ctx = inventory.WithAdmission(ctx, false)
+	}
 	return n.publisher.Publish(ctx, all)
 }

@@ -1,0 +1,158 @@
+package events
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/inventory"
+	"github.com/drm-cluster/drm/lease"
+)
+
+const (
+	// eventsPerLock is how many entries ListEvents copies at a time, so that a long topic holds up no Feed.
+	eventsPerLock = 256
+	// eventsPerMeasurement is how many events Measure reads in one request. Each may have MaxBytes.
+	eventsPerMeasurement = 16
+)
+
+// Inventory returns the index for the log's budget. The first call starts following the log; until it is listed, the
+// index is empty.
+func (l *Log) Inventory() inventory.Index {
+	l.startOnce.Do(func() { close(l.started) })
+	return logInventory{l}
+}
+
+// logInventory implements inventory.Index.
+type logInventory struct{ *Log }
+
+// totals sums up the entries of a Log that are not deleted.
+type totals struct{ events, bytes, unmeasured int64 }
+
+// add adds e if sign is 1, and subtracts it if sign is -1.
+func (t *totals) add(e *entry, sign int64) {
+	t.events += sign
+	t.bytes += sign * int64(e.bytes)
+	if e.bytes == 0 {
+		t.unmeasured += sign
+	}
+}
+
+// measureEntry records what the budget must know of the value of e. The caller holds l.mu.
+func (l *Log) measureEntry(e *entry, value []byte) {
+	if e.deletedRev != 0 {
+		return
+	}
+	l.totals.add(e, -1)
+	e.bytes, e.isAdmitted = int32(len(value)+inventory.Overhead), isMarkedAdmitted(value)
+	l.totals.add(e, 1)
+}
+
+// CountTotal implements inventory.Index.
+func (l logInventory) CountTotal() (events, bytes, unmeasured int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.totals.events, l.totals.bytes, l.totals.unmeasured
+}
+
+// ListTopics implements inventory.Index.
+func (l logInventory) ListTopics() (names []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for name, t := range l.topics {
+		if len(t.byPath) > 0 {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// ListEvents implements inventory.Index.
+func (l logInventory) ListEvents(topic string) iter.Seq[inventory.Event] {
+	return func(yield func(inventory.Event) bool) {
+		var chunk []inventory.Event
+		for after, more := (Position{}), true; more; more = len(chunk) == eventsPerLock {
+			chunk = l.appendEvents(chunk[:0], topic, after)
+			for _, e := range chunk {
+				if after = (Position{Rev: e.Rev, Name: e.Name}); !yield(e) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// appendEvents fills chunk up to eventsPerLock with the events of a topic after a position.
+func (l logInventory) appendEvents(chunk []inventory.Event, topic string, after Position) []inventory.Event {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	t := l.topics[topic]
+	if t == nil {
+		return chunk
+	}
+	chunk = slices.Grow(chunk, min(len(t.byPath), eventsPerLock))
+	for i := t.indexAfter(after); i < len(t.entries) && len(chunk) < eventsPerLock; i++ {
+		if e := t.entries[i]; e.deletedRev == 0 {
+			chunk = append(chunk, inventory.Event{Path: e.path, Rev: e.at.Rev, Name: e.at.Name, Bytes: int64(e.bytes), IsAdmitted: e.isAdmitted})
+		}
+	}
+	return chunk
+}
+
+// CatchUp implements inventory.Index. It asks etcd for the log's last change, because the watch of a quiet log reports
+// the current revision only now and then.
+func (l logInventory) CatchUp(ctx context.Context) error {
+	if err := l.awaitRevision(ctx, 1); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	rev := l.rev
+	l.mu.Unlock()
+	_, err := l.store.ListChanges(ctx, Root, rev, func(r cluster.Record) { rev = r.Rev })
+	if errors.Is(err, lease.ErrForgotten) {
+		rev, err = l.store.Revision(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return l.awaitRevision(ctx, rev)
+}
+
+// Measure implements inventory.Index.
+func (l logInventory) Measure(ctx context.Context) error {
+	for entries := range slices.Chunk(l.listUnmeasured(), eventsPerMeasurement) {
+		paths := make([]string, len(entries))
+		for i, e := range entries {
+			paths[i] = e.path
+		}
+		records, err := l.store.Read(ctx, paths...)
+		if err != nil {
+			return fmt.Errorf("read the sizes of events: %w", err)
+		}
+		l.mu.Lock()
+		for i, r := range records {
+			l.measureEntry(entries[i], r.Value) // if the key has changed, the watch is about to delete the entry
+		}
+		l.mu.Unlock()
+	}
+	return nil
+}
+
+func (l logInventory) listUnmeasured() (entries []*entry) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.totals.unmeasured == 0 {
+		return nil
+	}
+	for _, t := range l.topics {
+		for _, e := range t.entries {
+			if e.bytes == 0 && e.deletedRev == 0 {
+				entries = append(entries, e)
+			}
+		}
+	}
+	return entries
+}
