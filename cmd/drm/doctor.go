@@ -28,6 +28,7 @@ func newDoctor(p process) *cobra.Command {
 			"  resources  unassigned and invalid ones; troubled ones are counted, and are a warning only if they\n" +
 			"             are many or gather on one node\n" +
 			"  schedules  failed, missed, overdue and overlong runs, and schedules that no process has\n" +
+			"  events     the size of the event log, and its largest topics\n" +
 			"  peers      calls from node to node, and history that a node could not fetch at its start\n" +
 			"  TLS        certificates and CAs that expire within 14 days: of nodes, etcd, specs and this command\n\n" +
 			"A cluster without a running node is critical, unless it has schedules and no resources. Read\n" +

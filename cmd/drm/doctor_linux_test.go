@@ -394,3 +394,20 @@ func TestDoctorOfResources(t *testing.T) {
 		t.Errorf("code %d while nothing runs, want 2", code)
 	}
 }
+
+// The doctor names the topics with the most bytes, and those with the most events.
+func TestDoctorNamesTheLargestTopics(t *testing.T) {
+	t.Parallel()
+	endpoints := etcdtest.Start(t).Endpoints()
+	client := etcdtest.Client(t, endpoints)
+	for topic, size := range map[string][2]int{"long": {30, 1}, "a": {10, 100 << 10}, "b": {2, 200 << 10}, "c": {1, 100 << 10}, "small": {1, 1}} {
+		for i := range size[0] {
+			if _, err := client.Put(t.Context(), fmt.Sprint("/drm/topics/", topic, "/", i), strings.Repeat("x", size[1])); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	_, of := callDoctor(t, nil, "--endpoints", endpoints[0])
+	expectFinding(t, of("events"), diagnose.OK,
+		"44 events in 5 topics; the largest: a (10 events, about 1.0 MiB), b (2 events, about 0.4 MiB), c (1 event, about 0.1 MiB), long (30 events")
+}

@@ -75,6 +75,7 @@ func Doctor(ctx context.Context, cfg lease.Config, newCaller func() (*server.Cal
 	if o.checkEtcd(ctx) {
 		o.checkSpace(ctx)
 		o.checkNodes(ctx, o.checkSchedules(ctx))
+		o.checkEvents(ctx)
 	}
 	o.checkOwnCertificates() // also without etcd: an expired certificate explains why it is unreachable
 	slices.SortStableFunc(o.findings, func(a, b Finding) int { return b.State.severity() - a.State.severity() })
