@@ -129,7 +129,7 @@ func (n *Node) Remove(ctx context.Context, kind, id string) error {
 // second is ignored, and its receipt has Duplicate set. Other content under that id fails with events.ErrConflict.
 //
 // With the built-in kinds, an event is refused with events.ErrFull while its topic's backlog exceeds
-// kinds.Options.MaxBacklog, or etcd is nearly full. Publish it again later.
+// kinds.Options.MaxBacklog or its share of the event log's budget, or etcd is nearly full. Publish it again later.
 func (n *Node) Publish(ctx context.Context, all ...events.Event) ([]events.Receipt, error) {
 	receipts := n.core().Control().Publish(ctx, all)
 	for _, r := range receipts {

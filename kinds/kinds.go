@@ -74,7 +74,8 @@ type Options struct {
 	// empty, there is no restriction. The setting is process-wide: it applies to all nodes of the process.
 	SecretDirs []string
 	// MaxBacklog is how many events of a topic may wait for its fastest webhook. Beyond that, Node.Publish, the HTTP
-	// API and topic sinks apply backpressure and accept no more events. 0 means no limit.
+	// API and topic sinks apply backpressure and accept no more events. With 0, only the budget of trim/topics limits
+	// a topic.
 	MaxBacklog int
 	// ResourceMetrics selects the resources that get series of their own, at most 1,000 per node. Each entry is
 	// KIND/ID, with the wildcards of path.Match. Add panics if one is malformed.

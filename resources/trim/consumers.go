@@ -3,84 +3,141 @@ package trim
 import (
 	"context"
 	"fmt"
+	"iter"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/inventory"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources/webhook"
 )
 
-// consumers holds the progress of the webhooks of each topic and glob.
+// inactiveAfter is how long a webhook must have failed for the budget to count it as inactive. Without it, one 503 at
+// the wrong moment would cost a webhook its backlog.
+const inactiveAfter = 15 * time.Second
+
+// consumers is a snapshot of what the webhooks need from the log.
 type consumers struct {
-	names map[string]progress // by topic
-	globs map[string]progress
+	rev   int64                          // the snapshot has every webhook that existed at this revision
+	names map[string]progress            // by topic
+	globs map[string]map[string]progress // by the text before the first *, and by glob
+	refs  map[events.Position]referrers
 }
 
-// progress summarizes the positions of a topic's webhooks. Events after slowest are still needed.
+// referrers describes the ledgers that refer to an event.
+type referrers struct {
+	anyWorks  bool // one of them belongs to a working webhook
+	unsettled int  // how many working webhooks have the event in flight, waiting or in doubt
+}
+
+// span summarizes the positions of some webhooks. The positions are valid if count isn't 0.
+type span struct {
+	count            int
+	slowest, fastest events.Position
+}
+
+func (s span) merge(other span) span {
+	switch {
+	case s.count == 0:
+		return other
+	case other.count == 0:
+		return s
+	}
+	if other.slowest.Compare(s.slowest) < 0 {
+		s.slowest = other.slowest
+	}
+	if other.fastest.Compare(s.fastest) > 0 {
+		s.fastest = other.fastest
+	}
+	s.count += other.count
+	return s
+}
+
+// progress summarizes the positions of a topic's webhooks.
 type progress struct {
-	slowest events.Position
-	// These fields cover only active webhooks, which are not paused, disabled or failing. The positions are valid if
-	// hasActive is set.
-	hasActive                    bool
-	slowestActive, fastestActive events.Position
+	all     span
+	working span // those that are not paused, disabled or removed, and have not failed for inactiveAfter
+	active  span // those among them whose last attempt has not failed
 }
 
 // merge returns the progress of the webhooks of both p and other.
 func (p progress) merge(other progress) progress {
-	if other.slowest.Compare(p.slowest) < 0 {
-		p.slowest = other.slowest
-	}
-	switch {
-	case !other.hasActive:
-	case !p.hasActive:
-		p.hasActive, p.slowestActive, p.fastestActive = true, other.slowestActive, other.fastestActive
-	default:
-		if other.slowestActive.Compare(p.slowestActive) < 0 {
-			p.slowestActive = other.slowestActive
-		}
-		if other.fastestActive.Compare(p.fastestActive) > 0 {
-			p.fastestActive = other.fastestActive
-		}
-	}
-	return p
+	return progress{p.all.merge(other.all), p.working.merge(other.working), p.active.merge(other.active)}
 }
 
-// add records the position of one webhook for each of its topics and globs.
-func (c *consumers) add(n webhook.Need) {
+func isWorking(n webhook.Need) bool { return !n.Idle || time.Since(n.FailingSince) < inactiveAfter }
+
+// addNeed records the position of one webhook for each of its topics and globs.
+func (c *consumers) addNeed(n webhook.Need) {
+	p := progress{all: span{1, n.After, n.After}}
+	if isWorking(n) {
+		p.working = p.all
+	}
+	if !n.Idle {
+		p.active = p.all
+	}
 	for _, topic := range n.Topics {
 		into := c.names
-		if strings.Contains(topic, "*") {
-			into = c.globs
+		if prefix, _, isGlob := strings.Cut(topic, "*"); isGlob {
+			if c.globs[prefix] == nil {
+				c.globs[prefix] = map[string]progress{}
+			}
+			into = c.globs[prefix]
 		}
-		p := progress{slowest: n.After, hasActive: !n.Idle, slowestActive: n.After, fastestActive: n.After}
-		if before, ok := into[topic]; ok {
-			p = p.merge(before)
-		}
-		into[topic] = p
+		into[topic] = p.merge(into[topic])
 	}
 }
 
-// progressOf returns the progress of all webhooks whose topics or globs match topic. ok is false if there is none.
-func (c *consumers) progressOf(topic string) (all progress, ok bool) {
-	all, ok = c.names[topic]
-	for glob, other := range c.globs {
-		switch {
-		case !events.Match(glob, topic):
-		case ok:
-			all = all.merge(other)
-		default:
-			all, ok = other, true
+// addRefs records the events that one webhook's ledger refers to, each with whether it is unsettled.
+func (c *consumers) addRefs(refs map[events.Position]bool, works bool) {
+	for at, isUnsettled := range refs {
+		r := c.refs[at]
+		if r.anyWorks = r.anyWorks || works; works && isUnsettled {
+			r.unsettled++
 		}
+		c.refs[at] = r
 	}
-	return all, ok
 }
 
-// fastestActive returns the position of the active webhook that is furthest along in a topic. ok is false if there is
-// none.
-func (c *consumers) fastestActive(topic string) (at events.Position, ok bool) {
-	all, _ := c.progressOf(topic)
-	return all.fastestActive, all.hasActive
+// findProgress returns the progress of all webhooks whose topics or globs match topic.
+func (c *consumers) findProgress(topic string) progress {
+	all := c.names[topic]
+	for end := range len(topic) + 1 {
+		for glob, other := range c.globs[topic[:end]] {
+			if events.Match(glob, topic) {
+				all = all.merge(other)
+			}
+		}
+	}
+	return all
+}
+
+// classifyEvents returns the events of a topic in log order, each with its class.
+func (c *consumers) classifyEvents(index inventory.Index, topic string) iter.Seq2[inventory.Event, class] {
+	return func(yield func(inventory.Event, class) bool) {
+		p := c.findProgress(topic)
+		for e := range index.ListEvents(topic) {
+			if !yield(e, c.classifyEvent(events.Position{Rev: e.Rev, Name: e.Name}, &p)) {
+				return
+			}
+		}
+	}
+}
+
+func (c *consumers) classifyEvent(at events.Position, p *progress) class {
+	r, isReferred := c.refs[at]
+	switch {
+	case p.working.count > 0 && (at.Compare(p.working.fastest) > 0 || r.unsettled >= p.working.count):
+		return forAll
+	case p.working.count > 0 && at.Compare(p.working.slowest) > 0, r.anyWorks:
+		return forSlow
+	case p.all.count > 0 && at.Compare(p.all.slowest) > 0, isReferred:
+		return forInactive
+	}
+	return delivered
 }
 
 // The key prefixes of the specs and the state of webhooks.
@@ -89,18 +146,27 @@ var (
 	webhookStateRoot = "state/" + webhook.Kind + "/"
 )
 
-// loadConsumers reads the needs of all webhooks, and adds the events that their ledgers refer to to refs, unless that
-// is nil.
-func loadConsumers(ctx context.Context, store *lease.Store, refs *bloomFilter) (*consumers, error) {
-	c := &consumers{map[string]progress{}, map[string]progress{}}
-	err := forEachWebhook(ctx, store, func(_, _, ref string) {
-		if refs != nil {
-			refs.add(ref)
+// loadConsumers reads the needs of all webhooks.
+func loadConsumers(ctx context.Context, store *lease.Store) (*consumers, error) {
+	rev, err := store.Revision(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c := &consumers{rev, map[string]progress{}, map[string]map[string]progress{}, map[events.Position]referrers{}}
+	ledgers := map[string]map[events.Position]bool{}
+	err = forEachWebhook(ctx, store, func(id, entryName, ref string) {
+		if _, _, at, err := events.ParseRef(ref); err == nil {
+			if ledgers[id] == nil {
+				ledgers[id] = map[events.Position]bool{}
+			}
+			ledgers[id][at] = ledgers[id][at] || !strings.HasPrefix(entryName, string(webhook.Dead))
 		}
-	}, func(_ string, _ []byte, needs []webhook.Need) {
+	}, func(id string, _ []byte, needs []webhook.Need) {
 		for _, n := range needs {
-			c.add(n)
+			c.addNeed(n)
 		}
+		c.addRefs(ledgers[id], slices.ContainsFunc(needs, isWorking))
+		delete(ledgers, id)
 	})
 	if err != nil {
 		return nil, err

@@ -5,137 +5,181 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/lease"
 )
 
 const (
-	// positionsTTL is how long a snapshot of the webhooks' positions is used while a topic is long.
-	positionsTTL = 10 * time.Second
-	// minRefreshInterval is the shortest time between two snapshots. The interval is also at least refreshCostFactor
-	// times as long as the last refresh took.
-	minRefreshInterval = time.Second
-	refreshCostFactor  = 20
-
-	// spaceTTL is how long the result of a check of etcd's free space is used.
-	spaceTTL = 5 * time.Second
-	// A full etcd refuses claims too, which stops the cluster. Publishers are therefore refused while less than a tenth
-	// of the quota is free, or less than etcd's file may grow in one step.
-	minFreeDivisor = 10
-	minFreeBytes   = 24 << 20
+	// minReadInterval is the shortest time between two reads of the same thing from etcd.
+	minReadInterval = time.Second
+	// largeTopicDivisor is the part of the budget from which a topic is among the first to close when etcd fills up.
+	largeTopicDivisor = 10
 )
 
-// Gate applies backpressure to publishers: while etcd is nearly full, and while no webhook of a topic keeps up. A
-// webhook that is paused, disabled, failing or slower than another blocks no publisher. The Gate uses this node's index
-// of the log, and reads the webhooks' positions from the store only if a topic is longer than allowed. It is safe for
-// concurrent use.
+// Gate applies backpressure to the publishers of a node. It closes
+//
+//   - the largest topics with which no working webhook keeps up, while the log can't be trimmed to its budget,
+//   - a topic whose active webhooks are all more than maxBacklog events behind, and
+//   - large topics when etcd fills up, and all topics when only its reserve is left.
+//
+// The Gate uses this node's index of the log, and reads the webhooks' positions from the store only if the log or a
+// topic is longer than allowed. It is safe for concurrent use.
 type Gate struct {
 	log        *events.Log
 	store      *lease.Store
 	maxBacklog int
 	logger     *slog.Logger
-	refreshSem chan struct{} // held while positions is refreshed
-	positions  atomic.Pointer[positionSnapshot]
 
-	spaceMu sync.Mutex // held while space is refreshed
-	space   atomic.Pointer[spaceCheck]
+	limits    reading[limits]
+	sizes     reading[struct{}]
+	positions reading[*consumers] // nil if the read has failed
+	verdicts  reading[verdicts]
 }
 
-// positionSnapshot is the result of reading the positions of all webhooks.
-type positionSnapshot struct {
-	consumers     *consumers // nil if the read failed
-	takenAt       time.Time
-	nextRefreshAt time.Time // no refresh before this time
+// limits is what the log is compared with.
+type limits struct {
+	spec  *spec // nil before the first read
+	space lease.Space
 }
 
-// spaceCheck is the result of checking etcd's free space.
-type spaceCheck struct {
-	checkedAt time.Time
-	err       error // set if etcd was nearly full
+// verdicts is the result of judgeTopics.
+type verdicts struct {
+	positions *consumers
+	full      map[string]error // by topic
 }
 
-// NewGate returns a Gate that closes a topic when even its fastest webhook has more than maxBacklog events to deliver.
-// A maxBacklog of 0 means no limit.
+// NewGate returns a Gate. A maxBacklog of 0 leaves only the budget as the limit of a topic.
 func NewGate(log *events.Log, store *lease.Store, maxBacklog int, logger *slog.Logger) *Gate {
-	g := &Gate{log: log, store: store, maxBacklog: maxBacklog, logger: logger, refreshSem: make(chan struct{}, 1)}
-	g.positions.Store(&positionSnapshot{})
-	g.space.Store(&spaceCheck{})
+	g := &Gate{log: log, store: store, maxBacklog: maxBacklog, logger: logger}
+	g.limits = reading[limits]{read: g.readLimits, minAge: minReadInterval}
+	g.sizes = reading[struct{}]{read: g.readSizes, minAge: minReadInterval}
+	g.positions = reading[*consumers]{read: g.readPositions, minAge: minReadInterval, maxCost: time.Second}
+	g.verdicts = reading[verdicts]{read: g.judgeTopics, maxCost: 100 * time.Millisecond}
 	return g
 }
 
 // Full returns an error with advice if a topic accepts no events at present, and otherwise nil. It may read from the
-// store, at most once a second. If that read fails or ctx ends, publishing is not blocked.
+// store, at most once a second. If that read fails, publishing is not blocked.
 func (g *Gate) Full(ctx context.Context, topic string) error {
-	if err := g.checkSpace(ctx); err != nil {
-		return err
-	}
-	if g.maxBacklog == 0 || !g.log.Exceeds(topic, events.Position{}, g.maxBacklog) {
+	if g.limits.getLast().spec != nil && g.judgeTopic(ctx, topic, false) == nil {
 		return nil
 	}
-	s := g.positions.Load()
-	if time.Since(s.takenAt) > positionsTTL || g.isBacklogged(s, topic) {
-		s = g.refreshPositions(ctx)
-	}
-	if !g.isBacklogged(s, topic) {
+	return g.judgeTopic(ctx, topic, true) // old positions make a backlog seem longer
+}
+
+// judgeTopic returns why a topic is full, or nil. isUrgent is that of reading.getValue.
+func (g *Gate) judgeTopic(ctx context.Context, topic string, isUrgent bool) error {
+	index, l := g.log.Inventory(), g.limits.getValue(ctx, isUrgent)
+	if l.spec == nil {
 		return nil
 	}
-	return fmt.Errorf("no webhook keeps up with topic %s: each has a backlog of more than %d events; retry later, and see drm top for the backlogs",
-		topic, g.maxBacklog)
+	isFull, shortfall := judgeSpace(l.space)
+	if isFull {
+		return describeFullStore(l.space, "claims")
+	}
+	numEvents, numBytes, unmeasured := index.CountTotal()
+	total, budget := amount{inBytes: numBytes, inEvents: numEvents}, newBudget(l.spec, l.space)
+	if unmeasured > 0 && l.space.Used > budget[inBytes] { // a smaller database can't hold too many bytes of events
+		g.sizes.getValue(ctx, false)
+	}
+	isShort := total.exceeds(budget) || shortfall > 0
+	if !isShort && !g.exceedsBacklog(topic, events.Position{}) {
+		return nil
+	}
+	c := g.positions.getValue(ctx, isUrgent)
+	if c == nil {
+		return nil
+	}
+	if active := c.findProgress(topic).active; active.count > 0 && g.exceedsBacklog(topic, active.fastest) {
+		return fmt.Errorf("no webhook keeps up with topic %s: each has a backlog of more than %d events; retry later, and see drm top for the backlogs",
+			topic, g.maxBacklog)
+	}
+	if !isShort {
+		return nil
+	}
+	if g.verdicts.getLast().positions != c {
+		g.verdicts.expire()
+	}
+	return g.verdicts.getValue(ctx, isUrgent).full[topic]
 }
 
-// checkSpace returns an error while etcd is nearly full. One caller at a time queries etcd, and the others use the
-// cached result.
-func (g *Gate) checkSpace(ctx context.Context) error {
-	last := g.space.Load()
-	if time.Since(last.checkedAt) < spaceTTL || !g.spaceMu.TryLock() {
-		return last.err
-	}
-	defer g.spaceMu.Unlock()
-	now := &spaceCheck{checkedAt: time.Now()}
-	space, err := g.store.Space(ctx)
-	switch {
-	case err != nil:
-		g.logger.Warn("etcd's free space can't be checked", "err", err)
-	case space.Quota > 0 && space.Quota-space.Used < min(max(space.Quota/minFreeDivisor, minFreeBytes), space.Quota/2):
-		now.err = fmt.Errorf("etcd is nearly full: %d of %d MiB are in use, and the rest is reserved for claims; retry after freeing space: "+
-			"compact etcd's history, lower the retention of trim/topics, or raise --quota-backend-bytes", space.Used>>20, space.Quota>>20)
-	}
-	g.space.Store(now)
-	return now.err
+// exceedsBacklog reports whether a topic has more than maxBacklog events after a position.
+func (g *Gate) exceedsBacklog(topic string, after events.Position) bool {
+	return g.maxBacklog > 0 && g.log.Exceeds(topic, after, g.maxBacklog)
 }
 
-// isBacklogged reports whether, according to s, every active webhook of a topic is more than maxBacklog events behind.
-// It is false if the topic has no active webhook.
-func (g *Gate) isBacklogged(s *positionSnapshot, topic string) bool {
-	if s.consumers == nil {
-		return false
+// judgeTopics returns the topics that the budget or etcd's space closes. It reads only memory.
+func (g *Gate) judgeTopics(context.Context, verdicts) verdicts {
+	index, l, c := g.log.Inventory(), g.limits.getLast(), g.positions.getLast()
+	if c == nil {
+		return verdicts{}
 	}
-	at, ok := s.consumers.fastestActive(topic)
-	return ok && g.log.Exceeds(topic, at, g.maxBacklog)
+	budget := newBudget(l.spec, l.space)
+	_, shortfall := judgeSpace(l.space)
+	topics, full := map[string]*usage{}, map[string]error{}
+	for _, topic := range index.ListTopics() {
+		var t usage
+		for e, class := range c.classifyEvents(index, topic) {
+			t[class].add(measureEvent(e))
+		}
+		if shortfall > 0 && t.sumSpare(inBytes)+t.sumNeeded(inBytes) > budget[inBytes]/largeTopicDivisor {
+			full[topic] = describeFullStore(l.space, "smaller topics than "+topic)
+		}
+		if t[delivered] = (amount{}); t != (usage{}) { // delivered events close no topic: they are soon old
+			topics[topic] = new(t)
+		}
+	}
+	remedies := [numUnits]string{inBytes: "etcd's --quota-backend-bytes", inEvents: "max_events of trim/topics"}
+	for u := range numUnits {
+		for _, topic := range findFullTopics(topics, u, budget[u]) {
+			full[topic] = fmt.Errorf("the event log is full, and topic %s has one of its largest backlogs, with %d events; "+
+				"retry later, and see drm top for the slow webhooks, or raise %s", topic, topics[topic].sumNeeded(inEvents), remedies[u])
+		}
+	}
+	return verdicts{c, full}
 }
 
-// refreshPositions reads the webhooks' positions, unless the last snapshot is too recent, and returns the current
-// snapshot.
-func (g *Gate) refreshPositions(ctx context.Context) *positionSnapshot {
-	select {
-	case g.refreshSem <- struct{}{}:
-		defer func() { <-g.refreshSem }()
-	case <-ctx.Done():
-		return g.positions.Load()
+func describeFullStore(space lease.Space, reservedFor string) error {
+	return fmt.Errorf("etcd is nearly full: %d of %d MiB are in use, and the rest is reserved for %s; retry after freeing space: "+
+		"compact etcd's history, lower the retention of trim/topics, or raise --quota-backend-bytes", space.Used>>20, space.Quota>>20, reservedFor)
+}
+
+// readLimits reads the spec of trim/topics and etcd's free space. The last valid spec stays in use, as for its holder.
+func (g *Gate) readLimits(ctx context.Context, last limits) limits {
+	next := limits{spec: last.spec}
+	var spaceErr error
+	var asking sync.WaitGroup // so that an outage of etcd costs a publisher one timeout
+	asking.Go(func() { next.space, spaceErr = g.store.Space(ctx) })
+	found, err := g.store.Read(ctx, cluster.ResourcePath(Key))
+	asking.Wait()
+	if next.spec == nil || err == nil && found[0].Deleted {
+		next.spec = new(defaultSpec())
 	}
-	s := g.positions.Load()
-	began := time.Now()
-	if began.Before(s.nextRefreshAt) {
-		return s
+	if err == nil && !found[0].Deleted {
+		if s, err := parseSpec(found[0].Value); err == nil || cluster.IsOverlooked(err) {
+			next.spec = s
+		}
 	}
-	r, err := loadConsumers(ctx, g.store, nil)
+	if spaceErr != nil && (last.spec == nil || last.space != lease.Space{}) {
+		g.logger.Warn("etcd's free space can't be checked", "err", spaceErr)
+	}
+	return next
+}
+
+func (g *Gate) readSizes(ctx context.Context, none struct{}) struct{} {
+	if err := g.log.Inventory().Measure(ctx); err != nil {
+		g.logger.Warn("the size of the event log can't be read", "err", err)
+	}
+	return none
+}
+
+func (g *Gate) readPositions(ctx context.Context, _ *consumers) *consumers {
+	c, err := loadConsumers(ctx, g.store)
 	if err != nil {
 		g.logger.Warn("the backlogs of webhooks can't be read", "err", err)
 	}
-	s = &positionSnapshot{consumers: r, takenAt: began, nextRefreshAt: began.Add(max(minRefreshInterval, refreshCostFactor*time.Since(began)))}
-	g.positions.Store(s)
-	return s
+	return c
 }

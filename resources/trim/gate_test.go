@@ -88,6 +88,7 @@ func TestATopicIsFullWhileNoWebhookKeepsUp(t *testing.T) {
 			t.Fatalf("of a topic with few events: %v, after %d listings", err, asked.Load())
 		}
 	}
+	r.awaitFull(g, "slow", true)
 	for range 100 {
 		for _, topic := range []string{"a", "unread", "paused"} {
 			if err := g.Full(r.ctx, topic); err != nil {
@@ -116,8 +117,8 @@ func TestNothingIsPublishedWhileEtcdIsNearlyFull(t *testing.T) {
 	r := newRig(t, fmt.Sprint("--quota-backend-bytes=", quota))
 	g, _ := r.newGate(1000, r.publish("a", 0, 1))
 	fresh := func() error {
-		g.space.Store(&spaceCheck{})
-		return g.Full(r.ctx, "a")
+		g.limits.expire()
+		return g.judgeTopic(r.ctx, "a", true)
 	}
 	if err := fresh(); err != nil {
 		t.Fatalf("an empty etcd: %v", err)
@@ -146,7 +147,7 @@ func TestNothingIsPublishedWhileEtcdIsNearlyFull(t *testing.T) {
 		select {
 		case <-tick.C:
 		case <-r.ctx.Done():
-			t.Fatalf("there is room, but publishing is refused: %v", g.space.Load().err)
+			t.Fatalf("there is room, but publishing is refused: %v", g.Full(r.ctx, "a"))
 		}
 	}
 }
@@ -156,9 +157,7 @@ func TestNewWebhookIsNoticed(t *testing.T) {
 	r := newRig(t)
 	g, _ := r.newGate(10, r.publish("a", 0, 11))
 	r.awaitFull(g, "a", false)
-	s := g.positions.Load()
 	r.put("resources/webhook/w", `{"url":"https://a.example","topics":["a"],"start":"oldest"}`)
-	g.positions.Store(&positionSnapshot{consumers: s.consumers, takenAt: s.takenAt.Add(-positionsTTL)})
 	r.awaitFull(g, "a", true)
 }
 

@@ -9,10 +9,12 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/test/etcdtest"
@@ -41,11 +43,20 @@ func newRig(t *testing.T, flags ...string) *rig {
 	t.Cleanup(cancel)
 	r.ctx, r.store = ctx, store
 	r.runner = New(Options{
-		Store: store, Book: book, Clock: func() cluster.Instant { return r.now },
+		Store: store, Book: book, Log: openLog(t, store), Clock: func() cluster.Instant { return r.now },
 		Meter:  resources.Meter{Trimmed: func(reason string, n int) { r.trimmed[reason] += n }},
 		Logger: slog.New(slog.NewTextHandler(r.log, nil)),
 	})
 	return r
+}
+
+// openLog returns a Log that runs until the test ends.
+func openLog(t testing.TB, store *lease.Store) *events.Log {
+	log := events.Open(store, events.Options{})
+	var running sync.WaitGroup
+	running.Go(func() { _ = log.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+	return log
 }
 
 // put writes keys, a hundred at a time, and returns the last revision. An empty value deletes the key.

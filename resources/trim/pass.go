@@ -1,86 +1,45 @@
 package trim
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/inventory"
 	"github.com/drm-cluster/drm/resources"
 )
 
-// maxEventsPerPass limits the events of each category that one pass collects, and thus deletes. It bounds the memory of
-// a pass and the age of its snapshot of the webhooks' positions.
-const maxEventsPerPass = 20_000
+const (
+	// maxEventsPerPass limits the events that one pass deletes. It bounds the memory of a pass and the age of its
+	// snapshot of the webhooks' positions.
+	maxEventsPerPass = 20_000
+	// recentAge is how long a delivered event is kept from the first cut, so that a publisher can repeat its request.
+	recentAge = 5 * time.Minute
+)
 
 // candidate is an event that may be deleted.
 type candidate struct {
-	path             string
-	at               events.Position
-	consumed         bool // every webhook of its topic is past it, and no ledger refers to it
-	consumedByActive bool // the same, counting only active webhooks
+	path   string
+	at     events.Position
+	size   amount
+	reason string
+	rank   int64 // the size of its topic when its turn comes; 0 if it goes by age
 }
 
-// pass is one scan of the log, which collects the candidates for deletion.
-type pass struct {
-	consumers                     *consumers
-	refs                          *bloomFilter
-	limit                         int   // for each category
-	retentionRev, maxRetentionRev int64 // events up to these are older than retention and max_retention
-
-	topic       string   // of the previous event; events are listed topic by topic
-	progress    progress // of that topic's webhooks
-	hasConsumer bool     // that topic has a webhook
-
-	numRetained int                       // the events that are not expired
-	hasOverdue  bool                      // one of them is older than retention
-	expired     *events.Window[candidate] // due for deletion by age
-	consumed    *events.Window[candidate] // not expired, and consumed by every webhook
-	unconsumed  *events.Window[candidate] // not expired, and still needed
+// compareCandidates orders the events of larger topics first, and then the older ones.
+func compareCandidates(a, b candidate) int {
+	return cmp.Or(cmp.Compare(b.rank, a.rank), a.at.Compare(b.at))
 }
 
-// newPass returns a pass that collects up to limit events of each category. refs holds the events that ledgers refer
-// to.
-func newPass(limit int, r *consumers, refs *bloomFilter, retentionRev, maxRetentionRev int64) *pass {
-	oldest := func(a, b candidate) int { return a.at.Compare(b.at) }
-	// The backlog of an inactive webhook must not displace events that others are about to send.
-	idleFirst := func(a, b candidate) int {
-		if a.consumedByActive != b.consumedByActive {
-			if a.consumedByActive {
-				return -1
-			}
-			return 1
-		}
-		return oldest(a, b)
+// newCandidate returns the candidate for e. lossReason applies if a webhook needs e.
+func newCandidate(e inventory.Event, c class, lossReason string, rank int64) candidate {
+	if c == delivered {
+		lossReason = resources.TrimPassed
 	}
-	return &pass{
-		consumers: r, refs: refs, limit: limit, retentionRev: retentionRev, maxRetentionRev: maxRetentionRev,
-		expired: events.NewWindow(limit, oldest), consumed: events.NewWindow(limit, oldest), unconsumed: events.NewWindow(limit, idleFirst),
-	}
-}
-
-// addEvent sorts one event of the log into its category.
-func (p *pass) addEvent(e events.Listed) {
-	if e.Topic != p.topic {
-		p.topic = e.Topic
-		p.progress, p.hasConsumer = p.consumers.progressOf(e.Topic)
-	}
-	v := candidate{path: e.Path, at: e.At}
-	if !p.refs.mayContain(e.Ref()) {
-		v.consumed = !p.hasConsumer || e.At.Compare(p.progress.slowest) <= 0
-		v.consumedByActive = !p.progress.hasActive || e.At.Compare(p.progress.slowestActive) <= 0
-	}
-	switch {
-	case e.At.Rev <= p.maxRetentionRev, v.consumed && e.At.Rev <= p.retentionRev:
-		p.expired.Add(v)
-		return
-	case v.consumed:
-		p.consumed.Add(v)
-	default:
-		p.hasOverdue = p.hasOverdue || e.At.Rev <= p.retentionRev
-		p.unconsumed.Add(v)
-	}
-	p.numRetained++
+	return candidate{path: e.Path, at: events.Position{Rev: e.Rev, Name: e.Name}, size: measureEvent(e), reason: lossReason, rank: rank}
 }
 
 // deletionList is a list of events to delete for one reason, oldest first.
@@ -89,56 +48,183 @@ type deletionList struct {
 	events []candidate
 }
 
-// chooseDeletions selects the events to delete so that at most maxEvents remain: first the expired ones, then those
-// that every webhook has consumed, then those that only inactive webhooks need, and last the others. more reports that
-// one pass could not hold them all.
-func (p *pass) chooseDeletions(maxEvents int) (all []deletionList, more bool) {
-	expired, more := p.expired.First()
-	byAge := map[bool][]candidate{}
-	for _, e := range expired {
-		byAge[e.consumed] = append(byAge[e.consumed], e)
-	}
-	excess := max(p.numRetained-maxEvents, 0)
-	consumed, _ := p.consumed.First()
-	consumed = consumed[:min(len(consumed), excess)]
-	excess -= len(consumed)
-	unconsumed, _ := p.unconsumed.First()
-	if len(consumed) == p.limit {
-		unconsumed = nil // there may be more consumed events, which go first
-	}
-	unconsumed = unconsumed[:min(len(unconsumed), excess)]
-	slices.SortFunc(unconsumed, func(a, b candidate) int { return a.at.Compare(b.at) })
-	return []deletionList{
-		{resources.TrimPassed, append(byAge[true], consumed...)},
-		{resources.TrimMaxRetention, byAge[false]},
-		{resources.TrimMaxEvents, unconsumed},
-	}, more || excess > len(unconsumed)
+// pass chooses events to delete, from the node's index of the log and one snapshot of the webhooks' positions.
+type pass struct {
+	index     inventory.Index
+	consumers *consumers
+	limit     int // of the chosen events
+	budget    amount
+	shortfall int64 // see judgeSpace
+
+	// Events up to these revisions are older than max_retention, retention and recentAge.
+	maxRetentionRev, retentionRev, recentRev int64
+
+	topics     map[string]*usage
+	hasOverdue bool // a needed event is older than retention
+	chosen     []candidate
+	more       bool // another pass must follow
 }
 
-// runPass scans the log once and deletes the events that are due. more reports that another pass is needed.
+// isExpired reports whether an event is due for deletion by its age.
+func (p *pass) isExpired(e inventory.Event, c class) bool {
+	return e.Rev <= p.maxRetentionRev || c == delivered && e.Rev <= p.retentionRev
+}
+
+// isOld reports whether an event goes before any topic pays.
+func (p *pass) isOld(e inventory.Event, c class) bool {
+	return p.isExpired(e, c) || c == delivered && e.Rev <= p.recentRev
+}
+
+// forEachEvent calls do with the events of a topic in log order. It omits those from after the snapshot, which a newer
+// webhook may need, and those that a new listing has just added without their size.
+func (p *pass) forEachEvent(topic string, do func(inventory.Event, class)) {
+	for e, c := range p.consumers.classifyEvents(p.index, topic) {
+		if e.Rev <= p.consumers.rev && e.Bytes > 0 {
+			do(e, c)
+		}
+	}
+}
+
+// chooseEvents chooses the expired events, and what else must go for the log to fit into its budget.
+func (p *pass) chooseEvents() {
+	p.chooseOldEvents()
+	for u := range numUnits {
+		if before := len(p.chosen); !p.more {
+			p.chooseFromLargestTopics(u)
+			p.more = p.more || u == inBytes && len(p.chosen) > before // p.topics is out of date for the other unit
+		}
+	}
+}
+
+// chooseOldEvents chooses the expired events, and then old delivered ones as far as the budget requires. It sums up the
+// other events in p.topics.
+func (p *pass) chooseOldEvents() {
+	expired, old := events.NewWindow(p.limit, compareCandidates), events.NewWindow(p.limit, compareCandidates)
+	var total, expiredSize amount
+	p.topics = map[string]*usage{}
+	for _, topic := range p.index.ListTopics() {
+		t := &usage{}
+		p.topics[topic] = t
+		p.forEachEvent(topic, func(e inventory.Event, c class) {
+			switch v := newCandidate(e, c, resources.TrimMaxRetention, 0); {
+			case p.isExpired(e, c):
+				expired.Add(v)
+				expiredSize.add(v.size)
+			case p.isOld(e, c):
+				old.Add(v)
+				total.add(v.size)
+			default:
+				p.hasOverdue = p.hasOverdue || e.Rev <= p.retentionRev
+				t[c].add(v.size)
+				total.add(v.size)
+			}
+		})
+	}
+	p.takeCandidates(expired, expiredSize)
+	p.takeCandidates(old, amount{inBytes: max(total[inBytes]-p.budget[inBytes], p.shortfall), inEvents: total[inEvents] - p.budget[inEvents]})
+}
+
+// chooseFromLargestTopics chooses the events for the cuts in one unit. A topic pays with its delivered events, then with
+// the backlogs of its inactive webhooks, and last with what working webhooks need: with events that have bypassed
+// backpressure, and with those of slow webhooks if another one keeps up.
+func (p *pass) chooseFromLargestTopics(u unit) {
+	plan := planCuts(p.topics, u, p.budget[u])
+	if plan.spare+plan.needed == 0 {
+		return
+	}
+	share := findBacklogShare(p.topics, u, plan.room)
+	spare, needed := events.NewWindow(p.limit, compareCandidates), events.NewWindow(p.limit, compareCandidates)
+	for topic, t := range p.topics {
+		backlog := t.sumNeeded(u)
+		ranks := [...]int64{delivered: backlog + t.sumSpare(u), forInactive: backlog + t[forInactive][u]}
+		p.forEachEvent(topic, func(e inventory.Event, c class) {
+			switch {
+			case p.isOld(e, c):
+			case c <= forInactive:
+				spare.Add(newCandidate(e, c, resources.TrimMaxEvents, ranks[c]))
+				ranks[c] -= measureEvent(e)[u]
+			case backlog > share && (!e.IsAdmitted || c == forSlow && !t.isBehind(u)):
+				needed.Add(newCandidate(e, c, resources.TrimMaxEvents, backlog))
+				backlog -= measureEvent(e)[u]
+			}
+		})
+	}
+	var spareCut, neededCut amount
+	spareCut[u], neededCut[u] = plan.spare, plan.needed
+	p.takeCandidates(spare, spareCut)
+	p.takeCandidates(needed, neededCut)
+}
+
+// takeCandidates chooses the first candidates of w until they cover cut in each unit, or the pass is full.
+func (p *pass) takeCandidates(w *events.Window[candidate], cut amount) {
+	first, _ := w.First()
+	var taken amount
+	for i := 0; i < len(first) && !p.more && cut.exceeds(taken); i++ {
+		taken.add(first[i].size)
+		p.chosen = append(p.chosen, first[i])
+		p.more = len(p.chosen) == p.limit
+	}
+}
+
+// listDeletions groups the chosen events by their reason.
+func (p *pass) listDeletions() []deletionList {
+	slices.SortFunc(p.chosen, func(a, b candidate) int { return a.at.Compare(b.at) })
+	all := []deletionList{{reason: resources.TrimPassed}, {reason: resources.TrimMaxRetention}, {reason: resources.TrimMaxEvents}}
+	for _, e := range p.chosen {
+		d := &all[slices.IndexFunc(all, func(d deletionList) bool { return d.reason == e.reason })]
+		d.events = append(d.events, e)
+	}
+	return all
+}
+
+// runPass deletes the events that are due. more reports that another pass is needed.
 func (t *trimmer) runPass(ctx context.Context) (more bool, err error) {
-	refs := newBloomFilter()
-	r, err := loadConsumers(ctx, t.store, refs)
-	if err != nil {
+	p := t.newPass(ctx)
+	if err := p.updateIndex(ctx); err != nil {
 		return false, err
 	}
-	p := newPass(t.perPass, r, refs, t.ages.revOlderThan(time.Duration(t.spec.Retention)), t.ages.revOlderThan(time.Duration(t.spec.MaxRetention)))
-	err = events.List(ctx, t.store, []string{"*"}, func(e events.Listed) error {
-		p.addEvent(e)
-		return ctx.Err()
-	})
-	if err != nil {
+	var total amount
+	total[inEvents], total[inBytes], _ = p.index.CountTotal()
+	if !total.exceeds(p.budget) && p.shortfall == 0 && !t.hasOverdue && p.retentionRev <= t.trimmedRev {
+		return false, nil
+	}
+	if p.consumers, err = loadConsumers(ctx, t.store); err != nil {
 		return false, err
 	}
-	all, more := p.chooseDeletions(t.spec.MaxEvents)
-	t.lossErr = nil
-	for _, d := range all {
+	p.chooseEvents()
+	if !t.isContinued {
+		t.lossErr = nil
+	}
+	for _, d := range p.listDeletions() {
 		if err := t.deleteEvents(ctx, d); err != nil {
 			return false, err
 		}
 	}
-	if !more {
+	if t.isContinued = p.more; !p.more {
 		t.trimmedRev, t.hasOverdue = p.retentionRev, p.hasOverdue
 	}
-	return more, nil
+	return p.more, nil
+}
+
+// newPass returns a pass with the present budget and ages.
+func (t *trimmer) newPass(ctx context.Context) *pass {
+	space, _ := t.store.Space(ctx) // the user may lack the permission; the Gate and drm doctor report that
+	p := &pass{
+		index: t.log.Inventory(), limit: t.perPass, budget: newBudget(t.spec, space),
+		maxRetentionRev: t.ages.revOlderThan(time.Duration(t.spec.MaxRetention)),
+		retentionRev:    t.ages.revOlderThan(time.Duration(t.spec.Retention)),
+		recentRev:       max(t.ages.revOlderThan(recentAge), t.recentAges.revOlderThan(recentAge)),
+	}
+	if !t.isContinued { // the deletions of the last pass are not compacted yet
+		_, p.shortfall = judgeSpace(space)
+	}
+	return p
+}
+
+// updateIndex waits until the index has the last pass's deletions, and the size of each event.
+func (p *pass) updateIndex(ctx context.Context) error {
+	if err := p.index.CatchUp(ctx); err != nil {
+		return fmt.Errorf("follow the log of events: %w", err)
+	}
+	return p.index.Measure(ctx)
 }

@@ -125,7 +125,10 @@ func TestMaxEventsDeletesPassedThenOldestEvents(t *testing.T) {
 	r.publish("wanted", 1, 3)
 	r.publish("spare", 1, 3)
 	r.publish("wanted", 4, 1)
-	h := r.hold(`{"retention":"1h","max_retention":"10h","max_events":5}`)
+	h := r.hold(shortSpec)
+	r.advance(0, h)
+	r.advance(recentAge, h)
+	h = r.hold(`{"retention":"1h","max_retention":"10h","max_events":5}`)
 	r.advance(0, h)
 	r.expectEvents("spare/e000003", "wanted/e000001", "wanted/e000002", "wanted/e000003", "wanted/e000004")
 	r.expectTrimmed(map[string]int{resources.TrimPassed: 2})
@@ -200,7 +203,8 @@ func TestInactiveWebhookBacklogIsDeletedFirst(t *testing.T) {
 	r.expectTrimmed(map[string]int{resources.TrimMaxEvents: 32})
 }
 
-// BenchmarkPass scans a million events, deletes as many as one pass does, and reports the peak memory.
+// BenchmarkPass scans a million events, deletes as many as one pass does, and reports the peak memory beside the
+// index.
 func BenchmarkPass(b *testing.B) {
 	const n = 1_000_000
 	ctx := b.Context()
@@ -215,7 +219,10 @@ func BenchmarkPass(b *testing.B) {
 		b.Fatal(err)
 	}
 	s := defaultSpec()
-	h := &trimmer{Runner: New(Options{Store: store}), spec: &s, claim: cluster.Claim{Key: Key, Epoch: claim.Rev}, perPass: maxEventsPerPass}
+	h := &trimmer{Runner: New(Options{Store: store, Log: openLog(b, store)}), spec: &s, claim: cluster.Claim{Key: Key, Epoch: claim.Rev}, perPass: maxEventsPerPass}
+	if err := h.newPass(ctx).updateIndex(ctx); err != nil {
+		b.Fatal(err)
+	}
 	runtime.GC()
 	before, peak := heapAlloc(), uint64(0)
 	watching, stop := context.WithCancel(ctx)

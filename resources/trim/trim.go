@@ -5,19 +5,20 @@
 //
 //	webhooks: specs, cursors ─▶ consumers ─┐
 //	ageIndex: the age of revisions ────────┼─▶ pass over the log ─▶ delete
-//	topics/…, keys only ───────────────────┘
+//	the node's index of the log ───────────┘
 //
-// The package guarantees:
+// The pass and each node's Gate, which refuses publishers, share one budget (budget.go). The package guarantees:
 //
 //   - An event that a webhook has not consumed, or that its ledger refers to, is retained until it is older than
-//     max_retention or there are more than max_events. Such events are deleted oldest first, after all consumed events,
-//     and the log, a metric and the status report the loss.
-//   - No wall clock is used. An event's age is the time that holders of this resource have measured on monotonic clocks
-//     since it was stored. It may therefore be retained longer than necessary, but is never deleted early.
+//     max_retention, or its topic is among the largest of a log beyond its budget. Each such loss is reported.
+//   - The budget takes no event that a Gate has admitted from a working webhook, unless another webhook of the topic
+//     keeps up.
+//   - An event's age is the time that holders of this resource have measured on monotonic clocks since it was stored.
+//     It may therefore be retained longer than necessary, but is never deleted early.
 //   - Every deletion is fenced by the holder's epoch, and applies only if the key is unchanged since the decision.
 //   - The keys of a removed resource are deleted after a grace period, unless it is put again. The period is measured
 //     like an event's age, so it continues under the next holder.
-//   - A log of any length is scanned in constant memory, and an empty log costs a periodic read and no write.
+//   - A node reads each event from etcd once, and an empty log costs a periodic read and no write.
 //     BenchmarkPass measures the time and memory of a pass over 1,000,000 events.
 package trim
 
@@ -29,6 +30,7 @@ import (
 	"log/slog"
 	"maps"
 	"sort"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -50,6 +52,7 @@ var Key = cluster.Key{Kind: Kind, ID: "topics"}
 type Options struct {
 	Store  *lease.Store
 	Book   *state.Book
+	Log    *events.Log            // the node's; default: one for each run
 	Clock  func() cluster.Instant // default: lease.Boottime
 	Meter  resources.Meter
 	Logger *slog.Logger // optional
@@ -59,6 +62,7 @@ type Options struct {
 type Runner struct {
 	store  *lease.Store
 	book   *state.Book
+	log    *events.Log
 	clock  func() cluster.Instant
 	meter  resources.Meter
 	logger *slog.Logger
@@ -72,7 +76,7 @@ func New(o Options) *Runner {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Runner{store: o.Store, book: o.Book, clock: o.Clock, meter: o.Meter, logger: o.Logger}
+	return &Runner{store: o.Store, book: o.Book, log: o.Log, clock: o.Clock, meter: o.Meter, logger: o.Logger}
 }
 
 // Provide creates the trim resource with the default spec, unless it exists.
@@ -99,13 +103,15 @@ type trimmer struct {
 	runState *state.Page
 	perPass  int // maxEventsPerPass, except in tests
 
-	ages      ageIndex
-	countedAt cluster.Instant  // ages includes the time up to here
-	savedAge  cluster.Duration // ages.Counted when it was last stored
+	ages       ageIndex
+	recentAges ageIndex         // like ages, with a marker for each round within recentAge; not stored
+	countedAt  cluster.Instant  // ages includes the time up to here
+	savedAge   cluster.Duration // ages.Counted when it was last stored
 
-	trimmedRev int64 // all expired events up to this revision are deleted
-	hasOverdue bool  // some events are past retention, and retained only because a webhook needs them
-	lossErr    error // describes the needed events that the last pass deleted, if any
+	trimmedRev  int64 // all expired events up to this revision are deleted
+	hasOverdue  bool  // some events are past retention, and retained only because a webhook needs them
+	isContinued bool  // the last pass has left work for the next
+	lossErr     error // describes the needed events that the last pass deleted, if any
 
 	orphans, savedOrphans graceStarts     // now, and as last stored
 	startedAt, sweptAt    cluster.Instant // when this run and its last sweep began
@@ -119,6 +125,9 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	}
 	if c.Key != Key {
 		return cluster.Permanent(fmt.Errorf("hold %s: the only resource of this kind is %s; delete this one", c.Key, Key))
+	}
+	if r.log == nil {
+		return r.runWithOwnLog(ctx, c)
 	}
 	h, err := r.newTrimmer(s, c)
 	if err != nil {
@@ -147,6 +156,18 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 			return errors.Join(err, h.saveAges())
 		}
 	}
+}
+
+// runWithOwnLog is Run for a Runner without Options.Log.
+func (r *Runner) runWithOwnLog(ctx context.Context, c cluster.Claim) error {
+	own := *r
+	own.log = events.Open(r.store, events.Options{Memory: 1, Log: r.logger})
+	var following sync.WaitGroup
+	defer following.Wait()
+	logCtx, stop := context.WithCancel(ctx)
+	defer stop()
+	following.Go(func() { _ = own.log.Run(logCtx) })
+	return own.Run(ctx, c)
 }
 
 // newTrimmer returns the state for a new run, with the ageIndex and graceStarts that the previous holder stored.
@@ -182,7 +203,7 @@ func (r *Runner) newTrimmer(s *spec, c cluster.Claim) (*trimmer, error) {
 // agesName is the name of the ageIndex in the resource's state.
 const agesName = "ages"
 
-// runRound updates the ageIndex, runs a pass if events may be due, and tends the orphans. more reports that the next
+// runRound updates the ageIndex, runs a pass if there are events, and tends the orphans. more reports that the next
 // round should follow immediately.
 func (t *trimmer) runRound(ctx context.Context) (more bool, err error) {
 	n, rev, err := t.store.Count(ctx, lease.Range{Below: events.Root})
@@ -196,7 +217,9 @@ func (t *trimmer) runRound(ctx context.Context) (more bool, err error) {
 			return false, err
 		}
 	}
-	if retentionRev := t.ages.revOlderThan(time.Duration(t.spec.Retention)); n > int64(t.spec.MaxEvents) || n > 0 && (t.hasOverdue || retentionRev > t.trimmedRev) {
+	if n > 0 {
+		t.recentAges.Counted = t.ages.Counted
+		t.recentAges.addMarker(rev, &spec{Retention: cluster.Duration(recentAge), MaxRetention: cluster.Duration(recentAge)})
 		if more, err = t.runPass(ctx); err != nil {
 			return false, err
 		}

@@ -131,8 +131,8 @@ func TestAFullStoreIsTrimmed(t *testing.T) {
 		full = errors.Is(err, cluster.ErrRefused)
 	}
 	r.advance(time.Second, h)
-	if n := len(r.listKeys("topics/")); n != 2 {
-		t.Errorf("%d events are left; want 2", n)
+	if n := len(r.listKeys("topics/")); n != 1 {
+		t.Errorf("%d events are left; want the one that fits into a third of the quota", n)
 	}
 }
 
@@ -258,4 +258,17 @@ func TestMarksOfAnotherStoreAreIgnored(t *testing.T) {
 	h := r.hold(shortSpec)
 	r.advance(time.Minute, h)
 	r.expectEvents("a/e000001")
+}
+
+// A Runner without a Log, as programs of earlier releases create it, follows the log itself.
+func TestRunnerWithoutALogTrims(t *testing.T) {
+	r := newRig(t)
+	r.runner.log = nil
+	r.publish("a", 1, 3)
+	ctx, cancel := context.WithCancel(r.ctx)
+	defer cancel()
+	_ = r.runner.Run(ctx, cluster.Claim{
+		Key: Key, Spec: []byte(`{"max_events":1}`), Epoch: r.put(cluster.ClaimPath(Key), "{}"), Held: r.ctx, Report: func(cluster.Condition) { cancel() },
+	})
+	r.expectEvents("a/e000003")
 }

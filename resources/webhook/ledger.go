@@ -242,6 +242,8 @@ type Need struct {
 	Topics []string
 	After  events.Position
 	Idle   bool // it consumes no events at present: it is paused, disabled or failing
+	// FailingSince is set if failures are the only reason for Idle.
+	FailingSince time.Time
 }
 
 // needEverything returns the Need of a webhook whose topics are unknown.
@@ -263,16 +265,21 @@ func NeedsOf(spec []byte, created int64, cursor *Need) []Need {
 	case err == nil && fields.Source != nil:
 		return nil
 	case cursor != nil:
-		n.After, n.Idle = cursor.After, cursor.Idle
+		n.After, n.Idle, n.FailingSince = cursor.After, cursor.Idle, cursor.FailingSince
 	case fields.Start == startOldest:
 		n.After = events.Position{}
 	}
-	n.Idle = n.Idle || fields.Paused
+	if fields.Paused {
+		n.Idle, n.FailingSince = true, time.Time{}
+	}
 	if err == nil && len(fields.Topics) > 0 {
 		n.Topics = fields.Topics
 	}
-	if _, err := parseSpec(spec); err != nil && !cluster.IsOverlooked(err) && cursor != nil {
-		return []Need{n, *cursor}
+	if _, err := parseSpec(spec); err != nil && !cluster.IsOverlooked(err) {
+		n.Idle, n.FailingSince = true, time.Time{} // the invalid spec consumes nothing
+		if cursor != nil {
+			return []Need{n, *cursor}
+		}
 	}
 	return []Need{n}
 }
@@ -292,6 +299,9 @@ func ReadEntry(name string, value []byte) Entry {
 			return Entry{Cursor: &n}
 		}
 		e := Entry{Cursor: &Need{Topics: c.Topics, After: c.readingAt(), Idle: c.Disabled != nil || !c.FailingSince.IsZero()}}
+		if c.Disabled == nil {
+			e.Cursor.FailingSince = c.FailingSince
+		}
 		for _, f := range c.Flight {
 			e.Refs = append(e.Refs, f.Event)
 		}

@@ -6,12 +6,12 @@ package mutants
 var trimMutants = []mutant{
 	{
 		rule: "One slow webhook blocks no publisher.", broken: "publishers wait for the slowest",
-		edits: []edit{{"resources/trim/consumers.go", "return all.fastestActive, all.hasActive", "return all.slowest, true"}},
+		edits: []edit{{"resources/trim/gate.go", "active.fastest", "active.slowest"}},
 		in:    "resources/trim", test: "TestATopicIsFullWhileNoWebhookKeepsUp", output: `no webhook keeps up|has the wrong state`,
 	},
 	{
 		rule: "Events that a webhook has not consumed are retained.", broken: "topics named by globs count for nothing",
-		edits: []edit{{"resources/trim/consumers.go", "for glob, other := range c.globs {", "for glob, other := range map[string]progress(nil) {"}},
+		edits: []edit{{"resources/trim/consumers.go", "for glob, other := range c.globs[topic[:end]] {", "for glob, other := range c.globs[topic[:end]+\"/\"] {"}},
 		in:    "resources/trim", test: "TestPassedEventsAreDeletedAfterRetention", output: `there are the events`,
 	},
 	{
@@ -69,7 +69,42 @@ var trimMutants = []mutant{
 	},
 	{
 		rule: "Beyond max_events, consumed events are deleted first.", broken: "needed and passed events are deleted by age alone",
-		edits: []edit{{"resources/trim/pass.go", "	case v.consumed:\n		p.consumed.Add(v)\n", ""}},
+		edits: []edit{{"resources/trim/pass.go", " || c == delivered && e.Rev <= p.recentRev", ""}},
 		in:    "resources/trim", test: "TestMaxEventsDeletesPassedThenOldestEvents", output: `want map\[passed`,
+	},
+	{
+		rule: "The budget takes no admitted event that all working webhooks need.", broken: "admitted events count as bypassing",
+		edits: []edit{{"resources/trim/pass.go", "!e.IsAdmitted ||", "e.Bytes > 0 ||"}},
+		in:    "resources/trim", test: "TestLargestTopicsPay", output: `want the topics`,
+	},
+	{
+		rule: "The largest topic pays first.", broken: "the oldest event goes first",
+		edits: []edit{{"resources/trim/pass.go", "cmp.Compare(b.rank, a.rank)", "0"}},
+		in:    "resources/trim", test: "TestLargestTopicsPay", output: `want the topics`,
+	},
+	{
+		rule: "A flood takes nothing from small topics.", broken: "all spare events go before a publisher waits",
+		edits: []edit{{"resources/trim/budget.go", "spare-limit/2", "spare"}},
+		in:    "resources/trim", test: "TestLargestTopicsPay", output: `want the topics`,
+	},
+	{
+		rule: "The budget counts bytes.", broken: "events may fill the quota",
+		edits: []edit{{"resources/trim/budget.go", "space.Quota / quotaDivisor", "space.Quota"}},
+		in:    "resources/trim", test: "TestBudgetCountsBytes", output: `want the topics`,
+	},
+	{
+		rule: "Successive floods stay within twice the budget.", broken: "each gets a full share",
+		edits: []edit{{"resources/trim/budget.go", "c.room-c.needed", "c.room"}},
+		in:    "resources/trim", test: "TestSuccessiveFloodsStayBounded", output: `want at most`,
+	},
+	{
+		rule: "Large topics close before etcd is full for all.", broken: "all topics close together",
+		edits: []edit{{"resources/trim/budget.go", "max(tenth-free, 0)", "0"}},
+		in:    "resources/trim", test: "TestLargeTopicsCloseFirstWhenEtcdFillsUp", output: `want the full`,
+	},
+	{
+		rule: "A glob subscriber forgets empty topics.", broken: "any subscriber keeps a topic",
+		edits: []edit{{"events/log.go", "; !hasGlobs {", "; !hasGlobs || f != nil {"}},
+		in:    "events", test: "TestGlobFeedForgetsEmptyTopics", output: `want no topics`,
 	},
 }

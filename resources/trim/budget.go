@@ -1,0 +1,156 @@
+package trim
+
+import (
+	"math"
+	"slices"
+
+	"github.com/drm-cluster/drm/internal/base/inventory"
+	"github.com/drm-cluster/drm/lease"
+)
+
+// The event log has one budget for all topics. The trimmer deletes what exceeds it, and each node's Gate refuses the
+// publishers of what can't be deleted. Both decide with planCuts, for each unit by itself.
+
+// unit is what the budget counts.
+type unit int
+
+const (
+	inBytes unit = iota
+	inEvents
+	numUnits
+)
+
+// amount is a size in each unit.
+type amount [numUnits]int64
+
+func measureEvent(e inventory.Event) amount { return amount{inBytes: e.Bytes, inEvents: 1} }
+
+func (a *amount) add(other amount) {
+	a[inBytes] += other[inBytes]
+	a[inEvents] += other[inEvents]
+}
+
+// exceeds reports whether a is larger than limit in any unit.
+func (a *amount) exceeds(limit amount) bool {
+	return a[inBytes] > limit[inBytes] || a[inEvents] > limit[inEvents]
+}
+
+const (
+	// quotaDivisor gives events a third of etcd's quota. The rest is for unused parts of etcd's pages, for deleted
+	// events until they are compacted, and for all other keys.
+	quotaDivisor = 3
+	// A full etcd refuses claims too, which stops the cluster. A tenth of the quota is therefore reserved, and at least
+	// as much as etcd's file may grow in one step.
+	reserveDivisor  = 10
+	minReserveBytes = 24 << 20
+)
+
+// newBudget returns the budget of the log. It has no limit in bytes if etcd doesn't report its quota, because a wrong
+// guess would delete events.
+func newBudget(s *spec, space lease.Space) amount {
+	budget := amount{inBytes: math.MaxInt64, inEvents: int64(s.MaxEvents)}
+	if space.Quota > 0 {
+		budget[inBytes] = space.Quota / quotaDivisor
+	}
+	return budget
+}
+
+// judgeSpace reports whether etcd has only its reserve left, and by how many bytes it has less than another tenth of
+// its quota. That can happen within the budget, through other keys or uncompacted history.
+func judgeSpace(space lease.Space) (isFull bool, shortfall int64) {
+	if space.Quota <= 0 {
+		return false, 0
+	}
+	tenth := space.Quota / reserveDivisor
+	free := space.Quota - space.Used - min(max(tenth, minReserveBytes), space.Quota/2)
+	return free < 0, max(tenth-free, 0)
+}
+
+// class says who needs an event.
+type class int
+
+const (
+	delivered   class = iota // no webhook needs it
+	forInactive              // only inactive webhooks need it
+	forSlow                  // a working webhook needs it or has it as a dead letter, but the topic's fastest is past it
+	forAll                   // every working webhook of its topic needs it
+	numClasses
+)
+
+// usage is the size of a topic by class. It omits the delivered events that go before any topic pays.
+type usage [numClasses]amount
+
+// sumSpare returns the size of the events that no working webhook needs.
+func (t *usage) sumSpare(u unit) int64 { return t[delivered][u] + t[forInactive][u] }
+
+// sumNeeded returns the size of the events that a working webhook needs.
+func (t *usage) sumNeeded(u unit) int64 { return t[forSlow][u] + t[forAll][u] }
+
+// keepUpFactor is how many times smaller than the topic's backlog that of a webhook is if it keeps up.
+const keepUpFactor = 10
+
+// isBehind reports whether no working webhook keeps up with the topic. Its publishers then pay for its backlog, and
+// otherwise its slow webhooks do.
+func (t *usage) isBehind(u unit) bool { return t[forAll][u]*keepUpFactor >= t.sumNeeded(u) }
+
+// cuts says what must go for the topics to fit into the budget. The largest topics pay first.
+type cuts struct {
+	spare  int64 // of the events that no working webhook needs
+	needed int64 // of the others
+	room   int64 // what the budget has left for those
+}
+
+// planCuts returns the cuts that bring topics down to limit.
+//
+// A topic pays with the spare events above its share. If that isn't enough, smaller topics pay only until spare events
+// take half of the budget. So a flood can't take their events, and however many subscribers are dead, working webhooks
+// have the other half.
+func planCuts(topics map[string]*usage, u unit, limit int64) cuts {
+	share := findShare(topics, limit, func(t *usage) int64 { return t.sumSpare(u) + t.sumNeeded(u) })
+	var spare, needed, aboveShare int64
+	for _, t := range topics {
+		spare += t.sumSpare(u)
+		needed += t.sumNeeded(u)
+		aboveShare += min(t.sumSpare(u), max(t.sumSpare(u)+t.sumNeeded(u)-share, 0))
+	}
+	excess := max(spare+needed-limit, 0)
+	cut := min(excess, max(aboveShare, spare-limit/2))
+	return cuts{spare: cut, needed: excess - cut, room: limit - spare + cut}
+}
+
+// findShare returns the largest size to which the larger topics can be cut so that all fit into limit.
+func findShare(topics map[string]*usage, limit int64, measure func(*usage) int64) int64 {
+	sizes := make([]int64, 0, len(topics))
+	for _, t := range topics {
+		sizes = append(sizes, measure(t))
+	}
+	slices.Sort(sizes)
+	for i, size := range sizes {
+		if share := limit / int64(len(sizes)-i); size > share {
+			return share
+		}
+		limit -= size
+	}
+	return math.MaxInt64
+}
+
+// findBacklogShare is findShare for the events that working webhooks need.
+func findBacklogShare(topics map[string]*usage, u unit, room int64) int64 {
+	return findShare(topics, room, func(t *usage) int64 { return t.sumNeeded(u) })
+}
+
+// minRoomDivisor is the part of their room that backlogs keep however far it is exceeded, for the small topics.
+const minRoomDivisor = 10
+
+// findFullTopics returns the topics whose publishers must wait. A topic keeps what it has accepted when another one
+// grows, so the shares shrink with the excess: otherwise each further flood would add a full share to it.
+func findFullTopics(topics map[string]*usage, u unit, limit int64) (names []string) {
+	c := planCuts(topics, u, limit)
+	share := findBacklogShare(topics, u, max(c.room-c.needed, c.room/minRoomDivisor))
+	for name, t := range topics {
+		if t.sumNeeded(u) > share && t.isBehind(u) {
+			names = append(names, name)
+		}
+	}
+	return names
+}

@@ -1,0 +1,215 @@
+//go:build e2e
+
+package trim
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/inventory"
+	"github.com/drm-cluster/drm/lease"
+)
+
+// admit publishes n events of a size as a publisher does that obeys backpressure.
+func (r *rig) admit(topic string, n, size int) []events.Receipt {
+	r.t.Helper()
+	e := events.Event{Topic: topic, Data: []byte(`"` + strings.Repeat("x", size) + `"`)}
+	receipts := events.NewMemoryPublisher(r.store).Publish(inventory.WithAdmission(r.ctx, true), slices.Repeat([]events.Event{e}, n))
+	if err := receipts[n-1].Err; err != nil {
+		r.t.Fatal(err)
+	}
+	return receipts
+}
+
+// subscribe puts a webhook that has consumed its topic so far. more is added to its cursor.
+func (r *rig) subscribe(id, topic, more string) {
+	r.t.Helper()
+	r.putCursor(id, r.put("resources/webhook/"+id, `{"url":"https://a.example","topics":["`+topic+`"]}`), more, topic)
+}
+
+// addBacklog gives a new topic a webhook, and n events that it needs.
+func (r *rig) addBacklog(topic string, n int, cursor string) {
+	r.t.Helper()
+	r.subscribe(topic, topic, cursor)
+	r.admit(topic, n, 1)
+}
+
+// expectTopics checks the number of events in each topic, and which topics a new node's Gate closes.
+func (r *rig) expectTopics(want map[string]int, wantFull ...string) {
+	r.t.Helper()
+	got := map[string]int{}
+	for _, name := range r.listKeys(events.Root) {
+		got[name[:strings.IndexByte(name, '/')]]++
+	}
+	if !maps.Equal(got, want) {
+		r.t.Fatalf("want the topics %v, got %v", want, got)
+	}
+	g, _ := r.newGate(0, 1)
+	if err := g.log.Inventory().Measure(r.ctx); err != nil {
+		r.t.Fatal(err)
+	}
+	g.verdicts.getValue(r.ctx, true) // may be from before the sizes
+	g.verdicts.expire()
+	full := slices.DeleteFunc(slices.Sorted(maps.Keys(got)), func(topic string) bool { return g.judgeTopic(r.ctx, topic, true) == nil })
+	if !slices.Equal(full, wantFull) {
+		r.t.Errorf("want the full topics %q, got %q", wantFull, full)
+	}
+}
+
+const disabled = `,"disabled":{}`
+
+// budgetSituations are played with a budget of 100 events. Three small topics have the six oldest, and keep them.
+var budgetSituations = map[string]struct {
+	play func(*rig)
+	want map[string]int
+	full []string
+}{
+	"a burst that fits": {
+		func(r *rig) { r.addBacklog("a", 94, "") }, map[string]int{"a": 94}, nil,
+	},
+	"a burst for working webhooks": {
+		func(r *rig) { r.addBacklog("a", 90, ""); r.addBacklog("b", 60, "") }, map[string]int{"a": 90, "b": 60}, []string{"a", "b"},
+	},
+	"a delivered burst": {
+		func(r *rig) { r.admit("a", 200, 1); r.admit("b", 30, 1) }, map[string]int{"a": 64, "b": 30}, nil,
+	},
+	"a dead subscriber": {
+		func(r *rig) { r.addBacklog("a", 200, disabled); r.addBacklog("b", 40, "") }, map[string]int{"a": 54, "b": 40}, nil,
+	},
+	"dead subscribers that are smaller than a working backlog": {
+		func(r *rig) {
+			r.addBacklog("a", 30, disabled)
+			r.addBacklog("b", 30, disabled)
+			r.addBacklog("c", 44, "")
+		},
+		map[string]int{"a": 25, "b": 25, "c": 44}, nil,
+	},
+	"a webhook that has just failed": {
+		func(r *rig) { // the time is ahead, so that the test may be slow
+			r.addBacklog("a", 120, fmt.Sprintf(`,"failing_since":%q`, time.Now().Add(time.Hour).Format(time.RFC3339)))
+		},
+		map[string]int{"a": 120}, []string{"a"},
+	},
+	"a webhook that has never been valid": {
+		func(r *rig) { r.put("resources/webhook/a", `{"topics":["a"]}`); r.admit("a", 120, 1) }, map[string]int{"a": 94}, nil,
+	},
+	"a slow subscriber beside one that keeps up": {
+		func(r *rig) { r.addBacklog("a", 200, ""); r.subscribe("fast", "a*", ""); r.admit("a", 5, 1) }, map[string]int{"a": 94}, nil,
+	},
+	"two subscribers that are both behind": {
+		func(r *rig) { r.addBacklog("a", 80, ""); r.subscribe("faster", "a", ""); r.admit("a", 40, 1) }, map[string]int{"a": 120}, []string{"a"},
+	},
+	"a small topic's slow subscriber beside a flood": {
+		func(r *rig) { r.addBacklog("a", 20, ""); r.subscribe("fast", "a", ""); r.addBacklog("b", 200, "") },
+		map[string]int{"a": 20, "b": 200}, []string{"b"},
+	},
+	"a publisher that bypasses backpressure": {
+		func(r *rig) { r.addBacklog("a", 10, ""); r.publish("a", 0, 200) }, map[string]int{"a": 94}, nil,
+	},
+	"events that wait for their retries": {
+		func(r *rig) { r.addEntries("a", "waiting", 120) }, map[string]int{"a": 120}, []string{"a"},
+	},
+	"dead letters": {
+		func(r *rig) { r.addEntries("a", "dead", 120) }, map[string]int{"a": 94}, nil,
+	},
+}
+
+// addEntries gives a new topic a working webhook, with n events in a directory of its ledger.
+func (r *rig) addEntries(topic, dir string, n int) {
+	r.t.Helper()
+	var pairs []string
+	for _, e := range r.admit(topic, n, 1) {
+		pairs = append(pairs, "state/webhook/"+topic+"/"+dir+"/"+events.Event{Topic: topic, ID: e.ID, At: e.At}.Ref(), `{"attempt":1}`)
+	}
+	r.put(pairs...)
+	r.subscribe(topic, topic, "")
+}
+
+func TestLargestTopicsPay(t *testing.T) {
+	for name, s := range budgetSituations {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			r.admit("x-delivered", 2, 1)
+			r.addBacklog("x-disabled", 2, disabled)
+			r.addBacklog("x-working", 2, "")
+			s.play(r)
+			h := r.hold(`{"max_events":100}`)
+			h.perPass = 40
+			r.advance(0, h)
+			want := map[string]int{"x-delivered": 2, "x-disabled": 2, "x-working": 2}
+			maps.Copy(want, s.want)
+			r.expectTopics(want, s.full...)
+		})
+	}
+}
+
+// Delivered events go before the largest backlog once they are five minutes old, although stored ages are coarser.
+func TestOldDeliveredEventsGoFirst(t *testing.T) {
+	r := newRig(t)
+	h := r.hold(`{"max_events":100}`)
+	r.addBacklog("dead", 80, disabled)
+	r.advance(0, h)
+	r.admit("old", 10, 1)
+	r.advance(time.Minute, h)
+	r.admit("recent", 10, 1)
+	r.advance(time.Minute, h)
+	r.admit("new", 15, 1)
+	r.advance(recentAge-time.Minute, h)
+	r.expectTopics(map[string]int{"dead": 75, "recent": 10, "new": 15})
+}
+
+// The topic with the most bytes pays for the bytes, and the one with the most events for the events.
+func TestBudgetCountsBytes(t *testing.T) {
+	r := newRig(t, fmt.Sprint("--quota-backend-bytes=", 96<<20))
+	r.admit("many", 300, 1)
+	r.admit("large", 36, 1<<20)
+	h := r.hold(`{"max_events":200}`)
+	r.advance(0, h)
+	r.expectTopics(map[string]int{"many": 169, "large": 31})
+
+	r.put("resources/webhook/w", `{"url":"https://a.example","topics":["large"],"start":"oldest"}`)
+	r.admit("large", 2, 1<<20)
+	r.advance(0, h)
+	r.expectTopics(map[string]int{"many": 167, "large": 33}, "large")
+	restarted, _ := r.newGate(0, 1)
+	r.awaitFull(restarted, "large", true)
+}
+
+// When other keys fill etcd, large topics close first, and old delivered events make room.
+func TestLargeTopicsCloseFirstWhenEtcdFillsUp(t *testing.T) {
+	r := newRig(t, fmt.Sprint("--quota-backend-bytes=", 96<<20), "--backend-batch-limit=1")
+	r.admit("large", 4, 1<<20)
+	h := r.hold("{}")
+	r.advance(0, h)
+	r.admit("small", 10, 1)
+	for i, space := 0, (lease.Space{}); space.Used < 66<<20; i++ {
+		r.put(fmt.Sprint("other/", i), strings.Repeat("x", 256<<10))
+		space, _ = r.store.Space(r.ctx)
+	}
+	r.expectTopics(map[string]int{"large": 4, "small": 10}, "large")
+	r.advance(recentAge, h)
+	r.expectTopics(map[string]int{"small": 10})
+}
+
+// Each flood keeps what it has got, but together they stay near the budget, and each new topic can begin.
+func TestSuccessiveFloodsStayBounded(t *testing.T) {
+	const limit = 1000
+	topics, total := map[string]*usage{}, 0
+	for i := range 30 {
+		name, u := fmt.Sprint(i), &usage{}
+		for topics[name] = u; !slices.Contains(findFullTopics(topics, inEvents, limit), name); total++ {
+			u[forAll][inEvents]++
+		}
+		if n := u[forAll][inEvents]; n < 3 {
+			t.Errorf("want some room for topic %d, got %d events", i, n)
+		}
+	}
+	if total > 2*limit {
+		t.Errorf("want at most %d events, got %d", 2*limit, total)
+	}
+}
