@@ -10,7 +10,6 @@ import (
 )
 
 // GapError reports that events between two positions, inclusive, were deleted or overwritten before they were read.
-// Their number is unknown.
 type GapError struct{ From, To Position }
 
 func (e *GapError) Error() string {
@@ -29,6 +28,8 @@ type Feed struct {
 	ignoreDeletedRev int64 // deletions up to this revision are not a gap
 	topics           []*topic
 	gap              *GapError
+	numLost          int // the events in gap
+	lastGapSize      int // the events in the gap that Next returned last
 	wake             chan struct{}
 	owner            string // the name in Backlogs; "" to be omitted there
 }
@@ -130,6 +131,13 @@ func (f *Feed) Next(ctx context.Context, limit int) ([]Event, error) {
 	}
 }
 
+// CountLost returns the number of events in the gap that Next returned last.
+func (f *Feed) CountLost() int {
+	f.log.mu.Lock()
+	defer f.log.mu.Unlock()
+	return f.lastGapSize
+}
+
 // IsDrained reports whether the log is loaded and the Feed has no event to return. It may be called during Next.
 func (f *Feed) IsDrained() bool {
 	f.log.mu.Lock()
@@ -176,7 +184,7 @@ func (f *Feed) pickEntries(limit int) (picked []*entry, gap error) {
 		break // the next call starts with this gap
 	}
 	if g := f.gap; g != nil {
-		f.gap = nil
+		f.gap, f.numLost, f.lastGapSize = nil, 0, f.numLost
 		return nil, g
 	}
 	return picked, nil
@@ -190,6 +198,7 @@ func (f *Feed) recordGap(e *entry) {
 	if f.gap == nil {
 		f.gap = &GapError{From: e.at, To: e.at}
 	}
+	f.numLost++
 	if e.at.Compare(f.gap.From) < 0 {
 		f.gap.From = e.at
 	}
@@ -212,6 +221,7 @@ func (f *Feed) advancePast(picked []*entry, found []Event) {
 			f.gap = &GapError{From: e.at, To: e.at}
 		}
 		f.gap.To = e.at
+		f.numLost++
 	}
 	f.after = picked[len(picked)-1].at
 }
