@@ -27,9 +27,15 @@ func TestDeliveries(t *testing.T) {
 		Node:    "a", Metrics: http.NotFoundHandler(), Webhooks: webhook.NewOperator(store),
 	})
 	const ref, other = "0000000000000002~orders~o-1", "0000000000000003~orders~o-2"
+	for _, id := range []string{"o-1", "o-2"} { // at the revisions 2 and 3
+		if _, err := store.Commit(t.Context(), []cluster.Op{{Path: "topics/orders/" + id, Value: []byte("1")}}); err != nil {
+			t.Fatal(err)
+		}
+	}
 	shop := cluster.Key{Kind: webhook.Kind, ID: "shop"}
 	for path, value := range map[string]string{
 		cluster.ResourcePath(shop):            `{}`,
+		cluster.StatePath(shop, "trimmed"):    `{"events": 243}`,
 		cluster.StatePath(shop, "cursor"):     `{"topics": ["orders"], "at": {"rev": "9", "name": "orders/o-9"}}`,
 		cluster.StatePath(shop, "dead/"+ref):  `{"attempt": 3, "since": "2026-01-01T00:00:00Z", "status": 404, "reason": "it answered 404"}`,
 		cluster.StatePath(shop, "doubt/"+ref): `{"attempt": 1, "since": "2026-01-01T00:00:00Z"}`, cluster.StatePath(shop, "doubt/"+other): `{"since": "2026-01-02T00:00:00Z"}`,
@@ -44,6 +50,7 @@ func TestDeliveries(t *testing.T) {
 		wantText           string
 	}{
 		{"GET", "webhook/shop/deliveries", "", 200, `"cursor": "9/orders/o-9"`},
+		{"GET", "webhook/shop/deliveries", "", 200, `"events": 243`},
 		{"GET", "webhook/shop/deliveries?state=dead,waiting", "", 200, `"reason": "it answered 404"`},
 		{"GET", "webhook/shop/deliveries?since=2026-01-01T12:00:00Z", "", 200, other},
 		{"GET", "webhook/shop/deliveries?limit=1", "", 200, `"left": 2`},

@@ -79,10 +79,14 @@ func (l *lane) handleAsk(ask state.Ask, now time.Time) error {
 func (l *lane) applyAsk(a Ask, now time.Time) (n int, err error) {
 	switch {
 	case a.Do != Replay && a.Do != Drop:
+	case a.Do == Replay && l.selectsOnlyGone(a):
+		return 0, errGone
 	case a.All == Dead:
-		n = len(l.deadLetters)
 		for _, b := range slices.Clone(l.deadLetters) {
-			l.applyToSettled(b.ref, a.Do, now)
+			if a.Do == Drop || !l.isGone(b.ref) {
+				l.applyToSettled(b.ref, a.Do, now)
+				n++
+			}
 		}
 		return n, nil
 	case a.All == Waiting || a.All == InDoubt:
@@ -119,7 +123,7 @@ func (l *lane) applyToEvent(ref string, do Action, now time.Time) error {
 
 // applyToAll replays or drops all events in state s, which is Waiting or InDoubt, in log order, and returns their
 // number. It skips events that are being sent or probed, and those behind them with the same ordering key, which
-// proceed by themselves.
+// proceed by themselves. A replay doesn't count an event that is gone: it stays in doubt, or becomes a dead letter.
 func (l *lane) applyToAll(s State, do Action, now time.Time) (n int) {
 	var all []*delivery
 	for _, d := range l.unsettled {
@@ -129,8 +133,12 @@ func (l *lane) applyToAll(s State, do Action, now time.Time) (n int) {
 	}
 	slices.SortFunc(all, func(a, b *delivery) int { return strings.Compare(a.ref, b.ref) })
 	for _, d := range all {
-		if l.active[d.ref] == nil && l.isFirstOfKey(d) {
-			l.applyToUnsettled(d, do, now)
+		gone := do == Replay && l.isGone(d.ref)
+		if l.active[d.ref] != nil || !l.isFirstOfKey(d) || gone && s == InDoubt {
+			continue
+		}
+		l.applyToUnsettled(d, do, now)
+		if !gone {
 			n++
 		}
 	}

@@ -94,6 +94,8 @@ type lane struct {
 	history        history
 	historyChanged bool // since it was last written
 	notes          notes
+	losses         losses
+	hasLeftLog     func(ref string) bool // asks the index of the topics in memory; always false for a stream
 
 	specRev int64 // the revision of the spec
 	epoch   int64
@@ -111,7 +113,7 @@ type deadLetter struct {
 // delivered, dropped, or stored as waiting, in doubt or dead.
 func newLane(s *spec, p *pacer, specRev, epoch int64, onFate func(string, *delivery)) *lane {
 	return &lane{
-		spec: s, pacer: p, specRev: specRev, epoch: epoch, onFate: onFate,
+		spec: s, pacer: p, specRev: specRev, epoch: epoch, onFate: onFate, hasLeftLog: func(string) bool { return false },
 		active: map[string]*delivery{}, unsettled: map[string]*delivery{}, firstAttempt: map[string]time.Time{}, byKey: map[string][]*delivery{},
 		changes: map[string][]state.Change{}, notes: notes{byRef: map[string]note{}},
 	}
@@ -250,6 +252,9 @@ func (l *lane) popNew(now time.Time) *delivery {
 		l.position, l.cursorDirty = d.through, true
 		if l.unsettled[d.ref] != nil || l.active[d.ref] != nil {
 			continue // an operator has replayed it by name meanwhile
+		}
+		if l.isCountedAsLost(d) {
+			l.editLosses().Sent++
 		}
 		// not earlier: until here, a dead letter or a note is the event's only record
 		d.firstAttemptAt = l.deleteDeadLetter(d.ref)

@@ -24,6 +24,7 @@ import (
 //
 //	selections            which events were selected from which range of the log (selection.go)
 //	notes/<ref>           a settled event was dropped, or replayed by name (selection.go)
+//	trimmed, losses       the events that were deleted before they were delivered (loss.go)
 //	attempts/0 … 9        a ring of the last failed attempts
 //	tests/0 … 7           a ring of the results of the last test events
 //
@@ -166,6 +167,8 @@ type ledger struct {
 	notes    map[string]note
 	entries  map[string]map[string]entry
 	attempts map[string]Attempt // the failed attempts, by their name in attemptsDir
+	trimmed  trimmedRecord
+	losses   lossRecord
 }
 
 // parseLedger decodes a webhook's state. Any malformed record is an error, because a guess could send events twice or
@@ -186,6 +189,10 @@ func parseLedger(records []state.Record) (ledger, error) {
 			err = json.Unmarshal(r.Value, l.cursor)
 		case r.Name == selectionsName:
 			err = json.Unmarshal(r.Value, &l.history)
+		case r.Name == TrimmedName:
+			l.trimmed = parseTrimmed(r.Value, r.Rev)
+		case r.Name == lossesName:
+			err = json.Unmarshal(r.Value, &l.losses)
 		case dir == notesDir:
 			var n note
 			err = json.Unmarshal(r.Value, &n)

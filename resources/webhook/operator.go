@@ -37,8 +37,7 @@ func NewOperator(store *lease.Store) *Operator { return &Operator{store} }
 // Look returns the state of a webhook's deliveries. The error is cluster.ErrNoResource if the webhook has neither a
 // spec nor a ledger.
 func (o *Operator) Look(ctx context.Context, id string) (Deliveries, error) {
-	l, err := o.loadLedger(ctx, id)
-	d := newDeliveries(l)
+	l, d, err := o.loadDeliveries(ctx, id)
 	if d.Skipped = l.history.listSkips(id); err != nil || len(d.Topics) == 0 {
 		return d, err
 	}
@@ -56,10 +55,14 @@ func (o *Operator) Look(ctx context.Context, id string) (Deliveries, error) {
 	return d, err
 }
 
-// loadDeliveries is like Look, but without the backlog and the skipped ranges.
-func (o *Operator) loadDeliveries(ctx context.Context, id string) (Deliveries, error) {
+// loadDeliveries is like Look, but without the backlog and the skipped ranges. It also returns the ledger.
+func (o *Operator) loadDeliveries(ctx context.Context, id string) (ledger, Deliveries, error) {
 	l, err := o.loadLedger(ctx, id)
-	return newDeliveries(l), err
+	d := newDeliveries(l)
+	if err == nil {
+		err = o.markGone(ctx, l, d.Events)
+	}
+	return l, d, err
 }
 
 // loadLedger reads a webhook's ledger. The error is cluster.ErrNoResource if there is neither a ledger nor a spec.
@@ -83,7 +86,7 @@ func (o *Operator) loadLedger(ctx context.Context, id string) (ledger, error) {
 // is waiting, it blocks as Carry does.
 func (o *Operator) Retry(ctx context.Context, id string) (n int, err error) {
 	p, err := o.Plan(ctx, id, Replay, Choice{All: Waiting})
-	if err != nil || len(p.Events) == 0 {
+	if err != nil || len(p.Events)+p.Gone == 0 {
 		return 0, err
 	}
 	return o.Carry(ctx, p)
@@ -165,6 +168,7 @@ type Deliveries struct {
 	Aside    []Aside    `json:"aside,omitempty"` // the most recent, newest last
 
 	Skipped []SkippedRange `json:"skipped,omitempty"` // until they are replayed or have left the log
+	Lost    *Losses        `json:"lost,omitempty"`    // nil if the webhook has lost no event
 
 	position, furthest events.Position // they differ during the replay of a range
 }
@@ -178,6 +182,7 @@ type Delivery struct {
 	Next     time.Time `json:"next,omitzero"`    // the time of the next attempt or probe
 	Status   int       `json:"status,omitempty"` // of the last response, or 0 if there was none
 	Reason   string    `json:"reason,omitempty"`
+	Gone     bool      `json:"gone,omitempty"` // the event has left the log, and can't be replayed
 }
 
 // newDeliveries converts a ledger to Deliveries. It does not set Backlog and Skipped.
@@ -207,6 +212,9 @@ func newDeliveries(l ledger) Deliveries {
 	if c := l.cursor; c != nil {
 		d.Topics, d.position, d.FailingSince, d.Disabled = append(d.Topics, c.Topics...), c.At, c.FailingSince, c.Disabled
 		d.Attempts, d.Aside, d.furthest = append(d.Attempts, c.Taken...), c.Aside, c.furthest()
+	}
+	if lost := sumLosses(l.trimmed, l.losses); lost.total() > 0 {
+		d.Lost = &lost
 	}
 	d.Cursor = d.position.String()
 	slices.SortFunc(d.Events, func(a, b Delivery) int { return cmp.Compare(a.Event, b.Event) })
@@ -279,11 +287,10 @@ type Fate struct {
 // Find returns the fate of the event whose id, topic/id or ref is name. The event must still be in the log or in the
 // ledger. Errors are ErrNoEvent, ErrWrong and those of Look.
 func (o *Operator) Find(ctx context.Context, id, name string) (Fate, error) {
-	l, err := o.loadLedger(ctx, id)
+	l, d, err := o.loadDeliveries(ctx, id)
 	if err != nil {
 		return Fate{}, err
 	}
-	d := newDeliveries(l)
 	found, err := findByName(name, d.Events, func(e Delivery) string { return e.Event })
 	if err == nil && found == nil {
 		found, err = o.findSettledFate(ctx, id, l, d.Topics, name)
@@ -424,6 +431,8 @@ type Plan struct {
 	Again int    `json:"again,omitempty"`
 	// Disabled is set if the webhook is disabled: a replay sends nothing until it is enabled again.
 	Disabled *Disabled `json:"disabled,omitempty"`
+	// Gone is the number of selected events that a replay omits, because they have left the log.
+	Gone int `json:"gone,omitempty"`
 
 	id   string
 	asks []Ask
@@ -435,7 +444,7 @@ func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*P
 	if err := c.validate(do); err != nil {
 		return nil, err
 	}
-	d, err := o.loadDeliveries(ctx, id)
+	_, d, err := o.loadDeliveries(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -448,9 +457,12 @@ func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*P
 				p.Events = append(p.Events, e)
 			}
 		}
-		return p, nil
+		return p, p.excludeGone(c)
 	case len(c.Events) > 0:
-		return p, o.planNamed(ctx, p, d, c.Events)
+		if err := o.planNamed(ctx, p, d, c.Events); err != nil {
+			return p, err
+		}
+		return p, p.excludeGone(c)
 	case (c.After == nil || !c.Before.IsZero()) && len(d.Topics) == 0:
 		return nil, fmt.Errorf("%w: its events are not stored in etcd and can't be searched by time; give a position", ErrWrong)
 	}

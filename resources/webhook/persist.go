@@ -38,6 +38,9 @@ func (l *lane) nextTransaction(now time.Time) (r transaction) {
 	if l.historyChanged {
 		r.changes = append(r.changes, state.Change{Name: selectionsName, Value: mustMarshal(l.history)})
 	}
+	if l.losses.changed {
+		r.changes, l.losses.changed = append(r.changes, state.Change{Name: lossesName, Value: mustMarshal(l.losses.own)}), false
+	}
 	r.hasCursor, l.historyChanged = true, false
 	r.changes = append(r.changes, state.Change{Name: cursorName, Value: mustMarshal(l.buildCursor())})
 	l.cursorDirty, l.numSkipped = false, 0
@@ -90,6 +93,7 @@ func (l *lane) cursorFlushAt() time.Time {
 func (l *lane) restore(found ledger, now time.Time) {
 	specChanged := l.restoreCursor(found)
 	l.restoreHistory(found)
+	l.losses = losses{trimmed: found.trimmed, own: found.losses, counted: found.losses.To}
 	for _, ref := range slices.Sorted(maps.Keys(found.entries[deadDir])) {
 		e := found.entries[deadDir][ref]
 		l.deadLetters = append(l.deadLetters, deadLetter{ref, e.Since})
@@ -193,6 +197,7 @@ func (l *lane) resetHistory(forgotten events.Position, first selection) {
 // source has changed.
 func (l *lane) startLog(after events.Position) {
 	l.position, l.replay, l.cursorDirty = after, nil, true
+	l.forgetGaps()
 	l.resetHistory(events.Position{}, l.spec.newSelection(after))
 }
 

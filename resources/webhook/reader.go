@@ -83,7 +83,7 @@ func (r *reader) readAhead(paused bool, now time.Time) {
 	r.busy = true
 	r.group.Go(func() {
 		batch, err := r.source.Next(r.readCtx, count)
-		r.results <- readResult{batch, err}
+		r.results <- readResult{batch, r.explainGap(r.readCtx, err)}
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/state"
 )
 
 // The reasons why a webhook doesn't continue where a removed one of its name has stopped.
@@ -41,7 +42,7 @@ func (lp *loop) resume() error {
 	}
 	if last == nil {
 		err := lp.startAtSpec()
-		if len(records) > 0 {
+		if slices.ContainsFunc(records, func(r state.Record) bool { return r.Name != TrimmedName }) {
 			lp.lane.history.forget(lp.lane.position) // the earlier webhook of this name may have delivered the events before
 		}
 		return err

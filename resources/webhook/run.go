@@ -53,19 +53,25 @@ type loop struct {
 	inFlight   int                // attempts and probes whose results are not handled yet
 	results    chan attemptResult // of attempts and probes
 	tests      testEvents
-	lastAskRev int64 // the revision of the last operator request that was handled
+	replays    chan checkedReplay
+	asked      <-chan struct{} // receives when there is a new operator request
+	lastAskRev int64           // the revision of the last operator request that was handled
 }
 
 // newLoop returns a loop with an empty lane. The run uses the connection slots conns.
 func newLoop(sc *scope, conns *post.Places) *loop {
 	lp := &loop{
 		scope: sc, admission: newAdmission(sc, conns), status: &statusReporter{scope: sc},
+		replays: make(chan checkedReplay),
 		results: make(chan attemptResult, sc.spec.Concurrency),
 		tests:   testEvents{results: make(chan finishedTest), abandoned: make(chan struct{})},
 	}
 	lp.lane = newLane(sc.spec, &lp.admission.pacer, sc.claim.SpecRev, sc.claim.Epoch, lp.status.recordFate)
+	if topics, ok := sc.source.(*topicSource); ok {
+		lp.lane.hasLeftLog = topics.IsGone
+	}
 	lp.status.lane = lp.lane
-	lp.reader = newReader(sc, lp.lane, lp.status.recordGap)
+	lp.reader = newReader(sc, lp.lane, lp.status.recordLoss)
 	lp.writer = newWriter(sc, lp.lane)
 	return lp
 }
@@ -92,6 +98,7 @@ func (lp *loop) run() error {
 	defer lp.admission.close()
 	defer lp.group.Wait()
 	defer close(lp.tests.abandoned)
+	lp.asked, lp.status.lossCheckAt = lp.runState.Asked(), time.Now()
 	lp.reader.seek()
 	defer lp.reader.stop()
 	firstWriteAt := time.Now().Add(firstWriteDelay)
@@ -171,7 +178,9 @@ func (lp *loop) awaitInput(timeout <-chan time.Time, stopping bool) error {
 		lp.admission.stopYielding()
 	case t := <-lp.tests.results:
 		lp.finishTest(t)
-	case <-lp.runState.Asked():
+	case r := <-lp.replays:
+		lp.finishLookup(r)
+	case <-lp.asked:
 		lp.handleAsks()
 	case <-timeout:
 	case <-done:
@@ -198,6 +207,7 @@ func (lp *loop) advance(now time.Time) (wake time.Time) {
 	for _, at := range []time.Time{lp.lane.cursorFlushAt(), lp.lane.expireDeadLetters(now), lp.reader.retryAt, lp.status.notifyFailing(now)} {
 		wake = earlier(wake, at)
 	}
+	wake = earlier(wake, lp.status.notifyLosses(now))
 	lp.status.notifyBlocked()
 	lp.status.recordEvictions()
 	if lp.spec.Source.jetstream == nil {
@@ -231,9 +241,6 @@ func (lp *loop) send(d *delivery) {
 		e, err := lp.loadEvent(d)
 		eventTime := e.Time
 		switch {
-		case errors.Is(err, events.ErrGone):
-			lp.results <- attemptResult{delivery: d, outcome: outcome{verdict: refused, directive: directiveAbort, err: err}}
-			return
 		case err != nil:
 			lp.results <- attemptResult{delivery: d, unsentErr: err}
 			return
@@ -281,6 +288,8 @@ func (lp *loop) handleResult(r attemptResult) {
 	switch {
 	case resources.Ended(lp.claim.Held):
 		// The outcome can't be written to the ledger; reportUnrecorded passes it on.
+	case errors.Is(r.unsentErr, events.ErrGone):
+		lp.handleGone(r.delivery, now)
 	case r.unsentErr != nil:
 		lp.lane.postpone(r.delivery, r.unsentErr, now)
 	case r.isProbe:
@@ -317,7 +326,7 @@ func (lp *loop) batchResults() {
 	}
 }
 
-// handleAsks carries out new operator requests, and logs those that fail. Each is answered once its result is stored.
+// handleAsks carries out new operator requests.
 func (lp *loop) handleAsks() {
 	now := time.Now()
 	for _, a := range lp.runState.Pending() {
@@ -329,11 +338,24 @@ func (lp *loop) handleAsks() {
 			lp.startTest(a, t)
 			continue
 		}
-		if err := lp.lane.handleAsk(a, now); err != nil {
-			lp.runLogger().Warn("an operator request failed", "ask", string(a.Value), "err", err)
+		if r := (lossReport{}); a.Name == TrimmedName && json.Unmarshal(a.Value, &r) == nil && r.Trimmed != nil {
+			lp.lane.losses.adoptTrimmed(parseTrimmed(r.Trimmed, a.Rev))
+			lp.status.lossCheckAt = earlier(lp.status.lossCheckAt, now.Add(deletionDelay))
+			lp.writer.addAnswer(a)
+			continue
 		}
-		lp.writer.addAnswer(a)
+		if !lp.startLookup(a) {
+			lp.answerAsk(a, now)
+		}
 	}
+}
+
+// answerAsk passes an operator request to the lane, and logs a failure. It is answered once its result is stored.
+func (lp *loop) answerAsk(a state.Ask, now time.Time) {
+	if err := lp.lane.handleAsk(a, now); err != nil {
+		lp.runLogger().Warn("an operator request failed", "ask", string(a.Value), "err", err)
+	}
+	lp.writer.addAnswer(a)
 }
 
 // reportUnrecorded passes the outcomes that are not in the ledger on to the next holder. All requests must have ended.

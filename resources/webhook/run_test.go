@@ -114,7 +114,8 @@ func (s *nodeFixture) publish(from, to int) (last int64) {
 	return last
 }
 
-// A webhook reports missed events until its next delivery, even across a change of holder.
+// A webhook reports missed events until its next delivery, even across a change of holder. Deleted events are
+// reported for longer; see TestALossIsNotifiedOnceAndDelaysTheRecovery.
 func TestMissedEventsAreReportedUntilTheNextDelivery(t *testing.T) {
 	s := newNodeFixture(t)
 	came, free := make(chan struct{}, 21), make(chan struct{})
@@ -142,7 +143,6 @@ func TestMissedEventsAreReportedUntilTheNextDelivery(t *testing.T) {
 	if c := s.awaitState(stateMissed); !strings.Contains(c.Err.Error(), "/t/e10 to ") {
 		t.Errorf("reported %v; want the missed events", c.Err)
 	}
-	s.awaitState(stateReady)
 }
 
 func TestLagIncludesResentEvents(t *testing.T) {

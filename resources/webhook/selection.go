@@ -187,10 +187,11 @@ func (sc *scope) findTopicsAdded(ctx context.Context, old []string, last int64) 
 // note records the fate of a settled event that differs from what the selections imply: the event was dropped, or an
 // operator replayed it by name.
 type note struct {
-	State  State     `json:"state"` // Dropped or Delivered; an entry of the event takes precedence
+	State  State     `json:"state"` // Dropped, Delivered or, with Gone, Unknown; an entry of the event takes precedence
 	Since  time.Time `json:"since"`
 	Reason string    `json:"reason,omitempty"`
 	Epoch  int64     `json:"epoch,string,omitempty"` // like entry.Epoch
+	Gone   bool      `json:"gone,omitempty"`         // the source no longer has the event
 }
 
 // maxNotes limits the notes of a webhook. Beyond it, the oldest part of the history is forgotten.

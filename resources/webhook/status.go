@@ -19,7 +19,7 @@ import (
 const (
 	stateReady    = "ready"
 	stateFailing  = "failing"  // the last attempt failed, or nothing can be sent
-	stateMissed   = "missed"   // events were deleted or skipped undelivered, and nothing has been delivered since
+	stateMissed   = "missed"   // events were deleted or skipped undelivered; see gapErr and lossWarning
 	stateInDoubt  = "in_doubt" // an operator must decide about deliveries that may have reached the receiver
 	stateDisabled = "disabled" // nothing is sent until the spec is put again
 )
@@ -34,12 +34,16 @@ type statusReporter struct {
 
 	reported   string // state and error of the last condition reported
 	gauges     gauges // as last set in the meter
-	gapErr     error  // why events were missed; set until the next delivery
+	gapErr     error  // why events were skipped; set until the next delivery
 	numEvicted int    // dead letters deleted under dead_letter.max since there was last room for more
+
+	lossWarning string    // describes the stored losses, until missedPeriod after the next delivery
+	lossCheckAt time.Time // when to look for new losses, or zero
 
 	blocker blocker // as of the last call of notifyBlocked
 
 	notifiedFailing  bool
+	notifiedAuth     bool
 	notifiedDisabled bool
 	unauthorized     bool // the last attempt got 401 or 403, or its login was refused
 }
@@ -76,16 +80,20 @@ func (s *statusReporter) recordFate(fate string, d *delivery) {
 	}
 }
 
-// recordGap logs and counts a gap in the log. The status shows it until the next delivery.
+// recordGap logs and counts skipped events. The status shows them until the next delivery.
 func (s *statusReporter) recordGap(err error) {
 	s.runLogger().Error("the webhook has missed events", "err", err)
 	s.meter.Gap()
 	s.gapErr = fmt.Errorf("deliver: %w", err)
 }
 
-// recordDelivery clears a gap from the status, and measures the lag of a delivered event that has a time.
+// recordDelivery clears a gap from the status, starts the missedPeriod of a loss, and measures the lag of a delivered
+// event that has a time.
 func (s *statusReporter) recordDelivery(eventTime, now time.Time) {
 	s.gapErr = nil
+	if s.lossWarning != "" && s.lane.losses.own.DeliveredAt.IsZero() {
+		s.lane.editLosses().DeliveredAt = now.UTC()
+	}
 	if !eventTime.IsZero() {
 		s.meter.Lag(now.Sub(eventTime))
 	}
@@ -121,6 +129,9 @@ func (s *statusReporter) report(stalled error, hostDelayed bool, outage stall.Er
 		c = cluster.Condition{State: stateInDoubt, Err: fmt.Errorf("deliver: %d in doubt: the receiver may have them; see drm deliveries %s, then run drm replay or drm drop",
 			l.numInDoubt, s.claim.Key)}
 	}
+	if c.State == stateReady && s.lossWarning != "" {
+		c.State = stateMissed
+	}
 	if c.State == stateFailing && strings.Contains(c.Err.Error(), tokens.ErrRefused.Error()) { // the ledger stores errors as text
 		c.State = resources.StateAuthFailed
 	}
@@ -149,6 +160,9 @@ func (s *statusReporter) addWarnings(err error) error {
 			// %.0w wraps err without repeating its text
 			err = fmt.Errorf("deliver: %s; %s%.0w", warning, strings.TrimPrefix(err.Error(), "deliver: "), err)
 		}
+	}
+	if s.lossWarning != "" {
+		add(s.lossWarning)
 	}
 	if s.blocker.delivery != nil {
 		add(s.blocker.reason)
@@ -189,9 +203,12 @@ func (s *statusReporter) notifyTransition(wasFailing bool, since time.Time, o ou
 	}
 }
 
-// notifyRecovered queues a recovery notice, unless an event still blocks others. since is zero if the notice only ends
-// an earlier one.
+// notifyRecovered queues a recovery notice, unless an event still blocks others or the status shows a loss. since is
+// zero if the notice only ends an earlier one.
 func (s *statusReporter) notifyRecovered(since time.Time) {
+	if s.lossWarning != "" {
+		return
+	}
 	if s.blocker.delivery == nil {
 		s.notices.Add(notice.Recovered, notice.Data{State: stateReady, Since: since})
 	}
@@ -199,7 +216,7 @@ func (s *statusReporter) notifyRecovered(since time.Time) {
 
 // notifyDisabled queues a notice if the webhook is disabled.
 func (s *statusReporter) notifyDisabled() {
-	if off := s.lane.disabled; off != nil {
+	if off := s.lane.disabled; off != nil && !s.precedesLoss(off.Since) {
 		s.notices.Add(notice.Disabled, notice.Data{State: stateDisabled, Since: off.Since, Reason: off.Reason})
 	}
 }
@@ -214,7 +231,13 @@ func (s *statusReporter) notifyFailing(now time.Time) (at time.Time) {
 	if at = p.failingSince.Add(time.Duration(s.spec.Breaker.OpenFor)); !p.isOpen() && now.Before(at) {
 		return at
 	}
+	// The Outbox knows only the last notice, and would repeat this one after that of a loss.
+	isRepeat := (s.precedesLoss(at) || s.notifiedFailing && s.precedesLoss(p.failingSince)) && (s.notifiedAuth || !s.unauthorized)
 	s.notifiedFailing = true
+	if isRepeat {
+		return time.Time{}
+	}
+	s.notifiedAuth = s.unauthorized
 	d := notice.Data{State: stateFailing, Since: p.failingSince, Reason: s.lane.lastErr.Error()}
 	s.notices.Add(notice.Failing, d)
 	if s.unauthorized {

@@ -16,8 +16,8 @@
 //   - An attempt is in doubt only if the receiver may have the complete request. Otherwise it is retried in every
 //     delivery mode.
 //   - A process that survives the loss of its claim reports the outcomes of its attempts to the next holder.
-//   - Every event is delivered, or is in the ledger with a reason: waiting, in doubt or dead. A disabled webhook loses
-//     only the events that are trimmed from the log.
+//   - Every event is delivered, or is in the ledger with a reason: waiting, in doubt or dead. An event that is trimmed
+//     from the log before that is counted in the ledger as lost (loss.go, recorder.go, missed.go, gone.go).
 //   - Nothing is sent once the claim is lost. The epoch is sent as a fencing token in the header drm-fence, so that a
 //     receiver can refuse requests that a paused process still had in its buffers.
 //   - A webhook without events writes nothing.
@@ -130,11 +130,11 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 	lp.lane.account = control.HashAccount(c.Spec)
 	lp.admission.beginStartup(time.Now())
 	defer lp.admission.finishStartup()
-	if c.Past != nil && c.Past.State == stateMissed {
-		lp.status.gapErr = c.Past.Err
-	}
 	if err := lp.resume(); err != nil {
 		return cache.Secrets.HideError(err)
+	}
+	if c.Past != nil && c.Past.State == stateMissed && lp.status.gapErr == nil && lp.lane.losses.own.MissedSince.IsZero() {
+		lp.status.gapErr = c.Past.Err
 	}
 	lp.status.notices = r.notifier.Open(&c, s.Notify)
 	defer lp.status.notices.Close(ctx)
