@@ -11,9 +11,9 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// deleteEvents deletes the events of d and the reservations of their ids. If a webhook still needed them, it logs an
-// error and sets t.lossErr.
-func (t *trimmer) deleteEvents(ctx context.Context, d deletionList) error {
+// deleteEvents deletes the events of d and the reservations of their ids. If a webhook still needed them, it stores
+// the loss with the webhook, logs an error and sets t.lossErr.
+func (t *trimmer) deleteEvents(ctx context.Context, d deletionList) (err error) {
 	deleted := 0
 	defer func() {
 		t.meter.Trim(d.reason, deleted)
@@ -25,7 +25,17 @@ func (t *trimmer) deleteEvents(ctx context.Context, d deletionList) error {
 		t.logger.Error("events were deleted that not every webhook has delivered", "events", deleted, "reason", d.reason,
 			"from", d.events[0].at.String(), "to", d.events[len(d.events)-1].at.String())
 	}()
-	for left := d.events; len(left) > 0; {
+	if d.reason == resources.TrimPassed || len(d.events) == 0 {
+		deleted, err = t.deleteKeys(ctx, d.events)
+	} else {
+		deleted, err = t.deleteNeeded(ctx, d)
+	}
+	return err
+}
+
+// deleteKeys deletes the events in list and the reservations of their ids, and returns the number of deleted events.
+func (t *trimmer) deleteKeys(ctx context.Context, list []candidate) (deleted int, _ error) {
+	for left := list; len(left) > 0; {
 		n := min(len(left), cluster.MaxCommit/2)
 		ops, claims := make([]cluster.Op, n), map[string]cluster.Op{}
 		for i, e := range left[:n] {
@@ -36,11 +46,11 @@ func (t *trimmer) deleteEvents(ctx context.Context, d deletionList) error {
 		}
 		done, err := t.commitDeletions(ctx, ops, slices.Collect(maps.Values(claims))...)
 		if deleted += done; err != nil {
-			return fmt.Errorf("delete events: %w", err)
+			return deleted, fmt.Errorf("delete events: %w", err)
 		}
 		left = left[n:]
 	}
-	return nil
+	return deleted, nil
 }
 
 // deleteOp returns a fenced operation that deletes path if it is still at revision rev.

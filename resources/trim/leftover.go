@@ -94,7 +94,9 @@ func (t *trimmer) findOrphans(ctx context.Context) (map[cluster.Key]*orphan, err
 				l = &orphan{}
 				found[k] = l
 			}
-			l.newestRev = max(l.newestRev, rec.Rev)
+			if !isLossRecord(k, rec.Path) {
+				l.newestRev = max(l.newestRev, rec.Rev)
+			}
 			if slices.Contains(singleRoots, root) {
 				l.singleKeys = append(l.singleKeys, cluster.Guard{Path: rec.Path, Rev: rec.Rev})
 			}

@@ -113,6 +113,8 @@ type trimmer struct {
 	isContinued bool  // the last pass has left work for the next
 	lossErr     error // describes the needed events that the last pass deleted, if any
 
+	losses lossState
+
 	orphans, savedOrphans graceStarts     // now, and as last stored
 	startedAt, sweptAt    cluster.Instant // when this run and its last sweep began
 }
@@ -193,6 +195,7 @@ func (r *Runner) newTrimmer(s *spec, c cluster.Claim) (*trimmer, error) {
 		}
 		h.ages.dropMarkersAbove(rec.Rev)
 	}
+	h.restoreLosses(records)
 	h.savedAge = h.ages.Counted
 	if h.ages.SpecsRev != 0 {
 		h.orphans = maps.Clone(h.savedOrphans)
@@ -206,6 +209,9 @@ const agesName = "ages"
 // runRound updates the ageIndex, runs a pass if there are events, and tends the orphans. more reports that the next
 // round should follow immediately.
 func (t *trimmer) runRound(ctx context.Context) (more bool, err error) {
+	if err := t.resumeDeletion(ctx); err != nil {
+		return false, err
+	}
 	n, rev, err := t.store.Count(ctx, lease.Range{Below: events.Root})
 	if err != nil {
 		return false, fmt.Errorf("count events: %w", err)
