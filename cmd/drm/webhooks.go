@@ -139,7 +139,7 @@ func (c *deliveriesCommand) printEvent(ctx context.Context, key cluster.Key, nam
 }
 
 // summaryRows returns label and value rows for the webhook's state, its cursor, its event counts and the events
-// that it has skipped.
+// that it has lost or skipped.
 func (r *deliveriesReport) summaryRows() [][]string {
 	where := r.State
 	if r.Holder != "" {
@@ -159,6 +159,9 @@ func (r *deliveriesReport) summaryRows() [][]string {
 		counts = append(counts, fmt.Sprintf("%d %s", r.Counts[state], strings.ReplaceAll(string(state), "_", " ")))
 	}
 	rows = append(rows, []string{"events", strings.Join(counts, ", ")})
+	if r.Lost != nil {
+		rows = append(rows, []string{"lost", r.Lost.String()}, []string{"last loss", formatAgo(r.Lost.Last) + ": " + r.Lost.Reason})
+	}
 	for _, s := range r.Skipped {
 		what := "events"
 		if s.Events > 0 {
@@ -332,7 +335,7 @@ func (a *actionCommand) execute(ctx context.Context, key cluster.Key, choice web
 	case err != nil:
 		return err
 	case a.dryRun:
-		return errors.Join(a.printPreview(plan), a.warnIfDisabled(key, plan))
+		return errors.Join(a.printPreview(plan), a.warnIfGone(plan), a.warnIfDisabled(key, plan))
 	case h.Pending != nil && h.Pending.Reason != cluster.UnheldWaiting:
 		return fmt.Errorf("nothing was requested: no node holds %s: %s", key, h.Reason())
 	}
@@ -345,7 +348,16 @@ func (a *actionCommand) execute(ctx context.Context, key cluster.Key, choice web
 	if err != nil && n == 0 {
 		return err
 	}
-	return errors.Join(a.printResult(actionResult{plan, n}), a.warnIfDisabled(key, plan), err)
+	return errors.Join(a.printResult(actionResult{plan, n}), a.warnIfGone(plan), a.warnIfDisabled(key, plan), err)
+}
+
+// warnIfGone prints how many events a replay omits. JSON output has the member "gone" instead.
+func (a *actionCommand) warnIfGone(p *webhook.Plan) error {
+	if p.Gone == 0 || a.output == "json" {
+		return nil
+	}
+	_, err := fmt.Fprintf(a.stdout, "%s can't be sent: gone from the log\n", terminal.Count(p.Gone, "event"))
+	return err
 }
 
 // warnIfDisabled warns that a replay has no effect while the webhook is disabled. JSON output has the member "disabled"

@@ -355,7 +355,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize }} events were dead-lettered in 15 minutes."
-          description: "\"drm deliveries webhook/ID --dead\" shows the events and reasons. drm replay can resend them until dead_letter.retention expires."
+          description: "\"drm deliveries webhook/ID --dead\" shows the events and reasons. drm replay can resend them while they are in the event log."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmdeadletters
 
       - alert: DrmViewDiffers

@@ -439,7 +439,7 @@ tests:
           - exp_labels: {severity: warning, job: drm}
             exp_annotations:
               summary: "3 events were dead-lettered in 15 minutes."
-              description: "\"drm deliveries webhook/ID --dead\" shows the events and reasons. drm replay can resend them until dead_letter.retention expires."
+              description: "\"drm deliveries webhook/ID --dead\" shows the events and reasons. drm replay can resend them while they are in the event log."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmdeadletters
 
   - name: a backlog grows, one that shrinks is ignored

@@ -34,7 +34,7 @@ export function renderDeliveries(webhook, path) {
     webhook.state,
   );
   if (!response.value) return renderSection(title, renderLoading(response));
-  const {events, backlog, skipped = []} = response.value;
+  const {events, backlog, lost, skipped = []} = response.value;
   const counts = {...response.value.counts, backlog};
   return renderSection(
     title,
@@ -45,8 +45,16 @@ export function renderDeliveries(webhook, path) {
     ),
     Object.keys(listTitles).map(stage => renderEvents(webhook, stage, events, counts[stage])),
     skipped.map(renderSkipped),
-    !events.length && !skipped.length && renderNote('No events need attention.'),
+    lost && renderLost(lost),
+    !events.length && !skipped.length && !lost && renderNote('No events need attention.'),
   );
+}
+
+function renderLost({events, unsettled = 0, uncounted, from, to, last, reason}) {
+  const counted = events + unsettled;
+  const what = counted ? (uncounted ? 'At least ' : '') + pluralize(counted, 'event') : 'Events';
+  const range = from ? `, from ${from} to ${to}` : '';
+  return renderNote(`${what} lost${range}. Last loss ${formatAge(now() - Date.parse(last))}: ${reason}.`);
 }
 
 function renderSkipped({events, since, reason, replay}) {
@@ -82,22 +90,22 @@ function renderEvents(webhook, stage, events, total) {
   );
 }
 
-function renderEvent(webhook, {event: ref, reason, since, attempts}) {
+function renderEvent(webhook, {event: ref, reason, since, attempts, gone}) {
   const age = since && ` ${formatAge(now() - Date.parse(since))}, `;
   return el(
     'li',
     {'data-key': ref},
     el('b', {class: 'id'}, shortenEventRef(ref)),
     el('span', {}, capitalize(reason ?? ''), el('small', {class: 'soft'}, age, pluralize(attempts, 'attempt'))),
-    el('span', {class: 'acts'}, renderButtons(webhook, {events: [ref]}, '', shortenEventRef(ref))),
+    el('span', {class: 'acts'}, renderButtons(webhook, {events: [ref]}, '', shortenEventRef(ref), gone)),
   );
 }
 
 // renderButtons returns the Replay and Drop buttons. selection is the request body, suffix extends the visible label,
-// and subject names the events for screen readers.
-function renderButtons(webhook, selection, suffix, subject) {
+// and subject names the events for screen readers. An event that is gone can only be dropped.
+function renderButtons(webhook, selection, suffix, subject, gone) {
   if (!mayOperate()) return null;
-  return ['replay', 'drop'].map(verb => {
+  return (gone ? ['drop'] : ['replay', 'drop']).map(verb => {
     const label = capitalize(verb) + suffix;
     const data = {
       'data-do': 'settle',
