@@ -27,6 +27,7 @@ type session struct {
 	lost       chan nats.Status // receives a value when the connection is closed
 	consumer   jetstream.Consumer
 	delivered  uint64 // consumer sequence of the last known delivery
+	pullEnd    uint64 // consumer sequence of the delivery that completes the pull
 	batch      jetstream.MessageBatch
 	cancelPull context.CancelFunc // cancels the pull of batch
 }
@@ -53,6 +54,9 @@ func (s *Stream) lookupStream(ctx context.Context) (*nats.Conn, jetstream.Stream
 	case err != nil:
 		return nil, nil, fmt.Errorf("inspect stream %s: %w", s.spec.Stream, ctxerr.PreferCause(ctx, err))
 	}
+	if info := stream.CachedInfo(); info.Config.Replicas > 1 && info.Cluster != nil && info.Cluster.Leader == "" {
+		return nil, nil, fmt.Errorf("inspect stream %s: it has no leader", s.spec.Stream) // a lagging replica may have answered
+	}
 	return nc, stream, nil
 }
 
@@ -64,24 +68,19 @@ func (s *Stream) openSession(ctx context.Context) error {
 		return err
 	}
 	info := stream.CachedInfo()
-	before := s.created
-	s.created = info.Created
-	if !before.IsZero() && !before.Equal(info.Created) || info.State.LastSeq < s.last {
-		return fmt.Errorf("stream %s was recreated, and the old stream's messages after %d are lost: %w", s.spec.Stream, s.last, events.ErrAnother)
+	if err := s.checkIdentity(ctx, info); err != nil {
+		return err
 	}
-	c, err := s.ensureConsumer(ctx, stream)
+	c, err := s.ensureConsumer(ctx, nc, stream)
 	if err != nil {
 		return s.spec.explainOldServer(err, nc.ConnectedServerVersion())
 	}
 	at := c.CachedInfo().Delivered
-	known := s.last
-	if len(s.subjects) > 0 {
-		known = max(known, at.Stream) // the consumer has already filtered the messages up to there
-	}
-	if first := info.State.FirstSeq; s.last > 0 && first > known+1 {
-		s.recordGap(known+1, first-1)
-		s.last = first - 1
-	}
+	s.adoptStream(info, at.Stream)
+	s.recordState(info)
+	s.accountForStart(info)
+	s.pending, s.lostConsumer, s.checkpoint.SurveyAt = c.CachedInfo().NumPending, false, time.Now().Add(minSurveyDelay)
+	s.last = max(s.last+1, info.State.FirstSeq) - 1
 	s.catchUpTo = max(s.last, at.Stream)
 	s.session = &session{nc: nc, lost: nc.StatusChanged(nats.CLOSED), consumer: c, delivered: at.Consumer}
 	s.mu.Lock()
@@ -103,44 +102,61 @@ func (s *Spec) explainOldServer(err error, version string) error {
 	return fmt.Errorf("%w; upgrade the server from NATS %s: drm needs 2.9, or 2.10 with source.subjects", err, version)
 }
 
-// receive starts a pull if none is running, waits for a message, and appends all available ones to s.received.
-func (s *Stream) receive(ctx context.Context, limit int) error {
-	sess := s.session
-	if sess.batch == nil {
-		pull, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.pullExpiry)
-		batch, err := sess.consumer.Fetch(min(limit, s.pullBatch), jetstream.FetchContext(pull), jetstream.FetchHeartbeat(min(heartbeat, s.pullExpiry/3)))
-		if err != nil {
-			cancel()
-			return fmt.Errorf("receive from stream %s: %w", s.spec.Stream, err)
-		}
-		sess.batch, sess.cancelPull = batch, cancel
+// startPull asks the consumer for up to limit messages.
+func (s *Stream) startPull(ctx context.Context, limit int) error {
+	if err := s.checkStart(ctx); err != nil || s.session == nil {
+		return err
 	}
-	tick := time.NewTimer(s.consumerAckWait / 3)
+	pull, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.pullExpiry)
+	batch, err := s.session.consumer.Fetch(min(limit, s.pullBatch), jetstream.FetchContext(pull), jetstream.FetchHeartbeat(min(heartbeat, s.pullExpiry/3)))
+	if err != nil {
+		cancel()
+		return fmt.Errorf("receive from stream %s: %w", s.spec.Stream, err)
+	}
+	s.session.batch, s.session.cancelPull, s.session.pullEnd = batch, cancel, s.session.delivered+uint64(min(limit, s.pullBatch))
+	return nil
+}
+
+// receive waits for a message of the pull until other work is due, and appends all available ones to s.received.
+func (s *Stream) receive(ctx context.Context) error {
+	sess := s.session
+	if err := s.drainPull(); err != nil || sess.batch == nil || len(s.received) > 0 {
+		return err
+	}
+	tick := time.NewTimer(min(s.consumerAckWait/3, time.Until(s.checkpoint.SurveyAt)))
 	defer tick.Stop()
 	select {
 	case m, ok := <-sess.batch.Messages():
 		if !ok {
-			return s.finishPull()
+			if err := s.finishPull(); err != nil || sess.delivered >= sess.pullEnd || !s.isFiltered() {
+				return err
+			}
+			return s.survey(ctx, true)
 		}
 		s.received = append(s.received, m)
 	case <-tick.C:
-		s.reportProgress()
 	case <-sess.lost:
 		return fmt.Errorf("receive from stream %s: %w", s.spec.Stream, nats.ErrConnectionClosed)
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	for {
+	return s.drainPull()
+}
+
+// drainPull appends the available messages of the pull, if there is one, to s.received.
+func (s *Stream) drainPull() error {
+	for s.session.batch != nil {
 		select {
-		case m, ok := <-sess.batch.Messages():
+		case m, ok := <-s.session.batch.Messages():
 			if !ok {
-				return nil
+				return s.finishPull()
 			}
 			s.received = append(s.received, m)
 		default:
 			return nil
 		}
 	}
+	return nil
 }
 
 // finishPull cleans up after a pull that is complete or has timed out.
@@ -216,7 +232,7 @@ const ownerMarker = "made by drm"
 
 // ensureConsumer returns the durable consumer. It creates the consumer if it is missing, and updates it if drm owns it
 // and the spec has changed.
-func (s *Stream) ensureConsumer(ctx context.Context, stream jetstream.Stream) (jetstream.Consumer, error) {
+func (s *Stream) ensureConsumer(ctx context.Context, nc *nats.Conn, stream jetstream.Stream) (jetstream.Consumer, error) {
 	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
 	want := jetstream.ConsumerConfig{
@@ -229,13 +245,15 @@ func (s *Stream) ensureConsumer(ctx context.Context, stream jetstream.Stream) (j
 	c, err := stream.Consumer(ctx, s.consumer)
 	switch {
 	case errors.Is(err, jetstream.ErrConsumerNotFound):
+		s.lostConsumer = !s.checkpoint.IsZero()
+		s.addOwner(nc, &want)
 		c, err = stream.CreateConsumer(ctx, want)
 	case err == nil:
 		if err := s.checkConsumer(c.CachedInfo().Config); err != nil {
 			return nil, fmt.Errorf("use consumer %s of stream %s: %w; change it, or name another in source.consumer", s.consumer, s.spec.Stream, err)
 		}
-		if have := c.CachedInfo().Config; have.Description == ownerMarker &&
-			(have.AckWait != s.ackWait || have.MaxAckPending != s.maxAckPending || !slices.Equal(filterSubjects(have), s.spec.Subjects)) {
+		if have := c.CachedInfo().Config; have.Description == ownerMarker && (s.addOwner(nc, &have) ||
+			have.AckWait != s.ackWait || have.MaxAckPending != s.maxAckPending || !slices.Equal(filterSubjects(have), s.spec.Subjects)) {
 			have.AckWait, have.MaxAckPending, have.FilterSubject, have.FilterSubjects = s.ackWait, s.maxAckPending, "", s.spec.Subjects
 			c, err = stream.UpdateConsumer(ctx, have)
 		}

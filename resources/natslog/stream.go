@@ -15,7 +15,9 @@
 //   - An event is acknowledged only when it is passed to Settled, and is marked as in progress until then. If an ack is
 //     lost, the event is redelivered, recognized as settled, and acknowledged again. So a stream that retains messages
 //     for its consumers retains all unsettled events.
-//   - Messages deleted before they were read are reported as a gap. A recreated stream counts as a different log.
+//   - Messages deleted before they were read are reported as a gap, and only once if the caller stores the
+//     checkpoint. With subjects, so is the deletion of messages whose subjects the reader had no chance to see.
+//   - A recreated stream counts as a different log.
 //   - A deleted consumer is recreated at the position. A consumer that drm did not create is never modified.
 //   - A missing permission is reported immediately.
 //   - Reads go to the stream's leader, because a lagging replica would report messages that it has not seen yet as
@@ -35,6 +37,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/feed/checkpoint"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/internal/feed/natsdeny"
 	"github.com/drm-cluster/drm/resources"
@@ -61,8 +64,8 @@ type Options struct {
 	Newest func() bool
 }
 
-// Stream reads a stream as the event log of one resource. Origin, Seek and Next must not be called concurrently. The
-// other methods may be called at any time before Close.
+// Stream reads a stream as the event log of one resource. Get and Settled may be called at any time before Close. The
+// other methods must not be called concurrently.
 type Stream struct {
 	spec          *Spec
 	consumer      string
@@ -71,17 +74,23 @@ type Stream struct {
 	newest        func() bool
 	conn          *natsconn.Conn
 
-	last       uint64 // sequence of the last message read
-	catchUpTo  uint64 // messages up to this sequence are read directly, not from the consumer
-	created    time.Time
+	last       uint64            // sequence of the last message read
+	catchUpTo  uint64            // messages up to this sequence are read directly, not from the consumer
 	session    *session          // nil while disconnected
 	received   []jetstream.Msg   // delivered by the consumer, not yet processed
 	ready      []events.Event    // not yet returned by Next
-	gap        *events.GapError  // not yet returned by Next
+	loss       *lossError        // not yet returned by Next
 	progressAt time.Time         // time of the last reportProgress
 	mu         sync.Mutex        // guards unacked, nc, cancelStep, permissionErr and deniedAck
 	unacked    map[uint64]string // reply subject by stream sequence
 	nc         *nats.Conn        // connection of the current or last session
+
+	checkpoint   checkpoint.Stream
+	owner        string    // see Resume
+	pending      uint64    // messages that the consumer has yet to deliver
+	lostAt       time.Time // when a loss was last returned
+	expectedFrom uint64    // the lowest sequence that an expected message may have
+	lostConsumer bool      // the consumer had to be created again for the session that is opening
 
 	// Settings of the consumer; see adoptLimits.
 	subjects        []string
@@ -137,25 +146,54 @@ const afterAllNames = "~"
 
 // Seek makes Next continue after the given position. The zero Position precedes all messages.
 func (s *Stream) Seek(after events.Position) {
+	s.Resume(after, checkpoint.Stream{}, s.owner)
+}
+
+// Resume is like Seek, for a caller that has a checkpoint from Poll. owner identifies the caller for ReleaseConsumer.
+func (s *Stream) Resume(after events.Position, from checkpoint.Stream, owner string) {
 	s.closeSession()
-	s.last, s.ready, s.gap = uint64(after.Rev), nil, nil
+	s.last, s.ready, s.loss, s.owner = uint64(after.Rev), nil, nil, owner
+	s.checkpoint = from.ForgetRead()
+	s.checkpoint.Consume(s.last)
+	s.expectedFrom = s.checkpoint.Consumed + 1
 }
 
 // Next blocks until events are available, and returns between one and limit of them in stream order. It may return
-// unsettled events again. An error that matches events.ErrGap or events.ErrAnother is returned once. After any other
-// error Next may be called again, and starts by reconnecting.
+// unsettled events again. An error that matches events.ErrGap is returned once, and events.ErrAnother calls for Seek.
+// After any other error Next may be called again, and starts by reconnecting.
 func (s *Stream) Next(ctx context.Context, limit int) ([]events.Event, error) {
 	for {
-		if gap := s.gap; gap != nil {
-			s.gap = nil
-			return nil, gap
+		if batch, _, err := s.Poll(ctx, limit, events.Position{Rev: int64(s.last)}); len(batch) > 0 || err != nil {
+			return batch, err
 		}
-		if n := min(limit, len(s.ready)); n > 0 {
+	}
+}
+
+// Poll is like Next, but also returns, without events, after each survey of the stream. With a limit of 0, it only
+// surveys. consumed is the caller's position. The checkpoint is valid if the error is nil or matches events.ErrGap.
+func (s *Stream) Poll(ctx context.Context, limit int, consumed events.Position) ([]events.Event, checkpoint.Stream, error) {
+	s.checkpoint.Consume(uint64(consumed.Rev))
+	batch, err := s.awaitEvents(ctx, limit)
+	s.checkpoint.Backlog = s.countBacklog()
+	return batch, s.checkpoint, err
+}
+
+// awaitEvents takes steps until there is a loss, an event or an error, or a survey is complete.
+func (s *Stream) awaitEvents(ctx context.Context, limit int) ([]events.Event, error) {
+	for hasSurveyed := false; ; {
+		if s.loss != nil {
+			return nil, s.takeLoss()
+		}
+		if n := min(limit, len(s.ready)); n > 0 || hasSurveyed {
 			batch := s.ready[:n:n]
 			s.ready = s.ready[n:]
 			return batch, nil
 		}
-		if err := s.stepOrRefusal(ctx, limit); err != nil {
+		err := s.runUntilRefused(ctx, func(ctx context.Context) (err error) {
+			hasSurveyed, err = s.step(ctx, limit)
+			return err
+		})
+		if err != nil {
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}
@@ -165,25 +203,33 @@ func (s *Stream) Next(ctx context.Context, limit int) ([]events.Event, error) {
 	}
 }
 
-// step does the next piece of work towards filling s.ready: opening a session, catching up, processing received
-// messages or pulling.
-func (s *Stream) step(ctx context.Context, limit int) error {
+// step does the next piece of work towards filling s.ready: opening a session, surveying, catching up, processing
+// received messages or pulling.
+func (s *Stream) step(ctx context.Context, limit int) (hasSurveyed bool, err error) {
 	if time.Since(s.progressAt) > s.consumerAckWait/3 {
 		s.reportProgress()
 	}
 	switch {
 	case s.session == nil:
-		return s.openSession(ctx)
+		return false, s.openSession(ctx)
+	case limit == 0 || s.session.batch != nil && !time.Now().Before(s.checkpoint.SurveyAt):
+		err := s.survey(ctx, false)
+		return s.session != nil, err
 	case s.last < s.catchUpTo:
-		return s.catchUp(ctx, limit)
+		return false, s.catchUp(ctx, limit)
 	case len(s.received) > 0:
-		return s.processReceived()
+		return false, s.processReceived()
+	case s.session.batch == nil:
+		return false, s.startPull(ctx, limit)
 	}
-	return s.receive(ctx, limit)
+	return false, s.receive(ctx)
 }
 
 // catchUp reads up to limit messages by sequence that the consumer delivered to another reader.
 func (s *Stream) catchUp(ctx context.Context, limit int) error {
+	if err := s.checkStart(ctx); err != nil || s.session == nil {
+		return err
+	}
 	ctx, cancel := withRequestTimeout(ctx)
 	defer cancel()
 	for range limit {
@@ -192,10 +238,11 @@ func (s *Stream) catchUp(ctx context.Context, limit int) error {
 			return err
 		}
 		if m == nil || m.Seq > s.catchUpTo {
+			s.accountThrough(s.catchUpTo)
 			s.last = s.catchUpTo
 			return nil
 		}
-		s.advanceTo(m.Seq)
+		s.advanceTo(m)
 		s.ready = append(s.ready, s.toEvent(m))
 		if s.last >= s.catchUpTo {
 			return nil
@@ -207,7 +254,7 @@ func (s *Stream) catchUp(ctx context.Context, limit int) error {
 // processReceived converts received messages to events. A skipped consumer sequence means that another reader got a
 // delivery; processReceived then stops and schedules a catch-up.
 func (s *Stream) processReceived() error {
-	for len(s.received) > 0 {
+	for len(s.received) > 0 && s.last >= s.catchUpTo {
 		m := s.received[0]
 		meta, err := m.Metadata()
 		if err != nil {
@@ -223,29 +270,13 @@ func (s *Stream) processReceived() error {
 		s.mu.Lock()
 		s.unacked[seq] = m.Reply()
 		s.mu.Unlock()
+		stored := &message{Subject: m.Subject(), Seq: seq, header: m.Headers(), Data: m.Data(), Time: meta.Timestamp}
 		if seq > s.last {
-			s.advanceTo(seq)
+			s.advanceTo(stored)
 		}
-		s.ready = append(s.ready, s.toEvent(&message{Subject: m.Subject(), Seq: seq, header: m.Headers(), Data: m.Data(), Time: meta.Timestamp}))
+		s.ready, s.pending = append(s.ready, s.toEvent(stored)), meta.NumPending
 	}
 	return nil
-}
-
-// advanceTo moves the position to seq and records a gap if sequences were skipped. With a subject filter it cannot
-// detect gaps, because skipped sequences may belong to other subjects.
-func (s *Stream) advanceTo(seq uint64) {
-	if s.last > 0 && seq > s.last+1 && len(s.subjects) == 0 {
-		s.recordGap(s.last+1, seq-1)
-	}
-	s.last = seq
-}
-
-// recordGap starts a pending gap at from, or extends the existing one, so that it ends at to.
-func (s *Stream) recordGap(from, to uint64) {
-	if s.gap == nil {
-		s.gap = &events.GapError{From: events.Position{Rev: int64(from)}}
-	}
-	s.gap.To = events.Position{Rev: int64(to)}
 }
 
 // Close flushes pending acks and releases the connection.
@@ -296,15 +327,14 @@ func (s *Stream) dependsOn(subject string) bool {
 	return strings.HasPrefix(subject, "_INBOX.") || has(s.spec.Stream) && (!ofConsumer || has(s.consumer))
 }
 
-// stepOrRefusal runs one step. If a permission was denied meanwhile, it returns that error instead of the step's
-// result.
-func (s *Stream) stepOrRefusal(ctx context.Context, limit int) error {
+// runUntilRefused runs step. If a permission was denied meanwhile, it returns that error instead of the step's result.
+func (s *Stream) runUntilRefused(ctx context.Context, step func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	s.mu.Lock()
 	s.cancelStep = cancel
 	s.mu.Unlock()
-	err := s.step(ctx, limit)
+	err := step(ctx)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.permissionErr != nil {

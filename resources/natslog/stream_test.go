@@ -90,7 +90,9 @@ func TestDeliveryToAnotherReader(t *testing.T) {
 	r.publish("orders.eu", 0, 1)
 	r.expectEvents(s, 0, 1)
 	s.session.cancelPull() // end the pull, so that the next message goes to whichever reader pulls first
-	for range s.session.batch.Messages() {
+	if s.session.batch != nil {
+		for range s.session.batch.Messages() {
+		}
 	}
 	s.session.batch = nil
 	c, err := r.js.Consumer(t.Context(), "ORDERS", "drm-webhook-shop")

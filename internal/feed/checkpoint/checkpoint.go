@@ -1,0 +1,60 @@
+// Package checkpoint holds what a reader knows about a JetStream stream besides its position.
+//
+// A server says neither which subjects its deleted messages had, nor reliably whether a stream is still the same. The
+// reader (package natslog) therefore records what it has seen, and the webhook stores that in its cursor.
+package checkpoint
+
+import (
+	"slices"
+	"time"
+)
+
+// Stream is the checkpoint of one reader. The zero value means that the reader has never seen the stream.
+//
+// Every sequence up to Through is accounted for: its message was consumed, has another subject, was reported as lost,
+// or is one of those that Expected and Read count.
+type Stream struct {
+	Created  time.Time `json:"created"`            // of the stream, as the server last reported it
+	LastSeq  uint64    `json:"last_seq,string"`    // the highest sequence seen
+	LastTime time.Time `json:"last_time,omitzero"` // the latest time of a message seen, on the server's clock
+
+	Consumed uint64 `json:"consumed,string"` // the furthest position of the webhook
+	Through  uint64 `json:"through,string"`
+	// Expected is the number of messages in (Consumed, Through] that were seen, and have yet to be read.
+	Expected int       `json:"expected,omitempty"`
+	Subjects uint32    `json:"subjects,omitempty"` // a hash of the subjects to which Expected applies
+	Time     time.Time `json:"time,omitzero"`      // no message after Through is older
+
+	// Read has the ascending sequences after Consumed whose messages are in memory. Its elements are never modified.
+	Read []uint64 `json:"-"`
+	// Backlog is the number of messages that the reader has not returned yet.
+	Backlog int `json:"-"`
+	// SurveyAt is when the reader wants to look at the stream again.
+	SurveyAt time.Time `json:"-"`
+	// The stream's limits will soon pass a stored checkpoint whose Through is below StaleBelow, or whose Time is before
+	// StaleBefore. The next reader would then have to report a possible loss.
+	StaleBelow  uint64    `json:"-"`
+	StaleBefore time.Time `json:"-"`
+}
+
+// IsZero reports whether the reader has never seen the stream.
+func (s Stream) IsZero() bool { return s.Created.IsZero() }
+
+// Consume records that the webhook's position has reached seq.
+func (s *Stream) Consume(seq uint64) {
+	s.Consumed, s.Through = max(s.Consumed, seq), max(s.Through, seq)
+	n, _ := slices.BinarySearch(s.Read, s.Consumed+1)
+	s.Read = s.Read[n:]
+}
+
+// ForgetRead returns the checkpoint for a reader that must read the messages in memory again.
+func (s Stream) ForgetRead() Stream {
+	s.Expected, s.Read = s.Expected+len(s.Read), nil
+	return s
+}
+
+// ShouldReplace reports whether s is worth a write of its own in place of stored. isLast means that the reader stops.
+func (s Stream) ShouldReplace(stored Stream, isLast bool) bool {
+	hasMoved, isStale := s.Through != stored.Through, stored.Through < s.StaleBelow || stored.Time.Before(s.StaleBefore)
+	return !s.Created.Equal(stored.Created) || hasMoved && isStale || isLast && (hasMoved || isStale)
+}

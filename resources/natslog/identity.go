@@ -1,0 +1,67 @@
+package natslog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/times"
+)
+
+// checkIdentity returns events.ErrAnother if the stream was recreated.
+func (s *Stream) checkIdentity(ctx context.Context, info *jetstream.StreamInfo) error {
+	if recreated, err := s.isRecreated(ctx, info); !recreated {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clear(s.unacked)
+	return fmt.Errorf("stream %s was recreated, and the old stream's messages after %d are lost: %w", s.spec.Stream, s.last, events.ErrAnother)
+}
+
+// isRecreated reports whether info describes another stream than the checkpoint does. A new time of creation doesn't
+// prove that, because restarts of some servers change it (nats-io/nats-server#8470). The times of messages stay.
+func (s *Stream) isRecreated(ctx context.Context, info *jetstream.StreamInfo) (bool, error) {
+	switch seen, state := s.checkpoint, info.State; {
+	case state.LastSeq < s.last:
+		return true, nil
+	case seen.IsZero() || seen.Created.Equal(info.Created):
+		return false, nil
+	case state.Msgs > 0 && state.FirstSeq <= seen.LastSeq:
+		return state.FirstTime.After(seen.LastTime), nil
+	case state.LastSeq < seen.LastSeq:
+		return true, nil
+	}
+	// No message is left to compare, so none can be repeated either. A stream's consumers are deleted with it.
+	_, _, err := s.lookupConsumer(ctx)
+	if errors.Is(err, jetstream.ErrConsumerNotFound) {
+		return true, nil
+	}
+	return false, err
+}
+
+// adoptStream fits the checkpoint to the stream and the consumer of a new session. The consumer is at delivered.
+func (s *Stream) adoptStream(info *jetstream.StreamInfo, delivered uint64) {
+	c, subjects := &s.checkpoint, hash(strings.Join(s.subjects, " "))
+	switch {
+	case c.IsZero() && s.last == 0:
+		c.Through, c.Time = max(info.State.FirstSeq, 1)-1, info.State.FirstTime
+	case c.IsZero() && s.isFiltered():
+		c.Through = max(c.Through, delivered) // the consumer has already filtered the messages up to there
+	case c.Subjects != subjects && c.Expected > 0:
+		c.Through, c.Expected = max(c.Consumed, s.last), 0
+	}
+	c.Created, c.Subjects = info.Created, subjects
+	c.Through = min(c.Through, info.State.LastSeq) // a server that crashes may lose its last messages
+}
+
+// recordNewest records that the stream has reached a sequence and a time.
+func (s *Stream) recordNewest(seq uint64, at time.Time) {
+	c := &s.checkpoint
+	c.LastSeq, c.LastTime = max(c.LastSeq, seq), times.Later(c.LastTime, at)
+}

@@ -1,0 +1,170 @@
+//go:build e2e
+
+package natslog
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/feed/checkpoint"
+	"github.com/drm-cluster/drm/test/natstest"
+)
+
+const onlyEU = `, "subjects": ["orders.eu"]`
+
+// purge deletes messages from the stream.
+func (r *rig) purge(options ...jetstream.StreamPurgeOpt) {
+	r.t.Helper()
+	stream, err := r.js.Stream(r.t.Context(), "ORDERS")
+	if err == nil {
+		err = stream.Purge(r.t.Context(), options...)
+	}
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// restart closes s, and returns a reader that continues from its stored checkpoint.
+func (r *rig) restart(s *Stream, fields string) *Stream {
+	r.t.Helper()
+	s.Close()
+	var stored checkpoint.Stream
+	raw, err := json.Marshal(s.checkpoint.ForgetRead())
+	if err := errors.Join(err, json.Unmarshal(raw, &stored)); err != nil {
+		r.t.Fatal(err)
+	}
+	s = r.open(fields)
+	s.Resume(events.Position{Rev: int64(stored.Consumed)}, stored, "")
+	return s
+}
+
+// poll returns the size of each loss, or -1 if that is unknown, up to the first result that is no loss. It consumes
+// nothing.
+func (r *rig) poll(s *Stream, limit int) (losses []int) {
+	r.t.Helper()
+	ctx, cancel := context.WithTimeout(r.t.Context(), testTimeout)
+	defer cancel()
+	for {
+		var counted interface{ CountLost() int }
+		switch _, _, err := s.Poll(ctx, limit, events.Position{}); {
+		case err == nil:
+			return losses
+		case !errors.Is(err, events.ErrGap):
+			r.t.Fatal(err)
+		case errors.As(err, &counted):
+			losses = append(losses, counted.CountLost())
+		default:
+			losses = append(losses, -1)
+		}
+	}
+}
+
+// A message that is deleted while the caller has it in memory is lost only when the caller stops.
+func TestEachLossIsReportedOnce(t *testing.T) {
+	t.Parallel()
+	for fields, want := range map[string][]int{"": {4, 1}, onlyEU: {-1, -1}} {
+		r := newRig(t)
+		r.publish("orders.eu", 0, 5)
+		s := r.open(fields)
+		r.expectEvents(s, 0, 1)
+		if r.poll(s, 0); s.checkpoint.Backlog != 4 {
+			t.Errorf("%q: the backlog is %d; want 4", fields, s.checkpoint.Backlog)
+		}
+		r.purge()
+		losses := r.poll(s, 0)
+		for range 2 {
+			s = r.restart(s, fields)
+			losses = append(losses, r.poll(s, 0)...)
+		}
+		if !slices.Equal(losses, want) {
+			t.Errorf("%q: the losses are %v; want %v", fields, losses, want)
+		}
+	}
+}
+
+func TestLossBetweenPullsIsReported(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.publish("orders.eu", 0, 5)
+	s := r.open(onlyEU)
+	r.expectEvents(s, 0, 1)
+	r.purge(jetstream.WithPurgeKeep(1))
+	if losses := r.poll(s, 1); len(losses) != 1 {
+		t.Errorf("the losses are %v; want one loss", losses)
+	}
+}
+
+func TestLossInTheMiddleOfTheStreamIsReported(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.publish("orders.us", 0, 1)
+	r.publish("orders.eu", 1, 3)
+	s := r.open(onlyEU)
+	r.poll(s, 0)
+	r.purge(jetstream.WithPurgeSubject("orders.eu"))
+	if losses := r.poll(s, 0); len(losses) != 1 {
+		t.Errorf("the losses are %v; want one loss", losses)
+	}
+}
+
+func TestQuietReaderLosesNothing(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	s := r.open(onlyEU)
+	r.poll(s, 10) // leaves a pull waiting
+	r.publish("orders.us", 0, 5)
+	r.purge()
+	if losses := append(r.poll(s, 0), r.poll(r.restart(s, onlyEU), 0)...); losses != nil {
+		t.Errorf("the losses are %v; want none", losses)
+	}
+}
+
+// A stream with interest retention deletes the messages of other subjects immediately.
+func TestPausedReaderOfAnInterestStreamLosesNothing(t *testing.T) {
+	t.Parallel()
+	r := newRigOn(t, natstest.Start(t))
+	config := jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}, Retention: jetstream.InterestPolicy, MaxAge: time.Hour}
+	if _, err := r.js.CreateStream(t.Context(), config); err != nil {
+		t.Fatal(err)
+	}
+	s := r.open(onlyEU)
+	r.poll(s, 0)
+	r.publish("orders.us", 0, 5)
+	if losses := r.poll(r.restart(s, onlyEU), 0); losses != nil {
+		t.Errorf("the losses are %v; want none", losses)
+	}
+}
+
+func TestStreamIsIdentifiedByItsMessages(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct{ recreated, purged bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
+		r := newRig(t)
+		r.publish("orders.eu", 0, 2)
+		s := r.open("")
+		r.expectEvents(s, 0, 2)
+		s.checkpoint.Consume(2)
+		s.checkpoint.Created = s.checkpoint.Created.Add(-time.Hour) // as after the restart of an older server
+		s = r.restart(s, "")
+		if test.recreated {
+			if err := r.js.DeleteStream(t.Context(), "ORDERS"); err != nil {
+				t.Fatal(err)
+			}
+			natstest.CreateStream(t, r.js, "ORDERS", "orders.>")
+		}
+		r.publish("orders.eu", 2, 7)
+		if test.purged {
+			r.purge(jetstream.WithPurgeSequence(3))
+		}
+		batch, err := s.Next(t.Context(), 1)
+		if errors.Is(err, events.ErrAnother) != test.recreated || !test.recreated && (err != nil || batch[0].ID != "e2") {
+			t.Errorf("%+v: got %v, %v; want ErrAnother for a new stream, and otherwise e2", test, refs(batch), err)
+		}
+	}
+}
