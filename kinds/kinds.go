@@ -107,9 +107,11 @@ func (o Options) newExtension(env node.Env) node.Extension {
 	counted, burst := metrics.Add(env.Metrics, Names()), &footprint.Burst{}
 	if env.Etcd != nil {
 		ext, backlogs = o.newTopicExtension(env), env.Topics.Backlogs
-		counted.CollectBacklog(env.Topics.Unread)
 	}
 	ext.Rates = rates.New(env.Node, backlogs)
+	if env.Etcd != nil {
+		counted.CollectBacklog(func() int { return env.Topics.Unread() + ext.Rates.SumStreamBacklogs() })
+	}
 	ext.Rates.MessageKinds = []string{httppoll.Kind, redis.Kind, webhook.Kind, websocket.Kind}
 	ext.QueuedKinds = ext.Rates.MessageKinds
 	if len(o.ResourceMetrics) > 0 {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 	"github.com/drm-cluster/drm/test/long"
@@ -32,7 +33,8 @@ type streamFixture struct {
 	js   jetstream.JetStream
 	key  cluster.Key
 
-	specRev int64 // of the next run
+	specRev int64  // of the next run
+	source  string // the "source" or "topics" field of the next run
 
 	mu     sync.Mutex
 	posts  map[string]int
@@ -46,7 +48,13 @@ func newStreamFixture(t testing.TB) *streamFixture {
 	}
 	natstest.CreateStream(t, s.js, "ORDERS", "orders.>")
 	s.runner.ackWait = time.Second
+	s.setSource(srv.URL, `"stream": "ORDERS"`)
 	return s
+}
+
+// setSource makes the next run read from the server at url.
+func (s *streamFixture) setSource(url, fields string) {
+	s.source = fmt.Sprintf(`"source": {"type": "jetstream", "url": %q, %s}`, url, fields)
 }
 
 // publish publishes messages with ids.
@@ -86,8 +94,7 @@ func (s *streamFixture) awaitPosts(n int) map[string]int {
 func (s *streamFixture) run(to, more string) (end, lose func()) {
 	s.t.Helper()
 	_, port, _ := strings.Cut(strings.TrimPrefix(to, "http://"), ":")
-	spec := fmt.Sprintf(`{"url": %q, "source": {"type": "jetstream", "url": %q, "stream": "ORDERS"}, "network": {"allow_http": true, "ports": [%s]}%s}`,
-		to, s.nats.URL, port, more)
+	spec := fmt.Sprintf(`{"url": %q, %s, "network": {"allow_http": true, "ports": [%s]}%s}`, to, s.source, port, more)
 	epoch := s.commit(cluster.Op{Path: cluster.ClaimPath(s.key), Value: []byte("{}")})
 	held, lost := context.WithCancel(s.ctx)
 	ctx, cancel := context.WithCancel(held)
@@ -254,6 +261,101 @@ func TestJetStreamOutage(t *testing.T) {
 	if len(l.entries[deadDir]) > 0 || resources.Cause(s.ctx) != nil {
 		t.Errorf("dead letters: %v", l.entries[deadDir])
 	}
+}
+
+// lookupStream returns a stream with its current info.
+func (s *streamFixture) lookupStream(name string) jetstream.Stream {
+	s.t.Helper()
+	stream, err := s.js.Stream(s.ctx, name)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return stream
+}
+
+func TestQuietWebhookRecoversWithoutAMessage(t *testing.T) {
+	t.Parallel()
+	s := newStreamFixture(t)
+	s.run(newReceiver(t, func(http.ResponseWriter, *http.Request) {}).URL, "")
+	s.awaitLedger("begins", 0, func(ledger) bool { return true })
+	s.nats.Stop()
+	s.awaitState(stateFailing)
+	s.nats.Start(t)
+	s.awaitState(stateReady)
+}
+
+func TestLossDuringAPauseIsReportedOnce(t *testing.T) {
+	t.Parallel()
+	s := newStreamFixture(t)
+	var gaps atomic.Int64
+	s.runner.meter.Gaps = func() { gaps.Add(1) }
+	s.setSource(s.nats.URL, `"stream": "ORDERS", "subjects": ["orders.eu"]`)
+	r := newReceiver(t, func(_ http.ResponseWriter, req *http.Request) { s.recordPost(req) })
+	end, _ := s.run(r.URL, "")
+	s.awaitLedger("has seen the stream", 0, func(l ledger) bool { return !l.cursor.Stream.IsZero() })
+	end()
+	s.publish("e0", "e1")
+	if err := s.lookupStream("ORDERS").Purge(s.ctx); err != nil {
+		t.Fatal(err)
+	}
+	end, _ = s.run(r.URL, "")
+	s.awaitState(stateMissed)
+	end()
+	s.run(r.URL, "")
+	s.publish("e2")
+	if s.awaitPosts(1); gaps.Load() != 1 {
+		t.Errorf("%d gaps were reported; want 1", gaps.Load())
+	}
+}
+
+// The backlog grows although the webhook reads nothing. An excluded event behind a queued one is not acknowledged.
+func TestBacklogOfAStalledWebhook(t *testing.T) {
+	t.Parallel()
+	s := newStreamFixture(t)
+	meter := rates.New("a", nil)
+	s.runner.meter.Rates, s.runner.ackWait = meter, time.Hour
+	s.publish("e0", "e1", "excluded", "e2", "e3") // the first read takes one event, and the second four
+	r := newReceiver(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
+	end, _ := s.run(r.URL, `, "start": "oldest", "concurrency": 1, "ordering": "strict", "filter": "id != 'excluded'"`)
+	s.awaitLedger("e0 waits", 5, func(l ledger) bool { return len(l.entries[waitingDir]) == 1 })
+	s.publish("e4", "e5", "e6")
+	wait.UntilState(t, "the backlog is at least 3", func() (bool, string) {
+		n := meter.Of(s.key).Total.Backlog
+		return n >= 3 && meter.SumStreamBacklogs() == n, fmt.Sprint(n)
+	})
+	if end(); meter.SumStreamBacklogs() != 0 {
+		t.Errorf("the backlog after the run is %d; want 0", meter.SumStreamBacklogs())
+	}
+	s.awaitLedger("nothing is acknowledged", 5, func(ledger) bool { return true })
+}
+
+func TestConsumerOfAnEarlierSourceIsDeleted(t *testing.T) {
+	t.Parallel()
+	s := newStreamFixture(t)
+	natstest.CreateStream(t, s.js, "BILLS", "bills.>")
+	r := newReceiver(t, func(http.ResponseWriter, *http.Request) {})
+	runUntil := func(source, want string) {
+		end, _ := s.run(r.URL, "")
+		defer end()
+		wait.UntilState(t, want, func() (bool, string) {
+			records, err := state.Load(s.ctx, s.store, s.key)
+			l, _ := parseLedger(records)
+			var c consumerRecords
+			c.restore(records)
+			got := fmt.Sprintf("records %d, ORDERS %d, BILLS %d", len(c.earlier),
+				s.lookupStream("ORDERS").CachedInfo().State.Consumers, s.lookupStream("BILLS").CachedInfo().State.Consumers)
+			return err == nil && l.cursor != nil && l.cursor.Source == source && got == want, got
+		})
+	}
+	runUntil(s.nats.URL+"/ORDERS", "records 1, ORDERS 1, BILLS 0")
+	alias := s.nats.URL + "," + s.nats.URL // reaches the same consumer
+	s.setSource(alias, `"stream": "ORDERS"`)
+	runUntil(alias+"/ORDERS", "records 1, ORDERS 1, BILLS 0")
+	s.setSource(s.nats.URL, `"stream": "BILLS"`)
+	runUntil(s.nats.URL+"/BILLS", "records 1, ORDERS 0, BILLS 1")
+	s.source = `"topics": ["t"]`
+	s.commit(cluster.Op{Path: cluster.ResourcePath(s.key), Value: []byte("{}")})
+	runUntil("", "records 0, ORDERS 0, BILLS 0")
 }
 
 // BenchmarkSources compares topics with a JetStream stream. It measures the rate of publishing events of 1 KiB, 64 at a

@@ -91,6 +91,8 @@ type lane struct {
 	needsSeek   bool                      // the reader must continue from position
 	replay      *replayRange              // the range of a bounded replay, or nil
 
+	checkpoints checkpoints // of a JetStream source
+
 	history        history
 	historyChanged bool // since it was last written
 	notes          notes

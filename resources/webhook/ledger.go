@@ -8,6 +8,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/feed/checkpoint"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -25,6 +26,7 @@ import (
 //	selections            which events were selected from which range of the log (selection.go)
 //	notes/<ref>           a settled event was dropped, or replayed by name (selection.go)
 //	trimmed, losses       the events that were deleted before they were delivered (loss.go)
+//	consumers/<hash>      a JetStream consumer that the webhook has used (consumers.go)
 //	attempts/0 … 9        a ring of the last failed attempts
 //	tests/0 … 7           a ring of the results of the last test events
 //
@@ -64,6 +66,8 @@ type cursor struct {
 	// FailingSince is the time of the first failed attempt since the last delivery.
 	FailingSince time.Time `json:"failing_since,omitzero"`
 	Disabled     *Disabled `json:"disabled,omitempty"`
+	// Stream is the checkpoint of a JetStream source. Older releases omit it.
+	Stream checkpoint.Stream `json:"stream,omitzero"`
 }
 
 // readingAt returns the position after which the log is read next.

@@ -66,6 +66,7 @@ func (l *lane) buildCursor() cursor {
 		Topics: l.spec.Topics, Source: l.spec.Source.identity(), At: l.position, Spec: l.specRev, Account: l.account, Epoch: l.epoch,
 		Taken: l.recentDeliveries, Answers: l.askResults, Aside: l.asides, FailingSince: l.pacer.failingSince, Disabled: l.disabled,
 	}
+	c.Stream = l.checkpoints.prepareWrite(l.position)
 	switch furthest := l.furthestPosition(); {
 	case l.replay != nil && l.position.Compare(l.replay.Taken) < 0:
 		c.Rerun = l.replay
@@ -153,6 +154,7 @@ func (l *lane) restoreCursor(found ledger) (specChanged bool) {
 		return false
 	}
 	l.position, l.replay, l.recentDeliveries, l.askResults, l.asides, l.pacer.failingSince = c.readingAt(), c.Rerun, c.Taken, c.Answers, c.Aside, c.FailingSince
+	l.checkpoints = checkpoints{current: c.Stream, stored: c.Stream}
 	if c.Disabled != nil && c.Disabled.Spec >= l.specRev {
 		l.disabled = c.Disabled
 	}
@@ -198,6 +200,7 @@ func (l *lane) resetHistory(forgotten events.Position, first selection) {
 func (l *lane) startLog(after events.Position) {
 	l.position, l.replay, l.cursorDirty = after, nil, true
 	l.forgetGaps()
+	l.checkpoints = checkpoints{}
 	l.resetHistory(events.Position{}, l.spec.newSelection(after))
 }
 

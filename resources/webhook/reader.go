@@ -11,6 +11,7 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/stall"
+	"github.com/drm-cluster/drm/internal/feed/checkpoint"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natslog"
 )
@@ -33,38 +34,54 @@ type reader struct {
 	retryAt    time.Time // when to read again after lastErr, or zero
 	backoff    resources.Backoff
 	unanswered stall.Streak // of the reads from JetStream
+
+	streamReading
+	consumers consumerRecords
 }
 
 // readResult is the result of one source.Next.
 type readResult struct {
-	events []events.Event
-	err    error
+	events     []events.Event
+	err        error
+	checkpoint *checkpoint.Stream // of a stream that could be read
 }
 
 func newReader(sc *scope, l *lane, onGap func(error)) *reader {
+	stream, _ := sc.source.(*natslog.Stream)
 	return &reader{
 		scope: sc, lane: l, onGap: onGap, results: make(chan readResult, 1), pacer: limit.NewPacer(sc.ctx),
-		backoff: resources.Backoff{Initial: 100 * time.Millisecond, Max: 30 * time.Second},
+		backoff: resources.Backoff{Initial: 100 * time.Millisecond, Max: 30 * time.Second}, streamReading: streamReading{stream: stream},
 	}
 }
 
 // seek moves the source to the lane's position. No read may be in progress.
 func (r *reader) seek() {
-	r.source.Seek(r.lane.position)
+	if r.stream != nil {
+		r.stream.Resume(r.lane.position, r.lane.checkpoints.current, r.consumers.owner)
+	} else {
+		r.source.Seek(r.lane.position)
+	}
 	r.readCtx, r.cancelRead = context.WithCancel(r.ctx)
 }
 
-// stop cancels the read in progress, if any.
-func (r *reader) stop() { r.cancelRead() }
+// stop cancels the work in progress, and withdraws the stream's backlog from the metrics.
+func (r *reader) stop() {
+	r.cancelRead()
+	if r.consumers.cancel != nil {
+		r.consumers.cancel()
+	}
+	r.meter.Rates.SetStreamBacklog(r.claim.Key, 0)
+}
 
 // readAhead starts the next read if the lane wants events, unless paused is set or a retry is not due yet. If the lane
-// was rewound, it first cancels the read in progress and seeks.
+// was rewound, it first cancels the read in progress and seeks. A stream that is not read is surveyed instead.
 func (r *reader) readAhead(paused bool, now time.Time) {
 	if !now.Before(r.retryAt) {
 		r.retryAt = time.Time{}
 	}
+	r.lane.checkpoints.current.Consume(uint64(r.lane.position.Rev))
 	if r.lane.needsSeek {
-		r.stop()
+		r.cancelRead()
 	}
 	if r.busy {
 		return
@@ -73,17 +90,23 @@ func (r *reader) readAhead(paused bool, now time.Time) {
 		r.seek()
 		r.lane.needsSeek = false
 	}
-	if !r.lane.wantsEvents() || !r.retryAt.IsZero() || paused {
+	count, consumed, isIdle := 4*r.spec.Concurrency, r.lane.position, !r.lane.wantsEvents() || paused
+	switch {
+	case !r.retryAt.IsZero() || isIdle && (r.stream == nil || now.Before(r.surveyAt)):
 		return
-	}
-	count := 4 * r.spec.Concurrency
-	if !r.hasRead {
+	case isIdle:
+		count = 0
+	case !r.hasRead:
 		count = 1 // see startGate
 	}
 	r.busy = true
 	r.group.Go(func() {
+		if r.stream != nil {
+			r.results <- r.pollStream(r.readCtx, count, consumed)
+			return
+		}
 		batch, err := r.source.Next(r.readCtx, count)
-		r.results <- readResult{batch, r.explainGap(r.readCtx, err)}
+		r.results <- readResult{events: batch, err: r.explainGap(r.readCtx, err)}
 	})
 }
 
@@ -98,8 +121,9 @@ func (r *reader) hasBacklog() bool {
 func (r *reader) handleResult(res readResult) error {
 	r.busy, r.hasRead = false, true
 	res.err = r.tokens.Secrets.HideError(res.err)
+	r.adoptCheckpoint(res)
 	switch {
-	case r.lane.needsSeek || res.err != nil && resources.Cause(r.ctx) != nil:
+	case r.lane.needsSeek || res.err != nil && res.checkpoint == nil && resources.Cause(r.ctx) != nil:
 		return nil // the events will be read again
 	case errors.Is(res.err, events.ErrClosed):
 		return fmt.Errorf("read events: %w", res.err)
@@ -151,9 +175,9 @@ func (r *reader) routeEvent(e events.Event, now time.Time) {
 	}
 }
 
-// err returns why the source can't be read at present, or nil.
+// err returns why the source can't be read at present, or nil. A disabled webhook doesn't need its source.
 func (r *reader) err() error {
-	if r.lastErr == nil {
+	if r.lastErr == nil || r.lane.disabled != nil {
 		return nil
 	}
 	return fmt.Errorf("read events: %w", r.lastErr)

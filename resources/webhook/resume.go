@@ -24,6 +24,7 @@ func (lp *loop) resume() error {
 	if err != nil {
 		return err
 	}
+	lp.reader.consumers.restore(records)
 	found, err := parseLedger(records)
 	if err != nil {
 		return err

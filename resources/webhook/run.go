@@ -129,7 +129,7 @@ func (lp *loop) run() error {
 		} else {
 			lp.writer.flush(now)
 		}
-		if stopping != nil && lp.lane.isIdle() && !lp.writer.busy {
+		if stopping != nil && lp.reader.prepareStop() && lp.lane.isIdle() && !lp.writer.busy {
 			return stopping
 		}
 		lp.status.report(cmp.Or(lp.writer.err(), lp.admission.validationErr(), lp.reader.err()), lp.admission.isHostDelayed(), lp.describeStall())
@@ -162,6 +162,8 @@ func (lp *loop) awaitInput(timeout <-chan time.Time, stopping bool) error {
 	select {
 	case r := <-lp.reader.results:
 		return lp.reader.handleResult(r)
+	case name := <-lp.reader.consumers.removed:
+		lp.lane.queueDelete(name, "")
 	case err := <-lp.writer.results:
 		return lp.handleCommit(err)
 	case lp.writer.refusal = <-lp.writer.refusals:
@@ -204,7 +206,7 @@ func (lp *loop) advance(now time.Time) (wake time.Time) {
 			lp.writer.addIntent(d)
 		}
 	}
-	for _, at := range []time.Time{lp.lane.cursorFlushAt(), lp.lane.expireDeadLetters(now), lp.reader.retryAt, lp.status.notifyFailing(now)} {
+	for _, at := range []time.Time{lp.lane.cursorFlushAt(), lp.lane.expireDeadLetters(now), lp.reader.wakeAt(), lp.status.notifyFailing(now)} {
 		wake = earlier(wake, at)
 	}
 	wake = earlier(wake, lp.status.notifyLosses(now))

@@ -20,7 +20,7 @@
 //     from the log before that is counted in the ledger as lost (loss.go, recorder.go, missed.go, gone.go).
 //   - Nothing is sent once the claim is lost. The epoch is sent as a fencing token in the header drm-fence, so that a
 //     receiver can refuse requests that a paused process still had in its buffers.
-//   - A webhook without events writes nothing.
+//   - A webhook without events writes nothing, except the checkpoint of a stream in which other subjects have events.
 //
 // No sender can guarantee more. A request without a response may or may not have been processed, and only the receiver
 // knows which. It can deduplicate by the header webhook-id, which is the same in every attempt.
@@ -135,6 +135,9 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 	}
 	if c.Past != nil && c.Past.State == stateMissed && lp.status.gapErr == nil && lp.lane.losses.own.MissedSince.IsZero() {
 		lp.status.gapErr = c.Past.Err
+	}
+	if err := lp.reader.recordConsumer(c.Spec); err != nil {
+		return err
 	}
 	lp.status.notices = r.notifier.Open(&c, s.Notify)
 	defer lp.status.notices.Close(ctx)

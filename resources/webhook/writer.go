@@ -160,7 +160,11 @@ func (w *writer) finish(err error) (stored []*delivery, _ error) {
 
 // acknowledge notifies the source, if it needs that, of the events that it need not retain for this webhook any more.
 func (w *writer) acknowledge(refs []string) {
-	if source, ok := w.source.(acker); ok && len(refs) > 0 {
+	source, ok := w.source.(acker)
+	if !ok {
+		return
+	}
+	if refs := w.lane.checkpoints.releaseAcks(refs); len(refs) > 0 {
 		w.group.Go(func() { source.Settled(refs) })
 	}
 }

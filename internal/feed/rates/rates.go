@@ -29,8 +29,8 @@ const (
 // sampleInterval is the time between samples of the counters. Rates are averaged over the last one to two intervals.
 const sampleInterval = 5 * time.Second
 
-// Rates has the counters of a node's resources. Count and Record do nothing on a nil Rates. All methods may be called
-// concurrently.
+// Rates has the counters of a node's resources. Count, Record and SetStreamBacklog do nothing on a nil Rates. All
+// methods may be called concurrently.
 type Rates struct {
 	Node string
 	// Backlog returns the number of unread events by resource key. It may be nil.
@@ -40,6 +40,7 @@ type Rates struct {
 
 	taps      atomic.Pointer[[]*Tap] // copy-on-write; replaced under mu
 	counts    sync.Map               // cluster.Key to *counters, created on first use
+	streams   sync.Map               // cluster.Key to the backlog of its stream, unless that is 0
 	mu        sync.Mutex
 	sampledAt [2]time.Time // the times of the last two samples, older first
 }
@@ -67,6 +68,25 @@ func (r *Rates) Count(key cluster.Key, counter Counter, n int) {
 		return
 	}
 	r.countersOf(key).total[counter].Add(int64(n))
+}
+
+// SetStreamBacklog records how many messages of an external stream a resource has not read yet. A run ends with 0.
+func (r *Rates) SetStreamBacklog(key cluster.Key, n int) {
+	switch {
+	case r == nil:
+	case n == 0:
+		r.streams.Delete(key)
+	default:
+		r.streams.Store(key, n)
+	}
+}
+
+// SumStreamBacklogs returns the sum of the backlogs that were set with SetStreamBacklog.
+func (r *Rates) SumStreamBacklogs() (sum int) {
+	for _, n := range r.streams.Range {
+		sum += n.(int)
+	}
+	return sum
 }
 
 // countersOf returns a resource's counters, creating them if necessary.
@@ -166,12 +186,18 @@ func (r *Rates) snapshot() (Report, map[string]Rate) {
 		return true
 	})
 	r.mu.Unlock()
+	setBacklog := func(name string, n int) {
+		rate := all[name]
+		rate.Resource, rate.Backlog = name, n
+		all[name] = rate
+	}
 	if r.Backlog != nil {
 		for name, n := range r.Backlog() {
-			rate := all[name]
-			rate.Resource, rate.Backlog = name, n
-			all[name] = rate
+			setBacklog(name, n)
 		}
+	}
+	for key, n := range r.streams.Range {
+		setBacklog(key.(cluster.Key).String(), n.(int))
 	}
 	return Report{Node: r.Node, At: now, Over: window.Milliseconds(), Resources: []Rate{}, MessageKinds: r.MessageKinds}, all
 }

@@ -1,0 +1,102 @@
+package webhook
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/feed/checkpoint"
+	"github.com/drm-cluster/drm/resources/natslog"
+)
+
+// lastSurveyTimeout is how long a run that stops waits for its last look at the stream.
+const lastSurveyTimeout = 250 * time.Millisecond
+
+// streamReading is the part of a reader that only a JetStream source needs.
+type streamReading struct {
+	stream     *natslog.Stream // nil for topics
+	surveyAt   time.Time       // when to survey the stream if the lane wants no events
+	isStopping bool            // the last survey has started
+}
+
+// checkpoints holds a lane's checkpoint of its stream, as it is now and as it was last written.
+type checkpoints struct {
+	current, stored checkpoint.Stream
+	deferredAcks    []string // see releaseAcks
+}
+
+// releaseAcks returns the refs that may be acknowledged now, and defers those after the stored position: excluded
+// events behind a queued one. A stream may delete what is acknowledged, which the next run would take for a loss.
+func (c *checkpoints) releaseAcks(refs []string) (released []string) {
+	isAhead := func(ref string) bool {
+		_, _, at, _ := events.ParseRef(ref)
+		return uint64(at.Rev) > c.stored.Consumed && uint64(at.Rev) <= c.current.Through
+	}
+	for len(c.deferredAcks) > 0 && !isAhead(c.deferredAcks[0]) {
+		released, c.deferredAcks = append(released, c.deferredAcks[0]), c.deferredAcks[1:]
+	}
+	for _, ref := range refs {
+		if isAhead(ref) {
+			c.deferredAcks = append(c.deferredAcks, ref)
+		} else {
+			released = append(released, ref)
+		}
+	}
+	return released
+}
+
+// prepareWrite returns the checkpoint to store in a cursor at the given position.
+func (c *checkpoints) prepareWrite(at events.Position) checkpoint.Stream {
+	c.current.Consume(uint64(at.Rev))
+	c.stored = c.current.ForgetRead()
+	return c.stored
+}
+
+// pollStream reads up to count events, or only surveys the stream if count is 0. It runs on the read's goroutine.
+func (r *reader) pollStream(ctx context.Context, count int, consumed events.Position) readResult {
+	batch, reached, err := r.stream.Poll(ctx, count, consumed)
+	if err != nil && !errors.Is(err, events.ErrGap) {
+		return readResult{err: err}
+	}
+	return readResult{events: batch, err: err, checkpoint: &reached}
+}
+
+// wakeAt returns when readAhead has to be called again, or zero for never.
+func (r *reader) wakeAt() time.Time {
+	if r.busy || !r.retryAt.IsZero() {
+		return r.retryAt
+	}
+	return r.surveyAt
+}
+
+// adoptCheckpoint passes the checkpoint of a read to the lane. That of a loss is stored together with the loss, so that
+// the next run doesn't report it again.
+func (r *reader) adoptCheckpoint(res readResult) {
+	l, c := r.lane, res.checkpoint
+	if c == nil || l.needsSeek {
+		return
+	}
+	l.checkpoints.current, r.surveyAt = *c, c.SurveyAt
+	l.cursorDirty = l.cursorDirty || res.err != nil || len(res.events) == 0 && c.ShouldReplace(l.checkpoints.stored, r.isStopping)
+	r.meter.Rates.SetStreamBacklog(r.claim.Key, c.Backlog)
+	r.startRemovals()
+}
+
+// prepareStop surveys the stream a last time, so that the next holder knows which messages were not for this webhook.
+// It reports whether the reader has finished.
+func (r *reader) prepareStop() (done bool) {
+	if r.stream == nil {
+		return true
+	}
+	if !r.busy && !r.isStopping && r.lastErr == nil && !r.lane.needsSeek {
+		r.busy, r.isStopping = true, true
+		consumed := r.lane.position
+		r.group.Go(func() {
+			ctx, cancel := context.WithTimeout(r.claim.Held, lastSurveyTimeout)
+			defer cancel()
+			r.results <- r.pollStream(ctx, 0, consumed)
+		})
+	}
+	return !r.busy
+}
