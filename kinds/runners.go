@@ -57,7 +57,7 @@ func newRunners(e dependencies) map[string]cluster.Runner {
 		redis.Kind: redis.New(redis.Options{
 			Sinks: e.sinks, Book: e.book, Dialer: e.dialer, Budgets: e.budgets, Meter: e.meter, Log: e.log, Notices: notices,
 		}),
-		trim.Kind: trim.New(trim.Options{Store: e.store, Book: e.book, Log: e.topics, Meter: e.meter, Logger: e.log}),
+		trim.Kind: trim.New(trim.Options{Store: e.store, Book: e.book, Log: e.topics, Meter: e.meter, Logger: e.log, NATS: e.nats}),
 		webhook.Kind: webhook.New(webhook.Options{
 			Log: e.topics, Book: e.book, Clients: e.clients, NATS: e.nats, Agent: e.userAgent, Host: e.origin, Meter: e.meter, Logger: e.log,
 			Budgets: e.budgets, Publish: e.publish,

@@ -10,14 +10,17 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/feed/durable"
 	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/resources/webhook"
 	"github.com/drm-cluster/drm/state"
 )
 
 // orphan describes the keys that remain of a removed resource.
 type orphan struct {
-	newestRev  int64           // the revision of the last write
-	singleKeys []cluster.Guard // the keys below singleRoots, with their revisions
+	newestRev    int64           // the revision of the last write
+	singleKeys   []cluster.Guard // the keys below singleRoots, with their revisions
+	consumerKeys []cluster.Guard // the records of a webhook's JetStream consumers
 }
 
 // singleRoots are the prefixes below which a resource has at most one key.
@@ -55,6 +58,7 @@ func (t *trimmer) sweepOrphans(ctx context.Context) error {
 		}
 	}
 	t.orphans = starts
+	t.removals.remover = &durable.Remover{Conns: t.nats, Store: t.store, Logger: t.logger}
 	for i, k := range due {
 		if i > 0 && i%orphansPerCheck == 0 {
 			if err := t.forgetRecreated(ctx); err != nil {
@@ -68,6 +72,7 @@ func (t *trimmer) sweepOrphans(ctx context.Context) error {
 		if err := t.deleteOrphan(ctx, k, found[k]); err != nil {
 			return fmt.Errorf("delete the keys of the removed resource %s: %w", k, err)
 		}
+		t.startRemovals(ctx, k, found[k].consumerKeys)
 		delete(t.orphans, name)
 	}
 	return nil
@@ -99,6 +104,8 @@ func (t *trimmer) findOrphans(ctx context.Context) (map[cluster.Key]*orphan, err
 			}
 			if slices.Contains(singleRoots, root) {
 				l.singleKeys = append(l.singleKeys, cluster.Guard{Path: rec.Path, Rev: rec.Rev})
+			} else if isConsumerRecord(k, rec.Path) {
+				l.consumerKeys = append(l.consumerKeys, cluster.Guard{Path: rec.Path, Rev: rec.Rev})
 			}
 		})
 		if err != nil {
@@ -110,7 +117,7 @@ func (t *trimmer) findOrphans(ctx context.Context) (map[cluster.Key]*orphan, err
 
 // deleteOrphan deletes the keys of the removed resource k, unless it has been put again or is still claimed. A
 // webhook's cursor is deleted in the first transaction: a webhook that is put again meanwhile starts afresh, and also
-// delivers the entries that remain.
+// delivers the entries that remain. The records of its JetStream consumers are left to startRemovals.
 func (t *trimmer) deleteOrphan(ctx context.Context, k cluster.Key, l *orphan) error {
 	var ops []cluster.Op
 	deleted := 0
@@ -120,15 +127,19 @@ func (t *trimmer) deleteOrphan(ctx context.Context, k cluster.Key, l *orphan) er
 		return err
 	}
 	add := func(path string, rev int64) (err error) {
-		ops = append(ops, cluster.Op{Path: path, Delete: true, If: []cluster.Guard{
-			t.fence(), {Path: path, Rev: rev}, {Path: cluster.ResourcePath(k)}, {Path: cluster.ClaimPath(k)},
-		}})
+		if isConsumerRecord(k, path) {
+			return nil
+		}
+		ops = append(ops, cluster.Op{Path: path, Delete: true, If: t.guardOrphan(k, cluster.Guard{Path: path, Rev: rev})})
 		if len(ops) == cluster.MaxCommit {
 			err = commit()
 		}
 		return err
 	}
 	var err error
+	if k.Kind == webhook.Kind && len(l.consumerKeys) == 0 {
+		err = t.warnOfUnrecordedConsumer(ctx, k)
+	}
 	for _, key := range l.singleKeys {
 		err = cmp.Or(err, add(key.Path, key.Rev))
 	}
@@ -152,6 +163,11 @@ func (t *trimmer) deleteOrphan(ctx context.Context, k cluster.Key, l *orphan) er
 		t.logger.Info("deleted the keys of a removed resource", "kind", k.Kind, "resource", k.ID, "keys", deleted)
 	}
 	return err
+}
+
+// guardOrphan returns the guards for a change to a key of the removed resource k.
+func (t *trimmer) guardOrphan(k cluster.Key, key cluster.Guard) []cluster.Guard {
+	return []cluster.Guard{t.fence(), key, {Path: cluster.ResourcePath(k)}, {Path: cluster.ClaimPath(k)}}
 }
 
 // bloomFilter is a set of strings in constant memory (Burton H. Bloom, Space/Time Trade-offs in Hash Coding with

@@ -39,6 +39,7 @@ import (
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/natsconn"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -56,6 +57,8 @@ type Options struct {
 	Clock  func() cluster.Instant // default: lease.Boottime
 	Meter  resources.Meter
 	Logger *slog.Logger // optional
+	// NATS connects to delete the JetStream consumers of removed webhooks. The default has the strictest egress guard.
+	NATS *natsconn.Conns
 }
 
 // Runner runs the trim resource. It implements cluster.Runner.
@@ -66,6 +69,7 @@ type Runner struct {
 	clock  func() cluster.Instant
 	meter  resources.Meter
 	logger *slog.Logger
+	nats   *natsconn.Conns
 }
 
 // New returns a Runner.
@@ -76,7 +80,10 @@ func New(o Options) *Runner {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Runner{store: o.Store, book: o.Book, log: o.Log, clock: o.Clock, meter: o.Meter, logger: o.Logger}
+	if o.NATS == nil {
+		o.NATS = natsconn.New(natsconn.Options{})
+	}
+	return &Runner{store: o.Store, book: o.Book, log: o.Log, clock: o.Clock, meter: o.Meter, logger: o.Logger, nats: o.NATS}
 }
 
 // Provide creates the trim resource with the default spec, unless it exists.
@@ -117,6 +124,7 @@ type trimmer struct {
 
 	orphans, savedOrphans graceStarts     // now, and as last stored
 	startedAt, sweptAt    cluster.Instant // when this run and its last sweep began
+	removals              removals
 }
 
 // Run implements cluster.Runner. It trims until ctx ends. It returns a permanent error if the spec is invalid.
@@ -136,6 +144,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 		return err
 	}
 	defer h.runState.Close()
+	defer h.removals.stop()
 	every := time.NewTicker(time.Duration(s.Every))
 	defer every.Stop()
 	for {

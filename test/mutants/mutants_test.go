@@ -60,7 +60,8 @@ func mutants() []mutant {
 		moveMutants, startMutants, stopMutants, trustMutants, writeMutants,
 		controlMutants, engineMutants, eventsMutants, helpersMutants, scheduleMutants, historyMutants, kindsMutants, leaseMutants,
 		libraryMutants, metricsMutants, pollMutants, postMutants, redisMutants, resourcesMutants,
-		serverMutants, sinkMutants, stateMutants, superviseMutants, trimMutants, webhookMutants, lossMutants,
+		serverMutants, sinkMutants, stateMutants, superviseMutants, trimMutants, webhookMutants,
+		jetStreamMutants, lossMutants,
 		websocketMutants, sampleMutants, overloadMutants, isolationMutants, workMutants,
 		badMessageMutants, busyMutants,
 	)

@@ -1,0 +1,22 @@
+//go:build e2e
+
+package mutants
+
+// jetStreamMutants break the rules for webhooks with a JetStream source.
+var jetStreamMutants = []mutant{
+	{
+		rule: "A stream that has kept its messages is not sent again.", broken: "a new time of creation means a new stream",
+		edits: []edit{{"resources/natslog/identity.go", "return state.FirstTime.After(seen.LastTime), nil", "return true, nil"}},
+		in:    "resources/natslog", test: "TestStreamIsIdentifiedByItsMessages", output: `was recreated`,
+	},
+	{
+		rule: "Expired messages of a reader's subjects are reported.", broken: "a reader pulls without a look at the stream's start",
+		edits: []edit{{"resources/natslog/survey.go", "if info != nil {", "if info != nil && err != nil {"}},
+		in:    "resources/natslog", test: "TestLossBetweenPullsIsReported", output: `want one loss`,
+	},
+	{
+		rule: "A webhook that is put again keeps its consumer.", broken: "the deletion doesn't check that the webhook is absent",
+		edits: []edit{{"resources/trim/jetstream.go", "t.checkGuards(ctx, op.If)", "t.checkGuards(ctx, op.If[:1])"}},
+		in:    "resources/trim", test: "TestWebhookThatIsPutAgainKeepsItsConsumer", output: `the consumers are`,
+	},
+}
