@@ -35,10 +35,14 @@ type streamRig struct {
 	stream  jetstream.Stream
 }
 
-// newStreamRig starts a server that requires token, unless that is empty.
-func newStreamRig(t *testing.T, token string) *streamRig {
-	r := &streamRig{rig: newRig(t), nats: natstest.Start(t, func(o *server.Options) { o.Authorization = token })}
-	r.stream = natstest.CreateStream(t, r.nats.JetStream(t, nats.Token(token)), "ORDERS", "orders.>")
+// newStreamRig starts a server that requires a password, unless that is empty.
+func newStreamRig(t *testing.T, password string) *streamRig {
+	r := &streamRig{rig: newRig(t), nats: natstest.Start(t, func(o *server.Options) {
+		if password != "" {
+			o.Users = []*server.User{{Username: "u", Password: password}, {Username: "other", Password: password}}
+		}
+	})}
+	r.stream = natstest.CreateStream(t, r.nats.JetStream(t, nats.UserInfo("u", password)), "ORDERS", "orders.>")
 	r.runner.nats = natsconn.New(natsconn.Options{Guard: &resources.Guard{AllowLoopback: true}})
 	r.trimmer = r.hold(graceSpec)
 	t.Cleanup(r.trimmer.removals.stop)
@@ -156,13 +160,13 @@ func TestWebhookThatIsPutAgainKeepsItsConsumer(t *testing.T) {
 	r.expectState("state/webhook/w/" + record.Name())
 }
 
-// A literal secret is not stored. Once no other webhook has it, the attempts fail, and the record is dropped.
+// A literal secret is not stored. Once no other webhook has its user, the attempts fail, and the record is dropped.
 func TestConsumerWithALiteralSecret(t *testing.T) {
-	const auth = `, "auth": {"type": "token", "token": "s3cret"}`
+	const auth = `, "auth": {"type": "password", "username": "u", "password": "s3cret"}`
 	r := newStreamRig(t, "s3cret")
 	r.addConsumer("first", "a", auth)
 	spec, record := r.addConsumer("last", "a", auth)
-	r.put("resources/webhook/last", spec)
+	r.put("resources/webhook/last", spec, "resources/webhook/stranger", strings.Replace(spec, `"u"`, `"other"`, 1))
 	r.endGrace()
 	r.expectConsumers("last")
 	r.put("resources/webhook/last", "", "state/webhook/last/cursor", "")
@@ -177,11 +181,11 @@ func TestConsumerWithALiteralSecret(t *testing.T) {
 
 func TestRemovalPassesTheEgressGuardAndIsRetried(t *testing.T) {
 	r := newStreamRig(t, "s3cret")
-	file := filepath.Join(t.TempDir(), "token")
+	file := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(file, []byte("s3cret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r.addConsumer("w", "a", fmt.Sprintf(`, "auth": {"type": "token", "token": {"from_file": %q}}`, file))
+	r.addConsumer("w", "a", fmt.Sprintf(`, "auth": {"type": "password", "username": "u", "password": {"from_file": %q}}`, file))
 	withLoopback := r.runner.nats
 	r.runner.nats = natsconn.New(natsconn.Options{})
 	r.endGrace()

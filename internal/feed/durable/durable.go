@@ -31,13 +31,13 @@ type Record struct {
 
 // source has the members of a spec's "source" that locate a consumer.
 type source struct {
-	URL       string          `json:"url"`
-	Stream    string          `json:"stream"`
-	Consumer  string          `json:"consumer,omitempty"`
-	Domain    string          `json:"domain,omitempty"`
-	APIPrefix string          `json:"api_prefix,omitempty"`
-	Auth      map[string]any  `json:"auth,omitempty"`
-	TLS       json.RawMessage `json:"tls,omitempty"`
+	URL       string         `json:"url"`
+	Stream    string         `json:"stream"`
+	Consumer  string         `json:"consumer,omitempty"`
+	Domain    string         `json:"domain,omitempty"`
+	APIPrefix string         `json:"api_prefix,omitempty"`
+	Auth      map[string]any `json:"auth,omitempty"`
+	TLS       map[string]any `json:"tls,omitempty"`
 }
 
 // parseSource returns the source of a webhook's spec. ok is false if there is none.
@@ -49,10 +49,14 @@ func parseSource(spec []byte) (_ source, ok bool) {
 	return fields.Source, err == nil && fields.Source.URL != ""
 }
 
-// identifyLogin returns a string that is equal for sources that reach the same server as the same user, as far as that
-// shows without their secrets.
+// identifyLogin returns a string that is equal for sources that reach the same server in the same way as the same user.
+// It is "" without a user name, because two tokens or keys may belong to different customers.
 func (s source) identifyLogin() string {
-	return fmt.Sprintln(s.URL, s.Auth["type"], s.Auth["username"])
+	user, _ := s.Auth["username"].(string)
+	if user == "" {
+		return ""
+	}
+	return fmt.Sprintf("%q %q %v", s.URL, user, s.TLS)
 }
 
 // NewRecord returns the record for the valid spec of the webhook k, which must have a source.

@@ -48,7 +48,7 @@ func (m *Remover) Remove(ctx context.Context, k cluster.Key, r Record, confirm f
 		log.Info("deleted a JetStream consumer that its webhook no longer needs")
 	case err == nil:
 		log.Info("kept a JetStream consumer, because it has another owner or is still in use")
-	case isMissing && !r.LacksSecret: // another webhook's secret may belong to another account
+	case isMissing:
 		return nil
 	case ctx.Err() == nil && !errors.Is(err, ErrNeeded):
 		level := slog.LevelWarn
@@ -87,7 +87,7 @@ func (m *Remover) findLogin(ctx context.Context, kind string, s source) (map[str
 		m.logins = map[string]map[string]any{}
 		m.loginsErr = m.Store.List(ctx, lease.Range{Below: cluster.ResourcePath(cluster.Key{Kind: kind})}, func(b cluster.Batch) error {
 			for _, rec := range b.Records {
-				if other, ok := parseSource(rec.Value); ok {
+				if other, ok := parseSource(rec.Value); ok && other.identifyLogin() != "" {
 					m.logins[other.identifyLogin()] = other.Auth
 				}
 			}
