@@ -231,7 +231,7 @@ func Fates() []string {
 const (
 	TrimPassed       = "passed"        // every webhook's cursor is past the event
 	TrimMaxRetention = "max_retention" // too old, although a webhook still needs it
-	TrimMaxEvents    = "max_events"    // the log is too long, although a webhook still needs it
+	TrimMaxEvents    = "max_events"    // the log exceeds its budget, although a webhook still needs it
 )
 
 // TrimReasons returns all reasons for deleting an event from the log.

@@ -21,7 +21,7 @@ func (t *trimmer) deleteEvents(ctx context.Context, d deletionList) (err error) 
 			return
 		}
 		t.lossErr = fmt.Errorf("delete events: %d that not every webhook has delivered, from %s to %s: %s is exceeded",
-			deleted, d.events[0].at, d.events[len(d.events)-1].at, d.reason)
+			deleted, d.events[0].at, d.events[len(d.events)-1].at, describeLimit(d.reason))
 		t.logger.Error("events were deleted that not every webhook has delivered", "events", deleted, "reason", d.reason,
 			"from", d.events[0].at.String(), "to", d.events[len(d.events)-1].at.String())
 	}()
@@ -31,6 +31,14 @@ func (t *trimmer) deleteEvents(ctx context.Context, d deletionList) (err error) 
 		deleted, err = t.deleteNeeded(ctx, d)
 	}
 	return err
+}
+
+// describeLimit names the limit behind a reason for a loss. The reason max_events stands for the whole budget.
+func describeLimit(reason string) string {
+	if reason == resources.TrimMaxEvents {
+		return "the budget of max_events and a third of etcd's quota"
+	}
+	return reason
 }
 
 // deleteKeys deletes the events in list and the reservations of their ids, and returns the number of deleted events.

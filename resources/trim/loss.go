@@ -120,7 +120,7 @@ func (t *trimmer) recordLosses(ctx context.Context, reason string, list []candid
 			return err
 		}
 	}
-	why := fmt.Sprintf("%s deleted events because of %s", Key, reason)
+	why := fmt.Sprintf("%s deleted events because of %s", Key, describeLimit(reason))
 	if err := t.losses.recorder.Count(ctx, t.losses.unfinished.ID, why, listed, a.readers, a.entries); err != nil {
 		return err
 	}
