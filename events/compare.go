@@ -9,11 +9,21 @@ import (
 )
 
 // sameEvent reports whether two events have the same content, regardless of CloudEvents mode, order of members, and
-// whether numeric extensions are strings. It ignores their times if anyTime is set.
+// whether numeric extensions are strings. It ignores their trace contexts, and their times if anyTime is set.
 func sameEvent(a, b *Event, anyTime bool) bool {
 	return a.Type == b.Type && a.Source == b.Source && a.Subject == b.Subject && a.Schema == b.Schema &&
-		maps.Equal(a.Extensions, b.Extensions) && (anyTime || a.Time.Equal(b.Time)) &&
+		maps.Equal(omitTraceContext(a.Extensions), omitTraceContext(b.Extensions)) && (anyTime || a.Time.Equal(b.Time)) &&
 		mediaType(a.ContentType) == mediaType(b.ContentType) && sameData(a.Data, b.Data)
+}
+
+// omitTraceContext returns a copy of extensions without those of W3C Trace Context and Baggage. They describe the
+// request that publishes an event, so a retry has other values.
+func omitTraceContext(extensions map[string]string) map[string]string {
+	rest := maps.Clone(extensions)
+	for _, name := range []string{"traceparent", "tracestate", "baggage"} {
+		delete(rest, name)
+	}
+	return rest
 }
 
 // mediaType returns a content type without its parameters. The empty type is JSON.

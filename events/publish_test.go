@@ -471,3 +471,18 @@ func TestRefusedRetryFailsAlone(t *testing.T) {
 		t.Errorf("want the small event published, got %v", got[1].Err)
 	}
 }
+
+func TestAnotherTraceContextIsADuplicate(t *testing.T) {
+	t.Parallel()
+	p := newFormatPublisher(openStore(t, etcdtest.Start(t).Endpoints()))
+	for name, want := range map[string]bool{"traceparent": true, "tracestate": true, "baggage": true, "tenant": false} {
+		for i, header := range []map[string][]string{{"Ce-" + name: {"a"}}, {"Ce-" + name: {"b"}}, nil} {
+			e, _ := ReadHeaders(header, []byte("1"))
+			e.Topic, e.ID = "orders", name
+			r := p.Publish(testContext(t), []Event{e})[0]
+			if i > 0 && (r.Duplicate != want || errors.Is(r.Err, ErrConflict) == want) {
+				t.Errorf("%s, again with %v: duplicate: %v, %v; want %v", name, header, r.Duplicate, r.Err, want)
+			}
+		}
+	}
+}
