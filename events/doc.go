@@ -4,7 +4,7 @@
 // The package implements the event log: topics stored in etcd.
 //
 //	drm publish, POST /v1/events/<topic>, etcdctl put
-//	      │ Publisher; leases that expire after MaxRetention
+//	      │ Publisher; on leases of MaxRetention, unless trim deletes the events
 //	      ▼
 //	topics/<topic>/<id>      one key for each event, written once
 //	      │ one listing and one watch for the node, from the first Subscribe on

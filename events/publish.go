@@ -19,6 +19,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/inventory"
+	"github.com/drm-cluster/drm/internal/base/retention"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -157,7 +158,7 @@ func (p *Publisher) commitDrafts(ctx context.Context, group []*draft, alarm erro
 		return alarm
 	}
 	for wait := minRetryDelay; len(group) > 0; wait = min(2*wait, maxRetryDelay) {
-		leaseID, err := p.leases.acquire(ctx, len(group))
+		leaseID, err := p.chooseLease(ctx, len(group))
 		var answer cluster.Answer
 		if err == nil {
 			answer, err = p.store.Commit(ctx, draftOps(group, leaseID))
@@ -234,17 +235,13 @@ type draft struct {
 	skipClaim bool // the etcd user has no permission to write claimPath
 }
 
-// takenRoot is the prefix of the keys that reserve ids. Each value is the name of the topic that has the id.
-const takenRoot = "taken/"
+// takenRoot is the prefix of the keys that reserve ids.
+const takenRoot = retention.TakenRoot
 
-// ClaimOn returns the key that may reserve the id of the event at path, and that must be deleted with the event. It
-// returns "" if the id was generated.
+// ClaimOn returns the key that may reserve the id of the event at path, and that must be deleted with the event. Any
+// event may have one, because a publisher's id can look like a generated one.
 func ClaimOn(path string) string {
-	id := path[strings.LastIndexByte(path, '/')+1:]
-	if strings.HasPrefix(id, generatedIDPrefix) {
-		return ""
-	}
-	return takenRoot + id
+	return takenRoot + path[strings.LastIndexByte(path, '/')+1:]
 }
 
 // newDraft validates and encodes e, and generates its ID and time if it has none. The result of publishing goes to r.
@@ -288,9 +285,10 @@ func suffixedID(e Event) string {
 	return derivedID(e.ID+"-"+suffix, 0)
 }
 
-// numOps returns the number of operations that publishing d takes.
+// numOps returns the number of operations that publishing d takes. A reservation that the topic already has is
+// written again, so that it has the revision and the lease of its event, and is deleted with it.
 func (d *draft) numOps() int {
-	if d.claimPath != "" && d.claimRev == 0 && !d.skipClaim {
+	if d.claimPath != "" && !d.skipClaim {
 		return 2
 	}
 	return 1
@@ -406,14 +404,18 @@ func (d *draft) recordExisting(existing, own *Event) {
 // that are unique across topics. Nodes that can read it list it in cluster.Config.Reads.
 const Form = "event/2"
 
-// formatCache caches whether every live node can read Form, which is written only then. It reads the nodes' keys, so
-// that a publisher needs only the store.
+// formatCache caches whether every live node can read Form, which is written only then, and whether trim deletes
+// events. It reads the nodes' keys, so that a publisher needs only the store.
 type formatCache struct {
 	store *lease.Store
 
 	mu        sync.Mutex
 	checkedAt time.Time
 	supported bool
+
+	// trimmed is set if trim's resource exists, a live node runs its kind, and all list retention.Form. allSupport
+	// refreshes it.
+	trimmed atomic.Bool
 }
 
 // formatCacheTTL is how long the result is cached. An old node that joins meanwhile can still read the stored events,
@@ -434,14 +436,24 @@ func (f *formatCache) allSupport(ctx context.Context) bool {
 		return f.supported
 	}
 	nodes, old := 0, false
+	canTrim, needsLeases := false, false
 	err := f.store.List(ctx, lease.Range{Below: cluster.NodePath("")}, func(b cluster.Batch) error {
 		for _, r := range b.Records {
 			var n cluster.Node
 			nodes++
 			old = old || json.Unmarshal(r.Value, &n) != nil || !slices.Contains(n.Reads, Form)
+			canTrim = canTrim || slices.Contains(n.Kinds, retention.TrimKey.Kind)
+			needsLeases = needsLeases || !slices.Contains(n.Reads, retention.Form)
 		}
 		return nil
 	})
+	f.trimmed.Store(err == nil && canTrim && !needsLeases && f.hasTrimSpec(ctx))
 	f.checkedAt, f.supported = time.Now(), err == nil && nodes > 0 && !old
 	return f.supported
+}
+
+// hasTrimSpec reports whether trim's resource exists. It returns false if the etcd user may not read the spec.
+func (f *formatCache) hasTrimSpec(ctx context.Context) bool {
+	found, err := f.store.Read(ctx, cluster.ResourcePath(retention.TrimKey))
+	return err == nil && !found[0].Deleted
 }

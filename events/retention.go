@@ -9,14 +9,15 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/retention"
 	"github.com/drm-cluster/drm/lease"
 )
 
 const (
-	// MaxRetention is the longest that an event is retained. etcd deletes it then, even if nothing trims the log.
+	// MaxRetention is the longest that an event is retained. In a cluster without trim, its lease ends then.
 	MaxRetention = 7 * 24 * time.Hour
 	// bucketDuration is the period whose events share leases.
-	bucketDuration = time.Hour
+	bucketDuration = retention.BucketDuration
 	// maxEventsPerLease limits the events that a publisher attaches to one lease, because etcd deletes them all
 	// together when it expires.
 	maxEventsPerLease = 1000
@@ -29,9 +30,8 @@ const (
 // bucket and a number. Independent publishers, such as commands that publish one event each, therefore use the same
 // leases.
 type leasePool struct {
-	store    *lease.Store
-	idPrefix uint64 // the first 31 bits of the IDs; differs between clusters on one etcd
-	now      func() time.Time
+	store *lease.Store
+	now   func() time.Time
 
 	sem       chan struct{} // a lock for the fields below
 	bucket    int64
@@ -42,21 +42,27 @@ type leasePool struct {
 }
 
 func newLeasePool(store *lease.Store) *leasePool {
-	return &leasePool{store: store, idPrefix: xxhash.Sum64String(store.Prefix()) >> 33, now: time.Now, sem: make(chan struct{}, 1)}
+	return &leasePool{store: store, now: time.Now, sem: make(chan struct{}, 1)}
 }
 
-// acquire returns a lease for n events. A nil pool returns 0, which is no lease.
-func (p *leasePool) acquire(ctx context.Context, n int) (cluster.LeaseID, error) {
-	if p == nil {
+// chooseLease returns the lease for n events, or 0 for none. Events that trim deletes need none, and a lease would
+// outlive them, or delete them without a record of the loss.
+func (p *Publisher) chooseLease(ctx context.Context, n int) (cluster.LeaseID, error) {
+	if p.leases == nil || p.formats.trimmed.Load() {
 		return 0, nil
 	}
+	return p.leases.acquire(ctx, n)
+}
+
+// acquire returns a lease for n events.
+func (p *leasePool) acquire(ctx context.Context, n int) (cluster.LeaseID, error) {
 	select {
 	case p.sem <- struct{}{}:
 		defer func() { <-p.sem }()
 	case <-ctx.Done():
 		return 0, context.Cause(ctx)
 	}
-	now := p.now().UnixNano() / int64(bucketDuration)
+	now := retention.FindBucket(p.now())
 	if p.bucket != now {
 		p.bucket, p.lease, p.remaining = now, 0, 0
 	}
@@ -78,7 +84,7 @@ func (p *leasePool) nextLease(ctx context.Context) error {
 		} else if p.topic != "" {
 			n = numSharedLeases + xxhash.Sum64String(p.topic)%(1<<16-numSharedLeases)
 		}
-		id := cluster.LeaseID(p.idPrefix<<32 | uint64(p.bucket)&0xffff<<16 | n)
+		id := retention.NewLeaseID(p.store.Prefix(), p.bucket, n)
 		existed, err := p.store.Share(ctx, id, MaxRetention+bucketDuration)
 		if err != nil {
 			return err

@@ -14,7 +14,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/test/etcdtest"
+	"github.com/drm-cluster/drm/test/statetest"
 )
 
 func TestRetentionLeasesAreShared(t *testing.T) {
@@ -102,6 +104,47 @@ func TestPublishingLeavesNoWarningInEtcdsLog(t *testing.T) {
 	for line := range strings.Lines(e.StopAndReadLog()) {
 		if strings.Contains(line, "failed to apply request") {
 			t.Error(line)
+		}
+	}
+}
+
+func TestEventsThatTrimDeletesHaveNoLease(t *testing.T) {
+	t.Parallel()
+	endpoints := etcdtest.Start(t).Endpoints()
+	const (
+		trims   = `{"reads":["event/2","event/3"],"kinds":["trim"]}`
+		library = `{"reads":["event/2","event/3"],"kinds":["shop"]}`
+		older   = `{"reads":["event/2"],"kinds":["trim"]}`
+		spec    = "resources/trim/topics"
+	)
+	for name, keys := range map[string][]string{
+		"trimmed":    {spec, "{}", "nodes/a", trims, "nodes/b", library},
+		"no-spec":    {"nodes/a", trims},
+		"no-node":    {spec, "{}"},
+		"no-kind":    {spec, "{}", "nodes/a", library},
+		"older-node": {spec, "{}", "nodes/a", older, "nodes/b", trims},
+	} {
+		s := openStore(t, endpoints, func(c *lease.Config) { c.Prefix = "/" + name + "/" })
+		statetest.Put(t, s, keys...)
+		if r := NewPublisher(s).Publish(testContext(t), []Event{eventWithID("orders", "", "1", 1)})[0]; r.Err != nil {
+			t.Fatal(r.Err)
+		}
+		if got, want := storedEvents(t, s, "orders")[0].Lease != 0, name != "trimmed"; got != want {
+			t.Errorf("%s: the event has a lease: %v; want %v", name, got, want)
+		}
+	}
+}
+
+// Trim deletes the key that ClaimOn names, if that key has the event's revision.
+func TestEveryReservationCanBeDeletedWithItsEvent(t *testing.T) {
+	t.Parallel()
+	s := openStore(t, etcdtest.Start(t).Endpoints())
+	statetest.Put(t, s, "taken/left-over", "orders")
+	for _, id := range []string{"order-17", "acme/17", "evt_17", newID(), "left-over"} {
+		r := newFormatPublisher(s).Publish(testContext(t), []Event{eventWithID("orders", "", id, 1)})[0]
+		found, err := s.Read(testContext(t), ClaimOn(Root+r.At.Name))
+		if err != nil || found[0].Deleted || found[0].Rev != r.At.Rev {
+			t.Errorf("%s: got %+v, %v, %v; want a reservation of revision %d", id, found, r.Err, err, r.At.Rev)
 		}
 	}
 }
