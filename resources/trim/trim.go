@@ -125,6 +125,8 @@ type trimmer struct {
 	orphans, savedOrphans graceStarts     // now, and as last stored
 	startedAt, sweptAt    cluster.Instant // when this run and its last sweep began
 	removals              removals
+
+	sweep logSweep
 }
 
 // Run implements cluster.Runner. It trims until ctx ends. It returns a permanent error if the spec is invalid.
@@ -160,7 +162,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 			return errors.Join(err, h.saveAges())
 		}
 		h.reportStatus()
-		if more {
+		if more || h.sweepLog(ctx) {
 			continue
 		}
 		if err := h.awaitRound(ctx, every.C); err != nil {
