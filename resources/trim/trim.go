@@ -240,6 +240,8 @@ func (t *trimmer) runRound(ctx context.Context) (more bool, err error) {
 		if more, err = t.runPass(ctx); err != nil {
 			return false, err
 		}
+	} else {
+		t.lossErr = nil
 	}
 	if !more {
 		err = t.tendOrphans(ctx)
