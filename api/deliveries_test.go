@@ -27,23 +27,7 @@ func TestDeliveries(t *testing.T) {
 		Node:    "a", Metrics: http.NotFoundHandler(), Webhooks: webhook.NewOperator(store),
 	})
 	const ref, other = "0000000000000002~orders~o-1", "0000000000000003~orders~o-2"
-	for _, id := range []string{"o-1", "o-2"} { // at the revisions 2 and 3
-		if _, err := store.Commit(t.Context(), []cluster.Op{{Path: "topics/orders/" + id, Value: []byte("1")}}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	shop := cluster.Key{Kind: webhook.Kind, ID: "shop"}
-	for path, value := range map[string]string{
-		cluster.ResourcePath(shop):            `{}`,
-		cluster.StatePath(shop, "trimmed"):    `{"events": 243}`,
-		cluster.StatePath(shop, "cursor"):     `{"topics": ["orders"], "at": {"rev": "9", "name": "orders/o-9"}}`,
-		cluster.StatePath(shop, "dead/"+ref):  `{"attempt": 3, "since": "2026-01-01T00:00:00Z", "status": 404, "reason": "it answered 404"}`,
-		cluster.StatePath(shop, "doubt/"+ref): `{"attempt": 1, "since": "2026-01-01T00:00:00Z"}`, cluster.StatePath(shop, "doubt/"+other): `{"since": "2026-01-02T00:00:00Z"}`,
-	} {
-		if _, err := store.Commit(t.Context(), []cluster.Op{{Path: path, Value: []byte(value)}}); err != nil {
-			t.Fatal(err)
-		}
-	}
+	storeLedger(t, store, ref, other)
 	for _, c := range []struct {
 		method, path, body string
 		status             int
@@ -100,4 +84,26 @@ func request(t *testing.T, handler http.Handler, method, path, body string) (int
 	recorder := httptest.NewRecorder()
 	handler.ServeHTTP(recorder, httptest.NewRequestWithContext(t.Context(), method, "http://localhost"+path, strings.NewReader(body)))
 	return recorder.Code, recorder.Body.String()
+}
+
+// storeLedger stores webhook/shop and two events in an empty etcd. The webhook's ledger refers to ref and other.
+func storeLedger(t *testing.T, store *lease.Store, ref, other string) {
+	t.Helper()
+	for _, id := range []string{"o-1", "o-2"} { // at the revisions 2 and 3
+		if _, err := store.Commit(t.Context(), []cluster.Op{{Path: "topics/orders/" + id, Value: []byte("1")}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	shop := cluster.Key{Kind: webhook.Kind, ID: "shop"}
+	for path, value := range map[string]string{
+		cluster.ResourcePath(shop):            `{}`,
+		cluster.StatePath(shop, "trimmed"):    `{"events": 243}`,
+		cluster.StatePath(shop, "cursor"):     `{"topics": ["orders"], "at": {"rev": "9", "name": "orders/o-9"}}`,
+		cluster.StatePath(shop, "dead/"+ref):  `{"attempt": 3, "since": "2026-01-01T00:00:00Z", "status": 404, "reason": "it answered 404"}`,
+		cluster.StatePath(shop, "doubt/"+ref): `{"attempt": 1, "since": "2026-01-01T00:00:00Z"}`, cluster.StatePath(shop, "doubt/"+other): `{"since": "2026-01-02T00:00:00Z"}`,
+	} {
+		if _, err := store.Commit(t.Context(), []cluster.Op{{Path: path, Value: []byte(value)}}); err != nil {
+			t.Fatal(err)
+		}
+	}
 }

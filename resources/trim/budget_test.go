@@ -87,13 +87,15 @@ var budgetSituations = map[string]struct {
 			r.addBacklog("b", 30, disabled)
 			r.addBacklog("c", 44, "")
 		},
-		map[string]int{"a": 25, "b": 25, "c": 44}, nil,
+		map[string]int{"a": 25, "b": 25, "c": 44},
+		nil,
 	},
 	"a webhook that has just failed": {
 		func(r *rig) { // the time is ahead, so that the test may be slow
 			r.addBacklog("a", 120, fmt.Sprintf(`,"failing_since":%q`, time.Now().Add(time.Hour).Format(time.RFC3339)))
 		},
-		map[string]int{"a": 120}, []string{"a"},
+		map[string]int{"a": 120},
+		[]string{"a"},
 	},
 	"a webhook that has never been valid": {
 		func(r *rig) { r.put("resources/webhook/a", `{"topics":["a"]}`); r.admit("a", 120, 1) }, map[string]int{"a": 94}, nil,
@@ -106,7 +108,8 @@ var budgetSituations = map[string]struct {
 	},
 	"a small topic's slow subscriber beside a flood": {
 		func(r *rig) { r.addBacklog("a", 20, ""); r.subscribe("fast", "a", ""); r.addBacklog("b", 200, "") },
-		map[string]int{"a": 20, "b": 200}, []string{"b"},
+		map[string]int{"a": 20, "b": 200},
+		[]string{"b"},
 	},
 	"a publisher that bypasses backpressure": {
 		func(r *rig) { r.addBacklog("a", 10, ""); r.publish("a", 0, 200) }, map[string]int{"a": 94}, nil,
