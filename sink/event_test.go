@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/inventory"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/test/etcdtest"
 )
@@ -156,5 +157,20 @@ func TestTopicOfAnyResource(t *testing.T) {
 	}
 	if found := log.all("feed._BTC_USD_x_y_z", 1); found[0].Source != messages[0].Source {
 		t.Errorf("found %+v", found[0])
+	}
+}
+
+// Only the events of a sink that obeys backpressure count as admitted, which keeps them from the log's budget.
+func TestEventsAreAdmittedByBackpressure(t *testing.T) {
+	for want, full := range map[bool]func(context.Context, string) error{true: func(context.Context, string) error { return nil }, false: nil} {
+		got := !want
+		s := NewSet(Options{Full: full, Publish: func(ctx context.Context, all []events.Event) []events.Receipt {
+			got = inventory.IsAdmitted(ctx)
+			return make([]events.Receipt, len(all))
+		}}).Open(readSpec(t, `{"type": "event", "topic": "all"}`), ignore)
+		if err := s.Send(t.Context(), sampleMessages(1)); err != nil || got != want {
+			t.Errorf("want admitted %t, got %t, %v", want, got, err)
+		}
+		s.Close()
 	}
 }
