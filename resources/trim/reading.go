@@ -10,8 +10,8 @@ const (
 	// A value is used for this many times as long as its read took. A busy log is always at its budget, so the first
 	// factor bounds what the Gate costs a healthy cluster.
 	routineCostFactor, urgentCostFactor = 100, 20
-	// maxRoutineWait is how long a caller waits for a routine read that it has started.
-	maxRoutineWait = 100 * time.Millisecond
+	// A caller waits up to maxRoutineWait for a routine read that it has started, if the last took less than quickCost.
+	maxRoutineWait, quickCost = 100 * time.Millisecond, 5 * time.Millisecond
 	// readingTimeout limits a read.
 	readingTimeout = time.Minute
 )
@@ -43,9 +43,9 @@ func (r *reading[T]) getValue(ctx context.Context, isUrgent bool) T {
 		r.pending = make(chan struct{})
 		go r.refresh()
 	}
-	value, pending := r.value, r.pending
+	value, pending, waits := r.value, r.pending, isUrgent || begins && r.cost < quickCost
 	r.mu.Unlock()
-	if pending == nil || !begins && !isUrgent {
+	if pending == nil || !waits {
 		return value
 	}
 	var timeout <-chan time.Time
