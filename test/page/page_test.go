@@ -249,3 +249,16 @@ func TestOutageSentenceCountsRestarts(t *testing.T) {
 		}
 	}
 }
+
+// The chart gives a node the resources of an interrupted failover when they arrive, and not all with the first.
+func TestChartSplitsAnInterruptedFailover(t *testing.T) {
+	t.Parallel()
+	b := openTab(t, newTestCluster(t).start(drm.Options{ID: "a"}).url, 1200, 900, "light")
+	got := evaluate[string](b, `import('./views/charts.js').then(({splitEvent}) => splitEvent({
+		type: 'lost', node: 'a', at: 1000, flows: [{from: 'a', to: 'b', count: 3}],
+		moves: [15000, 1010, 1020].map(at => ({from: 'a', to: 'b', at})),
+	}).flatMap(step => step.flows.filter(flow => flow.to).map(flow => flow.count + ' at ' + step.at)).join(', '))`)
+	if want := "2 at 1000, 1 at 15000"; got != want {
+		t.Errorf("got the arrivals %q, want %q", got, want)
+	}
+}

@@ -3,7 +3,7 @@
 import {describePhase, renderMarker, resourceURL} from '../components.js';
 import {el, select} from '../dom.js';
 import {formatCount, formatDuration, formatTime, minute, second} from '../format.js';
-import {isDeparture, isEtcdFailure, isHealthChange, isUnplanned, listMoves} from '../model.js';
+import {isDeparture, isEtcdFailure, isHealthChange, isNodeFailure, isUnplanned, listMoves} from '../model.js';
 import {toneOf} from '../search.js';
 import {chartEnd, isRewound, state} from '../state.js';
 
@@ -32,11 +32,25 @@ function listSteps() {
     .sort((a, b) => a.at - b.at);
 }
 
+// separateLateMoves returns a flow of a failover, with a flow of its own for each known move that came seconds after
+// the first. A flow has the time of its first move, but an outage of etcd can hold the others up.
+function separateLateMoves(flow, event) {
+  const moves = event.moves.filter(move => move.from === flow.from && move.to === flow.to);
+  const firstAt = moves.reduce((first, move) => Math.min(first, move.at), Infinity);
+  const late = moves.filter(move => move.at - firstAt > 3 * second);
+  const stopped = flow.stopped ?? new Date(event.at).toISOString();
+  return [
+    {...flow, count: flow.count - late.length},
+    ...late.map(move => ({...flow, count: 1, stopped, started: new Date(move.at).toISOString()})),
+  ];
+}
+
 // splitEvent returns the steps of an event, some of which may be empty.
-function splitEvent(event) {
+export function splitEvent(event) {
+  const parts = isNodeFailure(event) ? event.flows.flatMap(flow => separateLateMoves(flow, event)) : event.flows;
   const membership = changesMembership(event);
-  const prompt = event.flows.filter(flow => !flow.stopped && flow.from !== flow.to);
-  const delayed = event.flows.filter(flow => flow.stopped);
+  const prompt = parts.filter(flow => !flow.stopped && flow.from !== flow.to);
+  const delayed = parts.filter(flow => flow.stopped);
   const stops = delayed.map(({from, count}) => ({from, count}));
   const lastStop = Math.max(0, ...delayed.map(flow => Date.parse(flow.stopped)));
   const stoppedAt = membership ? Math.min(lastStop, event.at) : lastStop; // no later than their node
