@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/times"
 )
 
@@ -74,6 +75,7 @@ func (g *GCTuner) Run(ctx context.Context) {
 	metrics.Read(read)
 	before, percent := read[0].Value.Uint64(), normalGCPercent
 	var busyAt time.Time
+	starved := starvation{countLate: limit.CountLateGoroutines}
 	for {
 		failingOver := false
 		select {
@@ -86,7 +88,8 @@ func (g *GCTuner) Run(ctx context.Context) {
 		}
 		metrics.Read(read)
 		now := read[0].Value.Uint64()
-		if failingOver || now-before > lowAllocation { // a failover would be half over before the allocation rate showed it
+		// A failover would be half over before the allocation rate showed it.
+		if failingOver || now-before > lowAllocation || percent > normalGCPercent && starved.isRecent() {
 			busyAt = time.Now()
 		}
 		live := read[1].Value.Uint64()
@@ -139,6 +142,25 @@ func PostponeGC() {
 // burstQuietPeriod is how long no resource must start, connect or stop for a burst to count as over.
 const burstQuietPeriod = 5 * time.Second
 
+// recoveryPeriod is how long a process counts as starved after its goroutines were late.
+const recoveryPeriod = 30 * time.Second
+
+// starvation tells a process that lacks CPU time from a quiet one. Both allocate and connect little, but a needless
+// garbage collection delays the renewals of the first by seconds.
+type starvation struct {
+	countLate func() uint64
+	late      uint64
+	seenAt    time.Time
+}
+
+// isRecent reports whether a call within recoveryPeriod has found more late goroutines.
+func (s *starvation) isRecent() bool {
+	if late := s.countLate(); late != s.late {
+		s.late, s.seenAt = late, time.Now()
+	}
+	return time.Since(s.seenAt) < recoveryPeriod
+}
+
 // Burst returns memory to the operating system after many resources have started, connected or stopped. Go would keep
 // that memory for minutes, although holding thousands of connections needs only a fraction of the memory that opening
 // them does.
@@ -158,17 +180,22 @@ func (b *Burst) Count() { b.changes.Add(1) }
 
 // Run calls Shrink after each burst until ctx ends, then returns nil.
 func (b *Burst) Run(ctx context.Context) error {
+	b.followBursts(ctx, &starvation{countLate: limit.CountLateGoroutines}, Shrink)
+	return nil
+}
+
+// followBursts calls onEnd after each burst until ctx ends.
+func (b *Burst) followBursts(ctx context.Context, starved *starvation, onEnd func()) {
 	const minChanges = 100
 	// The counts at the last Shrink and at the last check. Startup counts as a burst.
 	returned, last := int64(-minChanges), int64(0)
 	// On an overloaded node, a ticker's late tick is followed by a prompt one, which would look like a quiet period.
 	for times.Sleep(ctx, burstQuietPeriod) == nil {
 		now := b.changes.Load()
-		if now == last && now-returned >= minChanges {
-			Shrink()
+		if !starved.isRecent() && now == last && now-returned >= minChanges {
+			onEnd()
 			returned = now
 		}
 		last = now
 	}
-	return nil
 }

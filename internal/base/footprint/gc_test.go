@@ -1,7 +1,9 @@
 package footprint
 
 import (
+	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -21,5 +23,20 @@ func TestGCPercentFollowsTheAllocationRate(t *testing.T) {
 		if got := gcPercentFor(test.quiet, test.live); got != test.want {
 			t.Errorf("%d MiB, %v after a high rate: %d %%, want %d", test.live>>20, test.quiet, got, test.want)
 		}
+	}
+}
+
+// A burst that stands still for lack of CPU time has not ended.
+func TestStarvedBurstHasNotEnded(t *testing.T) {
+	for starvedFor, want := range map[time.Duration]time.Duration{0: burstQuietPeriod, time.Minute: time.Minute + recoveryPeriod} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			defer cancel()
+			began := time.Now()
+			new(Burst).followBursts(ctx, &starvation{countLate: func() uint64 { return uint64(min(time.Since(began), starvedFor)) }}, cancel)
+			if got := time.Since(began); got != want {
+				t.Errorf("starved for %v: want the end after %v, got %v", starvedFor, want, got)
+			}
+		})
 	}
 }
