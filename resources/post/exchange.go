@@ -80,6 +80,8 @@ type request struct {
 	isRefresh   bool        // the request is a login with a refresh token
 	hasClient   bool        // the request is a refresh that also identifies a client
 	turn        *limit.Turn // at its server; nil for Fetch, whose caller has it
+
+	beforeWrite func() (onWrite func(), err error) // Message.BeforeWrite
 }
 
 // repeatable reports whether net/http may send the request again, even if the server has processed it.
@@ -152,6 +154,8 @@ func (p *Poster) sendOn(ctx context.Context, pool *pool, r *request) (*http.Resp
 		state := x.snapshot()
 		unprocessed := state.resend && !state.http1
 		switch {
+		case state.withheld != nil:
+			return nil, nil, p.newError(r.url, state.withheld, false)
 		case unprocessed:
 			err = errors.New("the server closed the connection, or refused the stream, before it processed the request")
 		case state.resend:
@@ -223,6 +227,9 @@ type progress struct {
 	conn                     net.Conn // the last one that net/http has chosen
 	connected, reused, http1 bool
 
+	onWrite  func() // from beforeWrite, or nil
+	withheld error  // from beforeWrite
+
 	expect      bool // the body waits for "100 Continue"
 	read        int  // bytes of the body that net/http has read
 	sent        bool // the last byte of the request may have left
@@ -247,7 +254,7 @@ func newExchange(ctx context.Context, r *request) (*exchange, *http.Request, err
 	x := &exchange{request: r, ctx: ctx, writeEnd: make(chan struct{})}
 	x.active, x.cancel = context.WithCancel(ctx)
 	traced := httptrace.WithClientTrace(context.WithValue(x.active, exchangeKey{}, x), &httptrace.ClientTrace{
-		GetConn: x.cancelRepeat, GotConn: x.attachConn, WroteRequest: x.noteWrite,
+		GetConn: x.cancelRepeat, GotConn: x.attachConn, WroteHeaders: x.noteHeaders, WroteRequest: x.noteWrite,
 		GotFirstResponseByte: x.noteResponse, Got100Continue: x.noteContinue,
 	})
 	req, err := http.NewRequestWithContext(traced, r.method, r.url, nil)
@@ -303,6 +310,7 @@ func (x *exchange) cancelRepeat(string) {
 // attachConn records the connection that net/http has chosen.
 func (x *exchange) attachConn(info httptrace.GotConnInfo) {
 	x.cancelRepeat("")
+	x.awaitPermission()
 	conn, http1 := info.Conn.(*http1Conn)
 	if http1 {
 		conn.exchange.Store(x)
@@ -320,6 +328,29 @@ func (x *exchange) attachConn(info httptrace.GotConnInfo) {
 	x.connected, x.reused, x.http1 = true, info.Reused, http1
 	x.expect = http1 && x.mode == ExpectContinue && len(x.body) > 0
 	x.sent = x.sent || !http1 && len(x.body) == 0
+}
+
+// awaitPermission calls beforeWrite, and closes the exchange if that fails. The wait says nothing about the server.
+func (x *exchange) awaitPermission() {
+	if x.beforeWrite == nil || x.snapshot().closed {
+		return
+	}
+	defer limit.Pause(x.ctx)()
+	began := time.Now()
+	onWrite, err := x.beforeWrite()
+	if x.turn.Discount(time.Since(began)); err != nil {
+		x.turn.Cancel()
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.onWrite, x.withheld, x.closed = onWrite, err, x.closed || err != nil
+}
+
+// noteHeaders calls onWrite. The goroutine that has written the headers goes on to send them and the body.
+func (x *exchange) noteHeaders() {
+	if onWrite := x.snapshot().onWrite; onWrite != nil {
+		onWrite()
+	}
 }
 
 // refuseResend is the request's GetBody. It keeps net/http from repeating the request, which Poster.send decides.

@@ -159,6 +159,10 @@ type Message struct {
 	// Fill, if not nil, completes the headers of each request for the message, and returns its URL. token is the
 	// request's access token, or "".
 	Fill func(h http.Header, token string) (to string, err error)
+	// BeforeWrite, if not nil, is called whenever a request for the message has its connection and has written nothing.
+	// A limit.Timeout stands still meanwhile. An error ends the request unsent. Otherwise onWrite is called, on any
+	// goroutine, when the request begins to leave.
+	BeforeWrite func() (onWrite func(), err error)
 }
 
 // Post delivers a message and returns the response, whatever its status, or an *Error. It adds the target's headers,
@@ -219,7 +223,7 @@ func (p *Poster) deliver(ctx context.Context, limiter *connLimiter, m Message, h
 	if err != nil {
 		return nil, p.newError(t.URL, err, false)
 	}
-	r.turn = limiter.window.Track(ctx, &p.history)
+	r.turn, r.beforeWrite = limiter.window.Track(ctx, &p.history), m.BeforeWrite
 	a, err := p.doAuthorized(ctx, &r)
 	r.turn.End(false) // unless the receiver has responded
 	if err != nil {

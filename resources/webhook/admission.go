@@ -93,8 +93,7 @@ func (a *admission) admit(l *lane, now time.Time) (admitted []*delivery, wake ti
 }
 
 // admitWithConns admits deliveries for as long as it gets connection slots without waiting, and returns the unused
-// slots. A delivery needs its slot before its intent is stored, because every stored intent is in doubt if the node
-// dies.
+// slots.
 func (a *admission) admitWithConns(l *lane, now time.Time) (admitted []*delivery, wake time.Time) {
 	for {
 		more, next := a.admitUpTo(l, a.conns.Count(), now)

@@ -97,7 +97,9 @@ func TestOutcomesAreBatched(t *testing.T) {
 		s := defaultSpec()
 		lp := newLoop(&scope{ctx: t.Context(), Runner: New(Options{}), spec: &s, claim: cluster.Claim{Held: t.Context()}}, &post.Places{})
 		lp.writer.hasNewResult, lp.writer.lastDuration, lp.inFlight = true, 10*time.Millisecond, 3
-		end := func(ref string) { lp.results <- attemptResult{delivery: &delivery{ref: ref}, unsentErr: errTest} }
+		end := func(ref string) {
+			lp.results <- attemptResult{delivery: &delivery{ref: ref, mayLeave: true}, unsentErr: errTest}
+		}
 		time.AfterFunc(4*time.Millisecond, func() { end("a") })
 		began := time.Now()
 		if lp.batchResults(); lp.inFlight != 2 || time.Since(began) != lp.writer.lastDuration {
@@ -150,17 +152,17 @@ func TestStartingWebhooksGoFirst(t *testing.T) {
 	} {
 		s, now := senderTo(t, "http://127.0.0.1:1", ""), time.Now()
 		lp := newLoop(&scope{ctx: t.Context(), Runner: New(Options{}), spec: s.spec}, s.poster.Places())
-		lp.reader.busy, lp.admission.startup.yieldDeadline = true, now.Add(maxYield)
+		lp.admission.startup.yieldDeadline = now.Add(maxYield)
 		lp.gate.enter()
 		for i, ref := range []string{"a", "b"} {
 			lp.lane.queue = append(lp.lane.queue, &delivery{ref: ref})
-			if wake := lp.advance(now); len(lp.writer.pending.intents) != 1 || !wake.Equal(now.Add(maxYield)) {
-				t.Fatalf("%s: %d of %d deliveries are begun while another webhook starts; it wakes in %v", name, len(lp.writer.pending.intents), i+1, wake.Sub(now))
+			if _, wake := lp.admission.admit(lp.lane, now); len(lp.lane.active) != 1 || !wake.Equal(now.Add(maxYield)) {
+				t.Fatalf("%s: %d of %d deliveries are begun while another webhook starts; it wakes in %v", name, len(lp.lane.active), i+1, wake.Sub(now))
 			}
 		}
 		release(lp, &now)
-		if lp.advance(now); len(lp.writer.pending.intents) != 2 {
-			t.Errorf("%s: %d deliveries are begun; want 2", name, len(lp.writer.pending.intents))
+		if lp.admission.admit(lp.lane, now); len(lp.lane.active) != 2 {
+			t.Errorf("%s: %d deliveries are begun; want 2", name, len(lp.lane.active))
 		}
 	}
 }

@@ -36,12 +36,16 @@ func (w *writer) admitAhead(d *delivery, now time.Time) bool {
 		w.pending.dueAt = now.Add(aheadInterval - time.Duration(now.UnixNano())%aheadInterval)
 	}
 	w.pending.numAhead++
+	w.lane.addIntent(d)
 	return true
 }
 
-// deferredUntil returns until when the next transaction may wait for more events that are sent ahead, or zero if it
-// may not wait. Intents, failures and answers to operators never wait.
+// deferredUntil returns until when the next transaction may wait for requests that are connecting, or for more events
+// that are sent ahead, or zero if it may not wait. Intents, failures and answers to operators wait only for the former.
 func (w *writer) deferredUntil() time.Time {
+	if w.numConnecting > 0 && !w.pending.connectBy.IsZero() {
+		return w.pending.connectBy
+	}
 	urgent := len(w.pending.intents) > 0 || len(w.lane.changes) > 0 || len(w.answers) > 0 || w.lane.disabled != nil
 	if urgent || w.pending.numAhead == 0 || w.pending.numAhead >= maxAhead/2 {
 		return time.Time{}

@@ -43,7 +43,7 @@ func TestWhichAttemptsAreSentAhead(t *testing.T) {
 func TestWhichWritesAreDeferred(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	for name, change := range map[string]func(*writer){
-		"intent":   func(w *writer) { w.addIntent(&delivery{}) },
+		"intent":   func(w *writer) { w.addIntent(&intentGate{delivery: &delivery{}}) },
 		"failure":  func(w *writer) { w.lane.recordAttempt(&delivery{}, outcome{err: errTest}, now) },
 		"answer":   func(w *writer) { w.addAnswer(state.Ask{}) },
 		"disabled": func(w *writer) { w.lane.disable("test", now) },

@@ -297,7 +297,7 @@ func (lp *loop) startTest(ask state.Ask, t testAsk) {
 		defer cancel()
 		o := outcome{err: denied}
 		if denied == nil {
-			o = lp.sender.attempt(ctx, e, 0, lp.claim.Epoch)
+			o = lp.sender.attempt(ctx, e, 0, lp.claim.Epoch, nil)
 		}
 		result := TestResult{ID: e.ID, Delivered: o.verdict == delivered, Took: o.duration.Round(time.Millisecond).String(), Status: o.status, Response: o.body}
 		if o.err != nil {

@@ -237,8 +237,8 @@ func TestKeptConnectionDies(t *testing.T) {
 					}
 				})
 				s := senderTo(t, r.url, fields+`, "timeout": "5m", "connection": `+test.fields)
-				s.attempt(t.Context(), orderEvent(), 1, 41).expect(t, delivered, "")
-				if o := s.attempt(t.Context(), orderEvent(), 2, 41); o.verdict != test.want || r.posts.Load() != test.posts || r.conns.Load() != test.conns {
+				s.attempt(t.Context(), orderEvent(), 1, 41, nil).expect(t, delivered, "")
+				if o := s.attempt(t.Context(), orderEvent(), 2, 41, nil); o.verdict != test.want || r.posts.Load() != test.posts || r.conns.Load() != test.conns {
 					t.Errorf("%s, %s: verdict %d, %d requests on %d connections; want %d", name, key, o.verdict, r.posts.Load(), r.conns.Load(), test.want)
 				}
 			})
@@ -312,7 +312,7 @@ func TestHTTP2Once(t *testing.T) {
 			s := senderTo(t, url, `, "payload": "raw", "tls": {"ca_file": "`+ca+`", "server_name": "hooks.example"}, "headers": {"Idempotency-Key": "k"}`)
 			e := orderEvent()
 			e.Data = []byte(data)
-			s.attempt(t.Context(), e, 1, 41).expect(t, test.want, "")
+			s.attempt(t.Context(), e, 1, 41, nil).expect(t, test.want, "")
 			if n := requests.Load(); n != test.heads {
 				t.Errorf("%s, %s: %d requests", name, kind, n)
 			}
@@ -441,7 +441,7 @@ func sendDuringDeploys(t *testing.T, s *sender, deploy func(), came func() map[s
 				e.ID = eventID(int(n))
 				o := outcome{verdict: notSent}
 				for tries := 1; o.verdict != delivered; tries++ {
-					if o = s.attempt(t.Context(), e, tries, 41); o.verdict == inDoubt || o.verdict == refused || tries > 20 {
+					if o = s.attempt(t.Context(), e, tries, 41, nil); o.verdict == inDoubt || o.verdict == refused || tries > 20 {
 						t.Errorf("%s: verdict %d after %d attempts: %v", e.ID, o.verdict, tries, o.err)
 						return
 					}

@@ -113,7 +113,7 @@ func (o outcome) expect(t *testing.T, want verdict, wantText string) {
 }
 
 // try makes the first attempt to deliver orderEvent.
-func (s *sender) try(ctx context.Context) outcome { return s.attempt(ctx, orderEvent(), 1, 41) }
+func (s *sender) try(ctx context.Context) outcome { return s.attempt(ctx, orderEvent(), 1, 41, nil) }
 
 // testTimeout is how long a test waits for something that should happen immediately.
 var testTimeout = long.Timeout()
@@ -436,10 +436,11 @@ func (b *laneFixture) recordFate(fate string, d *delivery) {
 // startReady admits the ready deliveries, stores their intents, and returns their refs.
 func (b *laneFixture) startReady() (refs []string) {
 	begun, _ := b.admit()
-	b.commit()
 	for _, d := range begun {
+		b.lane.addIntent(d)
 		refs = append(refs, d.ref)
 	}
+	b.commit()
 	return refs
 }
 

@@ -44,6 +44,7 @@ type delivery struct {
 	deadReason     string          // why it became a dead letter
 
 	loginErr error // of the login for the current attempt, which then fails without a request
+	mayLeave bool  // the current attempt has its connection, or is sent ahead, so the cursor needs its intent
 }
 
 // needsProbe reports whether the request for d is a probe instead of an attempt, because d is in doubt.
@@ -197,7 +198,7 @@ func (l *lane) canActivate() bool { return l.disabled == nil && len(l.changes) <
 func (l *lane) numQueued() int { return len(l.queue) + len(l.due) }
 
 // activateNext makes the next delivery active and returns it, or returns nil if none is ready. Unless the delivery
-// needs a probe, it counts the attempt and adds the intent to the next cursor.
+// needs a probe, it counts the attempt.
 func (l *lane) activateNext(now time.Time) *delivery {
 	d := l.popNext(now)
 	if d == nil {
@@ -209,14 +210,16 @@ func (l *lane) activateNext(now time.Time) *delivery {
 	l.active[d.ref] = d
 	if !d.needsProbe() {
 		d.attempt++
-		d.orphanEpoch = 0
+		d.orphanEpoch, d.mayLeave = 0, false
 		if d.firstAttemptAt.IsZero() {
 			d.firstAttemptAt = now.UTC().Truncate(time.Millisecond)
 		}
-		l.cursorDirty = true
 	}
 	return d
 }
+
+// addIntent adds the intent for the active attempt of d to the next cursor.
+func (l *lane) addIntent(d *delivery) { d.mayLeave, l.cursorDirty = true, true }
 
 // nextDueAt returns when the next scheduled delivery or early retry is due, or zero if none is scheduled.
 func (l *lane) nextDueAt() time.Time {
@@ -251,8 +254,9 @@ func (l *lane) popNew(now time.Time) *delivery {
 		d := l.queue[0]
 		busy := len(l.byKey[d.key]) > 0 && l.spec.Ordering != orderNone
 		l.queue = l.queue[1:]
-		l.position, l.cursorDirty = d.through, true
+		l.position = d.through // stored with the event's intent, outcome or entry
 		if l.unsettled[d.ref] != nil || l.active[d.ref] != nil {
+			l.cursorDirty = true
 			continue // an operator has replayed it by name meanwhile
 		}
 		if l.isCountedAsLost(d) {

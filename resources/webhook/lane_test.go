@@ -42,7 +42,7 @@ func TestStopRecordsFilteredEvents(t *testing.T) {
 	if r := w.lane.nextTransaction(w.now); r.hasCursor {
 		t.Fatal("a running webhook writes its cursor for a single filtered event")
 	}
-	(&writer{lane: w.lane}).prepareStop(w.now)
+	(&writer{lane: w.lane}).prepareStop()
 	if r := w.lane.nextTransaction(w.now); !r.hasCursor || !w.lane.isIdle() {
 		t.Errorf("cursor written: %t, idle: %t; the run would never end", r.hasCursor, w.lane.isIdle())
 	}

@@ -16,7 +16,7 @@ import (
 // that the next holder knows the fate of every event. An event is settled or in exactly one of these places:
 //
 //	after cursor.at       not consumed yet, or sent ahead of the ledger (ahead.go)
-//	cursor.flight         an attempt may have been sent
+//	cursor.flight         an attempt may have been sent, or is marked as unsent
 //	waiting/<ref>         it will be retried, or is behind an event with the same ordering key
 //	doubt/<ref>           an attempt may have reached the receiver; a probe or an operator must decide
 //	dead/<ref>            it is a dead letter
@@ -100,6 +100,9 @@ type intent struct {
 	Attempt int       `json:"attempt"`
 	Key     string    `json:"key,omitempty"` // the ordering key: events with the same key are delivered in order
 	First   time.Time `json:"first,omitzero"`
+	// Unsent marks the mere record of an event that the cursor has passed, and whose request has no connection yet. Older
+	// releases take it for an intent.
+	Unsent bool `json:"unsent,omitempty"`
 }
 
 // Attempt describes one attempt to deliver an event.

@@ -60,7 +60,7 @@ func lastChangePerName(changes []state.Change) (last []state.Change) {
 	return last
 }
 
-// buildCursor returns the cursor for the lane's present state, with an intent for each active attempt.
+// buildCursor returns the cursor for the lane's present state, with an intent for each attempt that may leave.
 func (l *lane) buildCursor() cursor {
 	c := cursor{
 		Topics: l.spec.Topics, Source: l.spec.Source.identity(), At: l.position, Spec: l.specRev, Account: l.account, Epoch: l.epoch,
@@ -74,8 +74,8 @@ func (l *lane) buildCursor() cursor {
 		c.At, c.Behind = furthest, new(l.position)
 	}
 	for _, d := range l.active {
-		if !d.needsProbe() { // a probe sends no event, and needs no intent
-			c.Flight = append(c.Flight, intent{Event: d.ref, Attempt: d.attempt, Key: d.key, First: d.firstAttemptAt})
+		if d.dir == "" || d.mayLeave && !d.needsProbe() { // otherwise its entry is record enough
+			c.Flight = append(c.Flight, intent{Event: d.ref, Attempt: d.attempt, Key: d.key, First: d.firstAttemptAt, Unsent: !d.mayLeave})
 		}
 	}
 	return c
@@ -120,12 +120,16 @@ func (l *lane) restore(found ledger, now time.Time) {
 	}
 	orphaned := map[string]bool{}
 	for _, f := range found.orphanedIntents() {
-		orphaned[f.Event] = true
+		orphaned[f.Event] = !f.Unsent
 		if all[f.Event] == nil {
 			all[f.Event] = &delivery{ref: f.Event}
 		}
 		d := all[f.Event]
 		d.attempt, d.key, d.firstAttemptAt, d.orphanEpoch = f.Attempt, f.Key, f.First, found.cursor.Epoch
+		if f.Unsent {
+			d.orphanEpoch = 0
+			l.withdraw(d, now)
+		}
 	}
 	for _, ref := range slices.Sorted(maps.Keys(all)) {
 		d := all[ref]

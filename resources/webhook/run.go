@@ -98,6 +98,7 @@ func (lp *loop) run() error {
 	defer lp.admission.close()
 	defer lp.group.Wait()
 	defer close(lp.tests.abandoned)
+	defer lp.writer.closeGates()
 	lp.asked, lp.status.lossCheckAt = lp.runState.Asked(), time.Now()
 	lp.reader.seek()
 	defer lp.reader.stop()
@@ -118,7 +119,7 @@ func (lp *loop) run() error {
 		if stopping == nil {
 			wake = lp.advance(now)
 		} else {
-			lp.writer.prepareStop(now)
+			lp.writer.prepareStop()
 		}
 		writeAt := lp.writer.deferredUntil()
 		if !lp.reader.hasRead {
@@ -165,8 +166,11 @@ func (lp *loop) awaitInput(timeout <-chan time.Time, stopping bool) error {
 	case name := <-lp.reader.consumers.removed:
 		lp.lane.queueDelete(name, "")
 	case err := <-lp.writer.results:
-		return lp.handleCommit(err)
-	case lp.writer.refusal = <-lp.writer.refusals:
+		return lp.writer.finish(err)
+	case err := <-lp.writer.refusals:
+		lp.writer.recordRefusal(err)
+	case g := <-lp.writer.connected:
+		lp.writer.addIntent(g)
 	case r := <-lp.results:
 		lp.handleResult(r)
 		for len(lp.results) > 0 {
@@ -201,9 +205,10 @@ func (lp *loop) advance(now time.Time) (wake time.Time) {
 		case d.needsProbe():
 			lp.probe(d)
 		case lp.writer.admitAhead(d, now):
-			lp.send(d)
+			lp.send(d, nil)
 		default:
-			lp.writer.addIntent(d)
+			lp.send(d, lp.writer.newGate(d, now))
+			lp.admission.finishStartup()
 		}
 	}
 	for _, at := range []time.Time{lp.lane.cursorFlushAt(), lp.lane.expireDeadLetters(now), lp.reader.wakeAt(), lp.status.notifyFailing(now)} {
@@ -218,16 +223,6 @@ func (lp *loop) advance(now time.Time) (wake time.Time) {
 	return wake
 }
 
-// handleCommit handles the result of a transaction, and sends the events whose intents it has stored.
-func (lp *loop) handleCommit(err error) error {
-	stored, err := lp.writer.finish(err)
-	for _, d := range stored {
-		lp.send(d)
-		lp.admission.finishStartup()
-	}
-	return err
-}
-
 // startRequest calls request on a new goroutine. request must send one value to lp.results.
 func (lp *loop) startRequest(request func()) {
 	lp.inFlight++
@@ -237,8 +232,8 @@ func (lp *loop) startRequest(request func()) {
 	})
 }
 
-// send makes one attempt on another goroutine. The intent of d must be stored, unless admitAhead has accepted d.
-func (lp *loop) send(d *delivery) {
+// send makes one attempt on another goroutine. gate is nil if admitAhead has accepted d.
+func (lp *loop) send(d *delivery, gate *intentGate) {
 	lp.startRequest(func() {
 		e, err := lp.loadEvent(d)
 		eventTime := e.Time
@@ -249,9 +244,10 @@ func (lp *loop) send(d *delivery) {
 		case lp.spec.lacksTime(&e):
 			e.Time = d.firstAttemptAt
 		}
-		o := outcome{verdict: notSent, err: d.loginErr}
-		if d.loginErr == nil {
-			o = lp.sender.attempt(lp.claim.Held, e, d.attempt, lp.claim.Epoch)
+		o, err := lp.makeAttempt(d, e, gate)
+		if err != nil {
+			lp.results <- attemptResult{delivery: d, unsentErr: err}
+			return
 		}
 		lp.meter.Attempt(o.metricLabel(), o.duration)
 		if o.verdict != delivered {
@@ -261,6 +257,20 @@ func (lp *loop) send(d *delivery) {
 		}
 		lp.results <- attemptResult{delivery: d, outcome: o, eventTime: eventTime}
 	})
+}
+
+// makeAttempt sends e, the event of d, through gate if there is one. It runs on the request's goroutine.
+func (sc *scope) makeAttempt(d *delivery, e events.Event, gate *intentGate) (outcome, error) {
+	attempt := func(beforeWrite writeHook) outcome {
+		return sc.sender.attempt(sc.claim.Held, e, d.attempt, sc.claim.Epoch, beforeWrite)
+	}
+	switch {
+	case d.loginErr != nil:
+		return outcome{verdict: notSent, err: d.loginErr}, nil
+	case gate == nil:
+		return attempt(nil), nil
+	}
+	return gate.runAttempt(attempt)
 }
 
 // probe queries the receiver, on another goroutine, whether it has the event of d.
@@ -290,6 +300,8 @@ func (lp *loop) handleResult(r attemptResult) {
 	switch {
 	case resources.Ended(lp.claim.Held):
 		// The outcome can't be written to the ledger; reportUnrecorded passes it on.
+	case errors.Is(r.unsentErr, errStopped):
+		lp.lane.withdraw(r.delivery, now)
 	case errors.Is(r.unsentErr, events.ErrGone):
 		lp.handleGone(r.delivery, now)
 	case r.unsentErr != nil:
@@ -308,10 +320,11 @@ func (lp *loop) handleResult(r attemptResult) {
 }
 
 // batchResults waits briefly for the requests in flight after one has ended, so that one transaction stores their
-// outcomes together with the next intents. A transaction costs as much as a request.
+// outcomes together with the next intents. A transaction costs as much as a request. It doesn't wait while a request
+// needs the loop for its intent.
 func (lp *loop) batchResults() {
 	delay, ok := lp.writer.batchDelay()
-	if !ok || lp.inFlight == 0 {
+	if !ok || lp.inFlight == 0 || lp.writer.countUnsent() > 0 {
 		return
 	}
 	timer := time.NewTimer(delay)

@@ -46,7 +46,7 @@ func runSample(ctx context.Context, run *sample.Run) error {
 		case err != nil:
 			run.Fail(err)
 		case selected:
-			run.Fail(sender.send(ctx, e, 1, run.Claim.Epoch).err)
+			run.Fail(sender.send(ctx, e, 1, run.Claim.Epoch, nil).err)
 		case len(s.EventTypes) > 0 && !matchAny(s.EventTypes, e.Type):
 			run.Add(sample.Step{Type: "filtered", Field: "event_types", Text: "none matches " + e.Type})
 		}

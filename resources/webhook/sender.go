@@ -47,12 +47,15 @@ func newSender(s *spec, clients *post.Clients, cache *tokens.Cache, agent, origi
 	return &sender{spec: s, poster: poster, secrets: cache.Secrets, agent: agent, origin: origin, timeoutErr: timeoutErr}
 }
 
+// writeHook is a post.Message.BeforeWrite, or nil.
+type writeHook = func() (onWrite func(), err error)
+
 // attempt makes the n-th request for an event, counted from 1, and classifies the result; n is 0 for a test event. It
 // returns within the spec's timeout (see limit.Timeout), and soon after ctx ends. No byte of the event is sent once
 // ctx.Err is not nil.
-func (s *sender) attempt(ctx context.Context, e events.Event, n int, epoch int64) outcome {
+func (s *sender) attempt(ctx context.Context, e events.Event, n int, epoch int64, beforeWrite writeHook) outcome {
 	begin := time.Now()
-	o := s.send(ctx, e, n, epoch)
+	o := s.send(ctx, e, n, epoch, beforeWrite)
 	o.duration = time.Since(begin)
 	o.err = truncateError(s.secrets.HideError(o.err))
 	return o
@@ -72,7 +75,7 @@ func truncateError(err error) error {
 
 // send builds and posts the request of an attempt. A transport error is in doubt only if the receiver may have the
 // complete request.
-func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64) outcome {
+func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64, beforeWrite writeHook) outcome {
 	signatures := secrets.NewSet(nil) // the run's Set keeps too few for concurrent requests
 	m, err := s.spec.buildRequest(e, signatures)
 	if err != nil {
@@ -80,7 +83,7 @@ func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64) o
 	}
 	s.setCommonHeaders(m.Header, e.Extensions["traceparent"], epoch)
 	m.Header.Set(headerAttempt, strconv.Itoa(max(n, 1)))
-	m.Placed = n > 0
+	m.Placed, m.BeforeWrite = n > 0, beforeWrite
 	if n == 0 {
 		m.Header.Set(headerTest, "true")
 	}

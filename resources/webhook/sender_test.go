@@ -22,7 +22,7 @@ func TestRequest(t *testing.T) {
 	s := senderTo(t, rec.URL+"/in?x=1", `, "headers": {"X-Env": "prod"}`)
 	e := orderEvent()
 	e.Extensions = map[string]string{"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00"}
-	o := s.attempt(t.Context(), e, 3, 42)
+	o := s.attempt(t.Context(), e, 3, 42, nil)
 	o.expect(t, delivered, "")
 	if o.status != http.StatusNoContent || o.duration <= 0 {
 		t.Errorf("%+v", o)
@@ -288,7 +288,7 @@ func TestUnsendableEvent(t *testing.T) {
 		},
 		"an odd content type": {`, "payload": "raw"`, odd(func(e *events.Event) { e.ContentType = "text/plain\r\nX-Admin: yes" }), "is not a valid header value"},
 	} {
-		o := senderTo(t, rec.URL, test.fields).attempt(t.Context(), test.event, 1, 41)
+		o := senderTo(t, rec.URL, test.fields).attempt(t.Context(), test.event, 1, 41, nil)
 		if o.verdict != unsendable || o.err == nil || !strings.Contains(o.err.Error(), test.wantText) {
 			t.Errorf("%s: %d, %v", name, o.verdict, o.err)
 		}
@@ -341,7 +341,7 @@ func (f fault) test(t *testing.T, timeout string) outcome {
 	if f.data != "" {
 		e.Data = []byte(f.data)
 	}
-	o := s.attempt(t.Context(), e, 1, 41)
+	o := s.attempt(t.Context(), e, 1, 41, nil)
 	o.expect(t, f.want, f.wantErr)
 	if o.status != f.status || r.posts.Load() != f.posts || r.conns.Load() != 1 || o.err != nil && strings.Contains(o.err.Error(), "hush") {
 		t.Errorf("status %d (want %d), %d requests (want %d) on %d connections, %v", o.status, f.status, r.posts.Load(), f.posts, r.conns.Load(), o.err)
@@ -468,7 +468,7 @@ func TestKeptAnswer(t *testing.T) {
 		_, _ = w.Write(bomb.Bytes())
 	})
 	sendTest := func(url, fields string) outcome {
-		return senderTo(t, url, fields).attempt(t.Context(), orderEvent(), 0, 41)
+		return senderTo(t, url, fields).attempt(t.Context(), orderEvent(), 0, 41, nil)
 	}
 	o := sendTest(rec.URL, "")
 	if o.expect(t, delivered, ""); len(o.body) > 3*2048 || !strings.HasPrefix(o.body, "\x1f\uFFFD") {
@@ -483,7 +483,7 @@ func TestKeptAnswer(t *testing.T) {
 	}
 	s := senderTo(t, rec.URL, `, "log_response_bytes": 14`)
 	s.secrets.Add("token", "customer")
-	if o := s.attempt(t.Context(), orderEvent(), 0, 41); o.body != "no such xxxxx" {
+	if o := s.attempt(t.Context(), orderEvent(), 0, 41, nil); o.body != "no such xxxxx" {
 		t.Errorf("kept %q, want the beginning of a secret masked", o.body)
 	}
 }

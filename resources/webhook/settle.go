@@ -224,7 +224,7 @@ func (l *lane) withdraw(d *delivery, now time.Time) {
 	d.attempt--
 	l.cursorDirty = true
 	d.dueAt = now
-	l.putEntry(d, waitingDir, entry{Since: now, Next: now, Reason: "the webhook stopped before the event was sent"})
+	l.putEntry(d, waitingDir, entry{Since: now, Next: now, Reason: errStopped.Error()})
 }
 
 // postpone cancels an attempt or a probe because the event can't be read at present, and repeats it after rereadDelay.

@@ -33,7 +33,8 @@ type simulation struct {
 	admission *admission
 	lane      *lane
 	read      int         // the number of events that this holder has read
-	begun     []*delivery // admitted, but their intents are not stored yet
+	dialing   []*delivery // admitted, but without a connection
+	begun     []*delivery // connected, but their intents are not stored yet
 	inFlight  []*delivery
 }
 
@@ -43,6 +44,7 @@ type eventTruth struct {
 	taken   int     // how often the receiver accepted it
 	settled bool
 	dropped bool
+	dialed  bool // an attempt has had a connection
 }
 
 var errTest = errors.New("no")
@@ -83,7 +85,7 @@ func (w *simulation) failOver() {
 	w.admission = newAdmission(&scope{spec: w.spec}, nil)
 	w.lane = newLane(w.spec, &w.admission.pacer, w.specRev, w.epoch, w.onFate)
 	w.lane.restore(w.readLedger(), w.now)
-	w.begun, w.inFlight = nil, nil
+	w.dialing, w.begun, w.inFlight = nil, nil, nil
 	w.read, _ = slices.BinarySearchFunc(w.log, w.lane.position, func(e events.Event, at events.Position) int {
 		if e.At.Compare(at) <= 0 {
 			return -1
@@ -109,12 +111,17 @@ func (w *simulation) onFate(fate string, d *delivery) {
 	if fate == resources.FateDelivered || fate == resources.FateDead || fate == resources.FateDropped {
 		w.sent[d.ref].settled = true
 	}
+	if fate == resources.FateInDoubt && !w.faultFree && !w.sent[d.ref].dialed {
+		w.t.Fatalf("%s is in doubt, but has never had a connection", d.ref)
+	}
 	w.sent[d.ref].dropped = w.sent[d.ref].dropped || fate == resources.FateDropped
 }
 
 // step performs one random action.
 func (w *simulation) step() {
-	switch w.rand.IntN(8) {
+	switch w.rand.IntN(10) {
+	case 8, 9:
+		w.connectOne()
 	case 0, 1:
 		w.passEvents()
 	case 2:
@@ -124,8 +131,9 @@ func (w *simulation) step() {
 			case d.needsProbe():
 				w.inFlight = append(w.inFlight, d) // a probe needs no stored intent
 			case w.lane.needsIntent(d):
-				w.begun = append(w.begun, d)
+				w.dialing = append(w.dialing, d)
 			default:
+				w.lane.addIntent(d)
 				w.send(d)
 			}
 		}
@@ -142,6 +150,22 @@ func (w *simulation) step() {
 	if n := len(w.lane.active); n > w.spec.Concurrency {
 		w.t.Fatalf("%d attempts at a time; %d is the most", n, w.spec.Concurrency)
 	}
+}
+
+// connectOne gives a random admitted delivery its connection, or lets it fail without one.
+func (w *simulation) connectOne() {
+	if len(w.dialing) == 0 {
+		return
+	}
+	i := w.rand.IntN(len(w.dialing))
+	d := w.dialing[i]
+	w.dialing = slices.Delete(w.dialing, i, i+1)
+	if !w.faultFree && w.rand.IntN(5) == 0 {
+		w.lane.finishAttempt(d, outcome{verdict: notSent, err: errTest}, w.now)
+		return
+	}
+	w.lane.addIntent(d)
+	w.begun, w.sent[d.ref].dialed = append(w.begun, d), true
 }
 
 // commit writes the lane's next transaction. The holder may crash before the write, or after it and before it learns
@@ -249,10 +273,10 @@ func (w *simulation) maybeStop() {
 		return
 	}
 	if w.rand.IntN(2) == 0 {
-		for _, d := range w.begun {
+		for _, d := range slices.Concat(w.dialing, w.begun) {
 			w.lane.withdraw(d, w.now)
 		}
-		w.begun = nil
+		w.dialing, w.begun = nil, nil
 		w.faultFree = true
 		for i := 0; len(w.inFlight) > 0 || !w.lane.isIdle(); i++ {
 			w.finishOne()

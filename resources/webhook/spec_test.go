@@ -154,7 +154,7 @@ func TestRequestFromTheEvent(t *testing.T) {
 		"headers": {"X-Name": "for ${data.name}", "X-Arg": "{\"id\": \"${data.quote}\"}", "content-type": "application/x-own"}`)
 	e := orderEvent()
 	e.Data = []byte(`{"name": "a/b?c#d &ü\r\nX: 1", "n": 9007199254740993, "quote": "\"", "tags": ["x", 1], "none": null, "o": {"a":1}}`)
-	s.attempt(t.Context(), e, 1, 41).expect(t, delivered, "")
+	s.attempt(t.Context(), e, 1, 41, nil).expect(t, delivered, "")
 	r, body := rec.last(t)
 	form, _ := url.ParseQuery(body)
 	for _, c := range [][2]string{
@@ -184,7 +184,7 @@ func TestEventThatDoesNotFitTheRequest(t *testing.T) {
 	} {
 		e := orderEvent()
 		e.Data = []byte(data)
-		s.attempt(t.Context(), e, 1, 41).expect(t, unsendable, wantText)
+		s.attempt(t.Context(), e, 1, 41, nil).expect(t, unsendable, wantText)
 	}
 }
 

@@ -11,8 +11,8 @@
 //   - Before a byte of an event is sent, the intent to send it is stored in the ledger, fenced by the claim's epoch.
 //     The outcome is stored after the attempt. If a holder dies in between, the event is in doubt for the next holder:
 //     it may or may not have been sent. Only at_least_once may send a bounded number of events first (ahead.go).
-//   - An intent is stored only once it has a connection slot, so a node that dies leaves no more events in doubt than
-//     it could send.
+//   - An intent is stored only once its request has a connection, and a node has a bounded number of intents whose
+//     requests are not written yet (intent.go).
 //   - An attempt is in doubt only if the receiver may have the complete request. Otherwise it is retried in every
 //     delivery mode.
 //   - A process that survives the loss of its claim reports the outcomes of its attempts to the next holder.
@@ -84,6 +84,7 @@ type Runner struct {
 
 	budgets  *resources.Budgets // for host_limit
 	gate     startGate
+	intents  limit.Slots // see intent.go
 	notifier *notice.Notifier
 }
 
@@ -96,7 +97,7 @@ func New(o Options) *Runner {
 		o.Budgets = resources.NewBudgets(func() int { return 1 }, o.Meter)
 	}
 	return &Runner{
-		budgets: o.Budgets, log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS,
+		budgets: o.Budgets, log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS, intents: limit.NewSlots(maxUnwrittenIntents),
 		agent: o.Agent, host: o.Host, meter: o.Meter, logger: o.Logger, notifier: notice.NewNotifier(o.Book, o.Publish, o.Logger),
 	}
 }

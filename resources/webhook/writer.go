@@ -18,16 +18,23 @@ const (
 	writeRetryDelay = time.Second
 	// maxBatchDelay is the longest time that an outcome waits for others before it is written.
 	maxBatchDelay = 250 * time.Millisecond
+	// connectDelay is how long a write waits for requests that have just begun to connect, to store their intents too.
+	connectDelay = 20 * time.Millisecond
 )
 
 // writer stores the lane's changes in the ledger, one transaction at a time on another goroutine. Changes made
-// meanwhile go into the next transaction. The writer holds back each admitted delivery until its intent is stored, with
-// the exception in ahead.go. Only the loop's goroutine may call its methods.
+// meanwhile go into the next transaction. The writer holds back each request until its intent is stored, with the
+// exception in ahead.go. Only the loop's goroutine may call its methods.
 type writer struct {
 	*scope
 	lane     *lane
 	results  chan error // the result of each transaction
 	refusals chan error // why etcd refuses the transaction, while it is retried
+
+	connected     chan *intentGate // requests that wait for their intents; unbuffered, so each precedes its result
+	gateCtx       context.Context  // of the gates
+	closeGates    context.CancelFunc
+	numConnecting int // requests with a gate that have neither connected nor ended
 
 	pending      batch       // to be stored with the next cursor
 	answers      []state.Ask // handled operator requests, answered once the lane's changes are stored
@@ -45,25 +52,60 @@ type writer struct {
 
 // batch holds the intents and outcomes that one write of the cursor stores.
 type batch struct {
-	intents  []*delivery
-	outcomes []attemptResult
-	numAhead int       // attempts that were started without an intent
-	dueAt    time.Time // when to write, if there are such attempts
+	intents   []*intentGate
+	outcomes  []attemptResult
+	numAhead  int       // attempts that were started without an intent
+	dueAt     time.Time // when to write, if there are such attempts
+	connectBy time.Time // until when to wait for requests that are connecting
 }
 
 func newWriter(sc *scope, l *lane) *writer {
-	return &writer{scope: sc, lane: l, results: make(chan error, 1), refusals: make(chan error, 1)}
+	w := &writer{scope: sc, lane: l, results: make(chan error, 1), refusals: make(chan error, 1), connected: make(chan *intentGate)}
+	w.gateCtx, w.closeGates = context.WithCancel(sc.ctx)
+	return w
 }
 
-// addIntent holds back an admitted delivery. finish returns it once its intent is stored.
-func (w *writer) addIntent(d *delivery) { w.pending.intents = append(w.pending.intents, d) }
+// newGate returns the gate for the request of an admitted delivery. The caller passes it to addIntent when it arrives
+// on w.connected.
+func (w *writer) newGate(d *delivery, now time.Time) *intentGate {
+	w.numConnecting++
+	if w.pending.connectBy.IsZero() {
+		w.pending.connectBy = now.Add(connectDelay)
+	}
+	return &intentGate{delivery: d, ctx: w.gateCtx, slots: w.intents, connected: w.connected, stored: make(chan struct{})}
+}
+
+// addIntent adds the intent of a connected request to the next transaction. finish opens the gate.
+func (w *writer) addIntent(g *intentGate) {
+	w.numConnecting--
+	w.lane.addIntent(g.delivery)
+	w.pending.intents = append(w.pending.intents, g)
+}
+
+// countUnsent returns the number of requests that are connecting, or waiting for their intents.
+func (w *writer) countUnsent() int {
+	return w.numConnecting + len(w.pending.intents) + len(w.writing.intents)
+}
+
+// recordRefusal records why etcd refuses the transaction, and releases the run's intent slots, because the refusal may
+// last and concern this webhook alone.
+func (w *writer) recordRefusal(err error) {
+	w.refusal = err
+	for _, g := range slices.Concat(w.writing.intents, w.pending.intents) {
+		g.releaseSlot()
+	}
+}
 
 // addResult records that a request has ended. The outcome of an attempt is retained for reportToNextHolder until it is
 // stored.
 func (w *writer) addResult(r attemptResult) {
 	w.hasNewResult = true
-	if !r.isProbe {
-		w.pending.outcomes = append(w.pending.outcomes, r)
+	if r.isProbe {
+		return
+	}
+	w.pending.outcomes = append(w.pending.outcomes, r)
+	if !r.delivery.mayLeave {
+		w.numConnecting--
 	}
 }
 
@@ -76,16 +118,9 @@ func (w *writer) batchDelay() (delay time.Duration, ok bool) {
 	return min(w.lastDuration, maxBatchDelay), w.hasNewResult && !w.busy && w.pending.numAhead == 0
 }
 
-// prepareStop withdraws the deliveries that were not sent yet, so that the next holder sends them immediately instead
-// of finding them in doubt. It also makes the cursor due if filtered events have moved it, because no timer runs while
-// the run stops.
-func (w *writer) prepareStop(now time.Time) {
+// prepareStop makes the cursor due if filtered events have moved it, because no timer runs while the run stops.
+func (w *writer) prepareStop() {
 	w.lane.cursorDirty = w.lane.cursorDirty || w.lane.numSkipped > 0
-	for _, d := range w.pending.intents {
-		w.lane.withdraw(d, now)
-		w.pending.outcomes = append(w.pending.outcomes, attemptResult{delivery: d, unsentErr: context.Canceled})
-	}
-	w.pending.intents = nil
 }
 
 // flush starts the next transaction, unless one is in progress or there is nothing to write. The caller passes the
@@ -137,25 +172,22 @@ func (w *writer) retryWhileRefused(write func() error) error {
 	}
 }
 
-// finish handles the result of a transaction, and returns the deliveries that may now be sent because their intents are
-// stored. It returns none if the run is stopping.
-func (w *writer) finish(err error) (stored []*delivery, _ error) {
+// finish handles the result of a transaction, and opens the gates of the requests whose intents it has stored.
+func (w *writer) finish(err error) error {
 	if err != nil {
-		return nil, fmt.Errorf("store the delivery state: %w", err)
+		return fmt.Errorf("store the delivery state: %w", err)
 	}
-	stored = w.writing.intents
-	w.hasStoredIntent = w.hasStoredIntent || len(stored) > 0
+	for _, g := range w.writing.intents {
+		w.hasStoredIntent = true
+		close(g.stored)
+	}
 	w.acknowledge(w.settled)
 	w.busy, w.writing, w.settled, w.refusal = false, batch{}, nil, nil
 	if len(w.refusals) > 0 {
 		<-w.refusals // from an earlier try of this transaction
 	}
 	w.lastDuration = time.Since(w.startedAt)
-	if resources.Ended(w.ctx) {
-		w.pending.intents = append(w.pending.intents, stored...) // prepareStop withdraws them
-		return nil, nil
-	}
-	return stored, nil
+	return nil
 }
 
 // acknowledge notifies the source, if it needs that, of the events that it need not retain for this webhook any more.
@@ -177,15 +209,11 @@ func (w *writer) err() error {
 	return fmt.Errorf("deliver: nothing is sent while etcd refuses writes: %w", w.refusal)
 }
 
-// reportToNextHolder sends an outcomeReport with the outcomes that may not be stored and the intents that were never
-// sent, if there are any.
+// reportToNextHolder sends an outcomeReport with the outcomes that may not be stored, if there are any.
 func (w *writer) reportToNextHolder() {
 	latest := map[string]reportedOutcome{}
 	for _, r := range slices.Concat(w.writing.outcomes, w.pending.outcomes) {
 		latest[r.delivery.ref] = newReportedOutcome(r)
-	}
-	for _, d := range slices.Concat(w.writing.intents, w.pending.intents) {
-		latest[d.ref] = reportedOutcome{Event: d.ref, Result: resultUnsent}
 	}
 	if len(latest) > 0 {
 		w.runState.AskNextHolder(mustMarshal(outcomeReport{actionReport, w.claim.Epoch, slices.Collect(maps.Values(latest))}))

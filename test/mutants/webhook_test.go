@@ -6,12 +6,12 @@ package mutants
 var webhookMutants = []mutant{
 	{
 		rule: "Before a byte of an event is sent, the intent is stored.", broken: "an event is sent before its intent is stored",
-		edits: []edit{{"resources/webhook/run.go", "lp.writer.addIntent(d)", "lp.send(d)"}},
+		edits: []edit{{"resources/webhook/run.go", "lp.send(d, lp.writer.newGate(d, now))", "lp.send(d, nil)"}},
 		in:    "resources/webhook", test: "TestARecordIsAheadOfEachRequest", output: `came, and on record are`,
 	},
 	{
 		rule: "Before a byte of an event is sent, the intent is stored.", broken: "the cursor is written without the in-flight events",
-		edits: []edit{{"resources/webhook/persist.go", "if !d.needsProbe() {", "if d.needsProbe() {"}},
+		edits: []edit{{"resources/webhook/persist.go", `d.dir == "" || d.mayLeave && !d.needsProbe()`, "false"}},
 		in:    "resources/webhook", test: "TestLaneKeepsItsPromises", output: `is sent again in mode|was neither taken nor is it on record`,
 	},
 	{
@@ -41,7 +41,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "at_least_once skips an intent only if the next holder does not need it.", broken: "nothing is sent ahead",
-		edits: []edit{{"resources/webhook/writer.go", "w.hasStoredIntent || len(stored) > 0", "false"}},
+		edits: []edit{{"resources/webhook/writer.go", "w.hasStoredIntent = true", ""}},
 		in:    "resources/webhook", test: "TestEventsSentAheadAreRepeated", output: `0 events were sent ahead`,
 	},
 	{
@@ -84,7 +84,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A webhook that stops waits for its requests in flight.", broken: "a stop cancels the requests in flight",
-		edits: []edit{{"resources/webhook/run.go", "o = lp.sender.attempt(lp.claim.Held, e,", "o = lp.sender.attempt(lp.ctx, e,"}},
+		edits: []edit{{"resources/webhook/run.go", "sc.sender.attempt(sc.claim.Held, e,", "sc.sender.attempt(sc.ctx, e,"}},
 		in:    "resources/webhook", test: "TestAnEditWaitsForTheAnswer", output: `the run ended|on record is`,
 	},
 	{
@@ -254,7 +254,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An event has the same time in every attempt.", broken: "a holder that follows gives it another time",
-		edits: []edit{{"resources/webhook/persist.go", "Key: d.key, First: d.firstAttemptAt}", "Key: d.key}"}},
+		edits: []edit{{"resources/webhook/persist.go", "Key: d.key, First: d.firstAttemptAt,", "Key: d.key,"}},
 		in:    "resources/webhook", test: "TestTimeOfAnEventStaysTheSame", output: `after a crash`,
 	},
 	{

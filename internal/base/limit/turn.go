@@ -81,6 +81,15 @@ func (t *Turn) Begin(ctx context.Context) {
 	w.inFlight++
 }
 
+// Discount takes a time for which the attempt has waited for something else out of the server's latency.
+func (t *Turn) Discount(waited time.Duration) {
+	if t != nil {
+		t.window.mu.Lock()
+		defer t.window.mu.Unlock()
+		t.began = t.began.Add(waited)
+	}
+}
+
 type turnKey struct{}
 
 // Bind returns a child of ctx for the steps of an attempt that has begun. Each Timeout that is made from it follows the
