@@ -67,6 +67,8 @@ func (l *lane) handleAsk(ask state.Ask, now time.Time) error {
 	}
 	if err != nil {
 		done.Error = err.Error()
+	} else if a.Do == Replay {
+		l.pacer.allowTry()
 	}
 	if len(l.askResults) == maxAskResults {
 		l.askResults = slices.Delete(l.askResults, 0, 1)

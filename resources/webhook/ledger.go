@@ -65,7 +65,10 @@ type cursor struct {
 	Aside   []Aside     `json:"aside,omitempty"`
 	// FailingSince is the time of the first failed attempt since the last delivery.
 	FailingSince time.Time `json:"failing_since,omitzero"`
-	Disabled     *Disabled `json:"disabled,omitempty"`
+	// FailedFor is the part of the time since then that counts for disable.failing_for. Older releases omit it and Outage.
+	FailedFor time.Duration `json:"failed_for_ns,string,omitempty"`
+	Outage    *blindOutage  `json:"outage,omitempty"`
+	Disabled  *Disabled     `json:"disabled,omitempty"`
 	// Stream is the checkpoint of a JetStream source. Older releases omit it.
 	Stream checkpoint.Stream `json:"stream,omitzero"`
 }

@@ -18,26 +18,37 @@ import (
 // the receiver's 429 and Retry-After, and the circuit breaker. An open breaker allows one attempt at a time, with a
 // delay after each.
 type pacer struct {
-	limiter *rate.Limiter // optional
-	breaker breakerSpec
+	limiter      *rate.Limiter // optional
+	breaker      breakerSpec
+	maxIdle      time.Duration // see countFailingTime
+	retriesDoubt bool          // an event in doubt is sent again, so that a try can't cost it
 
 	pausedUntil time.Time // the receiver has asked for no request before this time
 	throttledAt time.Time // the first 429 since the last delivery
 
-	failures     int       // failed attempts since the last delivery, whatever their cause
-	failingSince time.Time // the first of those, possibly under an earlier holder
+	failures     int           // failed attempts since the last delivery, whatever their cause
+	failingSince time.Time     // the first of those, possibly under an earlier holder
+	failedFor    time.Duration // the part of the time from then until countedAt in which the receiver was failing
+	countedAt    time.Time     // the last failure, or the start of the run
+	wasIdle      bool          // since countedAt, there was a time with nothing to send or to retry
 
 	host       string       // of the receiver
 	unanswered stall.Streak // of this run's requests
 
-	inOutage         bool // the endpoint has failed, and has neither accepted nor rejected an event since
-	endpointFailures int  // failures of the endpoint in that outage; they open the breaker
-	openUntil        time.Time
-	earlyRetryAt     time.Time // when to test the endpoint in an outage, even if no event is due
+	inOutage            bool // the endpoint has failed, and has neither accepted nor rejected an event since
+	endpointFailures    int  // failures of the endpoint in that outage; they open the breaker
+	openedAt, openUntil time.Time
+	earlyRetryAt        time.Time // when to test the endpoint in an outage, even if no event is due
+
+	blind       *blindOutage // nil unless the breaker is open and its last try has ended in doubt
+	isConfirmed bool         // the last check has failed in the same way
 }
 
 func newPacer(s *spec) pacer {
-	p := pacer{breaker: s.Breaker, host: resources.HostOf(s.URL)}
+	p := pacer{
+		breaker: s.Breaker, host: resources.HostOf(s.URL),
+		maxIdle: time.Duration(s.Disable.FailingFor) / 10, retriesDoubt: s.chooseDoubtPolicy() == doubtRetry,
+	}
 	if perSecond := s.RateLimit.Rate.PerSecond(); perSecond > 0 {
 		p.limiter = rate.NewLimiter(rate.Limit(perSecond), s.RateLimit.Burst)
 	}
@@ -96,13 +107,19 @@ func (p *pacer) recordAnswer(err error, now time.Time) {
 
 // recordDelivery resets the failure count and closes the breaker.
 func (p *pacer) recordDelivery() {
-	p.failures, p.failingSince, p.throttledAt = 0, time.Time{}, time.Time{}
-	p.inOutage, p.endpointFailures = false, 0
+	p.failures, p.failedFor, p.failingSince, p.throttledAt = 0, 0, time.Time{}, time.Time{}
+	p.closeBreaker()
+}
+
+// closeBreaker ends the outage of the endpoint.
+func (p *pacer) closeBreaker() {
+	p.inOutage, p.endpointFailures, p.openedAt, p.blind, p.isConfirmed = false, 0, time.Time{}, nil, false
 }
 
 // recordFailure updates the pause, the breaker and the failure count after a failed attempt.
 func (p *pacer) recordFailure(o outcome, cause failureCause, now time.Time) {
 	p.pausedUntil = times.Later(p.pausedUntil, now.Add(o.retryAfter))
+	p.blind = nil
 	switch cause {
 	case causeThrottle:
 		if p.throttle(o, now); p.pausedUntil.Sub(p.throttledAt) < time.Duration(p.breaker.OpenFor) {
@@ -110,7 +127,7 @@ func (p *pacer) recordFailure(o outcome, cause failureCause, now time.Time) {
 		}
 	case causeEvent:
 		if o.status != 0 {
-			p.inOutage, p.endpointFailures = false, 0
+			p.closeBreaker()
 		}
 	case causeEndpoint:
 		p.endpointFailures++
@@ -118,16 +135,39 @@ func (p *pacer) recordFailure(o outcome, cause failureCause, now time.Time) {
 			// there are no other credentials, so every event would fail
 			p.endpointFailures = max(p.endpointFailures, p.breaker.Failures)
 		}
-		p.openUntil = now.Add(time.Duration(p.breaker.OpenFor))
 		p.inOutage = true
 	case causeEither:
 		p.inOutage = true
 	}
 	p.failures++
-	if p.failingSince.IsZero() {
-		p.failingSince = now
-	}
+	p.countFailingTime(now)
 	p.scheduleEarlyRetry(now)
+	if cause == causeEndpoint && p.isOpen() {
+		p.scheduleTry(o, now)
+	}
+}
+
+// scheduleTry sets the next try of the open breaker, after an event has failed with o.
+func (p *pacer) scheduleTry(o outcome, now time.Time) {
+	if p.openUntil = p.earlyRetryAt; p.openedAt.IsZero() {
+		p.openedAt, p.openUntil = now, now.Add(time.Duration(p.breaker.OpenFor))
+	}
+	if o.verdict == inDoubt && !p.retriesDoubt {
+		p.blind = &blindOutage{OpenedAt: p.openedAt, TriedAt: now, HungUp: o.hungUp}
+	}
+}
+
+// countFailingTime adds the time since the last failure to failedFor. Nothing is known about a receiver while no event
+// waits for it, so such a time counts only if it is short. A steady stream of events that fail without retries then
+// still disables the webhook.
+func (p *pacer) countFailingTime(now time.Time) {
+	switch elapsed := now.Sub(p.countedAt); {
+	case p.failingSince.IsZero():
+		p.failingSince = now
+	case !p.wasIdle || elapsed <= p.maxIdle:
+		p.failedFor += elapsed
+	}
+	p.countedAt, p.wasIdle = now, false
 }
 
 // resumeOutage continues an outage in which an earlier run got no answer, and tests the endpoint immediately. This node
@@ -165,5 +205,5 @@ func (p *pacer) limitInterval(interval time.Duration) {
 
 // scheduleEarlyRetry sets the time of the next early retry, at least breaker.open_for after now.
 func (p *pacer) scheduleEarlyRetry(now time.Time) {
-	p.earlyRetryAt = now.Add(max(time.Duration(p.breaker.OpenFor), min(now.Sub(p.failingSince)/10, maxEarlyRetryInterval)))
+	p.earlyRetryAt = now.Add(max(time.Duration(p.breaker.OpenFor), min(p.failedFor/10, maxEarlyRetryInterval)))
 }

@@ -65,6 +65,7 @@ func (l *lane) buildCursor() cursor {
 	c := cursor{
 		Topics: l.spec.Topics, Source: l.spec.Source.identity(), At: l.position, Spec: l.specRev, Account: l.account, Epoch: l.epoch,
 		Taken: l.recentDeliveries, Answers: l.askResults, Aside: l.asides, FailingSince: l.pacer.failingSince, Disabled: l.disabled,
+		FailedFor: l.pacer.failedFor, Outage: l.pacer.blind,
 	}
 	c.Stream = l.checkpoints.prepareWrite(l.position)
 	switch furthest := l.furthestPosition(); {
@@ -92,7 +93,7 @@ func (l *lane) cursorFlushAt() time.Time {
 // restore fills the lane from the ledger that earlier holders have written. An intent without an outcome is treated as
 // an attempt in doubt.
 func (l *lane) restore(found ledger, now time.Time) {
-	specChanged := l.restoreCursor(found)
+	specChanged := l.restoreCursor(found, now)
 	l.restoreHistory(found)
 	l.losses = losses{trimmed: found.trimmed, own: found.losses, counted: found.losses.To}
 	for _, ref := range slices.Sorted(maps.Keys(found.entries[deadDir])) {
@@ -146,7 +147,7 @@ func (l *lane) restore(found ledger, now time.Time) {
 // restoreCursor loads the cursor and the last failure, and reports whether the spec was put again since the cursor was
 // written. Putting the spec again requests a retry: it enables a disabled webhook, and makes waiting events due
 // immediately.
-func (l *lane) restoreCursor(found ledger) (specChanged bool) {
+func (l *lane) restoreCursor(found ledger, now time.Time) (specChanged bool) {
 	var newest time.Time
 	for i := range maxRecentFailures {
 		if a, ok := found.attempts[strconv.Itoa(i)]; ok && !a.Time.Before(newest) {
@@ -163,8 +164,11 @@ func (l *lane) restoreCursor(found ledger) (specChanged bool) {
 		l.disabled = c.Disabled
 	}
 	specChanged = c.Spec < l.specRev
+	l.pacer.failedFor, l.pacer.countedAt = c.FailedFor, now
 	if specChanged {
-		l.pacer.failingSince = time.Time{}
+		l.pacer.failingSince, l.pacer.failedFor = time.Time{}, 0
+	} else if c.Outage != nil && l.lastErr != nil {
+		l.pacer.resumeBlindOutage(c.Outage, now)
 	}
 	l.cursorDirty = len(c.Flight) > 0 || specChanged || c.Account != l.account
 	return specChanged

@@ -177,7 +177,9 @@ func (lp *loop) awaitInput(timeout <-chan time.Time, stopping bool) error {
 			lp.handleResult(<-lp.results)
 		}
 	case g := <-lp.admission.granted():
-		lp.admission.accept(g)
+		if lp.admission.accept(g); g.kind == checked {
+			lp.finishCheck(*g.outcome, time.Now())
+		}
 	case <-lp.admission.connsGranted():
 		lp.admission.acceptConns()
 	case <-lp.admission.gateOpened():
@@ -297,6 +299,7 @@ func (lp *loop) handleResult(r attemptResult) {
 	if r.unsentErr == nil && r.outcome.verdict != unsendable {
 		lp.lane.pacer.recordAnswer(r.outcome.err, now)
 	}
+	wasFailing, failingSince := lp.lane.pacer.failures > 0, lp.lane.pacer.failingSince
 	switch {
 	case resources.Ended(lp.claim.Held):
 		// The outcome can't be written to the ledger; reportUnrecorded passes it on.
@@ -308,11 +311,13 @@ func (lp *loop) handleResult(r attemptResult) {
 		lp.lane.postpone(r.delivery, r.unsentErr, now)
 	case r.isProbe:
 		lp.lane.finishProbe(r.delivery, r.probeResult, r.outcome.err, now)
+		if r.probeResult == probeSeen {
+			lp.status.notifyTransition(wasFailing, failingSince, outcome{verdict: delivered}, now)
+		}
 	default:
 		if r.outcome.verdict == delivered {
 			lp.status.recordDelivery(r.eventTime, now)
 		}
-		wasFailing, failingSince := lp.lane.pacer.failures > 0, lp.lane.pacer.failingSince
 		lp.lane.finishAttempt(r.delivery, r.outcome, now)
 		lp.status.notifyTransition(wasFailing, failingSince, r.outcome, now)
 	}

@@ -182,7 +182,7 @@ func TestARecordIsAheadOfEachRequest(t *testing.T) {
 		for _, f := range c.Flight {
 			known[f.Event[strings.LastIndexByte(f.Event, '~')+1:]] = true
 		}
-		if !known[id] {
+		if !slices.ContainsFunc(c.Flight, func(f intent) bool { return strings.HasSuffix(f.Event, id) && !f.Unsent }) {
 			t.Errorf("%s came, and on record are %v", id, c.Flight)
 		}
 		for _, dir := range []string{waitingDir, doubtDir, deadDir} {

@@ -73,8 +73,7 @@ func truncateError(err error) error {
 	return errors.New(strings.ToValidUTF8(err.Error()[:maxReasonBytes], "") + "…")
 }
 
-// send builds and posts the request of an attempt. A transport error is in doubt only if the receiver may have the
-// complete request.
+// send builds and posts the request of an attempt.
 func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64, beforeWrite writeHook) outcome {
 	signatures := secrets.NewSet(nil) // the run's Set keeps too few for concurrent requests
 	m, err := s.spec.buildRequest(e, signatures)
@@ -93,19 +92,34 @@ func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64, b
 	if bad, ok := errors.AsType[eventError](err); ok {
 		return outcome{verdict: unsendable, err: bad}
 	}
-	err = signatures.HideError(err)
-	var failed *post.Error
-	switch {
-	case errors.As(err, &failed) && failed.Sent:
-		return outcome{verdict: inDoubt, err: err, hungUp: ctx.Err() == nil}
-	case err != nil:
-		return outcome{verdict: notSent, err: err}
+	if err != nil {
+		return classifyError(ctx, signatures.HideError(err))
 	}
 	o := s.classifyResponse(response)
 	if o.err != nil || n == 0 {
 		o.err, o.body = signatures.HideError(o.err), s.excerptBody(response.Body, signatures)
 	}
 	return o
+}
+
+// classifyError converts the error of a request under ctx to an outcome. That is in doubt only if the receiver may have
+// the complete request.
+func classifyError(ctx context.Context, err error) outcome {
+	if failed, ok := errors.AsType[*post.Error](err); ok && failed.Sent {
+		return outcome{verdict: inDoubt, err: err, hungUp: ctx.Err() == nil}
+	}
+	return outcome{verdict: notSent, err: err}
+}
+
+// askOptions sends an OPTIONS request without an event to the webhook's URL, or to its outline if the URL has values of
+// the event.
+func (s *sender) askOptions(ctx context.Context, epoch int64) (*post.Answer, error) {
+	h, to := http.Header{}, s.spec.deliveries
+	s.setCommonHeaders(h, "", epoch)
+	if to.Headers = s.spec.listEventlessHeaders(); s.spec.urlVaries {
+		to.URL = nil
+	}
+	return s.ask(ctx, http.MethodOptions, &to, exprEnv{}, h)
 }
 
 // ask fills in the placeholders of a request without a body, and sends it with the headers h. In the URL, {id} is

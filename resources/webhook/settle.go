@@ -22,6 +22,14 @@ import (
 func (l *lane) finishAttempt(d *delivery, o outcome, now time.Time) {
 	delete(l.active, d.ref)
 	l.cursorDirty = true
+	l.updatePacer(o, now)
+	l.recordAttempt(d, o, now)
+	l.applyOutcome(d, o, now)
+	l.disableIfFailing(now)
+}
+
+// updatePacer records an outcome in the pacer, and moves the retries forward if it ends an outage.
+func (l *lane) updatePacer(o outcome, now time.Time) {
 	before := *l.pacer
 	if o.verdict == delivered {
 		l.pacer.recordDelivery()
@@ -31,11 +39,12 @@ func (l *lane) finishAttempt(d *delivery, o outcome, now time.Time) {
 	if before.inOutage && !l.pacer.inOutage {
 		l.expediteRetries(&before, now)
 	}
-	l.recordAttempt(d, o, now)
-	l.applyOutcome(d, o, now)
-	failingSince, limit := l.pacer.failingSince, time.Duration(l.spec.Disable.FailingFor)
-	if l.disabled == nil && limit > 0 && !failingSince.IsZero() && now.Sub(failingSince) >= limit {
-		l.disable(fmt.Sprintf("nothing was delivered since %s: %v", failingSince.UTC().Format(time.RFC3339), o.err), now)
+}
+
+// disableIfFailing disables a webhook that has been failing for disable.failing_for.
+func (l *lane) disableIfFailing(now time.Time) {
+	if limit := time.Duration(l.spec.Disable.FailingFor); l.disabled == nil && limit > 0 && l.pacer.failedFor >= limit {
+		l.disable(fmt.Sprintf("nothing was delivered since %s: %v", l.pacer.failingSince.UTC().Format(time.RFC3339), l.lastErr), now)
 	}
 }
 
@@ -80,16 +89,20 @@ func (l *lane) handleRefused(d *delivery, o outcome, now time.Time) {
 	}
 }
 
-// handleInDoubt applies the spec's delivery mode and in_doubt policy to an event that may have reached the receiver.
-func (l *lane) handleInDoubt(d *delivery, o outcome, now time.Time) {
-	policy := l.spec.InDoubt
+// chooseDoubtPolicy returns the policy for events in doubt that follows from the fields delivery and in_doubt.
+func (s *spec) chooseDoubtPolicy() string {
 	switch {
-	case l.spec.Delivery == modeAtLeast:
-		policy = doubtRetry
-	case l.spec.Delivery == modeOnce && policy == doubtRetry:
-		policy = doubtHold
+	case s.Delivery == modeAtLeast:
+		return doubtRetry
+	case s.Delivery == modeOnce && s.InDoubt == doubtRetry:
+		return doubtHold
 	}
-	switch policy {
+	return s.InDoubt
+}
+
+// handleInDoubt applies the spec's policy to an event that may have reached the receiver.
+func (l *lane) handleInDoubt(d *delivery, o outcome, now time.Time) {
+	switch l.spec.chooseDoubtPolicy() {
 	case doubtRetry:
 		l.retryOrDeadLetter(d, o, now)
 	case doubtDrop:
@@ -129,6 +142,7 @@ func (l *lane) finishProbe(d *delivery, result probeResult, err error, now time.
 	delete(l.active, d.ref)
 	switch result {
 	case probeSeen:
+		l.updatePacer(outcome{verdict: delivered}, now)
 		l.settleWithoutEntry(d, resources.FateDelivered, now)
 	case probeUnseen:
 		l.retryOrDeadLetter(d, outcome{err: errUnseen}, now)

@@ -75,16 +75,12 @@ func (s *sender) setOriginHeader(h http.Header) {
 func (s *sender) validate(ctx context.Context, epoch int64) (time.Duration, error) {
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
-	h := http.Header{}
-	s.setCommonHeaders(h, "", epoch)
 	own, err := s.spec.Target.Headers.Read()
 	if err != nil {
 		return 0, fmt.Errorf("validate receiver: %w", err)
 	}
 	origin := cmp.Or(own.Get(headerOrigin), s.origin)
-	to := s.spec.deliveries
-	to.Headers = s.spec.listEventlessHeaders()
-	response, err := s.ask(ctx, http.MethodOptions, &to, exprEnv{}, h)
+	response, err := s.askOptions(ctx, epoch)
 	if err != nil {
 		return 0, fmt.Errorf("validate receiver: %w", err)
 	}

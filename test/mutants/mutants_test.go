@@ -56,7 +56,7 @@ const testTimeout = 10 * time.Minute
 
 func mutants() []mutant {
 	return slices.Concat(
-		ageingMutants, electionMutants, limboMutants, outageMutants, planMutants, lockMutants, containMutants,
+		doubtMutants, ageingMutants, electionMutants, limboMutants, outageMutants, planMutants, lockMutants, containMutants,
 		moveMutants, startMutants, stopMutants, trustMutants, writeMutants,
 		controlMutants, engineMutants, eventsMutants, helpersMutants, scheduleMutants, historyMutants, kindsMutants, leaseMutants,
 		libraryMutants, metricsMutants, pollMutants, postMutants, redisMutants, resourcesMutants,
