@@ -100,8 +100,9 @@ func (w *world) awaitKeys(what, below string, ok func(map[string]string) bool) {
 	}
 }
 
-// silentListener returns an address that accepts connections and never responds, so a TLS handshake hangs.
-func silentListener(t *testing.T) string {
+// silentListener returns an address that accepts connections and never responds, so a TLS handshake hangs. It
+// counts each connection in r under name.
+func silentListener(t *testing.T, r *receiver, name string) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -114,6 +115,7 @@ func silentListener(t *testing.T) string {
 			if err != nil {
 				return
 			}
+			r.update(func() { r.posts[name]++ })
 			serving.Go(func() { <-done; _ = conn.Close() })
 		}
 	})
@@ -157,13 +159,13 @@ func TestKillsAtEachPointOfADelivery(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints())
 	r := newReceiver(t)
-	hanging, absent := "https://"+silentListener(t)+"/", "http://"+closedAddress+"/"
+	absent := "http://" + closedAddress + "/"
 	modes := []string{"once", "effectively_once", "at_least_once"}
 	for _, mode := range modes {
 		for _, point := range []string{"unanswered", "refused", "taken"} {
 			w.putWebhookWithSchedule(retrySchedule(point), mode+"-"+point, r.URL+"/"+mode+"/"+point, mode)
 		}
-		w.putWebhook(mode+"-hanging", hanging, mode)
+		w.putWebhook(mode+"-hanging", "https://"+silentListener(t, r, mode+"-hanging"), mode)
 		w.putWebhookWithSchedule(retrySchedule("refused"), mode+"-absent", absent, mode)
 	}
 	first := w.start(nodeID(0))
@@ -173,7 +175,7 @@ func TestKillsAtEachPointOfADelivery(t *testing.T) {
 		w.awaitPosts(r, "/"+mode+"/refused e1", 1)
 		w.awaitPosts(r, "/"+mode+"/taken e1", 1)
 		w.awaitDelivered(mode+"-taken", "t/e1")
-		w.awaitWebhookState(mode+"-hanging", "cursor", `"flight":[`)
+		w.awaitPosts(r, mode+"-hanging", 1)
 		w.awaitWebhookState(mode+"-absent", "waiting/", "~e1")
 	}
 	w.awaitWebhookState("once-refused", "dead/", "~e1")
@@ -188,10 +190,10 @@ func TestKillsAtEachPointOfADelivery(t *testing.T) {
 		for _, point := range []string{"unanswered", "refused", "taken"} {
 			w.awaitPosts(r, "/"+mode+"/"+point+" e2", 1)
 		}
+		w.awaitPosts(r, mode+"-hanging", 3) // e1 can't have left, so it is tried again beside e2
 	}
 	for _, mode := range modes[:2] {
 		w.awaitWebhookState(mode+"-unanswered", "doubt/", "~e1")
-		w.awaitWebhookState(mode+"-hanging", "doubt/", "~e1")
 		w.awaitWebhookState(mode+"-absent", "waiting/", "~e1")
 	}
 	w.awaitPosts(r, "/at_least_once/unanswered e1", 2)
@@ -199,7 +201,6 @@ func TestKillsAtEachPointOfADelivery(t *testing.T) {
 		w.expectDrm(0, "1 event", "replay", "webhook/"+mode+"-refused", "--all-waiting")
 		w.awaitPosts(r, "/"+mode+"/refused e1", 2)
 	}
-	w.awaitWebhookState("at_least_once-hanging", "", "~e1")
 	w.awaitWebhookState("at_least_once-absent", "waiting/", "~e1")
 	for _, mode := range modes {
 		for _, point := range []string{"unanswered", "refused", "taken"} {
