@@ -18,6 +18,7 @@ import (
 	"code.dny.dev/ssrf"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
 )
 
@@ -286,7 +287,7 @@ func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (n
 		return httpx.DialInMemory(ctx, addr)
 	}
 	if n.Proxy == "" {
-		return g.DialerWithin(n).DialContext(ctx, network, addr)
+		return limit.Dial(ctx, g.DialerWithin(n), network, addr)
 	}
 	u, err := url.Parse(n.Proxy)
 	if err != nil {
@@ -299,7 +300,7 @@ func (g *Guard) Connect(ctx context.Context, n Network, network, addr string) (n
 	if !tunnel {
 		network = "tcp"
 	}
-	conn, err := g.DialerWithin(n).DialContext(ctx, network, ASCIIAddress(net.JoinHostPort(u.Hostname(), httpx.Port(u))))
+	conn, err := limit.Dial(ctx, g.DialerWithin(n), network, ASCIIAddress(net.JoinHostPort(u.Hostname(), httpx.Port(u))))
 	if err != nil {
 		return nil, fmt.Errorf("connect to network.proxy: %w", err)
 	}

@@ -99,6 +99,9 @@ func (k configKey) build() (*tls.Config, error) {
 		ServerName:         k.ServerName,
 		InsecureSkipVerify: k.InsecureSkipVerify,
 		MinVersion:         tls.VersionTLS12,
+		// IIS and Apache renegotiate to ask for a client certificate once they know the path, possibly for each request.
+		// crypto/tls requires that the server's certificate stays the same.
+		Renegotiation: tls.RenegotiateFreelyAsClient,
 	}
 	if k.protos != "" {
 		config.NextProtos = strings.Split(k.protos, ",")

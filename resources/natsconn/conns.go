@@ -35,6 +35,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/pool"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
@@ -327,9 +328,9 @@ type dialer struct {
 // Dial implements nats.CustomDialer. Until release is called, the returned socket is closed when d.ctx ends.
 func (d *dialer) Dial(network, address string) (net.Conn, error) {
 	timeout := timeouts.NATSConnect.Duration()
-	ctx, cancel := context.WithTimeoutCause(d.ctx, timeout, fmt.Errorf("no connection to %s within %s", address, timeout))
-	defer cancel()
-	conn, err := d.plain.DialContext(ctx, network, address)
+	ctx := limit.WithConnectTimeout(d.ctx, timeout, fmt.Errorf("no connection to %s within %s", address, timeout))
+	defer ctx.Cancel()
+	conn, err := limit.Dial(ctx, d.plain, network, address)
 	if err != nil {
 		d.err = ctxerr.PreferCauseIfEnded(ctx, err)
 		return nil, d.err

@@ -83,7 +83,7 @@ const (
 type connSettings struct {
 	TLS            resources.TLS
 	Network        resources.Network
-	ConnectTimeout time.Duration // from the name look-up to the end of the TLS handshake; 0: until the context ends
+	ConnectTimeout time.Duration // from the end of the DNS lookup to that of the TLS handshake; 0: until the context ends
 	Forward        bool          // connections end at the proxy, which forwards their requests; otherwise a proxy is asked for tunnels
 }
 
@@ -220,6 +220,7 @@ const maxSessions = 1024
 type dialer struct {
 	connSettings
 	egressGuard *resources.Guard
+	http1Only   sync.Map // the host:port of the servers that have required HTTP/1.1
 
 	mu       sync.Mutex
 	sessions tls.ClientSessionCache
@@ -282,7 +283,7 @@ func (d *dialer) dial(ctx context.Context, addr string, secure bool) (net.Conn, 
 		_ = limit.FindProcessor(ctx).Admit(ctx) // the dial reports the end of ctx
 	}
 	if d.ConnectTimeout > 0 {
-		timeout := limit.WithTimeout(ctx, d.ConnectTimeout, connectTimeoutError(d.ConnectTimeout))
+		timeout := limit.WithConnectTimeout(ctx, d.ConnectTimeout, connectTimeoutError(d.ConnectTimeout))
 		defer timeout.Cancel()
 		ctx = timeout
 	}
@@ -326,14 +327,18 @@ func (d *dialer) startTLS(ctx context.Context, raw net.Conn, addr string) (*tls.
 	if err != nil {
 		return nil, fmt.Errorf("read address: %w", err)
 	}
-	shared, err := d.TLS.Config(host, "h2", "http/1.1")
+	shared, err := d.TLS.Config(host, d.listProtocols(exchangeOf(ctx).url)...)
 	if err != nil {
 		return nil, err
 	}
 	config := shared.Clone()
 	config.ClientSessionCache = d.findSessions(config)
 	conn := tls.Client(raw, config)
-	return conn, conn.HandshakeContext(ctx)
+	err = conn.HandshakeContext(ctx)
+	if conn.ConnectionState().NegotiatedProtocol == "h2" {
+		config.Renegotiation = tls.RenegotiateNever // a certificate alert would count as the refusal of every open request
+	}
+	return conn, err
 }
 
 // findSessions returns the session cache. It starts a new one when the client certificate was rotated, because a

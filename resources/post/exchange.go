@@ -133,7 +133,7 @@ func (p *Poster) send(ctx context.Context, r *request) (*http.Response, *exchang
 // sendOn is send on the connections of one pool.
 //
 // A request is tried on another connection only if the server certainly has not processed it: a kept connection ended
-// before the request was written, or an HTTP/2 server sent GOAWAY or REFUSED_STREAM.
+// before the request was written, or an HTTP/2 server sent GOAWAY, REFUSED_STREAM or HTTP_1_1_REQUIRED.
 func (p *Poster) sendOn(ctx context.Context, pool *pool, r *request) (*http.Response, *exchange, error) {
 	for try := 1; ; try++ {
 		if err := resources.Cause(ctx); err != nil {
@@ -152,7 +152,7 @@ func (p *Poster) sendOn(ctx context.Context, pool *pool, r *request) (*http.Resp
 		x.retireIfInterrupted(err)
 		x.end()
 		state := x.snapshot()
-		unprocessed := state.resend && !state.http1
+		unprocessed := pool.downgradeIfRequired(x, err) || state.resend && !state.http1
 		switch {
 		case state.withheld != nil:
 			return nil, nil, p.newError(r.url, state.withheld, false)
@@ -185,11 +185,12 @@ func readCloseReason(conn net.Conn) error {
 	return errors.New("the connection was closed before the request was written")
 }
 
-// certificateAlerts are the TLS alerts that refuse a client's certificate (RFC 8446, section 6.2).
-var certificateAlerts = []tls.AlertError{42, 43, 44, 45, 46, 48, 49, 116}
+// certificateAlerts are the TLS alerts that refuse a client's certificate (RFC 8446, section 6.2). TLS 1.2 reports a
+// missing one as 40, handshake_failure.
+var certificateAlerts = []tls.AlertError{40, 42, 43, 44, 45, 46, 48, 49, 116}
 
-// isCertificateAlert reports whether the server refused the client's certificate, and so has read no request. With TLS
-// 1.3 that alert arrives after the handshake, when the request may already be written.
+// isCertificateAlert reports whether the server refused the client's certificate, and so has processed no request. With
+// TLS 1.3, or in a renegotiation, that alert arrives when the request may already be written.
 func isCertificateAlert(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) &&

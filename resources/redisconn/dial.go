@@ -92,10 +92,10 @@ type dialParams struct {
 	ping        bool // the server must reply to PING; a frozen one still accepts connections
 }
 
-// connect dials l.addr through the egress guard and performs the handshake, all within l.dialTimeout.
+// connect dials l.addr through the egress guard and performs the handshake, within l.dialTimeout of the DNS lookup.
 func (d *Dialer) connect(ctx context.Context, t *Target, l dialParams) (conn *Conn, err error) {
 	cause := fmt.Errorf("no response within %s (dial_timeout)", l.dialTimeout)
-	timeout := limit.WithTimeout(ctx, l.dialTimeout, cause)
+	timeout := limit.WithConnectTimeout(ctx, l.dialTimeout, cause)
 	defer timeout.Cancel()
 	ctx = timeout
 	defer func() {
@@ -103,11 +103,9 @@ func (d *Dialer) connect(ctx context.Context, t *Target, l dialParams) (conn *Co
 			err = fmt.Errorf("connect to %s: %w", l.addr, err)
 		}
 	}()
-	dialing, cancel := resources.WithTimeout(ctx, l.dialTimeout, cause) // net shares a deadline among a name's addresses
-	defer cancel()
-	plain, err := d.egressGuard.Connect(dialing, t.Network.toEgressRules(), "tcp", l.addr)
+	plain, err := d.egressGuard.Connect(ctx, t.Network.toEgressRules(), "tcp", l.addr)
 	if err != nil {
-		return nil, explainDialError(dialing, err)
+		return nil, explainDialError(ctx, err)
 	}
 	unbind := context.AfterFunc(ctx, func() { _ = plain.Close() })
 	conn, err = d.handshake(ctx, t, plain, l)
@@ -118,9 +116,12 @@ func (d *Dialer) connect(ctx context.Context, t *Target, l dialParams) (conn *Co
 	return conn, nil
 }
 
-// explainDialError is ctxerr.PreferCause, except that it keeps an error of the egress guard and one that wraps the
-// cause.
+// explainDialError is ctxerr.PreferCause, except that it keeps an error of the egress guard, one of DNS, and one that
+// wraps the cause.
 func explainDialError(ctx context.Context, err error) error {
+	if errors.As(err, new(*net.DNSError)) {
+		return err
+	}
 	if cause := ctxerr.PreferCause(ctx, err); !resources.IsBlocked(err) && !errors.Is(err, cause) {
 		return cause
 	}

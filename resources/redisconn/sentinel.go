@@ -26,25 +26,26 @@ type masterTenure struct {
 // that confirms its role. It never takes a server that the sentinels have replaced, because that one keeps its role for
 // about ten seconds.
 func (d *Dialer) dialMaster(ctx context.Context, t *Target, ioTimeout time.Duration) (*Conn, error) {
-	w := d.sentinelWatcherOf(t)
+	w, since := d.sentinelWatcherOf(t), time.Now()
 	defer w.retain()()
 	waitCtx, cancel := context.WithTimeout(ctx, time.Duration(t.DialTimeout))
 	defer cancel()
-	since := time.Now()
 	w.askSentinels(waitCtx, since)
 	var tried []string
 	var failed error
-	for {
+	// Only the sentinels' own timeouts limit the wait for the first master, because those exclude the DNS lookups.
+	for waiting := ctx; ; waiting = waitCtx {
 		var untried []string
-		w.waitUntil(waitCtx, func() bool {
+		w.waitUntil(waiting, func() bool {
 			untried = slices.DeleteFunc(w.rankMasters(), func(addr string) bool { return slices.Contains(tried, addr) })
 			return len(untried) > 0 || !slices.ContainsFunc(w.views, func(v *sentinelView) bool { return v.askedAt.Before(since) })
 		})
-		if ctx.Err() != nil {
+		if errors.Is(ctx.Err(), context.Canceled) {
 			return nil, resources.Cause(ctx)
 		}
-		if len(untried) == 0 {
-			return nil, fmt.Errorf("find the master %q by its sentinels: %w", t.Sentinel.Master, errors.Join(failed, w.joinErrors(since)))
+		if len(untried) == 0 || ctx.Err() != nil {
+			failed = errors.Join(resources.Cause(ctx), failed, w.joinErrors(since))
+			return nil, fmt.Errorf("find the master %q by its sentinels: %w", t.Sentinel.Master, failed)
 		}
 		conn, err := d.dialAsMaster(ctx, t, untried[0], ioTimeout)
 		if err == nil {
@@ -81,7 +82,11 @@ func (w *sentinelWatcher) joinErrors(since time.Time) (err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, v := range w.views {
-		if v.err == nil && v.askedAt.Before(since) {
+		switch {
+		case v.err != nil || !v.askedAt.Before(since):
+		case v.isResolving.Load():
+			err = errors.Join(err, fmt.Errorf("query sentinel %s: no response to the DNS lookup", v.addr))
+		default:
 			err = errors.Join(err, fmt.Errorf("query sentinel %s: no response within %s (dial_timeout)", v.addr, w.timeout))
 		}
 		err = errors.Join(err, v.err)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http/httptrace"
 	"strconv"
 	"strings"
 	"sync"
@@ -49,7 +50,10 @@ func (w *sentinelWatcher) pollSentinel(ctx context.Context, v *sentinelView) (as
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	askedAt = time.Now()
-	conn, err := w.dialSentinel(ctx, v.addr)
+	conn, err := w.dialSentinel(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		DNSStart: func(httptrace.DNSStartInfo) { v.isResolving.Store(true) },
+		DNSDone:  func(httptrace.DNSDoneInfo) { v.isResolving.Store(false) },
+	}), v.addr)
 	if err != nil {
 		return askedAt, err
 	}

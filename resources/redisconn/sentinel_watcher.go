@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -35,10 +36,11 @@ type sentinelWatcher struct {
 	changed chan struct{}            // closed and replaced when a view changes
 }
 
-// sentinelView is what is known of one sentinel. sentinelWatcher.mu protects all fields except addr and requests.
+// sentinelView is what is known of one sentinel. sentinelWatcher.mu protects all fields except the first three.
 type sentinelView struct {
-	addr     string
-	requests chan struct{}
+	addr        string
+	requests    chan struct{}
+	isResolving atomic.Bool // a query waits for the DNS lookup of addr
 
 	sentinelAnswer           // the last one
 	answeredAt     time.Time // when the query for that answer began

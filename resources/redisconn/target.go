@@ -31,7 +31,7 @@ type Target struct {
 	Sentinel Sentinel      `json:"sentinel"`
 	TLS      resources.TLS `json:"tls"`
 	Network  Network       `json:"network"`
-	// DialTimeout limits the time for each server from the DNS lookup to the reply to AUTH.
+	// DialTimeout limits the time for each server from the end of the DNS lookup to the reply to AUTH.
 	DialTimeout cluster.Duration `json:"dial_timeout" min:"100ms" max:"5m"`
 }
 

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,7 +18,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"golang.org/x/net/dns/dnsmessage"
 	"golang.org/x/net/http2"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -26,88 +26,15 @@ import (
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/test/certtest"
 	"github.com/drm-cluster/drm/test/clocked"
+	"github.com/drm-cluster/drm/test/dnstest"
 	"github.com/drm-cluster/drm/test/long"
 	"github.com/drm-cluster/drm/test/servertest"
 )
 
-// dnsServer serves the whole test process. It answers the n-th query for a name with the n-th configured address.
-// Unknown names get NXDOMAIN, and the address noResponse gets no response.
-type dnsServer struct {
-	mu      sync.Mutex
-	answers map[string][]string
-	asked   map[string]int
-}
-
-const noResponse = "mute"
-
-// stubDNS replaces the default resolver with a dnsServer until the test ends.
-func stubDNS(t *testing.T, answers map[string][]string) {
-	t.Helper()
-	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	r := &dnsServer{answers: answers, asked: map[string]int{}}
-	var joined sync.WaitGroup
-	joined.Go(func() {
-		question := make([]byte, 1<<10)
-		for {
-			n, from, err := conn.ReadFrom(question)
-			if err != nil {
-				return
-			}
-			if answer := r.answer(question[:n]); answer != nil {
-				_, _ = conn.WriteTo(answer, from)
-			}
-		}
-	})
-	system := net.DefaultResolver
-	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		// An abandoned lookup may still run when the test has ended, and must not read DefaultResolver.
-		return (&net.Dialer{Resolver: system}).DialContext(ctx, "udp", conn.LocalAddr().String())
-	}}
-	t.Cleanup(func() {
-		net.DefaultResolver = system
-		_ = conn.Close()
-		joined.Wait()
-	})
-}
-
-func (r *dnsServer) answer(question []byte) []byte {
-	var m dnsmessage.Message
-	if err := m.Unpack(question); err != nil {
-		return nil
-	}
-	q := m.Questions[0]
-	name := strings.TrimSuffix(q.Name.String(), ".")
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	m.Response, m.Additionals, m.RCode = true, nil, dnsmessage.RCodeNameError
-	if all := r.answers[name]; len(all) > 0 {
-		m.RCode = dnsmessage.RCodeSuccess
-		if q.Type == dnsmessage.TypeA {
-			is := all[min(r.asked[name], len(all)-1)]
-			r.asked[name]++
-			if is == noResponse {
-				return nil
-			}
-			m.Answers = []dnsmessage.Resource{{
-				Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class},
-				Body:   &dnsmessage.AResource{A: [4]byte(net.ParseIP(is).To4())},
-			}}
-		}
-	}
-	answer, err := m.Pack()
-	if err != nil {
-		return nil
-	}
-	return answer
-}
-
 // A failure to connect leaves no doubt: nothing was sent, and the event may be retried in every mode.
 func TestNoConnection(t *testing.T) {
 	long.SkipUnlessLong(t)
-	stubDNS(t, map[string][]string{"mute.example": {noResponse}})
+	dnstest.Start(t, map[string][]string{"mute.example": {dnstest.NoResponse}})
 	silent := newRawServer(t, func(_ *rawServer, conn net.Conn) { readUntilClosed(conn) })
 	plain := newRawServer(t, func(_ *rawServer, conn net.Conn) {
 		_, _ = io.WriteString(conn, "HTTP/1.1 400 Bad Request\r\n\r\n")
@@ -117,7 +44,6 @@ func TestNoConnection(t *testing.T) {
 	for _, test := range []struct{ url, within, wantText string }{
 		{"http://127.0.0.1:1", "1m", "connection refused"},
 		{"http://nowhere.example:8080", "1m", "no such host"},
-		{"http://mute.example:8080", "1s", "no connection within 1s (connect_timeout)"},
 		{tlsURL(silent), "1s", "no connection within 1s (connect_timeout)"},
 		{tlsURL(plain), "1m", "does the server speak TLS on that port?"},
 	} {
@@ -126,6 +52,8 @@ func TestNoConnection(t *testing.T) {
 	}
 	o := senderTo(t, tlsURL(silent), `, "connect_timeout": "1m", "timeout": "200ms"`).try(t.Context())
 	o.expect(t, notSent, "no answer within 200ms (timeout)")
+	o = senderTo(t, "http://mute.example:8080", `, "connect_timeout": "1s", "timeout": "2s"`).try(t.Context())
+	o.expect(t, notSent, "DNS lookup: no answer within 2s (timeout)")
 }
 
 // Certificate problems are detected before anything is sent, and the error names the field to fix.
@@ -165,7 +93,7 @@ func TestCertificates(t *testing.T) {
 // The guard checks the resolved address at each dial, so DNS rebinding gains nothing. All addresses here are loopback.
 // Package resources tests the other blocked addresses without dialing.
 func TestGuard(t *testing.T) {
-	stubDNS(t, map[string][]string{"turns.example": {"127.0.0.1", "127.0.0.2"}})
+	dnstest.Start(t, map[string][]string{"turns.example": {"127.0.0.1", "127.0.0.2"}})
 	r := newRawServer(t, func(r *rawServer, conn net.Conn) {
 		respondRaw("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n", "")(r, conn)
 	})
@@ -180,7 +108,7 @@ func TestGuard(t *testing.T) {
 
 // The strictest guard blocks every spelling of a local address.
 func TestObfuscatedAddresses(t *testing.T) {
-	stubDNS(t, nil)
+	dnstest.Start(t, nil)
 	for _, host := range []string{"127.0.0.1", "2130706433", "0x7f.1", "0177.0.0.1", "[::ffff:127.0.0.1]", "[::1]", "localhost", "0.0.0.0", "127.1"} {
 		spec, err := parseSpec([]byte(`{"url": "http://` + host + `:1/", ` + topics + `, "network": {"allow_http": true}}`))
 		if err != nil {
@@ -317,6 +245,41 @@ func TestHTTP2Once(t *testing.T) {
 				t.Errorf("%s, %s: %d requests", name, kind, n)
 			}
 		}
+	}
+}
+
+// After HTTP_1_1_REQUIRED, the server is offered only HTTP/1.1. The request is repeated unless it may have been processed.
+func TestHTTP1Required(t *testing.T) {
+	t.Parallel()
+	const code = http2.ErrCodeHTTP11Required
+	for name, test := range map[string]struct {
+		refuse func(f *http2.Framer) error
+		want   verdict
+	}{
+		"RST_STREAM":              {func(f *http2.Framer) error { return f.WriteRSTStream(1, code) }, delivered},
+		"GOAWAY":                  {func(f *http2.Framer) error { return f.WriteGoAway(0, code, nil) }, delivered},
+		"GOAWAY after the stream": {func(f *http2.Framer) error { return f.WriteGoAway(1, code, nil) }, inDoubt},
+	} {
+		t.Run(name, func(t *testing.T) {
+			server := httptest.NewUnstartedServer(http.HandlerFunc(respondStatus(http.StatusOK)))
+			server.TLS = &tls.Config{NextProtos: []string{"h2", "http/1.1"}}
+			server.Config.TLSNextProto = map[string]func(*http.Server, *tls.Conn, http.Handler){"h2": func(_ *http.Server, conn *tls.Conn, _ http.Handler) {
+				_, _ = io.CopyN(io.Discard, conn, int64(len(http2.ClientPreface)))
+				f := http2.NewFramer(conn, conn)
+				for err := f.WriteSettings(); err == nil; {
+					var frame http2.Frame
+					frame, err = f.ReadFrame()
+					if data, ok := frame.(*http2.DataFrame); ok && data.StreamEnded() {
+						err = errors.Join(test.refuse(f), conn.CloseWrite())
+					}
+				}
+			}}
+			server.StartTLS()
+			t.Cleanup(server.Close)
+			s := senderTo(t, server.URL, `, "tls": {"insecure_skip_verify": true}`)
+			s.try(t.Context()).expect(t, test.want, "")
+			s.try(t.Context()).expect(t, delivered, "")
+		})
 	}
 }
 

@@ -152,7 +152,8 @@ func (c *copier) postOnce(ctx context.Context, e events.Event) error {
 	defer release()
 	ctx, cancel := c.sender.withTimeout(ctx)
 	defer cancel()
-	header := http.Header{"Content-Type": {"application/json"}, "User-Agent": {c.agent}}
+	header := http.Header{"Content-Type": {"application/json"}}
+	c.sender.setDefaultAgent(header, &c.target)
 	fill := func(h http.Header, token string) (string, error) {
 		return c.spec.newFiller(exprEnv{}, token, c.tokens.Secrets).FillTarget(&c.spec.copies, h, c.target.Method, e.Data)
 	}

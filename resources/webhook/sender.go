@@ -151,10 +151,21 @@ func (s *sender) withTimeout(ctx context.Context) (context.Context, context.Canc
 
 // setCommonHeaders sets the headers of every request: user agent, fencing token, trace context and origin.
 func (s *sender) setCommonHeaders(h http.Header, trace string, epoch int64) {
-	h.Set("User-Agent", s.agent)
+	s.setDefaultAgent(h, &s.spec.Target)
 	h.Set(headerFence, strconv.FormatInt(epoch, 10))
 	h.Set(headerTrace, newTraceparent(trace))
 	s.setOriginHeader(h)
+}
+
+// setDefaultAgent sets drm's User-Agent in h, unless the target has a fixed one, which h would override. A User-Agent
+// with placeholders is filled in later, and replaces drm's.
+func (s *sender) setDefaultAgent(h http.Header, to *post.Target) {
+	for name := range to.Headers {
+		if strings.EqualFold(name, "User-Agent") {
+			return
+		}
+	}
+	h.Set("User-Agent", s.agent)
 }
 
 // classifyResponse converts the receiver's response to an outcome.

@@ -16,6 +16,28 @@ import (
 	"github.com/drm-cluster/drm/events"
 )
 
+// The User-Agent of the spec replaces drm's in a delivery, a probe and the validation, which has no event.
+func TestUserAgent(t *testing.T) {
+	for headers, want := range map[string]string{
+		`{}`:                        "drm/test drm/test drm/test",
+		`{"user-agent": "shop"}`:    "shop shop shop",
+		`{"User-Agent": "a/${id}"}`: "a/evt_1 a/evt_1 drm/test",
+	} {
+		agents := make(chan string, 3)
+		rec := newReceiver(t, func(_ http.ResponseWriter, r *http.Request) { agents <- r.UserAgent() })
+		s := senderTo(t, rec.URL, `, "in_doubt": "probe", "probe": {"url": "`+rec.URL+`/{id}"}, "headers": `+headers)
+		s.try(t.Context()).expect(t, delivered, "")
+		_, _ = s.probe(t.Context(), orderEvent(), 1)
+		_, _ = s.validate(t.Context(), 1)
+		if len(agents) != 3 {
+			t.Fatalf("%s: %d requests, want 3", headers, len(agents))
+		}
+		if got := <-agents + " " + <-agents + " " + <-agents; got != want {
+			t.Errorf("%s: the User-Agents are %q, want %q", headers, got, want)
+		}
+	}
+}
+
 // A request has the standard headers, and the event as its body.
 func TestRequest(t *testing.T) {
 	rec := newReceiver(t, respondStatus(http.StatusNoContent))

@@ -183,7 +183,7 @@ func parseSpec(raw []byte) (*spec, error) {
 
 // reservedHeaders returns the headers that a spec can't set, because their values come from the event or the attempt.
 func (s *spec) reservedHeaders() []string {
-	own := []string{"User-Agent", headerAttempt, headerTrace}
+	own := []string{headerAttempt, headerTrace}
 	for name := range s.Headers {
 		if strings.HasPrefix(strings.ToLower(name), "ce-") {
 			own = append(own, name)

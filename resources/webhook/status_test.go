@@ -184,12 +184,15 @@ func TestCopiesShowNoCredentials(t *testing.T) {
 	rec := newReceiver(t, take)
 	r.publish(0, 1)
 	for id, to := range map[string]string{"own": rec.URL, "other": strings.Replace(rec.URL, "127.0.0.1", "localhost", 1)} {
-		r.hold(id, rec.URL, `, "auth": {"type": "bearer", "token": "hush"}, "headers": {"X-Key": "hush"}, "dead_letter": {"url": "`+to+`/lost"},
+		r.hold(id, rec.URL, `, "auth": {"type": "bearer", "token": "hush"}, "headers": {"X-Key": "hush", "User-Agent": "shop"}, "dead_letter": {"url": "`+to+`/lost"},
 			"signing": {"keys": [{"secret": "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"}]}`)
 		select {
 		case h := <-copies:
 			if shown := h.Get("Authorization") != "" && h.Get("X-Key") != ""; shown != (id == "own") || h.Get("Webhook-Signature") == "" {
 				t.Errorf("the copy to its %s host has %v", id, h)
+			}
+			if agent := h.Get("User-Agent"); (agent == "shop") != (id == "own") {
+				t.Errorf("the copy to its %s host has the User-Agent %q, want the spec's only at its own host", id, agent)
 			}
 		case <-r.ctx.Done():
 			t.Fatal("no copy came")

@@ -57,7 +57,7 @@ func (sock *socket) dial() (conn *websocket.Conn, transport *wireConn, cause *fa
 		sock.noCompression = true
 		return nil, nil, newFailure(pipeline.RetryBackoff, "connect: the server uses a compression mode that drm does not support, so the next connection will not use compression; "+
 			"set compression to false")
-	case isTimeout(err):
+	case isTimeout(err) && !errors.As(err, new(*net.DNSError)):
 		return nil, nil, dialFailure(sock.spec.handshakeTimeoutError())
 	case err != nil:
 		return nil, nil, dialFailure(err)
@@ -73,7 +73,7 @@ func (sock *socket) dial() (conn *websocket.Conn, transport *wireConn, cause *fa
 // for them. It stores the connection that it opens in opened.
 func (sock *socket) shakeHands(url string, header http.Header, opened **wireConn) (conn *websocket.Conn, resp *http.Response, err error) {
 	limit.FindProcessor(sock.ctx).Run(sock.ctx, func() {
-		ctx := limit.WithTimeout(sock.connector.Bind(sock.ctx), time.Duration(sock.spec.HandshakeTimeout), os.ErrDeadlineExceeded)
+		ctx := limit.WithConnectTimeout(sock.connector.Bind(sock.ctx), time.Duration(sock.spec.HandshakeTimeout), os.ErrDeadlineExceeded)
 		defer ctx.Cancel()
 		conn, resp, err = sock.newDialer(opened).DialContext(ctx, url, header)
 		if *opened != nil && !(*opened).endHandshake() || err != nil && resources.Ended(ctx) {
@@ -101,11 +101,7 @@ func (sock *socket) newDialer(opened **wireConn) *websocket.Dialer {
 	plain := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		var conn net.Conn
 		var err error
-		limit.FindProcessor(sock.ctx).Yield(ctx, func() {
-			ctx, cancel := context.WithTimeout(ctx, time.Duration(sock.spec.HandshakeTimeout)) // net shares a deadline among a name's addresses
-			defer cancel()
-			conn, err = sock.dialTCP(ctx, sock.spec.Network, network, addr)
-		})
+		limit.FindProcessor(sock.ctx).Yield(ctx, func() { conn, err = sock.dialTCP(ctx, sock.spec.Network, network, addr) })
 		if err != nil {
 			return nil, err
 		}

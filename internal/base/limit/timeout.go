@@ -3,6 +3,7 @@ package limit
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -25,9 +26,12 @@ type Timeout struct {
 	cause  error
 	cancel context.CancelCauseFunc
 
+	isForConnect bool // see WithConnectTimeout
+
 	mu       sync.Mutex
 	timer    *time.Timer // nil after Stop
 	endsAt   time.Time
+	lookups  int // the DNS lookups that Dial is making under this context
 	pauses   int
 	pausedAt time.Time
 	turn     *Turn // the latest that began under this context or was bound to its parent, or nil
@@ -93,6 +97,8 @@ func (t *Timeout) expire() {
 	case t.timer == nil || t.pauses > 0:
 	case left > 0:
 		t.timer.Reset(left)
+	case t.lookups > 0:
+		t.cancel(fmt.Errorf("DNS lookup: %w", t.cause))
 	default:
 		t.cancel(t.cause)
 	}
@@ -125,14 +131,19 @@ func Pause(ctx context.Context) (resume func()) {
 func (t *Timeout) addPauses(n int) {
 	for ; t != nil; t = t.outer {
 		t.mu.Lock()
-		if t.pauses == 0 {
-			t.pausedAt = time.Now()
-		}
-		t.pauses += n
-		if t.pauses == 0 && t.timer != nil {
-			t.endsAt = t.endsAt.Add(time.Since(t.pausedAt))
-			t.timer.Reset(time.Until(t.endsAt))
-		}
+		t.addOwnPauses(n)
 		t.mu.Unlock()
+	}
+}
+
+// addOwnPauses begins or ends a pause of t alone. The caller holds t.mu.
+func (t *Timeout) addOwnPauses(n int) {
+	if t.pauses == 0 {
+		t.pausedAt = time.Now()
+	}
+	t.pauses += n
+	if t.pauses == 0 && t.timer != nil {
+		t.endsAt = t.endsAt.Add(time.Since(t.pausedAt))
+		t.timer.Reset(time.Until(t.endsAt))
 	}
 }
