@@ -74,7 +74,7 @@ func parseFlags() (options, error) {
 	flag.BoolVar(&o.json, "json", false, "print JSON instead of a table")
 	flag.StringVar(&only, "only", "", "comma-separated parts to measure (default: all but the longest; see -list)")
 	flag.StringVar(&resources, "resources", "", "comma-separated numbers of resources (default: each part's own)")
-	flag.DurationVar(&o.ttl, "ttl", 8*time.Second, "--ttl of the nodes, except for accounts and beside peers, where it is "+workloadTTL)
+	flag.DurationVar(&o.ttl, "ttl", 8*time.Second, "--ttl of the nodes, except for accounts, subscribers and beside peers, where it is "+workloadTTL)
 	flag.StringVar(&o.plot, "plot", "", "directory for SVG charts")
 	flag.StringVar(&o.beside, "beside", "", "a commit whose \"drm run\" is measured too, in the parts that start processes")
 	flag.Parse()
@@ -227,6 +227,22 @@ var parts = []part{
 	{name: "hooks", description: "writes and memory of webhooks for which nothing is published", sizes: []int{10_000}, webhooks: measureIdleWebhooks},
 	{name: "ports", description: "ports that 2,000 deliveries a second on fresh connections hold after two minutes", sizes: []int{100}, webhooks: measurePortUse},
 	{name: "resume", description: "kill -9 of the holder of webhooks with 10,000 undelivered events", sizes: []int{1, 1_000}, webhooks: measureResume},
+	{
+		name: "subscribers-lag", description: "p99 lag of healthy HTTPS subscribers, with and without 10 % broken ones; not run by default",
+		sizes: []int{2_000}, fleet: withSubscribers(nodes, measureSubscriberLag), optional: true,
+	},
+	{
+		name: "subscribers-growth", description: "CPU time per delivery, beside a tenth as many subscribers; not run by default",
+		sizes: []int{20_000}, fleet: withSubscribers(nodes, measureSubscriberGrowth), optional: true,
+	},
+	{
+		name: "subscribers-shared", description: "etcd writes and CPU time per event of a shared topic, beside own topics; not run by default",
+		sizes: []int{2_000}, fleet: withSubscribers(nodes, measureSharedTopic), optional: true,
+	},
+	{
+		name: "subscribers-kill", description: "events in doubt that never left, after kill -9 during a fan-out; not run by default",
+		sizes: []int{1_000}, rounds: 3, fleet: withSubscribers(2, measureFanOutKill), optional: true,
+	},
 	{name: "polls-large", description: "peak memory of polls whose responses have the size max_body", sizes: []int{1, 12}, fleet: measureLargePolls},
 	{name: "polls", description: "resources with one interval are polled evenly over it, also after a worker was killed", sizes: []int{10_000}, fleet: measurePolls},
 	{name: "stall", description: "a put while leases are revoked: all claims on one lease, beside a thousand on each", sizes: []int{100_000}, inProcess: measureStall},
