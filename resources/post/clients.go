@@ -333,6 +333,8 @@ func (d *dialer) startTLS(ctx context.Context, raw net.Conn, addr string) (*tls.
 	}
 	config := shared.Clone()
 	config.ClientSessionCache = d.findSessions(config)
+	// Like curl, put up to 16 KiB into one record. OpenSSL fails if another arrives after it has begun to renegotiate.
+	config.DynamicRecordSizingDisabled = true
 	conn := tls.Client(raw, config)
 	err = conn.HandshakeContext(ctx)
 	if conn.ConnectionState().NegotiatedProtocol == "h2" {

@@ -283,6 +283,25 @@ func TestHTTP1Required(t *testing.T) {
 	}
 }
 
+// A request of up to 16 KiB is one TLS record, so a server may renegotiate as soon as it has read the headers.
+func TestRequestIsOneRecord(t *testing.T) {
+	t.Parallel()
+	a := certtest.New(t, t.TempDir())
+	a.Leaf("hooks.example")
+	config, e := a.Server("hooks.example"), orderEvent()
+	config.ClientAuth, e.Data = tls.NoClientCert, []byte(`"`+strings.Repeat("x", 15_000)+`"`)
+	r := newRawServer(t, func(_ *rawServer, plain net.Conn) {
+		conn := tls.Server(plain, config)
+		if n, err := conn.Read(make([]byte, 32<<10)); n < len(e.Data) { // a read returns at most one record
+			t.Errorf("the first record has %d bytes, %v; want the whole request", n, err)
+		}
+		_, _ = io.WriteString(conn, "HTTP/1.1 204 No Content\r\n\r\n")
+		readUntilClosed(conn)
+	})
+	s := senderTo(t, strings.Replace(r.url, "http:", "https:", 1), `, "tls": {"ca_file": "`+a.Cert("ca")+`"}`)
+	s.attempt(t.Context(), e, 1, 41, nil).expect(t, delivered, "")
+}
+
 // write204 responds with status 204.
 func write204(f *http2.Framer, stream uint32) {
 	_ = f.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: []byte{0x89}, EndHeaders: true, EndStream: true})
