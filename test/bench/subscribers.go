@@ -15,7 +15,7 @@ import (
 const (
 	// subscriberRate is the usual number of events a second, for all subscribers together.
 	subscriberRate = 40
-	// trimSeconds is the period of trim. Traffic of that length pays for one pass.
+	// trimSeconds is the period of trim. Traffic of that length pays for one round.
 	trimSeconds = 60
 )
 
