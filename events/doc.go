@@ -23,5 +23,7 @@
 //   - An overwritten key is a new event with a different ID.
 //   - A Publisher confirms an event only after the store has committed it, and publishes it once under one ID. Events
 //     published in one call keep their order.
+//   - Events that are not cached are read within one window of bytes for the node, which shrinks when etcd is slow or
+//     a read fails. Readers wait for their turn, and share the read of an event.
 //   - An idle Feed costs a few hundred bytes and no wake-ups.
 package events

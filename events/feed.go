@@ -115,16 +115,17 @@ func (f *Feed) Next(ctx context.Context, limit int) ([]Event, error) {
 			}
 			continue
 		}
-		found, err := f.log.readEntries(ctx, picked)
+		found, n, err := f.log.readEntries(ctx, picked, 1)
 		if err != nil {
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}
 			f.log.log.Warn("events could not be read; retrying", "topics", f.names, "err", err)
+			limit = max(len(picked)/2, 1)
 			_ = times.Sleep(ctx, retryDelay)
 			continue
 		}
-		f.advancePast(picked, found)
+		f.advancePast(picked[:n], found)
 		if len(found) > 0 {
 			return found, nil
 		}

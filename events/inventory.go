@@ -15,7 +15,7 @@ import (
 const (
 	// eventsPerLock is how many entries ListEvents copies at a time, so that a long topic holds up no Feed.
 	eventsPerLock = 256
-	// eventsPerMeasurement is how many events Measure reads in one request. Each may have MaxBytes.
+	// eventsPerMeasurement is the most events that Measure reads in one request.
 	eventsPerMeasurement = 16
 )
 
@@ -124,21 +124,20 @@ func (l logInventory) CatchUp(ctx context.Context) error {
 // Measure implements inventory.Index.
 func (l logInventory) Measure(ctx context.Context) error {
 	for entries := range slices.Chunk(l.listUnmeasured(), eventsPerMeasurement) {
-		paths := make([]string, len(entries))
-		for i, e := range entries {
-			paths[i] = e.path
+		for entries = l.dropMeasured(entries); len(entries) > 0; entries = l.dropMeasured(entries) {
+			if _, err := l.fetchValues(ctx, entries, 0); err != nil {
+				return fmt.Errorf("read the sizes of events: %w", err)
+			}
 		}
-		records, err := l.store.Read(ctx, paths...)
-		if err != nil {
-			return fmt.Errorf("read the sizes of events: %w", err)
-		}
-		l.mu.Lock()
-		for i, r := range records {
-			l.measureEntry(entries[i], r.Value) // if the key has changed, the watch is about to delete the entry
-		}
-		l.mu.Unlock()
 	}
 	return nil
+}
+
+// dropMeasured removes the entries that were read or deleted meanwhile.
+func (l logInventory) dropMeasured(entries []*entry) []*entry {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.DeleteFunc(entries, func(e *entry) bool { return e.bytes > 0 || e.deletedRev != 0 })
 }
 
 func (l logInventory) listUnmeasured() (entries []*entry) {

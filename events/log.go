@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/inventory"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -47,6 +48,8 @@ type Options struct {
 
 // Log is a node's index of the cluster's topics. It is safe for concurrent use.
 type Log struct {
+	sharedSlack
+
 	store     *lease.Store
 	log       *slog.Logger
 	maxBytes  int64
@@ -63,10 +66,13 @@ type Log struct {
 	numCached   int                // how many values are cached now
 	cachedBytes int64              // their total size
 	totals      totals
+	window      fetchWindow
 
 	listed     []cluster.Record // the pages of an incomplete listing
 	listingRev int64
 }
+
+type sharedSlack = inventory.Shared //nolint:unused // keeps the embedded field unexported
 
 // Open returns a Log. It reads nothing until Run is running and Subscribe, Exceeds or Inventory has been called.
 func Open(store *lease.Store, o Options) *Log {
@@ -79,7 +85,7 @@ func Open(store *lease.Store, o Options) *Log {
 	return &Log{
 		store: store, log: o.Log, maxBytes: o.Memory,
 		started: make(chan struct{}), stopped: make(chan struct{}), revChanged: make(chan struct{}),
-		topics: map[string]*topic{}, globs: map[*Feed]struct{}{},
+		topics: map[string]*topic{}, globs: map[*Feed]struct{}{}, window: newFetchWindow(),
 	}
 }
 
@@ -171,7 +177,7 @@ func (l *Log) Get(ctx context.Context, ref string) (Event, error) {
 	if e == nil {
 		return Event{}, fmt.Errorf("read event %s: %w", ref, ErrGone)
 	}
-	found, err := l.readEntries(ctx, []*entry{e})
+	found, _, err := l.readEntries(ctx, []*entry{e}, 0)
 	switch {
 	case err != nil:
 		return Event{}, fmt.Errorf("read event %s: %w", ref, err)
@@ -207,46 +213,6 @@ func (l *Log) awaitRevisionUntil(ctx context.Context, rev int64, timeout <-chan 
 	}
 }
 
-// readEntries returns the events of entries, from the cache or the store. It omits those that were deleted or
-// overwritten.
-func (l *Log) readEntries(ctx context.Context, entries []*entry) ([]Event, error) {
-	values := make([][]byte, len(entries))
-	var paths []string
-	var missing []int
-	l.mu.Lock()
-	for i, e := range entries {
-		values[i] = e.value
-		if !e.isCached {
-			paths, missing = append(paths, e.path), append(missing, i)
-		}
-	}
-	l.mu.Unlock()
-	lost := make([]bool, len(entries))
-	if len(paths) > 0 {
-		records, err := l.store.Read(ctx, paths...)
-		if err != nil {
-			return nil, err
-		}
-		l.mu.Lock()
-		for j, r := range records {
-			i := missing[j]
-			lost[i] = r.Deleted || r.Rev != entries[i].at.Rev
-			if !lost[i] {
-				values[i] = r.Value
-				l.cacheValue(entries[i], r.Value)
-			}
-		}
-		l.mu.Unlock()
-	}
-	found := make([]Event, 0, len(entries))
-	for i, e := range entries {
-		if !lost[i] {
-			found = append(found, e.toEvent(values[i]))
-		}
-	}
-	return found, nil
-}
-
 // toEvent decodes value as the event of e.
 func (e *entry) toEvent(value []byte) Event {
 	name, _, _ := splitPath(e.path)
@@ -272,11 +238,12 @@ const Root = "topics/"
 
 // entry is the index entry of one event.
 type entry struct {
-	at         Position
-	path       string // of the event's key
-	value      []byte // nil if it must be read from the store
-	isCached   bool   // value is set
-	isAdmitted bool   // isAdmitted and bytes are those of an inventory.Event
+	at    Position
+	path  string // of the event's key
+	topic *topic
+	cachedValue
+	isCached   bool // cachedValue is set
+	isAdmitted bool // isAdmitted and bytes are those of an inventory.Event
 	bytes      int32
 	deletedRev int64 // when the key was, or was seen to be, deleted or overwritten; 0 while it exists
 }
@@ -288,6 +255,7 @@ type topic struct {
 	byPath        map[string]*entry // the entries that are not deleted
 	numDeleted    int               // how many of entries are deleted
 	subscriptions map[*Feed]int     // with the index of this topic in Feed.topics
+	guess         int64             // the size to expect of an event that was only listed; 0 before the first read
 }
 
 // indexAfter returns the index of the first entry after a position.
@@ -392,7 +360,7 @@ func (l *Log) applyPut(r cluster.Record) {
 		l.markDeleted(t, before, r.Rev)
 		t.compact()
 	}
-	e := &entry{at: listed.At, path: r.Path}
+	e := &entry{at: listed.At, path: r.Path, topic: t}
 	t.insert(e)
 	l.totals.add(e, 1)
 	if r.Value != nil {
@@ -437,33 +405,6 @@ func (l *Log) markDeleted(t *topic, e *entry, rev int64) {
 	e.deletedRev = rev
 	t.numDeleted++
 	l.evictValue(e)
-}
-
-// cacheValue caches the value of e, and evicts the oldest values beyond the memory limit.
-func (l *Log) cacheValue(e *entry, value []byte) {
-	if e.isCached || e.deletedRev != 0 {
-		return
-	}
-	l.measureEntry(e, value)
-	e.value, e.isCached = value, true
-	l.cachedBytes += int64(len(value))
-	l.numCached++
-	l.cached = append(l.cached, e)
-	for l.cachedBytes > l.maxBytes {
-		l.evictValue(l.cached[0])
-		l.cached = l.cached[1:]
-	}
-	if len(l.cached) > 2*l.numCached+1024 {
-		l.cached = slices.DeleteFunc(l.cached, func(e *entry) bool { return !e.isCached })
-	}
-}
-
-func (l *Log) evictValue(e *entry) {
-	if e.isCached {
-		l.cachedBytes -= int64(len(e.value))
-		l.numCached--
-		e.value, e.isCached = nil, false
-	}
 }
 
 // applyListing makes the index match a complete listing at revision rev.
