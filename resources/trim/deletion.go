@@ -15,7 +15,11 @@ import (
 // the loss with the webhook, logs an error and sets t.lossErr.
 func (t *trimmer) deleteEvents(ctx context.Context, d deletionList) (err error) {
 	deleted := 0
+	t.losses.isReal = t.losses.unfinished != nil // its losses are not counted again
 	defer func() {
+		if !t.losses.isReal {
+			d.reason = resources.TrimPassed
+		}
 		t.meter.Trim(d.reason, deleted)
 		if d.reason == resources.TrimPassed || deleted == 0 {
 			return

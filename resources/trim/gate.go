@@ -1,14 +1,17 @@
 package trim
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
+	"math"
 	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/inventory"
 	"github.com/drm-cluster/drm/lease"
 )
 
@@ -58,7 +61,21 @@ func NewGate(log *events.Log, store *lease.Store, maxBacklog int, logger *slog.L
 	g.sizes = reading[struct{}]{read: g.readSizes, minAge: minReadInterval}
 	g.positions = reading[*consumers]{read: g.readPositions, minAge: minReadInterval, maxCost: time.Second}
 	g.verdicts = reading[verdicts]{read: g.judgeTopics, maxCost: 100 * time.Millisecond}
+	inventory.ProvideSlack(log, g.findSlack)
 	return g
+}
+
+// findSlack returns how far the stored cursors of this node's webhooks may be behind skipped events, which count as
+// needed until then. Of the budget, that is the room that backlogs have even beside dead subscribers and floods.
+func (g *Gate) findSlack() inventory.Slack {
+	l := g.limits.getValue(context.Background(), true)
+	budget := newBudget(l.spec, l.space)
+	return inventory.Slack{
+		Age:     time.Duration(min(max(l.spec.Retention, l.spec.Every), l.spec.MaxRetention)) / 2,
+		Backlog: cmp.Or(int64(g.maxBacklog), math.MaxInt64) / 4,
+		Events:  budget[inEvents] / 2 / minRoomDivisor,
+		Bytes:   budget[inBytes] / 2 / minRoomDivisor,
+	}
 }
 
 // Full returns an error with advice if a topic accepts no events at present, and otherwise nil. It may read from the

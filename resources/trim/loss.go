@@ -11,6 +11,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/webhook"
 	"github.com/drm-cluster/drm/state"
 )
@@ -38,6 +39,9 @@ type lossBatch struct {
 type lossState struct {
 	recorder   *webhook.LossRecorder
 	unfinished *lossBatch // nil between batches
+	// isReal means that the present deletion takes an event from a webhook. It doesn't if the cursors are only behind
+	// events that their webhooks exclude.
+	isReal bool
 }
 
 // audience names the webhooks that may need the events of a deletionList.
@@ -112,6 +116,7 @@ func (t *trimmer) recordLosses(ctx context.Context, reason string, list []candid
 	for i, c := range list {
 		listed[i] = c.toListed()
 		refs[i] = listed[i].Ref()
+		t.losses.isReal = t.losses.isReal || len(a.entries[refs[i]]) > 0
 	}
 	if t.losses.unfinished == nil {
 		t.losses.unfinished = &lossBatch{rand.Text(), reason, refs}
@@ -159,7 +164,11 @@ func (t *trimmer) resumeDeletion(ctx context.Context) error {
 
 // restoreLosses prepares t.losses from the state that the previous holder has stored. It ignores a malformed batch.
 func (t *trimmer) restoreLosses(records []state.Record) {
-	t.losses.recorder = webhook.NewLossRecorder(t.store, t.fence(), t.meter, t.logger)
+	meter := resources.Meter{Gaps: func() {
+		t.losses.isReal = true
+		t.meter.Gap()
+	}}
+	t.losses.recorder = webhook.NewLossRecorder(t.store, t.fence(), meter, t.logger)
 	for _, rec := range records {
 		if b := new(lossBatch); rec.Name == batchName && json.Unmarshal(rec.Value, b) == nil {
 			t.losses.unfinished = b
