@@ -185,7 +185,8 @@ func (s *Stream) awaitEvents(ctx context.Context, limit int) ([]events.Event, er
 			return nil, s.takeLoss()
 		}
 		if n := min(limit, len(s.ready)); n > 0 || hasSurveyed {
-			batch := s.ready[:n:n]
+			batch := slices.Clone(s.ready[:n])
+			clear(s.ready[:n]) // the array must not keep the data alive
 			s.ready = s.ready[n:]
 			return batch, nil
 		}
@@ -266,6 +267,7 @@ func (s *Stream) processReceived() error {
 			s.catchUpTo = seq - 1
 			return nil
 		}
+		s.received[0] = nil
 		s.received, s.session.delivered = s.received[1:], meta.Sequence.Consumer
 		s.mu.Lock()
 		s.unacked[seq] = m.Reply()

@@ -20,7 +20,7 @@ const (
 //   - An event with a ledger entry must count its attempts and keep to retry.schedule.
 //   - An event without a time gets that of its first attempt, which must be the same in a repeat.
 func (l *lane) needsIntent(d *delivery) bool {
-	return l.spec.Delivery != modeAtLeast || l.spec.Ordering != orderNone || d.dir != "" || l.spec.lacksTime(d.event)
+	return l.spec.Delivery != modeAtLeast || l.spec.Ordering != orderNone || d.dir != "" || d.event == nil || l.spec.lacksTime(d.event)
 }
 
 // admitAhead reports whether the admitted delivery d may be sent without an intent, and if so counts it. The first

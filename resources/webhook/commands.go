@@ -194,6 +194,7 @@ func (l *lane) rewind(after events.Position, until *events.Position) error {
 		after = l.position
 	}
 	l.startSelection(after, masks)
+	l.history.current().liftExclusions(until)
 	l.queue, l.needsSeek = nil, true
 	return nil
 }

@@ -65,9 +65,9 @@ func (r *reader) pollStream(ctx context.Context, count int, consumed events.Posi
 // wakeAt returns when readAhead has to be called again, or zero for never.
 func (r *reader) wakeAt() time.Time {
 	if r.busy || !r.retryAt.IsZero() {
-		return r.retryAt
+		return earlier(r.retryAt, r.use.checkAt)
 	}
-	return r.surveyAt
+	return earlier(r.surveyAt, r.use.checkAt)
 }
 
 // adoptCheckpoint passes the checkpoint of a read to the lane. That of a loss is stored together with the loss, so that
@@ -87,7 +87,7 @@ func (r *reader) adoptCheckpoint(res readResult) {
 // It reports whether the reader has finished.
 func (r *reader) prepareStop() (done bool) {
 	if r.stream == nil {
-		return true
+		return r.cursorDue == nil || !r.busy
 	}
 	if !r.busy && !r.isStopping && r.lastErr == nil && !r.lane.needsSeek {
 		r.busy, r.isStopping = true, true

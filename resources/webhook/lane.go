@@ -20,7 +20,7 @@ const (
 	// rereadDelay is how long an attempt is postponed if its event can't be read from the source.
 	rereadDelay = time.Second
 	// If only filtered events have moved the cursor, it is written after maxUnwrittenSkips of them or after
-	// skipFlushDelay.
+	// skipFlushDelay. lazy.go keeps most filtered events of topics from the lane.
 	maxUnwrittenSkips = 1000
 	skipFlushDelay    = time.Second
 )
@@ -29,6 +29,7 @@ const (
 type delivery struct {
 	ref            string
 	event          *events.Event   // nil if it must be read from the source again
+	queuedBytes    int64           // the memory of event, while the delivery is in the queue
 	through        events.Position // the lane's position once this event is dequeued
 	key            string          // the ordering key: events with the same key are delivered in order
 	attempt        int             // the number of attempts started
@@ -92,6 +93,9 @@ type lane struct {
 	needsSeek   bool                      // the reader must continue from position
 	replay      *replayRange              // the range of a bounded replay, or nil
 
+	isLazy       bool  // see cursor.Lazy
+	skippedUntil int64 // earlier runs may have skipped events up to this revision without storing that
+
 	checkpoints checkpoints // of a JetStream source
 
 	history        history
@@ -118,7 +122,7 @@ func newLane(s *spec, p *pacer, specRev, epoch int64, onFate func(string, *deliv
 	return &lane{
 		spec: s, pacer: p, specRev: specRev, epoch: epoch, onFate: onFate, hasLeftLog: func(string) bool { return false },
 		active: map[string]*delivery{}, unsettled: map[string]*delivery{}, firstAttempt: map[string]time.Time{}, byKey: map[string][]*delivery{},
-		changes: map[string][]state.Change{}, notes: notes{byRef: map[string]note{}},
+		changes: map[string][]state.Change{}, notes: notes{byRef: map[string]note{}}, isLazy: s.hasLazyCursor(),
 	}
 }
 
@@ -159,7 +163,7 @@ func (l *lane) enqueue(e events.Event, key string, now time.Time) {
 		l.advancePast(e, now)
 		return
 	}
-	l.queue = append(l.queue, &delivery{ref: ref, event: &e, through: e.At, key: key})
+	l.queue = append(l.queue, &delivery{ref: ref, event: &e, queuedBytes: measureEvent(&e), through: e.At, key: key})
 }
 
 // recordAside records in the cursor that a part of e was ignored.

@@ -69,6 +69,8 @@ type cursor struct {
 	FailedFor time.Duration `json:"failed_for_ns,string,omitempty"`
 	Outage    *blindOutage  `json:"outage,omitempty"`
 	Disabled  *Disabled     `json:"disabled,omitempty"`
+	// Lazy means that the run may have skipped events after At; see lazy.go. Older releases omit it.
+	Lazy bool `json:"lazy,omitempty"`
 	// Stream is the checkpoint of a JetStream source. Older releases omit it.
 	Stream checkpoint.Stream `json:"stream,omitzero"`
 }

@@ -235,14 +235,18 @@ func (h *history) excludesEvent(topic string, at events.Position) bool {
 // isCountedAsLost reports whether trim has counted and deleted the queued event of d.
 func (l *lane) isCountedAsLost(d *delivery) bool {
 	trimmed := &l.losses.trimmed
-	return trimmed.Events > 0 && trimmed.contains(d.event.At) && l.isGone(d.ref) && !l.history.excludesEvent(d.event.Topic, d.event.At)
+	if trimmed.Events == 0 {
+		return false
+	}
+	topic, _, at, _ := events.ParseRef(d.ref)
+	return trimmed.contains(at) && l.isGone(d.ref) && !l.history.excludesEvent(topic, at)
 }
 
 // sumLosses returns the webhook's losses, without the queued events that an enabled webhook will still send.
 func (l *lane) sumLosses() Losses {
 	own := l.losses.own
 	for _, d := range l.queue {
-		if l.disabled == nil && l.isCountedAsLost(d) {
+		if l.disabled == nil && d.event != nil && l.isCountedAsLost(d) {
 			own.Sent++
 		}
 	}

@@ -42,9 +42,11 @@ func (o *Operator) Look(ctx context.Context, id string) (Deliveries, error) {
 		return d, err
 	}
 	d.Backlog = new(int)
+	next := events.NewWindow(2*maxLazySkips, func(a, b events.Listed) int { return a.At.Compare(b.At) })
 	err = events.List(ctx, o.store, d.Topics, func(e events.Listed) error {
 		if e.At.Compare(d.position) > 0 {
 			*d.Backlog++
+			next.Add(e)
 		}
 		if i := l.history.findSkip(e.At); i >= 0 && l.notes[e.Ref()].State == "" {
 			d.Skipped[i].Events++
@@ -52,6 +54,14 @@ func (o *Operator) Look(ctx context.Context, id string) (Deliveries, error) {
 		return nil
 	})
 	d.Skipped = slices.DeleteFunc(d.Skipped, func(r SkippedRange) bool { return r.Events == 0 })
+	if err != nil {
+		return d, err
+	}
+	unread, _ := next.First()
+	n, err := l.countSkipped(ctx, o.store, unread)
+	if n > 0 {
+		*d.Backlog, d.Cursor = *d.Backlog-n, unread[n-1].At.String()
+	}
 	return d, err
 }
 
@@ -326,6 +336,9 @@ func (o *Operator) findSettledFate(ctx context.Context, id string, l ledger, top
 	case err != nil:
 		return nil, err
 	case e != nil:
+		if err := l.passIfSkipped(ctx, o.store, *e); err != nil {
+			return nil, err
+		}
 		return l.deriveFate(id, *e, func() (events.Event, error) { return events.Read(ctx, o.store, *e) })
 	}
 	ref, err := findByName(name, slices.Sorted(maps.Keys(l.notes)), func(ref string) string { return ref })
@@ -401,7 +414,7 @@ func (s *selection) classifyEvent(listed events.Listed, read func() (events.Even
 	if err != nil {
 		return "", "", fmt.Errorf("find event %s: %w", eventName(listed.Ref()), err)
 	}
-	if wanted, _ := rule.selects(&e); !wanted { // if the filter fails, the event is a dead letter or has a note
+	if wanted, _ := rule.selects(&e); !wanted || s.wasSkipped(&e) { // if the filter fails, the event is a dead letter or has a note
 		return Skipped, "excluded by event_types or filter", nil
 	}
 	return Delivered, "", nil

@@ -68,6 +68,7 @@ func (l *lane) buildCursor() cursor {
 		FailedFor: l.pacer.failedFor, Outage: l.pacer.blind,
 	}
 	c.Stream = l.checkpoints.prepareWrite(l.position)
+	c.Lazy = l.isLazy
 	switch furthest := l.furthestPosition(); {
 	case l.replay != nil && l.position.Compare(l.replay.Taken) < 0:
 		c.Rerun = l.replay
@@ -170,7 +171,10 @@ func (l *lane) restoreCursor(found ledger, now time.Time) (specChanged bool) {
 	} else if c.Outage != nil && l.lastErr != nil {
 		l.pacer.resumeBlindOutage(c.Outage, now)
 	}
-	l.cursorDirty = len(c.Flight) > 0 || specChanged || c.Account != l.account
+	l.cursorDirty = len(c.Flight) > 0 || specChanged || c.Account != l.account || c.Lazy != l.isLazy
+	if c.Lazy {
+		l.skippedUntil = l.epoch
+	}
 	return specChanged
 }
 

@@ -35,6 +35,9 @@ type reader struct {
 	backoff    resources.Backoff
 	unanswered stall.Streak // of the reads from JetStream
 
+	use       memoryUse
+	cursorDue dueSignal // nil unless the cursor is lazy
+
 	streamReading
 	consumers consumerRecords
 }
@@ -48,8 +51,12 @@ type readResult struct {
 
 func newReader(sc *scope, l *lane, onGap func(error)) *reader {
 	stream, _ := sc.source.(*natslog.Stream)
+	var cursorDue dueSignal
+	if sc.spec.hasLazyCursor() {
+		cursorDue = make(dueSignal, 1)
+	}
 	return &reader{
-		scope: sc, lane: l, onGap: onGap, results: make(chan readResult, 1), pacer: limit.NewPacer(sc.ctx),
+		scope: sc, lane: l, onGap: onGap, results: make(chan readResult, 1), pacer: limit.NewPacer(sc.ctx), cursorDue: cursorDue,
 		backoff: resources.Backoff{Initial: 100 * time.Millisecond, Max: 30 * time.Second}, streamReading: streamReading{stream: stream},
 	}
 }
@@ -64,9 +71,10 @@ func (r *reader) seek() {
 	r.readCtx, r.cancelRead = context.WithCancel(r.ctx)
 }
 
-// stop cancels the work in progress, and withdraws the stream's backlog from the metrics.
+// stop cancels the work in progress, releases the run's memory, and withdraws the stream's backlog from the metrics.
 func (r *reader) stop() {
 	r.cancelRead()
+	r.setCharge(0)
 	if r.consumers.cancel != nil {
 		r.consumers.cancel()
 	}
@@ -76,6 +84,8 @@ func (r *reader) stop() {
 // readAhead starts the next read if the lane wants events, unless paused is set or a retry is not due yet. If the lane
 // was rewound, it first cancels the read in progress and seeks. A stream that is not read is surveyed instead.
 func (r *reader) readAhead(paused bool, now time.Time) {
+	r.chargeQueue(now)
+	defer r.planMemoryCheck(now)
 	if !now.Before(r.retryAt) {
 		r.retryAt = time.Time{}
 	}
@@ -90,14 +100,15 @@ func (r *reader) readAhead(paused bool, now time.Time) {
 		r.seek()
 		r.lane.needsSeek = false
 	}
-	count, consumed, isIdle := 4*r.spec.Concurrency, r.lane.position, !r.lane.wantsEvents() || paused
-	switch {
-	case !r.retryAt.IsZero() || isIdle && (r.stream == nil || now.Before(r.surveyAt)):
+	if !r.retryAt.IsZero() {
 		return
-	case isIdle:
-		count = 0
-	case !r.hasRead:
-		count = 1 // see startGate
+	}
+	count, consumed := 0, r.lane.position
+	if r.lane.wantsEvents() && !paused {
+		count = r.reserveRead(now)
+	}
+	if count == 0 && (r.stream == nil || now.Before(r.surveyAt)) {
+		return
 	}
 	r.busy = true
 	r.group.Go(func() {
@@ -105,15 +116,18 @@ func (r *reader) readAhead(paused bool, now time.Time) {
 			r.results <- r.pollStream(r.readCtx, count, consumed)
 			return
 		}
-		batch, err := r.source.Next(r.readCtx, count)
-		r.results <- readResult{events: batch, err: r.explainGap(r.readCtx, err)}
+		batch, err := r.readTopics(r.readCtx, count)
+		r.results <- readResult{events: batch, err: err}
 	})
 }
 
 // hasBacklog reports whether a read of topics is in progress and will find events.
-func (r *reader) hasBacklog() bool {
+func (r *reader) hasBacklog() bool { return r.busy && !r.isDrained() }
+
+// isDrained reports whether no event of topics is left to read.
+func (r *reader) isDrained() bool {
 	topics, ok := r.source.(*topicSource)
-	return ok && r.busy && !topics.subscription.IsDrained()
+	return !ok || topics.subscription.IsDrained()
 }
 
 // handleResult passes the events of a read to the lane, or handles its error. It returns an error only if the source is
@@ -122,6 +136,8 @@ func (r *reader) handleResult(res readResult) error {
 	r.busy, r.hasRead = false, true
 	res.err = r.tokens.Secrets.HideError(res.err)
 	r.adoptCheckpoint(res)
+	r.adoptSkips()
+	r.finishRead(res)
 	switch {
 	case r.lane.needsSeek || res.err != nil && res.checkpoint == nil && resources.Cause(r.ctx) != nil:
 		return nil // the events will be read again
@@ -157,7 +173,7 @@ func (r *reader) routeEvent(e events.Event, now time.Time) {
 	if r.lane.isRedelivery(e) {
 		return
 	}
-	if r.lane.history.current().findMask(e.Topic, e.At) != nil {
+	if s := r.lane.history.current(); s.wasSkipped(&e) || s.findMask(e.Topic, e.At) != nil {
 		r.lane.advancePast(e, now)
 		return
 	}

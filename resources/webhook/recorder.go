@@ -65,7 +65,7 @@ func (r *LossRecorder) Count(ctx context.Context, batch, reason string, deleted 
 		return fmt.Errorf("read the state of webhooks: %w", err)
 	}
 	for chunk := range slices.Chunk(deleted, eventsPerRead) {
-		read := sync.OnceValues(func() ([]*events.Event, error) { return r.readEvents(ctx, chunk) })
+		read := sync.OnceValues(func() ([]*events.Event, error) { return readEvents(ctx, r.store, chunk) })
 		for i, e := range chunk {
 			for _, id := range unsettled[e.Path] {
 				all[id].record.Unsettled++
@@ -125,12 +125,12 @@ func (s *spec) excludesEvent(e *events.Event) bool {
 }
 
 // readEvents returns the listed events, with nil for each one that is gone.
-func (r *LossRecorder) readEvents(ctx context.Context, listed []events.Listed) ([]*events.Event, error) {
+func readEvents(ctx context.Context, store *lease.Store, listed []events.Listed) ([]*events.Event, error) {
 	paths, found := make([]string, len(listed)), make([]*events.Event, len(listed))
 	for i, e := range listed {
 		paths[i] = e.Path
 	}
-	records, err := r.store.Read(ctx, paths...)
+	records, err := store.Read(ctx, paths...)
 	for i, rec := range records {
 		if !rec.Deleted && rec.Rev == listed[i].At.Rev {
 			found[i] = new(events.FromRecord(rec))

@@ -59,7 +59,7 @@ func (lp *loop) resume() error {
 	}
 	added, err := lp.findTopicsAdded(lp.claim.Held, last.Topics, last.Spec)
 	if err == nil {
-		lp.lane.adoptSpec(added)
+		err = lp.adoptEdit(last, added)
 	}
 	return err
 }

@@ -96,6 +96,7 @@ func (lp *loop) run() error {
 	defer lp.reportUnrecorded()
 	defer lp.status.setGauges(gauges{})
 	defer lp.admission.close()
+	defer lp.reader.adoptSkips() // removes the run from lazyCursors
 	defer lp.group.Wait()
 	defer close(lp.tests.abandoned)
 	defer lp.writer.closeGates()
@@ -119,6 +120,7 @@ func (lp *loop) run() error {
 		if stopping == nil {
 			wake = lp.advance(now)
 		} else {
+			lp.reader.finishSkips()
 			lp.writer.prepareStop()
 		}
 		writeAt := lp.writer.deferredUntil()
@@ -163,6 +165,8 @@ func (lp *loop) awaitInput(timeout <-chan time.Time, stopping bool) error {
 	select {
 	case r := <-lp.reader.results:
 		return lp.reader.handleResult(r)
+	case <-lp.reader.cursorDue:
+		lp.reader.flushSkips()
 	case name := <-lp.reader.consumers.removed:
 		lp.lane.queueDelete(name, "")
 	case err := <-lp.writer.results:
@@ -189,6 +193,7 @@ func (lp *loop) awaitInput(timeout <-chan time.Time, stopping bool) error {
 	case r := <-lp.replays:
 		lp.finishLookup(r)
 	case <-lp.asked:
+		lp.reader.adoptSkips()
 		lp.handleAsks()
 	case <-timeout:
 	case <-done:

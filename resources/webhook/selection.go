@@ -22,6 +22,8 @@ type selection struct {
 	Types  []string        `json:"event_types,omitempty"`
 	Filter string          `json:"filter,omitempty"`
 	Masks  []mask          `json:"masks,omitempty"`
+
+	Exclusions []exclusion `json:"exclusions,omitempty"` // older releases ignore them
 }
 
 // mask excludes events in the range (After, Until] from a selection. Normally it excludes those whose topic matches
@@ -87,12 +89,14 @@ func (l *lane) furthestPosition() events.Position {
 func (l *lane) startSelection(after events.Position, masks []mask) {
 	h := &l.history
 	h.current().Until = l.position
+	exclusions := clipExclusions(h.current().Exclusions, l.position)
 	if len(h.Selections) == maxSelections {
 		h.forget(h.Selections[0].Until)
 		h.Selections = h.Selections[1:]
 	}
 	h.Selections = append(h.Selections, l.spec.newSelection(after))
 	h.current().Masks = masks[max(0, len(masks)-maxMasks):]
+	h.current().Exclusions = exclusions[max(0, len(exclusions)-maxMasks):]
 	l.position, l.cursorDirty, l.historyChanged = after, true, true
 }
 

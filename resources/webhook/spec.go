@@ -56,6 +56,8 @@ type spec struct {
 	deliveries, probes, copies target
 	urlVaries                  bool // the url depends on the event
 
+	parseShared func(*events.Event) any // returns the data for the filter from the node's parseCache; nil outside a run
+
 	Topics        []string                           `json:"topics"`      // names or globs
 	Source        sourceSpec                         `json:"source"`      // instead of Topics
 	EventTypes    []string                           `json:"event_types"` // globs; empty matches any type
@@ -287,10 +289,13 @@ type exprEnv struct {
 }
 
 // newExprEnv returns the variables for e. It parses the event's data.
-func newExprEnv(e *events.Event) exprEnv {
+func newExprEnv(e *events.Event) exprEnv { return newExprEnvWith(e, resources.ParseData(e.Data)) }
+
+// newExprEnvWith returns the variables for e, whose data is parsed already.
+func newExprEnvWith(e *events.Event, data any) exprEnv {
 	return exprEnv{
 		ID: e.ID, Topic: e.Topic, Type: e.Type, Source: e.Source, Subject: e.Subject, Schema: e.Schema,
-		Time: e.Time, Extensions: e.Extensions, Data: resources.ParseData(e.Data),
+		Time: e.Time, Extensions: e.Extensions, Data: data,
 	}
 }
 
@@ -322,6 +327,9 @@ func (s *spec) selects(e *events.Event) (bool, error) {
 	}
 	if s.Filter.Empty() {
 		return true, nil
+	}
+	if s.parseShared != nil {
+		return s.Wants(newExprEnvWith(e, s.parseShared(e)))
 	}
 	return s.Wants(newExprEnv(e))
 }

@@ -20,7 +20,9 @@
 //     from the log before that is counted in the ledger as lost (loss.go, recorder.go, missed.go, gone.go).
 //   - Nothing is sent once the claim is lost. The epoch is sent as a fencing token in the header drm-fence, so that a
 //     receiver can refuse requests that a paused process still had in its buffers.
-//   - A webhook without events writes nothing, except the checkpoint of a stream in which other subjects have events.
+//   - A webhook without events writes nothing, except the checkpoint of a stream in which other subjects have events,
+//     and a lazy cursor (lazy.go) when its run starts and stops.
+//   - The events that are read ahead count against the node's memory budget (memory.go).
 //
 // No sender can guarantee more. A request without a response may or may not have been processed, and only the receiver
 // knows which. It can deduplicate by the header webhook-id, which is the same in every attempt.
@@ -42,8 +44,10 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/inventory"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/feed/memory"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
@@ -86,6 +90,10 @@ type Runner struct {
 	gate     startGate
 	intents  limit.Slots // see intent.go
 	notifier *notice.Notifier
+
+	memory []*memory.Budget
+	lazy   *lazyCursors
+	parsed parseCache
 }
 
 // New returns a Runner.
@@ -99,6 +107,7 @@ func New(o Options) *Runner {
 	return &Runner{
 		budgets: o.Budgets, log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS, intents: limit.NewSlots(maxUnwrittenIntents),
 		agent: o.Agent, host: o.Host, meter: o.Meter, logger: o.Logger, notifier: notice.NewNotifier(o.Book, o.Publish, o.Logger),
+		memory: newMemoryBudgets(), lazy: newLazyCursors(func() inventory.Slack { return inventory.FindSlack(o.Log) }),
 	}
 }
 
@@ -119,6 +128,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) (err error) {
 	if err != nil && !cluster.IsOverlooked(err) {
 		return cluster.Permanent(err)
 	}
+	s.parseShared = r.parsed.newParser(s.Filter.String())
 	runState := r.book.Page(c)
 	defer runState.Close()
 	from := r.openSource(s, c)

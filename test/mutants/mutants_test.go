@@ -56,7 +56,8 @@ const testTimeout = 10 * time.Minute
 
 func mutants() []mutant {
 	return slices.Concat(
-		doubtMutants, ageingMutants, electionMutants, limboMutants, outageMutants, planMutants, lockMutants, containMutants,
+		doubtMutants, readingMutants,
+		ageingMutants, electionMutants, limboMutants, outageMutants, planMutants, lockMutants, containMutants,
 		moveMutants, startMutants, stopMutants, trustMutants, writeMutants,
 		controlMutants, engineMutants, eventsMutants, helpersMutants, scheduleMutants, historyMutants, kindsMutants, leaseMutants,
 		libraryMutants, metricsMutants, pollMutants, postMutants, redisMutants, resourcesMutants,

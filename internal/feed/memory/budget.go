@@ -61,9 +61,12 @@ func (b *Budget) Used() int64 { return b.used.Load() }
 // Covers reports whether any buffer may grow by the given number of bytes.
 func (b *Budget) Covers(growth int64) bool { return b.Used()+growth <= b.Size() }
 
+// FindFree returns the bytes that are left of the budget and the reserve together.
+func (b *Budget) FindFree() int64 { return 2*b.Size() - b.Used() }
+
 // FindShare returns the bytes to which a buffer may grow beyond the budget.
 func (b *Budget) FindShare(sink SinkState) int64 {
-	free := 2*b.Size() - b.Used()
+	free := b.FindFree()
 	equal := free / max(b.users.Load(), 1)
 	switch sink {
 	case Working:

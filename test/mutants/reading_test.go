@@ -1,0 +1,22 @@
+//go:build e2e
+
+package mutants
+
+// readingMutants break the rules by which webhooks read and skip events.
+var readingMutants = []mutant{
+	{
+		rule: "A retry is smaller than the read that failed.", broken: "a failed read leaves the window as it is",
+		edits: []edit{{"events/fetch.go", "min(w.size, f.load/2)", "max(w.size, f.load/2)"}},
+		in:    "events", test: "TestReadsKeepToTheWindowAndARetryIsSmaller", output: `a read has`,
+	},
+	{
+		rule: "An edit of the filter sends nothing that was skipped.", broken: "a lazy cursor counts as exact",
+		edits: []edit{{"resources/webhook/exclusion.go", "if !last.Lazy ||", "if last.Lazy ||"}},
+		in:    "resources/webhook", test: "TestAnEditAfterACrashSendsNothingThatWasSkipped", output: `the receiver got`,
+	},
+	{
+		rule: "Skipped events cause no backpressure.", broken: "a lazy cursor ignores max-backlog",
+		edits: []edit{{"resources/webhook/lazy.go", "maxLazySkips, s.Backlog,", "maxLazySkips,"}},
+		in:    "resources/webhook", test: "TestLazyCursorsAreWrittenRarelyButWithinTheSlack", output: `backlog: \d+ writes`,
+	},
+}
