@@ -83,6 +83,7 @@ func (s *Stream) nextMessage(ctx context.Context, nc *nats.Conn, seq uint64) (fi
 }
 
 // Get reads an event again by its ref. It returns events.ErrGone if the event is no longer in the stream.
+// It fails for a message whose subject the spec doesn't select.
 func (s *Stream) Get(ctx context.Context, ref string) (events.Event, error) {
 	_, id, at, err := events.ParseRef(ref)
 	if err != nil {
@@ -104,6 +105,9 @@ func (s *Stream) Get(ctx context.Context, ref string) (events.Event, error) {
 			e.Call(id)
 		}
 		if e.Ref() == ref {
+			if err := s.checkSubject(ctx, m.Subject); err != nil {
+				return events.Event{}, err
+			}
 			return e, nil
 		}
 	}

@@ -269,6 +269,10 @@ func (s *Stream) processReceived() error {
 		}
 		s.received[0] = nil
 		s.received, s.session.delivered = s.received[1:], meta.Sequence.Consumer
+		if seq <= s.last && !includesSubject(s.subjects, m.Subject()) { // first delivered before the subjects were edited
+			publishAcks(s.session.nc, []string{m.Reply()}, ack)
+			continue
+		}
 		s.mu.Lock()
 		s.unacked[seq] = m.Reply()
 		s.mu.Unlock()
