@@ -34,14 +34,18 @@ func (l *lane) findBlocker() *delivery {
 			blockers = append(blockers, d)
 		}
 	}
-	byAge := func(a, b *delivery) int { return cmp.Or(a.failedAt.Compare(b.failedAt), cmp.Compare(a.ref, b.ref)) }
 	switch {
 	case len(blockers) == 0:
 		return nil
 	case l.spec.Ordering == orderNone:
-		return slices.MaxFunc(blockers, byAge)
+		return slices.MaxFunc(blockers, compareDoubts)
 	}
-	return slices.MinFunc(blockers, byAge)
+	return slices.MinFunc(blockers, compareDoubts)
+}
+
+// compareDoubts orders events in doubt by the time at which they were left to an operator, and then by position.
+func compareDoubts(a, b *delivery) int {
+	return cmp.Or(a.failedAt.Compare(b.failedAt), cmp.Compare(a.ref, b.ref))
 }
 
 // notifyBlocked logs and publishes a new blocker, or the recovery after the last one. Only one blocker is reported at a
@@ -64,11 +68,15 @@ func (s *statusReporter) notifyBlocked() {
 	s.notices.Add(notice.Blocked, notice.Data{State: stateInDoubt, Since: d.failedAt, Reason: s.blocker.reason, Event: eventName(d.ref)})
 }
 
-// explainBlocker returns the reason of the blocker d. It shortens a long ordering key.
+// explainBlocker returns the reason of the blocker d. An ordering key is part of the event's data, so it is quoted,
+// and shortened, only if the spec is known to select the event.
 func (s *statusReporter) explainBlocker(d *delivery) string {
 	blocked := "all later events"
 	if s.spec.Ordering == orderKey && d.key != d.ref {
-		blocked = fmt.Sprintf("the ordering key %.100q", d.key)
+		blocked = "its ordering key"
+		if s.spec.hasSelected(candidate{d.ref, d.match}) {
+			blocked = fmt.Sprintf("the ordering key %.100q", d.key)
+		}
 	}
 	return fmt.Sprintf("%[1]s is in doubt and blocks %[2]s: check it with the receiver, then run drm replay %[3]s %[1]s or drm drop %[3]s %[1]s",
 		eventName(d.ref), blocked, s.claim.Key)

@@ -39,7 +39,7 @@ type Action string
 
 // The actions of an Ask.
 const (
-	Replay Action = "replay" // send the event now, whatever its state
+	Replay Action = "replay" // send the event now, whatever its state, if the spec selects it
 	Drop   Action = "drop"   // discard the event
 )
 
@@ -47,19 +47,19 @@ const (
 const reasonDroppedByOperator = "dropped by an operator"
 
 // handleAsk carries out an operator request or an outcomeReport, and records the result for the operator in the cursor.
-// It ignores a request whose result is already recorded.
-func (l *lane) handleAsk(ask state.Ask, now time.Time) error {
+// It ignores a request whose result is already recorded. found is the lookup of a replay's events.
+func (l *lane) handleAsk(ask state.Ask, found lookup, now time.Time) error {
 	if slices.ContainsFunc(l.askResults, func(a askResult) bool { return a.Rev == ask.Rev }) {
 		return nil // already handled; its key is about to be deleted
 	}
 	var a Ask
 	var r outcomeReport
-	done := askResult{Rev: ask.Rev}
+	done := askResult{Rev: ask.Rev, Withheld: len(found.withheld), Unchecked: found.unchecked}
 	err := json.Unmarshal(ask.Value, &a)
 	switch {
 	case err != nil:
 	case a.Do != actionReport:
-		done.Events, err = l.applyAsk(a, now)
+		done.Events, err = l.applyAsk(a, found.withheld, now)
 	case json.Unmarshal(ask.Value, &r) == nil:
 		l.applyReport(r, now)
 		l.cursorDirty = true
@@ -77,22 +77,25 @@ func (l *lane) handleAsk(ask state.Ask, now time.Time) error {
 	return err
 }
 
-// applyAsk replays or drops the events that a selects. n is their number, or 0 if it is unknown.
-func (l *lane) applyAsk(a Ask, now time.Time) (n int, err error) {
+// applyAsk replays or drops the events that a selects, except those whose refs are in withheld. n is their number, or
+// 0 if it is unknown.
+func (l *lane) applyAsk(a Ask, withheld map[string]error, now time.Time) (n int, err error) {
 	switch {
 	case a.Do != Replay && a.Do != Drop:
 	case a.Do == Replay && l.selectsOnlyGone(a):
 		return 0, errGone
 	case a.All == Dead:
 		for _, b := range slices.Clone(l.deadLetters) {
-			if a.Do == Drop || !l.isGone(b.ref) {
-				l.applyToSettled(b.ref, a.Do, now)
+			if a.Do == Drop || !l.isGone(b.ref) && withheld[b.ref] == nil {
+				l.applyToSettled(candidate{b.ref, b.match}, a.Do, now)
 				n++
 			}
 		}
 		return n, nil
 	case a.All == Waiting || a.All == InDoubt:
 		return l.applyToAll(a.All, a.Do, now), nil
+	case withheld[a.Event] != nil:
+		return 0, nil
 	case a.Event != "":
 		return 1, l.applyToEvent(a.Event, a.Do, now)
 	case a.Do == Replay && a.After != nil:
@@ -116,7 +119,7 @@ func (l *lane) applyToEvent(ref string, do Action, now time.Time) error {
 	case d != nil:
 		l.applyToUnsettled(d, do, now)
 	case dead || do == Replay:
-		l.applyToSettled(ref, do, now)
+		l.applyToSettled(l.findCandidate(ref), do, now)
 	default:
 		return fmt.Errorf("drop event %s: the event is neither in doubt, waiting nor dead", ref)
 	}
@@ -163,9 +166,10 @@ func (l *lane) applyToUnsettled(d *delivery, do Action, now time.Time) {
 }
 
 // applyToSettled replays or drops a dead letter, or replays any other settled event.
-func (l *lane) applyToSettled(ref string, do Action, now time.Time) {
+func (l *lane) applyToSettled(c candidate, do Action, now time.Time) {
+	ref := c.ref
 	// its own ordering key: it is too late to keep its order
-	d := &delivery{ref: ref, key: ref, firstAttemptAt: l.deleteDeadLetter(ref)}
+	d := &delivery{ref: ref, key: ref, match: c.match, firstAttemptAt: l.deleteDeadLetter(ref)}
 	if do == Drop {
 		l.writeNote(ref, note{State: Dropped, Since: now, Reason: reasonDroppedByOperator})
 		l.onFate(resources.FateDropped, d)
@@ -173,6 +177,9 @@ func (l *lane) applyToSettled(ref string, do Action, now time.Time) {
 	}
 	// it may be outside every selection
 	l.writeNote(ref, note{State: Delivered, Since: now, Reason: "replayed by an operator"})
+	if d.match == matchNone {
+		d.match = "" // the spec may have changed
+	}
 	l.addToKeyQueue(d)
 	l.putEntry(d, waitingDir, entry{Since: now, Next: now, Reason: "replayed"})
 	l.schedule(d, now)

@@ -14,7 +14,7 @@ import (
 // mustApply applies and commits an operator request, and returns the number of events affected.
 func (b *laneFixture) mustApply(a Ask) int {
 	b.t.Helper()
-	n, err := b.lane.applyAsk(a, b.now)
+	n, err := b.lane.applyAsk(a, nil, b.now)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -57,7 +57,7 @@ func TestOperatorsDecide(t *testing.T) {
 		{Do: Replay, Event: "o-1"},
 		{Do: Replay, After: &events.Position{Rev: b.lane.position.Rev + 1}},
 	} {
-		if _, err := b.lane.applyAsk(wrong, b.now); err == nil {
+		if _, err := b.lane.applyAsk(wrong, nil, b.now); err == nil {
 			t.Errorf("%+v was done", wrong)
 		}
 	}
@@ -105,7 +105,7 @@ func TestOperatorRequestsAreAppliedOnce(t *testing.T) {
 	ref := b.startReady()[0]
 	b.finish(ref, outcome{verdict: inDoubt, err: errTest})
 	ask := func(rev int64, a Ask) askResult {
-		err := b.lane.handleAsk(state.Ask{Name: "x", Value: mustMarshal(a), Rev: rev}, b.now)
+		err := b.lane.handleAsk(state.Ask{Name: "x", Value: mustMarshal(a), Rev: rev}, lookup{}, b.now)
 		b.commit()
 		var c cursor
 		if err := json.Unmarshal(b.ledger[cursorName], &c); err != nil {

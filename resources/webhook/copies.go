@@ -2,6 +2,7 @@ package webhook
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -50,20 +51,27 @@ func newCopier(sc *scope) *copier {
 }
 
 // copyDeadLetter sends a copy of a dead letter to dead_letter.topic and dead_letter.url, if they are set, on other
-// goroutines. The dead letter stays in the ledger.
+// goroutines. The dead letter stays in the ledger. A withheld event has no copy. One that can't be read is copied
+// without its data, if the spec is known to select it.
 func (c *copier) copyDeadLetter(d *delivery) {
 	s := c.spec.DeadLetter
-	if s.Topic == "" && s.URL == "" {
+	if s.Topic == "" && s.URL == "" || d.match == matchNone {
 		return
 	}
 	n := notice.Data{State: string(Dead), Since: time.Now().UTC(), Reason: d.deadReason, Event: eventName(d.ref)}
-	ref := d.ref
+	dead := candidate{d.ref, d.match}
 	c.startTask(func(ctx context.Context) {
 		// The read can't wait for a slot: a JetStream work queue deletes the event when it is acknowledged.
-		if e, err := c.source.Get(ctx, ref); err == nil {
+		switch e, err := c.spec.readSelected(ctx, c.source.Get, dead); {
+		case err == nil:
 			n.Type, n.Data = e.Type, resources.ParseData(e.Data)
+		case errors.Is(err, errWithheld):
+			return
+		case !c.spec.hasSelected(dead):
+			c.runLogger().Warn("a dead letter was not copied, because the spec may not select it", "event", dead.ref, "err", c.tokens.Secrets.HideError(err))
+			return
 		}
-		e := notice.NewEvent(c.claim.Key, s.Topic, notice.DeadLetter, c.claim.Key.ID+"_"+ref, n)
+		e := notice.NewEvent(c.claim.Key, s.Topic, notice.DeadLetter, c.claim.Key.ID+"_"+dead.ref, n)
 		if s.Topic != "" {
 			c.startCopy(&c.toTopic, e, c.publishCopy)
 		}

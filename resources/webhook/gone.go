@@ -3,7 +3,6 @@ package webhook
 import (
 	"container/heap"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,7 +10,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/state"
 )
 
 // reasonGone is the reason of a ledger entry that has outlived its event.
@@ -75,77 +73,10 @@ func (lp *loop) handleGone(d *delivery, now time.Time) {
 	lp.status.lossCheckAt = now
 }
 
-// lookupTimeout limits the lookup of a replay's events in a stream. The remaining events are replayed unchecked.
-const lookupTimeout = 3 * time.Second
-
-// checkedReplay is an operator request, with the refs of its events that the stream no longer has.
-type checkedReplay struct {
-	ask  state.Ask
-	gone []string
-}
-
-// startLookup looks up the events of a replay in the stream, on another goroutine, and sends the result to lp.replays.
-// It returns false if ask needs no lookup.
-func (lp *loop) startLookup(ask state.Ask) bool {
-	var a Ask
-	if lp.spec.Source.jetstream == nil || json.Unmarshal(ask.Value, &a) != nil || a.Do != Replay {
-		return false
-	}
-	refs := lp.lane.listRefs(a)
-	if len(refs) == 0 {
-		return false
-	}
-	lp.group.Go(func() {
-		ctx, cancel := context.WithTimeout(lp.ctx, lookupTimeout)
-		defer cancel()
-		r := checkedReplay{ask: ask}
-		for _, ref := range refs {
-			if _, err := lp.source.Get(ctx, ref); errors.Is(err, events.ErrGone) {
-				r.gone = append(r.gone, ref)
-			} else if err != nil {
-				break
-			}
-		}
-		select {
-		case lp.replays <- r:
-		case <-lp.ctx.Done(): // the request stays for the next holder
-		}
-	})
-	return true
-}
-
-// finishLookup carries out a replay whose events have been looked up.
-func (lp *loop) finishLookup(r checkedReplay) {
-	now := time.Now()
-	for _, ref := range r.gone {
-		lp.lane.noteGone(ref, now)
-	}
-	lp.answerAsk(r.ask, now)
-}
-
-// listRefs returns the event that a names, or the dead letters or events in doubt that it selects.
-func (l *lane) listRefs(a Ask) (refs []string) {
-	switch {
-	case a.All == Dead:
-		for _, b := range l.deadLetters {
-			refs = append(refs, b.ref)
-		}
-	case a.All == InDoubt:
-		for ref, d := range l.unsettled {
-			if d.dir == doubtDir {
-				refs = append(refs, ref)
-			}
-		}
-	case a.All == "" && a.Event != "":
-		refs = []string{a.Event}
-	}
-	return refs
-}
-
-// selectsOnlyGone reports whether listRefs returns events for a, and all of them are gone.
+// selectsOnlyGone reports whether a names an event, or selects dead letters or events in doubt, and all are gone.
 func (l *lane) selectsOnlyGone(a Ask) bool {
-	refs := l.listRefs(a)
-	return len(refs) > 0 && !slices.ContainsFunc(refs, func(ref string) bool { return !l.isGone(ref) })
+	all := l.listCandidates(a)
+	return a.All != Waiting && len(all) > 0 && !slices.ContainsFunc(all, func(c candidate) bool { return !l.isGone(c.ref) })
 }
 
 // markGone sets Gone in the deliveries whose events have left the log. An event that is being sent may be in memory.

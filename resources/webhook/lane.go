@@ -32,6 +32,7 @@ type delivery struct {
 	queuedBytes    int64           // the memory of event, while the delivery is in the queue
 	through        events.Position // the lane's position once this event is dequeued
 	key            string          // the ordering key: events with the same key are delivered in order
+	match          match           // how the event was selected
 	attempt        int             // the number of attempts started
 	firstAttemptAt time.Time       // also serves as the time of an event that has none
 	dir            string          // the ledger directory of its entry, or "" if it has none
@@ -106,6 +107,7 @@ type lane struct {
 
 	specRev int64 // the revision of the spec
 	epoch   int64
+	rule    match  // of the events that this run selects
 	account string // see cursor.Account
 	onFate  func(fate string, d *delivery)
 }
@@ -114,6 +116,7 @@ type lane struct {
 type deadLetter struct {
 	ref   string
 	since time.Time
+	match match
 }
 
 // newLane returns an empty lane. It calls onFate with one of the resources.Fate constants whenever an event is
@@ -122,7 +125,7 @@ func newLane(s *spec, p *pacer, specRev, epoch int64, onFate func(string, *deliv
 	return &lane{
 		spec: s, pacer: p, specRev: specRev, epoch: epoch, onFate: onFate, hasLeftLog: func(string) bool { return false },
 		active: map[string]*delivery{}, unsettled: map[string]*delivery{}, firstAttempt: map[string]time.Time{}, byKey: map[string][]*delivery{},
-		changes: map[string][]state.Change{}, notes: notes{byRef: map[string]note{}}, isLazy: s.hasLazyCursor(),
+		changes: map[string][]state.Change{}, notes: notes{byRef: map[string]note{}}, isLazy: s.hasLazyCursor(), rule: s.hashRule(),
 	}
 }
 
@@ -163,7 +166,7 @@ func (l *lane) enqueue(e events.Event, key string, now time.Time) {
 		l.advancePast(e, now)
 		return
 	}
-	l.queue = append(l.queue, &delivery{ref: ref, event: &e, queuedBytes: measureEvent(&e), through: e.At, key: key})
+	l.queue = append(l.queue, &delivery{ref: ref, event: &e, queuedBytes: measureEvent(&e), through: e.At, key: key, match: l.rule})
 }
 
 // recordAside records in the cursor that a part of e was ignored.
@@ -327,9 +330,10 @@ func (l *lane) putEntry(d *delivery, dir string, e entry) {
 	l.deleteEntry(d)
 	d.event = nil // frees memory; the event is read again if needed
 	e.Attempt, e.Key, e.First, e.Epoch = d.attempt, d.key, d.firstAttemptAt, d.orphanEpoch
+	e.Match = d.match
 	l.changes[d.ref] = append(l.changes[d.ref], state.Change{Name: dir + d.ref, Value: mustMarshal(e)})
 	if dir == deadDir {
-		l.deadLetters = append(l.deadLetters, deadLetter{d.ref, e.Since})
+		l.deadLetters = append(l.deadLetters, deadLetter{d.ref, e.Since, d.match})
 		l.firstAttempt[d.ref] = d.firstAttemptAt
 		return
 	}

@@ -26,6 +26,7 @@ import (
 //	selections            which events were selected from which range of the log (selection.go)
 //	notes/<ref>           a settled event was dropped, or replayed by name (selection.go)
 //	trimmed, losses       the events that were deleted before they were delivered (loss.go)
+//	notified              the events in doubt that have had a notice (doubts.go)
 //	consumers/<hash>      a JetStream consumer that the webhook has used (consumers.go)
 //	attempts/0 … 9        a ring of the last failed attempts
 //	tests/0 … 7           a ring of the results of the last test events
@@ -39,6 +40,7 @@ const (
 	deadDir    = "dead/"
 
 	selectionsName = "selections"
+	notifiedName   = "notified"
 	notesDir       = "notes/"
 	attemptsDir    = "attempts/"
 	testsDir       = "tests/"
@@ -105,6 +107,7 @@ type intent struct {
 	Attempt int       `json:"attempt"`
 	Key     string    `json:"key,omitempty"` // the ordering key: events with the same key are delivered in order
 	First   time.Time `json:"first,omitzero"`
+	Match   match     `json:"match,omitempty"`
 	// Unsent marks the mere record of an event that the cursor has passed, and whose request has no connection yet. Older
 	// releases take it for an intent.
 	Unsent bool `json:"unsent,omitempty"`
@@ -139,6 +142,9 @@ type askResult struct {
 	Rev    int64  `json:"rev,string"` // the revision of the request
 	Events int    `json:"events"`
 	Error  string `json:"error,omitempty"`
+	// Withheld and Unchecked are as in Plan. Older releases omit them.
+	Withheld  int `json:"withheld,omitempty"`
+	Unchecked int `json:"unchecked,omitempty"`
 }
 
 // entry is the value of a ledger entry in waitingDir, doubtDir or deadDir.
@@ -150,6 +156,7 @@ type entry struct {
 	Next    time.Time `json:"next,omitzero"` // of the next attempt or probe; zero: when the event before it is settled
 	Status  int       `json:"status,omitempty"`
 	Reason  string    `json:"reason,omitempty"`
+	Match   match     `json:"match,omitempty"`
 	// of the run that left the last attempt without an outcome; see outcomeReport
 	Epoch int64 `json:"epoch,string,omitempty"`
 }
@@ -181,6 +188,7 @@ type ledger struct {
 	attempts map[string]Attempt // the failed attempts, by their name in attemptsDir
 	trimmed  trimmedRecord
 	losses   lossRecord
+	notified doubtRecord
 }
 
 // parseLedger decodes a webhook's state. Any malformed record is an error, because a guess could send events twice or
@@ -205,6 +213,8 @@ func parseLedger(records []state.Record) (ledger, error) {
 			l.trimmed = parseTrimmed(r.Value, r.Rev)
 		case r.Name == lossesName:
 			err = json.Unmarshal(r.Value, &l.losses)
+		case r.Name == notifiedName:
+			err = json.Unmarshal(r.Value, &l.notified)
 		case dir == notesDir:
 			var n note
 			err = json.Unmarshal(r.Value, &n)

@@ -96,19 +96,20 @@ func (o *Operator) loadLedger(ctx context.Context, id string) (ledger, error) {
 // is waiting, it blocks as Carry does.
 func (o *Operator) Retry(ctx context.Context, id string) (n int, err error) {
 	p, err := o.Plan(ctx, id, Replay, Choice{All: Waiting})
-	if err != nil || len(p.Events)+p.Gone == 0 {
+	if err != nil || len(p.Events)+p.Gone+p.Withheld == 0 {
 		return 0, err
 	}
 	return o.Carry(ctx, p)
 }
 
 // Carry submits a plan to the webhook's holder, and returns the number of events affected. That number is 0 for the
-// replay of a range of the log, where it is unknown.
+// replay of a range of the log, where it is unknown. Carry sets p.Withheld and p.Unchecked to the holder's numbers.
 //
 // Carry blocks until the holder has stored the result. If ctx ends first, the error is state.ErrUnanswered and names
 // the holder. ErrRefused is wrapped with the holder's reason. Requests that completed before an error are not undone.
 func (o *Operator) Carry(ctx context.Context, p *Plan) (done int, err error) {
 	k := cluster.Key{Kind: Kind, ID: p.id}
+	p.Withheld, p.Unchecked = 0, 0
 	for _, a := range p.asks {
 		rev, err := state.Request(ctx, o.store, k, a)
 		if err != nil {
@@ -122,6 +123,8 @@ func (o *Operator) Carry(ctx context.Context, p *Plan) (done int, err error) {
 			return done, fmt.Errorf("%w: %s", ErrRefused, result.Error)
 		}
 		done += result.Events
+		p.Withheld += result.Withheld
+		p.Unchecked += result.Unchecked
 	}
 	return done, nil
 }
@@ -446,6 +449,10 @@ type Plan struct {
 	Disabled *Disabled `json:"disabled,omitempty"`
 	// Gone is the number of selected events that a replay omits, because they have left the log.
 	Gone int `json:"gone,omitempty"`
+	// Withheld is the number of chosen events that a replay omits, because the webhook's spec doesn't select them.
+	Withheld int `json:"withheld,omitempty"`
+	// Unchecked is the number of events that could not be read in advance. Their attempts may still withhold them.
+	Unchecked int `json:"unchecked,omitempty"`
 
 	id   string
 	asks []Ask
@@ -457,7 +464,7 @@ func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*P
 	if err := c.validate(do); err != nil {
 		return nil, err
 	}
-	_, d, err := o.loadDeliveries(ctx, id)
+	l, d, err := o.loadDeliveries(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -470,16 +477,49 @@ func (o *Operator) Plan(ctx context.Context, id string, do Action, c Choice) (*P
 				p.Events = append(p.Events, e)
 			}
 		}
-		return p, p.excludeGone(c)
 	case len(c.Events) > 0:
 		if err := o.planNamed(ctx, p, d, c.Events); err != nil {
 			return p, err
 		}
-		return p, p.excludeGone(c)
 	case (c.After == nil || !c.Before.IsZero()) && len(d.Topics) == 0:
 		return nil, fmt.Errorf("%w: its events are not stored in etcd and can't be searched by time; give a position", ErrWrong)
+	default:
+		return p, o.planRange(ctx, p, d, c)
 	}
-	return p, o.planRange(ctx, p, d, c)
+	if err := p.excludeGone(c); err != nil {
+		return p, err
+	}
+	o.excludeWithheld(ctx, p, l, c)
+	return p, nil
+}
+
+// PlanAll returns a plan for each webhook that has events in the state all, by the webhook's id. It reads only the keys
+// of the ledgers, so the events have only a ref and a state, and include those that a replay will omit. The ledger of
+// a removed webhook has a plan too. The error may be ErrWrong.
+func (o *Operator) PlanAll(ctx context.Context, do Action, all State) (map[string]*Plan, error) {
+	if err := (Choice{All: all}).validate(do); err != nil {
+		return nil, err
+	}
+	plans, dir := map[string]*Plan{}, all.dir()
+	root := strings.TrimSuffix(cluster.StatePath(cluster.Key{Kind: Kind}, ""), "/")
+	err := o.store.List(ctx, lease.Range{Below: root, KeysOnly: true}, func(b cluster.Batch) error {
+		for _, r := range b.Records {
+			id, name, _ := strings.Cut(strings.TrimPrefix(r.Path, root), "/")
+			ref, ok := strings.CutPrefix(name, dir)
+			if !ok {
+				continue
+			}
+			if plans[id] == nil {
+				plans[id] = &Plan{Do: do, id: id, asks: []Ask{{Do: do, All: all}}}
+			}
+			plans[id].Events = append(plans[id].Events, Delivery{Event: ref, State: all})
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list the deliveries of all webhooks: %w", err)
+	}
+	return plans, nil
 }
 
 // planRange resolves the times in c to positions, and fills p with the replay of that range of the log.

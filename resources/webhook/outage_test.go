@@ -91,7 +91,7 @@ func TestChecksAreSkipped(t *testing.T) {
 	}
 	b = newDefaultLane(t, func(*spec) {})
 	b.playBacklog(time.Hour, timedOut, timedOut)
-	err := b.lane.handleAsk(state.Ask{Rev: 1, Value: mustMarshal(Ask{Do: Replay, All: InDoubt})}, b.now)
+	err := b.lane.handleAsk(state.Ask{Rev: 1, Value: mustMarshal(Ask{Do: Replay, All: InDoubt})}, lookup{}, b.now)
 	if refs := b.startReady(); err != nil || len(refs) != 1 {
 		t.Errorf("a replay starts %v, %v; want one event", refs, err)
 	}

@@ -77,7 +77,7 @@ func (l *lane) buildCursor() cursor {
 	}
 	for _, d := range l.active {
 		if d.dir == "" || d.mayLeave && !d.needsProbe() { // otherwise its entry is record enough
-			c.Flight = append(c.Flight, intent{Event: d.ref, Attempt: d.attempt, Key: d.key, First: d.firstAttemptAt, Unsent: !d.mayLeave})
+			c.Flight = append(c.Flight, intent{Event: d.ref, Attempt: d.attempt, Match: d.match, Key: d.key, First: d.firstAttemptAt, Unsent: !d.mayLeave})
 		}
 	}
 	return c
@@ -99,7 +99,7 @@ func (l *lane) restore(found ledger, now time.Time) {
 	l.losses = losses{trimmed: found.trimmed, own: found.losses, counted: found.losses.To}
 	for _, ref := range slices.Sorted(maps.Keys(found.entries[deadDir])) {
 		e := found.entries[deadDir][ref]
-		l.deadLetters = append(l.deadLetters, deadLetter{ref, e.Since})
+		l.deadLetters = append(l.deadLetters, deadLetter{ref, e.Since, e.Match})
 		l.firstAttempt[ref] = e.First
 	}
 	slices.SortStableFunc(l.deadLetters, func(a, b deadLetter) int { return a.since.Compare(b.since) })
@@ -110,7 +110,7 @@ func (l *lane) restore(found ledger, now time.Time) {
 			if specChanged && !d.dueAt.IsZero() {
 				d.dueAt = now
 			}
-			all[ref] = d
+			all[ref], d.match = d, e.Match
 			l.trackUnsettled(d, dir, e.Status)
 			if dir == waitingDir && e.Attempt > 0 && e.Since.After(lastFailed.Since) {
 				lastFailed = e
@@ -124,7 +124,7 @@ func (l *lane) restore(found ledger, now time.Time) {
 	for _, f := range found.orphanedIntents() {
 		orphaned[f.Event] = !f.Unsent
 		if all[f.Event] == nil {
-			all[f.Event] = &delivery{ref: f.Event}
+			all[f.Event] = &delivery{ref: f.Event, match: f.Match}
 		}
 		d := all[f.Event]
 		d.attempt, d.key, d.firstAttemptAt, d.orphanEpoch = f.Attempt, f.Key, f.First, found.cursor.Epoch

@@ -78,7 +78,7 @@ func TestApplyReport(t *testing.T) {
 			_ = b.lane.applyToEvent(ref, Replay, b.now)
 		}
 		for rev := range int64(2) {
-			if err := b.lane.handleAsk(state.Ask{Value: mustMarshal(r), Rev: rev}, b.now); err != nil {
+			if err := b.lane.handleAsk(state.Ask{Value: mustMarshal(r), Rev: rev}, lookup{}, b.now); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -199,18 +199,6 @@ func (r *reader) err() error {
 	return fmt.Errorf("read events: %w", r.lastErr)
 }
 
-// loadEvent returns the event of d, and reads it from the source again if it is no longer in memory.
-func (sc *scope) loadEvent(d *delivery) (events.Event, error) {
-	if d.event != nil {
-		return *d.event, nil
-	}
-	e, err := sc.source.Get(sc.ctx, d.ref)
-	if err != nil {
-		return e, fmt.Errorf("read event %s again: %w", d.ref, err)
-	}
-	return e, nil
-}
-
 // source is the log from which a webhook delivers: the cluster's topics, or a NATS stream (natslog.Stream). Origin,
 // Seek and Next must not be called concurrently. The other methods may be called at any time before Close.
 type source interface {

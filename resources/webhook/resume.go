@@ -29,7 +29,6 @@ func (lp *loop) resume() error {
 	if err != nil {
 		return err
 	}
-	lp.lane.restore(found, time.Now())
 	last := found.cursor
 	var origin control.Origin
 	if last == nil || last.Spec < lp.claim.SpecRev {
@@ -37,6 +36,12 @@ func (lp *loop) resume() error {
 			return err
 		}
 	}
+	current := control.Stamp{Account: lp.lane.account, SpecRev: lp.claim.SpecRev}
+	if last != nil && origin.IsOtherAccount(last.stamp(), current) {
+		lp.lane.disown(&found, time.Now())
+	}
+	lp.lane.restore(found, time.Now())
+	lp.status.doubts.notified = found.notified
 	if last == nil && origin.Mark.Created != 0 && lp.spec.Start == startNow && lp.spec.Source.jetstream == nil { // it was pruned before it ran
 		last = &cursor{Topics: lp.spec.Topics, At: events.Position{Rev: origin.Mark.Created}, Spec: origin.Mark.Created}
 		lp.lane.startLog(last.At)
@@ -48,8 +53,7 @@ func (lp *loop) resume() error {
 		}
 		return err
 	}
-	stored, current := control.Stamp{Account: last.Account, SpecRev: last.Spec}, control.Stamp{Account: lp.lane.account, SpecRev: lp.claim.SpecRev}
-	switch {
+	switch stored := last.stamp(); {
 	case origin.IsOtherAccount(stored, current):
 		return lp.startAgain(last, errOtherAccount)
 	case origin.IsRecreated(stored, current) && !origin.IsPruned(stored) && lp.spec.Start == startNow:
@@ -62,6 +66,42 @@ func (lp *loop) resume() error {
 		err = lp.adoptEdit(last, added)
 	}
 	return err
+}
+
+// stamp identifies the spec under which c was written.
+func (c *cursor) stamp() control.Stamp { return control.Stamp{Account: c.Account, SpecRev: c.Spec} }
+
+// disown edits the ledger of another account before the lane is restored from it, and queues the same changes for the
+// store. All its events become inherited dead letters. Its attempts, reasons and ordering keys are deleted, because they
+// may quote that account's data or responses.
+func (l *lane) disown(found *ledger, now time.Time) {
+	dead := found.entries[deadDir]
+	for ref, e := range dead {
+		dead[ref] = entry{Attempt: e.Attempt, First: e.First, Since: e.Since, Reason: errInherited.Error(), Match: matchInherited}
+		l.changes[ref] = []state.Change{{Name: deadDir + ref, Value: mustMarshal(dead[ref])}}
+	}
+	for _, f := range found.orphanedIntents() {
+		if f.Unsent {
+			found.entries[waitingDir][f.Event] = entry{}
+			continue
+		}
+		found.entries[doubtDir][f.Event] = entry{Attempt: f.Attempt, First: f.First}
+		delete(found.entries[waitingDir], f.Event)
+		l.queueDelete(f.Event, waitingDir)
+	}
+	for _, dir := range []string{waitingDir, doubtDir} {
+		for ref, e := range found.entries[dir] {
+			d := &delivery{ref: ref, attempt: e.Attempt, firstAttemptAt: e.First}
+			l.trackUnsettled(d, dir, 0)
+			l.withhold(d, errInherited, now)
+		}
+		clear(found.entries[dir])
+	}
+	for slot := range found.attempts {
+		l.queueDelete(attemptsDir+slot, "")
+	}
+	c := found.cursor
+	found.attempts, c.Flight, c.Taken, c.Aside = nil, nil, nil, nil
 }
 
 // startAtSpec starts the log where the spec's "start" says.
@@ -78,7 +118,7 @@ func (lp *loop) startAtSpec() (err error) {
 // dead letters, and those between the cursor and the start are recorded and reported as skipped.
 func (lp *loop) startAgain(last *cursor, reason error) error {
 	l, now, skips := lp.lane, time.Now(), lp.lane.history.Skips
-	lp.runLogger().Warn("the webhook starts again", "reason", reason, "start", lp.spec.Start, "dead_letters", len(l.unsettled))
+	lp.runLogger().Warn("the webhook starts again", "reason", reason, "start", lp.spec.Start, "dead_letters", len(l.unsettled)+len(l.deadLetters))
 	for _, ref := range slices.Sorted(maps.Keys(l.unsettled)) {
 		l.deadLetter(l.unsettled[ref], outcome{err: reason}, "the event was not settled by then", now)
 	}

@@ -222,7 +222,7 @@ func (lp *loop) advance(now time.Time) (wake time.Time) {
 		wake = earlier(wake, at)
 	}
 	wake = earlier(wake, lp.status.notifyLosses(now))
-	lp.status.notifyBlocked()
+	wake = earlier(wake, lp.reviewDoubts(now))
 	lp.status.recordEvictions()
 	if lp.spec.Source.jetstream == nil {
 		lp.lane.expireNotes(lp.log.IsGone)
@@ -312,6 +312,8 @@ func (lp *loop) handleResult(r attemptResult) {
 		lp.lane.withdraw(r.delivery, now)
 	case errors.Is(r.unsentErr, events.ErrGone):
 		lp.handleGone(r.delivery, now)
+	case errors.Is(r.unsentErr, errWithheld):
+		lp.lane.withhold(r.delivery, r.unsentErr, now)
 	case r.unsentErr != nil:
 		lp.lane.postpone(r.delivery, r.unsentErr, now)
 	case r.isProbe:
@@ -370,14 +372,14 @@ func (lp *loop) handleAsks() {
 			continue
 		}
 		if !lp.startLookup(a) {
-			lp.answerAsk(a, now)
+			lp.answerAsk(a, lookup{}, now)
 		}
 	}
 }
 
 // answerAsk passes an operator request to the lane, and logs a failure. It is answered once its result is stored.
-func (lp *loop) answerAsk(a state.Ask, now time.Time) {
-	if err := lp.lane.handleAsk(a, now); err != nil {
+func (lp *loop) answerAsk(a state.Ask, found lookup, now time.Time) {
+	if err := lp.lane.handleAsk(a, found, now); err != nil {
 		lp.runLogger().Warn("an operator request failed", "ask", string(a.Value), "err", err)
 	}
 	lp.writer.addAnswer(a)

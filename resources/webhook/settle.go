@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
@@ -193,15 +192,6 @@ func (l *lane) waitUntil(d *delivery, o outcome, due, now time.Time) {
 		l.schedule(d, now)
 	}
 	l.onFate(resources.FateWaiting, d)
-}
-
-// deadLetterUnfiltered makes a dead letter of an event on which the filter or the ordering key can't be evaluated.
-func (l *lane) deadLetterUnfiltered(e events.Event, cause error, now time.Time) {
-	d := &delivery{ref: e.Ref(), event: &e, through: e.At}
-	l.skip(e, now)
-	d.deadReason = cause.Error()
-	l.putEntry(d, deadDir, entry{Since: now, Reason: d.deadReason})
-	l.onFate(resources.FateDead, d)
 }
 
 // deadLetter settles d as a dead letter, which an operator can inspect and replay.

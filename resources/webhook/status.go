@@ -41,6 +41,7 @@ type statusReporter struct {
 	lossCheckAt time.Time // when to look for new losses, or zero
 
 	blocker blocker // as of the last call of notifyBlocked
+	doubts  doubtReview
 
 	notifiedFailing  bool
 	notifiedAuth     bool
@@ -126,8 +127,7 @@ func (s *statusReporter) report(stalled error, hostDelayed bool, outage stall.Er
 	case s.blocker.delivery != nil:
 		c = cluster.Condition{State: stateInDoubt, Err: fmt.Errorf("deliver: %d in doubt in all: see drm deliveries %s", l.numInDoubt, s.claim.Key)}
 	case l.numInDoubt > 0:
-		c = cluster.Condition{State: stateInDoubt, Err: fmt.Errorf("deliver: %d in doubt: the receiver may have them; see drm deliveries %s, then run drm replay or drm drop",
-			l.numInDoubt, s.claim.Key)}
+		c = cluster.Condition{State: stateInDoubt, Err: errors.New("deliver: " + s.explainDoubts())}
 	}
 	if c.State == stateReady && s.lossWarning != "" {
 		c.State = stateMissed

@@ -18,6 +18,7 @@
 //   - A process that survives the loss of its claim reports the outcomes of its attempts to the next holder.
 //   - Every event is delivered, or is in the ledger with a reason: waiting, in doubt or dead. An event that is trimmed
 //     from the log before that is counted in the ledger as lost (loss.go, recorder.go, missed.go, gone.go).
+//   - No attempt, probe or copy is made of an event that the current spec doesn't select (withhold.go, lookup.go).
 //   - Nothing is sent once the claim is lost. The epoch is sent as a fencing token in the header drm-fence, so that a
 //     receiver can refuse requests that a paused process still had in its buffers.
 //   - A webhook without events writes nothing, except the checkpoint of a stream in which other subjects have events,
@@ -32,8 +33,8 @@
 // resume.go) drives it: the reader fills it from the source, the admission (admission.go, validation.go, startgate.go,
 // pacer.go, outage.go, login.go) decides whether a request may start, the writer stores intents and outcomes, the sender
 // (sender.go, payload.go, template.go, outcome.go, probe.go) makes the requests, and the statusReporter (status.go,
-// blocker.go, copies.go) makes the state visible. Operator (operator.go, skip.go) inspects and controls a webhook from
-// outside its run.
+// blocker.go, doubts.go, copies.go) makes the state visible. Operator (operator.go, skip.go) inspects and controls a
+// webhook from outside its run.
 package webhook
 
 import (

@@ -15,6 +15,7 @@
 //   - None waits for a neighbour's timeout. In virtual time, the judge measures that. With real processes it times
 //     nothing: the neighbours' timeouts are longer than the test waits, except that of a refresh.
 //   - A server that is slow but parallel gets all the requests at once that the specs allow.
+//   - No event reaches an account whose spec doesn't select it (selection.go).
 //
 // Webhooks need etcd, and Redis feeds a Redis server, so only real processes run those.
 package isolation

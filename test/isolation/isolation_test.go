@@ -66,6 +66,7 @@ func TestProcesses(t *testing.T) {
 			play(newStage(t, startProcesses(t, program), k))
 		})
 	}
+	run("reused_id-webhooks", webhooks, (*stage).playReusedID)
 	run("slow-webhooks", webhooks, func(s *stage) { s.playSlowService(provider.Handshakes, 5*time.Second, 30, 120) })
 	for _, sc := range listScenarios() {
 		if slices.Contains(sample, sc.String()) || *allFlag && sc.kind.needsProcesses {

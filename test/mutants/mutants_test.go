@@ -62,7 +62,7 @@ func mutants() []mutant {
 		controlMutants, engineMutants, eventsMutants, helpersMutants, scheduleMutants, historyMutants, kindsMutants, leaseMutants,
 		libraryMutants, metricsMutants, pollMutants, postMutants, redisMutants, resourcesMutants,
 		serverMutants, sinkMutants, stateMutants, superviseMutants, trimMutants, webhookMutants,
-		jetStreamMutants, lossMutants, dialMutants,
+		jetStreamMutants, lossMutants, dialMutants, withholdMutants,
 		websocketMutants, sampleMutants, overloadMutants, isolationMutants, workMutants,
 		badMessageMutants, busyMutants,
 	)

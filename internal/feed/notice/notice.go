@@ -46,7 +46,8 @@ const (
 	Failing    = "failing"
 	AuthFailed = "auth_failed"
 	Disabled   = "disabled"
-	Blocked    = "blocked" // an event holds up later ones until an operator acts
+	Blocked    = "blocked"  // an event holds up later ones until an operator acts
+	InDoubt    = "in_doubt" // events wait for an operator; not published through an Outbox
 	Recovered  = "recovered"
 	DeadLetter = "dead_letter"
 )
@@ -59,7 +60,7 @@ type Data struct {
 	Reason   string    `json:"reason,omitempty"`
 	Lost     int       `json:"lost,omitempty"` // in a notice of lost messages: their number so far
 
-	// The topic/id, type and data of a dead letter. A Blocked notice has only the topic/id of its event.
+	// The topic/id, type and data of a dead letter. A Blocked or InDoubt notice has only the topic/id of its event.
 	Event string `json:"event,omitempty"`
 	Type  string `json:"type,omitempty"`
 	Data  any    `json:"data,omitempty"`
