@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/control"
@@ -20,11 +21,22 @@ import (
 // getCommand holds the flags and the argument of drm get.
 type getCommand struct {
 	*operator
-	kind        string // empty for all kinds
-	states      listFlag
-	filter      control.StateFilter // built from states
-	labels      pairsFlag
+	resourceSelector
+	kind        string          // empty for all kinds
 	credentials nodeCredentials // for fetching LAST-MESSAGE from holders
+}
+
+// resourceSelector holds the flags --state and --label.
+type resourceSelector struct {
+	states listFlag
+	filter control.StateFilter // built from states
+	labels pairsFlag
+}
+
+func (c *resourceSelector) defineSelectorFlags(f *pflag.FlagSet) {
+	f.Var(&c.states, "state", "filter by phases or states, such as troubled or invalid; -WORD excludes; troubled includes resources that no node can hold")
+	f.VarP(&c.labels, labelFlag, "l", "filter by the holder's labels, including node and zone; unassigned resources match by their required labels")
+	_ = f.SetAnnotation(labelFlag, unboundFlag, []string{"DRM_LABEL has the labels of a node"})
 }
 
 func newGet(p process) *cobra.Command {
@@ -61,9 +73,7 @@ func newGet(p process) *cobra.Command {
 	o.defineFlags(cmd.Flags())
 	o.credentials.defineFlags(cmd.Flags())
 	o.defineOutputFlag(cmd.Flags())
-	cmd.Flags().Var(&o.states, "state", "filter by phases or states, such as troubled or invalid; -WORD excludes; troubled includes resources that no node can hold")
-	cmd.Flags().VarP(&o.labels, labelFlag, "l", "filter by the holder's labels, including node and zone; unassigned resources match by their required labels")
-	_ = cmd.Flags().SetAnnotation(labelFlag, unboundFlag, []string{"DRM_LABEL has the labels of a node"})
+	o.defineSelectorFlags(cmd.Flags())
 	defineWatchFlag(cmd.Flags(), &watch)
 	return cmd
 }
@@ -187,7 +197,7 @@ func (c *getCommand) selectRows(s *cluster.Snapshot, reports []control.Resource)
 
 // matchesFilters reports whether h passes --state and --label. Labels are compared with those of the holder or, without
 // a holder, with the labels that the resource requires.
-func (c *getCommand) matchesFilters(s *cluster.Snapshot, h resourceRow) bool {
+func (c *resourceSelector) matchesFilters(s *cluster.Snapshot, h resourceRow) bool {
 	if !c.filter.Match(&h.Resource) {
 		return false
 	}

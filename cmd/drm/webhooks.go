@@ -217,6 +217,7 @@ func formatStatus(code int) string {
 // actionCommand holds the flags of drm replay and drm drop, which apply an action to some of a webhook's events.
 type actionCommand struct {
 	*operator
+	resourceSelector
 	action               webhook.Action
 	doubt, dead, waiting bool
 	since, until         timeFlag
@@ -227,7 +228,7 @@ type actionCommand struct {
 func newReplay(p process) *cobra.Command {
 	d := &actionCommand{operator: newOperator(p), action: webhook.Replay}
 	cmd := &cobra.Command{
-		Use:   "replay KIND/ID [EVENT...] | --all-doubt | --all-dead | --all-waiting | --since TIME [--until TIME]",
+		Use:   "replay KIND[/ID] [EVENT...] | --all-doubt | --all-dead | --all-waiting | --since TIME [--until TIME]",
 		Short: "Resend events to a webhook",
 		Long: "Make a webhook send events now, and reset their attempt counts. Select the events in one of three\n" +
 			"ways:\n" +
@@ -239,8 +240,9 @@ func newReplay(p process) *cobra.Command {
 			"Times refer to when drm accepted an event. Only for events written with etcdctl is the event's own\n" +
 			"time used.\n\n" +
 			"The node that holds the webhook performs the replay, and the command returns once it is recorded in\n" +
-			"etcd. An event in doubt may have arrived already; it then arrives again with the same webhook-id.",
-		Example: "  drm replay webhook/shop orders/o-1\n  drm replay webhook/shop --all-dead --dry-run\n  drm replay webhook/shop --since 1h\n  drm replay webhook/shop --since 2026-11-24T08:00:00Z --until 2026-11-24T09:30:00Z",
+			"etcd. An event in doubt may have arrived already; it then arrives again with the same webhook-id.\n" +
+			"An event that the webhook's current spec doesn't select is withheld." + bulkHelp,
+		Example: "  drm replay webhook/shop orders/o-1\n  drm replay webhook/shop --all-dead --dry-run\n  drm replay webhook --all-doubt\n  drm replay webhook/shop --since 1h\n  drm replay webhook/shop --since 2026-11-24T08:00:00Z --until 2026-11-24T09:30:00Z",
 		Args:    cobra.MinimumNArgs(1),
 		RunE:    d.run,
 	}
@@ -254,13 +256,13 @@ func newReplay(p process) *cobra.Command {
 func newDrop(p process) *cobra.Command {
 	d := &actionCommand{operator: newOperator(p), action: webhook.Drop}
 	cmd := &cobra.Command{
-		Use:   "drop KIND/ID [EVENT...] | --all-doubt | --all-dead | --all-waiting",
+		Use:   "drop KIND[/ID] [EVENT...] | --all-doubt | --all-dead | --all-waiting",
 		Short: "Discard a webhook's waiting, in-doubt or dead events",
 		Long: "Discard events of a webhook that are waiting for a retry, in doubt or dead. Select them by name (id,\n" +
 			"TOPIC/ID or ref) or by state.\n\n" +
 			"The node that holds the webhook discards them, and the command returns once that is recorded in\n" +
-			"etcd. drm replay can still send a dropped event for as long as it is in the log.",
-		Example: "  drm drop webhook/shop orders/o-1\n  drm drop webhook/shop --all-doubt",
+			"etcd. drm replay can still send a dropped event for as long as it is in the log." + bulkHelp,
+		Example: "  drm drop webhook/shop orders/o-1\n  drm drop webhook/shop --all-doubt\n  drm drop webhook --all-doubt --state disabled",
 		Args:    cobra.MinimumNArgs(1),
 		RunE:    d.run,
 	}
@@ -273,6 +275,7 @@ func (a *actionCommand) defineActionFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	a.defineFlags(f)
 	a.defineOutputFlag(f)
+	a.defineSelectorFlags(f)
 	f.BoolVar(&a.doubt, "all-doubt", false, "select all events in doubt")
 	f.BoolVar(&a.dead, "all-dead", false, "select all dead letters")
 	f.BoolVar(&a.waiting, "all-waiting", false, "select all events that are waiting for a retry")
@@ -282,6 +285,9 @@ func (a *actionCommand) defineActionFlags(cmd *cobra.Command) {
 
 // run parses the arguments and executes the action.
 func (a *actionCommand) run(_ *cobra.Command, args []string) error {
+	if a.isBulk(args) {
+		return a.runBulk(args)
+	}
 	key, err := a.parseKeyOfKind(args[0], webhook.Kind, "deliver events")
 	if err != nil {
 		return err
@@ -329,26 +335,62 @@ func (a *actionCommand) execute(ctx context.Context, key cluster.Key, choice web
 	if err != nil {
 		return err
 	}
-	operator := a.webhooks()
-	plan, err := operator.Plan(ctx, key.ID, a.action, choice)
+	plan, err := a.webhooks().Plan(ctx, key.ID, a.action, choice)
 	switch {
 	case err != nil:
 		return err
 	case a.dryRun:
-		return errors.Join(a.printPreview(plan), a.warnIfGone(plan), a.warnIfDisabled(key, plan))
-	case h.Pending != nil && h.Pending.Reason != cluster.UnheldWaiting:
-		return fmt.Errorf("nothing was requested: no node holds %s: %s", key, h.Reason())
+		return errors.Join(a.printPreview(plan), a.printWarnings(key, plan))
 	}
-	timeoutCtx, cancel := context.WithTimeout(ctx, a.timeout)
-	defer cancel()
-	n, err := operator.Carry(timeoutCtx, plan)
+	if err := checkHeld(&h); err != nil {
+		return err
+	}
+	n, err := a.carryPlan(ctx, plan)
 	if errors.Is(err, state.ErrUnanswered) {
 		err = a.explainUnanswered(ctx, key, err)
 	}
 	if err != nil && n == 0 {
 		return err
 	}
-	return errors.Join(a.printResult(actionResult{plan, n}), a.warnIfGone(plan), a.warnIfDisabled(key, plan), err)
+	if err == nil && len(choice.Events) > 0 && plan.Withheld > 0 {
+		err = fmt.Errorf("replay events: %s has withheld %d of the named events", key, plan.Withheld)
+	}
+	return errors.Join(a.printResult(actionResult{plan, n}), a.printWarnings(key, plan), err)
+}
+
+// checkHeld returns an error if no node holds the webhook, and none is about to.
+func checkHeld(r *control.Resource) error {
+	if r.Pending != nil && r.Pending.Reason != cluster.UnheldWaiting {
+		return fmt.Errorf("nothing was requested: no node holds %s: %s", r.Key, r.Reason())
+	}
+	return nil
+}
+
+// carryPlan submits p to the webhook's holder, waits up to --timeout, and returns the number of events affected.
+func (a *actionCommand) carryPlan(ctx context.Context, p *webhook.Plan) (int, error) {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	return a.webhooks().Carry(ctx, p)
+}
+
+// printWarnings prints why a replay doesn't send all the chosen events.
+func (a *actionCommand) printWarnings(key cluster.Key, p *webhook.Plan) error {
+	return errors.Join(a.warnIfGone(p), a.warnIfWithheld(key.String(), p.Withheld, p.Unchecked), a.warnIfDisabled(key, p))
+}
+
+// warnIfWithheld prints how many events a replay withholds, or may yet withhold. JSON output has members instead.
+func (a *actionCommand) warnIfWithheld(resource string, withheld, unchecked int) (err error) {
+	if a.output == "json" {
+		return nil
+	}
+	if withheld > 0 {
+		_, err = fmt.Fprintf(a.stdout, "%s withheld: not selected by the webhook's spec, or left by another account; see drm deliveries %s\n",
+			terminal.Count(withheld, "event"), resource)
+	}
+	if unchecked > 0 && err == nil {
+		_, err = fmt.Fprintf(a.stdout, "%s not checked yet: the webhook withholds any that its spec doesn't select\n", terminal.Count(unchecked, "event"))
+	}
+	return err
 }
 
 // warnIfGone prints how many events a replay omits. JSON output has the member "gone" instead.
