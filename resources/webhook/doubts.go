@@ -35,8 +35,8 @@ type doubtReview struct {
 }
 
 // reviewDoubts attends to the events in doubt. Its first call withholds those that the spec no longer selects, because
-// no attempt would, and they might block their ordering keys. The others get a notice. It returns when to call it again,
-// or zero for never.
+// no attempt would, and they might block their ordering keys. The others get a notice. It returns when to call it
+// again, or zero for never.
 func (lp *loop) reviewDoubts(now time.Time) time.Time {
 	r := &lp.status.doubts
 	if !r.hasStarted {

@@ -72,8 +72,8 @@ func (lp *loop) resume() error {
 func (c *cursor) stamp() control.Stamp { return control.Stamp{Account: c.Account, SpecRev: c.Spec} }
 
 // disown edits the ledger of another account before the lane is restored from it, and queues the same changes for the
-// store. All its events become inherited dead letters. Its attempts, reasons and ordering keys are deleted, because they
-// may quote that account's data or responses.
+// store. All its events become inherited dead letters. Its attempts, reasons and ordering keys are deleted, because
+// they may quote that account's data or responses.
 func (l *lane) disown(found *ledger, now time.Time) {
 	dead := found.entries[deadDir]
 	for ref, e := range dead {
