@@ -88,9 +88,13 @@ func TestUnselectedEventsAreWithheld(t *testing.T) {
 			if name == "another account" {
 				r.removeWebhook(false)
 			}
+			ctx, stopWaiting := context.WithCancel(r.ctx)
+			defer stopWaiting()
+			r.ctx = ctx
 			rec := newReceiver(t, func(_ http.ResponseWriter, q *http.Request) {
 				if id := q.Header.Get("Webhook-Id"); id != "own" {
 					t.Errorf("want only selected events, got %q at %s", id, q.URL)
+					stopWaiting()
 				}
 			})
 			h := r.hold("w", rec.URL, strings.ReplaceAll(c.always+c.edit+`, "start": "now", "breaker": {"failures": 1},

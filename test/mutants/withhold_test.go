@@ -7,7 +7,7 @@ var withholdMutants = []mutant{
 	{
 		rule: "A webhook sends only the events that its spec selects.", broken: "a retry doesn't check the spec",
 		edits: []edit{{"resources/webhook/withhold.go", "sc.spec.readSelected(sc.ctx, sc.source.Get, candidate{d.ref, d.match})", "sc.source.Get(sc.ctx, d.ref)"}},
-		in:    "resources/webhook", test: "TestOtherSubjectsAreWithheld", output: `want no request and one dead letter`,
+		in:    "resources/webhook", test: "TestUnselectedEventsAreWithheld", output: `want only selected events`,
 	},
 	{
 		rule: "A webhook sends only the events that its spec selects.", broken: "an error of the filter selects the event",
