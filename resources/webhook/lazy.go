@@ -3,7 +3,6 @@ package webhook
 import (
 	"context"
 	"math/rand/v2"
-	"strings"
 	"sync"
 	"time"
 
@@ -34,7 +33,7 @@ const (
 
 // hasLazyCursor reports whether the spec skips events of topics, and would skip the same ones if it read them again.
 func (s *spec) hasLazyCursor() bool {
-	return s.Source.jetstream == nil && (len(s.EventTypes) > 0 || !s.Filter.Empty()) && !strings.Contains(s.Filter.String(), "now(")
+	return s.Source.jetstream == nil && (len(s.EventTypes) > 0 || !s.Filter.Empty()) && !readsClock(s.Filter.String())
 }
 
 // lag describes the events that one run has skipped, and of which its lane doesn't know yet.

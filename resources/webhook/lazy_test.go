@@ -78,3 +78,17 @@ func TestFiltersShareTheParsedDataWithinABound(t *testing.T) {
 		t.Errorf("the cache has %d values of 10 kB; want at most %d bytes", n, 2*generationBytes)
 	}
 }
+
+// A filter that reads the clock might select a skipped event after a crash, so its cursor must not be lazy.
+func TestOnlyFiltersWithoutTheClockHaveLazyCursors(t *testing.T) {
+	for filter, want := range map[string]bool{
+		"data.state == 'unknown'":        true,
+		"data.now > 0":                   true,
+		"now() - time < duration('1m')":  false,
+		"now () - time < duration('1m')": false,
+	} {
+		if got := specWith(t, fmt.Sprintf(`, "filter": %q`, filter)).hasLazyCursor(); got != want {
+			t.Errorf("%s: the cursor is lazy: %t, want %t", filter, got, want)
+		}
+	}
+}

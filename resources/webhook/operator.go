@@ -406,7 +406,7 @@ func (s *selection) classifyEvent(listed events.Listed, read func() (events.Even
 		return Skipped, "the event was published before its topic was added", nil
 	case m != nil:
 		return Skipped, "", nil // an earlier selection has decided
-	case strings.Contains(s.Filter, "now("):
+	case readsClock(s.Filter):
 		return Unknown, "the event was delivered or filtered out; the filter depends on the time", nil
 	}
 	rule := spec{EventTypes: s.Types}

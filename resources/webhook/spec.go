@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"time"
 
@@ -318,6 +319,11 @@ func (s *spec) classifyEvent(e *events.Event) (selected bool, key string, err er
 	}
 	return selected, key, err
 }
+
+var nowCall = regexp.MustCompile(`\bnow\s*\(`)
+
+// readsClock reports whether filter may call now(), and so may decide differently when it sees an event again.
+func readsClock(filter string) bool { return nowCall.MatchString(filter) }
 
 // selects reports whether e passes event_types and filter. An error means that the filter can't be evaluated on this
 // event.

@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/events"
@@ -85,8 +84,8 @@ func (s *spec) readSelected(ctx context.Context, get func(context.Context, strin
 	if err != nil {
 		return events.Event{}, fmt.Errorf("read event %s again: %w", c.ref, err)
 	}
-	// A filter that may call now() decides once. Otherwise a filter for fresh events would cancel their retries.
-	if strings.Contains(s.Filter.String(), "now") && c.match == s.hashRule() {
+	// A filter that calls now() decides once. Otherwise a filter for fresh events would cancel their retries.
+	if readsClock(s.Filter.String()) && c.match == s.hashRule() {
 		return e, nil
 	}
 	if err := s.checkContent(&e); err != nil {
