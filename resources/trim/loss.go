@@ -11,7 +11,6 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
-	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/webhook"
 	"github.com/drm-cluster/drm/state"
 )
@@ -126,9 +125,11 @@ func (t *trimmer) recordLosses(ctx context.Context, reason string, list []candid
 		}
 	}
 	why := fmt.Sprintf("%s deleted events because of %s", Key, describeLimit(reason))
-	if err := t.losses.recorder.Count(ctx, t.losses.unfinished.ID, why, listed, a.readers, a.entries); err != nil {
+	affected, err := t.losses.recorder.Count(ctx, t.losses.unfinished.ID, why, listed, a.readers, a.entries)
+	if err != nil {
 		return err
 	}
+	t.losses.isReal = t.losses.isReal || affected > 0
 	return ignoreRefusal(t.losses.recorder.Flush(ctx))
 }
 
@@ -164,11 +165,7 @@ func (t *trimmer) resumeDeletion(ctx context.Context) error {
 
 // restoreLosses prepares t.losses from the state that the previous holder has stored. It ignores a malformed batch.
 func (t *trimmer) restoreLosses(records []state.Record) {
-	meter := resources.Meter{Gaps: func() {
-		t.losses.isReal = true
-		t.meter.Gap()
-	}}
-	t.losses.recorder = webhook.NewLossRecorder(t.store, t.fence(), meter, t.logger)
+	t.losses.recorder = webhook.NewLossRecorder(t.store, t.fence(), t.meter, t.logger)
 	for _, rec := range records {
 		if b := new(lossBatch); rec.Name == batchName && json.Unmarshal(rec.Value, b) == nil {
 			t.losses.unfinished = b

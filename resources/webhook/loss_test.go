@@ -39,8 +39,8 @@ func (r *rig) recordTrim(batch string) {
 	var all []events.Listed
 	recorder := NewLossRecorder(r.store, cluster.Guard{Path: "absent"}, r.runner.meter, r.runner.logger)
 	err := events.List(r.ctx, r.store, []string{"t"}, func(e events.Listed) error { all = append(all, e); return nil })
-	err = errors.Join(err, recorder.Count(r.ctx, batch, "trimmed", all, map[string][]string{"t": {"w"}}, nil), recorder.Flush(r.ctx))
-	if err != nil {
+	_, countErr := recorder.Count(r.ctx, batch, "trimmed", all, map[string][]string{"t": {"w"}}, nil)
+	if err := errors.Join(err, countErr, recorder.Flush(r.ctx)); err != nil {
 		r.t.Fatal(err)
 	}
 }

@@ -48,8 +48,9 @@ const eventsPerRead = 32
 
 // Count adds the events of a deletion to the losses of webhooks, logs them, and counts a gap for each webhook. It skips
 // a webhook whose last loss has the same batch. readers has the ids of the webhooks that may need each topic, and
-// entries has the ledger entries that refer to each ref, as id/name. Call Flush before the events are deleted.
-func (r *LossRecorder) Count(ctx context.Context, batch, reason string, deleted []events.Listed, readers, entries map[string][]string) error {
+// entries has the ledger entries that refer to each ref, as id/name. It returns how many webhooks lose events.
+// Call Flush before the events are deleted.
+func (r *LossRecorder) Count(ctx context.Context, batch, reason string, deleted []events.Listed, readers, entries map[string][]string) (affected int, _ error) {
 	all, unsettled := map[string]*subscriber{}, map[string][]string{}
 	for _, e := range deleted {
 		for _, id := range readers[e.Topic] {
@@ -62,7 +63,7 @@ func (r *LossRecorder) Count(ctx context.Context, batch, reason string, deleted 
 		}
 	}
 	if err := r.loadSubscribers(ctx, all); err != nil {
-		return fmt.Errorf("read the state of webhooks: %w", err)
+		return 0, fmt.Errorf("read the state of webhooks: %w", err)
 	}
 	for chunk := range slices.Chunk(deleted, eventsPerRead) {
 		read := sync.OnceValues(func() ([]*events.Event, error) { return readEvents(ctx, r.store, chunk) })
@@ -73,7 +74,7 @@ func (r *LossRecorder) Count(ctx context.Context, batch, reason string, deleted 
 			}
 			for _, id := range readers[e.Topic] {
 				if err := all[id].countIfUnread(e, i, read); err != nil {
-					return fmt.Errorf("read events: %w", err)
+					return 0, fmt.Errorf("read events: %w", err)
 				}
 			}
 		}
@@ -84,6 +85,7 @@ func (r *LossRecorder) Count(ctx context.Context, batch, reason string, deleted 
 		}
 		if s.lostSpan != (span{}) {
 			s.record.describeLoss(s.lostSpan, reason, time.Now())
+			affected++
 			r.meter.Gap()
 			r.logger.Warn("a webhook loses events", "kind", Kind, "resource", id, "unread", s.record.Events-s.before.Events,
 				"unsettled", s.record.Unsettled-s.before.Unsettled, "reason", reason)
@@ -91,7 +93,7 @@ func (r *LossRecorder) Count(ctx context.Context, batch, reason string, deleted 
 		s.record.Batch = batch
 		r.unstored[id] = s.record
 	}
-	return nil
+	return affected, nil
 }
 
 // countIfUnread counts e if the webhook has not consumed it and would select it. The content of e is element i of the
