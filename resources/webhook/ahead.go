@@ -44,6 +44,9 @@ func (w *writer) admitAhead(d *delivery, now time.Time) bool {
 // that are sent ahead, or zero if it may not wait. Intents, failures and answers to operators wait only for the former.
 func (w *writer) deferredUntil() time.Time {
 	if w.numConnecting > 0 && !w.pending.connectBy.IsZero() {
+		if len(w.pending.intents) == 0 { // no intent slot is idle meanwhile
+			return w.pending.connectBy.Add(min(w.lastDuration, maxBatchDelay))
+		}
 		return w.pending.connectBy
 	}
 	urgent := len(w.pending.intents) > 0 || len(w.lane.changes) > 0 || len(w.answers) > 0 || w.lane.disabled != nil

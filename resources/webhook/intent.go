@@ -14,7 +14,7 @@ import (
 //
 //	admitted ─▶ connected ─▶ intent slot ─▶ intent stored ─▶ written, slot released ─▶ response
 //
-// Nothing between taking and releasing the slot waits for the receiver.
+// A slot waits for the receiver only briefly: see connectDelay and maxWriteDelay.
 const (
 	// maxUnwrittenIntents is the number of a node's intent slots, which all webhooks share.
 	maxUnwrittenIntents = 192

@@ -147,3 +147,19 @@ func TestRefusedWriteReleasesItsSlots(t *testing.T) {
 		t.Errorf("the gate has ended with %v; want that it stays closed until the stop", err)
 	}
 }
+
+// On a busy node, connecting takes longer than connectDelay. An outcome then waits for the next intents, as it does for
+// other outcomes. An intent doesn't wait longer, because it has a slot.
+func TestOnlyOutcomesWaitLongerForConnectingRequests(t *testing.T) {
+	now, last := time.Now(), 100*time.Millisecond
+	w := &writer{scope: &scope{Runner: &Runner{}}, lane: &lane{}, lastDuration: last}
+	first := w.newGate(&delivery{}, now)
+	w.newGate(&delivery{}, now)
+	if got, want := w.deferredUntil().Sub(now), connectDelay+last; got != want {
+		t.Errorf("without an intent, the write waits for %v, want %v", got, want)
+	}
+	w.addIntent(first)
+	if got := w.deferredUntil().Sub(now); got != connectDelay {
+		t.Errorf("with an intent, the write waits for %v, want %v", got, connectDelay)
+	}
+}

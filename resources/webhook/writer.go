@@ -19,6 +19,7 @@ const (
 	// maxBatchDelay is the longest time that an outcome waits for others before it is written.
 	maxBatchDelay = 250 * time.Millisecond
 	// connectDelay is how long a write waits for requests that have just begun to connect, to store their intents too.
+	// Until the first has connected, it also waits for as long as it would for other outcomes.
 	connectDelay = 20 * time.Millisecond
 )
 
