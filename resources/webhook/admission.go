@@ -15,7 +15,7 @@ import (
 //
 //  1. The validation handshake, if the spec asks for one.
 //  2. The node's start gate: webhooks that have sent nothing yet go first.
-//  3. The spec's concurrency.
+//  3. The spec's concurrency, and the memory for requests (memory.go).
 //  4. The pacer: Retry-After, circuit breaker and rate limit, and the check of the receiver in a blindOutage.
 //  5. The login, if the run has no access token.
 //  6. host_limit, which the webhooks and polls of one host share.
@@ -117,7 +117,7 @@ func (a *admission) connsWanted(l *lane) int {
 	if !a.startup.hasAdmitted {
 		return 1
 	}
-	return min(a.spec.Concurrency-len(l.active), l.numQueued())
+	return min(l.concurrency-len(l.active), l.numQueued())
 }
 
 // admitUpTo admits deliveries until l has none ready, conns of them are active, or another limit is reached. It records
@@ -126,7 +126,7 @@ func (a *admission) admitUpTo(l *lane, conns int, now time.Time) (admitted []*de
 	a.shortage = noShortage
 	a.pacer.wasIdle = a.pacer.wasIdle || len(l.active)+len(l.due) == 0 && !l.canDequeue()
 	hasHostLimit := !a.spec.HostLimit.isUnlimited()
-	for l.canActivate() && len(l.active) < a.spec.Concurrency {
+	for l.canActivate() && len(l.active) < l.concurrency {
 		allowedAt, blocked := a.pacer.nextAllowedAt(now, len(l.active))
 		switch {
 		case blocked, allowedAt.After(now) && l.numQueued() == 0:

@@ -94,6 +94,8 @@ type lane struct {
 	needsSeek   bool                      // the reader must continue from position
 	replay      *replayRange              // the range of a bounded replay, or nil
 
+	concurrency int // the spec's, or less while the memory for requests is short
+
 	isLazy       bool  // see cursor.Lazy
 	skippedUntil int64 // earlier runs may have skipped events up to this revision without storing that
 
@@ -123,7 +125,7 @@ type deadLetter struct {
 // delivered, dropped, or stored as waiting, in doubt or dead.
 func newLane(s *spec, p *pacer, specRev, epoch int64, onFate func(string, *delivery)) *lane {
 	return &lane{
-		spec: s, pacer: p, specRev: specRev, epoch: epoch, onFate: onFate, hasLeftLog: func(string) bool { return false },
+		spec: s, concurrency: s.Concurrency, pacer: p, specRev: specRev, epoch: epoch, onFate: onFate, hasLeftLog: func(string) bool { return false },
 		active: map[string]*delivery{}, unsettled: map[string]*delivery{}, firstAttempt: map[string]time.Time{}, byKey: map[string][]*delivery{},
 		changes: map[string][]state.Change{}, notes: notes{byRef: map[string]note{}}, isLazy: s.hasLazyCursor(), rule: s.hashRule(),
 	}

@@ -13,9 +13,14 @@ import (
 //   - A run reads as many events as fit into its share, and always one if it could send that.
 //   - A run that is blocked drops the data of the queued events beyond its share, and so does any run once the reserve is
 //     used up. Such an event keeps its place, and is read again for its attempt.
+//
+// Requests in flight can't be dropped, so they have a budget of their own, which hanging receivers can fill without
+// taking memory from feeds. A run may always make one request, and as many more as fit into its share.
 const (
 	// The webhooks' budget is maxReadAheadBytes, and at most the process's divided by readAheadDivisor.
 	maxReadAheadBytes, readAheadDivisor = 16 << 20, 4
+	// requestDivisor is the ratio of the process's budget to that of the requests in flight.
+	requestDivisor = 4
 	// maxQueueBytes limits the share of one run.
 	maxQueueBytes = 4 << 20
 	// blockedAfter is how long a queue must stand still for its run to count as blocked.
@@ -24,10 +29,11 @@ const (
 	eventOverhead = 400
 )
 
-// newMemoryBudgets returns the budgets against which the webhooks of a node count.
-func newMemoryBudgets() []*memory.Budget {
+// newMemoryBudgets returns the budgets against which the queues and the requests of a node's webhooks count.
+func newMemoryBudgets() (queues []*memory.Budget, requests *memory.Budget) {
 	process := memory.FindProcessBudget()
-	return []*memory.Budget{process, memory.NewBudget(min(maxReadAheadBytes, process.Size()/readAheadDivisor))}
+	readAhead := memory.NewBudget(min(maxReadAheadBytes, process.Size()/readAheadDivisor))
+	return []*memory.Budget{process, readAhead}, memory.NewBudget(process.Size() / requestDivisor)
 }
 
 // measureEvent returns about how many bytes e takes.
@@ -46,10 +52,18 @@ type memoryUse struct {
 	requested int   // events that were asked for and are not in the lane yet; a stream's pull outlasts a read
 	reserved  int64 // for those of them that the source is known to have
 
+	requestCharge int64 // as recorded in the budget of requests
+
 	position events.Position // of the lane
 	movedAt  time.Time       // when the position last changed, or the charge was 0
 	checkAt  time.Time       // when the run will count as blocked, or zero
 }
+
+// recordSize adapts eventSize to an event that was read.
+func (u *memoryUse) recordSize(size int64) { u.eventSize = max(size, u.eventSize-u.eventSize/16) }
+
+// estimateRequest returns about how many bytes a request takes: those of its event, and of its body.
+func (u *memoryUse) estimateRequest() int64 { return 2 * max(u.eventSize, eventOverhead) }
 
 // judgeReceiver returns the state that decides the run's share.
 func (r *reader) judgeReceiver(now time.Time) memory.SinkState {
@@ -69,6 +83,22 @@ func (r *reader) findShare(state memory.SinkState) int64 {
 		share = min(share, max(b.Size()-b.Used()+r.use.charge, b.FindShare(state)))
 	}
 	return share
+}
+
+// limitRequests sets the lane's concurrency to what the run's share allows. The caller then admits deliveries, and calls
+// chargeRequests.
+func (r *reader) limitRequests(now time.Time) {
+	b := r.requestMemory
+	// A run takes its share at once, and the whole share of the reserve can be all that is left.
+	share := max(b.Size()-b.Used()+r.use.requestCharge, b.FindShare(r.judgeReceiver(now))/2, 0)
+	r.lane.concurrency = int(min(1+share/r.use.estimateRequest(), int64(r.spec.Concurrency)))
+}
+
+// chargeRequests records in the budget that the run has n requests in flight. The first is free.
+func (r *reader) chargeRequests(n int) {
+	charge := int64(max(n-1, 0)) * r.use.estimateRequest()
+	r.requestMemory.RecordUse(r.use.requestCharge, charge)
+	r.use.requestCharge = charge
 }
 
 // setCharge records the run's use in the budgets.
@@ -133,7 +163,7 @@ func (r *reader) reserveRead(now time.Time) int {
 	if u.eventSize > 0 {
 		count = int(min(room/u.eventSize, int64(4*r.spec.Concurrency)))
 	}
-	if len(l.queue) == 0 && len(l.active) < r.spec.Concurrency {
+	if len(l.queue) == 0 && len(l.active) < l.concurrency {
 		count = max(count, 1)
 	}
 	expected := count
@@ -151,7 +181,7 @@ func (r *reader) reserveRead(now time.Time) int {
 func (r *reader) finishRead(res readResult) {
 	u := &r.use
 	for i := range res.events {
-		u.eventSize = max(measureEvent(&res.events[i]), u.eventSize-u.eventSize/16)
+		u.recordSize(measureEvent(&res.events[i]))
 	}
 	if res.checkpoint == nil || r.lane.needsSeek {
 		u.requested, u.reserved = 0, 0

@@ -65,3 +65,33 @@ func TestAStreamIsDeliveredWithinAnyBudget(t *testing.T) {
 		})
 	}
 }
+
+// A hanging webhook of large events keeps to its share, and leaves room for the parallel requests of small ones.
+func TestRequestsInFlightKeepToTheirBudget(t *testing.T) {
+	t.Parallel()
+	const size, count = 100_000, 8
+	r, budget := newRig(t, etcdtest.Start(t).Endpoints()), memory.NewBudget(5*size)
+	r.runner.requestMemory = budget
+	for i := range count {
+		r.put("topics/large/"+eventID(i), `"`+strings.Repeat("x", size)+`"`)
+		r.put("topics/t/"+eventID(i), `"small"`)
+	}
+	answer := make(chan struct{})
+	hang := func(_ http.ResponseWriter, req *http.Request) {
+		select {
+		case <-answer:
+		case <-req.Context().Done():
+		}
+	}
+	large, small := newReceiver(t, hang), newReceiver(t, hang)
+	r.hold("large", large.URL, `, "timeout": "10m", "concurrency": 8, "topics": ["large"]`)
+	wait.Until(t, "three large requests have arrived", func() bool { return len(large.counts()) >= 3 })
+	r.hold("small", small.URL, `, "timeout": "10m", "concurrency": 8`)
+	wait.Until(t, "all small requests are in flight", func() bool { return len(small.counts()) == count })
+	if got := len(large.counts()); got != 3 {
+		t.Errorf("%d large requests are in flight; want the first, and two within the budget", got)
+	}
+	close(answer)
+	wait.Until(t, "all large events have arrived", func() bool { return len(large.counts()) == count })
+	wait.Until(t, "the budget is free", func() bool { return budget.Used() == 0 })
+}

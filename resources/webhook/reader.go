@@ -75,6 +75,7 @@ func (r *reader) seek() {
 func (r *reader) stop() {
 	r.cancelRead()
 	r.setCharge(0)
+	r.chargeRequests(0)
 	if r.consumers.cancel != nil {
 		r.consumers.cancel()
 	}

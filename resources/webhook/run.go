@@ -84,6 +84,7 @@ type attemptResult struct {
 	outcome     outcome
 	unsentErr   error     // why no request was made, usually because the event can't be read
 	eventTime   time.Time // the time that the publisher gave the event, or zero
+	eventSize   int64     // the result of measureEvent, or 0
 }
 
 // firstWriteDelay is how long a new run delays its first write until events have been read. One transaction then stores
@@ -204,7 +205,9 @@ func (lp *loop) awaitInput(timeout <-chan time.Time, stopping bool) error {
 // advance admits deliveries, reads ahead in the log, and does the work that is due by now. It returns when to call it
 // again if nothing else happens, or zero for never.
 func (lp *loop) advance(now time.Time) (wake time.Time) {
+	lp.reader.limitRequests(now)
 	admitted, wake := lp.admission.admit(lp.lane, now)
+	lp.reader.chargeRequests(len(lp.lane.active))
 	lp.reader.readAhead(lp.admission.isYielding(), now)
 	wake = earlier(wake, lp.admission.checkStartup(lp.lane, lp.reader.hasBacklog, now))
 	for _, d := range admitted {
@@ -262,7 +265,7 @@ func (lp *loop) send(d *delivery, gate *intentGate) {
 		} else {
 			lp.meter.Rates.Record(lp.claim.Key, lp.claim.Epoch, time.Now(), e.ID, e.Data)
 		}
-		lp.results <- attemptResult{delivery: d, outcome: o, eventTime: eventTime}
+		lp.results <- attemptResult{delivery: d, outcome: o, eventTime: eventTime, eventSize: measureEvent(&e)}
 	})
 }
 
@@ -301,6 +304,9 @@ func (lp *loop) handleResult(r attemptResult) {
 	now := time.Now()
 	lp.inFlight--
 	lp.writer.addResult(r)
+	if r.eventSize > lp.reader.use.eventSize { // the reader has not seen the events of retries
+		lp.reader.use.recordSize(r.eventSize)
+	}
 	if r.unsentErr == nil && r.outcome.verdict != unsendable {
 		lp.lane.pacer.recordAnswer(r.outcome.err, now)
 	}

@@ -23,7 +23,8 @@
 //     receiver can refuse requests that a paused process still had in its buffers.
 //   - A webhook without events writes nothing, except the checkpoint of a stream in which other subjects have events,
 //     and a lazy cursor (lazy.go) when its run starts and stops.
-//   - The events that are read ahead count against the node's memory budget (memory.go).
+//   - The events that are read ahead, and the requests beyond a webhook's first, keep to the node's memory budgets
+//     (memory.go).
 //
 // No sender can guarantee more. A request without a response may or may not have been processed, and only the receiver
 // knows which. It can deduplicate by the header webhook-id, which is the same in every attempt.
@@ -92,9 +93,10 @@ type Runner struct {
 	intents  limit.Slots // see intent.go
 	notifier *notice.Notifier
 
-	memory []*memory.Budget
-	lazy   *lazyCursors
-	parsed parseCache
+	memory        []*memory.Budget // of the events that are read ahead
+	requestMemory *memory.Budget
+	lazy          *lazyCursors
+	parsed        parseCache
 }
 
 // New returns a Runner.
@@ -105,10 +107,12 @@ func New(o Options) *Runner {
 	if o.Budgets == nil {
 		o.Budgets = resources.NewBudgets(func() int { return 1 }, o.Meter)
 	}
+	queueMemory, requestMemory := newMemoryBudgets()
 	return &Runner{
 		budgets: o.Budgets, log: o.Log, book: o.Book, clients: o.Clients, nats: o.NATS, intents: limit.NewSlots(maxUnwrittenIntents),
 		agent: o.Agent, host: o.Host, meter: o.Meter, logger: o.Logger, notifier: notice.NewNotifier(o.Book, o.Publish, o.Logger),
-		memory: newMemoryBudgets(), lazy: newLazyCursors(func() inventory.Slack { return inventory.FindSlack(o.Log) }),
+		memory: queueMemory, requestMemory: requestMemory,
+		lazy: newLazyCursors(func() inventory.Slack { return inventory.FindSlack(o.Log) }),
 	}
 }
 
