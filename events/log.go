@@ -48,7 +48,7 @@ type Options struct {
 
 // Log is a node's index of the cluster's topics. It is safe for concurrent use.
 type Log struct {
-	sharedSlack
+	sharedSlack //nolint:unused // package inventory uses its promoted method
 
 	store     *lease.Store
 	log       *slog.Logger
