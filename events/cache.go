@@ -69,7 +69,12 @@ func (l *Log) evictOldest() {
 		l.evictValue(l.cached[0])
 		l.cached = l.cached[1:]
 	}
-	if len(l.cached) > 2*l.numCached+1024 {
+	l.compactCache()
+}
+
+// compactCache forgets the evicted entries once they are the majority, because each keeps its topic in memory.
+func (l *Log) compactCache() {
+	if len(l.cached) > 2*l.numCached+64 {
 		l.cached = slices.DeleteFunc(l.cached, func(e *entry) bool { return !e.isCached })
 	}
 }

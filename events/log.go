@@ -405,6 +405,7 @@ func (l *Log) markDeleted(t *topic, e *entry, rev int64) {
 	e.deletedRev = rev
 	t.numDeleted++
 	l.evictValue(e)
+	l.compactCache()
 }
 
 // applyListing makes the index match a complete listing at revision rev.
