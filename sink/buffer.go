@@ -8,6 +8,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/resources"
@@ -190,12 +191,10 @@ func (b *Buffer[T]) Close(completeUntil *time.Time) {
 	if b.cancelSends != nil {
 		defer b.cancelSends()
 	}
-	if b.delivering {
-		timeout := timeouts.SinkFlush.Duration()
-		if b.sendErr != nil {
-			timeout = 0 // the last attempt failed, so do not keep the next holder waiting
-		}
-		defer time.AfterFunc(timeout, b.cancelSends).Stop()
+	if b.delivering && b.sendErr != nil {
+		b.cancelSends() // the last attempt failed, so do not keep the next holder waiting
+	} else if b.delivering {
+		defer limit.CallAfter(b.held, timeouts.SinkFlush.Duration(), b.cancelSends)()
 	}
 	b.mu.Unlock()
 	b.deliveryWG.Wait()

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"runtime"
 	"slices"
 	"strings"
@@ -216,6 +217,39 @@ func TestOwnerIsNotifiedOfEachBatch(t *testing.T) {
 	close(v.open)
 	if n := v.dropped[resources.DropStopped]; v.sent.Load() != 2 || n != 2 {
 		t.Errorf("%d were sent and %d dropped", v.sent.Load(), n)
+	}
+}
+
+// A stop loses no message whose delivery only waits for its turn at the CPU, however long that takes.
+func TestStopWaitsForTheTurnOfItsDelivery(t *testing.T) {
+	const others, cost = 200, 5 * time.Millisecond // twice timeouts.SinkFlush
+	t.Cleanup(timeouts.Unstretch(timeouts.SinkFlush))
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	node := limit.NewCPU(nil).Bind(t.Context())
+	var isClosed atomic.Bool
+	var running, congested sync.WaitGroup
+	congested.Add(others)
+	for range others {
+		running.Go(func() {
+			congested.Done()
+			for limit.PaceStep(node); !isClosed.Load(); limit.PaceStep(node) {
+				for began := time.Now(); time.Since(began) < cost; {
+					continue
+				}
+			}
+		})
+	}
+	congested.Wait()
+	v := &gatedStdout{dropped: map[string]int{}}
+	set := NewSet(Options{Stdout: io.Discard})
+	v.buffer.Open(set, readSpec(t, `{"type": "stdout"}`), &BufferSpec{MaxMessages: 10, MaxBytes: 100}, cluster.Claim{Held: node}, v)
+	if err := v.buffer.Push(t.Context(), "x"); err != nil {
+		t.Error(err)
+	}
+	v.buffer.Close(nil)
+	isClosed.Store(true)
+	if running.Wait(); v.sent.Load() != 1 {
+		t.Errorf("want the message delivered, got %d sent and %v dropped", v.sent.Load(), v.dropped)
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // Go's scheduler has no priorities, and gives each runnable goroutine 10 ms. Behind 1,000 busy connections, each step of
@@ -59,6 +61,24 @@ func (p *Pacer) Pace(ctx context.Context) {
 func PaceStep(ctx context.Context) {
 	p := NewPacer(ctx)
 	p.Pace(ctx)
+}
+
+// CallAfter is time.AfterFunc for a short limit on work that may be waiting for the CPU, such as the last delivery of a
+// run. It counts the time in steps, each of which waits for its turn as that work does, so the limit lasts longer on a
+// congested node. f is not called if ctx ends first, or if stop is called.
+func CallAfter(ctx context.Context, length time.Duration, f func()) (stop func()) {
+	const steps = 10
+	ctx, stop = context.WithCancel(ctx)
+	go func() {
+		for range steps {
+			if times.Sleep(ctx, length/steps) != nil {
+				return
+			}
+			PaceStep(ctx)
+		}
+		f()
+	}()
+	return stop
 }
 
 // turnstile is where the Pacers of one node wait. A caller passes by taking one of its places, and hands that to the

@@ -86,3 +86,22 @@ func TestOccasionalCallersStarveNoBusyRun(t *testing.T) {
 		}
 	})
 }
+
+// The limit of CallAfter is exact on an idle node, and doesn't expire while the work that it limits waits for its turn.
+func TestCallAfterWaitsForTheCPU(t *testing.T) {
+	for _, blockedFor := range []time.Duration{0, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			c, began, called := NewCPU(nil), time.Now(), make(chan struct{})
+			want := time.Second
+			if blockedFor > 0 {
+				time.AfterFunc(blockedFor, blockTurnstile(c))
+				want = blockedFor + 900*time.Millisecond // the first step has waited
+			}
+			CallAfter(c.Bind(t.Context()), time.Millisecond, func() { t.Error("want no call after stop, got one") })()
+			CallAfter(c.Bind(t.Context()), time.Second, func() { close(called) })
+			if <-called; time.Since(began) != want {
+				t.Errorf("with the CPU blocked for %s: want a call after %s, got one after %s", blockedFor, want, time.Since(began))
+			}
+		})
+	}
+}

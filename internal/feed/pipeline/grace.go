@@ -2,8 +2,8 @@ package pipeline
 
 import (
 	"context"
-	"time"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -21,7 +21,7 @@ func (f *Feed) extendForGrace(held context.Context) context.Context {
 		if awaitFlushEnd(held); f.sinkFails.Load() {
 			cancel()
 		} else {
-			time.AfterFunc(timeouts.SinkFlush.Duration(), cancel)
+			limit.CallAfter(extended, timeouts.SinkFlush.Duration(), cancel)
 		}
 	})
 	return extended
