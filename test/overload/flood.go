@@ -52,10 +52,8 @@ func startFlood(t *testing.T, program string, env ...string) *flood {
 	var err error
 	f.fleet, err = fleet.New(fleet.Config{
 		Program: program, Dir: t.ArtifactDir(), Client: etcdtest.Client(t, etcdtest.Processes(t, 1).Endpoints()), Prefix: "/drm/",
-		Flags: []string{"--ttl=30s", "--log-level=info", fleet.WaitForEtcdFlag},
-		Prepare: func(_ string, cmd *exec.Cmd) {
-			cmd.Stdout, cmd.Env = nil, append(append(cmd.Env, "GOMAXPROCS=1"), env...)
-		},
+		Flags:   []string{"--ttl=30s", "--log-level=info", fleet.WaitForEtcdFlag},
+		Prepare: func(_ string, cmd *exec.Cmd) { prepareNode(cmd, env...) },
 	})
 	must(t, err)
 	t.Cleanup(f.fleet.Close)

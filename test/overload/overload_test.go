@@ -52,8 +52,6 @@ func TestOverload(t *testing.T) {
 			})
 		}
 	}
-	t.Run("memory-websockets", func(t *testing.T) {
-		t.Parallel()
-		playMemoryLimit(t, program)
-	})
+	// This scenario runs alone. Its server would keep the providers in this process from the CPU for seconds.
+	t.Run("memory-websockets", func(t *testing.T) { playMemoryLimit(t, program) })
 }

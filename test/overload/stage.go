@@ -56,7 +56,7 @@ func startStage(t *testing.T, program string, sc scenario) *stage {
 	s.fleet, err = fleet.New(fleet.Config{
 		Program: program, Dir: t.ArtifactDir(), Client: etcdtest.Client(t, etcd.Endpoints()), Prefix: "/drm/",
 		Flags:   []string{"--ttl=30s", "--balance=off", "--log-level=info", fleet.WaitForEtcdFlag},
-		Prepare: func(_ string, cmd *exec.Cmd) { cmd.Stdout, cmd.Env = nil, append(cmd.Env, "GOMAXPROCS=1") },
+		Prepare: func(_ string, cmd *exec.Cmd) { prepareNode(cmd) },
 	})
 	must(t, err)
 	t.Cleanup(s.fleet.Close)
@@ -74,6 +74,15 @@ func startStage(t *testing.T, program string, sc scenario) *stage {
 		throttle(t, func(signal syscall.Signal) { _ = syscall.Kill(pid, signal) }, 30*time.Millisecond, 370*time.Millisecond)
 	}
 	return s
+}
+
+// prepareNode gives a node one core, the given environment variables, and a lower priority than this process has. The
+// providers in this process stand for other machines. If the nodes of all scenarios kept them from the CPU, they would
+// really let requests time out.
+func prepareNode(cmd *exec.Cmd, env ...string) {
+	nice := exec.Command("nice", append([]string{"-n", "5", cmd.Path}, cmd.Args[1:]...)...)
+	cmd.Path, cmd.Args, cmd.Stdout = nice.Path, nice.Args, nil
+	cmd.Env = append(append(cmd.Env, "GOMAXPROCS=1"), env...)
 }
 
 // throttle lets a process run and stand still in turns until the test ends, as a container's CPU limit does.
