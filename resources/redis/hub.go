@@ -448,10 +448,15 @@ func (p push) topic() topic {
 // may have disconnected; only the reply to a later ping proves otherwise. The caller holds h.mu.
 func (h *hub) isLagging() bool { return h.owner != nil && h.owner.out.LastBlocked().After(h.pingedAt) }
 
-// dispatch passes a message from the server at addr to all subscribers of its topic.
+// dispatch passes a message from the server at addr to all subscribers of its topic. A message that precedes the
+// confirmation was sent for an earlier subscription. It is skipped, because it lies within the gap that the confirmation
+// ends.
 func (h *hub) dispatch(p push, addr string) {
 	h.mu.Lock()
-	subs := h.topics[p.topic()]
+	var subs []*subscription
+	if t := p.topic(); h.live[t] {
+		subs = h.topics[t]
+	}
 	i := item{channel: p.channel, pattern: p.pattern, data: p.data, since: h.pingedAt}
 	h.mu.Unlock()
 	for _, s := range subs {

@@ -332,3 +332,17 @@ func TestMessageBetweenConfirmations(t *testing.T) {
 		}
 	}
 }
+
+// After an edit, a shared connection may still have messages for the previous run's subscription. They must not precede
+// the gap, because the messages before them may have been read while the channel had no subscriber.
+func TestMessageBeforeConfirmation(t *testing.T) {
+	t.Parallel()
+	const message = "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$3\r\n"
+	server := startFakeServer(t, map[string]string{"PING": pong, "SUBSCRIBE c": message + "old\r\n" + confirmed + message + "new\r\n"})
+	h := newNode(t, nil).hold("x", `{"url": "redis://`+server+`", "channels": ["c"]}`, func(ctx context.Context, c *cluster.Claim) context.Context {
+		c.Change = cluster.ChangeHandOff
+		return ctx
+	})
+	h.expectGap("moved here")
+	h.expectData("new")
+}
