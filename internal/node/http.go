@@ -13,6 +13,9 @@ import (
 	"github.com/drm-cluster/drm/internal/node/server"
 )
 
+// errEnded is the response to a request that needs the node after its lifetime.
+var errEnded = server.NewHTTPError(http.StatusServiceUnavailable, "this node has shut down; try another node")
+
 // Handler returns the handler of the node's health, metrics, API and web page.
 func (n *Node) Handler() http.Handler { return server.New(n.serverOptions()) }
 
@@ -45,25 +48,34 @@ func (n *Node) serverOptions() server.Options {
 				if !n.handles.Load() {
 					return n.snapshots.readResource(ctx, key)
 				}
-				err = n.queryLoop(func(l *cluster.Loop) error { info, known, err = l.Resource(ctx, key); return err })
+				err = n.queryLoop(ctx, func(ctx context.Context, l *cluster.Loop) error {
+					info, known, err = l.Resource(ctx, key)
+					return err
+				})
 				return info, known, err
 			},
 			Resources: func(ctx context.Context, kind string, after cluster.Key, limit int) (page []cluster.ResourceInfo, err error) {
 				if !n.handles.Load() {
 					return n.snapshots.readResources(ctx, kind, after, limit)
 				}
-				err = n.queryLoop(func(l *cluster.Loop) error { page, err = l.Resources(ctx, kind, after, limit); return err })
+				err = n.queryLoop(ctx, func(ctx context.Context, l *cluster.Loop) error {
+					page, err = l.Resources(ctx, kind, after, limit)
+					return err
+				})
 				return page, err
 			},
 			Find: func(ctx context.Context, keys []cluster.Key) (found []cluster.ResourceInfo, rev int64, err error) {
-				err = n.queryLoop(func(l *cluster.Loop) error { found, rev, err = l.Find(ctx, keys); return err })
+				err = n.queryLoop(ctx, func(ctx context.Context, l *cluster.Loop) error {
+					found, rev, err = l.Find(ctx, keys)
+					return err
+				})
 				return found, rev, err
 			},
 		},
 		Control: n.api, History: n.history, Metrics: n.metrics.Handler(), HasHandlers: n.handles.Load, ProbeStore: n.probeStore,
 		ExtraRoutes: slices.Concat(n.extension.Routes, n.cfg.Routes), Send: n.extension.Send, Rates: n.extension.Rates,
 		Node: n.ID(), Version: n.cfg.Self.Version, Prefix: n.cfg.Etcd.Prefix, Environment: n.environment, Dev: n.cfg.Dev,
-		AllowedHosts: n.cfg.Hosts, Access: n.access, Log: n.log, ReadTopic: n.readTopic,
+		AllowedHosts: n.cfg.Hosts, Access: n.access, Log: n.log, ReadTopic: n.readTopic, Lifetime: n.lifetime,
 	}
 	if n.etcd != nil {
 		o.Trouble = n.etcd.Trouble
@@ -96,7 +108,10 @@ func (n *Node) probeStore(ctx context.Context) error {
 // clusterInfo returns the loop's view of the cluster, or an empty, stale one while the node waits for etcd.
 func (n *Node) clusterInfo(ctx context.Context) (cluster.ClusterInfo, error) {
 	info := cluster.ClusterInfo{Self: n.ID(), Stale: n.stats().Stale}
-	err := n.queryLoop(func(l *cluster.Loop) (err error) { info, err = l.Cluster(ctx); return err })
+	err := n.queryLoop(ctx, func(ctx context.Context, l *cluster.Loop) (err error) {
+		info, err = l.Cluster(ctx)
+		return err
+	})
 	return info, err
 }
 
@@ -113,10 +128,13 @@ func (n *Node) readOwnResource(info cluster.ResourceInfo) (own cluster.ResourceI
 }
 
 // queryLoop calls f with the loop. While the node waits for etcd at startup, it returns nil without calling f, so
-// responses are empty and marked as stale.
-func (n *Node) queryLoop(f func(*cluster.Loop) error) error {
+// responses are empty and marked as stale. The context of f ends with the node, because an ended loop doesn't answer.
+func (n *Node) queryLoop(ctx context.Context, f func(context.Context, *cluster.Loop) error) error {
 	if loop := n.loop.Load(); loop != nil {
-		return f(loop)
+		ctx, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
+		defer context.AfterFunc(n.lifetime, func() { cancel(errEnded) })()
+		return f(ctx, loop)
 	}
 	if !n.isJoining() {
 		return errors.New("the node isn't running yet")

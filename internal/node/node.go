@@ -92,6 +92,9 @@ type Node struct {
 	closing sync.Mutex     // held to close closed, and to add a task
 	closed  chan struct{}  // closed by Close
 	cleanup []func()       // called by Close
+
+	lifetime context.Context // ends when Run has returned, or Close has stopped everything
+	end      context.CancelCauseFunc
 }
 
 // Open connects to the store. ctx bounds only that. Close the node when it is no longer needed.
@@ -110,6 +113,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		logQueue: logs.NewQueue(cmp.Or(cfg.Log, slog.Default()).Handler()),
 		closed:   make(chan struct{}), checked: make(chan struct{}), runners: map[string]cluster.Runner{},
 	}
+	n.lifetime, n.end = context.WithCancelCause(context.Background())
 	defer n.logQueue.Flush()
 	n.metrics = metrics.New(metrics.Options{
 		Version: cfg.Self.Version, Revision: program.Revision, Log: slog.New(n.logQueue), DroppedLogs: n.logQueue.Dropped,
@@ -273,6 +277,7 @@ func (n *Node) Close() error {
 	n.closing.Unlock()
 	n.locker.Close()
 	n.tasks.Wait()
+	n.end(errEnded)
 	if !first {
 		return nil
 	}

@@ -30,6 +30,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.running.Swap(true) {
 		return errors.New("run node: Run was already called; open a new node")
 	}
+	defer n.end(errEnded)
 	defer n.logQueue.Flush()
 	n.metrics.Know(slices.Collect(maps.Keys(n.runners)), nil)
 	n.metrics.Collect(n.stats)

@@ -77,7 +77,9 @@ func (s *server) getHistory(r *http.Request) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !s.History.WaitForRevision(r.Context(), rev) {
+		ctx, cancel := s.untilClosing(r.Context())
+		defer cancel()
+		if !s.History.WaitForRevision(ctx, rev) {
 			return nil, httpError{http.StatusServiceUnavailable, "this node has not reached revision " + text + " yet; try another node"}
 		}
 	}
@@ -249,9 +251,7 @@ func (s *server) serveChanges(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	setStreamHeaders(w)
-	ctx, cancel := untilClosing(r.Context())
-	defer cancel()
-	_ = (&changeStream{server: s, w: w, alarm: alarmScan{name: s.Control.Alarm()}}).run(ctx, after != "", rev) // a disconnected client reconnects by itself
+	_ = (&changeStream{server: s, w: w, alarm: alarmScan{name: s.Control.Alarm()}}).run(r.Context(), after != "", rev) // a disconnected client reconnects by itself
 }
 
 // run sends changes until ctx ends or a write fails. If resumed is set it starts after the revision after, and

@@ -260,7 +260,7 @@ const defaultRates, maxRates = 1000, 1_000_000
 func (s *server) activityRoutes() []route {
 	return []route{
 		{"GET", "/v1/rates", "messages, deliveries and errors per second, and backlogs, of this node's resources or of any one resource; ?resource= ?limit=", s.serveRates, permRead},
-		{"GET", "/v1/resources/{kind}/{id}/tail", "a stream of a resource's messages, from whichever node holds it (text/event-stream)", s.tailHandler(), permOperate},
+		{"GET", "/v1/resources/{kind}/{id}/tail", "a stream of a resource's messages, from whichever node holds it (text/event-stream)", s.streamHandler(s.tailHandler()), permOperate},
 		{"POST", "/v1/resources/{kind}/{id}/restart", "stop a resource gracefully and start it again", s.jsonHandler(s.restartResource), permOperate},
 	}
 }

@@ -62,19 +62,6 @@ func serve(ctx context.Context, ln net.Listener, handler http.Handler, timeout t
 	return nil
 }
 
-type closingKey struct{}
-
-// untilClosing returns a child of a request's context that is also cancelled when shutdown begins, so that endless
-// streams don't delay it.
-func untilClosing(request context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(request)
-	if serving, ok := request.Value(closingKey{}).(context.Context); ok {
-		stop := context.AfterFunc(serving, cancel)
-		return ctx, func() { stop(); cancel() }
-	}
-	return ctx, cancel
-}
-
 // Debug serves Go's profiles under /debug/pprof/ at addr until ctx ends, and then returns nil. It rejects an address
 // that is not loopback, because a heap profile contains secrets and a CPU profile costs time.
 func Debug(ctx context.Context, addr string) error {

@@ -49,6 +49,9 @@ type Options struct {
 	// cluster and has no history. It is ready while ProbeStore returns nil.
 	HasHandlers func() bool
 	ProbeStore  func(context.Context) error
+	// Lifetime ends when the node has left the cluster or is closed. Streams then end, and requests for new ones get
+	// its cause as their error. If nil, it never ends.
+	Lifetime context.Context
 
 	History *history.History // if nil, there is no history and no change stream
 	Metrics http.Handler
@@ -110,6 +113,7 @@ func newServer(o Options) *server {
 		loopSlots: make(chan struct{}, maxLoopQueries), publishSlots: make(chan struct{}, maxPublishing),
 		sendSlots: make(chan struct{}, maxSending), eventListSlots: make(chan struct{}, maxEventLists), boardSlots: make(chan struct{}, maxBoards),
 		historySlots: make(chan struct{}, maxLoopQueries), streamSlots: make(chan struct{}, maxStreams), peers: o.Access.Caller(),
+		shutdowns: shutdowns{byServer: map[*http.Server]context.Context{}},
 	}
 	for range specQueues {
 		s.specWrites = append(s.specWrites, make(chan struct{}, 1))
@@ -119,6 +123,9 @@ func newServer(o Options) *server {
 	}
 	if s.HasHandlers == nil {
 		s.HasHandlers = func() bool { return true }
+	}
+	if s.Lifetime == nil {
+		s.Lifetime = context.Background()
 	}
 	if s.Prefix == "" {
 		s.Prefix = "/drm/"
@@ -171,6 +178,7 @@ type server struct {
 	historySlots   chan struct{} // semaphore for history requests
 	streamSlots    chan struct{} // semaphore for change streams
 	peers          *Caller       // client for other nodes
+	shutdowns      shutdowns
 
 	specWrites []chan struct{} // one semaphore for each of specQueues
 }
@@ -199,7 +207,7 @@ func (s *server) routes() []route {
 		{"GET", "/v1/board", "a summary of all resources and their holders; ?q=", s.serveBoard, permRead},
 		{"GET", "/v1/history", "the cluster's history, grouped by cause; ?since= ?until= ?resource= ?node= ?moves=", s.historyHandler(s.getHistory), permRead},
 		{"GET", "/v1/history/{id}", "one history entry with its moves; ?after= ?limit=", s.historyHandler(s.getHistoryEntry), permRead},
-		{"GET", "/v1/changes", "a live stream of changes (text/event-stream); ?after=", s.serveChanges, permRead},
+		{"GET", "/v1/changes", "a live stream of changes (text/event-stream); ?after=", s.streamHandler(s.serveChanges), permRead},
 		{"GET", "/v1/resources", "resources and their holders, in pages; ?kind= ?state= ?limit= ?after=", s.loopHandler(s.listResources), permRead},
 		{"GET", "/v1/resources/{kind}/{id}", "one resource: spec, holder, epoch, state, last error", s.getResource, permRead},
 		{"PUT", "/v1/resources/{kind}/{id}", "create a resource or replace its spec; If-Match, If-None-Match", s.putResource, permPut},

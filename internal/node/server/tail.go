@@ -38,9 +38,7 @@ func (s *server) tailHandler() http.HandlerFunc {
 			s.writeError(w, httpError{http.StatusTooManyRequests, fmt.Sprintf("this node serves %d tails already", maxTails)})
 			return
 		}
-		ctx, cancel := untilClosing(r.Context())
-		defer cancel()
-		emit := startTailStream(w)
+		ctx, emit := r.Context(), startTailStream(w)
 		switch {
 		case r.Method == http.MethodHead:
 		case r.Header.Get(forwardedByHeader) != "": // the caller follows the resource across moves itself
