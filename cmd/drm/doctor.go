@@ -23,8 +23,8 @@ func newDoctor(p process) *cobra.Command {
 		Short: "Check a cluster for problems, and suggest fixes",
 		Long: "Check a cluster for problems, and print a remedy for each:\n" +
 			"  etcd       endpoints, permissions, versions, compaction, quota, and renewal latency against TTLs\n" +
-			"  nodes      mismatched versions and flags, open files, access control of the HTTP port, and crash\n" +
-			"             loops (3 crashes in 20 minutes)\n" +
+			"  nodes      mismatched versions and flags among nodes of one program, open files, access control of\n" +
+			"             the HTTP port, and crash loops (3 crashes in 20 minutes)\n" +
 			"  resources  unassigned and invalid ones; troubled ones are counted, and are a warning only if they\n" +
 			"             are many or gather on one node\n" +
 			"  schedules  failed, missed, overdue and overlong runs, and schedules that no process has\n" +

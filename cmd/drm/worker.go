@@ -18,7 +18,6 @@ import (
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
-	"github.com/drm-cluster/drm/internal/cli/diagnose"
 	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/feed/memory"
 	"github.com/drm-cluster/drm/internal/node"
@@ -121,7 +120,6 @@ func (w *worker) openNode(newLeaseReporter func(*slog.Logger) func(cluster.Guard
 		return err
 	}
 	cfg.TendEvery = memberPollInterval
-	warnings := func() []string { return w.member.AccessWarnings(w.listener.Addr()) }
 	w.member, err = node.Open(context.Background(), node.Config{
 		Self: cluster.Node{
 			ID: w.node, Zone: w.zone, Labels: w.labels, Capacity: w.capacity, Weight: w.weight, NoBalance: w.balance == "off", Address: w.advertisedAddress(),
@@ -129,7 +127,9 @@ func (w *worker) openNode(newLeaseReporter func(*slog.Logger) func(cluster.Guard
 		Etcd: cfg, WaitForEtcd: newWaitPolicy(cfg, w.etcdWait),
 		TTL: w.ttl, TakeoverSlack: w.effectiveSlack(), DrainTimeout: w.drainTimeout, StopGrace: stopGrace,
 		Log: slog.New(w.handler), Hosts: w.hosts, Environment: w.environment, Access: w.AccessOptions, Dev: w.dev,
-		Routes:           []server.Route{diagnose.ConditionRoute(w.sharedFlags, warnings, func() *node.Node { return w.member })},
+		DescribeFlags: func() (map[string]string, []string) {
+			return w.sharedFlags(), w.member.AccessWarnings(w.listener.Addr())
+		},
 		NewLeaseReporter: newLeaseReporter,
 		Observe:          w.gc.Observe,
 	})

@@ -54,8 +54,9 @@ type Config struct {
 	Access      server.AccessOptions
 	// Dev marks a node of drm dev, whose page has a button that kills a worker.
 	Dev bool
-	// Routes are served in addition to the node's own.
-	Routes []server.Route
+	// DescribeFlags returns Condition.Flags and Condition.Warnings. It is nil in a Go program, which has no flags, and
+	// whose own server may protect the port in ways that the node can't see.
+	DescribeFlags func() (shared map[string]string, portWarnings []string)
 
 	// NewLeaseReporter returns a callback that reports lease deadlines to the supervisor, a separate one each time. It
 	// is nil if there is no supervisor.

@@ -14,7 +14,7 @@
 //	cron.go       scheduled runs
 //	fence.go      reporting deadlines to the supervisor, and exiting when one has passed
 //	http.go       the HTTP handlers
-//	condition.go  the node's certificates, and whether it can call other nodes
+//	condition.go  what the node reports to drm doctor
 //	snapshot.go   the view of the cluster that a node without handlers serves
 //	scrape.go     reading the schedules for the metrics
 //	sandbox.go    the hooks for drmtest

@@ -14,8 +14,9 @@ import (
 // A singleton is the resource singleton/NAME. Its spec requires a label that only the nodes which declare it have, and
 // those nodes create the resource whenever it is missing.
 const (
-	singletonKind  = "singleton"
-	singletonLabel = "drm.singleton."
+	singletonKind = "singleton"
+	// SingletonLabel and a name make the label of the nodes that declare that singleton.
+	SingletonLabel = "drm.singleton."
 )
 
 // singletons is the runner of the kind singleton.
@@ -39,7 +40,7 @@ func (n *Node) Singleton(name string, runner cluster.Runner) {
 // addLabels adds the label of each declared singleton.
 func (s *singletons) addLabels(labels map[string]string) {
 	for name := range s.runners {
-		labels[singletonLabel+name] = "true"
+		labels[SingletonLabel+name] = "true"
 	}
 }
 
@@ -80,7 +81,7 @@ func (s *singletons) createMissing(ctx context.Context) error {
 			if info, _, err := s.node.loop.Load().Resource(ctx, key); err != nil || info.SpecRev != 0 {
 				continue
 			}
-			spec := fmt.Appendf(nil, `{"requires":{%q:"true"}}`, singletonLabel+name)
+			spec := fmt.Appendf(nil, `{"requires":{%q:"true"}}`, SingletonLabel+name)
 			_, err := s.node.control.Replace(ctx, cluster.Record{Path: cluster.ResourcePath(key)}, spec)
 			refused := errors.Is(err, cluster.ErrRefused) // the node logs an outage
 			if refused && !warned {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/certs"
+	"github.com/drm-cluster/drm/internal/node"
 )
 
 // expiryWarningPeriod is how long before its expiry a certificate causes a warning, as in the alerts.
@@ -32,7 +33,7 @@ var certificateUses = map[string]struct{ check, name, remedy string }{
 }
 
 // checkNodeCertificates checks the certificates in the nodes' conditions.
-func (d *doctor) checkNodeCertificates(nodes []cluster.Node, conditions []condition) {
+func (d *doctor) checkNodeCertificates(nodes []cluster.Node, conditions []node.Condition) {
 	users := map[certs.Expiry][]string{}
 	for i, c := range conditions {
 		if c.Certificates == nil { // an older version reports only these

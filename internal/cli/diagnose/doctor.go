@@ -20,6 +20,7 @@ import (
 	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/control/history"
+	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/node/logs"
 	"github.com/drm-cluster/drm/internal/node/server"
 	"github.com/drm-cluster/drm/lease"
@@ -217,7 +218,7 @@ func (d *doctor) checkTTL(ctx context.Context, nodes []cluster.Node) {
 		ttl := time.Duration(n.TTL)
 		need := safetyFactor * (slowest + cluster.RenewEvery(ttl))
 		if window := cluster.TrustWindow(ttl, assumedElectionTimeout, cmp.Or(time.Duration(n.StopBudget), stopBudget)); window < need {
-			d.addFinding("ttl", Warning, fmt.Sprintf("start it with --ttl %v, or find out why etcd is slow (run drm bench for details)", shortestTTL(need, assumedElectionTimeout)),
+			d.addFinding("ttl", Warning, fmt.Sprintf("start it with --ttl %v (in Go, Options.TTL), or find out why etcd is slow (run drm bench for details)", shortestTTL(need, assumedElectionTimeout)),
 				"node %s has a TTL of %v, which tolerates %v without a response from etcd, and a renewal took %v", n.ID, ttl, roundDuration(max(window, 0)), roundDuration(slowest))
 			return
 		}
@@ -225,7 +226,7 @@ func (d *doctor) checkTTL(ctx context.Context, nodes []cluster.Node) {
 	d.addFinding("ttl", OK, "", "the slowest of %d renewals took %v, which every node's TTL allows for", renewalSamples, roundDuration(slowest))
 }
 
-// checkNodes checks for down nodes and mixed versions, and then checks the resources and the TTL, and calls the nodes.
+// checkNodes checks for down nodes, checks the resources and the TTL, calls the nodes, and compares them.
 // A cluster that has schedules and no resources needs no node.
 func (d *doctor) checkNodes(ctx context.Context, hasSchedules bool) {
 	s, err := d.etcd.Snapshot(ctx)
@@ -235,7 +236,7 @@ func (d *doctor) checkNodes(ctx context.Context, hasSchedules bool) {
 	}
 	nodes := control.LiveNodes(s)
 	if len(nodes) == 0 && (!hasSchedules || s.Cluster().Resources > 0) {
-		d.addFinding("nodes", Critical, "start a node with drm run", "no node is running, so no resource runs")
+		d.addFinding("nodes", Critical, "start a node: drm run, drm work, or a Go program that calls Run", "no node is running, so no resource runs")
 		return
 	}
 	if len(nodes) == 0 {
@@ -255,13 +256,6 @@ func (d *doctor) checkNodes(ctx context.Context, hasSchedules bool) {
 	default:
 		d.addFinding("nodes", OK, "", "%s", terminal.Count(len(nodes), "node"))
 	}
-	versions := map[string]string{}
-	for _, n := range nodes {
-		versions[n.ID] = n.Version
-	}
-	if d.checkConsistent("versions", "version", "finish the upgrade; mixed versions are compatible in the meantime", versions) {
-		d.addFinding("versions", OK, "", "all nodes run the same version")
-	}
 	d.checkResources(ctx, s)
 	d.checkTTL(ctx, nodes)
 	listening := slices.DeleteFunc(slices.Clone(nodes), func(n cluster.Node) bool { return n.Address == "" })
@@ -272,55 +266,33 @@ func (d *doctor) checkNodes(ctx context.Context, hasSchedules bool) {
 		d.addFinding("forwarding", Warning, server.CredentialsRemedy+"; that works at once, and this warning ends when they restart",
 			"started without credentials for other nodes, which reject the messages and queries that they forward: %s", strings.Join(ids, ", "))
 	}
+	var flags map[string]map[string]string
 	if len(listening) > 0 {
-		d.checkConditions(ctx, listening, s.Rev())
+		flags = d.checkConditions(ctx, listening, s.Rev())
 	}
+	d.compareReplicas(nodes, flags)
 }
 
-// checkConsistent reports whether all nodes have the same value in byNode. If not, it records a warning that lists the
-// nodes by value.
-func (d *doctor) checkConsistent(check, setting, remedy string, byNode map[string]string) (consistent bool) {
-	nodes := map[string][]string{} // by value
-	for _, node := range slices.Sorted(maps.Keys(byNode)) {
-		nodes[byNode[node]] = append(nodes[byNode[node]], node)
-	}
-	if len(nodes) < 2 {
-		return true
-	}
-	var parts []string
-	for _, value := range slices.Sorted(maps.Keys(nodes)) {
-		parts = append(parts, fmt.Sprintf("%q on %s", value, strings.Join(nodes[value], ", ")))
-	}
-	d.addFinding(check, Warning, remedy, "%s is %s", setting, strings.Join(parts, "; "))
-	return false
-}
-
-// checkConditions fetches each node's condition, and checks its port, CPU, certificates, crashes and flags. rev is the
-// revision at which nodes were read.
-func (d *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev int64) {
+// checkConditions fetches each node's condition, and checks its port, CPU, certificates, peers and crashes. rev is the
+// revision at which nodes were read. It returns the flags of the nodes that have responded, by node.
+func (d *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev int64) map[string]map[string]string {
 	caller, err := d.newCaller()
 	if err != nil {
 		d.addFinding("port", Unknown, "", "%v", err)
-		return
+		return nil
 	}
-	conditions, errs := make([]condition, len(nodes)), make([]error, len(nodes))
+	conditions, errs := make([]node.Condition, len(nodes)), make([]error, len(nodes))
 	server.CallEach(ctx, nodes, func(ctx context.Context, i int, n cluster.Node) {
 		conditions[i], errs[i] = fetchCondition(ctx, caller, n)
 	})
-	flags := map[string]map[string]string{} // by flag, then by node
+	flags, withoutAPI := map[string]map[string]string{}, map[string]bool{}
 	for i, n := range nodes {
 		if errs[i] != nil {
-			d.addFinding("port", Warning, "check that the node's address is reachable, and pass --token-file, or --node-cacert and --node-cert, if it requires them",
-				"request to node %s failed: %v", n.ID, errs[i])
+			withoutAPI[n.ID] = d.reportFailedCall(n, errs[i])
 			continue
 		}
 		c := conditions[i]
-		for name, value := range c.Flags {
-			if flags[name] == nil {
-				flags[name] = map[string]string{}
-			}
-			flags[name][n.ID] = value
-		}
+		flags[n.ID] = c.Flags
 		d.checkPort(n.ID, c)
 		if !c.LackedCPU.IsZero() {
 			d.addFinding("cpu", Warning, logs.CPURemedy, "node %s lacks CPU time: at %s, work waited for more than %s",
@@ -328,31 +300,27 @@ func (d *doctor) checkConditions(ctx context.Context, nodes []cluster.Node, rev 
 		}
 	}
 	d.checkNodeCertificates(nodes, conditions)
-	d.checkPeers(nodes, conditions)
-	d.checkHistories(nodes, conditions)
-	d.checkCrashes(ctx, caller, nodes, conditions, rev)
-	consistent := true
-	for _, name := range slices.Sorted(maps.Keys(flags)) {
-		consistent = d.checkConsistent("flags", "--"+name, "use the same value on all nodes, or a resource's behaviour depends on its holder", flags[name]) && consistent
+	d.checkPeers(nodes, conditions, withoutAPI)
+	d.checkHistories(nodes, conditions, withoutAPI)
+	if slices.ContainsFunc(nodes, func(n cluster.Node) bool { return !withoutAPI[n.ID] }) {
+		d.checkCrashes(ctx, caller, nodes, conditions, rev)
 	}
-	if consistent && len(flags) > 0 {
-		d.addFinding("flags", OK, "", "all responding nodes have the same flags")
-	}
+	return flags
 }
 
 // checkPort checks a node's open files, and the warnings of its HTTP port.
-func (d *doctor) checkPort(node string, c condition) {
+func (d *doctor) checkPort(id string, c node.Condition) {
 	healthy := true
 	if c.Limit > 0 && c.Open*100 >= c.Limit*filesWarningPercent {
 		healthy = false
-		d.addFinding("descriptors", Warning, "raise its limit (ulimit -n, LimitNOFILE=), or add a node", "node %s has %d files open, and its limit is %d", node, c.Open, c.Limit)
+		d.addFinding("descriptors", Warning, "raise its limit (ulimit -n, LimitNOFILE=), or add a node", "node %s has %d files open, and its limit is %d", id, c.Open, c.Limit)
 	}
 	for _, w := range c.Warnings {
 		healthy = false
-		d.addFinding("port", Warning, "", "node %s: %s", node, w)
+		d.addFinding("port", Warning, "", "node %s: %s", id, w)
 	}
 	if healthy {
-		d.addFinding("port", OK, "", "node %s responds, and has %d files open of %d", node, c.Open, c.Limit)
+		d.addFinding("port", OK, "", "node %s responds, and has %d files open of %d", id, c.Open, c.Limit)
 	}
 }
 
@@ -362,7 +330,7 @@ const crashLoopThreshold = 3
 
 // checkCrashes checks for crash loops. The nodes' in-memory histories have only the crashes that another node has
 // witnessed. Crashes of a sole node, or of all nodes together, are read from etcd's history up to rev.
-func (d *doctor) checkCrashes(ctx context.Context, caller *server.Caller, nodes []cluster.Node, conditions []condition, rev int64) {
+func (d *doctor) checkCrashes(ctx context.Context, caller *server.Caller, nodes []cluster.Node, conditions []node.Condition, rev int64) {
 	crashes, began := witnessedCrashes(ctx, caller, nodes)
 	if began.IsZero() {
 		d.addFinding("crashes", Unknown, "", "no node returned its history")

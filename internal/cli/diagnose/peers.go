@@ -8,11 +8,12 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control/history"
+	"github.com/drm-cluster/drm/internal/node"
 )
 
 // checkPeers checks the calls that the nodes have just made to each other. It records one finding for each called node
-// and remedy.
-func (d *doctor) checkPeers(nodes []cluster.Node, conditions []condition) {
+// and remedy, and ignores calls to the nodes in withoutAPI.
+func (d *doctor) checkPeers(nodes []cluster.Node, conditions []node.Condition, withoutAPI map[string]bool) {
 	type failure struct {
 		node, remedy, example string
 		callers               []string
@@ -21,6 +22,9 @@ func (d *doctor) checkPeers(nodes []cluster.Node, conditions []condition) {
 	calls := 0
 	for i, c := range conditions {
 		for _, peer := range c.Peers {
+			if withoutAPI[peer.Node] {
+				continue
+			}
 			if calls++; peer.Error == "" {
 				continue
 			}
@@ -41,11 +45,11 @@ func (d *doctor) checkPeers(nodes []cluster.Node, conditions []condition) {
 }
 
 // checkHistories reports the nodes that could not fetch the history when they started. That is a warning while the
-// node that has the history still runs, because the history can then be saved.
-func (d *doctor) checkHistories(nodes []cluster.Node, conditions []condition) {
+// node that has the history still runs, because the history can then be saved. The nodes in withoutAPI offer none.
+func (d *doctor) checkHistories(nodes []cluster.Node, conditions []node.Condition, withoutAPI map[string]bool) {
 	for i, c := range conditions {
 		f := c.HistoryFailure
-		if f == nil || time.Since(f.At) > history.Retention {
+		if f == nil || withoutAPI[f.Node] || time.Since(f.At) > history.Retention {
 			continue
 		}
 		state := OK

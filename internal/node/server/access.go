@@ -120,7 +120,7 @@ func (a *Access) Describe(n *cluster.Node) {
 }
 
 // CredentialsRemedy says how nodes get credentials for each other.
-const CredentialsRemedy = `give every node an --access-file with the same line "nodes operate TOKEN"`
+const CredentialsRemedy = `give every node an --access-file (in Go, Options.Access.File) with the same line "nodes operate TOKEN"`
 
 // FindUnidentified returns the IDs of the nodes that can't forward requests, because another node requires credentials
 // and they had none when they started.

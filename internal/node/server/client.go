@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -78,9 +79,23 @@ func (c *Caller) Read(ctx context.Context, node cluster.Node, path, by string, i
 	}
 	defer body.Close()
 	if err := json.NewDecoder(body).Decode(into); err != nil {
-		return fmt.Errorf("read the response of node %s at %s: %w", node.ID, node.Address, err)
+		return fmt.Errorf("read the response of node %s at %s: %w", node.ID, node.Address, markForeign(err))
 	}
 	return nil
+}
+
+// ErrForeign means that a server responds at a node's address, but not with drm's API.
+var ErrForeign = errors.New("the server there is not drm's API")
+
+// markForeign returns ErrForeign if err, from decoding a response, shows that the body is not the expected JSON. It
+// returns any other error, such as that of a lost connection, unchanged.
+func markForeign(err error) error {
+	_, malformed := errors.AsType[*json.SyntaxError](err)
+	_, mistyped := errors.AsType[*json.UnmarshalTypeError](err)
+	if malformed || mistyped || errors.Is(err, io.EOF) {
+		return ErrForeign
+	}
+	return err
 }
 
 // get sends a GET request to a node and returns the response body. A status other than 200 is returned as a *Refusal.
@@ -96,6 +111,9 @@ func (c *Caller) get(ctx context.Context, node cluster.Node, path, by string) (i
 		request.Header.Set(forwardedByHeader, by)
 	}
 	response, err := c.roundTrip(request, node.ID)
+	if err != nil && strings.Contains(err.Error(), "malformed HTTP") { // net/http has no type for this error
+		err = ErrForeign
+	}
 	if err != nil {
 		return nil, fmt.Errorf("call node %s at %s: %w", node.ID, node.Address, err)
 	}
@@ -107,6 +125,9 @@ func (c *Caller) get(ctx context.Context, node cluster.Node, path, by string) (i
 		Error string `json:"error"`
 	}
 	if err := json.NewDecoder(io.LimitReader(response.Body, maxResponseBytes)).Decode(&failure); err != nil {
+		if response.StatusCode < http.StatusInternalServerError { // a proxy sends 5xx when the node behind it fails
+			err = markForeign(err)
+		}
 		return nil, fmt.Errorf("read the response of node %s at %s (%s): %w", node.ID, node.Address, response.Status, err)
 	}
 	if c.node != nil && isDenial(response.StatusCode) {

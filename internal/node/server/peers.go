@@ -18,6 +18,9 @@ import (
 // maxPeersChecked limits the calls of CheckPeers, so that checking all nodes of a large cluster takes linear time.
 const maxPeersChecked = 8
 
+// AddressRemedy is the remedy for a node whose address leads to another server than its API.
+const AddressRemedy = "set the node's --advertise to the address of its --listen port; a Go program must serve Handler at the root of Options.Address"
+
 // PeerCheck is the result of a call from one node to another.
 type PeerCheck struct {
 	Node   string `json:"node"`
@@ -68,6 +71,8 @@ func adviseOnCall(err error) string {
 	switch {
 	case errors.As(err, &response) && isDenial(response.Status):
 		return CredentialsRemedy
+	case errors.Is(err, ErrForeign), response != nil && response.Status == http.StatusNotFound:
+		return AddressRemedy
 	case response != nil && response.Status != http.StatusMisdirectedRequest:
 		return "read the log of the called node"
 	case errors.As(err, &name):
@@ -79,5 +84,5 @@ func adviseOnCall(err error) string {
 	case errors.As(err, &network) && network.Op == "remote error": // how crypto/tls reports an alert from the peer
 		return "renew the certificate of the calling node, or add its CA to the --listen-client-ca of the called node"
 	}
-	return "set --advertise on the called node to an address at which the other nodes reach it, and allow that traffic"
+	return "set --advertise (in Go, Options.Address) on the called node to an address at which the other nodes reach it, and allow that traffic"
 }

@@ -1,0 +1,84 @@
+package diagnose
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/node"
+)
+
+// compareReplicas checks that the nodes that run the same program have the same version and flags. Different programs
+// may differ: the version of a Go program is its own, not drm's. flags has those of the responding nodes, by node.
+func (d *doctor) compareReplicas(nodes []cluster.Node, flags map[string]map[string]string) {
+	replicas := map[string][]cluster.Node{}
+	for _, n := range nodes {
+		program := identifyProgram(n, flags[n.ID])
+		replicas[program] = append(replicas[program], n)
+	}
+	sameVersions, sameFlags, hasFlags := true, true, false
+	for _, program := range slices.Sorted(maps.Keys(replicas)) {
+		versions, values := map[string]string{}, map[string]map[string]string{} // values: by flag, then by node
+		for _, n := range replicas[program] {
+			versions[n.ID] = n.Version
+			for name, value := range flags[n.ID] {
+				if values[name] == nil {
+					values[name] = map[string]string{}
+				}
+				values[name][n.ID], hasFlags = value, true
+			}
+		}
+		sameVersions = d.checkConsistent("versions", "version", "finish the upgrade; mixed versions are compatible in the meantime", versions) && sameVersions
+		for _, name := range slices.Sorted(maps.Keys(values)) {
+			sameFlags = d.checkConsistent("flags", "--"+name, "use the same value on these nodes, or a resource's behaviour depends on its holder", values[name]) && sameFlags
+		}
+	}
+	scope := ""
+	if len(replicas) > 1 {
+		scope = " of each program"
+	}
+	if sameVersions {
+		d.addFinding("versions", OK, "", "all nodes%s run the same version", scope)
+	}
+	if sameFlags && hasFlags {
+		d.addFinding("flags", OK, "", "all responding nodes%s have the same flags", scope)
+	}
+}
+
+// identifyProgram returns a text that is equal for the nodes that run the same program, judging by their own kinds and
+// singletons. The built-in kinds don't count, because they differ between releases of drm run. flags is nil unless the
+// node has responded.
+func identifyProgram(n cluster.Node, flags map[string]string) string {
+	own := slices.DeleteFunc(slices.Clone(n.Kinds), control.IsBuiltIn)
+	for label := range n.Labels {
+		if strings.HasPrefix(label, node.SingletonLabel) {
+			own = append(own, label)
+		}
+	}
+	if len(own) == 0 && flags != nil && len(flags) == 0 {
+		return "a Go program with only the built-in kinds"
+	}
+	slices.Sort(own)
+	return strings.Join(own, ",")
+}
+
+// checkConsistent reports whether all nodes have the same value in byNode. If not, it records a warning that lists the
+// nodes by value.
+func (d *doctor) checkConsistent(check, setting, remedy string, byNode map[string]string) (consistent bool) {
+	nodes := map[string][]string{} // by value
+	for _, node := range slices.Sorted(maps.Keys(byNode)) {
+		nodes[byNode[node]] = append(nodes[byNode[node]], node)
+	}
+	if len(nodes) < 2 {
+		return true
+	}
+	var parts []string
+	for _, value := range slices.Sorted(maps.Keys(nodes)) {
+		parts = append(parts, fmt.Sprintf("%q on %s", value, strings.Join(nodes[value], ", ")))
+	}
+	d.addFinding(check, Warning, remedy, "%s is %s", setting, strings.Join(parts, "; "))
+	return false
+}
