@@ -104,6 +104,8 @@
 //	run.go        Runner, Claim and the contexts of a run
 //	status.go     retries, quarantine and status records
 //	trial.go      trying a failing resource on other nodes, and ailing nodes
+//	refusal.go    passing a resource on whose spec this node refuses
+//	stuck.go      reporting runners that don't stop
 //	gap.go        measuring downtime
 //	term.go       a term's leases and node key: joining and leaving
 //	election.go   moving the node's key after an etcd election, and waiting after a deposed leader's revocations

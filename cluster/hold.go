@@ -166,6 +166,7 @@ func (l *Loop) onSpec(h *hold, spec []byte, rev int64, err error) {
 		return
 	}
 	l.markDirty(h)
+	delete(l.view.balance.excluded, h.slot) // those nodes may be able to run the new spec
 	if err != nil && !(IsOverlooked(err) && l.mayHaveRun(h, rev)) {
 		switch {
 		case h.spec != nil && h.isBlocked() && errors.Is(err, errCheckOverdue):
@@ -338,7 +339,9 @@ func (l *Loop) advanceStopped(h *hold, now Instant) {
 		l.readSpec(h)
 	case h.refused.state == stateInvalid && h.spec == nil && !h.lastGoodRead:
 		l.readLastGood(h)
-	case h.isBlocked() || now < h.retry.retryAt:
+	case h.isBlocked():
+		l.passOnRefused(h, now)
+	case now < h.retry.retryAt:
 	case l.waitsForMove(h): // a new run would only be stopped again
 	case h.epoch <= h.spentEpoch, l.isInherited(h.lease):
 		l.rewriteClaim(h)
@@ -436,8 +439,12 @@ func (l *Loop) onRead(h *hold, spec, status Record) {
 // onStatus applies the status record that the previous holder left.
 func (l *Loop) onStatus(h *hold, status Record) {
 	h.adoptStatus(status, l.out.respondedAt)
-	if h.stored.status != nil && h.stored.status.NotHere {
-		l.view.excludeNodes(h.slot, h.stored.status.Tried)
+	switch s := h.stored.status; {
+	case s == nil:
+	case s.NotHere:
+		l.view.excludeNodes(h.slot, s.Tried)
+	case s.SpecRev == h.specRev:
+		l.view.excludeRefusers(h.slot, s.refusedBy)
 	}
 	if h.retry.retryAt != 0 {
 		l.markDirtyAt(h, h.retry.retryAt) // nothing else would mark it dirty at that time
@@ -550,7 +557,7 @@ func (l *Loop) handOff(h *hold) {
 			case res.Done:
 				m.landedRev = ans.Rev
 				l.emit(Event{Type: HandedOff, Key: h.key, Epoch: ans.Rev, Node: to.id})
-				if m.cause == CauseTrial {
+				if m.cause == CauseTrial && h.refused.state == "" { // a refusal says nothing about this node's health
 					l.trials.begin(h, to, l.cfg.Clock())
 				}
 			case errors.Is(err, ErrLeaseNotFound):

@@ -219,14 +219,16 @@ type Status struct {
 	SpecHash string `json:"spec_hash,omitempty"`
 	// Rejected is the error of the newest spec while the last valid one is in use. State may then be that of the runner.
 	Rejected string `json:"rejected,omitempty"`
-	// Tried lists the nodes on which the resource has failed repeatedly, in order.
+	// Tried lists the nodes on which the resource has failed repeatedly or, in the state invalid, that have refused its
+	// spec, in order.
 	Tried []string `json:"tried,omitempty"`
 	// NotHere means that the nodes in Tried can never run the resource, but another node may.
 	NotHere bool `json:"not_here,omitempty"`
 
 	// Copies of the retryState fields, set only at the holder.
-	delay   time.Duration
-	retryAt Instant
+	delay     time.Duration
+	retryAt   Instant
+	refusedBy []TermID
 }
 
 // Trouble returns the error text or, if there is none, the warning.
@@ -744,7 +746,8 @@ func (l *Loop) updateStale(now Instant) (changed bool) {
 		next.Since = was.Since
 	}
 	l.stale = &next
-	if l.registered && !l.reportedStale { // between two attempts to join, the store is not contacted
+	// The store is not contacted between two attempts to join, or while a node that has left waits for its runners.
+	if l.registered && !l.reportedStale && (l.end == nil || l.end.reason != endLeaving) {
 		l.reportedStale = true
 		e := Event{Type: ViewStale, Gap: now.Sub(contact), Err: l.stale}
 		if l.wokeAt > contact {

@@ -61,6 +61,7 @@ type termState struct {
 	nextRevokeAt                             Instant
 
 	closingSince   Instant // when a leaving node began to stop what it can't hand off; no runner starts after that
+	leftAt         Instant // when a leaving node ended the term, until detectStuckAtExit has used it
 	publishing     bool
 	nodeKeyRev     int64  // revision of the last write to this node's key
 	intake         *lease // the intake lease named in this node's key
@@ -357,7 +358,7 @@ func (l *Loop) endTerm(reason string, err error) {
 func (l *Loop) closeTerm(batches chan Batch, unfollow context.CancelFunc) {
 	cause := ErrTrustEnded
 	if l.end.reason == endLeaving {
-		cause = ErrLeaving
+		cause, l.leftAt = ErrLeaving, l.cfg.Clock()
 	}
 	l.reads.Store(nil)
 	close(l.term.stopRenewing)
@@ -423,6 +424,7 @@ func (l *Loop) serveWhile(f func()) {
 		l.publishStats(l.cfg.Clock())
 		select {
 		case <-ticker.C:
+			l.detectStuckAtExit(l.cfg.Clock())
 		case r := <-l.returned:
 			l.onRunReturned(r, l.cfg.Clock())
 		case g := <-l.results:

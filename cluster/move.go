@@ -564,7 +564,7 @@ func (l *Loop) rebalance(now Instant) {
 // node that joins during a sink's outage gets its share afterwards.
 func (l *Loop) mayRebalance(h *hold, now Instant) bool {
 	// an ailing node keeps its healthy resources, and those that a trial would not move
-	eligible := l.health.stage == 0 || h.condition().Err != nil && !h.findStall().Pinned
+	eligible := !h.isStuck() && (l.health.stage == 0 || h.condition().Err != nil && !h.findStall().Pinned)
 	if !eligible || l.judgeMove(h) != stall.Stay {
 		return eligible
 	}

@@ -161,12 +161,12 @@ type run struct {
 	guard      stall.Guard
 
 	// Set by the loop.
-	stopCause     error   // why the run was cancelled; nil while it should continue
-	stopAt        Instant // when it was cancelled
-	reportedStuck bool    // the Stuck event was emitted
-	flushes       bool    // it was given time to deliver its buffer for an optional move
-	lost          bool    // the claim is no longer ours
-	restart       bool    // an operator has requested a restart
+	stopCause error   // why the run was cancelled; nil while it should continue
+	stopAt    Instant // when it was cancelled
+	stuck     error   // why the run counts as stuck; nil: it doesn't
+	flushes   bool    // it was given time to deliver its buffer for an optional move
+	lost      bool    // the claim is no longer ours
+	restart   bool    // an operator has requested a restart
 
 	// Set by the run's goroutine before it sends the run to the loop.
 	err      error

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -225,7 +226,7 @@ func (s *sim) start(name string, change ...func(*cluster.Config)) *simNode {
 		Self:    cluster.Node{ID: name, Address: name + ":7376", Life: cluster.Life{Machine: name, PID: pid}},
 		Store:   n.client,
 		Clock:   n.client.Clock,
-		Runners: map[string]cluster.Runner{"x": &slowRunner{n.process, s.checker, s.over}},
+		Runners: map[string]cluster.Runner{"x": &slowRunner{n.process, s.checker, s.over, isStrict(pid)}},
 		Abort:   aborted,
 		Judge:   s.checkProcess,
 		Observe: func(e cluster.Event) { s.observe(n, e) },
@@ -425,7 +426,7 @@ func (s *sim) healAndSettle(names []string) {
 		n.client.Drift(1)
 	}
 	for key, spec := range s.specs {
-		if spec != "{}" && !paused(spec) {
+		if spec != "{}" && spec != disputedSpec && !paused(spec) {
 			s.put(key, "{}")
 		}
 	}
@@ -440,11 +441,36 @@ func (s *sim) healAndSettle(names []string) {
 		}
 	}
 	time.Sleep(60 * time.Second)
+	s.settleDisputes()
 	s.check()
 	if missing := s.missing(); len(missing) > 0 {
 		s.fail(missing...)
 	}
 	s.checkTolerance(names)
+}
+
+// settleDisputes requires that each resource with disputedSpec runs if a process accepts that spec, and that none moves
+// any more. It then removes these resources, which can't be spread evenly.
+func (s *sim) settleDisputes() {
+	isAccepted := slices.ContainsFunc(slices.Collect(maps.Values(s.nodes)), func(n *simNode) bool { return !isStrict(slices.Index(s.pids, n)) })
+	epochs, held := map[cluster.Key]int64{}, s.checker.heldBy()
+	for key, spec := range s.specs {
+		if spec == disputedSpec {
+			claim, _ := s.memory.Get(cluster.ClaimPath(key))
+			epochs[key] = claim.Rev
+			s.require(held[key] != nil || !isAccepted, "%s doesn't run although a node accepts its spec", key)
+		}
+	}
+	if len(epochs) == 0 {
+		return
+	}
+	time.Sleep(15 * time.Second)
+	for key, epoch := range epochs {
+		claim, _ := s.memory.Get(cluster.ClaimPath(key))
+		s.require(claim.Rev == epoch, "%s keeps moving: want its claim at revision %d, got %d", key, epoch, claim.Rev)
+		s.remove(key)
+	}
+	time.Sleep(15 * time.Second)
 }
 
 func paused(spec string) bool { return strings.Contains(spec, `"paused":true`) }
@@ -497,13 +523,15 @@ func (s *sim) requireBalanced(names []string) {
 	}
 }
 
-// checkTolerance fails the test when some node is more than two resources off its share, rounded either way.
+// checkTolerance fails the test when some node is more than two resources off its share, rounded either way. Rebalancing
+// doesn't undo the moves of refused resources, so each adds one.
 func (s *sim) checkTolerance(names []string) {
 	count, total := s.counts(), 0
 	for _, name := range names {
 		total += count[name]
 	}
-	least, most := total/len(names)-2, (total+len(names)-1)/len(names)+2
+	tolerance := 2 + s.countPassedOn()
+	least, most := total/len(names)-tolerance, (total+len(names)-1)/len(names)+tolerance
 	for _, name := range names {
 		if count[name] < least || count[name] > most {
 			s.fail(fmt.Sprintf("node %s runs %d, want %d to %d: %v", name, count[name], least, most, count))
@@ -511,12 +539,32 @@ func (s *sim) checkTolerance(names []string) {
 	}
 }
 
+// countPassedOn counts the resources that a node has handed off after refusing their spec, without running them.
+func (s *sim) countPassedOn() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	last, passedOn := map[cluster.Key]cluster.EventType{}, map[cluster.Key]bool{}
+	for _, l := range s.trace {
+		if e := l.event; e.Type == cluster.HandedOff && last[e.Key] == cluster.Invalid {
+			passedOn[e.Key] = true
+		}
+		last[l.event.Key] = l.event.Type
+	}
+	return len(passedOn)
+}
+
 // slowRunner's runs do nothing and take a while to stop. Keywords in the spec make them misbehave.
 type slowRunner struct {
 	process *process
 	ledger  *runChecker
 	over    <-chan struct{} // closed when the simulation ends; even hanging runs return then
+	strict  bool            // Check refuses disputedSpec
 }
+
+// disputedSpec is valid for some processes, and invalid for those for which isStrict is true.
+const disputedSpec = `{"disputed":true}`
+
+func isStrict(pid int) bool { return pid%3 != 1 }
 
 // stopping is the longest time that a run takes to stop: almost the stop budget.
 const stopping = 900 * time.Millisecond
@@ -524,7 +572,7 @@ const stopping = 900 * time.Millisecond
 var errRefused = errors.New("the spec requests a permanent failure")
 
 func (r *slowRunner) Check(spec json.RawMessage) error {
-	if strings.Contains(string(spec), "invalid") {
+	if strings.Contains(string(spec), "invalid") || r.strict && string(spec) == disputedSpec {
 		return errors.New("the spec says that it is invalid")
 	}
 	return nil

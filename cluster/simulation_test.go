@@ -40,7 +40,10 @@ func simulate(s *sim) {
 	for _, name := range names {
 		s.start(name)
 	}
-	for range 3 {
+	for round := range 3 {
+		for i := range 2 * round { // they have no last valid spec
+			s.put(resource(40+i), disputedSpec)
+		}
 		for range 25 {
 			time.Sleep(time.Duration(s.rng.Int64N(int64(3 * time.Second))))
 			s.fault(names)

@@ -47,6 +47,7 @@ type retryState struct {
 	since             time.Time
 	healthySince      Instant  // since when the resource has been healthy; 0: it isn't
 	tried             []string // nodes on which it failed repeatedly, in order
+	refusedBy         []TermID // the terms of the nodes in tried, if those have refused the spec; see passOnRefused
 
 	signedError string // the error that signature was computed from
 	signature   signature
@@ -75,7 +76,7 @@ func (h *hold) adoptStatus(rec Record, now Instant) {
 	if json.Unmarshal(rec.Value, &stored) != nil || s.State == "" {
 		return
 	}
-	h.stored.status = &s
+	h.stored.status, s.refusedBy = &s, stored.RefusedBy
 	h.stored.hasLastGood = h.stored.hasLastGood || s.State == stateInvalid // to be deleted once the spec is valid
 	if s.SpecRev != h.specRev {
 		return
@@ -90,6 +91,8 @@ func (h *hold) adoptStatus(rec Record, now Instant) {
 		state = stateFailed
 	}
 	switch state {
+	case stateStopping: // the earlier holder's runner was stuck, which says nothing about the next
+		return
 	case stateQuarantined:
 		h.refused = refusal{state: s.State, rev: s.SpecRev, err: errors.New(s.Error)}
 		return
@@ -97,6 +100,7 @@ func (h *hold) adoptStatus(rec Record, now Instant) {
 		h.refused = refusal{state: s.State, rev: s.SpecRev}
 		return
 	case stateInvalid:
+		t.tried = nil         // see passOnRefused; if this node accepts the spec, the resource has failed nowhere
 		if h.warning != nil { // the spec was rejected when it was put, and has never run
 			h.refuse(stateInvalid, h.warning)
 			h.spec, h.warning = nil, nil
@@ -115,16 +119,21 @@ func (h *hold) adoptStatus(rec Record, now Instant) {
 }
 
 // condition returns the hold's current state and error, preferring what its runner has reported. An earlier error is
-// shown until the runner reports its own or has run for failureResetAfter.
+// shown until the runner reports its own or has worked.
 func (h *hold) condition() Condition {
 	c, t := Condition{State: stateStarting}, h.retry
 	switch {
 	case h.run == nil && h.refused.state != "":
 		return Condition{State: h.refused.state, Err: h.refused.err, Attempts: t.failures}
 	case h.run != nil && h.run.stopCause != nil:
-		return Condition{State: stateStopping}
+		return Condition{State: stateStopping, Err: h.run.stuck}
 	case h.run != nil && h.run.condition.Load() != nil:
 		c = *h.run.condition.Load()
+		if a, _ := h.run.guard.AssessHealth(); c.Err == nil && a.IsOpening {
+			if c.Err = a.Err; c.Err == nil && t.lastCondition != nil {
+				c.Err = t.lastCondition.Err
+			}
+		}
 	case t.lastCondition != nil && t.failures == 0:
 		return *t.lastCondition
 	case h.run != nil:
@@ -143,9 +152,9 @@ func (h *hold) condition() Condition {
 
 // failedAttempts reports whether the hold has an error that another node might not have, and how many attempts have
 // failed on this node. A hold with a refusal doesn't count as failing, because no node can run its spec. The
-// unanswered deliveries of a run count by their duration; see package stall.
+// unanswered deliveries of a run and the errors that a handler reports count by their duration; see package stall.
 func (h *hold) failedAttempts() (attempts int, failing bool) {
-	if h.refused.state != "" {
+	if h.refused.state != "" || h.isStuck() {
 		return 0, false
 	}
 	c := h.condition()
@@ -157,10 +166,42 @@ func (h *hold) failedAttempts() (attempts int, failing bool) {
 	} else if unanswered.HasBegun() {
 		return 1, true
 	}
+	if h.run != nil && c.Err != nil {
+		if a, _ := h.run.guard.AssessHealth(); a.Err != nil {
+			return h.countReportedFailures(a), true
+		}
+	}
 	if h.retry.delay > 0 { // the server has responded, so another node would do no better
 		return 0, c.Err != nil
 	}
 	return c.Attempts - h.retry.inheritedAttempts, c.Err != nil
+}
+
+// countReportedFailures returns how many failed attempts the errors that a running handler reports are worth.
+func (h *hold) countReportedFailures(a stall.Assessment) int {
+	switch {
+	case IsPermanent(a.Err) || callback.Delay(a.Err) > 0: // another node would do no better
+		return 0
+	case a.FailingFor >= failureResetAfter:
+		return attemptsBeforeTrial
+	}
+	return 1
+}
+
+// hasWorked reports whether r was healthy for long enough that the failures of earlier runs no longer count.
+func (r *run) hasWorked(now Instant) bool {
+	if a, isTracked := r.guard.AssessHealth(); isTracked {
+		return a.HasWorked
+	}
+	return now.Sub(r.startedAt) >= failureResetAfter
+}
+
+// forgetFailures resets the backoff, because a run has worked.
+func (t *retryState) forgetFailures() {
+	if t.failures > 0 { // the earlier holders' attempts are among them, and not among those that a runner counts itself
+		t.inheritedAttempts = 0
+	}
+	t.failures, t.err, t.delay = 0, nil, 0
 }
 
 // findStall returns what the hold's run has reported about its deliveries, or the zero value.
@@ -176,8 +217,9 @@ func (h *hold) updateHealth(self string, now Instant) (failsRepeatedly bool) {
 		return false
 	}
 	t := h.mutableRetry()
-	if h.run != nil && now.Sub(h.run.startedAt) >= failureResetAfter {
-		t.failures, t.err, t.lastCondition, t.delay = 0, nil, nil, 0
+	if h.run != nil && h.run.hasWorked(now) {
+		t.forgetFailures()
+		t.lastCondition = nil
 	}
 	attempts, failing := h.failedAttempts()
 	failsRepeatedly = failing && attempts >= attemptsBeforeTrial
@@ -206,8 +248,8 @@ func (l *Loop) onRunEnded(h *hold, r *run, now Instant) {
 	case IsPermanent(r.err):
 		l.quarantine(h, r.err)
 		return
-	case now.Sub(r.startedAt) >= failureResetAfter:
-		t.failures = 0
+	case r.hasWorked(now):
+		t.forgetFailures()
 	}
 	t.failures++
 	t.err = r.err
@@ -328,8 +370,9 @@ func (l *Loop) scanHolds(now Instant) {
 		}
 		l.recordSignature(h, now)
 		l.limitFlush(h, now)
-		l.reportStuckRunner(h, now)
+		l.detectStuckRunner(h, now)
 		l.syncLastGood(h) // first, because it matters more and a hold has one write in flight at a time
+		l.passOnRefused(h, now)
 		if budget > 0 && l.syncStatus(h, now) {
 			budget--
 		}
@@ -352,23 +395,6 @@ func (l *Loop) findRestEnd(began Instant) Instant {
 	return ended.Add(min(scanRestFactor*ended.Sub(began), maxScanRest))
 }
 
-// reportStuckRunner emits Stuck once for a cancelled runner that has not returned although its lease is trusted. The
-// resource can then be neither restarted nor moved. Its move is abandoned, so that other moves need not wait for it.
-func (l *Loop) reportStuckRunner(h *hold, now Instant) {
-	timeout := 5*l.term.timing.stop + l.cfg.StopGrace
-	if h.run != nil && h.run.flushes {
-		timeout += stall.MaxFlush
-	}
-	if h.run == nil || h.run.stopCause == nil || h.run.reportedStuck || now.Sub(h.run.stopAt) < timeout {
-		return
-	}
-	h.run.reportedStuck = true
-	h.move = nil
-	l.emit(Event{Type: Stuck, Key: h.key, Epoch: h.run.epoch, Err: fmt.Errorf(
-		"stop resource: its runner was cancelled (%w) and has not returned for %v; the resource can't restart or move until it does",
-		h.run.stopCause, timeout)})
-}
-
 // syncStatus writes the hold's status record while it has an error, warning or refusal, and deletes the record once it
 // is healthy. It reports whether it has queued a write.
 func (l *Loop) syncStatus(h *hold, now Instant) bool {
@@ -376,7 +402,7 @@ func (l *Loop) syncStatus(h *hold, now Instant) bool {
 	unhealthy := c.Err != nil || h.warning != nil || h.run == nil && h.refused.state != ""
 	since := now.Sub(n.writtenAt)
 	switch {
-	case n.writing || h.requestPending || h.epoch == 0 || h.run != nil && h.run.stopCause != nil:
+	case n.writing || h.requestPending || h.epoch == 0 || h.run != nil && h.run.stopCause != nil && !h.isStuck():
 		return false
 	case !unhealthy && (!n.mayHaveStatus() || h.run == nil || n.writtenAt != 0 && since < minStatusInterval):
 		return false
@@ -409,11 +435,13 @@ type storedStatus struct {
 	*Status
 	// Delay is retryState.delay. The next holder waits until NextTry for at most this long, in case the clocks differ.
 	Delay Duration `json:"retry_after,omitempty"`
+	// RefusedBy is retryState.refusedBy.
+	RefusedBy []TermID `json:"refused_by,omitempty"`
 }
 
 // encodeStatus encodes the value of a status key.
 func encodeStatus(s *Status) []byte {
-	stored := storedStatus{s, Duration(s.delay)}
+	stored := storedStatus{s, Duration(s.delay), s.refusedBy}
 	text, err := json.Marshal(stored)
 	if err != nil { // a runner has reported a time that JSON can't hold
 		s.NextTry = time.Time{}
@@ -431,6 +459,7 @@ func (l *Loop) buildStatus(h *hold, c Condition, now Instant) *Status {
 	s := &Status{
 		Node: l.cfg.Self.ID, Epoch: h.epoch, State: c.State, Attempts: c.Attempts, NextTry: c.NextTry,
 		Since: t.since, SpecRev: h.specRev, Tried: t.tried, NotHere: IsNotHere(c.Err), delay: t.delay, retryAt: t.retryAt,
+		refusedBy: t.refusedBy,
 	}
 	s.Error, s.Warning = truncateError(c.Err), truncateError(h.warning)
 	if h.refused.state == stateInvalid && !h.isBlocked() {
@@ -456,10 +485,11 @@ func truncateError(err error) string {
 	return strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
 }
 
-// mustWriteNow reports whether s differs from last in its node, its number of tried nodes or its rejected spec. Such a
-// change bypasses the write interval.
+// mustWriteNow reports whether s differs from last in its node, its tried nodes, its rejected spec, or in whether its
+// runner is stuck. Such a change bypasses the write interval.
 func (s *Status) mustWriteNow(last *Status) bool {
-	return s.Node != last.Node || len(s.Tried) != len(last.Tried) || s.Rejected != last.Rejected
+	return s.Node != last.Node || !slices.Equal(s.Tried, last.Tried) || s.Rejected != last.Rejected ||
+		(s.State == stateStopping) != (last.State == stateStopping)
 }
 
 // sameAs reports whether s has the same content as last, ignoring times and the epoch.
@@ -490,8 +520,11 @@ func (l *Loop) clearStoredState(h *hold) bool {
 // no write is needed. If one is, a request is in flight whose response marks the hold dirty.
 func (l *Loop) syncLastGood(h *hold) bool {
 	n := &h.stored
-	want := h.refused.state == stateInvalid && h.refused.rev != h.specRev && l.releaseReason(h) == nil
+	isInvalid := h.refused.state == stateInvalid && l.releaseReason(h) == nil
+	want := isInvalid && h.refused.rev != h.specRev
 	switch {
+	case isInvalid && h.spec == nil: // another node may accept the one that an earlier holder has stored
+		return true
 	case want == n.hasLastGood && !n.lastGoodDoubt.NeedsWrite() || l.awaitsCheck(h.key): // a pending verdict may change want
 		return true
 	case n.writing || h.requestPending:

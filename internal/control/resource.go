@@ -159,7 +159,7 @@ func (r *Resource) applyClaim(claim cluster.ClaimValue) {
 }
 
 // statusApplies reports whether Status describes the resource as it is now. An earlier holder's status does if it ends
-// the work on this spec, since the next holder adopts it.
+// the work on this spec, since the next holder adopts it. So does a refusal of the spec, until that holder accepts it.
 func (r *Resource) statusApplies() bool {
 	switch s := r.Status; {
 	case s == nil, s.State == stateDone && s.SpecRev < r.SpecRev:
@@ -167,7 +167,7 @@ func (r *Resource) statusApplies() bool {
 	case s.Node == r.Holder:
 		return true
 	default:
-		return s.SpecRev == r.SpecRev && (s.State == stateDone || s.State == stateQuarantined)
+		return s.SpecRev == r.SpecRev && (s.State == stateDone || s.State == stateQuarantined || s.State == stateInvalid)
 	}
 }
 
@@ -190,7 +190,7 @@ func (r *Resource) Reason() string {
 	switch {
 	case r.Pending != nil:
 		return r.Pending.Reason + ": " + r.Pending.Detail
-	case r.SpecRev == 0 && r.State != StateMalformed:
+	case r.SpecRev == 0 && r.State != StateMalformed && !r.isStuck():
 		return "it was removed, and is about to be stopped"
 	case r.isWaitingToStart() && r.Error == "" && r.RecordedState == StateWaiting:
 		return "it waits for its turn to connect, behind connect_limit or a busy server, etcd or node"
@@ -199,6 +199,9 @@ func (r *Resource) Reason() string {
 	}
 	return r.Error
 }
+
+// isStuck reports whether the resource's run was cancelled, and its holder has given up waiting for it.
+func (r *Resource) isStuck() bool { return r.State == StateStopping && r.Error != "" }
 
 // isWaitingToStart reports whether the resource has a holder on which it waits for its turn.
 func (r *Resource) isWaitingToStart() bool { return r.Phase == Pending && r.Holder != "" }

@@ -200,7 +200,7 @@ func (c *Client) requestRestart(ctx context.Context, before *Resource, timeout *
 		if err != nil || r.Epoch > epoch {
 			return Restart{r.Holder, r.Epoch}, err
 		}
-		if r.State == StateStopping {
+		if r.State == StateStopping && !r.isStuck() {
 			timeout.Reset(RestartTimeout)
 		}
 	}

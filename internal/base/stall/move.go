@@ -24,11 +24,12 @@ const (
 // fails just then. The source is not being read, so waiting for ever would lose more than it saves.
 const MaxFlush = time.Minute
 
-// Guard connects one run with its node, for optional moves. The zero value permits every move. Only the node's loop may
-// call BeginFlush and EndFlush.
+// Guard connects one run with its node, for optional moves and its Health. The zero value permits every move. Only the
+// node's loop may call BeginFlush and EndFlush.
 type Guard struct {
 	judge    atomic.Pointer[func() Verdict]
 	flushEnd atomic.Pointer[chan struct{}]
+	health   atomic.Pointer[Health]
 }
 
 // GuardKey is the key under which the contexts of a run have its *Guard.

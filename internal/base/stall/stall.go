@@ -4,6 +4,8 @@
 // attempts. The run reports an *Error in its condition instead. Only failures without an answer count towards a trial
 // on another node, because any answer shows that this machine reaches the destination.
 //
+// A user's handler counts no attempts, so the node judges it by its reports, through a Health.
+//
 // A run with buffered messages can refuse a trial, and any other optional move, through its Guard.
 //
 // In turn, the node tells a run of an operator's retry: by Error.Retry or, if it starts a new run, by MarkRetry.

@@ -1,0 +1,118 @@
+package stall
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// sign is what a report says about a handler.
+type sign int
+
+const (
+	silent  sign = iota // nothing shows whether the handler works
+	opening             // it is trying to connect
+	working
+	failing
+)
+
+// proofTimes has how long a run must show a sign before its earlier failures are forgotten. A handler that reports
+// success and fails at once must still back off. An attempt to connect can take minutes, as when packets are dropped.
+var proofTimes = [...]time.Duration{working: 5 * time.Second, silent: time.Minute, opening: 5 * time.Minute}
+
+// findSign returns what a report says.
+func findSign(state string, err error) sign {
+	switch {
+	case err != nil:
+		return failing
+	case state == "connecting" || state == "reconnecting" || state == "dialing":
+		return opening
+	case state == "starting" || state == "waiting": // for a turn to connect, or for the next job
+		return silent
+	}
+	return working
+}
+
+// IsWorking reports whether a handler's report says that it works.
+func IsWorking(state string, err error) bool { return findSign(state, err) == working }
+
+// Health follows the reports of one run of a user's handler. Built-in kinds have none, because they count their own
+// attempts. The methods may be called concurrently.
+type Health struct {
+	mu        sync.Mutex
+	sign      sign
+	since     time.Time     // when sign began
+	worked    time.Duration // the time with the sign working before that, since failingAt or the start
+	hasWorked bool
+	err       error     // the last error, until the run is healthy again
+	failingAt time.Time // when the first of these errors was reported
+}
+
+// Assessment is a Health at one moment.
+type Assessment struct {
+	HasWorked bool // the run was healthy at some time, so earlier failures no longer count
+	IsOpening bool // the run is trying to connect, which doesn't end an error
+	// Err is the last error, and FailingFor the time since the first. Both are zero once the run is healthy again.
+	Err        error
+	FailingFor time.Duration
+}
+
+// TrackHealth returns a new Health, by which the node judges the run of ctx from now on.
+func TrackHealth(ctx context.Context) *Health {
+	h := &Health{since: time.Now()}
+	if g := FindGuard(ctx); g != nil {
+		g.health.Store(h)
+	}
+	return h
+}
+
+// AssessHealth returns the state of the run's Health. isTracked is false if the run has none.
+func (g *Guard) AssessHealth() (a Assessment, isTracked bool) {
+	h := g.health.Load()
+	if h == nil {
+		return a, false
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	now := time.Now()
+	h.checkProof(now)
+	a = Assessment{HasWorked: h.hasWorked, IsOpening: h.sign == opening, Err: h.err}
+	if h.err != nil {
+		a.FailingFor = now.Sub(h.failingAt)
+	}
+	return a, true
+}
+
+// RecordReport records the handler's state and its current error, if any.
+func (h *Health) RecordReport(state string, err error) {
+	next := findSign(state, err)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	now := time.Now()
+	h.checkProof(now)
+	if next != h.sign {
+		if h.sign == working {
+			h.worked += now.Sub(h.since)
+		}
+		h.sign, h.since = next, now
+	}
+	if err == nil {
+		return
+	}
+	if h.err == nil {
+		h.failingAt, h.worked = now, 0
+	}
+	h.err = err
+}
+
+// checkProof forgets the run's errors if its sign has lasted long enough. Periods of work add up, so that a handler
+// which reports a few failed messages among many counts as working.
+func (h *Health) checkProof(now time.Time) {
+	lasted := now.Sub(h.since)
+	if h.sign == working {
+		lasted += h.worked
+	}
+	if h.sign != failing && lasted >= proofTimes[h.sign] {
+		h.hasWorked, h.err = true, nil
+	}
+}
