@@ -78,6 +78,7 @@ func runWorker(p process, s *settings, open func(*worker) error) (err error) {
 	if err != nil {
 		return withExitCode(exitError, err)
 	}
+	supervise.ReportCrashes(supervise.CrashFD)
 	reportPipe.Report(cluster.Guarded{}) // signal handlers are installed, so the supervisor may start forwarding
 	leaving, drain := context.WithCancel(context.Background())
 	defer drain()

@@ -53,7 +53,7 @@ type Extension struct {
 	Observers []func(cluster.Event)
 	// Services run until the node has left the cluster. An error from one makes the node leave.
 	Services []func(context.Context) error
-	// BeforeRun is cluster.Config.Begin.
+	// BeforeRun is called on the goroutine of each run, before the runner.
 	BeforeRun func(cluster.Claim)
 	// Certificates returns the expiries of the certificates that the running resources use.
 	Certificates func() []certs.Expiry

@@ -13,6 +13,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/retention"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/feed/drain"
+	"github.com/drm-cluster/drm/internal/node/crash"
 	"github.com/drm-cluster/drm/internal/node/logs"
 	"github.com/drm-cluster/drm/lease"
 )
@@ -83,7 +84,7 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 		Self: self, Store: n.history.WrapStore(n.store), Runners: n.runners, Clock: n.clock,
 		Reads: []string{events.Form, retention.Form, control.FormRestart, control.FormRestartDone},
 		TTL:   n.cfg.TTL, Slack: n.cfg.TakeoverSlack, DrainTimeout: n.cfg.DrainTimeout, Abort: n.closed, Judge: checkLiveness,
-		StopBudget: n.cfg.StopTimeout, ClaimsPerLease: perLease, Guard: n.newLeaseReporter(), Exit: n.exitFenced, Begin: n.extension.BeforeRun,
+		StopBudget: n.cfg.StopTimeout, ClaimsPerLease: perLease, Guard: n.newLeaseReporter(), Exit: n.exitFenced, Begin: n.beginRun,
 		StopGrace:   n.cfg.StopGrace,
 		OutliveNaps: n.cfg.NewLeaseReporter == nil, // a supervisor kills a process that was paused for too long
 		Observe: func(e cluster.Event) {
@@ -92,6 +93,14 @@ func (n *Node) newLoop(observers ...func(cluster.Event)) (*cluster.Loop, error) 
 			}
 		},
 	})
+}
+
+// beginRun implements cluster.Config.Begin.
+func (n *Node) beginRun(c cluster.Claim) {
+	crash.LabelRun(context.Background(), c.Key)
+	if n.extension.BeforeRun != nil {
+		n.extension.BeforeRun(c)
+	}
 }
 
 // services returns the background tasks that run beside the loop.

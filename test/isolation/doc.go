@@ -17,5 +17,7 @@
 //   - A server that is slow but parallel gets all the requests at once that the specs allow.
 //   - No event reaches an account whose spec doesn't select it (selection.go).
 //
+// TestCrashingTenant adds the neighbour that only a user's handler can be: one that crashes its process.
+//
 // Webhooks need etcd, and Redis feeds a Redis server, so only real processes run those.
 package isolation

@@ -18,13 +18,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// workerVariable passes a worker the pid of its supervisor and the descriptors of its report pipe and lifeline. The
+// workerVariable passes a worker the pid of its supervisor and the descriptors of its pipes. The
 // worker unsets it immediately, and it is valid only in a child of that pid.
 const workerVariable = "SUPERVISED_BY"
 
 // Program starts this program again as its own worker, supervises it, and exits with the worker's status. The worker
-// gets the same arguments, environment, descriptors, process group and ignored signals. Program returns only if the
-// worker can't be started.
+// gets the same arguments, descriptors, process group and ignored signals, and the environment of WithLabelsInCrashes.
+// Program returns only if the worker can't be started.
 func Program(log *slog.Logger) (err error) {
 	runOnMainThread(func() { err = superviseProgram(log) }, maxThreadSearch)
 	return err
@@ -33,7 +33,7 @@ func Program(log *slog.Logger) (err error) {
 // superviseProgram implements Program. It should run on the main thread; see signalFilter.receive.
 func superviseProgram(log *slog.Logger) error {
 	signals := catchSignals()
-	s, err := startSelf(Options{Log: log, Signals: signals.forward, sharesGroup: true})
+	s, err := startSelf(WithLabelsInCrashes(os.Environ()), Options{Log: log, Signals: signals.forward, sharesGroup: true})
 	if err != nil {
 		signals.stop()
 		return err
@@ -52,7 +52,7 @@ func superviseProgram(log *slog.Logger) error {
 func Wrap(signals chan os.Signal, ignored []os.Signal, warn func(string), reread LoginReader) (code int, status syscall.WaitStatus, err error) {
 	signal.Notify(signals, WrapperSignals()...)
 	restore := IgnoreDuringStart(signals, ignored)
-	s, err := startSelf(Options{Log: slog.New(slog.DiscardHandler), Signals: signals, warn: warn, rereadLogin: reread})
+	s, err := startSelf(os.Environ(), Options{Log: slog.New(slog.DiscardHandler), Signals: signals, warn: warn, rereadLogin: reread})
 	restore()
 	if err != nil {
 		return 0, 0, err
@@ -62,10 +62,10 @@ func Wrap(signals chan os.Signal, ignored []os.Signal, warn func(string), reread
 }
 
 // startSelf starts this program again as a worker, and hands the inherited descriptors over to it.
-func startSelf(o Options) (*supervisor, error) {
+func startSelf(env []string, o Options) (*supervisor, error) {
 	inherited := inheritedDescriptors()
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-	cmd.Args[0] = os.Args[0]
+	cmd.Args[0], cmd.Env = os.Args[0], env
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	o.forwardOnly = true
 	s, err := startWorker(cmd, o, passUnderOwnNumbers)
@@ -77,13 +77,15 @@ func startSelf(o Options) (*supervisor, error) {
 
 // passUnderOwnNumbers lets the worker inherit its pipes under their current descriptor numbers. Fixed numbers would
 // replace descriptors that the program was started with, such as an activated socket.
-func passUnderOwnNumbers(cmd *exec.Cmd, reportPipe, lifeline *os.File) error {
-	for _, f := range []*os.File{reportPipe, lifeline} {
+func passUnderOwnNumbers(cmd *exec.Cmd, pipes ...*os.File) error {
+	variable := fmt.Sprintf("%s=%d", workerVariable, os.Getpid())
+	for _, f := range pipes {
 		if _, err := unix.FcntlInt(f.Fd(), unix.F_SETFD, 0); err != nil {
 			return fmt.Errorf("pass a pipe to the worker: %w", err)
 		}
+		variable += fmt.Sprint(" ", f.Fd())
 	}
-	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d %d %d", workerVariable, os.Getpid(), reportPipe.Fd(), lifeline.Fd()))
+	cmd.Env = append(cmd.Env, variable)
 	return nil
 }
 
@@ -140,14 +142,15 @@ var ErrNotChild = errors.New("the supervisor is gone")
 func OpenWorker() (reportPipe *Pipe, gone <-chan struct{}, err error) {
 	value := os.Getenv(workerVariable)
 	_ = os.Unsetenv(workerVariable)
-	var supervisor, reportFD, lifelineFD int
-	if n, _ := fmt.Sscan(value, &supervisor, &reportFD, &lifelineFD); n != 3 {
+	var supervisor, reportFD, lifelineFD, crashFD int
+	if n, _ := fmt.Sscan(value, &supervisor, &reportFD, &lifelineFD, &crashFD); n != 4 {
 		return nil, nil, nil
 	}
 	if supervisor != os.Getppid() {
 		return nil, nil, ErrNotChild
 	}
 	adoptIdentity(supervisor)
+	ReportCrashes(crashFD)
 	if gone, _, err = OpenLifeline(lifelineFD); err != nil {
 		return nil, nil, err
 	}

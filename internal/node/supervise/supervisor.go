@@ -6,7 +6,8 @@
 //
 //	supervisor ──── starts ────▶ worker
 //	     ▲                          │
-//	     └── report pipe: the worker's leases, their trust deadline, the etcd configuration
+//	     ├── report pipe: the worker's leases, their trust deadline, the etcd configuration
+//	     └── crash pipe: the runtime's report of a crash, which may name a resource
 //	     lifeline: a pipe that closes when the supervisor exits for any reason
 //
 // A worker starts and stops external programs with Commands.
@@ -25,14 +26,16 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/node/crash"
 	"github.com/drm-cluster/drm/internal/node/logs"
 	"github.com/drm-cluster/drm/lease"
 )
 
-// Descriptors under which a worker that Run has started inherits its two pipes.
+// Descriptors under which a worker that Run has started inherits its pipes.
 const (
 	ReportFD   = 3
 	LifelineFD = 4
+	CrashFD    = 5
 )
 
 // ExitFenced is the exit code of a process that was terminated because its trust deadline passed.
@@ -64,10 +67,10 @@ type Options struct {
 type LoginReader = func() (user, password string, err error)
 
 // Run starts cmd as a worker and supervises it. It returns the exit code after the worker and all of its descendants
-// have exited and its leases are released. The worker inherits its pipes as ReportFD and LifelineFD.
+// have exited and its leases are released. The worker inherits its pipes as ReportFD, LifelineFD and CrashFD.
 func Run(cmd *exec.Cmd, o Options) (code int, err error) {
-	s, err := startWorker(cmd, o, func(cmd *exec.Cmd, reportPipe, lifeline *os.File) error {
-		cmd.ExtraFiles = []*os.File{reportPipe, lifeline}
+	s, err := startWorker(cmd, o, func(cmd *exec.Cmd, pipes ...*os.File) error {
+		cmd.ExtraFiles = pipes
 		return nil
 	})
 	if err != nil {
@@ -77,8 +80,9 @@ func Run(cmd *exec.Cmd, o Options) (code int, err error) {
 	return code, nil
 }
 
-// startWorker starts cmd, after passPipes has arranged for it to inherit the worker's ends of both pipes.
-func startWorker(cmd *exec.Cmd, o Options, passPipes func(cmd *exec.Cmd, reportPipe, lifeline *os.File) error) (_ *supervisor, err error) {
+// startWorker starts cmd, after passPipes has arranged for it to inherit the worker's ends of the report pipe,
+// the lifeline and the crash pipe, in that order.
+func startWorker(cmd *exec.Cmd, o Options, passPipes func(cmd *exec.Cmd, pipes ...*os.File) error) (_ *supervisor, err error) {
 	s := &supervisor{Options: o, clock: lease.Boottime, logQueue: logs.NewQueue(o.Log.Handler())}
 	s.Log = slog.New(s.logQueue)
 	if s.warn == nil {
@@ -91,7 +95,7 @@ func startWorker(cmd *exec.Cmd, o Options, passPipes func(cmd *exec.Cmd, reportP
 	if err != nil {
 		return nil, err
 	}
-	var reportEnd, lifelineEnd *os.File
+	var reportEnd, lifelineEnd, crashEnd *os.File
 	s.reportPipe, reportEnd, err = newReportPipe()
 	if err != nil {
 		return nil, err
@@ -102,7 +106,12 @@ func startWorker(cmd *exec.Cmd, o Options, passPipes func(cmd *exec.Cmd, reportP
 		return nil, fmt.Errorf("open lifeline: %w", err)
 	}
 	defer lifelineEnd.Close()
-	if err := passPipes(cmd, reportEnd, lifelineEnd); err != nil {
+	s.crashPipe, crashEnd, err = os.Pipe()
+	if err != nil {
+		return nil, fmt.Errorf("open pipe for crashes: %w", err)
+	}
+	defer crashEnd.Close()
+	if err := passPipes(cmd, reportEnd, lifelineEnd, crashEnd); err != nil {
 		return nil, err
 	}
 	s.worker, err = s.reaper.start(cmd, !o.sharesGroup)
@@ -139,7 +148,7 @@ const (
 	WorkerEnded   = "worker ended"
 )
 
-// supervisor watches one worker, and knows nothing about resources. It kills the worker when its trust deadline passes.
+// supervisor watches one worker, and doesn't follow its resources. It kills the worker when its trust deadline passes.
 // When the worker and all of its descendants have exited, it releases the worker's leases.
 type supervisor struct {
 	Options
@@ -149,12 +158,14 @@ type supervisor struct {
 	reportPipe *reportReader
 	stores     storeSet
 	lifeline   *os.File   // the write end
+	crashPipe  *os.File   // the read end
 	logQueue   logs.Queue // the handler of Log
 
 	pendingSignals []os.Signal // received before the worker could handle signals
 	stopRequests   int         // signals received, other than SIGHUP
 	fenced         bool        // the worker was killed because its deadline had passed
 	activity       activity
+	cause          *crash.Cause // the resource that has crashed the worker, or nil
 }
 
 // watch waits for the worker to exit, kills its remaining descendants, and releases its leases. It returns the
@@ -162,6 +173,7 @@ type supervisor struct {
 func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
 	defer s.logQueue.Flush()
 	defer s.lifeline.Close()
+	defer s.crashPipe.Close()
 	status = s.awaitExit()
 	exitedAt := time.Now()
 	code = ExitCode(status)
@@ -181,6 +193,10 @@ func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
 		level = slog.LevelWarn
 	}
 	s.Log.Log(context.Background(), level, WorkerEnded, "worker", s.worker.PID, "code", code)
+	s.cause = s.readCrashCause()
+	if c := s.cause; c != nil {
+		s.Log.Error("a goroutine of a resource crashed the worker", "kind", c.Key.Kind, "resource", c.Key.ID, "err", c.What)
+	}
 	if left > 0 {
 		s.Log.Warn("killed the worker's remaining processes", "processes", left)
 	}
@@ -307,7 +323,12 @@ func (s *supervisor) revokeLeases(n int, g *nodeState, code int, exitedAt time.T
 			return
 		}
 	}
-	if err := cluster.EndTerm(ctx, store, g.Guarded, DescribeExit(code), s.sinceLastRun(g, exitedAt)); err != nil {
+	how := DescribeExit(code)
+	if s.cause != nil {
+		how = "its worker was crashed by a goroutine of " + s.cause.Key.String()
+		s.recordCrash(store, g.Term, *s.cause)
+	}
+	if err := cluster.EndTerm(ctx, store, g.Guarded, how, s.sinceLastRun(g, exitedAt)); err != nil {
 		s.Log.Error("revoke leases; those left expire with their TTL", "leases", len(ids), "err", err)
 		return
 	}

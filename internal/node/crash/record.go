@@ -1,0 +1,97 @@
+package crash
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/drm-cluster/drm/cluster"
+)
+
+const (
+	// crashesBeforeHold is the number of crashes in a row from which a resource is held back. One is not enough: a
+	// goroutine that serves many resources has the label of the one that started it.
+	crashesBeforeHold = 3
+	// The time for which a resource is held back doubles with each crash, from firstHold to maxHold.
+	firstHold, maxHold = 2 * time.Minute, 24 * time.Hour
+	// streakWindow is how long a resource must have been allowed to run without a crash for its count to start again.
+	streakWindow = time.Hour
+)
+
+// streakName is the name of the streak in a resource's state. The status can't hold it, because that is deleted as soon
+// as a run seems to work.
+const streakName = "crashes"
+
+// streak counts the crashes in a row that have named a resource.
+type streak struct {
+	Count   int       `json:"count"`
+	NextTry time.Time `json:"next_try"` // from when the resource could run again after the last
+}
+
+// addCrash counts a crash, and returns for how long the resource is held back.
+func (s *streak) addCrash(now time.Time) (hold time.Duration) {
+	if now.Sub(s.NextTry) > streakWindow {
+		s.Count = 0
+	}
+	s.Count++
+	if s.Count >= crashesBeforeHold {
+		hold = min(firstHold<<min(s.Count-crashesBeforeHold, 16), maxHold)
+	}
+	s.NextTry = now.Add(hold)
+	return hold
+}
+
+// status is the value of a status key, as a holder writes it for a run that has returned an error of drm.RetryAfter.
+type status struct {
+	cluster.Status
+	RetryAfter cluster.Duration `json:"retry_after,omitempty"`
+}
+
+// Record counts a crash of the worker that had the given term, and stores it as the resource's status. The next holder
+// reads that, so Record must precede the end of the term. It does nothing unless the term still holds the resource, and
+// returns for how long the resource is held back.
+func Record(ctx context.Context, store cluster.Store, term cluster.TermID, c Cause) (hold time.Duration, err error) {
+	claimPath, streakPath := cluster.ClaimPath(c.Key), cluster.StatePath(c.Key, streakName)
+	found, err := store.Commit(ctx, []cluster.Op{{Read: []string{claimPath, cluster.ResourcePath(c.Key), streakPath}}})
+	if err != nil {
+		return 0, fmt.Errorf("read the crashes of %s: %w", c.Key, err)
+	}
+	claim, spec, stored := found.Results[0].Read[0], found.Results[0].Read[1], found.Results[0].Read[2]
+	if claim.Deleted || claim.Lease.Term() != term || spec.Deleted {
+		return 0, nil
+	}
+	var s streak
+	if stored.Rev < spec.Created || json.Unmarshal(stored.Value, &s) != nil { // a removed resource had the same name
+		s = streak{}
+	}
+	var holder cluster.ClaimValue
+	_ = json.Unmarshal(claim.Value, &holder) // the worker has written it
+	now := time.Now().UTC().Truncate(time.Millisecond)
+	hold = s.addCrash(now)
+	streakValue, _ := json.Marshal(s) // strings, numbers and the current time always encode
+	statusValue, _ := json.Marshal(status{cluster.Status{
+		Node: holder.Node, Epoch: claim.Rev, State: "failed", Error: describeCrash(c, holder.Node, s.Count, hold),
+		Attempts: s.Count, Since: now, NextTry: s.NextTry, SpecRev: spec.Rev,
+	}, cluster.Duration(hold)})
+	held := []cluster.Guard{{Path: claimPath, Rev: claim.Rev}}
+	answer, err := store.Commit(ctx, []cluster.Op{
+		{If: held, Path: streakPath, Value: streakValue}, {If: held, Path: cluster.StatusPath(c.Key), Value: statusValue},
+	})
+	if err != nil {
+		return 0, fmt.Errorf("record the crash of %s: %w", c.Key, err)
+	}
+	if !answer.Results[0].Done {
+		return 0, nil
+	}
+	return hold, nil
+}
+
+// describeCrash returns the error of a resource that has crashed a process count times in a row.
+func describeCrash(c Cause, node string, count int, hold time.Duration) string {
+	text := fmt.Sprintf("one of its goroutines crashed the process of node %s, whose log has the stack: %s", node, c.What)
+	if hold == 0 {
+		return text
+	}
+	return fmt.Sprintf("held back for %v after %d crashes in a row, unless it is edited or retried with drm retry: %s", hold, count, text)
+}
