@@ -6,18 +6,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/text"
-	"github.com/drm-cluster/drm/internal/base/timeouts"
-	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node"
-	"github.com/drm-cluster/drm/state"
+	"github.com/drm-cluster/drm/internal/node/crash"
 )
 
 // Handler runs the resources of a kind. [Typed] and [HandlerFunc] make one from a function.
@@ -136,6 +134,9 @@ func (n *Node) Singleton(name string, hold func(ctx context.Context, r *Resource
 type runner struct {
 	node    *node.Node
 	handler Handler
+	// reportsWork is set once a run in this process has reported that it works. From then on, a run that has reported
+	// nothing is known not to work yet.
+	reportsWork atomic.Bool
 }
 
 // newRunner returns the runner for h, or nil if h is nil.
@@ -143,7 +144,7 @@ func (n *Node) newRunner(h Handler) cluster.Runner {
 	if f, ok := h.(HandlerFunc); h == nil || ok && f == nil {
 		return nil
 	}
-	return &runner{n.core(), h}
+	return &runner{node: n.core(), handler: h}
 }
 
 // Check implements cluster.Runner.
@@ -157,7 +158,7 @@ func (r *runner) Check(spec json.RawMessage) error {
 // Run implements cluster.Runner.
 func (r *runner) Run(ctx context.Context, c cluster.Claim) error {
 	r.node.Control().RequireRevision(c.Epoch)
-	return r.node.Sandbox().Call(ctx, func(ctx context.Context) error { return r.callHandler(ctx, c) })
+	return r.node.Sandbox().Call(crash.LabelRun(ctx, c.Key), func(ctx context.Context) error { return r.callHandler(ctx, c) })
 }
 
 // callHandler calls Hold with a new Resource for the claim, and cleans up when Hold has returned.
@@ -165,38 +166,18 @@ func (r *runner) callHandler(ctx context.Context, c cluster.Claim) error {
 	resource := &Resource{
 		Kind: c.Key.Kind, ID: c.Key.ID, Epoch: c.Epoch, Spec: c.Spec,
 		node: r.node, claim: c, run: ctx, held: c.Held, runState: r.node.Book().Page(c), stateLock: make(chan struct{}, 1),
-		pacer: limit.NewPacer(ctx),
+		pacer: limit.NewPacer(ctx), health: stall.TrackHealth(ctx), reportsWork: &r.reportsWork,
+	}
+	if r.reportsWork.Load() {
+		resource.health.RecordReport("connecting", nil)
 	}
 	defer resource.runState.Close()
 	defer r.node.Reporter().Set(c.Key, c.Epoch, "")
 	err := callback.Call("Hold", func() error { return r.handler.Hold(ctx, resource) })
 	if cause := context.Cause(ctx); errors.Is(cause, cluster.ErrUnwanted) || errors.Is(cause, cluster.ErrChanged) {
 		if err := resource.deleteSavedIfRemoved(); err != nil {
-			r.node.Log().Warn("the saved values of a removed resource could not be deleted", "kind", c.Key.Kind, "resource", c.Key.ID, "err", err)
-		}
-	}
-	return err
-}
-
-// deleteSavedIfRemoved deletes the saved values if the resource was removed during this run, even if it was created
-// again. The handler may have saved values while it stopped, which the removing client could not delete.
-func (r *Resource) deleteSavedIfRemoved() error {
-	ctx, cancel := context.WithTimeout(r.held, timeouts.FinalWrite.Duration())
-	defer cancel()
-	began := max(r.claim.Epoch, r.claim.SpecRev) // SpecRev alone is too old if the run has the last good spec
-	if removed, err := r.node.Control().CreatedAfter(ctx, r.claim.Key, began); !removed {
-		return err
-	}
-	found, err := r.loadAll(ctx)
-	var deletions []state.Change
-	for _, record := range found {
-		if strings.HasPrefix(record.Name, control.SavedDir) {
-			deletions = append(deletions, state.Change{Name: record.Name, Delete: true})
-		}
-	}
-	for batch := range slices.Chunk(deletions, state.MaxChanges) {
-		if err == nil {
-			err = r.writeState(ctx, "forget", batch...)
+			r.node.Log().Info("the saved values of a stopped resource are left to a later sweep, if it was removed",
+				"kind", c.Key.Kind, "resource", c.Key.ID, "err", err)
 		}
 	}
 	return err

@@ -52,6 +52,9 @@ func CheckID(id string) error { return cluster.CheckID(id) }
 // creates and updates resources in batches, and then removes all others of the kind, whoever created them. An empty map
 // removes them all, so don't call Sync if reading your list has failed. Sync works without Run.
 //
+// A resource that Sync has removed keeps its saved values for ten minutes, and gets them back if it is put again with
+// the same spec. [Node.Remove] deletes them at once.
+//
 // Unchanged resources are not written; white space and the order of top-level fields don't count. A paused resource
 // gets its new spec and stays paused, unless Sync itself paused it with "paused": true.
 //
@@ -156,7 +159,7 @@ type Status struct {
 	// etcd has raised an alarm, the resources of other nodes are "unknown" too.
 	Phase string
 	// State is the state that the handler has passed to Report, a word such as "failed" while the resource is troubled,
-	// or "running". Without a holder it is "paused" or "pending".
+	// "quarantined" after [Permanent], or "running". Without a holder it is "paused" or "pending".
 	State  string
 	Reason string // the error of a troubled resource, or why the resource has no holder
 	// Removed is set by Watch for a resource that no longer exists. Only Kind, ID and the last Spec are set with it.

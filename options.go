@@ -79,8 +79,8 @@ type Options struct {
 	// Registerer, if set, gets the node's metrics until Close, in addition to the /metrics route of Handler. Open
 	// refuses a second open node on the same Registerer: give each node a label with prometheus.WrapRegistererWith.
 	Registerer prometheus.Registerer
-	// Address is the host:port at which other nodes reach the HTTP server that serves Handler. Leave it empty if
-	// Handler isn't served.
+	// Address is the host:port at which other nodes reach the HTTP server that serves Handler. A program without the
+	// built-in kinds may serve only its own protocol there. Leave it empty if nothing is served.
 	Address string
 	// Hosts are the host names that Handler accepts besides IP addresses, localhost and ID. It refuses others, to
 	// prevent DNS rebinding.

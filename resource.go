@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/state"
@@ -39,6 +41,9 @@ type Resource struct {
 	claim cluster.Claim
 	pacer limit.Pacer
 
+	health      *stall.Health
+	reportsWork *atomic.Bool // that of the kind's runner
+
 	runState  *state.Page
 	stateLock chan struct{} // a semaphore that guards runState
 }
@@ -58,8 +63,8 @@ func (r *Resource) Err() error {
 }
 
 // Save stores a value under a name for the resource's next holder, and returns when etcd has committed it. A []byte is
-// stored as it is, any other value as JSON; keep it below 1 MiB. Save returns ErrFenced once this process has lost the
-// resource. Nothing was written then, unless the error also matches ErrUnknownOutcome.
+// stored as it is, any other value as JSON; keep it below 1 MiB. It is not encrypted. Save returns ErrFenced once this
+// process has lost the resource. Nothing was written then, unless the error also matches ErrUnknownOutcome.
 //
 // Save returns when ctx ends, with one exception, so that a handler can save as it stops: once the ctx of Hold has
 // ended, only a deadline of ctx counts.
@@ -141,36 +146,20 @@ func (r *Resource) lockState(ctx context.Context) error {
 
 func (r *Resource) unlockState() { <-r.stateLock }
 
-// loadAll reads all records that are stored for the resource.
-func (r *Resource) loadAll(ctx context.Context) ([]state.Record, error) {
-	if err := r.lockState(ctx); err != nil {
-		return nil, fmt.Errorf("load state of %s/%s: %w", r.Kind, r.ID, err)
-	}
-	defer r.unlockState()
-	return r.runState.Load(ctx)
-}
-
 // Load reads the value that this or an earlier holder has saved under a name. into must be a pointer. If there is no
-// such value, Load leaves into unchanged and returns nil. Removing a resource deletes its values.
+// such value, Load leaves into unchanged and returns nil. Removing a resource deletes its values, but
+// [Node.Sync] keeps them for ten minutes.
 func (r *Resource) Load(ctx context.Context, name string, into any) error {
 	defer r.node.Sandbox().Checkpoint(r.run)
 	if r.held == nil {
 		return fmt.Errorf("load: %w", r.Err())
 	}
-	found, err := r.loadAll(ctx)
-	if err != nil {
-		return err
-	}
-	i := slices.IndexFunc(found, func(record state.Record) bool { return record.Name == control.SavedDir+name })
-	if i < 0 {
-		return nil
-	}
-	forgotten := false
-	if found[i].Rev < r.claim.SpecRev { // the resource may have been deleted with etcdctl while it had no holder
-		forgotten, err = r.node.Control().CreatedAfter(ctx, r.claim.Key, found[i].Rev)
-	}
-	if err == nil && !forgotten {
+	found, err := r.loadValues(ctx)
+	if i := slices.IndexFunc(found, func(record state.Record) bool { return record.Name == control.SavedDir+name }); i >= 0 {
 		err = decodeValue(found[i].Value, into)
+	}
+	if errors.Is(err, state.ErrFenced) {
+		err = ErrFenced
 	}
 	if err != nil {
 		return fmt.Errorf("load %s of %s/%s: %w", name, r.Kind, r.ID, err)
@@ -178,14 +167,46 @@ func (r *Resource) Load(ctx context.Context, name string, into any) error {
 	return nil
 }
 
+// loadValues calls readOwnValues with the lock on r.runState. That may write, which ctx must not interrupt, so
+// loadValues stops waiting for it when ctx ends.
+func (r *Resource) loadValues(ctx context.Context) (found []state.Record, err error) {
+	if err := r.lockState(ctx); err != nil {
+		return nil, err
+	}
+	var own []state.Record
+	read := make(chan error, 1)
+	go func() {
+		defer r.unlockState()
+		var err error
+		own, err = r.readOwnValues(ctx)
+		read <- err
+	}()
+	select {
+	case err := <-read:
+		return own, err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
 // Report sets the resource's state, such as "connected", and its current error, if any. They appear in Status, drm get,
 // the API and the metrics within about a second, and an error makes the phase "troubled". Use few distinct states: each
 // is a metric label, and each change is written to etcd. Report doesn't block.
+//
+// Reports also tell drm whether the handler works. A state without an error says so, except "starting", "waiting",
+// "connecting", "reconnecting" and "dialing"; the last three also keep an earlier error in place. After five seconds of
+// work, earlier errors and the backoff are forgotten. After a minute of errors the resource is tried in another
+// process, unless the error is from [Permanent] or [RetryAfter].
 func (r *Resource) Report(state string, err error) {
 	if r.node == nil {
 		return
 	}
-	r.claim.Report(cluster.Condition{State: state, Err: callback.Call("Report", func() error { return err })})
+	err = callback.Call("Report", func() error { return err })
+	if stall.IsWorking(state, err) {
+		r.reportsWork.Store(true)
+	}
+	r.health.RecordReport(state, err)
+	r.claim.Report(cluster.Condition{State: state, Err: err})
 	select {
 	case <-r.run.Done(): // the report is about to be deleted
 	default:

@@ -53,7 +53,7 @@ func (c *Client) Apply(ctx context.Context, p *Plan) error {
 			switch {
 			case !change.Done && change.Action != "": // nodes delete leftover markers too
 				errs[i] = fmt.Errorf("apply stopped at %s: %w", change.Key, errRaced)
-			case change.Action == Removed:
+			case change.removesUnmarked():
 				cleanup.Go(func() { errs[i] = c.DeleteSavedValues(ctx, change.Key, change.rev) })
 			}
 		}

@@ -51,6 +51,11 @@ func (c *Change) addOps(d Decision, lease cluster.LeaseID, mark cluster.Op, guar
 	}
 }
 
+// removesUnmarked reports whether the change has removed a resource without a prune mark, so that nothing is kept.
+func (c *Change) removesUnmarked() bool {
+	return c.Done && c.Action == Removed && !slices.ContainsFunc(c.ops, isPruneMark)
+}
+
 func (c *Change) writesSpec() bool { return c.Action == Added || c.Action == Changed }
 
 // guardUnchanged returns a transaction condition that holds while a key is as in r.

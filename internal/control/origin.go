@@ -15,8 +15,8 @@ import (
 
 // Origin tells a resource whether the state under its name is its own, or that of a resource that was removed.
 //
-// A Manager that removes a resource of a built-in kind leaves a prune mark, because the removal may be a mistake in its
-// list that is about to be reverted. The resource trim/topics deletes the mark together with the state.
+// A Manager that removes a resource leaves a prune mark, because the removal may be a mistake in its list that is about
+// to be reverted. The mark is deleted together with the state. Custom kinds use a Lineage instead of an Origin.
 type Origin struct {
 	Created int64 // the revision at which the resource was created; 0 if it doesn't exist
 	Pruned  int64 // the revision at which a Manager last removed a resource of this name, or 0
@@ -28,7 +28,7 @@ type PruneMark struct {
 	// Created is the revision at which the resource was created. If it was pruned and put back for the same account
 	// before, that is when it was first created.
 	Created int64  `json:"created,string"`
-	Account string `json:"account"` // see HashAccount
+	Account string `json:"account"` // see HashAccount and hashCustomSpec
 }
 
 // pruneMarkSuffix follows the name of a resource below AppliedRoot, where a deployer may write.
@@ -41,13 +41,13 @@ func isPruneMark(op cluster.Op) bool {
 	return root == AppliedRoot && strings.HasSuffix(key.ID, pruneMarkSuffix)
 }
 
-// newPruneMark returns the write of the prune mark for a spec. It is empty for a custom kind, whose saved values don't
-// outlive it, and whose cluster may have no trim/topics.
+// newPruneMark returns the write of the prune mark for a spec.
 func newPruneMark(key cluster.Key, spec cluster.Record) cluster.Op {
-	if !IsBuiltIn(key.Kind) {
-		return cluster.Op{}
+	hash := hashCustomSpec
+	if IsBuiltIn(key.Kind) {
+		hash = HashAccount
 	}
-	value, _ := json.Marshal(PruneMark{spec.Created, HashAccount(spec.Value)}) // numbers and strings always encode
+	value, _ := json.Marshal(PruneMark{spec.Created, hash(spec.Value)}) // numbers and strings always encode
 	return cluster.Op{Path: pruneMarkPath(key), Value: value}
 }
 

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -29,9 +28,6 @@ func CheckLimits(spec []byte) error {
 	}
 	return scan.CheckDepth(spec)
 }
-
-// SavedDir is the directory, below a resource's state, of the values that a handler saves.
-const SavedDir = "saved/"
 
 // Put creates a resource or replaces its spec. As with etcdctl, an identical spec retries a resource in trouble.
 func (c *Client) Put(ctx context.Context, key cluster.Key, spec []byte) error {
@@ -136,45 +132,6 @@ func (c *Client) Remove(ctx context.Context, key cluster.Key) error {
 		return fmt.Errorf("remove %s: %w", key, err)
 	}
 	return c.DeleteSavedValues(ctx, key, answer.Rev)
-}
-
-// DeleteSavedValues deletes the values that were saved for a removed resource up to revision rev.
-//
-// This only frees space, so a user without permission gets no error: Load ignores what remains (see CreatedAfter). The
-// state of built-in kinds is not touched; the resource trim/topics deletes it after its grace period.
-func (c *Client) DeleteSavedValues(ctx context.Context, key cluster.Key, rev int64) error {
-	return c.deleteSaved(ctx, cluster.StatePath(key, SavedDir), map[cluster.Key]int64{key: rev})
-}
-
-// deleteSaved deletes the saved values below a path that are older than the removal of their resource.
-func (c *Client) deleteSaved(ctx context.Context, below string, removedAt map[cluster.Key]int64) error {
-	var ops []cluster.Op
-	err := c.listRange(ctx, lease.Range{Below: below, KeysOnly: true, Few: true}, func(r cluster.Record) {
-		_, key := splitPath(r.Path)
-		key.ID, _, _ = strings.Cut(key.ID, "/")
-		if strings.HasPrefix(r.Path, cluster.StatePath(key, SavedDir)) && r.Rev <= removedAt[key] {
-			ops = append(ops, cluster.Op{If: []cluster.Guard{{Path: r.Path, Rev: r.Rev}}, Path: r.Path, Delete: true})
-		}
-	})
-	for batch := range slices.Chunk(ops, cluster.MaxCommit) {
-		if err == nil {
-			_, err = c.cfg.Store.Commit(ctx, batch)
-		}
-	}
-	if err != nil && !errors.Is(err, cluster.ErrRefused) && !errors.Is(err, errors.ErrUnsupported) {
-		return fmt.Errorf("delete the saved values below %s: %w", below, err)
-	}
-	return nil
-}
-
-// CreatedAfter reports whether the resource, as it exists now, was created after revision rev, or doesn't exist. In
-// both cases, values written at rev belong to a resource that has since been removed.
-func (c *Client) CreatedAfter(ctx context.Context, key cluster.Key, rev int64) (bool, error) {
-	spec, err := c.Spec(ctx, key)
-	if errors.Is(err, cluster.ErrNoResource) {
-		return true, nil
-	}
-	return spec.Created > rev, err
 }
 
 // Precondition returns an error if a resource must not be changed. rev is the revision of its spec, or 0 if the

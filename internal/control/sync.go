@@ -131,11 +131,16 @@ func (c *Client) commitChanges(ctx context.Context, changes []Change) (conflict 
 	return slices.ContainsFunc(changes, func(ch Change) bool { return !ch.Done }), nil
 }
 
-// forgetRemoved is DeleteSavedValues for many resources of a kind, with one listing.
+// forgetRemoved deletes the saved values of the resources of a kind whose prune marks etcd has refused.
 func (c *Client) forgetRemoved(ctx context.Context, kind string, removals []Change) error {
 	removedAt := map[cluster.Key]int64{}
 	for _, change := range removals {
-		removedAt[change.Key] = change.rev
+		if change.removesUnmarked() {
+			removedAt[change.Key] = change.rev
+		}
+	}
+	if len(removedAt) == 0 {
+		return nil
 	}
 	return c.deleteSaved(ctx, kindPrefix(stateRoot, kind), removedAt)
 }

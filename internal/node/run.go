@@ -110,7 +110,23 @@ func (n *Node) services(pending *pendingLogger) []func(context.Context) error {
 	if n.etcd != nil {
 		all = append(all, n.topics.Run, n.pollSpace, n.shortage.Run)
 	}
+	if len(n.runners) > len(n.extension.Runners) { // the node has handlers of its own
+		all = append(all, n.newSweeper().Run)
+	}
 	return all
+}
+
+// newSweeper returns the Sweeper of a node with handlers. It logs only the first refusal, and no outage.
+func (n *Node) newSweeper() *control.Sweeper {
+	var warn sync.Once
+	return &control.Sweeper{
+		Client: n.api, CountNodes: func() int { return n.stats().Working },
+		OnError: func(err error) {
+			if errors.Is(err, cluster.ErrRefused) {
+				warn.Do(func() { n.log.Warn("the saved values of removed resources can't be deleted", "err", err) })
+			}
+		},
+	}
 }
 
 // runWithServices runs the loop, and the services until the loop has returned. A service's error makes the node leave.

@@ -36,6 +36,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/retention"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
@@ -354,7 +355,7 @@ func defaultSpec() spec {
 		Retention:    cluster.Duration(24 * time.Hour),
 		MaxRetention: cluster.Duration(events.MaxRetention),
 		MaxEvents:    100_000,
-		Grace:        cluster.Duration(10 * time.Minute),
+		Grace:        cluster.Duration(retention.Grace),
 		Every:        cluster.Duration(time.Minute),
 	}
 }

@@ -197,6 +197,22 @@ func TestWorkSavesTheNewestCursor(t *testing.T) {
 	}
 }
 
+// Both commands fail once, and then run. Only the one that saves a cursor has shown that it works.
+func TestWorkRecoversWithACursor(t *testing.T) {
+	long.SkipUnlessLong(t)
+	t.Parallel()
+	w := newWorkWorld(t)
+	w.startNode("n1")
+	for _, script := range [][2]string{{"quiet", "idle"}, {"saving", `save '{"n":1}'; idle`}} {
+		marker := filepath.Join(t.TempDir(), "failed")
+		w.addScript(script[0], fmt.Sprintf(`if [ ! -e %q ]; then touch %[1]q; exit 3; fi; %s`, marker, script[1]))
+		w.awaitRow(script[0], "exit code 3")
+		w.awaitCount(script[0], "start", 2)
+	}
+	w.awaitDeleted(cluster.StatusPath(workKey("saving")))
+	w.expectDrm(0, "troubled", "get", "job/quiet")
+}
+
 func TestWorkDefaults(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()

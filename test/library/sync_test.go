@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
@@ -45,7 +46,7 @@ func putKey(t *testing.T, path, value string) {
 	}
 }
 
-// wantKeys compares all keys of the test's cluster with want.
+// wantKeys compares all keys of the test's cluster with want. The values of prune marks count as empty.
 func wantKeys(t *testing.T, want map[string]string) {
 	t.Helper()
 	prefix, got := "/"+t.Name()+"/", map[string]string{}
@@ -55,6 +56,9 @@ func wantKeys(t *testing.T, want map[string]string) {
 	}
 	for _, kv := range answer.Kvs {
 		got[strings.TrimPrefix(string(kv.Key), prefix)] = string(kv.Value)
+		if strings.HasSuffix(string(kv.Key), "/pruned") {
+			got[strings.TrimPrefix(string(kv.Key), prefix)] = ""
+		}
 	}
 	if !maps.Equal(got, want) {
 		t.Errorf("etcd has %.500s, want %.500s", fmt.Sprint(got), fmt.Sprint(want))
@@ -68,24 +72,29 @@ func TestSyncOfTenThousand(t *testing.T) {
 			writes.Add(1)
 		}
 	}))
-	specs, reformatted := map[string]any{}, map[string]any{}
+	specs, reformatted, marks := map[string]any{}, map[string]any{}, map[string]string{}
 	for i := range 10_000 {
+		marks[fmt.Sprintf("applied/tenant/%d/pruned", i)] = ""
 		specs[fmt.Sprint(i)], reformatted[fmt.Sprint(i)] = map[string]int{"a": 1, "n": i}, fmt.Sprintf(`{"n": %d, "a": 1}`, i)
 	}
 	for _, step := range []struct {
 		name   string
 		specs  map[string]any
 		writes bool
-	}{{"new", specs, true}, {"unchanged", specs, false}, {"reformatted", reformatted, false}, {"removed", nil, true}} {
+		most   int64 // requests
+	}{
+		{"new", specs, true, 250}, {"unchanged", specs, false, 10}, {"reformatted", reformatted, false, 10},
+		{"removed", nil, true, 750}, // each removal also reads and writes a prune mark
+	} {
 		requests.Store(0)
 		writes.Store(0)
 		mustSync(t, node, step.specs)
 		t.Logf("%s: %d requests, %d of them writes", step.name, requests.Load(), writes.Load())
-		if requests.Load() > 250 || (writes.Load() > 0) != step.writes {
+		if requests.Load() > step.most || (writes.Load() > 0) != step.writes {
 			t.Errorf("%s: wrong number of requests", step.name)
 		}
 	}
-	wantKeys(t, nil)
+	wantKeys(t, marks)
 }
 
 func TestSyncRemovesOnlyItsKind(t *testing.T) {
@@ -98,7 +107,25 @@ func TestSyncRemovesOnlyItsKind(t *testing.T) {
 	mustSync(t, node, map[string]any{"ab": `{"n":9007199254740993}`, "c": nil})
 	wantKeys(t, map[string]string{
 		"resources/tenant/ab": `{"n":9007199254740993}`, "resources/tenant/c": `{}`, "resources/tenants/a": `{}`, "state/tenant/ab/saved/n": `{}`,
+		"applied/tenant/a/pruned": "", "state/tenant/a/saved/n": `{}`,
 	})
+}
+
+// A full etcd, or a role that covers only specs and state, refuses the prune marks. The removals then count as explicit.
+func TestSyncWithoutMarksDeletesOnlyTheRemovedValues(t *testing.T) {
+	t.Parallel()
+	refuseMarks := func(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption) error {
+		if strings.Contains(fmt.Sprint(request), "account") {
+			return rpctypes.ErrGRPCPermissionDenied
+		}
+		return invoke(ctx, method, request, reply, conn, o...)
+	}
+	node := openNode(t, drm.Options{Prefix: "/" + t.Name() + "/", Etcd: clientv3.Config{DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(refuseMarks)}}})
+	for _, path := range []string{"resources/tenant/a", "resources/tenant/ab", "state/tenant/a/saved/n", "state/tenant/ab/saved/n"} {
+		putKey(t, path, `{}`)
+	}
+	mustSync(t, node, map[string]any{"ab": nil})
+	wantKeys(t, map[string]string{"resources/tenant/ab": `{}`, "state/tenant/ab/saved/n": `{}`})
 }
 
 func TestSyncKeepsPauses(t *testing.T) {

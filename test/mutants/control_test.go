@@ -61,8 +61,8 @@ var controlMutants = []mutant{
 	},
 	{
 		rule: "Sync deletes only the values of removed resources.", broken: "Sync deletes all saved values",
-		edits: []edit{{"internal/control/spec.go", " && r.Rev <= removedAt[key]", ""}},
-		in:    "test/library", test: "TestSyncRemovesOnlyItsKind", output: `etcd has`,
+		edits: []edit{{"internal/control/saved.go", " && r.Rev <= removedAt[key]", ""}},
+		in:    "test/library", test: "TestSyncWithoutMarksDeletesOnlyTheRemovedValues", output: `etcd has`,
 	},
 	{
 		rule: "Get reflects the node's own writes.", broken: "Get doesn't wait for the watch",

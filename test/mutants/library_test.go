@@ -6,17 +6,17 @@ package mutants
 var libraryMutants = []mutant{
 	{
 		rule: "A removed resource's saved values are forgotten.", broken: "Load returns the value saved before the removal",
-		edits: []edit{{"./resource.go", "if err == nil && !forgotten {", "if _ = forgotten; err == nil {"}},
-		in:    "test/integration", test: "TestInterfacesRemoveAlike", output: `want again-1`,
+		edits: []edit{{"./saved.go", "{ return record.Rev < lineage.OwnFrom }", "{ return false }"}},
+		in:    "drmtest", test: "TestPrunedValuesReturnOnlyWithTheSameSpec", output: `want to load`,
 	},
 	{
 		rule: "A removed resource's saved values are forgotten.", broken: "the value that a stopping handler saves is kept",
-		edits: []edit{{"./handler.go", "; !removed {", "; !removed || err == nil {"}},
+		edits: []edit{{"./saved.go", "!lineage.Disowns(began) {", "!lineage.Disowns(began) || err == nil {"}},
 		in:    "drmtest", test: "TestValueSavedAfterARemovalIsDiscarded", output: `loaded`,
 	},
 	{
 		rule: "Only a removal forgets saved values.", broken: "a run under the last good spec takes itself for removed",
-		edits: []edit{{"./handler.go", "max(r.claim.Epoch, r.claim.SpecRev)", "r.claim.SpecRev"}},
+		edits: []edit{{"./saved.go", "max(r.claim.Epoch, r.claim.SpecRev)", "r.claim.SpecRev"}},
 		in:    "drmtest", test: "TestSavedValuesSurviveAnInvalidSpec", output: `loaded`,
 	},
 	{

@@ -16,6 +16,9 @@ const Form = "event/3"
 // TrimKey identifies the resource that deletes old events.
 var TrimKey = cluster.Key{Kind: "trim", ID: "topics"}
 
+// Grace is how long the keys of a removed resource are kept, unless the spec of trim says otherwise.
+const Grace = 10 * time.Minute
+
 // TakenRoot is the prefix of the keys that reserve ids. Each value is the name of the topic that has the id.
 const TakenRoot = "taken/"
 

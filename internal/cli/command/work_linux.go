@@ -18,6 +18,7 @@ import (
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/scan"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/control"
@@ -59,7 +60,8 @@ type holding struct {
 	resource *drm.Resource
 	cursor   cursorWriter
 	status   statusReporter
-	started  bool // the command has started at least once
+	health   *stall.Health // follows the command's cursors, because the reports are drm's own
+	started  bool          // the command has started at least once
 }
 
 // runResult describes a run of the command that has ended.
@@ -72,7 +74,7 @@ type runResult struct {
 
 // Hold implements drm.Handler. It runs the command for r: once, or with RestartAlways until a run fails.
 func (w *Work) Hold(ctx context.Context, r *drm.Resource) error {
-	h := &holding{resource: r, cursor: cursorWriter{resource: r}, status: statusReporter{report: r.Report}}
+	h := &holding{resource: r, cursor: cursorWriter{resource: r}, status: statusReporter{report: r.Report}, health: stall.TrackHealth(ctx)}
 	if err := r.Load(ctx, cursorName, &h.cursor.value); err != nil {
 		return err
 	}
@@ -106,7 +108,10 @@ func (w *Work) runCommand(ctx context.Context, h *holding) (runResult, error) {
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	m := &monitor{process: p, status: &h.status}
-	h.cursor.onSave = m.recordSave
+	h.cursor.onSave = func(err error) {
+		m.recordSave(err)
+		h.health.RecordReport("running", nil) // a command that has a new cursor works
+	}
 	var monitoring sync.WaitGroup
 	monitoring.Go(func() { m.run(running) })
 	saved := make(chan error, 1)

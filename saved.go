@@ -1,0 +1,86 @@
+package drm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/state"
+)
+
+// The values under a resource's name may be those of a resource that was removed; see control.Lineage. The functions in
+// this file tell the two apart. Their callers hold the lock on r.runState.
+
+// listSaved returns the values under the resource's name.
+func (r *Resource) listSaved(ctx context.Context) ([]state.Record, error) {
+	found, err := r.runState.Load(ctx)
+	return slices.DeleteFunc(found, func(record state.Record) bool { return !strings.HasPrefix(record.Name, control.SavedDir) }), err
+}
+
+// readOwnValues returns the values that belong to the resource.
+func (r *Resource) readOwnValues(ctx context.Context) ([]state.Record, error) {
+	found, err := r.listSaved(ctx)
+	if err != nil || !slices.ContainsFunc(found, func(record state.Record) bool { return record.Rev < r.claim.SpecRev }) {
+		return found, err
+	}
+	lineage, err := r.node.Control().ReadLineage(ctx, r.claim.Key)
+	if err != nil {
+		return nil, err
+	}
+	if lineage.PrunedAt != 0 && lineage.PrunedAt < lineage.Created && lineage.Created <= r.claim.SpecRev {
+		if err := r.settlePrune(found, lineage); err != nil && !errors.Is(err, cluster.ErrRefused) { // etcd may be full
+			return nil, err
+		}
+	}
+	return slices.DeleteFunc(found, func(record state.Record) bool { return record.Rev < lineage.OwnFrom }), nil
+}
+
+// settlePrune ends the grace period of a resource that was pruned and put again. It saves the older values anew if they
+// are its own, so that they outlast an edit, and otherwise deletes them.
+func (r *Resource) settlePrune(found []state.Record, lineage control.Lineage) error {
+	for _, record := range found {
+		if record.Rev >= lineage.Created {
+			continue
+		}
+		change := state.Change{Name: record.Name, Value: record.Value}
+		if record.Rev < lineage.OwnFrom {
+			change = state.Change{Name: record.Name, Delete: true}
+		}
+		if err := r.runState.Write(r.held, change); err != nil {
+			return err
+		}
+	}
+	return r.node.Control().DeletePruneMark(r.held, r.claim.Key, lineage.PrunedAt)
+}
+
+// deleteSavedIfRemoved deletes the saved values if the resource was removed during this run, even if it was created
+// again. The handler may have saved values while it stopped, which the removing client could not delete. It takes the
+// lock on r.runState itself.
+func (r *Resource) deleteSavedIfRemoved() error {
+	ctx, cancel := context.WithTimeout(r.held, timeouts.FinalWrite.Duration())
+	defer cancel()
+	began := max(r.claim.Epoch, r.claim.SpecRev) // SpecRev alone is too old if the run has the last good spec
+	if lineage, err := r.node.Control().ReadLineage(ctx, r.claim.Key); err != nil || !lineage.Disowns(began) {
+		return err
+	}
+	if err := r.lockState(ctx); err != nil {
+		return fmt.Errorf("wait for the last Save: %w", err)
+	}
+	defer r.unlockState()
+	found, err := r.listSaved(ctx)
+	for batch := range slices.Chunk(found, state.MaxChanges) {
+		deletions := make([]state.Change, len(batch))
+		for i, record := range batch {
+			deletions[i] = state.Change{Name: record.Name, Delete: true}
+		}
+		if err == nil {
+			err = r.runState.Write(ctx, deletions...)
+		}
+	}
+	return err
+}
