@@ -44,7 +44,7 @@ func (l *Loop) detectStuckAtExit(now Instant) {
 // markStuck emits Stuck, and makes that the resource's error. It abandons the hold's move, so that other moves need not
 // wait for it.
 func (l *Loop) markStuck(h *hold, waited time.Duration, effect string) {
-	h.run.stuck = fmt.Errorf("stop resource: its handler ignores its context: it was cancelled (%w) and has not returned for %v; %s",
+	h.run.stuck = fmt.Errorf("stop resource: its run was cancelled (%w) and has not returned for %v, as when a handler ignores its context; %s",
 		cmp.Or(h.run.stopCause, ErrLeaving), waited, effect)
 	h.move = nil
 	l.emit(Event{Type: Stuck, Key: h.key, Epoch: h.run.epoch, Err: h.run.stuck})
