@@ -83,7 +83,9 @@ func TestSyncOfTenThousand(t *testing.T) {
 		writes bool
 		most   int64 // requests
 	}{
-		{"new", specs, true, 250}, {"unchanged", specs, false, 10}, {"reformatted", reformatted, false, 10},
+		{"new", specs, true, 250},
+		{"unchanged", specs, false, 10},
+		{"reformatted", reformatted, false, 10},
 		{"removed", nil, true, 750}, // each removal also reads and writes a prune mark
 	} {
 		requests.Store(0)
