@@ -147,8 +147,8 @@ func (r *Resource) lockState(ctx context.Context) error {
 func (r *Resource) unlockState() { <-r.stateLock }
 
 // Load reads the value that this or an earlier holder has saved under a name. into must be a pointer. If there is no
-// such value, Load leaves into unchanged and returns nil. Removing a resource deletes its values, but
-// [Node.Sync] keeps them for ten minutes.
+// such value, Load leaves into unchanged and returns nil. Removing a resource deletes its values, but [Node.Sync] keeps
+// them for ten minutes.
 func (r *Resource) Load(ctx context.Context, name string, into any) error {
 	defer r.node.Sandbox().Checkpoint(r.run)
 	if r.held == nil {

@@ -523,8 +523,8 @@ func (s *sim) requireBalanced(names []string) {
 	}
 }
 
-// checkTolerance fails the test when some node is more than two resources off its share, rounded either way. Rebalancing
-// doesn't undo the moves of refused resources, so each adds one.
+// checkTolerance fails the test when some node is more than two resources off its share, rounded either way.
+// Rebalancing doesn't undo the moves of refused resources, so each adds one.
 func (s *sim) checkTolerance(names []string) {
 	count, total := s.counts(), 0
 	for _, name := range names {

@@ -113,7 +113,8 @@ func TestSyncRemovesOnlyItsKind(t *testing.T) {
 	})
 }
 
-// A full etcd, or a role that covers only specs and state, refuses the prune marks. The removals then count as explicit.
+// A full etcd, or a role that covers only specs and state, refuses the prune marks. The removals then count as
+// explicit.
 func TestSyncWithoutMarksDeletesOnlyTheRemovedValues(t *testing.T) {
 	t.Parallel()
 	refuseMarks := func(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption) error {

@@ -17,7 +17,7 @@ import (
 
 var tenant = cluster.Key{Kind: "tenant", ID: "a:b@example.com"}
 
-func recurse(n int) int { return recurse(n+1) + 1 }
+func recurse(n int) int { return recurse(n+1) + 1 } //nolint:staticcheck // it must overflow the stack
 
 // crashes has ways in which a run crashes its process, and the Cause.What of each; "" if no resource may be named.
 var crashes = map[string]struct {
