@@ -145,6 +145,8 @@ var webhookSituations = []situation{
 		steps: []step{
 			{command: "drm apply --prune", role: "drm-deployer", want: `webhook/pruned`},
 			{command: "drm pause trim/topics", want: `paused`},
+			{command: "drm remove trim/topics", want: `removed`},
+			{command: `drm put trim/topics '{"paused": true}'`, want: `is put`},
 			{command: "drm resume trim/topics", want: `resumed`, before: func(s *site) {
 				s.expectShell("drm-deployer", "mv pruned.json specs/webhook && drm apply -f specs", 0, "webhook/pruned")
 				s.awaitOutput("drm get webhook/pruned", `held`)
