@@ -7,7 +7,8 @@ import (
 
 // Nodes can disagree on whether a spec is valid, as during the rollout of a stricter or a more lenient Check. So a node
 // that can't run a resource because it refuses the spec passes it on. The status record lists the nodes that have
-// refused, and each is asked once: a spec that all refuse stays with the last, until another process joins.
+// refused, and each is asked once: a spec that all refuse returns to the first, and stays until another process joins.
+// It returns because the plan has put it there. Rebalancing doesn't undo such moves, so the loads would stay uneven.
 //
 // A resource that runs under its last valid spec stays where it is. Otherwise each mistyped edit would restart it on
 // every node.
@@ -19,7 +20,7 @@ func (l *Loop) isRefusedHere(h *hold) bool {
 }
 
 // passOnRefused takes the next step for a hold whose spec this node refuses: it records who has refused, and then
-// queues a move to a node that has not.
+// queues a move to a node that has not, or else back to the first.
 func (l *Loop) passOnRefused(h *hold, now Instant) {
 	switch {
 	case !l.isRefusedHere(h) || h.stored.writing || h.requestPending || h.move != nil || now < h.nextRequestAt:
@@ -27,10 +28,13 @@ func (l *Loop) passOnRefused(h *hold, now Instant) {
 	case l.leaving || !l.planned || l.view.peer(l.cfg.Self.ID) == nil || l.isEvacuating() || l.releaseReason(h) != nil:
 		return
 	}
-	refusers := l.view.listRefusers(h.slot)
+	refusers := l.view.listRefusers(h.slot, h.initialClaim.Cause == CauseTrial)
 	to := l.view.findUntriedNode(h.slot, refusers, h.initialClaim.From)
 	if to == nil && len(refusers) == 1 {
 		return
+	}
+	if first := refusers[0]; to == nil && first.id != l.cfg.Self.ID && l.view.isEligible(h.slot, first) {
+		to = first
 	}
 	t := h.mutableRetry()
 	t.tried, t.refusedBy = nil, nil
@@ -55,11 +59,18 @@ func (v *view) excludeRefusers(s *slot, terms []TermID) {
 	}
 }
 
-// listRefusers returns the present nodes that can't run s, with this node last.
-func (v *view) listRefusers(s *slot) []*peer {
+// listRefusers returns the present nodes that can't run s, including this one. The first is the node that has got s in
+// another way than by being passed it.
+func (v *view) listRefusers(s *slot, wasPassedHere bool) []*peer {
 	me := v.peer(v.self)
-	others := slices.DeleteFunc(slices.Clone(v.balance.excluded[s]), func(p *peer) bool { return p == me || !p.isPresent() })
-	return append(others, me)
+	refusers := slices.DeleteFunc(slices.Clone(v.balance.excluded[s]), func(p *peer) bool { return !p.isPresent() || p == me && !wasPassedHere })
+	switch {
+	case !wasPassedHere:
+		return slices.Insert(refusers, 0, me)
+	case !slices.Contains(refusers, me):
+		return append(refusers, me)
+	}
+	return refusers
 }
 
 // findUntriedNode returns a node that is eligible for s and not in tried, or nil. It prefers sender, which has probably

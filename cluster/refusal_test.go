@@ -72,8 +72,8 @@ func TestSpecThatAllRefuseWaitsForANodeThatAccepts(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		r.putSpecs(30, `{"new":1}`)
 		for _, wait := range []time.Duration{5 * time.Second, 10 * time.Minute} {
-			if time.Sleep(wait); moves.Load() != 60 {
-				t.Errorf("after %v: want each of 30 resources offered to the other two nodes once, got %d moves", wait, moves.Load())
+			if time.Sleep(wait); moves.Load() != 90 {
+				t.Errorf("after %v: want each of 30 resources offered to the other two nodes once, and returned; got %d moves", wait, moves.Load())
 			}
 		}
 		for _, s := range r.statuses() {
@@ -89,6 +89,34 @@ func TestSpecThatAllRefuseWaitsForANodeThatAccepts(t *testing.T) {
 		}
 		r.end(upgraded, b, c)
 	})
+}
+
+// Invalid specs move no healthy resource, and are spread over the nodes when they are corrected.
+func TestInvalidSpecsKeepTheBalance(t *testing.T) {
+	for _, apart := range []time.Duration{0, 3 * time.Millisecond, time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			r, moves := newRig(t, 0), new(atomic.Int32)
+			a, b := r.startPicky("a", moves, "typo"), r.startPicky("b", moves, "typo")
+			time.Sleep(10 * time.Second)
+			r.putSpecs(10, `{}`)
+			time.Sleep(10 * time.Second)
+			for i := range 200 {
+				r.memory.Put(cluster.ResourcePath(rigKey(10+i)), `{"typo":1}`)
+				time.Sleep(apart)
+			}
+			time.Sleep(time.Minute)
+			for i := range 10 {
+				if runs := r.runsOf(rigKey(i).ID); runs != 1 {
+					t.Errorf("with invalid specs %v apart, want one run of %s, got %d", apart, rigKey(i), runs)
+				}
+			}
+			r.putSpecs(210, `{}`)
+			if time.Sleep(time.Minute); min(r.running("a"), r.running("b")) < 94 {
+				t.Errorf("with invalid specs %v apart, want 105 on each node, within 10 %%; got %d and %d", apart, r.running("a"), r.running("b"))
+			}
+			r.end(a, b)
+		})
+	}
 }
 
 // The status lists a refusal by the node's name, which a later process has too.

@@ -186,8 +186,12 @@ func TestInvalidFromTheStart(t *testing.T) {
 	}
 	w.put("text", w.spec("text", ""))
 	w.awaitConnection("text", 0)
-	if r := w.rec.Record(); len(r.Conns) != 6 {
-		t.Errorf("%d connections were made, want 6", len(r.Conns))
+	connected := map[string]bool{} // the nodes have just joined, so rebalancing may still move a valid one
+	for _, conn := range w.rec.Record().Conns {
+		connected[conn.Resource] = true
+	}
+	if len(connected) != 6 {
+		t.Errorf("want connections of only the 6 valid resources, got those of %v", connected)
 	}
 }
 
