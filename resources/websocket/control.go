@@ -2,11 +2,11 @@ package websocket
 
 import (
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/gorilla/websocket"
 
-	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/resources"
@@ -28,17 +28,17 @@ func (s *session) applyControlRules(m received, values exprEnv) error {
 func (s *session) applyControl(i int, do string, m received) error {
 	switch do {
 	case doResubscribe:
-		s.scheduleResubscribe(fmt.Sprintf("control[%d]", i), m.data)
+		s.scheduleResubscribe(fmt.Sprintf("control[%d]", i), m)
 		return nil
 	case doFatal:
-		return newFailure(pipeline.RetryNever, "control[%d]: the server sent a message that the spec marks as fatal%s", i, resources.Said(m.data))
+		return newFailure(pipeline.RetryNever, "control[%d]: the server sent a message that the spec marks as fatal%s", i, quoteReason(m))
 	case doNewToken:
 		s.sendClose(s.spec.CloseOnHandover)
-		return newFailure(pipeline.RetryBackoff, "control[%d]: the server has rejected the token%s", i, resources.Said(m.data)).withVerdict(tokenRejected)
+		return newFailure(pipeline.RetryBackoff, "control[%d]: the server has rejected the token%s", i, quoteReason(m)).withVerdict(tokenRejected)
 	case doNewSession:
 		s.resume.reset()
 		s.sendClose(websocket.CloseNormalClosure)
-		return newFailure(pipeline.RetryBackoff, "control[%d]: the server has ended the session%s", i, resources.Said(m.data)).withVerdict(tokenRejected)
+		return newFailure(pipeline.RetryBackoff, "control[%d]: the server has ended the session%s", i, quoteReason(m)).withVerdict(tokenRejected)
 	}
 	if s.canOverlap() {
 		cause := newFailure(pipeline.RetryNow, "control[%d]: the server requested a connection to another url", i)
@@ -46,7 +46,7 @@ func (s *session) applyControl(i int, do string, m received) error {
 		return cause
 	}
 	s.sendClose(s.spec.CloseOnHandover)
-	cause := newFailure(pipeline.RetryBackoff, "control[%d]: the server requested a reconnect", i)
+	cause := newFailure(pipeline.RetryBackoff, "control[%d]: the server requested a reconnect%s", i, quoteReason(m))
 	if authWords.Match(m.data) {
 		cause.token = tokenSuspect
 	}
@@ -73,8 +73,12 @@ func (r *resubscribeState) nextAt() time.Time {
 	return r.dueAt
 }
 
-// scheduleResubscribe schedules resending the subscriptions, and shows the server's message in the status.
-func (s *session) scheduleResubscribe(field string, message []byte) {
+// scheduleResubscribe schedules resending the subscriptions, and shows the server's message in the status. It does
+// nothing during the handshake, which precedes all subscriptions.
+func (s *session) scheduleResubscribe(field string, m received) {
+	if !s.established {
+		return
+	}
 	if s.resub == nil {
 		s.resub = &resubscribeState{backoff: s.spec.Reconnect.Pauses(0), sentAt: s.openedAt}
 	}
@@ -84,9 +88,10 @@ func (s *session) scheduleResubscribe(field string, message []byte) {
 	}
 	now := time.Now()
 	r.dueAt = now.Add(r.backoff.Next(now.Sub(r.sentAt)))
-	cause := fmt.Errorf("%s: the subscriptions will be sent again%s", field, resources.Said(message))
+	cause := fmt.Errorf("%s: the subscriptions will be sent again%s", field, quoteReason(m))
 	s.openSubscriptionGap(cause)
-	s.feed.Show(cluster.Condition{State: resources.StateConnected, Err: cause, Attempts: r.backoff.Failures, NextTry: r.dueAt})
+	s.feed.Log(slog.LevelWarn, "subscription refused or ended", "retry_in", r.dueAt.Sub(now).Round(time.Millisecond), "err", cause)
+	s.showConnected(cause)
 }
 
 // resubscribeIfDue resends the subscriptions when they are due, and clears the error once they count as accepted.
@@ -97,7 +102,7 @@ func (s *session) resubscribeIfDue() error {
 		return nil
 	case r.dueAt.IsZero():
 		r.acceptedAt = time.Time{}
-		s.feed.Show(cluster.Condition{State: resources.StateConnected})
+		s.showConnected(nil)
 		return nil
 	}
 	now := time.Now()

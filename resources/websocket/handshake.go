@@ -1,7 +1,6 @@
 package websocket
 
 import (
-	"cmp"
 	"fmt"
 	"net/http"
 	"reflect"
@@ -100,7 +99,7 @@ func (s *session) awaitStep(i int, step *handshakeStep) (any, error) {
 		if !step.Fatal.Empty() {
 			if fatal, err := step.Fatal.Eval(values); err == nil && fatal {
 				return nil, newFailure(pipeline.RetryNever, "handshake[%d]: the server sent a message that matches fatal; see secrets, headers and auth%s", i,
-					cmp.Or(resources.Said(m.data), quoteMessage(m)))
+					quoteReason(m))
 			}
 		}
 		expected, err := step.Expect.Eval(values)
@@ -146,6 +145,14 @@ func (u *unexpectedMessages) explainFailure(step int, cause *failure) *failure {
 	explained := *cause
 	explained.Err = fmt.Errorf("%w; in place of handshake[%d].expect, the server sent%s", cause.Err, step, quoted)
 	return explained.withVerdict(tokenSuspect)
+}
+
+// quoteReason returns ": " and the server's reason in m: the usual members of an error, or else the start of m.
+func quoteReason(m received) string {
+	if said := resources.Said(m.data); said != "" {
+		return said
+	}
+	return quoteMessage(m)
 }
 
 // quoteMessage returns ": " and the start of a message on one line. It masks whatever may be a secret, because the

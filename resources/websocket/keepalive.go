@@ -150,7 +150,7 @@ func (k *keepalive) sendRequest(ctx context.Context) time.Duration {
 	case cause == nil:
 		if !k.failingSince.IsZero() {
 			k.failingSince = time.Time{}
-			s.feed.Show(cluster.Condition{State: resources.StateConnected})
+			s.showConnected(nil)
 		}
 		return k.nextInterval()
 	case k.failingSince.IsZero():
@@ -167,7 +167,7 @@ func (k *keepalive) sendRequest(ctx context.Context) time.Duration {
 		return 0
 	}
 	s.feed.Log(slog.LevelWarn, "keepalive request failed", "retry_in", delay.Round(time.Millisecond), "err", cause)
-	s.feed.Show(cluster.Condition{State: resources.StateConnected, Err: cause, Attempts: k.retries.Failures, NextTry: time.Now().Add(delay)})
+	s.showConnected(cause)
 	return delay
 }
 

@@ -8,7 +8,9 @@ import (
 
 	"github.com/gorilla/websocket"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/resources"
 )
 
 // session is one open connection. The run's goroutine reads messages, replies, and applies control rules. Timers send
@@ -73,6 +75,13 @@ func (s *session) startAlarms() {
 	if s.spec.MaxLifetime > 0 {
 		s.renewal = startAlarm(s.jitteredLifetime(), s.renew)
 	}
+}
+
+// showConnected reports the open connection with a problem that the session retries, or with nil once that is solved.
+// The condition has no Attempts and no NextTry, which are for attempts to connect: the cluster would move a feed that
+// delivers, and the next holder would wait for NextTry before it connects.
+func (s *session) showConnected(problem error) {
+	s.feed.Show(cluster.Condition{State: resources.StateConnected, Err: problem})
 }
 
 // close closes the connection, stops its alarms and releases its connect_limit share.

@@ -344,8 +344,8 @@ func TestRefusedSubscriptionsPause(t *testing.T) {
 	for c.Err == nil {
 		c = h.awaitState(resources.StateConnected)
 	}
-	if !strings.Contains(c.Err.Error(), "authentication failure") || c.NextTry.IsZero() || c.Attempts != 1 {
-		t.Errorf("it shows %+v", c)
+	if !strings.Contains(c.Err.Error(), "authentication failure") {
+		t.Errorf("got the error %q, want the server's message", c.Err)
 	}
 }
 
