@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -102,8 +103,9 @@ func TestTwitch(t *testing.T) {
 	w.requireHandOff(dataContains("live"))
 }
 
-// OKX requires a signed login before any subscription.
+// OKX requires a signed login before any subscription. A login may fail for a reason that passes.
 func TestOKX(t *testing.T) {
+	var logins atomic.Int32
 	s := startService(t, acceptAll, func(s *service, l *serviceConn) {
 		args, _ := l.nextMessage()["args"].([]any)
 		login, _ := args[0].(map[string]any)
@@ -111,6 +113,10 @@ func TestOKX(t *testing.T) {
 		fmt.Fprintf(mac, "%vGET/users/self/verify", login["timestamp"])
 		if login["apiKey"] != secret || login["passphrase"] != secret || login["sign"] != base64.StdEncoding.EncodeToString(mac.Sum(nil)) {
 			l.send(`{"event":"error","code":"60007","msg":"Invalid sign"}`)
+			return
+		}
+		if logins.Add(1) == 1 {
+			l.send(`{"event":"error","code":"63999","msg":"internal error"}`)
 			return
 		}
 		l.send(`{"event":"login","code":"0","msg":""}`)
@@ -166,11 +172,16 @@ func TestCoinbase(t *testing.T) {
 	s.requireNoOverlap()
 }
 
-// The server speaks the graphql-transport-ws protocol.
+// The server speaks the graphql-transport-ws protocol, in which a later attempt may succeed after the close code 4403.
 func TestGraphQL(t *testing.T) {
+	var logins atomic.Int32
 	s := startService(t, acceptAll, func(s *service, l *serviceConn) {
 		if m := l.nextMessage(); l.conn.Subprotocol() != "graphql-transport-ws" || m["type"] != "connection_init" || !strings.Contains(fmt.Sprint(m), "Bearer "+secret) {
 			t.Errorf("%s began with %v", l.conn.Subprotocol(), m)
+			l.closeWith(4403)
+			return
+		}
+		if logins.Add(1) == 1 {
 			l.closeWith(4403)
 			return
 		}
