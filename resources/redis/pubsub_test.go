@@ -282,7 +282,9 @@ func TestGapBesideForbidden(t *testing.T) {
 	s.Do("ACL", "SETUSER", "me", "on", ">hush", "~*", "resetchannels", "&open", "+@all")
 	n := newNode(t, nil)
 	h := n.hold("x", `{"url": "redis://me@`+s.Addr+`", "password": "hush", "channels": ["open", "closed"], `+fastReconnect+`}`)
-	h.awaitState(resources.StateAuthFailed)
+	if c := h.awaitState(resources.StateAuthFailed); c.Attempts != 0 || !c.NextTry.IsZero() {
+		t.Errorf("got %+v, want no Attempts and no NextTry, which would move the feed and delay its next holder", c)
+	}
 	publishUntilReceived(s, "PUBLISH", "open", "1")
 	h.expectData("1")
 	s.Do("CLIENT", "KILL", "TYPE", "pubsub")

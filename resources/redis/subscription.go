@@ -207,6 +207,9 @@ func (f *feed) reportIfSettled() {
 		}
 		c.Err = cmp.Or(c.Err, s.warning)
 	}
+	if f.subCounts[subLive] > 0 { // the cluster would move a feed that delivers, and delay its next holder
+		c.Attempts, c.NextTry = 0, time.Time{}
+	}
 	f.out.Show(c)
 }
 
