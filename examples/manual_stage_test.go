@@ -128,7 +128,7 @@ func (s *stage) expectIDs(want ...string)  { s.t.Helper(); s.expectEvents("id", 
 // ServeHTTP passes a request or a websocket to the scenario.
 func (s *stage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if websocket.IsWebSocketUpgrade(r) {
-		if conn, err := new(websocket.Upgrader).Upgrade(w, r, nil); err == nil {
+		if conn, err := (&websocket.Upgrader{Subprotocols: []string{"bearer"}}).Upgrade(w, r, nil); err == nil {
 			defer conn.Close()
 			s.sockets <- &socket{serviceConn: serviceConn{conn: conn}, stage: s, opening: r}
 			<-s.t.Context().Done()

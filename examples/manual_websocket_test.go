@@ -23,6 +23,13 @@ var websocketScenarios = scenarios{
 		c.send(`{"balance":1}`)
 		s.expectData(`{"balance":1}`)
 	},
+	"Send a token as a subprotocol": func(s *stage) {
+		s.put("websocket")
+		c := s.expectSocket("/ws")
+		s.expectText("the subprotocols", c.opening.Header.Get("Sec-WebSocket-Protocol"), "bearer, hush")
+		c.send("hello")
+		s.expectData("hello")
+	},
 	"Fetch the URL first: `url_from`": func(s *stage) {
 		s.put("websocket", `"30m"`, `"100ms"`)
 		s.expectRequest("POST /sessions").expectHeader("Authorization", "Bearer hush").respond(`{"key":"k1"}`)

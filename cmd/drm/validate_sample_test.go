@@ -118,6 +118,11 @@ var sampleCases = []sampleCase{
 		want: []string{"login POST https://HOST/t", "?a=xxxxxxxx&b=xxxxxxxx", "Bearer xxxxxxxx", `"xxxxx xxxxx"`},
 	},
 	{
+		name: "subprotocols", kind: "websocket", samples: []string{`{"n":1}`}, not: "opensesame",
+		spec: socketSpec + "secrets: {key: opensesame}\nsubprotocols: [bearer, 'key.${secret:key}', {from_env: NOT_SET}]",
+		want: []string{"Sec-Websocket-Protocol: bearer, key.xxxxx", `item {"n":1}`},
+	},
+	{
 		name: "session", kind: "websocket", not: "warning",
 		spec: socketSpec + "subprotocols: [a, b]\nsend_rate: 1/h\nhandshake: [{expect: data.hi == 1}]\nsubscribe: [a, b]\nfilter: data.n != nil\n" +
 			"resume: {capture: {n: data.n}, send: 'from ${resume.n}'}\nreply: {when: data.n != nil, send: 'ack ${data.n}'}\n" +

@@ -43,13 +43,17 @@ func (sock *socket) dial() (conn *websocket.Conn, transport *wireConn, cause *fa
 	if err != nil {
 		return nil, nil, dialFailure(err)
 	}
+	offered, err := sock.fillSubprotocols(to, sent.token.Value)
+	if err != nil {
+		return nil, nil, dialFailure(err)
+	}
 	if sock.httpClients != nil { // the server may quote them when the connection ends, long after they were replaced
 		sock.feed.Tokens.Secrets.Add("handshake", sent.header.Get(sock.spec.Auth.Header()), sent.header.Get("Cookie"), sent.token.Value)
 	}
 	if to.url != sock.url {
 		sock.feed.Tokens.Secrets.AddFrom("url", to.url)
 	}
-	conn, resp, err := sock.shakeHands(to.url, sent.header, &opened)
+	conn, resp, err := sock.shakeHands(to.url, sent.header, offered, &opened)
 	switch {
 	case errors.Is(err, websocket.ErrBadHandshake):
 		return nil, nil, sock.handleRefusal(to, sent, resp)
@@ -62,7 +66,7 @@ func (sock *socket) dial() (conn *websocket.Conn, transport *wireConn, cause *fa
 	case err != nil:
 		return nil, nil, dialFailure(err)
 	}
-	if got := conn.Subprotocol(); len(got)+len(sock.spec.Subprotocols) > 0 && !slices.Contains(sock.spec.Subprotocols, got) {
+	if got := conn.Subprotocol(); len(got)+len(offered) > 0 && !slices.Contains(offered, got) {
 		return nil, nil, newFailure(pipeline.RetryMax, "connect: the server supports none of the offered subprotocols (it selected %q); see subprotocols", got)
 	}
 	opened.markOpen(conn)
@@ -71,11 +75,11 @@ func (sock *socket) dial() (conn *websocket.Conn, transport *wireConn, cause *fa
 
 // shakeHands makes the connection and its handshakes within handshake_timeout, which starts once the node has CPU time
 // for them. It stores the connection that it opens in opened.
-func (sock *socket) shakeHands(url string, header http.Header, opened **wireConn) (conn *websocket.Conn, resp *http.Response, err error) {
+func (sock *socket) shakeHands(url string, header http.Header, subprotocols []string, opened **wireConn) (conn *websocket.Conn, resp *http.Response, err error) {
 	limit.FindProcessor(sock.ctx).Run(sock.ctx, func() {
 		ctx := limit.WithConnectTimeout(sock.connector.Bind(sock.ctx), time.Duration(sock.spec.HandshakeTimeout), os.ErrDeadlineExceeded)
 		defer ctx.Cancel()
-		conn, resp, err = sock.newDialer(opened).DialContext(ctx, url, header)
+		conn, resp, err = sock.newDialer(subprotocols, opened).DialContext(ctx, url, header)
 		if *opened != nil && !(*opened).endHandshake() || err != nil && resources.Ended(ctx) {
 			conn, resp, err = nil, nil, context.Cause(ctx)
 		}
@@ -97,7 +101,7 @@ func startTLS(ctx context.Context, settings resources.TLS, conn net.Conn, addr s
 }
 
 // newDialer returns a dialer with the spec's settings. It stores the connection that it opens in opened.
-func (sock *socket) newDialer(opened **wireConn) *websocket.Dialer {
+func (sock *socket) newDialer(subprotocols []string, opened **wireConn) *websocket.Dialer {
 	plain := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		var conn net.Conn
 		var err error
@@ -122,7 +126,7 @@ func (sock *socket) newDialer(opened **wireConn) *websocket.Dialer {
 		ReadBufferSize:    readBufferSize,
 		WriteBufferSize:   writeBufferSize,
 		WriteBufferPool:   &sock.writeBuffers,
-		Subprotocols:      sock.spec.Subprotocols,
+		Subprotocols:      subprotocols,
 		EnableCompression: sock.spec.Compression && !sock.noCompression,
 	}
 }

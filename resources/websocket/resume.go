@@ -33,7 +33,7 @@ type resumeState struct {
 	spec          *resumeSpec
 	fingerprint   string // see resumeSpec.fingerprint
 	account       control.Stamp
-	inHandshake   bool // url or headers use captured values
+	inHandshake   bool // url, headers or subprotocols use captured values
 	runState      *state.Page
 	ctx           context.Context // for writes to the store
 	cancel        context.CancelFunc

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -96,7 +97,8 @@ func (r *Runner) buildSocket(ctx context.Context, c cluster.Claim) (*socket, err
 	sock.resume = newResumeState(spec.Resume, r.kind.Book, c, func(msg string, err error) { sock.feed.Log(slog.LevelWarn, msg, "err", err) })
 	sock.url, sock.urlTemplate, _ = spec.compileURL(url, spec.Secrets) // validated with the spec
 	if sock.resume != nil {
-		sock.resume.inHandshake = usesResume(sock.urlTemplate) || spec.Headers.Uses("resume")
+		sock.resume.inHandshake = usesResume(sock.urlTemplate) || spec.Headers.Uses("resume") ||
+			slices.ContainsFunc(spec.Subprotocols, func(p subprotocol) bool { return usesResume(p.Template) })
 		config.OnSettled = sock.resume.markSettled
 		config.IsReplaySure = func() bool { return sock.acks != nil || sock.resume.canReplay(spec) }
 	}

@@ -176,11 +176,12 @@ func (c *sampleServer) acceptHandshake() error {
 		return err
 	}
 	sum := sha1.Sum([]byte(r.Header.Get("Sec-WebSocket-Key") + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"))
-	protocol, _, _ := strings.Cut(r.Header.Get("Sec-WebSocket-Protocol"), ",")
+	protocol, _, _ := strings.Cut(r.Header.Get(protocolHeader), ",")
 	fmt.Fprintf(&c.unread, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"+
 		"Sec-WebSocket-Accept: %s\r\nSec-WebSocket-Protocol: %s\r\n\r\n", base64.StdEncoding.EncodeToString(sum[:]), protocol)
 	maps.DeleteFunc(r.Header, func(name string, values []string) bool { // those of the library
-		return name == "Upgrade" || name == "Connection" || strings.HasPrefix(name, "Sec-Websocket-") || strings.HasPrefix(values[0], "Go-http-client/")
+		return name == "Upgrade" || name == "Connection" || strings.HasPrefix(name, "Sec-Websocket-") && name != protocolHeader ||
+			strings.HasPrefix(values[0], "Go-http-client/")
 	})
 	c.run.AddRequest("connect", c.scheme+"://"+r.Host+r.RequestURI, r.Header, c.sock.spec.Auth.Header(), nil)
 	c.open = true

@@ -43,7 +43,7 @@ type spec struct {
 	URL          string                       `json:"url" holes:"filled"`
 	URLFrom      *urlFrom                     `json:"url_from"`
 	Headers      placeholder.Headers[sendEnv] `json:"headers"`
-	Subprotocols []string                     `json:"subprotocols"`
+	Subprotocols []subprotocol                `json:"subprotocols"`
 	Auth         post.Auth                    `json:"auth"`
 	TLS          resources.TLS                `json:"tls"`
 	Network      resources.Network            `json:"network"`
@@ -225,10 +225,9 @@ func (r *resumeSpec) UnmarshalJSON(b []byte) error {
 	return resources.Decode(b, (*fields)(r))
 }
 
-// reservedHeaders are set by drm and may not appear in a spec.
+// reservedHeaders are set by drm and may not appear in a spec. checkSubprotocols refuses one more.
 var reservedHeaders = []string{
-	"Upgrade", "Connection", "Sec-Websocket-Key", "Sec-Websocket-Version", "Sec-Websocket-Extensions", "Sec-Websocket-Protocol",
-	resources.FenceHeader,
+	"Upgrade", "Connection", "Sec-Websocket-Key", "Sec-Websocket-Version", "Sec-Websocket-Extensions", resources.FenceHeader,
 }
 
 // readSpec decodes a spec strictly and validates it.
@@ -241,7 +240,8 @@ func readSpec(raw []byte) (*spec, error) {
 func (s *spec) check() error {
 	s.normalize()
 	s.parses, s.members = s.needsParsing(), s.listMembers()
-	return errors.Join(s.checkAddress(), s.Secrets.Check(), s.checkTiming(), s.checkMessages(), s.checkResume(), s.checkCodes(), s.Sink.Check())
+	return errors.Join(s.checkAddress(), s.Secrets.Check(), s.checkTiming(), s.checkMessages(), s.checkResume(), s.checkCodes(),
+		s.checkSubprotocols(), s.Sink.Check())
 }
 
 // normalize removes optional sections that contain only defaults, as in a spec that lists every field.
@@ -444,7 +444,7 @@ func (s *spec) checkResume() error {
 	return errors.Join(errs...)
 }
 
-// checkCodes validates close_on_handover, close_codes and subprotocols.
+// checkCodes validates close_on_handover and close_codes.
 func (s *spec) checkCodes() error {
 	errs := []error{resources.WrongIf(s.CloseOnHandover > 1001 && s.CloseOnHandover < 3000, "close_on_handover",
 		"must be 1000, 1001 or from 3000 to 4999")}
@@ -452,11 +452,6 @@ func (s *spec) checkCodes() error {
 		if !canReceive(code) {
 			errs = append(errs, resources.Wrong("close_codes",
 				fmt.Sprintf("has %d, which is not a valid close code; use 1000 to 1003, 1005 (for none), 1007 to 1013 and 3000 to 4999", code)))
-		}
-	}
-	for _, name := range s.Subprotocols {
-		if (resources.Headers{name: resources.Secret{}}).Check() != nil {
-			errs = append(errs, resources.Wrong("subprotocols", fmt.Sprintf("has %q; use letters, digits, dots and dashes", name)))
 		}
 	}
 	return errors.Join(errs...)

@@ -38,7 +38,7 @@ func TestCheck(t *testing.T) {
 		`{` + url + `, "headers": {"Drm-Fence": "1"}}`:                                            "cannot set",
 		`{` + url + `, "headers": {"a b": "1"}}`:                                                  "letters, digits and dashes",
 		`{` + url + `, "headers": {"A": {"from_env": "ETCDCTL_PASSWORD"}}}`:                       "headers.A.from_env names one of drm's own variables",
-		`{` + url + `, "subprotocols": ["a b"]}`:                                                  "subprotocols has",
+		`{` + url + `, "subprotocols": ["a b"]}`:                                                  "subprotocols[0] has",
 		`{` + url + `, "close_codes": {"fatal": [99]}}`:                                           "has 99, which is not a valid close code",
 		`{` + url + `, "close_codes": {"slow": [1006]}}`:                                          "has 1006, which is not a valid close code",
 		`{` + url + `, "max_lifetime": "24ms"}`:                                                   "max_lifetime is below reconnect.initial",

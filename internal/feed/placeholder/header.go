@@ -131,6 +131,15 @@ func (f Filler[E]) FillHeaders(h Headers[E], into http.Header, method, to string
 	return nil
 }
 
+// FillEntry returns the unescaped value of one entry of a header that is a list, such as a subprotocol. The caller
+// validates the value, and omits an empty one.
+func (f Filler[E]) FillEntry(h Header[E]) (string, error) {
+	if h.Template == nil {
+		return h.Written.Read()
+	}
+	return f.fillHeader(h.Template)
+}
+
 // fillHeader returns the value of one header. With StrictHeaders, the results of expressions are percent-encoded.
 func (f Filler[E]) fillHeader(t resources.Template[E]) (string, error) {
 	var value strings.Builder

@@ -14,6 +14,8 @@ func TestHashCredentials(t *testing.T) {
 		{`{"url": "https://h/a?api_key=mock-2"}`},
 		{`{"query": {"token": "mock-3"}}`},
 		{`{"secrets": {"token": {"from_env": "A"}}}`},
+		{`{"subprotocols": ["bearer", {"from_env": "A"}]}`, `{"subprotocols": ["v2", "bearer", {"from_env": "A"}]}`},
+		{`{"subprotocols": ["bearer", {"from_env": "B"}]}`},
 		{`{"tls": {"cert_file": "a.crt"}}`},
 	}
 	seen := map[string]int{"": 0}
