@@ -15,7 +15,7 @@ func (s *spec) listItems(p *page) ([]any, error) {
 	if s.Format == formatXML {
 		return s.listXML(p)
 	}
-	found, err := paging.FindItems(p.Data, s.Items.String(), func(data any) (any, error) {
+	found, isNull, err := paging.FindItems(p.Data, s.Items.String(), func(data any) (any, error) {
 		if s.Items.Empty() {
 			return data, nil
 		}
@@ -26,10 +26,29 @@ func (s *spec) listItems(p *page) ([]any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, isList := resources.List(found); !isList && (found == nil || s.Items.Empty()) {
+	items, isList := resources.List(found)
+	switch {
+	case isList:
+		p.lacksList = isNull
+		return items, nil
+	case found == nil || s.Items.Empty():
 		return nil, fmt.Errorf("found %s; expected a list (see items)", describeJSON(found))
 	}
+	members, _ := lazy.Open(found).(map[string]any)
+	p.lacksList = len(members) == 0
 	return pipeline.ToItems(found), nil
+}
+
+// checkEmptyPage returns an error if p, the current page of w, seems to have an error in place of its items. In a spec
+// with "error", only that expression decides.
+func (s *spec) checkEmptyPage(p *page, w *paging.Pager) error {
+	if p.blank || !s.Error.Empty() || len(p.Items) > 0 && !p.lacksList {
+		return nil
+	}
+	if err := w.CheckEmptyPage(paging.Page{Answer: p.source, Data: p.Data}, !p.lacksList, s.Items.String()); err != nil {
+		return fmt.Errorf("page %d: %w", p.Page, err)
+	}
+	return nil
 }
 
 // describeJSON names the type of a JSON value other than a list, for an error message.

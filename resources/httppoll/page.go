@@ -73,6 +73,8 @@ type page struct {
 	fallback any      // an alternative interpretation of Data; see listXML
 	ids      []string // of Items; nil unless emit is "items"
 	repeated bool     // the last poll ended with this page
+
+	lacksList bool // "items" has found null, a scalar or {}
 }
 
 // newPage returns the page of a response, not yet parsed.
@@ -88,7 +90,7 @@ func (s *spec) newPage(a *pull.Answer) *page {
 }
 
 // parsePage parses the response for the current page of w, whose body has the hash sum. It fails if the body is
-// malformed, or if the expression "error" finds an error in it.
+// malformed, or reports an error.
 func (s *spec) parsePage(a *pull.Answer, sum [sha256.Size]byte, w *paging.Pager) (*page, error) {
 	p := s.newPage(a)
 	p.sum, p.Page, p.Cursor = sum, w.Number, w.Cursor
@@ -112,6 +114,8 @@ func (s *spec) parsePage(a *pull.Answer, sum [sha256.Size]byte, w *paging.Pager)
 		p.Items, err = s.listItems(p)
 		if err != nil {
 			err = fmt.Errorf("read items: %w", err)
+		} else {
+			err = s.checkEmptyPage(p, w)
 		}
 	}
 	return p, cmp.Or(s.evaluateError(p), err)

@@ -213,5 +213,5 @@ func (s *spec) advancePager(w *paging.Pager, p *page) (more bool, err error) {
 	if s.isFalse(next) {
 		next = false
 	}
-	return w.Advance(paging.Page{Answer: p.source, Sum: p.sum, Items: len(p.Items), Next: next})
+	return w.Advance(paging.Page{Answer: p.source, Sum: p.sum, Data: p.Data, Items: len(p.Items), Next: next})
 }

@@ -297,6 +297,38 @@ func TestNothingSinceTheCursor(t *testing.T) {
 	}
 }
 
+// The cursor doesn't pass the pages behind an error with the status 200, and does pass the usual ends of a list.
+func TestErrorIsNoLastPage(t *testing.T) {
+	rig := newRig(t)
+	const paged = `, "emit": "items", "id": "data", "pagination": {"type": "cursor", "param": "p", "next": "data.next"},
+		"cursor": {"param": "since", "extract": "'moved'"}, "items": `
+	for name, c := range map[string]struct{ fields, second, wantText string }{
+		"null":       {`"data.l"`, `{"code": 429, "l": null}`, "page 2: the page has no items and seems to report an error: data.code is 429"},
+		"empty":      {`"data.l"`, `{"code": 429, "l": []}`, "data.code is 429"},
+		"text":       {`"data.l"`, `{"code": 429, "l": "slow down"}`, "data.code is 429"},
+		"object":     {`"data.l"`, `{"code": 429, "l": {}}`, "data.code is 429"},
+		"default":    {`"data.l ?? []"`, `{"error": {"reason": "quota"}}`, "data.error is set"},
+		"nil-slice":  {`"data.l"`, `{"code": 0, "l": null}`, ""},
+		"no-content": {`"data.l"`, ``, ""},
+		"by-items":   {`"data.code == 404 ? [] : data.l"`, `{"code": 404, "l": null}`, ""},
+		"by-error":   {`"data.l", "error": "data.code == 429"`, `{"code": 404, "l": null}`, ""},
+	} {
+		s := serve(t, routes(map[string]string{"/l": `{"code": 0, "l": [1], "next": 2}`, "/l?p=2": c.second}))
+		h := rig.startPoller(name, s.spec(t, paged+c.fields))
+		if err := pollOnce(h); err != nil {
+			t.Fatal(err)
+		}
+		wantState, wantCursor := pull.StateReady, "moved"
+		if c.wantText != "" {
+			wantState, wantCursor = resources.StateBackingOff, ""
+		}
+		rig.expectState(name, wantState, c.wantText)
+		if got := strings.Join(rig.takeOutput(), " "); got != "1=1" || h.store.record.Cursor != wantCursor {
+			t.Errorf("%s: got %s and the cursor %q; want 1=1 and %q", name, got, h.store.record.Cursor, wantCursor)
+		}
+	}
+}
+
 // pagedList serves the numbers from deleted+1 to last, two a page, by page number, token or link.
 type pagedList struct {
 	sync.Mutex

@@ -21,6 +21,7 @@ const expectedList = `expected {"data": […]} (see items and format)`
 type page struct {
 	env    pageEnv
 	answer *pull.Answer
+	isNull bool // the list is null
 }
 
 // parsePage parses the response for the page with the given number. It fails if the page as a whole can't be trusted.
@@ -45,13 +46,14 @@ func (s *spec) parsePage(a *pull.Answer, number int) (*page, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	p.env.Items, err = s.listEntries(p.env)
+	p.env.Items, err = s.listEntries(p)
 	return p, err
 }
 
 // listEntries returns the entries of a page. null stands for an empty list only after the first page, where it can't
-// remove everything.
-func (s *spec) listEntries(env pageEnv) ([]any, error) {
+// remove everything, and sets p.isNull.
+func (s *spec) listEntries(p *page) ([]any, error) {
+	env := p.env
 	find := func(data any) (any, error) {
 		env.Data = data
 		return s.selectList(env)
@@ -59,7 +61,7 @@ func (s *spec) listEntries(env pageEnv) ([]any, error) {
 	var found any
 	var err error
 	if env.Page > 1 {
-		found, err = paging.FindItems(env.Data, cmp.Or(s.Items.String(), "data"), find)
+		found, p.isNull, err = paging.FindItems(env.Data, cmp.Or(s.Items.String(), "data"), find)
 	} else {
 		found, err = find(env.Data)
 	}

@@ -91,9 +91,19 @@ func (l *pass) addPage(s *spec, a *pull.Answer, sum [sha256.Size]byte) (more boo
 	if err != nil {
 		return false, err
 	}
-	next, err := s.evaluateNext(p)
+	current := paging.Page{Answer: a, Sum: sum, Data: p.env.Data, Items: len(p.env.Items)}
+	if current.Items == 0 {
+		err = l.pager.CheckEmptyPage(current, !p.isNull, s.Items.String())
+	}
+	if err != nil && l.failures == maxAttempts-1 { // every pass may end like this, so the entries read so far are applied
+		l.unread = fmt.Errorf("page %d: %w", p.env.Page, err)
+		return false, nil
+	}
 	if err == nil {
-		more, err = l.pager.Advance(paging.Page{Answer: a, Sum: sum, Items: len(p.env.Items), Next: next})
+		current.Next, err = s.evaluateNext(p)
+	}
+	if err == nil {
+		more, err = l.pager.Advance(current)
 	}
 	if err != nil {
 		return false, err

@@ -125,6 +125,87 @@ func TestFailedPageIsContinued(t *testing.T) {
 	}
 }
 
+// An error with the status 200 in place of the second page removes nothing, and the usual ends of a list are accepted.
+func TestErrorIsNoEndOfTheList(t *testing.T) {
+	t.Parallel()
+	const (
+		byNumber = `, "pagination": {"type": "page", "param": "page"}`
+		byToken  = `, "pagination": {"type": "cursor", "param": "page", "next": "data.next"}`
+		token    = `"code": 0, "next": "2"`
+		limited  = `{"code": 429, "data": null}`
+	)
+	rig := newRig(t)
+	for name, c := range map[string]struct{ fields, first, second, wantText string }{
+		"token":           {byToken, token, limited, "data.code is 429"},
+		"link":            {byLink, `"n": 1`, limited, "data.code is 429"},
+		"number":          {byNumber, `"code": 0`, limited, "data.code is 429"},
+		"zero-values":     {byToken, token, `{"code": 429, "data": null, "next": "", "has_more": false}`, "data.code is 429"},
+		"empty-list":      {byToken, token, `{"code": 429, "data": []}`, "data.code is 429"},
+		"total":           {`, "pagination": {"type": "page", "param": "page", "next": "page * 2 < data.total"}`, `"total": 3`, `{"code": 429, "data": [], "total": 0}`, "data.code is 429"},
+		"default":         {byToken + `, "items": "data.data ?? []"`, token, `{"code": 429}`, "data.code is 429"},
+		"nested":          {byToken, token, `{"meta": {"success": false}, "data": null}`, "data.meta.success is false"},
+		"message":         {byToken, token, `{"message": "slow down", "data": null}`, "data.message is set"},
+		"flag":            {byNumber, `"has_more": true`, `{"data": null}`, "data.has_more of the page before"},
+		"page-count":      {byNumber, `"total_pages": 2`, `{"data": null}`, "data.total_pages of the page before"},
+		"other-code":      {byToken + `, "items": "data.code == 404 ? [] : data.data"`, token, limited, "data.code is 429"},
+		"nil-slice":       {byToken, token, `{"code": 0, "data": null}`, ""},
+		"nil-slice-link":  {byLink, `"n": 1`, `{"data": null}`, ""},
+		"flag-withdrawn":  {byNumber, `"has_more": true`, `{"data": null, "has_more": false}`, ""},
+		"other-message":   {byToken, token + `, "msg": "1 found"`, `{"code": 0, "msg": "none", "data": null, "at": 7}`, ""},
+		"after-the-last":  {byNumber, `"code": 0, "has_more": false`, `{"code": 404, "data": null}`, ""},
+		"nothing-claimed": {byNumber, `"code": 0`, `{"code": 404, "data": []}`, ""},
+		"code-overruled":  {byToken + `, "items": "data?.code == 404 ? [] : data.data"`, token, `{"code": 404, "msg": "none"}`, ""},
+		"flag-overruled":  {byNumber + `, "items": "data.data ?? []"`, `"has_more": true`, `{"data": null}`, ""},
+	} {
+		s := serve(t, list("a=1", "b=1"))
+		h := rig.startSource(name, s.spec(t, `, "max_removal": 1`))
+		h.pollOnce(t)
+		s.setHandler(func(w http.ResponseWriter, r *http.Request) {
+			if r.FormValue("page") == "2" {
+				fmt.Fprint(w, c.second)
+				return
+			}
+			if c.fields == byLink {
+				w.Header().Set("Link", "<?page=2>; rel=next")
+			}
+			fmt.Fprint(w, "{"+c.first+", "+list("a=1", "c=1")[1:])
+		})
+		h = rig.startSource(name, s.spec(t, `, "max_removal": 1`+c.fields))
+		for range 2 * maxAttempts {
+			h.pollOnce(t)
+		}
+		want := "a=1 c=1"
+		if c.wantText != "" {
+			want = "a=1 b=1 c=1"
+		}
+		rig.expect(name, want, name, c.wantText)
+		s.setHandler(respondWith(list()))
+		rig.startSource(name, s.spec(t, `, "max_removal": 1`)).pollOnce(t)
+	}
+}
+
+// A server that refuses a burst with the status 200 is asked for the same page again.
+func TestErrorPageIsContinued(t *testing.T) {
+	rig, s := newRig(t), serve(t, "")
+	l := &pagedList{ids: "abcdef"}
+	s.setHandler(func(w http.ResponseWriter, r *http.Request) {
+		if r.FormValue("page") == "3" {
+			s.setHandler(l.serveList)
+			fmt.Fprint(w, `{"code": 429, "data": null}`)
+			return
+		}
+		l.serveList(w, r)
+	})
+	h := rig.startSource("s", s.spec(t, byLink))
+	h.pollOnce(t)
+	rig.expect("refused", "", "s", "page 3: ")
+	h.pollOnce(t)
+	rig.expect("continued", "a=1 b=1 c=1 d=1 e=1 f=1", "s", "")
+	if want := []int{1, 2, 3}; !slices.Equal(l.requested, want) {
+		t.Errorf("the pages %v were served; want %v", l.requested, want)
+	}
+}
+
 // The backoff grows only while the same page fails, so a long list is read at the rate that a quota allows.
 func TestProgressEndsTheBackoff(t *testing.T) {
 	rig, s := newRig(t), serve(t, "")

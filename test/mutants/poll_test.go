@@ -225,4 +225,9 @@ var pollMutants = []mutant{
 		edits: []edit{{"resources/source/pass.go", "l.unread = s.checkLastPage(p)", ""}},
 		in:    "resources/source", test: "TestUnreadPagesPreventRemovals", output: `there is c=1 d=1`,
 	},
+	{
+		rule: "No cursor passes the pages behind an error with the status 200.", broken: "every empty page ends a list",
+		edits: []edit{{"internal/feed/paging/end.go", "if pg.Number == 1 ||", "if pg.Number >= 1 ||"}},
+		in:    "resources/httppoll", test: "TestErrorIsNoLastPage", output: `the cursor "moved"`,
+	},
 }

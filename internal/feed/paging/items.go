@@ -12,12 +12,13 @@ const maxSearchedList = 100
 
 // FindItems returns the result of the expression "items" for the data of a page. source is its text, and evaluate runs
 // it. The result is nil only if the page lacks the list, and not if it has null for an empty one, as Go encodes that.
-func FindItems(data any, source string, evaluate func(data any) (any, error)) (any, error) {
-	found, err := evaluate(data)
-	if err == nil && found == nil {
-		return evaluate(replaceNulls(data, source))
+// isNull reports either case.
+func FindItems(data any, source string, evaluate func(data any) (any, error)) (found any, isNull bool, err error) {
+	found, err = evaluate(data)
+	if isNull = err == nil && found == nil; isNull {
+		found, err = evaluate(replaceNulls(data, source))
 	}
-	return found, err
+	return found, isNull, err
 }
 
 // replaceNulls returns a copy of parsed JSON with an empty list for each null. Of a large document, it parses only

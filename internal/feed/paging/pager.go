@@ -35,12 +35,14 @@ type Pager struct {
 	first, current request
 	visited        map[uint64]int    // page numbers by hashRequest
 	prevSum        [sha256.Size]byte // hash of the previous page's body
+	prevEnvelope   envelope
 }
 
 // Page is the response to a Pager's current request.
 type Page struct {
 	Answer *pull.Answer
 	Sum    [sha256.Size]byte // of the body
+	Data   any               // the parsed body, or nil
 	Items  int               // how many it lists
 	Next   any               // the result of pagination.next
 }
@@ -96,6 +98,7 @@ func (pg *Pager) Advance(p Page) (more bool, err error) {
 		if len(pg.visited) >= maxVisited {
 			clear(pg.visited)
 		}
+		pg.prevEnvelope = readEnvelope(p, pg.Number)
 		pg.current, pg.Number, pg.prevSum = *to, pg.Number+1, p.Sum
 		pg.visited[pg.hashRequest(to)] = pg.Number
 		return true, nil

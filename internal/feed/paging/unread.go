@@ -10,7 +10,7 @@ import (
 	"github.com/drm-cluster/drm/resources/pull"
 )
 
-// The members with which APIs announce another page, in lower case and without "_" and "-".
+// The members with which APIs announce another page, spelled as by normalizeName.
 var (
 	nextMembers = strings.Fields(`next nextcursor nextlink nextmarker nextoffset nextpage nextpagetoken nextpageuri nextpageurl
 		nextrecordsurl nexttoken nexturl @odata.nextlink continuationtoken`)
@@ -31,7 +31,7 @@ func FindNextMember(data any, number int) (path string) {
 	isLast := false
 	visitEnvelope(data, "data", maxEnvelopeDepth, func(at, name string, value any) {
 		total, _ := value.(int)
-		switch name = strings.ToLower(strings.ReplaceAll(strings.ReplaceAll(name, "_", ""), "-", "")); {
+		switch name = normalizeName(name); {
 		case slices.Contains(moreMembers, name) && value == false:
 			isLast = true
 		case slices.Contains(moreMembers, name) && value == true, slices.Contains(totalMembers, name) && total > number,
@@ -43,6 +43,11 @@ func FindNextMember(data any, number int) (path string) {
 		return ""
 	}
 	return path
+}
+
+// normalizeName returns the name of a member in lower case and without "_" and "-".
+func normalizeName(name string) string {
+	return strings.ToLower(strings.ReplaceAll(strings.ReplaceAll(name, "_", ""), "-", ""))
 }
 
 // visitEnvelope calls visit for the members of the objects around a list, in the order of their names.
