@@ -116,6 +116,11 @@ func (a *applyCommand) readAndApply() error {
 // run plans the changes, writes them unless this is a dry run, prints them, and waits as --wait specifies.
 func (a *applyCommand) run(ctx context.Context, wanted []control.Wanted) (err error) {
 	a.plan, err = a.control.PlanApply(ctx, wanted, a.ApplyOptions)
+	for _, w := range wanted {
+		for _, warning := range specfile.ListWarnings(w.Kind, w.Spec) {
+			a.plan.Warnings = append(a.plan.Warnings, w.Key.String()+": "+warning)
+		}
+	}
 	a.warn(a.plan.Warnings...)
 	if err == nil {
 		err = a.confirmPrune(ctx)

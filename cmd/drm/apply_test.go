@@ -35,6 +35,20 @@ func writeFile(t *testing.T, path, text string) {
 	}
 }
 
+// A filter that misses unnamed events is accepted, with a warning that has the remedy.
+func TestUnnamedEventsAreWarnedOf(t *testing.T) {
+	t.Parallel()
+	const (
+		spec   = `{"url": "https://a.example/", "stream": "sse", "filter": "event == 'message'"}`
+		remedy = "write event in ['', 'message'] in filter"
+	)
+	d, dir := newTestCLI(t), writeTree(t, map[string]string{"http_poll/s.json": spec})
+	d.expectRun("", exitOK, remedy, "validate", dir)
+	d.expectRun("data: 1\n\n", exitOK, remedy, "validate", "--sample", "-", dir)
+	d.expectRun("", exitOK, remedy, "apply", "-f", dir)
+	d.expectRun(spec, exitOK, remedy, "put", "http_poll/other")
+}
+
 // Applying a directory adds, changes and prunes its resources, and leaves those of other writers alone.
 func TestApply(t *testing.T) {
 	t.Parallel()

@@ -124,6 +124,7 @@ type poller struct {
 	lastBody hashedBody            // see isRepeat
 
 	hasLoggedGuess bool
+	nameWarning    error // see warnOfUnnamedEvent
 }
 
 // newPoller decodes the claim's spec, loads the stored state and opens the sink.
@@ -144,7 +145,7 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 		Address:      slog.String("url", s.Secrets.RedactURL(s.URL)),
 		IsReplaySure: func() bool { return s.isStream() || !s.Cursor.Extract.Empty() },
 	})
-	p.store.feed, p.stream = p.feed, p.newStream(c)
+	p.store.feed, p.stream, p.nameWarning = p.feed, p.newStream(c), stream.CheckEventNames(c.Spec)
 	c.Report, c.Held = p.feed.Show, p.feed.DeliveryContext()
 	p.loop = r.pulls.StreamLoop(ctx, &s.Spec, c, p.store.record.Last, p.stream)
 	p.loop.UseTokens(p.feed.Tokens)

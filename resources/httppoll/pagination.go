@@ -104,7 +104,11 @@ func (r *round) request(w *paging.Pager) (*pull.Answer, error) {
 	p.stream.Finite = p.stream.Finite && r.record.Subject == p.store.record.Subject || r.spec.checkStreamFields() != nil
 	c := &connection{spec: r.spec, stream: p.stream, out: r.out, pager: w}
 	q := w.MakeQuestion(r.record.Validators)
-	q.Events, q.LastID = c.deliverEvents, stream.UsableID(r.record.EventID)
+	q.LastID = stream.UsableID(r.record.EventID)
+	q.Events = func(events []pull.Event) error {
+		p.warnOfUnnamedEvent(events)
+		return c.deliverEvents(events)
+	}
 	p.memory.Release() // of the previous page
 	a, err := p.loop.Ask(p.memory.Bind(p.ctx), q)
 	if c.reportsError || errors.As(err, new(stream.ContentTypeError)) {

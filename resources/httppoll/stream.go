@@ -67,6 +67,22 @@ func (p *poller) newStream(c cluster.Claim) *stream.Stream {
 	return s
 }
 
+// warnOfUnnamedEvent logs p.nameWarning for the first event of a run that has data and no name, unless the server has
+// written the name "message" before. The status doesn't show it, because the spec may be meant to skip such events.
+func (p *poller) warnOfUnnamedEvent(events []pull.Event) {
+	for _, e := range events {
+		switch {
+		case p.nameWarning == nil:
+			return
+		case e.Name == stream.BrowserName:
+			p.nameWarning = nil
+		case e.Name == "" && len(e.Data) > 0:
+			p.feed.LogProblem("an event has no name", p.nameWarning, false)
+			p.nameWarning = nil
+		}
+	}
+}
+
 // connection delivers the events of one response:
 //
 //	open ─▶ event ─▶ gap, unless its id shows a resume ─▶ items ─▶ sink ─▶ position
@@ -90,7 +106,7 @@ type connection struct {
 	timerErr  error
 }
 
-// deliverEvents is the callback pull.Question.Events. The position advances only when the sink has the events.
+// deliverEvents serves pull.Question.Events. The position advances only when the sink has the events.
 func (c *connection) deliverEvents(events []pull.Event) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

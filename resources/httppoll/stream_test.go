@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"regexp"
 	"strings"
@@ -82,6 +83,31 @@ func (r *rig) awaitOutput(pattern string) {
 		all = append(all, r.takeOutput()...)
 		return strings.Join(all, " ")
 	})
+}
+
+// A run logs once that its filter misses unnamed events, unless the server writes the name. The status stays healthy.
+func TestUnnamedEventIsLogged(t *testing.T) {
+	const named, unnamed = "event: message\ndata: 1\n\n", "data: 2\n\n"
+	rig := newRig(t)
+	for name, c := range map[string]struct {
+		filter, events string
+		want           int
+	}{
+		"unnamed": {"event == 'message'", unnamed + unnamed, 1},
+		"named":   {"event == 'message'", "data:\n\n" + named + unnamed, 0},
+		"both":    {"event in ['', 'message']", unnamed, 0},
+	} {
+		var log strings.Builder
+		rig.kind.Log = slog.New(slog.NewTextHandler(&log, nil))
+		s := serve(t, keepOpen(sendEvents(c.events+"event: message\ndata: 9\n\n")))
+		stop := rig.startRun(rig.claim(name, s.spec(t, `, "stream": "sse", "filter": "`+c.filter+`"`)))
+		rig.awaitOutput(".*=9")
+		rig.expectState(name, resources.StateConnected, "")
+		stop()
+		if got := strings.Count(log.String(), "write event in ['', 'message'] in filter"); got != c.want {
+			t.Errorf("%s: got %d warnings; want %d in\n%s", name, got, c.want, &log)
+		}
+	}
 }
 
 func TestStreamConnections(t *testing.T) {

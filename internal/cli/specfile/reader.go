@@ -18,9 +18,11 @@ import (
 	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/base/text"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/kinds"
 	"github.com/drm-cluster/drm/nearest"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/resources/httppoll"
 )
 
 // Result is the outcome of reading one document, or a file that has none.
@@ -126,6 +128,17 @@ func Check(kind, source string, content []byte) (spec []byte, errs []error) {
 		errs = append(errs, Result{File: source, Mistakes: []*resources.SpecError{m}}.asError())
 	}
 	return all[0].JSON, errs
+}
+
+// ListWarnings returns the likely mistakes in a valid spec, each with its remedy.
+func ListWarnings(kind string, spec []byte) []string {
+	if kind != httppoll.Kind {
+		return nil
+	}
+	if err := stream.CheckEventNames(spec); err != nil {
+		return []string{err.Error()}
+	}
+	return nil
 }
 
 func (r Result) asError() error { return errors.New(strings.TrimSpace(r.String())) }
@@ -302,6 +315,9 @@ func (r *Reader) readFile(path string, standalone bool) {
 		v.Valid = v.Mistakes == nil
 		if v.Valid && utf16 {
 			v.Note = "the file is in UTF-16; other programs may read only UTF-8"
+		}
+		if warnings := ListWarnings(v.Kind, v.spec); v.Valid && warnings != nil {
+			v.Note = strings.TrimSuffix("but "+strings.Join(append(warnings, v.Note), "; "), "; ")
 		}
 		r.results = append(r.results, v)
 	}
