@@ -19,11 +19,15 @@ var (
 	messageMembers = strings.Fields("detail errmsg errormessage errormsg message msg")
 )
 
+// itemTotalMembers are the members that may count the items of all pages.
+var itemTotalMembers = strings.Fields("count total totalcount totalelements totalitems totalresults")
+
 // envelope is what a page says beside its items. It shares no memory with the page.
 type envelope struct {
 	statuses      map[string]string // the result of describeStatus, by path
 	promise       string            // the path of a flag or a page count that announces another page, or ""
 	hasNext       bool              // a member or the Link header announces another page
+	itemTotal     int               // the number of items in the whole list, or 0
 	hasPagination bool              // a member says whether there is another page
 }
 
@@ -39,6 +43,8 @@ func readEnvelope(p Page, number int) envelope {
 			e.hasPagination, e.promise = true, cmp.Or(e.promise, path)
 		case slices.Contains(moreMembers, name) && isBool, slices.Contains(totalMembers, name) && isInt, slices.Contains(nextMembers, name):
 			e.hasPagination = true
+		case slices.Contains(itemTotalMembers, name):
+			e.itemTotal = max(e.itemTotal, total)
 		case slices.Contains(messageMembers, name) && !isEmpty(value):
 			e.statuses[path] = "set"
 		case slices.Contains(statusMembers, name) && !isEmpty(value):
@@ -75,19 +81,20 @@ func isEmpty(value any) bool {
 // CheckEmptyPage returns an error if the current page p, which has no items, seems to be an error with the status 200
 // instead of the end of the list. hasList says whether the expression items, given as text, has returned a list.
 //
-// A link or a token alone doesn't promise more items: many servers give one with every full page, and Go encodes the
-// empty list after it as null.
+// Unless the page before has announced more, any status may be the server's way to end a list. A link or a token alone
+// doesn't promise more items: many servers give one with every full page, and Go encodes the empty list after it as
+// null.
 func (pg *Pager) CheckEmptyPage(p Page, hasList bool, items string) error {
 	before := pg.prevEnvelope
-	if pg.Number == 1 || p.Answer.Status == http.StatusNoContent || before.hasPagination && !before.hasNext {
+	wasAnnounced := before.hasNext || !before.hasPagination && (pg.plan.hasNext || pg.plan.pageType != ByPage || before.itemTotal > pg.itemsRead)
+	if pg.Number == 1 || p.Answer.Status == http.StatusNoContent || !wasAnnounced {
 		return nil
 	}
 	now := readEnvelope(p, pg.Number)
 	changed := slices.DeleteFunc(slices.Sorted(maps.Keys(now.statuses)), func(path string) bool { return now.statuses[path] == before.statuses[path] })
 	isTested := slices.ContainsFunc(changed, func(path string) bool { return strings.Contains(strings.ReplaceAll(items, "?.", "."), path) })
-	wasAnnounced := before.hasNext || pg.plan.hasNext || pg.plan.pageType != ByPage
 	switch {
-	case len(changed) > 0 && (!hasList || wasAnnounced && !isTested):
+	case len(changed) > 0 && (!hasList || !isTested):
 		return fmt.Errorf("the page has no items and seems to report an error: %.100s is %s, unlike on the page before; "+
 			"if the list normally ends like that, let items test %.100[1]s and return []", changed[0], now.statuses[changed[0]])
 	case !hasList && before.promise != "" && !now.hasPagination && !now.hasNext:

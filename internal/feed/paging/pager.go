@@ -36,6 +36,7 @@ type Pager struct {
 	visited        map[uint64]int    // page numbers by hashRequest
 	prevSum        [sha256.Size]byte // hash of the previous page's body
 	prevEnvelope   envelope
+	itemsRead      int // on the previous pages
 }
 
 // Page is the response to a Pager's current request.
@@ -98,7 +99,7 @@ func (pg *Pager) Advance(p Page) (more bool, err error) {
 		if len(pg.visited) >= maxVisited {
 			clear(pg.visited)
 		}
-		pg.prevEnvelope = readEnvelope(p, pg.Number)
+		pg.prevEnvelope, pg.itemsRead = readEnvelope(p, pg.Number), pg.itemsRead+p.Items
 		pg.current, pg.Number, pg.prevSum = *to, pg.Number+1, p.Sum
 		pg.visited[pg.hashRequest(to)] = pg.Number
 		return true, nil
