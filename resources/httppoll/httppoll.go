@@ -141,7 +141,7 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 		return nil, err
 	}
 	p.feed = r.kind.Open(ctx, c, pipeline.Config{
-		Sink: s.Sink, Notify: s.Notify, EmitGaps: s.EmitGaps, Replays: true, QuotesText: true, HasGrace: true,
+		Sink: s.Sink, Notify: s.Notify, EmitGaps: s.EmitGaps, Rules: s.Control, Replays: true, QuotesText: true, HasGrace: true,
 		Address:      slog.String("url", s.Secrets.RedactURL(s.URL)),
 		IsReplaySure: func() bool { return s.isStream() || !s.Cursor.Extract.Empty() },
 	})

@@ -77,3 +77,32 @@ func TestEndedSessionOfAStreamIsRenewed(t *testing.T) {
 		}
 	}
 }
+
+func TestWhatMeansAuthFailed(t *testing.T) {
+	const declared = "control marks that"
+	rule := func(when string) string { return `, "control": [{"when": "` + when + `", "do": "auth_failed"}]` }
+	events := func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/event-stream")
+		fmt.Fprint(w, "event: revoked\ndata: {}\n\n")
+	}
+	for name, tc := range map[string]struct {
+		server              http.HandlerFunc
+		fields, state, text string
+	}{
+		"403 for a key":         {status(http.StatusForbidden), "", "auth_failed", "403"},
+		"403 for a fresh token": {status(http.StatusForbidden), logintest.Start(t), "backing_off", "has not refused the account"},
+		"403 beside a rule":     {status(http.StatusForbidden), rule("status == 401"), "backing_off", "control doesn't mark"},
+		"a declared 403":        {status(http.StatusForbidden), rule("status == 403") + logintest.Start(t), "auth_failed", declared},
+		"a declared 200":        {respondWith(`{"error": "revoked"}`), rule("data.error == 'revoked'"), "auth_failed", declared},
+		"another 200":           {respondWith(`[1]`), rule("data.error == 'revoked'"), "ready", ""},
+		"a declared event":      {events, rule("event == 'revoked'"), "auth_failed", declared},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rig := newRig(t)
+			if err := pollOnce(rig.startPoller("a", `{"url": "`+serve(t, tc.server).URL+`"`+tc.fields+`}`)); err != nil {
+				t.Fatal(err)
+			}
+			rig.expectState("a", tc.state, tc.text)
+		})
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/placeholder"
+	"github.com/drm-cluster/drm/internal/feed/relink"
 	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
@@ -38,8 +39,9 @@ type spec struct {
 	Charset charsetField               `json:"charset"`
 	CSV     csvSpec                    `json:"csv"`
 	// finds an error in a response with a success status
-	Error resources.Expression[pageEnv, any] `json:"error"`
-	Emit  string                             `json:"emit" oneof:"changed always items"`
+	Error   resources.Expression[pageEnv, any] `json:"error"`
+	Control relink.Rules                       `json:"control"`
+	Emit    string                             `json:"emit" oneof:"changed always items"`
 	// returns the list of items; if empty, the body is the list
 	Items resources.Expression[pageEnv, any] `json:"items"`
 	// members of a body or item whose changes are ignored
@@ -97,6 +99,7 @@ func (s *spec) check() error {
 	items, pages := s.Emit == emitItems, s.Pagination.Type
 	return errors.Join(
 		s.Sink.Check(),
+		s.Control.Check(),
 		s.Charset.check(),
 		s.CSV.check(s.Format),
 		resources.WrongIf(s.SkipExisting && s.Emit == emitAlways && (s.Cursor.Extract.Empty() || pages != paging.None), "skip_existing",

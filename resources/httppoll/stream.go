@@ -3,6 +3,7 @@ package httppoll
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"net/http"
 	"sync"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/feed/relink"
 	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
@@ -194,6 +196,9 @@ func (c *connection) queueEvent(e pull.Event) error {
 	feed.RecordMessage(c.stream.Watermark.ReadAt, e.ID, e.Data)
 	id := c.identifyEvent(e)
 	a := &pull.Answer{URL: c.pager.URL(), Status: http.StatusOK, Body: e.Data}
+	if c.spec.Control.MatchBody(relink.Answer{Event: e.Name}, e.Data) {
+		return &pull.Trouble{State: resources.StateAuthFailed, Err: fmt.Errorf("the server sent an event%s; %w", quoteBody(e.Data), relink.ErrDeclared)}
+	}
 	if err := c.spec.checkCursor(a, e.Name, nil); err != nil {
 		return err
 	}

@@ -184,7 +184,7 @@ func (p *Poster) setAuthHeader(ctx context.Context, h http.Header) (token tokens
 	case a.NeedsToken():
 		if value, err = p.obtainToken(ctx); err == nil {
 			p.tokens.Secrets.Add(a.settingsHash, value)
-			token = tokens.Access{Value: value, Client: p.tokens}
+			token = tokens.Access{Value: value, Client: p.tokens, End: p.tokens.FindEnd(value)}
 		}
 		value = a.tokenPrefix() + value
 	default:

@@ -3,6 +3,7 @@ package post
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -185,11 +186,29 @@ func (l *login) fillRequest(r *request, filler placeholder.Filler[loginEnv]) err
 func (l *login) prepareLogin(p *Poster) (tokens.Login, error) {
 	_, configured, err := l.buildRequest(p, "")
 	return tokens.Login{
-		RefreshToken: configured,
+		RefreshToken: configured, Client: l.hashClient(p, configured), Doubts: p.doubts,
 		Request: func(ctx context.Context, current string) (tokens.Grant, error) {
 			return l.requestToken(ctx, p, current)
 		},
 	}, err
+}
+
+// hashClient returns tokens.Login.Client for a login with pinned secrets. It covers the request as it is written,
+// because a signature or an assertion differs each time.
+func (l *login) hashClient(p *Poster, refreshToken string) string {
+	_, to := replaceRefreshToken(l.URL, "-")
+	body, _ := l.Body.Outline()
+	_, body = replaceRefreshToken(body, "-")
+	digest := sha256.New()
+	_, _ = fmt.Fprintf(digest, "%q%q%q", to, body, p.target.TLS.CertFile)
+	for _, secrets := range []map[string]resources.Secret{l.Secrets, l.fixedHeaders} {
+		for _, name := range slices.Sorted(maps.Keys(secrets)) {
+			if value, _ := secrets[name].Written(); value != refreshToken && !refreshName.MatchString(name) {
+				_, _ = fmt.Fprintf(digest, "%q%q", name, value)
+			}
+		}
+	}
+	return string(digest.Sum(nil))
 }
 
 // requestToken logs in. The grant has the response's refresh token even if auth.token finds nothing.
@@ -222,7 +241,8 @@ func (l *login) requestToken(ctx context.Context, p *Poster, refreshToken string
 		value, _ := secret.Written()
 		secrets = append(secrets, value)
 	}
-	grant.RetryAfter, err = explainFailure("auth.url", r, answer, secrets)
+	grant.Status = answer.Status
+	grant.RetryAfter, err = p.explainFailure("auth.url", r, answer, secrets)
 	if accepted && !tokens.IsRejection(err) {
 		err = fmt.Errorf("%w, but auth.token finds no string in the response; either the login failed or auth.token is wrong", err)
 	}
@@ -274,7 +294,11 @@ func (l *login) readGrant(a *Answer) tokens.Grant {
 	}
 	grant := tokens.Grant{
 		Lifetime:        readLifetime(fields, expiresName, time.Duration(l.Life), limit),
+		AccessLifetime:  readLifetime(fields, expiresName, 0, maxStatedLifetime),
 		RefreshLifetime: readLifetime(fields, refreshExpiresName, 0, limit),
+	}
+	if l.hasLifetime {
+		grant.AccessLifetime = grant.Lifetime
 	}
 	for _, value := range findMembers(fields, refreshName) {
 		text, _ := value.(string)

@@ -77,7 +77,7 @@ func (o *oauth2) requestToken(ctx context.Context, p *Poster, secret string) (gr
 	fields := parseFields(answer.Body)
 	token, _ := fields["access_token"].(string)
 	if answer.Status/100 != 2 || !isUsableToken(token) {
-		grant.RetryAfter, err = explainFailure("auth.token_url", &r, answer, []string{secret})
+		grant.RetryAfter, err = p.explainFailure("auth.token_url", &r, answer, []string{secret})
 		if answer.Status/100 == 2 && !tokens.IsRejection(err) {
 			err = fmt.Errorf("%w, without an access_token; is it the right URL?", err)
 		}
@@ -87,5 +87,8 @@ func (o *oauth2) requestToken(ctx context.Context, p *Poster, secret string) (gr
 	if typ := strings.ToLower(fmt.Sprint(fields["token_type"])); slices.Contains([]string{"mac", "dpop", "pop"}, typ) {
 		return grant, fmt.Errorf("auth.token_url gave a token of type %s; drm can only use bearer tokens", typ)
 	}
-	return tokens.Grant{AccessToken: token, Lifetime: readLifetime(fields, expiresName, defaultLifetime, maxLifetime)}, nil
+	return tokens.Grant{
+		AccessToken: token, Lifetime: readLifetime(fields, expiresName, defaultLifetime, maxLifetime),
+		AccessLifetime: readLifetime(fields, expiresName, 0, maxStatedLifetime),
+	}, nil
 }

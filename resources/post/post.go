@@ -16,6 +16,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
+	"github.com/drm-cluster/drm/internal/feed/relink"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
@@ -123,7 +124,9 @@ type Poster struct {
 	limiterGate         chan struct{}        // semaphore: one request at a time may wait for the limiter
 	tokens              *tokens.Client       // nil if auth needs no token
 	hidden              *secrets.Set         // of the run; nil before UseTokens
+	rules               relink.Rules         // the same
 	logins, asks        *limit.Servers
+	doubts              *tokens.Doubts
 	history, askHistory limit.History // of Post and of Ask
 	digest              digestState
 
@@ -135,7 +138,7 @@ func (c *Clients) Open(t *Target, n resources.Network, connectTimeout time.Durat
 	settings := connSettings{TLS: t.TLS, Network: n, ConnectTimeout: connectTimeout}
 	pool := c.findPool(settings)
 	p := &Poster{
-		target: t, network: n, pool: pool, logins: &c.logins, asks: &c.asks, limiterGate: make(chan struct{}, 1),
+		target: t, network: n, pool: pool, logins: &c.logins, asks: &c.asks, doubts: &c.doubts, limiterGate: make(chan struct{}, 1),
 		limiters: sync.OnceValue(func() *hostLimiters { return c.findLimiters(pool, resources.HostOf(t.URL)) }),
 	}
 	if n.Proxy != "" {
@@ -191,7 +194,7 @@ func (p *Poster) Post(ctx context.Context, m Message) (*Answer, error) {
 	if err != nil && p.target.Auth.NeedsToken() { // only the token endpoint can tell whether the account is at fault
 		return nil, p.newError(p.target.URL, fmt.Errorf("the server responded 401: %w", err), false)
 	}
-	differs := err == nil && newToken != token
+	differs := err == nil && newToken.Value != token.Value
 	for name, values := range renewed {
 		differs = differs || !slices.Equal(values, header[name])
 	}

@@ -17,12 +17,13 @@ import (
 )
 
 // maxLifetime limits expires_in, which some servers give in milliseconds or as a date.
-const maxLifetime = 24 * time.Hour
+// maxStatedLifetime only keeps such a number from overflowing.
+const maxLifetime, maxStatedLifetime = 24 * time.Hour, 2 * 8760 * time.Hour
 
 // UseTokens makes the Poster share the tokens of a resource's run, and returns the Poster. Call it before the first
 // request. Otherwise the Poster keeps its own tokens, in memory, and refreshes them only on demand.
 func (p *Poster) UseTokens(cache *tokens.Cache) *Poster {
-	p.hidden = cache.Secrets
+	p.hidden, p.rules = cache.Secrets, cache.Rules
 	if p.target.Auth.NeedsToken() {
 		p.tokens = &tokens.Client{Cache: cache}
 	}

@@ -2,7 +2,7 @@ package post
 
 import (
 	"bytes"
-	"fmt"
+	"errors"
 	"net/http"
 	"regexp"
 	"strings"
@@ -10,6 +10,8 @@ import (
 
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 )
+
+const isDead = `.{0,30}(invalid\b|expired|revoked|not.(found|valid|active)|already.used)`
 
 // The words with which token endpoints explain a failure: the codes of RFC 6749, section 5.2, and their common variants.
 var (
@@ -23,8 +25,9 @@ var (
 		`(interaction|login|consent)_required|(user|account).(is )?(disabled|not.found)`)
 	// refreshWords and refreshStateWords replace accountWords and tokenWords where those could mean the client's credentials.
 	refreshWords      = compileWords(`(invalid|bad|incorrect|unauthorized|expired|unknown|revoked)[_ ](grant|refresh)`)
-	refreshStateWords = compileWords(`(refresh.?token|\bgrant\b).{0,30}(invalid\b|expired|revoked|not.(found|valid|active)|already.used)|` +
-		`(interaction|login|consent)_required|user.(is |has )?(disabled|not.found|revoked)`)
+	refreshStateWords = compileWords(`\bgrant\b` + isDead + `|(interaction|login|consent)_required|user.(is |has )?(disabled|not.found|revoked)`)
+	// deadTokenWords say more than a code that blames the client.
+	deadTokenWords = compileWords(`refresh.?token` + isDead)
 
 	// clientName matches the names of the fields that identify a client.
 	clientName = regexp.MustCompile(`(?i)client|app.?id|secret|key|assertion`)
@@ -47,8 +50,8 @@ func compileWords(pattern string) func(string) bool {
 	return func(text string) bool { return compiled().MatchString(text) }
 }
 
-// classifyRefusal wraps err, which describes the response a to the token request r, in tokens.ErrRefused or
-// tokens.ErrMisconfigured, and adds the remedy. It returns err unchanged if the response is not a rejection.
+// classifyRefusal wraps err, which describes the response a to the token request r, in a *tokens.Rejection. It returns
+// err unchanged if the response is not a rejection.
 //
 // A platform asks its user to link the account again after ErrRefused, so a refresh needs evidence against the account.
 func classifyRefusal(err error, r *request, a *Answer, words string) error {
@@ -61,27 +64,35 @@ func classifyRefusal(err error, r *request, a *Answer, words string) error {
 	} else if rejected {
 		words = string(a.Body) // the words are only an excerpt
 	}
-	remedy := "check the URL and the fields of the token request in auth"
+	rejection := &tokens.Rejection{
+		Verdict: tokens.ErrMisconfigured, Answer: err, Remedy: "check the URL and the fields of the token request in auth",
+		MayConcernAccount: !isHTML && (rejected || a.Status/100 == 2),
+	}
 	var refused bool
 	switch {
 	case grantWords(words):
 		refused = true
 	case requestWords(words):
+	case r.isRefresh && rejected && deadTokenWords(words):
+		refused = true
 	case clientWords(words):
-		refused, remedy = clientIsAccount, "correct the client ID and secret in auth; the account need not be linked again"
+		refused, rejection.Remedy = clientIsAccount, "correct the client ID and secret in auth"
 	case r.isRefresh && (refreshWords(words) || rejected && refreshStateWords(words)):
 		refused = true
 	case accountWords(words), rejected && tokenWords(words):
-		refused, remedy = !r.hasClient, "check the client's credentials in auth; if they are right, link the account again"
+		refused, rejection.Verdict = !r.hasClient, tokens.ErrUnexplained
 	case a.Status < http.StatusBadRequest, a.Status == http.StatusRequestTimeout:
 		return err
-	case r.isRefresh: // if the request names no client, the refresh token is its only credential
-		refused = denied && !r.hasClient && !isHTML
-	default:
+	case !r.isRefresh:
 		refused = denied || a.Status == http.StatusBadRequest && !isHTML
+	case rejection.MayConcernAccount: // if the request names no client, the refresh token is its only credential
+		refused, rejection.Verdict = denied && !r.hasClient, tokens.ErrUnexplained
 	}
-	if refused {
-		return fmt.Errorf("%w: %w; renew or correct them in auth", tokens.ErrRefused, err)
+	switch {
+	case refused:
+		rejection.Verdict, rejection.Remedy = tokens.ErrRefused, "renew or correct them in auth"
+	case errors.Is(rejection.Verdict, tokens.ErrUnexplained):
+		rejection.Remedy = "check the client's credentials in auth; if they are right, link the account again, and declare this answer in control"
 	}
-	return fmt.Errorf("%w: %w; %s", tokens.ErrMisconfigured, err, remedy)
+	return rejection
 }

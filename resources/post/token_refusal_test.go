@@ -2,6 +2,8 @@ package post
 
 import (
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,7 +19,7 @@ func TestOnlyTheAccountsCredentialsAreRefused(t *testing.T) {
 		client   = "grant_type=client_credentials&client_id=app"
 		page     = "<html>The certificate was revoked</html>"
 	)
-	refused, misconfigured := tokens.ErrRefused, tokens.ErrMisconfigured
+	refused, misconfigured, unexplained := tokens.ErrRefused, tokens.ErrMisconfigured, tokens.ErrUnexplained
 	for _, tc := range []struct {
 		body, answer string
 		want         error
@@ -31,22 +33,26 @@ func TestOnlyTheAccountsCredentialsAreRefused(t *testing.T) {
 		{refresh, `400 {"error": "unauthorized_client", "error_description": "Invalid credentials"}`, misconfigured},
 		{refresh, `200 {"error": "incorrect_client_credentials"}`, misconfigured},
 		{refresh, `400 {"error": "unsupported_grant_type", "error_description": "Invalid grant_type"}`, misconfigured},
-		{refresh, `400 {"path": "/token", "error": "invalid_request"}`, misconfigured},
+		{refresh, `400 {"path": "/token", "error": "invalid_request"}`, unexplained},
 		{refresh, `404 {"message": "Route POST:/token not found"}`, misconfigured},
-		{refresh, `401 {"error": "access_denied"}`, misconfigured},
-		{refresh, `401 {"error": "unauthorized", "error_description": "Bad credentials"}`, misconfigured},
-		{refresh, `401 {"message": "Invalid authorization header"}`, misconfigured},
-		{refresh, `403 {"message": "The security token included in the request is invalid"}`, misconfigured},
-		{refresh, `403 {"message": "The API key was revoked"}`, misconfigured},
+		{refresh, `401 {"error": "access_denied"}`, unexplained},
+		{refresh, `401 {"error": "unauthorized", "error_description": "Bad credentials"}`, unexplained},
+		{refresh, `401 {"message": "Invalid authorization header"}`, unexplained},
+		{refresh, `403 {"message": "The security token included in the request is invalid"}`, unexplained},
+		{refresh, `403 {"message": "The API key was revoked"}`, unexplained},
 		{refresh, `404 {"message": "Route POST:/refresh_token not found"}`, misconfigured},
 		{refresh, `200 {"error": "bad_refresh_token"}`, refused},
 		{refresh, `400 {"message": "The user has revoked access"}`, refused},
+		{refresh, `403 {"error": "unauthorized_client", "error_description": "refresh_token is invalid"}`, refused},
+		{refresh, `401 {"error_description": "Unauthorized grant type: refresh_token", "error": "invalid_client"}`, misconfigured},
+		{refresh, `400 {"error": "invalid_request", "error_description": "Value passed for the token was invalid."}`, unexplained},
+		{refresh, `200 {"error": "invalid_code"}`, unexplained},
 		{noClient, `401 {"message": "Bad credentials"}`, refused},
 		{noClient, `403 {"message": "Missing Authentication Token"}`, misconfigured},
 		{refresh, `405`, misconfigured},
 		{refresh, `408`, nil},
 		{noClient, `401`, refused},
-		{noClient, `400`, misconfigured},
+		{noClient, `400`, unexplained},
 		{noClient, `401 {"error": "invalid_client"}`, misconfigured},
 		{noClient, `403 ` + page, misconfigured},
 		{password, `401`, refused},
@@ -63,7 +69,7 @@ func TestOnlyTheAccountsCredentialsAreRefused(t *testing.T) {
 			p = openLogin(t, s.URL, `"body": "`+tc.body+`"`)
 		}
 		err := p.spendToken(t.Context())
-		if err == nil || errors.Is(err, refused) != errors.Is(tc.want, refused) || errors.Is(err, misconfigured) != errors.Is(tc.want, misconfigured) {
+		if err == nil || slices.ContainsFunc([]error{refused, misconfigured, unexplained}, func(e error) bool { return errors.Is(err, e) != errors.Is(tc.want, e) }) {
 			t.Errorf("%s, answered with %s: got %v, want %v", tc.body, tc.answer, err, tc.want)
 		}
 	}
@@ -76,10 +82,10 @@ func TestRefreshNamesAClient(t *testing.T) {
 		query, fields string
 		want          error
 	}{
-		{"", `"body": "{\"refreshToken\": \"R0\", \"app\": {\"clientId\": \"a\"}}"`, tokens.ErrMisconfigured},
-		{"", `"body": "refresh_token=R0&client_assertion=a"`, tokens.ErrMisconfigured},
-		{"?client_id=a", body, tokens.ErrMisconfigured},
-		{"", body + `, "headers": {"X-API-Key": "a"}`, tokens.ErrMisconfigured},
+		{"", `"body": "{\"refreshToken\": \"R0\", \"app\": {\"clientId\": \"a\"}}"`, tokens.ErrUnexplained},
+		{"", `"body": "refresh_token=R0&client_assertion=a"`, tokens.ErrUnexplained},
+		{"?client_id=a", body, tokens.ErrUnexplained},
+		{"", body + `, "headers": {"X-API-Key": "a"}`, tokens.ErrUnexplained},
 		{"?v=2", body + `, "headers": {"Accept": "text/plain", "User-Agent": "a"}`, tokens.ErrRefused},
 	} {
 		if err := openLogin(t, serveAnswers(t, "403").URL+tc.query, tc.fields).spendToken(t.Context()); !errors.Is(err, tc.want) {
@@ -88,8 +94,32 @@ func TestRefreshNamesAClient(t *testing.T) {
 	}
 	p := openLogin(t, serveAnswers(t, "403").URL, body)
 	p.target.TLS.CertFile = "client.pem" // the connection pool has been chosen, so the file is not read
-	if err := p.spendToken(t.Context()); !errors.Is(err, tokens.ErrMisconfigured) {
-		t.Errorf("with a client certificate: got %v, want %v", err, tokens.ErrMisconfigured)
+	if err := p.spendToken(t.Context()); !errors.Is(err, tokens.ErrUnexplained) {
+		t.Errorf("with a client certificate: got %v, want %v", err, tokens.ErrUnexplained)
+	}
+}
+
+func TestAccountsShareTheirClient(t *testing.T) {
+	const (
+		named   = `"body": "client_secret=${secret:client}&refresh_token=${secret:grant}", "secrets": {"client": "%s", "grant": "%s"}`
+		literal = `"body": {"client": "%s", "nonce": "${time}", "refresh_token": "%s"}`
+		header  = `"body": "token=${secret:refresh}", "headers": {"Authorization": "%s"}, "secrets": {"refresh": "%s"}`
+	)
+	for _, fields := range []string{named, literal, header} {
+		hash := func(url, client, account string) string {
+			_, prepare := openLogin(t, url, fmt.Sprintf(fields, client, account)).pinSecrets()
+			l, err := prepare()
+			if err != nil || l.RefreshToken != account {
+				t.Fatalf("%s: got the refresh token %q, %v; want %s", fields, l.RefreshToken, err, account)
+			}
+			return l.Client
+		}
+		const here, there = "http://127.0.0.1:1", "http://127.0.0.1:2"
+		first := hash(here, "app", "R1")
+		got := []bool{first == hash(here, "app", "R2"), first == hash(here, "other", "R1"), first == hash(there, "app", "R1")}
+		if want := []bool{true, false, false}; !slices.Equal(got, want) {
+			t.Errorf("%s: the same client for another account, secret and endpoint: got %v, want %v", fields, got, want)
+		}
 	}
 }
 

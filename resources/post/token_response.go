@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/mask"
+	"github.com/drm-cluster/drm/internal/feed/relink"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -74,7 +76,7 @@ func readLifetime(fields map[string]any, name *regexp.Regexp, fallback, limit ti
 //
 // The words show neither the given secrets nor others of the request. They also show nothing that looks like a token,
 // because the response may contain a new one.
-func explainFailure(field string, r *request, a *Answer, secrets []string) (retryAfter time.Duration, err error) {
+func (p *Poster) explainFailure(field string, r *request, a *Answer, secrets []string) (retryAfter time.Duration, err error) {
 	inBody, _ := mask.ListSecrets(string(r.body))
 	secrets = append(secrets, inBody...)
 	for name, values := range r.header {
@@ -89,6 +91,9 @@ func explainFailure(field string, r *request, a *Answer, secrets []string) (retr
 	}
 	words = mask.Text(mask.Values(words, secrets))
 	err = fmt.Errorf("%s answered %d %s%s", field, a.Status, http.StatusText(a.Status), words)
+	if p.rules.MatchLogin(a.Status, a.Header, a.Body) {
+		return 0, &tokens.Rejection{Verdict: tokens.ErrRefused, Answer: err, Remedy: relink.ErrDeclared.Error()}
+	}
 	retryAfter = resources.RetryAfter(a.Header, time.Now(), time.Hour)
 	if a.Status == http.StatusTooManyRequests || a.Status >= http.StatusInternalServerError || retryAfter > 0 || temporaryWords(words) {
 		return retryAfter, err

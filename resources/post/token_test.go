@@ -222,7 +222,7 @@ func FuzzReplaceRefreshToken(f *testing.F) {
 		if got, _ := replaceRefreshToken(replaced, ""); found == "" && replaced != text || found != "" && utf8.ValidString(current) && got != current {
 			t.Errorf("%q became %q, which has %q", text, replaced, got)
 		}
-		_, _ = explainFailure("auth.url", &request{body: []byte(text)}, &Answer{Status: 400, Body: []byte(text)}, []string{suffix})
+		_, _ = new(Poster).explainFailure("auth.url", &request{body: []byte(text)}, &Answer{Status: 400, Body: []byte(text)}, []string{suffix})
 	})
 }
 

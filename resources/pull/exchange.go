@@ -125,6 +125,9 @@ func (x *exchange) doRequest(ctx context.Context) error {
 		x.result = resources.PollFailed
 		return fmt.Errorf("read the response of %s: %w", x.spec.Secrets.RedactURL(x.URL), explainInterruption(ctx, err))
 	}
+	if a := x.answer; !a.Streamed && !resp.Bare && x.rules.MatchResponse(a.Status, a.Header, a.Body) {
+		return x.rejectStatus(a, false, a.Body)
+	}
 	return nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/feed/relink"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
@@ -24,6 +25,7 @@ type Loop struct {
 	spec       *Spec
 	poster     *post.Poster
 	secrets    *secrets.Set
+	rules      relink.Rules
 	group      string // the host_limit group
 	schedule   *schedule
 	nextPollAt time.Time
@@ -79,7 +81,7 @@ func (s *Set) StreamLoop(ctx context.Context, spec *Spec, c cluster.Claim, last 
 // UseTokens makes the polls share the tokens and secrets of the run. Call it before the first poll.
 func (l *Loop) UseTokens(cache *tokens.Cache) {
 	l.poster.UseTokens(cache)
-	l.secrets, l.connector.Secrets = cache.Secrets, cache.Secrets
+	l.secrets, l.connector.Secrets, l.rules = cache.Secrets, cache.Secrets, cache.Rules
 }
 
 // Run calls poll on schedule. It returns the cause when the context ends, or the first error of poll that is not a

@@ -57,7 +57,10 @@ func (t *Trouble) classify() *pipeline.Failure {
 // redirected to another origin and carried no credentials.
 func (l *Loop) rejectStatus(a *Answer, bare bool, body []byte) *Trouble {
 	f := pipeline.ClassifyResponse("poll "+l.spec.Secrets.RedactURL(a.URL.String()),
-		pipeline.Response{Status: a.Status, Header: a.Header, Body: body, Asked: a.Asked, Anonymous: bare})
+		pipeline.Response{
+			Status: a.Status, Header: a.Header, Body: body, Asked: a.Asked,
+			Anonymous: bare, HasLogin: l.spec.Auth.NeedsToken(), Rules: l.rules,
+		})
 	if a.Status == http.StatusNotModified {
 		f.Err = fmt.Errorf("%w, although the request was not conditional", f.Err)
 	}

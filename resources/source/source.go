@@ -78,6 +78,7 @@ func (r *Runner) Run(ctx context.Context, c cluster.Claim) error {
 	}
 	cache := tokens.NewCache(ctx, r.o.Book, c)
 	defer cache.Close()
+	cache.Rules, cache.OnCheck = h.spec.Control, func(_, refusal error) { h.notices.SetRefusal(refusal) }
 	h.loop.UseTokens(cache)
 	h.hidden = cache.Secrets
 	defer func() { h.notices.Close(err) }()

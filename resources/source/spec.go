@@ -11,6 +11,7 @@ import (
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/paging"
 	"github.com/drm-cluster/drm/internal/feed/placeholder"
+	"github.com/drm-cluster/drm/internal/feed/relink"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 )
@@ -44,6 +45,7 @@ type spec struct {
 	Template resources.Expression[specEnv, any] `json:"spec"`
 	// fraction of the owned resources that one poll may remove
 	MaxRemoval float64          `json:"max_removal"`
+	Control    relink.Rules     `json:"control"`
 	Notify     notice.Spec      `json:"notify"`
 	Recheck    cluster.Duration `json:"recheck" min:"1s" max:"8760h"`
 }
@@ -108,6 +110,7 @@ func (s *spec) check(kinds []string) error {
 	}
 	return errors.Join(
 		kind,
+		s.Control.Check(),
 		resources.WrongIf(s.Prefix != "" && cluster.CheckID(s.Prefix+"x") != nil, "prefix", "is not valid in an id; use letters, digits and . _ - ~ : @ + ="),
 		resources.WrongIf(s.MaxRemoval < 0 || s.MaxRemoval > 1, "max_removal", "is out of range; it must be from 0 to 1"),
 		resources.WrongIf(s.Format == formatLines && !s.Items.Empty(), "items", `is given, but format is "jsonl", where each line is an entry`),

@@ -46,7 +46,7 @@ type statusReporter struct {
 	notifiedFailing  bool
 	notifiedAuth     bool
 	notifiedDisabled bool
-	unauthorized     bool // the last attempt got 401 or 403, or its login was refused
+	unauthorized     bool // the last attempt's login was refused, or it had none and got 401 or 403
 }
 
 // gauges are a run's contribution to the node's gauge metrics.
@@ -180,7 +180,8 @@ func (s *statusReporter) addWarnings(err error) error {
 // notifyTransition logs and publishes the change of state that the outcome o has caused: the webhook is disabled, has
 // started to fail, or has recovered. wasFailing and since describe the state before o.
 func (s *statusReporter) notifyTransition(wasFailing bool, since time.Time, o outcome, now time.Time) {
-	s.unauthorized = o.status == http.StatusUnauthorized || o.status == http.StatusForbidden || errors.Is(o.err, tokens.ErrRefused)
+	denied := o.status == http.StatusUnauthorized || o.status == http.StatusForbidden
+	s.unauthorized = denied && !s.spec.Auth.NeedsToken() || errors.Is(o.err, tokens.ErrRefused) && !errors.Is(o.err, tokens.ErrUnconfirmed)
 	switch {
 	case s.lane.disabled != nil:
 		if !s.notifiedDisabled {

@@ -1,21 +1,42 @@
 package websocket
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/gorilla/websocket"
 
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/feed/relink"
 	"github.com/drm-cluster/drm/resources"
 )
+
+// compileControl validates the control rules, and lists those with relink.Action.
+func (s *spec) compileControl() error {
+	var all relink.Rules
+	var errs []error
+	for i, c := range s.Control {
+		if all = append(all, relink.Rule(c)); c.Do == relink.Action {
+			s.relinks = append(s.relinks, relink.Rule(c))
+		} else if slices.ContainsFunc([]string{"status", "headers", "event", "close_code", "login"}, c.When.Uses) {
+			errs = append(errs, resources.Wrong(fmt.Sprintf("control[%d].when", i), "may use only data and resume, unless do is auth_failed"))
+		}
+	}
+	return errors.Join(append(errs, all.Check())...)
+}
 
 // applyControlRules performs the actions of the control rules that match m. An error ends the connection.
 func (s *session) applyControlRules(m received, values exprEnv) error {
 	for i, c := range s.spec.Control {
-		if s.evalCondition(fmt.Sprintf("control[%d].when", i), c.When, values) {
+		matches, err := c.When.Eval(relink.Answer{Data: values.Data, Resume: values.Resume})
+		if err != nil && c.Do != relink.Action { // such a rule may be meant for responses
+			s.logExprError(fmt.Errorf("evaluate control[%d].when: %w", i, err))
+		}
+		if matches {
 			if err := s.applyControl(i, c.Do, m); err != nil {
 				return err
 			}
@@ -32,6 +53,9 @@ func (s *session) applyControl(i int, do string, m received) error {
 		return nil
 	case doFatal:
 		return newFailure(pipeline.RetryNever, "control[%d]: the server sent a message that the spec marks as fatal%s", i, quoteReason(m))
+	case relink.Action:
+		s.sendClose(s.spec.CloseOnHandover)
+		return declaredFailure("the server sent a message" + quoteReason(m))
 	case doNewToken:
 		s.sendClose(s.spec.CloseOnHandover)
 		return newFailure(pipeline.RetryBackoff, "control[%d]: the server has rejected the token%s", i, quoteReason(m)).withVerdict(tokenRejected)

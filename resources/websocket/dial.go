@@ -159,7 +159,9 @@ func (sock *socket) buildHeader(to dialTarget) (c credentials, err error) {
 // effects on compression, the resume state and tokens.
 func (sock *socket) handleRefusal(to dialTarget, sent credentials, resp *http.Response) *failure {
 	body := resources.ReadRefusal(resp.Body)
-	cause := statusFailure("connect", pipeline.Response{Status: resp.StatusCode, Header: resp.Header, Body: body, Anonymous: to.foreign})
+	cause := statusFailure("connect", pipeline.Response{
+		Status: resp.StatusCode, Header: resp.Header, Body: body, Anonymous: to.foreign, HasLogin: sock.spec.hasLogin(), Rules: sock.spec.relinks,
+	})
 	if sock.spec.Compression && resp.StatusCode == http.StatusBadRequest {
 		sock.noCompression = !sock.noCompression
 		if sock.noCompression { // one cause of a 400 is a server that rejects every compression offer

@@ -161,8 +161,8 @@ func TestTokenRefresh(t *testing.T) {
 					t.Errorf("connected with %s, want %s", token, want)
 				}
 			}
-			if status == http.StatusForbidden { // a first 401 is not auth_failed; TestLinkedAccounts checks that
-				h.awaitState(resources.StateAuthFailed)
+			if status == http.StatusForbidden { // a first 401 is not reported
+				h.awaitError(resources.StateBackingOff, "403")
 			}
 		})
 	}

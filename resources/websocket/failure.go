@@ -13,6 +13,7 @@ import (
 
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
+	"github.com/drm-cluster/drm/internal/feed/relink"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -34,6 +35,11 @@ func newFailure(retry pipeline.Retry, format string, args ...any) *failure {
 // dialFailure returns the failure for an attempt that got no response.
 func dialFailure(err error) *failure {
 	return &failure{Failure: *pipeline.ClassifyError(fmt.Errorf("connect: %w", resources.ExplainTLS(err)))}
+}
+
+// declaredFailure returns the failure for a message or close frame that matches a control rule with relink.Action.
+func declaredFailure(what string) *failure {
+	return &failure{Failure: *pipeline.ClassifyError(fmt.Errorf("%s; %w", what, relink.ErrDeclared)), token: tokenRejected}
 }
 
 // statusFailure returns the failure for an unexpected HTTP response. action describes the request in the error message.
@@ -91,11 +97,7 @@ func (s *session) classifyError(err error) *failure {
 		if slices.Contains(s.spec.CloseCodes.NoResume, closed.Code) {
 			s.resume.reset()
 		}
-		detail := fmt.Sprintf("with code %d %q", closed.Code, closed.Text)
-		if closed.Code == websocket.CloseNoStatusReceived {
-			detail = "without a code"
-		}
-		return newFailure(s.spec.closePolicy(closed.Code), "closed by the server %s", detail).withVerdict(s.classifyClose(closed))
+		return s.closeFailure(closed)
 	case errors.Is(err, websocket.ErrReadLimit):
 		cause := newFailure(pipeline.RetryMax, "received a message of more than %d bytes; see max_message_size and max_decompressed_size",
 			s.spec.messageLimit())
@@ -109,6 +111,22 @@ func (s *session) classifyError(err error) *failure {
 		return s.silenceFailure()
 	}
 	return newFailure(pipeline.RetryBackoff, "connection lost: %w", err)
+}
+
+// closeFailure returns the failure for a close frame of the server.
+func (s *session) closeFailure(closed *websocket.CloseError) *failure {
+	what := fmt.Sprintf("closed by the server with code %d %q", closed.Code, closed.Text)
+	if closed.Code == websocket.CloseNoStatusReceived {
+		what = "closed by the server without a code"
+	}
+	if s.spec.relinks.MatchBody(relink.Answer{CloseCode: closed.Code, Resume: s.resume.values()}, []byte(closed.Text)) {
+		return declaredFailure(what)
+	}
+	cause := newFailure(s.spec.closePolicy(closed.Code), "%s", what).withVerdict(s.classifyClose(closed))
+	if s.rejectsCredentials(closed.Code) {
+		cause.RejectCredentials()
+	}
+	return cause
 }
 
 // silenceFailure returns the failure for an expired read deadline, naming the timeout that caused it.

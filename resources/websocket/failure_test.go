@@ -98,7 +98,11 @@ func TestServerCloseCodes(t *testing.T) {
 			answer <- readUntilClosed(conn)
 		})
 		h := start(t, url, `, "reconnect": {"initial": "1m", "jitter": "none"}`)
-		if c := h.awaitState(resources.StateBackingOff); !strings.Contains(c.Err.Error(), test.wantText) {
+		state := resources.StateBackingOff
+		if test.answer == unauthorized {
+			state = resources.StateAuthFailed
+		}
+		if c := h.awaitState(state); !strings.Contains(c.Err.Error(), test.wantText) {
 			t.Errorf("closed with %q: %v, want %s", payload, c.Err, test.wantText)
 		}
 		if err := receive(t, answer, "no answer"); !websocket.IsCloseError(err, test.answer) {

@@ -55,11 +55,16 @@ func (s *session) updatePingInterval(values exprEnv) {
 	s.serverInterval.Store(int64(min(max(time.Duration(d), minPingInterval), maxPingInterval)))
 }
 
-// jitteredLifetime returns max_lifetime less a jitter of up to 10%, so that connections opened together are not renewed
-// together.
-func (s *session) jitteredLifetime() time.Duration {
-	lifetime := time.Duration(s.spec.MaxLifetime)
-	return resources.Jitter(lifetime-lifetime/10, lifetime)
+// chooseLifetime returns max_lifetime less a jitter of up to 10%, so that connections opened together are not renewed
+// together. The result is less if a token of the connection ends sooner, because some servers then go quiet. That time
+// has no jitter, or the next connection would get the same token.
+func (s *session) chooseLifetime() time.Duration {
+	most := time.Duration(s.spec.MaxLifetime)
+	lifetime := resources.Jitter(most-most/10, most)
+	if end := s.httpClients.takeTokensEnd(); !end.IsZero() {
+		return min(lifetime, max(time.Until(end), time.Duration(s.spec.Reconnect.Initial)))
+	}
+	return lifetime
 }
 
 // sendPing is the ping alarm's callback. It returns the delay until the next ping, or 0 after a write error.
@@ -93,7 +98,7 @@ func (s *session) sendPingMessage() {
 // renew is the callback for max_lifetime. It closes the connection before the server does, and the next one is opened
 // immediately.
 func (s *session) renew() time.Duration {
-	s.disconnect(newFailure(pipeline.RetryNow, "renewed: the connection reached max_lifetime"))
+	s.disconnect(newFailure(pipeline.RetryNow, "renewed: the connection reached max_lifetime, or the end of its token"))
 	return 0
 }
 

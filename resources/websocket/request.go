@@ -28,8 +28,9 @@ type httpClients struct {
 
 	keepalive *post.Poster // nil if keepalive_http is absent or shares the poster of url_from
 
-	mu   sync.Mutex                     // guards used, which pings write too
-	used map[*post.Poster]tokens.Access // the token of each poster that a connection has last relied on
+	mu        sync.Mutex                     // guards used and tokensEnd, which pings write too
+	used      map[*post.Poster]tokens.Access // the token of each poster that a connection has last relied on
+	tokensEnd time.Time                      // see takeTokensEnd
 
 	urlResponse any    // the last response to url_from, for templates
 	cookies     string // the cookies of that response, for the handshake
@@ -97,8 +98,12 @@ func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, pos
 		return httpResult{}, dialFailure(fmt.Errorf("%s: %w", action, err))
 	}
 	defer resp.Body.Close()
+	refusal := pipeline.Response{
+		Status: resp.Status, Header: resp.Header, HasLogin: sock.spec.findCredentials(c).Auth.NeedsToken(), Rules: sock.spec.relinks,
+	}
 	if resp.Status < 200 || resp.Status > 299 {
-		return httpResult{}, statusFailure(action, pipeline.Response{Status: resp.Status, Header: resp.Header, Body: resources.ReadRefusal(resp.Body)})
+		refusal.Body = resources.ReadRefusal(resp.Body)
+		return httpResult{}, statusFailure(action, refusal)
 	}
 	raw, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize+1))
 	switch {
@@ -106,6 +111,9 @@ func (sock *socket) callHTTP(ctx context.Context, field string, c *httpCall, pos
 		return httpResult{}, dialFailure(fmt.Errorf("%s: %w", action, err))
 	case len(raw) > maxResponseSize:
 		return httpResult{}, newFailure(pipeline.RetryMax, "%s: the response has more than %d bytes; is it the right url?", action, maxResponseSize)
+	case refusal.Rules.MatchResponse(resp.Status, resp.Header, raw):
+		refusal.Body = raw
+		return httpResult{}, statusFailure(action, refusal)
 	}
 	return httpResult{raw, resp.URL, (&http.Response{Header: resp.Header}).Cookies(), used}, nil
 }

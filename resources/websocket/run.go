@@ -91,7 +91,7 @@ func (r *Runner) buildSocket(ctx context.Context, c cluster.Claim) (*socket, err
 	}
 	sock.acks = spec.newAcks(sock.limiter)
 	config := pipeline.Config{
-		Sink: spec.Sink, Notify: spec.Notify, EmitGaps: spec.EmitGaps, Buffer: &spec.Buffer, Acks: sock.acks,
+		Sink: spec.Sink, Notify: spec.Notify, EmitGaps: spec.EmitGaps, Rules: spec.relinks, Buffer: &spec.Buffer, Acks: sock.acks,
 		Replays: spec.Resume != nil || sock.acks != nil, Address: slog.Any("url", sock),
 	}
 	sock.resume = newResumeState(spec.Resume, r.kind.Book, c, func(msg string, err error) { sock.feed.Log(slog.LevelWarn, msg, "err", err) })
@@ -151,7 +151,8 @@ func (sock *socket) openSession() (*session, *failure) {
 	if refused != nil {
 		return nil, &failure{Failure: *refused}
 	}
-	footprint.GrowStackForRequest() // not earlier, because thousands of attempts may wait above
+	footprint.GrowStackForRequest()  // not earlier, because thousands of attempts may wait above
+	sock.httpClients.takeTokensEnd() // of earlier connections
 	conn, transport, cause := sock.dial()
 	if cause != nil {
 		release()

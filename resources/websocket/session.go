@@ -73,7 +73,7 @@ func (s *session) startAlarms() {
 		s.keepalive = s.startKeepalive()
 	}
 	if s.spec.MaxLifetime > 0 {
-		s.renewal = startAlarm(s.jitteredLifetime(), s.renew)
+		s.renewal = startAlarm(s.chooseLifetime(), s.renew)
 	}
 }
 

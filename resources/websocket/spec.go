@@ -14,6 +14,7 @@ import (
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/placeholder"
+	"github.com/drm-cluster/drm/internal/feed/relink"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 	"github.com/drm-cluster/drm/sink"
@@ -26,7 +27,7 @@ const (
 	pingNone    = "none"    // no pings; idle_timeout must detect a dead connection
 )
 
-// Values of control.do.
+// Values of control.do, in addition to relink.Action.
 const (
 	doReconnect   = "reconnect"
 	doResubscribe = "resubscribe"
@@ -86,8 +87,9 @@ type spec struct {
 
 	Notify notice.Spec `json:"notify"`
 
-	parses  bool     // result of needsParsing
-	members []string // result of listMembers
+	parses  bool         // result of needsParsing
+	members []string     // result of listMembers
+	relinks relink.Rules // the control rules that also apply to responses and close frames
 }
 
 type (
@@ -157,8 +159,8 @@ type resumeSpec struct {
 
 // controlSpec maps matching messages from the server to an action.
 type controlSpec struct {
-	When condition `json:"when"`
-	Do   string    `json:"do" oneof:"reconnect resubscribe new_session new_token fatal"`
+	When relink.Condition `json:"when"`
+	Do   string           `json:"do" oneof:"reconnect resubscribe new_session new_token auth_failed fatal"`
 }
 
 type pingSpec struct {
@@ -420,10 +422,7 @@ func (s *spec) checkMessages() error {
 	for i, text := range s.Subscribe {
 		errs = append(errs, s.checkTemplate(fmt.Sprintf("subscribe[%d]", i), text))
 	}
-	for i, c := range s.Control {
-		errs = append(errs, resources.WrongIf(c.When.Empty() || c.Do == "", fmt.Sprintf("control[%d]", i), "needs both when and do"))
-	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, s.compileControl())...)
 }
 
 // checkResume validates the resume field, if present.

@@ -28,9 +28,30 @@ const (
 
 var authWords = regexp.MustCompile(`(?i)token|auth|credential|jwt`)
 
+// The close codes that stand for a 401: one that is registered with IANA, and 4000 + the HTTP status.
+const unauthorized, privateUnauthorized = 3000, 4401
+
+// loginPeriod is how long after its opening a connection may be closed for the credentials that opened it. Later, the
+// same close code may only end a session.
+const loginPeriod = 5 * time.Second
+
+// rejectsCredentials reports whether a close code is the server's refusal of the spec's fixed credentials. It is not if
+// the spec says what the code means, or if another request has accepted them.
+func (s *session) rejectsCredentials(code int) bool {
+	codes := &s.spec.CloseCodes
+	isDeclared := len(s.spec.relinks) > 0 || slices.Contains(slices.Concat(codes.Fatal, codes.NoResume, codes.Slow), code)
+	wereAccepted := s.spec.Auth.NeedsToken() || s.spec.URLFrom != nil || len(s.spec.Requests) > 0
+	isEarly := !s.established || time.Since(s.openedAt) < loginPeriod
+	return (code == unauthorized || code == privateUnauthorized) && isEarly && !isDeclared && !wereAccepted
+}
+
+// hasLogin reports whether the handshake relies on a login: its own, or the one for which url_from issues the URL.
+func (s *spec) hasLogin() bool {
+	return s.Auth.NeedsToken() || s.URLFrom != nil && s.URLFrom.Auth.NeedsToken()
+}
+
 // classifyClose returns the verdict for a close frame of the server.
 func (s *session) classifyClose(closed *websocket.CloseError) tokenVerdict {
-	const unauthorized, privateUnauthorized = 3000, 4401 // registered with IANA; 4000 + the HTTP status
 	switch code := closed.Code; {
 	case code == unauthorized, code == privateUnauthorized, slices.Contains(s.spec.CloseCodes.NoResume, code), authWords.MatchString(closed.Text):
 		return tokenRejected
@@ -63,6 +84,19 @@ func (c *httpClients) recordToken(poster *post.Poster, token tokens.Access) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.used[poster] = token
+	if c.tokensEnd.IsZero() || !token.End.IsZero() && token.End.Before(c.tokensEnd) {
+		c.tokensEnd = token.End
+	}
+}
+
+// takeTokensEnd returns the earliest tokens.Access.End that was recorded since its last call, or zero. c may be nil.
+func (c *httpClients) takeTokensEnd() (end time.Time) {
+	if c != nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		end, c.tokensEnd = c.tokensEnd, time.Time{}
+	}
+	return end
 }
 
 // listTokens returns the last token that was recorded for each poster.
@@ -150,5 +184,5 @@ func (sock *socket) judgeCredentials(refused credentials, cause *failure) {
 		return
 	}
 	name := sock.spec.Auth.Header()
-	cause.Renewed = renewed.token != refused.token || renewed.header.Get(name) != refused.header.Get(name)
+	cause.Renewed = renewed.token.Value != refused.token.Value || renewed.header.Get(name) != refused.header.Get(name)
 }

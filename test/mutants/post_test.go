@@ -121,7 +121,7 @@ var postMutants = []mutant{
 	},
 	{
 		rule: "Only the account's own credentials count as refused.", broken: "invalid_client counts against the account",
-		edits: []edit{{"resources/post/token_refusal.go", "refused, remedy = clientIsAccount,", "refused, remedy = clientIsAccount || true,"}},
+		edits: []edit{{"resources/post/token_refusal.go", "= clientIsAccount,", "= clientIsAccount || true,"}},
 		in:    "resources/post", test: "TestOnlyTheAccountsCredentialsAreRefused", output: `invalid_client.*got .*credentials were refused`,
 	},
 	{

@@ -91,7 +91,7 @@ var sinkMutants = []mutant{
 	},
 	{
 		rule: "Only rejected credentials are auth_failed.", broken: "a 404 is",
-		edits: []edit{{"internal/feed/pipeline/failure.go", "case forbidden, r.Status == http.StatusUnauthorized:", "case r.Status/100 == 4:"}},
+		edits: []edit{{"internal/feed/pipeline/failure.go", "case denied:", "case r.Status/100 == 4:"}},
 		in:    "internal/feed/pipeline", test: "TestOnlyRejectedCredentialsAreAuthFailed", output: `404: state auth_failed`,
 	},
 	{

@@ -81,7 +81,7 @@ var stateMutants = []mutant{
 	},
 	{
 		rule: "A failed background refresh leaves the access token in use.", broken: "every failure replaces the token",
-		edits: []edit{{"internal/feed/tokens/ahead.go", "if next.err == nil || errors.Is(next.err, ErrRefused) {", "if true {"}},
+		edits: []edit{{"internal/feed/tokens/ahead.go", "|| !current.isUsable() {", "|| current.token != \"\" {"}},
 		in:    "internal/feed/tokens", test: "TestFailedBackgroundRefreshKeepsTheAccessToken", output: `want access-1`,
 	},
 	{
@@ -91,12 +91,12 @@ var stateMutants = []mutant{
 	},
 	{
 		rule: "Only a refresh token is used in the background.", broken: "every login is repeated",
-		edits: []edit{{"internal/feed/tokens/ahead.go", "err != nil || l.RefreshToken == \"\" {", "err != nil {"}},
+		edits: []edit{{"internal/feed/tokens/ahead.go", "err == nil && l.RefreshToken == \"\" {", "false {"}},
 		in:    "internal/feed/tokens", test: "TestOnlyRefreshTokensAreKeptFresh", output: `ran in the background`,
 	},
 	{
 		rule: "A refused background refresh is reported by the next request.", broken: "the refusal is forgotten",
-		edits: []edit{{"internal/feed/tokens/ahead.go", "if next.err == nil || errors.Is(next.err, ErrRefused) {", "if next.err == nil {"}},
+		edits: []edit{{"internal/feed/tokens/ahead.go", "|| next.failures.refusal != nil ||", "||"}},
 		in:    "internal/feed/tokens", test: "TestRefusedBackgroundRefreshIsReported", output: `want the refusal`,
 	},
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/drm-cluster/drm/cluster/clustertest"
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/state"
 )
@@ -101,6 +102,12 @@ func (s *scenario) playStep(step string) {
 		s.watcher.SetLoss(1, errors.New("refused "+token))
 	case "LOSS_ENDS":
 		s.watcher.SetLoss(0, nil)
+	case "REFUSED":
+		s.watcher.SetRefusal(errors.New("refused " + token))
+	case "ACCEPTED":
+		s.watcher.SetRefusal(nil)
+	case "DOUBTED":
+		s.claim.Report(cluster.Condition{State: "auth_failed", Err: tokens.ErrUnconfirmed})
 	case "FENCE":
 		s.memory.Put(cluster.ClaimPath(key), "{}")
 	case "RECREATE":
@@ -151,6 +158,11 @@ func TestNotices(t *testing.T) {
 		"hung after a queue": {"connected 1h backing_off 1s waiting 1h connecting 3m", "failing"},
 		"slow sink":          {"connected 1h " + strings.Repeat("SLOW 20s SLOW 20s connected 10ms ", 9), ""},
 		"stuck sink":         {"connected 1h SLOW 3m", "failing"},
+		"refused while open": {"connected 1h REFUSED 1m REFUSED backing_off 1s connected 1h", "auth_failed"},
+		"accepted again":     {"connected 1h REFUSED 1m ACCEPTED 1s", "auth_failed recovered"},
+		"accepted, but down": {"connected 1h REFUSED auth_failed 1m ACCEPTED 1h", "auth_failed"},
+		"mistaken refusal":   {"connected 1h DOUBTED 9s connected 1h", ""},
+		"confirmed refusal":  {"DOUBTED 3s REFUSED 5s auth_failed 1h", "auth_failed"},
 		"fenced":             {"1s FENCE auth_failed 1h", ""},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/mask"
 	"github.com/drm-cluster/drm/internal/base/times"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -43,6 +44,8 @@ type Watcher struct {
 	closed    bool        // Close was called
 	failure   Data        // the latest since the last success, with the time of the first
 	failures  int         // since the last success
+	isDoubted bool        // the latest is a refusal that the provider may have made by mistake
+	isRefused bool        // see SetRefusal
 	onlySlow  bool        // all of them were waits for a slow sink
 	waitedAt  time.Time   // when the last wait for a turn ended
 	connected time.Time   // when a connection was opened that doesn't count as a success yet
@@ -99,10 +102,11 @@ func (w *Watcher) observeCondition(c cluster.Condition) {
 	w.scheduleNotice()
 }
 
-// recordSuccess ends the current failure, and queues a Recovered notice unless messages were lost recently.
+// recordSuccess ends the current failure, and queues a Recovered notice unless messages were lost recently, or the
+// account is refused.
 func (w *Watcher) recordSuccess(state string) {
 	w.failure, w.failures, w.onlySlow, w.connected = Data{}, 0, false, time.Time{}
-	if w.loss.Lost == 0 {
+	if w.loss.Lost == 0 && !w.isRefused {
 		w.outbox.Add(Recovered, Data{State: state})
 	}
 }
@@ -128,9 +132,33 @@ func (w *Watcher) SetLoss(lost int, reason error) {
 		}
 	case was > 0:
 		w.loss = Data{}
-		if w.failure.Since.IsZero() && w.connected.IsZero() {
-			w.recordSuccess(w.state)
-		}
+		w.recoverIfHealthy()
+	}
+}
+
+// SetRefusal records that the token endpoint refuses the resource's account, or with nil that it no longer does. A
+// refusal is published even if the resource's connection stays open.
+func (w *Watcher) SetRefusal(refusal error) {
+	if w == nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.closed || w.isRefused == (refusal != nil) {
+		return
+	}
+	if w.isRefused = refusal != nil; w.isRefused {
+		w.outbox.Add(AuthFailed, Data{State: resources.StateAuthFailed, Since: cmp.Or(w.failure.Since, time.Now().UTC()), Reason: formatReason(refusal)})
+	} else {
+		w.recoverIfHealthy()
+	}
+}
+
+// recoverIfHealthy records a success, unless the resource fails, or has a connection that is too new to count. The
+// caller holds the lock.
+func (w *Watcher) recoverIfHealthy() {
+	if w.failure.Since.IsZero() && w.connected.IsZero() {
+		w.recordSuccess(w.state)
 	}
 }
 
@@ -156,6 +184,7 @@ func (w *Watcher) recordFailure(state string, err error) {
 	if !rejected && !w.connected.IsZero() && time.Since(w.connected) >= minLifetime {
 		w.recordSuccess(resources.StateConnected)
 	}
+	w.isDoubted = errors.Is(err, tokens.ErrUnconfirmed)
 	isSlow := errors.Is(err, limit.ErrSlow)
 	w.onlySlow = isSlow && (w.onlySlow || w.failures == 0)
 	w.failure = Data{State: state, Since: cmp.Or(w.failure.Since, time.Now().UTC()), Reason: formatReason(err)}
@@ -179,7 +208,7 @@ func (w *Watcher) scheduleNotice() {
 		typ, due = Recovered, w.connected.Add(stableAfter)
 	case w.failure.Since.IsZero():
 		return
-	case w.failure.State == resources.StateAuthFailed:
+	case w.failure.State == resources.StateAuthFailed && !w.isDoubted:
 		typ, due = AuthFailed, w.failure.Since.Add(authDelay)
 	case w.failures > 1:
 		due = w.failure.Since.Add(repeatedDelay)

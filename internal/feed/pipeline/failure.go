@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/feed/relink"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/redisconn"
@@ -88,9 +89,9 @@ func (f *Failure) NextDelay(backoff *resources.Pauses) time.Duration {
 	return d
 }
 
-// rejectCredentials marks f as a rejection of the resource's own credentials. Nothing else may be auth_failed, because
+// RejectCredentials marks f as a rejection of the resource's own credentials. Nothing else may be auth_failed, because
 // platforms then ask their user to link the account again.
-func (f *Failure) rejectCredentials() {
+func (f *Failure) RejectCredentials() {
 	f.State, f.Retry, f.Result = resources.StateAuthFailed, RetryAuth, resources.ConnectAuth
 }
 
@@ -98,9 +99,9 @@ func (f *Failure) rejectCredentials() {
 func ClassifyError(err error) *Failure {
 	f := &Failure{State: resources.StateBackingOff, Result: resources.ConnectFailed, Err: err}
 	switch code := redisconn.Code(err); {
-	case errors.Is(err, tokens.ErrRefused), redisconn.IsLogin(err), code == "NOPERM":
-		f.rejectCredentials()
-	case errors.Is(err, tokens.ErrMisconfigured):
+	case errors.Is(err, tokens.ErrRefused), errors.Is(err, relink.ErrDeclared), redisconn.IsLogin(err), code == "NOPERM":
+		f.RejectCredentials()
+	case tokens.IsRejection(err):
 		f.Retry, f.Result = RetryAuth, resources.ConnectRejected
 	case resources.IsBlocked(err):
 		f.Retry, f.Result = RetryMax, resources.ConnectBlocked
@@ -124,6 +125,10 @@ type Response struct {
 	Asked  time.Duration // the delay that the headers request
 	// Anonymous means that the request went to another origin and had no credentials, so the spec's may be valid.
 	Anonymous bool
+	// HasLogin means that the request had a token from a login. The caller replaces a refused token, and only the token
+	// endpoint can then tell whether the account is alive.
+	HasLogin bool
+	Rules    relink.Rules // of the spec; they replace the guess from a 401 or 403
 }
 
 // ClassifyResponse returns the Failure for a response. action describes the request in the error message.
@@ -131,7 +136,11 @@ func ClassifyResponse(action string, r Response) *Failure {
 	f := NewFailure(RetryBackoff, "%s: the server responded %d %s%s", action, r.Status, http.StatusText(r.Status), resources.Said(r.Body))
 	f.Status, f.MinDelay = r.Status, r.Asked
 	forbidden := r.Status == http.StatusForbidden
+	denied := forbidden || r.Status == http.StatusUnauthorized
 	switch location := r.Header.Get("Location"); {
+	case !r.Anonymous && r.Rules.MatchResponse(r.Status, r.Header, r.Body):
+		f.RejectCredentials()
+		f.Err = fmt.Errorf("%w; %w", f.Err, relink.ErrDeclared)
 	case forbidden && r.Asked == 0 && bytes.Contains(bytes.ToLower(r.Body), []byte("rate limit")):
 		f.Result, f.MinDelay = resources.ConnectThrottled, time.Minute // some of GitHub's rate limit responses have no header
 	case resources.TooMany(r.Status), r.Status == http.StatusServiceUnavailable, r.Asked > 0 && r.Status != http.StatusUnauthorized:
@@ -140,8 +149,13 @@ func ClassifyResponse(action string, r Response) *Failure {
 		f.Err = fmt.Errorf("%w; the request went to this other origin, which does not receive headers and auth; to send them, make it the url", f.Err)
 	case forbidden && strings.HasPrefix(r.Header.Get("Content-Type"), "text/html"): // an API would not explain in HTML
 		f.Retry, f.Err = RetryAuth, fmt.Errorf("%w; that is a web page, so a proxy or firewall may refuse this node's address", f.Err)
-	case forbidden, r.Status == http.StatusUnauthorized:
-		f.rejectCredentials()
+	case denied && r.HasLogin:
+		f.Retry, f.Err = RetryAuth, fmt.Errorf("%w; the token endpoint has not refused the account, so check the application's quota and "+
+			"permissions, and how auth sends the token", f.Err)
+	case denied && len(r.Rules) > 0:
+		f.Retry, f.Err = RetryAuth, fmt.Errorf("%w; control doesn't mark that as auth_failed", f.Err)
+	case denied:
+		f.RejectCredentials()
 		f.Err = fmt.Errorf("%w; see its url, headers and auth", f.Err)
 	case r.Status == http.StatusNotFound: // a proxy answers that while a service is deployed
 		f.Err = fmt.Errorf("%w; if that lasts, check the url", f.Err)

@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/feed/relink"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/redisconn"
@@ -17,22 +19,33 @@ import (
 // Only a rejection of the resource's own credentials is auth_failed, whichever kind meets it.
 func TestOnlyRejectedCredentialsAreAuthFailed(t *testing.T) {
 	classify := func(r Response) *Failure { return ClassifyResponse("connect", r) }
+	var rules relink.Rules
+	if err := json.Unmarshal([]byte(`[{"when": "data.error.code == 7", "do": "auth_failed"}]`), &rules); err != nil {
+		t.Fatal(err)
+	}
+	declared := []byte(`{"error": {"code": 7, "message": "rate limit"}}`)
 	for name, test := range map[string]struct {
 		failure *Failure
 		auth    bool
 		retry   Retry
 	}{
-		"401":                   {classify(Response{Status: 401}), true, RetryAuth},
-		"403":                   {classify(Response{Status: 403}), true, RetryAuth},
-		"403 for a rate limit":  {classify(Response{Status: 403, Body: []byte("API Rate Limit exceeded")}), false, RetryBackoff},
-		"403 with Retry-After":  {classify(Response{Status: 403, Asked: time.Minute}), false, RetryBackoff},
-		"401 of another origin": {classify(Response{Status: 401, Anonymous: true}), false, RetryBackoff},
-		"403 of a firewall":     {classify(Response{Status: 403, Header: http.Header{"Content-Type": {"text/html"}}}), false, RetryAuth},
-		"404":                   {classify(Response{Status: 404}), false, RetryBackoff},
-		"a revoked grant":       {ClassifyError(fmt.Errorf("log in: %w", tokens.ErrRefused)), true, RetryAuth},
-		"a wrong client":        {ClassifyError(fmt.Errorf("log in: %w", tokens.ErrMisconfigured)), false, RetryAuth},
-		"a missing password":    {ClassifyError(&redisconn.ReplyError{Code: "NOAUTH"}), true, RetryAuth},
-		"a key of another type": {ClassifyError(&redisconn.ReplyError{Code: "WRONGTYPE"}), false, RetryMax},
+		"401":                    {classify(Response{Status: 401}), true, RetryAuth},
+		"403":                    {classify(Response{Status: 403}), true, RetryAuth},
+		"403 for a rate limit":   {classify(Response{Status: 403, Body: []byte("API Rate Limit exceeded")}), false, RetryBackoff},
+		"403 with Retry-After":   {classify(Response{Status: 403, Asked: time.Minute}), false, RetryBackoff},
+		"401 of another origin":  {classify(Response{Status: 401, Anonymous: true}), false, RetryBackoff},
+		"403 of a firewall":      {classify(Response{Status: 403, Header: http.Header{"Content-Type": {"text/html"}}}), false, RetryAuth},
+		"404":                    {classify(Response{Status: 404}), false, RetryBackoff},
+		"401 after a login":      {classify(Response{Status: 401, HasLogin: true}), false, RetryAuth},
+		"403 after a login":      {classify(Response{Status: 403, HasLogin: true}), false, RetryAuth},
+		"403 that is declared":   {classify(Response{Status: 403, HasLogin: true, Rules: rules, Body: declared}), true, RetryAuth},
+		"403 that is not":        {classify(Response{Status: 403, Rules: rules}), false, RetryAuth},
+		"declared elsewhere":     {classify(Response{Status: 403, Anonymous: true, Rules: rules, Body: []byte(`{"error": {"code": 7}}`)}), false, RetryBackoff},
+		"an unexplained refusal": {ClassifyError(fmt.Errorf("log in: %w", tokens.ErrUnexplained)), false, RetryAuth},
+		"a revoked grant":        {ClassifyError(fmt.Errorf("log in: %w", tokens.ErrRefused)), true, RetryAuth},
+		"a wrong client":         {ClassifyError(fmt.Errorf("log in: %w", tokens.ErrMisconfigured)), false, RetryAuth},
+		"a missing password":     {ClassifyError(&redisconn.ReplyError{Code: "NOAUTH"}), true, RetryAuth},
+		"a key of another type":  {ClassifyError(&redisconn.ReplyError{Code: "WRONGTYPE"}), false, RetryMax},
 	} {
 		f := test.failure
 		if (f.State == resources.StateAuthFailed) != test.auth || (f.Result == resources.ConnectAuth) != test.auth || f.Retry != test.retry {

@@ -12,6 +12,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/rates"
+	"github.com/drm-cluster/drm/internal/feed/relink"
 	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
@@ -42,6 +43,7 @@ type Config struct {
 	Sink     sink.Spec
 	Notify   notice.Spec
 	EmitGaps bool
+	Rules    relink.Rules
 	// Buffer is nil if the source can wait. The kind then calls Flush after each batch, and nothing is sent once the
 	// run has ended, because the next run reads it again.
 	Buffer *sink.BufferSpec
@@ -122,7 +124,7 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 	c.Report = f.status.setCondition
 	f.status.notices = k.Notices.Watch(ctx, &c, config.Notify)
 	f.status.report = c.Report
-	f.Tokens.OnCheck = func(err error) { f.status.setProblem(problemOfRefresh, err) }
+	f.Tokens.OnCheck, f.Tokens.Rules = f.status.showRefresh, config.Rules
 	if config.Buffer == nil {
 		if c.Held = f.extendForGrace(c.Held); config.IsReplaySure != nil {
 			f.readLag = &readLag{}
@@ -131,6 +133,7 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 	f.deliveryCtx = c.Held
 	f.buffer.Open(k.Sinks, config.Sink, config.Buffer, c, (*owner)(f))
 	f.buffer.Sink.UseTokens(f.Tokens)
+	f.Tokens.AssignLoginsToSink()
 	return f
 }
 

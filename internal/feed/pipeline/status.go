@@ -9,6 +9,8 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
+	"github.com/drm-cluster/drm/internal/feed/tokens"
+	"github.com/drm-cluster/drm/resources"
 )
 
 const (
@@ -30,6 +32,7 @@ type status struct {
 	condition cluster.Condition    // the last one, without the additions
 	trouble   *trouble             // nil while there is nothing to add
 	problems  *[problemTypes]error // nil until there is one
+	isRefused bool                 // see showRefresh
 	closed    bool
 }
 
@@ -203,6 +206,16 @@ func (s *status) setProblem(t problemType, err error) (begun bool) {
 	return begun
 }
 
+// showRefresh is tokens.Cache.OnCheck. A refused account is auth_failed even while its connection stays open, because
+// many servers check a token only when a connection opens, and then just stop sending.
+func (s *status) showRefresh(failure, refusal error) {
+	s.notices.SetRefusal(refusal)
+	s.mu.Lock()
+	s.isRefused = refusal != nil
+	s.mu.Unlock()
+	s.setProblem(problemOfRefresh, failure)
+}
+
 // publishCondition passes the condition to the cluster. The current error comes first, because it may be the cause of
 // the others. The caller holds s.mu.
 func (s *status) publishCondition() {
@@ -213,6 +226,12 @@ func (s *status) publishCondition() {
 	}
 	if s.problems != nil {
 		copy(additions[2:], s.problems[:])
+	}
+	if tokens.IsRejection(c.Err) { // it says the same
+		additions[2+problemOfRefresh] = nil
+	}
+	if s.isRefused {
+		c.State = resources.StateAuthFailed
 	}
 	for _, err := range additions {
 		switch {

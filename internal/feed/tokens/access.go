@@ -21,6 +21,9 @@ type Client struct {
 type Access struct {
 	Value  string
 	Client *Client
+	// End is shortly before the server stops accepting the token. It is zero if neither the server nor the spec says
+	// when that is.
+	End time.Time
 }
 
 // Reject drops a token that the server has certainly refused, so that neither this nor a later holder uses it again.
@@ -38,6 +41,7 @@ func (a Access) Suspect(ctx context.Context) (dropped bool) {
 		return false
 	}
 	c.suspectedAt.Store(time.Now().Unix())
+	c.hastenRefresh(a.Value)
 	return true
 }
 

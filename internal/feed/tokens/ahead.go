@@ -32,7 +32,6 @@ type schedule struct {
 	timer    *time.Timer
 	at       time.Time // when the timer fires; zero if it is not running
 	earliest time.Time // no check runs before, because a former holder's last write may still arrive
-	failures int       // consecutive checks that have failed
 	warned   bool      // the last check has reported an error
 }
 
@@ -40,6 +39,7 @@ type schedule struct {
 type keptLogin struct {
 	id      any
 	prepare func() (Login, error)
+	isSinks bool // see AssignLoginsToSink
 }
 
 // KeepFresh refreshes a login in the background until Close, if it has a refresh token, even if Obtain is never called.
@@ -59,8 +59,33 @@ func (c *Cache) KeepFresh(id any, prepare func() (Login, error)) {
 			return
 		}
 	}
-	c.ahead.logins = append(c.ahead.logins, keptLogin{id, prepare})
+	c.ahead.logins = append(c.ahead.logins, keptLogin{id: id, prepare: prepare})
 	c.scheduleCheck(c.ahead.earliest.Add(resources.Jitter(0, min(time.Duration(openSchedules.Load())*firstCheckSpacing, maxFirstCheckSpread))))
+}
+
+// AssignLoginsToSink declares that the logins that KeepFresh has got so far are the sink's. Their refusal says nothing
+// about the resource's own account.
+func (c *Cache) AssignLoginsToSink() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ahead != nil {
+		for i := range c.ahead.logins {
+			c.ahead.logins[i].isSinks = true
+		}
+	}
+}
+
+// hastenRefresh makes the background refresh of a dropped access token due now. Only the token endpoint can tell
+// whether the account is alive, and the resource's next request may be hours away.
+func (c *Cache) hastenRefresh(token string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i, r := range c.results {
+		if r.token == token && r.failures == nil && !r.refreshAt.IsZero() {
+			c.results[i].refreshAt = time.Now()
+			c.scheduleCheck(time.Now().Add(minAheadDelay))
+		}
+	}
 }
 
 // chooseRefreshTime returns when to refresh after a grant whose access token is replaced at expires. That is at 40 to
@@ -109,111 +134,140 @@ func (c *Cache) checkLogins() {
 	defer c.unlock()
 	c.mu.Lock()
 	s := c.ahead
-	if c.isStopping() {
+	if c.closed {
 		c.mu.Unlock()
 		return
 	}
 	logins := s.logins
-	backoff := resources.Backoff{Initial: 2 * minAheadDelay, Max: maxRefusalDelay, Jitter: resources.JitterEqual, Failures: s.failures}
 	s.at = time.Time{}
 	c.mu.Unlock()
-	var retryAt time.Time
-	var failure error
+	var failure, refusal error
 	for _, kept := range logins {
-		notBefore, err := c.refreshIfDue(kept.prepare)
-		if errors.Is(err, errStopping) {
-			return
-		}
-		if err == nil || resources.Ended(c.run) {
-			continue
-		}
-		err = c.Secrets.HideError(err)
-		failure = cmp.Or(failure, fmt.Errorf("a background refresh of the token has failed: %w", err))
-		if book := c.record.book; book != nil {
-			book.Logger().Warn("a background refresh of the token has failed", "kind", c.record.key.Kind, "resource", c.record.key.ID, "err", err)
-		}
-		if !errors.Is(err, ErrRefused) {
-			retryAt = time.Now().Add(max(backoff.Next(0), time.Until(notBefore), time.Until(retryAt)))
+		f := c.refreshIfDue(kept.prepare).listFailures()
+		if failure = cmp.Or(failure, f.err); !kept.isSinks {
+			refusal = cmp.Or(refusal, f.refusal)
 		}
 	}
-	if c.OnCheck != nil && !resources.Ended(c.run) {
-		c.OnCheck(failure)
+	if failure != nil {
+		failure = fmt.Errorf("a background refresh of the token has failed: %w", c.Secrets.HideError(cmp.Or(refusal, failure)))
 	}
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	s.warned = failure != nil
-	if s.failures = backoff.Failures; retryAt.IsZero() {
-		s.failures = 0
+	isClosed := c.closed
+	c.mu.Unlock()
+	if c.OnCheck != nil && !isClosed && !resources.Ended(c.run) {
+		c.OnCheck(failure, c.Secrets.HideError(refusal))
 	}
-	c.scheduleCheck(retryAt)
 }
 
-// refreshIfDue refreshes a login if its time has come, by this or an earlier holder's schedule. After an error, the
-// server wants no request before notBefore. Only ErrRefused replaces the access token, so that the next Obtain reports
-// it; after other errors the token stays in use.
-func (c *Cache) refreshIfDue(prepare func() (Login, error)) (notBefore time.Time, err error) {
+// refreshIfDue refreshes a login if its time has come, by this or an earlier holder's schedule. It returns the login's
+// result, and has scheduled the next check. The caller holds c.busy.
+func (c *Cache) refreshIfDue(prepare func() (Login, error)) result {
 	l, err := prepare()
-	if err != nil || l.RefreshToken == "" {
-		return notBefore, err
+	if err == nil && l.RefreshToken == "" {
+		return result{}
 	}
 	last := c.findResult(l.Secret)
-	if errors.Is(last.err, ErrRefused) || time.Now().Before(last.refreshAt) {
+	if time.Now().Before(last.refreshAt) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.scheduleCheck(last.refreshAt)
-		if c.ahead != nil && c.ahead.warned {
-			return last.refreshAt, last.err // the warning stays until the login succeeds
-		}
-		return notBefore, nil
+		return last
 	}
-	turn, wasBusy, err := c.awaitBackgroundTurn(&l)
-	if err != nil {
-		return notBefore, err
+	var next result
+	if err == nil {
+		next, err = c.refreshInTurn(&l, last)
 	}
-	if wasBusy || !c.findResult(l.Secret).refreshAt.Equal(last.refreshAt) { // the run has logged in meanwhile
-		turn.Cancel()
+	switch {
+	case errors.Is(err, errOvertaken):
 		return c.refreshIfDue(prepare)
+	case errors.Is(err, errStopping):
+		return last
+	case err != nil:
+		next = keepToken(newFailedResult(&l, last, &attempt{err: err, inBackground: true}), c.findResult(l.Secret))
+	}
+	c.setResult(l.Secret, next)
+	if book := c.record.book; book != nil && next.failures != nil && !resources.Ended(c.run) {
+		book.Logger().Warn("a background refresh of the token has failed",
+			"kind", c.record.key.Kind, "resource", c.record.key.ID, "err", c.Secrets.HideError(next.failures.err))
+	}
+	return next
+}
+
+var (
+	errStopping  = errors.New("the run or its node is stopping")
+	errOvertaken = errors.New("the run has logged in meanwhile")
+)
+
+// refreshInTurn returns the result that follows last: a former holder's if that is not due, or else that of a refresh.
+// After an error no refresh was attempted.
+func (c *Cache) refreshInTurn(l *Login, last result) (result, error) {
+	turn, err := c.awaitBackgroundTurn(l, last)
+	if err != nil {
+		return result{}, err
 	}
 	defer turn.Cancel()
 	ctx := limit.WithTimeout(c.run, refreshTimeout, context.DeadlineExceeded)
 	defer ctx.Cancel()
 	if err := c.synchronizeRecord(ctx); err != nil {
-		return notBefore, err
+		return result{}, err
 	}
-	next := c.findStoredResult(l)
-	if next.token == last.token || !time.Now().Before(next.refreshAt) {
-		next = c.requestResult(ctx, l, last, turn)
+	stored := c.findStoredResult(*l)
+	isNew := stored.token != last.token
+	if isNew && time.Now().Before(stored.refreshAt) {
+		return stored, nil
 	}
-	if next.err == nil || errors.Is(next.err, ErrRefused) {
-		c.setResult(l.Secret, next)
+	next := c.requestResult(ctx, l, last, turn, true)
+	if isNew && stored.isUsable() {
+		return keepToken(next, stored), nil
 	}
-	return next.expires, next.err
+	return keepToken(next, c.findResult(l.Secret)), nil
 }
 
-var errStopping = errors.New("the run or its node is stopping")
+// keepToken returns the result of a background refresh. If that has failed, the access token of current stays in use
+// while it is valid, unless the account's refusal is confirmed.
+func keepToken(next, current result) result {
+	if next.failures == nil || next.failures.refusal != nil || !current.isUsable() {
+		return next
+	}
+	current.refreshAt, current.failures = next.refreshAt, next.failures
+	return current
+}
 
 // isStopping reports whether no background refresh may start any more. A drain's deadline would cancel the refresh, and
-// lose the new refresh token. The caller holds c.mu.
-func (c *Cache) isStopping() bool { return c.closed || drain.HasBegun(c.run) }
+// lose the new refresh token. An urgent refresh risks nothing more, and would be too late for the next holder.
+func (c *Cache) isStopping(isUrgent bool) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.closed || drain.HasBegun(c.run) && !isUrgent
+}
 
-// awaitBackgroundTurn waits for a turn after all other logins, and releases c.busy meanwhile, so that the run's own
-// logins needn't wait as long. If one of them then has c.busy, it cancels the turn, for which that login may be
-// waiting, and reports wasBusy.
-func (c *Cache) awaitBackgroundTurn(l *Login) (turn *limit.Turn, wasBusy bool, err error) {
+// awaitBackgroundTurn waits for a turn, after all other logins unless an answer was lost. It releases c.busy meanwhile,
+// so that the run's own logins needn't wait as long. If one of them then has c.busy, it cancels the turn, for which that
+// login may be waiting.
+func (c *Cache) awaitBackgroundTurn(l *Login, last result) (*limit.Turn, error) {
+	isUrgent := last.listFailures().isAnswerLost
+	if c.isStopping(isUrgent) {
+		return nil, errStopping
+	}
 	c.unlock()
-	turn, err = c.awaitTurn(c.run, l, true)
+	turn, err := c.awaitTurn(c.run, l, !isUrgent)
 	select {
 	case c.busy <- struct{}{}:
 	default:
 		turn.Cancel()
 		c.busy <- struct{}{}
-		wasBusy = true
+		err = errOvertaken
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.isStopping() {
+	switch {
+	case c.isStopping(isUrgent):
+		err = errStopping
+	case !c.findResult(l.Secret).refreshAt.Equal(last.refreshAt):
+		err = errOvertaken
+	}
+	if err != nil {
 		turn.Cancel()
-		return nil, false, errStopping
+		return nil, err
 	}
-	return turn, wasBusy, err
+	return turn, nil
 }

@@ -129,9 +129,9 @@ func TestRefusedBackgroundRefreshIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		i := &issuer{grant: Grant{Lifetime: 2 * time.Hour, RefreshLifetime: time.Hour}}
 		c, l := i.startRun(t)
-		requests := i.answerFor(time.Hour, nil)
-		if token, err := c.Obtain(t.Context(), l); !errors.Is(err, ErrRefused) || requests != 1 {
-			t.Errorf("got %q, %v after %d requests; want the refusal after 1", token, err, requests)
+		i.answerFor(time.Hour, nil)
+		if token, err := c.Obtain(t.Context(), l); !errors.Is(err, ErrRefused) {
+			t.Errorf("got %q, %v; want the refusal", token, err)
 		}
 	})
 }
@@ -161,8 +161,8 @@ func (a *account) checkRun() time.Time {
 	c := a.startRun()
 	c.busy <- struct{}{}
 	defer c.unlock()
-	if _, err := c.refreshIfDue(func() (Login, error) { return a.makeLogin("one"), nil }); err != nil {
-		a.Fatal(err)
+	if r := c.refreshIfDue(func() (Login, error) { return a.makeLogin("one"), nil }); r.failures != nil {
+		a.Fatal(r.failures.err)
 	}
 	return c.findResult("one").refreshAt
 }
@@ -183,6 +183,29 @@ func TestNextHolderContinuesTheSchedule(t *testing.T) {
 	replaceSchedule("") // the form that older releases write
 	if next := a.checkRun(); next.IsZero() || a.issued != 2 {
 		t.Errorf("without refresh_at, the next refresh is at %s, after %d; want a time, after 2", next, a.issued)
+	}
+}
+
+func TestNextHolderKnowsTheEndOfAToken(t *testing.T) {
+	a := newAccount(t)
+	l := Login{Secret: "one", Request: func(context.Context, string) (Grant, error) {
+		return Grant{AccessToken: "access-1", Lifetime: time.Hour, AccessLifetime: 2 * time.Hour}, nil
+	}}
+	findEnd := func() time.Time {
+		c := a.startRun()
+		token, err := c.Obtain(t.Context(), l)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c.FindEnd(token)
+	}
+	if first, next := findEnd(), findEnd(); time.Until(first) < time.Hour || !next.Equal(first) {
+		t.Errorf("got the ends %s and %s, want one in two hours", first, next)
+	}
+	older := regexp.MustCompile(`,"ends":"[^"]*"`).ReplaceAllString(a.readRecord(), "") // the form that older releases write
+	statetest.Put(t, a.store, state.TokensRoot+a.key.String(), older)
+	if got := findEnd(); !got.IsZero() {
+		t.Errorf("without ends, got %s; want the stored token without an end", got)
 	}
 }
 

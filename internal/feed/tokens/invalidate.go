@@ -17,12 +17,19 @@ func (c *Cache) Invalidate(ctx context.Context, token string) bool {
 		}
 		for _, secret := range secrets {
 			if stored, _ := c.record.get(accessToken, secret); stored == token {
-				c.record.put(accessToken, secret, "", entry{})
-				_ = c.record.save(c.held, false) // at worst, the next holder has the token rejected once more
+				c.removeStored(secret)
 			}
 		}
 	}
 	return len(secrets) > 0
+}
+
+// removeStored removes the access token of a Login.Secret from the store. The caller holds c.busy.
+func (c *Cache) removeStored(secret string) {
+	if stored, _ := c.record.get(accessToken, secret); stored != "" {
+		c.record.put(accessToken, secret, "", entry{})
+		_ = c.record.save(c.held, false) // at worst, the next holder has the token rejected once more
+	}
 }
 
 // expireResults marks the results with the token as expired, and returns their Login.Secret.
@@ -31,7 +38,7 @@ func (c *Cache) expireResults(token string) (secrets []string) {
 	defer c.mu.Unlock()
 	for i, r := range c.results {
 		if r.token == token && r.isUsable() {
-			c.results[i].result = result{token: token, expires: time.Now(), refreshAt: r.refreshAt}
+			c.results[i].expires = time.Now()
 			secrets = append(secrets, r.secret)
 		}
 	}

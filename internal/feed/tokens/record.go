@@ -33,6 +33,7 @@ type entry struct {
 	ID      []byte    `json:"id"`
 	Sealed  []byte    `json:"sealed"`
 	Expires time.Time `json:"expires,omitzero"`
+	Ends    time.Time `json:"ends,omitzero"` // see Access.End
 	// RefreshAt is when the login of an access token is due for a background refresh.
 	RefreshAt time.Time `json:"refresh_at,omitzero"`
 }

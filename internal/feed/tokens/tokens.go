@@ -14,6 +14,8 @@
 //   - A refresh that was sent outlives its caller's timeout and the stop of the run, but not the claim.
 //   - Until a rotated refresh token is stored, its access token is not used and no other token is requested.
 //   - A login that was passed to KeepFresh is refreshed before its refresh token expires unused (ahead.go).
+//   - Such a login is repeated within seconds if its answer was lost or its account refused, and is never given up
+//     (failure.go).
 //   - An operator's retry drops the access tokens, and no refresh token (invalidate.go).
 package tokens
 
@@ -31,6 +33,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/stall"
+	"github.com/drm-cluster/drm/internal/feed/relink"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
@@ -48,22 +51,7 @@ const (
 	storeTimeout, storeRetryDelay = 30 * time.Second, 250 * time.Millisecond
 	// closeTimeout limits the attempts of Close. By default, a stop counts as stuck after 5 s.
 	closeTimeout = 3 * time.Second
-	// minRefusalDelay and maxRefusalDelay bound the backoff after a rejection.
-	minRefusalDelay, maxRefusalDelay = 4 * time.Second, 5 * time.Minute
 )
-
-// The rejections of a token endpoint, which an early retry won't fix. An error matches at most one of them.
-var (
-	// ErrRefused matches errors in which the account's credentials were rejected. Kinds report it as auth_failed.
-	ErrRefused = errors.New("the credentials were refused")
-	// ErrMisconfigured matches rejections that say nothing against the account, such as invalid_client or a 404.
-	ErrMisconfigured = errors.New("the token request is misconfigured")
-)
-
-// IsRejection reports whether err matches ErrRefused or ErrMisconfigured.
-func IsRejection(err error) bool {
-	return errors.Is(err, ErrRefused) || errors.Is(err, ErrMisconfigured)
-}
 
 // Login describes how to get an access token.
 type Login struct {
@@ -76,15 +64,20 @@ type Login struct {
 	// Servers has the window of Server, the token endpoint. If it is nil, the login takes no turn.
 	Servers *limit.Servers
 	Server  string
+	// Client is a digest that refreshes share if they differ only in their refresh tokens. Doubts may be nil.
+	Client string
+	Doubts *Doubts
 	// Request calls the token endpoint with the chain's current refresh token.
 	Request func(ctx context.Context, refreshToken string) (Grant, error)
 }
 
-// Grant is a token endpoint's response. RefreshToken and RetryAfter also count when they come with an error.
+// Grant is a token endpoint's response. RefreshToken, RetryAfter and Status also count when they come with an error.
 type Grant struct {
 	AccessToken, RefreshToken string
-	Lifetime, RetryAfter      time.Duration
-	RefreshLifetime           time.Duration // of the refresh token; 0 if the server doesn't state it
+	Lifetime, RetryAfter      time.Duration // Lifetime is how long the access token is used, and may be a default
+	// The lifetimes of the two tokens, if the server or the spec states them; otherwise 0.
+	AccessLifetime, RefreshLifetime time.Duration
+	Status                          int // of the response to a refresh; 0 if none has arrived
 }
 
 // result is the outcome of a login, which is reused until it expires.
@@ -92,8 +85,17 @@ type result struct {
 	token     string // the previous token if err is set
 	err       error
 	expires   time.Time
+	ends      time.Time // see Access.End
 	refreshAt time.Time // when a background refresh is due; zero for never
-	refusals  int       // consecutive refusals
+	failures  *failures // nil after a success; never changed
+}
+
+// listFailures returns a copy of r.failures, which is zero after a success.
+func (r result) listFailures() failures {
+	if r.failures == nil {
+		return failures{}
+	}
+	return *r.failures
 }
 
 // loginResult is the result for a Login.Secret.
@@ -107,9 +109,12 @@ func (r result) isUsable() bool { return r.err == nil && time.Now().Before(r.exp
 
 // Cache holds the tokens of one run. It may be used concurrently.
 type Cache struct {
-	// OnCheck, if set before KeepFresh, is called after each background check: with the error of a failed refresh, or
-	// with nil once the logins succeed again. It is not called after Close has returned.
-	OnCheck func(error)
+	// OnCheck, if set before KeepFresh, is called after each background check. failure is the error of a failed refresh,
+	// or nil once the logins succeed again. refusal is set while the resource's own account must be linked again.
+	// OnCheck is not called after Close has returned.
+	OnCheck func(failure, refusal error)
+	// Rules are those of the run's spec. They are set before the first login.
+	Rules relink.Rules
 	// Secrets are those of the run. The users of the Cache add the tokens that they send.
 	Secrets *secrets.Set
 
@@ -170,6 +175,16 @@ func (c *Cache) Lookup(secret string) string {
 	return ""
 }
 
+// FindEnd returns Access.End for a token that Lookup or Obtain has just returned.
+func (c *Cache) FindEnd(token string) time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if i := slices.IndexFunc(c.results, func(r loginResult) bool { return r.token == token }); i >= 0 {
+		return c.results[i].ends
+	}
+	return time.Now() // it has been replaced already
+}
+
 // HasToken reports whether any valid access token is in memory.
 func (c *Cache) HasToken() bool {
 	c.mu.Lock()
@@ -215,7 +230,7 @@ func (c *Cache) logIn(ctx context.Context, l Login, last result) (result, error)
 	if err != nil {
 		return result{}, err
 	}
-	return c.requestResult(ctx, l, last, turn), nil
+	return c.requestResult(ctx, &l, last, turn, false), nil
 }
 
 // awaitTurn waits for a login's turn at its token endpoint. The caller must end or cancel the turn, which may be nil.
@@ -254,55 +269,58 @@ func (c *Cache) findStoredResult(l Login) result {
 	if token != "" && l.RefreshToken != "" && e.RefreshAt.IsZero() { // an older release has written the record
 		e.RefreshAt = chooseRefreshTime(0, e.Expires)
 	}
-	return result{token: token, expires: e.Expires, refreshAt: e.RefreshAt}
+	return result{token: token, expires: e.Expires, ends: e.Ends, refreshAt: e.RefreshAt}
 }
 
 // requestResult logs in, stores the new tokens, and returns the result that follows last. It ends turn once the tokens
 // are stored, so that a slow store also reduces the number of refresh tokens that are spent at a time.
-func (c *Cache) requestResult(ctx context.Context, l Login, last result, turn *limit.Turn) result {
+func (c *Cache) requestResult(ctx context.Context, l *Login, last result, turn *limit.Turn, inBackground bool) result {
 	defer turn.Cancel()
-	if err := c.checkRefresh(ctx, l); err != nil {
-		return newFailedResult(l, last, Grant{}, err)
+	a := &attempt{inBackground: inBackground, err: c.checkRefresh(ctx, l)}
+	if a.err != nil {
+		return newFailedResult(l, last, a)
 	}
 	turn.Begin(ctx)
-	grant, rotated, err := c.requestGrant(ctx, l)
-	defer turn.End(err == nil || IsRejection(err))
-	next := result{token: grant.AccessToken, expires: time.Now().Add(grant.Lifetime - min(expiryMargin, grant.Lifetime/10))}
-	if l.RefreshToken != "" {
-		next.refreshAt = chooseRefreshTime(grant.RefreshLifetime, next.expires)
-	}
-	keepsAccess := err == nil && !l.Local
+	c.requestGrant(ctx, l, a)
+	defer turn.End(a.err == nil || IsRejection(a.err))
+	next := newResult(l, a.Grant)
+	keepsAccess := a.err == nil && !l.Local
 	if keepsAccess {
-		c.record.put(accessToken, l.Secret, next.token, entry{Expires: next.expires.UTC(), RefreshAt: next.refreshAt.UTC()})
+		c.record.put(accessToken, l.Secret, next.token, entry{Expires: next.expires.UTC(), Ends: next.ends.UTC(), RefreshAt: next.refreshAt.UTC()})
 	}
-	if rotated || keepsAccess {
+	if a.hasRotated || keepsAccess {
 		defer limit.Pause(ctx)()
 		// An access token can be requested again, so it is used even if it can't be stored.
-		if saveErr := c.record.save(c.held, rotated); saveErr != nil && rotated {
-			err = saveErr
+		if saveErr := c.record.save(c.held, a.hasRotated); saveErr != nil && a.hasRotated {
+			a.err = saveErr
 		}
 	}
-	if err != nil {
-		return newFailedResult(l, last, grant, err)
+	if a.err == nil {
+		return next
+	}
+	if next = newFailedResult(l, last, a); next.failures.refusal != nil {
+		c.removeStored(l.Secret) // the next holder would connect with it, and report a recovery
 	}
 	return next
 }
 
-// newFailedResult returns the result that follows last after a login has failed.
-func newFailedResult(l Login, last result, grant Grant, err error) result {
-	next := result{token: last.token, err: err, expires: time.Now().Add(grant.RetryAfter), refusals: last.refusals}
-	if IsRejection(err) {
-		delay := resources.Backoff{Initial: minRefusalDelay, Max: maxRefusalDelay, Jitter: resources.JitterEqual, Failures: last.refusals}
-		next.expires, next.refusals = time.Now().Add(delay.Next(0)), last.refusals+1
+// newResult returns the result of a login that has succeeded now.
+func newResult(l *Login, grant Grant) result {
+	findEnd := func(lifetime time.Duration) time.Time {
+		return time.Now().Add(lifetime - min(expiryMargin, lifetime/10))
 	}
-	if l.RefreshToken != "" && !errors.Is(err, ErrRefused) {
-		next.refreshAt = next.expires.Add(resources.Jitter(maxRefusalDelay, 2*maxRefusalDelay)) // in case the caller doesn't retry
+	r := result{token: grant.AccessToken, expires: findEnd(grant.Lifetime)}
+	if grant.AccessLifetime > 0 {
+		r.ends = findEnd(grant.AccessLifetime)
 	}
-	return next
+	if l.RefreshToken != "" {
+		r.refreshAt = chooseRefreshTime(grant.RefreshLifetime, r.expires)
+	}
+	return r
 }
 
 // checkRefresh returns an error if the login has a refresh token that must not be spent now.
-func (c *Cache) checkRefresh(ctx context.Context, l Login) error {
+func (c *Cache) checkRefresh(ctx context.Context, l *Login) error {
 	if l.RefreshToken == "" {
 		return nil
 	}
@@ -312,27 +330,27 @@ func (c *Cache) checkRefresh(ctx context.Context, l Login) error {
 	return cmp.Or(resources.Cause(c.run), resources.Cause(ctx))
 }
 
-// requestGrant calls the token endpoint, and puts a rotated refresh token into the record.
-func (c *Cache) requestGrant(ctx context.Context, l Login) (grant Grant, rotated bool, err error) {
+// requestGrant calls the token endpoint, and notes the outcome in a. It puts a rotated refresh token into the record.
+func (c *Cache) requestGrant(ctx context.Context, l *Login, a *attempt) {
 	if l.RefreshToken == "" {
-		grant, err = l.Request(ctx, "")
-		return grant, false, err
+		a.Grant, a.err = l.Request(ctx, "")
+		return
 	}
 	stored, _ := c.record.get(refreshToken, l.RefreshToken)
-	current := cmp.Or(stored, l.RefreshToken)
+	current, began := cmp.Or(stored, l.RefreshToken), time.Now()
 	ctx, release := c.detachContext(ctx)
-	defer release()
-	grant, err = l.Request(ctx, current)
-	rotated = grant.RefreshToken != "" && grant.RefreshToken != current
-	if rotated {
-		c.record.put(refreshToken, l.RefreshToken, grant.RefreshToken, entry{})
+	defer func() { a.wasSent = release() }()
+	if a.Grant, a.err = l.Request(ctx, current); a.err == nil {
+		l.Doubts.recordSuccess(l.Client, began)
 	}
-	return grant, rotated, err
+	if a.hasRotated = a.RefreshToken != "" && a.RefreshToken != current; a.hasRotated {
+		c.record.put(refreshToken, l.RefreshToken, a.RefreshToken, entry{})
+	}
 }
 
 // detachContext returns the context for a refresh. It ends with caller or the run only while the request has no
 // connection: after that, the response may hold the only valid refresh token.
-func (c *Cache) detachContext(caller context.Context) (_ context.Context, release func()) {
+func (c *Cache) detachContext(caller context.Context) (_ context.Context, release func() (hadConnection bool)) {
 	ctx, cancel := context.WithCancelCause(limit.Inherit(c.held, caller))
 	timeout := time.AfterFunc(refreshTimeout, func() { cancel(fmt.Errorf("no answer within %s", refreshTimeout)) })
 	var first sync.Once // of the connection and the cancellation
@@ -342,12 +360,14 @@ func (c *Cache) detachContext(caller context.Context) (_ context.Context, releas
 		first.Do(abort)
 		time.AfterFunc(stopTimeout, abort)
 	})
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { first.Do(func() {}) }}
-	return httptrace.WithClientTrace(ctx, trace), func() {
+	var hadConnection atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { first.Do(func() { hadConnection.Store(true) }) }}
+	return httptrace.WithClientTrace(ctx, trace), func() bool {
 		ignoreCaller()
 		ignoreRun()
 		timeout.Stop()
 		cancel(nil)
+		return hadConnection.Load()
 	}
 }
 
@@ -371,7 +391,7 @@ func (c *Cache) setResult(secret string, r result) {
 		return old.secret == secret || time.Since(old.expires) > time.Hour && time.Since(old.refreshAt) > time.Hour
 	}), loginResult{secret, r})
 	c.scheduleCheck(r.refreshAt)
-	if c.ahead != nil && c.ahead.warned && r.err == nil && !r.refreshAt.IsZero() {
+	if c.ahead != nil && c.ahead.warned && r.failures == nil && !r.refreshAt.IsZero() {
 		c.scheduleCheck(time.Now()) // withdraws the warning
 	}
 }

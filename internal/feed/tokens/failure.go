@@ -1,0 +1,177 @@
+package tokens
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/drm-cluster/drm/resources"
+)
+
+// minRefusalDelay and maxRefusalDelay bound the backoff after a rejection.
+const minRefusalDelay, maxRefusalDelay = 4 * time.Second, 5 * time.Minute
+
+// The verdicts of a Rejection. An error matches at most one of them.
+var (
+	// ErrRefused matches errors in which the account's credentials were rejected. Kinds report it as auth_failed.
+	ErrRefused = errors.New("the credentials were refused")
+	// ErrMisconfigured matches rejections that blame the request or the client, such as invalid_client or a 404.
+	ErrMisconfigured = errors.New("the token request is misconfigured")
+	// ErrUnexplained matches rejections of a refresh that may concern the account or the client.
+	ErrUnexplained = errors.New("the refresh was rejected, and drm can't tell whether the account or the client is at fault")
+)
+
+// ErrUnconfirmed matches the first refusal of a refresh token, in addition to ErrRefused. Providers refuse by mistake,
+// and the refresh is repeated within seconds, so nobody is to be notified yet.
+var ErrUnconfirmed = errors.New("the refusal is not confirmed")
+
+// Rejection is a token endpoint's answer that an early retry won't change.
+type Rejection struct {
+	Verdict error // ErrRefused, ErrMisconfigured or ErrUnexplained
+	Answer  error
+	Remedy  string
+	// MayConcernAccount means that the endpoint itself has judged the request, and not a proxy before it.
+	MayConcernAccount bool
+}
+
+func (r *Rejection) Error() string { return fmt.Sprintf("%v: %v; %s", r.Verdict, r.Answer, r.Remedy) }
+
+// Unwrap returns the verdict and the answer.
+func (r *Rejection) Unwrap() []error { return []error{r.Verdict, r.Answer} }
+
+// IsRejection reports whether err matches one of the verdicts of a Rejection.
+func IsRejection(err error) bool {
+	return errors.Is(err, ErrRefused) || errors.Is(err, ErrMisconfigured) || errors.Is(err, ErrUnexplained)
+}
+
+// failures describes the attempts of one login since its last success.
+type failures struct {
+	err        error     // of the last attempt
+	count      int       // sets the delay of the next background refresh
+	rejections int       // sets the delay after a rejection
+	rejectedAt time.Time // of the first rejection
+	refusal    error     // the last ErrRefused of a refresh, unless it is ErrUnconfirmed
+	// isAnswerLost means that the server may have spent the refresh token for an answer that didn't arrive. Servers
+	// accept a spent token only briefly.
+	isAnswerLost bool
+}
+
+// attempt is the outcome of one login.
+type attempt struct {
+	Grant
+	err          error
+	inBackground bool
+	wasSent      bool // a refresh has had a connection
+	hasRotated   bool // the grant has a new refresh token
+}
+
+// mayHaveLostAnswer reports whether the server may have issued tokens that didn't arrive. A gateway answers 5xx for a
+// server that it has lost.
+func (a *attempt) mayHaveLostAnswer() bool {
+	return a.wasSent && !a.hasRotated && !IsRejection(a.err) && (a.Status == 0 || a.Status >= http.StatusInternalServerError)
+}
+
+// newFailedResult returns the result that follows last after the attempt a has failed.
+//
+// A refresh is repeated in the background. That happens within seconds, and then ever less often, unless the failure
+// has risked nothing and has a caller, who decides when to retry.
+func newFailedResult(l *Login, last result, a *attempt) result {
+	now, f := time.Now(), new(last.listFailures())
+	next := result{token: last.token, expires: now.Add(a.RetryAfter), failures: f}
+	if a.mayHaveLostAnswer() && !f.isAnswerLost {
+		f.isAnswerLost, f.count = true, 0
+	}
+	delay := chooseDelay(2*minAheadDelay, f.count)
+	switch f.err, f.count = a.err, f.count+1; {
+	case IsRejection(a.err):
+		delay = chooseDelay(minRefusalDelay, f.rejections)
+		next.expires = now.Add(delay)
+		f.recordRejection(l)
+	case !a.inBackground && !f.isAnswerLost && f.rejections == 0:
+		delay = resources.Jitter(maxRefusalDelay, 2*maxRefusalDelay)
+	}
+	if next.err = f.err; l.RefreshToken != "" || a.inBackground {
+		next.refreshAt = now.Add(max(delay, a.RetryAfter))
+	}
+	return next
+}
+
+// chooseDelay returns the delay that follows the given number of earlier ones.
+func chooseDelay(initial time.Duration, earlier int) time.Duration {
+	backoff := resources.Backoff{Initial: initial, Max: maxRefusalDelay, Jitter: resources.JitterEqual, Failures: earlier}
+	return backoff.Next(0)
+}
+
+// recordRejection counts f.err, which is a rejection, and decides whether it concerns the account.
+func (f *failures) recordRejection(l *Login) {
+	if f.rejections++; f.rejections == 1 {
+		f.rejectedAt = time.Now()
+	}
+	f.isAnswerLost = false
+	if l.RefreshToken == "" {
+		return
+	}
+	if r, ok := errors.AsType[*Rejection](f.err); ok && r.MayConcernAccount && !errors.Is(r, ErrRefused) {
+		if l.Doubts.recordRejection(l.Client).After(f.rejectedAt) {
+			f.err = &Rejection{Verdict: ErrRefused, Answer: r.Answer, Remedy: "the same client refreshes other accounts, so link this one again"}
+		}
+	}
+	switch {
+	case !errors.Is(f.err, ErrRefused):
+	case f.rejections == 1:
+		f.err = fmt.Errorf("%w%.0w", f.err, ErrUnconfirmed) // %.0w adds no text
+	default:
+		f.refusal = f.err
+	}
+}
+
+// doubtLifetime is how long Doubts keeps a client after its last rejection, which is repeated much more often.
+const doubtLifetime = time.Hour
+
+// Doubts collects, for one node, the evidence on rejections that don't blame the account: if an account is rejected
+// both before and after its client has refreshed another, the client works. A success before the first rejection proves
+// nothing, because the client's secret may have expired since.
+//
+// Doubts holds only the clients that were rejected. The zero value is ready for concurrent use, and a nil *Doubts has
+// no evidence.
+type Doubts struct {
+	mu       sync.Mutex
+	clients  map[string]doubt // by Login.Client
+	prunedAt time.Time
+}
+
+type doubt struct{ rejectedAt, servedAt time.Time }
+
+// recordRejection notes that a client was rejected, and returns when its last successful refresh began, or zero.
+func (d *Doubts) recordRejection(client string) (servedAt time.Time) {
+	if d == nil {
+		return servedAt
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.clients == nil {
+		d.clients = map[string]doubt{}
+	}
+	if time.Since(d.prunedAt) > doubtLifetime {
+		d.prunedAt = time.Now()
+		maps.DeleteFunc(d.clients, func(_ string, old doubt) bool { return time.Since(old.rejectedAt) > doubtLifetime })
+	}
+	servedAt = d.clients[client].servedAt
+	d.clients[client] = doubt{time.Now(), servedAt}
+	return servedAt
+}
+
+// recordSuccess notes that a client has refreshed an account, with a request that began at the given time.
+func (d *Doubts) recordSuccess(client string, began time.Time) {
+	if d == nil {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if old, ok := d.clients[client]; ok && began.After(old.servedAt) {
+		d.clients[client] = doubt{old.rejectedAt, began}
+	}
+}
