@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"log/slog"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -200,9 +201,16 @@ func TestCopiesShowNoCredentials(t *testing.T) {
 	}
 }
 
-// Refused credentials add auth_failed to failing, and the recovery is published after the spec was edited.
+// Refused credentials add auth_failed to failing, unless a login has accepted them. The recovery is published after the
+// spec was edited.
 func TestNoticesOfRefusedCredentials(t *testing.T) {
 	t.Parallel()
+	checkNoticesOf401(t, "", "drm.webhook.failing", "drm.webhook.auth_failed")
+	checkNoticesOf401(t, `, "auth": {"type": "login", "url": "URL/token", "token": "'fresh'"}`, "drm.webhook.failing")
+}
+
+// checkNoticesOf401 expects the given notices of a webhook that gets 401, and then its recovery.
+func checkNoticesOf401(t *testing.T, fields string, failures ...string) {
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	published := make(chan string, 9)
 	var ids sync.Map
@@ -224,9 +232,16 @@ func TestNoticesOfRefusedCredentials(t *testing.T) {
 		}
 	}
 	r.publish(0, 1)
-	h := r.hold("w", newReceiver(t, respondStatus(http.StatusUnauthorized)).URL, `, "notify": {"topic": "ops"}`)
-	expect("drm.webhook.failing")
-	expect("drm.webhook.auth_failed")
+	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/token" {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
+	t.Cleanup(receiver.Close)
+	h := r.hold("w", receiver.URL, `, "notify": {"topic": "ops"}`+strings.Replace(fields, "URL", receiver.URL, 1))
+	for _, failure := range failures {
+		expect(failure)
+	}
 	h.stop()
 	_ = h.wait()
 	r.hold("w", newReceiver(t, respondStatus(http.StatusOK)).URL, `, "notify": {"topic": "ops"}`)

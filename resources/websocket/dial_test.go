@@ -162,6 +162,7 @@ func TestTokenRefresh(t *testing.T) {
 				}
 			}
 			if status == http.StatusForbidden { // a first 401 is not reported
+				h.awaitState(resources.StateBackingOff) // the first connection has ended
 				h.awaitError(resources.StateBackingOff, "403")
 			}
 		})
