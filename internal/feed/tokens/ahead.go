@@ -214,7 +214,7 @@ func (c *Cache) refreshInTurn(l *Login, last result) (result, error) {
 	}
 	stored := c.findStoredResult(*l)
 	isNew := stored.token != last.token
-	if isNew && time.Now().Before(stored.refreshAt) {
+	if isNew && time.Now().Before(stored.refreshAt) && (last.failures == nil || stored.isUsable()) {
 		return stored, nil
 	}
 	next := c.requestResult(ctx, l, last, turn, true)

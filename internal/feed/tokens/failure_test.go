@@ -243,12 +243,7 @@ func TestNextHolderLacksTheTokenOfARefusedAccount(t *testing.T) {
 	a.wantToken(c, "one", "access-1")
 	l.Request = func(context.Context, string) (Grant, error) { return Grant{}, ErrRefused }
 	for _, want := range []string{"access-1", ""} {
-		last := c.findResult("one")
-		last.refreshAt = time.Now()
-		c.setResult("one", last)
-		c.busy <- struct{}{}
-		c.refreshIfDue(func() (Login, error) { return l, nil })
-		c.unlock()
+		c.refreshEarly(l)
 		if got := c.Lookup("one"); got != want {
 			t.Errorf("got the token %q, want %q", got, want)
 		}
@@ -256,4 +251,33 @@ func TestNextHolderLacksTheTokenOfARefusedAccount(t *testing.T) {
 	if got, err := a.startRun().Obtain(t.Context(), l); !errors.Is(err, ErrRefused) {
 		t.Errorf("the next holder got %q, %v; want the refusal", got, err)
 	}
+}
+
+// The stored access token has expired long before its background refresh is due.
+func TestStoredScheduleDoesNotDelayARepetition(t *testing.T) {
+	a := newAccount(t)
+	l, requests := a.makeLogin("one"), 0
+	l.Request = func(ctx context.Context, _ string) (Grant, error) {
+		httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{})
+		if requests++; requests > 1 {
+			return Grant{}, lostAnswer.err
+		}
+		return Grant{AccessToken: "access-1", Lifetime: time.Nanosecond, RefreshLifetime: time.Hour}, nil
+	}
+	_, _ = a.startRun().Obtain(t.Context(), l)
+	c := a.startRun()
+	_, _ = c.Obtain(t.Context(), l)
+	if c.refreshEarly(l); requests != 3 {
+		t.Errorf("got %d requests, want a grant, a lost answer and its repetition", requests)
+	}
+}
+
+// refreshEarly makes the background refresh of l now.
+func (c *Cache) refreshEarly(l Login) {
+	last := c.findResult(l.Secret)
+	last.refreshAt = time.Now()
+	c.setResult(l.Secret, last)
+	c.busy <- struct{}{}
+	defer c.unlock()
+	c.refreshIfDue(func() (Login, error) { return l, nil })
 }
