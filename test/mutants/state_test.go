@@ -36,7 +36,7 @@ var stateMutants = []mutant{
 	},
 	{
 		rule: "A rotated refresh token is stored before its access token is used.", broken: "a failed write is ignored",
-		edits: []edit{{"internal/feed/tokens/tokens.go", "saveErr != nil && rotated {", "saveErr != nil && false {"}},
+		edits: []edit{{"internal/feed/tokens/tokens.go", "saveErr != nil && a.hasRotated {", "saveErr != nil && false {"}},
 		in:    "internal/feed/tokens", test: "TestRotationSurvivesFailedWrite", output: `got token "access-1"`,
 	},
 	{
