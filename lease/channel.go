@@ -151,22 +151,22 @@ func (c *channel) checkSender(conn *connection, response any) error {
 		return nil
 	}
 	id := headed.GetHeader().GetClusterId()
-	conn.recordCluster(id)
-	return c.member.checkCluster(id)
+	conn.correctClusterID(id)
+	return c.member.checkClusterID(id)
 }
 
 // acquireAdmitted is like acquire, but fails unless the connection leads to the store's cluster. A check of the
 // response would be too late: a foreign cluster's "lease not found" has no header.
 func (c *channel) acquireAdmitted(ctx context.Context) (*connection, error) {
-	conn, id, err := c.acquireIdentified(ctx)
+	conn, seen, err := c.acquireIdentified(ctx)
 	if err != nil {
 		return nil, markNotSent(ctx, err)
 	}
-	if id != 0 {
+	if seen.cluster.id != 0 {
 		err = c.member.store.awaitChoice(ctx)
 	}
 	if err == nil {
-		err = c.member.checkCluster(id)
+		err = c.member.admitConnection(ctx, conn, seen)
 	}
 	if err != nil {
 		c.release(conn)
@@ -177,21 +177,21 @@ func (c *channel) acquireAdmitted(ctx context.Context) (*connection, error) {
 }
 
 // acquireIdentified is like acquire, but waits for the connection and returns the result of connection.identify too.
-func (c *channel) acquireIdentified(ctx context.Context) (conn *connection, id uint64, err error) {
+func (c *channel) acquireIdentified(ctx context.Context) (conn *connection, seen sighting, err error) {
 	if !c.awaitConnected(ctx) && c.current().GetState() == connectivity.Connecting { // in other states, gRPC has the reason
-		return nil, 0, c.member.explainNotSent()
+		return nil, sighting{}, c.member.explainNotSent()
 	}
 	conn = c.acquire()
-	if id, known := conn.knownCluster(); known {
-		return conn, id, nil
+	if seen, known := conn.lastSighting(); known {
+		return conn, seen, nil
 	}
 	defer c.checkWhileWaiting()()
-	if id, err = conn.identify(ctx); err != nil {
+	if seen, err = conn.identify(ctx); err != nil {
 		c.release(conn)
 		c.startCheck()
-		return nil, 0, err
+		return nil, sighting{}, err
 	}
-	return conn, id, nil
+	return conn, seen, nil
 }
 
 // awaitConnected waits while the channel is connecting, and reports whether it is connected. It gives up after

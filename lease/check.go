@@ -112,7 +112,7 @@ func (s *Store) fetchMemberStatuses(ctx context.Context) ([]memberStatus, error)
 	running.Wait()
 	errs := map[string]error{}
 	for _, status := range statuses {
-		if s.choice.id.Load() == 0 && errors.Is(status.err, ErrClustersDiffer) {
+		if s.choice.cluster.Load() == nil && errors.Is(status.err, ErrClustersDiffer) {
 			return nil, status.err
 		}
 		if errs[status.endpoint] = status.err; errors.Is(status.err, rpctypes.ErrPermissionDenied) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -17,7 +16,8 @@ import (
 
 // The endpoints may belong to different etcd clusters: one has a wrong address, or a member has lost its disk and has
 // started as a cluster of its own. Each cluster would grant every lock once. So a store chooses the cluster that most
-// configured endpoints name, and treats an endpoint of any other, a foreign one, as if it were down.
+// configured endpoints name, and treats an endpoint of any other, a foreign one, as if it were down. Clusters differ
+// in their ID, or in their member list (lone.go).
 //
 // The store keeps its cluster while any endpoint has it, and also while most endpoints are down: that is an outage, in
 // which other processes may still hold their leases. It changes only when most endpoints name another cluster and none
@@ -41,10 +41,22 @@ const (
 
 // clusterChoice is the cluster that a store uses.
 type clusterChoice struct {
-	id atomic.Uint64 // 0 until a cluster is chosen
+	cluster atomic.Pointer[clusterIdentity] // nil until a cluster is chosen
+	refused sync.Map                        // has a key for each clusterIdentity that was found foreign
 
 	mu   sync.Mutex // guards vote, and its addition to Store.work
 	vote *vote      // in progress; nil if there is none
+}
+
+// replace changes the cluster from old to next, and reports whether it was still old.
+func (c *clusterChoice) replace(old *clusterIdentity, next clusterIdentity) bool {
+	defer c.refused.Clear()
+	return c.cluster.CompareAndSwap(old, &next)
+}
+
+func (c *clusterChoice) isRefused(named clusterIdentity) bool {
+	_, refused := c.refused.Load(named)
+	return refused
 }
 
 // vote is one attempt to choose or change the cluster, shared by all calls that wait for it.
@@ -56,7 +68,7 @@ type vote struct {
 // awaitChoice returns nil once the store has a cluster. Without one, it waits for a vote, and returns why that has
 // failed.
 func (s *Store) awaitChoice(ctx context.Context) error {
-	if s.choice.id.Load() != 0 {
+	if s.choice.cluster.Load() != nil {
 		return nil
 	}
 	v := s.startVote()
@@ -91,7 +103,7 @@ func (s *Store) startVote() *vote {
 	s.choice.vote = v
 	s.work.Go(func() {
 		defer close(v.done)
-		if s.choice.id.Load() == 0 {
+		if s.choice.cluster.Load() == nil {
 			v.err = s.chooseCluster()
 		} else {
 			s.reviewCluster()
@@ -103,16 +115,21 @@ func (s *Store) startVote() *vote {
 	return v
 }
 
-// checkCluster returns an error if m has responded with the ID of a foreign cluster. It then logs that once, and has
-// the choice reviewed. It doesn't block.
-func (m *member) checkCluster(id uint64) error {
-	chosen := m.store.choice.id.Load()
-	if id == 0 || chosen == 0 || id == chosen {
+// checkClusterID returns an error if m has responded with the ID of a foreign cluster. It doesn't block.
+func (m *member) checkClusterID(id uint64) error {
+	chosen := m.store.choice.cluster.Load()
+	if id == 0 || chosen == nil || id == chosen.id {
 		return nil
 	}
+	return m.refuseCluster(clusterIdentity{id: id}, chosen)
+}
+
+// refuseCluster returns the error for a foreign cluster at m. It logs that once, and has the choice reviewed.
+func (m *member) refuseCluster(foreign clusterIdentity, chosen *clusterIdentity) error {
+	m.store.choice.refused.Store(foreign, nil)
 	m.store.startVote()
-	err := fmt.Errorf("%w: %s has the cluster ID %x, and this process uses %x; %s", ErrClustersDiffer, m.endpoint, id, chosen, foreignAdvice)
-	if m.foreignID.Swap(id) != id {
+	err := fmt.Errorf("%w: %s has the cluster ID %s, and this process uses %s; %s", ErrClustersDiffer, m.endpoint, foreign, chosen, foreignAdvice)
+	if last := m.foreign.Swap(&foreign); last == nil || *last != foreign {
 		m.store.cfg.Log.Warn("ignoring an endpoint of another etcd cluster", "err", err)
 	}
 	return err
@@ -120,34 +137,42 @@ func (m *member) checkCluster(id uint64) error {
 
 // ballot is the response of one endpoint to a vote.
 type ballot struct {
-	member  *member
-	cluster uint64 // 0 if the endpoint has named none
-	slow    bool   // the endpoint has accepted a connection, but has not responded in time
+	sighting // zero if the endpoint has named no cluster
+	member   *member
+	slow     bool // the endpoint has accepted a connection, but has not responded in time
 }
 
 // fetchBallot asks the endpoint of c for its cluster. It sends nothing if the connection has been identified.
 func (c *channel) fetchBallot(ctx context.Context) ballot {
 	ctx, cancel := context.WithTimeout(ctx, c.member.store.cfg.DialTimeout)
 	defer cancel()
-	conn, id, err := c.acquireIdentified(ctx)
+	conn, seen, err := c.acquireIdentified(ctx)
 	if err != nil {
 		return ballot{member: c.member, slow: codeOf(err) != codes.Unavailable && c.current().openSockets.Load() > 0}
 	}
 	c.release(conn)
-	return ballot{member: c.member, cluster: id}
+	return ballot{member: c.member, sighting: seen}
 }
 
 // chooseCluster makes the store's first choice, and prefers a member of that cluster.
 func (s *Store) chooseCluster() error {
 	t := s.collectBallots()
-	id, err := t.decide()
+	if t.hasDifferentLists() { // a list may have changed since its socket was identified
+		members := s.configuredMembers()
+		t = newTally(len(members))
+		t.add(s.fetchCurrentBallots(s.ctx, members)...)
+	}
+	chosen, err := t.decide()
+	if err == nil {
+		err = s.compareSecretLists(t, chosen)
+	}
 	if err != nil {
 		return err
 	}
-	if voters := t.voters[id]; !slices.Contains(voters, s.preferred.Load()) {
+	if voters := t.voters[chosen]; !slices.Contains(voters, s.preferred.Load()) {
 		s.preferred.Store(voters[rand.IntN(len(voters))])
 	}
-	s.choice.id.Store(id)
+	s.choice.cluster.Store(&chosen)
 	return nil
 }
 
@@ -175,7 +200,7 @@ func (s *Store) collectBallots() *tally {
 		select {
 		case b := <-ballots:
 			t.add(b)
-			if b.cluster == 0 || len(t.voters) > 1 {
+			if b.cluster.id == 0 || len(t.voters) > 1 {
 				ask(len(unasked))
 			}
 			if _, votes, _ := t.rank(); giveUp == nil && 2*votes == t.endpoints {
@@ -197,31 +222,39 @@ func (s *Store) reviewCluster() {
 	for _, m := range s.currentMembers() {
 		requests, others = append(requests, m.requests), append(others, m.keepalives, m.watches)
 	}
-	current, t := s.choice.id.Load(), newTally(len(s.configuredMembers()))
+	current, t := s.choice.cluster.Load(), newTally(len(s.configuredMembers()))
+	isCurrent := func(b ballot) bool { return b.cluster == *current }
 	for _, b := range s.fetchBallots(requests) {
-		if b.cluster == current {
+		if isCurrent(b) {
 			return
 		}
 		if b.member.configured.Load() {
 			t.add(b)
 		}
 	}
-	id, votes, _ := t.rank()
-	if 2*votes <= t.endpoints || slices.ContainsFunc(s.fetchBallots(others), func(b ballot) bool { return b.cluster == current }) {
+	next, votes, _ := t.rank()
+	if 2*votes <= t.endpoints || slices.ContainsFunc(s.fetchBallots(others), isCurrent) || !s.choice.replace(current, next) {
 		return
 	}
 	s.cfg.Log.Warn("etcd was restored or replaced; using the cluster that most endpoints name",
-		"cluster", fmt.Sprintf("%x", id), "previous", fmt.Sprintf("%x", current))
-	s.choice.id.Store(id)
+		"cluster", next.String(), "previous", current.String())
+	if next.id == current.id {
+		s.restore.reportChange(current, &next)
+	}
 	s.reconnects.notify()
 }
 
 // fetchBallots returns a ballot for each channel.
 func (s *Store) fetchBallots(channels []*channel) []ballot {
-	ballots := make([]ballot, len(channels))
+	return mapConcurrently(channels, func(c *channel) ballot { return c.fetchBallot(s.ctx) })
+}
+
+// mapConcurrently returns the ballot that ask returns for each of items.
+func mapConcurrently[T any](items []T, ask func(T) ballot) []ballot {
+	ballots := make([]ballot, len(items))
 	var asking sync.WaitGroup
-	for i, c := range channels {
-		asking.Go(func() { ballots[i] = c.fetchBallot(s.ctx) })
+	for i, item := range items {
+		asking.Go(func() { ballots[i] = ask(item) })
 	}
 	asking.Wait()
 	return ballots
@@ -229,41 +262,45 @@ func (s *Store) fetchBallots(channels []*channel) []ballot {
 
 // tally counts the ballots of a vote.
 type tally struct {
-	endpoints, received int
-	voters              map[uint64][]*member // by cluster ID
-	slow                []*member
+	endpoints int
+	ballots   []ballot
+	voters    map[clusterIdentity][]*member
+	slow      []*member
 }
 
 func newTally(endpoints int) *tally {
-	return &tally{endpoints: endpoints, voters: map[uint64][]*member{}}
+	return &tally{endpoints: endpoints, voters: map[clusterIdentity][]*member{}}
 }
 
-func (t *tally) add(b ballot) {
-	t.received++
-	if b.cluster != 0 {
-		t.voters[b.cluster] = append(t.voters[b.cluster], b.member)
-	} else if b.slow {
-		t.slow = append(t.slow, b.member)
+func (t *tally) add(ballots ...ballot) {
+	t.ballots = append(t.ballots, ballots...)
+	for _, b := range ballots {
+		if b.cluster.id != 0 {
+			t.voters[b.cluster] = append(t.voters[b.cluster], b.member)
+		} else if b.slow {
+			t.slow = append(t.slow, b.member)
+		}
 	}
 }
 
 // rank returns a cluster with the most votes, their number, and its lead over the next cluster.
-func (t *tally) rank() (id uint64, votes, lead int) {
+func (t *tally) rank() (first clusterIdentity, votes, lead int) {
 	second := 0
 	for named, voters := range t.voters {
 		if len(voters) > votes {
-			id, votes, second = named, len(voters), votes
+			first, votes, second = named, len(voters), votes
 		} else {
 			second = max(second, len(voters))
 		}
 	}
-	return id, votes, votes - second
+	return first, votes, votes - second
 }
 
 // isSettled reports whether the missing ballots can't change the result.
 func (t *tally) isSettled() bool {
 	_, _, lead := t.rank()
-	return t.received == t.endpoints || lead > t.endpoints-t.received
+	missing := t.endpoints - len(t.ballots)
+	return missing == 0 || lead > missing
 }
 
 // errNoVotes means that no endpoint has named its cluster.
@@ -271,21 +308,27 @@ var errNoVotes = errors.New("no endpoint has named its etcd cluster")
 
 // decide returns the cluster that most endpoints name. Endpoints that are down don't count. Slow ones do, because a
 // stalled etcd must not lose the vote to an idle foreign member.
-func (t *tally) decide() (uint64, error) {
-	id, votes, lead := t.rank()
+func (t *tally) decide() (clusterIdentity, error) {
+	first, votes, lead := t.rank()
 	switch {
 	case votes == 0:
-		return 0, errNoVotes
+		return clusterIdentity{}, errNoVotes
 	case lead == 0:
-		var clusters []string
-		for _, named := range slices.Sorted(maps.Keys(t.voters)) {
-			clusters = append(clusters, fmt.Sprintf("%x at %s", named, joinEndpoints(t.voters[named])))
-		}
-		return 0, fmt.Errorf("%w, and none has a majority: %s; %s", ErrClustersDiffer, strings.Join(clusters, "; "), foreignAdvice)
+		return clusterIdentity{}, t.explainTie()
 	case len(t.slow) > votes:
-		return 0, fmt.Errorf("most endpoints accept connections but don't respond: %s", joinEndpoints(t.slow))
+		return clusterIdentity{}, fmt.Errorf("most endpoints accept connections but don't respond: %s", joinEndpoints(t.slow))
 	}
-	return id, nil
+	return first, nil
+}
+
+// explainTie returns an error that names each cluster and its endpoints.
+func (t *tally) explainTie() error {
+	var clusters []string
+	for named, voters := range t.voters {
+		clusters = append(clusters, fmt.Sprintf("%s at %s", named, joinEndpoints(voters)))
+	}
+	slices.Sort(clusters)
+	return fmt.Errorf("%w, and none has a majority: %s; %s", ErrClustersDiffer, strings.Join(clusters, "; "), foreignAdvice)
 }
 
 // joinEndpoints returns the endpoints of members, sorted and separated by commas.

@@ -158,7 +158,7 @@ func awaitReview(t *testing.T, s *Store, foreign ...int) {
 		m := s.currentMembers()[i]
 		wait.Until(t, m.endpoint+" to be found foreign", func() bool {
 			_, _ = m.fetchStatus(testContext(t))
-			return m.foreignID.Load() != 0
+			return m.foreign.Load() != nil
 		})
 	}
 	for range 2 { // the first may have begun earlier
@@ -174,12 +174,12 @@ func TestAStoreChangesItsClusterOnlyAfterARestore(t *testing.T) {
 	}
 	s := open(t, routedEndpoints, waitForBallots, r.configure)
 	grant(t, s, 1<<16, time.Hour)
-	chosen := s.choice.id.Load()
+	chosen := s.choice.cluster.Load()
 
 	r.lead(t, 0, other)
 	r.lead(t, 1, nil)
 	r.lead(t, 2, nil)
-	if awaitReview(t, s, 0); s.choice.id.Load() != chosen {
+	if awaitReview(t, s, 0); s.choice.cluster.Load() != chosen {
 		t.Fatal("the store has changed its cluster while most endpoints were down; want it to wait for them")
 	}
 
@@ -189,7 +189,7 @@ func TestAStoreChangesItsClusterOnlyAfterARestore(t *testing.T) {
 		return err == nil
 	})
 	r.lead(t, 1, other)
-	if awaitReview(t, s, 1); s.choice.id.Load() != chosen {
+	if awaitReview(t, s, 1); s.choice.cluster.Load() != chosen {
 		t.Fatal("the store has changed its cluster while an endpoint still had it; want it kept")
 	}
 	s.preferred.Store(s.currentMembers()[0])
@@ -215,11 +215,11 @@ func TestAForeignMemberBehindABalancerIsAvoided(t *testing.T) {
 	grant(t, s, 1<<16, time.Hour)
 	b.to.Store(&own.Endpoint)
 	renewOnce(t, s, 1<<16)
-	chosen := s.choice.id.Load()
+	chosen := s.choice.cluster.Load()
 
 	b.to.Store(&foreign.Endpoint)
 	first.closeConnections()
-	if awaitReview(t, s, 0); s.choice.id.Load() != chosen {
+	if awaitReview(t, s, 0); s.choice.cluster.Load() != chosen {
 		t.Fatal("the store has changed its cluster while a connection still had it; want it kept")
 	}
 	b.to.Store(&own.Endpoint)

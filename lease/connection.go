@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
@@ -28,12 +27,12 @@ type connection struct {
 	heard       atomic.Bool // the endpoint has sent at least one byte
 
 	identifying limit.Slots // has one slot, so that concurrent calls share one request of identify
-	cluster     atomic.Pointer[socketCluster]
+	seen        atomic.Pointer[socketSighting]
 }
 
-// socketCluster is the ID of the cluster that has responded on a connection's socket.
-type socketCluster struct {
-	id         uint64
+// socketSighting is what the server has said of itself on a connection's socket.
+type socketSighting struct {
+	sighting
 	handshakes int64 // connection.handshakes at the time
 }
 
@@ -45,58 +44,45 @@ func newConnection(target string, transport credentials.TransportCredentials, op
 	return c, err
 }
 
-// identify returns the ID of the cluster to which c leads, or 0 if the server names none, as a learner or a proxy does.
-// It sends one request for each socket.
-func (c *connection) identify(ctx context.Context) (uint64, error) {
-	if id, known := c.knownCluster(); known {
-		return id, nil
+// identify returns what the server to which c leads says of itself. It asks once for each socket.
+func (c *connection) identify(ctx context.Context) (sighting, error) {
+	if seen, known := c.lastSighting(); known {
+		return seen, nil
 	}
 	release, err := c.identifying.Acquire(ctx)
 	if err != nil {
-		return 0, err
+		return sighting{}, err
 	}
 	defer release()
-	if id, known := c.knownCluster(); known {
-		return id, nil
+	if seen, known := c.lastSighting(); known {
+		return seen, nil
 	}
-	id, err := fetchClusterID(ctx, c.ClientConn)
-	if isTransportError(err) {
-		return 0, err
-	}
-	c.recordCluster(id)
-	return id, nil
+	return c.identifyAgain(ctx)
 }
 
-// knownCluster returns the cluster ID that was recorded for the open socket, if there is one.
-func (c *connection) knownCluster() (id uint64, known bool) {
-	last := c.cluster.Load()
+// identifyAgain is like identify, but always asks.
+func (c *connection) identifyAgain(ctx context.Context) (sighting, error) {
+	seen, err := fetchSighting(ctx, c.ClientConn)
+	if err == nil {
+		c.seen.Store(&socketSighting{seen, c.handshakes.Load()})
+	}
+	return seen, err
+}
+
+// lastSighting returns the sighting that was recorded for the open socket, if there is one.
+func (c *connection) lastSighting() (seen sighting, known bool) {
+	last := c.seen.Load()
 	if last == nil || c.GetState() != connectivity.Ready || last.handshakes != c.handshakes.Load() {
-		return 0, false
+		return sighting{}, false
 	}
-	return last.id, true
+	return last.sighting, true
 }
 
-func (c *connection) recordCluster(id uint64) {
-	current := socketCluster{id, c.handshakes.Load()}
-	if last := c.cluster.Load(); last == nil || *last != current {
-		c.cluster.Store(new(current))
+// correctClusterID replaces the recorded sighting if a response has had another cluster ID.
+func (c *connection) correctClusterID(id uint64) {
+	if last := c.seen.Load(); last != nil && last.cluster.id != id {
+		c.seen.CompareAndSwap(last, &socketSighting{sighting{cluster: clusterIdentity{id: id}}, last.handshakes})
 	}
-}
-
-// fetchClusterID returns the cluster ID in the response to a request for a watch. That is the only request with such a
-// response that needs neither a leader nor a login, which would cost etcd a password hash: a denied watch has the
-// header too.
-func fetchClusterID(ctx context.Context, conn grpc.ClientConnInterface) (uint64, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	remote, err := pb.NewWatchClient(conn).Watch(ctx)
-	if err != nil {
-		return 0, err
-	}
-	// Recv reports any error of Send.
-	_ = remote.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte{0}}}})
-	response, err := remote.Recv()
-	return response.GetHeader().GetClusterId(), err
 }
 
 // isTransportError reports whether err means that no server has responded, or one that can't serve for now.

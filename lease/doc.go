@@ -52,6 +52,7 @@
 //	redial.go     when and how fast a connection is replaced
 //	connection.go the sockets of one connection, and the cluster that responds on them
 //	choice.go     the vote among endpoints that belong to different clusters
+//	lone.go       clusters that have the same ID, and differ in their member lists
 //	restore.go    detection of a restored etcd
 //	login.go      credentials and auth tokens
 //	config.go     settings and TLS

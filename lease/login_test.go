@@ -150,7 +150,13 @@ func TestABusyMemberRefusesNothing(t *testing.T) {
 func startAuthEtcd(t *testing.T, flags ...string) *etcdtest.Server {
 	t.Helper()
 	e := etcdtest.Start(t, append(flags, "--bcrypt-cost=4")...)
-	c, ctx := etcdtest.Client(t, e.Endpoints()), testContext(t)
+	enableAuth(t, e.Endpoints())
+	return e
+}
+
+func enableAuth(t *testing.T, endpoints []string) {
+	t.Helper()
+	c, ctx := etcdtest.Client(t, endpoints), testContext(t)
 	steps := []func() error{
 		func() error { _, err := c.UserAdd(ctx, "root", "secret"); return err },
 		func() error { _, err := c.UserGrantRole(ctx, "root", "root"); return err },
@@ -168,7 +174,6 @@ func startAuthEtcd(t *testing.T, flags ...string) *etcdtest.Server {
 			t.Fatalf("set up users, step %d: %v", i, err)
 		}
 	}
-	return e
 }
 
 func withUser(user, password string) func(*Config) {

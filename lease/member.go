@@ -29,8 +29,8 @@ type member struct {
 	login      *tokenSource
 	configured atomic.Bool // listed in Config.Endpoints, not just discovered
 
-	id        atomic.Uint64 // as the member last reported it; 0 if unknown
-	foreignID atomic.Uint64 // of the last foreign cluster that has responded at the endpoint
+	id      atomic.Uint64                   // as the member last reported it; 0 if unknown
+	foreign atomic.Pointer[clusterIdentity] // the last foreign cluster that has responded at the endpoint
 
 	// dial returns a new connection, which calls onHandshake for each socket that the endpoint accepts.
 	dial       func(onHandshake func()) (*connection, error)

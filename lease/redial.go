@@ -237,9 +237,9 @@ func (c *channel) dialCandidate(race context.Context) *connection {
 // ping returns an error unless conn leads to a member that knows a leader, and that is not foreign. A refusal counts as
 // a response.
 func (m *member) ping(ctx context.Context, conn *connection) error {
-	id, err := conn.identify(ctx)
+	seen, err := conn.identify(ctx)
 	if err == nil {
-		err = m.checkCluster(id)
+		err = m.admitConnection(ctx, conn, seen)
 	}
 	if err != nil {
 		return err

@@ -121,6 +121,15 @@ func (d *restoreDetector) observeWatch(l *era, h *pb.ResponseHeader, rev int64) 
 	return nil
 }
 
+// reportChange voids the era, because the store has changed to another cluster with the same ID.
+func (d *restoreDetector) reportChange(old, next fmt.Stringer) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.restoreErr == nil {
+		_ = d.voidEra("its cluster changed from %s to %s", old, next) // the next request returns the error
+	}
+}
+
 // highestRevision returns the highest revision that is known to be committed.
 func (d *restoreDetector) highestRevision() int64 {
 	d.mu.Lock()

@@ -137,7 +137,7 @@ func listBrokenStores() []brokenBuild {
 		{
 			check: checkForeign, broken: "every cluster ID is accepted",
 			edits: []edit{
-				{"lease/choice.go", "if id == 0 || chosen == 0 || id == chosen {", "if true {"},
+				{"lease/choice.go", "if id == 0 || chosen == nil || id == chosen.id {", "if true {"},
 				{"lease/choice.go", "		s.preferred.Store(voters[rand.IntN(len(voters))])\n", "		_ = rand.Int\n"},
 			},
 			faults: []string{"etcd member returns as its own cluster"},

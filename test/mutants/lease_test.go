@@ -101,12 +101,12 @@ var leaseMutants = []mutant{
 	},
 	{
 		rule: "No process uses a foreign etcd.", broken: "only the responses are checked",
-		edits: []edit{{"lease/channel.go", "\t\terr = c.member.checkCluster(id)\n", "\t\t_ = c.member.checkCluster(id)\n"}},
+		edits: []edit{{"lease/channel.go", "\t\terr = c.member.admitConnection(", "\t\t_ = c.member.admitConnection("}},
 		in:    "lease", test: "TestTheClusterOfMostEndpointsIsUsed", output: `lease not found`,
 	},
 	{
 		rule: "No process uses a foreign etcd.", broken: "only the connections are checked",
-		edits: []edit{{"lease/channel.go", "\treturn c.member.checkCluster(id)\n", "\treturn nil\n"}},
+		edits: []edit{{"lease/channel.go", "\treturn c.member.checkClusterID(id)\n", "\treturn nil\n"}},
 		in:    "lease", test: "TestAForeignResponseIsDiscarded", output: `want a TTL of an hour`,
 	},
 	{
@@ -128,6 +128,11 @@ var leaseMutants = []mutant{
 		rule: "No process uses a foreign etcd.", broken: "only one connection to a load balancer is asked",
 		edits: []edit{{"lease/choice.go", "s.fetchBallots(others)", "s.fetchBallots(others[:0])"}},
 		in:    "lease", test: "TestAForeignMemberBehindABalancerIsAvoided", output: `while a connection still had it`,
+	},
+	{
+		rule: "No process uses a foreign etcd.", broken: "member lists are ignored",
+		edits: []edit{{"lease/lone.go", "len(members) == 1 &&", "false &&"}},
+		in:    "lease", test: "TestLoneMembersWithOneClusterIDAreATie", output: `none has a majority`,
 	},
 	{
 		rule: "A refused login is read again.", broken: "the new login waits for the next request",
