@@ -256,7 +256,8 @@ func TestElectionsAreNoticed(t *testing.T) {
 func TestAcksFromAnEarlierTermAreDiscarded(t *testing.T) {
 	t.Parallel()
 	const id, deposedTTL, currentTTL = cluster.LeaseID(1 << 16), 3 * time.Minute, 4 * time.Minute
-	deposed, current := etcdtest.Start(t), etcdtest.Start(t)
+	const sameList = "--advertise-client-urls=http://127.0.0.1:1"
+	deposed, current := etcdtest.Start(t, sameList), etcdtest.Start(t, sameList)
 	deposed.Stop()
 	current.Stop()
 	current.Dir = t.TempDir()

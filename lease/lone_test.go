@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/test/etcdtest"
 	"github.com/drm-cluster/drm/test/long"
@@ -166,6 +168,21 @@ func TestAMemberThatIsForcedAloneIsForeign(t *testing.T) {
 		if awaitReview(t, s, forced); s.choice.cluster.Load().lone != "" {
 			t.Errorf("the store uses %s; want the two other members", s.choice.cluster.Load())
 		}
+	}
+
+	// The last of the others is in the state of a member that has been removed, and hasn't noticed.
+	etcd.Members[(forced+1)%3].Kill()
+	alone := open(t, []string{etcd.Members[forced].Endpoint})
+	commit(t, alone, put("claims/a/2"))
+	starting := open(t, etcd.Endpoints(), waitForBallots)
+	last := starting.currentMembers()[(forced+2)%3].requests
+	wait.Until(t, "the last member to lose its leader", func() bool {
+		conn := last.acquire()
+		defer last.release(conn)
+		return errors.Is(last.member.ping(testContext(t), conn), rpctypes.ErrNoLeader)
+	})
+	if err := starting.awaitChoice(testContext(t)); err != nil || starting.choice.cluster.Load().lone == "" {
+		t.Errorf("the store uses %v, %v; want the member that has a quorum", starting.choice.cluster.Load(), err)
 	}
 }
 

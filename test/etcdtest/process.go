@@ -245,6 +245,7 @@ func (c *Cluster) Add(t testing.TB, learner bool) *Member {
 		"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer,
 		"--initial-cluster=" + strings.Join(initial, ","), "--initial-cluster-state=existing",
 		"--unsafe-no-fsync", "--log-level=error", "--log-outputs=" + m.log,
+		"--strict-reconfig-check=false", // or the member refuses changes for its first 5 s
 	}
 	c.Members = append(c.Members, m)
 	m.Restart()

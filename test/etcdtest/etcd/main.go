@@ -48,7 +48,7 @@ func readCommands(commands chan<- string) {
 }
 
 // parseConfig returns the configuration of a one-member cluster. Of the flags that take lists, only the listen URLs
-// have an effect.
+// and the advertised client URLs have an effect.
 func parseConfig(args []string) *embed.Config {
 	cfg, set := embed.NewConfig(), flag.NewFlagSet("etcd embed", flag.ExitOnError)
 	cfg.AddFlags(set)
@@ -56,6 +56,9 @@ func parseConfig(args []string) *embed.Config {
 	cfg.ListenPeerUrls = flags.UniqueURLsFromFlag(set, "listen-peer-urls")
 	cfg.ListenClientUrls = flags.UniqueURLsFromFlag(set, "listen-client-urls")
 	cfg.AdvertisePeerUrls, cfg.AdvertiseClientUrls = cfg.ListenPeerUrls, cfg.ListenClientUrls
+	if flags.IsSet(set, "advertise-client-urls") {
+		cfg.AdvertiseClientUrls = flags.UniqueURLsFromFlag(set, "advertise-client-urls")
+	}
 	cfg.InitialCluster = cfg.InitialClusterFromName(cfg.Name)
 	return cfg
 }
