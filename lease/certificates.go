@@ -175,7 +175,7 @@ func (s *Store) repeatHandshakes(ctx context.Context) {
 			if m.requests.failing.Load() { // its candidates make handshakes, at the pace that etcd can bear
 				return
 			}
-			if conn, err := m.dial(func() {}); err == nil {
+			if conn, err := m.dial(func(string) {}); err == nil {
 				_, _ = m.ping(ctx, conn), conn.Close() // a member that is down keeps its last record
 			}
 		})

@@ -23,6 +23,7 @@ const checkInterval = 150 * time.Millisecond
 type channel struct {
 	member      *member
 	redialDelay time.Duration // the shortest delay between two new connections
+	addresses   addressRotation
 
 	ctx      context.Context // cancelled by close
 	cancel   context.CancelFunc
@@ -36,14 +37,22 @@ type channel struct {
 
 // newChannel returns a channel with its first connection.
 func newChannel(m *member, redialDelay time.Duration) (*channel, error) {
-	conn, err := m.dial(func() {})
+	c := &channel{member: m, redialDelay: redialDelay, addresses: addressRotation{store: m.store}}
+	conn, err := c.dial(func() {})
 	if err != nil {
 		return nil, err
 	}
-	c := &channel{member: m, redialDelay: redialDelay}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.setConn(conn)
 	return c, nil
+}
+
+// dial returns a new connection, which calls onHandshake for each socket that the endpoint accepts.
+func (c *channel) dial(onHandshake func()) (*connection, error) {
+	return c.member.dial(func(address string) {
+		c.addresses.recordUse(address)
+		onHandshake()
+	}, grpc.WithResolvers(&c.addresses))
 }
 
 // close cancels all calls and closes all connections.
@@ -69,6 +78,21 @@ func (c *channel) setConn(next *connection) {
 	c.mu.Unlock()
 	if old != nil {
 		c.release(old)
+	}
+}
+
+// replaceConn gives the channel a new connection, although the current one responds.
+func (c *channel) replaceConn() {
+	c.mu.Lock()
+	if c.ctx.Err() != nil {
+		c.mu.Unlock()
+		return
+	}
+	c.work.Add(1) // keeps close waiting, so that setConn may add to work
+	c.mu.Unlock()
+	defer c.work.Done()
+	if next, err := c.dial(func() {}); err == nil { // the same options have worked for the current connection
+		c.setConn(next)
 	}
 }
 

@@ -58,8 +58,8 @@ type Config struct {
 	// Observe is called after every request with its name (auth, check, commit, grant, list, read, renew, revoke), its
 	// duration including all attempts, and its error. It must not block.
 	Observe func(op string, took time.Duration, err error)
-	// Notice is called when Follow restarts, with the reason: compacted, lost, silent, no_leader, auth or restored. It
-	// is called with reconcile when Follow relists in the background. It must not block.
+	// Notice is called when Follow restarts, with the reason: compacted, lost, silent, behind, no_leader, auth or
+	// restored. It is called with reconcile when Follow relists in the background. It must not block.
 	Notice func(reason string)
 	Log    *slog.Logger // default: none
 }

@@ -21,8 +21,8 @@ type connection struct {
 	refs   int           // one for each call in flight, plus one while this is the channel's connection
 	unused chan struct{} // closed when refs reaches 0
 
-	onHandshake func()       // called when the endpoint has accepted a socket
-	handshakes  atomic.Int64 // the sockets accepted so far
+	onHandshake func(address string) // called when the endpoint has accepted a socket
+	handshakes  atomic.Int64         // the sockets accepted so far
 	openSockets atomic.Int64
 	heard       atomic.Bool // the endpoint has sent at least one byte
 
@@ -37,7 +37,7 @@ type socketSighting struct {
 }
 
 // newConnection returns a connection that opens its socket at the first call.
-func newConnection(target string, transport credentials.TransportCredentials, options []grpc.DialOption, onHandshake func()) (c *connection, err error) {
+func newConnection(target string, transport credentials.TransportCredentials, options []grpc.DialOption, onHandshake func(string)) (c *connection, err error) {
 	c = &connection{refs: 1, unused: make(chan struct{}), onHandshake: onHandshake, identifying: limit.NewSlots(1)}
 	observed := grpc.WithTransportCredentials(observedTransport{transport, c})
 	c.ClientConn, err = grpc.NewClient(target, append([]grpc.DialOption{observed}, options...)...)
@@ -103,7 +103,7 @@ func (t observedTransport) Clone() credentials.TransportCredentials { return t }
 func (t observedTransport) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	t.conn.handshakes.Add(1)
 	t.conn.openSockets.Add(1)
-	t.conn.onHandshake()
+	t.conn.onHandshake(raw.RemoteAddr().String())
 	socket := &observedSocket{Conn: raw, conn: t.conn}
 	secured, info, err := t.TransportCredentials.ClientHandshake(ctx, authority, socket)
 	if err != nil {

@@ -44,12 +44,14 @@
 //	list.go       listings, streamed or in pages
 //	watch.go      Follow: events and restarts
 //	probe.go      the reads of the revision that prove a watch fresh
+//	lag.go        a watch leaves a member that falls behind
 //	relist.go     the background listing that repairs lost events
 //	hedge.go      hedged requests
 //	endpoints.go  the list of members: reloading, discovery and health
 //	member.go     one endpoint
 //	channel.go    calls on a connection that is replaced when it stops working
 //	redial.go     when and how fast a connection is replaced
+//	addresses.go  which address of a name a new connection tries first
 //	connection.go the sockets of one connection, and the cluster that responds on them
 //	choice.go     the vote among endpoints that belong to different clusters
 //	lone.go       clusters that have the same ID, and differ in their member lists
@@ -66,7 +68,7 @@
 // before t is at or below r. When Follow has delivered everything up to r, it sends Fresh t. etcd reports a watch's
 // progress only on request, and never below the watch's start revision. Follow therefore requests progress while it is
 // behind r, on a stream that no other watch shares. If the read times out, one with a longer timeout runs beside the
-// next.
+// next. A watch moves to another member, without a listing, if its own is silent or has fallen behind.
 //
 // # Not supported
 //

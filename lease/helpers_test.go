@@ -144,6 +144,7 @@ func wantErrorContains(t *testing.T, err error, words ...string) {
 // proxy is a TCP proxy for etcd that can drop, throttle or delay responses.
 type proxy struct {
 	Endpoint       string
+	target         atomic.Pointer[string] // of new connections
 	dropResponses  atomic.Bool
 	bytesPerSecond atomic.Int64 // 0 means no limit
 	delay          atomic.Int64 // added to each response, in nanoseconds
@@ -160,6 +161,7 @@ func newProxy(t *testing.T, endpoint string) *proxy {
 		t.Fatal(err)
 	}
 	p := &proxy{Endpoint: "http://" + l.Addr().String()}
+	p.target.Store(&endpoint)
 	var running sync.WaitGroup
 	running.Go(func() {
 		for {
@@ -167,7 +169,7 @@ func newProxy(t *testing.T, endpoint string) *proxy {
 			if err != nil {
 				return
 			}
-			far, err := net.Dial("tcp", strings.TrimPrefix(endpoint, "http://"))
+			far, err := net.Dial("tcp", strings.TrimPrefix(*p.target.Load(), "http://"))
 			if err != nil {
 				near.Close()
 				continue
@@ -249,6 +251,17 @@ func waitAcks(t *testing.T, r *renewalRound, n int) (acks []cluster.Ack) {
 // method, and fails that call if before returns an error.
 func interceptCalls(t *testing.T, e *etcdtest.Server, method string, before func() error) []string {
 	t.Helper()
+	return interceptAllCalls(t, e, func(call grpc.ServerStream) error {
+		if called, _ := grpc.MethodFromServerStream(call); called == method {
+			return before()
+		}
+		return nil
+	})
+}
+
+// interceptAllCalls is like interceptCalls for every method.
+func interceptAllCalls(t *testing.T, e *etcdtest.Server, before func(grpc.ServerStream) error) []string {
+	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -256,12 +269,10 @@ func interceptCalls(t *testing.T, e *etcdtest.Server, method string, before func
 	etcd := etcdtest.Client(t, e.Endpoints()).ActiveConnection()
 	var running sync.WaitGroup
 	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, client grpc.ServerStream) error {
-		called, _ := grpc.MethodFromServerStream(client)
-		if called == method {
-			if err := before(); err != nil {
-				return err
-			}
+		if err := before(client); err != nil {
+			return err
 		}
+		called, _ := grpc.MethodFromServerStream(client)
 		headers, _ := metadata.FromIncomingContext(client.Context())
 		ctx := metadata.NewOutgoingContext(client.Context(), headers)
 		upstream, err := etcd.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, called)

@@ -3,6 +3,7 @@ package lease
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,7 +34,7 @@ type member struct {
 	foreign atomic.Pointer[clusterIdentity] // the last foreign cluster that has responded at the endpoint
 
 	// dial returns a new connection, which calls onHandshake for each socket that the endpoint accepts.
-	dial       func(onHandshake func()) (*connection, error)
+	dial       func(onHandshake func(address string), more ...grpc.DialOption) (*connection, error)
 	handshakes handshakeBackoff
 
 	keepalives, watches, requests *channel
@@ -62,8 +63,8 @@ func (s *Store) newMember(endpoint string) (*member, error) {
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<31 - 1)),
 		grpc.WithDisableServiceConfig(),
 	}, s.cfg.DialOptions...)
-	m.dial = func(onHandshake func()) (*connection, error) {
-		return newConnection("dns:///"+to.address, transport, options, onHandshake)
+	m.dial = func(onHandshake func(string), more ...grpc.DialOption) (*connection, error) {
+		return newConnection("dns:///"+to.address, transport, slices.Concat(options, more), onHandshake)
 	}
 	for c, redial := range map[**channel]time.Duration{&m.keepalives: keepaliveRedialDelay, &m.watches: defaultRedialDelay, &m.requests: defaultRedialDelay} {
 		*c, err = newChannel(m, redial)

@@ -20,6 +20,7 @@ type revisionProbe struct {
 	took     time.Duration
 	rev      int64
 	raftTerm uint64
+	memberID uint64 // of the member that has responded
 	err      error
 }
 
@@ -34,7 +35,7 @@ func (s *Store) runProbes(ctx context.Context, every time.Duration, probes chan<
 	probe := func(read func(context.Context) (*pb.ResponseHeader, error)) revisionProbe {
 		began, at := time.Now(), Boottime()
 		header, err := read(ctx)
-		p := revisionProbe{at, time.Since(began), header.GetRevision(), header.GetRaftTerm(), err}
+		p := revisionProbe{at, time.Since(began), header.GetRevision(), header.GetRaftTerm(), header.GetMemberId(), err}
 		select {
 		case probes <- p:
 		case <-ctx.Done():

@@ -206,7 +206,7 @@ func offerConnection(race context.Context, working chan<- *connection, conn *con
 // because etcd has its cost anyway, and its duration shows whether etcd is slow.
 func (c *channel) dialCandidate(race context.Context) *connection {
 	m, began := c.member, time.Now()
-	conn, err := m.dial(func() { m.handshakes.record(m.store.currentPace()) })
+	conn, err := c.dial(func() { m.handshakes.record(m.store.currentPace()) })
 	if err != nil {
 		return nil
 	}

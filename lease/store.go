@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/resolver"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
@@ -20,6 +21,7 @@ import (
 type Store struct {
 	cfg          Config
 	tls          *reloadingCredentials // nil without TLS
+	dns          resolver.Builder
 	account      *account
 	choice       clusterChoice
 	restore      *restoreDetector
@@ -61,7 +63,7 @@ func Open(cfg Config) (*Store, error) {
 	}
 	s := &Store{cfg: cfg.withDefaults(), restore: newRestoreDetector(), wakeMonitor: make(chan struct{}, 1)}
 	s.readBatcher = limit.NewBatcher[*pb.RequestOp, readResult](maxReadKeys, maxReadBatches)
-	s.account = newAccount(s.cfg)
+	s.account, s.dns = newAccount(s.cfg), resolver.Get("dns")
 	s.members.Store(new([]*member))
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	s.close = sync.OnceFunc(s.closeOnce)

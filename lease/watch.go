@@ -91,7 +91,7 @@ func (s *Store) followKeys(ctx context.Context, era *era, keys keyRange, out cha
 		if s.account.loginError() != nil || f.rev == 0 && errors.Is(err, rpctypes.ErrPermissionDenied) {
 			level = slog.LevelDebug // a refused login has been logged, and a denied listing is returned below
 		}
-		if isRetryable(err) {
+		if isRetryable(err) && !errors.Is(err, errBehind) {
 			level = slog.LevelDebug // another member takes over, or the node logs the outage once
 		}
 		s.cfg.Log.Log(ctx, level, "restarting the etcd watch", "keys", keys.name, "reason", reason, "revision", f.rev, "err", err)
@@ -121,7 +121,7 @@ func (s *Store) followKeys(ctx context.Context, era *era, keys keyRange, out cha
 }
 
 // listAndWatch lists the keys if necessary, and then watches them until an error occurs. Unless the error is a
-// compaction, it selects the next member for the next watch.
+// compaction, it selects another member for the next watch.
 func (f *follower) listAndWatch(ctx context.Context) error {
 	if f.rev == 0 {
 		began := Boottime()
@@ -140,7 +140,9 @@ func (f *follower) listAndWatch(ctx context.Context) error {
 		}
 	}
 	err := f.watch(ctx)
-	if !errors.Is(err, rpctypes.ErrCompacted) {
+	if errors.Is(err, errBehind) {
+		f.leaveLaggingMember()
+	} else if !errors.Is(err, rpctypes.ErrCompacted) {
 		f.member = f.s.nextMember(f.member)
 	}
 	return err
@@ -167,6 +169,8 @@ func restartReason(err error) string {
 		return "compacted"
 	case errors.Is(err, errSilent):
 		return "silent"
+	case errors.Is(err, errBehind):
+		return "behind"
 	case errors.Is(err, rpctypes.ErrNoLeader):
 		return "no_leader"
 	case isTokenRejected(err), errors.Is(err, rpctypes.ErrPermissionDenied), errors.Is(err, rpctypes.ErrAuthFailed):
@@ -199,9 +203,14 @@ type watchSession struct {
 	remote        pb.Watch_WatchClient
 	token         string
 	created       bool
+	memberID      uint64          // of the member that has created the watch
 	newestProbe   revisionProbe   // that has succeeded
 	pendingProbes []revisionProbe // probes whose revision the watch has not reached, oldest first
 	listing       *relisting
+
+	running       *sync.WaitGroup // the goroutines that end with the session
+	behind        chan int64      // receives a revision that the member has lacked for too long
+	lagCheckedFor cluster.Instant // the time of the last probe for which startLagCheck has asked the member
 
 	silent      *time.Timer // fires when the silence may have lasted too long
 	silentSince cluster.Instant
@@ -237,14 +246,14 @@ func (f *follower) watch(ctx context.Context) error {
 	results, probes := make(chan watchResult), make(chan revisionProbe)
 	running.Go(func() { receiveWatch(ctx, remote, results) })
 	running.Go(func() { f.s.runProbes(ctx, f.keys.freshInterval, probes) })
-	w := &watchSession{follower: f, remote: remote, token: token}
+	w := &watchSession{follower: f, remote: remote, token: token, running: &running, behind: make(chan int64)}
 	defer func() { w.listing.wait() }()
 	defer cancel()
 	return w.run(ctx, results, probes)
 }
 
 // run is the session's event loop. It handles watch responses, probes and background listings, and returns errSilent if
-// the watch stays silent while a response is due.
+// the watch stays silent while a response is due, or errBehind.
 func (w *watchSession) run(ctx context.Context, results <-chan watchResult, probes <-chan revisionProbe) error {
 	w.silent, w.silentSince, w.nextProbeAt = time.NewTimer(w.silenceTimeout), Boottime(), Boottime()
 	defer w.silent.Stop()
@@ -269,11 +278,14 @@ func (w *watchSession) run(ctx context.Context, results <-chan watchResult, prob
 			}
 			if w.created && len(w.pendingProbes) > 0 {
 				_ = w.remote.Send(progressRequest)
+				w.startLagCheck(ctx)
 			}
 			if !w.created || len(w.pendingProbes) > 0 && Boottime().Sub(w.pendingProbes[0].at) > checkInterval {
 				w.member.watches.startCheck()
 			}
 			continue
+		case lacking := <-w.behind:
+			err = w.handleLag(lacking)
 		case <-w.silent.C:
 			err = w.checkSilence()
 		case <-recheck.C:
@@ -335,7 +347,7 @@ func (w *watchSession) handleResponse(ctx context.Context, result watchResult) e
 	case r.Canceled:
 		return w.handleEnd(parseCancelReason(r.CancelReason))
 	case r.Created:
-		w.created = true
+		w.created, w.memberID = true, r.Header.GetMemberId()
 		return w.s.restore.observeWatch(w.era, r.Header, 0)
 	}
 	rev := w.rev

@@ -17,7 +17,7 @@ const OpRenew = "renew"
 var (
 	// StoreOps are the etcd operations other than OpRenew.
 	StoreOps     = []string{"auth", "check", "commit", "grant", "list", "read", "revoke"}
-	watchReasons = []string{"compacted", "lost", "silent", "no_leader", "auth", "restored"}
+	watchReasons = []string{"compacted", "lost", "silent", "behind", "no_leader", "auth", "restored"}
 )
 
 // storeMetrics are the metrics of etcd requests and of etcd's size.
@@ -74,8 +74,8 @@ func (m *Metrics) Request(op string, took time.Duration, err error) {
 	}
 }
 
-// WatchRestart records a restart of the etcd watch. reason is compacted, lost, silent, no_leader, auth or restored. The
-// reason "reconcile" instead records a background listing, during which the watch continues.
+// WatchRestart records a restart of the etcd watch. reason is compacted, lost, silent, behind, no_leader, auth or
+// restored. The reason "reconcile" instead records a background listing, during which the watch continues.
 func (m *Metrics) WatchRestart(reason string) {
 	if reason == "reconcile" {
 		m.store.reconciles.Inc()
