@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,7 +21,8 @@ import (
 
 const (
 	// handshakeInterval is how often a store that polls etcd makes a new TLS connection to each member. etcd renews its
-	// certificate without closing connections, so only a new one shows which certificate it has now.
+	// certificate without closing connections, so only a new one shows which certificate it has now, and whether it
+	// still accepts the store's.
 	handshakeInterval = time.Minute
 	// refusalLifetime is how long a refused handshake explains an outage. A failing channel redials within it, so an
 	// older refusal means that the member now fails in another way.
@@ -38,6 +40,7 @@ type memberTLS struct {
 	presented []certs.Expiry // of the member's chain
 	refusal   error          // matches certs.ErrRefused; nil after a successful handshake
 	refusedAt time.Time
+	loggedAt  time.Time // when a refusal was last logged
 }
 
 // Clone returns m itself, so that every connection records its handshake there.
@@ -74,32 +77,48 @@ func (m *memberTLS) recordChain(chains ...[]*x509.Certificate) {
 	m.presented = longest
 }
 
-// explainAlert records and returns a refusal if err is a TLS alert about the client certificate. It returns other
-// errors unchanged.
+// clientCertificateAdvice says which client certificates etcd accepts.
+const clientCertificateAdvice = "--cert must be valid for clients, and from a CA in etcd's --trusted-ca-file, which etcd reads only at its start"
+
+// explainAlert records and returns a refusal if err is a TLS alert from etcd. It returns other errors, such as a
+// timeout, unchanged.
 func (m *memberTLS) explainAlert(err error) error {
 	alert, ok := errors.AsType[*net.OpError](err)
-	if !ok || alert.Op != "remote error" || !strings.Contains(alert.Error(), "certificate") { // how crypto/tls reports an alert
+	if !ok || alert.Op != "remote error" { // how crypto/tls reports an alert
 		return err
 	}
 	own := findClientExpiry(m.reloader.Value(), m.cfg.Load().Cert)
 	switch {
+	case !strings.Contains(alert.Error(), "certificate"): // etcd can't load its own, or got no acceptable one in TLS 1.2
+		return m.recordRefusal(fmt.Sprintf("etcd refuses the TLS handshake: %v; etcd's log has the reason; %s", alert, clientCertificateAdvice))
 	case own == nil:
 		return m.recordRefusal(fmt.Sprintf("etcd requires a client certificate: %v; set --cert and --key", alert))
 	case time.Now().After(own[0].At):
 		return m.recordRefusal(fmt.Sprintf("etcd rejects the client certificate, which expired on %s: %v; renew it (--cert)", own[0].At.Format(time.RFC3339), alert))
 	}
-	return m.recordRefusal(fmt.Sprintf("etcd rejects the client certificate: %v; --cert must be valid for clients, and from a CA in etcd's --trusted-ca-file", alert))
+	return m.recordRefusal(fmt.Sprintf("etcd rejects the client certificate: %v; %s", alert, clientCertificateAdvice))
 }
 
-// recordRefusal records and returns the error of a handshake that failed because of a certificate. It logs each
-// one of repeatHandshakes, because open connections hide the problem, and the first one of an outage.
+// recordRefusal records and returns the error of a handshake that failed because of a certificate. It logs the
+// first refusal, and then one in each handshakeInterval, because open connections hide the problem.
 func (m *memberTLS) recordRefusal(text string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.refusal == nil || time.Since(m.refusedAt) > refusalLifetime {
+	if m.refusal == nil || time.Since(m.loggedAt) >= handshakeInterval {
+		m.loggedAt = time.Now()
 		m.log.Warn("a certificate prevents new connections to etcd", "endpoint", m.endpoint, "err", text)
 	}
 	m.refusal, m.refusedAt = &shortError{text, []error{certs.ErrRefused}}, time.Now()
+	return m.refusal
+}
+
+// lastRefusal returns the refusal of the last handshake that had a verdict, or nil if that one succeeded. m may be nil.
+func (m *memberTLS) lastRefusal() error {
+	if m == nil {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	return m.refusal
 }
 
@@ -165,12 +184,36 @@ func (s *Store) findCertificateOutage() (refusal error) {
 	return refusal
 }
 
-// repeatHandshakes makes a new TLS connection to each member, for what memberTLS records, and closes it.
-func (s *Store) repeatHandshakes(ctx context.Context) {
+// handshakeRound is the last time at which all members were due for a handshake, and the settings at that time.
+type handshakeRound struct {
+	at  time.Time
+	cfg *Config // nil without TLS; Reload replaces it
+}
+
+func (s *Store) beginHandshakeRound() handshakeRound {
+	if s.tls == nil {
+		return handshakeRound{}
+	}
+	return handshakeRound{time.Now(), s.tls.cfg.Load()}
+}
+
+// selectDueMembers returns the members that are due for a handshake at this poll. After handshakeInterval or a Reload,
+// it returns all, and updates last. Otherwise it returns those whose last handshake was refused, so that a repair shows
+// at once.
+func (s *Store) selectDueMembers(last *handshakeRound) []*member {
+	if next := s.beginHandshakeRound(); next.cfg != last.cfg || next.at.Sub(last.at) >= handshakeInterval {
+		*last = next
+		return s.currentMembers()
+	}
+	return slices.DeleteFunc(slices.Clone(s.currentMembers()), func(m *member) bool { return m.tls.lastRefusal() == nil })
+}
+
+// repeatHandshakes makes a new TLS connection to each of members, for what memberTLS records, and closes it.
+func (s *Store) repeatHandshakes(ctx context.Context, members []*member) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.DialTimeout)
 	defer cancel()
 	var dialing sync.WaitGroup
-	for _, m := range s.currentMembers() {
+	for _, m := range members {
 		dialing.Go(func() {
 			if m.requests.failing.Load() { // its candidates make handshakes, at the pace that etcd can bear
 				return

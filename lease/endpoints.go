@@ -105,12 +105,20 @@ func (s *Store) Endpoints() (all []string) {
 
 // EndpointErrors returns an entry for each endpoint in use: nil if it worked at the last poll or Check, and otherwise
 // the reason, which matches ErrClustersDiffer for an endpoint of another cluster. With Config.TendEvery, members that
-// etcd lists and that don't respond have entries too. EndpointErrors doesn't block.
+// etcd lists and that don't respond have entries too. An endpoint whose last TLS handshake was refused, by either side,
+// has that error even while its open connections work. EndpointErrors doesn't block.
 func (s *Store) EndpointErrors() map[string]error {
-	if errs := s.endpointErrors.Load(); errs != nil {
-		return maps.Clone(*errs)
+	polled := s.endpointErrors.Load()
+	if polled == nil {
+		return nil
 	}
-	return nil
+	errs := maps.Clone(*polled)
+	for _, m := range s.currentMembers() {
+		if err, ok := errs[m.endpoint]; ok && err == nil {
+			errs[m.endpoint] = m.tls.lastRefusal()
+		}
+	}
+	return errs
 }
 
 // monitorEtcd polls etcd's alarms and member list, and adds and drops members, until the store is closed.
@@ -118,17 +126,14 @@ func (s *Store) monitorEtcd() {
 	ticker := time.NewTicker(s.cfg.TendEvery)
 	defer ticker.Stop()
 	var listed []*pb.Member
-	for handshakeAt := time.Now(); ; {
+	for round := s.beginHandshakeRound(); ; {
 		select {
 		case <-s.ctx.Done():
 			return
 		case <-ticker.C:
 		case <-s.wakeMonitor:
 		}
-		if s.tls != nil && time.Since(handshakeAt) >= handshakeInterval {
-			handshakeAt = time.Now()
-			s.repeatHandshakes(s.ctx)
-		}
+		s.repeatHandshakes(s.ctx, s.selectDueMembers(&round))
 		s.refreshAlarm(s.ctx)
 		answer, err := s.listMembers(s.ctx)
 		if err == nil {
