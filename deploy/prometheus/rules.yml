@@ -70,7 +70,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The etcd client certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
-          description: "Renew the certificate and replace its files. No restart is needed."
+          description: "Renew the certificate and replace its files. That needs no restart, unless the CA changes."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdcertificateexpiring
 
       - alert: DrmEtcdCertificateCritical
@@ -88,7 +88,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A certificate of {{ $labels.instance }} with the use {{ $labels.use }} expires in {{ $value | humanizeDuration }}."
-          description: "Run drm doctor, which names the certificate, and renew it. No restart is needed."
+          description: "Run drm doctor, which names the certificate, and renew it. For a new CA of etcd, follow the runbook: a wrong order stops all resources."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmcertificateexpiring
 
       - alert: DrmCertificateCritical
@@ -121,14 +121,25 @@ groups:
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdalarm
 
       - alert: DrmEtcdMemberLost
-        # Counts the nodes that can use another endpoint. For the others, DrmEtcdUnreachable or DrmNoTerm fires.
+        # Counts the nodes that can use another endpoint. For the others, DrmEtcdConnectionsRefused,
+        # DrmEtcdUnreachable or DrmNoTerm fires.
         expr: count by (job, endpoint) (drm_etcd_endpoint_up == 0 and on (job, instance) drm_etcd_endpoint_up == 1)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "etcd's member at {{ $labels.endpoint }} is down or belongs to another cluster, for {{ $value }} of the nodes."
-          description: "The loss of another member may stop all resources. Run drm doctor, and restart or replace the member."
+          summary: "etcd's member at {{ $labels.endpoint }} is down, refuses new connections or belongs to another cluster, for {{ $value }} of the nodes."
+          description: "The loss of another member may stop all resources. Run drm doctor, which gives the reason, before you restart or replace the member."
           runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdmemberlost
+
+      - alert: DrmEtcdConnectionsRefused
+        # No endpoint works, yet the node has contact with etcd: it lives on the connections that were open.
+        expr: max by (job, instance) (drm_etcd_endpoint_up) == 0 and on (job, instance) drm_view_stale_seconds == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot open a new connection to etcd, and stops all resources when its open ones close."
+          description: "Restart neither etcd nor the node. A certificate or CA is the usual cause, and the node's log names it."
+          runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdconnectionsrefused
 
       - alert: DrmResourcesUnowned
         # The threshold is well above a normal failover, and above the wait after a claim was "deleted" by hand.

@@ -274,10 +274,48 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drm, endpoint: "etcd-2:2379"}
             exp_annotations:
-              summary: "etcd's member at etcd-2:2379 is down or belongs to another cluster, for 1 of the nodes."
-              description: "The loss of another member may stop all resources. Run drm doctor, and restart or replace the member."
+              summary: "etcd's member at etcd-2:2379 is down, refuses new connections or belongs to another cluster, for 1 of the nodes."
+              description: "The loss of another member may stop all resources. Run drm doctor, which gives the reason, before you restart or replace the member."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdmemberlost
       - {eval_time: 12m, alertname: DrmEtcdMemberLost}
+
+  - name: all members refuse a and its only one refuses b, until a repair; one refuses c; d has lost contact
+    interval: 1m
+    input_series:
+      - {series: 'drm_etcd_endpoint_up{job="drm",instance="a",endpoint="etcd-1:2379"}', values: "1 0x6 1"}
+      - {series: 'drm_etcd_endpoint_up{job="drm",instance="a",endpoint="etcd-2:2379"}', values: "1 0x6 1"}
+      - {series: 'drm_etcd_endpoint_up{job="drm",instance="b",endpoint="etcd-1:2379"}', values: "1 0x6 1"}
+      - {series: 'drm_etcd_endpoint_up{job="drm",instance="c",endpoint="etcd-1:2379"}', values: "1 0x6 1"}
+      - {series: 'drm_etcd_endpoint_up{job="drm",instance="c",endpoint="etcd-2:2379"}', values: "1x8"}
+      - {series: 'drm_etcd_endpoint_up{job="drm",instance="d",endpoint="etcd-1:2379"}', values: "1 0x6 1"}
+      - {series: 'drm_view_stale_seconds{job="drm",instance="a"}', values: "0x8"}
+      - {series: 'drm_view_stale_seconds{job="drm",instance="b"}', values: "0x8"}
+      - {series: 'drm_view_stale_seconds{job="drm",instance="c"}', values: "0x8"}
+      - {series: 'drm_view_stale_seconds{job="drm",instance="d"}', values: "0+60x7 0"}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: DrmEtcdConnectionsRefused}
+      - eval_time: 3m
+        alertname: DrmEtcdConnectionsRefused
+        exp_alerts:
+          - exp_labels: {severity: critical, job: drm, instance: a}
+            exp_annotations:
+              summary: "a cannot open a new connection to etcd, and stops all resources when its open ones close."
+              description: "Restart neither etcd nor the node. A certificate or CA is the usual cause, and the node's log names it."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdconnectionsrefused
+          - exp_labels: {severity: critical, job: drm, instance: b}
+            exp_annotations:
+              summary: "b cannot open a new connection to etcd, and stops all resources when its open ones close."
+              description: "Restart neither etcd nor the node. A certificate or CA is the usual cause, and the node's log names it."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdconnectionsrefused
+      - eval_time: 6m
+        alertname: DrmEtcdMemberLost
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drm, endpoint: "etcd-1:2379"}
+            exp_annotations:
+              summary: "etcd's member at etcd-1:2379 is down, refuses new connections or belongs to another cluster, for 1 of the nodes."
+              description: "The loss of another member may stop all resources. Run drm doctor, which gives the reason, before you restart or replace the member."
+              runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdmemberlost
+      - {eval_time: 8m, alertname: DrmEtcdConnectionsRefused}
 
   - name: a loop is stuck, another has not begun
     interval: 15s
@@ -516,7 +554,7 @@ tests:
           - exp_labels: {severity: warning, job: drm, instance: a}
             exp_annotations:
               summary: "The etcd client certificate of a expires in 10d 0h 0m 0s."
-              description: "Renew the certificate and replace its files. No restart is needed."
+              description: "Renew the certificate and replace its files. That needs no restart, unless the CA changes."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmetcdcertificateexpiring
       - &expired
         eval_time: 1m
@@ -546,7 +584,7 @@ tests:
           - exp_labels: {severity: warning, job: drm, instance: a, use: listen}
             exp_annotations:
               summary: "A certificate of a with the use listen expires in 10d 0h 0m 0s."
-              description: "Run drm doctor, which names the certificate, and renew it. No restart is needed."
+              description: "Run drm doctor, which names the certificate, and renew it. For a new CA of etcd, follow the runbook: a wrong order stops all resources."
               runbook_url: https://github.com/drm-cluster/drm/blob/main/docs/runbooks.md#drmcertificateexpiring
       - eval_time: 6m
         alertname: DrmCertificateCritical

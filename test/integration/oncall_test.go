@@ -47,6 +47,7 @@ type site struct {
 	causedAt     time.Time   // when the current situation began
 	debugAddress string      // the --debug-listen of a node
 	fixed        atomic.Bool // makes the receiver of putWebhookTo accept events
+	tls          *siteTLS    // nil until requireCertificates
 }
 
 // newSite returns a site without nodes.
@@ -109,8 +110,12 @@ func (s *site) newShell(ctx context.Context, role, script string) *exec.Cmd {
 	cmd.Dir = s.shellDir
 	cmd.Env = []string{
 		"PATH=" + strings.Join([]string{s.shellDir, filepath.Dir(s.Program), filepath.Dir(s.etcdctl), os.Getenv("PATH")}, ":"),
-		"ETCDCTL_ENDPOINTS=" + strings.Join(s.etcd.Endpoints(), ","), "ETCDCTL_USER=" + role + ":pass", "DRM_TOKEN=" + onCallToken,
-		"GORACE=" + os.Getenv("GORACE"),
+		"DRM_TOKEN=" + onCallToken, "GORACE=" + os.Getenv("GORACE"),
+	}
+	if s.tls == nil {
+		cmd.Env = append(cmd.Env, "ETCDCTL_ENDPOINTS="+strings.Join(s.etcd.Endpoints(), ","), "ETCDCTL_USER="+role+":pass")
+	} else {
+		cmd.Env = append(cmd.Env, s.tls.formatEnv(role)...)
 	}
 	if !strings.Contains(script, "--command-timeout") { // etcdctl refuses the flag together with its variable
 		cmd.Env = append(cmd.Env, "ETCDCTL_COMMAND_TIMEOUT=1m") // the default of 5 s is too short for a busy machine

@@ -26,7 +26,8 @@ var stages = []stage{
 	{name: "webhooks", members: 1, nodeFlags: []string{noExpiry}, situations: append(webhookSituations, scheduleSituations...)},
 	{name: "nodes", members: 1, nodeFlags: []string{noExpiry}, situations: nodeSituations},
 	{name: "outage", members: 3, situations: outageSituations},
-	{name: "member", members: 3, nodeFlags: []string{noExpiry}, situations: memberSituations},
+	{name: "member", members: 3, nodeFlags: []string{noExpiry}, certificates: true, situations: memberSituations},
+	{name: "certificates", members: 3, nodeFlags: []string{noExpiry}, certificates: true, situations: certificateSituations},
 	{name: "full", members: 1, etcdFlags: smallEtcd, nodeFlags: []string{noExpiry}, situations: fullSituations},
 }
 
@@ -383,6 +384,9 @@ var outageSituations = []situation{
 // findThirdMember is a shell expression for the ID of etcd's third member.
 const findThirdMember = `$(etcdctl member list | grep -F "$(cat peer-url)" | cut -d, -f1)`
 
+// findLeader is a shell expression for the endpoint of etcd's leader, which is one of the first two members.
+const findLeader = `$(ETCDCTL_ENDPOINTS=${ETCDCTL_ENDPOINTS%,*} etcdctl endpoint status | grep ', true, false, ' | cut -d, -f1)`
+
 var memberSituations = []situation{
 	{
 		section: "DrmEtcdMemberLost", cause: func(s *site) {
@@ -405,16 +409,23 @@ var memberSituations = []situation{
 				before: func(s *site) { s.awaitQuery("time() - process_start_time_seconds > 6", s.causedAt) },
 			},
 			{
-				command: "etcdctl member promote NEW_ID", role: "root", want: `Member +\w+ promoted`,
-				fill: []string{"etcdctl member promote NEW_ID", "until etcdctl member promote " + findThirdMember + " 2>/dev/null; do :; done"},
+				command: "etcdctl endpoint status -w table", role: "root", want: `IS LEADER(?s:.*) true `,
+				fill: []string{"etcdctl", "ETCDCTL_ENDPOINTS=${ETCDCTL_ENDPOINTS%,*} etcdctl"}, // only the healthy members
 				before: func(s *site) {
 					s.etcd.Members[2] = s.etcd.Members[2].StartEmpty(s.formatInitialCluster(), "--initial-cluster-state=existing")
+				},
+			},
+			{
+				command: "ETCDCTL_ENDPOINTS=LEADER_ENDPOINT etcdctl member promote NEW_ID", role: "root", want: `Member +\w+ promoted`,
+				fill: []string{
+					"ETCDCTL_ENDPOINTS=LEADER_ENDPOINT", "until ETCDCTL_ENDPOINTS=" + findLeader,
+					"NEW_ID", findThirdMember + " 2>/dev/null; do :; done",
 				},
 			},
 			{command: "drm doctor", want: `^drm OK`, before: func(s *site) { s.etcd.Members[2].WaitReady() }},
 		},
 		after: func(s *site) {
-			s.awaitQuery("count(drm_etcd_endpoint_up == 1) == 6", time.Now())
+			s.awaitEndpointsUp()
 			s.expectNoChurn(s.causedAt)
 		},
 	},

@@ -23,11 +23,12 @@ import (
 
 // stage is a cluster on which situations follow each other. Each begins with what the previous one has left.
 type stage struct {
-	name       string
-	members    int      // of etcd
-	etcdFlags  []string // in addition to those of newSite
-	nodeFlags  []string
-	situations []situation
+	name         string
+	members      int      // of etcd
+	etcdFlags    []string // in addition to those of newSite
+	nodeFlags    []string
+	certificates bool // nodes and commands log in to etcd with certificates, instead of passwords
+	situations   []situation
 }
 
 // situation is the occasion for one section of docs/runbooks.md.
@@ -139,6 +140,9 @@ func TestRunbooks(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, stage.members, stage.etcdFlags...)
 			s.Flags = append(s.Flags, stage.nodeFlags...)
+			if stage.certificates {
+				s.requireCertificates()
+			}
 			s.startNode("n1")
 			s.startNode("n2")
 			s.putResources(0, 4)

@@ -23,9 +23,9 @@ const (
 
 // certificateUses has the check, the description and the remedy for each use of certificates.
 var certificateUses = map[string]struct{ check, name, remedy string }{
-	certs.UseEtcdClient: {"certificate", "the etcd client certificate of", renewRemedy},
-	certs.UseEtcdCA:     {"certificate", "a CA for etcd of", caRemedy},
-	certs.UseEtcdServer: {"certificate", "the certificate that etcd presents to", "renew it on that member of etcd; nodes notice that within a minute"},
+	certs.UseEtcdClient: {"certificate", "the etcd client certificate of", renewRemedy + ", unless the CA changes"},
+	certs.UseEtcdCA:     {"certificate", "a CA for etcd of", "follow the runbook of DrmCertificateExpiring: etcd must restart before it accepts a new CA"},
+	certs.UseEtcdServer: {"certificate", "the certificate that etcd presents to", "renew it on that member of etcd; nodes notice that within a minute; for a new CA, follow the runbook of DrmCertificateExpiring"},
 	certs.UseListen:     {"port", "the certificate of", renewRemedy},
 	certs.UseNodeCA:     {"certificate", "a CA for nodes of", caRemedy},
 	certs.UseClientCA:   {"certificate", "a CA for API clients of", caRemedy},

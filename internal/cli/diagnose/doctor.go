@@ -123,7 +123,7 @@ func (d *doctor) checkEtcd(ctx context.Context) (usable bool) {
 	case errors.Is(err, cluster.ErrRefused):
 		d.addFinding("rights", Critical, "etcdctl role grant-permission ROLE readwrite --prefix "+d.store.Prefix(), "%v", err)
 	case errors.Is(err, certs.ErrRefused):
-		d.addFinding("certificate", Critical, "replace the files that are at fault; no restart is needed", "%v", err)
+		d.addFinding("certificate", Critical, "follow the runbook of DrmEtcdConnectionsRefused", "%v", err)
 		return false
 	default:
 		d.addFinding("endpoints", Critical, "start etcd, or set its address with --endpoints", "%v", err)

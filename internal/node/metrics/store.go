@@ -102,7 +102,7 @@ func CollectAlarm(m *Metrics, readAlarm func() string) {
 }
 
 var endpointDesc = newGaugeDesc("drm_etcd_endpoint_up",
-	"1 if the endpoint of etcd works, 0 if it is down, has no leader or belongs to another etcd cluster.", "endpoint")
+	"1 if the endpoint of etcd works, 0 if it is down, has no leader, refuses new TLS connections or belongs to another etcd cluster.", "endpoint")
 
 // CollectEndpoints registers drm_etcd_endpoint_up. read returns lease.Store.EndpointErrors, and must not block.
 func CollectEndpoints(m *Metrics, read func() map[string]error) {
