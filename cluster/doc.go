@@ -79,6 +79,7 @@
 //     nodes overwrite its claims.
 //   - A machine is lost. The node that monitors it polls the store for its last renewal, and marks the term as over as
 //     soon as its runners must have stopped (takeover.go:monitorPeer). If that can't be proven, the leases expire.
+//   - A node keeps crashing. Rebalancing gives it nothing until it has lasted a while (crashloop.go:updateCrashLoops).
 //   - The loop hangs. Renewals stop (trust.go:checkLiveness), and the watchdog ends trust independently of the loop.
 //   - A runner doesn't stop when trust ends. The process exits through [Config.Exit], and its supervisor ends the term.
 //   - A deposed leader keeps acknowledging renewals. It serves no read, so trust ends before its successor lets the
@@ -99,6 +100,7 @@
 //	plan.go       target selection and quotas; pure functions, without a clock or I/O
 //	bid.go        when to replan and to bid
 //	move.go       rebalancing and the queue of hand-offs
+//	crashloop.go  the wait before rebalancing to a node in a crash loop
 //	hold.go       the state machine of one claim
 //	check.go      spec validation outside the loop
 //	run.go        Runner, Claim and the contexts of a run

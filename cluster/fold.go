@@ -63,6 +63,9 @@ type malformedRecord struct {
 // in it, so they trigger a new plan, as a first listing does.
 func (v *view) fold(b Batch, now Instant, onRecord func(*slot, Record)) {
 	st := foldContext{now: now, onRecord: onRecord}
+	if v.listing.done && now.Sub(v.freshAt) > minStaleAge {
+		v.recordOutage(now)
+	}
 	if b.Listing {
 		if v.listing.listed == nil || b.Rev != v.listing.rev {
 			v.beginListing(b.Rev)
@@ -462,6 +465,7 @@ func (v *view) foldNode(id string, r Record, st foldContext) bool {
 		v.recordUnusable(r, st, err) // a node with an invalid record counts as gone
 	}
 	if p != nil && (r.Deleted || err != nil || p.Term != n.Term || n.Over != nil) {
+		v.recordDeparture(p, n.Over, st)
 		v.removeNode(p, st)
 		p = nil
 	}
@@ -516,7 +520,8 @@ func (v *view) addNode(p *peer, n Node, rev int64, st foldContext) {
 	v.applyCordon(p)
 	v.updatePeerSlots(p, st)
 	v.replanSoon(st)
-	v.events = append(v.events, Event{Type: NodeJoined, Node: p.id})
+	v.balance.crashes.RecordJoin(p.id, st.now.asTime())
+	v.events = append(v.events, Event{Type: NodeJoined, Node: p.id, Err: v.balance.crashes.ExplainWait(p.id, st.now.asTime())})
 }
 
 // replanSoon schedules a new plan for when joins have settled, unless no resource is unassigned.

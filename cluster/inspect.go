@@ -20,7 +20,7 @@ const (
 	TermStarted EventType = "term started" // Term, TTL (as granted), Margin (the part of it never trusted), Election
 	TermEnded   EventType = "term ended"   // Term, Reason (leaving, fenced, lost, restored, error, duplicate), Err
 	TermWaiting EventType = "term waiting" // Node, Err: why this node can't register or bid yet
-	NodeJoined  EventType = "node joined"  // Node
+	NodeJoined  EventType = "node joined"  // Node, Err (how long rebalancing waits, if the node is in a crash loop)
 	NodeLeaving EventType = "node leaving" // Node
 	NodeGone    EventType = "node gone"    // Node
 	// Node, Gap (how long its leases were unrenewed when this node marked its term over), or Err.

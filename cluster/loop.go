@@ -217,6 +217,7 @@ func (l *Loop) fold(next *view, b Batch) *view {
 		e := Event{Type: Listed, Count: len(next.slots), Reason: "again", Drift: next.listing.drift}
 		if !l.listed {
 			next.inheritLosses(l.view)
+			next.inheritCrashes(l.view, now)
 			l.view, l.listed, l.fencedAt, l.used.listedAt = next, true, 0, b.Rev
 			l.firstListRev = cmp.Or(l.firstListRev, b.Rev)
 			e.Reason, e.Drift = "start", 0

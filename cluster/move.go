@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/crashloop"
 	"github.com/drm-cluster/drm/internal/base/stall"
 )
 
@@ -41,6 +42,7 @@ type balanceState struct {
 	nextScanAt       Instant // no search for resources to move before this time
 	exactUntil       Instant // until this time, even a small imbalance is corrected
 	nodeLosses       []Instant
+	crashes          crashloop.Counter
 	moving           map[*slot]*peer   // targets of this node's moves that the watch has not confirmed yet
 	movedAt          map[*slot]Instant // resources that another node moved here, and when
 	excluded         map[*slot][]*peer // for resources held here, the nodes that can't run them
@@ -79,6 +81,7 @@ func (s *balanceState) recordNodeLoss(now Instant, nodes int, p *peer) {
 // unfinished moves. canMove reports whether a resource held here is movable and not already moving. Only overloaded
 // nodes act, but all nodes with the same view would compute the same moves.
 func (v *view) planMoves(now Instant, inflight int, canMove func(*slot) bool) (moves []transfer) {
+	v.updateCrashLoops(now)
 	me := v.nodes[v.self]
 	if me == nil || !me.acceptsWork() || inflight > maxInFlight/2 || !v.canBalance(now) {
 		return nil
@@ -299,6 +302,11 @@ func placementFlows(shares []share, held map[*peer]map[*class]int64, me *peer) (
 		for _, c := range misplacedClasses(from.peer) {
 			w := held[from.peer][c]
 			best := slices.DeleteFunc(slices.Clone(shares), func(sh share) bool { return !c.prefersNode(sh.peer) })
+			if !from.peer.canRun(c) { // required labels outrank the wait for a node in a crash loop
+				for j := range best {
+					best[j].room = best[j].findCapacity()
+				}
+			}
 			fillQuotas(best, w)
 			for _, sh := range best {
 				if sh.quota == 0 {
@@ -751,15 +759,24 @@ func (v *view) startExactBalance(now Instant) {
 // isTrial reports whether a claim was handed off as a trial.
 func isTrial(claim []byte) bool { return bytes.Contains(claim, []byte(`"cause":"`+CauseTrial+`"`)) }
 
-// shareOf returns a node's share as it would be if no trial had happened.
+// shareOf returns a node's share as it would be if no trial had happened. A node in a crash loop counts as full.
 func (v *view) shareOf(p *peer) share {
 	lent := max(p.lent, -p.load)
-	sh := share{peer: p, load: p.load + lent, room: p.Room(), lent: lent}
-	if sh.room != math.MaxInt64 {
-		sh.room = max(0, sh.room+lent)
+	sh := share{peer: p, load: p.load + lent, lent: lent}
+	sh.room = sh.findCapacity()
+	if p.crashLooping {
+		sh.room = min(sh.room, sh.load)
 	}
 	sh.home = sh.load - int64(p.guests) + int64(v.claimsByOrigin[p.marker])
 	return sh
+}
+
+// findCapacity returns the node's capacity as it would be if no trial had happened.
+func (sh *share) findCapacity() int64 {
+	if room := sh.peer.Room(); room != math.MaxInt64 {
+		return max(0, room+sh.lent)
+	}
+	return math.MaxInt64
 }
 
 // shouldBalance reports whether moves should bring the shares to their quotas, and updates balance.exactUntil. even

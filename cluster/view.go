@@ -21,6 +21,8 @@ type view struct {
 	leader      uint64  // the newest Batch.Leader
 	leaderSince Instant // when that leader was first seen
 
+	outageEndedAt Instant // when the store last responded after a silence of minStaleAge, or after a lost term
+
 	slots          map[Key]*slot
 	index          slotIndex         // the same slots in key order
 	specs          specCache         // the specs of some slots
@@ -136,6 +138,7 @@ type peer struct {
 	rev           int64    // mod revision of nodes/<id>, which guards hand-offs; 0: the node is gone
 	cordoned      bool     // an operator has barred it from receiving resources
 	draining      bool     // it must also hand off the resources that it holds
+	crashLooping  bool     // rebalancing gives it no resources until it has lasted longer
 	load          int64    // weight of the resources that it holds or is the target of
 	lent          int64    // net weight that it has handed off in trials since view.startExactBalance
 	targets       int      // number of unassigned resources targeted at it
@@ -152,6 +155,7 @@ type peer struct {
 	waitingSince Instant          // when toClaim last became non-empty
 	claimedAt    Instant          // when it was last seen to claim a free resource
 	lateSince    Instant          // when it was found to be late; 0: it has claimed something since
+	excusedUntil Instant          // until when an outage of the store may explain the end of its term
 }
 
 // internedKind is the single copy of a kind's name that all slots of the kind share. A substring of a record's path

@@ -9,17 +9,16 @@ import (
 	"io/fs"
 	"maps"
 	"math/rand/v2"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/certs"
+	"github.com/drm-cluster/drm/internal/base/crashloop"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/control/history"
 	"github.com/drm-cluster/drm/internal/node"
 	"github.com/drm-cluster/drm/internal/node/logs"
 	"github.com/drm-cluster/drm/internal/node/server"
@@ -324,64 +323,47 @@ func (d *doctor) checkPort(id string, c node.Condition) {
 	}
 }
 
-// crashLoopThreshold is the number of recent crashes that counts as a crash loop, as in the alert
-// DrmWorkerCrashLooping.
-const crashLoopThreshold = 3
-
 // checkCrashes checks for crash loops. The nodes' in-memory histories have only the crashes that another node has
 // witnessed. Crashes of a sole node, or of all nodes together, are read from etcd's history up to rev.
 func (d *doctor) checkCrashes(ctx context.Context, caller *server.Caller, nodes []cluster.Node, conditions []node.Condition, rev int64) {
-	crashes, began := witnessedCrashes(ctx, caller, nodes)
-	if began.IsZero() {
+	witnessed := server.ReadCrashHistory(ctx, caller, nodes)
+	if witnessed.Began.IsZero() {
 		d.addFinding("crashes", Unknown, "", "no node returned its history")
 		return
 	}
-	before := len(d.findings)
+	before, counter := len(d.findings), witnessed.ReplayCrashes()
+	counts, lastCauses := counter.CountCrashes(time.Now()), map[string]string{}
+	for _, e := range witnessed.Entries {
+		if e.IsCrash() {
+			lastCauses[e.Node] = e.Why
+		}
+	}
 	for i, n := range nodes {
 		uptime := time.Duration(conditions[i].Uptime)
-		if uptime == 0 || time.Since(began) > history.CrashWindow {
+		if uptime == 0 || time.Since(witnessed.Began) > crashloop.Window {
 			continue
 		}
-		causes, err := d.etcd.PastCrashes(ctx, n, rev, history.CrashWindow-uptime)
+		causes, err := d.etcd.PastCrashes(ctx, n, rev, crashloop.Window-uptime)
 		if err != nil {
 			d.addFinding("crashes", Unknown, "", "read past crashes of node %s: %v", n.ID, err)
 			break
 		}
-		if len(causes) > len(crashes[n.ID]) {
-			crashes[n.ID] = causes
+		if len(causes) > counts[n.ID] {
+			counts[n.ID], lastCauses[n.ID] = len(causes), causes[0]
 		}
 	}
-	for _, id := range slices.Sorted(maps.Keys(crashes)) {
-		if causes := crashes[id]; len(causes) >= crashLoopThreshold {
+	for _, id := range slices.Sorted(maps.Keys(counts)) {
+		if counts[id] >= crashloop.Threshold {
 			d.addFinding("crashes", Warning, "read the node's log before each restart, and check its memory limit",
-				"node %s is in a crash loop: %d crashes in %.0f minutes; last cause: %s", id, len(causes), history.CrashWindow.Minutes(), cmp.Or(causes[0], "unknown"))
+				"node %s is in a crash loop: %d crashes in %.0f minutes; last cause: %s", id, counts[id], crashloop.Window.Minutes(), cmp.Or(lastCauses[id], "unknown"))
+		}
+	}
+	for _, n := range nodes {
+		if err := counter.ExplainWait(n.ID, time.Now()); err != nil {
+			d.addFinding("crashes", Warning, "after a repair, a graceful restart of the node ends the wait", "%v", err)
 		}
 	}
 	if len(d.findings) == before {
 		d.addFinding("crashes", OK, "", "no node is in a crash loop")
 	}
-}
-
-// witnessedCrashes returns the causes of recent crashes by node, latest first, from the longest history that any node
-// has. It also returns when that history began, or the zero time if no node responds.
-func witnessedCrashes(ctx context.Context, caller *server.Caller, nodes []cluster.Node) (map[string][]string, time.Time) {
-	histories := make([]*history.Result, len(nodes))
-	server.CallEach(ctx, nodes, func(ctx context.Context, i int, n cluster.Node) {
-		if h, err := caller.History(ctx, n, url.Values{"since": {history.CrashWindow.String()}, "moves": {"0"}}); err == nil {
-			histories[i] = h
-		}
-	})
-	longest := &history.Result{}
-	for _, h := range histories {
-		if h != nil && (longest.Began.IsZero() || h.Began.Before(longest.Began)) {
-			longest = h
-		}
-	}
-	crashes := map[string][]string{}
-	for _, e := range slices.Backward(longest.Entries) {
-		if e.IsCrash() {
-			crashes[e.Node] = append(crashes[e.Node], e.Why)
-		}
-	}
-	return crashes, longest.Began
 }

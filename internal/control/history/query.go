@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/crashloop"
 )
 
 // Result is the result of a history query, and the JSON body of GET /v1/history.
@@ -158,22 +159,40 @@ func (h *History) Gap(key cluster.Key) (gap time.Duration, known bool) {
 	return time.Duration(ms) * time.Millisecond, ms > 0
 }
 
-// CrashWindow is how long a crash counts as recent. It spans three restarts at Kubernetes' longest backoff, 5 minutes.
-const CrashWindow = 20 * time.Minute
-
 // IsCrash reports whether the entry records the abrupt end of a node. A node that is killed together with its
 // supervisor, as in a container without memory, is lost without a reason.
 func (e Entry) IsCrash() bool { return e.What == Died || e.What == Lost && e.Why == "" }
 
-// RecentCrashes returns the number of crashes within CrashWindow, by node.
+// recordIn records the entry in c, if it is the join or the end of a node.
+func (e Entry) recordIn(c *crashloop.Counter) {
+	switch {
+	case e.IsCrash():
+		c.RecordCrash(e.Node, e.At)
+	case e.What == Lost:
+		c.RecordEnd(e.Node, e.At)
+	case e.What == Left:
+		c.RecordShutdown(e.Node, e.At)
+	case e.What == Joined:
+		c.RecordJoin(e.Node, e.At)
+	}
+}
+
+// ReplayCrashes returns a Counter that has seen the result's entries.
+func (r *Result) ReplayCrashes() *crashloop.Counter {
+	c := &crashloop.Counter{}
+	for _, e := range r.Entries {
+		e.recordIn(c)
+	}
+	return c
+}
+
+// RecentCrashes returns the number of recent crashes by node, as crashloop.Counter.CountCrashes does.
 func (h *History) RecentCrashes() map[string]int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	crashes := map[string]int{}
+	var c crashloop.Counter
 	for _, e := range h.entries {
-		if (Entry{What: e.what, Why: e.why}).IsCrash() && time.Since(e.at) < CrashWindow {
-			crashes[e.node]++
-		}
+		Entry{What: e.what, Why: e.why, Node: e.node, At: e.at}.recordIn(&c)
 	}
-	return crashes
+	return c.CountCrashes(time.Now())
 }

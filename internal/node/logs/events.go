@@ -140,7 +140,7 @@ func eventLevel(e cluster.Event) slog.Level {
 			return slog.LevelWarn
 		}
 		return slog.LevelInfo
-	case cluster.Divided, cluster.Ailed, cluster.Stopped:
+	case cluster.Divided, cluster.Ailed, cluster.Stopped, cluster.NodeJoined:
 		if e.Err != nil {
 			return slog.LevelWarn
 		}
@@ -148,7 +148,7 @@ func eventLevel(e cluster.Event) slog.Level {
 	case cluster.TermWaiting, cluster.Failed, cluster.Quarantined, cluster.Invalid, cluster.LostClaim,
 		cluster.LostLease, cluster.Malformed, cluster.Overlooked, cluster.FoundLost, cluster.ViewStale:
 		return slog.LevelWarn
-	case cluster.TermStarted, cluster.NodeJoined, cluster.NodeLeaving, cluster.NodeGone, cluster.Started,
+	case cluster.TermStarted, cluster.NodeLeaving, cluster.NodeGone, cluster.Started,
 		cluster.Balanced, cluster.Tried, cluster.ViewFresh:
 		return slog.LevelInfo
 	}

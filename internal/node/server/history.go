@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/crashloop"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/control"
@@ -103,6 +104,24 @@ var errNoHistory = httpError{http.StatusServiceUnavailable, "this node has just 
 func (c *Caller) History(ctx context.Context, node cluster.Node, query url.Values) (*history.Result, error) {
 	result := &history.Result{}
 	return result, c.Read(ctx, node, "/v1/history?"+query.Encode(), "", result)
+}
+
+// ReadCrashHistory queries the nodes concurrently, and returns the part of the longest history that decides about crash
+// loops, without its moves. Began is zero if no node responds.
+func ReadCrashHistory(ctx context.Context, c *Caller, nodes []cluster.Node) *history.Result {
+	histories := make([]*history.Result, len(nodes))
+	CallEach(ctx, nodes, func(ctx context.Context, i int, n cluster.Node) {
+		if h, err := c.History(ctx, n, url.Values{"since": {crashloop.Lookback.String()}, "moves": {"0"}}); err == nil {
+			histories[i] = h
+		}
+	})
+	longest := &history.Result{}
+	for _, h := range histories {
+		if h != nil && (longest.Began.IsZero() || h.Began.Before(longest.Began)) {
+			longest = h
+		}
+	}
+	return longest
 }
 
 // HistoryEntry fetches one history entry with all its moves, page by page.
