@@ -76,7 +76,8 @@
 //   - The store is unreachable. Trust expires, the runners stop and the term ends. The node reports its view as stale,
 //     and rejoins with a backoff.
 //   - A process dies. Its supervisor marks the term as over in the node's key (takeover.go:EndTerm), and the other
-//     nodes overwrite its claims.
+//     nodes overwrite its claims. If it restarts first, it revokes their leases before it replaces that key
+//     (term.go:register).
 //   - A machine is lost. The node that monitors it polls the store for its last renewal, and marks the term as over as
 //     soon as its runners must have stopped (takeover.go:monitorPeer). If that can't be proven, the leases expire.
 //   - A node keeps crashing. Rebalancing gives it nothing until it has lasted a while (crashloop.go:updateCrashLoops).

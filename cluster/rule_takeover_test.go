@@ -83,6 +83,74 @@ func TestRestartedWorkerOverwritesItsEndedTerm(t *testing.T) {
 	})
 }
 
+// A worker is killed again after it has joined, and before it has claimed anything. Its key no longer proves that the
+// first term is over, yet nothing waits for that term's leases to expire.
+func TestAWorkerThatIsKilledRepeatedly(t *testing.T) {
+	t.Parallel()
+	longTTL := func(cfg *cluster.Config) { cfg.TTL = 140 * time.Second }
+	for name, c := range map[string]struct {
+		kills      int
+		spec       string
+		peer, heir string // the nodes that start before the first kill, and after the last
+	}{
+		"twice":                         {2, "{}", "", "a"},
+		"four times":                    {4, "{}", "", "a"},
+		"and replaced by another node":  {2, "{}", "", "b"},
+		"beside a peer":                 {3, "{}", "b", "a"},
+		"beside a peer that can't take": {2, `{"requires":{"node":"a"}}`, "b", "a"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(s *sim) {
+				for i := range 10 {
+					s.put(resource(i), c.spec)
+				}
+				s.start("a", longTTL, func(cfg *cluster.Config) { cfg.ClaimsPerLease = 4 })
+				if c.peer != "" {
+					s.start(c.peer, longTTL)
+				}
+				time.Sleep(5 * time.Second)
+				for range c.kills - 1 {
+					s.crash("a", true)
+					time.Sleep(10 * time.Millisecond) // until its supervisor has marked the term as over
+					s.start("a", longTTL)
+					time.Sleep(100 * time.Millisecond)
+				}
+				s.require(s.terms("a") == c.kills, "want %d terms of a, got %d", c.kills, s.terms("a"))
+				s.crash("a", true)
+				time.Sleep(10 * time.Millisecond)
+				s.start(c.heir, longTTL)
+				s.settle(time.Second)
+			})
+		})
+	}
+}
+
+// A node revokes only leases on which its key proves that nothing runs. Here the key proves it for one of several.
+func TestAJoiningNodeRevokesOnlyLeasesThatAreOver(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *sim) {
+		s.memory.Put(cluster.CordonPath("a"), "")
+		s.putAll(2)
+		store, term := s.memory.Client("earlier"), cluster.TermID(1)
+		ops := []cluster.Op{
+			{Path: cluster.NodePath("a"), Value: []byte(`{"term":1,"weight":1,"over":{"leases":[{"first":1,"last":1}]}}`)},
+			{Path: cluster.ClaimPath(resource(0)), Value: []byte(`{"node":"a"}`)},
+			{Path: cluster.ClaimPath(resource(1)), Value: []byte(`{"node":"a"}`)},
+		}
+		for i, op := range ops {
+			op.Lease = term.Lease(i)
+			_, grantErr := store.Grant(s.t.Context(), op.Lease, time.Hour)
+			_, err := store.Commit(s.t.Context(), []cluster.Op{op})
+			s.require(grantErr == nil && err == nil, "write %s: %v, %v", op.Path, grantErr, err)
+		}
+		s.start("a")
+		time.Sleep(time.Second)
+		_, over := s.memory.TimeToLive(term.Lease(1))
+		_, other := s.memory.TimeToLive(term.Lease(2))
+		s.require(!over && other, "want only the lease that is over revoked; it exists: %t, and the other: %t", over, other)
+	})
+}
+
 // A dead node's delayed claim on a lease that is over is free, like all others on that lease.
 func TestALateBidOfADeadNode(t *testing.T) {
 	t.Parallel()

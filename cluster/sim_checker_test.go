@@ -237,6 +237,7 @@ type auditor struct {
 	claims  map[cluster.Key]cluster.Record
 	loads   map[cluster.LeaseID]int
 	over    map[cluster.TermID]cluster.Over // every Over record seen
+	freed   map[cluster.Key]bool            // claims that an Over record has freed, and that are unchanged since
 	listed  []cluster.Record                // records of the current listing
 }
 
@@ -247,6 +248,7 @@ func newAuditor(l *runChecker) *auditor {
 	return &auditor{
 		checker: l, nodes: map[string]cluster.Node{}, names: map[cluster.TermID]string{},
 		claims: map[cluster.Key]cluster.Record{}, loads: map[cluster.LeaseID]int{}, over: map[cluster.TermID]cluster.Over{},
+		freed: map[cluster.Key]bool{},
 	}
 }
 
@@ -282,6 +284,7 @@ func (a *auditor) relist(b cluster.Batch) {
 		quiet.read(r)
 	}
 	a.nodes, a.claims, a.loads, a.listed = quiet.nodes, quiet.claims, quiet.loads, nil
+	clear(a.freed)
 }
 
 func (a *auditor) read(r cluster.Record) {
@@ -315,6 +318,23 @@ func (a *auditor) node(id string, r cluster.Record) {
 	if now.Over != nil {
 		a.over[now.Term] = *now.Over
 	}
+	if there {
+		a.checkFreedClaims(id, was, now)
+	}
+}
+
+// checkFreedClaims checks that a node's key is not overwritten while it is the only proof that claims are free. A node
+// that lists afterwards would wait for their leases to expire.
+func (a *auditor) checkFreedClaims(id string, was, now cluster.Node) {
+	for key, claim := range a.claims {
+		switch {
+		case claim.Lease.Term() != was.Term:
+		case was.Term != now.Term && a.freed[key]:
+			a.checker.report("nodes/%s was overwritten while it proved that the claim of %s is free", id, key)
+		case was.Over == nil && a.isOver(claim.Lease):
+			a.freed[key] = true
+		}
+	}
 }
 
 func (a *auditor) claim(key cluster.Key, r cluster.Record) {
@@ -322,6 +342,7 @@ func (a *auditor) claim(key cluster.Key, r cluster.Record) {
 	if there {
 		a.loads[was.Lease]--
 		delete(a.claims, key)
+		delete(a.freed, key)
 	}
 	if r.Deleted {
 		return

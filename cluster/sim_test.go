@@ -17,6 +17,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/cluster/clustertest"
+	"github.com/drm-cluster/drm/internal/base/crashloop"
 )
 
 // sim is a whole cluster in one bubble of virtual time. It has nodes that run the production code, a store with all of
@@ -446,7 +447,16 @@ func (s *sim) healAndSettle(names []string) {
 	if missing := s.missing(); len(missing) > 0 {
 		s.fail(missing...)
 	}
+	s.awaitCrashLoops(names)
 	s.checkTolerance(names)
+}
+
+// awaitCrashLoops gives rebalancing up to crashloop.MaxWait more, if a node has reported a crash loop.
+func (s *sim) awaitCrashLoops(names []string) {
+	began := time.Now()
+	for s.countWaitsLogged("") > 0 && s.findImbalance(names) != "" && time.Since(began) < crashloop.MaxWait {
+		time.Sleep(10 * time.Second)
+	}
 }
 
 // settleDisputes requires that each resource with disputedSpec runs if a process accepts that spec, and that none moves
@@ -523,9 +533,16 @@ func (s *sim) requireBalanced(names []string) {
 	}
 }
 
-// checkTolerance fails the test when some node is more than two resources off its share, rounded either way.
-// Rebalancing doesn't undo the moves of refused resources, so each adds one.
+// checkTolerance fails the test if findImbalance finds one.
 func (s *sim) checkTolerance(names []string) {
+	if problem := s.findImbalance(names); problem != "" {
+		s.fail(problem)
+	}
+}
+
+// findImbalance describes a node that is more than two resources off its share, rounded either way, or returns "".
+// Rebalancing doesn't undo the moves of refused resources, so each adds one.
+func (s *sim) findImbalance(names []string) string {
 	count, total := s.counts(), 0
 	for _, name := range names {
 		total += count[name]
@@ -534,9 +551,10 @@ func (s *sim) checkTolerance(names []string) {
 	least, most := total/len(names)-tolerance, (total+len(names)-1)/len(names)+tolerance
 	for _, name := range names {
 		if count[name] < least || count[name] > most {
-			s.fail(fmt.Sprintf("node %s runs %d, want %d to %d: %v", name, count[name], least, most, count))
+			return fmt.Sprintf("node %s runs %d, want %d to %d: %v", name, count[name], least, most, count)
 		}
 	}
+	return ""
 }
 
 // countPassedOn counts the resources that a node has handed off after refusing their spec, without running them.

@@ -111,9 +111,11 @@ func (s *sim) breakNetwork(n *simNode) {
 }
 
 func (s *sim) breakNode(n *simNode) {
-	switch s.rng.IntN(6) {
+	switch s.rng.IntN(7) {
 	case 0, 1:
 		s.crash(n.name, s.rng.IntN(2) == 0)
+	case 6:
+		s.crashRepeatedly(n.name)
 	case 2:
 		s.shutdown(n.name)
 	case 3:
@@ -127,6 +129,16 @@ func (s *sim) breakNode(n *simNode) {
 		s.note("the loop of %s hangs for %v", n.process.name, pause)
 		n.block()
 		time.AfterFunc(pause, n.unblock)
+	}
+}
+
+// crashRepeatedly kills a node's worker up to three times, while it joins or just after, and restarts it each time.
+func (s *sim) crashRepeatedly(name string) {
+	for range 1 + s.rng.IntN(3) {
+		s.crash(name, true)
+		time.Sleep(s.upTo(100 * time.Millisecond))
+		s.start(name)
+		time.Sleep(s.upTo(500 * time.Millisecond))
 	}
 }
 

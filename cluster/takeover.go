@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sort"
 	"time"
@@ -87,6 +88,20 @@ func (t *endedTerms) covers(lease LeaseID) bool {
 
 // loss returns the loss record of the ended term that owns lease, or nil.
 func (t *endedTerms) loss(lease LeaseID) *loss { return t.terms[lease.Term()].loss }
+
+// findStaleLeases returns the leases of a node's ended terms that still carry stale claims.
+func (v *view) findStaleLeases(node string) []LeaseID {
+	if v.ended.keys[node] == 0 {
+		return nil
+	}
+	leases := map[LeaseID]bool{}
+	for _, s := range v.slots {
+		if s.staleClaimRev != 0 && v.ended.covers(s.lease) && v.ended.loss(s.lease).node == node {
+			leases[s.lease] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(leases))
+}
 
 // EndTerm lets other nodes take over the resources of a term whose process, with everything that it started, exited the
 // given time ago. It sets Over in the node's key in one write; how describes the exit. If that is not possible, it

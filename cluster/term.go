@@ -238,10 +238,15 @@ func RevokeTerm(ctx context.Context, store Store, ids []LeaseID) error {
 	if err := store.Revoke(ctx, ids[0]); err != nil {
 		return fmt.Errorf("revoke node lease %s: %w", ids[0], err)
 	}
+	return revokeAll(ctx, store, ids[1:])
+}
+
+// revokeAll revokes leases concurrently. It blocks until all responses have arrived or ctx ends.
+func revokeAll(ctx context.Context, store Store, ids []LeaseID) error {
 	errs := make([]error, len(ids))
 	var group sync.WaitGroup
 	slots := make(chan struct{}, maxRequests)
-	for i, id := range ids[1:] {
+	for i, id := range ids {
 		slots <- struct{}{}
 		group.Go(func() {
 			defer func() { <-slots }()
@@ -428,6 +433,9 @@ var ErrDuplicate = errors.New("another process runs under this node id")
 
 // register starts to join the cluster: it grants the first leases and then creates the node's key. It waits for the
 // first listing to complete, so that all registered nodes plan from the same state.
+//
+// The key that it overwrites may be the only proof that the claims of an ended term are free. A node that lists later
+// would wait for their leases to expire, so register revokes those first.
 func (l *Loop) register(now Instant) {
 	if l.registered || l.registering || !l.listed || l.leaving {
 		return
@@ -437,10 +445,14 @@ func (l *Loop) register(now Instant) {
 		return
 	}
 	l.registering = true
-	term := l.term
+	term, stale := l.term, l.view.findStaleLeases(l.cfg.Self.ID)
 	ctx, cancel := context.WithTimeout(term.ctx, term.timing.ttl)
 	l.work.Go(func() {
 		defer cancel()
+		if err := revokeAll(ctx, l.cfg.Store, stale); err != nil {
+			l.results <- func() { l.joinFailed(err) }
+			return
+		}
 		node, timing, err := term.grantNodeLease(ctx)
 		l.results <- func() {
 			if err != nil {
