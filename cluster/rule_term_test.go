@@ -167,6 +167,53 @@ func TestUnknownLivenessRevokesNoLeases(t *testing.T) {
 	})
 }
 
+// A rebooted node can't prove its old process dead, and waits for its lease. That lease lasts longer if the store is
+// away or elects leaders, which doesn't mean that anything renews it.
+func TestARebootedNodeOutlastsAnOutage(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(*sim){
+		"restart":       func(s *sim) { s.memory.ChangeLeader(time.Minute) },
+		"short restart": func(s *sim) { s.memory.ChangeLeader(12 * time.Second) },
+		"stall":         func(s *sim) { s.memory.Stall(time.Minute) },
+		"no route":      func(s *sim) { s.nodes["a"].client.Cut(true); time.Sleep(time.Minute); s.nodes["a"].client.Cut(false) },
+		"elections": func(s *sim) {
+			for range 8 {
+				s.memory.ChangeLeader(0)
+				time.Sleep(5 * time.Second)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, func(s *sim) {
+				s.putAll(5)
+				s.start("a")
+				s.settle(5 * time.Second)
+				s.crash("a", false)
+				a := s.start("a", func(cfg *cluster.Config) { cfg.Judge = func(cluster.Life) cluster.Verdict { return cluster.Unknown } })
+				time.Sleep(2 * time.Second)
+				fault(s)
+				err := s.awaitExit(a, 90*time.Second)
+				s.require(errors.Is(err, context.DeadlineExceeded), "want the node to keep running, but it has ended: %v", err)
+				s.settle(0)
+			})
+		})
+	}
+}
+
+// An election only delays the refusal of a process whose id is in use.
+func TestADuplicateIsRefusedAfterAnElection(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *sim) {
+		s.start("a")
+		time.Sleep(time.Second)
+		_, second := s.startDuplicate("a", cluster.Unknown)
+		time.Sleep(10 * time.Second)
+		s.memory.ChangeLeader(time.Second)
+		err := s.awaitExit(second, 25*time.Second)
+		s.require(errors.Is(err, cluster.ErrDuplicate), "want ErrDuplicate, got %v", err)
+	})
+}
+
 // A leaving node hands off every resource that another node can take.
 func TestLeavingHandsEverythingOff(t *testing.T) {
 	t.Parallel()

@@ -532,9 +532,15 @@ func (l *Loop) checkDuplicateID(p *peer, now Instant) {
 		l.duplicateSince, l.duplicateTerm = now, p.Term
 		l.emit(Event{Type: TermWaiting, Node: p.id, Err: fmt.Errorf(
 			"join cluster: node %s is registered%s and can't be proven dead from here; waiting for its lease to expire", p.id, p.addressSuffix())})
-	case now.Sub(l.duplicateSince) > 2*(time.Duration(p.TTL)+l.cfg.ElectionTimeout) && !p.Leaving:
+	case l.view.measureSteadyTime(l.duplicateSince) > 2*(time.Duration(p.TTL)+l.cfg.ElectionTimeout) && !p.Leaving:
 		l.endTerm(endDuplicate, fmt.Errorf("%w: node %s%s keeps renewing its lease", ErrDuplicate, p.id, p.addressSuffix()))
 	}
+}
+
+// measureSteadyTime returns for how long after since the store is proven to have responded, under one leader and without
+// an outage. Only in such a time must a lease expire that nobody renews: each election or restart extends all leases.
+func (v *view) measureSteadyTime(since Instant) time.Duration {
+	return v.freshAt.Sub(max(since, v.leaderSince, v.outageEndedAt))
 }
 
 // addressSuffix returns " at host:port" for use in messages, or "" if the node has no HTTP listener.
