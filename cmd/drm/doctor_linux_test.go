@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -324,6 +325,39 @@ func TestDoctorFindsCrashLoops(t *testing.T) {
 		crashes = figures[`drm_cluster_recent_crashes{crashed_node="0"}`]
 	}
 	expectFinding(t, s.checkCrashes(), diagnose.Warning, "node 0 is in a crash loop: 3 crashes")
+}
+
+// The log, the metric, drm rebalance and drm doctor agree on a crash loop, although the node has a new name each time.
+func TestReportsExplainTheWaitForACrashLoop(t *testing.T) {
+	t.Parallel()
+	s := newTestCluster(t)
+	a := s.startNode("a")
+	for i := range 10 {
+		s.put("websocket", fmt.Sprint("r", i), "")
+	}
+	s.awaitConnections(10)
+	for i := range 3 {
+		n := s.startNode(fmt.Sprint("pod-", i))
+		s.awaitLog(a, "peer="+n.ID)
+		n.Worker.Kill()
+		n.ExitCode()
+	}
+	s.awaitConnections(10)
+	s.awaitResponse("http://"+a.Address+"/metrics", `drm_cluster_recent_crashes{crashed_node="pod-2"} 3`)
+	last := s.startNode("pod-3")
+	const reason = "node pod-3 replaces pod-2, which is in a crash loop, so rebalancing moves nothing to pod-3 for another"
+	s.awaitLog(a, reason)
+	s.awaitResponse("http://"+a.Address+"/v1/history", `"node": "`+last.ID+`"`)
+
+	code, stdout, stderr := callDRM(s.env, "rebalance", "--dry-run")
+	unchanged := regexp.MustCompile(`(?m)^a +100 +10 +10\npod-3 +100 +0 +0$`)
+	if code != exitOK || !strings.Contains(stdout, reason) || !unchanged.MatchString(stdout) || strings.Contains(stdout, "planned") {
+		t.Errorf("drm rebalance: want no moves and the reason, got code %d: %s%s", code, stdout, stderr)
+	}
+	_, stdout, _ = callDRM(s.env, "doctor")
+	if !strings.Contains(stdout, "node pod-2 is in a crash loop: 3 crashes") || !strings.Contains(stdout, reason) {
+		t.Errorf("drm doctor: want the crash loop and the wait, got %s", stdout)
+	}
 }
 
 func TestDoctorAndMetricsFindExpiringCertificates(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/cli/terminal"
 	"github.com/drm-cluster/drm/internal/control"
+	"github.com/drm-cluster/drm/internal/node/server"
 )
 
 func newNodes(p process) *cobra.Command {
@@ -234,8 +235,9 @@ func (o *operator) uncordon(ctx context.Context, node string) error {
 
 func newRebalance(p process) *cobra.Command {
 	var (
-		o      = newOperator(p)
-		dryRun bool
+		o           = newOperator(p)
+		credentials nodeCredentials // for reading crashes from the nodes' histories
+		dryRun      bool
 	)
 	cmd := &cobra.Command{
 		Use:   "rebalance --dry-run",
@@ -243,28 +245,58 @@ func newRebalance(p process) *cobra.Command {
 		Long: "Show which resources the nodes would move to balance the load, and why.\n\n" +
 			"Nodes rebalance automatically, a limited number of resources at a time, once no node has joined or\n" +
 			"left for a few seconds. A resource that has just moved stays for 30 s. An imbalance of up to 10 % or\n" +
-			"two resources is tolerated, except just after a node has joined.",
+			"two resources is tolerated, except just after a node has joined. A node in a crash loop gets nothing\n" +
+			"until it has lasted 1 to 10 minutes; the command learns of that from the nodes' HTTP ports.",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if !dryRun {
 				return withExitCode(exitUsage, errors.New("nodes rebalance automatically; use --dry-run to see the planned moves"))
 			}
-			return o.withEtcd(o.printRebalance)
+			return o.withEtcd(func(ctx context.Context) error { return o.printRebalance(ctx, &credentials) })
 		},
 	}
 	o.defineFlags(cmd.Flags())
+	credentials.defineFlags(cmd.Flags())
 	o.defineOutputFlag(cmd.Flags())
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the planned moves; required, because nodes rebalance automatically")
 	return cmd
 }
 
-// printRebalance prints each node's load before and after rebalancing, and the moves that nodes would make.
-func (o *operator) printRebalance(ctx context.Context) error {
+// readBalance returns the moves that nodes would make. Only the nodes know of crash loops, so it asks them if there
+// are any moves.
+func (o *operator) readBalance(ctx context.Context, credentials *nodeCredentials) (cluster.Balance, error) {
 	s, err := o.control.Snapshot(ctx)
+	if err != nil {
+		return cluster.Balance{}, err
+	}
+	b := s.Balance()
+	if len(b.Moves) == 0 {
+		return b, nil
+	}
+	var nodes []cluster.Node
+	for _, share := range b.Shares {
+		n, _ := s.Node(share.Node) // only live nodes have shares
+		nodes = append(nodes, n.Node)
+	}
+	caller, err := credentials.newCaller()
+	if err != nil { // the plan needs no token
+		o.warn(err.Error())
+		caller = server.NewCaller(credentials.Caller)
+	}
+	witnessed := server.ReadCrashHistory(ctx, caller, nodes)
+	if witnessed.Began.IsZero() {
+		o.warn("no node returned its history, so the list may include moves that wait for a node in a crash loop")
+	}
+	control.ApplyCrashLoops(&b, witnessed.ReplayCrashes(), time.Now())
+	return b, nil
+}
+
+// printRebalance prints each node's load before and after rebalancing, and the moves that nodes would make.
+func (o *operator) printRebalance(ctx context.Context, credentials *nodeCredentials) error {
+	b, err := o.readBalance(ctx, credentials)
 	if err != nil {
 		return err
 	}
-	b := s.Balance()
 	if o.output == "json" {
 		return o.print(b, nil)
 	}
@@ -285,7 +317,7 @@ func (o *operator) printRebalance(ctx context.Context) error {
 	if len(off) > 0 {
 		fmt.Fprintf(o.stdout, "\nBalancing is off (--balance off) on %s.\n", summarizeNodes(off))
 	}
-	if len(b.Moves) == 0 && len(off) > 0 {
+	if len(b.Moves) == 0 && (len(off) > 0 || b.Waits != "") {
 		return nil
 	}
 	if len(b.Moves) == 0 {

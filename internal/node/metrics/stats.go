@@ -67,7 +67,8 @@ var (
 		"Time since this node lost contact with etcd; 0 while it has contact. Without contact it exports no drm_cluster_ gauges.")
 
 	crashesDesc = newGaugeDesc("drm_cluster_recent_crashes",
-		"Crashes in the last 20 minutes, for the 20 nodes with the most; one unlabelled 0 if there were none.", "crashed_node")
+		"Crashes in the last 20 minutes, for the 20 nodes with the most; one unlabelled 0 if there were none. "+
+			"A node with a new name continues the count of the crashed node that it replaces.", "crashed_node")
 
 	expiryDesc = newGaugeDesc("drm_etcd_client_certificate_expiry_timestamp_seconds",
 		"Unix time at which the client certificate for the next connection to etcd expires; 0 without a certificate.")
