@@ -50,6 +50,11 @@ var engineMutants = []mutant{
 		test:  "TestTryLockWaitsOutLeftoverKeys", output: `was refused a free lock`,
 	},
 	{
+		rule: "A joining node revokes only leases that are proven over.", broken: "it revokes all that have claims",
+		edits: []edit{{"takeover.go", "s.staleClaimRev != 0 && v.ended.covers(s.lease) && v.ended.loss(s.lease).node == node", "s.lease != 0"}},
+		test:  "TestAJoiningNodeRevokesOnlyLeasesThatAreOver", output: `want only the lease that is over`,
+	},
+	{
 		rule: "Peers wait for the holder's stop budget.", broken: "a peer goes by its own stop budget",
 		edits: []edit{{"takeover.go", ">= time.Duration(p.Silence)", ">= l.term.timing.silence(l.cfg.Slack)"}},
 		test:  "TestPeersHonourALongerStopBudget", output: overlap,

@@ -922,6 +922,9 @@ inline hear(n) { d_step { SUSPECTS(n) && SAID(TERMOF(SUSPECT(n))) -> proof[n] = 
 #ifdef KEYGONE          /* a node whose key is gone counts as stopped */
 inline hearKey(n) { d_step { SUSPECTS(n) && !LIVES(n, SUSPECT(n)) -> proof[n] = vClaim[C(n, 0)]; asked[n] = 0; askedOf[n] = 0 } }
 #endif
+#ifdef REVOKESTALE      /* a lease that is proven to run nothing is revoked, even before its node lease */
+inline revokeStale(n) { d_step { proof[n] != 0 && alive[proof[n] - 1] && rev < MAXREV -> kill(proof[n] - 1) } }
+#endif
 inline take(n, k) {
   d_step {
     IDLE(n) && proof[n] != 0 && vClaim[C(n, 0)] == proof[n] && ROOM(n, k) ->
@@ -946,6 +949,9 @@ end:
 #endif
 #ifdef KEYGONE
   :: hearKey(n)
+#endif
+#ifdef REVOKESTALE
+  :: revokeStale(n)
 #endif
   od
 }
