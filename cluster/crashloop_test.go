@@ -152,13 +152,11 @@ func TestCrashesAreCountedAcrossTerms(t *testing.T) {
 	play(t, func(s *sim) {
 		s.startThree()
 		s.enterCrashLoop()
-		s.memory.Put(cluster.CordonPath("c"), "") // or it would take over
 		s.memory.Delete(cluster.NodePath("a"))
 		time.Sleep(15 * time.Second)
 		s.require(s.terms("a") == 2, "want a second term of a, got %d", s.terms("a"))
-		s.memory.Delete(cluster.CordonPath("c"))
-		time.Sleep(10 * time.Second)
-		s.requireCount("c", 0, "in the second term of a")
+		s.crashAndReplace("c", "c", true)
+		s.require(s.countWaitsLogged("a") == 2, "want a wait in each term of a, got %d", s.countWaitsLogged("a"))
 	})
 }
 
