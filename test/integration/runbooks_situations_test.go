@@ -321,8 +321,6 @@ var nodeSituations = []situation{
 	{
 		section: "DrmNodeRestarting",
 		cause: func(s *site) {
-			// A restart overwrites the key that says that the last term is over. If the only node crashes again before its
-			// takeover, that term's claims wait for their TTL, which is another situation.
 			awaitTakeover := func() { s.awaitOutput("drm doctor", `12 resources held`) }
 			for range 2 {
 				s.startScraped("n1")

@@ -69,8 +69,8 @@ var trustMutants = []mutant{
 	{
 		rule: "The node lease is revoked first, so a node's key is deleted before its claims.", broken: "the node lease is revoked last",
 		edits: []edit{
-			{"term.go", "	if err := store.Revoke(ctx, ids[0]); err != nil {\n		return fmt.Errorf(\"revoke node lease %s: %w\", ids[0], err)\n	}\n	errs", "	errs"},
-			{"term.go", "	group.Wait()\n	return errors.Join(errs...)", "	group.Wait()\n	errs[0] = store.Revoke(ctx, ids[0])\n	return errors.Join(errs...)"},
+			{"term.go", "	if err := store.Revoke(ctx, ids[0]); err != nil {\n		return fmt.Errorf(\"revoke node lease %s: %w\", ids[0], err)\n	}\n	return revokeAll", "	return revokeAll"},
+			{"term.go", "return revokeAll(ctx, store, ids[1:])", "return errors.Join(revokeAll(ctx, store, ids[1:]), store.Revoke(ctx, ids[0]))"},
 		},
 		test: "TestTheNodeLeaseIsRevokedFirst", output: `revoked in the order`,
 	},
