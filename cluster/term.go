@@ -537,8 +537,8 @@ func (l *Loop) checkDuplicateID(p *peer, now Instant) {
 	}
 }
 
-// measureSteadyTime returns for how long after since the store is proven to have responded, under one leader and without
-// an outage. Only in such a time must a lease expire that nobody renews: each election or restart extends all leases.
+// measureSteadyTime returns for how long after since the store is proven to have responded, under one leader and
+// without an outage. A lease that nobody renews expires only in such a time, because each election extends all leases.
 func (v *view) measureSteadyTime(since Instant) time.Duration {
 	return v.freshAt.Sub(max(since, v.leaderSince, v.outageEndedAt))
 }

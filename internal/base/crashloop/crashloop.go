@@ -1,5 +1,5 @@
 // Package crashloop decides which nodes are in a crash loop, and how long rebalancing waits for them. The engine, the
-// metric drm_cluster_recent_crashes and the reports all apply this rule, each to the joins and crashes that it has seen.
+// metric drm_cluster_recent_crashes and the reports all apply this rule, each to the crashes that it has seen.
 package crashloop
 
 import (
@@ -24,8 +24,8 @@ const (
 	Lookback = MaxWait + 2*Window
 )
 
-// Counter counts the recent crashes of the nodes of one cluster. Its zero value is ready for use. Calls must be in order
-// of time, and not concurrent.
+// Counter counts the recent crashes of the nodes of one cluster. Its zero value is ready for use. Calls must be in
+// order of time, and not concurrent.
 //
 // A container may get a new name at each start. So a node that joins under an unknown name succeeds the node that has
 // crashed last and not returned, and takes over its crashes. Unrelated losses don't add up, because the count grows
