@@ -14,6 +14,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/drm-cluster/drm/test/etcdtest"
 )
 
 func etcdFaults() []fault {
@@ -87,13 +89,13 @@ func freezeLeader(c *campaign, _ injection, _ *rand.Rand) (func() error, error) 
 		return nil, err
 	}
 	const expiries = "etcd_debugging_server_lease_expired_total"
-	before, err := c.readMemberMetric(leader, expiries)
+	before, err := readMemberMetric(c.etcd, leader, expiries)
 	thaw := c.freezeMember(leader)
 	return func() error {
 		if err := errors.Join(thaw(), c.restartNodes(), c.awaitProposals(leader)); err != nil {
 			return err
 		}
-		after, err := c.readMemberMetric(leader, expiries)
+		after, err := readMemberMetric(c.etcd, leader, expiries)
 		c.logf("the old leader has revoked %d leases", after-before)
 		_ = c.requireConverged("the old leader resumed", time.Now(), 0, boundCooldown) // it records a violation itself
 		return err
@@ -105,7 +107,7 @@ func freezeLeader(c *campaign, _ injection, _ *rand.Rand) (func() error, error) 
 func (c *campaign) awaitProposals(member int) error {
 	for c.ctx.Err() == nil {
 		c.pollDelay()
-		if pending, err := c.readMemberMetric(member, "etcd_server_proposals_pending"); err != nil || pending == 0 {
+		if pending, err := readMemberMetric(c.etcd, member, "etcd_server_proposals_pending"); err != nil || pending == 0 {
 			return err
 		}
 	}
@@ -113,8 +115,8 @@ func (c *campaign) awaitProposals(member int) error {
 }
 
 // readMemberMetric returns a metric without labels from a member of etcd.
-func (c *campaign) readMemberMetric(member int, name string) (value int, err error) {
-	response, err := http.Get(c.etcd.Members[member].Endpoint + "/metrics")
+func readMemberMetric(etcd *etcdtest.Cluster, member int, name string) (value int, err error) {
+	response, err := http.Get(etcd.Members[member].Endpoint + "/metrics")
 	if err != nil {
 		return 0, fmt.Errorf("read metrics of member %d: %w", member, err)
 	}
@@ -274,8 +276,9 @@ func (c *campaign) pickFollower(rng *rand.Rand) (int, error) {
 
 // compactBehindWatch freezes the member with the most watchers, and compacts the revisions that they miss.
 func compactBehindWatch(c *campaign, _ injection, rng *rand.Rand) (func() error, error) {
-	watched, err := c.mostWatchedMember()
+	watched, counts, err := findMostWatched(c.etcd)
 	if err == nil {
+		c.logf("watches on the members: %v", counts)
 		err = c.ensureFollower(watched)
 	}
 	if err != nil {
@@ -288,20 +291,19 @@ func compactBehindWatch(c *campaign, _ injection, rng *rand.Rand) (func() error,
 	}, c.compactAll(rng)
 }
 
-// mostWatchedMember returns the member whose metrics report the most watchers.
-func (c *campaign) mostWatchedMember() (most int, err error) {
-	counts := make([]int, memberCount)
+// findMostWatched returns the member whose metrics report the most watchers, and the number of each member.
+func findMostWatched(etcd *etcdtest.Cluster) (most int, counts []int, err error) {
+	counts = make([]int, memberCount)
 	for i := range counts {
-		counts[i], err = c.readMemberMetric(i, "etcd_debugging_mvcc_watcher_total")
+		counts[i], err = readMemberMetric(etcd, i, "etcd_debugging_mvcc_watcher_total")
 		if err != nil {
-			return 0, err
+			return 0, nil, err
 		}
 		if counts[i] > counts[most] {
 			most = i
 		}
 	}
-	c.logf("watches on the members: %v", counts)
-	return most, nil
+	return most, counts, nil
 }
 
 // ensureFollower moves the leadership to the next member if member is the leader.

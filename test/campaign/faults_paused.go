@@ -119,7 +119,7 @@ func (c *campaign) grantDecoys(member int) {
 func (c *campaign) resumeCutOff(leader int) error {
 	c.etcd.Members[leader].Cont()
 	steppedDown := c.awaitCondition(retryTimeout, func() bool {
-		leads, err := c.readMemberMetric(leader, "etcd_server_is_leader")
+		leads, err := readMemberMetric(c.etcd, leader, "etcd_server_is_leader")
 		return err == nil && leads == 0
 	})
 	if !steppedDown {

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,6 +44,8 @@ type eventCluster struct {
 	flags     []string    // of the nodes
 	hosts     string      // the nodes' /etc/hosts; empty: the machine's
 	relays    []*cpuRelay // in front of the members
+
+	lag atomic.Pointer[peerLag] // for the proxies of relayPeers; nil while no member lags
 }
 
 // runOrdinaryEvent runs an event on a new cluster, and returns an error if a connection was closed.
@@ -157,6 +160,10 @@ func ordinaryEvents() []ordinaryEvent {
 		{
 			name: "follower frozen behind a load balancer", description: "HAProxy is the only endpoint, and each follower in turn gets SIGSTOP for longer than the TTL",
 			prepare: (*eventCluster).useLoadBalancer, run: (*eventCluster).freezeFollowers,
+		},
+		{
+			name: "lagging follower", description: "the follower with the most watches gets the leader's messages at a third of their pace, until it is more than a TTL behind",
+			prepare: (*eventCluster).relayPeers, run: (*eventCluster).lagFollower,
 		},
 		{
 			name: "leader lost with an election timeout of 2 s", description: "SIGSTOP to the leader; the nodes have raised their TTL to match",
@@ -311,15 +318,20 @@ func (s *eventCluster) defragmentFollowers() {
 		}
 	}()
 	for i, m := range s.etcd.Members {
-		if s.etcd.Leader() == i {
-			next, err := s.client.Status(ctx, s.etcd.Members[(i+1)%memberCount].Endpoint)
-			s.must(err)
-			_, err = s.clientOf(m).MoveLeader(ctx, next.Header.MemberId)
-			s.must(err)
-		}
+		s.moveLeadershipFrom(i)
 		_, err := s.client.Defragment(ctx, m.Endpoint)
 		s.must(err)
 	}
 	stop()
 	<-granting
+}
+
+// moveLeadershipFrom makes the next member the leader if the member with index i leads.
+func (s *eventCluster) moveLeadershipFrom(i int) {
+	if s.etcd.Leader() == i {
+		next, err := s.client.Status(s.t.Context(), s.etcd.Members[(i+1)%memberCount].Endpoint)
+		s.must(err)
+		_, err = s.clientOf(s.etcd.Members[i]).MoveLeader(s.t.Context(), next.Header.MemberId)
+		s.must(err)
+	}
 }
