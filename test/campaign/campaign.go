@@ -41,7 +41,7 @@ type config struct {
 	lenient bool
 }
 
-// shortSeed schedules all faults in thirteen rounds, which is the minimum.
+// shortSeed schedules all faults in fourteen rounds, which is the minimum.
 const shortSeed = 2
 
 // shortConfig is the default campaign: one quick round with a node fault and an etcd fault. It steps no clock, so it
@@ -94,6 +94,7 @@ type campaign struct {
 	wrongSince   map[string]time.Time    // when each mismatched resource was last correct
 	checkedAt    time.Time               // time of the last convergence check
 	clockStepped map[string]bool         // nodes whose wall clocks are wrong
+	endedCrashes map[string]int          // each node's crashes when endCrashLoops last restarted it
 	ineffective  []string                // the faults of the current round that have had no effect
 	etcdFull     bool                    // the alarm NOSPACE is raised
 	disksSlow    bool                    // etcd's disks are throttled
@@ -112,7 +113,7 @@ func startCampaign(t testing.TB, s config) *campaign {
 	c := &campaign{
 		config: s, checker: newChecker(), t: t, ctx: ctx, memberDown: map[int]bool{}, unreachable: map[string]bool{}, outages: map[string][]interval{},
 		ownOps: map[string][]*operation{}, wrongSince: map[string]time.Time{}, clockStepped: map[string]bool{},
-		report: report{}, began: time.Now(),
+		endedCrashes: map[string]int{}, report: report{}, began: time.Now(),
 	}
 	ip := c.setUpNetwork()
 	c.startEtcd()

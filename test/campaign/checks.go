@@ -29,6 +29,7 @@ const (
 	checkLogs      = "no node panics or races"
 	checkEffect    = "every fault has an effect"
 	checkForeign   = "no process uses a foreign etcd"
+	checkCrashLoop = "nothing moves to a node in a crash loop"
 	checkTruth     = "reports are true"
 )
 

@@ -24,6 +24,7 @@
 //   - A lock has one holder. A program in each node's network namespace takes locks and records when it holds them.
 //   - Epochs only grow: the server sees no epoch twice, and none below one that it has seen.
 //   - All resources are held again within the bound of the faults.
+//   - No resource moves from a healthy node to one in a crash loop (faults_crashloop.go).
 //   - Nothing leaks: the goroutine and descriptor counts of surviving processes stay level.
 //   - Operations on claims are linearizable (porcupine), every acknowledged write is in etcd, and every change in etcd
 //     is explained by a node's log.

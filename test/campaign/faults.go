@@ -107,10 +107,13 @@ of its etcd fault plus the longest of its other faults.
 		fmt.Fprintf(&text, "| %s | %s | %v%s |\n", f.name, f.description, f.bound, from)
 	}
 	text.WriteString(`
-The rolling restart, the half-broken machines, the starved leader and the paused leader each take a round for
-themselves. The last two add two processes at the default TTL: a holder of resources and a lock, and a standby. Both
-verify that they have taken effect. A split vote or an overloaded machine can prevent that, which the log reports as
-` + "`NO EFFECT`" + `.
+The crash loop, the rolling restart, the half-broken machines, the starved leader and the paused leader each take a
+round for themselves. The last two add two processes at the default TTL: a holder of resources and a lock, and a
+standby. Both verify that they have taken effect. A split vote or an overloaded machine can prevent that, which the log
+reports as ` + "`NO EFFECT`" + `.
+
+Rebalancing leaves out a node that has crashed three times, so later faults would hit a node without resources. After
+the round of its third crash, a node is therefore restarted gracefully, and must then get resources back.
 `)
 	text.WriteString("\n`-args -campaign 30m`" + ` runs faults in random order for that long, and ` + "`-campaign.losses 50`" + ` until that many machines
 have been lost. ` + "`-campaign.only 'etcd full,worker killed'`" + ` selects faults. These forms enforce the same as

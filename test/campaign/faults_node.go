@@ -29,6 +29,11 @@ func nodeFaults() []fault {
 			target: hitsNode, startsNodes: true, bound: boundImmediate, inject: killFault(func(n *fleet.Node) { n.Worker.Kill() }),
 		},
 		{
+			name: "crash loop", description: "SIGKILL to one node's worker four times, each time some seconds after it has rejoined. From the third crash on, " +
+				"no resource may move there from a healthy node",
+			target: hitsNode, startsNodes: true, alone: true, bound: boundImmediate, inject: crashRepeatedly,
+		},
+		{
 			name: "supervisor killed", description: "SIGKILL to the supervisor; its worker hands off its resources and exits",
 			target: hitsNode, startsNodes: true, bound: 2 * boundImmediate, inject: killFault(func(n *fleet.Node) { n.Supervisor.Kill() }),
 		},
@@ -75,19 +80,27 @@ func nodeFaults() []fault {
 // restartAllNodes restarts one node after another, as an upgrade does.
 func restartAllNodes(c *campaign, _ injection, _ *rand.Rand) (func() error, error) {
 	for i := range c.nodes {
-		ctx, cancel := context.WithTimeout(c.ctx, retryTimeout)
-		_, err := c.nodes[i].Leave(ctx)
-		cancel()
-		if err := errors.Join(err, c.restartNodes()); err != nil {
+		if err := c.restartGracefully(i); err != nil {
 			return nil, err
-		}
-		id := c.nodes[i].ID
-		isBack := func(conn recorder.Conn) bool { return c.holder(conn.Resource, conn.Epoch) == id }
-		if !c.awaitCondition(c.scaleLimit(boundRejoin), func() bool { return slices.ContainsFunc(c.liveConns(), isBack) }) {
-			return nil, fmt.Errorf("node %s has got no resources back", id)
 		}
 	}
 	return nil, nil
+}
+
+// restartGracefully shuts down the node with index i, starts it again, and waits until it has got resources back.
+func (c *campaign) restartGracefully(i int) error {
+	ctx, cancel := context.WithTimeout(c.ctx, retryTimeout)
+	defer cancel()
+	_, err := c.nodes[i].Leave(ctx)
+	if err := errors.Join(err, c.restartNodes()); err != nil {
+		return err
+	}
+	id := c.nodes[i].ID
+	isBack := func(conn recorder.Conn) bool { return c.holder(conn.Resource, conn.Epoch) == id }
+	if !c.awaitCondition(c.scaleLimit(boundRejoin), func() bool { return slices.ContainsFunc(c.liveConns(), isBack) }) {
+		return fmt.Errorf("node %s has got no resources back", id)
+	}
+	return nil
 }
 
 // killFault returns an inject function that calls kill on the chosen node. There is nothing to heal: the campaign

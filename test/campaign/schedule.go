@@ -211,6 +211,7 @@ func (c *campaign) runRound(number int, faults []injection) {
 		c.must(heal())
 	}
 	c.restoreAndCheck()
+	c.endCrashLoops()
 }
 
 // inject injects the faults in sequence, and returns their heal functions in the order in which to call them. A fault
