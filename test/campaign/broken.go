@@ -107,6 +107,11 @@ func listBrokenEngines() []brokenBuild {
 			edits: []edit{forAMinute}, faults: []string{"etcd without a majority"},
 		},
 		{
+			check: checkCrashLoop, broken: "rebalancing ignores crashes",
+			edits:  []edit{{"cluster/crashloop.go", "p.crashLooping = looping", "p.crashLooping = false"}},
+			faults: []string{"crash loop"},
+		},
+		{
 			check: checkLeaks, broken: "each run leaves a goroutine behind",
 			edits:  []edit{{"cluster/run.go", "	l.running.Add(1)\n", "	go func() { select {} }()\n	l.running.Add(1)\n"}},
 			faults: []string{"ten times the resources"},
