@@ -129,7 +129,7 @@ func startCampaign(t testing.TB, s config) *campaign {
 	c.startPolls(ip)
 	c.openWebPage()
 	c.must(c.putResources(c.baseResources(), ""))
-	c.must(c.requireConverged("the start", time.Now(), 0, boundRejoin))
+	c.must(c.requireConverged("the start", time.Now(), boundRejoin))
 	c.must(c.leaks.measureLoaded(c))
 	return c
 }

@@ -136,9 +136,9 @@ const (
 
 // requireConverged is awaitConverged with bound scaled by scaleLimit. It logs the result, and records a violation if
 // the bound is exceeded.
-func (c *campaign) requireConverged(what string, since time.Time, least, bound time.Duration) error {
+func (c *campaign) requireConverged(what string, since time.Time, bound time.Duration) error {
 	bound = c.scaleLimit(bound)
-	took, err := c.awaitConverged(since, least, bound)
+	took, err := c.awaitConverged(since, 0, bound)
 	if err != nil {
 		err = fmt.Errorf("after %s: not within %v: %w", what, bound, err)
 		c.addViolation(checkCalm, err)

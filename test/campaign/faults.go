@@ -136,7 +136,14 @@ until they are fast again.
 | ` + "`drm history`, `/v1/history`" + ` | every holder of each resource, in order; no crash is invented or missing |
 | metrics | the numbers of working and unassigned resources, and of nodes; outages and alarms |
 | a page that stays open in Chromium | its nodes and resources; how many failed over; a total outage breaks the chart |
+`)
+	return text.String() + describeOrdinaryEvents()
+}
 
+// describeOrdinaryEvents returns the last section of docs/internals/faults.md.
+func describeOrdinaryEvents() string {
+	var text strings.Builder
+	text.WriteString(`
 ## Ordinary events
 
 Each event runs on its own cluster, and must not close any connection. These tests need an idle machine.

@@ -19,7 +19,7 @@ func crashRepeatedly(c *campaign, f injection, _ *rand.Rand) (func() error, erro
 	for crashes := 1; crashes <= crashLoopThreshold+1; crashes++ {
 		what := fmt.Sprintf("crash %d of %s", crashes, id)
 		c.node(f.node).Worker.Kill()
-		if c.requireConverged(what, time.Now(), 0, boundImmediate) != nil {
+		if c.requireConverged(what, time.Now(), boundImmediate) != nil {
 			return nil, nil // it has recorded the violation
 		}
 		before := c.readTruth()

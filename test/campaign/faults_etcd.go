@@ -97,7 +97,7 @@ func freezeLeader(c *campaign, _ injection, _ *rand.Rand) (func() error, error) 
 		}
 		after, err := readMemberMetric(c.etcd, leader, expiries)
 		c.logf("the old leader has revoked %d leases", after-before)
-		_ = c.requireConverged("the old leader resumed", time.Now(), 0, boundCooldown) // it records a violation itself
+		_ = c.requireConverged("the old leader resumed", time.Now(), boundCooldown) // it records a violation itself
 		return err
 	}, err
 }

@@ -105,7 +105,7 @@ func (s *laggingStream) Read(b []byte) (int, error) {
 // Close closes the source, and waits for the goroutine that reads it.
 func (s *laggingStream) Close() error {
 	err := s.source.Close()
-	for range s.chunks { //nolint:revive // drains the channel
+	for range s.chunks { // lets the goroutine send its last chunks
 	}
 	return err
 }

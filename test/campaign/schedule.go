@@ -265,7 +265,7 @@ func (c *campaign) restoreAndCheck() {
 		since := time.Now()
 		c.must(c.restartNodes())
 		c.must(c.removeChurned())
-		if c.requireConverged("its end", since, 0, boundRejoin) != nil {
+		if c.requireConverged("its end", since, boundRejoin) != nil {
 			return
 		}
 	}
