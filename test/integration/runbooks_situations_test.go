@@ -421,6 +421,7 @@ var memberSituations = []situation{
 				},
 			},
 			{command: "drm doctor", want: `^drm OK`, before: func(s *site) { s.etcd.Members[2].WaitReady() }},
+			{command: "etcdctl member update MEMBER_ID --peer-urls PEER_URL", role: "root", want: `Member +\w+ updated`},
 		},
 		after: func(s *site) {
 			s.awaitEndpointsUp()
