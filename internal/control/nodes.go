@@ -262,16 +262,26 @@ func (c *Client) findTakeover(ctx context.Context, n *departedNode, heldAt int64
 	if err != nil {
 		return fmt.Errorf("read the new holders of the resources of node %s: %w", n.ID, err)
 	}
+	var takeovers []time.Time
 	for _, r := range claims {
 		var claim cluster.ClaimValue
-		if r.Deleted || r.Rev <= heldAt || json.Unmarshal(r.Value, &claim) != nil || claim.Lost != n.ID {
-			continue
-		}
-		if n.Since.IsZero() || claim.Since.Before(n.Since) {
-			n.Since = claim.Since
+		if !r.Deleted && r.Rev > heldAt && json.Unmarshal(r.Value, &claim) == nil && claim.Lost == n.ID {
+			takeovers = append(takeovers, claim.Since)
 		}
 	}
+	n.Since = selectTakeover(takeovers, time.Now())
 	return nil
+}
+
+// selectTakeover returns the earliest of takeovers, or the zero time if there are none. It prefers those within
+// downRetention of now, so that one node with a wrong clock doesn't hide a recent death.
+func selectTakeover(takeovers []time.Time, now time.Time) time.Time {
+	if len(takeovers) == 0 {
+		return time.Time{}
+	}
+	slices.SortFunc(takeovers, time.Time.Compare)
+	recent := slices.IndexFunc(takeovers, func(at time.Time) bool { return now.Sub(at).Abs() <= downRetention })
+	return takeovers[max(0, recent)]
 }
 
 const (

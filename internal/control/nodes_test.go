@@ -170,3 +170,21 @@ func TestDeathSoonAfterARestart(t *testing.T) {
 		s.advance(10)
 	}
 }
+
+func TestAWrongClockDoesNotHideADeath(t *testing.T) {
+	now := time.Now()
+	yesterday, recently, tomorrow := now.Add(-24*time.Hour), now.Add(-time.Minute), now.Add(24*time.Hour)
+	for _, c := range []struct {
+		takeovers []time.Time
+		want      time.Time
+	}{
+		{nil, time.Time{}},
+		{[]time.Time{now, recently}, recently},
+		{[]time.Time{now, yesterday, recently}, recently},
+		{[]time.Time{tomorrow, yesterday}, yesterday},
+	} {
+		if got := selectTakeover(c.takeovers, now); !got.Equal(c.want) {
+			t.Errorf("of %v, got %v; want %v", c.takeovers, got, c.want)
+		}
+	}
+}
