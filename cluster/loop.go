@@ -160,7 +160,7 @@ func (l *Loop) runTerm(ctx context.Context) termEnd {
 		moves: moveQueue{waiting: map[*peer][]*move{}}, out: outbox{queues: map[LeaseID][]request{}},
 		failures: failureSet{own: map[signature]failureSpan{}},
 	}
-	l.term.values = limit.WithBrake(context.WithoutCancel(ctx), &l.term.brake)
+	l.term.values, l.term.leaving = limit.WithBrake(context.WithoutCancel(ctx), &l.term.brake), ctx.Done()
 	batches := make(chan Batch, 16)
 	in := batches
 	following, unfollow := context.WithCancel(context.Background())

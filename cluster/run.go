@@ -229,9 +229,7 @@ func (l *Loop) startRun(h *hold, now Instant) {
 	r := &run{hold: h, epoch: h.epoch, term: l.term, lease: h.lease, startedAt: now}
 	held, cancelHeld := context.WithCancelCause(h.lease.ctx)
 	within, cancel := context.WithCancelCause(h.lease.ctx) // a sibling of held, not a child, which would cost 0.3 KB more
-	if h.retried {
-		within, h.retried = stall.MarkRetry(within), false
-	}
+	r.guard.IsRetry, r.guard.Leaving, h.retried = h.retried, l.term.leaving, false
 	r.ctx, r.cancel, r.held, r.cancelHeld = heldContext{within, r}, cancel, heldContext{held, r}, cancelHeld
 	r.err = errGoexit // replaced when the runner returns
 	h.run = r

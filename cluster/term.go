@@ -34,6 +34,8 @@ type term struct {
 	// values has the values of Loop.Run's context, for runners; nil in a Locker. It is not the parent of ctx, because
 	// gRPC would send its metadata to the store.
 	values context.Context
+	// leaving is closed when Loop.Run's context ends; nil in a Locker.
+	leaving <-chan struct{}
 	// lockPath is Locker.lastPath, which confirmLeader reads, or nil in a node. The term of a Locker has no loop, view
 	// or node key, and a lease without a runner is a waiter's.
 	lockPath *atomic.Pointer[string]

@@ -13,7 +13,7 @@ import (
 
 	"github.com/drm-cluster/drm"
 	"github.com/drm-cluster/drm/drmtest"
-	"github.com/drm-cluster/drm/internal/feed/drain"
+	"github.com/drm-cluster/drm/internal/base/stall"
 )
 
 func mustSucceed(t *testing.T, err error) {
@@ -220,7 +220,7 @@ func TestRunsLearnOfADrain(t *testing.T) {
 		node := c.Start("a", func(n *drm.Node) {
 			n.HandleFunc("job", func(ctx context.Context, _ *drm.Resource) error {
 				<-ctx.Done()
-				draining <- drain.HasBegun(ctx)
+				draining <- stall.IsLeaving(ctx)
 				return nil
 			})
 		})
@@ -232,7 +232,7 @@ func TestRunsLearnOfADrain(t *testing.T) {
 		atRemoval := <-draining
 		node.Drain()
 		if atDrain := <-draining; atRemoval || !atDrain {
-			t.Errorf("HasBegun is %v at a removal and %v at a drain, want false and true", atRemoval, atDrain)
+			t.Errorf("IsLeaving is %v at a removal and %v at a drain, want false and true", atRemoval, atDrain)
 		}
 	})
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/retention"
 	"github.com/drm-cluster/drm/internal/control"
-	"github.com/drm-cluster/drm/internal/feed/drain"
 	"github.com/drm-cluster/drm/internal/node/crash"
 	"github.com/drm-cluster/drm/internal/node/logs"
 	"github.com/drm-cluster/drm/lease"
@@ -147,7 +146,7 @@ func (n *Node) runWithServices(ctx context.Context, loop *cluster.Loop, services
 			}
 		})
 	}
-	err := loop.Run(n.cpu.Bind(drain.MarkContext(loopCtx)))
+	err := loop.Run(n.cpu.Bind(loopCtx))
 	select {
 	case serviceErr := <-failed:
 		return errors.Join(serviceErr, err)

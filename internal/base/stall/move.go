@@ -1,10 +1,6 @@
 package stall
 
-import (
-	"context"
-	"sync/atomic"
-	"time"
-)
+import "time"
 
 // An optional move is one that no operator has asked for: for balance, as a trial, or away from an ailing node. A
 // buffer changes with every message, so a condition would be out of date. The node therefore asks the run, when it
@@ -23,26 +19,6 @@ const (
 // MaxFlush is how long a run with the verdict MoveWhenEmpty may deliver after its stop. It matters only if the sink
 // fails just then. The source is not being read, so waiting for ever would lose more than it saves.
 const MaxFlush = time.Minute
-
-// Guard connects one run with its node, for optional moves and its Health. The zero value permits every move. Only the
-// node's loop may call BeginFlush and EndFlush.
-type Guard struct {
-	judge    atomic.Pointer[func() Verdict]
-	flushEnd atomic.Pointer[chan struct{}]
-	health   atomic.Pointer[Health]
-}
-
-// GuardKey is the key under which the contexts of a run have its *Guard.
-type GuardKey struct{}
-
-// FindGuard returns the Guard of the run that ctx derives from, or nil. ctx is nil for a Claim without Held.
-func FindGuard(ctx context.Context) *Guard {
-	if ctx == nil {
-		return nil
-	}
-	g, _ := ctx.Value(GuardKey{}).(*Guard)
-	return g
-}
 
 // SetJudge sets the function that JudgeMove calls. The function must not block.
 func (g *Guard) SetJudge(judge func() Verdict) { g.judge.Store(&judge) }

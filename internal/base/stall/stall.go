@@ -8,7 +8,7 @@
 //
 // A run with buffered messages can refuse a trial, and any other optional move, through its Guard.
 //
-// In turn, the node tells a run of an operator's retry: by Error.Retry or, if it starts a new run, by MarkRetry.
+// In turn, the node tells a run of an operator's retry: by Error.Retry or, if it starts a new run, by the Guard.
 package stall
 
 import (

@@ -71,7 +71,7 @@ func TestRefusalPausesItsAccount(t *testing.T) {
 			s.isFull.Store(false)
 			expectRequests(t, "another account", 1, s.start(ctx, 0))
 		}
-		expectRequests(t, "drm retry, and then the same account", 2, s.start(stall.MarkRetry(ctx), 1)+s.start(ctx, 1, 2))
+		expectRequests(t, "drm retry, and then the same account", 2, s.start(markRetry(ctx), 1)+s.start(ctx, 1, 2))
 		time.Sleep(time.Hour)
 		s.isFull.Store(true)
 		expectRequests(t, "accounts that are refused again, and then another", 5, s.start(ctx, 2, 3, 4, 5, 0))
@@ -96,11 +96,16 @@ func TestRefusalsInARowPauseTheHost(t *testing.T) {
 			}
 			if s.isFull.Store(false); isRetried {
 				s.requests.Add(-1)
-				s.start(stall.MarkRetry(t.Context()), 0)
+				s.start(markRetry(t.Context()), 0)
 			} else {
 				time.Sleep(30 * time.Second)
 			}
 			expectRequests(t, "after the pause", accounts, s.requests.Load())
 		})
 	}
+}
+
+// markRetry returns the context of a run that an operator's retry has caused.
+func markRetry(ctx context.Context) context.Context {
+	return context.WithValue(ctx, stall.GuardKey{}, &stall.Guard{IsRetry: true})
 }

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/times"
-	"github.com/drm-cluster/drm/internal/feed/drain"
 	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -239,7 +239,7 @@ func keepToken(next, current result) result {
 func (c *Cache) isStopping(isUrgent bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.closed || drain.HasBegun(c.run) && !isUrgent
+	return c.closed || stall.IsLeaving(c.run) && !isUrgent
 }
 
 // awaitBackgroundTurn waits for a turn, after all other logins unless an answer was lost. It releases c.busy meanwhile,

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/drain"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/state"
 	"github.com/drm-cluster/drm/test/statetest"
 )
@@ -213,7 +213,7 @@ func TestNoBackgroundRefreshDuringADrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node, leave := context.WithCancel(t.Context())
 		i := &issuer{grant: Grant{Lifetime: time.Hour}}
-		c := NewCache(context.WithoutCancel(drain.MarkContext(node)), nil, cluster.Claim{})
+		c := NewCache(context.WithValue(t.Context(), stall.GuardKey{}, &stall.Guard{Leaving: node.Done()}), nil, cluster.Claim{})
 		defer c.Close()
 		c.KeepFresh(i, i.prepareLogin)
 		before := i.answerFor(2*time.Minute, nil)

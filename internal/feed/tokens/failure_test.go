@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/feed/drain"
+	"github.com/drm-cluster/drm/internal/base/stall"
 )
 
 // answer is what a scriptedLogin gets in place of a token.
@@ -175,7 +175,7 @@ func TestLostAnswerIsRepeatedWithinSeconds(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			node, leave := context.WithCancel(t.Context())
 			defer leave()
-			s := startScriptedLogin(context.WithoutCancel(drain.MarkContext(node)), t, nil, "")
+			s := startScriptedLogin(context.WithValue(t.Context(), stall.GuardKey{}, &stall.Guard{Leaving: node.Done()}), t, nil, "")
 			s.observeFor(2 * time.Minute)
 			if s.queueAnswers(tc.answers...); tc.drains {
 				leave()
