@@ -110,7 +110,7 @@ func (r *round) request(w *paging.Pager) (*pull.Answer, error) {
 		return c.deliverEvents(events)
 	}
 	p.memory.Release() // of the previous page
-	a, err := p.loop.Ask(p.memory.Bind(p.ctx), q)
+	a, err := p.loop.Ask(p.ctx, q)
 	if c.reportsError || errors.As(err, new(stream.ContentTypeError)) {
 		w.Token.Suspect(p.ctx)
 	}

@@ -19,8 +19,8 @@ const maxContinuousInterval = time.Second
 // It sets x.releaseHost. The caller must call run, and disconnect when the request has ended. The error is a *Trouble,
 // or the cause of ctx.
 func (x *exchange) admit(ctx context.Context) (disconnect func(), err error) {
-	if x.memory != nil {
-		if err := x.memory.AwaitRoom(ctx, x.showWait); err != nil {
+	if x.stream.Memory != nil {
+		if err := x.stream.Memory.AwaitRoom(ctx, x.showWait); err != nil {
 			return nil, err
 		}
 	}

@@ -85,7 +85,7 @@ func (d *decompressor) Read(p []byte) (n int, err error) {
 const maxHostWait = 5 * time.Second
 
 // readBody reads the decompressed body, and fails as soon as it exceeds max_body: a few kilobytes of compressed zeros
-// can expand to gigabytes. A large body then waits for x.memory, while the timeout stands still.
+// can expand to gigabytes. A large body then waits for x.stream.Memory, while the timeout stands still.
 func (x *exchange) readBody(ctx context.Context, header http.Header) ([]byte, error) {
 	maxBody := int(x.spec.MaxBody)
 	limited := io.LimitReader(x.body, int64(maxBody)+1)
@@ -97,17 +97,17 @@ func (x *exchange) readBody(ctx context.Context, header http.Header) ([]byte, er
 		}
 		limited, length = io.MultiReader(bytes.NewReader(start), limited), maxBody
 	}
-	spooled, length, err := x.memory.Spool(ctx, limited, min(length, maxBody))
+	spooled, length, err := x.stream.Memory.Spool(ctx, limited, min(length, maxBody))
 	if err := cmp.Or(err, x.spec.checkBodySize(length)); err != nil {
 		return nil, err
 	}
-	if x.memory != nil {
+	if x.stream.Memory != nil {
 		defer limit.Pause(ctx)()
 		defer time.AfterFunc(maxHostWait, x.releaseHost).Stop()
 		if x.outlastsStop() {
 			ctx = x.claim.Held
 		}
-		if err := x.memory.Acquire(ctx, length, x.showWait); err != nil {
+		if err := x.stream.Memory.Acquire(ctx, length, x.showWait); err != nil {
 			return nil, err
 		}
 	}
@@ -119,7 +119,7 @@ func (x *exchange) readBody(ctx context.Context, header http.Header) ([]byte, er
 // outlastsStop reports whether a complete response is kept until Claim.Held ends, although the run has stopped. That of
 // a feed is, because its server may not hand the same data out again.
 func (x *exchange) outlastsStop() bool {
-	return x.memory != nil && x.Events != nil && !x.answer.Streamed
+	return x.stream.Memory != nil && x.Events != nil && !x.answer.Streamed
 }
 
 func (s *Spec) checkBodySize(length int) error {

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
-	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
@@ -24,8 +23,7 @@ import (
 type exchange struct {
 	*Loop
 	Question
-	releaseHost func()                 // releases the host_limit slot; idempotent
-	memory      *footprint.Reservation // nil if large bodies take no turns
+	releaseHost func() // releases the host_limit slot; idempotent
 
 	answer   *Answer
 	result   string    // the label under which the request is counted
@@ -61,8 +59,8 @@ func (x *exchange) run(ctx context.Context) error {
 		return nil
 	}
 	x.releaseHost()
-	if x.memory != nil {
-		x.memory.Release() // a probe may have acquired it
+	if x.stream.Memory != nil {
+		x.stream.Memory.Release() // a probe may have acquired it
 	}
 	x.set.o.Meter.Connect(x.claim.Key.Kind, resources.ConnectOK)
 	defer limit.FindProcessor(ctx).Continue(ctx)
@@ -177,7 +175,7 @@ func (x *exchange) openBody(ctx context.Context, resp *post.Response) (err error
 		}
 		if probe {
 			x.releaseHost()
-			body, stop := x.stream.Probe(ctx, x.body, x.spec.streamLimits(), x.memory)
+			body, stop := x.stream.Probe(ctx, x.body, x.spec.streamLimits())
 			x.body, x.cleanups = body, append(x.cleanups, stop)
 		}
 		x.answer.Streamed = x.isStreaming()

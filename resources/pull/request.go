@@ -6,7 +6,6 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
 	"github.com/drm-cluster/drm/internal/feed/rates"
 	"github.com/drm-cluster/drm/resources"
@@ -81,7 +80,7 @@ func (l *Loop) Address() (string, error) {
 
 // Ask makes a request when the limits admit it. Its error is a *Trouble, an error of q.Events, or the cause of ctx.
 func (l *Loop) Ask(ctx context.Context, q Question) (*Answer, error) {
-	x := &exchange{Loop: l, Question: q, releaseHost: func() {}, memory: footprint.FindReservation(ctx)}
+	x := &exchange{Loop: l, Question: q, releaseHost: func() {}}
 	disconnect, err := x.admit(ctx)
 	if err == nil {
 		defer disconnect()

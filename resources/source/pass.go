@@ -66,7 +66,7 @@ func (rc *reconciler) readPage(list *pass, mayRepeat bool) (more bool, err error
 	if mayRepeat {
 		v = rc.validators
 	}
-	a, err := rc.loop.Ask(rc.memory.Bind(rc.ctx), list.pager.MakeQuestion(v))
+	a, err := rc.loop.Ask(rc.ctx, list.pager.MakeQuestion(v))
 	if err != nil {
 		return false, err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
+	"github.com/drm-cluster/drm/internal/feed/stream"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/pull"
 	"github.com/drm-cluster/drm/state"
@@ -52,7 +53,7 @@ func (r *Runner) newReconciler(ctx context.Context, c cluster.Claim) (*reconcile
 	h.claim.Spec, h.claim.Past = nil, nil // no longer needed
 	h.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies}
 	h.notices = r.o.Notices.Watch(ctx, &c, s.Notify)
-	h.loop = r.o.Pulls.Loop(ctx, &s.Spec, c, pull.Last{})
+	h.loop = r.o.Pulls.StreamLoop(ctx, &s.Spec, c, pull.Last{}, &stream.Stream{Options: new(stream.Defaults()), Memory: &h.memory})
 	return h, nil
 }
 

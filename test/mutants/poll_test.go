@@ -212,7 +212,7 @@ var pollMutants = []mutant{
 	},
 	{
 		rule: "Large responses take turns.", broken: "a response needs no reservation",
-		edits: []edit{{"resources/pull/body.go", "x.memory != nil {", "false {"}},
+		edits: []edit{{"resources/pull/body.go", "x.stream.Memory != nil {", "false {"}},
 		in:    "resources/httppoll", test: "TestLargeBodyWaitsForMemory", output: `want "waiting"`,
 	},
 	{

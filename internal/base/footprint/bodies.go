@@ -63,19 +63,6 @@ type Reservation struct {
 	holdsBackUntil time.Time
 }
 
-type reservationKey struct{}
-
-// Bind returns a child of ctx in which FindReservation finds r.
-func (r *Reservation) Bind(ctx context.Context) context.Context {
-	return context.WithValue(ctx, reservationKey{}, r)
-}
-
-// FindReservation returns the Reservation that is bound to ctx, or nil.
-func FindReservation(ctx context.Context) *Reservation {
-	r, _ := ctx.Value(reservationKey{}).(*Reservation)
-	return r
-}
-
 // AwaitRoom is called before a request. If the last response was large, it waits like Acquire for the turn of another
 // such response. That turn ends unless Acquire follows within maxWait.
 func (r *Reservation) AwaitRoom(ctx context.Context, onWait func(reason error)) error {

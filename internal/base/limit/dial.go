@@ -55,7 +55,7 @@ func (c *dialContext) endLookup(result httptrace.DNSDoneInfo) {
 	if c.timeout == nil || !c.timeout.isForConnect || result.Err != nil {
 		return
 	}
-	if turn, _ := c.Value(turnKey{}).(*Turn); turn != nil { // its window would take the lookup for a late answer, and shrink
+	if turn := c.timeout.findTurn(); turn != nil { // its window would take the lookup for a late answer, and shrink
 		turn.window.mu.Lock()
 		turn.Timeout += time.Since(c.began)
 		turn.window.mu.Unlock()

@@ -34,7 +34,7 @@ type Timeout struct {
 	lookups  int // the DNS lookups that Dial is making under this context
 	pauses   int
 	pausedAt time.Time
-	turn     *Turn // the latest that began under this context or was bound to its parent, or nil
+	turn     *Turn // the latest that began under this context or was bound to it, or nil
 }
 
 type timeoutKey struct{}
@@ -43,7 +43,6 @@ type timeoutKey struct{}
 func WithTimeout(ctx context.Context, length time.Duration, cause error) *Timeout {
 	t := &Timeout{parent: ctx, outer: findTimeout(ctx), length: length, cause: cause, endsAt: time.Now().Add(length)}
 	t.Context, t.cancel = context.WithCancelCause(ctx)
-	t.turn, _ = ctx.Value(turnKey{}).(*Turn)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.timer = time.AfterFunc(length, t.expire)

@@ -90,11 +90,11 @@ func (t *Turn) Discount(waited time.Duration) {
 	}
 }
 
-type turnKey struct{}
-
-// Bind returns a child of ctx for the steps of an attempt that has begun. Each Timeout that is made from it follows the
-// server's progress.
-func (t *Turn) Bind(ctx context.Context) context.Context { return context.WithValue(ctx, turnKey{}, t) }
+// Bind returns a child of ctx for the steps of an attempt that has begun. The child is a Timeout without a time limit,
+// through which each Timeout that is made from it follows the server's progress.
+func (t *Turn) Bind(ctx context.Context) context.Context {
+	return &Timeout{Context: ctx, parent: ctx, outer: findTimeout(ctx), turn: t}
+}
 
 // End ends the turn. served means that the server has done the attempt's work, whatever it has answered. It is false if
 // there was no response, or one that means "try later".

@@ -78,6 +78,9 @@ type Stream struct {
 	Gauge     *pipeline.Gauge    // counts the connection in the metrics; optional
 	LastID    string             // the id to resume after, once the events that Read has passed on are delivered
 
+	// Memory lets large responses take turns, also ordinary ones. If it is nil, they take none.
+	Memory *footprint.Reservation
+
 	routine       bool          // the server has closed the last connection after a new id or a retry field, which is no failure
 	probed        bool          // Framing is a guess about the current response
 	maybeFinite   bool          // that response ended soon enough to be an ordinary one
@@ -127,9 +130,8 @@ func (s *Stream) Detect(header http.Header) (probe bool, err error) {
 
 // Probe sets Framing to Lines if a body is still open after a short time. A slow download looks the same, but ends, and
 // the next response begins with the same line; that sets Framing back. Probe returns a reader of the whole body. The
-// caller must call stop after it has cancelled the request. memory, which may be nil, spools what exceeds
-// footprint.LargeBody.
-func (s *Stream) Probe(ctx context.Context, body io.Reader, limits Limits, memory *footprint.Reservation) (whole io.Reader, stop func()) {
+// caller must call stop after it has cancelled the request. s.Memory spools what exceeds footprint.LargeBody.
+func (s *Stream) Probe(ctx context.Context, body io.Reader, limits Limits) (whole io.Reader, stop func()) {
 	from, to := net.Pipe() // unlike a response body, it can still be read after a deadline
 	end, done := &errorReader{}, make(chan struct{})
 	go func() {
@@ -147,7 +149,7 @@ func (s *Stream) Probe(ctx context.Context, body io.Reader, limits Limits, memor
 	head, err := io.ReadAll(io.LimitReader(limited, footprint.LargeBody))
 	spooled := io.MultiReader()
 	if len(head) == footprint.LargeBody {
-		spooled, _, err = memory.Spool(ctx, limited, limits.MaxSize)
+		spooled, _, err = s.Memory.Spool(ctx, limited, limits.MaxSize)
 	}
 	_ = from.SetReadDeadline(time.Time{})
 	line, _, _ := bytes.Cut(head, []byte("\n"))

@@ -6,9 +6,6 @@ import (
 	"sync"
 )
 
-// closingKey is the context key under which Serve stores its own context.
-type closingKey struct{}
-
 // shutdowns notices the shutdown of each http.Server that serves one handler. It is safe for concurrent use.
 type shutdowns struct {
 	mu       sync.Mutex
@@ -18,11 +15,8 @@ type shutdowns struct {
 // watchServer returns a context that ends when the server of a request begins to shut down.
 //
 // An http.Server doesn't report a shutdown that has begun already. If its first stream arrives at that very moment,
-// only Options.Lifetime ends the stream.
+// only Options.Lifetime or the closing of the connection ends the stream.
 func (s *shutdowns) watchServer(request context.Context) context.Context {
-	if serving, ok := request.Value(closingKey{}).(context.Context); ok {
-		return serving
-	}
 	server, ok := request.Value(http.ServerContextKey).(*http.Server)
 	if !ok {
 		return context.Background()

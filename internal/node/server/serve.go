@@ -39,7 +39,6 @@ func serve(ctx context.Context, ln net.Listener, handler http.Handler, timeout t
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    maxHeaderBytes,
 		ConnContext:       withConn,
-		BaseContext:       func(net.Listener) context.Context { return context.WithValue(context.Background(), closingKey{}, ctx) },
 		ErrorLog:          slog.NewLogLogger(slog.Default().Handler(), slog.LevelWarn),
 	}
 	served := make(chan error, 1)
