@@ -10,7 +10,7 @@ linters:
     - depguard    # imports that violate the layers
     - errcheck    # unchecked errors
     - errorlint   # errors compared with == or formatted without %w
-    - forbidigo   # an interface that uses the store instead of internal/control
+    - forbidigo   # an interface that uses the store, a feed with the wrong timeout, a new value in a context
     - funlen      # a function that doesn't fit on a screen
     - godot       # a comment that is not a sentence
     - govet       # wrong formats, copied locks, lost cancels
@@ -28,6 +28,10 @@ linters:
       forbid:
         - pattern: ^(lease\.Store|cluster\.Store|control\.Store)\.(Commit|Read|List|Count|Follow|FollowRange|Silence)$|^cluster\.(Look|Watch|Retry)$
           msg: operations and reports belong to internal/control
+        - pattern: ^context\.With(Timeout|Deadline)(Cause)?$|^resources\.WithTimeout$
+          msg: kinds and sinks use limit.WithTimeout, which checks the lease and excludes waits for a turn
+        - pattern: ^context\.WithValue$
+          msg: pass a parameter or a field; docs/internals/architecture.md lists the exceptions
     funlen:
       lines: 70
       statements: -1
@@ -138,9 +142,13 @@ linters:
         path: ^resources/post/
         text: golang.org/x/net/http2
       - linters: [forbidigo]
+        text: belong to internal/control
         path-except: ^(cmd/|internal/node/server/|internal/cli/dev/|[^/]*$)
       - linters: [forbidigo]
-        path: _test\.go
+        text: kinds and sinks use
+        path-except: ^(resources|sink|internal/feed)/
+      - linters: [forbidigo]
+        path: ^test/|_test\.go
       - linters: [staticcheck] # deprecated names are still tested
         path: _test\.go
         text: "SA1019: \"?(github.com/drm-cluster/drm/|events|metrics|resources|state)"

@@ -7,6 +7,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/times"
 )
 
@@ -39,10 +40,10 @@ func Wait(ctx context.Context, d time.Duration) error {
 }
 
 // WithTimeout is like context.WithTimeoutCause, but the Err method of the result also calls ctx.Err, which may check
-// the trust deadline against the clock. An ordinary derived context only sees that its parent was canceled.
+// the trust deadline against the clock. An ordinary derived context only sees that its parent was canceled. It is for the
+// kinds of other modules, which can't import drm's internal package limit.
 func WithTimeout(ctx context.Context, d time.Duration, cause error) (context.Context, context.CancelFunc) {
-	limited, cancel := context.WithTimeoutCause(ctx, d, cause)
-	return &parentCheckingContext{limited, ctx}, cancel
+	return limit.WithTimeout(ctx, d, cause).FixDeadline()
 }
 
 // WithCancel is like context.WithCancel, but the Err method of the result also calls ctx.Err. See WithTimeout.

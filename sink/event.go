@@ -15,6 +15,7 @@ import (
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/inventory"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/resources"
 )
@@ -70,7 +71,7 @@ func (t *eventTarget) close() {}
 
 // send implements target. It fails while one of the topics is full, and otherwise publishes the batch as events.
 func (t *eventTarget) send(ctx context.Context, batch []Message) error {
-	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
+	ctx, cancel := limit.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError()).FixDeadline()
 	defer cancel()
 	topics, err := t.topic.expandAll(batch)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/natsdeny"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
@@ -146,7 +147,7 @@ func (t *natsTarget) awaitClient(ctx context.Context) (jetstream.JetStream, erro
 // publish makes one attempt and returns the result for each message. It sends all messages before it waits for the
 // first acknowledgement.
 func (t *natsTarget) publish(ctx context.Context, batch []Message, subjects []string) []error {
-	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
+	ctx, cancel := limit.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError()).FixDeadline()
 	defer cancel()
 	js, err := t.awaitClient(ctx)
 	if err != nil {
@@ -277,7 +278,7 @@ func classifyNATSError(err error) error {
 // no response. It sets t.chainUnsupported if the stream does not support chains. The flow control that NATS has for
 // long chains is not needed, because a chain is at most one batch.
 func (t *natsTarget) publishChain(ctx context.Context, batch []Message, subject string) (stored int, err error) {
-	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
+	ctx, cancel := limit.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError()).FixDeadline()
 	defer cancel()
 	js, err := t.awaitClient(ctx)
 	if err != nil {

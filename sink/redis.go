@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/pool"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/redisconn"
@@ -152,7 +153,7 @@ func countSameName(writes []redisWrite) int {
 
 // send sends a batch as one transaction, so an interrupted attempt has no effect and a retry preserves the order.
 func (t *redisTarget) send(ctx context.Context, batch []Message) error {
-	ctx, cancel := resources.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError())
+	ctx, cancel := limit.WithTimeout(ctx, time.Duration(t.spec.Timeout), t.spec.timeoutError()).FixDeadline()
 	defer cancel()
 	names, err := t.name.expandAll(batch)
 	if err != nil {

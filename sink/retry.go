@@ -222,17 +222,20 @@ func (t *transfer) abandonFirst(n int, reason error) {
 
 // awaitRetry waits for delay, and reports whether a retry is due. It is not if ctx ends or interrupt is closed first.
 func (s Sink) awaitRetry(ctx context.Context, delay time.Duration, interrupt <-chan struct{}) (due bool) {
-	wait, end := context.WithTimeout(context.Background(), delay)
+	timer := time.NewTimer(delay)
+	defer timer.Stop()
+	wait, end := context.WithCancel(context.Background())
 	defer end()
 	s.retries.endDelay.Store(&end)
 	select {
+	case <-timer.C:
 	case <-wait.Done():
 	case <-interrupt:
 		return false
 	case <-ctx.Done():
 		return false
 	}
-	if t, ok := s.target.(*httpTarget); ok && errors.Is(wait.Err(), context.Canceled) {
+	if t, ok := s.target.(*httpTarget); ok && wait.Err() != nil {
 		t.retryAt = time.Time{} // the operator overrules Retry-After
 	}
 	return true

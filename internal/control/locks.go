@@ -31,6 +31,7 @@ type heldLockKey struct {
 func (c *Client) MarkLocked(ctx context.Context, name string, lock *HeldLock) (marked context.Context, unmark func()) {
 	mark := new(atomic.Pointer[HeldLock])
 	mark.Store(lock)
+	//nolint:forbidigo // the value passes through the function of a user
 	return context.WithValue(ctx, heldLockKey{c, name}, mark), func() { mark.Store(nil) }
 }
 

@@ -167,7 +167,7 @@ func (p *poller) close() {
 		completeUntil = &gap.From
 	}
 	p.feed.CloseBuffer(completeUntil)
-	ctx, cancel := resources.WithTimeout(p.store.held, timeouts.FinalWrite.Duration(), nil)
+	ctx, cancel := limit.WithTimeout(p.store.held, timeouts.FinalWrite.Duration(), nil).FixDeadline()
 	defer cancel()
 	if err := p.store.writeSettled(ctx, nil); err != nil && p.store.held.Err() == nil {
 		p.feed.Log(slog.LevelWarn, "progress not written: the last messages will be delivered again", "err", err)

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 )
 
@@ -102,18 +103,18 @@ func (s *Spec) explainOldServer(err error, version string) error {
 	return fmt.Errorf("%w; upgrade the server from NATS %s: drm needs 2.9, or 2.10 with source.subjects", err, version)
 }
 
-// startPull asks the consumer for up to limit messages.
-func (s *Stream) startPull(ctx context.Context, limit int) error {
+// startPull asks the consumer for up to count messages.
+func (s *Stream) startPull(ctx context.Context, count int) error {
 	if err := s.checkStart(ctx); err != nil || s.session == nil {
 		return err
 	}
-	pull, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.pullExpiry)
-	batch, err := s.session.consumer.Fetch(min(limit, s.pullBatch), jetstream.FetchContext(pull), jetstream.FetchHeartbeat(min(heartbeat, s.pullExpiry/3)))
+	pull, cancel := limit.WithTimeout(context.WithoutCancel(ctx), s.pullExpiry, nil).FixDeadline()
+	batch, err := s.session.consumer.Fetch(min(count, s.pullBatch), jetstream.FetchContext(pull), jetstream.FetchHeartbeat(min(heartbeat, s.pullExpiry/3)))
 	if err != nil {
 		cancel()
 		return fmt.Errorf("receive from stream %s: %w", s.spec.Stream, err)
 	}
-	s.session.batch, s.session.cancelPull, s.session.pullEnd = batch, cancel, s.session.delivered+uint64(min(limit, s.pullBatch))
+	s.session.batch, s.session.cancelPull, s.session.pullEnd = batch, cancel, s.session.delivered+uint64(min(count, s.pullBatch))
 	return nil
 }
 

@@ -37,10 +37,10 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/checkpoint"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/internal/feed/natsdeny"
-	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/natsconn"
 )
 
@@ -298,7 +298,7 @@ func (s *Stream) Close() {
 
 // withRequestTimeout returns a context that ends after requestTimeout.
 func withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	return resources.WithTimeout(ctx, requestTimeout, fmt.Errorf("no response within %s", requestTimeout))
+	return limit.WithTimeout(ctx, requestTimeout, fmt.Errorf("no response within %s", requestTimeout)).FixDeadline()
 }
 
 // The server does not respond to a forbidden request. It only reports a permission violation on the connection. A

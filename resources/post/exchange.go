@@ -254,6 +254,7 @@ func exchangeOf(ctx context.Context) *exchange { return ctx.Value(exchangeKey{})
 func newExchange(ctx context.Context, r *request) (*exchange, *http.Request, error) {
 	x := &exchange{request: r, ctx: ctx, writeEnd: make(chan struct{})}
 	x.active, x.cancel = context.WithCancel(ctx)
+	//nolint:forbidigo // net/http gives a dialer only the context
 	traced := httptrace.WithClientTrace(context.WithValue(x.active, exchangeKey{}, x), &httptrace.ClientTrace{
 		GetConn: x.cancelRepeat, GotConn: x.attachConn, WroteHeaders: x.noteHeaders, WroteRequest: x.noteWrite,
 		GotFirstResponseByte: x.noteResponse, Got100Continue: x.noteContinue,

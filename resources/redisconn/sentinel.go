@@ -11,6 +11,7 @@ import (
 
 	"github.com/gomodule/redigo/redis"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -28,7 +29,7 @@ type masterTenure struct {
 func (d *Dialer) dialMaster(ctx context.Context, t *Target, ioTimeout time.Duration) (*Conn, error) {
 	w, since := d.sentinelWatcherOf(t), time.Now()
 	defer w.retain()()
-	waitCtx, cancel := context.WithTimeout(ctx, time.Duration(t.DialTimeout))
+	waitCtx, cancel := limit.WithTimeout(ctx, time.Duration(t.DialTimeout), nil).FixDeadline()
 	defer cancel()
 	w.askSentinels(waitCtx, since)
 	var tried []string

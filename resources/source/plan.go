@@ -1,7 +1,6 @@
 package source
 
 import (
-	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/callback"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/control"
 	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/state"
@@ -114,7 +114,7 @@ func (rc *reconciler) checkSpec(kind string, spec []byte) error {
 	if slices.Contains(rc.o.Kinds, kind) {
 		return rc.o.Check(kind, spec)
 	}
-	ctx, cancel := context.WithTimeout(rc.ctx, 5*time.Second)
+	ctx, cancel := limit.WithTimeout(rc.ctx, 5*time.Second, nil).FixDeadline()
 	defer cancel()
 	return callback.Await(ctx, "Check", func() error { return rc.o.Check(kind, spec) })
 }

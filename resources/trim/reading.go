@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 const (
@@ -74,7 +76,7 @@ func (r *reading[T]) getLast() T {
 }
 
 func (r *reading[T]) refresh() {
-	ctx, cancel := context.WithTimeout(context.Background(), readingTimeout)
+	ctx, cancel := limit.WithTimeout(context.Background(), readingTimeout, nil).FixDeadline()
 	defer cancel()
 	began := time.Now()
 	value := r.read(ctx, r.getLast())

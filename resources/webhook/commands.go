@@ -15,6 +15,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/state"
 )
@@ -303,7 +304,7 @@ func (lp *loop) startTest(ask state.Ask, t testAsk) {
 	}
 	timeout, denied := time.Duration(cmp.Or(t.Timeout, lp.spec.Timeout)), lp.admission.admitTest()
 	lp.group.Go(func() {
-		ctx, cancel := resources.WithTimeout(lp.ctx, timeout, fmt.Errorf("no answer within %s", timeout))
+		ctx, cancel := limit.WithTimeout(lp.ctx, timeout, fmt.Errorf("no answer within %s", timeout)).FixDeadline()
 		defer cancel()
 		o := outcome{err: denied}
 		if denied == nil {

@@ -66,7 +66,7 @@ func (g *intentGate) runAttempt(attempt func(beforeWrite writeHook) outcome) (ou
 // holdConnection is the writeHook of the attempt.
 func (g *intentGate) holdConnection() (onWrite func(), err error) {
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(g.ctx, maxIntentWait)
+	ctx, cancel := limit.WithTimeout(g.ctx, maxIntentWait, nil).FixDeadline()
 	defer cancel()
 	err = g.awaitIntent(ctx)
 	g.waited += time.Since(began)

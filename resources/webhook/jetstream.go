@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/checkpoint"
 	"github.com/drm-cluster/drm/resources/natslog"
 )
@@ -93,7 +94,7 @@ func (r *reader) prepareStop() (done bool) {
 		r.busy, r.isStopping = true, true
 		consumed := r.lane.position
 		r.group.Go(func() {
-			ctx, cancel := context.WithTimeout(r.claim.Held, lastSurveyTimeout)
+			ctx, cancel := limit.WithTimeout(r.claim.Held, lastSurveyTimeout, nil).FixDeadline()
 			defer cancel()
 			r.results <- r.pollStream(ctx, 0, consumed)
 		})

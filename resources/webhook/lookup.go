@@ -13,6 +13,7 @@ import (
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/events"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/state"
 )
 
@@ -34,7 +35,7 @@ type lookup struct {
 
 // lookUp finds the candidates that are gone or must be withheld. It reads them with get, for up to lookupTimeout.
 func (s *spec) lookUp(ctx context.Context, get func(context.Context, string) (events.Event, error), all []candidate) lookup {
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	ctx, cancel := limit.WithTimeout(ctx, lookupTimeout, nil).FixDeadline()
 	defer cancel()
 	errs := make([]error, len(all))
 	var workers sync.WaitGroup

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/control"
 )
 
@@ -52,7 +53,7 @@ func (r *Runner) Send(ctx context.Context, id string, data []byte, binary bool) 
 		return 0, ErrNotConnected
 	}
 	if h.limiter != nil {
-		ctx, cancel := context.WithTimeout(ctx, sendWaitTimeout)
+		ctx, cancel := limit.WithTimeout(ctx, sendWaitTimeout, nil).FixDeadline()
 		defer cancel()
 		if err := h.limiter.Wait(ctx); err != nil {
 			return 0, fmt.Errorf("%w: %w", ErrBusy, err)

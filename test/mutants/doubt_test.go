@@ -26,7 +26,7 @@ var doubtMutants = []mutant{
 	},
 	{
 		rule: "A slow etcd is no failure of the receiver.", broken: "a connection waits for its intent for ever",
-		edits: []edit{{"resources/webhook/intent.go", "context.WithTimeout(g.ctx, maxIntentWait)", "context.WithCancel(g.ctx)"}},
+		edits: []edit{{"resources/webhook/intent.go", "limit.WithTimeout(g.ctx, maxIntentWait, nil).FixDeadline()", "context.WithCancel(g.ctx)"}},
 		in:    "resources/webhook", test: "TestSlowIntentGetsANewRequest", output: `outdated signature`,
 	},
 	{

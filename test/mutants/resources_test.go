@@ -39,7 +39,7 @@ var resourcesMutants = []mutant{
 	},
 	{
 		rule: "A context with a timeout still checks the trust deadline.", broken: "a limited context asks its own clock alone",
-		edits: []edit{{"resources/context.go", "cmp.Or(c.parent.Err(), c.Context.Err())", "c.Context.Err()"}},
+		edits: []edit{{"internal/base/limit/timeout.go", "cmp.Or(t.parent.Err(), t.Context.Err())", "cmp.Or(t.Context.Err())"}},
 		in:    "resources", test: "TestWithTimeoutReportsTheParentError", output: `<nil>`,
 	},
 	{

@@ -39,6 +39,7 @@ type admissionKey struct{}
 
 // WithAdmission returns a context for publishing, which says whether backpressure has admitted the events.
 func WithAdmission(ctx context.Context, isAdmitted bool) context.Context {
+	//nolint:forbidigo // events.Publisher.Publish is released
 	return context.WithValue(ctx, admissionKey{}, isAdmitted)
 }
 

@@ -26,6 +26,7 @@ func WithBrake(ctx context.Context, b *Brake) context.Context {
 	if cpu == nil {
 		cpu = NewCPU(nil)
 	}
+	//nolint:forbidigo // cluster.Runner is released
 	return context.WithValue(ctx, processorKey{}, &Processor{cores: runtime.GOMAXPROCS(0), brake: b, cpu: cpu})
 }
 

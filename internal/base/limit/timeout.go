@@ -29,7 +29,7 @@ type Timeout struct {
 	isForConnect bool // see WithConnectTimeout
 
 	mu       sync.Mutex
-	timer    *time.Timer // nil after Stop
+	timer    *time.Timer // nil after Stop, and in the results of FixDeadline and Turn.Bind
 	endsAt   time.Time
 	lookups  int // the DNS lookups that Dial is making under this context
 	pauses   int
@@ -39,7 +39,8 @@ type Timeout struct {
 
 type timeoutKey struct{}
 
-// WithTimeout returns a child of ctx that ends with cause after length. The caller must call Cancel.
+// WithTimeout returns a child of ctx that ends with cause after length. The caller must call Cancel. Kinds and sinks make
+// every time limit with it, because a child from package context would neither check the lease nor exclude the waits.
 func WithTimeout(ctx context.Context, length time.Duration, cause error) *Timeout {
 	t := &Timeout{parent: ctx, outer: findTimeout(ctx), length: length, cause: cause, endsAt: time.Now().Add(length)}
 	t.Context, t.cancel = context.WithCancelCause(ctx)
@@ -47,6 +48,15 @@ func WithTimeout(ctx context.Context, length time.Duration, cause error) *Timeou
 	defer t.mu.Unlock()
 	t.timer = time.AfterFunc(length, t.expire)
 	return t
+}
+
+// FixDeadline replaces t, which must be unused, with a context whose deadline no wait moves, and at which its Err becomes
+// context.DeadlineExceeded. That is for a limit on etcd, on a stop or on an operator's wait, and for a library that reads
+// the deadline.
+func (t *Timeout) FixDeadline() (context.Context, context.CancelFunc) {
+	t.Cancel()
+	ctx, cancel := context.WithDeadlineCause(t.parent, t.endsAt, t.cause)
+	return &Timeout{Context: ctx, parent: t.parent, outer: t.outer}, cancel
 }
 
 func findTimeout(ctx context.Context) *Timeout {
@@ -57,6 +67,7 @@ func findTimeout(ctx context.Context) *Timeout {
 // Inherit returns a child of ctx whose waits for a turn also pause the Timeout of caller, although it doesn't end with
 // that. It is for work that may outlive its caller.
 func Inherit(ctx, caller context.Context) context.Context {
+	//nolint:forbidigo // the timeouts of all callers stand still together
 	return context.WithValue(ctx, timeoutKey{}, findTimeout(caller))
 }
 

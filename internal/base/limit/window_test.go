@@ -367,6 +367,23 @@ func TestTimeoutStandsStillInAPause(t *testing.T) {
 }
 
 // Only a timeout is repeated, and not for ever.
+func TestFixedDeadlineIgnoresAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began, outer := time.Now(), WithTimeout(t.Context(), time.Second, errLate)
+		defer outer.Cancel()
+		ctx, cancel := WithTimeout(outer, time.Minute, errLate).FixDeadline()
+		defer cancel()
+		if deadline, _ := ctx.Deadline(); deadline.Sub(began) != time.Minute {
+			t.Errorf("the deadline is %s, want it in a minute", deadline)
+		}
+		defer Pause(ctx)() // stops only the outer one
+		<-ctx.Done()
+		if took := time.Since(began); took != time.Minute || !errors.Is(ctx.Err(), context.DeadlineExceeded) || !errors.Is(context.Cause(ctx), errLate) {
+			t.Errorf("ended after %s with %v and the cause %v, want a minute, an exceeded deadline and %v", took, ctx.Err(), context.Cause(ctx), errLate)
+		}
+	})
+}
+
 func TestRepeatIfLate(t *testing.T) {
 	for failure, want := range map[error]int{nil: 1, errLate: 1, context.DeadlineExceeded: 1 + maxRepeats} {
 		synctest.Test(t, func(t *testing.T) {

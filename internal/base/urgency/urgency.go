@@ -10,7 +10,10 @@ import "context"
 type lowKey struct{}
 
 // WithLow returns a child of ctx for which IsLow is true.
-func WithLow(ctx context.Context) context.Context { return context.WithValue(ctx, lowKey{}, true) }
+func WithLow(ctx context.Context) context.Context {
+	//nolint:forbidigo // cluster.Store.Renew and state.Page.Write are released
+	return context.WithValue(ctx, lowKey{}, true)
+}
 
 // IsLow reports whether ctx derives from a result of WithLow.
 func IsLow(ctx context.Context) bool { return ctx.Value(lowKey{}) != nil }

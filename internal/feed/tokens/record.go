@@ -101,7 +101,7 @@ func (r *record) save(ctx context.Context, rotated bool) error {
 	if r.book == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	ctx, cancel := limit.WithTimeout(ctx, storeTimeout, nil).FixDeadline()
 	defer cancel()
 	value, err := json.Marshal(r.entries)
 	if err == nil {

@@ -157,7 +157,7 @@ func (c *Cache) Close() {
 	if !c.record.unsaved {
 		return
 	}
-	ctx, cancel := context.WithTimeout(c.held, closeTimeout)
+	ctx, cancel := limit.WithTimeout(c.held, closeTimeout, nil).FixDeadline()
 	defer cancel()
 	for {
 		err := c.record.save(ctx, false)

@@ -202,6 +202,7 @@ type connKey struct{}
 // withConn stores a sniffingConn in the context of its requests.
 func withConn(ctx context.Context, conn net.Conn) context.Context {
 	if sniffing, ok := conn.(*sniffingConn); ok {
+		//nolint:forbidigo // net/http gives a handler no connection
 		return context.WithValue(ctx, connKey{}, sniffing)
 	}
 	return ctx
