@@ -27,6 +27,7 @@ func newDoctor(p process) *cobra.Command {
 			"             the HTTP port, and crash loops (3 crashes in 20 minutes)\n" +
 			"  resources  unassigned and invalid ones; troubled ones are counted, and are a warning only if they\n" +
 			"             are many or gather on one node\n" +
+			"  keys       specs at a slightly wrong key, such as /drm/websocket/x, which no node runs\n" +
 			"  schedules  failed, missed, overdue and overlong runs, and schedules that no process has\n" +
 			"  events     the size of the event log, and its largest topics\n" +
 			"  peers      calls from node to node, and history that a node could not fetch at its start\n" +

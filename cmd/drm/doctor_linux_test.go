@@ -240,6 +240,16 @@ func TestDoctorOfEtcd(t *testing.T) {
 	if code != 2 {
 		t.Errorf("code %d without an etcd; want 2", code)
 	}
+	enableViewer(t, client)
+	_, of = callDoctor(t, env, "--user", "eve:pass")
+	expectFinding(t, of("rights"), diagnose.OK, "not checked")
+	_, of = callDoctor(t, env, "--user", "eve:pass", "--prefix", "/other/")
+	expectFinding(t, of("rights"), diagnose.Critical, "permission denied")
+}
+
+// enableViewer turns on authentication, with the user eve:pass, who may only read /drm/.
+func enableViewer(t *testing.T, client *clientv3.Client) {
+	t.Helper()
 	for i, step := range []func() error{
 		func() error { _, err := client.UserAdd(t.Context(), "root", "secret"); return err },
 		func() error { _, err := client.UserGrantRole(t.Context(), "root", "root"); return err },
@@ -256,10 +266,6 @@ func TestDoctorOfEtcd(t *testing.T) {
 			t.Fatalf("set up users, step %d: %v", i, err)
 		}
 	}
-	_, of = callDoctor(t, env, "--user", "eve:pass")
-	expectFinding(t, of("rights"), diagnose.OK, "not checked")
-	_, of = callDoctor(t, env, "--user", "eve:pass", "--prefix", "/other/")
-	expectFinding(t, of("rights"), diagnose.Critical, "permission denied")
 }
 
 // A usage error must not exit with 2, which monitoring systems treat as critical.

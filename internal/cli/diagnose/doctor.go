@@ -57,10 +57,11 @@ type Finding struct {
 
 // doctor holds the state of one call of Doctor.
 type doctor struct {
-	etcd      *control.Etcd
-	store     *lease.Store
-	newCaller func() (*server.Caller, error)
-	findings  []Finding
+	etcdConfig lease.Config
+	etcd       *control.Etcd
+	store      *lease.Store
+	newCaller  func() (*server.Caller, error)
+	findings   []Finding
 }
 
 // Doctor checks etcd, the nodes, the resources and the schedules, and returns its findings, the worst first. newCaller
@@ -71,7 +72,7 @@ func Doctor(ctx context.Context, cfg lease.Config, newCaller func() (*server.Cal
 		return Misconfigured(err)
 	}
 	defer etcd.Close()
-	o := &doctor{etcd: etcd, store: etcd.Store(), newCaller: newCaller}
+	o := &doctor{etcdConfig: cfg, etcd: etcd, store: etcd.Store(), newCaller: newCaller}
 	if o.checkEtcd(ctx) {
 		o.checkSpace(ctx)
 		o.checkNodes(ctx, o.checkSchedules(ctx))
@@ -256,6 +257,7 @@ func (d *doctor) checkNodes(ctx context.Context, hasSchedules bool) {
 		d.addFinding("nodes", OK, "", "%s", terminal.Count(len(nodes), "node"))
 	}
 	d.checkResources(ctx, s)
+	d.checkKeys(ctx, s, nodes)
 	d.checkTTL(ctx, nodes)
 	listening := slices.DeleteFunc(slices.Clone(nodes), func(n cluster.Node) bool { return n.Address == "" })
 	if others := len(nodes) - len(listening); others > 0 {
