@@ -12,9 +12,9 @@ import (
 //
 // Supervise starts the program again as a child process, the worker, with the same arguments, environment, descriptors,
 // terminal and process name. It returns only in the worker. The parent forwards signals, kills a worker that outlives
-// its leases, releases the leases when the worker has ended, and exits with the worker's status. It doesn't restart the
-// worker. Package initialisation runs in both processes, so put code that must run once after Supervise. A second call
-// does nothing.
+// its leases, tells the other nodes when the worker has ended, and exits with the worker's status. It doesn't restart
+// the worker. Package initialisation runs in both processes, so put code that must run once after Supervise. A second
+// call does nothing.
 //
 // If a goroutine that a handler has started crashes the worker, the parent names its resource in the log, the history
 // and the resource's status. After three such crashes in a row the resource is held back. For this, Supervise adds

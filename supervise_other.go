@@ -11,7 +11,7 @@ import (
 )
 
 // startSupervisor returns the reason why there is no supervisor. Only Linux lets a process adopt orphaned descendants,
-// which the supervisor needs to release the leases only after all of them have exited.
+// which the supervisor needs to end the worker's term only after all of them have exited.
 func startSupervisor() (reason string) { return "the supervisor needs Linux" }
 
 func newLeaseReporter(lease.Config, []*x509.Certificate, *slog.Logger) func(cluster.Guarded) {

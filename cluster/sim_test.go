@@ -370,7 +370,7 @@ func (n *simNode) cut() {
 	n.leave()
 }
 
-// reap cleans up processes that have exited by themselves. No supervisor revokes their leases.
+// reap cleans up processes that have exited by themselves. No supervisor ends their terms.
 func (s *sim) reap() {
 	for name, n := range s.nodes {
 		if s.checker.isDead(n.process) {

@@ -213,7 +213,7 @@ func (t *term) stop() {
 	for _, l := range t.all() {
 		l.lose(errTermOver)
 	}
-	t.notifySupervisor() // if this process exits now, the supervisor revokes the leases
+	t.notifySupervisor() // if this process exits now, the supervisor ends the term
 }
 
 // revokeLeases revokes the leases of a stopped term. Leases that aren't revoked before ctx ends expire by themselves.

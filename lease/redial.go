@@ -59,7 +59,7 @@ type redialPace struct {
 }
 
 // idlePace is the pace of a process that holds nothing, of which a crontab has dozens. A command still gets a second
-// connection within its request timeout, and a supervisor within the 3 s in which it releases leases.
+// connection within its request timeout, and a supervisor within the 3 s in which it ends a term.
 var idlePace = redialPace{
 	patience: 2 * time.Second, minDelay: idleRedialDelay, freeHandshakes: 1, minBackoff: 2 * time.Second, maxBackoff: 15 * time.Second,
 }

@@ -54,7 +54,7 @@ func NewCluster(etcd lease.Config, ttl time.Duration) *Cluster {
 type member struct {
 	*node.Node
 	id      string
-	store   *lease.Store // a second connection, on which the node's leases are revoked as a supervisor would
+	store   *lease.Store // a second connection, on which the node's term is ended as a supervisor would
 	stopRun context.CancelFunc
 	ended   chan struct{}
 
@@ -266,7 +266,7 @@ func (m *member) lastLeases() cluster.Guarded {
 	return m.leases
 }
 
-// close shuts the node down, waits for it, and then revokes every lease that it ever reported, as a supervisor does.
+// close shuts the node down, waits for it, and then revokes every lease that it ever reported.
 // That includes a lease whose grant was interrupted, which would otherwise remain until it expires.
 func (m *member) close(ctx context.Context) error {
 	m.stopRun()

@@ -23,7 +23,7 @@ func newRun(p process) *cobra.Command {
 		Short: "Run a node",
 		Long: "Run a node. This process becomes a small supervisor, and starts a worker process that holds the\n" +
 			"resources.\n\n" +
-			"If the worker crashes, the supervisor kills its remaining processes and releases its leases within\n" +
+			"If the worker crashes, the supervisor kills its remaining processes and ends its term in etcd within\n" +
 			"milliseconds, so other nodes take over immediately. Restarting is left to systemd, Docker or\n" +
 			"Kubernetes. If the supervisor is killed, the worker hands off all resources. Only if both die does\n" +
 			"failover wait for a timeout; see --takeover.",

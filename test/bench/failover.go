@@ -27,7 +27,7 @@ import (
 	"github.com/drm-cluster/drm/test/recorder"
 )
 
-// measureKill times the failover after SIGKILL to a worker, whose supervisor then revokes its leases.
+// measureKill times the failover after SIGKILL to a worker, whose supervisor then ends its term.
 func measureKill(ctx context.Context, s *stage) ([]row, error) {
 	if err := s.populate(ctx); err != nil {
 		return nil, err

@@ -25,7 +25,7 @@ var machineLossFaults = []string{"machine lost", "machine frozen", "packets from
 func nodeFaults() []fault {
 	return []fault{
 		{
-			name: "worker killed", description: "SIGKILL to the worker; its supervisor revokes its leases",
+			name: "worker killed", description: "SIGKILL to the worker; its supervisor ends its term",
 			target: hitsNode, startsNodes: true, bound: boundImmediate, inject: killFault(func(n *fleet.Node) { n.Worker.Kill() }),
 		},
 		{

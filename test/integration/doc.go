@@ -10,6 +10,6 @@
 // The recorder was validated against deliberately broken builds. If the claim is handed off while the runner still
 // runs, and connections take 30 ms to close, TestLeave, TestRollingRestart, TestCordon and TestJoin fail with 15 to 199
 // overlaps. They pass with the same slow connections and a correct build. (If connections close immediately, only the
-// simulation in package cluster detects that bug.) If the supervisor revokes a frozen worker's leases without killing
+// simulation in package cluster detects that bug.) If the supervisor ends a frozen worker's term without killing
 // it, TestPausedWorker fails with one overlap per resource.
 package integration

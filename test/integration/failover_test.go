@@ -162,7 +162,7 @@ func (w *world) checkFrozenOverlaps(r recorder.Record, frozen map[string]recorde
 	w.excused = len(r.Overlaps)
 }
 
-// A node whose standard error is a full pipe still reconnects, and its supervisor still revokes its leases and exits.
+// A node whose standard error is a full pipe still reconnects, and its supervisor still ends its term and exits.
 func TestBlockedLog(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, etcdtest.Start(t).Endpoints(), noExpiry)

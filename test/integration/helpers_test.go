@@ -31,7 +31,7 @@ const (
 	// ttl is long enough that no node is declared dead just because the machine is busy. Tests that wait for leases to
 	// expire run in parallel.
 	ttl = 20 * time.Second
-	// noExpiry is a flag for tests in which leases must be revoked. Waiting for one to expire would exceed waitTimeout.
+	// noExpiry is a flag for tests in which a term must be ended. Waiting for a lease to expire would exceed waitTimeout.
 	noExpiry = "--ttl=1h"
 	// waitTimeout bounds each wait for something that must eventually happen. It is not a performance limit.
 	waitTimeout = 3 * time.Minute

@@ -77,7 +77,7 @@ func newUnprivilegedWorld(t *testing.T, nodes, resources int) *world {
 }
 
 // A node needs only its prefix in etcd, and no privileges on its machine, to hold resources, to kill a frozen worker,
-// and to revoke the leases of a killed one.
+// and to end the term of a killed one.
 func TestUnprivilegedNodes(t *testing.T) {
 	long.SkipUnlessLong(t)
 	t.Parallel()

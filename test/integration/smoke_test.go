@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// The supervisor revokes a killed worker's leases, so that failover doesn't wait for the TTL, and exits. This is the only
+// The supervisor ends a killed worker's term, so that failover doesn't wait for the TTL, and exits. This is the only
 // test of this package that needs no build tag.
 func TestKilledWorker(t *testing.T) {
 	t.Parallel()

@@ -79,7 +79,7 @@ func (c *nodeSet) start(id string) *member {
 	return m
 }
 
-// crash closes a node without hand-offs. Its leases are revoked immediately, as a supervisor does for a crashed worker.
+// crash closes a node without hand-offs. Its leases are revoked immediately, so that failover waits for no TTL.
 func (m *member) crash() { go func() { _ = m.Close() }() }
 
 func (c *nodeSet) observeRequest(op string, took time.Duration, err error) {

@@ -1,8 +1,8 @@
 //go:build unix
 
 // Package supervise runs a node in a worker process, under a supervisor process. When the worker dies, the supervisor
-// releases its leases immediately, so that failover does not wait for their TTL. When the worker hangs past its trust
-// deadline, the supervisor kills it.
+// ends its term immediately, so that failover does not wait for the TTL of its leases. When the worker hangs past its
+// trust deadline, the supervisor kills it.
 //
 //	supervisor ──── starts ────▶ worker
 //	     ▲                          │
@@ -45,7 +45,7 @@ const ExitFenced = 70
 type Options struct {
 	Log     *slog.Logger
 	Signals <-chan os.Signal // forwarded to the worker
-	// Store is used to release the worker's leases. If it is nil, the supervisor connects with the configuration that
+	// Store is used to end the worker's term. If it is nil, the supervisor connects with the configuration that
 	// the worker sends.
 	Store cluster.Store
 	// Reload, if not nil, is called on SIGHUP.
@@ -133,8 +133,8 @@ const (
 	firstShrinkDelay, shrinkInterval = 10 * time.Second, time.Minute
 	// forceStopTimeout is how long a worker may take to exit after a second stop request before it is killed.
 	forceStopTimeout = 5 * time.Second
-	// revokeTimeout limits the release of the worker's leases. Leases that remain expire with their TTL.
-	revokeTimeout = 3 * time.Second
+	// endTermTimeout limits the attempt to end the worker's term. After it, the leases expire with their TTL.
+	endTermTimeout = 3 * time.Second
 	// frozenThreshold is how long before its exit a worker's last renewal must have been for the worker to count as
 	// frozen since that renewal.
 	frozenThreshold = time.Second
@@ -149,7 +149,7 @@ const (
 )
 
 // supervisor watches one worker, and doesn't follow its resources. It kills the worker when its trust deadline passes.
-// When the worker and all of its descendants have exited, it releases the worker's leases.
+// When the worker and all of its descendants have exited, it ends the worker's term.
 type supervisor struct {
 	Options
 	clock      func() cluster.Instant
@@ -168,7 +168,7 @@ type supervisor struct {
 	cause          *crash.Cause // the resource that has crashed the worker, or nil
 }
 
-// watch waits for the worker to exit, kills its remaining descendants, and releases its leases. It returns the
+// watch waits for the worker to exit, kills its remaining descendants, and ends its term. It returns the
 // supervisor's exit code and the worker's status.
 func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
 	defer s.logQueue.Flush()
@@ -202,7 +202,7 @@ func (s *supervisor) watch() (code int, status syscall.WaitStatus) {
 	}
 	for n, g := range s.reportPipe.readLatest() {
 		if len(g.Live) > 0 {
-			s.revokeLeases(n, g, code, exitedAt)
+			s.endTerm(n, g, code, exitedAt)
 		}
 	}
 	s.stores.close()
@@ -308,10 +308,10 @@ func (s *supervisor) checkDeadlines() time.Duration {
 	return checkInterval
 }
 
-// revokeLeases ends the term of the worker's node n in etcd, so that other nodes take over its resources immediately.
-// After a failure the leases expire with their TTL.
-func (s *supervisor) revokeLeases(n int, g *nodeState, code int, exitedAt time.Time) {
-	ctx, cancel := context.WithTimeout(context.Background(), revokeTimeout)
+// endTerm ends the term of the worker's node n in etcd, so that other nodes take over its resources immediately.
+// It marks the term as over, and revokes the leases only if it can't. If both fail, the leases expire with their TTL.
+func (s *supervisor) endTerm(n int, g *nodeState, code int, exitedAt time.Time) {
+	ctx, cancel := context.WithTimeout(context.Background(), endTermTimeout)
 	defer cancel()
 	ids, store := g.Leases(), s.Store
 	if store == nil {

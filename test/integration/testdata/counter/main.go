@@ -15,7 +15,7 @@ func main() {
 	var o drm.Options
 	if len(os.Args) > 1 {
 		drm.Supervise()
-		o.TTL = time.Hour // failover must come from revocation, not expiry
+		o.TTL = time.Hour // failover must come from the supervisor, not from expiry
 	}
 	node, err := drm.Open(context.Background(), o)
 	if err != nil {
