@@ -33,10 +33,11 @@
 //
 // # Packages to import
 //
-// A program needs at most three of the module's packages:
+// A program needs only these of the module's packages:
 //
 //   - This package runs handlers, locks and schedules.
 //   - [github.com/drm-cluster/drm/kinds] adds websockets, webhooks and the other built-in kinds.
+//   - [github.com/drm-cluster/drm/events] has the event, the receipt and the errors of [Node.Publish].
 //   - [github.com/drm-cluster/drm/drmtest] simulates a cluster in a test.
 //
 // The other packages are the parts from which these are built. The repository has a guide in docs/library.md and

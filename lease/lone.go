@@ -16,8 +16,8 @@ import (
 // them lists only itself. So a lone member counts as a cluster of its own, and all other lists are equal, whatever they
 // contain.
 //
-// A cluster that grows from one member, or shrinks to one, thereby changes its identity. This file tells that from a
-// second cluster: no member has the old identity any longer.
+// A cluster that grows from one member, or shrinks to one, gets a new identity. This file tells that from a second
+// cluster: no member has the old identity any longer.
 
 // clusterIdentity tells etcd clusters apart.
 type clusterIdentity struct {

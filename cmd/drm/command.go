@@ -121,7 +121,7 @@ func newExec(p process) *cobra.Command {
 	s.etcdSettings.defineFlags(f)
 	s.commandSettings.defineFlags(cmd)
 	f.Var(&s.wait, "wait", "how long to wait for the lock; 0 tries once, and is the default with --once-in; with --cron, how late a run may start")
-	f.Var((*longDuration)(&s.onceIn), "once-in", "run only if no call of NAME that began within this period has run; choose less than the job's interval")
+	f.Var((*longDuration)(&s.onceIn), "once-in", "run only if no call of NAME that began within this period has run; choose at most half the job's interval")
 	f.StringVar(&s.cron, "cron", "", "schedule: five crontab fields, @daily or @every 90s; in UTC unless prefixed with CRON_TZ=ZONE")
 	f.Var((*longDuration)(&s.finishTimeout), "finish-timeout", "with --cron, how long a run may continue after SIGTERM before it is stopped; a second SIGTERM ends that time")
 	f.IntVar(&s.skipExitCode, "skip-exit-code", 0, "with --once-in, the exit code of the callers that don't run the command")
