@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/drm-cluster/drm/internal/base/limit"
 )
 
 // fakeCluster records when the connections of several nodes are granted.
@@ -228,4 +230,16 @@ func TestMaxConnectionsBlocksNoOtherLimit(t *testing.T) {
 			t.Errorf("want 11 connections, got %d", len(w.granted))
 		}
 	})
+}
+
+// Rest and Resting, which old programs use, share the cooldowns of the built-in kinds.
+func TestRestPausesAllAccountsOfAHost(t *testing.T) {
+	b := NewBudgets(func() int { return 1 }, Meter{})
+	b.Rest("host", time.Hour)
+	if left, _ := limit.FindCooldowns(b).Check("host", "account"); left == 0 {
+		t.Error("an account of the host has no cooldown, want one")
+	}
+	if own, other := b.Resting("host"), b.Resting("other"); own == 0 || other != 0 {
+		t.Errorf("the host rests for %v and another for %v, want about an hour and 0", own, other)
+	}
 }

@@ -94,6 +94,8 @@ func (l *Loop) report(c cluster.Condition) {
 
 // SinkTrouble reports the result of an attempt to write to the sink. A sink error takes precedence over any other
 // condition. SinkTrouble is the callback for sink.Set.Open, and must be called only during a poll.
+//
+// Deprecated: Deliver through a sink.Buffer, which reports the errors of its sink itself.
 func (l *Loop) SinkTrouble(err error) {
 	switch {
 	case err != nil:

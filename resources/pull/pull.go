@@ -2,7 +2,7 @@
 //
 // The package polls external HTTP servers while respecting their rate limits. All polling kinds share it.
 //
-//	Loop ─▶ schedule ─▶ the kind's poll ─▶ Loop.Get: host limit ─▶ conditional request ─▶ unchanged, or body
+//	Loop ─▶ schedule ─▶ the kind's poll ─▶ Loop.Ask: host limit ─▶ conditional request ─▶ unchanged, or body
 //	            ▲                                                          │
 //	            └──────────────── delay that the server requests ◀─────────┘
 //

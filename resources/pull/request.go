@@ -65,11 +65,15 @@ type Question struct {
 }
 
 // Get is like Ask, with the spec's body and without streaming.
+//
+// Deprecated: Use Ask.
 func (l *Loop) Get(ctx context.Context, url string, v Validators) (*Answer, error) {
 	return l.Ask(ctx, Question{URL: url, Body: []byte(l.spec.Body), Validators: v})
 }
 
 // Address returns the spec's URL with its secrets filled in. The error is a *Trouble.
+//
+// Deprecated: Use the method Address of the Spec.
 func (l *Loop) Address() (string, error) {
 	to, err := l.spec.Address()
 	if err != nil {
