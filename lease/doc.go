@@ -36,6 +36,7 @@
 // or has no leader.
 //
 //	store.go      Open, Close, Grant, Revoke
+//	inspect.go    listing, inspecting and extending leases on which no claim depends
 //	keepalive.go  renewal rounds and their streams; how long a lease has not been renewed
 //	election.go   raft terms: noticing an election, recognizing a deposed leader's acks, and the leader's tenure
 //	commit.go     transactions, including those that etcd applies despite a NOSPACE error
@@ -58,9 +59,11 @@
 //	restore.go    detection of a restored etcd
 //	login.go      credentials and auth tokens
 //	config.go     settings and TLS
+//	certificates.go  the members' certificates, and the errors that they cause
 //	check.go      version, permission and alarm checks
 //	errors.go     classification of etcd's errors, and advice for operators
 //	life.go       proof that a process has exited
+//	clock.go      Boottime, in a file for each platform; for Linux, beside the proof of an exit
 //
 // # Freshness
 //

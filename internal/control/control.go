@@ -16,13 +16,20 @@
 //	                                     change.go    their writes, in batches
 //	                                     origin.go    whether a resource was pruned and put back
 //	                                     account.go   whether a stored position is of another account
+//	                                     find.go      a snapshot for one resource
+//	                                     reporter.go  storing the states that handlers report
+//	                                     saved.go     which saved values belong to a resource
+//	                                     sweep.go     deleting what removed custom resources have left
+//	                                     balance.go   pending moves, corrected for crash loops
+//	                                     limit.go     parsing --limit
+//	                                     send.go      why a message was not sent on a websocket
 //	                                     etcd.go      a Client with its own connection
 //
 // Schedules have a stored record (schedule_record.go, once_record.go) and one report (schedule_report.go).
 //
-// Operations (spec.go, pause.go, retry.go, apply.go, sync.go, cordon.go, drain.go, locks.go, once.go, schedule.go,
-// publish.go) return values and print nothing. They need only the store, so they work without a live node. The package
-// links no built-in kind: see Kind.
+// Operations (spec.go, pause.go, retry.go, apply.go, apply_wait.go, sync.go, cordon.go, drain.go, locks.go, once.go,
+// schedule.go, publish.go) return values and print nothing. They need only the store, so they work without a live node.
+// The package links no built-in kind: see Kind.
 package control
 
 import (

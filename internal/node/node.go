@@ -10,6 +10,8 @@
 //	extension.go  registering runners and an Extension
 //	singleton.go  the kind singleton
 //	run.go        Run: the loop and the services beside it
+//	queued.go     recording the runs of built-in kinds that wait for their turn
+//	starting.go   runs of drm work, which count as starting until their first report
 //	pending.go    logging why a resource is not running
 //	cron.go       scheduled runs
 //	fence.go      reporting deadlines to the supervisor, and exiting when one has passed
