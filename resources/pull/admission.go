@@ -56,6 +56,11 @@ func (x *exchange) prepare(ctx context.Context) error {
 	return x.acquireHost(ctx)
 }
 
+func (l *Loop) describeHostLimit() pipeline.HostLimit {
+	s := &l.spec.HostLimit
+	return pipeline.HostLimit{Group: s.Group, Host: l.group, Rate: s.Rate, Concurrency: s.Concurrency}
+}
+
 // acquireHost waits for host_limit, and sets x.releaseHost. It reports StateBehind if the wait is long.
 func (x *exchange) acquireHost(ctx context.Context) error {
 	defer func(began time.Time) { x.queueTime += time.Since(began) }(time.Now())
@@ -64,9 +69,9 @@ func (x *exchange) acquireHost(ctx context.Context) error {
 			x.logAndSetCondition(x.hostLimitCondition())
 		}
 	})()
-	hostLimit := pipeline.HostLimit{Group: x.group, Rate: x.spec.HostLimit.Rate}
-	if !x.isStreaming() { // some servers send no headers before the first event
-		hostLimit.Concurrency = x.spec.HostLimit.Concurrency
+	hostLimit := x.describeHostLimit()
+	if x.isStreaming() { // some servers send no headers before the first event
+		hostLimit.Concurrency = 0
 	}
 	release, err := hostLimit.Await(ctx, x.set.o.Budgets, &x.set.o.Meter, x.timedOut)
 	if err == nil {

@@ -88,6 +88,7 @@ func (l *Loop) UseTokens(cache *tokens.Cache) {
 // *Trouble. Each poll runs on a temporary goroutine, so that idle loops keep small stacks.
 func (l *Loop) Run(poll func(began time.Time) (Outcome, error)) error {
 	defer l.closeStream()
+	defer l.describeHostLimit().Join(l.set.o.Budgets)()
 	for {
 		if err := resources.Wait(l.ctx, time.Until(l.nextPollAt)); err != nil {
 			return err

@@ -1,12 +1,10 @@
 package webhook
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/times"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
-	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/resources/post"
 )
 
@@ -234,14 +232,18 @@ func (p *hostPermits) releaseOne() {
 // longHostWait is the time after which a wait for host_limit shows in the status.
 const longHostWait = 10 * time.Second
 
+func (a *admission) describeHostLimit() pipeline.HostLimit {
+	s := &a.spec.HostLimit
+	return pipeline.HostLimit{Group: s.Group, Host: a.pacer.host, IsWebhook: true, Rate: s.Rate, Concurrency: s.Concurrency}
+}
+
 // requestHostPermit requests one permit if a delivery is waiting for it.
 func (a *admission) requestHostPermit() {
 	if a.shortage != needsHostPermit || a.host.pending {
 		return
 	}
 	a.host.pending = true
-	s, isRetry := a.spec.HostLimit, a.pacer.unanswered.HasBegun()
-	limit := pipeline.HostLimit{Group: cmp.Or(s.Group, resources.HostOf(a.spec.URL)), Rate: s.Rate, Concurrency: s.Concurrency}
+	limit, isRetry := a.describeHostLimit(), a.pacer.unanswered.HasBegun()
 	a.group.Go(func() {
 		stop := times.CallAfter(longHostWait, func() { a.grants <- grant{kind: hostDelayed} })
 		release, err := limit.Await(a.ctx, a.budgets, &a.meter, isRetry)

@@ -96,6 +96,7 @@ const firstWriteDelay = 100 * time.Millisecond
 func (lp *loop) run() error {
 	defer lp.reportUnrecorded()
 	defer lp.status.setGauges(gauges{})
+	defer lp.admission.describeHostLimit().Join(lp.budgets)()
 	defer lp.admission.close()
 	defer lp.reader.adoptSkips() // removes the run from lazyCursors
 	defer lp.group.Wait()

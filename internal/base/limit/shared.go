@@ -4,6 +4,7 @@ package limit
 // has no exported fields or methods, because those would become part of that released type.
 type Shared struct {
 	groups    Groups
+	ceilings  Ceilings
 	cooldowns Cooldowns
 }
 
@@ -14,6 +15,9 @@ func (s *Shared) findShared() *Shared { return s }
 
 // FindGroups returns the node's Groups.
 func FindGroups(o Owner) *Groups { return &o.findShared().groups }
+
+// FindCeilings returns the node's Ceilings.
+func FindCeilings(o Owner) *Ceilings { return &o.findShared().ceilings }
 
 // FindCooldowns returns the node's Cooldowns.
 func FindCooldowns(o Owner) *Cooldowns { return &o.findShared().cooldowns }

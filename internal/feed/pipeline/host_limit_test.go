@@ -9,7 +9,7 @@ import (
 	"github.com/drm-cluster/drm/resources"
 )
 
-// Requests that never end take what their own limit allows, and leave the rest to later ones.
+// Requests that never end take what their own limit allows, and leave the rest of the highest to later ones.
 func TestHostLimitIsShared(t *testing.T) {
 	rate := resources.Rate{N: 5, Per: time.Minute}
 	for name, test := range map[string]struct {
@@ -19,15 +19,20 @@ func TestHostLimitIsShared(t *testing.T) {
 	}{
 		"same concurrency":  {HostLimit{Concurrency: 2}, HostLimit{Concurrency: 2}, false, [2]int64{2, 0}},
 		"retries":           {HostLimit{Concurrency: 2}, HostLimit{Concurrency: 2}, true, [2]int64{1, 1}},
-		"other concurrency": {HostLimit{Concurrency: 2}, HostLimit{Concurrency: 7}, false, [2]int64{2, 7}},
+		"other concurrency": {HostLimit{Concurrency: 2}, HostLimit{Concurrency: 7}, false, [2]int64{2, 5}},
 		"other group":       {HostLimit{Concurrency: 2}, HostLimit{Group: "g", Concurrency: 2}, false, [2]int64{2, 2}},
+		"rate on some":      {HostLimit{Concurrency: 2}, HostLimit{Rate: rate, Concurrency: 2}, false, [2]int64{2, 0}},
 		"same rate":         {HostLimit{Rate: rate}, HostLimit{Rate: rate, Concurrency: 2}, false, [2]int64{4, 0}},
-		"other rate":        {HostLimit{Rate: rate}, HostLimit{Rate: resources.Rate{N: 5, Per: time.Second}}, false, [2]int64{4, 10}},
+		"higher rate":       {HostLimit{Rate: rate}, HostLimit{Rate: resources.Rate{N: 5, Per: time.Second}}, false, [2]int64{4, 10}},
+		"lower rate":        {HostLimit{Rate: rate}, HostLimit{Rate: resources.Rate{N: 4, Per: time.Minute}}, false, [2]int64{4, 0}},
+		"other kind":        {HostLimit{Concurrency: 2}, HostLimit{IsWebhook: true, Concurrency: 2}, false, [2]int64{2, 2}},
+		"named by both":     {HostLimit{Group: "g", Rate: rate}, HostLimit{Group: "g", IsWebhook: true, Rate: rate}, false, [2]int64{4, 0}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			budgets := resources.NewBudgets(func() int { return 1 }, resources.Meter{})
 			var admitted [2]atomic.Int64
 			for i, l := range []HostLimit{test.first, test.later} {
+				defer l.Join(budgets)()
 				for range 10 {
 					go func() {
 						if _, err := l.Await(t.Context(), budgets, &resources.Meter{}, i == 0 && test.areRetries); err == nil {
