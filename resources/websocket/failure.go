@@ -124,7 +124,9 @@ func (s *session) closeFailure(closed *websocket.CloseError) *failure {
 	}
 	cause := newFailure(s.spec.closePolicy(closed.Code), "%s", what).withVerdict(s.classifyClose(closed))
 	if s.rejectsCredentials(closed.Code) {
+		usual := cause.Retry // some servers also use the code for a passing error
 		cause.RejectCredentials()
+		cause.Retry = usual
 	}
 	return cause
 }

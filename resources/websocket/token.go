@@ -36,13 +36,14 @@ const unauthorized, privateUnauthorized = 3000, 4401
 const loginPeriod = 5 * time.Second
 
 // rejectsCredentials reports whether a close code is the server's refusal of the spec's fixed credentials. It is not if
-// the spec says what the code means, or if another request has accepted them.
+// the spec has none or says what the code means, or if another request has accepted them.
 func (s *session) rejectsCredentials(code int) bool {
 	codes := &s.spec.CloseCodes
 	isDeclared := len(s.spec.relinks) > 0 || slices.Contains(slices.Concat(codes.Fatal, codes.NoResume, codes.Slow), code)
 	wereAccepted := s.spec.Auth.NeedsToken() || s.spec.URLFrom != nil || len(s.spec.Requests) > 0
 	isEarly := !s.established || time.Since(s.openedAt) < loginPeriod
-	return (code == unauthorized || code == privateUnauthorized) && isEarly && !isDeclared && !wereAccepted
+	return (code == unauthorized || code == privateUnauthorized) && isEarly && !isDeclared && !wereAccepted &&
+		s.feed.Tokens.Secrets.HashCredentials() != ""
 }
 
 // hasLogin reports whether the handshake relies on a login: its own, or the one for which url_from issues the URL.

@@ -120,6 +120,21 @@ func TestOnlyAStatedExpiryShortensMaxLifetime(t *testing.T) {
 	}
 }
 
+// A server that closes with 3000 while it restarts gets the next attempt as soon as after any other code. Without a
+// key, nothing can have been rejected.
+func TestCloseCodeKeepsTheBackoff(t *testing.T) {
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		_ = conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(3000, ""), noDeadline)
+		_ = readUntilClosed(conn)
+	})
+	public, _, _ := strings.Cut(url, "?")
+	for url, want := range map[string]string{url: resources.StateAuthFailed, public: resources.StateBackingOff} {
+		if c := start(t, url, "").awaitProblem(); c.State != want || time.Until(c.NextTry) > 2*time.Second {
+			t.Errorf("%s: got %+v, want %s with an attempt within reconnect.initial", url, c, want)
+		}
+	}
+}
+
 func TestWhatMeansAuthFailed(t *testing.T) {
 	refuse := func(status int, body string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) { http.Error(w, body, status) }
