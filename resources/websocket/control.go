@@ -97,10 +97,11 @@ func (r *resubscribeState) nextAt() time.Time {
 	return r.dueAt
 }
 
-// scheduleResubscribe schedules resending the subscriptions, and shows the server's message in the status. It does
-// nothing during the handshake, which precedes all subscriptions.
+// scheduleResubscribe schedules resending the subscriptions, and shows the server's message in the status. During the
+// handshake it only makes sure that the subscriptions follow, which they otherwise don't after resume.send.
 func (s *session) scheduleResubscribe(field string, m received) {
 	if !s.established {
+		s.mustSubscribe = true
 		return
 	}
 	if s.resub == nil {

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/gorilla/websocket"
 
@@ -47,6 +48,29 @@ func TestResubscribeDuringHandshake(t *testing.T) {
 	h := start(t, url, `, "handshake": [{"expect": "data.ok == true"}], "control": [{"when": "data.error != nil", "do": "resubscribe"}]`)
 	if c := h.awaitProblem(); c.State != resources.StateBackingOff || !strings.Contains(c.Err.Error(), "try later") {
 		t.Errorf("got %+v, want backing_off with the server's message", c)
+	}
+}
+
+// A server may say in the handshake that it has dropped the subscriptions of the session that is being resumed.
+func TestResubscribeBeforeResume(t *testing.T) {
+	asked := make(chan any, 100)
+	url := serveWebsocket(t, func(conn *websocket.Conn, _ *http.Request) {
+		writeTexts(conn, `{"hello": true, "dropped": true}`)
+		op := readJSON(t, conn)["op"]
+		if asked <- op; op == "resume" {
+			asked <- readJSON(t, conn)["op"]
+			_ = readUntilClosed(conn)
+		}
+		writeTexts(conn, `{"session": "s1"}`)
+	})
+	s := newMemoryState(t)
+	launch(t, setup{url: url, book: s.book, claim: s.claim("n1", "", time.Time{}), fields: `,
+		"handshake": [{"expect": "data.hello == true"}], "subscribe": [{"op": "subscribe"}], "reconnect": {"initial": "100ms"},
+		"resume": {"capture": {"session": "data.session"}, "send": {"op": "resume"}}, "control": [{"when": "data.dropped == true", "do": "resubscribe"}]`})
+	for _, want := range []string{"subscribe", "resume", "subscribe"} {
+		if got := receive(t, asked, "got no message, want "+want); got != want {
+			t.Fatalf("got %v, want %s", got, want)
+		}
 	}
 }
 

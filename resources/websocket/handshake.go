@@ -38,7 +38,10 @@ func (s *session) establish() error {
 	if resuming && len(s.spec.Resume.Send) > 0 {
 		err := s.sendTemplate(s.spec.Resume.Send, exprEnv{Resume: s.resume.values()})
 		s.established = true
-		return err
+		if err != nil || !s.mustSubscribe {
+			return err
+		}
+		return s.subscribe()
 	}
 	if !resuming {
 		if err := s.subscribeHTTP(greeting); err != nil {

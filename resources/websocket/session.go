@@ -25,6 +25,7 @@ type session struct {
 	stepDeadline    time.Time // deadline of the current handshake step; zero after the handshake
 	established     bool      // the handshake is done, so sends wait for send_rate without blocking reads
 	resumed         bool      // the server was asked to resume a session
+	mustSubscribe   bool      // a resubscribe rule has matched during the handshake
 	greeted         bool      // a message has arrived
 	exprErrorLogged bool      // an expression error was logged on this connection
 	sizeHint        int       // clamped size of the last message, to size the next buffer

@@ -21,7 +21,7 @@ var websocketMutants = []mutant{
 	},
 	{
 		rule: "A session that was not resumed causes a gap.", broken: "asking to resume counts as resumed",
-		edits: []edit{{"resources/websocket/handshake.go", "s.established = true\n\t\treturn err", "s.established, s.gap = true, nil\n\t\treturn err"}},
+		edits: []edit{{"resources/websocket/handshake.go", "s.established = true\n\t\tif err", "s.established, s.gap = true, nil\n\t\tif err"}},
 		in:    "resources/websocket", test: "TestSessionsThatEnd", output: `want a gap without from`,
 	},
 	{
