@@ -5,19 +5,25 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/drm-cluster/drm/internal/base/lazy"
 )
 
 // The members with which APIs report an error in a response with the status 200, spelled as by normalizeName. The text
-// of a message may differ among good pages, so only its presence counts.
+// of a message may differ among good pages, so only its presence counts, unless it matches failureStatus.
 var (
 	statusMembers = strings.Fields(`code errcode errno error errorcode errors ok resultcode ret retcode status statuscode
 		success`)
 	messageMembers = strings.Fields("detail errmsg errormessage errormsg message msg")
 )
+
+// failureStatus matches a status or a message with which no server ends a list.
+var failureStatus = regexp.MustCompile(`(?i)^"?(401|403|429|5\d\d)"?$|` +
+	`rate.?limit|quota|too.?many|throttl|slow.?down|busy|time.?out|unavailable|internal|unauthori|forbidden|try.?again`)
 
 // itemTotalMembers are the members that may count the items of all pages.
 var itemTotalMembers = strings.Fields("count total totalcount totalelements totalitems totalresults")
@@ -45,9 +51,10 @@ func readEnvelope(p Page, number int) envelope {
 			e.hasPagination = true
 		case slices.Contains(itemTotalMembers, name):
 			e.itemTotal = max(e.itemTotal, total)
-		case slices.Contains(messageMembers, name) && !isEmpty(value):
-			e.statuses[path] = "set"
-		case slices.Contains(statusMembers, name) && !isEmpty(value):
+		case isEmpty(value):
+		case slices.Contains(messageMembers, name):
+			e.statuses[path] = cmp.Or(quoteFailure(value), "set")
+		case slices.Contains(statusMembers, name):
 			e.statuses[path] = describeStatus(value)
 		}
 	})
@@ -66,6 +73,15 @@ func describeStatus(value any) string {
 	}
 }
 
+// quoteFailure returns the words of a message that match failureStatus, in quotes, or "".
+func quoteFailure(message any) string {
+	text, _ := lazy.Open(message).(string)
+	if found := failureStatus.FindString(text); found != "" {
+		return strconv.Quote(found)
+	}
+	return ""
+}
+
 // isEmpty reports whether a JSON value is null, "", [] or {}.
 func isEmpty(value any) bool {
 	switch v := lazy.Open(value).(type) {
@@ -81,9 +97,9 @@ func isEmpty(value any) bool {
 // CheckEmptyPage returns an error if the current page p, which has no items, seems to be an error with the status 200
 // instead of the end of the list. hasList says whether the expression items, given as text, has returned a list.
 //
-// Unless the page before has announced more, any status may be the server's way to end a list. A link or a token alone
-// doesn't promise more items: many servers give one with every full page, and Go encodes the empty list after it as
-// null.
+// Many servers end a list with a status of their own, so an unknown one is suspect only where a flag or a page count has
+// promised a list that is missing. A link or a token promises nothing: many servers give one with every full page, and
+// Go encodes the empty list after it as null.
 func (pg *Pager) CheckEmptyPage(p Page, hasList bool, items string) error {
 	before := pg.prevEnvelope
 	wasAnnounced := before.hasNext || !before.hasPagination && (pg.plan.hasNext || pg.plan.pageType != ByPage || before.itemTotal > pg.itemsRead)
@@ -93,11 +109,13 @@ func (pg *Pager) CheckEmptyPage(p Page, hasList bool, items string) error {
 	now := readEnvelope(p, pg.Number)
 	changed := slices.DeleteFunc(slices.Sorted(maps.Keys(now.statuses)), func(path string) bool { return now.statuses[path] == before.statuses[path] })
 	isTested := slices.ContainsFunc(changed, func(path string) bool { return strings.Contains(strings.ReplaceAll(items, "?.", "."), path) })
+	failed := slices.IndexFunc(changed, func(path string) bool { return failureStatus.MatchString(now.statuses[path]) })
+	isNotFound := slices.ContainsFunc(changed, func(path string) bool { return strings.Trim(now.statuses[path], `"`) == "404" })
 	switch {
-	case len(changed) > 0 && (!hasList || !isTested):
+	case failed >= 0 && (!hasList || !isTested):
 		return fmt.Errorf("the page has no items and seems to report an error: %.100s is %s, unlike on the page before; "+
-			"if the list normally ends like that, let items test %.100[1]s and return []", changed[0], now.statuses[changed[0]])
-	case !hasList && before.promise != "" && !now.hasPagination && !now.hasNext:
+			"if the list normally ends like that, let items test %.100[1]s and return []", changed[failed], now.statuses[changed[failed]])
+	case !hasList && before.promise != "" && !isNotFound && (len(changed) > 0 || !now.hasPagination && !now.hasNext):
 		return fmt.Errorf("the page has no list, although %.100s of the page before announced more; "+
 			"if the list normally ends like that, let items return [] for it, as ?? [] does", before.promise)
 	}
