@@ -49,6 +49,7 @@ import (
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/base/scan"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
+	"github.com/drm-cluster/drm/internal/feed/memory"
 	"github.com/drm-cluster/drm/internal/feed/notice"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/stream"
@@ -135,7 +136,8 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 		return nil, cluster.Permanent(err)
 	}
 	p := &poller{ctx: ctx, spec: s, store: &store{spec: s, runState: r.kind.Book.Page(c), held: c.Held}}
-	p.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies, Sink: nameSink(c.Spec)}
+	p.memory = footprint.Reservation{Bodies: &footprint.ProcessBodies, Spare: memory.FindResponseSpare()}
+	p.memory.Sink, p.memory.Host = nameSink(s, c.Spec)
 	p.store.sinkHash = shortHash(p.memory.Sink, s.Transform.String())
 	if err := p.store.load(r.kind.Book, c); err != nil {
 		return nil, err
@@ -152,12 +154,14 @@ func (r *Runner) newPoller(ctx context.Context, c cluster.Claim) (_ *poller, err
 	return p, nil
 }
 
-// nameSink returns a name that specs share if they have the same sink. Another path or other credentials at the same
-// host may belong to another customer.
-func nameSink(spec []byte) string {
-	fields, _ := scan.Members(spec)
+// nameSink returns a name that specs share if they have the same sink, and one that they share if their sinks have the
+// same host. Another path or other credentials at that host may belong to another customer. raw is the text of s.
+func nameSink(s *spec, raw []byte) (sink, host string) {
+	fields, _ := scan.Members(raw)
 	sum := sha256.Sum256(fields["sink"])
-	return string(sum[:8])
+	fields, _ = scan.Members(fields["sink"])
+	address, _ := scan.Text(fields["url"])
+	return string(sum[:8]), s.Sink.Type() + " " + resources.HostOf(address)
 }
 
 // close closes the feed's buffer, and stores what the sink has accepted since the last poll.

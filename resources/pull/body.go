@@ -97,23 +97,29 @@ func (x *exchange) readBody(ctx context.Context, header http.Header) ([]byte, er
 		}
 		limited, length = io.MultiReader(bytes.NewReader(start), limited), maxBody
 	}
-	spooled, length, err := x.stream.Memory.Spool(ctx, limited, min(length, maxBody))
+	most := min(length, maxBody)
+	spooled, length, err := x.stream.Memory.Spool(ctx, limited, most, func() error { return x.awaitTurn(ctx, most, false) })
 	if err := cmp.Or(err, x.spec.checkBodySize(length)); err != nil {
 		return nil, err
 	}
 	if x.stream.Memory != nil {
-		defer limit.Pause(ctx)()
-		defer time.AfterFunc(maxHostWait, x.releaseHost).Stop()
-		if x.outlastsStop() {
-			ctx = x.claim.Held
-		}
-		if err := x.stream.Memory.Acquire(ctx, length, x.showWait); err != nil {
+		if err := x.awaitTurn(ctx, length, x.outlastsStop()); err != nil {
 			return nil, err
 		}
 	}
 	body := make([]byte, length)
 	_, err = io.ReadFull(spooled, body)
 	return body, err
+}
+
+// awaitTurn waits for x.stream.Memory, while the timeout of ctx stands still. With outlastsStop, it waits until Claim.Held ends.
+func (x *exchange) awaitTurn(ctx context.Context, size int, outlastsStop bool) error {
+	defer limit.Pause(ctx)()
+	defer time.AfterFunc(maxHostWait, x.releaseHost).Stop()
+	if outlastsStop {
+		ctx = x.claim.Held
+	}
+	return x.stream.Memory.Acquire(ctx, size, x.showWait)
 }
 
 // outlastsStop reports whether a complete response is kept until Claim.Held ends, although the run has stopped. That of

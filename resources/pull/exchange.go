@@ -175,7 +175,9 @@ func (x *exchange) openBody(ctx context.Context, resp *post.Response) (err error
 		}
 		if probe {
 			x.releaseHost()
-			body, stop := x.stream.Probe(ctx, x.body, x.spec.streamLimits())
+			body, stop := x.stream.Probe(ctx, x.body, x.spec.streamLimits(), func() error {
+				return x.awaitTurn(ctx, int(x.spec.MaxBody), false)
+			})
 			x.body, x.cleanups = body, append(x.cleanups, stop)
 		}
 		x.answer.Streamed = x.isStreaming()

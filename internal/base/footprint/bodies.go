@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/times"
@@ -17,6 +18,8 @@ const (
 	bodyBudget = 12 << 20
 	// A turn lasts while its holder waits for a server or a sink for up to maxWait at a time, and maxPatience in all.
 	maxWait, maxPatience = time.Second, 5 * time.Second
+	// maxRequestWait is how long a turn lasts for a request. It lets a slow server have many requests open.
+	maxRequestWait = 100 * time.Millisecond
 	// delayPerMiB lets smaller responses overtake a waiting one for that long.
 	delayPerMiB = 5 * time.Second
 	// longWait is the time after which a wait is explained.
@@ -30,15 +33,18 @@ var errLongWait = errors.New("waiting for memory: other large responses are bein
 //
 //	last response was large: wait ─▶ request ─▶ download, compressed if it has no turn (spool.go) ─▶ wait ─▶ handling
 //
-// A download never waits, because its server may give up, and may not hand the same data out again.
+// A download waits only if others have used up Reservation.Spare, because its server may give up, and may not hand the
+// same data out again.
 //
 // A response whose sink keeps it waiting is stalled, and its turn passes on. It still has its memory, so stalled
 // responses beyond the budget hold back the others for the same sink. They do that for a limited time, since the sink
 // may refuse only them. That time doubles with each further budget, so an outage of an hour costs about ten.
+// Stalled responses beyond Reservation.Spare do the same for all sinks of their host, which is then probably down.
 type Bodies struct {
 	mu       sync.Mutex
 	holders  []*Reservation
 	waiters  []*Reservation // by dueAt
+	spooled  atomic.Int64   // the sum of Reservation.spooled
 	admitted chan struct{}  // wakes the GCTuner; may be nil
 }
 
@@ -49,22 +55,30 @@ var ProcessBodies = Bodies{admitted: make(chan struct{}, 1)}
 type Reservation struct {
 	Bodies *Bodies
 	Sink   string // equal for responses that go to the same place
+	Host   string // equal for sinks that may be down together
+	// Spare is the memory for responses without a turn, in bytes: once for those that wait, and once for the stalled ones
+	// of each Host. 0 means unlimited.
+	Spare int64
 
 	lastSize   int           // of the last response, if that was large
+	spooled    int64         // the memory of a response that Spool has read and that has had no turn since
 	inUse      bool          // it may be among the holders or waiters
 	stopExpiry func()        // not nil during a turn for a response that is not complete yet
 	waited     time.Duration // for the sink
 
 	// Bodies.mu guards these.
-	granted        chan struct{}
-	size           int
-	dueAt          time.Time
-	isStalled      bool
-	holdsBackUntil time.Time
+	granted   chan struct{}
+	size      int
+	dueAt     time.Time
+	isStalled bool
+	holdsBack holdBack
 }
 
+// holdBack says until when a stalled response holds back the others for its Sink, and for its Host.
+type holdBack struct{ sinkUntil, hostUntil time.Time }
+
 // AwaitRoom is called before a request. If the last response was large, it waits like Acquire for the turn of another
-// such response. That turn ends unless Acquire follows within maxWait.
+// such response. That turn ends unless the response arrives within maxRequestWait.
 func (r *Reservation) AwaitRoom(ctx context.Context, onWait func(reason error)) error {
 	if r.lastSize == 0 {
 		return nil
@@ -72,13 +86,14 @@ func (r *Reservation) AwaitRoom(ctx context.Context, onWait func(reason error)) 
 	if err := r.Acquire(ctx, r.lastSize, onWait); err != nil {
 		return err
 	}
-	r.lastSize, r.stopExpiry = 0, times.CallAfter(maxWait, r.leave)
+	r.lastSize, r.stopExpiry = 0, times.CallAfter(maxRequestWait, r.leave)
 	return nil
 }
 
 // Acquire waits until a response of the given size may be handled, or returns the cause of ctx. If that is not now, it
 // calls onWait with nil, and after a long time with the reason.
 func (r *Reservation) Acquire(ctx context.Context, size int, onWait func(reason error)) error {
+	defer r.setSpooled(0)
 	if r.lastSize = size; r.requestTurn(size) {
 		return nil
 	}
@@ -130,28 +145,41 @@ func (r *Reservation) AwaitSink(wait func() error) error {
 	defer func() {
 		stop()
 		r.waited += time.Since(began)
-		r.Bodies.update(func() { r.isStalled, r.holdsBackUntil = false, time.Time{} })
+		r.Bodies.update(func() { r.isStalled, r.holdsBack = false, holdBack{} })
 	}()
 	return wait()
 }
 
-// markStalled passes the turn of r on, and holds back the responses for its sink if too many are stalled.
+// markStalled passes the turn of r on, and holds back the responses for its sink or host if too many are stalled.
 func (r *Reservation) markStalled() {
-	const maxDoublings = 16
 	b := r.Bodies
 	b.update(func() {
 		r.isStalled = true
-		if stalled := b.sumSizes(func(h *Reservation) bool { return h.isStalled && h.Sink == r.Sink }); stalled > bodyBudget {
-			d := maxPatience << min(stalled/bodyBudget, maxDoublings)
-			r.holdsBackUntil = time.Now().Add(d)
-			time.AfterFunc(d, func() { b.update(func() {}) })
+		ofSink := b.sumSizes(func(h *Reservation) bool { return h.isStalled && h.Sink == r.Sink })
+		r.holdsBack.sinkUntil = b.scheduleAdmission(int64(ofSink) - bodyBudget)
+		if r.Spare > 0 {
+			ofHost := b.sumSizes(func(h *Reservation) bool { return h.isStalled && h.Host == r.Host })
+			r.holdsBack.hostUntil = b.scheduleAdmission(int64(ofHost) - max(r.Spare, bodyBudget))
 		}
 	})
 }
 
+// scheduleAdmission returns until when stalled responses that exceed their limit by excess bytes hold others back, or
+// zero, and admits those then.
+func (b *Bodies) scheduleAdmission(excess int64) time.Time {
+	const maxDoublings = 16
+	if excess <= 0 {
+		return time.Time{}
+	}
+	d := maxPatience << min(1+excess/bodyBudget, maxDoublings)
+	until := time.Now().Add(d)
+	time.AfterFunc(d, func() { b.update(func() {}) })
+	return until
+}
+
 // Release says that the response is no longer in memory. It may be called at any time.
 func (r *Reservation) Release() {
-	if r.inUse {
+	if r.setSpooled(0); r.inUse {
 		r.cancelExpiry()
 		r.leave()
 		r.inUse = false
@@ -173,7 +201,9 @@ func (b *Bodies) update(change func()) {
 	change()
 	now := time.Now()
 	isFree := func(r *Reservation) bool {
-		return !slices.ContainsFunc(b.holders, func(h *Reservation) bool { return now.Before(h.holdsBackUntil) && h.Sink == r.Sink })
+		return !slices.ContainsFunc(b.holders, func(h *Reservation) bool {
+			return now.Before(h.holdsBack.sinkUntil) && h.Sink == r.Sink || now.Before(h.holdsBack.hostUntil) && h.Host == r.Host
+		})
 	}
 	for {
 		i := slices.IndexFunc(b.waiters, isFree)

@@ -3,6 +3,7 @@ package footprint
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -17,14 +18,16 @@ import (
 // turns records when responses of 10 MiB are admitted, in virtual time.
 type turns struct {
 	bodies Bodies
+	spare  int64
 	polls  sync.WaitGroup
 	got    []*string
 }
 
-// start adds a response that takes work to handle, and then waits for its sink in the given steps.
+// start adds a response that takes work to handle, and then waits for its sink in the given steps. The sink's first
+// letter is its host.
 func (p *turns) start(ctx context.Context, sink string, work time.Duration, waits ...time.Duration) {
 	result, began := new(string), time.Now()
-	r := &Reservation{Bodies: &p.bodies, Sink: sink}
+	r := &Reservation{Bodies: &p.bodies, Sink: sink, Host: sink[:1], Spare: p.spare}
 	p.got = append(p.got, result)
 	p.polls.Go(func() {
 		err := r.Acquire(ctx, 10<<20, func(error) {})
@@ -78,7 +81,50 @@ func TestStalledBodiesHoldBackOnlyTheirSink(t *testing.T) {
 	})
 }
 
-// A poll that has had a large response waits before its next request, and then delays others for a second at most.
+// Blocked sinks at one host hold each other back once they have used up the spare memory, and no other host.
+func TestStalledBodiesHoldBackTheirHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := turns{spare: 25 << 20}
+		for i := range 5 {
+			p.start(t.Context(), fmt.Sprint("b/", i), 0, time.Hour)
+		}
+		p.start(t.Context(), "healthy", time.Second)
+		p.expect(t, "0s", "1s", "2s", "13s", "34s", "3s")
+	})
+}
+
+// Downloads without a turn go on until they have used up the spare memory, and all arrive whole.
+func TestSpoolWaitsBeyondTheSpareMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size, spare = 2 << 20, 3 << 20
+		var bodies Bodies
+		var polls sync.WaitGroup
+		holder := &Reservation{Bodies: &bodies}
+		_ = holder.Acquire(t.Context(), bodyBudget, func(error) {})
+		for range 5 {
+			polls.Go(func() {
+				r := &Reservation{Bodies: &bodies, Spare: spare}
+				defer r.Release()
+				awaitTurn := func() error { return r.Acquire(t.Context(), size, func(error) {}) }
+				if _, length, err := r.Spool(t.Context(), io.LimitReader(rand.Reader, size), size, awaitTurn); length != size || err != nil {
+					t.Errorf("want %d bytes, got %d and %v", size, length, err)
+				}
+				_ = awaitTurn()
+			})
+			synctest.Wait()
+		}
+		if got := bodies.spooled.Load(); got < spare || got > spare+2*chunkSize {
+			t.Errorf("want about %d bytes in memory, got %d", spare, got)
+		}
+		holder.Release()
+		if polls.Wait(); bodies.spooled.Load() != 0 {
+			t.Errorf("want no bytes in the end, got %d", bodies.spooled.Load())
+		}
+	})
+}
+
+// A poll that has had a large response waits before its next request, and then delays others only briefly, however
+// slow its server is.
 func TestKnownLargeResponseWaitsBeforeItsRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p turns
@@ -90,7 +136,7 @@ func TestKnownLargeResponseWaitsBeforeItsRequest(t *testing.T) {
 			t.Errorf("want room after a minute, got %v after %s", err, time.Since(began))
 		}
 		p.start(t.Context(), "a", 0)
-		p.expect(t, "0s", "1s")
+		p.expect(t, "0s", "100ms")
 	})
 }
 
@@ -110,7 +156,7 @@ func TestSpoolWithoutATurn(t *testing.T) {
 	}
 	before := measureHeap()
 	from := io.MultiReader(bytes.NewReader(body), iotest.ErrReader(io.ErrUnexpectedEOF))
-	spooled, length, err := (&Reservation{Bodies: &bodies}).Spool(t.Context(), from, len(body))
+	spooled, length, err := (&Reservation{Bodies: &bodies}).Spool(t.Context(), from, len(body), nil)
 	if used := measureHeap() - before; used > len(body)/2 {
 		t.Errorf("want less than half of %d bytes in memory, got %d", len(body), used)
 	}

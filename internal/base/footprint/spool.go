@@ -14,27 +14,51 @@ import (
 // chunkSize is the part of a response that is compressed at a time.
 const chunkSize = 256 << 10
 
-// Spool reads a large response to its end or first error, without waiting for a turn. It returns a reader of what has
-// arrived, and the length of that. maxSize is the most that can arrive. r may be nil.
+// Spool reads a large response to its end or first error. It returns a reader of what has arrived, and the length of
+// that. maxSize is the most that can arrive. r may be nil.
 //
-// Whatever arrives while r has no turn is kept compressed, which makes a typical list several times smaller.
-func (r *Reservation) Spool(ctx context.Context, from io.Reader, maxSize int) (spooled io.Reader, length int, err error) {
+// Whatever arrives while r has no turn is kept compressed, which makes a typical list several times smaller. Only if
+// such responses take more than r.Spare does Spool call awaitTurn, which must call Acquire, before it reads on.
+func (r *Reservation) Spool(ctx context.Context, from io.Reader, maxSize int, awaitTurn func() error) (spooled io.Reader, length int, err error) {
 	if r != nil && r.requestTurn(maxSize) {
 		r.stopExpiry = times.CallAfter(maxWait, r.leave)
 	} else if r != nil {
 		r.Release()
 	}
 	var chunks []io.Reader
+	var kept int64
 	buffer := bytes.NewBuffer(make([]byte, 0, chunkSize+bytes.MinRead))
 	for n := int64(chunkSize); n == chunkSize && err == nil; length += int(n) {
+		if r.mustAwaitTurn() {
+			if err = awaitTurn(); err != nil {
+				break
+			}
+			r.stopExpiry = times.CallAfter(maxPatience, r.leave)
+		}
 		buffer.Reset()
 		if n, err = buffer.ReadFrom(io.LimitReader(from, chunkSize)); r == nil || r.hasTurn() {
-			chunks = append(chunks, bytes.NewReader(bytes.Clone(buffer.Bytes())))
-		} else {
-			limit.FindProcessor(ctx).Run(ctx, func() { chunks = append(chunks, compressChunk(buffer.Bytes())) })
+			chunks, kept = append(chunks, bytes.NewReader(bytes.Clone(buffer.Bytes()))), kept+n
+			continue
 		}
+		limit.FindProcessor(ctx).Run(ctx, func() {
+			c := compressChunk(buffer.Bytes())
+			chunks, kept = append(chunks, c), kept+int64(len(c.data))
+		})
+		r.setSpooled(kept)
 	}
 	return io.MultiReader(chunks...), length, err
+}
+
+// mustAwaitTurn reports whether r has neither a turn nor spare memory. r may be nil.
+func (r *Reservation) mustAwaitTurn() bool {
+	return r != nil && r.Spare > 0 && r.Bodies.spooled.Load() > r.Spare && !r.hasTurn()
+}
+
+func (r *Reservation) setSpooled(size int64) {
+	if size != r.spooled {
+		r.Bodies.spooled.Add(size - r.spooled)
+		r.spooled = size
+	}
 }
 
 var compressors = sync.Pool{New: func() any {

@@ -28,6 +28,9 @@ func findLowestLimit(sources ...memlimit.Provider) int64 {
 // readLimit returns the memory that the Go runtime of this process may use.
 func readLimit() int64 { return min(debug.SetMemoryLimit(-1), readSystemLimit()) }
 
+// FindResponseSpare returns footprint.Reservation.Spare for this process: an eighth of its memory.
+func FindResponseSpare() int64 { return readLimit() / 8 }
+
 // SetRuntimeLimit tells the garbage collector of the limit, unless the operator has set GOMEMLIMIT. Garbage could
 // otherwise double the memory of full buffers. It is for drm's own worker: a program configures its runtime itself.
 func SetRuntimeLimit() {

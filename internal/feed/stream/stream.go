@@ -130,8 +130,9 @@ func (s *Stream) Detect(header http.Header) (probe bool, err error) {
 
 // Probe sets Framing to Lines if a body is still open after a short time. A slow download looks the same, but ends, and
 // the next response begins with the same line; that sets Framing back. Probe returns a reader of the whole body. The
-// caller must call stop after it has cancelled the request. s.Memory spools what exceeds footprint.LargeBody.
-func (s *Stream) Probe(ctx context.Context, body io.Reader, limits Limits) (whole io.Reader, stop func()) {
+// caller must call stop after it has cancelled the request. s.Memory spools what exceeds footprint.LargeBody, with
+// awaitTurn.
+func (s *Stream) Probe(ctx context.Context, body io.Reader, limits Limits, awaitTurn func() error) (whole io.Reader, stop func()) {
 	from, to := net.Pipe() // unlike a response body, it can still be read after a deadline
 	end, done := &errorReader{}, make(chan struct{})
 	go func() {
@@ -149,7 +150,13 @@ func (s *Stream) Probe(ctx context.Context, body io.Reader, limits Limits) (whol
 	head, err := io.ReadAll(io.LimitReader(limited, footprint.LargeBody))
 	spooled := io.MultiReader()
 	if len(head) == footprint.LargeBody {
-		spooled, _, err = s.Memory.Spool(ctx, limited, limits.MaxSize)
+		spooled, _, err = s.Memory.Spool(ctx, limited, limits.MaxSize, func() error {
+			left := time.Until(deadline)
+			err := awaitTurn()
+			deadline = time.Now().Add(left) // the wait is not the server's
+			_ = from.SetReadDeadline(deadline)
+			return err
+		})
 	}
 	_ = from.SetReadDeadline(time.Time{})
 	line, _, _ := bytes.Cut(head, []byte("\n"))

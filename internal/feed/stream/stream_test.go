@@ -203,7 +203,7 @@ func TestProbeDistinguishesStreamsFromDownloads(t *testing.T) {
 				body, abort := playBody(0, strings.SplitAfter(strings.Join(strings.Split(response, ""), "\n"), "\n")...)
 				if probe, _ := s.Detect(http.Header{"Content-Type": {"application/x-ndjson"}}); probe {
 					var stop func()
-					body, stop = s.Probe(t.Context(), body, limits)
+					body, stop = s.Probe(t.Context(), body, limits, nil)
 					t.Cleanup(stop)
 				}
 				if s.Framing == "" {
