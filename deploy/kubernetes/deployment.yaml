@@ -68,8 +68,6 @@ spec:
             - {name: DRM_ENDPOINTS, value: "etcd-0.etcd:2379,etcd-1.etcd:2379,etcd-2.etcd:2379"}
             # A pod that starts without etcd shows the outage on its page, and then joins without a restart backoff.
             - {name: DRM_WAIT_FOR_ETCD, value: forever}
-            # Nine tenths of limits.memory; change them together. Buffers share a quarter of it.
-            - {name: GOMEMLIMIT, value: 460MiB}
             # Uncomment to let resources connect to private addresses, and allow those in network.yaml too.
             #- {name: DRM_EGRESS_ALLOW_PRIVATE, value: "true"}
           ports:

@@ -41,8 +41,6 @@ spec:
             - name: DRM_NODE
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: DRM_ENDPOINTS, value: "etcd-0.etcd:2379,etcd-1.etcd:2379,etcd-2.etcd:2379"}
-            # Nine tenths of limits.memory; change them together. Buffers share a quarter of it.
-            - {name: GOMEMLIMIT, value: 230MiB}
             # Specs require this label so that they run only on nodes with the application.
             - {name: DRM_LABEL, value: sidecar=app}
             # A sidecar that exits would keep its pod from starting or becoming ready.

@@ -8,7 +8,6 @@ import (
 	"path"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 )
@@ -271,17 +270,15 @@ func TestProbesPathsAndVariablesResolve(t *testing.T) {
 	})
 }
 
-// A node sizes its buffers by GOMEMLIMIT, so that must follow the container's limit.
+// A node sizes its buffers by its container's limit. A GOMEMLIMIT would not follow an overlay that changes that.
 func TestNodesKnowTheirMemoryLimit(t *testing.T) {
 	forEachVariant(t, func(t *testing.T, dir string) {
 		for _, p := range podsOf(render(t, dir)) {
 			if !slices.Contains(list(p.container, "args"), "run") {
 				continue
 			}
-			limit, err := strconv.Atoi(strings.TrimSuffix(text(p.container, "resources.limits.memory"), "Mi"))
-			must(t, err)
-			if want, got := fmt.Sprint(limit*9/10, "MiB"), p.env("GOMEMLIMIT"); got != want {
-				t.Errorf("%s: want GOMEMLIMIT=%s, got %q", p.id, want, got)
+			if limit, own := text(p.container, "resources.limits.memory"), p.env("GOMEMLIMIT"); limit == "" || own != "" {
+				t.Errorf("%s: want limits.memory and no GOMEMLIMIT, got %q and %q", p.id, limit, own)
 			}
 		}
 	})
