@@ -12,7 +12,7 @@ import (
 const budgetCheckInterval = time.Second
 
 var errOverBudget = fmt.Errorf("%w; this node's buffers have used up their memory, and this is one of the largest; "+
-	"repair the sink, or raise the node's memory limit and GOMEMLIMIT", ErrFull)
+	"repair the sink, or raise the node's memory limit and any GOMEMLIMIT", ErrFull)
 
 // budgetUser is an Owner that knows of the memory.Budget. Its methods are called with the Buffer locked.
 type budgetUser[T any] interface {

@@ -13,9 +13,12 @@ import "sync/atomic"
 // Shares shrink as the reserve fills, so they never exceed it, and no buffer has to take memory from another. With a
 // budget of 100 MiB that 200 blocked buffers have just filled, they may have 0.5 MiB each, and a working one 12.5 MiB.
 //
+// The process's budget also borrows the memory that nothing else uses; see loan.go.
+//
 // A Budget is safe for concurrent use.
 type Budget struct {
 	size, used atomic.Int64 // in bytes
+	loan       atomic.Int64 // in bytes, beyond size
 	users      atomic.Int64 // buffers that are not empty
 }
 
@@ -42,6 +45,7 @@ var processBudget Budget
 // FindProcessBudget returns the Budget of all buffers of this process, after sizing it for the current limit.
 func FindProcessBudget() *Budget {
 	processBudget.size.Store(readLimit() / budgetDivisor)
+	startLending()
 	return &processBudget
 }
 
@@ -52,17 +56,20 @@ func NewBudget(size int64) *Budget {
 	return b
 }
 
-// Size returns the budget in bytes, without the reserve.
+// Size returns the budget in bytes, without the reserve and the loan.
 func (b *Budget) Size() int64 { return b.size.Load() }
 
 // Used returns the bytes that all buffers use.
 func (b *Budget) Used() int64 { return b.used.Load() }
 
 // Covers reports whether any buffer may grow by the given number of bytes.
-func (b *Budget) Covers(growth int64) bool { return b.Used()+growth <= b.Size() }
+func (b *Budget) Covers(growth int64) bool { return b.Used()+growth <= b.Size()+b.loan.Load() }
 
 // FindFree returns the bytes that are left of the budget and the reserve together.
-func (b *Budget) FindFree() int64 { return 2*b.Size() - b.Used() }
+func (b *Budget) FindFree() int64 { return b.Size() + b.loan.Load() + b.findReserve() - b.Used() }
+
+// findReserve returns the size of the reserve, of which the loan takes up to half.
+func (b *Budget) findReserve() int64 { return max(b.Size()-b.loan.Load(), b.Size()/2) }
 
 // FindShare returns the bytes to which a buffer may grow beyond the budget.
 func (b *Budget) FindShare(sink SinkState) int64 {
@@ -72,7 +79,7 @@ func (b *Budget) FindShare(sink SinkState) int64 {
 	case Working:
 		return max(equal, free/workingDivisor)
 	case Untried:
-		return max(equal, (free-b.Size()/2)/workingDivisor)
+		return max(equal, (free-b.findReserve()/2)/workingDivisor)
 	default:
 		return equal
 	}
