@@ -112,7 +112,8 @@ func (x *exchange) readBody(ctx context.Context, header http.Header) ([]byte, er
 	return body, err
 }
 
-// awaitTurn waits for x.stream.Memory, while the timeout of ctx stands still. With outlastsStop, it waits until Claim.Held ends.
+// awaitTurn waits for memory, while the timeout of ctx stands still. With outlastsStop, it waits until Claim.Held
+// ends.
 func (x *exchange) awaitTurn(ctx context.Context, size int, outlastsStop bool) error {
 	defer limit.Pause(ctx)()
 	defer time.AfterFunc(maxHostWait, x.releaseHost).Stop()

@@ -234,7 +234,9 @@ const longHostWait = 10 * time.Second
 
 func (a *admission) describeHostLimit() pipeline.HostLimit {
 	s := &a.spec.HostLimit
-	return pipeline.HostLimit{Group: s.Group, Host: a.pacer.host, IsWebhook: true, Rate: s.Rate, Concurrency: s.Concurrency}
+	return pipeline.HostLimit{
+		Group: s.Group, Host: a.pacer.host, IsWebhook: true, Rate: s.Rate, Concurrency: s.Concurrency,
+	}
 }
 
 // requestHostPermit requests one permit if a delivery is waiting for it.

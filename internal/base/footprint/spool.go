@@ -19,7 +19,9 @@ const chunkSize = 256 << 10
 //
 // Whatever arrives while r has no turn is kept compressed, which makes a typical list several times smaller. Only if
 // such responses take more than r.Spare does Spool call awaitTurn, which must call Acquire, before it reads on.
-func (r *Reservation) Spool(ctx context.Context, from io.Reader, maxSize int, awaitTurn func() error) (spooled io.Reader, length int, err error) {
+func (r *Reservation) Spool(ctx context.Context, from io.Reader, maxSize int,
+	awaitTurn func() error,
+) (spooled io.Reader, length int, err error) {
 	if r != nil && r.requestTurn(maxSize) {
 		r.stopExpiry = times.CallAfter(maxWait, r.leave)
 	} else if r != nil {

@@ -12,11 +12,11 @@ import (
 
 // HostLimit is the host_limit of a poll, a source or a webhook.
 //
-//   - Resources share a limit if they have the same group and the same values. So a strict limit of one resource doesn't
-//     hold up the others of its host.
+//   - Resources share a limit if they have the same group and the same values. So a strict limit of one resource
+//     doesn't hold up the others of its host.
 //   - Limits with different values don't add up: together, the resources of a group stay within the highest.
-//   - Webhooks count separately from polls and sources, unless they name the same group and have the same values. A host
-//     usually serves the two from different quotas, and polls have a concurrency that nobody has asked for.
+//   - Webhooks count separately from polls and sources, unless they name the same group and have the same values. A
+//     host usually serves the two from different quotas, and polls have a concurrency that nobody has asked for.
 type HostLimit struct {
 	Group       string         // as named in the spec, or ""
 	Host        string         // the group if Group is ""
