@@ -47,11 +47,11 @@ const (
 // maxRedirects is the maximum number of redirects that a GET follows.
 const maxRedirects = 5
 
-// Options holds the dependencies that a node's polling resources share. Clients and Budgets are required.
+// Options holds the dependencies that a node's polling resources share. Clients is required.
 type Options struct {
 	Clients *post.Clients
-	Budgets *resources.Budgets
-	Agent   string // the default User-Agent, such as drm/1.2.0
+	Budgets *resources.Budgets // if nil, the node assumes that it is alone
+	Agent   string             // the default User-Agent, such as drm/1.2.0
 	Meter   resources.Meter
 	Log     *slog.Logger // nil disables logging
 }
@@ -66,6 +66,9 @@ type Set struct {
 func NewSet(o Options) *Set {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
+	}
+	if o.Budgets == nil {
+		o.Budgets = resources.NewBudgets(func() int { return 1 }, o.Meter)
 	}
 	return &Set{o: o, kind: pipeline.Kind{Budgets: o.Budgets, Meter: o.Meter}}
 }
