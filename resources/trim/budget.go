@@ -1,6 +1,7 @@
 package trim
 
 import (
+	"cmp"
 	"math"
 	"slices"
 
@@ -36,8 +37,7 @@ func (a *amount) exceeds(limit amount) bool {
 }
 
 const (
-	// quotaDivisor gives events a third of etcd's quota. The rest is for unused parts of etcd's pages, for deleted
-	// events until they are compacted, and for all other keys.
+	// quotaDivisor guarantees events a third of etcd's quota, whatever else fills it.
 	quotaDivisor = 3
 	// A full etcd refuses claims too, which stops the cluster. A tenth of the quota is therefore reserved, and at least
 	// as much as etcd's file may grow in one step.
@@ -45,25 +45,43 @@ const (
 	minReserveBytes = 24 << 20
 )
 
-// newBudget returns the budget of the log. It has no limit in bytes if etcd doesn't report its quota, because a wrong
-// guess would delete events.
-func newBudget(s *spec, space lease.Space) amount {
+// newBudget returns the budget of a log that has logBytes. Bytes have a limit only while etcd is short of space, and
+// thus never if etcd doesn't report its quota.
+func newBudget(s *spec, space lease.Space, logBytes int64) amount {
 	budget := amount{inBytes: math.MaxInt64, inEvents: int64(s.MaxEvents)}
-	if space.Quota > 0 {
-		budget[inBytes] = space.Quota / quotaDivisor
+	if _, shortfall := judgeSpace(space); shortfall > 0 {
+		budget[inBytes] = max(logBytes-shortfall, findMinBytes(space))
 	}
 	return budget
 }
 
-// judgeSpace reports whether etcd has only its reserve left, and by how many bytes it has less than another tenth of
-// its quota. That can happen within the budget, through other keys or uncompacted history.
-func judgeSpace(space lease.Space) (isFull bool, shortfall int64) {
+// findMinBytes returns the smallest budget in bytes that the log can have.
+func findMinBytes(space lease.Space) int64 { return cmp.Or(space.Quota, math.MaxInt64) / quotaDivisor }
+
+// closure says which topics accept no events because etcd is filling up.
+type closure int
+
+const (
+	closesNone  closure = iota
+	closesLarge         // less than a twentieth of the quota is left above the reserve
+	closesAll           // only the reserve is left
+)
+
+// judgeSpace returns the topics that etcd's space closes, and by how many bytes etcd has less than a tenth of its quota
+// above the reserve. Deleted events take space until etcd compacts them, so the shortfall begins before any closure.
+func judgeSpace(space lease.Space) (c closure, shortfall int64) {
 	if space.Quota <= 0 {
-		return false, 0
+		return closesNone, 0
 	}
 	tenth := space.Quota / reserveDivisor
 	free := space.Quota - space.Used - min(max(tenth, minReserveBytes), space.Quota/2)
-	return free < 0, max(tenth-free, 0)
+	switch {
+	case free < 0:
+		c = closesAll
+	case free < tenth/2:
+		c = closesLarge
+	}
+	return c, max(tenth-free, 0)
 }
 
 // class says who needs an event.

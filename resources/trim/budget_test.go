@@ -166,35 +166,81 @@ func TestOldDeliveredEventsGoFirst(t *testing.T) {
 	r.expectTopics(map[string]int{"dead": 75, "recent": 10, "new": 15})
 }
 
-// The topic with the most bytes pays for the bytes, and the one with the most events for the events.
-func TestBudgetCountsBytes(t *testing.T) {
-	r := newRig(t, fmt.Sprint("--quota-backend-bytes=", 96<<20))
-	r.admit("many", 300, 1)
-	r.admit("large", 36, 1<<20)
-	h := r.hold(`{"max_events":200}`)
-	r.advance(0, h)
-	r.expectTopics(map[string]int{"many": 169, "large": 31})
+// newSmallRig returns a rig whose etcd has a quota of 96 MiB. It is short of space above 62.4 MiB, and closes large
+// topics above 67.2 MiB.
+func newSmallRig(t *testing.T) *rig {
+	return newRig(t, fmt.Sprint("--quota-backend-bytes=", 96<<20), "--backend-batch-limit=1")
+}
 
-	r.put("resources/webhook/w", `{"url":"https://a.example","topics":["large"],"start":"oldest"}`)
-	r.admit("large", 2, 1<<20)
+// fillEtcd writes keys that are no events, until etcd uses the given number of bytes.
+func (r *rig) fillEtcd(used int64) {
+	r.t.Helper()
+	for space := (lease.Space{}); space.Used < used; space, _ = r.store.Space(r.ctx) {
+		r.put(fmt.Sprint("other/", space.Used), strings.Repeat("x", 64<<10))
+	}
+}
+
+// While etcd has room, a log of more than half of its quota loses nothing, and closes no topic.
+func TestLargeLogStaysWhileEtcdHasRoom(t *testing.T) {
+	r := newSmallRig(t)
+	r.admit("delivered", 240, 64<<10)
+	r.subscribe("disabled", "disabled", disabled)
+	r.admit("disabled", 240, 64<<10)
+	r.subscribe("working", "working", "")
+	r.admit("working", 320, 64<<10)
+	h := r.hold("{}")
 	r.advance(0, h)
-	r.expectTopics(map[string]int{"many": 167, "large": 33}, "large")
+	r.advance(recentAge, h)
+	r.expectTopics(map[string]int{"delivered": 240, "disabled": 240, "working": 320})
+}
+
+// The topic with the most bytes pays for etcd's shortfall, and only once. When large topics close, each round cuts the
+// log further, down to a third of the quota.
+func TestBudgetCountsBytes(t *testing.T) {
+	r := newSmallRig(t)
+	r.admit("many", 700, 1)
+	r.subscribe("large", "large", disabled)
+	r.admit("large", 640, 64<<10)
+	r.fillEtcd(65 << 20)
+	h := r.hold("{}")
+	r.advance(0, h)
+	kept := len(r.listKeys(events.Root + "large/"))
+	if kept < 560 || kept > 630 {
+		t.Fatalf("want the topics to pay about 2.6 MiB, got %d of 640 large events left", kept)
+	}
+	r.advance(0, h)
+	r.expectTopics(map[string]int{"many": 700, "large": kept})
+	r.fillEtcd(70 << 20)
+	for range 3 {
+		r.advance(0, h)
+	}
+	if n := len(r.listKeys(events.Root + "large/")); n < 500 || n > 512 {
+		t.Errorf("want the topics to keep 32 MiB, got %d large events", n)
+	}
+}
+
+// While etcd is short of space, a working webhook keeps its backlog, and the publishers of its topic wait.
+func TestLargeBacklogClosesItsTopic(t *testing.T) {
+	r := newSmallRig(t)
+	r.addBacklog("small", 10, "")
+	r.subscribe("large", "large", "")
+	r.admit("large", 640, 64<<10)
+	r.fillEtcd(65 << 20)
+	r.advance(0, r.hold("{}"))
+	r.expectTopics(map[string]int{"small": 10, "large": 640}, "large")
 	restarted, _ := r.newGate(0, 1)
 	r.awaitFull(restarted, "large", true)
 }
 
 // When other keys fill etcd, large topics close first, and old delivered events make room.
 func TestLargeTopicsCloseFirstWhenEtcdFillsUp(t *testing.T) {
-	r := newRig(t, fmt.Sprint("--quota-backend-bytes=", 96<<20), "--backend-batch-limit=1")
-	r.admit("large", 4, 1<<20)
+	r := newSmallRig(t)
+	r.admit("large", 64, 64<<10)
 	h := r.hold("{}")
 	r.advance(0, h)
 	r.admit("small", 10, 1)
-	for i, space := 0, (lease.Space{}); space.Used < 66<<20; i++ {
-		r.put(fmt.Sprint("other/", i), strings.Repeat("x", 256<<10))
-		space, _ = r.store.Space(r.ctx)
-	}
-	r.expectTopics(map[string]int{"large": 4, "small": 10}, "large")
+	r.fillEtcd(70 << 20)
+	r.expectTopics(map[string]int{"large": 64, "small": 10}, "large")
 	r.advance(recentAge, h)
 	r.expectTopics(map[string]int{"small": 10})
 }

@@ -40,7 +40,7 @@ func (t *trimmer) deleteEvents(ctx context.Context, d deletionList) (err error) 
 // describeLimit names the limit behind a reason for a loss. The reason max_events stands for the whole budget.
 func describeLimit(reason string) string {
 	if reason == resources.TrimMaxEvents {
-		return "the budget of max_events and a third of etcd's quota"
+		return "the budget of max_events and etcd's space"
 	}
 	return reason
 }

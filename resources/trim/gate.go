@@ -18,8 +18,8 @@ import (
 const (
 	// minReadInterval is the shortest time between two reads of the same thing from etcd.
 	minReadInterval = time.Second
-	// largeTopicDivisor is the part of the budget from which a topic is among the first to close when etcd fills up.
-	largeTopicDivisor = 10
+	// largeTopicDivisor is the part of etcd's quota from which a topic is among the first to close when etcd fills up.
+	largeTopicDivisor = 30
 )
 
 // Gate applies backpressure to the publishers of a node. It closes
@@ -69,12 +69,11 @@ func NewGate(log *events.Log, store *lease.Store, maxBacklog int, logger *slog.L
 // needed until then. Of the budget, that is the room that backlogs have even beside dead subscribers and floods.
 func (g *Gate) findSlack() inventory.Slack {
 	l := g.limits.getValue(context.Background(), true)
-	budget := newBudget(l.spec, l.space)
 	return inventory.Slack{
 		Age:     time.Duration(min(max(l.spec.Retention, l.spec.Every), l.spec.MaxRetention)) / 2,
 		Backlog: cmp.Or(int64(g.maxBacklog), math.MaxInt64) / 4,
-		Events:  budget[inEvents] / 2 / minRoomDivisor,
-		Bytes:   budget[inBytes] / 2 / minRoomDivisor,
+		Events:  int64(l.spec.MaxEvents) / 2 / minRoomDivisor,
+		Bytes:   findMinBytes(l.space) / 2 / minRoomDivisor,
 	}
 }
 
@@ -93,16 +92,15 @@ func (g *Gate) judgeTopic(ctx context.Context, topic string, isUrgent bool) erro
 	if l.spec == nil {
 		return nil
 	}
-	isFull, shortfall := judgeSpace(l.space)
-	if isFull {
+	closed, shortfall := judgeSpace(l.space)
+	if closed == closesAll {
 		return describeFullStore(l.space, "claims")
 	}
-	numEvents, numBytes, unmeasured := index.CountTotal()
-	total, budget := amount{inBytes: numBytes, inEvents: numEvents}, newBudget(l.spec, l.space)
-	if unmeasured > 0 && l.space.Used > budget[inBytes] { // a smaller database can't hold too many bytes of events
+	numEvents, _, unmeasured := index.CountTotal()
+	if unmeasured > 0 && shortfall > 0 {
 		g.sizes.getValue(ctx, false)
 	}
-	isShort := total.exceeds(budget) || shortfall > 0
+	isShort := numEvents > int64(l.spec.MaxEvents) || shortfall > 0
 	if !isShort && !g.exceedsBacklog(topic, events.Position{}) {
 		return nil
 	}
@@ -134,15 +132,16 @@ func (g *Gate) judgeTopics(context.Context, verdicts) verdicts {
 	if c == nil {
 		return verdicts{}
 	}
-	budget := newBudget(l.spec, l.space)
-	_, shortfall := judgeSpace(l.space)
+	_, logBytes, _ := index.CountTotal()
+	budget := newBudget(l.spec, l.space, logBytes)
+	closed, _ := judgeSpace(l.space)
 	topics, full := map[string]*usage{}, map[string]error{}
 	for _, topic := range index.ListTopics() {
 		var t usage
 		for e, class := range c.classifyEvents(index, topic) {
 			t[class].add(measureEvent(e))
 		}
-		if shortfall > 0 && t.sumSpare(inBytes)+t.sumNeeded(inBytes) > budget[inBytes]/largeTopicDivisor {
+		if closed != closesNone && t.sumSpare(inBytes)+t.sumNeeded(inBytes) > l.space.Quota/largeTopicDivisor {
 			full[topic] = describeFullStore(l.space, "smaller topics than "+topic)
 		}
 		if t[delivered] = (amount{}); t != (usage{}) { // delivered events close no topic: they are soon old

@@ -179,13 +179,18 @@ func (p *pass) listDeletions() []deletionList {
 
 // runPass deletes the events that are due. more reports that another pass is needed.
 func (t *trimmer) runPass(ctx context.Context) (more bool, err error) {
-	p := t.newPass(ctx)
+	p := t.newPass()
 	if err := p.updateIndex(ctx); err != nil {
 		return false, err
 	}
 	var total amount
 	total[inEvents], total[inBytes], _ = p.index.CountTotal()
+	if !t.isContinued {
+		p.shortfall = t.updateBudget(ctx, total[inBytes])
+	}
+	p.budget = t.budget
 	if !total.exceeds(p.budget) && p.shortfall == 0 && !t.hasOverdue && p.retentionRev <= t.trimmedRev {
+		t.isContinued = false
 		return false, nil
 	}
 	if p.consumers, err = loadConsumers(ctx, t.store); err != nil {
@@ -206,19 +211,28 @@ func (t *trimmer) runPass(ctx context.Context) (more bool, err error) {
 	return p.more, nil
 }
 
-// newPass returns a pass with the present budget and ages.
-func (t *trimmer) newPass(ctx context.Context) *pass {
-	space, _ := t.store.Space(ctx) // the user may lack the permission; the Gate and drm doctor report that
-	p := &pass{
-		index: t.log.Inventory(), limit: t.perPass, budget: newBudget(t.spec, space),
+// newPass returns a pass with the present ages.
+func (t *trimmer) newPass() *pass {
+	return &pass{
+		index: t.log.Inventory(), limit: t.perPass,
 		maxRetentionRev: t.ages.revOlderThan(time.Duration(t.spec.MaxRetention)),
 		retentionRev:    t.ages.revOlderThan(time.Duration(t.spec.Retention)),
 		recentRev:       max(t.ages.revOlderThan(recentAge), t.recentAges.revOlderThan(recentAge)),
 	}
-	if !t.isContinued { // the deletions of the last pass are not compacted yet
-		_, p.shortfall = judgeSpace(space)
+}
+
+// updateBudget sets t.budget for a log that has logBytes, and returns etcd's shortfall.
+//
+// A deletion frees space only when etcd compacts, so each round until then would charge the same shortfall again. A
+// shortage therefore keeps the budget with which it began, unless it closes topics.
+func (t *trimmer) updateBudget(ctx context.Context, logBytes int64) (shortfall int64) {
+	space, _ := t.store.Space(ctx) // the user may lack the permission; the Gate and drm doctor report that
+	closed, shortfall := judgeSpace(space)
+	if !t.isShort || shortfall == 0 || closed != closesNone {
+		t.budget = newBudget(t.spec, space, logBytes)
 	}
-	return p
+	t.isShort = shortfall > 0
+	return shortfall
 }
 
 // updateIndex waits until the index has the last pass's deletions, and the size of each event.

@@ -220,7 +220,7 @@ func BenchmarkPass(b *testing.B) {
 	}
 	s := defaultSpec()
 	h := &trimmer{Runner: New(Options{Store: store, Log: openLog(b, store)}), spec: &s, claim: cluster.Claim{Key: Key, Epoch: claim.Rev}, perPass: maxEventsPerPass}
-	if err := h.newPass(ctx).updateIndex(ctx); err != nil {
+	if err := h.newPass().updateIndex(ctx); err != nil {
 		b.Fatal(err)
 	}
 	runtime.GC()

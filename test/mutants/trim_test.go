@@ -89,7 +89,12 @@ var trimMutants = []mutant{
 	},
 	{
 		rule: "The budget counts bytes.", broken: "events may fill the quota",
-		edits: []edit{{"resources/trim/budget.go", "space.Quota / quotaDivisor", "space.Quota"}},
+		edits: []edit{{"resources/trim/budget.go", "logBytes-shortfall", "logBytes"}},
+		in:    "resources/trim", test: "TestBudgetCountsBytes", output: `want the topics`,
+	},
+	{
+		rule: "A shortfall of etcd is paid once.", broken: "each round until the compaction deletes it again",
+		edits: []edit{{"resources/trim/pass.go", "!t.isShort || shortfall == 0", "shortfall >= 0"}},
 		in:    "resources/trim", test: "TestBudgetCountsBytes", output: `want the topics`,
 	},
 	{
@@ -99,7 +104,7 @@ var trimMutants = []mutant{
 	},
 	{
 		rule: "Large topics close before etcd is full for all.", broken: "all topics close together",
-		edits: []edit{{"resources/trim/budget.go", "max(tenth-free, 0)", "0"}},
+		edits: []edit{{"resources/trim/budget.go", "case free < tenth/2:", "case free < 0:"}},
 		in:    "resources/trim", test: "TestLargeTopicsCloseFirstWhenEtcdFillsUp", output: `want the full`,
 	},
 	{
