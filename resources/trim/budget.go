@@ -136,6 +136,29 @@ func planCuts(topics map[string]*usage, u unit, limit int64) cuts {
 	return cuts{spare: cut, needed: excess - cut, room: limit - spare + cut}
 }
 
+// planRecentCut returns how much of their delivered events the topics pay for limit. The others stay beyond limit if
+// necessary, until they are old: they take at most half of it, and must not displace an undelivered event.
+func planRecentCut(topics map[string]*usage, u unit, limit int64) int64 {
+	merged := make(map[string]*usage, len(topics))
+	for name, t := range topics {
+		merged[name] = &usage{delivered: t[delivered]}
+		merged[name][forAll][u] = t[forInactive][u] + t.sumNeeded(u)
+	}
+	return planCuts(merged, u, limit).spare
+}
+
+// omitDelivered returns the topics that have undelivered events, with only those.
+func omitDelivered(topics map[string]*usage) map[string]*usage {
+	rest := map[string]*usage{}
+	for name, t := range topics {
+		undelivered := *t
+		if undelivered[delivered] = (amount{}); undelivered != (usage{}) {
+			rest[name] = &undelivered
+		}
+	}
+	return rest
+}
+
 // findShare returns the largest size to which the larger topics can be cut so that all fit into limit.
 func findShare(topics map[string]*usage, limit int64, measure func(*usage) int64) int64 {
 	sizes := make([]int64, 0, len(topics))

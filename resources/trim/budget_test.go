@@ -79,7 +79,12 @@ var budgetSituations = map[string]struct {
 		func(r *rig) { r.admit("a", 200, 1); r.admit("b", 30, 1) }, map[string]int{"a": 64, "b": 30}, nil,
 	},
 	"a dead subscriber": {
-		func(r *rig) { r.addBacklog("a", 200, disabled); r.addBacklog("b", 40, "") }, map[string]int{"a": 54, "b": 40}, nil,
+		func(r *rig) { r.addBacklog("a", 200, disabled); r.addBacklog("b", 40, "") }, map[string]int{"a": 56, "b": 40}, nil,
+	},
+	"a backlog that fits, beside recent delivered events": {
+		func(r *rig) { r.addBacklog("a", 80, disabled); r.admit("b", 20, 1); r.admit("c", 20, 1) },
+		map[string]int{"a": 80, "b": 20, "c": 20},
+		nil,
 	},
 	"dead subscribers that are smaller than a working backlog": {
 		func(r *rig) {
@@ -87,7 +92,7 @@ var budgetSituations = map[string]struct {
 			r.addBacklog("b", 30, disabled)
 			r.addBacklog("c", 44, "")
 		},
-		map[string]int{"a": 25, "b": 25, "c": 44},
+		map[string]int{"a": 26, "b": 26, "c": 44},
 		nil,
 	},
 	"a webhook that has just failed": {
@@ -98,10 +103,10 @@ var budgetSituations = map[string]struct {
 		[]string{"a"},
 	},
 	"a webhook that has never been valid": {
-		func(r *rig) { r.put("resources/webhook/a", `{"topics":["a"]}`); r.admit("a", 120, 1) }, map[string]int{"a": 94}, nil,
+		func(r *rig) { r.put("resources/webhook/a", `{"topics":["a"]}`); r.admit("a", 120, 1) }, map[string]int{"a": 96}, nil,
 	},
 	"a slow subscriber beside one that keeps up": {
-		func(r *rig) { r.addBacklog("a", 200, ""); r.subscribe("fast", "a*", ""); r.admit("a", 5, 1) }, map[string]int{"a": 94}, nil,
+		func(r *rig) { r.addBacklog("a", 200, ""); r.subscribe("fast", "a*", ""); r.admit("a", 5, 1) }, map[string]int{"a": 96}, nil,
 	},
 	"two subscribers that are both behind": {
 		func(r *rig) { r.addBacklog("a", 80, ""); r.subscribe("faster", "a", ""); r.admit("a", 40, 1) }, map[string]int{"a": 120}, []string{"a"},
@@ -112,13 +117,13 @@ var budgetSituations = map[string]struct {
 		[]string{"b"},
 	},
 	"a publisher that bypasses backpressure": {
-		func(r *rig) { r.addBacklog("a", 10, ""); r.publish("a", 0, 200) }, map[string]int{"a": 94}, nil,
+		func(r *rig) { r.addBacklog("a", 10, ""); r.publish("a", 0, 200) }, map[string]int{"a": 96}, nil,
 	},
 	"events that wait for their retries": {
 		func(r *rig) { r.addEntries("a", "waiting", 120) }, map[string]int{"a": 120}, []string{"a"},
 	},
 	"dead letters": {
-		func(r *rig) { r.addEntries("a", "dead", 120) }, map[string]int{"a": 94}, nil,
+		func(r *rig) { r.addEntries("a", "dead", 120) }, map[string]int{"a": 96}, nil,
 	},
 }
 
@@ -151,7 +156,7 @@ func TestLargestTopicsPay(t *testing.T) {
 	}
 }
 
-// Delivered events go before the largest backlog once they are five minutes old, although stored ages are coarser.
+// The delivered events of small topics go once they are five minutes old, although stored ages are coarser.
 func TestOldDeliveredEventsGoFirst(t *testing.T) {
 	r := newRig(t)
 	h := r.hold(`{"max_events":100}`)
@@ -163,7 +168,7 @@ func TestOldDeliveredEventsGoFirst(t *testing.T) {
 	r.advance(time.Minute, h)
 	r.admit("new", 15, 1)
 	r.advance(recentAge-time.Minute, h)
-	r.expectTopics(map[string]int{"dead": 75, "recent": 10, "new": 15})
+	r.expectTopics(map[string]int{"dead": 80, "recent": 10, "new": 15})
 }
 
 // newSmallRig returns a rig whose etcd has a quota of 96 MiB. It is short of space above 62.4 MiB, and closes large

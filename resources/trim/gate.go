@@ -144,10 +144,9 @@ func (g *Gate) judgeTopics(context.Context, verdicts) verdicts {
 		if closed != closesNone && t.sumSpare(inBytes)+t.sumNeeded(inBytes) > l.space.Quota/largeTopicDivisor {
 			full[topic] = describeFullStore(l.space, "smaller topics than "+topic)
 		}
-		if t[delivered] = (amount{}); t != (usage{}) { // delivered events close no topic: they are soon old
-			topics[topic] = new(t)
-		}
+		topics[topic] = &t
 	}
+	topics = omitDelivered(topics) // delivered events close no topic: they are soon old
 	remedies := [numUnits]string{inBytes: "etcd's --quota-backend-bytes", inEvents: "max_events of trim/topics"}
 	for u := range numUnits {
 		for _, topic := range findFullTopics(topics, u, budget[u]) {

@@ -90,7 +90,8 @@ func (p *pass) chooseEvents() {
 	p.chooseOldEvents()
 	for u := range numUnits {
 		if before := len(p.chosen); !p.more {
-			p.chooseFromLargestTopics(u)
+			p.chooseRecentEvents(u)
+			p.chooseUndeliveredEvents(u)
 			p.more = p.more || u == inBytes && len(p.chosen) > before // p.topics is out of date for the other unit
 		}
 	}
@@ -124,25 +125,44 @@ func (p *pass) chooseOldEvents() {
 	p.takeCandidates(old, amount{inBytes: max(total[inBytes]-p.budget[inBytes], p.shortfall), inEvents: total[inEvents] - p.budget[inEvents]})
 }
 
-// chooseFromLargestTopics chooses the events for the cuts in one unit. A topic pays with its delivered events, then with
-// the backlogs of its inactive webhooks, and last with what working webhooks need: with events that have bypassed
+// chooseRecentEvents chooses the recent delivered events that the largest topics pay in one unit.
+func (p *pass) chooseRecentEvents(u unit) {
+	var cut amount
+	if cut[u] = planRecentCut(p.topics, u, p.budget[u]); cut[u] == 0 {
+		return
+	}
+	recent := events.NewWindow(p.limit, compareCandidates)
+	for topic, t := range p.topics {
+		rank := t.sumSpare(u) + t.sumNeeded(u)
+		p.forEachEvent(topic, func(e inventory.Event, c class) {
+			if c == delivered && !p.isOld(e, c) {
+				recent.Add(newCandidate(e, c, resources.TrimPassed, rank))
+				rank -= measureEvent(e)[u]
+			}
+		})
+	}
+	p.takeCandidates(recent, cut)
+}
+
+// chooseUndeliveredEvents chooses events as far as the undelivered ones alone exceed the budget in one unit. A topic pays
+// with the backlogs of its inactive webhooks, and last with what working webhooks need: with events that have bypassed
 // backpressure, and with those of slow webhooks if another one keeps up.
-func (p *pass) chooseFromLargestTopics(u unit) {
-	plan := planCuts(p.topics, u, p.budget[u])
+func (p *pass) chooseUndeliveredEvents(u unit) {
+	topics := omitDelivered(p.topics)
+	plan := planCuts(topics, u, p.budget[u])
 	if plan.spare+plan.needed == 0 {
 		return
 	}
-	share := findBacklogShare(p.topics, u, plan.room)
+	share := findBacklogShare(topics, u, plan.room)
 	spare, needed := events.NewWindow(p.limit, compareCandidates), events.NewWindow(p.limit, compareCandidates)
-	for topic, t := range p.topics {
-		backlog := t.sumNeeded(u)
-		ranks := [...]int64{delivered: backlog + t.sumSpare(u), forInactive: backlog + t[forInactive][u]}
+	for topic, t := range topics {
+		backlog, rank := t.sumNeeded(u), t.sumSpare(u)+t.sumNeeded(u)
 		p.forEachEvent(topic, func(e inventory.Event, c class) {
 			switch {
-			case p.isOld(e, c):
-			case c <= forInactive:
-				spare.Add(newCandidate(e, c, resources.TrimMaxEvents, ranks[c]))
-				ranks[c] -= measureEvent(e)[u]
+			case c == delivered || p.isOld(e, c):
+			case c == forInactive:
+				spare.Add(newCandidate(e, c, resources.TrimMaxEvents, rank))
+				rank -= measureEvent(e)[u]
 			case backlog > share && (!e.IsAdmitted || c == forSlow && !t.isBehind(u)):
 				needed.Add(newCandidate(e, c, resources.TrimMaxEvents, backlog))
 				backlog -= measureEvent(e)[u]
