@@ -413,8 +413,8 @@ type formatCache struct {
 	checkedAt time.Time
 	supported bool
 
-	// trimmed is set if trim's resource exists, a live node runs its kind, and all list retention.Form. allSupport
-	// refreshes it.
+	// trimmed is set if trim's resource exists and isn't paused, a live node runs its kind, and all list
+	// retention.Form. allSupport refreshes it.
 	trimmed atomic.Bool
 }
 
@@ -447,13 +447,18 @@ func (f *formatCache) allSupport(ctx context.Context) bool {
 		}
 		return nil
 	})
-	f.trimmed.Store(err == nil && canTrim && !needsLeases && f.hasTrimSpec(ctx))
+	f.trimmed.Store(err == nil && canTrim && !needsLeases && f.isTrimEnabled(ctx))
 	f.checkedAt, f.supported = time.Now(), err == nil && nodes > 0 && !old
 	return f.supported
 }
 
-// hasTrimSpec reports whether trim's resource exists. It returns false if the etcd user may not read the spec.
-func (f *formatCache) hasTrimSpec(ctx context.Context) bool {
+// isTrimEnabled reports whether trim's resource exists and isn't paused. It returns false if the etcd user may not read
+// the spec.
+func (f *formatCache) isTrimEnabled(ctx context.Context) bool {
 	found, err := f.store.Read(ctx, cluster.ResourcePath(retention.TrimKey))
-	return err == nil && !found[0].Deleted
+	if err != nil || found[0].Deleted {
+		return false
+	}
+	shared, _ := cluster.ReadShared(found[0].Value) // the last valid spec keeps running
+	return !shared.Paused
 }

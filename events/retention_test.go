@@ -119,6 +119,7 @@ func TestEventsThatTrimDeletesHaveNoLease(t *testing.T) {
 	)
 	for name, keys := range map[string][]string{
 		"trimmed":    {spec, "{}", "nodes/a", trims, "nodes/b", library},
+		"paused":     {spec, `{"paused":true}`, "nodes/a", trims},
 		"no-spec":    {"nodes/a", trims},
 		"no-node":    {spec, "{}"},
 		"no-kind":    {spec, "{}", "nodes/a", library},
