@@ -39,7 +39,7 @@ func (r *rig) addBacklog(topic string, n int, cursor string) {
 	r.admit(topic, n, 1)
 }
 
-// expectTopics checks the number of events in each topic, and which topics a new node's Gate closes.
+// expectTopics checks the number of events in each topic, and which topics a new node's Gate closes after a round.
 func (r *rig) expectTopics(want map[string]int, wantFull ...string) {
 	r.t.Helper()
 	got := map[string]int{}
@@ -54,6 +54,7 @@ func (r *rig) expectTopics(want map[string]int, wantFull ...string) {
 		r.t.Fatal(err)
 	}
 	g.verdicts.getValue(r.ctx, true) // may be from before the sizes
+	g.overflow.beganAt, g.overflow.seenAt = time.Now().Add(-time.Hour), time.Now()
 	g.verdicts.expire()
 	full := slices.DeleteFunc(slices.Sorted(maps.Keys(got)), func(topic string) bool { return g.judgeTopic(r.ctx, topic, true) == nil })
 	if !slices.Equal(full, wantFull) {
@@ -248,6 +249,42 @@ func TestLargeTopicsCloseFirstWhenEtcdFillsUp(t *testing.T) {
 	r.expectTopics(map[string]int{"large": 64, "small": 10}, "large")
 	r.advance(recentAge, h)
 	r.expectTopics(map[string]int{"small": 10})
+}
+
+// A burst beyond max_events gets backpressure only when it has lasted for a round of trim.
+func TestBurstIsAcceptedForARound(t *testing.T) {
+	r := newRig(t)
+	r.hold(`{"max_events":10,"every":"1h"}`)
+	r.subscribe("w", "a", "")
+	g, _ := r.newGate(0, r.publish("a", 0, 30))
+	if err := g.judgeTopic(r.ctx, "a", true); err != nil {
+		t.Errorf("want a new burst accepted, got %v", err)
+	}
+	r.hold(`{"max_events":10,"every":"1s"}`)
+	r.awaitFull(g, "a", true)
+}
+
+func TestOverflowLastsUntilAQuietRound(t *testing.T) {
+	var o overflow
+	s, start := new(defaultSpec()), time.Now()
+	for _, step := range []struct {
+		second                          int
+		isExceeded, isPaused, mustClose bool
+	}{
+		{second: 0, isExceeded: true},
+		{second: 59, isExceeded: true},
+		{second: 60, isExceeded: true, mustClose: true},
+		{second: 70},
+		{second: 80, isExceeded: true, mustClose: true},
+		{second: 140},
+		{second: 141, isExceeded: true},
+		{second: 900, isExceeded: true, isPaused: true},
+	} {
+		s.Paused = step.isPaused
+		if got := o.record(step.isExceeded, s, start.Add(time.Duration(step.second)*time.Second)); got != step.mustClose {
+			t.Errorf("after %d s, want closed %v, got %v", step.second, step.mustClose, got)
+		}
+	}
 }
 
 // Each flood keeps what it has got, but together they stay near the budget, and each new topic can begin.

@@ -24,7 +24,8 @@ const (
 
 // Gate applies backpressure to the publishers of a node. It closes
 //
-//   - the largest topics with which no working webhook keeps up, while the log can't be trimmed to its budget,
+//   - the largest topics with which no working webhook keeps up, while the log can't be trimmed to its budget; for
+//     max_events, only once that has lasted for a round of trim (see overflow),
 //   - a topic whose active webhooks are all more than maxBacklog events behind, and
 //   - large topics when etcd fills up, and all topics when only its reserve is left.
 //
@@ -40,6 +41,30 @@ type Gate struct {
 	sizes     reading[struct{}]
 	positions reading[*consumers] // nil if the read has failed
 	verdicts  reading[verdicts]
+	overflow  overflow
+}
+
+// overflow measures for how long backlogs have exceeded max_events. That limit applies in trim's rounds, so a burst
+// that is delivered before the next one needs no backpressure. It is safe for concurrent use.
+type overflow struct {
+	mu              sync.Mutex
+	beganAt, seenAt time.Time // zero while there is no overflow
+}
+
+// record notes whether backlogs exceed max_events now, and reports whether their topics must close. An overflow ends
+// only after a whole round without one, so that a lasting flood gets no second start.
+func (o *overflow) record(isExceeded bool, s *spec, now time.Time) (mustClose bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	round := time.Duration(s.Every)
+	if isExceeded && !s.Paused {
+		o.beganAt, o.seenAt = cmp.Or(o.beganAt, now), now
+		return now.Sub(o.beganAt) >= round
+	}
+	if now.Sub(o.seenAt) >= round {
+		o.beganAt = time.Time{}
+	}
+	return false
 }
 
 // limits is what the log is compared with.
@@ -101,6 +126,9 @@ func (g *Gate) judgeTopic(ctx context.Context, topic string, isUrgent bool) erro
 		g.sizes.getValue(ctx, false)
 	}
 	isShort := numEvents > int64(l.spec.MaxEvents) || shortfall > 0
+	if !isShort {
+		g.overflow.record(false, l.spec, time.Now())
+	}
 	if !isShort && !g.exceedsBacklog(topic, events.Position{}) {
 		return nil
 	}
@@ -149,7 +177,11 @@ func (g *Gate) judgeTopics(context.Context, verdicts) verdicts {
 	topics = omitDelivered(topics) // delivered events close no topic: they are soon old
 	remedies := [numUnits]string{inBytes: "etcd's --quota-backend-bytes", inEvents: "max_events of trim/topics"}
 	for u := range numUnits {
-		for _, topic := range findFullTopics(topics, u, budget[u]) {
+		names := findFullTopics(topics, u, budget[u])
+		if u == inEvents && !g.overflow.record(len(names) > 0, l.spec, time.Now()) {
+			continue
+		}
+		for _, topic := range names {
 			full[topic] = fmt.Errorf("the event log is full, and topic %s has one of its largest backlogs, with %d events; "+
 				"retry later, and see drm top for the slow webhooks, or raise %s", topic, topics[topic].sumNeeded(inEvents), remedies[u])
 		}
