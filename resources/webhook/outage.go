@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// An event is tried in a blindOutage when that has grown by a third since the last one, or eightfold if the checks
-// confirm it, and at the latest after these times.
-const maxUncheckedWait, maxCheckedWait = time.Hour, 24 * time.Hour
+// maxBlindWait is the longest time between two events in a blindOutage. Before that, an event is tried when the outage
+// has grown by a third since the last one, or has doubled if the checks confirm it.
+const maxBlindWait = time.Hour
 
 // blindOutage is an outage in which the open breaker's last try has left its event in doubt, as a timeout does. Each
 // further try would cost another event, so most are replaced by a check, which is a request without one. An event is
 // tried again when the checks stop failing as the last event did.
 //
 // A gateway may answer all checks itself, or drop them all. So an event is also tried at growing intervals, which grow
-// much faster while the checks confirm the outage.
+// faster while the checks confirm the outage.
 //
 // The cursor stores the outage, because a new holder would otherwise spend breaker.failures events on finding it.
 type blindOutage struct {
@@ -26,7 +26,7 @@ type blindOutage struct {
 // needsCheck reports whether the next try of the breaker begins with a check.
 func (p *pacer) needsCheck(now time.Time) bool {
 	b := p.blind
-	return b != nil && now.Sub(b.TriedAt) < min(7*b.TriedAt.Sub(b.OpenedAt), maxCheckedWait)
+	return b != nil && now.Sub(b.TriedAt) < min(b.TriedAt.Sub(b.OpenedAt), maxBlindWait)
 }
 
 // recordCheck applies the outcome of a check: it lets an event through, or schedules the next check.
@@ -36,7 +36,7 @@ func (p *pacer) recordCheck(o outcome, now time.Time) {
 		return
 	}
 	p.isConfirmed = o.verdict == inDoubt && o.hungUp == b.HungUp
-	if !p.isConfirmed && (wasConfirmed || now.Sub(b.TriedAt) >= min(b.TriedAt.Sub(b.OpenedAt)/3, maxUncheckedWait)) {
+	if !p.isConfirmed && (wasConfirmed || now.Sub(b.TriedAt) >= min(b.TriedAt.Sub(b.OpenedAt)/3, maxBlindWait)) {
 		p.blind = nil
 		return
 	}

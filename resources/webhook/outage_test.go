@@ -61,11 +61,11 @@ func TestLongOutageLeavesFewEventsInDoubt(t *testing.T) {
 		attempts                 int
 		recovery                 time.Duration
 	}{
-		"timeouts":               {timedOut, timedOut, refusal(405), false, 15, soon},
-		"504":                    {gatewayTimeout, gatewayTimeout, refusal(204), false, 15, soon},
-		"the holder changes":     {timedOut, timedOut, refusal(405), true, 15, soon},
-		"gateway answers checks": {gatewayTimeout, refusal(403), refusal(403), false, 30, maxUncheckedWait + soon},
-		"gateway drops checks":   {timedOut, timedOut, timedOut, false, 15, maxCheckedWait},
+		"timeouts":               {timedOut, timedOut, refusal(405), false, 21, soon},
+		"504":                    {gatewayTimeout, gatewayTimeout, refusal(204), false, 21, soon},
+		"the holder changes":     {timedOut, timedOut, refusal(405), true, 21, soon},
+		"gateway answers checks": {gatewayTimeout, refusal(403), refusal(403), false, 30, time.Hour + soon},
+		"gateway drops checks":   {timedOut, timedOut, timedOut, false, 21, time.Hour + soon},
 		"503 needs no checks":    {refusal(503), timedOut, timedOut, false, 85, soon},
 	} {
 		b, attempts := newDefaultLane(t, func(*spec) {}), 0
@@ -79,6 +79,17 @@ func TestLongOutageLeavesFewEventsInDoubt(t *testing.T) {
 		}
 		if b.playBacklog(test.recovery, success, test.checkAfter); b.lane.pacer.isOpen() {
 			t.Errorf("%s: the breaker is still open %v after the outage", name, test.recovery)
+		}
+	}
+}
+
+// A receiver that never answers OPTIONS gets its events again within the length of the outage, and one try.
+func TestReceiverWithoutOptionsRecovers(t *testing.T) {
+	for length := 2 * time.Minute; length < time.Hour; length += 2 * time.Minute {
+		b := newDefaultLane(t, func(*spec) {})
+		b.playBacklog(length, timedOut, timedOut)
+		if b.playBacklog(length*6/5+time.Minute, success, timedOut); b.lane.pacer.isOpen() {
+			t.Errorf("want the breaker closed %v after an outage of that length, got an open one", length)
 		}
 	}
 }
