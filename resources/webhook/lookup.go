@@ -178,6 +178,7 @@ func (o *Operator) excludeWithheld(ctx context.Context, p *Plan, l ledger, c Cho
 	if err != nil && !cluster.IsOverlooked(err) {
 		return
 	}
+	l.inferMatches(s)
 	all := make([]candidate, len(p.Events))
 	for i, e := range p.Events {
 		all[i].ref = e.Event

@@ -96,6 +96,7 @@ func (l *lane) cursorFlushAt() time.Time {
 func (l *lane) restore(found ledger, now time.Time) {
 	specChanged := l.restoreCursor(found, now)
 	l.restoreHistory(found)
+	found.inferMatches(l.spec)
 	l.losses = losses{trimmed: found.trimmed, own: found.losses, counted: found.losses.To}
 	for _, ref := range slices.Sorted(maps.Keys(found.entries[deadDir])) {
 		e := found.entries[deadDir][ref]

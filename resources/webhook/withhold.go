@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/events"
@@ -48,6 +49,37 @@ func (s *spec) hashRule() match {
 	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q", rule))
 	return match(hex.EncodeToString(sum[:8]))
+}
+
+// inferMatches sets the match of entries that an older release has attempted under the filter of s, if that filter
+// reads the clock and so can't be asked again.
+func (l ledger) inferMatches(s *spec) {
+	if l.history == nil || !readsClock(s.Filter.String()) {
+		return
+	}
+	for _, entries := range l.entries {
+		for ref, e := range entries {
+			if e.Match == "" && e.Attempt > 0 && l.history.hasOnlyRule(s, ref) {
+				e.Match = s.hashRule()
+				entries[ref] = e
+			}
+		}
+	}
+}
+
+// hasOnlyRule reports whether the event ref was read under the event_types and filter of s, and under no others.
+func (h *history) hasOnlyRule(s *spec, ref string) (wasRead bool) {
+	_, _, at, _ := events.ParseRef(ref)
+	for i, sel := range h.Selections {
+		if at.Compare(sel.After) <= 0 || i < len(h.Selections)-1 && at.Compare(sel.Until) > 0 {
+			continue
+		}
+		if sel.Filter != s.Filter.String() || !slices.Equal(sel.Types, s.EventTypes) {
+			return false
+		}
+		wasRead = true
+	}
+	return wasRead
 }
 
 // candidate is an event that is not in memory, and may have to be withheld.

@@ -200,6 +200,33 @@ func TestFilterWithTheClockDecidesOnce(t *testing.T) {
 	})
 }
 
+// The entries of older releases have no match. A filter with now() cancels none of their retries, unless it was edited
+// or has never selected the event.
+func TestOlderEntriesKeepTheirClockFilter(t *testing.T) {
+	const filter = "now() - time < duration('1m')"
+	s, e := specWith(t, `, "filter": "`+filter+`"`), orderEvent()
+	s.Topics, e.Time, e.At.Rev = []string{e.Topic}, time.Now().Add(-time.Hour), 7
+	get := func(context.Context, string) (events.Event, error) { return e, nil }
+	for _, test := range []struct {
+		dir, filter string
+		attempt     int
+		isWithheld  bool
+	}{
+		{waitingDir, filter, 1, false},
+		{deadDir, filter, 3, false},
+		{deadDir, filter, 0, true},
+		{waitingDir, "now() > time", 1, true},
+	} {
+		found, _ := parseLedger([]state.Record{{Name: test.dir + e.Ref(), Value: mustMarshal(entry{Attempt: test.attempt})}})
+		found.history = &history{Selections: []selection{{Topics: s.Topics, Filter: test.filter}}}
+		l := newLane(s, &pacer{}, 1, 1, nil)
+		l.restore(found, time.Now())
+		if _, err := s.readSelected(t.Context(), get, l.findCandidate(e.Ref())); errors.Is(err, errWithheld) != test.isWithheld {
+			t.Errorf("%+v: got %v", test, err)
+		}
+	}
+}
+
 // After an edit of the subjects, neither a waiting message nor one that the consumer delivers again is sent. The two
 // subjects map to the same topic.
 func TestOtherSubjectsAreWithheld(t *testing.T) {
