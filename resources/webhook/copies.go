@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/events"
@@ -22,6 +22,7 @@ const (
 	maxPublishingCopies = 128       // half a batch of the node's notices
 	maxPostingCopies    = 32        // half the connections that a host has at first
 	maxPendingCopyBytes = 128 << 20 // of the unfinished copies for one destination
+	maxDeferredCopies   = 50_000    // that wait beyond those bytes, without their data
 	copyOverhead        = 8 << 10   // bytes that a copy counts beside its data, for its goroutine
 )
 
@@ -36,8 +37,17 @@ type copier struct {
 
 // copyQueue bounds the copies for one destination.
 type copyQueue struct {
-	slots        limit.Slots // a copy holds a slot only during an attempt
-	pendingBytes atomic.Int64
+	slots limit.Slots // a copy holds a slot only during an attempt
+
+	mu           sync.Mutex
+	pendingBytes int64      // of the running tasks
+	deferred     []copyTask // wait for room, oldest first
+}
+
+// copyTask sends one copy, which takes size bytes while it runs.
+type copyTask struct {
+	size int64
+	run  func(context.Context)
 }
 
 func newCopier(sc *scope) *copier {
@@ -60,25 +70,31 @@ func (c *copier) copyDeadLetter(d *delivery) {
 	}
 	n := notice.Data{State: string(Dead), Since: time.Now().UTC(), Reason: d.deadReason, Event: eventName(d.ref)}
 	dead := candidate{d.ref, d.match}
+	build := func(ctx context.Context) (events.Event, bool) { return c.buildCopy(ctx, dead, n) }
 	c.startTask(func(ctx context.Context) {
 		// The read can't wait for a slot: a JetStream work queue deletes the event when it is acknowledged.
-		switch e, err := c.spec.readSelected(ctx, c.source.Get, dead); {
-		case err == nil:
-			n.Type, n.Data = e.Type, resources.ParseData(e.Data)
-		case errors.Is(err, errWithheld):
-			return
-		case !c.spec.hasSelected(dead):
-			c.runLogger().Warn("a dead letter was not copied, because the spec may not select it", "event", dead.ref, "err", c.tokens.Secrets.HideError(err))
-			return
+		e, ok := build(ctx)
+		if ok && s.Topic != "" {
+			c.startCopy(&c.toTopic, e, build, c.publishCopy)
 		}
-		e := notice.NewEvent(c.claim.Key, s.Topic, notice.DeadLetter, c.claim.Key.ID+"_"+dead.ref, n)
-		if s.Topic != "" {
-			c.startCopy(&c.toTopic, e, c.publishCopy)
-		}
-		if s.URL != "" {
-			c.startCopy(&c.toURL, e, c.postCopy)
+		if ok && s.URL != "" {
+			c.startCopy(&c.toURL, e, build, c.postCopy)
 		}
 	})
+}
+
+// buildCopy reads a dead letter's event, and returns its copy, if it has one. n lacks the event's type and data.
+func (c *copier) buildCopy(ctx context.Context, dead candidate, n notice.Data) (_ events.Event, ok bool) {
+	switch e, err := c.spec.readSelected(ctx, c.source.Get, dead); {
+	case err == nil:
+		n.Type, n.Data = e.Type, resources.ParseData(e.Data)
+	case errors.Is(err, errWithheld):
+		return events.Event{}, false
+	case !c.spec.hasSelected(dead):
+		c.runLogger().Warn("a dead letter was not copied, because the spec may not select it", "event", dead.ref, "err", c.tokens.Secrets.HideError(err))
+		return events.Event{}, false
+	}
+	return notice.NewEvent(c.claim.Key, c.spec.DeadLetter.Topic, notice.DeadLetter, c.claim.Key.ID+"_"+dead.ref, n), true
 }
 
 // startTask calls task on a new goroutine. The context of task outlasts a stop by timeouts.NoticeFlush, so that waiting
@@ -92,17 +108,43 @@ func (c *copier) startTask(task func(context.Context)) {
 	})
 }
 
-// startCopy passes e to send on a new goroutine, or logs a warning if q is full.
-func (c *copier) startCopy(q *copyQueue, e events.Event, send func(context.Context, events.Event)) {
-	size := int64(len(e.Data) + copyOverhead)
-	if q.pendingBytes.Add(size) > maxPendingCopyBytes {
-		q.pendingBytes.Add(-size)
+// startCopy passes e to send on a new goroutine. If q has no room for e, the copy waits without its data, and build
+// returns it again when there is room. If too many wait like that, startCopy logs a warning.
+func (c *copier) startCopy(q *copyQueue, e events.Event, build func(context.Context) (events.Event, bool), send func(context.Context, events.Event)) {
+	size := min(int64(len(e.Data)+copyOverhead), maxPendingCopyBytes)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	switch {
+	case q.pendingBytes+size <= maxPendingCopyBytes:
+		c.runCopy(q, copyTask{size, func(ctx context.Context) { send(ctx, e) }})
+	case len(q.deferred) < maxDeferredCopies:
+		q.deferred = append(q.deferred, copyTask{size, func(ctx context.Context) {
+			if again, ok := build(ctx); ok {
+				send(ctx, again)
+			}
+		}})
+	default:
 		c.runLogger().Warn("a dead letter was not copied, because too many copies are waiting", "id", e.ID)
-		return
 	}
+}
+
+// runCopy runs task on a new goroutine, and then starts the deferred tasks that fit. The caller holds q.mu.
+func (c *copier) runCopy(q *copyQueue, task copyTask) {
+	q.pendingBytes += task.size
 	c.startTask(func(ctx context.Context) {
-		defer q.pendingBytes.Add(-size)
-		send(ctx, e)
+		task.run(ctx)
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.pendingBytes -= task.size
+		if len(q.deferred) > 0 && c.ctx.Err() != nil { // each new task would prolong the stop
+			c.runLogger().Warn("dead letters were not copied, because the webhook has stopped", "copies", len(q.deferred))
+			q.deferred = nil
+		}
+		for len(q.deferred) > 0 && q.pendingBytes+q.deferred[0].size <= maxPendingCopyBytes {
+			c.runCopy(q, q.deferred[0])
+			q.deferred[0] = copyTask{}
+			q.deferred = q.deferred[1:]
+		}
 	})
 }
 

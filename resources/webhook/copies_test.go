@@ -83,21 +83,25 @@ func TestCopiesLeaveRoomForNotices(t *testing.T) {
 	}
 }
 
-// A copy is dropped, with a warning, only while its queue is full.
+// A copy that doesn't fit into its queue is built again when there is room. It is dropped, with a warning, only if too
+// many wait like that.
 func TestPendingCopiesAreBounded(t *testing.T) {
 	log := &logBuffer{}
 	runner := &Runner{logger: slog.New(slog.NewTextHandler(log, nil))}
 	c := newCopier(&scope{Runner: runner, ctx: t.Context(), claim: cluster.Claim{Held: t.Context()}, spec: &spec{}})
 	e := events.Event{Data: make([]byte, maxPendingCopyBytes/100-copyOverhead)}
-	for range 2 {
-		var sent atomic.Int64
+	for _, test := range []struct{ started, sent int64 }{{150, 150}, {maxDeferredCopies + 150, maxDeferredCopies + 100}} {
+		var built, sent atomic.Int64
 		respond := make(chan struct{})
-		for range 150 {
-			c.startCopy(&c.toURL, e, func(context.Context, events.Event) { <-respond; sent.Add(1) })
+		build := func(context.Context) (events.Event, bool) { built.Add(1); return e, true }
+		for range test.started {
+			c.startCopy(&c.toURL, e, build, func(context.Context, events.Event) { <-respond; sent.Add(1) })
 		}
 		close(respond)
-		if c.group.Wait(); sent.Load() != 100 || !log.has("was not copied") {
-			t.Errorf("want 100 copies and a warning, got %d and %q", sent.Load(), log.lines.String())
+		c.group.Wait()
+		if sent.Load() != test.sent || built.Load() != test.sent-100 || log.has("was not copied") != (test.sent < test.started) {
+			t.Errorf("want %d of %d copies, all but 100 built again, and a warning of the rest; got %d, %d and %q",
+				test.sent, test.started, sent.Load(), built.Load(), log.lines.String())
 		}
 	}
 }
