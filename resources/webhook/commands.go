@@ -55,7 +55,7 @@ func (l *lane) handleAsk(ask state.Ask, found lookup, now time.Time) error {
 	}
 	var a Ask
 	var r outcomeReport
-	done := askResult{Rev: ask.Rev, Withheld: len(found.withheld), Unchecked: found.unchecked}
+	done := askResult{Rev: ask.Rev, Withheld: len(found.withheld), Unchecked: found.unchecked, Gone: len(found.gone)}
 	err := json.Unmarshal(ask.Value, &a)
 	switch {
 	case err != nil:
@@ -83,8 +83,8 @@ func (l *lane) handleAsk(ask state.Ask, found lookup, now time.Time) error {
 func (l *lane) applyAsk(a Ask, withheld map[string]error, now time.Time) (n int, err error) {
 	switch {
 	case a.Do != Replay && a.Do != Drop:
-	case a.Do == Replay && l.selectsOnlyGone(a):
-		return 0, errGone
+	case a.Do == Replay && a.All == "" && a.Event != "" && l.isGone(a.Event):
+		return 0, fmt.Errorf("replay event %s: %w", a.Event, errGone)
 	case a.All == Dead:
 		for _, b := range slices.Clone(l.deadLetters) {
 			if a.Do == Drop || !l.isGone(b.ref) && withheld[b.ref] == nil {

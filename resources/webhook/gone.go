@@ -15,8 +15,8 @@ import (
 // reasonGone is the reason of a ledger entry that has outlived its event.
 const reasonGone = "the event is gone from the log, and can't be replayed"
 
-// errGone is why a replay is refused.
-var errGone = errors.New("the selected events are gone from the log; publish them again, and remove their records with drm drop")
+// errGone is why the replay of a named event is refused.
+var errGone = errors.New("it is gone from the log; publish it again, and remove its record with drm drop")
 
 // isGone reports whether the event ref is known to have left the log.
 func (l *lane) isGone(ref string) bool { return l.notes.byRef[ref].Gone || l.hasLeftLog(ref) }
@@ -73,12 +73,6 @@ func (lp *loop) handleGone(d *delivery, now time.Time) {
 	lp.status.lossCheckAt = now
 }
 
-// selectsOnlyGone reports whether a names an event, or selects dead letters or events in doubt, and all are gone.
-func (l *lane) selectsOnlyGone(a Ask) bool {
-	all := l.listCandidates(a)
-	return a.All != Waiting && len(all) > 0 && !slices.ContainsFunc(all, func(c candidate) bool { return !l.isGone(c.ref) })
-}
-
 // markGone sets Gone in the deliveries whose events have left the log. An event that is being sent may be in memory.
 func (o *Operator) markGone(ctx context.Context, l ledger, all []Delivery) error {
 	missing, topics := map[string]bool{}, []string{}
@@ -112,7 +106,7 @@ func (o *Operator) markGone(ctx context.Context, l ledger, all []Delivery) error
 const maxListedTopics = 32
 
 // excludeGone removes the events that are gone from the plan of a replay. It returns an ErrNoEvent error if the
-// operator has named one, or if no other is left. Waiting events are no error: the replay makes them dead letters.
+// operator has named one.
 func (p *Plan) excludeGone(c Choice) error {
 	isGone := func(d Delivery) bool { return d.Gone }
 	i := slices.IndexFunc(p.Events, isGone)
@@ -122,11 +116,8 @@ func (p *Plan) excludeGone(c Choice) error {
 	first, n := p.Events[i].Name(), len(p.Events)
 	p.Events = slices.DeleteFunc(p.Events, isGone)
 	p.Gone = n - len(p.Events)
-	switch {
-	case c.All == "":
-		return fmt.Errorf("replay event %s: %w: it is gone from the log; publish it again, and remove its record with drm drop", first, ErrNoEvent)
-	case c.All != Waiting && len(p.Events) == 0:
-		return fmt.Errorf("replay events: %w: %w", ErrNoEvent, errGone)
+	if c.All == "" {
+		return fmt.Errorf("replay event %s: %w: %w", first, ErrNoEvent, errGone)
 	}
 	return nil
 }

@@ -44,13 +44,14 @@ func TestAReplayOmitsEventsThatAreGone(t *testing.T) {
 				t.Errorf("replayed %d events (%v); want 1", n, err)
 			}
 			r.awaitSettled("w", 3)
-			if _, err := o.Carry(r.ctx, p); !errors.Is(err, ErrRefused) {
-				t.Errorf("the second replay returned %v; want a refusal", err)
+			if n, err := o.Carry(r.ctx, p); n != 0 || err != nil {
+				t.Errorf("the second replay sent %d events (%v); want none, and no error", n, err)
 			}
-			for _, c := range []Choice{{All: s}, {Events: []string{eventID(0)}}} {
-				if _, err := o.Plan(r.ctx, "w", Replay, c); !errors.Is(err, ErrNoEvent) {
-					t.Errorf("the plan for %+v returned %v; want ErrNoEvent", c, err)
-				}
+			if p, err = o.Plan(r.ctx, "w", Replay, Choice{All: s}); err != nil || len(p.Events) != 0 || p.Gone != 2 {
+				t.Errorf("the second plan is %+v (%v); want only two events that are gone", p, err)
+			}
+			if _, err := o.Plan(r.ctx, "w", Replay, Choice{Events: []string{eventID(0)}}); !errors.Is(err, ErrNoEvent) {
+				t.Errorf("the plan for a named event returned %v; want ErrNoEvent", err)
 			}
 			if f, err := o.Find(r.ctx, "w", eventID(0)); err != nil || f.State != s || !f.Gone || !strings.HasPrefix(f.Reason, reasonGone) {
 				t.Errorf("the event is %+v (%v); want it to be %s and gone", f, err, s)
@@ -94,10 +95,15 @@ func TestAStreamsDeadLetterThatIsGoneIsNotReplayed(t *testing.T) {
 		t.Fatal(err)
 	}
 	o := NewOperator(s.store)
-	if _, err := o.Carry(s.ctx, &Plan{id: "w", asks: []Ask{{Do: Replay, All: Dead}}}); !errors.Is(err, ErrRefused) {
-		t.Errorf("the replay returned %v; want a refusal", err)
+	p := &Plan{id: "w", asks: []Ask{{Do: Replay, All: Dead}}}
+	if n, err := o.Carry(s.ctx, p); n != 0 || p.Gone != 1 || err != nil {
+		t.Errorf("replayed %d events, and %d are gone (%v); want none, one that is gone, and no error", n, p.Gone, err)
 	}
-	if f, err := o.Find(s.ctx, "w", "a"); err != nil || f.State != Dead || !f.Gone {
+	f, err := o.Find(s.ctx, "w", "a")
+	if err != nil || f.State != Dead || !f.Gone {
 		t.Errorf("the event is %+v (%v); want a dead letter that is gone", f, err)
+	}
+	if _, err := o.Carry(s.ctx, &Plan{id: "w", asks: []Ask{{Do: Replay, Event: f.Event}}}); !errors.Is(err, ErrRefused) {
+		t.Errorf("the replay by name returned %v; want a refusal", err)
 	}
 }

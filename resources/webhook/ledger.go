@@ -142,9 +142,10 @@ type askResult struct {
 	Rev    int64  `json:"rev,string"` // the revision of the request
 	Events int    `json:"events"`
 	Error  string `json:"error,omitempty"`
-	// Withheld and Unchecked are as in Plan. Older releases omit them.
+	// Withheld, Unchecked and Gone are as in Plan. Older releases omit them.
 	Withheld  int `json:"withheld,omitempty"`
 	Unchecked int `json:"unchecked,omitempty"`
+	Gone      int `json:"gone,omitempty"`
 }
 
 // entry is the value of a ledger entry in waitingDir, doubtDir or deadDir.

@@ -103,7 +103,7 @@ func (o *Operator) Retry(ctx context.Context, id string) (n int, err error) {
 }
 
 // Carry submits a plan to the webhook's holder, and returns the number of events affected. That number is 0 for the
-// replay of a range of the log, where it is unknown. Carry sets p.Withheld and p.Unchecked to the holder's numbers.
+// replay of a range of the log, where it is unknown. Carry updates p.Withheld, p.Unchecked and p.Gone.
 //
 // Carry blocks until the holder has stored the result. If ctx ends first, the error is state.ErrUnanswered and names
 // the holder. ErrRefused is wrapped with the holder's reason. Requests that completed before an error are not undone.
@@ -125,6 +125,7 @@ func (o *Operator) Carry(ctx context.Context, p *Plan) (done int, err error) {
 		done += result.Events
 		p.Withheld += result.Withheld
 		p.Unchecked += result.Unchecked
+		p.Gone = max(p.Gone, result.Gone) // only the holder can look into a stream
 	}
 	return done, nil
 }
