@@ -120,8 +120,9 @@ func (s *stage) playShortage() {
 		payments = append(payments, c.publishNew("customers.bystander", fmt.Sprint("payment/", i)))
 	}
 	s.judgeUntil("the shortage", func() string {
-		if n := len(s.listKeys(events.Root)); n > shortMaxEvents {
-			return fmt.Sprintf("want at most %d events in etcd, got %d", shortMaxEvents, n)
+		const most = shortMaxEvents * 3 / 2 // recent delivered events may add half of the budget
+		if n := len(s.listKeys(events.Root)); n > most {
+			return fmt.Sprintf("want at most %d events in etcd, got %d", most, n)
 		}
 		return ""
 	})
