@@ -144,9 +144,9 @@ func (p *pass) chooseRecentEvents(u unit) {
 	p.takeCandidates(recent, cut)
 }
 
-// chooseUndeliveredEvents chooses events as far as the undelivered ones alone exceed the budget in one unit. A topic pays
-// with the backlogs of its inactive webhooks, and last with what working webhooks need: with events that have bypassed
-// backpressure, and with those of slow webhooks if another one keeps up.
+// chooseUndeliveredEvents chooses events as far as the undelivered ones alone exceed the budget in one unit. A topic
+// pays with the backlogs of its inactive webhooks, and last with what working webhooks need: with events that have
+// bypassed backpressure, and with those of slow webhooks if another one keeps up.
 func (p *pass) chooseUndeliveredEvents(u unit) {
 	topics := omitDelivered(p.topics)
 	plan := planCuts(topics, u, p.budget[u])

@@ -91,7 +91,8 @@ func (c *copier) buildCopy(ctx context.Context, dead candidate, n notice.Data) (
 	case errors.Is(err, errWithheld):
 		return events.Event{}, false
 	case !c.spec.hasSelected(dead):
-		c.runLogger().Warn("a dead letter was not copied, because the spec may not select it", "event", dead.ref, "err", c.tokens.Secrets.HideError(err))
+		c.runLogger().Warn("a dead letter was not copied, because the spec may not select it",
+			"event", dead.ref, "err", c.tokens.Secrets.HideError(err))
 		return events.Event{}, false
 	}
 	return notice.NewEvent(c.claim.Key, c.spec.DeadLetter.Topic, notice.DeadLetter, c.claim.Key.ID+"_"+dead.ref, n), true
@@ -110,7 +111,9 @@ func (c *copier) startTask(task func(context.Context)) {
 
 // startCopy passes e to send on a new goroutine. If q has no room for e, the copy waits without its data, and build
 // returns it again when there is room. If too many wait like that, startCopy logs a warning.
-func (c *copier) startCopy(q *copyQueue, e events.Event, build func(context.Context) (events.Event, bool), send func(context.Context, events.Event)) {
+func (c *copier) startCopy(
+	q *copyQueue, e events.Event, build func(context.Context) (events.Event, bool), send func(context.Context, events.Event),
+) {
 	size := min(int64(len(e.Data)+copyOverhead), maxPendingCopyBytes)
 	q.mu.Lock()
 	defer q.mu.Unlock()
