@@ -97,9 +97,9 @@ func isEmpty(value any) bool {
 // CheckEmptyPage returns an error if the current page p, which has no items, seems to be an error with the status 200
 // instead of the end of the list. hasList says whether the expression items, given as text, has returned a list.
 //
-// Many servers end a list with a status of their own, so an unknown one is suspect only where a flag or a page count
-// has promised a list that is missing. A link or a token promises nothing: many servers give one with every full page,
-// and Go encodes the empty list after it as null.
+// Many servers end a list with a status of their own. So an unknown one is suspect only if the list is missing too,
+// and 404 never is. A link or a token alone doesn't promise more items: many servers give one with every full page, and
+// Go encodes the empty list after it as null.
 func (pg *Pager) CheckEmptyPage(p Page, hasList bool, items string) error {
 	before := pg.prevEnvelope
 	wasAnnounced := before.hasNext || !before.hasPagination && (pg.plan.hasNext || pg.plan.pageType != ByPage || before.itemTotal > pg.itemsRead)
@@ -109,15 +109,15 @@ func (pg *Pager) CheckEmptyPage(p Page, hasList bool, items string) error {
 	now := readEnvelope(p, pg.Number)
 	changed := slices.DeleteFunc(slices.Sorted(maps.Keys(now.statuses)), func(path string) bool { return now.statuses[path] == before.statuses[path] })
 	isTested := slices.ContainsFunc(changed, func(path string) bool { return strings.Contains(strings.ReplaceAll(items, "?.", "."), path) })
-	failed := slices.IndexFunc(changed, func(path string) bool { return failureStatus.MatchString(now.statuses[path]) })
-	isNotFound := slices.ContainsFunc(changed, func(path string) bool {
-		return strings.Trim(now.statuses[path], `"`) == "404"
+	isNotFound := slices.ContainsFunc(changed, func(path string) bool { return strings.Trim(now.statuses[path], `"`) == "404" })
+	failed := slices.IndexFunc(changed, func(path string) bool {
+		return failureStatus.MatchString(now.statuses[path]) && (!hasList || !isTested) || !hasList && !isNotFound
 	})
 	switch {
-	case failed >= 0 && (!hasList || !isTested):
+	case failed >= 0:
 		return fmt.Errorf("the page has no items and seems to report an error: %.100s is %s, unlike on the page before; "+
 			"if the list normally ends like that, let items test %.100[1]s and return []", changed[failed], now.statuses[changed[failed]])
-	case !hasList && before.promise != "" && !isNotFound && (len(changed) > 0 || !now.hasPagination && !now.hasNext):
+	case !hasList && before.promise != "" && !isNotFound && !now.hasPagination && !now.hasNext:
 		return fmt.Errorf("the page has no list, although %.100s of the page before announced more; "+
 			"if the list normally ends like that, let items return [] for it, as ?? [] does", before.promise)
 	}
