@@ -55,7 +55,7 @@ func newBudget(s *spec, space lease.Space, logBytes int64) amount {
 	return budget
 }
 
-// findMinBytes returns the smallest budget in bytes that the log can have.
+// findMinBytes returns the smallest budget in bytes that the log can have. Old delivered events never get more.
 func findMinBytes(space lease.Space) int64 { return cmp.Or(space.Quota, math.MaxInt64) / quotaDivisor }
 
 // closure says which topics accept no events because etcd is filling up.

@@ -186,7 +186,8 @@ func (r *rig) fillEtcd(used int64) {
 	}
 }
 
-// While etcd has room, a log of more than half of its quota loses nothing, and closes no topic.
+// While etcd has room, a log of more than half of its quota loses no undelivered event, and closes no topic. Delivered
+// events stay only until they are old.
 func TestLargeLogStaysWhileEtcdHasRoom(t *testing.T) {
 	r := newSmallRig(t)
 	r.admit("delivered", 240, 64<<10)
@@ -196,8 +197,9 @@ func TestLargeLogStaysWhileEtcdHasRoom(t *testing.T) {
 	r.admit("working", 320, 64<<10)
 	h := r.hold("{}")
 	r.advance(0, h)
-	r.advance(recentAge, h)
 	r.expectTopics(map[string]int{"delivered": 240, "disabled": 240, "working": 320})
+	r.advance(recentAge, h)
+	r.expectTopics(map[string]int{"disabled": 240, "working": 320})
 }
 
 // The topic with the most bytes pays for etcd's shortfall, and only once. When large topics close, each round cuts the

@@ -54,6 +54,7 @@ type pass struct {
 	consumers *consumers
 	limit     int // of the chosen events
 	budget    amount
+	minBytes  int64 // see findMinBytes
 	shortfall int64 // see judgeSpace
 
 	// Events up to these revisions are older than max_retention, retention and recentAge.
@@ -97,8 +98,8 @@ func (p *pass) chooseEvents() {
 	}
 }
 
-// chooseOldEvents chooses the expired events, and then old delivered ones as far as the budget requires. It sums up the
-// other events in p.topics.
+// chooseOldEvents chooses the expired events, and then old delivered ones as far as the budget requires. Those go even
+// while etcd has room, or steady traffic would keep it nearly full. chooseOldEvents sums up the other events in p.topics.
 func (p *pass) chooseOldEvents() {
 	expired, old := events.NewWindow(p.limit, compareCandidates), events.NewWindow(p.limit, compareCandidates)
 	var total, expiredSize amount
@@ -122,7 +123,7 @@ func (p *pass) chooseOldEvents() {
 		})
 	}
 	p.takeCandidates(expired, expiredSize)
-	p.takeCandidates(old, amount{inBytes: max(total[inBytes]-p.budget[inBytes], p.shortfall), inEvents: total[inEvents] - p.budget[inEvents]})
+	p.takeCandidates(old, amount{inBytes: max(total[inBytes]-p.minBytes, p.shortfall), inEvents: total[inEvents] - p.budget[inEvents]})
 }
 
 // chooseRecentEvents chooses the recent delivered events that the largest topics pay in one unit.
@@ -208,8 +209,8 @@ func (t *trimmer) runPass(ctx context.Context) (more bool, err error) {
 	if !t.isContinued {
 		p.shortfall = t.updateBudget(ctx, total[inBytes])
 	}
-	p.budget = t.budget
-	if !total.exceeds(p.budget) && p.shortfall == 0 && !t.hasOverdue && p.retentionRev <= t.trimmedRev {
+	p.budget, p.minBytes = t.budget, t.minBytes
+	if !total.exceeds(p.budget) && total[inBytes] <= p.minBytes && p.shortfall == 0 && !t.hasOverdue && p.retentionRev <= t.trimmedRev {
 		t.isContinued = false
 		return false, nil
 	}
@@ -251,7 +252,7 @@ func (t *trimmer) updateBudget(ctx context.Context, logBytes int64) (shortfall i
 	if !t.isShort || shortfall == 0 || closed != closesNone {
 		t.budget = newBudget(t.spec, space, logBytes)
 	}
-	t.isShort = shortfall > 0
+	t.isShort, t.minBytes = shortfall > 0, findMinBytes(space)
 	return shortfall
 }
 

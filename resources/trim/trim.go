@@ -116,8 +116,9 @@ type trimmer struct {
 	countedAt  cluster.Instant  // ages includes the time up to here
 	savedAge   cluster.Duration // ages.Counted when it was last stored
 
-	budget  amount
-	isShort bool // etcd had a shortfall in the last round
+	budget   amount
+	minBytes int64 // see findMinBytes
+	isShort  bool  // etcd had a shortfall in the last round
 
 	trimmedRev  int64 // all expired events up to this revision are deleted
 	hasOverdue  bool  // some events are past retention, and retained only because a webhook needs them

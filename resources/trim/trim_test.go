@@ -123,7 +123,7 @@ func TestProvideKeepsAnExistingSpec(t *testing.T) {
 
 // A full store accepts only deletions, which are what it needs.
 func TestAFullStoreIsTrimmed(t *testing.T) {
-	r := newRig(t, fmt.Sprint("--quota-backend-bytes=", 2<<20))
+	r := newRig(t, fmt.Sprint("--quota-backend-bytes=", 2<<20), "--backend-batch-limit=1") // its size counts only what it has committed
 	h := r.hold(`{"retention":"1h","max_events":2}`)
 	full := false
 	for i := 0; !full; i++ {
