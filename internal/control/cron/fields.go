@@ -3,6 +3,7 @@ package cron
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -23,12 +24,16 @@ var crontabFields = [...]struct {
 	name        string
 	first, size int
 	allowed     string
+	names       string // of the values, from the first on
 }{
-	minuteField:  {"minute", 0, 60, "0-59"},
-	hourField:    {"hour", 0, 24, "0-23"},
-	dayField:     {"day", 1, 31, "1-31, L for the last day of the month"},
-	monthField:   {"month", 1, 12, "1-12, jan-dec"},
-	weekdayField: {"weekday", 0, 7, "0-7, sun-sat, mon#1 to mon#5 for the nth Monday of the month, friL for its last Friday"},
+	minuteField: {"minute", 0, 60, "0-59", ""},
+	hourField:   {"hour", 0, 24, "0-23", ""},
+	dayField:    {"day", 1, 31, "1-31, L for the last day of the month", ""},
+	monthField:  {"month", 1, 12, "1-12, jan-dec", "jan feb mar apr may jun jul aug sep oct nov dec"},
+	weekdayField: {
+		"weekday", 0, 7, "0-7, sun-sat, mon#1 to mon#5 for the nth Monday of the month, friL for its last Friday",
+		"sun mon tue wed thu fri sat",
+	},
 }
 
 // nthWeekday matches an item such as mon#2 or 5L, in lower case.
@@ -58,6 +63,9 @@ func newFieldError(position int, item string) error {
 
 // translateItem returns one item of a list in the syntax of gocron, or "" if the item is invalid.
 func translateItem(position int, item string) string {
+	if list, wraps := expandWrappingRange(position, item); wraps {
+		return list
+	}
 	switch lower := strings.ToLower(item); {
 	case isPlainItem(position, item), position == dayField && lower == "l":
 		return item
@@ -76,6 +84,53 @@ func translateItem(position int, item string) string {
 		return strconv.Itoa(crontabFields[position].first)
 	}
 	return start
+}
+
+// expandWrappingRange returns the values of a range whose start lies after its end, such as 22-2, or "" if the range is
+// invalid. Releases of gocron differ in these values, and all processes of a schedule must agree on them, so they stay
+// as in release 0.5: the hours 24-6 and 24/2 begin at midnight, and a step over weekdays counts both 7 and 0.
+func expandWrappingRange(position int, item string) (list string, wraps bool) {
+	f := crontabFields[position]
+	cycle := f.size
+	if position == weekdayField {
+		cycle++
+	}
+	last := f.first + cycle - 1
+	span, stepText, hasStep := strings.Cut(item, "/")
+	startText, endText, hasEnd := strings.Cut(span, "-")
+	start, end, step := parseValue(position, startText), parseValue(position, endText), 1
+	if hasStep {
+		step, _ = strconv.Atoi(stepText) // 0 after a syntax error
+		if !hasEnd {
+			end = last
+		}
+	}
+	if end < 0 || start <= end {
+		return "", false
+	}
+	if step < 1 || step > f.size || end > last {
+		return "", true
+	}
+	var values []string
+	for v := start; v <= end+cycle; v += step {
+		values = append(values, strconv.Itoa((v-f.first)%cycle+f.first))
+	}
+	if len(values) == 1 && step > 1 && start > last { // the step leaves only the start, which is no value
+		return "", true
+	}
+	return strings.Join(values, ","), true
+}
+
+// parseValue returns the number that text is or names in the field at position, or a negative one. It checks no bounds.
+func parseValue(position int, text string) int {
+	if n, err := strconv.Atoi(text); err == nil {
+		return n
+	}
+	f := crontabFields[position]
+	if i := slices.Index(strings.Fields(f.names), strings.ToLower(text)); i >= 0 {
+		return f.first + i
+	}
+	return -1
 }
 
 // isPlainItem reports whether gocron accepts item as a value, a range or a step in the field at position.
