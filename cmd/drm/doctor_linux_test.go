@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -450,4 +452,22 @@ func TestDoctorNamesTheLargestTopics(t *testing.T) {
 	_, of := callDoctor(t, nil, "--endpoints", endpoints[0])
 	expectFinding(t, of("events"), diagnose.OK,
 		"44 events in 5 topics; the largest: a (10 events, about 1.0 MiB), b (2 events, about 0.4 MiB), c (1 event, about 0.1 MiB), long (30 events")
+}
+
+// A script may parse both outputs of drm rebalance, and needs no access to the nodes' ports.
+func TestRebalanceIsSilentWithoutTheNodesPorts(t *testing.T) {
+	t.Parallel()
+	s := newTestCluster(t)
+	other := httptest.NewServer(http.NotFoundHandler())
+	defer other.Close()
+	s.startNode("a", "--advertise", other.Listener.Addr().String())
+	for i := range 10 {
+		s.put("websocket", fmt.Sprint("r", i), "")
+	}
+	s.awaitConnections(10)
+	s.startNode("b", "--advertise", other.Listener.Addr().String())
+	code, stdout, stderr := callDRM(s.env, "rebalance", "--dry-run", "--output", "json")
+	if code != exitOK || stderr != "" {
+		t.Errorf("want exit code 0 and no warning, got %d: %s%s", code, stdout, stderr)
+	}
 }

@@ -263,7 +263,7 @@ func newRebalance(p process) *cobra.Command {
 }
 
 // readBalance returns the moves that nodes would make. Only the nodes know of crash loops, so it asks them if there
-// are any moves.
+// are any moves. If they can't be asked, it says so only at a terminal: a script needs no access to their ports.
 func (o *operator) readBalance(ctx context.Context, credentials *nodeCredentials) (cluster.Balance, error) {
 	s, err := o.control.Snapshot(ctx)
 	if err != nil {
@@ -278,14 +278,19 @@ func (o *operator) readBalance(ctx context.Context, credentials *nodeCredentials
 		n, _ := s.Node(share.Node) // only live nodes have shares
 		nodes = append(nodes, n.Node)
 	}
+	var warnings []string
 	caller, err := credentials.newCaller()
 	if err != nil { // the plan needs no token
-		o.warn(err.Error())
+		warnings = append(warnings, err.Error())
 		caller = server.NewCaller(credentials.Caller)
 	}
 	witnessed := server.ReadCrashHistory(ctx, caller, nodes)
 	if witnessed.Began.IsZero() {
-		o.warn("no node returned its history, so the list may include moves that wait for a node in a crash loop")
+		warnings = append(warnings,
+			"no node returned its history, so the list may include moves that wait for a node in a crash loop")
+	}
+	if terminal.File(o.stderr) != nil {
+		o.warn(warnings...)
 	}
 	control.ApplyCrashLoops(&b, witnessed.ReplayCrashes(), time.Now())
 	return b, nil
