@@ -6,9 +6,10 @@ getent group drm >/dev/null || groupadd --system drm
 home=/var/lib/drm-cron
 getent passwd drm >/dev/null || useradd --system --gid drm --no-create-home --home-dir $home --shell /usr/sbin/nologin drm
 [ -d $home ] || install -d -m 700 -o drm -g drm $home
-# Releases up to 0.5 gave the user the home /, for which systemd sets no HOME. usermod refuses a busy user.
-if [ "$(getent passwd drm | cut -d: -f6)" = / ] && ! usermod --home $home drm 2>/dev/null; then
-  echo "drm: to give the jobs of drm-cron@ a HOME, stop them and drm, and run: usermod --home $home drm"
+# Releases up to 0.5 gave the user the home /, for which systemd sets no HOME. An upgrade keeps that home, because
+# programs such as ssh look it up without HOME, so jobs may depend on files there.
+if [ "$(getent passwd drm | cut -d: -f6)" = / ]; then
+  echo "drm: if a job of drm-cron@ needs a HOME, add HOME=$home to its file in /etc/drm/cron"
 fi
 chgrp drm /etc/drm/drm.env /etc/drm/secrets
 if [ -d /run/systemd/system ]; then
