@@ -130,6 +130,7 @@ func TestSupervise(t *testing.T) {
 	}
 	for name, test := range map[string]func(*testing.T, string){
 		"inherits":          testWorkerInherits,
+		"crash output":      testWorkerKeepsItsCrashOutput,
 		"signals":           testWorkerGetsEachSignalOnce,
 		"worker killed":     testLockOfAKilledWorker,
 		"worker frozen":     testLockOfAFrozenWorker,
@@ -156,6 +157,13 @@ func testWorkerInherits(t *testing.T, program string) {
 	}
 	p := startSupervised(t, cmd)
 	p.expect(fmt.Sprint("name=program 3=three 4=four addressed=true nohup=true parent=", p.Process.Pid))
+}
+
+// The program calls debug.SetCrashOutput before Supervise.
+func testWorkerKeepsItsCrashOutput(t *testing.T, program string) {
+	p := startSupervised(t, exec.Command(program, "crash"))
+	p.expect("panic: on purpose")
+	p.status()
 }
 
 // SIGWINCH, sent through the supervisor, marks the point by which a second SIGINT would have been forwarded.

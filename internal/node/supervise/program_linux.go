@@ -22,6 +22,22 @@ import (
 // worker unsets it immediately, and it is valid only in a child of that pid.
 const workerVariable = "SUPERVISED_BY"
 
+// workerLinks is the value of workerVariable.
+type workerLinks struct{ supervisor, reportFD, lifelineFD, crashFD int }
+
+func readWorkerVariable() (w workerLinks, found bool) {
+	_, err := fmt.Sscan(os.Getenv(workerVariable), &w.supervisor, &w.reportFD, &w.lifelineFD, &w.crashFD)
+	return w, err == nil
+}
+
+// A process has one crash output, and the last call sets it. So a worker opens the crash pipe before the code of its
+// program runs, which may set an output of its own.
+func init() {
+	if w, found := readWorkerVariable(); found && w.supervisor == os.Getppid() {
+		ReportCrashes(w.crashFD)
+	}
+}
+
 // Program starts this program again as its own worker, supervises it, and exits with the worker's status. The worker
 // gets the same arguments, descriptors, process group and ignored signals, and the environment of WithLabelsInCrashes.
 // Program returns only if the worker can't be started.
@@ -140,21 +156,19 @@ var ErrNotChild = errors.New("the supervisor is gone")
 // OpenWorker returns the report pipe of a process that Program or Wrap has started, and a channel that is closed when
 // the supervisor exits. In any other process it returns a nil pipe.
 func OpenWorker() (reportPipe *Pipe, gone <-chan struct{}, err error) {
-	value := os.Getenv(workerVariable)
+	w, found := readWorkerVariable()
 	_ = os.Unsetenv(workerVariable)
-	var supervisor, reportFD, lifelineFD, crashFD int
-	if n, _ := fmt.Sscan(value, &supervisor, &reportFD, &lifelineFD, &crashFD); n != 4 {
+	if !found {
 		return nil, nil, nil
 	}
-	if supervisor != os.Getppid() {
+	if w.supervisor != os.Getppid() {
 		return nil, nil, ErrNotChild
 	}
-	adoptIdentity(supervisor)
-	ReportCrashes(crashFD)
-	if gone, _, err = OpenLifeline(lifelineFD); err != nil {
+	adoptIdentity(w.supervisor)
+	if gone, _, err = OpenLifeline(w.lifelineFD); err != nil {
 		return nil, nil, err
 	}
-	reportPipe, err = OpenPipe(reportFD)
+	reportPipe, err = OpenPipe(w.reportFD)
 	return reportPipe, gone, err
 }
 

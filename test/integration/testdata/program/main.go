@@ -8,6 +8,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"syscall"
@@ -17,6 +18,9 @@ import (
 )
 
 func main() {
+	if os.Args[1] == "crash" {
+		_ = debug.SetCrashOutput(os.Stdout, debug.CrashOptions{}) // after an error, the test misses the report
+	}
 	drm.Supervise()
 	drm.Supervise()
 	switch os.Args[1] {
@@ -26,6 +30,8 @@ func main() {
 		printSignals()
 	case "lock":
 		lock(os.Args[2])
+	case "crash":
+		panic("on purpose")
 	}
 }
 
