@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/crashloop"
 )
 
 const (
@@ -16,7 +17,8 @@ const (
 	// The time for which a resource is held back doubles with each crash, from firstHold to maxHold.
 	firstHold, maxHold = 2 * time.Minute, 24 * time.Hour
 	// streakWindow is how long a resource must have been allowed to run without a crash for its count to start again.
-	streakWindow = time.Hour
+	// It makes the crashes before a hold a crash loop. A resource that crashes less often does more good by running.
+	streakWindow = crashloop.Window / (crashesBeforeHold - 1)
 )
 
 // streakName is the name of the streak in a resource's state. The status can't hold it, because that is deleted as soon

@@ -36,10 +36,10 @@ func TestHoldGrowsWithCrashesInARow(t *testing.T) {
 		}
 		crashAfter(0, term, 1, 0)
 		crashAfter(0, term+1, 1, 0) // a goroutine that has outlived its run
-		crashAfter(50*time.Minute, term, 2, 0)
-		crashAfter(50*time.Minute, term, 3, 2*time.Minute)
-		crashAfter(61*time.Minute, term, 4, 4*time.Minute)
-		crashAfter(65*time.Minute, term, 1, 0)
+		crashAfter(9*time.Minute, term, 2, 0)
+		crashAfter(9*time.Minute, term, 3, 2*time.Minute)
+		crashAfter(11*time.Minute, term, 4, 4*time.Minute)
+		crashAfter(15*time.Minute, term, 1, 0) // it has run for 11 minutes
 		crashAfter(0, term, 2, 0)
 		memory.Delete(cluster.ResourcePath(tenant))
 		memory.Put(cluster.ResourcePath(tenant), `{}`)
