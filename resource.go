@@ -195,8 +195,8 @@ func (r *Resource) loadValues(ctx context.Context) (found []state.Record, err er
 //
 // Reports also tell drm whether the handler works. A state without an error says so, except "starting", "waiting",
 // "connecting", "reconnecting" and "dialing"; the last three also keep an earlier error in place. After five seconds of
-// work, earlier errors and the backoff are forgotten. After a minute of errors the resource is tried in another
-// process, unless the error is from [Permanent] or [RetryAfter].
+// work, earlier errors and the backoff are forgotten. If the handler keeps reporting errors for a minute, the resource
+// is tried in another process, unless the error is from [Permanent] or [RetryAfter]. A single error moves nothing.
 func (r *Resource) Report(state string, err error) {
 	if r.node == nil {
 		return

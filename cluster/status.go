@@ -255,7 +255,11 @@ func (l *Loop) onRunEnded(h *hold, r *run, now Instant) {
 	t.err = r.err
 	l.emit(Event{Type: Failed, Key: h.key, Epoch: r.epoch, Err: r.err, Count: t.failures})
 	t.delay = namedDelay(r.err)
-	t.retryAt = now.Add(cmp.Or(t.delay, restartBackoff(t.failures)))
+	steps := t.failures
+	if now.Sub(r.startedAt) >= failureResetAfter { // so slow a failure needs no pause, and the run may have worked
+		steps = 1
+	}
+	t.retryAt = now.Add(cmp.Or(t.delay, restartBackoff(steps)))
 	l.markDirtyAt(h, t.retryAt)
 }
 

@@ -35,7 +35,7 @@ func TestBackoffFollowsReports(t *testing.T) {
 		{"streaming", 10 * time.Second, false},
 		{"connected", time.Second, true},
 		{"connecting", 30 * time.Second, true},
-		{"connecting", 2 * time.Minute, true},
+		{"connecting", 2 * time.Minute, false},
 		{"waiting", 30 * time.Second, true},
 		{"", 30 * time.Second, true},
 		{"", 70 * time.Second, false},
@@ -98,6 +98,31 @@ func TestErrorLastsUntilTheHandlerWorks(t *testing.T) {
 	})
 }
 
+// A handler that polls changes its state too often for any one state to last.
+func TestPollingHandlerRecovers(t *testing.T) {
+	for _, state := range []string{"polling", "connecting"} {
+		drmtest.Run(t, func(t *testing.T, c *drmtest.Cluster) {
+			var runs atomic.Int32
+			node := c.Start("a", handleFeeds(func(ctx context.Context, r *drm.Resource) error {
+				if runs.Add(1) == 1 {
+					return io.EOF
+				}
+				for ctx.Err() == nil {
+					r.Report(state, nil)
+					r.Report("waiting", nil)
+					_ = times.Sleep(ctx, 20*time.Second)
+				}
+				return nil
+			}))
+			c.Put("feed", "x", `{}`)
+			time.Sleep(70 * time.Second)
+			if s := getStatus(t, node, "feed", "x"); s.Phase != "running" {
+				t.Errorf("%s and waiting: want the phase running a minute after the failure, got %+v", state, s)
+			}
+		})
+	}
+}
+
 // Node a stops working as each case describes, while node b works.
 func TestHandlerLeavesABrokenNode(t *testing.T) {
 	repeat := func(ctx context.Context, f func()) error {
@@ -110,7 +135,34 @@ func TestHandlerLeavesABrokenNode(t *testing.T) {
 		onBroken drm.HandlerFunc
 		leaves   bool
 	}{
-		"one lasting error": {func(ctx context.Context, r *drm.Resource) error { r.Report("lost", errNoRoute); return rest(ctx, r) }, true},
+		"one error": {func(ctx context.Context, r *drm.Resource) error {
+			r.Report("lost", errNoRoute)
+			return rest(ctx, r)
+		}, false},
+		"a failed poll, and a long pause": {func(ctx context.Context, r *drm.Resource) error {
+			return repeat(ctx, func() {
+				r.Report("polled", nil)
+				_ = times.Sleep(ctx, 5*time.Minute)
+				r.Report("failed", errNoRoute)
+				_ = times.Sleep(ctx, 5*time.Minute)
+			})
+		}, false},
+		"some failed jobs, all of them short": {func(ctx context.Context, r *drm.Resource) error {
+			return repeat(ctx, func() {
+				for _, err := range []error{nil, nil, errors.New("a bad job")} {
+					r.Report("working", nil)
+					r.Report("waiting", err)
+					_ = times.Sleep(ctx, 10*time.Second)
+				}
+			})
+		}, false},
+		"only failed jobs": {func(ctx context.Context, r *drm.Resource) error {
+			return repeat(ctx, func() {
+				r.Report("working", nil)
+				r.Report("waiting", errNoRoute)
+				_ = times.Sleep(ctx, 10*time.Second)
+			})
+		}, true},
 		"its own retries": {func(ctx context.Context, r *drm.Resource) error {
 			return repeat(ctx, func() {
 				r.Report("lost", errNoRoute)

@@ -39,20 +39,24 @@ func IsWorking(state string, err error) bool { return findSign(state, err) == wo
 // Health follows the reports of one run of a user's handler. Built-in kinds have none, because they count their own
 // attempts. The methods may be called concurrently.
 type Health struct {
-	mu        sync.Mutex
-	sign      sign
-	since     time.Time     // when sign began
-	worked    time.Duration // the time with the sign working before that, since failingAt or the start
+	mu    sync.Mutex
+	sign  sign
+	since time.Time // of the last report
+	// lasted has the time with each sign before that. The time of working counts from the first error in err's series,
+	// and that of the other signs from the last.
+	lasted    [failing + 1]time.Duration
 	hasWorked bool
-	err       error     // the last error, until the run is healthy again
-	failingAt time.Time // when the first of these errors was reported
+
+	err                         error // the last error, until the run is healthy again
+	firstErrorAt, latestErrorAt time.Time
 }
 
 // Assessment is a Health at one moment.
 type Assessment struct {
 	HasWorked bool // the run was healthy at some time, so earlier failures no longer count
 	IsOpening bool // the run is trying to connect, which doesn't end an error
-	// Err is the last error, and FailingFor the time since the first. Both are zero once the run is healthy again.
+	// Err is the last error, and FailingFor the time from the first to the last. Both are zero once the run is healthy
+	// again. A single error lasts no time, because the handler may not have tried again.
 	Err        error
 	FailingFor time.Duration
 }
@@ -74,11 +78,10 @@ func (g *Guard) AssessHealth() (a Assessment, isTracked bool) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	now := time.Now()
-	h.checkProof(now)
+	h.checkProof(time.Now())
 	a = Assessment{HasWorked: h.hasWorked, IsOpening: h.sign == opening, Err: h.err}
 	if h.err != nil {
-		a.FailingFor = now.Sub(h.failingAt)
+		a.FailingFor = h.latestErrorAt.Sub(h.firstErrorAt)
 	}
 	return a, true
 }
@@ -90,29 +93,25 @@ func (h *Health) RecordReport(state string, err error) {
 	defer h.mu.Unlock()
 	now := time.Now()
 	h.checkProof(now)
-	if next != h.sign {
-		if h.sign == working {
-			h.worked += now.Sub(h.since)
-		}
-		h.sign, h.since = next, now
+	h.lasted[h.sign] += now.Sub(h.since)
+	h.since = now
+	if next != silent || h.sign != working { // a handler that waits after a job without an error still works
+		h.sign = next
 	}
 	if err == nil {
 		return
 	}
 	if h.err == nil {
-		h.failingAt, h.worked = now, 0
+		h.firstErrorAt, h.lasted[working] = now, 0
 	}
-	h.err = err
+	h.err, h.latestErrorAt = err, now
+	h.lasted[silent], h.lasted[opening] = 0, 0
 }
 
-// checkProof forgets the run's errors if its sign has lasted long enough. Periods of work add up, so that a handler
-// which reports a few failed messages among many counts as working.
+// checkProof forgets the run's errors if its sign has lasted long enough. Periods add up, so that a handler counts as
+// working if it changes its state often, or reports a few failed messages among many.
 func (h *Health) checkProof(now time.Time) {
-	lasted := now.Sub(h.since)
-	if h.sign == working {
-		lasted += h.worked
-	}
-	if h.sign != failing && lasted >= proofTimes[h.sign] {
+	if h.sign != failing && h.lasted[h.sign]+now.Sub(h.since) >= proofTimes[h.sign] {
 		h.hasWorked, h.err = true, nil
 	}
 }
