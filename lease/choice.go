@@ -159,8 +159,7 @@ func (s *Store) chooseCluster() error {
 	t := s.collectBallots()
 	if t.hasDifferentLists() { // a list may have changed since its socket was identified
 		members := s.configuredMembers()
-		t = newTally(len(members))
-		t.add(s.fetchCurrentBallots(s.ctx, members)...)
+		t = &tally{len(members), s.fetchCurrentBallots(s.ctx, members)}
 	}
 	chosen, err := t.decide()
 	if err == nil {
@@ -169,7 +168,7 @@ func (s *Store) chooseCluster() error {
 	if err != nil {
 		return err
 	}
-	if voters := t.voters[chosen]; !slices.Contains(voters, s.preferred.Load()) {
+	if voters := t.groupVoters()[chosen]; !slices.Contains(voters, s.preferred.Load()) {
 		s.preferred.Store(voters[rand.IntN(len(voters))])
 	}
 	s.choice.cluster.Store(&chosen)
@@ -186,7 +185,7 @@ func (s *Store) collectBallots() *tally {
 	unasked := s.configuredMembers()
 	first := max(0, slices.Index(unasked, s.preferred.Load()))
 	unasked = slices.Concat(unasked[first:], unasked[:first])
-	t, ballots, began := newTally(len(unasked)), make(chan ballot, len(unasked)), time.Now()
+	t, ballots, began := &tally{endpoints: len(unasked)}, make(chan ballot, len(unasked)), time.Now()
 	ask := func(n int) {
 		for _, m := range unasked[:n] {
 			asking.Go(func() { ballots <- m.requests.fetchBallot(ctx) })
@@ -199,8 +198,8 @@ func (s *Store) collectBallots() *tally {
 	for !t.isSettled() {
 		select {
 		case b := <-ballots:
-			t.add(b)
-			if b.cluster.id == 0 || len(t.voters) > 1 {
+			t.ballots = append(t.ballots, b)
+			if b.cluster.id == 0 || len(t.groupVoters()) > 1 {
 				ask(len(unasked))
 			}
 			if _, votes, _ := t.rank(); giveUp == nil && 2*votes == t.endpoints {
@@ -222,14 +221,14 @@ func (s *Store) reviewCluster() {
 	for _, m := range s.currentMembers() {
 		requests, others = append(requests, m.requests), append(others, m.keepalives, m.watches)
 	}
-	current, t := s.choice.cluster.Load(), newTally(len(s.configuredMembers()))
+	current, t := s.choice.cluster.Load(), &tally{endpoints: len(s.configuredMembers())}
 	isCurrent := func(b ballot) bool { return b.cluster == *current }
 	for _, b := range s.fetchBallots(requests) {
 		if isCurrent(b) {
 			return
 		}
 		if b.member.configured.Load() {
-			t.add(b)
+			t.ballots = append(t.ballots, b)
 		}
 	}
 	next, votes, _ := t.rank()
@@ -246,11 +245,11 @@ func (s *Store) reviewCluster() {
 
 // fetchBallots returns a ballot for each channel.
 func (s *Store) fetchBallots(channels []*channel) []ballot {
-	return mapConcurrently(channels, func(c *channel) ballot { return c.fetchBallot(s.ctx) })
+	return gatherBallots(channels, func(c *channel) ballot { return c.fetchBallot(s.ctx) })
 }
 
-// mapConcurrently returns the ballot that ask returns for each of items.
-func mapConcurrently[T any](items []T, ask func(T) ballot) []ballot {
+// gatherBallots calls ask for all items concurrently, and returns the ballots in the order of the items.
+func gatherBallots[T any](items []T, ask func(T) ballot) []ballot {
 	ballots := make([]ballot, len(items))
 	var asking sync.WaitGroup
 	for i, item := range items {
@@ -264,29 +263,33 @@ func mapConcurrently[T any](items []T, ask func(T) ballot) []ballot {
 type tally struct {
 	endpoints int
 	ballots   []ballot
-	voters    map[clusterIdentity][]*member
-	slow      []*member
 }
 
-func newTally(endpoints int) *tally {
-	return &tally{endpoints: endpoints, voters: map[clusterIdentity][]*member{}}
-}
-
-func (t *tally) add(ballots ...ballot) {
-	t.ballots = append(t.ballots, ballots...)
-	for _, b := range ballots {
+// groupVoters returns the members that have named each cluster.
+func (t *tally) groupVoters() map[clusterIdentity][]*member {
+	voters := map[clusterIdentity][]*member{}
+	for _, b := range t.ballots {
 		if b.cluster.id != 0 {
-			t.voters[b.cluster] = append(t.voters[b.cluster], b.member)
-		} else if b.slow {
-			t.slow = append(t.slow, b.member)
+			voters[b.cluster] = append(voters[b.cluster], b.member)
 		}
 	}
+	return voters
+}
+
+// listSlow returns the members whose ballots are slow.
+func (t *tally) listSlow() (slow []*member) {
+	for _, b := range t.ballots {
+		if b.slow {
+			slow = append(slow, b.member)
+		}
+	}
+	return slow
 }
 
 // rank returns a cluster with the most votes, their number, and its lead over the next cluster.
 func (t *tally) rank() (first clusterIdentity, votes, lead int) {
 	second := 0
-	for named, voters := range t.voters {
+	for named, voters := range t.groupVoters() {
 		if len(voters) > votes {
 			first, votes, second = named, len(voters), votes
 		} else {
@@ -310,13 +313,14 @@ var errNoVotes = errors.New("no endpoint has named its etcd cluster")
 // stalled etcd must not lose the vote to an idle foreign member.
 func (t *tally) decide() (clusterIdentity, error) {
 	first, votes, lead := t.rank()
+	slow := t.listSlow()
 	switch {
 	case votes == 0:
 		return clusterIdentity{}, errNoVotes
 	case lead == 0:
 		return clusterIdentity{}, t.explainTie()
-	case len(t.slow) > votes:
-		return clusterIdentity{}, fmt.Errorf("most endpoints accept connections but don't respond: %s", joinEndpoints(t.slow))
+	case len(slow) > votes:
+		return clusterIdentity{}, fmt.Errorf("most endpoints accept connections but don't respond: %s", joinEndpoints(slow))
 	}
 	return first, nil
 }
@@ -324,7 +328,7 @@ func (t *tally) decide() (clusterIdentity, error) {
 // explainTie returns an error that names each cluster and its endpoints.
 func (t *tally) explainTie() error {
 	var clusters []string
-	for named, voters := range t.voters {
+	for named, voters := range t.groupVoters() {
 		clusters = append(clusters, fmt.Sprintf("%s at %s", named, joinEndpoints(voters)))
 	}
 	slices.Sort(clusters)

@@ -121,7 +121,10 @@ func (m *member) judgeOtherList(ctx context.Context, conn *connection, chosen *c
 	if s.choice.isRefused(seen.cluster) || seen.cluster.lone != "" && 2*seen.rev <= highest {
 		return m.refuseCluster(seen.cluster, chosen)
 	}
-	ballots := s.fetchCurrentBallots(ctx, s.currentMembers(), ballot{member: m, sighting: seen})
+	// m is asked too, unless conn is its connection for requests: another one may lead to another server.
+	isAsked := func(other *member) bool { return other.requests.current() == conn }
+	unasked := slices.DeleteFunc(slices.Clone(s.currentMembers()), isAsked)
+	ballots := s.fetchCurrentBallots(ctx, unasked, ballot{member: m, sighting: seen})
 	isRemoved := ballots[len(ballots)-1].cluster.id == 0
 	if !isRemoved && slices.ContainsFunc(ballots, func(b ballot) bool { return b.cluster == *chosen }) {
 		return m.refuseCluster(seen.cluster, chosen)
@@ -140,8 +143,8 @@ func (m *member) judgeOtherList(ctx context.Context, conn *connection, chosen *c
 func (s *Store) fetchCurrentBallots(ctx context.Context, members []*member, known ...ballot) []ballot {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.DialTimeout)
 	defer cancel()
-	ballots := append(mapConcurrently(members, func(m *member) ballot { return m.requests.fetchCurrentBallot(ctx) }), known...)
-	return mapConcurrently(ballots, func(b ballot) ballot {
+	ballots := append(gatherBallots(members, func(m *member) ballot { return m.requests.fetchCurrentBallot(ctx) }), known...)
+	return gatherBallots(ballots, func(b ballot) ballot {
 		overtaken := b.cluster.lone == "" && slices.ContainsFunc(ballots, func(other ballot) bool {
 			return other.cluster.lone != "" && other.cluster.id == b.cluster.id && other.rev >= b.rev
 		})
@@ -178,11 +181,11 @@ func (c *channel) hasQuorum(ctx context.Context) bool {
 
 // hasDifferentLists reports whether endpoints with one cluster ID have different identities.
 func (t *tally) hasDifferentLists() bool {
-	ids := map[uint64]bool{}
-	for named := range t.voters {
+	ids, voters := map[uint64]bool{}, t.groupVoters()
+	for named := range voters {
 		ids[named.id] = true
 	}
-	return len(ids) < len(t.voters)
+	return len(ids) < len(voters)
 }
 
 // compareSecretLists returns an error if endpoints that name the same member have different lists behind a login. Later
@@ -192,9 +195,8 @@ func (s *Store) compareSecretLists(t *tally, chosen clusterIdentity) error {
 		return !b.secret || b.cluster != chosen ||
 			!slices.ContainsFunc(t.ballots, func(other ballot) bool { return other.member != b.member && other.memberID == b.memberID })
 	})
-	revealed := newTally(len(namesakes))
-	revealed.add(mapConcurrently(namesakes, s.revealBallot)...)
-	if len(revealed.voters) > 1 {
+	revealed := &tally{len(namesakes), gatherBallots(namesakes, s.revealBallot)}
+	if len(revealed.groupVoters()) > 1 {
 		return revealed.explainTie()
 	}
 	return nil

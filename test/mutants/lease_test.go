@@ -116,7 +116,7 @@ var leaseMutants = []mutant{
 	},
 	{
 		rule: "No process uses a foreign etcd.", broken: "slow endpoints lose the vote",
-		edits: []edit{{"lease/choice.go", "case len(t.slow) > votes:", "case false:"}},
+		edits: []edit{{"lease/choice.go", "case len(slow) > votes:", "case len(slow) < 0:"}},
 		in:    "lease", test: "TestASlowMajorityIsNotOutvoted", output: `has chosen the only endpoint`,
 	},
 	{
