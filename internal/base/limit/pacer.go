@@ -121,6 +121,7 @@ func (t *turnstile) isCongested(now time.Duration) bool {
 	}
 	t.probedAt.Store(int64(now))
 	runtime.Gosched()
+	t.probedAt.Store(int64(t.readClock())) // after a long yield, the next message would otherwise probe again
 	t.probing.Store(false)
 	return false
 }

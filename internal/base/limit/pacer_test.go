@@ -50,6 +50,40 @@ func TestBusyRunsDelayNoOtherWork(t *testing.T) {
 	}
 }
 
+// A program may have busy goroutines of its own, behind which each yield takes long. The test counts the rounds of the
+// scheduler.
+func TestPaceYieldsRarelyBesideOtherWork(t *testing.T) {
+	const messages, most = 100, 20
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	ctx, cancel := context.WithCancel(NewCPU(nil).Bind(t.Context()))
+	var rounds atomic.Int64
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	for range 4 {
+		running.Go(func() {
+			for ctx.Err() == nil {
+				continue
+			}
+		})
+	}
+	running.Go(func() {
+		for ; ctx.Err() == nil; rounds.Add(1) {
+			runtime.Gosched()
+		}
+	})
+	for rounds.Load() < 2 { // until the first probe is due
+		runtime.Gosched()
+	}
+	pacer := NewPacer(ctx)
+	for range messages {
+		pacer.Pace(ctx)
+	}
+	if got := rounds.Load(); got > most {
+		t.Errorf("want at most %d rounds for %d messages, got %d", most, messages, got)
+	}
+}
+
 // blockTurnstile takes all places of c's turnstile, and returns the function that hands them on.
 func blockTurnstile(c *CPU) (unblock func()) {
 	t := c.turnstile
