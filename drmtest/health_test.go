@@ -123,80 +123,84 @@ func TestPollingHandlerRecovers(t *testing.T) {
 	}
 }
 
-// Node a stops working as each case describes, while node b works.
-func TestHandlerLeavesABrokenNode(t *testing.T) {
-	repeat := func(ctx context.Context, f func()) error {
-		for ctx.Err() == nil {
-			f()
-		}
-		return nil
+func repeatUntilEnd(ctx context.Context, f func()) error {
+	for ctx.Err() == nil {
+		f()
 	}
-	for name, c := range map[string]struct {
-		onBroken drm.HandlerFunc
-		leaves   bool
-	}{
-		"one error": {func(ctx context.Context, r *drm.Resource) error {
-			r.Report("lost", errNoRoute)
-			return rest(ctx, r)
-		}, false},
-		"a failed poll, and a long pause": {func(ctx context.Context, r *drm.Resource) error {
-			return repeat(ctx, func() {
-				r.Report("polled", nil)
-				_ = times.Sleep(ctx, 5*time.Minute)
-				r.Report("failed", errNoRoute)
-				_ = times.Sleep(ctx, 5*time.Minute)
-			})
-		}, false},
-		"some failed jobs, all of them short": {func(ctx context.Context, r *drm.Resource) error {
-			return repeat(ctx, func() {
-				for _, err := range []error{nil, nil, errors.New("a bad job")} {
-					r.Report("working", nil)
-					r.Report("waiting", err)
-					_ = times.Sleep(ctx, 10*time.Second)
-				}
-			})
-		}, false},
-		"only failed jobs": {func(ctx context.Context, r *drm.Resource) error {
-			return repeat(ctx, func() {
+	return nil
+}
+
+// brokenHandlers has the ways in which a handler may behave on a node, and whether its resource should then leave.
+var brokenHandlers = map[string]struct {
+	onBroken drm.HandlerFunc
+	leaves   bool
+}{
+	"one error": {func(ctx context.Context, r *drm.Resource) error {
+		r.Report("lost", errNoRoute)
+		return rest(ctx, r)
+	}, false},
+	"a failed poll, and a long pause": {func(ctx context.Context, r *drm.Resource) error {
+		return repeatUntilEnd(ctx, func() {
+			r.Report("polled", nil)
+			_ = times.Sleep(ctx, 5*time.Minute)
+			r.Report("failed", errNoRoute)
+			_ = times.Sleep(ctx, 5*time.Minute)
+		})
+	}, false},
+	"some failed jobs, all of them short": {func(ctx context.Context, r *drm.Resource) error {
+		return repeatUntilEnd(ctx, func() {
+			for _, err := range []error{nil, nil, errors.New("a bad job")} {
 				r.Report("working", nil)
-				r.Report("waiting", errNoRoute)
+				r.Report("waiting", err)
 				_ = times.Sleep(ctx, 10*time.Second)
-			})
-		}, true},
-		"its own retries": {func(ctx context.Context, r *drm.Resource) error {
-			return repeat(ctx, func() {
-				r.Report("lost", errNoRoute)
-				r.Report("connecting", nil)
-				_ = times.Sleep(ctx, 20*time.Second)
-			})
-		}, true},
-		"slow failures": {func(ctx context.Context, r *drm.Resource) error {
+			}
+		})
+	}, false},
+	"only failed jobs": {func(ctx context.Context, r *drm.Resource) error {
+		return repeatUntilEnd(ctx, func() {
+			r.Report("working", nil)
+			r.Report("waiting", errNoRoute)
+			_ = times.Sleep(ctx, 10*time.Second)
+		})
+	}, true},
+	"its own retries": {func(ctx context.Context, r *drm.Resource) error {
+		return repeatUntilEnd(ctx, func() {
+			r.Report("lost", errNoRoute)
 			r.Report("connecting", nil)
-			_ = times.Sleep(ctx, 127*time.Second)
-			return errNoRoute
-		}, true},
-		"slow failures before its report": {func(ctx context.Context, _ *drm.Resource) error {
-			_ = times.Sleep(ctx, 127*time.Second)
-			return errNoRoute
-		}, true},
-		"an error of the account": {func(ctx context.Context, r *drm.Resource) error {
-			r.Report("degraded", drm.Permanent(errors.New("a scope is missing")))
-			return rest(ctx, r)
-		}, false},
-		"some failed messages": {func(ctx context.Context, r *drm.Resource) error {
-			return repeat(ctx, func() {
-				r.Report("connected", nil)
-				_ = times.Sleep(ctx, 2*time.Second)
-				r.Report("connected", errors.New("a bad message"))
-				_ = times.Sleep(ctx, time.Second)
-			})
-		}, false},
-		"idle after a failed job": {func(ctx context.Context, r *drm.Resource) error {
-			r.Report("failed", errors.New("a bad job"))
-			r.Report("waiting", nil)
-			return rest(ctx, r)
-		}, false},
-	} {
+			_ = times.Sleep(ctx, 20*time.Second)
+		})
+	}, true},
+	"slow failures": {func(ctx context.Context, r *drm.Resource) error {
+		r.Report("connecting", nil)
+		_ = times.Sleep(ctx, 127*time.Second)
+		return errNoRoute
+	}, true},
+	"slow failures before its report": {func(ctx context.Context, _ *drm.Resource) error {
+		_ = times.Sleep(ctx, 127*time.Second)
+		return errNoRoute
+	}, true},
+	"an error of the account": {func(ctx context.Context, r *drm.Resource) error {
+		r.Report("degraded", drm.Permanent(errors.New("a scope is missing")))
+		return rest(ctx, r)
+	}, false},
+	"some failed messages": {func(ctx context.Context, r *drm.Resource) error {
+		return repeatUntilEnd(ctx, func() {
+			r.Report("connected", nil)
+			_ = times.Sleep(ctx, 2*time.Second)
+			r.Report("connected", errors.New("a bad message"))
+			_ = times.Sleep(ctx, time.Second)
+		})
+	}, false},
+	"idle after a failed job": {func(ctx context.Context, r *drm.Resource) error {
+		r.Report("failed", errors.New("a bad job"))
+		r.Report("waiting", nil)
+		return rest(ctx, r)
+	}, false},
+}
+
+// Node a stops working as each of brokenHandlers describes, while node b works.
+func TestHandlerLeavesABrokenNode(t *testing.T) {
+	for name, c := range brokenHandlers {
 		t.Run(name, func(t *testing.T) {
 			drmtest.Run(t, func(t *testing.T, cl *drmtest.Cluster) {
 				var runs atomic.Int32
