@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/limit"
@@ -33,9 +34,12 @@ func (l HostLimit) nameCeiling() string {
 	return "polls of " + cmp.Or(l.Group, l.Host)
 }
 
-// nameLimit returns the name of the limit that the group's resources with the given rate share.
-func (l HostLimit) nameLimit(perSecond float64) string {
-	return fmt.Sprint("host_limit ", perSecond, " ", cmp.Or(l.Group, l.nameCeiling()))
+// nameRetries returns the name under which retries count towards the limit or ceiling with the given name.
+func nameRetries(name string) string { return "retries of " + name }
+
+// nameLimit returns the name of the limit that the resources of group with the given rate share.
+func nameLimit(group string, perSecond float64) string {
+	return fmt.Sprint("host_limit ", perSecond, " ", group)
 }
 
 // Join makes the values of a run count as those of its group, until the run calls leave.
@@ -43,36 +47,48 @@ func (l HostLimit) Join(budgets *resources.Budgets) (leave func()) {
 	if l.Rate == (resources.Rate{}) && l.Concurrency == 0 {
 		return func() {}
 	}
-	return limit.FindCeilings(budgets).Join(l.nameCeiling(), l.Rate.PerSecond(), l.Concurrency)
+	ceilings, name := limit.FindCeilings(budgets), l.nameCeiling()
+	leaveAll := ceilings.Join(name, l.Rate.PerSecond(), l.Concurrency)
+	leaveRetries := ceilings.Join(nameRetries(name), 0, (l.Concurrency+1)/2)
+	return func() { leaveRetries(); leaveAll() }
 }
 
 // Await waits until one request may be made, or returns the cause of ctx. The caller must call release when the request
 // has ended, and may do so repeatedly. isRetry means that the resource's last request went unanswered. Such requests
 // get only half of Concurrency, because they are likely to hang again.
+//
+// The request takes a slot of its own limit, waits for the rate, and only then takes a slot of the ceiling, which
+// resources with other rates need too.
 func (l HostLimit) Await(ctx context.Context, budgets *resources.Budgets, meter *resources.Meter, isRetry bool) (release func(), err error) {
+	ceiling := l.nameCeiling()
+	own := nameLimit(cmp.Or(l.Group, ceiling), l.Rate.PerSecond())
 	if l.Concurrency == 0 {
-		return func() {}, l.awaitRate(ctx, budgets)
+		return func() {}, l.awaitRate(ctx, budgets, own)
 	}
-	queuedAt := time.Now()
-	releaseOwn, err := l.acquireSlot(ctx, limit.FindGroups(budgets), isRetry)
-	if meter.Throttle(time.Since(queuedAt)); err != nil {
-		return nil, err
+	groups, ceilings := limit.FindGroups(budgets), limit.FindCeilings(budgets)
+	held, next := &heldSlots{meter: meter}, &heldSlots{meter: meter}
+	if isRetry {
+		held.add(func() (func(), error) { return groups.Acquire(ctx, nameRetries(own), (l.Concurrency+1)/2) })
+		held.add(func() (func(), error) { return ceilings.Acquire(ctx, nameRetries(ceiling)) })
 	}
-	if err = l.awaitRate(ctx, budgets); err != nil { // holds no slot that resources with another rate need
-		releaseOwn()
-		return nil, err
+	held.add(func() (func(), error) { return groups.Acquire(ctx, own, l.Concurrency) })
+	if held.err == nil && l.Rate != (resources.Rate{}) {
+		// Only one request may be between the rate and the ceiling. Those that gathered there would start together.
+		next.add(func() (func(), error) { return groups.Acquire(ctx, "next of "+own, 1) })
+		defer next.release()
+		if held.err = next.err; held.err == nil {
+			held.err = l.awaitRate(ctx, budgets, own)
+		}
 	}
-	queuedAt = time.Now()
-	releaseCommon, err := limit.FindCeilings(budgets).Acquire(ctx, l.nameCeiling())
-	if meter.Throttle(time.Since(queuedAt)); err != nil {
-		releaseOwn()
-		return nil, err
+	if held.add(func() (func(), error) { return ceilings.Acquire(ctx, ceiling) }); held.err != nil {
+		held.release()
+		return nil, held.err
 	}
-	return func() { releaseCommon(); releaseOwn() }, nil
+	return held.release, nil
 }
 
-// awaitRate waits for l.Rate, and then takes a turn among the resources that have the group's highest rate.
-func (l HostLimit) awaitRate(ctx context.Context, budgets *resources.Budgets) error {
+// awaitRate waits for l.Rate under the name own, and then takes a turn at the highest rate of the ceiling.
+func (l HostLimit) awaitRate(ctx context.Context, budgets *resources.Budgets, own string) error {
 	if l.Rate == (resources.Rate{}) {
 		return nil
 	}
@@ -81,28 +97,38 @@ func (l HostLimit) awaitRate(ctx context.Context, budgets *resources.Budgets) er
 		_, err := budgets.Enter(ctx, name, resources.ConnectLimit{Rate: rate, Burst: noBurst}, func(error) {})
 		return err
 	}
-	if err := await(l.nameLimit(l.Rate.PerSecond()), l.Rate); err != nil {
+	if err := await(own, l.Rate); err != nil {
 		return err
 	}
-	if highest := limit.FindCeilings(budgets).FindRate(l.nameCeiling()); highest > l.Rate.PerSecond() {
-		return await(l.nameLimit(highest), resources.Rate{N: 1, Per: max(time.Duration(float64(time.Second)/highest), 1)})
+	highest := max(limit.FindCeilings(budgets).FindRate(l.nameCeiling()), l.Rate.PerSecond())
+	if common := nameLimit(l.nameCeiling(), highest); common != own {
+		return await(common, resources.Rate{N: 1, Per: max(time.Duration(float64(time.Second)/highest), 1)})
 	}
 	return nil
 }
 
-func (l HostLimit) acquireSlot(ctx context.Context, groups *limit.Groups, isRetry bool) (release func(), err error) {
-	name := l.nameLimit(l.Rate.PerSecond())
-	if !isRetry {
-		return groups.Acquire(ctx, name, l.Concurrency)
+// heldSlots collects the slots of one request, and keeps the first error.
+type heldSlots struct {
+	meter    *resources.Meter
+	releases []func() // each may be called repeatedly
+	err      error
+}
+
+// add calls acquire unless an earlier call has failed, and counts its wait.
+func (h *heldSlots) add(acquire func() (release func(), err error)) {
+	if h.err != nil {
+		return
 	}
-	releaseRetry, err := groups.Acquire(ctx, "retries of "+name, (l.Concurrency+1)/2)
-	if err != nil {
-		return nil, err
+	queuedAt := time.Now()
+	release, err := acquire()
+	h.meter.Throttle(time.Since(queuedAt))
+	if h.err = err; err == nil {
+		h.releases = append(h.releases, release)
 	}
-	releaseSlot, err := groups.Acquire(ctx, name, l.Concurrency)
-	if err != nil {
-		releaseRetry()
-		return nil, err
+}
+
+func (h *heldSlots) release() {
+	for _, release := range slices.Backward(h.releases) {
+		release()
 	}
-	return func() { releaseSlot(); releaseRetry() }, nil
 }

@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"context"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -26,6 +27,7 @@ func TestHostLimitIsShared(t *testing.T) {
 		"higher rate":       {HostLimit{Rate: rate}, HostLimit{Rate: resources.Rate{N: 5, Per: time.Second}}, false, [2]int64{4, 10}},
 		"lower rate":        {HostLimit{Rate: rate}, HostLimit{Rate: resources.Rate{N: 4, Per: time.Minute}}, false, [2]int64{4, 0}},
 		"other kind":        {HostLimit{Concurrency: 2}, HostLimit{IsWebhook: true, Concurrency: 2}, false, [2]int64{2, 2}},
+		"named as the host": {HostLimit{Host: "h:443", Rate: rate}, HostLimit{Group: "h:443", Rate: rate}, false, [2]int64{4, 0}},
 		"named by both":     {HostLimit{Group: "g", Rate: rate}, HostLimit{Group: "g", IsWebhook: true, Rate: rate}, false, [2]int64{4, 0}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -48,4 +50,47 @@ func TestHostLimitIsShared(t *testing.T) {
 			}
 		})
 	}
+}
+
+// startRequests starts n requests that end when ctx does, and returns the number that have been admitted so far.
+func startRequests(ctx context.Context, t *testing.T, l HostLimit, budgets *resources.Budgets, n int, areRetries bool) *atomic.Int64 {
+	t.Cleanup(l.Join(budgets))
+	var admitted atomic.Int64
+	for range n {
+		go func() {
+			if release, err := l.Await(ctx, budgets, &resources.Meter{}, areRetries); err == nil {
+				admitted.Add(1)
+				<-ctx.Done()
+				release()
+			}
+		}()
+	}
+	synctest.Wait()
+	return &admitted
+}
+
+func TestRateHoldsAfterAWaitForTheCeiling(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		budgets := resources.NewBudgets(func() int { return 1 }, resources.Meter{})
+		hanging, end := context.WithCancel(t.Context())
+		startRequests(hanging, t, HostLimit{Concurrency: 10}, budgets, 10, false)
+		admitted := startRequests(t.Context(), t, HostLimit{Rate: resources.Rate{N: 1, Per: time.Second}, Concurrency: 10}, budgets, 10, false)
+		time.Sleep(time.Minute)
+		end()
+		if synctest.Wait(); admitted.Load() < 1 || admitted.Load() > 2 {
+			t.Errorf("want the waiting request and at most one more at once, got %d", admitted.Load())
+		}
+	})
+}
+
+func TestRetriesLeaveHalfOfTheCeiling(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		budgets := resources.NewBudgets(func() int { return 1 }, resources.Meter{})
+		startRequests(t.Context(), t, HostLimit{Concurrency: 2}, budgets, 1, true)
+		startRequests(t.Context(), t, HostLimit{Rate: resources.Rate{N: 5, Per: time.Second}, Concurrency: 2}, budgets, 1, true)
+		time.Sleep(time.Second)
+		if got := startRequests(t.Context(), t, HostLimit{Concurrency: 2}, budgets, 1, false).Load(); got != 1 {
+			t.Errorf("want 1 healthy request beside the retries, got %d", got)
+		}
+	})
 }
