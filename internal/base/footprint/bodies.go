@@ -1,6 +1,7 @@
 package footprint
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -62,6 +63,7 @@ type Reservation struct {
 
 	lastSize   int           // of the last response, if that was large
 	spooled    int64         // the memory of a response that Spool has read and that has had no turn since
+	pausedAt   int           // the length so far of a download that waits for a turn, which then ranks it in place of its limit
 	inUse      bool          // it may be among the holders or waiters
 	stopExpiry func()        // not nil during a turn for a response that is not complete yet
 	waited     time.Duration // for the sink
@@ -115,7 +117,7 @@ func (r *Reservation) requestTurn(size int) bool {
 	r.inUse, r.waited = true, 0
 	b.update(func() {
 		if r.size = size; !slices.Contains(b.holders, r) {
-			r.granted, r.dueAt = make(chan struct{}), time.Now().Add(time.Duration(size>>20)*delayPerMiB)
+			r.granted, r.dueAt = make(chan struct{}), time.Now().Add(time.Duration(cmp.Or(r.pausedAt, size)>>20)*delayPerMiB)
 			b.waiters = append(b.waiters, r)
 			slices.SortStableFunc(b.waiters, func(x, y *Reservation) int { return x.dueAt.Compare(y.dueAt) })
 		}

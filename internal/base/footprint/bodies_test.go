@@ -123,6 +123,28 @@ func TestSpoolWaitsBeyondTheSpareMemory(t *testing.T) {
 	})
 }
 
+// The server of a paused download may give up, so a high max_body must not send it to the end of the queue.
+func TestPausedDownloadIsRankedByItsLength(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size, maxSize = 2 << 20, 256 << 20
+		var bodies Bodies
+		holder, later := &Reservation{Bodies: &bodies}, &Reservation{Bodies: &bodies}
+		_ = holder.Acquire(t.Context(), bodyBudget, func(error) {})
+		paused := &Reservation{Bodies: &bodies, Spare: 1}
+		go func() {
+			awaitTurn := func() error { return paused.Acquire(t.Context(), maxSize, func(error) {}) }
+			_, _, _ = paused.Spool(t.Context(), io.LimitReader(rand.Reader, size), maxSize, awaitTurn)
+		}()
+		synctest.Wait()
+		go func() { _ = later.Acquire(t.Context(), size, func(error) {}) }()
+		synctest.Wait()
+		holder.Release()
+		if synctest.Wait(); !paused.hasTurn() {
+			t.Error("want the paused download to get the next turn, but it still waits")
+		}
+	})
+}
+
 // A poll that has had a large response waits before its next request, and then delays others only briefly, however
 // slow its server is.
 func TestKnownLargeResponseWaitsBeforeItsRequest(t *testing.T) {

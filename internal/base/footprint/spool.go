@@ -32,7 +32,9 @@ func (r *Reservation) Spool(ctx context.Context, from io.Reader, maxSize int,
 	buffer := bytes.NewBuffer(make([]byte, 0, chunkSize+bytes.MinRead))
 	for n := int64(chunkSize); n == chunkSize && err == nil; length += int(n) {
 		if r.mustAwaitTurn() {
-			if err = awaitTurn(); err != nil {
+			r.pausedAt = max(length, 1)
+			err = awaitTurn()
+			if r.pausedAt = 0; err != nil {
 				break
 			}
 			r.stopExpiry = times.CallAfter(maxPatience, r.leave)
