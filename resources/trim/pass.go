@@ -247,7 +247,10 @@ func (t *trimmer) newPass() *pass {
 // A deletion frees space only when etcd compacts, so each round until then would charge the same shortfall again. A
 // shortage therefore keeps the budget with which it began, unless it closes topics.
 func (t *trimmer) updateBudget(ctx context.Context, logBytes int64) (shortfall int64) {
-	space, _ := t.store.Space(ctx) // the user may lack the permission; the Gate and drm doctor report that
+	space, err := t.store.Space(ctx) // the user may lack the permission; the Gate and drm doctor report that
+	if err != nil && t.isShort {
+		return 0
+	}
 	closed, shortfall := judgeSpace(space)
 	if !t.isShort || shortfall == 0 || closed != closesNone {
 		t.budget = newBudget(t.spec, space, logBytes)
