@@ -119,6 +119,9 @@ var resourceSituations = []situation{
 		},
 		steps: []step{
 			{command: "drm help exit-codes", want: `(?m)^ *69 `},
+			{command: "drm doctor", code: 1, want: `websocket/stray is not the key of a resource`, before: func(s *site) {
+				s.expectShell("root", "etcdctl put /drm/websocket/stray {}", 0, "OK")
+			}},
 			{command: "drm explain KIND/ID", fill: []string{"KIND/ID", "websocket/far"}, want: `zone=mars`},
 			{command: "drm history", want: `n2 joined`},
 			{command: "drm tail KIND/ID", fill: []string{"KIND/ID", "websocket/r1 --limit 1"}, want: `"price"`},
