@@ -119,7 +119,8 @@ var resourceSituations = []situation{
 		},
 		steps: []step{
 			{command: "drm help exit-codes", want: `(?m)^ *69 `},
-			{command: "drm doctor", code: 1, want: `websocket/stray is not the key of a resource`, before: func(s *site) {
+			// The exit code is that of the certificate that has expired in an earlier situation.
+			{command: "drm doctor", code: 2, want: `websocket/stray is not the key of a resource`, before: func(s *site) {
 				s.expectShell("root", "etcdctl put /drm/websocket/stray {}", 0, "OK")
 			}},
 			{command: "drm explain KIND/ID", fill: []string{"KIND/ID", "websocket/far"}, want: `zone=mars`},
