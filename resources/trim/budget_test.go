@@ -3,6 +3,7 @@
 package trim
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -216,6 +217,11 @@ func TestBudgetCountsBytes(t *testing.T) {
 	if kept < 560 || kept > 630 {
 		t.Fatalf("want the topics to pay about 2.6 MiB, got %d of 640 large events left", kept)
 	}
+	r.advance(0, h)
+	r.expectTopics(map[string]int{"many": 700, "large": kept})
+	ended, cancel := context.WithCancel(r.ctx)
+	cancel()
+	h.updateBudget(ended, 0) // a round that can't read etcd's size
 	r.advance(0, h)
 	r.expectTopics(map[string]int{"many": 700, "large": kept})
 	r.fillEtcd(70 << 20)
