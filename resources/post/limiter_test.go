@@ -203,6 +203,32 @@ func TestProbeGoesToACallerWithoutSlots(t *testing.T) {
 	}
 }
 
+// A healthy caller that arrives among 120 whose first requests hang waits for seconds, and not for their timeout.
+func TestCallerAmongHangingOnesWaitsForSeconds(t *testing.T) {
+	const hanging = 120
+	for _, place := range []int{firstConns, hanging - 20, hanging} {
+		synctest.Test(t, func(t *testing.T) {
+			c, began := &newHostLimiters().usual, time.Now()
+			waited := make(chan time.Duration, 1)
+			ctx := limit.WithTimeout(t.Context(), time.Minute, nil)
+			defer ctx.Cancel()
+			for i := range hanging + 1 {
+				go func() {
+					if err := c.acquire(ctx, firstLead); i == place {
+						waited <- time.Since(began)
+					} else if err == nil {
+						c.window.Track(ctx, nil)
+					}
+				}()
+				synctest.Wait()
+			}
+			if got := <-waited; got > 6*time.Second {
+				t.Errorf("after %d hanging callers, want a slot within 6s, got %s", place, got)
+			}
+		})
+	}
+}
+
 // A request that waits for its login holds no slot at the receiver.
 func TestLoginHoldsNoSlot(t *testing.T) {
 	var p atomic.Pointer[Poster]

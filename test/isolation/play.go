@@ -36,6 +36,9 @@ func (s *stage) playTrouble(sc scenario) {
 	if !sc.sameHost {
 		other, limit = s.startSite(0), maxDelay
 	}
+	// Real processes start in any order, so a healthy sink may get its turn behind the neighbours' first requests. That
+	// takes seconds, and the node rightly calls the sink slow after two.
+	s.hasSlowSink = !s.isVirtual && sc.sameHost && sc.name == "hanging_sink"
 	if s.kind == exports {
 		n = 1
 	}
