@@ -42,8 +42,8 @@ type surface struct {
 	implementations int
 }
 
-// generatedResult matches the name that the compiler gives to an unnamed result of a function with a loop over an
-// iterator.
+// generatedResult matches the name that the compiler gives to an unnamed or blank result of a function with a loop over
+// an iterator.
 var generatedResult = regexp.MustCompile(`#rv\d+ `)
 
 func (s *surface) formatFile() ([]byte, error) {
@@ -51,7 +51,7 @@ func (s *surface) formatFile() ([]byte, error) {
 	for i, path := range s.imports {
 		text += fmt.Sprintf("p%d %q\n", i, path)
 	}
-	return format.Source([]byte(text + ")\n\n" + generatedResult.ReplaceAllString(s.body.String(), "")))
+	return format.Source([]byte(text + ")\n\n" + generatedResult.ReplaceAllString(s.body.String(), "_ ")))
 }
 
 // importPackage returns the name under which the file imports pkg.
