@@ -27,10 +27,12 @@ func (d *dialer) downgradeIfRequired(x *exchange, err error) (refused bool) {
 		return false
 	}
 	reset, _ := errors.AsType[http2.StreamError](err)
-	goAway, _ := errors.AsType[http2.GoAwayError](err) // the server may have processed the stream
+	text := err.Error()
+	// The server may have processed a stream that its GOAWAY includes. Since Go 1.27, that error's type is internal.
+	goAway := strings.HasPrefix(text, "http2: server sent GOAWAY") && strings.Contains(text, "ErrCode=HTTP_1_1_REQUIRED")
 	refused = reset.Code == http2.ErrCodeHTTP11Required ||
-		err.Error() == "http2: Transport received GOAWAY from server ErrCode:HTTP_1_1_REQUIRED" // before the first stream
-	if refused || goAway.ErrCode == http2.ErrCodeHTTP11Required || strings.HasSuffix(err.Error(), "tls: no renegotiation") {
+		text == "http2: Transport received GOAWAY from server ErrCode:HTTP_1_1_REQUIRED" // before the first stream
+	if refused || goAway || strings.HasSuffix(text, "tls: no renegotiation") {
 		d.http1Only.Store(resources.HostOf(x.url), true)
 		x.watch.retireConn()
 	}
