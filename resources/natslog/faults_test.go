@@ -73,10 +73,7 @@ func TestRecreatedStream(t *testing.T) {
 		s.Seek(events.Position{})
 		r.publish("orders.eu", 0, read)
 		es := r.expectEvents(s, 0, read)
-		if err := r.js.DeleteStream(t.Context(), "ORDERS"); err != nil {
-			t.Fatal(err)
-		}
-		natstest.CreateStream(t, r.js, "ORDERS", "orders.>")
+		r.recreateStream()
 		r.publish("orders.eu", 0, 2)
 		if name == "comes back" {
 			s.Close()

@@ -48,6 +48,17 @@ func newRigOn(t *testing.T, srv *natstest.Server) *rig {
 	return &rig{Server: srv, t: t, js: srv.JetStream(t), positions: map[*Stream]int64{}, ackWait: time.Second}
 }
 
+// recreateStream replaces the stream with an empty one. It adds a second stream first: once an account has none, the
+// server removes its directory in the background, which can fail the creation of the next.
+func (r *rig) recreateStream() {
+	r.t.Helper()
+	natstest.CreateStream(r.t, r.js, "OTHER", "other.>")
+	if err := r.js.DeleteStream(r.t.Context(), "ORDERS"); err != nil {
+		r.t.Fatal(err)
+	}
+	natstest.CreateStream(r.t, r.js, "ORDERS", "orders.>")
+}
+
 // open returns a reader configured as on a node, with additional spec fields.
 func (r *rig) open(fields string) *Stream {
 	r.t.Helper()

@@ -153,10 +153,7 @@ func TestStreamIsIdentifiedByItsMessages(t *testing.T) {
 		s.checkpoint.Created = s.checkpoint.Created.Add(-time.Hour) // as after the restart of an older server
 		s = r.restart(s, "")
 		if test.recreated {
-			if err := r.js.DeleteStream(t.Context(), "ORDERS"); err != nil {
-				t.Fatal(err)
-			}
-			natstest.CreateStream(t, r.js, "ORDERS", "orders.>")
+			r.recreateStream()
 		}
 		r.publish("orders.eu", 2, 7)
 		if test.purged {
