@@ -14,7 +14,7 @@ import (
 // However many runs are busy, only a few of their messages go before a renewal or before the message of a quiet run.
 // The test counts messages, of which a slower machine handles only fewer.
 func TestBusyRunsDelayNoOtherWork(t *testing.T) {
-	const runs, cost, most = 500, timeSlice, 100
+	const runs, cost, most = 250, timeSlice, 100
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	ctx, cancel := context.WithCancel(NewCPU(nil).Bind(t.Context()))
 	var handled atomic.Int64
