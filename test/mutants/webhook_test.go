@@ -149,7 +149,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "A process that survives the loss of its claim reports its outcomes.", broken: "the report omits intents that were never sent",
-		edits: []edit{{"resources/webhook/writer.go", "slices.Concat(w.writing.intents, w.pending.intents)", "w.pending.intents"}},
+		edits: []edit{{"resources/webhook/writer.go", "latest[r.delivery.ref] = newReportedOutcome(r)", "if r.unsentErr == nil { latest[r.delivery.ref] = newReportedOutcome(r) }"}},
 		in:    "resources/webhook", test: "TestUnsentIntentIsReported", output: `the event is delivered`,
 	},
 	{
