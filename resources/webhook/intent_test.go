@@ -136,15 +136,21 @@ func TestSlowIntentGetsANewRequest(t *testing.T) {
 func TestRefusedWriteReleasesItsSlots(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	w := newWriter(&scope{ctx: ctx, Runner: New(Options{})}, newLaneFixture(t, sequential).lane)
-	g, ended := w.newGate(&delivery{}, time.Now()), make(chan error)
-	go func() { ended <- g.awaitIntent(ctx) }()
-	w.addIntent(<-w.connected)
+	ended := make(chan error)
+	for range 2 { // one intent in the refused write, and one that waits for the next
+		w.writing, w.pending = w.pending, batch{}
+		g := w.newGate(&delivery{}, time.Now())
+		go func() { ended <- g.awaitIntent(ctx) }()
+		w.addIntent(<-w.connected)
+	}
 	if w.recordRefusal(cluster.ErrRefused); len(w.intents) != 0 {
 		t.Errorf("%d slots are in use; want none", len(w.intents))
 	}
 	stop()
-	if err := <-ended; !errors.Is(err, context.Canceled) {
-		t.Errorf("the gate has ended with %v; want that it stays closed until the stop", err)
+	for range 2 {
+		if err := <-ended; !errors.Is(err, context.Canceled) {
+			t.Errorf("a gate has ended with %v; want that it stays closed until the stop", err)
+		}
 	}
 }
 
