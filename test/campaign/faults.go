@@ -67,6 +67,7 @@ const (
 	boundOneWayCut  = ttl/2 + boundExpiry                  // unacknowledged renewals continue for half a TTL
 	boundCooldown   = ttl*5/4 + slack                      // cooldown of a claim deleted under a live holder
 	boundRejoin     = boundExpiry + slack                  // every node begins a new term
+	boundRebalance  = 30*time.Second + boundRejoin         // resources that have just moved stay for a while
 )
 
 // allFaults returns every fault of the campaign.

@@ -97,7 +97,7 @@ func (c *campaign) restartGracefully(i int) error {
 	}
 	id := c.nodes[i].ID
 	isBack := func(conn recorder.Conn) bool { return c.holder(conn.Resource, conn.Epoch) == id }
-	if !c.awaitCondition(c.scaleLimit(boundRejoin), func() bool { return slices.ContainsFunc(c.liveConns(), isBack) }) {
+	if !c.awaitCondition(c.scaleLimit(boundRebalance), func() bool { return slices.ContainsFunc(c.liveConns(), isBack) }) {
 		return fmt.Errorf("node %s has got no resources back", id)
 	}
 	return nil
