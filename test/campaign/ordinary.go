@@ -5,10 +5,12 @@ package campaign
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -101,11 +103,22 @@ func (s *eventCluster) startNodes(program string) *fleet.Fleet {
 	}
 	ctx, cancel := context.WithTimeout(s.t.Context(), retryTimeout)
 	defer cancel()
+	for !s.isBalanced(ctx, nodes) {
+		s.pause(100 * time.Millisecond)
+	}
 	for ever := -1; ever != s.rec.Record().Ever; s.pause(3 * time.Second) {
 		s.must(s.rec.Wait(ctx, func(r recorder.Record) bool { return r.Held == eventResources }))
 		ever = s.rec.Record().Ever
 	}
 	return nodes
+}
+
+// isBalanced reports whether every node holds its share. It fails the test if ctx has ended.
+func (s *eventCluster) isBalanced(ctx context.Context, nodes *fleet.Fleet) bool {
+	byNode, err := nodes.CountClaims(ctx)
+	s.must(err)
+	counts := slices.Collect(maps.Values(byNode))
+	return len(counts) == eventNodes && slices.Max(counts)-slices.Min(counts) <= 1
 }
 
 func (s *eventCluster) clientOf(m *etcdtest.Member) *clientv3.Client {
@@ -191,6 +204,7 @@ func (s *eventCluster) requireLogin() {
 	}
 	keep(c.RoleGrantPermission(ctx, "drm", "/drm/", clientv3.GetPrefixRangeEnd("/drm/"), clientv3.PermissionType(clientv3.PermReadWrite)))
 	keep(c.AuthEnable(ctx))
+	s.client = etcdtest.Client(s.t, s.endpoints, func(config *clientv3.Config) { config.Username, config.Password = "drm", "password" })
 	s.flags = append(s.flags, "--user=drm:password")
 }
 
