@@ -25,6 +25,7 @@ import (
 	"github.com/drm-cluster/drm/test/ports"
 	"github.com/drm-cluster/drm/test/recorder"
 	"github.com/drm-cluster/drm/test/servertest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 const (
@@ -103,8 +104,8 @@ func (s *eventCluster) startNodes(program string) *fleet.Fleet {
 	}
 	ctx, cancel := context.WithTimeout(s.t.Context(), retryTimeout)
 	defer cancel()
-	for !s.isBalanced(ctx, nodes) {
-		s.pause(100 * time.Millisecond)
+	if !wait.Poll(ctx, func() bool { return s.isBalanced(ctx, nodes) }) {
+		s.t.Fatalf("the nodes did not reach their shares in %v", retryTimeout)
 	}
 	for ever := -1; ever != s.rec.Record().Ever; s.pause(3 * time.Second) {
 		s.must(s.rec.Wait(ctx, func(r recorder.Record) bool { return r.Held == eventResources }))
