@@ -99,7 +99,8 @@ func (c *CPU) IsShort() bool { return c != nil && c.takeReading() < c.shortUntil
 func (c *CPU) IsOverloaded() bool { return c != nil && c.takeReading() < c.overloadedUntil.Load() }
 
 // takeReading looks for long waits, unless it has just done so, and returns the time. The caller does that itself,
-// because a goroutine for the purpose would be late exactly when it matters.
+// because a goroutine for the purpose would be late exactly when it matters. Other callers get the previous answer
+// meanwhile: the node's loop must not wait for a reader that has lost the CPU.
 func (c *CPU) takeReading() (now int64) {
 	now = int64(c.turnstile.readClock())
 	if now-c.readAt.Load() < int64(maxReadingAge) || !c.reading.TryLock() {

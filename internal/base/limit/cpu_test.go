@@ -36,7 +36,9 @@ func TestOverloadHoldsStartsBack(t *testing.T) {
 		const runs, overload = 100, 10*time.Second + 500*time.Millisecond
 		began := time.Now()
 		c := NewCPU(func() uint64 { return uint64(min(time.Since(began), time.Second+overload)) })
-		time.Sleep(time.Second)
+		if time.Sleep(time.Second); !c.IsOverloaded() { // of simultaneous callers, only one takes the first reading
+			t.Fatal("want an overload")
+		}
 		var started atomic.Int64
 		for range runs {
 			go func() {

@@ -112,8 +112,11 @@ func TestOverloadHoldsBackOnlyFirstAttempts(t *testing.T) {
 		for range 100 {
 			go connect(&Connector{Kind: &s.kind, Reporter: s})
 		}
+		if time.Sleep(time.Second / 2); !limit.FindCPU(ctx).IsOverloaded() { // of simultaneous callers, only one takes the first reading
+			t.Fatal("want an overload during the logins")
+		}
 		const later = 6500 * time.Millisecond
-		time.Sleep(later)
+		time.Sleep(time.Until(began.Add(later)))
 		if connect(&Connector{Kind: &s.kind, Reporter: s, hasTried: true}); attempts.Load() != 6 || time.Since(began) != later {
 			t.Errorf("want five first attempts and a reconnect after %v, got %d after %v", later, attempts.Load(), time.Since(began))
 		}

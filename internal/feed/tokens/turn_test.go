@@ -102,6 +102,9 @@ func TestOverloadHoldsFirstLoginsBack(t *testing.T) {
 		l, _ := e.prepareLogin()
 		_, _ = running.Obtain(ctx, l)
 		isOverloaded.Store(true)
+		if time.Sleep(time.Second); !limit.FindCPU(ctx).IsOverloaded() { // of simultaneous callers, only one takes the first reading
+			t.Fatal("want an overload")
+		}
 		for i := range 2 * accounts {
 			c := NewCache(ctx, nil, cluster.Claim{})
 			defer c.Close()
