@@ -114,14 +114,16 @@ func TestBackoffEndsWithAnAbort(t *testing.T) {
 }
 
 func TestBackoffIsResetByAStableTerm(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		defer r.end(r.startBackingOff(clustertest.Network{}))
-		time.Sleep(time.Minute)
-		r.memory.Stall(20 * time.Second)
-		time.Sleep(20 * time.Second)
-		requireSteady(t, time.Second, "the node is back", func() bool { return len(r.memory.List("nodes/")) == 1 })
-	})
+	for range 20 { // the delays are random, so one that was not reset may end in time too
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1)
+			defer r.end(r.startBackingOff(clustertest.Network{}))
+			time.Sleep(time.Minute)
+			r.memory.Stall(20 * time.Second)
+			time.Sleep(20 * time.Second)
+			requireSteady(t, time.Second, "the node is back", func() bool { return len(r.memory.List("nodes/")) == 1 })
+		})
+	}
 }
 
 // The backoff belongs to the process, so it also applies to a caller that times out and calls again, and eventually
