@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime/pprof"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/secrets"
 	"github.com/drm-cluster/drm/resources"
@@ -65,7 +67,7 @@ type hub struct {
 
 // newHub creates a hub and starts its connection loop, which continues the feed's backoff and may outlive the feed.
 func (f *feed) newHub(key hubKey) *hub {
-	ctx, stop := context.WithCancel(context.WithoutCancel(f.ctx))
+	ctx, stop := context.WithCancel(limit.NodeContext(f.ctx))
 	h := &hub{
 		Runner: f.Runner, hubKey: key, target: f.spec.Target, secrets: f.out.Tokens.Secrets, stop: stop, done: make(chan struct{}),
 		topics: map[topic][]*subscription{}, live: map[topic]bool{},
@@ -175,14 +177,20 @@ func (h *hub) forEachSub(f func(*subscription)) {
 }
 
 // run connects and reconnects until ctx ends, which happens when the last subscription is removed. A hub for a
-// redirected address connects only once, because after a disconnect the cluster may have moved the slots.
+// redirected address connects only once, because after a disconnect the cluster may have moved the slots. If the hub
+// stops connecting for any reason, its subscriptions show that reason, and retry with a new hub.
 func (h *hub) run(ctx context.Context) {
+	pprof.SetGoroutineLabels(ctx) // a crash here is not that of the first subscriber
 	defer close(h.done)
 	defer h.connector.Gauge.Set("")
+	var cause error
 	if h.hubKey.addr == "" {
-		_ = h.connector.Run(ctx, func() *pipeline.Failure { return h.connect(ctx) }) // the cause of ctx
-	} else if cause := h.connect(ctx); ctx.Err() == nil {
-		h.retire(cause.Err)
+		cause = h.connector.Run(ctx, func() *pipeline.Failure { return h.connect(ctx) })
+	} else {
+		cause = h.connect(ctx).Err
+	}
+	if ctx.Err() == nil {
+		h.retire(cause)
 		<-ctx.Done() // wait for the refused subscriptions to leave
 	}
 }

@@ -26,8 +26,20 @@ func WithBrake(ctx context.Context, b *Brake) context.Context {
 	if cpu == nil {
 		cpu = NewCPU(nil)
 	}
+	p := &Processor{cores: runtime.GOMAXPROCS(0), brake: b, cpu: cpu}
 	//nolint:forbidigo // cluster.Runner is released
-	return context.WithValue(ctx, processorKey{}, &Processor{cores: runtime.GOMAXPROCS(0), brake: b, cpu: cpu})
+	p.nodeCtx = context.WithValue(ctx, processorKey{}, p)
+	return p.nodeCtx
+}
+
+// NodeContext returns the context for work that resources share, given that of any of their runs. It has the node's
+// limits, and never ends. Unlike context.WithoutCancel, it has nothing of that run, whose fence would stop the work for
+// all the others.
+func NodeContext(run context.Context) context.Context {
+	if p := FindProcessor(run); p.nodeCtx != nil {
+		return context.WithoutCancel(p.nodeCtx)
+	}
+	return context.Background()
 }
 
 // Set applies or releases the brake. progress is any number that changes when the view advances, which tells a slow

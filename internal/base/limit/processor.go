@@ -22,9 +22,10 @@ const slotsPerCore, newSlotsPerCore = 4, 1
 //
 // The holder of a slot must not ask for another, or wait for work that does, except in Yield.
 type Processor struct {
-	cores int
-	brake *Brake
-	cpu   *CPU // nil outside a node
+	cores   int
+	brake   *Brake
+	cpu     *CPU            // nil outside a node
+	nodeCtx context.Context // the result of WithBrake, or nil
 
 	mu           sync.Mutex
 	used         int // exceeds the slots if canceled callers have continued without one
