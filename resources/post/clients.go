@@ -41,7 +41,6 @@ import (
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/internal/feed/httpx"
-	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -93,7 +92,6 @@ type connSettings struct {
 type Clients struct {
 	egressGuard *resources.Guard
 	logins      limit.Servers // the token endpoints
-	doubts      tokens.Doubts
 	asks        limit.Servers // the servers of Poster.Ask
 
 	mu    sync.Mutex

@@ -3,7 +3,6 @@ package post
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -186,29 +185,11 @@ func (l *login) fillRequest(r *request, filler placeholder.Filler[loginEnv]) err
 func (l *login) prepareLogin(p *Poster) (tokens.Login, error) {
 	_, configured, err := l.buildRequest(p, "")
 	return tokens.Login{
-		RefreshToken: configured, Client: l.hashClient(p, configured), Doubts: p.doubts,
+		RefreshToken: configured,
 		Request: func(ctx context.Context, current string) (tokens.Grant, error) {
 			return l.requestToken(ctx, p, current)
 		},
 	}, err
-}
-
-// hashClient returns tokens.Login.Client for a login with pinned secrets. It covers the request as it is written,
-// because a signature or an assertion differs each time.
-func (l *login) hashClient(p *Poster, refreshToken string) string {
-	_, to := replaceRefreshToken(l.URL, "-")
-	body, _ := l.Body.Outline()
-	_, body = replaceRefreshToken(body, "-")
-	digest := sha256.New()
-	_, _ = fmt.Fprintf(digest, "%q%q%q", to, body, p.target.TLS.CertFile)
-	for _, secrets := range []map[string]resources.Secret{l.Secrets, l.fixedHeaders} {
-		for _, name := range slices.Sorted(maps.Keys(secrets)) {
-			if value, _ := secrets[name].Written(); value != refreshToken && !refreshName.MatchString(name) {
-				_, _ = fmt.Fprintf(digest, "%q%q", name, value)
-			}
-		}
-	}
-	return string(digest.Sum(nil))
 }
 
 // requestToken logs in. The grant has the response's refresh token even if auth.token finds nothing.

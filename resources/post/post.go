@@ -126,7 +126,6 @@ type Poster struct {
 	hidden              *secrets.Set         // of the run; nil before UseTokens
 	rules               relink.Rules         // the same
 	logins, asks        *limit.Servers
-	doubts              *tokens.Doubts
 	history, askHistory limit.History // of Post and of Ask
 	digest              digestState
 
@@ -138,7 +137,7 @@ func (c *Clients) Open(t *Target, n resources.Network, connectTimeout time.Durat
 	settings := connSettings{TLS: t.TLS, Network: n, ConnectTimeout: connectTimeout}
 	pool := c.findPool(settings)
 	p := &Poster{
-		target: t, network: n, pool: pool, logins: &c.logins, asks: &c.asks, doubts: &c.doubts, limiterGate: make(chan struct{}, 1),
+		target: t, network: n, pool: pool, logins: &c.logins, asks: &c.asks, limiterGate: make(chan struct{}, 1),
 		limiters: sync.OnceValue(func() *hostLimiters { return c.findLimiters(pool, resources.HostOf(t.URL)) }),
 	}
 	if n.Proxy != "" {

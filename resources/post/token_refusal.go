@@ -64,10 +64,7 @@ func classifyRefusal(err error, r *request, a *Answer, words string) error {
 	} else if rejected {
 		words = string(a.Body) // the words are only an excerpt
 	}
-	rejection := &tokens.Rejection{
-		Verdict: tokens.ErrMisconfigured, Answer: err, Remedy: "check the URL and the fields of the token request in auth",
-		MayConcernAccount: !isHTML && (rejected || a.Status/100 == 2),
-	}
+	rejection := &tokens.Rejection{Verdict: tokens.ErrMisconfigured, Answer: err, Remedy: "check the URL and the fields of the token request in auth"}
 	var refused bool
 	switch {
 	case grantWords(words):
@@ -85,7 +82,7 @@ func classifyRefusal(err error, r *request, a *Answer, words string) error {
 		return err
 	case !r.isRefresh:
 		refused = denied || a.Status == http.StatusBadRequest && !isHTML
-	case rejection.MayConcernAccount: // if the request names no client, the refresh token is its only credential
+	case rejected && !isHTML: // if the request names no client, the refresh token is its only credential
 		refused, rejection.Verdict = denied && !r.hasClient, tokens.ErrUnexplained
 	}
 	switch {

@@ -2,13 +2,14 @@ package post
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/drm-cluster/drm/internal/feed/relink"
 	"github.com/drm-cluster/drm/internal/feed/tokens"
 	"github.com/drm-cluster/drm/resources"
+	"github.com/drm-cluster/drm/test/manual"
 )
 
 func TestOnlyTheAccountsCredentialsAreRefused(t *testing.T) {
@@ -99,26 +100,23 @@ func TestRefreshNamesAClient(t *testing.T) {
 	}
 }
 
-func TestAccountsShareTheirClient(t *testing.T) {
-	const (
-		named   = `"body": "client_secret=${secret:client}&refresh_token=${secret:grant}", "secrets": {"client": "%s", "grant": "%s"}`
-		literal = `"body": {"client": "%s", "nonce": "${time}", "refresh_token": "%s"}`
-		header  = `"body": "token=${secret:refresh}", "headers": {"Authorization": "%s"}, "secrets": {"refresh": "%s"}`
-	)
-	for _, fields := range []string{named, literal, header} {
-		hash := func(url, client, account string) string {
-			_, prepare := openLogin(t, url, fmt.Sprintf(fields, client, account)).pinSecrets()
-			l, err := prepare()
-			if err != nil || l.RefreshToken != account {
-				t.Fatalf("%s: got the refresh token %q, %v; want %s", fields, l.RefreshToken, err, account)
-			}
-			return l.Client
-		}
-		const here, there = "http://127.0.0.1:1", "http://127.0.0.1:2"
-		first := hash(here, "app", "R1")
-		got := []bool{first == hash(here, "app", "R2"), first == hash(here, "other", "R1"), first == hash(there, "app", "R1")}
-		if want := []bool{true, false, false}; !slices.Equal(got, want) {
-			t.Errorf("%s: the same client for another account, secret and endpoint: got %v, want %v", fields, got, want)
+// X and Zoho reject a dead refresh token without a clear reason, and the manual has rules for both.
+func TestManualDeclaresDeadTokens(t *testing.T) {
+	var spec struct {
+		Control relink.Rules `json:"control"`
+	}
+	if err := resources.Decode([]byte(manual.ReadBlocks(t, "accounts.md", `Declare what means "link again"`, 1)[0]), &spec); err != nil {
+		t.Fatal(err)
+	}
+	for answer, want := range map[string]error{
+		`400 {"error": "invalid_request", "error_description": "Value passed for the token was invalid."}`: tokens.ErrRefused,
+		`200 {"error": "invalid_code"}`: tokens.ErrRefused,
+		`400 {"error": "invalid_request", "error_description": "Missing required parameter [client_id]."}`: tokens.ErrUnexplained,
+		`403 {"message": "Forbidden"}`: tokens.ErrUnexplained,
+	} {
+		p := openLogin(t, serveAnswers(t, answer).URL, `"body": "client_id=app&refresh_token=R0"`)
+		if p.rules = spec.Control; !errors.Is(p.spendToken(t.Context()), want) {
+			t.Errorf("%s: got %v, want %v", answer, p.spendToken(t.Context()), want)
 		}
 	}
 }

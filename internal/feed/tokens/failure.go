@@ -3,9 +3,7 @@ package tokens
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
-	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/resources"
@@ -33,8 +31,6 @@ type Rejection struct {
 	Verdict error // ErrRefused, ErrMisconfigured or ErrUnexplained
 	Answer  error
 	Remedy  string
-	// MayConcernAccount means that the endpoint itself has judged the request, and not a proxy before it.
-	MayConcernAccount bool
 }
 
 func (r *Rejection) Error() string { return fmt.Sprintf("%v: %v; %s", r.Verdict, r.Answer, r.Remedy) }
@@ -49,11 +45,10 @@ func IsRejection(err error) bool {
 
 // failures describes the attempts of one login since its last success.
 type failures struct {
-	err        error     // of the last attempt
-	count      int       // sets the delay of the next background refresh
-	rejections int       // sets the delay after a rejection
-	rejectedAt time.Time // of the first rejection
-	refusal    error     // the last ErrRefused of a refresh, unless it is ErrUnconfirmed
+	err        error // of the last attempt
+	count      int   // sets the delay of the next background refresh
+	rejections int   // sets the delay after a rejection
+	refusal    error // the last ErrRefused of a refresh, unless it is ErrUnconfirmed
 	// isAnswerLost means that the server may have spent the refresh token for an answer that didn't arrive. Servers
 	// accept a spent token only briefly.
 	isAnswerLost bool
@@ -105,73 +100,14 @@ func chooseDelay(initial time.Duration, earlier int) time.Duration {
 	return backoff.Next(0)
 }
 
-// recordRejection counts f.err, which is a rejection, and decides whether it concerns the account.
+// recordRejection counts f.err, which is a rejection. The refusal of a refresh token needs a second one to confirm it.
 func (f *failures) recordRejection(l *Login) {
-	if f.rejections++; f.rejections == 1 {
-		f.rejectedAt = time.Now()
-	}
-	f.isAnswerLost = false
-	if l.RefreshToken == "" {
-		return
-	}
-	if r, ok := errors.AsType[*Rejection](f.err); ok && r.MayConcernAccount && !errors.Is(r, ErrRefused) {
-		if l.Doubts.recordRejection(l.Client).After(f.rejectedAt) {
-			f.err = &Rejection{Verdict: ErrRefused, Answer: r.Answer, Remedy: "the same client refreshes other accounts, so link this one again"}
-		}
-	}
+	f.rejections, f.isAnswerLost = f.rejections+1, false
 	switch {
-	case !errors.Is(f.err, ErrRefused):
+	case l.RefreshToken == "" || !errors.Is(f.err, ErrRefused):
 	case f.rejections == 1:
 		f.err = fmt.Errorf("%w%.0w", f.err, ErrUnconfirmed) // %.0w adds no text
 	default:
 		f.refusal = f.err
-	}
-}
-
-// doubtLifetime is how long Doubts keeps a client after its last rejection, which is repeated much more often.
-const doubtLifetime = time.Hour
-
-// Doubts collects, for one node, the evidence on rejections that don't blame the account: if an account is rejected
-// both before and after its client has refreshed another, the client works. A success before the first rejection proves
-// nothing, because the client's secret may have expired since.
-//
-// Doubts holds only the clients that were rejected. The zero value is ready for concurrent use, and a nil *Doubts has
-// no evidence.
-type Doubts struct {
-	mu       sync.Mutex
-	clients  map[string]doubt // by Login.Client
-	prunedAt time.Time
-}
-
-type doubt struct{ rejectedAt, servedAt time.Time }
-
-// recordRejection notes that a client was rejected, and returns when its last successful refresh began, or zero.
-func (d *Doubts) recordRejection(client string) (servedAt time.Time) {
-	if d == nil {
-		return servedAt
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.clients == nil {
-		d.clients = map[string]doubt{}
-	}
-	if time.Since(d.prunedAt) > doubtLifetime {
-		d.prunedAt = time.Now()
-		maps.DeleteFunc(d.clients, func(_ string, old doubt) bool { return time.Since(old.rejectedAt) > doubtLifetime })
-	}
-	servedAt = d.clients[client].servedAt
-	d.clients[client] = doubt{time.Now(), servedAt}
-	return servedAt
-}
-
-// recordSuccess notes that a client has refreshed an account, with a request that began at the given time.
-func (d *Doubts) recordSuccess(client string, began time.Time) {
-	if d == nil {
-		return
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if old, ok := d.clients[client]; ok && began.After(old.servedAt) {
-		d.clients[client] = doubt{old.rejectedAt, began}
 	}
 }

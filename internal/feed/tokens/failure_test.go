@@ -25,7 +25,7 @@ type answer struct {
 
 var (
 	refusal     = answer{Grant{Status: http.StatusBadRequest}, ErrRefused, true}
-	unexplained = answer{Grant{Status: http.StatusBadRequest}, &Rejection{ErrUnexplained, errors.New("400"), "check", true}, true}
+	unexplained = answer{Grant{Status: http.StatusBadRequest}, &Rejection{ErrUnexplained, errors.New("400"), "check"}, true}
 	lostAnswer  = answer{err: errors.New("connection reset"), isConnected: true}
 	unreachable = answer{err: errors.New("connection refused")}
 )
@@ -41,10 +41,10 @@ type scriptedLogin struct {
 	refusals  []bool // the changes of the refusal that OnCheck has reported
 }
 
-func startScriptedLogin(run context.Context, t *testing.T, doubts *Doubts, client string) *scriptedLogin {
+func startScriptedLogin(run context.Context, t *testing.T) *scriptedLogin {
 	s := &scriptedLogin{Cache: NewCache(run, nil, cluster.Claim{})}
 	t.Cleanup(s.Close)
-	s.login = Login{Secret: "s", RefreshToken: "R0", Doubts: doubts, Client: client, Request: s.request}
+	s.login = Login{Secret: "s", RefreshToken: "R0", Request: s.request}
 	s.OnCheck = func(_, refusal error) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -98,7 +98,7 @@ func (s *scriptedLogin) observeFor(d time.Duration) (requestAt []time.Time, refu
 func TestRefreshesGoOnAfterARefusal(t *testing.T) {
 	for refused, want := range map[int][]bool{1: nil, 2: {true, false}, 6: {true, false}, 1000: {true}} {
 		synctest.Test(t, func(t *testing.T) {
-			s := startScriptedLogin(t.Context(), t, nil, "")
+			s := startScriptedLogin(t.Context(), t)
 			s.queueAnswers(slices.Repeat([]answer{refusal}, refused)...)
 			requests, got := s.observeFor(90 * time.Minute)
 			if !slices.Equal(got, want) || len(requests) < min(refused+1, 10) || len(requests) > 25 {
@@ -113,7 +113,7 @@ func TestRefreshesGoOnAfterARefusal(t *testing.T) {
 
 func TestOneRefusalIsUnconfirmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := startScriptedLogin(t.Context(), t, nil, "")
+		s := startScriptedLogin(t.Context(), t)
 		s.queueAnswers(refusal, refusal)
 		if err := s.refreshNow(); !errors.Is(err, ErrRefused) || !errors.Is(err, ErrUnconfirmed) {
 			t.Errorf("got %v, want an unconfirmed refusal", err)
@@ -126,7 +126,7 @@ func TestOneRefusalIsUnconfirmed(t *testing.T) {
 
 func TestSinksRefusalIsNotTheAccounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := startScriptedLogin(t.Context(), t, nil, "")
+		s := startScriptedLogin(t.Context(), t)
 		s.AssignLoginsToSink()
 		s.queueAnswers(slices.Repeat([]answer{refusal}, 1000)...)
 		if _, got := s.observeFor(2 * time.Hour); got != nil {
@@ -141,7 +141,7 @@ func TestSinksRefusalIsNotTheAccounts(t *testing.T) {
 
 func TestSuspectedTokenIsRefreshedWithoutACaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := startScriptedLogin(t.Context(), t, nil, "")
+		s := startScriptedLogin(t.Context(), t)
 		s.observeFor(2 * time.Minute)
 		s.queueAnswers(refusal, refusal, refusal, refusal)
 		Access{Value: s.Lookup("s"), Client: &Client{Cache: s.Cache}}.ReportStatus(t.Context(), http.StatusForbidden)
@@ -175,7 +175,7 @@ func TestLostAnswerIsRepeatedWithinSeconds(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			node, leave := context.WithCancel(t.Context())
 			defer leave()
-			s := startScriptedLogin(context.WithValue(t.Context(), stall.GuardKey{}, &stall.Guard{Leaving: node.Done()}), t, nil, "")
+			s := startScriptedLogin(context.WithValue(t.Context(), stall.GuardKey{}, &stall.Guard{Leaving: node.Done()}), t)
 			s.observeFor(2 * time.Minute)
 			if s.queueAnswers(tc.answers...); tc.drains {
 				leave()
@@ -191,50 +191,6 @@ func TestLostAnswerIsRepeatedWithinSeconds(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestOtherAccountsShowThatTheClientWorks(t *testing.T) {
-	ofProxy := answer{Grant{Status: http.StatusNotFound}, &Rejection{ErrMisconfigured, errors.New("404"), "check", false}, true}
-	for name, tc := range map[string]struct {
-		answer          answer
-		otherClient     string
-		succeeds, wants bool // the other account's refresh after the first rejection; a refusal
-	}{
-		"the client works":     {unexplained, "app", true, true},
-		"it has worked before": {unexplained, "app", false, false},
-		"another client works": {unexplained, "other", true, false},
-		"a proxy has answered": {ofProxy, "app", true, false},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			doubts := &Doubts{}
-			s, other := startScriptedLogin(t.Context(), t, doubts, "app"), startScriptedLogin(t.Context(), t, doubts, tc.otherClient)
-			doubts.recordRejection("app") // of a third account
-			_ = other.refreshNow()
-			s.observeFor(time.Millisecond)
-			s.queueAnswers(slices.Repeat([]answer{tc.answer}, 1000)...)
-			if err := s.refreshNow(); !IsRejection(err) || errors.Is(err, ErrRefused) {
-				t.Errorf("%s: got %v, want a rejection that doesn't blame the account", name, err)
-			}
-			if s.observeFor(time.Second); tc.succeeds {
-				_ = other.refreshNow()
-			}
-			if _, got := s.observeFor(10 * time.Minute); (got != nil) != tc.wants {
-				t.Errorf("%s: got the reports %v, want a refusal: %v", name, got, tc.wants)
-			}
-		})
-	}
-}
-
-func TestDoubtsKeepOnlyRejectedClients(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var d Doubts
-		d.recordRejection("removed")
-		time.Sleep(2 * doubtLifetime)
-		d.recordSuccess("healthy", time.Now())
-		if d.recordRejection("rejected"); len(d.clients) != 1 {
-			t.Errorf("got %v, want only the client that is still rejected", d.clients)
-		}
-	})
 }
 
 func TestNextHolderLacksTheTokenOfARefusedAccount(t *testing.T) {

@@ -64,9 +64,6 @@ type Login struct {
 	// Servers has the window of Server, the token endpoint. If it is nil, the login takes no turn.
 	Servers *limit.Servers
 	Server  string
-	// Client is a digest that refreshes share if they differ only in their refresh tokens. Doubts may be nil.
-	Client string
-	Doubts *Doubts
 	// Request calls the token endpoint with the chain's current refresh token.
 	Request func(ctx context.Context, refreshToken string) (Grant, error)
 }
@@ -337,12 +334,10 @@ func (c *Cache) requestGrant(ctx context.Context, l *Login, a *attempt) {
 		return
 	}
 	stored, _ := c.record.get(refreshToken, l.RefreshToken)
-	current, began := cmp.Or(stored, l.RefreshToken), time.Now()
+	current := cmp.Or(stored, l.RefreshToken)
 	ctx, release := c.detachContext(ctx)
 	defer func() { a.wasSent = release() }()
-	if a.Grant, a.err = l.Request(ctx, current); a.err == nil {
-		l.Doubts.recordSuccess(l.Client, began)
-	}
+	a.Grant, a.err = l.Request(ctx, current)
 	if a.hasRotated = a.RefreshToken != "" && a.RefreshToken != current; a.hasRotated {
 		c.record.put(refreshToken, l.RefreshToken, a.RefreshToken, entry{})
 	}
