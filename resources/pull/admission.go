@@ -44,16 +44,17 @@ func (x *exchange) showWait(reason error) {
 	x.connector.Reporter.ShowTrying(resources.StateWaiting, reason)
 }
 
-// prepare is pipeline.Attempt.Prepare. It logs in if the request needs a token, and waits for host_limit.
+// prepare is pipeline.Attempt.Prepare. It waits for host_limit, and then logs in if the request needs a token.
 func (x *exchange) prepare(ctx context.Context) error {
-	if x.spec.Auth != (post.Auth{}) && resources.HostOf(x.URL) == resources.HostOf(x.spec.URL) {
-		timeout := limit.WithTimeout(ctx, time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout))
-		_, err := x.poster.Header(timeout)
-		if timeout.Cancel(); err != nil {
-			return pipeline.ClassifyError(fmt.Errorf("call %s: %w", x.spec.Secrets.RedactURL(x.URL), err))
-		}
+	if err := x.acquireHost(ctx); err != nil || x.spec.Auth == (post.Auth{}) || resources.HostOf(x.URL) != resources.HostOf(x.spec.URL) {
+		return err
 	}
-	return x.acquireHost(ctx)
+	timeout := limit.WithTimeout(ctx, time.Duration(x.spec.Timeout), timeoutError(x.spec.Timeout))
+	defer timeout.Cancel()
+	if _, err := x.poster.Header(x.bindHostSlot(timeout)); err != nil {
+		return pipeline.ClassifyError(fmt.Errorf("call %s: %w", x.spec.Secrets.RedactURL(x.URL), err))
+	}
+	return nil
 }
 
 func (l *Loop) describeHostLimit() pipeline.HostLimit {
@@ -80,8 +81,8 @@ func (x *exchange) acquireHost(ctx context.Context) error {
 	return err
 }
 
-// bindHostSlot returns the context for a request that gives up its slot of host_limit if it has to log in again, and
-// that takes over a second. After a quick login it needn't queue again, where its new token could expire.
+// bindHostSlot returns the context for a request that gives up its slot of host_limit if it has to log in, and that
+// takes over a second. After a quick login it needn't queue again, where its new token could expire.
 func (x *exchange) bindHostSlot(ctx context.Context) context.Context {
 	if !x.spec.Auth.NeedsToken() {
 		return ctx

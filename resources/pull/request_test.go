@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/test/long"
 )
@@ -237,27 +238,50 @@ func TestRefusedWithoutCredentials(t *testing.T) {
 	}
 }
 
-// A poll whose token is refused, and whose next login hangs, leaves its slot of host_limit to others.
+// A poll whose login hangs, the first or one after a 401, leaves its slot of host_limit to others.
 func TestHangingLoginHoldsNoHostSlot(t *testing.T) {
-	var logins atomic.Int64
-	hanging := make(chan struct{})
-	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		switch {
-		case r.URL.Path == "/refused":
-			w.WriteHeader(http.StatusUnauthorized)
-		case r.URL.Path == "/token" && logins.Add(1) > 1:
-			close(hanging)
-			<-t.Context().Done()
+	for answered := range int64(2) {
+		var logins atomic.Int64
+		hanging := make(chan struct{})
+		s := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.URL.Path == "/refused":
+				w.WriteHeader(http.StatusUnauthorized)
+			case r.URL.Path == "/token" && logins.Add(1) > answered:
+				close(hanging)
+				<-t.Context().Done()
+			}
+			fmt.Fprint(w, `{"token": "mock"}`)
+		})
+		const one = `, "timeout": "1h", "host_limit": {"concurrency": 1}`
+		l, _ := open(t, s.URL, one+fmt.Sprintf(`, "auth": {"type": "login", "url": "%s/token", "token": "data.token"}`, s.URL))
+		go func() { _, _ = l.Get(t.Context(), s.URL+"/refused", Validators{}) }()
+		<-hanging
+		ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
+		defer cancel()
+		if _, err := l.set.Loop(ctx, decodeSpec(t, s.URL, one), claim("b"), Last{}).Get(ctx, s.URL, Validators{}); err != nil {
+			t.Errorf("want a response beside login %d, got %v", answered+1, err)
 		}
+	}
+}
+
+// A poll that waits for host_limit has not logged in.
+func TestLoginWaitsForHostLimit(t *testing.T) {
+	var logins atomic.Int64
+	s := serve(t, func(w http.ResponseWriter, _ *http.Request) {
+		logins.Add(1)
 		fmt.Fprint(w, `{"token": "mock"}`)
 	})
-	const one = `, "timeout": "1h", "host_limit": {"concurrency": 1}`
-	l, _ := open(t, s.URL, one+fmt.Sprintf(`, "auth": {"type": "login", "url": "%s/token", "token": "data.token"}`, s.URL))
-	go func() { _, _ = l.Get(t.Context(), s.URL+"/refused", Validators{}) }()
-	<-hanging
+	const slow = `, "interval": "1s", "host_limit": {"rate": "1/h"}` // a new node has no request in reserve
+	l, _ := open(t, s.URL, slow+fmt.Sprintf(`, "auth": {"type": "login", "url": "%s/token", "token": "data.token"}`, s.URL))
 	ctx, cancel := context.WithTimeout(t.Context(), long.Timeout())
 	defer cancel()
-	if _, err := l.set.Loop(ctx, decodeSpec(t, s.URL, one), claim("b"), Last{}).Get(ctx, s.URL, Validators{}); err != nil {
-		t.Errorf("want a response beside the login, got %v", err)
+	l.claim.Report = func(c cluster.Condition) {
+		if c.State == StateBehind {
+			cancel()
+		}
+	}
+	if _, err := l.Get(ctx, s.URL, Validators{}); !errors.Is(err, context.Canceled) || logins.Load() > 0 {
+		t.Errorf("want a wait without a login, got %v after %d logins", err, logins.Load())
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 // Attempt is a connection or a request that a feed is about to make. It passes these limits in order:
 //
-//	connect_limit ─▶ Prepare: login, host_limit ─▶ the server's window
+//	connect_limit ─▶ Prepare: host_limit, login ─▶ the server's window
 //
 // A login takes its turn at the token endpoint first, so that a slow or dead endpoint fills no place at the server.
 type Attempt struct {
