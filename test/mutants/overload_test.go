@@ -41,7 +41,7 @@ var overloadMutants = []mutant{
 	},
 	{
 		rule: "Timeouts shrink a window.", broken: "a window never shrinks",
-		edits: []edit{{"internal/base/limit/window.go", "w.size = min(w.size, max(size, w.minimum))", ""}},
+		edits: []edit{{"internal/base/limit/window.go", "w.size = min(w.size, max(size, minSize))", ""}},
 		in:    "test/isolation", test: "TestVirtualTime/overloaded", output: `necessary attempts`,
 	},
 	{

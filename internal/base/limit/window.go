@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// minSize is the number of attempts that may always be in flight, and minRetries that of a window for retries. A
-	// server that can't complete that many in a timeout never works off the attempts that were given up.
-	minSize, minRetries = 4, 16
+	// minSize is the number of attempts that may always be in flight. A server that can't complete that many of each node
+	// in a timeout never works off the attempts that were given up.
+	minSize = 4
 	// maxQueueing is how much slower than the fastest a prompt answer may be, unless a quarter of its timeout is less.
 	maxQueueing = 2 * time.Second
 	// maxGrowth limits a window to this multiple of the attempts that the server has completed in one round trip.
@@ -41,8 +41,8 @@ const (
 //  4. An attempt that takes unusually long loses its place once the server has answered a later one. To find that out,
 //     a silent server gets one more attempt each second, which is called a probe.
 type Window struct {
-	minimum, initial, maximum float64
-	onReview                  func(probe bool)
+	initial, maximum float64
+	onReview         func(probe bool)
 
 	mu        sync.Mutex
 	size      float64
@@ -65,13 +65,13 @@ type Window struct {
 // have arrived together with the attempts that hang, and are the most likely to hang too.
 func NewWindow(initial, maximum int, onReview func(probe bool)) *Window {
 	size, most := float64(initial), float64(maximum)
-	return &Window{minimum: minSize, initial: size, maximum: most, size: size, ceiling: most, silentSince: time.Now(), onReview: onReview}
+	return &Window{initial: size, maximum: most, size: size, ceiling: most, silentSince: time.Now(), onReview: onReview}
 }
 
 // NewRetryWindow is NewWindow for the resources whose last attempt at the server went unanswered; see History. In a
 // window of their own they delay only each other. It begins as after a timeout.
 func NewRetryWindow(maximum int, onReview func(probe bool)) *Window {
-	return &Window{minimum: minRetries, initial: minRetries, maximum: float64(maximum), size: minRetries, silentSince: time.Now(), onReview: onReview}
+	return &Window{initial: minSize, maximum: float64(maximum), size: minSize, silentSince: time.Now(), onReview: onReview}
 }
 
 // Size returns how many attempts may be in flight, including those that have lost their place.
@@ -128,7 +128,7 @@ func (w *Window) review() (probe bool) {
 
 // growTo and shrinkTo change the size in one direction only, and keep it within its bounds. The caller holds w.mu.
 func (w *Window) growTo(size float64)   { w.size = max(w.size, min(size, w.maximum)) }
-func (w *Window) shrinkTo(size float64) { w.size = min(w.size, max(size, w.minimum)) }
+func (w *Window) shrinkTo(size float64) { w.size = min(w.size, max(size, minSize)) }
 
 // findPatience returns the time after which an attempt, or a silence, is unusually long. The caller holds w.mu.
 func (w *Window) findPatience() time.Duration { return 2*w.usual + 2*reviewInterval }

@@ -76,9 +76,10 @@ func tryAll(t *testing.T, n int, a Attempt, serve func(context.Context) error, n
 
 func hang(ctx context.Context) error { return times.Sleep(ctx, time.Hour) }
 
-// A slow server stays busy, and gets each attempt once, also from several nodes.
+// A slow server stays busy, and gets each attempt once, also from several nodes. At ten a second, the first attempts of
+// three nodes are a whole timeout of work. Their windows grow before an answer shows that, and a few attempts time out.
 func TestSlowServerIsNotOverrun(t *testing.T) {
-	for _, test := range []struct{ rate, nodes int }{{1, 1}, {15, 3}, {30, 1}, {30, 3}, {300, 20}} {
+	for _, test := range []struct{ rate, nodes, mayBeLate int }{{1, 1, 0}, {10, 3, 180}, {15, 3, 0}, {30, 1, 0}, {30, 3, 0}, {300, 20, 0}} {
 		t.Run(fmt.Sprint(test), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const each = 600
@@ -87,10 +88,11 @@ func TestSlowServerIsNotOverrun(t *testing.T) {
 					nodes[i] = &Servers{}
 				}
 				results, took := tryAll(t, each, Attempt{}, f.serve, nodes...)
-				if want := time.Duration(each*test.nodes/test.rate+1) * time.Second; results[nil] != each*test.nodes || took > want {
-					t.Errorf("want only successes within %s, got %v after %s", want, results, took)
+				if want := time.Duration(each*test.nodes/test.rate+1) * time.Second; results[nil] < each*test.nodes-test.mayBeLate || took > want {
+					t.Errorf("want only successes within %s, except for %d, got %v after %s", want, test.mayBeLate, results, took)
 				}
-				if first := time.Duration(initialSize*test.nodes) * time.Second / time.Duration(test.rate); f.longest > max(2*first, timeout*3/2) {
+				first := time.Duration(initialSize*test.nodes) * time.Second / time.Duration(test.rate)
+				if f.longest > max(2*first, timeout*3/2)+time.Duration(test.mayBeLate/test.rate)*time.Second {
 					t.Errorf("want a queue of about one timeout, or twice that of the first attempts, got %s", f.longest)
 				}
 			})
@@ -131,31 +133,37 @@ func TestLaterAnswersExtendNoTimeout(t *testing.T) {
 	})
 }
 
-// Where the nodes' first attempts are a whole timeout of work, a few time out. A stall wastes a fixed number of
-// attempts.
+// Where the nodes' first attempts are a timeout of work or more, some time out. That, or a stall, wastes a fixed number
+// of attempts. The servers complete at least 1.5 attempts a second for each node, which is the documented limit.
 func TestServerAtTheLimitDoesNotCollapse(t *testing.T) {
-	for _, stall := range []time.Duration{0, 3 * timeout} {
-		synctest.Test(t, func(t *testing.T) {
-			const nodes, each, rate = 3, 1000, 10
-			f, began := &fakeServer{rate: rate, busyTill: time.Now().Add(stall)}, time.Now()
-			ctx, cancel := context.WithTimeout(t.Context(), stall+nodes*each/rate*time.Second*3/2)
-			defer cancel()
-			var all sync.WaitGroup
-			for range nodes {
-				s := &Servers{}
-				for range each {
-					all.Go(func() {
-						for h := new(History); try(ctx, s, "server", Attempt{History: h}, f.serve) != nil && ctx.Err() == nil; {
-							time.Sleep(time.Second)
-						}
-					})
+	for _, test := range []struct{ rate, nodes int }{{2, 1}, {3, 2}, {5, 2}, {5, 3}, {10, 3}, {10, 5}, {15, 10}, {30, 5}} {
+		for _, stall := range []time.Duration{0, 3 * timeout} {
+			t.Run(fmt.Sprint(test, stall), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { retryUntilServed(t, test.rate, test.nodes, stall) })
+			})
+		}
+	}
+}
+
+func retryUntilServed(t *testing.T, rate, nodes int, stall time.Duration) {
+	const each = 1000
+	f, began := &fakeServer{rate: rate, busyTill: time.Now().Add(stall)}, time.Now()
+	ctx, cancel := context.WithTimeout(t.Context(), stall+time.Duration(nodes*each/rate)*time.Second*3/2)
+	defer cancel()
+	var all sync.WaitGroup
+	for range nodes {
+		s := &Servers{}
+		for range each {
+			all.Go(func() {
+				for h := new(History); try(ctx, s, "server", Attempt{History: h}, f.serve) != nil && ctx.Err() == nil; {
+					time.Sleep(time.Second)
 				}
-				synctest.Wait()
-			}
-			if all.Wait(); ctx.Err() != nil {
-				t.Errorf("after a stall of %s: want all served with 1.5 times the necessary work, got no end after %s", stall, time.Since(began))
-			}
-		})
+			})
+		}
+		synctest.Wait()
+	}
+	if all.Wait(); ctx.Err() != nil {
+		t.Errorf("want all served with 1.5 times the necessary work, got no end after %s", time.Since(began))
 	}
 }
 
