@@ -87,6 +87,11 @@ func (b *Buffer[T]) findSinkError() error {
 	return nil
 }
 
+// isSinkFailing reports whether the sink has an error other than being slow. The caller holds b.mu.
+func (b *Buffer[T]) isSinkFailing() bool {
+	return b.sendErr != nil || b.rejectionErr != nil || b.outage != nil && b.outage.blockedErr != nil
+}
+
 // waitsForCPU reports whether the only sign of trouble is that messages pile up, on a node that lacks CPU time. The node
 // says that once, and the feed doesn't blame its sink. The caller holds b.mu.
 func (b *Buffer[T]) waitsForCPU() bool {

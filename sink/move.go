@@ -12,10 +12,16 @@ import (
 // The buffer of a busy feed is empty only after the feed has stopped reading. That is safe if the sink works, and the
 // absence of an error doesn't prove it: a request may hang, or a batch may still linger. So the sink is tested first:
 //
-//	the node asks ─▶ Stay ─▶ the sink accepts all that was queued ─▶ the node asks again ─▶ stop ─▶ flush ─▶ hand-off
+//	the node asks ─▶ Stay ─▶ the sink shows its pace ─▶ the node asks again ─▶ stop ─▶ flush ─▶ hand-off
 
-// sinkTestDuration is how long the sink has for the test before a move, and how long its result is valid.
+// sinkTestDuration is how long the test takes, unless the sink accepts everything sooner.
 const sinkTestDuration = 5 * time.Second
+
+// The reasons for the verdict Stay, other than a test that has just begun.
+const (
+	staysForRepair  = "a repair keeps its buffer, and drm drain gives it up"
+	staysForBacklog = "a move would discard messages that wait for the sink, and drm drain gives them up"
+)
 
 // backlogOwner is an Owner whose Buffer decides about optional moves.
 type backlogOwner interface {
@@ -23,11 +29,11 @@ type backlogOwner interface {
 	DescribeBacklog() stall.Backlog
 }
 
-// sinkTest is passed when the messages up to position are settled before the deadline.
+// sinkTest is the state of a feed when the test of its sink began.
 type sinkTest struct {
-	position uint64
-	covers   uint64 // the largest backlog for which the result counts: what was tested, and one more batch
-	deadline time.Time
+	stall.Backlog
+	began     time.Time
+	busySince time.Time // when the sink began the batch that it had then, or began
 }
 
 // guardMoves makes the run's node ask judgeMove before each optional move.
@@ -55,23 +61,45 @@ func (b *Buffer[T]) judgeMove() stall.Verdict {
 	}
 	defer b.mu.Unlock()
 	backlog := b.describeBacklog()
-	switch waiting := backlog.Queued - backlog.Settled; {
+	switch {
 	case b.mayDiscard(backlog):
 		return stall.Move
-	case backlog.Unread:
-	case !b.holdsMessages(backlog):
-		return stall.MoveWhenEmpty // a message may arrive before the stop
-	case b.findSinkError() != nil && !b.waitsForCPU():
+	case b.isSinkFailing() && b.holdsMessages(backlog):
 		b.sinkTest = nil
-	case b.sinkTest == nil || time.Now().After(b.sinkTest.deadline) || waiting > b.sinkTest.covers:
-		b.sinkTest = &sinkTest{backlog.Queued, waiting + uint64(b.Sink.spec.Batch.Max), time.Now().Add(sinkTestDuration)}
-		wakeWaiters(&b.batchReady)
-	case backlog.Settled >= b.sinkTest.position:
+		b.recordRefusal(staysForRepair)
+	case backlog.Unread:
+		b.recordRefusal(staysForBacklog)
+	case !b.holdsMessages(backlog), b.testSink(backlog): // a message may arrive before the stop
 		return stall.MoveWhenEmpty
-	default:
-		wakeWaiters(&b.batchReady)
+	case time.Since(b.sinkTest.began) >= sinkTestDuration:
+		b.recordRefusal(staysForBacklog)
 	}
 	return stall.Stay
+}
+
+// testSink begins or continues the test of the sink, and reports whether a flush would deliver the backlog. The caller
+// holds b.mu.
+func (b *Buffer[T]) testSink(now stall.Backlog) bool {
+	defer wakeWaiters(&b.batchReady) // ends a linger
+	t := b.sinkTest
+	if t == nil || time.Since(t.began) > stall.MaxFlush {
+		b.sinkTest = &sinkTest{Backlog: now, began: time.Now(), busySince: time.Now()}
+		if b.lagging {
+			b.sinkTest.busySince = b.freedAt
+		}
+		return false
+	}
+	waiting := now.Queued - now.Settled
+	hasGrown := waiting > t.Queued-t.Settled+uint64(b.Sink.spec.Batch.Max)
+	switch {
+	case b.outage != nil && b.outage.hasFailed && !hasGrown: // it is catching up, perhaps with more in its connection
+		return false
+	case time.Since(t.began) < sinkTestDuration:
+		return now.Settled >= t.Queued && !hasGrown
+	}
+	// A sink that has accepted 50 messages in 5 s may have 450 waiting. A quarter of the flush is left as a margin.
+	perSecond := float64(now.Settled-t.Settled) / time.Since(t.busySince).Seconds()
+	return time.Since(b.freedAt) < sinkTestDuration && float64(waiting) <= perSecond*stall.MaxFlush.Seconds()*3/4
 }
 
 // mayDiscard reports whether the source can replay the buffer, or the feed is losing messages anyway. The caller holds
@@ -81,7 +109,7 @@ func (b *Buffer[T]) mayDiscard(backlog stall.Backlog) bool {
 		return b.outage != nil && b.outage.unanswered.HasBegun() && b.outage.unanswered.HasLasted(d)
 	}
 	switch sink := b.Sink.spec; {
-	case backlog.Overflows, sink.OnError == errorDrop && isSilentFor(time.Duration(sink.Retry.GiveUp)):
+	case backlog.Overflows, b.isCutOff(), sink.OnError == errorDrop && isSilentFor(time.Duration(sink.Retry.GiveUp)):
 		return true
 	case b.spec != nil:
 		return backlog.Replayable
@@ -90,7 +118,7 @@ func (b *Buffer[T]) mayDiscard(backlog stall.Backlog) bool {
 	}
 	// A poll without a cursor makes no request while it waits. Either its server still lists the items, or the poll is
 	// missing later ones.
-	return backlog.Replayable || b.canReplay() && isSilentFor(stall.TrialAfter)
+	return backlog.Replayable || b.canSourceWait() && isSilentFor(stall.TrialAfter)
 }
 
 // holdsMessages reports whether a stop without a flush may discard a message. The caller holds b.mu.

@@ -33,8 +33,13 @@ type outage struct {
 	blockedErr error       // of localTarget.checkWrite
 	timer      *time.Timer // calls checkOutage
 	reported   stall.Error
-	stays      bool // the result of staysOnNode for reported
-	isHidden   bool // the result of waitsForCPU at the last report
+	stays      string // the result of explainStay for reported
+	isHidden   bool   // the result of waitsForCPU at the last report
+	hasFailed  bool   // the sink has had an error other than being slow
+
+	disconnectedAt time.Time // since when the source has had no connection, or zero
+	refusal        string    // why the last optional move was refused, or ""
+	refusedAt      time.Time
 }
 
 // openOutage returns b.outage, which it begins if there is none. The caller holds b.mu.
@@ -48,7 +53,7 @@ func (b *Buffer[T]) openOutage() *outage {
 // recordResult adds the result of an attempt of s to the streak of unanswered ones, or ends the streak.
 func (o *outage) recordResult(s Sink, err error) {
 	destination := ""
-	o.blockedErr = nil
+	o.blockedErr, o.hasFailed = nil, o.hasFailed || err != nil
 	if err != nil {
 		switch t := s.target.(type) {
 		case remoteTarget:
@@ -87,8 +92,13 @@ func (b *Buffer[T]) checkOutage() {
 			o.blockedErr = err
 		}
 	}
+	if !b.describeBacklog().Disconnected {
+		o.disconnectedAt = time.Time{}
+	} else if o.disconnectedAt.IsZero() {
+		o.disconnectedAt = time.Now()
+	}
 	becameDue := o.unanswered.HasLasted(stall.TrialAfter) && !o.reported.Unanswered.HasLasted(stall.TrialAfter)
-	hasChanged := wasBlocked != (o.blockedErr != nil) || o.stays != b.staysOnNode() || o.isHidden != b.waitsForCPU()
+	hasChanged := wasBlocked != (o.blockedErr != nil) || o.stays != b.explainStay() || o.isHidden != b.waitsForCPU()
 	if !b.closed && (becameDue || hasChanged) {
 		b.reportCondition()
 	}
@@ -99,17 +109,37 @@ func (b *Buffer[T]) checkOutage() {
 	o.timer.Reset(outageCheckInterval)
 }
 
-// staysOnNode reports whether the sink gives no answer, and the feed refuses a trial. The caller holds b.mu, and
-// b.outage is not nil.
-func (b *Buffer[T]) staysOnNode() bool {
-	backlog := b.describeBacklog()
-	return b.outage.unanswered.HasLasted(stall.TrialAfter) && b.holdsMessages(backlog) && !b.mayDiscard(backlog)
+// isCutOff reports whether the sink fails, and the source has had no connection for longer than a reconnect takes. The
+// feed is then losing every new message. The caller holds b.mu.
+func (b *Buffer[T]) isCutOff() bool {
+	o := b.outage
+	return o != nil && !o.disconnectedAt.IsZero() && time.Since(o.disconnectedAt) >= stall.TrialAfter && b.isSinkFailing() && !b.canSourceWait()
 }
 
-// canReplay reports whether the source sends undelivered messages again to the next run.
-func (b *Buffer[T]) canReplay() bool {
+// recordRefusal lets the next checkOutage add the reason for the verdict Stay to the sink's error. The caller holds b.mu.
+func (b *Buffer[T]) recordRefusal(reason string) {
+	if b.outage != nil {
+		b.outage.refusal, b.outage.refusedAt = reason, time.Now()
+	}
+}
+
+// explainStay returns why the feed has just refused a move, or would refuse the trial that is due. Otherwise it returns
+// "". The caller holds b.mu, and b.outage is not nil.
+func (b *Buffer[T]) explainStay() string {
+	switch backlog := b.describeBacklog(); {
+	case b.mayDiscard(backlog):
+	case time.Since(b.outage.refusedAt) < 2*sinkTestDuration: // the node keeps asking, but a new test refuses nothing
+		return b.outage.refusal
+	case b.outage.unanswered.HasLasted(stall.TrialAfter) && b.holdsMessages(backlog):
+		return staysForRepair
+	}
+	return ""
+}
+
+// canSourceWait reports whether the feed has no buffer, and its source sends undelivered messages again to the next run.
+func (b *Buffer[T]) canSourceWait() bool {
 	a, ok := b.owner.(accountant[T])
-	return ok && a.CanReplay()
+	return b.spec == nil && ok && a.CanReplay()
 }
 
 // describeOutage returns the sink's error as the node needs it to decide on a trial or a retry, or nil if the sink may
@@ -119,14 +149,13 @@ func (b *Buffer[T]) describeOutage(err error) error {
 		return err
 	}
 	o := b.openOutage()
-	if o.stays, o.isHidden = b.staysOnNode(), b.waitsForCPU(); o.isHidden {
+	if o.stays, o.isHidden = b.explainStay(), b.waitsForCPU(); o.stays != "" {
+		err = fmt.Errorf("%w; %s%s", err, stall.StayPrefix, o.stays)
+	} else if o.isHidden {
 		return nil
 	}
-	if o.stays {
-		err = fmt.Errorf("%w; the feed stays on this node: a repair keeps its buffer, and drm drain gives it up", err)
-	}
 	o.reported = stall.Error{Err: err, Unanswered: o.unanswered}
-	if b.spec != nil || !b.canReplay() {
+	if !b.canSourceWait() {
 		o.reported.Retry = b.Sink.retries.retryNow
 	}
 	return new(o.reported)

@@ -61,7 +61,7 @@ func (p *poller) newStream(c cluster.Claim) *stream.Stream {
 		p.store.record.Stream, p.store.record.EventID = streamRecord{}, ""
 	}
 	s := stream.New(&p.spec.Options, p.store.record.Stream.Framing)
-	s.Gap, s.Gauge, s.Memory = p.feed.FindGapBefore(c), &p.feed.Gauge, &p.memory
+	s.Gap, s.Gauge, s.Feed, s.Memory = p.feed.FindGapBefore(c), &p.feed.Gauge, p.feed, &p.memory
 	if s.Gap == nil && old != "" {
 		s.Gap = pipeline.NewRemovalGap()
 	}

@@ -366,6 +366,9 @@ type socket struct {
 	reads  atomic.Uint64 // the number of reads that have returned
 }
 
+// NetConn returns the wrapped connection.
+func (s *socket) NetConn() net.Conn { return s.Conn }
+
 // Read implements io.Reader, and counts the reads.
 func (s *socket) Read(b []byte) (int, error) {
 	defer s.reads.Add(1)

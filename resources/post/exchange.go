@@ -460,6 +460,9 @@ type http1Conn struct {
 	remaining int    // bytes of the body that are not written
 }
 
+// NetConn returns the connection below TLS.
+func (c *http1Conn) NetConn() net.Conn { return c.socket }
+
 // Write implements io.Writer. It joins the headers, which net/http flushes separately, with the start of the body. A
 // small request then takes one system call and one packet, and leaves whole or not at all.
 //

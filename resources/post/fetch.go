@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"net/url"
 
@@ -36,6 +37,7 @@ type Response struct {
 	Header http.Header
 	Body   io.ReadCloser // not decompressed; fails when the context of Fetch ends; must be closed
 	URL    *url.URL      // the final URL, after redirects
+	Conn   net.Conn      // on which it has arrived, only to be inspected; nil for a sample
 	Bare   bool          // the request was sent without the target's headers and credentials
 }
 
@@ -190,7 +192,8 @@ func (p *Poster) fetchOnce(ctx context.Context, c *chain, to *url.URL, trusted b
 		last.discard(resp)
 		return nil, p.newError(to.String(), errors.New("unexpected response 101 Switching Protocols"), true)
 	}
-	return &Response{Status: resp.StatusCode, Header: resp.Header, Body: &cancelingBody{ReadCloser: resp.Body, exchange: last}, URL: to, Bare: !trusted}, nil
+	body := &cancelingBody{ReadCloser: resp.Body, exchange: last}
+	return &Response{Status: resp.StatusCode, Header: resp.Header, Body: body, URL: to, Conn: last.snapshot().conn, Bare: !trusted}, nil
 }
 
 // cancelingBody is a response body whose Close also cancels the request.

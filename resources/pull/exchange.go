@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strconv"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/tcp"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 	"github.com/drm-cluster/drm/internal/feed/pipeline"
 	"github.com/drm-cluster/drm/internal/feed/stream"
@@ -26,6 +28,7 @@ type exchange struct {
 	releaseHost func() // releases the host_limit slot; idempotent
 
 	answer   *Answer
+	conn     net.Conn  // on which the response has arrived
 	result   string    // the label under which the request is counted
 	body     io.Reader // decompressed
 	cleanups []func()  // called after the request is canceled
@@ -61,6 +64,9 @@ func (x *exchange) run(ctx context.Context) error {
 	x.releaseHost()
 	if x.stream.Memory != nil {
 		x.stream.Memory.Release() // a probe may have acquired it
+	}
+	if x.stream.Feed != nil {
+		x.stream.Feed.WatchConnection(tcp.NewProbe(x.conn))
 	}
 	x.set.o.Meter.Connect(x.claim.Key.Kind, resources.ConnectOK)
 	defer limit.FindProcessor(ctx).Continue(ctx)
@@ -102,7 +108,7 @@ func (x *exchange) doRequest(ctx context.Context) error {
 		URL: resp.URL, Status: resp.Status, Header: resp.Header, Validators: parseValidators(resp.Header),
 		Asked: x.spec.requestedDelay(resp.Header, resp.Status, time.Now()),
 	}
-	x.result = resources.PollResult(resp.Status)
+	x.result, x.conn = resources.PollResult(resp.Status), resp.Conn
 	switch notModified := resp.Status == http.StatusNotModified; {
 	case notModified && x.Validators != Validators{}:
 		x.answer.Unchanged = true

@@ -92,7 +92,7 @@ func (h *hub) add(s *subscription) {
 		s.markRefused(h.retiredErr, h.pingedAt)
 		return
 	case h.live[s.topic]:
-		s.markLive(time.Now())
+		h.link.confirm(s)
 	case h.link == nil:
 		s.markDown(h.condition, h.pingedAt)
 	}
@@ -286,6 +286,13 @@ func (h *hubConn) enqueue(c command) {
 	case h.wake <- struct{}{}:
 	default:
 	}
+}
+
+// confirm records that s receives on this connection. A reader that waits for the sink doesn't see the end of the
+// connection, but the next pings fail.
+func (h *hubConn) confirm(s *subscription) {
+	s.feed.out.WatchConnection(func() bool { return h.conn.Err() == nil })
+	s.markLive(time.Now())
 }
 
 // connect serves a new connection until it ends, and returns the reason.
@@ -499,7 +506,7 @@ func (h *hub) handleReply(l *hubConn, p push) error {
 		if l.unsubscribing[c.topic] == 0 && len(subs) > 0 { // otherwise the subscribers that it was sent for have left
 			h.live[c.topic] = true
 			for _, s := range subs {
-				s.markLive(time.Now())
+				l.confirm(s)
 			}
 		}
 	}

@@ -11,12 +11,22 @@ var moveMutants = []mutant{
 	},
 	{
 		rule: "A busy feed moves only after a test of its sink.", broken: "a sink without an error counts as working",
-		edits: []edit{{"sink/move.go", "case backlog.Settled >= b.sinkTest.position:", "case true:"}},
+		edits: []edit{{"sink/move.go", "b.testSink(backlog):", "true:"}},
 		in:    "internal/feed/pipeline", test: "TestWhichFeedsMayMove", output: `hung: want`,
 	},
 	{
+		rule: "A slow feed moves only if its flush can end.", broken: "any backlog may move",
+		edits: []edit{{"sink/move.go", "stall.MaxFlush.Seconds()*3/4", "1e9"}},
+		in:    "internal/feed/pipeline", test: "TestAFeedWithASlowSinkMoves", output: `70 s: want`,
+	},
+	{
+		rule: "A reconnect costs no buffer.", broken: "a feed may move as soon as its connection ends",
+		edits: []edit{{"sink/outage.go", " && time.Since(o.disconnectedAt) >= stall.TrialAfter", ""}},
+		in:    "internal/feed/pipeline", test: "TestAFeedThatIsCutOffMoves", output: `reconnect: want`,
+	},
+	{
 		rule: "A backlog in a connection counts as buffered.", broken: "a stream moves as soon as its sink is repaired",
-		edits: []edit{{"sink/move.go", "case backlog.Unread:", ""}},
+		edits: []edit{{"sink/move.go", "case backlog.Unread:", "case false:"}},
 		in:    "internal/feed/pipeline", test: "TestAFeedStaysAfterARepair", output: `want a move after`,
 	},
 	{

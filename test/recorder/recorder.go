@@ -21,7 +21,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
-	"github.com/drm-cluster/drm/internal/cli/dev"
+	"github.com/drm-cluster/drm/internal/base/tcp"
 )
 
 // fenceHeader repeats drm's constant on purpose, so that a change of the wire format fails the tests.
@@ -352,7 +352,7 @@ func (l *link) Read(b []byte) (int, error) {
 }
 
 // isEstablished reports whether neither side has closed the connection, according to our kernel.
-func (l *link) isEstablished() bool { return dev.Established(l.TCPConn) }
+func (l *link) isEstablished() bool { return tcp.IsEstablished(l.TCPConn) }
 
 // clientAddr returns the remote address.
 func (l *link) clientAddr() netip.AddrPort { return l.RemoteAddr().(*net.TCPAddr).AddrPort() }

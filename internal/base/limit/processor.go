@@ -89,6 +89,9 @@ type yieldingConn struct {
 	ctx       context.Context // nil after the handshake
 }
 
+// NetConn returns the wrapped connection.
+func (c *yieldingConn) NetConn() net.Conn { return c.Conn }
+
 // Read implements io.Reader.
 func (c *yieldingConn) Read(b []byte) (n int, err error) {
 	if c.ctx == nil {

@@ -20,6 +20,9 @@ const (
 // fails just then. The source is not being read, so waiting for ever would lose more than it saves.
 const MaxFlush = time.Minute
 
+// StayPrefix precedes the reason for the verdict Stay in a run's error, from which drm rebalance reads it.
+const StayPrefix = "the feed stays on this node: "
+
 // SetJudge sets the function that JudgeMove calls. The function must not block.
 func (g *Guard) SetJudge(judge func() Verdict) { g.judge.Store(&judge) }
 
@@ -58,5 +61,6 @@ type Backlog struct {
 	Replayable      bool   // the source surely sends the unsettled messages again
 	Overflows       bool   // the full buffer has dropped a message, and the sink has accepted none since
 	Unread          bool   // more messages wait in a connection that can't replay
+	Disconnected    bool   // the source's last connection has ended, if only behind unread messages
 	HadBadMessage   bool   // the sink has given up on a message of this run
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
+	"github.com/drm-cluster/drm/internal/base/tcp"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -41,7 +42,7 @@ type demoSocket struct {
 }
 
 // isClosed reports whether the kernel has seen the end of the connection, even if the reader has not.
-func (s *demoSocket) isClosed() bool { return !Established(s.NetConn().(*net.TCPConn)) }
+func (s *demoSocket) isClosed() bool { return !tcp.IsEstablished(s.NetConn().(*net.TCPConn)) }
 
 // DefaultDemoAddress is the preferred address of the demo server in drm dev. The README's examples use it.
 const DefaultDemoAddress = "127.0.0.1:7375"

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/gorilla/websocket"
+
+	"github.com/drm-cluster/drm/internal/base/tcp"
 )
 
 // On a loaded machine the next holder may connect before the old socket's reader has seen the close. That does not
@@ -43,7 +45,7 @@ func TestFeedDetectsAnUnreadClose(t *testing.T) {
 		}
 		if epoch == 0 {
 			_ = holder.Close()
-			for Established(s.NetConn().(*net.TCPConn)) { // wait until the kernel has seen the close
+			for tcp.IsEstablished(s.NetConn().(*net.TCPConn)) { // wait until the kernel has seen the close
 				runtime.Gosched()
 			}
 		}

@@ -97,8 +97,9 @@ type Feed struct {
 	// a sample.
 	observer *sample.Run
 
-	deliveryCtx context.Context // see DeliveryContext
-	sinkFails   atomic.Bool     // the sink is blocked, and not merely slow
+	deliveryCtx context.Context             // see DeliveryContext
+	isOpen      atomic.Pointer[func() bool] // see WatchConnection; nil until then
+	sinkFails   atomic.Bool                 // the sink is blocked, and not merely slow
 
 	replays                    atomic.Bool
 	discarded                  atomic.Int32

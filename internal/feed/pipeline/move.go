@@ -8,14 +8,19 @@ import (
 	"github.com/drm-cluster/drm/internal/base/stall"
 )
 
+// WatchConnection names the connection from which the feed now reads. isOpen must not block. It should also know of an
+// end that the reader has not reached, because that may be waiting for the sink.
+func (f *Feed) WatchConnection(isOpen func() bool) { f.isOpen.Store(&isOpen) }
+
 // DescribeBacklog returns the facts by which the buffer judges an optional move.
 func (o *owner) DescribeBacklog() stall.Backlog {
-	settled, replays := o.settled.Load(), o.replays.Load()
+	settled, replays, isOpen := o.settled.Load(), o.replays.Load(), o.isOpen.Load()
 	return stall.Backlog{
 		Queued: o.queued.Load(), Settled: settled,
 		Replayable:    replays && (o.config.IsReplaySure == nil || o.config.IsReplaySure()),
 		Overflows:     o.overflowedAt.Load() > settled,
 		Unread:        !replays && o.readLag.isBehind(),
+		Disconnected:  isOpen != nil && !(*isOpen)(),
 		HadBadMessage: o.abandoned.Load() > 0,
 	}
 }

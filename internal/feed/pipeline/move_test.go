@@ -162,8 +162,12 @@ func TestWhichFeedsMayMove(t *testing.T) {
 			if got := f.askFor(3 * time.Minute); got != c.want {
 				t.Errorf("%s: want the verdict %d, got %d", name, c.want, got)
 			}
-			err, want := f.condition.Load().Err, c.want == stall.Stay && c.sink == silentSink
-			if got := strings.Contains(fmt.Sprint(err), "a repair keeps its buffer, and drm drain gives it up"); got != want {
+			remedy := "a repair keeps its buffer, and drm drain gives it up"
+			if c.sink.err == nil {
+				remedy = "a move would discard messages that wait for the sink"
+			}
+			err, want := f.condition.Load().Err, c.want == stall.Stay
+			if got := strings.Contains(fmt.Sprint(err), stall.StayPrefix+remedy); got != want {
 				t.Errorf("%s: want the remedy in the error: %t, got %v", name, want, err)
 			}
 		})
@@ -173,7 +177,8 @@ func TestWhichFeedsMayMove(t *testing.T) {
 // The backlog is in the buffer, in one that has overflowed, or in the connection.
 func TestAFeedStaysAfterARepairUntilItHasCaughtUp(t *testing.T) {
 	overflowing := Config{Buffer: &sink.BufferSpec{MaxMessages: 300, MaxBytes: 1000, OnFull: sink.FullDropNewest}}
-	for i, config := range []Config{plainSocket, overflowing, plainStream} {
+	blocked := Config{Buffer: &sink.BufferSpec{MaxMessages: 20, MaxBytes: 1000, OnFull: sink.FullBlock}}
+	for i, config := range []Config{plainSocket, overflowing, plainStream, blocked} {
 		synctest.Test(t, func(t *testing.T) {
 			f := openMovingFeed(t, config, oneByOne, silentSink)
 			f.startReading(301, 0)
@@ -182,6 +187,67 @@ func TestAFeedStaysAfterARepairUntilItHasCaughtUp(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			if got := f.askFor(time.Minute); got != stall.MoveWhenEmpty || f.accepted.Load() < 300 {
 				t.Errorf("feed %d: want a move after 300 messages, got the verdict %d after %d", i, got, f.accepted.Load())
+			}
+		})
+	}
+}
+
+// The sink accepts ten messages a second, and the source sends twenty.
+func TestAFeedWithASlowSinkMoves(t *testing.T) {
+	blocked := Config{Buffer: &sink.BufferSpec{MaxMessages: 20, MaxBytes: 1000, OnFull: sink.FullBlock}}
+	slow := sinkState{delay: 100 * time.Millisecond}
+	for name, c := range map[string]struct {
+		config     Config
+		firstSink  sinkState // for two seconds
+		askedAfter time.Duration
+		want       stall.Verdict
+	}{
+		"a backlog of 30 s":    {plainSocket, slow, 30 * time.Second, stall.MoveWhenEmpty},
+		"a backlog of 70 s":    {plainSocket, slow, 70 * time.Second, stall.Stay},
+		"a full buffer":        {blocked, slow, time.Minute, stall.MoveWhenEmpty},
+		"it has failed before": {plainSocket, busySink, 20 * time.Second, stall.MoveWhenEmpty},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := openMovingFeed(t, c.config, oneByOne, c.firstSink)
+			f.startReading(1e6, 50*time.Millisecond)
+			time.AfterFunc(2*time.Second, func() { f.sink.Store(&slow) })
+			time.Sleep(c.askedAfter)
+			if got := f.askFor(10 * time.Second); got != c.want {
+				t.Errorf("%s: want the verdict %d, got %d", name, c.want, got)
+			}
+			if c.want == stall.Stay {
+				return
+			}
+			f.guard.BeginFlush()
+			defer time.AfterFunc(stall.MaxFlush, f.guard.EndFlush).Stop()
+			if f.stop(); f.accepted.Load() != f.read.Load() {
+				t.Errorf("%s: want all %d messages, got %d", name, f.read.Load(), f.accepted.Load())
+			}
+		})
+	}
+}
+
+// A feed gives its buffer up only while it has neither a source nor a sink.
+func TestAFeedThatIsCutOffMoves(t *testing.T) {
+	for name, c := range map[string]struct {
+		config  Config
+		sink    sinkState
+		downFor time.Duration
+		want    stall.Verdict
+	}{
+		"a socket":            {plainSocket, silentSink, time.Hour, stall.Move},
+		"a stream":            {plainStream, silentSink, time.Hour, stall.Move},
+		"a patient server":    {plainSocket, silentSink, 0, stall.Stay},
+		"a quick reconnect":   {plainSocket, silentSink, 10 * time.Second, stall.Stay},
+		"a working sink":      {plainSocket, slowSink, time.Hour, stall.Stay},
+		"a source that waits": {Config{Replays: true}, rejectingSink, time.Hour, stall.Stay},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f, endsAt := openMovingFeed(t, c.config, toTopic+`, "batch": {"max": 1}`, c.sink), time.Now().Add(time.Minute)
+			f.WatchConnection(func() bool { return time.Now().Before(endsAt) || time.Since(endsAt) >= c.downFor })
+			f.startReading(500, 0)
+			if got := f.askFor(3 * time.Minute); got != c.want || time.Now().Before(endsAt) {
+				t.Errorf("%s: want the verdict %d after the connection's end, got %d after %s", name, c.want, got, time.Since(endsAt))
 			}
 		})
 	}

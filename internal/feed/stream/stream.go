@@ -76,6 +76,7 @@ type Stream struct {
 	Gap       *resources.Gap     // not yet delivered to the sink, and without its end; nil: there is none
 	Watermark pipeline.Watermark // of the current connection
 	Gauge     *pipeline.Gauge    // counts the connection in the metrics; optional
+	Feed      *pipeline.Feed     // is told of each connection; optional
 	LastID    string             // the id to resume after, once the events that Read has passed on are delivered
 
 	// Memory lets large responses take turns, also ordinary ones. If it is nil, they take none.

@@ -1,4 +1,4 @@
-package dev
+package tcp
 
 import (
 	"net"
@@ -6,10 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Established reports whether both sides still have the connection open, regardless of unread data. A server that
-// detects overlapping connections needs the kernel's answer, because the reader of the old connection may not have seen
-// its close yet when the new one arrives.
-func Established(conn *net.TCPConn) bool {
+// IsEstablished reports whether both sides still have the connection open, regardless of unread data.
+func IsEstablished(conn *net.TCPConn) bool {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return false
