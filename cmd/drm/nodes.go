@@ -242,7 +242,8 @@ func newRebalance(p process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rebalance --dry-run",
 		Short: "Show the moves that would balance the load",
-		Long: "Show which resources the nodes would move to balance the load, and why.\n\n" +
+		Long: "Show which resources the nodes would move to balance the load, and why. A feed refuses a move that\n" +
+			"would discard its messages, and the list says so.\n\n" +
 			"Nodes rebalance automatically, a limited number of resources at a time, once no node has joined or\n" +
 			"left for a few seconds. A resource that has just moved stays for 30 s. An imbalance of up to 10 % or\n" +
 			"two resources is tolerated, except just after a node has joined. A node in a crash loop gets nothing\n" +
@@ -293,7 +294,7 @@ func (o *operator) readBalance(ctx context.Context, credentials *nodeCredentials
 		o.warn(warnings...)
 	}
 	control.ApplyCrashLoops(&b, witnessed.ReplayCrashes(), time.Now())
-	return b, nil
+	return b, o.control.MarkRefusedMoves(ctx, b.Moves)
 }
 
 // printRebalance prints each node's load before and after rebalancing, and the moves that nodes would make.
@@ -330,6 +331,9 @@ func (o *operator) printRebalance(ctx context.Context, credentials *nodeCredenti
 		return err
 	}
 	_, err = fmt.Fprintf(o.stdout, "\nTo move, %s:\n%s", terminal.Count(len(b.Moves), "resource"), o.formatTable(moveRows(b.Moves)))
+	if slices.ContainsFunc(b.Moves, func(m cluster.Move) bool { return strings.HasPrefix(m.Why, control.RefusedMove) }) {
+		fmt.Fprintln(o.stdout, "\nA feed that refuses has a failing or slow sink, which drm describe shows. Other resources move in its place if they can.")
+	}
 	return err
 }
 

@@ -1,12 +1,14 @@
 package control
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/crashloop"
+	"github.com/drm-cluster/drm/internal/base/stall"
 )
 
 // ApplyCrashLoops corrects b, which a snapshot computes without knowing of crashes. It removes the moves to nodes in a
@@ -31,4 +33,26 @@ func ApplyCrashLoops(b *cluster.Balance, crashes *crashloop.Counter, now time.Ti
 		}
 		return waiting[m.To]
 	})
+}
+
+// RefusedMove begins the Why of a move that its resource refuses.
+const RefusedMove = "refused: "
+
+// MarkRefusedMoves replaces the Why of each move that its resource refuses with the reason from its status. The moves
+// remain in the plan, because the node keeps asking, and moves other resources in their place if it can.
+func (c *Client) MarkRefusedMoves(ctx context.Context, moves []cluster.Move) error {
+	keys := make([]cluster.Key, len(moves))
+	for i, m := range moves {
+		keys[i] = m.Key
+	}
+	statuses, err := c.Statuses(ctx, keys)
+	for i, m := range moves {
+		if s := statuses[m.Key]; s != nil && s.Node == m.From {
+			if _, reason, found := strings.Cut(s.Error, stall.StayPrefix); found {
+				reason, _, _ = strings.Cut(reason, "; ") // other problems may follow
+				moves[i].Why = RefusedMove + reason
+			}
+		}
+	}
+	return err
 }
