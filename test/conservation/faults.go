@@ -10,6 +10,7 @@ type fault struct {
 	rules
 	slidesWindow bool   // a poll with dedupe lists fewer items than the fault makes it miss
 	balances     bool   // the first node hands feeds to a node that joins
+	hasFounders  bool   // each pair has a second feed, which starts first and so opens what the two share
 	ttl          string // of the nodes; by default so long that a busy machine fences none
 
 	omit       func(pair) string // if not nil, returns why a pair is not played, or ""
@@ -30,6 +31,14 @@ func listFaults(seed uint64) []*fault {
 		{
 			name: "sink_down_for_long", rules: rules{lossless: true, resends: true}, adjustSpec: setSinkTimeout("1s"), play: takeSinksDownBesideSpare,
 			omit: omitUnlessSink("machine_half_broken has the file, and the others add nothing", "http_batches", "redis", "nats"),
+		},
+		{
+			name: "machine_half_broken_and_cut_off", rules: rules{stops: true}, adjustSpec: blockEarly, play: cutOffOnBrokenHolder,
+			omit: omitUnlessStaying,
+		},
+		{
+			name: "first_user_leaves", rules: rules{reconnects: true, resends: true}, hasFounders: true, omit: omitUnbreakable,
+			adjustSpec: setSinkTimeout("1s"), play: cutConnectionsAfterFounders,
 		},
 		joinDuring(absentSink),
 		joinDuring(rejectingSink),

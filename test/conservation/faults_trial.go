@@ -33,6 +33,29 @@ func unmountOnHolder(s *stage) {
 	must(s.t, os.Symlink(s.sinkDir, s.findMount(s.node.ID)))
 }
 
+// blockEarly makes a feed stop reading during an outage, so that it doesn't see the end of its connection.
+func blockEarly(f *feed) {
+	f.set(object{"buffer": object{"max_messages": outageMessages / 5, "on_full": "block"}})
+	switch f.source.kind {
+	case "redis":
+		f.set(object{"share_connection": false, "ping": object{"interval": "1s", "timeout": "1h"}})
+	case "http_poll":
+		delete(f.spec, "buffer")
+	}
+}
+
+// cutOffOnBrokenHolder takes the directory of the file sinks from the holder for good, and then lets the sources end
+// their connections. The feeds must give their buffers up, and deliver on the other node.
+func cutOffOnBrokenHolder(s *stage) {
+	s.startSpareNodes(1)
+	must(s.t, os.Remove(s.findMount(s.node.ID)))
+	s.sendPaced(outageMessages)
+	s.awaitBlocked()
+	restartSources(losesNothing)(s)
+	s.node = s.spares[0]
+	s.awaitStatus("holder "+s.node.ID, func(_ *feed, got status) bool { return got.Holder == s.node.ID })
+}
+
 // joinDuring returns the fault in which a node joins during an outage of the sinks. That may cost no buffer, and the
 // node must have its share afterwards.
 func joinDuring(o *outage) *fault {

@@ -34,8 +34,8 @@ type feed struct {
 	problems []string
 }
 
-func newFeed(p pair, to sink, r rules) *feed {
-	f := &feed{pair: p, id: p.String(), journal: newJournal()}
+func newFeed(p pair, id string, to sink, r rules) *feed {
+	f := &feed{pair: p, id: id, journal: newJournal()}
 	r.rejects = r.rejects || r.resends && p.sink.reorders
 	r.resends = r.resends || r.stops && p.sink.sharesWrites
 	f.record = record{

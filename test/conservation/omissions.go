@@ -70,6 +70,10 @@ func omitUnlessSink(reason string, names ...string) func(pair) string {
 	return func(p pair) string { return omitIf(!slices.Contains(names, p.sink.name), reason) }
 }
 
+func omitUnlessStaying(p pair) string {
+	return omitIf(p.sink.name != "file" || p.source.replays, "only the file fails on one node, and a source that replays moves anyway")
+}
+
 func omitUnlessSharingIDs(p pair) string {
 	return omitIf(p.sink.name != "nats_named" || p.source.replays, "only JetStream deduplicates across names, and a position needs its own ids")
 }

@@ -29,7 +29,10 @@ var timeoutFlag = flag.Duration("conservation.timeout", long.Timeout(),
 type stage struct {
 	t     *testing.T
 	fault *fault
-	feeds []*feed
+	feeds []*feed // those that the methods act on; a fault may narrow them for a while
+
+	founders []*feed          // see fault.hasFounders; they are the first of feeds
+	byKey    map[string]*feed // all feeds
 
 	etcd    *etcdtest.Server
 	fleet   *fleet.Fleet
@@ -48,13 +51,18 @@ type stage struct {
 func startStage(t *testing.T, program string, fault *fault, pairs []pair) *stage {
 	s := &stage{
 		t: t, fault: fault, etcd: etcdtest.Start(t), sinkDir: filepath.Join(t.TempDir(), "sink"),
-		web: startWebServer(t, nil), redis: startRedisSource(t), sinks: map[*sinkType]sink{},
+		web: startWebServer(t, nil), redis: startRedisSource(t), sinks: map[*sinkType]sink{}, byKey: map[string]*feed{},
 		stdout: &stdoutSink{t: t, unread: map[int][]byte{}},
 	}
 	s.deadLetters, s.notices = &topic{stage: s, name: deadLetterTopic}, &topic{stage: s, name: noticeTopic}
 	must(t, os.Mkdir(s.sinkDir, 0o755))
+	if fault.hasFounders {
+		for _, p := range pairs {
+			s.founders = append(s.founders, s.addFeed(p, "founder-"+p.String()))
+		}
+	}
 	for _, p := range pairs {
-		s.addFeed(p)
+		s.addFeed(p, p.String())
 	}
 	var err error
 	s.fleet, err = fleet.New(fleet.Config{
@@ -67,21 +75,25 @@ func startStage(t *testing.T, program string, fault *fault, pairs []pair) *stage
 	must(t, err)
 	t.Cleanup(s.fleet.Close)
 	s.node = s.startNode("first")
-	s.putSpecs(nil)
 	s.startPublishers()
+	if fault.hasFounders {
+		s.startFounders()
+	}
+	s.putSpecs(nil)
 	return s
 }
 
-func (s *stage) addFeed(p pair) {
+func (s *stage) addFeed(p pair, id string) *feed {
 	if s.sinks[p.sink] == nil {
 		s.sinks[p.sink] = p.sink.start(s)
 	}
-	f := newFeed(p, s.sinks[p.sink], s.fault.rules)
+	f := newFeed(p, id, s.sinks[p.sink], s.fault.rules)
 	p.source.open(s, f)
 	if s.fault.adjustSpec != nil {
 		s.fault.adjustSpec(f)
 	}
-	s.feeds = append(s.feeds, f)
+	s.feeds, s.byKey[f.key()] = append(s.feeds, f), f
+	return f
 }
 
 // findMount returns the link through which a node reaches s.sinkDir.
@@ -179,14 +191,10 @@ func (s *stage) readSinks() {
 
 // recordEvents passes each new event of a sink to record, with the feed that the event names as its source.
 func (s *stage) recordEvents(from sink, record func(*feed, cloudEvent) error) {
-	feeds := map[string]*feed{}
-	for _, f := range s.feeds {
-		feeds[f.key()] = f
-	}
 	for _, raw := range from.readEvents() {
 		e, text := cloudEvent{destination: raw.destination}, raw.text
 		err := json.Unmarshal(text, &e)
-		f := feeds[strings.TrimPrefix(e.Source, "drm/")]
+		f := s.byKey[strings.TrimPrefix(e.Source, "drm/")]
 		if err != nil || f == nil {
 			s.t.Fatalf("want a CloudEvent of one of the feeds, got %.500s (%v)", text, err)
 		}
