@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -134,9 +133,6 @@ func (n *Node) Singleton(name string, hold func(ctx context.Context, r *Resource
 type runner struct {
 	node    *node.Node
 	handler Handler
-	// reportsWork is set once a run in this process has reported that it works. From then on, a run that has reported
-	// nothing is known not to work yet.
-	reportsWork atomic.Bool
 }
 
 // newRunner returns the runner for h, or nil if h is nil.
@@ -166,10 +162,7 @@ func (r *runner) callHandler(ctx context.Context, c cluster.Claim) error {
 	resource := &Resource{
 		Kind: c.Key.Kind, ID: c.Key.ID, Epoch: c.Epoch, Spec: c.Spec,
 		node: r.node, claim: c, run: ctx, held: c.Held, runState: r.node.Book().Page(c), stateLock: make(chan struct{}, 1),
-		pacer: limit.NewPacer(ctx), health: stall.TrackHealth(ctx), reportsWork: &r.reportsWork,
-	}
-	if r.reportsWork.Load() {
-		resource.health.RecordReport("connecting", nil)
+		pacer: limit.NewPacer(ctx), health: stall.TrackHealth(ctx),
 	}
 	defer resource.runState.Close()
 	defer r.node.Reporter().Set(c.Key, c.Epoch, "")

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
@@ -35,14 +34,12 @@ type Resource struct {
 	Epoch int64
 	Spec  json.RawMessage
 
-	run   context.Context // the context of Hold
-	held  context.Context // ends when this process may no longer act for the resource
-	node  *node.Node
-	claim cluster.Claim
-	pacer limit.Pacer
-
-	health      *stall.Health
-	reportsWork *atomic.Bool // that of the kind's runner
+	run    context.Context // the context of Hold
+	held   context.Context // ends when this process may no longer act for the resource
+	node   *node.Node
+	claim  cluster.Claim
+	pacer  limit.Pacer
+	health *stall.Health
 
 	runState  *state.Page
 	stateLock chan struct{} // a semaphore that guards runState
@@ -193,18 +190,16 @@ func (r *Resource) loadValues(ctx context.Context) (found []state.Record, err er
 // the API and the metrics within about a second, and an error makes the phase "troubled". Use few distinct states: each
 // is a metric label, and each change is written to etcd. Report doesn't block.
 //
-// Reports also tell drm whether the handler works. A state without an error says so, except "starting", "waiting",
-// "connecting", "reconnecting" and "dialing"; the last three also keep an earlier error in place. After five seconds of
-// work, earlier errors and the backoff are forgotten. If the handler keeps reporting errors for a minute, the resource
-// is tried in another process, unless the error is from [Permanent] or [RetryAfter]. A single error moves nothing.
+// Reports also tell drm whether the handler works. After five seconds of "connected", "running" or "ready" without an
+// error, earlier errors and the backoff are forgotten. "connecting", "reconnecting" and "dialing" keep an earlier error
+// in place. With any other state, as without a report, a run counts as working after a minute. If the handler keeps
+// reporting errors for a minute, the resource is tried in another process, unless the error is from [Permanent] or
+// [RetryAfter]. A single error moves nothing.
 func (r *Resource) Report(state string, err error) {
 	if r.node == nil {
 		return
 	}
 	err = callback.Call("Report", func() error { return err })
-	if stall.IsWorking(state, err) {
-		r.reportsWork.Store(true)
-	}
 	r.health.RecordReport(state, err)
 	r.claim.Report(cluster.Condition{State: state, Err: err})
 	select {

@@ -32,7 +32,10 @@ func TestBackoffFollowsReports(t *testing.T) {
 		backsOff bool
 	}{
 		{"connected", 30 * time.Second, false},
-		{"streaming", 10 * time.Second, false},
+		{"running", 10 * time.Second, false},
+		{"ready", 10 * time.Second, false},
+		{"logging in", 10 * time.Second, true},
+		{"streaming", 70 * time.Second, false},
 		{"connected", time.Second, true},
 		{"connecting", 30 * time.Second, true},
 		{"connecting", 2 * time.Minute, false},
@@ -88,6 +91,8 @@ func TestErrorLastsUntilTheHandlerWorks(t *testing.T) {
 			{"lost", errNoRoute, errNoRoute.Error()},
 			{"reconnecting", nil, errNoRoute.Error()},
 			{"waiting", nil, ""},
+			{"syncing", errNoRoute, errNoRoute.Error()},
+			{"syncing", nil, ""},
 		} {
 			r.Report(step.state, step.err)
 			time.Sleep(8 * time.Second)
@@ -150,7 +155,7 @@ var brokenHandlers = map[string]struct {
 	"some failed jobs, all of them short": {func(ctx context.Context, r *drm.Resource) error {
 		return repeatUntilEnd(ctx, func() {
 			for _, err := range []error{nil, nil, errors.New("a bad job")} {
-				r.Report("working", nil)
+				r.Report("running", nil)
 				r.Report("waiting", err)
 				_ = times.Sleep(ctx, 10*time.Second)
 			}
@@ -158,7 +163,7 @@ var brokenHandlers = map[string]struct {
 	}, false},
 	"only failed jobs": {func(ctx context.Context, r *drm.Resource) error {
 		return repeatUntilEnd(ctx, func() {
-			r.Report("working", nil)
+			r.Report("running", nil)
 			r.Report("waiting", errNoRoute)
 			_ = times.Sleep(ctx, 10*time.Second)
 		})
@@ -175,10 +180,23 @@ var brokenHandlers = map[string]struct {
 		_ = times.Sleep(ctx, 127*time.Second)
 		return errNoRoute
 	}, true},
-	"slow failures before its report": {func(ctx context.Context, _ *drm.Resource) error {
-		_ = times.Sleep(ctx, 127*time.Second)
+	"failures in a state of its own": {func(ctx context.Context, r *drm.Resource) error {
+		r.Report("logging in", nil)
+		_ = times.Sleep(ctx, 10*time.Second)
 		return errNoRoute
 	}, true},
+	"its own retries in a state of its own": {func(ctx context.Context, r *drm.Resource) error {
+		return repeatUntilEnd(ctx, func() {
+			r.Report("logging in", nil)
+			_ = times.Sleep(ctx, 10*time.Second)
+			r.Report("failed", errNoRoute)
+			_ = times.Sleep(ctx, 5*time.Second)
+		})
+	}, true},
+	"long runs without a report": {func(ctx context.Context, _ *drm.Resource) error {
+		_ = times.Sleep(ctx, 127*time.Second)
+		return io.EOF
+	}, false},
 	"an error of the account": {func(ctx context.Context, r *drm.Resource) error {
 		r.Report("degraded", drm.Permanent(errors.New("a scope is missing")))
 		return rest(ctx, r)

@@ -75,7 +75,7 @@ func (s *service) addHandlers(node *drm.Node) {
 	node.Handle("tenant", drm.Typed(s.streamEvents))
 	node.Singleton("tenant-list", func(ctx context.Context, r *drm.Resource) error {
 		for {
-			r.Report("syncing", s.syncTenants(ctx, node)) // drm get shows the error, if there is one
+			r.Report("running", s.syncTenants(ctx, node)) // drm get shows the error, if there is one
 			select {
 			case <-time.After(*interval):
 			case <-ctx.Done():

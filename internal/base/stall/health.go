@@ -20,21 +20,18 @@ const (
 // success and fails at once must still back off. An attempt to connect can take minutes, as when packets are dropped.
 var proofTimes = [...]time.Duration{working: 5 * time.Second, silent: time.Minute, opening: 5 * time.Minute}
 
-// findSign returns what a report says.
+// findSign returns what a report says. An unknown state says nothing: "logging in" and "streaming" look alike.
 func findSign(state string, err error) sign {
 	switch {
 	case err != nil:
 		return failing
 	case state == "connecting" || state == "reconnecting" || state == "dialing":
 		return opening
-	case state == "starting" || state == "waiting": // for a turn to connect, or for the next job
-		return silent
+	case state == "connected" || state == "running" || state == "ready":
+		return working
 	}
-	return working
+	return silent
 }
-
-// IsWorking reports whether a handler's report says that it works.
-func IsWorking(state string, err error) bool { return findSign(state, err) == working }
 
 // Health follows the reports of one run of a user's handler. Built-in kinds have none, because they count their own
 // attempts. The methods may be called concurrently.
