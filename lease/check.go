@@ -240,10 +240,10 @@ type Space struct {
 	// File is the size of the database including free pages. When it reaches the quota, etcd rejects writes until it is
 	// defragmented.
 	File  int64
-	Quota int64 // 0 if etcd doesn't report it, as before 3.6
+	Quota int64 // 0 if etcd has none, or doesn't report it, as before 3.6
 }
 
-// Space returns the database size and quota of one member.
+// Space returns the database size and quota of one member. A negative quota, which turns it off, is returned as 0.
 func (s *Store) Space(ctx context.Context) (Space, error) {
 	status, err := hedge(ctx, s, "check", slowHedgeDelay, func(ctx context.Context, m *member) (status *pb.StatusResponse, err error) {
 		err = m.call(ctx, func(ctx context.Context) (err error) {
@@ -252,7 +252,7 @@ func (s *Store) Space(ctx context.Context) (Space, error) {
 		})
 		return status, err
 	})
-	return Space{status.GetDbSizeInUse(), status.GetDbSize(), status.GetDbSizeQuota()}, s.wrapError("read etcd's database size", err)
+	return Space{status.GetDbSizeInUse(), status.GetDbSize(), max(status.GetDbSizeQuota(), 0)}, s.wrapError("read etcd's database size", err)
 }
 
 // Trouble returns an error, with advice, if etcd is reachable but unusable because of an alarm, a refused login or a

@@ -57,7 +57,7 @@ var overview = []struct {
 		`sum(increase(drm_event_gaps_total[1d]))`,
 	}},
 	{"etcd quota usage", "Fraction of etcd's quota that is in use.", []string{
-		`max(drm_etcd_used_bytes / drm_etcd_quota_bytes)`,
+		`max(drm_etcd_used_bytes / (drm_etcd_quota_bytes > 0))`,
 	}},
 	{"Time without etcd", "Time since each node lost contact with etcd. 0 is normal.", []string{
 		`drm_view_stale_seconds`,

@@ -218,6 +218,12 @@ func TestDoctorOfQuota(t *testing.T) {
 	}
 }
 
+func TestDoctorWithoutAQuota(t *testing.T) {
+	t.Parallel()
+	_, of := callDoctor(t, []string{"ETCDCTL_ENDPOINTS=" + etcdtest.Start(t, "--quota-backend-bytes=-1").Endpoint})
+	expectFinding(t, of("quota"), diagnose.OK, "etcd has no quota")
+}
+
 // An etcd that is unusable, or soon will be, is reported under the check that names the cause.
 func TestDoctorOfEtcd(t *testing.T) {
 	t.Parallel()

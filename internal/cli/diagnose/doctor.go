@@ -156,7 +156,7 @@ func (d *doctor) checkSpace(ctx context.Context) {
 	case err != nil:
 		d.addFinding("quota", Unknown, "allow the user to read the status of etcd's members, or upgrade etcd", "%v", err)
 	case space.Quota == 0:
-		d.addFinding("quota", OK, "", "%d MiB are in use; etcd before 3.6 doesn't report its quota", space.Used>>20)
+		d.addFinding("quota", OK, "", "%d MiB are in use; etcd has no quota, or is older than 3.6 and doesn't report it", space.Used>>20)
 	default:
 		state, full := OK, space.File*100/space.Quota
 		if full >= quotaCriticalPercent {

@@ -55,7 +55,7 @@ func newStoreMetrics(with promauto.Factory) storeMetrics {
 		}),
 		quotaBytes: with.NewGauge(prometheus.GaugeOpts{
 			Name: "drm_etcd_quota_bytes",
-			Help: "Size limit of etcd's database; 0 if etcd does not report it, as before 3.6.",
+			Help: "Size limit of etcd's database; 0 if etcd has none or does not report it, as before 3.6.",
 		}),
 	}
 }
