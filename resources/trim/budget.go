@@ -39,6 +39,8 @@ func (a *amount) exceeds(limit amount) bool {
 const (
 	// quotaDivisor guarantees events a third of etcd's quota, whatever else fills it.
 	quotaDivisor = 3
+	// largeTopicDivisor is the part of the quota from which a topic is among the first to pay when etcd fills up.
+	largeTopicDivisor = 30
 	// A full etcd refuses claims too, which stops the cluster. A tenth of the quota is therefore reserved, and at least
 	// as much as etcd's file may grow in one step.
 	reserveDivisor  = 10
@@ -46,7 +48,7 @@ const (
 )
 
 // newBudget returns the budget of a log that has logBytes. Bytes have a limit only while etcd is short of space, and
-// thus never if etcd doesn't report its quota.
+// thus never if etcd reports no quota.
 func newBudget(s *spec, space lease.Space, logBytes int64) amount {
 	budget := amount{inBytes: math.MaxInt64, inEvents: int64(s.MaxEvents)}
 	if _, shortfall := judgeSpace(space); shortfall > 0 {
@@ -57,6 +59,8 @@ func newBudget(s *spec, space lease.Space, logBytes int64) amount {
 
 // findMinBytes returns the smallest budget in bytes that the log can have. Old delivered events never get more.
 func findMinBytes(space lease.Space) int64 { return cmp.Or(space.Quota, math.MaxInt64) / quotaDivisor }
+
+func isLargeTopic(space lease.Space, bytes int64) bool { return bytes > space.Quota/largeTopicDivisor }
 
 // closure says which topics accept no events because etcd is filling up.
 type closure int
@@ -70,7 +74,7 @@ const (
 // judgeSpace returns the topics that etcd's space closes, and by how many bytes etcd has less than a tenth of its quota
 // above the reserve. Deleted events take space until etcd compacts them, so the shortfall begins before any closure.
 func judgeSpace(space lease.Space) (c closure, shortfall int64) {
-	if space.Quota <= 0 {
+	if space.Quota == 0 {
 		return closesNone, 0
 	}
 	tenth := space.Quota / reserveDivisor

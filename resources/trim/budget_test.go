@@ -14,6 +14,7 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/inventory"
 	"github.com/drm-cluster/drm/lease"
+	"github.com/drm-cluster/drm/resources"
 )
 
 // admit publishes n events of a size as a publisher does that obeys backpressure.
@@ -246,17 +247,46 @@ func TestLargeBacklogClosesItsTopic(t *testing.T) {
 	r.awaitFull(restarted, "large", true)
 }
 
-// When other keys fill etcd, large topics close first, and old delivered events make room.
+// When other keys fill etcd, large topics close first, and only their old delivered events make room.
 func TestLargeTopicsCloseFirstWhenEtcdFillsUp(t *testing.T) {
 	r := newSmallRig(t)
+	r.admit("old", 40, 64<<10)
 	r.admit("large", 64, 64<<10)
 	h := r.hold("{}")
+	h.perPass = 70
 	r.advance(0, h)
 	r.admit("small", 10, 1)
 	r.fillEtcd(70 << 20)
-	r.expectTopics(map[string]int{"large": 64, "small": 10}, "large")
+	r.expectTopics(map[string]int{"old": 40, "large": 64, "small": 10}, "large")
 	r.advance(recentAge, h)
-	r.expectTopics(map[string]int{"small": 10})
+	r.expectTopics(map[string]int{"old": 40, "small": 10})
+}
+
+// An old event that goes because the log exceeds a third of the quota also counts towards etcd's shortfall.
+func TestOldEventsPayOnceForBothLimits(t *testing.T) {
+	r := newSmallRig(t)
+	r.admit("large", 520, 64<<10)
+	h := r.hold("{}")
+	r.advance(0, h)
+	r.fillEtcd(65 << 20)
+	r.advance(recentAge, h)
+	kept := len(r.listKeys(events.Root + "large/"))
+	if kept < 440 || kept > 490 {
+		t.Errorf("want the topic to pay about 2.6 MiB, got %d of 520 events left", kept)
+	}
+	r.expectTrimmed(map[string]int{resources.TrimPassed: 520 - kept})
+}
+
+func TestNegativeQuotaIsNone(t *testing.T) {
+	r := newRig(t, "--quota-backend-bytes=-1")
+	r.admit("a", 10, 1)
+	h := r.hold("{}")
+	r.advance(0, h)
+	r.advance(recentAge, h)
+	r.expectTopics(map[string]int{"a": 10})
+	if g, _ := r.newGate(0, 1); g.findSlack().Bytes < 1<<40 {
+		t.Errorf("want no limit in bytes on what webhooks skip, got %d", g.findSlack().Bytes)
+	}
 }
 
 // A burst beyond max_events gets backpressure only when it has lasted for a round of trim.

@@ -15,12 +15,8 @@ import (
 	"github.com/drm-cluster/drm/lease"
 )
 
-const (
-	// minReadInterval is the shortest time between two reads of the same thing from etcd.
-	minReadInterval = time.Second
-	// largeTopicDivisor is the part of etcd's quota from which a topic is among the first to close when etcd fills up.
-	largeTopicDivisor = 30
-)
+// minReadInterval is the shortest time between two reads of the same thing from etcd.
+const minReadInterval = time.Second
 
 // Gate applies backpressure to the publishers of a node. It closes
 //
@@ -169,7 +165,7 @@ func (g *Gate) judgeTopics(context.Context, verdicts) verdicts {
 		for e, class := range c.classifyEvents(index, topic) {
 			t[class].add(measureEvent(e))
 		}
-		if closed != closesNone && t.sumSpare(inBytes)+t.sumNeeded(inBytes) > l.space.Quota/largeTopicDivisor {
+		if closed != closesNone && isLargeTopic(l.space, t.sumSpare(inBytes)+t.sumNeeded(inBytes)) {
 			full[topic] = describeFullStore(l.space, "smaller topics than "+topic)
 		}
 		topics[topic] = &t

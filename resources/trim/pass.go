@@ -9,6 +9,7 @@ import (
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/inventory"
+	"github.com/drm-cluster/drm/lease"
 	"github.com/drm-cluster/drm/resources"
 )
 
@@ -54,7 +55,7 @@ type pass struct {
 	consumers *consumers
 	limit     int // of the chosen events
 	budget    amount
-	minBytes  int64 // see findMinBytes
+	space     lease.Space
 	shortfall int64 // see judgeSpace
 
 	// Events up to these revisions are older than max_retention, retention and recentAge.
@@ -99,13 +100,15 @@ func (p *pass) chooseEvents() {
 }
 
 // chooseOldEvents chooses the expired events, and then old delivered ones as far as the budget requires. Those go even
-// while etcd has room, or steady traffic would keep it nearly full. chooseOldEvents sums up the other events in p.topics.
+// while etcd has room, or steady traffic would keep it nearly full. Only large topics pay for etcd's shortfall, because
+// they would be closed next. chooseOldEvents sums up the other events in p.topics.
 func (p *pass) chooseOldEvents() {
 	expired, old := events.NewWindow(p.limit, compareCandidates), events.NewWindow(p.limit, compareCandidates)
+	oldOfLarge := events.NewWindow(p.limit, compareCandidates)
 	var total, expiredSize amount
 	p.topics = map[string]*usage{}
 	for _, topic := range p.index.ListTopics() {
-		t := &usage{}
+		t, before := &usage{}, total[inBytes]
 		p.topics[topic] = t
 		p.forEachEvent(topic, func(e inventory.Event, c class) {
 			switch v := newCandidate(e, c, resources.TrimMaxRetention, 0); {
@@ -121,9 +124,17 @@ func (p *pass) chooseOldEvents() {
 				total.add(v.size)
 			}
 		})
+		if p.shortfall > 0 && isLargeTopic(p.space, total[inBytes]-before) {
+			p.forEachEvent(topic, func(e inventory.Event, c class) {
+				if p.isOld(e, c) && !p.isExpired(e, c) {
+					oldOfLarge.Add(newCandidate(e, c, resources.TrimPassed, 0))
+				}
+			})
+		}
 	}
 	p.takeCandidates(expired, expiredSize)
-	p.takeCandidates(old, amount{inBytes: max(total[inBytes]-p.minBytes, p.shortfall), inEvents: total[inEvents] - p.budget[inEvents]})
+	p.takeCandidates(old, amount{inBytes: total[inBytes] - findMinBytes(p.space), inEvents: total[inEvents] - p.budget[inEvents]})
+	p.takeCandidates(oldOfLarge, amount{inBytes: p.shortfall})
 }
 
 // chooseRecentEvents chooses the recent delivered events that the largest topics pay in one unit.
@@ -190,6 +201,7 @@ func (p *pass) takeCandidates(w *events.Window[candidate], cut amount) {
 // listDeletions groups the chosen events by their reason.
 func (p *pass) listDeletions() []deletionList {
 	slices.SortFunc(p.chosen, func(a, b candidate) int { return a.at.Compare(b.at) })
+	p.chosen = slices.Compact(p.chosen) // an old event may be chosen for two limits
 	all := []deletionList{{reason: resources.TrimPassed}, {reason: resources.TrimMaxRetention}, {reason: resources.TrimMaxEvents}}
 	for _, e := range p.chosen {
 		d := &all[slices.IndexFunc(all, func(d deletionList) bool { return d.reason == e.reason })]
@@ -209,8 +221,8 @@ func (t *trimmer) runPass(ctx context.Context) (more bool, err error) {
 	if !t.isContinued {
 		p.shortfall = t.updateBudget(ctx, total[inBytes])
 	}
-	p.budget, p.minBytes = t.budget, t.minBytes
-	if !total.exceeds(p.budget) && total[inBytes] <= p.minBytes && p.shortfall == 0 && !t.hasOverdue && p.retentionRev <= t.trimmedRev {
+	p.budget, p.space = t.budget, t.space
+	if !total.exceeds(p.budget) && total[inBytes] <= findMinBytes(p.space) && p.shortfall == 0 && !t.hasOverdue && p.retentionRev <= t.trimmedRev {
 		t.isContinued = false
 		return false, nil
 	}
@@ -255,7 +267,7 @@ func (t *trimmer) updateBudget(ctx context.Context, logBytes int64) (shortfall i
 	if !t.isShort || shortfall == 0 || closed != closesNone {
 		t.budget = newBudget(t.spec, space, logBytes)
 	}
-	t.isShort, t.minBytes = shortfall > 0, findMinBytes(space)
+	t.isShort, t.space = shortfall > 0, space
 	return shortfall
 }
 

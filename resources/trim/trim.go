@@ -116,9 +116,9 @@ type trimmer struct {
 	countedAt  cluster.Instant  // ages includes the time up to here
 	savedAge   cluster.Duration // ages.Counted when it was last stored
 
-	budget   amount
-	minBytes int64 // see findMinBytes
-	isShort  bool  // etcd had a shortfall in the last round
+	budget  amount
+	space   lease.Space // in the last round
+	isShort bool        // etcd had a shortfall then
 
 	trimmedRev  int64 // all expired events up to this revision are deleted
 	hasOverdue  bool  // some events are past retention, and retained only because a webhook needs them

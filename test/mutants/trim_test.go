@@ -103,6 +103,11 @@ var trimMutants = []mutant{
 		in:    "resources/trim", test: "TestSuccessiveFloodsStayBounded", output: `want at most`,
 	},
 	{
+		rule: "Small topics keep their events when other data fills etcd.", broken: "all topics pay for the shortfall",
+		edits: []edit{{"resources/trim/pass.go", "isLargeTopic(p.space, total[inBytes]-before)", "total[inBytes] > before"}},
+		in:    "resources/trim", test: "TestLargeTopicsCloseFirstWhenEtcdFillsUp", output: `want the topics`,
+	},
+	{
 		rule: "Large topics close before etcd is full for all.", broken: "all topics close together",
 		edits: []edit{{"resources/trim/budget.go", "case free < tenth/2:", "case free < 0:"}},
 		in:    "resources/trim", test: "TestLargeTopicsCloseFirstWhenEtcdFillsUp", output: `want the full`,
