@@ -17,9 +17,9 @@ import (
 // call does nothing.
 //
 // If a goroutine that a handler has started crashes the worker, the parent names its resource in the log, the history
-// and the resource's status. After three such crashes in a row the resource is held back. For this, Supervise adds
-// tracebacklabels=1 to the worker's GODEBUG and the worker calls debug.SetCrashOutput before main. A program that calls
-// that itself keeps its own output, and its crashes name no resource.
+// and the resource's status. After three such crashes in a row the resource is held back, in processes with the same
+// binary and Options.Version. For this, Supervise adds tracebacklabels=1 to the worker's GODEBUG and the worker calls
+// debug.SetCrashOutput before main. A program that does so itself keeps its output, and its crashes name no resource.
 //
 // Ctrl-C reaches the worker once, unless the parent is handling another signal at that moment. A signal that a program
 // sends to both processes, as pkill does, reaches the worker twice.

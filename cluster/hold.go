@@ -438,7 +438,7 @@ func (l *Loop) onRead(h *hold, spec, status Record) {
 
 // onStatus applies the status record that the previous holder left.
 func (l *Loop) onStatus(h *hold, status Record) {
-	h.adoptStatus(status, l.out.respondedAt)
+	h.adoptStatus(status, l.cfg.Self.Version, l.out.respondedAt)
 	switch s := h.stored.status; {
 	case s == nil:
 	case s.NotHere:

@@ -229,6 +229,7 @@ type Status struct {
 	delay     time.Duration
 	retryAt   Instant
 	refusedBy []TermID
+	crashed   []string
 }
 
 // Trouble returns the error text or, if there is none, the warning.

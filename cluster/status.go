@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/drm-cluster/drm/internal/base/build"
 	"github.com/drm-cluster/drm/internal/base/callback"
 	"github.com/drm-cluster/drm/internal/base/doubt"
 	"github.com/drm-cluster/drm/internal/base/limit"
@@ -42,6 +43,7 @@ type retryState struct {
 	err               error         // of the last one
 	retryAt           Instant       // no run starts before this time
 	delay             time.Duration // specified by err, and the basis of retryAt; 0: the usual backoff
+	crashed           []string      // if err is a crash, the versions to which it and retryAt apply; see build.Identify
 	lastCondition     *Condition    // of the previous run, if it had an error
 	inheritedAttempts int           // failed attempts of earlier holders
 	since             time.Time
@@ -65,8 +67,8 @@ func (h *hold) mutableRetry() *retryState {
 }
 
 // adoptStatus continues from the status record of an earlier holder. Backoff and quarantine survive a move, as long as
-// the spec is the same.
-func (h *hold) adoptStatus(rec Record, now Instant) {
+// the spec is the same. The wait after a crash applies only if it names this node's version.
+func (h *hold) adoptStatus(rec Record, version string, now Instant) {
 	h.stored.wasRead = true
 	if rec.Deleted {
 		return
@@ -78,11 +80,11 @@ func (h *hold) adoptStatus(rec Record, now Instant) {
 	}
 	h.stored.status, s.refusedBy = &s, stored.RefusedBy
 	h.stored.hasLastGood = h.stored.hasLastGood || s.State == stateInvalid // to be deleted once the spec is valid
-	if s.SpecRev != h.specRev {
+	if s.SpecRev != h.specRev || stored.Crashed != nil && !slices.Contains(stored.Crashed, build.Identify(version)) {
 		return
 	}
 	t := h.mutableRetry()
-	t.since, t.tried, t.inheritedAttempts = s.Since, s.Tried, s.Attempts
+	t.since, t.tried, t.inheritedAttempts, t.crashed = s.Since, s.Tried, s.Attempts, stored.Crashed
 	if s.NotHere {
 		return // the earlier holder's error doesn't apply to this node
 	}
@@ -252,7 +254,7 @@ func (l *Loop) onRunEnded(h *hold, r *run, now Instant) {
 		t.forgetFailures()
 	}
 	t.failures++
-	t.err = r.err
+	t.err, t.crashed = r.err, nil
 	l.emit(Event{Type: Failed, Key: h.key, Epoch: r.epoch, Err: r.err, Count: t.failures})
 	t.delay = namedDelay(r.err)
 	steps := t.failures
@@ -441,11 +443,12 @@ type storedStatus struct {
 	Delay Duration `json:"retry_after,omitempty"`
 	// RefusedBy is retryState.refusedBy.
 	RefusedBy []TermID `json:"refused_by,omitempty"`
+	Crashed   []string `json:"crashed,omitempty"` // retryState.crashed
 }
 
 // encodeStatus encodes the value of a status key.
 func encodeStatus(s *Status) []byte {
-	stored := storedStatus{s, Duration(s.delay), s.refusedBy}
+	stored := storedStatus{s, Duration(s.delay), s.refusedBy, s.crashed}
 	text, err := json.Marshal(stored)
 	if err != nil { // a runner has reported a time that JSON can't hold
 		s.NextTry = time.Time{}
@@ -475,7 +478,7 @@ func (l *Loop) buildStatus(h *hold, c Condition, now Instant) *Status {
 	case h.refused.state != "":
 		s.SpecRev = h.refused.rev
 	case h.run == nil && t.failures > 0:
-		s.NextTry = time.Now().Add(max(t.retryAt.Sub(now), 0))
+		s.NextTry, s.crashed = time.Now().Add(max(t.retryAt.Sub(now), 0)), t.crashed
 	}
 	return s
 }

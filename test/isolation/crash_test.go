@@ -28,31 +28,41 @@ type restarter struct {
 	crashes atomic.Int32
 }
 
-// keepRunning runs a process under the given node ID again and again, until the test ends.
-func (r *restarter) keepRunning(t *testing.T, program, id string, endpoints []string) {
-	ctx, stop := context.WithCancel(context.Background())
+// keepRunning runs a process under the given node ID again and again, until stop is called or the test ends.
+func (r *restarter) keepRunning(t *testing.T, program, id string, endpoints []string) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	t.Cleanup(func() { stop(); running.Wait() })
+	stop = func() { cancel(); running.Wait() }
+	t.Cleanup(stop)
 	running.Go(func() {
 		for ctx.Err() == nil {
 			cmd := exec.CommandContext(ctx, program, id)
 			cmd.Env, cmd.Stderr = append(os.Environ(), "ETCDCTL_ENDPOINTS="+strings.Join(endpoints, ",")), &r.log
 			cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-			_ = cmd.Run() // each exit counts as a crash
-			r.crashes.Add(1)
+			if _ = cmd.Run(); ctx.Err() == nil { // each such exit counts as a crash
+				r.crashes.Add(1)
+			}
 		}
 	})
+	return stop
 }
 
-// A tenant whose goroutine panics ends three processes, and then none until it is retried or edited.
-func TestCrashingTenant(t *testing.T) {
+// buildTenants builds the program in testdata/tenants with the given flags of the linker, and returns its path.
+func buildTenants(t *testing.T, flags string) string {
 	program := filepath.Join(t.TempDir(), "tenants")
-	if output, err := exec.CommandContext(t.Context(), "go", "build", "-o", program, "./testdata/tenants").CombinedOutput(); err != nil {
+	if output, err := exec.CommandContext(t.Context(), "go", "build", "-ldflags="+flags, "-o", program, "./testdata/tenants").CombinedOutput(); err != nil {
 		t.Fatalf("build the program: %v: %s", err, output)
 	}
-	endpoints, processes := etcdtest.Processes(t, 1).Endpoints(), &restarter{}
+	return program
+}
+
+// A tenant whose goroutine panics ends three processes, and then none until it is retried or edited. Another binary runs
+// it at once, although neither has an Options.Version.
+func TestCrashingTenant(t *testing.T) {
+	program, repaired := buildTenants(t, ""), buildTenants(t, "-X main.repaired=yes")
+	endpoints, processes, stops := etcdtest.Processes(t, 1).Endpoints(), &restarter{}, map[string]func(){}
 	for _, id := range []string{"a", "b", "c"} {
-		processes.keepRunning(t, program, id, endpoints)
+		stops[id] = processes.keepRunning(t, program, id, endpoints)
 	}
 	client, err := drm.Open(t.Context(), drm.Options{Etcd: clientv3.Config{Endpoints: endpoints}, Log: slog.New(slog.DiscardHandler)})
 	must(t, err)
@@ -87,7 +97,14 @@ func TestCrashingTenant(t *testing.T) {
 	awaitCalm(4, "held back for 4m0s after 4 crashes")
 	must(t, client.Put(t.Context(), "tenant", neighbour, nil))
 	awaitCalm(4, "")
-	if n := strings.Count(processes.log.String(), "crashed the worker kind=tenant resource="+neighbour+" "); n != 4 {
-		t.Errorf("want the log to name the tenant for each of 4 crashes, got %d", n)
+	must(t, client.Put(t.Context(), "tenant", neighbour, `{"poison":true}`))
+	awaitCalm(5, "held back for 8m0s after 5 crashes")
+	for id, stop := range stops {
+		stop()
+		processes.keepRunning(t, repaired, id, endpoints)
+	}
+	awaitCalm(5, "")
+	if n := strings.Count(processes.log.String(), "crashed the worker kind=tenant resource="+neighbour+" "); n != 5 {
+		t.Errorf("want the log to name the tenant for each of 5 crashes, got %d", n)
 	}
 }

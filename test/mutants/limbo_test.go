@@ -93,7 +93,7 @@ var limboMutants = []mutant{
 	},
 	{
 		rule: "A resource's failures and backoff survive a change of holder.", broken: "the stored note is not read",
-		edits: []edit{{"hold.go", "h.adoptStatus(status, l.out.respondedAt)", "_, h.stored.wasRead = status, true"}},
+		edits: []edit{{"hold.go", "h.adoptStatus(status, l.cfg.Self.Version, l.out.respondedAt)", "_, h.stored.wasRead = status, true"}},
 		test:  "TestBackoffOfAnEarlierHolderEnds", output: `the pause ended with its holder`,
 	},
 	{

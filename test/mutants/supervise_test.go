@@ -29,4 +29,14 @@ var superviseMutants = []mutant{
 		edits: []edit{{"internal/node/supervise/supervisor.go", "		return sinceRenewal\n", "		return sinceExit\n"}},
 		test:  "TestAFrozenWorkerLastRanAtItsLastRenewal", output: `last ran`, in: "internal/node/supervise",
 	},
+	{
+		rule: "A crash holds a resource back only from the version that crashed.", broken: "a holder drops the versions",
+		edits: []edit{{"cluster/status.go", "s.refusedBy, s.crashed}", "s.refusedBy, nil}"}},
+		in:    "internal/node/crash", test: "TestHoldBelongsToTheVersionThatCrashed", output: `want v1 to run`,
+	},
+	{
+		rule: "A resource that crashes two versions is held back from both.", broken: "a hold names only the latest",
+		edits: []edit{{"internal/node/crash/record.go", "s.Versions[v].NextTry.Before(now)", "v != version"}},
+		in:    "internal/node/crash", test: "TestTwoVersionsThatCrashAreBothSpared", output: `want v1 to run`,
+	},
 }

@@ -2,6 +2,10 @@
 package build
 
 import (
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"os"
 	"regexp"
 	"runtime"
 	"runtime/debug"
@@ -24,6 +28,17 @@ func Current() Build {
 		info = &debug.BuildInfo{}
 	}
 	return fromBuildInfo(info)
+}
+
+// Identify returns version with a hash of the running binary's start, which has Go's build ID. Two builds thus differ
+// even without a version. Where /proc is missing, the hash is a constant.
+func Identify(version string) string {
+	hash := sha256.New()
+	if binary, err := os.Open("/proc/self/exe"); err == nil { // the file at its path may have been replaced
+		defer binary.Close()
+		_, _ = io.CopyN(hash, binary, 32<<10)
+	}
+	return fmt.Sprintf("%s %.8x", version, hash.Sum(nil))
 }
 
 // pseudoVersion matches the end of a Go pseudo-version, and captures its commit hash.

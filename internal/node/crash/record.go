@@ -4,9 +4,12 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/build"
 	"github.com/drm-cluster/drm/internal/base/crashloop"
 )
 
@@ -31,23 +34,33 @@ type streak struct {
 	NextTry time.Time `json:"next_try"` // from when the resource could run again after the last
 }
 
-// addCrash counts a crash, and returns for how long the resource is held back.
-func (s *streak) addCrash(now time.Time) (hold time.Duration) {
-	if now.Sub(s.NextTry) > streakWindow {
-		s.Count = 0
+// streaks has a streak for each version, as build.Identify names it in the supervisor, which has the binary of its
+// worker. Release 0.6 knows only the embedded latest one.
+type streaks struct {
+	streak
+	Versions map[string]streak `json:"versions"`
+}
+
+// addCrash counts a crash of a version. It returns for how long the resource is held back, and from which versions.
+func (s *streaks) addCrash(version string, now time.Time) (hold time.Duration, crashed []string) {
+	if s.Versions == nil {
+		s.Versions = map[string]streak{version: s.streak}
 	}
-	s.Count++
+	maps.DeleteFunc(s.Versions, func(_ string, past streak) bool { return now.Sub(past.NextTry) > streakWindow })
+	s.Count = s.Versions[version].Count + 1
 	if s.Count >= crashesBeforeHold {
 		hold = min(firstHold<<min(s.Count-crashesBeforeHold, 16), maxHold)
 	}
 	s.NextTry = now.Add(hold)
-	return hold
+	s.Versions[version] = s.streak
+	return hold, slices.DeleteFunc(slices.Sorted(maps.Keys(s.Versions)), func(v string) bool { return s.Versions[v].NextTry.Before(now) })
 }
 
 // status is the value of a status key, as a holder writes it for a run that has returned an error of drm.RetryAfter.
 type status struct {
 	cluster.Status
 	RetryAfter cluster.Duration `json:"retry_after,omitempty"`
+	Crashed    []string         `json:"crashed"` // a holder of another version ignores the status
 }
 
 // Record counts a crash of the worker that had the given term, and stores it as the resource's status. The next holder
@@ -63,19 +76,25 @@ func Record(ctx context.Context, store cluster.Store, term cluster.TermID, c Cau
 	if claim.Deleted || claim.Lease.Term() != term || spec.Deleted {
 		return 0, nil
 	}
-	var s streak
+	var s streaks
 	if stored.Rev < spec.Created || json.Unmarshal(stored.Value, &s) != nil { // a removed resource had the same name
-		s = streak{}
+		s = streaks{}
 	}
 	var holder cluster.ClaimValue
 	_ = json.Unmarshal(claim.Value, &holder) // the worker has written it
+	found, err = store.Commit(ctx, []cluster.Op{{Read: []string{cluster.NodePath(holder.Node)}}})
+	if err != nil {
+		return 0, fmt.Errorf("read the version of node %s: %w", holder.Node, err)
+	}
+	var node cluster.Node
+	_ = json.Unmarshal(found.Results[0].Read[0].Value, &node) // likewise
 	now := time.Now().UTC().Truncate(time.Millisecond)
-	hold = s.addCrash(now)
+	hold, crashed := s.addCrash(build.Identify(node.Version), now)
 	streakValue, _ := json.Marshal(s) // strings, numbers and the current time always encode
 	statusValue, _ := json.Marshal(status{cluster.Status{
 		Node: holder.Node, Epoch: claim.Rev, State: "failed", Error: describeCrash(c, holder.Node, s.Count, hold),
 		Attempts: s.Count, Since: now, NextTry: s.NextTry, SpecRev: spec.Rev,
-	}, cluster.Duration(hold)})
+	}, cluster.Duration(hold), crashed})
 	held := []cluster.Guard{{Path: claimPath, Rev: claim.Rev}}
 	answer, err := store.Commit(ctx, []cluster.Op{
 		{If: held, Path: streakPath, Value: streakValue}, {If: held, Path: cluster.StatusPath(c.Key), Value: statusValue},

@@ -10,6 +10,9 @@ import (
 	"github.com/drm-cluster/drm"
 )
 
+// repaired, if the linker sets it, makes poison harmless.
+var repaired string
+
 func main() {
 	drm.Supervise()
 	node, err := drm.Open(context.Background(), drm.Options{ID: os.Args[1], TTL: 30 * time.Second, WaitForEtcd: true})
@@ -18,7 +21,7 @@ func main() {
 	}
 	node.Handle("tenant", drm.Typed(func(ctx context.Context, r *drm.Resource, spec struct{ Poison bool }) error {
 		r.Report("connected", nil)
-		if spec.Poison {
+		if spec.Poison && repaired == "" {
 			go panic("unexpected message")
 		}
 		<-ctx.Done()
