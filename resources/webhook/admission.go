@@ -14,7 +14,7 @@ import (
 //  1. The validation handshake, if the spec asks for one.
 //  2. The node's start gate: webhooks that have sent nothing yet go first.
 //  3. The spec's concurrency, and the memory for requests (memory.go).
-//  4. The pacer: Retry-After, circuit breaker and rate limit, and the check of the receiver in a blindOutage.
+//  4. The pacer: Retry-After, circuit breaker and rate limit.
 //  5. The login, if the run has no access token.
 //  6. host_limit, which the webhooks and polls of one host share.
 //  7. The connection slots for the receiver's host.
@@ -27,12 +27,11 @@ type admission struct {
 	validation validation
 	startup    startup
 	pacer      pacer
-	isChecking bool // a check of the receiver is in flight
 	login      login
 	host       hostPermits
 	conns      *post.Places
 	shortage   shortage   // what the last admission round ran out of
-	grants     chan grant // results of validation, checks, logins and host_limit
+	grants     chan grant // results of validation, logins and host_limit
 }
 
 // shortage names what a ready delivery is waiting for.
@@ -40,7 +39,6 @@ type shortage int
 
 const (
 	noShortage shortage = iota
-	needsCheck
 	needsToken
 	needsHostPermit
 	needsConn
@@ -52,22 +50,20 @@ type grant struct {
 	err      error         // validated, loggedIn: why that has failed, or nil
 	interval time.Duration // validated: the minimum time between two requests, or 0
 	release  func()        // hostPermitted: returns the permit
-	outcome  *outcome      // checked: for loop.finishCheck
 }
 
 type grantKind int
 
 const (
 	validated     grantKind = iota // the validation handshake has ended
-	checked                        // the check of the receiver has ended
 	loggedIn                       // the login has ended
 	hostPermitted                  // host_limit allows one more request
 	hostDelayed                    // the wait for host_limit is long, and continues
 )
 
-// maxPendingGrants is the most that can be outstanding: a check, a login, a hostDelayed and a permit. The channel
-// buffers that many, so that no goroutine blocks on a run that has ended.
-const maxPendingGrants = 4
+// maxPendingGrants is the most that can be outstanding: a login, a hostDelayed and a permit. The channel buffers that
+// many, so that no goroutine blocks on a run that has ended.
+const maxPendingGrants = 3
 
 // newAdmission returns the admission of a run that uses the connection slots conns.
 func newAdmission(sc *scope, conns *post.Places) *admission {
@@ -83,7 +79,6 @@ func (a *admission) admit(l *lane, now time.Time) (admitted []*delivery, wake ti
 	passed, wake := a.checkValidation(now)
 	if !a.yieldToStarting(now) && passed {
 		admitted, wake = a.admitWithConns(l, now)
-		a.requestCheck()
 		a.requestLogin()
 		a.requestHostPermit()
 		a.yieldToStarting(now) // the run may just have admitted its first delivery
@@ -131,9 +126,6 @@ func (a *admission) admitUpTo(l *lane, conns int, now time.Time) (admitted []*de
 			return admitted, time.Time{}
 		case allowedAt.After(now):
 			return admitted, allowedAt
-		case (a.isChecking || a.pacer.needsCheck(now)) && l.hasReady(now):
-			a.shortage = needsCheck
-			return admitted, time.Time{}
 		case a.needsLogin() && l.hasReady(now):
 			a.shortage = needsToken
 			return admitted, time.Time{}
@@ -172,8 +164,6 @@ func (a *admission) accept(g grant) {
 		if g.interval > 0 {
 			a.pacer.limitInterval(g.interval)
 		}
-	case checked:
-		a.isChecking = false
 	case loggedIn:
 		a.login = login{ended: true, err: g.err}
 	case hostDelayed:

@@ -69,7 +69,7 @@ func (l *lane) handleAsk(ask state.Ask, found lookup, now time.Time) error {
 	if err != nil {
 		done.Error = err.Error()
 	} else if a.Do == Replay {
-		l.pacer.allowTry()
+		l.pacer.openUntil = time.Time{} // an open breaker tries one event now
 	}
 	if len(l.askResults) == maxAskResults {
 		l.askResults = slices.Delete(l.askResults, 0, 1)

@@ -3,7 +3,7 @@ package webhook
 import (
 	"fmt"
 	"net/http"
-	"sync/atomic"
+	"strings"
 	"testing"
 	"time"
 
@@ -33,9 +33,9 @@ func (b *laneFixture) addEvent() {
 	b.lane.enqueue(e, "", b.now)
 }
 
-// playBacklog works on an endless backlog for length, or until an event is delivered. Events and checks end with the
-// given outcomes after 15 s. It returns the number of attempts.
-func (b *laneFixture) playBacklog(length time.Duration, event, check outcome) (attempts int) {
+// playBacklog works on an endless backlog for length, or until an event is delivered. Each attempt ends with the
+// given outcome after 15 s. It returns the number of attempts.
+func (b *laneFixture) playBacklog(length time.Duration, event outcome) (attempts int) {
 	for end := b.now.Add(length); b.now.Before(end) && (attempts == 0 || event.verdict != delivered); {
 		for b.lane.wantsEvents() {
 			b.addEvent()
@@ -45,9 +45,7 @@ func (b *laneFixture) playBacklog(length time.Duration, event, check outcome) (a
 		for _, ref := range refs {
 			b.finish(ref, event)
 		}
-		if attempts += len(refs); b.admission.shortage == needsCheck {
-			b.lane.pacer.recordCheck(check, b.now)
-		}
+		attempts += len(refs)
 	}
 	return attempts
 }
@@ -56,93 +54,87 @@ func (b *laneFixture) playBacklog(length time.Duration, event, check outcome) (a
 func TestLongOutageLeavesFewEventsInDoubt(t *testing.T) {
 	const soon = maxEarlyRetryInterval + time.Minute
 	for name, test := range map[string]struct {
-		event, check, checkAfter outcome
-		moves                    bool
-		attempts                 int
-		recovery                 time.Duration
+		event    outcome
+		delivery string
+		moves    bool
+		attempts int
+		recovery time.Duration
 	}{
-		"timeouts":               {timedOut, timedOut, refusal(405), false, 21, soon},
-		"504":                    {gatewayTimeout, gatewayTimeout, refusal(204), false, 21, soon},
-		"the holder changes":     {timedOut, timedOut, refusal(405), true, 21, soon},
-		"gateway answers checks": {gatewayTimeout, refusal(403), refusal(403), false, 30, time.Hour + soon},
-		"gateway drops checks":   {timedOut, timedOut, timedOut, false, 21, time.Hour + soon},
-		"503 needs no checks":    {refusal(503), timedOut, timedOut, false, 85, soon},
+		"timeouts":           {timedOut, modeEffectively, false, 30, maxBlindWait + time.Minute},
+		"504":                {gatewayTimeout, modeEffectively, false, 30, maxBlindWait + time.Minute},
+		"the holder changes": {timedOut, modeEffectively, true, 33, soon},
+		"503":                {refusal(503), modeEffectively, false, 85, soon},
+		"at_least_once":      {timedOut, modeAtLeast, false, 85, soon},
 	} {
-		b, attempts := newDefaultLane(t, func(*spec) {}), 0
+		b, attempts := newDefaultLane(t, func(s *spec) { s.Delivery = test.delivery }), 0
 		for range 4 {
-			if attempts += b.playBacklog(time.Hour, test.event, test.check); test.moves {
+			if attempts += b.playBacklog(time.Hour, test.event); test.moves {
 				b.failOver()
 			}
 		}
 		if attempts > test.attempts {
 			t.Errorf("%s: %d events were tried; want at most %d", name, attempts, test.attempts)
 		}
-		if b.playBacklog(test.recovery, success, test.checkAfter); b.lane.pacer.isOpen() {
+		if b.playBacklog(test.recovery, success); b.lane.pacer.isOpen() {
 			t.Errorf("%s: the breaker is still open %v after the outage", name, test.recovery)
 		}
 	}
 }
 
-// A receiver that never answers OPTIONS gets its events again within the length of the outage, and one try.
-func TestReceiverWithoutOptionsRecovers(t *testing.T) {
-	for length := 2 * time.Minute; length < time.Hour; length += 2 * time.Minute {
+// After timeouts, a receiver gets its events again within a third of the outage, and one try.
+func TestRecoveryTakesAThirdOfTheOutage(t *testing.T) {
+	for length := 2 * time.Minute; length < 3*time.Hour; length += 7 * time.Minute {
 		b := newDefaultLane(t, func(*spec) {})
-		b.playBacklog(length, timedOut, timedOut)
-		if b.playBacklog(length*6/5+time.Minute, success, timedOut); b.lane.pacer.isOpen() {
-			t.Errorf("want the breaker closed %v after an outage of that length, got an open one", length)
+		b.playBacklog(length, timedOut)
+		if b.playBacklog(length/3+time.Minute, success); b.lane.pacer.isOpen() {
+			t.Errorf("want the breaker closed a third of %v after an outage of that length, got an open one", length)
 		}
 	}
 }
 
-// A webhook that retries events in doubt tests its receiver with them, and a replay doesn't wait for the next try.
-func TestChecksAreSkipped(t *testing.T) {
-	b := newDefaultLane(t, func(s *spec) { s.Delivery = modeAtLeast })
-	if b.playBacklog(time.Hour, timedOut, timedOut); b.lane.pacer.needsCheck(b.now) {
-		t.Error("at_least_once waits for a check; want none")
-	}
-	b = newDefaultLane(t, func(*spec) {})
-	b.playBacklog(time.Hour, timedOut, timedOut)
+func TestOperatorEndsTheWaitForATry(t *testing.T) {
+	b := newDefaultLane(t, func(*spec) {})
+	b.playBacklog(time.Hour, timedOut)
 	err := b.lane.handleAsk(state.Ask{Rev: 1, Value: mustMarshal(Ask{Do: Replay, All: InDoubt})}, lookup{}, b.now)
 	if refs := b.startReady(); err != nil || len(refs) != 1 {
 		t.Errorf("a replay starts %v, %v; want one event", refs, err)
 	}
-}
-
-// The checks of a real receiver carry no event, and the backlog follows when they get through.
-func TestBacklogFollowsACheck(t *testing.T) {
-	t.Parallel()
-	r := newRig(t, etcdtest.Start(t).Endpoints())
-	var checks, lost atomic.Int64
-	rec := newReceiver(t, func(w http.ResponseWriter, q *http.Request) {
-		isDown := checks.Load() < 3
-		switch {
-		case q.Method == http.MethodOptions:
-			if checks.Add(1); q.ContentLength > 0 || q.URL.Path != "/*" || q.Header.Get("X-Event")+q.Header.Get("Webhook-Id") != "" {
-				t.Errorf("a check of %s has %v; want nothing of an event", q.URL, q.Header)
-			}
-		case isDown:
-			lost.Add(1)
-		}
-		if isDown {
-			w.WriteHeader(http.StatusGatewayTimeout)
-		}
-	})
-	r.publish(0, 30)
-	r.hold("w", rec.URL+"/${id}", `, "concurrency": 1, "headers": {"X-Event": "${id}"}, "breaker": {"failures": 2, "open_for": "100ms"}`)
-	r.awaitSettled("w", 29)
-	if found, _ := r.ledger("w"); lost.Load() > 8 || len(idsIn(found, doubtDir)) != int(lost.Load()) {
-		t.Errorf("%d events met the outage, and %v are in doubt; want the same few", lost.Load(), idsIn(found, doubtDir))
+	b.specRev++ // as by drm retry
+	if b.failOver(); b.lane.pacer.isOpen() {
+		t.Error("the breaker is open after drm retry; want it closed")
 	}
 }
 
-// Failed checks count for disable.failing_for.
-func TestBlindOutageDisables(t *testing.T) {
+// The outage in a cursor of release 0.6 keeps the breaker open, and its length sets the time of the second try.
+func TestOutageOfAnOlderReleaseContinues(t *testing.T) {
+	b := newDefaultLane(t, func(*spec) {})
+	b.ledger[cursorName] = []byte(`{"topics":["t"],"at":{"rev":"5","name":"t/e0"},"spec":"3","account":"4c27cd0efe232eda","epoch":"6",` +
+		`"failing_since":"2027-01-04T17:58:41.068217764Z",` +
+		`"outage":{"opened":"2027-01-04T17:58:41.068217764Z","tried":"2027-01-04T17:58:41.068217764Z","hung_up":true}}`)
+	b.ledger[attemptsDir+"0"] = mustMarshal(Attempt{Error: "no answer"})
+	b.now = b.readLedger().cursor.FailingSince.Add(90 * time.Minute)
+	b.failOver()
+	if first, second := b.playBacklog(29*time.Minute, timedOut), b.playBacklog(2*time.Minute, timedOut); first != 1 || second != 1 {
+		t.Errorf("%d events were tried at once, and %d after 30 minutes; want one each time", first, second)
+	}
+}
+
+// A receiver may act on any request, so each try of the breaker has an event. The tries count for disable.failing_for.
+func TestBreakerCallsOnlyForEvents(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, etcdtest.Start(t).Endpoints())
 	rec := newReceiver(t, respondStatus(http.StatusGatewayTimeout))
-	r.publish(0, 30)
-	h := r.hold("w", rec.URL, `, "breaker": {"open_for": "100ms"}, "disable": {"failing_for": "2s"}`)
+	r.publish(0, 100)
+	h := r.hold("w", rec.URL, `, "concurrency": 1, "breaker": {"failures": 1, "open_for": "100ms"}, "disable": {"failing_for": "2s"}`)
+	if err := h.awaitState(stateFailing); !strings.HasSuffix(err.Error(), "run: drm retry webhook/w") {
+		t.Errorf("the status is %q; want the remedy", err)
+	}
 	_ = h.awaitState(stateDisabled)
+	for id, n := range rec.counts() {
+		if id == "" || n > 1 {
+			t.Errorf("%d requests came for the event %q; want only events, once each", n, id)
+		}
+	}
 }
 
 // A week without anything to send doesn't count for disable.failing_for, however the failure before it has ended.

@@ -40,9 +40,17 @@ type pacer struct {
 	openedAt, openUntil time.Time
 	earlyRetryAt        time.Time // when to test the endpoint in an outage, even if no event is due
 
-	blind       *blindOutage // nil unless the breaker is open and its last try has ended in doubt
-	isConfirmed bool         // the last check has failed in the same way
+	blind *blindOutage // nil unless the breaker is open and its last try has ended in doubt
 }
+
+// blindOutage is an outage in which each try of the open breaker costs an event, because it ends in doubt. The next try
+// follows after a third of the outage so far, and at most maxBlindWait. The cursor stores the outage, because a new
+// holder would otherwise spend breaker.failures events on finding it.
+type blindOutage struct {
+	OpenedAt time.Time `json:"opened"` // when the breaker opened
+}
+
+const maxBlindWait = time.Hour
 
 func newPacer(s *spec) pacer {
 	p := pacer{
@@ -113,7 +121,7 @@ func (p *pacer) recordDelivery() {
 
 // closeBreaker ends the outage of the endpoint.
 func (p *pacer) closeBreaker() {
-	p.inOutage, p.endpointFailures, p.openedAt, p.blind, p.isConfirmed = false, 0, time.Time{}, nil, false
+	p.inOutage, p.endpointFailures, p.openedAt, p.blind = false, 0, time.Time{}, nil
 }
 
 // recordFailure updates the pause, the breaker and the failure count after a failed attempt.
@@ -153,7 +161,8 @@ func (p *pacer) scheduleTry(o outcome, now time.Time) {
 		p.openedAt, p.openUntil = now, now.Add(time.Duration(p.breaker.OpenFor))
 	}
 	if o.verdict == inDoubt && !p.retriesDoubt {
-		p.blind = &blindOutage{OpenedAt: p.openedAt, TriedAt: now, HungUp: o.hungUp}
+		p.blind = &blindOutage{p.openedAt}
+		p.openUntil = times.Later(p.openUntil, now.Add(min(now.Sub(p.openedAt)/3, maxBlindWait)))
 	}
 }
 

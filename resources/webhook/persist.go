@@ -170,7 +170,8 @@ func (l *lane) restoreCursor(found ledger, now time.Time) (specChanged bool) {
 	if specChanged {
 		l.pacer.failingSince, l.pacer.failedFor = time.Time{}, 0
 	} else if c.Outage != nil && l.lastErr != nil {
-		l.pacer.resumeBlindOutage(c.Outage, now)
+		l.pacer.resumeOutage(now)
+		l.pacer.blind, l.pacer.openedAt, l.pacer.endpointFailures = c.Outage, c.Outage.OpenedAt, l.spec.Breaker.Failures
 	}
 	l.cursorDirty = len(c.Flight) > 0 || specChanged || c.Account != l.account || c.Lazy != l.isLazy
 	if c.Lazy {

@@ -183,9 +183,7 @@ func (lp *loop) awaitInput(timeout <-chan time.Time, stopping bool) error {
 			lp.handleResult(<-lp.results)
 		}
 	case g := <-lp.admission.granted():
-		if lp.admission.accept(g); g.kind == checked {
-			lp.finishCheck(*g.outcome, time.Now())
-		}
+		lp.admission.accept(g)
 	case <-lp.admission.connsGranted():
 		lp.admission.acceptConns()
 	case <-lp.admission.gateOpened():

@@ -111,17 +111,6 @@ func classifyError(ctx context.Context, err error) outcome {
 	return outcome{verdict: notSent, err: err}
 }
 
-// askOptions sends an OPTIONS request without an event to the webhook's URL, or to its outline if the URL has values of
-// the event.
-func (s *sender) askOptions(ctx context.Context, epoch int64) (*post.Answer, error) {
-	h, to := http.Header{}, s.spec.deliveries
-	s.setCommonHeaders(h, "", epoch)
-	if to.Headers = s.spec.listEventlessHeaders(); s.spec.urlVaries {
-		to.URL = nil
-	}
-	return s.ask(ctx, http.MethodOptions, &to, exprEnv{}, h)
-}
-
 // ask fills in the placeholders of a request without a body, and sends it with the headers h. In the URL, {id} is
 // replaced by the id of the event, if there is one.
 func (s *sender) ask(ctx context.Context, method string, t *target, event exprEnv, h http.Header) (*post.Answer, error) {

@@ -114,6 +114,9 @@ func (s *statusReporter) report(stalled error, hostDelayed bool, outage stall.Er
 	case l.disabled != nil:
 		c = cluster.Condition{State: stateDisabled, Err: fmt.Errorf("deliver: disabled since %s: %s; after fixing the cause, run: drm retry %s",
 			l.disabled.Since.UTC().Format(time.RFC3339), l.disabled.Reason, s.claim.Key)}
+	case l.pacer.blind != nil:
+		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("deliver: the breaker is open: %w; each try leaves an event in doubt, "+
+			"so they get rarer, down to one an hour; once the receiver works, run: drm retry %s", l.lastErr, s.claim.Key)}
 	case l.pacer.isOpen():
 		c = cluster.Condition{State: stateFailing, Err: fmt.Errorf("deliver: the breaker is open: %w", l.lastErr)}
 	case l.pacer.failures > 0:

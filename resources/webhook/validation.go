@@ -80,7 +80,12 @@ func (s *sender) validate(ctx context.Context, epoch int64) (time.Duration, erro
 		return 0, fmt.Errorf("validate receiver: %w", err)
 	}
 	origin := cmp.Or(own.Get(headerOrigin), s.origin)
-	response, err := s.askOptions(ctx, epoch)
+	h, to := http.Header{}, s.spec.deliveries
+	s.setCommonHeaders(h, "", epoch)
+	if to.Headers = s.spec.listEventlessHeaders(); s.spec.urlVaries {
+		to.URL = nil // the outline of the URL is called, which has no values of an event
+	}
+	response, err := s.ask(ctx, http.MethodOptions, &to, exprEnv{}, h)
 	if err != nil {
 		return 0, fmt.Errorf("validate receiver: %w", err)
 	}

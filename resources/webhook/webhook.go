@@ -32,7 +32,7 @@
 // The ledger (ledger.go) is the state in the store. The lane (lane.go, settle.go, persist.go, selection.go,
 // commands.go) is a state machine without I/O, so it can be tested without a network or a clock. The loop (run.go,
 // resume.go) drives it: the reader fills it from the source, the admission (admission.go, validation.go, startgate.go,
-// pacer.go, outage.go, login.go) decides whether a request may start, the writer stores intents and outcomes, the
+// pacer.go, login.go) decides whether a request may start, the writer stores intents and outcomes, the
 // sender (sender.go, payload.go, template.go, outcome.go, probe.go) makes the requests, and the statusReporter
 // (status.go, blocker.go, doubts.go, copies.go) makes the state visible. Operator (operator.go, skip.go) inspects and
 // controls a webhook from outside its run.

@@ -30,7 +30,7 @@ var doubtMutants = []mutant{
 		in:    "resources/webhook", test: "TestSlowIntentGetsANewRequest", output: `outdated signature`,
 	},
 	{
-		rule: "An outage leaves few events in doubt.", broken: "every try of the breaker is an event",
+		rule: "An outage leaves few events in doubt.", broken: "tries that end in doubt are as frequent as others",
 		edits: []edit{{"resources/webhook/pacer.go", "o.verdict == inDoubt && !p.retriesDoubt", "false"}},
 		in:    "resources/webhook", test: "TestLongOutageLeavesFewEventsInDoubt", output: `timeouts: \d+ events were tried`,
 	},

@@ -329,7 +329,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "The next holder tests a silent receiver.", broken: "a moved webhook waits for its schedule",
-		edits: []edit{{"resources/webhook/persist.go", "l.pacer.resumeOutage(now)", "_ = now"}},
+		edits: []edit{{"resources/webhook/persist.go", "l.pacer.resumeOutage(now)\n\t}", "_ = now\n\t}"}},
 		in:    "resources/webhook", test: "TestNextHolderTestsASilentReceiver", output: `want 1 events`,
 	},
 }
