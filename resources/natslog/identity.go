@@ -48,13 +48,18 @@ func (s *Stream) isRecreated(ctx context.Context, info *jetstream.StreamInfo) (b
 // adoptStream fits the checkpoint to the stream and the consumer of a new session. The consumer is at delivered.
 func (s *Stream) adoptStream(info *jetstream.StreamInfo, delivered uint64) {
 	c, subjects := &s.checkpoint, hash(strings.Join(s.subjects, " "))
+	s.isMirror = info.Config.Mirror != nil
 	switch {
 	case c.IsZero() && s.last == 0:
 		c.Through, c.Time = max(info.State.FirstSeq, 1)-1, info.State.FirstTime
+		c.Holes = uint64(info.State.NumDeleted)
 	case c.IsZero() && s.isFiltered():
 		c.Through = max(c.Through, delivered) // the consumer has already filtered the messages up to there
 	case c.Subjects != subjects && c.Expected > 0:
 		c.Through, c.Expected = max(c.Consumed, s.last), 0
+	}
+	if s.isFiltered() {
+		c.Holes = 0
 	}
 	c.Created, c.Subjects = info.Created, subjects
 	c.Through = min(c.Through, info.State.LastSeq) // a server that crashes may lose its last messages

@@ -19,7 +19,7 @@ type lossError struct {
 func (e *lossError) Error() string {
 	if e.known == 0 {
 		return fmt.Sprintf("messages %s to %s of stream %s were deleted while the webhook wasn't reading, and NATS can't tell "+
-			"whether any had its subjects; raise the stream's limits", e.gap.From, e.gap.To, e.stream)
+			"whether any was meant for it; raise the stream's limits", e.gap.From, e.gap.To, e.stream)
 	}
 	return fmt.Sprintf("messages between %s and %s of stream %s were deleted before they were read; raise the stream's limits",
 		e.gap.From, e.gap.To, e.stream)
@@ -27,7 +27,7 @@ func (e *lossError) Error() string {
 
 func (e *lossError) Unwrap() error { return &e.gap }
 
-// countedLossError is the lossError of a reader without subjects, which knows every message that it has lost.
+// countedLossError is the lossError of an unfiltered reader, which knows every message that it has lost.
 type countedLossError struct{ *lossError }
 
 // CountLost returns the number of lost messages.
@@ -52,8 +52,8 @@ func (s *Stream) takeLoss() error {
 	return countedLossError{loss}
 }
 
-// isFiltered reports whether the reader selects subjects, so that a skipped sequence need not be a loss.
-func (s *Stream) isFiltered() bool { return len(s.subjects) > 0 }
+// isFiltered reports whether the reader selects subjects or reads a mirror, so that a skipped sequence proves no loss.
+func (s *Stream) isFiltered() bool { return len(s.subjects) > 0 || s.isMirror }
 
 // accountThrough records that no message up to seq is left to read. It does nothing if seq is before the checkpoint.
 func (s *Stream) accountThrough(seq uint64) {
@@ -64,10 +64,11 @@ func (s *Stream) accountThrough(seq uint64) {
 	if c.Expected > 0 {
 		s.recordLoss(s.expectedFrom, c.Through, c.Expected)
 	}
-	if seq > c.Through && !s.isFiltered() {
-		s.recordLoss(c.Through+1, seq, int(seq-c.Through))
+	holes := min(seq-c.Through, c.Holes) // only their number is known, so the first skipped sequences are taken for them
+	if lost := seq - c.Through - holes; lost > 0 && !s.isFiltered() {
+		s.recordLoss(c.Through+1, seq, int(lost))
 	}
-	c.Through, c.Expected = seq, 0
+	c.Through, c.Expected, c.Holes = seq, 0, c.Holes-holes
 }
 
 // expectMessage records that m is the next message to read.
@@ -104,9 +105,12 @@ func (s *Stream) accountForStart(info *jetstream.StreamInfo) {
 
 // mayDeleteUnread reports whether the stream may have deleted unread messages after the checkpoint. A stream that
 // retains messages for its consumers deletes those of other subjects all the time, but the reader's only at a limit.
+// The start of a mirror that was empty, because it was new or had expired, also moves without a deletion: over holes.
 func (s *Stream) mayDeleteUnread(info *jetstream.StreamInfo) bool {
 	limits, state := info.Config, info.State
-	if limits.Retention == jetstream.LimitsPolicy || s.lostConsumer || limits.MaxAge > 0 && time.Since(s.checkpoint.Time) >= limits.MaxAge {
+	mayHaveRefilled := s.isMirror && state.Msgs > 0 && (s.checkpoint.Through == 0 || limits.MaxAge > 0)
+	mayHaveExpired := limits.MaxAge > 0 && time.Since(s.checkpoint.Time) >= limits.MaxAge
+	if limits.Retention == jetstream.LimitsPolicy && !mayHaveRefilled || s.lostConsumer || mayHaveExpired {
 		return true
 	}
 	return limits.Discard == jetstream.DiscardOld && (limits.MaxMsgs > 0 && int64(state.LastSeq-s.checkpoint.Through) > limits.MaxMsgs ||

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/feed/checkpoint"
 	"github.com/drm-cluster/drm/test/natstest"
+	"github.com/drm-cluster/drm/test/wait"
 )
 
 const onlyEU = `, "subjects": ["orders.eu"]`
@@ -162,6 +164,72 @@ func TestStreamIsIdentifiedByItsMessages(t *testing.T) {
 		batch, err := s.Next(t.Context(), 1)
 		if errors.Is(err, events.ErrAnother) != test.recreated || !test.recreated && (err != nil || batch[0].ID != "e2") {
 			t.Errorf("%+v: got %v, %v; want ErrAnother for a new stream, and otherwise e2", test, refs(batch), err)
+		}
+	}
+}
+
+// Holes from before the reader are no losses, also after restarts. A message that is deleted later is one.
+func TestEarlierHolesAreNoLosses(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	for i := range 5 {
+		r.publish("orders.eu", i, i+1)
+		r.publish("orders.us", 100+2*i, 102+2*i)
+	}
+	r.purge(jetstream.WithPurgeSubject("orders.us"))
+	s := r.open("")
+	for range 3 {
+		if losses := r.poll(s, 1); losses != nil {
+			t.Fatalf("the losses are %v; want none", losses)
+		}
+		s.checkpoint.Consume(s.last)
+		s = r.restart(s, "")
+	}
+	r.publish("orders.eu", 5, 6)
+	r.purge()
+	if losses := r.poll(s, 0); !slices.Equal(losses, []int{3}) {
+		t.Errorf("the losses are %v; want the 3 unread messages", losses)
+	}
+}
+
+// A mirror has holes where its own filter, or that of a mirror before it, omits messages.
+func TestHolesOfAMirrorAreNoLosses(t *testing.T) {
+	t.Parallel()
+	for name, source := range map[string]jetstream.StreamSource{
+		"filter":    {Name: "ALL", FilterSubject: "orders.eu"},
+		"transform": {Name: "ALL", SubjectTransforms: []jetstream.SubjectTransformConfig{{Source: "orders.eu", Destination: "eu"}}},
+		"chain":     {Name: "EU"},
+	} {
+		r := newRigOn(t, natstest.Start(t))
+		natstest.CreateStream(t, r.js, "ALL", "orders.>")
+		_, euErr := r.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "EU", Mirror: &jetstream.StreamSource{Name: "ALL", FilterSubject: "orders.eu"}})
+		mirror, err := r.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "ORDERS", Mirror: &source})
+		if err := errors.Join(euErr, err); err != nil {
+			t.Fatal(err)
+		}
+		publishAfterHole := func(i int) {
+			r.publish("orders.us", 100+2*i, 102+2*i)
+			r.publish("orders.eu", i, i+1)
+			wait.UntilState(t, "the mirror has the message", func() (bool, string) {
+				info, err := mirror.Info(t.Context())
+				return err == nil && info.State.LastSeq == uint64(3*i+3), fmt.Sprint(info, err)
+			})
+		}
+		s := r.open("")
+		r.poll(s, 0)
+		for i := range 3 {
+			s = r.restart(s, "")
+			publishAfterHole(i)
+			if losses := r.poll(s, 1); losses != nil {
+				t.Fatalf("%s: the losses are %v; want none", name, losses)
+			}
+			s.checkpoint.Consume(s.last)
+		}
+		s = r.restart(s, "")
+		publishAfterHole(3)
+		r.purge()
+		if losses := r.poll(s, 0); !slices.Equal(losses, []int{-1}) {
+			t.Errorf("%s: the losses after a purge are %v; want one of unknown size", name, losses)
 		}
 	}
 }

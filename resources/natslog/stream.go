@@ -16,7 +16,7 @@
 //     lost, the event is redelivered, recognized as settled, and acknowledged again. So a stream that retains messages
 //     for its consumers retains all unsettled events.
 //   - Messages deleted before they were read are reported as a gap, and only once if the caller stores the
-//     checkpoint. With subjects, so is the deletion of messages whose subjects the reader had no chance to see.
+//     checkpoint. With subjects or in a mirror, so is the deletion of messages that the reader had no chance to see.
 //   - A recreated stream counts as a different log.
 //   - A deleted consumer is recreated at the position. A consumer that drm did not create is never modified.
 //   - A missing permission is reported immediately.
@@ -90,6 +90,7 @@ type Stream struct {
 	pending      uint64    // messages that the consumer has yet to deliver
 	lostAt       time.Time // when a loss was last returned
 	expectedFrom uint64    // the lowest sequence that an expected message may have
+	isMirror     bool      // the stream has the sequences of another, with holes for what that lacks or a filter omits
 	lostConsumer bool      // the consumer had to be created again for the session that is opening
 
 	// Settings of the consumer; see adoptLimits.

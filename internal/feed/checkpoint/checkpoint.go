@@ -24,6 +24,8 @@ type Stream struct {
 	Expected int       `json:"expected,omitempty"`
 	Subjects uint32    `json:"subjects,omitempty"` // a hash of the subjects to which Expected applies
 	Time     time.Time `json:"time,omitzero"`      // no message after Through is older
+	// Holes is the number of sequences after Through that already had no message when the reader first saw the stream.
+	Holes uint64 `json:"holes,string,omitempty"`
 
 	// Read has the ascending sequences after Consumed whose messages are in memory. Its elements are never modified.
 	Read []uint64 `json:"-"`
