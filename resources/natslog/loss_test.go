@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -150,7 +151,7 @@ func TestStreamIsIdentifiedByItsMessages(t *testing.T) {
 		r := newRig(t)
 		r.publish("orders.eu", 0, 2)
 		s := r.open("")
-		r.expectEvents(s, 0, 2)
+		s.Settled(refs(r.expectEvents(s, 0, 2)))
 		s.checkpoint.Consume(2)
 		s.checkpoint.Created = s.checkpoint.Created.Add(-time.Hour) // as after the restart of an older server
 		s = r.restart(s, "")
@@ -168,6 +169,12 @@ func TestStreamIsIdentifiedByItsMessages(t *testing.T) {
 	}
 }
 
+// consumeAll settles all messages that s has read.
+func consumeAll(s *Stream) {
+	s.checkpoint.Consume(s.last)
+	s.Settled(slices.Collect(maps.Keys(s.unacked)))
+}
+
 // Holes from before the reader are no losses, also after restarts. A message that is deleted later is one.
 func TestEarlierHolesAreNoLosses(t *testing.T) {
 	t.Parallel()
@@ -182,7 +189,7 @@ func TestEarlierHolesAreNoLosses(t *testing.T) {
 		if losses := r.poll(s, 1); losses != nil {
 			t.Fatalf("the losses are %v; want none", losses)
 		}
-		s.checkpoint.Consume(s.last)
+		consumeAll(s)
 		s = r.restart(s, "")
 	}
 	r.publish("orders.eu", 5, 6)
@@ -223,7 +230,7 @@ func TestHolesOfAMirrorAreNoLosses(t *testing.T) {
 			if losses := r.poll(s, 1); losses != nil {
 				t.Fatalf("%s: the losses are %v; want none", name, losses)
 			}
-			s.checkpoint.Consume(s.last)
+			consumeAll(s)
 		}
 		s = r.restart(s, "")
 		publishAfterHole(3)

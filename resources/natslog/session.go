@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -11,7 +12,6 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/limit"
 	"github.com/drm-cluster/drm/internal/feed/ctxerr"
 )
@@ -19,6 +19,7 @@ import (
 // Payloads of acknowledgements.
 var (
 	ack        = []byte("+ACK")
+	nak        = []byte("-NAK")
 	inProgress = []byte("+WPI")
 )
 
@@ -186,17 +187,12 @@ func (s *Stream) closeSession() {
 	s.session, s.received = nil, nil
 }
 
-// reportProgress marks all unsettled messages as in progress, so that the consumer does not redeliver them. It need not
-// run between pulls, because the consumer delivers nothing then.
-func (s *Stream) reportProgress() {
-	s.progressAt = time.Now()
+// answerUnsettled sends payload as the acknowledgement of all unsettled messages.
+func (s *Stream) answerUnsettled(payload []byte) {
 	s.mu.Lock()
-	nc, replies := s.nc, make([]string, 0, len(s.unacked))
-	for _, reply := range s.unacked {
-		replies = append(replies, reply)
-	}
+	nc, replies := s.nc, slices.Collect(maps.Values(s.unacked))
 	s.mu.Unlock()
-	publishAcks(nc, replies, inProgress)
+	publishAcks(nc, replies, payload)
 }
 
 // Settled acknowledges events by their refs. It does not wait for a response: if an ack is lost, the message is
@@ -206,11 +202,9 @@ func (s *Stream) Settled(refs []string) {
 	s.mu.Lock()
 	nc := s.nc
 	for _, ref := range refs {
-		if _, _, at, err := events.ParseRef(ref); err == nil {
-			if reply, ok := s.unacked[uint64(at.Rev)]; ok {
-				delete(s.unacked, uint64(at.Rev))
-				replies = append(replies, reply)
-			}
+		if reply, ok := s.unacked[ref]; ok {
+			delete(s.unacked, ref)
+			replies = append(replies, reply)
 		}
 	}
 	s.mu.Unlock()

@@ -79,10 +79,11 @@ type Stream struct {
 	session    *session          // nil while disconnected
 	received   []jetstream.Msg   // delivered by the consumer, not yet processed
 	ready      []events.Event    // not yet returned by Next
+	deselected []string          // refs that Poll has not yet returned in a checkpoint
 	loss       *lossError        // not yet returned by Next
-	progressAt time.Time         // time of the last reportProgress
+	progressAt time.Time         // when unsettled messages were last marked as in progress
 	mu         sync.Mutex        // guards unacked, nc, cancelStep, permissionErr and deniedAck
-	unacked    map[uint64]string // reply subject by stream sequence
+	unacked    map[string]string // reply subject by ref, because a sequence may be that of an earlier stream
 	nc         *nats.Conn        // connection of the current or last session
 
 	checkpoint   checkpoint.Stream
@@ -109,7 +110,8 @@ type Stream struct {
 // Open returns a Stream for a spec that has passed Check. It connects in the background.
 func Open(spec *Spec, o Options) *Stream {
 	s := &Stream{
-		spec: spec, consumer: o.Consumer, maxAckPending: o.Room, ackWait: o.AckWait, newest: o.Newest, conn: o.Conns.Open(spec.Target), unacked: map[uint64]string{},
+		spec: spec, consumer: o.Consumer, maxAckPending: o.Room, ackWait: o.AckWait, newest: o.Newest,
+		conn: o.Conns.Open(spec.Target), unacked: map[string]string{},
 	}
 	if spec.Consumer != "" {
 		s.consumer = spec.Consumer
@@ -174,8 +176,12 @@ func (s *Stream) Next(ctx context.Context, limit int) ([]events.Event, error) {
 // surveys. consumed is the caller's position. The checkpoint is valid if the error is nil or matches events.ErrGap.
 func (s *Stream) Poll(ctx context.Context, limit int, consumed events.Position) ([]events.Event, checkpoint.Stream, error) {
 	s.checkpoint.Consume(uint64(consumed.Rev))
+	s.checkpoint.FullAt, s.checkpoint.Deselected = 0, nil
 	batch, err := s.awaitEvents(ctx, limit)
 	s.checkpoint.Backlog = s.countBacklog()
+	if err == nil {
+		s.checkpoint.Deselected, s.deselected = s.deselected, nil
+	}
 	return batch, s.checkpoint, err
 }
 
@@ -185,7 +191,7 @@ func (s *Stream) awaitEvents(ctx context.Context, limit int) ([]events.Event, er
 		if s.loss != nil {
 			return nil, s.takeLoss()
 		}
-		if n := min(limit, len(s.ready)); n > 0 || hasSurveyed {
+		if n := min(limit, len(s.ready)); n > 0 || hasSurveyed || len(s.deselected) > 0 {
 			batch := slices.Clone(s.ready[:n])
 			clear(s.ready[:n]) // the array must not keep the data alive
 			s.ready = s.ready[n:]
@@ -209,7 +215,8 @@ func (s *Stream) awaitEvents(ctx context.Context, limit int) ([]events.Event, er
 // received messages or pulling.
 func (s *Stream) step(ctx context.Context, limit int) (hasSurveyed bool, err error) {
 	if time.Since(s.progressAt) > s.consumerAckWait/3 {
-		s.reportProgress()
+		s.progressAt = time.Now()
+		s.answerUnsettled(inProgress) // between pulls, the consumer redelivers nothing anyway
 	}
 	switch {
 	case s.session == nil:
@@ -270,25 +277,28 @@ func (s *Stream) processReceived() error {
 		}
 		s.received[0] = nil
 		s.received, s.session.delivered = s.received[1:], meta.Sequence.Consumer
+		stored := &message{Subject: m.Subject(), Seq: seq, header: m.Headers(), Data: m.Data(), Time: meta.Timestamp}
+		e := s.toEvent(stored)
+		s.mu.Lock()
+		s.unacked[e.Ref()] = m.Reply()
+		s.mu.Unlock()
 		if seq <= s.last && !includesSubject(s.subjects, m.Subject()) { // first delivered before the subjects were edited
-			publishAcks(s.session.nc, []string{m.Reply()}, ack)
+			s.deselected = append(s.deselected, e.Ref())
 			continue
 		}
-		s.mu.Lock()
-		s.unacked[seq] = m.Reply()
-		s.mu.Unlock()
-		stored := &message{Subject: m.Subject(), Seq: seq, header: m.Headers(), Data: m.Data(), Time: meta.Timestamp}
 		if seq > s.last {
 			s.advanceTo(stored)
 		}
-		s.ready, s.pending = append(s.ready, s.toEvent(stored)), meta.NumPending
+		s.ready, s.pending = append(s.ready, e), meta.NumPending
 	}
 	return nil
 }
 
-// Close flushes pending acks and releases the connection.
+// Close flushes pending acks and releases the connection. It gives the unsettled messages back, because the next reader
+// can acknowledge one only after its redelivery.
 func (s *Stream) Close() {
 	s.closeSession()
+	s.answerUnsettled(nak)
 	s.stopWatching()
 	if s.nc != nil {
 		// if acks are lost, the next reader gets the messages again and acknowledges them

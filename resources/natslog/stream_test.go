@@ -235,3 +235,16 @@ func TestBoundsAndNamesOfAnAccount(t *testing.T) {
 		s.Close()
 	}
 }
+
+// The ref of an earlier stream, such as that of a dropped dead letter, acknowledges no message with its sequence.
+func TestRefOfAnotherStreamSettlesNothing(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.publish("orders.eu", 0, 1)
+	s := r.open("")
+	other := r.expectEvents(s, 0, 1)[0]
+	other.Call("other")
+	if s.Settled([]string{other.Ref()}); len(s.unacked) != 1 {
+		t.Error("the message was acknowledged; want it unsettled")
+	}
+}

@@ -45,11 +45,14 @@ func (s *Stream) survey(ctx context.Context, hasWaited bool) error {
 		return err
 	}
 	s.pending = consumer.NumPending
+	if isFull(consumer) && s.pending > 0 {
+		c.FullAt = consumer.Config.MaxAckPending
+	}
 	isPulling := hasWaited || s.session.batch != nil && s.session.delivered < s.session.pullEnd
 	switch {
 	case len(s.received) > 0 || isPulling && consumer.Delivered.Consumer > s.session.delivered:
 		return nil // deliveries are on their way
-	case isPulling && !isStalled(consumer): // the pull would have received a message before its deletion
+	case isPulling && !consumer.Paused && !isFull(consumer): // the pull would have received a message before its deletion
 		if s.isFiltered() && s.pending == 0 && c.Expected == 0 {
 			c.Through, c.Time = max(c.Through, info.State.LastSeq), began
 			return nil
@@ -62,9 +65,9 @@ func (s *Stream) survey(ctx context.Context, hasWaited bool) error {
 	return s.lookAhead(ctx, info.State.LastSeq, began)
 }
 
-// isStalled reports whether a consumer delivers nothing even to a waiting pull.
-func isStalled(c *jetstream.ConsumerInfo) bool {
-	return c.Paused || c.Config.MaxAckPending > 0 && c.NumAckPending >= c.Config.MaxAckPending
+// isFull reports whether max_ack_pending keeps a consumer from delivering new messages, even to a waiting pull.
+func isFull(c *jetstream.ConsumerInfo) bool {
+	return c.Config.MaxAckPending > 0 && c.NumAckPending >= c.Config.MaxAckPending
 }
 
 // lookAhead moves the checkpoint to the next unread message or, if there is none, to end, which was the stream's last
@@ -116,10 +119,11 @@ func (s *Stream) inspectStream(ctx context.Context) (*jetstream.StreamInfo, erro
 	return info, nil
 }
 
-// recordState copies the end of the stream to the checkpoint, and derives from its limits when a stored one is stale.
+// recordState copies the stream's end and retention to the checkpoint, and derives when a stored one is stale.
 func (s *Stream) recordState(info *jetstream.StreamInfo) {
 	c, limits, state := &s.checkpoint, info.Config, info.State
 	s.recordNewest(state.LastSeq, state.LastTime)
+	c.KeepsAcked = limits.Retention == jetstream.LimitsPolicy
 	switch {
 	case !s.isFiltered():
 		return

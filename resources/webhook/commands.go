@@ -111,7 +111,6 @@ func (l *lane) applyToEvent(ref string, do Action, now time.Time) error {
 	if _, _, _, err := events.ParseRef(ref); err != nil {
 		return err
 	}
-	_, dead := l.firstAttempt[ref]
 	switch d := l.unsettled[ref]; {
 	case l.active[ref] != nil:
 		return fmt.Errorf("%s event %s: the event is being sent; try again when the attempt has ended", do, ref)
@@ -119,7 +118,7 @@ func (l *lane) applyToEvent(ref string, do Action, now time.Time) error {
 		return fmt.Errorf("%s event %s: an earlier event with the same ordering key is not settled", do, ref)
 	case d != nil:
 		l.applyToUnsettled(d, do, now)
-	case dead || do == Replay:
+	case l.isDead(ref) || do == Replay:
 		l.applyToSettled(l.findCandidate(ref), do, now)
 	default:
 		return fmt.Errorf("drop event %s: the event is neither in doubt, waiting nor dead", ref)
@@ -172,8 +171,7 @@ func (l *lane) applyToSettled(c candidate, do Action, now time.Time) {
 	// its own ordering key: it is too late to keep its order
 	d := &delivery{ref: ref, key: ref, match: c.match, firstAttemptAt: l.deleteDeadLetter(ref)}
 	if do == Drop {
-		l.writeNote(ref, note{State: Dropped, Since: now, Reason: reasonDroppedByOperator})
-		l.onFate(resources.FateDropped, d)
+		l.drop(d, reasonDroppedByOperator, now)
 		return
 	}
 	// it may be outside every selection
@@ -282,9 +280,8 @@ func (o *Operator) Test(ctx context.Context, id string, e TestEvent) (TestResult
 
 // testEvents tracks the test events of a run.
 type testEvents struct {
-	results   chan finishedTest
-	abandoned chan struct{} // closed when the loop no longer receives results
-	finished  int           // selects the ledger entry for the next result
+	results  chan finishedTest
+	finished int // selects the ledger entry for the next result
 }
 
 // finishedTest is the result of a test event, with the operator request that caused it.
@@ -316,7 +313,7 @@ func (lp *loop) startTest(ask state.Ask, t testAsk) {
 		}
 		select {
 		case lp.tests.results <- finishedTest{ask, result}:
-		case <-lp.tests.abandoned:
+		case <-lp.abandoned:
 		}
 	})
 }

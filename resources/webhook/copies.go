@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/drm-cluster/drm/events"
 	"github.com/drm-cluster/drm/internal/base/limit"
@@ -33,6 +34,12 @@ type copier struct {
 	toTopic, toURL copyQueue
 	target         post.Target
 	poster         *post.Poster // nil without dead_letter.url
+}
+
+// deadCopy is the copy of a dead letter.
+type deadCopy struct {
+	events.Event
+	replaces string // the dead letter's ref, if the copy has all of its data
 }
 
 // copyQueue bounds the copies for one destination.
@@ -70,9 +77,8 @@ func (c *copier) copyDeadLetter(d *delivery) {
 	}
 	n := notice.Data{State: string(Dead), Since: time.Now().UTC(), Reason: d.deadReason, Event: eventName(d.ref)}
 	dead := candidate{d.ref, d.match}
-	build := func(ctx context.Context) (events.Event, bool) { return c.buildCopy(ctx, dead, n) }
+	build := func(ctx context.Context) (deadCopy, bool) { return c.buildCopy(ctx, dead, n) }
 	c.startTask(func(ctx context.Context) {
-		// The read can't wait for a slot: a JetStream work queue deletes the event when it is acknowledged.
 		e, ok := build(ctx)
 		if ok && s.Topic != "" {
 			c.startCopy(&c.toTopic, e, build, c.publishCopy)
@@ -84,18 +90,33 @@ func (c *copier) copyDeadLetter(d *delivery) {
 }
 
 // buildCopy reads a dead letter's event, and returns its copy, if it has one. n lacks the event's type and data.
-func (c *copier) buildCopy(ctx context.Context, dead candidate, n notice.Data) (_ events.Event, ok bool) {
+func (c *copier) buildCopy(ctx context.Context, dead candidate, n notice.Data) (built deadCopy, ok bool) {
 	switch e, err := c.spec.readSelected(ctx, c.source.Get, dead); {
 	case err == nil:
 		n.Type, n.Data = e.Type, resources.ParseData(e.Data)
+		if c.spec.Source.jetstream != nil && utf8.Valid(e.Data) {
+			built.replaces = dead.ref
+		}
 	case errors.Is(err, errWithheld):
-		return events.Event{}, false
+		return built, false
 	case !c.spec.hasSelected(dead):
 		c.runLogger().Warn("a dead letter was not copied, because the spec may not select it",
 			"event", dead.ref, "err", c.tokens.Secrets.HideError(err))
-		return events.Event{}, false
+		return built, false
 	}
-	return notice.NewEvent(c.claim.Key, c.spec.DeadLetter.Topic, notice.DeadLetter, c.claim.Key.ID+"_"+dead.ref, n), true
+	built.Event = notice.NewEvent(c.claim.Key, c.spec.DeadLetter.Topic, notice.DeadLetter, c.claim.Key.ID+"_"+dead.ref, n)
+	return built, true
+}
+
+// reportCopied tells the loop that a stream no longer has the only copy of a dead letter, because e was accepted.
+func (c *copier) reportCopied(e deadCopy) {
+	if e.replaces == "" {
+		return
+	}
+	select {
+	case c.copied <- e.replaces:
+	case <-c.abandoned:
+	}
 }
 
 // startTask calls task on a new goroutine. The context of task outlasts a stop by timeouts.NoticeFlush, so that waiting
@@ -111,9 +132,7 @@ func (c *copier) startTask(task func(context.Context)) {
 
 // startCopy passes e to send on a new goroutine. If q has no room for e, the copy waits without its data, and build
 // returns it again when there is room. If too many wait like that, startCopy logs a warning.
-func (c *copier) startCopy(
-	q *copyQueue, e events.Event, build func(context.Context) (events.Event, bool), send func(context.Context, events.Event),
-) {
+func (c *copier) startCopy(q *copyQueue, e deadCopy, build func(context.Context) (deadCopy, bool), send func(context.Context, deadCopy)) {
 	size := min(int64(len(e.Data)+copyOverhead), maxPendingCopyBytes)
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -152,15 +171,17 @@ func (c *copier) runCopy(q *copyQueue, task copyTask) {
 }
 
 // publishCopy waits for a slot, and publishes a copy of a dead letter to dead_letter.topic.
-func (c *copier) publishCopy(ctx context.Context, e events.Event) {
+func (c *copier) publishCopy(ctx context.Context, e deadCopy) {
 	release, err := c.toTopic.slots.Acquire(ctx)
 	if err == nil {
 		defer release()
-		err = c.notifier.PublishEvent(ctx, e)
+		err = c.notifier.PublishEvent(ctx, e.Event)
 	}
 	if err != nil {
 		c.runLogger().Warn("a notice was not published", "topic", e.Topic, "type", e.Type, "err", err)
+		return
 	}
+	c.reportCopied(e)
 }
 
 // copiesToReceiver reports whether dead_letter.url has the same origin as the webhook's receiver.
@@ -182,11 +203,12 @@ func (s *spec) copyTarget() post.Target {
 }
 
 // postCopy posts a copy of a dead letter to dead_letter.url, with up to ten attempts. A stopping run doesn't retry.
-func (c *copier) postCopy(ctx context.Context, e events.Event) {
+func (c *copier) postCopy(ctx context.Context, e deadCopy) {
 	backoff := resources.Backoff{Initial: time.Second, Max: time.Minute}
 	for range 10 {
-		err := c.postOnce(ctx, e)
+		err := c.postOnce(ctx, e.Event)
 		if err == nil {
+			c.reportCopied(e)
 			return
 		}
 		c.runLogger().Warn("a copy of a dead letter was not accepted", "to", resources.RedactURL(c.target.URL), "err", c.tokens.Secrets.HideError(err))

@@ -89,13 +89,13 @@ func TestPendingCopiesAreBounded(t *testing.T) {
 	log := &logBuffer{}
 	runner := &Runner{logger: slog.New(slog.NewTextHandler(log, nil))}
 	c := newCopier(&scope{Runner: runner, ctx: t.Context(), claim: cluster.Claim{Held: t.Context()}, spec: &spec{}})
-	e := events.Event{Data: make([]byte, maxPendingCopyBytes/100-copyOverhead)}
+	e := deadCopy{Event: events.Event{Data: make([]byte, maxPendingCopyBytes/100-copyOverhead)}}
 	for _, test := range []struct{ started, sent int64 }{{150, 150}, {maxDeferredCopies + 150, maxDeferredCopies + 100}} {
 		var built, sent atomic.Int64
 		respond := make(chan struct{})
-		build := func(context.Context) (events.Event, bool) { built.Add(1); return e, true }
+		build := func(context.Context) (deadCopy, bool) { built.Add(1); return e, true }
 		for range test.started {
-			c.startCopy(&c.toURL, e, build, func(context.Context, events.Event) { <-respond; sent.Add(1) })
+			c.startCopy(&c.toURL, e, build, func(context.Context, deadCopy) { <-respond; sent.Add(1) })
 		}
 		close(respond)
 		c.group.Wait()

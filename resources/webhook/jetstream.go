@@ -3,6 +3,7 @@ package webhook
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/drm-cluster/drm/events"
@@ -18,6 +19,7 @@ const lastSurveyTimeout = 250 * time.Millisecond
 type streamReading struct {
 	stream     *natslog.Stream // nil for topics
 	surveyAt   time.Time       // when to survey the stream if the lane wants no events
+	fullErr    error           // set while dead letters keep the consumer at max_ack_pending
 	isStopping bool            // the last survey has started
 }
 
@@ -30,9 +32,13 @@ type checkpoints struct {
 // releaseAcks returns the refs that may be acknowledged now, and defers those after the stored position: excluded
 // events behind a queued one. A stream may delete what is acknowledged, which the next run would take for a loss.
 func (c *checkpoints) releaseAcks(refs []string) (released []string) {
+	lastRead := c.current.Consumed
+	if n := len(c.current.Read); n > 0 {
+		lastRead = c.current.Read[n-1]
+	}
 	isAhead := func(ref string) bool {
 		_, _, at, _ := events.ParseRef(ref)
-		return uint64(at.Rev) > c.stored.Consumed && uint64(at.Rev) <= c.current.Through
+		return uint64(at.Rev) > c.stored.Consumed && uint64(at.Rev) <= lastRead
 	}
 	for len(c.deferredAcks) > 0 && !isAhead(c.deferredAcks[0]) {
 		released, c.deferredAcks = append(released, c.deferredAcks[0]), c.deferredAcks[1:]
@@ -80,6 +86,14 @@ func (r *reader) adoptCheckpoint(res readResult) {
 	}
 	l.checkpoints.current, r.surveyAt = *c, c.SurveyAt
 	l.cursorDirty = l.cursorDirty || res.err != nil || len(res.events) == 0 && c.ShouldReplace(l.checkpoints.stored, r.isStopping)
+	for _, ref := range c.Deselected {
+		l.settleDeselected(ref, time.Now())
+	}
+	r.fullErr = nil
+	if c.FullAt > 0 && !c.KeepsAcked && len(l.deadLetters) > 0 && len(res.events)+len(l.queue)+len(l.active) == 0 {
+		r.fullErr = fmt.Errorf("new messages stay in the stream, because max_ack_pending (%d) is reached and dead letters are not "+
+			"acknowledged; see drm deliveries %s, then run drm replay or drm drop, or raise max_ack_pending", c.FullAt, r.claim.Key)
+	}
 	r.meter.Rates.SetStreamBacklog(r.claim.Key, c.Backlog)
 	r.startRemovals()
 }

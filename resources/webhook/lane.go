@@ -153,11 +153,24 @@ func (l *lane) isRedelivery(e events.Event) bool {
 		return false
 	}
 	ref := e.Ref()
-	queued := slices.ContainsFunc(l.queue, func(d *delivery) bool { return d.ref == ref })
-	if !queued && l.unsettled[ref] == nil && l.active[ref] == nil {
-		l.settled = append(l.settled, ref)
+	if !slices.ContainsFunc(l.queue, func(d *delivery) bool { return d.ref == ref }) {
+		l.queueAck(ref)
 	}
 	return true
+}
+
+// queueAck queues the acknowledgement of an event, unless the lane may still need it. That includes a dead letter, if
+// the stream would delete it.
+func (l *lane) queueAck(ref string) {
+	if l.unsettled[ref] == nil && l.active[ref] == nil && (!l.isDead(ref) || l.checkpoints.current.KeepsAcked) {
+		l.settled = append(l.settled, ref)
+	}
+}
+
+// isDead reports whether the event ref is a dead letter.
+func (l *lane) isDead(ref string) bool {
+	_, dead := l.firstAttempt[ref]
+	return dead
 }
 
 // enqueue appends e to the queue. It skips an event that is already active or unsettled, which happens when the log is
@@ -181,7 +194,7 @@ func (l *lane) recordAside(e events.Event) {
 
 // skip settles an event that is not to be delivered.
 func (l *lane) skip(e events.Event, now time.Time) {
-	l.settled = append(l.settled, e.Ref())
+	l.queueAck(e.Ref())
 	l.advancePast(e, now)
 }
 

@@ -92,7 +92,7 @@ func (lp *loop) lookUpInBackground(ask *state.Ask, all []candidate) bool {
 		select {
 		case lp.replays <- checkedReplay{ask, lp.spec.lookUp(lp.ctx, lp.source.Get, all)}:
 		case <-lp.ctx.Done(): // the request stays for the next holder
-		case <-lp.tests.abandoned:
+		case <-lp.abandoned:
 		}
 	})
 	return true

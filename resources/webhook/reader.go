@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -194,10 +195,11 @@ func (r *reader) routeEvent(e events.Event, now time.Time) {
 
 // err returns why the source can't be read at present, or nil. A disabled webhook doesn't need its source.
 func (r *reader) err() error {
-	if r.lastErr == nil || r.lane.disabled != nil {
+	err := cmp.Or(r.lastErr, r.fullErr)
+	if err == nil || r.lane.disabled != nil {
 		return nil
 	}
-	return fmt.Errorf("read events: %w", r.lastErr)
+	return fmt.Errorf("read events: %w", err)
 }
 
 // source is the log from which a webhook delivers: the cluster's topics, or a NATS stream (natslog.Stream). Origin,

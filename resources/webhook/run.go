@@ -32,6 +32,9 @@ type scope struct {
 	sender   *sender
 	tokens   *tokens.Cache
 	group    sync.WaitGroup // the run's goroutines, except the loop
+
+	copied    chan string   // the refs of a stream's dead letters whose copies were accepted
+	abandoned chan struct{} // closed when the loop no longer receives results
 }
 
 // runLogger returns a logger with the attributes that identify the run.
@@ -60,11 +63,12 @@ type loop struct {
 
 // newLoop returns a loop with an empty lane. The run uses the connection slots conns.
 func newLoop(sc *scope, conns *post.Places) *loop {
+	sc.copied, sc.abandoned = make(chan string), make(chan struct{})
 	lp := &loop{
 		scope: sc, admission: newAdmission(sc, conns), status: &statusReporter{scope: sc},
 		replays: make(chan checkedReplay),
 		results: make(chan attemptResult, sc.spec.Concurrency),
-		tests:   testEvents{results: make(chan finishedTest), abandoned: make(chan struct{})},
+		tests:   testEvents{results: make(chan finishedTest)},
 	}
 	lp.lane = newLane(sc.spec, &lp.admission.pacer, sc.claim.SpecRev, sc.claim.Epoch, lp.status.recordFate)
 	if topics, ok := sc.source.(*topicSource); ok {
@@ -100,7 +104,7 @@ func (lp *loop) run() error {
 	defer lp.admission.close()
 	defer lp.reader.adoptSkips() // removes the run from lazyCursors
 	defer lp.group.Wait()
-	defer close(lp.tests.abandoned)
+	defer close(lp.abandoned)
 	defer lp.writer.closeGates()
 	lp.asked, lp.status.lossCheckAt = lp.runState.Asked(), time.Now()
 	lp.reader.seek()
@@ -171,6 +175,10 @@ func (lp *loop) awaitInput(timeout <-chan time.Time, stopping bool) error {
 		lp.reader.flushSkips()
 	case name := <-lp.reader.consumers.removed:
 		lp.lane.queueDelete(name, "")
+	case ref := <-lp.copied:
+		if lp.lane.isDead(ref) { // otherwise an operator has replayed or dropped it
+			lp.lane.settled = append(lp.lane.settled, ref)
+		}
 	case err := <-lp.writer.results:
 		return lp.writer.finish(err)
 	case err := <-lp.writer.refusals:

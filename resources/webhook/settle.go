@@ -215,7 +215,7 @@ func (l *lane) drop(d *delivery, reason string, now time.Time) {
 
 // markSettled queues the acknowledgement of d, unblocks the next event with its ordering key, and reports its fate.
 func (l *lane) markSettled(d *delivery, fate string, now time.Time) {
-	l.settled = append(l.settled, d.ref)
+	l.queueAck(d.ref)
 	d.event = nil // frees memory; the event is read again if needed
 	l.removeFromKeyQueue(d, now)
 	l.onFate(fate, d)
@@ -266,8 +266,7 @@ func (l *lane) expireDeadLetters(now time.Time) (next time.Time) {
 			reason = "a dead letter beyond dead_letter.max"
 		}
 		l.deleteDeadLetter(oldest.ref)
-		l.writeNote(oldest.ref, note{State: Dropped, Since: now, Reason: reason})
-		l.onFate(resources.FateDropped, &delivery{ref: oldest.ref})
+		l.drop(&delivery{ref: oldest.ref}, reason, now)
 	}
 	return time.Time{}
 }

@@ -19,6 +19,7 @@
 //   - Every event is delivered, or is in the ledger with a reason: waiting, in doubt or dead. An event that is trimmed
 //     from the log before that is counted in the ledger as lost (loss.go, recorder.go, missed.go, gone.go).
 //   - No attempt, probe or copy is made of an event that the current spec doesn't select (withhold.go, lookup.go).
+//   - A stream that deletes acknowledged messages keeps a dead letter until it is delivered, dropped or copied.
 //   - Nothing is sent once the claim is lost. The epoch is sent as a fencing token in the header drm-fence, so that a
 //     receiver can refuse requests that a paused process still had in its buffers.
 //   - A webhook without events writes nothing, except the checkpoint of a stream in which other subjects have events,

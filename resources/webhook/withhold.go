@@ -24,6 +24,8 @@ var errWithheld = errors.New("withheld")
 var errInherited = fmt.Errorf("%w: %w; if the event is meant for this receiver, replay it by name or with --since, and otherwise drop it",
 	errWithheld, errOtherAccount)
 
+var errOtherSubject = newWithheldError("the source's subjects don't include the event's subject")
+
 // newWithheldError returns an errWithheld error with a cause and the remedy. The cause must not quote the event's data.
 func newWithheldError(cause string) error {
 	return fmt.Errorf("%w: %s; drop the event, or change the spec to select it and replay it", errWithheld, cause)
@@ -111,7 +113,7 @@ func (s *spec) readSelected(ctx context.Context, get func(context.Context, strin
 	}
 	e, err := get(ctx, c.ref)
 	if _, excluded := errors.AsType[subjectError](err); excluded {
-		return events.Event{}, newWithheldError("the source's subjects don't include the event's subject")
+		return events.Event{}, errOtherSubject
 	}
 	if err != nil {
 		return events.Event{}, fmt.Errorf("read event %s again: %w", c.ref, err)
@@ -187,12 +189,23 @@ func (l *lane) deadLetterUnfiltered(e events.Event, cause error, now time.Time) 
 		l.advancePast(e, now)
 		return
 	}
-	l.skip(e, now)
 	d.firstAttemptAt = l.deleteDeadLetter(d.ref)
 	if err := l.spec.checkContent(&e); err != nil {
 		l.putWithheld(d, err, now)
 	} else {
 		l.putEntry(d, deadDir, entry{Since: now, Reason: d.deadReason})
 	}
+	l.skip(e, now)
 	l.onFate(resources.FateDead, d)
+}
+
+// settleDeselected handles an unacknowledged message whose subject an edit has excluded. If the stream would delete it,
+// and the ledger has no record of it, it is withheld.
+func (l *lane) settleDeselected(ref string, now time.Time) {
+	_, hasNote := l.notes.byRef[ref]
+	if l.checkpoints.current.KeepsAcked || hasNote || l.isDead(ref) || l.unsettled[ref] != nil || l.active[ref] != nil {
+		l.queueAck(ref)
+		return
+	}
+	l.withhold(&delivery{ref: ref}, errOtherSubject, now)
 }

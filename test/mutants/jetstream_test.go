@@ -15,6 +15,11 @@ var jetStreamMutants = []mutant{
 		in:    "resources/natslog", test: "TestLossBetweenPullsIsReported", output: `want one loss`,
 	},
 	{
+		rule: "The only copy of a dead letter is not acknowledged.", broken: "a dead letter is acknowledged like any settled event",
+		edits: []edit{{"resources/webhook/lane.go", " && (!l.isDead(ref) || l.checkpoints.current.KeepsAcked)", ""}},
+		in:    "resources/webhook", test: "TestDeadLetterIsAcknowledgedWhenDropped", output: `want it kept`,
+	},
+	{
 		rule: "A webhook that is put again keeps its consumer.", broken: "the deletion doesn't check that the webhook is absent",
 		edits: []edit{{"resources/trim/jetstream.go", "t.checkGuards(ctx, op.If)", "t.checkGuards(ctx, op.If[:1])"}},
 		in:    "resources/trim", test: "TestWebhookThatIsPutAgainKeepsItsConsumer", output: `the consumers are`,

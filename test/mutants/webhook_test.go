@@ -174,7 +174,7 @@ var webhookMutants = []mutant{
 	},
 	{
 		rule: "An event is called delivered only if it was.", broken: "a dead letter that is displaced leaves no note",
-		edits: []edit{{"resources/webhook/settle.go", "\t\tl.writeNote(oldest.ref, note{State: Dropped, Since: now, Reason: reason})\n", "\t\t_ = reason\n"}},
+		edits: []edit{{"resources/webhook/settle.go", "l.drop(&delivery{ref: oldest.ref}, reason, now)", "_ = reason"}},
 		in:    "resources/webhook", test: "TestFindEvent", output: `bad1 is .*delivered`,
 	},
 	{

@@ -31,6 +31,13 @@ type Stream struct {
 	Read []uint64 `json:"-"`
 	// Backlog is the number of messages that the reader has not returned yet.
 	Backlog int `json:"-"`
+	// KeepsAcked means that the stream is known to keep acknowledged messages, unlike a work queue or an interest stream.
+	KeepsAcked bool `json:"-"`
+	// FullAt is the consumer's max_ack_pending, if this read has found that it holds back messages, and otherwise 0.
+	FullAt int `json:"-"`
+	// Deselected has the refs of unacknowledged messages whose subjects the reader no longer selects. The caller must
+	// settle them.
+	Deselected []string `json:"-"`
 	// SurveyAt is when the reader wants to look at the stream again.
 	SurveyAt time.Time `json:"-"`
 	// The stream's limits will soon pass a stored checkpoint whose Through is below StaleBelow, or whose Time is before
