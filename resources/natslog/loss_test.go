@@ -240,3 +240,32 @@ func TestHolesOfAMirrorAreNoLosses(t *testing.T) {
 		}
 	}
 }
+
+// A reader whose pull waits asks the server little, unless a message has arrived or the stream's limits may pass it.
+func TestQuietReaderSurveysRarely(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		fields string
+		limits jetstream.StreamConfig
+		delay  time.Duration
+	}{
+		"no limits":             {onlyEU, jetstream.StreamConfig{}, maxRest},
+		"max_age":               {onlyEU, jetstream.StreamConfig{MaxAge: time.Minute}, time.Minute / 4},
+		"max_msgs":              {"", jetstream.StreamConfig{MaxMsgs: 100}, maxRest},
+		"max_msgs and subjects": {onlyEU, jetstream.StreamConfig{MaxMsgs: 100}, maxSurveyDelay},
+	} {
+		r := newRigOn(t, natstest.Start(t))
+		test.limits.Name, test.limits.Subjects = "ORDERS", []string{"orders.>"}
+		if _, err := r.js.CreateStream(t.Context(), test.limits); err != nil {
+			t.Fatal(err)
+		}
+		s, began := r.open(test.fields), time.Now()
+		if r.poll(s, 10); s.nextSurveyAt().Before(began.Add(test.delay)) || time.Until(s.nextSurveyAt()) > test.delay {
+			t.Errorf("%s: the next survey is in %v; want %v", name, time.Until(s.nextSurveyAt()), test.delay)
+		}
+		r.publish("orders.eu", 0, 1)
+		if r.expectEvents(s, 0, 1); time.Until(s.nextSurveyAt()) > maxSurveyDelay {
+			t.Errorf("%s: after a message, the next survey is in %v; want at most %v", name, time.Until(s.nextSurveyAt()), maxSurveyDelay)
+		}
+	}
+}

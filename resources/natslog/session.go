@@ -32,7 +32,11 @@ type session struct {
 	pullEnd    uint64 // consumer sequence of the delivery that completes the pull
 	batch      jetstream.MessageBatch
 	cancelPull context.CancelFunc // cancels the pull of batch
+	restUntil  time.Time          // no survey is needed before, unless a message arrives
 }
+
+// isPulling reports whether a pull waits for more messages.
+func (s *session) isPulling() bool { return s.batch != nil && s.delivered < s.pullEnd }
 
 // lookupStream waits for the connection and fetches the stream's info.
 func (s *Stream) lookupStream(ctx context.Context) (*nats.Conn, jetstream.Stream, error) {
@@ -125,7 +129,7 @@ func (s *Stream) receive(ctx context.Context) error {
 	if err := s.drainPull(); err != nil || sess.batch == nil || len(s.received) > 0 {
 		return err
 	}
-	tick := time.NewTimer(min(s.consumerAckWait/3, time.Until(s.checkpoint.SurveyAt)))
+	tick := time.NewTimer(min(s.consumerAckWait/3, time.Until(s.nextSurveyAt())))
 	defer tick.Stop()
 	select {
 	case m, ok := <-sess.batch.Messages():

@@ -221,7 +221,7 @@ func (s *Stream) step(ctx context.Context, limit int) (hasSurveyed bool, err err
 	switch {
 	case s.session == nil:
 		return false, s.openSession(ctx)
-	case limit == 0 || s.session.batch != nil && !time.Now().Before(s.checkpoint.SurveyAt):
+	case limit == 0 || s.session.batch != nil && !time.Now().Before(s.nextSurveyAt()):
 		err := s.survey(ctx, false)
 		return s.session != nil, err
 	case s.last < s.catchUpTo:
@@ -275,7 +275,7 @@ func (s *Stream) processReceived() error {
 			s.catchUpTo = seq - 1
 			return nil
 		}
-		s.received[0] = nil
+		s.received[0], s.session.restUntil = nil, time.Time{}
 		s.received, s.session.delivered = s.received[1:], meta.Sequence.Consumer
 		stored := &message{Subject: m.Subject(), Seq: seq, header: m.Headers(), Data: m.Data(), Time: meta.Timestamp}
 		e := s.toEvent(stored)

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/drm-cluster/drm/internal/base/times"
 )
 
 // A survey looks at the stream without reading from it. It counts the backlog, finds losses, and moves the checkpoint
@@ -15,6 +17,8 @@ const (
 	// Surveys are a quarter of the stream's max_age apart, within these bounds. A session's first one follows after
 	// minSurveyDelay, which leaves the server time to refuse the pull.
 	minSurveyDelay, maxSurveyDelay = 500 * time.Millisecond, 5 * time.Second
+	// maxRest is the time until the next survey if a pull waits and receives nothing; see mayRest.
+	maxRest = time.Minute
 	// lossInterval is how long surveys look for no further loss after one. A stalled reader may lose messages all day.
 	lossInterval = 30 * time.Second
 )
@@ -26,11 +30,13 @@ func (s *Stream) survey(ctx context.Context, hasWaited bool) error {
 	if info == nil {
 		return err
 	}
-	c.SurveyAt = time.Now().Add(maxSurveyDelay)
+	delay := maxRest
 	if age := info.Config.MaxAge; age > 0 {
-		c.SurveyAt = time.Now().Add(min(max(age/4, minSurveyDelay), maxSurveyDelay))
+		delay = min(max(age/4, minSurveyDelay), maxRest)
 	}
-	if info.State.LastSeq <= c.Through && c.Expected == 0 {
+	c.SurveyAt = time.Now().Add(min(delay, maxSurveyDelay))
+	mayRest, isDrained := s.mayRest(info.Config), info.State.LastSeq <= c.Through
+	if isDrained && c.Expected == 0 && !mayRest {
 		s.pending, c.Time = 0, began
 		return nil
 	}
@@ -48,13 +54,16 @@ func (s *Stream) survey(ctx context.Context, hasWaited bool) error {
 	if isFull(consumer) && s.pending > 0 {
 		c.FullAt = consumer.Config.MaxAckPending
 	}
-	isPulling := hasWaited || s.session.batch != nil && s.session.delivered < s.session.pullEnd
+	isPulling := hasWaited || s.session.isPulling()
 	switch {
 	case len(s.received) > 0 || isPulling && consumer.Delivered.Consumer > s.session.delivered:
 		return nil // deliveries are on their way
 	case isPulling && !consumer.Paused && !isFull(consumer): // the pull would have received a message before its deletion
-		if s.isFiltered() && s.pending == 0 && c.Expected == 0 {
+		if (s.isFiltered() || isDrained) && s.pending == 0 && c.Expected == 0 {
 			c.Through, c.Time = max(c.Through, info.State.LastSeq), began
+			if mayRest {
+				s.session.restUntil = time.Now().Add(delay)
+			}
 			return nil
 		}
 	case time.Since(s.lostAt) < lossInterval:
@@ -63,6 +72,17 @@ func (s *Stream) survey(ctx context.Context, hasWaited bool) error {
 		s.accountForStart(info)
 	}
 	return s.lookAhead(ctx, info.State.LastSeq, began)
+}
+
+// mayRest reports whether surveys may become rare, because a pull waits for the next message. Under a limit of size,
+// other subjects may move the start of the stream past a filtered reader's checkpoint at any time.
+func (s *Stream) mayRest(limits jetstream.StreamConfig) bool {
+	return s.session.isPulling() && (!s.isFiltered() || limits.MaxMsgs <= 0 && limits.MaxBytes <= 0)
+}
+
+// nextSurveyAt returns when the reader interrupts a pull for a survey.
+func (s *Stream) nextSurveyAt() time.Time {
+	return times.Later(s.checkpoint.SurveyAt, s.session.restUntil)
 }
 
 // isFull reports whether max_ack_pending keeps a consumer from delivering new messages, even to a waiting pull.
