@@ -43,7 +43,7 @@ func (w *writer) admitAhead(d *delivery, now time.Time) bool {
 // deferredUntil returns until when the next transaction may wait for requests that are connecting, or for more events
 // that are sent ahead, or zero if it may not wait. Intents, failures and answers to operators wait only for the former.
 func (w *writer) deferredUntil() time.Time {
-	if w.numConnecting > 0 && !w.pending.connectBy.IsZero() {
+	if w.numConnecting > 0 && !w.pending.connectBy.IsZero() && !w.pending.isLate {
 		if len(w.pending.intents) == 0 { // no intent slot is idle meanwhile
 			return w.pending.connectBy.Add(min(w.lastDuration, maxBatchDelay))
 		}

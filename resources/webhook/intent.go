@@ -33,11 +33,12 @@ var errStopped = errors.New("the webhook stopped before the event was sent")
 // intentGate holds the request of one attempt back until its intent is stored. The request's goroutine calls its
 // methods, and the writer closes stored.
 type intentGate struct {
-	delivery  *delivery
-	ctx       context.Context // ends when the run stores no more intents
-	slots     limit.Slots
-	connected chan<- *intentGate // to the loop
-	stored    chan struct{}
+	delivery   *delivery
+	ctx        context.Context // ends when the run stores no more intents
+	slots      limit.Slots
+	connected  chan<- *intentGate // to the loop
+	stored     chan struct{}
+	admittedAt time.Time
 
 	releaseSlot func()        // nil until the gate has a slot; any goroutine may call it repeatedly
 	endWrite    func()        // nil until the gate is open

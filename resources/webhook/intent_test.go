@@ -169,3 +169,15 @@ func TestOnlyOutcomesWaitLongerForConnectingRequests(t *testing.T) {
 		t.Errorf("with an intent, the write waits for %v, want %v", got, connectDelay)
 	}
 }
+
+// A receiver that serves one connection at a time lets a request connect only when the one before it has ended.
+func TestLateIntentWaitsForNoNewerRequest(t *testing.T) {
+	now := time.Now()
+	w := &writer{scope: &scope{Runner: &Runner{}}, lane: &lane{}}
+	late := w.newGate(&delivery{}, now)
+	w.startedAt, w.pending = now.Add(time.Millisecond), batch{} // the write for the request before it
+	w.newGate(&delivery{}, now.Add(2*time.Millisecond))
+	if w.addIntent(late); !w.deferredUntil().IsZero() {
+		t.Errorf("the write waits for %v, want no wait", w.deferredUntil().Sub(now))
+	}
+}

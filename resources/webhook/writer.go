@@ -58,6 +58,9 @@ type batch struct {
 	numAhead  int       // attempts that were started without an intent
 	dueAt     time.Time // when to write, if there are such attempts
 	connectBy time.Time // until when to wait for requests that are connecting
+	// isLate means that one of the requests has missed a write while it connected. It doesn't wait for newer ones, which
+	// a receiver that serves one connection at a time accepts only after it.
+	isLate bool
 }
 
 func newWriter(sc *scope, l *lane) *writer {
@@ -73,7 +76,7 @@ func (w *writer) newGate(d *delivery, now time.Time) *intentGate {
 	if w.pending.connectBy.IsZero() {
 		w.pending.connectBy = now.Add(connectDelay)
 	}
-	return &intentGate{delivery: d, ctx: w.gateCtx, slots: w.intents, connected: w.connected, stored: make(chan struct{})}
+	return &intentGate{delivery: d, ctx: w.gateCtx, slots: w.intents, connected: w.connected, stored: make(chan struct{}), admittedAt: now}
 }
 
 // addIntent adds the intent of a connected request to the next transaction. finish opens the gate.
@@ -81,6 +84,7 @@ func (w *writer) addIntent(g *intentGate) {
 	w.numConnecting--
 	w.lane.addIntent(g.delivery)
 	w.pending.intents = append(w.pending.intents, g)
+	w.pending.isLate = w.pending.isLate || g.admittedAt.Before(w.startedAt)
 }
 
 // countUnsent returns the number of requests that are connecting, or waiting for their intents.
