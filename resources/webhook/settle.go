@@ -24,7 +24,9 @@ func (l *lane) finishAttempt(d *delivery, o outcome, now time.Time) {
 	l.updatePacer(o, now)
 	l.recordAttempt(d, o, now)
 	l.applyOutcome(d, o, now)
-	l.disableIfFailing(now)
+	if limit := time.Duration(l.spec.Disable.FailingFor); l.disabled == nil && limit > 0 && l.pacer.failedFor >= limit {
+		l.disable(fmt.Sprintf("nothing was delivered since %s: %v", l.pacer.failingSince.UTC().Format(time.RFC3339), l.lastErr), now)
+	}
 }
 
 // updatePacer records an outcome in the pacer, and moves the retries forward if it ends an outage.
@@ -37,13 +39,6 @@ func (l *lane) updatePacer(o outcome, now time.Time) {
 	}
 	if before.inOutage && !l.pacer.inOutage {
 		l.expediteRetries(&before, now)
-	}
-}
-
-// disableIfFailing disables a webhook that has been failing for disable.failing_for.
-func (l *lane) disableIfFailing(now time.Time) {
-	if limit := time.Duration(l.spec.Disable.FailingFor); l.disabled == nil && limit > 0 && l.pacer.failedFor >= limit {
-		l.disable(fmt.Sprintf("nothing was delivered since %s: %v", l.pacer.failingSince.UTC().Format(time.RFC3339), l.lastErr), now)
 	}
 }
 
