@@ -8,6 +8,7 @@ ignore (
 	./test/offered/447d8bf
 	./test/offered/698f37b
 	./test/offered/69f4c37
+	./test/offered/cbef05a
 	./test/offered/fab449e
 )
 

@@ -92,7 +92,7 @@ var releasedLinks = map[string]string{
 		drmmessagesdropped drmnodeailing drmnodefenced drmnodegone drmnoderestarting drmnoterm drmreceiverfailing
 		drmresourcefailing drmresourcesunowned drmrunnerfailing drmschedulefailed drmschedulenotrunning
 		drmschedulesunknown drmunownedgrows drmunreadableresources drmviewdiffers drmwebhookdisabled
-		drmworkercrashlooping`,
+		drmworkercrashlooping drmetcdconnectionsrefused drmetcdmemberlost`,
 	// These sections were once on one page, to which others may have linked.
 	"docs/kinds/README.md": `
 		writing-a-spec output-sinks-and-format-raw delivery-order expressions filter-and-transform items-and-id

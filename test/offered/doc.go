@@ -12,7 +12,7 @@
 //	                     the library, and resources owned by "drm apply"; since 0.3 also an access token, a rotated
 //	                     refresh token, a cursor saved through "drm work", and a schedule's record; since 0.4 also
 //	                     the rows seen in a CSV file, and the schedule's pause and history; since 0.5 also the marker
-//	                     of a job with --once-in
+//	                     of a job with --once-in; since 0.6 the event with the reserved ID has no lease
 //
 // The tests run the current drm against these files. Never edit a release's directory: a failure here means that users'
 // programs or data would break.

@@ -95,6 +95,10 @@ func (c recordedCluster) storeOperations() {
 	c.awaitOutput(`pings`, "get", "websocket/plain")
 	c.runCommand("apply", "--file", writeSpecFiles(c.t, "filed-1", "filed-2", "filed-3"))
 	c.runCommand("publish", "invoices", "--id", "i-1", "--data", "1")
+	events, err := c.Client.Get(c.t.Context(), c.Prefix+"topics/invoices/i-1")
+	if must(c.t, err); events.Kvs[0].Lease != 0 {
+		c.t.Fatal("want an event in the format event/3, got one with a lease")
+	}
 	c.runCommand("cordon", "n9", "--force", "--reason", "kept back")
 }
 
