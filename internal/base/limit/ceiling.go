@@ -3,6 +3,7 @@ package limit
 import (
 	"context"
 	"slices"
+	"strconv"
 	"sync"
 )
 
@@ -94,6 +95,18 @@ func (c *Ceilings) Acquire(ctx context.Context, name string) (release func(), er
 		release()
 		return nil, context.Cause(ctx)
 	}
+}
+
+// AcquireOf is Acquire for a group of size slots, whose only members are the callers with the same name and size.
+func (c *Ceilings) AcquireOf(ctx context.Context, name string, size int) (release func(), err error) {
+	name = strconv.Itoa(size) + " of " + name
+	leave := c.Join(name, 0, size)
+	releaseSlot, err := c.Acquire(ctx, name)
+	if err != nil {
+		leave()
+		return nil, err
+	}
+	return sync.OnceFunc(func() { releaseSlot(); leave() }), nil
 }
 
 // admitWaiters grants the free slots in order of arrival. The caller holds Ceilings.mu.

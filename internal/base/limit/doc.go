@@ -10,7 +10,7 @@
 //	a server that says so   Cooldowns       no attempts of an account, or single ones for a whole host
 //	the node's renewals     Brake           no starts or logins, and one slot of the Processor, until they have caught up
 //	etcd                    Batcher         a few requests, which concurrent callers share
-//	anything, fixed limit   Slots, Groups   a constant
+//	anything, fixed limit   Slots           a constant
 //	a group of fixed limits Ceilings        the highest of them
 //
 // A Timeout doesn't count the time for which its work waits for the Processor or a server. Queue is the queue on which

@@ -3,7 +3,6 @@ package limit
 // Shared holds the limits that all kinds of a node share. resources.Budgets, which every kind is given, embeds it. It
 // has no exported fields or methods, because those would become part of that released type.
 type Shared struct {
-	groups    Groups
 	ceilings  Ceilings
 	cooldowns Cooldowns
 }
@@ -12,9 +11,6 @@ type Shared struct {
 type Owner interface{ findShared() *Shared }
 
 func (s *Shared) findShared() *Shared { return s }
-
-// FindGroups returns the node's Groups.
-func FindGroups(o Owner) *Groups { return &o.findShared().groups }
 
 // FindCeilings returns the node's Ceilings.
 func FindCeilings(o Owner) *Ceilings { return &o.findShared().ceilings }

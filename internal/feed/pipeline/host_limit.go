@@ -65,16 +65,16 @@ func (l HostLimit) Await(ctx context.Context, budgets *resources.Budgets, meter 
 	if l.Concurrency == 0 {
 		return func() {}, l.awaitRate(ctx, budgets, own)
 	}
-	groups, ceilings := limit.FindGroups(budgets), limit.FindCeilings(budgets)
+	ceilings := limit.FindCeilings(budgets)
 	held, next := &heldSlots{meter: meter}, &heldSlots{meter: meter}
 	if isRetry {
-		held.add(func() (func(), error) { return groups.Acquire(ctx, nameRetries(own), (l.Concurrency+1)/2) })
+		held.add(func() (func(), error) { return ceilings.AcquireOf(ctx, nameRetries(own), (l.Concurrency+1)/2) })
 		held.add(func() (func(), error) { return ceilings.Acquire(ctx, nameRetries(ceiling)) })
 	}
-	held.add(func() (func(), error) { return groups.Acquire(ctx, own, l.Concurrency) })
+	held.add(func() (func(), error) { return ceilings.AcquireOf(ctx, own, l.Concurrency) })
 	if held.err == nil && l.Rate != (resources.Rate{}) {
 		// Only one request may be between the rate and the ceiling. Those that gathered there would start together.
-		next.add(func() (func(), error) { return groups.Acquire(ctx, "next of "+own, 1) })
+		next.add(func() (func(), error) { return ceilings.AcquireOf(ctx, "next of "+own, 1) })
 		defer next.release()
 		if held.err = next.err; held.err == nil {
 			held.err = l.awaitRate(ctx, budgets, own)
