@@ -103,12 +103,12 @@ type Feed struct {
 
 	replays                    atomic.Bool
 	discarded                  atomic.Int32
-	queued, settled, abandoned atomic.Uint64 // positions
-	overflowedAt               atomic.Uint64 // the first unsettled position when the full buffer last dropped a message
-	readLag                    *readLag      // nil unless the feed has no buffer, and may be unable to replay
-	lastLost                   uint64        // a position; used only by the buffer's delivery
-	findings                   findings      // see rules.go
-	blockLoggedAt              *time.Time    // guarded by the buffer's mutex
+	queued, settled, abandoned atomic.Uint64           // positions
+	overflowedAt               atomic.Uint64           // the first unsettled position when the full buffer last dropped a message
+	readLag                    atomic.Pointer[readLag] // nil while the connection has caught up
+	lastLost                   uint64                  // a position; used only by the buffer's delivery
+	findings                   findings                // see rules.go
+	blockLoggedAt              *time.Time              // guarded by the buffer's mutex
 }
 
 // Open returns the Feed of a run with the context ctx. The caller must close it.
@@ -127,9 +127,7 @@ func (k *Kind) Open(ctx context.Context, c cluster.Claim, config Config) *Feed {
 	f.status.report = c.Report
 	f.Tokens.OnCheck, f.Tokens.Rules = f.status.showRefresh, config.Rules
 	if config.Buffer == nil {
-		if c.Held = f.extendForGrace(c.Held); config.IsReplaySure != nil {
-			f.readLag = &readLag{}
-		}
+		c.Held = f.extendForGrace(c.Held)
 	}
 	f.deliveryCtx = c.Held
 	f.buffer.Open(k.Sinks, config.Sink, config.Buffer, c, (*owner)(f))
@@ -194,7 +192,9 @@ func (f *Feed) Push(i *Item) error {
 		f.observer.AddItem(i.ID, i.Data)
 	}
 	f.queued.Add(1)
-	f.readLag.recordItem(i)
+	if f.config.Buffer == nil && !i.Since.IsZero() { // only a connection that has caught up gives its items a start
+		f.readLag.Store(nil)
+	}
 	return f.buffer.Push(f.ctx, *i)
 }
 
@@ -215,8 +215,9 @@ func (f *Feed) CountLoss(reason string, n int, cause error) {
 // rejected the last messages. Only a later message can show whether they are bad or the sink is, so the source should
 // then read on, without storing its position or confirming it to the server. The error is the cause of the run's end.
 func (f *Feed) Flush() error {
-	f.readLag.setFlushing(true)
-	defer f.readLag.setFlushing(false)
+	if !f.replays.Load() {
+		defer f.trackReadLag()()
+	}
 	return f.buffer.Flush()
 }
 

@@ -2,7 +2,6 @@ package pipeline
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/drm-cluster/drm/internal/base/stall"
@@ -19,7 +18,7 @@ func (o *owner) DescribeBacklog() stall.Backlog {
 		Queued: o.queued.Load(), Settled: settled,
 		Replayable:    replays && (o.config.IsReplaySure == nil || o.config.IsReplaySure()),
 		Overflows:     o.overflowedAt.Load() > settled,
-		Unread:        !replays && o.readLag.isBehind(),
+		Unread:        !replays && o.readLag.Load().isBehind(),
 		Disconnected:  isOpen != nil && !(*isOpen)(),
 		HadBadMessage: o.abandoned.Load() > 0,
 	}
@@ -42,46 +41,21 @@ const (
 	idleWait = 250 * time.Millisecond
 )
 
-// readLag tracks whether messages have piled up in the connection of one feed without a buffer. Such a feed doesn't
-// read during Flush, so after a sink's outage most of its backlog is in the connection. A nil *readLag is never behind.
-type readLag struct {
-	mu        sync.Mutex
-	changedAt time.Time // when the last Flush began or ended
-	flushing  bool
-	behind    bool // at changedAt
-}
+// readLag is the time in which messages have piled up in the connection of a feed without a buffer. Such a feed doesn't
+// read during Flush, so after a sink's outage most of its backlog is in the connection.
+type readLag struct{ from, until time.Time } // until is zero during a Flush
 
-// setFlushing records the start or the end of a Flush.
-func (l *readLag) setFlushing(flushing bool) {
-	if l != nil {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.behind = l.isBehindLocked()
-		l.flushing, l.changedAt = flushing, time.Now()
-	}
-}
-
-// recordItem records a queued item. Only a connection that has caught up gives its items a start; see Watermark.
-func (l *readLag) recordItem(i *Item) {
-	if l != nil && !i.Since.IsZero() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.behind = false
-	}
-}
-
+// isBehind reports whether that time is now. l may be nil.
 func (l *readLag) isBehind() bool {
-	if l == nil {
-		return false
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.isBehindLocked()
+	return l != nil && time.Now().After(l.from) && (l.until.IsZero() || time.Now().Before(l.until))
 }
 
-func (l *readLag) isBehindLocked() bool {
-	if l.flushing {
-		return l.behind || time.Since(l.changedAt) > longFlush
+// trackReadLag records the start of a Flush, and returns the function that records its end.
+func (f *Feed) trackReadLag() (end func()) {
+	from := time.Now().Add(longFlush)
+	if last := f.readLag.Load(); last.isBehind() {
+		from = last.from
 	}
-	return l.behind && time.Since(l.changedAt) < idleWait
+	f.readLag.Store(&readLag{from: from})
+	return func() { f.readLag.Store(&readLag{from, time.Now().Add(idleWait)}) }
 }
