@@ -14,19 +14,11 @@ const budgetCheckInterval = time.Second
 var errOverBudget = fmt.Errorf("%w; this node's buffers have used up their memory, and this is one of the largest; "+
 	"repair the sink, or raise the node's memory limit and any GOMEMLIMIT", ErrFull)
 
-// budgetUser is an Owner that knows of the memory.Budget. Its methods are called with the Buffer locked.
-type budgetUser[T any] interface {
-	// MeasureMemory returns the bytes on the heap that a queued item keeps alive, which may be many times Owner.Size.
-	MeasureMemory(*T) int
-	// DroppedOverBudget takes the place of Owner.Dropped for a message that the spec's limits would have admitted.
-	DroppedOverBudget(cause error)
-}
-
 // measureCost returns the memory of a queued item. Its element counts twice, because the queue grows by doubling.
 func (b *Buffer[T]) measureCost(item *T) int64 {
 	inQueue := int64(2 * unsafe.Sizeof(element[T]{}))
-	if u, ok := b.owner.(budgetUser[T]); ok {
-		return inQueue + int64(u.MeasureMemory(item))
+	if a, ok := b.owner.(accountant[T]); ok {
+		return inQueue + int64(a.MeasureMemory(item))
 	}
 	return inQueue + int64(b.owner.Size(item))
 }

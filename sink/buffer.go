@@ -9,6 +9,7 @@ import (
 	"github.com/drm-cluster/drm/cluster"
 	"github.com/drm-cluster/drm/internal/base/footprint"
 	"github.com/drm-cluster/drm/internal/base/limit"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/internal/feed/sample"
 	"github.com/drm-cluster/drm/resources"
@@ -56,8 +57,13 @@ type accountant[T any] interface {
 	// MayBlock reports whether Owner.Sent may block. If not, Origin, Fill and Sent may be called with the Buffer locked,
 	// and Fill more than once for an item, which it must not skip.
 	MayBlock() bool
-	// CanReplay reports whether the source sends undelivered messages again to the next run. It must not block.
-	CanReplay() bool
+	// MeasureMemory returns the bytes on the heap that a queued item keeps alive, which may be many times Owner.Size.
+	// Like the following methods, it is called with the Buffer locked.
+	MeasureMemory(*T) int
+	// DroppedOverBudget takes the place of Owner.Dropped for a message that the spec's limits would have admitted.
+	DroppedOverBudget(cause error)
+	// DescribeBacklog returns the facts by which an optional move is judged.
+	DescribeBacklog() stall.Backlog
 }
 
 // Buffer queues messages between a connection and the sink of one resource, so that reading continues while the sink is
@@ -134,7 +140,9 @@ func (b *Buffer[T]) Open(set *Set, to Spec, spec *BufferSpec, c cluster.Claim, o
 		to = Spec{&sampleSpec{targetSpec: to.resolved(), run: run}}
 	}
 	b.Sink = set.Open(to, b.recordAttempt)
-	b.guardMoves()
+	if _, ok := owner.(accountant[T]); ok {
+		stall.FindGuard(b.held).SetJudge(b.judgeMove)
+	}
 }
 
 // Note queues a gap. A gap always fits, because adjacent gaps are merged.

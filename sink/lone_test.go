@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/drm-cluster/drm/cluster"
+	"github.com/drm-cluster/drm/internal/base/stall"
 	"github.com/drm-cluster/drm/internal/base/timeouts"
 	"github.com/drm-cluster/drm/resources"
 	"github.com/drm-cluster/drm/test/clocked"
@@ -38,13 +39,15 @@ func openSlowFeed(t *testing.T, set *Set, to string) *slowFeed {
 	return f
 }
 
-func (f *slowFeed) Sent(seq uint64)         { f.sent.Store(seq); f.settled <- seq }
-func (f *slowFeed) MayBlock() bool          { return cap(f.settled) == 0 }
-func (f *slowFeed) CanReplay() bool         { return false }
-func (f *slowFeed) Since(*string) time.Time { return time.Unix(1, 0) }
-func (f *slowFeed) Lost(_, _ uint64)        {}
-func (f *slowFeed) Abandoned(*RefusedError) {}
-func (f *slowFeed) DeadLettered(error)      {}
+func (f *slowFeed) Sent(seq uint64)                { f.sent.Store(seq); f.settled <- seq }
+func (f *slowFeed) MayBlock() bool                 { return cap(f.settled) == 0 }
+func (f *slowFeed) MeasureMemory(s *string) int    { return len(*s) }
+func (f *slowFeed) DroppedOverBudget(error)        {}
+func (f *slowFeed) DescribeBacklog() stall.Backlog { return stall.Backlog{} }
+func (f *slowFeed) Since(*string) time.Time        { return time.Unix(1, 0) }
+func (f *slowFeed) Lost(_, _ uint64)               {}
+func (f *slowFeed) Abandoned(*RefusedError)        {}
+func (f *slowFeed) DeadLettered(error)             {}
 
 func (f *slowFeed) push(messages ...string) {
 	for _, m := range messages {

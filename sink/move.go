@@ -23,12 +23,6 @@ const (
 	staysForBacklog = "a move would discard messages that wait for the sink, and drm drain gives them up"
 )
 
-// backlogOwner is an Owner whose Buffer decides about optional moves.
-type backlogOwner interface {
-	// DescribeBacklog is called with the Buffer locked.
-	DescribeBacklog() stall.Backlog
-}
-
 // sinkTest is the state of a feed when the test of its sink began.
 type sinkTest struct {
 	stall.Backlog
@@ -36,19 +30,10 @@ type sinkTest struct {
 	busySince time.Time // when the sink began the batch that it had then, or began
 }
 
-// guardMoves makes the run's node ask judgeMove before each optional move.
-func (b *Buffer[T]) guardMoves() {
-	if _, ok := b.owner.(backlogOwner); ok {
-		if guard := stall.FindGuard(b.held); guard != nil {
-			guard.SetJudge(b.judgeMove)
-		}
-	}
-}
-
 // describeBacklog returns the owner's backlog, or the zero value. The caller holds b.mu.
 func (b *Buffer[T]) describeBacklog() stall.Backlog {
-	if o, ok := b.owner.(backlogOwner); ok {
-		return o.DescribeBacklog()
+	if a, ok := b.owner.(accountant[T]); ok {
+		return a.DescribeBacklog()
 	}
 	return stall.Backlog{}
 }
@@ -109,7 +94,7 @@ func (b *Buffer[T]) mayDiscard(backlog stall.Backlog) bool {
 		return b.outage != nil && b.outage.unanswered.HasBegun() && b.outage.unanswered.HasLasted(d)
 	}
 	switch sink := b.Sink.spec; {
-	case backlog.Overflows, b.isCutOff(), sink.OnError == errorDrop && isSilentFor(time.Duration(sink.Retry.GiveUp)):
+	case backlog.Overflows, b.isCutOff() && !backlog.CanWait, sink.OnError == errorDrop && isSilentFor(time.Duration(sink.Retry.GiveUp)):
 		return true
 	case b.spec != nil:
 		return backlog.Replayable
@@ -118,7 +103,7 @@ func (b *Buffer[T]) mayDiscard(backlog stall.Backlog) bool {
 	}
 	// A poll without a cursor makes no request while it waits. Either its server still lists the items, or the poll is
 	// missing later ones.
-	return backlog.Replayable || b.canSourceWait() && isSilentFor(stall.TrialAfter)
+	return backlog.Replayable || backlog.CanWait && isSilentFor(stall.TrialAfter)
 }
 
 // holdsMessages reports whether a stop without a flush may discard a message. The caller holds b.mu.

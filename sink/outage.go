@@ -110,10 +110,10 @@ func (b *Buffer[T]) checkOutage() {
 }
 
 // isCutOff reports whether the sink fails, and the source has had no connection for longer than a reconnect takes. The
-// feed is then losing every new message. The caller holds b.mu.
+// caller holds b.mu.
 func (b *Buffer[T]) isCutOff() bool {
 	o := b.outage
-	return o != nil && !o.disconnectedAt.IsZero() && time.Since(o.disconnectedAt) >= stall.TrialAfter && b.isSinkFailing() && !b.canSourceWait()
+	return o != nil && !o.disconnectedAt.IsZero() && time.Since(o.disconnectedAt) >= stall.TrialAfter && b.isSinkFailing()
 }
 
 // recordRefusal lets the next checkOutage add the reason for the verdict Stay to the sink's error. The caller holds b.mu.
@@ -136,12 +136,6 @@ func (b *Buffer[T]) explainStay() string {
 	return ""
 }
 
-// canSourceWait reports whether the feed has no buffer, and its source sends undelivered messages again to the next run.
-func (b *Buffer[T]) canSourceWait() bool {
-	a, ok := b.owner.(accountant[T])
-	return b.spec == nil && ok && a.CanReplay()
-}
-
 // describeOutage returns the sink's error as the node needs it to decide on a trial or a retry, or nil if the sink may
 // not be at fault. The caller holds b.mu.
 func (b *Buffer[T]) describeOutage(err error) error {
@@ -155,7 +149,7 @@ func (b *Buffer[T]) describeOutage(err error) error {
 		return nil
 	}
 	o.reported = stall.Error{Err: err, Unanswered: o.unanswered}
-	if !b.canSourceWait() {
+	if !b.describeBacklog().CanWait {
 		o.reported.Retry = b.Sink.retries.retryNow
 	}
 	return new(o.reported)

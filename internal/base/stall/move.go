@@ -23,8 +23,12 @@ const MaxFlush = time.Minute
 // StayPrefix precedes the reason for the verdict Stay in a run's error, from which drm rebalance reads it.
 const StayPrefix = "the feed stays on this node: "
 
-// SetJudge sets the function that JudgeMove calls. The function must not block.
-func (g *Guard) SetJudge(judge func() Verdict) { g.judge.Store(&judge) }
+// SetJudge sets the function that JudgeMove calls. The function must not block. g may be nil.
+func (g *Guard) SetJudge(judge func() Verdict) {
+	if g != nil {
+		g.judge.Store(&judge)
+	}
+}
 
 // JudgeMove returns whether the run may make an optional move now.
 func (g *Guard) JudgeMove() Verdict {
@@ -58,6 +62,7 @@ func (g *Guard) FindFlushEnd() <-chan struct{} {
 // Backlog is what a feed knows about its undelivered messages. Its buffer derives the Verdict from that.
 type Backlog struct {
 	Queued, Settled uint64 // positions; they are equal if the sink has everything
+	CanWait         bool   // the feed has no buffer, and its source usually sends the unsettled messages again
 	Replayable      bool   // the source surely sends the unsettled messages again
 	Overflows       bool   // the full buffer has dropped a message, and the sink has accepted none since
 	Unread          bool   // more messages wait in a connection that can't replay

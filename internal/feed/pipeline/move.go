@@ -15,7 +15,7 @@ func (f *Feed) WatchConnection(isOpen func() bool) { f.isOpen.Store(&isOpen) }
 func (o *owner) DescribeBacklog() stall.Backlog {
 	settled, replays, isOpen := o.settled.Load(), o.replays.Load(), o.isOpen.Load()
 	return stall.Backlog{
-		Queued: o.queued.Load(), Settled: settled,
+		Queued: o.queued.Load(), Settled: settled, CanWait: replays && o.config.Buffer == nil,
 		Replayable:    replays && (o.config.IsReplaySure == nil || o.config.IsReplaySure()),
 		Overflows:     o.overflowedAt.Load() > settled,
 		Unread:        !replays && o.readLag.Load().isBehind(),

@@ -133,9 +133,6 @@ func (o *owner) Sent(position uint64) {
 // MayBlock reports whether Sent may block, which it does while it writes an acknowledgement.
 func (o *owner) MayBlock() bool { return o.config.Acks != nil }
 
-// CanReplay reports whether the source sends unsettled messages again.
-func (o *owner) CanReplay() bool { return o.replays.Load() }
-
 // Lost discards the acknowledgements of messages that will never reach the sink.
 func (o *owner) Lost(first, last uint64) {
 	o.lastLost = last
