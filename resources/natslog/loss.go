@@ -14,6 +14,7 @@ type lossError struct {
 	gap    events.GapError
 	stream string
 	known  int // how many are certainly lost
+	count  int // the same, if the reader is unfiltered, and so knows of every one
 }
 
 func (e *lossError) Error() string {
@@ -27,11 +28,8 @@ func (e *lossError) Error() string {
 
 func (e *lossError) Unwrap() error { return &e.gap }
 
-// countedLossError is the lossError of an unfiltered reader, which knows every message that it has lost.
-type countedLossError struct{ *lossError }
-
-// CountLost returns the number of lost messages.
-func (e countedLossError) CountLost() int { return e.known }
+// CountLost returns the number of lost messages, or 0 if that is unknown.
+func (e *lossError) CountLost() int { return e.count }
 
 // recordLoss starts the pending loss at from, or extends it, so that it ends at to.
 func (s *Stream) recordLoss(from, to uint64, known int) {
@@ -46,10 +44,10 @@ func (s *Stream) recordLoss(from, to uint64, known int) {
 func (s *Stream) takeLoss() error {
 	loss := s.loss
 	s.loss, s.lostAt = nil, time.Now()
-	if s.isFiltered() {
-		return loss
+	if !s.isFiltered() {
+		loss.count = loss.known
 	}
-	return countedLossError{loss}
+	return loss
 }
 
 // isFiltered reports whether the reader selects subjects or reads a mirror, so that a skipped sequence proves no loss.

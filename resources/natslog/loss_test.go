@@ -61,7 +61,7 @@ func (r *rig) poll(s *Stream, limit int) (losses []int) {
 			return losses
 		case !errors.Is(err, events.ErrGap):
 			r.t.Fatal(err)
-		case errors.As(err, &counted):
+		case errors.As(err, &counted) && counted.CountLost() > 0:
 			losses = append(losses, counted.CountLost())
 		default:
 			losses = append(losses, -1)

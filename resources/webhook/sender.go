@@ -92,23 +92,16 @@ func (s *sender) send(ctx context.Context, e events.Event, n int, epoch int64, b
 	if bad, ok := errors.AsType[eventError](err); ok {
 		return outcome{verdict: unsendable, err: bad}
 	}
-	if err != nil {
-		return classifyError(ctx, signatures.HideError(err))
+	if failed, ok := errors.AsType[*post.Error](err); ok && failed.Sent { // the receiver may have the complete request
+		return outcome{verdict: inDoubt, err: signatures.HideError(err), hungUp: ctx.Err() == nil}
+	} else if err != nil {
+		return outcome{verdict: notSent, err: signatures.HideError(err)}
 	}
 	o := s.classifyResponse(response)
 	if o.err != nil || n == 0 {
 		o.err, o.body = signatures.HideError(o.err), s.excerptBody(response.Body, signatures)
 	}
 	return o
-}
-
-// classifyError converts the error of a request under ctx to an outcome. That is in doubt only if the receiver may have
-// the complete request.
-func classifyError(ctx context.Context, err error) outcome {
-	if failed, ok := errors.AsType[*post.Error](err); ok && failed.Sent {
-		return outcome{verdict: inDoubt, err: err, hungUp: ctx.Err() == nil}
-	}
-	return outcome{verdict: notSent, err: err}
 }
 
 // ask fills in the placeholders of a request without a body, and sends it with the headers h. In the URL, {id} is
